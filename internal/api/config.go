@@ -98,13 +98,6 @@ func revisionOf(query url.Values, name string) (fleet.Revision, error) {
 
 // patchConfig changes the objects of one kind that a selection names.
 func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, error) {
-	if r.DryRun {
-		release, err := s.dryEdits.acquire("dry runs")
-		if err != nil {
-			return Change{}, err
-		}
-		defer release()
-	}
 	return s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		edit, err := p.edit(state, s.observer(state))
 		return r.maskPasswords(edit), state.Unchanged(edit, fleet.MaxConditions/2), err
@@ -113,15 +106,13 @@ func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, 
 
 // editConfig puts and deletes whole objects. Few large bodies are read at a time.
 func (s *Server) editConfig(w http.ResponseWriter, r *Request) error {
-	limit, what := s.edits, "edits"
-	if r.DryRun {
-		limit, what = s.dryEdits, "dry runs"
+	if !r.DryRun { // dry runs have a limit of their own
+		release, err := s.edits.acquire("edits")
+		if err != nil {
+			return err
+		}
+		defer release()
 	}
-	release, err := limit.acquire(what)
-	if err != nil {
-		return err
-	}
-	defer release()
 	return within(w, r, func(ctx context.Context) (any, error) {
 		var edit fleet.Edit
 		if err := decode(r, &edit); err != nil {
@@ -271,11 +262,19 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 	return done, nil
 }
 
+// notRendered is the warning of a viewer's dry run.
+const notRendered = "overlays were not rendered, since templates can read secrets; " +
+	"the dry run of an operator shows whether one fails"
+
 // checkFiles returns why a node could not have its files after an edit, or a warning if the check takes too long.
+// It renders nothing for a viewer: whether a template fails can depend on a secret, and on any field that the edit sets.
 func (s *Server) checkFiles(ctx context.Context, r *Request, entry fleet.Entry) (warnings []string, err error) {
 	edit, ok := entry.Command.(fleet.Edit)
 	if !ok || s.CheckFiles == nil || !hasOverlays(r.State, edit) {
 		return nil, nil
+	}
+	if !r.may(operators) {
+		return []string{notRendered}, nil
 	}
 	after, err := r.State.Apply(fleet.Entry{Command: edit, At: entry.At}, r.State.Revision()+1)
 	if err != nil {
@@ -283,7 +282,7 @@ func (s *Server) checkFiles(ctx context.Context, r *Request, entry fleet.Entry) 
 	}
 	limited, cancel := context.WithTimeout(ctx, requestTimeout/2)
 	defer cancel()
-	switch err := s.CheckFiles(limited, after, edit); {
+	switch err := s.CheckFiles(limited, after, edit, r.Contents); {
 	case errors.Is(err, fleet.ErrInvalid):
 		return nil, err
 	case limited.Err() != nil && ctx.Err() == nil:

@@ -34,6 +34,12 @@ type OverlaysChange struct {
 	Edit     fleet.Edit               `json:"edit"`
 }
 
+// validate implements validator.
+func (c *OverlaysChange) validate(r *Request) error {
+	c.Edit = r.maskPasswords(c.Edit)
+	return nil
+}
+
 // An OverlayContent is a file of an overlay and its content. Without content, the file has the digest of one that an overlay of the same
 // name has already.
 type OverlayContent struct {

@@ -44,6 +44,10 @@ type Request struct {
 	Revision fleet.Revision // for RevisionHeader
 	ID       string         // of a change
 	next     string         // set by a handler: the path of the next page, if any
+
+	// Contents are the files of overlays that the request brings, by digest. A handler sets them, since a dry run must
+	// render files that are not stored.
+	Contents map[fleet.Digest][]byte
 }
 
 // Flag returns whether a query parameter is "1". The error is fleet.ErrInvalid if it is neither that nor absent.
@@ -66,12 +70,24 @@ func (s *Server) guard(on route) http.Handler {
 		r := &Request{Request: in, strict: on.allow.forUsers(), State: state, Revision: state.Revision()}
 		err := s.prepare(r, on)
 		if err == nil {
-			err = on.serve(&responseWriter{w, r}, r)
+			err = s.serveRoute(&responseWriter{w, r}, r, on)
 		}
 		if err != nil {
 			s.writeError(w, in, on, err)
 		}
 	})
+}
+
+// serveRoute answers an authorized request. Few dry runs are served at a time, on any route: viewers may send them.
+func (s *Server) serveRoute(w http.ResponseWriter, r *Request, on route) error {
+	if r.DryRun {
+		release, err := s.dryEdits.acquire("dry runs")
+		if err != nil {
+			return err
+		}
+		defer release()
+	}
+	return on.serve(w, r)
 }
 
 // prepare authorizes r, and sets its ID and the state that it is answered from.

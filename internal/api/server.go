@@ -45,8 +45,8 @@ type Config struct {
 	OpenRoot func(fleet.Digest) (BlobReader, error)
 
 	// CheckFiles renders the overlays of the nodes that an edit affects, and returns why one of them could not have its files; nil
-	// checks nothing.
-	CheckFiles func(ctx context.Context, after fleet.State, edit fleet.Edit) error
+	// checks nothing. contents are those of Request.
+	CheckFiles func(ctx context.Context, after fleet.State, edit fleet.Edit, contents map[fleet.Digest][]byte) error
 
 	// ConsoleLines returns the last lines of a node's serial console, as far as controllers have logged it; nil has none.
 	ConsoleLines func(ctx context.Context, node string, lines int) []string

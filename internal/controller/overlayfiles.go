@@ -3,6 +3,7 @@ package controller
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"maps"
@@ -70,11 +71,14 @@ func (o *overlays) change(ctx context.Context, r *api.Request, c api.OverlayChan
 	return o.changeAll(ctx, r, api.OverlaysChange{Overlays: map[string]api.OverlayChange{r.PathValue("overlay"): c}})
 }
 
+// fileContents are the contents of files of overlays, by digest.
+type fileContents = map[fleet.Digest][]byte
+
 // changeAll changes several overlays, and other objects with them. A majority of the controllers holds the contents of files before the
-// state names them.
+// state names them. A dry run stores nothing.
 func (o *overlays) changeAll(ctx context.Context, r *api.Request, all api.OverlaysChange) (api.Change, error) {
 	files := map[string][]fleet.OverlayFile{}
-	var contents []api.ImageBlob
+	r.Contents = fileContents{}
 	for name, c := range all.Overlays {
 		for _, f := range c.Files {
 			if len(f.Content) == 0 && !f.Digest.IsZero() { // a file of the overlay that comes with Samara gets another mode or owner
@@ -83,13 +87,8 @@ func (o *overlays) changeAll(ctx context.Context, r *api.Request, all api.Overla
 				}
 			}
 			if len(f.Content) > 0 {
-				b, release, err := o.store(ctx, f.Content)
-				if err != nil {
-					return api.Change{}, err
-				}
-				defer release()
-				f.Digest, f.Size = b.Digest, b.Size
-				contents = append(contents, api.ImageBlob{Blob: b})
+				f.Digest, f.Size = sha256.Sum256(f.Content), int64(len(f.Content))
+				r.Contents[f.Digest] = f.Content
 			}
 			files[name] = append(files[name], f.OverlayFile)
 		}
@@ -99,10 +98,19 @@ func (o *overlays) changeAll(ctx context.Context, r *api.Request, all api.Overla
 	for _, ctl := range cluster.Controllers {
 		holders = append(holders, ctl.ID) // of a dry run
 	}
-	if len(contents) > 0 && !r.DryRun {
+	if len(r.Contents) > 0 && !r.DryRun {
+		var blobs []api.ImageBlob
+		for _, content := range r.Contents {
+			b, release, err := o.store(ctx, content)
+			if err != nil {
+				return api.Change{}, err
+			}
+			defer release()
+			blobs = append(blobs, api.ImageBlob{Blob: b})
+		}
 		var err error
 		var stop func()
-		if holders, stop, err = o.replicate(ctx, contents, func(api.Progress) {}); err != nil {
+		if holders, stop, err = o.replicate(ctx, blobs, func(api.Progress) {}); err != nil {
 			return api.Change{}, fmt.Errorf("contents of overlays: %w", err)
 		}
 		defer stop()

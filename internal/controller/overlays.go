@@ -343,7 +343,7 @@ func (o *overlays) check(ctx context.Context, _ api.None, progress func(api.Prog
 
 // checkEdit returns why a node that an edit affects could not have its files. Overlays that come with Samara always render: without others
 // there is nothing to check.
-func (o *overlays) checkEdit(ctx context.Context, after fleet.State, edit fleet.Edit) error {
+func (o *overlays) checkEdit(ctx context.Context, after fleet.State, edit fleet.Edit, contents fileContents) error {
 	own := map[string]bool{}
 	for one := range after.Overlays() {
 		own[one.Name] = true
@@ -376,6 +376,12 @@ func (o *overlays) checkEdit(ctx context.Context, after fleet.State, edit fleet.
 	s, err := o.siteOf(after)
 	if err != nil {
 		return err
+	}
+	s.Content = func(d fleet.Digest) ([]byte, error) {
+		if content, ok := contents[d]; ok {
+			return content, nil
+		}
+		return o.content(d)
 	}
 	for some := range slices.Chunk(nodes, 10*chunk) { // what fails for the first ones is known before time is up
 		failures, err := o.worker.Render(ctx, s, some, true, func(string, fleet.NodeFiles) {})

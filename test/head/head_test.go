@@ -158,6 +158,7 @@ func TestAHeadNode(t *testing.T) {
 		{"a rollout that is paused waits for a person", h.rollouts},
 		{"what no version names is removed", h.collects},
 		{"overlays give nodes their files", h.overlays},
+		{"a viewer's dry run reveals no secret", h.viewers},
 		{"a BMC switches a machine", h.power},
 		{"a machine boots when its BMC switches it on", h.powerBoots},
 		{"a BMC has the console of a machine", h.console},
