@@ -84,27 +84,27 @@ lint: ## check formatting, vet, staticcheck, and that each go.mod is tidy
 
 .PHONY: bench
 bench: ## time the hot paths, into out/bench.json too
-	./test/bench $(OUT)
+	./test/bench/hotpaths $(OUT)
 
 .PHONY: bench-control
 bench-control: ## time three controllers beside a bare Raft loop, into out/bench-control.json
 	mkdir -p $(OUT)
-	go run ./test/bench-control -out $(OUT)/bench-control.json
+	go run ./test/bench/control -out $(OUT)/bench-control.json
 
 .PHONY: bench-config
 bench-config: build ## time the configuration of 1,000 and 10,000 nodes beside a YAML decoder, into out/bench-config.json
-	go build -o bin/bench-config ./test/bench-config
+	go build -o bin/bench-config ./test/bench/config
 	$(SUDO) bin/bench-config -samara bin/samara -out $(OUT)
 
 .PHONY: bench-overlay
 bench-overlay: build ## change a field while 200 nodes ask for their overlay files, into out/bench-overlay.json
-	go build -o bin/bench-overlay ./test/bench-overlay
+	go build -o bin/bench-overlay ./test/bench/overlay
 	$(SUDO) bin/bench-overlay -samara bin/samara -out $(OUT)
 
 .PHONY: bench-image
 bench-image: build ## import a container image of 1 GB beside skopeo copy and mksquashfs, into out/bench-image.json
 	./test/prepare test
-	go build -o bin/bench-image ./test/bench-image
+	go build -o bin/bench-image ./test/bench/image
 	$(SUDO) bin/bench-image -samara bin/samara -out $(OUT)
 
 .PHONY: bench-boot
@@ -114,35 +114,35 @@ bench-boot: ## time 64 machines that fetch one initramfs at once, beside a bare 
 .PHONY: bench-login
 bench-login: build ## time a machine from power-on to its login prompt, beside one with a disk, into out/bench-login.json
 	./test/prepare test
-	go build -o bin/bench-login ./test/bench-login
+	go build -o bin/bench-login ./test/bench/login
 	$(SUDO) bin/bench-login -samara bin/samara -out $(OUT)
 
 .PHONY: bench-storm
 bench-storm: build ## switch 2,000 simulated nodes on at once, with admission control and without, into out/bench-storm.json
 	./test/prepare test
-	go build -o bin/bench-storm ./test/bench-storm
+	go build -o bin/bench-storm ./test/bench/storm
 	$(SUDO) bin/bench-storm -samara bin/samara -out $(OUT)
 
 .PHONY: bench-swarm
 bench-swarm: build ## give an image to up to 64 nodes behind limited links, by Samara, by stock BitTorrent, by HTTP
 	./test/prepare test
-	go build -o bin/bench-swarm ./test/swarmlab/bench
+	go build -o bin/bench-swarm ./test/bench/swarm
 	$(SUDO) bin/bench-swarm -samara bin/samara -out $(OUT)
 
 .PHONY: bench-idle
 bench-idle: build ## watch agents that have nothing to do, for five minutes each way, into out/bench-idle.json
 	./test/prepare test
-	go build -o bin/bench-idle ./test/swarmlab/idle
+	go build -o bin/bench-idle ./test/bench/idle
 	$(SUDO) bin/bench-idle -samara bin/samara -out $(OUT)
 
 .PHONY: bench-simulate
 bench-simulate: ## simulate swarms beside out/bench-swarm.json and of up to 10,000 nodes, into docs/swarm-simulated.*
-	go run ./test/bench-simulate -lab $(OUT)/bench-swarm.json -docs docs
+	go run ./test/bench/simulate -lab $(OUT)/bench-swarm.json -docs docs
 
 .PHONY: soak
 soak: build ## break five controllers for SOAK (default 2h) under clients, and check every answer
 	./test/prepare test
-	SAMARA_LINEAR=$(or $(SOAK),2h) go test -count=1 -v -timeout 0 $(if $(SUDO),-exec "sudo -E") ./test/linear
+	SAMARA_LINEAR=$(or $(SOAK),2h) go test -count=1 -v -timeout 0 $(if $(SUDO),-exec "sudo -E") ./test/suites/linear
 
 .PHONY: fuzz
 fuzz: ## fuzz every parser of what comes from the network, FUZZTIME each (default 30s)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/test/clustertest"
+	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
 
 // A lab is a cluster with agents.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/test/settings"
+	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
 func TestANodeRebootsOnceItsJobsHaveEnded(t *testing.T) {

@@ -21,7 +21,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/seeder"
-	"github.com/samara-hpc/samara/test/clustertest"
+	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
 
 // A fakeSource is a rangeSource that answers as a test wants.

@@ -18,7 +18,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/test/clustertest"
+	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
 
 // The boot script brings the cluster's time, so that certificates are judged by that, however wrong the machine's clock is.

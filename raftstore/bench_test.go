@@ -11,7 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// startBench opens the only controller of a cluster with one node. test/bench-control measures three.
+// startBench opens the only controller of a cluster with one node. test/bench/control measures three.
 func startBench(b *testing.B) *instance {
 	b.Helper()
 	a, err := newAuthority()

@@ -10,7 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/test/settings"
+	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
 func TestConsoleEndsWithTheEscapeCharacter(t *testing.T) {

@@ -31,7 +31,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/rootfs"
-	"github.com/samara-hpc/samara/test/statetest"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 // serveScript starts a fake controller for one script, at SAMARA_SOCKET, and at $SERVER with $IDENTITY.

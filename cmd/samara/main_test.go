@@ -17,7 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/test/suggested"
+	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
 func TestMain(m *testing.M) { testscript.Main(m, map[string]func(){"samara": main}) }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/test/settings"
+	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
 // hall returns 12 nodes: n1 to n6 in rack3, the rest in r4; n1 to n4 use gpu, n4 through another profile; x1 is in the

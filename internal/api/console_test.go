@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/test/suggested"
+	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
 func TestConsoleLinesCannotControlATerminal(t *testing.T) {

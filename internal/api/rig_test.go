@@ -24,7 +24,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
-	"github.com/samara-hpc/samara/test/statetest"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/test/suggested"
+	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
 func TestStatusShowsThatARolloutWasRolledBack(t *testing.T) {

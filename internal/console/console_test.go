@@ -14,7 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/power"
-	"github.com/samara-hpc/samara/test/ipmi"
+	"github.com/samara-hpc/samara/test/fakes/ipmi"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

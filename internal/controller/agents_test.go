@@ -15,7 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
-	"github.com/samara-hpc/samara/test/settings"
+	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
 // newAgents returns what answers the agents of n1 and n2 (10.0.0.10 in rack r7), and the root of their image, which head1

@@ -21,7 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/seeder"
-	"github.com/samara-hpc/samara/test/statetest"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 // soon is how long a test waits for what takes a fraction of a second on an idle machine.

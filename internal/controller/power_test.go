@@ -14,7 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/power"
-	"github.com/samara-hpc/samara/test/redfish"
+	"github.com/samara-hpc/samara/test/fakes/redfish"
 )
 
 // TestPowerOn has a node on a network where another server answers DHCP: its BMC is told what to boot, and its timeline begins with power-on.

@@ -17,7 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/netboot/dhcp"
-	"github.com/samara-hpc/samara/test/settings"
+	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
 // A cluster is several controllers on one link, without the link. Its members are in the order in which they are to answer

@@ -21,9 +21,9 @@ import (
 	"github.com/bougou/go-ipmi/pkg/transport/udp"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/test/ipmisim"
-	"github.com/samara-hpc/samara/test/redfish"
-	"github.com/samara-hpc/samara/test/settings"
+	"github.com/samara-hpc/samara/test/fakes/ipmisim"
+	"github.com/samara-hpc/samara/test/fakes/redfish"
+	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
 func newRedfishServer(t *testing.T) *redfish.Server {

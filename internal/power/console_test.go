@@ -18,7 +18,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/test/ipmi"
+	"github.com/samara-hpc/samara/test/fakes/ipmi"
 )
 
 func newSOLServer(t *testing.T) (*ipmi.Server, Machine) {

@@ -1,0 +1,165 @@
+// Command bench-storm switches thousands of simulated nodes on at once. They get their address, loader, script, Debian's kernel and initramfs, and
+// their certificate from three controllers behind limited links: once with admission control, and once without.
+//
+// It needs root, and what test/prepare installs.
+//
+//	bench-storm -samara bin/samara -out out
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/samara-hpc/samara/test/lab"
+	"github.com/samara-hpc/samara/test/suites/crowd"
+)
+
+// limit ends a benchmark that hangs.
+const limit = 30 * time.Minute
+
+// A result is what is written as JSON. Times are from power-on to the certificate.
+type result struct {
+	Clients    int     `json:"clients"`
+	Lost       int     `json:"lost"`    // that gave up
+	Queued     int     `json:"queued"`  // that were told to wait
+	Retries    int     `json:"retries"` // of firmware and enrollments, after a failure
+	P50        float64 `json:"p50_s"`
+	P99        float64 `json:"p99_s"`
+	Last       float64 `json:"last_s"`
+	Answers    float64 `json:"answers_per_s"`
+	MBPerNode  float64 `json:"controller_mb_per_node"` // all that nodes received, with headers
+	FreeForAll *result `json:"free_for_all,omitempty"` // without admission control
+}
+
+type options struct {
+	samara, out string
+	clients     int
+	mbit        int64
+}
+
+func main() {
+	var o options
+	flag.StringVar(&o.samara, "samara", "bin/samara", "`file` to measure")
+	flag.StringVar(&o.out, "out", "out", "`directory` for bench-storm.json")
+	flag.IntVar(&o.clients, "clients", 2000, "`number` of nodes")
+	flag.Int64Var(&o.mbit, "link", 1000, "rate of each controller's link, in `Mbit/s`; 0 is no limit")
+	flag.Parse()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, o); err != nil {
+		fmt.Fprintln(os.Stderr, "bench-storm:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, o options) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	tar, err := lab.Rootfs(ctx, lab.CacheDir(), log.Printf)
+	if err != nil {
+		return err
+	}
+	root, err := lab.SmallRootfs(ctx, tar)
+	if err != nil {
+		return err
+	}
+	r, err := storm(ctx, o, root.Dir)
+	if err != nil {
+		return err
+	}
+	if r.FreeForAll, err = storm(ctx, o, root.Dir, "--max-booting", "0"); err != nil {
+		return err
+	}
+	text, err := json.MarshalIndent(r, "", "  ")
+	if err = errors.Join(err, os.MkdirAll(o.out, 0o755)); err != nil {
+		return err
+	}
+	fmt.Printf("%s\n", text)
+	return os.WriteFile(filepath.Join(o.out, "bench-storm.json"), append(text, '\n'), 0o644)
+}
+
+// storm boots the nodes of a new cluster, whose controllers have flags of samara serve.
+func storm(ctx context.Context, o options, rootfs string, flags ...string) (r *result, err error) {
+	log.Printf("%d nodes boot from three controllers with the flags %v", o.clients, flags)
+	dir, err := os.MkdirTemp("", "storm-") // short enough for sockets
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	network, err := lab.NewNetwork(lab.TestNetworkName("storm"), false)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, network.Close()) }()
+	cluster, err := network.AddCluster(3, o.samara, dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range cluster.Controllers {
+		c.Flags = flags
+		if err := c.Host.UseReno(); err != nil {
+			return nil, err
+		}
+	}
+	if err := cluster.Form(ctx, "bench", ""); err != nil {
+		return nil, err
+	}
+	if _, err := cluster.Controllers[0].Run(ctx, "image", "import", rootfs, "debian"); err != nil {
+		return nil, err
+	}
+	nodes, err := crowd.Open(ctx, cluster, crowd.Config{Nodes: o.clients, Image: "debian", Files: true})
+	for _, c := range cluster.Controllers {
+		err = errors.Join(err, c.Host.Link.Limit(o.mbit*1e6/8))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return measure(ctx, nodes)
+}
+
+func measure(ctx context.Context, nodes *crowd.Crowd) (*result, error) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, switchOff := context.WithCancel(ctx)
+	defer switchOff()
+	began := time.Now()
+	running.Go(func() { nodes.Run(ctx) })
+	if err := nodes.WaitUp(ctx); err != nil {
+		return nil, err
+	}
+	r := &result{Clients: len(nodes.Nodes), Last: time.Since(began).Seconds()}
+	var seconds []float64
+	var reason error
+	for _, n := range nodes.Nodes {
+		s := n.Status()
+		r.Retries, reason = r.Retries+s.Retries, cmp.Or(s.Err, reason)
+		if s.Queued {
+			r.Queued++
+		}
+		if s.Lost {
+			r.Lost++
+			s.Took = time.Since(began)
+		}
+		seconds = append(seconds, s.Took.Seconds())
+	}
+	if reason != nil {
+		log.Printf("%d retries, such as after: %v", r.Retries, reason)
+	}
+	slices.Sort(seconds)
+	r.P50, r.P99 = seconds[len(seconds)/2], seconds[len(seconds)*99/100]
+	traffic, err := nodes.Traffic()
+	r.Answers, r.MBPerNode = float64(nodes.Answers.Load())/r.Last, float64(traffic.In)/1e6/float64(r.Clients)
+	return r, err
+}

@@ -1,0 +1,235 @@
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/lab"
+)
+
+// The images that machines boot. Only what systemd does needs debian; small boots in seconds.
+const (
+	debian = "debian"
+	small  = "small"
+)
+
+// A scene is a cluster with imported images, and the machines that have been switched on.
+type scene struct {
+	accel      *lab.Accelerator
+	dir        string
+	sources    map[string]string // what images are imported from, by name
+	network    *lab.Network
+	ssh        *lab.SSH
+	cluster    *lab.Cluster
+	controller *lab.Controller // the one that is asked: the first
+	images     map[string]fleet.ImageVersion
+	vms        map[string]*lab.VM
+}
+
+// A guest is a machine that is a node, its address, and the image that it boots.
+type guest struct {
+	lab.Machine
+	ip    netip.Addr
+	image string
+}
+
+// newGuest returns a guest by its number in the network. Without firmware it starts its kernel directly.
+func newGuest(name string, number byte, f lab.Firmware, image string) guest {
+	return guest{lab.Machine{Name: name, MAC: fleet.MAC{0x02, 0x77, 0, 0, 0, number}, Firmware: f}, netip.AddrFrom4([4]byte{10, 77, 0, number}), image}
+}
+
+// binary returns the path of the product.
+func binary(t *testing.T) string {
+	t.Helper()
+	path := os.Getenv("SAMARA_BINARY")
+	if path == "" {
+		path = "../../../bin/samara"
+	}
+	path, err := filepath.Abs(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(path); err != nil {
+		t.Fatalf("%v: make build makes it; SAMARA_BINARY names another", err)
+	}
+	return path
+}
+
+// newScene brings up everything but the machines, with that many controllers and these images. Scenes that run at once have
+// different names.
+func newScene(t *testing.T, name string, controllers int, images ...string) *scene {
+	t.Helper()
+	if err := lab.Need(); err != nil {
+		t.Fatalf("%v (test/prepare test does it)", err)
+	}
+	s := &scene{images: map[string]fleet.ImageVersion{}, vms: map[string]*lab.VM{}}
+	prefix := "samara-" + name
+	s.makeDir(t, prefix)
+	samara := binary(t)
+	ctx := t.Context()
+	tar, err := lab.Rootfs(ctx, lab.CacheDir(), t.Logf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	root, err := lab.SmallRootfs(ctx, tar)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.sources = map[string]string{debian: tar, small: root.Dir}
+	if s.accel, err = lab.ProbeAccelerator(ctx, root.Kernel, t.Logf); err != nil {
+		t.Fatal(err)
+	}
+	if err := lab.Sweep(prefix); err != nil {
+		t.Fatal(err)
+	}
+	if s.network, err = lab.NewNetwork(lab.TestNetworkName(prefix), false); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := s.network.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	if s.ssh, err = lab.NewSSH(s.network, s.dir); err != nil {
+		t.Fatal(err)
+	}
+	if s.cluster, err = s.network.AddCluster(controllers, samara, s.dir); err != nil {
+		t.Fatal(err)
+	}
+	s.controller = s.cluster.Controllers[0]
+	if err := s.cluster.Form(ctx, name, s.ssh.PublicKey()); err != nil {
+		t.Fatal(err)
+	}
+	if slices.Contains(images, debian) {
+		s.sources[debian] = s.pushDebian(t, tar)
+	}
+	for _, image := range images {
+		s.importImage(t, image)
+		t.Logf("image %s has %d bytes", image, s.images[image].Root.Size)
+	}
+	return s
+}
+
+// makeDir makes the directory of logs. It stays if the test fails. Its path is short, for it holds Unix sockets.
+func (s *scene) makeDir(t *testing.T, prefix string) {
+	t.Helper()
+	dir, err := os.MkdirTemp("", prefix+"-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.dir = dir
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the logs are in %s: head*.log of controllers, *.console of the machines", dir)
+			return
+		}
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func (s *scene) importImage(t *testing.T, name string) {
+	t.Helper()
+	if _, err := s.controller.Run(t.Context(), "image", "import", s.sources[name], name, "--plain-http"); err != nil {
+		t.Fatal(err)
+	}
+	var err error
+	if s.images[name], err = s.controller.Image(t.Context(), name); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// switchOn adds a node, with further settings as flags of samara node set, and boots its machine.
+func (s *scene) switchOn(t *testing.T, g guest, settings ...string) *lab.VM {
+	t.Helper()
+	s.add(t, g, settings...)
+	return s.power(t, g.Machine)
+}
+
+func (s *scene) add(t *testing.T, g guest, settings ...string) {
+	t.Helper()
+	if err := s.controller.AddNode(t.Context(), g.Machine, g.ip, g.image); err != nil {
+		t.Fatal(err)
+	}
+	if len(settings) > 0 {
+		s.mustRun(t, append([]string{"node", "set", g.Name}, settings...)...)
+	}
+}
+
+// power boots a machine, whoever it is.
+func (s *scene) power(t *testing.T, m lab.Machine) *lab.VM {
+	t.Helper()
+	if m.Firmware == lab.NoFirmware {
+		var err error
+		if m.Kernel, err = s.controller.FetchKernel(t.Context(), m.MAC); err != nil {
+			t.Fatal(err)
+		}
+	}
+	vm, err := s.network.Boot(m, s.accel, s.dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.vms[m.Name] = vm
+	return vm
+}
+
+// off switches machines off.
+func (s *scene) off(t *testing.T, vms ...*lab.VM) {
+	t.Helper()
+	for _, vm := range vms {
+		if err := vm.Off(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// up waits until a machine has come up, and returns its boot.
+func (s *scene) up(ctx context.Context, g guest, vm *lab.VM) (fleet.Boot, error) {
+	ctx, cancel := s.cluster.WhileBooting(ctx, vm)
+	defer cancel()
+	b, err := s.controller.WaitBoot(ctx, g.Name, lab.Ready)
+	if err == nil {
+		_, err = lab.WaitLogin(ctx, vm)
+	}
+	if err != nil {
+		return b, fmt.Errorf("%s (%s): %w; the last lines of its console:\n%s", g.Name, g.Firmware, err, vm.Console.Tail(30))
+	}
+	return b, nil
+}
+
+// mustUp is up for one machine, with its boot logged.
+func (s *scene) mustUp(t *testing.T, g guest, vm *lab.VM) fleet.Boot {
+	t.Helper()
+	b, err := s.up(t.Context(), g, vm)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Logf("%s", lab.Timeline(vm, b))
+	return b
+}
+
+// in runs a command in a node and returns what it wrote, without blanks around it.
+func (s *scene) in(t *testing.T, g guest, command string) string {
+	t.Helper()
+	out, err := s.ssh.Run(t.Context(), g.ip, command)
+	if err != nil {
+		t.Fatalf("%s: %v (it wrote %q)", g.Name, err, out)
+	}
+	return strings.TrimSpace(out)
+}
+
+// eventually waits until ok returns true. What it waits for is a sentence.
+func eventually(t *testing.T, what string, ok func(ctx context.Context) (bool, string)) {
+	t.Helper()
+	if err := lab.Poll(t.Context(), ok); err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+}

@@ -1,0 +1,79 @@
+package head
+
+import (
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/test/fakes/ipmi"
+	"github.com/samara-hpc/samara/test/lab"
+	"github.com/samara-hpc/samara/test/lab/suggested"
+)
+
+// console runs the commands of docs/console.md, and takes the advice in errors.
+func (h *head) console(t *testing.T) {
+	var conn *net.UDPConn
+	err := h.Host.Network.Do(func() (err error) {
+		conn, err = net.ListenUDP("udp4", &net.UDPAddr{IP: lab.OwnAddress.AsSlice(), Port: 623})
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	bmc, err := ipmi.Start(conn)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer bmc.Close()
+	h.samara(t, "profile", "add", "default")
+	h.samara(t, "node", "add", "n1", "--mac", "52:54:00:00:00:01", "--ipmiinterface", "lan")
+	defer h.samara(t, "profile", "delete", "default", "--yes")
+	defer h.samara(t, "node", "delete", "n1", "--yes")
+	h.try(t, h.fails(t, "console", "n1"), "samara node set n1 --ipmiaddr ADDRESS", "ADDRESS="+lab.OwnAddress.String())
+	h.try(t, h.fails(t, "console", "n1"), "samara node set n1 --ipmiinterface lanplus")
+
+	if blocks, err := h.RunPage("console.md", t.Logf); err != nil || blocks != 3 {
+		t.Fatalf("docs/console.md has %d blocks of commands, want 3: %v", blocks, err)
+	}
+	logged := func(text string) (log string) {
+		t.Helper()
+		eventually(t, text+" in the log", func() (bool, string) {
+			log = h.samara(t, "console", "n1", "--log")
+			return strings.Contains(log, text), log
+		})
+		return log
+	}
+	bmc.Print("login: ") // not before: a session of the page that ends at once would discard it
+	logged("login: ")
+
+	// Another program takes the console, and gives it back on request.
+	h.samara(t, "node", "set", "n1", "--ipmiconsole=false")
+	first := h.Command("console", "n1")
+	keyboard, err := first.StdinPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := first.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = keyboard.Close(); _ = first.Wait() }()
+	if _, err := keyboard.Write([]byte("root\r")); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "input", func() (bool, string) { got := bmc.Console.TXString(); return got == "root\r", got })
+	second := h.Command("console", "n1")
+	second.Stdin = strings.NewReader("halt\r")
+	out, err := run(second)
+	if err != nil || !strings.Contains(out, "root@local writes since") {
+		t.Errorf("a second writer: %v, %q", err, out)
+	}
+	steal, err := suggested.Command(out, "samara console n1 --steal")
+	if err != nil {
+		t.Fatal(err)
+	}
+	third := h.Command(steal...)
+	third.Stdin = strings.NewReader("uptime\r")
+	if out, err := run(third); err != nil || bmc.Console.TXString() != "root\ruptime\r" {
+		t.Errorf("samara %v: %v, %q; the machine got %q", steal, err, out, bmc.Console.TXString())
+	}
+}

@@ -1,0 +1,497 @@
+// Package head tests a head node: the real samara in a network of its own, asked through its command line and by clients
+// that are not ours. It needs root, and the packages that test/prepare installs.
+package head
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/lab"
+	"github.com/samara-hpc/samara/test/lab/suggested"
+)
+
+const prefix = "samara-head"
+
+// A head is a controller in a network of its own, and a tar file with a Debian to import.
+type head struct {
+	*lab.Controller
+	dir, tar string
+}
+
+func newHead(t *testing.T) *head {
+	t.Helper()
+	if err := lab.Need(); err != nil {
+		t.Fatalf("%v (test/prepare test does it)", err)
+	}
+	samara, err := filepath.Abs("../../../bin/samara")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(samara); err != nil {
+		t.Fatalf("%v: make build makes it", err)
+	}
+	tar, err := lab.Rootfs(t.Context(), lab.CacheDir(), t.Logf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	network, err := lab.NewNetwork(lab.TestNetworkName(prefix), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := network.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	dir := t.TempDir()
+	ssh, err := lab.NewSSH(network, dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	host, err := network.AddHost(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := &head{dir: dir, tar: tar, Controller: lab.NewController(host, samara, dir)}
+	h.Flags = []string{"--keep-blobs", "1s"} // so that what is collected can be waited for
+	if err := h.Init(t.Context(), "head", ssh.PublicKey()); err != nil {
+		t.Fatal(err)
+	}
+	h.serve(t)
+	return h
+}
+
+func (h *head) serve(t *testing.T) {
+	t.Helper()
+	if err := h.Serve(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// samara runs the command line and returns its result.
+func (h *head) samara(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := h.Run(t.Context(), args...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+// refused runs the command line and checks its exit status and what it says.
+func (h *head) refused(t *testing.T, status int, says string, args ...string) {
+	t.Helper()
+	cmd := h.Command(args...)
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
+	err := cmd.Run()
+	if got := cmd.ProcessState.ExitCode(); got != status || !strings.Contains(stderr.String(), says) {
+		t.Errorf("samara %v: exit status %d (%v), %q; want %d and %q", args, got, err, stderr.String(), status, says)
+	}
+}
+
+// blobs returns the names of all files of the blob store, those being written included.
+func (h *head) blobs(t *testing.T) []string {
+	t.Helper()
+	var files []string
+	err := filepath.WalkDir(filepath.Join(h.Dir, "blobs"), func(path string, e os.DirEntry, err error) error {
+		if err == nil && !e.IsDir() {
+			files = append(files, path)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+// kill ends samara serve as a power failure would, and starts it again.
+func (h *head) killAndServe(t *testing.T) {
+	t.Helper()
+	h.Process().Kill()
+	<-h.Process().Done()
+	h.serve(t)
+}
+
+// eventually waits until ok, which says what it saw.
+func eventually(t *testing.T, what string, ok func() (bool, string)) {
+	t.Helper()
+	if err := lab.Poll(t.Context(), func(context.Context) (bool, string) { return ok() }); err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+}
+
+func TestAHeadNode(t *testing.T) {
+	h := newHead(t)
+	for _, stage := range []struct {
+		name string
+		run  func(*testing.T)
+	}{
+		{"what was acknowledged survives kills", h.survivesKills},
+		{"a broken tar leaves nothing behind", h.brokenTar},
+		{"an interrupted import leaves nothing behind", h.interruptedImport},
+		{"an import killed with the controller leaves nothing behind", h.killedImport},
+		{"an image is imported from a stream", h.imports},
+		{"the initramfs fits", h.initramfsFits},
+		{"only the node's machine enrolls", h.enrolls},
+		{"a damaged key is reported", h.damagedKey},
+		{"remote users ask with a certificate", h.remoteUsers},
+		{"a second controller finds the ports in use", h.portsInUse},
+		{"an image in use stays", h.inUse},
+		{"importing again repairs damaged blobs", h.repairs},
+		{"commands change an image", h.changes},
+		{"a rollout that is paused waits for a person", h.rollouts},
+		{"what no version names is removed", h.collects},
+		{"overlays give nodes their files", h.overlays},
+		{"a viewer's dry run reveals no secret", h.viewers},
+		{"a BMC switches a machine", h.power},
+		{"a machine boots when its BMC switches it on", h.powerBoots},
+		{"a BMC has the console of a machine", h.console},
+	} {
+		if !t.Run(stage.name, stage.run) {
+			t.FailNow()
+		}
+	}
+}
+
+func (h *head) survivesKills(t *testing.T) {
+	var want []string
+	for round := range 4 {
+		for i := range 5 {
+			name := fmt.Sprintf("k%d-%d", round, i)
+			h.samara(t, "node", "add", name)
+			want = append(want, name)
+		}
+		h.killAndServe(t)
+		if got := strings.Fields(h.samara(t, "node", "list", "-o", "name")); !slices.Equal(got, want) {
+			t.Fatalf("after kill %d: nodes %v, want %v", round+1, got, want)
+		}
+	}
+	h.samara(t, "node", "delete", "k[0-3]-[0-4]", "--yes")
+}
+
+func (h *head) brokenTar(t *testing.T) {
+	for what, size := range map[string]int64{"cut in a file": 100 << 20, "cut at once": 700} {
+		broken := filepath.Join(h.dir, "broken.tar")
+		copyHead(t, broken, h.tar, size)
+		h.refused(t, 1, "ends early", "image", "import", broken, "debian")
+		if left := h.blobs(t); len(left) != 0 {
+			t.Errorf("%s: left behind: %v", what, left)
+		}
+	}
+	h.refused(t, 1, "no such file", "image", "import", filepath.Join(h.dir, "nothing.tar"), "debian")
+	h.refused(t, 2, "Debian", "image", "import", h.tar, "Debian")
+}
+
+func copyHead(t *testing.T, to, from string, size int64) {
+	t.Helper()
+	in, err := os.Open(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer in.Close()
+	out, err := os.Create(to)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.CopyN(out, in, size); err != nil {
+		t.Fatal(err)
+	}
+	if err := out.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// startImport begins an import and returns once the controller writes it.
+func (h *head) startImport(t *testing.T) *exec.Cmd {
+	t.Helper()
+	cmd := h.Command("image", "import", h.tar, "debian")
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "an import under way", func() (bool, string) {
+		files := h.blobs(t)
+		return len(files) > 0, fmt.Sprint(files)
+	})
+	return cmd
+}
+
+func (h *head) interruptedImport(t *testing.T) {
+	cmd := h.startImport(t)
+	if err := cmd.Process.Kill(); err != nil { // the client; the controller sees its connection end
+		t.Fatal(err)
+	}
+	_ = cmd.Wait()
+	eventually(t, "an interrupted import to be cleared away", func() (bool, string) {
+		files := h.blobs(t)
+		return len(files) == 0, fmt.Sprint(files)
+	})
+	if out := h.samara(t, "image", "list", "-o", "name"); strings.TrimSpace(out) != "" {
+		t.Errorf("images: %q", out)
+	}
+}
+
+func (h *head) killedImport(t *testing.T) {
+	cmd := h.startImport(t)
+	h.killAndServe(t)
+	if err := cmd.Wait(); err == nil {
+		t.Error("an import succeeded whose controller was killed")
+	}
+	eventually(t, "a killed import to be cleared away", func() (bool, string) {
+		files := h.blobs(t)
+		return len(files) == 0, fmt.Sprint(files)
+	})
+}
+
+func (h *head) imports(t *testing.T) {
+	in, err := os.Open(h.tar)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer in.Close()
+	cmd := h.Command("image", "import", "-", "debian")
+	cmd.Stdin = in
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	if !strings.Contains(string(out), "added image debian:1") {
+		t.Errorf("import says %q", out)
+	}
+	if files := h.blobs(t); len(files) != 8 {
+		t.Errorf("%d files in the blob store, want four blobs and their sums: %v", len(files), files)
+	}
+}
+
+func (h *head) initramfsFits(t *testing.T) {
+	v := h.image(t)
+	if limit := int64(16 << 20); v.Initramfs.Size > limit {
+		t.Errorf("the initramfs has %d bytes, want at most %d", v.Initramfs.Size, limit)
+	}
+	t.Logf("initramfs: %d bytes, image: %d bytes", v.Initramfs.Size, v.Root.Size)
+}
+
+func (h *head) image(t *testing.T) fleet.ImageVersion {
+	t.Helper()
+	v, err := h.Image(t.Context(), "debian")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return v
+}
+
+// enrolls has the machine of a node ask for its manifest, and another user of that machine, a neighbour and a stranger try the same.
+func (h *head) enrolls(t *testing.T) {
+	add := func(number int) *lab.Host {
+		host, err := h.Host.Network.AddHost(number)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return host
+	}
+	n1, neighbour := add(2), add(3)
+	h.samara(t, "node", "add", "n1", "--mac", n1.MAC, "--ip", n1.Address.String(), "--image", "debian")
+	script := h.get(t, "http://10.77.0.1:7601/boot/"+n1.MAC)
+	rejects := func(what string, want error, from lab.Dialer) {
+		t.Helper()
+		if answer, err := lab.Enroll(t.Context(), from, script, n1.MAC); !errors.Is(err, want) {
+			t.Errorf("%s: got a certificate of %q, %v; want %v", what, answer.Manifest.Node, err, want)
+		}
+	}
+	rejects("before the machine sent a DHCP request", fleet.ErrNoLease, n1.Dialer(true))
+	if _, err := n1.RequestLease(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	rejects("another user of the machine", fleet.ErrForbidden, n1.Dialer(false))
+	rejects("a user of a neighbour", fleet.ErrForbidden, neighbour.Dialer(false))
+	rejects("root of a neighbour", fleet.ErrNoLease, neighbour.Dialer(true))
+	for range 2 { // an answer that was lost can be had again
+		answer, err := n1.Enroll(t.Context(), script, n1.MAC)
+		if m := answer.Manifest; err != nil || m.Node != "n1" || m.Root != h.image(t).Root || m.Address.String() != "10.77.0.2/24" {
+			t.Errorf("manifest: %v, %+v", err, m)
+		}
+	}
+	const stranger = "http://10.77.0.1:7601/boot/02:77:00:00:00:99"
+	script = h.get(t, stranger)
+	if strings.Contains(script, "samara.image") {
+		t.Errorf("an unknown machine got a boot script:\n%s", script)
+	}
+	h.try(t, script, "samara node add NAME --mac 02:77:00:00:00:99 --ip ADDRESS --image IMAGE", "NAME=late", "ADDRESS=10.77.0.9", "IMAGE=debian")
+	if script := h.get(t, stranger); !strings.Contains(script, "samara.image") {
+		t.Errorf("a machine that was added as its screen says gets no boot script:\n%s", script)
+	}
+	h.samara(t, "node", "delete", "late", "-y")
+}
+
+func (h *head) damagedKey(t *testing.T) {
+	file := filepath.Join(h.Dir, "keys", "seal.key")
+	good, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	bad := slices.Clone(good)
+	bad[3] ^= 1
+	for _, c := range []struct {
+		key      []byte
+		reported bool
+	}{{bad, true}, {bad[:7], true}, {good, false}} {
+		if err := os.WriteFile(file, c.key, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		h.killAndServe(t)
+		if out := h.samara(t, "status"); strings.Contains(out, "issues no certificates") != c.reported {
+			t.Errorf("with a key of %d bytes, want it reported %t:\n%s", len(c.key), c.reported, out)
+		}
+	}
+}
+
+func (h *head) get(t *testing.T, url string) string {
+	t.Helper()
+	resp, err := h.client(&http.Transport{}).Get(url)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
+}
+
+// client returns an HTTP client inside the network.
+func (h *head) client(tr *http.Transport) *http.Client {
+	tr.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+		return h.Host.Network.Dial(ctx, network, address)
+	}
+	tr.DisableKeepAlives = true
+	return &http.Client{Transport: tr, Timeout: 30 * time.Second}
+}
+
+// remoteUsers uses the certificate that init made, and one of another cluster.
+func (h *head) remoteUsers(t *testing.T) {
+	ask := func(identity string, args ...string) (string, error) {
+		return h.Host.Network.Output(t.Context(), h.Binary, append(args, "--server", "10.77.0.1:7600", "--identity", identity)...)
+	}
+	ours := filepath.Join(h.Dir, "admin")
+	if out, err := ask(ours, "node", "set", "n1", "--rack", "r1"); err != nil || !strings.Contains(out, "r1") {
+		t.Errorf("with our certificate: %q, %v", out, err)
+	}
+	if out := h.samara(t, "node", "show", "n1"); !strings.Contains(out, "r1") {
+		t.Errorf("the change did not arrive:\n%s", out)
+	}
+	foreign := filepath.Join(h.dir, "foreign")
+	h.samara(t, "init", "--dir", foreign, "--name", "foreign", "--id", "head9", "--address", "10.77.0.1", "--subnet", "10.77.0.0/24")
+	if out, err := ask(filepath.Join(foreign, "admin"), "node", "list"); err == nil || !strings.Contains(err.Error(), "another cluster") {
+		t.Errorf("with a foreign certificate: %q, %v", out, err)
+	}
+}
+
+func (h *head) portsInUse(t *testing.T) {
+	second := filepath.Join(h.dir, "second")
+	h.samara(t, "init", "--dir", second, "--name", "second", "--id", "head2", "--address", "10.77.0.1", "--subnet", "10.77.0.0/24")
+	h.refused(t, 1, "control port 7600 is in use", "serve", "--dir", second)
+	h.refused(t, 1, "in use by another samara process", "serve", "--dir", h.Dir)
+	h.refused(t, 2, "already exists", "init", "--dir", second, "--name", "second", "--id", "head2", "--address", "10.77.0.1", "--subnet", "10.77.0.0/24")
+}
+
+func (h *head) inUse(t *testing.T) {
+	before := len(h.blobs(t))
+	h.refused(t, 1, "in use by node n1", "image", "delete", "debian", "--yes")
+	if after := len(h.blobs(t)); after != before {
+		t.Errorf("%d files in the blob store, want %d", after, before)
+	}
+}
+
+// try runs a command that output suggests: see suggested.Command.
+func (h *head) try(t *testing.T, output, command string, values ...string) {
+	t.Helper()
+	args, err := suggested.Command(output, command, values...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h.samara(t, args...)
+}
+
+// repairs damages two blobs on disk, and imports the image once more.
+func (h *head) repairs(t *testing.T) {
+	v := h.image(t)
+	for _, b := range []fleet.Blob{v.Root, v.Kernel} {
+		flip(t, h.BlobPath(b))
+	}
+	h.killAndServe(t) // a controller reads all its blobs once when it starts
+	eventually(t, "the damage to be found", func() (bool, string) {
+		out := h.samara(t, "status")
+		return strings.Contains(out, h.BlobPath(v.Root)) && strings.Contains(out, h.BlobPath(v.Kernel)) && strings.Contains(out, "samara image import"), out
+	})
+	kernel := "http://10.77.0.1:7601/blob/" + v.Kernel.Digest.String()
+	if resp, err := h.client(&http.Transport{}).Get(kernel); err == nil {
+		b, err := io.ReadAll(resp.Body)
+		_ = resp.Body.Close()
+		if resp.StatusCode == http.StatusOK && err == nil {
+			t.Errorf("a damaged kernel was served, %d bytes", len(b))
+		}
+	}
+	h.try(t, h.samara(t, "status"), "samara image import --stage SOURCE debian", "SOURCE="+h.tar)
+	if out := h.samara(t, "status"); strings.Contains(out, "problem") {
+		t.Errorf("after importing again:\n%s", out)
+	}
+	if sum := sha256.Sum256([]byte(h.get(t, kernel))); fleet.Digest(sum) != v.Kernel.Digest {
+		t.Error("the kernel that is served is not the one that was imported")
+	}
+	root, err := os.ReadFile(h.BlobPath(v.Root))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if fleet.Digest(sha256.Sum256(root)) != v.Root.Digest {
+		t.Error("the root is still damaged")
+	}
+	h.refused(t, 1, "in use by node n1", "image", "delete", "debian:1", "--yes")
+	h.samara(t, "image", "delete", "debian:2", "--yes")
+}
+
+// flip changes one byte in the middle of a file.
+func flip(t *testing.T, path string) {
+	t.Helper()
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := make([]byte, 1)
+	if _, err := f.ReadAt(b, info.Size()/2); err != nil {
+		t.Fatal(err)
+	}
+	b[0] ^= 1
+	if _, err := f.WriteAt(b, info.Size()/2); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (h *head) collects(t *testing.T) {
+	h.samara(t, "node", "delete", "n1", "--yes")
+	h.samara(t, "image", "delete", "debian", "--yes")
+	eventually(t, "the blobs of a deleted image to go", func() (bool, string) {
+		files := h.blobs(t)
+		return len(files) == 0, fmt.Sprint(files)
+	})
+}
