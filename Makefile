@@ -11,8 +11,8 @@ OUT     ?= out
 SUDO    := $(if $(filter 0,$(shell id -u)),,sudo -E env "PATH=$(PATH)")
 
 export CGO_ENABLED := 0
-# One metrics library instead of two (see the replacement in go.mod); no databases behind anacrolix/torrent.
-TAGS := hashicorpmetrics,noboltdb,nosqlite
+# No databases behind anacrolix/torrent.
+TAGS := noboltdb,nosqlite
 export GOFLAGS := -tags=$(TAGS) $(GOFLAGS)
 LDFLAGS  := -s -w -X main.version=$(VERSION)
 BUILD    := go build -trimpath -ldflags "$(LDFLAGS)"

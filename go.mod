@@ -14,7 +14,7 @@ require (
 	github.com/hashicorp/go-msgpack/v2 v2.1.5
 	github.com/hashicorp/memberlist v0.7.0
 	github.com/hashicorp/raft v1.8.0
-	github.com/hashicorp/raft-boltdb/v2 v2.3.1
+	github.com/hashicorp/raft-boltdb/v2 v2.3.0 // v2.3.1 differs only in importing a package that raft's go-metrics lacks
 	github.com/insomniacslk/dhcp v0.0.0-20260901064844-234b97448fae
 	github.com/klauspost/compress v1.20.3
 	github.com/knqyf263/go-deb-version v0.0.0-20241115132648-6f4aee6ccd23
@@ -154,9 +154,6 @@ require (
 	modernc.org/sqlite v1.21.1 // indirect
 	zombiezen.com/go/sqlite v0.13.1 // indirect
 )
-
-// One metrics library instead of two: go-metrics v0.7 dropped the compat package that raft-boltdb imports.
-replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
 
 // uTP is off in every client of ours; the module that provides it cannot be had from the module proxy.
 replace github.com/anacrolix/go-utp => ./seeder/noutp
