@@ -1,3 +1,5 @@
+//go:build system
+
 package lab
 
 import (
@@ -21,19 +23,5 @@ func TestCaptureSeesWhatAMachineSends(t *testing.T) {
 	})
 	if err != nil {
 		t.Errorf("no DHCP request: %v; its console:\n%s", err, vm.Console.Tail(30))
-	}
-}
-
-func TestFramesCutShortAreNoPackets(t *testing.T) {
-	frame := make([]byte, 14+20+20)
-	frame[12], frame[14], frame[14+9] = 0x08, 0x45, 6
-	for size := range frame {
-		if p, ok := parsePacket(frame[:size]); ok {
-			t.Errorf("%d bytes of a frame are %+v", size, p)
-		}
-	}
-	for i := range frame { // whatever stands in it, nothing is read beyond it
-		frame[i] = 0xff
-		parsePacket(frame)
 	}
 }

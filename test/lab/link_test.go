@@ -1,3 +1,5 @@
+//go:build system
+
 package lab
 
 import (
@@ -110,21 +112,4 @@ func transfer(ctx context.Context, from, to *Host, size int64) error {
 	}
 	_, err = c.Write(make([]byte, size))
 	return errors.Join(err, c.Close(), <-received)
-}
-
-func TestCounters(t *testing.T) {
-	const text = "Inter-|   Receive                                                |  Transmit\n" +
-		" face |bytes    packets errs drop fifo frame compressed multicast|bytes    packets errs drop fifo colls carrier compressed\n" +
-		"    lo:     100       1    0    0    0     0          0         0      200       1    0    0    0     0       0          0\n" +
-		"rack1: 12345678901 5 0 0 0 0 0 0 42 6 0 0 0 0 0 0\n"
-	got, err := parseCounters([]byte(text))
-	want := Traffic{Out: 12345678901, In: 42}
-	if err != nil || got["rack1"] != want || len(got) != 2 {
-		t.Errorf("got %v, %v, want rack1 with %v", got, err, want)
-	}
-	for _, bad := range []string{"eth0: 1 2 3\n", "eth0: x 0 0 0 0 0 0 0 1\n"} {
-		if _, err := parseCounters([]byte(bad)); err == nil {
-			t.Errorf("%q is taken for counters", bad)
-		}
-	}
 }

@@ -1,3 +1,5 @@
+//go:build system
+
 // Package e2e boots real firmware, a real kernel and a real Debian from a real controller, and looks at them from
 // outside. It needs root, and what test/prepare installs.
 package e2e

@@ -1,3 +1,5 @@
+//go:build system
+
 // Package head tests a head node: the real samara in a network of its own, asked through its command line and by clients
 // that are not ours. It needs root, and the packages that test/prepare installs.
 package head

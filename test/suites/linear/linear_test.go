@@ -1,3 +1,5 @@
+//go:build system
+
 // Package linear puts five controllers, each a real process on a host of its own, under clients that read, write and
 // claim identities, and under faults: kill -9, SIGSTOP, partitions, full disks, restarts. Then it checks that every
 // answer fits into one order of events, that nothing acknowledged was lost, and that all controllers hold the same.

@@ -1,3 +1,5 @@
+//go:build system
+
 // Package netboot_test exchanges DHCP, TFTP and HTTP with clients that are not ours, over a real bridge: the server
 // runs in one network namespace, each client in another. It needs root and the packages that its failures name.
 package netboot_test

@@ -1,3 +1,5 @@
+//go:build system && long
+
 // Package packages installs the product's packages on clean Debian systems and follows the pages for administrators there. It needs
 // root, what test/prepare installs, and bin/samara-linux-amd64 from make cross.
 package packages
