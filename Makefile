@@ -1,11 +1,10 @@
-# Samara. `make` alone says what there is to make.
+# Samara. `make` builds bin/samara, and `make help` lists the other targets.
 
 SHELL      := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
-.DEFAULT_GOAL := help
+.DEFAULT_GOAL := build
 
 VERSION ?= $(shell packaging/version)
-GOARCH  ?= $(shell go env GOARCH)
 OUT     ?= out
 # Root's rights, for what opens raw sockets, makes namespaces or mounts. Go itself runs as whoever calls make.
 SUDO    := $(if $(filter 0,$(shell id -u)),,sudo -E env "PATH=$(PATH)")
@@ -14,21 +13,44 @@ export CGO_ENABLED := 0
 # No databases behind anacrolix/torrent.
 TAGS := noboltdb,nosqlite
 export GOFLAGS := -tags=$(TAGS) $(GOFLAGS)
-LDFLAGS  := -s -w -X main.version=$(VERSION)
-BUILD    := go build -trimpath -ldflags "$(LDFLAGS)"
+# These are expanded only when something must be built, so that `make && sudo make install` needs no Go in root's PATH.
+NO_GO    = Go is not in PATH. Install it (https://go.dev/doc/install), or run make as a user who has it, before sudo
+GO       = $(if $(shell command -v go),go,$(error $(NO_GO)))
+LDFLAGS  = -s -w -X main.version=$(VERSION)
+BUILD    = $(GO) build -trimpath -ldflags "$(LDFLAGS)"
 TOOL     := go tool -modfile=test/tools/go.mod
-SOURCES  := $(shell find . -name '*.go' -not -path './out/*') go.mod go.sum
+# What the programs are made of: code and embedded files, without tests.
+SOURCES  := go.mod go.sum $(shell find bootagent cmd docs/examples fleet initramfs internal mesh raftstore seeder \
+	-name testdata -prune -o -path cmd/samara/agent -prune -o -type f ! -name '*_test.go' ! -name '*.md' -print)
+AGENT_SOURCES := $(filter-out cmd/samara/% docs/%,$(SOURCES))
 AGENTS   := $(foreach name,init-amd64 agent-amd64 init-arm64 agent-arm64,cmd/samara/agent/samara-$(name).gz)
 
 .PHONY: help
 help: ## say what there is to make
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 .PHONY: build
 build: bin/samara ## build bin/samara, one static file with the nodes' agent inside
 
 bin/samara: $(SOURCES) $(AGENTS)
-	GOARCH=$(GOARCH) $(BUILD) -o $@ ./cmd/samara
+	$(BUILD) -o $@ ./cmd/samara
+
+.PHONY: build-quick
+build-quick: bin/quick/samara ## build bin/quick/samara, which takes less time and boots amd64 nodes only
+
+# The overlay hides the agents for arm64, which may be left from older sources.
+bin/quick/samara: $(SOURCES) $(filter %-amd64.gz,$(AGENTS))
+	mkdir -p $(@D)
+	printf '{"Replace": {"%s": "", "%s": ""}}\n' $(filter %-arm64.gz,$(AGENTS)) > $(@D)/overlay.json
+	$(BUILD) -overlay $(@D)/overlay.json -o $@ ./cmd/samara
+
+.PHONY: install
+install: bin/samara ## install samara, its service and its manual below PREFIX (default /usr/local), staged in DESTDIR
+	@./packaging/install install
+
+.PHONY: uninstall
+uninstall: ## remove what make install installed; the cluster's state and the settings stay
+	@./packaging/install uninstall
 
 .PHONY: cross
 cross: bin/samara-linux-amd64 bin/samara-linux-arm64 ## build bin/samara-linux-amd64 and bin/samara-linux-arm64
@@ -40,12 +62,13 @@ bin/samara-linux-%: $(SOURCES) $(AGENTS)
 # Every node fetches them at each boot, so they are small:
 # without HTTP/2 and go-cmp, which anacrolix/torrent imports and no node uses (see cmd/samara-agent/stubs), and without inlining,
 # except where the time goes.
-cmd/samara/agent/samara-init-%.gz cmd/samara/agent/samara-agent-%.gz: $(SOURCES)
+cmd/samara/agent/samara-init-%.gz cmd/samara/agent/samara-agent-%.gz: $(AGENT_SOURCES)
 	mkdir -p bin
 	cat go.mod cmd/samara-agent/stubs/replace.mod > bin/agent-$*.mod
 	cp go.sum bin/agent-$*.sum
 	id=; for name in samara-init samara-agent; do \
-		GOOS=linux GOARCH=$* go build -modfile=bin/agent-$*.mod -tags=$(TAGS),nethttpomithttp2 -trimpath -buildvcs=false \
+		GOOS=linux GOARCH=$* $(GO) build -modfile=bin/agent-$*.mod -tags=$(TAGS),nethttpomithttp2 \
+			-trimpath -buildvcs=false \
 			-gcflags=all=-l -gcflags=runtime= -gcflags=crypto/...= -ldflags "-s -w -buildid=$$id" -o bin/$$name-$* ./cmd/$$name; \
 		id=$$(sha256sum < bin/$$name-$* | cut -d" " -f1); \
 		gzip -9 -n -c bin/$$name-$* > bin/$$name-$*.gz; \
