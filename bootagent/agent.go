@@ -48,6 +48,7 @@ type agent struct {
 
 	key        crypto.Signer
 	clock      clock
+	dialer     dialer                   // bootnet.DialPrivileged, or a test's
 	client     *client.Client           // of the controllers
 	pins       atomic.Pointer[[]string] // of the CAs that controllers may have: that of the command line, then those that came with the certificate
 	manifest   fleet.Manifest
@@ -86,6 +87,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 		healthyFile: "/run/samara/healthy"}
 	a.allowlist.Store(&fleet.Allowlist{})
 	a.network = a.configureNetwork
+	a.dialer = bootnet.DialPrivileged
 	return a
 }
 

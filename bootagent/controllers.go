@@ -2,11 +2,11 @@ package bootagent
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"net/netip"
 	"time"
 
-	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 )
@@ -15,6 +15,9 @@ const (
 	hedgeAfter  = 2 * time.Second  // without an answer, the next controller is asked, too
 	callTimeout = 20 * time.Second // for all controllers together
 )
+
+// A dialer returns a function that connects from an address of this machine.
+type dialer func(from netip.Addr) func(ctx context.Context, network, address string) (net.Conn, error)
 
 // newClient returns a client of the controllers at those addresses, whose CA has that pin until the node has a certificate.
 func (a *agent) newClient(controllers []netip.AddrPort, pin string) *client.Client {
@@ -29,7 +32,13 @@ func (a *agent) newClient(controllers []netip.AddrPort, pin string) *client.Clie
 // clientConfig returns the settings of a client that verifies certificates by the cluster's time. It connects from privileged ports,
 // so that other users of the node cannot use up the connections that a controller grants its address.
 func (a *agent) clientConfig(addresses []string) client.Config {
-	return client.Config{Addresses: addresses, Pins: func() []string { return *a.pins.Load() }, Now: a.clock.now, Stagger: hedgeAfter, Dial: bootnet.DialPrivileged(netip.IPv4Unspecified())}
+	return client.Config{
+		Addresses: addresses,
+		Pins:      func() []string { return *a.pins.Load() },
+		Now:       a.clock.now,
+		Stagger:   hedgeAfter,
+		Dial:      a.dialer(netip.IPv4Unspecified()),
+	}
 }
 
 // call sends a request to the controllers until one of them grants it, and decodes the answer. A rejection by one is not

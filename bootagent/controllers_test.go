@@ -1,7 +1,9 @@
 package bootagent
 
 import (
+	"context"
 	"fmt"
+	"net"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -20,9 +22,17 @@ func newLab(t *testing.T) *lab { return &lab{clustertest.New(t, time.Now())} }
 
 // agent returns an agent that uses those controllers.
 func (l *lab) agent(controllers ...netip.AddrPort) *agent {
-	a := newAgent(quietLog(), "")
+	a := withoutRoot(newAgent(quietLog(), ""))
 	a.client = a.newClient(controllers, l.Pin)
 	l.T.Cleanup(a.client.Close)
+	return a
+}
+
+// withoutRoot lets an agent connect from any port.
+func withoutRoot(a *agent) *agent {
+	a.dialer = func(from netip.Addr) func(context.Context, string, string) (net.Conn, error) {
+		return (&net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))}).DialContext
+	}
 	return a
 }
 

@@ -17,7 +17,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
@@ -83,7 +82,7 @@ func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto
 	}
 	config := a.clientConfig(a.client.Addresses())
 	for repeated := false; ; repeated = true {
-		config.Dial = bootnet.DialPrivileged(a.iface.Lease.Prefix.Addr())
+		config.Dial = a.dialer(a.iface.Lease.Prefix.Addr())
 		c := client.New(config)
 		request.MAC = a.iface.MAC
 		err = call(ctx, c, fleet.AgentEnrollPath, request, &response)
