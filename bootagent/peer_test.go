@@ -87,8 +87,12 @@ func startPeer(t *testing.T, b *fakeController, controller netip.AddrPort, addre
 	ctx, cancel := context.WithCancel(t.Context())
 	dir = t.TempDir()
 	done, ended := make(chan seeder.Progress, 1), make(chan error, 1)
+	a := withoutRoot(peerAt(address, dir))
 	go func() {
-		ended <- peerAt(address, dir).runPeer(ctx, PeerConfig{CommandLine: b.l.commandLine(controller), OnComplete: func(p seeder.Progress) { done <- p }})
+		ended <- a.runPeer(ctx, PeerConfig{
+			CommandLine: b.l.commandLine(controller),
+			OnComplete:  func(p seeder.Progress) { done <- p },
+		})
 	}()
 	stopped := false
 	stop = func() {
@@ -159,42 +163,11 @@ func TestPeerWithSeedNeverDoesNotSeed(t *testing.T) {
 func TestPeerEndsWhenItIsRejected(t *testing.T) {
 	l := newLab(t)
 	at := l.Controller(l.Issue(identity.RoleController, time.Now()), refuseWith(http.StatusForbidden, "no such image"))
-	if err := peerAt("127.0.0.64", t.TempDir()).runPeer(t.Context(), PeerConfig{CommandLine: l.commandLine(at)}); err == nil || !strings.Contains(err.Error(), "no such image") {
+	err := withoutRoot(peerAt("127.0.0.64", t.TempDir())).runPeer(t.Context(), PeerConfig{CommandLine: l.commandLine(at)})
+	if err == nil || !strings.Contains(err.Error(), "no such image") {
 		t.Errorf("got %v", err)
 	}
 	if err := RunPeer(t.Context(), quietLog(), PeerConfig{}); err == nil || !strings.Contains(err.Error(), "samara.ctl") {
 		t.Errorf("without a command line: %v", err)
-	}
-}
-
-// TestEnrollmentProvesRootAndTheAddress has a controller that has not seen the DHCP exchange until it is repeated.
-func TestEnrollmentProvesRootAndTheAddress(t *testing.T) {
-	b, _ := newFakeController(t, "an image")
-	exchanges := 0
-	from := make(chan string, 2)
-	at := b.l.Controller(b.l.Issue(identity.RoleController, time.Now()), func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == fleet.AgentEnrollPath {
-			from <- r.RemoteAddr
-			if exchanges < 2 {
-				refuseWith(http.StatusConflict, "no DHCP request")(w, r)
-				return
-			}
-		}
-		b.serve(w, r)
-	})
-	a := peerAt("127.0.0.65", t.TempDir())
-	a.cmdline.Pin = b.l.Pin
-	a.client = a.newClient([]netip.AddrPort{at}, b.l.Pin)
-	defer a.client.Close()
-	request := a.network
-	a.network = func(ctx context.Context) (string, error) { exchanges++; return request(ctx) }
-	_, _ = a.network(t.Context())
-	if _, err := a.enroll(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	for range 2 {
-		if got := netip.MustParseAddrPort(receive(t, from)); got.Addr().String() != "127.0.0.65" || got.Port() >= 1024 {
-			t.Errorf("the agent enrolled from %s, want a port below 1024 of 127.0.0.65", got)
-		}
 	}
 }

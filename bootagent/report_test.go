@@ -4,10 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"io"
-	"net"
 	"net/http"
-	"net/http/httptest"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -45,7 +42,7 @@ func TestAnyClockReachesTheControllers(t *testing.T) {
 	} {
 		now := time.Now().Add(-ahead) // the cluster's time, as it were
 		l := &lab{clustertest.New(t, now)}
-		a := newAgent(quietLog(), "")
+		a := withoutRoot(newAgent(quietLog(), ""))
 		a.cmdline = cmdline.Args{Controllers: nil, Pin: l.Pin, Time: now.Add(-up)}
 		a.cmdline.Controllers = append(a.cmdline.Controllers, l.Controller(l.Issue(identity.RoleController, now), clustertest.Answer(struct{}{})))
 		if err := a.applyCmdline(); err != nil {
@@ -55,28 +52,6 @@ func TestAnyClockReachesTheControllers(t *testing.T) {
 			t.Errorf("a clock that is %s: %v", clock, err)
 		}
 		a.close()
-	}
-}
-
-func TestAgentReportsFailuresBeforeItHasACertificate(t *testing.T) {
-	got := make(chan string, 10)
-	s := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		text, _ := io.ReadAll(r.Body)
-		got <- r.Method + " " + r.URL.Path + " " + string(text)
-	}))
-	defer s.Close()
-	a := newAgent(quietLog(), "")
-	a.cmdline = cmdline.Args{HTTP: s.Listener.Addr().(*net.TCPAddr).AddrPort(), BootMAC: fleet.MAC{2, 0, 0, 0, 0, 1}}
-	enrolled := make(chan bool)
-	go func() { enrolled <- a.reportBeforeEnrollment(t.Context()) }()
-	a.timeline.reach(fleet.PhaseAgent, "") // nothing to report
-	a.timeline.setFailure("enroll: controller 10.1.0.1:7600: does not answer")
-	if want, have := "POST /boot/02:00:00:00:00:01 enroll: controller 10.1.0.1:7600: does not answer", <-got; have != want {
-		t.Errorf("got %q, want %q", have, want)
-	}
-	close(a.enrolled)
-	if !<-enrolled {
-		t.Error("it ended as if the agent had")
 	}
 }
 

@@ -240,7 +240,7 @@ func TestPauseCommandIsKilledWithItsChildren(t *testing.T) {
 		rest <- errors.Join(err, tail)
 	}()
 	var c nodeChecks
-	if yes, err := c.commandSucceeds(ctx, "exec >"+pipe+"; sleep 1000 & echo begun; wait"); yes || err == nil {
+	if yes, err := c.commandSucceeds(ctx, "exec >"+pipe+"; /bin/sleep 1000 & echo begun; wait"); yes || err == nil {
 		t.Errorf("got %v, %v from a command that never ends", yes, err)
 	}
 	if err := receive(t, rest); err != nil {

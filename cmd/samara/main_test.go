@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -23,14 +24,28 @@ import (
 func TestMain(m *testing.M) { testscript.Main(m, map[string]func(){"samara": main}) }
 
 // TestScripts runs the scripts in testdata against a fake controller.
-func TestScripts(t *testing.T) {
+func TestScripts(t *testing.T) { runScripts(t, "testdata") }
+
+func runScripts(t *testing.T, dir string) {
 	t.Cleanup(func() { goleak.VerifyNone(t) })
 	testscript.Run(t, testscript.Params{
-		Dir:                 "testdata",
+		Dir:                 dir,
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
 		Setup:               serveScript,
-		Cmds:                map[string]func(*testscript.TestScript, bool, []string){"status": status, "lines": lines, "lead": lead, "more": more, "watch": watch, "swarm": swarm, "try": try, "ask": ask},
+		Cmds: map[string]func(*testscript.TestScript, bool, []string){
+			"ask":    ask,
+			"cat":    cat,
+			"lead":   lead,
+			"lines":  lines,
+			"ls":     ls,
+			"mode":   mode,
+			"more":   more,
+			"status": status,
+			"swarm":  swarm,
+			"try":    try,
+			"watch":  watch,
+		},
 	})
 }
 
@@ -88,6 +103,40 @@ func lines(ts *testscript.TestScript, neg bool, args []string) {
 	if got != want {
 		ts.Fatalf("%s has %d lines, want %d", args[1], got, want)
 	}
+}
+
+// cat prints a file, with each OLD replaced by its NEW: cat FILE [OLD NEW]...
+func cat(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args)%2 != 1 {
+		ts.Fatalf("usage: cat FILE [OLD NEW]...")
+	}
+	_, err := strings.NewReplacer(args[1:]...).WriteString(ts.Stdout(), ts.ReadFile(args[0]))
+	ts.Check(err)
+}
+
+// ls prints the names in a directory: ls DIR.
+func ls(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: ls DIR")
+	}
+	entries, err := os.ReadDir(ts.MkAbs(args[0]))
+	ts.Check(err)
+	out := ts.Stdout()
+	for _, e := range entries {
+		_, err := fmt.Fprintln(out, e.Name())
+		ts.Check(err)
+	}
+}
+
+// mode prints the permissions of a file in octal: mode FILE.
+func mode(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: mode FILE")
+	}
+	info, err := os.Stat(ts.MkAbs(args[0]))
+	ts.Check(err)
+	_, err = fmt.Fprintf(ts.Stdout(), "%o\n", info.Mode().Perm())
+	ts.Check(err)
 }
 
 // lead sets the leader: lead head2, lead nobody.

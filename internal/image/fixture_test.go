@@ -1,10 +1,11 @@
+//go:build system
+
 package image
 
 import (
 	"archive/tar"
 	"bytes"
 	"crypto/sha256"
-	"encoding/binary"
 	"io"
 	"os"
 	"os/exec"
@@ -18,13 +19,6 @@ import (
 )
 
 const testRelease = "6.1.0-9-test"
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func openStore(t *testing.T) *blob.Store {
 	t.Helper()
@@ -45,16 +39,6 @@ func wantEmpty(t *testing.T, s *blob.Store) {
 			}
 		}
 	}
-}
-
-// bzImage returns the header of a kernel for amd64 that says it is of that release.
-func bzImage(release string) []byte {
-	b := make([]byte, 4096)
-	copy(b[0x202:], "HdrS")
-	b[0x236] = 1
-	binary.LittleEndian.PutUint16(b[0x20e:], 0x800)
-	copy(b[0xa00:], release+" (builder@host) #1 SMP")
-	return b
 }
 
 // A tarFile is a file of a test's tar.

@@ -1,3 +1,5 @@
+//go:build system
+
 package image
 
 import (
@@ -16,17 +18,6 @@ import (
 
 	"github.com/samara-hpc/samara/internal/blob"
 )
-
-func compressed(t *testing.T, b []byte, pack func(io.Writer) (io.WriteCloser, error)) []byte {
-	t.Helper()
-	var out bytes.Buffer
-	w, err := pack(&out)
-	must(t, err)
-	_, err = w.Write(b)
-	must(t, err)
-	must(t, w.Close())
-	return out.Bytes()
-}
 
 func wantOneLine(t *testing.T, err error, part string) {
 	t.Helper()

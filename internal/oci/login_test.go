@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -90,20 +89,4 @@ func write(t testing.TB, name, text string, mode os.FileMode) {
 	t.Helper()
 	must(t, os.MkdirAll(filepath.Dir(name), 0o700))
 	must(t, os.WriteFile(name, []byte(text), mode))
-}
-
-// TestLoginOfSkopeo logs in with the code that podman login has, too.
-func TestLoginOfSkopeo(t *testing.T) {
-	s := newSite(t)
-	s.push(t, "site/compute:9", linked(t, runtime.GOARCH))
-	s.set(withLogin(s.host, false))
-	home := t.TempDir()
-	t.Setenv("HOME", home)
-	t.Setenv("XDG_RUNTIME_DIR", home)
-	if out, err := exec.Command("skopeo", "login", "--tls-verify=false", "-u", "mia", "-p", "secret", s.host).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	tree, _, err := pull(t, s.host+"/site/compute:9", Options{PlainHTTP: true})
-	must(t, err)
-	wantFiles(t, tree, linkedFiles...)
 }

@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -21,7 +20,6 @@ import (
 	"github.com/bougou/go-ipmi/pkg/transport/udp"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/test/fakes/ipmisim"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
@@ -223,61 +221,38 @@ func startReferenceBMC(t *testing.T, at netip.AddrPort) {
 	t.Cleanup(func() { cancel(); _ = s.Close(); <-ended })
 }
 
-// startIPMISim starts a BMC that is not ours, and has older ciphers.
-func startIPMISim(t *testing.T, at netip.AddrPort) {
+func TestIPMISwitchesMachines(t *testing.T) { switchByIPMI(t, startReferenceBMC) }
+
+// switchByIPMI starts a BMC, and switches its machine on and off.
+func switchByIPMI(t *testing.T, start func(*testing.T, netip.AddrPort)) {
 	t.Helper()
-	b, err := ipmisim.Start(t.TempDir(), at, at, exec.Command) // nobody reads its console
-	if err != nil {
-		t.Fatal(err)
+	at := freeUDP(t)
+	start(t, at)
+	bmc := fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: fleet.Secret("secret")}
+	m := Machine{Node: "n1", BMC: bmc}
+	for _, step := range []struct {
+		a     Action
+		state State
+	}{{On, StateOn}, {Status, StateOn}, {Off, StateOff}, {Status, StateOff}} {
+		if got := do(t, m, step.a); got != (Result{Node: "n1", State: step.state}) {
+			t.Fatalf("%s: %+v, want %s", step.a, got, step.state)
+		}
 	}
-	t.Cleanup(func() { _ = b.Close() })
-}
-
-func TestIPMISwitchesMachines(t *testing.T) {
-	for name, start := range map[string]func(*testing.T, netip.AddrPort){"go-ipmi": startReferenceBMC, "OpenIPMI": startIPMISim} {
-		t.Run(name, func(t *testing.T) {
-			at := freeUDP(t)
-			start(t, at)
-			m := Machine{Node: "n1", BMC: fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: fleet.Secret("secret")}}
-			for _, step := range []struct {
-				a     Action
-				state State
-			}{{On, StateOn}, {Status, StateOn}, {Off, StateOff}, {Status, StateOff}} {
-				if got := do(t, m, step.a); got != (Result{Node: "n1", State: step.state}) {
-					t.Fatalf("%s: %+v, want %s", step.a, got, step.state)
-				}
-			}
-			m.BMC.Password = fleet.Secret("wrong")
-			if got := do(t, m, Status); !strings.Contains(got.Error, "--ipmipass") {
-				t.Errorf("with a wrong password: %+v", got)
-			}
-		})
-	}
-}
-
-func TestWakeOnLANSendsAMagicPacket(t *testing.T) {
-	conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9), Port: 9})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	m := Machine{Node: "n1", MACs: []fleet.MAC{{2, 0, 0, 0, 0, 1}}, Broadcast: netip.MustParseAddr("127.0.0.9"), BMC: fleet.BMC{Driver: fleet.BMCWakeOnLAN}}
-	if got := do(t, m, On); got != (Result{Node: "n1"}) {
-		t.Errorf("on: %+v", got)
-	}
-	packet := make([]byte, 200)
-	n, err := conn.Read(packet)
-	if want := strings.Repeat("\xff", 6) + strings.Repeat("\x02\x00\x00\x00\x00\x01", 16); err != nil || string(packet[:n]) != want {
-		t.Errorf("packet %q, %v", packet[:n], err)
-	}
-	if got := do(t, m, Off); !strings.Contains(got.Error, "only switch it on") {
-		t.Errorf("off: %+v", got)
+	m.BMC.Password = fleet.Secret("wrong")
+	if got := do(t, m, Status); !strings.Contains(got.Error, "--ipmipass") {
+		t.Errorf("with a wrong password: %+v", got)
 	}
 }
 
 func TestSiteProgramSwitchesMachines(t *testing.T) {
 	dir := t.TempDir()
-	script := "#!/bin/sh\nf=" + dir + "/state\n[ \"$SAMARA_BMC_PASSWORD\" = secret ] || exit 3\ngrep -q secret /proc/$$/cmdline && exit 4\ncase $1 in status) cat $f;; *) echo $1 >$f;; esac\n"
+	script := `#!/bin/sh
+[ "$SAMARA_BMC_PASSWORD" = secret ] || exit 3
+read -r words </proc/$$/cmdline
+case $words in *secret*) exit 4;; esac
+f=` + dir + `/state
+case $1 in status) read -r state <"$f"; echo "$state";; *) echo "$1" >"$f";; esac
+`
 	for name, text := range map[string]string{"pdu": script, "state": "off\n"} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o755); err != nil {
 			t.Fatal(err)

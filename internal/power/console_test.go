@@ -9,7 +9,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"os/exec"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -217,12 +217,12 @@ func TestRedfishConsoleBySSH(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "on this controller: rm ") {
 		t.Fatalf("another host key: %v, want what to do", err)
 	}
-	_, command, _ := strings.Cut(err.Error(), "on this controller: ")
-	if out, err := exec.Command("sh", "-c", command).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v, %s", command, err, bytes.TrimSpace(out))
+	_, file, _ := strings.Cut(err.Error(), "on this controller: rm ")
+	if err := os.Remove(file); err != nil {
+		t.Fatal(err)
 	}
 	if c, err = openConsole(t, m, o); err != nil {
-		t.Fatalf("after %s: %v", command, err)
+		t.Fatalf("after rm %s: %v", file, err)
 	}
 	_ = c.Close()
 	if r.Sessions != 0 {

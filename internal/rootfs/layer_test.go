@@ -7,8 +7,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -112,7 +110,7 @@ func gzipped(t *testing.T, b []byte) []byte {
 // TestCompressionIsRecognised gives each stream a byte at a time, since nothing may depend on how it is cut up, and as a file.
 func TestCompressionIsRecognised(t *testing.T) {
 	plain := makeTar(t, dir("a"), file("a/x", strings.Repeat("x", 100_000)), file("b", "2"))
-	bz, err := exec.Command("python3", "-c", "import bz2,sys; sys.stdout.buffer.write(bz2.compress(open(sys.argv[1],'rb').read()))", write(t, plain)).Output()
+	bz, err := os.ReadFile("testdata/layer.tar.bz2") // the same files: Go cannot write bzip2
 	must(t, err)
 	for name, packed := range map[string][]byte{
 		"plain": plain, "gzip": gzipped(t, plain), "bzip2": bz,
@@ -130,13 +128,6 @@ func TestCompressionIsRecognised(t *testing.T) {
 			})
 		}
 	}
-}
-
-func write(t *testing.T, b []byte) string {
-	t.Helper()
-	name := filepath.Join(t.TempDir(), "file")
-	must(t, os.WriteFile(name, b, 0o600))
-	return name
 }
 
 func TestTarThatEndsEarlyIsRefused(t *testing.T) {

@@ -1,0 +1,47 @@
+//go:build system
+
+package power
+
+import (
+	"net"
+	"net/netip"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/fakes/ipmisim"
+)
+
+// startIPMISim starts a BMC that is not ours, and has older ciphers.
+func startIPMISim(t *testing.T, at netip.AddrPort) {
+	t.Helper()
+	b, err := ipmisim.Start(t.TempDir(), at, at, exec.Command) // nobody reads its console
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = b.Close() })
+}
+
+// The packet goes to port 9, where only root can listen.
+func TestWakeOnLANSendsAMagicPacket(t *testing.T) {
+	conn, err := net.ListenUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 9), Port: 9})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	m := Machine{Node: "n1", MACs: []fleet.MAC{{2, 0, 0, 0, 0, 1}}, Broadcast: netip.MustParseAddr("127.0.0.9"), BMC: fleet.BMC{Driver: fleet.BMCWakeOnLAN}}
+	if got := do(t, m, On); got != (Result{Node: "n1"}) {
+		t.Errorf("on: %+v", got)
+	}
+	packet := make([]byte, 200)
+	n, err := conn.Read(packet)
+	if want := strings.Repeat("\xff", 6) + strings.Repeat("\x02\x00\x00\x00\x00\x01", 16); err != nil || string(packet[:n]) != want {
+		t.Errorf("packet %q, %v", packet[:n], err)
+	}
+	if got := do(t, m, Off); !strings.Contains(got.Error, "only switch it on") {
+		t.Errorf("off: %+v", got)
+	}
+}
+
+func TestIPMISwitchesMachinesOfOpenIPMI(t *testing.T) { switchByIPMI(t, startIPMISim) }
