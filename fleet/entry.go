@@ -10,11 +10,6 @@ import (
 	"time"
 )
 
-// Format is the newest format of log entries and snapshots that this release reads and writes. Each cluster has a format
-// that all of its controllers read, State.Format, which the leader raises once all of them read a newer one. A release that
-// adds a kind of command, or a field to one, increments Format.
-const Format = 1
-
 // An Entry is one change as it stands in the log: a command and its audit record. The proposer fills in everything,
 // time included, since replicas have no clock of their own when they apply it.
 type Entry struct {
@@ -75,12 +70,6 @@ var kinds = map[string]commandKind{
 	"node.hold":          {1, func() Command { return new(HoldNodes) }},
 }
 
-// A formatRaiser is a command that raises the cluster's format. Its entry is written in the new format, so that a
-// controller that does not read that format stops at it.
-type formatRaiser interface {
-	raisesTo() int
-}
-
 // Limits on an entry.
 const (
 	MaxEntry        = 512 << 10 // bytes, encoded; larger things belong in blobs
@@ -101,8 +90,9 @@ var (
 	ErrUndecodable = errors.New("undecodable entry")
 
 	// errUnreleased means that data was written before the first release. It is wrapped by ErrUndecodable or ErrSnapshot.
-	errUnreleased = errors.New("written by a development version of samara from before its first release, which no release reads; " +
-		"export the configuration with that version, and apply it to a new cluster")
+	errUnreleased = errors.New("written by a development version of samara from before its first release; " +
+		"start that version again and run samara backup FILE --blobs, then stop it, move its directory away, " +
+		"and run samara restore FILE with this release")
 )
 
 // An encoded entry is two JSON values in a row: an entryHead and the command. Entries from before the first release are one
@@ -118,8 +108,8 @@ type entryHead struct {
 }
 
 // EncodeEntry returns e's bytes for the log of a cluster of that format, which is State.Format of its present state,
-// be it empty. The error is ErrFormat if the format does not have e's kind of command, and ErrInvalid if e is malformed or
-// over a limit.
+// be it empty. The error is ErrFormat if e uses something that the format does not have (see Entry.Format), and
+// ErrInvalid if e is malformed or over a limit.
 func EncodeEntry(e Entry, format int) ([]byte, error) {
 	if err := e.check(); err != nil {
 		return nil, err
@@ -127,10 +117,10 @@ func EncodeEntry(e Entry, format int) ([]byte, error) {
 	if r, ok := e.Command.(formatRaiser); ok {
 		format = max(format, r.raisesTo())
 	}
-	kind := e.Command.Kind()
-	if since := kinds[kind].since; since > format {
-		return nil, fmt.Errorf("%s %w: it is of format %d, this cluster is at %d; first upgrade samara on every controller, whose versions samara controller list shows", kind, ErrFormat, since, format)
+	if err := e.checkFormat(format); err != nil {
+		return nil, err
 	}
+	kind := e.Command.Kind()
 	b, err := json.Marshal(entryHead{Format: format, Kind: kind, At: e.At.UTC(), Author: e.Author, Message: e.Message, ID: e.ID, If: e.If})
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", kind, err)

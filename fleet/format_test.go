@@ -88,7 +88,7 @@ func TestUnreleasedDataIsRecognised(t *testing.T) {
 		"of a kind that went": `{"kind":"node.paint","at":"2026-11-23T12:00:00Z","who":"root","body":{}}`,
 		"of the new fields":   `{"kind":"node.delete","at":"2026-11-23T12:00:00Z","body":{"names":["n1"]}}`,
 	} {
-		if _, err := DecodeEntry([]byte(entry), Format); !errors.Is(err, errUnreleased) || !errors.Is(err, ErrUndecodable) || !strings.Contains(err.Error(), "export the configuration") {
+		if _, err := DecodeEntry([]byte(entry), Format); !errors.Is(err, errUnreleased) || !errors.Is(err, ErrUndecodable) || !strings.Contains(err.Error(), "samara restore") {
 			t.Errorf("%s: %v, want errUnreleased and what to do", what, err)
 		}
 	}
@@ -163,6 +163,50 @@ func TestSnapshotsSayTheirFormat(t *testing.T) {
 	} {
 		if _, err := ReadState(strings.NewReader(c.snapshot)); !errors.Is(err, ErrSnapshot) || !strings.Contains(err.Error(), c.text) {
 			t.Errorf("a snapshot %s: %v, want ErrSnapshot and %q", what, err, c.text)
+		}
+	}
+}
+
+// A wide value needs a later format if it is large.
+type wide int
+
+func (w wide) format() int { return int(w) / 100 }
+
+type laterPart struct {
+	Old  string `json:"old,omitempty"`
+	Baud int    `json:"baud,omitempty" since:"7"`
+}
+
+type laterFields struct {
+	Names []string `json:"names,omitempty" since:"5,dns=6"`
+	Root  RootMode `json:"root,omitempty" since:"disk=8,nfs=9"`
+}
+
+// A laterCommand is of format 1, with fields and values of later ones.
+type laterCommand struct {
+	Edit
+	Later laterFields          `json:"later,omitzero"`
+	Parts []*laterPart         `json:"parts,omitempty"`
+	ByKey map[string]laterPart `json:"by_key,omitempty"`
+	Flag  *bool                `json:"flag,omitempty" since:"4"`
+	Size  wide                 `json:"size,omitempty"`
+}
+
+func TestAnEntryNeedsTheNewestFormatThatItUses(t *testing.T) {
+	for want, c := range map[string]laterCommand{
+		"1 config.edit":     {Parts: []*laterPart{nil, {Old: "x"}}, Later: laterFields{[]string{}, RootTmpfs}, Size: 100},
+		"3 size":            {Size: 300},
+		"4 flag":            {Flag: new(false)},
+		"5 later.names":     {Later: laterFields{Names: []string{"hosts"}}},
+		"6 later.names=dns": {Later: laterFields{Names: []string{"hosts", "dns"}}},
+		"7 parts.baud":      {Parts: []*laterPart{{Old: "x"}, {Baud: 9600}}, Flag: new(true)},
+		"7 by_key.baud":     {ByKey: map[string]laterPart{"a": {}, "b": {Baud: 9600}}},
+		"9 later.root=nfs":  {Later: laterFields{Root: "nfs"}, Parts: []*laterPart{{Baud: 9600}}},
+	} {
+		for _, command := range []Command{c, &c} {
+			if format, feature := (Entry{Command: command}).Format(); fmt.Sprint(format, " ", feature) != want {
+				t.Errorf("%+v: format %d for %q, want %s", c, format, feature, want)
+			}
 		}
 	}
 }

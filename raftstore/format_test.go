@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -45,7 +46,7 @@ func TestMixedReleases(t *testing.T) {
 	g := newGroup(t, 3, func(c *Config) {
 		fastElections(c)
 		c.Peer = b.peer(c.Address)
-		c.ReconcileInterval = time.Hour // the format is raised here by hand
+		c.ReconcileInterval = time.Hour
 		if c.ID != "c3" {
 			c.Format = fleet.Format + 1
 		}
@@ -75,6 +76,75 @@ func TestMixedReleases(t *testing.T) {
 	}
 }
 
+// laterFormat is that of laterEdit, far beyond any real one.
+const laterFormat = 99
+
+// A laterEdit is an edit with a field that a later format has brought.
+type laterEdit struct {
+	fleet.Edit
+	Holders []string `json:"holders,omitempty" since:"99"`
+}
+
+// later returns the entry that makes an edit, and uses the later format.
+func later(id string, edit fleet.Edit) fleet.Entry {
+	return fleet.Entry{Command: laterEdit{edit, []string{"c1"}}, ID: id, At: time.Now().UTC(), Author: "test"}
+}
+
+func TestFormatRisesWhenAChangeNeedsItAndAllReadIt(t *testing.T) {
+	var upgraded atomic.Bool
+	c := newCluster(t, 3, func(c *Config) {
+		if c.ID != "c3" || upgraded.Load() {
+			c.Format = laterFormat
+		}
+	})
+	change := later("new-field", fleet.Put(fleet.Node{Name: "n1"}))
+	// propose goes on while there is no leader, or a controller that was just started has not answered.
+	propose := func(by string, e fleet.Entry, transient string) (rev fleet.Revision, err error) {
+		c.until("a verdict", func() bool {
+			rev, err = c.stores[by].propose(testContext(t), e)
+			return err == nil || fleet.IsRefusal(err) && !strings.Contains(err.Error(), transient)
+		})
+		return rev, err
+	}
+	wantFormat := func(when string, want int) {
+		t.Helper()
+		c.agree(c.add(strings.ReplaceAll(when, " ", "-")))
+		if got := c.stores["c1"].State().Format(); got != want {
+			t.Errorf("%s: format %d, want %d", when, got, want)
+		}
+	}
+	const silent = "c3 does not answer: start it, or remove it from the cluster"
+
+	for _, by := range []string{"c1", "c2"} {
+		want := fmt.Sprintf("holders needs newer controllers: it is of format 99; "+
+			"c3 reads up to format %d: upgrade samara there", fleet.Format)
+		if _, err := propose(by, change, silent); !errors.Is(err, fleet.ErrFormat) || err.Error() != want {
+			t.Errorf("proposed by %s beside an older controller: %v, want %q", by, err, want)
+		}
+	}
+	wantFormat("while one is older", fleet.Format)
+
+	c.kill("c3")
+	_, err := propose("c1", change, "c2 does not answer")
+	if !errors.Is(err, fleet.ErrFormat) || !strings.HasSuffix(err.Error(), silent) {
+		t.Errorf("while a controller is down: %v, want %q", err, silent)
+	}
+
+	upgraded.Store(true)
+	c.revive("c3")
+	wantFormat("once all are upgraded", fleet.Format)
+	_, err = propose("c2", later("refused", fleet.Delete(fleet.ObjectNode, "nobody")), silent)
+	if !errors.Is(err, fleet.ErrNotFound) {
+		t.Errorf("a change that the state refuses: %v, want ErrNotFound", err)
+	}
+	wantFormat("after a refused change", fleet.Format)
+
+	if _, err := propose("c2", change, silent); err != nil {
+		t.Errorf("once all read the format: %v", err)
+	}
+	wantFormat("after the change", laterFormat)
+}
+
 func TestDataOfDevelopmentVersionsIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	s := startSingle(t, dir, nil)
@@ -84,7 +154,7 @@ func TestDataOfDevelopmentVersionsIsRefused(t *testing.T) {
 	}
 	_ = awaitRun(t, s)
 	_, err := Inspect(dir, "c1")
-	for _, want := range []string{filepath.Join(dir, logFile), "development version of samara", "export the configuration"} {
+	for _, want := range []string{filepath.Join(dir, logFile), "development version of samara", "samara restore"} {
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("Inspect: %v; want one line with %q", err, want)
 		}

@@ -40,11 +40,13 @@ type proposal struct {
 
 // propose is Store.Propose while this controller takes part in Raft.
 func (i *instance) propose(ctx context.Context, e fleet.Entry) (fleet.Revision, error) {
-	state := i.State()
-	if o, ok := state.Outcome(e.ID); ok {
+	if o, ok := i.State().Outcome(e.ID); ok {
 		return o.Revision, o.Err()
 	}
-	data, err := fleet.EncodeEntry(e, state.Format())
+	if err := i.raiseFormatFor(ctx, e); err != nil {
+		return 0, err
+	}
+	data, err := fleet.EncodeEntry(e, i.State().Format())
 	if err != nil {
 		return 0, err
 	}

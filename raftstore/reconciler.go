@@ -3,7 +3,6 @@ package raftstore
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"net/netip"
 	"sync"
@@ -17,12 +16,12 @@ import (
 
 const (
 	statusTimeout    = time.Second      // for a controller to answer a poll
-	changeTimeout    = 5 * time.Second  // for a change of Raft's configuration, or of the format
+	changeTimeout    = 5 * time.Second  // for a change of Raft's configuration
 	maxChangeBackoff = 30 * time.Second // between a change that failed and the next
 )
 
 // A reconciler is the leader's work for the other controllers: it makes Raft's configuration follow the controllers in the
-// state, raises the format, and helps followers whose replication is stuck.
+// state, and helps followers whose replication is stuck.
 type reconciler struct {
 	*instance
 	watchdogs   map[string]*watchdog // by controller
@@ -57,7 +56,6 @@ func (r *reconciler) run(ctx context.Context) {
 		r.checkReplication(ctx)
 		if !time.Now().Before(r.retryAt) {
 			r.changeMembership(ctx)
-			r.raiseFormat(ctx)
 		}
 		select {
 		case <-tick.C:
@@ -189,41 +187,6 @@ func (r *reconciler) apply(ctx context.Context, c change, index uint64) error {
 			return r.raft.RemoveServer(id, index, changeTimeout)
 		}
 	})
-}
-
-// raiseFormat raises the format of new entries and snapshots to the newest that all controllers read.
-func (r *reconciler) raiseFormat(ctx context.Context) {
-	state := r.State()
-	cluster, ok := state.Cluster()
-	if !ok || len(cluster.Controllers) != len(r.others())+1 {
-		return
-	}
-	format := r.config.Format
-	for _, c := range cluster.Controllers {
-		if c.ID == r.config.ID {
-			continue
-		}
-		p, ok := r.peers()[c.ID]
-		if !ok || p.unanswered {
-			return
-		}
-		format = min(format, p.status.Format)
-	}
-	if format <= state.Format() {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	_, err := r.propose(ctx, fleet.Entry{
-		Command: fleet.SetFormat{Format: format}, ID: rand.Text(), At: time.Now().UTC(),
-		Author: "controller/" + r.config.ID, Message: "every controller reads it",
-	})
-	r.recordResult(err)
-	if err != nil {
-		r.config.Logger.Warn("cannot raise the state's format", "format", format, "err", err)
-		return
-	}
-	r.config.Logger.Info("raised the state's format", "format", format)
 }
 
 // checkReplication helps followers whose replication is stuck.

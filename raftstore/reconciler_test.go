@@ -297,36 +297,6 @@ func TestChangesOfTheControllersOutliveTheLeader(t *testing.T) {
 	}
 }
 
-func TestFormatIsRaisedOnceAllUnderstandIt(t *testing.T) {
-	var old atomic.Value
-	old.Store("c3")
-	b := newPeerNetwork()
-	g := newGroup(t, 3, func(c *Config) {
-		c.Peer = b.peer(c.Address)
-		c.ReconcileInterval = 20 * time.Millisecond
-		c.Format = fleet.Format + 1
-		if c.ID == old.Load() {
-			c.Format = fleet.Format
-		}
-	})
-	c := &cluster{group: g, network: b}
-	b.addAll(g)
-	initCluster(t, g.leader().instance, fleet.Format, g.addrs)
-	c.until("the leader has heard the format of all", func() bool {
-		l := c.leads()
-		return l != nil && !slices.ContainsFunc(l.members(), func(m Member) bool { return m.Status.Format == 0 })
-	})
-	if got := g.leader().State().Format(); got != fleet.Format {
-		t.Errorf("the state's format is %d while a controller reads up to %d", got, fleet.Format)
-	}
-	c.kill("c3")
-	c.add("a")
-	old.Store("")
-	c.revive("c3")
-	c.until("the newest format", func() bool { return c.stores["c3"].State().Format() == fleet.Format+1 })
-	c.agree(c.add("b"))
-}
-
 func TestTransfer(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.join("c4")

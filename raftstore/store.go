@@ -330,6 +330,8 @@ func (s *Store) withInstance(ctx context.Context, do func(*instance) error) erro
 //     committed, or still be.
 //
 // If e has an ID, Propose repeats it until its outcome is known or ctx ends. Otherwise it gives e to Raft only once.
+//
+// If e needs a newer format than the cluster has, Propose raises the format first, or refuses e as CheckFormat does.
 func (s *Store) Propose(ctx context.Context, e fleet.Entry) (fleet.Revision, error) {
 	i, suspended := s.writable()
 	if suspended == nil {

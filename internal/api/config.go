@@ -235,68 +235,31 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 		conditions = append(conditions, condition)
 	}
 	entry := fleet.Entry{Command: c, ID: r.ID, If: conditions, At: s.Now().UTC(), Author: r.Author, Message: query.Get(whyParam)}
-	warnings, err := s.checkFiles(ctx, r, entry)
+	warnings, err := s.precheck(ctx, r, entry)
 	if err != nil {
 		return Change{}, err
 	}
 	if !r.DryRun {
 		rev, err := s.Store.Propose(ctx, entry)
 		if err != nil {
-			return Change{}, s.heldBack(err)
+			return Change{}, err
 		}
 		done := s.committed(r, c, rev)
 		done.Warnings = append(done.Warnings, warnings...)
 		return done, nil
 	}
-	if _, err := fleet.EncodeEntry(entry, r.State.Format()); err != nil { // it may be too large
-		return Change{}, s.heldBack(err)
+	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
+		return Change{}, err
 	}
 	entry.ID = "" // the outcome of a dry run is not remembered
 	after, err := r.State.Apply(entry, r.State.Revision()+1)
 	if err != nil {
-		return Change{}, s.heldBack(err)
+		return Change{}, err
 	}
 	by := comparer{before: r.State, after: after, maskSecrets: !r.may(operators), running: s.running}
 	done := by.change(c)
 	done.Revision, done.DryRun, done.Warnings = r.State.Revision(), true, append(done.Warnings, warnings...)
 	return done, nil
-}
-
-// notRendered is the warning of a viewer's dry run.
-const notRendered = "overlays were not rendered, since templates can read secrets; " +
-	"the dry run of an operator shows whether one fails"
-
-// checkFiles returns why a node could not have its files after an edit, or a warning if the check takes too long.
-// It renders nothing for a viewer: whether a template fails can depend on a secret, and on any field that the edit sets.
-func (s *Server) checkFiles(ctx context.Context, r *Request, entry fleet.Entry) (warnings []string, err error) {
-	edit, ok := entry.Command.(fleet.Edit)
-	if !ok || s.CheckFiles == nil || !hasOverlays(r.State, edit) {
-		return nil, nil
-	}
-	if !r.may(operators) {
-		return []string{notRendered}, nil
-	}
-	after, err := r.State.Apply(fleet.Entry{Command: edit, At: entry.At}, r.State.Revision()+1)
-	if err != nil {
-		return nil, nil // the change itself is rejected, with the same reason
-	}
-	limited, cancel := context.WithTimeout(ctx, requestTimeout/2)
-	defer cancel()
-	switch err := s.CheckFiles(limited, after, edit, r.Contents); {
-	case errors.Is(err, fleet.ErrInvalid):
-		return nil, err
-	case limited.Err() != nil && ctx.Err() == nil:
-		return []string{fmt.Sprintf("the overlays could not be rendered for all nodes within %s; samara overlay check says whether any fails", requestTimeout/2)}, nil
-	}
-	return nil, nil
-}
-
-// hasOverlays reports whether a site has overlays of its own, or gets one. Those that come with Samara need no check.
-func hasOverlays(s fleet.State, e fleet.Edit) bool {
-	for range s.Overlays() {
-		return true
-	}
-	return slices.ContainsFunc(e.Puts, func(o fleet.Object) bool { return o.Overlay != nil })
 }
 
 // committed describes what a command changed at a revision. If that is no longer remembered, it lists no differences.

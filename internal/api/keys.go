@@ -54,7 +54,7 @@ func (s *Server) rotateKeys(ctx context.Context, r *Request, body KeyRequest) (K
 	unchanged := fleet.Condition{Kind: fleet.ObjectCluster, Revision: cluster.Revision}
 	rev, err := s.Store.Propose(ctx, fleet.Entry{Command: command, ID: r.ID, If: []fleet.Condition{unchanged}, At: s.Now().UTC(), Author: r.Author, Message: r.Message()})
 	if err != nil {
-		return Keys{}, s.heldBack(err)
+		return Keys{}, err
 	}
 	state := s.Store.State()
 	r.Revision = max(rev, state.Revision())

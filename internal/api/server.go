@@ -44,6 +44,10 @@ type Config struct {
 	// OpenRoot opens the root of an image. The error wraps fleet.ErrNotFound if this controller does not hold it.
 	OpenRoot func(fleet.Digest) (BlobReader, error)
 
+	// CheckFormat returns why the cluster's format cannot rise to that of an entry; see raftstore.Store.CheckFormat.
+	// nil checks nothing.
+	CheckFormat func(context.Context, fleet.Entry) error
+
 	// CheckFiles renders the overlays of the nodes that an edit affects, and returns why one of them could not have its files; nil
 	// checks nothing. contents are those of Request.
 	CheckFiles func(ctx context.Context, after fleet.State, edit fleet.Edit, contents map[fleet.Digest][]byte) error
@@ -77,6 +81,9 @@ type Server struct {
 func New(c Config) *Server {
 	if c.Now == nil {
 		c.Now = time.Now
+	}
+	if c.CheckFormat == nil {
+		c.CheckFormat = func(context.Context, fleet.Entry) error { return nil }
 	}
 	s := &Server{Config: c, handlers: map[string]func(http.ResponseWriter, *Request) error{}, watchers: make(chan struct{}, maxWatchers),
 		edits: make(slots, maxEdits), dryEdits: make(slots, maxDryEdits), recalling: make(slots, maxRecalling), heartbeat: watchHeartbeat}

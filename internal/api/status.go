@@ -95,7 +95,13 @@ func (s *Server) status(_ context.Context, r *Request, _ None) (Status, error) {
 	for i := range state.Images() {
 		st.Images += len(i.Versions)
 	}
-	st.Problems = append([]Problem{}, slices.Concat(st.Problems, rolloutProblems(state, s.Now()), nodes.problems, s.bannedPeerProblems())...)
+	st.Problems = append([]Problem{}, slices.Concat(
+		st.Problems,
+		rolloutProblems(state, s.Now()),
+		ruleProblems(state),
+		nodes.problems,
+		s.bannedPeerProblems(),
+	)...)
 	st.Controllers = s.Controllers()
 	st.Voters, st.HA = availability(st.Controllers)
 	st.Format = state.Format()

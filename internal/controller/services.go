@@ -181,9 +181,22 @@ func (s *services) openAPI(fleet.Cluster) error {
 	backups := &backups{dir: s.dir, state: s.state, blobs: s.blobStore, version: s.Version, now: time.Now}
 	others := &peerServer{store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled, epoch: identity.NewID(), heartbeat: health.heartbeat}
 	consoles := newConsoles(s.dir.path("consoles"), s.me, s.state, s.peers, s.Logger)
-	s.api = api.New(api.Config{Store: s.store, Journal: s.journal, Status: health.Status, Controllers: members.List, Swarm: swarms.Swarm, BannedPeers: swarms.BannedPeers,
-		IsCurrent: s.enrolled.Accept,
-		Authority: s.keys.authority, NewKeys: s.keys.next, OpenRoot: s.blobs.openRoot, CheckFiles: s.overlays.checkEdit, ConsoleLines: consoles.lastLines, Logger: s.Logger})
+	s.api = api.New(api.Config{
+		Store:        s.store,
+		Journal:      s.journal,
+		Status:       health.Status,
+		Controllers:  members.List,
+		Swarm:        swarms.Swarm,
+		BannedPeers:  swarms.BannedPeers,
+		IsCurrent:    s.enrolled.Accept,
+		Authority:    s.keys.authority,
+		NewKeys:      s.keys.next,
+		OpenRoot:     s.blobs.openRoot,
+		CheckFormat:  s.store.CheckFormat,
+		CheckFiles:   s.overlays.checkEdit,
+		ConsoleLines: consoles.lastLines,
+		Logger:       s.Logger,
+	})
 	s.overlays.register(s.api)
 	machines := newPowerService(s.state, s.journal, s.boot.LoaderURL)
 	api.HandleProgress(s.api, api.PowerNodes, machines.power)

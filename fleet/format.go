@@ -1,0 +1,151 @@
+package fleet
+
+import (
+	"fmt"
+	"reflect"
+	"strconv"
+	"strings"
+)
+
+// Format is the newest format of log entries and snapshots that this release reads and writes. Each cluster has a
+// format that all of its controllers read, State.Format, which rises when a change first needs a newer one.
+//
+// Whatever an entry can hold has the format that brought it, which is 1 unless it says otherwise:
+//
+//   - A kind of command has it in the table kinds.
+//   - A field has the tag since:"2". It must be left out of JSON while it is not set.
+//   - A new word for an older field, or for the items of a list, is in that field's tag: since:"disk=2,nfs=3".
+//   - Any other new value, such as a wider range, is reported by the type that holds it: see formatted.
+//
+// docs/formats.md has the rules for a new format.
+const Format = 1
+
+// A formatted value reports the format that it needs for a reason that tags cannot express.
+type formatted interface {
+	format() int
+}
+
+// A formatRaiser is a command that raises the cluster's format. Its entry is written in the new format, so that a
+// controller that does not read that format stops at it.
+type formatRaiser interface {
+	raisesTo() int
+}
+
+// Format returns the oldest format that has everything that e uses. feature names what needs that format: a kind of
+// command, a field such as "node.bmc.port", or a field and its value.
+func (e Entry) Format() (format int, feature string) {
+	kind := e.Command.Kind()
+	newest := formatUse{kinds[kind].since, kind}
+	for _, part := range []any{e.Command, e.If} {
+		if use := formatOf(reflect.ValueOf(part)); use.format > newest.format {
+			newest = use
+		}
+	}
+	return newest.format, strings.TrimPrefix(newest.feature, "puts.")
+}
+
+// checkFormat returns an error that wraps ErrFormat if e uses something that a format does not have.
+func (e Entry) checkFormat(format int) error {
+	need, feature := kinds[e.Command.Kind()].since, e.Command.Kind()
+	if format < Format { // otherwise no field is newer, and none has to be looked at
+		need, feature = e.Format()
+	}
+	if need <= format {
+		return nil
+	}
+	return fmt.Errorf("%s %w: it is of format %d, this cluster is at %d; "+
+		"first upgrade samara on every controller, whose versions samara controller list shows",
+		feature, ErrFormat, need, format)
+}
+
+// A formatUse is a format and the path of something that needs it. The zero value needs none.
+type formatUse struct {
+	format  int
+	feature string
+}
+
+// or returns the use of the newer format, and u if both have the same.
+func (u formatUse) or(other formatUse) formatUse {
+	if other.format > u.format {
+		return other
+	}
+	return u
+}
+
+// formatOf returns the newest format that something in v needs.
+func formatOf(v reflect.Value) (newest formatUse) {
+	switch v.Kind() {
+	case reflect.Pointer, reflect.Interface:
+		if v.IsNil() {
+			return newest
+		}
+		return formatOf(v.Elem())
+	case reflect.Slice, reflect.Array:
+		for i := 0; i < v.Len() && v.Type().Elem().Kind() != reflect.Uint8; i++ {
+			newest = newest.or(formatOf(v.Index(i)))
+		}
+	case reflect.Map:
+		for _, item := range v.Seq2() {
+			newest = newest.or(formatOf(item))
+		}
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if value := v.Field(i); value.CanInterface() && !value.IsZero() {
+				newest = newest.or(formatOfField(v.Type().Field(i), value))
+			}
+		}
+	}
+	if v.Type().Implements(reflect.TypeFor[formatted]()) {
+		newest = newest.or(formatUse{format: v.Interface().(formatted).format()})
+	}
+	return newest
+}
+
+// formatOfField returns the newest format that a field of a struct needs. Its value v is not zero.
+func formatOfField(f reflect.StructField, v reflect.Value) formatUse {
+	name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+	if k := v.Kind(); options == "omitempty" && (k == reflect.Slice || k == reflect.Map) && v.Len() == 0 {
+		return formatUse{}
+	}
+	since, words := parseSince(f.Tag)
+	newest := formatUse{since, name}
+	for _, word := range words {
+		if hasWord(v, word.feature) {
+			newest = newest.or(formatUse{word.format, name + "=" + word.feature})
+		}
+	}
+	if below := formatOf(v); below.format > newest.format {
+		return formatUse{below.format, strings.Trim(name+"."+below.feature, ".")}
+	}
+	return newest
+}
+
+// parseSince returns the format of a field, 0 if its tag has none, and the formats of its newer words.
+func parseSince(tag reflect.StructTag) (field int, words []formatUse) {
+	for item := range strings.FieldsFuncSeq(tag.Get("since"), func(r rune) bool { return r == ',' }) {
+		word, number, isWord := strings.Cut(item, "=")
+		if !isWord {
+			number = word
+		}
+		format, _ := strconv.Atoi(number) // the test of the formats' records finds a malformed tag
+		if isWord {
+			words = append(words, formatUse{format, word})
+		} else {
+			field = format
+		}
+	}
+	return field, words
+}
+
+// hasWord reports whether v, a string or a list of strings, is or has that word.
+func hasWord(v reflect.Value, word string) bool {
+	if v.Kind() != reflect.Slice {
+		return v.String() == word
+	}
+	for _, item := range v.Seq2() {
+		if item.String() == word {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,41 @@
+package api
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+func TestStricterRulesRefuseRequestsAndListWhatIsStored(t *testing.T) {
+	rig := newRig(t)
+	c, ctx := rig.local(t), t.Context()
+	withMount := func(name string, mount fleet.Resource) fleet.Edit {
+		return putNodes(fleet.Node{Name: name, Settings: fleet.Settings{Resources: map[string]fleet.Resource{"fstab": mount}}})
+	}
+	listed := func() bool {
+		status, err := c.Status(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return slices.ContainsFunc(status.Problems, func(p Problem) bool {
+			return strings.HasPrefix(p.What, "old: resources.fstab: ")
+		})
+	}
+	const bad, good = `[{"spec":"nfs1:/home"}]`, `[{"file":"/home","spec":"nfs1:/home"}]`
+
+	propose(t, rig.memory, withMount("old", bad)) // as an earlier release did
+	if !listed() {
+		t.Error("the status does not list the stored value")
+	}
+	for _, o := range []ChangeOptions{{DryRun: true}, {}} {
+		if _, err := c.Edit(ctx, withMount("new", bad), o); !errors.Is(err, fleet.ErrInvalid) {
+			t.Errorf("the same value in a request with %+v: %v, want ErrInvalid", o, err)
+		}
+	}
+	if _, err := c.Edit(ctx, withMount("old", good), ChangeOptions{}); err != nil || listed() {
+		t.Errorf("the corrected value: %v, still listed: %t", err, listed())
+	}
+}

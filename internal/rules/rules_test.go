@@ -1,0 +1,82 @@
+package rules
+
+import (
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+const (
+	good   fleet.Resource = `[{"file":"/home","spec":"nfs1:/home"}]`
+	noFile fleet.Resource = `[{"path":"/home","spec":"nfs1:/home"}]`
+	noList fleet.Resource = `{"file":"/home","spec":"nfs1:/home"}`
+)
+
+func mounts(r fleet.Resource) fleet.Settings {
+	return fleet.Settings{Resources: map[string]fleet.Resource{"fstab": r}}
+}
+
+// stored returns a state in which an earlier release has given the nodes old1 and old2 a mount without a mount point.
+func stored(t *testing.T) fleet.State {
+	t.Helper()
+	edit := fleet.Put(fleet.Profile{Name: "old", Settings: mounts(noFile)}, fleet.Profile{Name: "empty"})
+	edit.Puts = append(edit.Puts, fleet.Put(
+		fleet.Node{Name: "old1", Profiles: []string{"old"}},
+		fleet.Node{Name: "old2", Profiles: []string{"old"}},
+		fleet.Node{Name: "n1", Profiles: []string{"empty"}},
+	).Puts...)
+	s, err := fleet.Draft(nil, edit)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func TestStoredValuesAreListed(t *testing.T) {
+	got := Violations(stored(t))
+	if len(got) != 1 || got[0].Field != "resources.fstab" || !reflect.DeepEqual(got[0].Nodes, []string{"old1", "old2"}) {
+		t.Errorf("violations %+v, want one of resources.fstab, with old1 and old2", got)
+	}
+}
+
+func TestOnlyNewViolationsAreRefused(t *testing.T) {
+	node := func(s fleet.Settings) fleet.Edit { return fleet.Put(fleet.Node{Name: "n2", Settings: s}) }
+	unused := mounts(noList)
+	unused.RuntimeOverlays = []string{"~fstab"}
+	replaced := node(mounts(noList))
+	replaced.Puts = append(replaced.Puts,
+		fleet.Put(fleet.Overlay{Name: "fstab", Files: []fleet.OverlayFile{{Path: "/etc/fstab.ww"}}}).Puts...)
+	old := []string{"old"}
+	for name, c := range map[string]struct {
+		edit fleet.Edit
+		want string // in the refusal; "" is none
+	}{
+		"a good value":              {node(mounts(good)), ""},
+		"mounts by name":            {node(mounts(`{"home":` + noList + `}`)), ""},
+		"one mount without a list":  {node(mounts(noList)), "node n2: it is no list of mounts"},
+		"a mount without its point": {node(mounts(noFile)), `node n2: mount 1 has no "file"`},
+		"without the overlay":       {node(unused), ""},
+		"with the site's template":  {replaced, ""},
+		"by a profile":              {fleet.Put(fleet.Profile{Name: "empty", Settings: mounts(noList)}), "node n1"},
+		"a stored value for more":   {fleet.Put(fleet.Node{Name: "n1", Profiles: old}), "node n1"},
+		"beside a stored value":     {fleet.Put(fleet.Node{Name: "old1", Profiles: old, Comment: "new"}), ""},
+		"a stored value corrected":  {fleet.Put(fleet.Profile{Name: "old", Settings: mounts(good)}), ""},
+		"a node with one deleted":   {fleet.Delete(fleet.ObjectNode, "old1"), ""},
+	} {
+		before := stored(t)
+		after, err := before.Apply(fleet.Entry{Command: c.edit}, before.Revision()+1)
+		if err != nil {
+			t.Fatalf("%s: the log must accept it: %v", name, err)
+		}
+		err = Check(before, after, c.edit)
+		if c.want == "" && err != nil {
+			t.Errorf("%s: %v, want no error", name, err)
+		}
+		if c.want != "" && (!errors.Is(err, fleet.ErrInvalid) || !strings.Contains(err.Error(), c.want)) {
+			t.Errorf("%s: %v, want ErrInvalid and %q", name, err, c.want)
+		}
+	}
+}

@@ -1,0 +1,103 @@
+package raftstore
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// formatTimeout is how long a controller has to say which format it reads. It is longer than statusTimeout, since a
+// late answer refuses a user's change.
+const formatTimeout = 5 * time.Second
+
+// CheckFormat returns an error that wraps fleet.ErrFormat if e needs a newer format than the cluster has, and some
+// controller does not read that format or does not answer. The error names these controllers.
+func (s *Store) CheckFormat(ctx context.Context, e fleet.Entry) error {
+	return checkReaders(ctx, s.config, s.State(), e)
+}
+
+// checkReaders is CheckFormat for the controllers of a state.
+func checkReaders(ctx context.Context, c Config, state fleet.State, e fleet.Entry) error {
+	format, feature := e.Format()
+	if format <= state.Format() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, formatTimeout)
+	defer cancel()
+	cluster, _ := state.Cluster()
+	obstacles := make([]string, len(cluster.Controllers))
+	var polls sync.WaitGroup
+	for at, other := range cluster.Controllers {
+		polls.Go(func() {
+			switch reads, ok := formatReadBy(ctx, c, other); {
+			case !ok:
+				obstacles[at] = other.ID + " does not answer: start it, or remove it from the cluster"
+			case reads < format:
+				obstacles[at] = fmt.Sprintf("%s reads up to format %d: upgrade samara there", other.ID, reads)
+			}
+		})
+	}
+	polls.Wait()
+	if obstacles = slices.DeleteFunc(obstacles, func(o string) bool { return o == "" }); len(obstacles) > 0 {
+		return fmt.Errorf("%s %w: it is of format %d; %s", feature, fleet.ErrFormat, format, strings.Join(obstacles, "; "))
+	}
+	return nil
+}
+
+// formatReadBy returns the newest format that a controller reads; false if it does not answer.
+func formatReadBy(ctx context.Context, c Config, other fleet.Controller) (int, bool) {
+	if other.ID == c.ID {
+		return c.Format, true
+	}
+	if c.Peer == nil {
+		return 0, false
+	}
+	status, err := c.Peer.Status(ctx, controlAddress(other))
+	return status.Format, err == nil && status.ID == other.ID
+}
+
+// raiseFormatFor raises the cluster's format if e needs a newer one. Nothing else raises it, so that the release before
+// can be installed again for as long as possible.
+func (i *instance) raiseFormatFor(ctx context.Context, e fleet.Entry) error {
+	if i.State().Format() >= i.config.Format {
+		return nil
+	}
+	format, feature := e.Format()
+	for format > i.State().Format() {
+		state, err := i.read(ctx, fleet.Default)
+		if err != nil || format <= state.Format() {
+			return err
+		}
+		if err := checkReaders(ctx, i.config, state, e); err != nil {
+			return err
+		}
+		// There is no way back from a new format, so a change that is refused anyway must not raise it.
+		if _, err := state.Apply(e, state.Revision()+1); err != nil {
+			return err
+		}
+		cluster, _ := state.Cluster()
+		rev, err := i.propose(ctx, fleet.Entry{
+			Command: fleet.SetFormat{Format: format},
+			ID:      rand.Text(),
+			If:      []fleet.Condition{{Kind: fleet.ObjectCluster, Revision: cluster.Revision}}, // nobody has joined
+			At:      e.At,
+			Author:  e.Author,
+			Message: "needed for " + feature,
+		})
+		if errors.Is(err, fleet.ErrConflict) {
+			continue
+		}
+		if err != nil {
+			return fmt.Errorf("raise the format to %d: %w", format, err)
+		}
+		i.config.Logger.Info("raised the cluster's format", "format", format, "revision", rev, "for", feature)
+	}
+	return nil
+}
