@@ -33,7 +33,9 @@ import (
 // version is set by the linker: -ldflags "-X main.version=…".
 var version = "unknown"
 
-func main() {
+func main() { mainIn(hostEnvironment()) }
+
+func mainIn(e environment) {
 	if len(os.Args) == 2 && os.Args[1] == overlay.WorkerArgument {
 		if err := overlay.RunWorker(os.Stdin, os.Stdout); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -43,7 +45,7 @@ func main() {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal kills the process
-	status := run(ctx, hostEnvironment(), os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
+	status := run(ctx, e, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	os.Exit(status)
 }
@@ -61,6 +63,7 @@ type environment struct {
 	recover    func(context.Context, controller.RecoverOptions) (controller.RecoverPlan, error)
 	serve      func(context.Context, controller.Config) error
 	agent      func(arch string) (initramfs.Programs, error)
+	hasAgents  bool // false after a plain go build
 	hostname   func() (string, error)
 	addresses  func() ([]netip.Prefix, error) // IPv4 addresses of this machine
 	isTerminal func(stream any) bool
@@ -80,6 +83,7 @@ func hostEnvironment() environment {
 		recover:   controller.Recover,
 		serve:     controller.Serve,
 		agent:     func(arch string) (initramfs.Programs, error) { return readAgent(agents, arch) },
+		hasAgents: hasAgents(agents),
 		hostname:  os.Hostname,
 		addresses: hostAddresses,
 		isTerminal: func(stream any) bool {

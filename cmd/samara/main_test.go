@@ -21,7 +21,11 @@ import (
 	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
-func TestMain(m *testing.M) { testscript.Main(m, map[string]func(){"samara": main}) }
+func TestMain(m *testing.M) {
+	e := hostEnvironment()
+	e.hasAgents = true // the scripts boot no node, and must pass whether or not make has built the agents
+	testscript.Main(m, map[string]func(){"samara": func() { mainIn(e) }})
+}
 
 // TestScripts runs the scripts in testdata against a fake controller.
 func TestScripts(t *testing.T) { runScripts(t, "testdata") }

@@ -64,6 +64,10 @@ contain no secrets.`,
 					c.Interfaces = append(c.Interfaces, name)
 				}
 			}
+			if !a.hasAgents {
+				return usagef("serve: this samara works as a client only: it was built without the nodes' agent, " +
+					"as go build and go install do; in Samara's sources, run: make install")
+			}
 			c.Socket, c.Agent, c.Program, c.Version = a.socket, a.agent, "/proc/self/exe", a.version
 			c.Started = func() {
 				if err := notifyReady(a.notify); err != nil {
@@ -121,6 +125,12 @@ func newLogger(w io.Writer, level, format string) (*slog.Logger, error) {
 //go:embed agent
 var agents embed.FS
 
+// hasAgents reports whether files has the agent for any architecture.
+func hasAgents(files fs.FS) bool {
+	found, _ := fs.Glob(files, "agent/samara-agent-*.gz") // fails only for a malformed pattern
+	return len(found) > 0
+}
+
 // maxAgent is the maximum size of each program in bytes.
 const maxAgent = 64 << 20
 
@@ -131,7 +141,8 @@ func readAgent(files fs.FS, arch string) (p initramfs.Programs, err error) {
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return p, fmt.Errorf("this samara was built without the agent for %s; build it with make build", arch)
+		return p, fmt.Errorf("the controller's samara was built without the agent for %s nodes; "+
+			"in Samara's sources, make build builds a complete one and make install installs it", arch)
 	case err != nil:
 		return p, fmt.Errorf("agent for %s: %w; build it again with make build", arch, err)
 	}

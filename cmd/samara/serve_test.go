@@ -26,3 +26,13 @@ func TestAgents(t *testing.T) {
 		}
 	}
 }
+
+func TestServeWithoutAgentsNamesMakeInstall(t *testing.T) {
+	e := hostEnvironment()
+	e.hasAgents = hasAgents(fstest.MapFS{"agent/README.md": {}})
+	var stdout, stderr strings.Builder
+	status := run(t.Context(), e, []string{"serve", "--dir", t.TempDir()}, nil, &stdout, &stderr)
+	if status != exitInvalid || !strings.Contains(stderr.String(), "make install") {
+		t.Errorf("serve: status %d, %q; want %d and the advice to run make install", status, &stderr, exitInvalid)
+	}
+}
