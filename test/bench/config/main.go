@@ -9,18 +9,17 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"syscall"
 	"text/tabwriter"
 	"time"
+
+	"github.com/samara-hpc/samara/test/bench/harness"
 )
 
 // A result is what is written as JSON: medians, in milliseconds.
@@ -48,19 +47,11 @@ func main() {
 	flag.StringVar(&o.out, "out", "out", "`directory` for bench-config.json, and for the controller's files while it runs: on the disk that is measured")
 	flag.IntVar(&o.rounds, "rounds", 5, "`number` of times that each figure is taken")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if err := run(ctx, o); err != nil {
-		fmt.Fprintln(os.Stderr, "bench-config:", err)
-		os.Exit(1)
-	}
+	harness.Main("bench-config", func(ctx context.Context) error { return run(ctx, o) })
 }
 
 // run measures everything, prints it, and writes the figures.
 func run(ctx context.Context, o options) error {
-	if err := os.MkdirAll(o.out, 0o755); err != nil {
-		return err
-	}
 	r := result{NodeList: map[string]float64{}, Resolve: map[string]float64{}, decode: map[string]float64{}}
 	if err := measure(ctx, o, &r); err != nil {
 		return err
@@ -69,15 +60,8 @@ func run(ctx context.Context, o options) error {
 	if err := r.print(os.Stdout); err != nil {
 		return err
 	}
-	text, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return err
-	}
-	file := filepath.Join(o.out, "bench-config.json")
-	if err := os.WriteFile(file+".new", append(text, '\n'), 0o644); err != nil {
-		return err
-	}
-	return os.Rename(file+".new", file)
+	_, err := harness.WriteJSON(filepath.Join(o.out, "bench-config.json"), r)
+	return err
 }
 
 // print writes each figure, and what part it is of the reading of the same configuration as YAML.

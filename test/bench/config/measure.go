@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -23,7 +23,7 @@ import (
 const limit = 15 * time.Minute
 
 // measure takes all figures.
-func measure(ctx context.Context, o options, r *result) (err error) {
+func measure(ctx context.Context, o options, r *result) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	for _, n := range []int{few, many} {
@@ -31,32 +31,10 @@ func measure(ctx context.Context, o options, r *result) (err error) {
 			return err
 		}
 	}
-	if os.Geteuid() != 0 {
-		return errors.New("the controller serves in a network namespace: run it as root, such as with sudo")
-	}
-	dir, err := os.MkdirTemp(o.out, "bench-config-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if dir, err = filepath.Abs(dir); err != nil {
-		return err
-	}
-	network, err := lab.NewNetwork(lab.TestNetworkName("cfg"), false)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, network.Close()) }()
-	cluster, err := network.AddCluster(1, o.samara, dir)
-	if err != nil {
-		return err
-	}
-	b := bench{options: o, dir: dir, controller: cluster.Controllers[0]}
-	defer b.controller.Kill()
-	if err := cluster.Form(ctx, "bench", ""); err != nil {
-		return err
-	}
-	return b.measure(ctx, r)
+	return harness.WithController(ctx, o.samara, o.out, func(cluster *lab.Cluster, dir string) error {
+		b := bench{options: o, dir: dir, controller: cluster.Controllers[0]}
+		return b.measure(ctx, r)
+	})
 }
 
 // inMemory measures what a program does with the configuration of so many nodes by itself.

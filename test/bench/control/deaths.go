@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/samara-hpc/samara/test/bench/harness"
 )
 
 // A process is a controller in a process of its own, which can be killed.
@@ -63,7 +65,7 @@ func measureDeaths(ctx context.Context, dir string, o options, r *result) (err e
 		if err != nil {
 			return err
 		}
-		progress("trial %d: %.2f s without a leader", trial+1, d.Seconds())
+		harness.Logf("trial %d: %.2f s without a leader", trial+1, d.Seconds())
 		took = append(took, d.Seconds())
 	}
 	r.Leaderless = trials{percentilesOf(took), len(took)}

@@ -7,15 +7,14 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
-	"os/signal"
 	"path/filepath"
-	"syscall"
 	"text/tabwriter"
 	"time"
+
+	"github.com/samara-hpc/samara/test/bench/harness"
 )
 
 // A result is what is written as JSON. Writes are acknowledged ones, by the number of clients.
@@ -58,18 +57,12 @@ func main() {
 	flag.IntVar(&o.trials, "trials", 20, "`number` of leaders to kill")
 	flag.IntVar(&o.nodes, "nodes", 10_000, "`number` of nodes in the state, a multiple of 1000")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	var err error
-	if args := flag.Args(); len(args) > 0 && args[0] == childWord {
-		err = runChild(ctx, args[1:])
-	} else {
-		err = run(ctx, o)
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "bench-control:", err)
-		os.Exit(1)
-	}
+	harness.Main("bench-control", func(ctx context.Context) error {
+		if args := flag.Args(); len(args) > 0 && args[0] == childWord {
+			return runChild(ctx, args[1:])
+		}
+		return run(ctx, o)
+	})
 }
 
 // run measures everything and writes the figures.
@@ -95,7 +88,7 @@ func run(ctx context.Context, o options) error {
 		{"deaths of leaders", measureDeaths},
 		{"restarts and memory", measureRestart},
 	} {
-		progress("%s", step.what)
+		harness.Logf("%s", step.what)
 		sub := filepath.Join(dir, step.what)
 		if err := os.Mkdir(sub, 0o755); err != nil {
 			return err
@@ -108,16 +101,8 @@ func run(ctx context.Context, o options) error {
 		}
 	}
 	report(r)
-	b, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(o.out, append(b, '\n'), 0o644)
-}
-
-// progress logs a line.
-func progress(format string, args ...any) {
-	fmt.Fprintf(os.Stderr, time.Now().Format("15:04:05 ")+format+"\n", args...)
+	_, err = harness.WriteJSON(o.out, r)
+	return err
 }
 
 // report prints the figures as a table.

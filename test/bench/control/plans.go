@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/samara-hpc/samara/test/bench/harness"
 )
 
 // planReads is how many boot plans are made while others write.
@@ -66,7 +68,7 @@ func measurePlans(ctx context.Context, dir string, o options, r *result) (err er
 		return errors.Join(errors.New("the writers stopped"), failed)
 	}
 	r.PlanRead = percentilesOf(took)
-	progress("%d plans: p50 %.1f µs, p99 %.1f µs", len(took), r.PlanRead.P50, r.PlanRead.P99)
+	harness.Logf("%d plans: p50 %.1f µs, p99 %.1f µs", len(took), r.PlanRead.P50, r.PlanRead.P99)
 	return nil
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/raftstore"
+	"github.com/samara-hpc/samara/test/bench/harness"
 )
 
 // restarts is how often a large state is written and opened. Of the times the least one is taken, since noise only
@@ -46,7 +47,8 @@ func measureRestart(ctx context.Context, dir string, o options, r *result) error
 		if _, err := fmt.Sscan(string(out), &restart, &rss, &heap); err != nil {
 			return fmt.Errorf("child printed %q: %w", out, err)
 		}
-		progress("%d nodes: snapshot %.2f s, restart %.2f s, %.0f MiB, of them %.0f live on the heap", o.nodes, snapshot, restart, rss, heap)
+		harness.Logf("%d nodes: snapshot %.2f s, restart %.2f s, %.0f MiB, of them %.0f live on the heap",
+			o.nodes, snapshot, restart, rss, heap)
 		if i == 0 || snapshot < r.Snapshot {
 			r.Snapshot = snapshot
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/raftstore"
+	"github.com/samara-hpc/samara/test/bench/harness"
 )
 
 // clients are the numbers of clients that write at once.
@@ -51,7 +52,7 @@ func measureWrites(ctx context.Context, dir string, o options, r *result) (err e
 			if err != nil {
 				return err
 			}
-			progress("%d clients, round %d: %.0f writes/s; bare raft: %.0f", n, round+1, ours, theirs)
+			harness.Logf("%d clients, round %d: %.0f writes/s; bare raft: %.0f", n, round+1, ours, theirs)
 			r.WritesPerSecond[key] += ours / float64(o.rounds)
 			r.BareWritesPerSecond[key] += theirs / float64(o.rounds)
 		}

@@ -8,16 +8,14 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"runtime"
-	"syscall"
 	"time"
 
+	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
 	"github.com/samara-hpc/samara/test/suites/swarmlab/peer"
 )
@@ -30,14 +28,7 @@ type options struct {
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	err := run(ctx, os.Args[1:])
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "bench-idle:", err)
-		stop()
-		os.Exit(1)
-	}
+	harness.Main("bench-idle", func(ctx context.Context) error { return run(ctx, os.Args[1:]) })
 }
 
 func run(ctx context.Context, args []string) error {
@@ -81,7 +72,8 @@ func measure(ctx context.Context, o options) error {
 	r := report{Watched: o.watch.Seconds(), CPUUsage: runtime.NumCPU(), Image: o.image, Program: mib(program.Size())}
 	tools := swarmlab.Tools{Samara: o.samara, Peer: self, Prefix: "samara-idle"}
 	for _, s := range scenes {
-		say("%s: %d of them run agents; about %s", s, present, (o.settle + o.watch + 30*time.Second).Round(time.Second))
+		harness.Logf("%s: %d of them run agents; about %s",
+			s, present, (o.settle + o.watch + 30*time.Second).Round(time.Second))
 		agents, err := s.play(ctx, tools, o)
 		if err != nil {
 			return fmt.Errorf("%s: %w", s, err)
@@ -94,18 +86,7 @@ func measure(ctx context.Context, o options) error {
 
 // write writes the report into dir, and its table to standard output.
 func (r *report) write(dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	text, err := json.MarshalIndent(r, "", " ")
-	if err != nil {
-		return err
-	}
 	fmt.Print(r.table())
-	return os.WriteFile(filepath.Join(dir, "bench-idle.json"), append(text, '\n'), 0o644)
-}
-
-// say tells what is going on.
-func say(format string, args ...any) {
-	fmt.Fprintf(os.Stderr, time.Now().Format("15:04:05 ")+format+"\n", args...)
+	_, err := harness.WriteJSON(filepath.Join(dir, "bench-idle.json"), r)
+	return err
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
 )
 
@@ -42,7 +43,7 @@ func (s scene) play(ctx context.Context, t swarmlab.Tools, o options) (agents []
 	if err != nil {
 		return nil, err
 	}
-	say("every agent has the image; it settles for %s and is then watched for %s", o.settle, o.watch)
+	harness.Logf("every agent has the image; it settles for %s and is then watched for %s", o.settle, o.watch)
 	if err := quiet(ctx, group, o.settle); err != nil {
 		return nil, err
 	}

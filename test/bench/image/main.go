@@ -9,7 +9,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -18,17 +17,16 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/registry"
 
 	"github.com/samara-hpc/samara/internal/image"
+	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -54,36 +52,26 @@ func main() {
 	flag.StringVar(&o.out, "out", "out", "`directory` for bench-image.json, and for all files while it runs: 6 GB")
 	flag.IntVar(&o.rounds, "rounds", 3, "`number` of times that each figure is taken")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if err := run(ctx, o); err != nil {
-		fmt.Fprintln(os.Stderr, "bench-image:", err)
-		os.Exit(1)
-	}
+	harness.Main("bench-image", func(ctx context.Context) error {
+		return harness.WithController(ctx, o.samara, o.out, func(cluster *lab.Cluster, dir string) error {
+			return run(ctx, o, cluster.Controllers[0], dir)
+		})
+	})
 }
 
-func run(ctx context.Context, o options) (err error) {
-	if os.Geteuid() != 0 {
-		return errors.New("the controller serves in a network namespace: run it as root, such as with sudo")
-	}
-	if err := os.MkdirAll(o.out, 0o755); err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp(o.out, "bench-image-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if dir, err = filepath.Abs(dir); err != nil {
-		return err
-	}
+func run(ctx context.Context, o options, controller *lab.Controller, dir string) (err error) {
 	blobs := filepath.Join(dir, "registry")
 	if err := os.Mkdir(blobs, 0o755); err != nil {
 		return err
 	}
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0)), registry.WithBlobHandler(registry.NewDiskBlobHandler(blobs))))
 	defer server.Close()
-	b := bench{options: o, dir: dir, image: "docker://" + strings.TrimPrefix(server.URL, "http://") + "/bench:1"}
+	b := bench{
+		options:    o,
+		dir:        dir,
+		image:      "docker://" + strings.TrimPrefix(server.URL, "http://") + "/bench:1",
+		controller: controller,
+	}
 	r := result{}
 	if r.Files, err = b.push(ctx); err != nil {
 		return err
@@ -91,16 +79,9 @@ func run(ctx context.Context, o options) (err error) {
 	if err := b.measure(ctx, &r); err != nil {
 		return err
 	}
-	text, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return err
-	}
-	fmt.Printf("%s\n", text)
-	file := filepath.Join(o.out, "bench-image.json")
-	if err := os.WriteFile(file+".new", append(text, '\n'), 0o644); err != nil {
-		return err
-	}
-	return os.Rename(file+".new", file)
+	text, err := harness.WriteJSON(filepath.Join(o.out, "bench-image.json"), r)
+	fmt.Printf("%s", text)
+	return err
 }
 
 // A bench is a registry with an image, and a controller.
@@ -115,20 +96,6 @@ func (b *bench) path(name string) string { return filepath.Join(b.dir, name) }
 
 // measure takes all figures in every round.
 func (b *bench) measure(ctx context.Context, r *result) (err error) {
-	network, err := lab.NewNetwork(lab.TestNetworkName("img"), false)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, network.Close()) }()
-	cluster, err := network.AddCluster(1, b.samara, b.dir)
-	if err != nil {
-		return err
-	}
-	b.controller = cluster.Controllers[0]
-	defer b.controller.Kill()
-	if err := cluster.Form(ctx, "bench", ""); err != nil {
-		return err
-	}
 	var imports, copies, squashes []float64
 	for range b.rounds {
 		took, err := b.run(ctx, "skopeo", "--insecure-policy", "copy", "-q", "--src-tls-verify=false", b.image, "docker-archive:"+b.path("copy")+":bench:1")

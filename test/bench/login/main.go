@@ -9,23 +9,21 @@ package main
 import (
 	"context"
 	_ "embed" // for diskinit.sh
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"net/netip"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/u-root/u-root/pkg/cpio"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -43,47 +41,30 @@ func main() {
 	samara := flag.String("samara", "bin/samara", "`file` to measure")
 	out := flag.String("out", "out", "`directory` for bench-login.json, and for the machines' files while they run")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	if err := run(ctx, *samara, *out); err != nil {
-		fmt.Fprintln(os.Stderr, "bench-login:", err)
-		os.Exit(1)
-	}
+	harness.Main("bench-login", func(ctx context.Context) error { return run(ctx, *samara, *out) })
 }
 
-func run(ctx context.Context, samara, out string) (err error) {
+func run(ctx context.Context, samara, out string) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	if err := lab.Need(); err != nil {
 		return err
 	}
-	if err := os.MkdirAll(out, 0o755); err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp("", "login-") // short enough for sockets
+	tar, err := lab.Rootfs(ctx, lab.CacheDir(), harness.Logf)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	log := func(format string, args ...any) { fmt.Printf(format+"\n", args...) }
-	tar, err := lab.Rootfs(ctx, lab.CacheDir(), log)
-	if err != nil {
-		return err
-	}
-	network, err := lab.NewNetwork(lab.TestNetworkName("login"), false)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, network.Close()) }()
-	cluster, err := network.AddCluster(1, samara, dir)
-	if err != nil {
-		return err
-	}
+	// The directory for temporary files is short enough for sockets.
+	return harness.WithController(ctx, samara, "", func(cluster *lab.Cluster, dir string) error {
+		return measure(ctx, cluster, tar, dir, out)
+	})
+}
+
+// measure boots the root filesystem in tar from a disk and from the network, and writes the figures into out.
+func measure(ctx context.Context, cluster *lab.Cluster, tar, dir, out string) error {
 	c := cluster.Controllers[0]
-	defer c.Kill()
-	if err := cluster.Form(ctx, "bench", ""); err != nil {
-		return err
-	}
+	network := c.Host.Network
+	log := func(format string, args ...any) { fmt.Printf(format+"\n", args...) }
 	if _, err := c.Run(ctx, "image", "import", tar, "debian"); err != nil {
 		return err
 	}
@@ -100,11 +81,8 @@ func run(ctx context.Context, samara, out string) (err error) {
 		return fmt.Errorf("from the network: %w", err)
 	}
 	log("from the network: %.1f s, %.2f times as long; bench-login.json has the phases", r.Netboot, r.Netboot/r.Disk)
-	text, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(out, "bench-login.json"), append(text, '\n'), 0o644)
+	_, err = harness.WriteJSON(filepath.Join(out, "bench-login.json"), r)
+	return err
 }
 
 func bootNetwork(ctx context.Context, n *lab.Network, cluster *lab.Cluster, dir string) (float64, map[string]float64, error) {

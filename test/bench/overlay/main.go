@@ -19,12 +19,10 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -33,6 +31,7 @@ import (
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -59,56 +58,29 @@ func main() {
 	samara := flag.String("samara", "bin/samara", "`file` to measure")
 	out := flag.String("out", "out", "`directory` for bench-overlay.json, and for the controller's files while it runs")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	if err := run(ctx, *samara, *out); err != nil {
-		fmt.Fprintln(os.Stderr, "bench-overlay:", err)
-		os.Exit(1)
-	}
+	harness.Main("bench-overlay", func(ctx context.Context) error { return run(ctx, *samara, *out) })
 }
 
-func run(ctx context.Context, samara, out string) (err error) {
-	if os.Geteuid() != 0 {
-		return errors.New("the controller serves in a network namespace: run it as root, such as with sudo")
-	}
-	if err := os.MkdirAll(out, 0o755); err != nil {
-		return err
-	}
-	dir, err := os.MkdirTemp(out, "bench-overlay-")
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if dir, err = filepath.Abs(dir); err != nil {
-		return err
-	}
-	network, err := lab.NewNetwork(lab.TestNetworkName("ovl"), false)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, network.Close()) }()
-	cluster, err := network.AddCluster(1, samara, dir)
-	if err != nil {
-		return err
-	}
-	b := bench{dir: dir, network: network, Controller: cluster.Controllers[0]}
-	defer b.Kill()
-	if err := cluster.Form(ctx, "bench", ""); err != nil {
-		return err
-	}
+func run(ctx context.Context, samara, out string) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return harness.WithController(ctx, samara, out, func(cluster *lab.Cluster, dir string) error {
+		c := cluster.Controllers[0]
+		b := bench{dir: dir, network: c.Host.Network, Controller: c}
+		return b.report(ctx, out)
+	})
+}
+
+// report measures, prints the figures and writes them into out.
+func (b *bench) report(ctx context.Context, out string) error {
 	r, err := b.measure(ctx)
 	if err != nil {
 		return err
 	}
 	fmt.Printf("%d of %d nodes ask after a change: half have their files after %.2f s, 99 %% after %.2f s, the last after %.2f s; %.1f ms of processor time each\n", asking, few, r.P50, r.P99, r.Last, r.CPU)
 	fmt.Printf("%d requests for one node: identical %t\nall files of %d nodes again: %.1f s\n", same, r.Same, many, r.Rerender)
-	text, err := json.MarshalIndent(r, "", "  ")
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(out, "bench-overlay.json"), append(text, '\n'), 0o644)
+	_, err = harness.WriteJSON(filepath.Join(out, "bench-overlay.json"), r)
+	return err
 }
 
 // A bench is a controller that is measured.

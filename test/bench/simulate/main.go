@@ -11,11 +11,11 @@ import (
 	"io/fs"
 	"math"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/fakes/simulate"
 )
 
@@ -23,12 +23,9 @@ func main() {
 	lab := flag.String("lab", "out/bench-swarm.json", "what the lab measured")
 	docs := flag.String("docs", "docs", "directory for swarm-simulated.md and swarm-simulated.svg")
 	flag.Parse()
-	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt)
-	defer cancel()
-	if err := run(ctx, *lab, *docs, os.Stdout, os.Stderr); err != nil {
-		fmt.Fprintln(os.Stderr, "bench-simulate:", err)
-		os.Exit(1)
-	}
+	harness.Main("bench-simulate", func(ctx context.Context) error {
+		return run(ctx, *lab, *docs, os.Stdout, os.Stderr)
+	})
 }
 
 func run(ctx context.Context, lab, docs string, stdout, stderr io.Writer) error {

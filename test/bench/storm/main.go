@@ -9,19 +9,17 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"log"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
+	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/crowd"
 )
@@ -56,12 +54,7 @@ func main() {
 	flag.IntVar(&o.clients, "clients", 2000, "`number` of nodes")
 	flag.Int64Var(&o.mbit, "link", 1000, "rate of each controller's link, in `Mbit/s`; 0 is no limit")
 	flag.Parse()
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if err := run(ctx, o); err != nil {
-		fmt.Fprintln(os.Stderr, "bench-storm:", err)
-		os.Exit(1)
-	}
+	harness.Main("bench-storm", func(ctx context.Context) error { return run(ctx, o) })
 }
 
 func run(ctx context.Context, o options) error {
@@ -82,12 +75,9 @@ func run(ctx context.Context, o options) error {
 	if r.FreeForAll, err = storm(ctx, o, root.Dir, "--max-booting", "0"); err != nil {
 		return err
 	}
-	text, err := json.MarshalIndent(r, "", "  ")
-	if err = errors.Join(err, os.MkdirAll(o.out, 0o755)); err != nil {
-		return err
-	}
-	fmt.Printf("%s\n", text)
-	return os.WriteFile(filepath.Join(o.out, "bench-storm.json"), append(text, '\n'), 0o644)
+	text, err := harness.WriteJSON(filepath.Join(o.out, "bench-storm.json"), r)
+	fmt.Printf("%s", text)
+	return err
 }
 
 // storm boots the nodes of a new cluster, whose controllers have flags of samara serve.

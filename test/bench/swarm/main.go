@@ -6,16 +6,14 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"regexp"
-	"syscall"
 	"time"
 
+	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
 	"github.com/samara-hpc/samara/test/suites/swarmlab/peer"
 )
@@ -29,14 +27,7 @@ type options struct {
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	err := run(ctx, os.Args[1:])
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "bench-swarm:", err)
-		stop()
-		os.Exit(1)
-	}
+	harness.Main("bench-swarm", func(ctx context.Context) error { return run(ctx, os.Args[1:]) })
 }
 
 func run(ctx context.Context, args []string) error {
@@ -77,13 +68,13 @@ func measure(ctx context.Context, o options) error {
 	}
 	var results []swarmlab.Result
 	for i, p := range list {
-		say("%2d/%d  %s: links of %s; about %d min left", i+1, len(list), p, rate(p.Link), int(left.Minutes())+1)
+		harness.Logf("%2d/%d  %s: links of %s; about %d min left", i+1, len(list), p, rate(p.Link), int(left.Minutes())+1)
 		r, err := tools.Run(ctx, p)
 		if err != nil {
 			return err
 		}
 		left -= expected(p)
-		say("       %.1f s, %.2f times the limit; origins sent %.2f images; processors %.0f %% busy",
+		harness.Logf("       %.1f s, %.2f times the limit; origins sent %.2f images; processors %.0f %% busy",
 			r.Makespan, r.Makespan/r.Limit, r.OriginRatio, 100*r.CPUShare)
 		results = append(results, r)
 	}
@@ -110,16 +101,8 @@ func toolsOf(o options) (swarmlab.Tools, error) {
 
 // write writes everything into dir, and the table to standard output.
 func write(dir string, results []swarmlab.Result) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	text, err := json.MarshalIndent(struct {
-		Runs []swarmlab.Result `json:"runs"`
-	}{results}, "", " ")
-	if err != nil {
-		return err
-	}
-	if err := os.WriteFile(filepath.Join(dir, "bench-swarm.json"), append(text, '\n'), 0o644); err != nil {
+	figures := map[string][]swarmlab.Result{"runs": results}
+	if _, err := harness.WriteJSON(filepath.Join(dir, "bench-swarm.json"), figures); err != nil {
 		return err
 	}
 	table := table(results)
@@ -136,9 +119,4 @@ func write(dir string, results []swarmlab.Result) error {
 		return err
 	}
 	return f.Close()
-}
-
-// say tells what is going on.
-func say(format string, args ...any) {
-	fmt.Fprintf(os.Stderr, time.Now().Format("15:04:05 ")+format+"\n", args...)
 }

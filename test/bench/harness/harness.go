@@ -1,0 +1,84 @@
+// Package harness has what the benchmarks in the folders beside it share: their main function, their log, their file of
+// figures, and a controller to measure.
+package harness
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/samara-hpc/samara/test/lab"
+)
+
+// Main calls run with a context that SIGINT and SIGTERM end. If run fails, it prints the error and exits.
+func Main(name string, run func(context.Context) error) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	err := run(ctx)
+	stop()
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "%s: %v\n", name, err)
+		os.Exit(1)
+	}
+}
+
+// Logf prints the time and a line of progress to standard error.
+func Logf(format string, args ...any) {
+	fmt.Fprintf(os.Stderr, time.Now().Format("15:04:05 ")+format+"\n", args...)
+}
+
+// WriteJSON writes figures to a file, whole or not at all, and returns the text. It makes the directory if necessary.
+func WriteJSON(path string, figures any) ([]byte, error) {
+	text, err := json.MarshalIndent(figures, "", "  ")
+	if err != nil {
+		return nil, err
+	}
+	text = append(text, '\n')
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return nil, err
+	}
+	if err := os.WriteFile(path+".new", text, 0o644); err != nil {
+		return nil, err
+	}
+	return text, os.Rename(path+".new", path)
+}
+
+// WithController calls measure with a cluster of one controller, which runs the program samara in a network namespace,
+// and with a new directory in parent for its files. An empty parent means the directory for temporary files.
+// Afterwards it removes the controller, the namespace and the directory.
+func WithController(ctx context.Context, samara, parent string, measure func(*lab.Cluster, string) error) (err error) {
+	if os.Geteuid() != 0 {
+		return errors.New("the controller serves in a network namespace: run it as root, such as with sudo")
+	}
+	if parent, err = filepath.Abs(cmp.Or(parent, os.TempDir())); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(parent, 0o755); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(parent, "bench-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	network, err := lab.NewNetwork(lab.TestNetworkName("bench"), false)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, network.Close()) }()
+	cluster, err := network.AddCluster(1, samara, dir)
+	if err != nil {
+		return err
+	}
+	defer cluster.Controllers[0].Kill()
+	if err := cluster.Form(ctx, "bench", ""); err != nil {
+		return err
+	}
+	return measure(cluster, dir)
+}
