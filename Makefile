@@ -81,28 +81,35 @@ packages: cross build ## build deb and rpm packages for amd64 and arm64, into ou
 
 .PHONY: demo
 demo: ## three controllers and four machines that boot a real Debian from them; the leader is killed on the way
-	./test/prepare demo
-	$(MAKE) --no-print-directory build
-	go build -o bin/demo ./test/demo
-	$(SUDO) bin/demo up --samara bin/samara --out $(OUT)
+	@cat test/demo/plan.txt
+	@began=$$(date +%s); \
+	./test/prepare demo 2>&1 | uniq; \
+	printf '\n== Compiling samara, its agent for amd64, and the demo\n'; \
+	$(MAKE) --silent build-quick bin/demo; \
+	$(SUDO) bin/demo up --samara bin/quick/samara --out "$(OUT)" --began "$$began"
+
+.PHONY: bin/demo
+bin/demo:
+	@$(GO) build -trimpath -o $@ ./test/demo
 
 .PHONY: demo-down
-demo-down: ## end the demo and leave nothing behind
-	go build -o bin/demo ./test/demo
-	$(SUDO) bin/demo down --out $(OUT)
+demo-down: bin/demo ## end the demo and leave nothing behind
+	@$(SUDO) bin/demo down --out "$(OUT)"
 
 .PHONY: test
 test: ## prove everything: static checks, units with the race detector, namespaces, QEMU boots
 	./test/prepare test
 	./test/run
 
+# Lines and scripts that this commit has are exempt from the stricter linters.
+LINT_BASE := 29ba863
+
 .PHONY: lint
-lint: ## check formatting, vet, staticcheck, and that each go.mod is tidy
-	@unformatted=$$(gofmt -l $$(git ls-files '*.go')); [ -z "$$unformatted" ] || { echo "not gofmt'ed: $$unformatted" >&2; exit 1; }
-	go vet ./...
-	$(TOOL) staticcheck ./...
-	go mod tidy -diff
-	cd test/tools && go mod tidy -diff
+lint: ## check formatting, vet, staticcheck and go.mod everywhere; golangci-lint and shellcheck on what is new
+	@hash git shellcheck 2>/dev/null || ./test/prepare lint
+	@unformatted=$$(gofmt -l .); [ -z "$$unformatted" ] || { echo "not gofmt'ed: $$unformatted" >&2; exit 1; }
+	$(GO) run -trimpath ./test/lint -base $(LINT_BASE) -tags $(TAGS)
+	for module in . test/tools test/tools/golangci-lint; do go -C $$module mod tidy -diff; done
 	go mod verify
 
 .PHONY: bench

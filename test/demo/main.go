@@ -12,11 +12,12 @@ import (
 	"os/signal"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-const usage = "usage: demo up [--samara FILE] [--out DIR] | demo down [--out DIR]"
+const usage = "usage: demo up [--samara FILE] [--out DIR] [--began UNIXTIME] | demo down [--out DIR]"
 
 // networkName is the network that a demo has, and with a host's name appended that of its controllers; there is at most one demo on a machine.
 const networkName = "samara-demo"
@@ -44,8 +45,9 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	}
 	flags := flag.NewFlagSet("demo", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
-	binary := flags.String("samara", "bin/samara", "")
+	binary := flags.String("samara", "bin/quick/samara", "")
 	out := flags.String("out", "out", "")
+	began := flags.Int64("began", time.Now().Unix(), "")
 	if err := flags.Parse(args[1:]); err != nil || flags.NArg() > 0 {
 		return errUsage
 	}
@@ -53,7 +55,8 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	if err != nil {
 		return err
 	}
-	d := &demo{out: dir, w: w}
+	d := newDemo(w)
+	d.out, d.began = dir, time.Unix(*began, 0)
 	if d.binary, err = filepath.Abs(*binary); err != nil {
 		return err
 	}

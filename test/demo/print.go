@@ -83,7 +83,9 @@ func (d *demo) printTable() {
 	row("RAM for the image", func(f lab.Figures) string { return megabytes(f.RAMImage) })
 	_ = t.Flush() // into memory
 	d.print("%s", strings.TrimRight(b.String(), "\n"))
-	d.print("\nThe same as JSON: %s", d.figuresPath())
+	d.print("\nThe first login came after %s, and the whole demo took %s.",
+		d.firstLogin, time.Since(d.began).Round(time.Second))
+	d.print("The figures as JSON: %s", d.figuresPath())
 }
 
 func megabytes(n int64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }
@@ -110,7 +112,11 @@ When you have seen enough: make demo-down`, d.controller.Socket, d.binary, d.dir
 
 // writeFigures writes what was measured so far. A file that cannot be written costs the demo nothing else.
 func (d *demo) writeFigures() {
-	b, err := json.MarshalIndent(map[string]any{"accelerator": d.accel.String(), "nodes": d.figures}, "", "  ")
+	b, err := json.MarshalIndent(map[string]any{
+		"accelerator":         d.accel.String(),
+		"first_login_seconds": d.firstLogin.Seconds(),
+		"nodes":               d.figures,
+	}, "", "  ")
 	if err == nil {
 		err = errors.Join(os.WriteFile(d.figuresPath(), append(b, '\n'), 0o644), giveToSudoer(d.figuresPath()))
 	}

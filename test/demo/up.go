@@ -23,6 +23,7 @@ const (
 type demo struct {
 	out, binary string
 	w           io.Writer
+	began       time.Time // when make demo started
 
 	state      state
 	accel      *lab.Accelerator
@@ -32,7 +33,10 @@ type demo struct {
 	controller *lab.Controller // the one that is asked
 	image      fleet.ImageVersion
 	figures    []lab.Figures
+	firstLogin time.Duration // since began; 0 until then
 }
+
+func newDemo(w io.Writer) *demo { return &demo{w: &uniqWriter{w: w}} }
 
 // A guest is a machine of the demo and its address.
 type guest struct {
@@ -75,7 +79,7 @@ func (d *demo) up(ctx context.Context) error {
 		return err
 	}
 	if _, err := os.Stat(d.binary); err != nil {
-		return fmt.Errorf("%w; make build makes it", err)
+		return fmt.Errorf("%w; make build-quick makes it", err)
 	}
 	if found {
 		d.print("An earlier demo did not come to its end; removing what it left.")
@@ -143,7 +147,7 @@ func (d *demo) prepare(ctx context.Context) (err error) {
 	d.step("An image")
 	d.print("$ samara image import %s %s", tar, imageName)
 	c := d.controller.Command("image", "import", tar, imageName)
-	c.Stdout, c.Stderr = d.w, os.Stderr
+	c.Stdout, c.Stderr = d.w, d.w
 	if err := runCommand(ctx, c); err != nil {
 		return fmt.Errorf("samara image import: %w", err)
 	}
@@ -241,6 +245,10 @@ func (d *demo) follow(ctx context.Context, g guest, vm *lab.VM, strikes func(con
 		return none, err
 	}
 	d.print("  login prompt after %.1f s", login.Seconds())
+	if d.firstLogin == 0 {
+		d.firstLogin = time.Since(d.began).Round(time.Second)
+		d.print("  this is the first login, %s after make demo started", d.firstLogin)
+	}
 	boot, err := d.controller.WaitBoot(ctx, g.Name, lab.Ready)
 	if err != nil {
 		return none, err
@@ -339,7 +347,7 @@ func (d *demo) rollOut(ctx context.Context) error {
 	} {
 		d.print("$ samara %s", strings.Join(args, " "))
 		c := d.controller.Command(args...)
-		c.Stdout, c.Stderr = d.w, os.Stderr
+		c.Stdout, c.Stderr = d.w, d.w
 		if err := runCommand(ctx, c); err != nil {
 			return fmt.Errorf("samara %s: %w", strings.Join(args[:2], " "), err)
 		}
