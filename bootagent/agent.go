@@ -1,5 +1,11 @@
 // Package bootagent is the agent of a node, which package stage1 starts: it enrolls, downloads and mounts the image, and then stays to seed it.
 // DESIGN.md explains the stages and processes.
+//
+// This package imports package seeder, whose comment explains why another module needs a clone of Samara, here in
+// ../samara, and these lines in its go.mod:
+//
+//	replace github.com/anacrolix/go-utp => ../samara/seeder/noutp
+//	replace github.com/pion/webrtc/v4 => ../samara/seeder/nowebrtc
 package bootagent
 
 import (

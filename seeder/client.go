@@ -1,5 +1,16 @@
 // Package seeder distributes blobs over BitTorrent: a Server on controllers uploads them, a Client on nodes downloads and seeds
 // them. Its API hides the BitTorrent library.
+//
+// # Importing from another module
+//
+// The BitTorrent library imports a module for uTP that the module proxy does not serve, and one for WebRTC that adds
+// megabytes. Samara uses neither and replaces both with stubs. Go ignores the replace directives of dependencies, so
+// clone Samara, here to ../samara, and add these lines to your go.mod:
+//
+//	replace github.com/anacrolix/go-utp => ../samara/seeder/noutp
+//	replace github.com/pion/webrtc/v4 => ../samara/seeder/nowebrtc
+//
+// Build with -tags=noboltdb,nosqlite to leave out the library's databases, which this package does not use.
 package seeder
 
 import (
