@@ -16,7 +16,7 @@ var indented = regexp.MustCompile(`(?m)(?:^    .*\n)+`)
 // blocks. name may end with # and the heading of the only section to run. log gets each block with what it writes.
 func (c *Controller) RunPage(name string, log func(format string, args ...any)) (blocks int, err error) {
 	name, heading, one := strings.Cut(name, "#")
-	page, err := os.ReadFile(filepath.Join("../../../docs", name))
+	page, err := os.ReadFile(RepositoryPath("docs/" + name))
 	if err != nil {
 		return 0, err
 	}

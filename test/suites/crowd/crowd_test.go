@@ -45,7 +45,7 @@ func newCluster(t *testing.T, controllers int, flags ...string) *lab.Cluster {
 		}
 		check(t, os.RemoveAll(dir))
 	})
-	cluster, err := network.AddCluster(controllers, "../../../bin/samara", dir)
+	cluster, err := network.AddCluster(controllers, lab.Binary(t), dir)
 	check(t, err)
 	for _, c := range cluster.Controllers {
 		c.Flags = flags

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -47,23 +46,6 @@ func newGuest(name string, number byte, f lab.Firmware, image string) guest {
 	return guest{lab.Machine{Name: name, MAC: fleet.MAC{0x02, 0x77, 0, 0, 0, number}, Firmware: f}, netip.AddrFrom4([4]byte{10, 77, 0, number}), image}
 }
 
-// binary returns the path of the product.
-func binary(t *testing.T) string {
-	t.Helper()
-	path := os.Getenv("SAMARA_BINARY")
-	if path == "" {
-		path = "../../../bin/samara"
-	}
-	path, err := filepath.Abs(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(path); err != nil {
-		t.Fatalf("%v: make build makes it; SAMARA_BINARY names another", err)
-	}
-	return path
-}
-
 // newScene brings up everything but the machines, with that many controllers and these images. Scenes that run at once have
 // different names.
 func newScene(t *testing.T, name string, controllers int, images ...string) *scene {
@@ -74,7 +56,7 @@ func newScene(t *testing.T, name string, controllers int, images ...string) *sce
 	s := &scene{images: map[string]fleet.ImageVersion{}, vms: map[string]*lab.VM{}}
 	prefix := "samara-" + name
 	s.makeDir(t, prefix)
-	samara := binary(t)
+	samara := lab.Binary(t)
 	ctx := t.Context()
 	tar, err := lab.Rootfs(ctx, lab.CacheDir(), t.Logf)
 	if err != nil {

@@ -42,10 +42,7 @@ func newSite(t *testing.T, prefix string) *site {
 	if err := lab.Need(); err != nil {
 		t.Fatalf("%v (test/prepare test does it)", err)
 	}
-	binary, err := product()
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary := lab.Binary(t)
 	if err := lab.Sweep(prefix); err != nil {
 		t.Fatal(err)
 	}
@@ -68,22 +65,6 @@ func newSite(t *testing.T, prefix string) *site {
 		}
 	})
 	return &site{network: network, dir: dir, binary: binary, heads: map[int]*head{}}
-}
-
-// product returns the path of samara.
-func product() (string, error) {
-	path := os.Getenv("SAMARA_BINARY")
-	if path == "" {
-		path = "../../../bin/samara"
-	}
-	path, err := filepath.Abs(path)
-	if err != nil {
-		return "", err
-	}
-	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("%w: make build makes it; SAMARA_BINARY names another", err)
-	}
-	return path, nil
 }
 
 // head returns the head of that number, from 1 to 9, on a host that is made if need be. Nothing runs on it yet.

@@ -39,13 +39,6 @@ func newHead(t *testing.T) *head {
 	if err := lab.Need(); err != nil {
 		t.Fatalf("%v (test/prepare test does it)", err)
 	}
-	samara, err := filepath.Abs("../../../bin/samara")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(samara); err != nil {
-		t.Fatalf("%v: make build makes it", err)
-	}
 	tar, err := lab.Rootfs(t.Context(), lab.CacheDir(), t.Logf)
 	if err != nil {
 		t.Fatal(err)
@@ -68,7 +61,7 @@ func newHead(t *testing.T) *head {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &head{dir: dir, tar: tar, Controller: lab.NewController(host, samara, dir)}
+	h := &head{dir: dir, tar: tar, Controller: lab.NewController(host, lab.Binary(t), dir)}
 	h.Flags = []string{"--keep-blobs", "1s"} // so that what is collected can be waited for
 	if err := h.Init(t.Context(), "head", ssh.PublicKey()); err != nil {
 		t.Fatal(err)

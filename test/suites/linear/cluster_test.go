@@ -44,13 +44,10 @@ type head struct {
 // newCluster brings up a cluster of which all controllers vote.
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
-	samara, err := product()
-	if err != nil {
-		t.Fatal(err)
-	}
+	var err error
 	c := &cluster{dir: os.Getenv(dirVar)}
 	network := &lab.Network{Namespace: lab.Namespace{Name: os.Getenv(networkVar)}}
-	if c.Cluster, err = network.AddCluster(controllers, samara, c.dir); err != nil {
+	if c.Cluster, err = network.AddCluster(controllers, lab.Binary(t), c.dir); err != nil {
 		t.Fatal(err)
 	}
 	for _, one := range c.Controllers {

@@ -15,7 +15,6 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"path/filepath"
 	"strconv"
 	"syscall"
 	"testing"
@@ -84,22 +83,6 @@ func runInNetwork() (err error) {
 		return err
 	}
 	return os.RemoveAll(dir)
-}
-
-// product returns the path of the product.
-func product() (string, error) {
-	path := os.Getenv("SAMARA_BINARY")
-	if path == "" {
-		path = "../../../bin/samara"
-	}
-	path, err := filepath.Abs(path)
-	if err != nil {
-		return "", err
-	}
-	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("%w: make build makes it; SAMARA_BINARY names another", err)
-	}
-	return path, nil
 }
 
 // settings returns how long to go on and the seed of the faults.

@@ -44,12 +44,8 @@ func newCluster(t *testing.T) *cluster {
 			t.Error(err)
 		}
 	})
-	samara, err := filepath.Abs("../../../bin/samara")
-	if err != nil {
-		t.Fatal(err)
-	}
 	c := &cluster{bench: &bench{t: t, name: network.Name}, network: network}
-	if c.Cluster, err = network.AddCluster(2, samara, t.TempDir()); err != nil {
+	if c.Cluster, err = network.AddCluster(2, netlab.Binary(t), t.TempDir()); err != nil {
 		t.Fatal(err)
 	}
 	first, second := c.Controllers[0], c.Controllers[1]

@@ -136,11 +136,7 @@ func TestRackMovesFromAnotherServerAndBack(t *testing.T) {
 	})
 	const nodes = 5
 	old := newOldHead(t, network, nodes)
-	samara, err := filepath.Abs("../../../bin/samara")
-	if err != nil {
-		t.Fatal(err)
-	}
-	cluster, err := network.AddCluster(1, samara, t.TempDir())
+	cluster, err := network.AddCluster(1, netlab.Binary(t), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

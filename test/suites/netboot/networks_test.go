@@ -57,11 +57,7 @@ func newSite(t *testing.T) *site {
 			t.Error(err)
 		}
 	})
-	samara, err := filepath.Abs("../../../bin/samara")
-	if err != nil {
-		t.Fatal(err)
-	}
-	cluster, err := network.AddCluster(2, samara, t.TempDir())
+	cluster, err := network.AddCluster(2, netlab.Binary(t), t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}

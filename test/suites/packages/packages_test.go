@@ -21,7 +21,8 @@ import (
 func build(t *testing.T, version string) (deb, rpm string) {
 	t.Helper()
 	dir := t.TempDir()
-	if out, err := exec.Command("../../../packaging/build", dir, version, "amd64").CombinedOutput(); err != nil {
+	cmd := exec.Command(lab.RepositoryPath("packaging/build"), dir, version, "amd64")
+	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("packaging/build: %v (make cross build makes what it packs)\n%s", err, out)
 	}
 	return filepath.Join(dir, "samara_"+version+"_amd64.deb"), filepath.Join(dir, "samara-"+version+"-1.x86_64.rpm")
@@ -79,7 +80,7 @@ func TestEqualSourcesMakeEqualPackages(t *testing.T) {
 func TestVersionsSortAsReleased(t *testing.T) {
 	last := "0~"
 	for _, described := range []string{"v0.9.0-rc1", "v0.9.0-rc1-5-gabc123", "v0.9.0", "v0.9.0-5-gabc123", "v0.9.0-12-gabc123-dirty", "v0.10.0"} {
-		version := strings.TrimSpace(run(t, "../../../packaging/version", described))
+		version := strings.TrimSpace(run(t, lab.RepositoryPath("packaging/version"), described))
 		run(t, "dpkg", "--compare-versions", version, "gt", last)
 		last = version
 	}

@@ -63,7 +63,7 @@ type block struct{ section, commands string }
 // commands returns the indented code blocks of a page.
 func commands(t *testing.T, page string) (blocks []block) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("../../../docs", page))
+	text, err := os.ReadFile(lab.RepositoryPath("docs/" + page))
 	if err != nil {
 		t.Fatal(err)
 	}

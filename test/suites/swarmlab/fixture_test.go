@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/samara-hpc/samara/test/lab"
@@ -18,22 +17,11 @@ func testTools(t *testing.T, prefix string) Tools {
 	if err := lab.Need(); err != nil {
 		t.Fatalf("%v (test/prepare test does it)", err)
 	}
-	binary := os.Getenv("SAMARA_BINARY")
-	if binary == "" {
-		binary = "../../../bin/samara"
-	}
-	binary, err := filepath.Abs(binary)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(binary); err != nil {
-		t.Fatalf("%v: make build makes it; SAMARA_BINARY names another", err)
-	}
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Tools{Samara: binary, Peer: self, Prefix: prefix}
+	return Tools{Samara: lab.Binary(t), Peer: self, Prefix: prefix}
 }
 
 // A fixture is a site of a test, on which things happen that no plan foresees.
