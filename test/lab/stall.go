@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/samara-hpc/samara/fleet"
 )
 
 // StallTimeout is how long a wait lasts while nothing moves. It is many times what a step takes on a quiet host: an
@@ -46,27 +48,46 @@ func WithStallTimeout(ctx context.Context, timeout time.Duration, signs func(con
 	return ctx, func() { cancel(context.Canceled) }
 }
 
-// Poll calls ready ten times a second until it returns true. It gives up once ready has described no state for StallTimeout
-// that it had not described before; the error ends with the last one.
+// Poll calls ready ten times a second until it returns true. It gives up once the state that ready describes has had no
+// new line for StallTimeout; the error ends with the last state. Lines are compared without their numbers, because
+// uptimes, ages and counters change while nothing moves.
 func Poll(ctx context.Context, ready func(context.Context) (done bool, state string)) error {
 	return PollEvery(ctx, 100*time.Millisecond, ready)
 }
 
 // PollEvery is Poll with another interval.
-func PollEvery(ctx context.Context, interval time.Duration, ready func(context.Context) (done bool, state string)) error {
-	var state atomic.Value
-	state.Store("")
-	ctx, cancel := WithStallTimeout(ctx, StallTimeout, func(context.Context) []string { return []string{state.Load().(string)} })
+func PollEvery(ctx context.Context, interval time.Duration, ready func(context.Context) (bool, string)) error {
+	return PollProgress(ctx, interval, func(ctx context.Context) (bool, int, string) {
+		done, state := ready(ctx)
+		return done, 0, state
+	})
+}
+
+// PollProgress is PollEvery for progress that is a number, such as nodes that are up or MiB that have arrived.
+// An amount that ready has not returned before counts as progress, so it must be bounded.
+func PollProgress(
+	ctx context.Context, interval time.Duration, ready func(context.Context) (done bool, amount int, state string),
+) error {
+	type answer struct {
+		amount int
+		state  string
+	}
+	var last atomic.Pointer[answer]
+	last.Store(&answer{})
+	ctx, cancel := WithStallTimeout(ctx, StallTimeout, func(context.Context) []string {
+		a := last.Load()
+		return append([]string{fmt.Sprintf("an amount of %d", a.amount)}, withoutNumbers([]byte(a.state))...)
+	})
 	defer cancel()
 	err := poll(ctx, interval, func() (bool, error) {
-		done, now := ready(ctx)
+		done, amount, state := ready(ctx)
 		if ctx.Err() == nil { // else it was cut short
-			state.Store(now)
+			last.Store(&answer{amount, state})
 		}
 		return done, nil
 	})
 	if err != nil {
-		return fmt.Errorf("%w; the last state: %s", err, state.Load())
+		return fmt.Errorf("%w; the last state: %s", err, last.Load().state)
 	}
 	return nil
 }
@@ -82,11 +103,16 @@ func whileLogging(ctx context.Context, controllers ...*Controller) (context.Cont
 	})
 }
 
-// progressLines returns the lines of a console or a log, a file that may not exist yet, from an offset on and without the words that
-// hold a digit: times, addresses and counters make a repeated line look new.
+// progressLines returns the lines of a console or a log from an offset on, without numbers. The file may not exist yet.
 func progressLines(path string, from int) []string {
 	text, _ := os.ReadFile(path)
-	lines := printable(text[min(from, len(text)):])
+	return withoutNumbers(text[min(from, len(text)):])
+}
+
+// withoutNumbers returns the lines of text without the words that hold a digit: times, addresses and counters make a
+// repeated line look new.
+func withoutNumbers(text []byte) []string {
+	lines := printable(text)
 	for i, line := range lines {
 		words := strings.Fields(line)
 		kept := words[:0]
@@ -117,4 +143,17 @@ func (c *Cluster) WhileBooting(ctx context.Context, vm *VM) (context.Context, co
 		}
 		return signs
 	})
+}
+
+// WaitAgent is WaitBoot for a node without a console to watch. It gives up once the node's boot has had no new phase
+// and no further MiB of its image for StallTimeout.
+func (c *Controller) WaitAgent(ctx context.Context, node string, wanted func(fleet.Boot) bool) (fleet.Boot, error) {
+	var boot fleet.Boot
+	err := PollProgress(ctx, 100*time.Millisecond, func(ctx context.Context) (bool, int, string) {
+		b, seen, err := c.Boot(ctx, node)
+		boot = b
+		state := fmt.Sprintf("%s is in phase %q, with failure %q: %v", node, b.Progress().Phase, b.Failure, err)
+		return seen && wanted(b), int(b.Swarm.Have >> 20), state
+	})
+	return boot, err
 }

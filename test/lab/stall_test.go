@@ -3,6 +3,7 @@ package lab
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -42,6 +43,40 @@ func TestPollGivesUpWithTheLastState(t *testing.T) {
 			t.Errorf("gave up after %v, want %v", lasted, StallTimeout)
 		}
 	})
+}
+
+func TestPollTellsProgressFromTimeThatPasses(t *testing.T) {
+	const moving = 10 * time.Minute
+	for name, c := range map[string]struct {
+		state func(up time.Duration) (amount int, state string)
+		want  time.Duration // until the last progress
+	}{
+		"an uptime": {func(up time.Duration) (int, string) { return 0, fmt.Sprintf("head1 up %v\nn1 stuck", up) }, 0},
+		"a counter in a column": {func(up time.Duration) (int, string) {
+			return 0, fmt.Sprintf("requests %-6d refused", up/time.Second)
+		}, 0},
+		"a log that repeats itself": {func(up time.Duration) (int, string) {
+			return 0, strings.Repeat("retrying\n", 1+int(up/time.Minute))
+		}, 0},
+		"new words": {func(up time.Duration) (int, string) {
+			return 0, strings.Repeat("phase ", 1+int(min(up, moving)/time.Minute))
+		}, moving},
+		"an amount": {func(up time.Duration) (int, string) { return int(min(up, moving) / time.Minute), "" }, moving},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			err := PollProgress(ctx, time.Second, func(context.Context) (bool, int, string) {
+				amount, state := c.state(time.Since(began))
+				return false, amount, state
+			})
+			got := (time.Since(began) - StallTimeout).Truncate(time.Minute)
+			if !errors.Is(err, ErrStalled) || got != c.want {
+				t.Errorf("%s: got %v with progress for %v, want ErrStalled with progress for %v", name, err, got, c.want)
+			}
+		})
+	}
 }
 
 func TestProgressLinesAreAlikeWhenOnlyNumbersChange(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
 	"golang.org/x/net/ipv4"
@@ -189,14 +190,14 @@ func offer[T any](queue chan T, v T) {
 
 // WaitUp waits until every node has booted or given up. It fails once none has for lab.StallTimeout.
 func (c *Crowd) WaitUp(ctx context.Context) error {
-	return lab.Poll(ctx, func(context.Context) (bool, string) {
+	return lab.PollProgress(ctx, 100*time.Millisecond, func(context.Context) (bool, int, string) {
 		done := 0
 		for _, n := range c.Nodes {
 			if s := n.Status(); s.Boots > 0 || s.Lost {
 				done++
 			}
 		}
-		return done == len(c.Nodes), fmt.Sprintf("%d of %d nodes are up", done, len(c.Nodes))
+		return done == len(c.Nodes), done, fmt.Sprintf("%d of %d nodes are up", done, len(c.Nodes))
 	})
 }
 

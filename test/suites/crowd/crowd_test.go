@@ -65,13 +65,17 @@ func waitForRollout(t *testing.T, c *lab.Controller, wanted func(api.RolloutView
 	t.Helper()
 	client := c.Client()
 	defer client.Close()
-	check(t, lab.PollEvery(t.Context(), time.Second/2, func(ctx context.Context) (bool, string) {
+	check(t, lab.PollProgress(t.Context(), time.Second/2, func(ctx context.Context) (bool, int, string) {
 		all, err := client.Rollouts(ctx)
 		if err != nil {
-			return false, err.Error()
+			return false, 0, err.Error()
 		}
 		v = all[0]
-		return v.State != fleet.RolloutRunning || wanted(v), fmt.Sprint(v.Wave(), v.Ready)
+		ready := 0
+		for _, n := range v.Ready {
+			ready += n
+		}
+		return v.State != fleet.RolloutRunning || wanted(v), ready, fmt.Sprint(v.Wave(), v.Ready)
 	}))
 	return v
 }
@@ -94,10 +98,11 @@ func TestRolloutOverThousandsOfNodes(t *testing.T) {
 	t.Cleanup(running.Wait)
 	began := time.Now()
 	for _, one := range cluster.Controllers {
-		check(t, lab.PollEvery(t.Context(), 2*time.Second, func(ctx context.Context) (bool, string) {
+		check(t, lab.PollProgress(t.Context(), 2*time.Second, func(ctx context.Context) (bool, int, string) {
 			var status api.Status
 			err := one.Ask(ctx, &status, "status")
-			return status.Nodes[api.StateReady] == nodes, fmt.Sprint(status.Nodes, err)
+			ready := status.Nodes[api.StateReady]
+			return ready == nodes, ready, fmt.Sprint(status.Nodes, err)
 		}))
 	}
 	t.Logf("all nodes are ready after %.0f s", time.Since(began).Seconds())
@@ -166,7 +171,7 @@ func TestIPXEWaitsForItsTurn(t *testing.T) {
 		check(t, lab.PollEvery(t.Context(), time.Second, func(context.Context) (bool, string) {
 			meanwhile()
 			screen := vm.Console.Tail(100)
-			return strings.Count(screen, text) >= times, screen[:min(len(screen), 1500)] // one that repeats itself makes no progress
+			return strings.Count(screen, text) >= times, screen
 		}))
 	}
 	shows("number 1 in the queue", 2, keepSlot)

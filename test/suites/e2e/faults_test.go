@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
@@ -68,7 +69,9 @@ func TestStatusNamesWhatKeepsNodesFromBooting(t *testing.T) {
 
 	s.fixes(t, initless.Name, "no init", "samara node unset initless --init")
 	s.quarantineEnds(t, unfit)
-	if _, err := s.controller.WaitBoot(t.Context(), initless.Name, lab.Ready); err != nil {
+	ctx, cancel := s.cluster.WhileBooting(t.Context(), s.vms[initless.Name])
+	defer cancel()
+	if _, err := s.controller.WaitBoot(ctx, initless.Name, lab.Ready); err != nil {
 		t.Error(err)
 	}
 	s.fixes(t, lured.Name, rival.String(), "samara network set faults --dhcp proxy")
@@ -90,7 +93,8 @@ func (s *scene) quarantineEnds(t *testing.T, unfit guest) {
 	}
 	s.mustRun(t, "node", "unset", unfit.Name, "--hardware-gpus")
 	s.fixes(t, unfit.Name, "health check disk fails", "samara node set unfit --check disk=true")
-	if b, err := s.controller.WaitBoot(t.Context(), unfit.Name, func(b fleet.Boot) bool { return b.Reached(fleet.PhaseReady) }); err != nil || b.Health.Failure != "" {
+	ready := func(b fleet.Boot) bool { return b.Reached(fleet.PhaseReady) }
+	if b, err := s.controller.WaitAgent(t.Context(), unfit.Name, ready); err != nil || b.Health.Failure != "" {
 		t.Errorf("after the correction: %v, %+v", err, b.Health)
 	}
 }
@@ -112,13 +116,19 @@ func (s *scene) fixes(t *testing.T, node, complaint, command string) {
 	})
 }
 
+// slowestDiagnosis is how long a controller waits before it blames a missing driver. Nothing moves meanwhile, so these
+// minutes count as progress.
+const slowestDiagnosis = 4 * time.Minute
+
 // statusNames waits until samara status has a line for each node with these words, and none for the healthy one, and returns that status.
 func (s *scene) statusNames(t *testing.T, want map[string][]string, healthy string) (status string) {
 	t.Helper()
-	eventually(t, "samara status names every fault, and no other", func(ctx context.Context) (bool, string) {
+	began := time.Now()
+	err := lab.PollProgress(t.Context(), time.Second, func(ctx context.Context) (bool, int, string) {
+		waited := int(min(time.Since(began), slowestDiagnosis) / time.Minute)
 		var err error
 		if status, err = s.controller.Run(ctx, "status"); err != nil {
-			return false, err.Error()
+			return false, waited, err.Error()
 		}
 		all := !strings.Contains(status, healthy)
 		for node, words := range want {
@@ -127,8 +137,11 @@ func (s *scene) statusNames(t *testing.T, want map[string][]string, healthy stri
 		if all {
 			t.Logf("samara status:\n%s", status)
 		}
-		return all, status
+		return all, waited, status
 	})
+	if err != nil {
+		t.Fatalf("samara status names every fault, and no other: %v", err)
+	}
 	return status
 }
 

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
@@ -178,7 +179,7 @@ func (s *scene) killLeaderAtEachStep(t *testing.T) {
 	var latest api.RolloutView
 	for {
 		before := latest.Revision
-		eventually(t, "the next step", func(ctx context.Context) (bool, string) {
+		err := lab.PollProgress(t.Context(), 100*time.Millisecond, func(ctx context.Context) (bool, int, string) {
 			client := s.controller.Client()
 			defer client.Close()
 			all, err := client.Rollouts(ctx)
@@ -186,8 +187,11 @@ func (s *scene) killLeaderAtEachStep(t *testing.T) {
 				latest = all[0]
 			}
 			b, _, _ := s.controller.Boot(ctx, "n1")
-			return latest.Revision > before, fmt.Sprint(err, b.Image, b.Progress().Phase, b.Swarm.Have>>20)
+			return latest.Revision > before, int(b.Swarm.Have >> 20), fmt.Sprintln(err, b.Image, b.Progress().Phase)
 		})
+		if err != nil {
+			t.Fatalf("the next step: %v", err)
+		}
 		if latest.State != fleet.RolloutRunning {
 			return
 		}

@@ -104,9 +104,10 @@ func TestRolloutAroundSlurmJobs(t *testing.T) {
 // awaitVersion waits until a rollout has moved a node to a version of its image.
 func (s *scene) awaitVersion(t *testing.T, g guest, vm *lab.VM, version int) (b fleet.Boot) {
 	t.Helper()
-	err := lab.PollEvery(t.Context(), time.Second, func(ctx context.Context) (bool, string) {
+	err := lab.PollProgress(t.Context(), time.Second, func(ctx context.Context) (bool, int, string) {
 		b, _, _ = s.controller.Boot(ctx, g.Name)
-		return b.Image.Version == version && lab.Ready(b), fmt.Sprint(b.Progress().Phase, b.Swarm.Have>>20, b.Failure, "\n", vm.Console.Tail(30))
+		state := fmt.Sprintln(b.Progress().Phase, b.Failure) + vm.Console.Tail(30)
+		return b.Image.Version == version && lab.Ready(b), int(b.Swarm.Have >> 20), state
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -83,7 +83,8 @@ func (r *rotation) setUp(t *testing.T) {
 	if _, err := lab.StartProcess("agent of n1", filepath.Join(r.dir, "agent.log"), node.Command("env", agentMode+"="+line, "SAMARA_TEST_DIR="+filepath.Join(r.dir, "agent"), self)); err != nil {
 		t.Fatal(err)
 	}
-	if r.boot, err = first.WaitBoot(t.Context(), "n1", func(b fleet.Boot) bool { return b.Swarm.Complete }); err != nil {
+	r.boot, err = first.WaitAgent(t.Context(), "n1", func(b fleet.Boot) bool { return b.Swarm.Complete })
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -152,7 +153,9 @@ func (r *rotation) finish(t *testing.T) {
 		}
 	}
 	// With the answer to its first report, the node renews its certificate once more.
-	after, err := r.heads[0].WaitBoot(t.Context(), "n1", func(b fleet.Boot) bool { return b.LastSeen.After(finished.Add(reportInterval)) })
+	after, err := r.heads[0].WaitAgent(t.Context(), "n1", func(b fleet.Boot) bool {
+		return b.LastSeen.After(finished.Add(reportInterval))
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/bootagent"
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/seeder"
 	netlab "github.com/samara-hpc/samara/test/lab"
@@ -133,10 +134,8 @@ func (s *site) seed(name string) {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
-	if err := netlab.Poll(s.t.Context(), func(ctx context.Context) (bool, string) {
-		b, _, err := s.Controllers[0].Boot(ctx, name)
-		return b.Swarm.Complete, fmt.Sprint(b.Phases, b.Swarm.Have>>20, err)
-	}); err != nil {
+	complete := func(b fleet.Boot) bool { return b.Swarm.Complete }
+	if _, err := s.Controllers[0].WaitAgent(s.t.Context(), name, complete); err != nil {
 		s.t.Fatal(err)
 	}
 }
