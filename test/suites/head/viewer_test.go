@@ -31,7 +31,7 @@ func (h *head) viewers(t *testing.T) {
 		"a secret file":      {failing(`(Include "/etc/probe.key")`), "hidden"},
 		"a private host key": {failing(`(SSHHostKey "ed25519")`), "PRIVATE KEY"},
 		"a BMC password":     {failing(".Ipmi.Password"), "hidden"},
-		"a guess in a tag":   {[]string{"node", "set", "v1", "--tag", "guess=hidden"}, "a right guess"},
+		"a guess in a tag":   {[]string{"node", "set", "v1", "--tagadd", "guess=hidden"}, "a right guess"},
 	} {
 		args := append(c.args, "--dry-run")
 		h.refused(t, 2, c.reveals, args...)
