@@ -1,4 +1,4 @@
-//go:build system
+//go:build system && long
 
 package lab
 
@@ -56,25 +56,20 @@ func TestMachinesAskAsTheirFirmwareDoes(t *testing.T) {
 	}
 }
 
-func newTestNetwork(t *testing.T) *Network {
-	t.Helper()
-	if err := Need(); err != nil {
-		t.Fatal(err)
-	}
-	const prefix = "samara-lab"
-	if err := Sweep(prefix); err != nil {
-		t.Fatal(err)
-	}
-	n, err := NewNetwork(TestNetworkName(prefix), false)
+// TestMachineBootsWhereKVMFails forces KVM on a machine, which has to reach its network boot client on every host:
+// where KVM works, where there is none, and where it stops inside firmware.
+func TestMachineBootsWhereKVMFails(t *testing.T) {
+	n := newTestNetwork(t)
+	conn := listenDHCP(t, n)
+	a := &Accelerator{log: t.Logf}
+	a.kvm.Store(true)
+	vm, err := n.Boot(Machine{Name: "kvm", MAC: fleet.MAC{2, 0x77, 0, 0, 1, 5}, Firmware: BIOS}, a, t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
-		if err := n.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return n
+	defer vm.Kill()
+	firstDiscover(t, conn, vm)
+	t.Logf("after %v, under %s", time.Since(vm.On).Round(time.Second), a)
 }
 
 func listenDHCP(t *testing.T, n *Network) net.PacketConn {
@@ -85,11 +80,6 @@ func listenDHCP(t *testing.T, n *Network) net.PacketConn {
 	}
 	t.Cleanup(func() { conn.Close() })
 	return conn
-}
-
-// whileOnConsole returns a context that ends once the machine's console has shown nothing new for StallTimeout.
-func whileOnConsole(t *testing.T, vm *VM) (context.Context, context.CancelFunc) {
-	return WithStallTimeout(t.Context(), StallTimeout, func(context.Context) []string { return progressLines(vm.Console.Path, 0) })
 }
 
 // firstDiscover returns the first DHCPDISCOVER of a machine.

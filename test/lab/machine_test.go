@@ -3,29 +3,13 @@
 package lab
 
 import (
+	"context"
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 )
-
-// TestMachineBootsWhereKVMFails forces KVM on a machine, which has to reach its network boot client on every host:
-// where KVM works, where there is none, and where it stops inside firmware.
-func TestMachineBootsWhereKVMFails(t *testing.T) {
-	n := newTestNetwork(t)
-	conn := listenDHCP(t, n)
-	a := &Accelerator{log: t.Logf}
-	a.kvm.Store(true)
-	vm, err := n.Boot(Machine{Name: "kvm", MAC: fleet.MAC{2, 0x77, 0, 0, 1, 5}, Firmware: BIOS}, a, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer vm.Kill()
-	firstDiscover(t, conn, vm)
-	t.Logf("after %v, under %s", time.Since(vm.On).Round(time.Second), a)
-}
 
 func TestMachineObeysItsMonitor(t *testing.T) {
 	n := newTestNetwork(t)
@@ -67,4 +51,9 @@ func TestMachineObeysItsMonitor(t *testing.T) {
 	if err := vm.Ended(); err == nil || !strings.Contains(err.Error(), "exit status 0") {
 		t.Errorf("Ended: got %v, want how it ended", err)
 	}
+}
+
+// whileOnConsole returns a context that ends once the machine's console has shown nothing new for StallTimeout.
+func whileOnConsole(t *testing.T, vm *VM) (context.Context, context.CancelFunc) {
+	return WithStallTimeout(t.Context(), StallTimeout, func(context.Context) []string { return progressLines(vm.Console.Path, 0) })
 }

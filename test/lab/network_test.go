@@ -100,3 +100,24 @@ func TestSweepRemovesWhatTheDeadLeft(t *testing.T) {
 		}
 	}
 }
+
+func newTestNetwork(t *testing.T) *Network {
+	t.Helper()
+	if err := Need(); err != nil {
+		t.Fatal(err)
+	}
+	const prefix = "samara-lab"
+	if err := Sweep(prefix); err != nil {
+		t.Fatal(err)
+	}
+	n, err := NewNetwork(TestNetworkName(prefix), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return n
+}

@@ -1,7 +1,5 @@
-//go:build system
+//go:build system && long
 
-// Package e2e boots real firmware, a real kernel and a real Debian from a real controller, and looks at them from
-// outside. It needs root, and what test/prepare installs.
 package e2e
 
 import (
@@ -20,7 +18,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -40,10 +37,12 @@ var (
 )
 
 // TestMachinesBootAndFeedEachOther is one long scene, since every machine that boots costs time: each stage goes on with
-// the machines of those before it. docs/internals.md lists the boots.
+// the machines of those before it. test/README.md lists the boots.
 func TestMachinesBootAndFeedEachOther(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, "boot", 1, debian, small)
+	s := newScene(t, "boot", 1, small)
+	s.sources[debian] = s.pushDebian(t, s.sources[debian])
+	s.importImage(t, debian)
 	for _, stage := range []struct {
 		name string
 		run  func(*testing.T)
@@ -401,28 +400,6 @@ func (s *scene) crash(t *testing.T, vm *lab.VM) {
 // munge is a secret that is no text.
 const munge = "\x00\xff\xfe\n\x01samara"
 
-// writeOverlay imports an overlay with these files.
-func (s *scene) writeOverlay(t *testing.T, name string, files map[string]string) {
-	t.Helper()
-	dir := t.TempDir()
-	for file, text := range files {
-		path := filepath.Join(dir, file)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	s.mustRun(t, "overlay", "import", dir, name)
-}
-
-func (s *scene) mustRun(t *testing.T, args ...string) string {
-	t.Helper()
-	out, err := s.controller.Run(t.Context(), args...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return out
-}
-
 // filesFollowChanges also checks what nodes get without any setting: names, and SSH host keys that the controllers know.
 func (s *scene) filesFollowChanges(t *testing.T) {
 	known := s.mustRun(t, "hosts", "--known-hosts")
@@ -556,9 +533,6 @@ func (s *scene) agentStepsAside(t *testing.T) {
 
 // fedByPeers also shows that agents seed once their image's init runs.
 func (s *scene) fedByPeers(t *testing.T) {
-	if err := s.controller.Host.Cut(fleet.DefaultPorts.Swarm); err != nil {
-		t.Fatal(err)
-	}
 	g := n4
 	g.Firmware = lab.BIOS // only a machine that fetches its script itself gets peers
 	before, _, err := s.controller.Boot(t.Context(), n2.Name)
@@ -572,23 +546,7 @@ func (s *scene) fedByPeers(t *testing.T) {
 			return err == nil && b.Swarm.Allowlist != before.Swarm.Allowlist, b.Swarm.Allowlist
 		})
 	}
-	b := s.mustUp(t, g, s.power(t, g.Machine))
-	wantAgentFrom(t, b, "node")
-	if got, size := b.Swarm, s.images[small].Root.Size; got.FromOrigin != 0 || got.FromPeers < size {
-		t.Errorf("n4: got %+v, want nothing from the origin and %d bytes from peers", got, size)
-	}
-	if err := s.controller.Host.Heal(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func wantAgentFrom(t *testing.T, b fleet.Boot, source string) {
-	t.Helper()
-	if !slices.ContainsFunc(b.Phases, func(p fleet.PhaseEvent) bool {
-		return p.Phase == fleet.PhaseAgent && strings.HasPrefix(p.Detail, "from "+source)
-	}) {
-		t.Errorf("%s: got %+v, want its agent from a %s", b.Node, b.Phases, source)
-	}
+	s.bootFromPeers(t, g, n2)
 }
 
 // peersAreGone boots a machine while the controller takes nodes for alive that have just lost their power.

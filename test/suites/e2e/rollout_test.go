@@ -1,9 +1,8 @@
-//go:build system
+//go:build system && long
 
 package e2e
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"net/netip"
@@ -95,16 +94,6 @@ func (s *scene) runPage(t *testing.T, name string) {
 	if _, err := s.controller.RunPage(name, t.Logf); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// shown returns how often the console of a machine has shown a text.
-func shown(t *testing.T, vm *lab.VM, text string) int {
-	t.Helper()
-	console, err := os.ReadFile(vm.Console.Path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return bytes.Count(console, []byte(text))
 }
 
 // movesToARevision rolls a kernel argument out.

@@ -1,13 +1,17 @@
 //go:build system
 
+// Package e2e boots real firmware, a real kernel and a real Debian from a real controller, and looks at them from
+// outside. It needs root, and what test/prepare installs.
 package e2e
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
-	"slices"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -90,9 +94,6 @@ func newScene(t *testing.T, name string, controllers int, images ...string) *sce
 	s.controller = s.cluster.Controllers[0]
 	if err := s.cluster.Form(ctx, name, s.ssh.PublicKey()); err != nil {
 		t.Fatal(err)
-	}
-	if slices.Contains(images, debian) {
-		s.sources[debian] = s.pushDebian(t, tar)
 	}
 	for _, image := range images {
 		s.importImage(t, image)
@@ -216,4 +217,36 @@ func eventually(t *testing.T, what string, ok func(ctx context.Context) (bool, s
 	if err := lab.Poll(t.Context(), ok); err != nil {
 		t.Fatalf("%s: %v", what, err)
 	}
+}
+
+func (s *scene) mustRun(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := s.controller.Run(t.Context(), args...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return out
+}
+
+// shown returns how often the console of a machine has shown a text.
+func shown(t *testing.T, vm *lab.VM, text string) int {
+	t.Helper()
+	console, err := os.ReadFile(vm.Console.Path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return bytes.Count(console, []byte(text))
+}
+
+// writeOverlay imports an overlay with these files.
+func (s *scene) writeOverlay(t *testing.T, name string, files map[string]string) {
+	t.Helper()
+	dir := t.TempDir()
+	for file, text := range files {
+		path := filepath.Join(dir, file)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.mustRun(t, "overlay", "import", dir, name)
 }

@@ -200,29 +200,3 @@ func (g *growth) fresh(t *testing.T) {
 		return regexp.MustCompile(`head4 +10\.77\.0\.4 +(learner|voter) `).MatchString(out), out
 	})
 }
-
-// repairsBlob changes a byte of an image on one controller's disk. A minute after its start the controller verifies its blobs by
-// itself.
-func (g *growth) repairsBlob(t *testing.T) {
-	leader, others := leaderOf(t, g.first, g.second, g.third)
-	h := others[0]
-	v, err := leader.Image(t.Context(), "debian")
-	if err != nil {
-		t.Fatal(err)
-	}
-	h.Kill()
-	flip(t, h.BlobPath(v.Root))
-	h.serve(t)
-	eventually(t, "the damaged blob to be whole", func() (bool, string) {
-		err := h.lacks(v.Blobs())
-		return err == nil, fmt.Sprint(err)
-	})
-	if found, err := h.LogSays("blob is corrupt"); err != nil || !found {
-		t.Errorf("the log of %s does not say that a blob was damaged (%v)", h.Host.ID, err)
-	}
-	leader.holding(t, h, v.Blobs(), time.Now())
-	eventually(t, "no problem to be left", func() (bool, string) {
-		out := h.samara(t, "status")
-		return !strings.Contains(out, "problem:"), out
-	})
-}

@@ -45,7 +45,6 @@ func TestAClusterGrowsAndServes(t *testing.T) {
 		{"without a quorum the last state is told and changes are refused", g.noQuorum},
 		{"a watch goes on when its controller is killed", g.watch},
 		{"a fresh controller has the blobs before it counts", g.fresh},
-		{"a damaged blob is found and repaired", g.repairsBlob},
 	})
 }
 

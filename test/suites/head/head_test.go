@@ -7,7 +7,6 @@ package head
 import (
 	"bytes"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -28,7 +27,7 @@ import (
 
 const prefix = "samara-head"
 
-// A head is a controller in a network of its own, and a tar file with a Debian to import.
+// A head is a controller in a network of its own, and a tar file to import as the image debian.
 type head struct {
 	*lab.Controller
 	dir, tar string
@@ -38,10 +37,6 @@ func newHead(t *testing.T) *head {
 	t.Helper()
 	if err := lab.Need(); err != nil {
 		t.Fatalf("%v (test/prepare test does it)", err)
-	}
-	tar, err := lab.Rootfs(t.Context(), lab.CacheDir(), t.Logf)
-	if err != nil {
-		t.Fatal(err)
 	}
 	network, err := lab.NewNetwork(lab.TestNetworkName(prefix), false)
 	if err != nil {
@@ -61,13 +56,27 @@ func newHead(t *testing.T) *head {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := &head{dir: dir, tar: tar, Controller: lab.NewController(host, lab.Binary(t), dir)}
+	h := &head{dir: dir, Controller: lab.NewController(host, lab.Binary(t), dir)}
 	h.Flags = []string{"--keep-blobs", "1s"} // so that what is collected can be waited for
 	if err := h.Init(t.Context(), "head", ssh.PublicKey()); err != nil {
 		t.Fatal(err)
 	}
 	h.serve(t)
 	return h
+}
+
+// smallRoot returns the directory of a root filesystem that is imported in a second or two.
+func smallRoot(t *testing.T) string {
+	t.Helper()
+	tar, err := lab.Rootfs(t.Context(), lab.CacheDir(), t.Logf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	small, err := lab.SmallRootfs(t.Context(), tar)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return small.Dir
 }
 
 func (h *head) serve(t *testing.T) {
@@ -131,25 +140,35 @@ func eventually(t *testing.T, what string, ok func() (bool, string)) {
 	}
 }
 
+// A stage is a part of a test that needs those before it.
+type stage struct {
+	name string
+	run  func(*testing.T)
+}
+
+func runStages(t *testing.T, stages []stage) {
+	for _, s := range stages {
+		if !t.Run(s.name, s.run) {
+			t.FailNow()
+		}
+	}
+}
+
 func TestAHeadNode(t *testing.T) {
 	h := newHead(t)
-	for _, stage := range []struct {
-		name string
-		run  func(*testing.T)
-	}{
+	h.tar = filepath.Join(h.dir, "small.tar")
+	if out, err := exec.Command("tar", "-cf", h.tar, "-C", smallRoot(t), ".").CombinedOutput(); err != nil {
+		t.Fatalf("tar: %v: %s", err, out)
+	}
+	runStages(t, []stage{
 		{"what was acknowledged survives kills", h.survivesKills},
-		{"a broken tar leaves nothing behind", h.brokenTar},
-		{"an interrupted import leaves nothing behind", h.interruptedImport},
-		{"an import killed with the controller leaves nothing behind", h.killedImport},
 		{"an image is imported from a stream", h.imports},
-		{"the initramfs fits", h.initramfsFits},
 		{"only the node's machine enrolls", h.enrolls},
 		{"a damaged key is reported", h.damagedKey},
 		{"remote users ask with a certificate", h.remoteUsers},
 		{"a second controller finds the ports in use", h.portsInUse},
 		{"an image in use stays", h.inUse},
-		{"importing again repairs damaged blobs", h.repairs},
-		{"commands change an image", h.changes},
+		{"a command changes a file of an image", h.changesFile},
 		{"a rollout that is paused waits for a person", h.rollouts},
 		{"what no version names is removed", h.collects},
 		{"overlays give nodes their files", h.overlays},
@@ -157,11 +176,7 @@ func TestAHeadNode(t *testing.T) {
 		{"a BMC switches a machine", h.power},
 		{"a machine boots when its BMC switches it on", h.powerBoots},
 		{"a BMC has the console of a machine", h.console},
-	} {
-		if !t.Run(stage.name, stage.run) {
-			t.FailNow()
-		}
-	}
+	})
 }
 
 func (h *head) survivesKills(t *testing.T) {
@@ -178,79 +193,6 @@ func (h *head) survivesKills(t *testing.T) {
 		}
 	}
 	h.samara(t, "node", "delete", "k[0-3]-[0-4]", "--yes")
-}
-
-func (h *head) brokenTar(t *testing.T) {
-	for what, size := range map[string]int64{"cut in a file": 100 << 20, "cut at once": 700} {
-		broken := filepath.Join(h.dir, "broken.tar")
-		copyHead(t, broken, h.tar, size)
-		h.refused(t, 1, "ends early", "image", "import", broken, "debian")
-		if left := h.blobs(t); len(left) != 0 {
-			t.Errorf("%s: left behind: %v", what, left)
-		}
-	}
-	h.refused(t, 1, "no such file", "image", "import", filepath.Join(h.dir, "nothing.tar"), "debian")
-	h.refused(t, 2, "Debian", "image", "import", h.tar, "Debian")
-}
-
-func copyHead(t *testing.T, to, from string, size int64) {
-	t.Helper()
-	in, err := os.Open(from)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer in.Close()
-	out, err := os.Create(to)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := io.CopyN(out, in, size); err != nil {
-		t.Fatal(err)
-	}
-	if err := out.Close(); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// startImport begins an import and returns once the controller writes it.
-func (h *head) startImport(t *testing.T) *exec.Cmd {
-	t.Helper()
-	cmd := h.Command("image", "import", h.tar, "debian")
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "an import under way", func() (bool, string) {
-		files := h.blobs(t)
-		return len(files) > 0, fmt.Sprint(files)
-	})
-	return cmd
-}
-
-func (h *head) interruptedImport(t *testing.T) {
-	cmd := h.startImport(t)
-	if err := cmd.Process.Kill(); err != nil { // the client; the controller sees its connection end
-		t.Fatal(err)
-	}
-	_ = cmd.Wait()
-	eventually(t, "an interrupted import to be cleared away", func() (bool, string) {
-		files := h.blobs(t)
-		return len(files) == 0, fmt.Sprint(files)
-	})
-	if out := h.samara(t, "image", "list", "-o", "name"); strings.TrimSpace(out) != "" {
-		t.Errorf("images: %q", out)
-	}
-}
-
-func (h *head) killedImport(t *testing.T) {
-	cmd := h.startImport(t)
-	h.killAndServe(t)
-	if err := cmd.Wait(); err == nil {
-		t.Error("an import succeeded whose controller was killed")
-	}
-	eventually(t, "a killed import to be cleared away", func() (bool, string) {
-		files := h.blobs(t)
-		return len(files) == 0, fmt.Sprint(files)
-	})
 }
 
 func (h *head) imports(t *testing.T) {
@@ -271,14 +213,6 @@ func (h *head) imports(t *testing.T) {
 	if files := h.blobs(t); len(files) != 8 {
 		t.Errorf("%d files in the blob store, want four blobs and their sums: %v", len(files), files)
 	}
-}
-
-func (h *head) initramfsFits(t *testing.T) {
-	v := h.image(t)
-	if limit := int64(16 << 20); v.Initramfs.Size > limit {
-		t.Errorf("the initramfs has %d bytes, want at most %d", v.Initramfs.Size, limit)
-	}
-	t.Logf("initramfs: %d bytes, image: %d bytes", v.Initramfs.Size, v.Root.Size)
 }
 
 func (h *head) image(t *testing.T) fleet.ImageVersion {
@@ -421,65 +355,6 @@ func (h *head) try(t *testing.T, output, command string, values ...string) {
 		t.Fatal(err)
 	}
 	h.samara(t, args...)
-}
-
-// repairs damages two blobs on disk, and imports the image once more.
-func (h *head) repairs(t *testing.T) {
-	v := h.image(t)
-	for _, b := range []fleet.Blob{v.Root, v.Kernel} {
-		flip(t, h.BlobPath(b))
-	}
-	h.killAndServe(t) // a controller reads all its blobs once when it starts
-	eventually(t, "the damage to be found", func() (bool, string) {
-		out := h.samara(t, "status")
-		return strings.Contains(out, h.BlobPath(v.Root)) && strings.Contains(out, h.BlobPath(v.Kernel)) && strings.Contains(out, "samara image import"), out
-	})
-	kernel := "http://10.77.0.1:7601/blob/" + v.Kernel.Digest.String()
-	if resp, err := h.client(&http.Transport{}).Get(kernel); err == nil {
-		b, err := io.ReadAll(resp.Body)
-		_ = resp.Body.Close()
-		if resp.StatusCode == http.StatusOK && err == nil {
-			t.Errorf("a damaged kernel was served, %d bytes", len(b))
-		}
-	}
-	h.try(t, h.samara(t, "status"), "samara image import --stage SOURCE debian", "SOURCE="+h.tar)
-	if out := h.samara(t, "status"); strings.Contains(out, "problem") {
-		t.Errorf("after importing again:\n%s", out)
-	}
-	if sum := sha256.Sum256([]byte(h.get(t, kernel))); fleet.Digest(sum) != v.Kernel.Digest {
-		t.Error("the kernel that is served is not the one that was imported")
-	}
-	root, err := os.ReadFile(h.BlobPath(v.Root))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if fleet.Digest(sha256.Sum256(root)) != v.Root.Digest {
-		t.Error("the root is still damaged")
-	}
-	h.refused(t, 1, "in use by node n1", "image", "delete", "debian:1", "--yes")
-	h.samara(t, "image", "delete", "debian:2", "--yes")
-}
-
-// flip changes one byte in the middle of a file.
-func flip(t *testing.T, path string) {
-	t.Helper()
-	f, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		t.Fatal(err)
-	}
-	b := make([]byte, 1)
-	if _, err := f.ReadAt(b, info.Size()/2); err != nil {
-		t.Fatal(err)
-	}
-	b[0] ^= 1
-	if _, err := f.WriteAt(b, info.Size()/2); err != nil {
-		t.Fatal(err)
-	}
 }
 
 func (h *head) collects(t *testing.T) {

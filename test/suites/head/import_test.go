@@ -19,7 +19,6 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/test/lab"
 )
 
 var update = flag.Bool("update", false, "write what is wanted in testdata anew")
@@ -33,16 +32,12 @@ func TestWarewulfSite(t *testing.T) {
 		t.Fatal(err)
 	}
 	h := newHead(t)
-	small, err := lab.SmallRootfs(t.Context(), h.tar)
-	if err != nil {
-		t.Fatal(err)
-	}
 	disk := t.TempDir()
 	image := filepath.Join(disk, "var/lib/warewulf/chroots/rocky")
 	if err := os.MkdirAll(image, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command("cp", "-a", small.Dir, filepath.Join(image, "rootfs")).CombinedOutput(); err != nil {
+	if out, err := exec.Command("cp", "-a", smallRoot(t), filepath.Join(image, "rootfs")).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	want := &a.Files[len(a.Files)-1]

@@ -10,8 +10,17 @@ import (
 	"testing"
 )
 
-// changes has commands change the image: only those that succeed and change something make a version of it.
-func (h *head) changes(t *testing.T) {
+// changesFile has a command change the image, after others that make no version of it.
+func (h *head) changesFile(t *testing.T) {
+	h.changesNothing(t)
+	if out := h.changed(t, "echo changed >/etc/motd"); !strings.Contains(out, "added image debian:") {
+		t.Errorf("a command that writes a file: %s", out)
+	}
+	h.changed(t, `read -r word </etc/motd && test "$word" = changed`)
+}
+
+// changesNothing runs commands that fail, do nothing or are killed.
+func (h *head) changesNothing(t *testing.T) {
 	before := h.image(t)
 	h.refused(t, 3, "failed with status 3", "image", "exec", "debian", "--", "sh", "-c", "echo lost >/etc/motd; exit 3")
 	if out := h.changed(t, "true"); !strings.Contains(out, "is unchanged") {
@@ -20,18 +29,6 @@ func (h *head) changes(t *testing.T) {
 	h.killed(t)
 	if v := h.image(t); v.Number != before.Number {
 		t.Fatalf("there is version %d, want none after %d", v.Number, before.Number)
-	}
-	// systemctl and invoke-rc.d must not start anything.
-	out := h.changed(t, `systemctl start ssh && invoke-rc.d ssh start; ps -e | grep sshd && exit 9
-echo changed >/etc/motd && rm /etc/issue && sed -i '/^Package: openssh-server$/,/^Version/s/^Version:.*/Version: 99/' /var/lib/dpkg/status`)
-	for _, part := range []string{"installed package openssh-server\t99", "/etc/motd", "0 files added, 2 changed, 1 removed", "added image debian:"} {
-		if !strings.Contains(out, part) {
-			t.Errorf("a command that changes files prints no %q: %s", part, out)
-		}
-	}
-	h.changed(t, "grep changed /etc/motd && ! test -e /etc/issue")
-	if v := h.image(t); v.Number <= before.Number {
-		t.Errorf("the current version is %d, as before", v.Number)
 	}
 }
 

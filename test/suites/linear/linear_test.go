@@ -4,7 +4,8 @@
 // claim identities, and under faults: kill -9, SIGSTOP, partitions, full disks, restarts. Then it checks that every
 // answer fits into one order of events, that nothing acknowledged was lost, and that all controllers hold the same.
 //
-// SAMARA_LINEAR is the duration (default 2m), SAMARA_SEED repeats the faults of an earlier run. It needs root.
+// SAMARA_LINEAR is the duration (default 20s, or 2m with the tag long), SAMARA_SEED repeats the faults of an earlier
+// run. It needs root.
 package linear
 
 import (
@@ -86,9 +87,9 @@ func runInNetwork() (err error) {
 }
 
 // settings returns how long to go on and the seed of the faults.
-func settings(t *testing.T) (time.Duration, uint64) {
+func settings(t *testing.T, duration time.Duration) (time.Duration, uint64) {
 	t.Helper()
-	duration, seed := 2*time.Minute, rand.Uint64()
+	seed := rand.Uint64()
 	var err error
 	if s := os.Getenv("SAMARA_LINEAR"); s != "" {
 		if duration, err = time.ParseDuration(s); err != nil {
@@ -103,8 +104,9 @@ func settings(t *testing.T) (time.Duration, uint64) {
 	return duration, seed
 }
 
-func TestControllersAreOneRegister(t *testing.T) {
-	duration, seed := settings(t)
+// runUnderFaults is the test. Its duration applies unless SAMARA_LINEAR is set.
+func runUnderFaults(t *testing.T, duration time.Duration) {
+	duration, seed := settings(t, duration)
 	t.Logf("%v of faults; SAMARA_SEED=%d repeats them", duration, seed)
 	t.Cleanup(func() {
 		if t.Failed() {

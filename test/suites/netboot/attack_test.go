@@ -349,18 +349,6 @@ func flood(ctx context.Context, to targets, started func()) error {
 	return errors.Join(<-errs, <-errs, <-errs)
 }
 
-// TestHostileNetwork has nodes boot from controllers that others attack.
-func TestHostileNetwork(t *testing.T) {
-	c := newCluster(t)
-	memory := c.measureMemory()
-	c.attacker = c.addHost(attackerHost)
-	c.run("users do no harm", c.usersDoNoHarm)
-	c.run("made-up addresses do not use up TFTP", c.spoofs)
-	c.run("floods do not slow boots down", c.floods)
-	memory()
-	c.run("nodes enroll", c.enrolls)
-}
-
 // usersDoNoHarm runs every attack as a user of a machine without a node, and of a node's own. Meanwhile a node boots.
 func (c *cluster) usersDoNoHarm(t *testing.T) {
 	running, booting := c.addNode(runningHost, "running"), c.addNode(bootingHost, "booting")

@@ -117,6 +117,8 @@ func (h *host) boots(mac fleet.MAC) {
 	h.until("the image is whole", agent[0], agent[1:]...)
 }
 
+func TestNodesEnroll(t *testing.T) { newCluster(t).enrolls(t) }
+
 // enrolls boots nodes, from their script to their image, in different networks.
 func (c *cluster) enrolls(*testing.T) {
 	c.run("full DHCP", func(*testing.T) {

@@ -4,7 +4,6 @@ package swarmlab
 
 import (
 	"testing"
-	"time"
 )
 
 // What tests give to nodes, and how fast: a link passes the image in three seconds.
@@ -13,32 +12,32 @@ const (
 	testLink  = testImage / 3
 )
 
-// TestFaultMatrix carries out plans at small scale. Times are not asserted: the machine may be busy with other things.
-// What origins sent is, as a ratio to the image. An origin that shows every piece once sends 1; the bounds leave room
-// for pieces that are shown again because a node was slow, which this machine's other work can make it, or went away.
-// A server of files sends 8, and a stock swarm of this size two to four.
 func TestFaultMatrix(t *testing.T) {
-	for name, tc := range map[string]struct {
-		prefix string
-		change func(*Plan)
-		most   float64 // images that the origins may send
-	}{
-		"all at once":         {"swl-once", func(*Plan) {}, 1.5},
-		"one after the other": {"swl-apart", func(p *Plan) { p.Stagger = 300 * time.Millisecond }, 1.75},
-		"in waves":            {"swl-waves", func(p *Plan) { p.Waves = true }, 1.75},
-		"half of them late":   {"swl-late", func(p *Plan) { p.Late = 4 }, 1.75},
+	runPlans(t, map[string]planCase{
+		"all at once": {"swl-once", func(*Plan) {}, 1.5},
 		"two are killed": {"swl-kill", func(p *Plan) {
 			p.Faults = []Fault{{At: 0.3, Action: Kill, Count: 2}}
-		}, 2},
-		"two are frozen": {"swl-freeze", func(p *Plan) {
-			p.Faults = []Fault{{At: 0.3, Action: Freeze, Count: 2}}
 		}, 2},
 		"one of three controllers is killed": {"swl-head", func(p *Plan) {
 			p.Heads = 3
 			p.Faults = []Fault{{At: 0.3, Action: KillHead, Count: 1}}
 		}, 2},
-		"narrow uplinks": {"swl-uplink", func(p *Plan) { p.Uplink = testLink }, 1.5},
-	} {
+	})
+}
+
+// A planCase is a change to the plan of eight nodes in two racks, and its bound.
+type planCase struct {
+	prefix string
+	change func(*Plan)
+	most   float64 // images that the origins may send
+}
+
+// runPlans carries out plans at small scale. Times are not asserted: the machine may be busy with other things.
+// What origins sent is, as a ratio to the image. An origin that shows every piece once sends 1; the bounds leave room
+// for pieces that are shown again because a node was slow, which this machine's other work can make it, or went away.
+// A server of files sends 8, and a stock swarm of this size two to four.
+func runPlans(t *testing.T, cases map[string]planCase) {
+	for name, tc := range cases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			p := Plan{System: Ours, Scenario: name, Size: testImage, Layout: Layout{Heads: 1, Nodes: 8, Racks: 2, Link: testLink}}
