@@ -12,7 +12,8 @@ SUDO    := $(if $(filter 0,$(shell id -u)),,sudo -E env "PATH=$(PATH)")
 export CGO_ENABLED := 0
 # No databases behind anacrolix/torrent.
 TAGS := noboltdb,nosqlite
-export GOFLAGS := -tags=$(TAGS) $(GOFLAGS)
+# With -trimpath for all, tests and tools reuse the packages that were compiled for the binary.
+export GOFLAGS := -trimpath -tags=$(TAGS) $(GOFLAGS)
 # These are expanded only when something must be built, so that `make && sudo make install` needs no Go in root's PATH.
 NO_GO    = Go is not in PATH. Install it (https://go.dev/doc/install), or run make as a user who has it, before sudo
 GO       = $(if $(shell command -v go),go,$(error $(NO_GO)))
@@ -96,10 +97,17 @@ bin/demo:
 demo-down: bin/demo ## end the demo and leave nothing behind
 	@$(SUDO) bin/demo down --out "$(OUT)"
 
+.PHONY: unit
+unit: ## run the tests that need neither root nor any program but Go
+	$(GO) test ./...
+
 .PHONY: test
-test: ## prove everything: static checks, units with the race detector, namespaces, QEMU boots
-	./test/prepare test
-	./test/run
+test: ## run the unit tests, the suites in network namespaces and the main boots in QEMU; needs root or sudo
+	./test/run units system
+
+.PHONY: test-all
+test-all: ## make test, static checks, the build for arm64, fuzzing, the race detector and the long tests
+	./test/run units system lint cross fuzz race long
 
 # Lines and scripts that this commit has are exempt from the stricter linters.
 LINT_BASE := 29ba863
@@ -172,7 +180,8 @@ bench-simulate: ## simulate swarms beside out/bench-swarm.json and of up to 10,0
 .PHONY: soak
 soak: build ## break five controllers for SOAK (default 2h) under clients, and check every answer
 	./test/prepare test
-	SAMARA_LINEAR=$(or $(SOAK),2h) go test -count=1 -v -timeout 0 $(if $(SUDO),-exec "sudo -E") ./test/suites/linear
+	SAMARA_LINEAR=$(or $(SOAK),2h) go test -tags=$(TAGS),system,long -count=1 -v -timeout 0 \
+		$(if $(SUDO),-exec "sudo -E") ./test/suites/linear
 
 .PHONY: fuzz
 fuzz: ## fuzz every parser of what comes from the network, FUZZTIME each (default 30s)
