@@ -187,10 +187,17 @@ soak: build ## break five controllers for SOAK (default 2h) under clients, and c
 fuzz: ## fuzz every parser of what comes from the network, FUZZTIME each (default 30s)
 	./test/fuzz $(or $(FUZZTIME),30s)
 
+# The packages whose tests list the released names and generate the references: see test/lab/record.
+RECORDED := ./cmd/samara ./internal/api ./internal/config ./internal/overlay ./test/suites/released
+
+.PHONY: record
+record: ## add new commands, flags, routes, fields, metrics and Go names to the record in test/suites/released
+	SAMARA_WRITE=record go test -count=1 -run '^TestRecordHas' $(RECORDED)
+
 .PHONY: docs
-docs: build ## write the manual pages to out/man
-	mkdir -p $(OUT)/man
-	bin/samara man $(OUT)/man
+docs: ## generate docs/reference, and write the manual pages to out/man
+	SAMARA_WRITE=docs go test -count=1 -run '^TestReferenceOf' $(RECORDED)
+	go run ./cmd/samara man $(OUT)/man
 
 .PHONY: clean
 clean: ## remove what was built, not the caches of the demo

@@ -1,0 +1,269 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/test/lab/record"
+)
+
+// allCommands returns the root and all commands below it, as they are on a machine without environment variables.
+func allCommands(t *testing.T) []*cobra.Command {
+	for _, name := range []string{"SAMARA_SOCKET", "SAMARA_JOIN_TOKEN", "VISUAL", "EDITOR"} {
+		t.Setenv(name, "")
+	}
+	all := []*cobra.Command{newRoot(hostEnvironment())}
+	for i := 0; i < len(all); i++ {
+		all = slices.Insert(all, i+1, all[i].Commands()...)
+	}
+	return all
+}
+
+func TestRecordHasCommands(t *testing.T) {
+	names := record.Names{}
+	for _, c := range allCommands(t) {
+		names[c.CommandPath()] = "command"
+		for _, alias := range c.Aliases {
+			names[c.Parent().CommandPath()+" "+alias] = "alias of " + c.Name()
+		}
+		c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+			kind := f.Value.Type()
+			if c.PersistentFlags().Lookup(f.Name) != nil {
+				kind += ", also of subcommands"
+			}
+			names[c.CommandPath()+" --"+f.Name] = kind
+			if f.Shorthand != "" {
+				names[c.CommandPath()+" -"+f.Shorthand] = "short for --" + f.Name
+			}
+		})
+	}
+	record.Check(t, "commands.txt", names)
+}
+
+func TestReferenceOfCommands(t *testing.T) {
+	commands := slices.DeleteFunc(allCommands(t), func(c *cobra.Command) bool { return c.Hidden })
+	root := commands[0]
+	var b strings.Builder
+	fmt.Fprintf(&b, "# Commands\n\n```text\n%s\n```\n", root.Long)
+	b.WriteString(record.Head("command", "description"))
+	for _, c := range commands {
+		if c.Parent() == root {
+			b.WriteString(record.Row(commandLink(c), record.Plain(c.Short)))
+		}
+	}
+	b.WriteString("\n## Flags of all commands\n" + flagTable(root, nil))
+	for _, c := range commands[1:] {
+		writeCommand(&b, c)
+	}
+	record.CheckPage(t, "commands.md", b.String())
+}
+
+func commandLink(c *cobra.Command) string {
+	return "[" + c.CommandPath() + "](#" + strings.ReplaceAll(c.CommandPath(), " ", "-") + ")"
+}
+
+func writeCommand(b *strings.Builder, c *cobra.Command) {
+	level := strings.Repeat("#", len(strings.Fields(c.CommandPath())))
+	fmt.Fprintf(b, "\n%s %s\n\n%s.", level, c.CommandPath(), record.Plain(c.Short))
+	if len(c.Aliases) > 0 {
+		fmt.Fprintf(b, " Also `%s`.", strings.Join(c.Aliases, "`, `"))
+	}
+	var help []string
+	if !c.HasSubCommands() {
+		help = append(help, "Usage: "+c.Parent().CommandPath()+" "+c.Use)
+	}
+	if c.Long != "" {
+		help = append(help, c.Long)
+	}
+	if c.Example != "" {
+		help = append(help, "Examples:\n"+c.Example)
+	}
+	if len(help) > 0 {
+		fmt.Fprintf(b, "\n\n```text\n%s\n```", strings.Join(help, "\n\n"))
+	}
+	b.WriteString("\n")
+	if c.HasSubCommands() {
+		b.WriteString(record.Head("command", "description"))
+	}
+	for _, sub := range c.Commands() {
+		if !sub.Hidden {
+			b.WriteString(record.Row(commandLink(sub), record.Plain(sub.Short)))
+		}
+	}
+	// The flags of fields are the same in six commands, so settings.md has them once.
+	ofFields := map[string]bool{}
+	if c.Flags().Lookup("netname") != nil && c.Flags().Lookup("kernelargs") != nil {
+		for _, f := range fieldsOf(c.Parent().Name()) {
+			ofFields[f.name], ofFields[f.alias] = true, true
+		}
+		b.WriteString("\nIt has a flag for [each field](settings.md#nodes-and-profiles), and these:\n")
+	}
+	b.WriteString(flagTable(c, ofFields))
+}
+
+// flagTable returns a table of the flags that a command itself defines, or "" if it has none.
+func flagTable(c *cobra.Command, omit map[string]bool) string {
+	rows := ""
+	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if f.Hidden || omit[f.Name] {
+			return
+		}
+		value, usage := pflag.UnquoteUsage(f)
+		standard := ""
+		if !slices.Contains([]string{"", "false", "0", "0s", "[]"}, f.DefValue) {
+			standard = "`" + f.DefValue + "`"
+		}
+		rows += record.Row(flagText(f.Name, f.Shorthand), value, standard, record.Plain(usage))
+	})
+	if rows == "" {
+		return ""
+	}
+	return record.Head("flag", "value", "default", "description") + rows
+}
+
+func flagText(name, short string) string {
+	if short == "" {
+		return "`--" + name + "`"
+	}
+	return "`--" + name + "`, `-" + short + "`"
+}
+
+const settingsIntroduction = `# Settings
+
+All fields of [nodes and profiles](#nodes-and-profiles), [networks](#networks) and [the cluster](#cluster).
+[configuration.md](../configuration.md) explains how to set them, and how profiles are merged.
+
+| column | meaning |
+|---|---|
+| field | its path in JSON, plans and lists; \* is a name of your choice |
+| flag | of the commands that add and set the object |
+| key in YAML | Warewulf's key, where both mean the same; a colon separates nested keys |
+| needs | what makes a change take effect on a running node: a *reboot*, a *refresh*, or nothing |
+| applied | *no* if this release stores the field and does not apply it |
+
+A node refreshes by itself within half a minute.
+
+## Nodes and profiles
+
+[Further flags](commands.md#samara-node-set) select the interface, disk, partition or filesystem that these change.
+`
+
+const networksIntroduction = `
+## Networks
+
+This release applies all these fields. A running node keeps its address and route until it boots again, unless its
+image runs a DHCP client.
+`
+
+const clusterIntroduction = `
+## Cluster
+
+This release applies all these fields. [samara cluster set](commands.md#samara-cluster-set) says when a change takes
+effect.
+`
+
+func TestReferenceOfSettings(t *testing.T) {
+	root := allCommands(t)[0]
+	flags := map[string]flagName{}
+	for _, f := range fieldsOf(fleet.ObjectNode) {
+		flags[f.Path] = f.flagName
+	}
+	var b strings.Builder
+	b.WriteString(settingsIntroduction)
+	b.WriteString(record.Head("field", "type", "flag", "key in YAML", "needs", "applied", "description"))
+	nodes := settingsIn(reflect.TypeFor[fleet.Node](), "", "")
+	if got, want := len(nodes), len(fleet.Fields()); got != want {
+		t.Fatalf("found %d fields in the tags of fleet.Node, want the %d of fleet.Fields", got, want)
+	}
+	for i, f := range fleet.Fields() {
+		checkKey(t, "nodes: *: "+nodes[i].key)
+		flag, doc := "", f.Doc
+		if name, ok := flags[f.Path]; ok {
+			flag = flagText(name.name, name.short)
+			if name.alias != "" {
+				flag += ", " + flagText(name.alias, "")
+			}
+		}
+		if f.NodeOnly {
+			doc += "; nodes only"
+		}
+		needs := strings.TrimPrefix(f.Needs.String(), fleet.NeedsNothing.String())
+		applied := map[bool]string{true: "yes", false: "**no**"}[f.Applied != ""]
+		b.WriteString(record.Row("`"+f.Path+"`", string(f.Kind), flag, "`"+nodes[i].key+"`", needs, applied,
+			record.Plain(doc)))
+	}
+	b.WriteString(networksIntroduction)
+	b.WriteString(settingsTable(t, root, "network", "networks: *: ", reflect.TypeFor[fleet.Network]()))
+	b.WriteString(clusterIntroduction)
+	b.WriteString(settingsTable(t, root, "cluster", "cluster: ", reflect.TypeFor[fleet.ClusterSettings]()))
+	record.CheckPage(t, "settings.md", b.String())
+}
+
+// settingsTable returns the table of a network's or the cluster's fields, whose flags are named like them.
+func settingsTable(t *testing.T, root *cobra.Command, kind, section string, object reflect.Type) string {
+	set, _, err := root.Find([]string{kind, "set"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := record.Head("field", "type", "flag", "key in YAML", "description")
+	for _, s := range settingsIn(object, "", "") {
+		checkKey(t, section+s.key)
+		name := strings.ReplaceAll(s.path[strings.LastIndex(s.path, ".")+1:], "_", "-")
+		name = cmp.Or(map[string]string{"authorized_keys": "ssh-key"}[s.path], name)
+		if set.Flags().Lookup(name) == nil {
+			t.Errorf("%s has no flag --%s for the field %s", set.CommandPath(), name, s.path)
+		}
+		kind := map[string]string{
+			"netip.Addr": "address", "[]netip.Addr": "list", "[]string": "list", "netip.Prefix": "subnet",
+			"fleet.Range": "range", "fleet.Rate": "rate", "*bool": "bool", "int": "number",
+		}[s.Type.String()]
+		text += record.Row("`"+s.path+"`", cmp.Or(kind, "text"), flagText(name, ""), "`"+s.key+"`",
+			record.Plain(s.Tag.Get("doc")))
+	}
+	return text
+}
+
+// A documentedField is a struct field with a doc tag, its path in JSON, and its key in YAML.
+type documentedField struct {
+	reflect.StructField
+	path, key string
+}
+
+// settingsIn returns the documented fields of a struct, in the order of fleet.Fields. path and key lead to the struct.
+func settingsIn(object reflect.Type, path, key string) []documentedField {
+	var all []documentedField
+	for _, f := range reflect.VisibleFields(object) {
+		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
+		s := documentedField{f, path + name, key + strings.ReplaceAll(cmp.Or(f.Tag.Get("warewulf"), name), ".", ": ")}
+		switch kind := f.Type.Kind(); {
+		case f.Anonymous:
+		case f.Tag.Get("doc") != "":
+			all = append(all, s)
+		case kind == reflect.Struct:
+			all = append(all, settingsIn(f.Type, s.path+".", s.key+": ")...)
+		case kind == reflect.Slice:
+			all = append(all, settingsIn(f.Type.Elem(), s.path+".*.", s.key+": *: ")...)
+		}
+	}
+	return all
+}
+
+// checkKey requires that a document may have a key such as "nodes: *: kernel: args".
+func checkKey(t *testing.T, key string) {
+	t.Helper()
+	text := strings.NewReplacer("*", "a", ": ", ": {").Replace(key)
+	text += ": null" + strings.Repeat("}", strings.Count(key, ": "))
+	_, err := config.Parse(config.File{Name: "settings.md", Data: []byte(text)})
+	if err != nil && strings.Contains(err.Error(), "unknown key") {
+		t.Errorf("%s: %v", text, err)
+	}
+}
