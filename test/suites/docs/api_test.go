@@ -67,13 +67,6 @@ func serve(t *testing.T) *lab.Controller {
 	if err := lab.Need(); err != nil {
 		t.Fatal(err)
 	}
-	samara, err := filepath.Abs(filepath.Join(root, "bin/samara"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(samara); err != nil {
-		t.Fatalf("%v: make build makes it", err)
-	}
 	dir := t.TempDir()
 	network, err := lab.NewNetwork(lab.TestNetworkName("samara-docs"), false)
 	if err != nil {
@@ -88,7 +81,7 @@ func serve(t *testing.T) *lab.Controller {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := lab.NewController(host, samara, dir)
+	c := lab.NewController(host, lab.Binary(t), dir)
 	if err := c.Init(t.Context(), "docs", ""); err != nil {
 		t.Fatal(err)
 	}

@@ -20,7 +20,7 @@ const root = "../../.."
 var (
 	fenced      = regexp.MustCompile("(?ms)^ *```.*?^ *```")
 	inlineCode  = regexp.MustCompile("`[^`\n]*`")
-	link        = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	link        = regexp.MustCompile(`(?m)(?:\]\(|^\[[^\]]+\]: )([^)\s]+)`) // inline, or the definition of a label
 	heading     = regexp.MustCompile(`(?m)^#+ (.*)$`)
 	punctuation = regexp.MustCompile(`[^\pL\pN _-]`)
 )
@@ -38,13 +38,14 @@ func TestLinksResolve(t *testing.T) {
 func TestDeadLinksAreFound(t *testing.T) {
 	dead, _, err := deadLinks(fstest.MapFS{
 		"README.md": {Data: []byte("[a](docs/a.md#the-image-name-1) [b](docs/b.md) [c](docs/a.md#code) [d](docs)\n" +
-			"[e](https://example.org/e) `[f](f.md)`\n")},
+			"[e](https://example.org/e) `[f](f.md)`\n\n[g]: g.md\n")},
 		"docs/a.md": {Data: []byte("# The `image`, name\n## The image name\n```\n# code\n```\n" +
 			"[up](../README.md#up)\n")},
 	})
 	want := []string{
 		"README.md: the link to docs/b.md names no file",
 		"README.md: the link to docs/a.md#code names no heading",
+		"README.md: the link to g.md names no file",
 		"docs/a.md: the link to ../README.md#up names no heading",
 	}
 	if diff := cmp.Diff(want, dead); err != nil || diff != "" {
