@@ -13,6 +13,9 @@ func writeFiles(t *testing.T, root string, files ...tarFile) {
 		name := filepath.Join(root, f.name)
 		must(t, os.MkdirAll(filepath.Dir(name), 0o755))
 		must(t, os.WriteFile(name, []byte(f.text), 0o755))
+		for ; name != root; name = filepath.Dir(name) {
+			must(t, os.Chmod(name, 0o755)) // whatever the umask is
+		}
 	}
 }
 
