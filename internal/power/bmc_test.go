@@ -49,7 +49,9 @@ func machineOf(t *testing.T, r *redfish.Server) Machine {
 
 func do(t *testing.T, m Machine, a Action) Result {
 	t.Helper()
-	return NewSwitch(t.TempDir()).Do(t.Context(), []Machine{m}, a, func(int) {})[0]
+	s := NewSwitch(t.TempDir())
+	s.poll = 20 * time.Millisecond
+	return s.Do(t.Context(), []Machine{m}, a, func(int) {})[0]
 }
 
 func TestRedfishSwitchesMachines(t *testing.T) {

@@ -12,7 +12,7 @@ func TestFirmwareIsFollowed(t *testing.T) {
 	r := newRedfishServer(t)
 	r.Firmware = []string{"OSRunning", "None", "MemoryInitializationStarted", "MemoryInitializationStarted", "PCIResourceConfigStarted"}
 	s := NewSwitch("")
-	s.progress = time.Millisecond
+	s.poll, s.progress = 20*time.Millisecond, time.Millisecond
 	var started []string
 	s.Started = func(m Machine) { started = append(started, m.Node) }
 	m := machineOf(t, r)

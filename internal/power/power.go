@@ -92,6 +92,7 @@ type Switch struct {
 	programs string // directory with programs for BMCs whose settings name one as template
 	status   time.Duration
 	action   time.Duration
+	poll     time.Duration // between two requests for the state of a machine that was switched
 	progress time.Duration // between two requests for the progress of a machine's firmware
 
 	slots *semaphore.Weighted // for requests that somebody waits for
@@ -102,8 +103,16 @@ type Switch struct {
 
 // NewSwitch returns a Switch that runs the site's programs in a directory.
 func NewSwitch(programs string) *Switch {
-	return &Switch{programs: programs, status: statusTimeout, action: actionTimeout, progress: progressInterval,
-		slots: semaphore.NewWeighted(maxRequests), polls: semaphore.NewWeighted(maxPolls), locks: map[netip.Addr]*semaphore.Weighted{}}
+	return &Switch{
+		programs: programs,
+		status:   statusTimeout,
+		action:   actionTimeout,
+		poll:     pollInterval,
+		progress: progressInterval,
+		slots:    semaphore.NewWeighted(maxRequests),
+		polls:    semaphore.NewWeighted(maxPolls),
+		locks:    map[netip.Addr]*semaphore.Weighted{},
+	}
 }
 
 // Do performs an action on machines, and returns the results in their order. It takes one deadline at most, and another one for each
@@ -199,7 +208,7 @@ func (s *Switch) perform(ctx context.Context, m Machine, a Action) (State, error
 		s.Started(m)
 	}
 	for {
-		if err := retry.Sleep(ctx, pollInterval); err != nil {
+		if err := retry.Sleep(ctx, s.poll); err != nil {
 			return state, err
 		}
 		now, err := retryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
