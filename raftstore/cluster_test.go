@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -70,13 +71,13 @@ func (g *group) addVoter(id, addr string) {
 func (g *group) start(id string) *running {
 	g.t.Helper()
 	if g.addrs[id] == "" {
-		g.addrs[id] = "127.0.0." + strings.TrimPrefix(id, "c") + ":0"
+		n, err := strconv.Atoi(strings.TrimPrefix(id, "c"))
+		if err != nil {
+			g.t.Fatal(err)
+		}
+		g.addrs[id] = g.a.host(n).String() + ":0"
 	}
-	address := g.addrs[id]
-	if address == "" {
-		address = "127.0.0." + strings.TrimPrefix(id, "c") + ":0" // controllers have hosts of their own
-	}
-	stream, err := newTestStream(g.a, address)
+	stream, err := newTestStream(g.a, g.addrs[id])
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -165,6 +166,7 @@ func (g *group) agree(rev fleet.Revision) {
 }
 
 func TestThreeControllersReplicateAndFailOver(t *testing.T) {
+	t.Parallel()
 	g := newGroup(t, 3, nil)
 	for i := range 20 {
 		g.agree(g.add(fmt.Sprintf("a%d", i)))
@@ -236,6 +238,7 @@ func TestMinorityRefusesChangesAndKeepsItsState(t *testing.T) {
 }
 
 func TestFollowerThatMissedALotGetsASnapshot(t *testing.T) {
+	t.Parallel()
 	g := newGroup(t, 3, smallLog)
 	g.agree(g.add("a"))
 	behind := ""

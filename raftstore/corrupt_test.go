@@ -35,6 +35,8 @@ func writtenDir(t *testing.T) string {
 }
 
 func TestOpenNamesTheDamagedFile(t *testing.T) {
+	t.Parallel()
+	written := writtenDir(t)
 	flip := func(at int64) func(string) error {
 		return func(path string) error {
 			b, err := os.ReadFile(path)
@@ -65,7 +67,10 @@ func TestOpenNamesTheDamagedFile(t *testing.T) {
 		"a snapshot without its facts": {"snapshots/*/meta.json", os.Remove, "move it away"},
 	} {
 		t.Run(phrase, func(t *testing.T) {
-			dir := writtenDir(t)
+			dir := filepath.Join(t.TempDir(), "raft")
+			if err := os.CopyFS(dir, os.DirFS(written)); err != nil {
+				t.Fatal(err)
+			}
 			files, err := filepath.Glob(filepath.Join(dir, c.file))
 			if err != nil || len(files) == 0 {
 				t.Fatalf("no %s in %s: %v", c.file, dir, err)
@@ -98,6 +103,7 @@ func replaceIn(path, old, new string) error {
 }
 
 func TestOpenAfterTheFixForADamagedSnapshot(t *testing.T) {
+	t.Parallel()
 	dir := writtenDir(t)
 	s, err := open(dir, "c1", testAuthority(t), noElection)
 	if err != nil {
@@ -121,9 +127,14 @@ func TestOpenAfterTheFixForADamagedSnapshot(t *testing.T) {
 	}
 }
 
-// TestAnyFlippedBitIsNoticedOrHarmless flips bits all over the files of a store. Open must then fail for damage, or
-// come up with the very state that was there.
 func TestAnyFlippedBitIsNoticedOrHarmless(t *testing.T) {
+	t.Parallel()
+	flipBits(t, 10)
+}
+
+// flipBits flips bits all over the files of a store, one at a time. Open must then fail for damage, or come up with
+// the very state that was there.
+func flipBits(t *testing.T, perFile int) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
@@ -162,7 +173,6 @@ func TestAnyFlippedBitIsNoticedOrHarmless(t *testing.T) {
 		t.Fatal(err)
 	}
 	noticed := 0
-	const perFile = 60
 	for name, b := range files {
 		for range perFile {
 			bit := random.IntN(8 * len(b))

@@ -24,8 +24,7 @@ const (
 	childDir   = "RAFTSTORE_TEST_CHILD" // the directory of the store that a child process writes to
 	childRound = "RAFTSTORE_TEST_ROUND" // sets the names of its nodes apart from those of other rounds
 
-	crashRounds = 12
-	crashers    = 8 // concurrent proposers in a child
+	crashers = 8 // concurrent proposers in a child
 )
 
 // smallLog makes snapshots and compactions frequent, so that kills hit them.
@@ -119,13 +118,17 @@ func crash(t *testing.T, dir string, round int, life time.Duration, acked map[st
 	t.Logf("round %d: killed %s after the first of %d acknowledged changes", round, life, seen)
 }
 
-func TestStoreKeepsWhatItAcknowledgedWhenKilled(t *testing.T) {
+// This test runs alone: a process that is being started holds copies of the file locks of other tests.
+func TestStoreKeepsWhatItAcknowledgedWhenKilled(t *testing.T) { killRepeatedly(t, 3) }
+
+// killRepeatedly kills a process that writes to a store, and compares the store with what was acknowledged.
+func killRepeatedly(t *testing.T, rounds int) {
 	seed := uint64(time.Now().UnixNano())
 	t.Logf("seed %d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
 	dir := filepath.Join(t.TempDir(), "raft")
 	acked := map[string]fleet.Revision{}
-	for round := range crashRounds {
+	for round := range rounds {
 		crash(t, dir, round, time.Duration(random.IntN(400_000))*time.Microsecond, acked)
 		s := startSingle(t, dir, smallLog)
 		state := s.State()

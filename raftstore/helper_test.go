@@ -10,12 +10,14 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"errors"
+	"flag"
 	"fmt"
 	"math/big"
 	"net"
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -28,6 +30,10 @@ func TestMain(m *testing.M) {
 	if dir := os.Getenv(childDir); dir != "" {
 		os.Exit(runChild(dir))
 	}
+	// The tests mostly wait for elections and the disk, so more of them run at once than a small machine has cores.
+	if err := flag.Set("test.parallel", "5"); err != nil {
+		panic(err)
+	}
 	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction(forgottenFuture))
 }
 
@@ -38,9 +44,18 @@ const forgottenFuture = "github.com/hashicorp/raft.(*deferError).Error"
 
 // An authority signs certificates for tests. The subject's common name stands for the role.
 type authority struct {
-	cert *x509.Certificate
-	key  *ecdsa.PrivateKey
-	pool *x509.CertPool
+	cert   *x509.Certificate
+	key    *ecdsa.PrivateKey
+	pool   *x509.CertPool
+	number uint32 // sets its hosts apart from those of other tests
+}
+
+var authorities atomic.Uint32
+
+// host returns the address of controller n of this authority. No other test listens there, so a controller that is
+// started again finds its port free.
+func (a *authority) host(n int) netip.Addr {
+	return netip.AddrFrom4([4]byte{127, 1 + byte(a.number>>8), byte(a.number), byte(n)})
 }
 
 func newAuthority() (*authority, error) {
@@ -62,7 +77,7 @@ func newAuthority() (*authority, error) {
 	}
 	pool := x509.NewCertPool()
 	pool.AddCert(cert)
-	return &authority{cert: cert, key: key, pool: pool}, nil
+	return &authority{cert: cert, key: key, pool: pool, number: authorities.Add(1)}, nil
 }
 
 // config returns TLS settings for both ends of a connection.
@@ -73,7 +88,7 @@ func (a *authority) config(role string) (*tls.Config, error) {
 	}
 	var hosts []net.IP
 	for i := range byte(16) {
-		hosts = append(hosts, net.IPv4(127, 0, 0, i+1))
+		hosts = append(hosts, net.IPv4(127, 0, 0, i+1), a.host(int(i)+1).AsSlice())
 	}
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: role},

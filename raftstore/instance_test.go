@@ -165,6 +165,7 @@ func TestLeadingEndsWithTheStore(t *testing.T) {
 }
 
 func TestStoreRestartsFromSnapshotAndLog(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	s := startSingle(t, dir, smallLog)
 	mustAdd(t, s.instance, "a", 100)
@@ -208,6 +209,7 @@ func TestOpenRestoresWhatWasCommittedWithoutHearingOfAnyone(t *testing.T) {
 }
 
 func TestUndecodableEntryEndsTheStore(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	s := startSingle(t, dir, nil)
 	mustAdd(t, s.instance, "n", 3)
@@ -319,6 +321,7 @@ func TestStalledWriteEndsTheStore(t *testing.T) {
 }
 
 func TestReadsUnderWayOnAFailingDiskAreSentElsewhere(t *testing.T) {
+	t.Parallel()
 	s := startSingle(t, t.TempDir(), nil)
 	unanswered := make(unansweredFuture)
 	defer close(unanswered)

@@ -186,12 +186,14 @@ func (c *cluster) anyFollower() string {
 }
 
 func TestNewControllersJoinByTheStateAlone(t *testing.T) {
+	t.Parallel()
 	for phrase, change := range map[string]func(*Config){
 		"by the log":     nil,
 		"by a snapshot":  smallLog,
 		"on fast clocks": fastElections,
 	} {
 		t.Run(phrase, func(t *testing.T) {
+			t.Parallel()
 			c := newCluster(t, 1, change)
 			for i := range 100 {
 				c.add(fmt.Sprintf("a%d", i))
@@ -256,6 +258,7 @@ var names atomic.Uint64
 func rest() string { return fmt.Sprintf("-%d", names.Add(1)) }
 
 func TestRemovedLeaderHandsOver(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	id := c.leader().config.ID
 	gone := c.stores[id]
@@ -268,6 +271,7 @@ func TestRemovedLeaderHandsOver(t *testing.T) {
 }
 
 func TestDeadVoterLosesItsVoteUntilItIsBack(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 4, nil)
 	id := c.anyFollower()
 	c.kill(id)
@@ -279,6 +283,7 @@ func TestDeadVoterLosesItsVoteUntilItIsBack(t *testing.T) {
 }
 
 func TestChangesOfTheControllersOutliveTheLeader(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, nil)
 	for i := range 3 {
 		c.join(fmt.Sprintf("c%d", 4+2*i))

@@ -45,8 +45,10 @@ func (c *cluster) recoverIn(dir, id string, wrap func(disk) disk) (Summary, erro
 }
 
 func TestOneSurvivorGoesOnAloneAndIsJoined(t *testing.T) {
+	t.Parallel()
 	for phrase, change := range map[string]func(*Config){"with a log": nil, "with a snapshot": smallLog} {
 		t.Run(phrase, func(t *testing.T) {
+			t.Parallel()
 			c, id, before := survivor(t, change)
 			found, err := Inspect(c.dirs[id], id)
 			if err != nil || len(found.Voters) != 3 || found.Revision > before.Revision() || found.Term == 0 {
@@ -85,6 +87,7 @@ func TestOneSurvivorGoesOnAloneAndIsJoined(t *testing.T) {
 }
 
 func TestSurvivorKeepsEntriesOfUnknownOutcome(t *testing.T) {
+	t.Parallel()
 	c, id, _ := survivor(t, nil)
 	sum, err := c.recoverIn(c.dirs[id], id, nil)
 	if err != nil {
@@ -108,6 +111,7 @@ func copyDir(t *testing.T, from string) string {
 // TestRecoveryIsAllOrNothing takes a picture of the directory before and after each write of a recovery, and one with
 // the snapshot half written: a store opened on any of them must be what it was, or recovered.
 func TestRecoveryIsAllOrNothing(t *testing.T) {
+	t.Parallel()
 	c, id, before := survivor(t, smallLog)
 	dir := c.dirs[id]
 	pictures := []string{}
@@ -188,6 +192,7 @@ func openAlone(t *testing.T, c *cluster, dir, id string) *running {
 }
 
 func TestRecoveryOnAFullDiskChangesNothing(t *testing.T) {
+	t.Parallel()
 	c, id, _ := survivor(t, nil)
 	before, err := Inspect(c.dirs[id], id)
 	if err != nil {
@@ -240,6 +245,7 @@ func TestOfflineToolsSayWhyNot(t *testing.T) {
 }
 
 func TestInspectChangesNothing(t *testing.T) {
+	t.Parallel()
 	dir := writtenDir(t)
 	read := func() map[string]string {
 		files := map[string]string{}
@@ -285,6 +291,7 @@ func TestInspectChangesNothing(t *testing.T) {
 }
 
 func TestSeededStoreGoesOnFromTheState(t *testing.T) {
+	t.Parallel()
 	origin := newCluster(t, 2, nil)
 	origin.agree(origin.add("a"))
 	state := origin.leader().State()
@@ -325,6 +332,7 @@ func TestSeededStoreGoesOnFromTheState(t *testing.T) {
 }
 
 func TestRecoveredEntriesCannotBeMistakenForLostOnes(t *testing.T) {
+	t.Parallel()
 	c, id, _ := survivor(t, nil)
 	before, err := Inspect(c.dirs[id], id)
 	if err != nil {

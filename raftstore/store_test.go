@@ -22,7 +22,7 @@ type runningStore struct {
 func startStore(t *testing.T, dir string, change func(*Config)) runningStore {
 	t.Helper()
 	a := testAuthority(t)
-	first, err := newTestStream(a, "127.0.0.1:0")
+	first, err := newTestStream(a, a.host(1).String()+":0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,8 +104,10 @@ func (r runningStore) refuses(t *testing.T, reasons ...string) {
 }
 
 func TestReplicaOutlivesFailedWrites(t *testing.T) {
+	t.Parallel()
 	for _, fault := range []error{syscall.EIO, syscall.EROFS} {
 		t.Run(fault.Error(), func(t *testing.T) {
+			t.Parallel()
 			var broken atomic.Bool
 			r := startStore(t, t.TempDir(), func(c *Config) {
 				c.wrapDisk = func(d disk) disk {
