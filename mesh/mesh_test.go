@@ -172,6 +172,7 @@ func three(t *testing.T) (*cluster, []*runner) {
 }
 
 func TestControllersSeeWhoLeads(t *testing.T) {
+	t.Parallel()
 	c := &cluster{}
 	var leads atomic.Bool
 	leads.Store(true)
@@ -206,6 +207,7 @@ func TestFailedControllerIsLostAndComesBack(t *testing.T) {
 }
 
 func TestControllerThatJoinsTheClusterIsSeen(t *testing.T) {
+	t.Parallel()
 	c, all := three(t)
 	fourth := run(t, c.config(4))
 	c.set(fourth.self) // only now do the others know it
@@ -216,6 +218,7 @@ func TestControllerThatJoinsTheClusterIsSeen(t *testing.T) {
 
 // TestKeysAreReplacedWhileControllersGossip has the controllers learn of new keys at different times.
 func TestKeysAreReplacedWhileControllersGossip(t *testing.T) {
+	t.Parallel()
 	fresh := []byte("fedcba9876543210fedcba9876543210")
 	c := &cluster{}
 	var all []*runner
@@ -261,6 +264,7 @@ func TestKeysAreReplacedWhileControllersGossip(t *testing.T) {
 }
 
 func TestStrangersStayOut(t *testing.T) {
+	t.Parallel()
 	c, all := three(t)
 	otherKey, otherCluster := c.config(4), c.config(5)
 	otherKey.Keys = keysOf([]byte("fedcba9876543210fedcba9876543210"))

@@ -14,6 +14,7 @@ import (
 
 // TestNodesAreSentToTheAddressThatTheyReach has a controller at 10.0.0.1 that sends to each network from one of its addresses.
 func TestNodesAreSentToTheAddressThatTheyReach(t *testing.T) {
+	t.Parallel()
 	_, begin, _ := initialised(t)
 	for name, c := range map[string]struct {
 		gateway string // of network gpu, 10.2.0.0/24
@@ -72,6 +73,7 @@ func serveNothing(netip.Addr) (func(context.Context) error, error) {
 
 // TestAddressesComeAndGo follows an interface, and a port that another program holds at first.
 func TestAddressesComeAndGo(t *testing.T) {
+	t.Parallel()
 	_, state, _ := initialised(t)
 	gpu := fleet.Network{Name: "gpu", Subnet: netip.MustParsePrefix("10.2.0.0/24"), DHCP: fleet.DHCPFull}
 	state = changed(t, state, fleet.Put(gpu), fleet.Put(ofRack("g1", "", "10.2.0.1")))

@@ -45,6 +45,7 @@ func newAgents(t *testing.T) (*agents, fleet.State, fleet.Digest) {
 }
 
 func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
+	t.Parallel()
 	a, state, root := newAgents(t)
 	from := netip.MustParseAddrPort("[::ffff:10.0.0.10]:4000")
 	first := report(root, 0, false)
@@ -77,6 +78,7 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 }
 
 func TestAReportFromAnotherAddressIsOfTheNodes(t *testing.T) {
+	t.Parallel()
 	a, _, root := newAgents(t)
 	_, err := a.report(t.Context(), requestOf("n2", netip.MustParseAddrPort("192.168.7.7:4000")), report(root, 0, false))
 	must(t, err)
@@ -86,6 +88,7 @@ func TestAReportFromAnotherAddressIsOfTheNodes(t *testing.T) {
 }
 
 func TestReportedBansAreBounded(t *testing.T) {
+	t.Parallel()
 	a, _, root := newAgents(t)
 	r := report(root, 0, false)
 	r.Swarm.BannedPeers = make([]netip.Addr, 10*fleet.MaxBannedPeers)
@@ -97,6 +100,7 @@ func TestReportedBansAreBounded(t *testing.T) {
 }
 
 func TestControllersTakeTurnsInNodesAnswers(t *testing.T) {
+	t.Parallel()
 	a, state, root := newAgents(t)
 	first := map[netip.AddrPort]int{}
 	for i := range 64 {
@@ -118,6 +122,7 @@ func TestControllersTakeTurnsInNodesAnswers(t *testing.T) {
 }
 
 func TestAManifestSaysWhoMayTakePartAndHow(t *testing.T) {
+	t.Parallel()
 	a, state, _ := newAgents(t)
 	n, _ := state.Node("n2")
 	m := enrolled(t, a, n.Interfaces[0]).Manifest
@@ -128,6 +133,7 @@ func TestAManifestSaysWhoMayTakePartAndHow(t *testing.T) {
 
 // TestAnotherControllersClockDoesNotMakeItsNodesLookDead has a controller tell of a node whose clock is a minute behind.
 func TestAnotherControllersClockDoesNotMakeItsNodesLookDead(t *testing.T) {
+	t.Parallel()
 	a, state, root := newAgents(t)
 	n, _ := state.Node("n2")
 	l := &observationMerger{state: a.state, journal: a.journal, enrolled: new(observe.Enrollments), tracker: a.tracker, now: a.now}
@@ -142,6 +148,7 @@ func TestAnotherControllersClockDoesNotMakeItsNodesLookDead(t *testing.T) {
 
 // TestAgentsAreToldWhatProfilesSay has a node of which its profile says everything.
 func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
+	t.Parallel()
 	a, state, root := newAgents(t)
 	mac, at := fleet.MAC{2, 0, 0, 0, 0, 0x50}, netip.MustParseAddr("10.0.0.50")
 	state = changed(t, state, &fleet.Edit{Puts: []fleet.Object{
@@ -206,6 +213,7 @@ func enrollRequest(t *testing.T, mac fleet.MAC) fleet.EnrollRequest {
 
 // TestOnlyTheNodesMachineEnrolls has n2 at 10.0.0.10, and other machines and processes that pose as it.
 func TestOnlyTheNodesMachineEnrolls(t *testing.T) {
+	t.Parallel()
 	a, state, _ := newAgents(t)
 	n, _ := state.Node("n2")
 	mac := n.Interfaces[0].MAC
@@ -241,6 +249,7 @@ func TestOnlyTheNodesMachineEnrolls(t *testing.T) {
 }
 
 func TestOnlyTheChassisWithTheAssetKeyBoots(t *testing.T) {
+	t.Parallel()
 	a, state, _ := newAgents(t)
 	n, _ := state.Node("n2")
 	n.AssetKey = "CZ 12&7"
@@ -261,6 +270,7 @@ func TestOnlyTheChassisWithTheAssetKeyBoots(t *testing.T) {
 }
 
 func TestANodeReenrollsAsItselfOnly(t *testing.T) {
+	t.Parallel()
 	a, state, _ := newAgents(t)
 	n, _ := state.Node("n2")
 	a.requestedAddress = func(fleet.MAC, netip.Addr) bool { return false }

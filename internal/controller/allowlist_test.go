@@ -28,6 +28,7 @@ func ofRack(name, rack, ip string) fleet.Node {
 }
 
 func TestTheRosterIsNodesAndControllers(t *testing.T) {
+	t.Parallel()
 	_, state, _ := initialised(t)
 	state = changed(t, state, fleet.Put(ofRack("n2", "r7", "10.0.0.10"), ofRack("n3", "", "10.0.0.20"), fleet.Node{Name: "bare"}))
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -58,6 +59,7 @@ func TestTheRosterIsNodesAndControllers(t *testing.T) {
 }
 
 func TestTheRosterIsMadeAnewAFewTimesPerSecond(t *testing.T) {
+	t.Parallel()
 	_, state, _ := initialised(t)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	r := &allowlist{state: func() fleet.State { return state }, now: func() time.Time { return now }}

@@ -42,6 +42,7 @@ func (c *clockJump) hear(r fleet.SwarmReport) {
 var clockJumps = [...]time.Duration{time.Hour, -time.Hour, 24 * time.Hour, -24 * time.Hour, 3 * time.Second, -3 * time.Second}
 
 func TestAClockThatIsSetDropsNoNode(t *testing.T) {
+	t.Parallel()
 	for _, jump := range clockJumps {
 		c := newClockJump(t)
 		_, v, err := c.swarms.state().ImageVersion(fleet.ImageRef{Name: "debian"})
@@ -73,6 +74,7 @@ func TestAClockThatIsSetDropsNoNode(t *testing.T) {
 }
 
 func TestAClockThatIsSetLeavesTheJournalRight(t *testing.T) {
+	t.Parallel()
 	for _, jump := range clockJumps {
 		c := newClockJump(t)
 		for i := range 4 {
@@ -97,6 +99,7 @@ func TestAClockThatIsSetLeavesTheJournalRight(t *testing.T) {
 
 // What is heard of from others keeps its age when the clock here is set: it has monotonic readings.
 func TestWhatIsHeardKeepsItsAge(t *testing.T) {
+	t.Parallel()
 	c := newClockJump(t)
 	c.hear(fleet.SwarmReport{Blob: theImage, Have: 1})
 	boot := c.journal.Boots("n2")[0]
@@ -112,6 +115,7 @@ func TestWhatIsHeardKeepsItsAge(t *testing.T) {
 }
 
 func TestWarningsOfAControllerWithAnotherClockKeepTheirAge(t *testing.T) {
+	t.Parallel()
 	c := newClockJump(t)
 	theirs := c.now.Round(0).Add(time.Hour)
 	c.merge(api.Observations{Time: theirs, Warnings: []fleet.Warning{

@@ -87,6 +87,7 @@ func TestTheKernelsNeighboursAreCounted(t *testing.T) {
 }
 
 func TestNeighboursAreThoseOnOwnNetworks(t *testing.T) {
+	t.Parallel()
 	_, state, _ := initialised(t)
 	state = changed(t, state, fleet.Put(ofRack("n2", "", "10.0.0.10"), ofRack("n3", "", "10.0.0.20"), fleet.Node{Name: "bare"}))
 	for own, want := range map[string]int{"10.0.0.0/24": 3, "10.0.0.0/28": 2, "192.168.0.0/16": 0} {

@@ -271,6 +271,7 @@ func tokenRequest() *api.Request {
 // A controller that has just started may not know of the newest image. Then it holds fewer blobs than it should, and does not lack any of
 // those that it knows.
 func TestControllerThatLagsLacksBlobs(t *testing.T) {
+	t.Parallel()
 	m := serving(t)
 	member := raftstore.Member{Voter: true}
 	for _, c := range []struct {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"flag"
 	"io"
 	"log/slog"
 	"net"
@@ -16,7 +17,13 @@ import (
 	"github.com/samara-hpc/samara/internal/identity"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m, goleak.IgnoreTopFunction(forgottenFuture)) }
+func TestMain(m *testing.M) {
+	// The tests mostly wait for elections and the disk, so more of them run at once than a small machine has cores.
+	if err := flag.Set("test.parallel", "8"); err != nil {
+		panic(err)
+	}
+	goleak.VerifyTestMain(m, goleak.IgnoreTopFunction(forgottenFuture))
+}
 
 // forgottenFuture is where a goroutine stays that asked a Raft which was then shut down (see DESIGN.md of raftstore).
 const forgottenFuture = "github.com/hashicorp/raft.(*deferError).Error"

@@ -19,6 +19,7 @@ import (
 
 // TestPowerOn has a node on a network where another server answers DHCP: its BMC is told what to boot, and its timeline begins with power-on.
 func TestPowerOn(t *testing.T) {
+	t.Parallel()
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	must(t, err)
 	bmc := redfish.Start(l)

@@ -53,6 +53,7 @@ func (s *show) view(t *testing.T) api.SwarmView {
 }
 
 func TestTheViewOfASwarmCountsNodes(t *testing.T) {
+	t.Parallel()
 	s := newShow(t)
 	v := s.view(t)
 	if v.Image.Version != 1 || v.Size != 4 || v.Nodes != (api.SwarmNodes{Total: 9, Silent: 9}) || v.Sent != 6 || v.Copied != 5 || v.Ratio != 1.5 || v.ETA != 0 {
@@ -85,6 +86,7 @@ func TestTheViewOfASwarmCountsNodes(t *testing.T) {
 }
 
 func TestAViewOfASwarmNamesStragglers(t *testing.T) {
+	t.Parallel()
 	s := newShow(t)
 	for i := 2; i <= 9; i++ {
 		s.tell(i, 0)
@@ -117,6 +119,7 @@ func TestAViewOfASwarmNamesStragglers(t *testing.T) {
 }
 
 func TestAViewOfASwarmNamesBannedPeers(t *testing.T) {
+	t.Parallel()
 	s := newShow(t)
 	n4, stranger := netip.MustParseAddr("10.0.0.12"), netip.MustParseAddr("10.9.9.9")
 	s.tell(2, 1, func(r *fleet.SwarmReport) { r.BannedPeers = []netip.Addr{n4, stranger} })

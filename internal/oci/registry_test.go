@@ -160,6 +160,7 @@ func (w *cutWriter) Write(p []byte) (int, error) {
 }
 
 func TestDownloadContinues(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	text := noise(large)
 	s.push(t, "a", image(t, runtime.GOARCH, layer(t, tarFile{name: "big", text: text})))
@@ -229,6 +230,7 @@ func TestDownloadContinues(t *testing.T) {
 }
 
 func TestRegistryThatHangs(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	s.push(t, "a", image(t, runtime.GOARCH, layer(t, tarFile{name: "big", text: noise(large)})))
 	s.set(func(next http.Handler) http.Handler {
@@ -248,6 +250,7 @@ func TestRegistryThatHangs(t *testing.T) {
 }
 
 func TestLayerWithAWrongDigest(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	text := noise(large)
 	s.push(t, "a", image(t, runtime.GOARCH, layer(t, tarFile{name: "big", text: text})))
