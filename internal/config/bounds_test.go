@@ -55,10 +55,9 @@ func TestParseIsBounded(t *testing.T) {
 	}
 }
 
-func TestParseRefusesMoreThanItsSize(t *testing.T) {
-	half := bytes.Repeat([]byte("# comment                              \n"), MaxSize/80)
-	_, err := Parse(File{"a", half}, File{"b", half}, File{"c", half})
-	want := "c: with it the files have more than 64 MiB; apply them a part at a time"
+func TestParseRefusesTheFileThatExceedsItsSize(t *testing.T) {
+	_, err := Parse(File{"a", []byte("# comment\n")}, File{"b", make([]byte, MaxSize)})
+	want := "b: with it the files have more than 64 MiB; apply them a part at a time"
 	if err == nil || err.Error() != want {
 		t.Errorf("got %.200v, want %s", err, want)
 	}

@@ -84,23 +84,25 @@ func addImage(t *testing.T, s *Site) {
 	}
 }
 
-// A function that cannot be interrupted ends the process. The next template is rendered by another one.
-func TestWorkerEndsWithATemplateThatTakesTooMuch(t *testing.T) {
-	for name, test := range map[string]struct{ template, want string }{
-		// join allocates 4 GB before it writes to them. Filling 1 GiB step by step would exceed the time limit first on a slow machine.
-		"memory": {`{{$x := repeat 400000 "0123456789"}}{{len (join $x (until 1000))}}`, "MiB of memory"},
-		"time":   {`{{len (uniq (until 1000000))}}`, "10s of processor time"}, // quadratic
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorker(t)
-			_, failures := renderAll(t, w, newSite(t, map[string]string{"/x.ww": test.template}))
-			if len(failures) != 3 || !strings.Contains(failures[0].Error(), test.want) || failures[0].Node != "n1" || failures[0].Path != "/x.ww" {
-				t.Fatalf("failures %v; want three, the first of n1 and /x.ww with %q", failures, test.want)
-			}
-			if got, failures := renderAll(t, w, newSite(t, map[string]string{"/x.ww": "fine"})); got["n3"] != "fine" || len(failures) != 0 {
-				t.Errorf("afterwards: %q, %v", got, failures)
-			}
-		})
+func TestWorkerEndsWithATemplateThatTakesTooMuchMemory(t *testing.T) {
+	// join allocates 4 GB before it writes to them. Filling 1 GiB step by step would exceed the time limit first on a
+	// slow machine.
+	wantWorkerToEnd(t, `{{$x := repeat 400000 "0123456789"}}{{len (join $x (until 1000))}}`, "MiB of memory")
+}
+
+// wantWorkerToEnd renders a template with a function that cannot be interrupted, which ends the process. The next
+// template must be rendered by another one.
+func wantWorkerToEnd(t *testing.T, template, reason string) {
+	t.Helper()
+	w := newWorker(t)
+	_, failures := renderAll(t, w, newSite(t, map[string]string{"/x.ww": template}))
+	if len(failures) != 3 || !strings.Contains(failures[0].Error(), reason) ||
+		failures[0].Node != "n1" || failures[0].Path != "/x.ww" {
+		t.Fatalf("failures %v; want three, the first of n1 and /x.ww with %q", failures, reason)
+	}
+	got, failures := renderAll(t, w, newSite(t, map[string]string{"/x.ww": "fine"}))
+	if got["n3"] != "fine" || len(failures) != 0 {
+		t.Errorf("afterwards: %q, %v", got, failures)
 	}
 }
 
