@@ -104,6 +104,7 @@ func runAs(t *testing.T, c Config, run func(*Mesh, context.Context) error) *runn
 		s.ProbeInterval, s.ProbeTimeout = 300*time.Millisecond, 150*time.Millisecond
 		s.GossipInterval = 50 * time.Millisecond
 		s.SuspicionMaxTimeoutMult = 2
+		s.TCPTimeout = testTimeout // a loaded machine needs more than streamTimeout to decode a flood
 		s.Events = notifier{s.Events, r.changed}
 	})
 	if err != nil {

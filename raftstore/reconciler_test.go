@@ -233,6 +233,7 @@ func TestRemovedFollowerLeavesTheOthersAlone(t *testing.T) {
 
 func TestControllerRemovedWhileItWasAwayLeavesTheOthersAlone(t *testing.T) {
 	c := newCluster(t, 3, fastElections)
+	c.agree(c.add("first")) // so each knows that it is a voter: only voters stand for election
 	id := c.anyFollower()
 	c.kill(id)
 	c.propose(fleet.RemoveController{ID: id})
