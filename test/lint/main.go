@@ -51,6 +51,9 @@ func run(base, tags string, w io.Writer) error {
 		if err != nil {
 			return errors.Join(scriptsErr, err)
 		}
+		if level != levels[len(levels)-1] { // a helper may serve only the tests of a higher level
+			found = slices.DeleteFunc(found, func(f finding) bool { return f.FromLinter == "unused" })
+		}
 		all = append(all, found...)
 	}
 	return errors.Join(scriptsErr, report(all, added, w))
