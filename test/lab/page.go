@@ -12,8 +12,9 @@ import (
 // indented matches the blocks of commands in a page. Those between ``` are examples that are not run.
 var indented = regexp.MustCompile(`(?m)(?:^    .*\n)+`)
 
-// RunPage runs the commands of a page in docs as root on the controller's host, with the controller's samara, and returns the number of
-// blocks. name may end with # and the heading of the only section to run. log gets each block with what it writes.
+// RunPage runs the commands of a page in docs as root on the controller's host, with the controller's samara, and
+// returns the number of blocks. name may end with # and the heading of the only section to run. log gets each block
+// with what it writes.
 func (c *Controller) RunPage(name string, log func(format string, args ...any)) (blocks int, err error) {
 	name, heading, one := strings.Cut(name, "#")
 	page, err := os.ReadFile(RepositoryPath("docs/" + name))
