@@ -19,8 +19,8 @@ import (
 	"strings"
 )
 
-// levels are the build tags of the three levels of tests. Code must be clean at each of them.
-var levels = []string{"", "system", "system,long"}
+// levels are the build tags of the lowest and the highest level of tests. Code must be clean at both.
+var levels = []string{"", "system,long"}
 
 func main() {
 	base := flag.String("base", "", "`commit` after which lines are new")
