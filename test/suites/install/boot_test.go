@@ -70,8 +70,6 @@ func bootNode(t *testing.T, tar, samara string) {
 	ctx := t.Context()
 	small, err := lab.SmallRootfs(ctx, tar)
 	check(t, err)
-	accel, err := lab.ProbeAccelerator(ctx, small.Kernel, t.Logf)
-	check(t, err)
 	const name = "samara-install"
 	check(t, lab.Sweep(name))
 	dir := t.TempDir()
@@ -89,7 +87,7 @@ func bootNode(t *testing.T, tar, samara string) {
 	check(t, c.AddNode(ctx, m, lab.HostAddress(11), "small"))
 	m.Kernel, err = c.FetchKernel(ctx, m.MAC)
 	check(t, err)
-	vm, err := network.Boot(m, accel, dir)
+	vm, err := network.Boot(m, lab.TCG(), dir)
 	check(t, err)
 	ctx, cancel := cluster.WhileBooting(ctx, vm)
 	defer cancel()

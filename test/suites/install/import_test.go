@@ -34,7 +34,7 @@ func buildImporter(t *testing.T, extra string, packages ...string) {
 	write(t, filepath.Join(dir, "go.mod"), "module importer\nreplace "+module+" => ../samara\n"+extra)
 	write(t, filepath.Join(dir, "go.sum"), read(t, checkout, "go.sum")) // saves asking the checksum database
 	run(t, dir, "go", "mod", "tidy")
-	run(t, dir, "go", "run", "-tags=noboltdb,nosqlite", ".")
+	run(t, dir, "go", "run", "-tags=noboltdb,nosqlite", "-ldflags=-s -w", ".")
 }
 
 func TestPackagesResolveFromAnotherModule(t *testing.T) {

@@ -82,12 +82,11 @@ func TestSources(t *testing.T) {
 		}
 	})
 
-	run(t, sources, "env", "GOBIN="+filepath.Join(sources, "bin"), "go", "install", "./cmd/samara")
+	run(t, sources, "env", "GOBIN="+filepath.Join(sources, "bin"), "go", "install", "-ldflags=-s -w", "./cmd/samara")
 	t.Run("go install gives a client whose serve names make install", func(t *testing.T) {
-		dir := filepath.Join(t.TempDir(), "head")
-		run(t, sources, "bin/samara", "init", "--dir", dir, "--id", "head", "--name", "hall",
-			"--address", "127.0.0.1", "--subnet", "127.0.0.0/24")
-		out, err := try(sources, "bin/samara", "serve", "--dir", dir+"-absent")
+		run(t, sources, "bin/samara", "init", "--dir", filepath.Join(t.TempDir(), "head"), "--id", "head", "--name", "hall",
+			"--address", "10.1.0.1", "--subnet", "10.1.0.0/24")
+		out, err := try(sources, "bin/samara", "serve", "--dir", t.TempDir())
 		if err == nil || !strings.Contains(out, "make install") {
 			t.Errorf("serve: got %v, %q; want an error that names make install", err, out)
 		}
