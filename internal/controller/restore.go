@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/prerelease"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
@@ -139,29 +140,48 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 	return plan, d.writeSelf(me)
 }
 
+// refusePrerelease returns an error with the way to a restore if cf7c2ef wrote d. It changes nothing in d, so that
+// cf7c2ef can still back it up. The CA is checked first, which spares other controllers a second reading of their log.
+func (d dir) refusePrerelease(me self) error {
+	if ca, err := d.read("keys", "ca.crt"); err != nil || !identity.IsPrerelease(ca) {
+		return nil
+	}
+	_, err := raftstore.Inspect(d.path("raft"), me.ID)
+	if !errors.Is(err, fleet.ErrUndecodable) && !errors.Is(err, fleet.ErrSnapshot) {
+		return nil
+	}
+	ports := ""
+	if p := me.Ports; p != fleet.DefaultPorts {
+		ports = fmt.Sprintf(" --port-control %d --port-boot %d --port-swarm %d --port-gossip %d",
+			p.Control, p.Boot, p.Swarm, p.Gossip)
+	}
+	return fmt.Errorf("%s was written by a version from before the first release (cf7c2ef), and is unchanged. "+
+		"Start that version again, and run with it: samara backup full.backup --blobs; then stop all controllers, "+
+		"move the directory away, and run with this version: samara restore full.backup --dir %s --id %s --address %s%s",
+		d, d, me.ID, me.Address, ports)
+}
+
 // A backupContents is the content of a backup that was checked.
 type backupContents struct {
 	head  backupInfo
 	state fleet.State
 	seal  []byte
 	blobs map[string]int64 // digest to size
+	notes []string         // steps that the conversion of its state adds to the plan
 }
 
 // checkBackup reads a backup and verifies all of it.
 func checkBackup(r io.Reader) (backupContents, error) {
 	b := backupContents{blobs: map[string]int64{}}
-	var about, state bool
+	var about bool
+	var snapshot []byte
 	err := visitBackup(r, func(name string, size int64, r io.Reader) error {
 		switch {
 		case name == backupAbout:
 			about = true
 			return decodeBounded(r, maxBackupText, func(text []byte) error { return json.Unmarshal(text, &b.head) })
 		case name == backupState:
-			state = true
-			return decodeBounded(r, maxBackupState, func(text []byte) (err error) {
-				b.state, err = fleet.ReadState(bytes.NewReader(text))
-				return err
-			})
+			return decodeBounded(r, maxBackupState, func(text []byte) error { snapshot = text; return nil })
 		case name == backupSeal:
 			return decodeBounded(r, maxBackupText, func(key []byte) error { b.seal = key; return nil })
 		case strings.HasPrefix(name, backupBlobs):
@@ -173,10 +193,18 @@ func checkBackup(r io.Reader) (backupContents, error) {
 	switch {
 	case err != nil:
 		return b, err
-	case !about || !state:
+	case !about || snapshot == nil:
 		return b, fmt.Errorf("%w: the cluster's state is missing", ErrBackup)
 	case b.head.Format > backupFormat:
 		return b, fmt.Errorf("%w that this release can read: samara %s made it; install that or a later one", ErrBackup, b.head.Version)
+	}
+	if prerelease.Wrote(snapshot) {
+		b.state, b.notes, err = prerelease.Convert(snapshot, b.seal)
+	} else {
+		b.state, err = fleet.ReadState(bytes.NewReader(snapshot))
+	}
+	if err != nil {
+		return b, err
 	}
 	if _, ok := b.state.Cluster(); !ok {
 		return b, fmt.Errorf("%w: its state is empty", ErrBackup)
@@ -292,6 +320,7 @@ func (b backupContents) plan(o RestoreOptions) RestorePlan {
 	if len(p.MissingBlobs) > 0 {
 		p.Steps = append(p.Steps, "leave out what the backup does not hold: "+strings.Join(p.MissingBlobs, ", ")+" must be imported again before a node can boot from it")
 	}
+	p.Steps = append(p.Steps, b.notes...)
 	return p
 }
 

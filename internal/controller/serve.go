@@ -52,6 +52,9 @@ func Serve(ctx context.Context, c Config) (err error) {
 		return err
 	}
 	defer unlock()
+	if err := d.refusePrerelease(me); err != nil {
+		return err
+	}
 	k, err := openCore(d, me, c)
 	if err != nil {
 		return err

@@ -96,6 +96,29 @@ func NewAuthority(cluster string, now time.Time) (certPEM, keyPEM []byte, err er
 	return encodeCert(der), keyPEM, nil
 }
 
+// IsPrerelease reports whether the first CA of a PEM bundle is from before the first release: it cannot sign another.
+func IsPrerelease(caPEM []byte) bool {
+	cert, err := parseFirst(caPEM)
+	return err == nil && cert.MaxPathLenZero
+}
+
+// ReissueAuthority returns a certificate like those of NewAuthority for a CA from before the first release. Its name
+// and key stay, so its pin and the certificates that it issued stay valid.
+func ReissueAuthority(certPEM, keyPEM []byte) ([]byte, error) {
+	a, err := ParseAuthority(certPEM, keyPEM)
+	if err != nil {
+		return nil, err
+	}
+	t := *a.cert
+	t.SerialNumber, t.MaxPathLen, t.MaxPathLenZero = newSerial(), 1, false
+	t.NotBefore = t.NotBefore.Add(backdate - caBackdate) // for CreatedAt
+	der, err := x509.CreateCertificate(rand.Reader, &t, &t, a.key.Public(), a.key)
+	if err != nil {
+		return nil, fmt.Errorf("reissue authority: %w", err)
+	}
+	return encodeCert(der), nil
+}
+
 // CreatedAt returns when NewAuthority created the first certificate of a PEM bundle.
 func CreatedAt(caPEM []byte) (time.Time, error) {
 	cert, err := parseFirst(caPEM)
