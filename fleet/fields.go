@@ -20,6 +20,7 @@ import (
 type Field struct {
 	Path     string    // in JSON, with "*" for a name that users choose: "bmc.user", "interfaces.*.mac", "tags.*"
 	Warewulf string    // the same in Warewulf's nodes.conf; "" if that has no such field
+	Alias    string    // another name that is accepted for Path and shown nowhere; "" for none
 	Kind     FieldKind // the type of its value
 	Needs    Needs     // what makes a change effective on a running node
 	Applied  string    // the function in our tests that observes its effect; "" if this release does not apply it
@@ -102,6 +103,9 @@ var (
 	overlayFields = fieldsOf(reflect.TypeFor[Overlay](), Field{})
 )
 
+// fieldAliases are the names that fields had before the first release, by path.
+var fieldAliases = map[string]string{"seed_after_boot": "reseed"}
+
 // fieldsOf returns the fields of a struct type, which stand below above.
 func fieldsOf(t reflect.Type, above Field) structFields {
 	below := func(path, name string) string {
@@ -120,6 +124,7 @@ func fieldsOf(t reflect.Type, above Field) structFields {
 		s := structField{index: f.Index, name: name, Field: Field{
 			Path: below(above.Path, name), Warewulf: below(above.Warewulf, f.Tag.Get("warewulf")), Kind: kind, Doc: doc, Applied: f.Tag.Get("applied"), Secret: f.Type == reflect.TypeFor[Secret](),
 		}}
+		s.Alias = fieldAliases[s.Path]
 		switch f.Tag.Get("needs") {
 		case "refresh":
 			s.Needs = NeedsRefresh

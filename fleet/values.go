@@ -154,7 +154,9 @@ func (fields structFields) setPath(to any, path, value string) error {
 
 // set sets the field with a path in v, a struct with these fields.
 func (fields structFields) set(v reflect.Value, path []string, text string) error {
-	i := slices.IndexFunc(fields, func(f structField) bool { return f.name == path[0] })
+	i := slices.IndexFunc(fields, func(f structField) bool {
+		return f.name == path[0] || f.Alias != "" && f.Alias == path[0]
+	})
 	if i < 0 || fields[i].Kind == KindTime { // SetDiscoverable sets the only time
 		return errNoField
 	}

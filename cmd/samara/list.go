@@ -82,7 +82,7 @@ func (o *listFlags) columns(def columns) (columns, error) {
 func fieldColumns(fields []string) (columns, error) {
 	byName := map[string]string{}
 	for _, f := range fleet.Fields() {
-		byName[f.Warewulf] = f.Path
+		byName[f.Warewulf], byName[f.Alias] = f.Path, f.Path
 	}
 	for _, f := range fieldsOf(fleet.ObjectNode) {
 		byName[f.name], byName[f.alias] = f.Path, f.Path

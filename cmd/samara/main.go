@@ -226,6 +226,7 @@ for any other error.`
 	root.SetFlagErrorFunc(flagError)
 	completeFlag(root, "output", cobra.FixedCompletions([]string{"table", "json", "yaml", "name", "csv"}, cobra.ShellCompDirectiveNoFileComp))
 	nameArgumentErrors(root)
+	acceptFlagAliases(root)
 	return root
 }
 

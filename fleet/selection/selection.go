@@ -161,7 +161,7 @@ func pathOf(field string) (string, bool) {
 		return field, !f.Secret
 	}
 	for _, f := range fleet.Fields() {
-		if f.Warewulf == field && !strings.Contains(f.Path, "*") {
+		if (f.Warewulf == field || f.Alias == field) && !strings.Contains(f.Path, "*") {
 			return f.Path, !f.Secret
 		}
 	}

@@ -63,6 +63,11 @@ func newSchema() (schema, error) {
 			return schema{}, fmt.Errorf("fields of %s: %w", section.object, err)
 		}
 	}
+	for _, f := range fleet.Fields() {
+		if f.Alias != "" {
+			s.node.byKey[f.Alias], s.profile.byKey[f.Alias] = s.node.byKey[f.Path], s.profile.byKey[f.Path]
+		}
+	}
 	for spelling, k := range s.node.byKey { // a profile cannot have the others
 		if _, known := s.profile.byKey[spelling]; !known {
 			s.profile.byKey[spelling] = &keySchema{name: k.name}

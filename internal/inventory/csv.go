@@ -98,6 +98,9 @@ func columnPath(head string) (string, bool) {
 			return name, true
 		}
 		for _, f := range fleet.Fields() {
+			if f.Alias != "" && f.Alias == name {
+				return f.Path, true
+			}
 			if strings.Replace(f.Warewulf, "*", "default", 1) == name && !strings.Contains(head, "*") {
 				return strings.Replace(f.Path, "*", "default", 1), true
 			}
