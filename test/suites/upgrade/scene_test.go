@@ -1,0 +1,159 @@
+//go:build system && long
+
+// Package upgrade builds earlier versions of samara from the git history, and moves running clusters to this one.
+package upgrade
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/initramfs"
+	"github.com/samara-hpc/samara/test/lab"
+)
+
+// image is what all nodes boot.
+const image = "small"
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// build returns the bin/samara that a shell command makes in a copy of a commit. It is kept for the next run.
+func build(t *testing.T, commit, command string) string {
+	t.Helper()
+	binary := filepath.Join(lab.CacheDir(), "samara-"+commit)
+	if _, err := os.Stat(binary); err == nil {
+		return binary
+	}
+	t.Logf("building %s, which takes some minutes", binary)
+	must(t, os.MkdirAll(lab.CacheDir(), 0o755))
+	source, err := os.MkdirTemp(lab.CacheDir(), "source-")
+	must(t, err)
+	defer func() { must(t, os.RemoveAll(source)) }()
+	script := `git -C "$1" archive "$2" | tar -x && ` + command
+	cmd := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c", script, "-", lab.RepositoryPath("."), commit)
+	cmd.Dir = source
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v; a shallow clone needs git fetch --unshallow first\n%s", commit, err, out)
+	}
+	must(t, os.Rename(filepath.Join(source, "bin/samara"), binary))
+	return binary
+}
+
+// A scene is a cluster that has imported the image.
+type scene struct {
+	*lab.Cluster
+	dir     string // of logs and sockets; it stays if the test fails
+	network *lab.Network
+	accel   *lab.Accelerator
+}
+
+func newScene(t *testing.T, name string, controllers int, binary string) *scene {
+	t.Helper()
+	must(t, lab.Need())
+	ctx, prefix := t.Context(), "samara-"+name
+	tar, err := lab.Rootfs(ctx, lab.CacheDir(), t.Logf)
+	must(t, err)
+	root, err := lab.SmallRootfs(ctx, tar)
+	must(t, err)
+	s := &scene{}
+	s.accel, err = lab.ProbeAccelerator(ctx, root.Kernel, t.Logf)
+	must(t, err)
+	s.dir, err = os.MkdirTemp("", prefix+"-")
+	must(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the logs are in %s: head*.log of controllers, *.console of machines", s.dir)
+			return
+		}
+		must(t, os.RemoveAll(s.dir))
+	})
+	must(t, lab.Sweep(prefix))
+	s.network, err = lab.NewNetwork(lab.TestNetworkName(prefix), false)
+	must(t, err)
+	t.Cleanup(func() { must(t, s.network.Close()) })
+	s.Cluster, err = s.network.AddCluster(controllers, binary, s.dir)
+	must(t, err)
+	must(t, s.Form(ctx, name, ""))
+	run(t, s.Controllers[0], "image", "import", root.Dir, image)
+	return s
+}
+
+// run runs a controller's own samara against it, and returns its output.
+func run(t *testing.T, c *lab.Controller, args ...string) string {
+	t.Helper()
+	out, err := c.Run(t.Context(), args...)
+	must(t, err)
+	return out
+}
+
+// addNode adds the node of that number, and returns its machine.
+func (s *scene) addNode(t *testing.T, number byte) lab.Machine {
+	t.Helper()
+	m := lab.Machine{Name: fmt.Sprint("n", number), MAC: fleet.MAC{0x02, 0x77, 0, 0, 0, number}, Firmware: lab.NoFirmware}
+	must(t, s.Controllers[0].AddNode(t.Context(), m, netip.AddrFrom4([4]byte{10, 77, 0, 20 + number}), image))
+	return m
+}
+
+// load gives a machine the kernel and the initramfs that a controller has for it now.
+func load(t *testing.T, c *lab.Controller, m lab.Machine) lab.Machine {
+	t.Helper()
+	var err error
+	m.Kernel, err = c.FetchKernel(t.Context(), m.MAC)
+	must(t, err)
+	return m
+}
+
+func (s *scene) switchOn(t *testing.T, m lab.Machine) *lab.VM {
+	t.Helper()
+	vm, err := s.network.Boot(m, s.accel, s.dir)
+	must(t, err)
+	return vm
+}
+
+// waitReady returns the boot of a machine once it is ready.
+func (s *scene) waitReady(t *testing.T, vm *lab.VM) fleet.Boot {
+	t.Helper()
+	ctx, cancel := s.WhileBooting(t.Context(), vm)
+	defer cancel()
+	boot, err := s.Controllers[0].WaitBoot(ctx, vm.Name, lab.Ready)
+	if err != nil {
+		t.Fatalf("%v; the last lines of its console:\n%s", err, vm.Console.Tail(30))
+	}
+	return boot
+}
+
+// eventually waits until check returns nil.
+func eventually(t *testing.T, check func(context.Context) error) {
+	t.Helper()
+	must(t, lab.Poll(t.Context(), func(ctx context.Context) (bool, string) {
+		err := check(ctx)
+		return err == nil, fmt.Sprint(err)
+	}))
+}
+
+// waitForNewAgent waits until a controller holds an initramfs of the image with the agent of this version.
+func waitForNewAgent(t *testing.T, c *lab.Controller) {
+	t.Helper()
+	agent, err := exec.Command("gzip", "-dc", lab.RepositoryPath("cmd/samara/agent/samara-agent-amd64.gz")).Output()
+	must(t, err)
+	want := initramfs.Programs{Agent: agent}.Digest()
+	eventually(t, func(ctx context.Context) error {
+		v, err := c.Image(ctx, image)
+		if err != nil || v.Agent != want {
+			return errors.Join(err, fmt.Errorf("the image has agent %s, want %s", v.Agent.Short(), want.Short()))
+		}
+		_, err = os.Stat(c.BlobPath(v.Initramfs))
+		return err
+	})
+}
