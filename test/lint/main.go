@@ -2,7 +2,7 @@
 //
 // The findings of go vet and staticcheck count on every line. Those of the other linters count only on lines that were
 // added since a base commit, and shellcheck reads only scripts that were added since then. One run of golangci-lint
-// serves both kinds, because analysing the dependencies takes minutes.
+// serves both kinds, because staticcheck takes minutes for the dependencies.
 package main
 
 import (
@@ -19,12 +19,9 @@ import (
 	"strings"
 )
 
-// levels are the build tags of the lowest and the highest level of tests. Code must be clean at both.
-var levels = []string{"", "system,long"}
-
 func main() {
 	base := flag.String("base", "", "`commit` after which lines are new")
-	tags := flag.String("tags", "", "build `tags` that all levels of tests have")
+	tags := flag.String("tags", "", "build `tags` besides system and long")
 	flag.Parse()
 	if err := run(*base, *tags, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "lint:", err)
@@ -43,20 +40,15 @@ func run(base, tags string, w io.Writer) error {
 	if err != nil {
 		return errors.Join(scriptsErr, err)
 	}
-	var all []finding
-	for _, level := range levels {
-		tags := strings.Trim(tags+","+level, ",")
-		fmt.Fprintln(w, "golangci-lint with the tags", tags)
-		found, err := analyse(linter, tags)
-		if err != nil {
-			return errors.Join(scriptsErr, err)
-		}
-		if level != levels[len(levels)-1] { // a helper may serve only the tests of a higher level
-			found = slices.DeleteFunc(found, func(f finding) bool { return f.FromLinter == "unused" })
-		}
-		all = append(all, found...)
+	fmt.Fprintln(w, "golangci-lint with the tags system and long")
+	all, err := analyse(linter, "--build-tags="+tags+",system,long")
+	if err != nil {
+		return errors.Join(scriptsErr, err)
 	}
-	return errors.Join(scriptsErr, report(all, added, w))
+	// The first run has read this code too, so the slow linters are left out. Helpers of tagged tests are unused here.
+	fmt.Fprintln(w, "golangci-lint without them")
+	untagged, err := analyse(linter, "--build-tags="+tags, "--disable=staticcheck,unused")
+	return errors.Join(scriptsErr, err, report(append(all, untagged...), added, w))
 }
 
 // buildLinter builds the golangci-lint that test/tools/golangci-lint/go.mod pins, and returns its path. Unlike go tool,
@@ -110,11 +102,9 @@ func (f finding) countsOnOldLines() bool {
 }
 
 // analyse returns what golangci-lint finds in all packages.
-func analyse(linter, tags string) ([]finding, error) {
-	cmd := exec.Command(linter, "run", "--output.json.path=stdout", "--show-stats=false", "--issues-exit-code=0",
-		"--allow-serial-runners", "./...")
-	// The flag --build-tags is part of the linter's cache key: with it, each level would analyse all dependencies again.
-	cmd.Env = append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -tags="+tags)
+func analyse(linter string, flags ...string) ([]finding, error) {
+	args := []string{"run", "--output.json.path=stdout", "--show-stats=false", "--issues-exit-code=0"}
+	cmd := exec.Command(linter, slices.Concat(args, flags, []string{"--allow-serial-runners", "./..."})...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	var result struct{ Issues []finding }
@@ -122,7 +112,7 @@ func analyse(linter, tags string) ([]finding, error) {
 		err = json.Unmarshal(out, &result)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s with the tags %q: %w", linter, tags, err)
+		return nil, fmt.Errorf("golangci-lint %s: %w", strings.Join(flags, " "), err)
 	}
 	return result.Issues, nil
 }
