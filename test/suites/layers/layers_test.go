@@ -13,8 +13,8 @@ import (
 
 const module = "github.com/samara-hpc/samara/"
 
-// table says which packages of ours a package may import. Imports only go down: siblings never import each other, and
-// a part that needs another declares an interface, which internal/controller fills.
+// table says which packages of ours a package may import. Imports only go down: a part that needs one that it
+// may not import declares an interface, which internal/controller fills.
 var table = map[string][]string{
 	"fleet":                 {"fleet/hostlist"},
 	"fleet/hostlist":        {},
