@@ -88,7 +88,9 @@ func TestUnreleasedDataIsRecognised(t *testing.T) {
 		"of a kind that went": `{"kind":"node.paint","at":"2026-11-23T12:00:00Z","who":"root","body":{}}`,
 		"of the new fields":   `{"kind":"node.delete","at":"2026-11-23T12:00:00Z","body":{"names":["n1"]}}`,
 	} {
-		if _, err := DecodeEntry([]byte(entry), Format); !errors.Is(err, errUnreleased) || !errors.Is(err, ErrUndecodable) || !strings.Contains(err.Error(), "samara restore") {
+		_, err := DecodeEntry([]byte(entry), Format)
+		if !errors.Is(err, errUnreleased) || !errors.Is(err, ErrUndecodable) ||
+			!strings.Contains(err.Error(), "samara restore") {
 			t.Errorf("%s: %v, want errUnreleased and what to do", what, err)
 		}
 	}

@@ -52,7 +52,7 @@ const notRendered = "overlays were not rendered, since templates can read secret
 	"the dry run of an operator shows whether one fails"
 
 // checkFiles returns why a node could not have its files after an edit, or a warning if the check takes too long.
-// It renders nothing for a viewer: whether a template fails can depend on a secret, and on any field that the edit sets.
+// It renders nothing for a viewer: whether a template fails can depend on a secret, and on any field of the edit.
 func (s *Server) checkFiles(ctx context.Context, r *Request, after fleet.State, edit fleet.Edit) ([]string, error) {
 	if s.CheckFiles == nil || !hasOverlays(r.State, edit) {
 		return nil, nil

@@ -13,7 +13,8 @@ func TestStricterRulesRefuseRequestsAndListWhatIsStored(t *testing.T) {
 	rig := newRig(t)
 	c, ctx := rig.local(t), t.Context()
 	withMount := func(name string, mount fleet.Resource) fleet.Edit {
-		return putNodes(fleet.Node{Name: name, Settings: fleet.Settings{Resources: map[string]fleet.Resource{"fstab": mount}}})
+		resources := map[string]fleet.Resource{"fstab": mount}
+		return putNodes(fleet.Node{Name: name, Settings: fleet.Settings{Resources: resources}})
 	}
 	listed := func() bool {
 		status, err := c.Status(ctx)

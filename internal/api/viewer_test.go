@@ -22,7 +22,8 @@ func TestViewerCannotGuessAPassword(t *testing.T) {
 		return rig.server.Change(ctx, r, c.Edit)
 	})
 	secret := fleet.Settings{BMC: fleet.BMC{Password: fleet.Secret("right")}}
-	propose(t, rig.memory, putProfile(fleet.Profile{Name: "bmc", Settings: secret}), fleet.Put(fleet.Overlay{Name: "site"}))
+	propose(t, rig.memory, putProfile(fleet.Profile{Name: "bmc", Settings: secret}))
+	propose(t, rig.memory, fleet.Put(fleet.Overlay{Name: "site"}))
 	viewer := rig.remote(t, identity.Subject{Role: identity.RoleViewer, Name: "eve"})
 
 	edit := func(password string) any {
