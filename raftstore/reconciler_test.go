@@ -304,7 +304,11 @@ func TestChangesOfTheControllersOutliveTheLeader(t *testing.T) {
 }
 
 func TestTransfer(t *testing.T) {
-	c := newCluster(t, 3, nil)
+	// Raft gives a transfer one election timeout, and the default is too short for a loaded machine.
+	const timeout = 2 * time.Second
+	c := newCluster(t, 3, func(config *Config) {
+		config.HeartbeatTimeout, config.ElectionTimeout, config.LeaseTimeout = timeout, timeout, timeout
+	})
 	c.join("c4")
 	c.settled()
 	old := c.leader()

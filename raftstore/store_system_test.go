@@ -34,9 +34,20 @@ func newSmallDisk(t *testing.T) smallDisk {
 	return d
 }
 
+// fill uses up the free space. A store that looks meanwhile finds plenty of it or less than 1 MiB, nothing in between:
+// most of the ballast is written while the disk is twice as large.
 func (d smallDisk) fill() {
 	d.t.Helper()
+	resize := func(size string) error { return unix.Mount("", d.dir, "", unix.MS_REMOUNT, "size="+size) }
+	var fs unix.Statfs_t
+	if err := errors.Join(unix.Statfs(d.dir, &fs), resize("64m")); err != nil {
+		d.t.Fatal(err)
+	}
 	f, err := os.Create(filepath.Join(d.dir, "ballast"))
+	if err == nil {
+		_, err = f.Write(make([]byte, int64(fs.Bfree)*fs.Bsize-512<<10))
+		err = errors.Join(err, resize("32m"))
+	}
 	for err == nil {
 		_, err = f.Write(make([]byte, 64<<10))
 	}
