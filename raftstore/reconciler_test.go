@@ -77,6 +77,9 @@ func (c *cluster) propose(command fleet.Command) {
 	var last error
 	for ctx := testContext(c.t); ctx.Err() == nil; {
 		for _, r := range c.stores {
+			if r.status().Last == 0 {
+				continue // it has not joined yet, and would wait for a leader in vain
+			}
 			if _, last = r.propose(ctx, entry); last == nil {
 				return
 			}
