@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sort"
 	"strings"
@@ -113,5 +112,3 @@ func (w *watcher) check(writes []acknowledged, final map[string]fleet.Node) []er
 	}
 	return errs[:min(len(errs), 5)]
 }
-
-func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
