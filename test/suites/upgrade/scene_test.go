@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -98,10 +97,12 @@ func run(t *testing.T, c *lab.Controller, args ...string) string {
 }
 
 // addNode adds the node of that number, and returns its machine.
-func (s *scene) addNode(t *testing.T, number byte) lab.Machine {
+func (s *scene) addNode(t *testing.T, number int) lab.Machine {
 	t.Helper()
-	m := lab.Machine{Name: fmt.Sprint("n", number), MAC: fleet.MAC{0x02, 0x77, 0, 0, 0, number}, Firmware: lab.NoFirmware}
-	must(t, s.Controllers[0].AddNode(t.Context(), m, netip.AddrFrom4([4]byte{10, 77, 0, 20 + number}), image))
+	mac, err := fleet.ParseMAC(lab.NodeMAC(number))
+	must(t, err)
+	m := lab.Machine{Name: fmt.Sprint("n", number), MAC: mac, Firmware: lab.NoFirmware}
+	must(t, s.Controllers[0].AddNode(t.Context(), m, lab.NodeAddress(number), image))
 	return m
 }
 
