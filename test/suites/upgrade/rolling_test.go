@@ -203,7 +203,7 @@ func (r *rolling) useCommandLine(t *testing.T, binary string) {
 		"image list":       image,
 		"overlay list":     "site",
 		"controller list":  "leader",
-		"history -n 1000":  "site.key",
+		"history":          "root@local",
 		"export":           "word: first",
 		"backup -":         "SHA256SUMS",
 	} {

@@ -96,7 +96,7 @@ func (w *writer) check(t *testing.T, controllers []*lab.Controller) {
 	for _, c := range controllers {
 		var nodes []string
 		eventually(t, func(ctx context.Context) error { // a consistent read fails during an election
-			out, err := c.Run(ctx, "node", "list", "-o", "name")
+			out, err := c.Run(ctx, "node", "list", "--consistency", "linearizable", "-o", "name")
 			nodes = strings.Fields(out)
 			return err
 		})
