@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// A uniqWriter passes on whole lines, and drops each that equals the one before. All output of the demo goes through it,
-// also that of the programs it runs, which repeat a line of progress while a step lasts. It is safe for concurrent use.
+// A uniqWriter passes on whole lines, and drops each that equals the one before. All the demo prints goes through it,
+// also the output of programs, which repeat a line of progress while a step lasts. It is safe for concurrent use.
 type uniqWriter struct {
 	w io.Writer
 
