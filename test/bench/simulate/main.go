@@ -1,5 +1,5 @@
-// Bench-simulate compares the simulator with runs of test/suites/swarmlab, and simulates larger swarms. It writes a page of
-// Markdown and a drawing.
+// Bench-simulate compares the simulator with runs of test/suites/swarmlab, and simulates larger swarms.
+// It writes a page of Markdown and a drawing.
 package main
 
 import (
@@ -30,7 +30,8 @@ func main() {
 
 func run(ctx context.Context, lab, docs string, stdout, stderr io.Writer) error {
 	var page strings.Builder
-	page.WriteString("# Swarms, simulated\n\nWritten by `make bench-simulate`. What the model is and leaves out: `go doc ./test/fakes/simulate`.\n\n")
+	page.WriteString("# Swarms, simulated\n\nWritten by `make bench-simulate`. " +
+		"What the model is and leaves out: `go doc ./test/fakes/simulate`.\n\n")
 	compared, err := compare(ctx, lab)
 	if err != nil {
 		return err

@@ -34,7 +34,8 @@
 //	16 nodes, 20 MB/s, 0.5 s apart                        16.8   16.7            1.00   1.00
 //	16 nodes, 20 MB/s, and 8 when the first is done       21.6   18.8            1.00   1.00
 //
-// It is up to 13 % too fast, since real clients pause now and then. Compare shows it beside runs of test/suites/swarmlab.
+// It is up to 13 % too fast, since real clients pause now and then. Compare shows it beside runs of
+// test/suites/swarmlab.
 package simulate
 
 import (
