@@ -64,7 +64,7 @@ func TestRecordHasRoutes(t *testing.T) {
 			names[r.name+" answer "+media] = "media type"
 		}
 	}
-	for code := range fleet.Codes() {
+	for code := range maps.Collect(fleet.Codes()) {
 		names["error "+code] = statusOfCode(code)
 	}
 	record.Check(t, "routes.txt", names)

@@ -127,11 +127,10 @@ func (p probe) race(ctx context.Context) (kvm bool, err error) {
 	done := func(i int, accelerator string) bool {
 		return p.done(filepath.Join(dir, accelerator), guests[i].Ended() != nil)
 	}
-	ctx, cancel := context.WithTimeout(ctx, StallTimeout)
-	defer cancel()
+	began := time.Now()
 	err = poll(ctx, 20*time.Millisecond, func() (bool, error) {
 		kvm = done(0, "kvm")
-		if kvm || done(1, "tcg") {
+		if kvm || done(1, "tcg") || time.Since(began) > StallTimeout { // a KVM that takes so long is of no use
 			return true, nil
 		}
 		return false, guests[1].Ended()
