@@ -162,6 +162,7 @@ func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest)
 		return Change{}, err
 	}
 	defer release()
+	r.restores = true
 	done, err := s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		edit, err := state.Rollback(body.Revision)
 		return edit, []fleet.Condition{{Revision: state.Revision()}}, err

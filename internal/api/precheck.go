@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/rules"
 )
 
@@ -20,14 +23,12 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 	if !ok {
 		return warnings, nil
 	}
-	after, err := r.State.Apply(fleet.Entry{Command: edit, At: entry.At}, r.State.Revision()+1)
-	if err != nil {
-		return warnings, nil // the change itself is rejected, with the same reason
+	if !r.restores {
+		if err := rules.Check(r.State, edit); err != nil {
+			return nil, err
+		}
 	}
-	if err := rules.Check(r.State, after, edit); err != nil {
-		return nil, err
-	}
-	more, err := s.checkFiles(ctx, r, after, edit)
+	more, err := s.checkFiles(ctx, r, edit, entry.At)
 	return append(warnings, more...), err
 }
 
@@ -53,12 +54,16 @@ const notRendered = "overlays were not rendered, since templates can read secret
 
 // checkFiles returns why a node could not have its files after an edit, or a warning if the check takes too long.
 // It renders nothing for a viewer: whether a template fails can depend on a secret, and on any field of the edit.
-func (s *Server) checkFiles(ctx context.Context, r *Request, after fleet.State, edit fleet.Edit) ([]string, error) {
+func (s *Server) checkFiles(ctx context.Context, r *Request, edit fleet.Edit, at time.Time) ([]string, error) {
 	if s.CheckFiles == nil || !hasOverlays(r.State, edit) {
 		return nil, nil
 	}
 	if !r.may(operators) {
 		return []string{notRendered}, nil
+	}
+	after, err := r.State.Apply(fleet.Entry{Command: edit, At: at}, r.State.Revision()+1)
+	if err != nil {
+		return nil, nil // the change itself is rejected, with the same reason
 	}
 	limited, cancel := context.WithTimeout(ctx, requestTimeout/2)
 	defer cancel()
@@ -79,14 +84,26 @@ func hasOverlays(s fleet.State, e fleet.Edit) bool {
 	return slices.ContainsFunc(e.Puts, func(o fleet.Object) bool { return o.Overlay != nil })
 }
 
-// ruleProblems returns the stored values that this release would not accept.
+// ruleProblems returns the stored values that this release would not accept: one problem for all objects of a kind
+// that have the same one.
 func ruleProblems(state fleet.State) []Problem {
-	var all []Problem
+	var order []rules.Violation
+	names := map[rules.Violation][]string{}
 	for _, v := range rules.Violations(state) {
-		all = append(all, Problem{
-			What: fmt.Sprintf("%s: %s: %s", fleet.FoldNames(v.Nodes), v.Field, v.Reason),
-			Fix:  "correct it where it is set, which samara explain " + v.Nodes[0] + " shows",
-		})
+		name := v.Object.Name
+		if v.Object.Name = ""; names[v] == nil {
+			order = append(order, v)
+		}
+		names[v] = append(names[v], name)
+	}
+	var all []Problem
+	for _, v := range order[:min(len(order), maxNodeProblems)] {
+		fix := "samara node edit " + hostlist.Fold(names[v])
+		if v.Object.Kind == fleet.ObjectProfile {
+			fix = "samara profile edit " + strings.Join(names[v], ",")
+		}
+		v.Object.Name = fleet.FoldNames(names[v])
+		all = append(all, Problem{What: v.String(), Fix: fix})
 	}
 	return all
 }

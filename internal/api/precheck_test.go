@@ -22,7 +22,7 @@ func TestStricterRulesRefuseRequestsAndListWhatIsStored(t *testing.T) {
 			t.Fatal(err)
 		}
 		return slices.ContainsFunc(status.Problems, func(p Problem) bool {
-			return strings.HasPrefix(p.What, "old: resources.fstab: ")
+			return strings.HasPrefix(p.What, "node old: resources.fstab: ") && p.Fix == "samara node edit old"
 		})
 	}
 	const bad, good = `[{"spec":"nfs1:/home"}]`, `[{"file":"/home","spec":"nfs1:/home"}]`
@@ -31,12 +31,16 @@ func TestStricterRulesRefuseRequestsAndListWhatIsStored(t *testing.T) {
 	if !listed() {
 		t.Error("the status does not list the stored value")
 	}
+	stored := rig.State().Revision()
 	for _, o := range []ChangeOptions{{DryRun: true}, {}} {
-		if _, err := c.Edit(ctx, withMount("new", bad), o); !errors.Is(err, fleet.ErrInvalid) {
-			t.Errorf("the same value in a request with %+v: %v, want ErrInvalid", o, err)
+		if _, err := c.Edit(ctx, withMount("new", `[{"file":"/data"}]`), o); !errors.Is(err, fleet.ErrInvalid) {
+			t.Errorf("such a value in a request with %+v: %v, want ErrInvalid", o, err)
 		}
 	}
 	if _, err := c.Edit(ctx, withMount("old", good), ChangeOptions{}); err != nil || listed() {
 		t.Errorf("the corrected value: %v, still listed: %t", err, listed())
+	}
+	if _, err := c.Rollback(ctx, stored, ChangeOptions{}); err != nil || !listed() {
+		t.Errorf("a rollback to the stored value: %v, listed: %t", err, listed())
 	}
 }

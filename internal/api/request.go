@@ -44,6 +44,7 @@ type Request struct {
 	Revision fleet.Revision // for RevisionHeader
 	ID       string         // of a change
 	next     string         // set by a handler: the path of the next page, if any
+	restores bool           // set by a handler: the change brings back what was stored, so stricter rules do not apply
 
 	// Contents are the files of overlays that the request brings, by digest. A handler sets them, since a dry run must
 	// render files that are not stored.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // notes returns what the conversion to a state has done, and what is left to an administrator, as steps of a restore.
@@ -43,6 +44,9 @@ func missingKernels(s fleet.State) []string {
 // invalidObjects names the nodes and profiles with a value that cf7c2ef accepted and a change is refused for.
 func invalidObjects(s fleet.State) []string {
 	var lines []string
+	for _, v := range rules.Violations(s) {
+		lines = append(lines, "afterwards, correct "+v.String())
+	}
 	try := func(o fleet.Object) {
 		_, err := s.Apply(fleet.Entry{Command: &fleet.Edit{Puts: []fleet.Object{o}}}, s.Revision()+1)
 		if err != nil {

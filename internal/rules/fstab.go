@@ -3,39 +3,37 @@ package rules
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
-// fstabEntries wants a device and a mount point in each entry of the resource that the shipped overlay fstab reads.
-// Otherwise its template fails, and the node gets no file at all, or it writes "<nil>" into /etc/fstab.
-func fstabEntries(s fleet.State, n fleet.Node) (field, reason string) {
-	const name, want = "fstab", `want a list such as [{"spec": "nfs1:/home", "file": "/home"}]`
-	resource := n.Resources[name]
-	own, _ := s.Overlay(name)
-	if _, replaced := own.File("/etc/fstab.ww"); resource == "" || replaced || !slices.Contains(overlay.Names(n), name) {
-		return "", ""
+// fstabFaults wants a device and a mount point in each mount of the resource fstab. Otherwise the shipped template
+// fails, and the node gets no file at all, or it writes "<nil>" into /etc/fstab.
+func fstabFaults(s fleet.Settings) (faults []string) {
+	const want = `want a list such as [{"spec": "nfs1:/home", "file": "/home"}]`
+	resource := []byte(s.Resources["fstab"])
+	// The template also takes mounts by name. Several profiles may each set a part of these.
+	if len(resource) == 0 || json.Unmarshal(resource, new(map[string]map[string]any)) == nil {
+		return nil
 	}
-	field = "resources." + name
-	var entries []map[string]any
-	if json.Unmarshal([]byte(resource), &entries) != nil {
-		var named map[string]map[string]any // the template ranges over these as well
-		if json.Unmarshal([]byte(resource), &named) != nil {
-			return field, "it is no list of mounts; " + want
-		}
-		for _, key := range slices.Sorted(maps.Keys(named)) {
-			entries = append(entries, named[key])
-		}
+	var mounts []json.RawMessage
+	if json.Unmarshal(resource, &mounts) != nil {
+		return []string{fmt.Sprintf("%.200s is no list; %s", resource, want)}
 	}
-	for at, entry := range entries {
-		for _, key := range []string{"spec", "file"} {
-			if entry[key] == nil {
-				return field, fmt.Sprintf("mount %d has no %q; %s", at+1, key, want)
-			}
+	for _, text := range mounts {
+		var mount map[string]any
+		if json.Unmarshal(text, &mount) != nil || mount["spec"] == nil || mount["file"] == nil {
+			faults = append(faults, fmt.Sprintf(`the mount %.200s lacks "spec" or "file"; %s`, text, want))
 		}
 	}
-	return "", ""
+	return faults
+}
+
+// usesShippedFstab reports whether a node's /etc/fstab comes from the template that comes with Samara.
+func usesShippedFstab(s fleet.State, n fleet.Node) bool {
+	own, _ := s.Overlay("fstab")
+	_, replaced := own.File("/etc/fstab.ww")
+	return !replaced && slices.Contains(overlay.Names(n), "fstab")
 }

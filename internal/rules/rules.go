@@ -7,92 +7,104 @@ package rules
 import (
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// A Violation is a value that breaks a rule.
-type Violation struct {
-	Field  string   // its path, as fleet.Node.Set takes it
-	Reason string   // what is wrong, and what is wanted; without the name of a node
-	Nodes  []string // that have the value, by name
+// A rule is about one field of nodes and profiles.
+type rule struct {
+	field string
+	// faults returns what is wrong with the field in the settings of one object. Each text quotes the wrong value, and
+	// says what is wanted: equal texts mean equal values. It runs for all objects at each request for the status.
+	faults func(fleet.Settings) []string
+	// harms reports whether a wrong value has an effect on a resolved node.
+	harms func(fleet.State, fleet.Node) bool
 }
 
-// A rule returns the field of a resolved node that breaks it, and the reason; "" if none does.
-type rule func(fleet.State, fleet.Node) (field, reason string)
+var all = [...]rule{
+	{"resources.fstab", fstabFaults, usesShippedFstab},
+}
 
-// all are the rules. Each one is checked for all nodes at every request for the status, so it must be quick.
-var all = [...]rule{fstabEntries}
+// A Violation is a value that breaks a rule.
+type Violation struct {
+	Object fleet.Ref // the node or profile that sets it
+	Field  string    // its path, as fleet.Node.Set takes it
+	Reason string    // what is wrong, and what is wanted
+}
 
-// Violations returns what breaks a rule in a state.
+// String returns "profile nfs: resources.fstab: REASON".
+func (v Violation) String() string { return fmt.Sprintf("%s: %s: %s", v.Object, v.Field, v.Reason) }
+
+// Violations returns the values of a state that break a rule and harm a node.
 func Violations(s fleet.State) []Violation {
 	var found []Violation
-	for n := range s.ResolveAll() {
-		for _, r := range all {
-			if field, reason := r(s, n); reason != "" {
-				found = add(found, field, reason, n.Name)
-			}
+	state := func() fleet.State { return s }
+	for p := range s.Profiles() {
+		found = append(found, violationsOf(fleet.Ref{Kind: fleet.ObjectProfile, Name: p.Name}, p.Settings, state)...)
+	}
+	for n := range s.Nodes() {
+		found = append(found, violationsOf(fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name}, n.Settings, state)...)
+	}
+	return found
+}
+
+// violationsOf returns the violations of one object. It calls state, which has the object, only if a value is wrong.
+func violationsOf(object fleet.Ref, own fleet.Settings, state func() fleet.State) (found []Violation) {
+	for _, r := range all {
+		faults := r.faults(own)
+		if len(faults) == 0 {
+			continue
+		}
+		s, nodes := state(), []string{object.Name}
+		if object.Kind == fleet.ObjectProfile {
+			nodes = s.NodesUsing(object.Name)
+		}
+		harmed := slices.ContainsFunc(nodes, func(name string) bool {
+			n, err := s.Resolve(name)
+			return err == nil && r.harms(s, n)
+		})
+		if !harmed {
+			continue
+		}
+		for _, reason := range faults {
+			found = append(found, Violation{object, r.field, reason})
 		}
 	}
 	return found
 }
 
-// add adds a node to the violation with that field and reason.
-func add(to []Violation, field, reason, node string) []Violation {
-	at := slices.IndexFunc(to, func(v Violation) bool { return v.Field == field && v.Reason == reason })
-	if at < 0 {
-		return append(to, Violation{Field: field, Reason: reason, Nodes: []string{node}})
-	}
-	to[at].Nodes = append(to[at].Nodes, node)
-	return to
-}
-
-// Check returns a *fleet.Refusal if an edit, which makes after of before, brings a new violation. One that a node has
-// already does not stop other changes of that node.
-func Check(before, after fleet.State, edit fleet.Edit) error {
-	var found []Violation
-	resolveBefore, resolveAfter := before.Resolver(), after.Resolver()
-	for _, name := range affected(after, edit) {
-		n, _ := resolveAfter(name)
-		for _, r := range all {
-			field, reason := r(after, n)
-			if reason == "" {
-				continue
+// Check returns a *fleet.Refusal if an edit sets a value that breaks a rule. A value that the state has already is
+// accepted in any object, so that it stops no other change, copy or renaming.
+func Check(s fleet.State, edit fleet.Edit) error {
+	after := sync.OnceValue(func() fleet.State {
+		next, err := s.Apply(fleet.Entry{Command: edit}, s.Revision()+1)
+		if err != nil {
+			return fleet.State{} // no node is harmed: the log refuses the edit, with a reason of its own
+		}
+		return next
+	})
+	stored := sync.OnceValue(func() map[Violation]bool {
+		values := map[Violation]bool{}
+		for _, v := range Violations(s) {
+			values[Violation{Field: v.Field, Reason: v.Reason}] = true
+		}
+		return values
+	})
+	for _, o := range edit.Puts {
+		var own fleet.Settings
+		switch {
+		case o.Node != nil:
+			own = o.Node.Settings
+		case o.Profile != nil:
+			own = o.Profile.Settings
+		}
+		for _, v := range violationsOf(o.Ref(), own, after) {
+			if !stored()[Violation{Field: v.Field, Reason: v.Reason}] {
+				err := fmt.Errorf("%w value: %s", fleet.ErrInvalid, v.Reason)
+				return &fleet.Refusal{Object: v.Object, Field: v.Field, Err: err}
 			}
-			if old, existed := resolveBefore(name); existed {
-				if oldField, oldReason := r(before, old); oldField == field && oldReason == reason {
-					continue
-				}
-			}
-			found = add(found, field, reason, name)
 		}
 	}
-	if len(found) == 0 {
-		return nil
-	}
-	v := found[0]
-	err := fmt.Errorf("%w value for %s: %s", fleet.ErrInvalid, fleet.NodeRange(v.Nodes), v.Reason)
-	return &fleet.Refusal{Field: v.Field, Err: err}
-}
-
-// affected returns the nodes of the state after an edit that it may concern, by name.
-func affected(after fleet.State, edit fleet.Edit) []string {
-	var nodes, profiles []string
-	for at, ref := range edit.Refs() {
-		switch deleted := at >= len(edit.Puts); {
-		case ref.Kind == fleet.ObjectNode && !deleted:
-			nodes = append(nodes, ref.Name)
-		case ref.Kind == fleet.ObjectProfile:
-			profiles = append(profiles, ref.Name)
-		case ref.Kind != fleet.ObjectNode: // a network, an overlay or the cluster
-			nodes = nodes[:0]
-			for n := range after.Nodes() {
-				nodes = append(nodes, n.Name)
-			}
-			return nodes
-		}
-	}
-	nodes = append(nodes, after.NodesUsing(profiles...)...)
-	slices.Sort(nodes)
-	return slices.Compact(nodes)
+	return nil
 }

@@ -2,7 +2,6 @@ package rules
 
 import (
 	"errors"
-	"reflect"
 	"strings"
 	"testing"
 
@@ -12,6 +11,7 @@ import (
 const (
 	good   fleet.Resource = `[{"file":"/home","spec":"nfs1:/home"}]`
 	noFile fleet.Resource = `[{"path":"/home","spec":"nfs1:/home"}]`
+	other  fleet.Resource = `[{"file":"/data"}]`
 	noList fleet.Resource = `{"file":"/home","spec":"nfs1:/home"}`
 )
 
@@ -37,13 +37,16 @@ func stored(t *testing.T) fleet.State {
 
 func TestStoredValuesAreListed(t *testing.T) {
 	got := Violations(stored(t))
-	if len(got) != 1 || got[0].Field != "resources.fstab" || !reflect.DeepEqual(got[0].Nodes, []string{"old1", "old2"}) {
-		t.Errorf("violations %+v, want one of resources.fstab, with old1 and old2", got)
+	if len(got) != 1 || !strings.HasPrefix(got[0].String(), `profile old: resources.fstab: the mount {"path":"/home"`) {
+		t.Errorf("violations %q, want the mount of the profile old", got)
 	}
 }
 
 func TestOnlyNewViolationsAreRefused(t *testing.T) {
 	node := func(s fleet.Settings) fleet.Edit { return fleet.Put(fleet.Node{Name: "n2", Settings: s}) }
+	profile := func(name string, r fleet.Resource) fleet.Edit {
+		return fleet.Put(fleet.Profile{Name: name, Settings: mounts(r)})
+	}
 	unused := mounts(noList)
 	unused.RuntimeOverlays = []string{"~fstab"}
 	replaced := node(mounts(noList))
@@ -56,22 +59,23 @@ func TestOnlyNewViolationsAreRefused(t *testing.T) {
 	}{
 		"a good value":              {node(mounts(good)), ""},
 		"mounts by name":            {node(mounts(`{"home":` + noList + `}`)), ""},
-		"one mount without a list":  {node(mounts(noList)), "node n2: it is no list of mounts"},
-		"a mount without its point": {node(mounts(noFile)), `node n2: mount 1 has no "file"`},
+		"one mount without a list":  {node(mounts(noList)), "is no list"},
+		"a mount without a device":  {node(mounts(other)), `node n2: resources.fstab: invalid value: the mount {"file"`},
 		"without the overlay":       {node(unused), ""},
 		"with the site's template":  {replaced, ""},
-		"by a profile":              {fleet.Put(fleet.Profile{Name: "empty", Settings: mounts(noList)}), "node n1"},
-		"a stored value for more":   {fleet.Put(fleet.Node{Name: "n1", Profiles: old}), "node n1"},
-		"beside a stored value":     {fleet.Put(fleet.Node{Name: "old1", Profiles: old, Comment: "new"}), ""},
-		"a stored value corrected":  {fleet.Put(fleet.Profile{Name: "old", Settings: mounts(good)}), ""},
+		"by a profile":              {profile("empty", noList), "profile empty"},
+		"a stored value for more":   {fleet.Put(fleet.Node{Name: "n1", Profiles: old}), ""},
+		"a stored value copied":     {node(mounts(noFile)), ""},
+		"a good one beside it":      {profile("old", good[:len(good)-1]+","+noFile[1:]), ""},
+		"another wrong one with it": {profile("old", noFile[:len(noFile)-1]+","+other[1:]), "/data"},
+		"a stored value corrected":  {profile("old", good), ""},
 		"a node with one deleted":   {fleet.Delete(fleet.ObjectNode, "old1"), ""},
 	} {
 		before := stored(t)
-		after, err := before.Apply(fleet.Entry{Command: c.edit}, before.Revision()+1)
-		if err != nil {
+		if _, err := before.Apply(fleet.Entry{Command: c.edit}, before.Revision()+1); err != nil {
 			t.Fatalf("%s: the log must accept it: %v", name, err)
 		}
-		err = Check(before, after, c.edit)
+		err := Check(before, c.edit)
 		if c.want == "" && err != nil {
 			t.Errorf("%s: %v, want no error", name, err)
 		}
