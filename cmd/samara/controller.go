@@ -205,7 +205,7 @@ date. Writes are delayed by less than a second. Booting nodes are not affected.`
 			return result{}, err
 		}
 		leader, err := waitForLeader(ctx, c, func(id string) bool {
-			return id == to || to == "" && id != "" && id != before.Leader
+			return id != "" && (id == to || to == "" && id != before.Leader)
 		})
 		duration := time.Since(started)
 		return result{
