@@ -37,9 +37,7 @@ func (e Entry) Format() (format int, feature string) {
 	kind := e.Command.Kind()
 	newest := formatUse{kinds[kind].since, kind}
 	for _, part := range []any{e.Command, e.If} {
-		if use := formatOf(reflect.ValueOf(part)); use.format > newest.format {
-			newest = use
-		}
+		newest = newest.or(formatOf(reflect.ValueOf(part)))
 	}
 	return newest.format, strings.TrimPrefix(newest.feature, "puts.")
 }
