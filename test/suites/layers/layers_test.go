@@ -29,6 +29,7 @@ var table = map[string][]string{
 	"internal/identity":     {"fleet"},
 	"internal/observe":      {"fleet"},
 	"internal/retry":        {},
+	"internal/textdiff":     {},
 	"internal/prerelease":   {"fleet", "internal/identity", "internal/rules"},
 	"internal/config":       {"fleet", "fleet/hostlist"},
 	"internal/warewulf":     {"fleet", "fleet/hostlist", "internal/config"},
