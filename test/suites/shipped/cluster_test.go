@@ -1,0 +1,90 @@
+//go:build system
+
+package shipped
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
+)
+
+// A cluster has the controller head at 10.1.0.1 in the network boot, 10.1.0.0/16, and the Debian root as its image.
+type cluster struct {
+	nodes    []fleet.Node    // those without an image get Debian
+	networks []fleet.Network // besides boot
+	secrets  map[string]string
+}
+
+// node returns the node n1 at 10.1.0.11, with these overlays besides those that every node has.
+func node(overlays ...string) fleet.Node {
+	boot := fleet.Interface{Name: "default", MAC: fleet.MAC{0x52, 0x54, 0, 0, 0, 1}, IP: netip.MustParseAddr("10.1.0.11")}
+	return fleet.Node{Name: "n1", Settings: fleet.Settings{Interfaces: []fleet.Interface{boot}, SystemOverlays: overlays}}
+}
+
+// machineOf returns the machine of a node that is alone in its cluster.
+func machineOf(t *testing.T, n fleet.Node) machine {
+	t.Helper()
+	return cluster{nodes: []fleet.Node{n}}.machine(t, n.Name)
+}
+
+// machine renders the files of a node.
+func (c cluster) machine(t *testing.T, name string) machine {
+	t.Helper()
+	root := debianRoot(t)
+	site := &overlay.Site{
+		State:       c.state(t),
+		Secrets:     map[string][]byte{},
+		HostKeySeed: []byte("seed of host keys"),
+		ImageFile:   func(_ fleet.ImageRef, path string) ([]byte, error) { return readImage(root, path) },
+	}
+	for path, content := range c.secrets {
+		site.Secrets[path] = []byte(content)
+	}
+	r := overlay.NewRenderer()
+	r.SetSite(site)
+	rendered, err := r.Render(name, fleet.ImageRef{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return machine{t, rendered.Files}
+}
+
+func (c cluster) state(t *testing.T) fleet.State {
+	t.Helper()
+	head := fleet.Controller{ID: "head", Address: netip.MustParseAddr("10.1.0.1"), Ports: fleet.DefaultPorts}
+	state, err := fleet.Draft([]fleet.Controller{head}, fleet.Edit{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	boot := fleet.Network{
+		Name:    "boot",
+		Subnet:  netip.MustParsePrefix("10.1.0.0/16"),
+		Gateway: netip.MustParseAddr("10.1.0.254"),
+		DHCP:    fleet.DHCPFull,
+		Domain:  "cluster.example",
+		DNS:     []netip.Addr{netip.MustParseAddr("10.1.0.2")},
+	}
+	nodes := slices.Clone(c.nodes)
+	for i := range nodes {
+		if nodes[i].Image.IsZero() {
+			nodes[i].Image = fleet.ImageRef{Name: "debian"}
+		}
+	}
+	blob := func(b byte) fleet.Blob { return fleet.Blob{Digest: fleet.Digest{b}, Size: 1} }
+	version := fleet.ImageVersion{
+		Root: blob(1), Torrent: blob(2), Kernel: blob(3), Initramfs: blob(4), KernelRelease: "6.12.0", Arch: "amd64",
+	}
+	for _, command := range []fleet.Command{
+		fleet.AddImageVersion{Image: "debian", Version: version, Holders: []string{"head"}},
+		fleet.Put(append([]fleet.Network{boot}, c.networks...)...),
+		fleet.Put(nodes...),
+	} {
+		if state, err = state.Apply(fleet.Entry{Command: command}, state.Revision()+1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return state
+}
