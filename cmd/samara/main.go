@@ -24,10 +24,10 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/initramfs"
-	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/spelling"
 )
 
 // version is set by the linker: -ldflags "-X main.version=…".
@@ -238,7 +238,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	}
 	var names []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
-	if near := config.Nearest(unknown.GetSpecifiedName(), names); near != "" {
+	if near := spelling.Nearest(unknown.GetSpecifiedName(), names); near != "" {
 		return usagef("%w; did you mean --%s?", err, near)
 	}
 	return usagef("%w; see %s --help", err, cmd.CommandPath())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/spelling"
 )
 
 // The bounds of one Parse, beside MaxSize and those of ParseYAML. A range counts for each of its nodes.
@@ -133,7 +134,7 @@ func (p *parser) readSection(key, value *yaml.Node) {
 		for i, s := range all {
 			names[i] = s.name
 		}
-		suggestion := Nearest(key.Value, names)
+		suggestion := spelling.Nearest(key.Value, names)
 		if suggestion == "" {
 			suggestion = p.schema.suggest("", &mappingSchema{}, key.Value)
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/spelling"
 )
 
 // A schema is the keys that may stand in each section. It is made from the tags of fleet's structs: see fleet.Field.
@@ -162,10 +163,10 @@ func (s schema) suggest(in string, m *mappingSchema, key string) string {
 	for _, k := range m.keys {
 		names = append(names, k.name)
 	}
-	if near := Nearest(key, names); near != "" {
+	if near := spelling.Nearest(key, names); near != "" {
 		return near
 	}
-	if k, ok := m.byKey[Nearest(normalKey(key), slices.Sorted(maps.Keys(m.byKey)))]; ok {
+	if k, ok := m.byKey[spelling.Nearest(normalKey(key), slices.Sorted(maps.Keys(m.byKey)))]; ok {
 		return k.name
 	}
 	if name, known := formerNames()[normalKey(key)]; known {
@@ -219,41 +220,4 @@ func (m *mappingSchema) find(key string) string {
 		}
 	}
 	return ""
-}
-
-// Nearest returns the name that is most similar to s, which may be a misspelling of it; "" if none is similar.
-func Nearest(s string, names []string) string {
-	best, least := "", 1+max(1, len(s)/3)
-	for _, name := range names {
-		if d := distance(strings.ToLower(s), strings.ToLower(name), least); d < least {
-			best, least = name, d
-		}
-	}
-	return best
-}
-
-// distance returns the edit distance of a and b, in which a swap of two neighbours counts once, but at most limit.
-func distance(a, b string, limit int) int {
-	if max(len(a)-len(b), len(b)-len(a)) >= limit || len(a) > 64 {
-		return limit
-	}
-	before, row, next := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := 1; i <= len(a); i++ {
-		next[0] = i
-		for j := 1; j <= len(b); j++ {
-			replaced := row[j-1]
-			if a[i-1] != b[j-1] {
-				replaced++
-			}
-			next[j] = min(row[j]+1, next[j-1]+1, replaced)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
-				next[j] = min(next[j], before[j-2]+1)
-			}
-		}
-		before, row, next = row, next, before
-	}
-	return min(row[len(b)], limit)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/spelling"
 )
 
 // ParseCSV reads comma-separated values (RFC 4180): a row with the names of columns, then a row for each node. One column is name, the
@@ -46,7 +47,7 @@ func ParseCSV(f config.File) ([]Node, error) {
 			for i, head := range row {
 				path, ok := columnPath(strings.TrimSpace(head))
 				if _, again := seen[path]; !ok {
-					fault(i, head, "nodes have no such field", config.Nearest(head, columnNames()))
+					fault(i, head, "nodes have no such field", spelling.Nearest(head, columnNames()))
 				} else if again {
 					fault(i, head, "two columns for one field", "")
 				}

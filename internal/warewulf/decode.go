@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/spelling"
 )
 
 // A value is a scalar of a file, or a list of them joined by commas. The zero value is a key that is not there.
@@ -167,7 +168,7 @@ func (d *decoder) readStruct(n *yaml.Node, to reflect.Value, path string) {
 			continue
 		}
 		text := "Warewulf has no such key"
-		if near := config.Nearest(key, known); near != "" {
+		if near := spelling.Nearest(key, known); near != "" {
 			text += fmt.Sprintf("; did you mean %s?", near)
 		}
 		d.note(e.line, join(path, key), text)
