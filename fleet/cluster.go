@@ -26,6 +26,8 @@ type Cluster struct {
 	Format         int          `json:"format,omitempty"` // see State.Format; 0 means 1
 	Revision       Revision     `json:"revision,omitempty"`
 
+	OverlayVersion int `json:"overlay_version,omitempty" since:"2"` // see State.OverlayVersion; 0 means 1
+
 	// While the keys are rotated, the old ones are accepted as well.
 	OldCA      []byte `json:"old_ca,omitempty"` // PEM: the CA signed by the one before, and that one
 	OldMeshKey Secret `json:"old_mesh_key,omitempty"`

@@ -68,6 +68,7 @@ var kinds = map[string]commandKind{
 	"rollout.step":       {1, func() Command { return new(StepRollout) }},
 	"rollout.set":        {1, func() Command { return new(SetRollout) }},
 	"node.hold":          {1, func() Command { return new(HoldNodes) }},
+	"overlay.version":    {2, func() Command { return new(SetOverlayVersion) }},
 }
 
 // Limits on an entry.

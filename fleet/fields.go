@@ -165,7 +165,7 @@ func kindOf(t reflect.Type) FieldKind {
 		return KindImage
 	case reflect.TypeFor[time.Time]():
 		return KindTime
-	case reflect.TypeFor[*bool]():
+	case reflect.TypeFor[*bool](), reflect.TypeFor[bool]():
 		return KindBool
 	case reflect.TypeFor[[]string](), reflect.TypeFor[[]netip.Addr]():
 		return KindList

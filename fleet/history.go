@@ -37,7 +37,7 @@ type Operation struct {
 	Name   string `json:"name,omitempty"` // such as debian:4; of several nodes, a range for people
 	Action string `json:"action"`         // add, set, delete, promote, rotate, start, pause, resume, abort, finish, hold, unhold, discover or "end discovery"
 
-	Was int `json:"was,omitempty"` // of an image: the version that was current, if another one is since
+	Was int `json:"was,omitempty"` // the version of an image, or of the overlays, that another one replaced
 
 	// Those of a user:
 	Role    UserRole  `json:"role,omitempty"`
@@ -259,14 +259,15 @@ func (s State) changesSince(rev Revision) ([]Change, error) {
 	return changes, nil
 }
 
-// At returns s with the configuration of revision rev: its nodes, profiles, networks, overlays and cluster settings. Everything else, such
-// as images, is the present one. The error is ErrNotFound if rev is in the future or older than the history.
+// At returns s with the configuration of revision rev: its nodes, profiles, networks, overlays, overlay version and
+// cluster settings. Everything else, such as images, is the present one. The error is ErrNotFound if rev is in the
+// future or older than the history.
 func (s State) At(rev Revision) (State, error) {
 	changes, err := s.changesSince(rev)
 	if err != nil {
 		return State{}, err
 	}
-	then := s
+	then := s.withOverlayVersionAt(rev)
 	for _, c := range changes { // the index of discoverable nodes depends on the present networks
 		if n := c.After.Node; n != nil {
 			then = then.unindexDiscoverable(*n).unindexAddresses(*n).unindexProfiles(*n)
@@ -336,7 +337,7 @@ func (s State) PromotedSince(rev Revision) []ImageRef {
 		if r.Revision <= rev {
 			break
 		}
-		if o := r.Operation; o != nil && o.Was != 0 {
+		if o := r.Operation; o != nil && o.Was != 0 && o.Kind != kindOverlayVersion {
 			name, _, _ := strings.Cut(o.Name, ":")
 			was[name] = o.Was
 		}

@@ -242,6 +242,11 @@ type NodeFile struct {
 	Content []byte      `json:"content,omitempty"`
 	Overlay string      `json:"overlay"`
 	Runtime bool        `json:"runtime,omitempty"` // whether it is replaced while the node runs, not only at boot
+
+	// Implicit marks a directory whose attributes count only if the image lacks it.
+	Implicit bool `json:"implicit,omitempty"`
+	// Secret marks a file whose template has read a secret. It does not count for the ids of NodeFiles.
+	Secret bool `json:"secret,omitempty"`
 }
 
 // A controller asks an agent for a report at once, or for a reboot, by a datagram to the node's swarm port: a time of 8 bytes, big-endian,

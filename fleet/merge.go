@@ -35,6 +35,7 @@ func (s *Settings) merge(over *Settings) {
 	s.Hardware.merge(&over.Hardware)
 	s.Checks = mergeMaps(s.Checks, over.Checks, func(_, over string) string { return over })
 	override(&s.CheckTimeout, over.CheckTimeout)
+	override(&s.Drift, over.Drift)
 }
 
 func (i *Interface) merge(over *Interface) {

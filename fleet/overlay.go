@@ -36,6 +36,8 @@ type OverlayFile struct {
 	Xattrs string      `json:"xattrs,omitempty" doc:"extended attributes, as getfattr --dump --encoding=base64 prints them"`
 	Digest Digest      `json:"digest,omitzero" doc:"SHA-256 of the content"`
 	Size   int64       `json:"size,omitempty" doc:"bytes of the content"`
+
+	Implicit bool `json:"implicit,omitempty" since:"2" doc:"a directory keeps its attributes if the image has it"`
 }
 
 // TemplateSuffix ends the path of a template, as in Warewulf. The file on the node has the path without it.
@@ -160,6 +162,9 @@ func (f OverlayFile) check() error {
 	}
 	if len(f.Xattrs) > maxXattrs || f.Xattrs != "" && f.Type == TypeLink {
 		return fmt.Errorf("%w attributes: at most %d bytes, and none of links", ErrInvalid, maxXattrs)
+	}
+	if f.Implicit && f.Type != TypeDirectory {
+		return fmt.Errorf("%w file: only a directory can be implicit", ErrInvalid)
 	}
 	limit := int64(MaxOverlayContent)
 	if f.IsTemplate() {

@@ -41,7 +41,18 @@ type Settings struct {
 	Hardware        Hardware            `json:"hardware,omitzero"`
 	Checks          map[string]string   `json:"checks,omitempty" needs:"reboot" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"`
 	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
+
+	Drift DriftMode `json:"drift,omitempty" since:"2" needs:"refresh" doc:"report or repair changed overlay files"`
 }
+
+// A DriftMode is what a running node does when a file of its overlays has changed on the node. "" is DriftReport.
+type DriftMode string
+
+// The modes.
+const (
+	DriftReport DriftMode = "report"
+	DriftRepair DriftMode = "repair"
+)
 
 // An Interface is a network interface of a node. Any of them may be the one it boots from. Its name is "default" on a node
 // with one interface.

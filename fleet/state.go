@@ -195,3 +195,18 @@ func (s State) Format() int {
 func errNoCluster() error {
 	return fmt.Errorf("cluster: %w: this controller has no state yet", ErrNotFound)
 }
+
+// WithNodes returns s with only some of its nodes, and without its history and the indexes that find nodes by address
+// or profile. It is for rendering a few nodes of a large cluster: commands must not be applied to it.
+func (s State) WithNodes(names []string) State {
+	some := State{
+		rev: s.rev, cluster: s.cluster, profiles: s.profiles, images: s.images, networks: s.networks,
+		overlays: s.overlays, secrets: s.secrets,
+	}
+	for _, name := range names {
+		if n, ok := s.nodes.get([]byte(name)); ok {
+			some.nodes = some.nodes.put([]byte(name), n)
+		}
+	}
+	return some
+}

@@ -52,6 +52,8 @@ func (s Settings) check() error {
 	switch d, isDuration := s.SeedAfterBoot.Duration(); {
 	case !slices.Contains([]RootMode{"", RootOverlay, RootTmpfs}, s.Root):
 		return inField("root", fmt.Errorf("%w value %.40q: want overlay or tmpfs", ErrInvalid, string(s.Root)))
+	case !slices.Contains([]DriftMode{"", DriftReport, DriftRepair}, s.Drift):
+		return inField("drift", fmt.Errorf("%w value %.40q: want report or repair", ErrInvalid, string(s.Drift)))
 	case s.UploadLimit != 0 && s.UploadLimit < MinUpload:
 		return inField("upload_limit", fmt.Errorf("%w limit of %d bytes per second: want at least %d", ErrInvalid, s.UploadLimit, MinUpload))
 	case !slices.Contains([]SeedAfterBoot{"", SeedAlways, SeedNever, SeedUntilRollout}, s.SeedAfterBoot) && (!isDuration || d <= 0):

@@ -82,8 +82,9 @@ func (i *importer) readOverlays(ctx context.Context, c *api.Client, site *warewu
 		i.overlays = append(i.overlays, read)
 	}
 	for _, name := range i.shippedOverlays(site) {
-		for _, f := range overlay.Shipped()[name].Files {
-			if content, err := overlay.ShippedContent(name, f.Path); err == nil && f.IsTemplate() && f.Path != "/etc/shadow.ww" { // Warewulf does not copy passwords
+		for _, f := range overlay.Shipped(1)[name].Files { // the templates of version 1 name the secrets that they read
+			content, err := overlay.ShippedContent(1, name, f.Path)
+			if err == nil && f.IsTemplate() && f.Path != "/etc/shadow.ww" { // Warewulf does not copy passwords
 				all = append(all, includes{"overlay " + name, overlay.Includes(string(content))})
 			}
 		}
@@ -112,7 +113,9 @@ func (i *importer) shippedOverlays(site *warewulf.Site) []string {
 	for _, o := range site.Overlays {
 		delete(names, o.Name)
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool { _, ships := overlay.Shipped()[name]; return !ships })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool {
+		return !slices.Contains(fleet.ShippedOverlays[:], name)
+	})
 }
 
 // readSiteOverlay returns an overlay of the site and the size of its contents.
@@ -167,7 +170,7 @@ func (i *importer) readSiteOverlay(o warewulf.Overlay) (read importedOverlay, si
 		return read, size, nil
 	}
 	var replaced []string
-	for _, f := range overlay.Shipped()[o.Name].Files {
+	for _, f := range overlay.Shipped(fleet.OverlayVersion)[o.Name].Files {
 		made := strings.TrimSuffix(f.Path, fleet.TemplateSuffix)
 		if !slices.ContainsFunc(read.change.Files, func(own api.OverlayContent) bool { return strings.TrimSuffix(own.Path, fleet.TemplateSuffix) == made }) {
 			read.change.Files = append(read.change.Files, api.OverlayContent{OverlayFile: fleet.OverlayFile{Path: made + fleet.TemplateSuffix, Type: fleet.TypeAbsent}})

@@ -20,7 +20,7 @@ func (o *overlays) list(_ context.Context, r *api.Request, _ api.None) ([]api.Ov
 	for own := range r.State.Overlays() {
 		names[own.Name] = true
 	}
-	shipped := overlay.Shipped()
+	shipped := overlay.Shipped(r.State.OverlayVersion())
 	for name := range shipped {
 		names[name] = true
 	}
@@ -47,7 +47,7 @@ func (o *overlays) list(_ context.Context, r *api.Request, _ api.None) ([]api.Ov
 func (o *overlays) file(_ context.Context, r *api.Request, _ api.None) (api.FileContent, error) {
 	name, path := r.PathValue("overlay"), r.PathParam()
 	own, exists := r.State.Overlay(name)
-	shipped, ships := overlay.Shipped()[name]
+	shipped, ships := overlay.Shipped(r.State.OverlayVersion())[name]
 	if !exists && !ships {
 		return api.FileContent{}, fmt.Errorf("overlay %s: %w", name, fleet.ErrNotFound)
 	}
@@ -59,7 +59,7 @@ func (o *overlays) file(_ context.Context, r *api.Request, _ api.None) (api.File
 		return api.FileContent{}, nil
 	}
 	if _, replaced := own.File(path); !replaced {
-		b, err := overlay.ShippedContent(name, path)
+		b, err := overlay.ShippedContent(r.State.OverlayVersion(), name, path)
 		return api.FileContent{Content: b}, err
 	}
 	b, err := o.content(f.Digest)
@@ -83,7 +83,7 @@ func (o *overlays) changeAll(ctx context.Context, r *api.Request, all api.Overla
 		for _, f := range c.Files {
 			if len(f.Content) == 0 && !f.Digest.IsZero() { // a file of the overlay that comes with Samara gets another mode or owner
 				if _, known := r.State.Overlay(name); !known || !o.Blobs.Has(f.Digest) {
-					f.Content, _ = overlay.ShippedContent(name, f.Path)
+					f.Content, _ = overlay.ShippedContent(r.State.OverlayVersion(), name, f.Path)
 				}
 			}
 			if len(f.Content) > 0 {

@@ -157,7 +157,7 @@ func idOf(all []fleet.NodeFile, runtime bool, onChange map[string]string) string
 	enc := json.NewEncoder(h)
 	for _, f := range all {
 		if f.Runtime == runtime {
-			f.Content = nil
+			f.Content, f.Secret = nil, false
 			_ = enc.Encode(f) // into a hash: it cannot fail
 		}
 	}
@@ -171,7 +171,7 @@ func (r *Renderer) overlay(name string) (layers, bool) {
 		return o, true
 	}
 	own, exists := r.site.State.Overlay(name)
-	shipped, ships := Shipped()[name]
+	shipped, ships := Shipped(r.site.State.OverlayVersion())[name]
 	if !exists && !ships {
 		return layers{}, false
 	}
@@ -234,7 +234,7 @@ func (r *Renderer) files(o layers, of *root) ([]fleet.NodeFile, error) {
 
 // withOwner gives a file the owner and the mode of a file in an overlay.
 func withOwner(file fleet.NodeFile, f fleet.OverlayFile) fleet.NodeFile {
-	file.Mode, file.Owner, file.Group = f.Mode, f.Owner, f.Group
+	file.Mode, file.Owner, file.Group, file.Implicit = f.Mode, f.Owner, f.Group, f.Implicit
 	if file.Type != fleet.TypeLink {
 		file.Xattrs = f.Xattrs
 	}
@@ -253,7 +253,7 @@ func (r *Renderer) content(o layers, f fleet.OverlayFile) ([]byte, error) {
 		return nil, nil
 	}
 	if o.shipped[f.Path] {
-		return ShippedContent(o.Name, f.Path)
+		return ShippedContent(r.site.State.OverlayVersion(), o.Name, f.Path)
 	}
 	return r.site.Content(f.Digest)
 }
@@ -283,6 +283,7 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) ([]fleet.No
 			return result.files, result.err
 		}
 	}
+	of.notes = nil
 	of.read, of.overlay, of.source, of.changed = 0, o.Name, f.Path, o.Changed
 	of.digests[inChanged] = fleet.Digest{}
 	r.executing.Store(&execution{of.node.id, o.Name, f.Path, cpuTime()})
@@ -293,6 +294,7 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) ([]fleet.No
 	}
 	for i := range files {
 		files[i] = withOwner(files[i], f)
+		files[i].Secret = of.read&(1<<inSecrets|1<<inIpmi) != 0
 		if len(files[i].Content) > 0 {
 			files[i].Digest = sha256.Sum256(files[i].Content)
 		}

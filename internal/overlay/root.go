@@ -98,6 +98,7 @@ type root struct {
 	source  string // path of the template
 	changed time.Time
 
+	notes   []note // of the template that is being rendered
 	read    inputSet
 	digests [numInputs]fleet.Digest
 }

@@ -16,23 +16,37 @@ import (
 // the ones that a site has changed replace them. The file "overlay" in it lists what the directory tree cannot
 // say: lines of "comment TEXT", "on_change COMMAND", "mode PATH OCTAL" and "owner PATH USER:GROUP".
 //
-//go:embed all:shipped
+// The directory shipped-v1 has the overlays that write other files at overlay version 1. They must not change.
+//
+//go:embed all:shipped all:shipped-v1
 var shippedFiles embed.FS
 
-// Shipped returns the overlays that come with Samara, by name.
-var Shipped = sync.OnceValue(func() map[string]fleet.Overlay {
-	all := map[string]fleet.Overlay{}
-	dirs, _ := fs.ReadDir(shippedFiles, "shipped") // it is embedded
-	for _, dir := range dirs {
-		all[dir.Name()] = readShipped(dir.Name())
+// Shipped returns the overlays that come with Samara at an overlay version, by name.
+func Shipped(version int) map[string]fleet.Overlay { return shippedByVersion()[version] }
+
+var shippedByVersion = sync.OnceValue(func() map[int]map[string]fleet.Overlay {
+	all := map[int]map[string]fleet.Overlay{}
+	for version := 1; version <= fleet.OverlayVersion; version++ {
+		all[version] = map[string]fleet.Overlay{}
+		for _, name := range fleet.ShippedOverlays {
+			all[version][name] = readShipped(name, shippedDir(version, name))
+		}
 	}
 	return all
 })
 
+// shippedDir returns the directory of an overlay in shippedFiles.
+func shippedDir(version int, name string) string {
+	old := fmt.Sprintf("shipped-v%d/%s", version, name)
+	if _, err := fs.Stat(shippedFiles, old); err == nil {
+		return old
+	}
+	return "shipped/" + name
+}
+
 // readShipped reads one embedded overlay. It panics if that is malformed, which every test of this package would show.
-func readShipped(name string) fleet.Overlay {
+func readShipped(name, dir string) fleet.Overlay {
 	o := fleet.Overlay{Name: name}
-	dir := path.Join("shipped", name)
 	modes, owners := map[string]fleet.Permissions{}, map[string]string{}
 	about, err := shippedFiles.ReadFile(path.Join(dir, "overlay"))
 	for line := range strings.Lines(string(about)) {
@@ -74,6 +88,6 @@ func readShipped(name string) fleet.Overlay {
 }
 
 // ShippedContent returns the content of a file of an overlay that comes with Samara.
-func ShippedContent(overlay, name string) ([]byte, error) {
-	return shippedFiles.ReadFile(path.Join("shipped", overlay) + name)
+func ShippedContent(version int, overlay, name string) ([]byte, error) {
+	return shippedFiles.ReadFile(shippedDir(version, overlay) + name)
 }

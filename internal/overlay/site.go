@@ -59,7 +59,7 @@ func (s *Site) digest(i input) fleet.Digest {
 			n.Revision = 0
 			networks = append(networks, n)
 		}
-		of = []any{s.cluster.Name, s.cluster.Controllers, s.cluster.AuthorizedKeys, networks}
+		of = []any{s.cluster.Name, s.cluster.Controllers, s.cluster.AuthorizedKeys, networks, s.State.OverlayVersion()}
 	}
 	s.digests[i] = digestOf(of)
 	return s.digests[i]

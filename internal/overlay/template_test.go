@@ -204,7 +204,11 @@ func TestResultsAreKeptForWhatTheyRead(t *testing.T) {
 }
 
 func TestFleetKnowsTheShippedOverlays(t *testing.T) {
-	if want := sortedKeys(Shipped()); !slices.Equal(fleet.ShippedOverlays[:], want) {
+	dirs, err := fs.Glob(shippedFiles, "shipped/*")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := strings.Fields(strings.ReplaceAll(strings.Join(dirs, " "), "shipped/", "")); !slices.Equal(fleet.ShippedOverlays[:], want) {
 		t.Errorf("fleet.ShippedOverlays is %q; want %q", fleet.ShippedOverlays, want)
 	}
 }
