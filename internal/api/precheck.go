@@ -24,9 +24,15 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 		return warnings, nil
 	}
 	if !r.restores {
-		if err := rules.Check(r.State, edit); err != nil {
+		change, err := rules.NewChange(r.State, entry)
+		if err != nil {
+			return warnings, nil // the change itself is rejected, with the same reason
+		}
+		more, err := rules.Check(change)
+		if err != nil {
 			return nil, err
 		}
+		warnings = append(warnings, more...)
 	}
 	more, err := s.checkFiles(ctx, r, edit, entry.At)
 	return append(warnings, more...), err

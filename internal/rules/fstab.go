@@ -3,11 +3,20 @@ package rules
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/overlay"
 )
+
+var fstabRule = rule{
+	overlays: []string{"fstab"},
+	key:      func(n fleet.Node) string { return string(n.Resources["fstab"]) },
+	faults: func(_ fleet.State, n fleet.Node) (faults []fault) {
+		for _, reason := range fstabFaults(n.Settings) {
+			faults = append(faults, fault{"resources.fstab", reason})
+		}
+		return faults
+	},
+}
 
 // fstabFaults wants a device and a mount point in each mount of the resource fstab. Otherwise the shipped template
 // fails, and the node gets no file at all, or it writes "<nil>" into /etc/fstab.
@@ -29,11 +38,4 @@ func fstabFaults(s fleet.Settings) (faults []string) {
 		}
 	}
 	return faults
-}
-
-// usesShippedFstab reports whether a node's /etc/fstab comes from the template that comes with Samara.
-func usesShippedFstab(s fleet.State, n fleet.Node) bool {
-	own, _ := s.Overlay("fstab")
-	_, replaced := own.File("/etc/fstab.ww")
-	return !replaced && slices.Contains(overlay.Names(n), "fstab")
 }

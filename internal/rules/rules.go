@@ -6,24 +6,38 @@ package rules
 
 import (
 	"fmt"
+	"iter"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
 )
 
-// A rule is about one field of nodes and profiles.
+// A rule is about the settings of a node, with those of its profiles merged in.
 type rule struct {
-	field string
-	// faults returns what is wrong with the field in the settings of one object. Each text quotes the wrong value, and
-	// says what is wanted: equal texts mean equal values. It runs for all objects at each request for the status.
-	faults func(fleet.Settings) []string
-	// harms reports whether a wrong value has an effect on a resolved node.
-	harms func(fleet.State, fleet.Node) bool
+	// overlays are those that come with Samara and read the settings. The rule holds for a node that has one of them,
+	// unless the site has replaced all of its templates. Without overlays it holds for every node.
+	overlays []string
+	// key returns all that faults reads of a node, so that nodes with the same key are checked once. It may be nil. A
+	// rule with a key is also tried on profiles that no node has.
+	key func(fleet.Node) string
+	// faults returns what is wrong.
+	faults func(fleet.State, fleet.Node) []fault
+}
+
+// A fault is a wrong or missing value.
+type fault struct {
+	field string // its path, as fleet.Node.Set takes it
+	// reason quotes the wrong value and says what is wanted: equal reasons mean equal values. It does not name the node.
+	// A spelling.Hint comes last.
+	reason string
 }
 
 var all = [...]rule{
-	{"resources.fstab", fstabFaults, usesShippedFstab},
+	fstabRule,
+	overlayNamesRule,
 }
 
 // A Violation is a value that breaks a rule.
@@ -36,75 +50,156 @@ type Violation struct {
 // String returns "profile nfs: resources.fstab: REASON".
 func (v Violation) String() string { return fmt.Sprintf("%s: %s: %s", v.Object, v.Field, v.Reason) }
 
-// Violations returns the values of a state that break a rule and harm a node.
-func Violations(s fleet.State) []Violation {
-	var found []Violation
-	state := func() fleet.State { return s }
-	for p := range s.Profiles() {
-		found = append(found, violationsOf(fleet.Ref{Kind: fleet.ObjectProfile, Name: p.Name}, p.Settings, state)...)
-	}
-	for n := range s.Nodes() {
-		found = append(found, violationsOf(fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name}, n.Settings, state)...)
-	}
-	return found
+// value returns what identifies the wrong value, whichever object has it and whatever it may have meant.
+func (v Violation) value() fault {
+	reason, _, _ := strings.Cut(v.Reason, "; did you mean")
+	return fault{v.Field, reason}
 }
 
-// violationsOf returns the violations of one object. It calls state, which has the object, only if a value is wrong.
-func violationsOf(object fleet.Ref, own fleet.Settings, state func() fleet.State) (found []Violation) {
-	for _, r := range all {
-		faults := r.faults(own)
-		if len(faults) == 0 {
-			continue
-		}
-		s, nodes := state(), []string{object.Name}
-		if object.Kind == fleet.ObjectProfile {
-			nodes = s.NodesUsing(object.Name)
-		}
-		harmed := slices.ContainsFunc(nodes, func(name string) bool {
-			n, err := s.Resolve(name)
-			return err == nil && r.harms(s, n)
-		})
-		if !harmed {
-			continue
-		}
-		for _, reason := range faults {
-			found = append(found, Violation{object, r.field, reason})
-		}
-	}
-	return found
+func (v Violation) refusal() error {
+	return &fleet.Refusal{Object: v.Object, Field: v.Field, Err: fmt.Errorf("%w value: %s", fleet.ErrInvalid, v.Reason)}
 }
 
-// Check returns a *fleet.Refusal if an edit sets a value that breaks a rule. A value that the state has already is
-// accepted in any object, so that it stops no other change, copy or renaming.
-func Check(s fleet.State, edit fleet.Edit) error {
-	after := sync.OnceValue(func() fleet.State {
-		next, err := s.Apply(fleet.Entry{Command: edit}, s.Revision()+1)
-		if err != nil {
-			return fleet.State{} // no node is harmed: the log refuses the edit, with a reason of its own
-		}
-		return next
-	})
-	stored := sync.OnceValue(func() map[Violation]bool {
-		values := map[Violation]bool{}
-		for _, v := range Violations(s) {
-			values[Violation{Field: v.Field, Reason: v.Reason}] = true
-		}
-		return values
-	})
-	for _, o := range edit.Puts {
-		var own fleet.Settings
-		switch {
-		case o.Node != nil:
-			own = o.Node.Settings
-		case o.Profile != nil:
-			own = o.Profile.Settings
-		}
-		for _, v := range violationsOf(o.Ref(), own, after) {
-			if !stored()[Violation{Field: v.Field, Reason: v.Reason}] {
-				err := fmt.Errorf("%w value: %s", fleet.ErrInvalid, v.Reason)
-				return &fleet.Refusal{Object: v.Object, Field: v.Field, Err: err}
+// Violations returns the values of a state that break a rule for some node.
+func Violations(s fleet.State) []Violation { return violations(s, s.ResolveAll(), all[:]) }
+
+// violations returns what breaks some rules for resolved nodes, each violation once.
+func violations(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule) (found []Violation) {
+	type ruleKey struct {
+		rule int
+		key  string
+	}
+	known, listed := map[ruleKey][]fault{}, map[Violation]bool{}
+	reading := shippedTemplatesInUse(s)
+	for n := range nodes {
+		names := overlay.Names(n)
+		reads := func(name string) bool { return reading[name] && slices.Contains(names, name) }
+		for i, r := range rules {
+			if r.overlays != nil && !slices.ContainsFunc(r.overlays, reads) {
+				continue
+			}
+			var faults []fault
+			if r.key == nil {
+				faults = r.faults(s, n)
+			} else {
+				key, checked := ruleKey{i, r.key(n)}, false
+				if faults, checked = known[key]; !checked {
+					faults = r.faults(s, n)
+					known[key] = faults
+				}
+			}
+			for _, f := range faults {
+				if v := (Violation{sourceOf(s, n, f), f.field, f.reason}); !listed[v] {
+					found, listed[v] = append(found, v), true
+				}
 			}
 		}
 	}
-	return nil
+	return found
+}
+
+// shippedTemplatesInUse returns the overlays that come with Samara and still have one of their own templates.
+func shippedTemplatesInUse(s fleet.State) map[string]bool {
+	inUse := map[string]bool{}
+	for name, shipped := range overlay.Shipped(s.OverlayVersion()) {
+		own, _ := s.Overlay(name)
+		inUse[name] = slices.ContainsFunc(overlay.Merge(shipped, own).Files, func(f fleet.OverlayFile) bool {
+			original, _ := shipped.File(f.Path)
+			return f.IsTemplate() && f.Size > 0 && f.Digest == original.Digest
+		})
+	}
+	return inUse
+}
+
+// sourceOf returns the node or profile that has the last word on a fault's field. If none sets the field, it is the one
+// that sets another field of the same interface, disk or the like.
+func sourceOf(s fleet.State, n fleet.Node, f fault) fleet.Ref {
+	own, _ := s.Node(n.Name)
+	objects := []fleet.Object{{Node: &own}}
+	for _, name := range slices.Backward(s.ProfileOrder(n.Profiles)) {
+		p, _ := s.Profile(name)
+		objects = append(objects, fleet.Object{Profile: &p})
+	}
+	for part := f.field; part != ""; part = part[:max(0, strings.LastIndex(part, "."))] {
+		var last fleet.Ref
+		for _, o := range objects {
+			for path, value := range o.Values() {
+				if path != part && !strings.HasPrefix(path, part+".") {
+					continue
+				}
+				if hasQuotedWord(f.reason, value) { // lists are joined, so the wrong item may be in any of them
+					return o.Ref()
+				}
+				if last == (fleet.Ref{}) {
+					last = o.Ref()
+				}
+			}
+		}
+		if last != (fleet.Ref{}) {
+			return last
+		}
+	}
+	return fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name}
+}
+
+// hasQuotedWord reports whether the first text in quotes of a reason is a word of a list.
+func hasQuotedWord(reason, list string) bool {
+	_, rest, _ := strings.Cut(reason, `"`)
+	word, _, _ := strings.Cut(rest, `"`)
+	return slices.Contains(strings.Fields(list), word)
+}
+
+// Check returns a *fleet.Refusal if a change gives a node a value that breaks a rule, and otherwise what its author
+// should know. A value that some node has already is accepted for any node, so that it stops no other change, copy or
+// renaming.
+func Check(c Change) (warnings []string, err error) {
+	stored := sync.OnceValue(func() map[fault]bool {
+		values := map[fault]bool{}
+		for _, v := range Violations(c.Before) {
+			values[v.value()] = true
+		}
+		return values
+	})
+	if warnings, err = checkOverlayNames(c); err != nil {
+		return nil, err
+	}
+	for _, v := range violations(c.After, resolved(c.After, c.Nodes), all[:]) {
+		switch {
+		case stored()[v.value()]:
+		case c.Edit.Import: // a site moves in as it is, and the status lists what is left to do
+			warnings = append(warnings, v.String())
+		default:
+			return nil, v.refusal()
+		}
+	}
+	return append(warnings, unusedProfileWarnings(c)...), nil
+}
+
+// resolved yields the nodes with these names, with the settings of their profiles.
+func resolved(s fleet.State, names []string) iter.Seq[fleet.Node] {
+	return func(yield func(fleet.Node) bool) {
+		resolve := s.Resolver()
+		for _, name := range names {
+			if n, ok := resolve(name); ok && !yield(n) {
+				return
+			}
+		}
+	}
+}
+
+// unusedProfileWarnings tries the changed profiles that no node has. They are not refused: a node's other profiles may
+// complete a value, or take away the overlay that reads it.
+func unusedProfileWarnings(c Change) (warnings []string) {
+	keyed := slices.DeleteFunc(slices.Clone(all[:]), func(r rule) bool { return r.key == nil })
+	for _, o := range c.Edit.Puts {
+		if o.Profile == nil || !c.changes(o.Ref()) || len(c.After.NodesUsing(o.Profile.Name)) > 0 {
+			continue
+		}
+		p, _ := c.After.Profile(o.Profile.Name)
+		for _, v := range violations(c.After, slices.Values([]fleet.Node{{Settings: p.Settings}}), keyed) {
+			v.Object = o.Ref()
+			warnings = append(warnings, v.String()+" (no node can take the profile like this)")
+		}
+	}
+	return warnings
 }

@@ -35,6 +35,16 @@ func stored(t *testing.T) fleet.State {
 	return s
 }
 
+// check returns what Check says about an edit that the log accepts.
+func check(t *testing.T, before fleet.State, edit fleet.Edit) (warnings []string, err error) {
+	t.Helper()
+	change, err := NewChange(before, fleet.Entry{Command: edit})
+	if err != nil {
+		t.Fatalf("the log must accept the edit: %v", err)
+	}
+	return Check(change)
+}
+
 func TestStoredValuesAreListed(t *testing.T) {
 	got := Violations(stored(t))
 	if len(got) != 1 || !strings.HasPrefix(got[0].String(), `profile old: resources.fstab: the mount {"path":"/home"`) {
@@ -71,11 +81,7 @@ func TestOnlyNewViolationsAreRefused(t *testing.T) {
 		"a stored value corrected":  {profile("old", good), ""},
 		"a node with one deleted":   {fleet.Delete(fleet.ObjectNode, "old1"), ""},
 	} {
-		before := stored(t)
-		if _, err := before.Apply(fleet.Entry{Command: c.edit}, before.Revision()+1); err != nil {
-			t.Fatalf("%s: the log must accept it: %v", name, err)
-		}
-		err := Check(before, c.edit)
+		_, err := check(t, stored(t), c.edit)
 		if c.want == "" && err != nil {
 			t.Errorf("%s: %v, want no error", name, err)
 		}

@@ -1,0 +1,81 @@
+package rules
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
+)
+
+// A Change is a command that the log would accept, as the states before and after it.
+type Change struct {
+	Before, After fleet.State
+	Edit          fleet.Edit // empty for other commands
+	Nodes         []string   // of After, whose settings, overlays, secrets or network it changes; sorted
+}
+
+// NewChange applies an entry to a copy of a state. The error is the reason why the log would refuse it.
+func NewChange(s fleet.State, e fleet.Entry) (Change, error) {
+	after, err := s.Apply(fleet.Entry{Command: e.Command, At: e.At}, s.Revision()+1)
+	if err != nil {
+		return Change{}, err
+	}
+	c := Change{Before: s, After: after}
+	c.Edit, _ = e.Command.(fleet.Edit)
+	c.Nodes = c.touched()
+	return c, nil
+}
+
+// changes reports whether an object that the edit names differs afterwards.
+func (c Change) changes(ref fleet.Ref) bool {
+	switch o, _ := c.After.Object(ref); {
+	case o.Node != nil:
+		return o.Node.Revision == c.After.Revision()
+	case o.Profile != nil:
+		return o.Profile.Revision == c.After.Revision()
+	case o.Network != nil:
+		return o.Network.Revision == c.After.Revision()
+	case o.Overlay != nil:
+		return o.Overlay.Revision == c.After.Revision()
+	case o.Cluster != nil:
+		was, _ := c.Before.Cluster()
+		return !slices.Equal(was.AuthorizedKeys, o.Cluster.AuthorizedKeys) // templates read nothing else of it
+	}
+	return true // it is deleted
+}
+
+func (c Change) touched() []string {
+	every := c.Before.OverlayVersion() != c.After.OverlayVersion() ||
+		!maps.Equal(secretRevisions(c.Before), secretRevisions(c.After))
+	changed := map[string][]string{} // names by kind
+	for _, ref := range c.Edit.Refs() {
+		if c.changes(ref) {
+			changed[ref.Kind] = append(changed[ref.Kind], ref.Name)
+		}
+	}
+	every = every || len(changed[fleet.ObjectNetwork])+len(changed[fleet.ObjectCluster]) > 0
+	nodes := slices.DeleteFunc(changed[fleet.ObjectNode], func(name string) bool {
+		_, exists := c.After.Node(name)
+		return !exists
+	})
+	nodes = append(nodes, c.After.NodesUsing(changed[fleet.ObjectProfile]...)...)
+	if overlays := changed[fleet.ObjectOverlay]; every || len(overlays) > 0 {
+		isChanged := func(name string) bool { return slices.Contains(overlays, name) }
+		for n := range c.After.ResolveAll() {
+			if every || slices.ContainsFunc(overlay.Names(n), isChanged) {
+				nodes = append(nodes, n.Name)
+			}
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
+func secretRevisions(s fleet.State) map[string]fleet.Revision {
+	all := map[string]fleet.Revision{}
+	for f := range s.SecretFiles() {
+		all[f.Path] = f.Revision
+	}
+	return all
+}
