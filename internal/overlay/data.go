@@ -33,12 +33,13 @@ type Node struct {
 	NetDevs        map[string]*NetDev
 	PrimaryNetDev  string
 	Tags           map[string]string
-	Resources      map[string]any
+	Resources      map[string]any // nil until decodeResources
 	Disks          map[string]*Disk
 	FileSystems    map[string]*FileSystem
 	Rack           string
 
-	id string
+	id       string
+	resolved fleet.Node // that it was made of
 }
 
 // Id returns the node's name.
@@ -203,7 +204,7 @@ func newNode(s fleet.State, n fleet.Node) *Node {
 		id: n.Name, Discoverable: Bool(map[bool]string{true: "true"}[!n.Discover.IsZero()]), AssetKey: n.AssetKey, Comment: n.Comment, ClusterName: n.Cluster,
 		ImageName: n.Image.String(), ContainerName: n.Image.String(), Profiles: n.Profiles, SystemOverlay: n.SystemOverlays, RuntimeOverlay: n.RuntimeOverlays,
 		Kernel: &Kernel{Version: n.KernelVersion, Args: n.KernelArgs}, Init: n.Init, Root: string(n.Root), Rack: n.Rack,
-		Tags: orEmpty(n.Tags), NetDevs: map[string]*NetDev{}, Resources: map[string]any{}, Disks: map[string]*Disk{}, FileSystems: map[string]*FileSystem{},
+		Tags: orEmpty(n.Tags), NetDevs: map[string]*NetDev{}, Disks: map[string]*Disk{}, FileSystems: map[string]*FileSystem{},
 		Ipmi: &Ipmi{
 			UserName: n.BMC.User, Password: string(n.BMC.Password), Ipaddr: toIP(n.BMC.Address), Gateway: toIP(n.BMC.Gateway), Netmask: maskIP(n.BMC.Netmask),
 			Port: number(n.BMC.Port), Interface: n.BMC.Driver, EscapeChar: n.BMC.EscapeChar, Write: newBool(n.BMC.Write), Template: n.BMC.Template, Tags: orEmpty(n.BMC.Tags),
@@ -225,9 +226,7 @@ func newNode(s fleet.State, n fleet.Node) *Node {
 		out.NetDevs[i.Name].boot = i.IP.IsValid()
 	}
 	out.PrimaryNetDev = primary
-	for name, r := range n.Resources {
-		out.Resources[name] = r.Value()
-	}
+	out.resolved = n
 	for _, d := range n.Disks {
 		disk := &Disk{id: d.Device, WipeTable: isSet(d.WipeTable), Partitions: map[string]*Partition{}}
 		for _, p := range d.Partitions {
@@ -240,6 +239,17 @@ func newNode(s fleet.State, n fleet.Node) *Node {
 		out.FileSystems[f.Device] = &FileSystem{id: f.Device, Format: f.Format, Path: f.Path, WipeFileSystem: isSet(f.Wipe), Label: f.Label, Uuid: f.UUID, Options: f.Options, MountOptions: f.MountOptions}
 	}
 	return out
+}
+
+// decodeResources fills Resources. That is left until a template asks, since they can be large.
+func (n *Node) decodeResources(decode func(fleet.Resource) any) *Node {
+	if n.Resources == nil {
+		n.Resources = make(map[string]any, len(n.resolved.Resources))
+		for name, r := range n.resolved.Resources {
+			n.Resources[name] = decode(r)
+		}
+	}
+	return n
 }
 
 // newNetDev returns an interface with the netmask and the gateway of its network, where it has none of its own.

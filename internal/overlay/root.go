@@ -47,7 +47,7 @@ func (d *root) values(i input) any {
 	case inTags:
 		return n.Tags
 	case inResources:
-		return n.Resources
+		return n.resolved.Resources
 	case inDisks:
 		return []any{n.Disks, n.FileSystems}
 	case inKernel:
@@ -125,7 +125,6 @@ func (d *root) NetDevs() map[string]*NetDev         { return d.reads(inNetDevs).
 func (d *root) PrimaryNetDev() string               { return d.reads(inNetDevs).PrimaryNetDev }
 func (d *root) Tags() map[string]string             { return d.reads(inTags).Tags }
 func (d *root) Keys() map[string]string             { return d.reads(inTags).Tags } // in older templates
-func (d *root) Resources() map[string]any           { return d.reads(inResources).Resources }
 func (d *root) Disks() map[string]*Disk             { return d.reads(inDisks).Disks }
 func (d *root) FileSystems() map[string]*FileSystem { return d.reads(inDisks).FileSystems }
 func (d *root) DiskList() []*Disk                   { return d.reads(inDisks).DiskList() }
@@ -150,6 +149,16 @@ func (d *root) Init() string                        { return d.reads(inSettings)
 func (d *root) Root() string                        { return d.reads(inSettings).Root }
 func (d *root) Rack() string                        { return d.reads(inSettings).Rack }
 
+// Resources returns the node's resources as maps, lists, texts and numbers.
+func (d *root) Resources() map[string]any {
+	return d.reads(inResources).decodeResources(fleet.Resource.Value).Resources
+}
+
+// resource returns one resource of the node, without decoding the others.
+func (d *root) resource(name string) fleet.Resource {
+	return d.reads(inResources).resolved.Resources[name]
+}
+
 // Links returns the interfaces in the form that configuration files need. Warewulf has nothing of the kind.
 func (d *root) Links() []*Link {
 	d.reads(inCluster)
@@ -173,7 +182,7 @@ func (d *root) ThisNode() *Node {
 	for i := inName; i <= inSettings; i++ {
 		d.reads(i)
 	}
-	return d.node
+	return d.node.decodeResources(fleet.Resource.Value)
 }
 
 // AllNodes returns all nodes by name.

@@ -33,11 +33,25 @@ func (s *Site) init() {
 	s.resolve = s.State.Resolver()
 	s.allNodes = sync.OnceValue(func() []*Node {
 		all := make([]*Node, 0, s.State.CountNodes())
+		decode := memoize(fleet.Resource.Value) // nodes share the resources of their profiles
 		for n := range s.State.ResolveAll() {
-			all = append(all, newNode(s.State, n))
+			all = append(all, newNode(s.State, n).decodeResources(decode))
 		}
 		return all
 	})
+}
+
+// memoize returns a function that calls f once for each argument. It is for one goroutine.
+func memoize[K comparable, V any](f func(K) V) func(K) V {
+	known := map[K]V{}
+	return func(key K) V {
+		value, ok := known[key]
+		if !ok {
+			value = f(key)
+			known[key] = value
+		}
+		return value
+	}
 }
 
 func (s *Site) nodes() []*Node { return s.allNodes() }
