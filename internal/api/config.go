@@ -241,6 +241,9 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 		return Change{}, err
 	}
 	if !r.DryRun {
+		if entry, err = r.withStoredContents(ctx, entry); err != nil {
+			return Change{}, err
+		}
 		rev, err := s.Store.Propose(ctx, entry)
 		if err != nil {
 			return Change{}, err

@@ -50,6 +50,26 @@ type OverlayContent struct {
 // MaxOverlayChange bounds an OverlayChange in a request, in bytes.
 const MaxOverlayChange = 64 << 20
 
+// withStoredContents calls r.StoreContents, unless the state refuses the entry. It returns the entry with the
+// controllers that hold the contents.
+func (r *Request) withStoredContents(ctx context.Context, entry fleet.Entry) (fleet.Entry, error) {
+	edit, isEdit := entry.Command.(fleet.Edit)
+	if !isEdit || r.StoreContents == nil {
+		return entry, nil
+	}
+	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
+		return entry, err
+	}
+	trial := entry
+	trial.ID = ""
+	_, err := r.State.Apply(trial, r.State.Revision()+1)
+	if err == nil {
+		edit.Holders, err = r.StoreContents(ctx)
+	}
+	entry.Command = edit
+	return entry, err
+}
+
 // A FileContent is the content of one file.
 type FileContent struct {
 	Content []byte `json:"content"`
