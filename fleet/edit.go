@@ -16,6 +16,10 @@ type Edit struct {
 	Deletes []Ref    `json:"deletes,omitempty"`
 	Holders []string `json:"holders,omitempty"` // IDs of the controllers that have the contents of overlays which it puts
 	Import  bool     `json:"import,omitempty"`  // the values are those of another boot system; the history has it as KindImport
+
+	// Secrets restores secret files. Each version is that of the file's PreviousSecret, or 0, which deletes the file.
+	// The present content becomes the previous one.
+	Secrets []SecretVersion `json:"secrets,omitempty" since:"2"`
 }
 
 // KindImport is the kind of an Edit with Import.
@@ -90,12 +94,15 @@ func (c Edit) apply(s State, a entryContext) (State, error) {
 	if err := e.checkNodes(); err != nil {
 		return s, err
 	}
+	if len(c.Secrets) > 0 {
+		return e.restoreSecrets(c.Secrets, a.rev)
+	}
 	return e.State, nil
 }
 
 // check validates c without a state.
 func (c Edit) check() error {
-	if len(c.Puts)+len(c.Deletes) == 0 {
+	if len(c.Puts)+len(c.Deletes)+len(c.Secrets) == 0 {
 		return fmt.Errorf("%w change: it names no object", ErrInvalid)
 	}
 	seen := make(map[Ref]bool, len(c.Puts)+len(c.Deletes))

@@ -64,6 +64,7 @@ var kinds = map[string]commandKind{
 	"keys.finish":        {1, func() Command { return new(RemoveOldKeys) }},
 	"secret.set":         {1, func() Command { return new(SetSecretFile) }},
 	"secret.delete":      {1, func() Command { return new(DeleteSecretFile) }},
+	"secret.forget":      {2, func() Command { return new(ForgetSecret) }},
 	"rollout.start":      {1, func() Command { return new(StartRollout) }},
 	"rollout.step":       {1, func() Command { return new(StepRollout) }},
 	"rollout.set":        {1, func() Command { return new(SetRollout) }},

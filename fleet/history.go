@@ -39,6 +39,9 @@ type Operation struct {
 
 	Was int `json:"was,omitempty"` // the version of an image, or of the overlays, that another one replaced
 
+	// Of secret files, which also have the actions restore and forget: the version that each had before.
+	Secrets []SecretVersion `json:"secrets,omitempty" since:"2"`
+
 	// Those of a user:
 	Role    UserRole  `json:"role,omitempty"`
 	Serial  string    `json:"serial,omitempty"`  // of the issued certificate
@@ -71,6 +74,9 @@ func (r Record) WithoutSecrets() Record {
 func (r Record) Concerns(object Ref) bool {
 	if o := r.Operation; o != nil && o.Kind == object.Kind {
 		if names, err := hostlist.Expand(o.Name); slices.Contains(names, object.Name) && err == nil || strings.HasPrefix(o.Name, object.Name+":") || o.Name == object.Name {
+			return true
+		}
+		if slices.ContainsFunc(o.Secrets, func(v SecretVersion) bool { return v.Path == object.Name }) {
 			return true
 		}
 	}
@@ -159,6 +165,11 @@ func newHistoryRecord(r Record) *historyRecord {
 		p.bytes += 512
 		for _, value := range resources {
 			p.bytes += len(value)
+		}
+	}
+	if r.Operation != nil {
+		for _, v := range r.Operation.Secrets {
+			p.bytes += len(v.Path)
 		}
 	}
 	return p

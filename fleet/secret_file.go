@@ -12,6 +12,8 @@ type SecretFile struct {
 	Sealed   Secret   `json:"sealed"` // the encrypted content
 	Size     int      `json:"size"`   // of the content, in bytes
 	Revision Revision `json:"revision,omitempty"`
+
+	Origin Revision `json:"origin,omitempty" since:"2"` // of a restored content: the revision that first stored it
 }
 
 // Limits on secret files.
@@ -29,6 +31,8 @@ func (s State) SecretFiles() iter.Seq[SecretFile] { return s.secrets.all() }
 // SetSecretFile adds or replaces a secret file.
 type SetSecretFile struct {
 	File SecretFile `json:"file"`
+
+	KeepPrevious bool `json:"keep_previous,omitempty" since:"2"` // what it replaces becomes the PreviousSecret
 }
 
 // Kind implements Command.
@@ -46,28 +50,36 @@ func (c SetSecretFile) apply(s State, a entryContext) (State, error) {
 	if !exists && s.secrets.len() >= maxSecretFiles {
 		return s, fmt.Errorf("%w change: more than %d secret files", ErrInvalid, maxSecretFiles)
 	}
-	f.Revision = a.rev
-	s.secrets = s.secrets.put([]byte(f.Path), f)
+	f.Revision, f.Origin = a.rev, 0
 	s.operation = &Operation{Kind: ObjectSecret, Name: f.Path, Action: "set"}
 	if !exists {
 		s.operation.Action = "add"
 	}
-	return s, nil
+	if c.KeepPrevious {
+		s = s.keepSecret(f.Path, a.rev)
+	}
+	s.secrets = s.secrets.put([]byte(f.Path), f)
+	return s.trimPreviousSecrets(), nil
 }
 
 // DeleteSecretFile removes a secret file.
 type DeleteSecretFile struct {
 	Path string `json:"path"`
+
+	KeepPrevious bool `json:"keep_previous,omitempty" since:"2"` // its content becomes the PreviousSecret
 }
 
 // Kind implements Command.
 func (DeleteSecretFile) Kind() string { return "secret.delete" }
 
-func (c DeleteSecretFile) apply(s State, _ entryContext) (State, error) {
+func (c DeleteSecretFile) apply(s State, a entryContext) (State, error) {
 	if _, ok := s.SecretFile(c.Path); !ok {
 		return s, fmt.Errorf("secret %s: %w", c.Path, ErrNotFound)
 	}
-	s.secrets = s.secrets.drop([]byte(c.Path))
 	s.operation = &Operation{Kind: ObjectSecret, Name: c.Path, Action: "delete"}
-	return s, nil
+	if c.KeepPrevious {
+		s = s.keepSecret(c.Path, a.rev)
+	}
+	s.secrets = s.secrets.drop([]byte(c.Path))
+	return s.trimPreviousSecrets(), nil
 }

@@ -42,6 +42,8 @@ type snapshotRecord struct {
 	History *historyHead `json:"history,omitempty"` // before the first Change
 	Change  *Record      `json:"change,omitempty"`  // oldest first
 	End     *snapshotEnd `json:"end,omitempty"`
+
+	PreviousSecret *PreviousSecret `json:"previous_secret,omitempty" since:"2"`
 }
 
 type historyHead struct {
@@ -87,6 +89,9 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	}
 	for f := range s.secrets.all() {
 		put(snapshotRecord{Secret: &f})
+	}
+	for p := range s.oldSecrets.all() {
+		put(snapshotRecord{PreviousSecret: &p})
 	}
 	for t := range s.tokens.all() {
 		put(snapshotRecord{Token: &t})
@@ -208,6 +213,8 @@ func (s State) load(rec snapshotRecord) (State, error) {
 		s.overlays = s.overlays.put([]byte(rec.Overlay.Name), rec.Overlay)
 	case rec.Secret != nil:
 		s.secrets = s.secrets.put([]byte(rec.Secret.Path), *rec.Secret)
+	case rec.PreviousSecret != nil:
+		s.oldSecrets = s.oldSecrets.put([]byte(rec.PreviousSecret.Path), *rec.PreviousSecret)
 	case rec.Token != nil:
 		if err := checkID("token", rec.Token.ID); err != nil {
 			return s, err

@@ -37,6 +37,8 @@ type State struct {
 	history      history
 	pending      *cell[Change] // changes of the command that is being applied, the latest first
 	operation    *Operation    // that of the command that is being applied
+
+	oldSecrets tree[PreviousSecret] // by path
 }
 
 // Draft returns a state with controllers and a configuration alone, to try edits on where there is no replica.
@@ -176,10 +178,12 @@ func (s State) LastChange() Revision { return s.history.last() }
 // LastEdit returns the revision of the last change of the configuration.
 func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
-// WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes and tokens.
+// WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens and the
+// previous contents of secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
+	s.oldSecrets = tree[PreviousSecret]{}
 	return s
 }
 
