@@ -127,6 +127,11 @@ type OverlayStatus struct {
 	Failure string       `json:"failure,omitempty"` // why it does not have newer ones; "" if there are none
 	Needs   Needs        `json:"needs,omitzero"`    // what gives it the newest ones; the controller sets it
 	Held    Revision     `json:"held,omitempty"`    // at which the node is held, once it has the runtime files of that; the controller sets it
+
+	// Compared means that the agent compares the disk with the files. Without it, nothing is known about drift.
+	Compared    bool   `json:"compared,omitempty"`
+	Drift       string `json:"drift,omitempty"`       // the first paths of the files that differ; "" if none does
+	Inspections int    `json:"inspections,omitempty"` // that the agent has carried out in this boot
 }
 
 // A FilesVersion identifies the files of the system or runtime overlays of a node.
@@ -195,6 +200,19 @@ type ReportResponse struct {
 
 	// Checks are new health checks for a node that fails the former ones; nil if there are none.
 	Checks *HealthChecks `json:"checks,omitempty"`
+
+	// Undrain is the present command for a node that is up and fails a step; nil for other nodes.
+	Undrain *string `json:"undrain,omitempty"`
+
+	Drift       DriftMode    `json:"drift,omitempty"`
+	Inspections []Inspection `json:"inspections,omitempty"` // that somebody waits for
+}
+
+// An Inspection asks an agent to compare the disk with the files of its overlays now, and to send what it finds.
+type Inspection struct {
+	ID     string `json:"id"`               // an agent carries out each one once
+	Repair bool   `json:"repair,omitempty"` // write the files again that differ
+	All    bool   `json:"all,omitempty"`    // also list everything else that was written over the image
 }
 
 // A NextBootRequest asks what a node boots next.
@@ -218,6 +236,9 @@ type NextBoot struct {
 // A FilesRequest asks for the files that overlays put into a node's root.
 type FilesRequest struct {
 	Image ImageRef `json:"image"` // the version that the node runs: templates may read its files
+
+	// Restores means that the agent restores what lay below a file when that leaves. Other agents delete it.
+	Restores bool `json:"restores,omitempty"`
 }
 
 // NodeFiles are what the overlays of one node put into its root, all from one revision.
@@ -227,6 +248,10 @@ type NodeFiles struct {
 	Revision  Revision          `json:"revision"`
 	Files     []NodeFile        `json:"files,omitempty"`     // by path, so that a directory precedes its files
 	OnChange  map[string]string `json:"on_change,omitempty"` // commands to run after files of an overlay have changed, by overlay
+
+	// These are for agents that restore and repair files. They do not count for the ids.
+	Shadowed       []NodeFile        `json:"shadowed,omitempty"`         // files of system overlays below runtime ones
+	SystemOnChange map[string]string `json:"system_on_change,omitempty"` // OnChange of system overlays
 }
 
 // A NodeFile is one file, directory or link of a node.

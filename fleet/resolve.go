@@ -67,6 +67,11 @@ func (s State) SeedAfterBootOf(n Node) SeedAfterBoot {
 	return SeedNever
 }
 
+// DriftOf returns what a node of s does about files of overlays that have changed on it.
+func (s State) DriftOf(n Node) DriftMode {
+	return lastValue(s, n, func(s *Settings) DriftMode { return s.Drift })
+}
+
 // SeedingOf returns how a node of s seeds: as the cluster's settings say, but with the upload limit of the node or its
 // profiles, if there is one.
 func (s State) SeedingOf(n Node) Seeding {

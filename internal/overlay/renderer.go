@@ -120,6 +120,7 @@ func (r *Renderer) Render(node string, image fleet.ImageRef) (fleet.NodeFiles, e
 	of := &root{site: r.site, node: newNode(r.site.State, n), image: image, server: r.site.serverOf(n)}
 	all := map[string]fleet.NodeFile{}
 	out := fleet.NodeFiles{Revision: r.site.State.Revision(), OnChange: map[string]string{}}
+	out.SystemOnChange = map[string]string{}
 	for _, runtime := range []bool{false, true} {
 		for _, name := range overlaysOf(n, runtime) {
 			o, exists := r.overlay(name)
@@ -132,10 +133,15 @@ func (r *Renderer) Render(node string, image fleet.ImageRef) (fleet.NodeFiles, e
 			}
 			for _, f := range files {
 				f.Overlay, f.Runtime = name, runtime
+				if below, ok := all[f.Path]; ok && runtime && !below.Runtime {
+					out.Shadowed = append(out.Shadowed, below)
+				}
 				all[f.Path] = f
 			}
 			if runtime && o.OnChange != "" {
 				out.OnChange[name] = o.OnChange
+			} else if o.OnChange != "" {
+				out.SystemOnChange[name] = o.OnChange
 			}
 		}
 	}

@@ -126,7 +126,7 @@ func (w *workerProcess) serve(r request) error {
 	for _, n := range r.Nodes {
 		files, err := w.Render(n.Node, n.Image)
 		if r.IDs {
-			files.Files = nil
+			files.Files, files.Shadowed = nil, nil
 		}
 		answer := response{Files: files}
 		if missing := (*MissingFile)(nil); errors.As(err, &missing) {
