@@ -69,6 +69,9 @@ func (i *instance) raiseFormatFor(ctx context.Context, e fleet.Entry) error {
 	if i.State().Format() >= i.config.Format {
 		return nil
 	}
+	if e.Command.Kind() == (fleet.InitCluster{}).Kind() {
+		return nil // it brings the cluster's first format
+	}
 	format, feature := e.Format()
 	for format > i.State().Format() {
 		state, err := i.read(ctx, fleet.Default)
