@@ -105,6 +105,10 @@ func formatChange(ch api.Change) string {
 	if len(ch.Stored) > 0 {
 		fmt.Fprintf(&b, "%s: %s\n", fleet.NotApplied, strings.Join(ch.Stored, ", "))
 	}
+	for _, path := range ch.Kept {
+		fmt.Fprintf(&b, "the previous content is kept; to get it back: samara secret restore %s\n",
+			printable(api.ShellWord(path)))
+	}
 	for _, warning := range ch.Warnings {
 		fmt.Fprintf(&b, "warning: %s\n", printable(warning))
 	}
@@ -201,12 +205,16 @@ func nodeNeeds(ch api.Change) map[string][]string {
 }
 
 // formatDifferences returns the objects that differ, with their fields. Objects that changed alike are shown together. done
-// selects the past tense, and leaves out the fields of new objects.
+// selects the past tense, and leaves out the fields of new objects and the contents of new and deleted overlays.
 func formatDifferences(changed []api.Difference, effects []api.Effect, done bool) string {
 	visible := slices.Clone(changed)
 	for i, d := range visible {
+		visible[i].Fields = withoutDigests(d)
 		if d.Action == "delete" || d.Action == "add" && done {
 			visible[i].Fields = nil
+		}
+		if d.Action != "set" && done {
+			visible[i].Files = nil
 		}
 	}
 	var b strings.Builder
@@ -216,6 +224,7 @@ func formatDifferences(changed []api.Difference, effects []api.Effect, done bool
 			action = map[string]string{"add": "added", "set": "set", "delete": "deleted"}[action]
 		}
 		writeFields(&b, strings.TrimSpace(action+" "+g.kind+" "+foldNames(g.kind, g.names)), g.fields, g.action == "set")
+		writeContents(&b, g.files)
 	}
 	if len(effects) == 0 {
 		return b.String()
@@ -269,6 +278,7 @@ type differenceGroup struct {
 	kind, action string
 	names        []string
 	fields       []api.Field // those of which each node has its own, such as addresses, hold the first and the last value
+	files        []api.FileDifference
 }
 
 // maxSeparate is how many changed nodes that differ only in their own fields are shown one by one.
@@ -278,6 +288,9 @@ func groupDifferences(changed []api.Difference) []differenceGroup {
 	own := map[string]bool{} // fields of which each node has its own
 	shape := func(d api.Difference, exact bool) string {
 		key := d.Kind + "\x00" + d.Action
+		if len(d.Files) > 0 {
+			key += "\x00" + d.Name
+		}
 		for _, f := range d.Fields {
 			isOwn, known := own[f.Name]
 			if !known {
@@ -313,7 +326,7 @@ func groupDifferences(changed []api.Difference) []differenceGroup {
 		all := members[key]
 		byName := func(a, b api.Difference) int { return hostlist.Compare(a.Name, b.Name) }
 		first, last := slices.MinFunc(all, byName), slices.MaxFunc(all, byName)
-		g := differenceGroup{kind: first.Kind, action: first.Action, fields: slices.Clone(first.Fields)}
+		g := differenceGroup{kind: first.Kind, action: first.Action, fields: slices.Clone(first.Fields), files: first.Files}
 		for _, d := range all {
 			g.names = append(g.names, d.Name)
 		}

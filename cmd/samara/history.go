@@ -28,7 +28,8 @@ image/debian, controller/head2, user/mia or cluster, list only its changes. The
 cluster keeps the last thousand changes.
 
 "samara diff" shows changes of nodes, profiles, networks and cluster settings
-field by field, and "samara rollback" undoes them.`,
+field by field and those of overlays line by line, and "samara rollback" undoes
+them.`,
 		Example: `  samara history -n 5
   samara history image/debian
   samara history --before 1200 -o json`,
@@ -97,7 +98,11 @@ func newDiff(a *app) *cobra.Command {
 		Short: "Compare two revisions of the configuration",
 		Long: `Compare two revisions of the configuration field by field, or one revision with
 the current configuration, including what nodes inherit from profiles. "samara
-history" lists revisions.`,
+history" lists revisions.
+
+Files of overlays are compared line by line. Their contents are hidden from
+viewers, and from everybody if not every user of a node may read the file, or if
+it seems to hold a key, a password or a token. Secret files are only named.`,
 		Example: `  samara diff 1199 1200
   samara diff 1200`,
 		Args:              cobra.RangeArgs(1, 2),
@@ -122,14 +127,21 @@ history" lists revisions.`,
 
 func newRollback(a *app) *cobra.Command {
 	var o api.ChangeOptions
+	var secrets bool
 	cmd := &cobra.Command{
 		Use:   "rollback REVISION",
 		Short: "Restore the configuration of an earlier revision",
-		Long: `Restore nodes, profiles, networks and cluster settings of an earlier revision,
-including passwords. The rollback is a new revision in the history and can be
-undone in the same way. Images are not changed: "samara image promote" goes back
-to an older version.`,
+		Long: `Restore nodes, profiles, networks, overlays and cluster settings of an earlier
+revision, including passwords. The rollback is a new revision in the history and
+can be undone in the same way. Images are not changed: "samara image promote" goes
+back to an older version.
+
+Secret files that have changed since are named and stay as they are, because one
+may have been replaced after a leak. --secrets restores them too, and deletes those
+that were added since. A secret file keeps one previous content: a warning names
+each file whose content of that revision is gone.`,
 		Example: `  samara rollback 1199 --dry-run
+  samara rollback 1199 --secrets
   samara rollback 1199 -m 'the new kernel does not boot'`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, revisions),
@@ -138,9 +150,15 @@ to an older version.`,
 			if err != nil {
 				return err
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return c.Rollback(ctx, to, o) })
+			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+				if secrets {
+					return c.RollbackWithSecrets(ctx, to, o)
+				}
+				return c.Rollback(ctx, to, o)
+			})
 		},
 	}
+	cmd.Flags().BoolVar(&secrets, "secrets", false, "also restore secret files")
 	changeFlags(cmd, &o)
 	return cmd
 }

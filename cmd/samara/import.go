@@ -133,6 +133,7 @@ type importer struct {
 	edit      fleet.Edit
 	overlays  []importedOverlay
 	secrets   []importedSecret // to be stored before the edit
+	stored    api.Change       // what storing them kept and warned of
 	findings  []warewulf.Finding
 	images    []warewulf.Image           // to be imported before the edit
 	missing   []string                   // images that objects of the edit use, and that there will not be
@@ -198,6 +199,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 	i.options.If = append(i.options.If, fleet.Condition{Revision: plan.Revision}) // the change is the one that was confirmed
 	return i.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 		ch, err := i.change(ctx, c, i.missing, i.options, where)
+		ch.Kept, ch.Warnings = i.stored.Kept, append(i.stored.Warnings, ch.Warnings...)
 		r := i.report(ch)
 		r.text = formatChange(ch)
 		return r, err
@@ -238,7 +240,7 @@ func (i *importer) report(ch api.Change) result {
 	brief.Changed = slices.Clone(ch.Changed)
 	for at, d := range brief.Changed {
 		if d.Kind == fleet.ObjectOverlay && d.Action == "add" {
-			brief.Changed[at].Fields = nil // several for each file
+			brief.Changed[at].Fields, brief.Changed[at].Files = nil, nil // several lines for each file
 		}
 	}
 	b.WriteString(formatChange(brief))

@@ -252,12 +252,15 @@ func checkSecret(name string) error {
 func (i *importer) storeSecrets(ctx context.Context, c *api.Client) error {
 	for _, s := range i.secrets {
 		content, err := os.ReadFile(s.File)
+		var done api.Change
 		if err == nil {
-			_, err = c.SetSecret(ctx, s.Path, content, api.ChangeOptions{Message: i.options.Message})
+			done, err = c.SetSecret(ctx, s.Path, content, api.ChangeOptions{Message: i.options.Message})
 		}
 		if err != nil {
 			return fmt.Errorf("secret %s: %w; nodes and profiles were not changed", s.Path, err)
 		}
+		i.stored.Kept = append(i.stored.Kept, done.Kept...)
+		i.stored.Warnings = append(i.stored.Warnings, done.Warnings...)
 	}
 	return nil
 }

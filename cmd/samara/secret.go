@@ -2,9 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -20,7 +24,10 @@ func newSecretSet(a *app) *cobra.Command {
 		Long: `Store a file that templates can include by its path, such as the key of munge. The
 content is read from FILE, by default from PATH on this machine; - is standard
 input. It is stored encrypted. Nodes whose overlays include it get it, and
-operators see it among the files of these nodes.`,
+operators see it among the files of these nodes.
+
+A secret has at most 256 KiB. The content that it replaces is kept: see "samara
+secret restore". Setting the same content again changes nothing.`,
 		Example: `  samara secret set /etc/munge/munge.key
   openssl rand 1024 | samara secret set /etc/munge/munge.key -`,
 		Args: cobra.RangeArgs(1, 2),
@@ -28,13 +35,7 @@ operators see it among the files of these nodes.`,
 			if err := fleet.CheckFilePath(args[0]); err != nil {
 				return err
 			}
-			var content []byte
-			var err error
-			if from := args[len(args)-1]; from == "-" {
-				content, err = io.ReadAll(io.LimitReader(cmd.InOrStdin(), fleet.MaxSecretFile+1))
-			} else {
-				content, err = os.ReadFile(from)
-			}
+			content, err := readSecret(args[0], args[len(args)-1], cmd.InOrStdin())
 			if err != nil {
 				return err
 			}
@@ -47,21 +48,121 @@ operators see it among the files of these nodes.`,
 	return cmd
 }
 
+// readSecret reads the content for a secret file from a file, or from stdin if that is "-". It stops at the limit.
+func readSecret(path, file string, stdin io.Reader) ([]byte, error) {
+	from := stdin
+	if file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return nil, err
+		}
+		defer func() { _ = f.Close() }()
+		from = f
+	}
+	content, err := io.ReadAll(io.LimitReader(from, fleet.MaxSecretFile+1))
+	if err != nil {
+		return nil, err
+	}
+	return content, api.CheckSecretSize(path, len(content))
+}
+
 func newSecretList(a *app) *cobra.Command {
 	return a.readCommand(&cobra.Command{
 		Use:     "list",
 		Aliases: []string{"ls"},
 		Short:   "List files that are stored for templates",
+		Long: `List the files that are stored for templates. PREVIOUS is the content that "samara
+secret restore" brings back. Deleted files are in the table while theirs is kept,
+but not in the output for programs.`,
 		Example: `  samara secret list`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
 		secrets, err := c.Secrets(ctx)
-		t := table{head: []string{"PATH", "SIZE", "REVISION"}}
-		for _, f := range secrets {
-			t.add(f.Path, size(int64(f.Size)), strconv.FormatUint(uint64(f.Revision), 10))
+		if err != nil {
+			return result{}, err
 		}
-		return result{data: secrets, table: t, names: mapSlice(secrets, func(f api.SecretFile) string { return f.Path })}, err
+		rows := slices.Clone(secrets)
+		if a.output == "table" {
+			previous, err := c.PreviousSecrets(ctx)
+			if err != nil && !errors.Is(err, fleet.ErrNoRoute) { // a controller of an older release keeps none
+				return result{}, err
+			}
+			rows = append(rows, slices.DeleteFunc(previous, func(f api.SecretFile) bool { return f.Revision != 0 })...)
+			slices.SortFunc(rows, func(a, b api.SecretFile) int { return strings.Compare(a.Path, b.Path) })
+		}
+		return result{data: secrets, table: secretTable(rows), names: secretPaths(secrets)}, nil
 	})
+}
+
+func secretTable(secrets []api.SecretFile) table {
+	t := table{head: []string{"PATH", "SIZE", "REVISION", "PREVIOUS"}}
+	for _, f := range secrets {
+		length, revision, previous := size(int64(f.Size)), strconv.FormatUint(uint64(f.Revision), 10), "-"
+		if f.Revision == 0 {
+			length, revision = "deleted", "-"
+		}
+		if p := f.Previous; p != nil {
+			previous = fmt.Sprintf("%s until revision %d", size(int64(p.Size)), p.Until)
+		}
+		t.add(f.Path, length, revision, previous)
+	}
+	return t
+}
+
+func secretPaths(secrets []api.SecretFile) []string {
+	return mapSlice(secrets, func(f api.SecretFile) string { return f.Path })
+}
+
+// previousSecrets lists the secret files whose previous content is kept, for completion.
+func previousSecrets(ctx context.Context, c *api.Client) ([]string, error) {
+	secrets, err := c.PreviousSecrets(ctx)
+	return secretPaths(secrets), err
+}
+
+func newSecretRestore(a *app) *cobra.Command {
+	var o api.ChangeOptions
+	cmd := &cobra.Command{
+		Use:   "restore PATH",
+		Short: "Restore the previous content of a secret file",
+		Long: `Restore the content that a secret file had before it was last replaced or deleted.
+The content that this replaces is kept in turn, so a second restore undoes the
+first.`,
+		Example:           `  samara secret restore /etc/munge/munge.key`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: a.completeArgs(1, previousSecrets),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+				return c.RestoreSecret(ctx, args[0], o)
+			})
+		},
+	}
+	changeFlags(cmd, &o)
+	return cmd
+}
+
+func newSecretForget(a *app) *cobra.Command {
+	var o api.ChangeOptions
+	var yes bool
+	cmd := &cobra.Command{
+		Use:   "forget PATH",
+		Short: "Remove the previous content of a secret file",
+		Long: `Remove the content that a secret file had before it was last replaced or deleted,
+so that nobody can restore one that has leaked. The present content stays. Earlier
+backups still have it, and so do the controllers' logs and snapshots for a while,
+encrypted.`,
+		Example:           `  samara secret forget /etc/munge/munge.key`,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: a.completeArgs(1, previousSecrets),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			forget := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
+				return c.ForgetSecret(ctx, args[0], o)
+			}
+			return a.confirmedChange(cmd, yes, "forget the previous content of secret "+args[0], o, forget)
+		},
+	}
+	yesFlag(cmd, &yes)
+	changeFlags(cmd, &o)
+	return cmd
 }
 
 func newSecretDelete(a *app) *cobra.Command {

@@ -40,6 +40,7 @@ type SecretRef struct {
 // A RollbackRequest restores the configuration of an earlier revision.
 type RollbackRequest struct {
 	Revision fleet.Revision `json:"revision"`
+	Secrets  bool           `json:"secrets,omitempty"` // also restore secret files, as far as their contents are kept
 }
 
 // MaxEdit bounds an edit in a request, in bytes: as much as an entry of the log holds uncompressed.
@@ -155,7 +156,7 @@ func pruning(e fleet.Edit, state fleet.State) fleet.Edit {
 }
 
 // rollback restores the configuration of a revision. It warns of images that had another current version then: it does not change
-// images.
+// images. It also warns of the secret files that it does not restore.
 func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest) (Change, error) {
 	release, err := s.recalling.acquire(recalls)
 	if err != nil {
@@ -165,11 +166,14 @@ func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest)
 	r.restores = true
 	done, err := s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		edit, err := state.Rollback(body.Revision)
+		edit.Secrets, _ = rollbackSecrets(state, body)
 		return edit, []fleet.Condition{{Revision: state.Revision()}}, err
 	})
 	for _, promoted := range r.State.PromotedSince(body.Revision) {
 		done.Warnings = append(done.Warnings, fmt.Sprintf("image %s stays as it is: at revision %d the current version was %d; samara image promote %s", promoted.Name, body.Revision, promoted.Version, promoted))
 	}
+	_, warnings := rollbackSecrets(r.State, body)
+	done.Warnings = append(done.Warnings, warnings...)
 	return done, err
 }
 
@@ -201,10 +205,7 @@ const maxAttempts = 8
 func (s *Server) ChangeConfig(ctx context.Context, r *Request, compute func(fleet.State) (fleet.Edit, []fleet.Condition, error)) (Change, error) {
 	id := r.ID
 	for attempt := 1; ; attempt++ {
-		// Without a leader a dry run uses the local state, and the change is rejected with a better error than that of a read.
-		if newest, err := s.Store.Read(ctx, fleet.Default); err == nil {
-			r.State, r.Revision = newest, newest.Revision()
-		}
+		s.readNewest(ctx, r)
 		// Each attempt has an id, so that a client which repeats its request gets the outcome of the first one.
 		r.ID = fmt.Sprintf("%s-%d", id, attempt)
 		if outcome, known := r.State.Outcome(r.ID); known && outcome.Err() == nil && !r.DryRun {
@@ -214,7 +215,7 @@ func (s *Server) ChangeConfig(ctx context.Context, r *Request, compute func(flee
 		if err != nil {
 			return Change{}, err
 		}
-		if len(edit.Puts)+len(edit.Deletes) == 0 {
+		if len(edit.Puts)+len(edit.Deletes)+len(edit.Secrets) == 0 {
 			return Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}, nil
 		}
 		done, err := s.Change(ctx, r, edit, conditions...)
@@ -222,6 +223,16 @@ func (s *Server) ChangeConfig(ctx context.Context, r *Request, compute func(flee
 			return done, err
 		}
 	}
+}
+
+// readNewest gives r the leader's state, and reports whether it could. Without a leader a dry run uses the local state,
+// and a change is rejected with a better error than that of a read.
+func (s *Server) readNewest(ctx context.Context, r *Request) bool {
+	newest, err := s.Store.Read(ctx, fleet.Default)
+	if err == nil {
+		r.State, r.Revision = newest, newest.Revision()
+	}
+	return err == nil
 }
 
 // Change proposes a command on the conditions of the client and on others, or applies it to a copy of the state if r is a
@@ -260,8 +271,7 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 	if err != nil {
 		return Change{}, err
 	}
-	by := comparer{before: r.State, after: after, maskSecrets: !r.may(operators), running: s.running}
-	done := by.change(c)
+	done := s.describeChange(r, c, r.State, after)
 	done.Revision, done.DryRun, done.Warnings = r.State.Revision(), true, append(done.Warnings, warnings...)
 	return done, nil
 }
@@ -272,8 +282,7 @@ func (s *Server) committed(r *Request, c fleet.Command, rev fleet.Revision) Chan
 	done := Change{Changed: []Difference{}}
 	before, known := s.Store.StateAt(rev - 1)
 	if after, ok := s.Store.StateAt(rev); ok && known {
-		by := comparer{before: before, after: after, running: s.running}
-		done = by.change(c)
+		done = s.describeChange(r, c, before, after)
 	}
 	done.Revision = rev
 	return done

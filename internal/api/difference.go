@@ -23,6 +23,8 @@ type Change struct {
 	Held     []string       `json:"held,omitempty"`     // affected nodes that do not get the change yet, because they are held
 	Warnings []string       `json:"warnings,omitempty"` // why affected nodes cannot boot
 	Stored   []string       `json:"stored,omitempty"`   // settings among the changes that this release stores and does not apply
+
+	Kept []string `json:"kept,omitempty"` // secret files among the changes whose previous content can be restored
 }
 
 // A Difference is how one object differs between two states, as it was written.
@@ -31,6 +33,8 @@ type Difference struct {
 	Name   string  `json:"name"`
 	Action string  `json:"action"` // add, set or delete
 	Fields []Field `json:"fields,omitempty"`
+
+	Files []FileDifference `json:"files,omitempty"` // of an overlay: the contents that differ; not in a watch
 }
 
 // An Effect is how nodes differ between two states because of their profiles.
@@ -79,6 +83,9 @@ func (c *comparer) change(command fleet.Command) Change {
 		return Change{Changed: []Difference{{Kind: "user", Name: command.Name, Action: "delete"}}}
 	case fleet.Edit:
 		refs = command.Refs()
+		for _, v := range command.Secrets {
+			refs = append(refs, fleet.Ref{Kind: fleet.ObjectSecret, Name: v.Path})
+		}
 	case fleet.SetDiscoverable:
 		for _, name := range command.Names {
 			refs = append(refs, fleet.Ref{Kind: fleet.ObjectNode, Name: name})

@@ -158,13 +158,19 @@ func (s *Server) compare(_ context.Context, r *Request, _ None) (Comparison, err
 		return Comparison{}, err
 	}
 	c := comparer{before: before, after: after}
-	changed := c.differences(c.changed())
+	changed := append(c.differences(c.changed()), secretDifferences(r.State, from, to)...)
+	s.compareContents(r, changed, before, after)
 	return Comparison{From: from, To: to, Changed: changed, Effects: c.effects(changed)}, nil
 }
 
 // Rollback restores the configuration of a revision. The error is fleet.ErrNotFound if the history does not have it any more.
 func (c *Client) Rollback(ctx context.Context, to fleet.Revision, o ChangeOptions) (Change, error) {
-	return change(ctx, c, rollbackConfig, RollbackRequest{to}, o)
+	return change(ctx, c, rollbackConfig, RollbackRequest{Revision: to}, o)
+}
+
+// RollbackWithSecrets is Rollback, and also restores secret files as far as their contents are kept.
+func (c *Client) RollbackWithSecrets(ctx context.Context, to fleet.Revision, o ChangeOptions) (Change, error) {
+	return change(ctx, c, rollbackConfig, RollbackRequest{Revision: to, Secrets: true}, o)
 }
 
 // A HistoryQuery selects changes. The zero value is the latest 100.

@@ -251,6 +251,9 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"GET /v1/nodes/{node}/files":          {"/v1/nodes/n1/files", ""},
 		"GET /v1/hosts":                       {"/v1/hosts", ""},
 		"GET /v1/secrets":                     {"/v1/secrets", ""},
+		"GET /v1/secrets/previous":            {"/v1/secrets/previous", ""},
+		"DELETE /v1/secrets/previous":         {"/v1/secrets/previous?dry_run=1&path=/etc/x", ""},
+		"POST /v1/secrets/restore":            {"/v1/secrets/restore?dry_run=1&path=/etc/x", ""},
 		"POST /v1/secrets":                    {"/v1/secrets?dry_run=1", `{"path":"/etc/x","content":"eA=="}`},
 		"DELETE /v1/secrets":                  {"/v1/secrets?dry_run=1&path=/etc/x", ""},
 		"POST " + fleet.AgentFilesPath:        {fleet.AgentFilesPath, `{"image":"debian:1"}`},
@@ -352,6 +355,8 @@ func describedRig(t *testing.T) *rig {
 		fleet.Put(fleet.Network{Name: "spare", Subnet: netip.MustParsePrefix("10.9.0.0/24"), DHCP: fleet.DHCPOff}),
 		fleet.Put(fleet.Node{Name: "n3", Settings: fleet.Settings{Interfaces: []fleet.Interface{{Name: "default", IP: netip.MustParseAddr("10.1.0.13")}}}}),
 		fleet.AddCertificate{Name: "mia", Role: fleet.UserOperator, Serial: "1f", Expires: now.Add(time.Hour)},
+		fleet.SetSecretFile{File: fleet.SecretFile{Path: "/etc/x", Sealed: fleet.Secret("x"), Size: 1}},
+		fleet.DeleteSecretFile{Path: "/etc/x", KeepPrevious: true},
 		fleet.AddJoinToken{Token: token},
 		fleet.JoinController{Token: "t1", Proof: token.Hash, Controller: fleet.Controller{ID: "head2", Address: netip.MustParseAddr("10.1.0.2"), Ports: fleet.DefaultPorts, Key: fleet.Digest{8}}})
 	rig.latest["n1"] = fleet.Boot{ID: "b1", Node: "n1", MAC: fleet.MAC{2, 0, 0, 0, 0, 1}, LastSeen: now, Failure: "no peer",

@@ -75,19 +75,6 @@ type FileContent struct {
 	Content []byte `json:"content"`
 }
 
-// A SecretFile is a secret file without its content.
-type SecretFile struct {
-	Path     string         `json:"path"`
-	Size     int            `json:"size"`
-	Revision fleet.Revision `json:"revision"`
-}
-
-// A SecretContent sets a secret file.
-type SecretContent struct {
-	Path    string `json:"path"`
-	Content []byte `json:"content"`
-}
-
 // HostFiles are what a machine needs to reach all nodes by name.
 type HostFiles struct {
 	Hosts      string `json:"hosts"`       // lines for /etc/hosts

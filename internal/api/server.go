@@ -52,6 +52,9 @@ type Config struct {
 	// checks nothing. contents are those of Request.
 	CheckFiles func(ctx context.Context, after fleet.State, edit fleet.Edit, contents map[fleet.Digest][]byte) error
 
+	// OverlayContent returns the content of a site's file of an overlay; nil has none.
+	OverlayContent func(fleet.Digest) ([]byte, error)
+
 	// ConsoleLines returns the last lines of a node's serial console, as far as controllers have logged it; nil has none.
 	ConsoleLines func(ctx context.Context, node string, lines int) []string
 

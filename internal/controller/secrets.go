@@ -2,7 +2,7 @@ package controller
 
 import (
 	"context"
-	"strings"
+	"crypto/subtle"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
@@ -12,7 +12,7 @@ import (
 func (o *overlays) secrets(_ context.Context, r *api.Request, _ api.None) ([]api.SecretFile, error) {
 	all := []api.SecretFile{}
 	for f := range r.State.SecretFiles() {
-		all = append(all, api.SecretFile{Path: f.Path, Size: f.Size, Revision: f.Revision})
+		all = append(all, api.SecretFileOf(r.State, f.Path))
 	}
 	return all, nil
 }
@@ -22,16 +22,17 @@ func (o *overlays) setSecret(ctx context.Context, r *api.Request, c api.SecretCo
 	if err != nil {
 		return api.Change{}, err
 	}
-	if !strings.HasPrefix(c.Path, "/") {
-		return api.Change{}, fleet.CheckFilePath(c.Path)
-	}
 	sealed, err := identity.Seal(key, c.Content, aboutSecretFile+c.Path)
 	if err != nil {
 		return api.Change{}, err
 	}
-	return o.server.Change(ctx, r, fleet.SetSecretFile{File: fleet.SecretFile{Path: c.Path, Sealed: sealed, Size: len(c.Content)}})
+	equal := func(stored fleet.SecretFile) bool {
+		content, err := identity.Unseal(key, stored.Sealed, aboutSecretFile+c.Path)
+		return err == nil && subtle.ConstantTimeCompare(content, c.Content) == 1
+	}
+	return o.server.SetSecretFile(ctx, r, fleet.SecretFile{Path: c.Path, Sealed: sealed, Size: len(c.Content)}, equal)
 }
 
 func (o *overlays) deleteSecret(ctx context.Context, r *api.Request, _ api.None) (api.Change, error) {
-	return o.server.Change(ctx, r, fleet.DeleteSecretFile{Path: r.PathParam()})
+	return o.server.DeleteSecretFile(ctx, r, r.PathParam())
 }

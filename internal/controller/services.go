@@ -196,6 +196,8 @@ func (s *services) openAPI(fleet.Cluster) error {
 		CheckFiles:   s.overlays.checkEdit,
 		ConsoleLines: consoles.lastLines,
 		Logger:       s.Logger,
+
+		OverlayContent: s.overlays.content,
 	})
 	s.overlays.register(s.api)
 	machines := newPowerService(s.state, s.journal, s.boot.LoaderURL)

@@ -1,0 +1,49 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/internal/api"
+)
+
+// withoutDigests returns the fields of an object without the digests and sizes that its Files stand for.
+func withoutDigests(d api.Difference) []api.Field {
+	if len(d.Files) == 0 {
+		return d.Fields
+	}
+	return slices.DeleteFunc(slices.Clone(d.Fields), func(f api.Field) bool {
+		return strings.HasPrefix(f.Name, "files.") &&
+			(strings.HasSuffix(f.Name, ".digest") || strings.HasSuffix(f.Name, ".size"))
+	})
+}
+
+// maxOmitted is how many files of an overlay are named whose contents are not shown for the same reason.
+const maxOmitted = 20
+
+// writeContents writes the text differences of an overlay's files, and then the files that have none, with the reason.
+func writeContents(b *strings.Builder, files []api.FileDifference) {
+	var reasons []string
+	omitted := map[string][]api.FileDifference{}
+	for _, f := range files {
+		for line := range strings.Lines(f.Diff) {
+			b.WriteString("    " + line)
+		}
+		if f.Omitted != "" {
+			if omitted[f.Omitted] == nil {
+				reasons = append(reasons, f.Omitted)
+			}
+			omitted[f.Omitted] = append(omitted[f.Omitted], f)
+		}
+	}
+	for _, reason := range reasons {
+		all := omitted[reason]
+		for _, f := range all[:min(len(all), maxOmitted)] {
+			fmt.Fprintf(b, "    %s\n", printable(f.Action+" "+f.Path+": "+reason))
+		}
+		if more := len(all) - maxOmitted; more > 0 {
+			fmt.Fprintf(b, "    and %s, which -o json lists: %s\n", count(more, "more file"), printable(reason))
+		}
+	}
+}

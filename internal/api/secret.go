@@ -1,0 +1,253 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// A SecretFile is a secret file without its content. One that is deleted has only Path and Previous.
+type SecretFile struct {
+	Path     string          `json:"path"`
+	Size     int             `json:"size"`
+	Revision fleet.Revision  `json:"revision"`
+	Previous *PreviousSecret `json:"previous,omitempty"`
+}
+
+// A PreviousSecret describes the content that a secret file had before it was replaced or deleted.
+type PreviousSecret struct {
+	Size  int            `json:"size"`
+	Until fleet.Revision `json:"until"` // that replaced or deleted it
+}
+
+// A SecretContent sets a secret file.
+type SecretContent struct {
+	Path    string `json:"path"`
+	Content []byte `json:"content"`
+}
+
+// validate implements validator.
+func (c *SecretContent) validate(*Request) error {
+	if err := fleet.CheckFilePath(c.Path); err != nil {
+		return err
+	}
+	return CheckSecretSize(c.Path, len(c.Content))
+}
+
+// CheckSecretSize returns an error that wraps fleet.ErrInvalid if a secret file cannot have that many bytes.
+func CheckSecretSize(path string, size int) error {
+	if size > fleet.MaxSecretFile {
+		return fmt.Errorf("%w secret %s: a secret has at most %d KiB; put a larger file into an overlay",
+			fleet.ErrInvalid, path, fleet.MaxSecretFile>>10)
+	}
+	return nil
+}
+
+// The endpoints of the previous contents of secret files.
+var (
+	listPreviousSecrets = Endpoint[None, []SecretFile]{
+		method: http.MethodGet, pattern: "/v1/secrets/previous", allow: viewers, reads: consistentRead,
+		doc: "The secret files whose previous content is kept, also the deleted ones."}
+	restoreSecret = Endpoint[None, Change]{
+		method: http.MethodPost, pattern: "/v1/secrets/restore", allow: operators, changes: true, query: []string{pathParam},
+		doc: "Restore the previous content of a secret file. The present content becomes the previous one."}
+	forgetSecret = Endpoint[None, Change]{
+		method: http.MethodDelete, pattern: "/v1/secrets/previous", allow: operators, changes: true,
+		query: []string{pathParam}, doc: "Remove the previous content of a secret file."}
+)
+
+// SecretFileOf describes the secret file with a path.
+func SecretFileOf(state fleet.State, path string) SecretFile {
+	present, _ := state.SecretFile(path)
+	f := SecretFile{Path: path, Size: present.Size, Revision: present.Revision}
+	if p, ok := state.PreviousSecret(path); ok {
+		f.Previous = &PreviousSecret{Size: p.Size, Until: p.Until}
+	}
+	return f
+}
+
+func (s *Server) listPreviousSecrets(_ context.Context, r *Request, _ None) ([]SecretFile, error) {
+	all := []SecretFile{}
+	for p := range r.State.PreviousSecrets() {
+		all = append(all, SecretFileOf(r.State, p.Path))
+	}
+	return all, nil
+}
+
+// SetSecretFile adds or replaces a secret file. equal reports whether a stored file has the same content as f. It is
+// not called for a viewer, who would learn whether a guess is right.
+func (s *Server) SetSecretFile(
+	ctx context.Context, r *Request, f fleet.SecretFile, equal func(fleet.SecretFile) bool,
+) (Change, error) {
+	// An older state could have a content that is replaced by now. A repeated request gets the outcome of the first.
+	newest := s.readNewest(ctx, r)
+	if _, repeated := r.State.Outcome(r.ID); newest && !repeated && r.may(operators) {
+		if present, ok := r.State.SecretFile(f.Path); ok && equal(present) {
+			return Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}, nil
+		}
+		if p, ok := r.State.PreviousSecret(f.Path); ok && equal(p.SecretFile) { // so that rollbacks see the same version
+			return s.Change(ctx, r, restoring(p))
+		}
+	}
+	return s.replaceSecret(ctx, r, f.Path, func(keep bool) fleet.Command {
+		return fleet.SetSecretFile{File: f, KeepPrevious: keep}
+	})
+}
+
+// DeleteSecretFile deletes a secret file.
+func (s *Server) DeleteSecretFile(ctx context.Context, r *Request, path string) (Change, error) {
+	s.readNewest(ctx, r)
+	return s.replaceSecret(ctx, r, path, func(keep bool) fleet.Command {
+		return fleet.DeleteSecretFile{Path: path, KeepPrevious: keep}
+	})
+}
+
+// replaceSecret makes a change that keeps the present content of a secret file. That needs format 2: while the
+// cluster cannot have it, the change is made all the same, with a warning. A new secret file raises no format.
+func (s *Server) replaceSecret(
+	ctx context.Context, r *Request, path string, command func(keep bool) fleet.Command,
+) (Change, error) {
+	keeping := fleet.Entry{Command: command(true)}
+	format, _ := keeping.Format()
+	if _, exists := r.State.SecretFile(path); !exists && format > r.State.Format() {
+		return s.Change(ctx, r, command(false))
+	}
+	done, obstacle := s.Change(ctx, r, keeping.Command)
+	if !errors.Is(obstacle, fleet.ErrFormat) {
+		return done, obstacle
+	}
+	done, err := s.Change(ctx, r, command(false))
+	done.Warnings = append(done.Warnings,
+		fmt.Sprintf("the previous content of %s is not kept, and cannot be restored: %v", path, obstacle))
+	return done, err
+}
+
+// restoring returns the edit that restores the previous content of a secret file.
+func restoring(p fleet.PreviousSecret) fleet.Edit {
+	return fleet.Edit{Secrets: []fleet.SecretVersion{{Path: p.Path, Version: p.Version()}}}
+}
+
+func previousSecret(state fleet.State, path string) (fleet.PreviousSecret, error) {
+	p, ok := state.PreviousSecret(path)
+	if !ok {
+		return p, fmt.Errorf("previous content of secret %.100q: %w; samara secret list shows which ones are kept",
+			path, fleet.ErrNotFound)
+	}
+	return p, nil
+}
+
+func (s *Server) restoreSecret(ctx context.Context, r *Request, _ None) (Change, error) {
+	return s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+		p, err := previousSecret(state, r.PathParam())
+		return restoring(p), nil, err
+	})
+}
+
+func (s *Server) forgetSecret(ctx context.Context, r *Request, _ None) (Change, error) {
+	s.readNewest(ctx, r)
+	if _, repeated := r.State.Outcome(r.ID); !repeated {
+		if _, err := previousSecret(r.State, r.PathParam()); err != nil {
+			return Change{}, err
+		}
+	}
+	done, err := s.Change(ctx, r, fleet.ForgetSecret{Path: r.PathParam()})
+	done.Changed = []Difference{{Kind: "previous secret", Name: r.PathParam(), Action: "delete"}}
+	return done, err
+}
+
+// keptSecrets returns the secret files among the differences whose previous content the last change of a state kept.
+func keptSecrets(changed []Difference, after fleet.State) (paths []string) {
+	for _, d := range changed {
+		if p, ok := after.PreviousSecret(d.Name); ok && d.Kind == fleet.ObjectSecret && p.Until == after.Revision() {
+			paths = append(paths, d.Name)
+		}
+	}
+	return paths
+}
+
+// rollbackSecrets returns the Edit.Secrets of a rollback, and a warning for each secret file that it leaves different
+// from what it was at that revision.
+func rollbackSecrets(state fleet.State, to RollbackRequest) (restore []fleet.SecretVersion, warnings []string) {
+	for _, v := range state.SecretsAt(to.Revision) {
+		_, exists := state.SecretFile(v.Path)
+		previous, _ := state.PreviousSecret(v.Path)
+		what := map[string]string{"add": "added", "set": "replaced", "delete": "deleted"}[actionOf(v.Version != 0, exists)]
+		stays := fmt.Sprintf("secret %s was %s after revision %d and stays so", v.Path, what, to.Revision)
+		switch {
+		case v.Version != 0 && v.Version != previous.Version():
+			warnings = append(warnings, fmt.Sprintf("%s: its content of then is not kept; with a copy of it: "+
+				"samara secret set %s FILE", stays, ShellWord(v.Path)))
+		case to.Secrets:
+			restore = append(restore, v)
+		default:
+			warnings = append(warnings, fmt.Sprintf("%s; to take that back too, unless a secret has leaked: "+
+				"samara rollback %d --secrets", stays, to.Revision))
+		}
+	}
+	return restore, warnings
+}
+
+// secretDifferences returns the secret files that differ between two revisions in the history of a state, by path.
+func secretDifferences(state fleet.State, from, to fleet.Revision) []Difference {
+	versions := map[string][2]fleet.Revision{}
+	for side, rev := range []fleet.Revision{from, to} {
+		for _, v := range state.SecretsAt(rev) {
+			both, known := versions[v.Path]
+			if present, _ := state.SecretFile(v.Path); !known {
+				both = [2]fleet.Revision{present.Version(), present.Version()}
+			}
+			both[side] = v.Version
+			versions[v.Path] = both
+		}
+	}
+	var all []Difference
+	for _, path := range slices.Sorted(maps.Keys(versions)) {
+		if v := versions[path]; v[0] != v[1] {
+			all = append(all, Difference{Kind: fleet.ObjectSecret, Name: path, Action: actionOf(v[0] != 0, v[1] != 0)})
+		}
+	}
+	return all
+}
+
+// actionOf returns the Action of a Difference.
+func actionOf(existed, exists bool) string {
+	switch {
+	case !existed:
+		return "add"
+	case !exists:
+		return "delete"
+	}
+	return "set"
+}
+
+// ShellWord returns s as one word of a command that a message suggests.
+func ShellWord(s string) string {
+	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-+@:,="
+	if s != "" && strings.Trim(s, plain) == "" {
+		return s
+	}
+	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+}
+
+// PreviousSecrets returns the secret files whose previous content is kept, also the deleted ones.
+func (c *Client) PreviousSecrets(ctx context.Context) ([]SecretFile, error) {
+	return read(ctx, c, listPreviousSecrets, nil)
+}
+
+// RestoreSecret restores the previous content of a secret file. The present content becomes the previous one.
+func (c *Client) RestoreSecret(ctx context.Context, path string, o ChangeOptions) (Change, error) {
+	o.path = path
+	return change(ctx, c, restoreSecret, None{}, o)
+}
+
+// ForgetSecret removes the previous content of a secret file.
+func (c *Client) ForgetSecret(ctx context.Context, path string, o ChangeOptions) (Change, error) {
+	o.path = path
+	return change(ctx, c, forgetSecret, None{}, o)
+}

@@ -1,0 +1,151 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/identity"
+)
+
+// handleSecrets stores secret files as a controller does, without sealing them.
+func handleSecrets(s *Server) {
+	Handle(s, SetSecret, func(ctx context.Context, r *Request, c SecretContent) (Change, error) {
+		equal := func(f fleet.SecretFile) bool { return bytes.Equal(f.Sealed, c.Content) }
+		return s.SetSecretFile(ctx, r, fleet.SecretFile{Path: c.Path, Sealed: c.Content, Size: len(c.Content)}, equal)
+	})
+	Handle(s, DeleteSecret, func(ctx context.Context, r *Request, _ None) (Change, error) {
+		return s.DeleteSecretFile(ctx, r, r.PathParam())
+	})
+}
+
+func mustSetSecret(t *testing.T, c *Client, content string, o ChangeOptions) Change {
+	t.Helper()
+	done, err := c.SetSecret(t.Context(), "/k", []byte(content), o)
+	if err != nil {
+		t.Fatalf("set the secret to %q: %v", content, err)
+	}
+	return done
+}
+
+func TestViewerCannotGuessASecretFile(t *testing.T) {
+	rig := newRig(t)
+	handleSecrets(rig.server)
+	mustSetSecret(t, rig.local(t), "older", ChangeOptions{})
+	mustSetSecret(t, rig.local(t), "right", ChangeOptions{})
+	viewer := rig.remote(t, identity.Subject{Role: identity.RoleViewer, Name: "eve"})
+	wrong := mustSetSecret(t, viewer, "wrong", ChangeOptions{DryRun: true})
+	for _, guess := range []string{"right", "older"} {
+		if diff := cmp.Diff(wrong, mustSetSecret(t, viewer, guess, ChangeOptions{DryRun: true})); diff != "" {
+			t.Errorf("the guess %q gets another answer than a wrong one:\n%s", guess, diff)
+		}
+	}
+}
+
+func TestARepeatedRequestForASecretGetsTheFirstAnswer(t *testing.T) {
+	rig := newRig(t)
+	handleSecrets(rig.server)
+	c := rig.local(t)
+	mustSetSecret(t, c, "a", ChangeOptions{})
+	for _, step := range []struct {
+		id string
+		do func(ChangeOptions) (Change, error)
+	}{
+		{"set", func(o ChangeOptions) (Change, error) { return c.SetSecret(t.Context(), "/k", []byte("b"), o) }},
+		{"back", func(o ChangeOptions) (Change, error) { return c.SetSecret(t.Context(), "/k", []byte("a"), o) }},
+		{"restore", func(o ChangeOptions) (Change, error) { return c.RestoreSecret(t.Context(), "/k", o) }},
+		{"delete", func(o ChangeOptions) (Change, error) { return c.DeleteSecret(t.Context(), "/k", o) }},
+		{"forget", func(o ChangeOptions) (Change, error) { return c.ForgetSecret(t.Context(), "/k", o) }},
+	} {
+		first, err := step.do(ChangeOptions{RequestID: step.id})
+		again, errAgain := step.do(ChangeOptions{RequestID: step.id})
+		if err != nil || errAgain != nil || len(first.Changed) != 1 || !cmp.Equal(first, again) {
+			t.Errorf("%s: %+v, %v; again: %+v, %v", step.id, first, err, again, errAgain)
+		}
+	}
+}
+
+// ofFormat1 gives a rig the state of a cluster that the first release made.
+func ofFormat1(t *testing.T, rig *rig) {
+	t.Helper()
+	cluster, _ := rig.State().Cluster()
+	cluster = fleet.Cluster{Name: cluster.Name, ID: cluster.ID, CA: cluster.CA, CAKey: cluster.CAKey,
+		MeshKey: cluster.MeshKey, IDKey: cluster.IDKey, Controllers: cluster.Controllers}
+	old, err := fleet.State{}.Apply(fleet.Entry{Command: fleet.InitCluster{Cluster: cluster}}, rig.State().Revision())
+	if err != nil {
+		t.Fatal(err)
+	}
+	rig.Reset(old)
+}
+
+func TestOlderControllersDoNotBlockChangesOfSecrets(t *testing.T) {
+	rig := newRig(t, func(c *Config) {
+		c.CheckFormat = func(context.Context, fleet.Entry) error {
+			return fmt.Errorf("%w: head2 reads up to format 1", fleet.ErrFormat)
+		}
+	})
+	handleSecrets(rig.server)
+	ofFormat1(t, rig)
+	c := rig.local(t)
+	added := mustSetSecret(t, c, "a", ChangeOptions{})
+	if len(added.Warnings) != 0 {
+		t.Errorf("a new secret has the warnings %q", added.Warnings)
+	}
+	replaced := mustSetSecret(t, c, "b", ChangeOptions{})
+	deleted, err := c.DeleteSecret(t.Context(), "/k", ChangeOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, done := range []Change{replaced, deleted} {
+		said := strings.Join(done.Warnings, "\n")
+		if len(done.Changed) != 1 || done.Kept != nil || !strings.Contains(said, "/k is not kept") ||
+			!strings.Contains(said, "head2") {
+			t.Errorf("got %+v, want a change, and a warning that names head2", done)
+		}
+	}
+	back, err := c.RollbackWithSecrets(t.Context(), added.Revision, ChangeOptions{})
+	if err != nil || len(back.Changed) != 0 || !strings.Contains(strings.Join(back.Warnings, "\n"), "is not kept") {
+		t.Errorf("rollback: %+v, %v; want a warning that the content is not kept", back, err)
+	}
+}
+
+func TestOnlyKeepingASecretRaisesTheFormat(t *testing.T) {
+	rig := newRig(t)
+	handleSecrets(rig.server)
+	ofFormat1(t, rig)
+	c := rig.local(t)
+	for range 2 {
+		if done := mustSetSecret(t, c, "a", ChangeOptions{}); len(done.Warnings) != 0 {
+			t.Errorf("nothing is replaced, and the warnings are %q", done.Warnings)
+		}
+	}
+	dry := mustSetSecret(t, c, "b", ChangeOptions{DryRun: true})
+	if len(dry.Kept) != 1 || !strings.Contains(strings.Join(dry.Warnings, "\n"), "format from 1 to 2") {
+		t.Errorf("got %+v, want that the secret is kept and the format raised", dry)
+	}
+}
+
+func TestALargeSecretIsRefusedBeforeItsHandlerRuns(t *testing.T) {
+	c := newRig(t).local(t) // whose handler accepts everything
+	mustSetSecret(t, c, strings.Repeat("x", fleet.MaxSecretFile), ChangeOptions{})
+	_, err := c.SetSecret(t.Context(), "/k", make([]byte, fleet.MaxSecretFile+1), ChangeOptions{})
+	if !errors.Is(err, fleet.ErrInvalid) || !strings.Contains(err.Error(), "256 KiB") {
+		t.Errorf("got %v, want ErrInvalid and the limit", err)
+	}
+}
+
+func TestShellWord(t *testing.T) {
+	for word, want := range map[string]string{
+		"/etc/a-b.key": "/etc/a-b.key", "/a b": "'/a b'", "/it's$(x)": `'/it'\''s$(x)'`,
+	} {
+		if got := ShellWord(word); got != want {
+			t.Errorf("%q: got %s, want %s", word, got, want)
+		}
+	}
+}
