@@ -21,7 +21,7 @@ func (s *Server) describeChange(r *Request, command fleet.Command, before, after
 
 // compareContents sets the Files of the overlays among the differences between two states.
 func (s *Server) compareContents(r *Request, changed []Difference, before, after fleet.State) {
-	c := overlaydiff.Comparer{Before: before, After: after, Viewer: !r.may(operators)}
+	c := overlaydiff.Comparer{Before: before, After: after, Present: r.State, Viewer: !r.may(operators)}
 	c.Content = func(d fleet.Digest) ([]byte, error) {
 		if content, ok := r.Contents[d]; ok {
 			return content, nil

@@ -38,6 +38,9 @@ const (
 // A Comparer compares the overlays of one change, for one goroutine. Its limits hold for all of them together.
 type Comparer struct {
 	Before, After fleet.State
+	// Present is the newest state. A file that is private in it is hidden in earlier states, too: its mode may have
+	// been set only after its import.
+	Present fleet.State
 	// Content returns the content of a site's file. It is not called for a viewer.
 	Content func(fleet.Digest) ([]byte, error)
 	// Viewer omits all contents.
@@ -49,7 +52,7 @@ type Comparer struct {
 // Files returns the regular files of the site's overlay that are added, deleted or have another content, by path.
 // Where the site has no file, it compares with the one that comes with Samara.
 func (c *Comparer) Files(name string) []FileDifference {
-	before, after := treeOf(c.Before, name), treeOf(c.After, name)
+	before, after, present := treeOf(c.Before, name), treeOf(c.After, name), treeOf(c.Present, name)
 	paths := map[string]bool{}
 	for _, f := range slices.Concat(before.own.Files, after.own.Files) {
 		paths[f.Path] = true
@@ -68,7 +71,7 @@ func (c *Comparer) Files(name string) []FileDifference {
 			d.Action = "delete"
 		}
 		var err error
-		if d.Diff, err = c.diff(before.version(path), after.version(path)); err != nil {
+		if d.Diff, err = c.diff(before.version(path), after.version(path), present.version(path)); err != nil {
 			d.Omitted = err.Error()
 		}
 		all = append(all, d)
@@ -77,7 +80,7 @@ func (c *Comparer) Files(name string) []FileDifference {
 }
 
 // diff returns the differences between two versions of a file, or why they are not shown.
-func (c *Comparer) diff(old, next version) (string, error) {
+func (c *Comparer) diff(old, next, present version) (string, error) {
 	switch {
 	case c.Viewer:
 		return "", errors.New(forViewers)
@@ -85,7 +88,7 @@ func (c *Comparer) diff(old, next version) (string, error) {
 		return "", errors.New("it is empty")
 	case old.Digest == next.Digest:
 		return "", errors.New("its content is that of the file that comes with Samara")
-	case old.private() || next.private():
+	case old.private() || next.private() || present.private():
 		return "", errors.New("hidden, since not every user of a node may read it")
 	case max(old.Size, next.Size) > maxFile:
 		return "", fmt.Errorf("too large to compare: %d bytes before, %d after", old.Size, next.Size)

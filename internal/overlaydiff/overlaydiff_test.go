@@ -112,6 +112,15 @@ func TestASitesFileIsComparedWithTheShippedOne(t *testing.T) {
 	}
 }
 
+func TestAFileThatWasMadePrivateLaterIsHidden(t *testing.T) {
+	b := blobs{}
+	c := b.comparer(t, "site", nil, files{b.file("/x", 0o644, "a\n")})
+	c.Present = b.comparer(t, "site", nil, files{b.file("/x", 0o400, "a\n")}).After
+	if got := c.Files("site"); len(got) != 1 || got[0].Diff != "" {
+		t.Errorf("got %q, want a file without a diff", got)
+	}
+}
+
 func TestNothingIsReadForAViewer(t *testing.T) {
 	b := blobs{}
 	c := b.comparer(t, "site", nil, files{b.file("/x", 0, "a\n")})
