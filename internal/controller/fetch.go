@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -42,23 +43,58 @@ func (m *blobManager) Pull(ctx context.Context, r api.PullRequest, progress func
 	defer release()
 	meter := newPullMeter(all, progress)
 	var fetched []fleet.Blob
-	for _, b := range r.Blobs {
-		isNew, err := m.pull(ctx, r.From, b, meter.set)
-		if isNew {
-			fetched = append(fetched, b.Blob)
-		}
-		if err == nil && b.IsRoot() {
-			err = m.origin.seed(b.Digest, b.Torrent)
+	for rest := r.Blobs; len(rest) > 0; {
+		some := rest[:together(rest)]
+		rest = rest[len(some):]
+		added, err := m.pullTogether(ctx, r.From, some, meter.set)
+		fetched = append(fetched, added...)
+		if err == nil && some[0].IsRoot() {
+			err = m.origin.seed(some[0].Digest, some[0].Torrent)
 		}
 		if err != nil {
 			release()
 			m.discard(fetched...)
 			return err
 		}
-		meter.done(b.Blob)
+		for _, b := range some {
+			meter.done(b.Blob)
+		}
 	}
 	m.pins.holdUntil(time.Now().Add(pinReplicated), all...)
 	return nil
+}
+
+// together returns how many of the first blobs are fetched at once: all files of overlays, or one blob of an image.
+func together(blobs []api.ImageBlob) int {
+	if i := slices.IndexFunc(blobs, func(b api.ImageBlob) bool { return b.IsRoot() || !b.Image.IsZero() }); i >= 0 {
+		return max(i, 1)
+	}
+	return len(blobs)
+}
+
+// pullTogether makes sure that this controller holds blobs whole, and returns those that had to be fetched.
+func (m *blobManager) pullTogether(
+	ctx context.Context, from string, blobs []api.ImageBlob, have func(int64),
+) (fetched []fleet.Blob, err error) {
+	isNew := make([]bool, len(blobs))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(parallelBlobs)
+	for i, b := range blobs {
+		g.Go(func() (err error) {
+			isNew[i], err = m.pull(ctx, from, b, have)
+			return err
+		})
+	}
+	err = g.Wait()
+	for i, b := range blobs {
+		if isNew[i] {
+			fetched = append(fetched, b.Blob)
+		}
+	}
+	if len(fetched) > 0 {
+		m.written(fetched...)
+	}
+	return fetched, err
 }
 
 // checkPull rejects requests that nobody can serve.
@@ -95,7 +131,6 @@ func (m *blobManager) pull(ctx context.Context, from string, b api.ImageBlob, ha
 	if err := m.fetch(ctx, b, func() []peerStatus { return preferPeer(m.Peers(), from) }, have); err != nil {
 		return false, err
 	}
-	m.written(b.Blob)
 	return true, nil
 }
 

@@ -133,23 +133,41 @@ func (m *blobManager) replicate(ctx context.Context, blobs []api.ImageBlob, prog
 	return holders, stop, err
 }
 
-// pull asks one controller to fetch the blobs, several times if necessary.
+// maxPullBlobs bounds the blobs in one request to another controller, which takes fleet.MaxAgentRequest bytes.
+const maxPullBlobs = 512
+
+// pull asks one controller to fetch the blobs.
 func (r *replication) pull(ctx context.Context, p peerStatus) {
 	c := r.copies[p.ID]
 	var err error
-	for try := 1; ; try++ {
-		err = p.Client.Pull(ctx, p.address(), r.request, func(now api.Progress) {
+	var done int64 // bytes of the requests before
+	for some := range slices.Chunk(r.request.Blobs, maxPullBlobs) {
+		err = pullWithRetry(ctx, p, api.PullRequest{From: r.request.From, Blobs: some}, func(now api.Progress) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			c.have = now.Done
+			c.have = done + now.Done
 		})
-		if err == nil || ctx.Err() != nil || fleet.IsRefusal(err) || try == replicateTries || retry.Sleep(ctx, replicateRetry) != nil {
+		if err != nil {
 			break
+		}
+		for _, b := range some {
+			done += b.Size
 		}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	c.ended, c.err = true, err
+}
+
+// pullWithRetry sends one request, several times if necessary.
+func pullWithRetry(ctx context.Context, p peerStatus, r api.PullRequest, progress func(api.Progress)) error {
+	for try := 1; ; try++ {
+		err := p.Client.Pull(ctx, p.address(), r, progress)
+		final := err == nil || ctx.Err() != nil || fleet.IsRefusal(err) || try == replicateTries
+		if final || retry.Sleep(ctx, replicateRetry) != nil {
+			return err
+		}
+	}
 }
 
 // wait returns once a majority holds the blobs and the others have ended or had their grace, or once no majority can hold them.
