@@ -28,6 +28,7 @@ type Configuration struct {
 	Networks []fleet.Network       `json:"networks"` // by name
 	Cluster  fleet.ClusterSettings `json:"cluster"`
 	Secrets  []SecretRef           `json:"secrets,omitempty"` // fields that are set and not shown
+	Overlays []fleet.Overlay       `json:"overlays,omitzero"` // the site's, by name; absent in the first release
 }
 
 // A SecretRef names a field that is set and not shown.
@@ -85,6 +86,7 @@ func (s *Server) configuration(_ context.Context, r *Request, _ None) (Configura
 	for n := range state.Networks() {
 		c.Networks = append(c.Networks, n)
 	}
+	c.Overlays = slices.AppendSeq([]fleet.Overlay{}, state.Overlays())
 	return c, nil
 }
 

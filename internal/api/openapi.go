@@ -197,6 +197,7 @@ func queryParameter(name string) parameter {
 		pruneParam:    flag("delete the objects that the edit does not have, of the kinds that it has"),
 		stageParam:    flag("keep the present version of the image current, so that no node boots the new one yet"),
 		pathParam:     text("the path of a file"),
+		digestParam:   text("the SHA-256 of the content, which may be that of an earlier revision"),
 		objectParam:   text("only changes of this object: KIND/NAME, such as node/n1 or image/debian, or cluster"),
 		resolvedParam: flag("include the settings that come from profiles"),
 		selectParam:   text("only these nodes, such as n[1-9],@rack3,&profile=gpu,!n7"),

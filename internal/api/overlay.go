@@ -32,6 +32,20 @@ type OverlayChange struct {
 type OverlaysChange struct {
 	Overlays map[string]OverlayChange `json:"overlays"` // by name
 	Edit     fleet.Edit               `json:"edit"`
+
+	// Prune deletes the objects and overlays that the change does not have, of the kinds that it has.
+	Prune bool `json:"prune,omitempty"`
+}
+
+// Pruned returns c.Edit with the deletions that c.Prune makes in a state.
+func (c OverlaysChange) Pruned(state fleet.State) fleet.Edit {
+	edit := pruning(c.Edit, state)
+	for o := range state.Overlays() {
+		if _, stays := c.Overlays[o.Name]; !stays && len(c.Overlays) > 0 {
+			edit.Deletes = append(edit.Deletes, fleet.Ref{Kind: fleet.ObjectOverlay, Name: o.Name})
+		}
+	}
+	return edit
 }
 
 // validate implements validator.
@@ -98,14 +112,17 @@ type RefreshFailure struct {
 	Reason string `json:"reason"`
 }
 
-const pathParam = "path"
+const (
+	pathParam   = "path"
+	digestParam = "digest"
+)
 
 // The endpoints of overlays.
 var (
 	ListOverlays = Endpoint[None, []OverlayView]{method: http.MethodGet, pattern: "/v1/overlays", allow: viewers, reads: consistentRead,
 		doc: "All overlays, by name."}
 	GetOverlayFile = Endpoint[None, FileContent]{method: http.MethodGet, pattern: "/v1/overlays/{overlay}/file", allow: operators, reads: consistentRead,
-		doc: "The content of a file of an overlay.", query: []string{pathParam}}
+		doc: "The content of a file of an overlay.", query: []string{pathParam, digestParam}}
 	ChangeOverlay = Endpoint[OverlayChange, Change]{method: http.MethodPost, pattern: "/v1/overlays/{overlay}", allow: operators, changes: true, limit: MaxOverlayChange,
 		doc: "Add, replace and delete files of an overlay, all or none."}
 	ChangeOverlays = Endpoint[OverlaysChange, Change]{method: http.MethodPost, pattern: "/v1/overlays", allow: operators, changes: true, limit: MaxOverlayChange,
@@ -133,6 +150,14 @@ var (
 // PathParam returns the path in the query of r.
 func (r *Request) PathParam() string { return r.URL.Query().Get(pathParam) }
 
+// DigestParam returns the digest in the query of r; zero if it has none.
+func (r *Request) DigestParam() (fleet.Digest, error) {
+	if text := r.URL.Query().Get(digestParam); text != "" {
+		return fleet.ParseDigest(text)
+	}
+	return fleet.Digest{}, nil
+}
+
 func pathQuery(path string) url.Values { return url.Values{pathParam: {path}} }
 
 // Overlays returns all overlays.
@@ -143,6 +168,13 @@ func (c *Client) Overlays(ctx context.Context) ([]OverlayView, error) {
 // OverlayFile returns the content of a file of an overlay.
 func (c *Client) OverlayFile(ctx context.Context, overlay, path string) ([]byte, error) {
 	f, err := read(ctx, c, GetOverlayFile, pathQuery(path), overlay)
+	return f.Content, err
+}
+
+// OverlayContent returns the content of a file that the site has in an overlay, or had at a revision of the history.
+func (c *Client) OverlayContent(ctx context.Context, overlay string, file fleet.OverlayFile) ([]byte, error) {
+	query := url.Values{pathParam: {file.Path}, digestParam: {file.Digest.String()}}
+	f, err := read(ctx, c, GetOverlayFile, query, overlay)
 	return f.Content, err
 }
 

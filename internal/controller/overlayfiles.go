@@ -1,17 +1,17 @@
 package controller
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/overlaydir"
 )
 
 // list returns all overlays.
@@ -45,6 +45,11 @@ func (o *overlays) list(_ context.Context, r *api.Request, _ api.None) ([]api.Ov
 
 // file returns the content of a file of an overlay.
 func (o *overlays) file(_ context.Context, r *api.Request, _ api.None) (api.FileContent, error) {
+	if d, err := r.DigestParam(); err != nil {
+		return api.FileContent{}, err
+	} else if !d.IsZero() {
+		return o.fileByDigest(r.State, d)
+	}
 	name, path := r.PathValue("overlay"), r.PathParam()
 	own, exists := r.State.Overlay(name)
 	shipped, ships := overlay.Shipped(r.State.OverlayVersion())[name]
@@ -66,6 +71,17 @@ func (o *overlays) file(_ context.Context, r *api.Request, _ api.None) (api.File
 	return api.FileContent{Content: b}, err
 }
 
+// fileByDigest returns a content that an overlay has, or had at a revision of the history.
+func (o *overlays) fileByDigest(state fleet.State, d fleet.Digest) (api.FileContent, error) {
+	for b := range state.OverlayContents() {
+		if b.Digest == d {
+			content, err := o.content(d)
+			return api.FileContent{Content: content}, err
+		}
+	}
+	return api.FileContent{}, fmt.Errorf("content %s: %w in any overlay", d.Short(), fleet.ErrNotFound)
+}
+
 // change adds, replaces and deletes files of an overlay.
 func (o *overlays) change(ctx context.Context, r *api.Request, c api.OverlayChange) (api.Change, error) {
 	return o.changeAll(ctx, r, api.OverlaysChange{Overlays: map[string]api.OverlayChange{r.PathValue("overlay"): c}})
@@ -74,103 +90,122 @@ func (o *overlays) change(ctx context.Context, r *api.Request, c api.OverlayChan
 // fileContents are the contents of files of overlays, by digest.
 type fileContents = map[fleet.Digest][]byte
 
-// changeAll changes several overlays, and other objects with them. A majority of the controllers holds the contents of files before the
-// state names them. A dry run stores nothing.
+// changeAll changes several overlays, and other objects with them. A majority of the controllers holds the contents of
+// files before the state names them. A dry run and a change that is refused store nothing.
 func (o *overlays) changeAll(ctx context.Context, r *api.Request, all api.OverlaysChange) (api.Change, error) {
+	files, err := hashContents(r, all)
+	if err != nil {
+		return api.Change{}, err
+	}
+	upload := &upload{blobManager: o.blobManager, contents: r.Contents}
+	if len(r.Contents) > 0 {
+		r.StoreContents = upload.store
+	}
+	done, err := o.server.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+		return overlaysEdit(state, all, files, r.Contents)
+	})
+	upload.end(err)
+	return done, err
+}
+
+// hashContents sets r.Contents, and returns the files of each overlay with their digests. It checks their limits first.
+func hashContents(r *api.Request, all api.OverlaysChange) (map[string][]fleet.OverlayFile, error) {
 	files := map[string][]fleet.OverlayFile{}
 	r.Contents = fileContents{}
 	for name, c := range all.Overlays {
+		if err := overlaydir.CheckTotal(len(c.Files), 0); err != nil {
+			return nil, overlaydir.Refusal(name, "", err)
+		}
 		for _, f := range c.Files {
-			if len(f.Content) == 0 && !f.Digest.IsZero() { // a file of the overlay that comes with Samara gets another mode or owner
-				if _, known := r.State.Overlay(name); !known || !o.Blobs.Has(f.Digest) {
-					f.Content, _ = overlay.ShippedContent(r.State.OverlayVersion(), name, f.Path)
+			if len(f.Content) == 0 && !f.Digest.IsZero() { // a file that comes with Samara gets another mode or owner
+				shipped, err := overlay.ShippedContent(r.State.OverlayVersion(), name, f.Path)
+				if err == nil && sha256.Sum256(shipped) == f.Digest {
+					f.Content = shipped
 				}
 			}
 			if len(f.Content) > 0 {
-				f.Digest, f.Size = sha256.Sum256(f.Content), int64(len(f.Content))
+				f.Size = int64(len(f.Content))
+				if err := overlaydir.CheckSize(f.OverlayFile); err != nil {
+					return nil, overlaydir.Refusal(name, f.Path, err)
+				}
+				f.Digest = sha256.Sum256(f.Content)
 				r.Contents[f.Digest] = f.Content
 			}
 			files[name] = append(files[name], f.OverlayFile)
 		}
 	}
-	cluster, _ := r.State.Cluster()
-	var holders []string
+	return files, nil
+}
+
+// overlaysEdit returns the edit that makes a change in a state. files are those of the change, with their digests.
+func overlaysEdit(
+	state fleet.State, all api.OverlaysChange, files map[string][]fleet.OverlayFile, brought fileContents,
+) (fleet.Edit, []fleet.Condition, error) {
+	edit := all.Edit
+	if all.Prune {
+		edit = all.Pruned(state)
+	}
+	edit.Puts, edit.Holders = slices.Clone(edit.Puts), nil
+	cluster, _ := state.Cluster()
 	for _, ctl := range cluster.Controllers {
-		holders = append(holders, ctl.ID) // of a dry run
+		edit.Holders = append(edit.Holders, ctl.ID) // until the contents are stored
 	}
-	if len(r.Contents) > 0 && !r.DryRun {
-		var blobs []api.ImageBlob
-		for _, content := range r.Contents {
-			b, release, err := o.store(ctx, content)
-			if err != nil {
-				return api.Change{}, err
-			}
-			defer release()
-			blobs = append(blobs, api.ImageBlob{Blob: b})
-		}
-		var err error
-		var stop func()
-		if holders, stop, err = o.replicate(ctx, blobs, func(api.Progress) {}); err != nil {
-			return api.Change{}, fmt.Errorf("contents of overlays: %w", err)
-		}
-		defer stop()
+	stored := map[fleet.Blob]bool{}
+	for b := range state.OverlayContents() {
+		stored[b] = true
 	}
-	return o.server.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-		edit := all.Edit
-		edit.Puts, edit.Holders = slices.Clone(edit.Puts), holders
-		for _, name := range slices.Sorted(maps.Keys(all.Overlays)) {
-			own, err := changedOverlay(state, name, all.Overlays[name], files[name])
-			if err != nil {
-				return fleet.Edit{}, nil, err
+	for _, name := range slices.Sorted(maps.Keys(all.Overlays)) {
+		for _, f := range files[name] {
+			if f.Size > 0 && brought[f.Digest] == nil && !stored[f.Content()] {
+				err := fmt.Errorf("%w file: no overlay has a content with this digest and size; send it", fleet.ErrInvalid)
+				return fleet.Edit{}, nil, overlaydir.Refusal(name, f.Path, err)
 			}
+		}
+		own, err := changedOverlay(state, name, all.Overlays[name], files[name])
+		if err != nil {
+			return fleet.Edit{}, nil, err
+		}
+		// An entry of the log has room for about 10,000 files, so it leaves out overlays that stay as they are. An edit
+		// without objects would neither check conditions nor store contents that this controller has lost.
+		if old, exists := state.Overlay(name); len(edit.Puts) == 0 || !exists || !sameOverlay(old, own) {
 			edit.Puts = append(edit.Puts, fleet.Put(own).Puts...)
 		}
-		return edit, state.Unchanged(edit, fleet.MaxConditions/2), nil
-	})
+	}
+	if all.Prune || len(all.Overlays) > 1 {
+		return edit, []fleet.Condition{{Revision: state.Revision()}}, nil
+	}
+	return edit, state.Unchanged(edit, fleet.MaxConditions/2), nil
+}
+
+func sameOverlay(a, b fleet.Overlay) bool {
+	return a.Comment == b.Comment && a.OnChange == b.OnChange && slices.Equal(a.Files, b.Files)
 }
 
 // changedOverlay returns the site's part of an overlay after a change. files are those of c, with their digests.
 func changedOverlay(state fleet.State, name string, c api.OverlayChange, files []fleet.OverlayFile) (fleet.Overlay, error) {
-	own, exists := state.Overlay(name)
+	old, exists := state.Overlay(name)
+	own := old
 	if own.Name = name; !exists && len(c.Files) == 0 && len(c.Delete) > 0 {
 		return own, fmt.Errorf("overlay %s: the site has no file in it: %w", name, fleet.ErrNotFound)
 	}
-	replaced := func(f fleet.OverlayFile) bool {
-		return c.Replace || slices.Contains(c.Delete, f.Path) || slices.ContainsFunc(files, func(n fleet.OverlayFile) bool { return n.Path == f.Path })
-	}
+	replaced := map[string]bool{}
 	for _, path := range c.Delete {
 		if _, ok := own.File(path); !ok {
 			return own, fmt.Errorf("overlay %s: %s: %w among the site's files", name, path, fleet.ErrNotFound)
 		}
+		replaced[path] = true
 	}
-	own.Files = append(slices.DeleteFunc(slices.Clone(own.Files), replaced), files...)
+	for _, f := range files {
+		replaced[f.Path] = true
+	}
+	gone := func(f fleet.OverlayFile) bool { return c.Replace || replaced[f.Path] }
+	own.Files = append(slices.DeleteFunc(slices.Clone(own.Files), gone), files...)
+	slices.SortFunc(own.Files, func(a, b fleet.OverlayFile) int { return strings.Compare(a.Path, b.Path) })
 	if c.Comment != nil {
 		own.Comment = *c.Comment
 	}
 	if c.OnChange != nil {
 		own.OnChange = *c.OnChange
 	}
-	return own, nil
-}
-
-// store writes the content of a file, and keeps it until release is called.
-func (o *overlays) store(ctx context.Context, content []byte) (b fleet.Blob, release func(), err error) {
-	unlock, err := o.pins.lockWriting(ctx)
-	if err != nil {
-		return b, nil, err
-	}
-	defer unlock()
-	w, err := o.Blobs.Create()
-	if err != nil {
-		return b, nil, err
-	}
-	defer w.Abort()
-	if _, err := io.Copy(w, bytes.NewReader(content)); err != nil {
-		return b, nil, err
-	}
-	if b, err = w.Commit(); err != nil {
-		return b, nil, err
-	}
-	o.written(b)
-	return b, o.pins.hold(b), nil
+	return own, overlaydir.CheckChange(old, own)
 }

@@ -1,0 +1,104 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+)
+
+// parallelBlobs is how many small blobs are written at once. Each waits for the disk three times, and a file system
+// serves those that wait together with one flush.
+const parallelBlobs = 32
+
+// An upload stores and replicates the contents that one change of overlays brings. It is for one goroutine, which
+// calls end once the outcome of the change is known.
+type upload struct {
+	*blobManager
+	contents fileContents
+
+	holders  []string     // once all contents are replicated
+	blobs    []fleet.Blob // once store was called
+	added    []fleet.Blob // those that this controller had to write
+	cleanups []func()
+}
+
+// store returns the controllers that hold the contents, which are a majority. It may be called again.
+func (u *upload) store(ctx context.Context) ([]string, error) {
+	if u.holders != nil {
+		return u.holders, nil
+	}
+	var pulled []api.ImageBlob
+	for d, content := range u.contents {
+		b := fleet.Blob{Digest: d, Size: int64(len(content))}
+		u.blobs, pulled = append(u.blobs, b), append(pulled, api.ImageBlob{Blob: b})
+	}
+	unlock, err := u.pins.lockWriting(ctx) // a collection under way may have found them unneeded
+	if err != nil {
+		return nil, err
+	}
+	u.cleanups = append(u.cleanups, u.pins.hold(u.blobs...))
+	unlock()
+	if err := u.writeAll(ctx); err != nil {
+		return nil, fmt.Errorf("contents of overlays: %w", err)
+	}
+	holders, stop, err := u.replicate(ctx, pulled, func(api.Progress) {})
+	if err != nil {
+		return nil, fmt.Errorf("contents of overlays: %w", err)
+	}
+	u.holders, u.cleanups = holders, append(u.cleanups, stop)
+	return holders, nil
+}
+
+// writeAll writes the blobs that this controller does not hold whole.
+func (u *upload) writeAll(ctx context.Context) error {
+	isNew := make([]bool, len(u.blobs))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(parallelBlobs)
+	for i, b := range u.blobs {
+		g.Go(func() error {
+			if u.Blobs.Verify(ctx, b.Digest) == nil || ctx.Err() != nil {
+				return ctx.Err()
+			}
+			isNew[i] = true
+			return u.write(b)
+		})
+	}
+	err := g.Wait()
+	for i, b := range u.blobs {
+		if isNew[i] {
+			u.added = append(u.added, b)
+		}
+	}
+	if err == nil {
+		u.written(u.added...)
+	}
+	return err
+}
+
+func (u *upload) write(b fleet.Blob) error {
+	w, err := u.Blobs.Create()
+	if err != nil {
+		return err
+	}
+	defer w.Abort()
+	if _, err := w.Write(u.contents[b.Digest]); err != nil {
+		return err
+	}
+	return w.CommitAs(b)
+}
+
+// end releases the blobs. If the change has failed for certain, it removes those that it wrote.
+func (u *upload) end(outcome error) {
+	for _, cleanup := range u.cleanups {
+		cleanup()
+	}
+	if len(u.added) > 0 && outcome != nil && (u.holders == nil || fleet.IsRefusal(outcome)) &&
+		!errors.Is(outcome, fleet.ErrUncertain) {
+		u.discard(u.added...)
+	}
+}
