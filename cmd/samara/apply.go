@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/overlaydir"
 )
 
 func newApply(a *app) *cobra.Command {
@@ -30,7 +30,11 @@ func newApply(a *app) *cobra.Command {
 files, all of it or nothing. An object in the files replaces the object in the
 cluster. Objects that are not in the files stay, unless --prune is given.
 Passwords that are not in the files stay as well. The format is that of "samara
-export", and of Warewulf's nodes.conf.`,
+export", and of Warewulf's nodes.conf.
+
+A directory can also have overlays, as "samara export --dir" writes them: the
+files in overlays/NAME/rootfs, and their modes and owners in
+overlays/NAME/samara-overlay.yaml.`,
 		Example: `  samara apply -f site.yaml --dry-run
   samara apply -f /srv/site -m 'add GPUs to rack 3'
   samara export | sed s/rocky-9/rocky-10/ | samara apply -f -`,
@@ -71,27 +75,28 @@ type applyFlags struct {
 
 func (f *applyFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringArrayVarP(&f.files, "file", "f", nil, "YAML `file`, directory of files (*.yaml, *.yml, nodes.conf), or - for standard input (repeatable)")
-	cmd.Flags().BoolVar(&f.prune, "prune", false, "delete nodes, profiles and networks that are not in the files, but only of kinds that are in them")
+	cmd.Flags().BoolVar(&f.prune, "prune", false,
+		"delete nodes, profiles, networks and overlays that are not in the files, but only of kinds that are in them")
 }
 
 func (a *app) apply(cmd *cobra.Command, f applyFlags, o api.ChangeOptions, yes bool) error {
-	documents, err := f.read(cmd)
+	in, err := f.read(cmd)
 	if err != nil {
 		return printParseErrors(cmd.ErrOrStderr(), err)
 	}
-	for _, w := range documents.Warnings {
-		if _, err := fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", printable(w.String())); err != nil {
-			return err
-		}
+	if err := in.loadOverlays(cmd.Context(), a); err != nil {
+		return err
 	}
-	edit := documents.Edit()
+	if err := printWarnings(cmd, in.warnings...); err != nil {
+		return err
+	}
 	o.Prune = f.prune
 	if f.prune && !yes && !o.DryRun {
 		preview := o
 		preview.DryRun = true
 		var plan api.Change
 		if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			plan, err = editFromFiles(ctx, c, edit, preview, documents.Where)
+			plan, err = in.apply(ctx, c, preview)
 			return err
 		}); err != nil {
 			return err
@@ -110,8 +115,99 @@ func (a *app) apply(cmd *cobra.Command, f applyFlags, o api.ChangeOptions, yes b
 		}
 	}
 	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-		return editFromFiles(ctx, c, edit, o, documents.Where)
+		return in.apply(ctx, c, o)
 	})
+}
+
+func printWarnings(cmd *cobra.Command, warnings ...string) error {
+	for _, w := range warnings {
+		if _, err := fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", printable(w)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// An applyInput is the configuration in the files of apply or plan.
+type applyInput struct {
+	documents config.Documents
+	overlays  []*overlaydir.Declared
+	warnings  []string
+}
+
+// loadOverlays reads the files of the overlays.
+func (in *applyInput) loadOverlays(ctx context.Context, a *app) error {
+	if len(in.overlays) == 0 {
+		return nil
+	}
+	var views []api.OverlayView
+	if err := a.call(ctx, func(ctx context.Context, c *api.Client) (err error) {
+		views, err = c.Overlays(ctx)
+		return err
+	}); err != nil {
+		return err
+	}
+	present := map[string]fleet.Overlay{}
+	for _, v := range views {
+		v.Files = slices.DeleteFunc(v.Files, func(f fleet.OverlayFile) bool { return !isOwn(v, f.Path) })
+		present[v.Name] = v.Overlay
+	}
+	warnings, err := overlaydir.Load(in.overlays, present)
+	in.warnings = append(in.warnings, warnings...)
+	return err
+}
+
+// apply makes the change. Errors name the position of the rejected field.
+func (in *applyInput) apply(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
+	if len(in.overlays) == 0 {
+		return editFromFiles(ctx, c, in.documents.Edit(), o, in.where)
+	}
+	all := api.OverlaysChange{Edit: in.documents.Edit(), Overlays: map[string]api.OverlayChange{}, Prune: o.Prune}
+	for _, d := range in.overlays {
+		all.Overlays[d.Name] = declaredChange(d)
+	}
+	o.Prune = false // the request has it
+	ch, err := c.ChangeOverlays(ctx, all, o)
+	return ch, withPosition(err, in.where)
+}
+
+// declaredChange returns the change that makes an overlay what a directory declares.
+func declaredChange(d *overlaydir.Declared) api.OverlayChange {
+	return api.OverlayChange{Replace: true, Files: overlayContents(d.Files), Comment: &d.Comment, OnChange: &d.OnChange}
+}
+
+func (in *applyInput) where(kind, name, path string) (config.Position, bool) {
+	if d := in.overlay(name); d != nil && kind == fleet.ObjectOverlay {
+		return d.Where(path), true
+	}
+	return in.documents.Where(kind, name, path)
+}
+
+// overlay returns the overlay with that name, or nil.
+func (in *applyInput) overlay(name string) *overlaydir.Declared {
+	if i := slices.IndexFunc(in.overlays, func(d *overlaydir.Declared) bool { return d.Name == name }); i >= 0 {
+		return in.overlays[i]
+	}
+	return nil
+}
+
+// addDirectory adds the overlays of a directory without reading their files, and returns its files of configuration.
+func (in *applyInput) addDirectory(dir string) ([]string, error) {
+	overlays, warnings, err := overlaydir.Find(dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range overlays {
+		if first := in.overlay(d.Name); first != nil {
+			return nil, usagef("%s: overlay %s is already defined in %s; define it in one place", d.Dir, d.Name, first.Dir)
+		}
+	}
+	in.overlays, in.warnings = append(in.overlays, overlays...), append(in.warnings, warnings...)
+	names, err := configFilesIn(dir)
+	if err == nil && len(names)+len(overlays) == 0 {
+		err = usagef("%s: no *.yaml, *.yml or nodes.conf in this directory", dir)
+	}
+	return names, err
 }
 
 // foldRefs returns "profile gpu, node n[4-6]".
@@ -121,7 +217,7 @@ func foldRefs(refs []fleet.Ref) string {
 		names[r.Kind] = append(names[r.Kind], r.Name)
 	}
 	var parts []string
-	for _, kind := range []string{fleet.ObjectNetwork, fleet.ObjectProfile, fleet.ObjectNode} {
+	for _, kind := range []string{fleet.ObjectNetwork, fleet.ObjectOverlay, fleet.ObjectProfile, fleet.ObjectNode} {
 		if len(names[kind]) > 0 {
 			parts = append(parts, kind+" "+foldNames(kind, names[kind]))
 		}
@@ -150,29 +246,32 @@ func withPosition(err error, where func(kind, name, path string) (config.Positio
 }
 
 // read parses the files as one configuration. The error is config.ParseErrors if their contents are invalid.
-func (f *applyFlags) read(cmd *cobra.Command) (config.Documents, error) {
+func (f *applyFlags) read(cmd *cobra.Command) (*applyInput, error) {
 	if len(f.files) == 0 {
-		return config.Documents{}, usagef("%s: --file is missing; want a file, a directory, or - for standard input", cmd.Name())
+		return nil, usagef("%s: --file is missing; want a file, a directory, or - for standard input", cmd.Name())
 	}
+	in := &applyInput{}
 	var files []config.File
 	left := int64(config.MaxSize)
 	for _, name := range f.files {
 		names := []string{name}
 		if info, err := os.Stat(name); name != "-" && err == nil && info.IsDir() {
-			if names, err = configFilesIn(name); err != nil {
-				return config.Documents{}, err
+			if names, err = in.addDirectory(name); err != nil {
+				return nil, err
 			}
 		}
 		for _, name := range names {
 			file, err := readInput(cmd, name, left)
 			if err != nil {
-				return config.Documents{}, err
+				return nil, err
 			}
 			left -= int64(len(file.Data))
 			files = append(files, file)
 		}
 	}
-	return config.Parse(files...)
+	documents, err := config.Parse(files...)
+	in.documents, in.warnings = documents, append(in.warnings, mapSlice(documents.Warnings, config.ParseError.String)...)
+	return in, err
 }
 
 func configFilesIn(dir string) ([]string, error) {
@@ -186,9 +285,6 @@ func configFilesIn(dir string) ([]string, error) {
 		if isConfig && !e.IsDir() && !strings.HasPrefix(e.Name(), ".") {
 			names = append(names, filepath.Join(dir, e.Name()))
 		}
-	}
-	if len(names) == 0 {
-		return nil, usagef("%s: no *.yaml, *.yml or nodes.conf in this directory", dir)
 	}
 	return names, nil
 }
@@ -227,66 +323,6 @@ func printParseErrors(stderr io.Writer, err error) error {
 		}
 	}
 	return usagef("%d errors; nothing was changed", len(faults))
-}
-
-func newExport(a *app) *cobra.Command {
-	var file, revision string
-	cmd := &cobra.Command{
-		Use:   "export",
-		Short: "Export the configuration as YAML",
-		Long: `Export nodes, profiles, networks and cluster settings as a YAML document for
-"samara apply", for example to keep it in a repository. Applying an unmodified
-export changes nothing. Passwords are not exported: a comment marks where one is
-set, and apply keeps it.`,
-		Example: `  samara export -o site.yaml
-  samara export --revision 1200 > before.yaml`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			if slices.Contains([]string{"table", "json", "yaml", "name", "csv"}, file) {
-				return usagef("export -o %s: -o names the output file, the format is always YAML; use ./%s for a file with this name", file, file)
-			}
-			rev, err := parseRevision(revision)
-			if err != nil {
-				return err
-			}
-			return a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				all, err := c.Configuration(ctx, rev)
-				if err != nil {
-					return err
-				}
-				var b bytes.Buffer
-				if err := config.Encode(&b, exportedDocuments(all)); err != nil {
-					return err
-				}
-				if file == "" || file == "-" {
-					_, err = cmd.OutOrStdout().Write(b.Bytes())
-					return err
-				}
-				if err := replaceFile(file, 0o644, func(w io.Writer) error { _, err := w.Write(b.Bytes()); return err }); err != nil {
-					return fmt.Errorf("export: %w", err)
-				}
-				return nil
-			})
-		},
-	}
-	cmd.Flags().StringVarP(&file, "output", "o", "", "output `file` (default standard output)")
-	cmd.Flags().StringVar(&revision, "revision", "", "export the configuration at this `revision` (see samara history)")
-	return cmd
-}
-
-// exportedDocuments returns a configuration in which passwords that are set and hidden stand as comments.
-func exportedDocuments(all api.Configuration) config.Documents {
-	hidden := map[fleet.Ref]fleet.Secret{}
-	for _, s := range all.Secrets {
-		hidden[fleet.Ref{Kind: s.Kind, Name: s.Name}] = fleet.Secret("*") // config.Encode writes a comment for any password
-	}
-	for i, n := range all.Nodes {
-		all.Nodes[i].BMC.Password = hidden[fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name}]
-	}
-	for i, p := range all.Profiles {
-		all.Profiles[i].BMC.Password = hidden[fleet.Ref{Kind: fleet.ObjectProfile, Name: p.Name}]
-	}
-	return config.Documents{Nodes: all.Nodes, Profiles: all.Profiles, Networks: all.Networks, Cluster: &all.Cluster}
 }
 
 // parseRevision parses the revision in a flag or an argument; "" is 0, the current one.

@@ -9,13 +9,13 @@ import (
 	"maps"
 	"os"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/overlaydir"
 	"github.com/samara-hpc/samara/internal/warewulf"
 )
 
@@ -34,9 +34,6 @@ type importedSecret struct {
 	File string `json:"file"` // on this machine
 }
 
-// maxContents bounds the files of all overlays of one import, in bytes: JSON takes a third more.
-const maxContents = api.MaxOverlayChange/4*3 - 8<<20
-
 // readOverlays adds the overlays that the people of the site have made or changed, and the files of the server that templates include.
 func (i *importer) readOverlays(ctx context.Context, c *api.Client, site *warewulf.Site, edited warewulf.Edited, overwrite bool) error {
 	var present []api.OverlayView
@@ -50,7 +47,7 @@ func (i *importer) readOverlays(ctx context.Context, c *api.Client, site *warewu
 		}
 	}
 	var all []includes
-	left := maxContents
+	left := overlaydir.MaxContents
 	for _, o := range site.Overlays {
 		read, size, err := i.readSiteOverlay(o)
 		if err != nil {
@@ -70,13 +67,14 @@ func (i *importer) readOverlays(ctx context.Context, c *api.Client, site *warewu
 			i.note(warewulf.Kept, o.Path, 0, fmt.Sprintf("overlay %s was deleted", o.Name))
 			continue
 		case size > left:
-			i.note(warewulf.NotTaken, o.Path, 0, fmt.Sprintf("the overlays of the site have more than %d MiB; samara overlay import %s %s", maxContents>>20, o.Path, o.Name))
+			i.note(warewulf.NotTaken, o.Path, 0, fmt.Sprintf("the overlays of the site have more than %d MiB; import again",
+				overlaydir.MaxContents>>20))
 			continue
 		}
 		left -= size
 		for _, f := range read.change.Files {
 			if f.IsTemplate() {
-				all = append(all, includes{rootOf(o.Path) + f.Path, overlay.Includes(string(f.Content))})
+				all = append(all, includes{overlaydir.Root(o.Path) + f.Path, overlay.Includes(string(f.Content))})
 			}
 		}
 		i.overlays = append(i.overlays, read)
@@ -121,36 +119,21 @@ func (i *importer) shippedOverlays(site *warewulf.Site) []string {
 // readSiteOverlay returns an overlay of the site and the size of its contents.
 func (i *importer) readSiteOverlay(o warewulf.Overlay) (read importedOverlay, size int, err error) {
 	read = importedOverlay{Name: o.Name, Path: o.Path}
-	root := rootOf(o.Path)
-	read.change, err = readOverlay(o.Path, func(name string, d fs.DirEntry) bool {
-		reason := ""
-		info, err := os.Stat(name)
-		switch {
-		case !d.IsDir() && !o.Imports(strings.TrimPrefix(name, root)):
-			return true
-		case d.Type()&fs.ModeSymlink != 0 && !strings.HasSuffix(name, fleet.TemplateSuffix):
-			return false
-		case err != nil:
-			reason = err.Error()
-		case !info.IsDir() && !info.Mode().IsRegular():
-			reason = "neither a file, nor a directory, nor a link"
-		case info.Mode().IsRegular() && info.Size() > fleet.MaxOverlayContent:
-			reason = fmt.Sprintf("it has %d MiB, at most %d in an overlay; put it into the image", info.Size()>>20, fleet.MaxOverlayContent>>20)
-		default:
-			return false
-		}
-		i.note(warewulf.NotTaken, name, 0, reason)
-		return true
+	tree, err := overlaydir.Scan(overlaydir.Root(o.Path), overlaydir.Filter{
+		Takes:   o.Imports,
+		Refused: func(name string, why error) { i.note(warewulf.NotTaken, name, 0, why.Error()) },
 	})
+	if err == nil {
+		err = tree.Read()
+	}
 	if err != nil {
 		return read, 0, err
 	}
-	if taken := slices.Clone(read.change.Files); !o.Replaces() { // directories of other files are not the site's, either
-		read.change.Files = slices.DeleteFunc(read.change.Files, func(dir api.OverlayContent) bool {
-			return dir.Type == fleet.TypeDirectory && !slices.ContainsFunc(taken, func(f api.OverlayContent) bool {
-				return f.Type != fleet.TypeDirectory && strings.HasPrefix(f.Path, dir.Path+"/")
-			})
-		})
+	// Warewulf gives nodes the modes and the numbers of owners that are on its disk.
+	files, notes := tree.Import(fleet.Overlay{Name: o.Name}, overlaydir.Options{Modes: true, Owners: os.Geteuid() == 0})
+	read.change = api.OverlayChange{Replace: true, Files: overlayContents(files)}
+	for _, text := range notes {
+		i.note(warewulf.Changed, o.Path, 0, text)
 	}
 	var started []string // by Warewulf
 	for _, f := range read.change.Files {
@@ -278,7 +261,7 @@ func (i *importer) leaveOut(err error) bool {
 	}
 	o := &i.overlays[at]
 	file := slices.IndexFunc(o.change.Files, func(f api.OverlayContent) bool {
-		field := fleet.FieldPath(fleet.Field{Path: "files.*"}, f.Path)
+		field := overlaydir.FieldOf(f.Path)
 		return r.Field == field || strings.HasPrefix(r.Field, field+".")
 	})
 	if file < 0 {
@@ -286,7 +269,7 @@ func (i *importer) leaveOut(err error) bool {
 		i.overlays = slices.Delete(i.overlays, at, at+1)
 		return true
 	}
-	i.note(warewulf.NotTaken, rootOf(o.Path)+o.change.Files[file].Path, 0, r.Err.Error())
+	i.note(warewulf.NotTaken, overlaydir.Root(o.Path)+o.change.Files[file].Path, 0, r.Err.Error())
 	o.change.Files = slices.Delete(o.change.Files, file, file+1)
 	if o.Files--; o.Files == 0 {
 		i.overlays = slices.Delete(i.overlays, at, at+1)
@@ -296,12 +279,4 @@ func (i *importer) leaveOut(err error) bool {
 
 func (i *importer) note(outcome warewulf.Outcome, file string, line int, text string) {
 	i.findings = append(i.findings, warewulf.Finding{Outcome: outcome, File: file, Line: line, Text: text})
-}
-
-// rootOf returns the directory of an overlay that has its files: a subdirectory since Warewulf 4.5.
-func rootOf(dir string) string {
-	if info, err := os.Stat(filepath.Join(dir, "rootfs")); err == nil && info.IsDir() {
-		return filepath.Join(dir, "rootfs")
-	}
-	return dir
 }
