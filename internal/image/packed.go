@@ -25,11 +25,43 @@ func ReadFile(ctx context.Context, squashfs, name string, most int) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
-	b, err := packedImage{unsquash: unsquash, file: squashfs}.read(ctx, strings.TrimPrefix(name, "/"), most)
+	b, err := packedImage{unsquash: unsquash, file: squashfs}.readThroughLinks(ctx, name, most)
 	if err != nil && strings.Contains(err.Error(), "no matches for") { // unsquashfs has no exit status of its own for it
 		return nil, fmt.Errorf("%s: %w", name, fs.ErrNotExist)
 	}
 	return b, err
+}
+
+// unresolvedLink matches the message of unsquashfs about a symbolic link that it does not follow. It follows no
+// absolute link, and some releases follow none at all.
+var unresolvedLink = regexp.MustCompile(`cat: (/.*) failed to resolve symbolic link`)
+
+// readThroughLinks is read for an absolute path that may lead through symbolic links.
+func (c packedImage) readThroughLinks(ctx context.Context, name string, most int) ([]byte, error) {
+	const maxLinks = 8
+	for links := 0; ; links++ {
+		name = path.Join("/", name)
+		b, err := c.read(ctx, name[1:], most)
+		if err == nil || links == maxLinks {
+			return b, err
+		}
+		m := unresolvedLink.FindStringSubmatch(err.Error())
+		if m == nil || !strings.HasPrefix(name, m[1]) {
+			return nil, err
+		}
+		var listing bytes.Buffer
+		if err := c.unsquash.run(ctx, &listing, "-no-wildcards", "-lls", c.file, m[1][1:]); err != nil {
+			return nil, fmt.Errorf("read the link %s: %w", m[1], err)
+		}
+		_, target, isLink := strings.Cut(strings.TrimSuffix(listing.String(), "\n"), m[1]+" -> ")
+		if !isLink {
+			return nil, err
+		}
+		if !path.IsAbs(target) {
+			target = path.Join(path.Dir(m[1]), target)
+		}
+		name = target + strings.TrimPrefix(name, m[1])
+	}
 }
 
 // read returns the contents of a file of at most most bytes.

@@ -257,3 +257,27 @@ func TestReadFileOfAPackedImage(t *testing.T) {
 		t.Errorf("a missing file: %v, want ErrNotExist", err)
 	}
 }
+
+// Debian's names of time zones, such as UTC, are links.
+func TestReadFileFollowsLinks(t *testing.T) {
+	dir, packed := t.TempDir(), filepath.Join(t.TempDir(), "root.squashfs")
+	const script = `mkdir -p zones/Etc; printf zone >zones/Etc/UTC; cd zones
+		ln -s Etc/UTC UTC; ln -s /zones/UTC absolute; ln -s . posix; ln -s ../UTC Etc/up; ln -s gone dangling; ln -s loop loop
+		mksquashfs .. "$1" -quiet -no-progress`
+	c := exec.Command("sh", "-ec", script, "pack", packed)
+	c.Dir = dir
+	if out, err := c.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	for _, name := range []string{"UTC", "absolute", "posix/UTC", "Etc/up"} {
+		if b, err := ReadFile(t.Context(), packed, "/zones/"+name, 100); string(b) != "zone" || err != nil {
+			t.Errorf("%s is %q, %v; want the file that it leads to", name, b, err)
+		}
+	}
+	if _, err := ReadFile(t.Context(), packed, "/zones/dangling", 100); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("a link to nothing: %v, want ErrNotExist", err)
+	}
+	if _, err := ReadFile(t.Context(), packed, "/zones/loop", 100); err == nil {
+		t.Error("a link to itself: no error")
+	}
+}
