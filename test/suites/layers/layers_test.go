@@ -42,7 +42,7 @@ var table = map[string][]string{
 	"internal/loop":         {},
 	"internal/rootfs":       {},
 	"internal/chroot":       {"internal/loop", "internal/rootfs"},
-	"internal/overlay":      {"fleet", "internal/spelling"},
+	"internal/overlay":      withTyped("fleet", "internal/spelling"),
 	"internal/overlaydir":   {"fleet", "internal/config", "internal/rootfs"},
 	"internal/rollout":      {"fleet"},
 	"internal/power":        {"fleet", "internal/retry"},
@@ -51,7 +51,7 @@ var table = map[string][]string{
 	"internal/image":        {"fleet", "internal/blob", "internal/rootfs"},
 	"internal/netboot":      {"fleet", "initramfs", "internal/netboot/dhcp", "internal/netboot/ipxe", "internal/netboot/tftp", "internal/retry"},
 	"internal/client":       {"fleet", "internal/identity", "internal/retry"},
-	"internal/rules":        {"fleet", "internal/overlay", "internal/spelling"},
+	"internal/rules":        withTyped("fleet", "internal/overlay", "internal/spelling"),
 	"internal/api": {"fleet", "fleet/hostlist", "fleet/selection", "internal/client", "internal/identity",
 		"internal/overlaydiff",
 		"internal/observe", "internal/overlay", "internal/power", "internal/retry", "internal/rollout", "internal/rules"},
@@ -72,6 +72,19 @@ var table = map[string][]string{
 	"cmd/samara-agent": {"bootagent", "bootagent/kmsg", "bootagent/stage1"},
 	"cmd/samara-init":  {"bootagent/kmsg", "bootagent/stage1"},
 	"docs/examples":    {},
+
+	"internal/field":    {"fleet", "internal/spelling"},
+	"internal/accounts": {"fleet", "internal/field"},
+	"internal/clock":    {"internal/field", "internal/spelling"},
+	"internal/mig":      {"internal/field"},
+	"internal/mounts":   {"fleet", "internal/field"},
+	"internal/slurm":    {"fleet", "fleet/hostlist", "internal/field", "internal/spelling"},
+}
+
+// withTyped adds the packages that parse the settings of shipped overlays.
+func withTyped(packages ...string) []string {
+	return append(packages,
+		"internal/accounts", "internal/clock", "internal/field", "internal/mig", "internal/mounts", "internal/slurm")
 }
 
 // agentMustNotHold are import paths that have no place in a node's RAM.
