@@ -31,6 +31,7 @@ const (
 	inSecrets                 // secret files and the seed of host keys
 	inImageFiles              // the image that the node runs, and the current versions of others
 	inChanged                 // when the overlay was changed last
+	inSlurm                   // the resource slurm alone, so that nodes with resources of their own share one slurm.conf
 	numInputs
 )
 
@@ -48,6 +49,8 @@ func (d *root) values(i input) any {
 		return n.Tags
 	case inResources:
 		return n.resolved.Resources
+	case inSlurm:
+		return n.resolved.Resources["slurm"]
 	case inDisks:
 		return []any{n.Disks, n.FileSystems}
 	case inKernel:

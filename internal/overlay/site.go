@@ -25,12 +25,14 @@ type Site struct {
 	resolve  func(string) (fleet.Node, bool)
 	allNodes func() []*Node
 	digests  [numInputs]fleet.Digest
+	accounts *mergedAccounts
 }
 
 // init prepares what templates share. State must not change afterwards.
 func (s *Site) init() {
 	s.cluster, _ = s.State.Cluster()
 	s.resolve = s.State.Resolver()
+	s.accounts = nil
 	s.allNodes = sync.OnceValue(func() []*Node {
 		all := make([]*Node, 0, s.State.CountNodes())
 		decode := memoize(fleet.Resource.Value) // nodes share the resources of their profiles

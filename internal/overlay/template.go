@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/field"
 )
 
 // Limits on one template for one node. A worker enforces limits on memory and time that hold even if a single function exceeds them.
@@ -174,9 +175,12 @@ func cpuTime() time.Duration {
 func (c *compiled) execute(of *root, f fleet.OverlayFile) ([]fleet.NodeFile, error) {
 	*c.context = renderContext{root: of, started: cpuTime(), random: newRandom(of.overlay, f, of.node.id)}
 	err := c.tmpl.Execute(c.context, of)
+	var fault field.Fault
 	switch {
 	case c.context.aborted:
 		return nil, nil
+	case errors.As(err, &fault): // the setting is wrong, not the line of the template
+		return nil, fault
 	case err != nil:
 		return nil, renderError{err}
 	case c.context.out.Len() > maxOutput:

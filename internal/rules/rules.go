@@ -36,7 +36,10 @@ type fault struct {
 }
 
 var all = [...]rule{
-	fstabRule,
+	fstabRule, mountUnitsRule, swapUnitsRule,
+	usersRule, groupsRule, rootPasswordRule,
+	timeZoneRule, timeServersRule,
+	slurmTagsRule, slurmSettingsRule, migRule,
 	overlayNamesRule,
 }
 

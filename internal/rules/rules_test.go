@@ -15,14 +15,14 @@ const (
 	noList fleet.Resource = `{"file":"/home","spec":"nfs1:/home"}`
 )
 
-func mounts(r fleet.Resource) fleet.Settings {
+func withMounts(r fleet.Resource) fleet.Settings {
 	return fleet.Settings{Resources: map[string]fleet.Resource{"fstab": r}}
 }
 
 // stored returns a state in which an earlier release has given the nodes old1 and old2 a mount without a mount point.
 func stored(t *testing.T) fleet.State {
 	t.Helper()
-	edit := fleet.Put(fleet.Profile{Name: "old", Settings: mounts(noFile)}, fleet.Profile{Name: "empty"})
+	edit := fleet.Put(fleet.Profile{Name: "old", Settings: withMounts(noFile)}, fleet.Profile{Name: "empty"})
 	edit.Puts = append(edit.Puts, fleet.Put(
 		fleet.Node{Name: "old1", Profiles: []string{"old"}},
 		fleet.Node{Name: "old2", Profiles: []string{"old"}},
@@ -55,11 +55,11 @@ func TestStoredValuesAreListed(t *testing.T) {
 func TestOnlyNewViolationsAreRefused(t *testing.T) {
 	node := func(s fleet.Settings) fleet.Edit { return fleet.Put(fleet.Node{Name: "n2", Settings: s}) }
 	profile := func(name string, r fleet.Resource) fleet.Edit {
-		return fleet.Put(fleet.Profile{Name: name, Settings: mounts(r)})
+		return fleet.Put(fleet.Profile{Name: name, Settings: withMounts(r)})
 	}
-	unused := mounts(noList)
+	unused := withMounts(noList)
 	unused.RuntimeOverlays = []string{"~fstab"}
-	replaced := node(mounts(noList))
+	replaced := node(withMounts(noList))
 	replaced.Puts = append(replaced.Puts,
 		fleet.Put(fleet.Overlay{Name: "fstab", Files: []fleet.OverlayFile{{Path: "/etc/fstab.ww"}}}).Puts...)
 	old := []string{"old"}
@@ -67,15 +67,15 @@ func TestOnlyNewViolationsAreRefused(t *testing.T) {
 		edit fleet.Edit
 		want string // in the refusal; "" is none
 	}{
-		"a good value":              {node(mounts(good)), ""},
-		"mounts by name":            {node(mounts(`{"home":` + noList + `}`)), ""},
-		"one mount without a list":  {node(mounts(noList)), "is no list"},
-		"a mount without a device":  {node(mounts(other)), `node n2: resources.fstab: invalid value: the mount {"file"`},
+		"a good value":              {node(withMounts(good)), ""},
+		"mounts by name":            {node(withMounts(`{"home":` + noList + `}`)), ""},
+		"one mount without a list":  {node(withMounts(noList)), "is no list"},
+		"a mount without a device":  {node(withMounts(other)), `node n2: resources.fstab: invalid value: the mount {"file"`},
 		"without the overlay":       {node(unused), ""},
 		"with the site's template":  {replaced, ""},
 		"by a profile":              {profile("empty", noList), "profile empty"},
 		"a stored value for more":   {fleet.Put(fleet.Node{Name: "n1", Profiles: old}), ""},
-		"a stored value copied":     {node(mounts(noFile)), ""},
+		"a stored value copied":     {node(withMounts(noFile)), ""},
 		"a good one beside it":      {profile("old", good[:len(good)-1]+","+noFile[1:]), ""},
 		"another wrong one with it": {profile("old", noFile[:len(noFile)-1]+","+other[1:]), "/data"},
 		"a stored value corrected":  {profile("old", good), ""},

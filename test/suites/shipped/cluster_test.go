@@ -78,6 +78,7 @@ func (c cluster) state(t *testing.T) fleet.State {
 		Root: blob(1), Torrent: blob(2), Kernel: blob(3), Initramfs: blob(4), KernelRelease: "6.12.0", Arch: "amd64",
 	}
 	for _, command := range []fleet.Command{
+		fleet.SetOverlayVersion{Version: fleet.OverlayVersion},
 		fleet.AddImageVersion{Image: "debian", Version: version, Holders: []string{"head"}},
 		fleet.Put(append([]fleet.Network{boot}, c.networks...)...),
 		fleet.Put(nodes...),

@@ -1,0 +1,134 @@
+package rules
+
+import (
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/accounts"
+	"github.com/samara-hpc/samara/internal/clock"
+	"github.com/samara-hpc/samara/internal/field"
+	"github.com/samara-hpc/samara/internal/mig"
+	"github.com/samara-hpc/samara/internal/mounts"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/slurm"
+)
+
+// The rules for mounts, users, time, Slurm and MIG run the parsers that the templates use.
+var (
+	fstabRule      = resourceRule("fstab", mounts.Parse, "fstab")
+	mountUnitsRule = unitsRule("systemd.mount", false)
+	swapUnitsRule  = unitsRule("systemd.swap", true)
+	usersRule      = resourceRule("localusers", accounts.ParseUsers, "syncuser")
+	groupsRule     = resourceRule("localgroups", accounts.ParseGroups, "syncuser")
+
+	rootPasswordRule = rule{
+		overlays: []string{"syncuser"},
+		key:      tagsKey("PasswordlessRoot"),
+		faults:   func(_ fleet.State, n fleet.Node) []fault { return faultsOf(accounts.PasswordlessRoot(n.Tags)) },
+	}
+	timeZoneRule = rule{
+		overlays: []string{"localtime"},
+		key:      tagsKey("localtime"),
+		faults:   func(_ fleet.State, n fleet.Node) []fault { return faultsOf(clock.Zone(n.Tags)) },
+	}
+	timeServersRule = rule{
+		overlays: []string{"chrony", "systemd.timesyncd"},
+		key:      tagsKey("ntp_server", "ntp_servers"),
+		faults:   func(_ fleet.State, n fleet.Node) []fault { return faultsOf(clock.Servers(n.Tags)) },
+	}
+	migRule = rule{
+		overlays: []string{"mig"},
+		key:      tagsKey("gpuMigProfiles"),
+		faults:   func(s fleet.State, n fleet.Node) []fault { return faultsOf(mig.Profiles(n.Tags, s.OverlayVersion())) },
+	}
+	slurmSettingsRule = rule{
+		overlays: []string{"slurm"},
+		key:      func(n fleet.Node) string { return string(n.Resources["slurm"]) },
+		faults: func(s fleet.State, n fleet.Node) []fault {
+			if !writesSlurmConf(s, n) {
+				return nil
+			}
+			return faultsOf(slurm.ParseSettings(n.Resources["slurm"], s.OverlayVersion()))
+		},
+	}
+	// slurmTagsRule names no overlay: a node's tags are in the slurm.conf of others, whether it has the overlay or not.
+	slurmTagsRule = rule{
+		key: func(n fleet.Node) string {
+			if slurm.CheckName(n.Name) != nil {
+				return n.Name
+			}
+			return n.Tags["slurm"] + "\x00" + n.Tags["slurm_partitions"]
+		},
+		faults: slurmTagFaults,
+	}
+)
+
+// faultsOf takes the results of a parser.
+func faultsOf[T any](_ T, found field.Faults) (faults []fault) {
+	for _, f := range found {
+		faults = append(faults, fault{f.Field, f.Reason})
+	}
+	return faults
+}
+
+func resourceRule[T any](name string, parse func(fleet.Resource, int) (T, field.Faults), overlay string) rule {
+	return rule{
+		overlays: []string{overlay},
+		key:      func(n fleet.Node) string { return string(n.Resources[name]) },
+		faults: func(s fleet.State, n fleet.Node) []fault {
+			return faultsOf(parse(n.Resources[name], s.OverlayVersion()))
+		},
+	}
+}
+
+func unitsRule(overlay string, swap bool) rule {
+	return rule{
+		overlays: []string{overlay},
+		faults: func(s fleet.State, n fleet.Node) []fault {
+			return faultsOf(mounts.Units(n.Filesystems, swap, s.OverlayVersion()))
+		},
+	}
+}
+
+func tagsKey(names ...string) func(fleet.Node) string {
+	return func(n fleet.Node) (key string) {
+		for _, name := range names {
+			key += n.Tags[name] + "\x00" // no tag has a NUL
+		}
+		return key
+	}
+}
+
+func slurmTagFaults(s fleet.State, n fleet.Node) []fault {
+	parsed, found := slurm.TagsOf(n.Tags).Parse(s.OverlayVersion())
+	if n.Tags["slurm"] != "" {
+		found = append(found, slurm.CheckName(n.Name)...)
+	}
+	if found == nil || !writesSlurmConf(s, n) {
+		return nil
+	}
+	return faultsOf(parsed, found)
+}
+
+// writesSlurmConf reports whether n or another node gets its slurm.conf from the template that comes with Samara.
+func writesSlurmConf(s fleet.State, n fleet.Node) bool {
+	own, _ := s.Overlay("slurm")
+	shipped := overlay.Shipped(s.OverlayVersion())["slurm"]
+	const path = "/etc/slurm/slurm.conf.ww"
+	used, _ := overlay.Merge(shipped, own).File(path)
+	if original, _ := shipped.File(path); used.Digest != original.Digest {
+		return false
+	}
+	names := func(s fleet.Settings) bool {
+		return slices.Contains(s.SystemOverlays, "slurm") || slices.Contains(s.RuntimeOverlays, "slurm")
+	}
+	if names(n.Settings) {
+		return true
+	}
+	for other := range s.ResolveAll() {
+		if names(other.Settings) {
+			return true
+		}
+	}
+	return false
+}
