@@ -106,8 +106,12 @@ func formatChange(ch api.Change) string {
 		fmt.Fprintf(&b, "%s: %s\n", fleet.NotApplied, strings.Join(ch.Stored, ", "))
 	}
 	for _, path := range ch.Kept {
-		fmt.Fprintf(&b, "the previous content is kept; to get it back: samara secret restore %s\n",
-			printable(api.ShellWord(path)))
+		if ch.DryRun {
+			fmt.Fprintf(&b, "the present content of %s would be kept\n", printable(path))
+		} else {
+			fmt.Fprintf(&b, "the previous content is kept; to get it back: samara secret restore %s\n",
+				printable(api.ShellWord(path)))
+		}
 	}
 	for _, warning := range ch.Warnings {
 		fmt.Fprintf(&b, "warning: %s\n", printable(warning))
@@ -209,7 +213,7 @@ func nodeNeeds(ch api.Change) map[string][]string {
 func formatDifferences(changed []api.Difference, effects []api.Effect, done bool) string {
 	visible := slices.Clone(changed)
 	for i, d := range visible {
-		visible[i].Fields = withoutDigests(d)
+		visible[i].Fields = fieldsBesideContents(d)
 		if d.Action == "delete" || d.Action == "add" && done {
 			visible[i].Fields = nil
 		}

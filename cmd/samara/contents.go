@@ -8,14 +8,16 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 )
 
-// withoutDigests returns the fields of an object without the digests and sizes that its Files stand for.
-func withoutDigests(d api.Difference) []api.Field {
+// fieldsBesideContents returns the fields of an object that add something to its Files: no digests and sizes, and not
+// the usual mode of files that are added or deleted.
+func fieldsBesideContents(d api.Difference) []api.Field {
 	if len(d.Files) == 0 {
 		return d.Fields
 	}
 	return slices.DeleteFunc(slices.Clone(d.Fields), func(f api.Field) bool {
+		attribute := f.Name[strings.LastIndexByte(f.Name, '.')+1:]
 		return strings.HasPrefix(f.Name, "files.") &&
-			(strings.HasSuffix(f.Name, ".digest") || strings.HasSuffix(f.Name, ".size"))
+			(attribute == "digest" || attribute == "size" || attribute == "mode" && f.Was+f.Is == "0644")
 	})
 }
 

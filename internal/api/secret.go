@@ -181,7 +181,7 @@ func rollbackSecrets(state fleet.State, to RollbackRequest) (restore []fleet.Sec
 		stays := fmt.Sprintf("secret %s was %s after revision %d and stays so", v.Path, what, to.Revision)
 		switch {
 		case v.Version != 0 && v.Version != previous.Version():
-			warnings = append(warnings, fmt.Sprintf("%s: its content of then is not kept; with a copy of it: "+
+			warnings = append(warnings, fmt.Sprintf("%s; the content that it had then is not kept; from a copy: "+
 				"samara secret set %s FILE", stays, ShellWord(v.Path)))
 		case to.Secrets:
 			restore = append(restore, v)

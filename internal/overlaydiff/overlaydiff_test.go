@@ -163,6 +163,11 @@ func TestLooksSecret(t *testing.T) {
 		"baseurl=https://a:hunter2@example.org/repo\n",
 		"curl -H 'Authorization: Bearer abcdefgh1234'\n",
 		"PrivateKey = aHVudGVyMg==\n",
+		"psk=hunter2\n",
+		"rocommunity hunter2\n",
+		"credential: hunter2\n",
+		"admin grub.pbkdf2.sha512.10000.AB12\n",
+		"admin:{SSHA}aHVudGVyMg==\n",
 	} {
 		if !looksSecret("/etc/x", []byte(text)) {
 			t.Errorf("%q is shown", text)

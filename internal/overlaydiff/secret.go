@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"path"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -53,6 +54,19 @@ var (
 		`required|requisite|sufficient|optional|include|substack|\d),?)$`)
 )
 
+// suspectLines returns the lines in which secretText or secretSetting can match. Regular expressions take a second for
+// each megabyte, which few lines are worth.
+func suspectLines(content []byte) (suspect []byte) {
+	hints := bytes.Fields([]byte(
+		"pass pw psk secret tok credential community key $ pbkdf2 sha :// bearer authorization"))
+	for line := range bytes.Lines(content) {
+		if slices.ContainsFunc(hints, func(hint []byte) bool { return bytes.Contains(line, hint) }) {
+			suspect = append(suspect, line...)
+		}
+	}
+	return suspect
+}
+
 // looksSecret reports whether the name or the content of a file suggests that it holds a key, a password or a token.
 // It errs on the side of yes, and cannot recognize every secret.
 func looksSecret(file string, content []byte) bool {
@@ -60,7 +74,7 @@ func looksSecret(file string, content []byte) bool {
 	if name != "passwd" && secretName.MatchString(name) {
 		return true
 	}
-	content = bytes.ToLower(content)
+	content = suspectLines(bytes.ToLower(content))
 	if secretText.Match(content) {
 		return true
 	}
