@@ -18,6 +18,7 @@ import (
 	"github.com/Masterminds/sprig/v3"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/spelling"
 )
 
 // functions returns what templates can call: the functions of Sprig and of Warewulf, and our own.
@@ -30,6 +31,7 @@ func (c *renderContext) functions() template.FuncMap {
 	}
 	maps.Copy(all, template.FuncMap{
 		checkFunction: c.check,
+		valueFunction: c.value,
 
 		// Of Warewulf.
 		"Include":      c.include,
@@ -52,6 +54,8 @@ func (c *renderContext) functions() template.FuncMap {
 		"IgnitionJson":      c.ignitionJSON,
 
 		// Ours.
+		"Secret":           c.secretBytes,
+		"Warn":             func(text string) string { c.warn(text); return "" },
 		"SSHHostKey":       c.sshHostKey,
 		"SSHHostPublicKey": c.sshHostPublicKey,
 
@@ -59,13 +63,13 @@ func (c *renderContext) functions() template.FuncMap {
 		"now":          func() time.Time { return c.now() },
 		"keys":         sortedMapKeys,
 		"values":       sortedMapValues,
-		"randAlphaNum": func(n int) string { return c.random.text(n, lower+upper+digits) },
-		"randAlpha":    func(n int) string { return c.random.text(n, lower+upper) },
-		"randNumeric":  func(n int) string { return c.random.text(n, digits) },
-		"randAscii":    func(n int) string { return c.random.text(n, printable) },
-		"randInt":      func(min, max int) int { return min + c.random.IntN(max-min) },
-		"uuidv4":       func() string { return c.random.uuid() },
-		"shuffle":      func(s string) string { return c.random.shuffled(s) },
+		"randAlphaNum": func(n int) string { return c.random().text(n, lower+upper+digits) },
+		"randAlpha":    func(n int) string { return c.random().text(n, lower+upper) },
+		"randNumeric":  func(n int) string { return c.random().text(n, digits) },
+		"randAscii":    func(n int) string { return c.random().text(n, printable) },
+		"randInt":      func(min, max int) int { return min + c.random().IntN(max-min) },
+		"uuidv4":       func() string { return c.random().uuid() },
+		"shuffle":      func(s string) string { return c.random().shuffled(s) },
 
 		// Sprig's with bounds, so that an error names the line.
 		"repeat":    repeat,
@@ -81,15 +85,31 @@ var unavailable = []string{"env", "expandenv", "getHostByName", "ago", "randByte
 
 // include returns a secret file without the newline at its end, or "" if there is none: Warewulf's templates rely on that.
 func (c *renderContext) include(name string) string {
-	c.reads(inSecrets)
-	return strings.TrimSuffix(string(c.site.Secrets[secretPath(name)]), "\n")
+	return strings.TrimSuffix(c.included(name), "\n")
+}
+
+// included returns a secret file, or "" if there is none. A template of the site then gets a warning.
+func (c *renderContext) included(name string) string {
+	content, ok := c.secret(secretPath(name))
+	if !ok && !c.shipped {
+		c.warn(path.Base(c.source) + " includes nothing: " + c.noSecret(secretPath(name)))
+	}
+	return string(content)
+}
+
+// secretBytes returns a secret file byte for byte. A change after which there is none is refused.
+func (c *renderContext) secretBytes(name string) string {
+	content, ok := c.secret(secretPath(name))
+	if !ok {
+		c.refuse(c.noSecret(secretPath(name)))
+	}
+	return string(content)
 }
 
 // includeBlock returns the lines of a secret file before the one that has a word, and the word.
 func (c *renderContext) includeBlock(name, word string) string {
-	c.reads(inSecrets)
 	var b strings.Builder
-	for line := range strings.Lines(string(c.site.Secrets[secretPath(name)])) {
+	for line := range strings.Lines(c.included(name)) {
 		if strings.Contains(line, word) {
 			break
 		}
@@ -102,22 +122,35 @@ func (c *renderContext) includeBlock(name, word string) string {
 // "" if there is no such image or file.
 func (c *renderContext) includeFrom(image, name string) (string, error) {
 	c.reads(inImageFiles)
+	nothing := func(reason string) (string, error) {
+		if !c.shipped && image != "" {
+			c.warn(path.Base(c.source) + " includes nothing: " + reason)
+		}
+		return "", nil
+	}
+	noImage := func() (string, error) {
+		var names []string
+		for i := range c.site.State.Images() {
+			names = append(names, i.Name)
+		}
+		return nothing(fmt.Sprintf("there is no image %q%s", image, spelling.Hint(image, names)))
+	}
 	ref, err := fleet.ParseImageRef(image)
 	if err != nil || ref.IsZero() {
-		return "", nil
+		return noImage()
 	}
 	if ref.Name == c.image.Name {
 		ref = c.image
 	} else {
 		img, v, err := c.site.State.ImageVersion(ref)
 		if err != nil {
-			return "", nil
+			return noImage()
 		}
 		ref = fleet.ImageRef{Name: img.Name, Version: v.Number}
 	}
 	b, err := c.site.ImageFile(ref, path.Clean("/"+name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return "", nil
+		return nothing(fmt.Sprintf("image %s has no file %s", ref.Name, name))
 	}
 	return strings.TrimSuffix(string(b), "\n"), err
 }

@@ -5,7 +5,7 @@ import (
 	"text/template/parse"
 )
 
-// An Include is a call of Include or IncludeBlock in a template.
+// An Include is a call of Include, IncludeBlock or Secret in a template.
 type Include struct {
 	Path string // of the secret file; "" if the template computes it
 	Line int
@@ -24,7 +24,7 @@ func Includes(content string) []Include {
 		eachPipe(trees[name].Root, func(p *parse.PipeNode) {
 			for i, c := range p.Cmds {
 				id, ok := c.Args[0].(*parse.IdentifierNode)
-				if !ok || id.Ident != "Include" && id.Ident != "IncludeBlock" {
+				if !ok || id.Ident != "Include" && id.Ident != "IncludeBlock" && id.Ident != "Secret" {
 					continue
 				}
 				argument := parse.Node(nil)

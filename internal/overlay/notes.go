@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 
@@ -10,15 +11,15 @@ import (
 
 // A note is something wrong that a template has met, and that does not keep the node from getting its files.
 type note struct {
-	text    string
-	refused bool // a change that causes it is refused; otherwise it is a warning
+	text  string
+	level Level
 }
 
 // warn adds a warning to the result of the template. The text must not have the node's name or a secret.
-func (d *root) warn(text string) { d.addNote(note{text, false}) }
+func (d *root) warn(text string) { d.addNote(note{text, Warning}) }
 
 // refuse is like warn, but a change that causes it is refused, and the status lists it.
-func (d *root) refuse(text string) { d.addNote(note{text, true}) }
+func (d *root) refuse(text string) { d.addNote(note{text, Wrong}) }
 
 // maxNotes bounds the notes of one template for one node.
 const maxNotes = 20
@@ -38,7 +39,8 @@ func (d *root) secret(path string) ([]byte, bool) {
 
 // noSecret describes a secret file that does not exist.
 func (d *root) noSecret(path string) string {
-	return "there is no secret file " + path + spelling.Hint(path, sortedKeys(d.site.Secrets))
+	return fmt.Sprintf("there is no secret file %s; set it with samara secret set %s FILE%s",
+		path, path, spelling.Hint(path, sortedKeys(d.site.Secrets)))
 }
 
 // imageFile returns a file of the node's image: nil if the image lacks it, or the node has no image. Callers must

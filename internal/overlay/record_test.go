@@ -13,7 +13,7 @@ func TestRecordHasTemplateNames(t *testing.T) {
 	names := record.Names{}
 	for name, f := range new(renderContext).functions() {
 		switch {
-		case name == checkFunction:
+		case name == checkFunction, name == valueFunction:
 		case slices.Contains(unavailable, name):
 			names[name] = "unavailable"
 		default:

@@ -20,7 +20,7 @@ import (
 
 // Names returns the names of the overlays of a resolved node, without duplicates.
 func Names(n fleet.Node) []string {
-	names := slices.Concat(overlaysOf(n, false), overlaysOf(n, true))
+	names := slices.Concat(listOf(n, false), listOf(n, true))
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -34,7 +34,13 @@ type Renderer struct {
 	round     int                       // counts sites
 	executing atomic.Pointer[execution] // nil between templates
 	rejected  map[string]string         // why templates are not tried with this site, by overlay and path
+	shapes    map[string][]Failure      // what checkFiles has found with this site; see shapeOf
+	cached    int                       // bytes of the contents of all results
 }
+
+// maxCached bounds Renderer.cached. A template that reads both its node's name and all nodes has a large result for
+// each. Results that nodes share may take twice as much.
+const maxCached = 256 << 20
 
 // An execution is the template that is being rendered.
 type execution struct {
@@ -46,6 +52,8 @@ type execution struct {
 type layers struct {
 	fleet.Overlay
 	shipped map[string]bool // paths of files that come with Samara
+
+	templates []fleet.OverlayFile // among the files
 }
 
 // A templateID is one version of a template.
@@ -53,6 +61,7 @@ type templateID struct {
 	overlay, path string
 	digest        fleet.Digest
 	changed       int64
+	version       int // of the overlays
 }
 
 // A renderedTemplate is a template and its results so far.
@@ -67,23 +76,11 @@ type renderedTemplate struct {
 // A templateResult is what a template made of certain values of the inputs that it read.
 type templateResult struct {
 	files []fleet.NodeFile
+	notes []note
+	shape fleet.Digest // see shapeOf
+	size  int          // of the contents
 	err   error
 	round int
-}
-
-// A Failure is why a node cannot have its files.
-type Failure struct {
-	Node    string `json:"node"`
-	Overlay string `json:"overlay,omitempty"`
-	Path    string `json:"path,omitempty"` // of the template
-	Reason  string `json:"reason"`         // with the line, and what the template reads there
-}
-
-func (f *Failure) Error() string {
-	if f.Overlay == "" {
-		return f.Reason
-	}
-	return fmt.Sprintf("node %s: overlay %s: %s", f.Node, f.Overlay, f.Reason)
 }
 
 // NewRenderer returns a Renderer without a site.
@@ -92,7 +89,7 @@ func NewRenderer() *Renderer { return &Renderer{templates: map[templateID]*rende
 // SetSite sets what the next nodes are rendered from. It removes results that were of no use with the last two sites.
 func (r *Renderer) SetSite(s *Site) {
 	s.init()
-	r.site, r.overlays = s, map[string]layers{}
+	r.site, r.overlays, r.shapes, r.cached = s, map[string]layers{}, map[string][]Failure{}, 0
 	r.round++
 	for id, t := range r.templates {
 		if t.round < r.round-2 {
@@ -100,8 +97,10 @@ func (r *Renderer) SetSite(s *Site) {
 			continue
 		}
 		for key, result := range t.results {
-			if result.round < r.round-2 {
+			if result.round < r.round-2 || r.cached+result.size > maxCached/2 {
 				delete(t.results, key)
+			} else {
+				r.cached += result.size
 			}
 		}
 	}
@@ -110,39 +109,34 @@ func (r *Renderer) SetSite(s *Site) {
 // Render returns the files of a node that runs an image version, or boots its next one if image is zero. The error is a *Failure if a
 // template is the reason.
 func (r *Renderer) Render(node string, image fleet.ImageRef) (fleet.NodeFiles, error) {
-	n, ok := r.site.resolve(node)
-	if !ok {
-		return fleet.NodeFiles{}, fmt.Errorf("node %s: %w", node, fleet.ErrNotFound)
+	n, of, err := r.root(node, image)
+	if err != nil {
+		return fleet.NodeFiles{}, err
 	}
-	if image.IsZero() {
-		image = r.site.imageOf(n)
-	}
-	of := &root{site: r.site, node: newNode(r.site.State, n), image: image, server: r.site.serverOf(n)}
 	all := map[string]fleet.NodeFile{}
 	out := fleet.NodeFiles{Revision: r.site.State.Revision(), OnChange: map[string]string{}}
 	out.SystemOnChange = map[string]string{}
-	for _, runtime := range []bool{false, true} {
-		for _, name := range overlaysOf(n, runtime) {
-			o, exists := r.overlay(name)
-			if !exists { // such as one of Warewulf's that has no counterpart here: a machine boots without it
-				continue
+	for _, use := range overlaysOf(n, r.site.State.OverlayVersion()) {
+		name, runtime := use.name, use.runtime
+		o, exists := r.overlay(name)
+		if !exists { // such as one of Warewulf's that has no counterpart here: a machine boots without it
+			continue
+		}
+		files, err := r.files(o, of)
+		if err != nil {
+			return fleet.NodeFiles{}, err
+		}
+		for _, f := range files {
+			f.Overlay, f.Runtime = name, runtime
+			if below, ok := all[f.Path]; ok && runtime && !below.Runtime {
+				out.Shadowed = append(out.Shadowed, below)
 			}
-			files, err := r.files(o, of)
-			if err != nil {
-				return fleet.NodeFiles{}, err
-			}
-			for _, f := range files {
-				f.Overlay, f.Runtime = name, runtime
-				if below, ok := all[f.Path]; ok && runtime && !below.Runtime {
-					out.Shadowed = append(out.Shadowed, below)
-				}
-				all[f.Path] = f
-			}
-			if runtime && o.OnChange != "" {
-				out.OnChange[name] = o.OnChange
-			} else if o.OnChange != "" {
-				out.SystemOnChange[name] = o.OnChange
-			}
+			all[f.Path] = f
+		}
+		if runtime && o.OnChange != "" {
+			out.OnChange[name] = o.OnChange
+		} else if o.OnChange != "" {
+			out.SystemOnChange[name] = o.OnChange
 		}
 	}
 	size := 0
@@ -151,10 +145,22 @@ func (r *Renderer) Render(node string, image fleet.ImageRef) (fleet.NodeFiles, e
 		out.Files = append(out.Files, all[name])
 	}
 	if size > fleet.MaxNodeFiles {
-		return fleet.NodeFiles{}, fmt.Errorf("node %s: its overlays have %d MiB of files, at most %d", node, size>>20, fleet.MaxNodeFiles>>20)
+		return fleet.NodeFiles{}, fmt.Errorf("node %s: %w", node, errNodeFiles)
 	}
 	out.SystemID, out.RuntimeID = idOf(out.Files, false, nil), idOf(out.Files, true, out.OnChange)
 	return out, nil
+}
+
+// root returns a resolved node, and what its templates read. image is as for Render.
+func (r *Renderer) root(node string, image fleet.ImageRef) (fleet.Node, *root, error) {
+	n, ok := r.site.resolve(node)
+	if !ok {
+		return n, nil, fmt.Errorf("node %s: %w", node, fleet.ErrNotFound)
+	}
+	if image.IsZero() {
+		image = r.site.imageOf(n)
+	}
+	return n, &root{site: r.site, node: newNode(r.site.State, n), image: image, server: r.site.serverOf(n)}, nil
 }
 
 // idOf returns a hash of the files of system or runtime overlays. Files have the digest of their content.
@@ -186,6 +192,7 @@ func (r *Renderer) overlay(name string) (layers, bool) {
 		_, replaced := own.File(f.Path)
 		o.shipped[f.Path] = !replaced
 	}
+	o.templates = slices.DeleteFunc(slices.Clone(o.Files), func(f fleet.OverlayFile) bool { return !f.IsTemplate() })
 	r.overlays[name] = o
 	return o, true
 }
@@ -226,16 +233,22 @@ func (r *Renderer) files(o layers, of *root) ([]fleet.NodeFile, error) {
 			all = append(all, file)
 			continue
 		}
-		files, err := r.template(o, f, of)
-		if err != nil {
-			if errors.As(err, new(*MissingFile)) {
-				return nil, err
-			}
-			return nil, &Failure{of.node.id, o.Name, f.Path, err.Error()}
+		result := r.template(o, f, of)
+		if errors.As(result.err, new(*MissingFile)) {
+			return nil, result.err
 		}
-		all = append(all, files...)
+		if result.err != nil {
+			return nil, templateFailure(of.node.id, o, f, result.err)
+		}
+		all = append(all, result.files...)
 	}
 	return all, nil
+}
+
+func templateFailure(node string, o layers, f fleet.OverlayFile, err error) *Failure {
+	return &Failure{
+		Node: node, Overlay: o.Name, Path: f.Path, Reason: err.Error(), Unavailable: errors.Is(err, fleet.ErrUnavailable),
+	}
 }
 
 // withOwner gives a file the owner and the mode of a file in an overlay.
@@ -265,38 +278,38 @@ func (r *Renderer) content(o layers, f fleet.OverlayFile) ([]byte, error) {
 }
 
 // template returns what a template makes for a node: an earlier result if it read nothing that differs.
-func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) ([]fleet.NodeFile, error) {
-	id := templateID{o.Name, f.Path, f.Digest, o.Changed.UnixNano()}
+func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateResult {
+	id := templateID{o.Name, f.Path, f.Digest, o.Changed.UnixNano(), r.site.State.OverlayVersion()}
 	t := r.templates[id]
 	if t == nil {
 		content, err := r.content(o, f)
 		if err != nil {
-			return nil, err // another time it may be there
+			return &templateResult{err: fmt.Errorf("%s: %w", f.Path, err)} // another time it may be there
 		}
 		t = &renderedTemplate{results: map[fleet.Digest]*templateResult{}}
 		t.compiled, t.err = compile(path.Base(f.Path), string(content))
 		r.templates[id] = t
 	}
 	if t.round = r.round; t.err != nil {
-		return nil, t.err
+		return &templateResult{err: t.err}
 	}
 	if reason := r.rejected[o.Name+f.Path]; reason != "" {
-		return nil, errors.New(reason)
+		return &templateResult{err: errors.New(reason)}
 	}
 	for _, read := range t.read {
 		if result := t.results[of.key(read)]; result != nil {
 			result.round = r.round
-			return result.files, result.err
+			return result
 		}
 	}
-	of.notes = nil
-	of.read, of.overlay, of.source, of.changed = 0, o.Name, f.Path, o.Changed
-	of.digests[inChanged] = fleet.Digest{}
+	of.read, of.notes, of.overlay, of.source, of.changed = 0, nil, o.Name, f.Path, o.Changed
+	of.shipped, of.digests[inChanged] = o.shipped[f.Path], fleet.Digest{}
 	r.executing.Store(&execution{of.node.id, o.Name, f.Path, cpuTime()})
 	files, err := t.execute(of, f)
 	r.executing.Store(nil)
-	if errors.As(err, new(*MissingFile)) {
-		return nil, err
+	result := &templateResult{files: files, notes: of.notes, err: err, round: r.round}
+	if errors.As(err, new(*MissingFile)) || errors.Is(err, fleet.ErrUnavailable) {
+		return result
 	}
 	for i := range files {
 		files[i] = withOwner(files[i], f)
@@ -304,35 +317,27 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) ([]fleet.No
 		if len(files[i].Content) > 0 {
 			files[i].Digest = sha256.Sum256(files[i].Content)
 		}
+		result.size += len(files[i].Content)
 	}
+	result.shape = shapeOf(files)
 	if !slices.Contains(t.read, of.read) {
 		t.read = append(t.read, of.read)
 	}
-	t.results[of.key(of.read)] = &templateResult{files, err, r.round}
-	return files, err
+	if r.cached+result.size <= maxCached || of.read&(1<<inName) == 0 && r.cached <= 2*maxCached {
+		t.results[of.key(of.read)] = result
+		r.cached += result.size
+	}
+	return result
 }
 
 // key returns a digest of the values of some inputs for the node.
 func (d *root) key(read inputSet) fleet.Digest {
-	h := sha256.New()
-	h.Write([]byte{byte(read), byte(read >> 8), byte(read >> 16)})
+	b := append(make([]byte, 0, 3+numInputs*sha256.Size), byte(read), byte(read>>8), byte(read>>16))
 	for i := range numInputs {
 		if read&(1<<i) != 0 {
 			digest := d.digest(i)
-			h.Write(digest[:])
+			b = append(b, digest[:]...)
 		}
 	}
-	return fleet.Digest(h.Sum(nil))
-}
-
-// A MissingFile is a file of an image that a template reads and the worker does not have yet.
-type MissingFile struct {
-	Image fleet.ImageRef
-	Path  string
-}
-
-func (m *MissingFile) key() string { return m.Image.String() + " " + m.Path }
-
-func (m *MissingFile) Error() string {
-	return fmt.Sprintf("%s of image %s is not loaded", m.Path, m.Image)
+	return sha256.Sum256(b)
 }

@@ -48,7 +48,11 @@ func (d *root) values(i input) any {
 	case inTags:
 		return n.Tags
 	case inResources:
-		return n.resolved.Resources
+		digests := map[string]fleet.Digest{}
+		for name, r := range n.resolved.Resources {
+			digests[name] = d.site.resourceDigest(r)
+		}
+		return digests
 	case inSlurm:
 		return n.resolved.Resources["slurm"]
 	case inDisks:
@@ -64,7 +68,7 @@ func (d *root) values(i input) any {
 	case inChanged:
 		return d.changed
 	case inImageFiles:
-		return []any{d.image, d.site.images()}
+		return []any{d.image, d.site.digest(inImageFiles)}
 	}
 	return nil
 }
@@ -99,6 +103,7 @@ type root struct {
 	server  server
 	overlay string
 	source  string // path of the template
+	shipped bool   // the template comes with Samara
 	changed time.Time
 
 	notes   []note // of the template that is being rendered

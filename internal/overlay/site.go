@@ -1,6 +1,8 @@
 package overlay
 
 import (
+	"crypto/sha256"
+	"encoding/json"
 	"net"
 	"net/netip"
 	"slices"
@@ -18,7 +20,10 @@ type Site struct {
 	HostKeySeed []byte
 	// Content returns the content of a template.
 	Content func(fleet.Digest) ([]byte, error)
-	// ImageFile returns a file of an image version. The error is fs.ErrNotExist if the image lacks it.
+	// Holds reports whether Content has a content. nil means that it has all.
+	Holds func(fleet.Digest) bool
+	// ImageFile returns a file of an image version. The error is fs.ErrNotExist if the image lacks it, and must not be
+	// that if the image itself is missing.
 	ImageFile func(image fleet.ImageRef, path string) ([]byte, error)
 
 	cluster  fleet.Cluster
@@ -26,13 +31,16 @@ type Site struct {
 	allNodes func() []*Node
 	digests  [numInputs]fleet.Digest
 	accounts *mergedAccounts
+
+	resourceDigest func(fleet.Resource) fleet.Digest
 }
 
 // init prepares what templates share. State must not change afterwards.
 func (s *Site) init() {
 	s.cluster, _ = s.State.Cluster()
-	s.resolve = s.State.Resolver()
 	s.accounts = nil
+	s.resolve, s.digests = s.State.Resolver(), [numInputs]fleet.Digest{}
+	s.resourceDigest = memoize(func(r fleet.Resource) fleet.Digest { return sha256.Sum256([]byte(r)) })
 	s.allNodes = sync.OnceValue(func() []*Node {
 		all := make([]*Node, 0, s.State.CountNodes())
 		decode := memoize(fleet.Resource.Value) // nodes share the resources of their profiles
@@ -66,7 +74,9 @@ func (s *Site) digest(i input) fleet.Digest {
 	var of any
 	switch i {
 	case inNodes:
-		of = s.nodes()
+		of = s.digestOfNodes()
+	case inImageFiles:
+		of = slices.Collect(s.State.Images())
 	case inSecrets:
 		of = []any{s.Secrets, s.HostKeySeed}
 	case inCluster:
@@ -75,10 +85,24 @@ func (s *Site) digest(i input) fleet.Digest {
 			n.Revision = 0
 			networks = append(networks, n)
 		}
-		of = []any{s.cluster.Name, s.cluster.Controllers, s.cluster.AuthorizedKeys, networks, s.State.OverlayVersion()}
+		of = []any{s.cluster.Name, s.cluster.Controllers, s.cluster.AuthorizedKeys, networks}
 	}
 	s.digests[i] = digestOf(of)
 	return s.digests[i]
+}
+
+// digestOfNodes returns a digest of all that nodes returns. It hashes a profile once, not with each of its nodes.
+func (s *Site) digestOfNodes() fleet.Digest {
+	h := sha256.New()
+	enc := json.NewEncoder(h) // into a hash, and of what came from JSON: it cannot fail
+	_ = enc.Encode([]fleet.Digest{s.digest(inCluster), s.digest(inImageFiles)})
+	for p := range s.State.Profiles() {
+		_ = enc.Encode(p)
+	}
+	for n := range s.State.Nodes() {
+		_ = enc.Encode(n)
+	}
+	return fleet.Digest(h.Sum(nil))
 }
 
 // hostNames returns a line of /etc/hosts for each address of a node. The node's name stands for its own address; the names of others
@@ -102,15 +126,6 @@ func (s *Site) hostNames() []string {
 		}
 	}
 	return lines
-}
-
-// images returns the current version of each image.
-func (s *Site) images() map[string]int {
-	all := map[string]int{}
-	for i := range s.State.Images() {
-		all[i.Name] = i.Current
-	}
-	return all
 }
 
 // networkOf returns the network of an address, or the zero Network.
@@ -158,9 +173,45 @@ func (s *Site) imageOf(n fleet.Node) fleet.ImageRef {
 	return fleet.ImageRef{Name: img.Name, Version: v.Number}
 }
 
-// overlaysOf returns the names of a resolved node's system or runtime overlays, each once, at its last place: the default ones that no
-// "~NAME" removes, and those of its settings.
-func overlaysOf(n fleet.Node, runtime bool) []string {
+// An overlayUse is an overlay of a node.
+type overlayUse struct {
+	name    string
+	runtime bool // its files change while the node runs
+	named   bool // in the node's list; otherwise it is a default one
+}
+
+// overlaysOf returns the overlays of a resolved node in the order in which they are applied: the later file wins. The
+// default overlays come before all that a list names. At overlay version 1, each list has its default overlays in front.
+func overlaysOf(n fleet.Node, version int) []overlayUse {
+	all := make([]overlayUse, 0, 24)
+	for _, runtime := range [...]bool{false, true} {
+		own := n.SystemOverlays
+		if runtime {
+			own = n.RuntimeOverlays
+		}
+		for _, name := range listOf(n, runtime) {
+			all = append(all, overlayUse{name, runtime, slices.Contains(own, name)})
+		}
+	}
+	if version == 1 {
+		return all
+	}
+	var defaults, named []overlayUse
+	for _, use := range all {
+		if !use.named {
+			defaults = append(defaults, use)
+			continue
+		}
+		use.runtime = use.runtime || slices.Contains(fleet.DefaultRuntimeOverlays[:], use.name) &&
+			!slices.Contains(n.RuntimeOverlays, "~"+use.name)
+		named = append(named, use)
+	}
+	return append(defaults, named...)
+}
+
+// listOf returns the names of a resolved node's system or runtime overlays, each once, at its last place: the default
+// ones that no "~NAME" removes, and those of its settings.
+func listOf(n fleet.Node, runtime bool) []string {
 	defaults, list := fleet.DefaultSystemOverlays[:], n.SystemOverlays
 	if runtime {
 		defaults, list = fleet.DefaultRuntimeOverlays[:], n.RuntimeOverlays

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"text/template"
 	"text/template/parse"
 	"time"
@@ -29,6 +30,7 @@ const (
 type compiled struct {
 	tmpl    *template.Template
 	context *renderContext
+	traced  func() *compiled // the same with traceValues
 }
 
 // A renderContext is one execution of a template.
@@ -38,7 +40,7 @@ type renderContext struct {
 	started time.Duration // cpuTime at the start
 	loops   int
 	aborted bool
-	random  *random
+	random  func() *random
 }
 
 // errAbort ends a template that writes nothing.
@@ -60,6 +62,11 @@ func compile(name, content string) (*compiled, error) {
 		}
 	}
 	c.tmpl = t
+	c.traced = sync.OnceValue(func() *compiled {
+		traced, _ := compile(name, content) // it was parsed above
+		traced.traceValues()
+		return traced
+	})
 	return c, nil
 }
 
@@ -173,8 +180,7 @@ func cpuTime() time.Duration {
 
 // execute renders the template for a node and returns the files that it makes. They have no owner and mode yet.
 func (c *compiled) execute(of *root, f fleet.OverlayFile) ([]fleet.NodeFile, error) {
-	*c.context = renderContext{root: of, started: cpuTime(), random: newRandom(of.overlay, f, of.node.id)}
-	err := c.tmpl.Execute(c.context, of)
+	err := c.run(of, f)
 	var fault field.Fault
 	switch {
 	case c.context.aborted:
@@ -186,7 +192,18 @@ func (c *compiled) execute(of *root, f fleet.OverlayFile) ([]fleet.NodeFile, err
 	case c.context.out.Len() > maxOutput:
 		return nil, errOutput
 	}
-	return split(strings.TrimSuffix(f.Path, fleet.TemplateSuffix), c.context.out.Bytes())
+	files, err := split(strings.TrimSuffix(f.Path, fleet.TemplateSuffix), c.context.out.Bytes())
+	if slices.ContainsFunc(files, hasMissingValue) {
+		_ = c.traced().run(of, f) // only its notes count
+	}
+	return files, err
+}
+
+// run executes the template into c.context.
+func (c *compiled) run(of *root, f fleet.OverlayFile) error {
+	*c.context = renderContext{root: of, started: cpuTime(), loops: 1}
+	c.context.random = sync.OnceValue(func() *random { return newRandom(of.overlay, f, of.reads(inName).id) })
+	return c.tmpl.Execute(c.context, of)
 }
 
 // A renderError is an error of text/template without the prefix "template: ".

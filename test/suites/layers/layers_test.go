@@ -42,7 +42,7 @@ var table = map[string][]string{
 	"internal/loop":         {},
 	"internal/rootfs":       {},
 	"internal/chroot":       {"internal/loop", "internal/rootfs"},
-	"internal/overlay":      withTyped("fleet", "internal/spelling"),
+	"internal/overlay":      withTyped("fleet", "internal/spelling", "internal/textdiff"),
 	"internal/overlaydir":   {"fleet", "internal/config", "internal/rootfs"},
 	"internal/rollout":      {"fleet"},
 	"internal/power":        {"fleet", "internal/retry"},

@@ -1,0 +1,117 @@
+package overlay
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/textdiff"
+)
+
+// A FileChange is a path at which nodes get another file.
+type FileChange struct {
+	Path  string   `json:"path"`
+	Nodes []string `json:"nodes"`
+	Diff  string   `json:"diff"` // for the first node, as text
+}
+
+// Compare returns the files that differ between two sites with the same nodes, by path. Each site has its own worker,
+// since changing sites is slow. Nodes that have no files in one of them are left out. It calls progress as Check does.
+func Compare(ctx context.Context, workers [2]*Worker, sites [2]*Site, progress func(done int)) ([]FileChange, error) {
+	render := func(nodes []string, w wanted) (all [2]map[string][]fleet.NodeFile, err error) {
+		for i := 0; i < len(all) && err == nil; i++ {
+			all[i] = map[string][]fleet.NodeFile{}
+			_, err = workers[i].run(ctx, sites[i], request{Nodes: nextBoots(nodes), Wants: w},
+				func(node string, files fleet.NodeFiles) { all[i][node] = files.Files })
+		}
+		return all, err
+	}
+	nodes := map[string][]string{} // by path
+	done := 0
+	for some := range slices.Chunk(NodeNames(sites[0].State), checkChunk) {
+		all, err := render(some, wantsDigests)
+		if err != nil {
+			return nil, err
+		}
+		for _, node := range some {
+			if all[0][node] == nil || all[1][node] == nil {
+				continue
+			}
+			for path, pair := range byPath(all[0][node], all[1][node]) {
+				if pair[0].Digest != pair[1].Digest || attributes(pair[0]) != attributes(pair[1]) {
+					nodes[path] = append(nodes[path], node)
+				}
+			}
+		}
+		done += len(some)
+		progress(done)
+	}
+	var changes []FileChange
+	for _, path := range sortedKeys(nodes) {
+		first := nodes[path][0]
+		all, err := render([]string{first}, wantsFiles)
+		if err != nil {
+			return nil, err
+		}
+		diff, err := describe(sites[0], path, byPath(all[0][first], all[1][first])[path])
+		if err != nil {
+			return nil, err
+		}
+		changes = append(changes, FileChange{path, nodes[path], diff})
+	}
+	return changes, nil
+}
+
+// NodeNames returns the names of all nodes of a state, sorted.
+func NodeNames(s fleet.State) []string {
+	names := make([]string, 0, s.CountNodes())
+	for n := range s.Nodes() {
+		names = append(names, n.Name)
+	}
+	return names
+}
+
+func byPath(before, after []fleet.NodeFile) map[string][2]fleet.NodeFile {
+	pairs := map[string][2]fleet.NodeFile{}
+	for i, files := range [...][]fleet.NodeFile{before, after} {
+		for _, f := range files {
+			pair := pairs[f.Path]
+			pair[i] = f
+			pairs[f.Path] = pair
+		}
+	}
+	return pairs
+}
+
+// attributes describes all of a file but its content.
+func attributes(f fleet.NodeFile) string {
+	if f.Path == "" {
+		return "as in the image"
+	}
+	return strings.Join(strings.Fields(fmt.Sprintf("%s %s %s:%s %s of overlay %s", cmp.Or(string(f.Type), "file"), f.Mode,
+		cmp.Or(f.Owner, "root"), cmp.Or(f.Group, "root"), f.Target, f.Overlay)), " ")
+}
+
+// describe returns how two files differ. It hides what only root may read, and what a site's template made of secrets.
+func describe(s *Site, path string, pair [2]fleet.NodeFile) (text string, err error) {
+	if was, is := attributes(pair[0]), attributes(pair[1]); was != is {
+		text = was + " -> " + is + "\n"
+	}
+	if pair[0].Digest == pair[1].Digest {
+		return text, nil
+	}
+	for i, f := range pair {
+		if _, own := s.State.Overlay(f.Overlay); !f.Digest.IsZero() && (f.Mode&0o004 == 0 || f.Secret && own) {
+			return text + "the content differs, and is secret\n", nil
+		}
+		if len(f.Content) == 0 && !f.Digest.IsZero() {
+			if pair[i].Content, err = s.Content(f.Digest); err != nil {
+				return "", fmt.Errorf("overlay %s: %s: %w", f.Overlay, path, err)
+			}
+		}
+	}
+	return text + textdiff.Unified(path+" before", path+" after", pair[0].Content, pair[1].Content), nil
+}
