@@ -231,7 +231,7 @@ func (s State) UnappliedPart(n Settings, path string) string {
 	f, _ := FieldByPath(path)
 	names := splitPath(path)
 	if names[0] != "interfaces" {
-		if f.Applied != "" && !(f.Path == "system_overlays" && s.lacksOverlay(n.SystemOverlays)) && !(f.Path == "runtime_overlays" && s.lacksOverlay(n.RuntimeOverlays)) {
+		if f.Applied != "" {
 			return ""
 		}
 		return names[0]

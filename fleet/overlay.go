@@ -233,8 +233,8 @@ var ShippedOverlays = [...]string{
 	"systemd.timesyncd", "udev.netname", "wicked",
 }
 
-// Overlays that every node has before those of its settings, unless one of its lists has "~NAME". They write nothing for a node
-// without settings for them. A runtime overlay may only have files that a running node can lose: a refresh does not restore the image's.
+// Overlays that every node has before those of its settings, unless one of its lists has "~NAME". They write nothing
+// for a node without settings for them.
 var (
 	DefaultSystemOverlays  = [...]string{"hostname", "ssh.host_keys", "ssh.authorized_keys", "resolv", "NetworkManager", "systemd.networkd", "netplan", "cloud-init"}
 	DefaultRuntimeOverlays = [...]string{"hosts", "fstab", "localtime", "chrony", "systemd.timesyncd"}
@@ -242,14 +242,6 @@ var (
 
 func isDefaultOverlay(name string) bool {
 	return slices.Contains(DefaultSystemOverlays[:], name) || slices.Contains(DefaultRuntimeOverlays[:], name)
-}
-
-// lacksOverlay reports whether a list names an overlay that does not exist. Nodes boot without it.
-func (s State) lacksOverlay(names []string) bool {
-	return slices.ContainsFunc(names, func(name string) bool {
-		_, exists := s.Overlay(name)
-		return !exists && !isNegation(name) && !slices.Contains(ShippedOverlays[:], name)
-	})
 }
 
 // OverlayContents yields the contents of all overlays, and those that a Rollback needs. It may yield one several times.

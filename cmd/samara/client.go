@@ -18,6 +18,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/identity"
 )
 
@@ -90,9 +91,10 @@ func withPort(what, server string) (string, error) {
 	return net.JoinHostPort(s, fmt.Sprint(fleet.DefaultPorts.Control)), nil
 }
 
-// call runs do with a client, for at most --timeout.
+// call runs do with a client, for at most --timeout. While a controller reports progress, call shows it and goes on.
 func (a *app) call(ctx context.Context, do func(context.Context, *api.Client) error) error {
-	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	notes := &progressNotes{bar: a.newProgressBar(a.root)}
+	ctx, cancel := client.WithPatience(ctx, a.timeout, notes.show)
 	defer cancel()
 	return a.callWithoutTimeout(ctx, do)
 }

@@ -168,6 +168,8 @@ type app struct {
 	identity string
 	output   string
 	timeout  time.Duration
+
+	root *cobra.Command
 }
 
 func newRoot(e environment) *cobra.Command {
@@ -185,7 +187,8 @@ func newRoot(e environment) *cobra.Command {
 		group("image", "Manage images, the root filesystems of nodes", newImageImport(a), newImageShell(a), newImageExec(a), newImageList(a),
 			newImageShow(a), newImageSwarm(a), newImagePromote(a), newImageDelete(a)),
 		group("overlay", "Manage overlays, the files that nodes get on top of their images", newOverlayCreate(a), newOverlaySet(a), newOverlayList(a), newOverlayShow(a), newOverlayImport(a),
-			newOverlayEdit(a), newOverlayChmod(a), newOverlayChown(a), newOverlayDelete(a), newOverlayRender(a), newOverlayDiff(a), newOverlayCheck(a)),
+			newOverlayEdit(a), newOverlayChmod(a), newOverlayChown(a), newOverlayDelete(a), newOverlayRender(a), newOverlayDiff(a), newOverlayCheck(a),
+			newOverlayUpgrade(a)),
 		group("secret", "Manage secret files that templates include", newSecretSet(a), newSecretList(a),
 			newSecretDelete(a), newSecretRestore(a), newSecretForget(a)),
 		newPower(a), newReboot(a), newRollout(a), newConsole(a), newHosts(a), newSSH(a),
@@ -222,6 +225,7 @@ for any other error.`
 	f.StringSliceVar(&a.servers, "server", nil, "`address` of a remote controller, such as 10.1.0.1:7600; of several, any that answers is used (repeatable)")
 	f.StringVar(&a.identity, "identity", "", "`directory` with ca.crt, admin.crt and admin.key, for --server")
 	f.StringVarP(&a.output, "output", "o", "table", "output `format`: table, json, yaml; for lists also name, csv")
+	a.root = root
 	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "how long to wait for the controller")
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return a.checkOutput(cmd) }
 	root.SetFlagErrorFunc(flagError)

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -318,6 +319,24 @@ func (b *progressBar) close() {
 		_, _ = fmt.Fprintln(b.w)
 		b.open = false
 	}
+}
+
+// progressNotes prints the notes of requests that take long.
+type progressNotes struct {
+	mu  sync.Mutex
+	bar *progressBar
+}
+
+// show prints a note, which is a step, two blanks and how far the step has come. "" ends the notes of a request.
+func (p *progressNotes) show(note string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if note == "" {
+		p.bar.close()
+		return
+	}
+	step, rest, _ := strings.Cut(note, "  ")
+	p.bar.update(api.Progress{Step: step, Note: rest})
 }
 
 // progressLine formats p, given the bytes that were done in elapsed.

@@ -70,6 +70,10 @@ func statusTable(s api.Status) table {
 		t.add("outdated", fleet.FoldNames(s.Outdated)+": need a reboot for a new image version or new files")
 	}
 	t.add("images", fmt.Sprintf("%s, %s, %s", count(s.Images, "version"), count(s.Blobs.Count, "blob"), size(s.Blobs.Bytes)))
+	if s.OverlayVersion != 0 && s.OverlayVersion < fleet.OverlayVersion {
+		t.add("overlays", fmt.Sprintf("version %d of %d; for the differences: samara overlay upgrade --dry-run",
+			s.OverlayVersion, fleet.OverlayVersion))
+	}
 	t.add("disk", fmt.Sprintf("%s of %s free", size(s.Disk.Free), size(s.Disk.Size)))
 	if len(s.Controllers) > 1 {
 		t.add("replicated", blobReplication(s.Controllers))
@@ -113,6 +117,9 @@ func formatProblems(s api.Status) string {
 		if p.Fix != "" {
 			fmt.Fprintf(&b, "    fix: %s\n", printable(p.Fix))
 		}
+	}
+	if s.CheckingFiles {
+		b.WriteString("note: the files of nodes are still being checked, so more problems may follow\n")
 	}
 	if q := quorumOf(s.Controllers); s.HA != "" && q.tolerates() >= 0 {
 		fmt.Fprintf(&b, "note: %s\n", printable(s.HA))

@@ -224,6 +224,9 @@ func (s *Server) ChangeConfig(ctx context.Context, r *Request, compute func(flee
 		if !errors.Is(err, fleet.ErrConflict) || r.URL.Query().Has(ifParam) || attempt == maxAttempts {
 			return done, err
 		}
+		var cancel func()
+		ctx, cancel = r.renewed()
+		defer cancel()
 	}
 }
 
@@ -254,6 +257,8 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 		return Change{}, err
 	}
 	if !r.DryRun {
+		ctx, cancel := r.renewed()
+		defer cancel()
 		if entry, err = r.withStoredContents(ctx, entry); err != nil {
 			return Change{}, err
 		}

@@ -54,7 +54,7 @@ type BootImage struct {
 	Root          fleet.Blob   `json:"root"`
 }
 
-func (s *Server) explain(_ context.Context, r *Request, _ None) (Explanation, error) {
+func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, error) {
 	n, err := r.node()
 	if err != nil {
 		return Explanation{}, err
@@ -90,6 +90,7 @@ func (s *Server) explain(_ context.Context, r *Request, _ None) (Explanation, er
 		e.Image = &BootImage{Name: image, Version: v.Number, Current: n.Image.Version == 0, KernelRelease: v.KernelRelease, Arch: v.Arch,
 			Kernel: v.Kernel.Digest, Initramfs: v.Initramfs.Digest, Root: v.Root}
 	}
+	s.explainFiles(ctx, r, &e)
 	e.addNotes(r.State, n)
 	e.addObserved(s.observations(r.State, slices.Values([]fleet.Node{n})).view(n))
 	slices.Sort(e.Obstacles)

@@ -237,6 +237,7 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"GET /v1/overlays/{overlay}/file":     {"/v1/overlays/hosts/file?path=/etc/hosts.ww", ""},
 		"POST /v1/overlays/{overlay}":         {"/v1/overlays/site?dry_run=1", `{"delete":["/etc/motd"]}`},
 		"POST /v1/overlays":                   {"/v1/overlays?dry_run=1", `{"overlays":{"site":{"delete":["/etc/motd"]}},"edit":{}}`},
+		"POST /v1/cluster/overlay-version":    {"/v1/cluster/overlay-version?dry_run=1", `{"version":2}`},
 		"POST /v1/overlays/check":             {"/v1/overlays/check", ""},
 		"GET /v1/nodes/{node}/files/applied":  {"/v1/nodes/n1/files/applied", ""},
 		"POST /v1/power":                      {"/v1/power", `{"nodes":["n1"],"action":"status"}`},

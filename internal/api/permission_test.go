@@ -45,6 +45,7 @@ var whoMay = map[string]string{
 	"GET /v1/overlays/{overlay}/file":     "operators",
 	"POST /v1/overlays/{overlay}":         "operators",
 	"POST /v1/overlays":                   "operators",
+	"POST /v1/cluster/overlay-version":    "operators",
 	"POST /v1/overlays/check":             "operators",
 	"GET /v1/nodes/{node}/files/applied":  "operators",
 	"POST /v1/refresh":                    "operators",

@@ -2,11 +2,9 @@ package api
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"slices"
 	"strings"
-	"time"
+	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
@@ -19,22 +17,23 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 	if warnings, err = s.checkFormat(ctx, r, entry); err != nil {
 		return nil, err
 	}
-	edit, ok := entry.Command.(fleet.Edit)
-	if !ok {
+	switch entry.Command.(type) {
+	case fleet.Edit, fleet.SetSecretFile, fleet.DeleteSecretFile, fleet.SetOverlayVersion:
+	default:
 		return warnings, nil
 	}
+	change, err := rules.NewChange(r.State, entry)
+	if err != nil {
+		return warnings, nil // the change itself is rejected, with the same reason
+	}
 	if !r.restores {
-		change, err := rules.NewChange(r.State, entry)
-		if err != nil {
-			return warnings, nil // the change itself is rejected, with the same reason
-		}
 		more, err := rules.Check(change)
 		if err != nil {
 			return nil, err
 		}
 		warnings = append(warnings, more...)
 	}
-	more, err := s.checkFiles(ctx, r, edit, entry.At)
+	more, err := s.proveFiles(r, change)
 	return append(warnings, more...), err
 }
 
@@ -54,40 +53,20 @@ func (s *Server) checkFormat(ctx context.Context, r *Request, entry fleet.Entry)
 		"can then no longer be installed on a controller", feature, r.State.Format(), format, format-1)}, nil
 }
 
-// notRendered is the warning of a viewer's dry run.
-const notRendered = "overlays were not rendered, since templates can read secrets; " +
-	"the dry run of an operator shows whether one fails"
-
-// checkFiles returns why a node could not have its files after an edit, or a warning if the check takes too long.
-// It renders nothing for a viewer: whether a template fails can depend on a secret, and on any field of the edit.
-func (s *Server) checkFiles(ctx context.Context, r *Request, edit fleet.Edit, at time.Time) ([]string, error) {
-	if s.CheckFiles == nil || !hasOverlays(r.State, edit) {
-		return nil, nil
-	}
-	if !r.may(operators) {
-		return []string{notRendered}, nil
-	}
-	after, err := r.State.Apply(fleet.Entry{Command: edit, At: at}, r.State.Revision()+1)
-	if err != nil {
-		return nil, nil // the change itself is rejected, with the same reason
-	}
-	limited, cancel := context.WithTimeout(ctx, requestTimeout/2)
-	defer cancel()
-	switch err := s.CheckFiles(limited, after, edit, r.Contents); {
-	case errors.Is(err, fleet.ErrInvalid):
-		return nil, err
-	case limited.Err() != nil && ctx.Err() == nil:
-		return []string{fmt.Sprintf("the overlays could not be rendered for all nodes within %s; samara overlay check says whether any fails", requestTimeout/2)}, nil
-	}
-	return nil, nil
+// A violationCache holds the ruleProblems of the last state, since they take a look at every node.
+type violationCache struct {
+	mu       sync.Mutex
+	of       fleet.Revision // State.LastChange
+	problems []Problem
 }
 
-// hasOverlays reports whether a site has overlays of its own, or gets one. Those that come with Samara need no check.
-func hasOverlays(s fleet.State, e fleet.Edit) bool {
-	for range s.Overlays() {
-		return true
+func (c *violationCache) problemsOf(state fleet.State) []Problem {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.of != state.LastChange() {
+		c.of, c.problems = state.LastChange(), ruleProblems(state)
 	}
-	return slices.ContainsFunc(e.Puts, func(o fleet.Object) bool { return o.Overlay != nil })
+	return c.problems
 }
 
 // ruleProblems returns the stored values that this release would not accept: one problem for all objects of a kind
@@ -103,7 +82,7 @@ func ruleProblems(state fleet.State) []Problem {
 		names[v] = append(names[v], name)
 	}
 	var all []Problem
-	for _, v := range order[:min(len(order), maxNodeProblems)] {
+	for _, v := range order {
 		fix := "samara node edit " + hostlist.Fold(names[v])
 		if v.Object.Kind == fleet.ObjectProfile {
 			fix = "samara profile edit " + strings.Join(names[v], ",")
@@ -111,5 +90,5 @@ func ruleProblems(state fleet.State) []Problem {
 		v.Object.Name = fleet.FoldNames(names[v])
 		all = append(all, Problem{What: v.String(), Fix: fix})
 	}
-	return all
+	return atMost(all, "more stored values are wrong", "correct those above, and the next ones are listed")
 }

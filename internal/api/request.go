@@ -46,6 +46,8 @@ type Request struct {
 	next     string         // set by a handler: the path of the next page, if any
 	restores bool           // set by a handler: the change brings back what was stored, so stricter rules do not apply
 
+	out http.ResponseWriter // for interim answers
+
 	// Contents are the files of overlays that the request brings, by digest. A handler sets them, since a dry run must
 	// render files that are not stored.
 	Contents map[fleet.Digest][]byte
@@ -73,6 +75,7 @@ func (s *Server) guard(on route) http.Handler {
 			in.Body = http.MaxBytesReader(w, in.Body, on.limit)
 		}
 		r := &Request{Request: in, strict: on.allow.forUsers(), State: state, Revision: state.Revision()}
+		r.out = w
 		err := s.prepare(r, on)
 		if err == nil {
 			err = s.serveRoute(&responseWriter{w, r}, r, on)

@@ -70,6 +70,11 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 		return RolloutView{Rollout: plan}, nil
 	}
 	if err == nil {
+		err = s.proveImage(r, plan)
+	}
+	if err == nil {
+		ctx, cancel := r.renewed()
+		defer cancel()
 		_, err = s.Change(ctx, r, fleet.StartRollout{Rollout: plan})
 	}
 	if err != nil {

@@ -254,6 +254,7 @@ func (s *Server) routes() []route {
 		registered(s, ChangeOverlay),
 		registered(s, ChangeOverlays),
 		registered(s, CheckOverlays),
+		on(setOverlayVersion, s.setOverlayVersion),
 		registered(s, GetNodeFiles),
 		registered(s, GetAppliedFiles),
 		registered(s, RefreshNodes),

@@ -48,9 +48,8 @@ type Config struct {
 	// nil checks nothing.
 	CheckFormat func(context.Context, fleet.Entry) error
 
-	// CheckFiles renders the overlays of the nodes that an edit affects, and returns why one of them could not have its files; nil
-	// checks nothing. contents are those of Request.
-	CheckFiles func(ctx context.Context, after fleet.State, edit fleet.Edit, contents map[fleet.Digest][]byte) error
+	// Files checks the files of nodes; nil checks nothing.
+	Files FileChecker
 
 	// OverlayContent returns the content of a site's file of an overlay; nil has none.
 	OverlayContent func(fleet.Digest) ([]byte, error)
@@ -75,6 +74,7 @@ type Server struct {
 	heartbeat time.Duration                                        // of watches
 	feed      watchCache
 	gauge     metricsCache
+	stored    violationCache
 	joins     joinLimiter
 	ranges    ranges
 	described func() document // of its routes

@@ -37,6 +37,10 @@ type Status struct {
 	Voters      int              `json:"voters"`       // controllers that have a vote
 	HA          string           `json:"ha,omitempty"` // why the cluster does not outlive a controller; "" if it does
 	Format      int              `json:"format"`       // of the log: what every controller is known to understand
+
+	OverlayVersion int `json:"overlay_version,omitempty"` // see fleet.OverlayVersion
+	// CheckingFiles means that the files of nodes are still being checked after a change: Problems may lack some.
+	CheckingFiles bool `json:"checking_files,omitempty"`
 }
 
 // BlobUsage is what the controller's blob store holds.
@@ -81,7 +85,7 @@ type Problem struct {
 	Fix  string `json:"fix"` // a command to type or a thing to do
 }
 
-func (s *Server) status(_ context.Context, r *Request, _ None) (Status, error) {
+func (s *Server) status(ctx context.Context, r *Request, _ None) (Status, error) {
 	st := s.Status()
 	state := r.State
 	if c, ok := state.Cluster(); ok {
@@ -95,10 +99,13 @@ func (s *Server) status(_ context.Context, r *Request, _ None) (Status, error) {
 	for i := range state.Images() {
 		st.Images += len(i.Versions)
 	}
+	files, checked := s.fileProblems(ctx)
+	st.OverlayVersion, st.CheckingFiles = state.OverlayVersion(), !checked
 	st.Problems = append([]Problem{}, slices.Concat(
 		st.Problems,
 		rolloutProblems(state, s.Now()),
-		ruleProblems(state),
+		s.stored.problemsOf(state),
+		files,
 		nodes.problems,
 		s.bannedPeerProblems(),
 	)...)

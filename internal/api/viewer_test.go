@@ -8,15 +8,16 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // A viewer gets the same answer to a right and a wrong guess of a password, on every route that takes one.
 func TestViewerCannotGuessAPassword(t *testing.T) {
 	rig := newRig(t, func(c *Config) {
-		c.CheckFiles = func(context.Context, fleet.State, fleet.Edit, map[fleet.Digest][]byte) error {
+		c.Files = proofs{prove: func(context.Context, func(done, total int)) ([]*overlay.Failure, error) {
 			t.Error("overlays were rendered for a viewer")
-			return nil
-		}
+			return nil, nil
+		}}
 	})
 	Handle(rig.server, ChangeOverlays, func(ctx context.Context, r *Request, c OverlaysChange) (Change, error) {
 		return rig.server.Change(ctx, r, c.Edit)

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"net/textproto"
 	"net/url"
 	"strconv"
 	"strings"
@@ -154,6 +155,7 @@ func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failur
 	results := make(chan result, len(addresses))
 	cancels := map[string]context.CancelCauseFunc{}
 	asked := 0
+	var working atomic.Bool // a controller has reported progress: it is not slow, and the others would do the same work
 	ask := func() {
 		if asked == len(addresses) {
 			return
@@ -163,16 +165,30 @@ func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failur
 		cancels[address] = cancel
 		asked++
 		go func() {
-			if len(addresses) > 1 {
-				defer time.AfterFunc(answerTimeout, func() { cancel(errSilent) }).Stop()
-			}
-			resp, outcome, err := c.attempt(attempt, cancel, address, r)
+			silent := time.AfterFunc(answerTimeout, func() {
+				if len(addresses) > 1 {
+					cancel(errSilent)
+				}
+			})
+			defer silent.Stop()
+			traced := httptrace.WithClientTrace(attempt, &httptrace.ClientTrace{
+				Got1xxResponse: func(_ int, h textproto.MIMEHeader) error {
+					working.Store(true)
+					silent.Reset(answerTimeout)
+					reportProgress(ctx, h.Get(ProgressHeader))
+					return nil
+				},
+			})
+			resp, outcome, err := c.attempt(traced, cancel, address, r)
 			results <- result{resp, failure{address, outcome, err}}
 		}()
 	}
 	defer func() {
 		for _, cancel := range cancels {
 			cancel(nil)
+		}
+		if working.Load() {
+			reportProgress(ctx, "")
 		}
 	}()
 	ask()
@@ -182,7 +198,7 @@ func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failur
 	for len(failures) < asked {
 		select {
 		case <-slow.C:
-			if r.repeatable() {
+			if r.repeatable() && !working.Load() {
 				ask()
 				slow.Reset(c.stagger(ctx, len(addresses)-asked+1))
 			}
@@ -210,8 +226,8 @@ func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failur
 
 // stagger returns how long to wait for an answer while so many controllers, the slow one included, are left to be asked.
 func (c *Client) stagger(ctx context.Context, left int) time.Duration {
-	if end, ok := ctx.Deadline(); ok {
-		return min(c.config.Stagger, time.Until(end)/time.Duration(max(left, 1)))
+	if limit, ok := timeLeft(ctx); ok {
+		return min(c.config.Stagger, limit/time.Duration(max(left, 1)))
 	}
 	return c.config.Stagger
 }
@@ -304,6 +320,7 @@ func (c *Client) newRequest(ctx context.Context, address string, r Request) (*ht
 	}
 	if r.ID != "" {
 		req.Header.Set(RequestIDHeader, r.ID)
+		req.Header.Set(ProgressHeader, "1")
 	}
 	for key, values := range r.Header {
 		req.Header[key] = values

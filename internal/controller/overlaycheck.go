@@ -4,126 +4,193 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/rules"
 )
 
-// check renders the files of all nodes and returns what fails.
-func (o *overlays) check(ctx context.Context, _ api.None, progress func(api.Progress)) ([]*overlay.Failure, error) {
-	s, err := o.current()
+// overlayChecker finds what is wrong with the files of nodes: now, and after a change. It implements api.FileChecker.
+type overlayChecker struct {
+	*overlays
+	prover *overlay.Worker // has the states that may never be, so that booting nodes do not wait for them
+	due    chan struct{}   // asks run for a survey
+
+	mu     sync.Mutex
+	last   survey        // that has ended
+	ended  chan struct{} // closed when the survey that is due ends; nil if none is
+	waitTo time.Time     // until when callers wait for it
+}
+
+// A survey is the result of a check of all nodes.
+type survey struct {
+	site     *overlay.Site
+	absent   int // contents of overlays that the controller lacked
+	at       time.Time
+	findings []overlay.Finding
+}
+
+const (
+	surveyWait  = 5 * time.Second // that the status waits for a survey
+	surveyRetry = 2 * time.Second // after which a survey is repeated that could not read something
+)
+
+func newOverlayChecker(o *overlays, program string) *overlayChecker {
+	return &overlayChecker{overlays: o, prover: overlay.NewWorker(program), due: make(chan struct{}, 1)}
+}
+
+// register answers the endpoints that check files.
+func (c *overlayChecker) register(s *api.Server) {
+	api.HandleProgress(s, api.CheckOverlays, c.checkAll)
+}
+
+// run makes the surveys that Findings asks for, until ctx ends.
+func (c *overlayChecker) run(ctx context.Context) error {
+	defer c.prover.Close()
+	for {
+		select {
+		case <-c.due:
+		case <-ctx.Done():
+			return nil
+		}
+		result := survey{absent: c.absentContents()}
+		site, failures, err := c.checkNodes(ctx, func(int, int) {})
+		if err != nil {
+			failures = []*overlay.Failure{{Reason: "the files of nodes cannot be checked: " + err.Error(), Unavailable: true}}
+		}
+		result.site, result.findings, result.at = site, overlay.Findings(failures), time.Now()
+		c.mu.Lock()
+		close(c.ended)
+		c.last, c.ended = result, nil
+		c.mu.Unlock()
+	}
+}
+
+// Findings implements api.FileChecker. A cluster whose status nobody asks for is not surveyed.
+func (c *overlayChecker) Findings(ctx context.Context) (findings []overlay.Finding, current bool) {
+	site, err := c.current()
 	if err != nil {
-		return nil, err
+		return nil, true // there is no cluster yet, or no key: the status has that
 	}
-	failures := []*overlay.Failure{}
-	done, total := int64(0), int64(s.State.CountNodes())
-	var some []overlay.NodeImage
-	render := func() error {
-		failed, err := o.worker.Render(ctx, s, some, true, func(string, fleet.NodeFiles) {})
-		failures = append(failures, failed...)
-		done += int64(len(some))
-		some = some[:0]
-		progress(api.Progress{Step: "render", Note: fmt.Sprintf("%d of %d nodes", done, total)})
-		return err
+	absent := c.absentContents()
+	for asked := time.Now(); ; {
+		c.mu.Lock()
+		last := c.last
+		unavailable := slices.ContainsFunc(last.findings, func(f overlay.Finding) bool { return f.Unavailable })
+		current = last.site != nil && last.site.State.LastChange() >= site.State.LastChange() && last.absent == absent
+		if current && (!unavailable || asked.Sub(last.at) < surveyRetry) {
+			c.mu.Unlock()
+			return last.findings, true
+		}
+		if c.ended == nil {
+			c.ended, c.waitTo = make(chan struct{}), asked.Add(surveyWait)
+			wake(c.due)
+		}
+		ended, waitTo := c.ended, c.waitTo
+		c.mu.Unlock()
+		select {
+		case <-ended:
+			absent = c.absentContents()
+			if time.Now().Before(waitTo) {
+				continue
+			}
+		case <-time.After(time.Until(waitTo)):
+		case <-ctx.Done():
+		}
+		return last.findings, false
 	}
-	for n := range s.State.Nodes() {
-		if some = append(some, overlay.NodeImage{Node: n.Name}); len(some) == chunk {
-			if err := render(); err != nil {
-				return nil, err
+}
+
+// absentContents counts the contents of overlays that this controller lacks.
+func (c *overlayChecker) absentContents() (n int) {
+	for o := range c.Store.State().Overlays() {
+		for _, f := range o.Files {
+			if f.Size > 0 && !c.Blobs.Has(f.Digest) {
+				n++
 			}
 		}
 	}
-	return failures, render()
+	return n
 }
 
-// checkEdit returns why a node that an edit affects could not have its files. Overlays that come with Samara always render: without others
-// there is nothing to check.
-func (o *overlays) checkEdit(ctx context.Context, after fleet.State, edit fleet.Edit, contents fileContents) error {
-	own := map[string]bool{}
-	for one := range after.Overlays() {
-		own[one.Name] = true
-	}
-	if len(own) == 0 || o.worker == nil {
-		return nil
-	}
-	changed := map[string]bool{}
-	var profiles []string
-	for _, r := range edit.Refs() {
-		changed[r.String()] = true
-		if r.Kind == fleet.ObjectProfile {
-			profiles = append(profiles, r.Name)
-		}
-	}
-	for _, name := range after.NodesUsing(profiles...) {
-		changed[fleet.Ref{Kind: fleet.ObjectNode, Name: name}.String()] = true
-	}
-	var nodes []overlay.NodeImage
-	for n := range after.ResolveAll() {
-		names := overlay.Names(n)
-		affected := changed[fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name}.String()] && slices.ContainsFunc(names, func(name string) bool { return own[name] })
-		if affected || slices.ContainsFunc(names, func(name string) bool { return changed[fleet.Ref{Kind: fleet.ObjectOverlay, Name: name}.String()] }) {
-			nodes = append(nodes, overlay.NodeImage{Node: n.Name})
-		}
-	}
-	if len(nodes) == 0 {
-		return nil
-	}
-	s, err := o.siteOf(after)
+// checkNodes checks all nodes of the present state.
+func (c *overlayChecker) checkNodes(ctx context.Context, progress func(done, total int)) (
+	*overlay.Site, []*overlay.Failure, error,
+) {
+	s, err := c.current()
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
-	s.Content = func(d fleet.Digest) ([]byte, error) {
-		if content, ok := contents[d]; ok {
-			return content, nil
-		}
-		return o.content(d)
-	}
-	for some := range slices.Chunk(nodes, 10*chunk) { // what fails for the first ones is known before time is up
-		failures, err := o.worker.Render(ctx, s, some, true, func(string, fleet.NodeFiles) {})
-		if err == nil && len(failures) > 0 {
-			failures, err = o.newFailures(ctx, failures)
-		}
-		if err != nil {
-			return err
-		}
-		if len(failures) > 0 {
-			return refusalOf(failures)
-		}
-	}
-	return nil
+	nodes := overlay.NodeNames(s.State)
+	failures, err := c.worker.Check(ctx, s, nodes, func(done int) { progress(done, len(nodes)) })
+	return s, failures, err
 }
 
-// refusalOf returns the first of several failures as the reason why an edit is rejected, with all nodes that have it.
-func refusalOf(failures []*overlay.Failure) *fleet.Refusal {
-	first := failures[0]
-	if first.Overlay == "" {
-		return &fleet.Refusal{Object: fleet.Ref{Kind: fleet.ObjectNode, Name: first.Node}, Err: fmt.Errorf("%w files: %s", fleet.ErrInvalid, first.Reason)}
-	}
-	var names []string // of all nodes that have the same one
-	for _, f := range failures {
-		if f.Overlay == first.Overlay && f.Path == first.Path && f.Reason == first.Reason {
-			names = append(names, f.Node)
+// checkAll answers api.CheckOverlays. Warnings are lines of progress: to a client, each item of the result is an error.
+func (c *overlayChecker) checkAll(ctx context.Context, _ api.None, progress func(api.Progress)) (
+	[]*overlay.Failure, error,
+) {
+	_, failures, err := c.checkNodes(ctx, func(done, total int) {
+		progress(api.Progress{Step: "render", Note: fmt.Sprintf("%d of %d nodes", done, total)})
+	})
+	for _, f := range overlay.Findings(failures) {
+		if f.Level == overlay.Warning {
+			progress(api.Progress{Warning: f.String()})
 		}
 	}
-	return &fleet.Refusal{Object: fleet.Ref{Kind: fleet.ObjectOverlay, Name: first.Overlay}, Field: fleet.FieldPath(fleet.Field{Path: "files.*"}, first.Path),
-		Err: fmt.Errorf("%w template: %s: %s", fleet.ErrInvalid, fleet.NodeRange(names), first.Reason)}
+	isWarning := func(f *overlay.Failure) bool { return f.Level == overlay.Warning }
+	return append([]*overlay.Failure{}, slices.DeleteFunc(failures, isWarning)...), err
 }
 
-// newFailures returns the failures of a changed state that the present one does not have, since these do not speak against the change.
-func (o *overlays) newFailures(ctx context.Context, failures []*overlay.Failure) ([]*overlay.Failure, error) {
-	s, err := o.current()
+// CheckNode implements api.FileChecker.
+func (c *overlayChecker) CheckNode(ctx context.Context, node string) ([]*overlay.Failure, error) {
+	s, err := c.current()
 	if err != nil {
 		return nil, err
 	}
-	var nodes []overlay.NodeImage
-	for _, f := range failures {
-		if _, exists := s.State.Node(f.Node); exists {
-			nodes = append(nodes, overlay.NodeImage{Node: f.Node})
-		}
+	return c.worker.Check(ctx, s, []string{node}, func(int) {})
+}
+
+// Prove implements api.FileChecker.
+func (c *overlayChecker) Prove(ctx context.Context, change rules.Change, contents map[fleet.Digest][]byte,
+	progress func(done, total int),
+) ([]*overlay.Failure, error) {
+	before, after, err := c.sites(change)
+	if err != nil {
+		return nil, err
 	}
-	present, err := o.worker.Render(ctx, s, nodes, true, func(string, fleet.NodeFiles) {})
-	return slices.DeleteFunc(failures, func(f *overlay.Failure) bool {
-		return slices.ContainsFunc(present, func(p *overlay.Failure) bool { return *p == *f })
-	}), err
+	after.Holds = func(d fleet.Digest) bool { return contents[d] != nil || c.Blobs.Has(d) }
+	after.Content = func(d fleet.Digest) ([]byte, error) {
+		if content, ok := contents[d]; ok {
+			return content, nil
+		}
+		return c.content(d)
+	}
+	proof := overlay.Proof{Before: before, After: after, Nodes: change.Nodes, ChangesNodes: change.ChangesNodes()}
+	return c.prover.Prove(ctx, proof, progress)
+}
+
+// Compare implements api.FileChecker.
+func (c *overlayChecker) Compare(ctx context.Context, change rules.Change, progress func(done, total int)) (
+	[]overlay.FileChange, error,
+) {
+	before, after, err := c.sites(change)
+	if err != nil {
+		return nil, err
+	}
+	second := c.prover.Another()
+	defer second.Close()
+	return overlay.Compare(ctx, [...]*overlay.Worker{second, c.prover}, [...]*overlay.Site{before, after},
+		func(done int) { progress(done, change.After.CountNodes()) })
+}
+
+func (c *overlayChecker) sites(change rules.Change) (before, after *overlay.Site, err error) {
+	if before, err = c.siteOf(change.Before); err != nil {
+		return nil, nil, err
+	}
+	after, err = c.siteOf(change.After)
+	return before, after, err
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/image"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -28,6 +27,7 @@ type overlays struct {
 	latest  func() map[string]fleet.Boot // the present boot of each node
 	server  *api.Server                  // makes changes
 	wakeUp  chan struct{}
+	images  imageFiles
 
 	mu    sync.Mutex
 	site  *overlay.Site // of the newest state that was rendered
@@ -82,7 +82,6 @@ func (o *overlays) register(s *api.Server) {
 	api.Handle(s, api.GetOverlayFile, o.file)
 	api.Handle(s, api.ChangeOverlay, o.change)
 	api.Handle(s, api.ChangeOverlays, o.changeAll)
-	api.HandleProgress(s, api.CheckOverlays, o.check)
 	api.Handle(s, api.GetNodeFiles, o.filesOfNextBoot)
 	api.Handle(s, api.GetAppliedFiles, o.appliedFiles)
 	api.HandleProgress(s, api.RefreshNodes, o.refresh)
@@ -104,7 +103,8 @@ func (o *overlays) siteOf(state fleet.State) (*overlay.Site, error) {
 		return nil, err
 	}
 	s := &overlay.Site{State: state, Addresses: map[string]fleet.Addresses{}, Secrets: map[string][]byte{}, Content: o.content,
-		ImageFile: func(ref fleet.ImageRef, name string) ([]byte, error) { return o.imageFile(state, ref, name) }}
+		ImageFile: func(ref fleet.ImageRef, name string) ([]byte, error) { return o.images.read(o.Blobs, state, ref, name) }}
+	s.Holds = o.Blobs.Has
 	if s.HostKeySeed, err = identity.Unseal(key, cluster.HostKeySeed, aboutHostKeys); err != nil {
 		return nil, err
 	}
@@ -169,27 +169,12 @@ func (o *overlays) content(d fleet.Digest) ([]byte, error) {
 	return io.ReadAll(io.NewSectionReader(r, 0, min(r.Size(), fleet.MaxOverlayContent)))
 }
 
-// maxImageFile is the size of the largest file of an image that templates can include, in bytes.
-const maxImageFile = 1 << 20
-
-func (o *overlays) imageFile(state fleet.State, ref fleet.ImageRef, name string) ([]byte, error) {
-	_, v, err := state.ImageVersion(ref)
-	if err != nil {
-		return nil, err
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
-	defer cancel()
-	squashfs, err := o.Blobs.Path(ctx, v.Root.Digest)
-	if err != nil {
-		return nil, fmt.Errorf("image %s: %w", ref, err)
-	}
-	return image.ReadFile(ctx, squashfs, name, maxImageFile)
-}
-
 // files renders the files of a node, with their contents.
 func (o *overlays) files(ctx context.Context, s *overlay.Site, node string, image fleet.ImageRef) (all fleet.NodeFiles, err error) {
 	failures, err := o.worker.Render(ctx, s, []overlay.NodeImage{{Node: node, Image: image}}, false, func(_ string, files fleet.NodeFiles) { all = files })
-	if err == nil && len(failures) > 0 {
+	if err == nil && len(failures) > 0 && failures[0].Unavailable {
+		err = fmt.Errorf("files are %w: %w", fleet.ErrUnavailable, failures[0])
+	} else if err == nil && len(failures) > 0 {
 		err = fmt.Errorf("%w files: %w; all such errors: samara overlay check", fleet.ErrInvalid, failures[0])
 	}
 	for i, f := range all.Files {

@@ -193,13 +193,18 @@ func (s *services) openAPI(fleet.Cluster) error {
 		NewKeys:      s.keys.next,
 		OpenRoot:     s.blobs.openRoot,
 		CheckFormat:  s.store.CheckFormat,
-		CheckFiles:   s.overlays.checkEdit,
 		ConsoleLines: consoles.lastLines,
 		Logger:       s.Logger,
 
 		OverlayContent: s.overlays.content,
 	})
 	s.overlays.register(s.api)
+	if s.Program != "" {
+		checker := newOverlayChecker(s.overlays, s.Program)
+		s.api.Files = checker
+		checker.register(s.api)
+		s.run("overlay checks", checker.run)
+	}
 	machines := newPowerService(s.state, s.journal, s.boot.LoaderURL)
 	api.HandleProgress(s.api, api.PowerNodes, machines.power)
 	s.run("firmware", func(ctx context.Context) error { return machines.followFirmware(ctx, s.journal) })

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -98,7 +99,7 @@ func attributes(f fleet.NodeFile) string {
 // describe returns how two files differ. It hides what only root may read, and what a site's template made of secrets.
 func describe(s *Site, path string, pair [2]fleet.NodeFile) (text string, err error) {
 	if was, is := attributes(pair[0]), attributes(pair[1]); was != is {
-		text = was + " -> " + is + "\n"
+		text = strings.Trim(strconv.QuoteToGraphic(was+" -> "+is), `"`) + "\n"
 	}
 	if pair[0].Digest == pair[1].Digest {
 		return text, nil

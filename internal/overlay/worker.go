@@ -34,12 +34,15 @@ type connection struct {
 	in     *gob.Encoder
 	out    *gob.Decoder
 	errors bytes.Buffer
-	site   *Site // that it has
+	site   *Site                 // that it has
 	sent   map[fleet.Digest]bool // contents that it has
 }
 
 // NewWorker returns a Worker that starts a program, which must call RunWorker if its first argument is WorkerArgument.
 func NewWorker(program string) *Worker { return &Worker{program: program} }
+
+// Another returns a Worker with a process of its own.
+func (w *Worker) Another() *Worker { return NewWorker(w.program) }
 
 // Render calls do with the files of each node, without those files if ids is set. It returns why others have none. A template that exceeds
 // the limits for one node fails for all that come after it. s must not change afterwards. The error is that of ctx, or of the process.

@@ -27,6 +27,13 @@ func NewChange(s fleet.State, e fleet.Entry) (Change, error) {
 	return c, nil
 }
 
+// ChangesNodes reports whether a node or a profile differs afterwards.
+func (c Change) ChangesNodes() bool {
+	return slices.ContainsFunc(c.Edit.Refs(), func(r fleet.Ref) bool {
+		return (r.Kind == fleet.ObjectNode || r.Kind == fleet.ObjectProfile) && c.changes(r)
+	})
+}
+
 // changes reports whether an object that the edit names differs afterwards.
 func (c Change) changes(ref fleet.Ref) bool {
 	switch o, _ := c.After.Object(ref); {

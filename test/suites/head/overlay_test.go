@@ -14,7 +14,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
 // fails runs the command line, which must fail, and returns what it says.
@@ -42,8 +41,8 @@ func (h *head) overlayWith(t *testing.T, path, text string) (dir string) {
 
 // overlays goes the way of somebody who writes a first template, with the mistakes that are made on it.
 func (h *head) overlays(t *testing.T) {
-	h.samara(t, "node", "add", "o[1-3]", "--ip", "10.77.0.51", "--runtime-overlays", "site")
 	h.samara(t, "overlay", "import", h.overlayWith(t, "/etc/motd.ww", "{{ .Id }} of {{ len .AllNodes }}\n"), "site")
+	h.samara(t, "node", "add", "o[1-3]", "--ip", "10.77.0.51", "--runtime-overlays", "site")
 	if got := h.samara(t, "overlay", "render", "o2", "/etc/motd"); !strings.HasPrefix(got, "o2 of ") {
 		t.Errorf("/etc/motd of o2: %q", got)
 	}
@@ -90,15 +89,7 @@ func (h *head) overlays(t *testing.T) {
 			t.Errorf("samara %v shows the secret", args)
 		}
 	}
-	h.samara(t, "secret", "delete", "/etc/site.key", "--yes")
-	said = h.fails(t, "overlay", "render", "o1")
-	check, err := suggested.Command(said, "samara overlay check")
-	if err != nil || !strings.Contains(said, "no key") {
-		t.Fatalf("without the secret: %v %q", err, said)
-	}
-	if said := h.fails(t, check...); !strings.Contains(said, "1 node could not have their files") {
-		t.Errorf("samara overlay check: %q", said)
-	}
+	h.refused(t, 2, "no key", "secret", "delete", "/etc/site.key", "--yes")
 
 	// The site's file stands in the place of the one that comes with Samara until it is deleted.
 	h.samara(t, "overlay", "import", h.overlayWith(t, "/etc/hosts", "10.77.0.1 only\n"), "hosts")

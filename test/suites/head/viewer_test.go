@@ -13,6 +13,7 @@ import (
 func (h *head) viewers(t *testing.T) {
 	identity := filepath.Join(t.TempDir(), "eva")
 	h.samara(t, "user", "add", "eva", "--role", "viewer", "--dir", identity)
+	h.samara(t, "overlay", "create", "probe")
 	h.samara(t, "node", "add", "v1", "--ip", "10.77.0.61", "--ipmiaddr", "10.77.0.62", "--ipmipass", "hidden",
 		"--runtime-overlays", "probe")
 	key := filepath.Join(h.overlayWith(t, "/key", "hidden"), "rootfs", "key")

@@ -1,0 +1,176 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/rules"
+)
+
+// A FileChecker renders the files of nodes to find what is wrong with them.
+type FileChecker interface {
+	// Prove returns what is wrong after a change and was not before it. contents are those of Request.
+	Prove(ctx context.Context, c rules.Change, contents map[fleet.Digest][]byte, progress func(done, total int)) (
+		[]*overlay.Failure, error)
+	// Compare returns the files that differ after a change which adds and deletes no node.
+	Compare(ctx context.Context, c rules.Change, progress func(done, total int)) ([]overlay.FileChange, error)
+	// CheckNode returns what is wrong for one node now.
+	CheckNode(ctx context.Context, node string) ([]*overlay.Failure, error)
+	// Findings returns what is wrong for all nodes now. If that takes more than a few seconds, it returns what the
+	// last check found, current is false, and the check goes on.
+	Findings(ctx context.Context) (findings []overlay.Finding, current bool)
+}
+
+// notRendered is the warning of a viewer's dry run.
+const notRendered = "overlays were not rendered, since templates can read secrets; " +
+	"the dry run of an operator shows whether one fails"
+
+// maxFileWarnings bounds the warnings about files in the answer to a change.
+const maxFileWarnings = 20
+
+// proveFiles returns why a node would not have the right files after a change, or else warnings. It takes as long as it
+// needs. It renders nothing for a viewer: whether a template fails can depend on a secret, and on any field of an edit.
+func (s *Server) proveFiles(r *Request, c rules.Change) (warnings []string, err error) {
+	if s.Files == nil || len(c.Nodes) == 0 && !c.ChangesNodes() {
+		return nil, nil
+	}
+	if !r.may(operators) {
+		return []string{notRendered}, nil
+	}
+	var failures []*overlay.Failure
+	err = r.withProgress("check files", func(ctx context.Context, progress func(done, total int)) error {
+		failures, err = s.Files.Prove(ctx, c, r.Contents, progress)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: nothing was changed, since the files of nodes could not be checked: %w",
+			fleet.ErrUnavailable, err)
+	}
+	for _, f := range overlay.Findings(failures) {
+		// A rollback and an import bring what a site has lived with. The status lists it afterwards.
+		if f.Level == overlay.Fatal || f.Level == overlay.Wrong && !r.restores && !c.Edit.Import {
+			return nil, f.Refusal()
+		}
+		warnings = append(warnings, f.String())
+	}
+	if more := len(warnings) - maxFileWarnings; more > 0 {
+		warnings = append(warnings[:maxFileWarnings], fmt.Sprintf("%d more about files; %s", more, checkCommand))
+	}
+	return warnings, nil
+}
+
+// proveImage returns why a node of a rollout could not have its files with the rollout's image.
+func (s *Server) proveImage(r *Request, plan fleet.Rollout) error {
+	if plan.Image.IsZero() {
+		return nil
+	}
+	var nodes []fleet.Node
+	for _, name := range slices.Concat(plan.Waves...) {
+		n, _ := r.State.Node(name)
+		n.Image = plan.Image
+		nodes = append(nodes, n)
+	}
+	change, err := rules.NewChange(r.State, fleet.Entry{Command: fleet.Put(nodes...)})
+	if err != nil {
+		return nil // the rollout itself is refused
+	}
+	_, err = s.proveFiles(r, change)
+	return err
+}
+
+const checkCommand = "samara overlay check"
+
+// fileProblems returns the problems of nodes whose files are wrong, and whether they are those of the present state.
+func (s *Server) fileProblems(ctx context.Context) (problems []Problem, current bool) {
+	if s.Files == nil {
+		return nil, true
+	}
+	findings, current := s.Files.Findings(ctx)
+	for _, f := range findings {
+		switch {
+		case f.Node == "":
+			problems = append(problems, Problem{What: f.What(), Fix: checkCommand})
+		case f.Level == overlay.Fatal:
+			what := fleet.NodeRange(f.Nodes) + " cannot boot or get new files: " + f.What()
+			problems = append(problems, Problem{What: what, Fix: checkCommand})
+		case f.Level == overlay.Wrong:
+			problems = append(problems, Problem{What: f.String(), Fix: checkCommand})
+		}
+	}
+	return atMost(problems, "more things are wrong with the files of nodes", checkCommand), current
+}
+
+// atMost returns as many problems as fit on a screen, and one that counts the others.
+func atMost(problems []Problem, others, fix string) []Problem {
+	more := len(problems) - maxNodeProblems
+	if more <= 1 {
+		return problems
+	}
+	return append(slices.Clip(problems[:maxNodeProblems]), Problem{What: fmt.Sprintf("%d %s", more, others), Fix: fix})
+}
+
+// explainFiles adds what is wrong with the files of a node. Warnings can depend on secrets, so viewers get none.
+func (s *Server) explainFiles(ctx context.Context, r *Request, e *Explanation) {
+	if s.Files == nil {
+		return
+	}
+	failures, err := s.Files.CheckNode(ctx, e.Node)
+	if err != nil {
+		failures = []*overlay.Failure{{Reason: "its files cannot be checked: " + err.Error()}}
+	}
+	for _, f := range failures {
+		switch {
+		case f.Level == overlay.Fatal:
+			e.Boots, e.Obstacles = false, append(e.Obstacles, f.What())
+		case f.Level == overlay.Wrong || r.may(operators):
+			e.Notes = append(e.Notes, f.What())
+		}
+	}
+}
+
+// An OverlayUpgrade is the result of a change of the overlay version.
+type OverlayUpgrade struct {
+	Change
+	Was   int                  `json:"was"`             // the version before
+	Files []overlay.FileChange `json:"files,omitempty"` // that differ for nodes; only in the dry run of an operator
+}
+
+var setOverlayVersion = Endpoint[fleet.SetOverlayVersion, OverlayUpgrade]{
+	method: http.MethodPost, pattern: "/v1/cluster/overlay-version", allow: operators, changes: true, reads: consistentRead,
+	doc: "Change the overlay version of the cluster. A dry run returns how the files of nodes would differ.",
+}
+
+func (s *Server) setOverlayVersion(ctx context.Context, r *Request, c fleet.SetOverlayVersion) (OverlayUpgrade, error) {
+	done := OverlayUpgrade{Was: r.State.OverlayVersion()}
+	if done.Was == c.Version { // which must not raise the format
+		done.Change = Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}
+		return done, nil
+	}
+	var err error
+	if done.Change, err = s.Change(ctx, r, c); err != nil {
+		return done, err
+	}
+	field := Field{Name: "overlay_version", Was: fmt.Sprint(done.Was), Is: fmt.Sprint(c.Version)}
+	done.Changed = []Difference{{Kind: fleet.ObjectCluster, Action: "set", Fields: []Field{field}}}
+	if !r.DryRun || !r.may(operators) || s.Files == nil {
+		return done, nil
+	}
+	change, err := rules.NewChange(r.State, fleet.Entry{Command: c})
+	if err != nil {
+		return done, err
+	}
+	err = r.withProgress("compare files", func(ctx context.Context, progress func(done, total int)) error {
+		done.Files, err = s.Files.Compare(ctx, change, progress)
+		return err
+	})
+	return done, err
+}
+
+// SetOverlayVersion changes the overlay version of the cluster.
+func (c *Client) SetOverlayVersion(ctx context.Context, version int, o ChangeOptions) (OverlayUpgrade, error) {
+	return change(ctx, c, setOverlayVersion, fleet.SetOverlayVersion{Version: version}, o)
+}

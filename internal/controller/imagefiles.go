@@ -1,0 +1,115 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/image"
+)
+
+// imageFiles reads the files of images that templates and checks need, and keeps them: an image is verified as a whole
+// before it is read. Its methods are safe for concurrent use.
+type imageFiles struct {
+	reads singleflight.Group
+
+	mu       sync.Mutex
+	files    map[imagePath][]byte // nil if the image has no such file
+	verified map[fleet.Digest]verifiedImage
+}
+
+type imagePath struct {
+	root fleet.Digest
+	path string
+}
+
+type verifiedImage struct {
+	path string
+	at   time.Time
+}
+
+const (
+	maxImageFile     = 1 << 20          // bytes of a file of an image that templates can include
+	maxImageFiles    = 256              // that are kept
+	imageFileTimeout = 15 * time.Minute // 100 GB at the speed of a disk
+	verifiedFor      = time.Minute      // so that the files of one check need one verification
+)
+
+// read returns a file of an image. The error is fs.ErrNotExist only if the image was read and has no such file.
+func (c *imageFiles) read(blobs *blob.Store, state fleet.State, ref fleet.ImageRef, path string) ([]byte, error) {
+	_, v, err := state.ImageVersion(ref)
+	if err != nil {
+		return nil, err
+	}
+	name := imagePath{v.Root.Digest, path}
+	c.mu.Lock()
+	content, known := c.files[name]
+	c.mu.Unlock()
+	if !known {
+		if content, err = c.load(blobs, name); errors.Is(err, fs.ErrNotExist) {
+			return nil, fmt.Errorf("this controller lacks image %s; if no other one has it, import it again", ref)
+		} else if err != nil {
+			return nil, fmt.Errorf("image %s: %w", ref, err)
+		}
+	}
+	if content == nil {
+		return nil, fs.ErrNotExist
+	}
+	return content, nil
+}
+
+// load reads a file into c.files. The error is fs.ErrNotExist if the store lacks the image.
+func (c *imageFiles) load(blobs *blob.Store, name imagePath) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), imageFileTimeout)
+	defer cancel()
+	squashfs, err, _ := c.reads.Do(name.root.String(), func() (any, error) { return c.verify(ctx, blobs, name.root) })
+	if err != nil {
+		return nil, err
+	}
+	content, err := image.ReadFile(ctx, squashfs.(string), name.path, maxImageFile)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && blobs.Has(name.root):
+		content = nil
+	case err != nil:
+		return nil, err
+	case content == nil:
+		content = []byte{}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.files == nil || len(c.files) >= maxImageFiles {
+		c.files = map[imagePath][]byte{}
+	}
+	c.files[name] = content
+	return content, nil
+}
+
+// verify returns the path of an image's root, which it verifies unless it has just done so.
+func (c *imageFiles) verify(ctx context.Context, blobs *blob.Store, root fleet.Digest) (string, error) {
+	c.mu.Lock()
+	maps.DeleteFunc(c.verified, func(_ fleet.Digest, v verifiedImage) bool { return time.Since(v.at) > verifiedFor })
+	v, recent := c.verified[root]
+	c.mu.Unlock()
+	if recent && blobs.Has(root) {
+		return v.path, nil
+	}
+	path, err := blobs.Path(ctx, root)
+	if err != nil {
+		return "", err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.verified == nil {
+		c.verified = map[fleet.Digest]verifiedImage{}
+	}
+	c.verified[root] = verifiedImage{path, time.Now()}
+	return path, nil
+}
