@@ -16,11 +16,8 @@ import (
 // This file gives templates the settings that have types: mounts, users, time, Slurm and MIG. The packages that parse
 // them also serve internal/rules. A fault fails the template, unless one of overlay version 1 calls the method.
 
-// overlayVersion returns the overlay version of the cluster, which is a part of inCluster.
-func (d *root) overlayVersion() int {
-	d.reads(inCluster)
-	return d.site.State.OverlayVersion()
-}
+// overlayVersion returns the overlay version of the cluster. It is no input, since it is a part of templateID.
+func (d *root) overlayVersion() int { return d.site.State.OverlayVersion() }
 
 // failAfterVersion1 returns the first fault, but not at overlay version 1, where a node keeps the files that it has.
 func (d *root) failAfterVersion1(faults field.Faults) error {
@@ -106,7 +103,11 @@ func (d *root) Passwd() (string, error) {
 		return "", err
 	}
 	for _, c := range merged.Conflicts {
-		d.addNote(note{text: c.Text, refused: c.Unsafe})
+		if c.Unsafe {
+			d.refuse(c.Text)
+		} else {
+			d.warn(c.Text)
+		}
 	}
 	open, faults := accounts.PasswordlessRoot(d.reads(inTags).Tags)
 	if open {
