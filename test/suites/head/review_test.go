@@ -3,6 +3,7 @@
 package head
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 )
 
@@ -96,6 +98,23 @@ func (h *head) textDifferences(t *testing.T) {
 
 	wantTexts(t, h.samara(t, "rollback", friday), "-Maintenance is on Monday.\n    +Maintenance is on Friday.", "!canary")
 	wantTexts(t, h.samara(t, "overlay", "delete", "site", "--dry-run"), "+++ /dev/null", "-Welcome.", "!canary")
+
+	checkout := t.TempDir()
+	h.samara(t, "export", "--dir", checkout)
+	dir = checkout + "/overlays/site/rootfs"
+	write("Monday", "canary2")
+	wantTexts(t, h.samara(t, "plan", "-f", checkout), forward, "!canary")
+	wantTexts(t, h.samara(t, "apply", "-f", checkout), forward, "!canary")
+
+	lost := fleet.Digest(sha256.Sum256([]byte("Welcome.\nMaintenance is on Friday.\n")))
+	for _, name := range h.blobs(t) {
+		if strings.Contains(name, lost.String()) {
+			if err := os.Remove(name); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	wantTexts(t, h.samara(t, "diff", friday), "set /etc/motd: cannot be compared: content "+lost.Short(), "!Monday")
 }
 
 // storeSecret runs samara secret set, and returns what it says.
