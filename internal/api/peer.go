@@ -88,6 +88,7 @@ type ReadRequest struct {
 type PeerClient struct {
 	calls   *client.Client // short calls, which may be many
 	streams *client.Client // long ones, and Heartbeat, which must not wait for calls
+	blobs   *client.Client // keeps its connections: a handshake for each of thousands of small blobs takes too long
 }
 
 const (
@@ -103,13 +104,14 @@ func NewPeerClient(pins func() []string, certificate func() (*tls.Certificate, e
 	config := client.Config{Pins: pins, Certificate: certificate, Verify: verify}
 	streams := client.New(config)
 	config.MaxConns = peerConns
-	return &PeerClient{client.New(config), streams}
+	return &PeerClient{calls: client.New(config), streams: streams, blobs: client.New(config)}
 }
 
 // Close closes idle connections. Calls under way go on.
 func (c *PeerClient) Close() {
 	c.calls.Close()
 	c.streams.Close()
+	c.blobs.Close()
 }
 
 // callPeer sends one request to the controller at address, without a retry.
@@ -171,7 +173,7 @@ func (c *PeerClient) Pull(ctx context.Context, address string, r PullRequest, pr
 func (c *PeerClient) Blob(ctx context.Context, address string, d fleet.Digest) (io.ReadCloser, int64, error) {
 	r := newRequest(PeerBlob, None{}, nil, d.String())
 	r.To = address
-	resp, err := c.streams.Do(ctx, r)
+	resp, err := c.blobs.Do(ctx, r)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -99,6 +99,6 @@ func (u *upload) end(outcome error) {
 	}
 	if len(u.added) > 0 && outcome != nil && (u.holders == nil || fleet.IsRefusal(outcome)) &&
 		!errors.Is(outcome, fleet.ErrUncertain) {
-		u.discard(u.added...)
+		u.replications.start(func() { u.discard(u.added...) }) // thousands of them must not delay the answer
 	}
 }
