@@ -1,0 +1,219 @@
+package reconcile
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// A tree is a directory that stands for "/". It is held open, so it stays usable when its mount is moved or detached.
+// Paths in a tree are absolute.
+type tree struct{ fd int }
+
+func openTree(dir string) (tree, error) {
+	fd, err := unix.Open(dir, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return tree{-1}, &fs.PathError{Op: "open", Path: dir, Err: err}
+	}
+	return tree{fd}, nil
+}
+
+// maxLinks limits the symbolic links in a path, as path_resolution(7) does.
+const maxLinks = 40
+
+// A mountedError is the mount point at which the resolution of a path stopped.
+type mountedError string
+
+func (m mountedError) Error() string { return "another file system is mounted on " + string(m) }
+
+// limits restrict the resolution of a path. The zero value has none.
+type limits struct {
+	mounts  map[string]bool                            // that are not entered
+	trusted func(link, target string, uid uint32) bool // whether a link is followed
+}
+
+// resolve resolves the symbolic links of a path as a process with that root directory would: an absolute link starts at
+// the root, and ".." ends there. A path that does not exist is no error. openat2(RESOLVE_IN_ROOT) would do the same,
+// but not on kernels before 5.6.
+func (t tree) resolve(name string, l limits) (string, error) {
+	done, deadEnd := "/", ""
+	todo := strings.Split(name, "/")
+	for links := 0; len(todo) > 0; {
+		done, todo = path.Join(done, todo[0]), todo[1:]
+		if done == "/" || deadEnd != "" && isBelow(done, deadEnd) {
+			continue
+		}
+		if l.mounts[done] {
+			return "", mountedError(done)
+		}
+		var s unix.Stat_t
+		if err := unix.Fstatat(t.fd, done[1:], &s, unix.AT_SYMLINK_NOFOLLOW); err != nil && !isMissing(err) {
+			return "", fmt.Errorf("%s: %w", done, err)
+		}
+		if s.Mode&unix.S_IFMT == unix.S_IFLNK {
+			target, err := os.Readlink(inDir(t.fd, done[1:]))
+			if err != nil {
+				return "", fmt.Errorf("%s: %w", done, cause(err))
+			}
+			if l.trusted == nil || l.trusted(done, target, s.Uid) {
+				if links++; links > maxLinks {
+					return "", fmt.Errorf("%s: more than %d symbolic links", name, maxLinks)
+				}
+				if done = path.Dir(done); path.IsAbs(target) {
+					done = "/"
+				}
+				todo = append(strings.Split(target, "/"), todo...)
+				continue
+			}
+		}
+		if s.Mode&unix.S_IFMT != unix.S_IFDIR {
+			deadEnd = done
+		}
+	}
+	return done, nil
+}
+
+// Resolve returns the path that a process with dir as its root directory would reach by name.
+func Resolve(dir, name string) (string, error) {
+	t, err := openTree(dir)
+	if err != nil {
+		return "", err
+	}
+	resolved, err := t.resolve(name, limits{})
+	return resolved, errors.Join(err, unix.Close(t.fd))
+}
+
+// A place is a name in an open directory. Whatever a user does to the directories above it, it stays the same place.
+type place struct {
+	dir     int
+	name    string
+	private bool // other users cannot enter one of the directories above it
+}
+
+// inDir returns a path to a file in an open directory. Extended attributes have no system calls that take a directory.
+func inDir(fd int, name string) string { return "/proc/self/fd/" + strconv.Itoa(fd) + "/" + name }
+
+func (p place) path() string { return inDir(p.dir, p.name) }
+
+func (p place) close() { _ = unix.Close(p.dir) } // opened with O_PATH: nothing can be lost
+
+// find opens the place of a resolved path, and follows no link on the way. If one of its directories is missing or is
+// no directory, it calls mkdir, unless that is nil.
+func (t tree) find(resolved string, mkdir func(p place, dir string) error) (place, error) {
+	const flags = unix.O_PATH | unix.O_DIRECTORY | unix.O_NOFOLLOW | unix.O_CLOEXEC
+	fd, err := unix.Openat(t.fd, ".", flags, 0)
+	if err != nil {
+		return place{}, err
+	}
+	parts := strings.Split(path.Clean(resolved)[1:], "/")
+	p := place{dir: fd, name: path.Clean(parts[0])}
+	for i, part := range parts[1:] {
+		fd, err := unix.Openat(p.dir, p.name, flags, 0)
+		if isMissing(err) && mkdir != nil {
+			if err = mkdir(p, "/"+path.Join(parts[:i+1]...)); err == nil {
+				fd, err = unix.Openat(p.dir, p.name, flags, 0)
+			}
+		}
+		p.close()
+		if err != nil {
+			return place{}, err
+		}
+		var s unix.Stat_t
+		p = place{dir: fd, name: part, private: p.private || unix.Fstat(fd, &s) != nil || s.Mode&unix.S_IXOTH == 0}
+	}
+	return p, nil
+}
+
+// inspect returns what is at a resolved path.
+func (t tree) inspect(resolved string) (file, error) {
+	p, err := t.find(resolved, nil)
+	if isMissing(err) {
+		return file{}, nil
+	}
+	if err != nil {
+		return file{}, err
+	}
+	defer p.close()
+	return p.inspect()
+}
+
+// open opens the regular file or the directory at a resolved path.
+func (t tree) open(resolved string) (*os.File, error) {
+	p, err := t.find(resolved, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer p.close()
+	return p.open()
+}
+
+// open opens a regular file or a directory. It does not wait for the other end of a FIFO, nor for a lease to end.
+func (p place) open() (*os.File, error) {
+	fd, err := unix.Openat(p.dir, p.name, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_NOCTTY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	f := os.NewFile(uintptr(fd), p.name)
+	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() && !info.IsDir() {
+		return nil, errors.Join(errors.New("not a regular file"), err, f.Close())
+	}
+	return f, nil
+}
+
+// maxRead bounds a file that is read into memory, in bytes.
+const maxRead = 16 << 20
+
+// read returns the content of a regular file, and follows links.
+func (t tree) read(name string) ([]byte, error) {
+	resolved, err := t.resolve(name, limits{})
+	if err != nil {
+		return nil, err
+	}
+	return readAll(t.open(resolved))
+}
+
+// readAll reads and closes a file that was opened, unless err says otherwise.
+func readAll(f *os.File, err error) ([]byte, error) {
+	if err != nil {
+		return nil, err
+	}
+	content, err := io.ReadAll(io.LimitReader(f, maxRead+1))
+	if len(content) > maxRead {
+		err = fmt.Errorf("it has more than %d MiB", maxRead>>20)
+	}
+	return content, errors.Join(cause(err), f.Close())
+}
+
+// isMissing reports whether err says that a file, or one of its directories, is not there.
+func isMissing(err error) bool { return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) }
+
+// cause returns err without the path that package os adds: a place's path means nothing to a person.
+func cause(err error) error {
+	if errno := unix.Errno(0); errors.As(err, &errno) {
+		return errno
+	}
+	return err
+}
+
+func isBelow(name, dir string) bool {
+	return len(name) > len(dir) && name[len(dir)] == '/' && strings.HasPrefix(name, dir)
+}
+
+// above yields the directories above a path, the nearest first, without "/".
+func above(name string) func(yield func(string) bool) {
+	return func(yield func(string) bool) {
+		for dir := name; ; {
+			dir = dir[:max(strings.LastIndexByte(dir, '/'), 0)]
+			if dir == "" || !yield(dir) {
+				return
+			}
+		}
+	}
+}
