@@ -33,6 +33,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/reconcile"
 )
 
 // An agent is the state that the steps of a boot share. The steps run one after another in one goroutine. The reporter
@@ -92,6 +93,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	a := &agent{log: log, timeline: t, dir: dir, root: stage1.NewRoot, stop: func() {}, seeding: newSeeding(log, t), enrolled: make(chan struct{}), renewNow: make(chan struct{}, 1), health: health{changed: make(chan fleet.HealthChecks, 1)},
 		healthyFile: "/run/samara/healthy"}
 	a.allowlist.Store(&fleet.Allowlist{})
+	a.files.orders = make(chan fleet.ReportResponse, 1)
 	a.network = a.configureNetwork
 	a.dialer = bootnet.DialPrivileged
 	return a
@@ -160,6 +162,7 @@ func (a *agent) run(ctx context.Context, boot func(context.Context) error) error
 	if err := boot(ctx); err != nil {
 		return err
 	}
+	a.goroutines.Go(func() { a.keepFiles(ctx) })
 	if err := a.runner().OnMachine(a.cmdline.Rescue).Run(ctx, a.readySteps()...); err != nil {
 		return err
 	}
@@ -184,9 +187,7 @@ func (a *agent) runner() step.Runner {
 func (a *agent) bootSteps() []step.Step {
 	return slices.Concat([]step.Step{
 		{Name: "read crash records", Timeout: 10 * time.Second, Do: a.readCrash},
-	}, a.fetchSteps(), a.mountSteps(), []step.Step{
-		{Name: "switch root", Phase: fleet.PhaseSwitched, Timeout: time.Minute, Do: a.switchRoot},
-	})
+	}, a.fetchSteps(), a.mountSteps(), []step.Step{a.switchStep()})
 }
 
 // fetchSteps returns the steps from an address to a verified image.
@@ -201,15 +202,14 @@ func (a *agent) fetchSteps() []step.Step {
 func (a *agent) mountSteps() []step.Step {
 	return []step.Step{
 		{Name: "mount the image", Timeout: time.Minute, Do: a.mountRoot},
-		{Name: "fetch node files", Timeout: 2 * filesTimeout, Do: a.fetchFiles},
-		{Name: "write node files", Phase: fleet.PhaseMounted, Timeout: time.Minute, Do: a.writeNodeFiles},
+		{Name: "write node files", Phase: fleet.PhaseMounted, Timeout: filesTimeout + time.Minute, Do: a.writeNodeFiles},
 	}
 }
 
 // readySteps returns the steps from the start of the image's init to a node that takes jobs.
 func (a *agent) readySteps() []step.Step {
 	steps := []step.Step{
-		{Name: "wait for the image's init", Phase: fleet.PhaseBooted, Do: a.waitBooted},
+		{Name: "wait for the image's init", Phase: fleet.PhaseBooted, Do: a.finishBoot},
 		{Name: "check the node's health", Do: a.checkHealth},
 	}
 	if a.manifest.Undrain != "" {
@@ -238,8 +238,13 @@ func (a *agent) configureNetwork(ctx context.Context) (_ string, err error) {
 	return iface.String(), nil
 }
 
-func (a *agent) mountRoot(context.Context) (string, error) {
-	return fmt.Sprintf("%s version %d under an overlay", a.manifest.Image, a.manifest.Version), mountRoot(a.imageFile(), a.root)
+func (a *agent) mountRoot(context.Context) (_ string, err error) {
+	if err := mountRoot(a.imageFile(), a.root); err != nil {
+		return "", err
+	}
+	layers := reconcile.Config{Root: a.root, Image: lowerDir, Upper: upperDir, Mounts: mountPoints}
+	a.files.root, err = reconcile.Open(layers)
+	return fmt.Sprintf("%s version %d under an overlay", a.manifest.Image, a.manifest.Version), err
 }
 
 // close ends the agent's goroutines, and closes what the steps opened.
@@ -251,6 +256,9 @@ func (a *agent) close() {
 	}
 	if a.image.file != nil {
 		_ = a.image.file.Close() // verified, or useless
+	}
+	if a.files.root != nil {
+		a.files.root.Close() // after a soft reboot, this is the last hold on the image
 	}
 	if a.client != nil {
 		a.client.Close()

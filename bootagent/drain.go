@@ -1,6 +1,7 @@
 package bootagent
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,7 @@ const (
 // A drain is the site's command that keeps new jobs away and ends when the node has none.
 type drain struct {
 	running atomic.Bool
+	undrain atomic.Pointer[string] // replaces the manifest's command after that has failed
 
 	command string             // the last one that a controller sent; only applyResponse uses it
 	cancel  context.CancelFunc // ends it
@@ -73,6 +75,10 @@ func (a *agent) undrainStep() step.Step {
 		if a.drain.running.Load() || a.rebooting.Load() {
 			return "", nil
 		}
-		return a.manifest.Undrain, runCommand(ctx, a.manifest.Undrain, undrainTimeout)
+		command := *cmp.Or(a.drain.undrain.Load(), &a.manifest.Undrain)
+		if command == "" {
+			return "", nil
+		}
+		return command, runCommand(ctx, command, undrainTimeout)
 	}}
 }

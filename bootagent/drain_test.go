@@ -45,3 +45,16 @@ func TestANodeRebootsOnceItsJobsHaveEnded(t *testing.T) {
 		t.Error("the node reports that it waits for jobs when there are none")
 	}
 }
+
+func TestARetryOfUndrainRunsTheCorrectedCommand(t *testing.T) {
+	a := newAgent(quietLog(), t.TempDir())
+	a.manifest.Undrain = "false"
+	undrain, corrected := a.undrainStep(), "true"
+	if _, err := undrain.Do(t.Context()); err == nil {
+		t.Fatal("the command of the manifest does not fail")
+	}
+	a.applyResponse(t.Context(), fleet.ReportResponse{Undrain: &corrected})
+	if got, err := undrain.Do(t.Context()); got != corrected || err != nil {
+		t.Errorf("got %q, %v; want the corrected command", got, err)
+	}
+}

@@ -17,6 +17,7 @@ const (
 	workDir  = "/run/samara"      // tmpfs that holds the image file and, until the root is switched, the enrollment
 	lowerDir = workDir + "/lower" // the mounted image
 	rwDir    = workDir + "/rw"    // tmpfs for what the node writes
+	upperDir = rwDir + "/upper"   // the upper layer of the root
 )
 
 // rwSize limits what a node writes, as a size of tmpfs(5).
@@ -36,7 +37,7 @@ func mountRoot(image, root string) error {
 	if err := mountTmpfs(rwDir, rwSize); err != nil {
 		return err
 	}
-	upper, work := rwDir+"/upper", rwDir+"/work"
+	upper, work := upperDir, rwDir+"/work"
 	if err := errors.Join(os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755), copyMode(lowerDir, upper)); err != nil {
 		return err
 	}

@@ -5,16 +5,39 @@ package bootagent
 import (
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/reconcile"
 )
 
 func testFiles() []fleet.NodeFile {
 	return []fleet.NodeFile{{Path: "/etc/hostname", Content: []byte("n001\n"), Mode: 0o644}, {Path: "/etc/hosts", Content: []byte(wantHosts), Mode: 0o644}}
+}
+
+// agentOn returns an agent whose root is a directory, and whose image is a copy of what that has now.
+func agentOn(t *testing.T, root string) *agent {
+	t.Helper()
+	image := filepath.Join(t.TempDir(), "image")
+	out, err := exec.Command("cp", "-a", "--preserve=xattr", root, image).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	a := newAgent(quietLog(), t.TempDir())
+	a.manifest = testManifest()
+	if a.files.root, err = reconcile.Open(reconcile.Config{Root: root, Image: image, Upper: root}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(a.files.root.Close)
+	return a
+}
+
+func bootFiles(a *agent, files []fleet.NodeFile) error {
+	return a.files.boot(a.manifest, bootnet.Lease{}, fleet.NodeFiles{SystemID: "s1", RuntimeID: "1", Files: files})
 }
 
 func wantFile(t *testing.T, name, want string, mode fs.FileMode) {
@@ -45,8 +68,9 @@ func TestNodeFilesInOrdinaryImage(t *testing.T) {
 		"etc/passwd":                "daemon:x:1:1::/:/x\nroot:x:0:0:root:/root:/bin/bash\n",
 		"root/.ssh/authorized_keys": "ssh-rsa BBBB image\nssh-ed25519 AAAA admin@head", "run/": "",
 	})
+	a := agentOn(t, root)
 	for range 2 { // again, as after a failed switch
-		if err := writeNodeFiles(root, testManifest(), bootnet.Lease{}, testFiles()); err != nil {
+		if err := bootFiles(a, testFiles()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -84,18 +108,17 @@ func TestNodeFilesInHostileImages(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := tree(t, files)
-			if err := writeNodeFiles(root, testManifest(), bootnet.Lease{}, testFiles()); err != nil {
+			if err := bootFiles(agentOn(t, root), testFiles()); err != nil {
 				t.Fatal(err)
 			}
 			if found, err := os.ReadDir(outside); err != nil || len(found) > 0 {
 				t.Fatalf("written outside the root: %v %v", found, err)
 			}
-			r, err := os.OpenRoot(root)
+			hosts, err := reconcile.Resolve(root, "/etc/hosts")
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer r.Close()
-			if got, err := readFileIn(r, "/etc/hosts", 4096); err != nil || string(got) != wantHosts {
+			if got, err := os.ReadFile(root + hosts); err != nil || string(got) != wantHosts {
 				t.Errorf("/etc/hosts holds %q, %v", got, err)
 			}
 		})
@@ -113,7 +136,7 @@ func TestNodeFilesAreRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := tree(t, tc.files)
-			if err := writeNodeFiles(root, testManifest(), bootnet.Lease{}, testFiles()); err == nil || !strings.Contains(err.Error(), tc.want) {
+			if err := bootFiles(agentOn(t, root), testFiles()); err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("got %v, want an error with %q", err, tc.want)
 			}
 			if left, _ := filepath.Glob(root + "/etc/.*.samara"); left != nil {

@@ -3,12 +3,14 @@ package bootagent
 import (
 	"net/netip"
 	"os"
+	"path"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/reconcile"
 )
 
 func testManifest() fleet.Manifest {
@@ -49,11 +51,6 @@ func tree(t *testing.T, files map[string]string) string {
 
 func TestResolveIn(t *testing.T) {
 	root := tree(t, map[string]string{"usr/sbin/": "", "sbin": "->usr/sbin", "usr/sbin/init": "->/lib/systemd/systemd", "lib": "->usr/lib", "usr/lib/systemd/systemd": "x"})
-	r, err := os.OpenRoot(root)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Close()
 	for name, want := range map[string]string{
 		"/sbin/init":       "usr/lib/systemd/systemd",
 		"/":                ".",
@@ -63,8 +60,8 @@ func TestResolveIn(t *testing.T) {
 		"usr/./sbin":       "usr/sbin",
 		"/missing/../sbin": "usr/sbin",
 	} {
-		if got, err := resolveIn(r, name); err != nil || got != want {
-			t.Errorf("resolveIn(%q) = %q, %v, want %q", name, got, err, want)
+		if got, err := reconcile.Resolve(root, name); err != nil || got != path.Join("/", want) {
+			t.Errorf("Resolve(%q) = %q, %v, want %q", name, got, err, want)
 		}
 	}
 }
@@ -94,5 +91,13 @@ func TestRootHome(t *testing.T) {
 		if got := rootHome([]byte(passwd)); got != want {
 			t.Errorf("rootHome(%q) = %q, want %q", passwd, got, want)
 		}
+	}
+}
+
+func TestMountPointsAreUnescaped(t *testing.T) {
+	got := parseMountPoints("36 35 98:0 /mnt1 /mnt2 rw,noatime master:1 - ext3 /dev/root rw\n" +
+		`37 35 0:40 / /my\040data\134040 rw - tmpfs tmpfs rw` + "\n")
+	if len(got) != 2 || !got["/mnt2"] || !got[`/my data\040`] {
+		t.Errorf("got %v", got)
 	}
 }

@@ -4,27 +4,27 @@ package bootagent
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"net/http"
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/identity"
 )
 
 func TestOverlayFilesHaveTheirOwnersAndModes(t *testing.T) {
 	root := tree(t, map[string]string{"etc/group": "root:x:0:\nmunge:x:998:\n", "etc/old": "x", "etc/issue": "old"})
 	const label = "system_u:object_r:etc_t:s0"
-	if err := unix.Setxattr(root+"/etc/issue", selinuxLabel, []byte(label), 0); err != nil {
+	if err := unix.Setxattr(root+"/etc/issue", "security.selinux", []byte(label), 0); err != nil {
 		t.Fatal(err)
 	}
-	r, err := os.OpenRoot(root)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Close()
+	a := agentOn(t, root)
 	files := []fleet.NodeFile{
 		{Path: "/etc/munge", Type: fleet.TypeDirectory, Mode: 0o700, Owner: "munge"},
 		{Path: "/etc/munge/munge.key", Content: []byte{0, 1, 0xff}, Mode: 0o400, Owner: "munge", Group: "munge"},
@@ -35,7 +35,7 @@ func TestOverlayFilesHaveTheirOwnersAndModes(t *testing.T) {
 		{Path: "/etc/localtime", Type: fleet.TypeLink, Target: "/usr/share/zoneinfo/UTC"},
 	}
 	for range 2 { // again, as after a failed switch
-		if err := writeOverlayFiles(r, files); err != nil {
+		if err := bootFiles(a, files); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -45,7 +45,7 @@ func TestOverlayFilesHaveTheirOwnersAndModes(t *testing.T) {
 			t.Errorf("%s has owner, group and mode %d %d %o; want %d %d %o", name, got[0], got[1], got[2], want[0], want[1], want[2])
 		}
 	}
-	for name, want := range map[[2]string]string{{"/usr/bin/tool", "user.origin"}: "site", {"/etc/issue", selinuxLabel}: label} {
+	for name, want := range map[[2]string]string{{"/usr/bin/tool", "user.origin"}: "site", {"/etc/issue", "security.selinux"}: label} {
 		value := make([]byte, 100)
 		if n, err := unix.Getxattr(root+name[0], name[1], value); err != nil || string(value[:n]) != want {
 			t.Errorf("%s of %s: %q, %v; want %q", name[1], name[0], value[:max(n, 0)], err, want)
@@ -57,36 +57,43 @@ func TestOverlayFilesHaveTheirOwnersAndModes(t *testing.T) {
 	if _, err := os.Lstat(root + "/etc/old"); !os.IsNotExist(err) {
 		t.Errorf("a file that is to be absent: %v", err)
 	}
-	if err := writeOverlayFiles(r, []fleet.NodeFile{{Path: "/etc/x", Mode: 0o644, Owner: "nobody-there"}}); err == nil {
+	if err := bootFiles(a, []fleet.NodeFile{{Path: "/etc/x", Mode: 0o644, Owner: "nobody-there"}}); err == nil {
 		t.Error("an unknown owner is accepted")
+	}
+}
+
+func overlayFile(name, content string, runtime bool) fleet.NodeFile {
+	return fleet.NodeFile{Path: "/" + name, Content: []byte(content), Mode: 0o644, Overlay: "o", Runtime: runtime}
+}
+
+func noError(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
 	}
 }
 
 // A refresh replaces what has changed, removes what is gone, leaves files of system overlays alone, and runs each command once.
 func TestRefreshAppliesTheDifference(t *testing.T) {
-	dir := t.TempDir()
-	file := func(name, content string, runtime bool) fleet.NodeFile {
-		return fleet.NodeFile{Path: filepath.Join(dir, name), Content: []byte(content), Digest: fleet.Digest{byte(len(content))}, Mode: 0o644, Overlay: "o", Runtime: runtime}
+	dir, file := t.TempDir(), overlayFile
+	kept := fleet.NodeFile{Path: "/kept", Type: fleet.TypeDirectory, Mode: 0o755, Overlay: "other", Runtime: true}
+	before := []fleet.NodeFile{
+		file("system", "a", false), file("same", "a", true), file("changed", "a", true), file("gone", "a", true),
+		file("moved", "a", true), {Path: "/sub", Type: fleet.TypeDirectory, Mode: 0o755, Runtime: true}, kept,
 	}
-	kept := fleet.NodeFile{Path: dir, Type: fleet.TypeDirectory, Mode: 0o755, Overlay: "other", Runtime: true} // which did not change
-	before := fleet.NodeFiles{Files: []fleet.NodeFile{file("system", "a", false), file("same", "a", true), file("changed", "a", true), file("gone", "a", true), file("moved", "a", true), {Path: filepath.Join(dir, "sub"), Type: fleet.TypeDirectory, Mode: 0o755, Runtime: true}, kept}}
-	after := fleet.NodeFiles{SystemID: "s2", RuntimeID: "2", Files: []fleet.NodeFile{file("system", "bb", false), file("same", "a", true), file("changed", "bb", true), file("new", "a", true), file("moved", "bb", false), kept},
-		OnChange: map[string]string{"o": "echo run >> " + dir + "/runs", "other": "echo run >> " + dir + "/runs"}}
-	for _, f := range before.Files[:len(before.Files)-2] { // the last two are directories
-		if err := os.WriteFile(f.Path, f.Content, 0o644); err != nil {
-			t.Fatal(err)
-		}
+	after := fleet.NodeFiles{
+		SystemID:  "s2",
+		RuntimeID: "2",
+		Files: []fleet.NodeFile{
+			file("system", "bb", false), file("same", "a", true), file("changed", "bb", true), file("new", "a", true),
+			file("moved", "bb", false), kept,
+		},
+		OnChange: map[string]string{"o": "echo run >> " + dir + "/runs", "other": "echo run >> " + dir + "/runs"},
 	}
-	if err := errors.Join(os.Mkdir(filepath.Join(dir, "sub"), 0o755), os.WriteFile(filepath.Join(dir, "sub", "other"), []byte("a"), 0o644)); err != nil {
-		t.Fatal(err)
-	}
-	a := newAgent(quietLog(), dir)
-	before.SystemID, before.RuntimeID = "s1", "1"
-	a.files.apply(before)
+	a := agentOn(t, dir)
+	noError(t, bootFiles(a, before), os.WriteFile(filepath.Join(dir, "sub", "other"), []byte("a"), 0o644))
 	for range 2 {
-		if err := a.replaceFiles(context.Background(), after); err != nil {
-			t.Fatal(err)
-		}
+		noError(t, a.replaceFiles(context.Background(), after))
 	}
 	for name, want := range map[string]string{"system": "a", "same": "a", "changed": "bb", "new": "a", "moved": "a", "sub/other": "a", "runs": "run\n"} {
 		if got, err := os.ReadFile(filepath.Join(dir, name)); string(got) != want || err != nil {
@@ -96,8 +103,95 @@ func TestRefreshAppliesTheDifference(t *testing.T) {
 	if _, err := os.Lstat(filepath.Join(dir, "gone")); !os.IsNotExist(err) {
 		t.Errorf("a file that is gone: %v", err)
 	}
-	if got := a.files.report(); got.System.ID != "s1" || got.Runtime.ID != "2" || a.files.applied[0].Content != nil {
+	if got := a.files.status; got.System.ID != "s1" || got.Runtime.ID != "2" {
 		t.Errorf("status: %+v", got)
+	}
+}
+
+func TestARetryOfTheBootFetchesTheFilesAgain(t *testing.T) {
+	l := newLab(t)
+	bad := overlayFile("bad", "x", false)
+	bad.Owner = "nobody-there"
+	answers := make(chan fleet.NodeFiles, 2)
+	answers <- fleet.NodeFiles{SystemID: "bad", Files: []fleet.NodeFile{bad}}
+	answers <- fleet.NodeFiles{SystemID: "good", Files: []fleet.NodeFile{overlayFile("good", "x", false)}}
+	close(answers)
+	c := l.Controller(l.Issue(identity.RoleController, time.Now()), func(w http.ResponseWriter, _ *http.Request) {
+		_ = json.NewEncoder(w).Encode(<-answers)
+	})
+	root := t.TempDir()
+	a := agentOn(t, root)
+	a.client = l.agent(c).client
+	steps := a.mountSteps()
+	noError(t, a.runner().Run(t.Context(), steps[len(steps)-1]))
+	wantFile(t, root+"/good", "x", 0o644)
+	if got := a.files.report(); got.System.ID != "good" || !got.Compared {
+		t.Errorf("status: %+v", got)
+	}
+}
+
+func TestClusterKeysAreNoDriftAndOutlastAnOverlay(t *testing.T) {
+	root := tree(t, map[string]string{"root/.ssh/authorized_keys": "image\n"})
+	keys := func(content string) fleet.NodeFiles {
+		return fleet.NodeFiles{Files: []fleet.NodeFile{overlayFile("root/.ssh/authorized_keys", content, true)}}
+	}
+	a := agentOn(t, root)
+	noError(t, bootFiles(a, keys("site\n").Files))
+	for _, step := range []struct {
+		files fleet.NodeFiles
+		want  string
+		mode  os.FileMode
+	}{
+		{keys("site\n"), "site\n" + wantKeys, 0o600},
+		{keys("only this one\n"), "only this one\n", 0o644},
+		{fleet.NodeFiles{}, "image\n" + wantKeys, 0o600},
+	} {
+		noError(t, a.replaceFiles(t.Context(), step.files))
+		wantFile(t, root+"/root/.ssh/authorized_keys", step.want, step.mode)
+		if found := a.checkDrift(); len(found) > 0 {
+			t.Errorf("with %q: got the drift %+v", step.want, found)
+		}
+	}
+}
+
+func TestRepairRunsCommandsAndRetriesThoseThatFailed(t *testing.T) {
+	root := t.TempDir()
+	a := agentOn(t, root)
+	noError(t, bootFiles(a, []fleet.NodeFile{overlayFile("key", "a", false)}), os.Remove(root+"/key"))
+	a.files.systemCommands = map[string]string{"o": "cd " + root + "; cat key >>runs; test -e cured"}
+	for i, want := range []struct {
+		repaired int
+		failure  bool
+		runs     string
+	}{{1, true, "a"}, {0, false, "aa"}, {0, false, "aa"}} {
+		r := a.inspect(t.Context(), fleet.Inspection{Repair: true})
+		a.publishFiles()
+		runs, err := os.ReadFile(root + "/runs")
+		noError(t, err, os.WriteFile(root+"/cured", nil, 0o644))
+		status := a.files.report()
+		if len(r.Differences) != want.repaired || (status.Failure != "") != want.failure || string(runs) != want.runs {
+			t.Errorf("refresh %d: got %+v, %+v and the runs %q; want %+v", i, r, status, runs, want)
+		}
+	}
+}
+
+func TestRepairBacksOffIfItDoesNotLast(t *testing.T) {
+	root := t.TempDir()
+	a := agentOn(t, root)
+	noError(t, bootFiles(a, []fleet.NodeFile{overlayFile("key", "a", true)}), os.Remove(root+"/key"))
+	a.files.commands = map[string]string{"o": "cd " + root + "; cat key >>runs; chmod 0600 key"}
+	a.timeline.reach(fleet.PhaseBooted, "")
+	w := driftWatch{}
+	a.watchDrift(t.Context(), &w)
+	if _, err := os.Stat(root + "/key"); err == nil || a.files.status.Drift != "/key" {
+		t.Errorf("by default: got %v and the drift %q, want a report and no repair", err, a.files.status.Drift)
+	}
+	w.mode = fleet.DriftRepair
+	for range 3 {
+		a.watchDrift(t.Context(), &w)
+	}
+	if runs, err := os.ReadFile(root + "/runs"); string(runs) != "a" || a.files.status.Drift != "/key" {
+		t.Errorf("got the runs %q, %v and the drift %q; want one run, and drift", runs, err, a.files.status.Drift)
 	}
 }
 

@@ -202,6 +202,9 @@ func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
 		default:
 		}
 	}
+	if r.Undrain != nil {
+		a.drain.undrain.Store(r.Undrain)
+	}
 	if r.Renew {
 		select {
 		case a.renewNow <- struct{}{}:
@@ -209,7 +212,7 @@ func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
 		}
 	}
 	if a.timeline.hasReached(fleet.PhaseSwitched) {
-		a.refreshFiles(ctx, r.Files)
+		a.files.order(r)
 		a.drainNode(ctx, r.Drain)
 	}
 	if _, download := a.image.current(); download != nil && !download.Progress().Complete {

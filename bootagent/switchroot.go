@@ -13,7 +13,24 @@ import (
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/reconcile"
 )
+
+// switchStep returns the step that starts the image's init. A file of an overlay may be why that fails, so a retry
+// begins with the newest ones.
+func (a *agent) switchStep() step.Step {
+	retried := false
+	do := func(ctx context.Context) (string, error) {
+		if retried {
+			if _, err := a.writeNodeFiles(ctx); err != nil {
+				a.log.Warn("cannot write the node's files again, keeping those that it has", "err", err)
+			}
+		}
+		retried = true
+		return a.switchRoot(ctx)
+	}
+	return step.Step{Name: "switch root", Phase: fleet.PhaseSwitched, Timeout: filesTimeout + time.Minute, Do: do}
+}
 
 // switchRoot has PID 1 execute the image's init, and moves this process into the new root.
 func (a *agent) switchRoot(ctx context.Context) (string, error) {
@@ -63,17 +80,15 @@ var errNoInit = errors.New("no init")
 
 // findInit returns the first of inits that is an executable file in root, or errNoInit.
 func findInit(root string, inits []string) (string, error) {
-	r, err := os.OpenRoot(root)
-	if err != nil {
+	if _, err := os.Stat(root); err != nil {
 		return "", fmt.Errorf("new root: %w", err)
 	}
-	defer r.Close()
 	for _, init := range inits {
-		inside, err := resolveIn(r, init)
+		inside, err := reconcile.Resolve(root, init)
 		if err != nil {
 			continue
 		}
-		if i, err := r.Lstat(inside); err == nil && i.Mode().IsRegular() && i.Mode()&0o111 != 0 {
+		if i, err := os.Lstat(path.Join(root, inside)); err == nil && i.Mode().IsRegular() && i.Mode()&0o111 != 0 {
 			return path.Clean("/" + init), nil
 		}
 	}
