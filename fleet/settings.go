@@ -42,7 +42,7 @@ type Settings struct {
 	Checks          map[string]string   `json:"checks,omitempty" needs:"reboot" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"`
 	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
 
-	Drift DriftMode `json:"drift,omitempty" since:"2" needs:"refresh" doc:"report or repair changed overlay files"`
+	Drift DriftMode `json:"drift,omitempty" since:"2" needs:"refresh" applied:"driftIsRepairedBySetting" doc:"report or repair changed overlay files"` //nolint:lll // a tag cannot be folded
 }
 
 // A DriftMode is what a running node does when a file of its overlays has changed on the node. "" is DriftReport.

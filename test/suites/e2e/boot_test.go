@@ -409,6 +409,9 @@ func (s *scene) filesFollowChanges(t *testing.T) {
 	if got := s.in(t, n1, "getent hosts n2 | awk '{ print $1 }'; hostname"); got != n2.ip.String()+"\nn1" {
 		t.Errorf("the address of n2 and the name of n1 are %q on n1", got)
 	}
+	if got := s.mustRun(t, "node", "diff", "n1"); got != "n1: no drift\n" {
+		t.Errorf("Debian has booted, and nobody has touched its files:\n%s", got)
+	}
 	s.mustRun(t, "overlay", "set", "live", "--on-change", "touch /run/live-changed")
 	s.writeOverlay(t, "live", map[string]string{"etc/overlay-live.ww": "{{ .Overlay }} {{ len .AllNodes }}\n"})
 	s.mustRun(t, "node", "refresh", "n1")

@@ -13,7 +13,9 @@ import (
 
 // TestNodesBootFromControllersAndPeers is the product's main job in three boots of the small image.
 func TestNodesBootFromControllersAndPeers(t *testing.T) {
-	s := newScene(t, "main", 3, small)
+	s := newScene(t, "main", 3)
+	s.sources[small] = s.withSSH(t)
+	s.importImage(t, small)
 	first, second := newGuest("first", 11, lab.BIOS, small), newGuest("second", 12, lab.BIOS, small)
 	s.add(t, second) // before its peer boots, which then allows it from the start
 	for _, stage := range []struct {
@@ -22,6 +24,9 @@ func TestNodesBootFromControllersAndPeers(t *testing.T) {
 	}{
 		{"from firmware to ready, while the leader is killed", func(t *testing.T) { s.bootWithoutLeader(t, first) }},
 		{"a node is fed by its peer alone", func(t *testing.T) { s.bootFromPeers(t, second, first) }},
+		{"drift is seen, and a refresh repairs it", func(t *testing.T) { s.driftIsSeenAndRepaired(t, first) }},
+		{"a node repairs drift by itself", func(t *testing.T) { s.driftIsRepairedBySetting(t, first) }},
+		{"root logs in while syncuser comes and goes", func(t *testing.T) { s.rootStaysWhileUsersChange(t, first) }},
 		{"a rollout moves a node to new files and a new image", func(t *testing.T) { s.rollOut(t, second) }},
 	} {
 		if !t.Run(stage.name, stage.run) {
