@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -259,51 +258,4 @@ appears in "samara node list".`,
 	cmd.Flags().BoolVar(&off, "off", false, "end the discovery")
 	changeFlags(cmd, &o)
 	return cmd
-}
-
-func newNodeRefresh(a *app) *cobra.Command {
-	return &cobra.Command{
-		Use:   "refresh NODES",
-		Short: "Give running nodes the newest files of their runtime overlays now",
-		Long: `Give running nodes the newest files of their runtime overlays now, and wait until
-they have them. Without this command they get them within half a minute. Files of
-system overlays change when a node boots.`,
-		Example: `  samara node refresh 'n[001-100]'
-  samara node refresh @all`,
-		Args:              cobra.MinimumNArgs(1),
-		ValidArgsFunction: a.completeNodes,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			progress := a.newProgressBar(cmd)
-			defer progress.close()
-			return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
-				if err != nil {
-					return err
-				}
-				done, err := c.RefreshNodes(ctx, mapSlice(nodes, func(n api.NodeView) string { return n.Name }), progress.update)
-				if err != nil {
-					return err
-				}
-				progress.close()
-				out := cmd.OutOrStdout()
-				if fresh := len(nodes) - len(done.Failures); fresh > 0 {
-					_, _ = fmt.Fprintf(out, "%s: the newest files\n", count(fresh, "node"))
-				}
-				if len(done.Reboot) > 0 {
-					_, _ = fmt.Fprintf(out, "%s: reboot for new files of system overlays\n", fleet.FoldNames(done.Reboot))
-				}
-				failed := map[string][]string{}
-				for _, f := range done.Failures {
-					failed[f.Reason] = append(failed[f.Reason], f.Node)
-				}
-				for _, reason := range slices.Sorted(maps.Keys(failed)) {
-					_, _ = fmt.Fprintf(out, "%s: %s\n", fleet.FoldNames(failed[reason]), printable(reason))
-				}
-				if len(failed) > 0 {
-					return fmt.Errorf("%s not refreshed", count(len(done.Failures), "node"))
-				}
-				return nil
-			})
-		},
-	}
 }

@@ -131,6 +131,9 @@ func nodeStateAndReason(n api.NodeView, now time.Time) string {
 	if now.Before(n.Discover) {
 		return state
 	}
+	if n.Files.Drift != "" {
+		state += ", drifted"
+	}
 	if reason == "" {
 		if n.Files.Needs != fleet.NeedsNothing {
 			state += ", " + n.Files.Needs.String() + " for new files"

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/drift"
 )
 
 func newOverlayRender(a *app) *cobra.Command {
@@ -54,7 +56,8 @@ func newOverlayDiff(a *app) *cobra.Command {
 		Short: "Show how the overlay files of a running node differ from the newest ones",
 		Long: `Show how the files that a running node has from overlays differ from the newest
 ones. Those of runtime overlays change within half a minute, those of system
-overlays when the node boots.`,
+overlays when the node boots. Files that were changed on the node follow, as
+samara node diff shows them.`,
 		Example:           `  samara overlay diff n1`,
 		Args:              oneName(fleet.ObjectNode),
 		ValidArgsFunction: a.completeArgs(1, nodeNames),
@@ -64,13 +67,30 @@ overlays when the node boots.`,
 			return result{}, err
 		}
 		newest, err := c.NodeFiles(ctx, args[0])
-		files := diffFiles(applied.Files, newest.Files)
-		text := strings.Join(mapSlice(files, func(f fileDiff) string { return f.Diff }), "")
-		if text == "" {
-			text = args[0] + " has the newest files\n"
+		if err != nil {
+			return result{}, err
 		}
-		return result{data: files, text: text}, err
+		found, err := c.DiffNodes(ctx, api.DiffRequest{Nodes: args}, func(api.Progress) {})
+		if errors.Is(err, fleet.ErrNoRoute) {
+			found.Unchecked, err = []api.RefreshFailure{{Node: args[0], Reason: "the controller is too old for that"}}, nil
+		}
+		return overlayDiff(args[0], diffFiles(applied.Files, newest.Files), found), err
 	})
+}
+
+// overlayDiff returns the files that a node has not received yet, and then those that have changed on it.
+func overlayDiff(node string, files []fileDiff, found api.NodeDiffs) result {
+	text := strings.Join(mapSlice(files, func(f fileDiff) string { return f.Diff }), "")
+	drifted := slices.DeleteFunc(found.Differences, func(d drift.Shared) bool { return d.Kind != drift.Drifted })
+	for _, d := range drifted {
+		files = append(files, fileDiff{d.Path, d.Overlay, d.Path + ": " + strings.Join(d.What, "; ") + "\n" + d.Diff})
+	}
+	if len(drifted) > 0 {
+		text += differencesText(drifted) +
+			fmt.Sprintf("these files have changed on the node; samara node refresh %s repairs them\n", node)
+	}
+	text += failuresText(found.Unchecked, "its disk was not checked: ")
+	return result{data: files, text: cmp.Or(text, node+" has the newest files\n")}
 }
 
 // A fileDiff is how a file of a node differs from the newest one.

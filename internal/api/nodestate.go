@@ -127,9 +127,12 @@ const stateDiscovering = "discovering"
 // observed implements selection.Observer.
 func (o observations) observed(field, value string) (func(node string) bool, error) {
 	switch field {
-	case "outdated":
+	case "outdated", "drifted":
 		if value != "true" && value != "false" {
-			return nil, fmt.Errorf("%w condition outdated=%.40q: want true or false", fleet.ErrInvalid, value)
+			return nil, fmt.Errorf("%w condition %s=%.40q: want true or false", fleet.ErrInvalid, field, value)
+		}
+		if field == "drifted" {
+			return func(node string) bool { return (o.drift(node) != "") == (value == "true") }, nil
 		}
 		return func(node string) bool { return o.outdated(node) == (value == "true") }, nil
 	case "state":
@@ -166,6 +169,14 @@ func (o observations) outdated(node string) bool {
 	b := o.latest[node]
 	now, next := running(b, o.now), o.next[node]
 	return !now.IsZero() && !next.IsZero() && (now != next || b.Files.Needs == fleet.NeedsReboot)
+}
+
+// drift returns the first files of overlays that have changed on a running node, or "".
+func (o observations) drift(node string) string {
+	if b := o.latest[node]; !running(b, o.now).IsZero() {
+		return b.Files.Drift
+	}
+	return ""
 }
 
 func (o observations) ofNode(node string) nodeObservation {
@@ -207,12 +218,16 @@ func (o observations) sum(nodes iter.Seq[fleet.Node]) nodeSummary {
 	s := nodeSummary{states: map[string]int{}, silent: []string{}, outdated: []string{}}
 	var unhealthy []NodeView
 	var lost []string
+	drifted := map[string]string{}
 	for n := range nodes {
 		f := o.ofNode(n.Name)
 		d := f.diagnose(o.now)
 		s.states[d.state]++
 		if o.outdated(n.Name) {
 			s.outdated = append(s.outdated, n.Name)
+		}
+		if files := o.drift(n.Name); files != "" {
+			drifted[n.Name] = files
 		}
 		if d.state == StateSilent {
 			s.silent = append(s.silent, n.Name)
@@ -227,6 +242,9 @@ func (o observations) sum(nodes iter.Seq[fleet.Node]) nodeSummary {
 		}
 	}
 	s.problems = nodeProblems(unhealthy)
+	if len(drifted) > 0 {
+		s.problems = append(s.problems, driftProblem(drifted))
+	}
 	if len(lost) > 0 {
 		s.problems = append(s.problems, Problem{
 			What: fmt.Sprintf("%s stopped reporting: powered off, crashed or disconnected", fleet.FoldNames(lost)),

@@ -6,6 +6,7 @@ import (
 	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/drift"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -104,6 +105,9 @@ type RefreshRequest struct {
 type Refreshed struct {
 	Failures []RefreshFailure `json:"failures,omitempty"`
 	Reboot   []string         `json:"reboot,omitempty"` // nodes that must boot to get new files of system overlays
+
+	Repaired  []drift.Shared `json:"repaired,omitempty"`  // files that had drifted, and were written again
+	Unchecked []string       `json:"unchecked,omitempty"` // nodes that have the new files, and cannot look for drift
 }
 
 // A RefreshFailure is why a node does not have the newest files.
@@ -134,7 +138,7 @@ var (
 	GetAppliedFiles = Endpoint[None, fleet.NodeFiles]{method: http.MethodGet, pattern: "/v1/nodes/{node}/files/applied", allow: operators, reads: consistentRead,
 		doc: "The files of overlays that a running node has."}
 	RefreshNodes = Endpoint[RefreshRequest, ProgressLine[Refreshed]]{method: http.MethodPost, pattern: "/v1/refresh", allow: operators, limit: fleet.MaxEntry,
-		doc: "Give running nodes the newest files of their runtime overlays now. The answer is lines of JSON."}
+		doc: "Give running nodes the newest runtime files now, and repair drift. The answer is lines of JSON."}
 	GetHostFiles = Endpoint[None, HostFiles]{method: http.MethodGet, pattern: "/v1/hosts", allow: viewers, reads: consistentRead,
 		doc: "The names and SSH host keys of all nodes."}
 	ListSecrets = Endpoint[None, []SecretFile]{method: http.MethodGet, pattern: "/v1/secrets", allow: viewers, reads: consistentRead,

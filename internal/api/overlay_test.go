@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/drift"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/power"
 )
@@ -33,6 +34,14 @@ func registerOverlays(s *Server) {
 		progress(Progress{Step: "refresh", Note: "1 of 1 nodes"})
 		return Refreshed{Failures: []RefreshFailure{{Node: "n1", Reason: "it does not run"}}, Reboot: []string{"n2"}}, nil
 	})
+	missing := drift.Difference{Path: "/etc/hosts", Overlay: "hosts", Kind: drift.Drifted, What: []string{"missing"}}
+	HandleProgress(s, DiffNodes, func(context.Context, DiffRequest, func(Progress)) (NodeDiffs, error) {
+		return NodeDiffs{Differences: []drift.Shared{{Nodes: []string{"n1"}, Difference: missing}}}, nil
+	})
+	Handle(s, PeerInspect, func(context.Context, *Request, drift.Poll) (map[string]drift.Result, error) {
+		return map[string]drift.Result{"n1": {ID: "i", Serial: 1, Differences: []drift.Difference{missing}}}, nil
+	})
+	Handle(s, AgentInspection, func(context.Context, *Request, drift.Result) (None, error) { return None{}, nil })
 	HandleProgress(s, PowerNodes, func(_ context.Context, r PowerRequest, progress func(Progress)) ([]power.Result, error) {
 		return []power.Result{{Node: "n1", State: power.StateOn}, {Node: "n2", Error: "no answer"}}, nil
 	})

@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/drift"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/rollout"
@@ -32,6 +33,8 @@ type agents struct {
 	nextBoot         func(fleet.MAC, netip.Addr) (fleet.NextBoot, error) // see netboot.Server.NextBoot
 	ahead            func(fleet.Revision) []fleet.Controller             // see peers.ahead
 	now              func() time.Time
+
+	inspections drift.Broker
 }
 
 // next returns what a node boots next.
@@ -66,6 +69,8 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	a.tracker.report(node, state.RackOf(n), netip.AddrPortFrom(iface.IP, cluster.SwarmPort()), r, now)
 	choice, interval := a.tracker.respond(node, r, now)
 	answer := fleet.ReportResponse{Peers: choice.Peers, Interval: interval, Seeding: state.SeedingOf(n), SeedAfterBoot: state.SeedAfterBootOf(n), Files: files.runtime, Checks: newChecks(state, node, r.Health), Drain: state.DrainOf(n, boot)}
+	answer.Drift, answer.Inspections = state.DriftOf(n), a.inspections.Pending(node)
+	answer.Undrain = newUndrain(state, boot)
 	answer.Stale = len(a.ahead(state.Revision())) > 0
 	if r.Rebooting {
 		answer.Method = state.MethodOf(n, boot)
@@ -96,6 +101,18 @@ func newChecks(state fleet.State, node string, h fleet.HealthReport) *fleet.Heal
 		return &checks
 	}
 	return nil
+}
+
+// newUndrain returns the present undrain command of a node that is up and does not get ready, or nil.
+func newUndrain(state fleet.State, b fleet.Boot) *string {
+	if b.Failure == "" || !b.Reached(fleet.PhaseBooted) || b.Reached(fleet.PhaseReady) {
+		return nil
+	}
+	n, err := state.Resolve(b.Node)
+	if err != nil {
+		return nil
+	}
+	return &n.Undrain
 }
 
 // interfaceAt returns the interface that a node calls from, or its first with an address: other nodes accept only addresses in the state.

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
@@ -29,42 +28,13 @@ type overlays struct {
 	wakeUp  chan struct{}
 	images  imageFiles
 
+	boots func(node string) []fleet.Boot // see observe.Journal.Boots
+
 	mu    sync.Mutex
 	site  *overlay.Site // of the newest state that was rendered
 	since fleet.Revision
 	held  map[fleet.Revision]*overlay.Site // site, with the configurations at which nodes are held
 	nodes map[string]wantedFiles           // of the nodes that report to this controller
-}
-
-// wantedFiles are the files that a node is to have.
-type wantedFiles struct {
-	image           fleet.ImageRef // that it runs
-	system, runtime string         // fleet.NodeFiles.SystemID and RuntimeID; "" if not known yet
-	failure         string         // why there are none
-	site            *overlay.Site  // that they are of
-	held            fleet.Revision // at which the node is held; only in what wanted returns
-	asked           time.Time      // when the node or somebody for it asked last
-}
-
-// needs returns what gives a node the files, if it has those of s. While that is not known, it needs nothing.
-func (n wantedFiles) needs(s fleet.OverlayStatus) fleet.Needs {
-	switch {
-	case n.system == "" || s.System.ID == "":
-		return fleet.NeedsNothing
-	case n.system != s.System.ID:
-		return fleet.NeedsReboot
-	case n.runtime != s.Runtime.ID:
-		return fleet.NeedsRefresh
-	}
-	return fleet.NeedsNothing
-}
-
-// heldWith returns fleet.OverlayStatus.Held of a node that has the files of s.
-func (n wantedFiles) heldWith(s fleet.OverlayStatus) fleet.Revision {
-	if n.runtime == "" || n.runtime != s.Runtime.ID {
-		return 0
-	}
-	return n.held
 }
 
 func newOverlays(m *blobManager, program string, sealKey func() ([]byte, error), reach *addressTable, latest func() map[string]fleet.Boot) *overlays {
@@ -84,7 +54,6 @@ func (o *overlays) register(s *api.Server) {
 	api.Handle(s, api.ChangeOverlays, o.changeAll)
 	api.Handle(s, api.GetNodeFiles, o.filesOfNextBoot)
 	api.Handle(s, api.GetAppliedFiles, o.appliedFiles)
-	api.HandleProgress(s, api.RefreshNodes, o.refresh)
 	api.Handle(s, api.GetHostFiles, o.hostFiles)
 	api.Handle(s, api.ListSecrets, o.secrets)
 	api.Handle(s, api.SetSecret, o.setSecret)
@@ -185,127 +154,15 @@ func (o *overlays) files(ctx context.Context, s *overlay.Site, node string, imag
 	return all, err
 }
 
-// agentFiles returns the files of the node that asks.
-func (o *overlays) agentFiles(ctx context.Context, from *api.Request, r fleet.FilesRequest) (fleet.NodeFiles, error) {
-	if _, err := o.current(); err != nil {
-		return fleet.NodeFiles{}, err
-	}
-	o.mu.Lock()
-	s := o.siteFor(o.Store.State(), from.Name)
-	o.mu.Unlock()
-	all, err := o.files(ctx, s, from.Name, r.Image)
-	if err != nil {
-		return fleet.NodeFiles{}, err
-	}
-	o.mu.Lock()
-	o.nodes[from.Name] = wantedFiles{image: r.Image, system: all.SystemID, runtime: all.RuntimeID, site: s, asked: time.Now()}
-	o.mu.Unlock()
-	return all, nil
-}
-
-// wanted returns the files that a node is to have. They are not known while they are being rendered.
-func (o *overlays) wanted(node string, image fleet.ImageRef) wantedFiles {
-	if o.worker == nil {
-		return wantedFiles{}
-	}
-	if _, err := o.current(); err != nil {
-		return wantedFiles{failure: err.Error()}
-	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	state, n := o.Store.State(), o.nodes[node]
-	if n.asked = time.Now(); n.site != o.siteFor(state, node) || n.image != image {
-		n = wantedFiles{image: image, asked: n.asked}
-		wake(o.wakeUp)
-	}
-	o.nodes[node] = n
-	n.held = state.HeldAt(node)
-	return n
-}
-
-// chunk is the number of nodes that are rendered together in the background. Nodes that ask wait for one chunk at most.
-const chunk = 50
-
-// run renders the files of all nodes that report, after each change, until ctx ends.
-func (o *overlays) run(ctx context.Context) error {
-	if o.worker == nil {
-		<-ctx.Done()
-		return nil
-	}
-	defer o.worker.Close()
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-o.wakeUp:
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
-		}
-		if _, err := o.current(); err != nil {
-			continue // status has it
-		}
-		if s, stale := o.stale(); len(stale) > 0 {
-			if o.renderIDs(ctx, s, stale) {
-				wake(o.wakeUp)
-			}
-		}
-	}
-}
-
-// stale returns a site, and some nodes whose files of it are not known. The newest site goes first: changing sites is slow for the worker.
-func (o *overlays) stale() (newest *overlay.Site, some []overlay.NodeImage) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	state := o.Store.State()
-	for name, n := range o.nodes {
-		if _, exists := state.Node(name); !exists || time.Since(n.asked) > fleet.SilentAfter {
-			delete(o.nodes, name) // it is gone, or reports to another controller
-			continue
-		}
-		s := o.siteFor(state, name)
-		if n.site == s {
-			continue
-		}
-		if newest == nil || s.State.Revision() > newest.State.Revision() {
-			newest, some = s, nil
-		}
-		if s == newest && len(some) < chunk {
-			some = append(some, overlay.NodeImage{Node: name, Image: n.image})
-		}
-	}
-	return newest, some
-}
-
-// renderIDs renders the files of nodes and keeps their ids. It reports whether it should be called for the next ones at once.
-func (o *overlays) renderIDs(ctx context.Context, s *overlay.Site, nodes []overlay.NodeImage) bool {
-	rendered := map[string]fleet.NodeFiles{}
-	failures, err := o.worker.Render(ctx, s, nodes, true, func(node string, files fleet.NodeFiles) { rendered[node] = files })
-	if err != nil {
-		o.Logger.Error("cannot render overlays, retrying", "err", err)
-		return false
-	}
-	reasons := map[string]string{}
-	for _, f := range failures {
-		reasons[f.Node] = f.Error()
-	}
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, n := range nodes {
-		if now, ok := o.nodes[n.Node]; ok && now.image == n.Image {
-			o.nodes[n.Node] = wantedFiles{image: n.Image, system: rendered[n.Node].SystemID, runtime: rendered[n.Node].RuntimeID, failure: reasons[n.Node], site: s, asked: now.asked}
-		}
-	}
-	return true
-}
-
 // filesOfNextBoot returns the files that a node gets at its next boot.
 func (o *overlays) filesOfNextBoot(ctx context.Context, r *api.Request, _ api.None) (fleet.NodeFiles, error) {
 	s, err := o.siteOf(r.State)
 	if err != nil {
 		return fleet.NodeFiles{}, err
 	}
-	return o.files(ctx, s, r.PathValue("node"), fleet.ImageRef{})
+	all, err := o.files(ctx, s, r.PathValue("node"), fleet.ImageRef{})
+	all.Shadowed, all.SystemOnChange = nil, nil // they are for the agent
+	return all, err
 }
 
 // appliedFiles returns the files that a running node has: those of the revisions that it reports.

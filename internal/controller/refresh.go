@@ -3,84 +3,234 @@ package controller
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/drift"
 )
 
 const (
 	wakeInterval   = 3 * time.Second  // between datagrams to a node that has not reported
 	refreshTimeout = 45 * time.Second // without progress; agents report every 30 s even if no datagram reaches them
+	pollTimeout    = 5 * time.Second  // for another controller to send the results of an inspection
 )
 
-// A refreshed node is on its way to the newest files.
-type refreshedNode struct {
-	seen  time.Time // the last report before the refresh
-	woken time.Time
+// An inspector has running nodes compare and refresh their files, whichever controllers they report to.
+type inspector struct {
+	state  func() fleet.State
+	latest func() map[string]fleet.Boot
+	wanted func(node string, image fleet.ImageRef) wantedFiles // see overlays.wanted
+	broker *drift.Broker
+	peers  *peers
 }
 
-// refresh makes running nodes report at once, upon which they fetch new files of runtime overlays, and waits until they have them.
-func (o *overlays) refresh(ctx context.Context, r api.RefreshRequest, progress func(api.Progress)) (api.Refreshed, error) {
+// register answers the endpoints of inspections.
+func (i *inspector) register(s *api.Server) {
+	api.HandleProgress(s, api.RefreshNodes, i.refresh)
+	api.HandleProgress(s, api.DiffNodes, i.diff)
+	api.Handle(s, api.PeerInspect, func(_ context.Context, _ *api.Request, p drift.Poll) (map[string]drift.Result, error) {
+		return i.broker.Poll(p), nil
+	})
+	api.Handle(s, api.AgentInspection, func(_ context.Context, from *api.Request, r drift.Result) (api.None, error) {
+		return api.None{}, i.broker.Deliver(from.Name, r)
+	})
+}
+
+// An inspectedNode is a node that an inspection waits for.
+type inspectedNode struct {
+	name   string
+	boot   fleet.Boot    // as it was last reported
+	result *drift.Result // without its differences; nil until it arrives
+	clean  bool          // the result has no drift
+	seen   time.Time     // the last report before the inspection
+	woken  time.Time
+}
+
+// answered reports whether the node has reported since it did what it could.
+func (n *inspectedNode) answered() bool {
+	if !n.boot.Files.Compared {
+		return !n.boot.LastSeen.Equal(n.seen)
+	}
+	return n.result != nil && n.boot.Files.Inspections >= n.result.Serial
+}
+
+// An inspection is one request for many nodes.
+type inspection struct {
+	fleet.Inspection
+	step    string // for progress
+	off     string // the reason for a node that does not run
+	timeout string // the reason for one that does not answer
+
+	// judge reports whether the wait for a node is over, and why it has failed.
+	judge func(*inspectedNode) (over bool, failure string)
+
+	found    drift.Fold
+	failures []api.RefreshFailure
+}
+
+// refresh has running nodes fetch new files of runtime overlays and repair their files, and waits until they have.
+func (i *inspector) refresh(
+	ctx context.Context, r api.RefreshRequest, progress func(api.Progress),
+) (api.Refreshed, error) {
+	var done api.Refreshed
+	state, began := i.state(), time.Now()
+	job := &inspection{
+		Inspection: fleet.Inspection{Repair: true},
+		step:       "refresh",
+		off:        "it does not run, and gets the files when it boots",
+		timeout:    "it has not reported the new files",
+	}
+	job.judge = func(n *inspectedNode) (bool, string) {
+		wanted, has := i.wanted(n.name, n.boot.Image), n.boot.Files
+		// Files that were rendered after the request are new enough, however many writes follow.
+		known := !wanted.asOf.Before(began)
+		newest := wanted.runtime != "" && wanted.runtime == has.Runtime.ID ||
+			wanted.held == 0 && has.Runtime.Revision > state.LastChange()
+		switch {
+		case !known || !n.answered():
+			return false, ""
+		case wanted.failure != "" || has.Failure != "":
+			return true, cmp.Or(wanted.failure, has.Failure)
+		case !newest:
+			return false, ""
+		case n.result != nil && n.result.Failure != "":
+			return true, n.result.Failure
+		case n.result == nil:
+			done.Unchecked = append(done.Unchecked, n.name)
+		}
+		if wanted.system != has.System.ID {
+			done.Reboot = append(done.Reboot, n.name)
+		}
+		return true, ""
+	}
+	err := i.run(ctx, job, r.Nodes, progress)
+	done.Failures, done.Repaired = job.failures, job.found.All()
+	return done, err
+}
+
+// diff has running nodes compare their disks with their overlays.
+func (i *inspector) diff(ctx context.Context, r api.DiffRequest, progress func(api.Progress)) (api.NodeDiffs, error) {
+	var done api.NodeDiffs
+	job := &inspection{
+		Inspection: fleet.Inspection{All: r.All},
+		step:       "compare",
+		off:        "it does not run",
+		timeout:    "it has not answered",
+	}
+	job.judge = func(n *inspectedNode) (bool, string) {
+		switch {
+		case !n.answered():
+			return false, ""
+		case n.result == nil:
+			return true, "its agent, or the controller that it reports to, is too old to compare files; " +
+				"a node gets the new agent when it boots"
+		case n.clean && n.result.Failure == "":
+			done.Clean = append(done.Clean, n.name)
+		}
+		if n.result.Incomplete {
+			done.Incomplete = append(done.Incomplete, n.name)
+		}
+		return true, n.result.Failure
+	}
+	err := i.run(ctx, job, r.Nodes, progress)
+	done.Unchecked, done.Differences = job.failures, job.found.All()
+	return done, err
+}
+
+// run carries out an inspection. It makes nodes report at once, and the response to their report asks for it.
+func (i *inspector) run(ctx context.Context, job *inspection, nodes []string, progress func(api.Progress)) error {
 	conn, err := net.ListenUDP("udp4", nil)
 	if err != nil {
-		return api.Refreshed{}, fmt.Errorf("wake up nodes: %w", err)
+		return fmt.Errorf("wake up nodes: %w", err)
 	}
 	defer conn.Close()
-	done := api.Refreshed{}
-	waiting := map[string]*refreshedNode{}
-	before := o.latest()
-	for _, node := range r.Nodes {
+	job.ID = rand.Text()
+	waiting := map[string]*inspectedNode{}
+	before := i.latest()
+	for _, node := range nodes {
 		if boot := before[node]; boot.Reached(fleet.PhaseSwitched) && time.Since(boot.LastSeen) < fleet.SilentAfter {
-			waiting[node] = &refreshedNode{seen: boot.LastSeen}
+			waiting[node] = &inspectedNode{name: node, seen: boot.LastSeen}
 		} else {
-			done.Failures = append(done.Failures, api.RefreshFailure{Node: node, Reason: "it does not run, and gets the files when it boots"})
+			job.failures = append(job.failures, api.RefreshFailure{Node: node, Reason: job.off})
 		}
 	}
 	total := len(waiting)
 	tick := time.NewTicker(time.Second / 4)
 	defer tick.Stop()
 	for moved := time.Now(); len(waiting) > 0; {
-		left := len(waiting)
-		latest := o.latest()
+		if i.collect(ctx, job, waiting) {
+			moved = time.Now()
+		}
+		left, latest := len(waiting), i.latest()
 		for _, node := range slices.Sorted(maps.Keys(waiting)) {
-			w, boot := waiting[node], latest[node]
-			wanted := o.wanted(node, boot.Image)
-			reported := !boot.LastSeen.Equal(w.seen)
-			switch {
-			case wanted.failure != "" || reported && boot.Files.Failure != "":
-				done.Failures = append(done.Failures, api.RefreshFailure{Node: node, Reason: cmp.Or(wanted.failure, boot.Files.Failure)})
-			case reported && wanted.runtime != "" && wanted.runtime == boot.Files.Runtime.ID:
-				if wanted.system != boot.Files.System.ID {
-					done.Reboot = append(done.Reboot, node)
-				}
-			case time.Since(moved) > refreshTimeout:
-				done.Failures = append(done.Failures, api.RefreshFailure{Node: node, Reason: fmt.Sprintf("it has not reported the new files within %s", refreshTimeout)})
-			default:
-				if time.Since(w.woken) >= wakeInterval {
-					w.woken = time.Now()
-					wakeAgent(conn, o.Store.State(), boot, fleet.WakeUpReport)
-				}
-				continue
+			n := waiting[node]
+			n.boot = latest[node]
+			over, failure := job.judge(n)
+			if !over && time.Since(moved) > refreshTimeout {
+				over, failure = true, fmt.Sprintf("%s within %s", job.timeout, refreshTimeout)
 			}
-			delete(waiting, node)
+			if failure != "" {
+				job.failures = append(job.failures, api.RefreshFailure{Node: node, Reason: failure})
+			}
+			if over {
+				delete(waiting, node)
+			} else if time.Since(n.woken) >= wakeInterval {
+				n.woken = time.Now()
+				wakeAgent(conn, i.state(), n.boot, fleet.WakeUpReport)
+			}
 		}
 		if len(waiting) < left {
 			moved = time.Now()
 		}
-		progress(api.Progress{Step: "refresh", Note: fmt.Sprintf("%d of %d nodes", total-len(waiting), total)})
+		progress(api.Progress{Step: job.step, Note: fmt.Sprintf("%d of %d nodes", total-len(waiting), total)})
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			return done, ctx.Err()
+			return ctx.Err()
 		}
 	}
-	return done, nil
+	return nil
+}
+
+// collect polls all controllers for the results that are missing, and reports whether any has arrived.
+func (i *inspector) collect(ctx context.Context, job *inspection, waiting map[string]*inspectedNode) (arrived bool) {
+	poll := drift.Poll{Inspection: job.Inspection}
+	for _, n := range waiting {
+		if n.result == nil {
+			poll.Nodes = append(poll.Nodes, n.name)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
+	defer cancel()
+	others := alivePeers(i.peers.all())
+	answers := make([]map[string]drift.Result, len(others))
+	var polls sync.WaitGroup
+	for k, p := range others {
+		// The next round asks again. The nodes of a controller that never answers time out.
+		polls.Go(func() { answers[k], _ = i.peers.client.Inspect(ctx, p.address(), poll) })
+	}
+	polls.Wait()
+	for _, results := range append(answers, i.broker.Poll(poll)) {
+		for node, r := range results {
+			n := waiting[node]
+			if n == nil || n.result != nil {
+				continue
+			}
+			n.clean = !slices.ContainsFunc(r.Differences, func(d drift.Difference) bool { return d.Kind == drift.Drifted })
+			r.Incomplete = !job.found.Add(node, r.Differences) || r.Incomplete
+			r.Differences = nil
+			n.result, arrived = &r, true
+		}
+	}
+	return arrived
 }
 
 // wakeAgent asks the agent of a boot for a report or a reboot. The datagram may be lost.

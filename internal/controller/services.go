@@ -156,7 +156,7 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 	s.agents = &agents{state: s.state, blobs: s.blobStore, journal: s.journal, tracker: s.tracker, allowlist: s.allowlist, reach: s.addresses,
 		origins: s.blobs.origin.seeders, authority: s.keys.authority, requestedAddress: s.boot.RequestedAddress, nextBoot: s.boot.NextBoot, ahead: s.peers.ahead, enrolled: s.enrolled, now: time.Now}
 	s.overlays = newOverlays(s.blobs, s.Program, s.dir.sealKey, s.addresses, s.journal.Latest)
-	s.agents.files = s.overlays.wanted
+	s.agents.files, s.overlays.boots = s.overlays.wanted, s.journal.Boots
 	s.run("overlays", s.overlays.run)
 	s.run("discovery", discovery.run)
 	s.run("addresses", s.addresses.run)
@@ -205,6 +205,14 @@ func (s *services) openAPI(fleet.Cluster) error {
 		checker.register(s.api)
 		s.run("overlay checks", checker.run)
 	}
+	inspector := &inspector{
+		state:  s.state,
+		latest: s.journal.Latest,
+		wanted: s.overlays.wanted,
+		broker: &s.agents.inspections,
+		peers:  s.peers,
+	}
+	inspector.register(s.api)
 	machines := newPowerService(s.state, s.journal, s.boot.LoaderURL)
 	api.HandleProgress(s.api, api.PowerNodes, machines.power)
 	s.run("firmware", func(ctx context.Context) error { return machines.followFirmware(ctx, s.journal) })

@@ -275,6 +275,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	}
 	b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = r.Image, truncate(r.Failure), r.Swarm, r.UserPorts, r.CA, r.Files
 	b.Files.Failure, b.Rebooting, b.Draining = truncate(r.Files.Failure), r.Rebooting, r.Draining
+	b.Files.Drift = truncate(r.Files.Drift)
 	b.Health, b.Config = r.Health, r.Config
 	b.Health.Failure = truncate(r.Health.Failure)
 	if r.Crash != "" { // an agent that was restarted does not know it any more

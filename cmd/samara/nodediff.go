@@ -1,0 +1,180 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/drift"
+)
+
+func newNodeDiff(a *app) *cobra.Command {
+	var all bool
+	cmd := &cobra.Command{
+		Use:   "diff NODES",
+		Short: "Show how the files on running nodes differ from their overlays",
+		Long: `Have running nodes compare their disks with the files of their overlays now, and
+show the differences: content, type, mode, owner, extended attributes and SELinux
+label. Nodes with the same difference are shown together. The content of secret
+files is not shown. The exit status is 1 if a node could not be checked.`,
+		Example: `  samara node diff n1
+  samara node diff @all
+  samara node diff n1 --all`,
+		Args:              cobra.MinimumNArgs(1),
+		ValidArgsFunction: a.completeNodes,
+	}
+	cmd.Flags().BoolVar(&all, "all", false, "also list everything else that was written over the image")
+	cmd.RunE = a.onNodes(func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error {
+		found, err := c.DiffNodes(ctx, api.DiffRequest{Nodes: nodes, All: all}, progress.update)
+		if err != nil {
+			return err
+		}
+		progress.close()
+		if err := a.print(cmd, result{data: found, text: diffsText(found), table: diffsTable(found)}); err != nil {
+			return err
+		}
+		if len(found.Unchecked) > 0 {
+			return fmt.Errorf("%s not checked", count(len(found.Unchecked), "node"))
+		}
+		return nil
+	})
+	return cmd
+}
+
+func newNodeRefresh(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "refresh NODES",
+		Short: "Give running nodes the newest runtime files now, and repair their files",
+		Long: `Give running nodes the newest files of their runtime overlays now, and wait until
+they have them. Without this command they get them within half a minute. Files of
+system overlays change when a node boots.
+
+Files of any overlay that were changed or deleted on a node are written again,
+those of system overlays as the node booted with them. The on_change commands of
+their overlays run afterwards.`,
+		Example: `  samara node refresh 'n[001-100]'
+  samara node refresh @all`,
+		Args:              cobra.MinimumNArgs(1),
+		ValidArgsFunction: a.completeNodes,
+	}
+	cmd.RunE = a.onNodes(func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error {
+		done, err := c.RefreshNodes(ctx, nodes, progress.update)
+		if err != nil {
+			return err
+		}
+		progress.close()
+		if _, err := fmt.Fprint(cmd.OutOrStdout(), refreshedText(len(nodes), done)); err != nil {
+			return err
+		}
+		if len(done.Failures) > 0 {
+			return fmt.Errorf("%s not refreshed", count(len(done.Failures), "node"))
+		}
+		return nil
+	})
+	return cmd
+}
+
+// onNodes returns a command that takes as long as the nodes which its arguments select need.
+func (a *app) onNodes(
+	do func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error,
+) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		progress := a.newProgressBar(cmd)
+		defer progress.close()
+		return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+			nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
+			if err != nil {
+				return err
+			}
+			return do(ctx, c, mapSlice(nodes, func(n api.NodeView) string { return n.Name }), progress)
+		})
+	}
+}
+
+func diffsText(found api.NodeDiffs) string {
+	text := differencesText(found.Differences)
+	if len(found.Incomplete) > 0 {
+		text += fleet.FoldNames(found.Incomplete) + ": there are more differences than are shown\n"
+	}
+	if len(found.Clean) > 0 {
+		text += fleet.FoldNames(found.Clean) + ": no drift\n"
+	}
+	return text + failuresText(found.Unchecked, "not checked: ")
+}
+
+// diffsTable returns the differences for --output csv.
+func diffsTable(found api.NodeDiffs) table {
+	t := table{head: []string{"NODES", "PATH", "OVERLAY", "KIND", "WHAT"}}
+	for _, d := range found.Differences {
+		t.add(hostlist.Fold(d.Nodes), d.Path, d.Overlay, string(d.Kind), strings.Join(d.What, "; "))
+	}
+	for _, f := range found.Unchecked {
+		t.add(f.Node, "", "", string(drift.Unchecked), f.Reason)
+	}
+	return t
+}
+
+func refreshedText(nodes int, done api.Refreshed) string {
+	text := differencesText(done.Repaired)
+	if fresh := nodes - len(done.Failures) - len(done.Unchecked); fresh > 0 {
+		text += count(fresh, "node") + ": the newest files\n"
+	}
+	if len(done.Unchecked) > 0 {
+		text += fleet.FoldNames(done.Unchecked) + ": received the newest files; changes on the node were not " +
+			"looked for, since its agent or its controller is too old\n"
+	}
+	if len(done.Reboot) > 0 {
+		text += fleet.FoldNames(done.Reboot) + ": reboot for new files of system overlays\n"
+	}
+	return text + failuresText(done.Failures, "")
+}
+
+// failuresText returns a line for each reason, with its nodes.
+func failuresText(failures []api.RefreshFailure, prefix string) string {
+	failed := map[string][]string{}
+	for _, f := range failures {
+		failed[f.Reason] = append(failed[f.Reason], f.Node)
+	}
+	var b strings.Builder
+	for _, reason := range slices.Sorted(maps.Keys(failed)) {
+		fmt.Fprintf(&b, "%s: %s%s\n", fleet.FoldNames(failed[reason]), prefix, printable(reason))
+	}
+	return b.String()
+}
+
+// differencesText returns differences under the names of the nodes that have them. They come from nodes, so nothing in
+// them may act on a terminal.
+func differencesText(all []drift.Shared) string {
+	var order []string
+	sections := map[string][]string{}
+	for _, d := range all {
+		nodes := hostlist.Fold(d.Nodes)
+		if sections[nodes] == nil {
+			order = append(order, nodes)
+		}
+		line := d.Path
+		if d.Overlay != "" {
+			line += " (overlay " + d.Overlay + ")"
+		}
+		if d.Kind == drift.Repaired {
+			line = "repaired " + line
+		}
+		sections[nodes] = append(sections[nodes], "  "+printable(line+": "+strings.Join(d.What, "; ")))
+		for line := range strings.Lines(d.Diff) {
+			columns := mapSlice(strings.Split(strings.TrimSuffix(line, "\n"), "\t"), printable)
+			sections[nodes] = append(sections[nodes], "    "+strings.Join(columns, "\t"))
+		}
+	}
+	var b strings.Builder
+	for _, nodes := range order {
+		fmt.Fprintf(&b, "%s:\n%s\n", nodes, strings.Join(sections[nodes], "\n"))
+	}
+	return b.String()
+}

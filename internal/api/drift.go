@@ -1,0 +1,80 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/drift"
+)
+
+// A DiffRequest names nodes whose disks are to be compared with their overlays.
+type DiffRequest struct {
+	Nodes []string `json:"nodes"`
+	All   bool     `json:"all,omitempty"` // also list everything else that was written over the image
+}
+
+// NodeDiffs are what nodes have found on their disks.
+type NodeDiffs struct {
+	Differences []drift.Shared   `json:"differences"`          // by path
+	Clean       []string         `json:"clean,omitempty"`      // nodes that were compared, and have no drift
+	Incomplete  []string         `json:"incomplete,omitempty"` // nodes that have more differences than are listed
+	Unchecked   []RefreshFailure `json:"unchecked,omitempty"`  // nodes that were not compared, or only in part
+}
+
+// The endpoints of drift.
+var (
+	DiffNodes = Endpoint[DiffRequest, ProgressLine[NodeDiffs]]{
+		method: http.MethodPost, pattern: "/v1/drift", allow: operators, limit: fleet.MaxEntry,
+		doc: "Compare the disks of running nodes with the files of their overlays now. The answer is lines of JSON.",
+	}
+	PeerInspect = Endpoint[drift.Poll, map[string]drift.Result]{
+		method: http.MethodPost, pattern: "/v1/peer/inspect", allow: controllers,
+		doc: "Pass an inspection on to the nodes that report to this controller, and return their results so far.",
+	}
+	AgentInspection = Endpoint[drift.Result, None]{
+		method: http.MethodPost, pattern: drift.AgentPath, allow: nodes, limit: drift.MaxResult,
+		doc: "Deliver what the node has found on its disk.",
+	}
+)
+
+// DiffNodes has running nodes compare their disks with their overlays. It calls progress meanwhile.
+func (c *Client) DiffNodes(ctx context.Context, r DiffRequest, progress func(Progress)) (NodeDiffs, error) {
+	resp, err := c.Do(ctx, newRequest(DiffNodes, r, nil))
+	if err != nil {
+		return NodeDiffs{}, err
+	}
+	return readProgress[NodeDiffs](resp, progress)
+}
+
+// Inspect polls the drift.Broker of another controller.
+func (c *PeerClient) Inspect(ctx context.Context, address string, p drift.Poll) (map[string]drift.Result, error) {
+	return callPeer[map[string]drift.Result](ctx, c.calls, address, newRequest(PeerInspect, p, nil))
+}
+
+// driftProblem returns the problem of nodes whose files have drifted. The summaries are by node.
+func driftProblem(summaries map[string]string) Problem {
+	var names []string
+	for name := range summaries {
+		names = append(names, name)
+	}
+	what := "files of overlays have changed on " + fleet.FoldNames(names)
+	common := summaries[names[0]]
+	for _, summary := range summaries {
+		if summary != common {
+			common = ""
+		}
+	}
+	if common != "" {
+		what += ": " + common
+	}
+	nodes := "'&drifted=true'"
+	if len(names) == 1 {
+		nodes = names[0]
+	}
+	return Problem{
+		What: what,
+		Fix:  fmt.Sprintf("samara node diff %s shows how; samara node refresh %s repairs them", nodes, nodes),
+	}
+}
