@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	driftInterval = 30 * time.Second // between two comparisons of the disk with the overlays, at least
-	driftPerFile  = 10 * time.Millisecond
-	resultTimeout = 2 * time.Minute // for which the result of an inspection can be sent again
+	driftInterval = 30 * time.Second      // between two comparisons of the disk with the overlays, at least
+	driftPerFile  = 20 * time.Millisecond // of that interval; a file takes 5 µs (BenchmarkCheck4000OnOverlayfs)
+	resultTimeout = 2 * time.Minute       // for which the result of an inspection can be sent again
 )
 
 // repairBackoff is the delay before files are repaired again that do not stay repaired. Some program changes them, and
@@ -135,17 +135,20 @@ func (a *agent) inspect(ctx context.Context, i fleet.Inspection) drift.Result {
 	n.status.Inspections++
 	r := drift.Result{ID: i.ID, Serial: n.status.Inspections}
 	var err error
-	if i.Repair {
+	if !a.timeline.hasReached(fleet.PhaseBooted) {
+		err = n.acceptManaged()
+	}
+	switch {
+	case err != nil:
+	case i.Repair:
 		if n.updateErr != nil { // its cause may have been removed a moment ago
 			a.updateFiles(ctx)
 		}
 		n.changed = append(n.changed, n.failedCommands...)
 		r.Differences, err = a.repairFiles(ctx)
-	} else {
+	default:
 		r.Differences, err = n.root.Diff()
-		if a.timeline.hasReached(fleet.PhaseBooted) {
-			a.checkDrift()
-		}
+		a.checkDrift()
 	}
 	if i.All {
 		others, complete, othersErr := n.root.Others()
@@ -158,15 +161,20 @@ func (a *agent) inspect(ctx context.Context, i fleet.Inspection) drift.Result {
 	return r
 }
 
-// finishBoot waits for the image's init, and accepts what that has made of the files which systems manage themselves:
-// network services write resolv.conf, systemd-sysusers and cloud-init add users and keys. To undo that would break them.
+// finishBoot waits for the image's init. From then on, changes of all files of overlays are drift.
 func (a *agent) finishBoot(ctx context.Context) (string, error) {
 	state, err := a.waitBooted(ctx)
 	if err != nil {
 		return "", err
 	}
-	return state, a.files.root.Accept("/etc/resolv.conf", "/etc/hostname", "/etc/machine-id",
-		"/etc/passwd", "/etc/group", "/etc/shadow", "/etc/gshadow", a.files.keys.file)
+	return state, a.files.acceptManaged()
+}
+
+// acceptManaged accepts what the image's init has made of the files that systems manage themselves. Network services
+// write resolv.conf, and systemd-sysusers and cloud-init add users and keys. To undo that would break them.
+func (n *nodeFiles) acceptManaged() error {
+	return n.root.Accept("/etc/resolv.conf", "/etc/hostname", "/etc/machine-id",
+		"/etc/passwd", "/etc/group", "/etc/shadow", "/etc/gshadow", n.keys.file)
 }
 
 // mountPoints returns the mount points that this process sees.

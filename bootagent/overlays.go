@@ -15,7 +15,7 @@ import (
 )
 
 // nodeFiles are the files that overlays put into this node's root. The steps of the boot use them until the root is
-// switched, and keepFiles afterwards. Other goroutines use orders, root and report only.
+// switched, and keepFiles afterwards. Other goroutines use orders, report and acceptManaged only.
 type nodeFiles struct {
 	root   *reconcile.Root
 	keys   rootKeys

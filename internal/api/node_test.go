@@ -153,7 +153,7 @@ func TestSelectionsByWhatWasObserved(t *testing.T) {
 	rig := newVersions(t)
 	propose(t, rig.memory, fleet.PromoteImage{Image: "debian", Version: 2})
 	g2 := rig.latest["g2"]
-	g2.Failure = "no space"
+	g2.Failure, g2.Files.Drift = "no space", "/etc/hosts"
 	rig.latest["g2"] = g2
 	c := rig.local(t)
 	for text, want := range map[string]string{
@@ -167,6 +167,7 @@ func TestSelectionsByWhatWasObserved(t *testing.T) {
 		"&next=debian:2":                 "g1 g2 g3",
 		"&outdated=true":                 "g1 g2",
 		"g[1-4],&outdated=false":         "g3 g4",
+		"&drifted=true":                  "g2",
 		"&outdated=yes":                  "want true or false",
 		"&state=redy":                    "want one of unseen, discovering, failing, quarantined, stuck, silent, external, power, dhcp, ",
 		"&running!=debain":               `image "debain": not found`,

@@ -6,10 +6,10 @@ import (
 	"context"
 	"debug/elf"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -179,25 +179,35 @@ func (s *scene) driftIsRepairedBySetting(t *testing.T, g guest) {
 	settings.Observe(t, n.Node, "drift", string(fleet.DriftRepair))
 }
 
+// repeat calls do again and again, until it fails or stop is called.
+func repeat(t *testing.T, do func(n int) error) (stop func() error) {
+	ctx, cancel := context.WithCancel(t.Context())
+	failure := make(chan error, 1)
+	go func() {
+		var err error
+		for n := 0; err == nil && ctx.Err() == nil; n++ {
+			err = do(n)
+		}
+		failure <- err
+	}()
+	return func() error {
+		cancel()
+		return <-failure
+	}
+}
+
 // rootStaysWhileUsersChange has one loop log in, and one on the node read the account databases, the whole time.
 func (s *scene) rootStaysWhileUsersChange(t *testing.T, g guest) {
 	s.busybox(t, g, "(until [ -e /run/stop ]; do for f in passwd shadow group; do "+
 		"read -r line </etc/$f && [ ${line%%:*} = root ] || echo $f >>/run/lost; done; usleep 5000; done) &>/dev/null &")
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	failure := make(chan error, 1)
-	go func() {
-		for logins := 0; ; logins++ {
-			if _, err := s.ssh.Run(t.Context(), g.ip, "true"); err != nil {
-				failure <- fmt.Errorf("after %d logins: %w", logins, err)
-				return
-			}
-			if ctx.Err() != nil {
-				failure <- nil
-				return
-			}
-		}
-	}()
+	logins := repeat(t, func(int) error {
+		_, err := s.ssh.Run(t.Context(), g.ip, "true")
+		return err
+	})
+	writes := repeat(t, func(n int) error { // which must not hold up a refresh
+		_, err := s.controller.Run(t.Context(), "node", "set", "second", "--comment", strconv.Itoa(n))
+		return err
+	})
 	s.mustRun(t, "node", "set", g.Name, "--runtime-overlays", "live,syncuser",
 		"--resource", `localusers=[{"name":"ada","uid":1500}]`)
 	s.mustRun(t, "node", "refresh", g.Name)
@@ -206,9 +216,8 @@ func (s *scene) rootStaysWhileUsersChange(t *testing.T, g guest) {
 	}
 	s.mustRun(t, "node", "unset", g.Name, "--runtime-overlays")
 	s.mustRun(t, "node", "refresh", g.Name)
-	stop()
-	if err := <-failure; err != nil {
-		t.Errorf("root cannot log in: %v", err)
+	if err := errors.Join(logins(), writes()); err != nil {
+		t.Error(err)
 	}
 	got := s.busybox(t, g, "touch /run/stop /run/lost; cat /run/lost /etc/passwd /etc/shadow /etc/issue; "+
 		"stat -c %a /etc/shadow; ls -d /opt /etc/motd 2>/dev/null || true")

@@ -115,7 +115,7 @@ func (r *rolling) check(t *testing.T) {
 	t.Helper()
 	began := time.Now()
 	r.writer.check(t, r.Controllers)
-	defer r.writer.pause()() // after each write, controllers do not know for a moment what a node needs
+	defer r.writer.pause()() // after each write, controllers of 29ba863 forget for a moment what a node needs
 	for _, c := range r.Controllers {
 		must(t, c.Process().Ended())
 		for node, got := range renderedBy(t, c) {

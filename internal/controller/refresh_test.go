@@ -1,0 +1,99 @@
+package controller
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/mesh"
+)
+
+// inspectorOf returns an inspector of nodes that report all the time, and have the wanted files. Those with a result
+// have an agent that answers with it, and the others one that knows no inspections.
+func inspectorOf(running []string, results map[string]drift.Result) *inspector {
+	state := func() fleet.State { return fleet.State{} }
+	i := &inspector{
+		state:  state,
+		broker: new(drift.Broker),
+		peers:  &peers{state: state, gossip: func() []mesh.Member { return nil }},
+		wanted: func(string, fleet.ImageRef) wantedFiles { return wantedFiles{runtime: "r", asOf: time.Now()} },
+	}
+	i.latest = func() map[string]fleet.Boot {
+		boots := map[string]fleet.Boot{}
+		for _, node := range running {
+			r, answers := results[node]
+			for _, pending := range i.broker.Pending(node) {
+				if r.ID = pending.ID; answers {
+					_ = i.broker.Deliver(node, r) // a result that is lost fails the test
+				}
+			}
+			boots[node] = fleet.Boot{
+				Node:     node,
+				LastSeen: time.Now(),
+				Phases:   []fleet.PhaseEvent{{Phase: fleet.PhaseSwitched}},
+				Files:    fleet.OverlayStatus{Runtime: fleet.FilesVersion{ID: "r"}, Compared: answers},
+			}
+		}
+		return boots
+	}
+	return i
+}
+
+func failedNodes(all []api.RefreshFailure) (nodes []string) {
+	for _, f := range all {
+		nodes = append(nodes, f.Node)
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+func TestOnlyANodeThatWasComparedIsClean(t *testing.T) {
+	missing := []drift.Difference{{Path: "/etc/key", Kind: drift.Drifted, What: []string{"missing"}}}
+	running := []string{"clean", "failed", "n1", "n2", "old"}
+	results := map[string]drift.Result{
+		"clean":  {},
+		"failed": {Failure: "no space left on device"},
+		"n1":     {Differences: missing},
+		"n2":     {Differences: missing},
+	}
+	nodes, ignore := append([]string{"off"}, running...), func(api.Progress) {}
+	want := []drift.Shared{{Nodes: []string{"n1", "n2"}, Difference: missing[0]}}
+
+	found, err := inspectorOf(running, results).diff(t.Context(), api.DiffRequest{Nodes: nodes}, ignore)
+	if err != nil || !reflect.DeepEqual(found.Differences, want) || !slices.Equal(found.Clean, []string{"clean"}) ||
+		!slices.Equal(failedNodes(found.Unchecked), []string{"failed", "off", "old"}) {
+		t.Errorf("diff: got %+v, %v", found, err)
+	}
+	done, err := inspectorOf(running, results).refresh(t.Context(), api.RefreshRequest{Nodes: nodes}, ignore)
+	if err != nil || !reflect.DeepEqual(done.Repaired, want) || !slices.Equal(done.Unchecked, []string{"old"}) ||
+		!slices.Equal(failedNodes(done.Failures), []string{"failed", "off"}) {
+		t.Errorf("refresh: got %+v, %v", done, err)
+	}
+}
+
+func TestAnAgentThatDeletesKeepsItsAccounts(t *testing.T) {
+	for running, want := range map[bool]string{
+		false: "/etc/group:live /etc/hosts:live",
+		true:  "/etc/group:live /etc/gshadow: /etc/hosts:live /etc/passwd: /etc/shadow:",
+	} {
+		files := fleet.NodeFiles{Files: []fleet.NodeFile{
+			{Path: "/etc/group", Overlay: "live", Runtime: true},
+			{Path: "/etc/hosts", Overlay: "live", Runtime: true},
+		}}
+		var got []string
+		for _, f := range forDeletingAgent(files, running).Files {
+			got = append(got, f.Path+":"+f.Overlay)
+			if f.Overlay == "" && f.Runtime {
+				t.Errorf("the agent would write an empty %s", f.Path)
+			}
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("running %t: got %q, want %s", running, got, want)
+		}
+	}
+}
