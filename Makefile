@@ -135,7 +135,8 @@ bench-config: build ## time the configuration of 1,000 and 10,000 nodes beside a
 	$(SUDO) bin/bench-config -samara bin/samara -out $(OUT)
 
 .PHONY: bench-overlay
-bench-overlay: build ## change a field while 200 nodes ask for their overlay files, into out/bench-overlay.json
+bench-overlay: build ## render files for 200 nodes at once, and check 10,000 nodes, into out/bench-overlay.json
+	./test/prepare test
 	go build -o bin/bench-overlay ./test/bench/overlay
 	$(SUDO) bin/bench-overlay -samara bin/samara -out $(OUT)
 

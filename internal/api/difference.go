@@ -446,6 +446,8 @@ func (c *comparer) effects(changed []Difference) []Effect {
 	groups := map[string]int{} // index in out by what changes
 	before, after := c.before.Resolver(), c.after.Resolver()
 	var old, next fleet.Node // on the heap, once
+	var fields []Field
+	var last *[2]fleet.Settings // that fields are of
 	for _, name := range slices.Compact(affected) {
 		var existed, exists bool
 		old, existed = before(name)
@@ -456,7 +458,17 @@ func (c *comparer) effects(changed []Difference) []Effect {
 		if reflect.DeepEqual(old.Interfaces, next.Interfaces) { // much faster than to compare them as text
 			old.Interfaces, next.Interfaces = nil, nil
 		}
-		fields := c.fields(fleet.Object{Node: &old}, fleet.Object{Node: &next}, !c.maskSecrets)
+		if reflect.DeepEqual(old.BMC, next.BMC) {
+			old.BMC, next.BMC = fleet.BMC{}, fleet.BMC{}
+		}
+		// Neighbours mostly have the same settings, and a list of users takes long to compare as text.
+		pair := [...]fleet.Settings{old.Settings, next.Settings}
+		if len(own[name]) > 0 || last == nil || !reflect.DeepEqual(pair, *last) {
+			fields, last = c.fields(fleet.Object{Node: &old}, fleet.Object{Node: &next}, !c.maskSecrets), &pair
+		}
+		if len(own[name]) > 0 {
+			last = nil
+		}
 		if len(fields) == 0 || slices.Equal(fields, own[name]) {
 			continue
 		}

@@ -60,6 +60,11 @@ func (r *Renderer) Check(node string, only []string) ([]*Failure, error) {
 		return nil, err
 	}
 	var failures []*Failure
+	add := func(f *Failure) { // templates of one overlay often read the same setting
+		if !slices.ContainsFunc(failures, func(o *Failure) bool { return o.What() == f.What() }) {
+			failures = append(failures, f)
+		}
+	}
 	uses := overlaysOf(n, r.site.State.OverlayVersion())
 	shape := append(make([]byte, 0, 1024), of.image.String()...)
 	for _, use := range uses {
@@ -74,10 +79,10 @@ func (r *Renderer) Check(node string, only []string) ([]*Failure, error) {
 				return nil, result.err
 			}
 			if result.err != nil {
-				failures = append(failures, templateFailure(node, o, f, result.err))
+				add(templateFailure(node, o, f, result.err))
 			}
 			for _, n := range result.notes {
-				failures = append(failures, &Failure{Node: node, Overlay: o.Name, Path: f.Path, Reason: n.text, Level: n.level})
+				add(&Failure{Node: node, Overlay: o.Name, Path: f.Path, Reason: n.text, Level: n.level})
 			}
 			shape = append(shape, result.shape[:]...)
 		}

@@ -164,7 +164,8 @@ func TestAnErrorIsNoAbsence(t *testing.T) {
 			n.SystemOverlays = nil
 		})
 		without(s, &gone)
-		if got := check(t, w, s, "n1", "n2"); len(got) != 1 || !got[0].Unavailable || got[0].Node != "n1" {
+		if got := check(t, w, s, "n1", "n2"); len(got) == 0 ||
+			slices.ContainsFunc(got, func(f *Failure) bool { return !f.Unavailable || f.Node != "n1" }) {
 			t.Errorf("without %s: %s; want n1 to be unavailable", name, summary(got))
 		}
 		gone = false

@@ -246,9 +246,10 @@ func (r *Renderer) files(o layers, of *root) ([]fleet.NodeFile, error) {
 }
 
 func templateFailure(node string, o layers, f fleet.OverlayFile, err error) *Failure {
-	return &Failure{
-		Node: node, Overlay: o.Name, Path: f.Path, Reason: err.Error(), Unavailable: errors.Is(err, fleet.ErrUnavailable),
+	if unavailable := unavailableError(""); errors.As(err, &unavailable) { // no line of the template is wrong
+		return &Failure{Node: node, Overlay: o.Name, Reason: string(unavailable), Unavailable: true}
 	}
+	return &Failure{Node: node, Overlay: o.Name, Path: f.Path, Reason: err.Error()}
 }
 
 // withOwner gives a file the owner and the mode of a file in an overlay.

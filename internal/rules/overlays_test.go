@@ -47,7 +47,7 @@ func TestListsNameOverlaysThatExist(t *testing.T) {
 			edit: fleet.Put(fleet.Node{Name: "n2", Profiles: []string{"unused"}}), refusal: "profile unused: runtime_overlays",
 		},
 		"a wrong mount in an unused profile": {
-			edit: fleet.Put(fleet.Profile{Name: "p", Settings: mounts(noFile)}), warning: "profile p: resources.fstab",
+			edit: fleet.Put(fleet.Profile{Name: "p", Settings: withMounts(noFile)}), warning: "profile p: resources.fstab",
 		},
 	} {
 		warnings, err := check(t, before, c.edit)

@@ -1,5 +1,6 @@
 // Command bench-overlay measures how fast nodes get the files of overlays after a change: a real controller with 1,000 nodes, of which
 // 200 ask at once, each with its own certificate, and then 10,000 nodes whose files are all rendered again.
+// A second controller shows what checks and proofs cost for a whole site.
 //
 // It needs root's rights, for the network namespace that the controller serves in.
 //
@@ -29,7 +30,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/lab"
@@ -52,6 +52,8 @@ type result struct {
 	CPU      float64 `json:"cpu_ms_per_node"`  // of the controller and its worker, for each answer
 	Rerender float64 `json:"rerender_10000_s"` // of all files of 10,000 nodes after such a change
 	Same     bool    `json:"identical"`        // all requests for one node had the same answer
+
+	checkResult
 }
 
 func main() {
@@ -64,23 +66,38 @@ func main() {
 func run(ctx context.Context, samara, out string) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	return harness.WithController(ctx, samara, out, func(cluster *lab.Cluster, dir string) error {
-		c := cluster.Controllers[0]
-		b := bench{dir: dir, network: c.Host.Network, Controller: c}
-		return b.report(ctx, out)
-	})
+	var r result
+	for _, measure := range []func(*bench) error{
+		func(b *bench) (err error) { r, err = b.measure(ctx); return err },
+		func(b *bench) (err error) { r.checkResult, err = b.measureChecks(ctx); return err },
+	} {
+		err := harness.WithController(ctx, samara, out, func(cluster *lab.Cluster, dir string) error {
+			c := cluster.Controllers[0]
+			return measure(&bench{dir: dir, network: c.Host.Network, Controller: c})
+		})
+		if err != nil {
+			return err
+		}
+		if err := r.report(out); err != nil { // what is known so far, since an earlier release may fail at the checks
+			return err
+		}
+	}
+	return nil
 }
 
-// report measures, prints the figures and writes them into out.
-func (b *bench) report(ctx context.Context, out string) error {
-	r, err := b.measure(ctx)
-	if err != nil {
+// report prints the figures that were measured last, and writes all into out.
+func (r result) report(out string) error {
+	if _, err := harness.WriteJSON(filepath.Join(out, "bench-overlay.json"), r); err != nil {
 		return err
+	}
+	if r.checkResult != (checkResult{}) {
+		fmt.Printf("processor time of a check: %.2f s for %d nodes, %.2f s for %d\n", r.CheckFew, few, r.CheckMany, many)
+		fmt.Printf("of a change: %.2f s for all of them, %.2f s for one\n", r.ProveAll, r.ProveOne)
+		return nil
 	}
 	fmt.Printf("%d of %d nodes ask after a change: half have their files after %.2f s, 99 %% after %.2f s, the last after %.2f s; %.1f ms of processor time each\n", asking, few, r.P50, r.P99, r.Last, r.CPU)
 	fmt.Printf("%d requests for one node: identical %t\nall files of %d nodes again: %.1f s\n", same, r.Same, many, r.Rerender)
-	_, err = harness.WriteJSON(filepath.Join(out, "bench-overlay.json"), r)
-	return err
+	return nil
 }
 
 // A bench is a controller that is measured.
@@ -92,32 +109,18 @@ type bench struct {
 
 // grow writes a configuration with so many nodes, an overlay of the site, and one field that all nodes have.
 func (b *bench) grow(ctx context.Context, nodes int) error {
-	d := config.Documents{
-		Networks: []fleet.Network{{Name: "large", Subnet: netip.MustParsePrefix("10.64.0.0/16"), DHCP: fleet.DHCPOff}},
-		Profiles: []fleet.Profile{{Name: "all", Settings: fleet.Settings{RuntimeOverlays: []string{"site"}, Tags: map[string]string{"release": "0"}}}},
-	}
-	for i := range nodes {
-		d.Nodes = append(d.Nodes, fleet.Node{Name: fmt.Sprintf("n%05d", i), Profiles: []string{"all"}, Settings: fleet.Settings{
-			Interfaces: []fleet.Interface{{Name: "default", Device: "eno1", MAC: fleet.MAC{2, 1, 0, 0, byte(i >> 8), byte(i)}, IP: netip.AddrFrom4([4]byte{10, 64, byte(1 + i/250), byte(1 + i%250)})}},
-		}})
-	}
-	var text bytes.Buffer
-	if err := config.Encode(&text, d); err != nil {
-		return err
-	}
 	site := filepath.Join(b.dir, "site")
-	err := errors.Join(os.WriteFile(filepath.Join(b.dir, "site.yaml"), text.Bytes(), 0o644), os.MkdirAll(filepath.Join(site, "etc"), 0o755),
+	err := errors.Join(os.MkdirAll(filepath.Join(site, "etc"), 0o755),
 		os.WriteFile(filepath.Join(site, "etc", "site.conf.ww"), []byte("{{ .Id }} {{ .Tags.release }}\n"), 0o644),
 		os.WriteFile(filepath.Join(site, "etc", "nodes.ww"), []byte("{{ range .AllNodes }}{{ .Id }} {{ .Tags.release }}\n{{ end }}"), 0o644))
 	if err != nil {
 		return err
 	}
-	for _, args := range [][]string{{"overlay", "import", site, "site"}, {"apply", "-f", filepath.Join(b.dir, "site.yaml"), "--timeout", "5m"}} {
-		if _, err := b.Run(ctx, args...); err != nil {
-			return err
-		}
+	if _, err := b.Run(ctx, "overlay", "import", site, "site"); err != nil {
+		return err
 	}
-	return nil
+	all := fleet.Settings{RuntimeOverlays: []string{"site"}, Tags: map[string]string{"release": "0"}}
+	return b.apply(ctx, documents(nodes, all))
 }
 
 func (b *bench) measure(ctx context.Context) (r result, err error) {
