@@ -307,10 +307,18 @@ func (e *editor) checkUnused(r Ref) error {
 // checkNodes validates the nodes that were put, and those whose profiles or networks have changed.
 func (e *editor) checkNodes() error {
 	resolve := e.resolver()
+	valid := map[Resource]bool{} // a profile's list of users is parsed once, not for each of its nodes
+	checkResource := func(r Resource) (err error) {
+		if !valid[r] {
+			err = r.check()
+			valid[r] = err == nil
+		}
+		return err
+	}
 	check := func(names []string) error {
 		for _, name := range names {
 			if n, ok := e.nodes.get([]byte(name)); ok {
-				if err := e.checkResolved(resolve(n)); err != nil {
+				if err := e.checkResolved(resolve(n), checkResource); err != nil {
 					return inObject(Ref{ObjectNode, name}, err)
 				}
 			}

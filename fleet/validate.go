@@ -29,7 +29,10 @@ const (
 )
 
 // check validates s without the rest of the state.
-func (s Settings) check() error {
+func (s Settings) check() error { return s.checkWith(Resource.check) }
+
+// checkWith is check with a function that validates one resource.
+func (s Settings) checkWith(checkResource func(Resource) error) error {
 	for _, one := range [...]struct {
 		what, value string
 		check       func(what, value string) error
@@ -70,7 +73,7 @@ func (s Settings) check() error {
 		{"interfaces", checkInterfaces(s.Interfaces)},
 		{"bmc", s.BMC.check()},
 		{"tags", checkTags(s.Tags)},
-		{"resources", checkResources(s.Resources)},
+		{"resources", checkResources(s.Resources, checkResource)},
 		{"disks", checkDisks(s.Disks)},
 		{"filesystems", checkFilesystems(s.Filesystems)},
 		{"hardware", s.Hardware.check()},
@@ -241,7 +244,7 @@ func checkTags(tags map[string]string) error {
 	return nil
 }
 
-func checkResources(resources map[string]Resource) error {
+func checkResources(resources map[string]Resource, check func(Resource) error) error {
 	if len(resources) == 0 {
 		return nil
 	}
@@ -253,7 +256,7 @@ func checkResources(resources map[string]Resource) error {
 		if err := CheckLabel("resource", name); err != nil {
 			return inField(pathKey(name), err)
 		}
-		if err := resources[name].check(); err != nil {
+		if err := check(resources[name]); err != nil {
 			return inField(pathKey(name), err)
 		}
 		total += len(resources[name])
@@ -412,9 +415,9 @@ func checkASCII(what, s string, max int) error {
 }
 
 // checkResolved validates a node with its profiles merged in, and against its networks.
-func (s State) checkResolved(n Node) error {
+func (s State) checkResolved(n Node, checkResource func(Resource) error) error {
 	if len(n.Profiles) > 0 {
-		if r := (*Refusal)(nil); errors.As(n.Settings.check(), &r) {
+		if r := (*Refusal)(nil); errors.As(n.checkWith(checkResource), &r) {
 			return inField(r.Field, fmt.Errorf("with its profiles: %w", r.Err))
 		}
 	}
