@@ -59,6 +59,7 @@ func (r *Renderer) Check(node string, only []string) ([]*Failure, error) {
 	if err != nil {
 		return nil, err
 	}
+	of.checking = true
 	var failures []*Failure
 	add := func(f *Failure) { // templates of one overlay often read the same setting
 		if !slices.ContainsFunc(failures, func(o *Failure) bool { return o.What() == f.What() }) {

@@ -50,10 +50,19 @@ func hostKey(seed []byte, node, kind string) (crypto.Signer, error) {
 	return nil, fmt.Errorf("host key of type %q: want %s", kind, strings.Join(hostKeyTypes, " or "))
 }
 
-func (c *renderContext) sshHostKey(kind string) (string, error) {
-	c.reads(inName)
+// keyOwner returns the node whose host keys a template gets. To derive them takes half the time of a check, and
+// whether it fails does not depend on the name. So in a check, the templates that come with Samara get one set of keys.
+func (c *renderContext) keyOwner() string {
 	c.reads(inSecrets)
-	key, err := hostKey(c.site.HostKeySeed, c.node.id, kind)
+	if c.reads(inChecking); c.checking && c.shipped {
+		return "checked"
+	}
+	return c.reads(inName).id
+}
+
+func (c *renderContext) sshHostKey(kind string) (string, error) {
+	node := c.keyOwner()
+	key, err := hostKey(c.site.HostKeySeed, node, kind)
 	if err != nil {
 		return "", err
 	}
@@ -61,7 +70,7 @@ func (c *renderContext) sshHostKey(kind string) (string, error) {
 		b, err := x509.MarshalECPrivateKey(key)
 		return string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: b})), err
 	}
-	return string(marshalEd25519(key.(ed25519.PrivateKey), c.node.id)), nil
+	return string(marshalEd25519(key.(ed25519.PrivateKey), node)), nil
 }
 
 // HostFiles returns the lines for all nodes of a site in /etc/hosts, and in ssh_known_hosts.
@@ -105,10 +114,9 @@ func hostPublicKey(seed []byte, node, kind string) (string, error) {
 }
 
 func (c *renderContext) sshHostPublicKey(kind string) (string, error) {
-	c.reads(inName)
-	c.reads(inSecrets)
-	line, err := hostPublicKey(c.site.HostKeySeed, c.node.id, kind)
-	return line + " root@" + c.node.id, err
+	node := c.keyOwner()
+	line, err := hostPublicKey(c.site.HostKeySeed, node, kind)
+	return line + " root@" + node, err
 }
 
 // marshalEd25519 returns a key as sshd reads it (OpenSSH, PROTOCOL.key). ssh.MarshalPrivateKey adds random bytes.

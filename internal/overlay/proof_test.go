@@ -269,3 +269,26 @@ func TestRenamingANodeChangesWhatOthersRead(t *testing.T) {
 		t.Errorf("after n3 became n9, n1 has %q", got["n1"])
 	}
 }
+
+func TestACheckLeavesNoHostKeysBehind(t *testing.T) {
+	keys := func(checkFirst bool) (all []string) {
+		r := NewRenderer()
+		r.SetSite(newSite(t, nil))
+		for _, node := range []string{"n1", "n2"} {
+			if checkFirst {
+				if failures, err := r.Check(node, nil); err != nil || len(failures) > 0 {
+					t.Fatal(err, summary(failures))
+				}
+			}
+			files, err := r.Render(node, fleet.ImageRef{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			all = append(all, string(byPath(files.Files, nil)["/etc/ssh/ssh_host_ed25519_key"][0].Content))
+		}
+		return all
+	}
+	if got, want := keys(true), keys(false); !slices.Equal(got, want) || got[0] == got[1] {
+		t.Errorf("after a check nodes get the keys %q, want %q", got, want)
+	}
+}

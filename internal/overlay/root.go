@@ -32,6 +32,7 @@ const (
 	inImageFiles              // the image that the node runs, and the current versions of others
 	inChanged                 // when the overlay was changed last
 	inSlurm                   // the resource slurm alone, so that nodes with resources of their own share one slurm.conf
+	inChecking                // whether the result is for Renderer.Check, and reaches no node
 	numInputs
 )
 
@@ -65,6 +66,8 @@ func (d *root) values(i input) any {
 		return []any{n.Discoverable, n.AssetKey, n.Comment, n.ClusterName, n.ImageName, n.Ipxe, n.Profiles, n.SystemOverlay, n.RuntimeOverlay, n.Init, n.Root, n.Rack}
 	case inServer:
 		return d.server
+	case inChecking:
+		return d.checking
 	case inChanged:
 		return d.changed
 	case inImageFiles:
@@ -105,6 +108,8 @@ type root struct {
 	source  string // path of the template
 	shipped bool   // the template comes with Samara
 	changed time.Time
+
+	checking bool
 
 	notes   []note // of the template that is being rendered
 	read    inputSet
