@@ -156,7 +156,7 @@ func (o *overlays) files(ctx context.Context, s *overlay.Site, node string, imag
 
 // filesOfNextBoot returns the files that a node gets at its next boot.
 func (o *overlays) filesOfNextBoot(ctx context.Context, r *api.Request, _ api.None) (fleet.NodeFiles, error) {
-	s, err := o.siteOf(r.State)
+	s, err := o.current() // which is not older than r.State, and which the worker may have already
 	if err != nil {
 		return fleet.NodeFiles{}, err
 	}

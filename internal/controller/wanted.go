@@ -20,6 +20,7 @@ type wantedFiles struct {
 	held            fleet.Revision // at which the node is held
 	asOf            time.Time      // when site was last known to be the newest one
 	stale           bool           // site is not the newest one; only in what wanted returns
+	retry           time.Time      // when to render them again, since an image or a content was missing; zero if none was
 	asked           time.Time      // when the node or somebody for it asked last
 }
 
@@ -151,6 +152,9 @@ func (o *overlays) wanted(node string, image fleet.ImageRef) wantedFiles {
 // chunk is the number of nodes that are rendered together in the background. Nodes that ask wait for one chunk at most.
 const chunk = 50
 
+// renderRetry is the time after which files are rendered again for which an image or a content was missing.
+const renderRetry = 10 * time.Second
+
 // A renderPass is when a chunk was chosen, and the state that says which nodes were held then.
 type renderPass struct {
 	began time.Time
@@ -204,7 +208,7 @@ func (o *overlays) stale(state fleet.State) (newest *overlay.Site, some []overla
 			o.nodes[name] = n
 		}
 		s := o.siteFor(state, name)
-		if n.site == s {
+		if n.site == s && (n.retry.IsZero() || time.Now().Before(n.retry)) {
 			continue
 		}
 		if newest == nil || s.State.Revision() > newest.State.Revision() {
@@ -230,9 +234,11 @@ func (o *overlays) renderIDs(ctx context.Context, s *overlay.Site, nodes []overl
 		o.Logger.Error("cannot render overlays, retrying", "err", err)
 		return false
 	}
-	reasons := map[string]string{}
+	reasons, retries := map[string]string{}, map[string]time.Time{}
 	for _, f := range failures {
-		reasons[f.Node] = f.Error()
+		if reasons[f.Node] = f.Error(); f.Unavailable {
+			retries[f.Node] = time.Now().Add(renderRetry)
+		}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -241,7 +247,7 @@ func (o *overlays) renderIDs(ctx context.Context, s *overlay.Site, nodes []overl
 		now, ok := o.nodes[n.Node]
 		if ok && now.image == n.Image && now.held == pass.state.HeldAt(n.Node) && !now.asOf.After(pass.began) {
 			now.system, now.runtime = rendered[n.Node].SystemID, rendered[n.Node].RuntimeID
-			now.failure, now.site, now.asOf = reasons[n.Node], s, pass.began
+			now.failure, now.retry, now.site, now.asOf = reasons[n.Node], retries[n.Node], s, pass.began
 			o.nodes[n.Node] = now
 		}
 	}
