@@ -37,7 +37,8 @@ func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 }
 
 // boot writes resolv.conf, machine-id, root's authorized keys and the files of overlays into the root, that is into the
-// upper layer of its overlayfs. The image configures its network itself; until then the boot interface keeps its address.
+// upper layer of its overlayfs. The image configures its network itself; until then the boot interface keeps its
+// address.
 func (n *nodeFiles) boot(m fleet.Manifest, l bootnet.Lease, files fleet.NodeFiles) (err error) {
 	own := []fleet.NodeFile{{Path: "/etc/resolv.conf", Content: resolvConf(m, l), Mode: 0o644}}
 	if m.MachineID != "" { // otherwise the image's init generates one

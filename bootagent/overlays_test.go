@@ -18,10 +18,12 @@ import (
 	"github.com/samara-hpc/samara/internal/identity"
 )
 
+const selinuxLabel = "security.selinux"
+
 func TestOverlayFilesHaveTheirOwnersAndModes(t *testing.T) {
 	root := tree(t, map[string]string{"etc/group": "root:x:0:\nmunge:x:998:\n", "etc/old": "x", "etc/issue": "old"})
 	const label = "system_u:object_r:etc_t:s0"
-	if err := unix.Setxattr(root+"/etc/issue", "security.selinux", []byte(label), 0); err != nil {
+	if err := unix.Setxattr(root+"/etc/issue", selinuxLabel, []byte(label), 0); err != nil {
 		t.Fatal(err)
 	}
 	a := agentOn(t, root)
@@ -45,7 +47,7 @@ func TestOverlayFilesHaveTheirOwnersAndModes(t *testing.T) {
 			t.Errorf("%s has owner, group and mode %d %d %o; want %d %d %o", name, got[0], got[1], got[2], want[0], want[1], want[2])
 		}
 	}
-	for name, want := range map[[2]string]string{{"/usr/bin/tool", "user.origin"}: "site", {"/etc/issue", "security.selinux"}: label} {
+	for name, want := range map[[2]string]string{{"/usr/bin/tool", "user.origin"}: "site", {"/etc/issue", selinuxLabel}: label} {
 		value := make([]byte, 100)
 		if n, err := unix.Getxattr(root+name[0], name[1], value); err != nil || string(value[:n]) != want {
 			t.Errorf("%s of %s: %q, %v; want %q", name[1], name[0], value[:max(n, 0)], err, want)
@@ -73,7 +75,8 @@ func noError(t *testing.T, errs ...error) {
 	}
 }
 
-// A refresh replaces what has changed, removes what is gone, leaves files of system overlays alone, and runs each command once.
+// A refresh replaces what has changed, removes what is gone, leaves files of system overlays alone, and runs each
+// command once.
 func TestRefreshAppliesTheDifference(t *testing.T) {
 	dir, file := t.TempDir(), overlayFile
 	kept := fleet.NodeFile{Path: "/kept", Type: fleet.TypeDirectory, Mode: 0o755, Overlay: "other", Runtime: true}

@@ -189,7 +189,8 @@ func (o *overlays) run(ctx context.Context) error {
 	}
 }
 
-// stale returns a site, and some nodes whose files of it are not known. The newest site goes first: changing sites is slow for the worker.
+// stale returns a site, and some nodes whose files of it are not known. The newest site goes first: changing sites is
+// slow for the worker.
 func (o *overlays) stale(state fleet.State) (newest *overlay.Site, some []overlay.NodeImage) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -226,10 +227,12 @@ func (o *overlays) stale(state fleet.State) (newest *overlay.Site, some []overla
 	return newest, some
 }
 
-// renderIDs renders the files of nodes and keeps their ids. It reports whether it should be called for the next ones at once.
+// renderIDs renders the files of nodes and keeps their ids. It reports whether it should be called for the next ones at
+// once.
 func (o *overlays) renderIDs(ctx context.Context, s *overlay.Site, nodes []overlay.NodeImage, pass renderPass) bool {
 	rendered := map[string]fleet.NodeFiles{}
-	failures, err := o.worker.Render(ctx, s, nodes, true, func(node string, files fleet.NodeFiles) { rendered[node] = files })
+	keep := func(node string, files fleet.NodeFiles) { rendered[node] = files }
+	failures, err := o.worker.Render(ctx, s, nodes, true, keep)
 	if err != nil {
 		o.Logger.Error("cannot render overlays, retrying", "err", err)
 		return false

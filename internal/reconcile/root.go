@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
 	"slices"
@@ -129,8 +130,7 @@ func (r *Root) Update(files fleet.NodeFiles) (Updated, error) {
 		}
 	}
 	changed, err := r.apply(slices.Concat(r.own, has, runtime))
-	same := err == nil && len(has) == len(next) &&
-		!slices.ContainsFunc(has, func(f fleet.NodeFile) bool { return !Same(f, next[f.Path]) })
+	same := err == nil && maps.EqualFunc(byPath(has), next, Same)
 	if same {
 		r.system = has
 	}

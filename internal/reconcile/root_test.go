@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -255,6 +257,27 @@ func TestFilesMoveBetweenSystemAndRuntimeOverlays(t *testing.T) {
 				wantFiles(t, dir, s.want)
 			}
 		})
+	}
+}
+
+func TestAFileIsThereAtEveryMoment(t *testing.T) {
+	r, dir := boot(t, fleet.NodeFiles{})
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	reader.Go(func() {
+		for ctx.Err() == nil {
+			if got, err := os.ReadFile(dir + "/etc/passwd"); !strings.HasPrefix(string(got), "root") {
+				t.Errorf("got %q, %v", got, err)
+				return
+			}
+		}
+	})
+	for range 200 {
+		_, comes := r.Update(layers(nil, listing{"/etc/passwd": "644 root ada"}))
+		_, goes := r.Update(fleet.NodeFiles{})
+		must(t, comes, goes)
 	}
 }
 

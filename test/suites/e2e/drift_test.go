@@ -54,7 +54,8 @@ func (s *scene) withSSH(t *testing.T) string {
 		}
 		files = next
 	}
-	err := errors.Join(os.Symlink(libraries, filepath.Join(root, "lib64")), os.Mkdir(filepath.Join(root, "etc/ssh"), 0o755),
+	err := errors.Join(os.Symlink(libraries, filepath.Join(root, "lib64")),
+		os.Mkdir(filepath.Join(root, "etc/ssh"), 0o755),
 		os.Rename(filepath.Join(root, "sbin/init"), filepath.Join(root, "sbin/init.small")))
 	for name, f := range map[string]struct {
 		text string
@@ -197,11 +198,12 @@ func repeat(t *testing.T, do func(n int) error) (stop func() error) {
 }
 
 // rootStaysWhileUsersChange has one loop log in, and one on the node read the account databases, the whole time.
+// Both pause: the agent runs with idle priority, and the machine has one slow processor.
 func (s *scene) rootStaysWhileUsersChange(t *testing.T, g guest) {
 	s.busybox(t, g, "(until [ -e /run/stop ]; do for f in passwd shadow group; do "+
-		"read -r line </etc/$f && [ ${line%%:*} = root ] || echo $f >>/run/lost; done; usleep 5000; done) &>/dev/null &")
+		"read -r line </etc/$f && [ ${line%%:*} = root ] || echo $f >>/run/lost; done; usleep 100000; done) &>/dev/null &")
 	logins := repeat(t, func(int) error {
-		_, err := s.ssh.Run(t.Context(), g.ip, "true")
+		_, err := s.ssh.Run(t.Context(), g.ip, "sleep 1")
 		return err
 	})
 	writes := repeat(t, func(n int) error { // which must not hold up a refresh
