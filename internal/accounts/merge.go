@@ -211,7 +211,7 @@ func (m *merger) mergeGroups(s Sources, users []*entry) {
 		first := m.add(m.group, e)
 		if first != nil && first.addMembers(e.fields[membersField]) != nil && m.version == 1 {
 			m.list(e.name(), "nodes lack members that these groups have in "+e.source+": %s; "+
-				"add them to the group's first entry, or switch to overlay version 2, which joins the members")
+				"add them to the group's first entry, or let overlays join the members: samara overlay upgrade")
 		}
 		for _, member := range field.Words(e.fields[membersField]) {
 			if e.source != fromImage && m.passwd.byName[member] == nil {
@@ -251,7 +251,7 @@ func (m *merger) mergePasswords(s Sources) {
 			}
 		case m.version == 1:
 			m.list(e.name(), "nodes lack the passwords that these users have in "+e.source+
-				": %s; switch to overlay version 2, where they replace those of the image")
+				": %s; let them replace those of the image: samara overlay upgrade")
 		default:
 			if hasPassword(first) {
 				m.list(e.name(), "the passwords of these users in "+e.source+" replace those in "+first.source+

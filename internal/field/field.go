@@ -50,7 +50,7 @@ func (r *Reader) Fail(format string, args ...any) {
 // that later versions convert or escape.
 func (r *Reader) FailAtVersion1(format string, args ...any) {
 	if r.Version == 1 {
-		r.Fail("%s, or switch to overlay version 2, which takes it as it is", fmt.Sprintf(format, args...))
+		r.Fail("%s, or switch to the overlays that take it as it is: samara overlay upgrade", fmt.Sprintf(format, args...))
 	}
 }
 

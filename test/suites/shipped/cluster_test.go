@@ -1,11 +1,8 @@
-//go:build system
-
 package shipped
 
 import (
 	"net/netip"
 	"slices"
-	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -24,40 +21,30 @@ func node(overlays ...string) fleet.Node {
 	return fleet.Node{Name: "n1", Settings: fleet.Settings{Interfaces: []fleet.Interface{boot}, SystemOverlays: overlays}}
 }
 
-// machineOf returns the machine of a node that is alone in its cluster.
-func machineOf(t *testing.T, n fleet.Node) machine {
-	t.Helper()
-	return cluster{nodes: []fleet.Node{n}}.machine(t, n.Name)
-}
-
-// machine renders the files of a node.
-func (c cluster) machine(t *testing.T, name string) machine {
-	t.Helper()
-	root := debianRoot(t)
+// render returns the files of a node. image reads a file of its image.
+func (c cluster) render(r *overlay.Renderer, s fleet.State, name string, image imageReader) ([]fleet.NodeFile, error) {
 	site := &overlay.Site{
-		State:       c.state(t),
+		State:       s,
 		Secrets:     map[string][]byte{},
 		HostKeySeed: []byte("seed of host keys"),
-		ImageFile:   func(_ fleet.ImageRef, path string) ([]byte, error) { return readImage(root, path) },
+		ImageFile:   func(_ fleet.ImageRef, path string) ([]byte, error) { return image(path) },
 	}
 	for path, content := range c.secrets {
 		site.Secrets[path] = []byte(content)
 	}
-	r := overlay.NewRenderer()
 	r.SetSite(site)
 	rendered, err := r.Render(name, fleet.ImageRef{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return machine{t, rendered.Files}
+	return rendered.Files, err
 }
 
-func (c cluster) state(t *testing.T) fleet.State {
-	t.Helper()
+type imageReader func(path string) ([]byte, error)
+
+// state returns the cluster at an overlay version, or why the log refuses it.
+func (c cluster) state(version int) (fleet.State, error) {
 	head := fleet.Controller{ID: "head", Address: netip.MustParseAddr("10.1.0.1"), Ports: fleet.DefaultPorts}
 	state, err := fleet.Draft([]fleet.Controller{head}, fleet.Edit{})
 	if err != nil {
-		t.Fatal(err)
+		return state, err
 	}
 	boot := fleet.Network{
 		Name:    "boot",
@@ -74,18 +61,18 @@ func (c cluster) state(t *testing.T) fleet.State {
 		}
 	}
 	blob := func(b byte) fleet.Blob { return fleet.Blob{Digest: fleet.Digest{b}, Size: 1} }
-	version := fleet.ImageVersion{
+	image := fleet.ImageVersion{
 		Root: blob(1), Torrent: blob(2), Kernel: blob(3), Initramfs: blob(4), KernelRelease: "6.12.0", Arch: "amd64",
 	}
 	for _, command := range []fleet.Command{
-		fleet.SetOverlayVersion{Version: fleet.OverlayVersion},
-		fleet.AddImageVersion{Image: "debian", Version: version, Holders: []string{"head"}},
+		fleet.SetOverlayVersion{Version: version},
+		fleet.AddImageVersion{Image: "debian", Version: image, Holders: []string{"head"}},
 		fleet.Put(append([]fleet.Network{boot}, c.networks...)...),
 		fleet.Put(nodes...),
 	} {
 		if state, err = state.Apply(fleet.Entry{Command: command}, state.Revision()+1); err != nil {
-			t.Fatal(err)
+			return state, err
 		}
 	}
-	return state
+	return state, nil
 }

@@ -20,6 +20,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -57,6 +58,28 @@ type machine struct {
 	files []fleet.NodeFile
 }
 
+// machineOf returns the machine of a node that is alone in its cluster.
+func machineOf(t *testing.T, n fleet.Node) machine {
+	t.Helper()
+	return cluster{nodes: []fleet.Node{n}}.machine(t, n.Name)
+}
+
+// machine renders the files of a node at the newest overlay version.
+func (c cluster) machine(t *testing.T, name string) machine {
+	t.Helper()
+	root := debianRoot(t)
+	state, err := c.state(fleet.OverlayVersion)
+	if err != nil {
+		t.Fatal(err)
+	}
+	image := func(path string) ([]byte, error) { return readImage(root, path) }
+	files, err := c.render(overlay.NewRenderer(), state, name, image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return machine{t, files}
+}
+
 // enter takes the Debian root, an empty directory and a script. Its input is a tar file with the node's files.
 const enter = `set -eu
 mount -t tmpfs tmpfs "$2"
@@ -82,6 +105,7 @@ func (m machine) run(script string) (string, error) {
 	c.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:   syscall.CLONE_NEWPID | syscall.CLONE_NEWNET | syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC,
 		Unshareflags: syscall.CLONE_NEWNS, // unlike the flag of clone, this also makes all mounts private
+		Pdeathsig:    syscall.SIGKILL,
 	}
 	out, err := c.CombinedOutput()
 	return string(out), err

@@ -1,0 +1,39 @@
+package mounts
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+func TestMountsComeOnceAndBeforeThoseBelowThem(t *testing.T) {
+	listed, faults := Parse(`[
+		{"spec": "s:/my data", "file": "/home/a\\040b/c", "mntops": ["ro", "nofail"], "passno": "2"},
+		{"spec": "\\\\s\\share", "file": "/share", "vfstype": "cifs"},
+		{"spec": "s:/home", "file": "/home"},
+		{"spec": "s:/home", "file": "/home"},
+		{"spec": "s:/scratch", "file": "/scratch/"}]`, fleet.OverlayVersion)
+	if faults != nil {
+		t.Fatal(faults)
+	}
+	local := Local([]fleet.Filesystem{
+		{Device: "/dev/sdc", Format: "swap", MountOptions: "nofail"},
+		{Device: "/dev/sdb", Path: "/scratch"},
+		{Device: "/dev/sda", Format: "xfs"},
+	})
+	const want = `/dev/sdb /scratch auto defaults,nofail,x-systemd.device-timeout=30s 0 2
+s:/scratch /scratch/ nfs defaults 0 0
+/dev/sdc none swap nofail 0 0
+s:/home /home nfs defaults 0 0
+s:/my\040data /home/a\040b/c nfs ro,nofail 0 2
+\134\134s\134share /share cifs defaults 0 0
+`
+	got, warnings := Build(append(local, listed...))
+	if got != want {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+	if len(warnings) != 1 || !strings.HasPrefix(warnings[0], "/dev/sdb and s:/scratch are both mounted at /scratch") {
+		t.Errorf("warnings %q, want one about /scratch", warnings)
+	}
+}
