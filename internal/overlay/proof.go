@@ -244,9 +244,10 @@ func (f Finding) Refusal() error {
 	case f.Overlay == "":
 		return &fleet.Refusal{Err: fmt.Errorf("%w files: %s", fleet.ErrInvalid, f)}
 	}
+	reason := strings.TrimPrefix(f.Reason, f.Path+": ") // the field has it
 	return &fleet.Refusal{
 		Object: fleet.Ref{Kind: fleet.ObjectOverlay, Name: f.Overlay},
 		Field:  fleet.FieldPath(fleet.Field{Path: "files.*"}, f.Path),
-		Err:    fmt.Errorf("%w for %s: %s", fleet.ErrInvalid, fleet.NodeRange(f.Nodes), f.Reason),
+		Err:    fmt.Errorf("%w for %s: %s", fleet.ErrInvalid, fleet.NodeRange(f.Nodes), reason),
 	}
 }

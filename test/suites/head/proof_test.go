@@ -12,8 +12,8 @@ import (
 	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
-// says runs the command line, whose output must have a text. It returns the output.
-func (h *head) says(t *testing.T, want string, args ...string) string {
+// prints runs the command line, whose output must have a text. It returns the output.
+func (h *head) prints(t *testing.T, want string, args ...string) string {
 	t.Helper()
 	out, _ := h.Command(args...).CombinedOutput() // the text decides
 	if !strings.Contains(string(out), want) {
@@ -53,11 +53,11 @@ func TestChangesAreProved(t *testing.T) {
 	h.samara(t, "overlay", "import", h.overlayWith(t, "/etc/hosts", "10.77.0.8 store1\n"), "site")
 	h.refused(t, 2, "did you mean site?", "profile", "set", "default", "--system-overlays", "stie")
 	h.samara(t, "profile", "set", "default", "--system-overlays", "site")
-	h.says(t, "in use by nodes n[1-3]", "overlay", "delete", "site", "--yes")
+	h.prints(t, "in use by nodes n[1-3]", "overlay", "delete", "site", "--yes")
 	h.refused(t, 2, "did you mean role?", "overlay", "import", h.overlayWith(t, "/etc/x.ww", "{{ .Tags.rol }}"), "site")
 	h.samara(t, "overlay", "import", h.overlayWith(t, "/etc/x.ww", `{{ Include "/etc/nosuch" }}`), "extra")
-	h.says(t, "warning: node n1: overlay extra: x.ww includes nothing", "node", "set", "n1", "--runtime-overlays", "extra")
-	said := h.says(t, "includes nothing", "overlay", "check")
+	h.prints(t, "warning: node n1: overlay extra: x.ww includes nothing", "node", "set", "n1", "--runtime-overlays", "extra")
+	said := h.prints(t, "includes nothing", "overlay", "check")
 	h.try(t, said, "samara secret set /etc/nosuch FILE", "FILE="+key)
 
 	t.Log("the key of munge, and its owner")
@@ -80,11 +80,11 @@ func TestChangesAreProved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.says(t, "not confirmed", upgrade...)
-	h.says(t, "overlay_version 1 -> 2", append(upgrade, "--yes")...)
-	h.says(t, "nothing to change", upgrade...)
+	h.prints(t, "not confirmed", upgrade...)
+	h.prints(t, "overlay_version 1 -> 2", append(upgrade, "--yes")...)
+	h.prints(t, "nothing to change", upgrade...)
 	h.samara(t, "profile", "set", "default", "--system-overlays", "site,munge")
-	h.says(t, "store1", "overlay", "render", "n1", "/etc/hosts")
+	h.prints(t, "store1", "overlay", "render", "n1", "/etc/hosts")
 
 	t.Log("an image that loses the owner")
 	h.hasProblem(t, "overlay munge", false)
@@ -96,8 +96,8 @@ func TestChangesAreProved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.says(t, "3 nodes could not have their files", checkAll...)
-	h.says(t, "/etc/passwd of image small:2 has no user daemon", "explain", "n1")
+	h.prints(t, "3 nodes could not have their files", checkAll...)
+	h.prints(t, "/etc/passwd of image small:2 has no user daemon", "explain", "n1")
 	h.samara(t, "node", "set", "n1", "--comment", "other changes go on")
 	h.samara(t, "image", "promote", "small:1")
 	h.hasProblem(t, "overlay munge", false)
