@@ -96,7 +96,13 @@ func (s State) BootInterfaces(of Settings) []Interface {
 	if slices.ContainsFunc(known, func(i Interface) bool { return i.IP.IsValid() && !off(i) }) {
 		return slices.DeleteFunc(known, off)
 	}
-	if i, ok := of.Primary(); ok && len(known) == 0 && !i.isInfiniBand() {
+	i, ok := of.Primary() // Apply calls this function, so version 1 must keep the choice of its release
+	awaitsMAC := len(known) == 0
+	if s.OverlayVersion() > 1 {
+		i, ok = s.Primary(of)
+		awaitsMAC = awaitsMAC || s.hasDHCP(i)
+	}
+	if ok && awaitsMAC && !i.isInfiniBand() {
 		return []Interface{i}
 	}
 	return known

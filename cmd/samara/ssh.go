@@ -130,8 +130,11 @@ func (s *sshCommand) run(cmd *cobra.Command, selected, command []string) error {
 
 // arguments returns those of ssh for a node.
 func (s *sshCommand) arguments(n api.NodeView, options ...string) ([]string, error) {
-	i, ok := n.Primary()
-	if !ok || !i.IP.IsValid() {
+	i, _ := n.Primary() // its only interface, or the choice of a controller that sends no OwnAddress
+	if n.OwnAddress.IsValid() {
+		i.IP = n.OwnAddress
+	}
+	if !i.IP.IsValid() {
 		return nil, fmt.Errorf("node %s has no address", n.Name)
 	}
 	return append([]string{"-o", "StrictHostKeyChecking=yes", "-o", "UserKnownHostsFile=" + s.known, "-o", "GlobalKnownHostsFile=/dev/null", "-o", "HostKeyAlias=" + n.Name,

@@ -1,10 +1,14 @@
 package main
 
 import (
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
 )
 
 func TestAlikeOutputIsFolded(t *testing.T) {
@@ -51,5 +55,15 @@ func TestHostsFileKeepsOtherLines(t *testing.T) {
 	}
 	if err := writeBlock(file, "x\n"); err == nil || !strings.Contains(err.Error(), "delete its lines of Samara") {
 		t.Errorf("a block without its end: %v", err)
+	}
+}
+
+func TestSSHGoesToTheOwnAddress(t *testing.T) {
+	data, own := netip.MustParseAddr("10.2.0.11"), netip.MustParseAddr("10.1.0.11")
+	n := api.NodeView{OwnAddress: own}
+	n.Interfaces = []fleet.Interface{{Name: "data", IP: data}, {Name: "default", IP: own}}
+	args, err := (&sshCommand{user: "root"}).arguments(n)
+	if err != nil || args[len(args)-1] != "root@10.1.0.11" {
+		t.Errorf("arguments %q, %v; want root@10.1.0.11 last", args, err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -43,6 +44,8 @@ type NodeView struct {
 	Files  fleet.OverlayStatus `json:"files,omitzero"`    // which files of overlays it has; none if its agent does not report
 	Found  fleet.Hardware      `json:"found,omitzero"`    // the hardware of its machine when it last booted
 
+	OwnAddress netip.Addr `json:"own_address,omitzero"` // of a node with several interfaces: what its name stands for
+
 	Warnings []string `json:"warnings,omitempty"` // problems of a node that runs, and what to do
 
 	// The last lines of its serial console, if the node is failing, stuck or silent, and of its kernel before the present boot, if that
@@ -61,6 +64,7 @@ type observations struct {
 	next         map[string]fleet.ImageRef // the image version that each node boots next, by name
 	missing      map[string]string         // why nodes cannot boot that lack their image, by name
 	external     map[string]bool           // nodes that another server boots
+	own          map[string]netip.Addr     // of nodes with several interfaces
 	unclear      int                       // machines that may be nodes with a wrong MAC address
 	placeholders placeholders
 }
@@ -71,8 +75,12 @@ func (s *Server) observations(state fleet.State, nodes iter.Seq[fleet.Node]) obs
 	cluster, _ := state.Cluster()
 	o := observations{state: state, now: now, latest: s.Journal.Latest(), warnings: s.Journal.Warnings(), external: map[string]bool{},
 		placeholders: placeholders{state, cluster.Controllers, s.addresses()}}
+	o.own = map[string]netip.Addr{}
 	o.next, o.missing = nextImages(state, func(yield func(fleet.Node) bool) {
 		for n := range nodes {
+			if i, _ := state.Primary(n.Settings); len(n.Interfaces) > 1 {
+				o.own[n.Name] = i.IP
+			}
 			if !state.Netboots(n) {
 				o.external[n.Name] = true
 			}
@@ -190,6 +198,7 @@ func (o observations) view(n fleet.Node) NodeView {
 	d := f.diagnose(o.now)
 	view := NodeView{Node: n.WithoutSecrets(), Secrets: secretsOf(n.Settings), State: d.state, Since: d.since, Failure: d.reason,
 		Warnings: f.warningTexts(o.now), Running: running(f.boot, o.now), Next: o.next[n.Name], Found: f.boot.Health.Hardware, HeldAt: o.state.HeldAt(n.Name)}
+	view.OwnAddress = o.own[n.Name]
 	if m, ok := o.wrongMACs[n.Name]; ok && d.state == StateUnseen {
 		view.Failure = m.reason(n.Name)
 	}

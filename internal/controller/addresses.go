@@ -185,7 +185,7 @@ func (r *addressTable) problems(live []fleet.Controller) []api.Problem {
 	for _, a := range slices.Compact(slices.SortedFunc(maps.Values(r.own), netip.Addr.Compare)) {
 		if n, taken := state.NodeByIP(a); taken {
 			all = append(all, api.Problem{What: fmt.Sprintf("node %s has the address %s of controller %s", n.Name, a, r.self.ID),
-				Fix: "give the node another: " + n.SetCommand(interfaceAt(n, a), "--ip ADDRESS")})
+				Fix: "give the node another: " + n.SetCommand(interfaceAt(state, n, a), "--ip ADDRESS")})
 		}
 	}
 	r.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -45,7 +46,7 @@ func (a *agents) next(_ context.Context, from *api.Request, r fleet.NextBootRequ
 		return fleet.NextBoot{}, err
 	}
 	address := from.Remote().Addr()
-	next, err := a.nextBoot(interfaceAt(n, address).MAC, address)
+	next, err := a.nextBoot(interfaceAt(state, n, address).MAC, address)
 	next.Kexec, next.SameKernel = r.Method.UsesKexec(n), rollout.SameKernel(state, n, r.Image)
 	return next, err
 }
@@ -61,7 +62,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	cluster, _ := state.Cluster()
 	r.BootID, r.CA = from.Boot.ID, identity.IssuerID(from.TLS.PeerCertificates[0])
 	r.Swarm.BannedPeers = r.Swarm.BannedPeers[:min(len(r.Swarm.BannedPeers), fleet.MaxBannedPeers)]
-	iface := interfaceAt(n, from.Remote().Addr())
+	iface := interfaceAt(state, n, from.Remote().Addr())
 	files := a.files(node, r.Image)
 	r.Files.Failure, r.Files.Needs = cmp.Or(files.failure, r.Files.Failure), files.needs(r.Files)
 	r.Files.Held = files.heldWith(r.Files)
@@ -115,15 +116,17 @@ func newUndrain(state fleet.State, b fleet.Boot) *string {
 	return &n.Undrain
 }
 
-// interfaceAt returns the interface that a node calls from, or its first with an address: other nodes accept only addresses in the state.
+// interfaceAt returns the interface that a node calls from, or else one that it boots from, or its first with an
+// address: other nodes accept only addresses in the state.
 // For a node without interfaces it returns the caller's address.
-func interfaceAt(n fleet.Node, from netip.Addr) fleet.Interface {
+func interfaceAt(state fleet.State, n fleet.Node, from netip.Addr) fleet.Interface {
 	for _, i := range n.Interfaces {
 		if i.IP == from {
 			return i
 		}
 	}
-	for _, i := range n.Interfaces {
+	resolved, _ := state.Resolve(n.Name)
+	for _, i := range slices.Concat(bootOrder(state, resolved), n.Interfaces) {
 		if i.IP.IsValid() {
 			return i
 		}

@@ -144,7 +144,7 @@ func (c *consoles) removeLogs(before, after fleet.State) {
 // ownerOf returns the controller that holds the console of a node.
 func ownerOf(state fleet.State, live []fleet.Controller, node string) fleet.Controller {
 	n, _ := state.Node(node)
-	i, _ := n.Primary()
+	i, _ := n.Primary() // any MAC would do, but controllers of all releases must take the same one
 	return fleet.RendezvousOrder(i.MAC, live)[0]
 }
 

@@ -153,6 +153,6 @@ func (a *agents) renew(_ context.Context, from *api.Request, r fleet.RenewReques
 		return fleet.RenewResponse{}, err
 	}
 	cert, err := authority.IssueNode(n.Name, from.Boot, key, a.now())
-	network, _ := state.NetworkOf(interfaceAt(n, from.Remote().Addr()).IP)
+	network, _ := state.NetworkOf(interfaceAt(state, n, from.Remote().Addr()).IP)
 	return fleet.RenewResponse{Certificate: cert, Controllers: a.reach.reachable(cluster.Controllers, network)}, err
 }

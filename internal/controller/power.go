@@ -103,10 +103,12 @@ func (m *powerService) machineOf(state fleet.State, node string) power.Machine {
 	if err != nil {
 		return machine
 	}
-	boot := state.BootInterfaces(n.Settings)
-	if i, ok := n.Primary(); ok {
+	boot := bootOrder(state, n)
+	primary, _ := state.Primary(n.Settings)
+	for _, i := range append(boot, primary) {
 		if network, ok := state.NetworkOf(i.IP); ok {
 			machine.Broadcast = network.Broadcast()
+			break
 		}
 	}
 	if len(boot) > 0 { // all of them or none are on networks where controllers do not answer DHCP
@@ -118,11 +120,21 @@ func (m *powerService) machineOf(state fleet.State, node string) power.Machine {
 	return machine
 }
 
+// bootOrder returns the interfaces that a resolved node may boot from, the primary one first.
+func bootOrder(state fleet.State, n fleet.Node) []fleet.Interface {
+	boot := state.BootInterfaces(n.Settings)
+	primary, _ := state.Primary(n.Settings)
+	if at := slices.IndexFunc(boot, func(i fleet.Interface) bool { return i.Name == primary.Name }); at > 0 {
+		return slices.Insert(slices.Delete(boot, at, at+1), 0, primary)
+	}
+	return boot
+}
+
 // machineWithBMC returns a node with what is needed to reach its BMC. A node that was deleted has none.
 func machineWithBMC(state fleet.State, node string) power.Machine {
 	n, _ := state.Resolve(node)
 	machine := power.Machine{Node: node, BMC: n.BMC}
-	for _, i := range slices.Concat(state.BootInterfaces(n.Settings), n.Interfaces) { // the one that it boots from first
+	for _, i := range slices.Concat(bootOrder(state, n), n.Interfaces) { // the one that it boots from first
 		if i.MAC != (fleet.MAC{}) && !slices.Contains(machine.MACs, i.MAC) {
 			machine.MACs = append(machine.MACs, i.MAC)
 		}

@@ -239,7 +239,8 @@ func wakeAgent(conn *net.UDPConn, state fleet.State, b fleet.Boot, w fleet.WakeU
 	n, _ := state.Node(b.Node)
 	i, ok := n.Interface(b.MAC)
 	if !ok || !i.IP.IsValid() {
-		i, _ = n.Primary()
+		n, _ = state.Resolve(b.Node)
+		i, _ = state.Primary(n.Settings)
 	}
 	if i.IP.IsValid() {
 		_, _ = conn.WriteToUDPAddrPort(fleet.NewWakeUp(cluster.WakeKey(b.Node, b.ID), w, time.Now()), netip.AddrPortFrom(i.IP, cluster.SwarmPort()))
