@@ -44,6 +44,7 @@ var table = map[string][]string{
 	"internal/loop":         {},
 	"internal/rootfs":       {},
 	"internal/chroot":       {"internal/loop", "internal/rootfs"},
+	"internal/links":        {"fleet", "internal/spelling"},
 	"internal/overlay":      withTyped("fleet", "internal/spelling", "internal/textdiff"),
 	"internal/overlaydir":   {"fleet", "internal/config", "internal/rootfs"},
 	"internal/rollout":      {"fleet"},
@@ -88,7 +89,8 @@ var table = map[string][]string{
 // withTyped adds the packages that parse the settings of shipped overlays.
 func withTyped(packages ...string) []string {
 	return append(packages,
-		"internal/accounts", "internal/clock", "internal/field", "internal/mig", "internal/mounts", "internal/slurm")
+		"internal/accounts", "internal/clock", "internal/field", "internal/mig", "internal/mounts", "internal/slurm",
+		"internal/links")
 }
 
 // agentMustNotHold are import paths that have no place in a node's RAM.
