@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/links"
 )
 
 // The names in this file are those of Warewulf's templates, so that templates of its users work unchanged.
@@ -37,6 +38,9 @@ type Node struct {
 	Disks          map[string]*Disk
 	FileSystems    map[string]*FileSystem
 	Rack           string
+
+	interfaces fleet.Settings // what links.Parse reads
+	parsed     *links.Config  // nil until a template needs it
 
 	id       string
 	resolved fleet.Node // that it was made of
@@ -218,14 +222,16 @@ func newNode(s fleet.State, n fleet.Node) *Node {
 	if n.BMC.VLAN != 0 {
 		out.Ipmi.Tags = cloneWith(out.Ipmi.Tags, "vlan", number(n.BMC.VLAN))
 	}
-	primary := primaryInterface(n)
+	primary, _ := s.Primary(n.Settings)
+	routed := links.DefaultGatewayOwner(s, n.Settings)
 	for _, i := range n.Interfaces {
-		out.NetDevs[i.Name] = newNetDev(s, i, i.Name == primary)
+		out.NetDevs[i.Name] = newNetDev(s, i, i.Name == primary.Name, i.Name == routed)
 	}
 	for _, i := range s.BootInterfaces(n.Settings) {
 		out.NetDevs[i.Name].boot = i.IP.IsValid()
 	}
-	out.PrimaryNetDev = primary
+	out.PrimaryNetDev = primary.Name
+	out.interfaces = fleet.Settings{Interfaces: n.Interfaces, PrimaryNetwork: n.PrimaryNetwork}
 	out.resolved = n
 	for _, d := range n.Disks {
 		disk := &Disk{id: d.Device, WipeTable: isSet(d.WipeTable), Partitions: map[string]*Partition{}}
@@ -253,7 +259,8 @@ func (n *Node) decodeResources(decode func(fleet.Resource) any) *Node {
 }
 
 // newNetDev returns an interface with the netmask and the gateway of its network, where it has none of its own.
-func newNetDev(s fleet.State, i fleet.Interface, primary bool) *NetDev {
+// Only the routed interface takes that gateway.
+func newNetDev(s fleet.State, i fleet.Interface, primary, routed bool) *NetDev {
 	d := &NetDev{Type: i.Type, OnBoot: newBool(i.OnBoot), Device: i.Device, Ipaddr: toIP(i.IP), Netmask: maskIP(i.Netmask), Gateway: toIP(i.Gateway),
 		Ipaddr6: toIP(i.IP6), Gateway6: toIP(i.Gateway6), MTU: number(i.MTU), Tags: orEmpty(i.Tags), primary: primary}
 	if i.MAC != (fleet.MAC{}) {
@@ -271,26 +278,10 @@ func newNetDev(s fleet.State, i fleet.Interface, primary bool) *NetDev {
 	if i.Netmask == 0 {
 		d.Netmask = maskIP(fleet.Netmask(network.Subnet.Bits()))
 	}
-	if !i.Gateway.IsValid() && primary {
+	if !i.Gateway.IsValid() && routed {
 		d.Gateway = toIP(network.Gateway)
 	}
 	return d
-}
-
-// primaryInterface returns the name of the interface with the node's own address: the one that is set, or the first with an address.
-func primaryInterface(n fleet.Node) string {
-	if n.PrimaryNetwork != "" {
-		return n.PrimaryNetwork
-	}
-	for _, i := range n.Interfaces { // which are sorted by name
-		if i.IP.IsValid() {
-			return i.Name
-		}
-	}
-	if len(n.Interfaces) > 0 {
-		return n.Interfaces[0].Name
-	}
-	return ""
 }
 
 func toIP(a netip.Addr) net.IP {

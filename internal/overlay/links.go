@@ -1,12 +1,14 @@
 package overlay
 
 import (
-	"cmp"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/links"
 )
 
 // A Link is a network interface of a node with what the tags of a Warewulf site say about it, in the form that configuration files
@@ -30,10 +32,18 @@ type Link struct {
 	Options   []Option // of a bond, as the kernel names them
 	Up        bool     // whether to configure it at boot
 	Boot      bool     // whether the node may boot from it; then the agent has configured its IPv4 address
+
+	// From overlay version 2 on.
+	PrimaryPort bool `json:",omitempty"` // whether its bond prefers it
+	Connected   bool `json:",omitempty"` // whether it is InfiniBand in connected mode
+	Rerouted    bool `json:",omitempty"` // whether the default route that it got at boot gives way to that of another link
 }
 
 // A Route is a static route.
-type Route struct{ Destination, Gateway string }
+type Route struct {
+	Destination, Gateway string
+	Metric               string `json:",omitempty"` // "" for the default of the network service
+}
 
 // An Option is one option of a bond.
 type Option struct{ Name, Value string }
@@ -84,126 +94,119 @@ func (l *Link) idle() bool {
 	return l.Device == "" && l.MAC == "" || l.Kind != "vlan" && len(l.Addresses)+len(l.Routes)+len(l.Members)+len(l.VLANs) == 0 && l.Master == nil && l.MTU == ""
 }
 
-// bondOptions are the tags that are options of a bond, by their names in the kernel.
-var bondOptions = []string{"mode", "miimon", "updelay", "downdelay", "lacp_rate", "xmit_hash_policy", "primary"}
-
-// bondModes are the modes of bonds by their numbers in the kernel.
-var bondModes = []string{"balance-rr", "active-backup", "balance-xor", "broadcast", "802.3ad", "balance-tlb", "balance-alb"}
-
-// linkKinds are the kinds of links, those that others need first.
-var linkKinds = []string{"bond", "bridge", "ethernet", "infiniband", "vlan"}
-
-// links returns the interfaces of a node, those that others need first: bonds and bridges before their members and VLANs.
-func (s *Site) links(n *Node) []*Link {
-	var all []*Link
-	for _, name := range sortedKeys(n.NetDevs) {
-		all = append(all, s.link(name, n.NetDevs[name]))
+// Links returns the interfaces in the form that configuration files need. Warewulf has nothing of the kind. From
+// overlay version 2 on, it fails if a value that the overlay reads is wrong.
+func (d *root) Links() ([]*Link, error) {
+	c, err := d.checkedLinks()
+	if err != nil {
+		return nil, err
 	}
-	for _, l := range slices.Clone(all) {
-		tags := n.NetDevs[l.Name].Tags
-		if master := findLink(&all, tags["master"], "bond"); master != nil && master != l {
-			l.Master, master.Members = master, append(master.Members, l)
-		}
-		if parent := findLink(&all, tags["parent_device"], "ethernet"); parent != nil && parent != l && l.Kind == "vlan" {
-			l.Parent, parent.VLANs = parent, append(parent.VLANs, l)
+	if d.site.State.OverlayVersion() == 1 {
+		return d.site.linksV1(d.node), nil
+	}
+	return newLinks(c), nil
+}
+
+// ManagedLinks returns the interfaces that an overlay for a network service configures. There are none if the agent has
+// configured all that the node has, which is one address, unless the node's settings name the overlay.
+func (d *root) ManagedLinks() ([]*Link, error) {
+	all, err := d.Links()
+	all = slices.DeleteFunc(all, (*Link).idle)
+	n := d.reads(inSettings)
+	named := slices.Contains(n.SystemOverlay, d.overlay) || slices.Contains(n.RuntimeOverlay, d.overlay)
+	if len(all) == 1 && !named {
+		if l := all[0]; l.Boot && l.Kind == "ethernet" && len(l.Addresses) < 2 && len(l.Routes) == 0 {
+			return nil, err
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *Link) int {
-		return cmp.Or(slices.Index(linkKinds, a.Kind)-slices.Index(linkKinds, b.Kind), strings.Compare(a.Name, b.Name))
-	})
+	return all, err
+}
+
+// A Resolver is what resolv.conf says.
+type Resolver struct{ Servers, Domains []string }
+
+// Resolver returns the name servers and search domains of all interfaces: those of tags before those of the network.
+func (d *root) Resolver() (Resolver, error) {
+	c, err := d.checkedLinks()
+	if err != nil {
+		return Resolver{}, err
+	}
+	return Resolver{texts(c.Servers), slices.Clone(c.Domains)}, nil
+}
+
+// checkedLinks returns the node's interfaces, which are parsed once for all templates. The error is the first fault
+// that keeps the overlay from writing its files.
+func (d *root) checkedLinks() (*links.Config, error) {
+	d.reads(inCluster)
+	n := d.reads(inNetDevs)
+	if n.parsed == nil {
+		n.parsed = links.Parse(d.site.State, n.interfaces)
+	}
+	for _, f := range n.parsed.Faults(d.overlay) {
+		switch {
+		case f.Severity == links.Fatal && d.site.State.OverlayVersion() > 1:
+			return nil, errors.New(f.String())
+		case f.Severity == links.Warning:
+			d.warn(f.String())
+		}
+	}
+	return n.parsed, nil
+}
+
+// newLinks returns parsed interfaces as text. Each template gets its own copy, since some functions of Sprig change
+// their arguments.
+func newLinks(c *links.Config) []*Link {
+	all := make([]*Link, len(c.Links))
+	for i, l := range c.Links {
+		all[i] = newLink(l)
+	}
+	for i, l := range c.Links {
+		if at := slices.Index(c.Links, l.Master); at >= 0 {
+			all[i].Master, all[at].Members = all[at], append(all[at].Members, all[i])
+		}
+		if at := slices.Index(c.Links, l.Parent); at >= 0 {
+			all[i].Parent, all[at].VLANs = all[at], append(all[at].VLANs, all[i])
+		}
+	}
 	return all
 }
 
-// findLink returns the link that a tag names by its device or its name. A network device that no interface has is that of the interface
-// that the node boots from, if its device is not known; else it is added. findLink returns nil if the tag is not set.
-func findLink(all *[]*Link, name, kind string) *Link {
-	if name == "" {
-		return nil
+func newLink(l *links.Link) *Link {
+	out := &Link{
+		Name:        l.Name,
+		Device:      l.Device,
+		Kind:        string(l.Kind),
+		MAC:         l.MAC.String(),
+		Addresses:   texts(l.Addresses),
+		Gateways:    texts(l.Gateways),
+		DNS:         texts(l.DNS),
+		Domains:     slices.Clone(l.Domains),
+		MTU:         number(l.MTU),
+		VLAN:        number(l.VLAN),
+		Up:          l.Up,
+		Boot:        l.Boot,
+		PrimaryPort: l.Master != nil && l.Master.Bond.Primary == l,
+		Connected:   l.Connected(),
+		Rerouted:    l.Rerouted,
 	}
-	for _, is := range []func(*Link) bool{
-		func(l *Link) bool { return l.Device == name },
-		func(l *Link) bool { return l.Name == name },
-	} {
-		if i := slices.IndexFunc(*all, is); i >= 0 {
-			return (*all)[i]
+	for _, r := range l.Routes {
+		route := Route{Destination: r.To.String(), Gateway: r.Via.String()}
+		if r.Metric != nil {
+			route.Metric = strconv.FormatUint(uint64(*r.Metric), 10)
+		}
+		out.Routes = append(out.Routes, route)
+	}
+	if l.Kind == links.Bond {
+		for name, value := range l.Bond.All() {
+			out.Options = append(out.Options, Option{name, value})
 		}
 	}
-	if i := slices.IndexFunc(*all, func(l *Link) bool { return l.Boot && l.Device == "" && l.Kind == kind }); i >= 0 {
-		(*all)[i].Device = name
-		return (*all)[i]
-	}
-	l := &Link{Name: name, Device: name, Kind: kind, Up: true}
-	*all = append(*all, l)
-	return l
+	return out
 }
 
-func (s *Site) link(name string, d *NetDev) *Link {
-	network := s.networkOf(d.Ipaddr)
-	l := &Link{Name: name, Device: d.Device, Kind: kindOf(d), MAC: strings.ToLower(d.Hwaddr), MTU: d.MTU, Up: d.OnBoot.BoolDefaultTrue(), Boot: d.boot, VLAN: d.Tags["vlan_id"]}
-	if address := d.Tags["hwaddr"]; address != "" {
-		l.MAC = strings.ToLower(address)
+func texts[T fmt.Stringer](values []T) (all []string) {
+	for _, v := range values {
+		all = append(all, v.String())
 	}
-	if physical := l.Kind == "ethernet" || l.Kind == "infiniband"; l.Device == "" && (!physical || l.MAC == "" && !l.Boot) {
-		l.Device = name
-	}
-	for _, a := range []string{d.IpCIDR(), d.IpCIDR6()} {
-		if a != "" {
-			l.Addresses = append(l.Addresses, a)
-		}
-	}
-	for _, g := range []string{text(d.Gateway), text(d.Gateway6)} {
-		if g != "" {
-			l.Gateways = append(l.Gateways, g)
-		}
-	}
-	for _, key := range sortedKeys(d.Tags) {
-		switch value := d.Tags[key]; {
-		case value == "":
-		case strings.HasPrefix(strings.ToUpper(key), "DNSSEARCH"):
-			l.Domains = append(l.Domains, strings.FieldsFunc(value, isSeparator)...)
-		case strings.HasPrefix(strings.ToUpper(key), "DNS"):
-			l.DNS = append(l.DNS, value)
-		case strings.HasPrefix(key, "route"):
-			if to, by, ok := strings.Cut(value, ","); ok {
-				by, _, _ = strings.Cut(by, ",") // a metric
-				l.Routes = append(l.Routes, Route{strings.TrimSpace(to), strings.TrimSpace(by)})
-			}
-		}
-	}
-	if len(l.DNS) == 0 && d.primary {
-		for _, a := range network.DNS {
-			l.DNS = append(l.DNS, a.String())
-		}
-	}
-	if len(l.Domains) == 0 && d.primary && network.Domain != "" {
-		l.Domains = []string{network.Domain}
-	}
-	if l.Kind == "bond" {
-		for _, o := range bondOptions {
-			v := d.Tags[o]
-			if number, err := strconv.Atoi(v); o == "mode" && err == nil && number >= 0 && number < len(bondModes) {
-				v = bondModes[number]
-			}
-			if o == "miimon" && v == "" {
-				v = "100" // without it a bond does not notice that a link is down
-			}
-			if v != "" {
-				l.Options = append(l.Options, Option{o, v})
-			}
-		}
-	}
-	return l
-}
-
-func isSeparator(r rune) bool { return strings.ContainsRune(", ;\t", r) }
-
-// kindOf returns the kind of a link: its type, or what its tags say.
-func kindOf(d *NetDev) string {
-	switch t := strings.ToLower(cmp.Or(d.Type, d.Tags["type"])); {
-	case slices.Contains(linkKinds, t):
-		return t
-	case d.Tags["vlan_id"] != "":
-		return "vlan"
-	}
-	return "ethernet"
+	return all
 }

@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"net"
-	"slices"
 	"strconv"
 	"time"
 
@@ -170,24 +169,6 @@ func (d *root) Resources() map[string]any {
 // resource returns one resource of the node, without decoding the others.
 func (d *root) resource(name string) fleet.Resource {
 	return d.reads(inResources).resolved.Resources[name]
-}
-
-// Links returns the interfaces in the form that configuration files need. Warewulf has nothing of the kind.
-func (d *root) Links() []*Link {
-	d.reads(inCluster)
-	return d.site.links(d.reads(inNetDevs))
-}
-
-// ManagedLinks returns the interfaces that an overlay for a network service configures. There are none if the agent has configured all that
-// the node has, which is one address, unless the node's settings name the overlay.
-func (d *root) ManagedLinks() []*Link {
-	all := slices.DeleteFunc(d.Links(), (*Link).idle)
-	n := d.reads(inSettings)
-	if len(all) == 1 && all[0].Boot && all[0].Kind == "ethernet" && len(all[0].Addresses) < 2 && len(all[0].Routes) == 0 &&
-		!slices.Contains(n.SystemOverlay, d.overlay) && !slices.Contains(n.RuntimeOverlay, d.overlay) {
-		return nil
-	}
-	return all
 }
 
 // ThisNode returns the node alone. A template that uses it depends on all of the node's settings.

@@ -141,10 +141,7 @@ func (s *Site) networkOf(ip net.IP) fleet.Network {
 // serverOf returns the controller that templates call "the server" of a node. All controllers choose the same one: the first that
 // the node reaches, in an order that spreads nodes evenly.
 func (s *Site) serverOf(n fleet.Node) server {
-	var i fleet.Interface
-	if at := slices.IndexFunc(n.Interfaces, func(i fleet.Interface) bool { return i.Name == primaryInterface(n) }); at >= 0 {
-		i = n.Interfaces[at]
-	}
+	i, _ := s.State.Primary(n.Settings)
 	network, _ := s.State.NetworkOf(i.IP)
 	controllers := fleet.RendezvousOrder(i.MAC, s.cluster.Controllers)
 	if len(controllers) == 0 {

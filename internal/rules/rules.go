@@ -41,6 +41,11 @@ var all = [...]rule{
 	timeZoneRule, timeServersRule,
 	slurmTagsRule, slurmSettingsRule, migRule,
 	overlayNamesRule,
+	linksRule("NetworkManager", "systemd.networkd", "netplan", "ifcfg"),
+	linksRule("ifupdown"),
+	linksRule("wicked"),
+	linksRule("udev.netname", "systemd.netname"),
+	linksRule("resolv"),
 }
 
 // A Violation is a value that breaks a rule.
