@@ -101,6 +101,7 @@ func revisionOf(query url.Values, name string) (fleet.Revision, error) {
 
 // patchConfig changes the objects of one kind that a selection names.
 func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, error) {
+	r.choosesPrimary = p.touches("primary_network")
 	return s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		edit, err := p.edit(state, s.observer(state))
 		return r.maskPasswords(edit), state.Unchanged(edit, fleet.MaxConditions/2), err
@@ -251,11 +252,16 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 		}
 		conditions = append(conditions, condition)
 	}
+	c, kept, err := r.keepPrimary(c)
+	if err != nil {
+		return Change{}, err
+	}
 	entry := fleet.Entry{Command: c, ID: r.ID, If: conditions, At: s.Now().UTC(), Author: r.Author, Message: query.Get(whyParam)}
 	warnings, err := s.precheck(ctx, r, entry)
 	if err != nil {
 		return Change{}, err
 	}
+	warnings = append(kept, warnings...)
 	if !r.DryRun {
 		ctx, cancel := r.renewed()
 		defer cancel()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
+	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // A Patch changes objects of one kind, all or none. It creates, renames or deletes the objects that Select names, or
@@ -107,6 +108,20 @@ func (p Patch) edit(s fleet.State, observed selection.Observer) (fleet.Edit, err
 		}
 	}
 	return edit, nil
+}
+
+// touches reports whether p sets or removes a field.
+func (p Patch) touches(field string) bool {
+	return slices.ContainsFunc(slices.Concat(p.Set, p.Remove), func(v FieldValue) bool { return v.Field == field })
+}
+
+// keepPrimary returns a command that moves the name of no node to another address, unless the request asks for that.
+func (r *Request) keepPrimary(c fleet.Command) (_ fleet.Command, warnings []string, err error) {
+	edit, ok := c.(fleet.Edit)
+	if !ok || r.restores || r.choosesPrimary {
+		return c, nil, nil
+	}
+	return rules.KeepPrimary(r.State, edit)
 }
 
 // only reports that p asks for more than what it does.

@@ -48,6 +48,8 @@ type Request struct {
 
 	out http.ResponseWriter // for interim answers
 
+	choosesPrimary bool // set by a handler: the request sets or unsets primary_network itself
+
 	// Contents are the files of overlays that the request brings, by digest. A handler sets them, since a dry run must
 	// render files that are not stored.
 	Contents map[fleet.Digest][]byte
