@@ -250,6 +250,13 @@ func (m *blobManager) verifyAgain(ctx context.Context, b api.ImageBlob) bool {
 
 // repaired records that a blob is intact, and seeds the roots that waited for it.
 func (m *blobManager) repaired(b api.ImageBlob) {
+	if b.Image.IsZero() && !b.IsRoot() { // a file of an overlay, of which there may be thousands: the next pass counts
+		m.mu.Lock()
+		delete(m.faults, b.Digest)
+		m.mu.Unlock()
+		wake(m.wakeRepair[false])
+		return
+	}
 	m.written(b.Blob)
 	m.origin.applyState(m.Store.State())
 	m.wakeRepairs() // a root may have waited for its torrent

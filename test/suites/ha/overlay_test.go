@@ -27,6 +27,11 @@ func TestTheLargestOverlayReachesAllControllers(t *testing.T) {
 	began := time.Now()
 	heads[0].samara(t, "overlay", "import", dir, "many")
 	t.Logf("the import took %s", time.Since(began))
+	heads[2].Kill() // it loses the contents, and fetches them by itself
+	if err := os.RemoveAll(filepath.Join(heads[2].Dir, "blobs")); err != nil {
+		t.Fatal(err)
+	}
+	heads[2].serve(t)
 	for _, h := range heads {
 		eventually(t, h.Host.ID+" to hold all contents", func() (bool, string) {
 			err := h.lacks(blobs)
