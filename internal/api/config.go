@@ -263,11 +263,11 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 	}
 	warnings = append(kept, warnings...)
 	if !r.DryRun {
-		ctx, cancel := r.renewed()
-		defer cancel()
-		if entry, err = r.withStoredContents(ctx, entry); err != nil {
+		if entry, err = r.withStoredContents(entry); err != nil {
 			return Change{}, err
 		}
+		ctx, cancel := r.renewed()
+		defer cancel()
 		rev, err := s.Store.Propose(ctx, entry)
 		if err != nil {
 			return Change{}, err

@@ -67,7 +67,7 @@ const MaxOverlayChange = 64 << 20
 
 // withStoredContents calls r.StoreContents, unless the state refuses the entry. It returns the entry with the
 // controllers that hold the contents.
-func (r *Request) withStoredContents(ctx context.Context, entry fleet.Entry) (fleet.Entry, error) {
+func (r *Request) withStoredContents(entry fleet.Entry) (fleet.Entry, error) {
 	edit, isEdit := entry.Command.(fleet.Edit)
 	if !isEdit || r.StoreContents == nil {
 		return entry, nil
@@ -79,7 +79,10 @@ func (r *Request) withStoredContents(ctx context.Context, entry fleet.Entry) (fl
 	trial.ID = ""
 	_, err := r.State.Apply(trial, r.State.Revision()+1)
 	if err == nil {
-		edit.Holders, err = r.StoreContents(ctx)
+		err = r.withProgress("store the files", func(ctx context.Context, _ func(done, total int)) (err error) {
+			edit.Holders, err = r.StoreContents(ctx)
+			return err
+		})
 	}
 	entry.Command = edit
 	return entry, err

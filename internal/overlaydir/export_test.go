@@ -53,7 +53,7 @@ func TestAnExportIsReadBackAsItWas(t *testing.T) {
 		/`+strings.Repeat("x", 300)+" -"),
 		fleet.OverlayFile{Path: "/lib", Type: fleet.TypeLink, Target: "/usr/lib", Owner: "0123"},
 		fleet.OverlayFile{Path: "/etc/link.ww", Type: fleet.TypeLink, Target: "nowhere"},
-		fleet.OverlayFile{Path: `/etc/a: "b" #ü`, Xattrs: fleet.FormatXattrs(map[string]string{"user.a": "\x00", "user.b": ""})},
+		fleet.OverlayFile{Path: `/etc/a: "b" #ü`, Xattrs: "user.a=0sAA==\nuser.b=0s\n"},
 	)...)
 	odd.Comment, odd.OnChange = "null", `echo "a: b" # c`
 	want := []fleet.Overlay{{Name: "empty"}, odd}

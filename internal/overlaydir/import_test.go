@@ -96,6 +96,10 @@ func TestImportDecidesOnModesAndOwners(t *testing.T) {
 			disk: etc + "/etc/x 0664 7:8", present: "/etc/x 0400 a:b", options: Options{Owners: true, Modes: true},
 			want: "/etc/x 0664 7:8",
 		},
+		"a directory of Warewulf has its owner only where the image lacks it": {
+			disk: "/etc/ 0755 7:8, /etc/a/ 0700 7:8, /etc/a/x 0400 7:8", options: Options{Owners: true, Modes: true},
+			want: "/etc/a/ 0700 7:8 implicit, /etc/a/x 0400 7:8", says: "mode and owner: /etc, /etc/a (0700)",
+		},
 		"a user's setuid program does not run as root": {
 			disk: etc + "/etc/x 4755 7:7, /etc/y 4755", want: "/etc/x 0755, /etc/y 4755", says: "setuid",
 		},

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
 )
 
 // shell runs a script in a directory.
@@ -72,6 +73,7 @@ func TestOverlaysInDirectories(t *testing.T) {
 		{"a checkout is imported without its owner and umask", h.importsCheckout},
 		{"an export goes through git", h.exportsToGit},
 		{"bad input leaves nothing behind", h.refusesBadInput},
+		{"a file needs a content", h.refusesUnknownContents},
 	})
 }
 
@@ -201,5 +203,17 @@ func (h *head) refusesBadInput(t *testing.T) {
 	isNew := func(name string) bool { return !slices.Contains(blobs, name) }
 	if slices.ContainsFunc(h.blobs(t), isNew) || h.revision(t) != revision {
 		t.Errorf("refused changes left blobs or a revision: %q, revision %d after %d", h.blobs(t), h.revision(t), revision)
+	}
+}
+
+// refusesUnknownContents sends a digest in place of a content that no overlay has.
+func (h *head) refusesUnknownContents(t *testing.T) {
+	c := h.Client()
+	defer c.Close()
+	file := api.OverlayContent{OverlayFile: fleet.OverlayFile{Path: "/x", Digest: fleet.Digest{1}, Size: 1}}
+	change := api.OverlayChange{Files: []api.OverlayContent{file}}
+	_, err := c.ChangeOverlay(t.Context(), "bad", change, api.ChangeOptions{})
+	if !errors.Is(err, fleet.ErrInvalid) {
+		t.Errorf("got %v, want %v", err, fleet.ErrInvalid)
 	}
 }
