@@ -152,7 +152,8 @@ func (m *merger) add(t *table, e *entry) (first *entry) {
 		m.refuse("the user %s of %s has the uid 0, and so is root on nodes; give it another uid", e.name(), e.source)
 	case other != nil:
 		m.warn(e.name(), "the %ss %s of %s and %s of %s share the %s %s, and so each other's files; "+
-			"give one of them another %[6]s%[8]s", kind, other.name(), other.source, e.name(), e.source, id, e.id(), where(other))
+			"give one of them another %[6]s%[8]s",
+			kind, other.name(), other.source, e.name(), e.source, id, e.id(), where(other))
 	}
 	if first == nil {
 		t.add(e)

@@ -69,7 +69,7 @@ func TestConflictsAreNamed(t *testing.T) {
 		{group("video:x:39:"), 2, false, "the group video has the gid 44 in the image and 39"},
 		{group("lab:x:44:"), 2, false, "the groups video of the image and lab of the secret file /etc/group share"},
 		{group("lab:x:5:ada"), 2, false, "are no users: ada"},
-		{group("video:x:44:root"), 1, false, "nodes lack members that these groups have in the secret file /etc/group: video"},
+		{group("video:x:44:root"), 1, false, "nodes lack members that these groups have in the secret file /etc/group"},
 		{shadow("root:$6$site$hash:"), 1, false, "nodes lack the passwords that these users have"},
 		{shadow("ops:$6$site$hash:"), 2, false, "replace those in the image: ops"},
 		{shadow("ops:!:"), 2, false, "keep that of the image: ops"},

@@ -159,7 +159,7 @@ var (
 	separatorOfVersion1 = regexp.MustCompile(`[, ]+`)
 )
 
-// BuildNodesOfVersion1 is BuildNodes for overlay version 1: a line for each node, with its tag as it is, right or wrong.
+// BuildNodesOfVersion1 is BuildNodes for overlay version 1: a line for each node, with its tag unchecked.
 func BuildNodesOfVersion1(all iter.Seq2[string, Tags]) Nodes {
 	nodes := Nodes{Partitions: map[string]string{}}
 	var lines strings.Builder
