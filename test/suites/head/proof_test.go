@@ -43,7 +43,8 @@ func TestChangesAreProved(t *testing.T) {
 	root := smallRoot(t)
 	h.samara(t, "image", "import", root, "small")
 	h.samara(t, "profile", "add", "default", "--image", "small", "--tagadd", "role=compute")
-	h.samara(t, "node", "add", "n[1-3]", "--ip", "10.77.0.51", "--mac", "52:54:00:00:00:01")
+	h.samara(t, "node", "add", "n[1-3]", "--ip", "10.77.0.51", "--mac",
+		"52:54:00:00:00:01,52:54:00:00:00:02,52:54:00:00:00:03")
 	key := filepath.Join(t.TempDir(), "key")
 	if err := os.WriteFile(key, []byte(strings.Repeat("k", 63)+"\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -64,7 +65,8 @@ func TestChangesAreProved(t *testing.T) {
 	said = h.fails(t, "node", "set", "n1", "--system-overlays", "munge")
 	h.try(t, said, "samara secret set /etc/munge/munge.key FILE", "FILE="+key)
 	h.refused(t, 2, "has no user munge", "node", "set", "n1", "--system-overlays", "munge")
-	h.samara(t, "overlay", "chown", "munge", "/etc/munge/munge.key.ww", "daemon:daemon")
+	h.samara(t, "image", "exec", "small", "--", "sh", "-c",
+		"echo munge:x:998:998::/:/bin/false >>/etc/passwd; echo munge:x:998: >>/etc/group")
 	h.samara(t, "profile", "set", "default", "--system-overlays", "site,munge")
 	h.refused(t, 2, "there is no secret file /etc/munge/munge.key", "secret", "delete", "/etc/munge/munge.key", "--yes")
 	if got := h.samara(t, "overlay", "render", "n2", "/etc/munge/munge.key"); len(got) != 64 {
@@ -73,7 +75,7 @@ func TestChangesAreProved(t *testing.T) {
 
 	t.Log("an earlier overlay version")
 	h.samara(t, "profile", "set", "default", "--system-overlays", "munge")
-	h.samara(t, "overlay", "upgrade", "--to", "1", "--yes")
+	h.prints(t, "/etc/munge/munge.key on nodes n[1-3]", "overlay", "upgrade", "--to", "1", "--yes")
 	h.try(t, h.samara(t, "status"), "samara overlay upgrade --dry-run")
 	said = h.fails(t, "profile", "set", "default", "--system-overlays", "site,munge")
 	upgrade, err := suggested.Command(said, "samara overlay upgrade")
@@ -88,17 +90,16 @@ func TestChangesAreProved(t *testing.T) {
 
 	t.Log("an image that loses the owner")
 	h.hasProblem(t, "overlay munge", false)
-	h.samara(t, "image", "exec", "small", "--stage", "--", "busybox", "sed", "-i", "/^daemon:/d", "/etc/passwd")
-	h.refused(t, 2, "has no user daemon", "rollout", "start", "--image", "small:2", "n[1-3]", "--yes")
-	h.samara(t, "image", "promote", "small:2")
+	h.refused(t, 2, "has no user munge", "rollout", "start", "small:1", "n[1-3]", "--yes")
+	h.samara(t, "image", "promote", "small:1")
 	h.hasProblem(t, "nodes n[1-3] cannot boot or get new files: overlay munge", true)
 	checkAll, err := suggested.Command(h.samara(t, "status"), "samara overlay check")
 	if err != nil {
 		t.Fatal(err)
 	}
 	h.prints(t, "3 nodes could not have their files", checkAll...)
-	h.prints(t, "/etc/passwd of image small:2 has no user daemon", "explain", "n1")
+	h.prints(t, "/etc/passwd of image small:1 has no user munge", "explain", "n1")
 	h.samara(t, "node", "set", "n1", "--comment", "other changes go on")
-	h.samara(t, "image", "promote", "small:1")
+	h.samara(t, "image", "promote", "small:2")
 	h.hasProblem(t, "overlay munge", false)
 }
