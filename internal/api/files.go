@@ -85,12 +85,15 @@ func (s *Server) proveImage(r *Request, plan fleet.Rollout) error {
 const checkCommand = "samara overlay check"
 
 // fileProblems returns the problems of nodes whose files are wrong, and whether they are those of the present state.
-func (s *Server) fileProblems(ctx context.Context) (problems []Problem, current bool) {
+func (s *Server) fileProblems(ctx context.Context, r *Request) (problems []Problem, current bool) {
 	if s.Files == nil {
 		return nil, true
 	}
 	findings, current := s.Files.Findings(ctx)
 	for _, f := range findings {
+		if !r.may(operators) {
+			f.Failure = f.Public()
+		}
 		switch {
 		case f.Node == "":
 			problems = append(problems, Problem{What: f.What(), Fix: checkCommand})
@@ -122,7 +125,11 @@ func (s *Server) explainFiles(ctx context.Context, r *Request, e *Explanation) {
 	if err != nil {
 		failures = []*overlay.Failure{{Reason: "its files cannot be checked: " + err.Error()}}
 	}
-	for _, f := range failures {
+	for _, one := range failures {
+		f := *one
+		if !r.may(operators) {
+			f = f.Public()
+		}
 		switch {
 		case f.Level == overlay.Fatal:
 			e.Boots, e.Obstacles = false, append(e.Obstacles, f.What())

@@ -124,6 +124,7 @@ func TestStatusAndExplanationHaveWhatIsWrongWithFiles(t *testing.T) {
 	now := []*overlay.Failure{
 		{Node: "n1", Overlay: "a", Reason: "depends on a secret", Level: overlay.Warning},
 		{Node: "n1", Overlay: "a", Reason: "no such user"},
+		{Node: "n1", Overlay: "a", Path: "/key.ww", Reason: "it is hunter2", Secret: true},
 	}
 	for i := range 2 * maxNodeProblems {
 		now = append(now, &overlay.Failure{Node: "n1", Overlay: "b", Reason: fmt.Sprint("tag ", i), Level: overlay.Wrong})
@@ -135,13 +136,17 @@ func TestStatusAndExplanationHaveWhatIsWrongWithFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := fmt.Sprint(status.Problems)
-	for _, want := range []string{"node n1 cannot boot or get new files: overlay a: no such user", "tag 0", "9 more"} {
-		if !strings.Contains(got, want) || strings.Contains(got, "secret") {
+	const fatal = "node n1 cannot boot or get new files: overlay a: no such user"
+	for _, want := range []string{fatal, "tag 0", "10 more", "/key.ww fails"} {
+		if !strings.Contains(got, want) || strings.Contains(got, "depends") || strings.Contains(got, "hunter2") {
 			t.Errorf("problems %s, want %q and no warning", got, want)
 		}
 	}
 	for c, want := range map[*Client]bool{viewer: false, rig.local(t): true} {
 		e, err := c.Explain(t.Context(), "n1")
+		if got := strings.Contains(fmt.Sprint(e), "hunter2"); got != want {
+			t.Errorf("obstacles %q have the secret: %t, want %t", e.Obstacles, got, want)
+		}
 		if err != nil || e.Boots || !slices.Contains(e.Obstacles, "overlay a: no such user") {
 			t.Errorf("explanation %+v, %v; want an obstacle", e, err)
 		}

@@ -99,7 +99,7 @@ func (s *Server) status(ctx context.Context, r *Request, _ None) (Status, error)
 	for i := range state.Images() {
 		st.Images += len(i.Versions)
 	}
-	files, checked := s.fileProblems(ctx)
+	files, checked := s.fileProblems(ctx, r)
 	st.OverlayVersion, st.CheckingFiles = state.OverlayVersion(), !checked
 	st.Problems = append([]Problem{}, slices.Concat(
 		st.Problems,

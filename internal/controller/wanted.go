@@ -2,6 +2,8 @@ package controller
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -58,6 +60,9 @@ func (o *overlays) agentFiles(ctx context.Context, from *api.Request, r fleet.Fi
 	s := o.siteFor(state, from.Name)
 	o.mu.Unlock()
 	all, err := o.files(ctx, s, from.Name, r.Image)
+	if f := (*overlay.Failure)(nil); errors.As(err, &f) && f.Secret { // viewers see what a node reports
+		err = fmt.Errorf("%w files: %w", fleet.ErrInvalid, new(f.Public()))
+	}
 	if err != nil {
 		return fleet.NodeFiles{}, err
 	}
@@ -239,7 +244,7 @@ func (o *overlays) renderIDs(ctx context.Context, s *overlay.Site, nodes []overl
 	}
 	reasons, retries := map[string]string{}, map[string]time.Time{}
 	for _, f := range failures {
-		if reasons[f.Node] = f.Error(); f.Unavailable {
+		if reasons[f.Node] = new(f.Public()).Error(); f.Unavailable {
 			retries[f.Node] = time.Now().Add(renderRetry)
 		}
 	}

@@ -25,6 +25,8 @@ type Failure struct {
 
 	// Unavailable means that this controller cannot tell, since it lacks an image or the content of a file.
 	Unavailable bool `json:"unavailable,omitempty"`
+	// Secret means that a template of the site has read a secret before it failed, so that Reason may quote it.
+	Secret bool `json:"-"`
 }
 
 // A Level is how much a Failure harms a node.
@@ -42,6 +44,14 @@ func (f *Failure) Error() string {
 		return f.Reason
 	}
 	return fmt.Sprintf("node %s: overlay %s: %s", f.Node, f.Overlay, f.Reason)
+}
+
+// Public returns f for those who may not read secrets.
+func (f Failure) Public() Failure {
+	if f.Secret {
+		f.Reason = f.Path + " fails after it has read a secret, so only operators see why"
+	}
+	return f
 }
 
 // failureOf returns an error of a node's rendering as a fatal Failure.
@@ -80,7 +90,7 @@ func (r *Renderer) Check(node string, only []string) ([]*Failure, error) {
 				return nil, result.err
 			}
 			if result.err != nil {
-				add(templateFailure(node, o, f, result.err))
+				add(result.failure(node, o, f))
 			}
 			for _, n := range result.notes {
 				add(&Failure{Node: node, Overlay: o.Name, Path: f.Path, Reason: n.text, Level: n.level})

@@ -75,12 +75,13 @@ type renderedTemplate struct {
 
 // A templateResult is what a template made of certain values of the inputs that it read.
 type templateResult struct {
-	files []fleet.NodeFile
-	notes []note
-	shape fleet.Digest // see shapeOf
-	size  int          // of the contents
-	err   error
-	round int
+	files  []fleet.NodeFile
+	notes  []note
+	shape  fleet.Digest // see shapeOf
+	secret bool         // the template has read a secret
+	size   int          // of the contents
+	err    error
+	round  int
 }
 
 // NewRenderer returns a Renderer without a site.
@@ -238,18 +239,20 @@ func (r *Renderer) files(o layers, of *root) ([]fleet.NodeFile, error) {
 			return nil, result.err
 		}
 		if result.err != nil {
-			return nil, templateFailure(of.node.id, o, f, result.err)
+			return nil, result.failure(of.node.id, o, f)
 		}
 		all = append(all, result.files...)
 	}
 	return all, nil
 }
 
-func templateFailure(node string, o layers, f fleet.OverlayFile, err error) *Failure {
-	if unavailable := unavailableError(""); errors.As(err, &unavailable) { // no line of the template is wrong
+// failure returns the error of a template as a Failure.
+func (t *templateResult) failure(node string, o layers, f fleet.OverlayFile) *Failure {
+	if unavailable := unavailableError(""); errors.As(t.err, &unavailable) { // no line of the template is wrong
 		return &Failure{Node: node, Overlay: o.Name, Reason: string(unavailable), Unavailable: true}
 	}
-	return &Failure{Node: node, Overlay: o.Name, Path: f.Path, Reason: err.Error()}
+	secret := t.secret && !o.shipped[f.Path]
+	return &Failure{Node: node, Overlay: o.Name, Path: f.Path, Reason: t.err.Error(), Secret: secret}
 }
 
 // withOwner gives a file the owner and the mode of a file in an overlay.
@@ -309,12 +312,13 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 	files, err := t.execute(of, f)
 	r.executing.Store(nil)
 	result := &templateResult{files: files, notes: of.notes, err: err, round: r.round}
+	result.secret = of.read&(1<<inSecrets|1<<inIpmi) != 0
 	if errors.As(err, new(*MissingFile)) || errors.Is(err, fleet.ErrUnavailable) {
 		return result
 	}
 	for i := range files {
 		files[i] = withOwner(files[i], f)
-		files[i].Secret = of.read&(1<<inSecrets|1<<inIpmi) != 0
+		files[i].Secret = result.secret
 		if len(files[i].Content) > 0 {
 			files[i].Digest = sha256.Sum256(files[i].Content)
 		}
