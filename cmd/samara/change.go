@@ -70,7 +70,7 @@ func (a *app) patch(cmd *cobra.Command, p api.Patch, fields []fieldChange, o api
 	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
 		ch, err := c.Patch(ctx, p, o)
 		var r *fleet.Refusal
-		if errors.As(err, &r) {
+		if errors.As(err, &r) && !strings.Contains(r.Field, ".tags.") { // the flag would not say which tag
 			if at := slices.IndexFunc(fields, func(f fieldChange) bool { return f.field == r.Field }); at >= 0 {
 				err = &fleet.Refusal{Object: r.Object, Field: "--" + fields[at].flag, Err: r.Err}
 			}
