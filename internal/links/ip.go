@@ -214,6 +214,9 @@ func (p *parser) addRoute(l *Link, field, text string) {
 	if strings.HasPrefix(strings.TrimSpace(text), "default") {
 		p.derived(l, field, strings.Replace(text, "default", r.To.String(), 1))
 	}
+	if r.Metric != nil && p.state.OverlayVersion() == 1 {
+		p.warn(l, field, "overlay version 1 ignores the metric of %q", text)
+	}
 	switch own, ok := l.address(r.Via); {
 	case l.Master != nil:
 		p.doubt(l, field, "%q has no effect on a port; give the route to %s", text, l.Master.Name)
