@@ -137,7 +137,7 @@ func (p *parser) parseMAC(l *Link) {
 	}
 	mac, err := net.ParseMAC(text)
 	if err != nil || len(mac) == ethernetOctets && (mac[0]&1 != 0 || fleet.MAC(mac) == fleet.MAC{}) {
-		p.fail(l, "tags.hwaddr", "%.80q is no hardware address of a port; want the 20 octets of InfiniBand, with colons", text)
+		p.fail(l, "tags.hwaddr", "%.80q is no address of a port; want the 20 octets of InfiniBand, with colons", text)
 		return
 	}
 	if l.MAC = mac; mac.String() != strings.ToLower(text) {

@@ -13,12 +13,15 @@ import (
 var bondOptions = []string{"mode", "miimon", "updelay", "downdelay", "lacp_rate", "xmit_hash_policy", "primary"}
 
 // bondModes are the modes of bonds by their numbers in the kernel.
-var bondModes = []string{"balance-rr", "active-backup", "balance-xor", "broadcast", "802.3ad", "balance-tlb", "balance-alb"}
+var bondModes = []string{
+	"balance-rr", "active-backup", "balance-xor", "broadcast", "802.3ad", "balance-tlb", "balance-alb",
+}
 
 // linkKinds are the kinds of links, those that others need first.
 var linkKinds = []string{"bond", "bridge", "ethernet", "infiniband", "vlan"}
 
-// linksV1 returns the interfaces of a node, those that others need first: bonds and bridges before their members and VLANs.
+// linksV1 returns the interfaces of a node, those that others need first: bonds and bridges before their members
+// and VLANs.
 func (s *Site) linksV1(n *Node) []*Link {
 	var all []*Link
 	for _, name := range sortedKeys(n.NetDevs) {
@@ -39,8 +42,9 @@ func (s *Site) linksV1(n *Node) []*Link {
 	return all
 }
 
-// findLink returns the link that a tag names by its device or its name. A network device that no interface has is that of the interface
-// that the node boots from, if its device is not known; else it is added. findLink returns nil if the tag is not set.
+// findLink returns the link that a tag names by its device or its name. A network device that no interface has is that of
+// the interface that the node boots from, if its device is not known; else it is added. findLink returns nil if the tag
+// is not set.
 func findLink(all *[]*Link, name, kind string) *Link {
 	if name == "" {
 		return nil
@@ -64,11 +68,21 @@ func findLink(all *[]*Link, name, kind string) *Link {
 
 func (s *Site) link(name string, d *NetDev) *Link {
 	network := s.networkOf(d.Ipaddr)
-	l := &Link{Name: name, Device: d.Device, Kind: kindOf(d), MAC: strings.ToLower(d.Hwaddr), MTU: d.MTU, Up: d.OnBoot.BoolDefaultTrue(), Boot: d.boot, VLAN: d.Tags["vlan_id"]}
+	l := &Link{
+		Name:   name,
+		Device: d.Device,
+		Kind:   kindOf(d),
+		MAC:    strings.ToLower(d.Hwaddr),
+		MTU:    d.MTU,
+		Up:     d.OnBoot.BoolDefaultTrue(),
+		Boot:   d.boot,
+		VLAN:   d.Tags["vlan_id"],
+	}
 	if address := d.Tags["hwaddr"]; address != "" {
 		l.MAC = strings.ToLower(address)
 	}
-	if physical := l.Kind == "ethernet" || l.Kind == "infiniband"; l.Device == "" && (!physical || l.MAC == "" && !l.Boot) {
+	physical := l.Kind == "ethernet" || l.Kind == "infiniband"
+	if l.Device == "" && (!physical || l.MAC == "" && !l.Boot) {
 		l.Device = name
 	}
 	for _, a := range []string{d.IpCIDR(), d.IpCIDR6()} {
