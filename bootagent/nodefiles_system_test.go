@@ -132,7 +132,7 @@ func TestNodeFilesAreRefused(t *testing.T) {
 	}{
 		"links in a circle":     {map[string]string{"etc": "->run/x", "run/x": "->/etc"}, "more than 40 symbolic links"},
 		"a directory as a file": {map[string]string{"etc/hosts/x": "y"}, "/etc/hosts"},
-		"a file as a directory": {map[string]string{"etc": "y"}, "/etc/resolv.conf"},
+		"a file as a directory": {map[string]string{"etc": "y"}, "/etc is a regular file in the image"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := tree(t, tc.files)
