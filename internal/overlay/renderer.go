@@ -128,6 +128,9 @@ func (r *Renderer) Render(node string, image fleet.ImageRef) (fleet.NodeFiles, e
 			return fleet.NodeFiles{}, err
 		}
 		for _, f := range files {
+			if below := all[f.Path]; f.Implicit && below.Type == fleet.TypeDirectory && !below.Implicit {
+				continue // what chmod or chown has set wins against a directory that only happened to be in a tree
+			}
 			f.Overlay, f.Runtime = name, runtime
 			if below, ok := all[f.Path]; ok && runtime && !below.Runtime {
 				out.Shadowed = append(out.Shadowed, below)

@@ -212,3 +212,16 @@ func TestFleetKnowsTheShippedOverlays(t *testing.T) {
 		t.Errorf("fleet.ShippedOverlays is %q; want %q", fleet.ShippedOverlays, want)
 	}
 }
+
+func TestADirectoryThatWasSetWinsAgainstAnImplicitOne(t *testing.T) {
+	dir := fleet.OverlayFile{Path: "/scratch", Type: fleet.TypeDirectory, Mode: 0o1777}
+	implicit := fleet.OverlayFile{Path: dir.Path, Type: dir.Type, Mode: 0o700, Implicit: true}
+	s := after(t, newSite(t, nil), fleet.Put(fleet.Overlay{Name: "site", Files: []fleet.OverlayFile{dir}},
+		fleet.Overlay{Name: "later", Files: []fleet.OverlayFile{implicit}}))
+	r := NewRenderer()
+	r.SetSite(withNode(t, s, "n1", func(n *fleet.Node) { n.RuntimeOverlays = []string{"later"} }))
+	all, err := r.Render("n1", fleet.ImageRef{})
+	if got := byPath(all.Files, nil)[dir.Path][0]; got.Mode != dir.Mode || got.Implicit || err != nil {
+		t.Errorf("the node gets %+v, %v; want the mode %s", got, err, dir.Mode)
+	}
+}
