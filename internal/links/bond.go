@@ -74,7 +74,7 @@ func (p *parser) parseBond(l *Link) {
 	}
 	if mode != "802.3ad" {
 		if b.LACPRate == "fast" {
-			p.fail(l, "tags.lacp_rate", "%q needs the mode 802.3ad, and the bond has %s", l.tag("lacp_rate"), mode)
+			p.doubt(l, "tags.lacp_rate", "%q needs the mode 802.3ad, and the bond has %s", l.tag("lacp_rate"), mode)
 		}
 		b.LACPRate = ""
 	}
@@ -124,7 +124,7 @@ func (p *parser) primaryPort(l *Link, mode, name string) *Link {
 	port := p.find(name)
 	switch {
 	case !slices.Contains([]string{"active-backup", "balance-tlb", "balance-alb"}, mode):
-		p.fail(l, field, "%.80q needs the mode active-backup, balance-tlb or balance-alb, and the bond has %s", name, mode)
+		p.doubt(l, field, "%.80q needs the mode active-backup, balance-tlb or balance-alb, and the bond has %s", name, mode)
 	case (port == nil || port.Master != l) && len(l.Members) < 2 && (port != nil || isDevice(name)):
 		p.warn(l, field, "%q has no effect until it is a port of the bond", name)
 	case port == nil || port.Master != l:

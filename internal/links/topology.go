@@ -204,8 +204,12 @@ func (p *parser) parseMaster(l *Link) {
 	}
 	switch {
 	case master == nil:
-		p.fail(l, field, "%.80q is no interface of the node; add the bond or bridge before its ports%s",
-			name, spelling.Hint(name, namesOf(p.Links, joins)))
+		const reason = "%.80q is no interface of the node; add the bond or bridge before its ports%s"
+		if hint := spelling.Hint(name, namesOf(p.Links, joins)); hint != "" || !isDevice(name) {
+			p.fail(l, field, reason, name, hint)
+		} else { // the image or an overlay of the site may make that bond
+			p.doubt(l, field, reason, name, "")
+		}
 	case master.carries(l):
 		p.fail(l, field, "%q is this interface or lies below it; want the bond or bridge above", name)
 	case !joins(master):
