@@ -146,11 +146,19 @@ func (d *root) checkedLinks() (*links.Config, error) {
 		switch {
 		case f.Severity == links.Fatal && d.site.State.OverlayVersion() > 1:
 			return nil, errors.New(f.String())
-		case f.Severity == links.Warning:
+		case f.Severity == links.Warning && d.warnsOfLinks():
 			d.warn(f.String())
 		}
 	}
 	return n.parsed, nil
+}
+
+// warnsOfLinks reports whether this overlay gives the warnings about interfaces. Several overlays read the same values,
+// so NetworkManager speaks for all unless it is switched off.
+func (d *root) warnsOfLinks() bool {
+	const first = "NetworkManager"
+	n := d.reads(inSettings)
+	return d.overlay == first || slices.Contains(slices.Concat(n.SystemOverlay, n.RuntimeOverlay), "~"+first)
 }
 
 // newLinks returns parsed interfaces as text. Each template gets its own copy, since some functions of Sprig change
