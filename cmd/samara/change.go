@@ -72,7 +72,11 @@ func (a *app) patch(cmd *cobra.Command, p api.Patch, fields []fieldChange, o api
 		var r *fleet.Refusal
 		if errors.As(err, &r) && !strings.Contains(r.Field, ".tags.") { // the flag would not say which tag
 			if at := slices.IndexFunc(fields, func(f fieldChange) bool { return f.field == r.Field }); at >= 0 {
-				err = &fleet.Refusal{Object: r.Object, Field: "--" + fields[at].flag, Err: r.Err}
+				flag := "--" + fields[at].flag
+				if strings.Contains(r.Field, "tags.") || strings.HasPrefix(r.Field, "resources.") { // one flag sets them all
+					flag += ": " + r.Field
+				}
+				err = &fleet.Refusal{Object: r.Object, Field: flag, Err: r.Err}
 			}
 		}
 		return ch, err

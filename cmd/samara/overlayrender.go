@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -9,14 +8,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
-	"github.com/rogpeppe/go-internal/diff"
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/internal/textdiff"
 )
 
 func newOverlayRender(a *app) *cobra.Command {
@@ -74,12 +72,13 @@ samara node diff shows them.`,
 		if errors.Is(err, fleet.ErrNoRoute) {
 			found.Unchecked, err = []api.RefreshFailure{{Node: args[0], Reason: "the controller is too old for that"}}, nil
 		}
-		return overlayDiff(args[0], diffFiles(applied.Files, newest.Files), found), err
+		files, text := withDrift(args[0], diffFiles(applied.Files, newest.Files), found)
+		return result{data: files, text: text}, err
 	})
 }
 
-// overlayDiff returns the files that a node has not received yet, and then those that have changed on it.
-func overlayDiff(node string, files []fileDiff, found api.NodeDiffs) result {
+// withDrift returns the files that a node has not received yet, then those that have changed on it, and all as text.
+func withDrift(node string, files []fileDiff, found api.NodeDiffs) ([]fileDiff, string) {
 	text := strings.Join(mapSlice(files, func(f fileDiff) string { return f.Diff }), "")
 	drifted := slices.DeleteFunc(found.Differences, func(d drift.Shared) bool { return d.Kind != drift.Drifted })
 	for _, d := range drifted {
@@ -90,7 +89,7 @@ func overlayDiff(node string, files []fileDiff, found api.NodeDiffs) result {
 			fmt.Sprintf("these files have changed on the node; samara node refresh %s repairs them\n", node)
 	}
 	text += failuresText(found.Unchecked, "its disk was not checked: ")
-	return result{data: files, text: cmp.Or(text, node+" has the newest files\n")}
+	return files, cmp.Or(text, node+" has the newest files\n")
 }
 
 // A fileDiff is how a file of a node differs from the newest one.
@@ -122,12 +121,7 @@ func diffFiles(before, after []fleet.NodeFile) []fileDiff {
 		if was, is := about(old), about(next); was != is {
 			text = fmt.Sprintf("%s: %s, now %s\n", path, was, is)
 		}
-		switch {
-		case utf8.Valid(old.Content) && utf8.Valid(next.Content):
-			text += string(diff.Diff(path+" on the node", old.Content, path+" newest", next.Content))
-		case !bytes.Equal(old.Content, next.Content):
-			text += path + ": binary content differs\n"
-		}
+		text += textdiff.Unified(path+" on the node", path+" newest", old.Content, next.Content)
 		if text != "" {
 			out = append(out, fileDiff{path, cmp.Or(next.Overlay, old.Overlay), text})
 		}

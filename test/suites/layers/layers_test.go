@@ -72,7 +72,7 @@ var table = map[string][]string{
 		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image", "internal/netboot", "internal/api", "internal/retry", "internal/rollout"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
 		"internal/overlaydir", "internal/drift",
-		"internal/client", "internal/spelling",
+		"internal/client", "internal/spelling", "internal/textdiff",
 		"internal/controller", "internal/identity", "internal/inventory", "internal/oci", "internal/overlay", "internal/power", "internal/retry", "internal/rootfs", "internal/warewulf"},
 	"cmd/samara-agent": {"bootagent", "bootagent/kmsg", "bootagent/stage1"},
 	"cmd/samara-init":  {"bootagent/kmsg", "bootagent/stage1"},
