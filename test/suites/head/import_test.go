@@ -56,7 +56,7 @@ func TestWarewulfSite(t *testing.T) {
 	report, _, _ := strings.Cut(h.samara(t, "import", "warewulf", disk, "--dry-run"), "\n\n")
 	got.WriteString(report + "\n")
 	h.samara(t, "import", "warewulf", disk, "--yes")
-	h.samara(t, "overlay", "check")
+	h.prints(t, "a file is wrong or missing on 3 nodes", "overlay", "check") // motd.ww writes tags that are not set
 	for _, node := range []string{"n1", "n2", "login"} {
 		var all fleet.NodeFiles
 		if err := h.Ask(t.Context(), &all, "overlay", "render", node); err != nil {

@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -21,8 +22,8 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// TestPagesWork runs the commands of docs/quick-start.md, docs/overlays.md and docs/operations.md, and no others, on a clean Debian. A virtual machine is
-// switched on when the quick start says so.
+// TestPagesWork runs the commands of the quick start, the two pages on overlays and docs/operations.md, and no others,
+// on a clean Debian. A virtual machine is switched on when the quick start says so.
 func TestPagesWork(t *testing.T) {
 	t.Parallel()
 	oldDeb, _ := build(t, "0.9.0")
@@ -43,7 +44,7 @@ func TestPagesWork(t *testing.T) {
 		}
 		h.mustRun(t, b)
 	}
-	for _, b := range commands(t, "overlays.md") {
+	for _, b := range slices.Concat(commands(t, "overlays.md"), commands(t, "shipped-overlays.md")) {
 		h.mustRun(t, b)
 	}
 	for _, b := range commands(t, "operations.md") {

@@ -129,13 +129,13 @@ func TestReadingsHaveEveryDocumentedSetting(t *testing.T) {
 			settings = append(settings, name)
 		}
 	}
-	manual, err := os.ReadFile("../../../docs/overlays.md")
+	manual, err := os.ReadFile("../../../docs/shipped-overlays.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, table, found := strings.Cut(string(manual), "| type | tags |\n")
 	if !found {
-		t.Fatal("docs/overlays.md has no table of types and tags")
+		t.Fatal("docs/shipped-overlays.md has no table of types and tags")
 	}
 	table, _, _ = strings.Cut(table, "\n\n")
 	for row := range strings.Lines(table) {
