@@ -31,10 +31,11 @@ func TestDifferencesAreShownUnderTheirNodes(t *testing.T) {
 
 func TestANodeThatWasNotCheckedIsNotSaidToHaveTheNewestFiles(t *testing.T) {
 	unchecked := api.NodeDiffs{Unchecked: []api.RefreshFailure{{Node: "n1", Reason: "its agent is too old"}}}
-	if got := overlayDiff("n1", nil, unchecked).text; got != "n1: its disk was not checked: its agent is too old\n" {
+	_, got := withDrift("n1", nil, unchecked)
+	if got != "n1: its disk was not checked: its agent is too old\n" {
 		t.Errorf("overlay diff: got %q", got)
 	}
-	got := refreshedText(1, api.Refreshed{Unchecked: []string{"n1"}})
+	got = refreshedText(1, api.Refreshed{Unchecked: []string{"n1"}})
 	if strings.Contains(got, "1 node") || !strings.Contains(got, "changes on the node were not looked for") {
 		t.Errorf("node refresh: got %q", got)
 	}

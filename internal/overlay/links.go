@@ -2,12 +2,12 @@ package overlay
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/samara-hpc/samara/internal/field"
 	"github.com/samara-hpc/samara/internal/links"
 )
 
@@ -145,7 +145,7 @@ func (d *root) checkedLinks() (*links.Config, error) {
 	for _, f := range n.parsed.Faults(d.overlay) {
 		switch {
 		case f.Severity == links.Fatal && d.site.State.OverlayVersion() > 1:
-			return nil, errors.New(f.String())
+			return nil, field.Fault{Field: f.Field, Reason: f.Reason}
 		case f.Severity == links.Warning && d.warnsOfLinks():
 			d.warn(f.String())
 		}
