@@ -324,11 +324,16 @@ func (v *namedValue) splitWords(s string) ([]string, error) {
 	if err != nil {
 		return nil, errors.New("want a comma-separated list; quote a value that contains commas")
 	}
-	if v.hasKeys() {
-		return parts, nil
-	}
 	var words []string
 	for _, part := range parts {
+		if v.hasKeys() { // a part without a key belongs to the value before it, as in ntp_servers=a,b
+			if len(words) > 0 && part != "" && !strings.Contains(part, "=") {
+				words[len(words)-1] += "," + part
+			} else {
+				words = append(words, part)
+			}
+			continue
+		}
 		if isKernel && len(words) > 0 && part != "" && '0' <= part[0] && part[0] <= '9' {
 			words[len(words)-1] += "," + part
 			continue

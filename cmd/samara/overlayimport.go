@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -132,6 +133,12 @@ func (a *app) importFile(cmd *cobra.Command, args []string, take overlaydir.Opti
 	}
 	if err != nil {
 		return err
+	}
+	if strings.HasSuffix(name, fleet.TemplateSuffix) && !strings.HasSuffix(at, fleet.TemplateSuffix) {
+		const warning = "warning: nodes get %s as it is, since only a path that ends with %s is a template\n"
+		if _, err := fmt.Fprintf(cmd.ErrOrStderr(), warning, printable(at), fleet.TemplateSuffix); err != nil {
+			return err
+		}
 	}
 	return a.changeFile(cmd, args[1], at, tree, take, o)
 }
