@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -86,6 +87,9 @@ first node that it concerns, and then asks. --to goes back to an earlier version
 				plan, err = c.SetOverlayVersion(ctx, version, try)
 				return err
 			})
+			if errors.As(err, new(*fleet.Refusal)) {
+				return fmt.Errorf("%w; for all that must be corrected first: samara overlay check", err)
+			}
 			if err != nil {
 				return err
 			}

@@ -90,5 +90,5 @@ func ruleProblems(state fleet.State) []Problem {
 		v.Object.Name = fleet.FoldNames(names[v])
 		all = append(all, Problem{What: v.String(), Fix: fix})
 	}
-	return atMost(all, "more stored values are wrong", "correct those above, and the next ones are listed")
+	return atMost(all, "more stored values are wrong", checkCommand)
 }

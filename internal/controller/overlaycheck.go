@@ -133,16 +133,20 @@ func (c *overlayChecker) checkNodes(ctx context.Context, progress func(done, tot
 func (c *overlayChecker) checkAll(ctx context.Context, _ api.None, progress func(api.Progress)) (
 	[]*overlay.Failure, error,
 ) {
-	_, failures, err := c.checkNodes(ctx, func(done, total int) {
+	s, failures, err := c.checkNodes(ctx, func(done, total int) {
 		progress(api.Progress{Step: "render", Note: fmt.Sprintf("%d of %d nodes", done, total)})
 	})
+	if err != nil {
+		return nil, err
+	}
+	failures = rules.AddViolations(s.State, overlay.NodeNames(s.State), failures)
 	for _, f := range overlay.Findings(failures) {
 		if f.Level == overlay.Warning {
 			progress(api.Progress{Warning: f.String()})
 		}
 	}
 	isWarning := func(f *overlay.Failure) bool { return f.Level == overlay.Warning }
-	return append([]*overlay.Failure{}, slices.DeleteFunc(failures, isWarning)...), err
+	return append([]*overlay.Failure{}, slices.DeleteFunc(failures, isWarning)...), nil
 }
 
 // CheckNode implements api.FileChecker.
@@ -151,7 +155,8 @@ func (c *overlayChecker) CheckNode(ctx context.Context, node string) ([]*overlay
 	if err != nil {
 		return nil, err
 	}
-	return c.worker.Check(ctx, s, []string{node}, func(int) {})
+	failures, err := c.worker.Check(ctx, s, []string{node}, func(int) {})
+	return rules.AddViolations(s.State, []string{node}, failures), err
 }
 
 // Prove implements api.FileChecker.

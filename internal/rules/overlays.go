@@ -86,7 +86,7 @@ func checkOverlayNames(c Change) (warnings []string, err error) {
 		for _, list := range overlayLists(settingsOf(o)) {
 			for _, name := range list.names {
 				name, negated := strings.CutPrefix(name, "~")
-				if isOverlay(c.After, name) || c.Edit.Import {
+				if isOverlay(c.After, name) {
 					continue
 				}
 				if listed == nil {
@@ -94,6 +94,7 @@ func checkOverlayNames(c Change) (warnings []string, err error) {
 				}
 				switch {
 				case listed[name]:
+				case withoutEffect[name] == "" && c.Edit.Import: // overlayNamesRule warns
 				case withoutEffect[name] == "":
 					return nil, Violation{o.Ref(), list.field, noOverlay(c.After, name)}.refusal()
 				case !negated:

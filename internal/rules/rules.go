@@ -40,6 +40,7 @@ var all = [...]rule{
 	usersRule, groupsRule, rootPasswordRule,
 	timeZoneRule, timeServersRule,
 	slurmTagsRule, slurmSettingsRule, migRule,
+	formsRule("fstab", "fstab"), formsRule("localusers", "syncuser"), formsRule("localgroups", "syncuser"),
 	overlayNamesRule,
 	linksRule("NetworkManager", "systemd.networkd", "netplan", "ifcfg"),
 	linksRule("ifupdown"),
@@ -73,11 +74,40 @@ func Violations(s fleet.State) []Violation { return violations(s, s.ResolveAll()
 
 // violations returns what breaks some rules for resolved nodes, each violation once.
 func violations(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule) (found []Violation) {
+	listed := map[Violation]bool{}
+	eachViolation(s, nodes, rules, func(_ string, v Violation) {
+		if !listed[v] {
+			found, listed[v] = append(found, v), true
+		}
+	})
+	return found
+}
+
+// AddViolations returns the failures of some nodes' files with the nodes' values that break a rule. Such a value is
+// left out if it is the reason of a failure.
+func AddViolations(s fleet.State, nodes []string, failures []*overlay.Failure) []*overlay.Failure {
+	known := map[[2]string]bool{}
+	for _, f := range failures {
+		known[[...]string{f.Node, f.Reason}] = true
+	}
+	eachViolation(s, resolved(s, nodes), all[:], func(node string, v Violation) {
+		if key := [...]string{node, v.Field + ": " + v.Reason}; !known[key] {
+			if known[key] = true; v.Object.Kind == fleet.ObjectProfile {
+				key[1] = v.String()
+			}
+			failures = append(failures, &overlay.Failure{Node: node, Reason: key[1], Level: overlay.Wrong})
+		}
+	})
+	return failures
+}
+
+// eachViolation calls do for each resolved node and each value of it that breaks one of some rules.
+func eachViolation(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule, do func(node string, v Violation)) {
 	type ruleKey struct {
 		rule int
 		key  string
 	}
-	known, listed := map[ruleKey][]fault{}, map[Violation]bool{}
+	known := map[ruleKey][]fault{}
 	reading := shippedTemplatesInUse(s)
 	for n := range nodes {
 		names := overlay.Names(n)
@@ -97,13 +127,10 @@ func violations(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule) (found 
 				}
 			}
 			for _, f := range faults {
-				if v := (Violation{sourceOf(s, n, f), f.field, f.reason}); !listed[v] {
-					found, listed[v] = append(found, v), true
-				}
+				do(n.Name, Violation{sourceOf(s, n, f), f.field, f.reason})
 			}
 		}
 	}
-	return found
 }
 
 // shippedTemplatesInUse returns the overlays that come with Samara and still have one of their own templates.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 const (
@@ -52,6 +53,16 @@ func TestStoredValuesAreListed(t *testing.T) {
 	}
 }
 
+func TestStoredValuesAreFailuresOfTheirNodes(t *testing.T) {
+	s := stored(t)
+	v := Violations(s)[0]
+	fatal := &overlay.Failure{Node: "old1", Overlay: "fstab", Reason: v.Field + ": " + v.Reason}
+	got := AddViolations(s, []string{"n1", "old1", "old2"}, []*overlay.Failure{fatal})
+	if want := (overlay.Failure{Node: "old2", Reason: v.String(), Level: overlay.Wrong}); len(got) != 2 || *got[1] != want {
+		t.Errorf("failures %v, want that of old1 and %v", got, want)
+	}
+}
+
 func TestOnlyNewViolationsAreRefused(t *testing.T) {
 	node := func(s fleet.Settings) fleet.Edit { return fleet.Put(fleet.Node{Name: "n2", Settings: s}) }
 	profile := func(name string, r fleet.Resource) fleet.Edit {
@@ -78,8 +89,12 @@ func TestOnlyNewViolationsAreRefused(t *testing.T) {
 		"a stored value copied":     {node(withMounts(noFile)), ""},
 		"a good one beside it":      {profile("old", good[:len(good)-1]+","+noFile[1:]), ""},
 		"another wrong one with it": {profile("old", noFile[:len(noFile)-1]+","+other[1:]), "/data"},
-		"a stored value corrected":  {profile("old", good), ""},
-		"a node with one deleted":   {fleet.Delete(fleet.ObjectNode, "old1"), ""},
+		"a map over a list": {
+			fleet.Put(fleet.Node{Name: "n2", Profiles: old, Settings: withMounts(`{"home":` + noList + `}`)}),
+			"node n2: resources.fstab: invalid value: this map replaces the list of profile old",
+		},
+		"a stored value corrected": {profile("old", good), ""},
+		"a node with one deleted":  {fleet.Delete(fleet.ObjectNode, "old1"), ""},
 	} {
 		_, err := check(t, stored(t), c.edit)
 		if c.want == "" && err != nil {

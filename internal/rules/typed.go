@@ -1,6 +1,7 @@
 package rules
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -79,6 +80,26 @@ func resourceRule[T any](name string, parse func(fleet.Resource, int) (T, field.
 			return faultsOf(parse(n.Resources[name], s.OverlayVersion()))
 		},
 	}
+}
+
+// formsRule wants a resource to be a list in all profiles of a node, or a map in all. One form replaces the other.
+func formsRule(name, overlay string) rule {
+	return rule{overlays: []string{overlay}, faults: func(s fleet.State, n fleet.Node) []fault {
+		if n.Resources[name] == "" {
+			return nil
+		}
+		forms := map[byte]string{'[': "list", '{': "map"}
+		for _, profile := range s.ProfileOrder(n.Profiles) {
+			p, _ := s.Profile(profile)
+			if own := p.Resources[name]; len(own) > 2 && own[0] != n.Resources[name][0] {
+				if lost, last := forms[own[0]], forms[n.Resources[name][0]]; lost != "" && last != "" {
+					const reason = "this %s replaces the %s of profile %s, whose items are lost; write both in the same form"
+					return []fault{{"resources." + name, fmt.Sprintf(reason, last, lost, profile)}}
+				}
+			}
+		}
+		return nil
+	}}
 }
 
 func unitsRule(overlay string, swap bool) rule {
