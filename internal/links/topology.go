@@ -201,6 +201,8 @@ func (p *parser) parseMaster(l *Link) {
 	master := p.find(name)
 	if master != nil && master.from.Name == "" && master.Kind == Ethernet && strings.HasPrefix(name, "bond") {
 		master.Kind = Bond // it has no settings of its own, and only carries VLANs
+		p.warn(l, field, "%q is no interface of the node, so that bond has the kernel's default mode, balance-rr; "+
+			"to choose another, add it with the type bond", name)
 	}
 	switch {
 	case master == nil:

@@ -97,11 +97,17 @@ func (c *renderContext) included(name string) string {
 	return string(content)
 }
 
-// secretBytes returns a secret file byte for byte. A change after which there is none is refused.
+// secretBytes returns a secret file byte for byte. A change after which it is missing or empty is refused.
 func (c *renderContext) secretBytes(name string) string {
 	content, ok := c.secret(secretPath(name))
-	if !ok {
+	switch {
+	case !ok:
 		c.refuse(c.noSecret(secretPath(name)))
+	case len(content) == 0:
+		c.refuse("the secret file " + secretPath(name) + " is empty")
+	case c.public:
+		c.warn(fmt.Sprintf("every user of a node can read the secret file %s; samara overlay chmod %s %s 0400",
+			secretPath(name), c.overlay, c.source))
 	}
 	return string(content)
 }

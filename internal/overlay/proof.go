@@ -106,11 +106,11 @@ func (w *Worker) Prove(ctx context.Context, p Proof, progress func(done, total i
 // reduced returns a site with only some nodes, unless there are overlays that read all of them. So the proof of a
 // change of one node takes the same time in a cluster of any size.
 func (s *Site) reduced(nodes, readers []string) *Site {
-	if len(readers) > 0 {
+	if len(readers) > 0 || len(nodes) == s.State.CountNodes() {
 		return s
 	}
 	some := *s
-	some.State = s.State.WithNodes(nodes)
+	some.State, some.partial = s.State.WithNodes(nodes), true
 	return &some
 }
 

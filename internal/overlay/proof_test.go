@@ -106,6 +106,7 @@ func TestCheckFindsWhatIsWrong(t *testing.T) {
 			want:  []string{"warning n1: overlay site: x.ww includes nothing: there is no secret file /etc/warewulf/baner"},
 		},
 		"a required secret": {files: files{"/x.ww": `{{ Secret "baner" }}`}, want: []string{"mean /etc/warewulf/banner?"}},
+		"a readable secret": {files: files{"/x.ww": `{{ Secret "banner" }}`}, want: []string{"every user of a node"}},
 		"a mistyped image":  {files: files{"/x.ww": `{{ IncludeFrom "debain" "/x" }}`}, want: []string{"mean debian?"}},
 		"an image's file":   {files: files{"/x.ww": `{{ IncludeFrom "debian" "/x" }}`}, want: []string{"has no file /x"}},
 		"unknown owners": {
@@ -230,7 +231,7 @@ func TestOverlayVersionsDiffer(t *testing.T) {
 	w := newWorker(t)
 	for s, want := range map[*Site]struct{ hosts, key, failures string }{
 		old:  {"hosts", "\x00\x01\xff", "replaced by that of the default overlay hosts"},
-		next: {"site", "\x00\x01\xff\n", ""},
+		next: {"site", "\x00\x01\xff\n", "fewer than 32 bytes"},
 	} {
 		r := NewRenderer()
 		r.SetSite(s)
@@ -240,7 +241,8 @@ func TestOverlayVersionsDiffer(t *testing.T) {
 		if hosts != want.hosts || key != want.key || err != nil {
 			t.Errorf("version %d: hosts of %s, key %q, %v; want %+v", s.State.OverlayVersion(), hosts, key, err, want)
 		}
-		if got := summary(check(t, w, s, "n1")); !strings.Contains(got, want.failures) || want.failures == "" && got != "" {
+		got := summary(check(t, w, s, "n1"))
+		if !strings.Contains(got, want.failures) || strings.Contains(got, "wrong") != (s == old) {
 			t.Errorf("version %d: %s; want %q", s.State.OverlayVersion(), got, want.failures)
 		}
 	}
@@ -290,5 +292,21 @@ func TestACheckLeavesNoHostKeysBehind(t *testing.T) {
 	}
 	if got, want := keys(true), keys(false); !slices.Equal(got, want) || got[0] == got[1] {
 		t.Errorf("after a check nodes get the keys %q, want %q", got, want)
+	}
+}
+
+func TestAPartitionIsEmptyOnlyIfAllNodesSaySo(t *testing.T) {
+	s := after(t, newSite(t, nil), fleet.SetOverlayVersion{Version: 2})
+	s = withNode(t, s, "n2", func(n *fleet.Node) { n.Tags = map[string]string{"slurm": "CPUs=2", "slurm_partitions": "b"} })
+	next := withNode(t, s, "n1", func(n *fleet.Node) {
+		n.Tags, n.RuntimeOverlays = map[string]string{"slurm": "CPUs=2"}, []string{"slurm"}
+		n.Resources = map[string]fleet.Resource{"slurm": `{"partitions":{"b":"MaxTime=5","mian":"MaxTime=60"}}`}
+	})
+	w := newWorker(t)
+	if got, err := w.Prove(t.Context(), Proof{s, next, []string{"n1"}, true}, func(int, int) {}); len(got) > 0 || err != nil {
+		t.Errorf("the proof for one node: %s, %v; want nothing", summary(got), err)
+	}
+	if got := check(t, w, next, "n1"); len(got) != 1 || !strings.HasSuffix(got[0].Reason, "did you mean main?") {
+		t.Errorf("the check: %s; want a warning of the partition mian", summary(got))
 	}
 }

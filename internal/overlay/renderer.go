@@ -311,6 +311,7 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 	}
 	of.read, of.notes, of.overlay, of.source, of.changed = 0, nil, o.Name, f.Path, o.Changed
 	of.shipped, of.digests[inChanged] = o.shipped[f.Path], fleet.Digest{}
+	of.public = withOwner(fleet.NodeFile{}, f).Mode&0o004 != 0
 	r.executing.Store(&execution{of.node.id, o.Name, f.Path, cpuTime()})
 	files, err := t.execute(of, f)
 	r.executing.Store(nil)

@@ -26,6 +26,7 @@ type Site struct {
 	// that if the image itself is missing.
 	ImageFile func(image fleet.ImageRef, path string) ([]byte, error)
 
+	partial  bool // State lacks some nodes
 	cluster  fleet.Cluster
 	resolve  func(string) (fleet.Node, bool)
 	allNodes func() []*Node
@@ -74,7 +75,7 @@ func (s *Site) digest(i input) fleet.Digest {
 	var of any
 	switch i {
 	case inNodes:
-		of = s.digestOfNodes()
+		of = []any{s.digestOfNodes(), s.partial}
 	case inImageFiles:
 		of = slices.Collect(s.State.Images())
 	case inSecrets:

@@ -201,6 +201,11 @@ func (d *root) SlurmConf() (string, error) {
 	for _, err := range leftOut {
 		d.refuse(err.Error())
 	}
+	if !d.site.partial {
+		for _, text := range slurm.EmptyPartitions(settings, nodes) {
+			d.warn(text)
+		}
+	}
 	controller := ""
 	if all := d.Controllers(); len(all) > 0 {
 		controller = all[0].ID

@@ -216,6 +216,7 @@ func (c *connection) failed(err error) error {
 // message returns s for the worker.
 func (c *connection) message(s *Site) (*siteMessage, error) {
 	m := &siteMessage{Addresses: s.Addresses, Secrets: s.Secrets, Seed: s.HostKeySeed, Contents: map[fleet.Digest][]byte{}}
+	m.Partial = s.partial
 	var state bytes.Buffer
 	if _, err := s.State.WithoutHistory().WriteTo(&state); err != nil {
 		return nil, err

@@ -84,6 +84,7 @@ type siteMessage struct {
 	Addresses map[string]fleet.Addresses
 	Secrets   map[string][]byte
 	Seed      []byte
+	Partial   bool
 	Contents  map[fleet.Digest][]byte // of templates that the worker does not have
 }
 
@@ -144,7 +145,10 @@ func (w *workerProcess) serve(r request) error {
 		for d, content := range m.Contents {
 			w.files[MissingFile{Digest: d}] = supplied{Content: content}
 		}
-		w.SetSite(&Site{State: state, Addresses: m.Addresses, Secrets: m.Secrets, HostKeySeed: m.Seed, Content: w.content, ImageFile: w.imageFile})
+		w.SetSite(&Site{
+			State: state, Addresses: m.Addresses, Secrets: m.Secrets, HostKeySeed: m.Seed, partial: m.Partial,
+			Content: w.content, ImageFile: w.imageFile,
+		})
 		w.heap.Store(heapSize())
 	}
 	w.rejected = r.Rejected

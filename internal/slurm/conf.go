@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/spelling"
 )
 
 // Nodes are the part of slurm.conf that comes from the tags of all nodes.
@@ -152,6 +153,18 @@ func Build(s Settings, nodes Nodes, controller string) string {
 		}
 	}
 	return b.String()
+}
+
+// EmptyPartitions returns a warning for each partition of the settings that Build leaves out, since it has no node.
+func EmptyPartitions(s Settings, nodes Nodes) (warnings []string) {
+	used := slices.Sorted(maps.Keys(nodes.Partitions))
+	for _, name := range slices.Sorted(maps.Keys(s.partitions)) {
+		if name != "DEFAULT" && s.partitions[name].value("Nodes") == "" && nodes.Partitions[name] == "" {
+			const text = "resources.slurm: slurm.conf lacks the partition %q, since no tag slurm_partitions names it%s"
+			warnings = append(warnings, fmt.Sprintf(text, name, spelling.Hint(name, used)))
+		}
+	}
+	return warnings
 }
 
 var (

@@ -69,6 +69,14 @@ func TestChangesAreProved(t *testing.T) {
 		"echo munge:x:998:998::/:/bin/false >>/etc/passwd; echo munge:x:998: >>/etc/group")
 	h.samara(t, "profile", "set", "default", "--system-overlays", "site,munge")
 	h.refused(t, 2, "there is no secret file /etc/munge/munge.key", "secret", "delete", "/etc/munge/munge.key", "--yes")
+	h.refused(t, 2, "is empty", "secret", "set", "/etc/munge/munge.key", "/dev/null")
+	source := filepath.Join(t.TempDir(), "license.ww")
+	if err := os.WriteFile(source, []byte(`{{ Secret "/etc/nosuch" }}`), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	h.prints(t, "only a path that ends with .ww", "overlay", "import", source, "extra", "/etc/license", "--dry-run")
+	said = h.samara(t, "overlay", "import", source, "extra", "/etc/license.ww")
+	h.try(t, said, "samara overlay chmod extra /etc/license.ww 0400")
 	if got := h.samara(t, "overlay", "render", "n2", "/etc/munge/munge.key"); len(got) != 64 {
 		t.Errorf("the key has %d bytes on the node, want 64", len(got))
 	}
