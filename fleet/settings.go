@@ -16,7 +16,7 @@ import (
 type Settings struct {
 	Cluster         string              `json:"cluster,omitempty" warewulf:"cluster name" needs:"refresh" applied:"nodeHasItsSettings" doc:"label for templates; not the name of the Samara cluster"`
 	Interfaces      []Interface         `json:"interfaces,omitempty" warewulf:"network devices"`
-	PrimaryNetwork  string              `json:"primary_network,omitempty" warewulf:"primary network" needs:"reboot" applied:"TestPrimaryNetworkGivesTheNameItsAddress" doc:"interface with the node's own address; default: the one that it boots from"`
+	PrimaryNetwork  string              `json:"primary_network,omitempty" warewulf:"primary network" needs:"reboot" applied:"TestPrimaryNetworkGivesTheNameItsAddress" doc:"interface with the node's own address; default: the one that it boots from"` //nolint:lll // a tag cannot be folded
 	Netboot         *bool               `json:"netboot,omitempty" needs:"reboot" applied:"TestRackMovesFromAnotherServerAndBack" doc:"whether controllers boot the node; default: true, but false on a network with migrate_from"`
 	Image           ImageRef            `json:"image,omitzero" warewulf:"image name" needs:"reboot" applied:"nodeHasItsSettings" doc:"image to boot"`
 	KernelVersion   string              `json:"kernel_version,omitempty" warewulf:"kernel.version" needs:"reboot" applied:"TestNodesAreSentTheKernelThatTheyAskFor" doc:"kernel release, one of those in the image (samara image show); default: the newest"`

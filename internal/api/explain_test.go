@@ -92,7 +92,11 @@ func TestExplainNotesWhatABootDoesNotHeed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, word := range []string{"stored, not applied by this release: root", "init is /bin/init, and the kernel argument init=/bin/bash says otherwise", "must show the asset key"} {
+	for _, word := range []string{
+		"stored, not applied by this release: root",
+		"init is /bin/init, and the kernel argument init=/bin/bash says otherwise",
+		"must show the asset key",
+	} {
 		if !slices.ContainsFunc(e.Notes, func(n string) bool { return strings.Contains(n, word) }) {
 			t.Errorf("no note says %q: %q", word, e.Notes)
 		}

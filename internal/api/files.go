@@ -147,8 +147,9 @@ type OverlayUpgrade struct {
 }
 
 var setOverlayVersion = Endpoint[fleet.SetOverlayVersion, OverlayUpgrade]{
-	method: http.MethodPost, pattern: "/v1/cluster/overlay-version", allow: operators, changes: true, reads: consistentRead,
-	doc: "Change the overlay version of the cluster. A dry run returns how the files of nodes would differ.",
+	method: http.MethodPost, pattern: "/v1/cluster/overlay-version", allow: operators, changes: true,
+	reads: consistentRead,
+	doc:   "Change the overlay version of the cluster. A dry run returns how the files of nodes would differ.",
 }
 
 func (s *Server) setOverlayVersion(ctx context.Context, r *Request, c fleet.SetOverlayVersion) (OverlayUpgrade, error) {

@@ -208,7 +208,8 @@ func newNode(s fleet.State, n fleet.Node) *Node {
 		id: n.Name, Discoverable: Bool(map[bool]string{true: "true"}[!n.Discover.IsZero()]), AssetKey: n.AssetKey, Comment: n.Comment, ClusterName: n.Cluster,
 		ImageName: n.Image.String(), ContainerName: n.Image.String(), Profiles: n.Profiles, SystemOverlay: n.SystemOverlays, RuntimeOverlay: n.RuntimeOverlays,
 		Kernel: &Kernel{Version: n.KernelVersion, Args: n.KernelArgs}, Init: n.Init, Root: string(n.Root), Rack: n.Rack,
-		Tags: orEmpty(n.Tags), NetDevs: map[string]*NetDev{}, Disks: map[string]*Disk{}, FileSystems: map[string]*FileSystem{},
+		Tags: orEmpty(n.Tags), NetDevs: map[string]*NetDev{},
+		Disks: map[string]*Disk{}, FileSystems: map[string]*FileSystem{},
 		Ipmi: &Ipmi{
 			UserName: n.BMC.User, Password: string(n.BMC.Password), Ipaddr: toIP(n.BMC.Address), Gateway: toIP(n.BMC.Gateway), Netmask: maskIP(n.BMC.Netmask),
 			Port: number(n.BMC.Port), Interface: n.BMC.Driver, EscapeChar: n.BMC.EscapeChar, Write: newBool(n.BMC.Write), Template: n.BMC.Template, Tags: orEmpty(n.BMC.Tags),

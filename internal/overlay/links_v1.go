@@ -42,9 +42,9 @@ func (s *Site) linksV1(n *Node) []*Link {
 	return all
 }
 
-// findLink returns the link that a tag names by its device or its name. A network device that no interface has is that of
-// the interface that the node boots from, if its device is not known; else it is added. findLink returns nil if the tag
-// is not set.
+// findLink returns the link that a tag names by its device or its name. A network device that no interface has is that
+// of the interface that the node boots from, if its device is not known; else it is added. findLink returns nil if the
+// tag is not set.
 func findLink(all *[]*Link, name, kind string) *Link {
 	if name == "" {
 		return nil

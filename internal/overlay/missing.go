@@ -38,7 +38,8 @@ func (c *compiled) traceValues() {
 			place, _ := t.ErrorContext(a)
 			call := &parse.CommandNode{NodeType: parse.NodeCommand, Args: []parse.Node{parse.NewIdentifier(valueFunction)}}
 			for _, text := range []string{place, a.Pipe.String()} {
-				call.Args = append(call.Args, &parse.StringNode{NodeType: parse.NodeString, Quoted: strconv.Quote(text), Text: text})
+				argument := &parse.StringNode{NodeType: parse.NodeString, Quoted: strconv.Quote(text), Text: text}
+				call.Args = append(call.Args, argument)
 			}
 			a.Pipe.Cmds = append(a.Pipe.Cmds, call)
 		}

@@ -297,13 +297,16 @@ func TestACheckLeavesNoHostKeysBehind(t *testing.T) {
 
 func TestAPartitionIsEmptyOnlyIfAllNodesSaySo(t *testing.T) {
 	s := after(t, newSite(t, nil), fleet.SetOverlayVersion{Version: 2})
-	s = withNode(t, s, "n2", func(n *fleet.Node) { n.Tags = map[string]string{"slurm": "CPUs=2", "slurm_partitions": "b"} })
+	s = withNode(t, s, "n2", func(n *fleet.Node) {
+		n.Tags = map[string]string{"slurm": "CPUs=2", "slurm_partitions": "b"}
+	})
 	next := withNode(t, s, "n1", func(n *fleet.Node) {
 		n.Tags, n.RuntimeOverlays = map[string]string{"slurm": "CPUs=2"}, []string{"slurm"}
 		n.Resources = map[string]fleet.Resource{"slurm": `{"partitions":{"b":"MaxTime=5","mian":"MaxTime=60"}}`}
 	})
 	w := newWorker(t)
-	if got, err := w.Prove(t.Context(), Proof{s, next, []string{"n1"}, true}, func(int, int) {}); len(got) > 0 || err != nil {
+	got, err := w.Prove(t.Context(), Proof{s, next, []string{"n1"}, true}, func(int, int) {})
+	if len(got) > 0 || err != nil {
 		t.Errorf("the proof for one node: %s, %v; want nothing", summary(got), err)
 	}
 	if got := check(t, w, next, "n1"); len(got) != 1 || !strings.HasSuffix(got[0].Reason, "did you mean main?") {

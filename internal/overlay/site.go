@@ -179,7 +179,7 @@ type overlayUse struct {
 }
 
 // overlaysOf returns the overlays of a resolved node in the order in which they are applied: the later file wins. The
-// default overlays come before all that a list names. At overlay version 1, each list has its default overlays in front.
+// default overlays come before all that a list names. At overlay version 1, each list begins with its default ones.
 func overlaysOf(n fleet.Node, version int) []overlayUse {
 	all := make([]overlayUse, 0, 24)
 	for _, runtime := range [...]bool{false, true} {

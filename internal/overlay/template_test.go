@@ -208,7 +208,8 @@ func TestFleetKnowsTheShippedOverlays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := strings.Fields(strings.ReplaceAll(strings.Join(dirs, " "), "shipped/", "")); !slices.Equal(fleet.ShippedOverlays[:], want) {
+	want := strings.Fields(strings.ReplaceAll(strings.Join(dirs, " "), "shipped/", ""))
+	if !slices.Equal(fleet.ShippedOverlays[:], want) {
 		t.Errorf("fleet.ShippedOverlays is %q; want %q", fleet.ShippedOverlays, want)
 	}
 }

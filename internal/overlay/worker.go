@@ -172,9 +172,8 @@ func (c *connection) render(s *Site, r request, do func(string, fleet.NodeFiles)
 		a.failures = append(a.failures, got.Failures...)
 		switch {
 		case got.Exit:
-			<-written // it has read the request
 			a.left = append(a.left, r.Nodes[i+1:]...)
-			return a, errExit
+			return a, cmp.Or(<-written, errExit)
 		case got.Missing != nil:
 			a.missing[*got.Missing], a.left = true, append(a.left, n)
 		case len(got.Failures) == 0 && do != nil:

@@ -228,9 +228,9 @@ func (f file) setXattrs(set func(name string, value []byte) error) error {
 
 // differences returns how f differs from want, apart from content and times.
 func (f file) differences(want file) []string {
-	switch {
-	case f.kind == want.kind:
-	case f.kind == 0:
+	switch f.kind {
+	case want.kind:
+	case 0:
 		return []string{"missing"}
 	default:
 		return []string{fmt.Sprintf("%s, want %s", kindName(f.kind), kindName(want.kind))}

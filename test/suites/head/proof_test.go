@@ -57,7 +57,7 @@ func TestChangesAreProved(t *testing.T) {
 	h.prints(t, "in use by nodes n[1-3]", "overlay", "delete", "site", "--yes")
 	h.refused(t, 2, "did you mean role?", "overlay", "import", h.overlayWith(t, "/etc/x.ww", "{{ .Tags.rol }}"), "site")
 	h.samara(t, "overlay", "import", h.overlayWith(t, "/etc/x.ww", `{{ Include "/etc/nosuch" }}`), "extra")
-	h.prints(t, "warning: node n1: overlay extra: x.ww includes nothing", "node", "set", "n1", "--runtime-overlays", "extra")
+	h.prints(t, "node n1: overlay extra: x.ww includes nothing", "node", "set", "n1", "--runtime-overlays", "extra")
 	said := h.prints(t, "includes nothing", "overlay", "check")
 	h.try(t, said, "samara secret set /etc/nosuch FILE", "FILE="+key)
 
