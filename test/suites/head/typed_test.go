@@ -4,13 +4,17 @@ package head
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"testing"
 )
 
 func TestSettingsAreComparedWithTheImage(t *testing.T) {
 	h := newHead(t)
-	root := smallRoot(t)
+	root := filepath.Join(t.TempDir(), "root") // a copy, since all tests share the original
+	if out, err := exec.Command("cp", "-a", smallRoot(t), root).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
 	zones := filepath.Join(root, "usr/share/zoneinfo")
 	if err := os.MkdirAll(filepath.Join(zones, "Europe"), 0o755); err != nil {
 		t.Fatal(err)
