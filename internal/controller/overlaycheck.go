@@ -16,8 +16,8 @@ import (
 // overlayChecker finds what is wrong with the files of nodes: now, and after a change. It implements api.FileChecker.
 type overlayChecker struct {
 	*overlays
-	prover *overlay.Worker // has the states that may never be, so that booting nodes do not wait for them
-	due    chan struct{}   // asks run for a survey
+	checker *overlay.Checker
+	due     chan struct{} // asks run for a survey
 
 	mu     sync.Mutex
 	last   survey        // that has ended
@@ -39,7 +39,7 @@ const (
 )
 
 func newOverlayChecker(o *overlays, program string) *overlayChecker {
-	return &overlayChecker{overlays: o, prover: overlay.NewWorker(program), due: make(chan struct{}, 1)}
+	return &overlayChecker{overlays: o, checker: overlay.NewChecker(program), due: make(chan struct{}, 1)}
 }
 
 // register answers the endpoints that check files.
@@ -49,7 +49,7 @@ func (c *overlayChecker) register(s *api.Server) {
 
 // run makes the surveys that Findings asks for, until ctx ends.
 func (c *overlayChecker) run(ctx context.Context) error {
-	defer c.prover.Close()
+	defer c.checker.Close()
 	for {
 		select {
 		case <-c.due:
@@ -57,7 +57,11 @@ func (c *overlayChecker) run(ctx context.Context) error {
 			return nil
 		}
 		result := survey{absent: c.absentContents()}
-		site, failures, err := c.checkNodes(ctx, func(int, int) {})
+		var failures []*overlay.Failure
+		site, err := c.current()
+		if err == nil {
+			failures, err = c.checker.CheckAll(ctx, site, func(int, int) {})
+		}
 		if err != nil {
 			failures = []*overlay.Failure{{Reason: "the files of nodes cannot be checked: " + err.Error(), Unavailable: true}}
 		}
@@ -116,30 +120,22 @@ func (c *overlayChecker) absentContents() (n int) {
 	return n
 }
 
-// checkNodes checks all nodes of the present state.
-func (c *overlayChecker) checkNodes(ctx context.Context, progress func(done, total int)) (
-	*overlay.Site, []*overlay.Failure, error,
-) {
-	s, err := c.current()
-	if err != nil {
-		return nil, nil, err
-	}
-	nodes := overlay.NodeNames(s.State)
-	failures, err := c.worker.Check(ctx, s, nodes, func(done int) { progress(done, len(nodes)) })
-	return s, failures, err
-}
-
 // checkAll answers api.CheckOverlays. Warnings are lines of progress: to a client, each item of the result is an error.
 func (c *overlayChecker) checkAll(ctx context.Context, _ api.None, progress func(api.Progress)) (
 	[]*overlay.Failure, error,
 ) {
-	s, failures, err := c.checkNodes(ctx, func(done, total int) {
-		progress(api.Progress{Step: "render", Note: fmt.Sprintf("%d of %d nodes", done, total)})
-	})
+	s, err := c.current()
 	if err != nil {
 		return nil, err
 	}
-	failures = rules.AddViolations(s.State, overlay.NodeNames(s.State), failures)
+	stored := make(chan []*overlay.Failure, 1) // while the other process renders
+	go func() { stored <- rules.Failures(s.State, overlay.NodeNames(s.State)) }()
+	failures, err := c.checker.CheckAll(ctx, s, func(done, total int) {
+		progress(api.Progress{Step: "render", Note: fmt.Sprintf("%d of %d nodes", done, total)})
+	})
+	if failures = rules.Join(failures, <-stored); err != nil {
+		return nil, err
+	}
 	for _, f := range overlay.Findings(failures) {
 		if f.Level == overlay.Warning {
 			progress(api.Progress{Warning: f.String()})
@@ -156,7 +152,7 @@ func (c *overlayChecker) CheckNode(ctx context.Context, node string) ([]*overlay
 		return nil, err
 	}
 	failures, err := c.worker.Check(ctx, s, []string{node}, func(int) {})
-	return rules.AddViolations(s.State, []string{node}, failures), err
+	return rules.Join(failures, rules.Failures(s.State, []string{node})), err
 }
 
 // Prove implements api.FileChecker.
@@ -175,7 +171,7 @@ func (c *overlayChecker) Prove(ctx context.Context, change rules.Change, content
 		return c.content(d)
 	}
 	proof := overlay.Proof{Before: before, After: after, Nodes: change.Nodes, ChangesNodes: change.ChangesNodes()}
-	return c.prover.Prove(ctx, proof, progress)
+	return c.checker.Prove(ctx, proof, progress)
 }
 
 // Compare implements api.FileChecker.
@@ -186,10 +182,7 @@ func (c *overlayChecker) Compare(ctx context.Context, change rules.Change, progr
 	if err != nil {
 		return nil, err
 	}
-	second := c.prover.Another()
-	defer second.Close()
-	return overlay.Compare(ctx, [...]*overlay.Worker{second, c.prover}, [...]*overlay.Site{before, after},
-		func(done int) { progress(done, change.After.CountNodes()) })
+	return c.checker.Compare(ctx, before, after, progress)
 }
 
 func (c *overlayChecker) sites(change rules.Change) (before, after *overlay.Site, err error) {

@@ -19,9 +19,8 @@ type FileChange struct {
 	Diff  string   `json:"diff"` // for the first node, as text
 }
 
-// Compare returns the files that differ between two sites with the same nodes, by path. Each site has its own worker,
-// since changing sites is slow. Nodes that have no files in one of them are left out. It calls progress as Check does.
-func Compare(ctx context.Context, workers [2]*Worker, sites [2]*Site, progress func(done int)) ([]FileChange, error) {
+// compare is Checker.Compare. Each site has its own worker.
+func compare(ctx context.Context, workers [2]*Worker, sites [2]*Site, progress func(done int)) ([]FileChange, error) {
 	render := func(nodes []string, w wanted) (all [2]map[string][]fleet.NodeFile, err error) {
 		for i := 0; i < len(all) && err == nil; i++ {
 			all[i] = map[string][]fleet.NodeFile{}

@@ -11,8 +11,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// checkChunk is how many nodes a worker checks at a time. Its other callers wait for one chunk at most.
-const checkChunk = 50
+// checkChunk is how many nodes a worker checks between two calls of progress.
+const checkChunk = 100
 
 // Check returns all that is wrong with the files that nodes get at their next boot. It calls progress with the number
 // of nodes that are done. The error is that of ctx, or of the process.
@@ -79,10 +79,8 @@ type Proof struct {
 	ChangesNodes  bool     // it adds, changes or deletes nodes, which templates of other nodes may read
 }
 
-// Prove returns what is wrong with the files of nodes after a change, and was not before it. It calls progress with
-// the number of nodes that are done, and that of all. The error is that of ctx, or of the process.
-func (w *Worker) Prove(ctx context.Context, p Proof, progress func(done, total int)) ([]*Failure, error) {
-	readers := readersOfAllNodes(p.After)
+// prove is Checker.Prove. readers are the readersOfAllNodes after the change.
+func (w *Worker) prove(ctx context.Context, p Proof, readers []string, progress func(int, int)) ([]*Failure, error) {
 	var others []string
 	if p.ChangesNodes && len(readers) > 0 {
 		others = slices.DeleteFunc(nodesWith(p.After.State, readers), func(name string) bool {

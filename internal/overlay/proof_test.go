@@ -69,6 +69,13 @@ func summary(failures []*Failure) string {
 	return b.String()
 }
 
+func newChecker(t *testing.T) *Checker {
+	t.Helper()
+	c := NewChecker(newWorker(t).program)
+	t.Cleanup(c.Close)
+	return c
+}
+
 func check(t *testing.T, w *Worker, s *Site, nodes ...string) []*Failure {
 	t.Helper()
 	failures, err := w.Check(t.Context(), s, nodes, func(int) {})
@@ -190,7 +197,7 @@ func TestProofBlamesOnlyTheChange(t *testing.T) {
 		others = `{{ range .AllNodes }}{{ if and .Tags.bad (ne .Id $.Id) }}{{ fail "other" }}{{ end }}{{ end }}`
 		unset  = "{{ .Tags.unset }}"
 	)
-	w := newWorker(t)
+	w := newChecker(t)
 	for name, c := range map[string]struct {
 		templates []string
 		node      string
@@ -246,7 +253,7 @@ func TestOverlayVersionsDiffer(t *testing.T) {
 			t.Errorf("version %d: %s; want %q", s.State.OverlayVersion(), got, want.failures)
 		}
 	}
-	changes, err := Compare(t.Context(), [...]*Worker{w, newWorker(t)}, [...]*Site{old, next}, func(int) {})
+	changes, err := newChecker(t).Compare(t.Context(), old, next, func(int, int) {})
 	got := map[string]FileChange{}
 	for _, c := range changes {
 		got[c.Path] = c
@@ -305,7 +312,7 @@ func TestAPartitionIsEmptyOnlyIfAllNodesSaySo(t *testing.T) {
 		n.Resources = map[string]fleet.Resource{"slurm": `{"partitions":{"b":"MaxTime=5","mian":"MaxTime=60"}}`}
 	})
 	w := newWorker(t)
-	got, err := w.Prove(t.Context(), Proof{s, next, []string{"n1"}, true}, func(int, int) {})
+	got, err := newChecker(t).Prove(t.Context(), Proof{s, next, []string{"n1"}, true}, func(int, int) {})
 	if len(got) > 0 || err != nil {
 		t.Errorf("the proof for one node: %s, %v; want nothing", summary(got), err)
 	}

@@ -41,9 +41,6 @@ type connection struct {
 // NewWorker returns a Worker that starts a program, which must call RunWorker if its first argument is WorkerArgument.
 func NewWorker(program string) *Worker { return &Worker{program: program} }
 
-// Another returns a Worker with a process of its own.
-func (w *Worker) Another() *Worker { return NewWorker(w.program) }
-
 // Render calls do with the files of each node, without those files if ids is set. It returns why others have none. A template that exceeds
 // the limits for one node fails for all that come after it. s must not change afterwards. The error is that of ctx, or of the process.
 func (w *Worker) Render(ctx context.Context, s *Site, nodes []NodeImage, ids bool, do func(node string, files fleet.NodeFiles)) ([]*Failure, error) {
@@ -133,7 +130,7 @@ func (w *Worker) connect() (*connection, error) {
 		return w.running, nil
 	}
 	c := &connection{cmd: exec.Command(w.program, WorkerArgument), sent: map[fleet.Digest]bool{}}
-	c.cmd.Env = []string{"TZ=UTC", "GOMAXPROCS=2"}
+	c.cmd.Env = []string{"TZ=UTC", "GOMAXPROCS=2", "GOGC=200"}
 	c.cmd.Dir = "/"
 	c.cmd.Stderr = &c.errors
 	// No Pdeathsig: it would come when the thread ends that starts the process, which ends anyway when stdin is closed.

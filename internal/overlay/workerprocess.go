@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"runtime/debug"
 	"runtime/metrics"
 	"sync"
 	"sync/atomic"
@@ -150,6 +151,7 @@ func (w *workerProcess) serve(r request) error {
 			Content: w.content, ImageFile: w.imageFile,
 		})
 		w.heap.Store(heapSize())
+		debug.SetMemoryLimit(int64(w.heap.Load()) + maxHeap*3/4) // garbage must not count against a template
 	}
 	w.rejected = r.Rejected
 	for _, n := range r.Nodes {

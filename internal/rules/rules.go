@@ -83,22 +83,30 @@ func violations(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule) (found 
 	return found
 }
 
-// AddViolations returns the failures of some nodes' files with the nodes' values that break a rule. Such a value is
-// left out if it is the reason of a failure.
-func AddViolations(s fleet.State, nodes []string, failures []*overlay.Failure) []*overlay.Failure {
-	known := map[[2]string]bool{}
-	for _, f := range failures {
-		known[[...]string{f.Node, f.Reason}] = true
-	}
+// Failures returns the values of some nodes that break a rule, as failures of their files.
+func Failures(s fleet.State, nodes []string) (failures []*overlay.Failure) {
+	listed := map[overlay.Failure]bool{}
 	eachViolation(s, resolved(s, nodes), all[:], func(node string, v Violation) {
-		if key := [...]string{node, v.Field + ": " + v.Reason}; !known[key] {
-			if known[key] = true; v.Object.Kind == fleet.ObjectProfile {
-				key[1] = v.String()
-			}
-			failures = append(failures, &overlay.Failure{Node: node, Reason: key[1], Level: overlay.Wrong})
+		f := overlay.Failure{Node: node, Reason: v.Field + ": " + v.Reason, Level: overlay.Wrong}
+		if v.Object.Kind == fleet.ObjectProfile {
+			f.Reason = v.String()
+		}
+		if !listed[f] {
+			failures, listed[f] = append(failures, &f), true
 		}
 	})
 	return failures
+}
+
+// Join returns the failures of a rendering, and those of Failures that are not the reason of one of them.
+func Join(rendered, stored []*overlay.Failure) []*overlay.Failure {
+	reasons := map[string][]string{} // by node
+	for _, f := range rendered {
+		reasons[f.Node] = append(reasons[f.Node], f.Reason)
+	}
+	return append(rendered, slices.DeleteFunc(stored, func(f *overlay.Failure) bool {
+		return slices.ContainsFunc(reasons[f.Node], func(reason string) bool { return strings.HasSuffix(f.Reason, reason) })
+	})...)
 }
 
 // eachViolation calls do for each resolved node and each value of it that breaks one of some rules.

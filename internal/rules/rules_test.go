@@ -57,7 +57,7 @@ func TestStoredValuesAreFailuresOfTheirNodes(t *testing.T) {
 	s := stored(t)
 	v := Violations(s)[0]
 	fatal := &overlay.Failure{Node: "old1", Overlay: "fstab", Reason: v.Field + ": " + v.Reason}
-	got := AddViolations(s, []string{"n1", "old1", "old2"}, []*overlay.Failure{fatal})
+	got := Join([]*overlay.Failure{fatal}, Failures(s, []string{"n1", "old1", "old2"}))
 	want := overlay.Failure{Node: "old2", Reason: v.String(), Level: overlay.Wrong}
 	if len(got) != 2 || *got[1] != want {
 		t.Errorf("failures %v, want that of old1 and %v", got, want)
