@@ -126,6 +126,7 @@ func (s *Server) editConfig(w http.ResponseWriter, r *Request) error {
 		if prune, err := flagOf(r.Request, pruneParam); err != nil {
 			return nil, err
 		} else if !prune {
+			s.readNewest(ctx, r) // an edit that a lagging replica refuses would reach the leader unchecked
 			return s.Change(ctx, r, edit)
 		}
 		return s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
