@@ -264,6 +264,7 @@ func mapSlice[T, U any](in []T, f func(T) U) []U {
 const (
 	redrawInterval = 200 * time.Millisecond // on a terminal, where a line replaces the one before
 	lineInterval   = 5 * time.Second        // in a log
+	quietInterval  = 3 * time.Second        // before the first note of a request in a log
 )
 
 // A progressBar prints the progress of an import or a backup, with its rate and the remaining time.
@@ -323,8 +324,9 @@ func (b *progressBar) close() {
 
 // progressNotes prints the notes of requests that take long.
 type progressNotes struct {
-	mu  sync.Mutex
-	bar *progressBar
+	mu    sync.Mutex
+	bar   *progressBar
+	began time.Time // with the first note
 }
 
 // show prints a note, which is a step, two blanks and how far the step has come. "" ends the notes of a request.
@@ -333,6 +335,12 @@ func (p *progressNotes) show(note string) {
 	defer p.mu.Unlock()
 	if note == "" {
 		p.bar.close()
+		return
+	}
+	if p.began.IsZero() {
+		p.began = p.bar.now()
+	}
+	if !p.bar.terminal && p.bar.now().Sub(p.began) < quietInterval {
 		return
 	}
 	step, rest, _ := strings.Cut(note, "  ")

@@ -62,7 +62,13 @@ func (w *Worker) run(ctx context.Context, s *Site, r request, do func(string, fl
 			return failures, err
 		}
 		for name := range answer.missing {
-			r.Files[name] = s.supply(name)
+			read := make(chan supplied, 1) // it goes on without this caller, for the next one
+			go func() { read <- s.supply(name) }()
+			select {
+			case r.Files[name] = <-read:
+			case <-ctx.Done():
+				return failures, ctx.Err()
+			}
 		}
 	}
 	return failures, nil

@@ -121,3 +121,30 @@ func TestWorkerStopsWithItsCaller(t *testing.T) {
 		t.Errorf("afterwards: %q", got)
 	}
 }
+
+func TestWorkerServesOthersWhileAnImageIsRead(t *testing.T) {
+	w := newWorker(t)
+	slow := newSite(t, map[string]string{"/x.ww": `{{IncludeFrom "debian:3" "/etc/passwd"}}`})
+	addImage(t, slow)
+	reading := make(chan struct{})
+	slow.ImageFile = func(fleet.ImageRef, string) ([]byte, error) {
+		close(reading)
+		<-t.Context().Done()
+		return nil, context.Canceled
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	ended := make(chan error, 1)
+	go func() {
+		_, err := w.Render(ctx, slow, threeNodes, true, func(string, fleet.NodeFiles) {})
+		ended <- err
+	}()
+	<-reading
+	if got, _ := renderAll(t, w, newSite(t, map[string]string{"/x.ww": "x"})); got["n1"] != "x" {
+		t.Errorf("meanwhile: %q", got)
+	}
+	cancel()
+	if err := <-ended; err != context.Canceled {
+		t.Errorf("the caller that waited for the image: %v; want the error of its context", err)
+	}
+}
