@@ -68,6 +68,7 @@ func commands(t *testing.T, page string) (blocks []block) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	text = regexp.MustCompile("(?ms)^```.*?^```").ReplaceAll(text, nil) // examples, which may have indented lines
 	section := ""
 	for _, m := range regexp.MustCompile(`(?m)^## (.*)\n|((?:^    .*\n)+)`).FindAllStringSubmatch(string(text), -1) {
 		if m[1] != "" {

@@ -42,6 +42,7 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 	order := r.followersFirst(t)
 	r.replace(t, order[0], current)
 	r.check(t)
+	r.needsAllUpgraded(t, order[0])
 	booting := r.switchOn(t, load(t, order[0], middle))
 	r.replace(t, order[1], current)
 	r.up(t, booting)
@@ -65,6 +66,41 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 	r.up(t, r.switchOn(t, late))
 	r.changeFiles(t, released, "third")
 	r.check(t)
+
+	t.Log("once all are upgraded, the cluster can switch to the new overlays")
+	for _, c := range r.followersFirst(t) {
+		r.replace(t, c, current)
+	}
+	r.check(t)
+	defer r.writer.pause()() // the switch holds only for the revision whose differences it has shown
+	eventually(t, func(ctx context.Context) error {
+		_, err := first.Run(ctx, "overlay", "upgrade", "--yes")
+		return err
+	})
+	var status api.Status
+	must(t, first.Ask(t.Context(), &status, "status"))
+	if status.Format != fleet.Format || status.OverlayVersion != fleet.OverlayVersion {
+		t.Errorf("format %d and overlay version %d, want the newest ones", status.Format, status.OverlayVersion)
+	}
+}
+
+// needsAllUpgraded tries what needs a new format on an upgraded controller, while the others run the release.
+func (r *rolling) needsAllUpgraded(t *testing.T, upgraded *lab.Controller) {
+	t.Helper()
+	_, err := upgraded.Run(t.Context(), "overlay", "upgrade", "--yes")
+	if err == nil || !strings.Contains(err.Error(), fleet.ErrFormat.Error()) {
+		t.Errorf("overlay upgrade: %v, want it to need newer controllers", err)
+	}
+	var said string
+	for _, content := range []string{"one", "two"} {
+		file := filepath.Join(t.TempDir(), "secret")
+		must(t, os.WriteFile(file, []byte(content), 0o600))
+		said, err = upgraded.Run(t.Context(), "secret", "set", "/etc/unused", file)
+		must(t, err)
+	}
+	if !strings.Contains(said, "is not kept") {
+		t.Errorf("replacing a secret: %q, want a warning that the previous content is not kept", said)
+	}
 }
 
 // addOverlay gives all nodes a template that reads a tag and a secret.
@@ -164,6 +200,9 @@ func renderedBy(t *testing.T, c *lab.Controller) map[string]fleet.NodeFiles {
 		eventually(t, func(ctx context.Context) error { // a consistent read fails during an election
 			files, err := client.NodeFiles(ctx, node)
 			files.Revision = 0
+			for i := range files.Files {
+				files.Files[i].Secret = false // which the release does not tell, and which is not written to the node
+			}
 			all[node] = files
 			return err
 		})
