@@ -51,8 +51,10 @@ func (s *Server) proveFiles(r *Request, c rules.Change) (warnings []string, err 
 			fleet.ErrUnavailable, err)
 	}
 	for _, f := range overlay.Findings(failures) {
-		// A rollback and an import bring what a site has lived with. The status lists it afterwards.
-		if f.Level == overlay.Fatal || f.Level == overlay.Wrong && !r.restores && !c.Edit.Import {
+		// Nodes may get an overlay before its secret is set, as they do from an export. A rollback and an import bring
+		// what a site has lived with. The status lists both afterwards.
+		wrong := f.Level == overlay.Wrong || f.Level == overlay.Waiting && !c.ChangesNodes()
+		if f.Level == overlay.Fatal || wrong && !r.restores && !c.Edit.Import {
 			return nil, f.Refusal()
 		}
 		warnings = append(warnings, f.String())
@@ -100,7 +102,7 @@ func (s *Server) fileProblems(ctx context.Context, r *Request) (problems []Probl
 		case f.Level == overlay.Fatal:
 			what := fleet.NodeRange(f.Nodes) + " cannot boot or get new files: " + f.What()
 			problems = append(problems, Problem{What: what, Fix: checkCommand})
-		case f.Level == overlay.Wrong:
+		case f.Level != overlay.Warning:
 			problems = append(problems, Problem{What: f.String(), Fix: checkCommand})
 		}
 	}
@@ -133,7 +135,7 @@ func (s *Server) explainFiles(ctx context.Context, r *Request, e *Explanation) {
 		switch {
 		case f.Level == overlay.Fatal:
 			e.Boots, e.Obstacles = false, append(e.Obstacles, f.What())
-		case f.Level == overlay.Wrong || r.may(operators):
+		case f.Level != overlay.Warning || r.may(operators):
 			e.Notes = append(e.Notes, f.What())
 		}
 	}

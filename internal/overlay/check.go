@@ -36,6 +36,7 @@ type Level string
 const (
 	Fatal   Level = ""        // the node cannot have its files, so it does not boot
 	Wrong   Level = "wrong"   // it has its files, but one is wrong or missing
+	Waiting Level = "waiting" // likewise, until a secret file is set
 	Warning Level = "warning" // it has its files, and they may be as intended
 )
 

@@ -97,12 +97,12 @@ func (c *renderContext) included(name string) string {
 	return string(content)
 }
 
-// secretBytes returns a secret file byte for byte. A change after which it is missing or empty is refused.
+// secretBytes returns a secret file byte for byte. It is wrong if the file is missing or empty.
 func (c *renderContext) secretBytes(name string) string {
 	content, ok := c.secret(secretPath(name))
 	switch {
 	case !ok:
-		c.refuse(c.noSecret(secretPath(name)))
+		c.addNote(note{c.noSecret(secretPath(name)), Waiting})
 	case len(content) == 0:
 		c.refuse("the secret file " + secretPath(name) + " is empty")
 	case c.public:

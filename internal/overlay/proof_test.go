@@ -63,7 +63,7 @@ func siteWithImage(t *testing.T, files map[string]string, owned ...string) *Site
 func summary(failures []*Failure) string {
 	var b strings.Builder
 	for _, f := range failures {
-		level := map[Level]string{Fatal: "fatal", Wrong: "wrong", Warning: "warning"}[f.Level]
+		level := map[Level]string{Fatal: "fatal", Wrong: "wrong", Waiting: "waiting", Warning: "warning"}[f.Level]
 		fmt.Fprintf(&b, "%s %s: %s\n", level, f.Node, f.What())
 	}
 	return b.String()

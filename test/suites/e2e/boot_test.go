@@ -86,7 +86,11 @@ func (s *scene) survivesKill(t *testing.T) {
 	}
 	unknown := s.power(t, stranger)
 	s.addOverlays(t)
-	s.add(t, n1, "--system-overlays", "atboot,munge,syncuser,slurm", "--runtime-overlays", "live", "--tagadd", "role=login,slurm=CPUs=1", "--check", "trace="+tracing, "--resource", `site={"color":"red"}`, "--cluster", "hall", "--init", otherInit, "--netmask", "255.255.255.0", "--gateway", "10.77.0.240", "--mtu", "1400")
+	s.add(t, n1, "--system-overlays", "atboot,munge,syncuser,slurm", "--runtime-overlays", "live",
+		"--resource", `localusers=[{"name":"munge","uid":900,"shell":"/usr/sbin/nologin"},{"name":"syncuser","uid":2001}]`,
+		"--tagadd", "role=login,slurm=CPUs=1", "--check", "trace="+tracing, "--resource", `site={"color":"red"}`,
+		"--cluster", "hall", "--init", otherInit,
+		"--netmask", "255.255.255.0", "--gateway", "10.77.0.240", "--mtu", "1400")
 	s.addNetworkAndMounts(t)
 	vm := s.power(t, n1.Machine)
 	ctx, cancel := s.cluster.WhileBooting(t.Context(), vm)
@@ -297,7 +301,7 @@ func (s *scene) addOverlays(t *testing.T) {
 }
 
 // addNetworkAndMounts gives n1 everything that the overlays which come with Samara know: it boots from a part of a bond, and has VLANs on top of
-// that, users, and a directory of an NFS server.
+// that, and a directory of an NFS server.
 func (s *scene) addNetworkAndMounts(t *testing.T) {
 	t.Helper()
 	s.serveNFS(t)
@@ -308,7 +312,6 @@ func (s *scene) addNetworkAndMounts(t *testing.T) {
 		{"--netname", "storage", "--type", "vlan", "--netdev", "vlan42", "--ip", "10.42.0.11", "--ipaddr6", "fd00:42::11", "--prefixlen6", "80", "--gateway6", "fd00:42::1", "--nettagadd", "vlan_id=42,parent_device=bond0"},
 		{"--netname", "unused", "--type", "vlan", "--netdev", "vlan43", "--onboot=false", "--nettagadd", "vlan_id=43,parent_device=bond0"},
 		{"--fsname", "/dev/loop0", "--fsformat", "squashfs", "--fspath", "/srv/image", "--fsmountoptions", "ro"}, // the node's own image
-		{"--resource", `localusers=[{"name":"munge","uid":900,"shell":"/usr/sbin/nologin"},{"name":"syncuser","uid":2001}]`},
 		{"--resource", `fstab=[{"spec":"` + lab.ControllerAddress.String() + `:/shared","file":"/shared","vfstype":"nfs4","mntops":"_netdev,vers=4.2,addr=` + lab.ControllerAddress.String() + `"}]`},
 	} {
 		s.mustRun(t, append([]string{"node", "set", n1.Name}, settings...)...)

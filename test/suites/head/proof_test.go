@@ -62,7 +62,9 @@ func TestChangesAreProved(t *testing.T) {
 	h.try(t, said, "samara secret set /etc/nosuch FILE", "FILE="+key)
 
 	t.Log("the key of munge, and its owner")
-	said = h.fails(t, "node", "set", "n1", "--system-overlays", "munge")
+	said = h.samara(t, "node", "set", "n1", "--system-overlays", "munge")
+	h.hasProblem(t, "node n1: overlay munge: there is no secret file", true)
+	h.samara(t, "node", "unset", "n1", "--system-overlays")
 	h.try(t, said, "samara secret set /etc/munge/munge.key FILE", "FILE="+key)
 	h.refused(t, 2, "has no user munge", "node", "set", "n1", "--system-overlays", "munge")
 	h.samara(t, "image", "exec", "small", "--", "sh", "-c",
