@@ -236,7 +236,7 @@ func (s *Server) ChangeConfig(ctx context.Context, r *Request, compute func(flee
 // and a change is rejected with a better error than that of a read.
 func (s *Server) readNewest(ctx context.Context, r *Request) bool {
 	newest, err := s.Store.Read(ctx, fleet.Default)
-	if err == nil {
+	if err == nil && newest.Revision() >= r.State.Revision() {
 		r.State, r.Revision = newest, newest.Revision()
 	}
 	return err == nil
