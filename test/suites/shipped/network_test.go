@@ -76,7 +76,7 @@ var networkReaders = map[string]networkReader{
 const startNetworkd = `mkdir -p /run/systemd/netif; chown systemd-network: /run/systemd/netif; : >/run/log.txt
 	echo 0123456789abcdef0123456789abcdef >/etc/machine-id
 	SYSTEMD_LOG_TARGET=console /usr/lib/systemd/systemd-networkd >>/run/log.txt 2>&1 &
-	until grep -q '^lo: Link UP' /run/log.txt; do kill -0 $! || { cat /run/log.txt; exit 1; }; sleep 0.05; done
+	until grep -qs '^lo: Link UP' /run/log.txt; do kill -0 $! || { cat /run/log.txt; exit 1; }; sleep 0.05; done
 	`
 
 // readWicked returns a line "PATH=TEXT" for each element with text in wicked's files.

@@ -18,7 +18,7 @@ const startSlurmctld = startMunged + `hostname head; ip address add 10.1.0.1/16 
 	echo 'hosts: files' >/etc/nsswitch.conf
 	install -d -o slurm /var/spool/slurmctld
 	slurmctld -D >/tmp/log 2>&1 &
-	until grep -q 'Running as primary' /tmp/log; do kill -0 $! || { cat /tmp/log; exit 1; }; sleep 0.1; done
+	until grep -qs 'Running as primary' /tmp/log; do kill -0 $! || { cat /tmp/log; exit 1; }; sleep 0.1; done
 	`
 
 func slurmCluster(settings object, tags map[string]map[string]string) cluster {
