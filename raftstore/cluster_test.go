@@ -115,14 +115,26 @@ func (g *group) add(name string) fleet.Revision {
 			case err == nil:
 				return rev
 			case errors.Is(err, fleet.ErrConflict): // an earlier try, whose outcome was unknown
-				n, _ := r.State().Node(name)
-				return n.Revision
+				return g.revisionOf(r, name)
 			case !errors.Is(err, fleet.ErrNotLeader) && !errors.Is(err, fleet.ErrUncertain):
 				g.t.Fatalf("propose %s: %v", name, err)
 			}
 		}
 	}
 	g.t.Fatalf("propose %s: %v", name, ctx.Err())
+	return 0
+}
+
+// revisionOf returns the revision of a node that is committed. A follower may not have applied it yet.
+func (g *group) revisionOf(r *running, name string) fleet.Revision {
+	g.t.Helper()
+	var err error
+	for state := r.State(); err == nil; state, err = r.wait(testContext(g.t), state.Revision()) {
+		if n, ok := state.Node(name); ok {
+			return n.Revision
+		}
+	}
+	g.t.Fatalf("controller %s has not applied node %s: %v", r.config.ID, name, err)
 	return 0
 }
 
