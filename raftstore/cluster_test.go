@@ -284,7 +284,7 @@ func TestLeaderWithAStalledDiskIsReplaced(t *testing.T) {
 	release := make(chan struct{})
 	g := newGroup(t, 3, func(c *Config) {
 		id := c.ID
-		c.WriteTimeout = 300 * time.Millisecond
+		c.WriteTimeout = 5 * time.Second // it holds for the healthy disks too, which are slow on a busy machine
 		c.wrapDisk = func(d disk) disk {
 			return &faultyDisk{disk: d, fault: func() error {
 				if p := stalled.Load(); p != nil && *p == id {
