@@ -469,8 +469,8 @@ func TestPeerStatusRestartsAfterAFault(t *testing.T) {
 	}
 }
 
-// A stuckListener accepts connections, one of which can be made to lose messages of more than a few hundred bytes. Heartbeats still
-// arrive.
+// A stuckListener accepts connections, one of which can be made to lose messages of several kilobytes. Heartbeats
+// still arrive.
 type stuckListener struct {
 	net.Listener
 	stick atomic.Bool // the next connection with such a message loses it, and sends nothing more
@@ -493,7 +493,7 @@ func (s *stuckListener) Accept() (net.Conn, error) {
 
 func (c *stuckConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if n > 600 && c.stick.CompareAndSwap(true, false) {
+	if n > 4096 && c.stick.CompareAndSwap(true, false) { // more than a TLS handshake of a new connection has
 		<-c.closed
 		return 0, io.ErrClosedPipe
 	}
@@ -515,8 +515,10 @@ func TestStuckFollowerIsReconnected(t *testing.T) {
 	id := c.anyFollower()
 	inner := c.stores[id].stream.listener.(handshaker)
 	inner.Listener.(*stuckListener).stick.Store(true)
+	large := fleet.Node{Name: "b"}
+	large.Resources = map[string]fleet.Resource{"r": fleet.Resource(`"` + strings.Repeat("x", 48<<10) + `"`)}
 	entry := addNode("b")
-	entry.Message = strings.Repeat("because ", 120)
+	entry.Command = fleet.Put(large)
 	rev, err := c.leader().propose(testContext(t), entry)
 	if err != nil {
 		t.Fatal(err)
