@@ -25,6 +25,10 @@ const (
 // part of its image. A controller at its limit responds with 503 and Retry-After.
 const AgentBlobPath = "/v1/agent/blob/"
 
+// AgentSumsPath returns the sums of the pieces of an image: GET with the digest appended. The query parameter "prefer"
+// names the algorithm that is fastest on the node. Without the sums an agent verifies the image's SHA-256 as a whole.
+const AgentSumsPath = "/v1/agent/sums/"
+
 // AgentProgramPath is where the first stage of a boot fetches the agent: GET over plain HTTP, with the agent's digest appended,
 // from the boot port of a controller, or from the swarm port of a node, which answers only ports below FirstUserPort.
 const AgentProgramPath = "/agent/"

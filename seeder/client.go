@@ -256,12 +256,33 @@ func (c *Client) disconnectAll(t *torrent.Torrent) {
 // Fetch downloads the blob that info describes to the start of file, and seeds verified pieces. The file must stay open
 // until Drop or Close returns; verified bytes are never written again. Download.AddPeers supplies the peers. The error
 // is ErrInfo, also if info describes another blob, ErrKnown or ErrClosed.
+//
+// Pieces are verified by their SHA-1 only, so the caller must verify the blob's SHA-256.
 func (c *Client) Fetch(info []byte, blob fleet.Blob, file File) (*Download, error) {
+	return c.FetchWith(info, blob, file, FetchOptions{})
+}
+
+// FetchOptions make a download faster. The zero value is valid.
+type FetchOptions struct {
+	// Sums is the list of piece sums that a controller sent over TLS (fleet.AgentSumsPath). Every piece is verified
+	// against it, at the strength of SHA-256, and the caller need not hash the blob again.
+	Sums []byte
+	// LinkSpeed is that of the network interface in bytes per second, 0 if unknown. It decides the size of requests.
+	LinkSpeed int64
+}
+
+// FetchWith is Fetch with options. The error is also ErrInfo if the sums are those of another blob.
+func (c *Client) FetchWith(info []byte, blob fleet.Blob, file File, o FetchOptions) (*Download, error) {
 	i, err := parseInfoOf(info, blob)
 	if err != nil {
 		return nil, fmt.Errorf("downloading: %w", err)
 	}
+	verify, err := newPieceVerifier(i, o.Sums)
+	if err != nil {
+		return nil, fmt.Errorf("downloading blob %s: %w", i.Digest.Short(), err)
+	}
 	d := newDownload(c, i, InfoHash(info), file)
+	d.verify = verify
 	if err := c.add(info, d); err != nil {
 		return nil, fmt.Errorf("downloading blob %s: %w", i.Digest.Short(), err)
 	}

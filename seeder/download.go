@@ -45,6 +45,7 @@ type Download struct {
 	info    Info
 	hash    Hash
 	file    File
+	verify  pieceVerifier
 	torrent *torrent.Torrent // nil until the library has added it; guarded by Client.mu until then
 	buffers sync.Pool        // *[]byte, for hashing
 

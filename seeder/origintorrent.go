@@ -228,6 +228,7 @@ type verifiedBlob struct {
 	verified      []atomic.Bool         // pieces
 	pieceLocks    []chan struct{}
 	resets        atomic.Uint32
+	verifier      atomic.Pointer[pieceVerifier]
 }
 
 func newVerifiedBlob(i Info, blob io.ReaderAt, checks chan *[]byte) *verifiedBlob {

@@ -205,6 +205,21 @@ func (s *Server) Seed(info []byte, blob io.ReaderAt) error {
 	return nil
 }
 
+// SetSums makes the server verify the pieces of a seeded blob against a list of piece sums (see FetchOptions.Sums) in
+// place of their SHA-1. The error is ErrInfo if the sums are those of another blob, or ErrDropped.
+func (s *Server) SetSums(h Hash, sums []byte) error {
+	o := s.torrent(h)
+	if o == nil {
+		return fmt.Errorf("setting the sums of torrent %s: %w", h, ErrDropped)
+	}
+	verify, err := newPieceVerifier(o.info, sums)
+	if err != nil {
+		return fmt.Errorf("setting the sums of blob %s: %w", o.info.Digest.Short(), err)
+	}
+	o.blob.verifier.Store(&verify)
+	return nil
+}
+
 // Withdraw disconnects all peers of a blob, which is not read afterwards. It returns the final statistics, and false if
 // the blob was not seeded.
 func (s *Server) Withdraw(h Hash) (OriginStats, bool) {

@@ -21,7 +21,7 @@ var table = map[string][]string{
 	"fleet/selection":       {"fleet", "fleet/hostlist"},
 	"raftstore":             {"fleet", "internal/retry"},
 	"mesh":                  {"fleet"},
-	"seeder":                {"fleet", "seeder/origin", "seeder/peerselect", "internal/retry"},
+	"seeder":                {"fleet", "seeder/origin", "seeder/peerselect", "internal/piecesum", "internal/retry"},
 	"seeder/origin":         {},
 	"seeder/peerselect":     {},
 	"initramfs":             {"fleet", "internal/kmod"},
@@ -84,6 +84,8 @@ var table = map[string][]string{
 	"cmd/samara-agent": {"bootagent", "bootagent/kmsg", "bootagent/stage1"},
 	"cmd/samara-init":  {"bootagent/kmsg", "bootagent/stage1"},
 	"docs/examples":    {},
+
+	"internal/piecesum": {"fleet"},
 
 	"internal/kmod": {},
 	"internal/gpu":  {"fleet", "internal/kmod"},
