@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/download"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -124,10 +124,7 @@ func (a *agent) imageFile() string {
 	return filepath.Join(a.dir, a.manifest.Root.Digest.String()+".squashfs")
 }
 
-const (
-	tmpfsReserve = 16 << 20 // bytes that the tmpfs of an image holds beside it
-	agentMemory  = 32 << 20 // bytes of RAM left to the agent during the download
-)
+const agentMemory = 32 << 20 // bytes of RAM left to the agent during the download
 
 // reserveMemory resizes the tmpfs for an image of that size, and frees what an earlier agent left there.
 func (a *agent) reserveMemory(size int64) error {
@@ -146,7 +143,7 @@ func (a *agent) reserveMemory(size int64) error {
 			return err
 		}
 	}
-	return mountTmpfs(a.dir, strconv.FormatInt(size+tmpfsReserve, 10))
+	return download.Mount(a.dir, size)
 }
 
 // checkMemory reports whether the RAM can hold an image of that size, in place of reusable bytes of an earlier attempt.
@@ -160,7 +157,7 @@ func checkMemory(size, reusable int64) error {
 	if err != nil {
 		return err
 	}
-	if need := size + tmpfsReserve + agentMemory; need > available+reusable {
+	if need := size + download.Reserve + agentMemory; need > available+reusable {
 		// Without the available bytes, which differ: machines that are alike report the same failure.
 		return fmt.Errorf("the image needs %s of free RAM, more than this machine with %s has: use a smaller image, or add RAM",
 			formatBytes(need), formatBytes(total))

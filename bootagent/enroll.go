@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/download"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/seeder"
 )
@@ -259,11 +260,11 @@ func (a *agent) makeDir() error {
 	if !a.ownsMachine {
 		return os.MkdirAll(a.dir, 0o700)
 	}
-	mounted, err := isMounted(a.dir)
+	mounted, err := download.IsMounted(a.dir)
 	if err != nil || mounted {
 		return err
 	}
-	return mountTmpfs(a.dir, "16m") // until the image's size is known
+	return download.Mount(a.dir, 0) // until the image's size is known
 }
 
 // enrollmentFile returns the name of the saved enrollment.

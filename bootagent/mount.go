@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
@@ -34,8 +33,8 @@ func mountRoot(image, root string) error {
 	if err := mountSquashfs(image, lowerDir); err != nil {
 		return err
 	}
-	if err := mountTmpfs(rwDir, rwSize); err != nil {
-		return err
+	if err := unix.Mount("tmpfs", rwDir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=700,size="+rwSize); err != nil {
+		return fmt.Errorf("mount a tmpfs of %s on %s: %w", rwSize, rwDir, err)
 	}
 	upper, work := upperDir, rwDir+"/work"
 	if err := errors.Join(os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755), copyMode(lowerDir, upper)); err != nil {
@@ -75,21 +74,6 @@ func copyMode(from, to string) error {
 	return errors.Join(os.Chown(to, int(s.Uid), int(s.Gid)), unix.Chmod(to, s.Mode&0o7777))
 }
 
-// isMounted reports whether a file system is mounted on dir.
-func isMounted(dir string) (bool, error) {
-	var here, above unix.Stat_t
-	if err := unix.Lstat(dir, &here); err != nil {
-		if errors.Is(err, fs.ErrNotExist) {
-			return false, nil
-		}
-		return false, fmt.Errorf("%s: %w", dir, err)
-	}
-	if err := unix.Lstat(filepath.Dir(dir), &above); err != nil {
-		return false, fmt.Errorf("%s: %w", dir, err)
-	}
-	return here.Dev != above.Dev, nil
-}
-
 // unmountAll detaches everything that is mounted on dir itself.
 func unmountAll(dir string) error {
 	for {
@@ -101,23 +85,4 @@ func unmountAll(dir string) error {
 			return fmt.Errorf("unmount %s: %w", dir, err)
 		}
 	}
-}
-
-// mountTmpfs mounts a tmpfs on dir, or resizes the one there. size is a number of bytes or a share of the RAM, such as "50%".
-func mountTmpfs(dir, size string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	mounted, err := isMounted(dir)
-	if err != nil {
-		return err
-	}
-	flags := uintptr(unix.MS_NOSUID | unix.MS_NODEV)
-	if mounted {
-		flags |= unix.MS_REMOUNT
-	}
-	if err := unix.Mount("tmpfs", dir, "tmpfs", flags, "mode=700,size="+size); err != nil {
-		return fmt.Errorf("mount a tmpfs of %s on %s: %w", size, dir, err)
-	}
-	return nil
 }

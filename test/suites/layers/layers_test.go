@@ -69,7 +69,7 @@ var table = map[string][]string{
 	"bootagent/step":    {"fleet", "internal/retry"},
 	"bootagent/stage1":  {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/step", "internal/retry"},
 	"bootagent": {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/stage1",
-		"internal/hardware",
+		"internal/download", "internal/hardware",
 		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
 		"internal/reconcile", "internal/retry", "internal/selinux"},
 	"internal/controller": {"fleet", "raftstore", "mesh", "seeder", "seeder/peerselect", "initramfs", "internal/blob", "internal/identity",
@@ -86,6 +86,8 @@ var table = map[string][]string{
 	"docs/examples":    {},
 
 	"internal/piecesum": {"fleet"},
+
+	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
 
 	"internal/kmod": {},
 	"internal/gpu":  {"fleet", "internal/kmod"},
