@@ -46,8 +46,7 @@ func (r *Reader) File() *os.File { return r.file }
 
 // ReportCorrupt reports that the chunk at off, read through File, is corrupt, and returns the *CorruptError.
 func (r *Reader) ReportCorrupt(off int64) error {
-	d := r.sums.blob.Digest
-	return r.store.reportCorrupt(&CorruptError{Path: r.store.path(d), Digest: d, Offset: off - off%chunkSize})
+	return r.store.reportCorrupt(r.store.corruptAt(r.sums.blob.Digest, off))
 }
 
 // Close closes the file.
@@ -55,20 +54,25 @@ func (r *Reader) Close() error { return r.file.Close() }
 
 // ReadAt implements io.ReaderAt. It never returns corrupt data; the error is then a *CorruptError.
 func (r *Reader) ReadAt(p []byte, off int64) (int, error) {
+	return readUnits(p, off, r.sums.blob, chunkSize, r.chunk)
+}
+
+// readUnits is ReadAt for a blob that is verified in units of some bytes. load returns the data of a unit.
+func readUnits(p []byte, off int64, b fleet.Blob, unit int64, load func(index int64) ([]byte, error)) (int, error) {
 	if off < 0 {
-		return 0, fmt.Errorf("read blob %s: negative offset %d", r.sums.blob.Digest.Short(), off)
+		return 0, fmt.Errorf("read blob %s: negative offset %d", b.Digest.Short(), off)
 	}
 	done := 0
 	for done < len(p) {
 		at := off + int64(done)
-		if at >= r.Size() {
+		if at >= b.Size {
 			return done, io.EOF
 		}
-		data, err := r.chunk(at / chunkSize)
+		data, err := load(at / unit)
 		if err != nil {
 			return done, err
 		}
-		done += copy(p[done:], data[at%chunkSize:])
+		done += copy(p[done:], data[at%unit:])
 	}
 	return done, nil
 }

@@ -3,9 +3,10 @@
 // A blob appears completely or not at all, even if the process or the machine crashes. Every byte is verified before it
 // is returned, so damage on disk never reaches a node.
 //
-//	DIR/HEX        a blob, mode 0444
-//	DIR/HEX.sums   the SHA-256 of each MiB; rebuilt if it is missing or damaged
-//	DIR/tmp/       files being written; Open removes those of dead processes
+//	DIR/HEX                    a blob, mode 0444
+//	DIR/HEX.sums               the SHA-256 of each MiB; rebuilt if it is missing or damaged
+//	DIR/HEX.pieces-ALGORITHM   the piece sums of a root, an encoded piecesum.List; a cache as well
+//	DIR/tmp/                   files being written; Open removes those of dead processes
 //
 // Several processes may use one store.
 package blob
@@ -18,6 +19,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -34,6 +36,9 @@ type Store struct {
 	cache      *cache
 	rebuilding sync.Mutex // held while a blob is read to rebuild its checksums
 	onCorrupt  atomic.Pointer[func(*CorruptError)]
+
+	pieceSums    pieceSumCache
+	pieceBuffers sync.Pool // *[]byte, for PieceReaders
 }
 
 // Open opens the store in dir, and creates it if necessary. It removes the temporary files of dead processes. A
@@ -47,6 +52,9 @@ func Open(dir string) (*Store, error) {
 	err = os.MkdirAll(s.tmp(), 0o755)
 	if err == nil {
 		err = s.removeAllStale()
+	}
+	if err == nil {
+		err = s.removeOrphanedPieceSums()
 	}
 	if err != nil && !readOnly(err) {
 		return nil, fmt.Errorf("open blob store: %w", err)
@@ -105,10 +113,12 @@ func (s *Store) Remove(d fleet.Digest) error {
 	if err := os.Remove(s.path(d)); err != nil {
 		return s.notFound(d, err)
 	}
+	_ = s.dropPieceSums(d) // the next Open removes what is left
 	return s.sync()
 }
 
-// Verify reads d and compares it with its digest. The error is a *CorruptError if they differ.
+// Verify reads d and compares it with its digest. The error is a *CorruptError if they differ. It also removes
+// checksums and piece sums that prove to be wrong: those that reject an intact blob, or accept a corrupt one.
 func (s *Store) Verify(ctx context.Context, d fleet.Digest) error {
 	return s.verify(ctx, d, func(*os.File, int64, int) error { return ctx.Err() })
 }
@@ -132,11 +142,24 @@ func (s *Store) verify(ctx context.Context, d fleet.Digest, before func(f *os.Fi
 		return err
 	}
 	defer f.Close()
-	got, err := hashFile(f, before)
+	var comparers []*pieceComparer
+	var also []io.Writer
+	for _, l := range s.allPieceSums(d) {
+		c := &pieceComparer{list: l.List}
+		comparers, also = append(comparers, c), append(also, c)
+	}
+	got, err := hashFile(f, before, also...)
 	if err != nil {
 		return fmt.Errorf("verify blob %s: %w", d.Short(), err)
 	}
-	if got.blob.Digest == d {
+	intact := got.blob.Digest == d
+	if slices.ContainsFunc(comparers, func(c *pieceComparer) bool { return c.fits() != intact }) {
+		_ = s.dropPieceSums(d) // a file that stays is not loaded again
+	}
+	if have, err := s.loadSums(d); err == nil && slices.Equal(have.chunks, got.chunks) != intact {
+		_ = os.Remove(s.sumsPath(d)) // if that fails, the next scrub tries again
+	}
+	if intact {
 		return nil
 	}
 	return s.corrupt(d, got)
@@ -146,7 +169,9 @@ func (s *Store) verify(ctx context.Context, d fleet.Digest, before func(f *os.Fi
 func (s *Store) OnCorrupt(f func(*CorruptError)) { s.onCorrupt.Store(&f) }
 
 // CorruptAt returns a *CorruptError for the chunk of d at off.
-func (s *Store) CorruptAt(d fleet.Digest, off int64) error {
+func (s *Store) CorruptAt(d fleet.Digest, off int64) error { return s.corruptAt(d, off) }
+
+func (s *Store) corruptAt(d fleet.Digest, off int64) *CorruptError {
 	return &CorruptError{Path: s.path(d), Digest: d, Offset: off - off%chunkSize}
 }
 
@@ -221,16 +246,18 @@ func (s *Store) addSpaceHint(err error) error {
 	return err
 }
 
-// hashFile returns the checksums of f. It calls before with the range that it reads next, and stops if that fails.
-func hashFile(f *os.File, before func(f *os.File, off int64, n int) error) (checksums, error) {
+// hashFile returns the checksums of f. It calls before with the range that it reads next, and stops if that fails. It
+// also writes the data to hashes, which never fail.
+func hashFile(f *os.File, before func(f *os.File, off int64, n int) error, hashes ...io.Writer) (checksums, error) {
 	h := newHasher()
+	all := io.MultiWriter(append(hashes, h)...)
 	buf := make([]byte, chunkSize)
 	for off := int64(0); ; {
 		if err := before(f, off, len(buf)); err != nil {
 			return checksums{}, err
 		}
 		n, err := f.ReadAt(buf, off)
-		h.Write(buf[:n])
+		_, _ = all.Write(buf[:n])
 		off += int64(n)
 		if errors.Is(err, io.EOF) {
 			return h.sums(), nil

@@ -2,6 +2,7 @@ package blob
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -9,6 +10,10 @@ import (
 	"hash"
 	"io"
 	"os"
+	"runtime"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -88,13 +93,8 @@ func (s checksums) firstDifference(t checksums) int64 {
 
 // loadSums reads the .sums file of d. After any error the checksums must be rebuilt.
 func (s *Store) loadSums(d fleet.Digest) (checksums, error) {
-	f, err := os.Open(s.sumsPath(d))
-	if err != nil {
-		return checksums{}, err
-	}
-	defer f.Close()
 	const most = 64 << 20 // for 2 TiB
-	b, err := io.ReadAll(io.LimitReader(f, most))
+	b, err := readFile(s.sumsPath(d), most)
 	if err != nil {
 		return checksums{}, err
 	}
@@ -103,6 +103,16 @@ func (s *Store) loadSums(d fleet.Digest) (checksums, error) {
 		err = errBadSums
 	}
 	return got, err
+}
+
+// readFile returns the start of a file, of at most limit bytes.
+func readFile(path string, limit int64) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }() // it was read only
+	return io.ReadAll(io.LimitReader(f, limit))
 }
 
 // sumsOf returns the checksums of d, whose file is f. If they are missing or do not fit, it reads and verifies the
@@ -127,23 +137,27 @@ func (s *Store) sumsOf(d fleet.Digest, f *os.File) (checksums, error) {
 	if got.blob.Digest != d {
 		return checksums{}, s.corrupt(d, got)
 	}
-	// On a full or read-only disk the checksums are computed again next time.
-	if name, err := s.writeSums(got); err == nil {
-		if err := os.Rename(name, s.sumsPath(d)); err != nil {
-			_ = os.Remove(name)
-		}
-	}
+	s.writeCached(s.sumsPath(d), got.encode())
 	return got, nil
 }
 
-// writeSums writes checksums to a temporary file, durably, and returns its path.
-func (s *Store) writeSums(of checksums) (string, error) {
+// writeCached replaces a file that can be computed again. On a full or read-only disk it does nothing.
+func (s *Store) writeCached(path string, content []byte) {
+	if name, err := s.writeTemp(content); err == nil {
+		if err := os.Rename(name, path); err != nil {
+			_ = os.Remove(name)
+		}
+	}
+}
+
+// writeTemp writes a temporary file, durably, and returns its path.
+func (s *Store) writeTemp(content []byte) (string, error) {
 	f, err := s.createTemp()
 	if err != nil {
 		return "", err
 	}
 	defer f.Close()
-	_, err = f.Write(of.encode())
+	_, err = f.Write(content)
 	if err == nil {
 		err = f.Chmod(0o444)
 	}
@@ -155,6 +169,28 @@ func (s *Store) writeSums(of checksums) (string, error) {
 		return "", err
 	}
 	return f.Name(), nil
+}
+
+// hashChunks returns the SHA-256 of each chunk of the first size bytes of f. It hashes on several cores.
+func hashChunks(ctx context.Context, f *os.File, size int64) ([]fleet.Digest, error) {
+	const maxWorkers = 32 // each holds a chunk
+	chunks := make([]fleet.Digest, chunkCount(size))
+	var taken atomic.Int64
+	g, ctx := errgroup.WithContext(ctx)
+	for range min(runtime.GOMAXPROCS(0), maxWorkers) {
+		g.Go(func() error {
+			buf := make([]byte, chunkSize)
+			for i := taken.Add(1) - 1; i < int64(len(chunks)) && ctx.Err() == nil; i = taken.Add(1) - 1 {
+				data := buf[:min(chunkSize, size-i*chunkSize)]
+				if _, err := f.ReadAt(data, i*chunkSize); err != nil {
+					return err
+				}
+				chunks[i] = sha256.Sum256(data)
+			}
+			return ctx.Err()
+		})
+	}
+	return chunks, g.Wait()
 }
 
 type hasher struct {

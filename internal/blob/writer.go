@@ -7,11 +7,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/piecesum"
 )
 
 // A Writer writes one new blob. It is not safe for concurrent use. End it with Commit or Abort; Abort after Commit does
@@ -117,20 +119,64 @@ func (s *Store) AdoptAs(ctx context.Context, path string, want fleet.Blob) error
 	return err
 }
 
-func (s *Store) adopt(ctx context.Context, path string, want *fleet.Blob) (fleet.Blob, error) {
+// AdoptPieces is AdoptAs for the blob that want describes, which must have come from a controller over TLS. It compares
+// the file with want on all cores, and leaves the comparison with the digest to Verify. The blob has its piece sums
+// afterwards.
+func (s *Store) AdoptPieces(ctx context.Context, path string, want piecesum.List) error {
+	f, size, err := s.openTemp(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // commit syncs it
+	b := want.Blob
+	if size != b.Size {
+		return fmt.Errorf("blob %s of %d bytes: %w: %d bytes", b.Digest.Short(), b.Size, ErrMismatch, size)
+	}
+	// The checksums come first, so that the comparison notices a file that has changed since they were computed.
+	chunks, err := hashChunks(ctx, f, size)
+	if err != nil {
+		return fmt.Errorf("adopt blob: %w", err)
+	}
+	lists, err := piecesum.Build(ctx, f, b, want.PieceLength, algorithms...)
+	if err != nil {
+		return fmt.Errorf("adopt blob: %w", err)
+	}
+	if !slices.ContainsFunc(lists, func(l piecesum.List) bool { return slices.Equal(l.Sums, want.Sums) }) {
+		return fmt.Errorf("blob %s: %w: its %s piece sums differ", b.Digest.Short(), ErrMismatch, want.Algorithm)
+	}
+	if _, err := s.commit(f, checksums{b, chunks}); err != nil {
+		return err
+	}
+	s.keepPieceSums(b.Digest, lists)
+	return nil
+}
+
+// openTemp opens a file in a Temp for adoption, and returns its size.
+func (s *Store) openTemp(path string) (*os.File, int64, error) {
 	if rel, err := filepath.Rel(s.tmp(), path); err != nil || strings.HasPrefix(rel, "..") {
-		return fleet.Blob{}, fmt.Errorf("adopt blob: %s is not below %s", path, s.tmp())
+		return nil, 0, fmt.Errorf("adopt blob: %s is not below %s", path, s.tmp())
 	}
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if err != nil {
-		return fleet.Blob{}, fmt.Errorf("adopt blob: %w", err)
+		return nil, 0, fmt.Errorf("adopt blob: %w", err)
+	}
+	info, err := f.Stat()
+	if err == nil && !info.Mode().IsRegular() {
+		err = fmt.Errorf("%s is not a regular file", path)
+	}
+	if err != nil {
+		_ = f.Close()
+		return nil, 0, fmt.Errorf("adopt blob: %w", err)
+	}
+	return f, info.Size(), nil
+}
+
+func (s *Store) adopt(ctx context.Context, path string, want *fleet.Blob) (fleet.Blob, error) {
+	f, _, err := s.openTemp(path)
+	if err != nil {
+		return fleet.Blob{}, err
 	}
 	defer f.Close()
-	if info, err := f.Stat(); err != nil {
-		return fleet.Blob{}, fmt.Errorf("adopt blob: %w", err)
-	} else if !info.Mode().IsRegular() {
-		return fleet.Blob{}, fmt.Errorf("adopt blob: %s is not a regular file", path)
-	}
 	of, err := hashFile(f, func(*os.File, int64, int) error { return ctx.Err() })
 	if err != nil {
 		return fleet.Blob{}, fmt.Errorf("adopt blob: %w", err)
@@ -152,10 +198,11 @@ func (s *Store) commit(f *os.File, of checksums) (fleet.Blob, error) {
 	if err := f.Sync(); err != nil {
 		return fail(err)
 	}
-	name, err := s.writeSums(of)
+	name, err := s.writeTemp(of.encode())
 	if err != nil {
 		return fail(err)
 	}
+	_ = s.dropPieceSums(of.blob.Digest) // they may be those of a corrupt file; a list that stays is not loaded again
 	// In this order a crash leaves at most a blob without checksums, which are rebuilt.
 	if err := os.Rename(f.Name(), s.path(of.blob.Digest)); err != nil {
 		_ = os.Remove(name)
