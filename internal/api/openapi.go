@@ -210,6 +210,7 @@ func queryParameter(name string) parameter {
 			Schema: &schema{Type: "string", Enum: []string{string(fleet.Stale), string(fleet.Default), string(fleet.Linearizable)}}},
 
 		compressionParam: text("zstd, xz or gzip; by default the first of them that the image's kernels read"),
+		preferParam:      text("blake3 or sha256, the default; the cluster's settings may require sha256"),
 	}[name]
 	p.Name, p.In = name, "query"
 	return p

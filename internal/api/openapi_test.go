@@ -283,12 +283,14 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"POST /v1/peer/transfer":              {"/v1/peer/transfer", `{}`},
 		"GET /v1/peer/observed":               {"/v1/peer/observed", ""},
 		"POST /v1/peer/pull":                  {"/v1/peer/pull", `{"from":"head2","blobs":[]}`},
+		"GET /v1/peer/sums/{digest}":          {"/v1/peer/sums/" + fleet.Digest{1}.String(), ""},
 		"GET /v1/peer/blob/{digest}":          {"/v1/peer/blob/" + fleet.Digest{1}.String(), ""},
 		"POST " + fleet.AgentEnrollPath:       {fleet.AgentEnrollPath, `{"boot_id":"b"}`},
 		"POST " + fleet.AgentRenewPath:        {fleet.AgentRenewPath, `{}`},
 		"POST " + fleet.AgentNextPath:         {fleet.AgentNextPath, `{"image":"debian:1"}`},
 		"POST " + fleet.AgentReenrollPath:     {"", ""},
 		"POST " + fleet.AgentReportPath:       {fleet.AgentReportPath, `{"boot_id":"b"}`},
+		"GET /v1/agent/sums/{digest}":         {fleet.AgentSumsPath + fleet.Digest{1}.String(), ""},
 		"GET /v1/agent/blob/{digest}":         {"", ""},
 	}
 }

@@ -275,6 +275,7 @@ func newRig(t testing.TB, edit ...func(*Config)) *rig {
 	)
 	c := Config{Store: m, Journal: m, IsCurrent: new(observe.Enrollments).Accept, Status: m.Status, Controllers: m.List, Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: func(fleet.Cluster) (*identity.Authority, error) { return authority, nil }, OpenRoot: (&rootStore{digest: blob(1).Digest, bytes: []byte("{}")}).OpenRoot, Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())}
+	c.PieceSums = sumsOfAll
 	for _, e := range edit {
 		e(&c)
 	}

@@ -184,6 +184,8 @@ var (
 		doc: "Fetch blobs from another controller. The answer is lines of JSON."}
 	PeerBlob = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/blob/{digest}", allow: controllers,
 		doc: "One blob."}
+	peerSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/sums/{digest}", allow: controllers,
+		doc: "The sums of the pieces of a root.", query: []string{preferParam}}
 
 	AgentEnroll = Endpoint[fleet.EnrollRequest, fleet.EnrollResponse]{method: http.MethodPost, pattern: fleet.AgentEnrollPath, allow: anyone, limit: fleet.MaxAgentRequest,
 		doc: "Issue a node's certificate and manifest to the machine that has the node's address."}
@@ -195,6 +197,8 @@ var (
 		doc: "Renew a node's certificate, also one that has expired."}
 	agentBlob = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentBlobPath + "{digest}", allow: nodes,
 		doc: "A range of an image's root."}
+	agentSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentSumsPath + "{digest}", allow: nodes,
+		doc: "The sums of the pieces of an image's root; 404 until they are ready.", query: []string{preferParam}}
 	AgentReport = Endpoint[fleet.Report, fleet.ReportResponse]{method: http.MethodPost, pattern: fleet.AgentReportPath, allow: nodes, limit: fleet.MaxAgentRequest,
 		doc: "Report the progress of a boot, and get peers."}
 )
@@ -307,6 +311,7 @@ func (s *Server) routes() []route {
 		registered(s, PeerObserved),
 		registered(s, PeerPull),
 		registered(s, PeerBlob),
+		handle(peerSums, s.sendSums),
 		registered(s, AgentEnroll),
 		registered(s, AgentRenew),
 		registered(s, AgentReenroll),
@@ -314,6 +319,7 @@ func (s *Server) routes() []route {
 		registered(s, AgentReport),
 		registered(s, AgentFiles),
 		handle(agentBlob, s.sendRange),
+		handle(agentSums, s.sendSums),
 	}
 }
 

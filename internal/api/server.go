@@ -19,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/piecesum"
 )
 
 // Config is what a Server answers from.
@@ -43,6 +44,9 @@ type Config struct {
 	NewKeys func(fleet.Cluster) (fleet.RotateKeys, error)
 	// OpenRoot opens the root of an image. The error wraps fleet.ErrNotFound if this controller does not hold it.
 	OpenRoot func(fleet.Digest) (BlobReader, error)
+	// PieceSums returns the encoded piecesum.List of a root, of the preferred algorithm if the cluster allows it. It
+	// returns nil at once if this controller has none yet. A nil function has none.
+	PieceSums func(root fleet.Digest, prefer piecesum.Algorithm) []byte
 
 	// CheckFormat returns why the cluster's format cannot rise to that of an entry; see raftstore.Store.CheckFormat.
 	// nil checks nothing.
