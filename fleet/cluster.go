@@ -28,6 +28,8 @@ type Cluster struct {
 
 	OverlayVersion int `json:"overlay_version,omitempty" since:"2"` // see State.OverlayVersion; 0 means 1
 
+	ImageHash ImageHash `json:"image_hash,omitempty" since:"4"`
+
 	// While the keys are rotated, the old ones are accepted as well.
 	OldCA      []byte `json:"old_ca,omitempty"` // PEM: the CA signed by the one before, and that one
 	OldMeshKey Secret `json:"old_mesh_key,omitempty"`
@@ -61,6 +63,9 @@ func (c Cluster) check() error {
 		return err
 	}
 	if err := c.Seeding.check(); err != nil {
+		return err
+	}
+	if err := c.ImageHash.check(); err != nil {
 		return err
 	}
 	return checkAuthorizedKeys(c.AuthorizedKeys)
@@ -126,15 +131,18 @@ func (c Cluster) Controller(id string) (Controller, bool) {
 type ClusterSettings struct {
 	AuthorizedKeys []string `json:"authorized_keys,omitempty" field:"lines" doc:"SSH keys that may log in as root on every node"`
 	Seeding        Seeding  `json:"seeding,omitzero"`
+
+	ImageHash ImageHash `json:"image_hash,omitempty" since:"4" doc:"hash of images' pieces: sha256, or auto (default)"`
 }
 
 // Settings returns what people chose for the whole cluster.
 func (c Cluster) Settings() ClusterSettings {
-	return ClusterSettings{AuthorizedKeys: c.AuthorizedKeys, Seeding: c.Seeding}
+	return ClusterSettings{AuthorizedKeys: c.AuthorizedKeys, Seeding: c.Seeding, ImageHash: c.ImageHash}
 }
 
 func (c ClusterSettings) same(other ClusterSettings) bool {
-	return slices.Equal(c.AuthorizedKeys, other.AuthorizedKeys) && c.Seeding == other.Seeding
+	return slices.Equal(c.AuthorizedKeys, other.AuthorizedKeys) && c.Seeding == other.Seeding &&
+		c.ImageHash == other.ImageHash
 }
 
 // editCluster returns s with c in the place of what was chosen.
@@ -148,13 +156,42 @@ func (s State) editCluster(c ClusterSettings, rev Revision) (State, error) {
 	if err := c.Seeding.check(); err != nil {
 		return s, inField("seeding", err)
 	}
+	if err := c.ImageHash.check(); err != nil {
+		return s, inField("image_hash", err)
+	}
 	if s.cluster.Settings().same(c) {
 		return s, nil
 	}
 	cluster := *s.cluster
 	cluster.AuthorizedKeys, cluster.Seeding, cluster.Revision = slices.Clone(c.AuthorizedKeys), c.Seeding, rev
+	cluster.ImageHash = c.ImageHash
 	s.cluster = &cluster
 	return s, nil
+}
+
+// An ImageHash selects the hash with which nodes verify the pieces of an image.
+type ImageHash string
+
+// The image hashes.
+const (
+	HashAuto   ImageHash = ""       // SHA-256 or BLAKE3, whichever is faster on the node
+	HashSHA256 ImageHash = "sha256" // SHA-256 on every node
+)
+
+// ParseImageHash parses "auto" or "sha256". The error wraps ErrInvalid.
+func ParseImageHash(text string) (ImageHash, error) {
+	if text == "auto" {
+		return HashAuto, nil
+	}
+	h := ImageHash(text)
+	return h, h.check()
+}
+
+func (h ImageHash) check() error {
+	if h != HashAuto && h != HashSHA256 {
+		return fmt.Errorf("%w image hash %.40q: want sha256, or the default, auto", ErrInvalid, string(h))
+	}
+	return nil
 }
 
 // A Seeding configures how nodes and controllers seed images. The zero value has no limits.

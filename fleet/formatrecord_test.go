@@ -143,8 +143,9 @@ func addWords(words map[string][]string, block *ast.GenDecl) {
 		}
 		for _, value := range constant.Values {
 			if literal, ok := value.(*ast.BasicLit); ok && known && literal.Kind == token.STRING {
-				word, _ := strconv.Unquote(literal.Value)
-				words[of] = append(words[of], word)
+				if word, _ := strconv.Unquote(literal.Value); word != "" { // "" is the absence of a word
+					words[of] = append(words[of], word)
+				}
 			}
 		}
 	}

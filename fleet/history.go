@@ -317,6 +317,7 @@ func (s State) replace(r Ref, o Object) State {
 	case ObjectCluster:
 		cluster := *s.cluster
 		cluster.AuthorizedKeys, cluster.Seeding = o.Cluster.AuthorizedKeys, o.Cluster.Seeding
+		cluster.ImageHash = o.Cluster.ImageHash
 		s.cluster = &cluster
 	}
 	return s

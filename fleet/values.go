@@ -326,6 +326,8 @@ func parseValue(v reflect.Value, text string, lines bool) error {
 		*to, err = ParseNetmask(text)
 	case *RootMode:
 		*to, err = ParseRootMode(text)
+	case *ImageHash:
+		*to, err = ParseImageHash(text)
 	case *Rate:
 		*to, err = ParseRate(text)
 	case interface{ UnmarshalText([]byte) error }: // a MAC, an ImageRef or a Range

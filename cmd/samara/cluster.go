@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -52,6 +53,7 @@ func clusterTable(c api.ClusterView, pin string) table {
 	}
 	t.add("node upload", limit(c.Seeding.NodeUpload))
 	t.add("origin upload", limit(c.Seeding.OriginUpload))
+	t.add("image hash", cmp.Or(string(c.ImageHash), "auto"))
 	if c.Seeding.PauseFile != "" {
 		t.add("pause seeding", "while the file "+c.Seeding.PauseFile+" exists")
 	}
@@ -86,19 +88,25 @@ the network to themselves. Its peers then fetch from other nodes. The file is
 checked every 5 seconds. The command runs as root in /bin/sh every 30 seconds,
 for at most 10 seconds. If a check fails, seeding is not paused, and samara node
 show has the reason. The value "" removes either check. Changes reach nodes
-within 30 seconds, without a reboot.`,
+within 30 seconds, without a reboot.
+
+Nodes verify each piece of an image with SHA-256 or BLAKE3, whichever is faster
+on their processor. --image-hash sha256 makes all of them use SHA-256, for sites
+that allow only FIPS-approved hashes. It applies from the next download on.`,
 		Example: `  samara cluster set --ssh-key /root/.ssh/id_ed25519.pub
   samara cluster set --remove-ssh-key mia@laptop
   samara cluster set --node-upload 1Gbit --origin-upload 5GB
   samara cluster set --pause-file /run/job --dry-run
   samara cluster set --pause-command 'pgrep -u slurm slurmstepd'
-  samara cluster set --node-upload none --pause-file ""`,
+  samara cluster set --node-upload none --pause-file ""
+  samara cluster set --image-hash sha256`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p := api.Patch{Kind: fleet.ObjectCluster}
 			var fields []fieldChange
 			for _, f := range []struct{ flag, field string }{{"node-upload", "seeding.node_upload"}, {"origin-upload", "seeding.origin_upload"},
-				{"pause-file", "seeding.pause_file"}, {"pause-command", "seeding.pause_command"}} {
+				{"pause-file", "seeding.pause_file"}, {"pause-command", "seeding.pause_command"},
+				{"image-hash", "image_hash"}} {
 				if cmd.Flags().Changed(f.flag) {
 					fields = append(fields, fieldChange{f.flag, f.field, cmd.Flag(f.flag).Value.String()})
 				}
@@ -126,6 +134,7 @@ within 30 seconds, without a reboot.`,
 	f.String("origin-upload", "", "maximum upload `rate` of each controller to the swarm")
 	f.String("pause-file", "", "pause seeding on a node while this absolute `path` exists there")
 	f.String("pause-command", "", "pause seeding on a node while this shell `command` succeeds there")
+	f.String("image-hash", "", "`hash` that verifies the pieces of images: sha256, or auto for each node's fastest")
 	changeFlags(cmd, &o)
 	ignoredYesFlag(cmd)
 	return cmd
