@@ -45,6 +45,7 @@ type agent struct {
 	cmdline  cmdline.Args
 
 	ownsMachine bool   // dir is a tmpfs that the agent mounts, and the agent may set the clock
+	ownsProcess bool   // a peer may limit the memory of its process, as the agent of a machine does
 	dir         string // holds the image file, and the enrollment until the root is switched
 	root        string // where the image is mounted before it becomes the root
 

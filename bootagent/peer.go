@@ -21,7 +21,7 @@ type PeerConfig struct {
 	Interface   string // with the node's MAC address, which has the node's address already
 	Dir         string // for the image file, named by its SHA-256, and the enrollment
 
-	LowPriority bool // give the whole process idle priority and a memory limit once it has the image, as on a node
+	LowPriority bool // limit the memory of the whole process, and give it idle priority once it has the image
 
 	OnProgress func(seeder.Progress) // called every 250 ms during the download and afterwards; may be nil
 	OnComplete func(seeder.Progress) // called once the image is verified; may be nil
@@ -53,7 +53,7 @@ func (a *agent) actAs(c PeerConfig) (err error) {
 		return fmt.Errorf("run a peer: %w", err)
 	}
 	a.cmdline.HTTP = netip.AddrPort{}
-	a.iface.Name = c.Interface
+	a.iface.Name, a.ownsProcess = c.Interface, c.LowPriority
 	a.client = a.newClient(a.cmdline.Controllers, a.cmdline.Pin)
 	return nil
 }
@@ -79,8 +79,8 @@ func (a *agent) runPeer(ctx context.Context, c PeerConfig) error {
 		return err
 	}
 	if c.OnComplete != nil {
-		_, d := a.image.current()
-		c.OnComplete(d.Progress())
+		p, _ := a.image.progress()
+		c.OnComplete(p)
 	}
 	a.runResident(ctx, c.LowPriority)
 	return nil
@@ -88,15 +88,15 @@ func (a *agent) runPeer(ctx context.Context, c PeerConfig) error {
 
 // watchProgress calls f with the download's progress until ctx ends.
 func (a *agent) watchProgress(ctx context.Context, f func(seeder.Progress)) {
-	tick := time.NewTicker(watchInterval)
+	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
-			if _, d := a.image.current(); d != nil {
-				f(d.Progress())
+			if p, ok := a.image.progress(); ok {
+				f(p)
 			}
 		}
 	}

@@ -66,6 +66,25 @@ func (b *fakeController) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// offering serves an image to the swarm as a controller does, until the test ends.
+func offering(t *testing.T, m fleet.Manifest, content string) *seeder.Server {
+	t.Helper()
+	s, err := seeder.OpenServer(seeder.ServerConfig{Listen: netip.MustParseAddrPort("127.0.0.1:0")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ran := make(chan error, 1)
+	go func() { ran <- s.Run(context.Background()) }()
+	t.Cleanup(func() {
+		s.Close()
+		<-ran
+	})
+	if err := s.Seed(m.Torrent, strings.NewReader(content)); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
 // commandLine returns what a boot script gives the kernel.
 func (l *lab) commandLine(controller netip.AddrPort) string {
 	return fmt.Sprintf("samara.ctl=%s samara.ca=%s samara.image=debian:1", controller, l.Pin)

@@ -20,6 +20,7 @@ import (
 // any goroutine.
 type timeline struct {
 	changed chan struct{} // has a value after something changed
+	urgent  chan struct{} // has a value when the next report must not wait for reportDelay
 
 	mu      sync.Mutex
 	phases  []reachedPhase
@@ -32,7 +33,9 @@ type reachedPhase struct {
 	detail string
 }
 
-func newTimeline() *timeline { return &timeline{changed: make(chan struct{}, 1)} }
+func newTimeline() *timeline {
+	return &timeline{changed: make(chan struct{}, 1), urgent: make(chan struct{}, 1)}
+}
 
 // reach records that the boot reached a phase now, and clears the failure. It replaces an earlier record of the phase.
 func (t *timeline) reach(phase fleet.Phase, detail string) { t.reachAt(phase, time.Now(), detail) }
@@ -82,6 +85,28 @@ func (t *timeline) notify() {
 	}
 }
 
+// notifyNow triggers a report that does not wait for more changes.
+func (t *timeline) notifyNow() {
+	t.notify()
+	select {
+	case t.urgent <- struct{}{}:
+	default:
+	}
+}
+
+// gather waits reportDelay for more changes, unless a report is urgent or ctx ends.
+func (t *timeline) gather(ctx context.Context) {
+	select {
+	case <-t.urgent:
+	case <-ctx.Done():
+	case <-time.After(reportDelay):
+	}
+	select {
+	case <-t.changed: // the report that follows has these changes
+	default:
+	}
+}
+
 // report returns the report of a boot.
 func (t *timeline) report(bootID string, swarm fleet.SwarmReport) fleet.Report {
 	t.mu.Lock()
@@ -109,6 +134,7 @@ func (a *agent) runReporter(ctx context.Context) {
 	if !a.reportBeforeEnrollment(ctx) {
 		return
 	}
+	a.timeline.gather(ctx) // the download is about to start, and only a report that names it is answered with peers
 	for failures := 0; ctx.Err() == nil; {
 		wait, err := a.sendReport(ctx)
 		changed := a.timeline.changed
@@ -133,7 +159,7 @@ func (a *agent) runReporter(ctx context.Context) {
 		select {
 		case <-timeout.Done():
 		case <-changed:
-			_ = retry.Sleep(timeout, reportDelay)
+			a.timeline.gather(timeout)
 		}
 		cancel()
 	}
@@ -177,8 +203,10 @@ func (a *agent) postReport(ctx context.Context, report fleet.Report) (fleet.Repo
 // report returns what a controller is to know of this node now.
 func (a *agent) report() fleet.Report {
 	swarm := fleet.SwarmReport{}
-	if seederClient, download := a.image.current(); download != nil {
-		swarm = swarmReport(a.manifest.Root.Digest, download.Progress())
+	if p, ok := a.image.progress(); ok {
+		swarm = swarmReport(a.manifest.Root.Digest, p)
+	}
+	if seederClient, _ := a.image.current(); seederClient != nil {
 		swarm.BannedPeers = seederClient.BannedPeers()
 	}
 	paused := a.seeding.paused()
@@ -222,8 +250,8 @@ func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
 		a.files.order(r)
 		a.drainNode(ctx, r.Drain)
 	}
-	if _, download := a.image.current(); download != nil && !download.Progress().Complete {
-		a.image.setPeers(download, r.Peers, r.Origin)
+	if _, download := a.image.current(); download != nil {
+		download.SetPeers(r.Peers, r.Origin)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
@@ -86,6 +87,23 @@ func TestReporterObeysTheIntervalOfResponses(t *testing.T) {
 	if first.BootID != "b1" || first.Image.String() != "debian:3" || len(first.Phases) != 1 || first.Phases[0].Phase != fleet.PhaseAgent {
 		t.Errorf("first report %+v", first)
 	}
+}
+
+func TestOnlyUrgentReportsSkipTheDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		timeline := newTimeline()
+		timeline.notify()
+		go timeline.gather(t.Context())
+		synctest.Wait()
+		if len(timeline.changed) == 0 {
+			t.Error("a report does not wait for more changes")
+		}
+		timeline.notifyNow()
+		synctest.Wait()
+		if len(timeline.changed) != 0 {
+			t.Error("an urgent report waits, or leaves its changes for another report")
+		}
+	})
 }
 
 func TestReportsReachAnotherController(t *testing.T) {

@@ -14,8 +14,5 @@ var reportBackoff = retry.Backoff{Base: time.Second, Max: 30 * time.Second}
 // renewBackoff is the delay before a failed renewal of the certificate is retried.
 var renewBackoff = retry.Backoff{Base: 5 * time.Second, Max: 2 * time.Minute}
 
-// fallbackBackoff is the delay before a controller that failed is used again.
-var fallbackBackoff = retry.Backoff{Base: time.Second, Max: 30 * time.Second}
-
 // systemctlBackoff is the delay between questions to systemd.
 var systemctlBackoff = retry.Backoff{Base: time.Second, Max: 10 * time.Second}

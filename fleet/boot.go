@@ -169,7 +169,7 @@ const (
 	PhaseManifest  Phase = "manifest"   // manifest received
 	PhaseFirstByte Phase = "first-byte" // first verified piece of the image
 	PhaseImage     Phase = "image"      // all pieces of the image in RAM
-	PhaseVerified  Phase = "verified"   // SHA-256 of the whole image checked
+	PhaseVerified  Phase = "verified"   // every piece checked against its sum, or the SHA-256 of the whole image
 	PhaseMounted   Phase = "mounted"    // root filesystem mounted and filled in
 	PhaseSwitched  Phase = "switched"   // the image's init runs
 	PhaseBooted    Phase = "booted"     // the image's init reports that the system is up

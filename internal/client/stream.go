@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/piecesum"
 )
 
 // maxLine bounds a line of a streaming answer, in bytes: all of 10,000 nodes in one.
@@ -78,4 +79,16 @@ func (c *Client) ReadRange(ctx context.Context, address string, blob fleet.Diges
 		}
 	}
 	return nil
+}
+
+// PieceSums returns the encoded piecesum.List of a blob, from the first controller that has one. The cluster's settings
+// may overrule the preferred algorithm.
+func (c *Client) PieceSums(ctx context.Context, blob fleet.Digest, prefer piecesum.Algorithm) ([]byte, error) {
+	path := fleet.AgentSumsPath + blob.String() + "?prefer=" + prefer.String()
+	resp, err := c.send(ctx, Request{Path: path, AskAll: true, MaxAnswer: piecesum.MaxEncoded})
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	return resp.Body.(bufferedBody).Bytes(), nil // because of MaxAnswer
 }

@@ -1,4 +1,3 @@
-// Package download gets a node's image into a file in RAM.
 package download
 
 import (
@@ -71,4 +70,46 @@ func IsMounted(dir string) (bool, error) {
 		return false, fmt.Errorf("%s: %w", dir, err)
 	}
 	return here.Dev != above.Dev, nil
+}
+
+const agentMemory = 32 << 20 // bytes of RAM left to the agent during the download
+
+// CheckMemory reports whether the RAM can hold an image of that size, in place of reusable bytes of an earlier attempt.
+// Without this check the kernel would kill the agent again and again.
+func CheckMemory(size, reusable int64) error {
+	text, err := os.ReadFile("/proc/meminfo")
+	if err != nil {
+		return fmt.Errorf("read the size of the RAM: %w", err)
+	}
+	total, available, err := parseMeminfo(string(text))
+	if err != nil {
+		return err
+	}
+	if need := size + Reserve + agentMemory; need > available+reusable {
+		// Without the available bytes, which differ: machines that are alike report the same failure.
+		return fmt.Errorf("the image needs %s of free RAM, more than this machine with %s has: "+
+			"use a smaller image, or add RAM", formatBytes(need), formatBytes(total))
+	}
+	return nil
+}
+
+// parseMeminfo returns MemTotal and MemAvailable of proc_meminfo(5), in bytes.
+func parseMeminfo(text string) (total, available int64, err error) {
+	for line := range strings.Lines(text) {
+		var name string
+		var kib int64
+		if n, _ := fmt.Sscan(line, &name, &kib); n < 2 {
+			continue
+		}
+		switch name {
+		case "MemTotal:":
+			total = kib << 10
+		case "MemAvailable:":
+			available = kib << 10
+		}
+	}
+	if total == 0 || available == 0 {
+		return 0, 0, errors.New("/proc/meminfo lacks MemTotal or MemAvailable")
+	}
+	return total, available, nil
 }

@@ -57,7 +57,7 @@ var table = map[string][]string{
 	"internal/squashfs": {"internal/rootfs"},
 	"internal/netboot": {"fleet", "initramfs", "internal/netboot/dhcp", "internal/netboot/ipxe", "internal/netboot/tftp",
 		"internal/links", "internal/retry"},
-	"internal/client": {"fleet", "internal/identity", "internal/retry"},
+	"internal/client": {"fleet", "internal/identity", "internal/piecesum", "internal/retry"},
 	"internal/rules":  withTyped("fleet", "fleet/hostlist", "internal/overlay", "internal/spelling"),
 	"internal/api": {"fleet", "fleet/hostlist", "fleet/selection", "internal/client", "internal/identity",
 		"internal/hardware", "internal/squashfs",

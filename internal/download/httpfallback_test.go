@@ -1,15 +1,11 @@
-package bootagent
+package download
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -20,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/piecesum"
 	"github.com/samara-hpc/samara/seeder"
 	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
@@ -43,8 +40,8 @@ func (s *fakeSource) Addresses() (list []string) {
 func (s *fakeSource) ReadRange(_ context.Context, controller string, _ fleet.Digest, off int64, into []byte) error {
 	from := netip.MustParseAddrPort(controller)
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.asked = append(s.asked, fmt.Sprintf("%d %d+%d", from.Port(), off, len(into)))
+	s.mu.Unlock()
 	return s.answer(from, off, into)
 }
 
@@ -52,7 +49,7 @@ func (s *fakeSource) ReadRange(_ context.Context, controller string, _ fleet.Dig
 type fakeSink struct {
 	mu   sync.Mutex
 	have []bool
-	put  func(off int64) error
+	put  func(b []byte) error
 }
 
 func (g *fakeSink) Missing(limit int) (missing []seeder.Range) {
@@ -67,13 +64,13 @@ func (g *fakeSink) Missing(limit int) (missing []seeder.Range) {
 }
 
 func (g *fakeSink) Put(off int64, b []byte) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
 	if g.put != nil {
-		if err := g.put(off); err != nil {
+		if err := g.put(b); err != nil {
 			return err
 		}
 	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	g.have[off>>20] = true
 	return nil
 }
@@ -127,6 +124,41 @@ func TestFallbackFetchesWhileEnabled(t *testing.T) {
 	})
 }
 
+// While pieces are being verified further requests start, as far as there are buffers, and never two to one controller.
+func TestFallbackOverlapsRequests(t *testing.T) {
+	for name, ports := range map[string][]uint16{"one controller": {1}, "five": {1, 2, 3, 4, 5}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var sending [6]atomic.Bool
+				s := &fakeSource{controllers: controllersAt(ports...)}
+				s.answer = func(from netip.AddrPort, _ int64, _ []byte) error {
+					if sending[from.Port()].Swap(true) {
+						t.Errorf("two requests at once to %s", from)
+					}
+					defer sending[from.Port()].Store(false)
+					time.Sleep(time.Second)
+					return nil
+				}
+				verified := make(chan struct{})
+				g := &fakeSink{have: make([]bool, 64), put: func([]byte) error { <-verified; return nil }}
+				f, stop := runFallback(t, s, g)
+				f.enabled.Store(true)
+				time.Sleep(time.Minute)
+				synctest.Wait()
+				if len(s.asked) != fallbackRequests {
+					t.Errorf("asked %v before a piece was verified, want %d requests", s.asked, fallbackRequests)
+				}
+				close(verified)
+				time.Sleep(time.Minute)
+				stop()
+				if g.missing() != 0 || len(s.asked) != 16 {
+					t.Errorf("%d pieces are missing after the requests %v, want none after 16", g.missing(), s.asked)
+				}
+			})
+		})
+	}
+}
+
 func TestFallbackHonoursRetryAfter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
@@ -134,6 +166,8 @@ func TestFallbackHonoursRetryAfter(t *testing.T) {
 		calls := map[uint16]int{}
 		s := &fakeSource{controllers: controllersAt(1, 2)}
 		s.answer = func(from netip.AddrPort, _ int64, _ []byte) error {
+			s.mu.Lock()
+			defer s.mu.Unlock()
 			calls[from.Port()]++
 			if calls[from.Port()] == 1 {
 				return &fleet.Error{Code: "busy", Text: "8 nodes", RetryAfter: 40 * time.Second}
@@ -174,18 +208,17 @@ func TestFallbackAvoidsControllersThatFail(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				bad := 0
-				wrong := false
 				g := &fakeSink{have: make([]bool, 64)}
-				g.put = func(int64) error {
-					if wrong {
+				g.put = func(b []byte) error {
+					if b[0] == 1 {
 						return fmt.Errorf("putting: %w", seeder.ErrPiece)
 					}
 					return nil
 				}
 				s := &fakeSource{controllers: controllersAt(1, 2)}
-				s.answer = func(from netip.AddrPort, _ int64, _ []byte) error {
+				s.answer = func(from netip.AddrPort, _ int64, into []byte) error {
 					time.Sleep(100 * time.Millisecond)
-					wrong = from.Port() == 1 && name == "sends wrong bytes"
+					into[0] = byte(from.Port())
 					if from.Port() == 1 {
 						bad++
 						return fail(g)
@@ -214,6 +247,10 @@ type rangeServer struct {
 }
 
 func (s *rangeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if !strings.HasPrefix(r.URL.Path, fleet.AgentBlobPath) {
+		http.NotFound(w, r)
+		return
+	}
 	s.asked.Add(1)
 	if who, err := identity.PeerSubject(r.TLS); err != nil || who.Role != identity.RoleNode {
 		http.Error(w, `{"error":"nodes only"}`, http.StatusForbidden)
@@ -228,74 +265,35 @@ func (s *rangeServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.ServeContent(w, r, "", time.Time{}, strings.NewReader(s.content))
 }
 
-// download begins one into a file of the test, without peers.
-func download(t *testing.T, m fleet.Manifest) (*seeder.Client, *seeder.Download, *os.File) {
-	t.Helper()
-	f, err := os.Create(filepath.Join(t.TempDir(), "image"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { f.Close() })
-	c := openClient(t)
-	d, err := c.Fetch(m.Torrent, m.Root, f)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c, d, f
-}
-
 // One controller lies, one is busy for a while, one is dead: the node gets its image from them all the same, and a
 // neighbour gets it from the node.
 func TestFallbackCompletesADownload(t *testing.T) {
-	content := strings.Repeat("samara ", 1_500_000)
-	m := manifestFor(t, content)
-	l := newLab(t)
-	good, liar := &rangeServer{content: content}, &rangeServer{content: strings.Repeat("x", len(content))}
+	i := newImage(t, strings.Repeat("samara ", 1_500_000))
+	good, liar := &rangeServer{content: i.content}, &rangeServer{content: strings.Repeat("x", len(i.content))}
 	good.busy.Store(2)
-	s := l.agent(l.Controller(l.Issue(identity.RoleController, time.Now()), good.ServeHTTP),
-		l.Controller(l.Issue(identity.RoleController, time.Now()), liar.ServeHTTP), clustertest.ClosedPort(t))
-	node := l.Issue(identity.RoleNode, time.Now())
-	s.client.SetCertificate(&node)
-
-	client, d, file := download(t, m)
-	info, err := seeder.ParseInfo(m.Torrent)
-	if err != nil {
-		t.Fatal(err)
+	c := controllers(t, good.ServeHTTP, liar.ServeHTTP)
+	c.SetAddresses(append(c.Addresses(), clustertest.ClosedPort(t).String()))
+	swarm := openClient(t)
+	_, p := newNode(t, i, c).complete(t, swarm, i)
+	if p.FromHTTPS != i.blob.Size || p.FromPeers+p.FromOrigin != 0 {
+		t.Errorf("progress %+v", p)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	f := newHTTPFallback(quietLog(), s.client, m.Root.Digest, info.PieceLength)
-	done := make(chan struct{})
-	go func() { defer close(done); f.run(ctx, d) }()
-	f.enabled.Store(true)
-	if err := d.Wait(ctx); err != nil {
-		t.Fatalf("%v; %s", err, f.lastError())
-	}
-	if err := verify(d.Reader(ctx), m.Root); err != nil {
-		t.Error(err)
-	}
-	if got := d.Progress(); got.FromHTTPS != int64(len(content)) || got.FromPeers+got.FromOrigin != 0 {
-		t.Errorf("progress %+v", got)
-	}
-	got, err := io.ReadAll(io.NewSectionReader(file, 0, int64(len(content))+1))
-	if err != nil || !bytes.Equal(got, []byte(content)) {
-		t.Errorf("the file holds %d bytes, %v", len(got), err)
-	}
-	if n := liar.asked.Load(); n > 1 {
+	if n := liar.asked.Load(); n > fallbackRequests { // requests may start while its first answer is verified
 		t.Errorf("the controller that lied was asked %d times", n)
 	}
 	if n := good.served.Load(); n < 3 || n > 4 { // it may begin anywhere, and go round
 		t.Errorf("%d ranges were sent of 10 MiB, want 4 MiB at a time", n)
 	}
+	if _, p := newNode(t, i, c, swarm.Addr()).complete(t, openClient(t), i); p.FromPeers != i.blob.Size {
+		t.Errorf("the neighbour's progress %+v", p)
+	}
+}
 
-	_, second, _ := download(t, m)
-	second.AddPeers([]netip.AddrPort{client.Addr()})
-	if err := second.Wait(ctx); err != nil {
-		t.Errorf("a neighbour of the node: %v", err)
+func TestFallbackUsesThePieceSums(t *testing.T) {
+	i := newImage(t, strings.Repeat("samara ", 1_500_000))
+	c := controllers(t, i.controller(i.sums(piecesum.BLAKE3).Encode()))
+	detail, p := newNode(t, i, c).complete(t, openClient(t), i)
+	if !strings.Contains(detail, "each piece by its blake3 sum") || p.FromHTTPS != i.blob.Size {
+		t.Errorf("got %q and %+v", detail, p)
 	}
-	if got := second.Progress(); got.FromPeers != int64(len(content)) {
-		t.Errorf("the neighbour's progress %+v", got)
-	}
-	cancel()
-	<-done
 }

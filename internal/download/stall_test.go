@@ -1,4 +1,4 @@
-package bootagent
+package download
 
 import (
 	"slices"

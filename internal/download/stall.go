@@ -1,11 +1,9 @@
-package bootagent
+package download
 
 import (
-	"context"
 	"fmt"
 	"time"
 
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -90,69 +88,6 @@ func (s *stallPolicy) logLine(p seeder.Progress, now time.Time) (line string, st
 		return fmt.Sprintf("%s, no progress for %s", line, idle.Round(time.Second)), true
 	}
 	return line, false
-}
-
-// watchDownload waits for a download. When the swarm makes no progress it reconnects peers, and fetches pieces over HTTPS.
-func (a *agent) watchDownload(ctx context.Context, d *seeder.Download) error {
-	info, err := seeder.ParseInfo(a.manifest.Torrent)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	fallback := newHTTPFallback(a.log, a.client, a.manifest.Root.Digest, info.PieceLength)
-	fallbackEnded := make(chan struct{})
-	go func() { defer close(fallbackEnded); fallback.run(ctx, d) }()
-	defer func() {
-		cancel()
-		<-fallbackEnded
-	}()
-	finished := make(chan error, 1)
-	go func() { finished <- d.Wait(ctx) }()
-	tick := time.NewTicker(watchInterval)
-	defer tick.Stop()
-	policy := newStallPolicy(time.Now())
-	for {
-		select {
-		case err := <-finished:
-			a.recordFirstPiece(d.Progress())
-			return err
-		case <-tick.C:
-			a.handleStall(d, fallback, &policy)
-		}
-	}
-}
-
-// recordFirstPiece records the phase "first-byte" once.
-func (a *agent) recordFirstPiece(p seeder.Progress) {
-	if !p.FirstPiece.IsZero() && !a.timeline.hasReached(fleet.PhaseFirstByte) {
-		a.timeline.reachAt(fleet.PhaseFirstByte, p.FirstPiece, "")
-	}
-}
-
-// handleStall applies the policy to a download, and logs and reports how it goes.
-func (a *agent) handleStall(d *seeder.Download, fallback *httpFallback, policy *stallPolicy) {
-	p, now, before := d.Progress(), time.Now(), policy.verified
-	a.recordFirstPiece(p)
-	reconnect, useFallback := policy.next(p, now)
-	if reconnect {
-		a.image.reconnect(d)
-		a.timeline.notify() // the answer to a report may name better peers
-	}
-	if fallback.enabled.Swap(useFallback) != useFallback && useFallback && p.FromHTTPS == 0 {
-		a.log.Warn("no swarm progress, falling back to HTTPS")
-	}
-	line, stalled := policy.logLine(p, now)
-	switch {
-	case stalled:
-		reason := stallReason(p, fallback.lastError(), a.manifest.SwarmPort)
-		line += ": " + reason
-		a.timeline.setFailure("download stalled: " + reason)
-	case policy.verified > before:
-		a.timeline.setFailure("")
-	}
-	if line != "" {
-		a.log.Info(line)
-	}
 }
 
 // stallReason returns why a download makes no progress, and what to check.
