@@ -26,7 +26,8 @@ var ErrMismatch = errors.New("checksum mismatch")
 // Verify compares data with the sum of a piece. The error is ErrMismatch.
 func (l List) Verify(piece int, data []byte) error {
 	if got := l.Algorithm.Sum(data); got != l.Sums[piece] {
-		return fmt.Errorf("%w: piece %d has the %s sum %x, want %x", ErrMismatch, piece, l.Algorithm, got, l.Sums[piece])
+		return fmt.Errorf("%w: piece %d has the %s sum %x, want %x",
+			ErrMismatch, piece, l.Algorithm, got, l.Sums[piece])
 	}
 	return nil
 }
