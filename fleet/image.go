@@ -117,6 +117,23 @@ func (k Kernel) check() error {
 	return k.Initramfs.check("initramfs of kernel " + k.Name)
 }
 
+// A Layer is a part of a root filesystem that travels in a swarm of its own.
+type Layer struct {
+	Blob    Blob // a squashfs
+	Torrent Blob // the bencoded info dictionary of Blob's torrent
+}
+
+// Layers returns the layers that a node needs to run v, the lowest first. The first is Root with Torrent.
+func (v ImageVersion) Layers() []Layer { return []Layer{{Blob: v.Root, Torrent: v.Torrent}} }
+
+// Size returns the bytes of all layers of v, which a node keeps in its memory.
+func (v ImageVersion) Size() (bytes int64) {
+	for _, l := range v.Layers() {
+		bytes += l.Blob.Size
+	}
+	return bytes
+}
+
 // Blobs returns all blobs of v, including those of its other kernels.
 func (v ImageVersion) Blobs() []Blob {
 	all := []Blob{v.Root, v.Torrent, v.Kernel, v.Initramfs}

@@ -63,7 +63,7 @@ func (p *rolloutPlanner) plan(q RolloutRequest) (fleet.Rollout, error) {
 		if err := p.checkArch(nodes, v.Arch, q.Select); err != nil {
 			return plan, err
 		}
-		if err := rollout.CheckMemory(nodes, p.latest, p.target.Image, v.Root.Size); err != nil {
+		if err := rollout.CheckMemory(nodes, p.latest, p.target.Image, v.Size()); err != nil {
 			return plan, err
 		}
 	}

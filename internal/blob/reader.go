@@ -35,6 +35,23 @@ func (s *Store) Open(d fleet.Digest) (*Reader, error) {
 	return &Reader{store: s, file: f, sums: of}, nil
 }
 
+// maxSmallBlob is the largest blob that ReadSmall reads.
+const maxSmallBlob = fleet.MaxAgentResponse / 2
+
+// ReadSmall returns the content of a small blob.
+func (s *Store) ReadSmall(b fleet.Blob) ([]byte, error) {
+	if b.Size > maxSmallBlob {
+		return nil, fmt.Errorf("%w blob %s: %d bytes, at most %d",
+			fleet.ErrInvalid, b.Digest.Short(), b.Size, maxSmallBlob)
+	}
+	r, err := s.Open(b.Digest)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.NewSectionReader(r, 0, r.Size()))
+}
+
 func (r *Reader) Blob() fleet.Blob { return r.sums.blob }
 
 // Size returns the length in bytes.

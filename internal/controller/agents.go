@@ -81,7 +81,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 		// Each node has its own constant order, which spreads the load.
 		network, _ := state.NetworkOf(iface.IP)
 		for _, c := range fleet.RendezvousOrder(iface.MAC, a.reach.reachable(a.origins(r.Swarm.Blob), network)) {
-			answer.Origin = append(answer.Origin, swarmAddress(c))
+			answer.Origin = append(answer.Origin, netip.AddrPortFrom(c.Address, c.Ports.Swarm))
 		}
 	}
 	if list := a.allowlist.list(); list.ID != r.Swarm.Allowlist {

@@ -329,7 +329,7 @@ func (c *consoles) tail(ctx context.Context, node string, owner fleet.Controller
 	}
 	q := api.ConsoleQuery{Lines: lines, Own: true}
 	var asking sync.WaitGroup
-	for _, p := range alivePeers(c.peers.all()) {
+	for _, p := range c.peers.alive() {
 		asking.Go(func() {
 			_ = c.client.ReadConsole(ctx, p.address(), node, q, func(o api.ConsoleOutput) error { add(o); return nil }) // the others have most
 		})

@@ -6,13 +6,11 @@ import (
 	"crypto/subtle"
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/identity"
 )
 
@@ -102,7 +100,7 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 	if err != nil {
 		return fleet.Manifest{}, fmt.Errorf("%w: node %s: %w; boot the machine again", fleet.ErrStaleBoot, node.Name, err)
 	}
-	info, err := readBlob(a.blobs, version.Torrent)
+	info, err := a.blobs.ReadSmall(version.Torrent)
 	if err != nil {
 		return fleet.Manifest{}, fmt.Errorf("image %s: torrent: %w", r.Image, err)
 	}
@@ -115,22 +113,6 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 		Controllers: a.reach.reachable(cluster.Controllers, network), SwarmPort: cluster.SwarmPort(), Allowlist: a.allowlist.list(), Seeding: state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
 		Undrain: node.Undrain, Time: a.now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
 	}, nil
-}
-
-// maxSmallBlob is the largest blob that readBlob reads.
-const maxSmallBlob = fleet.MaxAgentResponse / 2
-
-// readBlob returns the content of a small blob.
-func readBlob(blobs *blob.Store, b fleet.Blob) ([]byte, error) {
-	if b.Size > maxSmallBlob {
-		return nil, fmt.Errorf("%w blob %s: %d bytes, at most %d", fleet.ErrInvalid, b.Digest.Short(), b.Size, maxSmallBlob)
-	}
-	r, err := blobs.Open(b.Digest)
-	if err != nil {
-		return nil, err
-	}
-	defer r.Close()
-	return io.ReadAll(io.NewSectionReader(r, 0, r.Size()))
 }
 
 // renew issues a fresh certificate for the key and the boot of the present one.

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/rootfs"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 // An olderStore is a cluster of format 2. Like raftstore, it raises the format for an entry that needs it, unless a
@@ -28,11 +29,11 @@ func (s olderStore) Propose(ctx context.Context, e fleet.Entry) (fleet.Revision,
 		if s.upgrading {
 			return 0, fmt.Errorf("%s %w", feature, fleet.ErrFormat)
 		}
-		if _, err := s.book.Propose(ctx, fleet.Entry{Command: fleet.SetFormat{Format: format}}); err != nil {
+		if _, err := s.Store.Propose(ctx, fleet.Entry{Command: fleet.SetFormat{Format: format}}); err != nil {
 			return 0, err
 		}
 	}
-	return s.book.Propose(ctx, e)
+	return s.Store.Propose(ctx, e)
 }
 
 func TestFindingsOfAnImport(t *testing.T) {
@@ -52,14 +53,14 @@ func TestFindingsOfAnImport(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newScene(t, 1, nil)
+			s := newScene(t, 1)
 			cluster, _ := s.State().Cluster()
 			cluster.Format, cluster.Revision = 2, 0
-			store := olderStore{copyOfBook{&book{}, true}, c.upgrading}
-			_, err := store.book.Propose(t.Context(), fleet.Entry{Command: &fleet.InitCluster{Cluster: cluster}})
+			store := olderStore{copyOfBook{&statetest.Store{}, true}, c.upgrading}
+			_, err := store.Store.Propose(t.Context(), fleet.Entry{Command: &fleet.InitCluster{Cluster: cluster}})
 			must(t, err)
 			images := s.heads[0].images
-			images.Store = store
+			images.store = store
 
 			dir := writeRoot(t, "6.1.0")
 			must(t, os.MkdirAll(filepath.Join(dir, filepath.Dir(c.file)), 0o755))

@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/netboot"
+	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
 )
@@ -33,7 +34,7 @@ type health struct {
 	version string
 	store   *raftstore.Store
 	blobs   *blob.Store
-	manager *blobManager
+	manager *replication.Manager
 	gossip  func() []mesh.Member
 
 	authority   func(fleet.Cluster) (*identity.Authority, error)
@@ -52,8 +53,9 @@ func (h *health) Status() api.Status {
 	raft := h.store.Status()
 	s := api.Status{
 		ID: h.self.ID, Version: h.version, Role: raft.Role, Leader: raft.Leader, Quorum: raft.Leader != "",
-		Uptime: time.Since(h.started), Members: countAlive(h.gossip()), Boot: bootServices(h.boot()), Seeding: h.manager.origin.seeding(),
-		Problems: h.manager.problems(),
+		Uptime: time.Since(h.started), Members: countAlive(h.gossip()), Boot: bootServices(h.boot()),
+		Seeding:  h.manager.Seeding(),
+		Problems: h.manager.Problems(),
 	}
 	largest := int64(0)
 	if list, err := h.blobs.List(); err == nil {
@@ -159,7 +161,7 @@ func lowDisk(d api.DiskUsage, largest int64) bool {
 func (h *health) heartbeat() api.Heartbeat {
 	state := h.store.State()
 	cluster, _ := state.Cluster()
-	blobs := h.manager.counts()
+	blobs := h.manager.Counts()
 	raft, _ := json.Marshal(h.store.Status()) // plain numbers and strings always encode
 	ca := ""
 	if own, err := h.certificate(); err == nil { // if not, no other controller can connect
@@ -168,8 +170,8 @@ func (h *health) heartbeat() api.Heartbeat {
 	return api.Heartbeat{
 		ID: h.self.ID, Cluster: cluster.ID, Version: h.version, Format: fleet.Format, Raft: raft,
 		Revision: state.Revision(), Disk: h.disk(),
-		Blobs: blobs.have, BlobsMissing: blobs.missing, BlobsCorrupt: blobs.corrupt, Time: h.now().UTC(),
-		Seeds: h.manager.origin.seeds(), Addresses: h.reach.addresses(h.self.ID), CA: ca,
+		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: h.now().UTC(),
+		Seeds: h.manager.Seeds(), Addresses: h.reach.addresses(h.self.ID), CA: ca,
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -12,13 +13,20 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/image"
+	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/seeder"
 )
 
 // images imports image versions and keeps their initramfs up to date.
 type images struct {
-	*blobManager
+	self    string // this controller's id
+	store   stateStore
+	blobs   *blob.Store
+	manager *replication.Manager
+	logger  *slog.Logger
+
 	ready func() error                                  // returns why this controller accepts no changes
 	agent func(arch string) (initramfs.Programs, error) // returns the agent and its first stage for nodes of an architecture
 	ran   fleet.LastImages
@@ -30,10 +38,15 @@ func (i *images) Import(ctx context.Context, r api.ImportRequest, progress func(
 	if err := i.ready(); err != nil {
 		return fleet.ImageVersion{}, fmt.Errorf("%s: %w", what, err)
 	}
-	if err := i.checkMajority(what); err != nil {
+	if err := i.manager.CheckMajority(what); err != nil {
 		return fleet.ImageVersion{}, err
 	}
-	v, release, err := i.build(ctx, r, progress)
+	progress(api.Progress{Step: "wait"})
+	var v fleet.ImageVersion
+	release, err := i.manager.Add(ctx, func() (_ []fleet.Blob, err error) {
+		v, err = i.build(ctx, r, progress)
+		return v.Blobs(), err
+	})
 	if err != nil {
 		return fleet.ImageVersion{}, err
 	}
@@ -44,27 +57,17 @@ func (i *images) Import(ctx context.Context, r api.ImportRequest, progress func(
 	if v, err = i.published(ctx, r.Name, v, rev); err != nil {
 		return v, err
 	}
-	for _, w := range api.BootWarnings(i.Store.State(), fleet.ImageRef{Name: r.Name, Version: v.Number}, i.ran) {
+	for _, w := range api.BootWarnings(i.store.State(), fleet.ImageRef{Name: r.Name, Version: v.Number}, i.ran) {
 		progress(api.Progress{Warning: w})
 	}
 	return v, nil
 }
 
-// build writes the blobs of a new version, and pins them until release is called.
-func (i *images) build(ctx context.Context, r api.ImportRequest, progress func(api.Progress)) (v fleet.ImageVersion, release func(), err error) {
-	progress(api.Progress{Step: "wait"})
-	unlock, err := i.pins.lockWriting(ctx)
-	if err != nil {
-		return fleet.ImageVersion{}, nil, err
-	}
-	defer unlock()
-	defer func() {
-		if err != nil {
-			unlock()
-			i.discard(v.Blobs()...)
-		}
-	}()
-	made, err := image.Import(ctx, i.Blobs, r.Tar, image.Options{
+// build writes the blobs of a new version. After an error, v has those that were written.
+func (i *images) build(
+	ctx context.Context, r api.ImportRequest, progress func(api.Progress),
+) (v fleet.ImageVersion, err error) {
+	made, err := image.Import(ctx, i.blobs, r.Tar, image.Options{
 		Size:        r.Size,
 		Compression: r.Compression,
 		Progress: func(p image.Progress) {
@@ -72,10 +75,10 @@ func (i *images) build(ctx context.Context, r api.ImportRequest, progress func(a
 		},
 	})
 	if err != nil {
-		return v, nil, err
+		return v, err
 	}
 	warn := func(text string) {
-		i.Logger.Warn(text, "image", r.Name)
+		i.logger.Warn(text, "image", r.Name)
 		progress(api.Progress{Warning: text})
 	}
 	for _, w := range append(made.Warnings, findingWarnings(made.Findings)...) {
@@ -88,20 +91,18 @@ func (i *images) build(ctx context.Context, r api.ImportRequest, progress func(a
 	v.Kernels, v.Findings = made.Kernels[1:], made.Findings
 	progress(api.Progress{Step: "torrent", Total: made.Root.Size})
 	if v.Torrent, err = i.writeTorrent(ctx, made.Root); err != nil {
-		return v, nil, err
+		return v, err
 	}
 	progress(api.Progress{Step: "initramfs"})
 	if v.Initramfs, v.Agent, err = i.writeInitramfs(ctx, v, warn); err != nil {
-		return v, nil, err
+		return v, err
 	}
 	kernels, err := i.otherKernels(ctx, v, warn)
 	if err != nil {
-		return v, nil, err
+		return v, err
 	}
 	v.Kernels = kernels
-	release = i.pins.hold(v.Blobs()...)
-	i.written(v.Blobs()...)
-	return v, release, nil
+	return v, nil
 }
 
 // otherKernels builds an initramfs for each further kernel of v, and returns these kernels. It warns of a kernel for which that fails, and
@@ -125,43 +126,26 @@ func (i *images) otherKernels(ctx context.Context, v fleet.ImageVersion, warn fu
 }
 
 // publish replicates a version's blobs, adds the version to the state, and calls release. After an error it removes the blobs.
-func (i *images) publish(ctx context.Context, r api.ImportRequest, v fleet.ImageVersion, release func(), progress func(api.Progress)) (fleet.Revision, error) {
-	rev, err := i.propose(ctx, r, v, progress)
-	if errors.Is(err, fleet.ErrUncertain) { // the version may still be committed
-		i.pins.holdUntil(time.Now().Add(pinReplicated), v.Blobs()...)
-	}
-	release()
-	if err != nil {
-		i.discard(v.Blobs()...)
-	}
-	return rev, err
-}
-
-// propose replicates a version's blobs and adds it to the state.
-func (i *images) propose(ctx context.Context, r api.ImportRequest, v fleet.ImageVersion, progress func(api.Progress)) (fleet.Revision, error) {
-	if err := i.origin.seed(v.Root.Digest, v.Torrent); err != nil {
-		return 0, err
-	}
-	holders, stop, err := i.replicate(ctx, blobsOf(fleet.ImageRef{Name: r.Name}, v), progress)
-	if err != nil {
-		return 0, err
-	}
-	progress(api.Progress{Step: "publish"})
-	entry := fleet.Entry{At: time.Now().UTC(), Author: r.Author, Message: r.Message}
-	add := fleet.AddImageVersion{Image: r.Name, Version: v, Stage: r.Stage, Holders: holders}
-	if img, exists := i.Store.State().Image(r.Name); exists {
-		add.OtherArch = img.CurrentVersion().Arch != v.Arch
-	}
-	rev, err := proposeVersion(ctx, i.Store, entry, add, func(text string) { progress(api.Progress{Warning: text}) })
-	if err != nil {
-		stop()
-	}
+func (i *images) publish(
+	ctx context.Context, r api.ImportRequest, v fleet.ImageVersion, release func(), progress func(api.Progress),
+) (rev fleet.Revision, err error) {
+	blobs := replication.BlobsOf(fleet.ImageRef{Name: r.Name}, v)
+	err = i.manager.Publish(ctx, blobs, release, progress, func(holders []string) (err error) {
+		progress(api.Progress{Step: "publish"})
+		entry := fleet.Entry{At: time.Now().UTC(), Author: r.Author, Message: r.Message}
+		add := fleet.AddImageVersion{Image: r.Name, Version: v, Stage: r.Stage, Holders: holders}
+		if img, exists := i.store.State().Image(r.Name); exists {
+			add.OtherArch = img.CurrentVersion().Arch != v.Arch
+		}
+		rev, err = proposeVersion(ctx, i.store, entry, add, func(text string) { progress(api.Progress{Warning: text}) })
+		return err
+	})
 	return rev, err
 }
 
 // published returns v with the number that it got.
 func (i *images) published(ctx context.Context, name string, v fleet.ImageVersion, rev fleet.Revision) (fleet.ImageVersion, error) {
-	state, err := i.Store.Wait(ctx, rev-1)
+	state, err := i.store.Wait(ctx, rev-1)
 	if err != nil {
 		return fleet.ImageVersion{}, err
 	}
@@ -176,7 +160,7 @@ func (i *images) published(ctx context.Context, name string, v fleet.ImageVersio
 
 // writeTorrent stores the info dictionary of a root's torrent.
 func (i *images) writeTorrent(ctx context.Context, root fleet.Blob) (fleet.Blob, error) {
-	r, err := i.Blobs.Open(root.Digest)
+	r, err := i.blobs.Open(root.Digest)
 	if err != nil {
 		return fleet.Blob{}, err
 	}
@@ -206,7 +190,7 @@ func (c *contextReader) Read(p []byte) (int, error) {
 
 // write stores a blob.
 func (i *images) write(fill func(io.Writer) error) (fleet.Blob, error) {
-	w, err := i.Blobs.Create()
+	w, err := i.blobs.Create()
 	if err != nil {
 		return fleet.Blob{}, err
 	}

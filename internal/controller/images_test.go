@@ -47,15 +47,15 @@ func writeRoot(t *testing.T, releases ...string) string {
 
 func TestAnImportTakesEveryKernel(t *testing.T) {
 	program := "agent"
-	s := newScene(t, 3, nil)
+	s := newScene(t, 3)
 	a := s.heads[0]
-	a.images.agent = func(string) (initramfs.Programs, error) { return programsWith(program), nil }
+	a.agent = func(string) (initramfs.Programs, error) { return programsWith(program), nil }
 	var warnings []string
 	root, err := rootfs.ReadDirectory(t.Context(), writeRoot(t, "6.1.0", "6.12.0", "6.13.0-rt", "5.14.0-torn"))
 	must(t, err)
 	var tar bytes.Buffer
 	must(t, root.WriteTar(&tar))
-	_, err = a.images.Import(t.Context(), api.ImportRequest{Name: "i", Tar: &tar}, func(p api.Progress) {
+	_, err = a.Import(t.Context(), api.ImportRequest{Name: "i", Tar: &tar}, func(p api.Progress) {
 		if p.Warning != "" {
 			warnings = append(warnings, p.Warning)
 		}
@@ -69,11 +69,13 @@ func TestAnImportTakesEveryKernel(t *testing.T) {
 		t.Errorf("got %q, want one warning, of the kernel that is left out", warnings)
 	}
 	for _, h := range s.heads {
-		h.mustHold(t, v)
+		for _, b := range v.Blobs() {
+			must(t, h.blobs.Verify(t.Context(), b.Digest))
+		}
 	}
 
 	program = "agent of the next release"
-	must(t, a.images.refreshKernels(t.Context(), "i", v))
+	must(t, a.refreshKernels(t.Context(), "i", v))
 	for at, now := range s.version(t).ByKernel() {
 		if was := v.ByKernel()[at]; now.Initramfs == was.Initramfs || now.Agent != programsWith(program).Digest() || now.Kernel != was.Kernel {
 			t.Errorf("kernel %s still has the former agent", now.KernelRelease)

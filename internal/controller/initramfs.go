@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image"
+	"github.com/samara-hpc/samara/internal/replication"
 )
 
 // writeInitramfs builds and stores the initramfs of a version: this controller's agent and the image's own modules.
@@ -31,7 +32,7 @@ func (i *images) writeInitramfs(
 	if err != nil {
 		return fleet.Blob{}, fleet.Digest{}, err
 	}
-	root, err := image.Open(ctx, i.Blobs, v.Root.Digest)
+	root, err := image.Open(ctx, i.blobs, v.Root.Digest)
 	if err != nil {
 		return fleet.Blob{}, fleet.Digest{}, fmt.Errorf("read modules of %s: %w", v.KernelRelease, err)
 	}
@@ -74,13 +75,13 @@ func (i *images) writeInitramfs(
 
 // findInitramfs returns the initramfs of another image version if it is the one that o describes: most new versions keep the kernel.
 func (i *images) findInitramfs(v fleet.ImageVersion, o initramfs.Options) (fleet.Blob, bool) {
-	for img := range i.Store.State().Images() {
+	for img := range i.store.State().Images() {
 		for _, version := range slices.Backward(img.Versions) {
 			for _, other := range version.ByKernel() {
 				if other.KernelRelease != v.KernelRelease || other.Agent != v.Agent || other.Firmware != v.Firmware {
 					continue
 				}
-				r, err := i.Blobs.Open(other.Initramfs.Digest)
+				r, err := i.blobs.Open(other.Initramfs.Digest)
 				if err != nil {
 					continue
 				}
@@ -139,7 +140,7 @@ const refreshInterval = 5 * time.Minute
 // this controller leads: otherwise controllers of two releases would undo each other's work.
 func (i *images) refresh(ctx context.Context) error {
 	for {
-		leading, err := i.Store.Leading(ctx)
+		leading, err := i.store.Leading(ctx)
 		if err == nil {
 			err = i.refreshAll(leading)
 		}
@@ -168,9 +169,9 @@ func (i *images) refreshAll(leading context.Context) error {
 					delete(next, ref)
 					continue
 				}
-				_, _, deleted := i.Store.State().ImageVersion(ref) // meanwhile
+				_, _, deleted := i.store.State().ImageVersion(ref) // meanwhile
 				if !failed && leading.Err() == nil && deleted == nil {
-					i.Logger.Error("cannot rebuild initramfs, keeping the old one", "image", ref, "err", err)
+					i.logger.Error("cannot rebuild initramfs, keeping the old one", "image", ref, "err", err)
 				}
 				next[ref] = time.Now().Add(refreshInterval)
 			}
@@ -179,7 +180,7 @@ func (i *images) refreshAll(leading context.Context) error {
 	g, ctx := errgroup.WithContext(leading)
 	changes := make(chan fleet.State)
 	g.Go(func() error {
-		return eachImageChange(ctx, i.Store, func(s fleet.State) {
+		return replication.EachImageChange(ctx, i.store, func(s fleet.State) {
 			select {
 			case changes <- s:
 			case <-ctx.Done():
@@ -194,7 +195,7 @@ func (i *images) refreshAll(leading context.Context) error {
 			case s := <-changes:
 				refreshIn(s)
 			case <-tick.C:
-				refreshIn(i.Store.State())
+				refreshIn(i.store.State())
 			case <-ctx.Done():
 				return nil
 			}
@@ -219,55 +220,42 @@ func (i *images) refreshInitramfs(ctx context.Context, name, kernel string, v fl
 	if err != nil {
 		return err
 	}
-	alone := len(i.Peers()) == 0
-	if v.Agent == programs.Digest() && (!alone || i.Blobs.Has(v.Initramfs.Digest)) {
+	cluster, _ := i.store.State().Cluster()
+	alone := len(cluster.Controllers) == 1
+	if v.Agent == programs.Digest() && (!alone || i.blobs.Has(v.Initramfs.Digest)) {
 		return nil
 	}
-	if err := i.checkMajority("initramfs"); err != nil {
+	if err := i.manager.CheckMajority("initramfs"); err != nil {
 		return err
 	}
-	made, agent, release, err := i.rebuild(ctx, v)
+	c := &fleet.SetInitramfs{Image: name, Version: v.Number, Kernel: kernel}
+	release, err := i.manager.Add(ctx, func() (_ []fleet.Blob, err error) {
+		warn := func(text string) { i.logger.Warn(text, "root", v.Root.Digest) }
+		c.Initramfs, c.Agent, err = i.writeInitramfs(ctx, v, warn)
+		return []fleet.Blob{c.Initramfs}, err
+	})
 	if err != nil {
 		return err
 	}
 	defer release()
-	if made == v.Initramfs && agent == v.Agent {
+	if c.Initramfs == v.Initramfs && c.Agent == v.Agent {
 		return nil
 	}
-	err = i.setInitramfs(ctx, &fleet.SetInitramfs{Image: name, Version: v.Number, Kernel: kernel, Initramfs: made, Agent: agent})
-	if err != nil && !errors.Is(err, fleet.ErrUncertain) {
-		release()
-		i.discard(made)
-	}
-	return err
+	return i.setInitramfs(ctx, c, release)
 }
 
-// rebuild writes an initramfs and pins it until release is called.
-func (i *images) rebuild(ctx context.Context, v fleet.ImageVersion) (made fleet.Blob, agent fleet.Digest, release func(), err error) {
-	unlock, err := i.pins.lockWriting(ctx)
-	if err != nil {
-		return fleet.Blob{}, fleet.Digest{}, nil, err
-	}
-	defer unlock()
-	made, agent, err = i.writeInitramfs(ctx, v, func(text string) { i.Logger.Warn(text, "root", v.Root.Digest) })
-	if err != nil {
-		return fleet.Blob{}, fleet.Digest{}, nil, err
-	}
-	release = i.pins.hold(made)
-	i.written(made)
-	return made, agent, release, nil
-}
-
-// setInitramfs replicates the blob of c and commits c.
-func (i *images) setInitramfs(ctx context.Context, c *fleet.SetInitramfs) error {
-	holders, stop, err := i.replicate(ctx, []api.ImageBlob{{Blob: c.Initramfs, Image: fleet.ImageRef{Name: c.Image, Version: c.Version}}}, func(api.Progress) {})
-	if err != nil {
+// setInitramfs replicates the blob of c, commits c, and calls release.
+func (i *images) setInitramfs(ctx context.Context, c *fleet.SetInitramfs, release func()) error {
+	blobs := []api.ImageBlob{{Blob: c.Initramfs, Image: fleet.ImageRef{Name: c.Image, Version: c.Version}}}
+	return i.manager.Publish(ctx, blobs, release, func(api.Progress) {}, func(holders []string) error {
+		c.Holders = holders
+		_, err := i.store.Propose(ctx, fleet.Entry{
+			Command: c,
+			ID:      rand.Text(),
+			At:      time.Now().UTC(),
+			Author:  "controller/" + i.self,
+			Message: "the agent was upgraded",
+		})
 		return err
-	}
-	c.Holders = holders
-	_, err = i.Store.Propose(ctx, fleet.Entry{Command: c, ID: rand.Text(), At: time.Now().UTC(), Author: "controller/" + i.Self.ID, Message: "the agent was upgraded"})
-	if err != nil {
-		stop()
-	}
-	return err
+	})
 }

@@ -110,9 +110,9 @@ func (c *overlayChecker) Findings(ctx context.Context) (findings []overlay.Findi
 
 // absentContents counts the contents of overlays that this controller lacks.
 func (c *overlayChecker) absentContents() (n int) {
-	for o := range c.Store.State().Overlays() {
+	for o := range c.state().Overlays() {
 		for _, f := range o.Files {
-			if f.Size > 0 && !c.Blobs.Has(f.Digest) {
+			if f.Size > 0 && !c.blobs.Has(f.Digest) {
 				n++
 			}
 		}
@@ -163,7 +163,7 @@ func (c *overlayChecker) Prove(ctx context.Context, change rules.Change, content
 	if err != nil {
 		return nil, err
 	}
-	after.Holds = func(d fleet.Digest) bool { return contents[d] != nil || c.Blobs.Has(d) }
+	after.Holds = func(d fleet.Digest) bool { return contents[d] != nil || c.blobs.Has(d) }
 	after.Content = func(d fleet.Digest) ([]byte, error) {
 		if content, ok := contents[d]; ok {
 			return content, nil

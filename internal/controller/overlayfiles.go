@@ -97,14 +97,14 @@ func (o *overlays) changeAll(ctx context.Context, r *api.Request, all api.Overla
 	if err != nil {
 		return api.Change{}, err
 	}
-	upload := &upload{blobManager: o.blobManager, contents: r.Contents}
+	upload := o.manager.NewUpload(r.Contents)
 	if len(r.Contents) > 0 {
-		r.StoreContents = upload.store
+		r.StoreContents = upload.Store
 	}
 	done, err := o.server.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		return overlaysEdit(state, all, files, r.Contents)
 	})
-	upload.end(err)
+	upload.End(err)
 	return done, err
 }
 

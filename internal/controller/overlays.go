@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -13,13 +14,19 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/replication"
 )
 
 // overlays changes overlays and secret files, and renders the files of nodes. Its methods are safe for concurrent use.
 type overlays struct {
-	*blobManager
+	state   func() fleet.State
+	blobs   *blob.Store
+	manager *replication.Manager
+	logger  *slog.Logger
+
 	worker  *overlay.Worker
 	sealKey func() ([]byte, error)
 	reach   *addressTable
@@ -36,14 +43,6 @@ type overlays struct {
 	since fleet.Revision
 	held  map[fleet.Revision]*overlay.Site // site, with the configurations at which nodes are held
 	nodes map[string]wantedFiles           // of the nodes that report to this controller
-}
-
-func newOverlays(m *blobManager, program string, sealKey func() ([]byte, error), reach *addressTable, latest func() map[string]fleet.Boot) *overlays {
-	o := &overlays{blobManager: m, sealKey: sealKey, reach: reach, latest: latest, wakeUp: make(chan struct{}, 1), nodes: map[string]wantedFiles{}}
-	if program != "" {
-		o.worker = overlay.NewWorker(program)
-	}
-	return o
 }
 
 // register answers the endpoints of overlays.
@@ -73,8 +72,10 @@ func (o *overlays) siteOf(state fleet.State) (*overlay.Site, error) {
 		return nil, err
 	}
 	s := &overlay.Site{State: state, Addresses: map[string]fleet.Addresses{}, Secrets: map[string][]byte{}, Content: o.content,
-		ImageFile: func(ref fleet.ImageRef, name string) ([]byte, error) { return o.images.read(o.Blobs, state, ref, name) }}
-	s.Holds = o.Blobs.Has
+		ImageFile: func(ref fleet.ImageRef, name string) ([]byte, error) {
+			return o.images.read(o.blobs, state, ref, name)
+		}}
+	s.Holds = o.blobs.Has
 	if s.HostKeySeed, err = identity.Unseal(key, cluster.HostKeySeed, aboutHostKeys); err != nil {
 		return nil, err
 	}
@@ -93,7 +94,7 @@ func (o *overlays) siteOf(state fleet.State) (*overlay.Site, error) {
 
 // current returns the site of the present state: the same one until something changes that templates can read.
 func (o *overlays) current() (*overlay.Site, error) {
-	state := o.Store.State()
+	state := o.state()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.site != nil && o.since == state.LastChange() && o.sameAddresses(state) {
@@ -128,7 +129,7 @@ func (o *overlays) sameAddresses(state fleet.State) bool {
 
 // content returns the content of a file of an overlay.
 func (o *overlays) content(d fleet.Digest) ([]byte, error) {
-	r, err := o.Blobs.Open(d)
+	r, err := o.blobs.Open(d)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("content %s: %w: this controller does not hold it yet", d.Short(), fleet.ErrUnavailable)
 	}

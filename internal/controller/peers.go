@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/internal/retry"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
@@ -33,7 +34,6 @@ const (
 // A peerStatus is another controller of the cluster with its status.
 type peerStatus struct {
 	fleet.Controller
-	Client    peerClient
 	Alive     bool
 	LastSeen  time.Time     // when it last answered a heartbeat; zero if never
 	Heartbeat api.Heartbeat // that answer
@@ -43,14 +43,6 @@ type peerStatus struct {
 
 // address returns the address of the peer's control port.
 func (p peerStatus) address() string { return controlAddress(p.Address, p.Ports) }
-
-// A peerClient calls other controllers, by the addresses of their control ports.
-type peerClient interface {
-	// Pull has the other controller fetch blobs. It returns once that one has verified and pinned them all.
-	Pull(ctx context.Context, address string, r api.PullRequest, progress func(api.Progress)) error
-	// Blob opens a blob of the other controller and returns its size.
-	Blob(ctx context.Context, address string, d fleet.Digest) (io.ReadCloser, int64, error)
-}
 
 // peers are the other controllers of the cluster. Each is sent a heartbeat twice a second; those that answer are alive. The methods
 // are safe for concurrent use.
@@ -110,7 +102,7 @@ func (p *peers) set(list []fleet.Controller, start func(*peer)) {
 		if _, have := p.byID[c.ID]; have || c.ID == p.self.ID {
 			continue
 		}
-		fresh := &peer{peerStatus: peerStatus{Controller: c, Client: p.client}}
+		fresh := &peer{peerStatus: peerStatus{Controller: c}}
 		p.byID[c.ID] = fresh
 		start(fresh)
 	}
@@ -199,10 +191,26 @@ func (p *peers) all() []peerStatus {
 	return all
 }
 
+// replicas returns all peers for the replication of blobs.
+func (p *peers) replicas() []replication.Peer {
+	var all []replication.Peer
+	for _, c := range p.all() {
+		all = append(all, replication.Peer{
+			Controller: c.Controller, Client: p.client, Alive: c.Alive, Seeds: c.Heartbeat.Seeds,
+		})
+	}
+	return all
+}
+
+// alive returns the peers that answer.
+func (p *peers) alive() []peerStatus {
+	return slices.DeleteFunc(p.all(), func(c peerStatus) bool { return !c.Alive })
+}
+
 // live returns the controllers that are alive, this one first.
 func (p *peers) live() []fleet.Controller {
 	live := []fleet.Controller{p.self.controller()}
-	for _, c := range alivePeers(p.all()) {
+	for _, c := range p.alive() {
 		live = append(live, c.Controller)
 	}
 	return live
@@ -268,7 +276,7 @@ const (
 // A peerServer answers the other controllers.
 type peerServer struct {
 	store     *raftstore.Store
-	blobs     *blobManager
+	blobs     *replication.Manager
 	journal   *observe.Journal
 	enrolled  *observe.Enrollments
 	epoch     string // of this process: cursors of another one are void

@@ -210,7 +210,7 @@ func (i *inspector) collect(ctx context.Context, job *inspection, waiting map[st
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	others := alivePeers(i.peers.all())
+	others := i.peers.alive()
 	answers := make([]map[string]drift.Result, len(others))
 	var polls sync.WaitGroup
 	for k, p := range others {

@@ -61,6 +61,22 @@ func (p component) runUntil(ctx context.Context) error {
 	return nil
 }
 
+// wake sends to a channel with a buffer of one, unless it is full.
+func wake(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// A stateStore is the replicated state: a *raftstore.Store.
+type stateStore interface {
+	State() fleet.State
+	Wait(ctx context.Context, after fleet.Revision) (fleet.State, error)
+	Propose(ctx context.Context, e fleet.Entry) (fleet.Revision, error)
+	Leading(ctx context.Context) (context.Context, error)
+}
+
 // eachState calls do with the state, at once and after changes, until ctx ends or do fails. If do is slow, it skips states.
 func eachState(ctx context.Context, wait func(context.Context, fleet.Revision) (fleet.State, error), do func(fleet.State) error) error {
 	for seen := fleet.Revision(0); ; {

@@ -14,6 +14,8 @@ import (
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/netboot"
 	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/internal/retry"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/seeder"
@@ -36,7 +38,7 @@ type services struct {
 	fetcher   *seeder.Client
 	tracker   *tracker
 	peers     *peers
-	blobs     *blobManager
+	blobs     *replication.Manager
 	images    *images
 	overlays  *overlays
 	addresses *addressTable
@@ -125,17 +127,34 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 	s.tracker = newTracker(s.allowlist.domainOf)
 	merger := &observationMerger{state: s.state, journal: s.journal, enrolled: s.enrolled, tracker: s.tracker, now: time.Now}
 	s.peers = newPeers(s.self, s.state, s.peer.PeerClient, merger.merge, s.gossip.Members, s.Logger)
-	s.blobs = newBlobManager(blobConfig{
-		Self: s.me, Blobs: s.blobStore, Server: s.seeder, Swarm: s.fetcher, Store: s.store, CollectAfter: s.CollectAfter, Peers: s.peers.all, Logger: s.Logger,
-		Running: func(root fleet.Digest) bool { return s.tracker.isRunning(root, time.Now()) },
-		Nodes:   func(root fleet.Digest) []netip.AddrPort { return completeSeeds(s.tracker.members(root, time.Now())) },
+	s.blobs = replication.New(replication.Config{
+		Self:          s.me,
+		Blobs:         s.blobStore,
+		Server:        s.seeder,
+		Swarm:         s.fetcher,
+		Store:         s.store,
+		Peers:         s.peers.replicas,
+		Running:       func(d fleet.Digest) bool { return s.tracker.isRunning(d, time.Now()) },
+		Nodes:         func(d fleet.Digest) []netip.AddrPort { return s.tracker.sources(d, time.Now()) },
+		Logger:        s.Logger,
+		ReportTimeout: seedTimeout,
+		CollectAfter:  s.CollectAfter,
 	})
-	s.images = &images{blobManager: s.blobs, ready: s.store.Ready, agent: s.Agent, ran: s.journal.LastImage}
+	s.images = &images{
+		self:    s.me.ID,
+		store:   s.store,
+		blobs:   s.blobStore,
+		manager: s.blobs,
+		logger:  s.Logger,
+		ready:   s.store.Ready,
+		agent:   s.Agent,
+		ran:     s.journal.LastImage,
+	}
 	s.run("seeder", s.seeder.Run)
 	s.run("fetcher", s.fetcher.Run)
 	s.run("other controllers", func(ctx context.Context) error { return s.peers.run(ctx, s.store.Wait) })
 	s.run("initramfs", s.images.refresh)
-	s.components = append(s.components, s.blobs.components()...)
+	s.run("blob replication", s.blobs.Run)
 	return nil
 }
 
@@ -153,11 +172,38 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 	if err != nil {
 		return err
 	}
-	s.agents = &agents{state: s.state, blobs: s.blobStore, journal: s.journal, tracker: s.tracker, allowlist: s.allowlist, reach: s.addresses,
-		origins: s.blobs.origin.seeders, authority: s.keys.authority, requestedAddress: s.boot.RequestedAddress, nextBoot: s.boot.NextBoot, ahead: s.peers.ahead, enrolled: s.enrolled, now: time.Now}
-	s.overlays = newOverlays(s.blobs, s.Program, s.dir.sealKey, s.addresses, s.journal.Latest)
-	s.overlays.ran = s.journal.LastImage
-	s.agents.files, s.overlays.boots = s.overlays.wanted, s.journal.Boots
+	s.overlays = &overlays{
+		state:   s.state,
+		blobs:   s.blobStore,
+		manager: s.blobs,
+		logger:  s.Logger,
+		sealKey: s.dir.sealKey,
+		reach:   s.addresses,
+		latest:  s.journal.Latest,
+		boots:   s.journal.Boots,
+		ran:     s.journal.LastImage,
+		wakeUp:  make(chan struct{}, 1),
+		nodes:   map[string]wantedFiles{},
+	}
+	if s.Program != "" {
+		s.overlays.worker = overlay.NewWorker(s.Program)
+	}
+	s.agents = &agents{
+		state:            s.state,
+		blobs:            s.blobStore,
+		journal:          s.journal,
+		tracker:          s.tracker,
+		allowlist:        s.allowlist,
+		reach:            s.addresses,
+		origins:          s.blobs.Seeders,
+		authority:        s.keys.authority,
+		requestedAddress: s.boot.RequestedAddress,
+		files:            s.overlays.wanted,
+		enrolled:         s.enrolled,
+		nextBoot:         s.boot.NextBoot,
+		ahead:            s.peers.ahead,
+		now:              time.Now,
+	}
 	s.run("overlays", s.overlays.run)
 	s.run("discovery", discovery.run)
 	s.run("addresses", s.addresses.run)
@@ -178,8 +224,8 @@ func (s *services) openAPI(fleet.Cluster) error {
 	members := &membership{dir: s.dir, self: s.self, version: s.Version, pin: s.pin, store: s.store, peers: s.peers, peer: s.peer,
 		heartbeat: health.heartbeat, authority: s.keys.authority, logger: s.Logger, now: time.Now}
 	health.controllers = members.List
-	swarms := &swarms{state: s.state, blobs: s.blobStore, tracker: s.tracker, nodeOf: s.allowlist.nodeOf, origins: s.blobs.origin.origins, now: time.Now}
-	swarms.ran = s.journal.LastImage
+	swarms := &swarms{state: s.state, blobs: s.blobStore, tracker: s.tracker, nodeOf: s.allowlist.nodeOf,
+		origins: s.blobs.Origins, ran: s.journal.LastImage, now: time.Now}
 	backups := &backups{dir: s.dir, state: s.state, blobs: s.blobStore, version: s.Version, now: time.Now}
 	others := &peerServer{store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled, epoch: identity.NewID(), heartbeat: health.heartbeat}
 	consoles := newConsoles(s.dir.path("consoles"), s.me, s.state, s.peers, s.Logger)
@@ -193,7 +239,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		IsCurrent:    s.enrolled.Accept,
 		Authority:    s.keys.authority,
 		NewKeys:      s.keys.next,
-		OpenRoot:     s.blobs.openRoot,
+		OpenRoot:     s.blobs.OpenRoot,
 		CheckFormat:  s.store.CheckFormat,
 		ConsoleLines: consoles.lastLines,
 		Logger:       s.Logger,
@@ -242,7 +288,8 @@ func (s *services) openAPI(fleet.Cluster) error {
 // openSocket opens the Unix socket for commands on this machine. On a full or read-only disk it is created later.
 func (s *services) openSocket(fleet.Cluster) error {
 	socket, err := api.ListenSocket(s.Socket)
-	if err != nil && !isFull(err) && !errors.Is(err, syscall.EROFS) {
+	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	if err != nil && !full && !errors.Is(err, syscall.EROFS) {
 		return err
 	}
 	if err != nil {

@@ -85,7 +85,7 @@ func (s *swarms) banned(d fleet.Digest) []api.BannedPeer {
 
 // pieces returns the number of pieces of a torrent, or 0 if this controller cannot read it.
 func (s *swarms) pieces(torrent fleet.Blob) int {
-	raw, err := readBlob(s.blobs, torrent)
+	raw, err := s.blobs.ReadSmall(torrent)
 	if err != nil {
 		return 0
 	}

@@ -175,6 +175,17 @@ func (t *tracker) members(d fleet.Digest, now time.Time) []peerselect.Member {
 	return s.members
 }
 
+// sources returns the addresses of the nodes that are alive and hold all of a blob.
+func (t *tracker) sources(d fleet.Digest, now time.Time) []netip.AddrPort {
+	var addrs []netip.AddrPort
+	for _, m := range t.members(d, now) {
+		if m.Alive && m.Holding == peerselect.HoldsAll {
+			addrs = append(addrs, m.Addr)
+		}
+	}
+	return addrs
+}
+
 // seeds returns how many nodes of a rack seed a blob now.
 func (t *tracker) seeds(d fleet.Digest, rack string) (count int) {
 	for _, m := range t.members(d, time.Now()) {

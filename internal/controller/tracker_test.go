@@ -310,3 +310,14 @@ func TestNodesSendTheAgentInTurn(t *testing.T) {
 		want("later", swarmPort(5), swarmPort(4))
 	})
 }
+
+func TestWholeMembersAreSources(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	table := newTracker(oneDomain)
+	table.report("whole", "", swarmPort(1), report(theImage, 100, true), now)
+	table.report("fetches", "", swarmPort(2), report(theImage, 10, false), now)
+	table.report("silent", "", swarmPort(3), report(theImage, 100, true), now.Add(-seedTimeout))
+	if got, want := table.sources(theImage, now), []netip.AddrPort{swarmPort(1)}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

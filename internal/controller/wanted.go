@@ -56,7 +56,7 @@ func (o *overlays) agentFiles(ctx context.Context, from *api.Request, r fleet.Fi
 		return fleet.NodeFiles{}, err
 	}
 	o.mu.Lock()
-	state := o.Store.State()
+	state := o.state()
 	s := o.siteFor(state, from.Name)
 	o.mu.Unlock()
 	all, err := o.files(ctx, s, from.Name, r.Image)
@@ -137,7 +137,7 @@ func (o *overlays) wanted(node string, image fleet.ImageRef) wantedFiles {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	state, n := o.Store.State(), o.nodes[node]
+	state, n := o.state(), o.nodes[node]
 	if held := state.HeldAt(node); n.image != image || n.held != held {
 		n = wantedFiles{image: image, held: held}
 	}
@@ -182,7 +182,7 @@ func (o *overlays) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		pass := renderPass{time.Now(), o.Store.State()}
+		pass := renderPass{time.Now(), o.state()}
 		if _, err := o.current(); err != nil {
 			continue // status has it
 		}
@@ -239,7 +239,7 @@ func (o *overlays) renderIDs(ctx context.Context, s *overlay.Site, nodes []overl
 	keep := func(node string, files fleet.NodeFiles) { rendered[node] = files }
 	failures, err := o.worker.Render(ctx, s, nodes, true, keep)
 	if err != nil {
-		o.Logger.Error("cannot render overlays, retrying", "err", err)
+		o.logger.Error("cannot render overlays, retrying", "err", err)
 		return false
 	}
 	reasons, retries := map[string]string{}, map[string]time.Time{}

@@ -74,7 +74,7 @@ var table = map[string][]string{
 		"internal/reconcile", "internal/retry", "internal/selinux"},
 	"internal/controller": {"fleet", "raftstore", "mesh", "seeder", "seeder/peerselect", "initramfs", "internal/blob", "internal/identity",
 		"internal/overlaydir", "internal/drift",
-		"internal/prerelease", "internal/rules",
+		"internal/prerelease", "internal/replication", "internal/rules",
 		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image", "internal/netboot", "internal/api", "internal/retry", "internal/rollout"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
 		"internal/hardware", "internal/kmod", "internal/squashfs",
@@ -86,6 +86,8 @@ var table = map[string][]string{
 	"docs/examples":    {},
 
 	"internal/piecesum": {"fleet"},
+
+	"internal/replication": {"fleet", "seeder", "internal/api", "internal/blob", "internal/retry"},
 
 	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
 

@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"context"
@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
 )
 
@@ -26,7 +25,7 @@ func TestAVersionIsOnAllControllersWhenItIsPublished(t *testing.T) {
 	}))
 	for _, h := range s.heads {
 		h.mustHold(t, v)
-		if got := h.origin.seeding().Torrents; got != 1 {
+		if got := h.Seeding().Torrents; got != 1 {
 			t.Errorf("controller %s seeds %d roots, want 1", h.ID, got)
 		}
 	}
@@ -86,39 +85,11 @@ func TestWithoutAMajorityNothingIsPublished(t *testing.T) {
 				t.Error("it was published")
 			}
 			a.mustHoldNothing(t)
-			if got := a.origin.seeding().Torrents; got != 0 {
+			if got := a.Seeding().Torrents; got != 0 {
 				t.Errorf("%d roots seeded, want none", got)
 			}
 		})
 	}
-}
-
-func TestAnImportIsRefusedBeforeItsWorkIfTooFewControllersAnswer(t *testing.T) {
-	s := newScene(t, 3, nil)
-	s.heads[1].kill()
-	if err := s.heads[0].checkMajority("image i"); err != nil {
-		t.Errorf("two of three answer: %v", err)
-	}
-	s.heads[2].kill()
-	_, err := s.heads[0].images.Import(t.Context(), api.ImportRequest{Name: "i"}, func(p api.Progress) {
-		t.Errorf("it has begun: %+v", p)
-	})
-	if !errors.Is(err, fleet.ErrUnavailable) {
-		t.Fatalf("got %v, want %v", err, fleet.ErrUnavailable)
-	}
-	for _, part := range []string{"image i", "1 of 3 controllers answer", "start samara on b, c", "samara controller remove"} {
-		if !strings.Contains(err.Error(), part) {
-			t.Errorf("got %q, want %q in it", err, part)
-		}
-	}
-}
-
-// version returns the only version of image "i".
-func (s *scene) version(t *testing.T) fleet.ImageVersion {
-	t.Helper()
-	_, v, err := s.State().ImageVersion(fleet.ImageRef{Name: "i"})
-	must(t, err)
-	return v
 }
 
 func TestWhatMayBeCommittedYetKeepsItsBlobs(t *testing.T) {
@@ -157,7 +128,7 @@ func TestAnImportThatEndsStopsThePulls(t *testing.T) {
 		<-under
 		cancel()
 	}()
-	if _, err := a.images.publish(ctx, api.ImportRequest{Name: "i"}, v, func() {}, ignore); !errors.Is(err, context.Canceled) {
+	if err := a.publishUntil(ctx, v, ignore); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, want %v", err, context.Canceled)
 	}
 	a.replications.running.Wait()
@@ -198,54 +169,5 @@ func TestPullsEndWithTheController(t *testing.T) {
 	must(t, a.replications.run(ctx))
 	if err := a.publish(t, a.version(t, 9, 1<<20), ignore); !errors.Is(err, fleet.ErrUnavailable) {
 		t.Errorf("after the end: got %v, want %v", err, fleet.ErrUnavailable)
-	}
-}
-
-func TestOnlyTheLeaderRenewsInitramfs(t *testing.T) {
-	var mu sync.Mutex
-	built := map[string]int{} // attempts, by controller
-	s := newScene(t, 2, nil)
-	for _, h := range s.heads {
-		h.images.agent = func(string) (initramfs.Programs, error) {
-			mu.Lock()
-			defer mu.Unlock()
-			built[h.ID]++
-			return programsWith("agent of " + h.ID), nil
-		}
-	}
-	a, b := s.heads[0], s.heads[1]
-	stale, fresh := a.version(t, 1, 1<<20), a.version(t, 10, 1<<20)
-	fresh.Agent = programsWith("agent of a").Digest()
-	s.add(t, stale)
-	s.add(t, fresh)
-	s.run(t, a, b)
-	eventually(t, "the leader to try", func() bool { return strings.Contains(a.logs.String(), "cannot rebuild") })
-	eventually(t, "b to fetch all", b.is(8, 0, 0))
-	mu.Lock()
-	defer mu.Unlock()
-	if built["a"] == 0 || built["b"] != 0 {
-		t.Errorf("tries: %v, want some of a and none of b", built)
-	}
-	if log := a.logs.String(); strings.Count(log, "cannot rebuild") != 1 || !strings.Contains(log, "i:1") {
-		t.Errorf("the root of neither version is a squashfs, and only i:1 has another agent: a logged %s", log)
-	}
-}
-
-func TestAnInitramfsIsOnAMajorityWhenItIsSet(t *testing.T) {
-	s := newScene(t, 3, nil)
-	a, b, c := s.heads[0], s.heads[1], s.heads[2]
-	s.add(t, a.version(t, 1, 1<<20))
-	c.kill()
-	made := a.put(t, noise(99, 1<<20))
-	must(t, a.images.setInitramfs(t.Context(), &fleet.SetInitramfs{Image: "i", Version: 1, Initramfs: made, Agent: fleet.Digest{1}}))
-	if got := s.version(t).Initramfs; got != made {
-		t.Errorf("got %v, want %v", got, made)
-	}
-	must(t, b.blobs.Verify(t.Context(), made.Digest))
-	b.kill()
-	other := a.put(t, noise(98, 1<<20))
-	err := a.images.setInitramfs(t.Context(), &fleet.SetInitramfs{Image: "i", Version: 1, Initramfs: other, Agent: fleet.Digest{2}})
-	if !errors.Is(err, fleet.ErrUnavailable) || s.version(t).Initramfs != made {
-		t.Errorf("got %v and %v, want %v and no change", err, s.version(t).Initramfs, fleet.ErrUnavailable)
 	}
 }

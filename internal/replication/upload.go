@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"context"
@@ -15,20 +15,25 @@ import (
 // serves those that wait together with one flush.
 const parallelBlobs = 32
 
-// An upload stores and replicates the contents that one change of overlays brings. It is for one goroutine, which
-// calls end once the outcome of the change is known.
-type upload struct {
-	*blobManager
-	contents fileContents
+// An Upload stores and replicates the contents that one change of overlays brings. It is for one goroutine, which
+// calls End once the outcome of the change is known.
+type Upload struct {
+	manager  *Manager
+	contents map[fleet.Digest][]byte
 
 	holders  []string     // once all contents are replicated
-	blobs    []fleet.Blob // once store was called
+	blobs    []fleet.Blob // once Store was called
 	added    []fleet.Blob // those that this controller had to write
 	cleanups []func()
 }
 
-// store returns the controllers that hold the contents, which are a majority. It may be called again.
-func (u *upload) store(ctx context.Context) ([]string, error) {
+// NewUpload returns an Upload of contents, which are given by digest.
+func (m *Manager) NewUpload(contents map[fleet.Digest][]byte) *Upload {
+	return &Upload{manager: m, contents: contents}
+}
+
+// Store returns the controllers that hold the contents, which are a majority. It may be called again.
+func (u *Upload) Store(ctx context.Context) ([]string, error) {
 	if u.holders != nil {
 		return u.holders, nil
 	}
@@ -37,16 +42,16 @@ func (u *upload) store(ctx context.Context) ([]string, error) {
 		b := fleet.Blob{Digest: d, Size: int64(len(content))}
 		u.blobs, pulled = append(u.blobs, b), append(pulled, api.ImageBlob{Blob: b})
 	}
-	unlock, err := u.pins.lockWriting(ctx) // a collection under way may have found them unneeded
+	unlock, err := u.manager.pins.lockWriting(ctx) // a collection under way may have found them unneeded
 	if err != nil {
 		return nil, err
 	}
-	u.cleanups = append(u.cleanups, u.pins.hold(u.blobs...))
+	u.cleanups = append(u.cleanups, u.manager.pins.hold(u.blobs...))
 	unlock()
 	if err := u.writeAll(ctx); err != nil {
 		return nil, fmt.Errorf("contents of overlays: %w", err)
 	}
-	holders, stop, err := u.replicate(ctx, pulled, func(api.Progress) {})
+	holders, stop, err := u.manager.replicate(ctx, pulled, func(api.Progress) {})
 	if err != nil {
 		return nil, fmt.Errorf("contents of overlays: %w", err)
 	}
@@ -55,13 +60,13 @@ func (u *upload) store(ctx context.Context) ([]string, error) {
 }
 
 // writeAll writes the blobs that this controller does not hold whole.
-func (u *upload) writeAll(ctx context.Context) error {
+func (u *Upload) writeAll(ctx context.Context) error {
 	isNew := make([]bool, len(u.blobs))
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(parallelBlobs)
 	for i, b := range u.blobs {
 		g.Go(func() error {
-			if u.Blobs.Verify(ctx, b.Digest) == nil || ctx.Err() != nil {
+			if u.manager.Blobs.Verify(ctx, b.Digest) == nil || ctx.Err() != nil {
 				return ctx.Err()
 			}
 			isNew[i] = true
@@ -75,13 +80,13 @@ func (u *upload) writeAll(ctx context.Context) error {
 		}
 	}
 	if err == nil {
-		u.written(u.added...)
+		u.manager.written(u.added...)
 	}
 	return err
 }
 
-func (u *upload) write(b fleet.Blob) error {
-	w, err := u.Blobs.Create()
+func (u *Upload) write(b fleet.Blob) error {
+	w, err := u.manager.Blobs.Create()
 	if err != nil {
 		return err
 	}
@@ -92,13 +97,14 @@ func (u *upload) write(b fleet.Blob) error {
 	return w.CommitAs(b)
 }
 
-// end releases the blobs. If the change has failed for certain, it removes those that it wrote.
-func (u *upload) end(outcome error) {
+// End releases the blobs. If the change has failed for certain, it removes those that it wrote.
+func (u *Upload) End(outcome error) {
 	for _, cleanup := range u.cleanups {
 		cleanup()
 	}
 	if len(u.added) > 0 && outcome != nil && (u.holders == nil || fleet.IsRefusal(outcome)) &&
 		!errors.Is(outcome, fleet.ErrUncertain) {
-		u.replications.start(func() { u.discard(u.added...) }) // thousands of them must not delay the answer
+		// Thousands of them must not delay the answer.
+		u.manager.replications.start(func() { u.manager.discard(u.added...) })
 	}
 }

@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"context"
@@ -40,31 +40,31 @@ type blobFault struct {
 	cancel   context.CancelFunc // ends the present attempt; nil if there is none
 }
 
-// blobCounts are how many of the blobs that the state names a controller holds, lacks, and holds damaged.
-type blobCounts struct {
-	have, missing, corrupt int
+// Counts are how many of the blobs that the state names a controller holds, lacks, and holds damaged.
+type Counts struct {
+	Have, Missing, Corrupt int
 	revision               fleet.Revision // of that state; zero before the first count
 }
 
 // repair fetches missing and corrupt blobs, and scrubs all, until ctx ends. Roots and other blobs are repaired side by side, one
 // of each at a time.
-func (m *blobManager) repair(ctx context.Context) error {
+func (m *Manager) repair(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return eachImageChange(ctx, m.Store, func(fleet.State) { m.wakeRepairs() }) })
+	g.Go(func() error { return EachImageChange(ctx, m.Store, func(fleet.State) { m.wakeRepairs() }) })
 	g.Go(func() error { return m.repairBlobs(ctx, false) })
 	g.Go(func() error { return m.repairBlobs(ctx, true) })
 	g.Go(func() error { return m.scrub(ctx) })
 	return g.Wait()
 }
 
-func (m *blobManager) wakeRepairs() {
+func (m *Manager) wakeRepairs() {
 	for _, c := range m.wakeRepair {
 		wake(c)
 	}
 }
 
 // reportCorrupt records a corrupt blob that any reader found.
-func (m *blobManager) reportCorrupt(e *blob.CorruptError) {
+func (m *Manager) reportCorrupt(e *blob.CorruptError) {
 	m.mu.Lock()
 	f := m.faults[e.Digest]
 	known := f != nil && f.corrupt
@@ -80,7 +80,7 @@ func (m *blobManager) reportCorrupt(e *blob.CorruptError) {
 }
 
 // clearFaults forgets the faults of blobs that were written again.
-func (m *blobManager) clearFaults(blobs ...fleet.Blob) {
+func (m *Manager) clearFaults(blobs ...fleet.Blob) {
 	m.mu.Lock()
 	for _, b := range blobs {
 		if f := m.faults[b.Digest]; f != nil && f.cancel != nil {
@@ -92,9 +92,10 @@ func (m *blobManager) clearFaults(blobs ...fleet.Blob) {
 	m.findFaults()
 }
 
-// counts returns how many blobs this controller holds, lacks, and holds damaged. It counts again if the state has changed.
-func (m *blobManager) counts() blobCounts {
-	counted := func() blobCounts {
+// Counts returns how many blobs this controller holds, lacks, and holds damaged. It counts again if the state has
+// changed.
+func (m *Manager) Counts() Counts {
+	counted := func() Counts {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		return m.counted
@@ -108,7 +109,7 @@ func (m *blobManager) counts() blobCounts {
 
 // findFaults compares the blobs on disk with those that the state names, without reading them, and records missing ones. It
 // returns the blobs that the state names.
-func (m *blobManager) findFaults() []api.ImageBlob {
+func (m *Manager) findFaults() []api.ImageBlob {
 	state := m.Store.State()
 	all := blobsIn(state)
 	found := make(map[fleet.Digest]error, len(all))
@@ -117,20 +118,20 @@ func (m *blobManager) findFaults() []api.ImageBlob {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.counted = blobCounts{revision: state.Revision()}
+	m.counted = Counts{revision: state.Revision()}
 	for _, b := range all {
 		err, f := found[b.Digest], m.faults[b.Digest]
 		switch {
 		case err == nil && (f == nil || !f.corrupt):
 			delete(m.faults, b.Digest)
-			m.counted.have++
+			m.counted.Have++
 		case f != nil && f.corrupt:
-			m.counted.corrupt++
+			m.counted.Corrupt++
 		case errors.Is(err, blob.ErrCorrupt):
-			m.counted.corrupt++
+			m.counted.Corrupt++
 			m.faults[b.Digest] = &blobFault{err: err, corrupt: true, verified: true}
 		default:
-			m.counted.missing++
+			m.counted.Missing++
 			if f == nil {
 				m.faults[b.Digest] = &blobFault{err: err}
 			}
@@ -145,7 +146,7 @@ func (m *blobManager) findFaults() []api.ImageBlob {
 }
 
 // stat returns why a blob is missing or has a wrong size. It does not read it.
-func (m *blobManager) stat(b fleet.Blob) error {
+func (m *Manager) stat(b fleet.Blob) error {
 	got, err := m.Blobs.Stat(b.Digest)
 	if err == nil && got.Size != b.Size {
 		return m.Blobs.CorruptAt(b.Digest, min(got.Size, b.Size))
@@ -154,7 +155,7 @@ func (m *blobManager) stat(b fleet.Blob) error {
 }
 
 // repairBlobs repairs the roots, or all other blobs, one at a time, until ctx ends.
-func (m *blobManager) repairBlobs(ctx context.Context, roots bool) error {
+func (m *Manager) repairBlobs(ctx context.Context, roots bool) error {
 	for {
 		next := time.Now().Add(repairInterval)
 		for _, b := range m.findFaults() {
@@ -185,7 +186,7 @@ func (m *blobManager) repairBlobs(ctx context.Context, roots bool) error {
 }
 
 // nextAttempt returns when to repair a blob next, and whether it is faulty at all.
-func (m *blobManager) nextAttempt(d fleet.Digest) (time.Time, bool) {
+func (m *Manager) nextAttempt(d fleet.Digest) (time.Time, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.faults[d]
@@ -196,7 +197,7 @@ func (m *blobManager) nextAttempt(d fleet.Digest) (time.Time, bool) {
 }
 
 // repairBlob tries once to repair a blob.
-func (m *blobManager) repairBlob(ctx context.Context, b api.ImageBlob) {
+func (m *Manager) repairBlob(ctx context.Context, b api.ImageBlob) {
 	unlock, busy := m.tryLockFetch(b.Digest)
 	if busy != nil {
 		m.repairFailed(b, nil) // an import or a pull fetches it
@@ -217,7 +218,7 @@ func (m *blobManager) repairBlob(ctx context.Context, b api.ImageBlob) {
 	if verify && m.verifyAgain(attempt, b) {
 		return
 	}
-	peers := func() []peerStatus { return alivePeers(m.Peers()) }
+	peers := func() []Peer { return alivePeers(m.Peers()) }
 	if len(peers()) == 0 && (!b.IsRoot() || len(m.Nodes(b.Digest)) == 0) {
 		m.repairFailed(b, nil) // there is nobody to ask
 		return
@@ -235,7 +236,7 @@ func (m *blobManager) repairBlob(ctx context.Context, b api.ImageBlob) {
 
 // verifyAgain reads a corrupt blob once more, and reports whether it is intact: it may have been written again while somebody
 // still read the old file.
-func (m *blobManager) verifyAgain(ctx context.Context, b api.ImageBlob) bool {
+func (m *Manager) verifyAgain(ctx context.Context, b api.ImageBlob) bool {
 	if m.Blobs.Verify(ctx, b.Digest) == nil {
 		m.repaired(b)
 		return true
@@ -249,7 +250,7 @@ func (m *blobManager) verifyAgain(ctx context.Context, b api.ImageBlob) bool {
 }
 
 // repaired records that a blob is intact, and seeds the roots that waited for it.
-func (m *blobManager) repaired(b api.ImageBlob) {
+func (m *Manager) repaired(b api.ImageBlob) {
 	if b.Image.IsZero() && !b.IsRoot() { // a file of an overlay, of which there may be thousands: the next pass counts
 		m.mu.Lock()
 		delete(m.faults, b.Digest)
@@ -263,7 +264,7 @@ func (m *blobManager) repaired(b api.ImageBlob) {
 }
 
 // repairFailed schedules the next attempt. A nil error means that there was no attempt.
-func (m *blobManager) repairFailed(b api.ImageBlob, err error) {
+func (m *Manager) repairFailed(b api.ImageBlob, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.faults[b.Digest]
@@ -283,8 +284,8 @@ func (m *blobManager) repairFailed(b api.ImageBlob, err error) {
 	f.failures++
 }
 
-// problems returns the images that this controller cannot serve, with the fix.
-func (m *blobManager) problems() []api.Problem {
+// Problems returns the images that this controller cannot serve, with the fix.
+func (m *Manager) Problems() []api.Problem {
 	list := []api.Problem{}
 	unseeded := m.origin.failures()
 	alone := len(m.Peers()) == 0
@@ -310,7 +311,7 @@ func (m *blobManager) problems() []api.Problem {
 }
 
 // faultOf returns what is wrong with a blob: its fault, or else why it is not seeded.
-func (m *blobManager) faultOf(d fleet.Digest, unseeded error) error {
+func (m *Manager) faultOf(d fleet.Digest, unseeded error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.faults[d]
@@ -325,7 +326,7 @@ func (m *blobManager) faultOf(d fleet.Digest, unseeded error) error {
 
 // scrub verifies every blob that the state names, soon after the start and then daily, until ctx ends. It reads at the lowest
 // priority.
-func (m *blobManager) scrub(ctx context.Context) error {
+func (m *Manager) scrub(ctx context.Context) error {
 	runtime.LockOSThread() // the thread ends with this goroutine, and its priority with it
 	setIdleIOPriority()
 	limit := rate.NewLimiter(scrubRate, scrubBurst)

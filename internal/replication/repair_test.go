@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"io"
@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/seeder/peerselect"
 )
 
 func (h *head) is(have, missing, corrupt int) func() bool {
 	return func() bool {
-		got := h.counts()
-		return got.have == have && got.missing == missing && got.corrupt == corrupt && len(h.problems()) == missing+corrupt
+		got := h.Counts()
+		return got.Have == have && got.Missing == missing && got.Corrupt == corrupt &&
+			len(h.Problems()) == missing+corrupt
 	}
 }
 
@@ -23,9 +23,9 @@ func TestWhoHasNotLookedYetDoesNotClaimToLackNothing(t *testing.T) {
 	a, b := s.heads[0], s.heads[1] // none of them runs
 	for version := 1; version <= 2; version++ {
 		s.add(t, a.version(t, byte(version), 1<<20))
-		for h, want := range map[*head]blobCounts{a: {have: 4 * version}, b: {missing: 4 * version}} {
+		for h, want := range map[*head]Counts{a: {Have: 4 * version}, b: {Missing: 4 * version}} {
 			want.revision = s.State().Revision()
-			if got := h.counts(); got != want {
+			if got := h.Counts(); got != want {
 				t.Errorf("%s with %d versions: %+v, want %+v", h.ID, version, got, want)
 			}
 		}
@@ -41,7 +41,7 @@ func TestAControllerFetchesWhatItLacksBeforeItSeedsIt(t *testing.T) {
 	s.add(t, v)
 	eventually(t, "the blobs on b", b.is(4, 0, 0))
 	b.mustHold(t, v)
-	eventually(t, "the root seeded", func() bool { return b.origin.seeding().Torrents == 1 })
+	eventually(t, "the root seeded", func() bool { return b.Seeding().Torrents == 1 })
 	if !strings.Contains(b.logs.String(), "blob repaired") {
 		t.Errorf("b logged %q", b.logs)
 	}
@@ -62,7 +62,7 @@ func TestDamageIsFoundAndRepaired(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newScene(t, 2, func(c *blobConfig) {
+			s := newScene(t, 2, func(c *Config) {
 				if name == "by the scrub" && c.Self.ID == "b" {
 					c.ScrubAfter = time.Millisecond
 				}
@@ -80,7 +80,7 @@ func TestDamageIsFoundAndRepaired(t *testing.T) {
 				return b.is(4, 0, 0)() && strings.Count(b.logs.String(), "blob repaired") == 2
 			})
 			b.mustHold(t, v)
-			if got := b.origin.seeding().Torrents; got != 1 {
+			if got := b.Seeding().Torrents; got != 1 {
 				t.Errorf("%d roots seeded, want 1", got)
 			}
 			for _, damaged := range []fleet.Blob{v.Kernel, v.Root} {
@@ -102,7 +102,7 @@ func TestATruncatedFileIsRepaired(t *testing.T) {
 	b.cut(t, v.Root)
 	b.findFaults()
 	if !b.is(2, 0, 2)() {
-		t.Errorf("counts and problems: %+v", b.problems())
+		t.Errorf("counts and problems: %+v", b.Problems())
 	}
 	s.run(t, a, b)
 	eventually(t, "the files to be whole", b.is(4, 0, 0))
@@ -110,7 +110,7 @@ func TestATruncatedFileIsRepaired(t *testing.T) {
 }
 
 func TestAControllerThatIsAloneSaysWhatIsDamagedAndTheFix(t *testing.T) {
-	s := newScene(t, 1, func(c *blobConfig) { c.ScrubAfter = time.Millisecond })
+	s := newScene(t, 1, func(c *Config) { c.ScrubAfter = time.Millisecond })
 	a := s.heads[0]
 	v := a.version(t, 1, 2<<20)
 	s.add(t, v)
@@ -118,7 +118,7 @@ func TestAControllerThatIsAloneSaysWhatIsDamagedAndTheFix(t *testing.T) {
 	must(t, a.blobs.Remove(v.Kernel.Digest))
 	s.run(t, a)
 	eventually(t, "the damage to be found", a.is(2, 1, 1))
-	for _, p := range a.problems() {
+	for _, p := range a.Problems() {
 		if !strings.Contains(p.What, "image i:1 cannot be served") || p.Fix != "samara image import --stage /src i" {
 			t.Errorf("problem: %+v", p)
 		}
@@ -127,15 +127,15 @@ func TestAControllerThatIsAloneSaysWhatIsDamagedAndTheFix(t *testing.T) {
 	a.version(t, 1, 2<<20)
 	a.written(v.Blobs()...)
 	if !a.is(4, 0, 0)() {
-		t.Errorf("after the fix: %+v", a.problems())
+		t.Errorf("after the fix: %+v", a.Problems())
 	}
-	if got := a.origin.seeding().Torrents; got != 1 {
+	if got := a.Seeding().Torrents; got != 1 {
 		t.Errorf("%d roots seeded, want 1", got)
 	}
 }
 
 func TestANodeHealsAControllerThatIsAlone(t *testing.T) {
-	s := newScene(t, 1, func(c *blobConfig) { c.ScrubAfter = time.Millisecond })
+	s := newScene(t, 1, func(c *Config) { c.ScrubAfter = time.Millisecond })
 	a := s.heads[0]
 	v := a.version(t, 1, 4<<20)
 	s.add(t, v)
@@ -167,9 +167,9 @@ func TestFailedTriesAreFartherAndFartherApart(t *testing.T) {
 		for range 12 {
 			before := time.Now()
 			b.repairBlob(t.Context(), bl)
-			b.blobManager.mu.Lock()
+			b.Manager.mu.Lock()
 			wait := b.faults[bl.Digest].next.Sub(before)
-			b.blobManager.mu.Unlock()
+			b.Manager.mu.Unlock()
 			if wait < repairBackoff.Base/2 || wait > repairBackoff.Max+time.Second || wait < last/2 {
 				t.Errorf("next try after %v, the one before after %v", wait, last)
 			}
@@ -179,7 +179,7 @@ func TestFailedTriesAreFartherAndFartherApart(t *testing.T) {
 			t.Errorf("after many failures: %v", last)
 		}
 	}
-	problems := b.problems()
+	problems := b.Problems()
 	if len(problems) == 0 || !strings.Contains(problems[0].Fix, "fetched from other controllers") {
 		t.Errorf("problems: %+v", problems)
 	}
@@ -187,18 +187,6 @@ func TestFailedTriesAreFartherAndFartherApart(t *testing.T) {
 		if strings.Contains(p.What, v.Torrent.Digest.Short()) && !strings.Contains(p.What, "from controller a") {
 			t.Errorf("problem: %+v", p)
 		}
-	}
-}
-
-func TestWholeMembersAreSources(t *testing.T) {
-	addr := newScene(t, 1, nil).heads[0].server.Addr()
-	got := completeSeeds([]peerselect.Member{
-		{Addr: addr, Alive: true, Holding: peerselect.HoldsAll},
-		{Alive: true, Holding: peerselect.HoldsSome},
-		{Holding: peerselect.HoldsAll},
-	})
-	if len(got) != 1 || got[0] != addr {
-		t.Errorf("got %v, want %v", got, addr)
 	}
 }
 
@@ -211,13 +199,13 @@ func TestAnImportEndsTheSearchForWhatItWrites(t *testing.T) {
 	must(t, b.blobs.Remove(v.Root.Digest))
 	s.run(t, b)
 	eventually(t, "b to fetch the root", func() bool {
-		b.blobManager.mu.Lock()
-		defer b.blobManager.mu.Unlock()
+		b.Manager.mu.Lock()
+		defer b.Manager.mu.Unlock()
 		return b.fetching[v.Root.Digest] != nil
 	})
 	b.version(t, 1, 3<<20)
 	b.written(v.Blobs()...)
-	eventually(t, "the root seeded", func() bool { return b.origin.seeding().Torrents == 1 && b.is(4, 0, 0)() })
+	eventually(t, "the root seeded", func() bool { return b.Seeding().Torrents == 1 && b.is(4, 0, 0)() })
 	b.mustHold(t, v)
 }
 

@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"bytes"
@@ -21,7 +21,7 @@ import (
 
 // asked is a request of a for everything that v needs.
 func asked(v fleet.ImageVersion) api.PullRequest {
-	return api.PullRequest{From: "a", Blobs: blobsOf(fleet.ImageRef{Name: "i"}, v)}
+	return api.PullRequest{From: "a", Blobs: BlobsOf(fleet.ImageRef{Name: "i"}, v)}
 }
 
 func TestAPullFetchesOnlyWhatIsNotThereWhole(t *testing.T) {
@@ -29,7 +29,7 @@ func TestAPullFetchesOnlyWhatIsNotThereWhole(t *testing.T) {
 	a, b := s.heads[0], s.heads[1]
 	v := a.version(t, 1, 5<<20)
 	must(t, a.origin.seed(v.Root.Digest, v.Torrent))
-	must(t, b.blobManager.Pull(t.Context(), asked(v), ignore))
+	must(t, b.Manager.Pull(t.Context(), asked(v), ignore))
 	b.mustHold(t, v)
 	b.damage(t, v.Root)
 	b.damage(t, v.Kernel)
@@ -43,7 +43,7 @@ func TestAPullFetchesOnlyWhatIsNotThereWhole(t *testing.T) {
 			return nil
 		}
 	})
-	must(t, b.blobManager.Pull(t.Context(), asked(v), ignore))
+	must(t, b.Manager.Pull(t.Context(), asked(v), ignore))
 	b.mustHold(t, v)
 	if len(fetched) != 1 || !fetched[v.Kernel.Digest] {
 		t.Errorf("fetched %v, want the damaged kernel %s alone", fetched, v.Kernel.Digest)
@@ -58,7 +58,8 @@ func TestAPullIsRefusedThatNobodyCanServe(t *testing.T) {
 		"no size":           {{Blob: fleet.Blob{Digest: v.Kernel.Digest}}},
 		"torrent too large": {{Blob: v.Root, Torrent: fleet.Blob{Digest: v.Torrent.Digest, Size: 1 << 30}}},
 	} {
-		if err := s.heads[0].blobManager.Pull(t.Context(), api.PullRequest{From: "a", Blobs: blobs}, ignore); !errors.Is(err, fleet.ErrInvalid) {
+		err := s.heads[0].Manager.Pull(t.Context(), api.PullRequest{From: "a", Blobs: blobs}, ignore)
+		if !errors.Is(err, fleet.ErrInvalid) {
 			t.Errorf("%s: got %v, want %v", name, err, fleet.ErrInvalid)
 		}
 	}
@@ -100,7 +101,7 @@ func TestAPullThatFailsSaysWhyAndLeavesNothing(t *testing.T) {
 			v := a.version(t, 1, 1<<20)
 			must(t, a.origin.seed(v.Root.Digest, v.Torrent))
 			c.do(t, a, b, &v)
-			err := b.blobManager.Pull(t.Context(), asked(v), ignore)
+			err := b.Manager.Pull(t.Context(), asked(v), ignore)
 			if err == nil || c.want != nil && !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.text) {
 				t.Errorf("got %v, want %v and %q", err, c.want, c.text)
 			}
@@ -120,7 +121,7 @@ func TestAPullEndsWithItsRequest(t *testing.T) {
 	a.server.SetUploadLimit(2 << 20)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	err := b.blobManager.Pull(ctx, asked(v), func(p api.Progress) {
+	err := b.Manager.Pull(ctx, asked(v), func(p api.Progress) {
 		if p.Done > p.Total/4 { // of the root, the rest being smaller
 			a.kill()
 			cancel()
@@ -142,7 +143,7 @@ func TestAPullGoesOnFromOthersIfItsFirstSourceDies(t *testing.T) {
 	a.server.SetUploadLimit(2 << 20)
 	c.server.SetUploadLimit(2 << 20)
 	var once sync.Once
-	must(t, b.blobManager.Pull(t.Context(), asked(v), func(p api.Progress) {
+	must(t, b.Manager.Pull(t.Context(), asked(v), func(p api.Progress) {
 		if p.Done > p.Total/4 {
 			once.Do(func() {
 				a.kill()
@@ -161,14 +162,14 @@ func TestPullsOfTheSameBlobsFetchThemOnce(t *testing.T) {
 	var pulls sync.WaitGroup
 	for range 4 {
 		pulls.Go(func() {
-			if err := b.blobManager.Pull(t.Context(), asked(v), ignore); err != nil {
+			if err := b.Manager.Pull(t.Context(), asked(v), ignore); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 	pulls.Wait()
 	b.mustHold(t, v)
-	if sent := a.origin.seeding().CopiedBytes; sent > v.Root.Size*3/2 {
+	if sent := a.Seeding().CopiedBytes; sent > v.Root.Size*3/2 {
 		t.Errorf("the root was sent %.1f times", float64(sent)/float64(v.Root.Size))
 	}
 }

@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"fmt"
@@ -15,22 +15,22 @@ import (
 
 func TestPlacesAmongThoseThatSeedARoot(t *testing.T) {
 	root := fleet.Digest{1}
-	other := func(id string, alive bool, roots ...fleet.Digest) peerStatus {
-		c := peerStatus{Controller: fleet.Controller{ID: id}, Alive: alive}
+	other := func(id string, alive bool, roots ...fleet.Digest) Peer {
+		c := Peer{Controller: fleet.Controller{ID: id}, Alive: alive}
 		for _, r := range roots {
-			c.Heartbeat.Seeds = append(c.Heartbeat.Seeds, api.SeededRoot{Root: r})
+			c.Seeds = append(c.Seeds, api.SeededRoot{Root: r})
 		}
 		return c
 	}
 	for name, c := range map[string]struct {
-		others    []peerStatus
+		others    []Peer
 		index, of int
 	}{
 		"alone":                {nil, 0, 1},
-		"between two":          {[]peerStatus{other("c", true, root), other("a", true, root)}, 1, 3},
-		"another root":         {[]peerStatus{other("a", true, fleet.Digest{2})}, 0, 1},
-		"dead, or empty":       {[]peerStatus{other("a", false, root), other("c", true)}, 0, 1},
-		"among several others": {[]peerStatus{other("a", true, fleet.Digest{2}, root)}, 1, 2},
+		"between two":          {[]Peer{other("c", true, root), other("a", true, root)}, 1, 3},
+		"another root":         {[]Peer{other("a", true, fleet.Digest{2})}, 0, 1},
+		"dead, or empty":       {[]Peer{other("a", false, root), other("c", true)}, 0, 1},
+		"among several others": {[]Peer{other("a", true, fleet.Digest{2}, root)}, 1, 2},
 	} {
 		if index, of := shardIndex("b", root, c.others); index != c.index || of != c.of {
 			t.Errorf("%s: got %d of %d, want %d of %d", name, index, of, c.index, c.of)
@@ -41,7 +41,7 @@ func TestPlacesAmongThoseThatSeedARoot(t *testing.T) {
 // listen has every head know what the others seed, as heartbeats do.
 func (s *scene) listen() {
 	for _, h := range s.heads {
-		seeds := h.origin.seeds()
+		seeds := h.Seeds()
 		h.set(func() { h.said = seeds })
 	}
 }
@@ -83,7 +83,7 @@ func TestNodesAreSentToThoseThatSeedTheirRoot(t *testing.T) {
 		}
 		return ids
 	}
-	if got := ids(s.heads[1].origin.seeders(v.Root.Digest)); got != "bac" {
+	if got := ids(s.heads[1].Seeders(v.Root.Digest)); got != "bac" {
 		t.Errorf("nobody seeds it: got %s, want all", got)
 	}
 	must(t, a.origin.seed(v.Root.Digest, v.Torrent))
@@ -91,11 +91,11 @@ func TestNodesAreSentToThoseThatSeedTheirRoot(t *testing.T) {
 	must(t, c.origin.seed(v.Root.Digest, v.Torrent))
 	s.listen()
 	for n, want := range []string{"ac", "ac", "ca"} {
-		if got := ids(s.heads[n].origin.seeders(v.Root.Digest)); got != want {
+		if got := ids(s.heads[n].Seeders(v.Root.Digest)); got != want {
 			t.Errorf("%s: got %s, want %s", s.heads[n].ID, got, want)
 		}
 	}
-	view := s.heads[1].origin.origins(v.Root.Digest)
+	view := s.heads[1].Origins(v.Root.Digest)
 	if len(view) != 3 || !view[0].Seeds || view[1].Seeds || !view[2].Seeds || view[0].Unsent != 4 {
 		t.Errorf("as people see it: %+v", view)
 	}
@@ -114,7 +114,7 @@ func TestTheUploadLimitOfTheStateHolds(t *testing.T) {
 	s.run(t, a)
 	eventually(t, "a to apply it", func() bool { return a.server.UploadLimit() == int64(fleet.MinUpload) })
 	pulled := make(chan error, 1)
-	go func() { pulled <- b.blobManager.Pull(t.Context(), asked(v), ignore) }()
+	go func() { pulled <- b.Manager.Pull(t.Context(), asked(v), ignore) }()
 	limit(0)
 	eventually(t, "a to lift it", func() bool { return a.server.UploadLimit() == 0 })
 	must(t, <-pulled)
@@ -127,24 +127,25 @@ func TestWhatWasSentIsCountedWhenSeedingResumes(t *testing.T) {
 	a, b := s.heads[0], s.heads[1]
 	v := a.version(t, 1, 2<<20)
 	must(t, a.origin.seed(v.Root.Digest, v.Torrent))
-	must(t, b.blobManager.Pull(t.Context(), asked(v), ignore))
-	if got := a.origin.seeds(); len(got) != 1 || got[0].Copied != v.Root.Size || got[0].Sent != 0 {
+	must(t, b.Manager.Pull(t.Context(), asked(v), ignore))
+	if got := a.Seeds(); len(got) != 1 || got[0].Copied != v.Root.Size || got[0].Sent != 0 {
 		t.Errorf("once another controller has it: %+v", got)
 	}
 	a.feed(t, netip.MustParseAddr("127.0.11.1"), v)
 	a.origin.reopen(v.Root.Digest)
-	if got := a.origin.seeds(); len(got) != 1 || got[0].Copied != v.Root.Size || got[0].Sent != v.Root.Size || got[0].Root != v.Root.Digest {
+	if got := a.Seeds(); len(got) != 1 || got[0].Copied != v.Root.Size || got[0].Sent != v.Root.Size ||
+		got[0].Root != v.Root.Digest {
 		t.Errorf("after a new start: %+v", got)
 	}
-	if got := b.origin.origins(v.Root.Digest); len(got) != 2 || got[0].Copied != 0 || got[0].Sent != 0 {
+	if got := b.Origins(v.Root.Digest); len(got) != 2 || got[0].Copied != 0 || got[0].Sent != 0 {
 		t.Errorf("before the other has heard: %+v", got)
 	}
 	s.listen()
-	if got := b.origin.origins(v.Root.Digest); got[0].Copied != v.Root.Size || got[0].Sent != v.Root.Size {
+	if got := b.Origins(v.Root.Digest); got[0].Copied != v.Root.Size || got[0].Sent != v.Root.Size {
 		t.Errorf("once the other has heard: %+v", got)
 	}
 	a.origin.withdraw(v.Root.Digest)
-	if got := a.origin.seeding(); got.CopiedBytes != v.Root.Size || got.OriginBytes != v.Root.Size || got.Torrents != 0 {
+	if got := a.Seeding(); got.CopiedBytes != v.Root.Size || got.OriginBytes != v.Root.Size || got.Torrents != 0 {
 		t.Errorf("after the end: %+v", got)
 	}
 }
@@ -158,7 +159,7 @@ func (h *head) feed(t *testing.T, node netip.Addr, v fleet.ImageVersion) {
 	f, err := os.Create(filepath.Join(t.TempDir(), "root"))
 	must(t, err)
 	defer f.Close()
-	info, err := readBlob(h.blobs, v.Torrent)
+	info, err := h.blobs.ReadSmall(v.Torrent)
 	must(t, err)
 	d, err := c.Fetch(info, v.Root, f)
 	must(t, err)
@@ -172,14 +173,14 @@ func TestADamagedRootIsCheckedAgain(t *testing.T) {
 	a, b := s.heads[0], s.heads[1]
 	v := a.version(t, 1, 3<<20)
 	must(t, a.origin.seed(v.Root.Digest, v.Torrent))
-	must(t, b.blobManager.Pull(t.Context(), asked(v), ignore))
+	must(t, b.Manager.Pull(t.Context(), asked(v), ignore))
 	a.damage(t, v.Root)
 	if err := a.blobs.Verify(t.Context(), v.Root.Digest); err == nil {
 		t.Fatal("the root is not damaged")
 	}
 	c := s.heads[2]
 	pulled := make(chan error, 1)
-	go func() { pulled <- c.blobManager.Pull(t.Context(), asked(v), ignore) }() // from a, and from b that has it whole
+	go func() { pulled <- c.Manager.Pull(t.Context(), asked(v), ignore) }() // from a, and from b that has it whole
 	must(t, b.origin.seed(v.Root.Digest, v.Torrent))
 	must(t, <-pulled)
 	c.mustHold(t, v)

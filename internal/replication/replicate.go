@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"context"
@@ -78,14 +78,14 @@ type replica struct {
 // majority returns how many of n controllers must hold an image version before it is published.
 func majority(n int) int { return n/2 + 1 }
 
-// checkMajority returns an error if too few controllers answer to publish anything. It is called before expensive work.
-func (m *blobManager) checkMajority(what string) error {
+// CheckMajority returns an error if too few controllers answer to publish anything. Call it before expensive work.
+func (m *Manager) CheckMajority(what string) error {
 	cluster, _ := m.Store.State().Cluster()
 	need := majority(len(cluster.Controllers))
 	alive, silent := 0, []string{}
 	peers := alivePeers(m.Peers())
 	for _, c := range cluster.Controllers {
-		if c.ID == m.Self.ID || slices.ContainsFunc(peers, func(p peerStatus) bool { return p.ID == c.ID }) {
+		if c.ID == m.Self.ID || slices.ContainsFunc(peers, func(p Peer) bool { return p.ID == c.ID }) {
 			alive++
 		} else {
 			silent = append(silent, c.ID)
@@ -98,16 +98,54 @@ func (m *blobManager) checkMajority(what string) error {
 		what, fleet.ErrUnavailable, alive, len(cluster.Controllers), need, strings.Join(silent, ", "))
 }
 
+// Publish replicates blobs that Add has pinned, calls commit with the controllers that then hold them, and calls
+// release. After an error it removes the blobs, unless the error is fleet.ErrUncertain.
+func (m *Manager) Publish(
+	ctx context.Context, blobs []api.ImageBlob, release func(), progress func(api.Progress),
+	commit func(holders []string) error,
+) (err error) {
+	all := make([]fleet.Blob, len(blobs))
+	for i, b := range blobs {
+		all[i] = b.Blob
+	}
+	defer func() {
+		if errors.Is(err, fleet.ErrUncertain) { // the entry may still be committed
+			m.pins.holdUntil(time.Now().Add(pinReplicated), all...)
+		}
+		release()
+		if err != nil {
+			m.discard(all...)
+		}
+	}()
+	for _, b := range blobs {
+		if b.IsRoot() {
+			if err := m.origin.seed(b.Digest, b.Torrent); err != nil {
+				return err
+			}
+		}
+	}
+	holders, stop, err := m.replicate(ctx, blobs, progress)
+	if err != nil {
+		return err
+	}
+	if err = commit(holders); err != nil {
+		stop()
+	}
+	return err
+}
+
 // replicate has every live controller fetch blobs that this one holds, and returns the ids of the controllers that then hold them
 // all, this one included. It returns soon after a majority holds them; the others continue in the background. A caller that does
 // not publish the blobs must call stop.
-func (m *blobManager) replicate(ctx context.Context, blobs []api.ImageBlob, progress func(api.Progress)) (holders []string, stop func(), err error) {
+func (m *Manager) replicate(
+	ctx context.Context, blobs []api.ImageBlob, progress func(api.Progress),
+) (holders []string, stop func(), err error) {
 	cluster, _ := m.Store.State().Cluster()
 	r := &replication{cluster: cluster, self: m.Self.ID, copies: map[string]*replica{}, request: api.PullRequest{From: m.Self.ID, Blobs: blobs}}
 	for _, b := range blobs {
 		r.size += b.Size
 	}
-	var peers []peerStatus
+	var peers []Peer
 	for _, p := range alivePeers(m.Peers()) {
 		if _, member := cluster.Controller(p.ID); member {
 			peers = append(peers, p)
@@ -137,7 +175,7 @@ func (m *blobManager) replicate(ctx context.Context, blobs []api.ImageBlob, prog
 const maxPullBlobs = 512
 
 // pull asks one controller to fetch the blobs.
-func (r *replication) pull(ctx context.Context, p peerStatus) {
+func (r *replication) pull(ctx context.Context, p Peer) {
 	c := r.copies[p.ID]
 	var err error
 	var done int64 // bytes of the requests before
@@ -160,7 +198,7 @@ func (r *replication) pull(ctx context.Context, p peerStatus) {
 }
 
 // pullWithRetry sends one request, several times if necessary.
-func pullWithRetry(ctx context.Context, p peerStatus, r api.PullRequest, progress func(api.Progress)) error {
+func pullWithRetry(ctx context.Context, p Peer, r api.PullRequest, progress func(api.Progress)) error {
 	for try := 1; ; try++ {
 		err := p.Client.Pull(ctx, p.address(), r, progress)
 		final := err == nil || ctx.Err() != nil || fleet.IsRefusal(err) || try == replicateTries

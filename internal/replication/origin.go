@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"cmp"
@@ -19,6 +19,9 @@ import (
 	"github.com/samara-hpc/samara/seeder"
 )
 
+// shardInterval is the time between two updates of the shares, and between two heartbeats of a controller.
+const shardInterval = 500 * time.Millisecond
+
 // An origin seeds roots from the blob store, without copying them: those that the state names, that it is about to name, or that
 // nodes still run. It seeds a root until the root is withdrawn. Its methods are safe for concurrent use.
 type origin struct {
@@ -26,7 +29,7 @@ type origin struct {
 	server *seeder.Server
 	client *seeder.Client // fetches missing roots
 	self   fleet.Controller
-	peers  func() []peerStatus
+	peers  func() []Peer
 	logger *slog.Logger
 	hashes sync.Map // fleet.Digest to seeder.Hash, of seeded roots; read without mu
 
@@ -54,7 +57,7 @@ type seededRoot struct {
 	index, of int // this controller's place among those that seed it
 }
 
-func newOrigin(c blobConfig) *origin {
+func newOrigin(c Config) *origin {
 	return &origin{blobs: c.Blobs, server: c.Server, client: c.Swarm, self: c.Self, peers: c.Peers, logger: c.Logger,
 		past: map[fleet.Digest]uploadedBytes{}, torrents: map[fleet.Digest]fleet.Blob{}, seeded: map[fleet.Digest]*seededRoot{}, failed: map[fleet.Digest]error{}}
 }
@@ -105,7 +108,7 @@ func (o *origin) resume(root fleet.Digest) error {
 
 // open starts to seed a root. The caller holds o.mu.
 func (o *origin) open(root fleet.Digest) error {
-	info, err := readBlob(o.blobs, o.torrents[root])
+	info, err := o.blobs.ReadSmall(o.torrents[root])
 	if err != nil {
 		return fmt.Errorf("torrent: %w", err)
 	}
@@ -165,7 +168,7 @@ func (o *origin) recheck(root fleet.Digest) {
 
 // run updates this controller's share of each root until ctx ends. Heartbeats report what the other controllers seed.
 func (o *origin) run(ctx context.Context) error {
-	tick := time.NewTicker(heartbeatInterval)
+	tick := time.NewTicker(shardInterval)
 	defer tick.Stop()
 	for {
 		o.mu.Lock()
@@ -192,7 +195,7 @@ func (o *origin) assignShard(root fleet.Digest) {
 }
 
 // shardIndex returns a controller's place among the live controllers that seed a root, itself included, and their number.
-func shardIndex(self string, root fleet.Digest, peers []peerStatus) (index, of int) {
+func shardIndex(self string, root fleet.Digest, peers []Peer) (index, of int) {
 	of = 1
 	for _, c := range peers {
 		if c.seeds(root) {
@@ -206,12 +209,13 @@ func shardIndex(self string, root fleet.Digest, peers []peerStatus) (index, of i
 }
 
 // seeds reports whether a peer is alive and seeds a root.
-func (p peerStatus) seeds(root fleet.Digest) bool {
-	return p.Alive && slices.ContainsFunc(p.Heartbeat.Seeds, func(f api.SeededRoot) bool { return f.Root == root })
+func (p Peer) seeds(root fleet.Digest) bool {
+	return p.Alive && slices.ContainsFunc(p.Seeds, func(f api.SeededRoot) bool { return f.Root == root })
 }
 
-// seeding sums up the seeded roots and the uploads.
-func (o *origin) seeding() api.Seeding {
+// Seeding sums up the seeded roots and the uploads.
+func (m *Manager) Seeding() api.Seeding {
+	o := m.origin
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	s, all := api.Seeding{Torrents: len(o.seeded)}, o.withdrawn
@@ -234,8 +238,9 @@ func (o *origin) failures() map[fleet.Digest]error {
 	return maps.Clone(o.failed)
 }
 
-// seeds returns the seeded roots for heartbeats, ordered, at most api.MaxSeededRoots.
-func (o *origin) seeds() []api.SeededRoot {
+// Seeds returns the seeded roots for heartbeats, ordered, at most api.MaxSeededRoots.
+func (m *Manager) Seeds() []api.SeededRoot {
+	o := m.origin
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var list []api.SeededRoot
@@ -248,9 +253,10 @@ func (o *origin) seeds() []api.SeededRoot {
 	return list[:min(len(list), api.MaxSeededRoots)]
 }
 
-// seeders returns the live controllers that seed a root, this one first, or all live ones if none does: a controller that still
-// fetches the root uploads what it has.
-func (o *origin) seeders(root fleet.Digest) []fleet.Controller {
+// Seeders returns the live controllers that seed a root, this one first, or all live ones if none does: a controller
+// that still fetches the root uploads what it has.
+func (m *Manager) Seeders(root fleet.Digest) []fleet.Controller {
+	o := m.origin
 	o.mu.Lock()
 	own := o.seeded[root] != nil
 	o.mu.Unlock()
@@ -271,13 +277,14 @@ func (o *origin) seeders(root fleet.Digest) []fleet.Controller {
 	return seeding
 }
 
-// origins returns the uploads of a root by every controller, by id.
-func (o *origin) origins(root fleet.Digest) []api.SwarmController {
-	all := append(o.peers(), peerStatus{Controller: o.self, Alive: true, Heartbeat: api.Heartbeat{Seeds: o.seeds()}})
+// Origins returns the uploads of a root by every controller, by id.
+func (m *Manager) Origins(root fleet.Digest) []api.SwarmController {
+	o := m.origin
+	all := append(o.peers(), Peer{Controller: o.self, Alive: true, Seeds: m.Seeds()})
 	list := make([]api.SwarmController, len(all))
 	for i, c := range all {
 		list[i] = api.SwarmController{ID: c.ID, Alive: c.Alive}
-		for _, f := range c.Heartbeat.Seeds {
+		for _, f := range c.Seeds {
 			if f.Root == root {
 				list[i].Seeds = c.Alive
 				list[i].Peers, list[i].Sent, list[i].Copied, list[i].Rate, list[i].Unsent = f.Peers, f.Sent, f.Copied, f.Rate, f.Unsent

@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"bytes"
@@ -13,11 +13,9 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/seeder"
@@ -58,25 +56,10 @@ func (b *book) Propose(ctx context.Context, e fleet.Entry) (fleet.Revision, erro
 	return b.Store.Propose(ctx, e)
 }
 
-// A copyOfBook is a book as one controller reads it.
-type copyOfBook struct {
-	*book
-	leads bool
-}
-
-func (c copyOfBook) Leading(ctx context.Context) (context.Context, error) {
-	if c.leads {
-		return ctx, nil
-	}
-	<-ctx.Done()
-	return nil, ctx.Err()
-}
-
 // A head is one controller of a test: its blobs, its ends of swarms and what others may do with it.
 type head struct {
 	fleet.Controller
-	*blobManager
-	images *images
+	*Manager
 	blobs  *blob.Store
 	server *seeder.Server
 	swarm  *seeder.Client
@@ -114,7 +97,7 @@ func (s *syncBuffer) String() string {
 
 var errDead = errors.New("connection refused")
 
-// Pull implements peerClient.
+// Pull implements PeerClient.
 func (h *head) Pull(ctx context.Context, _ string, r api.PullRequest, progress func(api.Progress)) error {
 	h.mu.Lock()
 	h.pulls = append(h.pulls, r)
@@ -130,10 +113,10 @@ func (h *head) Pull(ctx context.Context, _ string, r api.PullRequest, progress f
 			return ctx.Err()
 		}
 	}
-	return h.blobManager.Pull(ctx, r, progress)
+	return h.Manager.Pull(ctx, r, progress)
 }
 
-// Blob implements peerClient.
+// Blob implements PeerClient.
 func (h *head) Blob(ctx context.Context, _ string, d fleet.Digest) (io.ReadCloser, int64, error) {
 	h.mu.Lock()
 	dead, fault := h.dead, h.fault
@@ -193,7 +176,7 @@ type scene struct {
 }
 
 // newScene returns n controllers, whose components do not run yet.
-func newScene(t *testing.T, n int, tune func(*blobConfig)) *scene {
+func newScene(t *testing.T, n int, tune func(*Config)) *scene {
 	t.Helper()
 	s := &scene{book: &book{}}
 	cluster := fleet.Cluster{Name: "c", ID: "id", CA: []byte("ca"), CAKey: []byte("key"), Format: fleet.Format,
@@ -201,7 +184,7 @@ func newScene(t *testing.T, n int, tune func(*blobConfig)) *scene {
 	for i := range n {
 		h := &head{logs: &syncBuffer{}, runs: map[fleet.Digest]bool{}}
 		address := netip.AddrFrom4([4]byte{127, 0, 10, byte(1 + i)})
-		h.openSwarm(t, address, (&allowlist{state: s.State}).isController)
+		h.openSwarm(t, address, netip.MustParsePrefix("127.0.10.0/24").Contains)
 		var err error
 		h.blobs, err = blob.Open(filepath.Join(t.TempDir(), "blobs"))
 		must(t, err)
@@ -212,18 +195,17 @@ func newScene(t *testing.T, n int, tune func(*blobConfig)) *scene {
 	}
 	_, err := s.Propose(t.Context(), fleet.Entry{Command: &fleet.InitCluster{Cluster: cluster}})
 	must(t, err)
-	for i, h := range s.heads {
-		c := blobConfig{Self: h.Controller, Blobs: h.blobs, Server: h.server, Swarm: h.swarm, Store: copyOfBook{s.book, i == 0},
-			Peers:   func() []peerStatus { return s.others(h) },
+	for _, h := range s.heads {
+		c := Config{Self: h.Controller, Blobs: h.blobs, Server: h.server, Swarm: h.swarm, Store: s.book,
+			Peers:   func() []Peer { return s.others(h) },
 			Running: func(d fleet.Digest) bool { h.mu.Lock(); defer h.mu.Unlock(); return h.runs[d] },
 			Nodes:   func(fleet.Digest) []netip.AddrPort { h.mu.Lock(); defer h.mu.Unlock(); return slices.Clone(h.nodes) },
-			Logger:  slog.New(slog.NewTextHandler(h.logs, nil)), ScrubAfter: time.Hour}
+			Logger:  slog.New(slog.NewTextHandler(h.logs, nil)), ScrubAfter: time.Hour, ReportTimeout: 90 * time.Second}
 		if tune != nil {
 			tune(&c)
 		}
-		h.blobManager = newBlobManager(c)
+		h.Manager = New(c)
 		h.retryDelay = 20 * time.Millisecond
-		h.images = &images{blobManager: h.blobManager, ready: func() error { return nil }, agent: func(string) (initramfs.Programs, error) { return programsWith("agent"), nil }}
 	}
 	return s
 }
@@ -251,12 +233,12 @@ func (h *head) openSwarm(t *testing.T, address netip.Addr, isController func(net
 	})
 }
 
-func (s *scene) others(than *head) []peerStatus {
-	var all []peerStatus
+func (s *scene) others(than *head) []Peer {
+	var all []Peer
 	for _, h := range s.heads {
 		if h != than {
 			h.mu.Lock()
-			all = append(all, peerStatus{Controller: h.Controller, Alive: !h.dead, Client: h, Heartbeat: api.Heartbeat{Seeds: h.said}})
+			all = append(all, Peer{Controller: h.Controller, Alive: !h.dead, Client: h, Seeds: h.said})
 			h.mu.Unlock()
 		}
 	}
@@ -270,7 +252,7 @@ func (s *scene) run(t *testing.T, heads ...*head) {
 	var running sync.WaitGroup
 	for _, h := range heads {
 		running.Go(func() {
-			if err := runAll(ctx, append(h.components(), component{"initramfs", h.images.refresh})); err != nil {
+			if err := h.Run(ctx); err != nil {
 				t.Error(err)
 			}
 		})
@@ -288,10 +270,12 @@ func noise(seed byte, n int) []byte {
 
 func (h *head) put(t *testing.T, content []byte) fleet.Blob {
 	t.Helper()
-	b, err := h.images.write(func(w io.Writer) error {
-		_, err := w.Write(content)
-		return err
-	})
+	w, err := h.blobs.Create()
+	must(t, err)
+	defer w.Abort()
+	_, err = w.Write(content)
+	must(t, err)
+	b, err := w.Commit()
 	must(t, err)
 	return b
 }
@@ -309,9 +293,16 @@ func (h *head) version(t *testing.T, seed byte, size int) fleet.ImageVersion {
 // publish makes v a version of image "i", as an import does once it has written the blobs.
 func (h *head) publish(t *testing.T, v fleet.ImageVersion, progress func(api.Progress)) error {
 	t.Helper()
-	release := h.pins.hold(v.Blobs()...)
-	_, err := h.images.publish(t.Context(), api.ImportRequest{Name: "i"}, v, release, progress)
-	return err
+	return h.publishUntil(t.Context(), v, progress)
+}
+
+func (h *head) publishUntil(ctx context.Context, v fleet.ImageVersion, progress func(api.Progress)) error {
+	blobs := BlobsOf(fleet.ImageRef{Name: "i"}, v)
+	return h.Publish(ctx, blobs, h.pins.hold(v.Blobs()...), progress, func(holders []string) error {
+		add := &fleet.AddImageVersion{Image: "i", Version: v, Holders: holders}
+		_, err := h.Store.(*book).Propose(ctx, fleet.Entry{Command: add})
+		return err
+	})
 }
 
 func ignore(api.Progress) {}
@@ -375,195 +366,4 @@ func (h *head) damage(t *testing.T, b fleet.Blob) {
 	_, err = f.WriteAt([]byte("damaged"), b.Size/2)
 	must(t, err)
 	must(t, f.Close())
-}
-
-// gc is a controller with a clock that a test moves.
-type gc struct {
-	*scene
-	*head
-	v   fleet.ImageVersion // of no state yet
-	now time.Time
-}
-
-func newGC(t *testing.T) *gc {
-	t.Helper()
-	g := &gc{scene: newScene(t, 1, nil), now: time.Now()}
-	g.head = g.scene.heads[0]
-	g.v = g.head.version(t, 1, 1<<20)
-	g.head.blobManager.now = func() time.Time { return g.now }
-	return g
-}
-
-// after lets time pass in steps of a minute, with a look at each.
-func (g *gc) after(d time.Duration) {
-	for end := g.now.Add(d); ; g.now = g.now.Add(time.Minute) {
-		g.collect()
-		if !g.now.Before(end) {
-			return
-		}
-	}
-}
-
-// left names the blobs of g.v that are there.
-func (g *gc) left() []string {
-	var names []string
-	for i, b := range g.v.Blobs() {
-		if g.blobs.Has(b.Digest) {
-			names = append(names, []string{"root", "torrent", "kernel", "initramfs"}[i])
-		}
-	}
-	return names
-}
-
-func (g *gc) delete(t *testing.T) {
-	t.Helper()
-	_, err := g.Propose(t.Context(), fleet.Entry{Command: &fleet.DeleteImage{Image: "i"}})
-	must(t, err)
-}
-
-func (g *gc) restart() {
-	fresh := newBlobManager(g.blobConfig)
-	fresh.now = g.head.blobManager.now
-	g.head.blobManager = fresh
-}
-
-func TestWhatNothingNeedsIsRemovedAfterAWhile(t *testing.T) {
-	all := []string{"root", "torrent", "kernel", "initramfs"}
-	for name, c := range map[string]struct {
-		do   func(t *testing.T, g *gc)
-		want []string
-	}{
-		"never named, at once":     {func(_ *testing.T, g *gc) { g.after(9 * time.Minute) }, all},
-		"never named, after long":  {func(_ *testing.T, g *gc) { g.after(10 * time.Minute) }, nil},
-		"named":                    {func(t *testing.T, g *gc) { g.add(t, g.v); g.after(time.Hour) }, all},
-		"named in the last moment": {func(t *testing.T, g *gc) { g.after(9 * time.Minute); g.add(t, g.v); g.after(time.Hour) }, all},
-		"deleted, at once":         {func(t *testing.T, g *gc) { g.add(t, g.v); g.after(time.Hour); g.delete(t); g.after(9 * time.Minute) }, all},
-		"deleted, on a disk that is short of space": {func(t *testing.T, g *gc) {
-			g.blobs.SetReserve(1 << 60)
-			g.add(t, g.v)
-			g.after(2 * time.Minute)
-			g.delete(t)
-			g.after(0)
-		}, nil},
-		"deleted, on a disk that is short of space, after a restart that nodes have not reported since": {func(t *testing.T, g *gc) {
-			g.blobs.SetReserve(1 << 60)
-			g.add(t, g.v)
-			g.after(2 * time.Minute)
-			g.restart()
-			g.delete(t)
-			g.after(time.Minute)
-			g.runs[g.v.Root.Digest] = true
-			g.after(time.Hour)
-		}, []string{"root", "torrent"}},
-		"deleted, after long": {func(t *testing.T, g *gc) { g.add(t, g.v); g.after(time.Hour); g.delete(t); g.after(10 * time.Minute) }, nil},
-		"deleted and named again": {func(t *testing.T, g *gc) {
-			g.add(t, g.v)
-			g.delete(t)
-			g.after(9 * time.Minute)
-			g.add(t, g.v)
-			g.after(time.Hour)
-		}, all},
-		"held":         {func(_ *testing.T, g *gc) { g.pins.hold(g.v.Kernel); g.after(time.Hour) }, []string{"kernel"}},
-		"held no more": {func(_ *testing.T, g *gc) { g.pins.hold(g.v.Kernel)(); g.after(time.Hour) }, nil},
-		"held by two, then by one": {func(_ *testing.T, g *gc) {
-			g.pins.hold(g.v.Kernel)
-			g.pins.hold(g.v.Kernel)()
-			g.after(time.Hour)
-		}, []string{"kernel"}},
-		"pinned": {func(_ *testing.T, g *gc) {
-			g.pins.holdUntil(g.now.Add(2*time.Hour), g.v.Kernel)
-			g.after(time.Hour)
-		}, []string{"kernel"}},
-		"pinned no more": {func(_ *testing.T, g *gc) {
-			g.pins.holdUntil(g.now.Add(time.Hour), g.v.Kernel)
-			g.after(2 * time.Hour)
-		}, nil},
-		"pinned again, for shorter": {func(_ *testing.T, g *gc) {
-			g.pins.holdUntil(g.now.Add(2*time.Hour), g.v.Kernel)
-			g.pins.holdUntil(g.now, g.v.Kernel)
-			g.after(time.Hour)
-		}, []string{"kernel"}},
-		"a node runs it": {func(_ *testing.T, g *gc) { g.runs[g.v.Root.Digest] = true; g.after(time.Hour) }, []string{"root", "torrent"}},
-		"a node ran it": {func(_ *testing.T, g *gc) {
-			g.runs[g.v.Root.Digest] = true
-			g.after(time.Hour)
-			clear(g.runs)
-			g.after(time.Hour)
-		}, nil},
-		"a node runs it, restarted": {func(_ *testing.T, g *gc) {
-			g.runs[g.v.Root.Digest] = true
-			g.after(time.Hour)
-			g.restart()
-			g.after(time.Hour)
-		}, []string{"root", "torrent"}},
-		"the change failed":                {func(_ *testing.T, g *gc) { g.discard(g.v.Blobs()...) }, nil},
-		"a change failed of what is named": {func(t *testing.T, g *gc) { g.add(t, g.v); g.discard(g.v.Blobs()...) }, all},
-		"a change failed of what was deleted just now": {func(t *testing.T, g *gc) {
-			g.add(t, g.v)
-			g.delete(t)
-			g.after(time.Minute)
-			g.discard(g.v.Blobs()...)
-		}, all},
-	} {
-		t.Run(name, func(t *testing.T) {
-			g := newGC(t)
-			c.do(t, g)
-			if got := g.left(); !slices.Equal(got, c.want) {
-				t.Errorf("got %v, want %v", got, c.want)
-			}
-		})
-	}
-}
-
-func TestARootThatANodeRunsIsSeededAgainAfterARestart(t *testing.T) {
-	g := newGC(t)
-	g.runs[g.v.Root.Digest] = true
-	g.after(time.Minute)
-	if got := g.origin.seeding().Torrents; got != 1 {
-		t.Errorf("%d roots seeded, want 1", got)
-	}
-	clear(g.runs)
-	g.after(time.Hour)
-	if got := g.origin.seeding().Torrents; got != 0 {
-		t.Errorf("%d roots seeded after its removal, want none", got)
-	}
-}
-
-func TestNothingIsRemovedWhileBlobsAreWrittenWhoseNamesAreUnknown(t *testing.T) {
-	g := newGC(t)
-	done, err := g.pins.lockWriting(t.Context())
-	must(t, err)
-	g.discard(g.v.Root)
-	if !g.blobs.Has(g.v.Root.Digest) {
-		t.Error("the root was removed")
-	}
-	g.scene.run(t, g.head)
-	done()
-	eventually(t, "the root to go", func() bool { return !g.blobs.Has(g.v.Root.Digest) })
-}
-
-func TestTheTurnIsWaitedFor(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		k := newPins()
-		done, err := k.lockWriting(t.Context())
-		must(t, err)
-		got := make(chan func())
-		go func() {
-			next, _ := k.lockWriting(t.Context())
-			got <- next
-		}()
-		synctest.Wait()
-		select {
-		case <-got:
-			t.Error("two had the turn")
-		default:
-		}
-		done()
-		done()
-		(<-got)()
-	})
-}
-
-func programsWith(agent string) initramfs.Programs {
-	return initramfs.Programs{Init: []byte("first stage"), Agent: []byte(agent)}
 }

@@ -1,4 +1,4 @@
-package controller
+package replication
 
 import (
 	"context"
@@ -31,7 +31,7 @@ var errStalled = errors.New("nothing has arrived for two minutes")
 
 // Pull fetches those blobs of r that this controller does not hold whole, and pins them all for an hour. A root is seeded
 // afterwards. After an error, what was fetched is removed.
-func (m *blobManager) Pull(ctx context.Context, r api.PullRequest, progress func(api.Progress)) error {
+func (m *Manager) Pull(ctx context.Context, r api.PullRequest, progress func(api.Progress)) error {
 	if err := checkPull(r); err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func together(blobs []api.ImageBlob) int {
 }
 
 // pullTogether makes sure that this controller holds blobs whole, and returns those that had to be fetched.
-func (m *blobManager) pullTogether(
+func (m *Manager) pullTogether(
 	ctx context.Context, from string, blobs []api.ImageBlob, have func(int64),
 ) (fetched []fleet.Blob, err error) {
 	isNew := make([]bool, len(blobs))
@@ -114,7 +114,7 @@ func checkPull(r api.PullRequest) error {
 }
 
 // pull makes sure that this controller holds b whole, and reports whether it had to be fetched.
-func (m *blobManager) pull(ctx context.Context, from string, b api.ImageBlob, have func(int64)) (fetched bool, err error) {
+func (m *Manager) pull(ctx context.Context, from string, b api.ImageBlob, have func(int64)) (fetched bool, err error) {
 	release, err := m.lockFetch(ctx, b.Digest)
 	if err != nil {
 		return false, err
@@ -128,15 +128,15 @@ func (m *blobManager) pull(ctx context.Context, from string, b api.ImageBlob, ha
 	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, blob.ErrCorrupt):
 		return false, err
 	}
-	if err := m.fetch(ctx, b, func() []peerStatus { return preferPeer(m.Peers(), from) }, have); err != nil {
+	if err := m.fetch(ctx, b, func() []Peer { return preferPeer(m.Peers(), from) }, have); err != nil {
 		return false, err
 	}
 	return true, nil
 }
 
 // preferPeer returns the peers to fetch from: the one that asked for the fetch first, then the others that are alive.
-func preferPeer(all []peerStatus, id string) []peerStatus {
-	var first, rest []peerStatus
+func preferPeer(all []Peer, id string) []Peer {
+	var first, rest []Peer
 	for _, p := range all {
 		switch {
 		case p.ID == id:
@@ -149,12 +149,12 @@ func preferPeer(all []peerStatus, id string) []peerStatus {
 }
 
 // alivePeers returns the peers that answer.
-func alivePeers(all []peerStatus) []peerStatus {
-	return slices.DeleteFunc(slices.Clone(all), func(p peerStatus) bool { return !p.Alive })
+func alivePeers(all []Peer) []Peer {
+	return slices.DeleteFunc(slices.Clone(all), func(p Peer) bool { return !p.Alive })
 }
 
 // lockFetch waits until nobody fetches a blob. Nobody else fetches it before unlock is called.
-func (m *blobManager) lockFetch(ctx context.Context, d fleet.Digest) (unlock func(), err error) {
+func (m *Manager) lockFetch(ctx context.Context, d fleet.Digest) (unlock func(), err error) {
 	for {
 		unlock, busy := m.tryLockFetch(d)
 		if busy == nil {
@@ -169,7 +169,7 @@ func (m *blobManager) lockFetch(ctx context.Context, d fleet.Digest) (unlock fun
 }
 
 // tryLockFetch is lockFetch without waiting: if somebody fetches the blob, it returns a channel that is closed afterwards.
-func (m *blobManager) tryLockFetch(d fleet.Digest) (unlock func(), busy <-chan struct{}) {
+func (m *Manager) tryLockFetch(d fleet.Digest) (unlock func(), busy <-chan struct{}) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if other, ok := m.fetching[d]; ok {
@@ -187,7 +187,7 @@ func (m *blobManager) tryLockFetch(d fleet.Digest) (unlock func(), busy <-chan s
 
 // fetch fetches a blob: a root from the swarm, any other from the first peer that has it. It compares every blob with its digest.
 // It calls have with the number of verified bytes of a root. The caller has locked the fetch.
-func (m *blobManager) fetch(ctx context.Context, b api.ImageBlob, peers func() []peerStatus, have func(int64)) error {
+func (m *Manager) fetch(ctx context.Context, b api.ImageBlob, peers func() []Peer, have func(int64)) error {
 	if b.IsRoot() {
 		return m.fetchRoot(ctx, b, peers, have)
 	}
@@ -223,7 +223,7 @@ func joinErrors(errs []error) error {
 }
 
 // copyFrom copies a blob from a peer over TLS. It fails if nothing arrives for stallTimeout.
-func (m *blobManager) copyFrom(ctx context.Context, p peerStatus, b fleet.Blob) error {
+func (m *Manager) copyFrom(ctx context.Context, p Peer, b fleet.Blob) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	stall := time.AfterFunc(m.stallTimeout, func() { cancel(errStalled) })
@@ -241,10 +241,13 @@ func (m *blobManager) copyFrom(ctx context.Context, p peerStatus, b fleet.Blob) 
 		return err
 	}
 	defer w.Abort()
-	in := &contextReader{ctx, readerFunc(func(buf []byte) (int, error) {
+	in := readerFunc(func(buf []byte) (int, error) {
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
 		stall.Reset(m.stallTimeout)
 		return r.Read(buf)
-	})}
+	})
 	if _, err := io.Copy(w, io.LimitReader(in, b.Size+1)); err != nil {
 		return causeOr(ctx, err)
 	}
@@ -264,8 +267,8 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // fetchRoot fetches a root from the swarm: from peers and from nodes that hold it. This controller must hold its torrent.
-func (m *blobManager) fetchRoot(ctx context.Context, root api.ImageBlob, peers func() []peerStatus, have func(int64)) error {
-	info, err := readBlob(m.Blobs, root.Torrent)
+func (m *Manager) fetchRoot(ctx context.Context, root api.ImageBlob, peers func() []Peer, have func(int64)) error {
+	info, err := m.Blobs.ReadSmall(root.Torrent)
 	if err != nil {
 		return fmt.Errorf("fetch blob %s: torrent: %w", root.Digest.Short(), err)
 	}
@@ -303,7 +306,9 @@ func swarmAddress(c fleet.Controller) netip.AddrPort {
 }
 
 // waitForDownload waits until a download is complete. Meanwhile it refreshes the download's peers.
-func (m *blobManager) waitForDownload(ctx context.Context, d *seeder.Download, peers func() []netip.AddrPort, have func(int64)) error {
+func (m *Manager) waitForDownload(
+	ctx context.Context, d *seeder.Download, peers func() []netip.AddrPort, have func(int64),
+) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var refreshing sync.WaitGroup
 	refreshing.Go(func() { m.refreshPeers(ctx, d, peers, have, cancel) })
@@ -314,7 +319,10 @@ func (m *blobManager) waitForDownload(ctx context.Context, d *seeder.Download, p
 }
 
 // refreshPeers updates the peers of a download until ctx ends. It cancels ctx if the download stalls.
-func (m *blobManager) refreshPeers(ctx context.Context, d *seeder.Download, peers func() []netip.AddrPort, have func(int64), cancel context.CancelCauseFunc) {
+func (m *Manager) refreshPeers(
+	ctx context.Context, d *seeder.Download, peers func() []netip.AddrPort, have func(int64),
+	cancel context.CancelCauseFunc,
+) {
 	tick := time.NewTicker(peersInterval / 4)
 	defer tick.Stop()
 	var verified int64
