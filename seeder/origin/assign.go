@@ -10,13 +10,35 @@ import (
 // peers, and at least one piece.
 func (o *Origin) updateWindow() {
 	incomplete := max(1, len(o.order)-o.seeds)
-	w := max(1, int(min(o.conf.Window, o.conf.Size/(8*int64(incomplete)))/o.conf.PieceLength))
-	if w == o.window {
+	pieces := func(bytes int64) int {
+		return max(1, int(min(bytes, o.conf.Size/(8*int64(incomplete)))/o.conf.PieceLength))
+	}
+	w, most := pieces(o.conf.Window), pieces(o.fastWindow)
+	if w == o.window && most == o.maxWindow {
 		return
 	}
-	o.window = w
+	o.window, o.maxWindow = w, most
 	for _, p := range o.order {
 		o.updateQueue(p)
+	}
+}
+
+// The window of a fast peer grows, or its link would idle while it verifies a piece and waits for the next HAVE.
+const (
+	maxFastWindow = 32 << 20              // bytes, at most: 10 ms at 25 Gbit/s
+	fastFinish    = 50 * time.Millisecond // from the assignment of a piece to the peer's HAVE
+)
+
+// windowOf returns how many pieces p may be assigned.
+func (o *Origin) windowOf(p *peer) int { return min(o.window+p.extraWindow, o.maxWindow) }
+
+// adaptWindow adds a piece to the window of p if p took little time for its latest one, and removes one otherwise. The
+// window so holds what p downloads in fastFinish.
+func (o *Origin) adaptWindow(p *peer, took time.Duration) {
+	if took < fastFinish {
+		p.extraWindow = min(p.extraWindow+1, o.maxWindow-o.window)
+	} else {
+		p.extraWindow = max(p.extraWindow-1, 0)
 	}
 }
 
@@ -27,7 +49,7 @@ func (o *Origin) hasRoom(p *peer) bool {
 	if p.closing || !p.known || p.complete != never {
 		return false
 	}
-	w := o.window
+	w := o.windowOf(p)
 	if p.sent == 0 || p.penalties > 0 {
 		w = 1
 	}
@@ -207,6 +229,7 @@ func (o *Origin) finishAssignment(p *peer, i int) {
 	}
 	if !r.late && r.sent >= o.size(i) {
 		o.finishes.add(o.now - r.begun)
+		o.adaptWindow(p, o.now-r.begun)
 		o.reducePenalty(p)
 	}
 	o.endAssignment(p, i)

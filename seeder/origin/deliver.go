@@ -146,7 +146,7 @@ func (o *Origin) authorize(p *peer, i int) *assignment {
 	if v := p.assignment(i); v != nil {
 		return v
 	}
-	if !p.advertised.has(i) || p.have.has(i) || !o.fresh.has(i) || len(p.pending) > o.window {
+	if !p.advertised.has(i) || p.have.has(i) || !o.fresh.has(i) || len(p.pending) > o.windowOf(p) {
 		return nil
 	}
 	o.assign(p, i)

@@ -19,6 +19,8 @@
 //     incomplete peers), at least one piece. What a slow peer holds is not available to others: a window of 1 MiB was measured
 //     to give X 1.02, one of 8 MiB X 1.37. Two pieces are allowed if the eighth permits, or a peer would idle between
 //     two pieces (simulated: 20 % of the time of a single peer at 1 Gb/s), and one more while a piece is being verified.
+//   - Unless Window is set, the window of a fast peer grows to what the peer downloads in 50 ms: at most 32 MiB, and
+//     its part of the eighth.
 //   - The window of a peer is one piece until its first block was sent, so that every new peer gets a piece before any
 //     gets two.
 //   - Only assigned pieces are served, each byte at most twice to a peer. Other requests are rejected.
@@ -70,6 +72,7 @@
 package origin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	mathbits "math/bits"
@@ -131,7 +134,7 @@ type Config struct {
 	Pieces      int           // at most MaxPieces
 	PieceLength int64         // bytes of every piece but the last
 	Size        int64         // bytes of the blob
-	Window      int64         // bytes assigned to a peer and unfinished; 0 is 1 MiB, or two pieces if that is more
+	Window      int64         // bytes assigned to a peer and unfinished; 0 adapts to the peer, from 1 MiB or two pieces
 	Starvation  time.Duration // least time without progress that counts as starving; 0 is 10 s
 	Seed        uint64        // decides which rack is first; controllers should have different ones
 }
@@ -166,8 +169,9 @@ func (c *Config) check() error {
 // time since a fixed start; time does not go backwards. Events of unknown peers are ignored. An error is a protocol
 // violation: the caller disconnects the peer and calls Leave.
 type Origin struct {
-	conf Config
-	now  time.Duration
+	conf       Config
+	fastWindow int64 // bytes to which the window of a fast peer may grow
+	now        time.Duration
 
 	pieces      []piece
 	held        int // pieces that a peer has
@@ -188,6 +192,7 @@ type Origin struct {
 	penalized int
 	starving  int
 	window    int // pieces that a peer may be assigned
+	maxWindow int // the same for the fastest peers
 	queue     peerQueue
 	serial    uint64 // counts joins and assignments
 
@@ -212,10 +217,12 @@ type Origin struct {
 
 // New returns an Origin without peers that has all pieces and is the only one.
 func New(c Config) (*Origin, error) {
+	fastWindow := cmp.Or(c.Window, maxFastWindow)
 	if err := c.check(); err != nil {
 		return nil, err
 	}
 	o := &Origin{conf: c, origins: 1, unsent: c.Pieces, peers: map[Peer]*peer{}, pieces: make([]piece, c.Pieces)}
+	o.fastWindow = max(fastWindow, c.Window)
 	for _, b := range []*bits{&o.fresh, &o.all, &o.busy, &o.abandoned, &o.repeatable, &o.forStarving} {
 		*b = newBits(c.Pieces)
 	}

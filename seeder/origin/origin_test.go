@@ -150,6 +150,36 @@ func TestNextPieceComesWhileOneIsVerified(t *testing.T) {
 	}
 }
 
+func TestWindowFollowsThePeersSpeed(t *testing.T) {
+	c := even(4096, mib)
+	o := open(t, c)
+	join(o, 0, 1)
+	o.Do(nil)
+	now, p := time.Duration(0), o.peers[1]
+	// download lets the peer download 200 pieces, and returns how many are assigned to it then.
+	download := func(each time.Duration) int {
+		for range 200 {
+			now += each
+			fetch(t, o, now, 1, p.pending[0].piece)
+			o.Do(nil)
+		}
+		return len(p.pending)
+	}
+	for _, step := range []struct {
+		each        time.Duration
+		least, most int
+	}{
+		{time.Second, 2, 2},
+		{300 * time.Microsecond, 32, 32},
+		{5 * time.Millisecond, 3, 20}, // about 10,
+		{time.Second, 2, 2},
+	} {
+		if got := download(step.each); got < step.least || got > step.most {
+			t.Errorf("a piece in %s: %d are assigned, want %d to %d", step.each, got, step.least, step.most)
+		}
+	}
+}
+
 func TestWindowIsTwoPiecesIfTheBlobAllowsIt(t *testing.T) {
 	o := open(t, even(64, 4*mib))
 	join(o, 0, 1)

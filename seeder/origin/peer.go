@@ -22,6 +22,8 @@ type peer struct {
 	sent       int64        // bytes
 	rejected   int          // requests in a row
 
+	extraWindow int // pieces that it may be assigned beyond Origin.window, because it is fast
+
 	joined       time.Duration
 	lastMessage  time.Duration // when it last sent a message
 	lastGain     time.Duration // when it last got a piece or a block
