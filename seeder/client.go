@@ -31,8 +31,6 @@ import (
 	"github.com/anacrolix/torrent/bencode"
 	"github.com/anacrolix/torrent/metainfo"
 	peerproto "github.com/anacrolix/torrent/peer_protocol"
-	"github.com/anacrolix/torrent/storage"
-	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -73,7 +71,10 @@ type Client struct {
 	allow         func(netip.Addr) bool
 	files         map[string]*io.SectionReader
 	client        *torrent.Client
-	upload        *rate.Limiter
+	scheduler     *uploadScheduler
+	buffers       *sync.Pool     // for blockWriters
+	uploading     sync.WaitGroup // of scheduler, and the uploaders of conns
+	paused        atomic.Bool    // changed under mu
 	closed        chan struct{}
 	close         func()
 	origins       atomic.Pointer[[]netip.Addr]
@@ -82,7 +83,7 @@ type Client struct {
 
 	mu        sync.Mutex // not held during calls into the library, which calls back under its own lock
 	downloads map[Hash]*Download
-	paused    bool
+	conns     map[*peerConn]struct{}   // that have an uploader
 	banned    map[netip.Addr]time.Time // by the time of the ban
 }
 
@@ -105,7 +106,9 @@ func Open(c Config) (*Client, error) {
 		maxPeers:  c.MaxPeers,
 		allow:     c.Allow,
 		files:     c.Files,
-		upload:    rate.NewLimiter(limitOf(c.UploadLimit), maxRequest),
+		scheduler: newUploadScheduler(c.UploadLimit),
+		buffers:   newBlockBuffers(),
+		conns:     make(map[*peerConn]struct{}),
 		closed:    make(chan struct{}),
 		downloads: make(map[Hash]*Download),
 		banned:    make(map[netip.Addr]time.Time),
@@ -124,8 +127,15 @@ func Open(c Config) (*Client, error) {
 	if cl.listener != nil {
 		cl.client.AddListener(cl.listener)
 	}
+	scheduling, stopScheduler := context.WithCancel(context.Background())
+	cl.uploading.Go(func() { cl.scheduler.run(scheduling) })
 	cl.close = sync.OnceFunc(func() {
 		close(cl.closed)
+		for _, conn := range cl.allConns() {
+			conn.uploader.Load().close()
+		}
+		stopScheduler()
+		cl.uploading.Wait()
 		for _, h := range cl.hashes() {
 			_ = cl.Drop(h) // fails only if a concurrent Drop was faster
 		}
@@ -133,6 +143,15 @@ func Open(c Config) (*Client, error) {
 		_ = cl.stopListening()
 	})
 	return cl, nil
+}
+
+func (c *Client) isClosed() bool {
+	select {
+	case <-c.closed:
+		return true
+	default:
+		return false
+	}
 }
 
 func (c *Client) stopListening() error {
@@ -166,12 +185,12 @@ func (c *Client) Addr() netip.AddrPort {
 }
 
 // SetUploadLimit changes the upload limit of all torrents together, in bytes per second; 0 means none.
-func (c *Client) SetUploadLimit(bytesPerSecond int64) { c.upload.SetLimit(limitOf(bytesPerSecond)) }
+func (c *Client) SetUploadLimit(bytesPerSecond int64) { c.scheduler.setLimit(bytesPerSecond) }
 
 // SetPaused stops or resumes uploads. Downloads continue, and peers are choked so that they ask others.
 func (c *Client) SetPaused(paused bool) {
 	c.mu.Lock()
-	c.paused = paused
+	c.paused.Store(paused)
 	var added []*Download
 	for _, d := range c.downloads {
 		if d.torrent != nil {
@@ -182,26 +201,27 @@ func (c *Client) SetPaused(paused bool) {
 	for _, d := range added {
 		d.pause(paused)
 	}
-}
-
-// pause chokes or unchokes the peers. A choked peer keeps waiting for its pending requests, so those
-// peers are disconnected.
-func (d *Download) pause(paused bool) {
 	if !paused {
-		d.torrent.AllowDataUpload()
 		return
 	}
-	d.torrent.DisallowDataUpload()
-	for _, p := range d.awaitingData(time.Now()) {
-		_ = p.Close() // it always returns nil
+	// A choked peer keeps waiting for its pending requests, so those peers are disconnected. Later requests are rejected.
+	for _, conn := range c.allConns() {
+		if last := conn.lastRequest.Load(); last != nil && time.Since(*last) < requestTimeout {
+			conn.uploader.Load().close()
+		}
 	}
 }
 
-func limitOf(bytesPerSecond int64) rate.Limit {
-	if bytesPerSecond <= 0 {
-		return rate.Inf
+// requestTimeout is how long a peer may wait for a block that it requested.
+const requestTimeout = time.Minute
+
+// pause chokes or unchokes the peers.
+func (d *Download) pause(paused bool) {
+	if paused {
+		d.torrent.DisallowDataUpload()
+	} else {
+		d.torrent.AllowDataUpload()
 	}
-	return rate.Limit(bytesPerSecond)
 }
 
 // SetOrigins replaces the origins' addresses. Bytes that were already counted stay as they are.
@@ -282,8 +302,10 @@ func (c *Client) FetchWith(info []byte, blob fleet.Blob, file File, o FetchOptio
 		return nil, fmt.Errorf("downloading blob %s: %w", i.Digest.Short(), err)
 	}
 	d := newDownload(c, i, InfoHash(info), file)
-	d.verify = verify
+	d.verify, d.blockLength = verify, blockLength(i.PieceLength, o.LinkSpeed)
+	d.data.mapForWriting(i.Size)
 	if err := c.add(info, d); err != nil {
+		d.data.unmap()
 		return nil, fmt.Errorf("downloading blob %s: %w", i.Digest.Short(), err)
 	}
 	return d, nil
@@ -293,11 +315,9 @@ func (c *Client) FetchWith(info []byte, blob fleet.Blob, file File, o FetchOptio
 func (c *Client) add(info []byte, d *Download) error {
 	h := d.hash
 	c.mu.Lock()
-	select {
-	case <-c.closed:
+	if c.isClosed() {
 		c.mu.Unlock()
 		return ErrClosed
-	default:
 	}
 	if c.downloads[h] != nil {
 		c.mu.Unlock()
@@ -307,14 +327,15 @@ func (c *Client) add(info []byte, d *Download) error {
 	c.mu.Unlock()
 
 	t, _, err := c.client.AddTorrentSpec(&torrent.TorrentSpec{AddTorrentOpts: torrent.AddTorrentOpts{
-		InfoHash: metainfo.Hash(h), InfoBytes: bencode.Bytes(info), Storage: d, ChunkSize: peerproto.Integer(chunkLength),
+		InfoHash:  metainfo.Hash(h),
+		InfoBytes: bencode.Bytes(info),
+		Storage:   d,
+		ChunkSize: peerproto.Integer(d.blockLength),
 	}})
 	c.mu.Lock()
-	paused := c.paused
-	select {
-	case <-c.closed: // a concurrent Close did not see the torrent
+	paused := c.paused.Load()
+	if c.isClosed() { // a concurrent Close did not see the torrent
 		err = errors.Join(err, ErrClosed)
-	default:
 	}
 	if err != nil {
 		delete(c.downloads, h)
@@ -359,6 +380,19 @@ func (c *Client) torrent(h Hash) *torrent.Torrent {
 	return nil
 }
 
+// download returns the download of a torrent, or nil.
+func (c *Client) download(h Hash) *Download {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.downloads[h]
+}
+
+func (c *Client) allConns() []*peerConn {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Collect(maps.Keys(c.conns))
+}
+
 func (c *Client) allDownloads() []*Download {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -375,94 +409,4 @@ func (c *Client) hashes() []Hash {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.Collect(maps.Keys(c.downloads))
-}
-
-// Limits of requests and peers.
-const (
-	// chunkLength is the length of our requests. Eight nodes on loopback took 1.2 times the processor time with
-	// the usual 16 KiB.
-	chunkLength = 64 << 10
-	// maxRequest is the longest request that is served, the read-ahead for one peer, and the burst of an upload limit.
-	// No client asks for more than 128 KiB; 24 peers take 6 MiB.
-	maxRequest = 256 << 10
-	// defaultMaxPeers is more than twice the peers that a controller names, since others connect as well.
-	defaultMaxPeers = 24
-)
-
-// torrentConfig configures the library for a private swarm on a fast network, whose peers come from controllers.
-// DESIGN.md explains the settings.
-func (c *Client) torrentConfig() *torrent.ClientConfig {
-	l := torrent.NewDefaultClientConfig()
-	l.Slogger = slog.New(quietHandler{c.logger.Handler()})
-	l.Seed = true
-	l.AlwaysWantConns = true // or a node with enough peers would refuse requests for Files
-	l.Bep20 = clientID
-	l.UploadRateLimiter = c.upload
-	l.DownloadRateLimiter = nil
-	l.MaxUnverifiedBytes = 0
-	l.MaxAllocPeerRequestDataPerConn = maxRequest
-	l.DefaultStorage = noStorage{}
-
-	l.DisableTrackers = true
-	l.NoDHT = true
-	l.PeriodicallyAnnounceTorrentsToDht = false
-	l.DisablePEX = true
-	l.DisableUTP = true
-	l.DisableIPv6 = true
-	l.DisableWebtorrent = true
-	l.DisableWebseeds = true
-	l.NoDefaultPortForwarding = true
-	l.LocalServiceDiscovery = nil
-	l.DisableTCP = true // Client has its own listener and dialer
-
-	l.EstablishedConnsPerTorrent = c.maxPeers
-	l.HalfOpenConnsPerTorrent = 25
-	l.TotalHalfOpenConns = 1000
-	l.DialRateLimiter = rate.NewLimiter(200, 50)
-	l.NominalDialTimeout = 3 * time.Second
-	l.MinDialTimeout = time.Second
-	l.HandshakesTimeout = 3 * time.Second
-	l.KeepAliveTimeout = 2 * time.Second
-	l.DropDuplicatePeerIds = true
-	l.DropMutuallyCompletePeers = true
-	l.HeaderObfuscationPolicy = torrent.HeaderObfuscationPolicy{Preferred: false, RequirePreferred: true}
-
-	c.setCallbacks(l)
-	return l
-}
-
-// noStorage replaces the library's default storage. Every torrent has its own.
-type noStorage struct{}
-
-// OpenTorrent always fails.
-func (noStorage) OpenTorrent(context.Context, *metainfo.Info, metainfo.Hash) (storage.TorrentImpl, error) {
-	return storage.TorrentImpl{}, errors.New("a torrent without storage was added")
-}
-
-// quietHandler lowers the level of the library's log lines, since it warns of normal events such as closed connections.
-// Its errors become warnings.
-type quietHandler struct{ slog.Handler }
-
-func lowerLevel(l slog.Level) slog.Level {
-	if l >= slog.LevelError {
-		return slog.LevelWarn
-	}
-	return min(l, slog.LevelDebug)
-}
-
-func (q quietHandler) Enabled(ctx context.Context, l slog.Level) bool {
-	return q.Handler.Enabled(ctx, lowerLevel(l))
-}
-
-func (q quietHandler) Handle(ctx context.Context, r slog.Record) error {
-	r.Level = lowerLevel(r.Level)
-	return q.Handler.Handle(ctx, r)
-}
-
-func (q quietHandler) WithAttrs(as []slog.Attr) slog.Handler {
-	return quietHandler{q.Handler.WithAttrs(as)}
-}
-
-func (q quietHandler) WithGroup(name string) slog.Handler {
-	return quietHandler{q.Handler.WithGroup(name)}
 }

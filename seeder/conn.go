@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
-	"net/http"
 	"net/netip"
 	"sync"
 	"syscall"
@@ -64,7 +62,7 @@ func (l *listener) Accept() (net.Conn, error) {
 		from, _ := netip.ParseAddrPort(conn.RemoteAddr().String()) // a TCP address always parses
 		if addr := from.Addr().Unmap(); !l.client.ignores(addr) {
 			if p := l.limiter.admit(addr, time.Now()); p != nil {
-				return &peerConn{Conn: conn, addr: addr, slot: p, client: l.client}, nil
+				return newPeerConn(l.client, conn.(*net.TCPConn), nil, p), nil
 			}
 		}
 		resetOnClose(conn)
@@ -128,49 +126,10 @@ func (d dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &peerConn{Conn: conn, addr: to.Addr().Unmap()}, nil
+	return newPeerConn(d.client, conn.(*net.TCPConn), nil, nil), nil
 }
 
 func (d dialer) DialerNetwork() string { return "tcp4" }
-
-// A peerConn is a TCP connection between a client and a peer.
-type peerConn struct {
-	net.Conn
-	addr     netip.Addr
-	slot     *connSlot // nil if the client dialed
-	client   *Client   // that accepted it
-	received int       // bytes, counted until the handshake is complete
-	once     sync.Once
-}
-
-// Read fails after the peer's handshake if there are too many connections. If the peer sends an HTTP request in place of a handshake, Read answers
-// it and returns io.EOF: the library reads each handshake in a goroutine of its own.
-func (c *peerConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if c.client != nil && c.received == 0 && n > 0 && b[0] == http.MethodGet[0] {
-		c.client.serveFile(c.Conn, b[:n])
-		return 0, io.EOF
-	}
-	if c.slot != nil && c.received < handshakeLength {
-		if c.received += n; c.received >= handshakeLength && !c.slot.establish() {
-			return 0, errors.New("too many connections")
-		}
-	}
-	return n, err
-}
-
-// Close ends the connection. It may be called again.
-func (c *peerConn) Close() error {
-	err := net.ErrClosed
-	c.once.Do(func() {
-		if c.slot != nil {
-			resetOnClose(c.Conn)
-			c.slot.release()
-		}
-		err = c.Conn.Close()
-	})
-	return err
-}
 
 func openPort(addr netip.AddrPort) (net.Listener, error) {
 	lc := net.ListenConfig{Control: socketOptions, KeepAlive: -1}

@@ -2,7 +2,6 @@ package seeder
 
 import (
 	"context"
-	"crypto/sha1"
 	"errors"
 	"fmt"
 	"io"
@@ -45,13 +44,16 @@ type Download struct {
 	info    Info
 	hash    Hash
 	file    File
+	data    *blobData // of file
 	verify  pieceVerifier
 	torrent *torrent.Torrent // nil until the library has added it; guarded by Client.mu until then
-	buffers sync.Pool        // *[]byte, for hashing
+	queue   blobQueue        // of uploads, in Client.scheduler
 
-	offset int // the first piece that Missing returns
+	blockLength int64 // of requests
+	offset      int   // the first piece that Missing returns
 
 	fromOrigin, fromPeers, fromControl atomic.Int64
+	uploaded                           atomic.Int64
 	complete                           chan struct{} // closed when all pieces are verified
 	failed                             chan struct{} // closed once failure is set
 	monitorDone                        chan struct{} // closed when monitor has returned
@@ -73,20 +75,22 @@ type Download struct {
 	ignored       map[netip.Addr]ignoredPeer
 	disputed      map[int]struct{} // verified pieces that the library considers corrupt
 
-	// pieceLocks keep verified bytes unchanged: held for reading while a block is written, and for writing while Put
-	// writes a whole piece.
-	pieceLocks [16]sync.RWMutex
+	// pieceLocks keep verified bytes unchanged. That of a piece is held for reading while a block is written, and for
+	// writing from the start of the piece's verification until the result is recorded.
+	pieceLocks []sync.RWMutex
 
 	fileLock sync.RWMutex // held for reading while file is used
 	closed   bool
 }
 
 func newDownload(c *Client, i Info, h Hash, file File) *Download {
-	d := &Download{
+	return &Download{
 		client:      c,
 		info:        i,
 		hash:        h,
 		file:        file,
+		data:        newBlobData(file),
+		pieceLocks:  make([]sync.RWMutex, i.Pieces()),
 		complete:    make(chan struct{}),
 		failed:      make(chan struct{}),
 		have:        make([]bool, i.Pieces()),
@@ -101,11 +105,6 @@ func newDownload(c *Client, i Info, h Hash, file File) *Download {
 		disputed:    make(map[int]struct{}),
 		monitorDone: make(chan struct{}),
 	}
-	d.buffers.New = func() any {
-		b := make([]byte, 256<<10)
-		return &b
-	}
-	return d
 }
 
 // Hash returns the info hash of the torrent.
@@ -162,7 +161,6 @@ func (d *Download) connectedTo() map[netip.AddrPort]bool {
 
 // Progress returns the current progress.
 func (d *Download) Progress() Progress {
-	stats := d.torrent.Stats()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return Progress{
@@ -173,7 +171,7 @@ func (d *Download) Progress() Progress {
 		FromOrigin: d.fromOrigin.Load(),
 		FromPeers:  d.fromPeers.Load(),
 		FromHTTPS:  d.fromControl.Load(),
-		Uploaded:   stats.BytesWrittenData.Int64(),
+		Uploaded:   d.uploaded.Load(),
 		Peers:      len(d.peers),
 	}
 }
@@ -263,8 +261,8 @@ func (d *Download) writePiece(off int64, b []byte) error {
 	if _, length := d.info.Bounds(piece); int64(len(b)) != length {
 		return fmt.Errorf("%w: piece %d has %d bytes", ErrPiece, piece, length)
 	}
-	if got := sha1.Sum(b); got != d.info.Sum(piece) {
-		return fmt.Errorf("%w: the SHA-1 of piece %d is %x and should be %x", ErrPiece, piece, got, d.info.Sum(piece))
+	if err := d.verify(piece, b); err != nil {
+		return fmt.Errorf("%w: %w", ErrPiece, err)
 	}
 	fresh, err := d.storePiece(piece, b)
 	if err != nil {
@@ -284,19 +282,17 @@ func (d *Download) storePiece(piece int, b []byte) (fresh bool, err error) {
 	if d.closed {
 		return false, ErrDropped
 	}
-	lock := d.pieceLock(piece)
-	lock.Lock()
-	defer lock.Unlock()
+	d.pieceLocks[piece].Lock()
+	defer d.pieceLocks[piece].Unlock()
 	if d.verified(piece) {
 		return false, nil
 	}
 	start, _ := d.info.Bounds(piece)
-	if _, err := d.file.WriteAt(b, start); err != nil {
-		err = fmt.Errorf("writing %d bytes at %d: %w", len(b), start, err)
-		d.fail(err)
+	if err := d.write(b, start); err != nil {
 		return false, err
 	}
-	return true, filePiece{d, piece, start}.MarkComplete()
+	d.markVerified(piece)
+	return true, nil
 }
 
 // Reader returns a reader of the blob that works during the download: Read waits until the next byte is verified. It

@@ -2,7 +2,6 @@ package seeder
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"io"
 	"net"
@@ -20,12 +19,13 @@ const (
 	httpTimeout    = 30 * time.Second
 )
 
-// serveFile answers one HTTP request, of which begun was read already. It ignores those of unprivileged users, who could use up the node's link.
-func (c *Client) serveFile(conn net.Conn, begun []byte) {
+// serveFile answers the HTTP request that in reads from conn. It ignores those of unprivileged users, who could use up
+// the node's link.
+func (c *Client) serveFile(conn net.Conn, in io.Reader) {
 	if from, ok := conn.RemoteAddr().(*net.TCPAddr); !ok || from.Port >= fleet.FirstUserPort {
 		return
 	}
-	r, err := http.ReadRequest(bufio.NewReader(io.MultiReader(bytes.NewReader(begun), io.LimitReader(conn, maxHTTPRequest))))
+	r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(in, maxHTTPRequest)))
 	if err != nil {
 		return
 	}
@@ -40,18 +40,15 @@ func (c *Client) serveFile(conn net.Conn, begun []byte) {
 		}
 		_ = conn.SetDeadline(time.Now())
 	}()
-	c.mu.Lock()
-	paused := c.paused
-	c.mu.Unlock()
 	response := http.Response{ProtoMajor: 1, StatusCode: http.StatusOK}
 	switch file := c.files[r.URL.Path]; {
 	case file == nil:
 		response.StatusCode = http.StatusNotFound
-	case paused:
+	case c.paused.Load():
 		response.StatusCode = http.StatusServiceUnavailable
 	default:
 		response.ContentLength = file.Size()
-		response.Body = io.NopCloser(limitedReader{ctx, io.NewSectionReader(file, 0, file.Size()), c.upload})
+		response.Body = io.NopCloser(limitedReader{ctx, io.NewSectionReader(file, 0, file.Size()), c.scheduler.limiter})
 	}
 	if response.Write(conn) == nil {
 		_, _ = conn.Read(make([]byte, 1)) // until the peer closes: peerConn.Close discards what is not sent yet

@@ -1,11 +1,7 @@
 package seeder
 
 import (
-	"fmt"
-	"io"
-	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	peerproto "github.com/anacrolix/torrent/peer_protocol"
@@ -22,7 +18,7 @@ type originTorrent struct {
 	blob    *verifiedBlob
 	queue   blobQueue
 	conns   map[origin.Peer]*uploadConn
-	serving sync.WaitGroup // of conns
+	serving sync.WaitGroup // of conns, and of pieces that are verified ahead
 
 	// Guarded by Server.mu, and used only in the torrent that Server.torrents holds.
 	byDomain  map[string]*originTorrent // torrents in other domains
@@ -83,6 +79,9 @@ func (l *uploadConn) apply(a origin.Action) {
 	case origin.Advertise:
 		l.advertised[a.Block.Piece/8] |= 1 << (a.Block.Piece % 8)
 		l.sendMessage(peerproto.Message{Type: peerproto.Have, Index: peerproto.Integer(a.Block.Piece)})
+		if o := l.torrent; !o.blob.verified[a.Block.Piece].Load() { // on another core, while earlier pieces are sent
+			o.serving.Go(func() { o.verifyPiece(a.Block.Piece, l.closed) })
+		}
 	case origin.Send:
 		l.queueBlock(a.Block)
 	case origin.Reject:
@@ -156,6 +155,15 @@ func (o *originTorrent) share(index, of int) {
 	o.update(func(now time.Duration) { o.origin.Share(now, index, of) })
 }
 
+// verifyPiece reports whether a piece may be sent, and withdraws it if it is damaged. It gives up when gone is closed.
+func (o *originTorrent) verifyPiece(piece int, gone <-chan struct{}) bool {
+	ok, err := o.blob.verify(piece, gone)
+	if err != nil {
+		o.withdrawPiece(piece, err)
+	}
+	return ok
+}
+
 // withdrawPiece stops seeding a piece that is corrupt or unreadable, and logs the first one. BitTorrent cannot revoke
 // a HAVE, and a peer whose request is rejected may never request anything again. So the peers that know of the piece
 // are disconnected; they reconnect, and get the current state.
@@ -216,91 +224,4 @@ func (o *originTorrent) stats() OriginStats {
 	defer o.mu.Unlock()
 	return OriginStats{Size: o.info.Size, Peers: len(o.conns), Sent: o.sent, Copied: o.copied,
 		Rate: o.rate.perSecond(time.Since(o.server.began)), Unsent: o.origin.Stats().Unsent}
-}
-
-// A verifiedBlob verifies every piece of a blob before the piece is sent. Its methods are safe for concurrent use.
-type verifiedBlob struct {
-	info          Info
-	blob          io.ReaderAt
-	file          *os.File              // the file of blob, or nil; verified instead of blob, which may cache checksums
-	reportCorrupt func(off int64) error // nil if blob cannot be told
-	buffers       chan *[]byte          // for hashing, one for each concurrent call
-	verified      []atomic.Bool         // pieces
-	pieceLocks    []chan struct{}
-	resets        atomic.Uint32
-	verifier      atomic.Pointer[pieceVerifier]
-}
-
-func newVerifiedBlob(i Info, blob io.ReaderAt, checks chan *[]byte) *verifiedBlob {
-	s := &verifiedBlob{info: i, blob: blob, buffers: checks, verified: make([]atomic.Bool, i.Pieces()), pieceLocks: make([]chan struct{}, 16)}
-	if f, ok := blob.(interface{ File() *os.File }); ok {
-		s.file = f.File()
-	}
-	if m, ok := blob.(interface{ ReportCorrupt(off int64) error }); ok {
-		s.reportCorrupt = m.ReportCorrupt
-	}
-	for n := range s.pieceLocks {
-		s.pieceLocks[n] = make(chan struct{}, 1)
-	}
-	return s
-}
-
-// verify compares a piece with its SHA-1, unless that was done before. It returns false without an error if gone is
-// closed first.
-func (s *verifiedBlob) verify(piece int, gone <-chan struct{}) (bool, error) {
-	if s.verified[piece].Load() {
-		return true, nil
-	}
-	// one goroutine hashes a piece, others wait for it
-	turn := s.pieceLocks[piece%len(s.pieceLocks)]
-	select {
-	case turn <- struct{}{}:
-		defer func() { <-turn }()
-	case <-gone:
-		return false, nil
-	}
-	for !s.verified[piece].Load() {
-		select {
-		case buf := <-s.buffers:
-			err := s.hashPiece(piece, *buf)
-			s.buffers <- buf
-			if err != nil {
-				return false, err
-			}
-		case <-gone:
-			return false, nil
-		}
-	}
-	return true, nil
-}
-
-func (s *verifiedBlob) hashPiece(piece int, buf []byte) error {
-	doubts := s.resets.Load()
-	from := s.blob
-	if s.file != nil {
-		from = s.file
-	}
-	sum, err := hashOfPiece(from, s.info, piece, buf)
-	if err == nil && sum != s.info.Sum(piece) {
-		err = fmt.Errorf("piece %d is damaged: SHA-1 is %x, want %x", piece, sum, s.info.Sum(piece))
-	}
-	if err != nil {
-		if start, _ := s.info.Bounds(piece); s.reportCorrupt != nil {
-			err = fmt.Errorf("%w: %w", err, s.reportCorrupt(start))
-		}
-		return err
-	}
-	s.verified[piece].Store(true)
-	if s.resets.Load() != doubts {
-		s.verified[piece].Store(false) // reset was called meanwhile
-	}
-	return nil
-}
-
-// reset makes verify compare every piece again.
-func (s *verifiedBlob) reset() {
-	s.resets.Add(1)
-	for n := range s.verified {
-		s.verified[n].Store(false)
-	}
 }

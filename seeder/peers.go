@@ -33,10 +33,10 @@ type peerState struct {
 	lastProgress time.Time // when it last sent a block, or got a request while none was pending
 	blocksThen   int       // Download.blocks at that time
 	choking      bool      // it sends nothing now
-	lastRequest  time.Time // when it last requested a block
 	messages     int       // that carried no data
 	lastSent     time.Time // when it last sent a block, or connected
 	rejected     int       // requests rejected since then while it did not choke; counted for nodes only
+	queue        requestQueue
 }
 
 // setCallbacks registers the library's callbacks. They run under the library's lock, and may call it only from another
@@ -57,10 +57,7 @@ func (c *Client) downloadOf(p *torrent.Peer) *Download {
 	if t == nil {
 		return nil
 	}
-	h := Hash(t.InfoHash())
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.downloads[h]
+	return c.download(Hash(t.InfoHash()))
 }
 
 // peerConnected disables extensions: with ut_holepunch a peer could make us dial any address, and metadata comes from
@@ -72,10 +69,9 @@ func (c *Client) peerConnected(p *torrent.PeerConn) {
 	}
 }
 
-// extendedHandshake records the listen port of a peer that connected to us.
 func (c *Client) extendedHandshake(p *torrent.PeerConn, m *peerproto.ExtendedHandshakeMessage) {
-	if d := c.downloadOf(&p.Peer); d != nil && m.Port > 0 && m.Port <= 65535 {
-		d.setListenAddr(p, netip.AddrPortFrom(addrOf(&p.Peer).Addr(), uint16(m.Port)))
+	if d := c.downloadOf(&p.Peer); d != nil {
+		d.applyHandshake(p, m)
 	}
 }
 
@@ -141,13 +137,19 @@ func (d *Download) addPeer(p *torrent.PeerConn, addr netip.AddrPort) bool {
 	return same < maxConnsPerAddr
 }
 
-// setListenAddr records the listen address of a peer. The connection may be closed already.
-func (d *Download) setListenAddr(p *torrent.PeerConn, addr netip.AddrPort) {
+// applyHandshake records the listen port of a peer, and how many requests it accepts. The connection may be closed
+// already.
+func (d *Download) applyHandshake(p *torrent.PeerConn, m *peerproto.ExtendedHandshakeMessage) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if c := d.peers[p]; c != nil {
-		c.addr = addr
+	c := d.peers[p]
+	if c == nil {
+		return
 	}
+	if m.Port > 0 && m.Port <= 65535 {
+		c.addr = netip.AddrPortFrom(c.addr.Addr(), uint16(m.Port))
+	}
+	c.queue.accepted = m.Reqq
 }
 
 // countMessage updates the state of a peer. It returns why the peer must be disconnected, or "".
@@ -166,16 +168,13 @@ func (d *Download) countMessage(p *torrent.PeerConn, m *peerproto.Message) strin
 			d.lastBlock = now
 			c.lastProgress, c.blocksThen = now, d.blocks
 			c.lastSent, c.rejected = now, 0
-			return ""
-		case peerproto.Request:
-			c.lastRequest = now
+			c.queue.countBlock(now)
+			p.PeerMaxRequests = c.queue.limit()
 			return ""
 		case peerproto.Reject:
 			if !c.choking && strings.HasPrefix(string(p.PeerID[:]), clientID) {
 				c.rejected++
 			}
-			return ""
-		case peerproto.Cancel:
 			return ""
 		case peerproto.Choke:
 			c.choking = true
@@ -212,22 +211,6 @@ func (d *Download) removePeer(p *torrent.PeerConn) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.peers, p)
-}
-
-// requestTimeout is how long a peer may wait for a block that it requested.
-const requestTimeout = time.Minute
-
-// awaitingData returns the peers that may wait for a block of ours.
-func (d *Download) awaitingData(now time.Time) []*torrent.PeerConn {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	var waiting []*torrent.PeerConn
-	for p, c := range d.peers {
-		if now.Sub(c.lastRequest) < requestTimeout {
-			waiting = append(waiting, p)
-		}
-	}
-	return waiting
 }
 
 func (d *Download) countBytes(from netip.Addr, n int64) {

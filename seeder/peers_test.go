@@ -240,7 +240,8 @@ func TestPausedClientSendsNothingAndFetches(t *testing.T) {
 	}
 	n.SetUploadLimit(1) // so that requests wait when the pause begins
 	feed(t, late.Download, n.Addr())
-	eventually(t, func() bool { return n.Progress().Uploaded == maxRequest }, func() string { return fmt.Sprint(n.Progress()) })
+	eventually(t, func() bool { return n.Progress().Uploaded > 0 && n.scheduler.waited() },
+		func() string { return fmt.Sprint(n.Progress()) })
 	n.SetPaused(true)
 	n.SetUploadLimit(0)
 	eventually(t, func() bool { return late.choked() }, func() string { return "the peer is not told" })

@@ -57,8 +57,8 @@ type Server struct {
 	began            time.Time
 	limiter          *connLimiter
 	scheduler        *uploadScheduler
-	buffers          *sync.Pool   // for blockWriters
-	hashBuffers      chan *[]byte // for verifiedBlobs
+	buffers          *sync.Pool    // for blockWriters
+	hashers          chan struct{} // for verifiedBlobs
 	handshakeTimeout time.Duration
 	starving         time.Duration // see origin.Config.Starvation
 
@@ -101,11 +101,7 @@ func OpenServer(c ServerConfig) (*Server, error) {
 		scheduler: newUploadScheduler(c.UploadLimit), buffers: newBlockBuffers(), handshakeTimeout: handshakeTimeout, closed: make(chan struct{}), torrents: map[Hash]*originTorrent{}, handshaking: map[net.Conn]struct{}{}}
 	s.limiter = newConnLimiter(c.Allow, s.logger)
 	_, _ = rand.Read(s.id[copy(s.id[:], serverID):]) // it never fails
-	s.hashBuffers = make(chan *[]byte, runtime.GOMAXPROCS(0))
-	for range cap(s.hashBuffers) {
-		b := make([]byte, 256<<10)
-		s.hashBuffers <- &b
-	}
+	s.hashers = make(chan struct{}, runtime.GOMAXPROCS(0))
 	return s, nil
 }
 
@@ -197,7 +193,7 @@ func (s *Server) Seed(info []byte, blob io.ReaderAt) error {
 		return fmt.Errorf("seeding blob %s: %w", i.Digest.Short(), err)
 	}
 	s.added++
-	o, err := newOriginTorrent(s, h, i, newVerifiedBlob(i, blob, s.hashBuffers))
+	o, err := newOriginTorrent(s, h, i, newVerifiedBlob(i, blob, s.hashers))
 	if err != nil {
 		return fmt.Errorf("seeding blob %s: %w", i.Digest.Short(), err)
 	}
@@ -332,7 +328,7 @@ func (s *Server) handleConn(conn *net.TCPConn, addr netip.Addr, slot *connSlot) 
 	hash := Hash(hello.Hash)
 	o := s.torrentFor(addr, hash)
 	established := ok && hello.PeerID != s.id && hello.SupportsFast() && hello.SupportsExtended() && slot.establish()
-	if established && o == nil && s.forwardConn(hash, &peerConn{Conn: &prefixConn{conn, raw}, addr: addr, slot: slot}) {
+	if established && o == nil && s.forwardConn(hash, conn, raw, slot) {
 		return // the client closes the connection, which releases the slot
 	}
 	defer slot.release()
@@ -390,14 +386,14 @@ func (s *Server) ForwardTo(to *Client) {
 	to.client.AddListener(s.forward)
 }
 
-// forwardConn passes on a connection whose handshake was read. It returns false if the client does not want it.
-func (s *Server) forwardConn(hash Hash, conn *peerConn) bool {
+// forwardConn passes on a connection whose handshake, hello, was read. It returns false if the client does not want it.
+func (s *Server) forwardConn(hash Hash, conn *net.TCPConn, hello []byte, slot *connSlot) bool {
 	p := s.forward
-	if p == nil || p.client.torrent(hash) == nil || p.client.ignores(conn.addr) {
+	if p == nil || p.client.torrent(hash) == nil || p.client.ignores(slot.addr) {
 		return false
 	}
 	select {
-	case p.conns <- conn:
+	case p.conns <- newPeerConn(p.client, conn, hello, slot):
 		return true
 	case <-p.client.client.Closed():
 	case <-s.closed:
@@ -418,18 +414,3 @@ func (p *forwardListener) Accept() (net.Conn, error) {
 
 // Addr returns the server's address.
 func (p *forwardListener) Addr() net.Addr { return p.addr }
-
-// A prefixConn reads prefix first, which was already read from the connection.
-type prefixConn struct {
-	net.Conn
-	prefix []byte
-}
-
-func (r *prefixConn) Read(b []byte) (int, error) {
-	if len(r.prefix) > 0 {
-		n := copy(b, r.prefix)
-		r.prefix = r.prefix[n:]
-		return n, nil
-	}
-	return r.Conn.Read(b)
-}

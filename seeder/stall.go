@@ -50,6 +50,7 @@ func (d *Download) monitor() {
 		select {
 		case <-tick.C:
 		case <-complete:
+			d.data.unmap() // nothing is written any more
 			complete = nil // check at once, and then until the library agrees
 		case <-d.failed:
 			return

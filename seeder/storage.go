@@ -2,11 +2,8 @@ package seeder
 
 import (
 	"context"
-	"crypto/sha1"
-	"errors"
 	"fmt"
 	"io"
-	"sync"
 	"time"
 
 	"github.com/anacrolix/torrent/metainfo"
@@ -21,13 +18,14 @@ func (d *Download) OpenTorrent(context.Context, *metainfo.Info, metainfo.Hash) (
 			d.fileLock.Lock()
 			defer d.fileLock.Unlock()
 			d.closed = true
+			d.data.unmap()
 			return nil
 		},
 	}, nil
 }
 
-// piece returns the library's storage of a piece. A piece normally hashes itself, which saves a copy of every byte.
-// Once it was corrupt the library reads and hashes it, to find out which peer sent the wrong block.
+// piece returns the library's storage of a piece. A piece normally hashes itself. Once it was corrupt the library reads
+// it too, to find out which peer sent the wrong block.
 func (d *Download) piece(index int) storage.PieceImpl {
 	start, _ := d.info.Bounds(index)
 	p := filePiece{d, index, start}
@@ -68,8 +66,6 @@ func (d *Download) verified(piece int) bool {
 	return d.have[piece]
 }
 
-func (d *Download) pieceLock(piece int) *sync.RWMutex { return &d.pieceLocks[piece%len(d.pieceLocks)] }
-
 // WriteAt writes a block, unless the piece is verified: verified bytes are mounted or being sent, and must not change.
 func (p filePiece) WriteAt(b []byte, off int64) (int, error) {
 	p.d.fileLock.RLock()
@@ -77,29 +73,60 @@ func (p filePiece) WriteAt(b []byte, off int64) (int, error) {
 	if p.d.closed {
 		return 0, ErrDropped
 	}
-	lock := p.d.pieceLock(p.index)
-	lock.RLock()
-	defer lock.RUnlock()
+	p.d.pieceLocks[p.index].RLock()
+	defer p.d.pieceLocks[p.index].RUnlock()
 	if p.d.verified(p.index) {
 		return len(b), nil
 	}
-	n, err := p.d.file.WriteAt(b, p.start+off)
-	if err != nil {
-		p.d.fail(fmt.Errorf("writing %d bytes at %d: %w", len(b), p.start+off, err))
+	if err := p.d.write(b, p.start+off); err != nil {
+		return 0, err
 	}
-	return n, err
+	return len(b), nil
 }
 
-// MarkComplete records that the piece is verified.
-func (p filePiece) MarkComplete() error {
-	d := p.d
-	_, length := d.info.Bounds(p.index)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.have[p.index] {
+// write writes to the file, and fails the download if it cannot. The caller holds d.fileLock and the piece's lock.
+func (d *Download) write(b []byte, off int64) error {
+	if d.data.writeMapped(b, off) {
 		return nil
 	}
-	d.have[p.index] = true
+	_, err := d.file.WriteAt(b, off)
+	if err != nil {
+		err = fmt.Errorf("writing %d bytes at %d: %w", len(b), off, err)
+		d.fail(err)
+	}
+	return err
+}
+
+// check verifies the piece as it is in the file, and records it if it is intact. No block is written between the two.
+func (p filePiece) check() (intact bool, err error) {
+	d := p.d
+	d.fileLock.RLock()
+	defer d.fileLock.RUnlock()
+	if d.closed {
+		return false, ErrDropped
+	}
+	d.pieceLocks[p.index].Lock()
+	defer d.pieceLocks[p.index].Unlock()
+	if d.verified(p.index) {
+		return true, nil
+	}
+	_, length := d.info.Bounds(p.index)
+	err = d.data.inspect(p.start, length, func(b []byte) error {
+		intact = d.verify(p.index, b) == nil
+		return nil
+	})
+	if intact {
+		d.markVerified(p.index)
+	}
+	return intact, err
+}
+
+// markVerified records a piece that was not verified before. The caller holds the piece's lock for writing.
+func (d *Download) markVerified(piece int) {
+	_, length := d.info.Bounds(piece)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.have[piece] = true
 	d.bytes += length
 	if d.missing == len(d.have) {
 		d.first = time.Now()
@@ -109,6 +136,23 @@ func (p filePiece) MarkComplete() error {
 	}
 	close(d.changed)
 	d.changed = make(chan struct{})
+}
+
+// WriteTo gives the library the piece to hash, or nothing if the piece is corrupt. The library knows only SHA-1, and
+// would accept a collision.
+func (p filePiece) WriteTo(w io.Writer) (int64, error) {
+	if intact, err := p.check(); !intact {
+		return 0, err
+	}
+	_, length := p.d.info.Bounds(p.index)
+	return io.Copy(w, io.NewSectionReader(p, 0, length))
+}
+
+// MarkComplete fails unless the piece is verified. The library's verdict alone never makes it so.
+func (p filePiece) MarkComplete() error {
+	if !p.d.verified(p.index) {
+		return fmt.Errorf("%w: piece %d is not verified", ErrPiece, p.index)
+	}
 	return nil
 }
 
@@ -133,43 +177,13 @@ func (p filePiece) Completion() storage.Completion {
 // A hashingPiece hashes itself.
 type hashingPiece struct{ filePiece }
 
-// SelfHash returns the SHA-1 of the piece.
+// SelfHash verifies the piece. It returns the SHA-1 that the library expects if the piece is intact, and another one if
+// not.
 func (p hashingPiece) SelfHash() (metainfo.Hash, error) {
-	p.d.fileLock.RLock()
-	defer p.d.fileLock.RUnlock()
-	if p.d.closed {
-		return metainfo.Hash{}, ErrDropped
+	sum := p.d.info.Sum(p.index)
+	intact, err := p.check()
+	if !intact {
+		sum[0] = ^sum[0]
 	}
-	buf := p.d.buffers.Get().(*[]byte)
-	defer p.d.buffers.Put(buf)
-	return hashOfPiece(p.d.file, p.d.info, p.index, *buf)
-}
-
-// hashOfPiece returns the SHA-1 of a piece of r. It reads through buf.
-func hashOfPiece(r io.ReaderAt, i Info, piece int, buf []byte) ([sha1.Size]byte, error) {
-	start, length := i.Bounds(piece)
-	h := sha1.New()
-	for length > 0 {
-		part := buf[:min(int64(len(buf)), length)]
-		if err := readFull(r, part, start); err != nil {
-			return [sha1.Size]byte{}, fmt.Errorf("reading piece %d: %w", piece, err)
-		}
-		h.Write(part)
-		start += int64(len(part))
-		length -= int64(len(part))
-	}
-	return [sha1.Size]byte(h.Sum(nil)), nil
-}
-
-// readFull fills b or fails. Its error is never io.EOF, which the library takes for the end of a piece.
-func readFull(r io.ReaderAt, b []byte, off int64) error {
-	n, err := r.ReadAt(b, off)
-	switch {
-	case n == len(b):
-		return nil
-	case err == nil || errors.Is(err, io.EOF):
-		return fmt.Errorf("it ends %d bytes early: %w", len(b)-n, io.ErrUnexpectedEOF)
-	default:
-		return err
-	}
+	return sum, err
 }

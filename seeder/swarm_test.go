@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"net/netip"
@@ -307,7 +306,11 @@ func TestUploadLimitHolds(t *testing.T) {
 	giver.SetUploadLimit(1) // a byte per second, once the burst is used up
 	n := fetch(t, 2, info, ref)
 	feed(t, n.Download, giver.Addr())
-	eventually(t, func() bool { return giver.Progress().Uploaded == maxRequest }, func() string { return fmt.Sprint(giver.Progress()) })
+	eventually(t, func() bool { return giver.Progress().Uploaded > 0 }, func() string { return "nothing is sent" })
+	eventually(t, giver.scheduler.waited, func() string { return "no block waits for the limit" })
+	if sent := giver.Progress().Uploaded; sent > uploadBurst {
+		t.Errorf("%d bytes were sent, want at most the burst of %d", sent, uploadBurst)
+	}
 	giver.SetUploadLimit(0)
 	n.mustComplete(t, blob)
 }

@@ -66,11 +66,6 @@ func testOutlet(t testing.TB, conn *net.TCPConn) *blockWriter {
 
 func TestBlocksLeaveUnchangedWithAndWithoutACopy(t *testing.T) {
 	blob := testBlob(1<<20 + 77)
-	info, _ := testInfo(t, blob)
-	i, err := ParseInfo(info)
-	if err != nil {
-		t.Fatal(err)
-	}
 	cut := onDisk(t, blob)
 	if err := os.Truncate(cut.file.Name(), 1<<19); err != nil {
 		t.Fatal(err)
@@ -88,7 +83,7 @@ func TestBlocksLeaveUnchangedWithAndWithoutACopy(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			conn, far := linked(t)
 			out := testOutlet(t, conn)
-			src := newVerifiedBlob(i, c.blob, nil)
+			src := newBlobData(c.blob)
 			head := []byte("head")
 			sent := make(chan error, 1)
 			go func() {
@@ -138,7 +133,7 @@ func TestAPeerThatReadsNothingIsGivenUp(t *testing.T) {
 	out := testOutlet(t, conn)
 	out.timeout = 100 * time.Millisecond
 	blob := testBlob(quantum)
-	src := &verifiedBlob{blob: bytes.NewReader(blob), file: onDisk(t, blob).file}
+	src := newBlobData(onDisk(t, blob))
 	var err error
 	for err == nil {
 		err = out.writeBlock(nil, src, 0, quantum)
@@ -153,9 +148,9 @@ func TestAPeerThatReadsNothingIsGivenUp(t *testing.T) {
 func BenchmarkSend(b *testing.B) {
 	blob := testBlob(64 << 20)
 	file := onDisk(b, blob)
-	for name, src := range map[string]*verifiedBlob{
-		"sendfile": {blob: file, file: file.file},
-		"copy":     {blob: file},
+	for name, src := range map[string]*blobData{
+		"sendfile": newBlobData(file),
+		"copy":     {ReaderAt: file},
 	} {
 		b.Run(name, func(b *testing.B) {
 			conn, far := linked(b)

@@ -188,3 +188,10 @@ func (m *rateMeter) move(now time.Duration) {
 	}
 	m.last = second
 }
+
+func limitOf(bytesPerSecond int64) rate.Limit {
+	if bytesPerSecond <= 0 {
+		return rate.Inf
+	}
+	return rate.Limit(bytesPerSecond)
+}

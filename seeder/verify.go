@@ -3,6 +3,8 @@ package seeder
 import (
 	"crypto/sha1"
 	"fmt"
+	"io"
+	"sync/atomic"
 
 	"github.com/samara-hpc/samara/internal/piecesum"
 )
@@ -32,4 +34,87 @@ func (i Info) verifySHA1(piece int, data []byte) error {
 		return fmt.Errorf("%w: the SHA-1 of piece %d is %x, want %x", piecesum.ErrMismatch, piece, got, i.Sum(piece))
 	}
 	return nil
+}
+
+// A verifiedBlob verifies every piece of a blob before a Server sends it. Its methods are safe for concurrent use.
+type verifiedBlob struct {
+	info          Info
+	data          *blobData
+	reportCorrupt func(off int64) error // nil if the blob has no such method
+	verifier      atomic.Pointer[pieceVerifier]
+	hashers       chan struct{}   // has a value for each piece that the server is hashing
+	verified      []atomic.Bool   // by piece
+	pieceLocks    []chan struct{} // by piece, modulo the length
+	resets        atomic.Uint32
+}
+
+func newVerifiedBlob(i Info, blob io.ReaderAt, hashers chan struct{}) *verifiedBlob {
+	s := &verifiedBlob{
+		info:       i,
+		data:       newBlobData(blob),
+		hashers:    hashers,
+		verified:   make([]atomic.Bool, i.Pieces()),
+		pieceLocks: make([]chan struct{}, min(i.Pieces(), 256)),
+	}
+	s.verifier.Store(new(pieceVerifier(i.verifySHA1)))
+	if m, ok := blob.(interface{ ReportCorrupt(off int64) error }); ok {
+		s.reportCorrupt = m.ReportCorrupt
+	}
+	for n := range s.pieceLocks {
+		s.pieceLocks[n] = make(chan struct{}, 1)
+	}
+	return s
+}
+
+// verify compares a piece with its sum, unless that was done before. It returns false without an error if gone is
+// closed first.
+func (s *verifiedBlob) verify(piece int, gone <-chan struct{}) (bool, error) {
+	if s.verified[piece].Load() {
+		return true, nil
+	}
+	// one goroutine hashes a piece, others wait for it
+	turn := s.pieceLocks[piece%len(s.pieceLocks)]
+	select {
+	case turn <- struct{}{}:
+		defer func() { <-turn }()
+	case <-gone:
+		return false, nil
+	}
+	for !s.verified[piece].Load() {
+		select {
+		case s.hashers <- struct{}{}:
+			err := s.hashPiece(piece)
+			<-s.hashers
+			if err != nil {
+				return false, err
+			}
+		case <-gone:
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+func (s *verifiedBlob) hashPiece(piece int) error {
+	doubts, verify := s.resets.Load(), *s.verifier.Load()
+	start, length := s.info.Bounds(piece)
+	if err := s.data.inspect(start, length, func(b []byte) error { return verify(piece, b) }); err != nil {
+		if s.reportCorrupt != nil {
+			err = fmt.Errorf("%w: %w", err, s.reportCorrupt(start))
+		}
+		return err
+	}
+	s.verified[piece].Store(true)
+	if s.resets.Load() != doubts {
+		s.verified[piece].Store(false) // reset was called meanwhile
+	}
+	return nil
+}
+
+// reset makes verify compare every piece again.
+func (s *verifiedBlob) reset() {
+	s.resets.Add(1)
+	for n := range s.verified {
+		s.verified[n].Store(false)
+	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/anacrolix/torrent/bencode"
 	peerproto "github.com/anacrolix/torrent/peer_protocol"
+
+	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 // A handshake is the first message of a connection (BEP 3): protocol name, extension bits, info hash and peer id.
@@ -72,6 +74,15 @@ func bitfield(have []bool) []byte {
 		}
 	}
 	return b
+}
+
+// requestLength is the length in bytes of a REQUEST or CANCEL message.
+const requestLength = 4 + 1 + 4 + 4 + 4
+
+// parseRequest returns the block of a REQUEST or CANCEL message.
+func parseRequest(m []byte) origin.Block {
+	number := binary.BigEndian.Uint32
+	return origin.Block{Piece: int(number(m[5:])), Begin: int64(number(m[9:])), Length: int64(number(m[13:]))}
 }
 
 // pieceHeader is the length in bytes of what precedes a block in a PIECE message.
