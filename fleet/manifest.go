@@ -31,7 +31,12 @@ const AgentSumsPath = "/v1/agent/sums/"
 
 // AgentProgramPath is where the first stage of a boot fetches the agent: GET over plain HTTP, with the agent's digest appended,
 // from the boot port of a controller, or from the swarm port of a node, which answers only ports below FirstUserPort.
+// A controller compresses it for a request that accepts gzip, and may answer such a request with the status 503,
+// Retry-After and QueuePlaceHeader.
 const AgentProgramPath = "/agent/"
+
+// QueuePlaceHeader is the HTTP header field with the place of a machine in a controller's boot queue, from 1.
+const QueuePlaceHeader = "Samara-Queue-Place"
 
 // MaxAgentRequest bounds the body of an agent's request, and MaxAgentResponse that of the response, in bytes.
 const (

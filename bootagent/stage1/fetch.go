@@ -2,6 +2,7 @@ package stage1
 
 import (
 	"bufio"
+	"compress/gzip"
 	"context"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -31,6 +33,10 @@ const (
 	controllerTimeout = 10 * time.Minute
 	maxHeaderLines    = 64
 
+	// Between two requests to a controller that has queued the machine. It keeps the place for a minute.
+	minQueueInterval = time.Second
+	maxQueueInterval = 20 * time.Second
+
 	// maxFetchFailures is how often all sources may fail before the machine reboots. Its next initramfs then has the agent.
 	maxFetchFailures = 6
 )
@@ -50,7 +56,11 @@ func (c *child) fetchAgent(ctx context.Context, blobFile, file string) (string, 
 	if c.firstFetch.IsZero() {
 		c.firstFetch = time.Now()
 	}
-	err = whileUnreachable(ctx, c.firstFetch, func() (bool, error) { return c.fetchFromAny(ctx, file) })
+	err = whileUnreachable(ctx, c.firstFetch, func() (bool, error) {
+		return c.whileQueued(ctx, func(peers []netip.AddrPort) (bool, error) {
+			return c.fetchFromAny(ctx, peers, file)
+		})
+	})
 	if err == nil {
 		return fmt.Sprintf("SHA-256 %s from %s", c.Agent.Digest.Short(), c.Source), nil
 	}
@@ -71,20 +81,48 @@ func whileUnreachable(ctx context.Context, began time.Time, attempt func() (reac
 	}
 }
 
-// fetchFromAny asks each source once, until one sends the agent. reached is false if there are sources, and none of
-// them has even refused the connection.
-func (c *child) fetchFromAny(ctx context.Context, file string) (reached bool, err error) {
+// whileQueued repeats an attempt for as long as a controller queues the machine. The first attempt gets all peers. Each
+// further one gets the next peer alone, so that slow peers do not cost the machine its place.
+func (c *child) whileQueued(
+	ctx context.Context, attempt func(peers []netip.AddrPort) (reached bool, err error),
+) (reached bool, err error) {
+	for round, peers := 0, c.args.Peers; ; round++ {
+		began := time.Now()
+		var queued queuedError
+		if reached, err = attempt(peers); !errors.As(err, &queued) {
+			return reached, err
+		}
+		c.failures = 0
+		c.log.Info("waiting for the agent: " + err.Error())
+		if err := retry.Sleep(ctx, max(queued.retryAfter, minQueueInterval-time.Since(began))); err != nil {
+			return true, err
+		}
+		if all := c.args.Peers; len(all) > 0 {
+			peers = all[round%len(all):][:1]
+		}
+	}
+}
+
+// fetchFromAny asks those peers and then each controller once, until one sends the agent or a controller queues the
+// machine. reached is false if there are sources, and none of them has even refused the connection.
+func (c *child) fetchFromAny(ctx context.Context, peers []netip.AddrPort, file string) (reached bool, err error) {
 	path := fleet.AgentProgramPath + c.Agent.Digest.String()
-	reached = len(c.args.Peers)+len(c.args.Fallback) == 0
+	reached = len(peers)+len(c.args.Fallback) == 0
 	err = errors.New("the initramfs has none, and the kernel command line no samara.peers")
-	for i, from := range slices.Concat(c.args.Peers, c.args.Fallback) {
+	for i, from := range slices.Concat(peers, c.args.Fallback) {
 		source, timeout := "node "+from.Addr().String(), peerTimeout
-		if i >= len(c.args.Peers) {
+		if i >= len(peers) {
 			source, timeout = "controller "+from.Addr().String(), controllerTimeout
 		}
 		if err = request(ctx, from, timeout, "GET "+path, "", func(body io.Reader) error { return writeVerified(file, body, c.Agent) }); err == nil {
 			c.Source = source
 			return true, nil
+		}
+		if errors.As(err, &queuedError{}) {
+			if i >= len(peers) {
+				return true, fmt.Errorf("%s: %w", source, err)
+			}
+			err = errors.New("it is busy") // a node must not keep the machine waiting
 		}
 		var failed *net.OpError
 		reached = reached || !errors.As(err, &failed) || failed.Op != "dial" || errors.Is(err, syscall.ECONNREFUSED)
@@ -94,7 +132,8 @@ func (c *child) fetchFromAny(ctx context.Context, file string) (reached bool, er
 	return reached, err
 }
 
-// writeVerified writes a program from r. The file exists only once it has the digest of want.
+// writeVerified writes a program from r, of which it reads no more than the size of want.
+// The file exists only once it has the digest of want.
 func writeVerified(file string, r io.Reader, want fleet.Blob) error {
 	f, err := os.OpenFile(file+".part", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o755)
 	if err != nil {
@@ -128,9 +167,10 @@ func request(ctx context.Context, to netip.AddrPort, timeout time.Duration, meth
 	ctx, cancel = context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timeout after %s", timeout))
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
-	response := bufio.NewReader(stallReader{conn})
-	if _, err = fmt.Fprintf(conn, "%s HTTP/1.0\r\nContent-Length: %d\r\n\r\n%s", methodAndPath, len(body), body); err == nil {
-		err = readHeader(response)
+	const format = "%s HTTP/1.0\r\nAccept-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%s"
+	var response io.Reader
+	if _, err = fmt.Fprintf(conn, format, methodAndPath, len(body), body); err == nil {
+		response, err = readResponse(bufio.NewReader(stallReader{conn}))
 	}
 	if err == nil {
 		err = read(response)
@@ -141,21 +181,52 @@ func request(ctx context.Context, to netip.AddrPort, timeout time.Duration, meth
 	return err
 }
 
-// readHeader reads a response up to its body. It returns an error unless the status is 200.
-func readHeader(r *bufio.Reader) error {
+// A queuedError is the response of a controller at which the machine must wait for its turn.
+type queuedError struct {
+	place      int // from 1
+	retryAfter time.Duration
+}
+
+func (e queuedError) Error() string { return fmt.Sprintf("number %d in the queue", e.place) }
+
+// readResponse reads a response up to its body, and returns that decompressed. It returns an error unless the status is
+// 200. The caller must limit what it reads of the body.
+func readResponse(r *bufio.Reader) (body io.Reader, err error) {
+	status, fields, err := readHeader(r)
+	if err != nil {
+		return nil, err
+	}
+	place, _ := strconv.Atoi(fields[strings.ToLower(fleet.QueuePlaceHeader)]) // 0 without the field
+	switch {
+	case strings.HasPrefix(status, "503 ") && place > 0:
+		seconds, _ := strconv.ParseUint(fields["retry-after"], 10, 16) // 0 without the field
+		return nil, queuedError{place, min(time.Duration(seconds)*time.Second, maxQueueInterval)}
+	case status != "200 OK":
+		return nil, fmt.Errorf("HTTP status %.60q", status)
+	case fields["content-encoding"] == "gzip":
+		return gzip.NewReader(r)
+	}
+	return r, nil
+}
+
+// readHeader returns the status of a response, such as "200 OK", and its header fields in lower case.
+func readHeader(r *bufio.Reader) (status string, fields map[string]string, err error) {
+	fields = map[string]string{}
 	for n := range maxHeaderLines {
 		line, err := r.ReadSlice('\n') // no longer than the buffer
-		text := strings.TrimSpace(string(line))
-		switch _, status, _ := strings.Cut(text, " "); {
+		switch text := strings.TrimSpace(string(line)); {
 		case err != nil:
-			return fmt.Errorf("read the response: %w", err)
-		case n == 0 && status != "200 OK":
-			return fmt.Errorf("HTTP status %.60q", status)
+			return "", nil, fmt.Errorf("read the response: %w", err)
+		case n == 0:
+			_, status, _ = strings.Cut(text, " ")
 		case text == "":
-			return nil
+			return status, fields, nil
+		default:
+			name, value, _ := strings.Cut(strings.ToLower(text), ":")
+			fields[name] = strings.TrimSpace(value)
 		}
 	}
-	return fmt.Errorf("the response has more than %d header lines", maxHeaderLines)
+	return "", nil, fmt.Errorf("the response has more than %d header lines", maxHeaderLines)
 }
 
 // A stallReader fails after stallTimeout without a byte.

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,6 +44,39 @@ func TestTheAgentComesFromTheFirstNodeThatSendsItIntact(t *testing.T) {
 		c := &child{args: cmdline.Args{Peers: peers, Fallback: []netip.AddrPort{netip.MustParseAddrPort(controller.Listener.Addr().String())}}}
 		if err := fetch(t, c); err != nil || c.Source != want {
 			t.Errorf("got it from %q, %v; want %s", c.Source, err, want)
+		}
+	}
+}
+
+// startServer returns the address of a server that sends each of the responses once, and then the last one.
+func startServer(t *testing.T, responses ...string) []netip.AddrPort {
+	var requests atomic.Int32
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if err != nil || r.Header.Get("Accept-Encoding") != "gzip" {
+			t.Errorf("got a request with %v, %v; want one that accepts gzip", r.Header, err)
+			return
+		}
+		defer conn.Close()
+		_, _ = io.WriteString(conn, responses[min(int(requests.Add(1)), len(responses))-1])
+	}))
+	t.Cleanup(server.Close)
+	return []netip.AddrPort{netip.MustParseAddrPort(server.Listener.Addr().String())}
+}
+
+func TestAQueuedMachineTakesTheAgentFromWhoeverHasItFirst(t *testing.T) {
+	queued, missing, agent := queuedHeader+"\r\n", "HTTP/1.0 404 Not Found\r\n\r\n", gzipHeader+gzipped(testAgent)
+	for name, c := range map[string]struct {
+		node, controller []string
+		want             string
+	}{
+		"its turn comes":      {[]string{missing}, []string{queued, agent}, "controller 127.0.0.1"},
+		"a node comes up":     {[]string{missing, agent}, []string{queued}, "node 127.0.0.1"},
+		"a node has no queue": {[]string{queued}, []string{agent}, "controller 127.0.0.1"},
+	} {
+		stage := &child{args: cmdline.Args{Peers: startServer(t, c.node...), Fallback: startServer(t, c.controller...)}}
+		if err := fetch(t, stage); err != nil || stage.Source != c.want {
+			t.Errorf("%s: got it from %q, %v; want %s", name, stage.Source, err, c.want)
 		}
 	}
 }

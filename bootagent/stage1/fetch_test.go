@@ -3,6 +3,7 @@ package stage1
 import (
 	"bufio"
 	"bytes"
+	"compress/gzip"
 	"crypto/sha256"
 	"encoding/json"
 	"errors"
@@ -97,11 +98,84 @@ func TestTheDownloadOfTheAgentWaitsForAPortThatIsBlocked(t *testing.T) {
 	}
 }
 
+func TestAQueuedMachineWaitsAndAsksItsPeersInTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var console strings.Builder
+		c := &child{log: slog.New(slog.NewTextHandler(&console, nil)), failures: maxFetchFailures - 1}
+		c.args.Peers = []netip.AddrPort{netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:1")}
+		answers := []error{queuedError{900, 7 * time.Second}, queuedError{300, time.Second}, queuedError{2, 0}, nil}
+		began, got := time.Now(), ""
+		_, err := c.whileQueued(t.Context(), func(peers []netip.AddrPort) (_ bool, err error) {
+			got += fmt.Sprintln(time.Since(began), peers)
+			err, answers = answers[0], answers[1:]
+			return true, err
+		})
+		want := "0s [10.0.0.1:1 10.0.0.2:1]\n7s [10.0.0.1:1]\n8s [10.0.0.2:1]\n9s [10.0.0.1:1]\n"
+		if err != nil || got != want || c.failures != 0 {
+			t.Errorf("got %v after %d failures and the attempts\n%swant\n%s", err, c.failures, got, want)
+		}
+		if !strings.Contains(console.String(), "waiting for the agent: number 300 in the queue") {
+			t.Errorf("the console does not show the place:\n%s", &console)
+		}
+	})
+}
+
+const (
+	plainHeader  = "HTTP/1.0 200 OK\r\n\r\n"
+	gzipHeader   = "HTTP/1.0 200 OK\r\nContent-Encoding: gzip\r\n\r\n"
+	queuedHeader = "HTTP/1.0 503 Service Unavailable\r\nSamara-Queue-Place: 7\r\n"
+)
+
+func gzipped(parts ...[]byte) string {
+	var b strings.Builder
+	z := gzip.NewWriter(&b)
+	_, _ = z.Write(bytes.Join(parts, nil)) // a Builder does not fail
+	_ = z.Close()
+	return b.String()
+}
+
+func TestOnlyTheAgentIsWrittenOfAResponse(t *testing.T) {
+	compressed := gzipped(testAgent)
+	for name, c := range map[string]struct{ response, want string }{
+		"plain":              {plainHeader + string(testAgent), "<nil>"},
+		"compressed":         {gzipHeader + compressed, "<nil>"},
+		"more than its size": {gzipHeader + gzipped(testAgent, testAgent), "<nil>"},
+		"another program":    {gzipHeader + gzipped([]byte("T"), testAgent), "discarded"},
+		"cut off":            {gzipHeader + compressed[:len(compressed)/2], "unexpected EOF"},
+		"not gzip":           {gzipHeader + string(testAgent), "invalid header"},
+		"a paused node":      {"HTTP/1.0 503 Service Unavailable\r\n\r\n", "HTTP status"},
+	} {
+		file := t.TempDir() + "/agent"
+		body, err := readResponse(bufio.NewReader(strings.NewReader(c.response)))
+		if err == nil {
+			err = writeVerified(file, body, testBlob)
+		}
+		got, _ := os.ReadFile(file)
+		if !strings.Contains(fmt.Sprint(err), c.want) || bytes.Equal(got, testAgent) != (err == nil) {
+			t.Errorf("%s: got %d bytes and %v, want %s", name, len(got), err, c.want)
+		}
+	}
+}
+
+func TestRetryAfterIsFollowedWithinBounds(t *testing.T) {
+	for value, want := range map[string]time.Duration{
+		"3": 3 * time.Second, "99999999999999999999": maxQueueInterval, "-1": 0, "tomorrow": 0,
+	} {
+		_, err := readResponse(bufio.NewReader(strings.NewReader(queuedHeader + "Retry-After: " + value + "\r\n\r\n")))
+		if err != (queuedError{7, want}) {
+			t.Errorf("Retry-After %s: got %#v, want place 7 and %s", value, err, want)
+		}
+	}
+}
+
 func FuzzReadHeader(f *testing.F) {
 	f.Add("HTTP/1.0 200 OK\r\nContent-Length: 1\r\n\r\nx")
 	f.Add("HTTP/1.0 404 Not Found\r\n\r\n")
+	f.Add(queuedHeader + "Retry-After: 3\r\n\r\n")
+	f.Add(gzipHeader + gzipped([]byte("x")))
 	f.Fuzz(func(t *testing.T, response string) {
-		if readHeader(bufio.NewReader(strings.NewReader(response))) == nil && !strings.Contains(response, " 200 OK") {
+		_, err := readResponse(bufio.NewReader(strings.NewReader(response)))
+		if err == nil && !strings.Contains(response, " 200 OK") {
 			t.Errorf("accepted %q", response)
 		}
 	})

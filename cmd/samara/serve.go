@@ -81,7 +81,8 @@ contain no secrets.`,
 	f.StringVar(&c.Dir, "dir", defaultDir, "state `directory`, created by samara init, controller join or restore")
 	f.StringSliceVar(&interfaces, "interface", nil, "network `interface` on which to answer boot requests (repeatable; default: those on the cluster's networks)")
 	f.StringVar(&c.LoaderDir, "loader-dir", "", "`directory` with iPXE binaries (default: where the distribution installs them)")
-	f.IntVar(&c.MaxBooting, "max-booting", defaultMaxBooting, "`number` of machines that fetch kernel and initramfs at once, while others wait; 0: no limit")
+	f.IntVar(&c.MaxBooting, "max-booting", defaultMaxBooting,
+		"`number` of machines that fetch kernel, initramfs or agent at once, while others wait; 0: no limit")
 	f.DurationVar(&c.CollectAfter, "keep-blobs", 10*time.Minute, "how long to keep blobs that no image and no node needs")
 	f.StringVar(&metrics, "metrics", "", "also serve metrics in clear text on this `address:port`, at /metrics")
 	f.StringVar(&logLevel, "log-level", "info", "minimum log `level`: debug, info, warn, error")

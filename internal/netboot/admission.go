@@ -21,7 +21,8 @@ const (
 // kernel before all have. With few at a time, the first ones fetch and seed the image while the others wait.
 //
 // Racks take turns, those with the fewest seeds first, so that each soon has a copy of the image behind its uplink. A machine's rank is fixed when it
-// first asks. Its methods are safe for concurrent use.
+// first asks. Machines that run their kernel and need the agent come before all others. They cannot starve those,
+// since each has passed the queue before. Its methods are safe for concurrent use.
 type bootQueue struct {
 	limit int // of slots; 0 is none
 
@@ -44,6 +45,9 @@ type ticket struct {
 	admitted chan struct{} // closed when it gets a slot
 }
 
+// agentRank is the rank of a machine that waits for the agent. It is lower than all others.
+const agentRank = -1
+
 func (t *ticket) compare(u *ticket) int { return cmp.Or(t.rank-u.rank, t.arrival-u.arrival) }
 
 func newBootQueue(limit int) *bootQueue {
@@ -53,6 +57,25 @@ func newBootQueue(limit int) *bootQueue {
 // admit returns 0 if a machine may fetch its boot files, or else its place in the queue, from 1, and the seconds until it should ask again.
 // Near the front, it waits for a slot up to admissionWait. seeds counts the nodes of the rack that seed the machine's image.
 func (q *bootQueue) admit(ctx context.Context, mac fleet.MAC, rack string, seeds func() int) (place, sleep int) {
+	return q.ask(ctx, mac, false, func() int {
+		if len(q.waiting) == 0 {
+			clear(q.ranks)
+		}
+		if _, known := q.ranks[rack]; !known {
+			q.ranks[rack] = seeds()
+		}
+		q.ranks[rack]++
+		return q.ranks[rack] - 1
+	})
+}
+
+// admitForAgent is admit for a machine that runs its kernel and asks for the agent.
+func (q *bootQueue) admitForAgent(ctx context.Context, mac fleet.MAC) (place, sleep int) {
+	return q.ask(ctx, mac, true, func() int { return agentRank })
+}
+
+// ask implements admit and admitForAgent. It calls rank under the lock if the machine needs a place.
+func (q *bootQueue) ask(ctx context.Context, mac fleet.MAC, forAgent bool, rank func() int) (place, sleep int) {
 	if q.limit == 0 {
 		return 0, 0
 	}
@@ -63,7 +86,7 @@ func (q *bootQueue) admit(ctx context.Context, mac fleet.MAC, rack string, seeds
 		q.slots[mac] = time.Now()
 		return 0, 0
 	}
-	t := q.enqueue(mac, rack, seeds)
+	t := q.enqueue(mac, forAgent, rank)
 	t.requests++
 	q.grant()
 	if q.sleep(q.place(t)) == 0 {
@@ -82,24 +105,29 @@ func (q *bootQueue) admit(ctx context.Context, mac fleet.MAC, rack string, seeds
 // sleep returns how many seconds a machine at a place waits before it asks again. Those near the front ask all the time.
 func (q *bootQueue) sleep(place int) int { return min(place/(2*q.limit), maxQueueSleep) }
 
-// enqueue returns the ticket of a machine, a new one if it has none.
-func (q *bootQueue) enqueue(mac fleet.MAC, rack string, seeds func() int) *ticket {
+// enqueue returns the ticket of a machine, a new one if it has none. A ticket moves if its machine waited for the boot
+// files and asks for the agent, or the other way round.
+func (q *bootQueue) enqueue(mac fleet.MAC, forAgent bool, rank func() int) *ticket {
 	t := q.tickets[mac]
-	if t == nil {
-		if len(q.waiting) == 0 {
-			clear(q.ranks)
-		}
-		if _, known := q.ranks[rack]; !known {
-			q.ranks[rack] = seeds()
-		}
-		t = &ticket{mac: mac, rank: q.ranks[rack], arrival: q.arrivals, admitted: make(chan struct{})}
-		q.ranks[rack]++
-		q.arrivals++
-		at, _ := slices.BinarySearchFunc(q.waiting, t, (*ticket).compare)
-		q.waiting, q.tickets[mac] = slices.Insert(q.waiting, at, t), t
+	switch {
+	case t == nil:
+		t = &ticket{mac: mac, admitted: make(chan struct{})}
+		q.insert(t, rank())
+	case forAgent != (t.rank == agentRank):
+		place := q.place(t)
+		q.waiting = slices.Delete(q.waiting, place-1, place)
+		q.insert(t, rank())
 	}
 	t.asked = time.Now()
 	return t
+}
+
+// insert puts a ticket behind the others of a rank.
+func (q *bootQueue) insert(t *ticket, rank int) {
+	t.rank, t.arrival = rank, q.arrivals
+	q.arrivals++
+	at, _ := slices.BinarySearchFunc(q.waiting, t, (*ticket).compare)
+	q.waiting, q.tickets[t.mac] = slices.Insert(q.waiting, at, t), t
 }
 
 // place returns the place of a ticket, from 1; 0 once it is admitted.
@@ -153,7 +181,7 @@ func (q *bootQueue) extend(mac fleet.MAC) {
 	}
 }
 
-// release frees the slot of a machine that has its boot files.
+// release frees the slot of a machine that has its boot files or the agent.
 func (q *bootQueue) release(mac fleet.MAC) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

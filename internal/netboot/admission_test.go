@@ -67,3 +67,28 @@ func TestMachinesThatAreGoneDoNotBlockTheQueue(t *testing.T) {
 		}
 	})
 }
+
+func TestMachinesThatNeedTheAgentComeFirstAndHaveOnePlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newBootQueue(1)
+		for i, c := range []struct {
+			mac      byte
+			forAgent bool
+			want     int
+		}{
+			{1, false, 0}, {2, false, 1}, {3, false, 2},
+			{4, true, 1}, {3, true, 2}, {2, false, 3}, {4, true, 1},
+			{4, false, 3}, {3, true, 1}, // 4 was reset
+		} {
+			var got int
+			if q.extend(fleet.MAC{1}); c.forAgent {
+				got, _ = q.admitForAgent(t.Context(), fleet.MAC{c.mac})
+			} else {
+				got, _ = q.admit(t.Context(), fleet.MAC{c.mac}, "", noSeeds)
+			}
+			if got != c.want {
+				t.Fatalf("request %d, %+v: got place %d", i, c, got)
+			}
+		}
+	})
+}

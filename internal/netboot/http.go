@@ -40,7 +40,8 @@ func (s *Server) handler() http.Handler {
 		s.counters.http.Add(1)
 		rw := &responseWriter{ResponseWriter: w, control: http.NewResponseController(w)}
 		mux.ServeHTTP(rw, r)
-		if rw.status >= http.StatusBadRequest {
+		queued := rw.status == http.StatusServiceUnavailable
+		if rw.status >= http.StatusBadRequest && !queued {
 			s.counters.httpFailed.Add(1)
 			s.cfg.Logger.Debug("boot HTTP request failed", "from", r.RemoteAddr, "path", r.URL.Path, "status", rw.status)
 		}
@@ -96,10 +97,7 @@ func (s *Server) serveBlob(w http.ResponseWriter, r *http.Request) {
 	rw := w.(*responseWriter)
 	if known {
 		s.booting.extend(mac)
-		rw.onProgress = func() {
-			s.booting.extend(mac)
-			s.cfg.Observer.RecordTransferProgress(mac)
-		}
+		rw.onProgress = func() { s.transferProgressed(mac) }
 	}
 	complete, err := s.sendBlob(rw, r, file.Blob)
 	if known && (file.phase == fleet.PhaseInitramfs || !complete) {
@@ -113,6 +111,12 @@ func (s *Server) serveBlob(w http.ResponseWriter, r *http.Request) {
 	case rw.err != nil:
 		s.transferFailed(client, file.phase, "its "+string(file.phase), rw.err)
 	}
+}
+
+// transferProgressed keeps the slot of a machine, and keeps its boot from counting as stuck.
+func (s *Server) transferProgressed(mac fleet.MAC) {
+	s.booting.extend(mac)
+	s.cfg.Observer.RecordTransferProgress(mac)
 }
 
 // sendBlob answers with a blob, from the cache or from the store. complete reports whether its last byte was sent; the error is

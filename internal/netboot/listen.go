@@ -17,6 +17,7 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/netboot/dhcp"
 )
 
@@ -136,7 +137,7 @@ type limitedListener struct {
 type connectionLimits struct {
 	slots     chan struct{} // one entry for each connection
 	perClient int
-	boots     func(client netip.Addr) bool // reports whether a machine boots; nil if all do
+	boots     func(client netip.AddrPort) bool // reports whether a machine boots; nil if all do
 
 	mu      sync.Mutex
 	clients map[netip.Addr]int
@@ -165,7 +166,7 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 			<-l.slots
 			return nil, err
 		}
-		if release, ok := l.acquire(addressOf(c.RemoteAddr().String())); ok {
+		if release, ok := l.acquire(addrPortOf(c.RemoteAddr().String())); ok {
 			return &limitedConn{Conn: c, release: release}, nil
 		}
 		_ = c.Close()
@@ -176,9 +177,9 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 func (c *connectionLimits) nearlyFull() bool { return len(c.slots) > cap(c.slots)*3/4 }
 
 // acquire counts a connection until release is called. ok is false if there is one too many.
-func (c *connectionLimits) acquire(client netip.Addr) (release func(), ok bool) {
-	other := 0
-	if c.boots != nil && !c.boots(client) {
+func (c *connectionLimits) acquire(from netip.AddrPort) (release func(), ok bool) {
+	client, other := from.Addr(), 0
+	if c.boots != nil && !c.boots(from) {
 		other = 1
 	}
 	c.mu.Lock()
@@ -218,7 +219,13 @@ func (c *limitedConn) Close() error {
 }
 
 // addressOf returns the address of "ADDRESS:PORT", or the zero value.
-func addressOf(hostport string) netip.Addr {
+func addressOf(hostport string) netip.Addr { return addrPortOf(hostport).Addr() }
+
+// addrPortOf parses "ADDRESS:PORT", or returns the zero value.
+func addrPortOf(hostport string) netip.AddrPort {
 	a, _ := netip.ParseAddrPort(hostport)
-	return a.Addr().Unmap()
+	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
 }
+
+// isPrivileged reports whether only root can connect from a client's port, as the first stage and the agent do.
+func isPrivileged(client netip.AddrPort) bool { return client.Port() < fleet.FirstUserPort }

@@ -36,7 +36,8 @@ type Blob interface {
 type Observer interface {
 	// RecordPhase records that a machine reached a phase of its boot.
 	RecordPhase(mac fleet.MAC, p fleet.Phase, detail string)
-	// RecordTransferProgress records every progressInterval that the transfer of a kernel or an initramfs makes progress.
+	// RecordTransferProgress records every progressInterval that the transfer of a kernel, an initramfs or the agent
+	// makes progress.
 	RecordTransferProgress(mac fleet.MAC)
 	// RecordWarning records what keeps the node with w.MAC from booting. Its node and times are not filled in. Without a reason it
 	// withdraws an earlier warning about that phase.
@@ -71,7 +72,7 @@ type Config struct {
 	// while the machine asks. It must not block. nil disables discovery.
 	Claim func(mac fleet.MAC, network string)
 
-	MaxBooting int          // machines that fetch boot files at once, while others wait; 0 means any number
+	MaxBooting int          // machines that fetch boot files or the agent at once; 0 means any number
 	LoaderDir  string       // directory of iPXE; "" means where distributions install it
 	EFILoader  string       // snponly.efi, or ipxe.efi for firmware whose own network driver is broken; "" means the former
 	Interfaces []string     // on which DHCP is answered; none means all
@@ -101,6 +102,7 @@ type Server struct {
 	booting       *bootQueue
 	cache         *bootFileCache
 	agents        agentCache
+	held          atomic.Int32 // requests in holdForAgent
 	bootFiles     atomic.Pointer[bootFiles]
 	queue         chan *datagram
 	counters      counters
@@ -165,9 +167,9 @@ func (s *Server) bind() (err error) {
 	}
 	s.cfg.Self.Ports.Boot = netip.MustParseAddrPort(tcp.Addr().String()).Port()
 	limited := limitConnections(tcp, maxConnections, maxConnectionsPerClient)
-	limited.boots = func(client netip.Addr) bool {
-		mac, known := s.machines.machineAt(s.cfg.State(), client)
-		return known && s.machines.bootsAt(mac, client)
+	limited.boots = func(client netip.AddrPort) bool {
+		mac, known := s.machines.machineAt(s.cfg.State(), client.Addr())
+		return known && (isPrivileged(client) || s.machines.bootsAt(mac, client.Addr()))
 	}
 	s.httpListener = limited
 	if s.advertiser, err = listenSolicitations(); err != nil {

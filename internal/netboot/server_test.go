@@ -297,7 +297,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 func TestMachinesThatBootGetConnections(t *testing.T) {
 	l := limitConnections(nil, 8, 8)
 	booting, other := netip.MustParseAddr("10.1.0.1"), netip.MustParseAddr("10.1.0.2")
-	l.boots = func(client netip.Addr) bool { return client == booting }
+	l.boots = func(client netip.AddrPort) bool { return client.Addr() == booting }
 	var releases []func()
 	for _, c := range []struct {
 		client      netip.Addr
@@ -306,7 +306,7 @@ func TestMachinesThatBootGetConnections(t *testing.T) {
 		got := 0
 		for range c.tries {
 			l.slots <- struct{}{} // as Accept does
-			if release, ok := l.acquire(c.client); ok {
+			if release, ok := l.acquire(netip.AddrPortFrom(c.client, 1024)); ok {
 				got, releases = got+1, append(releases, release)
 			} else {
 				<-l.slots
