@@ -10,6 +10,7 @@ import (
 type controller struct {
 	origin  *origin.Origin
 	up      line
+	cores   processor
 	dead    bool
 	sending bool
 	driven  bool // applyActions is running
@@ -26,10 +27,12 @@ type feed struct {
 	node, controller int32
 	peer             origin.Peer
 	open, joined     bool
-	ready, busy      bool
+	ready            bool
+	busy             int // blocks at the head of queue that are being sent
 	queue            []origin.Block
-	pending          int64      // bytes received of incomplete fragments
+	pending          int64      // bytes sent of incomplete fragments
 	requested        []fragment // requested and not sent by the origin
+	deferred         []int32    // advertised pieces that are requested when there is room
 	advertised       []int32    // advertised pieces that the node does not have
 }
 
@@ -162,7 +165,7 @@ func (w *swarm) act(c int32, a origin.Action) {
 		w.post(event{at: w.now + 2*w.delay, kind: evAdvertise, a: f, b: int32(a.Block.Piece)})
 	case origin.Send:
 		d.queue = append(d.queue, a.Block)
-		if !d.ready && !d.busy {
+		if !d.ready && d.busy == 0 {
 			d.ready = true
 			k.ring = append(k.ring, f)
 		}
@@ -191,27 +194,30 @@ func (w *swarm) requestPiece(f, piece int32) {
 	if !d.joined || n.mode != fetching || !w.wanted(d.node, piece) {
 		return
 	}
-	t := n.begin(piece)
-	for all := w.parts(piece); t.taken != all; {
+	if blocks := (w.partLength-1)/origin.MaxBlock + 1; int64(len(d.requested)+fineParts)*blocks > origin.MaxQueued {
+		d.deferred = append(d.deferred, piece)
+		return
+	}
+	for t := w.begin(n, piece); t.taken != t.all; {
 		part := w.take(d.node, t)
 		d.requested = append(d.requested, fragment{piece, part})
 		begin, length := w.part(piece, part)
-		for end := begin + length; begin < end; begin += w.block {
+		for end := begin + length; begin < end; begin += origin.MaxBlock {
 			w.check(w.controllers[d.controller].origin.Request(w.time(), d.peer,
-				origin.Block{Piece: int(piece), Begin: begin, Length: min(w.block, end-begin)}))
+				origin.Block{Piece: int(piece), Begin: begin, Length: min(origin.MaxBlock, end-begin)}))
 		}
 	}
 	w.applyActions(d.controller)
 }
 
 // begin returns n's partial of a piece.
-func (n *node) begin(piece int32) *partial {
+func (w *swarm) begin(n *node, piece int32) *partial {
 	for i := range n.partials {
 		if n.partials[i].piece == piece {
 			return &n.partials[i]
 		}
 	}
-	n.partials = append(n.partials, partial{piece: piece})
+	n.partials = append(n.partials, partial{piece: piece, all: w.parts(piece)})
 	return &n.partials[len(n.partials)-1]
 }
 
@@ -226,7 +232,8 @@ func (w *swarm) askAgain(p, piece int32) {
 	}
 }
 
-// serveFeeds sends the next block of a controller if its uplink is free.
+// serveFeeds sends the next blocks of a controller if its uplink is free. Those of one fragment go together, so that a
+// controller gets the same share of a downlink as a node.
 func (w *swarm) serveFeeds(c int32) {
 	k := &w.controllers[c]
 	for !k.dead && !k.sending && len(k.ring) > 0 {
@@ -237,12 +244,20 @@ func (w *swarm) serveFeeds(c int32) {
 		if !d.joined || len(d.queue) == 0 {
 			continue
 		}
-		b := d.queue[0]
-		p := d.node
-		left := k.up.take(w.now, b.Length)
-		ends := max(left, w.rackDown[w.nodes[p].rack].take(w.now, b.Length), w.down[p].take(w.now, b.Length), w.processor[p].take(w.now, b.Length))
-		k.sending, d.busy = true, true
-		k.sent += b.Length
+		length := int64(0)
+		for _, b := range d.queue {
+			if d.busy > 0 && (b.Piece != d.queue[0].Piece || b.Begin%w.partLength == 0) {
+				break
+			}
+			d.busy++
+			length += b.Length
+		}
+		left := k.up.take(w.now, length)
+		ends := max(left, k.cores.take(w.now, length, w.cpu.controller),
+			w.rackDown[w.nodes[d.node].rack].take(w.now, length), w.download(d.node, length))
+		k.sending = true
+		k.sent += length
+		d.pending += length
 		if left == ends {
 			w.post(event{at: ends, kind: evBlock, a: f, b: 1})
 			return
@@ -252,7 +267,7 @@ func (w *swarm) serveFeeds(c int32) {
 	}
 }
 
-// blockDone delivers a feed's block.
+// blockDone delivers a feed's blocks.
 func (w *swarm) blockDone(e event) {
 	d := &w.feeds[e.a]
 	k := &w.controllers[d.controller]
@@ -260,14 +275,20 @@ func (w *swarm) blockDone(e event) {
 		k.sending = false
 	}
 	if d.joined && !k.dead && w.alive(d.node) {
-		b := d.queue[0]
-		d.queue, d.busy = d.queue[1:], false
+		blocks := d.queue[:d.busy]
+		d.queue, d.busy = d.queue[d.busy:], 0
 		if len(d.queue) > 0 {
 			d.ready = true
 			k.ring = append(k.ring, e.a)
 		}
-		k.origin.Sent(w.time(), d.peer, b)
-		w.arrived(d, b)
+		for _, b := range blocks {
+			k.origin.Sent(w.time(), d.peer, b)
+			w.arrived(d, b)
+		}
+		if len(d.deferred) > 0 {
+			w.post(event{at: w.now + w.delay, kind: evAdvertise, a: e.a, b: d.deferred[0]})
+			d.deferred = d.deferred[1:]
+		}
 	}
 	w.applyActions(d.controller)
 }
@@ -276,7 +297,6 @@ func (w *swarm) blockDone(e event) {
 func (w *swarm) arrived(d *feed, b origin.Block) {
 	piece, part := int32(b.Piece), uint8(b.Begin/w.partLength)
 	begin, length := w.part(piece, part)
-	d.pending += b.Length
 	if b.Begin+b.Length < begin+length {
 		return
 	}
@@ -300,10 +320,7 @@ func (w *swarm) closeFeed(f int32) {
 	joined := d.joined
 	d.open, d.joined = false, false
 	w.tally.dropped += d.pending
-	if d.busy {
-		w.tally.dropped += d.queue[0].Length
-	}
-	d.queue, d.advertised, d.pending, d.busy = nil, nil, 0, false
+	d.queue, d.advertised, d.deferred, d.pending, d.busy = nil, nil, nil, 0, 0
 	asked := d.requested
 	d.requested = nil
 	for _, a := range asked {

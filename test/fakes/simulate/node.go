@@ -192,6 +192,13 @@ func (w *swarm) disconnect(h int32) {
 			w.release(l.peer, l.piece, l.part)
 		}
 	}
+	for i, half := range [2]int32{h, back} {
+		ahead := w.pipelines[half].ahead
+		w.pipelines[half] = pipeline{}
+		for _, f := range ahead {
+			w.release(was[i].peer, f.piece, f.part)
+		}
+	}
 }
 
 // forget removes a half-edge from its sender's ring.
@@ -276,7 +283,7 @@ func (w *swarm) choose(p, q int32) (piece int32, part uint8, ok bool) {
 	}
 	for i := range n.partials {
 		t := &n.partials[i]
-		if w.wanted(p, t.piece) && w.has(q, t.piece) {
+		if t.taken != t.all && w.has(q, t.piece) {
 			return t.piece, w.take(p, t), true
 		}
 	}
@@ -284,7 +291,7 @@ func (w *swarm) choose(p, q int32) (piece int32, part uint8, ok bool) {
 	if !ok {
 		return 0, 0, false
 	}
-	n.partials = append(n.partials, partial{piece: piece})
+	n.partials = append(n.partials, partial{piece: piece, all: w.parts(piece)})
 	return piece, w.take(p, &n.partials[len(n.partials)-1]), true
 }
 
@@ -292,8 +299,10 @@ func (w *swarm) rarest(p, q int32) (int32, bool) {
 	want := w.want[int(p)*w.words : (int(p)+1)*w.words]
 	have := w.have[int(q)*w.words : (int(q)+1)*w.words]
 	avail := w.avail[int(p)*w.pieces : (int(p)+1)*w.pieces]
-	best, least, seen := int32(-1), ^uint64(0), 0
-	start := int(mix(uint64(p)<<32^uint64(w.nodes[p].haves)) % uint64(w.words))
+	const golden = 0x9e3779b97f4a7c15 // of Fibonacci hashing
+	least, seen := ^uint64(0), 0      // copies, hash and number of the best piece
+	salt := mix(uint64(p)<<32 ^ uint64(w.nodes[p].haves))
+	start := int(salt >> 32 * uint64(w.words) >> 32)
 	for i := range w.words {
 		at := start + i
 		if at >= w.words {
@@ -301,25 +310,21 @@ func (w *swarm) rarest(p, q int32) (int32, bool) {
 		}
 		for word := want[at] & have[at]; word != 0; word &= word - 1 {
 			piece := at*64 + bits.TrailingZeros64(word)
-			rank := uint64(avail[piece])<<56 | mix(uint64(p)<<32|uint64(piece))>>8
-			if rank < least {
-				best, least = int32(piece), rank
-			}
+			least = min(least, uint64(avail[piece])<<56|(salt^uint64(piece))*golden>>40<<32|uint64(piece))
 			seen++
 		}
 		if seen >= maxCandidates {
 			break
 		}
 	}
-	return best, best >= 0
+	return int32(least), seen > 0
 }
 
 // take marks the first fragment of t that is not requested as requested.
 func (w *swarm) take(p int32, t *partial) uint8 {
-	all := w.parts(t.piece)
-	part := uint8(bits.TrailingZeros8(all &^ t.taken))
+	part := uint8(bits.TrailingZeros8(t.all &^ t.taken))
 	t.taken |= 1 << part
-	if t.taken == all {
+	if t.taken == t.all {
 		w.setWant(p, t.piece, false)
 	}
 	return part

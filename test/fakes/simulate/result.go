@@ -14,14 +14,13 @@ import (
 type Result struct {
 	Nodes       int           `json:"nodes"`
 	Size        int64         `json:"size"`
-	PieceLength int64         `json:"piece_length"` // as simulated
-	Coarse      int           `json:"coarse"`       // PieceLength divided by the image's; above 1 the Makespan is a little too long
+	PieceLength int64         `json:"piece_length"`
 	Pieces      int           `json:"pieces"`
 	Seed        uint64        `json:"seed"`
 	Makespan    time.Duration `json:"makespan_ns"` // until the last live node was complete
 	Limit       time.Duration `json:"limit_ns"`    // physical limit for these links
 	Ratio       float64       `json:"ratio"`       // Makespan / Limit
-	HTTP        time.Duration `json:"http_ns"`     // for a download from the controllers only
+	HTTP        time.Duration `json:"http_ns"`     // Scenario.HTTP from the controllers, and at least Limit
 
 	Completed  int      `json:"completed"`    // nodes
 	Failed     int      `json:"failed"`       // nodes that failed before they were complete
@@ -109,9 +108,9 @@ func (w *swarm) originSent() int64 {
 }
 
 func (w *swarm) result() Result {
-	r := Result{Coarse: int(w.PieceLength / w.ownPiece), Nodes: w.Nodes, Size: w.Size, PieceLength: w.PieceLength, Pieces: w.pieces, Seed: w.Seed,
+	r := Result{Nodes: w.Nodes, Size: w.Size, PieceLength: w.PieceLength, Pieces: w.pieces, Seed: w.Seed,
 		Completed: w.tally.complete, Failed: w.tally.failed, FromPeers: w.tally.fromPeers, Twice: w.tally.twice,
-		Dropped: w.tally.dropped + w.underWay(), Events: w.tally.events, sentByNodes: w.tally.sent, Limit: w.bound(), HTTP: w.http()}
+		Dropped: w.tally.dropped + w.underWay(), Events: w.tally.events, sentByNodes: w.tally.sent, Limit: w.bound(), HTTP: max(w.HTTP(w.Controllers), w.bound())}
 	var whole, first []time.Duration
 	end := int64(0)
 	for i := range w.nodes {
@@ -151,9 +150,6 @@ func (w *swarm) underWay() int64 {
 	}
 	for i := range w.feeds {
 		n += w.feeds[i].pending
-		if w.feeds[i].busy && w.feeds[i].joined {
-			n += w.feeds[i].queue[0].Length
-		}
 	}
 	return n
 }
@@ -212,13 +208,6 @@ func (w *swarm) firstArrival() float64 {
 	return first.Seconds()
 }
 
-// http returns how long the controllers would take to send the image to every completed node.
-func (w *swarm) http() time.Duration {
-	size := float64(w.Size) * (1 + w.Net.Overhead)
-	alone := size * float64(w.tally.complete) / (w.ControllerRate * float64(w.Controllers))
-	return max(time.Duration((w.firstArrival()+alone)*1e9), w.bound())
-}
-
 // A LabRun is a measured swarm of real processes, as in out/bench-swarm.json.
 type LabRun struct {
 	System      string  `json:"system"` // samara, stock or http
@@ -237,8 +226,8 @@ type LabRun struct {
 
 const (
 	maxLab = 8 << 20 // bytes
-	// labOverhead is the overhead of Ethernet, IP and TCP on the lab's links.
-	labOverhead = 0.045
+	// Headers is the Net.Overhead of Ethernet, IP and TCP with an MTU of 1500, as on the lab's links.
+	Headers = 0.045
 )
 
 // ReadLab reads out/bench-swarm.json: an object whose "runs" are LabRuns.
@@ -266,7 +255,7 @@ func (r LabRun) Like() (Scenario, bool) {
 		return Scenario{}, false
 	}
 	s := Scenario{Size: r.Size, Nodes: r.Nodes, RackSize: (r.Nodes + max(1, r.Racks) - 1) / max(1, r.Racks), Node: Class{Up: r.Link, Down: r.Link},
-		RackUplink: r.Uplink, Controllers: r.Origins, ControllerRate: r.Link, Net: Net{Overhead: labOverhead}}
+		RackUplink: r.Uplink, Controllers: r.Origins, ControllerRate: r.Link, Net: Net{Overhead: Headers}}
 	switch {
 	case r.Scenario == "at once", r.Uplink > 0 && !strings.HasSuffix(r.Scenario, "in waves"):
 	case r.Scenario == "0.5 s apart":

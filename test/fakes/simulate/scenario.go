@@ -6,14 +6,17 @@
 // An incomplete node reports to a controller about every two seconds, gets peers from a graph up to half a second old,
 // connects to them, and disconnects peers that it dialed and that are no longer in the response. It has at most 24
 // connections. Nobody is choked. Data travels as fragments: a quarter of a piece, or half of one in large swarms. A
-// free uplink serves its connections in turn, and the receiver then chooses the fragment: of a piece that it has begun,
-// else of the rarest piece among its neighbours', else at random. anacrolix/torrent v1.62 arrives at the same by
-// cancelling requests to slow peers. When all missing fragments are on their way, those from slow senders are requested
-// a second time. A piece is announced to the neighbours once it is complete and verified.
+// free uplink serves its connections in turn, and the requests of each in order. The receiver keeps as many pending as
+// the connection carries in Net.Queue. If that is less than two fragments, it chooses each at the last moment;
+// anacrolix/torrent v1.62 arrives at the same by cancelling requests to slow peers. It chooses a fragment of a piece
+// that it has begun, else of the rarest piece among its neighbours', else at random. When all missing fragments are
+// requested, those from slow senders are requested a second time. A piece is announced to the neighbours once it is
+// complete and verified.
 //
-// A fragment occupies the sender's uplink, the uplinks of both racks if they differ, the receiver's downlink, and both
-// processors if they have a limit. Every connection carries one fragment at a time, so links are shared almost max-min
-// fairly, as by TCP. Links lose nothing, and the core of the network has no limit.
+// A fragment occupies the sender's uplink, the uplinks of both racks if they differ, the receiver's downlink, and what
+// Costs limits: the cores of both, the receiver's serial stage and the connection. Every connection carries one
+// fragment at a time, so links are shared almost max-min fairly, as by TCP. Links lose nothing, the core of the network
+// has no limit, and controllers have the image in memory.
 //
 // The model omits delays between controllers, and range requests over HTTPS, which a real node uses after 20 seconds
 // without a piece. Controllers notice failures after Net.Lag, and so do peers unless the connections are reset.
@@ -47,16 +50,13 @@ import (
 	"github.com/samara-hpc/samara/seeder"
 )
 
-// ClientProcessor is the measured Class.Processor of a node: anacrolix/torrent v1.62 receives or sends about 700 MB/s
-// with requests of 64 KiB.
-const ClientProcessor = 1.4e9
-
 // Limits of a Scenario.
 const (
 	MaxNodes       = 20_000
 	MaxControllers = 16
 	MaxSize        = 1 << 44
-	MaxRate        = 1e12 // bytes per second
+	MaxPieceLength = 16 << 20 // a node requests a whole piece from a controller at once
+	MaxRate        = 1e12     // bytes per second
 )
 
 // ErrScenario is the reason of errors about an invalid Scenario.
@@ -80,12 +80,11 @@ type Scenario struct {
 	Arrivals []Arrival `json:"arrivals,omitempty"` // in the order of the nodes, rack after rack; empty: all at 0
 	Failures []Failure `json:"failures,omitempty"`
 
-	Seed uint64 `json:"seed"`
-	Net  Net    `json:"net,omitzero"`
+	Seed  uint64 `json:"seed"`
+	Net   Net    `json:"net,omitzero"`
+	Costs Costs  `json:"costs,omitzero"`
 	// Limit ends a longer run with ErrStalled, in simulated time. 0: a day after the last arrival.
 	Limit time.Duration `json:"limit_ns,omitempty"`
-	// Budget limits nodes x pieces: larger scenarios use longer pieces (see Result.PieceLength). 0: 12 million.
-	Budget int `json:"budget,omitempty"`
 
 	// Observe is called from time to time; may be nil.
 	Observe func(Progress) `json:"-"`
@@ -95,10 +94,9 @@ type Scenario struct {
 
 // A Class describes nodes with equal links.
 type Class struct {
-	Count     int     `json:"count,omitempty"`     // nodes; not used in Scenario.Node
-	Up        float64 `json:"up"`                  // link; required
-	Down      float64 `json:"down"`                // required
-	Processor float64 `json:"processor,omitempty"` // total of sent and received bytes per second; 0: no limit
+	Count int     `json:"count,omitempty"` // nodes; not used in Scenario.Node
+	Up    float64 `json:"up"`              // link; required
+	Down  float64 `json:"down"`            // required
 }
 
 // An Arrival is a group of nodes that start evenly between At and At+Over.
@@ -139,11 +137,11 @@ type Failure struct {
 // Net describes delays and overheads. Zero values stand for the defaults.
 type Net struct {
 	Delay    time.Duration `json:"delay_ns,omitempty"`  // of a message, processing included; 0: 1 ms
-	Verify   float64       `json:"verify,omitempty"`    // bytes that a node hashes per second; 0: 800 MB/s
 	Ask      time.Duration `json:"ask_ns,omitempty"`    // between two reports of an incomplete node; 0: 2 s
-	Jitter   time.Duration `json:"jitter_ns,omitempty"` // maximum before a node's first report; 0: 500 ms
+	Jitter   time.Duration `json:"jitter_ns,omitempty"` // maximum before a node's first report; 0: 100 ms
 	Lag      time.Duration `json:"lag_ns,omitempty"`    // until controllers and peers notice a silent node; 0: 6 s
 	Overhead float64       `json:"overhead,omitempty"`  // bytes on the wire per byte of payload, minus 1; 0: 0.002
+	Queue    time.Duration `json:"queue_ns,omitempty"`  // of requests that a node keeps pending at a peer; 0: 50 ms
 	Window   int64         `json:"window,omitempty"`    // origin.Config.Window; 0: the origin's default
 }
 
@@ -157,13 +155,12 @@ type Progress struct {
 
 const (
 	defaultDelay    = time.Millisecond
-	defaultVerify   = 800e6 // measured: one core with SHA-NI hashes about 850 MB/s
 	defaultAsk      = 2 * time.Second
-	defaultJitter   = 500 * time.Millisecond
+	defaultJitter   = 100 * time.Millisecond
 	defaultLag      = 6 * time.Second
 	defaultOverhead = 0.002
 	defaultLimit    = 24 * time.Hour
-	defaultBudget   = 12_000_000
+	defaultQueue    = 50 * time.Millisecond
 )
 
 // check returns ErrScenario if s is invalid.
@@ -174,8 +171,8 @@ func (s *Scenario) check() error {
 	switch {
 	case s.Size < 1 || s.Size > MaxSize:
 		return refuse("an image of %d bytes; want 1 to %d", s.Size, int64(MaxSize))
-	case s.PieceLength < 0 || s.PieceLength > MaxSize:
-		return refuse("pieces of %d bytes; want 0 for the usual ones, or more", s.PieceLength)
+	case s.PieceLength < 0 || s.PieceLength > MaxPieceLength:
+		return refuse("pieces of %d bytes; want 0 for the usual ones, or up to %d", s.PieceLength, MaxPieceLength)
 	case s.Nodes < 1 || s.Nodes > MaxNodes:
 		return refuse("%d nodes; want 1 to %d", s.Nodes, MaxNodes)
 	case s.RackSize < 0:
@@ -186,11 +183,13 @@ func (s *Scenario) check() error {
 		return refuse("a controller's rate of %g bytes/s; want more than 0 and at most %g", s.ControllerRate, float64(MaxRate))
 	case s.RackUplink != 0 && !rate(s.RackUplink):
 		return refuse("a rack's uplink of %g bytes/s; want at most %g, or 0 for no limit", s.RackUplink, float64(MaxRate))
-	case s.Limit < 0 || s.Budget < 0:
-		return refuse("a negative limit or budget; want 0 for the default, or more")
+	case s.Limit < 0:
+		return refuse("a negative limit; want 0 for the default, or more")
+	case !s.Costs.valid():
+		return refuse("costs of %+v; want none that is negative, and at least one core with costs per GB", s.Costs)
 	}
 	n := s.Net
-	if n.Delay < 0 || n.Ask < 0 || n.Jitter < 0 || n.Lag < 0 || n.Verify < 0 || n.Overhead < 0 || n.Overhead > 1 || n.Window < 0 {
+	if n.Delay < 0 || n.Ask < 0 || n.Jitter < 0 || n.Lag < 0 || n.Queue < 0 || n.Overhead < 0 || n.Overhead > 1 || n.Window < 0 {
 		return refuse("a negative cost of the network, or an overhead beyond 1: %+v", n)
 	}
 	return errors.Join(s.checkClasses(refuse), s.checkTimes(refuse))
@@ -201,8 +200,9 @@ func rate(r float64) bool { return r > 0 && r <= MaxRate }
 func (s *Scenario) checkClasses(refuse func(string, ...any) error) error {
 	claimed := 0
 	for _, c := range append([]Class{s.Node}, s.Others...) {
-		if !rate(c.Up) || !rate(c.Down) || c.Processor != 0 && !rate(c.Processor) {
-			return refuse("nodes with %g bytes/s up, %g down and %g in all; want more than 0 and at most %g (0 in all: no limit)", c.Up, c.Down, c.Processor, float64(MaxRate))
+		if !rate(c.Up) || !rate(c.Down) {
+			return refuse("nodes with %g bytes/s up and %g down; want more than 0 and at most %g",
+				c.Up, c.Down, float64(MaxRate))
 		}
 	}
 	for _, c := range s.Others {
@@ -258,9 +258,8 @@ func (s Scenario) filled() Scenario {
 	if len(s.Arrivals) == 0 {
 		s.Arrivals = []Arrival{{Nodes: s.Nodes}}
 	}
-	setDefault(&s.Budget, defaultBudget)
 	setDefault(&s.Net.Delay, defaultDelay)
-	setDefault(&s.Net.Verify, defaultVerify)
+	setDefault(&s.Net.Queue, defaultQueue)
 	setDefault(&s.Net.Ask, defaultAsk)
 	setDefault(&s.Net.Jitter, defaultJitter)
 	setDefault(&s.Net.Lag, defaultLag)

@@ -49,8 +49,12 @@ func anyScenario(t *rapid.T) Scenario {
 		s.RackUplink = rate.Draw(t, "uplink")
 	}
 	if rapid.Bool().Draw(t, "mixed") {
-		s.Others = []Class{{Count: rapid.IntRange(0, s.Nodes).Draw(t, "others"), Up: rate.Draw(t, "other up"), Down: rate.Draw(t, "other down"),
-			Processor: rate.Draw(t, "processor")}}
+		s.Others = []Class{{Count: rapid.IntRange(0, s.Nodes).Draw(t, "others"), Up: rate.Draw(t, "other up"), Down: rate.Draw(t, "other down")}}
+	}
+	if rapid.Bool().Draw(t, "costs") {
+		cost := rapid.Float64Range(0.01, 100)
+		s.Costs = Costs{Cores: 2, Download: cost.Draw(t, "download"), Upload: cost.Draw(t, "upload"),
+			Controller: cost.Draw(t, "origin"), Serial: rate.Draw(t, "serial"), Connection: rate.Draw(t, "connection")}
 	}
 	if rapid.Bool().Draw(t, "later") {
 		first := rapid.IntRange(0, s.Nodes).Draw(t, "first")
@@ -203,14 +207,6 @@ func TestArrivalsAreKept(t *testing.T) {
 	}
 }
 
-func TestLargeScenariosAreCoarse(t *testing.T) {
-	s := equal(100)
-	s.Budget = 2000
-	if r := run(t, s); r.PieceLength != 2<<20 || r.Pieces != 16 || r.Coarse != 8 {
-		t.Errorf("%d pieces of %d bytes; want 16 of 2 MiB", r.Pieces, r.PieceLength)
-	}
-}
-
 // TestStalledSwarmFails cuts the only way by which pieces come.
 func TestStalledSwarmFails(t *testing.T) {
 	s := equal(4)
@@ -264,7 +260,9 @@ func TestScenariosThatMakeNoSense(t *testing.T) {
 		"the last controller":    func(s *Scenario) { s.Failures = []Failure{{Kind: ControllerDies, Count: 1}} },
 		"an unknown fault":       func(s *Scenario) { s.Failures = []Failure{{Kind: 9, Count: 1}} },
 		"a negative delay":       func(s *Scenario) { s.Net.Delay = -1 },
-		"pieces that are absurd": func(s *Scenario) { s.Size, s.Budget = MaxSize, 4 },
+		"pieces that are absurd": func(s *Scenario) { s.PieceLength = MaxPieceLength + 1 },
+		"a negative cost":        func(s *Scenario) { s.Costs.Serial = -1 },
+		"costs without cores":    func(s *Scenario) { s.Costs.Upload = 1 },
 	} {
 		s := equal(4)
 		change(&s)

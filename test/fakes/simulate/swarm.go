@@ -2,13 +2,11 @@ package simulate
 
 import (
 	"fmt"
-	"math"
 	"math/bits"
 	"math/rand/v2"
 	"net/netip"
 	"time"
 
-	"github.com/samara-hpc/samara/seeder/origin"
 	"github.com/samara-hpc/samara/seeder/peerselect"
 )
 
@@ -16,13 +14,11 @@ import (
 const (
 	maxLinks      = 24       // connections per node
 	enoughPeers   = 8        // seeder.enoughPeers
-	maxFragments  = 8        // bits of a mask
-	fragmentUnit  = 64 << 10 // request length; a fragment is a multiple of it
+	maxAhead      = 64       // fragments that wait on one connection
+	fragmentUnit  = 64 << 10 // the shortest request; a fragment is a multiple of it
 	fineParts     = 4        // fragments per piece
-	coarseParts   = 2        // the same above largeSwarm, which changes results by less than a percent
-	largeSwarm    = 1 << 20  // nodes x pieces
-	longPiece     = 16 << 20
-	longestPiece  = origin.MaxQueued * origin.MaxBlock // for which an origin accepts all requests
+	coarseParts   = 2        // the same from largeSwarm on
+	largeSwarm    = 100      // nodes
 	starvingAfter = 10 * time.Second
 	secondAsk     = 600 * time.Millisecond // after the first report, when controllers knew few nodes
 	stalledAfter  = 10 * time.Minute
@@ -52,6 +48,13 @@ type link struct {
 	ends  int64  // when the fragment arrives
 }
 
+// A pipeline holds the requests that wait at the sender of a link, which serves them in order.
+type pipeline struct {
+	ahead []fragment
+	last  int64 // when the last fragment was sent
+	gap   int64 // moving average of the time between two fragments; 0: unknown
+}
+
 // States of a link.
 const (
 	idle  uint8 = iota // the sender has nothing for the peer
@@ -62,6 +65,7 @@ const (
 // A partial is a piece that a node has begun. Its masks have a bit per fragment.
 type partial struct {
 	piece             int32
+	all               uint8 // its fragments
 	taken, got, twice uint8 // requested; received; requested a second time
 }
 
@@ -95,21 +99,22 @@ type swarm struct {
 	events queue
 	random *rand.Rand
 
-	ownPiece      int64 // the image's piece length; PieceLength is the simulated one
 	pieces, words int
 	partLength    int64
-	block         int64 // request length for controllers
+	cpu           nanos
 	delay         int64
 
 	nodes     []node
 	names     []string
 	racks     []string
 	links     []link
-	have      []uint64 // words per node: pieces it has
-	want      []uint64 // words per node: pieces with fragments that are not requested
-	avail     []uint8  // pieces per node: neighbours that have it
+	pipelines []pipeline // by half-edge
+	have      []uint64   // words per node: pieces it has
+	want      []uint64   // words per node: pieces with fragments that are not requested
+	avail     []uint8    // pieces per node: neighbours that have it
 	up, down  []line
-	processor []line
+	processor []processor
+	serial    []line
 	rackUp    []line
 	rackDown  []line
 
@@ -129,29 +134,20 @@ type swarm struct {
 // newSwarm prepares a checked and filled scenario.
 func newSwarm(s Scenario) (*swarm, error) {
 	w := &swarm{Scenario: s, random: rand.New(rand.NewPCG(s.Seed, 0x5a3a7a)), delay: int64(s.Net.Delay)}
-	w.ownPiece = w.PieceLength
-	for int64(w.Nodes)*((s.Size-1)/w.PieceLength+1) > int64(s.Budget) && w.PieceLength < s.Size {
-		w.PieceLength *= 2
-	}
+	w.cpu = s.Costs.nanos()
 	w.pieces = int((s.Size-1)/w.PieceLength + 1)
 	w.words = (w.pieces + 63) / 64
 	parts := int64(fineParts)
-	if w.Nodes*w.pieces > largeSwarm {
+	if w.Nodes >= largeSwarm {
 		parts = coarseParts
 	}
 	w.partLength = (w.PieceLength + parts - 1) / parts
 	w.partLength = min(w.PieceLength, (w.partLength+fragmentUnit-1)/fragmentUnit*fragmentUnit)
-	w.block = fragmentUnit
-	if w.PieceLength > longPiece {
-		w.block = origin.MaxBlock // shorter blocks would exceed the origin's limit of requests
-	}
-	if w.PieceLength > longestPiece {
-		return nil, fmt.Errorf("%w: %d bytes for %d nodes need simulated pieces of %d bytes, and %d is the most; simulate fewer nodes, or a smaller image",
-			ErrScenario, s.Size, s.Nodes, w.PieceLength, longestPiece)
-	}
 	w.nodes = make([]node, s.Nodes)
+	w.processor = make([]processor, s.Nodes)
 	w.names = make([]string, s.Nodes)
 	w.links = make([]link, s.Nodes*maxLinks)
+	w.pipelines = make([]pipeline, s.Nodes*maxLinks)
 	w.have = make([]uint64, s.Nodes*w.words)
 	w.want = make([]uint64, s.Nodes*w.words)
 	w.avail = make([]uint8, s.Nodes*w.pieces)
@@ -184,7 +180,7 @@ func (w *swarm) addNodes() {
 		n.class, n.rack, n.first, n.wants = class[i], int32(i/w.RackSize), -1, int32(w.pieces)
 		w.up = append(w.up, newLine(c.Up, w.Net.Overhead))
 		w.down = append(w.down, newLine(c.Down, w.Net.Overhead))
-		w.processor = append(w.processor, newLine(c.Processor, 0))
+		w.serial = append(w.serial, newLine(w.Costs.Serial, 0))
 		for p := range w.pieces {
 			w.want[i*w.words+p/64] |= 1 << (p % 64)
 		}
@@ -225,7 +221,7 @@ func (w *swarm) part(piece int32, part uint8) (begin, length int64) {
 
 // parts returns the mask of all fragments of a piece.
 func (w *swarm) parts(piece int32) uint8 {
-	return uint8(1<<((w.length(piece)-1)/w.partLength+1) - 1)
+	return uint8(1<<(uint64(w.length(piece)-1)/uint64(w.partLength)+1) - 1)
 }
 
 func (w *swarm) has(n, piece int32) bool {
@@ -270,8 +266,8 @@ func nodeAt(a netip.AddrPort) int32 {
 	return int32(b[1])<<16 | int32(b[2])<<8 | int32(b[3])
 }
 
-// A line is a link in one direction, or a processor. It passes bytes at a rate, first come, first served. A fragment
-// occupies all lines on its way from the moment it is sent, and arrives when the slowest has passed it.
+// A line is a link in one direction, or a serial stage. It passes bytes at a rate, first come, first served. A
+// fragment occupies all lines on its way from the moment it is sent, and arrives when the slowest has passed it.
 type line struct {
 	perByte float64 // nanoseconds; 0: no limit
 	busy    int64   // until that time
@@ -301,88 +297,4 @@ func (l *line) use(end int64) float64 {
 		return 0
 	}
 	return min(1, float64(l.bytes)*l.perByte/float64(end))
-}
-
-// never is the time of an event that does not happen.
-const never = math.MaxInt64
-
-// kind is the kind of an event.
-type kind uint8
-
-const (
-	evArrive     kind = iota // node a starts
-	evAsk                    // node a reports to its controllers
-	evConnect                // node a connects to node b
-	evDone                   // the fragment on half-edge a has arrived; b: the uplink is free, too
-	evFree                   // the uplink of node a is free
-	evHave                   // node a announces piece b
-	evNudge                  // node a checks its last fragments for slow senders
-	evDisconnect             // the peers of node a disconnect it
-	evFail                   // failure a happens
-	evJoin                   // node a connects to controller b
-	evAdvertise              // piece b was advertised on feed a, and its requests arrive
-	evBlock                  // the block of feed a has arrived; b: the uplink is free, too
-	evOriginUp               // the uplink of controller a is free
-	evTick                   // controller a has a timer
-	evShare                  // the remaining controllers divide the pieces
-	evNotice                 // controllers notice that node a is dead
-	evWatch                  // check for progress
-)
-
-// An event has a time. The meaning of a and b depends on its kind; gen is that of the link.
-type event struct {
-	at   int64 // nanoseconds
-	a, b int32
-	gen  uint16
-	kind kind
-}
-
-// A queue is a heap with four children per parent, which is half as deep as a binary heap, and needs fewer cache lines.
-type queue []event
-
-func (q *queue) push(e event) {
-	h := append(*q, e)
-	i := len(h) - 1
-	for i > 0 {
-		parent := (i - 1) / 4
-		if h[parent].at <= e.at {
-			break
-		}
-		h[i] = h[parent]
-		i = parent
-	}
-	h[i] = e
-	*q = h
-}
-
-// pop removes the earliest event. The queue must not be empty.
-func (q *queue) pop() event {
-	h := *q
-	first := h[0]
-	last := len(h) - 1
-	e := h[last]
-	h = h[:last]
-	i := 0
-	for {
-		child := 4*i + 1
-		if child >= last {
-			break
-		}
-		least := child
-		for c := child + 1; c < min(child+4, last); c++ {
-			if h[c].at < h[least].at {
-				least = c
-			}
-		}
-		if h[least].at >= e.at {
-			break
-		}
-		h[i] = h[least]
-		i = least
-	}
-	if last > 0 {
-		h[i] = e
-	}
-	*q = h
-	return first
 }

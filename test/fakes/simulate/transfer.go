@@ -27,24 +27,61 @@ func (w *swarm) serve(q int32) {
 		if w.nodes[l.peer].mode != fetching {
 			continue
 		}
-		if piece, part, ok := w.choose(l.peer, q); ok {
-			w.send(q, h, piece, part)
+		pipe := &w.pipelines[h]
+		w.request(l.peer, q, pipe)
+		if len(pipe.ahead) > 0 {
+			w.send(q, h, pipe.next(w.now))
 		}
 	}
 }
 
+// request fills the pipeline from q to p with what it carries in Net.Queue, and with one fragment at least. A duplicate
+// is requested only if it is sent at once.
+func (w *swarm) request(p, q int32, pipe *pipeline) {
+	for n := int64(len(pipe.ahead)); n < maxAhead; n++ {
+		if n > 0 && (pipe.gap == 0 || (n+1)*pipe.gap > int64(w.Net.Queue) || w.nodes[p].wants == 0) {
+			return
+		}
+		piece, part, ok := w.choose(p, q)
+		if !ok {
+			return
+		}
+		pipe.ahead = append(pipe.ahead, fragment{piece, part})
+	}
+}
+
+// next removes the oldest request, which is served now.
+func (p *pipeline) next(now int64) fragment {
+	switch gap := now - p.last; {
+	case p.gap > 0:
+		p.gap += (gap - p.gap) / 4
+	case p.last > 0:
+		p.gap = gap
+	}
+	p.last = now
+	f := p.ahead[0]
+	p.ahead = p.ahead[:copy(p.ahead, p.ahead[1:])]
+	return f
+}
+
+// download passes n bytes of one connection through node p's downlink and cores, and returns when they have passed.
+func (w *swarm) download(p int32, n int64) int64 {
+	return max(w.down[p].take(w.now, n), w.serial[p].take(w.now, n), w.processor[p].take(w.now, n, w.cpu.download),
+		w.now+int64(float64(n)*w.cpu.connection))
+}
+
 // send sends a fragment from q.
-func (w *swarm) send(q, h, piece int32, part uint8) {
+func (w *swarm) send(q, h int32, f fragment) {
 	l := &w.links[h]
 	p := l.peer
-	_, length := w.part(piece, part)
-	left := max(w.up[q].take(w.now, length), w.processor[q].take(w.now, length))
-	ends := max(left, w.down[p].take(w.now, length), w.processor[p].take(w.now, length))
+	_, length := w.part(f.piece, f.part)
+	left := w.up[q].take(w.now, length)
+	ends := max(left, w.processor[q].take(w.now, length, w.cpu.upload), w.download(p, length))
 	if from, to := w.nodes[q].rack, w.nodes[p].rack; from != to {
 		w.tally.crossed += length
 		ends = max(ends, w.rackUp[from].take(w.now, length), w.rackDown[to].take(w.now, length))
 	}
-	l.state, l.piece, l.part, l.ends = busy, piece, part, ends
+	l.state, l.piece, l.part, l.ends = busy, f.piece, f.part, ends
 	w.nodes[q].sending = true
 	w.tally.sent += length
 	if left == ends {
@@ -92,11 +129,11 @@ func (w *swarm) receive(p, piece int32, part uint8, length int64, from *int64) {
 		}
 		*from += length
 		t.got |= 1 << part
-		if t.got == w.parts(piece) {
+		if t.got == t.all {
 			last := len(n.partials) - 1
 			n.partials[i] = n.partials[last]
 			n.partials = n.partials[:last]
-			verify := int64(float64(w.length(piece)) / w.Net.Verify * 1e9)
+			verify := int64(float64(w.length(piece)) * w.cpu.verify)
 			w.post(event{at: w.now + 3*w.delay + verify, kind: evHave, a: p, b: piece})
 		}
 		if n.wants == 0 && n.mode == fetching {
@@ -173,7 +210,7 @@ func (w *swarm) announce(p, piece int32) {
 	w.tally.pieces++
 	for s := range int32(maxLinks) {
 		l := &w.links[p*maxLinks+s]
-		if l.peer < 0 || w.nodes[l.peer].mode != fetching {
+		if l.peer < 0 {
 			continue
 		}
 		w.avail[int(l.peer)*w.pieces+int(piece)]++
