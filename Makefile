@@ -175,8 +175,9 @@ bench-idle: build ## watch agents that have nothing to do, for five minutes each
 	$(SUDO) bin/bench-idle -samara bin/samara -out $(OUT)
 
 .PHONY: bench-simulate
-bench-simulate: ## simulate swarms beside out/bench-swarm.json and of up to 10,000 nodes, into docs/swarm-simulated.*
-	go run ./test/bench/simulate -lab $(OUT)/bench-swarm.json -docs docs
+bench-simulate: ## simulate up to 10,000 nodes with the costs of bench-rate, into docs/swarm*; PARTS=cluster for one table
+	go run ./test/bench/simulate -lab $(OUT)/bench-swarm.json -rate $(OUT)/bench-rate.json -docs docs \
+		$(if $(PARTS),-parts $(PARTS))
 
 .PHONY: soak
 soak: build ## break five controllers for SOAK (default 2h) under clients, and check every answer

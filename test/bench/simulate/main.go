@@ -1,17 +1,14 @@
-// Bench-simulate compares the simulator with runs of test/suites/swarmlab, and simulates larger swarms.
-// It writes a page of Markdown and a drawing.
+// Bench-simulate compares the simulator with runs of test/suites/swarmlab, and simulates larger swarms with the CPU
+// costs that bench-rate measured. It writes tables between markers in two pages of Markdown, and a drawing.
 package main
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
-	"io"
-	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,55 +16,126 @@ import (
 	"github.com/samara-hpc/samara/test/fakes/simulate"
 )
 
+// options are the command line.
+type options struct {
+	lab, rate, docs, parts string
+	cores                  int
+}
+
+const allParts = "lab,cluster,large"
+
 func main() {
-	lab := flag.String("lab", "out/bench-swarm.json", "what the lab measured")
-	docs := flag.String("docs", "docs", "directory for swarm-simulated.md and swarm-simulated.svg")
+	var o options
+	flag.StringVar(&o.lab, "lab", "out/bench-swarm.json", "`file` of bench-swarm; its rows of Samara are compared")
+	flag.StringVar(&o.rate, "rate", "out/bench-rate.json", "`file` of bench-rate, with the CPU costs")
+	flag.StringVar(&o.docs, "docs", "docs", "`directory` of swarm.md and swarm-simulated.md")
+	flag.StringVar(&o.parts, "parts", allParts, "`list` of the tables to write; the others stay as they are")
+	flag.IntVar(&o.cores, "cores", 16, "`number` of cores that every machine is assumed to have")
 	flag.Parse()
-	harness.Main("bench-simulate", func(ctx context.Context) error {
-		return run(ctx, *lab, *docs, os.Stdout, os.Stderr)
-	})
+	harness.Main("bench-simulate", func(ctx context.Context) error { return run(ctx, o) })
 }
 
-func run(ctx context.Context, lab, docs string, stdout, stderr io.Writer) error {
-	var page strings.Builder
-	page.WriteString("# Swarms, simulated\n\nWritten by `make bench-simulate`. " +
-		"What the model is and leaves out: `go doc ./test/fakes/simulate`.\n\n")
-	compared, err := compare(ctx, lab)
+func run(ctx context.Context, o options) error {
+	parts := strings.Split(o.parts, ",")
+	for _, part := range parts {
+		if !slices.Contains(strings.Split(allParts, ","), part) {
+			return fmt.Errorf("-parts: unknown table %q; choose from %s", part, allParts)
+		}
+	}
+	for _, s := range []section{labTable, clusterTable, reductionTable, largeTable} { // fail before the long runs
+		if _, _, err := s.load(o.docs); err != nil {
+			return err
+		}
+	}
+	if slices.Contains(parts, "lab") {
+		if err := writeLab(ctx, o.docs, o.lab); err != nil {
+			return fmt.Errorf("%w; run make bench-swarm, or leave lab out of -parts", err)
+		}
+	}
+	if !slices.Contains(parts, "cluster") && !slices.Contains(parts, "large") {
+		return nil
+	}
+	m, err := loadMeasured(o.rate, o.cores)
+	if err != nil {
+		return fmt.Errorf("%w; run make bench-rate with all scenarios and profiles", err)
+	}
+	if slices.Contains(parts, "cluster") {
+		q := question{few: 100, full: 1000, many: 10_000, sizes: []int64{5e9, 20e9}, links: []float64{1, 10, 25}}
+		if err := q.write(ctx, o.docs, m); err != nil {
+			return err
+		}
+	}
+	if slices.Contains(parts, "large") {
+		return writeLarge(ctx, o.docs, m)
+	}
+	return nil
+}
+
+// runLogged simulates s, and prints a line of progress.
+func runLogged(ctx context.Context, s simulate.Scenario) (simulate.Result, error) {
+	began := time.Now()
+	name := fmt.Sprintf("%d nodes, %.1f GB, %g GbE", s.Nodes, float64(s.Size)/1e9, s.Node.Down/gigabit)
+	r, err := simulate.Run(ctx, s)
+	if err != nil {
+		return r, fmt.Errorf("%s: %w", name, err)
+	}
+	harness.Logf("%s, %d pieces: %.2f s, simulated in %.1f s",
+		name, r.Pieces, r.Makespan.Seconds(), time.Since(began).Seconds())
+	return r, nil
+}
+
+// A section is the generated text between two comments of a page.
+type section struct{ page, name string }
+
+var (
+	clusterTable   = section{"swarm.md", "cluster"}
+	labTable       = section{"swarm-simulated.md", "lab"}
+	reductionTable = section{"swarm-simulated.md", "reduction"}
+	largeTable     = section{"swarm-simulated.md", "large"}
+)
+
+// load returns the page up to the section and after it, both with their marker.
+func (s section) load(docs string) (before, after string, err error) {
+	path := filepath.Join(docs, s.page)
+	page, err := os.ReadFile(path)
+	if err != nil {
+		return "", "", err
+	}
+	begin, end := "<!-- make bench-simulate: "+s.name+" -->\n", "<!-- end of "+s.name+" -->\n"
+	before, rest, _ := strings.Cut(string(page), begin)
+	_, after, found := strings.Cut(rest, end)
+	if !found {
+		return "", "", fmt.Errorf("%s has no place for a table; add the lines %q and %q", path, begin, end)
+	}
+	return before + begin, end + after, nil
+}
+
+// write replaces the section with text, and prints text.
+func (s section) write(docs, text string) error {
+	before, after, err := s.load(docs)
 	if err != nil {
 		return err
 	}
-	page.WriteString(compared)
-	runs, err := simulateLarge(ctx, stderr)
-	if err != nil {
-		return err
-	}
-	page.WriteString(table(runs))
-	if _, err := io.WriteString(stdout, page.String()); err != nil {
-		return err
-	}
-	return errors.Join(os.WriteFile(filepath.Join(docs, "swarm-simulated.md"), []byte(page.String()), 0o644),
-		os.WriteFile(filepath.Join(docs, "swarm-simulated.svg"), []byte(draw(runs)), 0o644))
+	fmt.Println(text)
+	return os.WriteFile(filepath.Join(docs, s.page), []byte(before+"\n"+text+"\n"+after), 0o644)
 }
 
-// compare returns a table of measured and simulated runs.
-func compare(ctx context.Context, lab string) (string, error) {
+// writeLab writes a table of measured and simulated runs.
+func writeLab(ctx context.Context, docs, lab string) error {
 	f, err := os.Open(lab)
-	if errors.Is(err, fs.ErrNotExist) {
-		return "There is no " + lab + " to compare with; `make bench-swarm` makes one.\n\n", nil
-	} else if err != nil {
-		return "", err
+	if err != nil {
+		return err
 	}
 	defer f.Close()
 	runs, err := simulate.ReadLab(f)
 	if err != nil {
-		return "", err
+		return err
 	}
 	all, err := simulate.Compare(ctx, runs)
 	if err != nil {
-		return "", err
+		return err
 	}
 	var b strings.Builder
-	b.WriteString("## Beside the lab\n\nEqual links, nothing fails.\n\n")
 	b.WriteString("| nodes | | link, MB/s | lab, s | model, s | off | lab, images | model, images | off |\n|--:|:--|--:|--:|--:|--:|--:|--:|--:|\n")
 	bound := false
 	for _, c := range all {
@@ -80,194 +148,7 @@ func compare(ctx context.Context, lab string) (string, error) {
 			c.Model.Makespan.Seconds(), makespan*100, c.Lab.OriginRatio, c.Model.Origin, egress*100)
 	}
 	if bound {
-		b.WriteString("\n\\* The lab's processors were the limit, not its links, which the model knows nothing of.\n")
+		b.WriteString("\n\\* The lab's processors were the limit; these simulations have no CPU costs.\n")
 	}
-	b.WriteString("\n")
-	return b.String(), nil
-}
-
-// A largeRun is the simulation of a large swarm.
-type largeRun struct {
-	name   string
-	nodes  int
-	result simulate.Result
-}
-
-// The simulated cluster.
-const (
-	image     = 1 << 30
-	rackSize  = 40
-	nodeLink  = 10e9 / 8
-	uplink    = 100e9 / 8
-	headLink  = 25e9 / 8
-	heads     = 3
-	atOnce    = "at once"
-	staggered = "over 30 s"
-	failing   = "2 % die"
-)
-
-var sizes = [...]int{64, 1000, 5000, 10_000}
-
-func simulateLarge(ctx context.Context, log io.Writer) ([]largeRun, error) {
-	var runs []largeRun
-	for _, name := range []string{atOnce, staggered, failing} {
-		for _, nodes := range sizes {
-			s := simulate.Scenario{Size: image, Nodes: nodes, RackSize: rackSize, Node: simulate.Class{Up: nodeLink, Down: nodeLink, Processor: simulate.ClientProcessor},
-				RackUplink: uplink, Controllers: heads, ControllerRate: headLink}
-			switch name {
-			case staggered:
-				s.Arrivals = []simulate.Arrival{{Nodes: nodes, Over: 30 * time.Second}}
-			case failing:
-				s.Failures = []simulate.Failure{{Kind: simulate.Dies, Count: max(1, nodes/50), At: time.Second}}
-			}
-			began := time.Now()
-			r, err := simulate.Run(ctx, s)
-			if err != nil {
-				return nil, fmt.Errorf("%d nodes, %s: %w", nodes, name, err)
-			}
-			_, _ = fmt.Fprintf(log, "%d nodes, %s: %.1f s of the swarm in %.1f s\n", nodes, name, r.Makespan.Seconds(), time.Since(began).Seconds())
-			runs = append(runs, largeRun{name, nodes, r})
-		}
-	}
-	return runs, nil
-}
-
-// table returns a table of large runs.
-func table(runs []largeRun) string {
-	var b strings.Builder
-	b.WriteString("## Large swarms\n\nAn image of 1 GiB in pieces of 1 MiB; racks of 40 nodes; nodes at 10 Gbit/s, racks at 100, three controllers at 25; a\n" +
-		"node's client sends and receives 1.4 GB/s together, as measured, which is half of what its link can.\n" +
-		"The limit is that of the links, for any protocol; HTTP is the three controllers alone, at their full rate. Nodes' times\n" +
-		"count from their own arrival, and hold up to half a second until they first ask.\n\n")
-	b.WriteString("| nodes | | last, s | limit, s | HTTP, s | p50, s | p99, s | first byte p50, s | images sent | shown again | across racks |\n" +
-		"|--:|:--|--:|--:|--:|--:|--:|--:|--:|--:|--:|\n")
-	for _, f := range runs {
-		r := f.result
-		fmt.Fprintf(&b, "| %d | %s | %.1f | %.1f | %.0f | %.1f | %.1f | %.1f | %.2f | %d | %.0f %% |\n", f.nodes, f.name, r.Makespan.Seconds(), r.Limit.Seconds(),
-			r.HTTP.Seconds(), r.Completion.P50.Seconds(), r.Completion.P99.Seconds(), r.FirstByte.P50.Seconds(), r.Origin, r.Starving, r.CrossRack*100)
-	}
-	b.WriteString("\n![How images spread, and how long it takes](swarm-simulated.svg)\n")
-	return b.String()
-}
-
-// A panel is a diagram with two axes.
-type panel struct {
-	b                  *strings.Builder
-	left, top          float64
-	wide, high         float64
-	fromX, toX         float64
-	fromY, toY         float64
-	logarithmic        bool // both axes
-	title, xName, what string
-}
-
-var colours = [...]string{"#1b6ca8", "#d1495b", "#3a7d44", "#edae49"}
-
-// draw draws the progress of swarms that start at once, and the time by number of nodes.
-func draw(runs []largeRun) string {
-	var b strings.Builder
-	b.WriteString(`<svg xmlns="http://www.w3.org/2000/svg" width="900" height="360" viewBox="0 0 900 360" font-family="sans-serif" font-size="12">` + "\n")
-	b.WriteString(`<rect width="900" height="360" fill="#ffffff"/>` + "\n")
-	drawProgress(&b, runs)
-	drawTimes(&b, runs)
-	b.WriteString("</svg>\n")
-	return b.String()
-}
-
-// drawProgress draws the received fraction over time.
-func drawProgress(b *strings.Builder, runs []largeRun) {
-	longest := 0.0
-	for _, f := range runs {
-		if f.name == atOnce {
-			longest = max(longest, f.result.Makespan.Seconds())
-		}
-	}
-	p := panel{b: b, left: 60, top: 40, wide: 350, high: 260, toX: longest, toY: 100, title: "All at once", xName: "seconds", what: "% of all bytes"}
-	p.frame(steps(longest), []float64{0, 25, 50, 75, 100})
-	i := 0
-	for _, f := range runs {
-		if f.name != atOnce {
-			continue
-		}
-		var points [][2]float64
-		for _, c := range f.result.Curve {
-			points = append(points, [2]float64{min(longest, c.At.Seconds()), c.Done * 100})
-		}
-		p.curve(points, colours[i%len(colours)], fmt.Sprintf("%d nodes", f.nodes), i)
-		i++
-	}
-}
-
-// drawTimes draws the time until the last node is complete, the limit and HTTP over the number of nodes.
-func drawTimes(b *strings.Builder, runs []largeRun) {
-	last := sizes[len(sizes)-1]
-	p := panel{b: b, left: 500, top: 40, wide: 350, high: 260, fromX: float64(sizes[0]), toX: float64(last), fromY: 0.1, toY: 10_000, logarithmic: true,
-		title: "Until the last node is complete", xName: "nodes", what: "seconds"}
-	p.frame([]float64{64, 100, 1000, 10_000}, []float64{0.1, 1, 10, 100, 1000, 10_000})
-	lines := []struct {
-		name string
-		of   func(largeRun) (float64, bool)
-	}{
-		{"HTTP from the controllers", func(f largeRun) (float64, bool) { return f.result.HTTP.Seconds(), f.name == atOnce }},
-		{"Samara, at once", func(f largeRun) (float64, bool) { return f.result.Makespan.Seconds(), f.name == atOnce }},
-		{"Samara, 2 % die", func(f largeRun) (float64, bool) { return f.result.Makespan.Seconds(), f.name == failing }},
-		{"limit of the links", func(f largeRun) (float64, bool) { return f.result.Limit.Seconds(), f.name == atOnce }},
-	}
-	for i, l := range lines {
-		var points [][2]float64
-		for _, f := range runs {
-			if y, is := l.of(f); is {
-				points = append(points, [2]float64{float64(f.nodes), y})
-			}
-		}
-		p.curve(points, colours[i%len(colours)], l.name, i)
-	}
-}
-
-// steps returns about five round numbers from 0 to to.
-func steps(to float64) []float64 {
-	step := math.Pow(10, math.Floor(math.Log10(max(to, 1e-9)/2)))
-	for to/step > 6 {
-		step *= 2
-	}
-	var out []float64
-	for v := 0.0; v <= to; v += step {
-		out = append(out, v)
-	}
-	return out
-}
-
-func (p *panel) x(v float64) float64 { return p.left + p.wide*p.share(v, p.fromX, p.toX) }
-func (p *panel) y(v float64) float64 { return p.top + p.high*(1-p.share(v, p.fromY, p.toY)) }
-
-func (p *panel) share(v, from, to float64) float64 {
-	if p.logarithmic {
-		v, from, to = math.Log(v), math.Log(from), math.Log(to)
-	}
-	return (v - from) / (to - from)
-}
-
-func (p *panel) frame(xs, ys []float64) {
-	fmt.Fprintf(p.b, `<text x="%.0f" y="%.0f" font-size="14" font-weight="bold">%s</text>`+"\n", p.left, p.top-20, p.title)
-	fmt.Fprintf(p.b, `<text x="%.0f" y="%.0f" fill="#555555">%s</text>`+"\n", p.left, p.top-5, p.what)
-	for _, v := range xs {
-		fmt.Fprintf(p.b, `<path d="M%.1f %.1fV%.1f" stroke="#dddddd"/><text x="%.1f" y="%.1f" text-anchor="middle">%g</text>`+"\n", p.x(v), p.top, p.top+p.high, p.x(v), p.top+p.high+16, round(v))
-	}
-	for _, v := range ys {
-		fmt.Fprintf(p.b, `<path d="M%.1f %.1fH%.1f" stroke="#dddddd"/><text x="%.1f" y="%.1f" text-anchor="end">%g</text>`+"\n", p.left, p.y(v), p.left+p.wide, p.left-6, p.y(v)+4, round(v))
-	}
-	fmt.Fprintf(p.b, `<text x="%.0f" y="%.0f" text-anchor="middle" fill="#555555">%s</text>`+"\n", p.left+p.wide/2, p.top+p.high+34, p.xName)
-}
-
-func round(v float64) float64 { return math.Round(v*1000) / 1000 }
-
-// curve draws a line, and its name as the i-th of the key.
-func (p *panel) curve(points [][2]float64, colour, name string, i int) {
-	var path strings.Builder
-	for k, at := range points {
-		fmt.Fprintf(&path, "%c%.1f %.1f", "ML"[min(k, 1)], p.x(at[0]), p.y(at[1]))
-	}
-	fmt.Fprintf(p.b, `<path d="%s" fill="none" stroke="%s" stroke-width="2"/>`+"\n", path.String(), colour)
-	y := p.top + 16 + 16*float64(i)
-	fmt.Fprintf(p.b, `<path d="M%.0f %.0fh18" stroke="%s" stroke-width="3"/><text x="%.0f" y="%.0f">%s</text>`+"\n", p.left+10, y-4, colour, p.left+34, y, name)
+	return labTable.write(docs, b.String())
 }

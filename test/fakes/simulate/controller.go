@@ -2,6 +2,7 @@ package simulate
 
 import (
 	"fmt"
+	"math/bits"
 
 	"github.com/samara-hpc/samara/seeder/origin"
 )
@@ -194,7 +195,8 @@ func (w *swarm) requestPiece(f, piece int32) {
 	if !d.joined || n.mode != fetching || !w.wanted(d.node, piece) {
 		return
 	}
-	if blocks := (w.partLength-1)/origin.MaxBlock + 1; int64(len(d.requested)+fineParts)*blocks > origin.MaxQueued {
+	fragments := int64(len(d.requested) + bits.OnesCount8(w.parts(piece)))
+	if fragments*((w.partLength-1)/origin.MaxBlock+1) > origin.MaxQueued {
 		d.deferred = append(d.deferred, piece)
 		return
 	}

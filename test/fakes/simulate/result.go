@@ -110,7 +110,8 @@ func (w *swarm) originSent() int64 {
 func (w *swarm) result() Result {
 	r := Result{Nodes: w.Nodes, Size: w.Size, PieceLength: w.PieceLength, Pieces: w.pieces, Seed: w.Seed,
 		Completed: w.tally.complete, Failed: w.tally.failed, FromPeers: w.tally.fromPeers, Twice: w.tally.twice,
-		Dropped: w.tally.dropped + w.underWay(), Events: w.tally.events, sentByNodes: w.tally.sent, Limit: w.bound(), HTTP: max(w.HTTP(w.Controllers), w.bound())}
+		Dropped: w.tally.dropped + w.underWay(), Events: w.tally.events, sentByNodes: w.tally.sent,
+		Limit: w.bound(), HTTP: max(w.HTTP(w.Controllers), w.bound())}
 	var whole, first []time.Duration
 	end := int64(0)
 	for i := range w.nodes {

@@ -48,6 +48,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/seeder"
+	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 // Limits of a Scenario.
@@ -55,8 +56,8 @@ const (
 	MaxNodes       = 20_000
 	MaxControllers = 16
 	MaxSize        = 1 << 44
-	MaxPieceLength = 16 << 20 // a node requests a whole piece from a controller at once
-	MaxRate        = 1e12     // bytes per second
+	MaxPieceLength = origin.MaxQueued * origin.MaxBlock // a node requests a whole piece from a controller at once
+	MaxRate        = 1e12                               // bytes per second
 )
 
 // ErrScenario is the reason of errors about an invalid Scenario.
@@ -189,7 +190,7 @@ func (s *Scenario) check() error {
 		return refuse("costs of %+v; want none that is negative, and at least one core with costs per GB", s.Costs)
 	}
 	n := s.Net
-	if n.Delay < 0 || n.Ask < 0 || n.Jitter < 0 || n.Lag < 0 || n.Queue < 0 || n.Overhead < 0 || n.Overhead > 1 || n.Window < 0 {
+	if min(n.Delay, n.Ask, n.Jitter, n.Lag, n.Queue) < 0 || n.Overhead < 0 || n.Overhead > 1 || n.Window < 0 {
 		return refuse("a negative cost of the network, or an overhead beyond 1: %+v", n)
 	}
 	return errors.Join(s.checkClasses(refuse), s.checkTimes(refuse))

@@ -49,7 +49,8 @@ func anyScenario(t *rapid.T) Scenario {
 		s.RackUplink = rate.Draw(t, "uplink")
 	}
 	if rapid.Bool().Draw(t, "mixed") {
-		s.Others = []Class{{Count: rapid.IntRange(0, s.Nodes).Draw(t, "others"), Up: rate.Draw(t, "other up"), Down: rate.Draw(t, "other down")}}
+		s.Others = []Class{{Count: rapid.IntRange(0, s.Nodes).Draw(t, "others"), Up: rate.Draw(t, "other up"),
+			Down: rate.Draw(t, "other down")}}
 	}
 	if rapid.Bool().Draw(t, "costs") {
 		cost := rapid.Float64Range(0.01, 100)
