@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -158,16 +159,28 @@ func (i *images) published(ctx context.Context, name string, v fleet.ImageVersio
 	return fleet.ImageVersion{}, fmt.Errorf("image %s: %w: it was deleted right after the import", name, fleet.ErrNotFound)
 }
 
-// writeTorrent stores the info dictionary of a root's torrent.
+// writeTorrent stores the info dictionary of a root's torrent. Meanwhile other cores build the root's piece sums.
 func (i *images) writeTorrent(ctx context.Context, root fleet.Blob) (fleet.Blob, error) {
 	r, err := i.blobs.Open(root.Digest)
 	if err != nil {
 		return fleet.Blob{}, err
 	}
 	defer r.Close()
-	info, err := seeder.MakeInfo(&contextReader{ctx, io.NewSectionReader(r, 0, r.Size())}, root.Size)
-	if err != nil {
+	var info []byte
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return i.blobs.BuildPieceSums(ctx, root.Digest, seeder.PieceLength(root.Size)) })
+	g.Go(func() (err error) {
+		// MakeInfo computes the digest of what it reads, so it can read the file without the store's verification.
+		info, err = seeder.MakeInfo(&contextReader{ctx, io.NewSectionReader(r.File(), 0, r.Size())}, root.Size)
+		return err
+	})
+	if err := g.Wait(); err != nil {
 		return fleet.Blob{}, err
+	}
+	if made, err := seeder.ParseInfo(info); err != nil {
+		return fleet.Blob{}, err
+	} else if made.Digest != root.Digest {
+		return fleet.Blob{}, r.ReportCorrupt(0)
 	}
 	return i.write(func(w io.Writer) error {
 		_, err := w.Write(info)

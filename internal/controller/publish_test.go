@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/piecesum"
 	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/seeder"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -95,6 +96,11 @@ func (h *head) Pull(ctx context.Context, _ string, r api.PullRequest, progress f
 // Blob implements replication.PeerClient.
 func (h *head) Blob(_ context.Context, _ string, d fleet.Digest) (io.ReadCloser, int64, error) {
 	return h.manager.OpenBlob(d)
+}
+
+// PieceSums implements replication.PeerClient.
+func (h *head) PieceSums(_ context.Context, _ string, d fleet.Digest, a piecesum.Algorithm) (piecesum.List, error) {
+	return piecesum.Parse(h.manager.PieceSums(d, a))
 }
 
 // A scene is the controllers of one cluster, of which the first leads.
@@ -216,6 +222,22 @@ func TestAnImportIsRefusedBeforeItsWorkIfTooFewControllersAnswer(t *testing.T) {
 	} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("got %q, want %q in it", err, part)
+		}
+	}
+}
+
+func TestEveryControllerHasThePieceSumsWhenAnImportReturns(t *testing.T) {
+	s := newScene(t, 2) // neither builds sums in the background, since they do not run
+	a := s.heads[0]
+	v := a.version(t, 1)
+	_, err := a.publish(t.Context(), api.ImportRequest{Name: "i"}, v, func() {}, func(api.Progress) {})
+	must(t, err)
+	for _, h := range s.heads {
+		for _, algorithm := range []piecesum.Algorithm{piecesum.SHA256, piecesum.BLAKE3} {
+			l, err := piecesum.Parse(h.manager.PieceSums(v.Root.Digest, algorithm))
+			if err != nil || l.Algorithm != algorithm || l.Verify(0, []byte("root1")) != nil {
+				t.Errorf("controller %s, %s: got %v and %v, want the sum of the root", h.self, algorithm, l, err)
+			}
 		}
 	}
 }

@@ -240,6 +240,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Authority:    s.keys.authority,
 		NewKeys:      s.keys.next,
 		OpenRoot:     s.blobs.OpenRoot,
+		PieceSums:    s.blobs.PieceSums,
 		CheckFormat:  s.store.CheckFormat,
 		ConsoleLines: consoles.lastLines,
 		Logger:       s.Logger,

@@ -22,12 +22,14 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/piecesum"
 	"github.com/samara-hpc/samara/seeder"
 )
 
 // A Manager owns the blobs of this controller. It fetches those that the state names and this controller lacks
 // (fetch.go), verifies and repairs them (repair.go), replicates new ones to other controllers (replicate.go), seeds
-// roots (origin.go) and removes what nothing needs any more (collect.go). Its methods are safe for concurrent use.
+// roots (origin.go), builds their piece sums (sums.go) and removes what nothing needs any more (collect.go). Its
+// methods are safe for concurrent use.
 type Manager struct {
 	Config
 	pins         *pins
@@ -40,6 +42,8 @@ type Manager struct {
 	now          func() time.Time
 	wakeRepair   map[bool]chan struct{} // receive when roots (true) or other blobs may need repair
 	wakeCollect  chan struct{}
+	sumsAsked    sync.Map // by root: its piece sums were asked for before they were built
+	sumsTried    sync.Map // by root: its last fetch used piece sums, and has not succeeded
 
 	mu       sync.Mutex
 	fetching map[fleet.Digest]chan struct{} // closed when the fetch has ended
@@ -92,6 +96,8 @@ type PeerClient interface {
 	Pull(ctx context.Context, address string, r api.PullRequest, progress func(api.Progress)) error
 	// Blob opens a blob of the other controller and returns its size.
 	Blob(ctx context.Context, address string, d fleet.Digest) (io.ReadCloser, int64, error)
+	// PieceSums returns the piece sums that the other controller has of a root.
+	PieceSums(ctx context.Context, address string, root fleet.Digest, prefer piecesum.Algorithm) (piecesum.List, error)
 }
 
 // New returns a Manager, whose work in the background begins with Run.
@@ -120,6 +126,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	g.Go(func() error { return EachImageChange(ctx, m.Store, m.origin.applyState) })
 	g.Go(func() error { return m.origin.run(ctx) })
 	g.Go(func() error { return m.replications.run(ctx) })
+	g.Go(func() error { return m.buildSums(ctx) })
 	g.Go(func() error { return m.repair(ctx) })
 	g.Go(func() error { return m.collectUnneeded(ctx) })
 	return g.Wait()
@@ -242,12 +249,19 @@ func (m *Manager) OpenBlob(d fleet.Digest) (io.ReadCloser, int64, error) {
 	}{io.NewSectionReader(r, 0, r.Size()), r}, r.Size(), nil
 }
 
-// OpenRoot opens the root of an image for a node that gets nothing from its peers.
+// OpenRoot opens the root of an image for a node that gets nothing from its peers. Reads are verified by the root's
+// piece sums, or by the SHA-256 of each MiB while it has none.
 func (m *Manager) OpenRoot(d fleet.Digest) (api.BlobReader, error) {
 	if !isRoot(m.Store.State(), d) && !m.Running(d) { // other blobs may hold secrets
 		return nil, fmt.Errorf("root %s: %w", d.Short(), fleet.ErrNotFound)
 	}
-	b, err := m.Blobs.Open(d)
+	var b api.BlobReader
+	var err error
+	if sums := m.origin.ownSums(d); sums != nil {
+		b, err = m.Blobs.OpenPieces(sums)
+	} else {
+		b, err = m.Blobs.Open(d)
+	}
 	var damaged *blob.CorruptError
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/piecesum"
 	"github.com/samara-hpc/samara/seeder"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -75,6 +76,8 @@ type head struct {
 	lies  map[fleet.Digest][]byte  // what it sends instead of a blob
 	stall chan struct{}            // before it ends, nothing is sent of a blob
 	gate  chan struct{}            // before it ends, it fetches nothing, if not nil
+	old   bool                     // it has no route for piece sums
+	given int                      // lists of piece sums that it sent
 }
 
 // A syncBuffer is a log that several goroutines write.
@@ -139,6 +142,23 @@ func (h *head) Blob(ctx context.Context, _ string, d fleet.Digest) (io.ReadClose
 		return io.NopCloser(stalled{ctx, h.stall}), size, nil
 	}
 	return r, size, err
+}
+
+// PieceSums implements PeerClient.
+func (h *head) PieceSums(_ context.Context, _ string, d fleet.Digest, a piecesum.Algorithm) (piecesum.List, error) {
+	encoded := h.Manager.PieceSums(d, a)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch {
+	case h.dead:
+		return piecesum.List{}, errDead
+	case h.old:
+		return piecesum.List{}, fleet.ErrForbidden
+	case encoded == nil:
+		return piecesum.List{}, fleet.ErrNotFound
+	}
+	h.given++
+	return piecesum.Parse(encoded)
 }
 
 // A stalled reader sends nothing before a channel is closed or its request ends.

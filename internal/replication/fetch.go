@@ -185,8 +185,9 @@ func (m *Manager) tryLockFetch(d fleet.Digest) (unlock func(), busy <-chan struc
 	}, nil
 }
 
-// fetch fetches a blob: a root from the swarm, any other from the first peer that has it. It compares every blob with its digest.
-// It calls have with the number of verified bytes of a root. The caller has locked the fetch.
+// fetch fetches a blob: a root from the swarm, any other from the first peer that has it. It compares every blob with
+// its digest, or a root with its piece sums. It calls have with the number of verified bytes of a root. The caller has
+// locked the fetch.
 func (m *Manager) fetch(ctx context.Context, b api.ImageBlob, peers func() []Peer, have func(int64)) error {
 	if b.IsRoot() {
 		return m.fetchRoot(ctx, b, peers, have)
@@ -282,7 +283,12 @@ func (m *Manager) fetchRoot(ctx context.Context, root api.ImageBlob, peers func(
 		return fmt.Errorf("fetch blob %s: %w", root.Digest.Short(), err)
 	}
 	defer f.Close()
-	d, err := m.Swarm.Fetch(info, root.Blob, f)
+	var options seeder.FetchOptions
+	sums, hasSums := m.fetchSums(ctx, root.Blob, info, peers())
+	if hasSums {
+		options.Sums = sums.Encode()
+	}
+	d, err := m.Swarm.FetchWith(info, root.Blob, f, options)
 	if err != nil {
 		return err
 	}
@@ -297,7 +303,15 @@ func (m *Manager) fetchRoot(ctx context.Context, root api.ImageBlob, peers func(
 	if err := m.waitForDownload(ctx, d, addresses, have); err != nil {
 		return err
 	}
-	return m.Blobs.AdoptAs(ctx, f.Name(), root.Blob) // the download goes on seeding it meanwhile
+	// The download goes on seeding the file while it is adopted.
+	if !hasSums {
+		return m.Blobs.AdoptAs(ctx, f.Name(), root.Blob)
+	}
+	if err := m.Blobs.AdoptPieces(ctx, f.Name(), sums); err != nil {
+		return err
+	}
+	m.sumsTried.Delete(root.Digest)
+	return nil
 }
 
 // swarmAddress returns where a controller seeds.

@@ -30,8 +30,11 @@ type origin struct {
 	client *seeder.Client // fetches missing roots
 	self   fleet.Controller
 	peers  func() []Peer
+	state  func() fleet.State
 	logger *slog.Logger
 	hashes sync.Map // fleet.Digest to seeder.Hash, of seeded roots; read without mu
+
+	lacksSums chan struct{} // receives when the piece sums of a seeded root must be built
 
 	mu        sync.Mutex
 	torrents  map[fleet.Digest]fleet.Blob    // by root: all that should be seeded, with their torrents
@@ -55,10 +58,15 @@ type seededRoot struct {
 	hash      seeder.Hash
 	blob      *blob.Reader
 	index, of int // this controller's place among those that seed it
+
+	pieceLength int64           // of its torrent, in bytes
+	sums        *blob.PieceSums // by which the seeder verifies it; nil stands for the torrent's SHA-1 sums
+	sumsFailed  bool            // they could not be built
 }
 
 func newOrigin(c Config) *origin {
 	return &origin{blobs: c.Blobs, server: c.Server, client: c.Swarm, self: c.Self, peers: c.Peers, logger: c.Logger,
+		state: c.Store.State, lacksSums: make(chan struct{}, 1),
 		past: map[fleet.Digest]uploadedBytes{}, torrents: map[fleet.Digest]fleet.Blob{}, seeded: map[fleet.Digest]*seededRoot{}, failed: map[fleet.Digest]error{}}
 }
 
@@ -90,11 +98,13 @@ func (o *origin) seed(root fleet.Digest, torrent fleet.Blob) error {
 // resume seeds a root whose torrent is known. The caller holds o.mu.
 func (o *origin) resume(root fleet.Digest) error {
 	if o.seeded[root] != nil {
+		o.applySums(root) // the cluster may require another algorithm
 		return nil
 	}
 	err := o.open(root)
 	if err == nil {
 		delete(o.failed, root)
+		o.applySums(root)
 		o.assignShard(root)
 		return nil
 	}
@@ -112,6 +122,10 @@ func (o *origin) open(root fleet.Digest) error {
 	if err != nil {
 		return fmt.Errorf("torrent: %w", err)
 	}
+	torrent, err := seeder.ParseInfo(info)
+	if err != nil {
+		return fmt.Errorf("torrent: %w", err)
+	}
 	r, err := o.blobs.Open(root)
 	if err != nil {
 		return err
@@ -120,7 +134,7 @@ func (o *origin) open(root fleet.Digest) error {
 		_ = r.Close()
 		return err
 	}
-	o.seeded[root] = &seededRoot{hash: seeder.InfoHash(info), blob: r, of: 1}
+	o.seeded[root] = &seededRoot{hash: seeder.InfoHash(info), blob: r, of: 1, pieceLength: torrent.PieceLength}
 	o.hashes.Store(root, seeder.InfoHash(info))
 	return nil
 }
@@ -166,13 +180,15 @@ func (o *origin) recheck(root fleet.Digest) {
 	}
 }
 
-// run updates this controller's share of each root until ctx ends. Heartbeats report what the other controllers seed.
+// run updates the piece sums and this controller's share of each root until ctx ends. Heartbeats report what the other
+// controllers seed.
 func (o *origin) run(ctx context.Context) error {
 	tick := time.NewTicker(shardInterval)
 	defer tick.Stop()
 	for {
 		o.mu.Lock()
 		for root := range o.seeded {
+			o.applySums(root)
 			o.assignShard(root)
 		}
 		o.mu.Unlock()

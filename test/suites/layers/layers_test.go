@@ -87,7 +87,7 @@ var table = map[string][]string{
 
 	"internal/piecesum": {"fleet"},
 
-	"internal/replication": {"fleet", "seeder", "internal/api", "internal/blob", "internal/retry"},
+	"internal/replication": {"fleet", "seeder", "internal/api", "internal/blob", "internal/piecesum", "internal/retry"},
 
 	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
 
