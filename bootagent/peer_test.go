@@ -16,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/piecesum"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -23,6 +24,8 @@ import (
 type fakeController struct {
 	l        *lab
 	manifest fleet.Manifest
+	content  string
+	sums     atomic.Pointer[piecesum.List] // nil for none
 	answer   atomic.Pointer[fleet.ReportResponse]
 	reports  chan fleet.Report
 }
@@ -31,6 +34,7 @@ type fakeController struct {
 func newFakeController(t *testing.T, content string) (*fakeController, netip.AddrPort) {
 	t.Helper()
 	b := &fakeController{l: newLab(t), manifest: manifestFor(t, content), reports: make(chan fleet.Report, 1024)}
+	b.content = content
 	b.answer.Store(&fleet.ReportResponse{})
 	at := b.l.Controller(b.l.Issue(identity.RoleController, time.Now()), b.serve)
 	b.manifest.Controllers = []fleet.Controller{{ID: "c1", Address: at.Addr(), Ports: fleet.Ports{Control: at.Port()}}}
@@ -61,6 +65,10 @@ func (b *fakeController) serve(w http.ResponseWriter, r *http.Request) {
 		default:
 		}
 		_ = json.NewEncoder(w).Encode(b.answer.Load())
+	case strings.HasPrefix(r.URL.Path, fleet.AgentSumsPath) && b.sums.Load() != nil:
+		_, _ = w.Write(b.sums.Load().Encode())
+	case strings.HasPrefix(r.URL.Path, fleet.AgentBlobPath):
+		http.ServeContent(w, r, "", time.Time{}, strings.NewReader(b.content))
 	default:
 		http.NotFound(w, r)
 	}
@@ -153,6 +161,39 @@ func TestPeerDownloadsAndSeedsAsANodeDoes(t *testing.T) {
 	}
 	stopSecond()
 	stop()
+}
+
+// A wrong list makes a node ban the neighbour that sends the right piece. Its next attempt uses that neighbour again.
+func TestPeerRecoversFromWrongSums(t *testing.T) {
+	const content = "an image of one piece"
+	b, at := newFakeController(t, content)
+	b.manifest.SwarmPort = 17602
+	b.answer.Store(&fleet.ReportResponse{Origin: []netip.AddrPort{offering(t, b.manifest, content).Addr()}})
+	_, complete, _ := startPeer(t, b, at, "127.0.0.65")
+	receive(t, complete)
+
+	root := b.manifest.Root
+	b.sums.Store(&piecesum.List{
+		Algorithm:   piecesum.SHA256,
+		Blob:        root,
+		PieceLength: seeder.PieceLength(root.Size),
+		Sums:        []piecesum.Sum{{1}},
+	})
+	b.answer.Store(&fleet.ReportResponse{Peers: []netip.AddrPort{netip.MustParseAddrPort("127.0.0.65:17602")}})
+	_, complete, _ = startPeer(t, b, at, "127.0.0.66")
+	if p := <-complete; p.FromPeers != root.Size || p.FromHTTPS != 0 { // after the 20 s of a stall
+		t.Errorf("completed with %+v", p)
+	}
+	for {
+		r := receive(t, b.reports)
+		last := r.Phases[len(r.Phases)-1]
+		if last.Phase == fleet.PhaseVerified && strings.Contains(last.Detail, "contradicts the torrent") {
+			if len(r.Swarm.BannedPeers) > 0 {
+				t.Errorf("it reports the bans %v", r.Swarm.BannedPeers)
+			}
+			return
+		}
+	}
 }
 
 // A node with seed_after_boot never keeps its image, and reports that it does not seed.

@@ -1,6 +1,7 @@
 package download
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -215,6 +216,33 @@ func TestFailedDownloadCanBeRepeated(t *testing.T) {
 	}
 	n.config.OnNeedPeers = setPeers
 	n.complete(t, swarm, i)
+}
+
+func TestWrongSumsAreNotUsedAgain(t *testing.T) {
+	i := newImage(t, strings.Repeat("samara ", 200_000))
+	wrong := i.sums(piecesum.SHA256)
+	wrong.Sums[2][0]++
+	n := newNode(t, i, controllers(t, i.controller(wrong.Encode())))
+	if detail, err := n.Run(t.Context(), openClient(t), n.file); !errors.Is(err, ErrSums) {
+		t.Fatalf("got %q, %v; want ErrSums", detail, err)
+	}
+	if detail, _ := n.complete(t, openClient(t), i); !strings.Contains(detail, "no piece sums: "+ErrSums.Error()) {
+		t.Errorf("the second attempt ended with %q", detail)
+	}
+}
+
+// Where torrent and pieces agree with each other but not with the digest, doing without the sums accepts nothing.
+func TestDoctoredTorrentIsRejectedWithAndWithoutSums(t *testing.T) {
+	i, doctored := newImage(t, strings.Repeat("samara ", 200_000)), newImage(t, strings.Repeat("SAMARA ", 200_000))
+	i.torrent = bytes.Replace(i.torrent, i.info.Sums, doctored.info.Sums, 1)
+	sums := i.sums(piecesum.SHA256).Encode()
+	i.content = doctored.content
+	n := newNode(t, i, controllers(t, i.controller(sums)))
+	for _, want := range []string{ErrSums.Error(), "verify the image: it has SHA-256", ErrSums.Error()} {
+		if detail, err := n.Run(t.Context(), openClient(t), n.file); err == nil || !strings.Contains(err.Error(), want) {
+			t.Fatalf("got %q, %v; want the error %q", detail, err, want)
+		}
+	}
 }
 
 func TestVerifyRejectsCorruptData(t *testing.T) {
