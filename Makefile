@@ -168,6 +168,12 @@ bench-swarm: build ## give an image to up to 64 nodes behind limited links, by S
 	go build -o bin/bench-swarm ./test/bench/swarm
 	$(SUDO) bin/bench-swarm -samara bin/samara -out $(OUT)
 
+.PHONY: bench-rate
+bench-rate: build ## download an image over links without a limit, beside plain HTTP, into out/bench-rate.json
+	./test/prepare test
+	go build -o bin/bench-rate ./test/bench/rate
+	$(SUDO) bin/bench-rate -samara bin/samara -out $(OUT)
+
 .PHONY: bench-idle
 bench-idle: build ## watch agents that have nothing to do, for five minutes each way, into out/bench-idle.json
 	./test/prepare test

@@ -23,6 +23,7 @@ type PeerConfig struct {
 
 	LowPriority bool // limit the memory of the whole process, and give it idle priority once it has the image
 
+	OnEnrolled func()                // called when the node has its manifest, before the download; may be nil
 	OnProgress func(seeder.Progress) // called every 250 ms during the download and afterwards; may be nil
 	OnComplete func(seeder.Progress) // called once the image is verified; may be nil
 }
@@ -72,7 +73,14 @@ func (a *agent) runPeer(ctx context.Context, c PeerConfig) error {
 		a.goroutines.Go(func() { a.watchProgress(ctx, c.OnProgress) })
 	}
 	a.timeline.reach(fleet.PhaseAgent, "")
-	if err := a.runner().Run(ctx, append([]step.Step{a.leaseStep()}, a.fetchSteps()...)...); err != nil {
+	runner := a.runner()
+	runner.OnDone = func(phase fleet.Phase, detail string) {
+		a.timeline.stepDone(phase, detail)
+		if phase == fleet.PhaseManifest && c.OnEnrolled != nil {
+			c.OnEnrolled()
+		}
+	}
+	if err := runner.Run(ctx, append([]step.Step{a.leaseStep()}, a.fetchSteps()...)...); err != nil {
 		if ctx.Err() != nil && errors.Is(err, context.Cause(ctx)) {
 			return nil
 		}

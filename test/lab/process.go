@@ -12,6 +12,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // A PID names one process for as long as the host runs: process numbers are used again, but not with the same start.
@@ -232,4 +234,24 @@ func tail(path string, n int) string {
 		return "  (nothing)"
 	}
 	return "  " + strings.Join(lines[max(0, len(lines)-n):], "\n  ")
+}
+
+// ProcessorTime returns what a process has used, in user and kernel mode, with threads that have ended. It is exact to
+// the nanosecond, where the times in proc_pid_stat(5) are counted in hundredths of a second.
+func ProcessorTime(pid int) (time.Duration, error) {
+	const schedClock = 2 // CPUCLOCK_SCHED; clock_getcpuclockid(3) makes the same number
+	var t unix.Timespec
+	if err := unix.ClockGettime(int32(^pid)<<3|schedClock, &t); err != nil {
+		return 0, fmt.Errorf("processor time of process %d: %w", pid, err)
+	}
+	return time.Duration(t.Nano()), nil
+}
+
+// AnonymousMiB returns the memory that a process has for itself, without files that it maps; 0 if it has ended.
+func AnonymousMiB(pid int) float64 {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(text), "RssAnon:")
+	var kib float64
+	_, _ = fmt.Sscan(rest, &kib)
+	return kib / 1024
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/samara-hpc/samara/test/lab"
 )
 
 // A meter watches one agent from outside, through /proc: it does nothing in the agent's process.
@@ -48,7 +48,7 @@ func (m *meter) begin() error {
 		return fmt.Errorf("agent on %s: %w", m.node, err)
 	}
 	m.began = time.Now()
-	if m.cpu, err = processorTime(m.pid); err != nil {
+	if m.cpu, err = lab.ProcessorTime(m.pid); err != nil {
 		return fmt.Errorf("agent on %s: %w", m.node, err)
 	}
 	return nil
@@ -77,7 +77,7 @@ func (m *meter) look() error {
 // end returns what there was since begin.
 func (m *meter) end() (agent, error) {
 	fail := func(err error) (agent, error) { return agent{}, fmt.Errorf("agent on %s: %w", m.node, err) }
-	cpu, err := processorTime(m.pid)
+	cpu, err := lab.ProcessorTime(m.pid)
 	if err != nil {
 		return fail(err)
 	}
@@ -98,17 +98,6 @@ func (m *meter) end() (agent, error) {
 		return fail(err)
 	}
 	return a, nil
-}
-
-// processorTime returns what a process has used, in user and kernel mode, with threads that have ended. It is exact to the
-// nanosecond, where the times in proc_pid_stat(5) are counted in hundredths of a second.
-func processorTime(pid int) (time.Duration, error) {
-	const schedClock = 2 // CPUCLOCK_SCHED; clock_getcpuclockid(3) makes the same number
-	var t unix.Timespec
-	if err := unix.ClockGettime(int32(^pid)<<3|schedClock, &t); err != nil {
-		return 0, fmt.Errorf("processor time of process %d: %w", pid, err)
-	}
-	return time.Duration(t.Nano()), nil
 }
 
 // threadsOf returns the threads of a process and what they have done.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/test/lab"
 )
 
 func TestNumbers(t *testing.T) {
@@ -52,12 +54,12 @@ func TestCountLinks(t *testing.T) {
 // A meter sees its own process work, by the clock that the kernel keeps for it.
 func TestMeterOfThisProcess(t *testing.T) {
 	pid := os.Getpid()
-	before, err := processorTime(pid)
+	before, err := lab.ProcessorTime(pid)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for now := before; now < before+5*time.Millisecond; { // by this very work
-		if now, err = processorTime(pid); err != nil {
+		if now, err = lab.ProcessorTime(pid); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/samara-hpc/samara/test/lab"
 )
 
 // importImage imports the image as the first time, and returns how many seconds that takes. It keeps the most memory that was seen.
@@ -32,9 +34,9 @@ func (b *bench) importImage(ctx context.Context, r *result) (float64, error) {
 	go func() {
 		defer close(done)
 		for watched.Err() == nil {
-			all := anonymous(cmd.Process.Pid) + anonymous(serve.Number)
+			all := lab.AnonymousMiB(cmd.Process.Pid) + lab.AnonymousMiB(serve.Number)
 			for _, child := range children(serve.Number) {
-				all += anonymous(child)
+				all += lab.AnonymousMiB(child)
 			}
 			r.Memory = max(r.Memory, all)
 			time.Sleep(50 * time.Millisecond)
@@ -49,15 +51,6 @@ func (b *bench) importImage(ctx context.Context, r *result) (float64, error) {
 	}
 	fmt.Print(said.String())
 	return took, nil
-}
-
-// anonymous returns the MiB of memory that a process has for itself, without files that it maps; 0 if it has ended.
-func anonymous(pid int) float64 {
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	_, rest, _ := strings.Cut(string(text), "RssAnon:")
-	var kib float64
-	_, _ = fmt.Sscan(rest, &kib)
-	return kib / 1024
 }
 
 // children returns the processes that one has started.

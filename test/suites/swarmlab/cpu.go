@@ -18,6 +18,7 @@ const busyShare = 0.85
 // CPUUsage is what this machine's processors did in some time: all processes and the kernel's own work on packets.
 type CPUUsage struct {
 	Busy    time.Duration // of all processors together
+	Stolen  time.Duration // the part of Busy in which the hypervisor ran other machines
 	Elapsed time.Duration
 	Count   int
 }
@@ -27,43 +28,52 @@ func (p CPUUsage) Share() float64 {
 	return p.Busy.Seconds() / max(p.Elapsed.Seconds()*float64(p.Count), 1e-9)
 }
 
-// A processorsMark is the beginning of a measurement.
-type processorsMark struct {
-	at   time.Time
-	busy time.Duration
+// A CPUMark is the beginning of a measurement.
+type CPUMark struct {
+	at           time.Time
+	busy, stolen time.Duration
 }
 
-func markProcessors() (processorsMark, error) {
+// MarkCPU begins a measurement of this machine's processors.
+func MarkCPU() (CPUMark, error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
-		return processorsMark{}, err
+		return CPUMark{}, err
 	}
-	busy, err := parseBusy(string(text))
-	return processorsMark{time.Now(), busy}, err
+	busy, stolen, err := parseBusy(string(text))
+	return CPUMark{time.Now(), busy, stolen}, err
 }
 
-// since returns what the processors did since the mark.
-func (m processorsMark) since() (CPUUsage, error) {
-	now, err := markProcessors()
-	return CPUUsage{Busy: now.busy - m.busy, Elapsed: now.at.Sub(m.at), Count: runtime.NumCPU()}, err
+// Since returns what the processors did since the mark.
+func (m CPUMark) Since() (CPUUsage, error) {
+	now, err := MarkCPU()
+	return CPUUsage{
+		Busy:    now.busy - m.busy,
+		Stolen:  now.stolen - m.stolen,
+		Elapsed: now.at.Sub(m.at),
+		Count:   runtime.NumCPU(),
+	}, err
 }
 
 // parseBusy reads the first line of proc_stat(5): user, nice, system, idle, iowait, irq, softirq, steal.
-func parseBusy(text string) (time.Duration, error) {
+func parseBusy(text string) (busy, stolen time.Duration, err error) {
 	line, _, _ := strings.Cut(text, "\n")
 	fields := strings.Fields(line)
 	if len(fields) < 9 || fields[0] != "cpu" {
-		return 0, fmt.Errorf("/proc/stat begins with %q", line)
+		return 0, 0, fmt.Errorf("/proc/stat begins with %q", line)
 	}
-	var ticks int64
 	for i, f := range fields[1:9] {
 		n, err := strconv.ParseInt(f, 10, 64)
 		if err != nil {
-			return 0, fmt.Errorf("/proc/stat begins with %q: %w", line, err)
+			return 0, 0, fmt.Errorf("/proc/stat begins with %q: %w", line, err)
 		}
+		spent := time.Duration(n) * (time.Second / userHz)
 		if i != 3 && i != 4 { // idle, iowait
-			ticks += n
+			busy += spent
+		}
+		if i == 7 {
+			stolen = spent
 		}
 	}
-	return time.Duration(ticks) * time.Second / userHz, nil
+	return busy, stolen, nil
 }

@@ -38,12 +38,15 @@ func TestQuantile(t *testing.T) {
 }
 
 func TestBusyProcessors(t *testing.T) {
-	got, err := parseBusy("cpu  100 20 30 4000 500 6 7 8 0 0\ncpu0 1 2 3\n")
+	got, stolen, err := parseBusy("cpu  100 20 30 4000 500 6 7 8 0 0\ncpu0 1 2 3\n")
 	if want := 1710 * time.Millisecond; err != nil || got != want {
 		t.Errorf("got %s, %v, want %s", got, err, want)
 	}
+	if want := 80 * time.Millisecond; stolen != want {
+		t.Errorf("got %s stolen, want %s", stolen, want)
+	}
 	for _, bad := range []string{"", "cpu 1 2 3", "cpu a b c d e f g h", "intr 1 2 3 4 5 6 7 8"} {
-		if _, err := parseBusy(bad); err == nil {
+		if _, _, err := parseBusy(bad); err == nil {
 			t.Errorf("%q is taken for times of processors", bad)
 		}
 	}

@@ -34,6 +34,7 @@ type Peer struct {
 	Host *lab.Host
 	Role peer.Role
 	log  string // standard error
+	file string // its copy of the image
 
 	group *PeerGroup
 	cmd   *exec.Cmd
@@ -41,15 +42,17 @@ type Peer struct {
 	begin io.Writer
 
 	// The following fields are guarded by group.mu.
-	ready   bool
-	began   time.Time // zero before Begin
-	whole   time.Time // when it had the verified image; zero before
-	proved  bool
-	latest  peer.Event
-	series  []Point
-	failure error
-	fault   Action // injected fault
-	ended   chan struct{}
+	ready    bool
+	began    time.Time // zero before Begin
+	started  time.Time // when its download began; zero before
+	whole    time.Time // when it had the verified image; zero before
+	proved   bool
+	profiled bool
+	latest   peer.Event
+	series   []Point
+	failure  error
+	fault    Action // injected fault
+	ended    chan struct{}
 }
 
 // A Point is the number of bytes that a peer had at a time.
@@ -82,6 +85,7 @@ func (c *PeerGroup) Start(h *lab.Host, config peer.Config) (*Peer, error) {
 		return fail(err)
 	}
 	p := &Peer{Name: name, Host: h, Role: config.Role, log: filepath.Join(c.site.Dir, name+".log"), group: c, ended: make(chan struct{})}
+	p.file = config.ImageFile()
 	p.cmd = h.Command(c.program, peer.Word, string(text))
 	if err := p.start(); err != nil {
 		return fail(err)
@@ -132,6 +136,12 @@ func (p *Peer) handleEvent(e peer.Event) {
 	switch e.Kind {
 	case peer.Ready:
 		p.ready = true
+		return
+	case peer.Started:
+		p.started = e.At
+		return
+	case peer.Profiled:
+		p.profiled = true
 		return
 	case peer.Proved:
 		p.proved = true
@@ -221,6 +231,13 @@ func (c *PeerGroup) WaitReady(ctx context.Context) error {
 	})
 }
 
+// WaitStarted waits until the first of these peers begins its download.
+func (c *PeerGroup) WaitStarted(ctx context.Context, peers []*Peer) error {
+	return c.Wait(ctx, "a download to start", func() bool {
+		return slices.ContainsFunc(peers, func(p *Peer) bool { return !p.started.IsZero() })
+	})
+}
+
 // WaitProved waits until these peers have the image with the right SHA-256, except for killed and frozen ones.
 func (c *PeerGroup) WaitProved(ctx context.Context, peers []*Peer) error {
 	return c.Wait(ctx, "all nodes to have the image", func() bool {
@@ -255,10 +272,42 @@ func (p *Peer) Begin() error {
 	p.group.mu.Lock()
 	p.began = time.Now()
 	p.group.mu.Unlock()
-	if _, err := io.WriteString(p.begin, "\n"); err != nil {
+	return p.send(peer.Command{Begin: true})
+}
+
+func (p *Peer) send(c peer.Command) error {
+	if err := json.NewEncoder(p.begin).Encode(c); err != nil {
 		return fmt.Errorf("peer %s: %w", p.Name, err)
 	}
 	return nil
+}
+
+// StartProfile makes the peer write a CPU profile to path, until StopProfile.
+func (p *Peer) StartProfile(path string) error {
+	p.group.note(func() { p.profiled = false })
+	return p.send(peer.Command{StartProfile: path})
+}
+
+// StopProfile returns once the peer has written its profile.
+func (p *Peer) StopProfile(ctx context.Context) error {
+	if err := p.send(peer.Command{StopProfile: true}); err != nil {
+		return err
+	}
+	return p.group.Wait(ctx, "the profile of "+p.Name, func() bool { return p.profiled })
+}
+
+// PID returns the number of the peer's process.
+func (p *Peer) PID() int { return p.cmd.Process.Pid }
+
+// ImageFile returns the name of the peer's copy of the image. It is valid while the peer runs, also for a file on a
+// tmpfs that only the peer has mounted.
+func (p *Peer) ImageFile() string { return fmt.Sprintf("/proc/%d/root%s", p.PID(), p.file) }
+
+// Times returns when Begin was called, when the download began, and when the peer had the image.
+func (p *Peer) Times() (began, started, whole time.Time) {
+	p.group.mu.Lock()
+	defer p.group.mu.Unlock()
+	return p.began, p.started, p.whole
 }
 
 // An Action is a fault that is injected.

@@ -111,7 +111,7 @@ func (r *run) prepare(ctx context.Context) (err error) {
 
 // carryOut starts the nodes, injects the faults, and returns once all nodes that can have the image have it.
 func (r *run) carryOut(ctx context.Context) (CPUUsage, error) {
-	mark, err := markProcessors()
+	mark, err := MarkCPU()
 	if err != nil {
 		return CPUUsage{}, err
 	}
@@ -130,7 +130,7 @@ func (r *run) carryOut(ctx context.Context) (CPUUsage, error) {
 		if err := r.group.WaitWhole(ctx, r.nodes); err != nil {
 			return err
 		}
-		if processors, err = mark.since(); err != nil {
+		if processors, err = mark.Since(); err != nil {
 			return err
 		}
 		return r.group.WaitProved(ctx, r.nodes)

@@ -2,6 +2,7 @@ package swarmlab
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -42,11 +43,60 @@ func FormSamara(ctx context.Context, s *Site, binary, name string, heads ...*lab
 	if err != nil {
 		return nil, err
 	}
+	m := newSamara(s, binary, dir, heads...)
+	return m, m.Form(ctx, name, "")
+}
+
+func newSamara(s *Site, binary, dir string, heads ...*lab.Host) *Samara {
 	m := &Samara{Cluster: &lab.Cluster{}, site: s, base: map[string]int64{}, last: map[string]int64{}}
 	for _, h := range heads {
 		m.Controllers = append(m.Controllers, lab.NewController(h, binary, dir))
 	}
-	return m, m.Form(ctx, name, "")
+	return m
+}
+
+// OpenSamara starts one controller that knows all nodes of the site and has an image with size bytes of noise. Its
+// state stays in dir, so that a later call for a site of the same layout need not import the image again.
+func OpenSamara(ctx context.Context, s *Site, binary, dir string, size int64) (*Samara, error) {
+	m := newSamara(s, binary, s.Dir, s.Heads[0])
+	c := m.Controllers[0]
+	c.Dir = filepath.Join(dir, "controller")
+	complete := filepath.Join(dir, "complete")
+	if _, err := os.Stat(complete); err == nil {
+		if err = c.Serve(ctx); err == nil {
+			m.Image, err = c.Image(ctx, imageName)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%w; to start with a new cluster, remove %s", err, dir)
+		}
+		return m, nil
+	}
+	if err := errors.Join(os.RemoveAll(c.Dir), os.MkdirAll(dir, 0o755)); err != nil {
+		return nil, err
+	}
+	if err := m.Form(ctx, "c", ""); err != nil {
+		return nil, err
+	}
+	if err := m.Import(ctx, size, seed); err != nil {
+		return nil, err
+	}
+	if err := m.AddNodes(ctx, s.every()...); err != nil {
+		return nil, err
+	}
+	return m, os.WriteFile(complete, nil, 0o644)
+}
+
+// Enroll enrolls a node of the site at the first controller, without starting an agent.
+func (m *Samara) Enroll(ctx context.Context, node int) (lab.Enrollment, error) {
+	h, mac := m.site.Nodes[node], lab.NodeMAC(node+1)
+	script, err := bootScript(ctx, h, m.Controllers[0].Host.Address, mac)
+	if err != nil {
+		return lab.Enrollment{}, err
+	}
+	if _, err := h.RequestLease(ctx); err != nil {
+		return lab.Enrollment{}, err
+	}
+	return h.Enroll(ctx, script, mac)
 }
 
 // Import imports an image with size bytes of noise, and returns once every controller has it.

@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
@@ -21,6 +20,10 @@ const HTTPPort = 7682
 
 // headerPatience is how long the HTTP origin waits for a request's header.
 const headerPatience = 10 * time.Second
+
+// httpBuffer is how much the HTTP client reads at once: more than curl's 100 KiB, and little enough to stay in the
+// processor's cache until it is written.
+const httpBuffer = 256 << 10
 
 // runHTTPOrigin serves the image with http.ServeContent.
 func runHTTPOrigin(ctx context.Context, c Config, events *eventWriter) error {
@@ -43,7 +46,7 @@ func runHTTPOrigin(ctx context.Context, c Config, events *eventWriter) error {
 	}
 }
 
-// runHTTP downloads the image with one request, and hashes it meanwhile.
+// runHTTP downloads the image with one request, and hashes it meanwhile unless it is Unproved.
 func runHTTP(ctx context.Context, c Config, events *eventWriter) error {
 	if err := events.ready(ctx); err != nil {
 		return err
@@ -54,22 +57,30 @@ func runHTTP(ctx context.Context, c Config, events *eventWriter) error {
 	go func() {
 		_ = every(reporting, progressInterval, func() { events.write(Event{Kind: Progress, Have: have.Load(), FromOrigin: have.Load()}) })
 	}()
-	name := c.Image.Digest.String()
-	f, err := os.Create(filepath.Join(c.Dir, name))
+	events.write(Event{Kind: Started})
+	f, err := os.Create(c.ImageFile())
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	sum := newSum()
-	if err := get(ctx, fmt.Sprintf("http://%s/%s", c.Origins[0], name), io.MultiWriter(f, sum, (*counter)(&have))); err != nil {
+	if err := f.Truncate(c.Image.Size); err != nil { // or a tmpfs with huge=within_size would use no huge pages
 		return err
 	}
-	if err := sum.check(c.Image, have.Load()); err != nil {
+	sum, to := newSum(), io.MultiWriter(f, (*counter)(&have))
+	if !c.Unproved {
+		to = io.MultiWriter(to, sum)
+	}
+	if err := get(ctx, fmt.Sprintf("http://%s/%s", c.Origins[0], c.Image.Digest), to); err != nil {
 		return err
 	}
 	stop()
 	events.write(Event{Kind: Whole, Have: have.Load(), FromOrigin: have.Load()})
-	events.write(Event{Kind: Proved})
+	if !c.Unproved {
+		if err := sum.check(c.Image, have.Load()); err != nil {
+			return err
+		}
+		events.write(Event{Kind: Proved})
+	}
 	<-ctx.Done()
 	return nil
 }
@@ -87,7 +98,7 @@ func get(ctx context.Context, url string, to io.Writer) error {
 	if answer.StatusCode != http.StatusOK {
 		return fmt.Errorf("GET %s: %s", url, answer.Status)
 	}
-	_, err = io.Copy(to, answer.Body)
+	_, err = io.CopyBuffer(to, answer.Body, make([]byte, httpBuffer))
 	return err
 }
 

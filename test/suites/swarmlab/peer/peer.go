@@ -1,6 +1,6 @@
 // Package peer contains the programs that swarmlab runs in network namespaces: a node, a misbehaving node, a machine
-// outside the cluster, a stock BitTorrent client, and an HTTP client and server. They start their work when they read a
-// line from standard input, exit when it is closed, and report events as lines of JSON.
+// outside the cluster, a stock BitTorrent client, and an HTTP client and server. They read commands from standard
+// input, exit when it is closed, and report events. Commands and events are lines of JSON.
 package peer
 
 import (
@@ -11,12 +11,19 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/download"
 )
 
 // Word is the first argument of a program that becomes a peer. The second is its Config as JSON.
@@ -58,16 +65,51 @@ type Config struct {
 	Torrent string           `json:"torrent,omitempty"` // a file with the info dictionary
 	Play    Play             `json:"play,omitempty"`    // of Rogue
 	Blob    string           `json:"blob,omitempty"`    // of Rogue: a file with the image
+
+	// Unproved peers compute no SHA-256 of their own and never report Proved: the caller checks Config.ImageFile.
+	Unproved bool  `json:"unproved,omitempty"`
+	Tmpfs    Tmpfs `json:"tmpfs,omitempty"` // mounted on Dir, in the mount namespace that ip-netns(8) gives the peer
+}
+
+// ImageFile returns the name of the file into which a Samara or HTTP peer downloads.
+func (c Config) ImageFile() string { return filepath.Join(c.Dir, c.Image.Digest.String()+".squashfs") }
+
+// A Tmpfs is a way to mount a tmpfs for the image. The zero value mounts none.
+type Tmpfs string
+
+// The kinds of tmpfs.
+const (
+	DefaultTmpfs Tmpfs = "default" // with the kernel's default options
+	AgentTmpfs   Tmpfs = "agent"   // as the agent mounts it
+)
+
+func (t Tmpfs) mount(dir string, size int64) error {
+	switch t {
+	case DefaultTmpfs:
+		return os.NewSyscallError("mount", unix.Mount("tmpfs", dir, "tmpfs", 0, ""))
+	case AgentTmpfs:
+		return download.Mount(dir, size)
+	}
+	return nil
+}
+
+// A Command is a line of input. One of its fields is set.
+type Command struct {
+	Begin        bool   `json:"begin,omitempty"`         // start the work
+	StartProfile string `json:"start_profile,omitempty"` // write a CPU profile to this file
+	StopProfile  bool   `json:"stop_profile,omitempty"`  // complete that file, and report Profiled
 }
 
 // A Kind is the kind of an Event.
 type Kind string
 
 const (
-	Ready    Kind = "ready"    // waits for its line on standard input
+	Ready    Kind = "ready"    // waits for Command.Begin
+	Started  Kind = "started"  // begins to download: a node has enrolled, an HTTP client connects
 	Progress Kind = "progress" // has a part of the image
 	Whole    Kind = "whole"    // has the image, verified as its system does it
 	Proved   Kind = "proved"   // the SHA-256 of the file is right; checked outside of the measured time
+	Profiled Kind = "profiled" // has written its profile
 	Failed   Kind = "failed"   // failed with Err
 )
 
@@ -75,6 +117,7 @@ const (
 type Event struct {
 	Kind        Kind      `json:"kind"`
 	At          time.Time `json:"at"`
+	FirstPiece  time.Time `json:"first_piece,omitzero"` // of Samara: when the first piece was verified
 	Have        int64     `json:"have,omitempty"`
 	FromOrigin  int64     `json:"from_origin,omitempty"`
 	FromPeers   int64     `json:"from_peers,omitempty"`
@@ -99,17 +142,17 @@ func Main(ctx context.Context, args []string, in io.Reader, out io.Writer) error
 	if run == nil {
 		return fmt.Errorf("configuration: no role %q", c.Role)
 	}
+	if err := c.Tmpfs.mount(c.Dir, c.Image.Size); err != nil {
+		return err
+	}
 	t := &eventWriter{out: json.NewEncoder(out), begin: make(chan struct{})}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
 		defer cancel()
-		lines := bufio.NewReader(in)
-		if _, err := lines.ReadString('\n'); err != nil {
-			return
+		if err := t.obey(in); err != nil {
+			t.write(Event{Kind: Failed, Err: err.Error()})
 		}
-		close(t.begin)
-		_, _ = io.Copy(io.Discard, lines) // until it closes
 	}()
 	err := run(ctx, c, t)
 	if ctx.Err() != nil {
@@ -136,7 +179,39 @@ func (t *eventWriter) write(e Event) {
 	_ = t.out.Encode(e) // fails if the parent is gone; then standard input is closed too
 }
 
-// ready reports Ready and waits for the line.
+// profileRate is in samples per second. Linux checks CPU timers at its ticks, of which most kernels have 250 or more.
+const profileRate = 250
+
+// obey executes commands until in is closed.
+func (t *eventWriter) obey(in io.Reader) error {
+	begin := sync.OnceFunc(func() { close(t.begin) })
+	var profile *os.File
+	for commands := json.NewDecoder(in); ; {
+		var c Command
+		err := commands.Decode(&c)
+		switch {
+		case errors.Is(err, io.EOF):
+			return nil
+		case c.Begin:
+			begin()
+		case c.StartProfile != "":
+			if profile, err = os.Create(c.StartProfile); err == nil {
+				runtime.SetCPUProfileRate(profileRate) // StartCPUProfile then warns, and keeps this rate
+				err = pprof.StartCPUProfile(profile)
+			}
+		case c.StopProfile:
+			pprof.StopCPUProfile()
+			if err = profile.Close(); err == nil {
+				t.write(Event{Kind: Profiled})
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("command %+v: %w", c, err)
+		}
+	}
+}
+
+// ready reports Ready and waits for Command.Begin.
 func (t *eventWriter) ready(ctx context.Context) error {
 	t.write(Event{Kind: Ready})
 	select {

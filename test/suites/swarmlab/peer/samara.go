@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"os"
-	"path/filepath"
 
 	"github.com/samara-hpc/samara/bootagent"
 	"github.com/samara-hpc/samara/seeder"
@@ -23,11 +22,15 @@ func runSamara(ctx context.Context, c Config, events *eventWriter) error {
 		CommandLine: c.Boot,
 		Interface:   lab.Port,
 		Dir:         c.Dir,
+		OnEnrolled:  func() { events.write(Event{Kind: Started}) },
 		OnProgress:  func(p seeder.Progress) { events.write(samaraProgress(Progress, p)) },
 		OnComplete: func(p seeder.Progress) {
 			events.write(samaraProgress(Whole, p))
+			if c.Unproved {
+				return
+			}
 			go func() {
-				err := prove(c.Image, filepath.Join(c.Dir, c.Image.Digest.String()+".squashfs"))
+				err := prove(c.Image, c.ImageFile())
 				if proved <- err; err != nil {
 					stop()
 					return
@@ -43,5 +46,13 @@ func runSamara(ctx context.Context, c Config, events *eventWriter) error {
 }
 
 func samaraProgress(k Kind, p seeder.Progress) Event {
-	return Event{Kind: k, Have: p.Have, FromOrigin: p.FromOrigin, FromPeers: p.FromPeers, FromControl: p.FromHTTPS, Uploaded: p.Uploaded}
+	return Event{
+		Kind:        k,
+		FirstPiece:  p.FirstPiece,
+		Have:        p.Have,
+		FromOrigin:  p.FromOrigin,
+		FromPeers:   p.FromPeers,
+		FromControl: p.FromHTTPS,
+		Uploaded:    p.Uploaded,
+	}
 }
