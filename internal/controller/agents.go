@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/rollout"
+	"github.com/samara-hpc/samara/internal/tracker"
 )
 
 // agents answers the agents of nodes, from the local replica: a boot waits for no leader.
@@ -22,8 +23,8 @@ type agents struct {
 	state     func() fleet.State
 	blobs     *blob.Store
 	journal   *observe.Journal
-	tracker   *tracker
-	allowlist *allowlist
+	tracker   *tracker.Tracker
+	allowlist *tracker.Allowlist
 	reach     *addressTable
 
 	origins          func(root fleet.Digest) []fleet.Controller // returns the live controllers that seed it
@@ -68,8 +69,8 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	r.Files.Failure, r.Files.Needs = cmp.Or(files.failure, r.Files.Failure), files.needs(r.Files)
 	r.Files.Held = files.heldWith(r.Files)
 	boot := a.journal.RecordReport(node, iface.MAC, r)
-	a.tracker.report(node, state.RackOf(n), netip.AddrPortFrom(iface.IP, cluster.SwarmPort()), r, now)
-	choice, interval := a.tracker.respond(node, r, now)
+	a.tracker.Report(node, state.RackOf(n), netip.AddrPortFrom(iface.IP, cluster.SwarmPort()), r, now)
+	choice, interval := a.tracker.Respond(node, r, now)
 	answer := fleet.ReportResponse{Peers: choice.Peers, Interval: interval, Seeding: state.SeedingOf(n), SeedAfterBoot: state.SeedAfterBootOf(n), Files: files.runtime, Checks: newChecks(state, node, r.Health), Drain: state.DrainOf(n, boot)}
 	answer.Drift, answer.Inspections = state.DriftOf(n), a.inspections.Pending(node)
 	answer.Undrain = newUndrain(state, boot)
@@ -84,7 +85,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 			answer.Origin = append(answer.Origin, netip.AddrPortFrom(c.Address, c.Ports.Swarm))
 		}
 	}
-	if list := a.allowlist.list(); list.ID != r.Swarm.Allowlist {
+	if list := a.allowlist.List(a.reach.every()); list.ID != r.Swarm.Allowlist {
 		answer.Allowlist = &list
 	}
 	if authority, err := a.authority(cluster); err == nil { // status reports the error

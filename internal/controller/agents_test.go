@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -15,8 +16,60 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/tracker"
+	"github.com/samara-hpc/samara/seeder/peerselect"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
+
+// changed returns state after commands.
+func changed(t testing.TB, state fleet.State, commands ...fleet.Command) fleet.State {
+	t.Helper()
+	for _, c := range commands {
+		var err error
+		if state, err = state.Apply(fleet.Entry{Command: c, At: time.Now()}, state.Revision()+1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return state
+}
+
+func ofRack(name, rack, ip string) fleet.Node {
+	at := netip.MustParseAddr(ip)
+	return fleet.Node{Name: name, Settings: fleet.Settings{Rack: rack, Image: fleet.ImageRef{Name: "debian"},
+		Interfaces: []fleet.Interface{{Name: "default", MAC: fleet.MAC{2, 0, 0, 0, 9, at.As4()[3]}, IP: at}}}}
+}
+
+var (
+	theImage   = fleet.Digest{1}
+	otherImage = fleet.Digest{2}
+)
+
+func report(d fleet.Digest, have int64, complete bool) fleet.Report {
+	return fleet.Report{BootID: "b1", Swarm: fleet.SwarmReport{Blob: d, Have: have, Complete: complete}}
+}
+
+// oneDomain has all addresses in one part of the network.
+func oneDomain(netip.Addr) string { return "" }
+
+// memberOf returns the only node that the tracker has in a swarm.
+func memberOf(t *testing.T, a *agents, d fleet.Digest) peerselect.Member {
+	t.Helper()
+	members := a.tracker.Members(d, a.now())
+	if len(members) != 1 {
+		t.Fatalf("the swarm has the members %+v, want one", members)
+	}
+	return members[0]
+}
+
+func swarmsOf(a *agents, now func() time.Time) *tracker.Swarms {
+	return &tracker.Swarms{State: a.state, Blobs: a.blobs, Tracker: a.tracker, Allowlist: a.allowlist, Now: now,
+		Origins: func(fleet.Digest) []api.SwarmController { return nil }}
+}
+
+// lastSeenAt reports whether the last report of a node that fetches a blob counts as made at that time.
+func lastSeenAt(table *tracker.Tracker, d fleet.Digest, at time.Time) bool {
+	return table.IsRunning(d, at.Add(tracker.FetchTimeout-1)) && !table.IsRunning(d, at.Add(tracker.FetchTimeout))
+}
 
 // newAgents returns what answers the agents of n1 and n2 (10.0.0.10 in rack r7), and the root of their image, which head1
 // and head2 seed.
@@ -30,9 +83,21 @@ func newAgents(t *testing.T) (*agents, fleet.State, fleet.Digest) {
 	must(t, err)
 	now := func() time.Time { return time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC) }
 	get := func() fleet.State { return state }
-	addresses := &allowlist{state: get, now: now}
-	return &agents{state: get, ahead: new(peers).ahead, files: func(string, fleet.ImageRef) wantedFiles { return wantedFiles{} }, requestedAddress: func(fleet.MAC, netip.Addr) bool { return true }, enrolled: new(observe.Enrollments), authority: (&keyring{dir: d}).authority, blobs: blobs, tracker: newTracker(oneDomain), allowlist: addresses, now: now, reach: newAddressTable(fleet.Controller{}, get, func(string) fleet.Addresses { return nil }, nil, nil, nil),
-		journal: observe.New(func(m fleet.MAC) (string, bool) { n, ok := get().NodeByMAC(m); return n.Name, ok }, now),
+	noAddresses := func(string) fleet.Addresses { return nil }
+	nodeOf := func(m fleet.MAC) (string, bool) { n, ok := get().NodeByMAC(m); return n.Name, ok }
+	return &agents{
+		state:            get,
+		ahead:            new(peers).ahead,
+		files:            func(string, fleet.ImageRef) wantedFiles { return wantedFiles{} },
+		requestedAddress: func(fleet.MAC, netip.Addr) bool { return true },
+		enrolled:         new(observe.Enrollments),
+		authority:        (&keyring{dir: d}).authority,
+		blobs:            blobs,
+		tracker:          tracker.New(oneDomain),
+		allowlist:        tracker.NewAllowlist(get, now),
+		now:              now,
+		reach:            newAddressTable(fleet.Controller{}, get, noAddresses, nil, nil, nil),
+		journal:          observe.New(nodeOf, now),
 		origins: func(d fleet.Digest) []fleet.Controller {
 			if d != v.Root.Digest {
 				return nil
@@ -51,7 +116,8 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	first := report(root, 0, false)
 	got, err := a.report(t.Context(), requestOf("n2", from), first)
 	must(t, err)
-	if len(got.Origin) != 2 || len(got.Peers) != 0 || got.Interval != firstReportInterval || got.Seeding.NodeUpload != 1<<20 {
+	if len(got.Origin) != 2 || len(got.Peers) != 0 || got.Interval != 600*time.Millisecond ||
+		got.Seeding.NodeUpload != 1<<20 {
 		t.Errorf("the first of a cold image: %+v, want both controllers", got)
 	}
 	if got.Allowlist == nil || !got.Allowlist.Contains(netip.MustParseAddr("10.0.0.9")) {
@@ -59,7 +125,8 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	}
 	known := first
 	known.Swarm.Allowlist = got.Allowlist.ID
-	if got, err = a.report(t.Context(), requestOf("n2", from), known); err != nil || got.Allowlist != nil || got.Interval != fetchReportInterval {
+	got, err = a.report(t.Context(), requestOf("n2", from), known)
+	if err != nil || got.Allowlist != nil || got.Interval != 2*time.Second {
 		t.Errorf("one with the roster is told %v, to ask again after %s, %v", got.Allowlist, got.Interval, err)
 	}
 	if got, err = a.report(t.Context(), requestOf("n1", netip.MustParseAddrPort("10.0.0.9:4000")), first); err != nil || fmt.Sprint(got.Peers) != "[10.0.0.10:7602]" {
@@ -72,8 +139,8 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	if _, err = a.report(t.Context(), requestOf("n9", from), first); !errors.Is(err, fleet.ErrNotFound) {
 		t.Errorf("a node that is not there: got %v", err)
 	}
-	if n, _ := state.Node("n2"); a.tracker.nodes["n2"].rack != n.Rack {
-		t.Errorf("the node is taken to be in rack %q", a.tracker.nodes["n2"].rack)
+	if n, _ := state.Node("n2"); memberOf(t, a, otherImage).Rack != n.Rack {
+		t.Errorf("the node is taken to be in rack %q", memberOf(t, a, otherImage).Rack)
 	}
 }
 
@@ -82,7 +149,7 @@ func TestAReportFromAnotherAddressIsOfTheNodes(t *testing.T) {
 	a, _, root := newAgents(t)
 	_, err := a.report(t.Context(), requestOf("n2", netip.MustParseAddrPort("192.168.7.7:4000")), report(root, 0, false))
 	must(t, err)
-	if got := a.tracker.nodes["n2"].addr; got.String() != "10.0.0.10:7602" {
+	if got := memberOf(t, a, root).Addr; got.String() != "10.0.0.10:7602" {
 		t.Errorf("others are told of it at %s, want the address that they let in", got)
 	}
 }
@@ -140,9 +207,9 @@ func TestAnotherControllersClockDoesNotMakeItsNodesLookDead(t *testing.T) {
 	theirs := a.now().Add(-time.Minute)
 	told := fleet.Boot{ID: "b1", Node: "n2", MAC: n.Interfaces[0].MAC, Swarm: report(root, 1, false).Swarm, LastSeen: theirs.Add(-time.Second)}
 	l.merge(api.Observations{Boots: []fleet.Boot{told}, Time: theirs})
-	members := a.tracker.members(root, a.now())
-	if len(members) != 1 || !members[0].Alive || members[0].Rack != "r7" || !a.tracker.nodes["n2"].lastSeen.Equal(a.now().Add(-time.Second)) {
-		t.Errorf("got %+v, heard of at %s, want it alive a second ago", members, a.tracker.nodes["n2"].lastSeen)
+	m := memberOf(t, a, root)
+	if !m.Alive || m.Rack != "r7" || !lastSeenAt(a.tracker, root, a.now().Add(-time.Second)) {
+		t.Errorf("got %+v, want it alive a second ago", m)
 	}
 }
 
@@ -156,7 +223,7 @@ func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
 		{Node: &fleet.Node{Name: "n5", Profiles: []string{"fast"}, Settings: fleet.Settings{Interfaces: []fleet.Interface{{Name: "default", MAC: mac, IP: at}}}}},
 	}})
 	a.state = func() fleet.State { return state }
-	a.allowlist.state = a.state
+	a.allowlist = tracker.NewAllowlist(a.state, a.now)
 	plan, err := state.Plan(mac)
 	must(t, err)
 	if plan.Image != "debian" {
@@ -168,21 +235,27 @@ func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
 	}
 	answer, err := a.report(t.Context(), requestOf("n5", netip.AddrPortFrom(at, 4000)), report(root, 0, false))
 	must(t, err)
-	if answer.Seeding.NodeUpload != 3<<20 || answer.SeedAfterBoot != "90m" || a.tracker.nodes["n5"].rack != "r9" {
-		t.Errorf("its report is answered with seeding %+v, seed_after_boot %q, it is in rack %q", answer.Seeding, answer.SeedAfterBoot, a.tracker.nodes["n5"].rack)
+	rack := memberOf(t, a, root).Rack
+	if answer.Seeding.NodeUpload != 3<<20 || answer.SeedAfterBoot != "90m" || rack != "r9" {
+		t.Errorf("its report is answered with seeding %+v, seed_after_boot %q, it is in rack %q",
+			answer.Seeding, answer.SeedAfterBoot, rack)
 	}
 	node, err := state.Resolve("n5")
 	must(t, err)
-	settings.Observe(t, node, "rack", a.tracker.nodes["n5"].rack)
+	settings.Observe(t, node, "rack", rack)
 	settings.Observe(t, node, "upload_limit", answer.Seeding.NodeUpload.String())
 	if m.Rack == "r9" {
 		settings.Observe(t, node, "profiles", "fast")
 	}
-	if rack := a.allowlist.rackOf(at); rack != "r9" {
+	if rack := a.allowlist.RackOf(at); rack != "r9" {
 		t.Errorf("it is in rack %q", rack)
 	}
-	if racks := assignedRacks(state, fleet.ImageRef{Name: "debian", Version: 1}, nil); racks["n5"] != "r9" {
-		t.Errorf("the image's nodes are %v", racks)
+	swarms := swarmsOf(a, a.now)
+	swarms.Tracker = tracker.New(oneDomain) // which has no report of the node
+	view, err := swarms.Swarm(fleet.ImageRef{Name: "debian"})
+	must(t, err)
+	if !slices.ContainsFunc(view.Racks, func(r api.SwarmRack) bool { return r.Name == "r9" && r.Nodes == 1 }) {
+		t.Errorf("the image's racks are %v", view.Racks)
 	}
 }
 

@@ -8,12 +8,13 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/tracker"
 )
 
 // A clockJump is a controller that hears of n2 from another one. The clock of one of the two is set on the way: what they
 // say to each other then differs by that, while the time that passes at each does not.
 type clockJump struct {
-	*swarms
+	*tracker.Swarms
 	*observationMerger
 	now time.Time // with a monotonic reading, as in every process
 	off time.Duration
@@ -27,8 +28,7 @@ func newClockJump(t *testing.T) *clockJump {
 	c := &clockJump{now: time.Now(), mac: n.Interfaces[0].MAC}
 	now := func() time.Time { return c.now }
 	c.observationMerger = &observationMerger{state: a.state, journal: a.journal, enrolled: new(observe.Enrollments), tracker: a.tracker, now: now}
-	c.swarms = &swarms{state: a.state, blobs: a.blobs, tracker: a.tracker, nodeOf: a.allowlist.nodeOf, now: now,
-		origins: func(fleet.Digest) []api.SwarmController { return nil }}
+	c.Swarms = swarmsOf(a, now)
 	return c
 }
 
@@ -45,29 +45,28 @@ func TestAClockThatIsSetDropsNoNode(t *testing.T) {
 	t.Parallel()
 	for _, jump := range clockJumps {
 		c := newClockJump(t)
-		_, v, err := c.swarms.state().ImageVersion(fleet.ImageRef{Name: "debian"})
+		_, v, err := c.State().ImageVersion(fleet.ImageRef{Name: "debian"})
 		must(t, err)
 		for i := range 20 {
 			if i == 10 {
 				c.off = jump
 			}
-			c.now = c.now.Add(fetchReportInterval)
-			c.hear(fleet.SwarmReport{Blob: v.Root.Digest, Have: int64(i), Peers: 3})
-			p := c.swarms.tracker.nodes["n2"]
-			if age := c.now.Sub(p.lastSeen); age != time.Second || p.swarm.Have != int64(i) || !p.alive(c.now) {
-				t.Fatalf("a clock is set by %s: after report %d the node was heard of %s ago with %d bytes, alive %v", jump, i, age, p.swarm.Have, p.alive(c.now))
-			}
-			if i > 1 && (p.rate < 0.49 || p.rate > 0.51) {
-				t.Fatalf("a clock is set by %s: after report %d the node gains %f bytes per second, want 0.5", jump, i, p.rate)
+			c.now = c.now.Add(2 * time.Second)
+			c.hear(fleet.SwarmReport{Blob: v.Root.Digest, Have: int64(2000 * i), Peers: 3})
+			if !lastSeenAt(c.tracker, v.Root.Digest, c.now.Add(-time.Second)) {
+				t.Fatalf("a clock is set by %s: report %d does not count as a second old", jump, i)
 			}
 			view, err := c.Swarm(fleet.ImageRef{Name: "debian"})
 			must(t, err)
+			if i > 1 && view.Rate != 1000 {
+				t.Fatalf("a clock is set by %s: after report %d the rate is %d, want 1000", jump, i, view.Rate)
+			}
 			if view.ETA < 0 || view.ETA > time.Minute {
 				t.Fatalf("a clock is set by %s: it will take %s", jump, view.ETA)
 			}
 		}
-		c.now = c.now.Add(fetchTimeout)
-		if c.swarms.tracker.nodes["n2"].alive(c.now) {
+		c.now = c.now.Add(tracker.FetchTimeout)
+		if c.tracker.IsRunning(v.Root.Digest, c.now) {
 			t.Errorf("a clock was set by %s: a node that fell silent since is taken for alive", jump)
 		}
 	}
@@ -81,7 +80,7 @@ func TestAClockThatIsSetLeavesTheJournalRight(t *testing.T) {
 			if i == 2 {
 				c.off = jump
 			}
-			c.now = c.now.Add(fetchReportInterval)
+			c.now = c.now.Add(2 * time.Second)
 			c.hear(fleet.SwarmReport{Blob: theImage, Have: int64(i)})
 			boots := c.journal.Boots("n2")
 			if len(boots) != 1 || boots[0].Swarm.Have != int64(i) {
@@ -103,8 +102,9 @@ func TestWhatIsHeardKeepsItsAge(t *testing.T) {
 	c := newClockJump(t)
 	c.hear(fleet.SwarmReport{Blob: theImage, Have: 1})
 	boot := c.journal.Boots("n2")[0]
+	heard := api.Observations{Time: c.now.Round(0), Boots: []fleet.Boot{{LastSeen: c.now.Round(0)}}}
 	for what, at := range map[string]time.Time{
-		"in the table of peers": c.swarms.tracker.nodes["n2"].lastSeen,
+		"in the table of peers": localTimes(heard, c.now, 0).Boots[0].LastSeen,
 		"in the journal":        boot.LastSeen,
 		"of a phase":            boot.Phases[0].At,
 	} {

@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/tracker"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
 )
@@ -357,7 +358,7 @@ type observationMerger struct {
 	state    func() fleet.State
 	journal  *observe.Journal
 	enrolled *observe.Enrollments
-	tracker  *tracker
+	tracker  *tracker.Tracker
 	now      func() time.Time
 }
 
@@ -371,7 +372,7 @@ func (m *observationMerger) merge(o api.Observations) {
 	for _, b := range localTimes(o, now, 0).Boots {
 		if n, ok := state.Node(b.Node); ok && !b.Swarm.Blob.IsZero() {
 			if i, ok := n.Interface(b.MAC); ok && i.IP.IsValid() {
-				m.tracker.merge(b, state.RackOf(n), netip.AddrPortFrom(i.IP, cluster.SwarmPort()), now)
+				m.tracker.Merge(b, state.RackOf(n), netip.AddrPortFrom(i.IP, cluster.SwarmPort()), now)
 			}
 		}
 	}

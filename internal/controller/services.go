@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/tracker"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/seeder"
 )
@@ -33,10 +34,10 @@ type services struct {
 	keys     *keyring
 
 	gossip    *mesh.Mesh
-	allowlist *allowlist
+	allowlist *tracker.Allowlist
 	seeder    *seeder.Server
 	fetcher   *seeder.Client
-	tracker   *tracker
+	tracker   *tracker.Tracker
 	peers     *peers
 	blobs     *replication.Manager
 	images    *images
@@ -113,18 +114,27 @@ const (
 // openSwarm opens the port at which this controller seeds images, and everything that manages blobs.
 func (s *services) openSwarm(fleet.Cluster) (err error) {
 	at := netip.AddrPortFrom(s.me.Address, s.me.Ports.Swarm)
-	s.allowlist = &allowlist{state: s.state, extra: func() []netip.Addr { return s.addresses.every() }, now: time.Now}
-	s.seeder, err = seeder.OpenServer(seeder.ServerConfig{Listen: at, Allow: s.allowlist.allows, Rack: s.allowlist.rackOf, Domain: s.allowlist.domainOf,
-		IsController: s.allowlist.isController, MaxPeers: maxOriginPeers, Logger: s.Logger})
+	s.allowlist = tracker.NewAllowlist(s.state, time.Now)
+	s.seeder, err = seeder.OpenServer(seeder.ServerConfig{
+		Listen:       at,
+		Allow:        s.allowlist.Allows,
+		Rack:         s.allowlist.RackOf,
+		Domain:       s.allowlist.DomainOf,
+		IsController: s.allowlist.IsController,
+		MaxPeers:     maxOriginPeers,
+		Logger:       s.Logger,
+	})
 	if err != nil {
 		return err
 	}
-	s.fetcher, err = seeder.Open(seeder.Config{Listen: at, DialOnly: true, Allow: s.allowlist.allows, MaxPeers: maxCopyPeers, Logger: s.Logger})
+	s.fetcher, err = seeder.Open(seeder.Config{
+		Listen: at, DialOnly: true, Allow: s.allowlist.Allows, MaxPeers: maxCopyPeers, Logger: s.Logger,
+	})
 	if err != nil {
 		return err
 	}
 	s.seeder.ForwardTo(s.fetcher)
-	s.tracker = newTracker(s.allowlist.domainOf)
+	s.tracker = tracker.New(s.allowlist.DomainOf)
 	merger := &observationMerger{state: s.state, journal: s.journal, enrolled: s.enrolled, tracker: s.tracker, now: time.Now}
 	s.peers = newPeers(s.self, s.state, s.peer.PeerClient, merger.merge, s.gossip.Members, s.Logger)
 	s.blobs = replication.New(replication.Config{
@@ -134,10 +144,10 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		Swarm:         s.fetcher,
 		Store:         s.store,
 		Peers:         s.peers.replicas,
-		Running:       func(d fleet.Digest) bool { return s.tracker.isRunning(d, time.Now()) },
-		Nodes:         func(d fleet.Digest) []netip.AddrPort { return s.tracker.sources(d, time.Now()) },
+		Running:       func(d fleet.Digest) bool { return s.tracker.IsRunning(d, time.Now()) },
+		Nodes:         func(d fleet.Digest) []netip.AddrPort { return s.tracker.Sources(d, time.Now()) },
 		Logger:        s.Logger,
-		ReportTimeout: seedTimeout,
+		ReportTimeout: tracker.SeedTimeout,
 		CollectAfter:  s.CollectAfter,
 	})
 	s.images = &images{
@@ -166,8 +176,9 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		State: s.state, Self: s.me, Pin: s.pin, Observer: s.journal,
 		Live: s.peers.live, Ahead: s.peers.ahead, Reach: s.addresses.to, Claim: discovery.claim,
 		Blob:        func(d fleet.Digest) (netboot.Blob, error) { return s.blobStore.Open(d) },
-		AgentFailed: s.journal.AgentFailed, Seeds: s.tracker.seeds, AgentPeers: s.tracker.agentPeers, MaxBooting: s.MaxBooting,
-		LoaderDir: s.LoaderDir, Interfaces: s.Interfaces, Logger: s.Logger,
+		AgentFailed: s.journal.AgentFailed, Seeds: s.tracker.Seeds, AgentPeers: s.tracker.AgentPeers,
+		MaxBooting: s.MaxBooting,
+		LoaderDir:  s.LoaderDir, Interfaces: s.Interfaces, Logger: s.Logger,
 	})
 	if err != nil {
 		return err
@@ -224,8 +235,15 @@ func (s *services) openAPI(fleet.Cluster) error {
 	members := &membership{dir: s.dir, self: s.self, version: s.Version, pin: s.pin, store: s.store, peers: s.peers, peer: s.peer,
 		heartbeat: health.heartbeat, authority: s.keys.authority, logger: s.Logger, now: time.Now}
 	health.controllers = members.List
-	swarms := &swarms{state: s.state, blobs: s.blobStore, tracker: s.tracker, nodeOf: s.allowlist.nodeOf,
-		origins: s.blobs.Origins, ran: s.journal.LastImage, now: time.Now}
+	swarms := &tracker.Swarms{
+		State:     s.state,
+		Blobs:     s.blobStore,
+		Tracker:   s.tracker,
+		Allowlist: s.allowlist,
+		Origins:   s.blobs.Origins,
+		Ran:       s.journal.LastImage,
+		Now:       time.Now,
+	}
 	backups := &backups{dir: s.dir, state: s.state, blobs: s.blobStore, version: s.Version, now: time.Now}
 	others := &peerServer{store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled, epoch: identity.NewID(), heartbeat: health.heartbeat}
 	consoles := newConsoles(s.dir.path("consoles"), s.me, s.state, s.peers, s.Logger)

@@ -72,9 +72,9 @@ var table = map[string][]string{
 		"internal/download", "internal/hardware",
 		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
 		"internal/reconcile", "internal/retry", "internal/selinux"},
-	"internal/controller": {"fleet", "raftstore", "mesh", "seeder", "seeder/peerselect", "initramfs", "internal/blob", "internal/identity",
+	"internal/controller": {"fleet", "raftstore", "mesh", "seeder", "initramfs", "internal/blob", "internal/identity",
 		"internal/overlaydir", "internal/drift",
-		"internal/prerelease", "internal/replication", "internal/rules",
+		"internal/prerelease", "internal/replication", "internal/rules", "internal/tracker",
 		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image", "internal/netboot", "internal/api", "internal/retry", "internal/rollout"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
 		"internal/hardware", "internal/kmod", "internal/squashfs",
@@ -88,6 +88,7 @@ var table = map[string][]string{
 	"internal/piecesum": {"fleet"},
 
 	"internal/replication": {"fleet", "seeder", "internal/api", "internal/blob", "internal/piecesum", "internal/retry"},
+	"internal/tracker":     {"fleet", "seeder", "seeder/peerselect", "internal/api", "internal/blob"},
 
 	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
 

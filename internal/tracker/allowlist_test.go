@@ -1,4 +1,4 @@
-package controller
+package tracker
 
 import (
 	"encoding/json"
@@ -27,54 +27,69 @@ func ofRack(name, rack, ip string) fleet.Node {
 		Interfaces: []fleet.Interface{{Name: "default", MAC: fleet.MAC{2, 0, 0, 0, 9, netip.MustParseAddr(ip).As4()[3]}, IP: netip.MustParseAddr(ip)}}}}
 }
 
+// initialised returns a state with a controller at 127.0.0.1, and n1 at 10.0.0.9, which boots debian:1 of 4 bytes.
+func initialised(t *testing.T) fleet.State {
+	key := make([]byte, 32)
+	head := fleet.Controller{ID: "head1", Address: netip.MustParseAddr("127.0.0.1"), Ports: fleet.DefaultPorts}
+	cluster := fleet.Cluster{Name: "c1", ID: "0123", CA: []byte("ca"), CAKey: []byte("key"), MeshKey: key, IDKey: key,
+		Controllers: []fleet.Controller{head}}
+	boot := fleet.Network{Name: "boot", Subnet: netip.MustParsePrefix("10.0.0.0/24"), DHCP: fleet.DHCPFull}
+	other := fleet.Blob{Digest: fleet.Digest{9}, Size: 1}
+	v := fleet.ImageVersion{Root: fleet.Blob{Digest: theImage, Size: 4}, Torrent: other, Kernel: other,
+		Initramfs: other, Arch: "amd64", KernelRelease: "6.1"}
+	return changed(t, fleet.State{}, &fleet.InitCluster{Cluster: cluster, Networks: []fleet.Network{boot}},
+		&fleet.AddImageVersion{Image: "debian", Holders: []string{head.ID}, Version: v},
+		fleet.Put(ofRack("n1", "", "10.0.0.9")))
+}
+
 func TestTheRosterIsNodesAndControllers(t *testing.T) {
 	t.Parallel()
-	_, state, _ := initialised(t)
+	state := initialised(t)
 	state = changed(t, state, fleet.Put(ofRack("n2", "r7", "10.0.0.10"), ofRack("n3", "", "10.0.0.20"), fleet.Node{Name: "bare"}))
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	r := &allowlist{state: func() fleet.State { return state }, now: func() time.Time { return now }}
+	r := NewAllowlist(func() fleet.State { return state }, func() time.Time { return now })
 
-	list := r.list()
+	list := r.List(nil)
 	for a, want := range map[string]bool{
 		"10.0.0.9": true, "10.0.0.10": true, "10.0.0.20": true, "127.0.0.1": true, "::ffff:10.0.0.9": true,
 		"10.0.0.11": false, "10.0.0.8": false, "0.0.0.0": false, "127.0.0.2": false, "::1": false,
 	} {
 		addr := netip.MustParseAddr(a)
-		if r.allows(addr) != want || list.Contains(addr) != want {
-			t.Errorf("%s: held %t, on the list %t, want %t", a, r.allows(addr), list.Contains(addr), want)
+		if r.Allows(addr) != want || list.Contains(addr) != want {
+			t.Errorf("%s: held %t, on the list %t, want %t", a, r.Allows(addr), list.Contains(addr), want)
 		}
 	}
 	for a, want := range map[string]bool{"127.0.0.1": true, "::ffff:127.0.0.1": true, "10.0.0.9": false, "10.0.0.11": false} {
-		if got := r.isController(netip.MustParseAddr(a)); got != want {
+		if got := r.IsController(netip.MustParseAddr(a)); got != want {
 			t.Errorf("%s is a controller's: got %t, want %t", a, got, want)
 		}
 	}
-	if r.allows(netip.Addr{}) {
+	if r.Allows(netip.Addr{}) {
 		t.Error("the roster holds no address at all")
 	}
 	at := netip.MustParseAddr("::ffff:10.0.0.10")
-	if r.nodeOf(at) != "n2" || r.rackOf(at) != "r7" || r.nodeOf(netip.MustParseAddr("127.0.0.1")) != "" {
-		t.Errorf("10.0.0.10 is of node %q in rack %q", r.nodeOf(at), r.rackOf(at))
+	if r.nodeOf(at) != "n2" || r.RackOf(at) != "r7" || r.nodeOf(netip.MustParseAddr("127.0.0.1")) != "" {
+		t.Errorf("10.0.0.10 is of node %q in rack %q", r.nodeOf(at), r.RackOf(at))
 	}
 }
 
 func TestTheRosterIsMadeAnewAFewTimesPerSecond(t *testing.T) {
 	t.Parallel()
-	_, state, _ := initialised(t)
+	state := initialised(t)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	r := &allowlist{state: func() fleet.State { return state }, now: func() time.Time { return now }}
-	first := r.list()
+	r := NewAllowlist(func() fleet.State { return state }, func() time.Time { return now })
+	first := r.List(nil)
 	state = changed(t, state, fleet.Put(ofRack("n2", "", "10.0.0.30")))
-	if r.list().ID != first.ID {
+	if r.List(nil).ID != first.ID {
 		t.Error("the allowlist was rebuilt at once")
 	}
-	if now = now.Add(allowlistInterval); r.list().ID == first.ID {
+	if now = now.Add(allowlistInterval); r.List(nil).ID == first.ID {
 		t.Error("the allowlist was not rebuilt after a while")
 	}
-	later := r.list()
+	later := r.List(nil)
 	now = now.Add(-time.Hour) // the clock was set
 	state = changed(t, state, fleet.Delete(fleet.ObjectNode, "n2"))
-	if got := r.list(); got.ID != first.ID || got.ID == later.ID {
+	if got := r.List(nil); got.ID != first.ID || got.ID == later.ID {
 		t.Error("the roster does not follow once the clock was set back")
 	}
 }

@@ -1,4 +1,6 @@
-package controller
+// Package tracker knows who takes part in the swarms of a cluster: which addresses may, which node holds how much of
+// which blob, and which peers each node gets. A swarm is named by the digest of its blob.
+package tracker
 
 import (
 	"cmp"
@@ -18,8 +20,8 @@ const (
 	firstReportInterval = 600 * time.Millisecond // before the second report: when a cluster is switched on, all other nodes have reported by then
 	fetchReportInterval = 2 * time.Second        // between reports of a node that fetches
 	seedReportInterval  = 22 * time.Second       // between reports of a node that seeds; with the jitter of agents 16 to 28 s
-	fetchTimeout        = 7 * time.Second        // of nodes that fetch: three missed reports
-	seedTimeout         = 90 * time.Second       // of nodes that seed: three missed reports
+	FetchTimeout        = 7 * time.Second        // of nodes that fetch: three missed reports
+	SeedTimeout         = 90 * time.Second       // of nodes that seed: three missed reports
 	receivingFor        = 4 * time.Second        // after a verified byte; see peerselect.Request
 	starvingAfter       = 10 * time.Second       // without a verified byte, a node gets the origin as a peer in any case
 	forgetAfter         = 10 * time.Minute
@@ -29,9 +31,9 @@ const (
 	rateWeight          = 0.3 // of the latest report in a node's rate
 )
 
-// A tracker records which node holds or fetches which blob, from the nodes' reports to any controller, and assigns peers to nodes. This is
-// soft state. Its methods are safe for concurrent use.
-type tracker struct {
+// A Tracker records which node holds or fetches which blob, from the nodes' reports to any controller, and assigns
+// peers to nodes. This is soft state. Its methods are safe for concurrent use.
+type Tracker struct {
 	domain func(netip.Addr) string // as seeder.ServerConfig has it
 
 	mu        sync.Mutex
@@ -63,18 +65,20 @@ type trackedNode struct {
 	responded    bool      // this controller has sent it a response
 }
 
-func newTracker(domain func(netip.Addr) string) *tracker {
-	return &tracker{domain: domain, nodes: map[string]trackedNode{}, swarms: map[fleet.Digest]map[string]struct{}{}, snapshots: map[fleet.Digest]*swarmSnapshot{},
-		agents: map[netip.AddrPort]agentSource{}}
+// New returns a Tracker that knows no node. Nodes get only peers of their own domain: see Allowlist.DomainOf.
+func New(domain func(netip.Addr) string) *Tracker {
+	return &Tracker{domain: domain, nodes: map[string]trackedNode{}, swarms: map[fleet.Digest]map[string]struct{}{},
+		snapshots: map[fleet.Digest]*swarmSnapshot{},
+		agents:    map[netip.AddrPort]agentSource{}}
 }
 
-// report records a node's report. The node is in rack and speaks BitTorrent at addr.
-func (t *tracker) report(node, rack string, addr netip.AddrPort, r fleet.Report, now time.Time) {
+// Report records a node's report. The node is in rack and speaks BitTorrent at addr.
+func (t *Tracker) Report(node, rack string, addr netip.AddrPort, r fleet.Report, now time.Time) {
 	t.update(node, trackedNode{addr: addr, rack: rack, bootID: r.BootID, swarm: r.Swarm, lastSeen: now}, now)
 }
 
-// merge records what a node reported to another controller, at b.LastSeen by this controller's clock.
-func (t *tracker) merge(b fleet.Boot, rack string, addr netip.AddrPort, now time.Time) {
+// Merge records what a node reported to another controller, at b.LastSeen by this controller's clock.
+func (t *Tracker) Merge(b fleet.Boot, rack string, addr netip.AddrPort, now time.Time) {
 	seen := b.LastSeen
 	if seen.After(now) {
 		seen = now
@@ -83,7 +87,7 @@ func (t *tracker) merge(b fleet.Boot, rack string, addr netip.AddrPort, now time
 }
 
 // update replaces the record of a node, unless it is newer than p.
-func (t *tracker) update(node string, p trackedNode, now time.Time) {
+func (t *Tracker) update(node string, p trackedNode, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	old, known := t.nodes[node]
@@ -128,7 +132,7 @@ func (p trackedNode) rateWith(next trackedNode) float64 {
 }
 
 // leaveSwarm removes a node from a swarm. The caller holds t.mu.
-func (t *tracker) leaveSwarm(node string, d fleet.Digest) {
+func (t *Tracker) leaveSwarm(node string, d fleet.Digest) {
 	delete(t.swarms[d], node)
 	if len(t.swarms[d]) == 0 {
 		delete(t.swarms, d)
@@ -136,7 +140,7 @@ func (t *tracker) leaveSwarm(node string, d fleet.Digest) {
 }
 
 // sweep removes nodes that have not reported for long. The caller holds t.mu.
-func (t *tracker) sweep(now time.Time) {
+func (t *Tracker) sweep(now time.Time) {
 	t.swept = now
 	clear(t.snapshots)
 	for name, p := range t.nodes {
@@ -151,13 +155,13 @@ func (t *tracker) sweep(now time.Time) {
 // alive reports whether a node has reported lately.
 func (p trackedNode) alive(now time.Time) bool {
 	if p.swarm.Complete {
-		return now.Sub(p.lastSeen) < seedTimeout
+		return now.Sub(p.lastSeen) < SeedTimeout
 	}
-	return now.Sub(p.lastSeen) < fetchTimeout
+	return now.Sub(p.lastSeen) < FetchTimeout
 }
 
-// isRunning reports whether a live node runs or fetches a root, even if it does not seed it.
-func (t *tracker) isRunning(d fleet.Digest, now time.Time) bool {
+// IsRunning reports whether a live node runs or fetches a root, even if it does not seed it.
+func (t *Tracker) IsRunning(d fleet.Digest, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name := range t.swarms[d] {
@@ -168,17 +172,18 @@ func (t *tracker) isRunning(d fleet.Digest, now time.Time) bool {
 	return false
 }
 
-// members returns the nodes that hold or fetch a blob, except those that no longer seed it. The caller must not modify the list.
-func (t *tracker) members(d fleet.Digest, now time.Time) []peerselect.Member {
+// Members returns the nodes that hold or fetch a blob, except those that no longer seed it. The caller must not
+// modify the list.
+func (t *Tracker) Members(d fleet.Digest, now time.Time) []peerselect.Member {
 	s := t.swarm(d, now)
 	defer s.mu.Unlock()
 	return s.members
 }
 
-// sources returns the addresses of the nodes that are alive and hold all of a blob.
-func (t *tracker) sources(d fleet.Digest, now time.Time) []netip.AddrPort {
+// Sources returns the addresses of the nodes that are alive and hold all of a blob.
+func (t *Tracker) Sources(d fleet.Digest, now time.Time) []netip.AddrPort {
 	var addrs []netip.AddrPort
-	for _, m := range t.members(d, now) {
+	for _, m := range t.Members(d, now) {
 		if m.Alive && m.Holding == peerselect.HoldsAll {
 			addrs = append(addrs, m.Addr)
 		}
@@ -186,9 +191,9 @@ func (t *tracker) sources(d fleet.Digest, now time.Time) []netip.AddrPort {
 	return addrs
 }
 
-// seeds returns how many nodes of a rack seed a blob now.
-func (t *tracker) seeds(d fleet.Digest, rack string) (count int) {
-	for _, m := range t.members(d, time.Now()) {
+// Seeds returns how many nodes of a rack seed a blob now.
+func (t *Tracker) Seeds(d fleet.Digest, rack string) (count int) {
+	for _, m := range t.Members(d, time.Now()) {
 		if m.Rack == rack && m.Alive && m.Holding == peerselect.HoldsAll {
 			count++
 		}
@@ -208,11 +213,12 @@ const (
 	agentInterval = time.Second // between two machines that this controller sends to one node: the agent takes an eighth of that at 1 Gbit/s
 )
 
-// agentPeers returns the swarm ports of nodes from which a machine that boots at an address fetches the agent. They run or fetch the same image. There
-// are none if all its neighbours are busy, paused or run another agent.
-func (t *tracker) agentPeers(plan fleet.BootPlan, at netip.Addr) []netip.AddrPort {
+// AgentPeers returns the swarm ports of nodes from which a machine that boots at an address fetches the agent. They
+// run or fetch the same lowest layer. There are none if all its neighbours are busy, paused or run another agent.
+func (t *Tracker) AgentPeers(plan fleet.BootPlan, at netip.Addr) []netip.AddrPort {
 	now := time.Now()
-	peers := t.graph(plan.Version.Root.Digest, t.domain(at), now).Neighbours(peerselect.Request{Name: plan.Node.Name, Rack: plan.Node.Rack})
+	graph := t.graph(plan.Version.Layers()[0].Blob.Digest, t.domain(at), now)
+	peers := graph.Neighbours(peerselect.Request{Name: plan.Node.Name, Rack: plan.Node.Rack})
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.agents, t.nodes[plan.Node.Name].addr) // it no longer runs
@@ -226,7 +232,7 @@ func (t *tracker) agentPeers(plan fleet.BootPlan, at netip.Addr) []netip.AddrPor
 }
 
 // graph returns the assignment of peers among the nodes of one domain.
-func (t *tracker) graph(d fleet.Digest, domain string, now time.Time) *peerselect.Graph {
+func (t *Tracker) graph(d fleet.Digest, domain string, now time.Time) *peerselect.Graph {
 	s := t.swarm(d, now)
 	defer s.mu.Unlock()
 	if s.graphs[domain] == nil {
@@ -238,7 +244,7 @@ func (t *tracker) graph(d fleet.Digest, domain string, now time.Time) *peerselec
 
 // swarm returns a locked snapshot of a swarm. It is renewed when it is too old, or when a quarter more nodes have reported: when a
 // cluster is switched on, most nodes follow within moments of the first.
-func (t *tracker) swarm(d fleet.Digest, now time.Time) *swarmSnapshot {
+func (t *Tracker) swarm(d fleet.Digest, now time.Time) *swarmSnapshot {
 	t.mu.Lock()
 	s, kept := t.snapshots[d]
 	if !kept {
@@ -260,7 +266,7 @@ func (t *tracker) swarm(d fleet.Digest, now time.Time) *swarmSnapshot {
 }
 
 // listMembers returns the members of a swarm.
-func (t *tracker) listMembers(d fleet.Digest, now time.Time) []peerselect.Member {
+func (t *Tracker) listMembers(d fleet.Digest, now time.Time) []peerselect.Member {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	members := make([]peerselect.Member, 0, len(t.swarms[d]))
@@ -279,8 +285,8 @@ func (t *tracker) listMembers(d fleet.Digest, now time.Time) []peerselect.Member
 	return members
 }
 
-// respond returns the peers for a node that has just reported, and when it should report again.
-func (t *tracker) respond(node string, r fleet.Report, now time.Time) (peerselect.Response, time.Duration) {
+// Respond returns the peers for a node that has just reported, and when it should report again.
+func (t *Tracker) Respond(node string, r fleet.Report, now time.Time) (peerselect.Response, time.Duration) {
 	if r.Swarm.Complete || r.Swarm.Blob.IsZero() {
 		return peerselect.Response{}, seedReportInterval
 	}
@@ -303,7 +309,7 @@ func (t *tracker) respond(node string, r fleet.Report, now time.Time) (peerselec
 }
 
 // progress returns how far nodes are with a blob: those that should boot it, given with their racks, and all others that hold or fetch it.
-func (t *tracker) progress(d fleet.Digest, racks map[string]string, now time.Time) []nodeProgress {
+func (t *Tracker) progress(d fleet.Digest, racks map[string]string, now time.Time) []nodeProgress {
 	byName := make(map[string]nodeProgress, len(racks))
 	for name, rack := range racks {
 		byName[name] = nodeProgress{node: name, rack: rack}
@@ -323,7 +329,7 @@ func (t *tracker) progress(d fleet.Digest, racks map[string]string, now time.Tim
 }
 
 // banned returns how many nodes report that they banned an address: nodes of one swarm, or all if d is zero.
-func (t *tracker) banned(d fleet.Digest) map[netip.Addr]int {
+func (t *Tracker) banned(d fleet.Digest) map[netip.Addr]int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	nodes := map[netip.Addr]int{}

@@ -1,10 +1,9 @@
-package controller
+package tracker
 
 import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -14,15 +13,15 @@ import (
 	"github.com/samara-hpc/samara/seeder"
 )
 
-// swarms reports how images spread, from the reports of nodes and the heartbeats of controllers.
-type swarms struct {
-	state   func() fleet.State
-	blobs   *blob.Store
-	tracker *tracker
-	nodeOf  func(netip.Addr) string                  // the node at an address, or ""
-	origins func(fleet.Digest) []api.SwarmController // every controller as an origin of a root, by id; Ratio left out
-	ran     fleet.LastImages
-	now     func() time.Time
+// Swarms reports how images spread, from the reports of nodes and the heartbeats of controllers.
+type Swarms struct {
+	State     func() fleet.State
+	Blobs     *blob.Store
+	Tracker   *Tracker
+	Allowlist *Allowlist
+	Origins   func(fleet.Digest) []api.SwarmController // every controller as an origin of a root, by id; Ratio left out
+	Ran       fleet.LastImages
+	Now       func() time.Time
 }
 
 // A nodeProgress is how far one node is with an image.
@@ -44,20 +43,22 @@ func (s nodeProgress) share(size int64) float64 {
 }
 
 // Swarm returns how an image version spreads.
-func (s *swarms) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
-	state, now := s.state(), s.now()
+func (s *Swarms) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
+	state, now := s.State(), s.Now()
 	img, version, err := state.ImageVersion(ref)
 	if err != nil {
 		return api.SwarmView{}, err
 	}
-	root := version.Root
-	v := api.SwarmView{Image: fleet.ImageRef{Name: img.Name, Version: version.Number}, Size: root.Size, Pieces: s.pieces(version.Torrent)}
-	nodes := s.tracker.progress(root.Digest, assignedRacks(state, v.Image, s.ran), now)
+	layer := version.Layers()[0] // the one that nodes report
+	root := layer.Blob
+	v := api.SwarmView{Image: fleet.ImageRef{Name: img.Name, Version: version.Number}, Size: root.Size,
+		Pieces: s.pieces(layer.Torrent)}
+	nodes := s.Tracker.progress(root.Digest, assignedRacks(state, v.Image, s.Ran), now)
 	countNodes(&v, nodes)
 	v.Racks = rackProgress(nodes, root.Size)
 	v.Stragglers = findStragglers(nodes, root.Size, now)
 	v.BannedPeers = s.banned(root.Digest)
-	v.Controllers = s.origins(root.Digest)
+	v.Controllers = s.Origins(root.Digest)
 	for i := range v.Controllers {
 		c := &v.Controllers[i]
 		if root.Size > 0 {
@@ -69,13 +70,13 @@ func (s *swarms) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
 }
 
 // BannedPeers returns the peers that nodes banned.
-func (s *swarms) BannedPeers() []api.BannedPeer { return s.banned(fleet.Digest{}) }
+func (s *Swarms) BannedPeers() []api.BannedPeer { return s.banned(fleet.Digest{}) }
 
 // banned returns the peers that nodes banned, by node and address: nodes of one swarm, or all if d is zero.
-func (s *swarms) banned(d fleet.Digest) []api.BannedPeer {
+func (s *Swarms) banned(d fleet.Digest) []api.BannedPeer {
 	var list []api.BannedPeer
-	for address, nodes := range s.tracker.banned(d) {
-		list = append(list, api.BannedPeer{Node: s.nodeOf(address), Address: address, BannedBy: nodes})
+	for address, nodes := range s.Tracker.banned(d) {
+		list = append(list, api.BannedPeer{Node: s.Allowlist.nodeOf(address), Address: address, BannedBy: nodes})
 	}
 	slices.SortFunc(list, func(a, b api.BannedPeer) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), a.Address.Compare(b.Address))
@@ -84,8 +85,8 @@ func (s *swarms) banned(d fleet.Digest) []api.BannedPeer {
 }
 
 // pieces returns the number of pieces of a torrent, or 0 if this controller cannot read it.
-func (s *swarms) pieces(torrent fleet.Blob) int {
-	raw, err := s.blobs.ReadSmall(torrent)
+func (s *Swarms) pieces(torrent fleet.Blob) int {
+	raw, err := s.Blobs.ReadSmall(torrent)
 	if err != nil {
 		return 0
 	}

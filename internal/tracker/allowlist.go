@@ -1,4 +1,4 @@
-package controller
+package tracker
 
 import (
 	"net/netip"
@@ -12,11 +12,10 @@ import (
 // allowlistInterval limits how often the list is built again while the state changes.
 const allowlistInterval = 250 * time.Millisecond
 
-// An allowlist holds the addresses of the cluster's nodes and controllers, which may take part in swarms. Its methods are safe for
-// concurrent use.
-type allowlist struct {
+// An Allowlist holds the addresses of the cluster's nodes and controllers, which may take part in swarms. Its
+// methods are safe for concurrent use.
+type Allowlist struct {
 	state func() fleet.State
-	extra func() []netip.Addr // returns more addresses of controllers than those in the state; may be nil
 	now   func() time.Time
 
 	mu     sync.Mutex
@@ -26,52 +25,55 @@ type allowlist struct {
 	made   time.Time    // when latest was built
 }
 
+// NewAllowlist returns an Allowlist that follows a state.
+func NewAllowlist(state func() fleet.State, now func() time.Time) *Allowlist {
+	return &Allowlist{state: state, now: now}
+}
+
 // nodeAt returns the node that has an interface with an address.
-func (r *allowlist) nodeAt(a netip.Addr) (fleet.Node, bool) { return r.state().NodeByIP(a.Unmap()) }
+func (r *Allowlist) nodeAt(a netip.Addr) (fleet.Node, bool) { return r.state().NodeByIP(a.Unmap()) }
 
 // nodeOf returns the name of the node at an address, or "".
-func (r *allowlist) nodeOf(a netip.Addr) string {
+func (r *Allowlist) nodeOf(a netip.Addr) string {
 	n, _ := r.nodeAt(a)
 	return n.Name
 }
 
-// rackOf returns the rack of the node at an address, or "".
-func (r *allowlist) rackOf(a netip.Addr) string {
+// RackOf returns the rack of the node at an address, or "".
+func (r *Allowlist) RackOf(a netip.Addr) string {
 	state := r.state()
 	n, _ := state.NodeByIP(a.Unmap())
 	return state.RackOf(n)
 }
 
-// allows reports whether an address is a node's or a controller's.
-func (r *allowlist) allows(a netip.Addr) bool {
+// Allows reports whether an address is a node's or a controller's.
+func (r *Allowlist) Allows(a netip.Addr) bool {
 	_, node := r.nodeAt(a)
-	return node || r.isController(a)
+	return node || r.IsController(a)
 }
 
-// isController reports whether an address is a controller's.
-func (r *allowlist) isController(a netip.Addr) bool {
+// IsController reports whether an address is a controller's.
+func (r *Allowlist) IsController(a netip.Addr) bool {
 	a = a.Unmap()
 	cluster, _ := r.state().Cluster()
 	return slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool { return c.Address == a })
 }
 
-// domainOf returns the network of an address if that is not routed, otherwise "". Nodes of different domains cannot reach each other.
-func (r *allowlist) domainOf(a netip.Addr) string {
+// DomainOf returns the network of an address if that is not routed, otherwise "". Nodes of different domains cannot
+// reach each other.
+func (r *Allowlist) DomainOf(a netip.Addr) string {
 	if n, ok := r.state().NetworkOf(a.Unmap()); ok && !n.Routed() {
 		return n.Name
 	}
 	return ""
 }
 
-// list returns the addresses of all nodes and controllers, at most allowlistInterval old.
-func (r *allowlist) list() fleet.Allowlist {
+// List returns the addresses of all nodes and controllers, at most allowlistInterval old. others are the addresses that
+// controllers have beside those in the state.
+func (r *Allowlist) List(others []netip.Addr) fleet.Allowlist {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	state, now := r.state(), r.now()
-	var others []netip.Addr
-	if r.extra != nil {
-		others = r.extra()
-	}
 	age := now.Sub(r.made)
 	if !r.made.IsZero() && (state.Revision() == r.of && slices.Equal(others, r.with) || age >= 0 && age < allowlistInterval) {
 		return r.latest

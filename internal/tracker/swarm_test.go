@@ -1,4 +1,4 @@
-package controller
+package tracker
 
 import (
 	"fmt"
@@ -9,27 +9,38 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/blob"
 )
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
 
 // A show is a cluster with nodes n1 (10.0.0.9) to n9 (10.0.0.17) that are to boot debian:1, of 4 bytes, and the time.
 type show struct {
-	*swarms
+	*Swarms
 	root fleet.Digest
 	now  time.Time
 }
 
 func newShow(t *testing.T) *show {
 	t.Helper()
-	_, state, blobs := initialised(t)
+	state := initialised(t)
+	blobs, err := blob.Open(t.TempDir())
+	must(t, err)
 	for i := 2; i <= 9; i++ {
 		state = changed(t, state, fleet.Put(ofRack(fmt.Sprint("n", i), fmt.Sprint("r", i%2), fmt.Sprint("10.0.0.", 8+i))))
 	}
 	_, v, err := state.ImageVersion(fleet.ImageRef{Name: "debian"})
 	must(t, err)
 	s := &show{root: v.Root.Digest, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
-	addresses := &allowlist{state: func() fleet.State { return state }, now: func() time.Time { return s.now }}
-	s.swarms = &swarms{state: addresses.state, blobs: blobs, tracker: newTracker(oneDomain), nodeOf: addresses.nodeOf, now: addresses.now,
-		origins: func(d fleet.Digest) []api.SwarmController {
+	addresses := NewAllowlist(func() fleet.State { return state }, func() time.Time { return s.now })
+	s.Swarms = &Swarms{State: addresses.state, Blobs: blobs, Tracker: New(oneDomain), Allowlist: addresses,
+		Now: addresses.now,
+		Origins: func(d fleet.Digest) []api.SwarmController {
 			return []api.SwarmController{{ID: "head1", Alive: true, Seeds: d == s.root, Sent: 3, Copied: 4}, {ID: "head2", Sent: 3, Copied: 1}}
 		}}
 	return s
@@ -42,7 +53,8 @@ func (s *show) tell(i int, have int64, adjust ...func(*fleet.SwarmReport)) {
 	for _, a := range adjust {
 		a(&r.Swarm)
 	}
-	s.tracker.report(fmt.Sprint("n", i), fmt.Sprint("r", i%2), netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(8 + i)}), 7602), r, s.now)
+	addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, 0, byte(8 + i)}), 7602)
+	s.Tracker.Report(fmt.Sprint("n", i), fmt.Sprint("r", i%2), addr, r, s.now)
 }
 
 func (s *show) view(t *testing.T) api.SwarmView {

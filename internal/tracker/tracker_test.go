@@ -1,4 +1,4 @@
-package controller
+package tracker
 
 import (
 	"fmt"
@@ -43,25 +43,25 @@ func aliveMember(m peerselect.Member) bool { return m.Alive }
 
 func TestWhoIsInASwarm(t *testing.T) {
 	start := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
-	table.report("fetches", "r1", swarmPort(1), report(theImage, 10, false), start)
-	table.report("seeds", "r1", swarmPort(2), report(theImage, 100, true), start)
-	table.report("moved-on", "r1", swarmPort(7), report(theImage, 100, true), start)
-	table.report("moved-on", "r1", swarmPort(7), report(otherImage, 1, false), start)
+	table := New(oneDomain)
+	table.Report("fetches", "r1", swarmPort(1), report(theImage, 10, false), start)
+	table.Report("seeds", "r1", swarmPort(2), report(theImage, 100, true), start)
+	table.Report("moved-on", "r1", swarmPort(7), report(theImage, 100, true), start)
+	table.Report("moved-on", "r1", swarmPort(7), report(otherImage, 1, false), start)
 
 	for what, c := range map[string]struct {
 		after time.Duration
 		want  []string
 	}{
 		"at once":                           {0, []string{"fetches", "seeds"}},
-		"after a fetching node fell silent": {fetchTimeout, []string{"seeds"}},
-		"after seeding nodes fell silent":   {seedTimeout, nil},
+		"after a fetching node fell silent": {FetchTimeout, []string{"seeds"}},
+		"after seeding nodes fell silent":   {SeedTimeout, nil},
 	} {
-		if got := names(table.members(theImage, start.Add(c.after)), aliveMember); !slices.Equal(got, c.want) {
+		if got := names(table.Members(theImage, start.Add(c.after)), aliveMember); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", what, got, c.want)
 		}
 	}
-	table.report("other", "r1", swarmPort(4), report(theImage, 1, true), start.Add(2*forgetAfter))
+	table.Report("other", "r1", swarmPort(4), report(theImage, 1, true), start.Add(2*forgetAfter))
 	if len(table.nodes) != 1 {
 		t.Errorf("%d nodes are remembered, want only the one that reported lately", len(table.nodes))
 	}
@@ -69,21 +69,22 @@ func TestWhoIsInASwarm(t *testing.T) {
 
 func TestNobodyIsToldOfNodesThatGiveNothingOn(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
+	table := New(oneDomain)
 	for name, ended := range map[string]bool{"a": true, "b": false, "c": true} {
 		r := report(theImage, 100, true)
 		r.Swarm.Paused, r.Swarm.Ended = "a job runs", ended
-		table.report(name, "r1", swarmPort(name[0]-'a'+1), r, now)
+		table.Report(name, "r1", swarmPort(name[0]-'a'+1), r, now)
 	}
 	ask := report(theImage, 0, false)
-	table.report("n9", "r1", swarmPort(9), ask, now)
-	if a, _ := table.respond("n9", ask, now); len(a.Peers) != 1 || a.Peers[0] != swarmPort(2) || !a.Origin {
+	table.Report("n9", "r1", swarmPort(9), ask, now)
+	if a, _ := table.Respond("n9", ask, now); len(a.Peers) != 1 || a.Peers[0] != swarmPort(2) || !a.Origin {
 		t.Errorf("told of %+v, want the one that only pauses, and the origin", a)
 	}
 	half := report(theImage, 50, false)
 	half.Swarm.Ended = true // no agent reports that: it uploads what it has until it is up
-	table.report("c", "r1", swarmPort(3), half, now.Add(time.Second))
-	if got := names(table.members(theImage, now.Add(2*time.Second)), aliveMember); !slices.Equal(got, []string{"b", "c", "n9"}) {
+	table.Report("c", "r1", swarmPort(3), half, now.Add(time.Second))
+	got := names(table.Members(theImage, now.Add(2*time.Second)), aliveMember)
+	if !slices.Equal(got, []string{"b", "c", "n9"}) {
 		t.Errorf("in the swarm are %v", got)
 	}
 }
@@ -91,16 +92,20 @@ func TestNobodyIsToldOfNodesThatGiveNothingOn(t *testing.T) {
 // TestANodeThatGivesNothingOnRunsItsImage keeps what nodes run on the controllers' disks.
 func TestANodeThatGivesNothingOnRunsItsImage(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
+	table := New(oneDomain)
 	r := report(theImage, 100, true)
 	r.Swarm.Ended = true
-	table.report("a", "r1", swarmPort(1), r, now)
+	table.Report("a", "r1", swarmPort(1), r, now)
 	for what, c := range map[string]struct {
 		image fleet.Digest
 		after time.Duration
 		want  bool
-	}{"at once": {theImage, 0, true}, "another image": {otherImage, 0, false}, "once it is silent": {theImage, seedTimeout, false}} {
-		if got := table.isRunning(c.image, now.Add(c.after)); got != c.want {
+	}{
+		"at once":           {theImage, 0, true},
+		"another image":     {otherImage, 0, false},
+		"once it is silent": {theImage, SeedTimeout, false},
+	} {
+		if got := table.IsRunning(c.image, now.Add(c.after)); got != c.want {
 			t.Errorf("%s: %t, want %t", what, got, c.want)
 		}
 	}
@@ -108,11 +113,11 @@ func TestANodeThatGivesNothingOnRunsItsImage(t *testing.T) {
 
 func TestTheOriginIsForColdImagesAndForWhoStarves(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
+	table := New(oneDomain)
 	ask := func(have int64) peerselect.Response {
 		r := report(theImage, have, false)
-		table.report("n9", "r1", swarmPort(9), r, now)
-		a, _ := table.respond("n9", r, now)
+		table.Report("n9", "r1", swarmPort(9), r, now)
+		a, _ := table.Respond("n9", r, now)
 		return a
 	}
 	if a := ask(0); !a.Origin || len(a.Peers) != 0 {
@@ -120,7 +125,7 @@ func TestTheOriginIsForColdImagesAndForWhoStarves(t *testing.T) {
 	}
 	seeds := func() {
 		for i := range byte(3) {
-			table.report(string('a'+rune(i)), "r1", swarmPort(i+1), report(theImage, 100, true), now)
+			table.Report(string('a'+rune(i)), "r1", swarmPort(i+1), report(theImage, 100, true), now)
 		}
 	}
 	seeds()
@@ -135,7 +140,7 @@ func TestTheOriginIsForColdImagesAndForWhoStarves(t *testing.T) {
 	if a := ask(20); a.Origin {
 		t.Errorf("the same node with progress: %+v, want no origin", a)
 	}
-	a, interval := table.respond("n9", report(theImage, 100, true), now)
+	a, interval := table.Respond("n9", report(theImage, 100, true), now)
 	if len(a.Peers) > 0 || a.Origin || interval != seedReportInterval {
 		t.Errorf("a complete node: %+v every %s, want nobody and a long interval", a, interval)
 	}
@@ -143,21 +148,22 @@ func TestTheOriginIsForColdImagesAndForWhoStarves(t *testing.T) {
 
 func TestWhoSendsNothingWarmsNoImage(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
+	table := New(oneDomain)
 	for i := range byte(10) {
 		r := report(theImage, 100, true)
 		if i > 0 {
 			r.Swarm.Paused = "a job runs"
 		}
-		table.report(string('a'+rune(i)), "r1", swarmPort(i+1), r, now)
+		table.Report(string('a'+rune(i)), "r1", swarmPort(i+1), r, now)
 	}
 	r := report(theImage, 0, false)
-	table.report("n99", "r1", swarmPort(99), r, now)
-	a, _ := table.respond("n99", r, now.Add(receivingFor)) // the tenth had its chance; a warm image would still keep the origin away
+	table.Report("n99", "r1", swarmPort(99), r, now)
+	// The tenth had its chance; a warm image would still keep the origin away.
+	a, _ := table.Respond("n99", r, now.Add(receivingFor))
 	if !a.Origin || len(a.Peers) != 1 || a.Peers[0] != swarmPort(1) {
 		t.Errorf("of ten that hold the image nine are paused: %+v, want the origin and the tenth", a)
 	}
-	if n := len(names(table.members(theImage, now), aliveMember)); n != 11 {
+	if n := len(names(table.Members(theImage, now), aliveMember)); n != 11 {
 		t.Errorf("%d members are alive, want 11: those that are paused run the image", n)
 	}
 }
@@ -165,12 +171,12 @@ func TestWhoSendsNothingWarmsNoImage(t *testing.T) {
 // TestWhoeverAsksAfterTheFirstIsToldOfThem has a cluster switched on within the time that a table stays.
 func TestWhoeverAsksAfterTheFirstIsToldOfThem(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
+	table := New(oneDomain)
 	named := map[netip.AddrPort]int{}
 	for i := range 400 {
 		name, r := fmt.Sprint("n", i), report(theImage, 0, false)
-		table.report(name, "", netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}), 7602), r, now)
-		a, _ := table.respond(name, r, now)
+		table.Report(name, "", netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}), 7602), r, now)
+		a, _ := table.Respond(name, r, now)
 		if len(a.Peers) < min(i/2, 6) {
 			t.Errorf("node %d gets %d others", i, len(a.Peers))
 		}
@@ -187,12 +193,12 @@ func TestWhoeverAsksAfterTheFirstIsToldOfThem(t *testing.T) {
 
 func TestAPeersRateAndProgressFollowItsReports(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
+	table := New(oneDomain)
 	tell := func(after time.Duration, boot string, have int64) trackedNode {
 		now = now.Add(after)
 		r := report(theImage, have, false)
 		r.BootID = boot
-		table.report("n1", "r1", swarmPort(1), r, now)
+		table.Report("n1", "r1", swarmPort(1), r, now)
 		return table.nodes["n1"]
 	}
 	tell(0, "b1", 0)
@@ -206,11 +212,12 @@ func TestAPeersRateAndProgressFollowItsReports(t *testing.T) {
 		t.Errorf("after a boot: %.0f bytes per second, progress at %s", p.rate, p.lastProgress)
 	}
 	late := fleet.Boot{Node: "n1", ID: "b1", Swarm: report(otherImage, 5, false).Swarm, LastSeen: now.Add(-time.Second)}
-	if table.merge(late, "r1", swarmPort(1), now); table.nodes["n1"].swarm.Blob != theImage {
+	if table.Merge(late, "r1", swarmPort(1), now); table.nodes["n1"].swarm.Blob != theImage {
 		t.Error("what another controller heard earlier displaces what this one was told")
 	}
 	late.LastSeen = now.Add(time.Hour)
-	if table.merge(late, "r1", swarmPort(1), now); table.nodes["n1"].swarm.Blob != otherImage || table.nodes["n1"].lastSeen != now {
+	table.Merge(late, "r1", swarmPort(1), now)
+	if table.nodes["n1"].swarm.Blob != otherImage || table.nodes["n1"].lastSeen != now {
 		t.Error("what another controller heard last is not taken over, as of now")
 	}
 	if len(table.swarms[theImage]) != 0 || len(table.swarms[otherImage]) != 1 {
@@ -220,11 +227,11 @@ func TestAPeersRateAndProgressFollowItsReports(t *testing.T) {
 
 func TestSwarmsThatAreAskedForAreKeptInBoundedNumber(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
+	table := New(oneDomain)
 	for i := range 10 * maxSnapshots {
 		r := report(fleet.Digest{1, byte(i), byte(i >> 8)}, 0, false)
-		table.report("liar", "r1", swarmPort(1), r, now)
-		table.respond("liar", r, now)
+		table.Report("liar", "r1", swarmPort(1), r, now)
+		table.Respond("liar", r, now)
 	}
 	if len(table.snapshots) > maxSnapshots || len(table.swarms) != 1 {
 		t.Errorf("%d tables and %d swarms are kept of one node that is about another blob each time", len(table.snapshots), len(table.swarms))
@@ -236,12 +243,12 @@ func TestSwarmsThatAreAskedForAreKeptInBoundedNumber(t *testing.T) {
 func BenchmarkAnswer(b *testing.B) {
 	const nodes = 5000
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
+	table := New(oneDomain)
 	names, racks, addrs := make([]string, nodes), make([]string, nodes), make([]netip.AddrPort, nodes)
 	for i := range nodes {
 		names[i], racks[i] = fmt.Sprintf("n%04d", i), fmt.Sprintf("r%d", i/40)
 		addrs[i] = netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)}), 7602)
-		table.report(names[i], racks[i], addrs[i], report(theImage, 1, false), now)
+		table.Report(names[i], racks[i], addrs[i], report(theImage, 1, false), now)
 	}
 	var have int64
 	i := 0
@@ -249,8 +256,8 @@ func BenchmarkAnswer(b *testing.B) {
 		n := i % nodes
 		have++
 		r := report(theImage, have, false)
-		table.report(names[n], racks[n], addrs[n], r, now)
-		table.respond(names[n], r, now)
+		table.Report(names[n], racks[n], addrs[n], r, now)
+		table.Respond(names[n], r, now)
 		now = now.Add(fetchReportInterval / nodes)
 		i++
 	}
@@ -261,14 +268,14 @@ func BenchmarkAnswer(b *testing.B) {
 // TestPeersAreNamedWhomTheyReach has complete nodes that a node of another network cannot call.
 func TestPeersAreNamedWhomTheyReach(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(func(a netip.Addr) string { return fmt.Sprint(a.As4()[3] / 100) })
+	table := New(func(a netip.Addr) string { return fmt.Sprint(a.As4()[3] / 100) })
 	for host := range byte(10) {
-		table.report(fmt.Sprint("whole", host), "", swarmPort(1+host), report(theImage, 100, true), now)
+		table.Report(fmt.Sprint("whole", host), "", swarmPort(1+host), report(theImage, 100, true), now)
 	}
 	ask := func(host byte) peerselect.Response {
 		name := fmt.Sprint("n", host)
-		table.report(name, "", swarmPort(host), report(theImage, 0, false), now)
-		answer, _ := table.respond(name, report(theImage, 0, false), now)
+		table.Report(name, "", swarmPort(host), report(theImage, 0, false), now)
+		answer, _ := table.Respond(name, report(theImage, 0, false), now)
 		return answer
 	}
 	if got := ask(50); got.Origin || len(got.Peers) == 0 {
@@ -281,12 +288,12 @@ func TestPeersAreNamedWhomTheyReach(t *testing.T) {
 
 func TestNodesSendTheAgentInTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		table := newTracker(oneDomain)
+		table := New(oneDomain)
 		var plan fleet.BootPlan
 		plan.Node.Name, plan.Node.Rack, plan.Version.Root.Digest, plan.Version.Agent = "boots", "r1", theImage, fleet.Digest{7}
 		want := func(when string, peers ...netip.AddrPort) {
 			t.Helper()
-			if got := table.agentPeers(plan, swarmPort(1).Addr()); !slices.Equal(got, peers) {
+			if got := table.AgentPeers(plan, swarmPort(1).Addr()); !slices.Equal(got, peers) {
 				t.Errorf("%s: got %v, want %v", when, got, peers)
 			}
 		}
@@ -294,7 +301,7 @@ func TestNodesSendTheAgentInTurn(t *testing.T) {
 		runs := func(node, rack string, host byte, image, agent fleet.Digest) {
 			r := report(image, 100, true)
 			r.Swarm.Agent = agent
-			table.report(node, rack, swarmPort(host), r, time.Now())
+			table.Report(node, rack, swarmPort(host), r, time.Now())
 		}
 		runs("paused", "r2", 2, theImage, fleet.Digest{})
 		runs("outdated", "r2", 6, theImage, fleet.Digest{6})
@@ -313,11 +320,11 @@ func TestNodesSendTheAgentInTurn(t *testing.T) {
 
 func TestWholeMembersAreSources(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	table := newTracker(oneDomain)
-	table.report("whole", "", swarmPort(1), report(theImage, 100, true), now)
-	table.report("fetches", "", swarmPort(2), report(theImage, 10, false), now)
-	table.report("silent", "", swarmPort(3), report(theImage, 100, true), now.Add(-seedTimeout))
-	if got, want := table.sources(theImage, now), []netip.AddrPort{swarmPort(1)}; !slices.Equal(got, want) {
+	table := New(oneDomain)
+	table.Report("whole", "", swarmPort(1), report(theImage, 100, true), now)
+	table.Report("fetches", "", swarmPort(2), report(theImage, 10, false), now)
+	table.Report("silent", "", swarmPort(3), report(theImage, 100, true), now.Add(-SeedTimeout))
+	if got, want := table.Sources(theImage, now), []netip.AddrPort{swarmPort(1)}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
 }
