@@ -116,7 +116,7 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	first := report(root, 0, false)
 	got, err := a.report(t.Context(), requestOf("n2", from), first)
 	must(t, err)
-	if len(got.Origin) != 2 || len(got.Peers) != 0 || got.Interval != 600*time.Millisecond ||
+	if len(got.Origin) != 2 || len(got.Peers) != 0 || got.Interval != tracker.ReportInterval(0, 1) ||
 		got.Seeding.NodeUpload != 1<<20 {
 		t.Errorf("the first of a cold image: %+v, want both controllers", got)
 	}
@@ -126,7 +126,7 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	known := first
 	known.Swarm.Allowlist = got.Allowlist.ID
 	got, err = a.report(t.Context(), requestOf("n2", from), known)
-	if err != nil || got.Allowlist != nil || got.Interval != 2*time.Second {
+	if err != nil || got.Allowlist != nil || got.Interval != tracker.ReportInterval(1, 1) {
 		t.Errorf("one with the roster is told %v, to ask again after %s, %v", got.Allowlist, got.Interval, err)
 	}
 	if got, err = a.report(t.Context(), requestOf("n1", netip.MustParseAddrPort("10.0.0.9:4000")), first); err != nil || fmt.Sprint(got.Peers) != "[10.0.0.10:7602]" {

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -17,19 +18,52 @@ import (
 
 // Intervals between a node's reports, and how long a report is valid.
 const (
-	firstReportInterval = 600 * time.Millisecond // before the second report: when a cluster is switched on, all other nodes have reported by then
-	fetchReportInterval = 2 * time.Second        // between reports of a node that fetches
-	seedReportInterval  = 22 * time.Second       // between reports of a node that seeds; with the jitter of agents 16 to 28 s
-	FetchTimeout        = 7 * time.Second        // of nodes that fetch: three missed reports
-	SeedTimeout         = 90 * time.Second       // of nodes that seed: three missed reports
-	receivingFor        = 4 * time.Second        // after a verified byte; see peerselect.Request
-	starvingAfter       = 10 * time.Second       // without a verified byte, a node gets the origin as a peer in any case
+	fetchReportInterval = 2 * time.Second  // between reports of a node that fetches
+	seedReportInterval  = 22 * time.Second // between reports of a node that seeds; with the jitter of agents 16 to 28 s
+	FetchTimeout        = 7 * time.Second  // of nodes that fetch: three missed reports
+	SeedTimeout         = 90 * time.Second // of nodes that seed: three missed reports
+	receivingFor        = 4 * time.Second  // after a verified byte; see peerselect.Request
+	starvingAfter       = 10 * time.Second // without a verified byte, a node gets the origin as a peer in any case
 	forgetAfter         = 10 * time.Minute
 	sweepInterval       = time.Minute
-	maxSnapshotAge      = 500 * time.Millisecond // thousands of nodes report within a second
 	maxSnapshots        = 64
 	rateWeight          = 0.3 // of the latest report in a node's rate
 )
+
+// How long the graph of a swarm is used. See GraphExpired.
+const (
+	maxGraphAge       = 500 * time.Millisecond // members also fall silent, which is no report
+	graphAgePerMember = maxGraphAge / 10_000
+	exactMembers      = 64
+)
+
+// GraphExpired reports whether a graph of peers must be built again before it answers a node. The graph has so many
+// members, and since it was built so many have joined, left or changed their state.
+//
+// A small swarm is always exact, so a node's first report is answered with the nodes that have reported before it. In a
+// larger one the lifetime grows with the members, so building takes the same small share of a core at every size. It
+// ends early once a quarter have changed: when a cluster is switched on, most nodes follow within moments of the first.
+func GraphExpired(members, changes int, age time.Duration) bool {
+	outdated := members < exactMembers || 4*changes > members || age >= time.Duration(members)*graphAgePerMember
+	return age >= maxGraphAge || changes > 0 && outdated
+}
+
+// largeSwarm is the number of members above which additional reports cost a controller more than they gain.
+const largeSwarm = 1000
+
+// ReportInterval returns when a node that fetches a blob reports again, after so many earlier responses in a swarm of
+// so many members. The first intervals are short, since nodes that started at about the same time may not know each
+// other yet. Agents accept no less than 500 ms.
+func ReportInterval(responses, members int) time.Duration {
+	first := []time.Duration{500 * time.Millisecond, time.Second}
+	if members > largeSwarm {
+		first = []time.Duration{maxGraphAge + 100*time.Millisecond} // the graph has the node by then
+	}
+	if responses < len(first) {
+		return first[responses]
+	}
+	return fetchReportInterval
+}
 
 // A Tracker records which node holds or fetches which blob, from the nodes' reports to any controller, and assigns
 // peers to nodes. This is soft state. Its methods are safe for concurrent use.
@@ -49,8 +83,8 @@ type swarmSnapshot struct {
 	mu      sync.Mutex
 	members []peerselect.Member
 	graphs  map[string]*peerselect.Graph // by domain, filled on demand
-	nodes   int                          // when it was made
 	at      time.Time
+	changes atomic.Int64 // of members since it was made; added to without mu
 }
 
 // A trackedNode is a node's last report, with what follows from earlier ones.
@@ -62,7 +96,7 @@ type trackedNode struct {
 	lastSeen     time.Time // when it reported
 	lastProgress time.Time // when it last had more of the image
 	rate         float64   // bytes per second
-	responded    bool      // this controller has sent it a response
+	responses    int       // that this controller has sent it while it fetched the blob
 }
 
 // New returns a Tracker that knows no node. Nodes get only peers of their own domain: see Allowlist.DomainOf.
@@ -96,7 +130,7 @@ func (t *Tracker) update(node string, p trackedNode, now time.Time) {
 	}
 	p.lastProgress = p.lastSeen
 	if known && old.bootID == p.bootID && old.swarm.Blob == p.swarm.Blob {
-		p.responded = old.responded
+		p.responses = old.responses
 		p.rate = old.rateWith(p)
 		if p.swarm.Have <= old.swarm.Have {
 			p.lastProgress = old.lastProgress
@@ -104,6 +138,10 @@ func (t *Tracker) update(node string, p trackedNode, now time.Time) {
 	}
 	if old.swarm.Blob != p.swarm.Blob {
 		t.leaveSwarm(node, old.swarm.Blob)
+		t.countChange(old.swarm.Blob)
+	}
+	if old.swarm.Blob != p.swarm.Blob || old.member(node, now) != p.member(node, now) {
+		t.countChange(p.swarm.Blob)
 	}
 	of := t.swarms[p.swarm.Blob]
 	if of == nil {
@@ -115,6 +153,13 @@ func (t *Tracker) update(node string, p trackedNode, now time.Time) {
 	t.nodes[node] = p
 	if now.Sub(t.swept) > sweepInterval {
 		t.sweep(now)
+	}
+}
+
+// countChange records that the snapshot of a swarm differs in one more member. The caller holds t.mu.
+func (t *Tracker) countChange(d fleet.Digest) {
+	if s := t.snapshots[d]; s != nil {
+		s.changes.Add(1)
 	}
 }
 
@@ -242,8 +287,7 @@ func (t *Tracker) graph(d fleet.Digest, domain string, now time.Time) *peerselec
 	return s.graphs[domain]
 }
 
-// swarm returns a locked snapshot of a swarm. It is renewed when it is too old, or when a quarter more nodes have reported: when a
-// cluster is switched on, most nodes follow within moments of the first.
+// swarm returns a locked snapshot of a swarm, which it renews if GraphExpired.
 func (t *Tracker) swarm(d fleet.Digest, now time.Time) *swarmSnapshot {
 	t.mu.Lock()
 	s, kept := t.snapshots[d]
@@ -254,12 +298,13 @@ func (t *Tracker) swarm(d fleet.Digest, now time.Time) *swarmSnapshot {
 		s = &swarmSnapshot{}
 		t.snapshots[d] = s
 	}
-	nodes := len(t.swarms[d])
 	t.mu.Unlock()
 
 	s.mu.Lock()
-	if age := now.Sub(s.at); s.graphs == nil || age < 0 || age >= maxSnapshotAge || 4*nodes > 5*s.nodes {
-		s.members, s.nodes, s.at = t.listMembers(d, now), nodes, now
+	// A request that has waited for a lock may be older than the snapshot.
+	if s.graphs == nil || GraphExpired(len(s.members), int(s.changes.Load()), now.Sub(s.at).Abs()) {
+		s.changes.Store(0)
+		s.members, s.at = t.listMembers(d, now), now
 		s.graphs = map[string]*peerselect.Graph{}
 	}
 	return s
@@ -271,18 +316,24 @@ func (t *Tracker) listMembers(d fleet.Digest, now time.Time) []peerselect.Member
 	defer t.mu.Unlock()
 	members := make([]peerselect.Member, 0, len(t.swarms[d]))
 	for name := range t.swarms[d] {
-		p := t.nodes[name]
-		if p.swarm.Complete && p.swarm.Ended {
-			continue
+		if m := t.nodes[name].member(name, now); m.Holding != peerselect.HoldsNone {
+			members = append(members, m)
 		}
-		m := peerselect.Member{Name: name, Rack: p.rack, Addr: p.addr, Holding: peerselect.HoldsSome, Alive: p.alive(now)}
-		if p.swarm.Complete {
-			m.Holding = peerselect.HoldsAll
-			m.Paused = p.swarm.Paused != ""
-		}
-		members = append(members, m)
 	}
 	return members
+}
+
+// member returns a node as a member of its swarm. It is zero if the node has ended its seeding.
+func (p trackedNode) member(name string, now time.Time) peerselect.Member {
+	if p.swarm.Complete && p.swarm.Ended {
+		return peerselect.Member{}
+	}
+	m := peerselect.Member{Name: name, Rack: p.rack, Addr: p.addr, Holding: peerselect.HoldsSome, Alive: p.alive(now)}
+	if p.swarm.Complete {
+		m.Holding = peerselect.HoldsAll
+		m.Paused = p.swarm.Paused != ""
+	}
+	return m
 }
 
 // Respond returns the peers for a node that has just reported, and when it should report again.
@@ -297,12 +348,9 @@ func (t *Tracker) Respond(node string, r fleet.Report, now time.Time) (peerselec
 	answer := t.graph(r.Swarm.Blob, t.domain(p.addr.Addr()), now).PeersFor(peerselect.Request{Name: node, Rack: p.rack, Starving: idle > starvingAfter, Receiving: idle < receivingFor})
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	interval := fetchReportInterval
+	interval := ReportInterval(p.responses, len(t.swarms[r.Swarm.Blob]))
 	if p, known := t.nodes[node]; known {
-		if !p.responded {
-			interval = firstReportInterval
-		}
-		p.responded = true
+		p.responses++
 		t.nodes[node] = p
 	}
 	return answer, interval

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -326,5 +327,93 @@ func TestWholeMembersAreSources(t *testing.T) {
 	table.Report("silent", "", swarmPort(3), report(theImage, 100, true), now.Add(-SeedTimeout))
 	if got, want := table.Sources(theImage, now), []netip.AddrPort{swarmPort(1)}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// start has node i begin to fetch the image in a boot, and returns the answer to its report.
+func start(table *Tracker, i int, boot string, now time.Time) (peerselect.Response, time.Duration) {
+	name, r := fmt.Sprint("n", i), report(theImage, 0, false)
+	r.BootID = boot
+	table.Report(name, "", netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), 7602), r, now)
+	return table.Respond(name, r, now)
+}
+
+func TestTheFirstAnswerHasTheOriginAndAllEarlierNodes(t *testing.T) {
+	const nodes = 12 // up to which everybody gets everybody
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	for name, before := range map[string]func(*Tracker, int){
+		"new nodes":                 func(*Tracker, int) {},
+		"nodes that were power-cut": func(table *Tracker, i int) { start(table, i, "b0", now.Add(-time.Minute)) },
+	} {
+		table := New(oneDomain)
+		for i := range nodes {
+			before(table, i)
+		}
+		for i := range nodes {
+			if a, _ := start(table, i, "b1", now); !a.Origin || len(a.Peers) != i {
+				t.Errorf("%s: node %d gets %+v, want the origin and %d peers", name, i, a, i)
+			}
+		}
+	}
+}
+
+func TestOfTwoNodesThatStartAtOnceOneGetsTheOther(t *testing.T) {
+	table := New(oneDomain)
+	var answers [4]peerselect.Response
+	var all sync.WaitGroup
+	for i := range answers {
+		all.Go(func() { answers[i], _ = start(table, i, "b1", time.Now()) })
+	}
+	all.Wait()
+	gets := func(i, k int) bool { return slices.Contains(answers[i].Peers, swarmPort(byte(k))) }
+	for i := range answers {
+		for k := range i {
+			if !gets(i, k) && !gets(k, i) || !answers[i].Origin || !answers[k].Origin {
+				t.Errorf("nodes %d and %d get %+v and %+v", i, k, answers[i], answers[k])
+			}
+		}
+	}
+}
+
+func TestANodeReportsSoonerAtFirst(t *testing.T) {
+	const ms = time.Millisecond
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	for others, want := range map[int][]time.Duration{
+		3:          {500 * ms, 1000 * ms, 2000 * ms, 2000 * ms},
+		largeSwarm: {600 * ms, 2000 * ms, 2000 * ms, 2000 * ms},
+	} {
+		table := New(oneDomain)
+		for i := range others {
+			start(table, 1+i, "b1", now)
+		}
+		for _, boot := range []string{"b1", "b2"} {
+			got := make([]time.Duration, len(want))
+			for i := range got {
+				_, got[i] = start(table, 0, boot, now)
+			}
+			if !slices.Equal(got, want) {
+				t.Errorf("boot %s beside %d others: got %v, want %v", boot, others, got, want)
+			}
+		}
+	}
+}
+
+// TestAStormBuildsFewGraphs counts the members of all graphs that are built while 10,000 nodes start.
+func TestAStormBuildsFewGraphs(t *testing.T) {
+	const nodes, over = 10_000, 2 * time.Second
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	table := New(oneDomain)
+	var last *peerselect.Graph
+	work := 0
+	for i := range nodes {
+		now = now.Add(over / nodes)
+		start(table, i, "b1", now.Add(-time.Duration(i%3)*time.Millisecond)) // requests overtake each other
+		if s := table.snapshots[theImage]; s.graphs[""] != last {
+			last, work = s.graphs[""], work+len(s.members)
+		}
+	}
+	t.Logf("%d members in all graphs", work)
+	if work > 6*nodes {
+		t.Errorf("the graphs had %d members, want at most %d", work, 6*nodes)
 	}
 }
