@@ -26,10 +26,9 @@ import (
 )
 
 const (
-	heartbeatInterval   = 500 * time.Millisecond
-	heartbeatTimeout    = time.Second
-	aliveTimeout        = 2500 * time.Millisecond // since the last answer to a heartbeat
-	observationInterval = 500 * time.Millisecond  // between two requests for observations, at least
+	heartbeatInterval = 500 * time.Millisecond
+	heartbeatTimeout  = time.Second
+	aliveTimeout      = 2500 * time.Millisecond // since the last answer to a heartbeat
 )
 
 // A peerStatus is another controller of the cluster with its status.
@@ -239,15 +238,25 @@ func (p *peers) addresses(id string) fleet.Addresses {
 	return nil
 }
 
+// The pause between two requests for observations. A tracker learns of the nodes that report to other controllers at
+// most that late. Each answer looks at the boots of all nodes, so the pause grows with their number.
+const (
+	minObservationPause     = 20 * time.Millisecond
+	maxObservationPause     = 500 * time.Millisecond // also after an error
+	observationPausePerNode = 100 * time.Microsecond
+)
+
 // fetchObservations fetches what a peer observes of nodes until ctx ends.
 func (p *peers) fetchObservations(ctx context.Context, c *peer) {
 	for cursor := ""; ; {
 		o, err := p.client.Observed(ctx, c.address(), cursor)
+		pause := maxObservationPause
 		if err == nil {
 			cursor = o.Next
 			p.merge(o)
+			pause = min(pause, max(minObservationPause, time.Duration(p.state().CountNodes())*observationPausePerNode))
 		}
-		if retry.Sleep(ctx, observationInterval) != nil {
+		if retry.Sleep(ctx, pause) != nil {
 			return
 		}
 	}
