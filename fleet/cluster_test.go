@@ -79,3 +79,40 @@ func TestKeysAreReplacedInTwoSteps(t *testing.T) {
 		t.Errorf("after the rotation mia has %v, and ben has some: %t; want certificate 3 alone", mia.Certificates, ben)
 	}
 }
+
+func TestImageHashNeedsFormat4(t *testing.T) {
+	required := Entry{Command: Put(ClusterSettings{ImageHash: HashSHA256})}
+	if _, err := EncodeEntry(required, 3); !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), "image_hash") {
+		t.Errorf("sha256 in format 3: got %v, want ErrFormat and the field's name", err)
+	}
+	if _, err := EncodeEntry(Entry{Command: Put(ClusterSettings{ImageHash: HashAuto})}, 1); err != nil {
+		t.Errorf("auto in format 1: %v", err)
+	}
+}
+
+func TestImageHashIsInSnapshotsAndInTheHistory(t *testing.T) {
+	apply := func(s State, c Command) State {
+		t.Helper()
+		s, err := s.Apply(Entry{Command: c, At: noon}, s.Revision()+1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	before := start(t)
+	var snapshot bytes.Buffer
+	if _, err := apply(before, Put(ClusterSettings{ImageHash: HashSHA256})).WriteTo(&snapshot); err != nil {
+		t.Fatal(err)
+	}
+	s, err := ReadState(&snapshot)
+	if got := s.settings().ImageHash; err != nil || got != HashSHA256 {
+		t.Fatalf("after a snapshot: got %q, %v, want sha256", got, err)
+	}
+	undo, err := s.Rollback(before.Revision())
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := apply(s, undo).settings().ImageHash; got != HashAuto {
+		t.Errorf("after a rollback: got %q, want auto", got)
+	}
+}
