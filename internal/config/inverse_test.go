@@ -57,6 +57,8 @@ func drawScalar(t *rapid.T, of reflect.Type) (any, bool) {
 		m := fleet.MAC(rapid.SliceOfN(rapid.Byte(), 6, 6).Draw(t, "MAC"))
 		m[0] &^= 1 // no group address
 		return m, true
+	case reflect.TypeFor[fleet.ImageHash]():
+		return fleet.HashSHA256, true
 	case reflect.TypeFor[fleet.ImageRef]():
 		return fleet.ImageRef{Name: drawName(t), Version: rapid.IntRange(0, 99).Draw(t, "version")}, true
 	case reflect.TypeFor[time.Time]():

@@ -40,6 +40,8 @@ func codecOf(t reflect.Type) (codec, error) {
 		{reflect.TypeFor[netip.Prefix](), typed("a subnet such as 10.1.0.0/16", netip.ParsePrefix, netip.Prefix.String)},
 		{reflect.TypeFor[fleet.Netmask](), typed("a mask such as 255.255.0.0", fleet.ParseNetmask, fleet.Netmask.String)},
 		{reflect.TypeFor[fleet.RootMode](), typed("overlay or tmpfs", fleet.ParseRootMode, func(m fleet.RootMode) string { return string(m) })},
+		{reflect.TypeFor[fleet.ImageHash](),
+			typed("sha256 or auto", fleet.ParseImageHash, func(h fleet.ImageHash) string { return string(h) })},
 		{reflect.TypeFor[fleet.Rate](), typed("a rate such as 100MB", fleet.ParseRate, fleet.Rate.String)},
 		{reflect.TypeFor[fleet.MAC](), typed("a MAC address such as 52:54:00:12:34:56", fleet.ParseMAC, fleet.MAC.String)},
 		{reflect.TypeFor[fleet.ImageRef](), typed("NAME or NAME:VERSION", fleet.ParseImageRef, fleet.ImageRef.String)},
