@@ -269,7 +269,6 @@ func (d *Download) writePiece(off int64, b []byte) error {
 		return err
 	}
 	if fresh {
-		d.fromControl.Add(int64(len(b)))
 		d.torrent.Piece(piece).UpdateCompletion()
 	}
 	return nil
@@ -291,6 +290,7 @@ func (d *Download) storePiece(piece int, b []byte) (fresh bool, err error) {
 	if err := d.write(b, start); err != nil {
 		return false, err
 	}
+	d.fromControl.Add(int64(len(b))) // first, or Progress would count the piece as one from the swarm
 	d.markVerified(piece)
 	return true, nil
 }

@@ -85,8 +85,8 @@ type guest struct {
 	in *bufio.Reader
 }
 
-// visit calls a server from 127.0.0.host and sends first. It returns what is then read.
-func visit(t *testing.T, s *Server, host byte, first []byte) guest {
+// visit calls a server or a node from 127.0.0.host and sends first. It returns what is then read.
+func visit(t *testing.T, s interface{ Addr() netip.AddrPort }, host byte, first []byte) guest {
 	t.Helper()
 	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, host)}}
 	c, err := d.DialContext(t.Context(), "tcp4", s.Addr().String())
