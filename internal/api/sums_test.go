@@ -40,7 +40,8 @@ func TestNodesGetThePieceSumsThatTheyPrefer(t *testing.T) {
 func TestOnlyControllersGetPieceSumsOfWhatNoVersionHas(t *testing.T) {
 	rig, other := newRig(t), fleet.Digest{99}
 	node := rig.remote(t, identity.Subject{Role: identity.RoleNode, Name: "n1"})
-	if a := plain(t, node, http.MethodGet, fleet.AgentSumsPath+other.String(), ""); a.StatusCode != http.StatusNotFound {
+	a := plain(t, node, http.MethodGet, fleet.AgentSumsPath+other.String(), "")
+	if a.StatusCode != http.StatusNotFound {
 		t.Errorf("a node: got %s, want 404", a.Status)
 	}
 	got, err := rig.peer(t).PieceSums(t.Context(), rig.address, other, piecesum.BLAKE3)

@@ -228,7 +228,8 @@ func TestPieceReaderReturnsOnlyVerifiedData(t *testing.T) {
 			damage(t, s.path(b.Digest), c.change)
 			got, err := io.ReadAll(io.NewSectionReader(r, 0, r.Size()))
 			if !errors.Is(err, c.err) || !bytes.Equal(got, content[:c.bytes]) || reports != c.reports {
-				t.Errorf("got %d bytes, %v, %d reports; want %d, %v, %d", len(got), err, reports, c.bytes, c.err, c.reports)
+				t.Errorf("got %d bytes, %v, %d reports; want %d, %v, %d",
+					len(got), err, reports, c.bytes, c.err, c.reports)
 			}
 			must(t, r.Close())
 		})
