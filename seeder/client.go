@@ -350,7 +350,6 @@ func (c *Client) add(info []byte, d *Download) error {
 	if paused { // the library ignores AddTorrentOpts.DisallowDataUpload
 		d.pause(true)
 	}
-	t.DownloadAll()
 	return nil
 }
 
@@ -365,7 +364,7 @@ func (c *Client) Drop(h Hash) error {
 	delete(c.downloads, h)
 	c.mu.Unlock()
 	d.fail(ErrDropped)
-	<-d.monitorDone
+	d.running.Wait()
 	d.torrent.Drop()
 	return nil
 }

@@ -54,14 +54,16 @@ type Download struct {
 
 	fromOrigin, fromPeers, fromControl atomic.Int64
 	uploaded                           atomic.Int64
-	complete                           chan struct{} // closed when all pieces are verified
-	failed                             chan struct{} // closed once failure is set
-	monitorDone                        chan struct{} // closed when monitor has returned
+	complete                           chan struct{}  // closed when all pieces are verified
+	failed                             chan struct{}  // closed once failure is set
+	running                            sync.WaitGroup // of monitor and extendWanted
+	wantMore                           chan struct{}  // signalled when wanted has grown
 
 	mu        sync.Mutex
 	have      []bool // verified pieces
 	corrupt   []bool // pieces that failed verification at least once
 	requested []int  // by piece: pending requests
+	wanted    int    // number of leading pieces that the library is to download: see extendWanted
 	missing   int    // number of pieces that are not verified
 	bytes     int64  // verified
 	first     time.Time
@@ -85,25 +87,26 @@ type Download struct {
 
 func newDownload(c *Client, i Info, h Hash, file File) *Download {
 	return &Download{
-		client:      c,
-		info:        i,
-		hash:        h,
-		file:        file,
-		data:        newBlobData(file),
-		pieceLocks:  make([]sync.RWMutex, i.Pieces()),
-		complete:    make(chan struct{}),
-		failed:      make(chan struct{}),
-		have:        make([]bool, i.Pieces()),
-		corrupt:     make([]bool, i.Pieces()),
-		requested:   make([]int, i.Pieces()),
-		missing:     i.Pieces(),
-		changed:     make(chan struct{}),
-		offset:      rand.IntN(i.Pieces()),
-		peers:       make(map[*torrent.PeerConn]*peerState),
-		lastBlock:   time.Now(),
-		ignored:     make(map[netip.Addr]ignoredPeer),
-		disputed:    make(map[int]struct{}),
-		monitorDone: make(chan struct{}),
+		client:     c,
+		info:       i,
+		hash:       h,
+		file:       file,
+		data:       newBlobData(file),
+		pieceLocks: make([]sync.RWMutex, i.Pieces()),
+		complete:   make(chan struct{}),
+		failed:     make(chan struct{}),
+		have:       make([]bool, i.Pieces()),
+		corrupt:    make([]bool, i.Pieces()),
+		requested:  make([]int, i.Pieces()),
+		missing:    i.Pieces(),
+		changed:    make(chan struct{}),
+		offset:     rand.IntN(i.Pieces()),
+		peers:      make(map[*torrent.PeerConn]*peerState),
+		lastBlock:  time.Now(),
+		ignored:    make(map[netip.Addr]ignoredPeer),
+		disputed:   make(map[int]struct{}),
+		wanted:     min(2*wantedAhead, i.Pieces()),
+		wantMore:   make(chan struct{}, 1),
 	}
 }
 

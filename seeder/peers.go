@@ -176,6 +176,16 @@ func (d *Download) countMessage(p *torrent.PeerConn, m *peerproto.Message) strin
 				c.rejected++
 			}
 			return ""
+		case peerproto.Have:
+			d.notePiece(int(m.Index))
+		case peerproto.HaveAll:
+			d.notePiece(len(d.have) - 1)
+		case peerproto.Bitfield:
+			for piece, has := range m.Bitfield {
+				if has {
+					d.notePiece(piece)
+				}
+			}
 		case peerproto.Choke:
 			c.choking = true
 		case peerproto.Unchoke:

@@ -54,3 +54,34 @@ func (q *requestQueue) countBlock(now time.Time) {
 func (q *requestQueue) limit() int {
 	return min(max(minQueue, q.blocks, q.last), cmp.Or(max(q.accepted, 0), defaultQueue))
 }
+
+// wantedAhead is how many pieces after the highest one in the swarm are wanted, at least.
+const wantedAhead = 32
+
+// extendWanted makes the library download the pieces that peers have announced, and a few after them. The origin
+// releases pieces in order. The library looks at every wanted piece after every HAVE, under its lock, so wanting all
+// from the start would double the time that it holds the lock.
+func (d *Download) extendWanted() {
+	for done := 0; ; {
+		d.mu.Lock()
+		wanted := d.wanted
+		d.mu.Unlock()
+		d.torrent.DownloadPieces(done, wanted)
+		if done = wanted; done == d.info.Pieces() {
+			return
+		}
+		select {
+		case <-d.wantMore:
+		case <-d.failed:
+			return
+		}
+	}
+}
+
+// notePiece records that a peer or this node has a piece. The caller holds d.mu.
+func (d *Download) notePiece(piece int) {
+	if piece+wantedAhead > d.wanted && d.wanted < len(d.have) {
+		d.wanted = min(piece+2*wantedAhead, len(d.have))
+		signal(d.wantMore)
+	}
+}

@@ -33,3 +33,24 @@ func TestQueueFollowsThePeersSpeed(t *testing.T) {
 		}
 	}
 }
+
+func TestPiecesAreDownloadedHoweverFarAheadTheyAreAnnounced(t *testing.T) {
+	const far = 3 * wantedAhead
+	blob := testBlob((far + 4) * 256 << 10)
+	info, ref := testInfo(t, blob)
+	for name, connectFirst := range map[string]bool{"by HAVE": true, "in a bitfield": false} {
+		t.Run(name, func(t *testing.T) {
+			giver, n := fetch(t, 3, info, ref), fetch(t, 2, info, ref)
+			if connectFirst {
+				feed(t, n.Download, giver.Addr())
+				eventually(t, func() bool { return n.Progress().Peers > 0 }, func() string { return "no connection" })
+			}
+			start, length := n.info.Bounds(far)
+			if err := giver.Put(start, blob[start:start+length]); err != nil {
+				t.Fatal(err)
+			}
+			feed(t, n.Download, giver.Addr())
+			eventually(t, func() bool { return n.verified(far) }, func() string { return "the piece does not arrive" })
+		})
+	}
+}

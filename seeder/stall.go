@@ -34,15 +34,15 @@ type ignoredPeer struct {
 	times int
 }
 
-// start sets the torrent and starts monitor.
+// start sets the torrent and starts the download's goroutines.
 func (d *Download) start(t *torrent.Torrent) {
 	d.torrent = t
-	go d.monitor()
+	d.running.Go(d.monitor)
+	d.running.Go(d.extendWanted)
 }
 
 // monitor disconnects stalled peers until the download is complete, and then complete peers.
 func (d *Download) monitor() {
-	defer close(d.monitorDone)
 	tick := time.NewTicker(monitorInterval)
 	defer tick.Stop()
 	complete := d.complete

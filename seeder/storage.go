@@ -127,6 +127,7 @@ func (d *Download) markVerified(piece int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.have[piece] = true
+	d.notePiece(piece)
 	d.bytes += length
 	if d.missing == len(d.have) {
 		d.first = time.Now()
