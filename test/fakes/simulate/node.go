@@ -7,13 +7,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/samara-hpc/samara/internal/tracker"
 	"github.com/samara-hpc/samara/seeder/peerselect"
 )
 
-const (
-	peerGraphAge = 500_000_000 // nanoseconds that controllers use one graph, unless a quarter more nodes have reported
-	callTrip     = 4           // messages until the bitfields are exchanged
-)
+const callTrip = 4 // messages until the bitfields are exchanged
 
 // arrive starts a node.
 func (w *swarm) arrive(p int32) {
@@ -42,13 +40,9 @@ func (w *swarm) ask(p int32) {
 		w.follow(p)
 		return
 	}
-	again := w.Net.Ask
-	if !n.known {
-		again = min(again, secondAsk)
-	}
 	w.report(p)
 	starving := w.now-n.progressed > int64(starvingAfter)
-	if w.dirty && (w.now-w.dated >= peerGraphAge || 4*w.reported > 5*len(w.members)) {
+	if w.changes > 0 && tracker.GraphExpired(len(w.members), w.changes, time.Duration(w.now-w.dated)) {
 		w.buildPeerGraph()
 	}
 	a := w.peerGraph.PeersFor(peerselect.Request{Name: w.names[p], Rack: w.racks[n.rack], Starving: starving})
@@ -59,7 +53,7 @@ func (w *swarm) ask(p int32) {
 	if a.Origin {
 		w.callControllers(p)
 	}
-	w.askLater(p, again)
+	w.askLater(p)
 }
 
 // prune disconnects peers that the node dialed and that are no longer named, like seeder's Download.Prune.
@@ -85,8 +79,9 @@ func (w *swarm) prune(p int32, named []netip.AddrPort) {
 }
 
 // askLater schedules the next report, with a jitter of a quarter.
-func (w *swarm) askLater(p int32, after time.Duration) {
-	d := int64(after)
+func (w *swarm) askLater(p int32) {
+	d := int64(tracker.ReportInterval(w.nodes[p].responses, w.reported))
+	w.nodes[p].responses++
 	w.post(event{at: w.now + d*3/4 + rand64(w.random, d/2+1), kind: evAsk, a: p})
 }
 
@@ -96,7 +91,7 @@ func (w *swarm) follow(p int32) {
 		w.call(p, int32(peer))
 	}
 	w.callControllers(p)
-	w.askLater(p, w.Net.Ask)
+	w.askLater(p)
 }
 
 // report tells the controllers what a node has.
@@ -110,7 +105,8 @@ func (w *swarm) report(p int32) {
 		w.reported++
 	}
 	if !n.known || n.holding != holding {
-		n.known, n.holding, w.dirty = true, holding, true
+		n.known, n.holding = true, holding
+		w.changes++
 	}
 }
 
@@ -123,7 +119,7 @@ func (w *swarm) buildPeerGraph() {
 				Holding: n.holding, Alive: !n.lost})
 		}
 	}
-	w.peerGraph, w.dated, w.dirty = peerselect.New(w.members, w.Seed), w.now, false
+	w.peerGraph, w.dated, w.changes = peerselect.New(w.members, w.Seed), w.now, 0
 }
 
 // call connects p to q, unless it is connected or full.
@@ -269,7 +265,8 @@ func (w *swarm) failNode(n int32, kind Fault) {
 
 // notice records that controllers know that a node is dead.
 func (w *swarm) notice(n int32) {
-	w.nodes[n].lost, w.dirty = true, true
+	w.nodes[n].lost = true
+	w.changes++
 }
 
 const maxCandidates = 64 // pieces that are compared before one is chosen

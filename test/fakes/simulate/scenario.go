@@ -3,9 +3,9 @@
 //
 // # The model
 //
-// An incomplete node reports to a controller about every two seconds, gets peers from a graph up to half a second old,
-// connects to them, and disconnects peers that it dialed and that are no longer in the response. It has at most 24
-// connections. Nobody is choked. Data travels as fragments: a quarter of a piece, or half of one in large swarms. A
+// An incomplete node reports to a controller and gets peers from its graph, both as often as package tracker decides.
+// It connects to them, and disconnects peers that it dialed and that are no longer in the response. It has at most
+// 24 connections. Nobody is choked. Data travels as fragments: a quarter of a piece, or half of one in large swarms. A
 // free uplink serves its connections in turn, and the requests of each in order. The receiver keeps as many pending as
 // the connection carries in Net.Queue. If that is less than two fragments, it chooses each at the last moment;
 // anacrolix/torrent v1.62 arrives at the same by cancelling requests to slow peers. It chooses a fragment of a piece
@@ -18,8 +18,9 @@
 // fragment at a time, so links are shared almost max-min fairly, as by TCP. Links lose nothing, the core of the network
 // has no limit, and controllers have the image in memory.
 //
-// The model omits delays between controllers, and range requests over HTTPS, which a real node uses after 20 seconds
-// without a piece. Controllers notice failures after Net.Lag, and so do peers unless the connections are reset.
+// The model omits delays between controllers, the CPU time of reports, and range requests over HTTPS, which a real node
+// uses after 20 seconds without a piece. Controllers notice failures after Net.Lag, and so do peers unless the
+// connections are reset.
 //
 // # Accuracy
 //
@@ -29,15 +30,15 @@
 //	                                                      makespan, s            images sent
 //	                                                  measured  model        measured  model
 //	16 nodes, 20 MB/s, pieces of 1 MiB                    14.3   14.2            1.00   1.00
-//	32 nodes, 10 MB/s, degree 6                           30.7   29.7            1.00   1.00
-//	48 nodes, 6 MB/s, degree 8                            57.0   52.3            1.02   1.00
-//	16 nodes, 20 MB/s, pieces of 4 MiB                    19.0   16.6            1.00   1.00
-//	16 nodes, 20 MB/s, pieces of 16 MiB                   28.0   26.3            1.00   1.00
+//	32 nodes, 10 MB/s, degree 6                           30.7   28.9            1.00   1.00
+//	48 nodes, 6 MB/s, degree 8                            57.0   48.9            1.02   1.00
+//	16 nodes, 20 MB/s, pieces of 4 MiB                    19.0   16.2            1.00   1.00
+//	16 nodes, 20 MB/s, pieces of 16 MiB                   28.0   24.6            1.00   1.00
 //	16 nodes, 20 MB/s, 2 die after 3 s                    14.8   14.2            1.07   1.01
-//	16 nodes, 20 MB/s, 0.5 s apart                        16.8   16.7            1.00   1.00
+//	16 nodes, 20 MB/s, 0.5 s apart                        16.8   16.6            1.00   1.00
 //	16 nodes, 20 MB/s, and 8 when the first is done       21.6   18.8            1.00   1.00
 //
-// It is up to 13 % too fast, since real clients pause now and then. Compare shows it beside runs of
+// It is up to 15 % too fast, since real clients pause now and then. Compare shows it beside runs of
 // test/suites/swarmlab.
 package simulate
 
@@ -138,7 +139,6 @@ type Failure struct {
 // Net describes delays and overheads. Zero values stand for the defaults.
 type Net struct {
 	Delay    time.Duration `json:"delay_ns,omitempty"`  // of a message, processing included; 0: 1 ms
-	Ask      time.Duration `json:"ask_ns,omitempty"`    // between two reports of an incomplete node; 0: 2 s
 	Jitter   time.Duration `json:"jitter_ns,omitempty"` // maximum before a node's first report; 0: 100 ms
 	Lag      time.Duration `json:"lag_ns,omitempty"`    // until controllers and peers notice a silent node; 0: 6 s
 	Overhead float64       `json:"overhead,omitempty"`  // bytes on the wire per byte of payload, minus 1; 0: 0.002
@@ -156,7 +156,6 @@ type Progress struct {
 
 const (
 	defaultDelay    = time.Millisecond
-	defaultAsk      = 2 * time.Second
 	defaultJitter   = 100 * time.Millisecond
 	defaultLag      = 6 * time.Second
 	defaultOverhead = 0.002
@@ -190,7 +189,7 @@ func (s *Scenario) check() error {
 		return refuse("costs of %+v; want none that is negative, and at least one core with costs per GB", s.Costs)
 	}
 	n := s.Net
-	if min(n.Delay, n.Ask, n.Jitter, n.Lag, n.Queue) < 0 || n.Overhead < 0 || n.Overhead > 1 || n.Window < 0 {
+	if min(n.Delay, n.Jitter, n.Lag, n.Queue) < 0 || n.Overhead < 0 || n.Overhead > 1 || n.Window < 0 {
 		return refuse("a negative cost of the network, or an overhead beyond 1: %+v", n)
 	}
 	return errors.Join(s.checkClasses(refuse), s.checkTimes(refuse))
@@ -261,7 +260,6 @@ func (s Scenario) filled() Scenario {
 	}
 	setDefault(&s.Net.Delay, defaultDelay)
 	setDefault(&s.Net.Queue, defaultQueue)
-	setDefault(&s.Net.Ask, defaultAsk)
 	setDefault(&s.Net.Jitter, defaultJitter)
 	setDefault(&s.Net.Lag, defaultLag)
 	setDefault(&s.Net.Overhead, defaultOverhead)

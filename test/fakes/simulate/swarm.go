@@ -20,7 +20,6 @@ const (
 	coarseParts   = 2        // the same from largeSwarm on
 	largeSwarm    = 100      // nodes
 	starvingAfter = 10 * time.Second
-	secondAsk     = 600 * time.Millisecond // after the first report, when controllers knew few nodes
 	stalledAfter  = 10 * time.Minute
 )
 
@@ -84,6 +83,7 @@ type node struct {
 	ring        [maxLinks]uint8 // ready links in the order in which they are served
 	haves       int32
 	wants       int32 // pieces with fragments that are not requested
+	responses   int   // to its reports
 	partials    []partial
 	feeds       []int32 // connections to controllers
 	arrived     int64
@@ -124,7 +124,7 @@ type swarm struct {
 	members   []peerselect.Member // of graph
 	peerGraph *peerselect.Graph
 	dated     int64 // time of graph
-	dirty     bool  // nodes have reported changes since
+	changes   int   // reported since
 	reported  int   // nodes that have reported
 
 	tally tally
