@@ -7,11 +7,11 @@
 // It connects to them, and disconnects peers that it dialed and that are no longer in the response. It has at most
 // 24 connections. Nobody is choked. Data travels as fragments: a quarter of a piece, or half of one in large swarms. A
 // free uplink serves its connections in turn, and the requests of each in order. The receiver keeps as many pending as
-// the connection carries in Net.Queue. If that is less than two fragments, it chooses each at the last moment;
-// anacrolix/torrent v1.62 arrives at the same by cancelling requests to slow peers. It chooses a fragment of a piece
-// that it has begun, else of the rarest piece among its neighbours', else at random. When all missing fragments are
-// requested, those from slow senders are requested a second time. A piece is announced to the neighbours once it is
-// complete and verified.
+// the connection carries in Net.Queue. If that is less than two fragments, it chooses each at the last moment. A real
+// node has a longer minimum, and cancels requests to slow peers; on links of a few MB/s the two differ.
+// The receiver chooses a fragment of a piece that it has begun, else of the rarest piece among its neighbours', else at
+// random. When all missing fragments are requested, those from slow senders are requested a second time. A piece is
+// announced to the neighbours once it is complete and verified.
 //
 // A fragment occupies the sender's uplink, the uplinks of both racks if they differ, the receiver's downlink, and what
 // Costs limits: the cores of both, the receiver's serial stage and the connection. Every connection carries one
