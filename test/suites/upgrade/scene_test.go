@@ -30,7 +30,13 @@ func must(t *testing.T, err error) {
 // build returns the bin/samara that a shell command makes in a copy of a commit. It is kept for the next run.
 func build(t *testing.T, commit, command string) string {
 	t.Helper()
-	binary := filepath.Join(lab.CacheDir(), "samara-"+commit)
+	return buildAs(t, "samara", commit, command)
+}
+
+// buildAs is build for a commit of which several programs are kept, each under its own name.
+func buildAs(t *testing.T, name, commit, command string) string {
+	t.Helper()
+	binary := filepath.Join(lab.CacheDir(), name+"-"+commit)
 	if _, err := os.Stat(binary); err == nil {
 		return binary
 	}
