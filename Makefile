@@ -63,6 +63,7 @@ bin/samara-linux-%: $(SOURCES) $(AGENTS)
 # Every node fetches them at each boot, so they are small:
 # without HTTP/2 and go-cmp, which anacrolix/torrent imports and no node uses (see cmd/samara-agent/stubs), and without inlining,
 # except where the time goes.
+AGENT_GCFLAGS := -gcflags=all=-l -gcflags=runtime= -gcflags=crypto/...=
 cmd/samara/agent/samara-init-%.gz cmd/samara/agent/samara-agent-%.gz: $(AGENT_SOURCES)
 	mkdir -p bin
 	cat go.mod cmd/samara-agent/stubs/replace.mod > bin/agent-$*.mod
@@ -70,7 +71,7 @@ cmd/samara/agent/samara-init-%.gz cmd/samara/agent/samara-agent-%.gz: $(AGENT_SO
 	id=; for name in samara-init samara-agent; do \
 		GOOS=linux GOARCH=$* $(GO) build -modfile=bin/agent-$*.mod -tags=$(TAGS),nethttpomithttp2 \
 			-trimpath -buildvcs=false \
-			-gcflags=all=-l -gcflags=runtime= -gcflags=crypto/...= -ldflags "-s -w -buildid=$$id" -o bin/$$name-$* ./cmd/$$name; \
+			$(AGENT_GCFLAGS) -ldflags "-s -w -buildid=$$id" -o bin/$$name-$* ./cmd/$$name; \
 		id=$$(sha256sum < bin/$$name-$* | cut -d" " -f1); \
 		gzip -9 -n -c bin/$$name-$* > bin/$$name-$*.gz; \
 		mv bin/$$name-$*.gz cmd/samara/agent; \
@@ -168,10 +169,11 @@ bench-swarm: build ## give an image to up to 64 nodes behind limited links, by S
 	go build -o bin/bench-swarm ./test/bench/swarm
 	$(SUDO) bin/bench-swarm -samara bin/samara -out $(OUT)
 
+# This program is also the nodes, so it is compiled as the agent is.
 .PHONY: bench-rate
 bench-rate: build ## download an image over links without a limit, beside plain HTTP, into out/bench-rate.json
 	./test/prepare test
-	go build -o bin/bench-rate ./test/bench/rate
+	go build $(AGENT_GCFLAGS) -o bin/bench-rate ./test/bench/rate
 	$(SUDO) bin/bench-rate -samara bin/samara -out $(OUT)
 
 .PHONY: bench-idle

@@ -20,9 +20,10 @@ func TestStagesOfAStack(t *testing.T) {
 		hashed = library + "(*Torrent).pieceHashed"
 	)
 	for name, tc := range map[string]struct{ stack, want []string }{
-		"a read from the socket": {[]string{"syscall.read", decode, readLoop + ".func3", readLoop}, []string{connection}},
-		"a buffered message":     {[]string{"runtime.memmove", decode, readLoop}, []string{clientLock, connection}},
-		"a callback of ours":     {[]string{ours + "seeder.onRead", readLoop}, []string{clientLock, connection}},
+		"a read from the socket": {
+			[]string{"syscall.read", decode, readLoop + ".func3", readLoop}, []string{connection}},
+		"a buffered message": {[]string{"runtime.memmove", decode, readLoop}, []string{clientLock, connection}},
+		"a callback of ours": {[]string{ours + "seeder.onRead", readLoop}, []string{clientLock, connection}},
 		"a wait for the lock": {
 			[]string{"runtime.procyield", library + "(*lockWithDeferreds).Lock", readLoop}, []string{connection}},
 		"a write to the file": {

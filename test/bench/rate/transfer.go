@@ -101,7 +101,11 @@ func (t transfer) countOrigin(r *run, sent int64) error {
 
 // download starts the nodes, and measures from the start of the first download to the end of the last.
 func (t transfer) download(ctx context.Context, r *run) error {
-	pool, err := openWarmPool(int64(r.Nodes) * r.Image)
+	warm := int64(r.Nodes) * r.Image
+	if r.Purpose == large { // only its memory counts
+		warm = 0
+	}
+	pool, err := openWarmPool(warm)
 	if err != nil {
 		return err
 	}
