@@ -14,8 +14,8 @@ import (
 // preferParam is the query parameter with the piecesum.Algorithm that is fastest for the caller.
 const preferParam = "prefer"
 
-// sendSums sends the piece sums of a root to a node or a controller. Sums that are not ready are not found, as on a
-// controller without this route: after 503 the caller would wait and retry, although it can go on without them.
+// sendSums sends the piece sums of a root to a node or a controller. Sums that are not ready are not found: after
+// 503 the caller would wait and retry, although it can go on without them.
 func (s *Server) sendSums(w http.ResponseWriter, r *Request) error {
 	digest, err := fleet.ParseDigest(r.PathValue("digest"))
 	if err != nil {

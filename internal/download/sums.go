@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/piecesum"
 	"github.com/samara-hpc/samara/seeder"
 )
@@ -28,6 +29,9 @@ func (d *Download) fetchSums(ctx context.Context, info seeder.Info) ([]byte, pie
 	ctx, cancel := context.WithTimeoutCause(ctx, sumsTimeout, fmt.Errorf("timeout after %s", sumsTimeout))
 	defer cancel()
 	sums, err := d.config.Controllers.PieceSums(ctx, d.config.Blob.Digest, piecesum.Fastest())
+	if errors.Is(err, fleet.ErrForbidden) { // which is how earlier releases refuse a node an unknown route
+		return nil, 0, errors.New("the controllers run a release without them")
+	}
 	if err != nil {
 		return nil, 0, err
 	}

@@ -33,6 +33,7 @@ const (
 // Parts of the detail of the phase "verified".
 const (
 	byWholeHash = "SHA-256 "
+	oldRelease  = "no piece sums: the controllers run a release without them"
 	byPieceSums = "each piece by its "
 )
 
@@ -58,7 +59,7 @@ func TestOldAndNewAgentsShareOneSwarm(t *testing.T) {
 	t.Log("a new agent downloads from a controller of the release")
 	first := s.start(t, s.newAgents)
 	s.download(t, first)
-	s.wantVerified(t, byWholeHash, first)
+	s.wantVerified(t, oldRelease, first)
 	kill(t, first)
 
 	t.Log("the upgraded controller builds the piece sums by itself")
