@@ -2,10 +2,7 @@ package swarmlab
 
 import (
 	"context"
-	"fmt"
 	"slices"
-
-	"github.com/samara-hpc/samara/test/lab"
 )
 
 // result computes the result of a finished run.
@@ -18,11 +15,10 @@ func (r *run) result(ctx context.Context, cpu CPUUsage) (Result, error) {
 	size := float64(image)
 	s := Result{System: r.System, Nodes: r.Nodes, Scenario: r.Scenario, Image: image, Link: r.Link, Uplink: r.Uplink,
 		Racks: r.Racks, Origins: r.Heads, CPU: cpu.Busy.Seconds(), CPUShare: cpu.Share(), CPUBound: cpu.Share() > busyShare}
-	if err := r.times(&s); err != nil {
-		return Result{}, err
-	}
+	r.times(&s)
 	r.bytes(&s, r.source.sent(ctx), last)
 	for _, l := range append(r.looks, last) {
+		s.RSS = max(s.RSS, l.rss)
 		s.TimeSeries.Traffic = append(s.TimeSeries.Traffic, TrafficSample{At: l.at.Sub(r.base.at),
 			Origin: float64(total(l.heads)-total(r.base.heads)) / size,
 			Uplink: float64(l.uplink-r.base.uplink) / float64(r.Racks) / size})
@@ -31,7 +27,7 @@ func (r *run) result(ctx context.Context, cpu CPUUsage) (Result, error) {
 }
 
 // times adds when nodes had the image, and the curves.
-func (r *run) times(s *Result) error {
+func (r *run) times(s *Result) {
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
 	size := float64(s.Image)
@@ -60,18 +56,12 @@ func (r *run) times(s *Result) error {
 		if at := slices.IndexFunc(p.series, func(c Point) bool { return c.Have > 0 }); at >= 0 {
 			begun = append(begun, p.series[at].At.Sub(p.began).Seconds())
 		}
-		peak, err := lab.PeakMemory(p.cmd.Process.Pid)
-		if err != nil {
-			return fmt.Errorf("memory of peer %s: %w", p.Name, err)
-		}
-		s.RSS = max(s.RSS, float64(peak)/(1<<20))
 	}
 	s.Seconds = took
 	s.P50, s.P99 = quantile(took, 0.5), quantile(took, 0.99)
 	s.BegunFirst, s.BegunLast = quantile(begun, 0), quantile(begun, 1)
 	s.Limit = r.Plan.Limit(s.Image, last.Sub(first)).Seconds()
 	r.base.at = first
-	return nil
 }
 
 // bytes adds what the origins sent: by their own count if they are alive and keep one, else by their links.

@@ -20,7 +20,7 @@ type Result struct {
 	BegunFirst  float64 `json:"begun_first_s"` // until a node had its first bytes, verified: the first one to have them
 	BegunLast   float64 `json:"begun_last_s"`  // the last one
 	CPUBound    bool    `json:"cpu_bound"`     // the processors were busy for more than 85 % of the run
-	RSS         float64 `json:"rss_mib"`       // the most RAM that a node's process had, without the image's file
+	RSS         float64 `json:"rss_mib"`       // the highest RssAnon of a node's process, sampled
 
 	Computed     bool    `json:"computed,omitempty"`   // not measured: Limit stands for the times
 	WireRatio    float64 `json:"origin_wire_ratio"`    // what the origins' interfaces counted

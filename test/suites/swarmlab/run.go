@@ -55,6 +55,7 @@ type passed struct {
 	at     time.Time
 	heads  []int64 // out of each
 	uplink int64   // into all racks
+	rss    float64 // the highest RssAnon of a node, in MiB
 }
 
 // Run executes a plan and cleans up.
@@ -251,6 +252,9 @@ func (r *run) look() (passed, error) {
 			return l, err
 		}
 		l.heads = append(l.heads, t.Out)
+	}
+	for _, p := range r.nodes { // not the kernel's peak, which counts the image while it is mapped
+		l.rss = max(l.rss, lab.AnonymousMiB(p.PID()))
 	}
 	for _, k := range r.site.Racks {
 		t, err := k.Uplink.Traffic()
