@@ -82,8 +82,8 @@ func withBench(
 
 func (b *bench) stopController() error { return b.controller.Process().Terminate(lab.StallTimeout) }
 
-// startController starts the controller with a setting of --image-hash, and returns once it is idle. The result names
-// the algorithm that nodes get.
+// startController starts the controller with a setting of --image-hash. It returns its process, and the algorithm that
+// nodes get.
 func (b *bench) startController(ctx context.Context, hash string) (pid int, algorithm string, err error) {
 	if err := b.controller.Serve(ctx); err != nil {
 		return 0, "", err
@@ -101,10 +101,7 @@ func (b *bench) startController(ctx context.Context, hash string) (pid int, algo
 		return 0, "", fmt.Errorf("the controller sends sums by %s in spite of --image-hash %s", algorithm, hash)
 	}
 	p, err := b.controller.Process().PID()
-	if err != nil {
-		return 0, "", err
-	}
-	return p.Number, algorithm, waitIdle(ctx, p.Number)
+	return p.Number, algorithm, err
 }
 
 // waitForSums waits until the controller sends the image's piece sums to a node, and returns their algorithm.
@@ -155,6 +152,13 @@ func (b *bench) runSamara(ctx context.Context, r run, hash string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, b.stopController()) }()
+	// A controller that starts hashes the whole image before it reads files of it for overlays. With the large image
+	// that lasts into the scrub, and only memory is measured.
+	if r.Purpose != large {
+		if err := waitIdle(ctx, t.server); err != nil {
+			return err
+		}
+	}
 	if t.nodes, err = b.startNodes(ctx, t.group, 0, r.Nodes); err != nil {
 		return err
 	}
