@@ -96,6 +96,22 @@ func (s *Store) BuildPieceSums(ctx context.Context, d fleet.Digest, pieceLength 
 	return nil
 }
 
+// matchesPieceSums reports whether d has piece sums and its file matches them. Unlike Verify it uses all cores. It uses
+// SHA-256, which every setting of the cluster allows.
+func (s *Store) matchesPieceSums(ctx context.Context, d fleet.Digest) bool {
+	want := s.PieceSums(d, piecesum.SHA256)
+	if b, err := s.Stat(d); want == nil || err != nil || b != want.Blob {
+		return false
+	}
+	f, err := s.openFile(d)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }() // it was read only
+	got, err := piecesum.Build(ctx, f, want.Blob, want.PieceLength, want.Algorithm)
+	return err == nil && slices.Equal(got[0].Sums, want.Sums)
+}
+
 // keepPieceSums keeps the lists of d in memory, and in files if the disk takes them.
 func (s *Store) keepPieceSums(d fleet.Digest, lists []piecesum.List) {
 	var all []*PieceSums

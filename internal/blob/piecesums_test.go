@@ -150,6 +150,24 @@ func TestVerifyKeepsThePieceSumsThatDetectDamage(t *testing.T) {
 	mustHavePieceSums(t, s, content, b)
 }
 
+func TestPathOfABlobWithPieceSumsIsVerified(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*os.File) error
+		want   error
+	}{
+		"intact":        {func(*os.File) error { return nil }, nil},
+		"a flipped bit": {flip(rootSize - 1), ErrCorrupt},
+		"shorter":       {cut(rootSize - 1), ErrCorrupt},
+		"longer":        {cut(rootSize + 1), ErrCorrupt},
+	} {
+		s, _, b := putRoot(t)
+		damage(t, s.path(b.Digest), c.change)
+		if _, err := s.Path(t.Context(), b.Digest); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+	}
+}
+
 // adoptPieces adopts a file of that content into a new store.
 func adoptPieces(t *testing.T, content []byte, want piecesum.List) (*Store, error) {
 	t.Helper()

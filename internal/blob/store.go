@@ -193,7 +193,10 @@ func (s *Store) reportCorrupt(e *CorruptError) error {
 
 // Path returns the path of d's file after verifying it, for programs that cannot use a Reader.
 func (s *Store) Path(ctx context.Context, d fleet.Digest) (string, error) {
-	if err := s.Verify(ctx, d); err != nil {
+	if s.matchesPieceSums(ctx, d) {
+		return s.path(d), nil
+	}
+	if err := s.Verify(ctx, d); err != nil { // which finds out whether the file or the list is wrong
 		return "", err
 	}
 	return s.path(d), nil
