@@ -27,6 +27,9 @@ func (o *Origin) updateWindow() {
 const (
 	maxFastWindow = 32 << 20              // bytes, at most: 10 ms at 25 Gbit/s
 	fastFinish    = 50 * time.Millisecond // from the assignment of a piece to the peer's HAVE
+	// batchWindow is the growth, in pieces, from which a window is refilled only when it is half empty. A peer chooses
+	// its requests anew for every batch of HAVEs, however short.
+	batchWindow = 8
 )
 
 // windowOf returns how many pieces p may be assigned.
@@ -46,7 +49,7 @@ func (o *Origin) adaptWindow(p *peer, took time.Duration) {
 // that was sent completely. The window is one piece until the first block was sent, so that every new peer has a piece
 // before any has two, and for penalized peers.
 func (o *Origin) hasRoom(p *peer) bool {
-	if p.closing || !p.known || p.complete != never {
+	if p.closing || !p.known || p.complete != never || p.draining {
 		return false
 	}
 	w := o.windowOf(p)
@@ -67,6 +70,8 @@ func (o *Origin) hasRoom(p *peer) bool {
 
 // updateQueue updates the place of p in the queue.
 func (o *Origin) updateQueue(p *peer) {
+	w := o.windowOf(p)
+	p.draining = p.extraWindow >= batchWindow && len(p.pending) > w/2 && (p.draining || len(p.pending) >= w)
 	room := o.hasRoom(p)
 	if room && p.slot < 0 {
 		o.markDirty(p)

@@ -170,7 +170,7 @@ func TestWindowFollowsThePeersSpeed(t *testing.T) {
 		least, most int
 	}{
 		{time.Second, 2, 2},
-		{300 * time.Microsecond, 32, 32},
+		{300 * time.Microsecond, 17, 32},
 		{5 * time.Millisecond, 3, 20}, // about 10,
 		{time.Second, 2, 2},
 	} {

@@ -22,7 +22,8 @@ type peer struct {
 	sent       int64        // bytes
 	rejected   int          // requests in a row
 
-	extraWindow int // pieces that it may be assigned beyond Origin.window, because it is fast
+	extraWindow int  // pieces that it may be assigned beyond Origin.window, because it is fast
+	draining    bool // its window was full, and is not half empty yet: see batchWindow
 
 	joined       time.Duration
 	lastMessage  time.Duration // when it last sent a message
