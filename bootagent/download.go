@@ -62,6 +62,7 @@ func (a *agent) newDownload() *download.Download {
 		Blob:         a.manifest.Root,
 		Torrent:      a.manifest.Torrent,
 		Controllers:  a.client,
+		MaxRequest:   a.manifest.MaxRequest,
 		LinkSpeed:    download.LinkSpeed(a.iface.Name),
 		Logger:       a.log,
 		OnNeedPeers:  a.timeline.notifyNow, // the answer to a report names peers

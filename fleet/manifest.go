@@ -98,7 +98,8 @@ type Manifest struct {
 	Init           string        `json:"init,omitempty"` // first program in the root filesystem; "": /sbin/init
 	Torrent        []byte        `json:"torrent"`        // the bencoded info dictionary, whose only file is Root
 	Controllers    []Controller  `json:"controllers"`
-	SwarmPort      uint16        `json:"swarm_port"` // the BitTorrent port of nodes
+	SwarmPort      uint16        `json:"swarm_port"`            // the BitTorrent port of nodes
+	MaxRequest     int64         `json:"max_request,omitempty"` // bytes that every controller serves at once; 0: 128 KiB
 	Allowlist      Allowlist     `json:"allowlist,omitzero"`
 	Seeding        Seeding       `json:"seeding,omitzero"`
 	SeedAfterBoot  SeedAfterBoot `json:"seed_after_boot,omitempty"`

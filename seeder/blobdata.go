@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A blobData gives access to the bytes of a blob, without a copy if they are in a file. Its methods are safe for
+// A blobData gives access to the bytes of a blob, without a copy where the kernel allows it. Its methods are safe for
 // concurrent use.
 type blobData struct {
 	io.ReaderAt
 	file    *os.File  // with the same bytes, or nil
-	buffers sync.Pool // *[]byte, for pieces that cannot be mapped
+	buffers sync.Pool // *[]byte, for pieces that are not mapped
 
 	mu  sync.RWMutex // held for reading while mem is used
 	mem []byte       // all of file, between mapForWriting and unmap
@@ -50,6 +50,23 @@ func (d *blobData) mapForWriting(size int64) {
 	d.mem, _ = unix.Mmap(int(d.file.Fd()), 0, int(size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 }
 
+// allocateStep is how many bytes allocate asks the kernel for at once. unmap waits for one step.
+const allocateStep = 8 << 20
+
+// allocate makes the kernel provide and clear the pages of the mapping, which the first write to each would otherwise
+// wait for. It ends early after unmap, on a full tmpfs, and on kernels before 5.14.
+func (d *blobData) allocate() {
+	step := func(off int) bool {
+		d.mu.RLock()
+		defer d.mu.RUnlock()
+		end := min(off+allocateStep, len(d.mem))
+		return off < end && unix.Madvise(d.mem[off:end], unix.MADV_POPULATE_WRITE) == nil
+	}
+	for off := 0; step(off); {
+		off += allocateStep
+	}
+}
+
 // unmap undoes mapForWriting. It may be called again.
 func (d *blobData) unmap() {
 	d.mu.Lock()
@@ -66,12 +83,7 @@ func (d *blobData) unmap() {
 func (d *blobData) writeMapped(b []byte, off int64) bool {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	if d.mem == nil {
-		return false
-	}
-	// Without huge pages, one call costs less than a fault for each page. Kernels before 5.14 lack it.
-	_ = unix.Madvise(d.mem[pageStart(off):off+int64(len(b))], unix.MADV_POPULATE_WRITE)
-	return withoutFault(func() { copy(d.mem[off:], b) })
+	return d.mem != nil && withoutFault(func() { copy(d.mem[off:], b) })
 }
 
 // inspect calls use with length bytes from off, and returns its error or that of reading. use must not keep the bytes or
@@ -95,30 +107,15 @@ func (d *blobData) inspect(off, length int64, use func([]byte) error) (err error
 	return use((*buf)[:length])
 }
 
-// inspectMapped calls use with mapped bytes of the file. It returns false if they cannot be mapped or read.
+// inspectMapped calls use with bytes of the mapping. It returns false if there is none, or if they cannot be read.
 func (d *blobData) inspectMapped(off, length int64, use func([]byte)) bool {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	if d.mem != nil {
-		return withoutFault(func() { use(d.mem[off : off+length]) })
-	}
-	if d.file == nil {
-		return false
-	}
-	start := pageStart(off)
-	mem, err := unix.Mmap(int(d.file.Fd()), start, int(off+length-start), unix.PROT_READ,
-		unix.MAP_SHARED|unix.MAP_POPULATE)
-	if err != nil {
-		return false
-	}
-	defer func() { _ = unix.Munmap(mem) }()
-	return withoutFault(func() { use(mem[off-start:]) })
+	return d.mem != nil && withoutFault(func() { use(d.mem[off : off+length]) })
 }
 
-func pageStart(off int64) int64 { return off &^ int64(os.Getpagesize()-1) }
-
 // withoutFault calls f, and returns false if f ended by a memory fault. Access to a mapped file faults where a read or
-// write would fail: beyond its end, on a damaged disk, on a full one.
+// write would fail: beyond its end, or on a full file system.
 func withoutFault(f func()) (ok bool) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {

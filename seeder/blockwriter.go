@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/bits"
 	"net"
 	"os"
 	"sync"
@@ -22,6 +23,8 @@ type blockWriter struct {
 	raw     syscall.RawConn
 	buffers *sync.Pool // *[]byte with room for a header and maxRequest bytes
 	timeout time.Duration
+	pace    pace // of bytes
+	unsent  int  // the socket's TCP_NOTSENT_LOWAT
 }
 
 func newBlockWriter(conn *net.TCPConn, buffers *sync.Pool) (*blockWriter, error) {
@@ -29,7 +32,7 @@ func newBlockWriter(conn *net.TCPConn, buffers *sync.Pool) (*blockWriter, error)
 	if err != nil {
 		return nil, err
 	}
-	return &blockWriter{conn: conn, raw: raw, buffers: buffers, timeout: writeTimeout}, nil
+	return &blockWriter{conn: conn, raw: raw, buffers: buffers, timeout: writeTimeout, unsent: maxUnsent}, nil
 }
 
 // newBlockBuffers returns the buffers of blockWriters.
@@ -55,6 +58,7 @@ var errUnreadable = errors.New("reading the blob")
 // uses sendfile if the blob is a file, and copies the rest if that fails. The error is errUnreadable if the blob cannot
 // be read.
 func (o *blockWriter) writeBlock(head []byte, blob *blobData, off int64, length int) error {
+	o.adaptUnsent(time.Now(), length)
 	if blob.file == nil {
 		return o.copyBlock(head, blob, off, length)
 	}
@@ -64,6 +68,20 @@ func (o *blockWriter) writeBlock(head []byte, blob *blobData, off int64, length 
 	}
 	sent := max(0, written-len(head))
 	return o.copyBlock(head[min(written, len(head)):], blob, off+int64(sent), length-sent)
+}
+
+// adaptUnsent counts a block, and lets the socket hold what it sends in about 5 ms. On a fast link maxUnsent would wake
+// the writer several times for each block, and leave the link idle meanwhile.
+func (o *blockWriter) adaptUnsent(now time.Time, length int) {
+	o.pace.add(now, length)
+	unsent := max(maxUnsent, 1<<bits.Len(uint(o.pace.recent()/16))) // a power of two, which changes rarely
+	if unsent == o.unsent {
+		return
+	}
+	o.unsent = unsent
+	_ = o.raw.Control(func(fd uintptr) { // after an error the write fails too
+		_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, unsent)
+	})
 }
 
 // copyBlock writes head and a part of a blob through a buffer.

@@ -289,6 +289,8 @@ type FetchOptions struct {
 	Sums []byte
 	// LinkSpeed is that of the network interface in bytes per second, 0 if unknown. It decides the size of requests.
 	LinkSpeed int64
+	// MaxRequest is the longest request that all controllers serve, in bytes. 0 means 128 KiB, which every release does.
+	MaxRequest int64
 }
 
 // FetchWith is Fetch with options. The error is also ErrInfo if the sums are those of another blob.
@@ -302,7 +304,7 @@ func (c *Client) FetchWith(info []byte, blob fleet.Blob, file File, o FetchOptio
 		return nil, fmt.Errorf("downloading blob %s: %w", i.Digest.Short(), err)
 	}
 	d := newDownload(c, i, InfoHash(info), file)
-	d.verify, d.blockLength = verify, blockLength(i.PieceLength, o.LinkSpeed)
+	d.verify, d.blockLength = verify, o.blockLength(i.PieceLength)
 	d.data.mapForWriting(i.Size)
 	if err := c.add(info, d); err != nil {
 		d.data.unmap()
@@ -364,6 +366,7 @@ func (c *Client) Drop(h Hash) error {
 	delete(c.downloads, h)
 	c.mu.Unlock()
 	d.fail(ErrDropped)
+	d.data.unmap()
 	d.running.Wait()
 	d.torrent.Drop()
 	return nil

@@ -56,7 +56,7 @@ type Download struct {
 	uploaded                           atomic.Int64
 	complete                           chan struct{}  // closed when all pieces are verified
 	failed                             chan struct{}  // closed once failure is set
-	running                            sync.WaitGroup // of monitor and extendWanted
+	running                            sync.WaitGroup // of the goroutines that start has started
 	wantMore                           chan struct{}  // signalled when wanted has grown
 
 	mu        sync.Mutex

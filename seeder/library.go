@@ -15,8 +15,6 @@ import (
 
 // Limits of requests and peers.
 const (
-	// maxRequest is the longest request that a client serves, and the burst of an upload limit.
-	maxRequest = 256 << 10
 	// maxHashers is how many pieces of a download are hashed at once, at most. Sixteen cores hash more than 100 Gbit/s.
 	maxHashers = 16
 	// defaultMaxPeers is more than twice the peers that a controller names, since others connect as well.

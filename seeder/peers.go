@@ -36,7 +36,8 @@ type peerState struct {
 	messages     int       // that carried no data
 	lastSent     time.Time // when it last sent a block, or connected
 	rejected     int       // requests rejected since then while it did not choke; counted for nodes only
-	queue        requestQueue
+	accepted     int       // pending requests that it allows; 0 if unknown
+	pace         pace      // of its blocks
 }
 
 // setCallbacks registers the library's callbacks. They run under the library's lock, and may call it only from another
@@ -149,7 +150,7 @@ func (d *Download) applyHandshake(p *torrent.PeerConn, m *peerproto.ExtendedHand
 	if m.Port > 0 && m.Port <= 65535 {
 		c.addr = netip.AddrPortFrom(c.addr.Addr(), uint16(m.Port))
 	}
-	c.queue.accepted = m.Reqq
+	c.accepted = m.Reqq
 }
 
 // countMessage updates the state of a peer. It returns why the peer must be disconnected, or "".
@@ -168,8 +169,8 @@ func (d *Download) countMessage(p *torrent.PeerConn, m *peerproto.Message) strin
 			d.lastBlock = now
 			c.lastProgress, c.blocksThen = now, d.blocks
 			c.lastSent, c.rejected = now, 0
-			c.queue.countBlock(now)
-			p.PeerMaxRequests = c.queue.limit()
+			c.pace.add(now, 1)
+			p.PeerMaxRequests = c.queueLimit()
 			return ""
 		case peerproto.Reject:
 			if !c.choking && strings.HasPrefix(string(p.PeerID[:]), clientID) {

@@ -11,17 +11,21 @@ import (
 // link they delay messages, and make a working peer look stalled.
 const (
 	shortBlock = 64 << 10
-	longBlock  = origin.MaxBlock // the most that controllers of every release serve
+	longBlock  = 128 << 10       // the most that controllers of every release serve
+	maxRequest = origin.MaxBlock // the most that nodes of every release serve
 	fastLink   = 5e9 / 8         // bytes per second
 )
 
-// blockLength returns the length of requests for a link of that many bytes per second, which is 0 if unknown. A piece
-// has at least four blocks, so that several peers can share the last pieces.
-func blockLength(pieceLength, linkSpeed int64) int64 {
-	if linkSpeed >= fastLink && pieceLength >= 4*longBlock {
+// blockLength returns the length of requests. A long piece has at least four blocks, so that several peers can share
+// the last pieces. A link of unknown speed is most often a virtual one, which is fast.
+func (o FetchOptions) blockLength(pieceLength int64) int64 {
+	switch {
+	case 0 < o.LinkSpeed && o.LinkSpeed < fastLink || pieceLength < 4*longBlock:
+		return shortBlock
+	case o.MaxRequest < maxRequest || pieceLength < 4*maxRequest:
 		return longBlock
 	}
-	return shortBlock
+	return maxRequest
 }
 
 // Limits of the requests that are pending at one peer.
@@ -34,26 +38,26 @@ const (
 	defaultQueue = 250
 )
 
-// A requestQueue decides how many requests may be pending at a peer, by how fast that peer has been. Its zero value is
-// ready for use.
-type requestQueue struct {
-	accepted     int       // the peer's own limit; 0 if unknown
-	since        time.Time // start of the present period of queueTime
-	blocks, last int       // received in that period, and in the one before
+// queueLimit returns how many requests may be pending at a peer.
+func (c *peerState) queueLimit() int {
+	return min(max(minQueue, c.pace.recent()), cmp.Or(max(c.accepted, 0), defaultQueue))
 }
 
-// countBlock records that a block has arrived.
-func (q *requestQueue) countBlock(now time.Time) {
-	if passed := now.Sub(q.since); passed >= queueTime {
-		q.since, q.blocks, q.last = now, 0, q.blocks/int(passed/queueTime)
+// A pace counts blocks or bytes over the latest queueTime. Its zero value is ready for use.
+type pace struct {
+	since       time.Time // start of the present period of queueTime
+	count, last int       // in that period, and in the one before
+}
+
+func (p *pace) add(now time.Time, n int) {
+	if passed := now.Sub(p.since); passed >= queueTime {
+		p.since, p.count, p.last = now, 0, p.count/int(passed/queueTime)
 	}
-	q.blocks++
+	p.count += n
 }
 
-// limit returns how many requests may be pending.
-func (q *requestQueue) limit() int {
-	return min(max(minQueue, q.blocks, q.last), cmp.Or(max(q.accepted, 0), defaultQueue))
-}
+// recent returns the count of one queueTime, as of the latest add.
+func (p *pace) recent() int { return max(p.count, p.last) }
 
 // wantedAhead is how many pieces after the highest one in the swarm are wanted, at least.
 const wantedAhead = 32

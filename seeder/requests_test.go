@@ -6,29 +6,34 @@ import (
 )
 
 func TestBlocksAreLongOnFastLinksOnly(t *testing.T) {
-	for name, c := range map[string]struct{ piece, link, want int64 }{
-		"an unknown link": {4 << 20, 0, shortBlock},
-		"1 GbE":           {4 << 20, 1e9 / 8, shortBlock},
-		"10 GbE":          {4 << 20, 10e9 / 8, longBlock},
-		"a small image":   {256 << 10, 25e9 / 8, shortBlock},
+	const gbit = 1e9 / 8
+	for name, c := range map[string]struct {
+		options     FetchOptions
+		piece, want int64
+	}{
+		"1 GbE":             {FetchOptions{LinkSpeed: gbit, MaxRequest: maxRequest}, 4 << 20, shortBlock},
+		"10 GbE":            {FetchOptions{LinkSpeed: 10 * gbit, MaxRequest: maxRequest}, 1 << 20, maxRequest},
+		"an unknown link":   {FetchOptions{MaxRequest: 1 << 30}, 4 << 20, maxRequest},
+		"an old controller": {FetchOptions{LinkSpeed: 25 * gbit}, 4 << 20, longBlock},
+		"a small image":     {FetchOptions{LinkSpeed: 25 * gbit, MaxRequest: maxRequest}, 256 << 10, shortBlock},
 	} {
-		if got := blockLength(c.piece, c.link); got != c.want {
+		if got := c.options.blockLength(c.piece); got != c.want {
 			t.Errorf("%s: got %d bytes, want %d", name, got, c.want)
 		}
 	}
 }
 
 func TestQueueFollowsThePeersSpeed(t *testing.T) {
-	now, q := time.Now(), requestQueue{accepted: 512}
+	now, q := time.Now(), peerState{accepted: 512}
 	for _, step := range []struct {
 		every time.Duration
 		want  int
 	}{{time.Second, minQueue}, {500 * time.Microsecond, 100}, {10 * time.Microsecond, 512}, {time.Second, minQueue}} {
 		for range 10000 {
 			now = now.Add(step.every)
-			q.countBlock(now)
+			q.pace.add(now, 1)
 		}
-		if got := q.limit(); got != step.want {
+		if got := q.queueLimit(); got != step.want {
 			t.Errorf("a block every %s: got %d requests, want %d", step.every, got, step.want)
 		}
 	}

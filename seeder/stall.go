@@ -39,6 +39,7 @@ func (d *Download) start(t *torrent.Torrent) {
 	d.torrent = t
 	d.running.Go(d.monitor)
 	d.running.Go(d.extendWanted)
+	d.running.Go(d.data.allocate)
 }
 
 // monitor disconnects stalled peers until the download is complete, and then complete peers.

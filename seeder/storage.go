@@ -18,7 +18,6 @@ func (d *Download) OpenTorrent(context.Context, *metainfo.Info, metainfo.Hash) (
 			d.fileLock.Lock()
 			defer d.fileLock.Unlock()
 			d.closed = true
-			d.data.unmap()
 			return nil
 		},
 	}, nil

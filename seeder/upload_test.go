@@ -143,6 +143,28 @@ func TestAPeerThatReadsNothingIsGivenUp(t *testing.T) {
 	}
 }
 
+func TestSocketHoldsMoreWhileItSendsFast(t *testing.T) {
+	conn, _ := linked(t)
+	out, now := testOutlet(t, conn), time.Now()
+	for _, step := range []struct {
+		every time.Duration
+		want  int
+	}{{100 * time.Microsecond, 4 << 20}, {time.Second, maxUnsent}} {
+		for range 1000 {
+			now = now.Add(step.every)
+			out.adaptUnsent(now, longBlock)
+		}
+		var got int
+		var failed error
+		err := out.raw.Control(func(fd uintptr) {
+			got, failed = unix.GetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT)
+		})
+		if err != nil || failed != nil || got != step.want {
+			t.Errorf("a block every %s: got %d bytes (%v, %v), want %d", step.every, got, err, failed, step.want)
+		}
+	}
+}
+
 // BenchmarkSend measures what a GB costs that leaves by sendfile, and one that is copied. The far end throws it away
 // unread, so that nearly all of it is the sender's.
 func BenchmarkSend(b *testing.B) {

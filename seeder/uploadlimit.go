@@ -7,15 +7,13 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
-
-	"github.com/samara-hpc/samara/seeder/origin"
 )
 
-// quantum is the most that a peer is sent before another one's turn, in bytes.
-const quantum = origin.MaxBlock
+// quantum is the most that a peer is sent before another one's turn, in bytes, unless one block is longer.
+const quantum = 128 << 10
 
 // uploadBurst is the burst of the upload limit, in bytes.
-const uploadBurst = 2 * quantum
+const uploadBurst = maxRequest
 
 // An uploadScheduler shares a limited upload by round-robin: first between blobs, then between the peers of each,
 // however many there are. Without a limit nobody waits. Its methods are safe for concurrent use.
@@ -62,7 +60,7 @@ func (t *uploadScheduler) limit() int64 {
 	return 0
 }
 
-// request asks to send length bytes, at most quantum. The returned channel is closed when they may be sent. A request
+// request asks to send length bytes, at most maxRequest. The returned channel is closed when they may be sent. A request
 // whose gone is closed is dropped.
 func (t *uploadScheduler) request(l *blobQueue, length int, gone <-chan struct{}) <-chan struct{} {
 	if t.limiter.Limit() == rate.Inf {

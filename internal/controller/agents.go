@@ -34,6 +34,7 @@ type agents struct {
 	enrolled         *observe.Enrollments
 	nextBoot         func(fleet.MAC, netip.Addr, string) (fleet.NextBoot, error) // see netboot.Server.NextBoot
 	ahead            func(fleet.Revision) []fleet.Controller                     // see peers.ahead
+	maxRequest       func() int64                                                // see peers.maxRequest
 	now              func() time.Time
 
 	inspections drift.Broker

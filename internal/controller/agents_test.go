@@ -88,6 +88,7 @@ func newAgents(t *testing.T) (*agents, fleet.State, fleet.Digest) {
 	return &agents{
 		state:            get,
 		ahead:            new(peers).ahead,
+		maxRequest:       func() int64 { return 0 },
 		files:            func(string, fleet.ImageRef) wantedFiles { return wantedFiles{} },
 		requestedAddress: func(fleet.MAC, netip.Addr) bool { return true },
 		enrolled:         new(observe.Enrollments),

@@ -111,8 +111,9 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 		MachineID: cluster.MachineID(node.Name), AuthorizedKeys: cluster.AuthorizedKeys,
 		Image: img.Name, Version: version.Number, Root: version.Root, Init: node.Init, Torrent: info,
 		Controllers: a.reach.reachable(cluster.Controllers, network), SwarmPort: cluster.SwarmPort(),
-		Allowlist: a.allowlist.List(a.reach.every()),
-		Seeding:   state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
+		MaxRequest: a.maxRequest(),
+		Allowlist:  a.allowlist.List(a.reach.every()),
+		Seeding:    state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
 		Undrain: node.Undrain, Time: a.now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
 	}, nil
 }

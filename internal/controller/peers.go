@@ -23,6 +23,7 @@ import (
 	"github.com/samara-hpc/samara/internal/tracker"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
+	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 const (
@@ -189,6 +190,21 @@ func (p *peers) all() []peerStatus {
 		}
 	}
 	return all
+}
+
+// longRequestsFormat is the format of the first release whose swarm server accepts origin.MaxBlock.
+const longRequestsFormat = 4
+
+// maxRequest returns fleet.Manifest.MaxRequest, which is 0 while a peer may run an earlier release.
+func (p *peers) maxRequest() int64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.byID {
+		if c.Heartbeat.Format < longRequestsFormat {
+			return 0
+		}
+	}
+	return origin.MaxBlock
 }
 
 // replicas returns all peers for the replication of blobs.

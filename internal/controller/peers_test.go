@@ -49,6 +49,20 @@ func TestPeerIsAheadOnceItsChangeIsOneHeartbeatOld(t *testing.T) {
 	}
 }
 
+func TestLongRequestsWaitForEveryController(t *testing.T) {
+	other := new(peer)
+	p := peers{byID: map[string]*peer{"head2": other}, logger: slog.New(slog.DiscardHandler)}
+	if got := p.maxRequest(); got != 0 {
+		t.Errorf("before the first heartbeat: got %d, want 0", got)
+	}
+	for format, want := range map[int]int64{1: 0, 3: 0, fleet.Format: 256 << 10} {
+		p.record(other, time.Now(), api.Heartbeat{Format: format}, nil)
+		if got := p.maxRequest(); got != want {
+			t.Errorf("beside a release of format %d: got %d, want %d", format, got, want)
+		}
+	}
+}
+
 func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 	d, state, _ := initialised(t)
 	cluster, _ := state.Cluster()

@@ -213,6 +213,7 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		enrolled:         s.enrolled,
 		nextBoot:         s.boot.NextBoot,
 		ahead:            s.peers.ahead,
+		maxRequest:       s.peers.maxRequest,
 		now:              time.Now,
 	}
 	s.run("overlays", s.overlays.run)

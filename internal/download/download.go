@@ -26,12 +26,13 @@ type Controllers interface {
 	PieceSums(ctx context.Context, blob fleet.Digest, prefer piecesum.Algorithm) ([]byte, error)
 }
 
-// A Config describes the download of one blob. Only LinkSpeed may be left out.
+// A Config describes the download of one blob. Only LinkSpeed and MaxRequest may be left out.
 type Config struct {
 	Blob        fleet.Blob
 	Torrent     []byte // the blob's info dictionary
 	Controllers Controllers
 	LinkSpeed   int64 // in bytes per second, 0 if unknown; see LinkSpeed
+	MaxRequest  int64 // see fleet.Manifest
 	Logger      *slog.Logger
 
 	// Run calls these from its own goroutine. They must not block.
@@ -70,7 +71,7 @@ func (d *Download) Run(ctx context.Context, swarm *seeder.Client, file seeder.Fi
 	}
 	sums, algorithm, noSums := d.fetchSums(ctx, info)
 	t, err := swarm.FetchWith(d.config.Torrent, d.config.Blob, file,
-		seeder.FetchOptions{Sums: sums, LinkSpeed: d.config.LinkSpeed})
+		seeder.FetchOptions{Sums: sums, LinkSpeed: d.config.LinkSpeed, MaxRequest: d.config.MaxRequest})
 	if err != nil {
 		return "", err
 	}

@@ -124,7 +124,7 @@ type Action struct {
 
 // Limits for peers.
 const (
-	MaxBlock  = 128 << 10 // bytes; nodes request 64 KiB at a time, other clients 16
+	MaxBlock  = 256 << 10 // bytes; nodes request 64 to 256 KiB at a time, other clients 16
 	MaxQueued = 512       // pending requests of one peer; announced as "reqq" (BEP 10)
 	MaxPieces = 1 << 20   // of a blob; each takes two bits for every peer
 )

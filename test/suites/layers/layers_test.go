@@ -73,7 +73,7 @@ var table = map[string][]string{
 		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
 		"internal/reconcile", "internal/retry", "internal/selinux"},
 	"internal/controller": {"fleet", "raftstore", "mesh", "seeder", "initramfs", "internal/blob", "internal/identity",
-		"internal/overlaydir", "internal/drift",
+		"internal/overlaydir", "internal/drift", "seeder/origin",
 		"internal/prerelease", "internal/replication", "internal/rules", "internal/tracker",
 		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image", "internal/netboot", "internal/api", "internal/retry", "internal/rollout"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
