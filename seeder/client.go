@@ -71,6 +71,7 @@ type Client struct {
 	allow         func(netip.Addr) bool
 	files         map[string]*io.SectionReader
 	client        *torrent.Client
+	library       *torrent.ClientConfig // of client; changed only in callbacks, under the library's lock
 	scheduler     *uploadScheduler
 	buffers       *sync.Pool     // for blockWriters
 	uploading     sync.WaitGroup // of scheduler, and the uploaders of conns
@@ -120,7 +121,8 @@ func Open(c Config) (*Client, error) {
 			return nil, err
 		}
 	}
-	if cl.client, err = torrent.NewClient(cl.torrentConfig()); err != nil {
+	cl.library = cl.torrentConfig()
+	if cl.client, err = torrent.NewClient(cl.library); err != nil {
 		return nil, errors.Join(fmt.Errorf("starting the swarm client: %w", err), cl.stopListening())
 	}
 	cl.client.AddDialer(newDialer(c.Listen.Addr(), cl))

@@ -21,7 +21,7 @@ const ackTimeout = 10 * time.Second
 
 // maxUnsent limits the unsent data in a socket (TCP_NOTSENT_LOWAT). The kernel would buffer megabytes, and on a slow
 // link HAVE messages would wait behind them for seconds. See also blockWriter.adaptUnsent.
-const maxUnsent = 64 << 10
+const maxUnsent = 16 << 10
 
 // socketOptions sets both options on a socket before it connects or listens. Accepted connections inherit them.
 func socketOptions(_, _ string, c syscall.RawConn) error {

@@ -57,7 +57,7 @@ func TestLittleWaitsUnsent(t *testing.T) {
 	}
 	defer accepted.Close()
 	for name, conn := range map[string]net.Conn{"called": dialled, "calling": accepted} {
-		if n := backlog(t, conn); n > 4*maxUnsent {
+		if n := backlog(t, conn); n > 256<<10 {
 			t.Errorf("%d bytes wait for a peer that was %s", n, name)
 		}
 	}

@@ -84,6 +84,7 @@ func (c *Client) messageRead(p *torrent.PeerConn, m *peerproto.Message) {
 	if reason := d.countMessage(p, m); reason != "" {
 		c.disconnect(p, reason)
 	}
+	c.library.StealRequestGrace = d.stealGrace()
 }
 
 // requestChanged counts a new request, or one that is no longer pending.

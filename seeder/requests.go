@@ -43,6 +43,20 @@ func (c *peerState) queueLimit() int {
 	return min(max(minQueue, c.pace.recent()), cmp.Or(max(c.accepted, 0), defaultQueue))
 }
 
+// lastPieces is the number of missing pieces at which the endgame begins.
+const lastPieces = 16
+
+// stealGrace returns how long a request stays with its peer before the library may move it to an idle one. A block
+// that is already on its way then arrives twice, which is worth it only for the last pieces.
+func (d *Download) stealGrace() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.missing <= lastPieces {
+		return 0
+	}
+	return minStallTimeout
+}
+
 // A pace counts blocks or bytes over the latest queueTime. Its zero value is ready for use.
 type pace struct {
 	since       time.Time // start of the present period of queueTime

@@ -39,6 +39,14 @@ func TestQueueFollowsThePeersSpeed(t *testing.T) {
 	}
 }
 
+func TestOnlyRequestsForTheLastPiecesMoveAtOnce(t *testing.T) {
+	for missing, want := range map[int]time.Duration{lastPieces + 1: minStallTimeout, lastPieces: 0} {
+		if got := (&Download{missing: missing}).stealGrace(); got != want {
+			t.Errorf("%d pieces are missing: got %s, want %s", missing, got, want)
+		}
+	}
+}
+
 func TestPiecesAreDownloadedHoweverFarAheadTheyAreAnnounced(t *testing.T) {
 	const far = 3 * wantedAhead
 	blob := testBlob((far + 4) * 256 << 10)
