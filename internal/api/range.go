@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -146,9 +147,11 @@ func (s *Server) copyRange(w http.ResponseWriter, r *Request, part *io.SectionRe
 			h.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", first, first+part.Size()-1, size))
 			w.WriteHeader(http.StatusPartialContent)
 		}
-		wrote, err := w.Write(buf[:n])
-		sent += int64(wrote)
-		s.ranges.bytes.Add(int64(wrote))
+		// The last byte stays in the server's buffer until the next write, or until the handler has returned. So the node's
+		// slot is free when the node has the whole range and asks for the next.
+		wrote, err := io.Copy(w, &net.Buffers{buf[:n-1], buf[n-1 : n]})
+		sent += wrote
+		s.ranges.bytes.Add(wrote)
 		if err != nil {
 			return nil // the node went away, or takes less than it must
 		}
