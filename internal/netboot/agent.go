@@ -134,12 +134,11 @@ type hijackedWriter struct {
 func (w hijackedWriter) Write(p []byte) (int, error) { return w.Conn.Write(p) }
 
 const (
-	maxAgents  = 4               // that are cached: those of two releases for two architectures
+	maxAgents  = 8               // that are cached: of two releases, for two architectures, in two encodings
 	agentRetry = 5 * time.Second // after which one that could not be read is tried again
 )
 
-// An agentCache keeps the agents that were asked for, as they are sent. Each agent has its own first stage, so it is
-// asked for in one encoding. The zero value is empty.
+// An agentCache keeps the agents that were asked for, as they are sent. The zero value is empty.
 type agentCache struct {
 	mu     sync.Mutex
 	agents map[agentKey]cachedAgent
