@@ -63,7 +63,7 @@ func (a *agent) newDownload() *download.Download {
 		Torrent:      a.manifest.Torrent,
 		Controllers:  a.client,
 		MaxRequest:   a.manifest.MaxRequest,
-		LinkSpeed:    download.LinkSpeed(a.iface.Name),
+		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(a.iface.Name), a.manifest.Seeding),
 		Logger:       a.log,
 		OnNeedPeers:  a.timeline.notifyNow, // the answer to a report names peers
 		OnFirstPiece: func(at time.Time) { a.timeline.reachAt(fleet.PhaseFirstByte, at, "") },

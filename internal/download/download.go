@@ -31,7 +31,7 @@ type Config struct {
 	Blob        fleet.Blob
 	Torrent     []byte // the blob's info dictionary
 	Controllers Controllers
-	LinkSpeed   int64 // in bytes per second, 0 if unknown; see LinkSpeed
+	LinkSpeed   int64 // in bytes per second, 0 if unknown; see ExpectedSpeed
 	MaxRequest  int64 // see fleet.Manifest
 	Logger      *slog.Logger
 

@@ -4,7 +4,21 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/fleet"
 )
+
+// ExpectedSpeed returns the lowest of a link's speed and the upload limits of its sources, in bytes per second; 0 if none
+// is known. Long requests would make a limited source look stalled.
+func ExpectedSpeed(link int64, limits fleet.Seeding) int64 {
+	speed := link
+	for _, limit := range []int64{int64(limits.NodeUpload), int64(limits.OriginUpload)} {
+		if speed == 0 || 0 < limit && limit < speed {
+			speed = limit
+		}
+	}
+	return speed
+}
 
 // LinkSpeed returns the speed of a network interface in bytes per second, 0 if it is unknown. It asks the driver as
 // ethtool does, because /sys may show the interfaces of another network namespace.

@@ -85,7 +85,8 @@ func CheckMemory(size, reusable int64) error {
 	if err != nil {
 		return err
 	}
-	if need := size + Reserve + agentMemory; need > available+reusable {
+	pageTables := size / 512 // of the mapped image, without huge pages
+	if need := size + pageTables + Reserve + agentMemory; need > available+reusable {
 		// Without the available bytes, which differ: machines that are alike report the same failure.
 		return fmt.Errorf("the image needs %s of free RAM, more than this machine with %s has: "+
 			"use a smaller image, or add RAM", formatBytes(need), formatBytes(total))
