@@ -134,7 +134,7 @@ func Open(c Config) (*Client, error) {
 	cl.close = sync.OnceFunc(func() {
 		close(cl.closed)
 		for _, conn := range cl.allConns() {
-			conn.uploader.Load().close()
+			_ = conn.Close() // fails only if it is closed
 		}
 		stopScheduler()
 		cl.uploading.Wait()
@@ -209,7 +209,7 @@ func (c *Client) SetPaused(paused bool) {
 	// A choked peer keeps waiting for its pending requests, so those peers are disconnected. Later requests are rejected.
 	for _, conn := range c.allConns() {
 		if last := conn.lastRequest.Load(); last != nil && time.Since(*last) < requestTimeout {
-			conn.uploader.Load().close()
+			_ = conn.Close() // fails only if it is closed
 		}
 	}
 }
@@ -289,7 +289,8 @@ type FetchOptions struct {
 	// Sums is the list of piece sums that a controller sent over TLS (fleet.AgentSumsPath). Every piece is verified
 	// against it, at the strength of SHA-256, and the caller need not hash the blob again.
 	Sums []byte
-	// LinkSpeed is that of the network interface in bytes per second, 0 if unknown. It decides the size of requests.
+	// LinkSpeed is that of the network interface in bytes per second, or the upload limit of peers if that is lower;
+	// 0 if unknown. It decides the length of requests.
 	LinkSpeed int64
 	// MaxRequest is the longest request that all controllers serve, in bytes. 0 means 128 KiB, which every release does.
 	MaxRequest int64

@@ -15,7 +15,7 @@ import (
 
 // Limits of requests and peers.
 const (
-	// maxHashers is how many pieces of a download are hashed at once, at most. Sixteen cores hash more than 100 Gbit/s.
+	// maxHashers is how many pieces a download or a server hashes at once. Sixteen cores hash more than 100 Gbit/s.
 	maxHashers = 16
 	// defaultMaxPeers is more than twice the peers that a controller names, since others connect as well.
 	defaultMaxPeers = 24

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/anacrolix/torrent"
@@ -24,7 +25,8 @@ type uploadConn struct {
 	id           torrent.PeerID
 	conn         *net.TCPConn
 	in           *peerproto.Decoder
-	advertised   []byte // a bit for each piece that the peer was ever told of; guarded by originTorrent.mu
+	ahead        atomic.Int32 // pieces that verifyAhead is verifying
+	advertised   []byte       // a bit for each piece that the peer was ever told of; guarded by originTorrent.mu
 }
 
 // newUploadConn returns a connection whose handshake was read. The peer has sent id.
@@ -117,6 +119,24 @@ func (o *originTorrent) handleMessage(now time.Duration, l *uploadConn, m peerpr
 		return errors.New("unrequested piece")
 	}
 	return nil
+}
+
+// maxAhead limits the pieces that wait for their verification on behalf of one peer. A peer could otherwise claim every
+// piece that it is told of, and make all others wait until the whole blob is hashed.
+const maxAhead = 32
+
+// verifyAhead starts to verify a piece on another core, while earlier pieces are sent. The caller holds
+// originTorrent.mu.
+func (l *uploadConn) verifyAhead(piece int) {
+	o := l.torrent
+	if o.blob.verified[piece].Load() || l.ahead.Load() >= maxAhead {
+		return
+	}
+	l.ahead.Add(1)
+	o.serving.Go(func() {
+		defer l.ahead.Add(-1)
+		o.verifyPiece(piece, l.closed)
+	})
 }
 
 // sendBlock implements blockSender. It verifies the piece first.

@@ -79,9 +79,7 @@ func (l *uploadConn) apply(a origin.Action) {
 	case origin.Advertise:
 		l.advertised[a.Block.Piece/8] |= 1 << (a.Block.Piece % 8)
 		l.sendMessage(peerproto.Message{Type: peerproto.Have, Index: peerproto.Integer(a.Block.Piece)})
-		if o := l.torrent; !o.blob.verified[a.Block.Piece].Load() { // on another core, while earlier pieces are sent
-			o.serving.Go(func() { o.verifyPiece(a.Block.Piece, l.closed) })
-		}
+		l.verifyAhead(a.Block.Piece)
 	case origin.Send:
 		l.queueBlock(a.Block)
 	case origin.Reject:

@@ -47,7 +47,7 @@ func newPeerConn(c *Client, conn *net.TCPConn, begun []byte, slot *connSlot) *pe
 }
 
 // Read returns the peer's handshake, and then its messages except requests and cancellations. A block is returned
-// apart from its header and in one piece, which makes the library's buffered reader skip its buffer.
+// apart from its header and in one piece, so the library's reader skips its buffer for blocks of 128 KiB and more.
 func (c *peerConn) Read(b []byte) (n int, err error) {
 	if c.download == nil {
 		if err := c.readHandshake(); err != nil {

@@ -61,7 +61,7 @@ func TestNodeRejectsWhatItWillNotSend(t *testing.T) {
 	}{
 		"a cancelled request": {say: slices.Concat(request(0), request(1), request(2), request(7),
 			encode(peerproto.Cancel, 7, 0, maxRequest))},
-		"too many requests": {say: slices.Concat(bytes.Repeat(request(0), maxQueuedRequests+3), request(7))},
+		"too many requests": {say: bytes.Repeat(request(7), maxQueuedRequests+4)},
 		"during a pause":    {paused: true, say: request(7)},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -71,8 +71,8 @@ func TestNodeRejectsWhatItWillNotSend(t *testing.T) {
 			n.SetPaused(c.paused)
 			g.send(t, c.say)
 			want := encode(peerproto.Reject, 7, 0, maxRequest)[4:]
-			for !bytes.Equal(g.until(t, peerproto.Reject), want) {
-				t.Log("an earlier request was rejected")
+			if got := g.until(t, peerproto.Reject); !bytes.Equal(got, want) {
+				t.Errorf("got %v, want %v", got, want)
 			}
 		})
 	}

@@ -3,17 +3,15 @@ package seeder
 import (
 	"cmp"
 	"time"
-
-	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 // The lengths of requests. Every request costs time under the library's lock, so fast links need long ones. On a slow
 // link they delay messages, and make a working peer look stalled.
 const (
 	shortBlock = 64 << 10
-	longBlock  = 128 << 10       // the most that controllers of every release serve
-	maxRequest = origin.MaxBlock // the most that nodes of every release serve
-	fastLink   = 5e9 / 8         // bytes per second
+	longBlock  = 128 << 10 // the most that controllers of every release serve
+	maxRequest = 256 << 10 // the most that nodes of every release serve
+	fastLink   = 5e9 / 8   // bytes per second
 )
 
 // blockLength returns the length of requests. A long piece has at least four blocks, so that several peers can share
@@ -43,15 +41,13 @@ func (c *peerState) queueLimit() int {
 	return min(max(minQueue, c.pace.recent()), cmp.Or(max(c.accepted, 0), defaultQueue))
 }
 
-// lastPieces is the number of missing pieces at which the endgame begins.
-const lastPieces = 16
-
-// stealGrace returns how long a request stays with its peer before the library may move it to an idle one. A block
-// that is already on its way then arrives twice, which is worth it only for the last pieces.
+// stealGrace returns how long a request stays with its peer before the library may move it to an idle one. A block that
+// is already on its way then arrives twice. So requests stay while the origin still releases new pieces, which give
+// idle peers other work.
 func (d *Download) stealGrace() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.missing <= lastPieces {
+	if d.wanted == len(d.have) {
 		return 0
 	}
 	return minStallTimeout

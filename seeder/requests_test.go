@@ -39,10 +39,14 @@ func TestQueueFollowsThePeersSpeed(t *testing.T) {
 	}
 }
 
-func TestOnlyRequestsForTheLastPiecesMoveAtOnce(t *testing.T) {
-	for missing, want := range map[int]time.Duration{lastPieces + 1: minStallTimeout, lastPieces: 0} {
-		if got := (&Download{missing: missing}).stealGrace(); got != want {
-			t.Errorf("%d pieces are missing: got %s, want %s", missing, got, want)
+func TestRequestsMoveAtOnceWhenTheSwarmHasTheLastPieces(t *testing.T) {
+	d := &Download{have: make([]bool, 1000)}
+	for _, step := range []struct {
+		announced int
+		want      time.Duration
+	}{{500, minStallTimeout}, {999, 0}, {501, 0}} {
+		if d.notePiece(step.announced); d.stealGrace() != step.want {
+			t.Errorf("after piece %d: got %s, want %s", step.announced, d.stealGrace(), step.want)
 		}
 	}
 }

@@ -101,7 +101,7 @@ func OpenServer(c ServerConfig) (*Server, error) {
 		scheduler: newUploadScheduler(c.UploadLimit), buffers: newBlockBuffers(), handshakeTimeout: handshakeTimeout, closed: make(chan struct{}), torrents: map[Hash]*originTorrent{}, handshaking: map[net.Conn]struct{}{}}
 	s.limiter = newConnLimiter(c.Allow, s.logger)
 	_, _ = rand.Read(s.id[copy(s.id[:], serverID):]) // it never fails
-	s.hashers = make(chan struct{}, runtime.GOMAXPROCS(0))
+	s.hashers = make(chan struct{}, min(runtime.GOMAXPROCS(0), maxHashers))
 	return s, nil
 }
 

@@ -11,7 +11,7 @@ import (
 const (
 	monitorInterval = 500 * time.Millisecond
 	// minStallTimeout is the least time a peer has for a block. A node that uploads 2 MB/s to 24 peers sends each a
-	// block of 64 KiB every 0.8 s.
+	// block of 64 KiB every 0.8 s. Longer blocks are requested only where no such limit is known.
 	minStallTimeout = 5 * time.Second
 	// maxStallTimeout is the most. A controller always has that much, since it serves more peers, and under a limit.
 	maxStallTimeout = 20 * time.Second

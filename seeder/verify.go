@@ -96,7 +96,7 @@ func (s *verifiedBlob) verify(piece int, gone <-chan struct{}) (bool, error) {
 }
 
 func (s *verifiedBlob) hashPiece(piece int) error {
-	doubts, verify := s.resets.Load(), *s.verifier.Load()
+	resets, verify := s.resets.Load(), *s.verifier.Load()
 	start, length := s.info.Bounds(piece)
 	if err := s.data.inspect(start, length, func(b []byte) error { return verify(piece, b) }); err != nil {
 		if s.reportCorrupt != nil {
@@ -105,7 +105,7 @@ func (s *verifiedBlob) hashPiece(piece int) error {
 		return err
 	}
 	s.verified[piece].Store(true)
-	if s.resets.Load() != doubts {
+	if s.resets.Load() != resets {
 		s.verified[piece].Store(false) // reset was called meanwhile
 	}
 	return nil
