@@ -129,7 +129,7 @@ const maxAhead = 32
 // originTorrent.mu.
 func (l *uploadConn) verifyAhead(piece int) {
 	o := l.torrent
-	if o.blob.verified[piece].Load() || l.ahead.Load() >= maxAhead {
+	if o.blob.verified(piece) || l.ahead.Load() >= maxAhead {
 		return
 	}
 	l.ahead.Add(1)
@@ -145,6 +145,7 @@ func (l *uploadConn) sendBlock(out *blockWriter, b origin.Block) bool {
 	if !o.verifyPiece(b.Piece, l.closed) {
 		return false
 	}
+	o.blob.countSent(b.Piece, b.Length)
 	err := writePieceMessage(out, o.blob.data, o.info, b)
 	if errors.Is(err, errUnreadable) {
 		o.withdrawPiece(b.Piece, err)

@@ -36,14 +36,15 @@ func (i Info) verifySHA1(piece int, data []byte) error {
 	return nil
 }
 
-// A verifiedBlob verifies every piece of a blob before a Server sends it. Its methods are safe for concurrent use.
+// A verifiedBlob verifies every piece of a blob before a Server sends it, and again for every further copy: a file can
+// be damaged at any time. Its methods are safe for concurrent use.
 type verifiedBlob struct {
 	info          Info
 	data          *blobData
 	reportCorrupt func(off int64) error // nil if the blob has no such method
 	verifier      atomic.Pointer[pieceVerifier]
 	hashers       chan struct{}   // has a value for each piece that the server is hashing
-	verified      []atomic.Bool   // by piece
+	credit        []atomic.Int64  // by piece: bytes that may be sent before its next verification
 	pieceLocks    []chan struct{} // by piece, modulo the length
 	resets        atomic.Uint32
 }
@@ -53,7 +54,7 @@ func newVerifiedBlob(i Info, blob io.ReaderAt, hashers chan struct{}) *verifiedB
 		info:       i,
 		data:       newBlobData(blob),
 		hashers:    hashers,
-		verified:   make([]atomic.Bool, i.Pieces()),
+		credit:     make([]atomic.Int64, i.Pieces()),
 		pieceLocks: make([]chan struct{}, min(i.Pieces(), 256)),
 	}
 	s.verifier.Store(new(pieceVerifier(i.verifySHA1)))
@@ -66,10 +67,16 @@ func newVerifiedBlob(i Info, blob io.ReaderAt, hashers chan struct{}) *verifiedB
 	return s
 }
 
-// verify compares a piece with its sum, unless that was done before. It returns false without an error if gone is
-// closed first.
+// verified reports whether a piece was verified, and not sent completely since.
+func (s *verifiedBlob) verified(piece int) bool { return s.credit[piece].Load() > 0 }
+
+// countSent records that bytes of a piece were sent.
+func (s *verifiedBlob) countSent(piece int, bytes int64) { s.credit[piece].Add(-bytes) }
+
+// verify compares a piece with its sum, unless it is verified. It returns false without an error if gone is closed
+// first.
 func (s *verifiedBlob) verify(piece int, gone <-chan struct{}) (bool, error) {
-	if s.verified[piece].Load() {
+	if s.verified(piece) {
 		return true, nil
 	}
 	// one goroutine hashes a piece, others wait for it
@@ -80,7 +87,7 @@ func (s *verifiedBlob) verify(piece int, gone <-chan struct{}) (bool, error) {
 	case <-gone:
 		return false, nil
 	}
-	for !s.verified[piece].Load() {
+	for !s.verified(piece) {
 		select {
 		case s.hashers <- struct{}{}:
 			err := s.hashPiece(piece)
@@ -104,9 +111,9 @@ func (s *verifiedBlob) hashPiece(piece int) error {
 		}
 		return err
 	}
-	s.verified[piece].Store(true)
+	s.credit[piece].Store(length)
 	if s.resets.Load() != resets {
-		s.verified[piece].Store(false) // reset was called meanwhile
+		s.credit[piece].Store(0) // reset was called meanwhile
 	}
 	return nil
 }
@@ -114,7 +121,7 @@ func (s *verifiedBlob) hashPiece(piece int) error {
 // reset makes verify compare every piece again.
 func (s *verifiedBlob) reset() {
 	s.resets.Add(1)
-	for n := range s.verified {
-		s.verified[n].Store(false)
+	for n := range s.credit {
+		s.credit[n].Store(0)
 	}
 }

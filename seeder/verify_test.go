@@ -128,6 +128,26 @@ func TestServerWithSumsSendsNoForgedPiece(t *testing.T) {
 	}
 }
 
+func TestDamageAfterTheFirstCopyIsNotSent(t *testing.T) {
+	blob := testBlob(1 << 20)
+	info, ref := testInfo(t, blob)
+	file, log := onDisk(t, blob), new(tally)
+	s := seeding(t, 1, info, file, ServerConfig{Logger: slog.New(slog.NewTextHandler(log, nil))})
+	first := fetch(t, 2, info, ref)
+	feed(t, first.Download, s.Addr())
+	first.mustComplete(t, blob)
+	first.Client.Close()
+	spoil(t, file)
+	n := fetch(t, 3, info, ref)
+	feed(t, n.Download, s.Addr())
+	good := ref.Size - PieceLength(ref.Size)
+	eventually(t, func() bool { return n.Progress().Have == good && len(log.with("piece=0")) > 0 },
+		func() string { return fmt.Sprint(n.Progress()) })
+	if got := n.Progress().FromOrigin; got != good {
+		t.Errorf("got %d bytes from the origin, want the %d of the intact pieces", got, good)
+	}
+}
+
 func TestSumsOfAnotherBlobAreRefused(t *testing.T) {
 	blob, other := testBlob(1<<20), testBlob(1<<20+1)
 	info, ref := testInfo(t, blob)

@@ -30,7 +30,7 @@ const (
 )
 
 // A bench is a site with an imported image. The controller runs only during Samara's runs: each of them needs one
-// that has verified no piece yet, and whose scrub has not begun.
+// that has sent no piece yet, and whose scrub has not begun.
 type bench struct {
 	options
 	program    string // this one, which is also every peer
