@@ -86,8 +86,8 @@ func (d *blobData) writeMapped(b []byte, off int64) bool {
 	return d.mem != nil && withoutFault(func() { copy(d.mem[off:], b) })
 }
 
-// inspect calls use with length bytes from off, and returns its error or that of reading. use must not keep the bytes or
-// pass them to another goroutine.
+// inspect calls use with length bytes from off, and returns its error or that of reading. use must not keep the bytes
+// or pass them to another goroutine.
 func (d *blobData) inspect(off, length int64, use func([]byte) error) (err error) {
 	if d.inspectMapped(off, length, func(b []byte) { err = use(b) }) {
 		return err

@@ -206,7 +206,8 @@ func (c *Client) SetPaused(paused bool) {
 	if !paused {
 		return
 	}
-	// A choked peer keeps waiting for its pending requests, so those peers are disconnected. Later requests are rejected.
+	// A choked peer keeps waiting for its pending requests, so those peers are disconnected.
+	// Later requests are rejected.
 	for _, conn := range c.allConns() {
 		if last := conn.lastRequest.Load(); last != nil && time.Since(*last) < requestTimeout {
 			_ = conn.Close() // fails only if it is closed

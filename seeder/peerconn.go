@@ -67,9 +67,9 @@ func (c *peerConn) Read(b []byte) (n int, err error) {
 	return n, err
 }
 
-// readHandshake waits for the peer's handshake, leaves it for the library, and starts the uploader. If the peer sends an
-// HTTP request instead, readHandshake answers it and returns io.EOF: the library reads each handshake in a goroutine of
-// its own.
+// readHandshake waits for the peer's handshake, leaves it for the library, and starts the uploader. If the peer sends
+// an HTTP request instead, readHandshake answers it and returns io.EOF: the library reads each handshake in a goroutine
+// of its own.
 func (c *peerConn) readHandshake() error {
 	first, err := c.in.Peek(1)
 	if err != nil {

@@ -32,7 +32,9 @@ func TestNodeServesRequestsInTheirOrder(t *testing.T) {
 	info, _ := testInfo(t, blob)
 	n := holder(t, 3, info, blob)
 	g := visitNode(t, n, 2, info)
-	blocks := []origin.Block{{Piece: 9, Length: maxRequest}, {Piece: 2, Begin: 77, Length: 1}, {Piece: 5, Length: 16 << 10}}
+	blocks := []origin.Block{
+		{Piece: 9, Length: maxRequest}, {Piece: 2, Begin: 77, Length: 1}, {Piece: 5, Length: 16 << 10},
+	}
 	var total int64
 	for _, b := range blocks {
 		g.send(t, encode(peerproto.Request, uint32(b.Piece), uint32(b.Begin), uint32(b.Length)))
@@ -45,7 +47,8 @@ func TestNodeServesRequestsInTheirOrder(t *testing.T) {
 			t.Errorf("got a message of %d bytes that starts with %v, want block %+v", len(got), got[:9], b)
 		}
 	}
-	eventually(t, func() bool { return n.Progress().Uploaded == total }, func() string { return "the upload is not counted" })
+	eventually(t, func() bool { return n.Progress().Uploaded == total },
+		func() string { return "the upload is not counted" })
 	if stats := n.Download.torrent.Stats(); stats.BytesWrittenData.Int64() != 0 {
 		t.Errorf("the library has uploaded %d bytes", stats.BytesWrittenData.Int64())
 	}

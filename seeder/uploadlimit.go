@@ -60,8 +60,8 @@ func (t *uploadScheduler) limit() int64 {
 	return 0
 }
 
-// request asks to send length bytes, at most maxRequest. The returned channel is closed when they may be sent. A request
-// whose gone is closed is dropped.
+// request asks to send length bytes, at most maxRequest. The returned channel is closed when they may be sent.
+// A request whose gone is closed is dropped.
 func (t *uploadScheduler) request(l *blobQueue, length int, gone <-chan struct{}) <-chan struct{} {
 	if t.limiter.Limit() == rate.Inf {
 		return t.free

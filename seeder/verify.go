@@ -12,8 +12,8 @@ import (
 // A pieceVerifier compares data with the sum of a piece. The error is piecesum.ErrMismatch.
 type pieceVerifier func(piece int, data []byte) error
 
-// newPieceVerifier returns a verifier for an encoded list of piece sums, or for the SHA-1 sums of i if there is no list.
-// The error is ErrInfo.
+// newPieceVerifier returns a verifier for an encoded list of piece sums, or for the SHA-1 sums of i if there is no
+// list. The error is ErrInfo.
 func newPieceVerifier(i Info, sums []byte) (pieceVerifier, error) {
 	if len(sums) == 0 {
 		return i.verifySHA1, nil

@@ -136,7 +136,7 @@ func TestDamageAfterTheFirstCopyIsNotSent(t *testing.T) {
 	first := fetch(t, 2, info, ref)
 	feed(t, first.Download, s.Addr())
 	first.mustComplete(t, blob)
-	first.Client.Close()
+	first.Close()
 	spoil(t, file)
 	n := fetch(t, 3, info, ref)
 	feed(t, n.Download, s.Addr())

@@ -147,8 +147,8 @@ func (s *Server) copyRange(w http.ResponseWriter, r *Request, part *io.SectionRe
 			h.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", first, first+part.Size()-1, size))
 			w.WriteHeader(http.StatusPartialContent)
 		}
-		// The last byte stays in the server's buffer until the next write, or until the handler has returned. So the node's
-		// slot is free when the node has the whole range and asks for the next.
+		// The last byte stays in the server's buffer until the next write, or until the handler has returned. So the
+		// node's slot is free when the node has the whole range and asks for the next.
 		wrote, err := io.Copy(w, &net.Buffers{buf[:n-1], buf[n-1 : n]})
 		sent += wrote
 		s.ranges.bytes.Add(wrote)

@@ -8,8 +8,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// ExpectedSpeed returns the lowest of a link's speed and the upload limits of its sources, in bytes per second; 0 if none
-// is known. Long requests would make a limited source look stalled.
+// ExpectedSpeed returns the lowest of a link's speed and the upload limits of its sources, in bytes per second;
+// 0 if none is known. Long requests would make a limited source look stalled.
 func ExpectedSpeed(link int64, limits fleet.Seeding) int64 {
 	speed := link
 	for _, limit := range []int64{int64(limits.NodeUpload), int64(limits.OriginUpload)} {

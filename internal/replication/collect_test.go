@@ -21,7 +21,7 @@ func newGC(t *testing.T) *gc {
 	g := &gc{scene: newScene(t, 1, nil), now: time.Now()}
 	g.head = g.scene.heads[0]
 	g.v = g.head.version(t, 1, 1<<20)
-	g.head.Manager.now = func() time.Time { return g.now }
+	g.Manager.now = func() time.Time { return g.now }
 	return g
 }
 
@@ -54,8 +54,8 @@ func (g *gc) delete(t *testing.T) {
 
 func (g *gc) restart() {
 	fresh := New(g.Config)
-	fresh.now = g.head.Manager.now
-	g.head.Manager = fresh
+	fresh.now = g.Manager.now
+	g.Manager = fresh
 }
 
 func TestWhatNothingNeedsIsRemovedAfterAWhile(t *testing.T) {
