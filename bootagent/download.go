@@ -67,8 +67,11 @@ func (a *agent) newDownload() *download.Download {
 		Logger:       a.log,
 		OnNeedPeers:  a.timeline.notifyNow, // the answer to a report names peers
 		OnFirstPiece: func(at time.Time) { a.timeline.reachAt(fleet.PhaseFirstByte, at, "") },
-		OnLastPiece:  func(detail string) { a.timeline.reach(fleet.PhaseImage, detail) },
-		OnStall:      func(reason string) { a.timeline.setFailure(reason) },
+		OnLastPiece: func(detail string) {
+			a.timeline.reach(fleet.PhaseImage, detail)
+			a.timeline.notifyNow() // until a controller knows of this seed, it sends the image to newcomers itself
+		},
+		OnStall: func(reason string) { a.timeline.setFailure(reason) },
 	})
 }
 
