@@ -207,6 +207,7 @@ type Boot struct {
 	LastProgress time.Time     `json:"last_progress,omitzero"` // when the node last received data of a kernel, an initramfs or its image
 
 	BootMode BootMode `json:"boot_mode,omitempty"` // see Report
+	Faults   []Fault  `json:"faults,omitempty"`    // see Report
 
 	// Previous is the furthest phase of the boots before this one, if none of them succeeded: a machine in a boot loop makes no
 	// progress.

@@ -126,4 +126,39 @@ type HealthReport struct {
 	Checks   string   `json:"checks,omitempty"`  // HealthChecks.ID of those that it is about
 
 	SoftReboot bool `json:"soft_reboot,omitempty"` // its systemd can restart user space alone
+
+	// Compared means that the agent has compared the machine with its configuration in this boot, and reports each
+	// Fault. Without it, nothing is known about faults.
+	Compared bool `json:"compared,omitempty"`
 }
+
+// A Fault is something that a running node should have and lacks. A node with a fault is degraded. Kind and Name
+// identify a fault across reports and boots.
+type Fault struct {
+	Kind   FaultKind `json:"kind"`
+	Name   string    `json:"name"`   // the mount point, the device or the unit
+	Reason string    `json:"reason"` // what the machine has instead, such as "not mounted"
+
+	// Since is when a controller first learned of the fault, in this boot or in an unbroken series of earlier ones.
+	// Agents do not set it.
+	Since time.Time `json:"since,omitzero"`
+}
+
+// A FaultKind is the part of a node that has a fault. Controllers accept kinds that they do not know.
+type FaultKind string
+
+// The kinds of faults.
+const (
+	FaultMount     FaultKind = "mount"
+	FaultInterface FaultKind = "interface"
+	FaultUnit      FaultKind = "unit" // of systemd
+)
+
+// Limits on the faults of a report.
+const (
+	MaxFaults    = 16
+	MaxFaultText = 200 // bytes of a kind, a name or a reason
+)
+
+// String returns "mount /home: not mounted".
+func (f Fault) String() string { return fmt.Sprintf("%s %s: %s", f.Kind, f.Name, f.Reason) }

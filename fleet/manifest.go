@@ -126,6 +126,8 @@ type Report struct {
 
 	BootMode BootMode `json:"boot_mode,omitempty"` // as the node's kernel shows it
 
+	Faults []Fault `json:"faults,omitempty"` // at most MaxFaults; see HealthReport.Compared
+
 	// UserPorts is the first port that processes without privileges may use, if it is below FirstUserPort.
 	UserPorts int `json:"user_ports,omitempty"`
 
