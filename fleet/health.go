@@ -93,7 +93,28 @@ func (h HealthChecks) ID() string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// checkCommands validates the site's commands and their timeout.
+// A FaultMode is what a Fault does to a node. "" is FaultsReport.
+type FaultMode string
+
+// The modes.
+const (
+	FaultsReport     FaultMode = "report"
+	FaultsQuarantine FaultMode = "quarantine"
+)
+
+// MinCheckInterval is the shortest time between two runs of a node's health checks.
+const MinCheckInterval = time.Second
+
+// checkNever is the check_interval of a node that overrides the one of its profile.
+const checkNever = "never"
+
+// checkInterval returns the duration of the setting check_interval, or 0 if it is none.
+func checkInterval(setting string) time.Duration {
+	d, _ := time.ParseDuration(setting)
+	return d
+}
+
+// checkCommands validates the site's commands, and when they run.
 func (s Settings) checkCommands() error {
 	if err := checkText("command", strings.ReplaceAll(s.Drain, "\n", " "), MaxTag); err != nil {
 		return inField("drain", err)
@@ -103,6 +124,13 @@ func (s Settings) checkCommands() error {
 	}
 	if d, err := time.ParseDuration(s.CheckTimeout); s.CheckTimeout != "" && (err != nil || d < time.Second || d > MaxCheckTimeout) {
 		return inField("check_timeout", fmt.Errorf("%w duration %.40q: want one from 1s to %s, such as 10m", ErrInvalid, s.CheckTimeout, MaxCheckTimeout))
+	}
+	if s.CheckInterval != "" && s.CheckInterval != checkNever && checkInterval(s.CheckInterval) < MinCheckInterval {
+		return inField("check_interval", fmt.Errorf("%w duration %.40q: want %s, or one of at least %s, such as 10m",
+			ErrInvalid, s.CheckInterval, checkNever, MinCheckInterval))
+	}
+	if !slices.Contains([]FaultMode{"", FaultsReport, FaultsQuarantine}, s.OnFault) {
+		return inField("on_fault", fmt.Errorf("%w value %.40q: want report or quarantine", ErrInvalid, s.OnFault))
 	}
 	if len(s.Checks) > MaxChecks {
 		return inField("checks", fmt.Errorf("%w health checks: %d, at most %d", ErrInvalid, len(s.Checks), MaxChecks))

@@ -37,6 +37,8 @@ func (s *Settings) merge(over *Settings) {
 	override(&s.CheckTimeout, over.CheckTimeout)
 	override(&s.Drift, over.Drift)
 	override(&s.Arch, over.Arch)
+	override(&s.OnFault, over.OnFault)
+	override(&s.CheckInterval, over.CheckInterval)
 }
 
 func (i *Interface) merge(over *Interface) {

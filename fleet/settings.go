@@ -45,6 +45,9 @@ type Settings struct {
 	Drift DriftMode `json:"drift,omitempty" since:"2" needs:"refresh" applied:"driftIsRepairedBySetting" doc:"report or repair changed overlay files"` //nolint:lll // a tag cannot be folded
 
 	Arch string `json:"arch,omitempty" since:"3" applied:"TestNodesGetTheVersionOfTheirArchitecture" doc:"amd64 or arm64: what the machine is taken for until it has booted; default: that of the image"` //nolint:lll // a tag cannot be folded
+
+	OnFault       FaultMode `json:"on_fault,omitempty" since:"5" needs:"refresh" applied:"TestFaultsQuarantineBySetting" doc:"report a missing mount or interface or a failed unit, or quarantine the node; default: report"` //nolint:lll // a tag cannot be folded
+	CheckInterval string    `json:"check_interval,omitempty" since:"5" needs:"refresh" applied:"TestChecksAreRepeatedBySetting" doc:"time between health checks while the node runs, such as 10m; default: never"`            //nolint:lll // a tag cannot be folded
 }
 
 // A DriftMode is what a running node does when a file of its overlays has changed on the node. "" is DriftReport.
