@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/difference"
 )
 
 // The query parameters of every request that changes something.
@@ -194,7 +195,7 @@ func (r *Request) maskPasswords(e fleet.Edit) fleet.Edit {
 	}
 	random := fleet.Secret(rand.Text())
 	for _, o := range e.Puts {
-		if bmc := bmcOf(o); bmc != nil && len(bmc.Password) > 0 {
+		if bmc := difference.BMCOf(o); bmc != nil && len(bmc.Password) > 0 {
 			bmc.Password = random
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/difference"
 )
 
 // recalls names requests that compute earlier states.
@@ -50,7 +51,7 @@ const (
 // parseObject parses "KIND/NAME", or "cluster".
 func parseObject(text string) (fleet.Ref, error) {
 	kind, name, _ := strings.Cut(text, "/")
-	if at := slices.Index(kinds, kind); at < 0 && kind != fleet.ObjectUser || (name == "") != (kind == fleet.ObjectCluster) {
+	if at := slices.Index(difference.Kinds, kind); at < 0 && kind != fleet.ObjectUser || (name == "") != (kind == fleet.ObjectCluster) {
 		return fleet.Ref{}, fmt.Errorf("%w object %.100q: want KIND/NAME, such as node/n1, or cluster; kinds are node, profile, network, image, controller and user", fleet.ErrInvalid, text)
 	}
 	return fleet.Ref{Kind: kind, Name: name}, nil
@@ -157,10 +158,10 @@ func (s *Server) compare(_ context.Context, r *Request, _ None) (Comparison, err
 	if err != nil {
 		return Comparison{}, err
 	}
-	c := comparer{before: before, after: after}
-	changed := append(c.differences(c.changed()), secretDifferences(r.State, from, to)...)
+	c := difference.Comparer{Before: before, After: after}
+	changed := append(c.Differences(c.Changed()), secretDifferences(r.State, from, to)...)
 	s.compareContents(r, changed, before, after)
-	return Comparison{From: from, To: to, Changed: changed, Effects: c.effects(changed)}, nil
+	return Comparison{From: from, To: to, Changed: changed, Effects: c.Effects(changed)}, nil
 }
 
 // Rollback restores the configuration of a revision. The error is fleet.ErrNotFound if the history does not have it any more.

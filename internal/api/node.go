@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/difference"
 )
 
 // The query parameters of lists of nodes, beside AfterParam.
@@ -281,15 +282,12 @@ func viewProfile(p fleet.Profile) ProfileView {
 	return ProfileView{p.WithoutSecrets(), secretsOf(p.Settings)}
 }
 
-// passwordPath is the path of the one field that can be written and not read.
-const passwordPath = "bmc.password"
-
 // secretsOf returns the paths of the secrets that settings hold.
 func secretsOf(s fleet.Settings) []string {
 	if len(s.BMC.Password) == 0 {
 		return nil
 	}
-	return []string{passwordPath}
+	return []string{difference.PasswordPath}
 }
 
 // A NodeQuery selects nodes. The zero value is all of them, with the fields of their profiles.

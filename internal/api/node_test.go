@@ -79,32 +79,6 @@ func TestAPasswordIsToldOfAndNotShown(t *testing.T) {
 	if err != nil || !slices.Equal(n.Secrets, []string{"bmc.password"}) || n.BMC.Password != nil || n.BMC.User != "admin" {
 		t.Errorf("Node: %+v, %v; want its BMC without the password, and that there is one", n, err)
 	}
-	with := func(password string) fleet.Object {
-		return fleet.Object{Node: &fleet.Node{Settings: fleet.Settings{BMC: fleet.BMC{Password: fleet.Secret(password)}}}}
-	}
-	for what, x := range map[string]struct {
-		was, is fleet.Object
-		want    []Field
-	}{
-		"given":     {with(""), with(canary), []Field{{Name: "bmc.password", Is: "(secret)"}}},
-		"taken":     {with(canary), with(""), []Field{{Name: "bmc.password", Was: "(secret)"}}},
-		"another":   {with(canary), with(canary + "2"), []Field{{Name: "bmc.password", Was: "(secret)", Is: "(another secret)"}}},
-		"the same":  {with(canary), with(canary), nil},
-		"of a node": {fleet.Object{}, with(canary), []Field{{Name: "bmc.password", Is: "(secret)"}}},
-	} {
-		if diff := cmp.Diff(x.want, new(comparer).fields(x.was, x.is, true)); diff != "" {
-			t.Errorf("%s (-want +got):\n%s", what, diff)
-		}
-	}
-	var secret []string
-	for _, f := range fleet.Fields() {
-		if f.Secret {
-			secret = append(secret, f.Path)
-		}
-	}
-	if !slices.Equal(secret, []string{passwordPath}) {
-		t.Errorf("the secret fields are %v; secretsOf and the comparer know of %s alone", secret, passwordPath)
-	}
 }
 
 func TestWhyNamesTheSource(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
+	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/rules"
 )
 
@@ -82,7 +83,7 @@ func (p Patch) edit(s fleet.State, observed selection.Observer) (fleet.Edit, err
 	resolve := s.Resolver()
 	pathIn := func(o fleet.Object, path string) string {
 		if strings.HasPrefix(path, "interfaces.") && (o.Node != nil || o.Profile != nil) {
-			return settingsOf(o, resolve).InterfacePath(path)
+			return difference.SettingsOf(o, resolve).InterfacePath(path)
 		}
 		return path
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/fleet/selection"
+	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/rollout"
 )
 
@@ -40,8 +41,8 @@ type rolloutPlanner struct {
 	now      time.Time
 
 	target    fleet.Target
-	config    fleet.State                  // at target.Config
-	comparers map[fleet.Revision]*comparer // what comparerFrom has returned
+	config    fleet.State                             // at target.Config
+	comparers map[fleet.Revision]*difference.Comparer // what comparerFrom has returned
 }
 
 // plan returns the rollout that a request asks for. It leaves out the nodes that have the target. If all have it, it is done and has no waves.
@@ -114,7 +115,7 @@ func (p *rolloutPlanner) setTarget(q RolloutRequest) (name string, err error) {
 	case q.Revision == "":
 		return fmt.Sprintf("reboot-%d", p.state.Revision()), nil
 	}
-	p.config, p.comparers = p.state, map[fleet.Revision]*comparer{}
+	p.config, p.comparers = p.state, map[fleet.Revision]*difference.Comparer{}
 	if q.Revision != "latest" {
 		number, notNumber := strconv.ParseUint(q.Revision, 10, 64)
 		if notNumber != nil {
@@ -169,36 +170,19 @@ func (p *rolloutPlanner) needsReboot(node string) bool {
 		return true
 	}
 	// The history may not go back to its boot, and always to what it gets.
-	return cmp.Or(p.comparerFrom(files.System.Revision), p.comparerFrom(gets)).needsReboot(node)
+	return cmp.Or(p.comparerFrom(files.System.Revision), p.comparerFrom(gets)).NeedsReboot(node)
 }
 
 // comparerFrom returns the comparer of a revision with the target; nil if the history lacks that.
-func (p *rolloutPlanner) comparerFrom(rev fleet.Revision) *comparer {
+func (p *rolloutPlanner) comparerFrom(rev fleet.Revision) *difference.Comparer {
 	c, known := p.comparers[rev]
 	if !known {
 		if then, err := p.state.At(rev); err == nil {
-			c = &comparer{before: then, after: p.config}
+			c = &difference.Comparer{Before: then, After: p.config}
 		}
 		p.comparers[rev] = c
 	}
 	return c
-}
-
-// needsReboot reports whether a node differs in a system overlay, or in a setting beside its image that only a boot applies.
-func (c *comparer) needsReboot(node string) bool {
-	was, _ := c.before.Resolve(node)
-	is, _ := c.after.Resolve(node)
-	was.Image, was.KernelVersion = is.Image, is.KernelVersion
-	for _, f := range c.fields(fleet.Object{Node: &was}, fleet.Object{Node: &is}, false) {
-		if f.Needs == fleet.NeedsReboot.String() && f.Name != "profiles" { // what profiles set is compared
-			return true
-		}
-	}
-	return slices.ContainsFunc(slices.Concat(fleet.DefaultSystemOverlays[:], is.SystemOverlays), func(name string) bool {
-		before, _ := c.before.Overlay(name)
-		after, _ := c.after.Overlay(name)
-		return before.Revision != after.Revision
-	})
 }
 
 // method returns the fastest method that gives all nodes the target.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/retry"
 )
 
@@ -150,7 +151,7 @@ func (f *watchCache) line(before, after fleet.State) (line []byte, changed bool,
 			return s.line, s.changed, nil
 		}
 	}
-	all := compare(before, after)
+	all := difference.Between(before, after)
 	b, err := json.Marshal(WatchLine{Revision: to, Changed: all})
 	if err != nil {
 		return nil, false, fmt.Errorf("encode line: %w", err)

@@ -1,4 +1,6 @@
-package api
+// Package difference compares two states: which objects and fields differ, which nodes that affects through their
+// profiles, and what a running node needs to get the change.
+package difference
 
 import (
 	"bytes"
@@ -11,21 +13,8 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlaydiff"
 )
-
-// A Change is the answer to a request that changes something.
-type Change struct {
-	Revision fleet.Revision `json:"revision"` // that has the change; of a dry run, that it was computed at
-	DryRun   bool           `json:"dry_run,omitempty"`
-	Changed  []Difference   `json:"changed"`            // empty if nothing had to change
-	Effects  []Effect       `json:"effects,omitempty"`  // on nodes, by their profiles
-	Boots    []NextBoot     `json:"boots,omitempty"`    // nodes that boot another image version next
-	Held     []string       `json:"held,omitempty"`     // affected nodes that do not get the change yet, because they are held
-	Warnings []string       `json:"warnings,omitempty"` // why affected nodes cannot boot
-	Stored   []string       `json:"stored,omitempty"`   // settings among the changes that this release stores and does not apply
-
-	Kept []string `json:"kept,omitempty"` // secret files among the changes whose previous content can be restored
-}
 
 // A Difference is how one object differs between two states, as it was written.
 type Difference struct {
@@ -36,6 +25,9 @@ type Difference struct {
 
 	Files []FileDifference `json:"files,omitempty"` // of an overlay: the contents that differ; not in a watch
 }
+
+// A FileDifference is how the content of a file of an overlay differs.
+type FileDifference = overlaydiff.FileDifference
 
 // An Effect is how nodes differ between two states because of their profiles.
 type Effect struct {
@@ -51,15 +43,16 @@ type Field struct {
 	Needs string `json:"needs,omitempty"` // what applies it to a running node: refresh or reboot; "" is nothing
 }
 
-// kinds are the kinds of objects, in the order of differences.
-var kinds = []string{fleet.ObjectCluster, "controller", fleet.ObjectNetwork, "image", fleet.ObjectOverlay, fleet.ObjectSecret, fleet.ObjectProfile, fleet.ObjectNode}
+// Kinds are the kinds of objects, in the order of differences.
+var Kinds = []string{fleet.ObjectCluster, "controller", fleet.ObjectNetwork, "image", fleet.ObjectOverlay, fleet.ObjectSecret, fleet.ObjectProfile, fleet.ObjectNode}
 
-// A comparer compares two states, for one goroutine.
-type comparer struct {
-	before, after fleet.State
-	maskSecrets   bool                                    // do not reveal in effects whether two secrets are equal
-	running       func() func(node string) fleet.ImageRef // what nodes run; only change needs it
-	ran           fleet.LastImages                        // only change needs it
+// PasswordPath is the path of the one field that can be written and not read.
+const PasswordPath = "bmc.password"
+
+// A Comparer compares two states, for one goroutine.
+type Comparer struct {
+	Before, After fleet.State
+	MaskSecrets   bool // do not reveal in effects whether two secrets are equal
 
 	known     map[string]fleet.Field // by path
 	stored    map[string]bool        // settings that are not applied; see fleet.State.UnappliedPart
@@ -70,49 +63,15 @@ type comparer struct {
 
 type fieldValue struct{ path, value string }
 
-// compare returns how all objects differ between two states. The result is not nil.
-func compare(before, after fleet.State) []Difference {
-	c := comparer{before: before, after: after}
-	return c.differences(c.changed())
+// Between returns how all objects differ between two states. The result is not nil.
+func Between(before, after fleet.State) []Difference {
+	c := Comparer{Before: before, After: after}
+	return c.Differences(c.Changed())
 }
 
-// change returns what a command changed. The zero Edit stands for one that is not known.
-func (c *comparer) change(command fleet.Command) Change {
-	var refs []fleet.Ref
-	switch command := command.(type) {
-	case fleet.DeleteUser:
-		return Change{Changed: []Difference{{Kind: "user", Name: command.Name, Action: "delete"}}}
-	case fleet.Edit:
-		refs = command.Refs()
-		for _, v := range command.Secrets {
-			refs = append(refs, fleet.Ref{Kind: fleet.ObjectSecret, Name: v.Path})
-		}
-	case fleet.SetDiscoverable:
-		for _, name := range command.Names {
-			refs = append(refs, fleet.Ref{Kind: fleet.ObjectNode, Name: name})
-		}
-	}
-	if len(refs) == 0 {
-		refs = c.changed()
-	}
-	changed := c.differences(refs)
-	effects := c.effects(changed)
-	done := Change{Changed: changed, Effects: effects, Stored: slices.Sorted(maps.Keys(c.stored))}
-	if names := c.affectedNodes(command, changed, effects); len(names) > 0 {
-		_, edit := command.(fleet.Edit)
-		done.Boots, done.Warnings = c.boots(names, edit)
-	}
-	done.Warnings = append(done.Warnings, c.exclusionWarnings(changed, effects)...)
-	if done.Held = c.heldNodes(changed, effects); len(done.Held) > 0 {
-		p := heldProblem(done.Held)
-		done.Warnings = append(done.Warnings, p.What+"; "+p.Fix)
-	}
-	return done
-}
-
-// heldNodes returns the nodes that do not get a change yet, because they are held. Overlays, networks and the cluster may concern any node.
-func (c *comparer) heldNodes(changed []Difference, effects []Effect) []string {
-	held := c.after.HeldBack()
+// HeldNodes returns the nodes that do not get a change yet, because they are held. Overlays, networks and the cluster may concern any node.
+func (c *Comparer) HeldNodes(changed []Difference, effects []Effect) []string {
+	held := c.After.HeldBack()
 	if len(held) == 0 {
 		return nil
 	}
@@ -129,9 +88,9 @@ func (c *comparer) heldNodes(changed []Difference, effects []Effect) []string {
 	return slices.DeleteFunc(held, func(name string) bool { return !all && !affected[name] })
 }
 
-// exclusionWarnings names the nodes that the server which a network migrates from must ignore because of a change, or must no longer
+// ExclusionWarnings names the nodes that the server which a network migrates from must ignore because of a change, or must no longer
 // ignore.
-func (c *comparer) exclusionWarnings(changed []Difference, effects []Effect) []string {
+func (c *Comparer) ExclusionWarnings(changed []Difference, effects []Effect) []string {
 	names := map[string]bool{}
 	for _, e := range effects {
 		for _, name := range e.Nodes {
@@ -143,19 +102,19 @@ func (c *comparer) exclusionWarnings(changed []Difference, effects []Effect) []s
 		case d.Kind == fleet.ObjectNode:
 			names[d.Name] = true
 		case d.Kind == fleet.ObjectNetwork && slices.ContainsFunc(d.Fields, func(f Field) bool { return f.Name == "migrate_from" }):
-			for n := range c.after.Nodes() {
+			for n := range c.After.Nodes() {
 				names[n.Name] = true
 			}
 		}
 	}
 	var warnings []string
-	for network := range c.after.Networks() {
-		previous, _ := c.before.Network(network.Name)
+	for network := range c.After.Networks() {
+		previous, _ := c.Before.Network(network.Name)
 		if !network.MigrateFrom.IsValid() && !previous.MigrateFrom.IsValid() {
 			continue
 		}
 		var moved, back []string
-		before, after := c.before.Resolver(), c.after.Resolver()
+		before, after := c.Before.Resolver(), c.After.Resolver()
 		for _, name := range slices.Sorted(maps.Keys(names)) {
 			n, _ := before(name)
 			old := n.BootMACs(previous)
@@ -180,9 +139,9 @@ func (c *comparer) exclusionWarnings(changed []Difference, effects []Effect) []s
 	return warnings
 }
 
-// changed returns the objects that may differ: the revisions of the others are the same.
-func (c *comparer) changed() []fleet.Ref {
-	before, after := revisions(c.before), revisions(c.after)
+// Changed returns the objects that may differ: the revisions of the others are the same.
+func (c *Comparer) Changed() []fleet.Ref {
+	before, after := revisions(c.Before), revisions(c.After)
 	maps.DeleteFunc(before, func(r fleet.Ref, rev fleet.Revision) bool {
 		same := after[r] == rev
 		if same {
@@ -229,15 +188,15 @@ func revisions(s fleet.State) map[fleet.Ref]fleet.Revision {
 	return all
 }
 
-// differences compares objects, which it sorts. It omits those that are equal. The result is not nil.
-func (c *comparer) differences(refs []fleet.Ref) []Difference {
+// Differences compares objects, which it sorts. It omits those that are equal. The result is not nil.
+func (c *Comparer) Differences(refs []fleet.Ref) []Difference {
 	slices.SortFunc(refs, func(a, b fleet.Ref) int {
-		return cmp.Or(slices.Index(kinds, a.Kind)-slices.Index(kinds, b.Kind), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(slices.Index(Kinds, a.Kind)-slices.Index(Kinds, b.Kind), cmp.Compare(a.Name, b.Name))
 	})
 	out := []Difference{}
 	for _, r := range refs {
-		before, existed := object(c.before, r)
-		after, exists := object(c.after, r)
+		before, existed := object(c.Before, r)
+		after, exists := object(c.After, r)
 		d := Difference{Kind: r.Kind, Name: r.Name, Action: "set"}
 		switch {
 		case !existed && !exists:
@@ -258,7 +217,7 @@ func (c *comparer) differences(refs []fleet.Ref) []Difference {
 			}
 		}
 		if r.Kind == fleet.ObjectCluster {
-			cluster, _ := c.after.Cluster()
+			cluster, _ := c.After.Cluster()
 			d.Name = cluster.Name
 		}
 		out = append(out, d)
@@ -302,12 +261,12 @@ type secretFile struct {
 }
 
 // fields returns the fields that differ between two objects, by name, with the password if secrets are compared.
-func (c *comparer) fields(before, after any, secrets bool) []Field {
+func (c *Comparer) fields(before, after any, secrets bool) []Field {
 	c.old, c.next = appendValues(c.old[:0], before), appendValues(c.next[:0], after)
-	oldBMC, newBMC := bmcOf(before), bmcOf(after)
+	oldBMC, newBMC := BMCOf(before), BMCOf(after)
 	if secrets && oldBMC != nil && newBMC != nil && len(oldBMC.Password) > 0 && len(newBMC.Password) > 0 && !bytes.Equal(oldBMC.Password, newBMC.Password) {
 		for i := range c.next {
-			if c.next[i].path == passwordPath {
+			if c.next[i].path == PasswordPath {
 				c.next[i].value = "(another secret)"
 			}
 		}
@@ -366,8 +325,8 @@ func appendValues(out []fieldValue, of any) []fieldValue {
 	return out
 }
 
-// bmcOf returns what holds the secrets of a node or profile; nil for other objects.
-func bmcOf(of any) *fleet.BMC {
+// BMCOf returns what holds the secrets of a node or profile; nil for other objects.
+func BMCOf(of any) *fleet.BMC {
 	switch o, _ := of.(fleet.Object); {
 	case o.Node != nil:
 		return &o.Node.BMC
@@ -378,21 +337,21 @@ func bmcOf(of any) *fleet.BMC {
 }
 
 // needsOf returns the Needs of a field that differs between two nodes or profiles: none if this release only stores it.
-func (c *comparer) needsOf(f Field, before, after any) string {
+func (c *Comparer) needsOf(f Field, before, after any) string {
 	field, known := c.known[f.Name]
 	if !known {
 		field, _ = fleet.FieldByPath(f.Name)
 		if c.known == nil {
 			c.known, c.stored = map[string]fleet.Field{}, map[string]bool{}
-			c.resolveBefore, c.resolveAfter = c.before.Resolver(), c.after.Resolver()
+			c.resolveBefore, c.resolveAfter = c.Before.Resolver(), c.After.Resolver()
 		}
 		c.known[f.Name] = field
 	}
 	part := ""
 	if field.Applied == "" || strings.HasPrefix(f.Name, "interfaces.") || strings.HasSuffix(f.Name, "_overlays") {
 		if f.Is == "" { // whether it was applied
-			part = c.before.UnappliedPart(settingsOf(before, c.resolveBefore), f.Name)
-		} else if part = c.after.UnappliedPart(settingsOf(after, c.resolveAfter), f.Name); part != "" {
+			part = c.Before.UnappliedPart(SettingsOf(before, c.resolveBefore), f.Name)
+		} else if part = c.After.UnappliedPart(SettingsOf(after, c.resolveAfter), f.Name); part != "" {
 			c.stored[part] = true
 		}
 	}
@@ -403,20 +362,20 @@ func (c *comparer) needsOf(f Field, before, after any) string {
 }
 
 // sameVersion reports whether a node boots the same image version before and after, by whatever setting.
-func (c *comparer) sameVersion(of any) bool {
+func (c *Comparer) sameVersion(of any) bool {
 	o, _ := of.(fleet.Object)
 	if o.Node == nil {
 		return false
 	}
 	before, _ := c.resolveBefore(o.Node.Name)
 	after, _ := c.resolveAfter(o.Node.Name)
-	was, old, err := c.before.BootVersion(before)
-	is, next, failed := c.after.BootVersion(after)
+	was, old, err := c.Before.BootVersion(before)
+	is, next, failed := c.After.BootVersion(after)
 	return err == nil && failed == nil && was == is && old.Number == next.Number
 }
 
-// settingsOf returns the settings of a profile, or those of a node with what it inherits.
-func settingsOf(of any, resolve func(string) (fleet.Node, bool)) fleet.Settings {
+// SettingsOf returns the settings of a profile, or those of a node with what it inherits.
+func SettingsOf(of any, resolve func(string) (fleet.Node, bool)) fleet.Settings {
 	o, _ := of.(fleet.Object)
 	if o.Profile != nil {
 		return o.Profile.Settings
@@ -425,9 +384,9 @@ func settingsOf(of any, resolve func(string) (fleet.Node, bool)) fleet.Settings 
 	return n.Settings
 }
 
-// effects returns how nodes differ by profiles that changed, or that they newly use. It omits nodes whose own difference in
+// Effects returns how nodes differ by profiles that changed, or that they newly use. It omits nodes whose own difference in
 // changed says the same.
-func (c *comparer) effects(changed []Difference) []Effect {
+func (c *Comparer) Effects(changed []Difference) []Effect {
 	own := map[string][]Field{}
 	var affected, profiles []string
 	for _, d := range changed {
@@ -442,11 +401,11 @@ func (c *comparer) effects(changed []Difference) []Effect {
 		}
 	}
 	// A node that no longer uses one of the profiles has other profiles itself, or uses another one that changed.
-	affected = append(affected, c.after.NodesUsing(profiles...)...)
+	affected = append(affected, c.After.NodesUsing(profiles...)...)
 	slices.Sort(affected)
 	var out []Effect
 	groups := map[string]int{} // index in out by what changes
-	before, after := c.before.Resolver(), c.after.Resolver()
+	before, after := c.Before.Resolver(), c.After.Resolver()
 	var old, next fleet.Node // on the heap, once
 	var fields []Field
 	var last *[2]fleet.Settings // that fields are of
@@ -466,7 +425,7 @@ func (c *comparer) effects(changed []Difference) []Effect {
 		// Neighbours mostly have the same settings, and a list of users takes long to compare as text.
 		pair := [...]fleet.Settings{old.Settings, next.Settings}
 		if len(own[name]) > 0 || last == nil || !reflect.DeepEqual(pair, *last) {
-			fields, last = c.fields(fleet.Object{Node: &old}, fleet.Object{Node: &next}, !c.maskSecrets), &pair
+			fields, last = c.fields(fleet.Object{Node: &old}, fleet.Object{Node: &next}, !c.MaskSecrets), &pair
 		}
 		if len(own[name]) > 0 {
 			last = nil
@@ -488,3 +447,23 @@ func (c *comparer) effects(changed []Difference) []Effect {
 	}
 	return out
 }
+
+// NeedsReboot reports whether a node differs in a system overlay, or in a setting beside its image that only a boot applies.
+func (c *Comparer) NeedsReboot(node string) bool {
+	was, _ := c.Before.Resolve(node)
+	is, _ := c.After.Resolve(node)
+	was.Image, was.KernelVersion = is.Image, is.KernelVersion
+	for _, f := range c.fields(fleet.Object{Node: &was}, fleet.Object{Node: &is}, false) {
+		if f.Needs == fleet.NeedsReboot.String() && f.Name != "profiles" { // what profiles set is compared
+			return true
+		}
+	}
+	return slices.ContainsFunc(slices.Concat(fleet.DefaultSystemOverlays[:], is.SystemOverlays), func(name string) bool {
+		before, _ := c.Before.Overlay(name)
+		after, _ := c.After.Overlay(name)
+		return before.Revision != after.Revision
+	})
+}
+
+// Stored returns the settings among the differences found so far that this release stores and does not apply.
+func (c *Comparer) Stored() []string { return slices.Sorted(maps.Keys(c.stored)) }

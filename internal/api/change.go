@@ -1,0 +1,103 @@
+package api
+
+import (
+	"fmt"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/overlaydiff"
+)
+
+// A Change is the answer to a request that changes something.
+type Change struct {
+	Revision fleet.Revision `json:"revision"` // that has the change; of a dry run, that it was computed at
+	DryRun   bool           `json:"dry_run,omitempty"`
+	Changed  []Difference   `json:"changed"`            // empty if nothing had to change
+	Effects  []Effect       `json:"effects,omitempty"`  // on nodes, by their profiles
+	Boots    []NextBoot     `json:"boots,omitempty"`    // nodes that boot another image version next
+	Held     []string       `json:"held,omitempty"`     // affected nodes that do not get the change yet, because they are held
+	Warnings []string       `json:"warnings,omitempty"` // why affected nodes cannot boot
+	Stored   []string       `json:"stored,omitempty"`   // settings among the changes that this release stores and does not apply
+
+	Kept []string `json:"kept,omitempty"` // secret files among the changes whose previous content can be restored
+}
+
+// The parts of a Change.
+type (
+	Difference     = difference.Difference
+	FileDifference = difference.FileDifference
+	Effect         = difference.Effect
+	Field          = difference.Field
+)
+
+// A comparer describes the change between two states.
+type comparer struct {
+	before, after fleet.State
+	maskSecrets   bool                                    // see difference.Comparer
+	running       func() func(node string) fleet.ImageRef // what nodes run
+	ran           fleet.LastImages
+}
+
+// change returns what a command changed. The zero Edit stands for one that is not known.
+func (c *comparer) change(command fleet.Command) Change {
+	by := difference.Comparer{Before: c.before, After: c.after, MaskSecrets: c.maskSecrets}
+	var refs []fleet.Ref
+	switch command := command.(type) {
+	case fleet.DeleteUser:
+		return Change{Changed: []Difference{{Kind: "user", Name: command.Name, Action: "delete"}}}
+	case fleet.Edit:
+		refs = command.Refs()
+		for _, v := range command.Secrets {
+			refs = append(refs, fleet.Ref{Kind: fleet.ObjectSecret, Name: v.Path})
+		}
+	case fleet.SetDiscoverable:
+		for _, name := range command.Names {
+			refs = append(refs, fleet.Ref{Kind: fleet.ObjectNode, Name: name})
+		}
+	}
+	if len(refs) == 0 {
+		refs = by.Changed()
+	}
+	changed := by.Differences(refs)
+	effects := by.Effects(changed)
+	done := Change{Changed: changed, Effects: effects, Stored: by.Stored()}
+	if names := c.affectedNodes(command, changed, effects); len(names) > 0 {
+		_, edit := command.(fleet.Edit)
+		done.Boots, done.Warnings = c.boots(names, edit)
+	}
+	done.Warnings = append(done.Warnings, by.ExclusionWarnings(changed, effects)...)
+	if done.Held = by.HeldNodes(changed, effects); len(done.Held) > 0 {
+		p := heldProblem(done.Held)
+		done.Warnings = append(done.Warnings, p.What+"; "+p.Fix)
+	}
+	return done
+}
+
+// describeChange returns what a command changed between two states, as the author of r may see it.
+func (s *Server) describeChange(r *Request, command fleet.Command, before, after fleet.State) Change {
+	by := comparer{before: before, after: after, maskSecrets: !r.may(operators), running: s.running}
+	by.ran = s.Journal.LastImage
+	done := by.change(command)
+	s.compareContents(r, done.Changed, before, after)
+	done.Kept = keptSecrets(done.Changed, after)
+	return done
+}
+
+// compareContents sets the Files of the overlays among the differences between two states.
+func (s *Server) compareContents(r *Request, changed []Difference, before, after fleet.State) {
+	c := overlaydiff.Comparer{Before: before, After: after, Present: r.State, Viewer: !r.may(operators)}
+	c.Content = func(d fleet.Digest) ([]byte, error) {
+		if content, ok := r.Contents[d]; ok {
+			return content, nil
+		}
+		if s.OverlayContent == nil {
+			return nil, fmt.Errorf("content %s: %w", d.Short(), fleet.ErrNotFound)
+		}
+		return s.OverlayContent(d)
+	}
+	for i, d := range changed {
+		if d.Kind == fleet.ObjectOverlay {
+			changed[i].Files = c.Files(d.Name)
+		}
+	}
+}
