@@ -12,6 +12,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/patch"
+	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // The query parameters of every request that changes something.
@@ -31,6 +33,13 @@ type Configuration struct {
 	Secrets  []SecretRef           `json:"secrets,omitempty"` // fields that are set and not shown
 	Overlays []fleet.Overlay       `json:"overlays,omitzero"` // the site's, by name; absent in the first release
 }
+
+type (
+	// A Patch changes objects of one kind, all or none.
+	Patch = patch.Patch
+	// A FieldValue sets one field of every object that a Patch selects.
+	FieldValue = patch.FieldValue
+)
 
 // A SecretRef names a field that is set and not shown.
 type SecretRef struct {
@@ -102,9 +111,9 @@ func revisionOf(query url.Values, name string) (fleet.Revision, error) {
 
 // patchConfig changes the objects of one kind that a selection names.
 func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, error) {
-	r.choosesPrimary = p.touches("primary_network")
+	r.choosesPrimary = p.Touches("primary_network")
 	return s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-		edit, err := p.edit(state, s.observer(state))
+		edit, err := p.Edit(state, s.observer(state))
 		return r.maskPasswords(edit), state.Unchanged(edit, fleet.MaxConditions/2), err
 	})
 }
@@ -289,6 +298,15 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 	done := s.describeChange(r, c, r.State, after)
 	done.Revision, done.DryRun, done.Warnings = r.State.Revision(), true, append(done.Warnings, warnings...)
 	return done, nil
+}
+
+// keepPrimary returns a command that moves the name of no node to another address, unless the request asks for that.
+func (r *Request) keepPrimary(c fleet.Command) (_ fleet.Command, warnings []string, err error) {
+	edit, ok := c.(fleet.Edit)
+	if !ok || r.restores || r.choosesPrimary {
+		return c, nil, nil
+	}
+	return rules.KeepPrimary(r.State, edit)
 }
 
 // committed describes what a command changed at a revision. If that is no longer remembered, it lists no differences.

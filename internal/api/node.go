@@ -10,7 +10,9 @@ import (
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/patch"
 )
 
 // The query parameters of lists of nodes, beside AfterParam.
@@ -71,6 +73,11 @@ func (s *Server) listNodes(_ context.Context, r *Request, _ None) ([]NodeView, e
 		page = r.resolve(page)
 	}
 	return s.viewNodes(page, cmp.Or(min(limit, r.State.CountNodes()), r.State.CountNodes())), nil
+}
+
+// selectNodes returns the names of the nodes that a selection stands for. New ones must be named.
+func selectNodes(s fleet.State, observed selection.Observer, text string, create bool) ([]string, error) {
+	return patch.SelectNodes(s, observed, text, create)
 }
 
 // selectedNodes returns views of the nodes in a selection, in its order.

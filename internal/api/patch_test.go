@@ -22,13 +22,16 @@ func outline(c Change) string {
 	return b.String()
 }
 
-func TestPatch(t *testing.T) {
-	set := func(pairs ...string) (all []FieldValue) {
-		for i := 0; i < len(pairs); i += 2 {
-			all = append(all, FieldValue{pairs[i], pairs[i+1]})
-		}
-		return all
+// fieldValues takes pairs of a path and a value.
+func fieldValues(pairs ...string) (all []FieldValue) {
+	for i := 0; i < len(pairs); i += 2 {
+		all = append(all, FieldValue{Field: pairs[i], Value: pairs[i+1]})
 	}
+	return all
+}
+
+func TestPatch(t *testing.T) {
+	set := fieldValues
 	for phrase, x := range map[string]struct {
 		patch Patch
 		want  string // of the change, or of the refusal
@@ -96,7 +99,7 @@ func TestPatchRetriesWhenAnotherWasFaster(t *testing.T) {
 		return rig.State()
 	}
 	o := ChangeOptions{RequestID: "once"}
-	patch := Patch{Kind: "node", Select: "g1", Set: []FieldValue{{"rack", "r1"}}}
+	patch := Patch{Kind: "node", Select: "g1", Set: fieldValues("rack", "r1")}
 	got, err := c.Patch(t.Context(), patch, o)
 	if n, _ := rig.State().Node("g1"); err != nil || n.Comment != "mine" || n.Rack != "r1" {
 		t.Errorf("%+v, %v; want the comment of the other and the new rack", n, err)
@@ -109,7 +112,7 @@ func TestPatchRetriesWhenAnotherWasFaster(t *testing.T) {
 
 func TestARefusalNamesItsObjectAndField(t *testing.T) {
 	c := newSite(t).local(t)
-	_, err := c.Patch(t.Context(), Patch{Kind: "node", Select: "g1", Set: []FieldValue{{"bmc.port", "x"}}}, ChangeOptions{})
+	_, err := c.Patch(t.Context(), Patch{Kind: "node", Select: "g1", Set: fieldValues("bmc.port", "x")}, ChangeOptions{})
 	var refused *fleet.Refusal
 	if !errors.As(err, &refused) || refused.Object != (fleet.Ref{Kind: "node", Name: "g1"}) || refused.Field != "bmc.port" ||
 		!errors.Is(err, fleet.ErrInvalid) || !strings.HasPrefix(refused.Err.Error(), "invalid number") {

@@ -61,7 +61,7 @@ var table = map[string][]string{
 	"internal/client": {"fleet", "internal/identity", "internal/piecesum", "internal/retry"},
 	"internal/rules":  withTyped("fleet", "fleet/hostlist", "internal/overlay", "internal/spelling"),
 	"internal/api": {"fleet", "fleet/hostlist", "fleet/selection", "internal/client", "internal/identity",
-		"internal/hardware", "internal/squashfs",
+		"internal/hardware", "internal/patch", "internal/squashfs",
 		"internal/difference", "internal/overlaydiff", "internal/drift", "internal/piecesum",
 		"internal/observe", "internal/overlay", "internal/power", "internal/retry", "internal/rollout", "internal/rules"},
 	"bootagent/bootnet": {"fleet"},
@@ -87,6 +87,7 @@ var table = map[string][]string{
 	"docs/examples":    {},
 
 	"internal/piecesum": {"fleet"},
+	"internal/patch":    {"fleet", "fleet/selection", "internal/difference"},
 
 	"internal/replication": {"fleet", "seeder", "internal/api", "internal/blob", "internal/piecesum", "internal/retry"},
 	"internal/tracker":     {"fleet", "seeder", "seeder/peerselect", "internal/api", "internal/blob"},

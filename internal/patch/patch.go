@@ -1,4 +1,5 @@
-package api
+// Package patch turns "these objects, these fields" into an edit of whole objects.
+package patch
 
 import (
 	"fmt"
@@ -10,7 +11,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/difference"
-	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // A Patch changes objects of one kind, all or none. It creates, renames or deletes the objects that Select names, or
@@ -44,8 +44,8 @@ const authorizedKeys = "authorized_keys"
 // defaultProfile is used by nodes that are created without profiles, if it exists.
 const defaultProfile = "default"
 
-// edit returns what p changes in a state.
-func (p Patch) edit(s fleet.State, observed selection.Observer) (fleet.Edit, error) {
+// Edit returns what p changes in a state.
+func (p Patch) Edit(s fleet.State, observed selection.Observer) (fleet.Edit, error) {
 	names, err := p.names(s, observed)
 	if err != nil {
 		return fleet.Edit{}, err
@@ -111,18 +111,9 @@ func (p Patch) edit(s fleet.State, observed selection.Observer) (fleet.Edit, err
 	return edit, nil
 }
 
-// touches reports whether p sets or removes a field.
-func (p Patch) touches(field string) bool {
+// Touches reports whether p sets or removes a field.
+func (p Patch) Touches(field string) bool {
 	return slices.ContainsFunc(slices.Concat(p.Set, p.Remove), func(v FieldValue) bool { return v.Field == field })
-}
-
-// keepPrimary returns a command that moves the name of no node to another address, unless the request asks for that.
-func (r *Request) keepPrimary(c fleet.Command) (_ fleet.Command, warnings []string, err error) {
-	edit, ok := c.(fleet.Edit)
-	if !ok || r.restores || r.choosesPrimary {
-		return c, nil, nil
-	}
-	return rules.KeepPrimary(r.State, edit)
 }
 
 // only reports that p asks for more than what it does.
@@ -197,7 +188,7 @@ func (p Patch) names(s fleet.State, observed selection.Observer) ([]string, erro
 	check := fleet.CheckName
 	switch p.Kind {
 	case fleet.ObjectNode:
-		return selectNodes(s, observed, p.Select, p.Create || p.From != "")
+		return SelectNodes(s, observed, p.Select, p.Create || p.From != "")
 	case fleet.ObjectProfile:
 		check = fleet.CheckLabel
 	case fleet.ObjectNetwork:
@@ -221,8 +212,8 @@ func (p Patch) names(s fleet.State, observed selection.Observer) ([]string, erro
 	return names, nil
 }
 
-// selectNodes returns the names of the nodes that a selection stands for. New ones must be named.
-func selectNodes(s fleet.State, observed selection.Observer, text string, create bool) ([]string, error) {
+// SelectNodes returns the names of the nodes that a selection stands for. New ones must be named.
+func SelectNodes(s fleet.State, observed selection.Observer, text string, create bool) ([]string, error) {
 	chosen, err := selection.Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("%w selection: %w", fleet.ErrInvalid, err)
