@@ -429,6 +429,10 @@ func localTimes(o api.Observations, now time.Time, tolerance time.Duration) obse
 		for k := range b.Phases {
 			convert(&b.Phases[k].At)
 		}
+		b.Faults = slices.Clone(b.Faults)
+		for k := range b.Faults {
+			convert(&b.Faults[k].Since)
+		}
 	}
 	for i := range news.Warnings {
 		convert(&news.Warnings[i].First, &news.Warnings[i].At)

@@ -139,12 +139,15 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 	}
 	b.BootMode = cmp.Or(remote.BootMode, b.BootMode)
 	b.PreviousFailure = cmp.Or(b.PreviousFailure, truncate(remote.PreviousFailure))
+	mergeFaults(b, remote, newer)
+	compared := b.Health.Compared || remote.Health.Compared
 	if newer {
 		b.LastSeen, b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = remote.LastSeen, remote.Image, truncate(remote.Failure), remote.Swarm, remote.UserPorts, remote.CA, remote.Files
 		b.Files.Failure, b.Rebooting, b.Health = truncate(remote.Files.Failure), remote.Rebooting, remote.Health
 		b.Health.Failure, b.Draining, b.Config = truncate(remote.Health.Failure), remote.Draining, remote.Config
 		b.Health.Hardware.GPUFiles = truncate(remote.Health.Hardware.GPUFiles)
 	}
+	b.Health.Compared = compared
 }
 
 // findBoot returns the local record of a boot that another controller observed, or nil. Boots have no id before the boot script: such

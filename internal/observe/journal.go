@@ -163,13 +163,28 @@ func (j *Journal) Warnings() map[string][]fleet.Warning {
 	defer j.mu.Unlock()
 	all := make(map[string][]fleet.Warning, len(j.warnings))
 	for node, list := range j.warnings {
-		for _, w := range list {
-			if w.Reason != "" {
-				all[node] = append(all[node], w.Warning)
-			}
+		if inForce := warningsInForce(list); len(inForce) > 0 {
+			all[node] = inForce
 		}
 	}
 	return all
+}
+
+// WarningsOf returns what Warnings has for one node.
+func (j *Journal) WarningsOf(node string) []fleet.Warning {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return warningsInForce(j.warnings[node])
+}
+
+// warningsInForce returns the warnings that were not withdrawn.
+func warningsInForce(list []warning) (inForce []fleet.Warning) {
+	for _, w := range list {
+		if w.Reason != "" {
+			inForce = append(inForce, w.Warning)
+		}
+	}
+	return inForce
 }
 
 // bootFor returns the boot of node that an observation belongs to, which may be a new one.
@@ -276,6 +291,8 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = r.Image, truncate(r.Failure), r.Swarm, r.UserPorts, r.CA, r.Files
 	b.Files.Failure, b.Rebooting, b.Draining = truncate(r.Files.Failure), r.Rebooting, r.Draining
 	b.Files.Drift = truncate(r.Files.Drift)
+	j.recordFaults(b, r, now)
+	r.Health.Compared = r.Health.Compared || b.Health.Compared
 	b.Health, b.Config = r.Health, r.Config
 	if r.BootMode == fleet.BootUEFI || r.BootMode == fleet.BootLegacy {
 		b.BootMode = r.BootMode
@@ -366,9 +383,19 @@ func (j *Journal) Latest() map[string]fleet.Boot {
 	return latest
 }
 
+// Present returns the present boot of a node. It is zero if there is none.
+func (j *Journal) Present(node string) fleet.Boot {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if boots := j.boots[node]; len(boots) > 0 {
+		return cloneBoot(presentBoot(boots))
+	}
+	return fleet.Boot{}
+}
+
 func cloneBoot(b *boot) fleet.Boot {
 	c := b.Boot
-	c.Phases = slices.Clone(b.Phases)
+	c.Phases, c.Faults = slices.Clone(b.Phases), slices.Clone(b.Faults)
 	return c
 }
 

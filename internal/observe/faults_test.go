@@ -1,0 +1,92 @@
+package observe
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// compared returns the report of a ready node on which these units have failed.
+func compared(bootID string, units ...string) fleet.Report {
+	r := fleet.Report{BootID: bootID, Health: fleet.HealthReport{Compared: true}}
+	r.Phases = []fleet.PhaseReport{{Phase: fleet.PhaseAgent}, {Phase: fleet.PhaseReady}}
+	for _, unit := range units {
+		r.Faults = append(r.Faults, fleet.Fault{Kind: fleet.FaultUnit, Name: unit, Since: time.Unix(1, 0)})
+	}
+	return r
+}
+
+// hoursOf returns how many hours after start each fault of a boot began.
+func hoursOf(b fleet.Boot, start time.Time) map[string]int {
+	hours := map[string]int{}
+	for _, f := range b.Faults {
+		hours[f.Name] = int(f.Since.Sub(start).Hours())
+	}
+	return hours
+}
+
+func TestAFaultKeepsItsTimeWhileItLasts(t *testing.T) {
+	released := fleet.Report{BootID: "1", Phases: []fleet.PhaseReport{{Phase: fleet.PhaseBooted, Detail: "degraded: a"}}}
+	for name, c := range map[string]struct {
+		hourly []fleet.Report
+		want   map[string]int
+	}{
+		"in one boot":     {[]fleet.Report{compared("1", "a"), compared("1", "a", "b")}, map[string]int{"a": 0, "b": 1}},
+		"across a reboot": {[]fleet.Report{compared("1", "a"), compared("2", "a", "b")}, map[string]int{"a": 0, "b": 1}},
+		"across a boot that failed": {
+			[]fleet.Report{compared("1", "a"), {BootID: "2"}, compared("3", "a")}, map[string]int{"a": 0}},
+		"across a restart of the agent": {
+			[]fleet.Report{compared("1", "a"), {BootID: "1"}, compared("1", "a")}, map[string]int{"a": 0}},
+		"from a released agent": {[]fleet.Report{released, compared("2", "a", "b")}, map[string]int{"a": 0, "b": 1}},
+		"not across a good boot": {
+			[]fleet.Report{compared("1", "a"), compared("2"), compared("3", "a")}, map[string]int{"a": 2}},
+		"not across a repair": {
+			[]fleet.Report{compared("1", "a"), compared("2"), compared("2", "a")}, map[string]int{"a": 2}},
+	} {
+		j, now := newJournal()
+		start := *now
+		for _, r := range c.hourly {
+			j.RecordReport("n1", testMAC, r)
+			*now = now.Add(time.Hour)
+		}
+		if got := hoursOf(j.Present("n1"), start); !maps.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+func TestFaultsAreBounded(t *testing.T) {
+	j, _ := newJournal()
+	r := compared("1", "a", "a")
+	for i := range 2 * fleet.MaxFaults {
+		r.Faults = append(r.Faults, fleet.Fault{Name: fmt.Sprint(i), Reason: "x" + strings.Repeat("é", 500)})
+	}
+	got := j.RecordReport("n1", testMAC, r).Faults
+	if len(got) != fleet.MaxFaults || got[1].Name != "0" {
+		t.Fatalf("got %v, want %d different faults", got, fleet.MaxFaults)
+	}
+	if reason := got[1].Reason; len(reason) > fleet.MaxFaultText || !utf8.ValidString(reason) {
+		t.Errorf("got the reason %q, want at most %d bytes of UTF-8", reason, fleet.MaxFaultText)
+	}
+}
+
+func TestMergeKeepsTheEarlierTimeOfAFault(t *testing.T) {
+	j, now := newJournal()
+	other, start := New(j.nodeOf, j.now), *now
+	j.RecordReport("n1", testMAC, compared("1", "a", "repaired"))
+	*now = now.Add(time.Hour)
+	remote := other.RecordReport("n1", testMAC, compared("1", "a", "b"))
+	j.Merge(Updates{Boots: []fleet.Boot{remote}})
+	// The same boot from a controller of an earlier release.
+	remote.Faults, remote.Health.Compared, remote.LastSeen = nil, false, now.Add(time.Minute)
+	j.Merge(Updates{Boots: []fleet.Boot{remote}})
+	b := j.Present("n1")
+	if got, want := hoursOf(b, start), map[string]int{"a": 0, "b": 1}; !maps.Equal(got, want) || !b.Health.Compared {
+		t.Errorf("got %v, compared %t; want %v, compared", got, b.Health.Compared, want)
+	}
+}
