@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/patch"
 	"github.com/samara-hpc/samara/internal/rules"
 )
@@ -81,7 +82,7 @@ func (s *Server) configuration(_ context.Context, r *Request, _ None) (Configura
 	cluster, _ := state.Cluster()
 	c := Configuration{Revision: state.Revision(), Nodes: []fleet.Node{}, Profiles: []fleet.Profile{}, Networks: []fleet.Network{}, Cluster: cluster.Settings()}
 	secrets := func(kind, name string, s fleet.Settings) {
-		for _, field := range secretsOf(s) {
+		for _, field := range nodestate.SecretsOf(s) {
 			c.Secrets = append(c.Secrets, SecretRef{kind, name, field})
 		}
 	}

@@ -93,7 +93,7 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 	}
 	s.explainFiles(ctx, r, &e)
 	e.addNotes(r.State, n)
-	e.addObserved(s.observations(r.State, slices.Values([]fleet.Node{n})).view(n))
+	e.addObserved(s.observations(r.State, slices.Values([]fleet.Node{n})).View(n))
 	slices.Sort(e.Obstacles)
 	e.Obstacles = slices.Compact(e.Obstacles)
 	return e, nil

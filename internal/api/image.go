@@ -13,6 +13,7 @@ import (
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/squashfs"
 )
 
@@ -86,7 +87,7 @@ func (s *Server) deleteImage(ctx context.Context, r *Request, _ None) (Change, e
 		var nodes []string
 		running := s.running()
 		for n := range r.State.Nodes() {
-			if matches(ref, running(n.Name)) {
+			if nodestate.Matches(ref, running(n.Name)) {
 				nodes = append(nodes, n.Name)
 			}
 		}
@@ -95,11 +96,6 @@ func (s *Server) deleteImage(ctx context.Context, r *Request, _ None) (Change, e
 		}
 	}
 	return s.Change(ctx, r, fleet.DeleteImage{Image: ref.Name, Version: ref.Version, Force: force})
-}
-
-// matches reports whether a version is the one that ref names, or any version of its image.
-func matches(ref, version fleet.ImageRef) bool {
-	return ref.Name == version.Name && (ref.Version == 0 || ref.Version == version.Version)
 }
 
 // An ImageView is an image, and the nodes that run it or boot it next.
@@ -136,8 +132,8 @@ func groupBoots(names []string, running, next func(node string) fleet.ImageRef) 
 func (c *comparer) boots(names []string, edit bool) ([]NextBoot, []string) {
 	slices.Sort(names)
 	names = slices.Compact(names)
-	previous, _ := nextImages(c.before, resolve(c.before, names), c.ran)
-	next, missing := nextImages(c.after, resolve(c.after, names), c.ran)
+	previous, _ := nodestate.NextImages(c.before, resolve(c.before, names), c.ran)
+	next, missing := nodestate.NextImages(c.after, resolve(c.after, names), c.ran)
 	running := c.running()
 	names = slices.DeleteFunc(names, func(name string) bool {
 		_, existed := c.before.Node(name)
@@ -183,7 +179,7 @@ func (c *comparer) affectedNodes(command fleet.Command, changed []Difference, ef
 
 // BootWarnings names the nodes that boot an image version and ask for a kernel that it lacks.
 func BootWarnings(state fleet.State, ref fleet.ImageRef, ran fleet.LastImages) []string {
-	_, missing := nextImages(state, resolve(state, state.NodesBooting(ref)), ran)
+	_, missing := nodestate.NextImages(state, resolve(state, state.NodesBooting(ref)), ran)
 	return missingWarnings(missing)
 }
 
@@ -200,37 +196,10 @@ func missingWarnings(missing map[string]string) []string {
 	return warnings
 }
 
-// nextImages returns the image version that each of some nodes boots next, and why the others cannot boot whose image, or the kernel
-// that they ask for, does not exist. The nodes are with what their profiles say. Those without an image are left out, since they may
-// not be meant to boot, and those that another server boots.
-func nextImages(
-	state fleet.State, nodes iter.Seq[fleet.Node], ran fleet.LastImages,
-) (next map[string]fleet.ImageRef, missing map[string]string) {
-	next, missing = make(map[string]fleet.ImageRef, state.CountNodes()), map[string]string{}
-	for n := range nodes {
-		if n.Image.IsZero() || !state.Netboots(n) {
-			continue
-		}
-		if image, v, err := state.BootVersion(state.WithArchOf(n, ran.Of(n.Name))); err != nil {
-			missing[n.Name] = err.Error()
-		} else {
-			next[n.Name] = fleet.ImageRef{Name: image, Version: v.Number}
-		}
-	}
-	return next, missing
-}
-
-// archOf returns the architecture of a resolved node: the one that it has run, else that of its setting, else that of
-// its image. It is "" if there is none of these.
-func archOf(state fleet.State, n fleet.Node, ran fleet.LastImages) string {
-	_, v, _ := state.ImageVersion(n.Image)
-	return cmp.Or(state.WithArchOf(n, ran.Of(n.Name)).Arch, v.Arch)
-}
-
 // viewImages returns views of images.
 func (s *Server) viewImages(state fleet.State, images ...fleet.Image) []ImageView {
 	running := s.running()
-	next, _ := nextImages(state, state.ResolveAll(), s.Journal.LastImage)
+	next, _ := nodestate.NextImages(state, state.ResolveAll(), s.Journal.LastImage)
 	views := make([]ImageView, len(images))
 	for i, image := range images {
 		has := func(ref fleet.ImageRef) bool {

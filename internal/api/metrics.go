@@ -153,13 +153,13 @@ func (s collector) collectController(out metricWriter, state fleet.State, st Sta
 	out.gauge("samara_raft_quorum", "Whether changes can be committed.", boolValue(st.Quorum))
 	out.gauge("samara_raft_revision", "Revision of the state that this controller has applied.", float64(state.Revision()))
 	counts := map[string]int{StateUnseen: 0, StateFailing: 0, StateQuarantined: 0, StateStuck: 0, StateSilent: 0, StateReady: 0}
-	nodes := s.observations(state, state.ResolveAll()).sum(state.Nodes())
-	maps.Copy(counts, nodes.states)
+	nodes := s.observations(state, state.ResolveAll()).Sum(state.Nodes())
+	maps.Copy(counts, nodes.States)
 	for name, n := range counts {
 		out.gauge("samara_nodes", "Nodes by state.", float64(n), "state", name)
 	}
-	out.gauge("samara_nodes_outdated", "Nodes that must boot to get their new image version, or new files of system overlays.", float64(len(nodes.outdated)))
-	out.gauge("samara_problems", "Problems in the status of the cluster.", float64(len(st.Problems)+len(nodes.problems)+len(s.bannedPeerProblems())))
+	out.gauge("samara_nodes_outdated", "Nodes that must boot to get their new image version, or new files of system overlays.", float64(len(nodes.Outdated)))
+	out.gauge("samara_problems", "Problems in the status of the cluster.", float64(len(st.Problems)+len(summaryProblems(nodes))+len(s.bannedPeerProblems())))
 	out.gauge("samara_gossip_members", "Controllers that gossip sees alive.", float64(st.Members))
 	out.gauge("samara_blobs", "Blobs in this controller's store.", float64(st.Blobs.Count))
 	out.gauge("samara_blob_bytes", "Bytes of those.", float64(st.Blobs.Bytes))

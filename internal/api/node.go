@@ -11,7 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
-	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/patch"
 )
 
@@ -31,7 +31,7 @@ func (s *Server) viewNodes(nodes iter.Seq[fleet.Node], count int) []NodeView {
 	observed := s.observations(state, state.ResolveAll())
 	views := make([]NodeView, 0, count)
 	for n := range nodes {
-		views = append(views, observed.view(n))
+		views = append(views, observed.View(n))
 	}
 	return views
 }
@@ -47,7 +47,7 @@ func (s *Server) viewAllNodes(state fleet.State) []NodeView {
 		}
 	})
 	for i := range views {
-		views[i] = observed.view(views[i].Node)
+		views[i] = observed.View(views[i].Node)
 	}
 	return views
 }
@@ -164,8 +164,8 @@ func (s *Server) node(ctx context.Context, r *Request, _ None) (NodeView, error)
 		n = whole
 	}
 	observed := s.observations(r.State, slices.Values([]fleet.Node{whole}))
-	view := observed.view(n)
-	view.Crash = ConsoleLines([]byte(observed.latest[n.Name].Crash))
+	view := observed.View(n)
+	view.Crash = ConsoleLines([]byte(s.Journal.Latest()[n.Name].Crash))
 	s.addConsole(ctx, &view)
 	return view, nil
 }
@@ -286,15 +286,7 @@ type ProfileView struct {
 }
 
 func viewProfile(p fleet.Profile) ProfileView {
-	return ProfileView{p.WithoutSecrets(), secretsOf(p.Settings)}
-}
-
-// secretsOf returns the paths of the secrets that settings hold.
-func secretsOf(s fleet.Settings) []string {
-	if len(s.BMC.Password) == 0 {
-		return nil
-	}
-	return []string{difference.PasswordPath}
+	return ProfileView{p.WithoutSecrets(), nodestate.SecretsOf(p.Settings)}
 }
 
 // A NodeQuery selects nodes. The zero value is all of them, with the fields of their profiles.

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/rollout"
 )
 
@@ -88,7 +89,7 @@ func (p *rolloutPlanner) checkArch(nodes []string, arch, selection string) error
 	for n := range resolve(p.state, nodes) {
 		img, _ := p.state.Image(n.Image.Name)
 		known := img.OtherCurrent != 0 || p.state.WithArchOf(n, p.ran.Of(n.Name)).Arch != ""
-		if known && archOf(p.state, n, p.ran) != arch {
+		if known && nodestate.ArchOf(p.state, n, p.ran) != arch {
 			others = append(others, n.Name)
 		}
 	}
@@ -139,7 +140,7 @@ func (p *rolloutPlanner) choose(text string) ([]string, error) {
 		}
 	}
 	slices.SortFunc(names, hostlist.Compare)
-	next, _ := nextImages(p.state, resolve(p.state, names), p.ran)
+	next, _ := nodestate.NextImages(p.state, resolve(p.state, names), p.ran)
 	return slices.DeleteFunc(names, func(name string) bool {
 		if p.target.Config != 0 {
 			return p.has(name) == p.target && !p.needsReboot(name)
@@ -153,12 +154,14 @@ func (p *rolloutPlanner) has(node string) (t fleet.Target) {
 	if p.target.Config != 0 {
 		t.Config = cmp.Or(p.state.HeldAt(node), p.state.LastEdit())
 	} else if !p.target.Image.IsZero() {
-		t.Image = running(p.latest[node], p.now)
+		t.Image = nodestate.Running(p.latest[node], p.now)
 	}
 	return t
 }
 
-func (p *rolloutPlanner) runs(node string) bool { return !running(p.latest[node], p.now).IsZero() }
+func (p *rolloutPlanner) runs(node string) bool {
+	return !nodestate.Running(p.latest[node], p.now).IsZero()
+}
 
 // needsReboot reports whether a node runs, and the target revision has something for it that only a boot applies.
 func (p *rolloutPlanner) needsReboot(node string) bool {

@@ -93,8 +93,8 @@ func (s *Server) status(ctx context.Context, r *Request, _ None) (Status, error)
 		st.Problems = append(st.Problems, keyProblems(c, s.Now())...)
 	}
 	st.Revision = state.Revision()
-	nodes := s.observations(state, state.ResolveAll()).sum(state.Nodes())
-	st.Nodes, st.Silent, st.Outdated = nodes.states, nodes.silent, nodes.outdated
+	nodes := s.observations(state, state.ResolveAll()).Sum(state.Nodes())
+	st.Nodes, st.Silent, st.Outdated = nodes.States, nodes.Silent, nodes.Outdated
 	st.Images = 0
 	for i := range state.Images() {
 		st.Images += len(i.Versions)
@@ -106,7 +106,7 @@ func (s *Server) status(ctx context.Context, r *Request, _ None) (Status, error)
 		rolloutProblems(state, s.Now()),
 		s.stored.problemsOf(state),
 		files,
-		nodes.problems,
+		summaryProblems(nodes),
 		s.bannedPeerProblems(),
 	)...)
 	st.Controllers = s.Controllers()

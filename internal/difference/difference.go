@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/overlaydiff"
 )
 
@@ -45,9 +46,6 @@ type Field struct {
 
 // Kinds are the kinds of objects, in the order of differences.
 var Kinds = []string{fleet.ObjectCluster, "controller", fleet.ObjectNetwork, "image", fleet.ObjectOverlay, fleet.ObjectSecret, fleet.ObjectProfile, fleet.ObjectNode}
-
-// PasswordPath is the path of the one field that can be written and not read.
-const PasswordPath = "bmc.password"
 
 // A Comparer compares two states, for one goroutine.
 type Comparer struct {
@@ -266,7 +264,7 @@ func (c *Comparer) fields(before, after any, secrets bool) []Field {
 	oldBMC, newBMC := BMCOf(before), BMCOf(after)
 	if secrets && oldBMC != nil && newBMC != nil && len(oldBMC.Password) > 0 && len(newBMC.Password) > 0 && !bytes.Equal(oldBMC.Password, newBMC.Password) {
 		for i := range c.next {
-			if c.next[i].path == PasswordPath {
+			if c.next[i].path == nodestate.PasswordPath {
 				c.next[i].value = "(another secret)"
 			}
 		}

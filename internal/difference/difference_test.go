@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/nodestate"
 )
 
 func TestPasswordsAreComparedAndNotShown(t *testing.T) {
@@ -34,7 +35,7 @@ func TestPasswordsAreComparedAndNotShown(t *testing.T) {
 			secret = append(secret, f.Path)
 		}
 	}
-	if !slices.Equal(secret, []string{PasswordPath}) {
-		t.Errorf("the secret fields are %v; secretsOf and the comparer know of %s alone", secret, PasswordPath)
+	if !slices.Equal(secret, []string{nodestate.PasswordPath}) {
+		t.Errorf("the secret fields are %v; secretsOf and the comparer know of %s alone", secret, nodestate.PasswordPath)
 	}
 }

@@ -34,7 +34,7 @@ var table = map[string][]string{
 	"internal/selinux":      {},
 	"internal/textdiff":     {},
 	"internal/overlaydiff":  {"fleet", "internal/overlay", "internal/textdiff"},
-	"internal/difference":   {"fleet", "internal/overlaydiff"},
+	"internal/difference":   {"fleet", "internal/nodestate", "internal/overlaydiff"},
 	"internal/spelling":     {},
 	"internal/prerelease":   {"fleet", "internal/identity", "internal/rules"},
 	"internal/config":       {"fleet", "fleet/hostlist", "internal/spelling"},
@@ -61,7 +61,7 @@ var table = map[string][]string{
 	"internal/client": {"fleet", "internal/identity", "internal/piecesum", "internal/retry"},
 	"internal/rules":  withTyped("fleet", "fleet/hostlist", "internal/overlay", "internal/spelling"),
 	"internal/api": {"fleet", "fleet/hostlist", "fleet/selection", "internal/client", "internal/identity",
-		"internal/hardware", "internal/patch", "internal/squashfs",
+		"internal/hardware", "internal/nodestate", "internal/patch", "internal/squashfs",
 		"internal/difference", "internal/overlaydiff", "internal/drift", "internal/piecesum",
 		"internal/observe", "internal/overlay", "internal/power", "internal/retry", "internal/rollout", "internal/rules"},
 	"bootagent/bootnet": {"fleet"},
@@ -88,6 +88,8 @@ var table = map[string][]string{
 
 	"internal/piecesum": {"fleet"},
 	"internal/patch":    {"fleet", "fleet/selection", "internal/difference"},
+
+	"internal/nodestate": {"fleet"},
 
 	"internal/replication": {"fleet", "seeder", "internal/api", "internal/blob", "internal/piecesum", "internal/retry"},
 	"internal/tracker":     {"fleet", "seeder", "seeder/peerselect", "internal/api", "internal/blob"},

@@ -1,4 +1,6 @@
-package api
+// Package nodestate joins nodes with what controllers observed of them: the state that each is in, why its boot makes
+// no progress, and which image it runs and boots next. It does no I/O.
+package nodestate
 
 import (
 	"fmt"
@@ -7,11 +9,9 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/fleet/selection"
 )
 
 // States of a node, beside the last fleet.Phase that its boot reached.
@@ -54,8 +54,18 @@ type NodeView struct {
 	Crash   []string `json:"crash,omitempty"`
 }
 
-// observations join nodes with a snapshot of what was observed of them.
-type observations struct {
+// A Source is what was observed at one time.
+type Source struct {
+	Now       time.Time
+	Latest    map[string]fleet.Boot      // the present boot of each node that was seen, by name
+	Warnings  map[string][]fleet.Warning // by the node's name
+	Unknown   []fleet.UnknownMachine
+	Ran       fleet.LastImages
+	Addresses map[string]fleet.Addresses // where nodes reach each controller, by its id
+}
+
+// Observations join nodes with a snapshot of what was observed of them.
+type Observations struct {
 	state        fleet.State
 	now          time.Time
 	latest       map[string]fleet.Boot
@@ -70,14 +80,20 @@ type observations struct {
 	placeholders placeholders
 }
 
-// observations returns the present observations, for nodes of state with the fields of their profiles.
-func (s *Server) observations(state fleet.State, nodes iter.Seq[fleet.Node]) observations {
-	now := s.Now()
+// New returns the observations for nodes of state, which have the fields of their profiles.
+func New(state fleet.State, nodes iter.Seq[fleet.Node], from Source) Observations {
 	cluster, _ := state.Cluster()
-	o := observations{state: state, now: now, latest: s.Journal.Latest(), warnings: s.Journal.Warnings(), external: map[string]bool{},
-		placeholders: placeholders{state, cluster.Controllers, s.addresses()}}
-	o.own, o.ran = map[string]netip.Addr{}, s.Journal.LastImage
-	o.next, o.missing = nextImages(state, func(yield func(fleet.Node) bool) {
+	o := Observations{
+		state:        state,
+		now:          from.Now,
+		latest:       from.Latest,
+		ran:          from.Ran,
+		warnings:     from.Warnings,
+		external:     map[string]bool{},
+		own:          map[string]netip.Addr{},
+		placeholders: placeholders{state, cluster.Controllers, from.Addresses},
+	}
+	o.next, o.missing = NextImages(state, func(yield func(fleet.Node) bool) {
 		for n := range nodes {
 			if i, _ := state.Primary(n.Settings); len(n.Interfaces) > 1 {
 				o.own[n.Name] = i.IP
@@ -90,51 +106,20 @@ func (s *Server) observations(state fleet.State, nodes iter.Seq[fleet.Node]) obs
 			}
 		}
 	}, o.ran)
-	o.wrongMACs, o.unclear = findWrongMACs(state, o.seen, s.Journal.UnknownMachines(), now)
+	o.wrongMACs, o.unclear = findWrongMACs(state, o.seen, from.Unknown, from.Now)
 	return o
 }
 
-// addresses returns where nodes reach each controller, by its id.
-func (s *Server) addresses() map[string]fleet.Addresses {
-	addresses := map[string]fleet.Addresses{}
-	if s.Controllers != nil {
-		for _, c := range s.Controllers() {
-			addresses[c.ID] = c.Addresses
-		}
-	}
-	return addresses
-}
-
 // seen reports whether the node is known to have its right MAC address, or is not expected to boot from here.
-func (o observations) seen(node string) bool {
+func (o Observations) seen(node string) bool {
 	return o.latest[node].Node != "" || len(o.warnings[node]) > 0 || o.external[node]
-}
-
-// running returns the image version that a node runs or is booting; none if its agent does not report.
-func running(b fleet.Boot, now time.Time) fleet.ImageRef {
-	if now.Sub(b.LastSeen) > fleet.SilentAfter {
-		return fleet.ImageRef{}
-	}
-	return b.Image
-}
-
-// running returns what each node runs now.
-func (s *Server) running() func(node string) fleet.ImageRef {
-	latest, now := s.Journal.Latest(), s.Now()
-	return func(node string) fleet.ImageRef { return running(latest[node], now) }
-}
-
-// observer returns what selections ask about the nodes of a state. It looks at observations once it is called.
-func (s *Server) observer(state fleet.State) selection.Observer {
-	now := sync.OnceValue(func() observations { return s.observations(state, state.ResolveAll()) })
-	return func(field, value string) (func(string) bool, error) { return now().observed(field, value) }
 }
 
 // stateDiscovering is the state in selections of a node that waits for an unknown machine.
 const stateDiscovering = "discovering"
 
-// observed implements selection.Observer.
-func (o observations) observed(field, value string) (func(node string) bool, error) {
+// Observed implements selection.Observer.
+func (o Observations) Observed(field, value string) (func(node string) bool, error) {
 	switch field {
 	case "outdated", "drifted":
 		if value != "true" && value != "false" {
@@ -148,7 +133,7 @@ func (o observations) observed(field, value string) (func(node string) bool, err
 		resolve := o.state.Resolver()
 		return func(node string) bool {
 			n, _ := resolve(node)
-			return archOf(o.state, n, o.ran) == value
+			return ArchOf(o.state, n, o.ran) == value
 		}, fleet.CheckArch(value)
 	case "state":
 		states := []string{StateUnseen, stateDiscovering, StateFailing, StateQuarantined, StateStuck, StateSilent, StateExternal}
@@ -169,9 +154,9 @@ func (o observations) observed(field, value string) (func(node string) bool, err
 	if err != nil {
 		return nil, err
 	}
-	has := func(node string) bool { return matches(ref, o.next[node]) }
+	has := func(node string) bool { return Matches(ref, o.next[node]) }
 	if field == "running" {
-		has = func(node string) bool { return matches(ref, running(o.latest[node], o.now)) }
+		has = func(node string) bool { return Matches(ref, Running(o.latest[node], o.now)) }
 	}
 	if _, _, err := o.state.ImageVersion(ref); err != nil && !slices.ContainsFunc(slices.Collect(maps.Keys(o.latest)), has) {
 		return nil, err // else "!=" a mistyped image would be all nodes
@@ -180,31 +165,31 @@ func (o observations) observed(field, value string) (func(node string) bool, err
 }
 
 // outdated reports whether a running node lacks the image version or files of system overlays that it boots next.
-func (o observations) outdated(node string) bool {
+func (o Observations) outdated(node string) bool {
 	b := o.latest[node]
-	now, next := running(b, o.now), o.next[node]
+	now, next := Running(b, o.now), o.next[node]
 	return !now.IsZero() && !next.IsZero() && (now != next || b.Files.Needs == fleet.NeedsReboot)
 }
 
 // drift returns the first files of overlays that have changed on a running node, or "".
-func (o observations) drift(node string) string {
-	if b := o.latest[node]; !running(b, o.now).IsZero() {
+func (o Observations) drift(node string) string {
+	if b := o.latest[node]; !Running(b, o.now).IsZero() {
 		return b.Files.Drift
 	}
 	return ""
 }
 
-func (o observations) ofNode(node string) nodeObservation {
+func (o Observations) ofNode(node string) nodeObservation {
 	warnings := slices.DeleteFunc(slices.Clone(o.warnings[node]), func(w fleet.Warning) bool { return outdated(o.state, w) })
 	return nodeObservation{node, o.latest[node], warnings, o.external[node], o.placeholders}
 }
 
-// view returns the view of a node.
-func (o observations) view(n fleet.Node) NodeView {
+// View returns the view of a node.
+func (o Observations) View(n fleet.Node) NodeView {
 	f := o.ofNode(n.Name)
 	d := f.diagnose(o.now)
-	view := NodeView{Node: n.WithoutSecrets(), Secrets: secretsOf(n.Settings), State: d.state, Since: d.since, Failure: d.reason,
-		Warnings: f.warningTexts(o.now), Running: running(f.boot, o.now), Next: o.next[n.Name], Found: f.boot.Health.Hardware, HeldAt: o.state.HeldAt(n.Name)}
+	view := NodeView{Node: n.WithoutSecrets(), Secrets: SecretsOf(n.Settings), State: d.state, Since: d.since, Failure: d.reason,
+		Warnings: f.warningTexts(o.now), Running: Running(f.boot, o.now), Next: o.next[n.Name], Found: f.boot.Health.Hardware, HeldAt: o.state.HeldAt(n.Name)}
 	view.OwnAddress = o.own[n.Name]
 	if m, ok := o.wrongMACs[n.Name]; ok && d.state == StateUnseen {
 		view.Failure = m.reason(n.Name)
@@ -221,57 +206,53 @@ func (o observations) view(n fleet.Node) NodeView {
 	return view
 }
 
-// A nodeSummary is what a status has about nodes.
-type nodeSummary struct {
-	states   map[string]int // how many are in each state
-	silent   []string
-	outdated []string // those that must boot to get their new image version or new files
-	problems []Problem
+// A Summary is what a status has about nodes.
+type Summary struct {
+	States    map[string]int // how many are in each state
+	Silent    []string
+	Outdated  []string // those that must boot to get their new image version or new files
+	Unhealthy []NodeView
+	Lost      []string          // silent, and not switched off on purpose
+	Drifted   map[string]string // the first files that have changed, by node
+	Unclear   int               // machines that may be nodes with a wrong MAC address
 }
 
-// sum summarizes nodes.
-func (o observations) sum(nodes iter.Seq[fleet.Node]) nodeSummary {
-	s := nodeSummary{states: map[string]int{}, silent: []string{}, outdated: []string{}}
-	var unhealthy []NodeView
-	var lost []string
-	drifted := map[string]string{}
+// Sum summarizes nodes.
+func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
+	s := Summary{States: map[string]int{}, Silent: []string{}, Outdated: []string{}, Drifted: map[string]string{}}
 	for n := range nodes {
 		f := o.ofNode(n.Name)
 		d := f.diagnose(o.now)
-		s.states[d.state]++
+		s.States[d.state]++
 		if o.outdated(n.Name) {
-			s.outdated = append(s.outdated, n.Name)
+			s.Outdated = append(s.Outdated, n.Name)
 		}
 		if files := o.drift(n.Name); files != "" {
-			drifted[n.Name] = files
+			s.Drifted[n.Name] = files
 		}
 		if d.state == StateSilent {
-			s.silent = append(s.silent, n.Name)
+			s.Silent = append(s.Silent, n.Name)
 			if o.now.Sub(f.boot.LastSeen) <= switchedOffAfter {
-				lost = append(lost, n.Name)
+				s.Lost = append(s.Lost, n.Name)
 			}
 			continue
 		}
 		_, missing := o.missing[n.Name]
 		if _, mistaken := o.wrongMACs[n.Name]; missing || mistaken || d.reason != "" || f.warningTexts(o.now) != nil {
-			unhealthy = append(unhealthy, o.view(n))
+			s.Unhealthy = append(s.Unhealthy, o.View(n))
 		}
 	}
-	s.problems = nodeProblems(unhealthy)
-	if len(drifted) > 0 {
-		s.problems = append(s.problems, driftProblem(drifted))
-	}
-	if len(lost) > 0 {
-		s.problems = append(s.problems, Problem{
-			What: fmt.Sprintf("%s stopped reporting: powered off, crashed or disconnected", fleet.FoldNames(lost)),
-			Fix:  "see the console, and the link to the controllers; after a day without a report, a node counts as powered off on purpose",
-		})
-	}
-	if o.unclear > 0 {
-		s.problems = append(s.problems, Problem{
-			What: fmt.Sprintf("%d machines ask to boot whose MAC addresses belong to no node, while nodes on their networks were never seen: is an address mistyped?", o.unclear),
-			Fix:  "samara node unknown lists them; if one is a node: samara node set NAME --mac MAC",
-		})
-	}
+	s.Unclear = o.unclear
 	return s
+}
+
+// PasswordPath is the path of the one field that can be written and not read.
+const PasswordPath = "bmc.password"
+
+// SecretsOf returns the paths of the secrets that settings hold.
+func SecretsOf(s fleet.Settings) []string {
+	if len(s.BMC.Password) == 0 {
+		return nil
+	}
+	return []string{PasswordPath}
 }
