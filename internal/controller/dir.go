@@ -25,6 +25,7 @@ import (
 //	raft/             the log and its snapshots
 //	blobs/            images, kernels, initramfs
 //	consoles/         logs of nodes' serial consoles, and SSH host keys of BMCs
+//	events/           what users did, and when nodes and problems came and went
 //	lock              held while a process uses the directory
 type dir string
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/netboot"
 	"github.com/samara-hpc/samara/internal/observe"
@@ -42,6 +43,7 @@ type services struct {
 	blobs     *replication.Manager
 	images    *images
 	overlays  *overlays
+	events    *events.Log
 	addresses *addressTable
 	boot      *netboot.Server
 	agents    *agents
@@ -63,6 +65,7 @@ func (k *core) open(cluster fleet.Cluster) ([]component, error) {
 	for _, open := range []func(fleet.Cluster) error{
 		s.openGossip,
 		s.openSwarm,
+		s.openEvents,
 		s.openBoot,
 		s.openAPI,
 		s.openSocket,

@@ -62,7 +62,7 @@ var table = map[string][]string{
 	"internal/rules":  withTyped("fleet", "fleet/hostlist", "internal/overlay", "internal/spelling"),
 	"internal/api": {"fleet", "fleet/hostlist", "fleet/selection", "internal/client", "internal/identity",
 		"internal/hardware", "internal/nodestate", "internal/patch", "internal/squashfs",
-		"internal/difference", "internal/overlaydiff", "internal/drift", "internal/piecesum",
+		"internal/difference", "internal/overlaydiff", "internal/drift", "internal/events", "internal/piecesum",
 		"internal/observe", "internal/overlay", "internal/power", "internal/retry", "internal/rollout", "internal/rules"},
 	"bootagent/bootnet": {"fleet"},
 	"bootagent/cmdline": {"fleet"},
@@ -74,13 +74,13 @@ var table = map[string][]string{
 		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
 		"internal/reconcile", "internal/retry", "internal/selinux"},
 	"internal/controller": {"fleet", "raftstore", "mesh", "seeder", "initramfs", "internal/blob", "internal/identity",
-		"internal/overlaydir", "internal/drift", "seeder/origin",
+		"internal/overlaydir", "internal/drift", "internal/events", "seeder/origin",
 		"internal/prerelease", "internal/replication", "internal/rules", "internal/tracker",
 		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image", "internal/netboot", "internal/api", "internal/retry", "internal/rollout"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
 		"internal/hardware", "internal/kmod", "internal/squashfs",
 		"internal/overlaydir", "internal/drift",
-		"internal/client", "internal/spelling", "internal/textdiff",
+		"internal/client", "internal/events", "internal/spelling", "internal/textdiff",
 		"internal/controller", "internal/identity", "internal/inventory", "internal/oci", "internal/overlay", "internal/power", "internal/retry", "internal/rootfs", "internal/warewulf"},
 	"cmd/samara-agent": {"bootagent", "bootagent/kmsg", "bootagent/stage1"},
 	"cmd/samara-init":  {"bootagent/kmsg", "bootagent/stage1"},
@@ -95,6 +95,8 @@ var table = map[string][]string{
 	"internal/tracker":     {"fleet", "seeder", "seeder/peerselect", "internal/api", "internal/blob"},
 
 	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
+
+	"internal/events": {"fleet", "fleet/hostlist"},
 
 	"internal/kmod": {},
 	"internal/gpu":  {"fleet", "internal/kmod"},

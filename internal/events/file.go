@@ -1,0 +1,139 @@
+package events
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// fileName has the version of the format, so that a release never overwrites a file that it cannot read. In version 1
+// each line is the CRC-32 of an event's JSON in eight hexadecimal digits, a space, and that JSON. Fields may be added.
+const fileName = "v1.log"
+
+// A file holds the events of a Log. New ones are appended. When it is too long, it is replaced by one without the
+// events that the log has dropped.
+type file struct {
+	path  string
+	limit int // bytes
+	size  int // as it was last read or written; -1 if it is damaged
+}
+
+func newFile(dir string, limit int) *file {
+	return &file{path: filepath.Join(dir, fileName), limit: limit}
+}
+
+// encode returns the line of an event.
+func encode(e Event) []byte {
+	text, _ := json.Marshal(e) // only a time beyond the year 9999 fails, and decode rejects that line
+	return fmt.Appendf(nil, "%08x %s\n", crc32.ChecksumIEEE(text), text)
+}
+
+// decode reads a line, and reports whether it is whole.
+func decode(line []byte) (e Event, ok bool) {
+	line, ended := bytes.CutSuffix(line, []byte("\n"))
+	sum, text, _ := bytes.Cut(line, []byte(" "))
+	ok = ended && string(sum) == fmt.Sprintf("%08x", crc32.ChecksumIEEE(text)) && json.Unmarshal(text, &e) == nil
+	return e, ok && e.ID.Origin != ""
+}
+
+// read calls each for every line that is whole. The error is about the others.
+func (f *file) read(each func(e Event, bytes int)) error {
+	data, err := os.ReadFile(f.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	damaged := 0
+	for line := range bytes.Lines(data) {
+		if e, ok := decode(line); ok {
+			each(e, len(line))
+		} else {
+			damaged++
+		}
+	}
+	if f.size = len(data); damaged > 0 {
+		f.size = -1
+		err = errors.Join(err, fmt.Errorf("%s: damaged lines: %d", f.path, damaged))
+	}
+	return err
+}
+
+// write makes the file hold all entries, and marks them as saved.
+func (f *file) write(all []*entry) error {
+	var fresh []*entry
+	size := f.size
+	for _, e := range all {
+		if !e.saved {
+			fresh = append(fresh, e)
+			size += e.bytes
+		}
+	}
+	if len(fresh) == 0 {
+		return nil
+	}
+	var err error
+	if info, statErr := os.Stat(f.path); statErr == nil && info.Size() == int64(f.size) && size <= f.limit {
+		err = f.append(fresh)
+	} else { // it is missing, damaged, changed by somebody else, or too long
+		err = f.replace(all)
+	}
+	for _, e := range fresh {
+		e.saved = err == nil
+	}
+	return err
+}
+
+func (f *file) append(entries []*entry) error {
+	n, err := writeLines(f.path, os.O_APPEND, entries)
+	if err != nil {
+		_ = os.Truncate(f.path, int64(f.size)) // otherwise the next write replaces the file
+		return err
+	}
+	f.size += n
+	return nil
+}
+
+func (f *file) replace(entries []*entry) error {
+	if err := os.MkdirAll(filepath.Dir(f.path), 0o700); err != nil {
+		return err
+	}
+	temporary := f.path + ".new"
+	n, err := writeLines(temporary, os.O_CREATE|os.O_TRUNC, entries)
+	if err == nil {
+		err = os.Rename(temporary, f.path)
+	}
+	if err != nil {
+		_ = os.Remove(temporary)
+		return err
+	}
+	f.size = n
+	dir, err := os.Open(filepath.Dir(f.path))
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// writeLines writes entries to a file, syncs it, and returns the number of bytes.
+func writeLines(path string, flag int, entries []*entry) (n int, err error) {
+	out, err := os.OpenFile(path, os.O_WRONLY|flag, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	w := bufio.NewWriterSize(out, 64<<10)
+	for _, e := range entries {
+		written, err := w.Write(encode(e.Event))
+		if n += written; err != nil {
+			break // Flush returns it
+		}
+	}
+	if err = w.Flush(); err == nil {
+		err = out.Sync()
+	}
+	return n, errors.Join(err, out.Close())
+}
