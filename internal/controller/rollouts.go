@@ -1,7 +1,9 @@
 package controller
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -23,8 +25,9 @@ type rollouts struct {
 	logger   *slog.Logger
 	now      func() time.Time
 
-	waves map[string]*wave // the present ones of running rollouts, by the rollout's name
-	unfit []fleet.Hardware // hardware that did not come back from a kexec, until the state has it
+	elected time.Time
+	waves   map[string]*wave // the present ones of running rollouts, by the rollout's name
+	unfit   []fleet.Hardware // hardware that did not come back from a kexec, until the state has it
 }
 
 // A wave is the present wave of a rollout, with the context of its reboots.
@@ -52,7 +55,7 @@ func (r *rollouts) run(ctx context.Context) error {
 func (r *rollouts) lead(leading context.Context) {
 	var rebooting sync.WaitGroup
 	defer rebooting.Wait()
-	r.waves, r.unfit = map[string]*wave{}, nil
+	r.elected, r.waves, r.unfit = r.now(), map[string]*wave{}, nil
 	for retry.Sleep(leading, rolloutInterval) == nil {
 		r.disableKexec(leading)
 		state := r.log.State()
@@ -82,7 +85,8 @@ func (r *rollouts) lead(leading context.Context) {
 
 // step commits a step. No node is rebooted before the step that begins its wave.
 func (r *rollouts) step(leading context.Context, step fleet.StepRollout) {
-	if !r.propose(leading, step, "rollout "+step.Name) {
+	// The history keeps the reason of a pause, which a resume removes from the rollout.
+	if !r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name))) {
 		return
 	}
 	for node, reason := range step.Failed {
@@ -97,6 +101,7 @@ func (r *rollouts) step(leading context.Context, step fleet.StepRollout) {
 func (r *rollouts) takeWave(leading context.Context, one fleet.Rollout, own bool) {
 	r.endWave(one.Name)
 	w := &wave{Wave: rollout.NewWave(own, r.now()), revision: one.Revision}
+	w.Elected = r.elected
 	w.ctx, w.cancel = context.WithCancel(leading)
 	r.waves[one.Name] = w
 }

@@ -24,6 +24,9 @@ const (
 // A Wave is what the leader did for the present wave of a rollout. A new leader starts with an empty one: all that it must know is in the state and
 // in the reports of nodes. Its methods are safe for concurrent use.
 type Wave struct {
+	// Elected is since when this controller leads, if that is earlier than the wave. Set it before the first Next.
+	Elected time.Time
+
 	since time.Time // when this leader took it up
 	own   bool      // this leader began the wave: no other one has rebooted its nodes
 
@@ -36,7 +39,8 @@ type Wave struct {
 
 // NewWave returns a wave that this leader has just begun, if own, or else takes over.
 func NewWave(own bool, now time.Time) *Wave {
-	return &Wave{own: own, since: now, busy: map[string]time.Time{}, asked: map[string]time.Time{}, stuck: map[string]string{}}
+	return &Wave{Elected: now, own: own, since: now,
+		busy: map[string]time.Time{}, asked: map[string]time.Time{}, stuck: map[string]string{}}
 }
 
 // Actions are what the leader is to do now.
@@ -87,7 +91,15 @@ func (w *Wave) Next(one fleet.Rollout, state fleet.State, latest map[string]flee
 		}
 		count.waiting++
 	}
-	if step := count.nextStep(one); step != nil {
+	step := count.nextStep(one)
+	if step != nil && step.State != fleet.RolloutPaused && len(one.Undoes) == 0 && !proved(one, state, latest, now) {
+		if step.Begin, step.State = 0, fleet.RolloutPaused; count.busy > 0 || w.awaitsProof(one, now) {
+			step = nil
+		} else {
+			step.Reason = cmp.Or(lackOfProof(one, state, latest, now), unproved(one))
+		}
+	}
+	if step != nil {
 		return Actions{Step: step}
 	}
 	for _, node := range due.Reboot {
@@ -99,6 +111,13 @@ func (w *Wave) Next(one fleet.Rollout, state fleet.State, latest map[string]flee
 		w.woken = now
 	}
 	return due
+}
+
+// awaitsProof reports whether a rollout waits for a node to prove its target, although none is on its way. It waits
+// until its timeout after a resume, since somebody may have just switched a node on, and if a pause would roll it back.
+func (w *Wave) awaitsProof(one fleet.Rollout, now time.Time) bool {
+	patient := one.Begun.After(one.WavesBegun[one.Wave()-1]) || one.Rollback != (fleet.Target{})
+	return patient && now.Sub(one.Begun) <= one.Timeout || now.Sub(w.Elected) <= fleet.ReportsWithin
 }
 
 // Rebooted records that a node was made to reboot, or why that failed.
@@ -114,7 +133,6 @@ type nodeCount struct {
 
 	failed map[string]string // in any wave, and not in the state yet
 	busy   int               // in any wave, whose jobs have outlasted it
-	proven bool              // a node of an earlier wave is ready with the target
 }
 
 // countEarlierWaves counts the nodes before the present wave. Those that were busy or off boot later, and may fail then.
@@ -127,18 +145,16 @@ func countEarlierWaves(one fleet.Rollout, state fleet.State, latest map[string]f
 			case b.Draining:
 				count.busy++
 			case !state.Updated(one, i, b):
-			case b.Health.Failure != "":
-				count.failed[node] = b.Health.Failure
-			case b.Reached(fleet.PhaseReady):
-				count.proven = true
+			case harm(b, one.WavesBegun[i]) != "":
+				count.failed[node] = harm(b, one.WavesBegun[i])
 			}
 		}
 	}
 	return count
 }
 
-// nextStep returns the step that is due, or nil while the wave goes on. Busy nodes hold up the end of the rollout, and the next wave only as long as
-// no node has proved the target.
+// nextStep returns the step that is due if a node has proved the target, or nil while the wave goes on. Busy nodes hold
+// up the end of the rollout.
 func (c nodeCount) nextStep(one fleet.Rollout) *fleet.StepRollout {
 	step := &fleet.StepRollout{Name: one.Name, Failed: c.failed}
 	failures := len(one.Failed) + len(c.failed) - one.Forgiven
@@ -147,7 +163,7 @@ func (c nodeCount) nextStep(one fleet.Rollout) *fleet.StepRollout {
 	case failures > one.MaxFailures || allFailed && !rollback:
 		names := fleet.FoldNames(slices.Sorted(maps.Keys(c.failed)))
 		step.State, step.Reason = fleet.RolloutPaused, fmt.Sprintf("%d of its nodes failed, %s in wave %d", failures, names, one.Wave())
-	case c.waiting > 0, c.busy > 0 && (one.Wave() == len(one.Waves) || c.updated == 0 && !c.proven && !rollback):
+	case c.waiting > 0, c.busy > 0 && one.Wave() == len(one.Waves):
 		return nil
 	case one.Wave() == len(one.Waves):
 		step.State = fleet.RolloutDone
@@ -163,7 +179,7 @@ func (w *Wave) isOff(node string, b fleet.Boot, one fleet.Rollout, now time.Time
 		return false
 	}
 	if b.Node == "" {
-		return now.Sub(w.since) > fleet.ReportsWithin
+		return now.Sub(w.Elected) > fleet.ReportsWithin
 	}
 	began := one.WavesBegun[one.Wave()-1]
 	if len(one.Undoes) > 0 {
@@ -174,6 +190,7 @@ func (w *Wave) isOff(node string, b fleet.Boot, one fleet.Rollout, now time.Time
 
 // failure returns why a node failed, or "". has is whether this boot is what the rollout wants.
 func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, now time.Time) string {
+	harmed := harm(b, one.WavesBegun[one.Wave()-1])
 	switch {
 	case b.Draining && now.Sub(b.LastSeen) > one.Timeout:
 		return "it waited for its jobs, and stopped reporting"
@@ -181,8 +198,8 @@ func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, n
 		return b.Failure // of its drain command, as when the scheduler does not answer
 	case has && one.Method == fleet.MethodRefresh && b.Files.Failure != "":
 		return b.Files.Failure
-	case has && b.Health.Failure != "":
-		return b.Health.Failure
+	case has && harmed != "":
+		return harmed
 	case has && b.Reached(fleet.PhaseReady) && now.Sub(b.LastSeen) > fleet.SilentAfter:
 		return "it was ready, and stopped reporting"
 	case has && b.Reached(fleet.PhaseReady):

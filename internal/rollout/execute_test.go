@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -21,9 +22,10 @@ type rolloutLab struct {
 	back    map[string]time.Time // when nodes that reboot report again
 	broken  map[string]string    // what is wrong with nodes once they have the new image
 	reboots map[string]int
-	silent  map[string]bool // nodes that are off or hang
-	image   fleet.ImageRef  // of the rollout
-	before  fleet.ImageRef  // that it returns to
+	faults  map[string][]fleet.Fault // that nodes have with the new image; without Since, they are new
+	silent  map[string]bool          // nodes that are off or hang
+	image   fleet.ImageRef           // of the rollout
+	before  fleet.ImageRef           // that it returns to
 	method  fleet.Method
 	wave    *Wave
 }
@@ -100,6 +102,10 @@ func (l *rolloutLab) second(name string) int {
 			b = l.boot(node, fmt.Sprint("boot", l.reboots[node]), max(n.Image.Version, 1))
 			if n.Image.Version == 2 || l.image.IsZero() {
 				b.Health.Failure = l.broken[node]
+				for _, f := range l.faults[node] {
+					f.Since = cmp.Or(f.Since, l.now)
+					b.Faults = append(b.Faults, f)
+				}
 			}
 		}
 		b.LastSeen = l.now
@@ -187,8 +193,17 @@ func TestARolloutStopsAtABadImage(t *testing.T) {
 	for range 3600 {
 		l.second("r")
 	}
-	if r, _ = l.state.Rollout("r"); r.State != fleet.RolloutPaused || len(l.reboots) != 11 {
-		t.Errorf("resumed, the rollout is %s after %d nodes got the bad image, want one more wave of 10", r.State, len(l.reboots))
+	if r, _ = l.state.Rollout("r"); len(l.reboots) != 1 {
+		t.Errorf("resumed, the rollout is %s after %d nodes got the bad image, want one", r.State, len(l.reboots))
+	}
+	if r = l.pass(time.Minute); r.State != fleet.RolloutPaused || !strings.Contains(r.Reason, "(n0000 failed)") {
+		t.Errorf("after its timeout, the rollout is %s: %s", r.State, r.Reason)
+	}
+	clear(l.broken)
+	l.report("n0000", func(b *fleet.Boot) { b.Health.Failure = "" })
+	l.resume()
+	if r = l.pass(time.Hour); r.State != fleet.RolloutDone {
+		t.Errorf("with a repaired canary, the rollout is %s: %s", r.State, r.Reason)
 	}
 }
 

@@ -1,0 +1,114 @@
+package rollout
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// switchOff makes nodes silent since an hour.
+func (l *rolloutLab) switchOff(nodes ...string) {
+	for _, node := range nodes {
+		l.silent[node] = true
+		l.report(node, func(b *fleet.Boot) { b.LastSeen = l.now.Add(-time.Hour) })
+	}
+}
+
+// switchOn boots a node within a minute.
+func (l *rolloutLab) switchOn(node string) {
+	l.latest[node], l.back[node] = l.latest[node], l.now.Add(time.Minute)
+}
+
+func (l *rolloutLab) resume() {
+	l.apply(fleet.SetRollout{Name: "r", State: fleet.RolloutRunning})
+	l.elect()
+}
+
+func TestACanaryThatIsOffProvesNothing(t *testing.T) {
+	for want, given := range map[string]func(*rolloutLab){
+		"no node has proved debian:2 (n0000 silent): switch one on": func(l *rolloutLab) { l.switchOff("n0000") },
+		"no node has proved debian:2 (n0000 unseen): switch one on": func(l *rolloutLab) { delete(l.latest, "n0000") },
+		"no node has come back from its reboot": func(l *rolloutLab) {
+			l.image = fleet.ImageRef{}
+			l.switchOff("n0000", "n0001", "n0002")
+		},
+	} {
+		l := newRolloutLab(t, 3)
+		given(l)
+		l.start(2, 3)
+		if r := l.pass(time.Minute); r.State != fleet.RolloutPaused || !strings.Contains(r.Reason, want) {
+			t.Errorf("the rollout is %s: %q, want a pause: %q", r.State, r.Reason, want)
+		}
+		l.resume()
+		if r := l.pass(10 * time.Minute); r.Wave() != 1 || len(l.reboots) > 0 {
+			t.Errorf("%s: a resume began wave %d, with the reboots %v", want, r.Wave(), l.reboots)
+		}
+		l.switchOn("n0000")
+		if r := l.pass(10 * time.Minute); r.State != fleet.RolloutDone {
+			t.Errorf("%s: with the canary on, the rollout is %s: %s", want, r.State, r.Reason)
+		}
+	}
+}
+
+func TestACanaryThatIsOffIsAwaitedBeforeARollback(t *testing.T) {
+	l := newRolloutLab(t, 3)
+	l.before = fleet.ImageRef{Name: "debian", Version: 1}
+	l.switchOff("n0000")
+	l.start(2, 0)
+	if r := l.pass(59 * time.Minute); r.State != fleet.RolloutRunning || r.Wave() != 1 {
+		t.Fatalf("before its timeout, the rollout is %s in wave %d", r.State, r.Wave())
+	}
+	l.pass(2 * time.Minute)
+	for range 60 {
+		l.second("r-rollback")
+	}
+	back, _ := l.state.Rollout("r-rollback")
+	if n, _ := l.state.Node("n0000"); back.State != fleet.RolloutDone || n.Image != l.before {
+		t.Errorf("the rollback is %q, and the canary boots %s", back.State, n.Image)
+	}
+}
+
+func TestAWaveThatAnEarlierReleaseBeganWithoutProofIsTheLast(t *testing.T) {
+	l := newRolloutLab(t, 3)
+	l.switchOff("n0000", "n0001")
+	l.start(1, 0)
+	l.apply(fleet.StepRollout{Name: "r", Begin: 1})
+	l.apply(fleet.StepRollout{Name: "r", Begin: 2})
+	if r := l.pass(time.Hour); r.State != fleet.RolloutPaused || len(l.reboots) > 0 {
+		t.Errorf("the rollout is %s after the reboots %v", r.State, l.reboots)
+	}
+}
+
+func TestANodeThatWasMadeWorseFails(t *testing.T) {
+	home := fleet.Fault{Kind: fleet.FaultMount, Name: "/home", Reason: "not mounted"}
+	old := home
+	old.Since = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+	const degraded = "degraded: mount /home: not mounted"
+	for name, c := range map[string]struct {
+		fault   fleet.Fault
+		state   fleet.RolloutState
+		failure string
+	}{
+		"a new fault":         {home, fleet.RolloutPaused, degraded},
+		"a fault that it had": {old, fleet.RolloutDone, ""},
+	} {
+		l := newRolloutLab(t, 3)
+		l.faults = map[string][]fleet.Fault{"n0000": {c.fault}}
+		l.start(2, 1)
+		if r := l.pass(time.Hour); r.State != c.state || r.Failed["n0000"] != c.failure {
+			t.Errorf("%s: the rollout is %s with the failures %q", name, r.State, r.Failed)
+		}
+	}
+
+	l := newRolloutLab(t, 3)
+	l.start(1, 0)
+	for l.pass(time.Second).Wave() < 2 {
+		home.Since = l.now
+	}
+	l.report("n0000", func(b *fleet.Boot) { b.Faults = []fleet.Fault{home} })
+	if r := l.pass(time.Hour); r.Wave() != 2 || r.Failed["n0000"] != degraded {
+		t.Errorf("a fault after its wave: the rollout is %s in wave %d: %q", r.State, r.Wave(), r.Failed)
+	}
+}
