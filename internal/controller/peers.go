@@ -8,10 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net/netip"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -19,8 +16,6 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/replication"
-	"github.com/samara-hpc/samara/internal/retry"
-	"github.com/samara-hpc/samara/internal/tracker"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
 	"github.com/samara-hpc/samara/seeder/origin"
@@ -254,30 +249,6 @@ func (p *peers) addresses(id string) fleet.Addresses {
 	return nil
 }
 
-// The pause between two requests for observations. A tracker learns of the nodes that report to other controllers at
-// most that late. Each answer looks at the boots of all nodes, so the pause grows with their number.
-const (
-	minObservationPause     = 20 * time.Millisecond
-	maxObservationPause     = 500 * time.Millisecond // also after an error
-	observationPausePerNode = 100 * time.Microsecond
-)
-
-// fetchObservations fetches what a peer observes of nodes until ctx ends.
-func (p *peers) fetchObservations(ctx context.Context, c *peer) {
-	for cursor := ""; ; {
-		o, err := p.client.Observed(ctx, c.address(), cursor)
-		pause := maxObservationPause
-		if err == nil {
-			cursor = o.Next
-			p.merge(o)
-			pause = min(pause, max(minObservationPause, time.Duration(p.state().CountNodes())*observationPausePerNode))
-		}
-		if retry.Sleep(ctx, pause) != nil {
-			return
-		}
-	}
-}
-
 // A raftPeer implements raftstore.Peer.
 type raftPeer struct{ *api.PeerClient }
 
@@ -293,11 +264,6 @@ func (p *raftPeer) Status(ctx context.Context, address string) (raftstore.Status
 	}
 	return status, nil
 }
-
-const (
-	observedTimeout    = 10 * time.Second       // a request for observations waits so long for the next one
-	enrollPollInterval = 500 * time.Millisecond // meanwhile, for enrollments
-)
 
 // A peerServer answers the other controllers.
 type peerServer struct {
@@ -344,101 +310,4 @@ func (s *peerServer) sendBlob(ctx context.Context, r *api.Request, w *api.Stream
 	w.SetSize(size)
 	_, err = io.Copy(w, &contextReader{ctx, b})
 	return err
-}
-
-// observed returns what this controller observed after a cursor, and waits for something new.
-func (s *peerServer) observed(ctx context.Context, r *api.Request, _ api.None) (api.Observations, error) {
-	from := s.parseCursor(r.URL.Query().Get(api.AfterParam))
-	ctx, cancel := context.WithTimeout(ctx, observedTimeout)
-	defer cancel()
-	for {
-		enrolled, last := s.enrolled.Since(from.enrolled)
-		poll, done := context.WithTimeout(ctx, enrollPollInterval)
-		news := s.journal.Since(poll, from.journal)
-		done()
-		if len(enrolled) > 0 || news.Next != from.journal || ctx.Err() != nil {
-			next := fmt.Sprintf("%s.%d.%d", s.epoch, news.Next, last)
-			return api.Observations{Boots: news.Boots, Warnings: news.Warnings, Unknown: news.Unknown, Enrolled: enrolled, Next: next, Time: time.Now()}, nil
-		}
-	}
-}
-
-// A cursor is the last observation that another controller has received.
-type cursor struct{ journal, enrolled uint64 }
-
-// parseCursor returns the zero cursor for one that this process has not issued.
-func (s *peerServer) parseCursor(text string) cursor {
-	epoch, rest, _ := strings.Cut(text, ".")
-	journal, enrolled, _ := strings.Cut(rest, ".")
-	j, err1 := strconv.ParseUint(journal, 10, 64)
-	t, err2 := strconv.ParseUint(enrolled, 10, 64)
-	if epoch != s.epoch || err1 != nil || err2 != nil {
-		return cursor{}
-	}
-	return cursor{j, t}
-}
-
-// An observationMerger merges what other controllers observed into this controller's soft state.
-type observationMerger struct {
-	state    func() fleet.State
-	journal  *observe.Journal
-	enrolled *observe.Enrollments
-	tracker  *tracker.Tracker
-	now      func() time.Time
-}
-
-// merge merges the observations of one other controller.
-func (m *observationMerger) merge(o api.Observations) {
-	now := m.now()
-	m.enrolled.Merge(o.Enrolled)
-	m.journal.Merge(localTimes(o, now, clockTolerance))
-	state := m.state()
-	cluster, _ := state.Cluster()
-	for _, b := range localTimes(o, now, 0).Boots {
-		if n, ok := state.Node(b.Node); ok && !b.Swarm.Blob.IsZero() {
-			if i, ok := n.Interface(b.MAC); ok && i.IP.IsValid() {
-				m.tracker.Merge(b, state.RackOf(n), netip.AddrPortFrom(i.IP, cluster.SwarmPort()), now)
-			}
-		}
-	}
-}
-
-// clockTolerance is the clock difference between controllers below which times of boots are not corrected: such a difference may
-// be the time that a message takes.
-const clockTolerance = time.Second
-
-// localTimes converts the times of another controller's observations to this controller's clock, on which it is now. It leaves
-// clock differences up to tolerance alone. The times get monotonic readings, so that their age stays right when the local clock is set.
-func localTimes(o api.Observations, now time.Time, tolerance time.Duration) observe.Updates {
-	remote := o.Time
-	if remote.IsZero() || now.Sub(remote).Abs() <= tolerance {
-		remote = now
-	}
-	convert := func(times ...*time.Time) {
-		for _, t := range times {
-			if !t.IsZero() {
-				*t = now.Add(t.Sub(remote))
-			}
-		}
-	}
-	news := observe.Updates{Boots: slices.Clone(o.Boots), Warnings: slices.Clone(o.Warnings), Unknown: slices.Clone(o.Unknown)}
-	for i := range news.Boots {
-		b := &news.Boots[i]
-		convert(&b.LastSeen, &b.LastProgress, &b.Previous.At)
-		b.Phases = slices.Clone(b.Phases)
-		for k := range b.Phases {
-			convert(&b.Phases[k].At)
-		}
-		b.Faults = slices.Clone(b.Faults)
-		for k := range b.Faults {
-			convert(&b.Faults[k].Since)
-		}
-	}
-	for i := range news.Warnings {
-		convert(&news.Warnings[i].First, &news.Warnings[i].At)
-	}
-	for i := range news.Unknown {
-		convert(&news.Unknown[i].First, &news.Unknown[i].Last)
-	}
-	return news
 }
