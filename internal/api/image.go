@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"iter"
 	"maps"
 	"net/http"
 	"slices"
@@ -132,26 +131,14 @@ func groupBoots(names []string, running, next func(node string) fleet.ImageRef) 
 func (c *comparer) boots(names []string, edit bool) ([]NextBoot, []string) {
 	slices.Sort(names)
 	names = slices.Compact(names)
-	previous, _ := nodestate.NextImages(c.before, resolve(c.before, names), c.ran)
-	next, missing := nodestate.NextImages(c.after, resolve(c.after, names), c.ran)
+	previous, _ := nodestate.NextImages(c.before, nodestate.Resolve(c.before, names), c.ran)
+	next, missing := nodestate.NextImages(c.after, nodestate.Resolve(c.after, names), c.ran)
 	running := c.running()
 	names = slices.DeleteFunc(names, func(name string) bool {
 		_, existed := c.before.Node(name)
 		return !existed || next[name].IsZero() || next[name] == previous[name] || edit && running(name).IsZero()
 	})
 	return groupBoots(names, running, func(name string) fleet.ImageRef { return next[name] }), missingWarnings(missing)
-}
-
-// resolve yields those of some nodes that exist, with the settings of their profiles.
-func resolve(state fleet.State, names []string) iter.Seq[fleet.Node] {
-	return func(yield func(fleet.Node) bool) {
-		one := state.Resolver()
-		for _, name := range names {
-			if n, ok := one(name); ok && !yield(n) {
-				return
-			}
-		}
-	}
 }
 
 // affectedNodes returns the nodes whose image or kernel may differ by a command.
@@ -179,7 +166,7 @@ func (c *comparer) affectedNodes(command fleet.Command, changed []Difference, ef
 
 // BootWarnings names the nodes that boot an image version and ask for a kernel that it lacks.
 func BootWarnings(state fleet.State, ref fleet.ImageRef, ran fleet.LastImages) []string {
-	_, missing := nodestate.NextImages(state, resolve(state, state.NodesBooting(ref)), ran)
+	_, missing := nodestate.NextImages(state, nodestate.Resolve(state, state.NodesBooting(ref)), ran)
 	return missingWarnings(missing)
 }
 

@@ -36,37 +36,32 @@ type RolloutChange struct {
 	State fleet.RolloutState `json:"state"` // running, paused or aborted
 }
 
-// A RolloutView is a rollout, and what its nodes do.
-type RolloutView struct {
-	fleet.Rollout
-	Ready []int    `json:"ready"` // how many nodes of each wave are up with the image
-	Busy  []string `json:"busy"`  // nodes that reboot when their jobs have ended
-	Off   []string `json:"off"`   // nodes whose wave has begun and that are off: they boot the image when they are switched on
+// The messages of package rollout.
+type (
+	RolloutRequest = rollout.RolloutRequest
+	RolloutView    = rollout.RolloutView
+	RolloutReport  = rollout.RolloutReport
+	RolloutBoot    = rollout.RolloutBoot
+)
 
-	Remaining time.Duration `json:"remaining_ns,omitempty"` // see rollout.Remaining
-	Peak      rollout.Load  `json:"peak,omitzero"`          // only in the answer to its start
+// rolloutCluster returns a state with the present observations.
+func (s *Server) rolloutCluster(state fleet.State) rollout.Cluster {
+	return rollout.Cluster{State: state, Latest: s.Journal.Latest(), Ran: s.Journal.LastImage, Now: s.Now()}
 }
 
-// A RolloutReport is a rollout, and how each of its nodes booted. A node is missing if it has not rebooted, or if its boot is forgotten: controllers
-// remember the last ones of each node until they are restarted.
-type RolloutReport struct {
-	RolloutView
-	Boots []RolloutBoot `json:"boots"`
-}
-
-// A RolloutBoot is the first boot of a node for a rollout.
-type RolloutBoot struct {
-	Node            string             `json:"node"`
-	Wave            int                `json:"wave"` // from 1
-	Phases          []fleet.PhaseEvent `json:"phases"`
-	FromControllers int64              `json:"from_controllers"` // bytes of the image
-	FromNodes       int64              `json:"from_nodes"`
+func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
+	r, ok := state.Rollout(name)
+	if !ok {
+		return r, fmt.Errorf("rollout %s: %w", name, fleet.ErrNotFound)
+	}
+	return r, nil
 }
 
 func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest) (RolloutView, error) {
-	p := rolloutPlanner{state: r.State, observer: s.observer(r.State), latest: s.Journal.Latest(), now: s.Now()}
-	p.ran = s.Journal.LastImage
-	plan, err := p.plan(q)
+	cluster, observer := s.rolloutCluster(r.State), s.observer(r.State)
+	plan, err := cluster.Plan(q, func(text string) ([]string, error) {
+		return selectNodes(r.State, observer, text, false)
+	})
 	if err == nil && len(plan.Waves) == 0 {
 		return RolloutView{Rollout: plan}, nil
 	}
@@ -84,7 +79,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	if !r.DryRun {
 		plan, _ = s.Store.State().Rollout(plan.Name)
 	}
-	view := viewRollout(plan, p.state, p.latest, p.now)
+	view := cluster.View(plan)
 	view.Peak = rollout.PeakLoad(plan, r.State)
 	return view, nil
 }
@@ -103,57 +98,24 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 	if _, err := s.Change(ctx, r, fleet.SetRollout{Name: name, State: c.State}); err != nil {
 		return RolloutView{}, err
 	}
-	return s.viewRollout(s.Store.State(), name)
-}
-
-func (s *Server) viewRollout(state fleet.State, name string) (RolloutView, error) {
-	r, ok := state.Rollout(name)
-	if !ok {
-		return RolloutView{}, fmt.Errorf("rollout %s: %w", name, fleet.ErrNotFound)
-	}
-	return viewRollout(r, state, s.Journal.Latest(), s.Now()), nil
+	cluster := s.rolloutCluster(s.Store.State())
+	one, err := rolloutNamed(cluster.State, name)
+	return cluster.View(one), err
 }
 
 func (s *Server) reportRollout(_ context.Context, r *Request, _ None) (RolloutReport, error) {
-	view, err := s.viewRollout(r.State, r.PathValue("rollout"))
-	report := RolloutReport{RolloutView: view, Boots: []RolloutBoot{}}
-	for i, began := range view.WavesBegun {
-		for _, node := range view.Waves[i] {
-			for _, b := range slices.Backward(s.Journal.Boots(node)) { // the oldest first
-				if r.State.Updated(view.Rollout, i, b) && b.After(began) {
-					report.Boots = append(report.Boots, RolloutBoot{Node: node, Wave: i + 1, Phases: b.Phases, FromControllers: b.Swarm.FromOrigin + b.Swarm.FromHTTPS, FromNodes: b.Swarm.FromPeers})
-					break
-				}
-			}
-		}
+	one, err := rolloutNamed(r.State, r.PathValue("rollout"))
+	if err != nil {
+		return RolloutReport{}, err
 	}
-	return report, err
-}
-
-func viewRollout(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) RolloutView {
-	view := RolloutView{Rollout: r, Ready: make([]int, len(r.Waves)), Busy: []string{}, Off: []string{}, Remaining: rollout.Remaining(r, latest, now)}
-	for i, wave := range r.Waves {
-		for _, node := range wave {
-			b := latest[node]
-			switch reports := now.Sub(b.LastSeen) <= fleet.SilentAfter; {
-			case r.Failed[node] != "":
-			case reports && state.Updated(r, i, b) && b.Reached(fleet.PhaseReady):
-				view.Ready[i]++
-			case reports && b.Draining:
-				view.Busy = append(view.Busy, node)
-			case !reports && i < r.Wave():
-				view.Off = append(view.Off, node)
-			}
-		}
-	}
-	return view
+	return s.rolloutCluster(r.State).Report(one, s.Journal.Boots), nil
 }
 
 func (s *Server) listRollouts(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
 	views := []RolloutView{}
-	latest, now := s.Journal.Latest(), s.Now()
+	cluster := s.rolloutCluster(r.State)
 	for one := range r.State.Rollouts() {
-		views = append(views, viewRollout(one, r.State, latest, now))
+		views = append(views, cluster.View(one))
 	}
 	slices.SortFunc(views, func(a, b RolloutView) int { return b.Started.Compare(a.Started) })
 	return views, nil

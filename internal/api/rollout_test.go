@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/rollout"
 	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
@@ -43,8 +44,11 @@ func TestTheMethodOfARevisionFollowsFromWhatChanges(t *testing.T) {
 		n, _ := rig.State().Node("g4")
 		c.change(&n)
 		propose(t, rig.memory, fleet.Put(n))
-		p := rolloutPlanner{state: rig.State(), now: now, latest: map[string]fleet.Boot{"g4": {Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: now}}}
-		got, err := p.plan(RolloutRequest{Revision: "latest", Select: "@all"})
+		latest := map[string]fleet.Boot{"g4": {Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: now}}
+		cluster := rollout.Cluster{State: rig.State(), Now: now, Latest: latest}
+		got, err := cluster.Plan(RolloutRequest{Revision: "latest", Select: "@all"}, func(text string) ([]string, error) {
+			return selectNodes(cluster.State, nil, text, false)
+		})
 		if err != nil || got.Method != c.want || fmt.Sprint(got.Waves) != "[[g4]]" {
 			t.Errorf("%s: got %s for %v, %v; want %s for g4", name, got.Method, got.Waves, err, c.want)
 		}
@@ -63,7 +67,7 @@ func TestChangeNamesHeldNodes(t *testing.T) {
 }
 
 func TestBadRolloutsAreRefused(t *testing.T) {
-	state := newSite(t).State()
+	c := newSite(t).local(t)
 	for want, q := range map[string]RolloutRequest{
 		"not found":            {Select: "g4,nobody"},
 		"want latest":          {Select: "g4", Revision: "newest"},
@@ -74,10 +78,7 @@ func TestBadRolloutsAreRefused(t *testing.T) {
 		"files of a revision":  {Select: "g4", Method: fleet.MethodRefresh},
 		"node g4 has no BMC; ": {Select: "g4", Method: fleet.MethodPower},
 	} {
-		plan, err := (&rolloutPlanner{state: state}).plan(q)
-		if err == nil {
-			_, err = state.Apply(fleet.Entry{Command: fleet.StartRollout{Rollout: plan}}, state.Revision()+1)
-		}
+		_, err := c.StartRollout(t.Context(), q, ChangeOptions{DryRun: true})
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%+v: got %v, want %q", q, err, want)
 		}

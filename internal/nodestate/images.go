@@ -47,3 +47,15 @@ func ArchOf(state fleet.State, n fleet.Node, ran fleet.LastImages) string {
 	_, v, _ := state.ImageVersion(n.Image)
 	return cmp.Or(state.WithArchOf(n, ran.Of(n.Name)).Arch, v.Arch)
 }
+
+// Resolve yields those of some nodes that exist, with the settings of their profiles.
+func Resolve(state fleet.State, names []string) iter.Seq[fleet.Node] {
+	return func(yield func(fleet.Node) bool) {
+		one := state.Resolver()
+		for _, name := range names {
+			if n, ok := one(name); ok && !yield(n) {
+				return
+			}
+		}
+	}
+}

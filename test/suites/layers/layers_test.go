@@ -49,7 +49,7 @@ var table = map[string][]string{
 	"internal/links":        {"fleet", "internal/spelling"},
 	"internal/overlay":      withTyped("fleet", "internal/spelling", "internal/textdiff"),
 	"internal/overlaydir":   {"fleet", "internal/config", "internal/rootfs"},
-	"internal/rollout":      {"fleet"},
+	"internal/rollout":      {"fleet", "fleet/hostlist", "internal/difference", "internal/nodestate"},
 	"internal/power":        {"fleet", "internal/retry"},
 	"internal/console":      {"fleet", "internal/power", "internal/retry"},
 	"internal/oci":          {"internal/retry", "internal/rootfs"},

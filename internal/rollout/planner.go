@@ -1,4 +1,4 @@
-package api
+package rollout
 
 import (
 	"cmp"
@@ -10,10 +10,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/nodestate"
-	"github.com/samara-hpc/samara/internal/rollout"
 )
 
 // A RolloutRequest describes a rollout. Without an image and a revision, the nodes only reboot.
@@ -33,21 +31,31 @@ type RolloutRequest struct {
 
 const defaultRolloutTimeout = 30 * time.Minute
 
-// A rolloutPlanner makes a rollout of one request.
-type rolloutPlanner struct {
-	state    fleet.State
-	observer selection.Observer
-	latest   map[string]fleet.Boot
-	ran      fleet.LastImages
-	now      time.Time
+// A Cluster is a state, and what was observed of its nodes.
+type Cluster struct {
+	State  fleet.State
+	Latest map[string]fleet.Boot // the present boot of each node
+	Ran    fleet.LastImages
+	Now    time.Time
+}
+
+// A planner makes a rollout of one request.
+type planner struct {
+	Cluster
+	selectNodes func(string) ([]string, error)
 
 	target    fleet.Target
 	config    fleet.State                             // at target.Config
 	comparers map[fleet.Revision]*difference.Comparer // what comparerFrom has returned
 }
 
-// plan returns the rollout that a request asks for. It leaves out the nodes that have the target. If all have it, it is done and has no waves.
-func (p *rolloutPlanner) plan(q RolloutRequest) (fleet.Rollout, error) {
+// Plan returns the rollout that a request asks for. It leaves out the nodes that have the target. If all have it, it is
+// done and has no waves. selectNodes returns the names that a selection stands for.
+func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, error)) (fleet.Rollout, error) {
+	return (&planner{Cluster: c, selectNodes: selectNodes}).plan(q)
+}
+
+func (p *planner) plan(q RolloutRequest) (fleet.Rollout, error) {
 	name, err := p.setTarget(q)
 	if err != nil {
 		return fleet.Rollout{}, err
@@ -61,11 +69,11 @@ func (p *rolloutPlanner) plan(q RolloutRequest) (fleet.Rollout, error) {
 		plan.State = fleet.RolloutDone
 		return plan, nil
 	}
-	if _, v, err := p.state.ImageVersion(p.target.Image); err == nil {
+	if _, v, err := p.State.ImageVersion(p.target.Image); err == nil {
 		if err := p.checkArch(nodes, v.Arch, q.Select); err != nil {
 			return plan, err
 		}
-		if err := rollout.CheckMemory(nodes, p.latest, p.target.Image, v.Size()); err != nil {
+		if err := CheckMemory(nodes, p.Latest, p.target.Image, v.Size()); err != nil {
 			return plan, err
 		}
 	}
@@ -74,7 +82,7 @@ func (p *rolloutPlanner) plan(q RolloutRequest) (fleet.Rollout, error) {
 		return plan, err
 	}
 	if q.Rollback {
-		if plan.Rollback, err = rollout.Before(nodes, p.has, p.target); err != nil {
+		if plan.Rollback, err = Before(nodes, p.has, p.target); err != nil {
 			return plan, err
 		}
 	}
@@ -84,12 +92,12 @@ func (p *rolloutPlanner) plan(q RolloutRequest) (fleet.Rollout, error) {
 
 // checkArch returns an error that names the nodes which are no machines of the target's architecture. A node that was
 // never seen passes, unless it has the setting arch or an image for both.
-func (p *rolloutPlanner) checkArch(nodes []string, arch, selection string) error {
+func (p *planner) checkArch(nodes []string, arch, selection string) error {
 	var others []string
-	for n := range resolve(p.state, nodes) {
-		img, _ := p.state.Image(n.Image.Name)
-		known := img.OtherCurrent != 0 || p.state.WithArchOf(n, p.ran.Of(n.Name)).Arch != ""
-		if known && nodestate.ArchOf(p.state, n, p.ran) != arch {
+	for n := range nodestate.Resolve(p.State, nodes) {
+		img, _ := p.State.Image(n.Image.Name)
+		known := img.OtherCurrent != 0 || p.State.WithArchOf(n, p.Ran.Of(n.Name)).Arch != ""
+		if known && nodestate.ArchOf(p.State, n, p.Ran) != arch {
 			others = append(others, n.Name)
 		}
 	}
@@ -105,42 +113,42 @@ func (p *rolloutPlanner) checkArch(nodes []string, arch, selection string) error
 }
 
 // setTarget resolves the image or the revision of a request, and returns a name for its rollout.
-func (p *rolloutPlanner) setTarget(q RolloutRequest) (name string, err error) {
+func (p *planner) setTarget(q RolloutRequest) (name string, err error) {
 	switch {
 	case !q.Image.IsZero() && q.Revision != "":
 		return "", fmt.Errorf("%w rollout: want an image or a revision, not both", fleet.ErrInvalid)
 	case !q.Image.IsZero():
-		img, v, err := p.state.ImageVersion(q.Image)
+		img, v, err := p.State.ImageVersion(q.Image)
 		p.target.Image = fleet.ImageRef{Name: img.Name, Version: v.Number}
 		return fmt.Sprintf("%s-%d", img.Name, v.Number), err
 	case q.Revision == "":
-		return fmt.Sprintf("reboot-%d", p.state.Revision()), nil
+		return fmt.Sprintf("reboot-%d", p.State.Revision()), nil
 	}
-	p.config, p.comparers = p.state, map[fleet.Revision]*difference.Comparer{}
+	p.config, p.comparers = p.State, map[fleet.Revision]*difference.Comparer{}
 	if q.Revision != "latest" {
 		number, notNumber := strconv.ParseUint(q.Revision, 10, 64)
 		if notNumber != nil {
 			return "", fmt.Errorf("%w revision %.40q: want latest, or a number that samara history shows", fleet.ErrInvalid, q.Revision)
 		}
-		p.config, err = p.state.At(fleet.Revision(number))
+		p.config, err = p.State.At(fleet.Revision(number))
 	}
 	p.target.Config = p.config.LastEdit()
 	return fmt.Sprintf("revision-%d", p.target.Config), err
 }
 
 // choose returns the nodes of a selection that lack the target, by name.
-func (p *rolloutPlanner) choose(text string) ([]string, error) {
-	names, err := selectNodes(p.state, p.observer, text, false)
+func (p *planner) choose(text string) ([]string, error) {
+	names, err := p.selectNodes(text)
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range names {
-		if _, ok := p.state.Node(name); !ok {
+		if _, ok := p.State.Node(name); !ok {
 			return nil, fmt.Errorf("node %s: %w", name, fleet.ErrNotFound)
 		}
 	}
 	slices.SortFunc(names, hostlist.Compare)
-	next, _ := nodestate.NextImages(p.state, resolve(p.state, names), p.ran)
+	next, _ := nodestate.NextImages(p.State, nodestate.Resolve(p.State, names), p.Ran)
 	return slices.DeleteFunc(names, func(name string) bool {
 		if p.target.Config != 0 {
 			return p.has(name) == p.target && !p.needsReboot(name)
@@ -150,25 +158,25 @@ func (p *rolloutPlanner) choose(text string) ([]string, error) {
 }
 
 // has returns what a node has in place of the target: the image version that it runs, or the revision that it gets.
-func (p *rolloutPlanner) has(node string) (t fleet.Target) {
+func (p *planner) has(node string) (t fleet.Target) {
 	if p.target.Config != 0 {
-		t.Config = cmp.Or(p.state.HeldAt(node), p.state.LastEdit())
+		t.Config = cmp.Or(p.State.HeldAt(node), p.State.LastEdit())
 	} else if !p.target.Image.IsZero() {
-		t.Image = nodestate.Running(p.latest[node], p.now)
+		t.Image = nodestate.Running(p.Latest[node], p.Now)
 	}
 	return t
 }
 
-func (p *rolloutPlanner) runs(node string) bool {
-	return !nodestate.Running(p.latest[node], p.now).IsZero()
+func (p *planner) runs(node string) bool {
+	return !nodestate.Running(p.Latest[node], p.Now).IsZero()
 }
 
 // needsReboot reports whether a node runs, and the target revision has something for it that only a boot applies.
-func (p *rolloutPlanner) needsReboot(node string) bool {
+func (p *planner) needsReboot(node string) bool {
 	if !p.runs(node) {
 		return false
 	}
-	gets, files := p.has(node).Config, p.latest[node].Files
+	gets, files := p.has(node).Config, p.Latest[node].Files
 	if gets == p.target.Config && files.Needs == fleet.NeedsReboot {
 		return true
 	}
@@ -177,10 +185,10 @@ func (p *rolloutPlanner) needsReboot(node string) bool {
 }
 
 // comparerFrom returns the comparer of a revision with the target; nil if the history lacks that.
-func (p *rolloutPlanner) comparerFrom(rev fleet.Revision) *difference.Comparer {
+func (p *planner) comparerFrom(rev fleet.Revision) *difference.Comparer {
 	c, known := p.comparers[rev]
 	if !known {
-		if then, err := p.state.At(rev); err == nil {
+		if then, err := p.State.At(rev); err == nil {
 			c = &difference.Comparer{Before: then, After: p.config}
 		}
 		p.comparers[rev] = c
@@ -189,15 +197,15 @@ func (p *rolloutPlanner) comparerFrom(rev fleet.Revision) *difference.Comparer {
 }
 
 // method returns the fastest method that gives all nodes the target.
-func (p *rolloutPlanner) method(nodes []string) fleet.Method {
+func (p *planner) method(nodes []string) fleet.Method {
 	if p.target.Config != 0 && !slices.ContainsFunc(nodes, p.needsReboot) {
 		return fleet.MethodRefresh
 	}
 	soft, kexec := !p.target.Image.IsZero() && slices.ContainsFunc(nodes, p.runs), 0
-	for n := range resolve(p.state, nodes) {
-		if b := p.latest[n.Name]; soft && p.runs(n.Name) {
+	for n := range nodestate.Resolve(p.State, nodes) {
+		if b := p.Latest[n.Name]; soft && p.runs(n.Name) {
 			n.Image = p.target.Image
-			soft = b.Health.SoftReboot && rollout.SameKernel(p.state, n, b.Image) != ""
+			soft = b.Health.SoftReboot && SameKernel(p.State, n, b.Image) != ""
 		}
 		if n.Kexec != nil && *n.Kexec {
 			kexec++
@@ -214,8 +222,8 @@ func (p *rolloutPlanner) method(nodes []string) fleet.Method {
 	return ""
 }
 
-func (p *rolloutPlanner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
-	groups, err := rollout.Groups(resolve(p.state, nodes), q.GroupBy)
+func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
+	groups, err := Groups(nodestate.Resolve(p.State, nodes), q.GroupBy)
 	if err != nil {
 		return nil, err
 	}
@@ -231,7 +239,7 @@ func (p *rolloutPlanner) waves(q RolloutRequest, nodes []string) ([][]string, er
 	if first := slices.IndexFunc(nodes, p.runs); first >= 0 && len(canaries) == 0 { // one that is off proves nothing
 		canaries = []string{nodes[first]}
 	}
-	return rollout.Waves(groups, canaries, q.WaveSize), nil
+	return Waves(groups, canaries, q.WaveSize), nil
 }
 
 // failureBudget returns how many of some nodes "3" or "2.5%" are, rounded down.
