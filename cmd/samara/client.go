@@ -1,14 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -27,53 +26,84 @@ const (
 	electionTimeout = 8 * time.Second  // a little longer than a controller waits for a leader
 )
 
-// The files in an --identity directory.
-const (
-	caFile          = "ca.crt"
-	certificateFile = "admin.crt"
-	keyFile         = "admin.key"
-)
+// A target is the controllers that a command connects to. The zero value is this machine's controller.
+type target struct {
+	Servers  []string `yaml:"servers"`
+	Identity string   `yaml:"identity"` // a directory
+	context  string   // the saved context that the values come from, if any
+}
 
-// local reports whether commands connect to this machine's controller.
-func (a *app) local() bool { return len(a.servers) == 0 }
+func (t target) local() bool { return len(t.Servers) == 0 }
 
-// connect returns a client for the controllers that the flags name. It connects with the first request.
-func (a *app) connect() (*api.Client, error) {
-	switch {
-	case a.local() && a.identity == "":
-		return api.NewSocketClient(a.socket), nil
-	case a.local():
-		return nil, usagef("--identity requires --server")
-	case a.identity == "":
-		return nil, usagef("--server requires --identity, a directory with %s, %s and %s; to create one, on a controller: samara user add USER", caFile, certificateFile, keyFile)
+// with returns t with the values that other has.
+func (t target) with(other target) target {
+	if !other.local() {
+		t.Servers = other.Servers
 	}
-	addresses := make([]string, len(a.servers))
-	for i, s := range a.servers {
+	t.Identity = cmp.Or(other.Identity, t.Identity)
+	return t
+}
+
+// addresses returns the servers as host:port.
+func (t target) addresses() ([]string, error) {
+	addresses := make([]string, len(t.Servers))
+	for i, s := range t.Servers {
 		var err error
 		if addresses[i], err = withPort("--server", s); err != nil {
 			return nil, err
 		}
 	}
-	files := map[string][]byte{caFile: nil, certificateFile: nil, keyFile: nil}
-	for name := range files {
-		b, err := os.ReadFile(filepath.Join(a.identity, name))
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("identity %s: %s is missing; copy the whole directory, or create another on a controller: samara user add USER", a.identity, name)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("identity: %w", err)
-		}
-		files[name] = b
+	return addresses, nil
+}
+
+// connect returns a client for remote controllers.
+func (t target) connect() (*api.Client, error) {
+	switch {
+	case t.local():
+		return nil, usagef("--identity requires --server")
+	case t.Identity == "":
+		return nil, usagef("--server requires --identity, the directory of a user's certificate; " +
+			"to create one, on a controller: samara user add USER")
 	}
-	pin, err := identity.Pin(files[caFile])
+	addresses, err := t.addresses()
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", filepath.Join(a.identity, caFile), err)
+		return nil, err
 	}
-	pair, err := tls.X509KeyPair(files[certificateFile], files[keyFile])
+	ca, pair, err := identity.LoadDirectory(t.Identity)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = fmt.Errorf("%w; copy the whole directory, or create another on a controller: samara user add USER", err)
+	}
 	if err != nil {
-		return nil, fmt.Errorf("identity %s: %w", a.identity, err)
+		return nil, err
 	}
-	return api.NewClient(addresses, pin, func() (*tls.Certificate, error) { return &pair, nil }), nil
+	return api.NewClient(addresses, ca, func() (*tls.Certificate, error) { return &pair, nil }), nil
+}
+
+// inContext adds the name of t's context to an error.
+func (t target) inContext(err error) error {
+	if err == nil || t.context == "" {
+		return err
+	}
+	return fmt.Errorf("context %s: %w", t.context, err)
+}
+
+// local reports whether the flags name no remote controller. Commands that act on this machine ignore the current
+// context.
+func (a *app) local() bool {
+	return len(a.servers) == 0 && cmp.Or(a.context, localContext) == localContext
+}
+
+// connect returns a client for the command's target. It connects with the first request.
+func (a *app) connect() (*api.Client, error) {
+	t, err := a.target()
+	switch {
+	case err != nil:
+		return nil, err
+	case t.local() && t.Identity == "":
+		return api.NewSocketClient(a.socket), nil
+	}
+	c, err := t.connect()
+	return c, t.inContext(err)
 }
 
 // withPort returns a controller's address, the value of a flag or argument called what, as host:port. It accepts a URL.
@@ -108,21 +138,27 @@ func (a *app) callWithoutTimeout(ctx context.Context, do func(context.Context, *
 	return a.withHint(do(ctx, c))
 }
 
-// withHint adds to an error of the client what to do about it.
+// withHint adds to an error of the client the context in use, and what to do about it.
 func (a *app) withHint(err error) error {
+	t, _ := a.target() // connect has returned its error
+	return t.inContext(a.hint(t, err))
+}
+
+func (a *app) hint(t target, err error) error {
 	switch {
 	case errors.Is(err, fleet.ErrUncertain):
 		return fmt.Errorf("%w; check whether the change was made before you retry", err)
 	case !errors.Is(err, fleet.ErrNoAnswer), isLeaderless(err):
 		return err // one of several controllers may have answered, with a hint of its own
-	case a.local() && errors.Is(err, fs.ErrPermission):
+	case t.local() && errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("permission denied: %s; run samara as root, or use --server with --identity", a.socket)
-	case a.local() && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)):
+	case t.local() && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)):
 		return fmt.Errorf("no controller is running on this machine (%s does not answer); start it: systemctl start samara", a.socket)
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("connection refused by %s; start the controller there: systemctl start samara", strings.Join(a.servers, ", "))
+		return fmt.Errorf("connection refused by %s; start the controller there: systemctl start samara",
+			strings.Join(t.Servers, ", "))
 	case errors.Is(err, fleet.ErrNotTrusted):
-		return fmt.Errorf("%w; is %s an identity of this cluster?", err, a.identity)
+		return fmt.Errorf("%w; is %s an identity of this cluster?", err, t.Identity)
 	case errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w within %s; wait longer with --timeout", fleet.ErrNoAnswer, a.timeout)
 	}

@@ -73,6 +73,7 @@ func serveScript(env *testscript.Env) error {
 		return err
 	}
 	env.Setenv("SAMARA_SOCKET", socket.Addr().String())
+	env.Setenv("XDG_CONFIG_HOME", filepath.Join(env.WorkDir, "xdg"))
 	env.Setenv("SERVER", port.Addr().String())
 	env.Setenv("IDENTITY", filepath.Join(env.WorkDir, "admin"))
 	return nil

@@ -127,7 +127,8 @@ machines with "samara controller join".`,
 			if _, err := fmt.Fprintf(cmd.OutOrStdout(), "created cluster %s: controller %s at %s, network %s (%s), state in %s\n", cluster, host.id, address, network, n.Network.Subnet, host.dir); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.ErrOrStderr(), "%sFor access from another machine, copy %s there, use it with --identity, and keep it secret.\n", startHint(host.dir), filepath.Join(host.dir, "admin"))
+			_, err = fmt.Fprint(cmd.ErrOrStderr(), startHint(host.dir),
+				"For access from another machine, then create a user: samara user add USER --role admin\n")
 			return err
 		},
 	}
@@ -221,7 +222,7 @@ see command lines.`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !a.local() {
-				return usagef("controller join: --server has no effect; name the controller as ADDRESS")
+				return usagef("controller join: --server and --context have no effect; name the controller as ADDRESS")
 			}
 			at, err := withPort("ADDRESS", args[0])
 			if err != nil {

@@ -76,7 +76,7 @@ func TestJoin(t *testing.T) {
 			stderr: "samara: --address \"head2\": want an IPv4 address such as 10.1.0.11\n"},
 		"nobody's address": {args: []string{"no one", "--token", "t"}, want: none, status: exitInvalid, stderr: "samara: ADDRESS \"no one\": want an address such as 10.1.0.1:7600\n"},
 		"another server": {args: []string{"10.1.0.1", "--token", "t", "--server", "10.1.0.3"}, want: none, status: exitInvalid,
-			stderr: "samara: controller join: --server has no effect; name the controller as ADDRESS\n"},
+			stderr: "samara: controller join: --server and --context have no effect; name the controller as ADDRESS\n"},
 		"nobody answers": {local: []string{"10.1.0.2/24"}, args: []string{"10.1.0.66", "--token", "lonely"}, want: none, status: exitFailed,
 			stderr: "samara: no answer from 10.1.0.66:7600; check that ADDRESS is a controller, that samara is running there, and that no firewall blocks its TCP port\n"},
 		"a token of another cluster": {local: []string{"10.1.0.2/24"}, args: []string{"10.1.0.1", "--token", "foreign"}, want: none, status: exitInvalid,

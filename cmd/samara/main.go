@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -14,6 +15,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -59,6 +61,9 @@ func mainIn(e environment) {
 type environment struct {
 	version    string
 	socket     string // default of --socket
+	hasSocket  bool   // SAMARA_SOCKET is set
+	context    string // SAMARA_CONTEXT
+	contexts   string // path of the file of contexts; "" for none
 	joinToken  string // default of samara controller join --token
 	notify     string // at which systemd waits for samara serve to start
 	editor     string // shell command that edits the file named after it
@@ -79,6 +84,9 @@ func hostEnvironment() environment {
 	return environment{
 		version:   version,
 		socket:    cmp.Or(os.Getenv("SAMARA_SOCKET"), "/run/samara/samara.sock"),
+		hasSocket: os.Getenv("SAMARA_SOCKET") != "",
+		context:   os.Getenv("SAMARA_CONTEXT"),
+		contexts:  contextsPath(),
 		joinToken: os.Getenv("SAMARA_JOIN_TOKEN"),
 		notify:    os.Getenv("NOTIFY_SOCKET"),
 		editor:    cmp.Or(os.Getenv("VISUAL"), os.Getenv("EDITOR"), "vi"),
@@ -171,14 +179,17 @@ type app struct {
 	socket   string
 	servers  []string // controllers to connect to; none for the socket
 	identity string
+	context  string
 	output   string
 	timeout  time.Duration
 
-	root *cobra.Command
+	root   *cobra.Command
+	target func() (target, error) // chooseTarget, once: a command never changes its cluster
 }
 
 func newRoot(e environment) *cobra.Command {
 	a := &app{environment: e}
+	a.target = sync.OnceValues(a.chooseTarget)
 	root := group("samara", "Boot cluster nodes into RAM",
 		newInit(a), newServe(a), newStatus(a), newTop(a),
 		group("node", "Manage nodes", newNodeAdd(a), newNodeSet(a), newNodeUnset(a), newNodeEdit(a), newNodeList(a), newNodeShow(a),
@@ -204,12 +215,12 @@ func newRoot(e environment) *cobra.Command {
 			newControllerTransfer(a), newControllerRecover(a)),
 		group("cluster", "Manage cluster-wide settings", newClusterShow(a), newClusterSet(a), newClusterRotateKeys(a)),
 		newWatch(a), newBackup(a), newRestore(a),
-		newVersion(a), newCompletion(), newMan())
+		newContext(a), newVersion(a), newCompletion(), newMan())
 	root.Long = `Samara boots cluster nodes into RAM and distributes their images peer to peer.
 
 A head node that runs "samara serve" is a controller. All other commands connect
 to one: as root over its Unix socket, or from another machine with --server and
---identity.
+--identity, which "samara context" saves.
 
 Wherever a command takes NODES, select them with a comma-separated list in
 single quotes:
@@ -229,7 +240,9 @@ for any other error.`
 	f := root.PersistentFlags()
 	f.StringVar(&a.socket, "socket", e.socket, "`path` of the local controller's Unix socket, or SAMARA_SOCKET")
 	f.StringSliceVar(&a.servers, "server", nil, "`address` of a remote controller, such as 10.1.0.1:7600; of several, any that answers is used (repeatable)")
-	f.StringVar(&a.identity, "identity", "", "`directory` with ca.crt, admin.crt and admin.key, for --server")
+	f.StringVar(&a.identity, "identity", "", "`directory` with the certificate and key of a user, for --server")
+	f.StringVar(&a.context, "context", "", "`name` of the context to use instead of the current one, or SAMARA_CONTEXT")
+	completeFlag(root, "context", a.completeContexts(math.MaxInt))
 	f.StringVarP(&a.output, "output", "o", "table", "output `format`: table, json, yaml; for lists also name, csv")
 	a.root = root
 	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "how long to wait for the controller")

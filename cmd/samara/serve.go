@@ -45,7 +45,8 @@ contain no secrets.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !a.local() {
-				return usagef("serve: --server selects a remote controller; this one listens on the address that was chosen when its directory was created")
+				return usagef("serve: --server and --context select a remote controller; " +
+					"this one listens on the address that was chosen when its directory was created")
 			}
 			if c.MaxBooting < 0 {
 				return usagef("--max-booting %d: want a number of machines, or 0 for no limit", c.MaxBooting)

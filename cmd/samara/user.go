@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
+	"strings"
 	"time"
+	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -26,7 +28,9 @@ func newUserAdd(a *app) *cobra.Command {
 		Short: "Create a certificate for remote access",
 		Long: `Create a certificate with which a person or a program can use --server and
 --identity from another machine. The private key is generated here and never
-sent; a controller signs the certificate.
+sent; a controller signs the certificate. The directory gets ca.crt, user.crt
+and user.key. For scripts, admin.crt and admin.key are further names of the last
+two, whatever the role.
 
 Roles: a viewer reads everything except secrets and makes dry runs. An operator
 also changes the configuration. An admin also manages controllers and users.
@@ -84,20 +88,53 @@ func (a *app) addUser(cmd *cobra.Command, r api.UserRequest, dir, message string
 	if r.CSR, err = identity.NewRequest(key); err != nil {
 		return err
 	}
-	return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
+	return a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+		cluster, err := c.Cluster(ctx)
+		if err != nil {
+			return err
+		}
 		issued, err := c.AddUser(ctx, r, api.ChangeOptions{Message: message})
 		if err != nil {
-			return result{}, err
+			return err
 		}
-		err = errors.Join(
-			os.WriteFile(filepath.Join(dir, caFile), issued.CA, 0o600),
-			os.WriteFile(filepath.Join(dir, certificateFile), issued.Certificate, 0o600),
-			os.WriteFile(filepath.Join(dir, keyFile), keyPEM, 0o600), syncDir(dir))
-		return result{
+		err = errors.Join(identity.WriteDirectory(dir, issued.CA, issued.Certificate, keyPEM), syncDir(dir))
+		if err != nil {
+			return err
+		}
+		if err := a.print(cmd, result{
 			data: map[string]any{"name": r.Name, "role": r.Role, "serial": issued.Serial, "expires": issued.Expires, "revision": issued.Revision, "dir": dir},
 			text: fmt.Sprintf("added user %s with role %s, expires %s; use it with --identity %s\n", r.Name, r.Role, issued.Expires.Local().Format(time.DateTime), dir),
-		}, err
+		}); err != nil || a.output != "table" {
+			return err
+		}
+		_, err = fmt.Fprintf(cmd.ErrOrStderr(), "Copy the directory to the user's machine, and run there:\n  %s\n",
+			a.contextCommand(cluster, dir))
+		return err
 	})
+}
+
+// contextCommand returns the command that saves an identity of a cluster as the current context. It names the servers
+// that this command has used, or else the cluster's controllers.
+func (a *app) contextCommand(cluster api.ClusterView, dir string) string {
+	t, _ := a.target() // connect has returned its error
+	if t.local() {
+		t.Servers = mapSlice(cluster.Controllers, func(c fleet.Controller) string {
+			return netip.AddrPortFrom(c.Address, c.Ports.Control).String()
+		})
+	}
+	name := cluster.Name
+	if name == localContext {
+		name += "-cluster"
+	}
+	if strings.ContainsFunc(dir, needsQuotes) {
+		dir = "'" + strings.ReplaceAll(dir, "'", `'\''`) + "'"
+	}
+	return fmt.Sprintf("samara context set %s --server %s --identity %s --use", name, strings.Join(t.Servers, ","), dir)
+}
+
+// needsQuotes reports whether a shell may give r a special meaning.
+func needsQuotes(r rune) bool {
+	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("/._-", r)
 }
 
 func newUserList(a *app) *cobra.Command {
