@@ -2,7 +2,6 @@ package api
 
 import (
 	"errors"
-	"io"
 	"net/netip"
 	"strings"
 	"testing"
@@ -174,17 +173,18 @@ func TestAvailability(t *testing.T) {
 	}
 }
 
-func TestEndpointsWithoutAHandler(t *testing.T) {
-	rig := newRig(t)
-	clear(rig.server.handlers)
-	c, peer, ctx := rig.local(t), rig.peer(t), t.Context()
-	for what, call := range map[string]func() error{
-		"AddToken":  func() error { _, err := c.AddToken(ctx, 0, ChangeOptions{}); return err },
-		"Backup":    func() error { return c.Backup(ctx, io.Discard, false) },
-		"Heartbeat": func() error { _, err := peer.Heartbeat(ctx, rig.address); return err },
-	} {
-		if err := call(); !errors.Is(err, fleet.ErrUnavailable) {
-			t.Errorf("%s: %v, want ErrUnavailable", what, err)
-		}
+func TestCheckRoutesNamesWhatIsMissing(t *testing.T) {
+	s := New(Config{})
+	new(memory).register(s)
+	registerOverlays(s)
+	if err := s.CheckRoutes(); err != nil {
+		t.Errorf("with all handlers: %v", err)
+	}
+	delete(s.handlers, "GET /v1/backup")
+	HandleStream(s, Endpoint[None, Stream]{method: "GET", pattern: "/v1/unlisted"}, nil)
+	want := "route GET /v1/backup has no handler; set one with api.Handle\n" +
+		"the handler of GET /v1/unlisted has no route; add it to Server.routes"
+	if err := s.CheckRoutes(); err == nil || err.Error() != want {
+		t.Errorf("got %v, want %s", err, want)
 	}
 }

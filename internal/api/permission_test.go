@@ -130,8 +130,8 @@ func TestEveryRouteHasAPermission(t *testing.T) {
 		if r.limit == 0 || r.limit == unlimited && r.request != reflect.TypeFor[ImportRequest]() {
 			t.Errorf("%s has no limit on its body", name)
 		}
-		if r.request == nil || r.response == nil || r.serve == nil {
-			t.Errorf("%s lacks a request, a response or a handler", name)
+		if r.request == nil || r.response == nil {
+			t.Errorf("%s lacks a request or a response", name)
 		}
 	}
 }

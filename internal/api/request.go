@@ -90,6 +90,10 @@ func (s *Server) guard(on route) http.Handler {
 
 // serveRoute answers an authorized request. Few dry runs are served at a time, on any route: viewers may send them.
 func (s *Server) serveRoute(w http.ResponseWriter, r *Request, on route) error {
+	serve := s.handlers[on.key()]
+	if serve == nil {
+		return fmt.Errorf("%w: %s %s", fleet.ErrNoRoute, r.Method, r.URL.Path)
+	}
 	if r.DryRun {
 		release, err := s.dryEdits.acquire("dry runs")
 		if err != nil {
@@ -97,7 +101,7 @@ func (s *Server) serveRoute(w http.ResponseWriter, r *Request, on route) error {
 		}
 		defer release()
 	}
-	return on.serve(w, r)
+	return serve(w, r)
 }
 
 // prepare authorizes r, and sets its ID and the state that it is answered from.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"reflect"
 	"slices"
@@ -75,7 +76,8 @@ const unlimited = -1
 // maxBody bounds the body of a request: twice the largest log entry, whose encoding is shorter.
 const maxBody = 2 * fleet.MaxEntry
 
-// The table of routes.
+// Most endpoints. Those of some subjects, such as overlays, power and rollouts, are declared in their subjects' files.
+// Server.routes lists all of them.
 var (
 	getStatus = Endpoint[None, Status]{method: http.MethodGet, pattern: "/v1/status", allow: viewers,
 		doc: "Status of the controller that answers, and of the cluster as it sees it."}
@@ -220,8 +222,11 @@ type route struct {
 	query             []string
 	doc               string
 	request, response reflect.Type
-	serve             func(w http.ResponseWriter, r *Request) error
+	serve             func(w http.ResponseWriter, r *Request) error // nil until Handle sets it
 }
+
+// key returns the method and the pattern, as http.ServeMux takes them.
+func (on route) key() string { return on.method + " " + on.pattern }
 
 // needs returns the required role: viewers may make dry runs.
 func (on route) needs(dry bool) permission {
@@ -323,16 +328,32 @@ func (s *Server) routes() []route {
 	}
 }
 
+// CheckRoutes returns an error that names the routes without a handler, and the handlers without a route. A controller
+// calls it before Serve, once it has set all its handlers.
+func (s *Server) CheckRoutes() error {
+	var errs []error
+	unlisted := maps.Clone(s.handlers)
+	for _, r := range s.routes() {
+		if s.handlers[r.key()] == nil {
+			errs = append(errs, fmt.Errorf("route %s has no handler; set one with api.Handle", r.key()))
+		}
+		delete(unlisted, r.key())
+	}
+	for _, key := range slices.Sorted(maps.Keys(unlisted)) {
+		errs = append(errs, fmt.Errorf("the handler of %s has no route; add it to Server.routes", key))
+	}
+	return errors.Join(errs...)
+}
+
 // mux returns the handler of all routes. Unknown paths return the same error as routes for users, so that unauthenticated
 // clients cannot probe for routes.
 func (s *Server) mux() http.Handler {
 	m := http.NewServeMux()
 	for _, r := range s.routes() {
-		m.Handle(r.method+" "+r.pattern, s.guard(r))
+		s.handlers[r.key()] = r.serve
+		m.Handle(r.key(), s.guard(r))
 	}
-	m.Handle("/", s.guard(route{allow: viewers, limit: maxBody, serve: func(_ http.ResponseWriter, r *Request) error {
-		return fmt.Errorf("%w: %s %s", fleet.ErrNoRoute, r.Method, r.URL.Path)
-	}}))
+	m.Handle("/", s.guard(route{allow: viewers, limit: maxBody}))
 	return m
 }
 
@@ -379,14 +400,9 @@ func handle[Req, Res any](e Endpoint[Req, Res], serve func(http.ResponseWriter, 
 	}
 }
 
-// registered returns the route of an endpoint that the controller answers by way of Handle.
+// registered returns the route of an endpoint whose handler the controller sets with Handle.
 func registered[Req, Res any](s *Server, e Endpoint[Req, Res]) route {
-	return handle(e, func(w http.ResponseWriter, r *Request) error {
-		if serve := s.handlers[e.method+" "+e.pattern]; serve != nil {
-			return serve(w, r)
-		}
-		return fmt.Errorf("%w: this controller does not serve %s", fleet.ErrUnavailable, e.pattern)
-	})
+	return handle(e, s.handlers[e.method+" "+e.pattern])
 }
 
 // Handle makes h answer the requests to an endpoint that the controller serves itself. Call it before Serve.

@@ -1,6 +1,6 @@
 // Package api is the HTTP and JSON interface of a controller. One table of routes defines the types, roles and descriptions from
 // which the server, the typed client and the OpenAPI document derive. The package answers what needs only the replicated state;
-// the controller registers handlers for the rest (see Handle).
+// the controller registers handlers for the rest (see Handle and Server.CheckRoutes).
 package api
 
 import (
@@ -70,7 +70,7 @@ type Config struct {
 type Server struct {
 	Config
 	handler   http.Handler
-	handlers  map[string]func(http.ResponseWriter, *Request) error // by method and pattern; see Handle
+	handlers  map[string]func(http.ResponseWriter, *Request) error // of all routes, by route.key
 	watchers  chan struct{}                                        // one per watch
 	edits     slots                                                // of edits
 	dryEdits  slots                                                // of dry runs

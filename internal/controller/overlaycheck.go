@@ -47,6 +47,11 @@ func (c *overlayChecker) register(s *api.Server) {
 	api.HandleProgress(s, api.CheckOverlays, c.checkAll)
 }
 
+// checkNoOverlays answers a check of overlays at a controller that renders none, since it has no Config.Program.
+func checkNoOverlays(context.Context, api.None, func(api.Progress)) ([]*overlay.Failure, error) {
+	return nil, fmt.Errorf("%w: this controller renders no overlays; ask another with --server", fleet.ErrUnavailable)
+}
+
 // run makes the surveys that Findings asks for, until ctx ends.
 func (c *overlayChecker) run(ctx context.Context) error {
 	defer c.checker.Close()

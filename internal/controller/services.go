@@ -275,6 +275,8 @@ func (s *services) openAPI(fleet.Cluster) error {
 		s.api.Files = checker
 		checker.register(s.api)
 		s.run("overlay checks", checker.run)
+	} else {
+		api.HandleProgress(s.api, api.CheckOverlays, checkNoOverlays)
 	}
 	inspector := &inspector{
 		state:  s.state,
@@ -305,7 +307,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 	api.HandleStream(s.api, api.GetBackup, backups.send)
 	others.register(s.api)
 	s.run("control API", func(ctx context.Context) error { return s.api.Serve(ctx, s.mux.listener(protoHTTP)) })
-	return nil
+	return s.api.CheckRoutes()
 }
 
 // openSocket opens the Unix socket for commands on this machine. On a full or read-only disk it is created later.
