@@ -60,6 +60,17 @@ type Change struct {
 // Ref returns the name of the object that changed.
 func (c Change) Ref() Ref { return Ref{c.Kind, c.Name} }
 
+// Action returns what was done to the object: add, set or delete.
+func (c Change) Action() string {
+	switch (Object{}) {
+	case c.Before:
+		return "add"
+	case c.After:
+		return "delete"
+	}
+	return "set"
+}
+
 // WithoutSecrets returns r without the fields that can be written and not read.
 func (r Record) WithoutSecrets() Record {
 	r.Changed = slices.Clone(r.Changed)

@@ -29,6 +29,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/rootfs"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -356,6 +357,7 @@ func (m *fakeController) List() []api.ControllerView {
 func (m *fakeController) server() *api.Server {
 	s := api.New(api.Config{Store: m, Journal: m, Status: m.Status, Controllers: m.List, Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: authorityOf, NewKeys: newKeys,
+		Events: events.Open(events.Config{Dir: os.DevNull, Logger: slog.New(slog.DiscardHandler)}),
 		Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())})
 	api.HandleProgress(s, api.ImportImage, m.Import)
 	api.Handle(s, api.AddToken, func(_ context.Context, _ *api.Request, r api.TokenRequest) (api.JoinToken, error) {

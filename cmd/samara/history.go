@@ -13,6 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/events"
 )
 
 func newHistory(a *app) *cobra.Command {
@@ -56,23 +57,11 @@ func historyTable(entries []api.HistoryEntry) table {
 	for _, e := range entries {
 		changes := mapSlice(e.Changed, summarize)
 		if e.Operation != nil {
-			changes = append(changes, formatOperation(*e.Operation))
+			changes = append(changes, events.DescribeOperation(*e.Operation))
 		}
 		t.add(orDashes(fmt.Sprint(e.Revision), e.At.Local().Format(time.DateTime), e.Who, strings.Join(changes, "; "), e.Why)...)
 	}
 	return t
-}
-
-// formatOperation returns "promote image debian:4 (was 3)".
-func formatOperation(o fleet.Operation) string {
-	text := strings.TrimSpace(o.Action + " " + o.Kind + " " + o.Name)
-	switch {
-	case o.Role != "":
-		text += " (" + string(o.Role) + ")"
-	case o.Was != 0:
-		text += fmt.Sprintf(" (was %d)", o.Was)
-	}
-	return text
 }
 
 // maxNames is how many names that cannot be folded a row of the history shows.

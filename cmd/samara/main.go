@@ -214,7 +214,7 @@ func newRoot(e environment) *cobra.Command {
 		group("controller", "Manage controllers", newControllerList(a), newControllerToken(a), newControllerJoin(a), newControllerRemove(a),
 			newControllerTransfer(a), newControllerRecover(a)),
 		group("cluster", "Manage cluster-wide settings", newClusterShow(a), newClusterSet(a), newClusterRotateKeys(a)),
-		newWatch(a), newBackup(a), newRestore(a),
+		newWatch(a), newEvents(a), newBackup(a), newRestore(a),
 		newContext(a), newVersion(a), newCompletion(), newMan())
 	root.Long = `Samara boots cluster nodes into RAM and distributes their images peer to peer.
 
@@ -302,7 +302,7 @@ func nameArgumentErrors(cmd *cobra.Command) {
 
 // checkOutput rejects an output format that cmd does not have, before cmd does anything.
 func (a *app) checkOutput(cmd *cobra.Command) error {
-	isList := slices.Contains([]string{"list", "history", "unknown"}, cmd.Name())
+	isList := slices.Contains([]string{"list", "history", "events", "unknown"}, cmd.Name())
 	switch a.output {
 	case "table", "json", "yaml":
 		return nil

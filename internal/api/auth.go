@@ -56,6 +56,7 @@ type (
 // A socketPeer has the credentials of the process at the other end of a Unix socket.
 type socketPeer struct {
 	uid uint32
+	pid int32
 	err error
 }
 
@@ -66,27 +67,28 @@ func withCallerCredentials(ctx context.Context, c net.Conn) context.Context {
 	if !ok {
 		return context.WithValue(ctx, verifiedKey{}, new(atomic.Uint64))
 	}
-	uid, err := peerUID(u)
-	return context.WithValue(ctx, peerKey{}, socketPeer{uid, err})
+	cred, err := peerCredentials(u)
+	return context.WithValue(ctx, peerKey{}, socketPeer{cred.Uid, cred.Pid, err})
 }
 
-// peerUID returns the user that the peer had when it connected (unix(7), SO_PEERCRED).
-func peerUID(c *net.UnixConn) (uint32, error) {
+// peerCredentials returns the process of the peer, and the user that it had when it connected
+// (unix(7), SO_PEERCRED).
+func peerCredentials(c *net.UnixConn) (unix.Ucred, error) {
 	raw, err := c.SyscallConn()
 	if err != nil {
-		return 0, err
+		return unix.Ucred{}, err
 	}
 	var cred *unix.Ucred
 	var credErr error
 	if err := raw.Control(func(fd uintptr) {
 		cred, credErr = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
 	}); err != nil {
-		return 0, err
+		return unix.Ucred{}, err
 	}
 	if credErr != nil {
-		return 0, credErr
+		return unix.Ucred{}, credErr
 	}
-	return cred.Uid, nil
+	return *cred, nil
 }
 
 // newestTimeout bounds the read of the newest state, to authenticate a user.

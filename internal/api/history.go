@@ -95,13 +95,7 @@ func namesOf(changes []fleet.Change) []ChangedNames {
 	out := []ChangedNames{}
 	at := map[[2]string]int{}
 	for _, c := range changes {
-		action := "set"
-		switch (fleet.Object{}) {
-		case c.Before:
-			action = "add"
-		case c.After:
-			action = "delete"
-		}
+		action := c.Action()
 		key := [2]string{c.Kind, action}
 		i, known := at[key]
 		if !known {

@@ -210,6 +210,11 @@ func queryParameter(name string) parameter {
 			Schema: &schema{Type: "string", Enum: []string{string(fleet.Stale), string(fleet.Default), string(fleet.Linearizable)}}},
 
 		compressionParam: text("zstd, xz or gzip; by default the first of them that the image's kernels read"),
+		userParam:        text("only events of this user, such as mia or operator/mia; may be repeated"),
+		kindParam:        text("only events of this kind; may be repeated"),
+		sinceParam:       text("only events at or after this time, in RFC 3339"),
+		untilParam:       text("only events at or before this time, in RFC 3339"),
+		pageParam:        text("the next_page of an earlier answer"),
 		preferParam:      text("blake3 or sha256, the default; the cluster's settings may require sha256"),
 	}[name]
 	p.Name, p.In = name, "query"

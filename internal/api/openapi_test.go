@@ -266,6 +266,8 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"POST " + fleet.AgentFilesPath:        {fleet.AgentFilesPath, `{"image":"debian:1"}`},
 		"GET /v1/networks":                    {"/v1/networks", ""},
 		"GET /v1/networks/{network}":          {"/v1/networks/boot", ""},
+		"GET /v1/events":                      {"/v1/events", ""},
+		"GET /v1/peer/events":                 {"/v1/peer/events", ""},
 		"GET /v1/watch":                       {"/v1/watch?after=0", ""},
 		"GET /v1/backup":                      {"/v1/backup", ""},
 		"GET /v1/openapi.json":                {"/v1/openapi.json", ""},

@@ -23,6 +23,8 @@ import (
 // whoMay is the table of permissions, written down a second time: a change of one must be a change of both.
 var whoMay = map[string]string{
 	"GET " + MetricsPath:                  "viewers",
+	"GET /v1/events":                      "viewers",
+	"GET /v1/peer/events":                 "controllers",
 	"GET /v1/status":                      "viewers",
 	"GET /v1/cluster":                     "viewers",
 	"POST /v1/cluster/keys":               "admins",

@@ -80,6 +80,9 @@ func (s *Server) guard(on route) http.Handler {
 		r.out = w
 		err := s.prepare(r, on)
 		if err == nil {
+			if on.allow.forUsers() {
+				r.Request = in.WithContext(context.WithValue(in.Context(), callerKey{}, r.caller))
+			}
 			err = s.serveRoute(&responseWriter{w, r}, r, on)
 		}
 		if err != nil {

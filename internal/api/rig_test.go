@@ -22,6 +22,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -276,6 +277,7 @@ func newRig(t testing.TB, edit ...func(*Config)) *rig {
 	c := Config{Store: m, Journal: m, IsCurrent: new(observe.Enrollments).Accept, Status: m.Status, Controllers: m.List, Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: func(fleet.Cluster) (*identity.Authority, error) { return authority, nil }, OpenRoot: (&rootStore{digest: blob(1).Digest, bytes: []byte("{}")}).OpenRoot, Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())}
 	c.PieceSums = sumsOfAll
+	c.Events = events.Open(events.Config{Dir: t.TempDir(), Controller: "head", Logger: c.Logger})
 	for _, e := range edit {
 		e(&c)
 	}

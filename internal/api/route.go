@@ -298,6 +298,8 @@ func (s *Server) routes() []route {
 		on(listHistory, s.history),
 		on(compareRevisions, s.compare),
 		handle(getWatch, s.watch),
+		on(listEvents, s.listEvents),
+		on(peerEvents, s.sendEvents),
 		on(getMetrics, s.metrics),
 		registered(s, GetBackup),
 		on(listControllers, s.listControllers),

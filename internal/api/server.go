@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/piecesum"
@@ -26,6 +27,7 @@ import (
 type Config struct {
 	Store   Store
 	Journal Journal
+	Events  *events.Log
 
 	// Status returns what the controller knows of itself and of the others. The server sets the fields that follow from the
 	// state and from Controllers.

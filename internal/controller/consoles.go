@@ -64,9 +64,9 @@ func newConsoles(dir string, self fleet.Controller, state func() fleet.State, p 
 }
 
 // register answers the endpoints of consoles.
-func (c *consoles) register(s *api.Server) {
-	api.HandleConsole(s, c.read)
-	api.Handle(s, api.WriteConsole, c.write)
+func (c *consoles) register(s *api.Server, record *recorder) {
+	api.HandleConsole(s, record.consoleOutput(c.read))
+	api.Handle(s, api.WriteConsole, record.consoleInput(c.write))
 }
 
 // run holds the consoles that this controller owns until ctx ends.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/mesh"
@@ -48,6 +49,7 @@ type peers struct {
 	client *api.PeerClient
 	merge  func(api.Observations) // called with what another controller observed
 	gossip func() []mesh.Member
+	events *events.Log // gets the events of the others; nil fetches none
 	logger *slog.Logger
 
 	mu   sync.Mutex
@@ -79,6 +81,9 @@ func (p *peers) run(ctx context.Context, wait func(context.Context, fleet.Revisi
 			c.cancel = cancel
 			watching.Go(func() { p.sendHeartbeats(watch, c) })
 			watching.Go(func() { p.fetchObservations(watch, c) })
+			if p.events != nil {
+				watching.Go(func() { p.fetchEvents(watch, c) })
+			}
 		})
 		return nil
 	})

@@ -33,8 +33,8 @@ type inspector struct {
 }
 
 // register answers the endpoints of inspections.
-func (i *inspector) register(s *api.Server) {
-	api.HandleProgress(s, api.RefreshNodes, i.refresh)
+func (i *inspector) register(s *api.Server, record *recorder) {
+	api.HandleProgress(s, api.RefreshNodes, record.refresh(i.refresh))
 	api.HandleProgress(s, api.DiffNodes, i.diff)
 	api.Handle(s, api.PeerInspect, func(_ context.Context, _ *api.Request, p drift.Poll) (map[string]drift.Result, error) {
 		return i.broker.Poll(p), nil

@@ -21,6 +21,7 @@ const rolloutInterval = time.Second // between looks at the nodes of a wave
 type rollouts struct {
 	log      stateStore
 	machines *powerService
+	record   *recorder
 	self     string
 	logger   *slog.Logger
 	now      func() time.Time
@@ -74,7 +75,7 @@ func (r *rollouts) lead(leading context.Context) {
 				r.machines.wake(state, due.Wake)
 			}
 			if len(due.Reboot) > 0 {
-				rebooting.Go(func() { r.reboot(w, one.Method, due.Reboot, latest) })
+				rebooting.Go(func() { r.reboot(w, one, due.Reboot, latest) })
 			}
 			if due.Step != nil {
 				r.step(leading, *due.Step)
@@ -137,14 +138,13 @@ func (r *rollouts) disableKexec(ctx context.Context) {
 }
 
 // reboot ends the boots that nodes of a wave have in latest, unless the rollout is paused meanwhile.
-func (r *rollouts) reboot(w *wave, method fleet.Method, nodes []string, latest map[string]fleet.Boot) {
-	var results []power.Result
-	var err error
-	if method == fleet.MethodPower {
-		results = r.machines.act(w.ctx, r.log.State(), nodes, power.Cycle, func(api.Progress) {})
-	} else {
-		results, err = r.machines.reboot(w.ctx, r.log.State(), nodes, latest, func(api.Progress) {})
-	}
+func (r *rollouts) reboot(w *wave, of fleet.Rollout, nodes []string, latest map[string]fleet.Boot) {
+	results, err := r.record.rollout(w.ctx, of, nodes, func() ([]power.Result, error) {
+		if of.Method == fleet.MethodPower {
+			return r.machines.act(w.ctx, r.log.State(), nodes, power.Cycle, func(api.Progress) {}), nil
+		}
+		return r.machines.reboot(w.ctx, r.log.State(), nodes, latest, func(api.Progress) {})
+	})
 	if err != nil {
 		for _, node := range nodes {
 			w.Rebooted(node, err.Error(), r.now())

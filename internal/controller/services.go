@@ -44,6 +44,7 @@ type services struct {
 	images    *images
 	overlays  *overlays
 	events    *events.Log
+	record    *recorder
 	addresses *addressTable
 	boot      *netboot.Server
 	agents    *agents
@@ -254,6 +255,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 	s.api = api.New(api.Config{
 		Store:        s.store,
 		Journal:      s.journal,
+		Events:       s.events,
 		Status:       health.Status,
 		Controllers:  members.List,
 		Swarm:        swarms.Swarm,
@@ -285,15 +287,16 @@ func (s *services) openAPI(fleet.Cluster) error {
 		broker: &s.agents.inspections,
 		peers:  s.peers,
 	}
-	inspector.register(s.api)
+	inspector.register(s.api, s.record)
 	machines := newPowerService(s.state, s.journal, s.boot.LoaderURL)
-	api.HandleProgress(s.api, api.PowerNodes, machines.power)
+	api.HandleProgress(s.api, api.PowerNodes, s.record.power(machines.power))
 	api.HandleProgress(s.api, api.CheckPower, machines.check)
 	api.HandleProgress(s.api, api.ReadSensors, machines.sensors)
 	s.run("firmware", func(ctx context.Context) error { return machines.followFirmware(ctx, s.journal) })
 	rollouts := &rollouts{log: s.store, machines: machines, self: s.me.ID, logger: s.Logger, now: time.Now}
+	rollouts.record = s.record
 	s.run("rollouts", rollouts.run)
-	consoles.register(s.api)
+	consoles.register(s.api, s.record)
 	s.run("consoles", consoles.run)
 	api.Handle(s.api, api.AgentEnroll, s.agents.enroll)
 	api.Handle(s.api, api.AgentReenroll, s.agents.reenroll)
@@ -304,7 +307,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 	api.Handle(s.api, api.JoinController, members.join)
 	api.Handle(s.api, api.TransferLeadership, members.transfer)
 	api.HandleProgress(s.api, api.ImportImage, s.images.Import)
-	api.HandleStream(s.api, api.GetBackup, backups.send)
+	api.HandleStream(s.api, api.GetBackup, s.record.backup(backups.send))
 	others.register(s.api)
 	s.run("control API", func(ctx context.Context) error { return s.api.Serve(ctx, s.mux.listener(protoHTTP)) })
 	return s.api.CheckRoutes()

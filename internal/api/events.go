@@ -1,0 +1,236 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"os/user"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/events"
+)
+
+// The endpoints of events. Both work without a quorum.
+var (
+	listEvents = Endpoint[None, EventPage]{method: http.MethodGet, pattern: "/v1/events", allow: viewers,
+		doc: "Events, the latest first; one page. With after, those that came since that cursor, the earliest first; " +
+			"it waits three seconds for one.",
+		query: []string{selectParam, userParam, kindParam, sinceParam, untilParam, limitParam, pageParam, AfterParam}}
+	peerEvents = Endpoint[None, EventPage]{method: http.MethodGet, pattern: "/v1/peer/events", allow: controllers,
+		doc:   "The events of all controllers after a cursor, which acknowledges the earlier ones; waits for new ones.",
+		query: []string{AfterParam}}
+)
+
+// The query parameters of events.
+const (
+	userParam  = "user"
+	kindParam  = "kind"
+	sinceParam = "since"
+	untilParam = "until"
+	pageParam  = "page"
+)
+
+const (
+	defaultEvents    = 100
+	eventsTimeout    = 3 * time.Second  // a request waits so long for new events: less than client.Config.Stagger
+	peerEventTimeout = 10 * time.Second // the same for another controller
+)
+
+// An EventPage is a part of a list of events.
+type EventPage struct {
+	Events   []events.Event `json:"events"`
+	NextPage string         `json:"next_page,omitempty"` // for the parameter page, if there are earlier events
+	Cursor   string         `json:"cursor"`              // for the parameter after, at any controller
+}
+
+func (s *Server) listEvents(ctx context.Context, r *Request, _ None) (EventPage, error) {
+	query := r.URL.Query()
+	filter, err := parseEventFilter(query)
+	if err != nil {
+		return EventPage{}, err
+	}
+	s.Events.AddChanges(r.State) // a change that was just acknowledged must be in the answer
+	if query.Has(AfterParam) {
+		return s.followEvents(ctx, r, filter)
+	}
+	limit, err := limitOf(query, defaultEvents)
+	if err != nil {
+		return EventPage{}, err
+	}
+	var before events.Position
+	if query.Has(pageParam) {
+		if before, err = events.ParsePosition(query.Get(pageParam)); err != nil {
+			return EventPage{}, err
+		}
+	}
+	if filter.Nodes, err = s.eventNodes(r.State, query); err != nil {
+		return EventPage{}, err
+	}
+	page, err := s.Events.List(ctx, filter, before, limit)
+	answer := EventPage{Events: page.Events, Cursor: page.Cursor.String()}
+	if page.More {
+		answer.NextPage = page.Events[len(page.Events)-1].Position().String()
+		query.Set(pageParam, answer.NextPage)
+		r.next = r.URL.Path + "?" + query.Encode()
+	}
+	return answer, err
+}
+
+// followEvents answers with the events after a cursor.
+func (s *Server) followEvents(ctx context.Context, r *Request, filter events.Filter) (EventPage, error) {
+	query := r.URL.Query()
+	after, err := events.ParseCursor(query.Get(AfterParam))
+	if err != nil {
+		return EventPage{}, err
+	}
+	page := s.eventsAfter(ctx, after, eventsTimeout)
+	if len(page.Events) == 0 {
+		return page, nil
+	}
+	// A selection such as @rack3 or &state=failing may have lost its last node since the reader began.
+	if filter.Nodes, err = s.eventNodes(s.Store.State(), query); err != nil && !errors.Is(err, fleet.ErrNotFound) {
+		return EventPage{}, err
+	}
+	page.Events = filter.Select(page.Events)
+	return page, nil
+}
+
+func (s *Server) sendEvents(ctx context.Context, r *Request, _ None) (EventPage, error) {
+	after, err := events.ParseCursor(r.URL.Query().Get(AfterParam))
+	if err != nil {
+		return EventPage{}, err
+	}
+	s.Events.Copied(after)
+	return s.eventsAfter(ctx, after, peerEventTimeout), nil
+}
+
+func (s *Server) eventsAfter(ctx context.Context, after events.Cursor, wait time.Duration) EventPage {
+	ctx, end := shutdownContext(ctx)
+	defer end()
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	list, next := s.Events.After(ctx, after)
+	return EventPage{Events: list, Cursor: next.String()}
+}
+
+// eventNodes returns events.Filter.Nodes for a query. Nodes that are named need not exist any more.
+func (s *Server) eventNodes(state fleet.State, query url.Values) (map[string]bool, error) {
+	if !query.Has(selectParam) {
+		return nil, nil
+	}
+	names, err := selectNodes(state, s.observer(state), query.Get(selectParam), false)
+	nodes := make(map[string]bool, len(names))
+	for _, name := range names {
+		nodes[name] = true
+	}
+	return nodes, err
+}
+
+// parseEventFilter returns the filter of a query, without its nodes.
+func parseEventFilter(query url.Values) (f events.Filter, err error) {
+	f.Users = query[userParam]
+	for _, kind := range query[kindParam] {
+		if !slices.Contains(events.Kinds(), events.Kind(kind)) {
+			return f, fmt.Errorf("%w %s %.40q: want one of %s", fleet.ErrInvalid, kindParam, kind, events.Kinds())
+		}
+		f.Kinds = append(f.Kinds, events.Kind(kind))
+	}
+	for name, t := range map[string]*time.Time{sinceParam: &f.Since, untilParam: &f.Until} {
+		if !query.Has(name) {
+			continue
+		}
+		if *t, err = time.Parse(time.RFC3339Nano, query.Get(name)); err != nil {
+			return f, fmt.Errorf("%w %s %.40q: want a time such as 2026-01-31T08:00:00Z",
+				fleet.ErrInvalid, name, query.Get(name))
+		}
+	}
+	return f, nil
+}
+
+type callerKey struct{}
+
+// EventOf returns an event whose user is the sender of the request that ctx belongs to.
+func EventOf(ctx context.Context, kind events.Kind) events.Event {
+	c, _ := ctx.Value(callerKey{}).(caller)
+	e := events.Event{Kind: kind, User: c.Author}
+	if p, ok := ctx.Value(peerKey{}).(socketPeer); ok {
+		e.Login = loginOf(fmt.Sprintf("/proc/%d/loginuid", p.pid))
+	}
+	return e
+}
+
+// IsFromController reports whether another controller sent the request that ctx belongs to.
+func IsFromController(ctx context.Context) bool {
+	c, _ := ctx.Value(callerKey{}).(caller)
+	return c.FromController()
+}
+
+// loginOf returns the account in the file loginuid of a process: the one that logged in, whatever sudo or su followed
+// (proc(5)). It is "" for root, and for a process without a login.
+func loginOf(path string) string {
+	text, _ := os.ReadFile(path) // the process may have ended, and a kernel without auditing has no such file
+	uid := string(text)
+	if n, err := strconv.ParseUint(uid, 10, 32); err != nil || n == 0 || n == 1<<32-1 {
+		return ""
+	}
+	if account, err := user.LookupId(uid); err == nil {
+		return account.Username
+	}
+	return uid
+}
+
+// An EventQuery selects events. The zero value is the latest 100.
+type EventQuery struct {
+	Nodes        string // a selection; "" is all events, also those without nodes
+	Users, Kinds []string
+	Since, Until time.Time
+	Limit        int    // of one page; 0 is 100
+	Page         string // EventPage.NextPage of the page before
+}
+
+func (q EventQuery) values() url.Values {
+	v := url.Values{userParam: q.Users, kindParam: q.Kinds}
+	for name, text := range map[string]string{selectParam: q.Nodes, pageParam: q.Page} {
+		if text != "" {
+			v.Set(name, text)
+		}
+	}
+	for name, t := range map[string]time.Time{sinceParam: q.Since, untilParam: q.Until} {
+		if !t.IsZero() {
+			v.Set(name, t.UTC().Format(time.RFC3339Nano))
+		}
+	}
+	if q.Limit != 0 {
+		v.Set(limitParam, strconv.Itoa(q.Limit))
+	}
+	return v
+}
+
+// Events returns a page of events, the latest first.
+func (c *Client) Events(ctx context.Context, q EventQuery) (EventPage, error) {
+	return read(ctx, c, listEvents, q.values())
+}
+
+// EventsAfter returns events that came after the cursor of an earlier page, the earliest first. It waits a few seconds
+// for some.
+func (c *Client) EventsAfter(ctx context.Context, q EventQuery, cursor string) (EventPage, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	query := q.values()
+	query.Set(AfterParam, cursor)
+	return read(ctx, c, listEvents, query)
+}
+
+// Events returns the events that another controller has after the cursor of its last answer, and waits for some. The
+// error wraps fleet.ErrNoRoute if its release records none.
+func (c *PeerClient) Events(ctx context.Context, address, cursor string) (EventPage, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*peerEventTimeout)
+	defer cancel()
+	return callPeer[EventPage](ctx, c.streams, address, newRequest(peerEvents, None{}, url.Values{AfterParam: {cursor}}))
+}

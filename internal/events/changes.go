@@ -1,0 +1,122 @@
+package events
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// changesOrigin is the origin of changes of the replicated state, which are numbered by their revisions. Each
+// controller derives them from its own replica, with the same IDs, so each appears once.
+const changesOrigin = "revision"
+
+// AddChanges adds an event for each record in the history of a state that l has not seen. The log keeps them after
+// the history has dropped them.
+func (l *Log) AddChanges(state fleet.State) {
+	l.historyMu.Lock()
+	defer l.historyMu.Unlock()
+	var fresh []Event
+	then := state
+	for r := range state.History() {
+		if r.Revision <= l.revision {
+			break
+		}
+		id, recent := ID{changesOrigin, uint64(r.Revision)}, r.At.After(l.opened)
+		l.mu.Lock()
+		_, has := l.find(id, r.At)
+		l.mu.Unlock()
+		if has && !recent {
+			continue
+		}
+		if slices.ContainsFunc(r.Changed, isOfProfile) {
+			if earlier, err := then.At(r.Revision); err == nil { // the history has each of its own revisions
+				then = earlier
+			}
+		}
+		nodes := Fold(nodesOf(r, then))
+		fresh = append(fresh, Event{
+			ID:        id,
+			Time:      r.At,
+			Kind:      KindChange,
+			User:      r.Author,
+			Nodes:     nodes,
+			NodeCount: len(nodes.Names()),
+			Text:      describe(r),
+			Revision:  r.Revision,
+			Message:   r.Message,
+		})
+	}
+	l.revision = max(l.revision, state.Revision())
+	slices.Reverse(fresh)
+	for _, e := range fresh {
+		if e.Time.After(l.opened) {
+			l.print(e.cleaned())
+		}
+	}
+	l.insert(fresh)
+}
+
+func isOfProfile(c fleet.Change) bool { return c.Kind == fleet.ObjectProfile }
+
+// nodesOf returns the nodes that a record changed, that use a profile that it changed, or whose rollout it is about.
+// then has the profiles of nodes as they were after it.
+func nodesOf(r fleet.Record, then fleet.State) []string {
+	var nodes, profiles []string
+	for _, c := range r.Changed {
+		switch c.Kind {
+		case fleet.ObjectNode:
+			nodes = append(nodes, c.Name)
+		case fleet.ObjectProfile:
+			profiles = append(profiles, c.Name)
+		}
+	}
+	if len(profiles) > 0 {
+		nodes = append(nodes, then.NodesUsing(profiles...)...)
+	}
+	switch o := r.Operation; {
+	case o == nil:
+	case o.Kind == fleet.ObjectNode:
+		list, _, _ := strings.Cut(o.Name, " ") // a long list ends with "and 7 more"
+		nodes = append(nodes, Nodes(list).Names()...)
+	case o.Kind == fleet.ObjectRollout:
+		if one, ok := then.Rollout(o.Name); ok && !one.Started.After(r.At) { // a later one may have taken its name
+			nodes = append(nodes, slices.Concat(one.Waves...)...)
+		}
+	}
+	return nodes
+}
+
+// describe returns "set node n[1-6]; add profile gpu".
+func describe(r fleet.Record) string {
+	var order []string
+	names := map[string][]string{}
+	for _, c := range r.Changed {
+		what := c.Action() + " " + c.Kind
+		if names[what] == nil {
+			order = append(order, what)
+		}
+		names[what] = append(names[what], c.Name)
+	}
+	var parts []string
+	for _, what := range order {
+		parts = append(parts, strings.TrimSpace(what+" "+fleet.FoldNames(names[what])))
+	}
+	if r.Operation != nil {
+		parts = append(parts, DescribeOperation(*r.Operation))
+	}
+	return strings.Join(parts, "; ")
+}
+
+// DescribeOperation returns "promote image debian:4 (was 3)".
+func DescribeOperation(o fleet.Operation) string {
+	text := strings.TrimSpace(o.Action + " " + o.Kind + " " + o.Name)
+	switch {
+	case o.Role != "":
+		text += " (" + string(o.Role) + ")"
+	case o.Was != 0:
+		text += fmt.Sprintf(" (was %d)", o.Was)
+	}
+	return text
+}
