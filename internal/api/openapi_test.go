@@ -283,6 +283,7 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"POST /v1/peer/propose":               {"", ""},
 		"POST /v1/peer/read":                  {"/v1/peer/read", `{"consistency":"default"}`},
 		"POST /v1/peer/transfer":              {"/v1/peer/transfer", `{}`},
+		"GET /v1/peer/remembered":             {"/v1/peer/remembered", ""},
 		"GET /v1/peer/observed":               {"/v1/peer/observed", ""},
 		"POST /v1/peer/pull":                  {"/v1/peer/pull", `{"from":"head2","blobs":[]}`},
 		"GET /v1/peer/sums/{digest}":          {"/v1/peer/sums/" + fleet.Digest{1}.String(), ""},

@@ -73,6 +73,12 @@ type Observations struct {
 	Time     time.Time              `json:"time"` // of the answer, by that controller's clock
 }
 
+// Remembered is a page of all that a controller knows of nodes, whoever observed it. Next is "" on the last page.
+type Remembered struct {
+	Observations
+	Watched time.Time `json:"watched,omitzero"` // until when a controller would have received any report
+}
+
 // A Committed is a leader's answer with a revision.
 type Committed struct {
 	Revision fleet.Revision `json:"revision"`
@@ -154,6 +160,14 @@ func (c *PeerClient) Observed(ctx context.Context, address, after string) (Obser
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
 	return callPeer[Observations](ctx, c.streams, address, newRequest(PeerObserved, None{}, url.Values{AfterParam: {after}}))
+}
+
+// Remembered returns a page of what another controller remembers. after is "" or the Next of the page before.
+func (c *PeerClient) Remembered(ctx context.Context, address, after string) (Remembered, error) {
+	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
+	defer cancel()
+	request := newRequest(PeerRemembered, None{}, url.Values{AfterParam: {after}})
+	return callPeer[Remembered](ctx, c.streams, address, request)
 }
 
 // Pull has another controller fetch blobs, and calls progress for each line of the answer. When ctx ends, that controller

@@ -99,6 +99,7 @@ var whoMay = map[string]string{
 	"POST /v1/peer/propose":               "controllers",
 	"POST /v1/peer/read":                  "controllers",
 	"POST /v1/peer/transfer":              "controllers",
+	"GET /v1/peer/remembered":             "controllers",
 	"GET /v1/peer/observed":               "controllers",
 	"POST /v1/peer/pull":                  "controllers",
 	"GET /v1/peer/sums/{digest}":          "controllers",

@@ -211,6 +211,7 @@ func (m *memory) register(s *Server) {
 		}
 		return Observations{Boots: []fleet.Boot{{ID: "b1", Node: "n1"}}, Next: after + "+"}, nil
 	})
+	Handle(s, PeerRemembered, func(context.Context, *Request, None) (Remembered, error) { return Remembered{}, nil })
 	HandleProgress(s, PeerPull, func(ctx context.Context, r PullRequest, progress func(Progress)) (None, error) {
 		return None{}, m.pulls(ctx, r, progress)
 	})

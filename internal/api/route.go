@@ -182,6 +182,8 @@ var (
 		doc: "Transfer the leadership from this controller to another."}
 	PeerObserved = Endpoint[None, Observations]{method: http.MethodGet, pattern: "/v1/peer/observed", allow: controllers,
 		doc: "Observations of machines that boot; waits for new ones.", query: []string{AfterParam}}
+	PeerRemembered = Endpoint[None, Remembered]{method: http.MethodGet, pattern: "/v1/peer/remembered",
+		allow: controllers, doc: "All that a controller knows of boots; one page.", query: []string{AfterParam}}
 	PeerPull = Endpoint[PullRequest, ProgressLine[None]]{method: http.MethodPost, pattern: "/v1/peer/pull", allow: controllers, limit: fleet.MaxAgentRequest,
 		doc: "Fetch blobs from another controller. The answer is lines of JSON."}
 	PeerBlob = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/blob/{digest}", allow: controllers,
@@ -316,6 +318,7 @@ func (s *Server) routes() []route {
 		registered(s, PeerReadIndex),
 		registered(s, PeerTransfer),
 		registered(s, PeerObserved),
+		registered(s, PeerRemembered),
 		registered(s, PeerPull),
 		registered(s, PeerBlob),
 		handle(peerSums, s.sendSums),

@@ -114,7 +114,7 @@ func (d dir) removeIncomplete() error {
 	if err := d.checkContents(); err != nil {
 		return err
 	}
-	for _, name := range []string{"keys", "admin", "raft", "controller.json.new"} {
+	for _, name := range []string{"keys", "admin", "raft", journalName, "controller.json.new"} {
 		if err := os.RemoveAll(d.path(name)); err != nil {
 			return fmt.Errorf("remove incomplete files: %w", err)
 		}
@@ -365,7 +365,7 @@ func (d dir) writeSelf(s self) error {
 
 // checkContents returns an error if the directory holds anything but what Init, Join and Restore write.
 func (d dir) checkContents() error {
-	ours := []string{"keys", "admin", "raft", "blobs", "lock"}
+	ours := []string{"keys", "admin", "raft", "blobs", journalName, "lock"}
 	entries, err := os.ReadDir(string(d))
 	if err != nil {
 		return fmt.Errorf("look into %s: %w", d, err)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -33,11 +32,56 @@ func (p *peers) fetchObservations(ctx context.Context, c *peer) {
 			cursor = o.Next
 			p.merge(o)
 			pause = min(pause, max(minObservationPause, time.Duration(p.state().CountNodes())*observationPausePerNode))
+		} else {
+			wake(c.missed)
 		}
 		if retry.Sleep(ctx, pause) != nil {
 			return
 		}
 	}
+}
+
+// rememberedFormat is the format of the first release that has api.PeerRemembered.
+const rememberedFormat = 5
+
+// fetchRemembered fetches all that a peer knows of nodes, at the start and after each time that it was not reached,
+// until ctx ends.
+func (p *peers) fetchRemembered(ctx context.Context, c *peer, wait waitFunc) {
+	for after := ""; ; {
+		pause := maxObservationPause
+		if page, ok := p.fetchPage(ctx, c, after, wait); ok {
+			if after == "" && len(c.missed) > 0 {
+				<-c.missed // these pages make up for it
+			}
+			p.mergePage(page)
+			after, pause = page.Next, minObservationPause
+			if after == "" {
+				select {
+				case <-c.missed:
+				case <-ctx.Done():
+				}
+			}
+		}
+		if retry.Sleep(ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+// fetchPage fetches one page, once the local replica has the nodes that the peer has. Heartbeats log why a peer does
+// not answer.
+func (p *peers) fetchPage(ctx context.Context, c *peer, after string, wait waitFunc) (page api.Remembered, ok bool) {
+	p.mu.Lock()
+	heartbeat := c.Heartbeat
+	p.mu.Unlock()
+	if heartbeat.Format < rememberedFormat {
+		return page, false
+	}
+	if _, err := wait(ctx, max(heartbeat.Revision, 1)-1); err != nil {
+		return page, false
+	}
+	page, err := p.client.Remembered(ctx, c.address(), after)
+	return page, err == nil
 }
 
 const (
@@ -60,6 +104,13 @@ func (s *peerServer) observed(ctx context.Context, r *api.Request, _ api.None) (
 			return api.Observations{Boots: news.Boots, Warnings: news.Warnings, Unknown: news.Unknown, Enrolled: enrolled, Next: next, Time: time.Now()}, nil
 		}
 	}
+}
+
+// remembered returns a page of all that this controller knows of nodes.
+func (s *peerServer) remembered(_ context.Context, r *api.Request, _ api.None) (api.Remembered, error) {
+	p := s.journal.Page(r.URL.Query().Get(api.AfterParam))
+	o := api.Observations{Boots: p.Boots, Warnings: p.Warnings, Unknown: p.Unknown, Next: p.Last, Time: time.Now()}
+	return api.Remembered{Observations: o, Watched: p.Watched}, nil
 }
 
 // A cursor is the last observation that another controller has received.
@@ -102,6 +153,17 @@ func (m *observationMerger) merge(o api.Observations) {
 	}
 }
 
+// mergePage merges a page of what another controller remembers. The tracker gets none of it: only a recent report shows
+// that a node seeds.
+func (m *observationMerger) mergePage(r api.Remembered) {
+	now := m.now()
+	page := observe.Page{Updates: localTimes(r.Observations, now, clockTolerance), Last: r.Next, Watched: r.Watched}
+	if !page.Watched.IsZero() {
+		toLocalClock(r.Time, now, clockTolerance)(&page.Watched)
+	}
+	m.journal.MergePage(page)
+}
+
 // clockTolerance is the clock difference between controllers below which times of boots are not corrected: such a difference may
 // be the time that a message takes.
 const clockTolerance = time.Second
@@ -109,35 +171,14 @@ const clockTolerance = time.Second
 // localTimes converts the times of another controller's observations to this controller's clock, on which it is now. It leaves
 // clock differences up to tolerance alone. The times get monotonic readings, so that their age stays right when the local clock is set.
 func localTimes(o api.Observations, now time.Time, tolerance time.Duration) observe.Updates {
-	remote := o.Time
+	news := observe.Updates{Boots: o.Boots, Warnings: o.Warnings, Unknown: o.Unknown}
+	return news.WithTimes(toLocalClock(o.Time, now, tolerance))
+}
+
+// toLocalClock returns the conversion of localTimes for an answer that was sent at remote.
+func toLocalClock(remote, now time.Time, tolerance time.Duration) func(*time.Time) {
 	if remote.IsZero() || now.Sub(remote).Abs() <= tolerance {
 		remote = now
 	}
-	convert := func(times ...*time.Time) {
-		for _, t := range times {
-			if !t.IsZero() {
-				*t = now.Add(t.Sub(remote))
-			}
-		}
-	}
-	news := observe.Updates{Boots: slices.Clone(o.Boots), Warnings: slices.Clone(o.Warnings), Unknown: slices.Clone(o.Unknown)}
-	for i := range news.Boots {
-		b := &news.Boots[i]
-		convert(&b.LastSeen, &b.LastProgress, &b.Previous.At)
-		b.Phases = slices.Clone(b.Phases)
-		for k := range b.Phases {
-			convert(&b.Phases[k].At)
-		}
-		b.Faults = slices.Clone(b.Faults)
-		for k := range b.Faults {
-			convert(&b.Faults[k].Since)
-		}
-	}
-	for i := range news.Warnings {
-		convert(&news.Warnings[i].First, &news.Warnings[i].At)
-	}
-	for i := range news.Unknown {
-		convert(&news.Unknown[i].First, &news.Unknown[i].Last)
-	}
-	return news
+	return func(t *time.Time) { *t = now.Add(t.Sub(remote)) }
 }

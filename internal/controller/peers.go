@@ -52,6 +52,8 @@ type peers struct {
 	events *events.Log // gets the events of the others; nil fetches none
 	logger *slog.Logger
 
+	mergePage func(api.Remembered) // called with what another controller remembers; set before run
+
 	mu   sync.Mutex
 	byID map[string]*peer
 }
@@ -60,7 +62,8 @@ type peers struct {
 type peer struct {
 	peerStatus // without Alive and Gossip
 	cancel     context.CancelFunc
-	err        error // of the last heartbeat
+	err        error         // of the last heartbeat
+	missed     chan struct{} // has a value once a request for observations has failed
 
 	previousRevision fleet.Revision // in the answer before the last one; in the first answer until there is a second
 }
@@ -70,7 +73,7 @@ func newPeers(me self, state func() fleet.State, client *api.PeerClient, merge f
 }
 
 // run watches the controllers that the state names until ctx ends.
-func (p *peers) run(ctx context.Context, wait func(context.Context, fleet.Revision) (fleet.State, error)) error {
+func (p *peers) run(ctx context.Context, wait waitFunc) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer p.set(nil, nil)
@@ -84,6 +87,7 @@ func (p *peers) run(ctx context.Context, wait func(context.Context, fleet.Revisi
 			if p.events != nil {
 				watching.Go(func() { p.fetchEvents(watch, c) })
 			}
+			watching.Go(func() { p.fetchRemembered(watch, c, wait) })
 		})
 		return nil
 	})
@@ -103,7 +107,7 @@ func (p *peers) set(list []fleet.Controller, start func(*peer)) {
 		if _, have := p.byID[c.ID]; have || c.ID == p.self.ID {
 			continue
 		}
-		fresh := &peer{peerStatus: peerStatus{Controller: c}}
+		fresh := &peer{peerStatus: peerStatus{Controller: c}, missed: make(chan struct{}, 1)}
 		p.byID[c.ID] = fresh
 		start(fresh)
 	}
@@ -295,6 +299,7 @@ func (s *peerServer) register(server *api.Server) {
 		return api.None{}, s.store.Transfer(ctx, r.To)
 	})
 	api.Handle(server, api.PeerObserved, s.observed)
+	api.Handle(server, api.PeerRemembered, s.remembered)
 	api.HandleProgress(server, api.PeerPull, func(ctx context.Context, r api.PullRequest, progress func(api.Progress)) (api.None, error) {
 		return api.None{}, s.blobs.Pull(ctx, r, progress)
 	})

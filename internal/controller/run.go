@@ -77,8 +77,11 @@ type stateStore interface {
 	Leading(ctx context.Context) (context.Context, error)
 }
 
+// A waitFunc returns the state once it is newer than a revision.
+type waitFunc = func(ctx context.Context, after fleet.Revision) (fleet.State, error)
+
 // eachState calls do with the state, at once and after changes, until ctx ends or do fails. If do is slow, it skips states.
-func eachState(ctx context.Context, wait func(context.Context, fleet.Revision) (fleet.State, error), do func(fleet.State) error) error {
+func eachState(ctx context.Context, wait waitFunc, do func(fleet.State) error) error {
 	for seen := fleet.Revision(0); ; {
 		state, err := wait(ctx, seen)
 		if err != nil {

@@ -64,6 +64,7 @@ func (k *core) open(cluster fleet.Cluster) ([]component, error) {
 		s.Logger.Error("cannot issue certificates: no node can boot from this controller", "err", err)
 	}
 	for _, open := range []func(fleet.Cluster) error{
+		s.openJournal,
 		s.openGossip,
 		s.openSwarm,
 		s.openEvents,
@@ -86,6 +87,17 @@ func (k *core) open(cluster fleet.Cluster) ([]component, error) {
 // run adds a component.
 func (s *services) run(name string, run func(context.Context) error) {
 	s.components = append(s.components, component{name, run})
+}
+
+// openJournal loads the observations that this controller has saved.
+func (s *services) openJournal(cluster fleet.Cluster) error {
+	file := &journalFile{
+		path: s.dir.path(journalName), cluster: cluster.ID, journal: s.journal, state: s.state, logger: s.Logger,
+	}
+	file.load()
+	s.run("saving of observations", file.run)
+	s.run("observations of changed nodes", func(ctx context.Context) error { return file.reconcile(ctx, s.store.Wait) })
+	return nil
 }
 
 // openGossip opens the gossip among controllers.
@@ -141,6 +153,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 	s.tracker = tracker.New(s.allowlist.DomainOf)
 	merger := &observationMerger{state: s.state, journal: s.journal, enrolled: s.enrolled, tracker: s.tracker, now: time.Now}
 	s.peers = newPeers(s.self, s.state, s.peer.PeerClient, merger.merge, s.gossip.Members, s.Logger)
+	s.peers.mergePage = merger.mergePage
 	s.blobs = replication.New(replication.Config{
 		Self:          s.me,
 		Blobs:         s.blobStore,

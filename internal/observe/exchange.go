@@ -10,12 +10,53 @@ import (
 )
 
 // Updates are what one controller observed, for the others. They hold only what that controller saw itself: observations do not
-// circulate.
+// circulate. See Page for the rest.
 type Updates struct {
 	Boots    []fleet.Boot           // complete records
 	Warnings []fleet.Warning        // likewise
 	Unknown  []fleet.UnknownMachine // likewise
 	Next     uint64                 // the last change in here, to pass to Since
+}
+
+// WithTimes returns a copy of u in which convert has changed each time that is not zero.
+func (u Updates) WithTimes(convert func(*time.Time)) Updates {
+	u.Boots, u.Warnings, u.Unknown = slices.Clone(u.Boots), slices.Clone(u.Warnings), slices.Clone(u.Unknown)
+	for i, b := range u.Boots {
+		u.Boots[i] = cloneBoot(&boot{Boot: b})
+	}
+	u.eachTime(convert)
+	return u
+}
+
+// eachTime calls visit with each time of u that is not zero.
+func (u Updates) eachTime(visit func(*time.Time)) {
+	for i := range u.Boots {
+		visitBootTimes(visit, &u.Boots[i])
+	}
+	for i := range u.Warnings {
+		visitTimes(visit, &u.Warnings[i].First, &u.Warnings[i].At)
+	}
+	for i := range u.Unknown {
+		visitTimes(visit, &u.Unknown[i].First, &u.Unknown[i].Last)
+	}
+}
+
+func visitBootTimes(visit func(*time.Time), b *fleet.Boot) {
+	visitTimes(visit, &b.LastSeen, &b.LastProgress, &b.Previous.At)
+	for i := range b.Phases {
+		visitTimes(visit, &b.Phases[i].At)
+	}
+	for i := range b.Faults {
+		visitTimes(visit, &b.Faults[i].Since)
+	}
+}
+
+func visitTimes(visit func(*time.Time), times ...*time.Time) {
+	for _, t := range times {
+		if !t.IsZero() {
+			visit(t)
+		}
+	}
 }
 
 // maxUpdates bounds the boots in one Updates.
@@ -85,6 +126,11 @@ func (j *Journal) updates(after uint64) Updates {
 func (j *Journal) Merge(n Updates) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	j.merge(n)
+}
+
+// merge is Merge for a caller that holds j.mu.
+func (j *Journal) merge(n Updates) {
 	for _, remote := range n.Boots {
 		if node, ok := j.nodeOf(remote.MAC); ok && node == remote.Node {
 			delete(j.unknown, remote.MAC)
@@ -114,6 +160,7 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 			return
 		}
 	}
+	before := cloneBoot(b)
 	newer := remote.LastSeen.After(b.LastSeen)
 	if (b.ID == "") != (remote.ID == "") { // only one of them has a report, which counts more than any request
 		newer = b.ID == ""
@@ -141,6 +188,7 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 	b.PreviousFailure = cmp.Or(b.PreviousFailure, truncate(remote.PreviousFailure))
 	mergeFaults(b, remote, newer)
 	compared := b.Health.Compared || remote.Health.Compared
+	remote.Health.Hardware = cmp.Or(remote.Health.Hardware, b.Health.Hardware)
 	if newer {
 		b.LastSeen, b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = remote.LastSeen, remote.Image, truncate(remote.Failure), remote.Swarm, remote.UserPorts, remote.CA, remote.Files
 		b.Files.Failure, b.Rebooting, b.Health = truncate(remote.Files.Failure), remote.Rebooting, remote.Health
@@ -148,6 +196,8 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 		b.Health.Hardware.GPUFiles = truncate(remote.Health.Hardware.GPUFiles)
 	}
 	b.Health.Compared = compared
+	j.boots[b.Node] = limitBoots(j.boots[b.Node])
+	j.markReported(before, b)
 }
 
 // findBoot returns the local record of a boot that another controller observed, or nil. Boots have no id before the boot script: such
@@ -191,7 +241,8 @@ func firstRequest(b fleet.Boot) time.Time {
 	return startOf(b)
 }
 
-// insertBoot adds a boot that this controller did not see, ordered by start. It returns nil if all kept boots are newer.
+// insertBoot adds a boot that this controller did not see, ordered by start. It returns nil if all kept boots
+// are newer. The caller fills it in, and then limits the boots.
 func (j *Journal) insertBoot(remote fleet.Boot) *boot {
 	boots := j.boots[remote.Node]
 	at := len(boots)
@@ -202,7 +253,7 @@ func (j *Journal) insertBoot(remote fleet.Boot) *boot {
 		return nil
 	}
 	b := &boot{Boot: fleet.Boot{ID: remote.ID, Node: remote.Node, MAC: remote.MAC}}
-	j.boots[remote.Node] = limitBoots(slices.Insert(boots, at, b))
+	j.boots[remote.Node] = slices.Insert(boots, at, b)
 	return b
 }
 
@@ -217,6 +268,7 @@ func startOf(b fleet.Boot) time.Time {
 // mergeUnknown merges an unknown machine that another controller observed. The caller holds j.mu.
 func (j *Journal) mergeUnknown(remote fleet.UnknownMachine) {
 	have, seen := j.unknown[remote.MAC]
+	j.unsaved.unknown, j.unsaved.news = true, j.unsaved.news || !seen
 	if !seen {
 		if len(j.unknown) >= maxUnknown {
 			j.forgetOldestUnknown()

@@ -1,8 +1,9 @@
-// Package observe records what controllers see of boots and of unknown machines. This is soft state: it is bounded, in memory, and
-// lost with the process, except for what agents report again.
+// Package observe records what controllers see of boots and of unknown machines. This is soft state: it
+// is bounded and not in the replicated log. Controllers exchange it, and each saves its own copy.
 package observe
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"time"
@@ -33,6 +34,8 @@ type Journal struct {
 	unknown  map[fleet.MAC]machine
 	changes  uint64        // the number of observations of this controller
 	changed  chan struct{} // closed at the next one
+	unsaved  unsaved
+	grace    grace
 }
 
 // A boot is the record of one boot of one node.
@@ -59,7 +62,7 @@ type machine struct {
 // New returns an empty journal. nodeOf names the node that has a MAC now; now is the clock.
 func New(nodeOf func(fleet.MAC) (string, bool), now func() time.Time) *Journal {
 	return &Journal{nodeOf: nodeOf, now: now, boots: map[string][]*boot{}, warnings: map[string][]warning{}, unknown: map[fleet.MAC]machine{},
-		changed: make(chan struct{})}
+		changed: make(chan struct{}), unsaved: unsaved{nodes: map[string]bool{}}, grace: grace{started: now()}}
 }
 
 // nextChange returns the number of a new observation, and wakes Since. The caller holds j.mu.
@@ -87,6 +90,7 @@ func (j *Journal) RecordPhase(mac fleet.MAC, p fleet.Phase, detail string) {
 	}
 	addPhase(b, fleet.PhaseEvent{Phase: p, At: now, Detail: detail})
 	b.change = j.nextChange()
+	j.markChanged(node)
 }
 
 // RecordPower records that a controller switched on the machine with that MAC at a time, and the progress of its firmware, "" if that is unknown.
@@ -108,6 +112,7 @@ func (j *Journal) RecordPower(mac fleet.MAC, at time.Time, progress string) (wai
 	if len(b.Phases) == 0 || b.Phases[0].Phase != fleet.PhasePower || b.Phases[0].Detail != progress && progress != "" {
 		addPhase(b, fleet.PhaseEvent{Phase: fleet.PhasePower, At: at, Detail: truncate(progress)})
 		b.change = j.nextChange()
+		j.markChanged(node)
 	}
 	return !b.Reached(fleet.PhaseDHCP) && i == len(boots)-1
 }
@@ -122,6 +127,7 @@ func (j *Journal) RecordTransferProgress(mac fleet.MAC) {
 	defer j.mu.Unlock()
 	if b := j.last(node); b != nil && b.MAC == mac && !b.Reached(fleet.PhaseAgent) {
 		b.LastSeen, b.LastProgress, b.change = j.now(), j.now(), j.nextChange()
+		j.markChanged(node)
 	}
 }
 
@@ -155,6 +161,7 @@ func (j *Journal) setWarning(w warning) {
 		list = list[1:]
 	}
 	j.warnings[w.Node] = list
+	j.markChanged(w.Node)
 }
 
 // Warnings returns the latest warning about each phase of each node that has one, the newest last.
@@ -231,7 +238,10 @@ func limitBoots(boots []*boot) []*boot {
 	if oldest >= 0 && (boots[oldest].Reached(fleet.PhaseInitramfs) || boots[oldest].afterFailedAgent) {
 		boots[oldest+1].afterFailedAgent = true
 	}
-	return slices.Delete(boots, max(oldest, 0), max(oldest, 0)+1)
+	oldest = max(oldest, 0)
+	next := &boots[oldest+1].Health // so that the hardware outlasts any number of boots that fail
+	next.Hardware = cmp.Or(next.Hardware, boots[oldest].Health.Hardware)
+	return slices.Delete(boots, oldest, oldest+1)
 }
 
 func (j *Journal) last(node string) *boot {
@@ -277,6 +287,10 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 			remote.Phases = append(remote.Phases, fleet.PhaseEvent{Phase: p.Phase, At: now.Add(-p.Age), Detail: truncate(p.Detail)})
 		}
 	}
+	var before fleet.Boot
+	if b != nil {
+		before = cloneBoot(b)
+	}
 	if last := j.last(node); b == nil && last != nil && last.ID == "" && last.MAC == mac && samePowerOn(last.Boot, remote) {
 		b, last.ID = last, r.BootID // its script came from another controller, which may be dead
 	}
@@ -293,6 +307,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	b.Files.Drift = truncate(r.Files.Drift)
 	j.recordFaults(b, r, now)
 	r.Health.Compared = r.Health.Compared || b.Health.Compared
+	r.Health.Hardware = cmp.Or(r.Health.Hardware, b.Health.Hardware)
 	b.Health, b.Config = r.Health, r.Config
 	if r.BootMode == fleet.BootUEFI || r.BootMode == fleet.BootLegacy {
 		b.BootMode = r.BootMode
@@ -304,6 +319,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	for _, e := range remote.Phases {
 		addPhase(b, e)
 	}
+	j.markReported(before, b)
 	return cloneBoot(b)
 }
 
@@ -372,25 +388,38 @@ func presentBoot(boots []*boot) *boot {
 	return last
 }
 
-// Latest returns the present boot of each node that has one.
+// Latest returns what Present returns, for each node that has a boot.
 func (j *Journal) Latest() map[string]fleet.Boot {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	latest := make(map[string]fleet.Boot, len(j.boots))
+	now := j.now()
 	for node, boots := range j.boots {
-		latest[node] = cloneBoot(presentBoot(boots))
+		latest[node] = j.present(boots, now)
 	}
 	return latest
 }
 
-// Present returns the present boot of a node. It is zero if there is none.
+// Present returns the present boot of a node. It is zero if there is none. Until its agent has found the hardware, it
+// has that of an earlier boot. For fleet.ReportsWithin after the start of this controller, a node that ran when the
+// controllers stopped has a LastSeen by which it is not silent.
 func (j *Journal) Present(node string) fleet.Boot {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if boots := j.boots[node]; len(boots) > 0 {
-		return cloneBoot(presentBoot(boots))
+		return j.present(boots, j.now())
 	}
 	return fleet.Boot{}
+}
+
+// present returns what Present does, of the boots of a node. The caller holds j.mu.
+func (j *Journal) present(boots []*boot, now time.Time) fleet.Boot {
+	b := cloneBoot(presentBoot(boots))
+	for _, other := range slices.Backward(boots) {
+		b.Health.Hardware = cmp.Or(b.Health.Hardware, other.Health.Hardware)
+	}
+	j.grace.apply(&b, now)
+	return b
 }
 
 func cloneBoot(b *boot) fleet.Boot {
@@ -413,6 +442,7 @@ func (j *Journal) RecordUnknown(m fleet.UnknownMachine) {
 		m.First = old.First
 	}
 	j.unknown[m.MAC] = machine{m, j.nextChange()}
+	j.unsaved.unknown, j.unsaved.news = true, j.unsaved.news || !seen
 }
 
 func (j *Journal) forgetOldestUnknown() {

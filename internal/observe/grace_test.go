@@ -1,0 +1,81 @@
+package observe
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+func isSilent(j *Journal) bool { return j.now().Sub(j.Present("n1").LastSeen) > fleet.SilentAfter }
+
+func TestTheTimeWithoutControllersMakesNoNodeSilent(t *testing.T) {
+	const down = 10 * time.Minute
+	for name, c := range map[string]struct {
+		runs []time.Duration // of processes, of which the first begins with the last report; each restart takes down
+		want bool
+	}{
+		"at once":                    {[]time.Duration{time.Minute, 0}, false},
+		"within the grace":           {[]time.Duration{4 * time.Minute, fleet.ReportsWithin - 1}, false},
+		"after the grace":            {[]time.Duration{time.Minute, fleet.ReportsWithin}, true},
+		"a node that was silent":     {[]time.Duration{6 * time.Minute, 0}, true},
+		"a node that missed a grace": {[]time.Duration{time.Minute, time.Minute, 0}, true},
+		"a restart in the grace":     {[]time.Duration{time.Minute, 40 * time.Second, 40 * time.Second}, false},
+		"many such restarts":         {append(slices.Repeat([]time.Duration{40 * time.Second}, 9), 0), true},
+	} {
+		j, now := newJournal()
+		bootUp(j, now, testMAC, "b1")
+		reported := *now
+		*now = now.Add(c.runs[0])
+		for _, run := range c.runs[1:] {
+			file := saved(t, j)
+			*now = now.Add(down)
+			j = loaded(t, j, file)
+			*now = now.Add(run)
+		}
+		seen := j.Present("n1").LastSeen
+		if isSilent(j) != c.want || seen.Equal(reported) != c.want || !seen.Before(j.grace.started) {
+			t.Errorf("%s: last seen %s ago; want silent with its true time: %t", name, now.Sub(seen), c.want)
+		}
+		if got := j.Page("").Boots[0].LastSeen; !got.Equal(reported) {
+			t.Errorf("%s: other controllers get the time %s, want %s", name, got, reported)
+		}
+	}
+}
+
+func TestTheTimeWithoutControllersStallsNoBoot(t *testing.T) {
+	j, now := newJournal()
+	j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", Phases: []fleet.PhaseReport{{Phase: fleet.PhaseManifest}}})
+	*now = now.Add(50 * time.Second)
+	file := saved(t, j)
+	*now = now.Add(time.Hour)
+	if got := now.Sub(loaded(t, j, file).Present("n1").Progress().At); got != 50*time.Second {
+		t.Errorf("no progress for %s, want 50s", got)
+	}
+}
+
+func TestAControllerThatRanEndsTheGraceOfAnother(t *testing.T) {
+	stays, now := newJournal()
+	bootUp(stays, now, testMAC, "b1")
+	file := saved(t, stays)
+	*now = now.Add(10 * time.Minute)
+	returns := loaded(t, stays, file)
+	stays.MergePage(returns.Page(""))
+	returns.MergePage(stays.Page(""))
+	if !isSilent(stays) || !isSilent(returns) {
+		t.Errorf("silent: got %t and %t, want it on both", isSilent(stays), isSilent(returns))
+	}
+}
+
+func TestAControllerThatJoinsSharesTheGrace(t *testing.T) {
+	j, now := newJournal()
+	bootUp(j, now, testMAC, "b1")
+	file := saved(t, j)
+	*now = now.Add(10 * time.Minute)
+	joins := New(j.nodeOf, j.now)
+	joins.MergePage(loaded(t, j, file).Page(""))
+	if isSilent(joins) {
+		t.Error("the node is silent before it had the time to report")
+	}
+}

@@ -1,0 +1,58 @@
+package observe
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// readPages merges all pages of one journal into another, and returns their number.
+func readPages(from, to *Journal) (pages int) {
+	for after := ""; pages == 0 || after != ""; pages++ {
+		p := from.Page(after)
+		to.MergePage(p)
+		after = p.Last
+	}
+	return pages
+}
+
+func TestPagesHaveWhatALostControllerSaw(t *testing.T) {
+	lost, _ := crowd(nodesPerPage+1, 2)
+	lost.RecordWarning(fleet.Warning{MAC: fleet.MAC{2}, Phase: fleet.PhaseDHCP, Reason: "no loader"})
+	stays, joins := New(lost.nodeOf, lost.now), New(lost.nodeOf, lost.now)
+	stays.Merge(lost.updates(0))
+	for range 2 { // the second time changes nothing
+		if got := readPages(stays, joins); got != 2 {
+			t.Errorf("got %d pages, want 2", got)
+		}
+	}
+	for node := range lost.Latest() {
+		if got, want := contents(t, joins, node), contents(t, lost, node); got != want {
+			t.Fatalf("got %s, want %s", got, want)
+		}
+	}
+	if got := joins.updates(0); len(got.Boots) > 0 {
+		t.Errorf("%d boots of other controllers count as its own", len(got.Boots))
+	}
+}
+
+func TestAControllerThatWasDownGetsTheBootsThatItMissed(t *testing.T) {
+	stays, now := newJournal()
+	boots := func(prefix string) {
+		for i := range maxBootsPerNode {
+			*now = now.Add(time.Hour)
+			bootUp(stays, now, testMAC, fmt.Sprint(prefix, i))
+		}
+	}
+	boots("old")
+	file := saved(t, stays)
+	boots("new")
+	returns := loaded(t, stays, file)
+	returns.Merge(Updates{Boots: stays.Boots("n1")[:1]})
+	readPages(stays, returns)
+	if got, want := contents(t, returns, "n1"), contents(t, stays, "n1"); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -1,0 +1,275 @@
+package observe
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// A saved journal is the line fileHeader and a series of batches, of which later ones replace the records of earlier
+// ones. Each batch is a gzip member (RFC 1952), which gives it an end and a checksum, with one value of encoding/gob.
+// Gob matches fields by name: fields may be added, and a change of a name or a type needs another version.
+const fileHeader = "samara observations 1\n"
+
+const (
+	nodesPerBatch = 200      // copied while the journal is locked
+	maxBatchSize  = 64 << 20 // bytes before compression; the longest texts that nodes may send need 50 MB
+)
+
+// clockStep is the least difference between the wall clock and the monotonic clock that means that the former was set.
+const clockStep = time.Second
+
+// A Source is the state whose nodes a saved journal is about.
+type Source struct {
+	Cluster  string // its ID
+	Revision fleet.Revision
+}
+
+// A batch is a part of a saved journal. Its times are by the wall clock as it was when the process started, so that the
+// batches of a file agree with each other if the clock is set.
+type batch struct {
+	Source Source
+	Saved  time.Time
+	Wall   time.Time // Saved, by the wall clock as it was then
+
+	Watched   time.Time // see grace
+	GraceUsed time.Duration
+
+	Nodes   []savedNode
+	Reports []savedReport
+	Unknown []fleet.UnknownMachine // all of them, or none if they have not changed
+}
+
+// A savedNode is all that is known of a node. It is empty if the node was forgotten.
+type savedNode struct {
+	Name     string
+	Boots    []savedBoot
+	Warnings []fleet.Warning
+}
+
+type savedBoot struct {
+	Boot             fleet.Boot
+	AfterFailedAgent bool
+}
+
+// A savedReport is a report about a node's newest boot that had no news.
+type savedReport struct {
+	Node string
+	At   time.Time
+}
+
+// unsaved is what has changed in a journal since it was last saved.
+type unsaved struct {
+	nodes   map[string]bool // true: the whole record; false: only the time of the last report
+	unknown bool
+	news    bool // there is more than repeated reports and requests
+}
+
+// markChanged makes the next Save write the record of a node. The caller holds j.mu.
+func (j *Journal) markChanged(node string) {
+	j.unsaved.nodes[node], j.unsaved.news = true, true
+}
+
+// markReported makes the next Save write what a report has changed of a boot. The caller holds j.mu.
+func (j *Journal) markReported(before fleet.Boot, b *boot) {
+	routine := func(b fleet.Boot) fleet.Boot {
+		b.LastSeen, b.Swarm.Uploaded, b.Swarm.Peers, b.Swarm.Allowlist = time.Time{}, 0, 0, ""
+		return b
+	}
+	wasSilent := b.LastSeen.Sub(before.LastSeen) > fleet.SilentAfter
+	switch {
+	case wasSilent || !reflect.DeepEqual(routine(before), routine(b.Boot)):
+		j.markChanged(b.Node)
+	case !b.LastSeen.Equal(before.LastSeen):
+		j.unsaved.nodes[b.Node] = j.unsaved.nodes[b.Node] || b != j.last(b.Node)
+	}
+}
+
+// HasNews reports whether more than the times of reports has changed since the journal was last saved.
+func (j *Journal) HasNews() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.unsaved.news
+}
+
+// SaveAll writes the whole journal, as Load reads it. Only one goroutine at a time may save a journal.
+func (j *Journal) SaveAll(w io.Writer, of Source) error {
+	if _, err := io.WriteString(w, fileHeader); err != nil {
+		return err
+	}
+	j.mu.Lock()
+	j.unsaved.nodes, j.unsaved.unknown = map[string]bool{}, true
+	for _, node := range j.nodes() {
+		j.markChanged(node)
+	}
+	j.mu.Unlock()
+	return j.SaveChanges(w, of)
+}
+
+// SaveChanges writes what has changed since the journal was last saved, to be appended to what was written then. After
+// an error the next one must be SaveAll.
+func (j *Journal) SaveChanges(w io.Writer, of Source) error {
+	j.mu.Lock()
+	changes := j.unsaved
+	j.unsaved = unsaved{nodes: map[string]bool{}}
+	j.mu.Unlock()
+	names := slices.Sorted(maps.Keys(changes.nodes)) // neighbours are alike, and compress well
+	z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed)   // the level is valid
+	for {
+		n := min(len(names), nodesPerBatch)
+		b := j.batchOf(names[:n], changes)
+		b.Source = of
+		z.Reset(w)
+		if err := errors.Join(gob.NewEncoder(z).Encode(b), z.Close()); err != nil {
+			return err
+		}
+		if names, changes.unknown = names[n:], false; len(names) == 0 {
+			return nil
+		}
+	}
+}
+
+// batchOf copies the changes of some nodes.
+func (j *Journal) batchOf(nodes []string, changes unsaved) batch {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	now := j.now()
+	b := batch{Saved: now, Wall: now}
+	b.Watched, b.GraceUsed = j.grace.at(now)
+	b.Watched = cmp.Or(b.Watched, j.grace.started)
+	for _, node := range nodes {
+		if !changes.nodes[node] && !j.unsaved.nodes[node] { // else the newest boot may be another one
+			b.Reports = append(b.Reports, savedReport{node, j.last(node).LastSeen})
+			continue
+		}
+		n := savedNode{Name: node}
+		for _, one := range j.boots[node] {
+			n.Boots = append(n.Boots, savedBoot{cloneBoot(one), one.afterFailedAgent})
+		}
+		for _, w := range j.warnings[node] {
+			n.Warnings = append(n.Warnings, w.Warning)
+		}
+		b.Nodes = append(b.Nodes, n)
+	}
+	if changes.unknown {
+		b.Unknown = j.allUnknown()
+	}
+	b.eachTime(byClockOf(j.grace.started))
+	return b
+}
+
+// byClockOf returns a function that converts a time to the wall clock as it was at ref.
+func byClockOf(ref time.Time) func(*time.Time) {
+	return func(t *time.Time) {
+		if wall := ref.Round(0).Add(t.Sub(ref)); wall.Sub(t.Round(0)).Abs() >= clockStep {
+			*t = wall
+		}
+	}
+}
+
+// eachTime calls visit with each time of b that is not zero, except Wall.
+func (b *batch) eachTime(visit func(*time.Time)) {
+	visitTimes(visit, &b.Saved, &b.Watched)
+	for _, n := range b.Nodes {
+		for i := range n.Boots {
+			visitBootTimes(visit, &n.Boots[i].Boot)
+		}
+		Updates{Warnings: n.Warnings}.eachTime(visit)
+	}
+	for i := range b.Reports {
+		visitTimes(visit, &b.Reports[i].At)
+	}
+	Updates{Unknown: b.Unknown}.eachTime(visit)
+}
+
+// Load fills a new journal with one that was saved for a cluster, and returns the revision that it is about. If it
+// returns an error, the journal has what came before the damage.
+func (j *Journal) Load(r io.Reader, cluster string) (fleet.Revision, error) {
+	all, err := readBatches(bufio.NewReader(r), cluster)
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	now := j.now()
+	shift := all.Wall.Sub(all.Saved)
+	if shift.Abs() < clockStep {
+		shift = 0
+	}
+	shift = min(shift, now.Sub(all.Saved)) // the clock may have been set back since
+	// The times get monotonic readings, so that their age stays right when the clock is set.
+	all.eachTime(func(t *time.Time) { *t = now.Add(t.Sub(now) + shift) })
+	j.grace = grace{started: now, watched: all.Watched, used: all.GraceUsed}
+	j.unsaved.news = true // this start
+	for _, n := range all.Nodes {
+		for _, b := range n.Boots {
+			one := &boot{Boot: b.Boot, maxHave: b.Boot.Swarm.Have, afterFailedAgent: b.AfterFailedAgent}
+			j.boots[n.Name] = limitBoots(append(j.boots[n.Name], one))
+		}
+		for _, w := range n.Warnings {
+			j.setWarning(warning{Warning: w})
+		}
+	}
+	for _, m := range all.Unknown {
+		j.mergeUnknown(m)
+	}
+	return all.Source.Revision, err
+}
+
+// readBatches returns the sum of the batches before the end or the first error.
+func readBatches(r *bufio.Reader, cluster string) (all batch, err error) {
+	if line, _ := r.Peek(len(fileHeader)); string(line) != fileHeader {
+		return all, fmt.Errorf("it begins with %q, want %q", line, fileHeader)
+	}
+	_, _ = r.Discard(len(fileHeader)) // they are in the buffer
+	nodes := map[string]savedNode{}
+	defer func() { all.Nodes = slices.Collect(maps.Values(nodes)) }()
+	var z gzip.Reader
+	var data bytes.Buffer
+	for number := 1; ; number++ {
+		if _, err := r.Peek(1); errors.Is(err, io.EOF) {
+			return all, nil
+		}
+		b, err := readBatch(r, &z, &data)
+		if err != nil {
+			return all, fmt.Errorf("batch %d: %w", number, err)
+		}
+		if b.Source.Cluster != cluster {
+			return all, fmt.Errorf("it belongs to the cluster with the ID %.40q", b.Source.Cluster)
+		}
+		for _, n := range b.Nodes {
+			nodes[n.Name] = n
+		}
+		for _, report := range b.Reports {
+			if boots := nodes[report.Node].Boots; len(boots) > 0 {
+				boots[len(boots)-1].Boot.LastSeen = report.At
+			}
+		}
+		if len(b.Unknown) == 0 {
+			b.Unknown = all.Unknown
+		}
+		all, all.Reports = b, nil
+	}
+}
+
+// readBatch reads one batch, with z and data as buffers. It decodes nothing before the checksum is verified.
+func readBatch(r *bufio.Reader, z *gzip.Reader, data *bytes.Buffer) (b batch, err error) {
+	if err := z.Reset(r); err != nil {
+		return b, err
+	}
+	z.Multistream(false)
+	data.Reset()
+	if _, err := data.ReadFrom(io.LimitReader(z, maxBatchSize)); err != nil {
+		return b, err
+	}
+	err = gob.NewDecoder(data).Decode(&b)
+	return b, err
+}
