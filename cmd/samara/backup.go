@@ -35,6 +35,9 @@ any of its machines. The file is only readable by its owner. Keep it that way.`,
 			const warning = "Keep it secret: it contains the keys of the cluster, with which anyone can impersonate its machines."
 			name := args[0]
 			if name == "-" {
+				if err := a.onlyFormats("standard output is the backup"); err != nil {
+					return err
+				}
 				if a.isTerminal(cmd.OutOrStdout()) {
 					return usagef("backup: standard output is a terminal; name a file, or use a pipe")
 				}

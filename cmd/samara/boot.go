@@ -129,13 +129,17 @@ func formatBoot(b fleet.Boot) string {
 		phases.add(string(p.Phase), seconds(p.At.Sub(first)), duration, bar, p.Detail)
 	}
 	text := head.String() + "\n" + phases.String()
-	if s := b.Swarm; s.Have > 0 || s.FromOrigin > 0 || s.FromPeers > 0 {
+	if s := b.Swarm; s.Have > 0 || s.FromOrigin > 0 || s.FromPeers > 0 || s.FromHTTPS > 0 {
 		state := "so far"
 		if s.Complete {
 			state = "complete"
 		}
-		text += fmt.Sprintf("\nimage: %s %s; received %s from controllers and %s from peers; sent %s to peers\n",
-			size(s.Have), state, size(s.FromOrigin), size(s.FromPeers), size(s.Uploaded))
+		controllers := size(s.FromOrigin+s.FromHTTPS) + " from controllers"
+		if s.FromHTTPS > 0 {
+			controllers += " (" + size(s.FromHTTPS) + " by HTTPS)"
+		}
+		text += fmt.Sprintf("\nimage: %s %s; received %s and %s from peers; sent %s to peers\n",
+			size(s.Have), state, controllers, size(s.FromPeers), size(s.Uploaded))
 	}
 	return text
 }

@@ -49,6 +49,11 @@ func (a *app) change(cmd *cobra.Command, do func(context.Context, *api.Client) (
 	})
 }
 
+// printNoChange prints an empty change for programs, and nothing for people.
+func (a *app) printNoChange(cmd *cobra.Command) error {
+	return a.print(cmd, result{data: api.Change{Changed: []api.Difference{}}})
+}
+
 // confirmedChange makes a change that a dry run accepts, after confirmation.
 func (a *app) confirmedChange(cmd *cobra.Command, yes bool, what string, o api.ChangeOptions, do func(context.Context, *api.Client, api.ChangeOptions) (api.Change, error)) error {
 	if !yes && !o.DryRun {

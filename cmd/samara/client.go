@@ -138,6 +138,22 @@ func (a *app) callWithoutTimeout(ctx context.Context, do func(context.Context, *
 	return a.withHint(do(ctx, c))
 }
 
+// A nodesFunc does something with nodes that may take long.
+type nodesFunc func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error
+
+// onNodes runs do with the names of the nodes that args select, for as long as it needs.
+func (a *app) onNodes(cmd *cobra.Command, args []string, do nodesFunc) error {
+	progress := a.newProgressBar(cmd)
+	defer progress.close()
+	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+		nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
+		if err != nil {
+			return err
+		}
+		return do(ctx, c, mapSlice(nodes, func(n api.NodeView) string { return n.Name }), progress)
+	})
+}
+
 // withHint adds to an error of the client the context in use, and what to do about it.
 func (a *app) withHint(err error) error {
 	t, _ := a.target() // connect has returned its error

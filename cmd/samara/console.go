@@ -43,13 +43,16 @@ continues, and the log shows where output may be missing.`,
 		}
 		if log {
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-				var lines []string
+				lines := []string{}
 				err := c.ReadConsole(ctx, args[0], api.ConsoleQuery{Lines: s.lines}, func(o api.ConsoleOutput) error {
 					lines = append(lines, api.ConsoleLines(o.Text)...)
 					return nil
 				})
 				return result{data: lines, text: strings.Join(append(lines, ""), "\n")}, err
 			})
+		}
+		if err := a.onlyFormats("a console is a terminal session, except with --log"); err != nil {
+			return err
 		}
 		return s.attach(cmd, args[0])
 	}

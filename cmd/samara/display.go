@@ -2,15 +2,11 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
-	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/term"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
@@ -18,9 +14,9 @@ import (
 
 // A frame is what a display shows at one moment.
 type frame struct {
-	data any    // for JSON
-	text string // of one screen
-	line string // for an output that is no terminal
+	data     any       // for JSON
+	sections []section // of one screen
+	line     string    // for an output that is no terminal
 }
 
 // frameInterval is the time between two frames.
@@ -28,12 +24,16 @@ const frameInterval = 2 * time.Second
 
 // watch shows what get returns, again and again until it is interrupted.
 func (a *app) watch(cmd *cobra.Command, get func(context.Context, *api.Client) (frame, error)) error {
-	if a.output != "table" && a.output != "json" {
-		return usagef("--output %s: a display has only table and json", a.output)
+	if err := a.onlyFormats("a display prints a stream", "json"); err != nil {
+		return err
 	}
 	d := display{out: cmd.OutOrStdout(), stderr: cmd.ErrOrStderr(), json: a.output == "json"}
 	if !d.json && a.isTerminal(d.out) {
-		d.height = func() int { return terminalHeight(d.out) }
+		d.screen = &screen{out: d.out, size: func() (int, int) { return terminalSize(d.out) }}
+		defer d.screen.close()
+		ctx, cancel := context.WithCancel(cmd.Context())
+		defer cancel()
+		go d.screen.followSize(ctx)
 	}
 	c, err := a.connect()
 	if err != nil {
@@ -61,28 +61,14 @@ func (a *app) watch(cmd *cobra.Command, get func(context.Context, *api.Client) (
 	}
 }
 
-func terminalHeight(w io.Writer) int {
-	const standard = 24
-	f, ok := w.(*os.File)
-	if !ok {
-		return standard
-	}
-	_, height, err := term.GetSize(int(f.Fd()))
-	if err != nil || height < 2 {
-		return standard
-	}
-	return height
-}
-
 // A display prints frames: JSON lines, a screen that is redrawn, or lines of text.
 type display struct {
 	out, stderr io.Writer
 	json        bool
-	height      func() int // of the terminal; nil if the output is none
+	screen      *screen // nil if the output is no terminal
 
 	started bool
 	failed  bool   // the last update
-	drawn   int    // lines of the screen
 	last    string // line of text
 	skipped int    // updates since that line
 }
@@ -98,16 +84,19 @@ func (d *display) update(f frame, err error) error {
 	case err != nil && d.failed:
 		return nil
 	case err != nil:
-		d.failed, d.drawn = true, 0
+		d.failed = true
+		if d.screen != nil {
+			return d.screen.warn("out of date, retrying: " + printable(err.Error()) + "\n")
+		}
 		_, err = fmt.Fprintf(d.stderr, "samara: %s; retrying\n", printable(err.Error()))
 		return err
 	}
 	d.started, d.failed = true, false
 	switch {
 	case d.json:
-		return json.NewEncoder(d.out).Encode(f.data)
-	case d.height != nil:
-		return d.redraw(f.text)
+		return writeJSONLine(d.out, f.data)
+	case d.screen != nil:
+		return d.screen.show(f.sections)
 	}
 	d.skipped++
 	if f.line == d.last || d.last != "" && d.skipped < minSkipped {
@@ -115,21 +104,5 @@ func (d *display) update(f frame, err error) error {
 	}
 	d.last, d.skipped = f.line, 0
 	_, err = fmt.Fprintln(d.out, f.line)
-	return err
-}
-
-// redraw replaces the screen by as many lines of text as fit.
-func (d *display) redraw(text string) error {
-	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
-	if limit := d.height() - 1; len(lines) > limit {
-		lines = append(lines[:limit-1], "...")
-	}
-	var b strings.Builder
-	if d.drawn > 0 {
-		fmt.Fprintf(&b, "\x1b[%dA", d.drawn) // up to the first line (ECMA-48, CUU)
-	}
-	b.WriteString("\r\x1b[J" + strings.Join(lines, "\n") + "\n") // clear to the end of the screen (ECMA-48, ED)
-	d.drawn = len(lines)
-	_, err := io.WriteString(d.out, b.String())
 	return err
 }

@@ -44,6 +44,14 @@ are removed from the text are deleted, after confirmation.`,
 	})
 }
 
+// abortEdit ends an edit whose text has not changed.
+func (a *app) abortEdit(cmd *cobra.Command) error {
+	if _, err := fmt.Fprintln(cmd.ErrOrStderr(), "samara: edit aborted, nothing was changed"); err != nil {
+		return err
+	}
+	return a.printNoChange(cmd)
+}
+
 func (a *app) newEdit(kind string, cmd *cobra.Command) *cobra.Command {
 	var o api.ChangeOptions
 	var yes bool
@@ -61,8 +69,7 @@ func (a *app) newEdit(kind string, cmd *cobra.Command) *cobra.Command {
 				return err
 			}
 			if len(edit.Puts)+len(edit.Deletes) == 0 {
-				_, err := fmt.Fprintln(cmd.ErrOrStderr(), "samara: edit aborted, nothing was changed")
-				return err
+				return a.abortEdit(cmd)
 			}
 			if len(edit.Deletes) > 0 {
 				if err := a.confirm(cmd, yes || o.DryRun, "delete "+foldRefs(edit.Deletes)); err != nil {

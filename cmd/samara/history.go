@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -166,8 +165,8 @@ each line is a JSON object.`,
   samara watch --after 1200 -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if a.output != "table" && a.output != "json" {
-				return usagef("--output %s: watch has only table and json", a.output)
+			if err := a.onlyFormats("watch prints a stream", "json"); err != nil {
+				return err
 			}
 			w := watcher{out: cmd.OutOrStdout(), stderr: cmd.ErrOrStderr(), json: a.output == "json", after: fleet.Revision(after)}
 			if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
@@ -241,7 +240,7 @@ func (w *watcher) print(l api.WatchLine) error {
 		return nil // a keepalive
 	}
 	if w.json {
-		return json.NewEncoder(w.out).Encode(l)
+		return writeJSONLine(w.out, l)
 	}
 	prefix := fmt.Sprintf("%d  ", l.Revision)
 	for line := range strings.Lines(formatDifferences(l.Changed, nil, true)) {

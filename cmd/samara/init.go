@@ -124,7 +124,14 @@ machines with "samara controller join".`,
 				Networks: []fleet.Network{*n.Network}, AuthorizedKeys: keys}); err != nil {
 				return err
 			}
-			if _, err := fmt.Fprintf(cmd.OutOrStdout(), "created cluster %s: controller %s at %s, network %s (%s), state in %s\n", cluster, host.id, address, network, n.Network.Subnet, host.dir); err != nil {
+			if err := a.print(cmd, result{
+				data: map[string]any{
+					"cluster": cluster, "id": host.id, "address": address,
+					"network": network, "subnet": n.Network.Subnet, "dir": host.dir,
+				},
+				text: fmt.Sprintf("created cluster %s: controller %s at %s, network %s (%s), state in %s\n",
+					cluster, host.id, address, network, n.Network.Subnet, host.dir),
+			}); err != nil {
 				return err
 			}
 			_, err = fmt.Fprint(cmd.ErrOrStderr(), startHint(host.dir),

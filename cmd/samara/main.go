@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -191,7 +190,7 @@ func newRoot(e environment) *cobra.Command {
 	a := &app{environment: e}
 	a.target = sync.OnceValues(a.chooseTarget)
 	root := group("samara", "Boot cluster nodes into RAM",
-		newInit(a), newServe(a), newStatus(a), newTop(a),
+		newInit(a), a.withoutFormats(newServe(a), "a controller only writes a log"), newStatus(a), newTop(a),
 		group("node", "Manage nodes", newNodeAdd(a), newNodeSet(a), newNodeUnset(a), newNodeEdit(a), newNodeList(a), newNodeShow(a),
 			newNodeDiff(a), newNodeSensors(a),
 			newNodeCopy(a), newNodeRename(a), newNodeDelete(a), newNodeUnknown(a), newNodeDiscover(a), newNodeTimeline(a), newNodeRefresh(a), newNodeHold(a, true), newNodeHold(a, false), newNodeHardware(a)),
@@ -215,7 +214,9 @@ func newRoot(e environment) *cobra.Command {
 			newControllerTransfer(a), newControllerRecover(a)),
 		group("cluster", "Manage cluster-wide settings", newClusterShow(a), newClusterSet(a), newClusterRotateKeys(a)),
 		newWatch(a), newEvents(a), newBackup(a), newRestore(a),
-		newContext(a), newVersion(a), newCompletion(), newMan())
+		newContext(a), newVersion(a),
+		a.withoutFormats(newCompletion(), "the output is a script"),
+		a.withoutFormats(newMan(), "it only writes files"))
 	root.Long = `Samara boots cluster nodes into RAM and distributes their images peer to peer.
 
 A head node that runs "samara serve" is a controller. All other commands connect
@@ -298,21 +299,6 @@ func nameArgumentErrors(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		nameArgumentErrors(sub)
 	}
-}
-
-// checkOutput rejects an output format that cmd does not have, before cmd does anything.
-func (a *app) checkOutput(cmd *cobra.Command) error {
-	isList := slices.Contains([]string{"list", "history", "events", "unknown"}, cmd.Name())
-	switch a.output {
-	case "table", "json", "yaml":
-		return nil
-	case "name", "csv":
-		if isList {
-			return nil
-		}
-		return usagef("--output %s: only lists have this format; want table, json or yaml", a.output)
-	}
-	return usagef("--output %q: want table, json or yaml, or for lists name or csv", a.output)
 }
 
 func newVersion(a *app) *cobra.Command {

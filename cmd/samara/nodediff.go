@@ -3,8 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -31,20 +29,22 @@ files is not shown. The exit status is 1 if a node could not be checked.`,
 		ValidArgsFunction: a.completeNodes,
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "also list everything else that was written over the image")
-	cmd.RunE = a.onNodes(func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error {
-		found, err := c.DiffNodes(ctx, api.DiffRequest{Nodes: nodes, All: all}, progress.update)
-		if err != nil {
-			return err
-		}
-		progress.close()
-		if err := a.print(cmd, result{data: found, text: diffsText(found), table: diffsTable(found)}); err != nil {
-			return err
-		}
-		if len(found.Unchecked) > 0 {
-			return fmt.Errorf("%s not checked", count(len(found.Unchecked), "node"))
-		}
-		return nil
-	})
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error {
+			found, err := c.DiffNodes(ctx, api.DiffRequest{Nodes: nodes, All: all}, progress.update)
+			if err != nil {
+				return err
+			}
+			progress.close()
+			if err := a.print(cmd, result{data: found, text: diffsText(found), table: diffsTable(found)}); err != nil {
+				return err
+			}
+			if len(found.Unchecked) > 0 {
+				return fmt.Errorf("%s not checked", count(len(found.Unchecked), "node"))
+			}
+			return nil
+		})
+	}
 	return cmd
 }
 
@@ -64,38 +64,23 @@ their overlays run afterwards.`,
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: a.completeNodes,
 	}
-	cmd.RunE = a.onNodes(func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error {
-		done, err := c.RefreshNodes(ctx, nodes, progress.update)
-		if err != nil {
-			return err
-		}
-		progress.close()
-		if _, err := fmt.Fprint(cmd.OutOrStdout(), refreshedText(len(nodes), done)); err != nil {
-			return err
-		}
-		if len(done.Failures) > 0 {
-			return fmt.Errorf("%s not refreshed", count(len(done.Failures), "node"))
-		}
-		return nil
-	})
-	return cmd
-}
-
-// onNodes returns a command that takes as long as the nodes which its arguments select need.
-func (a *app) onNodes(
-	do func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error,
-) func(*cobra.Command, []string) error {
-	return func(cmd *cobra.Command, args []string) error {
-		progress := a.newProgressBar(cmd)
-		defer progress.close()
-		return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-			nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error {
+			done, err := c.RefreshNodes(ctx, nodes, progress.update)
 			if err != nil {
 				return err
 			}
-			return do(ctx, c, mapSlice(nodes, func(n api.NodeView) string { return n.Name }), progress)
+			progress.close()
+			if err := a.print(cmd, result{data: done, text: refreshedText(len(nodes), done)}); err != nil {
+				return err
+			}
+			if len(done.Failures) > 0 {
+				return fmt.Errorf("%s not refreshed", count(len(done.Failures), "node"))
+			}
+			return nil
 		})
 	}
+	return cmd
 }
 
 func diffsText(found api.NodeDiffs) string {
@@ -138,15 +123,11 @@ func refreshedText(nodes int, done api.Refreshed) string {
 
 // failuresText returns a line for each reason, with its nodes.
 func failuresText(failures []api.RefreshFailure, prefix string) string {
-	failed := map[string][]string{}
+	var groups textGroups
 	for _, f := range failures {
-		failed[f.Reason] = append(failed[f.Reason], f.Node)
+		groups.addMessages(f.Node, prefix+f.Reason)
 	}
-	var b strings.Builder
-	for _, reason := range slices.Sorted(maps.Keys(failed)) {
-		fmt.Fprintf(&b, "%s: %s%s\n", fleet.FoldNames(failed[reason]), prefix, printable(reason))
-	}
-	return b.String()
+	return groups.lines("")
 }
 
 // differencesText returns differences under the names of the nodes that have them. They come from nodes, so nothing in

@@ -11,13 +11,12 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"go.yaml.in/yaml/v4"
 
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/inventory"
 )
 
 // A result is what a command prints, in the forms that --output selects.
@@ -26,6 +25,8 @@ type result struct {
 	names []string // name; only lists have it
 	table table    // table, csv
 	text  string   // printed in place of the table, if not empty
+
+	verbatim bool // text is the content of a file, which only a terminal gets without its control characters
 }
 
 // print writes r to standard output.
@@ -42,12 +43,23 @@ func (a *app) print(cmd *cobra.Command, r result) error {
 		text = strings.Join(append(slices.Clone(r.names), ""), "\n")
 	case a.output == "csv":
 		return r.table.writeCSV(cmd.OutOrStdout())
-	case r.text != "":
+	case r.verbatim && !a.isTerminal(cmd.OutOrStdout()):
 		text = r.text
+	case r.text != "":
+		text = printableLines(r.text)
 	default:
 		text = r.table.String()
 	}
 	_, err := io.WriteString(cmd.OutOrStdout(), text)
+	return err
+}
+
+// printLine writes one element of a stream to standard output.
+func (a *app) printLine(cmd *cobra.Command, data any, line string) error {
+	if a.output == "json" {
+		return writeJSONLine(cmd.OutOrStdout(), data)
+	}
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), printable(line))
 	return err
 }
 
@@ -77,7 +89,7 @@ func (t table) String() string {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			widths[i] = max(widths[i], utf8.RuneCountInString(printable(cell)))
+			widths[i] = max(widths[i], textWidth(printable(cell)))
 		}
 	}
 	left := maxWidth // for the last column
@@ -92,14 +104,15 @@ func (t table) String() string {
 			if t.fit && i == len(widths)-1 {
 				cell = truncate(cell, max(left, minTextCell))
 			}
-			line.WriteString(cell + strings.Repeat(" ", max(0, widths[i]+2-utf8.RuneCountInString(cell))))
+			line.WriteString(cell + strings.Repeat(" ", max(0, widths[i]+2-textWidth(cell))))
 		}
 		b.WriteString(strings.TrimRight(line.String(), " ") + "\n")
 	}
 	return b.String()
 }
 
-// writeCSV writes t as in RFC 4180: headings in lower case, and empty cells where people see "-".
+// writeCSV writes t as in RFC 4180: headings in lower case, and empty cells where people see "-". A spreadsheet
+// takes no cell for a formula.
 func (t table) writeCSV(w io.Writer) error {
 	out := csv.NewWriter(w)
 	rows := [][]string{make([]string, len(t.head))}
@@ -110,7 +123,7 @@ func (t table) writeCSV(w io.Writer) error {
 		cells := make([]string, max(len(t.head), len(row)))
 		for i, cell := range row {
 			if cell != "-" {
-				cells[i] = printable(cell)
+				cells[i] = inventory.EscapeFormula(printableLines(cell))
 			}
 		}
 		rows = append(rows, cells)
@@ -126,7 +139,7 @@ func encode(data any, format string) ([]byte, error) {
 	e.SetIndent("", "  ")
 	err := e.Encode(data)
 	if err != nil || format == "json" {
-		return b.Bytes(), err
+		return escapeControls(b.Bytes(), format), err
 	}
 	tokens := json.NewDecoder(&b)
 	tokens.UseNumber()
@@ -134,7 +147,17 @@ func encode(data any, format string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return yaml.Dump(root, yaml.WithLineWidth(-1))
+	text, err := yaml.Dump(root, yaml.WithLineWidth(-1))
+	return escapeControls(text, format), err
+}
+
+// writeJSONLine writes one value of a stream.
+func writeJSONLine(w io.Writer, data any) error {
+	line, err := json.Marshal(data)
+	if err == nil {
+		_, err = w.Write(append(escapeControls(line, "json"), '\n'))
+	}
+	return err
 }
 
 // yamlNode converts the next JSON value.
@@ -159,28 +182,15 @@ func yamlNode(tokens *json.Decoder) (*yaml.Node, error) {
 		_, err := tokens.Token() // the closing delimiter
 		return n, err
 	case string:
-		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: v}, nil
+		n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: v}
+		if strings.ContainsFunc(v, func(r rune) bool { return !isText(r) }) {
+			n.Style = yaml.DoubleQuotedStyle // the only one with escape sequences
+		}
+		return n, nil
 	case nil:
 		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Value: "null"}, nil
 	}
 	return &yaml.Node{Kind: yaml.ScalarNode, Value: fmt.Sprint(token)}, nil // a number or a boolean
-}
-
-// printable replaces control characters: machines that boot choose some of the text, and it must not control a terminal.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return unicode.ReplacementChar
-	}, s)
-}
-
-func truncate(s string, n int) string {
-	if runes := []rune(s); len(runes) > n {
-		return string(runes[:n-1]) + "…"
-	}
-	return s
 }
 
 // orDash returns s, or "-" if it is empty.
@@ -313,6 +323,8 @@ func (b *progressBar) update(p api.Progress) {
 	b.printed = now
 	line := progressLine(p, p.Done-b.startDone, now.Sub(b.started))
 	if b.terminal {
+		columns, _ := terminalSize(b.w)
+		line = truncate(line, columns-1)            // a line that wraps cannot be replaced
 		_, _ = fmt.Fprintf(b.w, "\r\x1b[K%s", line) // to the first column, and clear the line (ECMA-48, EL)
 		b.open = true
 		return

@@ -58,7 +58,7 @@ with .ww are templates; "samara overlay render" prints what they become.`,
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
 		if len(args) == 2 {
 			content, err := c.OverlayFile(ctx, args[0], args[1])
-			return result{data: api.FileContent{Content: content}, text: string(content)}, err
+			return result{data: api.FileContent{Content: content}, text: string(content), verbatim: true}, err
 		}
 		o, err := findOverlay(ctx, c, args[0])
 		t := table{head: []string{"PATH", "MODE", "OWNER", "GROUP", "SIZE", "SOURCE"}}

@@ -44,8 +44,7 @@ edit it with .ww added to its path. It keeps its mode and owner.`,
 				return err
 			}
 			if bytes.Equal(before, after.Content()) {
-				_, err := fmt.Fprintln(cmd.ErrOrStderr(), "samara: edit aborted, nothing was changed")
-				return err
+				return a.abortEdit(cmd)
 			}
 			return a.changeFile(cmd, args[0], args[1], after, overlaydir.Options{}, o)
 		},

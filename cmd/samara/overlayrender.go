@@ -45,7 +45,7 @@ one of them. Of a held node these are the files of the latest configuration.`,
 		if i < 0 {
 			return result{}, fmt.Errorf("%s: %w among the files of %s; samara overlay render %s lists them", args[1], fleet.ErrNotFound, args[0], args[0])
 		}
-		return result{data: all.Files[i], text: string(all.Files[i].Content)}, nil
+		return result{data: all.Files[i], text: string(all.Files[i].Content), verbatim: true}, nil
 	})
 }
 

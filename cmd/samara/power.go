@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -43,14 +42,7 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 		Example: fmt.Sprintf("  samara power %s 'n[001-100]'\n  samara power %s @rack3", action, action),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		progress := a.newProgressBar(cmd)
-		defer progress.close()
-		return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-			nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
-			if err != nil {
-				return err
-			}
-			names := mapSlice(nodes, func(n api.NodeView) string { return n.Name })
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, progress *progressBar) error {
 			if ends {
 				if err := a.confirm(cmd, yes, fmt.Sprintf("%s %s (%s)", action, fleet.FoldNames(names), count(len(names), "node"))); err != nil {
 					return err
@@ -84,28 +76,21 @@ and not stored.`,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var results []power.Result
-		progress := a.newProgressBar(cmd)
-		defer progress.close()
-		err := a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-			nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
-			if err != nil {
-				return err
-			}
-			names := mapSlice(nodes, func(n api.NodeView) string { return n.Name })
+		err := a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, progress *progressBar) error {
+			var err error
 			results, err = c.Power(ctx, api.PowerRequest{Nodes: names, Action: power.Certificate}, progress.update)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		progress.close()
 		found, failed := groupResults(results, func(r power.Result) string { return cmp.Or(r.Certificate, "its certificate is trusted") })
 		if _, err := fmt.Fprint(cmd.ErrOrStderr(), found); err != nil {
 			return err
 		}
 		fresh := slices.DeleteFunc(results, func(r power.Result) bool { return r.Certificate == "" })
 		if len(fresh) == 0 {
-			return failed
+			return cmp.Or(a.printNoChange(cmd), failed)
 		}
 		names := mapSlice(fresh, func(r power.Result) string { return r.Node })
 		if err := a.confirm(cmd, yes || o.DryRun, fmt.Sprintf("trust the BMCs of %s (%s)", fleet.FoldNames(names), count(len(names), "node"))); err != nil {
@@ -132,22 +117,19 @@ func (a *app) printPower(cmd *cobra.Command, results []power.Result) error {
 // groupResults returns a line for each group of alike results, with their error or what describe returns. The error has the number of machines that
 // failed.
 func groupResults(results []power.Result, describe func(power.Result) string) (t table, err error) {
-	nodes := map[string][]string{}
+	var groups textGroups
 	failed := 0
 	for _, r := range results {
-		what := r.Error
-		if what == "" {
-			what = describe(r)
-		} else {
+		if r.Error != "" {
+			groups.addFailure(r.Node, r.Error, r.Cause)
 			failed++
+			continue
 		}
-		nodes[what] = append(nodes[what], r.Node)
-	}
-	for _, what := range slices.SortedFunc(maps.Keys(nodes), func(a, b string) int { return len(nodes[b]) - len(nodes[a]) }) {
-		t.add(fleet.FoldNames(nodes[what]), what)
+		what := describe(r)
+		groups.add(r.Node, what, what)
 	}
 	if failed > 0 {
 		err = fmt.Errorf("%s of %d without success", count(failed, "machine"), len(results))
 	}
-	return t, err
+	return groups.table(), err
 }

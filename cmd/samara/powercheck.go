@@ -1,10 +1,8 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -28,14 +26,7 @@ shown together. The exit status is 1 if a node has a problem.`,
 		ValidArgsFunction: a.completeNodes,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		progress := a.newProgressBar(cmd)
-		defer progress.close()
-		return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-			nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
-			if err != nil {
-				return err
-			}
-			names := mapSlice(nodes, func(n api.NodeView) string { return n.Name })
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, progress *progressBar) error {
 			checks, err := c.CheckPower(ctx, api.PowerCheckRequest{Nodes: names}, progress.update)
 			if err != nil {
 				return err
@@ -69,7 +60,10 @@ func describeChecks(checks []power.Check) string {
 		if text := describeCheck(c); text != "" {
 			kinds.add(c.Node, text, text)
 		}
-		problems.addMessages(c.Node, c.Problems...)
+		if last := len(c.Problems) - 1; last >= 0 {
+			problems.addMessages(c.Node, c.Problems[:last]...)
+			problems.addFailure(c.Node, c.Problems[last], c.Cause)
+		}
 		warnings.addMessages(c.Node, c.Warnings...)
 	}
 	var paragraphs []string
@@ -77,7 +71,7 @@ func describeChecks(checks []power.Check) string {
 		head := fmt.Sprintf("%s (%s)\n", fleet.FoldNames(g.nodes), count(len(g.nodes), "node"))
 		paragraphs = append(paragraphs, head+g.text)
 	}
-	return joinParagraphs(append(paragraphs, warnings.lines("warning")+problems.lines("problem"))...)
+	return joinParagraphs(append(paragraphs, warnings.lines("warning: ")+problems.lines("problem: "))...)
 }
 
 // describeCheck returns the findings of a check, or "" if its BMC was not reached.
@@ -107,59 +101,4 @@ func describeCheck(c power.Check) string {
 // joinParagraphs puts empty lines between the texts that are not empty.
 func joinParagraphs(texts ...string) string {
 	return strings.Join(slices.DeleteFunc(texts, func(text string) bool { return text == "" }), "\n")
-}
-
-// textGroups collects nodes with alike texts. The zero value is empty.
-type textGroups struct {
-	groups []*textGroup
-	byKey  map[string]*textGroup
-}
-
-type textGroup struct {
-	nodes  []string
-	text   string // that of the first node
-	varies bool   // whether others have another one
-}
-
-func (gs *textGroups) add(node, key, text string) {
-	g := gs.byKey[key]
-	if g == nil {
-		g = &textGroup{text: text}
-		if gs.byKey == nil {
-			gs.byKey = map[string]*textGroup{}
-		}
-		gs.byKey[key], gs.groups = g, append(gs.groups, g)
-	}
-	g.nodes, g.varies = append(g.nodes, node), g.varies || text != g.text
-}
-
-// ownValue matches what is a node's own in a message: IP and MAC addresses, ports and fingerprints.
-var ownValue = regexp.MustCompile(`[[:xdigit:]]*([.:]+[[:xdigit:]]+){2,}|[[:xdigit:]]{64}`)
-
-// addMessages adds messages about a node. Those of two nodes are alike if they differ only in names and addresses.
-func (gs *textGroups) addMessages(node string, messages ...string) {
-	for _, m := range messages {
-		words := strings.Fields(ownValue.ReplaceAllString(m, ""))
-		words = slices.DeleteFunc(words, func(w string) bool { return strings.TrimRight(w, ",;:") == node })
-		gs.add(node, strings.Join(words, " "), m)
-	}
-}
-
-// sorted returns the groups, the largest first.
-func (gs *textGroups) sorted() []*textGroup {
-	slices.SortStableFunc(gs.groups, func(a, b *textGroup) int { return cmp.Compare(len(b.nodes), len(a.nodes)) })
-	return gs.groups
-}
-
-// lines returns a line for each group of messages.
-func (gs *textGroups) lines(label string) string {
-	var b strings.Builder
-	for _, g := range gs.sorted() {
-		nodes := fleet.FoldNames(g.nodes)
-		if g.varies {
-			nodes += ", for example " + g.nodes[0]
-		}
-		fmt.Fprintf(&b, "%s: %s: %s\n", label, nodes, printable(g.text))
-	}
-	return b.String()
 }

@@ -80,3 +80,16 @@ problem: n2: no answer
 		t.Errorf("with --all, got\n%s", got)
 	}
 }
+
+func TestPowerResultsHaveALineForEachCause(t *testing.T) {
+	results := []power.Result{{Node: "a1", Error: "its BMC at 10.2.9.9 is busy", Cause: "its BMC is busy"}}
+	for i := 1; i <= 600; i++ {
+		text := fmt.Sprintf("no answer from 10.2.%d.%d", i/256, i%256)
+		results = append(results, power.Result{Node: fmt.Sprint("n", i), Error: text, Cause: "no answer"})
+	}
+	results = append(results, power.Result{Node: "a0", State: power.StateOn})
+	got, err := printed(func(a *app, cmd *cobra.Command) error { return a.printPower(cmd, results) })
+	if want := "n[1-600]  no answer\na0        on\na1        its BMC at 10.2.9.9 is busy\n"; got != want || err == nil {
+		t.Errorf("got %v and\n%s\nwant an error and\n%s", err, got, want)
+	}
+}

@@ -136,7 +136,9 @@ status is 0 only if it is done and no node has failed.`,
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completeArgs(1, rolloutNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error { return waitForRollout(ctx, cmd, c, args) })
+			return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+				return a.waitForRollout(ctx, cmd, c, args)
+			})
 		},
 	}
 }
@@ -184,7 +186,10 @@ func findRollout(ctx context.Context, c *api.Client, args []string) (api.Rollout
 const rolloutPoll = 2 * time.Second
 
 // waitForRollout prints a line for each change of a rollout until no further step follows by itself.
-func waitForRollout(ctx context.Context, cmd *cobra.Command, c *api.Client, args []string) error {
+func (a *app) waitForRollout(ctx context.Context, cmd *cobra.Command, c *api.Client, args []string) error {
+	if err := a.onlyFormats("rollout watch prints a stream", "json"); err != nil {
+		return err
+	}
 	for last := ""; ; {
 		v, err := findRollout(ctx, c, args)
 		if err != nil && (last == "" || !isTemporary(err)) {
@@ -194,7 +199,7 @@ func waitForRollout(ctx context.Context, cmd *cobra.Command, c *api.Client, args
 			args = []string{v.Name}
 			if line := rolloutSummary(v); line != last {
 				last = line
-				if _, err := fmt.Fprintln(cmd.OutOrStdout(), line); err != nil {
+				if err := a.printLine(cmd, v, line); err != nil {
 					return err
 				}
 			}

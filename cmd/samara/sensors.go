@@ -35,16 +35,10 @@ each has one line, followed by the sensors that are not ok.`,
 		if events < 0 || events > power.MaxEvents {
 			return usagef("--events %d: want 0 to %d", events, power.MaxEvents)
 		}
-		progress := a.newProgressBar(cmd)
-		defer progress.close()
-		return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-			nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
-			if err != nil {
-				return err
-			}
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, progress *progressBar) error {
 			var found []power.Sensors
-			for names := range slices.Chunk(mapSlice(nodes, func(n api.NodeView) string { return n.Name }), api.MaxSensorNodes) {
-				more, err := c.ReadSensors(ctx, api.SensorsRequest{Nodes: names, Events: events}, progress.update)
+			for some := range slices.Chunk(names, api.MaxSensorNodes) {
+				more, err := c.ReadSensors(ctx, api.SensorsRequest{Nodes: some, Events: events}, progress.update)
 				if err != nil {
 					return err
 				}
@@ -83,7 +77,7 @@ func (a *app) printSensors(cmd *cobra.Command, found []power.Sensors, all bool) 
 			events.add(orDashes(s.Node, at, string(e.Severity), e.Message)...)
 		}
 		if warnings.addMessages(s.Node, s.Warnings...); s.Error != "" {
-			problems.addMessages(s.Node, s.Error)
+			problems.addFailure(s.Node, s.Error, s.Cause)
 			failed++
 		}
 	}
@@ -92,7 +86,7 @@ func (a *app) printSensors(cmd *cobra.Command, found []power.Sensors, all bool) 
 		shown = []table{readings, events}
 	}
 	shown = slices.DeleteFunc(shown, func(t table) bool { return len(t.rows) == 0 })
-	paragraphs := append(mapSlice(shown, table.String), warnings.lines("warning")+problems.lines("problem"))
+	paragraphs := append(mapSlice(shown, table.String), warnings.lines("warning: ")+problems.lines("problem: "))
 	err := a.print(cmd, result{data: found, text: joinParagraphs(paragraphs...)})
 	if err == nil && failed > 0 {
 		err = fmt.Errorf("%s of %d without success", count(failed, "machine"), len(found))

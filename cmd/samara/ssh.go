@@ -1,16 +1,15 @@
 package main
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"maps"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -19,7 +18,6 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 )
 
@@ -34,7 +32,10 @@ all nodes with the same output. Without a command, log in to a single node.
 Nodes are reached at their own addresses and must show the SSH host keys that the
 cluster gave them, whatever ~/.ssh/known_hosts says. Your key must be among those
 of "samara cluster set --ssh-key", or in the image. The exit status is 1 if the
-command fails on a node.`,
+command fails on a node.
+
+Of each node 1 MiB of output is kept. After 64 MiB of different outputs, 1 KiB of
+each further one is kept. A terminal gets no control characters from nodes.`,
 		Example: `  samara ssh 'n[001-100]' -- uptime
   samara ssh '@rack3' --parallel 10 -- systemctl restart slurmd
   samara ssh n1`,
@@ -44,6 +45,11 @@ command fails on a node.`,
 			command := 1
 			if at := cmd.ArgsLenAtDash(); at > 0 {
 				command = at
+			}
+			if command == len(args) {
+				if err := a.onlyFormats("a login is a terminal session"); err != nil {
+					return err
+				}
 			}
 			return s.run(cmd, args[:command], args[command:])
 		},
@@ -62,13 +68,6 @@ type sshCommand struct {
 	parallel int
 	limit    time.Duration
 	known    string // file with the host keys
-}
-
-// An sshResult is what a command wrote on a node, and how it ended.
-type sshResult struct {
-	node   string
-	output string
-	status string // "" for success
 }
 
 func (s *sshCommand) run(cmd *cobra.Command, selected, command []string) error {
@@ -113,13 +112,14 @@ func (s *sshCommand) run(cmd *cobra.Command, selected, command []string) error {
 	if err := cmd.Context().Err(); err != nil {
 		return err
 	}
-	if _, err := io.WriteString(cmd.OutOrStdout(), foldResults(results)); err != nil {
+	groups := results.sorted()
+	if err := s.printResults(cmd, groups); err != nil {
 		return err
 	}
 	failed := 0
-	for _, r := range results {
-		if r.status != "" {
-			failed++
+	for _, g := range groups {
+		if g.Error != "" {
+			failed += len(g.Nodes)
 		}
 	}
 	if failed > 0 {
@@ -128,17 +128,22 @@ func (s *sshCommand) run(cmd *cobra.Command, selected, command []string) error {
 	return nil
 }
 
+// sshAddress returns the address at which a node is reached; the zero Addr if it has none.
+func sshAddress(n api.NodeView) netip.Addr {
+	i, _ := n.Primary() // its only interface, or the choice of a controller that sends no OwnAddress
+	return cmp.Or(n.OwnAddress, i.IP)
+}
+
 // arguments returns those of ssh for a node.
 func (s *sshCommand) arguments(n api.NodeView, options ...string) ([]string, error) {
-	i, _ := n.Primary() // its only interface, or the choice of a controller that sends no OwnAddress
-	if n.OwnAddress.IsValid() {
-		i.IP = n.OwnAddress
-	}
-	if !i.IP.IsValid() {
+	address := sshAddress(n)
+	if !address.IsValid() {
 		return nil, fmt.Errorf("node %s has no address", n.Name)
 	}
+	options = append(options, s.user+"@"+address.String())
 	return append([]string{"-o", "StrictHostKeyChecking=yes", "-o", "UserKnownHostsFile=" + s.known, "-o", "GlobalKnownHostsFile=/dev/null", "-o", "HostKeyAlias=" + n.Name,
-		"-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=15", "-o", "ServerAliveCountMax=2", "-o", "LogLevel=ERROR"}, append(options, s.user+"@"+i.IP.String())...), nil
+		"-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=15", "-o", "ServerAliveCountMax=2",
+		"-o", "LogLevel=ERROR"}, options...), nil
 }
 
 // login runs a shell on a node, in this terminal.
@@ -158,18 +163,21 @@ func (s *sshCommand) login(cmd *cobra.Command, program string, n api.NodeView) e
 	return nil
 }
 
-// runAll runs a command on all nodes and returns the results in their order. It calls progress with the number of nodes that are done.
-func (s *sshCommand) runAll(ctx context.Context, program string, nodes []api.NodeView, command []string, progress func(done int)) []sshResult {
-	results := make([]sshResult, len(nodes))
+// runAll runs a command on all nodes. It calls progress with the number of nodes that are done.
+func (s *sshCommand) runAll(
+	ctx context.Context, program string, nodes []api.NodeView, command []string, progress func(done int),
+) *sshResults {
+	results := &sshResults{}
 	var g errgroup.Group
 	g.SetLimit(s.parallel)
 	var mu sync.Mutex
 	done := 0
-	for i, n := range nodes {
+	for _, n := range nodes {
 		g.Go(func() error {
-			results[i] = s.runOn(ctx, program, n, command)
+			r := s.runOn(ctx, program, n, command)
 			mu.Lock()
 			defer mu.Unlock()
+			results.add(n.Name, r)
 			done++
 			progress(done)
 			return nil
@@ -179,15 +187,10 @@ func (s *sshCommand) runAll(ctx context.Context, program string, nodes []api.Nod
 	return results
 }
 
-// maxOutput is what is kept of a command's output on one node, in bytes.
-const maxOutput = 1 << 20
-
 func (s *sshCommand) runOn(ctx context.Context, program string, n api.NodeView, command []string) sshResult {
-	r := sshResult{node: n.Name}
 	args, err := s.arguments(n, "-o", "BatchMode=yes")
 	if err != nil {
-		r.status = err.Error()
-		return r
+		return sshResult{ExitStatus: -1, Error: "it has no address"}
 	}
 	if s.limit > 0 {
 		var cancel context.CancelFunc
@@ -200,70 +203,42 @@ func (s *sshCommand) runOn(ctx context.Context, program string, n api.NodeView, 
 	out := &limitedBuffer{}
 	c.Stdout, c.Stderr = out, out
 	err = c.Run()
-	r.output = out.String()
-	var exit *exec.ExitError
+	r := sshResult{Output: string(out.kept), Truncated: out.cut, ExitStatus: c.ProcessState.ExitCode()}
 	switch {
 	case err == nil:
 	case s.limit > 0 && errors.Is(ctx.Err(), context.DeadlineExceeded):
-		r.status = fmt.Sprintf("ended after %s", s.limit)
-	case errors.As(err, &exit) && exit.ExitCode() == 255: // of ssh itself
-		r.status = "ssh failed"
+		r.Error = fmt.Sprintf("ended after %s", s.limit)
+	case r.ExitStatus == 255: // of ssh itself
+		r.Output, r.Error = sshFailure(r.Output, n.Name, sshAddress(n))
 	default:
-		r.status = err.Error()
+		r.Error = err.Error()
 	}
 	return r
 }
 
-// A limitedBuffer keeps the first maxOutput bytes.
-type limitedBuffer struct {
-	bytes.Buffer
-	cut bool
-}
+// sshMessage matches what OpenSSH prints last when a connection fails, with HOST for the address. The groups that
+// have matched are the cause.
+var sshMessage = regexp.MustCompile(`(?m)^(?:` + strings.Join([]string{
+	`ssh: connect to host HOST port \d+: (.+?)`,
+	`\S+@HOST: (Permission denied.*?)\.?`,
+	`(?:kex_exchange_identification: .*\n)?(Connection (?:closed|reset)) by HOST port \d+`,
+	`(Connection timed out) during banner exchange\r?\nConnection to HOST port \d+ timed out`,
+	`Connection to HOST (closed by remote host)\.`,
+	`Timeout, (server) HOST( not responding)\.`,
+}, "|") + `)\r?\n\z`)
 
-func (b *limitedBuffer) Write(p []byte) (int, error) {
-	left := maxOutput - b.Len()
-	if len(p) > left {
-		b.cut = true
+// sshFailure separates the output of a command from the reason why ssh has failed, which then is the same for all nodes
+// that fail alike.
+func sshFailure(output, node string, address netip.Addr) (rest, failure string) {
+	const failed, host = "ssh failed", "HOST"
+	if strings.HasSuffix(strings.TrimSpace(output), "Host key verification failed.") && strings.Contains(output, node) {
+		return "", failed + ": its host key is not the one that the cluster gave it; reboot it to restore that"
 	}
-	b.Buffer.Write(p[:min(len(p), left)])
-	return len(p), nil
-}
-
-func (b *limitedBuffer) String() string {
-	if b.cut {
-		return b.Buffer.String() + "\n(truncated)\n"
+	general := strings.ReplaceAll(output, address.String(), host)
+	match := sshMessage.FindStringSubmatch(general)
+	if match == nil {
+		return output, failed
 	}
-	return b.Buffer.String()
-}
-
-// foldResults returns the output of all nodes, once for those with the same output and status.
-func foldResults(results []sshResult) string {
-	type alike struct{ output, status string }
-	nodes := map[alike][]string{}
-	first := map[alike]int{}
-	for i, r := range results {
-		key := alike{r.output, r.status}
-		if _, seen := nodes[key]; !seen {
-			first[key] = i
-		}
-		nodes[key] = append(nodes[key], r.node)
-	}
-	keys := slices.SortedFunc(maps.Keys(nodes), func(a, b alike) int {
-		if failed := strings.Compare(a.status, b.status); failed != 0 {
-			return failed // success first
-		}
-		return first[a] - first[b]
-	})
-	var b strings.Builder
-	for _, key := range keys {
-		b.WriteString(fleet.FoldNames(nodes[key]) + ":")
-		if key.status != "" {
-			b.WriteString(" " + key.status)
-		}
-		b.WriteString("\n")
-		for line := range strings.Lines(key.output) {
-			b.WriteString("  " + strings.TrimSuffix(line, "\n") + "\n")
-		}
-	}
-	return b.String()
+	message := strings.ReplaceAll(match[0], host, address.String())
+	return strings.TrimSuffix(output, message), failed + ": " + strings.Join(match[1:], "")
 }

@@ -11,13 +11,6 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 )
 
-func TestAlikeOutputIsFolded(t *testing.T) {
-	got := foldResults([]sshResult{{"n1", "up\n", ""}, {"n2", "", "exit status 1"}, {"n3", "up\n", ""}, {"n4", "down\nnow", ""}})
-	if want := "n[1,3]:\n  up\nn4:\n  down\n  now\nn2: exit status 1\n"; got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
-	}
-}
-
 func TestHostsFileKeepsOtherLines(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "etc", "hosts")
 	write := func(lines string) string {

@@ -133,12 +133,13 @@ quarantined  1    #
 rollout debian-5: running, wave 1 of 2, 1 of 3 nodes ready, about 5 min left
 
 debian:3: nodes 311/312 complete, 1 fetching at 0 B/s; controllers sent 1.03 images
+
 SLOW NODE  RACK  PROGRESS                   RATE      REASON
 n9         r1    ###################-  99%  120 kB/s  its link is slow
 
 problem: n7: 7 GPUs instead of 8
 `
-	if diff := cmp.Diff(want, formatOverview(o, time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC))); diff != "" {
+	if diff := cmp.Diff(want, joinSections(overviewSections(o, time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)))); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 }

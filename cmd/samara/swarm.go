@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -56,21 +57,29 @@ seconds.`,
 	return cmd
 }
 
-func swarmFrame(v api.SwarmView) frame { return frame{v, formatSwarm(v), swarmSummary(v)} }
+func swarmFrame(v api.SwarmView) frame { return frame{v, swarmSections(v), swarmSummary(v)} }
 
-// formatSwarm returns a swarm on one screen, or on one line if nothing is wrong.
-func formatSwarm(v api.SwarmView) string {
+func formatSwarm(v api.SwarmView) string { return joinSections(swarmSections(v)) }
+
+// swarmSections returns a swarm on one screen, or on one line if nothing is wrong.
+func swarmSections(v api.SwarmView) []section {
 	notSeeding := func(c api.SwarmController) bool { return !c.Alive || !c.Seeds }
 	if v.Nodes.Complete == v.Nodes.Total && len(v.Stragglers)+len(v.BannedPeers) == 0 && !slices.ContainsFunc(v.Controllers, notSeeding) {
-		return swarmSummary(v) + "\n"
+		return []section{{text: swarmSummary(v) + "\n"}}
 	}
-	var parts []string
-	for _, t := range []table{swarmTable(v), rackTable(v.Racks), originTable(v.Controllers), slowNodeTable(v.Stragglers), bannedPeerTable(v.BannedPeers)} {
-		if len(t.rows) > 0 {
-			parts = append(parts, t.String())
+	of := func(name string, t table, rank int) section {
+		if len(t.rows) == 0 {
+			return section{}
 		}
+		return section{name: name, text: t.String(), rank: rank, least: 4}
 	}
-	return strings.Join(parts, "\n")
+	return []section{
+		of("totals", swarmTable(v), 0),
+		of("racks", rackTable(v.Racks), 4),
+		of("controllers", originTable(v.Controllers), 3),
+		of("slow nodes", slowNodeTable(v.Stragglers), 1),
+		of("banned peers", bannedPeerTable(v.BannedPeers), 2),
+	}
 }
 
 // swarmSummary returns "debian:3: nodes 309/312 complete, 3 fetching at 1.4 GB/s; controllers sent 1.03 images".
@@ -79,20 +88,29 @@ func swarmSummary(v api.SwarmView) string {
 	if v.Nodes.Fetching > 0 {
 		rate = " at " + size(v.Rate) + "/s"
 	}
-	return fmt.Sprintf("%s: nodes %s; controllers sent %.2f images", v.Image, nodeProgress(v.Nodes, rate), v.Ratio)
+	return fmt.Sprintf("%s: nodes %s; controllers sent %.2f images", v.Image, nodeProgress(v, rate), v.Ratio)
 }
 
 // nodeProgress counts nodes by what they do.
-func nodeProgress(n api.SwarmNodes, rate string) string {
+func nodeProgress(v api.SwarmView, rate string) string {
+	n, incomplete := v.Nodes, v.Incomplete
+	if incomplete == nil { // a controller of an earlier release
+		incomplete = map[string]int{api.SwarmFetching: n.Fetching, api.StateSilent: n.Silent}
+	}
 	text := fmt.Sprintf("%d/%d complete", n.Complete, n.Total)
-	for _, c := range []struct {
-		count int
-		what  string
-	}{{n.Fetching, "fetching" + rate}, {n.Silent, "silent"}, {n.Paused, "paused seeding"}, {n.Ended, "stopped seeding"}} {
-		if c.count > 0 {
-			text += fmt.Sprintf(", %d %s", c.count, c.what)
+	add := func(nodes int, what string) {
+		if nodes > 0 {
+			text += fmt.Sprintf(", %d %s", nodes, what)
 		}
 	}
+	add(incomplete[api.SwarmFetching], api.SwarmFetching+rate)
+	for _, state := range slices.Sorted(maps.Keys(incomplete)) {
+		if state != api.SwarmFetching {
+			add(incomplete[state], state)
+		}
+	}
+	add(n.Paused, "paused seeding")
+	add(n.Ended, "stopped seeding")
 	return text
 }
 
@@ -103,7 +121,7 @@ func swarmTable(v api.SwarmView) table {
 	}
 	var t table
 	t.add("image", fmt.Sprintf("%s, %s in %s", v.Image, size(v.Size), count(v.Pieces, "piece")))
-	t.add("nodes", nodeProgress(v.Nodes, ""))
+	t.add("nodes", nodeProgress(v, ""))
 	t.add("rate", rate)
 	t.add("controllers", fmt.Sprintf("sent %s to nodes, %.2f images", size(v.Sent), v.Ratio))
 	return t

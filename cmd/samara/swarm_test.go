@@ -111,9 +111,6 @@ func TestDisplay(t *testing.T) {
 	}{
 		"in a pipe": {display{}, "debian:3: nodes 50/210 complete, 140 fetching at 1.4 GB/s, 20 silent, 2 paused seeding; controllers sent 1.03 images\n" +
 			"debian:3: nodes 312/312 complete; controllers sent 1.03 images\n"},
-		"on a terminal of four lines": {display{height: func() int { return 4 }},
-			"\r\x1b[JA\nB\n...\n" + "\x1b[3A\r\x1b[JA\nB\n...\n" +
-				"\r\x1b[JC\n" + strings.Repeat("\x1b[1A\r\x1b[JC\n", 3)},
 	} {
 		var out, said strings.Builder
 		w := c.w
@@ -123,11 +120,7 @@ func TestDisplay(t *testing.T) {
 				t.Fatalf("%s: %v", what, err)
 			}
 		}
-		got := strings.NewReplacer("image        debian:3, 1.2 GB in 1200 pieces", "A",
-			"nodes        50/210 complete, 140 fetching, 20 silent, 2 paused seeding", "B",
-			"debian:3: nodes 312/312 complete; controllers sent 1.03 images", "C").Replace(out.String())
-		want := strings.ReplaceAll(c.want, "debian:3: nodes 312/312 complete; controllers sent 1.03 images", "C")
-		if diff := cmp.Diff(want, got); diff != "" {
+		if diff := cmp.Diff(c.want, out.String()); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", what, diff)
 		}
 		if said.String() != interrupted {

@@ -27,13 +27,15 @@ func newTop(a *app) *cobra.Command {
 		Short: "Watch nodes boot, rollouts and downloads",
 		Long: `Watch what the cluster does: how many nodes are in each phase of their boot,
 rollouts, downloads of images with their rates, slow nodes, and problems. The display
-is updated every two seconds until it is interrupted.`,
+is updated every two seconds until it is interrupted. Where the terminal is too
+small, lines are cut, problems are kept before the rest, and the last line names
+what is not shown. With -o json, each update is a line of JSON.`,
 		Example: "  samara top",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return a.watch(cmd, func(ctx context.Context, c *api.Client) (frame, error) {
 				o, err := readOverview(ctx, c)
-				return frame{o, formatOverview(o, time.Now()), "nodes " + countStates(o.Status.Nodes)}, err
+				return frame{o, overviewSections(o, time.Now()), "nodes " + countStates(o.Status.Nodes)}, err
 			})
 		},
 	}
@@ -76,30 +78,40 @@ func readOverview(ctx context.Context, c *api.Client) (o overview, err error) {
 	return o, nil
 }
 
-// formatOverview returns an overview in 80 columns.
-func formatOverview(o overview, now time.Time) string {
-	var b strings.Builder
+// overviewSections returns the screen of an overview. After its first line, problems matter most.
+func overviewSections(o overview, now time.Time) []section {
 	s := o.Status
-	fmt.Fprintf(&b, "%s  %s  revision %d  %s\n\n", orDash(s.Cluster), quorumOf(s.Controllers), s.Revision, now.Format(time.TimeOnly))
+	head := fmt.Sprintf("%s  %s  revision %d  %s\n",
+		orDash(s.Cluster), quorumOf(s.Controllers), s.Revision, now.Format(time.TimeOnly))
+	var rollouts, downloads, slow strings.Builder
+	for _, v := range o.Rollouts {
+		fmt.Fprintf(&rollouts, "rollout %s\n", rolloutSummary(v))
+	}
+	for _, v := range o.Swarms {
+		downloads.WriteString(swarmSummary(v) + "\n")
+		if len(v.Stragglers) > 0 {
+			slow.WriteString(slowNodeTable(v.Stragglers).String())
+		}
+	}
+	return []section{
+		{name: "the heading", text: head, least: 1},
+		{name: "states", text: stateTable(s).String(), rank: 2, least: 8},
+		{name: "rollouts", text: rollouts.String(), rank: 3, least: 2},
+		{name: "downloads", text: downloads.String(), rank: 4, least: maxSwarms},
+		{name: "slow nodes", text: slow.String(), rank: 5},
+		{name: "problems (samara status)", text: strings.TrimPrefix(formatProblems(s), "\n"), rank: 1, least: 4},
+	}
+}
+
+// stateTable has a bar for each state that nodes are in.
+func stateTable(s api.Status) (t table) {
 	total := 0
 	for _, n := range s.Nodes {
 		total += n
 	}
-	states := table{}
 	for _, state := range statesInOrder(s.Nodes) {
 		n := s.Nodes[state]
-		states.add(state, fmt.Sprint(n), strings.Repeat("#", max(1, n*maxBar/total)))
+		t.add(state, fmt.Sprint(n), strings.Repeat("#", max(1, n*maxBar/total)))
 	}
-	b.WriteString(states.String())
-	for _, v := range o.Rollouts {
-		fmt.Fprintf(&b, "\nrollout %s\n", rolloutSummary(v))
-	}
-	for _, v := range o.Swarms {
-		fmt.Fprintf(&b, "\n%s\n", swarmSummary(v))
-		if len(v.Stragglers) > 0 {
-			b.WriteString(slowNodeTable(v.Stragglers).String())
-		}
-	}
-	b.WriteString(formatProblems(s))
-	return b.String()
+	return t
 }

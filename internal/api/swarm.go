@@ -22,11 +22,22 @@ type SwarmView struct {
 	Rate   int64         `json:"rate"`             // bytes per second that nodes receive now, all together
 	ETA    time.Duration `json:"eta_ns,omitempty"` // until all that fetch have it, at that rate; 0 if none fetches, or nothing moves
 
+	// Incomplete counts the nodes that lack the image, or do not report: by SwarmFetching, SwarmStalled, SwarmBooting,
+	// or else by their state, as in a NodeView.
+	Incomplete map[string]int `json:"incomplete,omitempty"`
+
 	Controllers []SwarmController `json:"controllers"`  // by id
 	Racks       []SwarmRack       `json:"racks"`        // by name; "" is that of the nodes without one
 	Stragglers  []Straggler       `json:"stragglers"`   // nodes that are far behind the others; the last one first
 	BannedPeers []BannedPeer      `json:"banned_peers"` // by nodes of this swarm; ordered by node and address
 }
+
+// What a node does that lacks an image.
+const (
+	SwarmBooting  = "booting" // its download has not begun
+	SwarmFetching = "fetching"
+	SwarmStalled  = "stalled" // it reports, and receives nothing
+)
 
 // SwarmNodes counts the nodes that boot an image version: those that the state assigns it to, and those that run it still.
 type SwarmNodes struct {

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/tracker"
 	"github.com/samara-hpc/samara/seeder/peerselect"
@@ -63,7 +64,8 @@ func memberOf(t *testing.T, a *agents, d fleet.Digest) peerselect.Member {
 
 func swarmsOf(a *agents, now func() time.Time) *tracker.Swarms {
 	return &tracker.Swarms{State: a.state, Blobs: a.blobs, Tracker: a.tracker, Allowlist: a.allowlist, Now: now,
-		Origins: func(fleet.Digest) []api.SwarmController { return nil }}
+		Observed: func() nodestate.Source { return nodestate.Source{Now: now()} },
+		Origins:  func(fleet.Digest) []api.SwarmController { return nil }}
 }
 
 // lastSeenAt reports whether the last report of a node that fetches a blob counts as made at that time.

@@ -220,7 +220,8 @@ func (m *powerService) reboot(ctx context.Context, state fleet.State, nodes []st
 		switch {
 		case results[name].Node != "":
 		case err == nil && !state.Netboots(n): // it may run jobs all the same
-			results[name] = power.Result{Node: name, Error: fmt.Sprintf("another server boots it; to switch it off and on all the same: samara power cycle %s", name)}
+			const external = "another server boots it; to switch it off and on all the same: samara power cycle "
+			results[name] = power.Result{Node: name, Error: external + name, Cause: external + power.AnyNodes}
 		default:
 			silent = append(silent, name)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/netboot"
+	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/replication"
@@ -261,6 +262,10 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Origins:   s.blobs.Origins,
 		Ran:       s.journal.LastImage,
 		Now:       time.Now,
+		Observed: func() nodestate.Source {
+			j := s.journal
+			return nodestate.Source{Now: time.Now(), Latest: j.Latest(), Warnings: j.Warnings(), Ran: j.LastImage}
+		},
 	}
 	backups := &backups{dir: s.dir, state: s.state, blobs: s.blobStore, version: s.Version, now: time.Now}
 	others := &peerServer{store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled, epoch: identity.NewID(), heartbeat: health.heartbeat}

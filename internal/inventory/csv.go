@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -64,7 +65,7 @@ func ParseCSV(f config.File) ([]Node, error) {
 		}
 		n := Node{Position: config.Position{File: f.Name, Line: line, Column: 1}}
 		for i, cell := range row {
-			cell = strings.TrimSpace(cell)
+			cell = unescapeFormula(strings.TrimSpace(cell))
 			var err error
 			switch {
 			case columns[i] == "name":
@@ -87,6 +88,28 @@ func ParseCSV(f config.File) ([]Node, error) {
 		nodes = append(nodes, n)
 	}
 	return nil, faults
+}
+
+// formula matches cells that a spreadsheet evaluates (OWASP, "CSV Injection"), also after apostrophes. Of those,
+// negativeNumber matches the harmless ones.
+var (
+	formula        = regexp.MustCompile(`^'*( *[-=+@＝＋－＠]|[\t\r\n])`)
+	negativeNumber = regexp.MustCompile(`^-\d+(\.\d+)?$`)
+)
+
+// EscapeFormula puts an apostrophe before a cell that a spreadsheet would evaluate. ParseCSV removes it.
+func EscapeFormula(cell string) string {
+	if formula.MatchString(cell) && !negativeNumber.MatchString(cell) {
+		return "'" + cell
+	}
+	return cell
+}
+
+func unescapeFormula(cell string) string {
+	if rest, ok := strings.CutPrefix(cell, "'"); ok && EscapeFormula(rest) == cell {
+		return rest
+	}
+	return cell
 }
 
 // columnPath returns the path of the field that a column has.

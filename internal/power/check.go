@@ -24,6 +24,8 @@ type Check struct {
 	// Problems are reasons why an action or the console would fail, each with what to do.
 	Problems []string `json:"problems,omitempty"`
 	Warnings []string `json:"warnings,omitempty"` // about what works, but less well than it could
+	// Cause is that of the last problem, if that has ended the check. See Result.
+	Cause string `json:"cause,omitempty"`
 }
 
 // inspectTimeout limits Check and Sensors for one BMC. They take dozens of requests, and a BMC up to a second for each.
@@ -49,7 +51,8 @@ func (s *Switch) Check(ctx context.Context, machines []Machine, progress func(do
 			return nil
 		})
 		if err != nil {
-			c.Problems = append(c.Problems, err.Error())
+			text, cause := describe(err)
+			c.Problems, c.Cause = append(c.Problems, text), cause
 		}
 		c.clean()
 		return c

@@ -82,11 +82,11 @@ func openIPMI(ctx context.Context, m Machine) (*ipmiBMC, error) {
 		}
 	}
 	if refusedLevel {
-		return nil, fmt.Errorf("its BMC at %s %w: the user has no privilege for IPMI over LAN; "+
-			"enable the user in the BMC, as operator or administrator", m.BMC.Address, ErrRejected)
+		return nil, errorf("%s %w: the user has no privilege for IPMI over LAN; "+
+			"enable the user in the BMC, as operator or administrator", m.itsBMC(), ErrRejected)
 	}
-	return nil, fmt.Errorf("its BMC at %s opens no IPMI session (%s); enable cipher suite 17 or 3 in the BMC",
-		m.BMC.Address, strings.Join(refusals, "; "))
+	return nil, errorf("%s opens no IPMI session (%s); enable cipher suite 17 or 3 in the BMC",
+		m.itsBMC(), strings.Join(refusals, "; "))
 }
 
 // login opens the session with the cipher suite and privilege of i.
@@ -98,7 +98,7 @@ func (i *ipmiBMC) login(ctx context.Context) (err error) {
 	}
 	i.client.WithRetry(ipmiTries - 1).WithMaxPrivilegeLevel(i.privilege).WithCipherSuiteID(i.suite)
 	if i.link, err = dialIPMI(i.client, at); err != nil {
-		return fmt.Errorf("its BMC at %s: %w", b.Address, err)
+		return errorf("%s: %w", i.machine.itsBMC(), err)
 	}
 	connect := i.connect20
 	if b.Driver == fleet.BMCLAN {
@@ -138,8 +138,8 @@ func (i *ipmiBMC) checkVersion(ctx context.Context) error {
 	}
 	m := i.machine
 	if err != nil {
-		return fmt.Errorf("no answer from its BMC at %s; check the address and the port, "+
-			"and that IPMI over LAN is enabled in the BMC", m.BMC.Address)
+		return errorf("no answer from %s; check the address and the port, "+
+			"and that IPMI over LAN is enabled in the BMC", m.itsBMC())
 	}
 	var has app.GetChannelAuthenticationCapabilitiesResponse
 	if err := i.link.parse(answer, &has); err != nil {
@@ -148,9 +148,9 @@ func (i *ipmiBMC) checkVersion(ctx context.Context) error {
 	only20 := has.SupportIPMIv20 && !has.SupportIPMIv15 && has.ChooseAuthType() == types.AuthTypeNone
 	switch lan := m.BMC.Driver == fleet.BMCLAN; {
 	case lan && only20 && !has.AuthTypeNoneSupported:
-		return fmt.Errorf("its BMC at %s has no IPMI 1.5; samara node set %s --ipmiinterface lanplus", m.BMC.Address, m.Node)
+		return errorf("%s has no IPMI 1.5; samara node set %s --ipmiinterface lanplus", m.itsBMC(), m.name())
 	case !lan && !has.IPMIv20ExtendedAvailable:
-		return fmt.Errorf("its BMC at %s has no IPMI 2.0; samara node set %s --ipmiinterface lan", m.BMC.Address, m.Node)
+		return errorf("%s has no IPMI 2.0; samara node set %s --ipmiinterface lan", m.itsBMC(), m.name())
 	}
 	return nil
 }
@@ -213,7 +213,11 @@ func (i *ipmiBMC) suiteFailed(reason error) error {
 	if !i.link.answered.Load() {
 		return fmt.Errorf("%w %d: no answer", errSuite, i.suite)
 	}
-	return fmt.Errorf("%w %d: %w", errSuite, i.suite, reason)
+	var refused *types.RmcpStatusError
+	if !errors.As(reason, &refused) {
+		return fmt.Errorf("%w %d: no valid answer", errSuite, i.suite)
+	}
+	return fmt.Errorf("%w %d: %w", errSuite, i.suite, refused)
 }
 
 // connect15 opens a session of IPMI 1.5. Each of its commands gives the same completion codes another meaning (IPMI
@@ -283,22 +287,22 @@ func (i *ipmiBMC) askUntilDone(ctx context.Context, request types.Request, respo
 
 // explain returns the error of a command in words for a person. The completion code stays in it.
 func (i *ipmiBMC) explain(c types.Command, err error) error {
-	at := i.machine.BMC.Address
+	its := i.machine.itsBMC()
 	refused, ok := types.IsResponseError(err)
 	switch {
 	case !ok && !i.link.answered.Load():
-		return fmt.Errorf("no answer from its BMC at %s to %s", at, c.Name)
-	case !ok || refused.CompletionCode() == types.CodeOK: // the answer cannot be parsed
-		return fmt.Errorf("the answer of its BMC at %s to %s: %w", at, c.Name, err)
+		return errorf("no answer from %s to %s", its, c.Name)
+	case !ok || refused.CompletionCode() == types.CodeOK: // the answer cannot be parsed, or is one to an earlier request
+		return errorf("no valid answer from %s to %s; try again, or restart the BMC", its, c.Name)
 	}
 	switch r := (refusal{c, refused.CompletionCode()}); r.code { // IPMI 2.0, table 5-2
 	case types.CodeNodeBusy, types.CodeProcessTimeout, types.CodeOutOfSpace, types.CodeCannotProvideResponseSDRRInUpdate,
 		types.CodeCannotProvideResponseBMCInitialize:
 		return fmt.Errorf("%w: it %w", errBusy, r)
 	case types.CodeInsufficientPrivilege:
-		return fmt.Errorf("its BMC at %s %w; the user is %s, and needs a higher privilege in the BMC", at, r, i.role())
+		return errorf("%s %w; the user is %s, and needs a higher privilege in the BMC", its, r, i.role())
 	default:
-		return fmt.Errorf("its BMC at %s %w", at, r)
+		return errorf("%s %w", its, r)
 	}
 }
 

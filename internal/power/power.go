@@ -64,6 +64,8 @@ type Result struct {
 	// Certificate is the SHA-256 fingerprint of the BMC's certificate, "" if that is trusted. Only the action Certificate reads it.
 	Certificate string `json:"certificate,omitempty"`
 	Error       string `json:"error,omitempty"`
+	// Cause is Error without the names, addresses and fingerprints of the machine, so that alike failures are equal.
+	Cause string `json:"cause,omitempty"`
 }
 
 // Limits. A machine may take a minute to report that it is on, and be on all the same.
@@ -165,7 +167,7 @@ func (s *Switch) acquire(ctx context.Context, m Machine) (release func(), err er
 func (s *Switch) one(ctx context.Context, m Machine, a Action) Result {
 	release, err := s.acquire(ctx, m)
 	if err != nil {
-		return Result{Node: m.Node, Error: err.Error()}
+		return Result{Node: m.Node, Error: err.Error(), Cause: err.Error()}
 	}
 	defer release()
 	timeout := s.action
@@ -180,15 +182,15 @@ func (s *Switch) one(ctx context.Context, m Machine, a Action) Result {
 	} else {
 		r.State, err = s.perform(limited, m, a)
 	}
-	if err != nil {
-		r.Error = printable(err.Error())
-		if expired(limited) {
-			r.Error = printable(errTimeout(m, timeout, err).Error())
-			if r.State != "" && !errors.Is(err, errBusy) && !errors.Is(err, errLeftOff) {
-				r.Error = fmt.Sprintf("it is still %s %s after the request", r.State, timeout)
-			}
-		}
+	switch {
+	case err == nil:
+		return r
+	case expired(limited) && r.State != "" && !errors.Is(err, errBusy) && !errors.Is(err, errLeftOff):
+		err = fmt.Errorf("it is still %s %s after the request", r.State, timeout)
+	case expired(limited):
+		err = errTimeout(m, timeout, err)
 	}
+	r.Error, r.Cause = describe(err)
 	return r
 }
 
@@ -198,9 +200,9 @@ func errTimeout(m Machine, timeout time.Duration, last error) error {
 	case errors.Is(last, errLeftOff):
 		return last
 	case errors.Is(last, errBusy):
-		return fmt.Errorf("its BMC at %s is still busy after %s; try again, or restart it: %w", m.BMC.Address, timeout, last)
+		return errorf("%s is still busy after %s; try again, or restart it: %w", m.itsBMC(), timeout, last)
 	}
-	return fmt.Errorf("no answer from its BMC at %s within %s", m.BMC.Address, timeout)
+	return errorf("no answer from %s within %s", m.itsBMC(), timeout)
 }
 
 // expired reports whether the deadline of ctx has passed, even if its timer has not fired yet.
@@ -298,7 +300,7 @@ func (s *Switch) offAndOn(ctx context.Context, m Machine, c bmc) (State, error) 
 			return s.await(ctx, c, StateOff, StateOn)
 		}
 	}
-	return StateOff, fmt.Errorf("%w (%w); samara power on %s", errLeftOff, err, m.Node)
+	return StateOff, errorf("%w (%w); samara power on %s", errLeftOff, err, m.name())
 }
 
 // request has a BMC start an action.
@@ -355,7 +357,7 @@ func (s *Switch) connect(ctx context.Context, m Machine, a Action) (bmc, error) 
 }
 
 func errNoAddress(m Machine) error {
-	return fmt.Errorf("it has no BMC address; samara node set %s --ipmiaddr ADDRESS", m.Node)
+	return errorf("it has no BMC address; samara node set %s --ipmiaddr ADDRESS", m.name())
 }
 
 // warewulfTemplate is what Warewulf calls IPMI.

@@ -25,7 +25,8 @@ func openProgram(dir string, m Machine) (program, error) {
 	p := program{filepath.Join(dir, m.BMC.Template), m}
 	info, err := os.Stat(p.path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return p, fmt.Errorf("there is no program %s on this controller, which its BMC's template names; create it, or samara node unset %s --ipmitemplate", p.path, m.Node)
+		return p, errorf("there is no program %s on this controller, which its BMC's template names; "+
+			"create it, or samara node unset %s --ipmitemplate", p.path, m.name())
 	}
 	if err == nil && (!info.Mode().IsRegular() || info.Mode()&0o111 == 0) {
 		err = fmt.Errorf("%s is not an executable file; chmod +x it", p.path)

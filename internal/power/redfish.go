@@ -245,35 +245,39 @@ func explain(m Machine, err error) error {
 	case errors.Is(err, http.ErrSchemeMismatch), errors.As(err, &tls.RecordHeaderError{}):
 		return errNoService(m, "it does not speak TLS")
 	case errors.As(err, &unknown):
-		return fmt.Errorf("the certificate of its BMC at %s is not trusted yet; if its SHA-256 fingerprint is %s: samara power trust %s",
-			m.BMC.Address, fingerprint(unknown.UnverifiedCertificates[0]), m.Node)
+		condition := specific{"if its SHA-256 fingerprint is " + fingerprint(unknown.UnverifiedCertificates[0]),
+			"to see the fingerprints and trust them"}
+		return errorf("the certificate of %s is not trusted yet; %s: samara power trust %s",
+			m.itsBMC(), condition, m.name())
 	case errors.As(err, &changed):
-		return fmt.Errorf("its BMC at %s has another certificate than the trusted one, with the SHA-256 fingerprint %s; if that is its new one, forget the old one: samara node unset %s --ipmicert",
-			m.BMC.Address, changed.fingerprint, m.Node)
+		return errorf("%s has another certificate than the trusted one%s; if that is its new one, "+
+			"forget the old one: samara node unset %s --ipmicert",
+			m.itsBMC(), specific{", with the SHA-256 fingerprint " + changed.fingerprint, ""}, m.name())
 	case isAlert(err) && m.BMC.Certificate == "":
-		return fmt.Errorf("its BMC at %s refuses the TLS handshake; older cipher suites are offered once its "+
-			"certificate is trusted: samara power trust %s", m.BMC.Address, m.Node)
+		return errorf("%s refuses the TLS handshake; older cipher suites are offered once its "+
+			"certificate is trusted: samara power trust %s", m.itsBMC(), m.name())
 	case isAlert(err):
-		return fmt.Errorf("its BMC at %s refuses the TLS handshake (%w); it needs TLS 1.2 with AES, and ECDHE or RSA "+
+		return errorf("%s refuses the TLS handshake (%w); it needs TLS 1.2 with AES, and ECDHE or RSA "+
 			"key exchange; update its firmware, or use IPMI: samara node set %s --ipmiinterface lanplus",
-			m.BMC.Address, err, m.Node)
+			m.itsBMC(), err, m.name())
 	}
 	if status := statusOf(err); status == http.StatusUnauthorized || status == http.StatusForbidden {
 		return errRejected(m)
 	}
-	return fmt.Errorf("its BMC at %s: %w", m.BMC.Address, err)
+	return errorf("%s: %w", m.itsBMC(), err)
 }
 
 // errNoService means that no Redfish service is reached at the BMC's address and port.
 func errNoService(m Machine, reason string) error {
-	return fmt.Errorf("no answer by Redfish from its BMC at %s, port %d (%s); check --ipmiaddr and --ipmiport, and "+
+	return errorf("no answer by Redfish from %s, port %d (%s); check --ipmiaddr and --ipmiport, and "+
 		"that HTTPS is enabled in the BMC, or use IPMI: samara node set %s --ipmiinterface lanplus",
-		m.BMC.Address, redfishAddress(m).Port(), reason, m.Node)
+		m.itsBMC(), redfishAddress(m).Port(), reason, m.name())
 }
 
 // errRejected means that the BMC does not accept the user and password, or that there are none.
 func errRejected(m Machine) error {
-	return fmt.Errorf("its BMC at %s %w, or has none here; samara node set %s --ipmiuser USER --ipmipass PASSWORD", m.BMC.Address, ErrRejected, m.Node)
+	return errorf("%s %w, or has none here; samara node set %s --ipmiuser USER --ipmipass PASSWORD",
+		m.itsBMC(), ErrRejected, m.name())
 }
 
 // A statusError is an answer of a BMC with an HTTP status that means failure.

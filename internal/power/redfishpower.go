@@ -81,8 +81,8 @@ func (r *redfishBMC) needsOffAndOn(ctx context.Context, a Action) bool {
 }
 
 func (r *redfishBMC) errNoReset() error {
-	return fmt.Errorf("its BMC at %s has no action to switch the system %s; let its user control power, or use IPMI: "+
-		"samara node set %s --ipmiinterface lanplus", r.machine.BMC.Address, r.system.id(), r.machine.Node)
+	return errorf("%s has no action to switch the system %s; let its user control power, or use IPMI: "+
+		"samara node set %s --ipmiinterface lanplus", r.machine.itsBMC(), r.system.id(), r.machine.name())
 }
 
 func (r *redfishBMC) act(ctx context.Context, a Action, netboot bool) error {
@@ -95,7 +95,7 @@ func (r *redfishBMC) act(ctx context.Context, a Action, netboot bool) error {
 		r.setNetboot(ctx)
 	}
 	if err := r.post(ctx, target, map[string]string{"ResetType": resetType}); err != nil {
-		return fmt.Errorf("its BMC at %s refuses %s: %w", r.machine.BMC.Address, resetType, err)
+		return errorf("%s refuses %s: %w", r.machine.itsBMC(), resetType, err)
 	}
 	r.started = netboot
 	return nil

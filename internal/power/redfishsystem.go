@@ -56,8 +56,8 @@ func (r *redfishBMC) findSystem(ctx context.Context) error {
 	switch {
 	case m.BMC.System != "":
 		if !slices.ContainsFunc(links, func(l link) bool { return l.id() == m.BMC.System }) {
-			return fmt.Errorf("its BMC at %s has no system %q, but %s; samara node set %s --ipmisystem ID",
-				m.BMC.Address, m.BMC.System, listIDs(links), m.Node)
+			return errorf("%s has no system %q, but %s; samara node set %s --ipmisystem ID",
+				m.itsBMC(), m.BMC.System, listIDs(links), m.name())
 		}
 		if i := slices.IndexFunc(read, func(s *system) bool { return s.id() == m.BMC.System }); i >= 0 {
 			r.system, r.reason = read[i], "--ipmisystem names it"
@@ -74,20 +74,20 @@ func (r *redfishBMC) findSystem(ctx context.Context) error {
 	case r.system != nil && r.system.PowerState != "":
 		return nil
 	case r.system != nil || len(read) == 0 && failed == nil:
-		return fmt.Errorf("the BMC at %s has no system with a power state; if it does not just start, restart it",
-			m.BMC.Address)
+		return errorf("%s has no system with a power state; if it does not just start, restart it",
+			m.itsBMC())
 	case failed != nil && (len(links) == 1 || m.BMC.System != "" || errors.Is(failed, errBusy) || len(read) == 0):
 		return explain(m, failed)
 	case failed != nil:
-		return fmt.Errorf("its BMC at %s has the systems %s, of which one cannot be read (%w) and may be this node; "+
-			"name the right one: samara node set %s --ipmisystem ID", m.BMC.Address, listIDs(links), failed, m.Node)
+		return errorf("%s has the systems %s, of which one cannot be read (%w) and may be this node; "+
+			"name the right one: samara node set %s --ipmisystem ID", m.itsBMC(), listIDs(links), failed, m.name())
 	}
 	var hosts []link
 	for _, s := range r.hosts {
 		hosts = append(hosts, s.link)
 	}
-	return fmt.Errorf("its BMC at %s has the hosts %s, and the node's MAC addresses do not tell which one it is; "+
-		"name it: samara node set %s --ipmisystem ID", m.BMC.Address, listIDs(hosts), m.Node)
+	return errorf("%s has the hosts %s, and the node's MAC addresses do not tell which one it is; "+
+		"name it: samara node set %s --ipmisystem ID", m.itsBMC(), listIDs(hosts), m.name())
 }
 
 // gpuBoard matches the IDs of NVIDIA's GPU baseboards. Another controller answers for them, which may be slow or down.
@@ -170,9 +170,9 @@ func (r *redfishBMC) checkNamedSystem(ctx context.Context) error {
 	if found == nil || found == r.system {
 		return ctx.Err()
 	}
-	return fmt.Errorf("--ipmisystem names the system %s of its BMC at %s, but the system %s has the node's MAC address; "+
+	return errorf("--ipmisystem names the system %s of %s, but the system %s has the node's MAC address; "+
 		"correct --hwaddr of the node, or: samara node set %s --ipmisystem %s",
-		r.system.id(), m.BMC.Address, found.id(), m.Node, found.id())
+		r.system.id(), m.itsBMC(), found.id(), m.name(), found.id())
 }
 
 // checkMachine returns an error if another host is the node, or if the system lists its Ethernet interfaces and has no
@@ -205,9 +205,10 @@ func (r *redfishBMC) checkInterfaces(ctx context.Context) error {
 	}
 	const local = 2 // the bit that the address of a BMC's virtual USB port has
 	other := narrow(listed, func(mac fleet.MAC) bool { return mac[0]&local == 0 })[0]
-	return fmt.Errorf("the BMC at %s belongs to another machine: it has the MAC address %s, and none of the node; "+
+	return errorf("%s belongs to another machine: it has %s, and none of the node; "+
 		"correct --ipmiaddr or --hwaddr of the node, or, if the BMC does not know the node's card: "+
-		"samara node set %s --ipmisystem %s", m.BMC.Address, other, m.Node, r.system.id())
+		"samara node set %s --ipmisystem %s",
+		m.itsBMC(), specific{"the MAC address " + other.String(), "a MAC address"}, m.name(), r.system.id())
 }
 
 // addresses are the MAC addresses that an Ethernet interface, a port or a function of an adapter may have.

@@ -15,6 +15,7 @@ type Sensors struct {
 	Events   []Event   `json:"events,omitempty"`   // the last entries of the event log, the oldest first
 	Warnings []string  `json:"warnings,omitempty"` // about what could not be read
 	Error    string    `json:"error,omitempty"`
+	Cause    string    `json:"cause,omitempty"` // of Error; see Result
 }
 
 // A Reading is the value of one sensor.
@@ -77,7 +78,7 @@ func (s *Switch) Sensors(ctx context.Context, machines []Machine, events int, pr
 			return fmt.Errorf("only Redfish and IPMI have sensors, and its protocol is %s", protocolOf(m))
 		})
 		if err != nil {
-			found.Error = err.Error()
+			found.Error, found.Cause = describe(err)
 		}
 		found.clean()
 		return found
@@ -106,5 +107,4 @@ func (s *Sensors) clean() {
 		s.Events[i].Message = printable(e.Message)
 	}
 	makePrintable(s.Warnings)
-	s.Error = printable(s.Error)
 }

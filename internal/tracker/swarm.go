@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -21,6 +23,7 @@ type Swarms struct {
 	Allowlist *Allowlist
 	Origins   func(fleet.Digest) []api.SwarmController // every controller as an origin of a root, by id; Ratio left out
 	Ran       fleet.LastImages
+	Observed  func() nodestate.Source
 	Now       func() time.Time
 }
 
@@ -32,6 +35,9 @@ type nodeProgress struct {
 	complete    bool
 	alive       bool
 	otherImage  bool // it is alive and runs or fetches another image
+
+	activity string // its key in SwarmView.Incomplete; "" if it is not counted there
+	failure  string // why it is failing
 }
 
 // share returns which part of an image of size bytes the node holds, from 0 to 1.
@@ -54,6 +60,7 @@ func (s *Swarms) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
 	v := api.SwarmView{Image: fleet.ImageRef{Name: img.Name, Version: version.Number}, Size: root.Size,
 		Pieces: s.pieces(layer.Torrent)}
 	nodes := s.Tracker.progress(root.Digest, assignedRacks(state, v.Image, s.Ran), now)
+	s.addActivities(state, nodes, now)
 	countNodes(&v, nodes)
 	v.Racks = rackProgress(nodes, root.Size)
 	v.Stragglers = findStragglers(nodes, root.Size, now)
@@ -112,12 +119,60 @@ func assignedRacks(state fleet.State, version fleet.ImageRef, ran fleet.LastImag
 	return racks
 }
 
+// addActivities sets what each node does that is not known to have the image. A node that receives nothing has no rate.
+func (s *Swarms) addActivities(state fleet.State, nodes []nodeProgress, now time.Time) {
+	observed := sync.OnceValue(func() nodestate.Observations {
+		return nodestate.New(state, state.ResolveAll(), s.Observed())
+	})
+	for i := range nodes {
+		n := &nodes[i]
+		if n.alive && n.complete {
+			continue
+		}
+		v := observed().View(fleet.Node{Name: n.node})
+		if n.activity = n.activityIn(v.State, now); n.activity != api.SwarmFetching {
+			n.rate = 0
+		}
+		if n.activity == nodestate.StateFailing {
+			n.failure = v.Failure
+		}
+	}
+}
+
+// activityIn returns the activity of a node that is in a state.
+func (s nodeProgress) activityIn(state string, now time.Time) string {
+	phase := fleet.Phase(state).Order()
+	switch {
+	case state == nodestate.StateFailing:
+		return state
+	case s.otherImage:
+		return ""
+	case s.alive && now.Sub(s.lastProgress) > starvingAfter:
+		return api.SwarmStalled
+	case s.alive:
+		return api.SwarmFetching
+	case phase < 0:
+		return state
+	case phase < fleet.PhaseFirstByte.Order():
+		return api.SwarmBooting
+	}
+	return nodestate.StateSilent
+}
+
 // countNodes sets the numbers of nodes in each state, their total rate, and the time that is left.
 func countNodes(v *api.SwarmView, nodes []nodeProgress) {
 	v.Nodes.Total = len(nodes)
 	var lacking int64
 	var rate float64
+	v.Incomplete = map[string]int{}
 	for _, n := range nodes {
+		if n.activity != "" {
+			v.Incomplete[n.activity]++
+		}
+		if n.activity == api.SwarmFetching {
+			lacking += max(0, v.Size-n.swarm.Have)
+			rate += n.rate
+		}
 		switch {
 		case n.otherImage:
 		case !n.alive:
@@ -132,8 +187,6 @@ func countNodes(v *api.SwarmView, nodes []nodeProgress) {
 			}
 		default:
 			v.Nodes.Fetching++
-			lacking += max(0, v.Size-n.swarm.Have)
-			rate += n.rate
 		}
 	}
 	v.Rate = int64(rate)
@@ -210,6 +263,8 @@ func medianRate(nodes []nodeProgress) float64 {
 func stragglerReason(n nodeProgress, median float64, now time.Time) string {
 	stuck := now.Sub(n.lastProgress)
 	switch {
+	case n.failure != "":
+		return "failing: " + n.failure
 	case !n.alive:
 		return "silent for " + seconds(now.Sub(n.lastSeen))
 	case stuck > starvingAfter && n.swarm.Peers == 0:

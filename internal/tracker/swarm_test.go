@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/nodestate"
 )
 
 func must(t *testing.T, err error) {
@@ -22,8 +23,9 @@ func must(t *testing.T, err error) {
 // A show is a cluster with nodes n1 (10.0.0.9) to n9 (10.0.0.17) that are to boot debian:1, of 4 bytes, and the time.
 type show struct {
 	*Swarms
-	root fleet.Digest
-	now  time.Time
+	root  fleet.Digest
+	now   time.Time
+	boots map[string]fleet.Boot
 }
 
 func newShow(t *testing.T) *show {
@@ -39,7 +41,8 @@ func newShow(t *testing.T) *show {
 	s := &show{root: v.Root.Digest, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
 	addresses := NewAllowlist(func() fleet.State { return state }, func() time.Time { return s.now })
 	s.Swarms = &Swarms{State: addresses.state, Blobs: blobs, Tracker: New(oneDomain), Allowlist: addresses,
-		Now: addresses.now,
+		Now:      addresses.now,
+		Observed: func() nodestate.Source { return nodestate.Source{Now: s.now, Latest: s.boots} },
 		Origins: func(d fleet.Digest) []api.SwarmController {
 			return []api.SwarmController{{ID: "head1", Alive: true, Seeds: d == s.root, Sent: 3, Copied: 4}, {ID: "head2", Sent: 3, Copied: 1}}
 		}}
@@ -94,6 +97,35 @@ func TestTheViewOfASwarmCountsNodes(t *testing.T) {
 	}
 	if _, err := s.Swarm(fleet.ImageRef{Name: "debian", Version: 7}); err == nil {
 		t.Error("a version that does not exist has a view")
+	}
+}
+
+func TestAViewOfASwarmNamesWhatIncompleteNodesDo(t *testing.T) {
+	t.Parallel()
+	s := newShow(t)
+	s.tell(2, 0)
+	s.tell(3, 1)
+	s.now = s.now.Add(time.Second)
+	s.tell(2, 1)
+	s.now = s.now.Add(time.Minute)
+	s.tell(2, 1)
+	boot := func(phase fleet.Phase, ago time.Duration, failure string) fleet.Boot {
+		at := s.now.Add(-ago)
+		return fleet.Boot{Phases: []fleet.PhaseEvent{{Phase: phase, At: at}}, LastSeen: at, Failure: failure}
+	}
+	s.boots = map[string]fleet.Boot{
+		"n2": boot(fleet.PhaseFirstByte, 0, ""),
+		"n3": boot(fleet.PhaseFirstByte, time.Minute, "no space left on device"),
+		"n4": boot(fleet.PhaseKernel, 0, ""),
+		"n5": boot(fleet.PhaseReady, time.Hour, ""),
+	}
+	v := s.view(t)
+	want := "map[booting:1 failing:1 silent:1 stalled:1 unseen:5]"
+	if fmt.Sprint(v.Incomplete) != want || v.Nodes.Silent != 8 || v.Nodes.Fetching != 1 || v.Rate != 0 || v.ETA != 0 {
+		t.Errorf("got %+v, want %s, 8 silent and 1 fetching in Nodes, and neither a rate nor a time", v, want)
+	}
+	if got := v.Stragglers[1]; got.Reason != "failing: no space left on device" {
+		t.Errorf("got %+v, want the failure of n3", got)
 	}
 }
 

@@ -101,3 +101,5 @@ func TestRolloutOverThousandsOfNodes(t *testing.T) {
 		t.Errorf("with a bad image the rollout is %s after %d of %d nodes failed, want a pause in the wave of the 11th", v.State, len(v.Failed), len(moved))
 	}
 }
+
+func TestTopStaysWholeWithThousandsOfNodes(t *testing.T) { watchTop(t, 5000) }

@@ -92,7 +92,7 @@ var table = map[string][]string{
 	"internal/nodestate": {"fleet"},
 
 	"internal/replication": {"fleet", "seeder", "internal/api", "internal/blob", "internal/piecesum", "internal/retry"},
-	"internal/tracker":     {"fleet", "seeder", "seeder/peerselect", "internal/api", "internal/blob"},
+	"internal/tracker":     {"fleet", "seeder", "seeder/peerselect", "internal/api", "internal/blob", "internal/nodestate"},
 
 	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
 
