@@ -58,6 +58,7 @@ func bootable() []tarFile {
 		{name: "./usr/sbin/init", flag: tar.TypeSymlink, link: "/lib/systemd/systemd"},
 		{name: "./usr/lib/systemd/systemd", text: "init"},
 		{name: "./usr/lib/systemd/systemd-udevd", text: "udev"},
+		{name: "./usr/lib/systemd/system-generators/netplan", text: "starts a network service"},
 		{name: "./boot/vmlinuz-" + testRelease, text: string(bzImage(testRelease))},
 		{name: "./usr/lib/modules/" + testRelease + "/modules.dep", text: "kernel/fs/squashfs/squashfs.ko.xz:\nkernel/fs/overlayfs/overlay.ko:\n"},
 		{name: "./usr/lib/modules/" + testRelease + "/modules.builtin", text: "kernel/drivers/block/loop.ko\n"},

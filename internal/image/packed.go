@@ -136,6 +136,9 @@ func (c packedImage) warnings(ctx context.Context) ([]string, error) {
 	if err := c.tree.CheckUdev(c.readText(ctx)); err != nil {
 		w = append(w, err.Error())
 	}
+	if err := c.tree.CheckNetworkService(c.readText(ctx)); err != nil {
+		w = append(w, err.Error())
+	}
 	return w, nil
 }
 

@@ -73,12 +73,16 @@ func (t *Tree) maskedMachineUnits() (masked []string) {
 		"systemd-udev-trigger.service", "systemd-udevd-control.socket", "systemd-udevd-kernel.socket",
 		"systemd-udevd.service", "systemd-update-utmp.service",
 	} {
-		dir, _ := t.Resolve(unitDirs()[0])
-		f := t.Lookup(path.Join(dir, unit))
-		if f != nil && (path.Join("/", dir, f.Link) == "/dev/null" || f.Link == "/dev/null" ||
-			f.Type == tar.TypeReg && f.Size == 0) {
+		if t.isMasked(unit) {
 			masked = append(masked, unit)
 		}
 	}
 	return masked
+}
+
+func (t *Tree) isMasked(unit string) bool {
+	dir, _ := t.Resolve(unitDirs()[0])
+	f := t.Lookup(path.Join(dir, unit))
+	return f != nil && (path.Join("/", dir, f.Link) == "/dev/null" || f.Link == "/dev/null" ||
+		f.Type == tar.TypeReg && f.Size == 0)
 }

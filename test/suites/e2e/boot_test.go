@@ -285,7 +285,7 @@ func (s *scene) nodeHasItsSettings(t *testing.T) {
 	settings.Observe(t, node, "filesystems./dev/loop0.mount_options", strings.Split(mount[2], ",")[0])
 }
 
-// addOverlays adds two overlays, whose templates write the name of their overlay. One enables systemd-networkd.
+// addOverlays adds two overlays, whose templates write the name of their overlay.
 func (s *scene) addOverlays(t *testing.T) {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(s.dir, "key"), []byte(munge), 0o600); err != nil {
@@ -293,10 +293,8 @@ func (s *scene) addOverlays(t *testing.T) {
 	}
 	s.mustRun(t, "secret", "set", "/etc/munge/munge.key", filepath.Join(s.dir, "key"))
 	s.writeOverlay(t, "atboot", map[string]string{"etc/overlay-atboot.ww": "{{ .Overlay }}\n", "etc/settings.ww": "{{ .Tags.role }} {{ .ClusterName }} {{ .Resources.site.color | toJson }}",
-		"etc/systemd/system/multi-user.target.wants/systemd-networkd.service.ww":                 `{{ softlink "/lib/systemd/system/systemd-networkd.service" }}`,
-		"etc/systemd/system/slurmd.service":                                                      "[Unit]\nDescription=Slurm\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh -c 'test -e /run/trace && echo after the health checks >/run/slurmd'\n",
-		"etc/systemd/system/multi-user.target.wants/slurmd.service.ww":                           `{{ softlink "../slurmd.service" }}`,
-		"etc/systemd/system/network-online.target.wants/systemd-networkd-wait-online.service.ww": `{{ softlink "/lib/systemd/system/systemd-networkd-wait-online.service" }}`,
+		"etc/systemd/system/slurmd.service":                            "[Unit]\nDescription=Slurm\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh -c 'test -e /run/trace && echo after the health checks >/run/slurmd'\n",
+		"etc/systemd/system/multi-user.target.wants/slurmd.service.ww": `{{ softlink "../slurmd.service" }}`,
 	})
 	s.writeOverlay(t, "live", map[string]string{"etc/overlay-live.ww": "{{ .Overlay }}\n", "etc/gone": "x"})
 }

@@ -1,0 +1,53 @@
+package rootfs
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+)
+
+// networkServices returns the units that configure interfaces. Of several in an image, the first is suggested.
+func networkServices() []string {
+	return []string{
+		"NetworkManager.service", "systemd-networkd.service", "wicked.service", "networking.service", "network.service",
+	}
+}
+
+// CheckNetworkService returns an error if the init is systemd, and it starts no service that configures interfaces.
+func (t *Tree) CheckNetworkService(read func(name string) ([]byte, error)) error {
+	if name, _ := t.Resolve("sbin/init"); path.Base(name) != "systemd" || t.startsNetworkService() {
+		return nil
+	}
+	const effect = "so nodes bring up only the interface that they boot from"
+	for _, unit := range networkServices() {
+		if t.hasUnitFile(unit) && !t.isMasked(unit) {
+			return fmt.Errorf("no network service is enabled, %s: run in the image: systemctl enable %s", effect, unit)
+		}
+	}
+	if at := slices.IndexFunc(networkServices(), t.isMasked); at >= 0 {
+		return fmt.Errorf("the network service is masked, %s: run in the image: "+
+			"systemctl unmask %[2]s && systemctl enable %[2]s", effect, networkServices()[at])
+	}
+	install := strings.TrimSpace(t.distribution(read).install + " NetworkManager") // Debian's systemd has its own
+	return fmt.Errorf("there is no network service, %s: install one (%s), and enable it", effect, install)
+}
+
+// startsNetworkService reports whether a target wants a network service, or a generator of systemd starts one.
+func (t *Tree) startsNetworkService() bool {
+	for _, name := range [...]string{
+		"usr/lib/systemd/system-generators/netplan", "lib/systemd/system-generators/netplan", // for the overlay netplan
+		"etc/rc.d/rc3.d/S10network", // the network scripts of Enterprise Linux 8
+	} {
+		if _, f := t.Resolve(name); f != nil {
+			return true
+		}
+	}
+	return slices.ContainsFunc(networkServices(), func(unit string) bool {
+		wanted := slices.ContainsFunc(unitDirs(), func(dir string) bool {
+			dir, _ = t.Resolve(dir)
+			return len(t.Glob(path.Join(dir, "*.target.wants", unit))) > 0
+		})
+		return wanted && t.hasUnitFile(unit) && !t.isMasked(unit)
+	})
+}

@@ -1,0 +1,39 @@
+package rootfs
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+)
+
+func TestAMissingNetworkServiceIsNamed(t *testing.T) {
+	const etc, lib, wants = "etc/systemd/system/", "usr/lib/systemd/system/", "multi-user.target.wants/"
+	const networkd, manager = "systemd-networkd.service", "NetworkManager.service"
+	type files = map[string]string
+	for name, c := range map[string]struct {
+		files files
+		want  string
+	}{
+		"enabled":           {files{lib + networkd: "unit", etc + wants + networkd: "-> /" + lib + networkd}, "<nil>"},
+		"enabled by vendor": {files{lib + manager: "unit", lib + wants + manager: "-> ../" + manager}, "<nil>"},
+		"netplan":           {files{lib + networkd: "unit", "usr/lib/systemd/system-generators/netplan": "x"}, "<nil>"},
+		"another init":      {files{"sbin/init": "script"}, "<nil>"},
+		"not enabled":       {files{lib + networkd: "unit"}, "systemctl enable " + networkd},
+		"two installed":     {files{lib + networkd: "unit", lib + manager: "unit"}, "systemctl enable " + manager},
+		"masked": {
+			files{lib + manager: "unit", etc + wants + manager: "-> /" + lib + manager, etc + manager: "-> /dev/null"},
+			"systemctl unmask " + manager,
+		},
+		"removed": {
+			files{etc + wants + manager: "-> /" + lib + manager, "etc/os-release": "x"}, "install NetworkManager",
+		},
+	} {
+		all := files{"sbin/init": "-> /usr/lib/systemd/systemd", "usr/lib/systemd/systemd": "init"}
+		maps.Copy(all, c.files)
+		err := treeWith(t, all).CheckNetworkService(func(string) ([]byte, error) { return []byte("ID=rhel\n"), nil })
+		if got := strings.ReplaceAll(fmt.Sprint(err), " -y", ""); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
