@@ -71,6 +71,7 @@ type agent struct {
 	files  nodeFiles
 	policy policy // that the kernel has
 	health health
+	faults faultWatch
 	drain  drain
 	resets linkResets
 
@@ -96,6 +97,8 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	t := newTimeline()
 	a := &agent{log: log, timeline: t, dir: dir, root: stage1.NewRoot, stop: func() {}, seeding: newSeeding(log, t), enrolled: make(chan struct{}), renewNow: make(chan struct{}, 1), health: health{changed: make(chan fleet.HealthChecks, 1)},
 		healthyFile: "/run/samara/healthy"}
+	a.health.wake = make(chan struct{}, 1)
+	a.faults.machine = machine{root: "/", systemctl: systemctl}
 	a.allowlist.Store(&fleet.Allowlist{})
 	a.files.orders = make(chan fleet.ReportResponse, 1)
 	a.network = a.configureNetwork
@@ -171,6 +174,7 @@ func (a *agent) run(ctx context.Context, boot func(context.Context) error) error
 	if err := a.runner().OnMachine(a.cmdline.Rescue).Run(ctx, a.readySteps()...); err != nil {
 		return err
 	}
+	a.goroutines.Go(func() { a.keepHealth(ctx) })
 	a.runResident(ctx, true)
 	return nil
 }

@@ -3,6 +3,7 @@ package bootagent
 import (
 	"cmp"
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -19,8 +20,9 @@ const (
 
 // A drain is the site's command that keeps new jobs away and ends when the node has none.
 type drain struct {
-	running atomic.Bool
-	undrain atomic.Pointer[string] // replaces the manifest's command after that has failed
+	running     atomic.Bool            // for a rollout
+	quarantined atomic.Bool            // the node was ready, and takes no jobs until it is healthy again
+	undrain     atomic.Pointer[string] // replaces the manifest's command once a controller has sent another
 
 	command string             // the last one that a controller sent; only applyResponse uses it
 	cancel  context.CancelFunc // ends it
@@ -40,33 +42,45 @@ func (a *agent) drainNode(ctx context.Context, command string) {
 	d.running.Store(command != "")
 	if command == "" {
 		a.timeline.setFailure("")
-		if a.manifest.Undrain != "" && a.timeline.hasReached(fleet.PhaseReady) {
-			a.goroutines.Go(func() { _ = a.runner().Run(ctx, a.undrainStep()) }) // fails only if ctx ends
+		if a.timeline.hasReached(fleet.PhaseReady) {
+			a.goroutines.Go(func() { a.undrainNode(ctx) })
 		}
 		return
 	}
 	a.log.Info("waiting until no job runs on this node, to reboot it")
 	a.goroutines.Go(func() {
-		for {
-			recovered := time.AfterFunc(drainRetry, func() { a.timeline.setFailure("") }) // it waits for jobs again
-			err := runCommand(ctx, command, drainTimeout)
-			recovered.Stop()
-			if ctx.Err() != nil {
-				return
-			}
-			if err == nil {
-				break
-			}
-			a.timeline.setFailure("drain: " + err.Error())
-			if retry.Sleep(ctx, drainRetry) != nil {
-				return
-			}
+		if a.runDrain(ctx, command) {
+			d.running.Store(false)
+			a.rebooting.Store(true)
+			a.timeline.notify()
 		}
-		a.timeline.setFailure("")
-		d.running.Store(false)
-		a.rebooting.Store(true)
-		a.timeline.notify()
 	})
+}
+
+// runDrain runs a command until it succeeds, and reports whether it did so before ctx ended.
+func (a *agent) runDrain(ctx context.Context, command string) bool {
+	for command != "" {
+		recovered := time.AfterFunc(drainRetry, func() { a.timeline.setFailure("") }) // it waits for jobs again
+		err := runCommand(ctx, command, drainTimeout)
+		recovered.Stop()
+		if ctx.Err() != nil {
+			return false
+		}
+		if err == nil {
+			break
+		}
+		a.timeline.setFailure("drain: " + err.Error())
+		if retry.Sleep(ctx, drainRetry) != nil {
+			return false
+		}
+	}
+	a.timeline.setFailure("")
+	return true
+}
+
+// undrainNode returns a node that was ready to the scheduler.
+func (a *agent) undrainNode(ctx context.Context) {
+	_ = a.runner().Run(ctx, a.undrainStep()) // fails only if ctx ends
 }
 
 // undrainStep runs the site's command that returns the node to the scheduler, unless the node is drained again meanwhile.
@@ -75,7 +89,7 @@ func (a *agent) undrainStep() step.Step {
 		var command string
 		err := a.resets.retry(ctx, func() error {
 			command = *cmp.Or(a.drain.undrain.Load(), &a.manifest.Undrain)
-			if command == "" || a.drain.running.Load() || a.rebooting.Load() {
+			if command == "" || a.drain.running.Load() || a.drain.quarantined.Load() || a.rebooting.Load() {
 				command = ""
 				return nil
 			}
@@ -83,4 +97,25 @@ func (a *agent) undrainStep() step.Step {
 		})
 		return command, err
 	}}
+}
+
+// A background runs one function at a time beside its caller. Its zero value runs none.
+type background struct {
+	cancel context.CancelFunc
+	done   sync.WaitGroup
+}
+
+// replace ends the function that runs, and starts f.
+func (b *background) replace(ctx context.Context, f func(context.Context)) {
+	b.stop()
+	ctx, b.cancel = context.WithCancel(ctx)
+	b.done.Go(func() { f(ctx) })
+}
+
+// stop ends the function that runs, and waits for it.
+func (b *background) stop() {
+	if b.cancel != nil {
+		b.cancel()
+	}
+	b.done.Wait()
 }

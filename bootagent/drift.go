@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/internal/faults"
 	"github.com/samara-hpc/samara/internal/retry"
 )
 
@@ -58,6 +58,7 @@ func (a *agent) keepFiles(ctx context.Context) {
 			return
 		case r := <-a.files.orders:
 			a.refreshFiles(ctx, r.Files)
+			a.forgetInterfaces(ctx, r.Undeclared)
 			if r.Drift != w.mode {
 				w.mode, w.repairs, w.nextRepair = r.Drift, 0, time.Time{}
 				a.watchDrift(ctx, &w)
@@ -69,6 +70,7 @@ func (a *agent) keepFiles(ctx context.Context) {
 			timer.Reset(max(driftInterval, time.Duration(a.files.root.Len())*driftPerFile))
 		}
 		a.publishFiles()
+		a.watchMachine(ctx)
 	}
 }
 
@@ -146,6 +148,7 @@ func (a *agent) inspect(ctx context.Context, i fleet.Inspection) drift.Result {
 		}
 		n.changed = append(n.changed, n.failedCommands...)
 		r.Differences, err = a.repairFiles(ctx)
+		a.compareAgain(ctx, confirmed)
 	default:
 		r.Differences, err = n.root.Diff()
 		a.checkDrift()
@@ -183,16 +186,11 @@ func mountPoints() (map[string]bool, error) {
 	return parseMountPoints(string(text)), err
 }
 
-// parseMountPoints reads the fifth field of each line of proc_pid_mountinfo(5). It has octal escapes for white space
-// and backslashes.
+// parseMountPoints returns the mount points in proc_pid_mountinfo(5).
 func parseMountPoints(mountinfo string) map[string]bool {
 	all := map[string]bool{}
-	for line := range strings.Lines(mountinfo) {
-		if f := strings.SplitN(line, " ", 6); len(f) == 6 {
-			all[unescapeMountPoint.Replace(f[4])] = true
-		}
+	for point := range faults.ParseMountInfo(mountinfo) {
+		all[point] = true
 	}
 	return all
 }
-
-var unescapeMountPoint = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`)

@@ -50,6 +50,27 @@ func readHardware(root string) hardware {
 	return h
 }
 
+// recountHardware brings the hardware in the node's reports up to date. Drivers may find their devices after systemd
+// has finished the boot: that of NVMe probes its controllers in the background.
+func (a *agent) recountHardware() {
+	root := a.faults.machine.root
+	if stamp := deviceStamp(root); stamp != a.health.devices {
+		a.health.devices = stamp
+		found := readHardware(root).summary()
+		a.updateHealth(func(s *fleet.HealthReport) { s.Hardware = found })
+	}
+}
+
+// deviceStamp returns a text that changes when a device comes or goes, or a link does. It costs far less than a count.
+func deviceStamp(root string) string {
+	stamp := readText(root, "sys/kernel/uevent_seqnum")
+	ports, _ := os.ReadDir(filepath.Join(root, "sys/class/net"))
+	for _, port := range ports {
+		stamp += " " + readText(root, "sys/class/net", port.Name(), "carrier_changes")
+	}
+	return stamp
+}
+
 // memoryGiB returns the memory rounded up.
 func (h hardware) memoryGiB() int { return (h.memoryMiB + 1<<10 - 1) >> 10 }
 

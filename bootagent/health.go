@@ -2,14 +2,19 @@ package bootagent
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -22,63 +27,218 @@ const (
 // health is what the node found out about its machine.
 type health struct {
 	changed chan fleet.HealthChecks // has the new ones after the configuration of a quarantined node changed
+	wake    chan struct{}           // has a value after the faults or the policy changed
+
+	// These belong to checkHealth, and then to keepHealth.
+	checks       fleet.HealthChecks
+	checked      time.Time // when they last ended
+	checkFailure string    // why they fail; "" if they pass, or if missing hardware still has time
+	missingSince time.Time // when hardware was first missing; zero if none is
+
+	devices string // deviceStamp at the last count; belongs to keepFiles
 
 	mu     sync.Mutex
 	status fleet.HealthReport
+	faults []fleet.Fault
+	policy fleet.HealthPolicy
 }
 
 func (h *health) report() fleet.HealthReport {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.status
+	status, _ := h.snapshot()
+	return status
 }
 
-// set records the result of health checks, and reports whether that changed something.
-func (h *health) set(now fleet.HealthReport) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	changed := now != h.status
-	h.status = now
-	return changed
+func (h *health) faultList() []fleet.Fault {
+	_, faults := h.snapshot()
+	return faults
 }
 
-// checkHealth returns once the node passes its health checks. Until then it is quarantined. The site's commands run again only after the
-// configuration of the checks has changed: a test of GPUs takes minutes, and its result does not change without a repair.
+// snapshot returns a status and the faults that belong to it.
+func (h *health) snapshot() (fleet.HealthReport, []fleet.Fault) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.status, h.faults
+}
+
+// setFaults records the result of a comparison, and reports whether that changed something.
+func (h *health) setFaults(faults []fleet.Fault) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.status.Compared && slices.Equal(h.faults, faults) {
+		return false
+	}
+	h.status.Compared, h.faults = true, faults
+	h.wakeUp()
+	return true
+}
+
+func (h *health) setPolicy(p fleet.HealthPolicy) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.policy != p {
+		h.policy = p
+		h.wakeUp()
+	}
+}
+
+func (h *health) currentPolicy() fleet.HealthPolicy {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.policy
+}
+
+func (h *health) wakeUp() {
+	select {
+	case h.wake <- struct{}{}:
+	default:
+	}
+}
+
+// updateHealth changes the status, and triggers a report if it differs.
+func (a *agent) updateHealth(change func(*fleet.HealthReport)) {
+	a.health.mu.Lock()
+	defer a.health.mu.Unlock()
+	before := a.health.status
+	if change(&a.health.status); a.health.status != before {
+		a.timeline.notify()
+	}
+}
+
+// checkHealth returns once the node passes its health checks and has compared its machine. While it fails them, it is
+// quarantined. Unless the policy repeats them, the site's commands run again only after the configuration of the checks
+// has changed: a test of GPUs takes minutes, and its result does not change without a repair.
 func (a *agent) checkHealth(ctx context.Context) (string, error) {
-	checks, since := a.manifest.Checks, time.Now()
-	for {
-		found := readHardware("/")
-		failure, again := found.missing(checks.Hardware), time.After(hardwareInterval)
-		if failure != "" {
-			failure = fmt.Sprintf("the machine has %s; repair it, or correct what it must have; samara node hardware %s", failure, a.manifest.Node)
-		} else {
-			failure, again = a.runChecks(ctx, checks), nil
-		}
-		if ctx.Err() != nil {
-			return "", context.Cause(ctx)
-		}
-		if failure == "" || again == nil || time.Since(since) > linkTimeout {
-			if a.health.set(fleet.HealthReport{Hardware: found.summary(), Failure: clip(failure), Checks: checks.ID(), SoftReboot: hasSoftReboot("/")}) {
-				a.timeline.notify()
-				if failure != "" {
-					a.log.Error("this node is quarantined: " + failure)
-				}
+	h := &a.health
+	a.goroutines.Go(func() { a.compareMachine(ctx, settleTime) })
+	h.checks = a.manifest.Checks
+	a.check(ctx)
+	for healthy := false; ctx.Err() == nil; a.awaitHealthChange(ctx) {
+		compared := h.report().Compared
+		if !healthy {
+			waits := !h.missingSince.IsZero() || h.currentPolicy().Quarantine && !compared
+			if a.publishVerdict(a.verdict()) != "" || waits {
+				continue
 			}
+			if err := a.writeHealthyFile(); err != nil {
+				return "", err
+			}
+			healthy = true
 		}
-		if failure == "" {
-			return strings.Join(slices.Sorted(maps.Keys(checks.Commands)), " "), a.writeHealthyFile()
-		}
-		select {
-		case <-again:
-		case checks = <-a.health.changed:
-			since = time.Now()
-			status := a.health.report()
-			status.Checks = checks.ID() // so that controllers do not send them again
-			a.health.set(status)
-		case <-ctx.Done():
-			return "", context.Cause(ctx)
+		if compared {
+			return strings.Join(slices.Sorted(maps.Keys(h.checks.Commands)), " "), nil
 		}
 	}
+	return "", context.Cause(ctx)
+}
+
+// keepHealth quarantines a node that was ready while it has a reason to, until ctx ends. The node is drained then, but
+// does not reboot.
+func (a *agent) keepHealth(ctx context.Context) {
+	var jobs background
+	defer jobs.stop()
+	for drain := ""; ctx.Err() == nil; a.awaitHealthChange(ctx) {
+		failure, was := a.verdict(), a.drain.quarantined.Load()
+		command := a.health.currentPolicy().Drain
+		if failure != "" && !was && a.isStopping(ctx) {
+			continue
+		}
+		var err error
+		switch a.drain.quarantined.Store(failure != ""); {
+		case failure != "" && (!was || command != drain):
+			err, drain = os.Remove(a.healthyFile), command
+			jobs.replace(ctx, func(ctx context.Context) { a.runDrain(ctx, command) })
+		case failure == "" && was:
+			a.log.Info("this node has left its quarantine")
+			err = a.writeHealthyFile()
+			jobs.replace(ctx, a.undrainNode)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			a.log.Error("cannot change the file that lets services take jobs", "err", err)
+		}
+		a.publishVerdict(failure)
+	}
+}
+
+// awaitHealthChange returns when the verdict may have changed, or ctx ends. It runs the health checks if they are due.
+func (a *agent) awaitHealthChange(ctx context.Context) {
+	h := &a.health
+	var due <-chan time.Time
+	if !h.missingSince.IsZero() {
+		due = time.After(hardwareInterval - time.Since(h.checked))
+	} else if interval := h.currentPolicy().Interval; interval > 0 {
+		due = time.After(interval - time.Since(h.checked))
+	}
+	select {
+	case <-h.wake:
+		return
+	case <-ctx.Done():
+		return
+	case <-due:
+	case checks := <-h.changed:
+		if checks.ID() == h.checks.ID() { // a controller sent them twice
+			return
+		}
+		h.checks, h.missingSince = checks, time.Time{}
+		a.updateHealth(func(s *fleet.HealthReport) { s.Checks = checks.ID() }) // or controllers send them again
+	}
+	atNormalPriority(func() { a.check(ctx) })
+}
+
+// atNormalPriority calls f on a thread of its own, whose priority the commands of f inherit. With the idle priority of
+// the agent, a check would time out on a node whose processors are busy with jobs.
+func atNormalPriority(f func()) {
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		runtime.LockOSThread()                      // the thread ends with the goroutine
+		_ = setThreadPriority(unix.Gettid(), false) // f can run without it
+		f()
+	})
+	wg.Wait()
+}
+
+// check runs the health checks once: the site's commands if no hardware is missing.
+func (a *agent) check(ctx context.Context) {
+	h := &a.health
+	found := readHardware(a.faults.machine.root)
+	a.updateHealth(func(s *fleet.HealthReport) { s.Hardware, s.SoftReboot = found.summary(), hasSoftReboot("/") })
+	switch missing := found.missing(h.checks.Hardware); {
+	case missing == "":
+		h.missingSince, h.checkFailure = time.Time{}, a.runChecks(ctx, h.checks)
+	case h.missingSince.IsZero():
+		h.missingSince = time.Now()
+	case time.Since(h.missingSince) > linkTimeout:
+		h.checkFailure = fmt.Sprintf("the machine has %s; repair it, or correct what it must have; "+
+			"samara node hardware %s", missing, a.manifest.Node)
+	}
+	h.checked = time.Now()
+}
+
+// verdict returns why the node must be quarantined, or "".
+func (a *agent) verdict() string {
+	faults := a.health.faultList()
+	if a.health.checkFailure != "" || len(faults) == 0 || !a.health.currentPolicy().Quarantine {
+		return a.health.checkFailure
+	}
+	more := ""
+	if len(faults) > 1 {
+		more = fmt.Sprintf(" (and %d more)", len(faults)-1)
+	}
+	return fmt.Sprintf("%s%s; repair it, or let the node take jobs: samara node set %s --on-fault report",
+		faults[0], more, a.manifest.Node)
+}
+
+// publishVerdict puts a verdict into the node's reports, and returns it. Controllers take the ID of checks without a
+// failure for checks that have passed, so it publishes nothing while missing hardware still has time.
+func (a *agent) publishVerdict(failure string) string {
+	if failure == "" && !a.health.missingSince.IsZero() && a.health.report().Failure == "" {
+		return ""
+	}
+	if failure != "" && clip(failure) != a.health.report().Failure {
+		a.log.Error("this node is quarantined: " + failure)
+	}
+	id := a.health.checks.ID()
+	a.updateHealth(func(s *fleet.HealthReport) { s.Failure, s.Checks = clip(failure), id })
+	return failure
 }
 
 // writeHealthyFile starts the services that take jobs, which wait for the file.
@@ -96,7 +256,12 @@ func (a *agent) runChecks(ctx context.Context, checks fleet.HealthChecks) string
 		a.log.Info("running health check " + name)
 		run := func() error { return runCommand(ctx, checks.Commands[name], checks.Timeout) }
 		if err := a.resets.retry(ctx, run); err != nil {
-			return fmt.Sprintf("health check %s fails: %v; repair the node and reboot it, or let it pass: samara node set %s --check %s=true", name, err, a.manifest.Node, name)
+			repair := "repair the node and reboot it"
+			if a.health.currentPolicy().Interval > 0 {
+				repair = "repair the node"
+			}
+			return fmt.Sprintf("health check %s fails: %v; %s, or let it pass: samara node set %s --check %s=true",
+				name, err, repair, a.manifest.Node, name)
 		}
 	}
 	return ""

@@ -79,7 +79,7 @@ func TestMissingHardwareIsFound(t *testing.T) {
 func TestAFailedCheckQuarantinesTheNode(t *testing.T) {
 	n := fleet.Node{Name: "n1", Settings: fleet.Settings{Checks: map[string]string{"gpu": "echo GPU 3 is gone >&2; exit 4"}}}
 	a := newAgent(quietLog(), t.TempDir())
-	a.manifest.Node = n.Name
+	a.manifest.Node, a.faults.machine.root = n.Name, writeTree(t, map[string]string{"proc/cpuinfo": "processor : 0"})
 	if got := a.runChecks(t.Context(), n.HealthChecks()); !strings.Contains(got, "gpu") || !strings.Contains(got, "exit status 4: GPU 3 is gone") {
 		t.Errorf("got %q", got)
 	}
@@ -100,7 +100,9 @@ func TestAFailedCheckQuarantinesTheNode(t *testing.T) {
 	a.healthyFile = filepath.Join(t.TempDir(), "samara", "healthy")
 	done := make(chan error, 1)
 	go func() { _, err := a.checkHealth(ctx); done <- err }()
-	<-a.timeline.changed
+	for a.health.report().Failure == "" {
+		<-a.timeline.changed
+	}
 	if h := a.health.report(); !strings.Contains(h.Failure, "samara node set n1 --check mount=true") || h.Checks != a.manifest.Checks.ID() || h.Hardware.CPUs == 0 {
 		t.Errorf("the node reports %+v", h)
 	}

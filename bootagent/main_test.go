@@ -1,6 +1,7 @@
 package bootagent
 
 import (
+	"errors"
 	"log/slog"
 	"os"
 	"testing"
@@ -17,3 +18,10 @@ func TestMain(m *testing.M) {
 }
 
 func quietLog() *slog.Logger { return slog.New(slog.DiscardHandler) }
+
+func noError(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}

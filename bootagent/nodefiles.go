@@ -27,6 +27,7 @@ func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 	if err := a.files.boot(a.manifest, a.iface.Lease, files); err != nil {
 		return "", fmt.Errorf("write the node's files into the image: %w", err)
 	}
+	a.faults.interfaces = files.Interfaces
 	a.publishFiles()
 	if a.ownsMachine {
 		if err := a.startSELinux(ctx); err != nil {

@@ -5,7 +5,6 @@ package bootagent
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -66,13 +65,6 @@ func TestOverlayFilesHaveTheirOwnersAndModes(t *testing.T) {
 
 func overlayFile(name, content string, runtime bool) fleet.NodeFile {
 	return fleet.NodeFile{Path: "/" + name, Content: []byte(content), Mode: 0o644, Overlay: "o", Runtime: runtime}
-}
-
-func noError(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // A refresh replaces what has changed, removes what is gone, leaves files of system overlays alone, and runs each

@@ -217,7 +217,8 @@ func (a *agent) report() fleet.Report {
 	report := a.timeline.report(a.manifest.BootID, swarm)
 	report.Image = fleet.ImageRef{Name: a.manifest.Image, Version: a.manifest.Version}
 	report.UserPorts = firstUserPort("/proc/sys/net/ipv4/ip_unprivileged_port_start")
-	report.Files, report.Health, report.Draining, report.Rebooting = a.files.report(), a.health.report(), a.drain.running.Load(), a.rebooting.Load()
+	report.Files, report.Draining, report.Rebooting = a.files.report(), a.drain.running.Load(), a.rebooting.Load()
+	report.Health, report.Faults = a.health.snapshot() // last, so that they are not older than the phases and files
 	report.Crash, report.Config = a.crash.text, a.cmdline.Config
 	if a.ownsMachine {
 		report.BootMode = bootMode(os.DirFS("/sys"))
@@ -240,6 +241,10 @@ func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
 	if r.Undrain != nil {
 		a.drain.undrain.Store(r.Undrain)
 	}
+	if r.Health != (fleet.HealthPolicy{}) {
+		a.drain.undrain.Store(&r.Health.Undrain)
+	}
+	a.health.setPolicy(r.Health)
 	if r.Renew {
 		select {
 		case a.renewNow <- struct{}{}:

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/faults"
 	"github.com/samara-hpc/samara/internal/reconcile"
 )
 
@@ -111,21 +112,17 @@ const (
 // waitBooted waits until systemd reports that the system is up, also if units failed, and returns its state. An image with
 // another init counts as up.
 func (a *agent) waitBooted(ctx context.Context) (string, error) {
-	program := "/usr/bin/systemctl"
-	if _, err := os.Stat(program); err != nil {
-		program = "/bin/systemctl"
-	}
-	if _, err := os.Stat(program); err != nil {
+	if _, err := os.Stat(systemctlProgram()); err != nil {
 		return "no systemd in the image", nil
 	}
 	began := time.Now()
 	for n := 0; ; n++ {
-		state, _ := systemctl(ctx, program, "is-system-running") // fails until systemd listens, and in every state but "running"
+		state, _ := systemctl(ctx, "is-system-running") // fails until systemd listens, and in every state but "running"
 		switch state {
 		case "running", "maintenance":
 			return state, nil
 		case "degraded":
-			return state + failedUnits(ctx, program), nil
+			return state + failedUnits(ctx), nil
 		}
 		if _, err := os.Stat(systemdSocketDir); err != nil && time.Since(began) > noSystemdAfter {
 			return "the image's init is not systemd", nil
@@ -137,14 +134,9 @@ func (a *agent) waitBooted(ctx context.Context) (string, error) {
 }
 
 // failedUnits returns ": " and the names of the units that failed, "" if there are none.
-func failedUnits(ctx context.Context, program string) string {
-	list, _ := systemctl(ctx, program, "list-units", "--failed", "--plain", "--no-legend", "--no-pager")
-	var units []string
-	for line := range strings.Lines(list) {
-		if f := strings.Fields(line); len(f) > 0 {
-			units = append(units, f[0])
-		}
-	}
+func failedUnits(ctx context.Context) string {
+	list, _ := systemctl(ctx, listFailed()...)
+	units := faults.ParseFailedUnits(list)
 	switch {
 	case len(units) == 0:
 		return ""
@@ -154,11 +146,24 @@ func failedUnits(ctx context.Context, program string) string {
 	return ": " + strings.Join(units, " ")
 }
 
+// listFailed returns the arguments of systemctl for faults.ParseFailedUnits.
+func listFailed() []string {
+	return []string{"list-units", "--failed", "--plain", "--full", "--no-legend", "--no-pager"}
+}
+
+// systemctlProgram returns where the image has systemctl, if it has it.
+func systemctlProgram() string {
+	if _, err := os.Stat("/usr/bin/systemctl"); err == nil {
+		return "/usr/bin/systemctl"
+	}
+	return "/bin/systemctl"
+}
+
 // systemctl runs the image's systemctl and returns what it prints, also if it fails.
-func systemctl(ctx context.Context, program string, args ...string) (string, error) {
+func systemctl(ctx context.Context, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, systemctlTimeout)
 	defer cancel()
-	c := imageCommand(ctx, program, args...)
+	c := imageCommand(ctx, systemctlProgram(), args...)
 	c.Env = []string{"LC_ALL=C", "SYSTEMD_COLORS=0"}
 	c.WaitDelay = time.Second
 	out, err := c.Output()

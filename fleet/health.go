@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -112,6 +113,40 @@ const checkNever = "never"
 func checkInterval(setting string) time.Duration {
 	d, _ := time.ParseDuration(setting)
 	return d
+}
+
+// A HealthPolicy is what a node does about its health while it runs. Its zero value is to report faults, and to run
+// the health checks at boot only. It is no part of HealthChecks, whose ID agents of every release must agree on.
+type HealthPolicy struct {
+	Quarantine bool          `json:"quarantine,omitempty"`  // a Fault quarantines the node
+	Interval   time.Duration `json:"interval_ns,omitempty"` // between two runs of the health checks
+
+	// The commands for the start and the end of a quarantine; see Settings.
+	Drain   string `json:"drain,omitempty"`
+	Undrain string `json:"undrain,omitempty"`
+}
+
+// HealthPolicyOf returns the policy of a node of s.
+func (s State) HealthPolicyOf(n Node) HealthPolicy {
+	p := HealthPolicy{
+		Quarantine: lastValue(s, n, func(s *Settings) FaultMode { return s.OnFault }) == FaultsQuarantine,
+		Interval:   checkInterval(lastValue(s, n, func(s *Settings) string { return s.CheckInterval })),
+	}
+	if p != (HealthPolicy{}) {
+		p.Drain = lastValue(s, n, func(s *Settings) string { return s.Drain })
+		p.Undrain = lastValue(s, n, func(s *Settings) string { return s.Undrain })
+	}
+	return p
+}
+
+// A DeclaredInterface is a network interface that must work on a running node.
+type DeclaredInterface struct {
+	Name      string       `json:"name"`          // of its device, or else of the Interface
+	MAC       string       `json:"mac,omitempty"` // of a port; for InfiniBand the last 8 octets
+	Addresses []netip.Addr `json:"addresses,omitempty"`
+	Master    string       `json:"master,omitempty"`     // the Name of its bond or bridge
+	Parent    string       `json:"parent,omitempty"`     // the Name of the interface below a VLAN
+	NoCarrier bool         `json:"no_carrier,omitempty"` // it needs no carrier: a bridge without ports
 }
 
 // checkCommands validates the site's commands, and when they run.

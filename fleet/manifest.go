@@ -104,6 +104,7 @@ type Manifest struct {
 	Seeding        Seeding       `json:"seeding,omitzero"`
 	SeedAfterBoot  SeedAfterBoot `json:"seed_after_boot,omitempty"`
 	Checks         HealthChecks  `json:"checks,omitzero"`
+	Health         HealthPolicy  `json:"health,omitzero"`
 	Undrain        string        `json:"undrain,omitempty"` // see Settings
 	Time           time.Time     `json:"time"`              // the controller's clock when it answered
 	WakeKey        []byte        `json:"wake_key"`          // of this boot, for NewWakeUp
@@ -218,6 +219,11 @@ type ReportResponse struct {
 	// Undrain is the present command for a node that is up and fails a step; nil for other nodes.
 	Undrain *string `json:"undrain,omitempty"`
 
+	Health HealthPolicy `json:"health,omitzero"`
+
+	// Undeclared are the interfaces among the reported faults that the node's settings have dropped since it booted.
+	Undeclared []string `json:"undeclared,omitempty"`
+
 	Drift       DriftMode    `json:"drift,omitempty"`
 	Inspections []Inspection `json:"inspections,omitempty"` // that somebody waits for
 }
@@ -266,6 +272,9 @@ type NodeFiles struct {
 	// These are for agents that restore and repair files. They do not count for the ids.
 	Shadowed       []NodeFile        `json:"shadowed,omitempty"`         // files of system overlays below runtime ones
 	SystemOnChange map[string]string `json:"system_on_change,omitempty"` // OnChange of system overlays
+
+	// Interfaces are those that a node must have if it boots with these files. They do not count for the ids.
+	Interfaces []DeclaredInterface `json:"interfaces,omitempty"`
 }
 
 // A NodeFile is one file, directory or link of a node.

@@ -36,8 +36,8 @@ type Settings struct {
 	UploadLimit     Rate                `json:"upload_limit,omitempty" needs:"refresh" applied:"TestAgentsAreToldWhatProfilesSay" doc:"upload limit after boot, such as 100MB or 1Gbit per second"`
 	Group           string              `json:"group,omitempty" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
 	Kexec           *bool               `json:"kexec,omitempty" applied:"rolloutOutlivesTheLeader" doc:"whether samara reboot and rollouts start the next kernel without the firmware; default: false"`
-	Drain           string              `json:"drain,omitempty" applied:"TestANodeRebootsOnceItsJobsHaveEnded" doc:"command that a rollout runs in the image before it reboots the node, and that ends when no job runs there"`
-	Undrain         string              `json:"undrain,omitempty" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot, once it has passed its health checks"`
+	Drain           string              `json:"drain,omitempty" applied:"TestANodeRebootsOnceItsJobsHaveEnded" doc:"command that keeps jobs away before a rollout reboots the node, or in a quarantine, and ends when no job runs there"` //nolint:lll // a tag cannot be folded
+	Undrain         string              `json:"undrain,omitempty" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot and after a quarantine, once it has passed its health checks"`    //nolint:lll // a tag cannot be folded
 	Hardware        Hardware            `json:"hardware,omitzero"`
 	Checks          map[string]string   `json:"checks,omitempty" needs:"reboot" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"`
 	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`

@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/drift"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/links"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/rollout"
 	"github.com/samara-hpc/samara/internal/tracker"
@@ -75,6 +76,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	answer := fleet.ReportResponse{Peers: choice.Peers, Interval: interval, Seeding: state.SeedingOf(n), SeedAfterBoot: state.SeedAfterBootOf(n), Files: files.runtime, Checks: newChecks(state, node, r.Health), Drain: state.DrainOf(n, boot)}
 	answer.Drift, answer.Inspections = state.DriftOf(n), a.inspections.Pending(node)
 	answer.Undrain = newUndrain(state, boot)
+	answer.Health, answer.Undeclared = state.HealthPolicyOf(n), undeclared(state.For(node), node, r.Faults)
 	answer.Stale = len(a.ahead(state.Revision())) > 0
 	if r.Rebooting {
 		answer.Method = state.MethodOf(n, boot)
@@ -105,6 +107,28 @@ func newChecks(state fleet.State, node string, h fleet.HealthReport) *fleet.Heal
 		return &checks
 	}
 	return nil
+}
+
+// declaredInterfaces returns the interfaces that must work on a node.
+func declaredInterfaces(state fleet.State, node string) []fleet.DeclaredInterface {
+	n, _ := state.Resolve(node) // a node that does not exist has none
+	return links.Parse(state, n.Settings).Declared()
+}
+
+// undeclared returns the interfaces among the faults of a node that it need not have.
+func undeclared(state fleet.State, node string, faults []fleet.Fault) (names []string) {
+	for _, f := range faults[:min(len(faults), fleet.MaxFaults)] {
+		if f.Kind == fleet.FaultInterface {
+			names = append(names, f.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	for _, i := range declaredInterfaces(state, node) {
+		names = slices.DeleteFunc(names, func(name string) bool { return name == i.Name })
+	}
+	return names
 }
 
 // newUndrain returns the present undrain command of a node that is up and does not get ready, or nil.

@@ -77,6 +77,7 @@ func (o *overlays) agentFiles(ctx context.Context, from *api.Request, r fleet.Fi
 		asked:   time.Now(),
 	}
 	o.mu.Unlock()
+	all.Interfaces = declaredInterfaces(s.State, from.Name)
 	if r.Restores {
 		return withShadowed(all, o.content)
 	}

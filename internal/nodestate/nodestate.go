@@ -179,6 +179,15 @@ func (o Observations) drift(node string) string {
 	return ""
 }
 
+// ignoresHealthPolicy reports whether a node has settings for its health that its agent does not know.
+func (o Observations) ignoresHealthPolicy(node string) bool {
+	if b := o.latest[node]; b.Health.Compared || !b.Reached(fleet.PhaseReady) {
+		return false
+	}
+	n, _ := o.state.Node(node)
+	return o.state.HealthPolicyOf(n) != fleet.HealthPolicy{}
+}
+
 func (o Observations) ofNode(node string) nodeObservation {
 	warnings := slices.DeleteFunc(slices.Clone(o.warnings[node]), func(w fleet.Warning) bool { return outdated(o.state, w) })
 	return nodeObservation{node, o.latest[node], warnings, o.external[node], o.placeholders}
@@ -196,6 +205,10 @@ func (o Observations) View(n fleet.Node) NodeView {
 	}
 	if reason, ok := o.missing[n.Name]; ok && reason != view.Failure {
 		view.Warnings = append(view.Warnings, reason)
+	}
+	if !view.Running.IsZero() && o.ignoresHealthPolicy(n.Name) {
+		view.Warnings = append(view.Warnings, "its agent is of an earlier release, and does not apply on_fault and "+
+			"check_interval; samara reboot "+n.Name)
 	}
 	if !view.Running.IsZero() {
 		view.Files = f.boot.Files

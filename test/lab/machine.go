@@ -43,6 +43,7 @@ type Machine struct {
 	Kernel   *Kernel // with NoFirmware, what FetchKernel returned
 	NIC      string  // QEMU's model of its network card; "" is virtio-net-pci
 	Disk     string  // the file with what is on its disk, which its writes do not change; "" for none
+	NVMe     bool    // its disk is an NVMe namespace with native multipath, and not virtio
 }
 
 // A VM is a Machine that is switched on.
@@ -115,7 +116,11 @@ func (m Machine) args(kvm bool, dir, netdev string, more ...string) ([]string, e
 	if m.Asset != "" {
 		args = append(args, "-smbios", "type=3,asset="+m.Asset)
 	}
-	if m.Disk != "" {
+	if m.NVMe {
+		args = append(args, "-drive", "if=none,id=disk,format=raw,snapshot=on,file="+m.Disk,
+			"-device", "nvme-subsys,id=subsys", "-device", "nvme,serial=1,subsys=subsys",
+			"-device", "nvme-ns,drive=disk")
+	} else if m.Disk != "" {
 		args = append(args, "-drive", "if=virtio,format=raw,snapshot=on,file="+m.Disk)
 	}
 	boot, err := m.bootArgs(path(".vars"))

@@ -70,11 +70,11 @@ var table = map[string][]string{
 	"bootagent/step":    {"fleet", "internal/retry"},
 	"bootagent/stage1":  {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/step", "internal/retry"},
 	"bootagent": {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/stage1",
-		"internal/download", "internal/hardware",
+		"internal/download", "internal/faults", "internal/hardware",
 		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
 		"internal/reconcile", "internal/retry", "internal/selinux"},
 	"internal/controller": {"fleet", "raftstore", "mesh", "seeder", "initramfs", "internal/blob", "internal/identity",
-		"internal/overlaydir", "internal/drift", "internal/events", "seeder/origin",
+		"internal/overlaydir", "internal/drift", "internal/events", "internal/links", "seeder/origin",
 		"internal/prerelease", "internal/replication", "internal/rules", "internal/tracker",
 		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image", "internal/netboot", "internal/api", "internal/retry", "internal/rollout"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
@@ -97,6 +97,8 @@ var table = map[string][]string{
 	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
 
 	"internal/events": {"fleet", "fleet/hostlist"},
+
+	"internal/faults": {"fleet"},
 
 	"internal/kmod": {},
 	"internal/gpu":  {"fleet", "internal/kmod"},

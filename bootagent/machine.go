@@ -1,0 +1,198 @@
+package bootagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/faults"
+)
+
+// A machine reads what a running node has, for package faults. It touches no mounted filesystem but the root, /dev,
+// /proc, /run and /sys, so a file server that is down does not block it.
+type machine struct {
+	root      string // "/", or a test's
+	systemctl func(ctx context.Context, args ...string) (string, error)
+
+	units        []string  // that have failed
+	unitsListed  time.Time // when
+	unitsChanged time.Time // unitsDir had this modification time then
+}
+
+// unitsDir has a link for each unit that is active. So systemctl has to run only after the directory has changed.
+const unitsDir = "run/systemd/units"
+
+// The longest times between two lists of failed units. "systemctl reset-failed" does not change unitsDir.
+const (
+	unitsInterval       = 15 * time.Minute
+	failedUnitsInterval = time.Minute
+)
+
+// compare returns the faults that the machine has now. If a part cannot be read, it returns an error and the faults of
+// the other parts.
+func (m *machine) compare(ctx context.Context, interfaces []fleet.DeclaredInterface) ([]faults.Finding, error) {
+	unitsErr := m.listFailedUnits(ctx)
+	want := faults.Declared{Mounts: m.declaredMounts(), Interfaces: interfaces}
+	has := faults.Machine{FailedUnits: m.units}
+	var mountsErr, devicesErr error
+	if len(want.Mounts) > 0 {
+		var mountinfo []byte
+		if mountinfo, mountsErr = os.ReadFile(path.Join(m.root, "proc/self/mountinfo")); mountsErr != nil {
+			want.Mounts = nil
+		}
+		has.Mounted = faults.ParseMountInfo(string(mountinfo))
+		has.Swaps = faults.ParseSwaps(readText(m.root, "proc/swaps"))
+		has.Resolve = func(name string) string { return resolveUnmounted(m.root, name, has.Mounted) }
+	}
+	if len(want.Interfaces) > 0 {
+		if has.Devices, devicesErr = readDevices(); devicesErr != nil {
+			want.Interfaces = nil
+		}
+	}
+	return faults.Compare(want, has), errors.Join(unitsErr, mountsErr, devicesErr)
+}
+
+// declaredMounts returns the mounts of the node's own files, whether they are from an overlay or from the image.
+func (m *machine) declaredMounts() []faults.Mount {
+	all := faults.ParseFstab(readText(m.root, "etc/fstab"))
+	if !m.hasSystemd() {
+		return all
+	}
+	for _, pattern := range []string{
+		"local-fs.target.wants/*.mount", "remote-fs.target.wants/*.mount", "swap.target.wants/*.swap",
+	} {
+		files, _ := filepath.Glob(path.Join(m.root, "etc/systemd/system", pattern))
+		for _, file := range files {
+			if mount, ok := faults.ParseUnit(readText(file)); ok {
+				all = append(all, mount)
+			}
+		}
+	}
+	return all
+}
+
+// resolveUnmounted follows the symbolic links in a path, up to the first mount point that is not in RAM.
+func resolveUnmounted(root, name string, mounted map[string]string) string {
+	const maxLinks = 40 // path_resolution(7)
+	at, rest := "/", strings.Split(name, "/")
+	for links := 0; len(rest) > 0 && links < maxLinks; {
+		next := path.Join(at, rest[0])
+		rest = rest[1:]
+		if kind := mounted[next]; next != "/" && kind != "" && kind != "tmpfs" && kind != "devtmpfs" {
+			at = next
+			break
+		}
+		target, err := os.Readlink(path.Join(root, next))
+		if err != nil {
+			at = next
+			continue
+		}
+		if links++; path.IsAbs(target) {
+			at = "/"
+		}
+		rest = append(strings.Split(target, "/"), rest...)
+	}
+	return path.Join(at, path.Join(rest...))
+}
+
+func (m *machine) hasSystemd() bool {
+	_, err := os.Stat(path.Join(m.root, systemdSocketDir))
+	return err == nil
+}
+
+// listFailedUnits brings m.units up to date. After an error they stay as they were.
+func (m *machine) listFailedUnits(ctx context.Context) error {
+	if !m.hasSystemd() {
+		return nil
+	}
+	var changed time.Time
+	if info, err := os.Stat(path.Join(m.root, unitsDir)); err == nil {
+		changed = info.ModTime()
+	}
+	interval := unitsInterval
+	if len(m.units) > 0 {
+		interval = failedUnitsInterval
+	}
+	if changed.Equal(m.unitsChanged) && time.Since(m.unitsListed) < interval {
+		return nil
+	}
+	list, err := m.systemctl(ctx, listFailed()...)
+	if err != nil {
+		return fmt.Errorf("systemctl list-units: %w", err)
+	}
+	m.units, m.unitsListed, m.unitsChanged = faults.ParseFailedUnits(list), time.Now(), changed
+	return nil
+}
+
+// isStopping reports whether systemd shuts the machine down. Unlike the other methods, any goroutine may call it.
+func (m *machine) isStopping(ctx context.Context) bool {
+	if strings.HasPrefix(readText(m.root, "proc/1/comm"), "systemd-shut") {
+		return true
+	}
+	if !m.hasSystemd() {
+		return false
+	}
+	state, _ := m.systemctl(ctx, "is-system-running") // fails in every state but "running"
+	return state == "stopping"
+}
+
+// readDevices returns the kernel's network devices.
+func readDevices() ([]faults.Device, error) {
+	// netlink.LinkList also asks for virtual functions, for which drivers call the firmware of the card.
+	request := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP)
+	request.AddData(nl.NewIfInfomsg(unix.AF_UNSPEC))
+	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWLINK)
+	if err != nil {
+		return nil, fmt.Errorf("list network devices: %w", err)
+	}
+	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	if err != nil {
+		return nil, fmt.Errorf("list addresses: %w", err)
+	}
+	addresses := map[int][]netip.Addr{}
+	for _, a := range all {
+		if ip, ok := netip.AddrFromSlice(a.IP); ok && a.Flags&unix.IFA_F_DADFAILED == 0 {
+			addresses[a.LinkIndex] = append(addresses[a.LinkIndex], ip.Unmap())
+		}
+	}
+	var devices []faults.Device
+	for _, message := range messages {
+		l, err := netlink.LinkDeserialize(nil, message)
+		if err != nil {
+			return nil, fmt.Errorf("list network devices: %w", err)
+		}
+		a := l.Attrs()
+		devices = append(devices, faults.Device{
+			Names:     append(a.AltNames, a.Name),
+			MAC:       hardwareAddress(l),
+			Up:        a.RawFlags&unix.IFF_UP != 0,
+			Carrier:   a.RawFlags&unix.IFF_LOWER_UP != 0,
+			Enslaved:  a.MasterIndex != 0,
+			Addresses: addresses[a.Index],
+		})
+	}
+	return devices, nil
+}
+
+// hardwareAddress returns faults.Device.MAC.
+func hardwareAddress(l netlink.Link) string {
+	switch l.Type() {
+	case "bond", "bridge", "vlan": // they borrow the address of a port
+		return ""
+	}
+	if port, ok := l.Attrs().Slave.(*netlink.BondSlave); ok {
+		return port.PermHardwareAddr.String()
+	}
+	return l.Attrs().HardwareAddr.String()
+}

@@ -1,0 +1,84 @@
+// Package faults compares a running node with the mounts and interfaces that it should have, and finds the units of
+// systemd that failed. It does no I/O: the agent reads the machine.
+package faults
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// Declared is what a node should have.
+type Declared struct {
+	Mounts     []Mount
+	Interfaces []fleet.DeclaredInterface
+}
+
+// A Machine is what a node has.
+type Machine struct {
+	Mounted     map[string]string // the type of the filesystem on top, by mount point
+	Swaps       []string          // devices and files
+	Devices     []Device
+	FailedUnits []string
+
+	// Resolve returns a path without its symbolic links, as far as it can follow them.
+	Resolve func(path string) string
+}
+
+// A Finding is a fault. It is Final if systemd has given up; any other may be a mount or a link that is still coming.
+type Finding struct {
+	fleet.Fault
+	Final bool
+}
+
+func finding(kind fleet.FaultKind, name, reason string, final bool) Finding {
+	return Finding{fleet.Fault{Kind: kind, Name: name, Reason: reason}, final}
+}
+
+// Compare returns the faults of a machine: mounts, then interfaces, then units. It leaves out a fault that follows from
+// another one, such as the failed unit of a mount that is missing.
+func Compare(want Declared, has Machine) []Finding {
+	found, explained := compareMounts(want.Mounts, has)
+	interfaces := compareInterfaces(want.Interfaces, has.Devices)
+	if len(interfaces) > 0 {
+		explained = append(explained, "networking.service", "network.service") // of ifupdown and of ifcfg files
+	}
+	found = append(found, interfaces...)
+	for _, unit := range has.FailedUnits {
+		if !slices.Contains(explained, unit) && !isHarmless(unit) {
+			found = append(found, finding(fleet.FaultUnit, unit, "failed", true))
+		}
+	}
+	return found
+}
+
+// isHarmless reports whether the failure of a unit is no fault of the node.
+func isHarmless(unit string) bool {
+	return slices.ContainsFunc([]string{
+		// Users and their jobs can make these fail, and must not be able to quarantine a node.
+		"*.scope", "user@*", "user-runtime-dir@*", "run-[upr][0-9a-f]*.service", "systemd-coredump@*",
+		"ssh@*", "sshd@*",
+		// These wait for every port, also for unused ones. Those that count are compared themselves.
+		"*-wait-online.service", "*-wait-online@*",
+		// These need the Internet, which most nodes do not reach.
+		"dnf-makecache.service", "apt-daily*.service", "motd-news.service", "fwupd-refresh.service",
+	}, func(pattern string) bool {
+		matches, _ := path.Match(pattern, unit) // the patterns are valid
+		return matches
+	})
+}
+
+// ParseFailedUnits returns the units in the output of "systemctl list-units --failed --plain --no-legend". It leaves
+// out those that were removed or masked after they failed.
+func ParseFailedUnits(list string) (units []string) {
+	for line := range strings.Lines(list) {
+		f := strings.Fields(strings.TrimLeft(line, "*● ")) // systemd before 245 marks them in spite of --plain
+		if len(f) > 2 && f[1] != "not-found" && f[1] != "masked" && f[2] == "failed" {
+			units = append(units, f[0])
+		}
+	}
+	slices.Sort(units)
+	return units
+}

@@ -1,0 +1,151 @@
+package faults
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// A Mount is a filesystem or a swap area that a node activates at boot.
+type Mount struct {
+	Path string // the mount point, or the device or file of a swap area
+	Swap bool
+}
+
+// unescape undoes the octal escapes that fstab(5) and the files of /proc have for white space and backslashes.
+var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
+
+// ParseFstab returns the mounts of fstab(5) that are made at boot, and those that systemd makes at the first access.
+func ParseFstab(fstab string) (all []Mount) {
+	for line := range strings.Lines(fstab) {
+		f := append(strings.Fields(line), "") // the options are optional
+		if len(f) < 4 || strings.HasPrefix(f[0], "#") || f[2] == "ignore" || !isMadeAtBoot(f[3]) {
+			continue
+		}
+		if f[2] == "swap" {
+			all = append(all, Mount{devicePath(unescape(f[0])), true})
+		} else if path.IsAbs(f[1]) {
+			all = append(all, Mount{Path: path.Clean(unescape(f[1]))})
+		}
+	}
+	return all
+}
+
+// isMadeAtBoot reports whether a mount with these options belongs to the boot (systemd.mount(5)).
+func isMadeAtBoot(options string) bool {
+	auto := true
+	for option := range strings.SplitSeq(options, ",") {
+		switch name, _, _ := strings.Cut(option, "="); name {
+		case "x-systemd.automount":
+			return true
+		case "noauto", "x-systemd.wanted-by", "x-systemd.required-by":
+			auto = false
+		case "auto":
+			auto = true
+		}
+	}
+	return auto
+}
+
+// devicePath returns udev's link for a source such as LABEL=swap. Any other source stays as it is.
+func devicePath(source string) string {
+	switch tag, value, _ := strings.Cut(source, "="); tag {
+	case "LABEL", "UUID", "PARTLABEL", "PARTUUID":
+		return "/dev/disk/by-" + strings.ToLower(tag) + "/" + strings.Trim(value, `"`)
+	}
+	return source
+}
+
+// ParseUnit returns the mount of a mount or swap unit; false if it has none, or if that depends on a condition.
+func ParseUnit(unit string) (Mount, bool) {
+	var m Mount
+	for line := range strings.Lines(unit) {
+		key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		switch {
+		case strings.HasPrefix(key, "Condition"):
+			return Mount{}, false
+		case key == "[Swap]":
+			m.Swap = true
+		case key == "Where", key == "What" && m.Swap:
+			m.Path = path.Clean(devicePath(strings.ReplaceAll(value, "%%", "%")))
+		}
+	}
+	return m, path.IsAbs(m.Path)
+}
+
+// ParseMountInfo returns Machine.Mounted from proc_pid_mountinfo(5).
+func ParseMountInfo(mountinfo string) map[string]string {
+	all := map[string]string{}
+	for line := range strings.Lines(mountinfo) {
+		if f := strings.SplitN(line, " ", 6); len(f) == 6 {
+			_, rest, _ := strings.Cut(f[5], " - ")
+			all[unescape(f[4])], _, _ = strings.Cut(rest, " ")
+		}
+	}
+	return all
+}
+
+// ParseSwaps returns Machine.Swaps from proc_swaps(5).
+func ParseSwaps(swaps string) (all []string) {
+	for line := range strings.Lines(swaps) {
+		if strings.HasPrefix(line, "/") {
+			all = append(all, unescape(strings.Fields(line)[0]))
+		}
+	}
+	return all
+}
+
+// compareMounts returns the mounts that are missing, and the names of the units of all of them.
+func compareMounts(want []Mount, has Machine) (found []Finding, units []string) {
+	want = slices.SortedFunc(slices.Values(want), func(a, b Mount) int { return strings.Compare(a.Path, b.Path) })
+	for _, m := range want {
+		resolved := has.Resolve(m.Path)
+		own := []string{m.unit(m.Path), m.unit(resolved), escapePath(resolved) + ".automount"}
+		units = append(units, own...)
+		failed := slices.IndexFunc(own, func(unit string) bool { return slices.Contains(has.FailedUnits, unit) })
+		kind := has.Mounted[resolved]
+		reason, present := "not mounted", kind != "" && (kind != "autofs" || failed < 0)
+		if m.Swap {
+			reason, present = "not used as swap", slices.Contains(has.Swaps, resolved)
+		}
+		above := func(f Finding) bool { return strings.HasPrefix(m.Path+"/", f.Name+"/") }
+		if present || slices.ContainsFunc(found, above) {
+			continue
+		}
+		if failed >= 0 {
+			reason += ", " + own[failed] + " failed"
+		}
+		found = append(found, finding(fleet.FaultMount, m.Path, reason, failed >= 0))
+	}
+	return found, units
+}
+
+// unit returns the name of the unit for one of the mount's paths.
+func (m Mount) unit(name string) string {
+	if m.Swap {
+		return escapePath(name) + ".swap"
+	}
+	return escapePath(name) + ".mount"
+}
+
+// escapePath does what systemd-escape --path does.
+func escapePath(name string) string {
+	if name == "/" {
+		return "-"
+	}
+	var b strings.Builder
+	for i, c := range []byte(strings.TrimPrefix(name, "/")) {
+		switch {
+		case c == '/':
+			b.WriteByte('-')
+		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == ':', c == '_', c == '.' && i > 0:
+			b.WriteByte(c)
+		default:
+			fmt.Fprintf(&b, `\x%02x`, c)
+		}
+	}
+	return b.String()
+}
