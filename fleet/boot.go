@@ -185,8 +185,8 @@ func Phases() []Phase {
 // Order returns the index of p in Phases, or -1.
 func (p Phase) Order() int { return slices.Index(Phases(), p) }
 
-// A Boot is what controllers observed of one boot of one node. It is kept in memory only: a controller that restarts knows what
-// agents report again.
+// A Boot is what controllers observed of one boot of one node. It is not in the replicated state: each controller saves
+// the last ones of each node.
 type Boot struct {
 	ID           string        `json:"id"` // "" until the agent reports
 	Node         string        `json:"node"`

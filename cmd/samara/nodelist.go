@@ -29,7 +29,7 @@ now. "reboot for new files" means that system overlays have changed since it
 booted. STATE is the last phase of the node's latest boot, or:
 
   ready        the node is up and passes its health checks
-  unseen       no controller has received anything from it since the controllers started
+  unseen       no controller has ever received anything from it
   failing      a step of its boot fails and is retried, or no controller can serve it
   quarantined  it is up and fails a health check
   stuck        its boot makes no progress

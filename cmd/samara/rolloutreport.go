@@ -24,7 +24,7 @@ func newRolloutReport(a *app) *cobra.Command {
 		Short: "Show how long the waves of a rollout took, and why; default: the latest",
 		Long: `Show how long the waves of a rollout took, in which part of their boot nodes spent
 the time, who sent them the image, and which failed. Controllers remember the last
-boots of each node until they are restarted: make the report soon after the rollout.`,
+four boots of each node: make the report soon after the rollout.`,
 		Example:           "  samara rollout report debian-5\n  samara rollout report debian-5 --html debian-5.html",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completeArgs(1, rolloutNames),

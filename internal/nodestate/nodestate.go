@@ -16,7 +16,7 @@ import (
 
 // States of a node, beside the last fleet.Phase that its boot reached.
 const (
-	StateUnseen  = "unseen"  // no controller has seen it since the controllers started
+	StateUnseen  = "unseen"  // no controller has ever seen it
 	StateFailing = "failing" // a step of its boot fails and is being retried, or a controller does not serve it
 	StateStuck   = "stuck"   // its boot has made no progress for longer than a slow machine needs
 	StateSilent  = "silent"  // it has not reported for fleet.SilentAfter

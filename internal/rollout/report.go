@@ -7,7 +7,7 @@ import (
 )
 
 // A RolloutReport is a rollout, and how each of its nodes booted. A node is missing if it has not rebooted, or if its boot is forgotten: controllers
-// remember the last ones of each node until they are restarted.
+// remember the last four of each node.
 type RolloutReport struct {
 	RolloutView
 	Boots []RolloutBoot `json:"boots"`
