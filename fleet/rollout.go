@@ -81,7 +81,7 @@ const (
 	RolloutRunning RolloutState = "running"
 	RolloutPaused  RolloutState = "paused"  // no further wave begins
 	RolloutDone    RolloutState = "done"    // all waves are over
-	RolloutAborted RolloutState = "aborted" // nodes keep what they have
+	RolloutAborted RolloutState = "aborted" // ended early; the step itself changes no node
 )
 
 // Ended reports whether no further step follows.

@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/retry"
 )
@@ -20,7 +22,7 @@ func newRollout(a *app) *cobra.Command {
 		newRolloutStart(a), newRolloutStatus(a), newRolloutWatch(a), newRolloutList(a), newRolloutReport(a),
 		a.newRolloutChange("pause", "Begin no further wave of a rollout", fleet.RolloutPaused),
 		a.newRolloutChange("resume", "Go on with a paused rollout; as many nodes may fail again", fleet.RolloutRunning),
-		a.newRolloutChange("abort", "End a rollout; its nodes keep what they have", fleet.RolloutAborted))
+		a.newRolloutChange("abort", "End a rollout, and return nodes that never ran its target", fleet.RolloutAborted))
 }
 
 func newRolloutStart(a *app) *cobra.Command {
@@ -37,7 +39,8 @@ allows, or all of a wave, the rollout is paused. With --rollback, all its nodes
 return to what they had.
 
 Nodes with the setting drain reboot when they have no jobs; on others, jobs end.
-Nodes that are off stay off.
+Nodes that are off stay off, and prove nothing: without a canary that runs, the
+rollout stops at its first wave.
 
 The nodes of a wave get the version when the wave begins, and boot it from then
 on. The others keep what they have, even if they reboot. Nodes that run the
@@ -85,7 +88,9 @@ since "samara node hold". With --reboot they only reboot.`,
 					verb = "refresh"
 				}
 				cmd.PrintErrln(formatRollout(plan))
-				if err := a.confirm(cmd, false, fmt.Sprintf("%s %s%s in %s", verb, count(countNodes(plan), "node"), intoTarget(plan), count(len(plan.Waves), "wave"))); err != nil {
+				nodes, waves := count(countNodes(plan)-len(plan.Off), "node"), count(len(plan.Waves), "wave")
+				what := fmt.Sprintf("%s %s%s in %s", verb, nodes, intoTarget(plan), waves)
+				if err := a.confirm(cmd, false, what); err != nil {
 					return err
 				}
 			}
@@ -97,7 +102,7 @@ since "samara node hold". With --reboot they only reboot.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&q.Name, "name", "", "`name` of the rollout; default: that of the image version")
-	f.StringVar(&q.Canaries, "canaries", "", "`nodes` of the first wave; default: the first one that runs")
+	f.StringVar(&q.Canaries, "canaries", "", "`nodes` of the first wave; default: the first healthy one")
 	f.BoolVar(&reboot, "reboot", false, "reboot nodes without a new image")
 	f.StringVar(&q.Revision, "revision", "", "move nodes to this `revision` of the configuration, or to the latest")
 	f.StringVar((*string)(&q.Method), "method", "", "`method`: refresh, soft-reboot, kexec, reboot or power; default: the fastest that applies the change")
@@ -114,14 +119,15 @@ since "samara node hold". With --reboot they only reboot.`,
 }
 
 func newRolloutStatus(a *app) *cobra.Command {
-	return a.showCommand(&cobra.Command{
+	cmd := &cobra.Command{
 		Use:               "status [ROLLOUT]",
 		Short:             "Show how far a rollout is; default: the latest",
 		Example:           "  samara rollout status\n  samara rollout status debian-5",
 		Args:              cobra.MaximumNArgs(1),
 		ValidArgsFunction: a.completeArgs(1, rolloutNames),
-	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		v, err := findRollout(ctx, c, args)
+	}
+	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, args []string) (result, error) {
+		v, err := findRollout(ctx, cmd, c, args)
 		return result{data: v, text: formatRollout(v)}, err
 	})
 }
@@ -169,18 +175,57 @@ or IP address changes.`,
 	})
 }
 
-// findRollout returns the rollout that the arguments name, or the latest.
-func findRollout(ctx context.Context, c *api.Client, args []string) (api.RolloutView, error) {
+// findRollout returns the rollout that the arguments name, or else the latest, with a notice if others have not ended.
+func findRollout(ctx context.Context, cmd *cobra.Command, c *api.Client, args []string) (api.RolloutView, error) {
 	all, err := c.Rollouts(ctx)
 	if err != nil {
 		return api.RolloutView{}, err
 	}
-	for _, v := range all {
-		if len(args) == 0 || v.Name == args[0] {
+	for i, v := range all {
+		if len(args) > 0 && v.Name == args[0] {
+			return v, nil
+		}
+		if len(args) == 0 && !v.OnlyReturns() {
+			if others := unfinishedRollouts(all[i+1:]); len(others) > 0 {
+				cmd.PrintErrf("%s is the latest rollout; these have not ended: %s\n", v.Name, joinRollouts(others))
+			}
 			return v, nil
 		}
 	}
 	return api.RolloutView{}, fmt.Errorf("rollout: %w; samara rollout list shows all", fleet.ErrNotFound)
+}
+
+// rolloutToChange returns the name in the arguments, or else that of the only rollout that can get into a state.
+func rolloutToChange(ctx context.Context, c *api.Client, args []string, state fleet.RolloutState) (string, error) {
+	if len(args) > 0 {
+		return args[0], nil
+	}
+	all, err := c.Rollouts(ctx)
+	if err != nil {
+		return "", err
+	}
+	fit := unfinishedRollouts(all)
+	others := slices.DeleteFunc(slices.Clone(fit), func(v api.RolloutView) bool { return v.State == state })
+	if len(others) > 0 {
+		fit = others
+	}
+	switch len(fit) {
+	case 0:
+		return "", fmt.Errorf("running or paused rollout: %w; samara rollout list shows all", fleet.ErrNotFound)
+	case 1:
+		return fit[0].Name, nil
+	}
+	return "", usagef("name one of these rollouts: %s", joinRollouts(fit))
+}
+
+func unfinishedRollouts(all []api.RolloutView) []api.RolloutView {
+	return slices.DeleteFunc(slices.Clone(all), func(v api.RolloutView) bool { return v.State.Ended() })
+}
+
+// joinRollouts returns "debian-5 (running), reboot-9 (paused)".
+func joinRollouts(all []api.RolloutView) string {
+	names := mapSlice(all, func(v api.RolloutView) string { return fmt.Sprintf("%s (%s)", v.Name, v.State) })
+	return strings.Join(names, ", ")
 }
 
 const rolloutPoll = 2 * time.Second
@@ -191,13 +236,13 @@ func (a *app) waitForRollout(ctx context.Context, cmd *cobra.Command, c *api.Cli
 		return err
 	}
 	for last := ""; ; {
-		v, err := findRollout(ctx, c, args)
+		v, err := findRollout(ctx, cmd, c, args)
 		if err != nil && (last == "" || !isTemporary(err)) {
 			return err
 		}
 		if err == nil {
 			args = []string{v.Name}
-			if line := rolloutSummary(v); line != last {
+			if line := strings.TrimSuffix(rolloutSummary(v)+"; "+v.Blocked, "; "); line != last {
 				last = line
 				if err := a.printLine(cmd, v, line); err != nil {
 					return err
@@ -206,6 +251,8 @@ func (a *app) waitForRollout(ctx context.Context, cmd *cobra.Command, c *api.Cli
 			switch {
 			case v.State == fleet.RolloutDone && len(v.Failed) == 0:
 				return nil
+			case v.State == fleet.RolloutPaused && len(v.Failed) == 0:
+				return fmt.Errorf("rollout %s is paused: %s; samara rollout status %[1]s", v.Name, printable(v.Reason))
 			case v.State != fleet.RolloutRunning:
 				return fmt.Errorf("rollout %s is %s, and %s failed; samara rollout status %s", v.Name, v.State, count(len(v.Failed), "node"), v.Name)
 			}
@@ -230,11 +277,27 @@ func newRolloutList(a *app) *cobra.Command {
 
 func (a *app) newRolloutChange(verb, short string, state fleet.RolloutState) *cobra.Command {
 	var o api.ChangeOptions
-	cmd := a.showCommand(&cobra.Command{Use: verb + " ROLLOUT", Short: short, Example: "  samara rollout " + verb + " debian-5", Args: cobra.ExactArgs(1), ValidArgsFunction: a.completeArgs(1, rolloutNames)},
-		func(ctx context.Context, c *api.Client, args []string) (result, error) {
-			v, err := c.SetRollout(ctx, args[0], state, o)
-			return result{data: v, text: formatRollout(v)}, err
-		})
+	cmd := a.showCommand(&cobra.Command{
+		Use:               verb + " [ROLLOUT]",
+		Short:             short,
+		Long:              short + ".\nThe name is needed only if several rollouts fit.",
+		Example:           fmt.Sprintf("  samara rollout %s\n  samara rollout %[1]s debian-5 --dry-run", verb),
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: a.completeArgs(1, rolloutNames),
+	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
+		name, err := rolloutToChange(ctx, c, args, state)
+		if err != nil {
+			return result{}, err
+		}
+		v, err := c.SetRollout(ctx, name, state, o)
+		text := formatRollout(v) + paragraph(abortLines(v))
+		if o.DryRun {
+			text += "\ndry run: nothing was changed\n"
+		}
+		return result{data: v, text: text}, err
+	})
+	yesFlag(cmd, new(bool))
+	cmd.Flags().Lookup("yes").Usage = "has no effect: this command does not ask"
 	changeFlags(cmd, &o)
 	return cmd
 }
@@ -287,6 +350,12 @@ func rolloutSummary(v api.RolloutView) string {
 	if len(v.Failed) > 0 {
 		text += fmt.Sprintf(", %d failed", len(v.Failed))
 	}
+	if len(v.Unseen) > 0 {
+		text += fmt.Sprintf(", %d unseen", len(v.Unseen))
+	}
+	if len(v.Silent) > 0 {
+		text += fmt.Sprintf(", %d silent", len(v.Silent))
+	}
 	if v.Remaining > 0 {
 		text += fmt.Sprintf(", about %d min", int(v.Remaining.Minutes())+1)
 		if v.State != "" {
@@ -301,8 +370,12 @@ func formatRollout(v api.RolloutView) string {
 		return "nothing to do: all these nodes run " + v.Describe() + " already\n"
 	}
 	t := table{head: []string{"WAVE", "NODES", "READY", "FAILED", "STATE"}}
+	off := map[string]bool{}
+	for _, node := range v.Off {
+		off[node] = true
+	}
 	for i, wave := range v.Waves {
-		failed := 0
+		failed, on := 0, slices.ContainsFunc(wave, func(node string) bool { return !off[node] })
 		for _, node := range wave {
 			if v.Failed[node] != "" {
 				failed++
@@ -310,6 +383,8 @@ func formatRollout(v api.RolloutView) string {
 		}
 		state := "waits"
 		switch {
+		case !on && (i+1 < v.Wave() || v.State == fleet.RolloutDone):
+			state = "skipped"
 		case i+1 < v.Wave() || v.State == fleet.RolloutDone:
 			state = "done"
 		case i+1 == v.Wave() && v.State == fleet.RolloutRunning:
@@ -325,14 +400,71 @@ func formatRollout(v api.RolloutView) string {
 	if len(v.Busy) > 0 {
 		text += fmt.Sprintf("\n%s: jobs run there; they reboot when the jobs have ended\n", fleet.FoldNames(v.Busy))
 	}
-	if len(v.Off) > 0 {
-		text += fmt.Sprintf("\n%s: off; they boot%s when they are switched on\n", fleet.FoldNames(v.Off), intoTarget(v))
-	}
-	return text + formatReasons(v)
+	return text + paragraph(offLines(v)) + formatReasons(v)
 }
 
-// formatReasons returns why a rollout is paused or aborted, and why nodes failed.
+// paragraph returns lines after an empty one, or "" if there are none.
+func paragraph(lines []string) string {
+	if len(lines) == 0 {
+		return ""
+	}
+	return "\n" + strings.Join(lines, "\n") + "\n"
+}
+
+// offLines returns a line for each state of the nodes of a rollout that are off.
+func offLines(v api.RolloutView) (lines []string) {
+	var then string
+	switch {
+	case v.State == fleet.RolloutAborted:
+	case v.Target == fleet.Target{}:
+		then = "; they are not rebooted"
+	case v.State == fleet.RolloutDone:
+		then = "; they boot" + intoTarget(v) + " when they are switched on"
+	default:
+		then = "; they stay off, and get " + v.Describe() + " with their wave"
+	}
+	if len(v.Unseen) > 0 {
+		lines = append(lines, "unseen  "+hostlist.Fold(v.Unseen)+": off or never booted"+then)
+	}
+	if len(v.Silent) > 0 {
+		lines = append(lines, "silent  "+hostlist.Fold(v.Silent)+": off or crashed"+then)
+	}
+	if len(lines) == 0 && len(v.Off) > 0 { // an earlier release does not distinguish them
+		lines = append(lines, "unseen or silent  "+hostlist.Fold(v.Off)+then)
+	}
+	return lines
+}
+
+// abortLines returns what an abort did to nodes.
+func abortLines(v api.RolloutView) (lines []string) {
+	a := v.Abort
+	if a == nil {
+		return nil
+	}
+	target := a.Target.Describe()
+	for _, r := range a.Returned {
+		to := cmp.Or(r.To.Describe(), "no image")
+		lines = append(lines, fmt.Sprintf("%s: never ran %s; returned to %s", hostlist.Fold(r.Nodes), target, to))
+	}
+	if len(a.Kept) > 0 {
+		lines = append(lines, fmt.Sprintf("%s: stay on %s, which they have run", hostlist.Fold(a.Kept), target))
+	}
+	if len(a.Untried) > 0 {
+		why := "it is their version without the rollout too, or their earlier one is gone; give them another image"
+		if a.Target.Config != 0 {
+			why = "they were not held at another revision that the history has; correct the configuration"
+		}
+		nodes := hostlist.Fold(a.Untried)
+		lines = append(lines, fmt.Sprintf("warning: %s never ran %s and still get it: %s", nodes, target, why))
+	}
+	return lines
+}
+
+// formatReasons returns why a rollout is blocked, paused or aborted, and why nodes failed.
 func formatReasons(v api.RolloutView) (text string) {
+	if v.Blocked != "" {
+		text = "\nwarning: " + v.Blocked + "\n"
+	}
 	if v.Reason != "" {
 		text = fmt.Sprintf("\n%s: %s\n", v.State, printable(v.Reason))
 	}

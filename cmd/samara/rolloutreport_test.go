@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/rollout"
 )
 
 // exampleReport has 13 nodes, of which one fails and the last one needs twice as long as the others.
@@ -84,5 +85,30 @@ n7 failed: 7 GPUs instead of 8 <script>
 	}
 	if strings.Contains(string(page), "ZgotmplZ") || strings.Contains(string(page), "http") {
 		t.Errorf("the page is not whole, or refers to others:\n%s", page)
+	}
+}
+
+func TestReportNamesTheTargetWhoWasOffAndEachPause(t *testing.T) {
+	r := exampleReport()
+	r.Name, r.Unseen, r.Silent, r.WereOff = "spring", []string{"n2", "n3"}, []string{"n4"}, []string{"n5"}
+	r.Pauses = []rollout.Pause{{At: testNow, Wave: 1, Reason: "paused by eve", Resumed: testNow, ResumedBy: "bob"}}
+	s, file := summarizeReport(r), filepath.Join(t.TempDir(), "report.html")
+	if err := writePage(file, s); err != nil {
+		t.Fatal(err)
+	}
+	page, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{
+		"unseen  n[2-3]: off or never booted; they boot into debian:5", "silent  n4: off or crashed",
+		"n5: switched on only after", "paused by eve; resumed by bob",
+	} {
+		if !strings.Contains(string(page), want) || !strings.Contains(s.String(), want) {
+			t.Errorf("the page or the text has no %q:\n%s", want, s)
+		}
+	}
+	if want := "Rollout spring: debian:5"; !strings.Contains(string(page), want) {
+		t.Errorf("the page has no %q", want)
 	}
 }

@@ -145,6 +145,7 @@ func (s collector) Collect(ch chan<- prometheus.Metric) {
 		out.gauge("samara_controller_blobs_missing", "Blobs that images need and a controller lacks.", float64(c.BlobsMissing), "controller", c.ID)
 	}
 	s.collectSwarms(out, state)
+	s.collectRollouts(out, state)
 }
 
 func (s collector) collectController(out metricWriter, state fleet.State, st Status) {

@@ -47,6 +47,9 @@ func scrape(t *testing.T, resp *http.Response) string {
 
 func TestMetricsAreAsDocumented(t *testing.T) {
 	rig := busy(t)
+	r1 := fleet.Rollout{Name: "r1", Waves: [][]string{{"n1"}}, Timeout: time.Hour}
+	r1.Image = fleet.ImageRef{Name: "debian", Version: 1}
+	propose(t, rig.memory, fleet.StartRollout{Rollout: r1})
 	c := rig.remote(t, identity.Subject{Role: identity.RoleAdmin, Name: "prometheus"})
 	text := scrape(t, plain(t, c, http.MethodGet, MetricsPath, ""))
 	parser := expfmt.NewTextParser(model.UTF8Validation)
@@ -84,6 +87,8 @@ func TestMetricsAreAsDocumented(t *testing.T) {
 		`samara_swarm_controller_sent_bytes_total{controller="head",image="debian:1"} 1030`,
 		`samara_swarm_controller_replicated_bytes_total{controller="head",image="debian:1"} 2000`,
 		`samara_swarm_peer_bans{address="10.1.0.11",node="n1"} 2`, `samara_swarm_rack_nodes{image="debian:1",rack="r\"1\\\n"} 3`,
+		`samara_rollouts{state="running"} 1`, `samara_rollout_state{rollout="r1",state="paused"} 0`,
+		`samara_rollout_nodes{outcome="unseen",rollout="r1"} 1`, `samara_rollout_waves{rollout="r1"} 1`,
 		`samara_raft_leader 1`, `samara_nodes{state="unseen"} 1`,
 	} {
 		if !strings.Contains(text, line+"\n") {

@@ -2,9 +2,9 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -18,7 +18,7 @@ var (
 	startRollout = Endpoint[RolloutRequest, RolloutView]{method: http.MethodPost, pattern: "/v1/rollouts", allow: operators, changes: true,
 		doc: "Move nodes to an image version or a revision in waves. A dry run returns the waves."}
 	setRollout = Endpoint[RolloutChange, RolloutView]{method: http.MethodPost, pattern: "/v1/rollouts/{rollout}", allow: operators, changes: true,
-		doc: "Pause, resume or abort a rollout."}
+		doc: "Pause, resume or abort a rollout. An abort returns the nodes that never ran its target."}
 	reportRollout = Endpoint[None, RolloutReport]{method: http.MethodGet, pattern: "/v1/rollouts/{rollout}/report", allow: viewers, reads: consistentRead,
 		doc: "A rollout, and the boots of its nodes."}
 	holdNodes = Endpoint[HoldRequest, fleet.HoldNodes]{method: http.MethodPost, pattern: "/v1/nodes/hold", allow: operators, changes: true,
@@ -94,13 +94,51 @@ func (s *Server) holdNodes(ctx context.Context, r *Request, q HoldRequest) (flee
 }
 
 func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (RolloutView, error) {
-	name := r.PathValue("rollout")
-	if _, err := s.Change(ctx, r, fleet.SetRollout{Name: name, State: c.State}); err != nil {
+	set := fleet.SetRollout{Name: r.PathValue("rollout"), State: c.State}
+	_, err := s.Change(ctx, r, set)
+	if err != nil {
 		return RolloutView{}, err
 	}
 	cluster := s.rolloutCluster(s.Store.State())
-	one, err := rolloutNamed(cluster.State, name)
-	return cluster.View(one), err
+	if r.DryRun {
+		entry := fleet.Entry{Command: set, At: cluster.Now, Author: r.Author}
+		if cluster.State, err = r.State.Apply(entry, r.State.Revision()+1); err != nil {
+			return RolloutView{}, err
+		}
+	}
+	one, err := rolloutNamed(cluster.State, set.Name)
+	if err != nil || one.State != fleet.RolloutAborted {
+		return cluster.View(one), err
+	}
+	view := cluster.View(one)
+	abort, commands := cluster.Abort(one)
+	view.Abort = &abort
+	if !r.DryRun {
+		if err := s.returnNodes(r, set.Name, cluster.State.Revision(), commands); err != nil {
+			return view, fmt.Errorf("rollout %s is aborted, but nodes that never ran %s still get it: %w; "+
+				"repeat samara rollout abort %[1]s", set.Name, abort.Target.Describe(), err)
+		}
+	}
+	return view, nil
+}
+
+// returnNodes commits the commands that follow an abort, unless the configuration has changed since a revision.
+func (s *Server) returnNodes(r *Request, name string, since fleet.Revision, commands []fleet.Command) error {
+	ctx, cancel := r.renewed()
+	defer cancel()
+	for _, c := range commands {
+		entry := fleet.Entry{Command: c, At: s.Now().UTC(), Author: r.Author, Message: "abort of rollout " + name}
+		_, isStep := c.(fleet.StepRollout)
+		if !isStep {
+			entry.If = []fleet.Condition{{Revision: since}}
+		}
+		rev, err := s.Store.Propose(ctx, entry)
+		if err != nil && (!isStep || !errors.Is(err, fleet.ErrConflict)) { // the leader may have made the step
+			return err
+		}
+		since, r.Revision = max(since, rev), max(r.Revision, rev)
+	}
+	return nil
 }
 
 func (s *Server) reportRollout(_ context.Context, r *Request, _ None) (RolloutReport, error) {
@@ -112,13 +150,7 @@ func (s *Server) reportRollout(_ context.Context, r *Request, _ None) (RolloutRe
 }
 
 func (s *Server) listRollouts(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
-	views := []RolloutView{}
-	cluster := s.rolloutCluster(r.State)
-	for one := range r.State.Rollouts() {
-		views = append(views, cluster.View(one))
-	}
-	slices.SortFunc(views, func(a, b RolloutView) int { return b.Started.Compare(a.Started) })
-	return views, nil
+	return s.rolloutCluster(r.State).Views(), nil
 }
 
 // rolledBackFor is how long a rollout that was rolled back is a problem.

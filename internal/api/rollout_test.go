@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/rollout"
 	"github.com/samara-hpc/samara/test/lab/suggested"
 )
@@ -46,9 +47,7 @@ func TestTheMethodOfARevisionFollowsFromWhatChanges(t *testing.T) {
 		propose(t, rig.memory, fleet.Put(n))
 		latest := map[string]fleet.Boot{"g4": {Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: now}}
 		cluster := rollout.Cluster{State: rig.State(), Now: now, Latest: latest}
-		got, err := cluster.Plan(RolloutRequest{Revision: "latest", Select: "@all"}, func(text string) ([]string, error) {
-			return selectNodes(cluster.State, nil, text, false)
-		})
+		got, err := cluster.Plan(RolloutRequest{Revision: "latest", Select: "g4"}, hostlist.Expand)
 		if err != nil || got.Method != c.want || fmt.Sprint(got.Waves) != "[[g4]]" {
 			t.Errorf("%s: got %s for %v, %v; want %s for g4", name, got.Method, got.Waves, err, c.want)
 		}
@@ -81,6 +80,35 @@ func TestBadRolloutsAreRefused(t *testing.T) {
 		_, err := c.StartRollout(t.Context(), q, ChangeOptions{DryRun: true})
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%+v: got %v, want %q", q, err, want)
+		}
+	}
+}
+
+func TestAnAbortReturnsHoldsAndItsDryRunDoesNot(t *testing.T) {
+	rig := newSite(t)
+	c := rig.local(t)
+	propose(t, rig.memory, fleet.HoldNodes{Names: []string{"g4"}, Hold: true})
+	before := rig.State().HeldAt("g4")
+	n, _ := rig.State().Node("g4")
+	n.KernelArgs = []string{"nosmt"}
+	propose(t, rig.memory, fleet.Put(n))
+	plan, err := c.StartRollout(t.Context(), RolloutRequest{Revision: "latest", Select: "g4"}, ChangeOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	propose(t, rig.memory, fleet.StepRollout{Name: plan.Name, Begin: 1})
+	for _, step := range []struct {
+		dryRun   bool
+		returned int
+		held     fleet.Revision
+	}{{true, 1, plan.Config}, {false, 1, before}, {false, 0, before}} {
+		got, err := c.SetRollout(t.Context(), plan.Name, fleet.RolloutAborted, ChangeOptions{DryRun: step.dryRun})
+		if err != nil {
+			t.Fatal(err)
+		}
+		held := rig.State().HeldAt("g4")
+		if got.State != fleet.RolloutAborted || len(got.Abort.Returned) != step.returned || held != step.held {
+			t.Errorf("got %s, %+v and a hold at %d, want %+v", got.State, got.Abort, held, step)
 		}
 	}
 }

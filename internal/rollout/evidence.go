@@ -2,15 +2,22 @@ package rollout
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// reports reports whether a node was heard of lately. Otherwise it is off, as far as controllers know.
+// reports is whether a node has reported lately. Otherwise it is off, as far as controllers know.
 func reports(b fleet.Boot, now time.Time) bool { return now.Sub(b.LastSeen) <= fleet.SilentAfter }
+
+// isOn reports whether a node of a wave, from 0, reports, or is silent only since the present wave rebooted it.
+func isOn(r fleet.Rollout, wave int, b fleet.Boot, now time.Time) bool {
+	if wave == r.Wave()-1 && r.State == fleet.RolloutRunning {
+		now = r.WavesBegun[wave]
+	}
+	return reports(b, now)
+}
 
 // harm returns why a boot with the target fails its gate, or "": it fails a health check, or it has faults that
 // appeared after its wave began.
@@ -54,19 +61,21 @@ func proved(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, no
 // nodes that have the target may still do so. Before the first wave, these are the canaries.
 func lackOfProof(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) string {
 	var unseen, silent, failed, deleted []string
-	for _, node := range slices.Concat(r.Waves[:max(r.Wave(), 1)]...) {
-		_, exists := state.Node(node)
-		switch b := latest[node]; {
-		case !exists:
-			deleted = append(deleted, node)
-		case r.Failed[node] != "":
-			failed = append(failed, node)
-		case b.Node == "":
-			unseen = append(unseen, node)
-		case !reports(b, now):
-			silent = append(silent, node)
-		default:
-			return ""
+	for i, wave := range r.Waves[:max(r.Wave(), 1)] {
+		for _, node := range wave {
+			_, exists := state.Node(node)
+			switch b := latest[node]; {
+			case !exists:
+				deleted = append(deleted, node)
+			case r.Failed[node] != "":
+				failed = append(failed, node)
+			case b.Node == "":
+				unseen = append(unseen, node)
+			case !isOn(r, i, b, now):
+				silent = append(silent, node)
+			default:
+				return ""
+			}
 		}
 	}
 	var causes []string
@@ -75,13 +84,16 @@ func lackOfProof(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boo
 			causes = append(causes, fleet.FoldNames(nodes)+" "+[]string{"unseen", "silent", "failed", "deleted"}[i])
 		}
 	}
-	fix := "abort and start again with other --canaries"
+	what, fix := unproved(r), "abort and start again with other --canaries"
+	if r.Wave() == 0 {
+		what, fix = "the rollout will stop at its first wave, since no canary runs", "choose other --canaries"
+	}
 	if len(unseen)+len(silent) > 0 {
 		fix = "switch one on, or " + fix
 	} else if len(failed) > 0 {
 		fix = "repair one, or " + fix
 	}
-	return fmt.Sprintf("%s (%s): %s", unproved(r), strings.Join(causes, ", "), fix)
+	return fmt.Sprintf("%s (%s): %s", what, strings.Join(causes, ", "), fix)
 }
 
 // unproved returns "no node has proved debian:5".

@@ -28,6 +28,7 @@ type rolloutLab struct {
 	before  fleet.ImageRef           // that it returns to
 	method  fleet.Method
 	wave    *Wave
+	message string // of the next entries
 }
 
 // silent is what is wrong with a node that hangs in the new image.
@@ -60,7 +61,8 @@ func (l *rolloutLab) boot(node, id string, version int) fleet.Boot {
 
 func (l *rolloutLab) apply(c fleet.Command) {
 	l.t.Helper()
-	next, err := l.state.Apply(fleet.Entry{Command: c, At: l.now, Author: "test"}, l.state.Revision()+1)
+	entry := fleet.Entry{Command: c, At: l.now, Author: "test", Message: l.message}
+	next, err := l.state.Apply(entry, l.state.Revision()+1)
 	if err != nil {
 		l.t.Fatalf("%s: %v", c.Kind(), err)
 	}

@@ -146,23 +146,29 @@ func PeakLoad(r fleet.Rollout, state fleet.State) (peak Load) {
 	return peak
 }
 
-// Remaining returns how long a rollout takes from now, if each wave takes as long as the slowest of its nodes did when they last booted; 0 if
-// that is not known.
+// Remaining returns how long a rollout takes from now, if each wave takes as long as the slowest of its nodes did
+// when they last booted; 0 if that is not known. Nodes that are off, have failed or are done take no time.
 func Remaining(r fleet.Rollout, latest map[string]fleet.Boot, now time.Time) (all time.Duration) {
 	if r.State.Ended() || r.Method == fleet.MethodRefresh {
 		return 0
 	}
-	times := make([]time.Duration, len(r.Waves))
-	var longest time.Duration // stands in for a wave whose nodes are off, or boot now
+	times, reboots := make([]time.Duration, len(r.Waves)), make([]bool, len(r.Waves))
+	var longest time.Duration // stands in for a wave whose nodes boot now
 	for i, wave := range r.Waves {
 		for _, node := range wave {
-			times[i] = max(times[i], bootTime(latest[node], r.Method))
+			if b := latest[node]; r.Failed[node] == "" && isOn(r, i, b, now) {
+				times[i] = max(times[i], bootTime(b, r.Method))
+				reboots[i] = reboots[i] || r.Image.IsZero() || b.Image != r.Image || !b.Reached(fleet.PhaseReady)
+			}
 		}
 		longest = max(longest, times[i])
 	}
-	for i, slowest := range times[max(r.Wave()-1, 0):] {
+	for i, slowest := range times {
+		if i < r.Wave()-1 || !reboots[i] {
+			continue
+		}
 		slowest = cmp.Or(slowest, longest)
-		if i == 0 && r.Wave() > 0 {
+		if i == r.Wave()-1 {
 			slowest = max(slowest-now.Sub(r.Begun), 0)
 		}
 		all += min(slowest, r.Timeout)

@@ -70,7 +70,8 @@ func TestRemainingTimeIsThatOfTheLastBoots(t *testing.T) {
 	began := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	latest := map[string]fleet.Boot{}
 	for node, seconds := range map[string]int{"n1": 100, "n2": 120, "n3": 300} {
-		latest[node] = fleet.Boot{Node: node, Phases: []fleet.PhaseEvent{{Phase: fleet.PhaseDHCP, At: began}, {Phase: fleet.PhaseReady, At: began.Add(time.Duration(seconds) * time.Second)}}}
+		latest[node] = fleet.Boot{Node: node, LastSeen: began, Phases: []fleet.PhaseEvent{{Phase: fleet.PhaseDHCP, At: began},
+			{Phase: fleet.PhaseReady, At: began.Add(time.Duration(seconds) * time.Second)}}}
 	}
 	r := fleet.Rollout{Waves: [][]string{{"n1"}, {"n2", "n3"}}, Timeout: 4 * time.Minute}
 	if got := Remaining(r, latest, began); got != 340*time.Second {
@@ -80,9 +81,15 @@ func TestRemainingTimeIsThatOfTheLastBoots(t *testing.T) {
 	if got := Remaining(r, latest, began.Add(30*time.Second)); got != 310*time.Second {
 		t.Errorf("after 30 s: %s, want 30 s less", got)
 	}
-	delete(latest, "n1")
+	latest["n1"] = fleet.Boot{Node: "n1", LastSeen: began}
 	if got := Remaining(r, latest, began.Add(100*time.Second)); got != 440*time.Second {
 		t.Errorf("while a wave boots: %s, want the rest of the longest boot, and the timeout", got)
+	}
+	later := began.Add(time.Hour)
+	latest["n2"] = fleet.Boot{Node: "n2", LastSeen: later, Phases: latest["n2"].Phases}
+	planned := fleet.Rollout{Waves: [][]string{{"n2"}, {"n1", "n3"}, {"unseen"}}, Timeout: time.Hour}
+	if got := Remaining(planned, latest, later); got != 120*time.Second {
+		t.Errorf("with one node that runs: %s, want its 120 s", got)
 	}
 	if got := Remaining(r, nil, began); got != 0 {
 		t.Errorf("with nodes that have never booted: %s, want 0", got)

@@ -21,7 +21,7 @@ type RolloutRequest struct {
 	Revision    string         `json:"revision,omitempty"`     // of the configuration: a number, or "latest"
 	Method      fleet.Method   `json:"method,omitempty"`       // default: the fastest one that applies what changes
 	Select      string         `json:"select"`                 // nodes, as in package selection
-	Canaries    string         `json:"canaries,omitempty"`     // those of the first wave; default: the first one by name that runs
+	Canaries    string         `json:"canaries,omitempty"`     // the first wave; default: the first healthy node
 	GroupBy     string         `json:"group_by,omitempty"`     // "rack" or a tag: nodes with the same value are in one wave, but for canaries
 	WaveSize    int            `json:"wave_size,omitempty"`    // the most nodes of any other wave, unless a group has more; default: a quarter of all
 	MaxFailures string         `json:"max_failures,omitempty"` // how many nodes may fail before it pauses: a number or a percentage; default: 1%
@@ -236,10 +236,27 @@ func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
 	if slices.ContainsFunc(canaries, func(name string) bool { return !slices.Contains(nodes, name) }) {
 		return nil, fmt.Errorf("%w canaries %s: they must be among the nodes of the rollout", fleet.ErrInvalid, fleet.FoldNames(canaries))
 	}
-	if first := slices.IndexFunc(nodes, p.runs); first >= 0 && len(canaries) == 0 { // one that is off proves nothing
-		canaries = []string{nodes[first]}
+	for _, fit := range []func(string) bool{p.isHealthy, p.runs} { // one that is off proves nothing
+		if first := slices.IndexFunc(nodes, fit); first >= 0 && len(canaries) == 0 {
+			canaries = []string{nodes[first]}
+		}
 	}
-	return Waves(groups, canaries, q.WaveSize), nil
+	// Nodes that are off come last: they neither prove nor seed the image, so waves must not grow by them.
+	var on, off [][]string
+	for _, group := range groups {
+		if slices.ContainsFunc(group, p.runs) {
+			on = append(on, group)
+		} else {
+			off = append(off, group)
+		}
+	}
+	return Waves(slices.Concat(on, off), canaries, q.WaveSize), nil
+}
+
+// isHealthy reports whether a node is ready, and neither quarantined nor degraded.
+func (p *planner) isHealthy(node string) bool {
+	b := p.Latest[node]
+	return p.runs(node) && b.Reached(fleet.PhaseReady) && b.Health.Failure == "" && len(b.Faults) == 0
 }
 
 // failureBudget returns how many of some nodes "3" or "2.5%" are, rounded down.

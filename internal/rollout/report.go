@@ -1,16 +1,32 @@
 package rollout
 
 import (
+	"cmp"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// A RolloutReport is a rollout, and how each of its nodes booted. A node is missing if it has not rebooted, or if its boot is forgotten: controllers
-// remember the last four of each node.
+// A RolloutReport is a rollout, and how each of its nodes booted. A node is missing if it has not rebooted, or if its
+// boot is forgotten: controllers remember the last four of each node.
 type RolloutReport struct {
 	RolloutView
 	Boots []RolloutBoot `json:"boots"`
+
+	WereOff    []string    `json:"were_off,omitempty"` // nodes that were off when their wave began, and report now
+	Pauses     []Pause     `json:"pauses,omitempty"`   // as far as the history goes back
+	Statistics *Statistics `json:"statistics,omitempty"`
+}
+
+// A Pause is a time in which a rollout began no wave.
+type Pause struct {
+	At        time.Time `json:"at"`
+	Wave      int       `json:"wave"`
+	Reason    string    `json:"reason"`
+	Resumed   time.Time `json:"resumed,omitzero"`
+	ResumedBy string    `json:"resumed_by,omitempty"`
 }
 
 // A RolloutBoot is the first boot of a node for a rollout.
@@ -28,13 +44,56 @@ func (c Cluster) Report(r fleet.Rollout, boots func(node string) []fleet.Boot) R
 	report := RolloutReport{RolloutView: view, Boots: []RolloutBoot{}}
 	for i, began := range view.WavesBegun {
 		for _, node := range view.Waves[i] {
-			for _, b := range slices.Backward(boots(node)) { // the oldest first
+			all := boots(node)
+			if reports(c.Latest[node], c.Now) && wasOff(r, i, all) {
+				report.WereOff = append(report.WereOff, node)
+			}
+			for _, b := range slices.Backward(all) { // the oldest first
 				if c.State.Updated(view.Rollout, i, b) && b.After(began) {
-					report.Boots = append(report.Boots, RolloutBoot{Node: node, Wave: i + 1, Phases: b.Phases, FromControllers: b.Swarm.FromOrigin + b.Swarm.FromHTTPS, FromNodes: b.Swarm.FromPeers})
+					report.Boots = append(report.Boots, RolloutBoot{Node: node, Wave: i + 1, Phases: b.Phases,
+						FromControllers: b.Swarm.FromOrigin + b.Swarm.FromHTTPS, FromNodes: b.Swarm.FromPeers})
 					break
 				}
 			}
 		}
 	}
+	report.Pauses, report.Statistics = pauses(r, c.State), report.Summarize()
 	return report
+}
+
+// wasOff reports whether the boots of a node, the latest first, show that it was off when its wave began.
+func wasOff(r fleet.Rollout, wave int, boots []fleet.Boot) bool {
+	began, ended := r.WavesBegun[wave], r.Ended
+	if i := slices.IndexFunc(boots, func(b fleet.Boot) bool { return !b.After(began) }); i >= 0 {
+		return !reports(boots[i], began)
+	}
+	if wave+1 < r.Wave() {
+		ended = r.WavesBegun[wave+1]
+	}
+	return len(boots) == 1 && !ended.IsZero() && boots[0].After(ended.Add(fleet.MaxClockSkew))
+}
+
+// pauses returns the pauses of a rollout in the history, the first one first.
+func pauses(r fleet.Rollout, state fleet.State) (all []Pause) {
+	var next Pause
+	for record := range state.History() {
+		switch {
+		case isOperation(record, r, "resume"):
+			next = Pause{Resumed: record.At, ResumedBy: record.Author}
+		case isOperation(record, r, "pause"):
+			next.At, next.Reason = record.At, record.Message
+			if record.Kind != (fleet.StepRollout{}).Kind() {
+				next.Reason = strings.TrimSuffix("paused by "+record.Author+": "+record.Message, ": ")
+			} else if record.Message == "rollout "+r.Name { // an earlier release, which kept no reason
+				next.Reason = "too many nodes failed"
+			}
+			next.Reason = cmp.Or(next.Reason, r.Reason)
+			for next.Wave < r.Wave() && !r.WavesBegun[next.Wave].After(record.At) {
+				next.Wave++
+			}
+			all, next = append(all, next), Pause{}
+		}
+	}
+	slices.Reverse(all)
+	return all
 }

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -13,27 +14,79 @@ type RolloutView struct {
 	Busy  []string `json:"busy"`  // nodes that reboot when their jobs have ended
 	Off   []string `json:"off"`   // nodes whose wave has begun and that are off: they boot the image when they are switched on
 
+	// The nodes of all waves that are off, by their state. Before the first wave, Off has them too.
+	Unseen []string `json:"unseen,omitempty"`
+	Silent []string `json:"silent,omitempty"`
+
+	// Blocked is why no further wave can begin although the rollout is not paused, and what to do.
+	Blocked string `json:"blocked,omitempty"`
+	Abort   *Abort `json:"abort,omitempty"` // only in the answer to its abort
+
 	Remaining time.Duration `json:"remaining_ns,omitempty"` // see Remaining
 	Peak      Load          `json:"peak,omitzero"`          // only in the answer to its start
 }
 
 // View returns a rollout with what its nodes do.
 func (c Cluster) View(r fleet.Rollout) RolloutView {
-	state, latest, now := c.State, c.Latest, c.Now
-	view := RolloutView{Rollout: r, Ready: make([]int, len(r.Waves)), Busy: []string{}, Off: []string{}, Remaining: Remaining(r, latest, now)}
+	view := RolloutView{Rollout: r, Ready: make([]int, len(r.Waves)), Busy: []string{}, Off: []string{}}
+	view.Remaining = Remaining(r, c.Latest, c.Now)
 	for i, wave := range r.Waves {
 		for _, node := range wave {
-			b := latest[node]
-			switch reports := now.Sub(b.LastSeen) <= fleet.SilentAfter; {
+			b := c.Latest[node]
+			switch on := reports(b, c.Now); {
 			case r.Failed[node] != "":
-			case reports && state.Updated(r, i, b) && b.Reached(fleet.PhaseReady):
-				view.Ready[i]++
-			case reports && b.Draining:
+			case on && c.State.Updated(r, i, b) && b.Reached(fleet.PhaseReady):
+				if r.State.Ended() || i >= r.Wave() || harm(b, r.WavesBegun[i]) == "" {
+					view.Ready[i]++
+				}
+			case on && b.Draining:
 				view.Busy = append(view.Busy, node)
-			case !reports && i < r.Wave():
-				view.Off = append(view.Off, node)
+			case !on:
+				view.addOff(node, b, i < r.Wave() || r.Wave() == 0)
 			}
 		}
 	}
+	goesOn := len(r.Waves) > 0 && !r.State.Ended() && r.State != fleet.RolloutPaused
+	if goesOn && len(r.Undoes) == 0 && !proved(r, c.State, c.Latest, c.Now) {
+		view.Blocked = lackOfProof(r, c.State, c.Latest, c.Now)
+	}
 	return view
+}
+
+func (v *RolloutView) addOff(node string, b fleet.Boot, toOff bool) {
+	if toOff {
+		v.Off = append(v.Off, node)
+	}
+	if b.Node == "" {
+		v.Unseen = append(v.Unseen, node)
+	} else {
+		v.Silent = append(v.Silent, node)
+	}
+}
+
+// Views returns the views of all rollouts, the latest first.
+func (c Cluster) Views() []RolloutView {
+	views := []RolloutView{}
+	for one := range c.State.Rollouts() {
+		views = append(views, c.View(one))
+	}
+	slices.SortFunc(views, func(a, b RolloutView) int { return b.Started.Compare(a.Started) })
+	return views
+}
+
+// Outcomes returns how many nodes are ready, failed, busy, unseen and silent. The others are pending.
+func (v RolloutView) Outcomes() map[string]int {
+	counts := map[string]int{
+		"ready": 0, "failed": len(v.Failed), "busy": len(v.Busy), "unseen": len(v.Unseen), "silent": len(v.Silent),
+	}
+	pending := 0
+	for i, wave := range v.Waves {
+		counts["ready"] += v.Ready[i]
+		pending += len(wave)
+	}
+	for _, n := range counts {
+		pending -= n
+	}
+	counts["pending"] = pending
+	return counts
 }

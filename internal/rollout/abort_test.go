@@ -1,0 +1,117 @@
+package rollout
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+func (l *rolloutLab) cluster() Cluster {
+	return Cluster{State: l.state, Latest: l.latest, Now: l.now}
+}
+
+// abort aborts a rollout as the API does, and describes the result.
+func (l *rolloutLab) abort(name string) string {
+	l.now = l.now.Add(time.Second)
+	l.apply(fleet.SetRollout{Name: name, State: fleet.RolloutAborted})
+	r, _ := l.state.Rollout(name)
+	done, commands := l.cluster().Abort(r)
+	for _, c := range commands {
+		if format, feature := (fleet.Entry{Command: c}).Format(); format != 1 {
+			l.t.Errorf("%s needs format %d", feature, format)
+		}
+		l.apply(c)
+	}
+	l.now = l.now.Add(time.Second)
+	var text string
+	for _, r := range done.Returned {
+		text += fmt.Sprintf("%v to %s, ", r.Nodes, r.To.Describe())
+	}
+	return text + fmt.Sprintf("kept %v, untried %v", done.Kept, done.Untried)
+}
+
+// images returns the setting image of each node.
+func (l *rolloutLab) images() string {
+	var all []string
+	for n := range l.state.Nodes() {
+		all = append(all, n.Image.String())
+	}
+	return strings.Join(all, " ")
+}
+
+func TestAnAbortReturnsNodesThatNeverRanTheImage(t *testing.T) {
+	pin := func(node string, version int) func(*rolloutLab) {
+		return func(l *rolloutLab) { l.set(func(n *fleet.Node) { n.Image.Version = version }, node) }
+	}
+	for name, c := range map[string]struct {
+		before, meanwhile func(*rolloutLab)
+		want, images      string
+	}{
+		"each gets its own setting": {pin("n0002", 1), func(*rolloutLab) {},
+			"[n0001 n0002] to debian:1, kept [n0000], untried []", "debian:2 debian debian:1 debian"},
+		"a later change stays": {pin("n0002", 0), pin("n0002", 1),
+			"[n0001] to debian:1, kept [n0000], untried []", "debian:2 debian debian:1 debian"},
+		"one had the target before": {pin("n0002", 2), func(*rolloutLab) {},
+			"[n0001] to debian:1, kept [n0000], untried [n0002]", "debian:2 debian debian:2 debian"},
+		"the history is too short": {pin("n0002", 0), func(l *rolloutLab) {
+			for i := range fleet.MaxHistory {
+				l.set(func(n *fleet.Node) { n.Rack = fmt.Sprint("r", i) }, "n0003")
+			}
+		}, "kept [n0000], untried [n0001 n0002]", "debian:2 debian:2 debian:2 debian"},
+	} {
+		l := newRolloutLab(t, 4)
+		l.switchOff("n0001")
+		l.broken["n0002"] = silent
+		c.before(l)
+		l.start(2, 0)
+		l.pass(10 * time.Minute)
+		c.meanwhile(l)
+		if got := l.abort("r"); got != c.want || l.images() != c.images {
+			t.Errorf("%s: got %s and %s, want %s and %s", name, got, l.images(), c.want, c.images)
+		}
+		if got := l.abort("r"); strings.Contains(got, " to ") {
+			t.Errorf("%s: a second abort: %s", name, got)
+		}
+	}
+}
+
+func TestAnAbortedRollbackReturnsNobodyToTheBadImage(t *testing.T) {
+	l := newRolloutLab(t, 3)
+	l.before = fleet.ImageRef{Name: "debian", Version: 1}
+	l.broken["n0002"] = "no network"
+	l.switchOff("n0001")
+	l.start(1, 0)
+	l.pass(time.Hour)
+	l.second("r-rollback")
+	want, images := "[n0001] to debian:1, kept [n0000], untried []", "debian:2 debian debian:1"
+	if got := l.abort("r-rollback"); got != want || l.images() != images {
+		t.Errorf("got %s and %s, want %s and %s", got, l.images(), want, images)
+	}
+}
+
+func TestAnAbortReturnsEachHoldToItsRevision(t *testing.T) {
+	l := newRolloutLab(t, 3)
+	nodes := []string{"n0000", "n0001", "n0002"}
+	l.switchOff(nodes...)
+	held := map[string]fleet.Revision{}
+	for _, node := range nodes {
+		l.apply(fleet.HoldNodes{Names: []string{node}, Hold: true})
+		held[node] = l.state.HeldAt(node)
+		l.set(func(n *fleet.Node) { n.KernelArgs = []string{node} })
+	}
+	r := fleet.Rollout{Name: "r", Waves: [][]string{nodes[:2], nodes[2:]}, Timeout: time.Hour}
+	r.Config = l.state.LastEdit()
+	for round := range 2 {
+		l.apply(fleet.StartRollout{Rollout: r})
+		l.apply(fleet.StepRollout{Name: "r", Begin: 1})
+		got := l.abort("r")
+		for node, want := range held {
+			if l.state.HeldAt(node) != want {
+				t.Errorf("round %d: %s is held at %d, want %d: %s", round, node, l.state.HeldAt(node), want, got)
+			}
+		}
+	}
+}
