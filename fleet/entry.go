@@ -70,6 +70,8 @@ var kinds = map[string]commandKind{
 	"rollout.set":        {1, func() Command { return new(SetRollout) }},
 	"node.hold":          {1, func() Command { return new(HoldNodes) }},
 	"overlay.version":    {2, func() Command { return new(SetOverlayVersion) }},
+	"problem.silence":    {5, func() Command { return new(SilenceProblem) }},
+	"problem.unsilence":  {5, func() Command { return new(UnsilenceProblem) }},
 }
 
 // Limits on an entry.

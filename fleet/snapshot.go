@@ -44,6 +44,7 @@ type snapshotRecord struct {
 	End     *snapshotEnd `json:"end,omitempty"`
 
 	PreviousSecret *PreviousSecret `json:"previous_secret,omitempty" since:"2"`
+	Silence        *Silence        `json:"silence,omitempty" since:"5"`
 }
 
 type historyHead struct {
@@ -104,6 +105,9 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	}
 	for h := range s.holds.all() {
 		put(snapshotRecord{Hold: &h})
+	}
+	for _, one := range s.silences {
+		put(snapshotRecord{Silence: &one})
 	}
 	for o := range s.outcomes.all() {
 		put(snapshotRecord{Outcome: o})
@@ -226,6 +230,8 @@ func (s State) load(rec snapshotRecord) (State, error) {
 		s.rollouts = s.rollouts.put([]byte(rec.Rollout.Name), rec.Rollout)
 	case rec.Hold != nil:
 		s.holds = s.holds.put([]byte(rec.Hold.Node), *rec.Hold)
+	case rec.Silence != nil:
+		s.silences = append(s.silences, *rec.Silence)
 	case rec.Outcome != nil:
 		if err := rec.Outcome.check(); err != nil {
 			return s, err

@@ -39,6 +39,7 @@ type State struct {
 	operation    *Operation    // that of the command that is being applied
 
 	oldSecrets tree[PreviousSecret] // by path
+	silences   []Silence            // the oldest first; never modified
 }
 
 // Draft returns a state with controllers and a configuration alone, to try edits on where there is no replica.
@@ -178,12 +179,12 @@ func (s State) LastChange() Revision { return s.history.last() }
 // LastEdit returns the revision of the last change of the configuration.
 func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
-// WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens and the
-// previous contents of secret files.
+// WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
+// silences and the previous contents of secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
-	s.oldSecrets = tree[PreviousSecret]{}
+	s.oldSecrets, s.silences = tree[PreviousSecret]{}, nil
 	return s
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -36,7 +37,15 @@ func formatExplanation(e api.Explanation) string {
 		t.add("obstacle", obstacle)
 	}
 	for _, note := range e.Notes {
-		t.add("note", note)
+		repeats := func(p api.Problem) bool { return strings.HasSuffix(note, strings.TrimPrefix(p.What, e.Node+": ")) }
+		if !slices.ContainsFunc(e.Problems, repeats) {
+			t.add("note", note)
+		}
+	}
+	for _, p := range e.Problems {
+		t.add("problem", p.What)
+		t.add("  fix", p.Fix)
+		t.add("  code", problemCode(p, time.Now()))
 	}
 	if e.Discoverable != "" {
 		t.add("discovery", e.Discoverable)

@@ -105,6 +105,18 @@ func (o eventOptions) query(args []string, now time.Time) (q api.EventQuery, err
 	return q, nil
 }
 
+// parseSpan reads a duration, which may begin with days: 3d12h.
+func parseSpan(text string) (time.Duration, error) {
+	days := uint64(0)
+	if number, rest, found := strings.Cut(text, "d"); found {
+		if n, err := strconv.ParseUint(number, 10, 16); err == nil {
+			text, days = cmp.Or(rest, "0"), n
+		}
+	}
+	d, err := time.ParseDuration(text)
+	return time.Duration(days)*24*time.Hour + d, err
+}
+
 // parseMoment reads the value of a flag: how long before now, or a time in the zone of now. "" is the zero time.
 func parseMoment(flag, text string, now time.Time) (time.Time, error) {
 	midnight := time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location())
@@ -112,14 +124,8 @@ func parseMoment(flag, text string, now time.Time) (time.Time, error) {
 	if t, ok := named[text]; ok {
 		return t, nil
 	}
-	ago, days := strings.TrimPrefix(text, "-"), uint64(0)
-	if number, rest, found := strings.Cut(ago, "d"); found {
-		if n, err := strconv.ParseUint(number, 10, 16); err == nil {
-			ago, days = cmp.Or(rest, "0"), n
-		}
-	}
-	if d, err := time.ParseDuration(ago); err == nil && d >= 0 {
-		return now.AddDate(0, 0, -int(days)).Add(-d), nil
+	if d, err := parseSpan(strings.TrimPrefix(text, "-")); err == nil && d >= 0 {
+		return now.Add(-d), nil
 	}
 	for _, layout := range []string{time.RFC3339, "2006-01-02T15:04:05", "2006-01-02T15:04", time.DateOnly} {
 		for _, whole := range []string{strings.Replace(text, " ", "T", 1), now.Format("2006-01-02T") + text} {

@@ -31,6 +31,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/internal/rootfs"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -355,7 +356,9 @@ func (m *fakeController) List() []api.ControllerView {
 
 // server returns an API server that m answers.
 func (m *fakeController) server() *api.Server {
-	s := api.New(api.Config{Store: m, Journal: m, Status: m.Status, Controllers: m.List, Swarm: m.Swarm, BannedPeers: m.BannedPeers,
+	s := api.New(api.Config{Store: m, Journal: m, Status: m.Status, Controllers: m.List,
+		Facts: m.Facts,
+		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: authorityOf, NewKeys: newKeys,
 		Events: events.Open(events.Config{Dir: os.DevNull, Logger: slog.New(slog.DiscardHandler)}),
 		Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())})
@@ -463,4 +466,13 @@ func sickSwarm() api.SwarmView {
 	v.Stragglers = []api.Straggler{{Node: "n9", Rack: "r1", Have: 0.997, Rate: 120e3, Reason: "its link is slow"}}
 	v.BannedPeers = []api.BannedPeer{{Node: "n7", Address: netip.MustParseAddr("10.1.0.7"), BannedBy: 4}}
 	return v
+}
+
+func (m *fakeController) Present(node string) fleet.Boot { return m.Latest()[node] }
+
+func (m *fakeController) WarningsOf(node string) []fleet.Warning { return m.Warnings()[node] }
+
+func (m *fakeController) Facts() (problem.Self, []problem.Controller) {
+	status := m.Status()
+	return problem.Self{ID: status.ID, Leader: status.Leader}, nil
 }

@@ -128,7 +128,10 @@ func run(ctx context.Context, e environment, args []string, stdin io.Reader, std
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	err := root.ExecuteContext(ctx)
+	cmd, err := root.ExecuteContextC(ctx)
+	if status, isPlugin := pluginStatus(cmd, err, stdout); isPlugin {
+		return status
+	}
 	if err == nil {
 		return exitOK
 	}
@@ -191,6 +194,7 @@ func newRoot(e environment) *cobra.Command {
 	a.target = sync.OnceValues(a.chooseTarget)
 	root := group("samara", "Boot cluster nodes into RAM",
 		newInit(a), a.withoutFormats(newServe(a), "a controller only writes a log"), newStatus(a), newTop(a),
+		newProblem(a),
 		group("node", "Manage nodes", newNodeAdd(a), newNodeSet(a), newNodeUnset(a), newNodeEdit(a), newNodeList(a), newNodeShow(a),
 			newNodeDiff(a), newNodeSensors(a),
 			newNodeCopy(a), newNodeRename(a), newNodeDelete(a), newNodeUnknown(a), newNodeDiscover(a), newNodeTimeline(a), newNodeRefresh(a), newNodeHold(a, true), newNodeHold(a, false), newNodeHardware(a)),

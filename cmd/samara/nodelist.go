@@ -37,8 +37,9 @@ booted. STATE is the last phase of the node's latest boot, or:
   external     another server boots it (see samara explain)
   discovering  the node waits for an unknown machine (see samara node discover)
 
-The reason is truncated. "samara node show", "samara status" and -o json have
-all of it.`,
+"ready, degraded" means that the node lacks a mount or an interface, or has a
+failed unit. The reason is truncated. "samara node show", "samara status" and
+-o json have all of it.`,
 		Example: `  samara node list
   samara node list '@rack3,!n7' -l
   samara node list --fields image,kernel_args,interfaces.*.ip
@@ -130,6 +131,10 @@ func nodeStateAndReason(n api.NodeView, now time.Time) string {
 	}
 	if now.Before(n.Discover) {
 		return state
+	}
+	if len(n.Degraded) > 0 {
+		state += ", degraded"
+		reason = cmp.Or(n.Failure, n.Degraded[0].String())
 	}
 	if n.Files.Drift != "" {
 		state += ", drifted"

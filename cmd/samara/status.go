@@ -16,19 +16,32 @@ import (
 )
 
 func newStatus(a *app) *cobra.Command {
-	return a.showCommand(&cobra.Command{
+	var check bool
+	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the health of the cluster",
 		Long: `Show the health of the cluster, with problems and how to fix them. Exit status 0
-means that a controller answered, not that there are no problems: programs find
-them with -o json.`,
+means that a controller answered, not that there are no problems.
+
+With --check the command is a monitoring plugin. It exits with 0 if there is no
+problem, 1 for warnings, 2 for a critical problem, and 3 if it cannot find out.`,
 		Example: `  samara status
+  samara status --check
   samara status -o json`,
 		Args: cobra.NoArgs,
-	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		s, err := c.Status(ctx)
-		return result{data: s, text: formatStatus(s, time.Now())}, err
-	})
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if check {
+				return a.checkStatus(cmd)
+			}
+			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
+				s, err := c.Status(ctx)
+				return result{data: s, text: formatStatus(s, time.Now())}, err
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&check, "check", false, "print and exit as a monitoring plugin does")
+	cmd.Flags().Lookup("check").Annotations = map[string][]string{checkAnnotation: {}}
+	return cmd
 }
 
 func formatStatus(s api.Status, now time.Time) string {
@@ -60,12 +73,15 @@ func statusTable(s api.Status) table {
 	t.add("controller", fmt.Sprintf("%s (%s), samara %s, up %s", s.ID, leader, s.Version, span(s.Uptime)))
 	t.add("revision", fmt.Sprintf("%d, %s", s.Revision, writes))
 	if len(s.Controllers) > 0 {
-		t.add("quorum", quorumOf(s.Controllers).String())
+		t.add("quorum", formatQuorum(s.Controllers))
 	}
 	if versions := mixedVersions(s.Controllers); versions != "" {
 		t.add("versions", versions)
 	}
 	t.add("nodes", countStates(s.Nodes))
+	if len(s.Degraded) > 0 {
+		t.add("degraded", fleet.FoldNames(s.Degraded)+": a mount, an interface or a unit has failed")
+	}
 	if len(s.Outdated) > 0 {
 		t.add("outdated", fleet.FoldNames(s.Outdated)+": need a reboot for a new image version or new files")
 	}
@@ -113,15 +129,15 @@ func countStates(states map[string]int) string {
 func formatProblems(s api.Status) string {
 	var b strings.Builder
 	for _, p := range s.Problems {
-		fmt.Fprintf(&b, "problem: %s\n", printable(p.What))
-		if p.Fix != "" {
-			fmt.Fprintf(&b, "    fix: %s\n", printable(p.Fix))
-		}
+		b.WriteString(formatProblem(p, time.Now()))
+	}
+	if len(s.Silenced) > 0 {
+		fmt.Fprintf(&b, "note: %s silenced; see samara problem list --all\n", count(len(s.Silenced), "problem"))
 	}
 	if s.CheckingFiles {
 		b.WriteString("note: the files of nodes are still being checked, so more problems may follow\n")
 	}
-	if q := quorumOf(s.Controllers); s.HA != "" && q.tolerates() >= 0 {
+	if s.HA != "" && api.QuorumOf(s.Controllers).Tolerates() >= 0 {
 		fmt.Fprintf(&b, "note: %s\n", printable(s.HA))
 	}
 	if b.Len() == 0 {
@@ -130,43 +146,17 @@ func formatProblems(s api.Status) string {
 	return "\n" + b.String()
 }
 
-// A quorum counts the controllers that elect the leader.
-type quorum struct{ voters, healthy, learners int }
-
-func quorumOf(all []api.ControllerView) quorum {
-	var q quorum
-	for _, v := range all {
-		switch {
-		case v.Role == api.RoleLeader || v.Role == api.RoleVoter:
-			q.voters++
-			if v.Voting() {
-				q.healthy++
-			}
-		case v.Alive:
-			q.learners++
-		}
-	}
-	return q
-}
-
-// tolerates returns how many more voters may fail; below 0, how many are missing.
-func (q quorum) tolerates() int {
-	if q.voters == 0 { // unknown
-		return 0
-	}
-	return q.healthy - (q.voters/2 + 1)
-}
-
-// String returns "2/3 voters healthy, tolerates 0 failures".
-func (q quorum) String() string {
-	text := fmt.Sprintf("%d/%d voters healthy, ", q.healthy, q.voters)
-	if n := q.tolerates(); n < 0 {
+// formatQuorum returns "2/3 voters healthy, tolerates 0 failures".
+func formatQuorum(all []api.ControllerView) string {
+	q := api.QuorumOf(all)
+	text := fmt.Sprintf("%d/%d voters healthy, ", q.Healthy, q.Voters)
+	if n := q.Tolerates(); n < 0 {
 		text += fmt.Sprintf("quorum lost, needs %d more", -n)
 	} else {
 		text += "tolerates " + count(n, "failure")
 	}
-	if q.learners > 0 {
-		text += "; " + count(q.learners, "learner")
+	if q.Learners > 0 {
+		text += "; " + count(q.Learners, "learner")
 	}
 	return text
 }

@@ -98,7 +98,8 @@ func dropPunctuation(r rune) rune {
 }
 
 func isPlaceholder(word string) bool {
-	return strings.HasPrefix(word, "%") || word != "" && strings.ToUpper(word) == word && strings.ToLower(word) != word
+	return strings.HasPrefix(word, "%") || word == "{nodes}" ||
+		word != "" && strings.ToUpper(word) == word && strings.ToLower(word) != word
 }
 
 // isHelp reports whether n is a help text, or the author of a change.

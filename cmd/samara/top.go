@@ -82,7 +82,7 @@ func readOverview(ctx context.Context, c *api.Client) (o overview, err error) {
 func overviewSections(o overview, now time.Time) []section {
 	s := o.Status
 	head := fmt.Sprintf("%s  %s  revision %d  %s\n",
-		orDash(s.Cluster), quorumOf(s.Controllers), s.Revision, now.Format(time.TimeOnly))
+		orDash(s.Cluster), formatQuorum(s.Controllers), s.Revision, now.Format(time.TimeOnly))
 	var rollouts, downloads, slow strings.Builder
 	for _, v := range o.Rollouts {
 		fmt.Fprintf(&rollouts, "rollout %s\n", rolloutSummary(v))

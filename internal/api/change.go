@@ -6,6 +6,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/overlaydiff"
+	"github.com/samara-hpc/samara/internal/problem"
 )
 
 // A Change is the answer to a request that changes something.
@@ -67,8 +68,7 @@ func (c *comparer) change(command fleet.Command) Change {
 	}
 	done.Warnings = append(done.Warnings, by.ExclusionWarnings(changed, effects)...)
 	if done.Held = by.HeldNodes(changed, effects); len(done.Held) > 0 {
-		p := heldProblem(done.Held)
-		done.Warnings = append(done.Warnings, p.What+"; "+p.Fix)
+		done.Warnings = append(done.Warnings, problem.HeldWarning(done.Held))
 	}
 	return done
 }

@@ -72,6 +72,7 @@ type ChangeOptions struct {
 	Prune     bool              // of Edit: delete the objects that it does not have, of the kinds that it has
 	force     bool
 	path      string
+	nodes     string
 }
 
 func (o ChangeOptions) query() url.Values {
@@ -84,6 +85,9 @@ func (o ChangeOptions) query() url.Values {
 	}
 	if o.path != "" {
 		q.Set(pathParam, o.path)
+	}
+	if o.nodes != "" {
+		q.Set(selectParam, o.nodes)
 	}
 	if o.Prune {
 		q.Set(pruneParam, "1")

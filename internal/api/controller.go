@@ -42,6 +42,9 @@ type ControllerView struct {
 	CA        string          `json:"ca,omitempty"`        // see Heartbeat
 }
 
+// IsVoter reports whether a controller has a vote.
+func (v ControllerView) IsVoter() bool { return v.Role == RoleLeader || v.Role == RoleVoter }
+
 // Voting reports whether a controller that has a vote can use it now.
 func (v ControllerView) Voting() bool { return v.Alive && !v.Suspended }
 

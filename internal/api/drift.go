@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -51,30 +50,4 @@ func (c *Client) DiffNodes(ctx context.Context, r DiffRequest, progress func(Pro
 // Inspect polls the drift.Broker of another controller.
 func (c *PeerClient) Inspect(ctx context.Context, address string, p drift.Poll) (map[string]drift.Result, error) {
 	return callPeer[map[string]drift.Result](ctx, c.calls, address, newRequest(PeerInspect, p, nil))
-}
-
-// driftProblem returns the problem of nodes whose files have drifted. The summaries are by node.
-func driftProblem(summaries map[string]string) Problem {
-	var names []string
-	for name := range summaries {
-		names = append(names, name)
-	}
-	what := "files of overlays have changed on " + fleet.FoldNames(names)
-	common := summaries[names[0]]
-	for _, summary := range summaries {
-		if summary != common {
-			common = ""
-		}
-	}
-	if common != "" {
-		what += ": " + common
-	}
-	nodes := "'&drifted=true'"
-	if len(names) == 1 {
-		nodes = names[0]
-	}
-	return Problem{
-		What: what,
-		Fix:  fmt.Sprintf("samara node diff %s shows how; samara node refresh %s repairs them", nodes, nodes),
-	}
 }

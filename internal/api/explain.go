@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/problem"
 )
 
 // An Explanation describes how a node would boot now. It follows from the state and from what was observed; nothing is tried.
@@ -27,6 +29,8 @@ type Explanation struct {
 	Arguments    []string           `json:"arguments"`              // of the kernel, without those that Samara adds before them
 	Settings     []fleet.Provenance `json:"settings"`               // the fields that decide it, each with the profile or object that sets it
 	Discoverable string             `json:"discoverable,omitempty"` // which machine may claim the node, and until when; "" is none
+
+	Problems []Problem `json:"problems"` // those of the status that the node has, also silenced ones
 
 	unreachable []fleet.Network // of its interfaces, from which no controller is reachable
 }
@@ -75,7 +79,8 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 	}
 	for _, network := range e.unreachable {
 		if !e.Boots { // else it boots by another interface
-			e.Obstacles = append(e.Obstacles, fmt.Sprintf("no controller can be reached from network %s; %s", network.Name, ReachFix(network)))
+			e.Obstacles = append(e.Obstacles, fmt.Sprintf("no controller can be reached from network %s; %s", network.Name,
+				problem.ReachFix(network)))
 		}
 	}
 	if !e.Boots && len(e.Obstacles) == 0 {
@@ -91,17 +96,19 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 			Kernel: v.Kernel.Digest, Initramfs: v.Initramfs.Digest, Root: v.Root}
 		e.Image.Current = n.Image.Version != v.Number // a fixed version may be for the other architecture
 	}
-	s.explainFiles(ctx, r, &e)
+	failures := s.explainFiles(ctx, r, &e)
 	e.addNotes(r.State, n)
-	e.addObserved(s.observations(r.State, slices.Values([]fleet.Node{n})).View(n))
+	observed := s.observationsOf(r.State, n)
+	e.addObserved(observed.View(n))
+	facts := s.facts(r.State, observed.Sum(slices.Values([]fleet.Node{n})))
+	facts.Survey = problem.Survey{Stored: s.stored.get(r.State), Files: overlay.Findings(failures)}
+	found, q := s.monitor.Date(problem.Check(facts), facts.Now), problem.Query{Node: n.Name, Secrets: r.may(operators)}
+	e.Problems = found.Problems(q)
+	q.Silenced = true
+	e.Problems = append(e.Problems, found.Problems(q)...)
 	slices.Sort(e.Obstacles)
 	e.Obstacles = slices.Compact(e.Obstacles)
 	return e, nil
-}
-
-// ReachFix returns what to do about a network from which no controller is reachable.
-func ReachFix(n fleet.Network) string {
-	return fmt.Sprintf("give a controller an address in %s, or name the network's router: samara network set %s --gateway ADDRESS; if a controller has an address there, start it with --interface", n.Subnet, n.Name)
 }
 
 // addInterface adds the answers to a machine with the MAC of i, if it is to boot from there. addresses are those of the

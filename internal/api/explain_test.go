@@ -2,7 +2,6 @@ package api
 
 import (
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -144,39 +143,6 @@ func TestStatusNamesWhyNodesDoNotRun(t *testing.T) {
 		at := slices.IndexFunc(status.Problems, func(p Problem) bool { return strings.HasPrefix(p.What, name) })
 		if problem == "" && at >= 0 || problem != "" && (at < 0 || status.Problems[at].What != problem) {
 			t.Errorf("%s: want %q, problems are %+v", name, problem, status.Problems)
-		}
-	}
-}
-
-func TestStatusHasALineForNodesThatAreAlike(t *testing.T) {
-	view := func(i int, reason string, warnings ...string) NodeView {
-		v := NodeView{Node: fleet.Node{Name: fmt.Sprintf("n%04d", i)}, State: StateFailing, Failure: reason, Warnings: warnings}
-		v.Interfaces = []fleet.Interface{{Name: "default", MAC: fleet.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)}, IP: netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)})}}
-		return v
-	}
-	var thousand, different []NodeView
-	for i := range 1000 {
-		name := fmt.Sprintf("n%04d", i)
-		thousand = append(thousand, view(i, fmt.Sprintf("node %s found another machine at its address %s; samara node set %s --ip ADDRESS", name, netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), name)))
-		different = append(different, view(i, fmt.Sprintf("%d is not enough", i)))
-	}
-	for what, c := range map[string]struct {
-		views []NodeView
-		want  []string
-	}{
-		"all is well":        {[]NodeView{{Node: fleet.Node{Name: "n1"}, State: StateReady}}, nil},
-		"one node":           {[]NodeView{view(7, "no more RAM")}, []string{"n0007: no more RAM"}},
-		"one with its name":  {thousand[1:2], []string{"node n0001 found another machine at its address 10.1.0.1; samara node set n0001 --ip ADDRESS"}},
-		"a thousand alike":   {thousand, []string{"node n[0000-0999] found another machine at its address ADDRESS; samara node set n[0000-0999] --ip ADDRESS"}},
-		"up, and warned":     {[]NodeView{view(1, "", "a"), view(2, "a")}, []string{"n[0001-0002]: a"}},
-		"a thousand reasons": {different, []string{"n0000: 0 is not enough", "n0001: 1 is not enough", "n0002: 2 is not enough", "n0003: 3 is not enough", "n0004: 4 is not enough", "n0005: 5 is not enough", "n0006: 6 is not enough", "n0007: 7 is not enough", "992 more nodes fail to boot or are stuck, for other reasons"}},
-	} {
-		var got []string
-		for _, p := range nodeProblems(c.views) {
-			got = append(got, p.What)
-		}
-		if strings.Join(got, "\n") != strings.Join(c.want, "\n") {
-			t.Errorf("%s:\n%s\nwant:\n%s", what, strings.Join(got, "\n"), strings.Join(c.want, "\n"))
 		}
 	}
 }

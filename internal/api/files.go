@@ -86,46 +86,15 @@ func (s *Server) proveImage(r *Request, plan fleet.Rollout) error {
 
 const checkCommand = "samara overlay check"
 
-// fileProblems returns the problems of nodes whose files are wrong, and whether they are those of the present state.
-func (s *Server) fileProblems(ctx context.Context, r *Request) (problems []Problem, current bool) {
-	if s.Files == nil {
-		return nil, true
-	}
-	findings, current := s.Files.Findings(ctx)
-	for _, f := range findings {
-		if !r.may(operators) {
-			f.Failure = f.Public()
-		}
-		switch {
-		case f.Node == "":
-			problems = append(problems, Problem{What: f.What(), Fix: checkCommand})
-		case f.Level == overlay.Fatal:
-			what := fleet.NodeRange(f.Nodes) + " cannot boot or get new files: " + f.What()
-			problems = append(problems, Problem{What: what, Fix: checkCommand})
-		case f.Level != overlay.Warning:
-			problems = append(problems, Problem{What: f.String(), Fix: checkCommand})
-		}
-	}
-	return atMost(problems, "more things are wrong with the files of nodes", checkCommand), current
-}
-
-// atMost returns as many problems as fit on a screen, and one that counts the others.
-func atMost(problems []Problem, others, fix string) []Problem {
-	more := len(problems) - maxNodeProblems
-	if more <= 1 {
-		return problems
-	}
-	return append(slices.Clip(problems[:maxNodeProblems]), Problem{What: fmt.Sprintf("%d %s", more, others), Fix: fix})
-}
-
 // explainFiles adds what is wrong with the files of a node. Warnings can depend on secrets, so viewers get none.
-func (s *Server) explainFiles(ctx context.Context, r *Request, e *Explanation) {
+// It returns the failures as they are.
+func (s *Server) explainFiles(ctx context.Context, r *Request, e *Explanation) []*overlay.Failure {
 	if s.Files == nil {
-		return
+		return nil
 	}
 	failures, err := s.Files.CheckNode(ctx, e.Node)
 	if err != nil {
-		failures = []*overlay.Failure{{Reason: "its files cannot be checked: " + err.Error()}}
+		failures = []*overlay.Failure{{Node: e.Node, Reason: "its files cannot be checked: " + err.Error()}}
 	}
 	for _, one := range failures {
 		f := *one
@@ -139,6 +108,7 @@ func (s *Server) explainFiles(ctx context.Context, r *Request, e *Explanation) {
 			e.Notes = append(e.Notes, f.What())
 		}
 	}
+	return failures
 }
 
 // An OverlayUpgrade is the result of a change of the overlay version.

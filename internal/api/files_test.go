@@ -126,7 +126,7 @@ func TestStatusAndExplanationHaveWhatIsWrongWithFiles(t *testing.T) {
 		{Node: "n1", Overlay: "a", Reason: "no such user"},
 		{Node: "n1", Overlay: "a", Path: "/key.ww", Reason: "it is hunter2", Secret: true},
 	}
-	for i := range 2 * maxNodeProblems {
+	for i := range 16 {
 		now = append(now, &overlay.Failure{Node: "n1", Overlay: "b", Reason: fmt.Sprint("tag ", i), Level: overlay.Wrong})
 	}
 	rig := newRig(t, func(c *Config) { c.Files = proofs{now: now} })
@@ -137,7 +137,7 @@ func TestStatusAndExplanationHaveWhatIsWrongWithFiles(t *testing.T) {
 	}
 	got := fmt.Sprint(status.Problems)
 	const fatal = "node n1 cannot boot or get new files: overlay a: no such user"
-	for _, want := range []string{fatal, "tag 0", "10 more", "/key.ww fails"} {
+	for _, want := range []string{fatal, "tag 0", "8 more", "/key.ww fails"} {
 		if !strings.Contains(got, want) || strings.Contains(got, "depends") || strings.Contains(got, "hunter2") {
 			t.Errorf("problems %s, want %q and no warning", got, want)
 		}

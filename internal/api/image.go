@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/internal/squashfs"
 )
 
@@ -138,7 +138,7 @@ func (c *comparer) boots(names []string, edit bool) ([]NextBoot, []string) {
 		_, existed := c.before.Node(name)
 		return !existed || next[name].IsZero() || next[name] == previous[name] || edit && running(name).IsZero()
 	})
-	return groupBoots(names, running, func(name string) fleet.ImageRef { return next[name] }), missingWarnings(missing)
+	return groupBoots(names, running, func(name string) fleet.ImageRef { return next[name] }), problem.MissingImageWarnings(missing)
 }
 
 // affectedNodes returns the nodes whose image or kernel may differ by a command.
@@ -167,20 +167,7 @@ func (c *comparer) affectedNodes(command fleet.Command, changed []Difference, ef
 // BootWarnings names the nodes that boot an image version and ask for a kernel that it lacks.
 func BootWarnings(state fleet.State, ref fleet.ImageRef, ran fleet.LastImages) []string {
 	_, missing := nodestate.NextImages(state, nodestate.Resolve(state, state.NodesBooting(ref)), ran)
-	return missingWarnings(missing)
-}
-
-// missingWarnings names the nodes that lack what they are to boot, given with the reasons.
-func missingWarnings(missing map[string]string) []string {
-	var views []NodeView
-	for _, name := range slices.Sorted(maps.Keys(missing)) {
-		views = append(views, NodeView{Node: fleet.Node{Name: name}, Warnings: []string{missing[name]}})
-	}
-	var warnings []string
-	for _, p := range nodeProblems(views) {
-		warnings = append(warnings, p.What)
-	}
-	return warnings
+	return problem.MissingImageWarnings(missing)
 }
 
 // viewImages returns views of images.

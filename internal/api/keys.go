@@ -26,9 +26,6 @@ type KeyRequest struct {
 	Finish bool `json:"finish,omitempty"` // reject the old keys from now on
 }
 
-// maxKeyAge is the age from which on keys are a problem: a quarter of the life of the CA's certificate.
-const maxKeyAge = 5 * 365 * 24 * time.Hour
-
 // rotateKeys replaces the cluster's keys, or removes the old ones. If there is nothing to do, it only returns how far the rotation is.
 func (s *Server) rotateKeys(ctx context.Context, r *Request, body KeyRequest) (Keys, error) {
 	cluster, ok := r.State.Cluster()
@@ -103,19 +100,4 @@ func (s *Server) keys(state fleet.State) (Keys, error) {
 		}
 	}
 	return k, nil
-}
-
-// keyProblems returns what is wrong with the keys of a cluster.
-func keyProblems(c fleet.Cluster, now time.Time) []Problem {
-	created, err := identity.CreatedAt(c.CA)
-	switch {
-	case err != nil:
-		return []Problem{{What: "the cluster's CA cannot be read: " + err.Error()}}
-	case c.Rotating():
-		return []Problem{{What: "the rotation of the cluster's keys is not finished: the old ones are still accepted",
-			Fix: "samara cluster rotate-keys shows who still uses them; to reject them: samara cluster rotate-keys --finish"}}
-	case now.Sub(created) > maxKeyAge:
-		return []Problem{{What: fmt.Sprintf("the cluster's CA and gossip key are from %s", created.Format(time.DateOnly)), Fix: "samara cluster rotate-keys"}}
-	}
-	return nil
 }

@@ -60,25 +60,3 @@ func TestAConnectionDoesNotOutliveItsCA(t *testing.T) {
 		}
 	}
 }
-
-func TestOldKeysAreAProblem(t *testing.T) {
-	now := time.Now()
-	for what, c := range map[string]struct {
-		created time.Time
-		old     []byte
-		want    int
-	}{
-		"new keys":              {now, nil, 0},
-		"keys of last year":     {now.Add(-365 * 24 * time.Hour), nil, 0},
-		"keys of six years ago": {now.Add(-6 * 365 * 24 * time.Hour), nil, 1},
-		"a rotation":            {now, []byte("the old CA"), 1},
-	} {
-		ca, _, err := identity.NewAuthority("c", c.created)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := keyProblems(fleet.Cluster{CA: ca, OldCA: c.old}, now); len(got) != c.want {
-			t.Errorf("%s: %v, want %d problems", what, got, c.want)
-		}
-	}
-}

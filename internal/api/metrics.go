@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,6 +19,7 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/problem"
 )
 
 // MetricsPath serves the metrics in Prometheus' text format (version 0.0.4): on the control port and the local socket to viewers,
@@ -133,13 +135,12 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 func (s collector) Collect(ch chan<- prometheus.Metric) {
 	out := metricWriter{ch}
 	state := s.Store.State()
-	st := s.Status()
+	st := s.statusOf(s.ctx, state, false)
 	s.collectController(out, state, st)
+	collectProblems(out, st)
 	collectBoot(out, st)
-	all := s.Controllers()
-	voters, _ := availability(all)
-	out.gauge("samara_raft_voters", "Controllers that have a vote.", float64(voters))
-	for _, c := range all {
+	out.gauge("samara_raft_voters", "Controllers that have a vote.", float64(st.Voters))
+	for _, c := range st.Controllers {
 		out.gauge("samara_controller_alive", "Whether this controller hears of that one.", boolValue(c.Alive), "controller", c.ID)
 		out.gauge("samara_controller_lag_entries", "Entries of the log that a controller is behind the leader.", float64(c.Lag), "controller", c.ID)
 		out.gauge("samara_controller_blobs_missing", "Blobs that images need and a controller lacks.", float64(c.BlobsMissing), "controller", c.ID)
@@ -154,13 +155,13 @@ func (s collector) collectController(out metricWriter, state fleet.State, st Sta
 	out.gauge("samara_raft_quorum", "Whether changes can be committed.", boolValue(st.Quorum))
 	out.gauge("samara_raft_revision", "Revision of the state that this controller has applied.", float64(state.Revision()))
 	counts := map[string]int{StateUnseen: 0, StateFailing: 0, StateQuarantined: 0, StateStuck: 0, StateSilent: 0, StateReady: 0}
-	nodes := s.observations(state, state.ResolveAll()).Sum(state.Nodes())
-	maps.Copy(counts, nodes.States)
+	maps.Copy(counts, st.Nodes)
 	for name, n := range counts {
 		out.gauge("samara_nodes", "Nodes by state.", float64(n), "state", name)
 	}
-	out.gauge("samara_nodes_outdated", "Nodes that must boot to get their new image version, or new files of system overlays.", float64(len(nodes.Outdated)))
-	out.gauge("samara_problems", "Problems in the status of the cluster.", float64(len(st.Problems)+len(summaryProblems(nodes))+len(s.bannedPeerProblems())))
+	out.gauge("samara_nodes_outdated", "Nodes that must boot to get their new image version, or new files of system overlays.", float64(len(st.Outdated)))
+	out.gauge("samara_nodes_degraded", "Running nodes that lack a mount or an interface, or have a failed unit.",
+		float64(len(st.Degraded)))
 	out.gauge("samara_gossip_members", "Controllers that gossip sees alive.", float64(st.Members))
 	out.gauge("samara_blobs", "Blobs in this controller's store.", float64(st.Blobs.Count))
 	out.gauge("samara_blob_bytes", "Bytes of those.", float64(st.Blobs.Bytes))
@@ -176,6 +177,30 @@ func (s collector) collectController(out metricWriter, state fleet.State, st Sta
 	}
 	out.counter("samara_fallback_sent_bytes_total", "Bytes of those that were sent.", float64(ranges.Bytes))
 	out.gauge("samara_fallback_ranges_sending", "Ranges that are being sent.", float64(ranges.Now))
+}
+
+// collectProblems collects the problems of a status. Only codes that it has get a series.
+func collectProblems(out metricWriter, st Status) {
+	out.gauge("samara_problems", "Problems in the status of the cluster.", float64(len(st.Problems)))
+	out.gauge("samara_problems_silenced", "Problems that a silence hides.", float64(len(st.Silenced)))
+	byCode := map[problem.Code][]Problem{}
+	for _, p := range st.Problems {
+		byCode[p.Code] = append(byCode[p.Code], p)
+	}
+	for code, all := range byCode {
+		nodes := map[string]bool{}
+		for _, p := range all {
+			for _, name := range p.Nodes {
+				nodes[name] = true
+			}
+		}
+		first := slices.MinFunc(all, func(a, b Problem) int { return a.Since.Compare(b.Since) })
+		labels := []string{"code", string(code), "severity", string(first.Severity)}
+		out.gauge("samara_problem", "Problems with one code.", float64(len(all)), labels...)
+		out.gauge("samara_problem_nodes", "Nodes that have them.", float64(len(nodes)), labels...)
+		out.gauge("samara_problem_start_timestamp_seconds", "When the first of them began.",
+			float64(first.Since.Unix()), labels...)
+	}
 }
 
 func collectBoot(out metricWriter, st Status) {

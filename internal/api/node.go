@@ -163,9 +163,9 @@ func (s *Server) node(ctx context.Context, r *Request, _ None) (NodeView, error)
 	if resolved {
 		n = whole
 	}
-	observed := s.observations(r.State, slices.Values([]fleet.Node{whole}))
+	observed := s.observationsOf(r.State, whole)
 	view := observed.View(n)
-	view.Crash = ConsoleLines([]byte(s.Journal.Latest()[n.Name].Crash))
+	view.Crash = ConsoleLines([]byte(s.Journal.Present(n.Name).Crash))
 	s.addConsole(ctx, &view)
 	return view, nil
 }

@@ -1,8 +1,8 @@
 package api
 
 import (
-	"fmt"
 	"iter"
+	"slices"
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -59,23 +59,19 @@ func (s *Server) observer(state fleet.State) selection.Observer {
 	return func(field, value string) (func(string) bool, error) { return now().Observed(field, value) }
 }
 
-// summaryProblems returns what is wrong with nodes.
-func summaryProblems(s nodestate.Summary) []Problem {
-	all := nodeProblems(s.Unhealthy)
-	if len(s.Drifted) > 0 {
-		all = append(all, driftProblem(s.Drifted))
+// observationsOf returns the present observations for one node with the fields of its profiles. It looks at other
+// nodes only if an unknown machine may be this one.
+func (s *Server) observationsOf(state fleet.State, n fleet.Node) nodestate.Observations {
+	one := slices.Values([]fleet.Node{n})
+	boot := s.Journal.Present(n.Name)
+	if boot.Node == "" && len(s.Journal.UnknownMachines()) > 0 {
+		return s.observations(state, one)
 	}
-	if len(s.Lost) > 0 {
-		all = append(all, Problem{
-			What: fmt.Sprintf("%s stopped reporting: powered off, crashed or disconnected", fleet.FoldNames(s.Lost)),
-			Fix:  "see the console, and the link to the controllers; after a day without a report, a node counts as powered off on purpose",
-		})
-	}
-	if s.Unclear > 0 {
-		all = append(all, Problem{
-			What: fmt.Sprintf("%d machines ask to boot whose MAC addresses belong to no node, while nodes on their networks were never seen: is an address mistyped?", s.Unclear),
-			Fix:  "samara node unknown lists them; if one is a node: samara node set NAME --mac MAC",
-		})
-	}
-	return all
+	return nodestate.New(state, one, nodestate.Source{
+		Now:       s.Now(),
+		Latest:    map[string]fleet.Boot{n.Name: boot},
+		Warnings:  map[string][]fleet.Warning{n.Name: s.Journal.WarningsOf(n.Name)},
+		Ran:       s.Journal.LastImage,
+		Addresses: s.addresses(),
+	})
 }

@@ -3,11 +3,8 @@ package api
 import (
 	"context"
 	"fmt"
-	"strings"
-	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/rules"
 )
 
@@ -59,47 +56,4 @@ func FormatWarnings(state fleet.State, entry fleet.Entry) []string {
 	}
 	return []string{fmt.Sprintf("%s raises the cluster's format from %d to %d: releases that read only up to format %d "+
 		"can then no longer be installed on a controller", feature, state.Format(), format, format-1)}
-}
-
-// A violationCache holds the ruleProblems of the last state, since they take a look at every node.
-type violationCache struct {
-	mu       sync.Mutex
-	of       fleet.Revision // State.LastChange
-	problems []Problem
-}
-
-func (c *violationCache) problemsOf(state fleet.State) []Problem {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.of != state.LastChange() {
-		c.of, c.problems = state.LastChange(), ruleProblems(state)
-		if what, fix := rules.SlurmMemoryProblem(state); what != "" {
-			c.problems = append(c.problems, Problem{What: what, Fix: fix})
-		}
-	}
-	return c.problems
-}
-
-// ruleProblems returns the stored values that this release would not accept: one problem for all objects of a kind
-// that have the same one.
-func ruleProblems(state fleet.State) []Problem {
-	var order []rules.Violation
-	names := map[rules.Violation][]string{}
-	for _, v := range rules.Violations(state) {
-		name := v.Object.Name
-		if v.Object.Name = ""; names[v] == nil {
-			order = append(order, v)
-		}
-		names[v] = append(names[v], name)
-	}
-	var all []Problem
-	for _, v := range order {
-		fix := "samara node edit " + hostlist.Fold(names[v])
-		if v.Object.Kind == fleet.ObjectProfile {
-			fix = "samara profile edit " + strings.Join(names[v], ",")
-		}
-		v.Object.Name = fleet.FoldNames(names[v])
-		all = append(all, Problem{What: v.String(), Fix: fix})
-	}
-	return atMost(all, "more stored values are wrong", checkCommand)
 }

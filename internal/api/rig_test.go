@@ -25,6 +25,7 @@ import (
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -275,7 +276,9 @@ func newRig(t testing.TB, edit ...func(*Config)) *rig {
 			BMC:        fleet.BMC{User: "admin", Password: secret},
 		}}),
 	)
-	c := Config{Store: m, Journal: m, IsCurrent: new(observe.Enrollments).Accept, Status: m.Status, Controllers: m.List, Swarm: m.Swarm, BannedPeers: m.BannedPeers,
+	c := Config{Store: m, Journal: m, IsCurrent: new(observe.Enrollments).Accept, Status: m.Status, Controllers: m.List,
+		Facts: m.Facts,
+		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: func(fleet.Cluster) (*identity.Authority, error) { return authority, nil }, OpenRoot: (&rootStore{digest: blob(1).Digest, bytes: []byte("{}")}).OpenRoot, Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())}
 	c.PieceSums = sumsOfAll
 	c.Events = events.Open(events.Config{Dir: t.TempDir(), Controller: "head", Logger: c.Logger})
@@ -465,4 +468,13 @@ func nodeNamed(nodes []NodeView, name string) bool {
 
 func certificateOf(c *tls.Certificate) func() (*tls.Certificate, error) {
 	return func() (*tls.Certificate, error) { return c, nil }
+}
+
+func (m *memory) Present(node string) fleet.Boot { return m.Latest()[node] }
+
+func (m *memory) WarningsOf(node string) []fleet.Warning { return m.Warnings()[node] }
+
+func (m *memory) Facts() (problem.Self, []problem.Controller) {
+	status := m.Status()
+	return problem.Self{ID: status.ID, Leader: status.Leader}, nil
 }

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/rollout"
 )
 
@@ -151,37 +149,6 @@ func (s *Server) reportRollout(_ context.Context, r *Request, _ None) (RolloutRe
 
 func (s *Server) listRollouts(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
 	return s.rolloutCluster(r.State).Views(), nil
-}
-
-// rolledBackFor is how long a rollout that was rolled back is a problem.
-const rolledBackFor = 24 * time.Hour
-
-// rolloutProblems returns the rollouts that a person must look at.
-func rolloutProblems(state fleet.State, now time.Time) []Problem {
-	var all []Problem
-	held := state.HeldBack()
-	for r := range state.Rollouts() {
-		if r.Config != 0 && !r.State.Ended() {
-			held = nil // that is what it is for
-		}
-		if r.State == fleet.RolloutAborted && r.Reason != "" && now.Sub(r.Ended) < rolledBackFor {
-			all = append(all, Problem{What: fmt.Sprintf("rollout %s was rolled back: %s", r.Name, r.Reason), Fix: "samara rollout report " + r.Name})
-		}
-		if r.State == fleet.RolloutPaused {
-			all = append(all, Problem{What: fmt.Sprintf("rollout %s is paused: %s", r.Name, r.Reason), Fix: fmt.Sprintf("samara rollout resume %s, or samara rollout abort %s", r.Name, r.Name)})
-		}
-	}
-	if len(held) > 0 {
-		all = append(all, heldProblem(held))
-	}
-	return all
-}
-
-// heldProblem says that nodes lack changes of the configuration.
-func heldProblem(nodes []string) Problem {
-	names := hostlist.Fold(nodes)
-	return Problem{What: fleet.FoldNames(nodes) + ": held at an earlier configuration",
-		Fix: fmt.Sprintf("samara rollout start --revision latest %s, or without waves: samara node unhold %s", names, names)}
 }
 
 // HoldNodes holds nodes at the present configuration, or ends that, and returns their names.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/internal/rollout"
 	"github.com/samara-hpc/samara/test/lab/suggested"
 )
@@ -19,14 +20,18 @@ func TestStatusShowsThatARolloutWasRolledBack(t *testing.T) {
 	propose(t, rig.memory, fleet.StepRollout{Name: "r1", Begin: 1})
 	propose(t, rig.memory, fleet.StepRollout{Name: "r1", State: fleet.RolloutPaused, Reason: "1 nodes failed"})
 	r, _ := rig.State().Rollout("r1")
-	problems := rolloutProblems(rig.State(), r.Ended.Add(time.Hour))
+	after := func(d time.Duration) []Problem {
+		facts := problem.Facts{State: rig.State(), Now: r.Ended.Add(d)}
+		return problem.Check(facts).Problems(problem.Query{Code: "rollout-rolled-back"})
+	}
+	problems := after(time.Hour)
 	if len(problems) != 1 || !strings.Contains(problems[0].What, "1 nodes failed") {
 		t.Fatalf("an hour later: %+v", problems)
 	}
 	if _, err := suggested.Command(problems[0].Fix, "samara rollout report r1"); err != nil {
 		t.Error(err)
 	}
-	if problems := rolloutProblems(rig.State(), r.Ended.Add(2*rolledBackFor)); len(problems) > 0 {
+	if problems := after(48 * time.Hour); len(problems) > 0 {
 		t.Errorf("two days later: %+v", problems)
 	}
 }

@@ -242,6 +242,10 @@ func (on route) needs(dry bool) permission {
 func (s *Server) routes() []route {
 	return []route{
 		on(getStatus, s.status),
+		on(listProblems, s.listProblems),
+		on(listSilences, s.listSilences),
+		on(addSilence, s.addSilence),
+		on(endSilence, s.endSilence),
 		on(getCluster, s.cluster),
 		on(rotateKeys, s.rotateKeys),
 		on(listNodes, s.listNodes),

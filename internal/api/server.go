@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/piecesum"
+	"github.com/samara-hpc/samara/internal/problem"
 )
 
 // Config is what a Server answers from.
@@ -34,6 +35,8 @@ type Config struct {
 	Status func() Status
 	// Controllers returns every controller, by id, as this one sees it. It does not wait for others.
 	Controllers func() []ControllerView
+	// Facts returns what the checks of problems need to know about this controller, and about all of them.
+	Facts func() (problem.Self, []problem.Controller)
 	// Swarm returns how an image version spreads. The error is fleet.ErrNotFound if there is no such version.
 	Swarm func(fleet.ImageRef) (SwarmView, error)
 	// BannedPeers returns the peers that nodes banned, of all images, by node and address.
@@ -80,7 +83,8 @@ type Server struct {
 	heartbeat time.Duration                                        // of watches
 	feed      watchCache
 	gauge     metricsCache
-	stored    violationCache
+	stored    storedCache
+	monitor   problem.Monitor
 	joins     joinLimiter
 	ranges    ranges
 	described func() document // of its routes
@@ -201,6 +205,9 @@ type Journal interface {
 	Boots(node string) []fleet.Boot
 	// Latest returns the present boot of every node that was seen, by the node's name.
 	Latest() map[string]fleet.Boot
+	// Present and WarningsOf return what Latest and Warnings have of one node.
+	Present(node string) fleet.Boot
+	WarningsOf(node string) []fleet.Warning
 	// LastImage returns the image version that a node has last reported, also in an earlier boot.
 	LastImage(node string) fleet.ImageRef
 	// Warnings returns what is wrong with nodes' boots, by the node's name.

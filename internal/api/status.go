@@ -1,15 +1,13 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/problem"
 )
 
 // A Status is how a controller and its cluster are.
@@ -41,6 +39,10 @@ type Status struct {
 	OverlayVersion int `json:"overlay_version,omitempty"` // see fleet.OverlayVersion
 	// CheckingFiles means that the files of nodes are still being checked after a change: Problems may lack some.
 	CheckingFiles bool `json:"checking_files,omitempty"`
+
+	Degraded []string       `json:"degraded"` // nodes that run, and lack a mount or an interface or have a failed unit
+	Silenced []Problem      `json:"silenced"` // problems that a silence keeps out of Problems
+	Votes    problem.Quorum `json:"votes"`
 }
 
 // BlobUsage is what the controller's blob store holds.
@@ -79,40 +81,29 @@ type BootServices struct {
 	CachedBytes uint64 `json:"cached_bytes"` // of those
 }
 
-// A Problem needs the attention of an administrator.
-type Problem struct {
-	What string `json:"what"`
-	Fix  string `json:"fix"` // a command to type or a thing to do
+func (s *Server) status(ctx context.Context, r *Request, _ None) (Status, error) {
+	return s.statusOf(ctx, r.State, r.may(operators)), nil
 }
 
-func (s *Server) status(ctx context.Context, r *Request, _ None) (Status, error) {
+// statusOf returns the status at a state. With secrets, the reasons of problems may reveal some.
+func (s *Server) statusOf(ctx context.Context, state fleet.State, secrets bool) Status {
+	found, nodes, checked := s.check(ctx, state)
 	st := s.Status()
-	state := r.State
 	if c, ok := state.Cluster(); ok {
 		st.Cluster = c.Name
-		st.Problems = append(st.Problems, keyProblems(c, s.Now())...)
 	}
-	st.Revision = state.Revision()
-	nodes := s.observations(state, state.ResolveAll()).Sum(state.Nodes())
-	st.Nodes, st.Silent, st.Outdated = nodes.States, nodes.Silent, nodes.Outdated
+	st.Revision, st.Format, st.OverlayVersion = state.Revision(), state.Format(), state.OverlayVersion()
+	st.Nodes, st.Silent, st.Degraded, st.Outdated = nodes.States, nodes.Silent, nodes.Degraded, nodes.Outdated
 	st.Images = 0
 	for i := range state.Images() {
 		st.Images += len(i.Versions)
 	}
-	files, checked := s.fileProblems(ctx, r)
-	st.OverlayVersion, st.CheckingFiles = state.OverlayVersion(), !checked
-	st.Problems = append([]Problem{}, slices.Concat(
-		st.Problems,
-		rolloutProblems(state, s.Now()),
-		s.stored.problemsOf(state),
-		files,
-		summaryProblems(nodes),
-		s.bannedPeerProblems(),
-	)...)
+	st.Problems, st.CheckingFiles = found.Problems(problem.Query{Secrets: secrets}), !checked
+	st.Silenced = found.Problems(problem.Query{Secrets: secrets, Silenced: true})
 	st.Controllers = s.Controllers()
+	st.Votes = QuorumOf(st.Controllers)
 	st.Voters, st.HA = availability(st.Controllers)
-	st.Format = state.Format()
-	return st, nil
+	return st
 }
 
 func (s *Server) cluster(_ context.Context, r *Request, _ None) (ClusterView, error) {
@@ -124,22 +115,24 @@ func (s *Server) cluster(_ context.Context, r *Request, _ None) (ClusterView, er
 	return viewCluster(c, keys), err
 }
 
+// QuorumOf counts controllers.
+func QuorumOf(all []ControllerView) (q problem.Quorum) {
+	for _, c := range all {
+		q.Add(c.IsVoter(), c.Alive, c.Suspended)
+	}
+	return q
+}
+
 // availability returns the number of voters, and why the cluster does not tolerate the loss of another one; "" if it does.
 func availability(all []ControllerView) (voters int, why string) {
 	var down []string
-	waiting := 0
 	for _, c := range all {
-		switch {
-		case c.Role != RoleLeader && c.Role != RoleVoter:
-			waiting++
-		case !c.Voting():
+		if c.IsVoter() && !c.Voting() {
 			down = append(down, c.ID)
-			fallthrough
-		default:
-			voters++
 		}
 	}
-	spare := (voters - 1) / 2
+	voters = QuorumOf(all).Voters
+	spare, waiting := (voters-1)/2, len(all)-voters
 	const still = "known nodes still boot from any controller that is left"
 	switch {
 	case voters == 0:
@@ -168,82 +161,4 @@ func isAre(names []string) string {
 		verb = " are"
 	}
 	return strings.Join(names, ", ") + verb
-}
-
-// maxNodeProblems bounds the problems that a status has of nodes, so that they fit on a screen.
-const maxNodeProblems = 8
-
-// nodeProblems returns what is wrong with nodes: one problem for all nodes with the same reason, those of most nodes first.
-func nodeProblems(views []NodeView) []Problem {
-	type group struct {
-		reason string // as it stands for the first node
-		nodes  []string
-	}
-	groups := map[string]group{} // by the reason without what is the node's own
-	for _, v := range views {
-		reasons := v.Warnings
-		if v.Failure != "" {
-			reasons = append([]string{v.Failure}, reasons...)
-		}
-		for _, reason := range reasons {
-			if !strings.HasPrefix(reason, "node "+v.Name) && !strings.HasPrefix(reason, v.Name+" ") {
-				reason = v.Name + ": " + reason
-			}
-			common := replaceWord(reason, v.Name, nodesMark)
-			for _, i := range v.Interfaces {
-				common = replaceWord(replaceWord(common, i.MAC.String(), "MAC"), i.IP.String(), "ADDRESS")
-			}
-			g := groups[common]
-			groups[common] = group{cmp.Or(g.reason, reason), append(g.nodes, v.Name)}
-		}
-	}
-	order := slices.SortedFunc(maps.Keys(groups), func(a, b string) int {
-		return cmp.Or(len(groups[b].nodes)-len(groups[a].nodes), cmp.Compare(groups[a].nodes[0], groups[b].nodes[0]), cmp.Compare(a, b))
-	})
-	var all []Problem
-	more := 0
-	for at, common := range order {
-		switch g := groups[common]; {
-		case at >= maxNodeProblems:
-			more += len(g.nodes)
-		case len(g.nodes) == 1:
-			all = append(all, Problem{What: g.reason})
-		default:
-			all = append(all, Problem{What: strings.ReplaceAll(common, nodesMark, fleet.FoldNames(g.nodes))})
-		}
-	}
-	if more > 0 {
-		all = append(all, Problem{What: fmt.Sprintf("%d more nodes fail to boot or are stuck, for other reasons", more), Fix: "samara node list"})
-	}
-	return all
-}
-
-// nodesMark stands for the names of all nodes with one reason.
-const nodesMark = "\x00"
-
-// replaceWord replaces word in text where it is no part of a longer name or address.
-func replaceWord(text, word, by string) string {
-	if word == "" {
-		return text
-	}
-	inName := func(s string, at int) bool {
-		return at >= 0 && at < len(s) && (s[at] == '-' || s[at] == '_' || '0' <= s[at] && s[at] <= '9' || 'a' <= s[at]|0x20 && s[at]|0x20 <= 'z')
-	}
-	var b strings.Builder
-	for from := 0; ; {
-		at := strings.Index(text[from:], word)
-		if at < 0 {
-			b.WriteString(text[from:])
-			return b.String()
-		}
-		at += from
-		end := at + len(word)
-		b.WriteString(text[from:at])
-		if inName(text, at-1) || inName(text, end) {
-			b.WriteString(word)
-		} else {
-			b.WriteString(by)
-		}
-		from = end
-	}
 }

@@ -2,11 +2,10 @@ package api
 
 import (
 	"context"
-	"fmt"
-	"net/netip"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/problem"
 )
 
 // A SwarmView is the state of the swarm of one image version, from the reports of nodes and controllers.
@@ -79,12 +78,8 @@ type Straggler struct {
 	Reason string  `json:"reason"` // for users
 }
 
-// A BannedPeer is a peer that sent corrupt data. The nodes that received it do not talk to the peer any more.
-type BannedPeer struct {
-	Node     string     `json:"node,omitempty"` // "" if no node has the address
-	Address  netip.Addr `json:"address"`
-	BannedBy int        `json:"banned_by"` // nodes that banned it within the last hour
-}
+// A BannedPeer is a peer that sent corrupt data.
+type BannedPeer = problem.BannedPeer
 
 func (s *Server) swarm(_ context.Context, r *Request, _ None) (SwarmView, error) {
 	ref, err := fleet.ParseImageRef(r.PathValue("image"))
@@ -109,33 +104,6 @@ func (v SwarmView) filled() SwarmView {
 	v.Stragglers = append([]Straggler{}, v.Stragglers...)
 	v.BannedPeers = append([]BannedPeer{}, v.BannedPeers...)
 	return v
-}
-
-// maxBannedProblems bounds the problems of a status that are about banned peers.
-const maxBannedProblems = 8
-
-// bannedPeerProblems returns a problem for each peer that nodes banned.
-func (s *Server) bannedPeerProblems() []Problem {
-	var all []Problem
-	for _, p := range s.BannedPeers() {
-		name, fix := "peer "+p.Address.String(), "find the machine that has this address, and test its memory"
-		if p.Node != "" {
-			name = fmt.Sprintf("node %s (%s)", p.Node, p.Address)
-			fix = fmt.Sprintf("power %s off, and test its memory", p.Node)
-		}
-		nodes := "1 node"
-		if p.BannedBy != 1 {
-			nodes = fmt.Sprintf("%d nodes", p.BannedBy)
-		}
-		all = append(all, Problem{What: fmt.Sprintf("%s sent corrupt data to its peers; banned by %s", name, nodes), Fix: fix})
-	}
-	if more := len(all) - maxBannedProblems; more > 0 {
-		all = append(all[:maxBannedProblems], Problem{
-			What: fmt.Sprintf("%d more peers sent corrupt data", more),
-			Fix:  "look at what they have in common first: a switch, a kernel",
-		})
-	}
-	return all
 }
 
 // Swarm returns which nodes hold and fetch an image version.

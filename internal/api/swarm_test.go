@@ -52,17 +52,16 @@ func TestStatusNamesBannedPeers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := []Problem{
-		{What: "node n1 (10.1.0.11) sent corrupt data to its peers; banned by 2 nodes", Fix: "power n1 off, and test its memory"},
-		{What: "peer 10.1.0.11 sent corrupt data to its peers; banned by 1 node", Fix: "find the machine that has this address, and test its memory"},
+	want := []string{
+		"node n1 (10.1.0.11) sent corrupt data to its peers; banned by 2 nodes: power n1 off, and test its memory",
+		"peer 10.1.0.11 sent corrupt data to its peers; banned by 1 node: " +
+			"find the machine that has this address, and test its memory",
 	}
-	if diff := cmp.Diff(want, s.Problems); diff != "" {
+	var got []string
+	for _, p := range s.Problems {
+		got = append(got, p.What+": "+p.Fix)
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("problems (-want +got):\n%s", diff)
-	}
-	for range 100 {
-		rig.banned = append(rig.banned, bannedPeer("n1"))
-	}
-	if s, err = rig.local(t).Status(t.Context()); err != nil || len(s.Problems) != maxBannedProblems+1 || s.Problems[maxBannedProblems].What != "94 more peers sent corrupt data" {
-		t.Errorf("problems of 102 banned peers: %+v, %v", s.Problems, err)
 	}
 }

@@ -1,9 +1,7 @@
 package controller
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
 	"net"
@@ -13,7 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/problem"
 )
 
 // addressInterval is the time between two checks for changes of this machine's addresses and of the networks.
@@ -174,30 +172,17 @@ func (r *addressTable) find() fleet.Addresses {
 	return found
 }
 
-// problems returns what prevents nodes from reaching a controller, given the live controllers.
-func (r *addressTable) problems(live []fleet.Controller) []api.Problem {
-	state := r.state()
-	var all []api.Problem
+// addFacts adds what prevents nodes from reaching a controller, given the live controllers.
+func (r *addressTable) addFacts(self *problem.Self, live []fleet.Controller) {
+	self.Unreachable = r.unreachable(r.state(), live)
 	r.mu.Lock()
-	for a, err := range r.failed {
-		all = append(all, api.Problem{What: fmt.Sprintf("nodes are not served at %s: %s", a, err), Fix: "free the port; it is tried again every second"})
-	}
-	for _, a := range slices.Compact(slices.SortedFunc(maps.Values(r.own), netip.Addr.Compare)) {
-		if n, taken := state.NodeByIP(a); taken {
-			all = append(all, api.Problem{What: fmt.Sprintf("node %s has the address %s of controller %s", n.Name, a, r.self.ID),
-				Fix: "give the node another: " + n.SetCommand(interfaceAt(state, n, a), "--ip ADDRESS")})
-		}
-	}
-	r.mu.Unlock()
-	for _, n := range r.unreachable(state, live) {
-		all = append(all, api.Problem{What: fmt.Sprintf("nodes on network %s (%s) reach no controller", n.Name, n.Subnet), Fix: api.ReachFix(n)})
-	}
-	slices.SortFunc(all, func(a, b api.Problem) int { return cmp.Compare(a.What, b.What) })
-	return all
+	defer r.mu.Unlock()
+	self.Ports = maps.Clone(r.failed)
+	self.Addresses = slices.Compact(slices.SortedFunc(maps.Values(r.own), netip.Addr.Compare))
 }
 
-// unreachable returns the networks that reach none of the given controllers, if they have nodes that cannot boot from another network.
-func (r *addressTable) unreachable(state fleet.State, controllers []fleet.Controller) []fleet.Network {
+// unreachable returns the nodes that reach none of the given controllers from any of their networks, by network.
+func (r *addressTable) unreachable(state fleet.State, controllers []fleet.Controller) map[string][]string {
 	reaches := func(n fleet.Network) bool {
 		return slices.ContainsFunc(controllers, func(c fleet.Controller) bool { _, ok := r.to(c, n); return ok })
 	}
@@ -210,7 +195,7 @@ func (r *addressTable) unreachable(state fleet.State, controllers []fleet.Contro
 	if len(without) == 0 {
 		return nil
 	}
-	found := map[string]fleet.Network{}
+	found := map[string][]string{}
 	for node := range state.Nodes() {
 		var on []fleet.Network
 		for _, i := range node.Interfaces {
@@ -220,11 +205,11 @@ func (r *addressTable) unreachable(state fleet.State, controllers []fleet.Contro
 		}
 		if !slices.ContainsFunc(on, func(n fleet.Network) bool { _, is := without[n.Name]; return !is }) {
 			for _, n := range on {
-				found[n.Name] = n
+				found[n.Name] = append(found[n.Name], node.Name)
 			}
 		}
 	}
-	return slices.Collect(maps.Values(found))
+	return found
 }
 
 // sourceOn returns sourceTo restricted to interfaces on which this machine answers DHCP. Without interfaces there is no restriction.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/problem"
 )
 
 // TestNodesAreSentToTheAddressThatTheyReach has a controller at 10.0.0.1 that sends to each network from one of its addresses.
@@ -103,7 +104,9 @@ func TestAddressesComeAndGo(t *testing.T) {
 			t.Errorf("%s: nodes reach the controller: %t, want %t", what, ok, reaches)
 		}
 		var got []string
-		for _, p := range r.problems([]fleet.Controller{self}) {
+		facts := problem.Facts{State: r.state(), Self: problem.Self{ID: self.ID, Leader: self.ID}}
+		r.addFacts(&facts.Self, []fleet.Controller{self})
+		for _, p := range problem.Check(facts).Problems(problem.Query{}) {
 			got = append(got, p.What)
 		}
 		if fmt.Sprint(got) != fmt.Sprint(problems) {

@@ -12,31 +12,6 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 )
 
-func TestADiskIsLowWhenTheNextImagesDoNotFit(t *testing.T) {
-	const gib = 1 << 30
-	for _, c := range []struct {
-		name    string
-		disk    api.DiskUsage
-		largest int64
-		low     bool
-	}{
-		{"room for many on a full disk that others use", api.DiskUsage{Free: 20 * gib, Size: 2000 * gib}, 2 * gib, false},
-		{"room for one more", api.DiskUsage{Free: 15 * gib, Size: 40 * gib}, 8 * gib, true},
-		{"room for exactly two more", api.DiskUsage{Free: 16 * gib, Size: 40 * gib}, 8 * gib, false},
-		{"no image yet, and room for a small one", api.DiskUsage{Free: 2 * gib, Size: 4 * gib}, 0, false},
-		{"no image yet, and hardly room for the log", api.DiskUsage{Free: gib, Size: 4 * gib}, 0, true},
-		{"small images, and hardly room for the log", api.DiskUsage{Free: gib, Size: 4 * gib}, gib / 10, true},
-		{"full", api.DiskUsage{Size: 4 * gib}, gib, true},
-		{"could not be asked", api.DiskUsage{}, gib, false},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			if got := lowDisk(c.disk, c.largest); got != c.low {
-				t.Errorf("lowDisk(%+v, %d) = %t, want %t", c.disk, c.largest, got, c.low)
-			}
-		})
-	}
-}
-
 func TestMetricsPort(t *testing.T) {
 	open := func(at netip.AddrPort) ([]component, error) {
 		s := &services{core: &core{Config: Config{Metrics: at}}, api: api.New(api.Config{Logger: slog.New(slog.DiscardHandler)})}
@@ -64,25 +39,6 @@ func TestMetricsPort(t *testing.T) {
 	cancel()
 	if err := components[0].run(ctx); err != nil {
 		t.Errorf("a component that is ended at once: %v", err)
-	}
-}
-
-func TestTheKernelsNeighboursAreCounted(t *testing.T) {
-	for _, c := range []struct {
-		neighbours, limit int
-		fix               string // "" if there is no problem
-	}{
-		{0, 1024, ""},
-		{768, 1024, ""},
-		{769, 1024, "gc_thresh2=1024 net.ipv4.neigh.default.gc_thresh3=2048,"},
-		{2000, 1024, "gc_thresh2=2048 net.ipv4.neigh.default.gc_thresh3=4096,"},
-		{10_000, 1024, "gc_thresh2=16384 net.ipv4.neigh.default.gc_thresh3=32768,"},
-		{10_000, 32768, ""},
-	} {
-		p, is := arpLimitProblem(c.neighbours, c.limit)
-		if is != (c.fix != "") || !strings.Contains(p.Fix, c.fix) {
-			t.Errorf("%d neighbours of %d: %t, %q; want %q", c.neighbours, c.limit, is, p.Fix, c.fix)
-		}
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
@@ -40,6 +41,12 @@ type membership struct {
 
 // List returns every controller, by id, as this one sees it. It does not wait for others.
 func (m *membership) List() []api.ControllerView {
+	views, _ := m.inspect()
+	return views
+}
+
+// inspect returns the same as List, and the facts about each controller from which its problems follow.
+func (m *membership) inspect() (views []api.ControllerView, facts []problem.Controller) {
 	cluster, _ := m.store.State().Cluster()
 	members := map[string]raftstore.Member{}
 	for _, member := range m.store.Members() {
@@ -54,7 +61,7 @@ func (m *membership) List() []api.ControllerView {
 			newest = max(newest, s.Heartbeat.Revision)
 		}
 	}
-	views := make([]api.ControllerView, 0, len(cluster.Controllers))
+	views = make([]api.ControllerView, 0, len(cluster.Controllers))
 	for _, c := range cluster.Controllers {
 		s := seen[c.ID]
 		if c.ID == m.self.ID {
@@ -64,9 +71,12 @@ func (m *membership) List() []api.ControllerView {
 		if suspended {
 			member.Leader = s.Gossip.Leads // a suspended replica does not know the leader
 		}
-		views = append(views, m.view(s, c, member, inRaft, newest, own.Blobs+own.BlobsMissing+own.BlobsCorrupt))
+		v := m.view(s, c, member, inRaft, newest, own.Blobs+own.BlobsMissing+own.BlobsCorrupt)
+		f := factsOf(s, v, cluster.ID)
+		v.Suspended, v.Problem = f.Suspended != "", f.Fault(m.self.ID)
+		views, facts = append(views, v), append(facts, f)
 	}
-	return views
+	return views, facts
 }
 
 // view returns the view of one controller. newest is the highest revision that any of them has applied, and blobs the number of those in
@@ -92,40 +102,34 @@ func (m *membership) view(s peerStatus, c fleet.Controller, member raftstore.Mem
 		v.Lag = uint64(newest - v.Revision)
 		v.BlobsMissing = max(v.BlobsMissing, blobs-v.Blobs) // it may not know of the newest image yet
 	}
-	var stats raftstore.Status
-	if len(s.Heartbeat.Raft) > 0 && json.Unmarshal(s.Heartbeat.Raft, &stats) != nil {
-		v.Problem = "its answer cannot be understood"
-		return v
-	}
-	v.Suspended = stats.Failure != ""
-	v.Problem = m.problem(s, v, stats)
 	return v
 }
 
-// problem returns what is wrong with a controller, or "".
-func (m *membership) problem(s peerStatus, v api.ControllerView, stats raftstore.Status) string {
-	cluster, _ := m.store.State().Cluster()
-	switch {
-	case s.LastSeen.IsZero() && v.Role == api.RoleJoining:
-		return "has not been started yet"
-	case !s.Alive && s.Gossip.Alive:
-		return fmt.Sprintf("does not answer on control port %d, though gossip reaches it", s.Ports.Control)
-	case !s.Alive && s.LastSeen.IsZero():
-		return "has not answered since this controller started"
-	case !s.Alive:
-		return "does not answer"
-	case s.Heartbeat.Cluster != "" && s.Heartbeat.Cluster != cluster.ID:
-		return "holds another cluster's data"
-	case stats.Failure != "":
-		return "takes no changes now, known nodes still boot: " + stats.Failure
-	case s.ClockSkew.Abs() > fleet.MaxClockSkew:
-		return fmt.Sprintf("its clock differs by %s from that of %s", s.ClockSkew.Abs().Round(time.Second), m.self.ID)
-	case s.Heartbeat.BlobsCorrupt > 0:
-		return fmt.Sprintf("%d blobs are corrupt", s.Heartbeat.BlobsCorrupt)
-	case v.BlobsMissing > 0:
-		return fmt.Sprintf("lacks %d blobs, and fetches them", v.BlobsMissing)
+// factsOf returns the facts about a controller of the cluster with that id.
+func factsOf(s peerStatus, v api.ControllerView, cluster string) problem.Controller {
+	c := problem.Controller{
+		ID:           v.ID,
+		Address:      v.Address,
+		Voter:        v.IsVoter(),
+		Joining:      v.Role == api.RoleJoining,
+		Alive:        s.Alive,
+		Seen:         s.LastSeen,
+		GossipAlive:  s.Gossip.Alive,
+		ClockSkew:    s.ClockSkew,
+		BlobsMissing: v.BlobsMissing,
+		BlobsCorrupt: s.Heartbeat.BlobsCorrupt,
+		DiskFree:     v.Disk.Free,
+		DiskSize:     v.Disk.Size,
 	}
-	return ""
+	var stats raftstore.Status
+	switch {
+	case len(s.Heartbeat.Raft) > 0 && json.Unmarshal(s.Heartbeat.Raft, &stats) != nil:
+		c.Stranger = "its answer cannot be understood"
+	case s.Heartbeat.Cluster != "" && s.Heartbeat.Cluster != cluster:
+		c.Stranger = "holds another cluster's data"
+	}
+	c.Suspended = stats.Failure
+	return c
 }
 
 // addToken returns a token with which one machine can join.

@@ -253,7 +253,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		boot: s.boot.Counters, live: s.peers.live, reach: s.addresses, started: time.Now(), now: time.Now}
 	members := &membership{dir: s.dir, self: s.self, version: s.Version, pin: s.pin, store: s.store, peers: s.peers, peer: s.peer,
 		heartbeat: health.heartbeat, authority: s.keys.authority, logger: s.Logger, now: time.Now}
-	health.controllers = members.List
+	health.controllers = members.inspect
 	swarms := &tracker.Swarms{
 		State:     s.state,
 		Blobs:     s.blobStore,
@@ -276,6 +276,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Events:       s.events,
 		Status:       health.Status,
 		Controllers:  members.List,
+		Facts:        health.Facts,
 		Swarm:        swarms.Swarm,
 		BannedPeers:  swarms.BannedPeers,
 		IsCurrent:    s.enrolled.Accept,
@@ -327,6 +328,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 	api.HandleProgress(s.api, api.ImportImage, s.images.Import)
 	api.HandleStream(s.api, api.GetBackup, s.record.backup(backups.send))
 	others.register(s.api)
+	s.run("problems", func(ctx context.Context) error { return s.api.Monitor(ctx, s.events) })
 	s.run("control API", func(ctx context.Context) error { return s.api.Serve(ctx, s.mux.listener(protoHTTP)) })
 	return s.api.CheckRoutes()
 }

@@ -34,7 +34,7 @@ type Event struct {
 
 	Code    string  `json:"code,omitempty"`    // what happened, for programs: an action, a state or a problem's code
 	Subject string  `json:"subject,omitempty"` // what it is about besides nodes, such as a rollout
-	Outcome Outcome `json:"outcome,omitempty"` // of an action that takes time
+	Outcome Outcome `json:"outcome,omitempty"` // of an action that takes time, or of a problem
 
 	Revision fleet.Revision `json:"revision,omitempty"` // of a change
 	Message  string         `json:"message,omitempty"`  // of a change
@@ -70,6 +70,9 @@ const (
 	Done        Outcome = "done"
 	Failed      Outcome = "failed"
 	Interrupted Outcome = "interrupted" // the client left or the controller stopped; the action may have had its effect
+
+	Began Outcome = "began" // of a problem
+	Ended Outcome = "ended"
 )
 
 // Nodes are names of nodes as package hostlist folds them, so that an event of a whole cluster is small.

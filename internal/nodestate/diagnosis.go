@@ -63,7 +63,7 @@ const swarmClosed = "NODE received its image from controllers over TLS, and noth
 
 // A nodeObservation is what was observed of one node.
 type nodeObservation struct {
-	node         string
+	node         fleet.Node
 	boot         fleet.Boot // the newest; the zero value if none was seen
 	warnings     []fleet.Warning
 	external     bool // another server boots the node
@@ -87,7 +87,7 @@ func (f nodeObservation) reportedLately(now time.Time) bool {
 type diagnosis struct {
 	state  string // as NodeView.State
 	since  time.Time
-	reason string // why it is failing or stuck
+	reason Reason // why it is failing or stuck
 }
 
 // diagnose returns the state of the node and what is wrong with it.
@@ -97,7 +97,7 @@ func (f nodeObservation) diagnose(now time.Time) diagnosis {
 		return diagnosis{state: StateExternal}
 	}
 	if w, ok := f.blockingWarning(now); ok {
-		return diagnosis{StateFailing, w.First, w.Reason}
+		return diagnosis{StateFailing, w.First, QuotedReason(f.node, w.Reason)}
 	}
 	if len(b.Phases) == 0 {
 		return diagnosis{state: StateUnseen}
@@ -112,20 +112,20 @@ func (f nodeObservation) diagnose(now time.Time) diagnosis {
 	at, silent := b.Progress(), now.Sub(b.LastSeen)
 	switch last := b.Phases[len(b.Phases)-1]; {
 	case b.Reached(fleet.PhaseAgent) && silent > fleet.SilentAfter, silent > switchedOffAfter:
-		return diagnosis{StateSilent, b.LastSeen, b.Failure}
+		return diagnosis{StateSilent, b.LastSeen, QuotedReason(f.node, b.Failure)}
 	case b.Health.Failure != "":
-		return diagnosis{StateQuarantined, last.At, b.Health.Failure}
+		return diagnosis{StateQuarantined, last.At, QuotedReason(f.node, b.Health.Failure)}
 	case b.Failure != "":
-		return diagnosis{StateFailing, last.At, b.Failure}
+		return diagnosis{StateFailing, last.At, QuotedReason(f.node, b.Failure)}
 	case b.LastFailure() != "":
-		return diagnosis{StateFailing, at.At, "boots again after: " + b.LastFailure()}
+		return diagnosis{StateFailing, at.At, QuotedReason(f.node, "boots again after: "+b.LastFailure())}
 	case stalled(at):
 		s, _ := f.stallAt(at.Phase)
 		reason := f.placeholders.fill(s.reason, f.node, b.MAC)
 		if at.Phase == fleet.PhasePower && at.Detail != "" {
 			reason += "; its BMC reports " + at.Detail
 		}
-		return diagnosis{StateStuck, at.At, reason}
+		return diagnosis{StateStuck, at.At, ownReason(f.node.Name, reason)}
 	default:
 		return diagnosis{state: string(last.Phase), since: last.At}
 	}
@@ -153,33 +153,6 @@ func (f nodeObservation) blockingWarning(now time.Time) (latest fleet.Warning, f
 	return latest, found
 }
 
-// warningTexts returns what is wrong with a node that boots or runs all the same: with its address, with the swarm, or with the other
-// server that boots it.
-func (f nodeObservation) warningTexts(now time.Time) []string {
-	var all []string
-	for _, w := range f.warnings {
-		if f.external && !f.reportedLately(now) {
-			if w.Phase == fleet.PhaseDHCP && now.Sub(w.At) <= warningFor {
-				all = append(all, w.Reason)
-			}
-			continue
-		}
-		if obstacle, _ := f.blockingWarning(now); w.Phase == fleet.PhaseNetwork && w != obstacle && now.Sub(w.At) <= warningFor {
-			all = append(all, w.Reason)
-		}
-	}
-	if port := f.boot.UserPorts; port > 0 {
-		all = append(all, fmt.Sprintf("any user of the node may use ports from %d on, and so get the node's certificate; set net.ipv4.ip_unprivileged_port_start = %d in the image (sysctl.d)", port, fleet.FirstUserPort))
-	}
-	if reason := f.boot.Files.Failure; reason != "" && f.reportedLately(now) {
-		all = append(all, fmt.Sprintf("it keeps the files that it has, since new ones fail: %s; see samara overlay check", reason))
-	}
-	if s := f.boot.Swarm; s.FromHTTPS > 0 && s.FromOrigin+s.FromPeers == 0 {
-		all = append(all, f.placeholders.fill(swarmClosed, f.node, f.boot.MAC))
-	}
-	return all
-}
-
 // placeholders have the values of the words in capitals in reasons.
 type placeholders struct {
 	state       fleet.State
@@ -187,15 +160,13 @@ type placeholders struct {
 	addresses   map[string]fleet.Addresses // by the controller's id
 }
 
-// fill fills in the words in capitals of a reason about a node that boots by the interface with that MAC.
-func (p placeholders) fill(reason, node string, mac fleet.MAC) string {
+// fill returns the pattern of a reason about a node that boots by the interface with that MAC.
+func (p placeholders) fill(reason string, node fleet.Node, mac fleet.MAC) string {
 	var network fleet.Network
-	if n, ok := p.state.Node(node); ok {
-		if i, ok := n.Interface(mac); ok {
-			network, _ = p.state.NetworkOf(i.IP)
-		}
+	if i, ok := node.Interface(mac); ok {
+		network, _ = p.state.NetworkOf(i.IP)
 	}
-	if n, err := p.state.Resolve(node); err == nil && n.BMC.Console != nil && *n.BMC.Console {
+	if n, err := p.state.Resolve(node.Name); err == nil && n.BMC.Console != nil && *n.BMC.Console {
 		reason = strings.Replace(reason, "see the console of NODE", "see samara console NODE --log", 1)
 	}
 	ports := fleet.DefaultPorts
@@ -206,6 +177,7 @@ func (p placeholders) fill(reason, node string, mac fleet.MAC) string {
 			addresses = append(addresses, at.Address.String())
 		}
 	}
-	return strings.NewReplacer("NODE", node, "CONTROLLERS", strings.Join(addresses, ", "), "BOOT", fmt.Sprint(ports.Boot),
-		"CONTROL", fmt.Sprint(ports.Control), "SWARM", fmt.Sprint(ports.Swarm)).Replace(reason)
+	return strings.NewReplacer("NODE", Names, "CONTROLLERS", strings.Join(addresses, ", "),
+		"BOOT", fmt.Sprint(ports.Boot), "CONTROL", fmt.Sprint(ports.Control),
+		"SWARM", fmt.Sprint(ports.Swarm)).Replace(reason)
 }

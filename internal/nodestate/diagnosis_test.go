@@ -81,10 +81,13 @@ func TestDiagnosis(t *testing.T) {
 		"up, with ports for everybody":               {boot: fleet.Boot{Phases: bootTo(fleet.PhaseReady, time.Minute).Phases, LastSeen: diagnosed, UserPorts: 1}, state: "ready", remark: "set net.ipv4.ip_unprivileged_port_start = 1024 in the image"},
 		"up without the swarm":                       {boot: fleet.Boot{Phases: bootTo(fleet.PhaseReady, time.Minute).Phases, LastSeen: diagnosed, Swarm: fleet.SwarmReport{FromHTTPS: 1}}, state: "ready", remark: "n3 received its image from controllers over TLS, and nothing from the swarm: is TCP 7602 open"},
 	} {
-		f := nodeObservation{node: "n3", boot: c.boot, warnings: c.warnings, placeholders: testSite}
-		d, warningTexts := f.diagnose(diagnosed), strings.Join(f.warningTexts(diagnosed), "\n")
-		if d.state != c.state || !strings.Contains(d.reason, c.reason) || (d.reason == "") != (c.reason == "") {
-			t.Errorf("%s: %s, %q; want %s, %q", what, d.state, d.reason, c.state, c.reason)
+		f := nodeObservation{node: fleet.Node{Name: "n3"}, boot: c.boot, warnings: c.warnings, placeholders: testSite}
+		d, warningTexts := f.diagnose(diagnosed), ""
+		for _, w := range f.warningsOf(diagnosed) {
+			warningTexts += w.Text
+		}
+		if d.state != c.state || !strings.Contains(d.reason.Text, c.reason) || (d.reason.Text == "") != (c.reason == "") {
+			t.Errorf("%s: %s, %q; want %s, %q", what, d.state, d.reason.Text, c.state, c.reason)
 		}
 		if !strings.Contains(warningTexts, c.remark) || (warningTexts == "") != (c.remark == "") {
 			t.Errorf("%s: warningTexts %q, want %q", what, warningTexts, c.remark)
@@ -120,12 +123,12 @@ func TestAWarningEndsWithItsSetting(t *testing.T) {
 // Every phase that a boot can rest in has words for it.
 func TestEveryPhaseCanStall(t *testing.T) {
 	for _, p := range fleet.Phases() {
-		f := nodeObservation{node: "n3", boot: bootTo(p, 0), placeholders: testSite}
+		f := nodeObservation{node: fleet.Node{Name: "n3"}, boot: bootTo(p, 0), placeholders: testSite}
 		f.boot.Phases[len(f.boot.Phases)-1].At = before(48 * time.Hour)
 		f.boot.LastSeen = diagnosed
 		d := f.diagnose(diagnosed)
-		if (d.state == StateStuck) != (p != fleet.PhaseReady) || strings.Contains(d.reason, "NODE") || strings.Contains(d.reason, "CONTROL") {
-			t.Errorf("two days after %s: %s, %q", p, d.state, d.reason)
+		if (d.state == StateStuck) != (p != fleet.PhaseReady) || strings.Contains(d.reason.Text, "NODE") || strings.Contains(d.reason.Text, "CONTROL") {
+			t.Errorf("two days after %s: %s, %q", p, d.state, d.reason.Text)
 		}
 	}
 }
@@ -179,8 +182,8 @@ func TestALoaderHasTimeForASwitchWithSpanningTree(t *testing.T) {
 	for ago, want := range map[time.Duration]string{80 * time.Second: "loader", 2 * time.Minute: StateStuck} {
 		boot := bootTo(fleet.PhaseLoader, ago)
 		boot.Phases[len(boot.Phases)-1].Detail = "snponly.efi by TFTP"
-		got := nodeObservation{node: "n3", boot: boot}.diagnose(diagnosed)
-		if got.state != want || strings.Contains(got.reason, "switch port") != (want == StateStuck) {
+		got := nodeObservation{node: fleet.Node{Name: "n3"}, boot: boot}.diagnose(diagnosed)
+		if got.state != want || strings.Contains(got.reason.Text, "switch port") != (want == StateStuck) {
 			t.Errorf("%s after the loader was sent: got %+v, want %s", ago, got, want)
 		}
 	}

@@ -46,6 +46,8 @@ type NodeView struct {
 
 	OwnAddress netip.Addr `json:"own_address,omitzero"` // of a node with several interfaces: what its name stands for
 
+	Degraded []fleet.Fault `json:"degraded,omitempty"` // what a running node should have and lacks; it may be ready
+
 	Warnings []string `json:"warnings,omitempty"` // problems of a node that runs, and what to do
 
 	// The last lines of its serial console, if the node is failing, stuck or silent, and of its kernel before the present boot, if that
@@ -121,14 +123,16 @@ const stateDiscovering = "discovering"
 // Observed implements selection.Observer.
 func (o Observations) Observed(field, value string) (func(node string) bool, error) {
 	switch field {
-	case "outdated", "drifted":
+	case "outdated", "drifted", "degraded":
 		if value != "true" && value != "false" {
 			return nil, fmt.Errorf("%w condition %s=%.40q: want true or false", fleet.ErrInvalid, field, value)
 		}
-		if field == "drifted" {
-			return func(node string) bool { return (o.drift(node) != "") == (value == "true") }, nil
-		}
-		return func(node string) bool { return o.outdated(node) == (value == "true") }, nil
+		is := map[string]func(string) bool{
+			"outdated": o.outdated,
+			"drifted":  func(node string) bool { return o.drift(node) != "" },
+			"degraded": func(node string) bool { return len(o.ofNode(fleet.Node{Name: node}).faults(o.now)) > 0 },
+		}[field]
+		return func(node string) bool { return is(node) == (value == "true") }, nil
 	case "arch":
 		resolve := o.state.Resolver()
 		return func(node string) bool {
@@ -144,10 +148,11 @@ func (o Observations) Observed(field, value string) (func(node string) bool, err
 			return nil, fmt.Errorf("%w state %.40q: want one of %s", fleet.ErrInvalid, value, strings.Join(states, ", "))
 		}
 		return func(node string) bool {
-			if n, _ := o.state.Node(node); o.now.Before(n.Discover) {
+			n, _ := o.state.Node(node)
+			if o.now.Before(n.Discover) {
 				return value == stateDiscovering
 			}
-			return o.ofNode(node).diagnose(o.now).state == value
+			return o.ofNode(n).diagnose(o.now).state == value
 		}, nil
 	}
 	ref, err := fleet.ParseImageRef(value)
@@ -179,36 +184,37 @@ func (o Observations) drift(node string) string {
 	return ""
 }
 
-// ignoresHealthPolicy reports whether a node has settings for its health that its agent does not know.
-func (o Observations) ignoresHealthPolicy(node string) bool {
-	if b := o.latest[node]; b.Health.Compared || !b.Reached(fleet.PhaseReady) {
-		return false
-	}
-	n, _ := o.state.Node(node)
-	return o.state.HealthPolicyOf(n) != fleet.HealthPolicy{}
-}
-
-func (o Observations) ofNode(node string) nodeObservation {
-	warnings := slices.DeleteFunc(slices.Clone(o.warnings[node]), func(w fleet.Warning) bool { return outdated(o.state, w) })
-	return nodeObservation{node, o.latest[node], warnings, o.external[node], o.placeholders}
+func (o Observations) ofNode(n fleet.Node) nodeObservation {
+	superseded := func(w fleet.Warning) bool { return outdated(o.state, w) }
+	warnings := slices.DeleteFunc(slices.Clone(o.warnings[n.Name]), superseded)
+	return nodeObservation{n, o.latest[n.Name], warnings, o.external[n.Name], o.placeholders}
 }
 
 // View returns the view of a node.
 func (o Observations) View(n fleet.Node) NodeView {
-	f := o.ofNode(n.Name)
+	f := o.ofNode(n)
 	d := f.diagnose(o.now)
-	view := NodeView{Node: n.WithoutSecrets(), Secrets: SecretsOf(n.Settings), State: d.state, Since: d.since, Failure: d.reason,
-		Warnings: f.warningTexts(o.now), Running: Running(f.boot, o.now), Next: o.next[n.Name], Found: f.boot.Health.Hardware, HeldAt: o.state.HeldAt(n.Name)}
+	view := NodeView{
+		Node:     n.WithoutSecrets(),
+		Secrets:  SecretsOf(n.Settings),
+		State:    d.state,
+		Since:    d.since,
+		Failure:  d.reason.Text,
+		Running:  Running(f.boot, o.now),
+		Next:     o.next[n.Name],
+		Found:    f.boot.Health.Hardware,
+		HeldAt:   o.state.HeldAt(n.Name),
+		Degraded: f.faults(o.now),
+	}
+	for _, w := range f.warningsOf(o.now) {
+		view.Warnings = append(view.Warnings, w.Text)
+	}
 	view.OwnAddress = o.own[n.Name]
 	if m, ok := o.wrongMACs[n.Name]; ok && d.state == StateUnseen {
 		view.Failure = m.reason(n.Name)
 	}
 	if reason, ok := o.missing[n.Name]; ok && reason != view.Failure {
 		view.Warnings = append(view.Warnings, reason)
-	}
-	if !view.Running.IsZero() && o.ignoresHealthPolicy(n.Name) {
-		view.Warnings = append(view.Warnings, "its agent is of an earlier release, and does not apply on_fault and "+
-			"check_interval; samara reboot "+n.Name)
 	}
 	if !view.Running.IsZero() {
 		view.Files = f.boot.Files
@@ -217,46 +223,6 @@ func (o Observations) View(n fleet.Node) NodeView {
 		view.SeedingPaused, view.SeedingEnded = f.boot.Swarm.Paused, f.boot.Swarm.Ended
 	}
 	return view
-}
-
-// A Summary is what a status has about nodes.
-type Summary struct {
-	States    map[string]int // how many are in each state
-	Silent    []string
-	Outdated  []string // those that must boot to get their new image version or new files
-	Unhealthy []NodeView
-	Lost      []string          // silent, and not switched off on purpose
-	Drifted   map[string]string // the first files that have changed, by node
-	Unclear   int               // machines that may be nodes with a wrong MAC address
-}
-
-// Sum summarizes nodes.
-func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
-	s := Summary{States: map[string]int{}, Silent: []string{}, Outdated: []string{}, Drifted: map[string]string{}}
-	for n := range nodes {
-		f := o.ofNode(n.Name)
-		d := f.diagnose(o.now)
-		s.States[d.state]++
-		if o.outdated(n.Name) {
-			s.Outdated = append(s.Outdated, n.Name)
-		}
-		if files := o.drift(n.Name); files != "" {
-			s.Drifted[n.Name] = files
-		}
-		if d.state == StateSilent {
-			s.Silent = append(s.Silent, n.Name)
-			if o.now.Sub(f.boot.LastSeen) <= switchedOffAfter {
-				s.Lost = append(s.Lost, n.Name)
-			}
-			continue
-		}
-		_, missing := o.missing[n.Name]
-		if _, mistaken := o.wrongMACs[n.Name]; missing || mistaken || d.reason != "" || f.warningTexts(o.now) != nil {
-			s.Unhealthy = append(s.Unhealthy, o.View(n))
-		}
-	}
-	s.Unclear = o.unclear
-	return s
 }
 
 // PasswordPath is the path of the one field that can be written and not read.

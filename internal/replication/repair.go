@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"runtime"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -16,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/internal/retry"
 )
 
@@ -284,30 +284,20 @@ func (m *Manager) repairFailed(b api.ImageBlob, err error) {
 	f.failures++
 }
 
-// Problems returns the images that this controller cannot serve, with the fix.
-func (m *Manager) Problems() []api.Problem {
-	list := []api.Problem{}
+// Faults returns why this controller cannot serve image versions, for each blob.
+func (m *Manager) Faults() (all []problem.ImageFault) {
 	unseeded := m.origin.failures()
-	alone := len(m.Peers()) == 0
 	for img := range m.Store.State().Images() {
 		for _, v := range img.Versions {
 			ref := fleet.ImageRef{Name: img.Name, Version: v.Number}
-			source := v.Source
-			if source == "" || strings.Contains(source, " ") { // such as "standard input", which cannot be read again
-				source = "SOURCE"
-			}
-			fix := fmt.Sprintf("samara image import --stage %s %s", source, img.Name)
-			if !alone {
-				fix = "nothing to do at first: it is fetched from other controllers; if none of them has it: " + fix
-			}
 			for _, b := range v.Blobs() {
 				if err := m.faultOf(b.Digest, unseeded[b.Digest]); err != nil {
-					list = append(list, api.Problem{What: fmt.Sprintf("image %s cannot be served: %v", ref, err), Fix: fix})
+					all = append(all, problem.ImageFault{Image: ref, Err: err})
 				}
 			}
 		}
 	}
-	return list
+	return all
 }
 
 // faultOf returns what is wrong with a blob: its fault, or else why it is not seeded.

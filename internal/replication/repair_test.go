@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/problem"
 )
 
 func (h *head) is(have, missing, corrupt int) func() bool {
 	return func() bool {
 		got := h.Counts()
 		return got.Have == have && got.Missing == missing && got.Corrupt == corrupt &&
-			len(h.Problems()) == missing+corrupt
+			len(h.Faults()) == missing+corrupt
 	}
 }
 
@@ -102,7 +103,7 @@ func TestATruncatedFileIsRepaired(t *testing.T) {
 	b.cut(t, v.Root)
 	b.findFaults()
 	if !b.is(2, 0, 2)() {
-		t.Errorf("counts and problems: %+v", b.Problems())
+		t.Errorf("counts and problems: %+v", b.Faults())
 	}
 	s.run(t, a, b)
 	eventually(t, "the files to be whole", b.is(4, 0, 0))
@@ -118,7 +119,7 @@ func TestAControllerThatIsAloneSaysWhatIsDamagedAndTheFix(t *testing.T) {
 	must(t, a.blobs.Remove(v.Kernel.Digest))
 	s.run(t, a)
 	eventually(t, "the damage to be found", a.is(2, 1, 1))
-	for _, p := range a.Problems() {
+	for _, p := range a.problems() {
 		if !strings.Contains(p.What, "image i:1 cannot be served") || p.Fix != "samara image import --stage /src i" {
 			t.Errorf("problem: %+v", p)
 		}
@@ -127,7 +128,7 @@ func TestAControllerThatIsAloneSaysWhatIsDamagedAndTheFix(t *testing.T) {
 	a.version(t, 1, 2<<20)
 	a.written(v.Blobs()...)
 	if !a.is(4, 0, 0)() {
-		t.Errorf("after the fix: %+v", a.Problems())
+		t.Errorf("after the fix: %+v", a.Faults())
 	}
 	if got := a.Seeding().Torrents; got != 1 {
 		t.Errorf("%d roots seeded, want 1", got)
@@ -179,7 +180,7 @@ func TestFailedTriesAreFartherAndFartherApart(t *testing.T) {
 			t.Errorf("after many failures: %v", last)
 		}
 	}
-	problems := b.Problems()
+	problems := b.problems()
 	if len(problems) == 0 || !strings.Contains(problems[0].Fix, "fetched from other controllers") {
 		t.Errorf("problems: %+v", problems)
 	}
@@ -226,4 +227,11 @@ func TestASourceThatFailsIsAskedAgain(t *testing.T) {
 	if got := strings.Count(b.logs.String(), "cannot fetch blob"); got == 0 || got > 4 {
 		t.Errorf("%d failures logged, want one for each blob at most:\n%s", got, b.logs)
 	}
+}
+
+// problems returns the faults of h as the status shows them.
+func (h *head) problems() []problem.Problem {
+	facts := problem.Facts{State: h.Store.State(), Self: problem.Self{Images: h.Faults()}}
+	facts.Controllers = make([]problem.Controller, 1+len(h.Peers()))
+	return problem.Check(facts).Problems(problem.Query{Code: "image-unavailable"})
 }

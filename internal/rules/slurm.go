@@ -114,32 +114,20 @@ func withoutSlurmMemory(s fleet.State, nodes iter.Seq[fleet.Node]) (names []stri
 	return names
 }
 
-// slurmMemoryProblem describes nodes without RealMemory, and returns the cure.
-func slurmMemoryProblem(s fleet.State, nodes []string) (what, fix string) {
-	what = fleet.NodeRange(nodes) + ": slurm.conf has no RealMemory, and no job can run in Slurm's default of 1 MB"
-	if s.OverlayVersion() < slurm.HardwareVersion {
-		return what, "add RealMemory to the tag slurm, or let it come from the hardware: samara overlay upgrade"
-	}
-	list := hostlist.Fold(nodes)
-	if len(list) > 200 {
-		list = "NODES"
-	} else if strings.Contains(list, "[") {
-		list = "'" + list + "'"
-	}
-	return what, fmt.Sprintf("add RealMemory to the tag slurm, or after a boot: samara node hardware %s --fill", list)
+// SlurmMemoryProblem describes nodes without RealMemory, and returns the cure. It takes their names as they are to
+// stand in a sentence and in a command.
+func SlurmMemoryProblem(nodes, argument string) (what, fix string) {
+	return nodes + ": slurm.conf has no RealMemory, and no job can run in Slurm's default of 1 MB",
+		fmt.Sprintf("add RealMemory to the tag slurm, or after a boot: samara node hardware %s --fill", argument)
 }
 
-// SlurmMemoryProblem describes the nodes that Slurm gives 1 MB, and the cure. Both are "" if there are none, or if the
-// cluster has older overlays, with which its site has lived.
-func SlurmMemoryProblem(s fleet.State) (what, fix string) {
+// WithoutSlurmMemory returns the nodes that Slurm gives 1 MB. It returns none if the cluster has older overlays, with
+// which its site has lived.
+func WithoutSlurmMemory(s fleet.State) []string {
 	if s.OverlayVersion() < slurm.HardwareVersion {
-		return "", ""
+		return nil
 	}
-	nodes := withoutSlurmMemory(s, s.ResolveAll())
-	if nodes == nil {
-		return "", ""
-	}
-	return slurmMemoryProblem(s, nodes)
+	return withoutSlurmMemory(s, s.ResolveAll())
 }
 
 // slurmMemoryWarnings returns a warning if a change leaves nodes with 1 MB in Slurm that did not have that before, or
@@ -159,7 +147,10 @@ func slurmMemoryWarnings(c Change) []string {
 	if len(nodes) == 0 {
 		return nil
 	}
-	what, fix := slurmMemoryProblem(c.After, nodes)
+	what, fix := SlurmMemoryProblem(fleet.NodeRange(nodes), NodesArgument(nodes))
+	if c.After.OverlayVersion() < slurm.HardwareVersion {
+		fix = "add RealMemory to the tag slurm, or let it come from the hardware: samara overlay upgrade"
+	}
 	return []string{what + "; " + fix}
 }
 
@@ -204,4 +195,19 @@ func slurmMismatchWarnings(c Change) (warnings []string) {
 		}
 	}
 	return warnings
+}
+
+// maxArgument is the length from which on a list of nodes is too long to show in a command.
+const maxArgument = 200
+
+// NodesArgument returns nodes as one word of a shell command.
+func NodesArgument(nodes []string) string {
+	switch list := hostlist.Fold(nodes); {
+	case len(list) > maxArgument:
+		return "NODES"
+	case strings.Contains(list, "["):
+		return "'" + list + "'"
+	default:
+		return list
+	}
 }

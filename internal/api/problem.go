@@ -1,0 +1,221 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/events"
+	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/problem"
+)
+
+// A Problem needs the attention of an administrator.
+type Problem = problem.Problem
+
+// The query parameters of a list of problems.
+const (
+	codeParam     = "code"
+	silencedParam = "silenced" // "1"
+)
+
+var (
+	listProblems = Endpoint[None, []Problem]{method: http.MethodGet, pattern: "/v1/problems", allow: viewers,
+		doc: "The problems of the status, critical ones first.", query: []string{codeParam, silencedParam}}
+	listSilences = Endpoint[None, []fleet.Silence]{method: http.MethodGet, pattern: "/v1/silences", allow: viewers,
+		doc: "The silences of problems that have not expired.", reads: consistentRead}
+	addSilence = Endpoint[SilenceRequest, SilenceChange]{method: http.MethodPost, pattern: "/v1/silences",
+		doc: "Hide one kind of problem for a time.", allow: operators, changes: true}
+	endSilence = Endpoint[None, SilenceChange]{method: http.MethodDelete, pattern: "/v1/silences/{code}",
+		doc:   "End the silences of one kind of problem: for the selected nodes, or all.",
+		allow: operators, changes: true, query: []string{selectParam}}
+)
+
+// A SilenceRequest hides one kind of problem.
+type SilenceRequest struct {
+	Code   string        `json:"code"`
+	Select string        `json:"select,omitempty"` // nodes, as in package selection; default: every problem of the code
+	For    time.Duration `json:"for_ns"`           // at most a year
+	Reason string        `json:"reason"`
+}
+
+const maxSilence = 366 * 24 * time.Hour
+
+// A SilenceChange is the answer to a request that adds or ends silences.
+type SilenceChange struct {
+	Change
+	Code  string    `json:"code"`
+	Nodes []string  `json:"nodes,omitempty"` // none: every problem of the code
+	Until time.Time `json:"until,omitzero"`  // of a new silence
+}
+
+// facts returns what the checks look at, without a survey.
+func (s *Server) facts(state fleet.State, nodes nodestate.Summary) problem.Facts {
+	f := problem.Facts{Now: s.Now(), State: state, Nodes: nodes, BannedPeers: s.BannedPeers()}
+	f.Self, f.Controllers = s.Facts()
+	return f
+}
+
+// check returns the problems and the summary of all nodes, and whether the survey was of this state.
+func (s *Server) check(ctx context.Context, state fleet.State) (problem.Result, nodestate.Summary, bool) {
+	survey := s.survey(ctx, state) // first, since it may wait
+	f := s.facts(state, s.observations(state, state.ResolveAll()).Sum(state.Nodes()))
+	f.Survey = survey
+	return s.monitor.Check(f), f.Nodes, survey.Current
+}
+
+// survey returns what is wrong with the values and the files of all nodes. It waits a few seconds at most for files.
+func (s *Server) survey(ctx context.Context, state fleet.State) problem.Survey {
+	survey := problem.Survey{Stored: s.stored.get(state), Current: true}
+	if s.Files != nil {
+		survey.Files, survey.Current = s.Files.Findings(ctx)
+	}
+	return survey
+}
+
+// A storedCache holds the problem.Stored of the last state, since that takes a look at every node.
+type storedCache struct {
+	mu     sync.Mutex
+	of     fleet.Revision // State.LastChange
+	stored problem.Stored
+}
+
+func (c *storedCache) get(state fleet.State) problem.Stored {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.of != state.LastChange() {
+		c.of, c.stored = state.LastChange(), problem.FindStored(state)
+	}
+	return c.stored
+}
+
+func (c *storedCache) has(state fleet.State) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.of == state.LastChange()
+}
+
+func (s *Server) listProblems(ctx context.Context, r *Request, _ None) ([]Problem, error) {
+	silenced, err := flagOf(r.Request, silencedParam)
+	q := problem.Query{Silenced: silenced, Secrets: r.may(operators)}
+	if query := r.URL.Query(); err == nil && query.Has(codeParam) {
+		q.Code, err = problem.ParseCode(query.Get(codeParam))
+	}
+	if err != nil {
+		return nil, err
+	}
+	result, _, _ := s.check(ctx, r.State)
+	return result.Problems(q), nil
+}
+
+func (s *Server) listSilences(_ context.Context, r *Request, _ None) ([]fleet.Silence, error) {
+	return append([]fleet.Silence{}, r.State.Silences(s.Now())...), nil
+}
+
+func (s *Server) addSilence(ctx context.Context, r *Request, q SilenceRequest) (SilenceChange, error) {
+	if q.For < time.Second || q.For > maxSilence {
+		return SilenceChange{}, fmt.Errorf("%w duration %s of a silence: want a second to a year", fleet.ErrInvalid, q.For)
+	}
+	done, err := s.silenceOf(r, q.Code, q.Select, q.Select != "")
+	if err == nil {
+		done.Until = s.Now().Add(q.For).UTC()
+		c := fleet.SilenceProblem{Code: q.Code, Nodes: done.Nodes, Until: done.Until, Reason: q.Reason}
+		done.Change, err = s.Change(ctx, r, c)
+	}
+	return done, err
+}
+
+func (s *Server) endSilence(ctx context.Context, r *Request, _ None) (SilenceChange, error) {
+	query := r.URL.Query()
+	done, err := s.silenceOf(r, r.PathValue("code"), query.Get(selectParam), query.Has(selectParam))
+	if err == nil {
+		done.Change, err = s.Change(ctx, r, fleet.UnsilenceProblem{Code: done.Code, Nodes: done.Nodes})
+	}
+	return done, err
+}
+
+// silenceOf checks the code of a silence, and finds its nodes if the request selects some.
+func (s *Server) silenceOf(r *Request, code, selection string, selects bool) (c SilenceChange, err error) {
+	c.Code = code
+	if _, err = problem.ParseCode(code); err == nil && selects {
+		c.Nodes, err = selectNodes(r.State, s.observer(r.State), selection, false)
+	}
+	return c, err
+}
+
+// How often Monitor checks the cluster. Each check looks at all nodes, so the interval grows with their number.
+const (
+	minMonitorInterval     = 2 * time.Second
+	monitorIntervalPerNode = time.Millisecond
+	surveyAfter            = time.Minute // without a change; until then, only a request starts a survey
+)
+
+// Monitor records in a log when nodes and problems come and go, until ctx ends.
+func (s *Server) Monitor(ctx context.Context, log *events.Log) error {
+	var cursor events.Cursor
+	for last, changed := fleet.Revision(0), s.Now(); ; {
+		interval := max(minMonitorInterval, time.Duration(s.Store.State().CountNodes())*monitorIntervalPerNode)
+		pause, cancel := context.WithTimeout(ctx, interval)
+		for pause.Err() == nil {
+			var news []events.Event
+			news, cursor = log.After(pause, cursor)
+			for _, e := range news {
+				s.monitor.Learn(e, log.Controller)
+			}
+		}
+		cancel()
+		state := s.Store.State()
+		if state.LastChange() != last {
+			last, changed = state.LastChange(), s.Now()
+		}
+		var survey problem.Survey
+		if s.stored.has(state) || s.Now().Sub(changed) > surveyAfter {
+			survey = s.survey(ctx, state)
+		}
+		if ctx.Err() != nil {
+			return nil
+		}
+		observed := s.observations(state, state.ResolveAll())
+		f := s.facts(state, observed.Sum(state.Nodes()))
+		f.Survey = survey
+		for _, e := range s.monitor.Events(f, observed.Presences(state.Nodes())) {
+			log.Record(e)
+		}
+	}
+}
+
+// Problems returns the problems of one code, or with "" those of the status; with silenced, also the hidden ones.
+func (c *Client) Problems(ctx context.Context, code string, silenced bool) ([]Problem, error) {
+	query := url.Values{}
+	if code != "" {
+		query.Set(codeParam, code)
+	}
+	open, err := read(ctx, c, listProblems, query)
+	if err != nil || !silenced {
+		return open, err
+	}
+	query.Set(silencedParam, "1")
+	hidden, err := read(ctx, c, listProblems, query)
+	return append(slices.Clip(open), hidden...), err
+}
+
+// Silences returns the silences that have not expired.
+func (c *Client) Silences(ctx context.Context) ([]fleet.Silence, error) {
+	return read(ctx, c, listSilences, nil)
+}
+
+// Silence hides one kind of problem for a time.
+func (c *Client) Silence(ctx context.Context, r SilenceRequest, o ChangeOptions) (SilenceChange, error) {
+	return change(ctx, c, addSilence, r, o)
+}
+
+// Unsilence ends the silences of a code for the nodes of a selection, or with "" all of them.
+func (c *Client) Unsilence(ctx context.Context, code, nodes string, o ChangeOptions) (SilenceChange, error) {
+	o.nodes = nodes
+	return change(ctx, c, endSilence, None{}, o, code)
+}

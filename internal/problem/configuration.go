@@ -1,0 +1,158 @@
+package problem
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/rules"
+)
+
+// A Survey is what it takes long to find: every node is resolved, and its files are rendered.
+type Survey struct {
+	Stored
+	Files []overlay.Finding
+
+	// Current means that the survey is of the present state. Otherwise problems may be missing, or gone.
+	Current bool
+}
+
+// Stored is what is wrong with the values in a state.
+type Stored struct {
+	violations  []rules.Violation
+	slurmMemory []string // nodes without it
+}
+
+// FindStored looks at every node of a state.
+func FindStored(s fleet.State) Stored {
+	return Stored{rules.Violations(s), rules.WithoutSlurmMemory(s)}
+}
+
+// maxKeyAge is the age from which on keys are a problem: a quarter of the life of the CA's certificate.
+const maxKeyAge = 5 * 365 * 24 * time.Hour
+
+func keysRotating(f Facts) []finding {
+	c, _ := f.State.Cluster()
+	if !c.Rotating() {
+		return nil
+	}
+	return report("", "the rotation of the cluster's keys is not finished: the old ones are still accepted",
+		"samara cluster rotate-keys shows who still uses them; to reject them: samara cluster rotate-keys --finish").of(nil)
+}
+
+func keysOld(f Facts) []finding {
+	c, _ := f.State.Cluster()
+	created, err := identity.CreatedAt(c.CA)
+	if err != nil || f.Now.Sub(created) <= maxKeyAge { // noCertificates has the error
+		return nil
+	}
+	old := report("", "the cluster's CA and gossip key are from "+created.Format(time.DateOnly),
+		"samara cluster rotate-keys")
+	old.since = created.Add(maxKeyAge)
+	return old.of(nil)
+}
+
+func rolloutPaused(f Facts) (all []finding) {
+	for r := range f.State.Rollouts() {
+		if r.State == fleet.RolloutPaused {
+			what := fmt.Sprintf("rollout %s is paused: %s", r.Name, r.Reason)
+			fix := fmt.Sprintf("samara rollout resume %s, or samara rollout abort %s", r.Name, r.Name)
+			all = append(all, report(r.Name, what, fix).of(slices.Collect(maps.Keys(r.Failed)))...)
+		}
+	}
+	return all
+}
+
+// rolledBackFor is how long a rollout that was rolled back is a problem.
+const rolledBackFor = 24 * time.Hour
+
+func rolloutRolledBack(f Facts) (all []finding) {
+	for r := range f.State.Rollouts() {
+		if r.State == fleet.RolloutAborted && r.Reason != "" && f.Now.Sub(r.Ended) < rolledBackFor {
+			one := report(r.Name, fmt.Sprintf("rollout %s was rolled back: %s", r.Name, r.Reason),
+				"samara rollout report "+r.Name+" shows why; once you know: "+
+					"samara problem silence rollout-rolled-back --for 24h --reason REASON")
+			one.since = r.Ended
+			all = append(all, one.of(slices.Collect(maps.Keys(r.Failed)))...)
+		}
+	}
+	return all
+}
+
+func nodeHeld(f Facts) []finding {
+	for r := range f.State.Rollouts() {
+		if r.Config != 0 && !r.State.Ended() { // it holds nodes back on purpose
+			return nil
+		}
+	}
+	return held(f.State.HeldBack())
+}
+
+func held(nodes []string) []finding {
+	if len(nodes) == 0 {
+		return nil
+	}
+	return report("", nodestate.Names+": held at an earlier configuration",
+		"samara rollout start --revision latest {nodes}, or without waves: samara node unhold {nodes}").of(nodes)
+}
+
+// HeldWarning returns the warning of a change that some nodes do not get, because they are held.
+func HeldWarning(nodes []string) string {
+	p := describe(held(nodes))[0]
+	return p.What + "; " + p.Fix
+}
+
+func settingInvalid(f Facts) (all []finding) {
+	for _, v := range f.Survey.violations {
+		name := v.Object.Name
+		if v.Object.Kind == fleet.ObjectProfile {
+			all = append(all, report(name, v.String(), "samara profile edit "+name))
+			continue
+		}
+		v.Object.Name = nodestate.Names
+		all = append(all, report("", v.String(), "samara node edit {nodes}").of([]string{name})...)
+	}
+	return all
+}
+
+func slurmMemory(f Facts) []finding {
+	if len(f.Survey.slurmMemory) == 0 {
+		return nil
+	}
+	what, fix := rules.SlurmMemoryProblem(nodeRange, nodestate.Names)
+	return report("", what, fix).of(f.Survey.slurmMemory)
+}
+
+func filesBroken(f Facts) (all []finding) {
+	for _, one := range f.Survey.Files {
+		if one.Node != "" && one.Level == overlay.Fatal {
+			all = append(all, ofFiles(nodeRange+" cannot boot or get new files: ", one)...)
+		}
+	}
+	return all
+}
+
+func filesWrong(f Facts) (all []finding) {
+	for _, one := range f.Survey.Files {
+		if one.Node == "" {
+			one.Nodes = nil
+			all = append(all, ofFiles("", one)...)
+		} else if one.Level != overlay.Fatal && one.Level != overlay.Warning {
+			all = append(all, ofFiles(nodeRange+": ", one)...)
+		}
+	}
+	return all
+}
+
+// ofFiles returns the findings of one failure of an overlay.
+func ofFiles(prefix string, f overlay.Finding) []finding {
+	one := report(f.Overlay, prefix+f.Public().What(),
+		"correct the overlay or the setting that is named; samara overlay check lists every such failure")
+	one.secret = prefix + f.What()
+	return one.of(f.Nodes)
+}

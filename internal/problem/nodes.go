@@ -1,0 +1,120 @@
+package problem
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/nodestate"
+)
+
+// The fixes of conditions of nodes. Most reasons name the remedy for their own cause, which these complete.
+const (
+	fixImage       = "choose an image and a kernel that samara image list shows, or import the image"
+	fixFailing     = "remove the cause; the node retries by itself"
+	fixStuck       = "remove the cause, then reset the machine: samara power cycle {nodes}"
+	fixQuarantined = "repair the node, or correct what it must pass"
+	fixSilent      = "see the console, and the link to the controllers; to boot it again: samara power cycle {nodes}; " +
+		"after a day without a report, a node counts as powered off on purpose"
+	fixDegraded  = "repair it on the node, which notices that by itself; or boot it again: samara reboot {nodes}"
+	fixStale     = "correct the overlay; the node then fetches its files by itself"
+	fixAgent     = "samara reboot {nodes}"
+	fixMAC       = "correct the node's MAC address; samara node unknown lists the machines that ask"
+	fixDHCP      = "correct the other server, then boot the node again; the problem ends 30 min after its last occurrence"
+	fixUserPorts = "correct the image, then: samara reboot {nodes}"
+	fixSwarm     = "open the port in the firewalls; the problem ends with the next boot: samara reboot {nodes}"
+)
+
+// nodes returns the check for conditions of one cause.
+func nodes(cause nodestate.Cause, fix string) func(Facts) []finding {
+	return func(f Facts) []finding { return ofConditions(f.Nodes.Conditions[cause], fix) }
+}
+
+// ofConditions returns the findings of conditions. Each reason begins with its nodes.
+func ofConditions(conditions []nodestate.Condition, fix string) []finding {
+	all := make([]finding, len(conditions))
+	for i, c := range conditions {
+		if !strings.HasPrefix(c.Pattern, "node "+nodestate.Names) && !strings.HasPrefix(c.Pattern, nodestate.Names+" ") {
+			c.Text, c.Pattern = c.Node+": "+c.Text, nodestate.Names+": "+c.Pattern
+		}
+		all[i] = finding{key: key{node: c.Node}, what: c.Reason, fix: fix, since: c.Since}
+	}
+	return all
+}
+
+// MissingImageWarnings returns the warnings of a change after which nodes lack what they are to boot. missing has the
+// reason of each node.
+func MissingImageWarnings(missing map[string]string) (warnings []string) {
+	var conditions []nodestate.Condition
+	for _, name := range slices.Sorted(maps.Keys(missing)) {
+		reason := nodestate.QuotedReason(fleet.Node{Name: name}, missing[name])
+		conditions = append(conditions, nodestate.Condition{Node: name, Reason: reason})
+	}
+	problems := describe(ofConditions(conditions, ""))
+	for _, p := range problems[:min(len(problems), maxOfKind)] {
+		warnings = append(warnings, p.What)
+	}
+	if more := len(problems) - maxOfKind; more > 0 {
+		warnings = append(warnings, fmt.Sprintf("more nodes cannot boot, for %d other reasons", more))
+	}
+	return warnings
+}
+
+// nodeDrifted makes one problem of all nodes. It names files only if they are the same everywhere.
+func nodeDrifted(f Facts) []finding {
+	conditions := f.Nodes.Conditions[nodestate.Drifted]
+	if len(conditions) == 0 {
+		return nil
+	}
+	what, files := "files of overlays have changed on "+nodestate.Names, conditions[0].Text
+	if !slices.ContainsFunc(conditions, func(c nodestate.Condition) bool { return c.Text != files }) {
+		what += ": " + files
+	}
+	names := make([]string, len(conditions))
+	for i, c := range conditions {
+		names[i] = c.Node
+	}
+	return report("", what, "samara node diff {nodes} shows how; samara node refresh {nodes} repairs them").of(names)
+}
+
+func wrongMAC(f Facts) []finding {
+	all := ofConditions(f.Nodes.Conditions[nodestate.WrongMAC], fixMAC)
+	if f.Nodes.Unclear > 0 {
+		what := fmt.Sprintf("%d machines ask to boot whose MAC addresses belong to no node, "+
+			"while nodes on their networks were never seen: is an address mistyped?", f.Nodes.Unclear)
+		all = append(all, report("", what, "samara node unknown lists them; if one is a node: samara node set NAME --mac MAC"))
+	}
+	return all
+}
+
+// A BannedPeer is a peer that sent corrupt data. The nodes that received it do not talk to the peer any more.
+type BannedPeer struct {
+	Node     string     `json:"node,omitempty"` // "" if no node has the address
+	Address  netip.Addr `json:"address"`
+	BannedBy int        `json:"banned_by"` // nodes that banned it within the last hour
+}
+
+func peerBanned(f Facts) (all []finding) {
+	for _, p := range f.BannedPeers {
+		name, fix := "peer "+p.Address.String(), "find the machine that has this address, and test its memory"
+		if p.Node != "" {
+			name, fix = fmt.Sprintf("node %s (%s)", p.Node, p.Address), "power {nodes} off, and test its memory"
+		}
+		for _, c := range f.Controllers {
+			if c.Address.Addr() == p.Address {
+				name, fix = fmt.Sprintf("controller %s (%s)", c.ID, p.Address), "test the disk and the memory of "+c.ID
+			}
+		}
+		by := fmt.Sprintf("%d nodes", p.BannedBy)
+		if p.BannedBy == 1 {
+			by = "1 node"
+		}
+		one := report(p.Address.String(), name+" sent corrupt data to its peers; banned by "+by, fix)
+		one.node = p.Node
+		all = append(all, one)
+	}
+	return all
+}
