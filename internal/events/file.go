@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 )
 
 // fileName has the version of the format, so that a release never overwrites a file that it cannot read. In version 1
@@ -22,7 +23,14 @@ type file struct {
 	path  string
 	limit int // bytes
 	size  int // as it was last read or written; -1 if it is damaged
+
+	failure error // of the last replacement
+	failed  time.Time
 }
+
+// replaceInterval is the pause after a failed replacement. Each attempt takes the last free space of a full disk for a
+// moment, which the Raft log needs more.
+const replaceInterval = 30 * time.Second
 
 func newFile(dir string, limit int) *file {
 	return &file{path: filepath.Join(dir, fileName), limit: limit}
@@ -80,7 +88,10 @@ func (f *file) write(all []*entry) error {
 	if info, statErr := os.Stat(f.path); statErr == nil && info.Size() == int64(f.size) && size <= f.limit {
 		err = f.append(fresh)
 	} else { // it is missing, damaged, changed by somebody else, or too long
-		err = f.replace(all)
+		if f.failure == nil || time.Since(f.failed) >= replaceInterval {
+			f.failure, f.failed = f.replace(all), time.Now()
+		}
+		err = f.failure
 	}
 	for _, e := range fresh {
 		e.saved = err == nil

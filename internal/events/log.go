@@ -290,7 +290,7 @@ func (l *Log) entries() ([]*entry, Cursor) {
 	return all, end
 }
 
-// saveInterval is the longest that an event of Record is only in memory, and the time between retries on a full disk.
+// saveInterval is the longest that an event of Record is only in memory.
 const saveInterval = time.Second
 
 // Run saves new events until ctx ends, and once more then.
