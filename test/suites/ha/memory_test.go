@@ -1,0 +1,159 @@
+//go:build system
+
+package ha
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/test/lab"
+)
+
+// readyReport is the report of a node that is up.
+var readyReport = fleet.Report{
+	Phases: []fleet.PhaseReport{{Phase: fleet.PhaseAgent, Age: time.Second}, {Phase: fleet.PhaseReady}},
+	Health: fleet.HealthReport{Hardware: fleet.Hardware{CPUs: 64, MemoryGiB: 512}},
+}
+
+// TestControllersRememberNodes follows a node that reports once to the first controller, and one that is dead.
+func TestControllersRememberNodes(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "samara-ha-memory")
+	first := s.form(t, 1)[0]
+	second, third, fourth := s.head(t, 2), s.head(t, 3), s.head(t, 4)
+	machine, dead := s.head(t, 9).Host, fleet.MAC{2, 0, 0, 0, 0, 1}
+	first.samara(t, "image", "import", s.smallDebian(t), "debian")
+	first.samara(t, "node", "add", "up", "--mac", machine.MAC, "--ip", machine.Address.String(), "--image", "debian")
+	first.samara(t, "node", "add", "dead", "--mac", dead.String(), "--ip", "10.77.0.20", "--image", "debian")
+	died := time.Now().Add(-time.Hour)
+	remember := func(t *testing.T, heads ...*head) {
+		t.Helper()
+		for _, h := range heads {
+			eventually(t, h.Host.ID+" to know both nodes", func() (bool, string) {
+				up, dead := h.node(t, "up"), h.node(t, "dead")
+				boot, _, _ := h.Boot(t.Context(), "up")
+				return up.State == "ready" && up.Found == readyReport.Health.Hardware &&
+						len(boot.Phases) >= len(readyReport.Phases) &&
+						dead.State == "silent" && dead.Since.Sub(died).Abs() < time.Minute,
+					fmt.Sprintf("%+v, %+v, %+v", up, dead, boot)
+			})
+		}
+	}
+	run(t, []stage{
+		{"a restart", func(t *testing.T) {
+			first.Process().Kill()
+			first.saveReport(t, "dead", dead, died)
+			first.serve(t)
+			first.bootsAgent(t, machine)
+			if err := first.Restart(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			remember(t, first)
+		}},
+		{"a failover", func(t *testing.T) {
+			second.join(t, first)
+			third.join(t, first)
+			whole(t, first, second, third)
+			remember(t, second, third)
+			first.Process().Kill()
+			remember(t, second, third)
+		}},
+		{"a join after the loss", func(t *testing.T) {
+			second.samara(t, "controller", "remove", first.Host.ID, "--yes")
+			fourth.join(t, second)
+			remember(t, fourth)
+		}},
+		{"all are killed, and a file is damaged", func(t *testing.T) {
+			all := []*head{second, third, fourth}
+			whole(t, all...)
+			for _, h := range all {
+				h.Process().Kill()
+			}
+			if err := os.Truncate(filepath.Join(third.Dir, "observations"), 100); err != nil {
+				t.Fatal(err)
+			}
+			for _, h := range all {
+				h.start(t)
+			}
+			remember(t, all...)
+			whole(t, all...)
+		}},
+		{"a rename and another machine", func(t *testing.T) {
+			second.samara(t, "node", "rename", "dead", "broken")
+			second.samara(t, "node", "add", "dead", "--mac", "02:00:00:00:00:02")
+			eventually(t, "the history to follow the machine", func() (bool, string) {
+				states := third.node(t, "broken").State + " " + third.node(t, "dead").State
+				return states == "silent unseen", states
+			})
+		}},
+	})
+}
+
+// node returns what the controller shows of a node. It is zero if that fails.
+func (h *head) node(t *testing.T, name string) (view api.NodeView) {
+	_ = h.Ask(t.Context(), &view, "node", "show", name)
+	return view
+}
+
+// saveReport gives a stopped controller the file that it would have if a node had last reported at a time.
+func (h *head) saveReport(t *testing.T, node string, mac fleet.MAC, at time.Time) {
+	t.Helper()
+	var self struct {
+		Cluster string `json:"cluster_id"`
+	}
+	text, err := os.ReadFile(filepath.Join(h.Dir, "controller.json"))
+	if err != nil || json.Unmarshal(text, &self) != nil {
+		t.Fatalf("controller.json: %q, %v", text, err)
+	}
+	journal := observe.New(nil, func() time.Time { return at })
+	r := readyReport
+	r.BootID = "b1"
+	journal.RecordReport(node, mac, r)
+	at = time.Now()
+	var file bytes.Buffer
+	if err := journal.SaveAll(&file, observe.Source{Cluster: self.Cluster}); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(h.Dir, "observations"), file.Bytes(), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// bootsAgent has a machine fetch its script, enroll and send readyReport.
+func (h *head) bootsAgent(t *testing.T, machine *lab.Host) {
+	t.Helper()
+	firmware := http.Client{Transport: &http.Transport{DialContext: machine.Dialer(false), DisableKeepAlives: true}}
+	resp, err := firmware.Get(fmt.Sprintf("http://%s:%d/boot/%s", h.Host.Address, fleet.DefaultPorts.Boot, machine.MAC))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	script, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := machine.RequestLease(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	e, err := machine.Enroll(t.Context(), string(script), machine.MAC)
+	if err != nil {
+		t.Fatal(err)
+	}
+	agent := client.New(e.Config)
+	defer agent.Close()
+	request := client.Request{Method: http.MethodPost, Path: fleet.AgentReportPath, Body: readyReport}
+	if err := agent.Call(t.Context(), request, new(fleet.ReportResponse)); err != nil {
+		t.Fatal(err)
+	}
+}
