@@ -228,18 +228,28 @@ func TestDisksThatAppearAfterTheBootAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newWatchedNode(t)
 		n.mount()
-		n.boot()
-		n.pass()
-		// With native multipath the namespace belongs to the subsystem, and its path through a controller is hidden.
-		for disk, hidden := range map[string]string{"nvme0n1": "0", "nvme0c0n1": "1"} {
-			for file, text := range map[string]string{"size": "2048", "hidden": hidden, "device/model": "x"} {
-				n.write("sys/block/"+disk+"/"+file, text)
+		// With native multipath a namespace belongs to the subsystem, and its path through a controller is hidden.
+		appear := func(number string) {
+			for disk, hidden := range map[string]string{"n1": "0", "c0n1": "1"} {
+				for file, text := range map[string]string{"size": "2048", "hidden": hidden, "device/model": "x"} {
+					n.write("sys/block/nvme"+number+disk+"/"+file, text)
+				}
 			}
+			n.write("sys/class/nvme/nvme"+number+"/state", "live")
+			n.write("sys/kernel/uevent_seqnum", "10"+number)
 		}
-		n.write("sys/kernel/uevent_seqnum", "2")
+		n.write("sys/class/nvme/nvme0/state", "connecting")
+		n.boot()
+		n.want("while the controller starts", "healthy")
+		appear("0")
+		time.Sleep(3 * settleRetry)
+		n.want("after it has started", "healthy ready")
+		atReady := n.report().Health.Hardware.Disks
 		n.pass()
-		if got := n.report().Health.Hardware.Disks; got != 1 {
-			t.Errorf("got %d disks, want 1", got)
+		appear("1")
+		n.pass()
+		if later := n.report().Health.Hardware.Disks; atReady != 1 || later != 2 {
+			t.Errorf("got %d disks when the node was ready and %d later, want 1 and 2", atReady, later)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package bootagent
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -8,9 +9,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	hw "github.com/samara-hpc/samara/internal/hardware"
+	"github.com/samara-hpc/samara/internal/retry"
 )
 
 // A hardware is what the kernel found of this node's hardware.
@@ -50,15 +53,46 @@ func readHardware(root string) hardware {
 	return h
 }
 
-// recountHardware brings the hardware in the node's reports up to date. Drivers may find their devices after systemd
-// has finished the boot: that of NVMe probes its controllers in the background.
+// countHardware returns the machine's hardware, and puts it into the node's reports.
+func (a *agent) countHardware() hardware {
+	found := readHardware(a.faults.machine.root)
+	a.updateHealth(func(s *fleet.HealthReport) { s.Hardware, s.SoftReboot = found.summary(), hasSoftReboot("/") })
+	return found
+}
+
+// recountHardware counts the hardware of a running node if it may have changed.
 func (a *agent) recountHardware() {
-	root := a.faults.machine.root
-	if stamp := deviceStamp(root); stamp != a.health.devices {
+	if stamp := deviceStamp(a.faults.machine.root); stamp != a.health.devices {
 		a.health.devices = stamp
-		found := readHardware(root).summary()
-		a.updateHealth(func(s *fleet.HealthReport) { s.Hardware = found })
+		a.countHardware()
 	}
+}
+
+// deviceTimeout is how long a node that has booted waits for drivers to find their devices.
+const deviceTimeout = 15 * time.Second
+
+// awaitDevices waits for devices that are still coming, and counts them. systemd ends the boot without waiting for
+// udev to load drivers, and the driver of NVMe starts its controllers in the background.
+func (a *agent) awaitDevices(ctx context.Context) {
+	root := a.faults.machine.root
+	if !devicesAreComing(root) {
+		return
+	}
+	for began := time.Now(); time.Since(began) < deviceTimeout; {
+		last := !devicesAreComing(root) // a controller that has just started still scans its namespaces
+		if retry.Sleep(ctx, settleRetry) != nil || last {
+			break
+		}
+	}
+	a.countHardware()
+}
+
+func devicesAreComing(root string) bool {
+	_, err := os.Stat(filepath.Join(root, "run/udev/queue"))
+	states, _ := filepath.Glob(filepath.Join(root, "sys/class/nvme/*/state"))
+	return err == nil || slices.ContainsFunc(states, func(file string) bool {
+		return slices.Contains([]string{"new", "resetting", "connecting"}, readText(file))
+	})
 }
 
 // deviceStamp returns a text that changes when a device comes or goes, or a link does. It costs far less than a count.

@@ -109,7 +109,10 @@ func (a *agent) updateHealth(change func(*fleet.HealthReport)) {
 // has changed: a test of GPUs takes minutes, and its result does not change without a repair.
 func (a *agent) checkHealth(ctx context.Context) (string, error) {
 	h := &a.health
-	a.goroutines.Go(func() { a.compareMachine(ctx, settleTime) })
+	a.goroutines.Go(func() {
+		a.awaitDevices(ctx)
+		a.compareMachine(ctx, settleTime)
+	})
 	h.checks = a.manifest.Checks
 	a.check(ctx)
 	for healthy := false; ctx.Err() == nil; a.awaitHealthChange(ctx) {
@@ -199,9 +202,7 @@ func atNormalPriority(f func()) {
 // check runs the health checks once: the site's commands if no hardware is missing.
 func (a *agent) check(ctx context.Context) {
 	h := &a.health
-	found := readHardware(a.faults.machine.root)
-	a.updateHealth(func(s *fleet.HealthReport) { s.Hardware, s.SoftReboot = found.summary(), hasSoftReboot("/") })
-	switch missing := found.missing(h.checks.Hardware); {
+	switch missing := a.countHardware().missing(h.checks.Hardware); {
 	case missing == "":
 		h.missingSince, h.checkFailure = time.Time{}, a.runChecks(ctx, h.checks)
 	case h.missingSince.IsZero():
