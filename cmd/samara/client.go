@@ -146,7 +146,7 @@ func (a *app) onNodes(cmd *cobra.Command, args []string, do nodesFunc) error {
 	progress := a.newProgressBar(cmd)
 	defer progress.close()
 	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
+		nodes, err := nodesToActOn(ctx, cmd, c, args)
 		if err != nil {
 			return err
 		}
@@ -251,25 +251,40 @@ func (a *app) read(cmd *cobra.Command, f *readFlags, get func(context.Context, *
 		if level != "" {
 			return get(ctx, c)
 		}
-		first, cancel := context.WithTimeout(ctx, electionTimeout)
-		r, err := get(first, c)
-		cancel()
-		if ctx.Err() != nil || !isLeaderless(err) && !errors.Is(err, context.DeadlineExceeded) {
-			return r, err
-		}
-		c.Consistency = fleet.Stale
-		s, statusErr := c.Status(ctx)
-		if statusErr != nil {
-			return r, err
-		}
-		if !isLeaderless(err) && s.Quorum { // the answer only takes long
-			c.Consistency = ""
-			return get(ctx, c)
-		}
-		if _, err := fmt.Fprintf(cmd.ErrOrStderr(), "samara: %s; showing the last known state, revision %d\n", printable(staleReason(s)), s.Revision); err != nil {
-			return result{}, err
-		}
+		return orStale(ctx, cmd, c, get)
+	})
+}
+
+// orStale returns what get reads. Without a leader it repeats get with stale reads, after a notice on standard error.
+func orStale[T any](
+	ctx context.Context, cmd *cobra.Command, c *api.Client, get func(context.Context, *api.Client) (T, error),
+) (T, error) {
+	first, cancel := context.WithTimeout(ctx, electionTimeout)
+	r, err := get(first, c)
+	cancel()
+	if ctx.Err() != nil || !isLeaderless(err) && !errors.Is(err, context.DeadlineExceeded) {
+		return r, err
+	}
+	c.Consistency = fleet.Stale
+	s, statusErr := c.Status(ctx)
+	if statusErr != nil {
+		return r, err
+	}
+	if !isLeaderless(err) && s.Quorum { // the answer only takes long
+		c.Consistency = ""
 		return get(ctx, c)
+	}
+	const notice = "samara: %s; showing the last known state, revision %d\n"
+	if _, err := fmt.Fprintf(cmd.ErrOrStderr(), notice, printable(staleReason(s)), s.Revision); err != nil {
+		return r, err
+	}
+	return get(ctx, c)
+}
+
+// nodesToActOn returns the nodes that args select, also without a leader: machines must be switched then too.
+func nodesToActOn(ctx context.Context, cmd *cobra.Command, c *api.Client, args []string) ([]api.NodeView, error) {
+	return orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]api.NodeView, error) {
+		return c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
 	})
 }
 
