@@ -147,6 +147,24 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	}
 }
 
+func TestAReportIsAnsweredWithTheHealthPolicy(t *testing.T) {
+	t.Parallel()
+	a, state, root := newAgents(t)
+	n, _ := state.Node("n2")
+	n.CheckInterval, n.Drain = "10m", "drain"
+	n.Interfaces = append(slices.Clone(n.Interfaces), fleet.Interface{Name: "ib0", IP6: netip.MustParseAddr("fd00::1")})
+	state = changed(t, state, fleet.Put(n))
+	a.state = func() fleet.State { return state }
+	r := report(root, 0, true)
+	r.Faults = []fleet.Fault{{Kind: fleet.FaultInterface, Name: "ib0"}, {Kind: fleet.FaultInterface, Name: "ib1"}}
+	got, err := a.report(t.Context(), requestOf("n2", netip.MustParseAddrPort("10.0.0.10:4000")), r)
+	must(t, err)
+	want := fleet.HealthPolicy{Interval: 10 * time.Minute, Drain: "drain"}
+	if got.Health != want || !slices.Equal(got.Undeclared, []string{"ib1"}) {
+		t.Errorf("got %+v and the undeclared interfaces %q, want %+v and ib1", got.Health, got.Undeclared, want)
+	}
+}
+
 func TestAReportFromAnotherAddressIsOfTheNodes(t *testing.T) {
 	t.Parallel()
 	a, _, root := newAgents(t)
