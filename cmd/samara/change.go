@@ -118,6 +118,9 @@ func formatChange(ch api.Change) string {
 	if nodes := needs[fleet.NeedsRefresh.String()]; len(nodes) > 0 {
 		fmt.Fprintf(&b, "refreshed within half a minute: %s\n", hostlist.Fold(nodes))
 	}
+	if nodes := needs[needsBoot]; len(nodes) > 0 {
+		fmt.Fprintf(&b, "applied at the next boot: %s\n", hostlist.Fold(nodes))
+	}
 	b.WriteString(formatBoots(ch.Boots))
 	if len(ch.Stored) > 0 {
 		fmt.Fprintf(&b, "%s: %s\n", fleet.NotApplied, strings.Join(ch.Stored, ", "))
@@ -192,6 +195,9 @@ func countChanges(changed []api.Difference) string {
 	return strings.Join(mapSlice(order, func(k key) string { return k.action + " " + count(n[k], k.kind) }), ", ")
 }
 
+// needsBoot is the need of a node that does not run.
+const needsBoot = "boot"
+
 // nodeNeeds returns the nodes that need a reboot for a change to take effect, and the others that refresh their settings by themselves.
 func nodeNeeds(ch api.Change) map[string][]string {
 	needs := map[string]string{}
@@ -211,6 +217,9 @@ func nodeNeeds(ch api.Change) map[string][]string {
 		for _, node := range e.Nodes {
 			add(node, e.Fields)
 		}
+	}
+	for _, node := range ch.NotRunning {
+		needs[node] = needsBoot
 	}
 	for _, node := range ch.Held { // neither a reboot nor a refresh gives them the change
 		delete(needs, node)

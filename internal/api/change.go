@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
@@ -21,6 +22,9 @@ type Change struct {
 	Stored   []string       `json:"stored,omitempty"`   // settings among the changes that this release stores and does not apply
 
 	Kept []string `json:"kept,omitempty"` // secret files among the changes whose previous content can be restored
+
+	// NotRunning are the affected nodes that do not run. They get the change when they boot.
+	NotRunning []string `json:"not_running,omitempty"`
 }
 
 // The parts of a Change.
@@ -67,10 +71,33 @@ func (c *comparer) change(command fleet.Command) Change {
 		done.Boots, done.Warnings = c.boots(names, edit)
 	}
 	done.Warnings = append(done.Warnings, by.ExclusionWarnings(changed, effects)...)
+	done.NotRunning = c.notRunning(changed, effects)
 	if done.Held = by.HeldNodes(changed, effects); len(done.Held) > 0 {
 		done.Warnings = append(done.Warnings, problem.HeldWarning(done.Held))
 	}
 	return done
+}
+
+// notRunning returns the nodes that would need a reboot or a refresh if they ran.
+func (c *comparer) notRunning(changed []Difference, effects []Effect) []string {
+	needsAction := func(f Field) bool { return f.Needs != "" }
+	var names []string
+	for _, d := range changed {
+		if d.Kind == fleet.ObjectNode && d.Action == "set" && slices.ContainsFunc(d.Fields, needsAction) {
+			names = append(names, d.Name)
+		}
+	}
+	for _, e := range effects {
+		if slices.ContainsFunc(e.Fields, needsAction) {
+			names = append(names, e.Nodes...)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	running := c.running()
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !running(name).IsZero() })
 }
 
 // describeChange returns what a command changed between two states, as the author of r may see it.

@@ -116,7 +116,7 @@ func (b bench) changes(ctx context.Context, r *result) error {
 		return err
 	}
 	r.Plan, err = median(b.rounds, func(int) error {
-		return b.says(ctx, "reboot required: n[00000-09999]", "plan", "-f", b.path("profile.yaml"))
+		return b.says(ctx, "applied at the next boot: n[00000-09999]", "plan", "-f", b.path("profile.yaml"))
 	})
 	return err
 }
