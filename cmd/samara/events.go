@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -59,8 +58,8 @@ goes on and misses nothing. With -o json, each line is then a JSON object.`,
 			if err != nil {
 				return err
 			}
-			if o.follow && a.output != "table" && a.output != "json" {
-				return usagef("--output %s: --follow has only table and json", a.output)
+			if err := a.onlyFormats("--follow prints a stream", "json"); o.follow && err != nil {
+				return err
 			}
 			return a.events(cmd, q, o)
 		},
@@ -234,7 +233,7 @@ func (p *eventPrinter) print(list []events.Event) error {
 		return err
 	}
 	for _, e := range list {
-		if err := json.NewEncoder(p.out).Encode(e); err != nil {
+		if err := writeJSONLine(p.out, e); err != nil {
 			return err
 		}
 	}

@@ -362,6 +362,7 @@ func (m *fakeController) server() *api.Server {
 		Authority: authorityOf, NewKeys: newKeys,
 		Events: events.Open(events.Config{Dir: os.DevNull, Logger: slog.New(slog.DiscardHandler)}),
 		Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())})
+	answerForMachines(s)
 	api.HandleProgress(s, api.ImportImage, m.Import)
 	api.Handle(s, api.AddToken, func(_ context.Context, _ *api.Request, r api.TokenRequest) (api.JoinToken, error) {
 		return api.JoinToken{Token: "samara-join.a.b.c", Expires: time.Now().Add(time.Duration(r.Life) * time.Second)}, nil

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +15,9 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/controller"
+	"github.com/samara-hpc/samara/internal/power"
 )
 
 // placeholders has values for the arguments in the usage of commands. Others get their own name, in lower case.
@@ -24,15 +27,42 @@ var placeholders = map[string]string{
 	"SOURCE": "$WORK/debian.tar", "FILE": "$WORK/file", "DIR": "$WORK/dir", "DIRECTORY|FILE": "$WORK/rootfs",
 }
 
-// moreArguments has what commands need besides.
-var moreArguments = map[string]string{
-	"init":     "--name hall3 --address 10.1.0.1 --subnet 10.1.0.0/24 --dir $WORK/state",
-	"user add": "--dir $WORK/user",
-	"watch":    "--after 1",
+// arguments has those of commands for which their usage is not enough.
+var arguments = map[string]string{
+	"init":          "--name hall3 --address 10.1.0.1 --subnet 10.1.0.0/24 --dir $WORK/state",
+	"user add":      "mia --dir $WORK/user",
+	"watch":         "--after 1",
+	"apply":         "-f $WORK/site.yaml",
+	"plan":          "-f $WORK/site.yaml",
+	"import csv":    "$WORK/more.csv",
+	"context set":   "context --server $SERVER --identity $IDENTITY",
+	"network add":   "data --subnet 10.2.0.0/24",
+	"network set":   "boot --gateway 10.1.0.14",
+	"node add":      "n9",
+	"node copy":     "n1 n9",
+	"node set":      "n1 --rack r1",
+	"node unset":    "n1 --image",
+	"profile copy":  "default other",
+	"profile set":   "default --rack r1",
+	"profile unset": "default --rack",
+	"rollout start": "debian:1 n1",
 }
 
-// formats runs every command with -o json, and prints those that succeed and those that refuse the flag. The standard
-// output of each must be JSON, which only a failure may leave out.
+// answerForMachines makes a server answer the requests that go to BMCs and agents.
+func answerForMachines(s *api.Server) {
+	answer(s, api.PowerNodes, []power.Result{{Node: "n1", State: power.StateOn}})
+	answer(s, api.CheckPower, []power.Check{{Node: "n1", Protocol: "redfish"}})
+	answer(s, api.ReadSensors, []power.Sensors{{Node: "n1"}})
+	answer(s, api.DiffNodes, api.NodeDiffs{Clean: []string{"n1"}})
+	answer(s, api.RefreshNodes, api.Refreshed{})
+}
+
+func answer[Req, Res any](s *api.Server, e api.Endpoint[Req, api.ProgressLine[Res]], with Res) {
+	api.HandleProgress(s, e, func(context.Context, Req, func(api.Progress)) (Res, error) { return with, nil })
+}
+
+// formats runs every command with -o json, and prints whether it prints, refuses or fails. The standard output of each
+// must be JSON, which only a failure may leave out. Commands fail that need what the fake controller lacks.
 func formats(ts *testscript.TestScript, _ bool, _ []string) {
 	refused := errors.New("not in this test")
 	e := environment{
@@ -54,7 +84,7 @@ func formats(ts *testscript.TestScript, _ bool, _ []string) {
 			continue
 		}
 		name := strings.TrimPrefix(cmd.CommandPath(), "samara ")
-		line := strings.ReplaceAll(commandLine(name, cmd), "$WORK", ts.Getenv("WORK"))
+		line := os.Expand(commandLine(name, cmd), ts.Getenv)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		out, stderr := &lineLimit{n: 1, reached: cancel}, &strings.Builder{}
 		status := run(ctx, e, strings.Fields(line), strings.NewReader(""), out, stderr)
@@ -77,14 +107,14 @@ func formats(ts *testscript.TestScript, _ bool, _ []string) {
 
 // commandLine returns arguments with which a command prints JSON, and changes as little as it can.
 func commandLine(name string, cmd *cobra.Command) string {
-	words := []string{name, "-o json", moreArguments[name]}
+	words := []string{name, "-o json", arguments[name]}
 	for _, flag := range []string{"dry-run", "yes"} {
 		if cmd.Flags().Lookup(flag) != nil {
 			words = append(words, "--"+flag)
 		}
 	}
 	for _, word := range strings.Fields(cmd.Use)[1:] {
-		if word, _, _ = strings.Cut(word, "["); word == "" {
+		if word, _, _ = strings.Cut(word, "["); word == "" || arguments[name] != "" {
 			break
 		}
 		value, known := placeholders[strings.TrimSuffix(word, "...")]
