@@ -13,6 +13,7 @@ import (
 	"sync"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/test/lab"
@@ -40,6 +41,14 @@ func startTmux(t *testing.T, command string) func(args ...string) string {
 	return tmux
 }
 
+// widest returns the columns of the widest line.
+func widest(text string) (columns int) {
+	for line := range strings.SplitSeq(text, "\n") {
+		columns = max(columns, utf8.RuneCountInString(line)+strings.Count(line, "障"))
+	}
+	return columns
+}
+
 func TestTopStaysWhole(t *testing.T) { watchTop(t, 60) }
 
 // watchTop looks at samara top while nodes boot, and in terminals of several sizes. One node in five is quarantined,
@@ -50,7 +59,7 @@ func watchTop(t *testing.T, nodes int) {
 		if node%5 != 4 {
 			return ""
 		}
-		return fmt.Sprintf("check %c: \x1b[2J%s", 'a'+node/5%12, strings.Repeat("故障 ", 30))
+		return fmt.Sprintf("check %c: \x1b[2J障障障 %s", 'a'+node/5%12, strings.Repeat("long ", 30))
 	}
 	c, err := crowd.Open(t.Context(), cluster, crowd.Config{Nodes: nodes, Image: "lab", Health: health})
 	check(t, err)
@@ -58,7 +67,7 @@ func watchTop(t *testing.T, nodes int) {
 	tmux := startTmux(t, fmt.Sprintf("trap : INT; echo before; '%s' --socket '%s' top; cat", head.Binary, head.Socket))
 
 	heading := regexp.MustCompile(`(?m)^lab  1/1 `)
-	waitFor := func(pattern string) {
+	waitFor := func(pattern string, columns int) { // of the widest line; 0 is any
 		t.Helper()
 		wanted := regexp.MustCompile(pattern)
 		check(t, lab.PollProgress(t.Context(), time.Second/4, func(context.Context) (bool, int, string) {
@@ -70,24 +79,27 @@ func watchTop(t *testing.T, nodes int) {
 			for _, n := range c.Nodes {
 				boots += n.Status().Boots
 			}
-			return wanted.MatchString(shown), boots, shown
+			return wanted.MatchString(shown) && (columns == 0 || widest(shown) == columns), boots, shown
 		}))
 	}
-	waitFor(fmt.Sprintf(`\Alab .*\n+unseen +%d `, nodes))
+	waitFor(fmt.Sprintf(`\Alab .*\n+unseen +%d `, nodes), 0)
 	var running sync.WaitGroup
 	running.Go(func() { c.Run(t.Context()) })
 	t.Cleanup(running.Wait)
-	for _, size := range [][2]int{{80, 24}, {40, 12}, {120, 20}, {80, 24}} {
+	states := fmt.Sprintf(`\Alab .*\n+ready +%d .*\nquarantined +%d .*\n+problem: `, nodes/5*4, nodes/5)
+	for _, size := range [][2]int{{80, 24}, {50, 8}, {120, 40}, {80, 24}} {
 		tmux("resize-window", "-x", fmt.Sprint(size[0]), "-y", fmt.Sprint(size[1]))
-		waitFor(fmt.Sprintf(`\Alab .*\nready +%d .*\nquarantined +%d .*\n(\S.*\n| +fix: .*\n){%d}not shown: .*\n\z`,
-			nodes/5*4, nodes/5, size[1]-4))
+		waitFor(states, size[0])
+		if size[1] < 10 {
+			waitFor(`\nnot shown: \d+ lines of problems.*\n\z`, size[0])
+		}
 		if joined := tmux("capture-pane", "-p", "-J"); strings.Count(joined, "\n") != size[1] {
 			t.Errorf("lines wrap at %v:\n%s", size, joined)
 		}
 	}
 	t.Log(tmux("capture-pane", "-p"))
 	tmux("send-keys", "C-c")
-	waitFor(`(?s)\Abefore\n.*samara: interrupted\n`)
+	waitFor(`(?s)\Abefore\n.*samara: interrupted\n`, 0)
 	if got := tmux("display-message", "-p", "#{alternate_on} #{wrap_flag} #{cursor_flag}"); got != "0 1 1\n" {
 		t.Errorf("alternate screen, wrapping and cursor afterwards: %q, want 0 1 1", got)
 	}
