@@ -30,12 +30,12 @@ files is not shown. The exit status is 1 if a node could not be checked.`,
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "also list everything else that was written over the image")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error {
-			found, err := c.DiffNodes(ctx, api.DiffRequest{Nodes: nodes, All: all}, progress.update)
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, nodes []string, bar *progressBar) error {
+			found, err := c.DiffNodes(ctx, api.DiffRequest{Nodes: nodes, All: all}, bar.update)
 			if err != nil {
 				return err
 			}
-			progress.close()
+			bar.close()
 			if err := a.print(cmd, result{data: found, text: diffsText(found), table: diffsTable(found)}); err != nil {
 				return err
 			}
@@ -65,12 +65,12 @@ their overlays run afterwards.`,
 		ValidArgsFunction: a.completeNodes,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, nodes []string, progress *progressBar) error {
-			done, err := c.RefreshNodes(ctx, nodes, progress.update)
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, nodes []string, bar *progressBar) error {
+			done, err := c.RefreshNodes(ctx, nodes, bar.update)
 			if err != nil {
 				return err
 			}
-			progress.close()
+			bar.close()
 			if err := a.print(cmd, result{data: done, text: refreshedText(len(nodes), done)}); err != nil {
 				return err
 			}

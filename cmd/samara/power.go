@@ -42,17 +42,17 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 		Example: fmt.Sprintf("  samara power %s 'n[001-100]'\n  samara power %s @rack3", action, action),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, progress *progressBar) error {
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
 			if ends {
 				if err := a.confirm(cmd, yes, fmt.Sprintf("%s %s (%s)", action, fleet.FoldNames(names), count(len(names), "node"))); err != nil {
 					return err
 				}
 			}
-			results, err := c.Power(ctx, api.PowerRequest{Nodes: names, Action: action}, progress.update)
+			results, err := c.Power(ctx, api.PowerRequest{Nodes: names, Action: action}, bar.update)
 			if err != nil {
 				return err
 			}
-			progress.close()
+			bar.close()
 			return a.printPower(cmd, results)
 		})
 	}
@@ -76,9 +76,9 @@ and not stored.`,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var results []power.Result
-		err := a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, progress *progressBar) error {
+		err := a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
 			var err error
-			results, err = c.Power(ctx, api.PowerRequest{Nodes: names, Action: power.Certificate}, progress.update)
+			results, err = c.Power(ctx, api.PowerRequest{Nodes: names, Action: power.Certificate}, bar.update)
 			return err
 		})
 		if err != nil {

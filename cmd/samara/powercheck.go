@@ -26,12 +26,12 @@ shown together. The exit status is 1 if a node has a problem.`,
 		ValidArgsFunction: a.completeNodes,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, progress *progressBar) error {
-			checks, err := c.CheckPower(ctx, api.PowerCheckRequest{Nodes: names}, progress.update)
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
+			checks, err := c.CheckPower(ctx, api.PowerCheckRequest{Nodes: names}, bar.update)
 			if err != nil {
 				return err
 			}
-			progress.close()
+			bar.close()
 			return a.printChecks(cmd, checks)
 		})
 	}

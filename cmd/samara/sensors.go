@@ -35,16 +35,16 @@ each has one line, followed by the sensors that are not ok.`,
 		if events < 0 || events > power.MaxEvents {
 			return usagef("--events %d: want 0 to %d", events, power.MaxEvents)
 		}
-		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, progress *progressBar) error {
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
 			var found []power.Sensors
 			for some := range slices.Chunk(names, api.MaxSensorNodes) {
-				more, err := c.ReadSensors(ctx, api.SensorsRequest{Nodes: some, Events: events}, progress.update)
+				more, err := c.ReadSensors(ctx, api.SensorsRequest{Nodes: some, Events: events}, bar.update)
 				if err != nil {
 					return err
 				}
 				found = append(found, more...)
 			}
-			progress.close()
+			bar.close()
 			return a.printSensors(cmd, found, all || len(found) == 1)
 		})
 	}

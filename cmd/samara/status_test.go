@@ -139,7 +139,8 @@ n9         r1    ###################-  99%  120 kB/s  its link is slow
 
 problem: n7: 7 GPUs instead of 8
 `
-	if diff := cmp.Diff(want, joinSections(overviewSections(o, time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)))); diff != "" {
+	got := joinSections(overviewSections(o, time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)))
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 }

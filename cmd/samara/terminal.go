@@ -12,7 +12,8 @@ import (
 	"golang.org/x/text/width"
 )
 
-// printable replaces control characters: machines that boot choose some of the text, and it must not control a terminal.
+// printable replaces control characters: machines that boot choose some of the text, and it must not control a
+// terminal.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {

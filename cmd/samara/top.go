@@ -111,7 +111,11 @@ func stateTable(s api.Status) (t table) {
 	}
 	for _, state := range statesInOrder(s.Nodes) {
 		n := s.Nodes[state]
-		t.add(state, fmt.Sprint(n), strings.Repeat("#", max(1, n*maxBar/total)))
+		bar := strings.Repeat("#", max(1, n*maxBar/total))
+		if state == api.StateReady && len(s.Degraded) > 0 {
+			bar += fmt.Sprintf("  %d degraded", len(s.Degraded))
+		}
+		t.add(state, fmt.Sprint(n), bar)
 	}
 	return t
 }
