@@ -31,6 +31,9 @@ type result struct {
 	Memory   float64            `json:"memory_mib"`   // the most that the controller had
 	Decode   float64            `json:"yaml_decode_ms"`
 
+	Status     float64 `json:"status_ms"`           // samara status of 10,000 booted nodes, of which 1,000 have a problem
+	BootedList float64 `json:"booted_node_list_ms"` // samara node list of the same nodes
+
 	decode map[string]float64 // of the same configuration as YAML, by the number of nodes
 }
 
@@ -79,6 +82,8 @@ func (r *result) print(w io.Writer) error {
 	}
 	row("apply to all", r.Apply, many)
 	row("plan for all", r.Plan, many)
+	row("status, booted", r.Status, many)
+	row("node list, booted", r.BootedList, many)
 	fmt.Fprintf(t, "memory\t%d nodes\t%.0f MiB\t\t\n", many, r.Memory)
 	return t.Flush()
 }

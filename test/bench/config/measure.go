@@ -96,8 +96,10 @@ func (b bench) measure(ctx context.Context, r *result) error {
 		return err
 	}
 	var err error
-	r.Memory, err = b.memory()
-	return err
+	if r.Memory, err = b.memory(); err != nil {
+		return err
+	}
+	return b.status(ctx, r)
 }
 
 // changes measures what becomes of all nodes at once.
