@@ -198,7 +198,7 @@ fuzz: ## fuzz every parser of what comes from the network, FUZZTIME each (defaul
 	./test/fuzz $(or $(FUZZTIME),30s)
 
 # The packages whose tests list the released names and generate the references: see test/lab/record.
-RECORDED := ./cmd/samara ./internal/api ./internal/config ./internal/overlay ./test/suites/released
+RECORDED := ./cmd/samara ./internal/api ./internal/config ./internal/overlay ./internal/problem ./test/suites/released
 
 .PHONY: record
 record: ## add new commands, flags, routes, fields, metrics and Go names to the record in test/suites/released

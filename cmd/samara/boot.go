@@ -102,9 +102,9 @@ func formatTimeline(n api.NodeView, boots []fleet.Boot) string {
 	case len(boots) > 0 && len(boots[0].Phases) > 0:
 		b.WriteString(formatBoot(boots[0]))
 	case n.Failure == "" && len(n.Warnings) == 0:
-		fmt.Fprintf(&b, "%s has not booted since the controllers started; check its configuration with samara explain %s\n", n.Name, n.Name)
+		fmt.Fprintf(&b, "%s has never been seen to boot; check its configuration with samara explain %s\n", n.Name, n.Name)
 	default:
-		fmt.Fprintf(&b, "%s has not booted since the controllers started\n", n.Name)
+		fmt.Fprintf(&b, "%s has never been seen to boot\n", n.Name)
 	}
 	if n.Failure != "" {
 		fmt.Fprintf(&b, "\n%s: %s\n", n.State, printable(n.Failure))

@@ -8,7 +8,7 @@ import (
 )
 
 func TestTimelineOfANodeThatDidNotBoot(t *testing.T) {
-	const none = "n1 has not booted since the controllers started"
+	const none = "n1 has never been seen to boot"
 	for what, c := range map[string]struct {
 		failure, want string
 	}{

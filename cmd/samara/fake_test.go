@@ -325,9 +325,6 @@ func (m *fakeController) Status() api.Status {
 	m.mu.Unlock()
 	s := api.Status{ID: "head", Version: "1.0", Role: "leader", Leader: leader, Quorum: leader != "", Uptime: 90 * time.Minute, Members: 1,
 		Blobs: api.BlobUsage{Count: 4, Bytes: 600e6}, Disk: api.DiskUsage{Free: 70e9, Size: 100e9}, Seeding: api.Seeding{Torrents: 1, Peers: 2, OriginBytes: 523e6}}
-	if m.State().CountNodes() == 0 {
-		s.Problems = []api.Problem{{What: "there is no node", Fix: "samara node add"}}
-	}
 	return s
 }
 

@@ -158,6 +158,9 @@ func nodeTable(n api.NodeView, now time.Time) table {
 	if n.Failure != "" {
 		t.add("failure", n.Failure)
 	}
+	for _, fault := range n.Degraded {
+		t.add("degraded", fault.String())
+	}
 	for _, warning := range n.Warnings {
 		t.add("warning", warning)
 	}

@@ -58,6 +58,11 @@ type SilenceChange struct {
 func (s *Server) facts(state fleet.State, nodes nodestate.Summary) problem.Facts {
 	f := problem.Facts{Now: s.Now(), State: state, Nodes: nodes, BannedPeers: s.BannedPeers()}
 	f.Self, f.Controllers = s.Facts()
+	for r := range state.Rollouts() {
+		if r.State == fleet.RolloutRunning {
+			f.Rollouts = append(f.Rollouts, s.rolloutCluster(state).View(r))
+		}
+	}
 	return f
 }
 

@@ -55,7 +55,7 @@ func unknown(nodes []string) string {
 	if len(nodes) == 1 {
 		who = "it has"
 	}
-	return fmt.Sprintf("the hardware of %s is not known: %s not booted since the controllers started",
+	return fmt.Sprintf("the hardware of %s is not known: %s not booted yet",
 		fleet.FoldNames(nodes), who)
 }
 

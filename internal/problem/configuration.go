@@ -68,6 +68,17 @@ func rolloutPaused(f Facts) (all []finding) {
 	return all
 }
 
+func rolloutBlocked(f Facts) (all []finding) {
+	for _, r := range f.Rollouts {
+		if r.Blocked != "" && r.Wave() > 0 {
+			what := fmt.Sprintf("rollout %s waits: %s", r.Name, r.Blocked)
+			fix := "it goes on once a node of its first waves is ready with the target; or: samara rollout abort " + r.Name
+			all = append(all, report(r.Name, what, fix).of(r.Waves[0])...)
+		}
+	}
+	return all
+}
+
 // rolledBackFor is how long a rollout that was rolled back is a problem.
 const rolledBackFor = 24 * time.Hour
 

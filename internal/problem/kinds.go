@@ -7,6 +7,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/rollout"
 	"github.com/samara-hpc/samara/internal/spelling"
 )
 
@@ -17,6 +18,7 @@ type Facts struct {
 	Self        Self
 	Controllers []Controller // all of them, also the one that checks
 	Nodes       nodestate.Summary
+	Rollouts    []rollout.RolloutView // those that are running
 	BannedPeers []BannedPeer
 	Survey      Survey
 }
@@ -59,6 +61,7 @@ func Kinds() []Kind {
 		{"keys-rotating", Warning, "A rotation of the cluster's keys is not finished.", everywhere, keysRotating},
 		{"keys-old", Warning, "The cluster's keys are older than five years.", everywhere, keysOld},
 		{"rollout-paused", Warning, "A rollout waits for a decision.", everywhere, rolloutPaused},
+		{"rollout-blocked", Warning, "A rollout waits, and none of its canaries runs.", everywhere, rolloutBlocked},
 		{"rollout-rolled-back", Warning, "A rollout was rolled back in the last day.", everywhere, rolloutRolledBack},
 		{"node-held", Warning, "Nodes are held at an earlier configuration.", everywhere, nodeHeld},
 		{"setting-invalid", Warning, "A stored value would be refused today.", bySurvey, settingInvalid},

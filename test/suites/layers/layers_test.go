@@ -94,7 +94,7 @@ var table = map[string][]string{
 
 	"internal/nodestate": {"fleet"},
 	"internal/problem": {"fleet", "fleet/hostlist", "internal/events", "internal/identity", "internal/nodestate",
-		"internal/overlay", "internal/rules", "internal/spelling"},
+		"internal/overlay", "internal/rollout", "internal/rules", "internal/spelling"},
 
 	"internal/replication": {"fleet", "seeder", "internal/api", "internal/blob", "internal/piecesum", "internal/retry",
 		"internal/problem"},
