@@ -76,7 +76,8 @@ var kinds = map[string]commandKind{
 
 // Limits on an entry.
 const (
-	MaxEntry        = 512 << 10 // bytes, encoded; larger things belong in blobs
+	MaxEntry        = 512 << 10 // bytes, encoded, that leaders of every release accept
+	MaxCompressed   = 8 << 20   // bytes, encoded: enough to change all nodes; replicas of every release read it
 	MaxUncompressed = 64 << 20  // bytes of a compressed entry before it was compressed
 	MaxID           = 64        // characters of an entry's ID
 	MaxConditions   = 64
@@ -260,8 +261,9 @@ func compress(kind string, b []byte) ([]byte, error) {
 	if err := errors.Join(err, w.Close()); err != nil {
 		return nil, fmt.Errorf("encode %s: %w", kind, err)
 	}
-	if out.Len() > MaxEntry {
-		return nil, fmt.Errorf("%w %s: %d bytes in one change, %d compressed, at most %d; change fewer objects at a time", ErrInvalid, kind, len(b), out.Len(), MaxEntry)
+	if out.Len() > MaxCompressed {
+		return nil, fmt.Errorf("%w %s: %d bytes in one change, %d compressed, at most %d; "+
+			"change fewer objects at a time", ErrInvalid, kind, len(b), out.Len(), MaxCompressed)
 	}
 	return out.Bytes(), nil
 }

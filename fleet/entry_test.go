@@ -85,12 +85,10 @@ func TestPackedEntriesAreBounded(t *testing.T) {
 			t.Errorf("%s: %v, want ErrUndecodable", what, err)
 		}
 	}
-	letters := rand.New(rand.NewPCG(1, 2))
-	var words []string
-	for range 100_000 {
-		words = append(words, fmt.Sprintf("n%016x", letters.Uint64()))
-	}
-	if _, err := EncodeEntry(Entry{Command: Delete(ObjectNode, words...)}, Format); !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "compressed, at most") {
+	noise := make([]byte, MaxCompressed)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(noise) // it never fails
+	_, err := compress("config.edit", noise)
+	if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "compressed, at most") {
 		t.Errorf("one that does not pack well: %v, want ErrInvalid", err)
 	}
 }

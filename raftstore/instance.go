@@ -19,6 +19,8 @@ const (
 	rpcTimeout  = 10 * time.Second // for a message to a follower
 	maxIdleConn = 3                // connections kept to each of the others
 
+	maxAppendBytes = fleet.MaxCompressed // of the entries in one message, which must arrive within rpcTimeout
+
 	drainTimeout = 2 * time.Second // for proposals in progress when an instance is closed
 	closeTimeout = 5 * time.Second // for each part of it: a disk that hangs would block for ever
 )

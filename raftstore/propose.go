@@ -126,8 +126,8 @@ func (i *instance) proposeEncoded(ctx context.Context, data []byte) (fleet.Revis
 	if i.raft.State() != raft.Leader {
 		return 0, i.notLeaderError()
 	}
-	if len(data) > fleet.MaxEntry {
-		return 0, fmt.Errorf("%w entry: %d bytes, at most %d", fleet.ErrInvalid, len(data), fleet.MaxEntry)
+	if len(data) > fleet.MaxCompressed {
+		return 0, fmt.Errorf("%w entry: %d bytes, at most %d", fleet.ErrInvalid, len(data), fleet.MaxCompressed)
 	}
 	return i.commit(ctx, data)
 }

@@ -172,6 +172,8 @@ var (
 
 // AppendEntries implements raft.Transport. Heartbeats are sent by it too.
 func (t ackTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	// Raft bounds only the number of entries. It continues after the last one that is left in args.
+	args.Entries = firstEntries(args.Entries, maxAppendBytes)
 	sent := time.Now()
 	if err := t.NetworkTransport.AppendEntries(id, target, args, resp); err != nil {
 		return err
@@ -180,6 +182,16 @@ func (t ackTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 		t.acks.record(id, args.Term, sent)
 	}
 	return nil
+}
+
+// firstEntries returns the first entry, and as many more as fit with it into limit bytes.
+func firstEntries(entries []*raft.Log, limit int) []*raft.Log {
+	for i, e := range entries {
+		if limit -= len(e.Data); limit < 0 && i > 0 {
+			return entries[:i]
+		}
+	}
+	return entries
 }
 
 // ackTimes has the latest message that each follower has acknowledged. Its zero value is ready.

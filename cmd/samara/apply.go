@@ -80,7 +80,7 @@ func (f *applyFlags) add(cmd *cobra.Command) {
 }
 
 func (a *app) apply(cmd *cobra.Command, f applyFlags, o api.ChangeOptions, yes bool) error {
-	in, err := f.read(cmd)
+	in, err := interruptible(cmd.Context(), func() (*applyInput, error) { return f.read(cmd) })
 	if err != nil {
 		return printParseErrors(cmd.ErrOrStderr(), err)
 	}

@@ -121,22 +121,16 @@ func (a *app) completeNodes(cmd *cobra.Command, args []string, word string) ([]s
 }
 
 func nodeNames(ctx context.Context, c *api.Client) ([]string, error) {
-	nodes, err := c.ListNodes(ctx, api.NodeQuery{Unresolved: true})
-	return mapSlice(nodes, func(n api.NodeView) string { return n.Name }), err
+	names, err := c.NodeNames(ctx)
+	return names.Nodes, err
 }
 
 // nodeGroups returns racks and groups as selections name them.
 func nodeGroups(ctx context.Context, c *api.Client) ([]string, error) {
-	nodes, err := c.Nodes(ctx)
-	found := map[string]bool{"@all": true}
-	for _, n := range nodes {
-		for _, name := range []string{n.Rack, n.Group} {
-			if name != "" {
-				found["@"+name] = true
-			}
-		}
-	}
-	return slices.Sorted(maps.Keys(found)), err
+	names, err := c.NodeNames(ctx)
+	groups := append(names.Groups, "all")
+	slices.Sort(groups)
+	return mapSlice(slices.Compact(groups), func(name string) string { return "@" + name }), err
 }
 
 // nodeFilters returns common conditions of selections.

@@ -54,8 +54,8 @@ func loadContexts(path string) (savedContexts, error) {
 	}
 	for name, t := range s.Contexts {
 		if name == localContext || len(t.Servers) == 0 || !filepath.IsAbs(t.Identity) {
-			return s, fmt.Errorf("%s: context %q: want servers, an absolute path as identity, and a name other than %s; "+
-				"correct the file, or delete it", path, name, localContext)
+			return s, fmt.Errorf("%s: context %q: want servers, an absolute path as identity, and a name "+
+				"other than %s; correct the file, or delete it", path, name, localContext)
 		}
 	}
 	return s, nil

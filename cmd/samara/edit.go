@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -190,18 +189,22 @@ func (e *editSession) parse() (fleet.Edit, error) {
 	}
 	e.parsed = d
 	edit := d.Edit()
+	missing := make(map[string]bool, len(e.names))
+	for _, name := range e.names {
+		missing[name] = true
+	}
 	for _, o := range edit.Puts {
 		switch r := o.Ref(); {
 		case r.Kind != e.kind:
 			return edit, fmt.Errorf("%w text: a %s; this command only edits %ss", fleet.ErrInvalid, r.Kind, e.kind)
-		case !slices.Contains(e.names, r.Name):
+		case !missing[r.Name]:
 			return edit, fmt.Errorf("%w text: %s was not in it; use samara %s add, or samara %s rename", fleet.ErrInvalid, r, e.kind, e.kind)
 		}
+		delete(missing, o.Ref().Name)
 	}
 	for _, name := range e.names {
-		r := fleet.Ref{Kind: e.kind, Name: name}
-		if !slices.ContainsFunc(edit.Puts, func(o fleet.Object) bool { return o.Ref() == r }) {
-			edit.Deletes = append(edit.Deletes, r)
+		if missing[name] {
+			edit.Deletes = append(edit.Deletes, fleet.Ref{Kind: e.kind, Name: name})
 		}
 	}
 	return edit, nil

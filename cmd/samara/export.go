@@ -54,14 +54,18 @@ longer has. Other files in the directory stay.`,
 			}); err != nil {
 				return err
 			}
-			var b bytes.Buffer
-			if err := config.Encode(&b, exportedDocuments(all)); err != nil {
+			yaml, err := interruptible(cmd.Context(), func() ([]byte, error) {
+				var b bytes.Buffer
+				err := config.Encode(&b, exportedDocuments(all))
+				return b.Bytes(), err
+			})
+			if err != nil {
 				return err
 			}
 			if dir != "" {
-				return a.exportDirectory(cmd, dir, b.Bytes(), all.Overlays)
+				return a.exportDirectory(cmd, dir, yaml, all.Overlays)
 			}
-			return exportFile(cmd, file, b.Bytes(), len(all.Overlays))
+			return exportFile(cmd, file, yaml, len(all.Overlays))
 		},
 	}
 	cmd.Flags().StringVarP(&file, "output", "o", "", "output `file` (default standard output)")

@@ -37,7 +37,11 @@ machine, in place of those of the last time. Other lines stay.`,
   samara hosts --write`,
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		files, err := c.HostFiles(ctx)
+		get := c.HostFiles
+		if !known && !write && a.output == "table" {
+			get = func(ctx context.Context) (api.HostFiles, error) { return c.HostFilesOf(ctx, nil) }
+		}
+		files, err := get(ctx)
 		text := files.Hosts
 		if known {
 			text = files.KnownHosts

@@ -45,7 +45,7 @@ does not add again what was deleted here. The report lists both. With
   samara import warewulf /mnt/oldhead -m 'migrate from Warewulf'`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			site, err := warewulf.Read(args[0])
+			site, err := interruptible(cmd.Context(), func() (*warewulf.Site, error) { return warewulf.Read(args[0]) })
 			if err != nil {
 				return err
 			}
@@ -78,11 +78,15 @@ nodes use the profile "default", if it exists.`,
 					return err
 				}
 			}
-			f, err := readInput(cmd, args[0], config.MaxSize)
+			var faults config.ParseErrors
+			nodes, err := interruptible(cmd.Context(), func() (nodes []inventory.Node, err error) {
+				f, err := readInput(cmd, args[0], config.MaxSize)
+				nodes, faults = inventory.ParseHosts(f, names)
+				return nodes, err
+			})
 			if err != nil {
 				return err
 			}
-			nodes, faults := inventory.ParseHosts(f, names)
 			for _, fault := range faults {
 				if _, err := fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; the line is ignored\n", printable(fault.String())); err != nil {
 					return err
@@ -109,11 +113,13 @@ the profile "default", if it exists and there is no column profiles.`,
   samara node list --fields rack,interfaces.default.mac -o csv`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			f, err := readInput(cmd, args[0], config.MaxSize)
-			if err != nil {
-				return err
-			}
-			nodes, err := inventory.ParseCSV(f)
+			nodes, err := interruptible(cmd.Context(), func() ([]inventory.Node, error) {
+				f, err := readInput(cmd, args[0], config.MaxSize)
+				if err != nil {
+					return nil, err
+				}
+				return inventory.ParseCSV(f)
+			})
 			if err != nil {
 				return printParseErrors(cmd.ErrOrStderr(), err)
 			}
@@ -397,6 +403,9 @@ func (i *importer) mergeNodes(ctx context.Context, c *api.Client, nodes []invent
 	}
 	i.positions = map[string]config.Position{}
 	for _, read := range nodes {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		i.positions[read.Name] = read.Position
 		n, ok := existing[read.Name]
 		if !ok {

@@ -82,7 +82,7 @@ func (s *sshCommand) run(cmd *cobra.Command, selected, command []string) error {
 	var keys api.HostFiles
 	if err := s.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
 		if nodes, err = c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(selected)}); err == nil {
-			keys, err = c.HostFiles(ctx)
+			keys, err = c.HostFilesOf(ctx, mapSlice(nodes, func(n api.NodeView) string { return n.Name }))
 		}
 		return err
 	}); err != nil {

@@ -58,6 +58,13 @@ func Expand(list string) ([]string, error) {
 	return names, nil
 }
 
+// Count returns how many names list stands for, repeated ones included, without expanding it. Its errors are those of
+// Expand.
+func Count(list string) (int, error) {
+	_, total, err := parse(list)
+	return total, err
+}
+
 // An item is the parts of what stands between two commas.
 type item []part
 

@@ -26,7 +26,10 @@ func Fold(names []string) string {
 
 // Compare orders names as Fold does: first by their text, then by their numbers from left to right, by value. So n2
 // is before n10, and both are before x1. It returns what cmp.Compare returns.
-func Compare(a, b string) int { return split(a).compare(split(b)) }
+func Compare(a, b string) int {
+	var room [4][4]string // sorting usual names allocates nothing
+	return splitName{room[0][:0], room[1][:0]}.with(a).compare(splitName{room[2][:0], room[3][:0]}.with(b))
+}
 
 // A splitName is a name cut at its numbers: literals[0] numbers[0] literals[1] … There is one literal more than
 // there are numbers; each may be empty.
@@ -35,8 +38,10 @@ type splitName struct {
 	numbers  []string // decimal digits, at most maxDigits
 }
 
-func split(name string) splitName {
-	var s splitName
+func split(name string) splitName { return splitName{}.with(name) }
+
+// with splits a name into the empty slices of s.
+func (s splitName) with(name string) splitName {
 	literal := 0 // where the present literal began
 	for at := 0; at < len(name); {
 		end := at

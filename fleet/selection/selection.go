@@ -23,8 +23,12 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 )
 
-// maxText bounds a selection as text, in bytes.
-const maxText = 256 << 10
+// The bounds of a selection.
+const (
+	maxText       = 256 << 10             // bytes
+	maxNames      = 2 * hostlist.MaxNames // of all items together: a list of nodes, and one of exceptions
+	maxConditions = 100                   // each is tried on every node
+)
 
 // all is the rack that every node is in.
 const all = "all"
@@ -35,6 +39,7 @@ type Selection struct {
 	from    []source // what is added up; none is all nodes
 	only    []condition
 	without []source
+	names   int // in from and without
 }
 
 // A source stands for nodes: names, or a rack or group.
@@ -107,6 +112,8 @@ func (s *Selection) add(item string) error {
 	switch {
 	case item == "":
 		return s.errorf("an item is missing; remove the comma")
+	case item[0] == '&' && len(s.only) == maxConditions:
+		return s.errorf("more than %d conditions; leave out racks and groups as in !@r1", maxConditions)
 	case item[0] == '&':
 		c, err := s.condition(item)
 		s.only = append(s.only, c)
@@ -130,6 +137,10 @@ func (s *Selection) source(item string) (source, error) {
 	}
 	if strings.ContainsAny(item, "@&!") {
 		return source{}, s.errorf("%q: put a comma before @, & and !, which begin an item", item)
+	}
+	count, _ := hostlist.Count(item) // expand reports the error
+	if s.names += count; s.names > maxNames {
+		return source{}, s.errorf("more than %d names; name fewer nodes at a time", maxNames)
 	}
 	names, err := expand(item)
 	return source{names: names}, err

@@ -186,3 +186,15 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestManyItemsAreRefused(t *testing.T) {
+	for item, want := range map[string]string{
+		",!x[00001-99999]": "more than 200000 names",
+		",x[00001-99999]":  "more than 200000 names",
+		",&rack!=r1":       "more than 100 conditions",
+	} {
+		if _, err := Parse("@all" + strings.Repeat(item, 1000)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("1000 times %q: got %v, want %q", item, err, want)
+		}
+	}
+}

@@ -12,20 +12,26 @@ import (
 // A view is a cluster in which names are looked up.
 type view struct {
 	nodes    map[string]*fleet.Node
-	names    []string // in order
+	places   map[string][]string // the nodes of each rack and group, and of all, in order
 	profiles map[string]*fleet.Profile
 	users    map[string]map[string]bool // by a list of profiles, with blanks between: the profiles that it stands for
 	observed Observer
 }
 
 func newView(c Cluster) *view {
-	v := &view{nodes: make(map[string]*fleet.Node, len(c.Nodes)), names: make([]string, 0, len(c.Nodes)),
+	v := &view{nodes: make(map[string]*fleet.Node, len(c.Nodes)), places: map[string][]string{},
 		profiles: make(map[string]*fleet.Profile, len(c.Profiles)), users: map[string]map[string]bool{}, observed: c.Observed}
+	names := make([]string, len(c.Nodes))
 	for i := range c.Nodes {
-		v.nodes[c.Nodes[i].Name] = &c.Nodes[i]
-		v.names = append(v.names, c.Nodes[i].Name)
+		v.nodes[c.Nodes[i].Name], names[i] = &c.Nodes[i], c.Nodes[i].Name
 	}
-	slices.SortFunc(v.names, hostlist.Compare)
+	slices.SortFunc(names, hostlist.Compare)
+	for _, name := range names {
+		for _, place := range [...]string{v.nodes[name].Rack, v.nodes[name].Group} {
+			v.places[place] = append(v.places[place], name)
+		}
+	}
+	v.places[all] = names
 	for i := range c.Profiles {
 		v.profiles[c.Profiles[i].Name] = &c.Profiles[i]
 	}
@@ -35,11 +41,11 @@ func newView(c Cluster) *view {
 // union returns the nodes that sources stand for, each once.
 func (v *view) union(of []source) ([]string, error) {
 	var out []string
-	seen := map[string]bool{}
+	seen, added := map[string]bool{}, map[string]bool{} // nodes and places
 	for _, one := range of {
 		names := one.names
-		if names == nil {
-			names = v.in(one.place)
+		if names == nil && !added[one.place] {
+			names, added[one.place] = v.places[one.place], true
 			if len(names) == 0 && one.place != all {
 				return nil, fmt.Errorf("@%s: %w: no node is in a rack or group of that name", one.place, fleet.ErrNotFound)
 			}
@@ -55,17 +61,6 @@ func (v *view) union(of []source) ([]string, error) {
 		}
 	}
 	return out, nil
-}
-
-// in returns the nodes of a rack or group, by name.
-func (v *view) in(place string) []string {
-	var out []string
-	for _, name := range v.names {
-		if n := v.nodes[name]; place == all || n.Rack == place || n.Group == place {
-			out = append(out, name)
-		}
-	}
-	return out
 }
 
 // holds returns whether a condition holds of a node, were it not negated.

@@ -264,6 +264,11 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 		}
 		conditions = append(conditions, condition)
 	}
+	if edit, ok := c.(fleet.Edit); ok && !r.restores {
+		if err := rules.CheckSize(r.State, edit); err != nil {
+			return Change{}, err
+		}
+	}
 	c, kept, err := r.keepPrimary(c)
 	if err != nil {
 		return Change{}, err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/drift"
 )
 
@@ -25,7 +24,7 @@ type NodeDiffs struct {
 // The endpoints of drift.
 var (
 	DiffNodes = Endpoint[DiffRequest, ProgressLine[NodeDiffs]]{
-		method: http.MethodPost, pattern: "/v1/drift", allow: operators, limit: fleet.MaxEntry,
+		method: http.MethodPost, pattern: "/v1/drift", allow: operators, limit: maxNodeList,
 		doc: "Compare the disks of running nodes with the files of their overlays now. The answer is lines of JSON.",
 	}
 	PeerInspect = Endpoint[drift.Poll, map[string]drift.Result]{

@@ -42,7 +42,7 @@ func (s *Server) proveFiles(r *Request, c rules.Change) (warnings []string, err 
 		return []string{notRendered}, nil
 	}
 	var failures []*overlay.Failure
-	err = r.withProgress("check files", func(ctx context.Context, progress func(done, total int)) error {
+	err = r.WithProgress("check files", func(ctx context.Context, progress func(done, total int)) error {
 		failures, err = s.Files.Prove(ctx, c, r.Contents, progress)
 		return err
 	})
@@ -143,7 +143,7 @@ func (s *Server) setOverlayVersion(ctx context.Context, r *Request, c fleet.SetO
 	if err != nil {
 		return done, err
 	}
-	err = r.withProgress("compare files", func(ctx context.Context, progress func(done, total int)) error {
+	err = r.WithProgress("compare files", func(ctx context.Context, progress func(done, total int)) error {
 		done.Files, err = s.Files.Compare(ctx, change, progress)
 		return err
 	})

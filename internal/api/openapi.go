@@ -199,6 +199,7 @@ func queryParameter(name string) parameter {
 		pathParam:     text("the path of a file"),
 		digestParam:   text("the SHA-256 of the content, which may be that of an earlier revision"),
 		objectParam:   text("only changes of this object: KIND/NAME, such as node/n1 or image/debian, or cluster"),
+		KeysOfParam:   text("only the host keys of these nodes, such as n[1-9]; if it is empty, none"),
 		resolvedParam: flag("include the settings that come from profiles"),
 		selectParam:   text("only these nodes, such as n[1-9],@rack3,&profile=gpu,!n7"),
 		revisionParam: number("the revision to read; default: the present one"),

@@ -218,6 +218,7 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"GET /v1/nodes/{node}":                {"/v1/nodes/n1", ""},
 		"GET /v1/nodes/{node}/boots":          {"/v1/nodes/n1/boots", ""},
 		"GET /v1/nodes/{node}/why":            {"/v1/nodes/n1/why", ""},
+		"GET /v1/node-names":                  {"/v1/node-names", ""},
 		"GET /v1/why":                         {"/v1/why", ""},
 		"GET /v1/profiles":                    {"/v1/profiles", ""},
 		"GET /v1/profiles/{profile}":          {"/v1/profiles/gpu", ""},

@@ -6,6 +6,7 @@ import (
 	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/drift"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -79,7 +80,7 @@ func (r *Request) withStoredContents(entry fleet.Entry) (fleet.Entry, error) {
 	trial.ID = ""
 	_, err := r.State.Apply(trial, r.State.Revision()+1)
 	if err == nil {
-		err = r.withProgress("store the files", func(ctx context.Context, _ func(done, total int)) (err error) {
+		err = r.WithProgress("store the files", func(ctx context.Context, _ func(done, total int)) (err error) {
 			edit.Holders, err = r.StoreContents(ctx)
 			return err
 		})
@@ -92,6 +93,9 @@ func (r *Request) withStoredContents(entry fleet.Entry) (fleet.Entry, error) {
 type FileContent struct {
 	Content []byte `json:"content"`
 }
+
+// KeysOfParam is a query parameter of GetHostFiles: the nodes whose host keys are wanted, as package hostlist has them.
+const KeysOfParam = "keys_of"
 
 // HostFiles are what a machine needs to reach all nodes by name.
 type HostFiles struct {
@@ -140,10 +144,12 @@ var (
 		doc: "The files that overlays put into the root of a node at its next boot."}
 	GetAppliedFiles = Endpoint[None, fleet.NodeFiles]{method: http.MethodGet, pattern: "/v1/nodes/{node}/files/applied", allow: operators, reads: consistentRead,
 		doc: "The files of overlays that a running node has."}
-	RefreshNodes = Endpoint[RefreshRequest, ProgressLine[Refreshed]]{method: http.MethodPost, pattern: "/v1/refresh", allow: operators, limit: fleet.MaxEntry,
+	RefreshNodes = Endpoint[RefreshRequest, ProgressLine[Refreshed]]{
+		method: http.MethodPost, pattern: "/v1/refresh", allow: operators, limit: maxNodeList,
 		doc: "Give running nodes the newest runtime files now, and repair drift. The answer is lines of JSON."}
 	GetHostFiles = Endpoint[None, HostFiles]{method: http.MethodGet, pattern: "/v1/hosts", allow: viewers, reads: consistentRead,
-		doc: "The names and SSH host keys of all nodes."}
+		doc:   "The names and SSH host keys of all nodes.",
+		query: []string{KeysOfParam}}
 	ListSecrets = Endpoint[None, []SecretFile]{method: http.MethodGet, pattern: "/v1/secrets", allow: viewers, reads: consistentRead,
 		doc: "The paths of all secret files."}
 	SetSecret = Endpoint[SecretContent, Change]{method: http.MethodPost, pattern: "/v1/secrets", allow: operators, changes: true,
@@ -217,6 +223,16 @@ func (c *Client) RefreshNodes(ctx context.Context, nodes []string, progress func
 // HostFiles returns the names and SSH host keys of all nodes.
 func (c *Client) HostFiles(ctx context.Context) (HostFiles, error) {
 	return read(ctx, c, GetHostFiles, nil)
+}
+
+// HostFilesOf is HostFiles for a caller that needs the keys of some nodes only, since deriving all of them takes long.
+// The answer may have more.
+func (c *Client) HostFilesOf(ctx context.Context, nodes []string) (HostFiles, error) {
+	list := hostlist.Fold(nodes)
+	if len(list) > maxHeaderBytes/4 { // escaping can triple it
+		return c.HostFiles(ctx)
+	}
+	return read(ctx, c, GetHostFiles, url.Values{KeysOfParam: {list}})
 }
 
 // Secrets returns all secret files, without their contents.

@@ -63,7 +63,8 @@ func TestPeersGiveBackReasons(t *testing.T) {
 			t.Errorf("ReadIndex, refused with %v: %v", reason, err)
 		}
 	}
-	if _, err := c.Propose(t.Context(), rig.address, make([]byte, fleet.MaxEntry+1)); !errors.Is(err, fleet.ErrTooLarge) {
+	large := make([]byte, fleet.MaxCompressed+1)
+	if _, err := c.Propose(t.Context(), rig.address, large); !errors.Is(err, fleet.ErrTooLarge) {
 		t.Errorf("Propose of more than an entry: %v, want fleet.ErrTooLarge", err)
 	}
 }

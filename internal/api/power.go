@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/power"
 )
 
@@ -21,7 +20,8 @@ const PowerReboot power.Action = "reboot"
 const StateRebooting power.State = "rebooting"
 
 // PowerNodes is the endpoint for power.
-var PowerNodes = Endpoint[PowerRequest, ProgressLine[[]power.Result]]{method: http.MethodPost, pattern: "/v1/power", allow: operators, limit: fleet.MaxEntry,
+var PowerNodes = Endpoint[PowerRequest, ProgressLine[[]power.Result]]{
+	method: http.MethodPost, pattern: "/v1/power", allow: operators, limit: maxNodeList,
 	doc: "Switch machines on or off by their BMCs, read whether they are on, or reboot nodes. The answer is lines of JSON."}
 
 // Power performs an action on the machines of nodes, and returns the results in their order. It calls progress meanwhile.
@@ -44,7 +44,7 @@ var CheckPower = Endpoint[PowerCheckRequest, ProgressLine[[]power.Check]]{
 	method:  http.MethodPost,
 	pattern: "/v1/power/check",
 	allow:   operators,
-	limit:   fleet.MaxEntry,
+	limit:   maxNodeList,
 	doc:     "Ask BMCs what power actions and the console would use, and switch nothing. The answer is lines of JSON.",
 }
 
@@ -71,7 +71,7 @@ var ReadSensors = Endpoint[SensorsRequest, ProgressLine[[]power.Sensors]]{
 	method:  http.MethodPost,
 	pattern: "/v1/power/sensors",
 	allow:   operators,
-	limit:   fleet.MaxEntry,
+	limit:   maxNodeList,
 	doc:     "Read sensors and event logs from the BMCs of up to 512 nodes. The answer is lines of JSON.",
 }
 

@@ -14,9 +14,9 @@ import (
 // noteInterval is the time between two notes of a request that takes long. It is well below client.Config.Stagger.
 const noteInterval = time.Second
 
-// withProgress runs a step of a request without requestTimeout, for as long as the client waits. A client that has sent
+// WithProgress runs a step of a request without requestTimeout, for as long as the client waits. A client that has sent
 // client.ProgressHeader gets interim answers meanwhile, which say how many nodes are done.
-func (r *Request) withProgress(step string, do func(ctx context.Context, progress func(done, total int)) error) error {
+func (r *Request) WithProgress(step string, do func(ctx context.Context, progress func(done, total int)) error) error {
 	c := http.NewResponseController(r.out)
 	// The body has been read. When the deadline for reading passes, the server takes the client for gone.
 	if err := errors.Join(c.SetReadDeadline(time.Time{}), c.SetWriteDeadline(time.Time{})); err != nil {
@@ -45,7 +45,7 @@ func (r *Request) withProgress(step string, do func(ctx context.Context, progres
 	}
 }
 
-// renewed returns a context with a new requestTimeout, for the steps of a request that follow withProgress.
+// renewed returns a context with a new requestTimeout, for the steps of a request that follow WithProgress.
 func (r *Request) renewed() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(r.Context(), requestTimeout)
 }

@@ -76,6 +76,9 @@ const unlimited = -1
 // maxBody bounds the body of a request: twice the largest log entry, whose encoding is shorter.
 const maxBody = 2 * fleet.MaxEntry
 
+// maxNodeList bounds a request that names nodes one by one: rules.MaxNodes names of 63 characters fit.
+const maxNodeList = 4 << 20
+
 // Most endpoints. Those of some subjects, such as overlays, power and rollouts, are declared in their subjects' files.
 // Server.routes lists all of them.
 var (
@@ -174,8 +177,9 @@ var (
 
 	PeerHeartbeat = Endpoint[None, Heartbeat]{method: http.MethodGet, pattern: "/v1/peer/heartbeat", allow: controllers,
 		doc: "Heartbeat: status of a controller."}
-	PeerPropose = Endpoint[Bytes, Committed]{method: http.MethodPost, pattern: "/v1/peer/propose", allow: controllers, limit: fleet.MaxEntry,
-		doc: "Commit an encoded entry, as the leader."}
+	PeerPropose = Endpoint[Bytes, Committed]{method: http.MethodPost, pattern: "/v1/peer/propose", allow: controllers,
+		limit: fleet.MaxCompressed,
+		doc:   "Commit an encoded entry, as the leader."}
 	PeerReadIndex = Endpoint[ReadRequest, Committed]{method: http.MethodPost, pattern: "/v1/peer/read", allow: controllers, limit: fleet.MaxAgentRequest,
 		doc: "The read index: the revision that a replica must have applied."}
 	PeerTransfer = Endpoint[TransferRequest, None]{method: http.MethodPost, pattern: "/v1/peer/transfer", allow: controllers, limit: fleet.MaxAgentRequest,
@@ -252,6 +256,7 @@ func (s *Server) routes() []route {
 		on(getNode, s.node),
 		on(listBoots, s.boots),
 		on(nodeProvenance, s.provenance),
+		on(listNodeNames, s.listNodeNames),
 		on(listProvenance, s.listProvenance),
 		on(explainNode, s.explain),
 		on(discoverNodes, s.discoverNodes),

@@ -117,3 +117,26 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestRangesAreCountedBeforeTheyAreExpanded(t *testing.T) {
+	var distinct, repeated strings.Builder
+	distinct.WriteString("nodes:\n")
+	for i := range 1000 {
+		fmt.Fprintf(&distinct, "  x%d-[00001-99999]:\n", i)
+		repeated.WriteString("---\nnodes:\n  x[00001-99999]:\n")
+	}
+	for phrase, c := range map[string]struct{ text, want string }{
+		"many ranges":          {distinct.String(), "more than 262144 objects"},
+		"one range many times": {repeated.String(), "more than 262144 objects"},
+		"a long value":         {"nodes: {'n[1-99999]': {comment: " + strings.Repeat("x", 4096) + "}}", "256 MiB"},
+	} {
+		var err error
+		allocations := testing.AllocsPerRun(1, func() { _, err = Parse(File{"f", []byte(c.text)}) })
+		if got := fmt.Sprint(err); !strings.Contains(got, c.want) || strings.Contains(got, "\n") {
+			t.Errorf("%s: got %.300s, want one error with %q", phrase, got, c.want)
+		}
+		if allocations > 99_999 {
+			t.Errorf("%s: %.0f allocations, want fewer than one range has names", phrase, allocations)
+		}
+	}
+}

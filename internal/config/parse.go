@@ -18,7 +18,8 @@ import (
 // The bounds of one Parse, beside MaxSize and those of ParseYAML. A range counts for each of its nodes.
 const (
 	maxObjects = 256 << 10
-	maxValues  = 16 << 20 // keys and values
+	maxValues  = 16 << 20    // keys and values
+	maxText    = 4 * MaxSize // bytes of them
 )
 
 // A section is one key of a document, and the kind of the objects in it.
@@ -70,9 +71,11 @@ func Parse(files ...File) (Documents, error) {
 		}
 		p.readFile(f)
 	}
-	for _, sec := range sections() {
-		for _, o := range p.objects[sec.kind] {
-			p.readObjects(sec, o)
+	if p.checkBounds() {
+		for _, sec := range sections() {
+			for _, o := range p.objects[sec.kind] {
+				p.readObjects(sec, o)
+			}
 		}
 	}
 	if len(p.errors) > 0 {
@@ -89,7 +92,6 @@ type parser struct {
 	docs    Documents
 	errors  ParseErrors
 	objects map[string][]objectNode // to be read, by kind
-	values  int                     // read so far
 	subnets map[netip.Prefix]int    // subnets to indexes in docs.Networks
 
 	// While an object is read:
@@ -154,8 +156,39 @@ func (p *parser) readSection(key, value *yaml.Node) {
 	}
 }
 
+// checkBounds counts what the objects stand for, before any range is expanded. It adds an error at the first object
+// that exceeds a bound, and then returns false.
+func (p *parser) checkBounds() bool {
+	var objects, values, text int
+	for _, sec := range sections() {
+		for _, o := range p.objects[sec.kind] {
+			count := 1
+			if sec.kind == fleet.ObjectNode {
+				count, _ = hostlist.Count(o.key.Value) // readObjects reports the error
+			}
+			v, t := countNodes(o.value)
+			objects, values, text = objects+count, values+v*max(count, 1), text+t*count
+			if objects <= maxObjects && values <= maxValues && text <= maxText {
+				continue
+			}
+			excess := fmt.Sprintf("%d objects or %d values", maxObjects, maxValues)
+			if text > maxText {
+				excess = fmt.Sprintf("%d MiB of values", maxText>>20)
+			}
+			p.file, p.keyPath = o.file, []string{o.section, o.key.Value}
+			p.addError(o.key, "with it there are more than "+excess+
+				", those of a range counted for each node; apply fewer at a time", "")
+			return false
+		}
+	}
+	return true
+}
+
 // readObjects reads one object, or a range of nodes.
 func (p *parser) readObjects(s section, o objectNode) {
+	if p.errors.full() {
+		return
+	}
 	p.file = o.file
 	defer p.enter(o.section)()
 	names := []string{""}
@@ -169,11 +202,6 @@ func (p *parser) readObjects(s section, o objectNode) {
 			p.addError(o.key, err.Error(), "")
 			return
 		}
-	}
-	p.values += countNodes(o.value) * len(names)
-	if p.values > maxValues || len(p.docs.locations)+len(names) > maxObjects {
-		p.addError(o.key, fmt.Sprintf("with it there are more than %d objects or %d values, those of a range counted for each node; apply fewer at a time", maxObjects, maxValues), "")
-		return
 	}
 	if !isNull(o.value) && !p.wantMapping(o.value) {
 		return

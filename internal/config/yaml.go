@@ -185,13 +185,14 @@ func isKnownTag(tag string) bool {
 	return false
 }
 
-// countNodes returns the number of nodes in n, those of aliases at each place.
-func countNodes(n *yaml.Node) int {
-	count := 1
+// countNodes returns the number of nodes in n and the bytes of their text, those of aliases at each place.
+func countNodes(n *yaml.Node) (nodes, text int) {
+	nodes, text = 1, len(n.Value)
 	for _, child := range n.Content {
-		count += countNodes(child)
+		below, bytes := countNodes(child)
+		nodes, text = nodes+below, text+bytes
 	}
-	return count
+	return nodes, text
 }
 
 func isNull(n *yaml.Node) bool { return n.Kind == yaml.ScalarNode && n.Tag == "!!null" }

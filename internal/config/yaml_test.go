@@ -130,8 +130,9 @@ func FuzzParseYAML(f *testing.F) {
 			return
 		}
 		for _, d := range docs {
-			if got, _ := measure(t, d, 0); got != countNodes(d) {
-				t.Fatalf("Parse(%q): %d nodes, and says %d", text, got, countNodes(d))
+			want, _ := countNodes(d)
+			if got, _ := measure(t, d, 0); got != want {
+				t.Fatalf("Parse(%q): %d nodes, and says %d", text, got, want)
 			}
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/identity"
@@ -204,12 +205,23 @@ func (o *overlays) appliedFiles(ctx context.Context, r *api.Request, _ api.None)
 	return out, nil
 }
 
-// hostFiles returns the names and host keys of all nodes.
-func (o *overlays) hostFiles(_ context.Context, r *api.Request, _ api.None) (api.HostFiles, error) {
+// hostFiles returns the names of all nodes, and the host keys of those that the request asks for.
+func (o *overlays) hostFiles(_ context.Context, r *api.Request, _ api.None) (files api.HostFiles, err error) {
 	s, err := o.siteOf(r.State)
 	if err != nil {
-		return api.HostFiles{}, err
+		return files, err
 	}
-	hosts, known, err := overlay.HostFiles(s)
-	return api.HostFiles{Hosts: hosts, KnownHosts: known}, err
+	var keysOf []string
+	if query := r.URL.Query(); !query.Has(api.KeysOfParam) {
+		keysOf = overlay.NodeNames(r.State)
+	} else if list := query.Get(api.KeysOfParam); list != "" {
+		if keysOf, err = hostlist.Expand(list); err != nil {
+			return files, fmt.Errorf("%w %s: %w", fleet.ErrInvalid, api.KeysOfParam, err)
+		}
+	}
+	err = r.WithProgress("derive host keys", func(ctx context.Context, progress func(done, total int)) (err error) {
+		files.Hosts, files.KnownHosts, err = overlay.HostFiles(ctx, s, keysOf, progress)
+		return err
+	})
+	return files, err
 }

@@ -43,6 +43,9 @@ func ParseFiles(text string) (Files, error) {
 	if m == nil {
 		return Files{}, invalid
 	}
+	if count, _ := hostlist.Count("n" + m[2]); count > MaxGPUs*MaxGPUs { // names may be repeated
+		return Files{}, invalid
+	}
 	names, err := hostlist.Expand("n" + m[2])
 	if err != nil || len(names) > MaxGPUs {
 		return Files{}, invalid

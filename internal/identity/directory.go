@@ -17,7 +17,7 @@ const (
 )
 
 // WriteDirectory writes a user's identity into an empty directory. Certificate and key get both of their names, by hard
-// links where the file system has them: unlike symbolic links, these still work when only one name is moved or archived.
+// links where the file system has them: unlike symbolic links, these work when only one name is moved or archived.
 func WriteDirectory(dir string, ca, certificate, key []byte) error {
 	err := os.WriteFile(filepath.Join(dir, caFile), ca, 0o600)
 	for extension, content := range map[string][]byte{".crt": certificate, ".key": key} {

@@ -49,6 +49,10 @@ func ParseHosts(f config.File, only []string) ([]Node, config.ParseErrors) {
 			hosts = append(hosts, host{name, a, at})
 		}
 	}
+	wanted := make(map[string]bool, len(only))
+	for _, name := range only {
+		wanted[name] = true
+	}
 	var nodes []Node
 	index := map[string]int{}
 	for _, h := range hosts {
@@ -63,7 +67,7 @@ func ParseHosts(f config.File, only []string) ([]Node, config.ParseErrors) {
 		if !h.address.Is4() && path != "bmc.address" {
 			path += "6"
 		}
-		if len(only) > 0 && !slices.Contains(only, h.name) {
+		if len(only) > 0 && !wanted[h.name] {
 			continue
 		}
 		if err := fleet.CheckName("node", h.name); err != nil {

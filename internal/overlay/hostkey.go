@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"context"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -73,14 +74,26 @@ func (c *renderContext) sshHostKey(kind string) (string, error) {
 	return string(marshalEd25519(key.(ed25519.PrivateKey), node)), nil
 }
 
-// HostFiles returns the lines for all nodes of a site in /etc/hosts, and in ssh_known_hosts.
-func HostFiles(s *Site) (hosts, known string, err error) {
+// HostFiles returns the lines for all nodes of a site in /etc/hosts, and for the nodes keysOf in ssh_known_hosts. It
+// calls progress with the number of those that are done, and that of all.
+func HostFiles(ctx context.Context, s *Site, keysOf []string, progress func(done, total int)) (
+	hosts, known string, err error,
+) {
 	s.init()
 	var names, keys strings.Builder
 	for _, line := range s.hostNames() {
 		names.WriteString(line + "\n")
 	}
-	for _, n := range s.nodes() {
+	for done, node := range keysOf {
+		if err := ctx.Err(); err != nil {
+			return "", "", err
+		}
+		progress(done, len(keysOf))
+		resolved, exists := s.resolve(node)
+		if !exists {
+			continue
+		}
+		n := newNode(s.State, resolved)
 		who := []string{n.id}
 		for _, name := range sortedKeys(n.NetDevs) {
 			if d := n.NetDevs[name]; d.Ipaddr != nil {

@@ -46,6 +46,7 @@ const maxCached = 256 << 20
 type execution struct {
 	node, overlay, path string
 	started             time.Duration // cpuTime
+	limit               time.Duration // of the processor, after which the process ends
 }
 
 // layers are the files of one overlay.
@@ -313,7 +314,7 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 	of.read, of.notes, of.overlay, of.source, of.changed = 0, nil, o.Name, f.Path, o.Changed
 	of.shipped, of.digests[inChanged] = o.shipped[f.Path], fleet.Digest{}
 	of.public = withOwner(fleet.NodeFile{}, f).Mode&0o004 != 0
-	r.executing.Store(&execution{of.node.id, o.Name, f.Path, cpuTime()})
+	r.executing.Store(&execution{of.node.id, o.Name, f.Path, cpuTime(), r.site.scaled(maxFunction)})
 	files, err := t.execute(of, f)
 	r.executing.Store(nil)
 	result := &templateResult{files: files, notes: of.notes, err: err, round: r.round}

@@ -164,11 +164,24 @@ func (c *renderContext) check() (string, error) {
 	switch {
 	case c.out.Len() > maxOutput:
 		return "", errOutput
-	case c.loops%256 == 0 && cpuTime()-c.started > maxTime:
-		return "", fmt.Errorf("it takes more than %s of processor time", maxTime)
+	case c.loops%256 == 0 && cpuTime()-c.started > c.timeLimit():
+		return "", fmt.Errorf("it takes more than %s of processor time", c.timeLimit())
 	}
 	c.loops++
 	return "", nil
+}
+
+// timeLimit returns the processor time that the template may take, given what it has read so far.
+func (c *renderContext) timeLimit() time.Duration {
+	if c.read&(1<<inNodes) == 0 {
+		return maxTime
+	}
+	return c.site.scaled(maxTime)
+}
+
+// scaled returns a limit for work on all nodes: limit for every 10,000 nodes or part of them.
+func (s *Site) scaled(limit time.Duration) time.Duration {
+	return limit * time.Duration(1+max(0, s.State.CountNodes()-1)/10_000)
 }
 
 // cpuTime returns the processor time of this process. A busy machine must not make templates fail.

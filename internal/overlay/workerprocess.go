@@ -224,8 +224,8 @@ func (w *workerProcess) watch() {
 		}
 		reason := ""
 		switch {
-		case cpuTime()-now.started > maxFunction:
-			reason = fmt.Sprintf("it takes more than %s of processor time", maxFunction)
+		case cpuTime()-now.started > now.limit:
+			reason = fmt.Sprintf("it takes more than %s of processor time", now.limit)
 		case heapSize() > w.heap.Load()+maxHeap:
 			reason = fmt.Sprintf("it takes more than %d MiB of memory", maxHeap>>20)
 		default:

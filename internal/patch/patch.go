@@ -201,12 +201,13 @@ func (p Patch) names(s fleet.State, observed selection.Observer) ([]string, erro
 		return nil, fmt.Errorf("%w patch of a %.40q: want node, profile, network or cluster", fleet.ErrInvalid, p.Kind)
 	}
 	var names []string
+	seen := map[string]bool{}
 	for name := range strings.SplitSeq(p.Select, ",") {
 		if err := check(p.Kind, name); err != nil {
 			return nil, err
 		}
-		if !slices.Contains(names, name) {
-			names = append(names, name)
+		if !seen[name] {
+			names, seen[name] = append(names, name), true
 		}
 	}
 	return names, nil

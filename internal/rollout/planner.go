@@ -233,7 +233,12 @@ func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
 			return nil, err
 		}
 	}
-	if slices.ContainsFunc(canaries, func(name string) bool { return !slices.Contains(nodes, name) }) {
+	sorted := slices.Sorted(slices.Values(nodes))
+	isOutside := func(name string) bool {
+		_, found := slices.BinarySearch(sorted, name)
+		return !found
+	}
+	if slices.ContainsFunc(canaries, isOutside) {
 		return nil, fmt.Errorf("%w canaries %s: they must be among the nodes of the rollout", fleet.ErrInvalid, fleet.FoldNames(canaries))
 	}
 	for _, fit := range []func(string) bool{p.isHealthy, p.runs} { // one that is off proves nothing
