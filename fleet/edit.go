@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -20,6 +21,8 @@ type Edit struct {
 	// Secrets restores secret files. Each version is that of the file's PreviousSecret, or 0, which deletes the file.
 	// The present content becomes the previous one.
 	Secrets []SecretVersion `json:"secrets,omitempty" since:"2"`
+
+	plainArgsOnly bool // its entry is older than specialArgsFormat, and has kernel arguments that need that format
 }
 
 // KindImport is the kind of an Edit with Import.
@@ -75,7 +78,7 @@ func (c Edit) apply(s State, a entryContext) (State, error) {
 	if err := c.check(); err != nil {
 		return s, err
 	}
-	e := editor{State: s, before: s, rev: a.rev, at: a.at, holders: c.Holders}
+	e := editor{State: s, before: s, rev: a.rev, at: a.at, holders: c.Holders, plainArgsOnly: c.plainArgsOnly}
 	for _, r := range c.Deletes {
 		if err := e.delete(r); err != nil {
 			return s, inObject(r, err)
@@ -130,6 +133,8 @@ type editor struct {
 	rev     Revision
 	at      time.Time
 	holders []string // see Edit.Holders
+
+	plainArgsOnly bool // see Edit
 
 	networksChanged bool
 	changedProfiles []string
@@ -191,7 +196,7 @@ func (e *editor) putProfiles(puts []Object) error {
 		if exists && p.same(&old) {
 			continue
 		}
-		if err := p.check(); err != nil {
+		if err := cmp.Or(p.check(), e.checkArgsFormat(o)); err != nil {
 			return inObject(o.Ref(), err)
 		}
 		e.State = e.storeProfile(p, e.rev)
@@ -232,7 +237,7 @@ func (e *editor) putNodes(puts []Object) error {
 		if exists && n.same(old) {
 			continue
 		}
-		err := n.check()
+		err := cmp.Or(n.check(), e.checkArgsFormat(o))
 		if err == nil {
 			err = e.checkReferences(n.Image, old.Image, n.Profiles)
 		}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 )
 
@@ -238,6 +239,9 @@ func (r *EntryDecoder) decode(b []byte, format int) (Entry, error) {
 	}
 	if len(b) <= compressAbove { // or its buffer is too large to keep
 		r.idle = d
+	}
+	if edit, ok := c.(*Edit); ok && head.Format < specialArgsFormat {
+		edit.plainArgsOnly = slices.ContainsFunc(edit.Puts, Object.hasSpecialArgs)
 	}
 	e := Entry{Command: c, ID: head.ID, If: head.If, At: head.At, Author: head.Author, Message: head.Message}
 	if err := e.check(); err != nil { // snapshots keep parts of it

@@ -40,7 +40,7 @@ const (
 	KindText    FieldKind = "text"    // as it is
 	KindNumber  FieldKind = "number"  // decimal
 	KindBool    FieldKind = "bool"    // true or false
-	KindList    FieldKind = "list"    // words separated by blanks
+	KindList    FieldKind = "list"    // words separated by blanks; see SplitList
 	KindAddress FieldKind = "address" // as net/netip writes it
 	KindNetmask FieldKind = "netmask" // 255.255.255.0
 	KindRate    FieldKind = "rate"    // 100MB
@@ -224,26 +224,25 @@ func FieldByPath(path string) (Field, bool) {
 // NotApplied is how messages describe fields without an effect.
 const NotApplied = "stored, not applied by this release"
 
-// UnappliedPart returns the part of a node with a field that this release stores and does not apply, such as "disks" or
-// "interfaces.default.mtu"; "" if it applies the field. n has the settings of its profiles, or is a
-// profile's. The path is one that Values yields.
+// UnappliedPart returns the part of a node with a field that this release stores and does not apply: the field's path,
+// such as "bmc.vlan", or "disks", of which it applies nothing; "" if it applies the field. n has the settings of its
+// profiles, or is a profile's. The path is one that Values yields.
 func (s State) UnappliedPart(n Settings, path string) string {
 	f, _ := FieldByPath(path)
 	names := splitPath(path)
-	if names[0] != "interfaces" {
-		if f.Applied != "" {
-			return ""
-		}
+	switch {
+	case names[0] == "disks":
 		return names[0]
+	case f.Applied == "":
+		return path
+	case f.Path != "interfaces.*.netmask" && f.Path != "interfaces.*.gateway" && f.Path != "interfaces.*.mtu":
+		return ""
 	}
 	boot := s.BootInterfaces(n) // which the agent configures by DHCP; overlays configure the others
-	if at := slices.IndexFunc(boot, func(i Interface) bool { return pathKey(i.Name) == names[1] }); at >= 0 && !f.NodeOnly {
-		if network, _ := s.NetworkOf(boot[at].IP); network.DHCP == DHCPProxy { // another server sends gateway and MTU
+	if at := slices.IndexFunc(boot, func(i Interface) bool { return pathKey(i.Name) == names[1] }); at >= 0 {
+		if network, _ := s.NetworkOf(boot[at].IP); network.DHCP == DHCPProxy { // another server sends these three
 			return path
 		}
-	}
-	if f.Applied == "" {
-		return path
 	}
 	return ""
 }

@@ -25,6 +25,11 @@ type formatted interface {
 	format() int
 }
 
+// A formattedFields is a struct that reports such a format for one of its fields.
+type formattedFields interface {
+	fieldFormat() formatUse
+}
+
 // A formatRaiser is a command that raises the cluster's format. Its entry is written in the new format, so that a
 // controller that does not read that format stops at it.
 type formatRaiser interface {
@@ -95,6 +100,9 @@ func formatOf(v reflect.Value) (newest formatUse) {
 	}
 	if v.Type().Implements(reflect.TypeFor[formatted]()) {
 		newest = newest.or(formatUse{format: v.Interface().(formatted).format()})
+	}
+	if v.Type().Implements(reflect.TypeFor[formattedFields]()) {
+		newest = newest.or(v.Interface().(formattedFields).fieldFormat())
 	}
 	return newest
 }

@@ -80,8 +80,8 @@ type Interface struct {
 // A BMC is a node's baseboard management controller.
 type BMC struct {
 	Address     netip.Addr        `json:"address,omitzero" warewulf:"ipaddr" field:"node-only" applied:"TestRedfishSwitchesMachines" doc:"IPv4 or IPv6 address of the BMC"`
-	Netmask     Netmask           `json:"netmask,omitempty" warewulf:"netmask" doc:"netmask of its network"`
-	Gateway     netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" doc:"gateway of its network"`
+	Netmask     Netmask           `json:"netmask,omitempty" warewulf:"netmask" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"netmask of its network, for ranges of addresses and for templates"` //nolint:lll // a tag cannot be folded
+	Gateway     netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"gateway of its network, for ranges of addresses and for templates"`  //nolint:lll // a tag cannot be folded
 	User        string            `json:"user,omitempty" warewulf:"username" applied:"TestRedfishSwitchesMachines" doc:"user name"`
 	Password    Secret            `json:"password,omitzero" warewulf:"password" applied:"TestRedfishSwitchesMachines" doc:"password, which is never shown"` // in an Edit nil keeps the present one, and an empty one removes it
 	Port        int               `json:"port,omitempty" warewulf:"port" applied:"TestRedfishSwitchesMachines" doc:"port; default: the driver's"`
@@ -92,7 +92,7 @@ type BMC struct {
 	Console     *bool             `json:"console,omitempty" applied:"TestControllersLogAConsole" doc:"whether a controller logs the serial console all the time; default: false, only while somebody reads it"`
 	Write       *bool             `json:"write,omitempty" warewulf:"write" needs:"reboot" doc:"whether the node configures its BMC like this at boot; default: false"`
 	Template    string            `json:"template,omitempty" warewulf:"template" applied:"TestSiteProgramSwitchesMachines" doc:"program in /etc/samara/power on the controllers that switches the machine, in place of a protocol"`
-	Tags        map[string]string `json:"tags,omitempty" warewulf:"tags" doc:"text for templates"`
+	Tags        map[string]string `json:"tags,omitempty" warewulf:"tags" applied:"TestTemplatesReadTheTagsOfABMC" doc:"text for templates"` //nolint:lll // a tag cannot be folded
 
 	//nolint:lll // a tag cannot be folded
 	System string `json:"system,omitempty" since:"3" field:"node-only" applied:"TestTwoHostsAreToldApart" doc:"ID of the node's system in a Redfish BMC; default: the only host, or the one with its MAC address"`

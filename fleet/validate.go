@@ -87,34 +87,6 @@ func (s Settings) checkWith(checkResource func(Resource) error) error {
 	return s.checkCommands()
 }
 
-// checkKernelArgs keeps an argument one word of one line of a boot script, and reserves the arguments that Samara sets.
-func checkKernelArgs(args []string) error {
-	if len(args) > MaxKernelArgs {
-		return fmt.Errorf("%w kernel arguments: %d, at most %d", ErrInvalid, len(args), MaxKernelArgs)
-	}
-	total := 0
-	for _, a := range args {
-		// These characters are syntax in iPXE scripts.
-		if a == "" || strings.ContainsAny(a, " \t'\"\\`$#;|&") {
-			return fmt.Errorf("%w kernel argument %q: want one word without blanks, quotes, backslashes or any of $ # ; | &", ErrInvalid, a)
-		}
-		if err := checkASCII("kernel argument", a, 512); err != nil {
-			return err
-		}
-		for _, own := range []string{"samara.ctl=", "samara.ca=", "samara.image=", "BOOTIF=", "initrd="} {
-			if strings.HasPrefix(a, own) {
-				return fmt.Errorf("%w kernel argument %q: Samara sets %s itself", ErrInvalid, a, own)
-			}
-		}
-		total += len(a) + 1
-	}
-	// The x86 kernel's command line holds 2047 bytes (COMMAND_LINE_SIZE); ours take up to 700 of them.
-	if total > 1300 {
-		return fmt.Errorf("%w kernel arguments: %d characters in all, at most 1300", ErrInvalid, total)
-	}
-	return nil
-}
-
 func checkOverlays(what string, names []string) error {
 	if len(names) > MaxOverlays {
 		return fmt.Errorf("%w %ss: %d, at most %d", ErrInvalid, what, len(names), MaxOverlays)

@@ -308,7 +308,7 @@ func parseValue(v reflect.Value, text string, lines bool) error {
 	case **bool:
 		*to, err = parseBool(text)
 	case *[]string:
-		if *to = strings.Fields(text); lines {
+		if *to = SplitList(text); lines {
 			*to = strings.Split(text, "\n")
 		}
 	case *netip.Addr:

@@ -111,6 +111,7 @@ func formatChange(ch api.Change) string {
 			fmt.Fprintf(&b, "\nplan at revision %d: %s\n", ch.Revision, countChanges(ch.Changed))
 		}
 	}
+	b.WriteString(formatSeries(ch.Series))
 	needs := nodeNeeds(ch)
 	if nodes := needs[fleet.NeedsReboot.String()]; len(nodes) > 0 {
 		fmt.Fprintf(&b, "reboot required: %s\n", hostlist.Fold(nodes))
@@ -135,6 +136,25 @@ func formatChange(ch api.Change) string {
 	}
 	for _, warning := range ch.Warnings {
 		fmt.Fprintf(&b, "warning: %s\n", printable(warning))
+	}
+	return b.String()
+}
+
+// formatSeries returns a line for each series of addresses, with its first and its last one.
+func formatSeries(all []api.Series) string {
+	const maxSkipped = 4
+	var b strings.Builder
+	for _, s := range all {
+		fmt.Fprintf(&b, "%s counts up from %s (%s) to %s (%s)",
+			printable(s.Field), s.First, s.FirstNode, s.Last, s.LastNode)
+		if len(s.Skipped) > 0 {
+			shown := s.Skipped[:min(len(s.Skipped), maxSkipped)]
+			b.WriteString(", without " + strings.Join(mapSlice(shown, addressText), ", "))
+		}
+		if more := len(s.Skipped) - maxSkipped; more > 0 {
+			fmt.Fprintf(&b, " and %d more", more)
+		}
+		b.WriteString("\n")
 	}
 	return b.String()
 }

@@ -143,12 +143,20 @@ type nodesFunc func(ctx context.Context, c *api.Client, nodes []string, progress
 
 // onNodes runs do with the names of the nodes that args select, for as long as it needs.
 func (a *app) onNodes(cmd *cobra.Command, args []string, do nodesFunc) error {
+	return a.readNodes(cmd, args, nil, do)
+}
+
+// readNodes is onNodes for a command that only reads. If args select no node, it prints none, unless that is nil.
+func (a *app) readNodes(cmd *cobra.Command, args []string, none any, do nodesFunc) error {
 	progress := a.newProgressBar(cmd)
 	defer progress.close()
 	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		nodes, err := nodesToActOn(ctx, cmd, c, args)
+		nodes, err := nodesToActOn(ctx, cmd, c, api.NodeQuery{Select: joinArgs(args), AllowEmpty: none != nil})
 		if err != nil {
 			return err
+		}
+		if len(nodes) == 0 {
+			return a.print(cmd, result{data: none})
 		}
 		return do(ctx, c, mapSlice(nodes, func(n api.NodeView) string { return n.Name }), progress)
 	})
@@ -281,10 +289,10 @@ func orStale[T any](
 	return get(ctx, c)
 }
 
-// nodesToActOn returns the nodes that args select, also without a leader: machines must be switched then too.
-func nodesToActOn(ctx context.Context, cmd *cobra.Command, c *api.Client, args []string) ([]api.NodeView, error) {
+// nodesToActOn returns the nodes that q selects, also without a leader: machines must be switched then too.
+func nodesToActOn(ctx context.Context, cmd *cobra.Command, c *api.Client, q api.NodeQuery) ([]api.NodeView, error) {
 	return orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]api.NodeView, error) {
-		return c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
+		return c.ListNodes(ctx, q)
 	})
 }
 

@@ -89,8 +89,8 @@ func (a *app) completeArgs(n int, list lister) completion {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		typed := word[:strings.LastIndexByte(word, ',')+1]
-		if strings.HasPrefix(word[len(typed):], "!") {
-			typed += "!"
+		if strings.IndexAny(word[len(typed):], "!~") == 0 {
+			typed = word[:len(typed)+1]
 		}
 		return mapSlice(found, func(name string) string { return typed + name }), cobra.ShellCompDirectiveNoFileComp
 	}
@@ -105,8 +105,11 @@ func completeFlag(cmd *cobra.Command, flag string, f completion) {
 
 // completeFlagNames is completeFlag with what list returns.
 func (a *app) completeFlagNames(cmd *cobra.Command, flag string, list lister) {
-	completeFlag(cmd, flag, a.completeArgs(math.MaxInt, list))
+	completeFlag(cmd, flag, a.completeList(list))
 }
+
+// completeList is completeArgs for the value of a flag.
+func (a *app) completeList(list lister) completion { return a.completeArgs(math.MaxInt, list) }
 
 // completeNodes completes a selection of nodes.
 func (a *app) completeNodes(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {

@@ -55,7 +55,7 @@ selected nodes must have the same. Settings such as "samara profile set gpu
 		}
 		var nodes []api.NodeView
 		err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			nodes, err = c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
+			nodes, err = c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), AllowEmpty: profile == ""})
 			return err
 		})
 		switch {

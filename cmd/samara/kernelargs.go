@@ -3,6 +3,8 @@ package main
 import (
 	"regexp"
 	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
 )
 
 // A comma separates the words of --kernelargs, but the value of a kernel argument may be a list, too. These patterns
@@ -18,9 +20,54 @@ var (
 	wordOption = regexp.MustCompile(`^[^=]+\.[^=]+=.*[^0-9,]{2}`)
 	// ownArgument matches what is an argument of its own wherever it stands.
 	ownArgument = regexp.MustCompile(`=|^~|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|ro|rw|single|nomodeset)$`)
+	// wellKnownArgument matches what is hardly ever a part of the argument before it, unless that is a listArgument.
+	wellKnownArgument = regexp.MustCompile(`^~|^[\w-]+\.[\w.-]+=|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|nomodeset)$`)
 	// likelyArgument matches more words that can stand alone.
 	likelyArgument = regexp.MustCompile(`^no[a-z_]+$|^(debug|emergency|rescue|ignore_loglevel|threadirqs)$`)
 )
+
+// joinKernelArgs returns the arguments of a line that was split at commas. It warns of each comma that it had to guess.
+func (v *namedValue) joinKernelArgs(parts []string) []string {
+	var args []string
+	for _, part := range parts {
+		quoted := strings.HasPrefix(part, `"`)
+		if !strings.Contains(part, " ") { // otherwise the quotes are the kernel's
+			part = unquoteCSV(part)
+		}
+		if len(args) == 0 || part == "" {
+			args = append(args, fleet.SplitList(part)...)
+			continue
+		}
+		last := args[len(args)-1]
+		joins := continuesKernelArg(last, part)
+		switch {
+		case quoted || !isAmbiguousComma(last, part, joins):
+		case joins:
+			v.warnf("%s,%s is one argument; if it is two, separate them by a space", last, part)
+		default:
+			v.warnf("%s and %s are two arguments; if they are one, use --kernel-arg, which does not split", last, part)
+		}
+		if joins {
+			args, part = args[:len(args)-1], last+","+part
+		}
+		args = append(args, fleet.SplitList(part)...)
+	}
+	return args
+}
+
+// isAmbiguousComma reports whether the comma between arg and next could also mean the opposite of joins.
+func isAmbiguousComma(arg, next string, joins bool) bool {
+	name, _, hasValue := strings.Cut(arg, "=")
+	switch {
+	case !hasValue || strings.HasSuffix(arg, `"`) || strings.HasPrefix(next, name+"="):
+		return false
+	case listArgument.MatchString(arg):
+		return !joins
+	case joins:
+		return !strings.ContainsAny(next[:1], "0123456789") && !strings.ContainsAny(next, ":@/")
+	}
+	return !wellKnownArgument.MatchString(next)
+}
 
 // continuesKernelArg reports whether what follows a comma belongs to the kernel argument before it.
 func continuesKernelArg(arg, next string) bool {
@@ -29,7 +76,7 @@ func continuesKernelArg(arg, next string) bool {
 		return false
 	case '0' <= next[0] && next[0] <= '9': // console=ttyS0,115200
 		return true
-	case !strings.Contains(arg, "=") || ownArgument.MatchString(next):
+	case !strings.Contains(arg, "=") || strings.HasSuffix(arg, `"`) || ownArgument.MatchString(next):
 		return false
 	case listArgument.MatchString(arg), strings.ContainsAny(next, ":@/"):
 		return true

@@ -125,6 +125,7 @@ func hostAddresses() ([]netip.Prefix, error) {
 func run(ctx context.Context, e environment, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	root := newRoot(e)
 	root.SetArgs(args)
+	warnOfRepeatedFlags(root, args)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
@@ -256,6 +257,8 @@ for any other error.`
 	completeFlag(root, "output", cobra.FixedCompletions([]string{"table", "json", "yaml", "name", "csv"}, cobra.ShellCompDirectiveNoFileComp))
 	nameArgumentErrors(root)
 	acceptFlagAliases(root)
+	readAllLines(root)
+	a.completeOtherFlags(root)
 	return root
 }
 

@@ -38,6 +38,7 @@ func newNetworkAdd(a *app) *cobra.Command {
 
 func newNetworkSet(a *app) *cobra.Command {
 	var o api.ChangeOptions
+	var items itemChanges
 	cmd := &cobra.Command{
 		Use:   "set NETWORK",
 		Short: "Change a network",
@@ -49,13 +50,16 @@ rejected if the address of a node would no longer be valid.`,
 		ValidArgsFunction: a.completeArgs(1, networkNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			fields := networkChanges(cmd)
-			if len(fields) == 0 {
+			p := api.Patch{Kind: fleet.ObjectNetwork, Select: args[0]}
+			p.Add, p.Remove = fieldValues(items.added), fieldValues(items.removed)
+			if len(fields)+len(p.Add)+len(p.Remove) == 0 {
 				return errNoChange(cmd)
 			}
-			return a.patch(cmd, api.Patch{Kind: fleet.ObjectNetwork, Select: args[0]}, fields, o)
+			return a.patch(cmd, p, fields, o)
 		},
 	}
 	networkFlags(cmd)
+	items.add(cmd, itemFlag{"dns", "dns", "name server `address`"})
 	changeFlags(cmd, &o)
 	ignoredYesFlag(cmd)
 	return cmd

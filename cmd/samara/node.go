@@ -22,8 +22,9 @@ exists.
 
 For a range of nodes, --ip and --ipmiaddr are the addresses of the first node.
 The other addresses count up from there and skip the network address, the
-broadcast address and the gateway. If you do not know a machine's MAC address,
-let it boot: "samara node unknown" then lists it.`,
+broadcast address and the gateway. Addresses of BMCs that pass .255 need
+--ipminetmask. If you do not know a machine's MAC address, let it boot: "samara
+node unknown" then lists it.`,
 		Example: `  samara node add n1 --mac 52:54:00:12:34:56 --ip 10.1.0.11 --image debian
   samara node add 'n[001-100]' --ip 10.1.0.11 --profile default,gpu --rack r1
   samara node add 'n[1-2]' --mac 52:54:00:00:00:01,52:54:00:00:00:02 --ip 10.1.0.11 --dry-run`,
@@ -38,6 +39,9 @@ keep their values. The value '' or UNSET unsets a field, so that the node
 inherits it from its profiles again. For several nodes, --ip and --ipmiaddr are
 the addresses of the first node, from which the others count up.
 
+A flag for a list replaces the node's own list. The flags --add-... and
+--remove-... change one item of it, which they do not split at commas.
+
 The command prints what changed, and which running nodes need a refresh of their
 overlays or a reboot for it. It reboots nothing and does not ask for
 confirmation: preview a change with --dry-run, and undo it with "samara
@@ -45,6 +49,7 @@ rollback".`,
 		Example: `  samara node set 'n[001-100]' --image debian
   samara node set '@rack3,!n7' --profile default,gpu --dry-run
   samara node set '&profile=gpu' --kernelargs quiet,nouveau.modeset=0 -m 'use the new driver'
+  samara node set @all --add-kernel-arg console=ttyS0,115200 --remove-kernel-arg quiet
   samara node set 'n[001-100]' --ipmiaddr 10.2.0.1 --ipmiuser root --ipmipass secret
   samara node set n1 --netname ib0 --type infiniband --netdev ib0 --ip 10.3.0.1
   samara node set n1 --netdel ib0`,

@@ -30,7 +30,7 @@ files is not shown. The exit status is 1 if a node could not be checked.`,
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "also list everything else that was written over the image")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, nodes []string, bar *progressBar) error {
+		read := func(ctx context.Context, c *api.Client, nodes []string, bar *progressBar) error {
 			found, err := c.DiffNodes(ctx, api.DiffRequest{Nodes: nodes, All: all}, bar.update)
 			if err != nil {
 				return err
@@ -43,7 +43,8 @@ files is not shown. The exit status is 1 if a node could not be checked.`,
 				return fmt.Errorf("%s not checked", count(len(found.Unchecked), "node"))
 			}
 			return nil
-		})
+		}
+		return a.readNodes(cmd, args, api.NodeDiffs{Differences: []drift.Shared{}}, read)
 	}
 	return cmd
 }

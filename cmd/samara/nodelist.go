@@ -61,7 +61,7 @@ failed unit. The reason is truncated. "samara node show", "samara status" and
 		if err != nil {
 			return result{}, err
 		}
-		nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args)})
+		nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), AllowEmpty: true})
 		if err != nil {
 			return result{}, err
 		}

@@ -42,7 +42,11 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 		Example: fmt.Sprintf("  samara power %s 'n[001-100]'\n  samara power %s @rack3", action, action),
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
+		var none any
+		if action == power.Status {
+			none = []power.Result{}
+		}
+		act := func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
 			if ends {
 				if err := a.confirm(cmd, yes, fmt.Sprintf("%s %s (%s)", action, fleet.FoldNames(names), count(len(names), "node"))); err != nil {
 					return err
@@ -54,7 +58,8 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 			}
 			bar.close()
 			return a.printPower(cmd, results)
-		})
+		}
+		return a.readNodes(cmd, args, none, act)
 	}
 	if ends {
 		yesFlag(cmd, &yes)

@@ -26,14 +26,15 @@ shown together. The exit status is 1 if a node has a problem.`,
 		ValidArgsFunction: a.completeNodes,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
+		read := func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
 			checks, err := c.CheckPower(ctx, api.PowerCheckRequest{Nodes: names}, bar.update)
 			if err != nil {
 				return err
 			}
 			bar.close()
 			return a.printChecks(cmd, checks)
-		})
+		}
+		return a.readNodes(cmd, args, []power.Check{}, read)
 	}
 	return cmd
 }

@@ -35,7 +35,7 @@ each has one line, followed by the sensors that are not ok.`,
 		if events < 0 || events > power.MaxEvents {
 			return usagef("--events %d: want 0 to %d", events, power.MaxEvents)
 		}
-		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
+		read := func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
 			var found []power.Sensors
 			for some := range slices.Chunk(names, api.MaxSensorNodes) {
 				more, err := c.ReadSensors(ctx, api.SensorsRequest{Nodes: some, Events: events}, bar.update)
@@ -46,7 +46,8 @@ each has one line, followed by the sensors that are not ok.`,
 			}
 			bar.close()
 			return a.printSensors(cmd, found, all || len(found) == 1)
-		})
+		}
+		return a.readNodes(cmd, args, []power.Sensors{}, read)
 	}
 	return cmd
 }

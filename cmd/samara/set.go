@@ -23,11 +23,12 @@ func (a *app) newAdd(kind string, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = cobra.MinimumNArgs(1)
 	cmd.ValidArgsFunction = cobra.NoFileCompletions
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		fields, err := flags.changes()
+		p := api.Patch{Kind: kind, Select: joinArgs(args), Create: true}
+		fields, err := flags.changes(&p)
 		if err != nil {
 			return err
 		}
-		return a.patch(cmd, api.Patch{Kind: kind, Select: joinArgs(args), Create: true}, fields, o)
+		return a.patch(cmd, p, fields, o)
 	}
 	flags.add(a, cmd, kind)
 	changeFlags(cmd, &o)
@@ -47,7 +48,8 @@ func (a *app) newSet(kind string, cmd *cobra.Command) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		fields, err := flags.changes()
+		p := api.Patch{Kind: kind, Select: selected(args), Remove: fieldValues(removed)}
+		fields, err := flags.changes(&p)
 		if err != nil {
 			return err
 		}
@@ -56,13 +58,14 @@ func (a *app) newSet(kind string, cmd *cobra.Command) *cobra.Command {
 				return usagef("--drop-interface cannot be combined with --%s", f.flag)
 			}
 		}
-		if len(fields)+len(removed) == 0 {
+		if len(fields)+len(p.Add)+len(p.Remove) == 0 {
 			return errNoChange(cmd)
 		}
-		return a.patch(cmd, api.Patch{Kind: kind, Select: selected(args), Remove: fieldValues(removed)}, fields, o)
+		return a.patch(cmd, p, fields, o)
 	}
 	flags.add(a, cmd, kind)
 	remove.add(cmd)
+	a.completeRemovals(cmd)
 	changeFlags(cmd, &o)
 	ignoredYesFlag(cmd)
 	return cmd
@@ -85,6 +88,7 @@ func (a *app) newUnset(kind string, cmd *cobra.Command) *cobra.Command {
 		return a.patch(cmd, api.Patch{Kind: kind, Select: selected(args), Remove: fieldValues(fields)}, nil, o)
 	}
 	flags.add(cmd, kind)
+	a.completeUnset(cmd)
 	changeFlags(cmd, &o)
 	ignoredYesFlag(cmd)
 	return cmd
@@ -98,11 +102,12 @@ func (a *app) newCopy(kind string, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = cobra.MinimumNArgs(2)
 	cmd.ValidArgsFunction = a.completeKind(kind)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		fields, err := flags.changes()
+		p := api.Patch{Kind: kind, From: args[0], Select: joinArgs(args[1:])}
+		fields, err := flags.changes(&p)
 		if err != nil {
 			return err
 		}
-		return a.patch(cmd, api.Patch{Kind: kind, From: args[0], Select: joinArgs(args[1:])}, fields, o)
+		return a.patch(cmd, p, fields, o)
 	}
 	flags.add(a, cmd, kind)
 	changeFlags(cmd, &o)

@@ -11,7 +11,8 @@
 //	!n7  !@rack3        but not these
 //
 // The items of the first two kinds are added up; where there are none, it is all nodes. Each condition leaves those for
-// which it holds, and each exception takes away, wherever it stands. A selection of no nodes is an error.
+// which it holds, and each exception takes away, wherever it stands. A selection of no nodes is an error, except in a
+// list: see Selection.Matches.
 package selection
 
 import (
@@ -229,6 +230,15 @@ func (s Selection) Names() ([]string, bool, error) {
 // Of returns the names of the nodes that s chooses, at least one: in the order of s where that names them, else by name.
 // The error is fleet.ErrNotFound if a node, a rack or a profile that s names does not exist, or if no node is left.
 func (s Selection) Of(c Cluster) ([]string, error) {
+	chosen, err := s.Matches(c)
+	if err == nil && len(chosen) == 0 {
+		return nil, fmt.Errorf("nodes %q: %w: there is no such node", s.text, fleet.ErrNotFound)
+	}
+	return chosen, err
+}
+
+// Matches is Of for what only reads: it is no error that no node is left.
+func (s Selection) Matches(c Cluster) ([]string, error) {
 	v := newView(c)
 	from := s.from
 	if len(from) == 0 {
@@ -253,9 +263,5 @@ func (s Selection) Of(c Cluster) ([]string, error) {
 	for _, name := range without {
 		gone[name] = true
 	}
-	chosen = slices.DeleteFunc(chosen, func(name string) bool { return gone[name] })
-	if len(chosen) == 0 {
-		return nil, fmt.Errorf("nodes %q: %w: there is no such node", s.text, fleet.ErrNotFound)
-	}
-	return chosen, nil
+	return slices.DeleteFunc(chosen, func(name string) bool { return gone[name] }), nil
 }

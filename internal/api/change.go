@@ -25,6 +25,8 @@ type Change struct {
 
 	// NotRunning are the affected nodes that do not run. They get the change when they boot.
 	NotRunning []string `json:"not_running,omitempty"`
+
+	Series []Series `json:"series,omitempty"` // addresses that were counted up
 }
 
 // The parts of a Change.

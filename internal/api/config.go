@@ -40,6 +40,8 @@ type (
 	Patch = patch.Patch
 	// A FieldValue sets one field of every object that a Patch selects.
 	FieldValue = patch.FieldValue
+	// A Series is the addresses that a Patch has counted up.
+	Series = patch.Series
 )
 
 // A SecretRef names a field that is set and not shown.
@@ -113,10 +115,13 @@ func revisionOf(query url.Values, name string) (fleet.Revision, error) {
 // patchConfig changes the objects of one kind that a selection names.
 func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, error) {
 	r.choosesPrimary = p.Touches("primary_network")
-	return s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-		edit, err := p.Edit(state, s.observer(state))
-		return r.maskPasswords(edit), state.Unchanged(edit, fleet.MaxConditions/2), err
+	var result patch.Result
+	done, err := s.ChangeConfig(ctx, r, func(state fleet.State) (_ fleet.Edit, _ []fleet.Condition, err error) {
+		result, err = p.Apply(state, s.observer(state))
+		return r.maskPasswords(result.Edit), state.Unchanged(result.Edit, fleet.MaxConditions/2), err
 	})
+	done.Series, done.Warnings = result.Series, append(done.Warnings, result.Warnings...)
+	return done, err
 }
 
 // editConfig puts and deletes whole objects. Few large bodies are read at a time.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/events"
+	"github.com/samara-hpc/samara/internal/patch"
 )
 
 // The endpoints of events. Both work without a quorum.
@@ -93,7 +94,7 @@ func (s *Server) followEvents(ctx context.Context, r *Request, filter events.Fil
 	if len(page.Events) == 0 {
 		return page, nil
 	}
-	// A selection such as @rack3 or &state=failing may have lost its last node since the reader began.
+	// A selection such as @rack3 may have lost its last node since the reader began.
 	if filter.Nodes, err = s.eventNodes(s.Store.State(), query); err != nil && !errors.Is(err, fleet.ErrNotFound) {
 		return EventPage{}, err
 	}
@@ -124,7 +125,7 @@ func (s *Server) eventNodes(state fleet.State, query url.Values) (map[string]boo
 	if !query.Has(selectParam) {
 		return nil, nil
 	}
-	names, err := selectNodes(state, s.observer(state), query.Get(selectParam), false)
+	names, err := patch.MatchNodes(state, s.observer(state), query.Get(selectParam))
 	nodes := make(map[string]bool, len(names))
 	for _, name := range names {
 		nodes[name] = true

@@ -6,6 +6,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/hardware"
+	"github.com/samara-hpc/samara/internal/patch"
 )
 
 // A HardwareRequest gives nodes the hardware that they found as their settings.
@@ -29,7 +30,7 @@ func (c *Client) FillHardware(ctx context.Context, selection string, o ChangeOpt
 func (s *Server) fillHardware(ctx context.Context, r *Request, body HardwareRequest) (Change, error) {
 	var warnings []string
 	done, err := s.ChangeConfig(ctx, r, func(state fleet.State) (edit fleet.Edit, _ []fleet.Condition, err error) {
-		names, err := selectNodes(state, s.observer(state), body.Select, false)
+		names, err := patch.SelectNodes(state, s.observer(state), body.Select)
 		if err != nil {
 			return edit, nil, err
 		}

@@ -10,7 +10,6 @@ import (
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/patch"
 )
@@ -20,6 +19,8 @@ const (
 	selectParam   = "select"   // see package selection
 	limitParam    = "limit"    // of the page; the answer's Link header names the next one
 	resolvedParam = "resolved" // "1": with the fields of their profiles
+
+	emptyParam = "allow_empty" // "1": a selection without nodes is an empty list, not an error
 )
 
 // maxPage bounds the limit of a list.
@@ -75,14 +76,17 @@ func (s *Server) listNodes(_ context.Context, r *Request, _ None) ([]NodeView, e
 	return s.viewNodes(page, cmp.Or(min(limit, r.State.CountNodes()), r.State.CountNodes())), nil
 }
 
-// selectNodes returns the names of the nodes that a selection stands for. New ones must be named.
-func selectNodes(s fleet.State, observed selection.Observer, text string, create bool) ([]string, error) {
-	return patch.SelectNodes(s, observed, text, create)
-}
-
 // selectedNodes returns views of the nodes in a selection, in its order.
 func (s *Server) selectedNodes(r *Request, text string, resolved bool) ([]NodeView, error) {
-	names, err := selectNodes(r.State, s.observer(r.State), text, false)
+	mayBeEmpty, err := flagOf(r.Request, emptyParam)
+	if err != nil {
+		return nil, err
+	}
+	choose := patch.SelectNodes
+	if mayBeEmpty {
+		choose = patch.MatchNodes
+	}
+	names, err := choose(r.State, s.observer(r.State), text)
 	if err != nil {
 		return nil, err
 	}
@@ -295,6 +299,7 @@ type NodeQuery struct {
 	Unresolved bool   // without the fields of their profiles
 	After      string // only those whose names come after that one
 	Limit      int    // at most so many, up to 10,000: fewer are the last ones. 0 is no limit
+	AllowEmpty bool   // Select may leave no node. Only for what reads: nothing must be done to an empty selection
 }
 
 func (q NodeQuery) values() url.Values {
@@ -304,6 +309,9 @@ func (q NodeQuery) values() url.Values {
 	}
 	if q.Select != "" {
 		v.Set(selectParam, q.Select)
+	}
+	if q.AllowEmpty {
+		v.Set(emptyParam, "1")
 	}
 	if q.After != "" {
 		v.Set(AfterParam, q.After)

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/patch"
 	"github.com/samara-hpc/samara/internal/problem"
 )
 
@@ -148,7 +149,7 @@ func (s *Server) endSilence(ctx context.Context, r *Request, _ None) (SilenceCha
 func (s *Server) silenceOf(r *Request, code, selection string, selects bool) (c SilenceChange, err error) {
 	c.Code = code
 	if _, err = problem.ParseCode(code); err == nil && selects {
-		c.Nodes, err = selectNodes(r.State, s.observer(r.State), selection, false)
+		c.Nodes, err = patch.SelectNodes(r.State, s.observer(r.State), selection)
 	}
 	return c, err
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/patch"
 	"github.com/samara-hpc/samara/internal/rollout"
 )
 
@@ -58,7 +59,7 @@ func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
 func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest) (RolloutView, error) {
 	cluster, observer := s.rolloutCluster(r.State), s.observer(r.State)
 	plan, err := cluster.Plan(q, func(text string) ([]string, error) {
-		return selectNodes(r.State, observer, text, false)
+		return patch.SelectNodes(r.State, observer, text)
 	})
 	if err == nil && len(plan.Waves) == 0 {
 		return RolloutView{Rollout: plan}, nil
@@ -83,7 +84,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 }
 
 func (s *Server) holdNodes(ctx context.Context, r *Request, q HoldRequest) (fleet.HoldNodes, error) {
-	names, err := selectNodes(r.State, s.observer(r.State), q.Select, false)
+	names, err := patch.SelectNodes(r.State, s.observer(r.State), q.Select)
 	c := fleet.HoldNodes{Names: names, Hold: q.Hold}
 	if err == nil {
 		_, err = s.Change(ctx, r, c)

@@ -90,7 +90,8 @@ var (
 		doc: "Replace the CA and the gossip key while the old ones stay valid, or end that.", query: []string{whyParam}}
 
 	listNodes = Endpoint[None, []NodeView]{method: http.MethodGet, pattern: "/v1/nodes", allow: viewers, reads: consistentRead,
-		doc: "All nodes, or the selected ones, by name.", query: []string{selectParam, resolvedParam, limitParam, AfterParam}}
+		doc:   "All nodes, or the selected ones, by name.",
+		query: []string{selectParam, emptyParam, resolvedParam, limitParam, AfterParam}}
 	getNode = Endpoint[None, NodeView]{method: http.MethodGet, pattern: "/v1/nodes/{node}", allow: viewers, reads: consistentRead,
 		doc: "One node.", query: []string{resolvedParam}}
 	listBoots = Endpoint[None, []fleet.Boot]{method: http.MethodGet, pattern: "/v1/nodes/{node}/boots", allow: viewers,

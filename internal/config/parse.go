@@ -281,6 +281,12 @@ func (p *parser) countAddress(nodes []fleet.Node, key *yaml.Node, part, path str
 		p.addRangeError(key, part, path, err.Error())
 		return
 	}
+	from, to := first.AsSlice(), all[len(all)-1].AsSlice()
+	if !within.IsValid() && first.Is4() && [3]byte(from) != [3]byte(to) {
+		p.addWarning(key, fmt.Sprintf("%s counts up to %s and skips the addresses that end in .255 and .0, since "+
+			"neither a network of these files nor a netmask beside it decides whether they are usable; add one of them",
+			path, all[len(all)-1]))
+	}
 	for i := range nodes {
 		*field(&nodes[i]) = all[i]
 	}

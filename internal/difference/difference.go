@@ -346,7 +346,7 @@ func (c *Comparer) needsOf(f Field, before, after any) string {
 		c.known[f.Name] = field
 	}
 	part := ""
-	if field.Applied == "" || strings.HasPrefix(f.Name, "interfaces.") || strings.HasSuffix(f.Name, "_overlays") {
+	if field.Applied == "" || strings.HasPrefix(f.Name, "interfaces.") {
 		if f.Is == "" { // whether it was applied
 			part = c.Before.UnappliedPart(SettingsOf(before, c.resolveBefore), f.Name)
 		} else if part = c.After.UnappliedPart(SettingsOf(after, c.resolveAfter), f.Name); part != "" {

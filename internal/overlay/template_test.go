@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
 // newSite returns a site with the nodes n1 to n3, one overlay named "site" with these files, by path, and secrets. Every node has the
@@ -118,6 +119,17 @@ func TestTemplatesOfWarewulf(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTemplatesReadTheTagsOfABMC(t *testing.T) {
+	s := newSite(t, map[string]string{"/etc/x.ww": "{{ .Ipmi.Tags.slot }}"})
+	s = withNode(t, s, "n1", func(n *fleet.Node) { n.BMC.Tags = map[string]string{"slot": "3"} })
+	files, err := render(t, s, "n1")
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, _ := s.State.Node("n1")
+	settings.Observe(t, n, "bmc.tags.slot", files["/etc/x"])
 }
 
 func TestTemplateMakesSeveralFiles(t *testing.T) {

@@ -3,14 +3,12 @@ package patch
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
-	"github.com/samara-hpc/samara/internal/difference"
 )
 
 // A Patch changes objects of one kind, all or none. It creates, renames or deletes the objects that Select names, or
@@ -23,11 +21,13 @@ type Patch struct {
 	Rename string `json:"rename,omitempty"` // the new name of the one selected object, also where profiles are used
 	Delete bool   `json:"delete,omitempty"`
 
-	// Remove comes before Set. Each field, or part such as "interfaces.ib0", must be set in one of the objects at least. With a
-	// Value it is a line of the cluster's authorized_keys, or the comment of one.
+	// Remove without a Value comes before Set, and unsets a field or a part such as "interfaces.ib0". With a Value it
+	// comes after Set, and removes one item from a list; an item that profiles add is negated with ~. One of the objects
+	// at least must have what is removed. An item of the cluster's authorized_keys is a line, or the comment of one.
 	Remove []FieldValue `json:"remove,omitempty"`
-	Add    []FieldValue `json:"add,omitempty"` // lines of the cluster's authorized_keys
-	Set    []FieldValue `json:"set,omitempty"`
+	// Add comes last, and adds one item to a list, unless the object has it already, by itself or by its profiles.
+	Add []FieldValue `json:"add,omitempty"`
+	Set []FieldValue `json:"set,omitempty"`
 }
 
 // A FieldValue sets one field of every selected object.
@@ -44,8 +44,30 @@ const authorizedKeys = "authorized_keys"
 // defaultProfile is used by nodes that are created without profiles, if it exists.
 const defaultProfile = "default"
 
-// Edit returns what p changes in a state.
-func (p Patch) Edit(s fleet.State, observed selection.Observer) (fleet.Edit, error) {
+// A Result is what a patch changes in a state.
+type Result struct {
+	Edit     fleet.Edit
+	Series   []Series
+	Warnings []string
+}
+
+// Apply returns what p changes in a state.
+func (p Patch) Apply(s fleet.State, observed selection.Observer) (Result, error) {
+	edit, err := p.selected(s, observed)
+	if err != nil || p.Delete || p.Rename != "" {
+		return Result{Edit: edit}, err
+	}
+	e := editor{Patch: p, state: s, objects: edit.Puts, resolve: s.Resolver(), ofProfiles: map[[2]string]string{}}
+	for _, step := range []func() error{e.removeFields, e.editKeys, e.setFields, e.editLists, e.countAddresses} {
+		if err := step(); err != nil {
+			return Result{}, err
+		}
+	}
+	return Result{Edit: edit, Series: e.series, Warnings: e.warnings}, nil
+}
+
+// selected returns what p deletes or renames, or else the objects whose fields it sets.
+func (p Patch) selected(s fleet.State, observed selection.Observer) (fleet.Edit, error) {
 	names, err := p.names(s, observed)
 	if err != nil {
 		return fleet.Edit{}, err
@@ -80,34 +102,6 @@ func (p Patch) Edit(s fleet.State, observed selection.Observer) (fleet.Edit, err
 			return fleet.Edit{}, err
 		}
 	}
-	resolve := s.Resolver()
-	pathIn := func(o fleet.Object, path string) string {
-		if strings.HasPrefix(path, "interfaces.") && (o.Node != nil || o.Profile != nil) {
-			return difference.SettingsOf(o, resolve).InterfacePath(path)
-		}
-		return path
-	}
-	for _, v := range p.Remove {
-		if err := remove(s, v, edit.Puts, pathIn); err != nil {
-			return fleet.Edit{}, err
-		}
-	}
-	for _, v := range p.Add {
-		if err := addLine(v, edit.Puts[0].Cluster); err != nil {
-			return fleet.Edit{}, err
-		}
-	}
-	for _, v := range p.Set {
-		values, err := p.values(s, v, len(refs))
-		if err != nil {
-			return fleet.Edit{}, &fleet.Refusal{Field: v.Field, Err: err}
-		}
-		for i, o := range edit.Puts {
-			if err := o.Set(pathIn(o, v.Field), values[i]); err != nil {
-				return fleet.Edit{}, err
-			}
-		}
-	}
 	return edit, nil
 }
 
@@ -124,71 +118,12 @@ func (p Patch) only(what string) error {
 	return nil
 }
 
-// remove unsets a field or a part in all objects, or removes a line of a list.
-func remove(s fleet.State, v FieldValue, objects []fleet.Object, pathIn func(fleet.Object, string) string) error {
-	if v.Value != "" {
-		return removeLine(v, objects[0].Cluster)
-	}
-	found := false
-	for _, o := range objects {
-		stored, _ := s.Object(o.Ref()) // with its secrets
-		path := pathIn(o, v.Field)
-		found = found || stored.Has(path)
-		if err := o.Set(path, ""); err != nil {
-			return err
-		}
-	}
-	if found {
-		return nil
-	}
-	if len(objects) > 1 {
-		return fmt.Errorf("%s: %w on any of %d %ss", v.Field, fleet.ErrNotFound, len(objects), objects[0].Ref().Kind)
-	}
-	reason := fmt.Errorf("%s: %w", v.Field, fleet.ErrNotFound)
-	if o := objects[0]; o.Node != nil {
-		why, _ := s.Provenance(o.Node.Name) // a new node has nothing to explain
-		for _, p := range why {
-			if p.Field == v.Field || strings.HasPrefix(p.Field, v.Field+".") {
-				reason = fmt.Errorf("%s: %w on the node itself, which has it from profile %s", v.Field, fleet.ErrNotFound, p.Source)
-			}
-		}
-	}
-	return &fleet.Refusal{Object: objects[0].Ref(), Err: reason}
-}
-
-// addLine adds a line to the authorized keys, unless they have it.
-func addLine(v FieldValue, c *fleet.ClusterSettings) error {
-	if c == nil || v.Field != authorizedKeys {
-		return fmt.Errorf("%w patch: lines can be added to the cluster's %s alone", fleet.ErrInvalid, authorizedKeys)
-	}
-	if !slices.Contains(c.AuthorizedKeys, v.Value) {
-		c.AuthorizedKeys = append(slices.Clone(c.AuthorizedKeys), v.Value)
-	}
-	return nil
-}
-
-// removeLine removes the one authorized key that is v, or has it as its comment.
-func removeLine(v FieldValue, c *fleet.ClusterSettings) error {
-	if c == nil || v.Field != authorizedKeys {
-		return fmt.Errorf("%w patch: lines can be removed from the cluster's %s alone", fleet.ErrInvalid, authorizedKeys)
-	}
-	left := slices.DeleteFunc(slices.Clone(c.AuthorizedKeys), func(key string) bool { return key == v.Value || strings.HasSuffix(key, " "+v.Value) })
-	switch len(c.AuthorizedKeys) - len(left) {
-	case 0:
-		return fmt.Errorf("key %.100q: %w; samara cluster show lists the keys", v.Value, fleet.ErrNotFound)
-	case 1:
-		c.AuthorizedKeys = left
-		return nil
-	}
-	return fmt.Errorf("%w key %.100q: several keys have this comment; want the whole line", fleet.ErrInvalid, v.Value)
-}
-
 // names returns the names of the selected objects. Those of nodes that exist are looked up, if that takes a state.
 func (p Patch) names(s fleet.State, observed selection.Observer) ([]string, error) {
 	check := fleet.CheckName
 	switch p.Kind {
 	case fleet.ObjectNode:
-		return SelectNodes(s, observed, p.Select, p.Create || p.From != "")
+		return selectNodes(s, observed, p.Select, p.Create || p.From != "")
 	case fleet.ObjectProfile:
 		check = fleet.CheckLabel
 	case fleet.ObjectNetwork:
@@ -213,8 +148,34 @@ func (p Patch) names(s fleet.State, observed selection.Observer) ([]string, erro
 	return names, nil
 }
 
-// SelectNodes returns the names of the nodes that a selection stands for. New ones must be named.
-func SelectNodes(s fleet.State, observed selection.Observer, text string, create bool) ([]string, error) {
+// SelectNodes returns the names of the nodes that a selection stands for, at least one. Nodes that it only names may
+// not exist.
+func SelectNodes(s fleet.State, observed selection.Observer, text string) ([]string, error) {
+	return selectNodes(s, observed, text, false)
+}
+
+// MatchNodes is SelectNodes for what only reads: it is no error that no node is left.
+func MatchNodes(s fleet.State, observed selection.Observer, text string) ([]string, error) {
+	chosen, err := selection.Parse(text)
+	if err != nil {
+		return nil, fmt.Errorf("%w selection: %w", fleet.ErrInvalid, err)
+	}
+	if names, _, _ := chosen.Names(); len(names) > 0 {
+		return names, nil
+	}
+	return chosen.Matches(clusterOf(s, observed))
+}
+
+func clusterOf(s fleet.State, observed selection.Observer) selection.Cluster {
+	return selection.Cluster{
+		Nodes:    slices.Collect(s.ResolveAll()),
+		Profiles: slices.Collect(s.Profiles()),
+		Observed: observed,
+	}
+}
+
+// selectNodes returns the names of the nodes that a selection stands for. New ones must be named.
+func selectNodes(s fleet.State, observed selection.Observer, text string, create bool) ([]string, error) {
 	chosen, err := selection.Parse(text)
 	if err != nil {
 		return nil, fmt.Errorf("%w selection: %w", fleet.ErrInvalid, err)
@@ -228,7 +189,7 @@ func SelectNodes(s fleet.State, observed selection.Observer, text string, create
 	case create:
 		return nil, fmt.Errorf("%w selection %.100q: new nodes take names, such as n1 or n[001-100]", fleet.ErrInvalid, text)
 	}
-	return chosen.Of(selection.Cluster{Nodes: slices.Collect(s.ResolveAll()), Profiles: slices.Collect(s.Profiles()), Observed: observed})
+	return chosen.Of(clusterOf(s, observed))
 }
 
 // create returns a new object, or a copy of From without what is each node's own.
@@ -301,49 +262,4 @@ func rename(s fleet.State, r fleet.Ref, name string) (fleet.Edit, error) {
 		}
 	}
 	return edit, nil
-}
-
-// values returns the value of a field for each of n objects.
-func (p Patch) values(s fleet.State, v FieldValue, n int) ([]string, error) {
-	f, _ := fleet.FieldByPath(v.Field)
-	values := strings.Split(v.Value, ",")
-	several := f.Kind == fleet.KindAddress || f.Kind == fleet.KindMAC || v.Field == "bmc.certificate" && len(values) > 1
-	if p.Kind != fleet.ObjectNode || !f.NodeOnly || v.Value == "" || !several {
-		return slices.Repeat([]string{v.Value}, n), nil
-	}
-	if len(values) == 1 && n > 1 && f.Kind == fleet.KindAddress {
-		return p.countAddresses(s, v, n)
-	}
-	if len(values) != n {
-		return nil, fmt.Errorf("%w value: %d addresses for %d nodes; want one each, separated by commas", fleet.ErrInvalid, len(values), n)
-	}
-	return values, nil
-}
-
-// countAddresses returns n addresses from that of v on. They stay in its network: one of the cluster's, or else that of
-// the netmask which p sets beside it.
-func (p Patch) countAddresses(s fleet.State, v FieldValue, n int) ([]string, error) {
-	first, err := netip.ParseAddr(v.Value)
-	if err != nil || first.Zone() != "" {
-		return nil, fmt.Errorf("%w address %.60q: want one such as 10.1.0.11", fleet.ErrInvalid, v.Value)
-	}
-	var within netip.Prefix
-	network, known := s.NetworkOf(first)
-	if known {
-		within = network.Subnet
-	}
-	for _, other := range p.Set {
-		if mask, err := fleet.ParseNetmask(other.Value); !known && first.Is4() && err == nil && mask > 0 && other.Field == v.Field[:strings.LastIndex(v.Field, ".")]+".netmask" {
-			within = netip.PrefixFrom(first, int(mask))
-		}
-	}
-	all, err := fleet.ConsecutiveAddresses(first, n, within, network.Gateway)
-	if err != nil {
-		return nil, err
-	}
-	out := make([]string, n)
-	for i, a := range all {
-		out[i] = a.String()
-	}
-	return out, nil
 }

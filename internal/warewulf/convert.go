@@ -42,7 +42,7 @@ func (e *editor) convert(o fleet.Object, to *fleet.Settings, n *node) {
 		{"cluster", n.ClusterName},
 		{"image", value{e.newNames["image"][n.ImageName.text], n.ImageName.line}},
 		{"kernel_version", kernelVersion(n.Kernel)},
-		{"kernel_args", list(e.kernelArgs(o.Ref(), n.Kernel.Args), " \t\n")},
+		{"kernel_args", list(e.kernelArgs(o.Ref(), n.Kernel.Args), "")},
 		{"init", n.Init},
 		{"root", n.Root},
 		{"system_overlays", e.overlayNames(list(n.SystemOverlay, ", "), false)},
@@ -190,14 +190,19 @@ func (e *editor) primaryNetwork(n *node) value {
 // quotedArg matches a kernel argument with quotes.
 var quotedArg = regexp.MustCompile(`\S*("[^"]*"|'[^']*')\S*`)
 
-// kernelArgs returns the arguments without those that have quotes, which may contain blanks.
+// kernelArgs returns the arguments without those in single quotes, which may contain blanks and which the kernel does
+// not know.
 func (e *editor) kernelArgs(of fleet.Ref, args []value) []value {
 	args = slices.Clone(args)
 	for i := range args {
-		for _, quoted := range quotedArg.FindAllString(args[i].text, -1) {
-			e.reject(of, args[i].line, "kernel_args", fmt.Errorf("%w kernel argument %s: want one word without quotes", fleet.ErrInvalid, quoted))
-		}
-		args[i].text = quotedArg.ReplaceAllString(args[i].text, "")
+		args[i].text = quotedArg.ReplaceAllStringFunc(args[i].text, func(arg string) string {
+			if strings.Contains(arg, `"`) {
+				return arg
+			}
+			err := fmt.Errorf("%w kernel argument %s: want double quotes", fleet.ErrInvalid, arg)
+			e.reject(of, args[i].line, "kernel_args", err)
+			return ""
+		})
 	}
 	return args
 }

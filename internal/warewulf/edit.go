@@ -139,20 +139,8 @@ func (e *editor) noteStored(o fleet.Object, all fleet.Settings) {
 		if f, _ := fleet.FieldByPath(path); part != path || f.Kind != fleet.KindList {
 			value = ""
 		}
-		if strings.HasSuffix(part, "_overlays") {
-			if value = strings.Join(slices.DeleteFunc(strings.Fields(value), e.hasOverlay), " "); value == "" {
-				continue // a profile names the one that does not exist
-			}
-		}
 		e.add(NotApplied, e.fileOf(o.Ref()), e.lineOf(o.Ref(), path), o.Ref(), part, value)
 	}
-}
-
-// hasOverlay reports whether an overlay exists after the import. It may be negated.
-func (e *editor) hasOverlay(name string) bool {
-	name = strings.TrimPrefix(name, "~")
-	_, exists := e.state.Overlay(name)
-	return exists || slices.Contains(fleet.ShippedOverlays[:], name)
 }
 
 // nodeNames returns the names of all nodes, first of those that others must not take addresses from.
@@ -237,7 +225,7 @@ func (e *editor) removeRejected(o fleet.Object, r *fleet.Refusal) error {
 	if f, _ := fleet.FieldByPath(r.Field); f.Kind == fleet.KindList && o.Network == nil {
 		for field, value := range o.Values() {
 			if field == r.Field {
-				items = strings.Fields(value)
+				items = fleet.SplitList(value)
 			}
 		}
 	}

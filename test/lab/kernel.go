@@ -47,7 +47,8 @@ func ParseBootScript(text string) (s BootScript) {
 		case command == "initrd":
 			s.Initramfs = urls
 		case command == "imgargs":
-			s.CommandLine = strings.TrimPrefix(args, "vmlinuz ")
+			args = rest[len("vmlinuz "):strings.LastIndex(rest, " ||")]
+			s.CommandLine = strings.ReplaceAll(args, "${samara-nothing}", "")
 		case command == "sleep" && s.Chain == nil:
 			s.Sleep, _ = time.ParseDuration(args + "s")
 		case command == "chain" && s.Sleep == 0 && s.Kernel == nil && strings.HasPrefix(text, "#!ipxe\nchain "):

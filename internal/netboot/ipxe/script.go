@@ -67,7 +67,7 @@ func (b Boot) Script() ([]byte, error) {
 	s.checkProcessor(v.Arch, b.Plan.Interface.MAC, controllers)
 	s.fetch("kernel", "vmlinuz", v.Kernel.Digest.String(), controllers)
 	s.fetch("initrd", initrdName, initramfs, controllers)
-	s.line("imgargs vmlinuz %s || goto failed", args)
+	s.line("imgargs vmlinuz %s || goto failed", escapeArguments(args))
 	s.line("echo %s", escapeText("Samara: starting the kernel"))
 	s.line("boot || goto failed")
 	s.line(":failed")
@@ -107,7 +107,7 @@ func (b Boot) CommandLine() (string, error) {
 		return "", fmt.Errorf("%w CA pin %q: want 64 lower-case hexadecimal digits", fleet.ErrInvalid, b.Pin)
 	}
 	for _, a := range b.Plan.Node.KernelArgs {
-		if err := checkWord(a); err != nil {
+		if err := checkArgument(a); err != nil {
 			return "", fmt.Errorf("node %s: %w", b.Plan.Node.Name, err)
 		}
 	}
@@ -311,17 +311,40 @@ func limitControllers(controllers []fleet.Controller) []fleet.Controller {
 
 func hyphens(m fleet.MAC) string { return strings.ReplaceAll(m.String(), ":", "-") }
 
-// checkWord returns an error if iPXE would not pass a to the kernel unchanged, as one word.
-func checkWord(a string) error {
+// checkArgument returns an error if the kernel would not receive a unchanged, as one argument. iPXE has no escape for
+// ${: it expands the result of an expansion again (iPXE, expand_settings in core/settings.c).
+func checkArgument(a string) error {
 	for i, r := range a {
-		if r <= ' ' || r > '~' || r == '$' || r == '\\' {
+		if r < ' ' || r > '~' || strings.HasPrefix(a[i:], "${") {
 			return fmt.Errorf("%w kernel argument %q: iPXE cannot pass on %q at position %d", fleet.ErrInvalid, a, r, i+1)
 		}
 	}
-	if a == "" || a[0] == '#' || a == "||" || a == "&&" || a == ";" {
+	if strings.Count(a, `"`)%2 != 0 || !slices.Equal(fleet.SplitList(a), []string{a}) {
+		return fmt.Errorf("%w kernel argument %q: want one word, with blanks only in quotes", fleet.ErrInvalid, a)
+	}
+	if endsCommand(a) {
 		return fmt.Errorf("%w kernel argument %q: it ends a command in iPXE", fleet.ErrInvalid, a)
 	}
 	return nil
+}
+
+func endsCommand(word string) bool {
+	return strings.HasPrefix(word, "#") || word == "||" || word == "&&" || word == ";"
+}
+
+// nothing is a setting that is never set, which iPXE expands to no text.
+const nothing = "${samara-nothing}"
+
+// escapeArguments returns the words that iPXE joins to a command line again, with one blank between each two. Within
+// the kernel's quotes, a word may be empty or look like the end of the command.
+func escapeArguments(line string) string {
+	words := strings.Split(line, " ")
+	for i, w := range words {
+		if w == "" || endsCommand(w) {
+			words[i] = nothing + w
+		}
+	}
+	return strings.Join(words, " ")
 }
 
 // escapeText escapes a message for echo: printable ASCII, without anything that iPXE would expand or take for the end of the command

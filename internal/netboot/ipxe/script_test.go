@@ -230,9 +230,29 @@ func FuzzRefusal(f *testing.F) {
 	})
 }
 
+var specialArguments = []string{
+	"memmap=4G$12G", `dyndbg="file x.c +p"`, `dyndbg="file x.c +p ; file y.c  +p # why"`, `a=" || b && \"`,
+	"ds=nocloud;s=http://10.1.0.1/?a&b",
+}
+
+func TestKernelReceivesSpecialCharacters(t *testing.T) {
+	b := testBoot(1)
+	b.Plan.Node.KernelArgs = specialArguments
+	m := newMachine(t, "x86_64", func(string) bool { return false })
+	m.run(mustScript(t, b))
+	line, err := b.CommandLine() // which kexec gets
+	got := m.images["vmlinuz"]
+	if err != nil || got != line || !strings.HasSuffix(got, strings.Join(specialArguments, " ")) {
+		t.Errorf("by iPXE: %s\nby kexec: %s, %v", got, line, err)
+	}
+}
+
 // FuzzKernelArgument holds for any argument: it is refused, or the kernel receives it unchanged.
 func FuzzKernelArgument(f *testing.F) {
 	for _, s := range []string{"quiet", "#", "||", "a||b", "${x}", "a b", "\n", "--help", "-", "=", "\x80"} {
+		f.Add(s)
+	}
+	for _, s := range specialArguments {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, arg string) {

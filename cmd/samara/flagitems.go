@@ -1,0 +1,54 @@
+package main
+
+// This file has the flags that add one item to a list, or remove one. The controller applies them to each object.
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/samara-hpc/samara/internal/api"
+)
+
+// An itemFlag is a list, and the name of its items in --add-NAME and --remove-NAME.
+type itemFlag struct{ path, name, item string }
+
+// itemFlagsOfSettings returns the lists of nodes and profiles.
+func itemFlagsOfSettings() []itemFlag {
+	return []itemFlag{
+		{"profiles", "profile", "`profile`"},
+		{"kernel_args", "kernel-arg", "kernel `argument`"},
+		{"system_overlays", "system-overlay", "system `overlay`"},
+		{"runtime_overlays", "runtime-overlay", "runtime `overlay`"},
+		{"filesystems.*.options", "fsoption", "`option` for mkfs, of the filesystem of --fsname,"},
+	}
+}
+
+// itemChanges are the items that flags add and remove. Their fields are paths that may have "*".
+type itemChanges struct{ added, removed []fieldChange }
+
+func (o *itemChanges) add(cmd *cobra.Command, lists ...itemFlag) {
+	for _, list := range lists {
+		flag := func(verb string, to *[]fieldChange) {
+			name := verb + "-" + list.name
+			cmd.Flags().Func(name, verb+" one "+list.item+" and keep the others (repeatable)", func(s string) error {
+				*to = append(*to, fieldChange{name, list.path, s})
+				return checkItem(s)
+			})
+		}
+		flag("add", &o.added)
+		flag("remove", &o.removed)
+	}
+}
+
+// into adds the items to a patch, for the selected parts.
+func (o *itemChanges) into(p *api.Patch, parts *partFlags) error {
+	for to, items := range map[*[]api.FieldValue][]fieldChange{&p.Add: o.added, &p.Remove: o.removed} {
+		for _, item := range items {
+			c, err := parts.change(item.flag, item.field, item.value)
+			if err != nil {
+				return err
+			}
+			*to = append(*to, api.FieldValue{Field: c.field, Value: c.value})
+		}
+	}
+	return nil
+}

@@ -1,0 +1,94 @@
+package main
+
+// This file keeps the flags of all commands from dropping a value silently, as pflag does in two ways.
+
+import (
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// readAllLines lets the comma-separated lists of cmd and all commands below it have several lines. pflag reads the
+// first one only.
+func readAllLines(cmd *cobra.Command) {
+	wrap := func(f *pflag.Flag) {
+		if list, ok := f.Value.(sliceValue); ok && list.Type() == "stringSlice" {
+			if f.Value = (linesValue{list}); f.DefValue == "[]" {
+				f.DefValue = "" // help hides an empty default only for pflag's own types
+			}
+		}
+	}
+	cmd.Flags().VisitAll(wrap)
+	cmd.PersistentFlags().VisitAll(wrap)
+	for _, sub := range cmd.Commands() {
+		readAllLines(sub)
+	}
+}
+
+type sliceValue interface {
+	pflag.Value
+	pflag.SliceValue
+}
+
+// A linesValue takes each line as one use of its flag.
+type linesValue struct{ sliceValue }
+
+func (v linesValue) Set(s string) error {
+	lines := splitLines(s)
+	if len(lines) == 0 {
+		lines = []string{""}
+	}
+	for _, line := range lines {
+		if err := v.sliceValue.Set(line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// warnOfRepeatedFlags makes all commands warn if args give several values to a flag that takes one.
+func warnOfRepeatedFlags(root *cobra.Command, args []string) {
+	next := root.PersistentPreRunE
+	root.PersistentPreRunE = func(cmd *cobra.Command, positional []string) error {
+		if err := printWarnings(cmd, repeatedFlags(cmd, args)...); err != nil {
+			return err
+		}
+		return next(cmd, positional)
+	}
+}
+
+// repeatedFlags returns the warnings. They leave out the values, which may be passwords.
+func repeatedFlags(cmd *cobra.Command, args []string) (warnings []string) {
+	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	flags.SetNormalizeFunc(cmd.Flags().GetNormalizeFunc())
+	flags.AddFlagSet(cmd.Flags())
+	values := map[any]string{} // by what a flag and its aliases set
+	// The arguments were parsed once without an error, and this pass sets nothing.
+	_ = flags.ParseAll(args, func(f *pflag.Flag, value string) error {
+		var target any = f.Value
+		switch v := f.Value.(type) {
+		case pflag.SliceValue:
+			return nil
+		case *namedValue:
+			if target = v.fieldValue; v.isList() {
+				return nil
+			}
+		default:
+			if v.Type() == "func" {
+				return nil
+			} else if v.Type() != "string" {
+				target = f
+			}
+		}
+		warning := "--" + f.Name + " takes one value and is given several; only the last one counts"
+		if earlier, given := values[target]; given && earlier != value && !slices.Contains(warnings, warning) {
+			warnings = append(warnings, warning)
+		}
+		values[target] = value
+		return nil
+	})
+	return warnings
+}

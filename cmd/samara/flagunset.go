@@ -1,0 +1,130 @@
+package main
+
+// This file has the flags that unset fields, and remove parts and keys.
+
+import (
+	"errors"
+
+	"github.com/spf13/cobra"
+)
+
+// keyFlags returns the flags of unset for fields with keys, by the fields' paths.
+func keyFlags() map[string]string {
+	return map[string]string{"checks.*": "check", "tags.*": "tag", "bmc.tags.*": "ipmitag", "interfaces.*.tags.*": "nettag", "resources.*": "resource"}
+}
+
+// removeFlags are the flags of set that remove parts and keys.
+type removeFlags struct {
+	names         map[string]*[]string // by path
+	dropInterface bool
+}
+
+func (o *removeFlags) add(cmd *cobra.Command) {
+	o.names = map[string]*[]string{}
+	for _, f := range o.table() {
+		o.names[f.path] = cmd.Flags().StringSlice(f.flag, nil, f.usage)
+	}
+	cmd.Flags().BoolVar(&o.dropInterface, "drop-interface", false, "remove the interface that --netname selects")
+}
+
+func (*removeFlags) table() []struct{ flag, path, usage string } {
+	return []struct{ flag, path, usage string }{
+		{"tagdel", "tags.*", "remove tags with these `keys`"},
+		{"nettagdel", "interfaces.*.tags.*", "remove the interface's tags with these `keys`"},
+		{"ipmitagdel", "bmc.tags.*", "remove the BMC's tags with these `keys`"},
+		{"netdel", "interfaces.*", "remove interfaces with these `names`"},
+		{"diskdel", "disks.*", "remove disks with these `paths`"},
+		{"partdel", "disks.*.partitions.*", "remove partitions with these `labels`, on the disk of --diskname"},
+		{"fsdel", "filesystems.*", "remove filesystems with these block device `paths`"},
+	}
+}
+
+// changes returns what the flags remove.
+func (o *removeFlags) changes(parts *partFlags) ([]fieldChange, error) {
+	var out []fieldChange
+	for _, f := range o.table() {
+		for _, name := range *o.names[f.path] {
+			c, err := parts.change(f.flag, f.path, "", name)
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, c)
+		}
+	}
+	if o.dropInterface {
+		c, err := parts.change("drop-interface", "interfaces.*", "")
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, c)
+	}
+	return out, nil
+}
+
+// unsetFlags has a flag for each field of a node or profile, which unsets it.
+type unsetFlags struct {
+	partFlags
+	fields []fieldFlag
+}
+
+func (o *unsetFlags) add(cmd *cobra.Command, kind string) {
+	o.fields = fieldsOf(kind)
+	f := cmd.Flags()
+	f.SortFlags = false
+	for _, field := range o.fields {
+		if name, ok := keyFlags()[field.Path]; ok {
+			f.StringSlice(name, nil, field.Doc+": `keys`"+storedOnly(field.Field))
+			continue
+		}
+		f.BoolP(field.name, field.short, false, field.Doc+storedOnly(field.Field))
+		if field.alias != "" {
+			f.Bool(field.alias, false, "alias for --"+field.name)
+		}
+	}
+	o.partFlags.add(cmd)
+}
+
+// changes returns what the flags of cmd unset: fields, or whole parts if no flag names a field.
+func (o *unsetFlags) changes(cmd *cobra.Command) ([]fieldChange, error) {
+	var out []fieldChange
+	add := func(flag, path string, keys ...string) error {
+		c, err := o.change(flag, path, "", keys...)
+		out = append(out, c)
+		return err
+	}
+	for _, field := range o.fields {
+		if name, ok := keyFlags()[field.Path]; ok {
+			keys, err := cmd.Flags().GetStringSlice(name)
+			for _, key := range keys {
+				err = errors.Join(err, add(name, field.Path, key))
+			}
+			if err != nil {
+				return nil, err
+			}
+			continue
+		}
+		given := func(name string) bool { return name != "" && cmd.Flags().Lookup(name).Value.String() == "true" }
+		if given(field.name) || given(field.alias) {
+			if err := add(field.name, field.Path); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if len(out) > 0 {
+		return out, nil
+	}
+	var err error
+	if cmd.Flags().Changed("netname") || cmd.Flags().Changed("interface") {
+		err = add("netname", "interfaces.*")
+	}
+	switch {
+	case o.part != "":
+		err = errors.Join(err, add("partname", "disks.*.partitions.*"))
+	case o.disk != "":
+		err = errors.Join(err, add("diskname", "disks.*"))
+	}
+	if o.fs != "" {
+		err = errors.Join(err, add("fsname", "filesystems.*"))
+	}
+	return out, err
+}

@@ -1,0 +1,233 @@
+package main
+
+// This file turns the text of a field's flags into its value.
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// A fieldValue is the value that flags give to a field.
+type fieldValue struct {
+	fieldFlag
+	flag     string   // the one given last; "" if none was
+	words    []string // one value, the words of a list, or KEY=VALUE pairs; none unsets the field
+	warnings []string // about values that can be read in two ways
+}
+
+// hasKeys reports whether users choose the last part of the field's path.
+func (v *fieldValue) hasKeys() bool { return strings.HasSuffix(v.Path, ".*") }
+
+// isCommand reports whether the values are commands, which may contain commas.
+func (v *fieldValue) isCommand() bool { return v.Path == "checks.*" }
+
+// isList reports whether the field has several words or keys.
+func (v *fieldValue) isList() bool { return v.hasKeys() || v.Kind == fleet.KindList }
+
+// splits reports whether one value of the field's main flag may have several of them.
+func (v *fieldValue) splits() bool { return v.isList() && v.Kind != fleet.KindValue && !v.isCommand() }
+
+func (v *fieldValue) usage() string { return v.describe() + storedOnly(v.Field) }
+
+// storedOnly marks the fields that this release does not apply, in help texts.
+func storedOnly(f fleet.Field) string {
+	if f.Applied == "" {
+		return " [" + fleet.NotApplied + "]"
+	}
+	return ""
+}
+
+func (v *fieldValue) describe() string {
+	switch {
+	case v.Kind == fleet.KindValue || v.isCommand():
+		return v.Doc + " (repeatable)"
+	case v.hasKeys():
+		return v.Doc + " (repeatable, or comma-separated)"
+	case v.Kind == fleet.KindList:
+		return v.Doc + " (repeatable, or separated by commas or spaces)"
+	case v.NodeOnly && v.Kind == fleet.KindAddress:
+		return v.Doc + "; for several nodes the first address, from which the others count up"
+	case v.NodeOnly && v.Kind == fleet.KindMAC:
+		return v.Doc + "; for several nodes a comma-separated list"
+	case v.Secret:
+		return v.Doc + "; - reads it from standard input, which hides it from other users"
+	}
+	return v.Doc
+}
+
+// A namedValue sets a fieldValue by one of its flags.
+type namedValue struct {
+	*fieldValue
+	name  string
+	split bool // at commas and line breaks
+}
+
+func (v *namedValue) String() string { return "" }
+
+// Type names the value in help texts.
+func (v *namedValue) Type() string {
+	switch {
+	case v.Kind == fleet.KindValue:
+		return "NAME=JSON"
+	case v.isCommand():
+		return "NAME=COMMAND"
+	case v.hasKeys():
+		return "KEY=VALUE"
+	case !v.split && v.Kind == fleet.KindList:
+		return "word"
+	}
+	return string(v.Kind)
+}
+
+// Set adds to a list, or replaces the value. "", and Warewulf's UNSET and UNDEF, unset the field.
+func (v *namedValue) Set(s string) error {
+	unset := s == "" || s == "UNSET" || s == "UNDEF"
+	if v.isList() && v.flag != "" && (unset && len(v.words) > 0 || !unset && len(v.words) == 0 && v.hasKeys()) {
+		v.warnf("it is given with and without a value; only the last one counts")
+	}
+	if !v.isList() || unset {
+		v.words = nil
+	}
+	v.flag = v.name
+	if unset {
+		return nil
+	}
+	words := []string{s}
+	if v.split && v.splits() {
+		var err error
+		if words, err = v.splitWords(s); err != nil {
+			return err
+		}
+	}
+	for _, w := range words {
+		if err := v.checkWord(w); err != nil {
+			return err
+		}
+		v.words = append(v.words, w)
+	}
+	return nil
+}
+
+func (v *namedValue) warnf(format string, args ...any) {
+	v.warnings = append(v.warnings, "--"+v.name+": "+fmt.Sprintf(format, args...))
+}
+
+// checkWord validates the next word, and warns if it replaces the value of a key.
+func (v *namedValue) checkWord(w string) error {
+	if v.Kind == fleet.KindList {
+		return checkItem(w)
+	}
+	key, value, found := strings.Cut(w, "=")
+	switch {
+	case !v.hasKeys():
+	case !found || key == "" || value == "":
+		return fmt.Errorf("%q: want KEY=VALUE", w)
+	case slices.ContainsFunc(v.words, func(old string) bool { return old != w && strings.HasPrefix(old, key+"=") }):
+		v.warnf("%s has several values; only the last one counts", key)
+	}
+	return nil
+}
+
+// checkItem returns an error unless w is one item of a list.
+func checkItem(w string) error {
+	switch {
+	case strings.Count(w, `"`)%2 != 0:
+		return fmt.Errorf("%q: a double quote is not closed", w)
+	case !slices.Equal(fleet.SplitList(w), []string{w}):
+		return fmt.Errorf("%q: want one word without spaces", w)
+	}
+	return nil
+}
+
+// splitWords splits the value of a list into lines, and those at commas. Words without keys also end at spaces. Kernel
+// arguments may contain commas: beside a space a comma separates nothing, and joinKernelArgs decides about the others.
+func (v *namedValue) splitWords(s string) ([]string, error) {
+	if strings.Count(s, `"`)%2 != 0 {
+		if v.hasKeys() {
+			return nil, fmt.Errorf("a double quote is not closed; --%s takes one KEY=VALUE as it is", v.alias)
+		}
+		return nil, errors.New("a double quote is not closed")
+	}
+	isKernel := v.Path == "kernel_args"
+	if isKernel && len(splitUnquoted(s, ' ')) > 1 {
+		words := fleet.SplitList(s)
+		for _, w := range words {
+			if name, _, _ := strings.Cut(w, "="); strings.Contains(name, ",") {
+				v.warnf("%s is one argument, since the value has spaces; if it is several, use spaces only", w)
+			}
+		}
+		return words, nil
+	}
+	var words []string
+	for _, line := range splitLines(s) {
+		parts := splitUnquoted(line, ',')
+		if isKernel {
+			words = append(words, v.joinKernelArgs(parts)...)
+			continue
+		}
+		if parts = mapSlice(parts, unquoteCSV); !v.hasKeys() {
+			words = append(words, strings.Fields(strings.Join(parts, " "))...)
+			continue
+		}
+		if len(words) > 0 && !strings.Contains(parts[0], "=") {
+			return nil, fmt.Errorf("%q: want KEY=VALUE on each line; --%s takes one value with several lines",
+				line, v.alias)
+		}
+		words = append(words, v.joinPairs(parts)...)
+	}
+	return words, nil
+}
+
+// joinPairs returns the KEY=VALUE pairs of a line that was split at commas. A part without a key belongs to the value
+// before it, as in ntp_servers=a,b. It warns if a value that is a list, or has pairs of its own, may go on.
+func (v *namedValue) joinPairs(parts []string) []string {
+	var pairs []string
+	open := false // the last pair may be such a value
+	for _, part := range parts {
+		last := len(pairs) - 1
+		if last >= 0 && part != "" && !strings.Contains(part, "=") {
+			pairs[last], open = pairs[last]+","+part, true
+			continue
+		}
+		if open && part != "" {
+			v.warnf("%s and %s are two tags; if they are one, use --%s, which does not split",
+				pairs[last], part, v.alias)
+		}
+		pairs, open = append(pairs, part), strings.Count(part, "=") > 1 && !strings.Contains(part, ",")
+	}
+	return pairs
+}
+
+// splitLines returns the lines of s that are not blank. They end at LF, CRLF or CR outside of double quotes.
+func splitLines(s string) []string {
+	lines := splitUnquoted(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(s), '\n')
+	return slices.DeleteFunc(lines, func(line string) bool { return strings.TrimSpace(line) == "" })
+}
+
+// splitUnquoted splits s at each separator outside of double quotes.
+func splitUnquoted(s string, separator rune) []string {
+	var parts []string
+	from, quoted := 0, false
+	for at, r := range s {
+		if quoted = quoted != (r == '"'); r == separator && !quoted {
+			parts, from = append(parts, s[from:at]), at+1
+		}
+	}
+	return append(parts, s[from:])
+}
+
+// unquoteCSV returns the content of a part that is in quotes as a whole (RFC 4180), and any other part as it is.
+func unquoteCSV(part string) string {
+	if len(part) < 2 || part[0] != '"' || part[len(part)-1] != '"' {
+		return part
+	}
+	inner := part[1 : len(part)-1]
+	if strings.Contains(strings.ReplaceAll(inner, `""`, ""), `"`) {
+		return part
+	}
+	return strings.ReplaceAll(inner, `""`, `"`)
+}
