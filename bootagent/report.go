@@ -2,6 +2,7 @@ package bootagent
 
 import (
 	"context"
+	"errors"
 	"os"
 	"slices"
 	"strconv"
@@ -135,14 +136,18 @@ func (a *agent) runReporter(ctx context.Context) {
 		return
 	}
 	a.timeline.gather(ctx) // the download is about to start, and only a report that names it is answered with peers
-	for failures := 0; ctx.Err() == nil; {
+	for failures, refused := 0, false; ctx.Err() == nil; {
 		wait, err := a.sendReport(ctx)
 		changed := a.timeline.changed
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
-			if failures == 0 {
+			// A refusal has advice, which must reach the log also after other failures.
+			if gone := errors.Is(err, fleet.ErrNotFound) || errors.Is(err, fleet.ErrStaleBoot); gone && !refused {
+				a.log.Warn("controllers refuse the reports of this boot, retrying", "err", err)
+				refused = true
+			} else if failures == 0 {
 				a.log.Warn("cannot send reports to any controller, retrying", "err", err)
 			}
 			wait = reportBackoff.Delay(failures)
@@ -153,7 +158,7 @@ func (a *agent) runReporter(ctx context.Context) {
 			changed = nil // changes do not shorten the backoff
 		case failures > 0:
 			a.log.Info("controllers receive reports again")
-			failures = 0
+			failures, refused = 0, false
 		}
 		timeout, cancel := context.WithTimeout(ctx, wait)
 		select {

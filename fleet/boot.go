@@ -203,6 +203,7 @@ type Boot struct {
 	Rebooting    bool          `json:"rebooting,omitempty"`    // the node ends this boot, as a controller has asked
 	Crash        string        `json:"crash,omitempty"`        // see Report
 	CA           string        `json:"ca,omitempty"`           // see Report
+	EnrolledAs   string        `json:"enrolled_as,omitempty"`  // see Report
 	LastSeen     time.Time     `json:"last_seen"`              // the last report, or before the first one the last request
 	LastProgress time.Time     `json:"last_progress,omitzero"` // when the node last received data of a kernel, an initramfs or its image
 

@@ -133,6 +133,9 @@ type Report struct {
 	UserPorts int `json:"user_ports,omitempty"`
 
 	CA string `json:"ca,omitempty"` // that issued the node's certificate; the controller sets it
+
+	// EnrolledAs is the name in the node's certificate, which a rename does not change. The controller sets it.
+	EnrolledAs string `json:"enrolled_as,omitempty"`
 }
 
 // An OverlayStatus identifies the overlay files of a node.

@@ -17,7 +17,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/observe"
 )
 
 // A caller is the authenticated sender of a request.
@@ -29,6 +28,7 @@ type caller struct {
 
 	certificate *x509.Certificate // of a node
 	Boot        identity.Boot     // of a node, which the certificate belongs to
+	FormerName  string            // of a node that was renamed since it booted: the name in the certificate
 }
 
 // may reports whether c has the role that a route requires. Controllers have all roles of users.
@@ -245,9 +245,9 @@ func checkMember(state fleet.State, id string, certificate *x509.Certificate) er
 	return nil
 }
 
-// authorize returns why c may not use a route.
-func (s *Server) authorize(c caller, on route, dry bool, r *http.Request) error {
-	allow := on.needs(dry)
+// authorize returns why the caller of r may not use a route.
+func (s *Server) authorize(r *Request, on route) error {
+	c, allow := r.caller, on.needs(r.DryRun)
 	switch {
 	case !c.may(allow) && c.level == anyone:
 		return fmt.Errorf("%w: %s %s requires a client certificate", fleet.ErrNotTrusted, r.Method, r.URL.Path)
@@ -256,22 +256,30 @@ func (s *Server) authorize(c caller, on route, dry bool, r *http.Request) error 
 	case !c.may(allow):
 		return fmt.Errorf("%s %s: %w for %s: it takes the role %s", r.Method, r.URL.Path, fleet.ErrForbidden, c.Author, allow)
 	case allow == nodes:
-		return s.checkNode(c, on)
+		return s.checkNode(r, on)
 	}
 	return nil
 }
 
-// checkNode returns an error unless c's certificate belongs to the latest boot of a node of the state. Only the route that renews
+// checkNode returns an error unless r's certificate belongs to the latest boot of a node of the state. Only the route that renews
 // certificates accepts an expired one: nodes renew theirs after the controllers were away.
-func (s *Server) checkNode(c caller, on route) error {
-	n, ok := s.Store.State().Node(c.Name)
+// If the node was renamed since it booted, checkNode gives the caller its present name.
+func (s *Server) checkNode(r *Request, on route) error {
+	c, state, created := r.caller, s.Store.State(), r.Boot.Created
+	renames := s.renamesOf(r, state)
+	if len(renames) > 0 {
+		to := renames[len(renames)-1].To
+		r.FormerName, r.Name, created = c.Name, to.Name, to.Created
+	}
+	n, ok := state.Node(r.Name)
 	switch {
 	case !ok:
-		return fmt.Errorf("node %s: %w", c.Name, fleet.ErrNotFound)
-	case n.Created != c.Boot.Created:
-		return fmt.Errorf("%w: node %s was deleted and added again since this machine booted; boot it again", fleet.ErrStaleBoot, c.Name)
-	case !s.IsCurrent(observe.Enrollment{Node: c.Name, BootID: c.Boot.ID, At: c.Boot.Enrolled}):
-		return fmt.Errorf("%w: node %s has booted again since; if that was another machine, both have its MAC address", fleet.ErrStaleBoot, c.Name)
+		return fmt.Errorf("node %s: %w; if it was deleted, this machine runs on without its configuration: "+
+			"switch it off, or add it as a node and boot it again", r.Name, fleet.ErrNotFound)
+	case n.Created != created:
+		return fmt.Errorf("%w: node %s was deleted and added again since this machine booted; boot it again", fleet.ErrStaleBoot, r.Name)
+	case !s.isLatestBoot(c, renames):
+		return fmt.Errorf("%w: node %s has booted again since; if that was another machine, both have its MAC address", fleet.ErrStaleBoot, r.Name)
 	case on.pattern == AgentRenew.pattern:
 		return nil
 	}

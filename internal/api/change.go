@@ -51,7 +51,10 @@ func (c *comparer) change(command fleet.Command) Change {
 	var refs []fleet.Ref
 	switch command := command.(type) {
 	case fleet.DeleteUser:
-		return Change{Changed: []Difference{{Kind: "user", Name: command.Name, Action: "delete"}}}
+		return Change{
+			Changed:  []Difference{{Kind: "user", Name: command.Name, Action: "delete"}},
+			Warnings: []string{"deleting a user revokes all its certificates at once, and no rollback restores them"},
+		}
 	case fleet.Edit:
 		refs = command.Refs()
 		for _, v := range command.Secrets {
@@ -72,6 +75,7 @@ func (c *comparer) change(command fleet.Command) Change {
 		_, edit := command.(fleet.Edit)
 		done.Boots, done.Warnings = c.boots(names, edit)
 	}
+	done.Warnings = append(done.Warnings, by.BootWarnings(changed, effects)...)
 	done.Warnings = append(done.Warnings, by.ExclusionWarnings(changed, effects)...)
 	done.NotRunning = c.notRunning(changed, effects)
 	if done.Held = by.HeldNodes(changed, effects); len(done.Held) > 0 {

@@ -3,8 +3,10 @@ package api
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/rules"
 )
 
@@ -30,6 +32,10 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 		}
 		warnings = append(warnings, more...)
 	}
+	// Once the change is made, nothing is known of the nodes that it deletes.
+	running, by := sync.OnceValue(s.running), difference.Comparer{Before: change.Before, After: change.After}
+	runs := func(node string) bool { return !running()(node).IsZero() }
+	warnings = append(warnings, by.RunningWarnings(change.Edit.Refs(), runs)...)
 	more, err := s.proveFiles(r, change)
 	return append(warnings, more...), err
 }

@@ -114,7 +114,7 @@ func (s *Server) prepare(r *Request, on route) (err error) {
 	}
 	var flagErr error
 	r.DryRun, flagErr = flagOf(r.Request, dryRunParam)
-	switch err := s.authorize(r.caller, on, r.DryRun, r.Request); {
+	switch err := s.authorize(r, on); {
 	case err != nil:
 		return err
 	case flagErr != nil:

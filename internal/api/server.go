@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
@@ -43,6 +44,8 @@ type Config struct {
 	BannedPeers func() []BannedPeer
 	// IsCurrent reports whether no newer boot of the node than that one is known, whose certificate was verified.
 	IsCurrent func(observe.Enrollment) bool
+	// LastEnrolled returns when the newest known boot under a node's name has enrolled; the zero time if there is none.
+	LastEnrolled func(node string) time.Time
 	// Authority signs certificates for users.
 	Authority func(fleet.Cluster) (*identity.Authority, error)
 	// NewKeys creates the successors of a cluster's keys.
@@ -87,6 +90,7 @@ type Server struct {
 	monitor   problem.Monitor
 	joins     joinLimiter
 	ranges    ranges
+	renames   difference.Renames
 	described func() document // of its routes
 }
 

@@ -65,6 +65,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	}
 	cluster, _ := state.Cluster()
 	r.BootID, r.CA = from.Boot.ID, identity.IssuerID(from.TLS.PeerCertificates[0])
+	r.EnrolledAs = cmp.Or(from.FormerName, node)
 	r.Swarm.BannedPeers = r.Swarm.BannedPeers[:min(len(r.Swarm.BannedPeers), fleet.MaxBannedPeers)]
 	iface := interfaceAt(state, n, from.Remote().Addr())
 	files := a.files(node, r.Image)

@@ -119,7 +119,7 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 	}, nil
 }
 
-// renew issues a fresh certificate for the key and the boot of the present one.
+// renew issues a fresh certificate for the key, the name and the boot of the present one.
 func (a *agents) renew(_ context.Context, from *api.Request, r fleet.RenewRequest) (fleet.RenewResponse, error) {
 	state := a.state()
 	cluster, ok := state.Cluster()
@@ -138,7 +138,7 @@ func (a *agents) renew(_ context.Context, from *api.Request, r fleet.RenewReques
 	if err != nil {
 		return fleet.RenewResponse{}, err
 	}
-	cert, err := authority.IssueNode(n.Name, from.Boot, key, a.now())
+	cert, err := authority.IssueNode(cmp.Or(from.FormerName, n.Name), from.Boot, key, a.now())
 	network, _ := state.NetworkOf(interfaceAt(state, n, from.Remote().Addr()).IP)
 	return fleet.RenewResponse{Certificate: cert, Controllers: a.reach.reachable(cluster.Controllers, network)}, err
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/rules"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
@@ -183,7 +184,7 @@ func (m *membership) join(ctx context.Context, from *api.Request, r api.JoinRequ
 		return api.JoinAnswer{}, err
 	}
 	fresh := fleet.Controller{ID: r.ID, Address: r.Address, Ports: r.Ports, Key: key}
-	err = m.proposeJoin(ctx, fleet.Entry{
+	err = m.proposeJoin(ctx, r.ID, fleet.Entry{
 		Command: &fleet.JoinController{Token: token.ID, Proof: token.SecretHash(), Controller: fresh},
 		ID:      newRequestID(), At: now.UTC(), Author: "token/" + token.ID, Message: fmt.Sprintf("controller %s joins from %s", r.ID, from.Remote().Addr()),
 	})
@@ -201,7 +202,7 @@ func (m *membership) join(ctx context.Context, from *api.Request, r api.JoinRequ
 }
 
 // proposeJoin commits a join. It does not write a join to the log that would be rejected or change nothing: anybody can send them.
-func (m *membership) proposeJoin(ctx context.Context, e fleet.Entry) error {
+func (m *membership) proposeJoin(ctx context.Context, id string, e fleet.Entry) error {
 	if state, err := m.store.Read(ctx, fleet.Default); err == nil {
 		after, err := state.Apply(e, state.Revision()+1)
 		if err != nil {
@@ -210,6 +211,9 @@ func (m *membership) proposeJoin(ctx context.Context, e fleet.Entry) error {
 		was, _ := state.Cluster()
 		if is, _ := after.Cluster(); slices.Equal(is.Controllers, was.Controllers) {
 			return nil
+		}
+		if err := rules.CheckControllerName(state, id); err != nil {
+			return err
 		}
 	}
 	_, err := m.store.Propose(ctx, e)

@@ -219,8 +219,14 @@ func (o *overlays) hostFiles(_ context.Context, r *api.Request, _ api.None) (fil
 			return files, fmt.Errorf("%w %s: %w", fleet.ErrInvalid, api.KeysOfParam, err)
 		}
 	}
+	formerNames := map[string]string{}
+	for node, b := range o.latest() {
+		if b.EnrolledAs != "" && b.EnrolledAs != node {
+			formerNames[node] = b.EnrolledAs
+		}
+	}
 	err = r.WithProgress("derive host keys", func(ctx context.Context, progress func(done, total int)) (err error) {
-		files.Hosts, files.KnownHosts, err = overlay.HostFiles(ctx, s, keysOf, progress)
+		files.Hosts, files.KnownHosts, err = overlay.HostFiles(ctx, s, keysOf, formerNames, progress)
 		return err
 	})
 	return files, err

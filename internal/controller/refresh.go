@@ -243,6 +243,7 @@ func wakeAgent(conn *net.UDPConn, state fleet.State, b fleet.Boot, w fleet.WakeU
 		i, _ = state.Primary(n.Settings)
 	}
 	if i.IP.IsValid() {
-		_, _ = conn.WriteToUDPAddrPort(fleet.NewWakeUp(cluster.WakeKey(b.Node, b.ID), w, time.Now()), netip.AddrPortFrom(i.IP, cluster.SwarmPort()))
+		key := cluster.WakeKey(cmp.Or(b.EnrolledAs, b.Node), b.ID)
+		_, _ = conn.WriteToUDPAddrPort(fleet.NewWakeUp(key, w, time.Now()), netip.AddrPortFrom(i.IP, cluster.SwarmPort()))
 	}
 }

@@ -280,6 +280,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Swarm:        swarms.Swarm,
 		BannedPeers:  swarms.BannedPeers,
 		IsCurrent:    s.enrolled.Accept,
+		LastEnrolled: s.enrolled.Last,
 		Authority:    s.keys.authority,
 		NewKeys:      s.keys.next,
 		OpenRoot:     s.blobs.OpenRoot,

@@ -56,6 +56,13 @@ func (e *Enrollments) Accept(b Enrollment) bool {
 	return last.BootID == b.BootID
 }
 
+// Last returns when the newest boot of a node got its first certificate, or the zero time.
+func (e *Enrollments) Last(node string) time.Time {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.newest[node].At
+}
+
 func (e *Enrollments) set(b enrollment) {
 	if e.newest == nil {
 		e.newest = map[string]enrollment{}

@@ -185,6 +185,7 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 		b.Previous = remote.Previous
 	}
 	b.BootMode = cmp.Or(remote.BootMode, b.BootMode)
+	b.EnrolledAs = cmp.Or(b.EnrolledAs, truncate(remote.EnrolledAs))
 	b.PreviousFailure = cmp.Or(b.PreviousFailure, truncate(remote.PreviousFailure))
 	mergeFaults(b, remote, newer)
 	compared := b.Health.Compared || remote.Health.Compared

@@ -308,7 +308,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	j.recordFaults(b, r, now)
 	r.Health.Compared = r.Health.Compared || b.Health.Compared
 	r.Health.Hardware = cmp.Or(r.Health.Hardware, b.Health.Hardware)
-	b.Health, b.Config = r.Health, r.Config
+	b.Health, b.Config, b.EnrolledAs = r.Health, r.Config, r.EnrolledAs
 	if r.BootMode == fleet.BootUEFI || r.BootMode == fleet.BootLegacy {
 		b.BootMode = r.BootMode
 	}

@@ -75,10 +75,11 @@ func (c *renderContext) sshHostKey(kind string) (string, error) {
 }
 
 // HostFiles returns the lines for all nodes of a site in /etc/hosts, and for the nodes keysOf in ssh_known_hosts. It
-// calls progress with the number of those that are done, and that of all.
-func HostFiles(ctx context.Context, s *Site, keysOf []string, progress func(done, total int)) (
-	hosts, known string, err error,
-) {
+// calls progress with the number of those that are done, and that of all. formerNames has the names with which
+// renamed nodes have booted: they have the keys of those until they boot again.
+func HostFiles(
+	ctx context.Context, s *Site, keysOf []string, formerNames map[string]string, progress func(done, total int),
+) (hosts, known string, err error) {
 	s.init()
 	var names, keys strings.Builder
 	for _, line := range s.hostNames() {
@@ -103,12 +104,18 @@ func HostFiles(ctx context.Context, s *Site, keysOf []string, progress func(done
 				}
 			}
 		}
-		for _, kind := range hostKeyTypes {
-			line, err := hostPublicKey(s.HostKeySeed, n.id, kind)
-			if err != nil {
-				return "", "", err
+		owners := []string{n.id}
+		if former, ok := formerNames[n.id]; ok {
+			owners = append(owners, former)
+		}
+		for _, owner := range owners {
+			for _, kind := range hostKeyTypes {
+				line, err := hostPublicKey(s.HostKeySeed, owner, kind)
+				if err != nil {
+					return "", "", err
+				}
+				keys.WriteString(strings.Join(who, ",") + " " + line + "\n")
 			}
-			keys.WriteString(strings.Join(who, ",") + " " + line + "\n")
 		}
 	}
 	return names.String(), keys.String(), nil

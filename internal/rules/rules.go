@@ -44,6 +44,9 @@ var all = [...]rule{
 	linksRule("resolv"),
 }
 
+// withNames has all rules, and the one for host names. That is apart since no file of a node fails for it.
+var withNames = append(all[:], hostNamesRule)
+
 // A Violation is a value that breaks a rule.
 type Violation struct {
 	Object fleet.Ref // the node or profile that sets it
@@ -64,7 +67,7 @@ func (v Violation) refusal() error {
 }
 
 // Violations returns the values of a state that break a rule for some node.
-func Violations(s fleet.State) []Violation { return violations(s, s.ResolveAll(), all[:]) }
+func Violations(s fleet.State) []Violation { return violations(s, s.ResolveAll(), withNames) }
 
 // violations returns what breaks some rules for resolved nodes, each violation once.
 func violations(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule) (found []Violation) {
@@ -200,7 +203,7 @@ func Check(c Change) (warnings []string, err error) {
 	if warnings, err = checkOverlayNames(c); err != nil {
 		return nil, err
 	}
-	for _, v := range violations(c.After, resolved(c.After, c.Nodes), all[:]) {
+	for _, v := range violations(c.After, resolved(c.After, c.Nodes), withNames) {
 		switch {
 		case stored()[v.value()]:
 		case c.Edit.Import: // a site moves in as it is, and the status lists what is left to do

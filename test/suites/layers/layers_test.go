@@ -34,7 +34,7 @@ var table = map[string][]string{
 	"internal/selinux":      {},
 	"internal/textdiff":     {},
 	"internal/overlaydiff":  {"fleet", "internal/overlay", "internal/textdiff"},
-	"internal/difference":   {"fleet", "internal/nodestate", "internal/overlaydiff"},
+	"internal/difference":   {"fleet", "fleet/hostlist", "internal/nodestate", "internal/overlaydiff"},
 	"internal/spelling":     {},
 	"internal/prerelease":   {"fleet", "internal/identity", "internal/rules"},
 	"internal/config":       {"fleet", "fleet/hostlist", "internal/spelling"},

@@ -1,0 +1,172 @@
+package api
+
+import (
+	"errors"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/observe"
+)
+
+// A renameRig has the nodes n1 and n2, and a clock that advances with every step.
+type renameRig struct {
+	*rig
+	t   *testing.T
+	now time.Time
+}
+
+func newRenameRig(t *testing.T) *renameRig {
+	enrolled := new(observe.Enrollments)
+	r := &renameRig{t: t, now: time.Now().Add(-time.Minute).Truncate(time.Second)}
+	r.rig = newRig(t, func(c *Config) { c.IsCurrent, c.LastEnrolled = enrolled.Accept, enrolled.Last })
+	r.edit(fleet.Put(nodeOfMachine("n2", 2, "10.1.0.12")))
+	return r
+}
+
+func nodeOfMachine(name string, mac byte, ip string) fleet.Node {
+	port := fleet.Interface{Name: "default", MAC: fleet.MAC{2, 0, 0, 0, 0, mac}, IP: netip.MustParseAddr(ip)}
+	return fleet.Node{Name: name, Settings: fleet.Settings{Interfaces: []fleet.Interface{port}}}
+}
+
+func (r *renameRig) tick() time.Time {
+	r.now = r.now.Add(time.Second)
+	return r.now
+}
+
+func (r *renameRig) edit(e fleet.Edit) {
+	r.t.Helper()
+	if _, err := r.Propose(r.t.Context(), fleet.Entry{Command: e, At: r.tick()}); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *renameRig) rename(from, to string) {
+	r.t.Helper()
+	ref := fleet.Ref{Kind: fleet.ObjectNode, Name: from}
+	o, _ := r.State().Object(ref)
+	r.edit(fleet.Edit{Puts: []fleet.Object{o.Renamed(to)}, Deletes: []fleet.Ref{ref}})
+}
+
+// boot returns a machine that has enrolled as a node.
+func (r *renameRig) boot(node string) *Client {
+	who := identity.Subject{Role: identity.RoleNode, Name: node}
+	return r.remoteWith(r.t, r.issueAt(r.t, r.authority, who, r.tick()))
+}
+
+// reports checks that the report of a machine counts for a node.
+func (r *renameRig) reports(machine *Client, node string) {
+	r.t.Helper()
+	if _, err := change(r.t.Context(), machine, AgentReport, fleet.Report{}, ChangeOptions{}); err != nil {
+		r.t.Fatalf("report as %s: %v", node, err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if got := r.told[len(r.told)-1]; got != "report "+node {
+		r.t.Errorf("got a %s, want one of %s", got, node)
+	}
+}
+
+// refused checks that the report of a machine is refused, with advice.
+func (r *renameRig) refused(machine *Client, want error) {
+	r.t.Helper()
+	_, err := change(r.t.Context(), machine, AgentReport, fleet.Report{}, ChangeOptions{})
+	if !errors.Is(err, want) || !strings.Contains(err.Error(), "; ") {
+		r.t.Errorf("report: %v, want %v with advice", err, want)
+	}
+}
+
+func TestRenamedNodeReportsUnderItsNewNameUntilItBoots(t *testing.T) {
+	r := newRenameRig(t)
+	machine := r.boot("n1")
+	r.rename("n1", "login1")
+	r.reports(machine, "login1")
+
+	r.edit(fleet.Put(nodeOfMachine("n1", 3, "10.1.0.13")))
+	r.reports(r.boot("n1"), "n1")
+	r.reports(machine, "login1")
+
+	r.reports(r.boot("login1"), "login1")
+	r.refused(machine, fleet.ErrStaleBoot)
+}
+
+func TestMachinesKeepTheirNodesWhenNamesAreSwapped(t *testing.T) {
+	r := newRenameRig(t)
+	first, second := r.boot("n1"), r.boot("n2")
+	r.reports(first, "n1")
+	r.reports(second, "n2")
+	r.rename("n1", "spare")
+	r.rename("n2", "n1")
+	r.rename("spare", "n2")
+	r.reports(first, "n2")
+	r.reports(second, "n1")
+	r.reports(r.boot("n1"), "n1")
+	r.refused(second, fleet.ErrStaleBoot)
+	r.reports(first, "n2")
+}
+
+func TestMachineKeepsItsNodeWhenOneEditSwapsNames(t *testing.T) {
+	r := newRenameRig(t)
+	r.edit(fleet.Put(fleet.Network{Name: "lo", Subnet: netip.MustParsePrefix("127.0.0.0/24"), DHCP: fleet.DHCPOff}))
+	r.edit(fleet.Put(nodeOfMachine("n1", 1, "127.0.0.1")))
+	machine := r.boot("n1")
+	r.edit(fleet.Put(nodeOfMachine("n2", 1, "127.0.0.1"), nodeOfMachine("n1", 2, "10.1.0.12")))
+	r.reports(machine, "n2")
+	r.reports(r.boot("n1"), "n1")
+	r.reports(machine, "n2")
+}
+
+func TestRenameRevivesNoCertificate(t *testing.T) {
+	r := newRenameRig(t)
+	earlier, latest := r.boot("n1"), r.boot("n1")
+	r.reports(latest, "n1")
+	r.rename("n1", "login1")
+	r.refused(earlier, fleet.ErrStaleBoot)
+	r.reports(latest, "login1")
+	r.edit(fleet.Put(nodeOfMachine("n1", 3, "10.1.0.13")))
+	r.reports(r.boot("n1"), "n1")
+	r.refused(earlier, fleet.ErrStaleBoot)
+}
+
+func TestDeletedNodeDoesNotBecomeItsSuccessor(t *testing.T) {
+	r := newRenameRig(t)
+	machine := r.boot("n1")
+	replace := fleet.Put(nodeOfMachine("n3", 3, "10.1.0.11"))
+	replace.Deletes = []fleet.Ref{{Kind: fleet.ObjectNode, Name: "n1"}}
+	r.edit(replace)
+	r.refused(machine, fleet.ErrNotFound)
+	r.rename("n2", "n1")
+	r.refused(machine, fleet.ErrStaleBoot)
+}
+
+func TestChangesNameWhatFollowsForNodes(t *testing.T) {
+	for name, c := range map[string]struct {
+		patch Patch
+		want  string // the start of the only warning
+	}{
+		"rename of a running node": {Patch{Select: "n1", Rename: "login1"}, "n1: running, and renamed"},
+		"rename of another":        {Patch{Select: "n2", Rename: "login1"}, ""},
+		"delete":                   {Patch{Select: "n[1-2]", Delete: true}, "n1: running; a deleted node"},
+		"no image": {Patch{Select: "n[1-2]", Set: []FieldValue{{Field: "image"}}},
+			"n2 can no longer boot"},
+		"no MAC address": {Patch{Select: "n2", Set: []FieldValue{{Field: "interfaces.default.mac"}}},
+			"n2 can no longer boot"},
+	} {
+		r := newRenameRig(t)
+		n2 := nodeOfMachine("n2", 2, "10.1.0.12")
+		n2.Image = fleet.ImageRef{Name: "debian"}
+		r.edit(fleet.Put(n2))
+		r.latest["n1"] = fleet.Boot{Node: "n1", Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: time.Now()}
+		c.patch.Kind = fleet.ObjectNode
+		for _, dry := range []bool{true, false} {
+			done, err := r.local(t).Patch(t.Context(), c.patch, ChangeOptions{DryRun: dry})
+			got := strings.Join(done.Warnings, "\n")
+			if err != nil || !strings.HasPrefix(got, c.want) || len(done.Warnings) != min(len(c.want), 1) {
+				t.Errorf("%s, dry run %t: %q, %v; want %q", name, dry, got, err, c.want)
+			}
+		}
+	}
+}

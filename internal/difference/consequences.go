@@ -1,0 +1,92 @@
+package difference
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+)
+
+// RunningWarnings returns what follows for running nodes if a change of some objects renames or deletes them. runs
+// reports whether a node of the state before runs.
+func (c *Comparer) RunningWarnings(refs []fleet.Ref, runs func(node string) bool) []string {
+	var record fleet.Record
+	for _, r := range refs {
+		if r.Kind != fleet.ObjectNode {
+			continue
+		}
+		before, _ := c.Before.Object(r)
+		after, _ := c.After.Object(r)
+		record.Changed = append(record.Changed, fleet.Change{Kind: r.Kind, Name: r.Name, Before: before, After: after})
+	}
+	var from, to, deleted, warnings []string
+	renamed := map[string]bool{}
+	for _, r := range renamesIn(record) {
+		if renamed[r.From.Name] = true; runs(r.From.Name) {
+			from, to = append(from, r.From.Name), append(to, r.To.Name)
+		}
+	}
+	for _, n := range record.Changed {
+		if n.Before.Node != nil && n.After.Node == nil && !renamed[n.Name] && runs(n.Name) {
+			deleted = append(deleted, n.Name)
+		}
+	}
+	if len(from) > 0 {
+		warnings = append(warnings, fmt.Sprintf("%s: running, and renamed; the host name and the SSH host keys change "+
+			"at the next boot; reboot required: samara reboot %s", fleet.FoldNames(from), selection(to)))
+	}
+	if len(deleted) > 0 {
+		warnings = append(warnings, fleet.FoldNames(deleted)+": running; a deleted node keeps running with its jobs, "+
+			"but gets no more files, cannot be rebooted or switched off from here, and does not boot again")
+	}
+	return warnings
+}
+
+// selection returns the names of nodes as one word for a shell.
+func selection(nodes []string) string {
+	slices.SortFunc(nodes, hostlist.Compare)
+	folded := hostlist.Fold(nodes)
+	if strings.Contains(folded, "[") {
+		return "'" + folded + "'"
+	}
+	return folded
+}
+
+// BootWarnings names the nodes that a change leaves without the image or the addresses that they booted with.
+func (c *Comparer) BootWarnings(changed []Difference, effects []Effect) []string {
+	removes := func(f Field) bool {
+		return f.Is == "" && (f.Name == "image" || strings.HasSuffix(f.Name, ".mac") || strings.HasSuffix(f.Name, ".ip"))
+	}
+	var names []string
+	for _, d := range changed {
+		if d.Kind == fleet.ObjectNode && slices.ContainsFunc(d.Fields, removes) {
+			names = append(names, d.Name)
+		}
+	}
+	for _, e := range effects {
+		if slices.ContainsFunc(e.Fields, removes) {
+			names = append(names, e.Nodes...)
+		}
+	}
+	slices.Sort(names)
+	before, after := c.Before.Resolver(), c.After.Resolver()
+	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
+		was, _ := before(name)
+		is, _ := after(name)
+		return !canBoot(c.Before, was) || canBoot(c.After, is)
+	})
+	if len(names) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s can no longer boot, for lack of an image, a MAC address or an IP address; "+
+		"samara explain %s", fleet.FoldNames(names), names[0])}
+}
+
+// canBoot reports whether a resolved node has an image, and an interface to boot it from.
+func canBoot(s fleet.State, n fleet.Node) bool {
+	return !n.Image.IsZero() && slices.ContainsFunc(s.BootInterfaces(n.Settings), func(i fleet.Interface) bool {
+		return i.MAC != fleet.MAC{} && i.IP.IsValid()
+	})
+}

@@ -1,0 +1,115 @@
+package difference
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// A Rename is a change that gave the MAC and IP addresses of one node to a node of another name. The log has no
+// command for it: "node rename" deletes a node and adds one, and an edit may swap the names of two.
+type Rename struct {
+	From, To *fleet.Node // before and after the change
+	Revision fleet.Revision
+	At       time.Time
+	Reused   bool // the node From still exists, for another machine
+}
+
+// renamesIn returns the renames among the changes of one record.
+func renamesIn(record fleet.Record) []Rename {
+	var left []fleet.Change
+	arrived := map[string]*fleet.Node{}
+	for _, c := range record.Changed {
+		was, is := c.Before.Node, c.After.Node
+		if was != nil && is != nil && slices.EqualFunc(was.Interfaces, is.Interfaces, sameAddresses) {
+			continue
+		}
+		if was != nil {
+			left = append(left, c)
+		}
+		if key := machineOf(is); key != "" {
+			arrived[key] = is
+		}
+	}
+	var all []Rename
+	for _, c := range left {
+		if to := arrived[machineOf(c.Before.Node)]; to != nil && to.Name != c.Name {
+			all = append(all, Rename{c.Before.Node, to, record.Revision, record.At, c.After.Node != nil})
+		}
+	}
+	return all
+}
+
+func sameAddresses(a, b fleet.Interface) bool { return a.MAC == b.MAC && a.IP == b.IP }
+
+// machineOf returns the MAC addresses of a node with their IP addresses, as a key. It is "" if there are none.
+func machineOf(n *fleet.Node) string {
+	if n == nil {
+		return ""
+	}
+	var ports []string
+	for _, i := range n.Interfaces {
+		if i.MAC != (fleet.MAC{}) {
+			ports = append(ports, i.MAC.String()+"="+i.IP.String())
+		}
+	}
+	slices.Sort(ports)
+	return strings.Join(ports, " ")
+}
+
+// Renames is an index of the renames in the history of a cluster. It keeps those that leave the history later. The zero
+// value is ready, and its methods may be called from any goroutine.
+type Renames struct {
+	mu      sync.Mutex
+	indexed fleet.Revision      // the last change that was read
+	from    map[string][]Rename // by the old name, oldest first
+}
+
+// Follow returns the renames of a machine, oldest first, since it enrolled as the node with that name and
+// fleet.Node.Created.
+func (x *Renames) Follow(s fleet.State, name string, created fleet.Revision, enrolled time.Time) []Rename {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.update(s)
+	var path []Rename
+	for {
+		at := slices.IndexFunc(x.from[name], func(r Rename) bool {
+			switch {
+			case r.From.Created != created || r.Revision > s.Revision():
+				return false
+			case len(path) > 0:
+				return r.Revision > path[len(path)-1].Revision
+			}
+			return !r.Reused || enrolled.Before(r.At) // a later boot is one of the other machine
+		})
+		if at < 0 {
+			return path
+		}
+		next := x.from[name][at]
+		path, name, created = append(path, next), next.To.Name, next.To.Created
+	}
+}
+
+// update reads the records that are new in a state.
+func (x *Renames) update(s fleet.State) {
+	if s.LastChange() <= x.indexed {
+		return
+	}
+	var found []Rename
+	for record := range s.History() {
+		if record.Revision <= x.indexed {
+			break
+		}
+		found = append(found, renamesIn(record)...)
+	}
+	if x.from == nil {
+		x.from = map[string][]Rename{}
+	}
+	for _, r := range slices.Backward(found) {
+		x.from[r.From.Name] = append(x.from[r.From.Name], r)
+	}
+	x.indexed = s.LastChange()
+}
