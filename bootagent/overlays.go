@@ -60,7 +60,8 @@ const filesTimeout = time.Minute
 
 // fetchFiles asks for the files of the overlays.
 func (a *agent) fetchFiles(ctx context.Context) (files fleet.NodeFiles, err error) {
-	ctx, cancel := context.WithTimeout(ctx, filesTimeout)
+	late := fmt.Errorf("the node waited %s for its files (%w), and asks again", filesTimeout, context.DeadlineExceeded)
+	ctx, cancel := context.WithTimeoutCause(ctx, filesTimeout, late)
 	defer cancel()
 	image := fleet.ImageRef{Name: a.manifest.Image, Version: a.manifest.Version}
 	err = a.client.Call(ctx, client.Request{

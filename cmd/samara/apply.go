@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/overlaydir"
 )
 
@@ -91,32 +92,10 @@ func (a *app) apply(cmd *cobra.Command, f applyFlags, o api.ChangeOptions, yes b
 		return err
 	}
 	o.Prune = f.prune
-	if f.prune && !yes && !o.DryRun {
-		preview := o
-		preview.DryRun = true
-		var plan api.Change
-		if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			plan, err = in.apply(ctx, c, preview)
-			return err
-		}); err != nil {
-			return err
-		}
-		o.If = append(o.If, fleet.Condition{Revision: plan.Revision}) // the change is the one that is confirmed
-		var deleted []fleet.Ref
-		for _, d := range plan.Changed {
-			if d.Action == "delete" {
-				deleted = append(deleted, fleet.Ref{Kind: d.Kind, Name: d.Name})
-			}
-		}
-		if len(deleted) > 0 {
-			if err := a.confirm(cmd, false, "delete "+foldRefs(deleted)); err != nil {
-				return err
-			}
-		}
-	}
-	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+	apply := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 		return in.apply(ctx, c, o)
-	})
+	}
+	return a.changeThatMayDelete(cmd, yes || !f.prune, "delete ", o, apply)
 }
 
 func printWarnings(cmd *cobra.Command, warnings ...string) error {
@@ -217,7 +196,7 @@ func foldRefs(refs []fleet.Ref) string {
 		names[r.Kind] = append(names[r.Kind], r.Name)
 	}
 	var parts []string
-	for _, kind := range []string{fleet.ObjectNetwork, fleet.ObjectOverlay, fleet.ObjectProfile, fleet.ObjectNode} {
+	for _, kind := range difference.Kinds {
 		if len(names[kind]) > 0 {
 			parts = append(parts, kind+" "+foldNames(kind, names[kind]))
 		}
@@ -335,38 +314,4 @@ func parseRevision(s string) (fleet.Revision, error) {
 		return 0, usagef("revision %q: want a number from samara history", s)
 	}
 	return fleet.Revision(n), nil
-}
-
-// replaceFile creates or replaces a regular file. It appears under its name once all of it is on disk; after an error the old
-// file is still there.
-func replaceFile(name string, mode os.FileMode, write func(io.Writer) error) (err error) {
-	if info, err := os.Lstat(name); err == nil && !info.Mode().IsRegular() {
-		return usagef("%s exists and is not a regular file; choose another name", name)
-	}
-	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+"-*")
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, os.Remove(f.Name()))
-		}
-	}()
-	err = write(f)
-	if err = errors.Join(err, f.Chmod(mode), f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	if err = os.Rename(f.Name(), name); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(name))
-}
-
-// syncDir makes a rename in dir survive a loss of power.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

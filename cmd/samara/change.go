@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -54,16 +55,65 @@ func (a *app) printNoChange(cmd *cobra.Command) error {
 	return a.print(cmd, result{data: api.Change{Changed: []api.Difference{}}})
 }
 
-// confirmedChange makes a change that a dry run accepts, after confirmation.
-func (a *app) confirmedChange(cmd *cobra.Command, yes bool, what string, o api.ChangeOptions, do func(context.Context, *api.Client, api.ChangeOptions) (api.Change, error)) error {
-	if !yes && !o.DryRun {
-		try := o
-		try.DryRun = true
-		if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error { _, err := do(ctx, c, try); return err }); err != nil {
+// A changeFunc sends a change with some options.
+type changeFunc func(context.Context, *api.Client, api.ChangeOptions) (api.Change, error)
+
+// preview returns the dry run of a change.
+func (a *app) preview(cmd *cobra.Command, o api.ChangeOptions, do changeFunc) (plan api.Change, err error) {
+	o.DryRun = true
+	err = a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
+		plan, err = do(ctx, c, o)
+		return err
+	})
+	return plan, err
+}
+
+// confirmPlan shows what follows from a change, and asks whether to make it.
+func (a *app) confirmPlan(cmd *cobra.Command, plan api.Change, what string) error {
+	if a.isTerminal(cmd.InOrStdin()) {
+		if _, err := io.WriteString(cmd.ErrOrStderr(), formatBoots(plan.Boots)); err != nil {
 			return err
 		}
-		if err := a.confirm(cmd, false, what); err != nil {
+		if err := printWarnings(cmd, plan.Warnings...); err != nil {
 			return err
+		}
+	}
+	return a.confirm(cmd, false, what)
+}
+
+// confirmedChange makes a change that a dry run accepts, after confirmation.
+func (a *app) confirmedChange(cmd *cobra.Command, yes bool, what string, o api.ChangeOptions, do changeFunc) error {
+	if !yes && !o.DryRun {
+		plan, err := a.preview(cmd, o, do)
+		if err != nil {
+			return err
+		}
+		if err := a.confirmPlan(cmd, plan, what); err != nil {
+			return err
+		}
+	}
+	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return do(ctx, c, o) })
+}
+
+// changeThatMayDelete makes a change, after confirmation if it deletes objects. The question is what, followed by the
+// objects. The change fails if the configuration is no longer the one that the question was about.
+func (a *app) changeThatMayDelete(cmd *cobra.Command, yes bool, what string, o api.ChangeOptions, do changeFunc) error {
+	if !yes && !o.DryRun {
+		plan, err := a.preview(cmd, o, do)
+		if err != nil {
+			return err
+		}
+		o.If = append(o.If, fleet.Condition{Revision: plan.Revision})
+		var deleted []fleet.Ref
+		for _, d := range plan.Changed {
+			if d.Action == "delete" {
+				deleted = append(deleted, fleet.Ref{Kind: d.Kind, Name: d.Name})
+			}
+		}
+		if len(deleted) > 0 {
+			if err := a.confirmPlan(cmd, plan, what+foldRefs(deleted)); err != nil {
+				return err
+			}
 		}
 	}
 	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return do(ctx, c, o) })

@@ -148,17 +148,30 @@ func (a *app) onNodes(cmd *cobra.Command, args []string, do nodesFunc) error {
 
 // readNodes is onNodes for a command that only reads. If args select no node, it prints none, unless that is nil.
 func (a *app) readNodes(cmd *cobra.Command, args []string, none any, do nodesFunc) error {
+	withNames := func(ctx context.Context, c *api.Client, nodes []api.NodeView, bar *progressBar) error {
+		return do(ctx, c, namesOfNodes(nodes), bar)
+	}
+	return a.readViews(cmd, args, none, withNames)
+}
+
+// readViews is readNodes with the views of the nodes. --timeout limits the wait for these.
+func (a *app) readViews(
+	cmd *cobra.Command, args []string, none any,
+	do func(context.Context, *api.Client, []api.NodeView, *progressBar) error,
+) error {
 	progress := a.newProgressBar(cmd)
 	defer progress.close()
 	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		nodes, err := nodesToActOn(ctx, cmd, c, api.NodeQuery{Select: joinArgs(args), AllowEmpty: none != nil})
+		limited, cancel := context.WithTimeout(ctx, a.timeout)
+		defer cancel()
+		nodes, err := nodesToActOn(limited, cmd, c, api.NodeQuery{Select: joinArgs(args), AllowEmpty: none != nil})
 		if err != nil {
 			return err
 		}
 		if len(nodes) == 0 {
 			return a.print(cmd, result{data: none})
 		}
-		return do(ctx, c, mapSlice(nodes, func(n api.NodeView) string { return n.Name }), progress)
+		return do(ctx, c, nodes, progress)
 	})
 }
 
@@ -169,9 +182,14 @@ func (a *app) withHint(err error) error {
 }
 
 func (a *app) hint(t target, err error) error {
+	var answer *fleet.Error
 	switch {
 	case errors.Is(err, fleet.ErrUncertain):
 		return fmt.Errorf("%w; check whether the change was made before you retry", err)
+	case errors.As(err, &answer) && answer.Code == "timeout", errors.Is(err, client.ErrSilent):
+		return fmt.Errorf("the controller took too long: %w; try again, and look for the cause: samara status", err)
+	case errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, fleet.ErrNoAnswer) && !isLeaderless(err):
+		return fmt.Errorf("the controller did not finish within %s: %w; wait longer with --timeout", a.timeout, err)
 	case !errors.Is(err, fleet.ErrNoAnswer), isLeaderless(err):
 		return err // one of several controllers may have answered, with a hint of its own
 	case t.local() && errors.Is(err, fs.ErrPermission):
@@ -184,7 +202,8 @@ func (a *app) hint(t target, err error) error {
 	case errors.Is(err, fleet.ErrNotTrusted):
 		return fmt.Errorf("%w; is %s an identity of this cluster?", err, t.Identity)
 	case errors.Is(err, context.DeadlineExceeded):
-		return fmt.Errorf("%w within %s; wait longer with --timeout", fleet.ErrNoAnswer, a.timeout)
+		return fmt.Errorf("%w within %s from the controller at %s; wait longer with --timeout", fleet.ErrNoAnswer,
+			a.timeout, cmp.Or(strings.Join(t.Servers, ", "), a.socket))
 	}
 	return err
 }

@@ -142,7 +142,7 @@ that allow only FIPS-approved hashes. It applies from the next download on.`,
 
 func newClusterRotateKeys(a *app) *cobra.Command {
 	var r api.KeyRequest
-	var yes bool
+	var yes, dryRun bool
 	var o api.ChangeOptions
 	cmd := &cobra.Command{
 		Use:   "rotate-keys",
@@ -162,13 +162,16 @@ keys, and nodes that run do not accept a cluster restored from it.`,
   samara cluster rotate-keys --finish`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if r.Finish && !yes {
+			if r.Finish && !yes || dryRun {
 				var cluster api.ClusterView
 				if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
 					cluster, err = c.Cluster(ctx)
 					return err
 				}); err != nil {
 					return err
+				}
+				if dryRun {
+					return a.print(cmd, result{data: cluster.Keys, text: planRotation(cluster.Keys, r.Finish)})
 				}
 				if err := a.confirm(cmd, false, "reject the old keys"+usersOfOldKeys(cluster.Keys)); err != nil {
 					return err
@@ -182,8 +185,31 @@ keys, and nodes that run do not accept a cluster restored from it.`,
 	}
 	cmd.Flags().BoolVar(&r.Finish, "finish", false, "reject the old keys from now on")
 	yesFlag(cmd, &yes)
+	dryRunFlag(cmd, &dryRun)
 	messageFlag(cmd, &o.Message)
 	return cmd
+}
+
+// planRotation returns what rotate-keys would do.
+func planRotation(k api.Keys, finish bool) string {
+	switch {
+	case finish != k.Rotating:
+		return "nothing to change\n" + formatKeys(k)
+	case !finish:
+		return "plan: create a new CA and gossip key; the old ones stay valid until --finish\n" +
+			"controllers and running nodes get new certificates by themselves; each user needs a new one\n"
+	}
+	text := "plan: reject the old keys" + usersOfOldKeys(k) + "\n"
+	if len(k.Controllers) > 0 {
+		text += "warning: this is refused while a controller uses them\n"
+	}
+	if len(k.Nodes) > 0 {
+		text += "warning: these nodes can no longer report or get files until they boot again\n"
+	}
+	if len(k.Users) > 0 {
+		text += "warning: these users are locked out\n"
+	}
+	return text
 }
 
 // usersOfOldKeys returns ", used by node n[1-3] and user mia", or "" if nobody uses them.

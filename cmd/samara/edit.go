@@ -70,12 +70,16 @@ func (a *app) newEdit(kind string, cmd *cobra.Command) *cobra.Command {
 			if len(edit.Puts)+len(edit.Deletes) == 0 {
 				return a.abortEdit(cmd)
 			}
-			if len(edit.Deletes) > 0 {
-				if err := a.confirm(cmd, yes || o.DryRun, "delete "+foldRefs(edit.Deletes)); err != nil {
+			do := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
+				return c.Edit(ctx, edit, o)
+			}
+			if len(edit.Deletes) > 0 && !yes && !o.DryRun {
+				plan, _ := a.preview(cmd, o, do) // the change fails with the same error, which keeps the text
+				if err := a.confirmPlan(cmd, plan, "delete "+foldRefs(edit.Deletes)); err != nil {
 					return err
 				}
 			}
-			err = a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return c.Edit(ctx, edit, o) })
+			err = a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return do(ctx, c, o) })
 			switch {
 			case err == nil:
 				return nil
@@ -219,11 +223,11 @@ func (e *editSession) editText() ([]byte, error) {
 		}
 	}
 	fmt.Fprintf(&text, "# Edit the %ss below, then save and exit. Exit without a change to abort.\n%s", e.kind, e.text)
-	dir, err := os.MkdirTemp("", "samara-edit")
+	dir, remove, err := scratchDir()
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
+	defer remove()
 	path := filepath.Join(dir, e.kind+"s.yaml")
 	if err := os.WriteFile(path, text.Bytes(), 0o600); err != nil {
 		return nil, err

@@ -115,7 +115,7 @@ it seems to hold a key, a password or a token. Secret files are only named.`,
 
 func newRollback(a *app) *cobra.Command {
 	var o api.ChangeOptions
-	var secrets bool
+	var secrets, yes bool
 	cmd := &cobra.Command{
 		Use:   "rollback REVISION",
 		Short: "Restore the configuration of an earlier revision",
@@ -123,6 +123,8 @@ func newRollback(a *app) *cobra.Command {
 revision, including passwords. The rollback is a new revision in the history and
 can be undone in the same way. Images are not changed: "samara image promote" goes
 back to an older version.
+
+A rollback that deletes something asks first, if input and output are terminals.
 
 Secret files that have changed since are named and stay as they are, because one
 may have been replaced after a leak. --secrets restores them too, and deletes those
@@ -138,14 +140,18 @@ each file whose content of that revision is gone.`,
 			if err != nil {
 				return err
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+			rollback := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
 				if secrets {
 					return c.RollbackWithSecrets(ctx, to, o)
 				}
 				return c.Rollback(ctx, to, o)
-			})
+			}
+			asks := !yes && a.isTerminal(cmd.InOrStdin()) && a.isTerminal(cmd.OutOrStdout())
+			what := fmt.Sprintf("roll back to revision %d and delete ", to)
+			return a.changeThatMayDelete(cmd, !asks, what, o, rollback)
 		},
 	}
+	yesFlag(cmd, &yes)
 	cmd.Flags().BoolVar(&secrets, "secrets", false, "also restore secret files")
 	changeFlags(cmd, &o)
 	return cmd

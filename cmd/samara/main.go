@@ -49,7 +49,11 @@ func mainIn(e environment) {
 		chroot.Init(os.Args[2:])
 		os.Exit(exitFailed)
 	}
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // as under nohup
+		signals = append(signals, syscall.SIGHUP) // a command whose terminal is closed removes its temporary files
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	context.AfterFunc(ctx, stop) // a second signal kills the process
 	status := run(ctx, e, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
 	stop()

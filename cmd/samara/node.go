@@ -82,8 +82,9 @@ addresses and asset key. Flags override what is copied.`,
 func newNodeRename(a *app) *cobra.Command {
 	return a.newRename(fleet.ObjectNode, &cobra.Command{
 		Short: "Rename a node",
-		Long: `Rename a node. It keeps all its settings and addresses. A running node gets its
-new name at the next boot.`,
+		Long: `Rename a node. It keeps all its settings and addresses. A running node is listed,
+rebooted and reached by its new name at once. It gets the host name and the SSH
+host keys of that name at its next boot.`,
 		Example: `  samara node rename n1 login1`,
 	})
 }

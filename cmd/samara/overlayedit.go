@@ -82,11 +82,11 @@ func (a *app) overlayText(cmd *cobra.Command, overlay, at string) (text []byte, 
 
 // editText runs the text editor on the text of the file at a path.
 func (a *app) editText(cmd *cobra.Command, at string, text []byte) (*overlaydir.Tree, error) {
-	dir, err := os.MkdirTemp("", "samara-edit")
+	dir, remove, err := scratchDir()
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
+	defer remove()
 	file := filepath.Join(dir, path.Base(at))
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		return nil, err

@@ -36,7 +36,7 @@ answer switch them off and on. "samara node list" shows how they boot.`
 
 // newPowerAction returns the command for an action. One that ends what runs on a machine asks for confirmation.
 func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobra.Command {
-	var yes bool
+	var yes, dryRun bool
 	cmd := &cobra.Command{
 		Use: string(action) + " NODES", Short: short, Args: cobra.MinimumNArgs(1), ValidArgsFunction: a.completeNodes,
 		Example: fmt.Sprintf("  samara power %s 'n[001-100]'\n  samara power %s @rack3", action, action),
@@ -46,12 +46,17 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 		if action == power.Status {
 			none = []power.Result{}
 		}
-		act := func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
-			if ends {
-				if err := a.confirm(cmd, yes, fmt.Sprintf("%s %s (%s)", action, fleet.FoldNames(names), count(len(names), "node"))); err != nil {
-					return err
-				}
+		act := func(ctx context.Context, c *api.Client, nodes []api.NodeView, bar *progressBar) error {
+			if dryRun {
+				return a.print(cmd, planPower(action, nodes))
 			}
+			if err := printWarnings(cmd, powerWarnings(action, nodes)...); err != nil {
+				return err
+			}
+			if err := a.confirm(cmd, yes || !ends, describePower(action, nodes)); err != nil {
+				return err
+			}
+			names := namesOfNodes(nodes)
 			results, err := c.Power(ctx, api.PowerRequest{Nodes: names, Action: action}, bar.update)
 			if err != nil {
 				return err
@@ -59,10 +64,13 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 			bar.close()
 			return a.printPower(cmd, results)
 		}
-		return a.readNodes(cmd, args, none, act)
+		return a.readViews(cmd, args, none, act)
 	}
 	if ends {
 		yesFlag(cmd, &yes)
+	}
+	if action != power.Status {
+		cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the nodes, their states and their BMCs, and send nothing")
 	}
 	return cmd
 }

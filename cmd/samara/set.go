@@ -140,20 +140,20 @@ func (a *app) newDelete(kind string, cmd *cobra.Command) *cobra.Command {
 		if yes || o.DryRun {
 			return a.patch(cmd, p, nil, o)
 		}
-		var names []string
-		if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-			plan, err := c.Patch(ctx, p, api.ChangeOptions{DryRun: true, If: o.If})
-			names = mapSlice(plan.Changed, func(d api.Difference) string { return d.Name })
-			return err
-		}); err != nil {
+		do := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
+			return c.Patch(ctx, p, o)
+		}
+		plan, err := a.preview(cmd, o, do)
+		if err != nil {
 			return err
 		}
+		names := mapSlice(plan.Changed, func(d api.Difference) string { return d.Name })
 		p.Select = foldNames(kind, names) // exactly what the user confirms
 		what := "delete " + kind + " " + p.Select
 		if len(names) > 1 {
 			what = fmt.Sprintf("delete %s, %s", count(len(names), kind), p.Select)
 		}
-		if err := a.confirm(cmd, false, what); err != nil {
+		if err := a.confirmPlan(cmd, plan, what); err != nil {
 			return err
 		}
 		return a.patch(cmd, p, nil, o)

@@ -261,8 +261,8 @@ func (s *Server) authorize(r *Request, on route) error {
 	return nil
 }
 
-// checkNode returns an error unless r's certificate belongs to the latest boot of a node of the state. Only the route that renews
-// certificates accepts an expired one: nodes renew theirs after the controllers were away.
+// checkNode returns an error unless r's certificate belongs to the latest boot of a node of the state. Only the route
+// that renews certificates accepts an expired one: nodes renew theirs after the controllers were away.
 // If the node was renamed since it booted, checkNode gives the caller its present name.
 func (s *Server) checkNode(r *Request, on route) error {
 	c, state, created := r.caller, s.Store.State(), r.Boot.Created
@@ -277,9 +277,11 @@ func (s *Server) checkNode(r *Request, on route) error {
 		return fmt.Errorf("node %s: %w; if it was deleted, this machine runs on without its configuration: "+
 			"switch it off, or add it as a node and boot it again", r.Name, fleet.ErrNotFound)
 	case n.Created != created:
-		return fmt.Errorf("%w: node %s was deleted and added again since this machine booted; boot it again", fleet.ErrStaleBoot, r.Name)
+		return fmt.Errorf("%w: node %s was deleted and added again since this machine booted; boot it again",
+			fleet.ErrStaleBoot, r.Name)
 	case !s.isLatestBoot(c, renames):
-		return fmt.Errorf("%w: node %s has booted again since; if that was another machine, both have its MAC address", fleet.ErrStaleBoot, r.Name)
+		return fmt.Errorf("%w: node %s has booted again since; if that was another machine, "+
+			"both have its MAC address", fleet.ErrStaleBoot, r.Name)
 	case on.pattern == AgentRenew.pattern:
 		return nil
 	}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"errors"
+	"net/http"
 	"net/netip"
 	"strings"
 	"testing"
@@ -110,13 +111,25 @@ func TestMachinesKeepTheirNodesWhenNamesAreSwapped(t *testing.T) {
 
 func TestMachineKeepsItsNodeWhenOneEditSwapsNames(t *testing.T) {
 	r := newRenameRig(t)
-	r.edit(fleet.Put(fleet.Network{Name: "lo", Subnet: netip.MustParsePrefix("127.0.0.0/24"), DHCP: fleet.DHCPOff}))
-	r.edit(fleet.Put(nodeOfMachine("n1", 1, "127.0.0.1")))
-	machine := r.boot("n1")
-	r.edit(fleet.Put(nodeOfMachine("n2", 1, "127.0.0.1"), nodeOfMachine("n1", 2, "10.1.0.12")))
-	r.reports(machine, "n2")
-	r.reports(r.boot("n1"), "n1")
-	r.reports(machine, "n2")
+	n1, _ := r.State().Node("n1")
+	before := r.tick()
+	r.edit(fleet.Put(nodeOfMachine("n2", 1, "10.1.0.11"), nodeOfMachine("n1", 2, "10.1.0.12")))
+	for name, c := range map[string]struct {
+		enrolled time.Time // as n1
+		from     string
+		renamed  bool
+	}{
+		"the machine that was n1":        {before, "10.1.0.11:700", true},
+		"the machine that is n1":         {r.tick(), "10.1.0.12:700", false},
+		"the same, with a slow clock":    {before, "10.1.0.12:700", false},
+		"the same, from another address": {r.tick(), "10.1.0.11:700", false},
+	} {
+		from := &Request{Request: &http.Request{RemoteAddr: c.from}}
+		from.Name, from.Boot = "n1", identity.Boot{Created: n1.Created, Enrolled: c.enrolled}
+		if got := r.server.renamesOf(from, r.State()); (len(got) == 1 && got[0].To.Name == "n2") != c.renamed {
+			t.Errorf("%s: renames %v, want one to n2: %t", name, got, c.renamed)
+		}
+	}
 }
 
 func TestRenameRevivesNoCertificate(t *testing.T) {

@@ -188,6 +188,9 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, on route, er
 		err = fmt.Errorf("%w: this controller ends", fleet.ErrUnavailable)
 	}
 	answer := encodeError(err)
+	if answer.Code == "timeout" {
+		answer.Text = fmt.Sprintf("%s %s: %s", r.Method, r.URL.Path, answer.Text)
+	}
 	status, ok := statuses[answer.Code]
 	if !ok {
 		status = http.StatusInternalServerError

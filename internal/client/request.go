@@ -167,7 +167,7 @@ func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failur
 		go func() {
 			silent := time.AfterFunc(answerTimeout, func() {
 				if len(addresses) > 1 {
-					cancel(errSilent)
+					cancel(ErrSilent)
 				}
 			})
 			defer silent.Stop()
@@ -256,8 +256,8 @@ type noneAnswered struct {
 func (e *noneAnswered) Error() string   { return e.text }
 func (e *noneAnswered) Unwrap() []error { return e.errs }
 
-// errSilent is the cause when a controller takes too long to answer, or to go on with its answer.
-var errSilent = errors.New("it is silent")
+// ErrSilent is the cause when a controller takes too long to answer, or to go on with its answer.
+var ErrSilent = errors.New("it is silent")
 
 // attempt asks one controller. Its answer is a success, and is read to its end if r.MaxAnswer is set. Closing the answer
 // calls cancel, which cancels ctx.

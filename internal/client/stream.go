@@ -26,7 +26,7 @@ var ErrLastLine = errors.New("last line")
 func Lines[T any](resp *http.Response, silence time.Duration, do func(T) error) error {
 	defer func() { _ = resp.Body.Close() }()
 	b := resp.Body.(*body)
-	timer := time.AfterFunc(silence, func() { b.cancel(errSilent) })
+	timer := time.AfterFunc(silence, func() { b.cancel(ErrSilent) })
 	defer timer.Stop()
 	lines := bufio.NewScanner(b)
 	lines.Buffer(nil, maxLine)
@@ -59,7 +59,7 @@ const rangeSilence = 10 * time.Second
 func (c *Client) ReadRange(ctx context.Context, address string, blob fleet.Digest, off int64, p []byte) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	timer := time.AfterFunc(rangeSilence, func() { cancel(errSilent) })
+	timer := time.AfterFunc(rangeSilence, func() { cancel(ErrSilent) })
 	defer timer.Stop()
 	resp, err := c.Do(ctx, Request{To: address, Path: fleet.AgentBlobPath + blob.String(),
 		Header: http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", off, off+int64(len(p))-1)}}})

@@ -244,6 +244,7 @@ func wakeAgent(conn *net.UDPConn, state fleet.State, b fleet.Boot, w fleet.WakeU
 	}
 	if i.IP.IsValid() {
 		key := cluster.WakeKey(cmp.Or(b.EnrolledAs, b.Node), b.ID)
-		_, _ = conn.WriteToUDPAddrPort(fleet.NewWakeUp(key, w, time.Now()), netip.AddrPortFrom(i.IP, cluster.SwarmPort()))
+		to := netip.AddrPortFrom(i.IP, cluster.SwarmPort())
+		_, _ = conn.WriteToUDPAddrPort(fleet.NewWakeUp(key, w, time.Now()), to)
 	}
 }

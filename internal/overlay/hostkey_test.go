@@ -15,7 +15,7 @@ func TestHostFilesHaveTheKeysOfTheNamedNodes(t *testing.T) {
 	}
 	for keysOf, want := range map[string]string{"": "[]", "n2 gone": "[n2 n2]", "n1 n2": "[n1 n1 n2 n2]"} {
 		site := &Site{State: state, HostKeySeed: []byte("seed")}
-		_, known, err := HostFiles(t.Context(), site, strings.Fields(keysOf), func(int, int) {})
+		_, known, err := HostFiles(t.Context(), site, strings.Fields(keysOf), nil, func(int, int) {})
 		var nodes []string
 		for line := range strings.Lines(known) {
 			nodes = append(nodes, strings.Fields(line)[0])

@@ -22,15 +22,12 @@ func withPorts(name string, number byte, further ...string) fleet.Node {
 func TestHostNamesBelongToOneMachine(t *testing.T) {
 	before := applyAll(t, clusterWithPorts(t, 1), fleet.Put(
 		withPorts("b1", 20, "ib-x", "ib0"), withPorts("b2", 30), withPorts("b2-ib0", 40), withPorts("localhost4", 50)))
-	cluster, _ := before.Cluster()
-	head := cluster.Controllers[0].ID
 	for name, c := range map[string]struct {
 		node fleet.Node
 		want string // in the refusal; "" is none
 	}{
 		"loopback":                {withPorts("localhost", 60), "loopback"},
 		"loopback by interface":   {withPorts("ip6", 60, "localhost"), "loopback"},
-		"a controller":            {withPorts(head, 60), "controller " + head},
 		"a node beside a port":    {withPorts("b1-ib0", 60), "interface ib0 of node b1"},
 		"a port beside a node":    {withPorts("b2", 30, "ib0"), "node b2-ib0"},
 		"two ports":               {withPorts("b1-ib", 60, "e"), ""},

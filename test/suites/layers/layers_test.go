@@ -82,7 +82,7 @@ var table = map[string][]string{
 		"internal/problem"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
 		"internal/hardware", "internal/kmod", "internal/squashfs",
-		"internal/overlaydir", "internal/drift",
+		"internal/overlaydir", "internal/drift", "internal/difference", "internal/nodestate",
 		"internal/client", "internal/events", "internal/spelling", "internal/textdiff",
 		"internal/controller", "internal/identity", "internal/inventory", "internal/oci", "internal/overlay", "internal/power", "internal/retry", "internal/rootfs", "internal/warewulf",
 		"internal/problem"},
