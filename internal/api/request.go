@@ -189,7 +189,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, on route, er
 	}
 	answer := encodeError(err)
 	if answer.Code == "timeout" {
-		answer.Text = fmt.Sprintf("%s %s: %s", r.Method, r.URL.Path, answer.Text)
+		answer.Text += fmt.Sprintf(" (in %s %s)", r.Method, r.URL.Path)
 	}
 	status, ok := statuses[answer.Code]
 	if !ok {
