@@ -286,18 +286,25 @@ func (a *app) read(cmd *cobra.Command, f *readFlags, get func(context.Context, *
 func orStale[T any](
 	ctx context.Context, cmd *cobra.Command, c *api.Client, get func(context.Context, *api.Client) (T, error),
 ) (T, error) {
-	first, cancel := context.WithTimeout(ctx, electionTimeout)
-	r, err := get(first, c)
+	// A small read finds out whether there is a leader, since get may take longer than an election.
+	probe, cancel := context.WithTimeout(ctx, electionTimeout)
+	_, err := c.Networks(probe)
 	cancel()
-	if ctx.Err() != nil || !isLeaderless(err) && !errors.Is(err, context.DeadlineExceeded) {
-		return r, err
+	var r T
+	if !isLeaderless(err) && !errors.Is(err, context.DeadlineExceeded) {
+		if err == nil {
+			r, err = get(ctx, c)
+		}
+		if !isLeaderless(err) {
+			return r, err
+		}
 	}
 	c.Consistency = fleet.Stale
 	s, statusErr := c.Status(ctx)
 	if statusErr != nil {
 		return r, err
 	}
-	if !isLeaderless(err) && s.Quorum { // the answer only takes long
+	if !isLeaderless(err) && s.Quorum { // the controller is only slow
 		c.Consistency = ""
 		return get(ctx, c)
 	}
