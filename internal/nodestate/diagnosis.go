@@ -113,6 +113,8 @@ func (f nodeObservation) diagnose(now time.Time) diagnosis {
 	switch last := b.Phases[len(b.Phases)-1]; {
 	case b.Reached(fleet.PhaseAgent) && silent > fleet.SilentAfter, silent > switchedOffAfter:
 		return diagnosis{StateSilent, b.LastSeen, QuotedReason(f.node, b.Failure)}
+	case b.Health.Failure != "" && b.Reached(fleet.PhaseReady): // at some time since, which no phase shows
+		return diagnosis{state: StateQuarantined, reason: QuotedReason(f.node, b.Health.Failure)}
 	case b.Health.Failure != "":
 		return diagnosis{StateQuarantined, last.At, QuotedReason(f.node, b.Health.Failure)}
 	case b.Failure != "":
