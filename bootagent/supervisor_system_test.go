@@ -42,9 +42,9 @@ func pack(t *testing.T, dir string) string {
 	return packed
 }
 
-// machine runs program as PID 1 of a machine whose root is a tmpfs, as an initramfs is, and returns what its processes
+// fakeMachine runs program as PID 1 of a machine whose root is a tmpfs, as an initramfs is, and returns what its processes
 // wrote. image is a directory to be packed as the image.
-func machine(t *testing.T, program, image string) string {
+func fakeMachine(t *testing.T, program, image string) string {
 	t.Helper()
 	dir := t.TempDir()
 	packed := pack(t, image)
@@ -86,7 +86,7 @@ func imageTree(t *testing.T, program string) string {
 // With real mounts: an agent that dies, a failed switch, the switch, and the image's init.
 func TestSupervisorBecomesTheImagesInit(t *testing.T) {
 	p := buildStatic(t)
-	out := machine(t, p, imageTree(t, p))
+	out := fakeMachine(t, p, imageTree(t, p))
 	for _, want := range []string{
 		"agent: the one before was killed by SIGKILL\n",
 		"agent: new root: open /sysroot: no such file or directory\n",
