@@ -8,22 +8,23 @@ import (
 
 // A Silence hides one kind of problem for a time. Its end is a time: nothing has to be proposed for it to expire.
 type Silence struct {
-	Code   string    `json:"code"`            // of the problem
-	Nodes  []string  `json:"nodes,omitempty"` // sorted; none: all problems of that code, also those of no node
-	Until  time.Time `json:"until"`
-	Reason string    `json:"reason"`
-	Author string    `json:"author,omitempty"`
+	Code    string    `json:"code"`              // of the problem
+	Subject string    `json:"subject,omitempty"` // of the problem, such as a controller or a rollout; "": any
+	Nodes   []string  `json:"nodes,omitempty"`   // sorted; none: all problems of that code, also those of no node
+	Until   time.Time `json:"until"`
+	Reason  string    `json:"reason"`
+	Author  string    `json:"author,omitempty"`
 }
 
 // Limits on silences.
 const (
-	MaxSilences      = 1000
-	maxSilenceReason = 512 // bytes
+	MaxSilences    = 1000
+	maxSilenceText = 512 // bytes of a reason, and of a subject
 )
 
-// Covers reports whether s is about a problem of a node; "" is a problem of no node.
-func (s Silence) Covers(code, node string) bool {
-	if s.Code != code {
+// Covers reports whether s is about a problem of a subject and a node. Either is "" if the problem has none.
+func (s Silence) Covers(code, subject, node string) bool {
+	if s.Code != code || s.Subject != "" && s.Subject != subject {
 		return false
 	}
 	_, listed := slices.BinarySearch(s.Nodes, node)
@@ -35,13 +36,13 @@ func (s State) Silences(now time.Time) []Silence {
 	return slices.DeleteFunc(slices.Clone(s.silences), func(one Silence) bool { return !now.Before(one.Until) })
 }
 
-// SilenceProblem adds a silence. It replaces earlier ones of that code for the same nodes, and all of them if it names
-// no node.
+// SilenceProblem adds a silence. It replaces the earlier ones of that code, as far as it covers them.
 type SilenceProblem struct {
-	Code   string    `json:"code"`
-	Nodes  []string  `json:"nodes,omitempty"`
-	Until  time.Time `json:"until"`
-	Reason string    `json:"reason"`
+	Code    string    `json:"code"`
+	Subject string    `json:"subject,omitempty"`
+	Nodes   []string  `json:"nodes,omitempty"`
+	Until   time.Time `json:"until"`
+	Reason  string    `json:"reason"`
 }
 
 // Kind implements Command.
@@ -51,7 +52,10 @@ func (c SilenceProblem) apply(s State, e entryContext) (State, error) {
 	if err := CheckName("problem", c.Code); err != nil {
 		return s, err
 	}
-	if err := checkText("reason", c.Reason, maxSilenceReason); err != nil {
+	if err := checkText("subject", c.Subject, maxSilenceText); err != nil {
+		return s, err
+	}
+	if err := checkText("reason", c.Reason, maxSilenceText); err != nil {
 		return s, err
 	}
 	if c.Reason == "" || !c.Until.After(e.at) {
@@ -63,50 +67,50 @@ func (c SilenceProblem) apply(s State, e entryContext) (State, error) {
 		}
 	}
 	nodes := slices.Compact(slices.Sorted(slices.Values(c.Nodes)))
-	others, _ := withoutSilences(s.Silences(e.at), c.Code, nodes)
+	added := Silence{c.Code, c.Subject, nodes, c.Until.UTC(), c.Reason, e.author}
+	others, _ := added.removeFrom(s.Silences(e.at))
 	if len(others) >= MaxSilences {
 		return s, fmt.Errorf("%w silence: there are %d already; end some, or silence several nodes at once",
 			ErrInvalid, len(others))
 	}
-	s.silences = append(others, Silence{c.Code, nodes, c.Until.UTC(), c.Reason, e.author})
-	s.operation = silenceOperation("silence", c.Code, nodes)
+	s.silences, s.operation = append(others, added), added.operation("silence")
 	return s, nil
 }
 
-// UnsilenceProblem ends the silences of a code for some nodes, or all of them if it names no node.
+// UnsilenceProblem ends the silences of a code for a subject and some nodes. If it names neither, it ends all.
 type UnsilenceProblem struct {
-	Code  string   `json:"code"`
-	Nodes []string `json:"nodes,omitempty"`
+	Code    string   `json:"code"`
+	Subject string   `json:"subject,omitempty"`
+	Nodes   []string `json:"nodes,omitempty"`
 }
 
 // Kind implements Command.
 func (UnsilenceProblem) Kind() string { return "problem.unsilence" }
 
 func (c UnsilenceProblem) apply(s State, e entryContext) (State, error) {
-	nodes := slices.Sorted(slices.Values(c.Nodes))
-	others, found := withoutSilences(s.Silences(e.at), c.Code, nodes)
-	if slices.ContainsFunc(others, func(one Silence) bool { return one.Covers(c.Code, "") }) {
-		return s, fmt.Errorf("%w nodes: %s is silenced for all nodes; leave the nodes out to end that",
+	ended := Silence{Code: c.Code, Subject: c.Subject, Nodes: slices.Sorted(slices.Values(c.Nodes))}
+	others, found := ended.removeFrom(s.Silences(e.at))
+	if slices.ContainsFunc(others, func(one Silence) bool { return one.Covers(c.Code, c.Subject, "") }) {
+		return s, fmt.Errorf("%w request: a silence of %s covers more than that; name only the code to end all",
 			ErrInvalid, c.Code)
 	}
 	if !found {
 		return s, fmt.Errorf("silence of %.64q: %w; samara problem silences lists them", c.Code, ErrNotFound)
 	}
-	s.silences, s.operation = others, silenceOperation("unsilence", c.Code, nodes)
+	s.silences, s.operation = others, ended.operation("unsilence")
 	return s, nil
 }
 
-// withoutSilences returns all without the silences of a code for some sorted nodes; for none, without any of that code.
-// It reports whether it has removed something.
-func withoutSilences(all []Silence, code string, nodes []string) (rest []Silence, removed bool) {
-	ended := Silence{Code: code, Nodes: nodes}
-	for _, one := range all {
-		if len(one.Nodes) == 0 && ended.Covers(one.Code, "") {
+// removeFrom returns other silences without what s covers, and whether it has removed something.
+func (s Silence) removeFrom(others []Silence) (rest []Silence, removed bool) {
+	for _, one := range others {
+		covered := func(node string) bool { return s.Covers(one.Code, one.Subject, node) }
+		if len(one.Nodes) == 0 && covered("") {
 			removed = true
 			continue
 		}
 		had := len(one.Nodes)
-		one.Nodes = slices.DeleteFunc(slices.Clone(one.Nodes), func(n string) bool { return ended.Covers(one.Code, n) })
+		one.Nodes = slices.DeleteFunc(slices.Clone(one.Nodes), covered)
 		removed = removed || len(one.Nodes) < had
 		if had == 0 || len(one.Nodes) > 0 {
 			rest = append(rest, one)
@@ -115,9 +119,17 @@ func withoutSilences(all []Silence, code string, nodes []string) (rest []Silence
 	return rest, removed
 }
 
-func silenceOperation(action, code string, nodes []string) *Operation {
-	if len(nodes) > 0 {
-		code += " of " + FoldNames(nodes)
+// Describe returns what s covers, such as "node-silent of n[1-4]".
+func (s Silence) Describe() string {
+	text := s.Code
+	for _, part := range []string{s.Subject, FoldNames(s.Nodes)} {
+		if part != "" {
+			text += " of " + part
+		}
 	}
-	return &Operation{Kind: "problem", Name: code, Action: action}
+	return text
+}
+
+func (s Silence) operation(action string) *Operation {
+	return &Operation{Kind: "problem", Name: s.Describe(), Action: action}
 }

@@ -13,6 +13,9 @@ func TestSilences(t *testing.T) {
 		return SilenceProblem{Code: code, Nodes: nodes, Until: now.Add(hours * time.Hour), Reason: "known"}
 	}
 	end := func(code string, nodes ...string) Command { return UnsilenceProblem{Code: code, Nodes: nodes} }
+	of := func(subject string) Command {
+		return SilenceProblem{Code: "a", Subject: subject, Until: now.Add(2 * time.Hour), Reason: "known"}
+	}
 	for what, c := range map[string]struct {
 		commands []Command
 		want     string // after 90 minutes
@@ -30,6 +33,8 @@ func TestSilences(t *testing.T) {
 		"nothing to end":        {[]Command{silence("a", 2, "x"), end("a", "y")}, "a[x]", ErrNotFound},
 		"an unknown node":       {[]Command{silence("a", 2, "z")}, "", ErrNotFound},
 		"an end in the past":    {[]Command{silence("a", 0)}, "", ErrInvalid},
+		"two subjects":          {[]Command{of("h1"), of("h2"), of("h1")}, "ah2[]ah1[]", nil},
+		"one of them ends":      {[]Command{of("h1"), of("h2"), UnsilenceProblem{"a", "h1", nil}}, "ah2[]", nil},
 		"no reason":             {[]Command{SilenceProblem{Code: "a", Until: now.Add(time.Hour)}}, "", ErrInvalid},
 	} {
 		s := mustApply(t, start(t), Put(node("x"), node("y")))
@@ -39,7 +44,7 @@ func TestSilences(t *testing.T) {
 		}
 		got := ""
 		for _, one := range reread(t, s).Silences(now.Add(90 * time.Minute)) {
-			got += fmt.Sprintf("%s%v", one.Code, one.Nodes)
+			got += fmt.Sprintf("%s%s%v", one.Code, one.Subject, one.Nodes)
 		}
 		if got != c.want || !errors.Is(err, c.err) {
 			t.Errorf("%s: got %q, %v; want %q, %v", what, got, err, c.want, c.err)

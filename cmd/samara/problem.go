@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/problem"
 )
@@ -52,7 +51,7 @@ that kind with its fix, also those that the status only counts.`,
 }
 
 func (a *app) problemTable(problems []api.Problem, now time.Time) table {
-	t := table{head: []string{"CODE", "SEVERITY", "SINCE", "NODES", "REASON"}}
+	t := table{head: []string{"CODE", "SEVERITY", "SINCE", "SUBJECT", "NODES", "REASON"}}
 	for _, p := range problems {
 		severity, since := string(p.Severity), ago(p.Since, now)
 		if p.Silence != nil {
@@ -61,7 +60,7 @@ func (a *app) problemTable(problems []api.Problem, now time.Time) table {
 		if a.output == "csv" {
 			since = p.Since.Format(time.RFC3339)
 		}
-		t.add(string(p.Code), severity, since, fmt.Sprint(len(p.Nodes)), p.What)
+		t.add(string(p.Code), severity, since, orDash(p.Subject), fmt.Sprint(len(p.Nodes)), p.What)
 	}
 	return t
 }
@@ -81,6 +80,9 @@ func formatProblem(p api.Problem, now time.Time) string {
 // problemCode returns "node-silent, warning, began 5m00s ago".
 func problemCode(p api.Problem, now time.Time) string {
 	text := fmt.Sprintf("%s, %s, began %s", p.Code, p.Severity, ago(p.Since, now))
+	if p.Subject != "" {
+		text += ", subject " + p.Subject
+	}
 	if s := p.Silence; s != nil {
 		text += fmt.Sprintf(", silenced for %s by %s: %s", span(s.Until.Sub(now)), s.Author, s.Reason)
 	}
@@ -89,18 +91,20 @@ func problemCode(p api.Problem, now time.Time) string {
 
 func newProblemSilence(a *app) *cobra.Command {
 	var o api.ChangeOptions
-	var duration, reason string
+	var duration, reason, subject string
 	cmd := a.showCommand(&cobra.Command{
 		Use:   "silence CODE [NODES] --for DURATION --reason TEXT",
 		Short: "Hide a known problem for a time",
 		Long: `Hide one kind of problem from the status, its exit status and the metrics. With
-NODES, other nodes that get the problem are still shown. Without, every problem
-with that code is hidden, also new ones. Rollouts and events ignore silences.`,
-		Example:           `  samara problem silence node-silent n7 --for 3d --reason 'waits for a new board'`,
+NODES or --subject, others that get the problem are still shown. Without, every
+problem with that code is hidden, also new ones. Rollouts and events ignore
+silences.`,
+		Example: `  samara problem silence node-silent n7 --for 3d --reason 'waits for a new board'
+  samara problem silence controller-down --subject head2 --for 2h --reason moves`,
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: a.completeProblem,
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		r := api.SilenceRequest{Code: args[0], Reason: cmp.Or(reason, o.Message)}
+		r := api.SilenceRequest{Code: args[0], Subject: subject, Reason: cmp.Or(reason, o.Message)}
 		if duration == "" || r.Reason == "" {
 			return result{}, usagef("problem silence needs --for and --reason, such as: --for 8h --reason 'new board'")
 		}
@@ -113,15 +117,21 @@ with that code is hidden, also new ones. Rollouts and events ignore silences.`,
 		}
 		o.Message = cmp.Or(o.Message, reason)
 		done, err := c.Silence(ctx, r, o)
-		return silenceResult(done, "silenced until "+done.Until.Local().Format(time.DateTime)), err
+		return silenceResult(done, "silenced until "+done.Silence.Until.Local().Format(time.DateTime)), err
 	})
 	cmd.Flags().StringVar(&duration, "for", "", "`duration` of the silence, such as 90m, 8h or 3d")
 	cmd.Flags().StringVar(&reason, "reason", "", "`text` that explains it to others")
+	subjectFlag(cmd, &subject)
 	changeFlags(cmd, &o)
 	return cmd
 }
 
+func subjectFlag(cmd *cobra.Command, subject *string) {
+	cmd.Flags().StringVar(subject, "subject", "", "only problems with this `subject`, such as a controller or a rollout")
+}
+
 func newProblemUnsilence(a *app) *cobra.Command {
+	var subject string
 	var o api.ChangeOptions
 	cmd := a.showCommand(&cobra.Command{
 		Use:               "unsilence CODE [NODES]",
@@ -134,9 +144,10 @@ func newProblemUnsilence(a *app) *cobra.Command {
 		if err != nil {
 			return result{}, err
 		}
-		done, err := c.Unsilence(ctx, args[0], nodes, o)
+		done, err := c.Unsilence(ctx, api.SilenceRequest{Code: args[0], Subject: subject, Select: nodes}, o)
 		return silenceResult(done, "no longer silenced"), err
 	})
+	subjectFlag(cmd, &subject)
 	changeFlags(cmd, &o)
 	return cmd
 }
@@ -151,7 +162,7 @@ func silencedNodes(args []string) (string, error) {
 }
 
 func silenceResult(done api.SilenceChange, action string) result {
-	text := fmt.Sprintf("%s of %s: %s", done.Code, silenceScope(done.Nodes), action)
+	text := printable(done.Silence.Describe()) + ": " + action
 	if done.DryRun {
 		text += " (dry run)"
 	}
@@ -159,10 +170,6 @@ func silenceResult(done api.SilenceChange, action string) result {
 		text += "\nwarning: " + printable(w)
 	}
 	return result{data: done, text: text + "\n"}
-}
-
-func silenceScope(nodes []string) string {
-	return cmp.Or(fleet.FoldNames(nodes), "all nodes and controllers")
 }
 
 func newProblemSilences(a *app) *cobra.Command {
@@ -173,9 +180,9 @@ func newProblemSilences(a *app) *cobra.Command {
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
 		silences, err := c.Silences(ctx)
-		t := table{head: []string{"CODE", "NODES", "UNTIL", "WHO", "REASON"}}
+		t := table{head: []string{"PROBLEM", "UNTIL", "WHO", "REASON"}}
 		for _, s := range silences {
-			t.add(s.Code, silenceScope(s.Nodes), s.Until.Local().Format(time.DateTime), s.Author, s.Reason)
+			t.add(s.Describe(), s.Until.Local().Format(time.DateTime), s.Author, s.Reason)
 		}
 		return result{data: silences, table: t}, err
 	})

@@ -73,6 +73,7 @@ type ChangeOptions struct {
 	force     bool
 	path      string
 	nodes     string
+	subject   string
 }
 
 func (o ChangeOptions) query() url.Values {
@@ -88,6 +89,9 @@ func (o ChangeOptions) query() url.Values {
 	}
 	if o.nodes != "" {
 		q.Set(selectParam, o.nodes)
+	}
+	if o.subject != "" {
+		q.Set(subjectParam, o.subject)
 	}
 	if o.Prune {
 		q.Set(pruneParam, "1")

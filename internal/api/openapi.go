@@ -217,6 +217,7 @@ func queryParameter(name string) parameter {
 		sinceParam:       text("only events at or after this time, in RFC 3339"),
 		untilParam:       text("only events at or before this time, in RFC 3339"),
 		pageParam:        text("the next_page of an earlier answer"),
+		subjectParam:     text("only the silences of this subject, such as a controller"),
 		codeParam:        text("only problems with this code, and all of them"),
 		silencedParam:    flag("the problems that silences hide, instead of the others"),
 		preferParam:      text("blake3 or sha256, the default; the cluster's settings may require sha256"),

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
 func TestStricterRulesRefuseRequestsAndListWhatIsStored(t *testing.T) {
@@ -42,5 +43,25 @@ func TestStricterRulesRefuseRequestsAndListWhatIsStored(t *testing.T) {
 	}
 	if _, err := c.Rollback(ctx, stored, ChangeOptions{}); err != nil || !listed() {
 		t.Errorf("a rollback to the stored value: %v, listed: %t", err, listed())
+	}
+}
+
+func TestAStoredNameThatIsRefusedTodayIsFixedByARename(t *testing.T) {
+	rig := newRig(t)
+	c, ctx := rig.local(t), t.Context()
+	propose(t, rig.memory, putNodes(fleet.Node{Name: "localhost"}))
+	problems, err := c.Problems(ctx, "setting-invalid", false)
+	if err != nil || len(problems) != 1 {
+		t.Fatalf("got %v, %v; want one problem", problems, err)
+	}
+	args, err := suggested.Command(problems[0].Fix, "samara node rename localhost NAME", "NAME=n2")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.Patch(ctx, Patch{Kind: args[0], Select: args[2], Rename: args[3]}, ChangeOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if problems, err = c.Problems(ctx, "", false); err != nil || len(problems) > 0 {
+		t.Errorf("after the rename: %v, %v; want none", problems, err)
 	}
 }

@@ -14,14 +14,16 @@ import (
 	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/patch"
 	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/rollout"
 )
 
 // A Problem needs the attention of an administrator.
 type Problem = problem.Problem
 
-// The query parameters of a list of problems.
+// The query parameters of problems and silences.
 const (
 	codeParam     = "code"
+	subjectParam  = "subject"
 	silencedParam = "silenced" // "1"
 )
 
@@ -34,15 +36,16 @@ var (
 		doc: "Hide one kind of problem for a time.", allow: operators, changes: true}
 	endSilence = Endpoint[None, SilenceChange]{method: http.MethodDelete, pattern: "/v1/silences/{code}",
 		doc:   "End the silences of one kind of problem: for the selected nodes, or all.",
-		allow: operators, changes: true, query: []string{selectParam}}
+		allow: operators, changes: true, query: []string{selectParam, subjectParam}}
 )
 
 // A SilenceRequest hides one kind of problem.
 type SilenceRequest struct {
-	Code   string        `json:"code"`
-	Select string        `json:"select,omitempty"` // nodes, as in package selection; default: every problem of the code
-	For    time.Duration `json:"for_ns"`           // at most a year
-	Reason string        `json:"reason"`
+	Code    string        `json:"code"`
+	Subject string        `json:"subject,omitempty"` // as in a problem; default: any
+	Select  string        `json:"select,omitempty"`  // nodes, as in package selection; default: every problem of the code
+	For     time.Duration `json:"for_ns"`            // at most a year
+	Reason  string        `json:"reason"`
 }
 
 const maxSilence = 366 * 24 * time.Hour
@@ -50,18 +53,17 @@ const maxSilence = 366 * 24 * time.Hour
 // A SilenceChange is the answer to a request that adds or ends silences.
 type SilenceChange struct {
 	Change
-	Code  string    `json:"code"`
-	Nodes []string  `json:"nodes,omitempty"` // none: every problem of the code
-	Until time.Time `json:"until,omitzero"`  // of a new silence
+	Silence fleet.Silence `json:"silence"` // of one that ends: its code, subject and nodes
 }
 
 // facts returns what the checks look at, without a survey.
 func (s *Server) facts(state fleet.State, nodes nodestate.Summary) problem.Facts {
 	f := problem.Facts{Now: s.Now(), State: state, Nodes: nodes, BannedPeers: s.BannedPeers()}
 	f.Self, f.Controllers = s.Facts()
+	cluster := sync.OnceValue(func() rollout.Cluster { return s.rolloutCluster(state) })
 	for r := range state.Rollouts() {
 		if r.State == fleet.RolloutRunning {
-			f.Rollouts = append(f.Rollouts, s.rolloutCluster(state).View(r))
+			f.Rollouts = append(f.Rollouts, cluster().View(r))
 		}
 	}
 	return f
@@ -127,31 +129,34 @@ func (s *Server) addSilence(ctx context.Context, r *Request, q SilenceRequest) (
 	if q.For < time.Second || q.For > maxSilence {
 		return SilenceChange{}, fmt.Errorf("%w duration %s of a silence: want a second to a year", fleet.ErrInvalid, q.For)
 	}
-	done, err := s.silenceOf(r, q.Code, q.Select, q.Select != "")
-	if err == nil {
-		done.Until = s.Now().Add(q.For).UTC()
-		c := fleet.SilenceProblem{Code: q.Code, Nodes: done.Nodes, Until: done.Until, Reason: q.Reason}
-		done.Change, err = s.Change(ctx, r, c)
+	one, err := s.silenceOf(r, q.Code, q.Subject, q.Select, q.Select != "")
+	if err != nil {
+		return SilenceChange{}, err
 	}
-	return done, err
+	one.Until, one.Reason, one.Author = s.Now().Add(q.For).UTC(), q.Reason, r.Author
+	c := fleet.SilenceProblem{Code: q.Code, Subject: q.Subject, Nodes: one.Nodes, Until: one.Until, Reason: q.Reason}
+	done, err := s.Change(ctx, r, c)
+	return SilenceChange{done, one}, err
 }
 
 func (s *Server) endSilence(ctx context.Context, r *Request, _ None) (SilenceChange, error) {
-	query := r.URL.Query()
-	done, err := s.silenceOf(r, r.PathValue("code"), query.Get(selectParam), query.Has(selectParam))
-	if err == nil {
-		done.Change, err = s.Change(ctx, r, fleet.UnsilenceProblem{Code: done.Code, Nodes: done.Nodes})
+	q := r.URL.Query()
+	one, err := s.silenceOf(r, r.PathValue("code"), q.Get(subjectParam), q.Get(selectParam), q.Has(selectParam))
+	if err != nil {
+		return SilenceChange{}, err
 	}
-	return done, err
+	done, err := s.Change(ctx, r, fleet.UnsilenceProblem{Code: one.Code, Subject: one.Subject, Nodes: one.Nodes})
+	return SilenceChange{done, one}, err
 }
 
 // silenceOf checks the code of a silence, and finds its nodes if the request selects some.
-func (s *Server) silenceOf(r *Request, code, selection string, selects bool) (c SilenceChange, err error) {
-	c.Code = code
-	if _, err = problem.ParseCode(code); err == nil && selects {
-		c.Nodes, err = patch.SelectNodes(r.State, s.observer(r.State), selection)
+func (s *Server) silenceOf(r *Request, code, subject, selection string, selects bool) (fleet.Silence, error) {
+	one := fleet.Silence{Code: code, Subject: subject}
+	_, err := problem.ParseCode(code)
+	if err == nil && selects {
+		one.Nodes, err = patch.SelectNodes(r.State, s.observer(r.State), selection)
 	}
-	return c, err
+	return one, err
 }
 
 // How often Monitor checks the cluster. Each check looks at all nodes, so the interval grows with their number.
@@ -220,8 +225,8 @@ func (c *Client) Silence(ctx context.Context, r SilenceRequest, o ChangeOptions)
 	return change(ctx, c, addSilence, r, o)
 }
 
-// Unsilence ends the silences of a code for the nodes of a selection, or with "" all of them.
-func (c *Client) Unsilence(ctx context.Context, code, nodes string, o ChangeOptions) (SilenceChange, error) {
-	o.nodes = nodes
-	return change(ctx, c, endSilence, None{}, o, code)
+// Unsilence ends the silences of the code, subject and selection of r.
+func (c *Client) Unsilence(ctx context.Context, r SilenceRequest, o ChangeOptions) (SilenceChange, error) {
+	o.nodes, o.subject = r.Select, r.Subject
+	return change(ctx, c, endSilence, None{}, o, r.Code)
 }

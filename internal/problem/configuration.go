@@ -85,9 +85,9 @@ const rolledBackFor = 24 * time.Hour
 func rolloutRolledBack(f Facts) (all []finding) {
 	for r := range f.State.Rollouts() {
 		if r.State == fleet.RolloutAborted && r.Reason != "" && f.Now.Sub(r.Ended) < rolledBackFor {
-			one := report(r.Name, fmt.Sprintf("rollout %s was rolled back: %s", r.Name, r.Reason),
-				"samara rollout report "+r.Name+" shows why; once you know: "+
-					"samara problem silence rollout-rolled-back --for 24h --reason REASON")
+			fix := fmt.Sprintf("samara rollout report %s shows why; once you know: "+
+				"samara problem silence rollout-rolled-back --subject %s --for 24h --reason REASON", r.Name, r.Name)
+			one := report(r.Name, fmt.Sprintf("rollout %s was rolled back: %s", r.Name, r.Reason), fix)
 			one.since = r.Ended
 			all = append(all, one.of(slices.Collect(maps.Keys(r.Failed)))...)
 		}
@@ -95,13 +95,17 @@ func rolloutRolledBack(f Facts) (all []finding) {
 	return all
 }
 
+// nodeHeld leaves out the nodes that a rollout holds back until their wave.
 func nodeHeld(f Facts) []finding {
+	waiting := map[string]bool{}
 	for r := range f.State.Rollouts() {
-		if r.Config != 0 && !r.State.Ended() { // it holds nodes back on purpose
-			return nil
+		if r.Config != 0 && !r.State.Ended() {
+			for _, node := range slices.Concat(r.Waves...) {
+				waiting[node] = true
+			}
 		}
 	}
-	return held(f.State.HeldBack())
+	return held(slices.DeleteFunc(f.State.HeldBack(), func(node string) bool { return waiting[node] }))
 }
 
 func held(nodes []string) []finding {
@@ -125,8 +129,12 @@ func settingInvalid(f Facts) (all []finding) {
 			all = append(all, report(name, v.String(), "samara profile edit "+name))
 			continue
 		}
+		fix := "samara node edit {nodes}"
+		if v.Field == "name" {
+			fix = "samara node rename {nodes} NAME"
+		}
 		v.Object.Name = nodestate.Names
-		all = append(all, report("", v.String(), "samara node edit {nodes}").of([]string{name})...)
+		all = append(all, report("", v.String(), fix).of([]string{name})...)
 	}
 	return all
 }

@@ -144,7 +144,8 @@ func group(findings []finding, silences []fleet.Silence) []alike {
 	var all []alike
 	index := map[likeness]int{}
 	for _, f := range findings {
-		silence := slices.IndexFunc(silences, func(s fleet.Silence) bool { return s.Covers(string(f.code), f.node) })
+		covers := func(s fleet.Silence) bool { return s.Covers(string(f.code), f.subject, f.node) }
+		silence := slices.IndexFunc(silences, covers)
 		like := likeness{f.code, f.subject, f.what.Pattern, f.secret, f.fix, silence}
 		if _, known := index[like]; !known {
 			index[like], all = len(all), append(all, alike{finding: f})
