@@ -52,6 +52,7 @@ func TestAChangeOfAProfileTellsItsEffects(t *testing.T) {
 	wants := []Field{{Name: "image", Is: "debian", Needs: "reboot"}, {Name: "rack", Is: "r7"}}
 	want := Change{Changed: []Difference{{Kind: "profile", Name: "gpu", Action: "set", Fields: wants}},
 		Effects: []Effect{{Nodes: []string{"g1", "g2", "g3"}, Fields: wants}, {Nodes: []string{"g4"}, Fields: wants[1:]}}}
+	want.NotRunning = []string{"g1", "g2", "g3"}
 	for _, dry := range []bool{true, false} {
 		got, err := c.Edit(t.Context(), putProfile(gpu.Profile), ChangeOptions{DryRun: dry, Message: "new cards"})
 		want.DryRun, want.Revision = dry, 4
