@@ -261,6 +261,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Allowlist: s.allowlist,
 		Origins:   s.blobs.Origins,
 		Ran:       s.journal.LastImage,
+		Bans:      s.journal.Bans,
 		Now:       time.Now,
 		Observed: func() nodestate.Source {
 			j := s.journal

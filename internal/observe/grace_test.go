@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
@@ -9,6 +10,21 @@ import (
 )
 
 func isSilent(j *Journal) bool { return j.now().Sub(j.Present("n1").LastSeen) > fleet.SilentAfter }
+
+func TestBansLastWhileTheirNodeRuns(t *testing.T) {
+	j, _ := newJournal()
+	peer := netip.MustParseAddr("10.0.0.9")
+	j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", Swarm: fleet.SwarmReport{BannedPeers: []netip.Addr{peer}}})
+	j = loaded(t, j, saved(t, j))
+	if got := j.Bans(); got[peer] != 1 {
+		t.Errorf("after a restart: got %v, want one ban of %s", got, peer)
+	}
+	later := j.now().Add(time.Hour)
+	j.now = func() time.Time { return later }
+	if got := j.Bans(); len(got) > 0 {
+		t.Errorf("of a silent node: got %v, want none", got)
+	}
+}
 
 func TestTheTimeWithoutControllersMakesNoNodeSilent(t *testing.T) {
 	const down = 10 * time.Minute

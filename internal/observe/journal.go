@@ -4,6 +4,7 @@ package observe
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -398,6 +399,22 @@ func (j *Journal) Latest() map[string]fleet.Boot {
 		latest[node] = j.present(boots, now)
 	}
 	return latest
+}
+
+// Bans returns how many running nodes report that they banned an address.
+func (j *Journal) Bans() map[netip.Addr]int {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	nodes, now := map[netip.Addr]int{}, j.now()
+	for _, boots := range j.boots {
+		banned := presentBoot(boots).Swarm.BannedPeers
+		if len(banned) > 0 && now.Sub(j.present(boots, now).LastSeen) <= fleet.SilentAfter {
+			for _, a := range banned {
+				nodes[a.Unmap()]++
+			}
+		}
+	}
+	return nodes
 }
 
 // Present returns the present boot of a node. It is zero if there is none. Until its agent has found the hardware, it

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -24,6 +25,7 @@ type Swarms struct {
 	Origins   func(fleet.Digest) []api.SwarmController // every controller as an origin of a root, by id; Ratio left out
 	Ran       fleet.LastImages
 	Observed  func() nodestate.Source
+	Bans      func() map[netip.Addr]int // of all images; unlike those of Tracker, they outlast a restart
 	Now       func() time.Time
 }
 
@@ -64,7 +66,7 @@ func (s *Swarms) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
 	countNodes(&v, nodes)
 	v.Racks = rackProgress(nodes, root.Size)
 	v.Stragglers = findStragglers(nodes, root.Size, now)
-	v.BannedPeers = s.banned(root.Digest)
+	v.BannedPeers = s.named(s.Tracker.banned(root.Digest))
 	v.Controllers = s.Origins(root.Digest)
 	for i := range v.Controllers {
 		c := &v.Controllers[i]
@@ -77,12 +79,12 @@ func (s *Swarms) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
 }
 
 // BannedPeers returns the peers that nodes banned.
-func (s *Swarms) BannedPeers() []api.BannedPeer { return s.banned(fleet.Digest{}) }
+func (s *Swarms) BannedPeers() []api.BannedPeer { return s.named(s.Bans()) }
 
-// banned returns the peers that nodes banned, by node and address: nodes of one swarm, or all if d is zero.
-func (s *Swarms) banned(d fleet.Digest) []api.BannedPeer {
+// named returns the peers that some numbers of nodes have banned, by node and address.
+func (s *Swarms) named(bans map[netip.Addr]int) []api.BannedPeer {
 	var list []api.BannedPeer
-	for address, nodes := range s.Tracker.banned(d) {
+	for address, nodes := range bans {
 		list = append(list, api.BannedPeer{Node: s.Allowlist.nodeOf(address), Address: address, BannedBy: nodes})
 	}
 	slices.SortFunc(list, func(a, b api.BannedPeer) int {

@@ -173,6 +173,7 @@ func TestAViewOfASwarmNamesBannedPeers(t *testing.T) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	want[1].BannedBy = 2
+	s.Bans = func() map[netip.Addr]int { return map[netip.Addr]int{n4: 2, stranger: 1} }
 	if got := s.BannedPeers(); !slices.Equal(got, want) {
 		t.Errorf("of all images: got %+v, want %+v", got, want)
 	}

@@ -376,13 +376,13 @@ func (t *Tracker) progress(d fleet.Digest, racks map[string]string, now time.Tim
 	return slices.SortedFunc(maps.Values(byName), func(a, b nodeProgress) int { return cmp.Compare(a.node, b.node) })
 }
 
-// banned returns how many nodes report that they banned an address: nodes of one swarm, or all if d is zero.
+// banned returns how many nodes of a swarm report that they banned an address.
 func (t *Tracker) banned(d fleet.Digest) map[netip.Addr]int {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	nodes := map[netip.Addr]int{}
 	for _, p := range t.nodes {
-		if d.IsZero() || p.swarm.Blob == d {
+		if p.swarm.Blob == d {
 			for _, a := range p.swarm.BannedPeers {
 				nodes[a.Unmap()]++
 			}
