@@ -52,10 +52,12 @@ func TestStatusNamesBannedPeers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	const lasts = "; the problem ends an hour after the last ban"
 	want := []string{
-		"node n1 (10.1.0.11) sent corrupt data to its peers; banned by 2 nodes: power n1 off, and test its memory",
+		"node n1 (10.1.0.11) sent corrupt data to its peers; banned by 2 nodes: power n1 off, and test its memory" +
+			lasts,
 		"peer 10.1.0.11 sent corrupt data to its peers; banned by 1 node: " +
-			"find the machine that has this address, and test its memory",
+			"find the machine that has this address, and test its memory" + lasts,
 	}
 	var got []string
 	for _, p := range s.Problems {

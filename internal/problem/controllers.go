@@ -111,7 +111,7 @@ func clockSkew(c Controller, self string) (what, fix string) {
 	if !c.Alive || c.ClockSkew.Abs() <= fleet.MaxClockSkew {
 		return "", ""
 	}
-	return fmt.Sprintf("its clock differs by %s from that of %s", c.ClockSkew.Abs().Round(time.Second), self),
+	return fmt.Sprintf("has a clock that differs by %s from that of %s", c.ClockSkew.Abs().Round(time.Second), self),
 		"set the clocks of all controllers by NTP, for example with chrony"
 }
 
@@ -123,7 +123,7 @@ func blobsMissing(c Controller, self string) (what, fix string) {
 	switch {
 	case !c.Alive:
 	case c.BlobsCorrupt > 0:
-		return fmt.Sprintf("%d blobs are corrupt", c.BlobsCorrupt), fix
+		return fmt.Sprintf("has %d corrupt blobs", c.BlobsCorrupt), fix
 	case c.BlobsMissing > 0:
 		return fmt.Sprintf("lacks %d blobs, and fetches them", c.BlobsMissing), fix
 	}
@@ -200,7 +200,7 @@ func diskLow(f Facts) (all []finding) {
 		}
 	}
 	const fix = "delete image versions that no node uses (samara image list): samara image delete IMAGE:VERSION; " +
-		"or give it a larger disk"
+		"their space is free after --keep-blobs, by default 10 min; or give it a larger disk"
 	for _, c := range f.Controllers {
 		self, disk := c.ID == f.Self.ID, "controller "+c.ID
 		if self {

@@ -39,6 +39,7 @@ type scope int
 const (
 	everywhere scope = iota // every controller, at any time
 	onSelf                  // only the controller that has it
+	byAnswer                // every controller, while the one that has it answers
 	bySurvey                // every controller, once it has a current Survey
 )
 
@@ -47,10 +48,10 @@ func Kinds() []Kind {
 	return []Kind{
 		{"no-leader", Critical, "No controller leads, so nothing can be changed.", everywhere, noLeader},
 		{"controller-down", Warning, "Another controller does not answer.", everywhere, controllers(controllerDown)},
-		{"disk-unwritable", Critical, "A controller cannot write to its disk.", everywhere, controllers(diskUnwritable)},
-		{"disk-low", Warning, "A controller has too little disk space for new images.", everywhere, diskLow},
-		{"clock-skew", Warning, "The clocks of two controllers differ.", everywhere, controllers(clockSkew)},
-		{"blobs-missing", Warning, "Another controller lacks parts of images.", everywhere, controllers(blobsMissing)},
+		{"disk-unwritable", Critical, "A controller cannot write to its disk.", byAnswer, controllers(diskUnwritable)},
+		{"disk-low", Warning, "A controller has too little disk space for new images.", byAnswer, diskLow},
+		{"clock-skew", Warning, "The clocks of two controllers differ.", byAnswer, controllers(clockSkew)},
+		{"blobs-missing", Warning, "Another controller lacks parts of images.", byAnswer, controllers(blobsMissing)},
 		{"image-unavailable", Critical, "This controller cannot serve an image version.", onSelf, imageUnavailable},
 		{"no-certificates", Critical, "This controller cannot issue certificates to nodes.", onSelf, noCertificates},
 		{"port-in-use", Critical, "This controller cannot open its ports on a boot network.", onSelf, portInUse},

@@ -57,13 +57,24 @@ func scopes() map[Code]scope {
 	return all
 }
 
+// hides reports whether facts cannot show that a problem of this scope has begun or ended.
+func (s scope) hides(k key, facts Facts) bool {
+	if s != byAnswer {
+		return s == bySurvey && !facts.Survey.Current
+	}
+	return slices.ContainsFunc(facts.Controllers, func(c Controller) bool {
+		ownBlobs := k.code == "blobs-missing" && c.ID == facts.Self.ID && c.BlobsMissing > 0 // see blobsMissing
+		return c.ID == k.subject && (!c.Alive || ownBlobs)
+	})
+}
+
 // Check runs all checks on the facts of all nodes, and gives each problem the time at which it began.
 func (m *Monitor) Check(facts Facts) Result {
 	r := Check(facts)
 	found, scope := make(map[key]time.Time, len(r.findings)), scopes()
 	m.mu.Lock()
 	for k, at := range m.found {
-		if scope[k.code] == bySurvey && !facts.Survey.Current {
+		if scope[k.code].hides(k, facts) {
 			found[k] = at
 		}
 	}
@@ -91,7 +102,7 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 	r, scope, forAll := m.Check(facts), scopes(), recordsForAll(facts)
 	mine := func(k key) bool {
 		s, known := scope[k.code] // a later release may have more kinds
-		return known && (s == onSelf || forAll && (s != bySurvey || facts.Survey.Current))
+		return known && (s == onSelf || forAll && !s.hides(k, facts))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

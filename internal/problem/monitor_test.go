@@ -101,6 +101,20 @@ func TestWhatWasNotSurveyedDoesNotEnd(t *testing.T) {
 	w.expect(2, "files-broken ended n1")
 }
 
+func TestWhatOnlyAnotherControllerSeesDoesNotEnd(t *testing.T) {
+	w := newWatch(t)
+	other := &w.facts.Controllers[1]
+	other.BlobsMissing = 1
+	w.expect(3, "blobs-missing began")
+	other.Alive = false
+	w.expect(3, "controller-down began")
+	other.Alive = true
+	w.start(other.ID)
+	w.expect(3, "controller-down ended")
+	other.BlobsMissing = 0
+	w.expect(3, "blobs-missing ended")
+}
+
 func TestNodesComeAndGo(t *testing.T) {
 	w := newWatch(t)
 	ready := nodestate.Presence{State: nodestate.StateReady, Since: now, Image: fleet.ImageRef{Name: "os", Version: 1}}

@@ -98,6 +98,7 @@ type BannedPeer struct {
 }
 
 func peerBanned(f Facts) (all []finding) {
+	const lasts = "; the problem ends an hour after the last ban"
 	for _, p := range f.BannedPeers {
 		name, fix := "peer "+p.Address.String(), "find the machine that has this address, and test its memory"
 		if p.Node != "" {
@@ -112,7 +113,7 @@ func peerBanned(f Facts) (all []finding) {
 		if p.BannedBy == 1 {
 			by = "1 node"
 		}
-		one := report(p.Address.String(), name+" sent corrupt data to its peers; banned by "+by, fix)
+		one := report(p.Address.String(), name+" sent corrupt data to its peers; banned by "+by, fix+lasts)
 		one.node = p.Node
 		all = append(all, one)
 	}
