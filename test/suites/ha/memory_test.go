@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -53,7 +52,7 @@ func TestControllersRememberNodes(t *testing.T) {
 	run(t, []stage{
 		{"a restart", func(t *testing.T) {
 			first.Process().Kill()
-			first.saveReport(t, "dead", dead, died)
+			first.saveReport(t, "dead", dead, died, 0)
 			first.serve(t)
 			first.bootsAgent(t, machine)
 			if err := first.Restart(t.Context()); err != nil {
@@ -106,8 +105,9 @@ func (h *head) node(t *testing.T, name string) (view api.NodeView) {
 	return view
 }
 
-// saveReport gives a stopped controller the file that it would have if a node had last reported at a time.
-func (h *head) saveReport(t *testing.T, node string, mac fleet.MAC, at time.Time) {
+// saveReport gives a stopped controller the file that it would have if a node had last reported at a time. The
+// node exists from a revision on.
+func (h *head) saveReport(t *testing.T, node string, mac fleet.MAC, at time.Time, rev fleet.Revision) {
 	t.Helper()
 	var self struct {
 		Cluster string `json:"cluster_id"`
@@ -122,7 +122,7 @@ func (h *head) saveReport(t *testing.T, node string, mac fleet.MAC, at time.Time
 	journal.RecordReport(node, mac, r)
 	at = time.Now()
 	var file bytes.Buffer
-	if err := journal.SaveAll(&file, observe.Source{Cluster: self.Cluster}); err != nil {
+	if err := journal.SaveAll(&file, observe.Source{Cluster: self.Cluster, Revision: rev}); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(h.Dir, "observations"), file.Bytes(), 0o600); err != nil {
@@ -133,20 +133,7 @@ func (h *head) saveReport(t *testing.T, node string, mac fleet.MAC, at time.Time
 // bootsAgent has a machine fetch its script, enroll and send readyReport.
 func (h *head) bootsAgent(t *testing.T, machine *lab.Host) {
 	t.Helper()
-	firmware := http.Client{Transport: &http.Transport{DialContext: machine.Dialer(false), DisableKeepAlives: true}}
-	resp, err := firmware.Get(fmt.Sprintf("http://%s:%d/boot/%s", h.Host.Address, fleet.DefaultPorts.Boot, machine.MAC))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	script, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := machine.RequestLease(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	e, err := machine.Enroll(t.Context(), string(script), machine.MAC)
+	e, err := h.enroll(t.Context(), machine)
 	if err != nil {
 		t.Fatal(err)
 	}

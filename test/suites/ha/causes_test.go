@@ -1,0 +1,374 @@
+//go:build system
+
+package ha
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/insomniacslk/dhcp/dhcpv4"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/test/lab"
+)
+
+// The scenes.
+const (
+	nodeScene       = "nodes"      // the controllers are sound
+	sickScene       = "sick"       // the fourth controller has all that it can have while it runs and writes
+	fullScene       = "unwritable" // its disk is full
+	oldScene        = "old"        // it is down, and the cluster has old keys
+	leaderlessScene = "leaderless"
+)
+
+// causes has a row for each kind of problem. Causes are real, except where a comment names what stands in for one, and
+// except that agents are simulated: see machine. The suite e2e has real agents find faults.
+var causes = map[problem.Code]cause{
+	"no-leader": {in: leaderlessScene,
+		make: func(t *testing.T, x *trial) {
+			all := x.running()
+			for i, v := range x.fourth.status(t).Controllers {
+				if v.IsVoter() && len(x.running()) > 2 {
+					all[i].Kill()
+				}
+			}
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.suggests(t, "start samara on head")
+			for _, h := range x.heads {
+				if h.Process().Ended() != nil {
+					h.start(t)
+				}
+			}
+		}},
+	"controller-down": {in: oldScene, subject: "head4",
+		make: func(_ *testing.T, x *trial) { x.fourth.Kill() },
+		fix:  func(t *testing.T, x *trial) { x.suggests(t, "start samara on head4"); x.fourth.serve(t) }},
+	"disk-unwritable": {in: fullScene, subject: "head4",
+		make: func(t *testing.T, x *trial) {
+			resize(t, x.disk, 64<<20)
+			fill(t, x.disk)
+			x.samara(t, "node", "add", "unwritten")
+		},
+		fix: func(t *testing.T, x *trial) { free(t, x.disk); resize(t, x.disk, roomyDisk) }},
+	"disk-low": {in: sickScene, subject: "head4",
+		make: func(t *testing.T, x *trial) { resize(t, x.disk, 1<<30) },
+		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara image list"); resize(t, x.disk, roomyDisk) }},
+	// Processes of one machine share its clock, so a fake controller answers the heartbeats.
+	"clock-skew": {in: sickScene, subject: "head5",
+		make: func(t *testing.T, x *trial) { x.undo = x.head(t, 5).joinWithClock(t, x.voters[0], time.Minute) },
+		fix:  undo},
+	// A blob that another controller has is fetched within a second, so all lose it.
+	"blobs-missing": {in: sickScene, subject: "head4",
+		make: func(t *testing.T, x *trial) { x.loseBlob(t) },
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara controller list")
+			x.samara(t, "image", "import", "--stage", x.images["lost"], "lost")
+		}},
+	"image-unavailable": {in: nodeScene, subject: "lost:1", own: true,
+		make: func(t *testing.T, x *trial) { x.loseBlob(t) },
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, fmt.Sprintf("samara image import --stage %s lost", x.images["lost"]))
+		}},
+	"no-certificates": {in: sickScene, subject: "head4", own: true,
+		make: func(t *testing.T, x *trial) {
+			x.fourth.Kill()
+			must(t, os.Remove(filepath.Join(x.fourth.Dir, "keys/seal.key")))
+			x.fourth.serve(t)
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.suggests(t, "copy keys/seal.key")
+			x.fourth.execute(t, "cp", x.voters[0].Dir+"/keys/seal.key", x.fourth.Dir+"/keys")
+		}},
+	"port-in-use": {in: sickScene, subject: "10.78.0.4", own: true,
+		make: func(t *testing.T, x *trial) {
+			x.fourth.execute(t, "ip", "address", "add", "10.78.0.4/24", "dev", lab.Port)
+			port := netip.AddrPortFrom(netip.MustParseAddr(x.subject), fleet.DefaultPorts.Control)
+			l, err := x.fourth.Host.Listen(port)
+			must(t, err)
+			x.undo = func() { must(t, l.Close()) }
+			x.samara(t, "network", "add", "second", "--subnet", "10.78.0.0/24")
+		},
+		fix: undo},
+	"address-conflict": {in: sickScene, node: "twin", own: true,
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "network", "add", "third", "--subnet", "10.79.0.0/24")
+			x.samara(t, "node", "add", "twin", "--ip", "10.79.0.4")
+			x.fourth.execute(t, "ip", "address", "add", "10.79.0.4/24", "dev", lab.Port)
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node set twin --ip ADDRESS", "ADDRESS=10.79.0.5") }},
+	// The limit is one for the whole machine, so the controller and sysctl get files in place of the kernel's.
+	"neighbour-table": {in: sickScene, subject: "head4", own: true,
+		make: func(t *testing.T, x *trial) {
+			x.fourth.Binary = x.withNeighbourLimit(t, x.binary, 4)
+			x.fourth.Kill()
+			x.fourth.serve(t)
+			x.samara(t, "node", "add", "many[1-4]", "--ip", "10.77.0.101")
+		},
+		fix: func(t *testing.T, x *trial) {
+			_, arguments, _ := strings.Cut(x.said.out, "\nsysctl ")
+			arguments, _, _ = strings.Cut(arguments, ",")
+			x.fourth.execute(t, x.withNeighbourLimit(t, "busybox", 4), strings.Fields("sysctl "+arguments)...)
+		}},
+	"network-unreachable": {in: sickScene, subject: "far", node: "remote",
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "network", "add", "far", "--subnet", "10.80.0.0/24")
+			x.samara(t, "node", "add", "remote", "--ip", "10.80.0.9", "--mac", "52:54:00:00:00:09")
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara network set far --gateway ADDRESS", "ADDRESS=10.80.0.1")
+		}},
+
+	"keys-rotating": {in: fullScene,
+		make: func(t *testing.T, x *trial) { x.samara(t, "cluster", "rotate-keys") },
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara cluster rotate-keys")
+			finish := x.fourth.suggested(t, x.said, "samara cluster rotate-keys --finish", "--yes")
+			x.voters[0].takesChanges(t, finish...) // once all controllers have their new certificates
+		}},
+	// The cluster of this scene was restored from a backup with a CA that is six years old: see backdateKeys.
+	"keys-old": {in: oldScene,
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara cluster rotate-keys") }},
+	"rollout-paused": {in: nodeScene, subject: "paused", node: "canary1",
+		make: func(t *testing.T, x *trial) { x.rollOutBadImage(t) },
+		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara rollout abort paused") }},
+	"rollout-blocked": {in: nodeScene, subject: "blocked", node: "canary3",
+		make: func(t *testing.T, x *trial) {
+			x.add(t)
+			x.other("next").boot(t, sound)
+			x.samara(t, "rollout", "start", x.image(t, badImage), "canary3,next", "--canaries", "canary3",
+				"--name", x.subject, "--rollback", "--yes")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara rollout abort blocked") }},
+	"rollout-rolled-back": {in: nodeScene, subject: "undone", node: "canary2", silenced: true,
+		make: func(t *testing.T, x *trial) { x.rollOutBadImage(t, "--rollback") },
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara rollout report undone")
+			x.fixes(t, "samara problem silence rollout-rolled-back --for 24h --reason REASON", "REASON=known")
+		}},
+	"node-held": {in: nodeScene, node: "held",
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "node", "add", "held")
+			x.samara(t, "node", "hold", "held")
+			x.samara(t, "node", "set", "held", "--kernel-arg", "quiet")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node unhold held") }},
+	// An import keeps what another boot system has lived with.
+	"setting-invalid": {in: nodeScene, node: "imported",
+		make: func(t *testing.T, x *trial) {
+			edit := fleet.Put(fleet.Node{Name: x.node, Settings: fleet.Settings{SystemOverlays: []string{"ftsab"}}})
+			edit.Import = true
+			c := x.voters[0].Client()
+			defer c.Close()
+			_, err := c.Edit(t.Context(), edit, api.ChangeOptions{})
+			must(t, err)
+		},
+		fix: func(t *testing.T, x *trial) {
+			edit := x.voters[0].Command(x.fourth.suggested(t, x.said, "samara node edit imported")...)
+			edit.Env = append(os.Environ(), "VISUAL=sed -i s/ftsab/fstab/")
+			if out, err := edit.CombinedOutput(); err != nil {
+				t.Fatalf("%v: %s", err, out)
+			}
+		}},
+	"slurm-memory": {in: nodeScene, node: "compute",
+		make: func(t *testing.T, x *trial) {
+			x.boot(t, sound, "--runtime-overlays", "slurm", "--tagadd", "slurm=auto")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node hardware compute --fill") }},
+	// Its image goes back to a version that lacks the owner of a file.
+	"files-broken": {in: nodeScene, node: "orphan",
+		make: func(t *testing.T, x *trial) {
+			root := t.TempDir()
+			x.fourth.execute(t, "tar", "-xf", x.images[x.image(t, "users")], "-C", root)
+			passwd := filepath.Join(root, "etc/passwd")
+			must(t, os.MkdirAll(filepath.Dir(passwd), 0o755))
+			must(t, os.WriteFile(passwd, []byte("root:x:0:0::/:/bin/sh\nmia:x:1000:1000::/:/bin/sh\n"), 0o644))
+			x.samara(t, "image", "import", root, "users")
+			x.samara(t, "overlay", "import", passwd, "site", "/etc/owned")
+			x.samara(t, "overlay", "chown", "site", "/etc/owned", "mia")
+			x.samara(t, "node", "add", "orphan", "--image", "users", "--runtime-overlays", "site")
+			x.samara(t, "image", "promote", "users:1")
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.shows(t, "has no user mia", x.fourth.suggested(t, x.said, "samara overlay check"))
+			x.samara(t, "overlay", "chown", "site", "/etc/owned", "root")
+		}},
+	"files-wrong": {in: nodeScene, node: "keyless",
+		make: func(t *testing.T, x *trial) { x.samara(t, "node", "add", "keyless", "--system-overlays", "munge") },
+		fix: func(t *testing.T, x *trial) {
+			key := filepath.Join(t.TempDir(), "key")
+			must(t, os.WriteFile(key, []byte(strings.Repeat("k", 64)), 0o600))
+			x.fixes(t, "samara secret set /etc/munge/munge.key FILE", "FILE="+key)
+		}},
+
+	"image-missing": {in: nodeScene, node: "bare",
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "node", "add", "bare", "--image", x.image(t, "deleted"))
+			x.samara(t, "image", "delete", "deleted", "--force", "--yes")
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.shows(t, "good", x.fourth.suggested(t, x.said, "samara image list"))
+			x.fixes(t, "samara node set bare --image NAME", "NAME=good")
+		}},
+	"node-failing": {in: nodeScene, node: "failing",
+		make: bootsWith(func(r *fleet.Report) {
+			stopsAt(r, fleet.PhaseVerified, 0)
+			r.Failure = "mount the image: no such device"
+		}),
+		fix: repair},
+	// The report dates the last phase back, in place of a wait of minutes.
+	"node-stuck": {in: nodeScene, node: "stuck",
+		make: func(t *testing.T, x *trial) {
+			x.boot(t, func(r *fleet.Report) {
+				stopsAt(r, fleet.PhaseManifest, 2*time.Minute)
+				r.Swarm = fleet.SwarmReport{}
+			}, x.bmc(t)...)
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara power cycle stuck", "--yes"); x.undo() }},
+	"node-quarantined": {in: nodeScene, node: "unfit",
+		make: bootsWith(func(r *fleet.Report) { failsCheck(r, "disks") }),
+		fix:  repair},
+	// A controller's file has the last report, in place of a wait of five minutes.
+	"node-silent": {in: nodeScene, node: "dead",
+		make: func(t *testing.T, x *trial) {
+			mac, err := fleet.ParseMAC(x.add(t, x.bmc(t)...).MAC)
+			must(t, err)
+			x.fourth.Kill()
+			x.fourth.saveReport(t, x.node, mac, time.Now().Add(-time.Hour), x.voters[0].status(t).Revision)
+			x.fourth.serve(t)
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara power cycle dead", "--yes"); x.undo() }},
+	"node-degraded": {in: nodeScene, node: "homeless",
+		make: bootsWith(func(r *fleet.Report) {
+			r.Faults = []fleet.Fault{{Kind: fleet.FaultMount, Name: "/home", Reason: "not mounted"}}
+		}),
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot homeless", "--yes") }},
+	"node-drifted": {in: nodeScene, node: "edited",
+		make: bootsWith(func(r *fleet.Report) { r.Files.Drift = "/etc/hosts" }),
+		fix: func(t *testing.T, x *trial) {
+			x.shows(t, "/etc/hosts", x.fourth.suggested(t, x.said, "samara node diff edited"))
+			x.fixes(t, "samara node refresh edited")
+		}},
+	"files-stale": {in: nodeScene, node: "stale",
+		make: bootsWith(func(r *fleet.Report) { r.Files.Failure = "write /etc/hosts: is a directory" }),
+		fix:  repair},
+	"agent-outdated": {in: nodeScene, node: "ancient",
+		make: func(t *testing.T, x *trial) {
+			x.boot(t, func(r *fleet.Report) { r.Health.Compared = false }, "--on-fault", "quarantine")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot ancient", "--yes") }},
+	"wrong-mac": {in: nodeScene, node: "typo",
+		make: func(t *testing.T, x *trial) {
+			m := x.add(t, "--mac", "52:54:aa:bb:cc:d1")
+			x.broadcast(t, m, "52:54:aa:bb:cc:d7", dhcpv4.WithMessageType(dhcpv4.MessageTypeDiscover),
+				dhcpv4.WithOption(dhcpv4.OptClassIdentifier("PXEClient:Arch:00000:UNDI:002001")))
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.shows(t, "52:54:aa:bb:cc:d7", x.fourth.suggested(t, x.said, "samara node unknown"))
+			x.fixes(t, "samara node set typo --mac 52:54:aa:bb:cc:d7")
+		}},
+	// Of its two fixes, the other one takes half an hour.
+	"dhcp-conflict": {in: oldScene, node: "lured",
+		make: func(t *testing.T, x *trial) {
+			m := x.boot(t, sound)
+			x.broadcast(t, m, m.MAC, dhcpv4.WithMessageType(dhcpv4.MessageTypeRequest),
+				dhcpv4.WithOption(dhcpv4.OptServerIdentifier(lab.OwnAddress.AsSlice())),
+				dhcpv4.WithOption(dhcpv4.OptRequestedIPAddress(m.Address.AsSlice())))
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara network set hall --dhcp proxy") }},
+	"user-ports": {in: nodeScene, node: "open",
+		make: bootsWith(func(r *fleet.Report) { r.UserPorts = 80 }),
+		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot open", "--yes") }},
+	"swarm-blocked": {in: nodeScene, node: "walled",
+		make: bootsWith(func(r *fleet.Report) { r.Swarm.FromHTTPS, r.Swarm.FromOrigin = r.Swarm.FromOrigin, 0 }),
+		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot walled", "--yes") }},
+	// An agent reports a ban for an hour. This one stops at once. The suite swarmlab has real bans.
+	"peer-banned": {in: nodeScene, subject: "10.77.0.199",
+		make: func(t *testing.T, x *trial) {
+			banned := []netip.Addr{netip.MustParseAddr(x.subject)}
+			m := x.other("witness").boot(t, func(r *fleet.Report) { r.Swarm.BannedPeers = banned })
+			x.undo = func() { m.set(sound) }
+		},
+		fix: undo},
+}
+
+func bootsWith(f fault) func(*testing.T, *trial) {
+	return func(t *testing.T, x *trial) { x.boot(t, f) }
+}
+
+// repair removes the fault of a machine that runs.
+func repair(_ *testing.T, x *trial) { x.machines[x.node].set(sound) }
+
+func undo(_ *testing.T, x *trial) { x.undo() }
+
+// samara runs a command that must succeed.
+func (s *scene) samara(t *testing.T, args ...string) {
+	t.Helper()
+	s.voters[0].samara(t, args...)
+}
+
+// fixes runs a command that the problem suggests; see suggested.Command.
+func (x *trial) fixes(t *testing.T, command string, values ...string) {
+	t.Helper()
+	x.samara(t, x.fourth.suggested(t, x.said, command, values...)...)
+}
+
+// suggests fails unless the problem has an advice.
+func (x *trial) suggests(t *testing.T, advice string) {
+	t.Helper()
+	if !strings.Contains(x.said.out, advice) {
+		t.Errorf("%s: %q lacks %q", x.Code, x.said.out, advice)
+	}
+}
+
+// shows runs a command that must print a text, whatever its exit status.
+func (s *scene) shows(t *testing.T, want string, args []string) {
+	t.Helper()
+	if got := s.voters[0].run(t, args...); !strings.Contains(got.out+got.stderr, want) {
+		t.Errorf("samara %v: %v, want %q", args, got, want)
+	}
+}
+
+// other returns a trial by which to add a node that does not have the problem.
+func (s *scene) other(node string) *trial { return &trial{scene: s, cause: cause{node: node}} }
+
+// add adds the node of the problem, with a machine that is off.
+func (x *trial) add(t *testing.T, flags ...string) *machine {
+	t.Helper()
+	host, err := x.rack.AddNode(len(x.machines) + 1)
+	must(t, err)
+	x.machines[x.node] = &machine{Host: host}
+	if !slices.Contains(flags, "--mac") {
+		flags = append(flags, "--mac", host.MAC)
+	}
+	x.samara(t, append([]string{"node", "add", x.node, "--ip", host.Address.String(), "--image", x.image(t, "good")},
+		flags...)...)
+	return x.machines[x.node]
+}
+
+// boot adds the node of the problem, and waits for the first report of its machine.
+func (x *trial) boot(t *testing.T, f fault, flags ...string) *machine {
+	t.Helper()
+	m := x.add(t, flags...)
+	m.switchOn(t, x.voters[0], f)
+	eventually(t, x.node+" to report", func() (bool, string) {
+		b, _, err := x.voters[0].Boot(t.Context(), x.node)
+		return b.ID != "" && b.Reached(fleet.PhaseAgent), fmt.Sprint(b, err)
+	})
+	return m
+}
+
+func (x *trial) rollOutBadImage(t *testing.T, flags ...string) {
+	t.Helper()
+	x.boot(t, sound)
+	x.samara(t, append([]string{"rollout", "start", x.image(t, badImage), x.node, "--name", x.subject, "--yes"},
+		flags...)...)
+}

@@ -1,0 +1,185 @@
+//go:build system
+
+package ha
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/test/lab"
+)
+
+// A machine is a node with a simulated agent. It gets its script, its lease and its certificate from real controllers,
+// reports over TLS as seldom as they allow, and obeys their wake-ups. Only the content of its reports is made up.
+type machine struct {
+	*lab.Host
+	wakeUps chan []byte
+	changed chan struct{}
+	off     func()
+
+	mu    sync.Mutex
+	fault fault // of this boot
+}
+
+// A fault changes the report of a sound node.
+type fault func(*fleet.Report)
+
+func sound(*fleet.Report) {}
+
+// badImage is an image with which no machine passes its health checks.
+const badImage = "bad"
+
+// set replaces the fault of the machine, which reports at once.
+func (m *machine) set(f fault) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.fault = f
+	select {
+	case m.changed <- struct{}{}:
+	default:
+	}
+}
+
+// switchOn resets the machine, and boots it with a fault that lasts until its next boot. It runs until the test ends.
+func (m *machine) switchOn(t *testing.T, from *head, f fault) {
+	t.Helper()
+	if m.off != nil {
+		m.off()
+	}
+	var conn *net.UDPConn
+	must(t, m.Do(func() (err error) {
+		conn, err = net.ListenUDP("udp4", &net.UDPAddr{Port: int(fleet.DefaultPorts.Swarm)})
+		return err
+	}))
+	m.wakeUps, m.changed, m.fault = make(chan []byte, 16), make(chan struct{}, 1), f
+	var running sync.WaitGroup
+	ctx, cancel := context.WithCancel(t.Context())
+	m.off = func() { cancel(); _ = conn.Close(); running.Wait() }
+	t.Cleanup(m.off)
+	running.Go(func() {
+		for {
+			datagram := make([]byte, 128)
+			n, err := conn.Read(datagram)
+			if err != nil {
+				return
+			}
+			select {
+			case m.wakeUps <- datagram[:n]:
+			default:
+			}
+		}
+	})
+	running.Go(func() {
+		for retry.Sleep(ctx, 100*time.Millisecond) == nil {
+			if e, err := from.enroll(ctx, m.Host); err == nil { // else it tries again, as firmware does
+				m.run(ctx, e)
+				m.set(sound)
+			}
+		}
+	})
+}
+
+// enroll has a machine fetch its script, its lease and its certificate.
+func (h *head) enroll(ctx context.Context, m *lab.Host) (e lab.Enrollment, err error) {
+	firmware := http.Client{Transport: &http.Transport{DialContext: m.Dialer(false), DisableKeepAlives: true}}
+	resp, err := firmware.Get(fmt.Sprintf("http://%s:%d/boot/%s", h.Host.Address, fleet.DefaultPorts.Boot, m.MAC))
+	if err != nil {
+		return e, err
+	}
+	defer resp.Body.Close()
+	script, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return e, err
+	}
+	if _, err := m.RequestLease(ctx); err != nil {
+		return e, err
+	}
+	return m.Enroll(ctx, string(script), m.MAC)
+}
+
+// run is the agent of one boot. It returns when the node reboots, or ctx ends.
+func (m *machine) run(ctx context.Context, e lab.Enrollment) {
+	agent := client.New(e.Config)
+	defer agent.Close()
+	post := func(path string, body, answer any) error {
+		r := client.Request{Method: http.MethodPost, Path: path, Body: body, Idempotent: true, AskAll: true}
+		return agent.Call(ctx, r, answer)
+	}
+	kept := soundReport(e.Manifest)
+	for lastWakeUp := uint64(0); ctx.Err() == nil; {
+		r := kept
+		m.mu.Lock()
+		m.fault(&r)
+		m.mu.Unlock()
+		var answer fleet.ReportResponse
+		if err := post(fleet.AgentReportPath, r, &answer); err != nil {
+			answer.Interval = time.Second
+		} else if r.Rebooting {
+			return
+		}
+		if answer.Files != "" && answer.Files != kept.Files.Runtime.ID {
+			kept.Files.Runtime.ID, answer.Interval = answer.Files, 0
+		}
+		for _, i := range answer.Inspections {
+			kept.Files.Inspections, answer.Interval = kept.Files.Inspections+1, 0
+			result := drift.Result{ID: i.ID, Serial: kept.Files.Inspections}
+			if i.Repair {
+				m.set(sound)
+			} else {
+				missing := drift.Difference{Path: r.Files.Drift, Kind: drift.Drifted, What: []string{"missing"}}
+				result.Differences = append(result.Differences, missing)
+			}
+			_ = post(drift.AgentPath, result, new(struct{})) // the next answer asks again
+		}
+		select {
+		case datagram := <-m.wakeUps:
+			wants := fleet.ReadWakeUp(e.Manifest.WakeKey, datagram, &lastWakeUp)
+			kept.Rebooting = kept.Rebooting || wants == fleet.WakeUpReboot
+		case <-m.changed:
+		case <-time.After(answer.Interval):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// soundReport returns the report of a machine without a fault of its own.
+func soundReport(m fleet.Manifest) fleet.Report {
+	r := fleet.Report{
+		Phases: []fleet.PhaseReport{{Phase: fleet.PhaseAgent}, {Phase: fleet.PhaseReady}},
+		Image:  fleet.ImageRef{Name: m.Image, Version: m.Version},
+		Swarm:  fleet.SwarmReport{Blob: m.Root.Digest, Have: m.Root.Size, Complete: true, FromOrigin: m.Root.Size},
+		Files:  fleet.OverlayStatus{Compared: true},
+		Health: fleet.HealthReport{Hardware: readyReport.Health.Hardware, Compared: true},
+	}
+	if m.Image == badImage {
+		failsCheck(&r, "gpus")
+	}
+	return r
+}
+
+// stopsAt ends the boot of a report at a phase that it reached some time ago.
+func stopsAt(r *fleet.Report, p fleet.Phase, age time.Duration) {
+	r.Phases = []fleet.PhaseReport{{Phase: fleet.PhaseAgent, Age: age}, {Phase: p, Age: age}}
+}
+
+func failsCheck(r *fleet.Report, name string) {
+	stopsAt(r, fleet.PhaseBooted, 0)
+	r.Health.Failure = "check " + name + ": exit status 1"
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
