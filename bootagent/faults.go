@@ -25,7 +25,6 @@ type faultWatch struct {
 	machine    machine
 	interfaces []fleet.DeclaredInterface // that the node has booted with
 	last       time.Time                 // of the last comparison
-	failing    bool                      // the last one could not read a part of the machine
 }
 
 // settleTime returns how long a fault must last, if what the node should have is new.
@@ -36,7 +35,13 @@ func settleTime(f faults.Finding) time.Duration {
 	return mountTimeout
 }
 
-func confirmed(faults.Finding) time.Duration { return confirmTime }
+// confirmed returns how long a new fault of a running node must last.
+func confirmed(f faults.Finding) time.Duration {
+	if f.Kind == faults.KindUnread {
+		return mountTimeout // longer than one slow systemctl
+	}
+	return confirmTime
+}
 
 // compareMachine puts the node's faults into its reports. It waits until each new one has gone, is final, or has had
 // the time that patience gives it. So it returns at once on a node without new faults.
@@ -49,11 +54,11 @@ func (a *agent) compareMachine(ctx context.Context, patience func(faults.Finding
 		return !slices.ContainsFunc(known, func(k fleet.Fault) bool { return k.Kind == f.Kind && k.Name == f.Name })
 	}
 	for began := time.Now(); ; {
-		found, err := w.machine.compare(ctx, w.interfaces)
+		found := faults.KeepUnread(w.machine.compare(ctx, w.interfaces), known)
 		found, w.last = found[:min(len(found), fleet.MaxFaults)], time.Now()
 		waited := time.Since(began)
 		pending := func(f faults.Finding) bool { return isNew(f) && !f.Final && waited < patience(f) }
-		if slices.ContainsFunc(found, pending) || err != nil && !status.Compared && waited < mountTimeout {
+		if slices.ContainsFunc(found, pending) {
 			if retry.Sleep(ctx, settleRetry) != nil {
 				return
 			}
@@ -62,12 +67,7 @@ func (a *agent) compareMachine(ctx context.Context, patience func(faults.Finding
 		if ctx.Err() != nil || status.Compared && slices.ContainsFunc(found, isNew) && a.isStopping(ctx) {
 			return
 		}
-		if err != nil && !w.failing {
-			a.log.Warn("cannot compare all of this machine with its configuration", "err", err)
-		}
-		if w.failing = err != nil; err == nil || !status.Compared || len(known) == 0 { // an error clears no fault
-			a.publishFaults(found, isNew)
-		}
+		a.publishFaults(found, isNew)
 		return
 	}
 }

@@ -285,3 +285,57 @@ func TestLinksAreNotFollowedIntoAFileServer(t *testing.T) {
 		}
 	}
 }
+
+func TestAPartThatCannotBeReadIsAFault(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newWatchedNode(t)
+		n.boot()
+		time.Sleep(2 * mountTimeout)
+		noError(t, os.Remove(filepath.Join(n.dir, "proc/self/mountinfo")))
+		n.fail("munge.service")
+		n.pass()
+		n.want("without the list of mounts", "healthy ready mounts munge.service /home")
+		n.mount()
+		n.pass()
+		n.want("with it", "healthy ready munge.service")
+
+		for _, c := range []struct {
+			systemd bool
+			err     error
+			want    string
+		}{
+			{true, context.DeadlineExceeded, "healthy ready units"},
+			{true, os.ErrNotExist, "healthy ready"},
+			{false, context.DeadlineExceeded, "healthy ready"},
+		} {
+			n := newWatchedNode(t)
+			n.faults.machine.systemctl = func(context.Context, ...string) (string, error) { return "", c.err }
+			if n.mount(); !c.systemd {
+				noError(t, os.RemoveAll(filepath.Join(n.dir, "run/systemd")))
+			}
+			n.boot()
+			time.Sleep(2 * mountTimeout)
+			n.want(fmt.Sprintf("%+v", c), c.want)
+		}
+	})
+}
+
+func TestChecksRunOnceMoreWhenTheirIntervalIsRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newWatchedNode(t)
+		n.mount()
+		s := fleet.Settings{CheckInterval: "10m0s"}
+		s.Checks = map[string]string{"gpu": n.logs("check") + "; test -s " + n.dir + "/gpu"}
+		n.manifest.Checks = s.HealthChecks()
+		n.configure(s)
+		n.boot()
+		n.configure(fleet.Settings{})
+		time.Sleep(time.Hour)
+		n.want("without a repair", "quarantined check check")
+		n.configure(s)
+		n.want("with the interval again", "quarantined check check check")
+		n.write("gpu", "ok")
+		n.configure(fleet.Settings{})
+		n.want("after a repair", "healthy ready check check check check")
+	})
+}

@@ -33,6 +33,7 @@ type health struct {
 	checks       fleet.HealthChecks
 	checked      time.Time // when they last ended
 	checkFailure string    // why they fail; "" if they pass, or if missing hardware still has time
+	repeated     bool      // they were to be repeated when they last ended, or since
 	missingSince time.Time // when hardware was first missing; zero if none is
 
 	devices string // deviceStamp at the last count; belongs to keepFiles
@@ -169,7 +170,9 @@ func (a *agent) awaitHealthChange(ctx context.Context) {
 	if !h.missingSince.IsZero() {
 		due = time.After(hardwareInterval - time.Since(h.checked))
 	} else if interval := h.currentPolicy().Interval; interval > 0 {
-		due = time.After(interval - time.Since(h.checked))
+		due, h.repeated = time.After(interval-time.Since(h.checked)), true
+	} else if h.repeated && h.checkFailure != "" { // a last run, or the quarantine would outlast a repair
+		due = time.After(0)
 	}
 	select {
 	case <-h.wake:
@@ -211,7 +214,7 @@ func (a *agent) check(ctx context.Context) {
 		h.checkFailure = fmt.Sprintf("the machine has %s; repair it, or correct what it must have; "+
 			"samara node hardware %s", missing, a.manifest.Node)
 	}
-	h.checked = time.Now()
+	h.checked, h.repeated = time.Now(), h.currentPolicy().Interval > 0
 }
 
 // verdict returns why the node must be quarantined, or "".

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/netip"
 	"os"
 	"path"
@@ -39,28 +40,29 @@ const (
 	failedUnitsInterval = time.Minute
 )
 
-// compare returns the faults that the machine has now. If a part cannot be read, it returns an error and the faults of
-// the other parts.
-func (m *machine) compare(ctx context.Context, interfaces []fleet.DeclaredInterface) ([]faults.Finding, error) {
-	unitsErr := m.listFailedUnits(ctx)
+// compare returns the faults that the machine has now. A part that cannot be read is one.
+func (m *machine) compare(ctx context.Context, interfaces []fleet.DeclaredInterface) (found []faults.Finding) {
+	if err := m.listFailedUnits(ctx); err != nil {
+		found = append(found, faults.Unread(fleet.FaultUnit, err))
+	}
 	want := faults.Declared{Mounts: m.declaredMounts(), Interfaces: interfaces}
 	has := faults.Machine{FailedUnits: m.units}
-	var mountsErr, devicesErr error
 	if len(want.Mounts) > 0 {
-		var mountinfo []byte
-		if mountinfo, mountsErr = os.ReadFile(path.Join(m.root, "proc/self/mountinfo")); mountsErr != nil {
-			want.Mounts = nil
+		mountinfo, err := os.ReadFile(path.Join(m.root, "proc/self/mountinfo"))
+		if err != nil {
+			found, want.Mounts = append(found, faults.Unread(fleet.FaultMount, err)), nil
 		}
 		has.Mounted = faults.ParseMountInfo(string(mountinfo))
 		has.Swaps = faults.ParseSwaps(readText(m.root, "proc/swaps"))
 		has.Resolve = func(name string) string { return resolveUnmounted(m.root, name, has.Mounted) }
 	}
 	if len(want.Interfaces) > 0 {
-		if has.Devices, devicesErr = readDevices(); devicesErr != nil {
-			want.Interfaces = nil
+		var err error
+		if has.Devices, err = readDevices(); err != nil {
+			found, want.Interfaces = append(found, faults.Unread(fleet.FaultInterface, err)), nil
 		}
 	}
-	return faults.Compare(want, has), errors.Join(unitsErr, mountsErr, devicesErr)
+	return append(found, faults.Compare(want, has)...)
 }
 
 // declaredMounts returns the mounts of the node's own files, whether they are from an overlay or from the image.
@@ -128,7 +130,7 @@ func (m *machine) listFailedUnits(ctx context.Context) error {
 		return nil
 	}
 	list, err := m.systemctl(ctx, listFailed()...)
-	if err != nil {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // an image without systemctl has no units
 		return fmt.Errorf("systemctl list-units: %w", err)
 	}
 	m.units, m.unitsListed, m.unitsChanged = faults.ParseFailedUnits(list), time.Now(), changed

@@ -42,8 +42,8 @@ func pack(t *testing.T, dir string) string {
 	return packed
 }
 
-// fakeMachine runs program as PID 1 of a machine whose root is a tmpfs, as an initramfs is, and returns what its processes
-// wrote. image is a directory to be packed as the image.
+// fakeMachine runs program as PID 1 of a machine whose root is a tmpfs, as an initramfs is, and returns what its
+// processes wrote. image is a directory to be packed as the image.
 func fakeMachine(t *testing.T, program, image string) string {
 	t.Helper()
 	dir := t.TempDir()

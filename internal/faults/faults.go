@@ -47,15 +47,40 @@ func Compare(want Declared, has Machine) []Finding {
 	}
 	found = append(found, interfaces...)
 	for _, unit := range has.FailedUnits {
-		if !slices.Contains(explained, unit) && !isHarmless(unit) {
+		if !slices.Contains(explained, unit) && !IsHarmless(unit) {
 			found = append(found, finding(fleet.FaultUnit, unit, "failed", true))
 		}
 	}
 	return found
 }
 
-// isHarmless reports whether the failure of a unit is no fault of the node.
-func isHarmless(unit string) bool {
+// KindUnread is the kind of the fault that a part of the machine cannot be read.
+const KindUnread fleet.FaultKind = "unread"
+
+// Unread returns the fault of a machine on which faults of a kind cannot be looked for.
+func Unread(kind fleet.FaultKind, err error) Finding {
+	return finding(KindUnread, string(kind)+"s", "cannot compare: "+err.Error(), false)
+}
+
+// KeepUnread adds the known faults of the parts that could not be read to what a comparison found.
+func KeepUnread(found []Finding, known []fleet.Fault) []Finding {
+	for _, k := range known {
+		unread := func(f Finding) bool { return f.Kind == KindUnread && f.Name == string(k.Kind)+"s" }
+		again := func(f Finding) bool { return Same(f.Fault, k) }
+		if slices.ContainsFunc(found, unread) && !slices.ContainsFunc(found, again) {
+			found = append(found, Finding{Fault: k})
+		}
+	}
+	return found
+}
+
+// Same reports whether two faults are one. A missing mount is the same as the failure of its unit.
+func Same(a, b fleet.Fault) bool {
+	return a.Kind == b.Kind && a.Name == b.Name || isUnitOf(a, b) || isUnitOf(b, a)
+}
+
+// IsHarmless reports whether the failure of a unit is no fault of the node.
+func IsHarmless(unit string) bool {
 	return slices.ContainsFunc([]string{
 		// Users and their jobs can make these fail, and must not be able to quarantine a node.
 		"*.scope", "user@*", "user-runtime-dir@*", "run-[upr][0-9a-f]*.service", "systemd-coredump@*",

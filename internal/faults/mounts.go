@@ -123,6 +123,16 @@ func compareMounts(want []Mount, has Machine) (found []Finding, units []string) 
 	return found, units
 }
 
+// isUnitOf reports whether one fault is the failed unit of the mount that the other one lacks.
+func isUnitOf(unit, mount fleet.Fault) bool {
+	if unit.Kind != fleet.FaultUnit || mount.Kind != fleet.FaultMount {
+		return false
+	}
+	kind, named := strings.CutPrefix(unit.Name, escapePath(mount.Name)+".")
+	return named && (kind == "mount" || kind == "automount" || kind == "swap") ||
+		strings.HasSuffix(mount.Reason, ", "+unit.Name+" failed") // of a path with symbolic links
+}
+
 // unit returns the name of the unit for one of the mount's paths.
 func (m Mount) unit(name string) string {
 	if m.Swap {

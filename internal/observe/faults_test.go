@@ -90,3 +90,38 @@ func TestMergeKeepsTheEarlierTimeOfAFault(t *testing.T) {
 		t.Errorf("got %v, compared %t; want %v, compared", got, b.Health.Compared, want)
 	}
 }
+
+func TestTheFailedUnitsOfAReleasedAgentAreFaults(t *testing.T) {
+	released := func(id, state string) fleet.Report {
+		phases := []fleet.PhaseReport{{Phase: fleet.PhaseBooted, Detail: state}, {Phase: fleet.PhaseReady}}
+		return fleet.Report{BootID: id, Phases: phases}
+	}
+	mounts := compared("2")
+	mounts.Faults = []fleet.Fault{
+		{Kind: fleet.FaultMount, Name: "/a-b/c"}, {Kind: fleet.FaultMount, Name: "/a-b"},
+		{Kind: fleet.FaultMount, Name: "/home", Reason: "not mounted, var-home.mount failed"},
+	}
+	for name, c := range map[string]struct {
+		hourly []fleet.Report
+		want   map[string]int
+	}{
+		"but for harmless ones": {[]fleet.Report{released("1", "degraded: a user@0.service")}, map[string]int{"a": 0}},
+		"across reboots": {
+			[]fleet.Report{released("1", "degraded: a"), released("2", "degraded: a"), released("3", "degraded: a b")},
+			map[string]int{"a": 0, "b": 2}},
+		"until a good boot": {[]fleet.Report{released("1", "degraded: a"), released("2", "running")}, nil},
+		"which are mounts for a later agent": {
+			[]fleet.Report{released("1", `degraded: a\x2db-c.mount var-home.mount`), mounts},
+			map[string]int{"/a-b/c": 0, "/a-b": 1, "/home": 0}},
+	} {
+		j, now := newJournal()
+		start := *now
+		for _, r := range c.hourly {
+			j.RecordReport("n1", testMAC, r)
+			*now = now.Add(time.Hour)
+		}
+		if got := hoursOf(j.Present("n1"), start); !maps.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}

@@ -356,6 +356,22 @@ func (j *Journal) Boots(node string) []fleet.Boot {
 	return boots
 }
 
+// MACOfBoot returns the MAC of the machine that made the boot with an id. It is quick if node has that boot.
+func (j *Journal) MACOfBoot(node, id string) (fleet.MAC, bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	hasID := func(b *boot) bool { return b.ID == id }
+	if i := slices.IndexFunc(j.boots[node], hasID); i >= 0 {
+		return j.boots[node][i].MAC, true
+	}
+	for _, boots := range j.boots {
+		if i := slices.IndexFunc(boots, hasID); i >= 0 {
+			return boots[i].MAC, true
+		}
+	}
+	return fleet.MAC{}, false
+}
+
 // AgentFailed reports whether no agent reported after a node last fetched its initramfs.
 func (j *Journal) AgentFailed(node string) bool {
 	j.mu.Lock()
@@ -431,7 +447,11 @@ func (j *Journal) Present(node string) fleet.Boot {
 
 // present returns what Present does, of the boots of a node. The caller holds j.mu.
 func (j *Journal) present(boots []*boot, now time.Time) fleet.Boot {
-	b := cloneBoot(presentBoot(boots))
+	present := presentBoot(boots)
+	b := cloneBoot(present)
+	if !b.Health.Compared && len(b.Faults) == 0 && b.Reached(fleet.PhaseReady) { // its agent is of an earlier release
+		b.Faults = lastFaults(boots[:slices.Index(boots, present)+1])
+	}
 	for _, other := range slices.Backward(boots) {
 		b.Health.Hardware = cmp.Or(b.Health.Hardware, other.Health.Hardware)
 	}

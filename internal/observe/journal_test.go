@@ -301,3 +301,16 @@ func TestABootBeginsWhenItsMachineIsSwitchedOn(t *testing.T) {
 		t.Error("a machine of no node is said to boot")
 	}
 }
+
+func TestABootIsFoundUnderAnyNode(t *testing.T) {
+	j, _ := newJournal()
+	j.RecordReport("n1", testMAC, fleet.Report{BootID: "1"})
+	for _, node := range []string{"n1", "n2"} {
+		if mac, ok := j.MACOfBoot(node, "1"); !ok || mac != testMAC {
+			t.Errorf("as a boot of %s: got %s, %t", node, mac, ok)
+		}
+	}
+	if _, ok := j.MACOfBoot("n1", "2"); ok {
+		t.Error("found a boot that was never seen")
+	}
+}

@@ -27,7 +27,7 @@ var table = map[string][]string{
 	"initramfs":             {"fleet", "internal/kmod"},
 	"internal/blob":         {"fleet", "internal/piecesum", "internal/retry"},
 	"internal/identity":     {"fleet"},
-	"internal/observe":      {"fleet"},
+	"internal/observe":      {"fleet", "internal/faults"},
 	"internal/retry":        {},
 	"internal/drift":        {"fleet"},
 	"internal/reconcile":    {"fleet", "internal/drift", "internal/selinux", "internal/textdiff"},
