@@ -468,6 +468,8 @@ func sickSwarm() api.SwarmView {
 
 func (m *fakeController) Present(node string) fleet.Boot { return m.Latest()[node] }
 
+func (m *fakeController) MACOfBoot(_, _ string) (fleet.MAC, bool) { return fleet.MAC{}, false }
+
 func (m *fakeController) WarningsOf(node string) []fleet.Warning { return m.Warnings()[node] }
 
 func (m *fakeController) Facts() (problem.Self, []problem.Controller) {

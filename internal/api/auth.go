@@ -279,6 +279,9 @@ func (s *Server) checkNode(r *Request, on route) error {
 	case n.Created != created:
 		return fmt.Errorf("%w: node %s was deleted and added again since this machine booted; boot it again",
 			fleet.ErrStaleBoot, r.Name)
+	case s.isOtherMachine(r, state, n):
+		return fmt.Errorf("%w: this machine booted as node %s, and has become another node since; boot it again",
+			fleet.ErrStaleBoot, c.Name)
 	case !s.isLatestBoot(c, renames):
 		return fmt.Errorf("%w: node %s has booted again since; if that was another machine, "+
 			"both have its MAC address", fleet.ErrStaleBoot, r.Name)

@@ -25,6 +25,9 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 	if err != nil {
 		return warnings, nil // the change itself is rejected, with the same reason
 	}
+	if err := checkRenames(change); err != nil {
+		return nil, err
+	}
 	if !r.restores {
 		more, err := rules.Check(change)
 		if err != nil {

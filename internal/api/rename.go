@@ -3,10 +3,12 @@ package api
 import (
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // renamesOf returns the renames of the node that sent r since it enrolled. Its certificate keeps the name of that time.
@@ -16,11 +18,40 @@ func (s *Server) renamesOf(r *Request, state fleet.State) []difference.Rename {
 		return path
 	}
 	// Two machines have had this name, and the clocks of controllers alone must not decide which one this is.
-	isSender := func(i fleet.Interface) bool { return i.IP == r.Remote().Addr() }
-	if !slices.ContainsFunc(path[0].From.Interfaces, isSender) {
+	if !slices.Contains(path[0].Addresses, r.Remote().Addr()) {
 		return nil
 	}
 	return path
+}
+
+// isOtherMachine reports whether the sender of r is the machine of another node than n, although its certificate fits
+// n. That is so after a swap of names that renamesOf cannot follow.
+func (s *Server) isOtherMachine(r *Request, state fleet.State, n fleet.Node) bool {
+	if slices.ContainsFunc(n.Interfaces, func(i fleet.Interface) bool { return i.IP == r.Remote().Addr() }) {
+		return false
+	}
+	mac, known := s.Journal.MACOfBoot(n.Name, r.Boot.ID)
+	owner, owned := state.NodeByMAC(mac)
+	return known && owned && owner.Name != n.Name
+}
+
+// checkRenames refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name.
+func checkRenames(c rules.Change) error {
+	renamed := sync.OnceValue(func() map[string]bool {
+		return (&difference.Comparer{Before: c.Before, After: c.After}).Renamed(c.Edit.Refs())
+	})
+	for r := range c.Before.Rollouts() {
+		if r.State.Ended() {
+			continue
+		}
+		for _, node := range slices.Concat(r.Waves...) {
+			if renamed()[node] {
+				return fmt.Errorf("node %s: %w by rollout %s; rename it when that is done, "+
+					"or after samara rollout abort %[3]s", node, fleet.ErrInUse, r.Name)
+			}
+		}
+	}
+	return nil
 }
 
 // isLatestBoot reports whether c's certificate belongs to the latest boot of its node. For a renamed node, only boots

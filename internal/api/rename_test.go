@@ -183,3 +183,47 @@ func TestChangesNameWhatFollowsForNodes(t *testing.T) {
 		}
 	}
 }
+
+func TestMachineDoesNotBecomeTheOtherNodeOfASwap(t *testing.T) {
+	r := newRenameRig(t)
+	n1, _ := r.State().Node("n1")
+	who := identity.Subject{Role: identity.RoleNode, Name: "n1"}
+	certificate := r.issueAt(t, r.authority, who, r.tick())
+	boot, err := identity.CertBoot(certificate.Leaf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	machine := r.remoteWith(t, certificate) // from an address that no node has
+	r.latest["n1"] = fleet.Boot{ID: boot.ID, MAC: n1.Interfaces[0].MAC}
+	r.reports(machine, "n1")
+	r.edit(fleet.Put(nodeOfMachine("n2", 1, "10.1.0.11"), nodeOfMachine("n1", 2, "10.1.0.12")))
+	r.refused(machine, fleet.ErrStaleBoot)
+	r.reports(r.boot("n1"), "n1")
+}
+
+func TestNodeOfAnUnfinishedRolloutIsNotRenamed(t *testing.T) {
+	r := newRenameRig(t)
+	rename := func(from, to string) error {
+		p := Patch{Kind: fleet.ObjectNode, Select: from, Rename: to}
+		_, err := r.local(t).Patch(t.Context(), p, ChangeOptions{})
+		return err
+	}
+	q := RolloutRequest{Select: "n1", Image: fleet.ImageRef{Name: "debian"}}
+	if _, err := r.local(t).StartRollout(t.Context(), q, ChangeOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	if err := rename("n1", "login1"); !errors.Is(err, fleet.ErrInUse) {
+		t.Errorf("a node of the rollout: got %v, want %v", err, fleet.ErrInUse)
+	}
+	if err := rename("n2", "login2"); err != nil {
+		t.Errorf("another node: %v", err)
+	}
+	for one := range r.State().Rollouts() {
+		if _, err := r.local(t).SetRollout(t.Context(), one.Name, fleet.RolloutAborted, ChangeOptions{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := rename("n1", "login1"); err != nil {
+		t.Errorf("after the abort: %v", err)
+	}
+}

@@ -478,3 +478,12 @@ func (m *memory) Facts() (problem.Self, []problem.Controller) {
 	status := m.Status()
 	return problem.Self{ID: status.ID, Leader: status.Leader}, nil
 }
+
+func (m *memory) MACOfBoot(_, id string) (fleet.MAC, bool) {
+	for _, b := range m.latest {
+		if b.ID == id {
+			return b.MAC, true
+		}
+	}
+	return fleet.MAC{}, false
+}

@@ -207,6 +207,8 @@ type Journal interface {
 	UnknownMachines() []fleet.UnknownMachine
 	// Boots returns the boots of a node that are remembered, newest first.
 	Boots(node string) []fleet.Boot
+	// MACOfBoot returns the MAC of the machine that made the boot with an id, which is most likely one of node.
+	MACOfBoot(node, id string) (fleet.MAC, bool)
 	// Latest returns the present boot of every node that was seen, by the node's name.
 	Latest() map[string]fleet.Boot
 	// Present and WarningsOf return what Latest and Warnings have of one node.

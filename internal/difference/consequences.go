@@ -12,15 +12,7 @@ import (
 // RunningWarnings returns what follows for running nodes if a change of some objects renames or deletes them. runs
 // reports whether a node of the state before runs.
 func (c *Comparer) RunningWarnings(refs []fleet.Ref, runs func(node string) bool) []string {
-	var record fleet.Record
-	for _, r := range refs {
-		if r.Kind != fleet.ObjectNode {
-			continue
-		}
-		before, _ := c.Before.Object(r)
-		after, _ := c.After.Object(r)
-		record.Changed = append(record.Changed, fleet.Change{Kind: r.Kind, Name: r.Name, Before: before, After: after})
-	}
+	record := c.recordOf(refs)
 	var from, to, deleted, warnings []string
 	renamed := map[string]bool{}
 	for _, r := range renamesIn(record) {
@@ -42,6 +34,28 @@ func (c *Comparer) RunningWarnings(refs []fleet.Ref, runs func(node string) bool
 			"but gets no more files, cannot be rebooted or switched off from here, and does not boot again")
 	}
 	return warnings
+}
+
+// Renamed returns the nodes that a change of some objects renames, by their names before it.
+func (c *Comparer) Renamed(refs []fleet.Ref) map[string]bool {
+	names := map[string]bool{}
+	for _, r := range renamesIn(c.recordOf(refs)) {
+		names[r.From.Name] = true
+	}
+	return names
+}
+
+// recordOf returns the changes of the nodes among some objects.
+func (c *Comparer) recordOf(refs []fleet.Ref) (record fleet.Record) {
+	for _, r := range refs {
+		if r.Kind != fleet.ObjectNode {
+			continue
+		}
+		before, _ := c.Before.Object(r)
+		after, _ := c.After.Object(r)
+		record.Changed = append(record.Changed, fleet.Change{Kind: r.Kind, Name: r.Name, Before: before, After: after})
+	}
+	return record
 }
 
 // selection returns the names of nodes as one word for a shell.

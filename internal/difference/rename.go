@@ -1,6 +1,7 @@
 package difference
 
 import (
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -12,10 +13,18 @@ import (
 // A Rename is a change that gave the MAC and IP addresses of one node to a node of another name. The log has no
 // command for it: "node rename" deletes a node and adds one, and an edit may swap the names of two.
 type Rename struct {
-	From, To *fleet.Node // before and after the change
+	From, To NodeID // before and after the change
 	Revision fleet.Revision
 	At       time.Time
 	Reused   bool // the node From still exists, for another machine
+
+	Addresses []netip.Addr // of the machine, if Reused
+}
+
+// A NodeID distinguishes a node from others that had its name.
+type NodeID struct {
+	Name    string
+	Created fleet.Revision
 }
 
 // renamesIn returns the renames among the changes of one record.
@@ -36,9 +45,19 @@ func renamesIn(record fleet.Record) []Rename {
 	}
 	var all []Rename
 	for _, c := range left {
-		if to := arrived[machineOf(c.Before.Node)]; to != nil && to.Name != c.Name {
-			all = append(all, Rename{c.Before.Node, to, record.Revision, record.At, c.After.Node != nil})
+		from := c.Before.Node
+		to := arrived[machineOf(from)]
+		if to == nil || to.Name == c.Name {
+			continue
 		}
+		r := Rename{From: NodeID{from.Name, from.Created}, To: NodeID{to.Name, to.Created},
+			Revision: record.Revision, At: record.At, Reused: c.After.Node != nil}
+		if r.Reused {
+			for _, i := range from.Interfaces {
+				r.Addresses = append(r.Addresses, i.IP)
+			}
+		}
+		all = append(all, r)
 	}
 	return all
 }
