@@ -356,6 +356,9 @@ func rolloutSummary(v api.RolloutView) string {
 	if len(v.Silent) > 0 {
 		text += fmt.Sprintf(", %d silent", len(v.Silent))
 	}
+	if v.State == fleet.RolloutDone && !v.Image.IsZero() && len(v.Off) == countNodes(v) {
+		text += "; all are off, and boot " + v.Describe() + " when they are switched on"
+	}
 	if v.Remaining > 0 {
 		text += fmt.Sprintf(", about %d min", int(v.Remaining.Minutes())+1)
 		if v.State != "" {
@@ -464,6 +467,9 @@ func abortLines(v api.RolloutView) (lines []string) {
 func formatReasons(v api.RolloutView) (text string) {
 	if v.Blocked != "" {
 		text = "\nwarning: " + v.Blocked + "\n"
+	}
+	for _, warning := range v.Warnings {
+		text += "\nwarning: " + warning + "\n"
 	}
 	if v.Reason != "" {
 		text = fmt.Sprintf("\n%s: %s\n", v.State, printable(v.Reason))

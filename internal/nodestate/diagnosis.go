@@ -114,9 +114,9 @@ func (f nodeObservation) diagnose(now time.Time) diagnosis {
 	case b.Reached(fleet.PhaseAgent) && silent > fleet.SilentAfter, silent > switchedOffAfter:
 		return diagnosis{StateSilent, b.LastSeen, QuotedReason(f.node, b.Failure)}
 	case b.Health.Failure != "" && b.Reached(fleet.PhaseReady): // at some time since, which no phase shows
-		return diagnosis{state: StateQuarantined, reason: QuotedReason(f.node, b.Health.Failure)}
+		return diagnosis{state: StateQuarantined, reason: f.quarantineReason()}
 	case b.Health.Failure != "":
-		return diagnosis{StateQuarantined, last.At, QuotedReason(f.node, b.Health.Failure)}
+		return diagnosis{StateQuarantined, last.At, f.quarantineReason()}
 	case b.Failure != "":
 		return diagnosis{StateFailing, last.At, QuotedReason(f.node, b.Failure)}
 	case b.LastFailure() != "":
@@ -131,6 +131,15 @@ func (f nodeObservation) diagnose(now time.Time) diagnosis {
 	default:
 		return diagnosis{state: string(last.Phase), since: last.At}
 	}
+}
+
+// quarantineReason returns why the node is quarantined, and what else fails meanwhile, such as its drain command.
+func (f nodeObservation) quarantineReason() Reason {
+	text := f.boot.Health.Failure
+	if f.boot.Failure != "" {
+		text = f.boot.Failure + "; quarantined because " + text
+	}
+	return QuotedReason(f.node, text)
 }
 
 // blockingWarning returns the latest warning of a node that does not run, unless the machine got past the phase of the warning since.

@@ -209,3 +209,12 @@ func propose(t *testing.T, store *statetest.Store, c fleet.Command) {
 		t.Fatal(err)
 	}
 }
+
+func TestAQuarantineDoesNotHideAFailingDrain(t *testing.T) {
+	b := bootTo(fleet.PhaseReady, time.Second)
+	b.Health.Failure, b.Failure = "no GPU", "drain: no slurmctld"
+	d := nodeObservation{node: fleet.Node{Name: "n3"}, boot: b}.diagnose(diagnosed)
+	if want := "drain: no slurmctld; quarantined because no GPU"; d.state != StateQuarantined || d.reason.Text != want {
+		t.Errorf("got %s, %q; want %q", d.state, d.reason.Text, want)
+	}
+}

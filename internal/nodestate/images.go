@@ -27,7 +27,7 @@ func Matches(ref, version fleet.ImageRef) bool {
 func NextImages(
 	state fleet.State, nodes iter.Seq[fleet.Node], ran fleet.LastImages,
 ) (next map[string]fleet.ImageRef, missing map[string]string) {
-	next, missing = make(map[string]fleet.ImageRef, state.CountNodes()), map[string]string{}
+	next, missing = map[string]fleet.ImageRef{}, map[string]string{}
 	for n := range nodes {
 		if n.Image.IsZero() || !state.Netboots(n) {
 			continue

@@ -1,7 +1,9 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -49,7 +51,7 @@ func proved(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, no
 			b := latest[node]
 			up := reports(b, now) && b.Reached(fleet.PhaseReady) && !b.Rebooting
 			applied := r.Method != fleet.MethodRefresh || b.Files.Failure == ""
-			if up && applied && state.Updated(r, i, b) && harm(b, began) == "" {
+			if up && applied && state.Updated(r, i, b) && harm(b, began) == "" && !stillBroken(state, b) {
 				return true
 			}
 		}
@@ -57,10 +59,69 @@ func proved(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, no
 	return false
 }
 
+// stillBroken reports whether a node has a fault that began in an earlier rollout in which it failed. The next target
+// may have the same defect, so the node proves nothing.
+func stillBroken(state fleet.State, b fleet.Boot) bool {
+	for _, f := range b.Faults {
+		for earlier := range state.Rollouts() {
+			if earlier.Failed[b.Node] != "" && f.Since.After(earlier.Started) && !f.Since.After(earlier.Ended) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// isSound reports whether a node runs, is ready, and is neither quarantined nor degraded.
+func isSound(b fleet.Boot, now time.Time) bool {
+	return reports(b, now) && b.Reached(fleet.PhaseReady) && b.Health.Failure == "" && len(b.Faults) == 0
+}
+
+// provedElsewhere reports whether a sound node outside of a rollout runs its image. That counts only if all nodes of
+// the rollout have been off since it started, so that none is rebooted on this evidence.
+func provedElsewhere(r fleet.Rollout, latest map[string]fleet.Boot, now time.Time) bool {
+	wasOn := func(node string) bool { return reports(latest[node], cmp.Or(r.Started, now)) }
+	if r.Image.IsZero() || slices.ContainsFunc(slices.Concat(r.Waves...), wasOn) {
+		return false
+	}
+	for _, b := range latest {
+		if b.Image == r.Image && isSound(b, now) {
+			return true
+		}
+	}
+	return false
+}
+
+// canaryWarnings returns why the canaries of a plan may miss a defect of its target.
+func canaryWarnings(r fleet.Rollout, latest map[string]fleet.Boot, now time.Time) (warnings []string) {
+	var degraded, old []string
+	for _, node := range r.Waves[0] {
+		b := latest[node]
+		if !reports(b, now) {
+			continue
+		}
+		if len(b.Faults) > 0 {
+			degraded = append(degraded, node)
+		}
+		if r.Method == fleet.MethodRefresh && b.Reached(fleet.PhaseReady) && !b.Health.Compared {
+			old = append(old, node)
+		}
+	}
+	if len(degraded) > 0 {
+		warnings = append(warnings, fleet.FoldNames(degraded)+": a canary that is degraded cannot show that the "+
+			"target causes the same fault; repair it, or choose other --canaries")
+	}
+	if len(old) > 0 {
+		warnings = append(warnings, fleet.FoldNames(old)+": a canary with an agent of an earlier release does not "+
+			"notice a mount or a unit that the refresh breaks; reboot it first, or choose other --canaries")
+	}
+	return warnings
+}
+
 // lackOfProof returns why no node can prove the target of a rollout, and what to do about it. It is "" if one of the
 // nodes that have the target may still do so. Before the first wave, these are the canaries.
 func lackOfProof(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) string {
-	var unseen, silent, failed, deleted []string
+	var unseen, silent, failed, broken, deleted []string
 	for i, wave := range r.Waves[:max(r.Wave(), 1)] {
 		for _, node := range wave {
 			_, exists := state.Node(node)
@@ -73,15 +134,18 @@ func lackOfProof(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boo
 				unseen = append(unseen, node)
 			case !isOn(r, i, b, now):
 				silent = append(silent, node)
+			case state.Updated(r, i, b) && stillBroken(state, b):
+				broken = append(broken, node)
 			default:
 				return ""
 			}
 		}
 	}
 	var causes []string
-	for i, nodes := range [][]string{unseen, silent, failed, deleted} {
+	words := []string{"unseen", "silent", "failed", "degraded since an earlier rollout", "deleted"}
+	for i, nodes := range [][]string{unseen, silent, failed, broken, deleted} {
 		if len(nodes) > 0 {
-			causes = append(causes, fleet.FoldNames(nodes)+" "+[]string{"unseen", "silent", "failed", "deleted"}[i])
+			causes = append(causes, fleet.FoldNames(nodes)+" "+words[i])
 		}
 	}
 	what, fix := unproved(r), "abort and start again with other --canaries"
@@ -90,7 +154,7 @@ func lackOfProof(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boo
 	}
 	if len(unseen)+len(silent) > 0 {
 		fix = "switch one on, or " + fix
-	} else if len(failed) > 0 {
+	} else if len(failed)+len(broken) > 0 {
 		fix = "repair one, or " + fix
 	}
 	return fmt.Sprintf("%s (%s): %s", what, strings.Join(causes, ", "), fix)

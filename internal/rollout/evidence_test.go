@@ -112,3 +112,67 @@ func TestANodeThatWasMadeWorseFails(t *testing.T) {
 		t.Errorf("a fault after its wave: the rollout is %s in wave %d: %q", r.State, r.Wave(), r.Failed)
 	}
 }
+
+func TestACanaryThatAnEarlierRolloutBrokeProvesNothing(t *testing.T) {
+	l := newRolloutLab(t, 3)
+	l.faults = map[string][]fleet.Fault{"n0000": {{Kind: fleet.FaultMount, Name: "/home"}}}
+	l.start(2, 0)
+	l.pass(10 * time.Minute)
+	l.abort("r")
+	earlier, _ := l.state.Rollout("r")
+	l.faults["n0000"] = l.latest["n0000"].Faults // as the journal carries them over
+	l.pass(time.Minute)
+	l.apply(fleet.StartRollout{Rollout: fleet.Rollout{Name: "again", Waves: earlier.Waves, Timeout: time.Hour}})
+	again, _ := l.state.Rollout("again")
+	if w := l.cluster().View(again).Warnings; len(w) != 1 || !strings.HasPrefix(w[0], "n0000: a canary that is degr") {
+		t.Errorf("got the warnings %q", w)
+	}
+	for range 600 {
+		l.second("again")
+	}
+	again, _ = l.state.Rollout("again")
+	if again.Wave() != 1 || !strings.Contains(again.Reason, "(n0000 degraded since an earlier rollout): repair") {
+		t.Errorf("the rollout is %s in wave %d: %s", again.State, again.Wave(), again.Reason)
+	}
+	l.report("n0000", func(b *fleet.Boot) { b.Faults = nil })
+	if !proved(again, l.state, l.latest, l.now) {
+		t.Error("the repaired canary proves nothing")
+	}
+}
+
+func TestThePlanOfARefreshWarnsOfCanariesThatDoNotCompare(t *testing.T) {
+	l := newRolloutLab(t, 2)
+	l.pass(time.Second)
+	l.report("n0001", func(b *fleet.Boot) { b.Health.Compared = true })
+	plan := fleet.Rollout{Method: fleet.MethodRefresh, Waves: [][]string{{"n0000", "n0001"}}}
+	if w := l.cluster().View(plan).Warnings; len(w) != 1 || !strings.HasPrefix(w[0], "n0000: a canary with an agent") {
+		t.Errorf("got the warnings %q", w)
+	}
+}
+
+func TestANodeOutsideProvesAnImageOnlyForNodesThatAreOff(t *testing.T) {
+	for name, c := range map[string]struct {
+		off     []string
+		version int // that the node outside runs
+		faults  []fleet.Fault
+		want    fleet.RolloutState
+	}{
+		"all are off":           {[]string{"n0000", "n0001"}, 2, nil, fleet.RolloutDone},
+		"one runs":              {[]string{"n0000"}, 2, nil, fleet.RolloutPaused},
+		"nobody runs the image": {[]string{"n0000", "n0001"}, 1, nil, fleet.RolloutPaused},
+		"a degraded node does":  {[]string{"n0000", "n0001"}, 2, []fleet.Fault{{Name: "a"}}, fleet.RolloutPaused},
+	} {
+		l := newRolloutLab(t, 3)
+		l.pass(time.Second)
+		l.switchOff(c.off...)
+		l.report("n0002", func(b *fleet.Boot) { b.Image.Version, b.Faults = c.version, c.faults })
+		plan := fleet.Rollout{Name: "r", Target: fleet.Target{Image: l.image}, Timeout: time.Hour}
+		plan.Waves = [][]string{{"n0000"}, {"n0001"}}
+		blocked := l.cluster().View(plan).Blocked
+		l.apply(fleet.StartRollout{Rollout: plan})
+		r := l.pass(5 * time.Minute)
+		if r.State != c.want || len(l.reboots) > 0 || (blocked == "") != (c.want == fleet.RolloutDone) {
+			t.Errorf("%s: the rollout is %s after the reboots %v; its plan had %q", name, r.State, l.reboots, blocked)
+		}
+	}
+}

@@ -92,7 +92,7 @@ func (w *Wave) Next(one fleet.Rollout, state fleet.State, latest map[string]flee
 		count.waiting++
 	}
 	step := count.nextStep(one)
-	if step != nil && step.State != fleet.RolloutPaused && len(one.Undoes) == 0 && !proved(one, state, latest, now) {
+	if step != nil && step.State != fleet.RolloutPaused && len(one.Undoes) == 0 && !w.hasProof(one, state, latest, now) {
 		if step.Begin, step.State = 0, fleet.RolloutPaused; count.busy > 0 || w.awaitsProof(one, now) {
 			step = nil
 		} else {
@@ -113,11 +113,19 @@ func (w *Wave) Next(one fleet.Rollout, state fleet.State, latest map[string]flee
 	return due
 }
 
+// isNew reports whether running nodes may not have reported to this leader yet.
+func (w *Wave) isNew(now time.Time) bool { return now.Sub(w.Elected) <= fleet.ReportsWithin }
+
+// hasProof reports whether a rollout may go on. A new leader cannot know yet that all of its nodes are off.
+func (w *Wave) hasProof(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) bool {
+	return proved(one, state, latest, now) || !w.isNew(now) && provedElsewhere(one, latest, now)
+}
+
 // awaitsProof reports whether a rollout waits for a node to prove its target, although none is on its way. It waits
 // until its timeout after a resume, since somebody may have just switched a node on, and if a pause would roll it back.
 func (w *Wave) awaitsProof(one fleet.Rollout, now time.Time) bool {
 	patient := one.Begun.After(one.WavesBegun[one.Wave()-1]) || one.Rollback != (fleet.Target{})
-	return patient && now.Sub(one.Begun) <= one.Timeout || now.Sub(w.Elected) <= fleet.ReportsWithin
+	return patient && now.Sub(one.Begun) <= one.Timeout || w.isNew(now)
 }
 
 // Rebooted records that a node was made to reboot, or why that failed.
@@ -179,7 +187,7 @@ func (w *Wave) isOff(node string, b fleet.Boot, one fleet.Rollout, now time.Time
 		return false
 	}
 	if b.Node == "" {
-		return now.Sub(w.Elected) > fleet.ReportsWithin
+		return !w.isNew(now)
 	}
 	began := one.WavesBegun[one.Wave()-1]
 	if len(one.Undoes) > 0 {
@@ -192,6 +200,8 @@ func (w *Wave) isOff(node string, b fleet.Boot, one fleet.Rollout, now time.Time
 func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, now time.Time) string {
 	harmed := harm(b, one.WavesBegun[one.Wave()-1])
 	switch {
+	case b.Node == "" && w.isNew(now):
+		return ""
 	case b.Draining && now.Sub(b.LastSeen) > one.Timeout:
 		return "it waited for its jobs, and stopped reporting"
 	case b.Draining && now.Sub(one.Begun) > one.Timeout:
@@ -208,6 +218,8 @@ func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, n
 		return "it does not reboot: " + w.stuck[node]
 	case now.Sub(one.Begun) <= one.Timeout || now.Sub(w.busy[node]) <= one.Timeout:
 		return ""
+	case w.Elected.Sub(one.Begun) > one.Timeout && now.Sub(w.Elected) <= one.Timeout:
+		return "" // the time ran out without a leader, when nodes were not rebooted and may have been unable to boot
 	case b.LastFailure() != "" || b.Files.Failure != "":
 		return fmt.Sprintf("not ready within %s: %s", one.Timeout, cmp.Or(b.LastFailure(), b.Files.Failure))
 	}

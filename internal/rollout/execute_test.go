@@ -387,3 +387,24 @@ func TestAHealthyNodeThatIsNotReadyIsDrained(t *testing.T) {
 		t.Errorf("rebooted without a drain: %v", l.reboots)
 	}
 }
+
+func TestARestartFailsNoNode(t *testing.T) {
+	for _, away := range []time.Duration{time.Hour - 10*time.Second, 2 * time.Hour} {
+		l := newRolloutLab(t, 2)
+		l.start(1, 0)
+		l.apply(fleet.StepRollout{Name: "r", Begin: 1})
+		l.now = l.now.Add(away)
+		l.elect()
+		remembered := l.latest
+		l.latest = map[string]fleet.Boot{} // none is confirmed
+		if r := l.pass(30 * time.Second); r.State != fleet.RolloutRunning {
+			t.Fatalf("%s into its wave, the rollout is %s: %v", away, r.State, r.Failed)
+		}
+		if l.latest = remembered; away < time.Hour {
+			l.latest["n0000"] = l.boot("n0000", "after", 2)
+		}
+		if r := l.pass(time.Hour); r.State != fleet.RolloutDone {
+			t.Errorf("%s into its wave, with reports, the rollout is %s: %v", away, r.State, r.Failed)
+		}
+	}
+}

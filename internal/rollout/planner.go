@@ -260,8 +260,7 @@ func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
 
 // isHealthy reports whether a node is ready, and neither quarantined nor degraded.
 func (p *planner) isHealthy(node string) bool {
-	b := p.Latest[node]
-	return p.runs(node) && b.Reached(fleet.PhaseReady) && b.Health.Failure == "" && len(b.Faults) == 0
+	return p.runs(node) && isSound(p.Latest[node], p.Now)
 }
 
 // failureBudget returns how many of some nodes "3" or "2.5%" are, rounded down.

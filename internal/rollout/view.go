@@ -22,6 +22,8 @@ type RolloutView struct {
 	Blocked string `json:"blocked,omitempty"`
 	Abort   *Abort `json:"abort,omitempty"` // only in the answer to its abort
 
+	Warnings []string `json:"warnings,omitempty"` // about the canaries, before the first wave
+
 	Remaining time.Duration `json:"remaining_ns,omitempty"` // see Remaining
 	Peak      Load          `json:"peak,omitzero"`          // only in the answer to its start
 }
@@ -47,8 +49,14 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 		}
 	}
 	goesOn := len(r.Waves) > 0 && !r.State.Ended() && r.State != fleet.RolloutPaused
-	if goesOn && len(r.Undoes) == 0 && !proved(r, c.State, c.Latest, c.Now) {
+	if !goesOn || len(r.Undoes) > 0 {
+		return view
+	}
+	if !proved(r, c.State, c.Latest, c.Now) && !provedElsewhere(r, c.Latest, c.Now) {
 		view.Blocked = lackOfProof(r, c.State, c.Latest, c.Now)
+	}
+	if r.Wave() == 0 {
+		view.Warnings = canaryWarnings(r, c.Latest, c.Now)
 	}
 	return view
 }
