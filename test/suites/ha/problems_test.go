@@ -137,7 +137,7 @@ func (s *scene) make(t *testing.T) {
 	s.await(t, s.trials, true)
 	for _, x := range s.trials {
 		x.awaitEvents(t, events.Began)
-		p, _ := x.among(x.finders()[0].status(t).Problems)
+		p, _ := x.among(x.finders()[0].problems(t))
 		x.since = p.Since
 	}
 	s.find(t)
@@ -181,7 +181,7 @@ func (s *scene) fix(t *testing.T) {
 	for _, x := range s.trials {
 		s.await(t, []*trial{x}, true) // no other fix has ended it
 		h := x.finders()[0]
-		p, _ := x.among(h.status(t).Problems)
+		p, _ := x.among(h.problems(t))
 		x.said = result{out: p.What + "\n" + p.Fix}
 		if text := h.samara(t, "status"); !strings.Contains(text, "fix: "+p.Fix+"\n") {
 			t.Errorf("the status lacks the fix %q:\n%s", p.Fix, text)
@@ -238,7 +238,7 @@ func (s *scene) agree(t *testing.T) {
 	t.Helper()
 	for _, h := range s.running() {
 		eventually(t, "all answers of "+h.Host.ID+" to agree", func() (bool, string) {
-			want := codesOf(h.status(t).Problems)
+			want := codesOf(h.problems(t))
 			for way, got := range h.codes(t) {
 				if got != want {
 					return false, fmt.Sprintf("%s has %q, want %q", way, got, want)
@@ -371,4 +371,15 @@ func (x *trial) awaitEvents(t *testing.T, want ...events.Outcome) {
 	if !slices.Equal(got, want) {
 		t.Errorf("the events of %s are %v, want %v", x.Code, got, want)
 	}
+}
+
+// problems returns those of the controller's status, however long a busy host takes.
+func (h *head) problems(t *testing.T) (all []api.Problem) {
+	t.Helper()
+	eventually(t, "the status of "+h.Host.ID, func() (bool, string) {
+		status, err := h.ask(t)
+		all = status.Problems
+		return err == nil, fmt.Sprint(err)
+	})
+	return all
 }

@@ -120,7 +120,7 @@ func (x *trial) broadcast(t *testing.T, m *machine, mac string, modifiers ...dhc
 	eventually(t, "a controller to receive the request", func() (bool, string) {
 		_, err := conn.WriteTo(request.ToBytes(), nclient4.DefaultServers)
 		must(t, err)
-		problems := x.voters[0].status(t).Problems
+		problems := x.voters[0].problems(t)
 		_, has := x.among(problems)
 		return has, fmt.Sprint(problems)
 	})
