@@ -3,6 +3,7 @@ package fleet
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -58,7 +59,7 @@ func (c SilenceProblem) apply(s State, e entryContext) (State, error) {
 	if err := checkText("reason", c.Reason, maxSilenceText); err != nil {
 		return s, err
 	}
-	if c.Reason == "" || !c.Until.After(e.at) {
+	if strings.TrimSpace(c.Reason) == "" || !c.Until.After(e.at) {
 		return s, fmt.Errorf("%w silence: it needs a reason, and an end in the future", ErrInvalid)
 	}
 	for _, name := range c.Nodes {
@@ -95,7 +96,7 @@ func (c UnsilenceProblem) apply(s State, e entryContext) (State, error) {
 			ErrInvalid, c.Code)
 	}
 	if !found {
-		return s, fmt.Errorf("silence of %.64q: %w; samara problem silences lists them", c.Code, ErrNotFound)
+		return s, fmt.Errorf("silence %.200q: %w; samara problem silences lists them", ended.Describe(), ErrNotFound)
 	}
 	s.silences, s.operation = others, ended.operation("unsilence")
 	return s, nil

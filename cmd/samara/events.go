@@ -162,6 +162,10 @@ func (a *app) events(cmd *cobra.Command, q api.EventQuery, o eventOptions) error
 	if latest.NextPage != "" && !cmd.Flags().Changed("limit") {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "samara: these are the latest %d events; --limit 0 lists all\n", o.limit)
 	}
+	if len(latest.Events) == 0 && a.output == "table" {
+		_, _ = fmt.Fprintln(cmd.ErrOrStderr(), "samara: no event matches; names of nodes and users are not checked, "+
+			"since they may be deleted, and a time of day is one of today")
+	}
 	r := result{data: latest.Events, table: p.table(latest.Events)}
 	r.names = mapSlice(latest.Events, func(e events.Event) string { return e.ID.String() })
 	if a.output == "csv" {

@@ -77,6 +77,7 @@ func (c *comparer) change(command fleet.Command) Change {
 	}
 	done.Warnings = append(done.Warnings, by.BootWarnings(changed, effects)...)
 	done.Warnings = append(done.Warnings, by.ExclusionWarnings(changed, effects)...)
+	done.Warnings = append(done.Warnings, by.HoldWarnings(changed)...)
 	done.NotRunning = c.notRunning(changed, effects)
 	if done.Held = by.HeldNodes(changed, effects); len(done.Held) > 0 {
 		done.Warnings = append(done.Warnings, problem.HeldWarning(done.Held))

@@ -70,6 +70,9 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 	if err != nil {
 		return Explanation{}, err
 	}
+	if held, err := r.State.For(n.Name).Resolve(n.Name); err == nil {
+		n.KernelArgs, n.Init = held.KernelArgs, held.Init
+	}
 	e := Explanation{Node: n.Name, Revision: r.Revision, Obstacles: []string{}, Notes: []string{}, Interfaces: []BootInterface{},
 		Arguments: append([]string{}, n.KernelArgs...), Settings: bootSettings(why)}
 	addresses := s.addresses()

@@ -374,3 +374,13 @@ func TestImportsAreBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestANodeThatHasBootedAndLostItsImageIsAProblem(t *testing.T) {
+	rig := newRig(t)
+	propose(t, rig.memory, putNodes(fleet.Node{Name: "new"}))
+	rig.latest["n1"] = fleet.Boot{Node: "n1", Image: fleet.ImageRef{Name: "debian", Version: 1}}
+	problems, err := rig.local(t).Problems(t.Context(), "image-missing", false)
+	if err != nil || len(problems) != 1 || !slices.Equal(problems[0].Nodes, []string{"n1"}) {
+		t.Errorf("got %v, %v; want n1, and not the node that never booted", problems, err)
+	}
+}

@@ -136,7 +136,13 @@ func (s *Server) addSilence(ctx context.Context, r *Request, q SilenceRequest) (
 	one.Until, one.Reason, one.Author = s.Now().Add(q.For).UTC(), q.Reason, r.Author
 	c := fleet.SilenceProblem{Code: q.Code, Subject: q.Subject, Nodes: one.Nodes, Until: one.Until, Reason: q.Reason}
 	done, err := s.Change(ctx, r, c)
-	return SilenceChange{done, one}, err
+	if err != nil {
+		return SilenceChange{}, err
+	}
+	if found, _, _ := s.check(ctx, r.State); !found.Hides(one) {
+		done.Warnings = append(done.Warnings, "it hides nothing now: no problem has that code, subject and node")
+	}
+	return SilenceChange{done, one}, nil
 }
 
 func (s *Server) endSilence(ctx context.Context, r *Request, _ None) (SilenceChange, error) {

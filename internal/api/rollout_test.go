@@ -117,3 +117,19 @@ func TestAnAbortReturnsHoldsAndItsDryRunDoesNot(t *testing.T) {
 		}
 	}
 }
+
+func TestAHeldNodeIsExplainedAsItBootsAndARenameWarns(t *testing.T) {
+	rig := newRig(t)
+	c, ctx := rig.local(t), t.Context()
+	propose(t, rig.memory, fleet.HoldNodes{Names: []string{"n1"}, Hold: true})
+	n, _ := rig.State().Node("n1")
+	n.KernelArgs = []string{"untried"}
+	propose(t, rig.memory, putNodes(n))
+	if e, err := c.Explain(ctx, "n1"); err != nil || len(e.Arguments) > 0 {
+		t.Errorf("the held node boots with %q, %v; want no argument", e.Arguments, err)
+	}
+	done, err := c.Patch(ctx, Patch{Kind: "node", Select: "n1", Rename: "n2"}, ChangeOptions{DryRun: true})
+	if err != nil || !strings.Contains(strings.Join(done.Warnings, "\n"), "ends the hold of n1") {
+		t.Errorf("a rename warns of %q, %v; want the end of the hold", done.Warnings, err)
+	}
+}

@@ -67,6 +67,21 @@ func Between(before, after fleet.State) []Difference {
 	return c.Differences(c.Changed())
 }
 
+// HoldWarnings names the nodes whose hold an edit ends: it renames or deletes them, or changes their addresses.
+func (c *Comparer) HoldWarnings(changed []Difference) []string {
+	var ended []string
+	for _, d := range changed {
+		if d.Kind == fleet.ObjectNode && c.Before.HeldAt(d.Name) != 0 && c.After.HeldAt(d.Name) == 0 {
+			ended = append(ended, d.Name)
+		}
+	}
+	if len(ended) == 0 {
+		return nil
+	}
+	return []string{"this ends the hold of " + fleet.FoldNames(ended) + ": a hold does not outlast a new name, " +
+		"a new address or a deletion, and such a machine gets the latest configuration"}
+}
+
 // HeldNodes returns the nodes that do not get a change yet, because they are held. Overlays, networks and the cluster may concern any node.
 func (c *Comparer) HeldNodes(changed []Difference, effects []Effect) []string {
 	held := c.After.HeldBack()

@@ -95,6 +95,7 @@ func New(state fleet.State, nodes iter.Seq[fleet.Node], from Source) Observation
 		own:          map[string]netip.Addr{},
 		placeholders: placeholders{state, cluster.Controllers, from.Addresses},
 	}
+	unset := map[string]string{}
 	o.next, o.missing = NextImages(state, func(yield func(fleet.Node) bool) {
 		for n := range nodes {
 			if i, _ := state.Primary(n.Settings); len(n.Interfaces) > 1 {
@@ -102,12 +103,16 @@ func New(state fleet.State, nodes iter.Seq[fleet.Node], from Source) Observation
 			}
 			if !state.Netboots(n) {
 				o.external[n.Name] = true
+			} else if n.Image.IsZero() && !o.ran.Of(n.Name).IsZero() { // it has booted from here, and cannot again
+				_, _, err := state.BootVersion(n)
+				unset[n.Name] = err.Error()
 			}
 			if !yield(n) {
 				return
 			}
 		}
 	}, o.ran)
+	maps.Copy(o.missing, unset)
 	o.wrongMACs, o.unclear = findWrongMACs(state, o.seen, from.Unknown, from.Now)
 	return o
 }

@@ -40,7 +40,9 @@ func (g grace) apply(b *fleet.Boot, now time.Time) {
 	if earliest := g.end().Add(-fleet.SilentAfter); b.LastSeen.Before(earliest) {
 		b.LastSeen = earliest
 	}
-	if g.started.Sub(g.watched) > fleet.ReportsWithin && !b.Reached(fleet.PhaseReady) {
-		b.LastProgress = now.Add(-max(g.watched.Sub(b.Progress().At), 0))
+	// Controllers that ended in their grace have served boots all the same.
+	served := g.watched.Add(g.used)
+	if g.started.Sub(served) > fleet.ReportsWithin && !b.Reached(fleet.PhaseReady) {
+		b.LastProgress = now.Add(-max(served.Sub(b.Progress().At), 0))
 	}
 }

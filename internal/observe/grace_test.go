@@ -69,6 +69,11 @@ func TestTheTimeWithoutControllersStallsNoBoot(t *testing.T) {
 	if got := now.Sub(loaded(t, j, file).Present("n1").Progress().At); got != 50*time.Second {
 		t.Errorf("no progress for %s, want 50s", got)
 	}
+	j = loaded(t, j, file)
+	*now = now.Add(40 * time.Second)
+	if got := now.Sub(loaded(t, j, saved(t, j)).Present("n1").Progress().At); got != 90*time.Second {
+		t.Errorf("after a restart in the grace: no progress for %s, want 90s", got)
+	}
 }
 
 func TestAControllerThatRanEndsTheGraceOfAnother(t *testing.T) {

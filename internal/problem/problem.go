@@ -56,6 +56,8 @@ type key struct {
 	subject, node string
 }
 
+func (k key) isCoveredBy(s fleet.Silence) bool { return s.Covers(string(k.code), k.subject, k.node) }
+
 // report returns the finding of a problem without nodes.
 func report(subject, what, fix string) finding {
 	return finding{key: key{subject: subject}, what: nodestate.Reason{Pattern: what}, fix: fix}
@@ -86,6 +88,11 @@ func Check(facts Facts) Result {
 		}
 	}
 	return r
+}
+
+// Hides reports whether a silence covers any of the problems.
+func (r Result) Hides(s fleet.Silence) bool {
+	return slices.ContainsFunc(r.findings, func(f finding) bool { return f.isCoveredBy(s) })
 }
 
 // A Query selects problems. The zero value selects those that a viewer finds in the status.
@@ -144,8 +151,7 @@ func group(findings []finding, silences []fleet.Silence) []alike {
 	var all []alike
 	index := map[likeness]int{}
 	for _, f := range findings {
-		covers := func(s fleet.Silence) bool { return s.Covers(string(f.code), f.subject, f.node) }
-		silence := slices.IndexFunc(silences, covers)
+		silence := slices.IndexFunc(silences, f.isCoveredBy)
 		like := likeness{f.code, f.subject, f.what.Pattern, f.secret, f.fix, silence}
 		if _, known := index[like]; !known {
 			index[like], all = len(all), append(all, alike{finding: f})
