@@ -79,7 +79,7 @@ var table = map[string][]string{
 		"internal/overlaydir", "internal/drift", "internal/events", "internal/links", "seeder/origin",
 		"internal/prerelease", "internal/replication", "internal/rules", "internal/tracker",
 		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image", "internal/netboot", "internal/api", "internal/retry", "internal/rollout",
-		"internal/problem"},
+		"internal/nodestate", "internal/problem"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
 		"internal/hardware", "internal/kmod", "internal/squashfs",
 		"internal/overlaydir", "internal/drift", "internal/difference", "internal/nodestate",
