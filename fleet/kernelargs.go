@@ -31,6 +31,11 @@ func SplitList(text string) []string {
 	}
 }
 
+// IsListItem reports whether text is one item of a value of KindList, and closes its double quotes.
+func IsListItem(text string) bool {
+	return strings.Count(text, `"`)%2 == 0 && slices.Equal(SplitList(text), []string{text})
+}
+
 // checkKernelArgs validates the arguments of one node or profile.
 func checkKernelArgs(args []string) error {
 	if len(args) > MaxKernelArgs {

@@ -33,7 +33,7 @@ func (e *editor) editList(v FieldValue, removes bool) error {
 	if f.Kind != fleet.KindList && (e.Kind != fleet.ObjectNetwork || v.Field != "dns") {
 		return fmt.Errorf("%w patch: %.100q is no list of a %s; set it instead", fleet.ErrInvalid, v.Field, e.Kind)
 	}
-	if !slices.Equal(fleet.SplitList(v.Value), []string{v.Value}) || strings.Count(v.Value, `"`)%2 != 0 {
+	if !fleet.IsListItem(v.Value) {
 		err := fmt.Errorf("%w item %.100q: want one word, with blanks only within double quotes",
 			fleet.ErrInvalid, v.Value)
 		return &fleet.Refusal{Field: v.Field, Err: err}

@@ -319,7 +319,7 @@ func checkArgument(a string) error {
 			return fmt.Errorf("%w kernel argument %q: iPXE cannot pass on %q at position %d", fleet.ErrInvalid, a, r, i+1)
 		}
 	}
-	if strings.Count(a, `"`)%2 != 0 || !slices.Equal(fleet.SplitList(a), []string{a}) {
+	if !fleet.IsListItem(a) {
 		return fmt.Errorf("%w kernel argument %q: want one word, with blanks only in quotes", fleet.ErrInvalid, a)
 	}
 	if endsCommand(a) {
