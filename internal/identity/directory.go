@@ -30,14 +30,21 @@ func WriteDirectory(dir string, ca, certificate, key []byte) error {
 	return err
 }
 
-// LoadDirectory returns the pin of the CA and the certificate in the directory of an identity. If a file is missing,
-// the error is fs.ErrNotExist.
+// LoadDirectory returns the pin of the CA and the certificate in the directory of an identity. Of two certificates it
+// returns the newer, since a renewal may replace the files of one name only. If a file is missing, the error is
+// fs.ErrNotExist.
 func LoadDirectory(dir string) (ca string, pair tls.Certificate, err error) {
-	// admin.crt comes first, since a script that renews an identity may replace only the files with that name.
-	base := adminBase
-	if _, err := os.Stat(filepath.Join(dir, adminBase+".crt")); errors.Is(err, fs.ErrNotExist) {
-		base = userBase
+	ca, pair, err = loadPair(dir, adminBase)
+	userCA, user, userErr := loadPair(dir, userBase)
+	if errors.Is(err, missingFileError(adminBase+".crt")) ||
+		userErr == nil && (err != nil || user.Leaf.NotBefore.After(pair.Leaf.NotBefore)) {
+		return userCA, user, userErr
 	}
+	return ca, pair, err
+}
+
+// loadPair is LoadDirectory for the certificate and key with one base name.
+func loadPair(dir, base string) (ca string, pair tls.Certificate, err error) {
 	var files [3][]byte
 	for i, name := range []string{caFile, base + ".crt", base + ".key"} {
 		if files[i], err = os.ReadFile(filepath.Join(dir, name)); errors.Is(err, fs.ErrNotExist) {
