@@ -283,8 +283,9 @@ func (p *parser) countAddress(nodes []fleet.Node, key *yaml.Node, part, path str
 	}
 	from, to := first.AsSlice(), all[len(all)-1].AsSlice()
 	if !within.IsValid() && first.Is4() && [3]byte(from) != [3]byte(to) {
-		p.addWarning(key, fmt.Sprintf("%s counts up to %s and skips the addresses that end in .255 and .0, since "+
-			"neither a network of these files nor a netmask beside it decides whether they are usable; add one of them",
+		p.addWarning(key, fmt.Sprintf("%s counts up to %s and skips the addresses that end in .255 and .0: "+
+			"it is in no network of these files, and a document uses only a netmask that is written beside the "+
+			"address, not that of a profile; write one there, which may change the addresses",
 			path, all[len(all)-1]))
 	}
 	for i := range nodes {
