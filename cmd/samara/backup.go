@@ -35,9 +35,7 @@ any of its machines. The file is only readable by its owner. Keep it that way.`,
 			const warning = "Keep it secret: it contains the keys of the cluster, with which anyone can impersonate its machines."
 			name := args[0]
 			if name == "-" {
-				if err := a.onlyFormats("standard output is the backup"); err != nil {
-					return err
-				}
+				a.ignoreFormat(cmd, "it is the backup")
 				if a.isTerminal(cmd.OutOrStdout()) {
 					return usagef("backup: standard output is a terminal; name a file, or use a pipe")
 				}
@@ -104,7 +102,8 @@ address that they boot from.
 The whole backup is verified before anything is written. --dry-run stops there.`,
 		Example: `  samara restore samara.backup --id head1 --address 10.1.0.1 --dry-run
   samara restore samara.backup --id head1 --address 10.1.0.1 --dir /var/lib/samara`,
-		Args: cobra.ExactArgs(1),
+		Args:    cobra.ExactArgs(1),
+		PreRunE: a.refuseContext,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if host.address == "" {
 				local, err := a.addresses()
@@ -196,7 +195,8 @@ only the lost controllers had are gone. All other controllers, also lost ones
 that return, need to join again with a token and an empty directory.`,
 		Example: `  samara controller recover --dry-run
   samara controller recover --dir /var/lib/samara --yes`,
-		Args: cobra.NoArgs,
+		Args:    cobra.NoArgs,
+		PreRunE: a.refuseContext,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var err error
 			if o.Dir, err = filepath.Abs(o.Dir); err != nil {
@@ -216,7 +216,8 @@ that return, need to join again with a token and an empty directory.`,
 					return err
 				}
 			}
-			if err := a.confirm(cmd, yes, "recover cluster "+plan.Cluster+" with controller "+plan.ID+" alone"); err != nil {
+			what := "recover cluster " + plan.Cluster + " with controller " + plan.ID + " alone"
+			if err := a.confirmAt(cmd, target{}, yes, what); err != nil {
 				return err
 			}
 			kept := plan.Revision

@@ -48,11 +48,11 @@ func messageFlag(cmd *cobra.Command, message *string) {
 	cmd.Flags().StringVarP(message, "message", "m", "", "`text` for the history")
 }
 
-// ignoredYesFlag adds --yes to a command that never asks, since scripts for wwctl pass it.
+// ignoredYesFlag adds --yes to a command that never asks, since scripts pass it, as they do to wwctl.
 func ignoredYesFlag(cmd *cobra.Command) {
 	var yes bool
 	yesFlag(cmd, &yes)
-	cmd.Flags().Lookup("yes").Usage = "accepted for wwctl compatibility; has no effect"
+	cmd.Flags().Lookup("yes").Usage = "has no effect: this command does not ask"
 }
 
 // change prints what a change did.

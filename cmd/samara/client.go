@@ -93,6 +93,15 @@ func (a *app) local() bool {
 	return len(a.servers) == 0 && cmp.Or(a.context, localContext) == localContext
 }
 
+// refuseContext rejects a --context of another machine, for a command that acts on this one.
+func (a *app) refuseContext(cmd *cobra.Command, _ []string) error {
+	if cmp.Or(a.context, localContext) == localContext {
+		return nil
+	}
+	return usagef("--context %s: %s acts only on this machine; run it on the controller, without --context",
+		a.context, cmd.CommandPath())
+}
+
 // connect returns a client for the command's target. It connects with the first request.
 func (a *app) connect() (*api.Client, error) {
 	t, err := a.target()

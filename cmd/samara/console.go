@@ -51,9 +51,7 @@ continues, and the log shows where output may be missing.`,
 				return result{data: lines, text: strings.Join(append(lines, ""), "\n")}, err
 			})
 		}
-		if err := a.onlyFormats("a console is a terminal session, except with --log"); err != nil {
-			return err
-		}
+		a.ignoreFormat(cmd, "a console is a terminal session, except with --log")
 		return s.attach(cmd, args[0])
 	}
 	f := cmd.Flags()

@@ -24,7 +24,7 @@ const frameInterval = 2 * time.Second
 
 // watch shows what get returns, again and again until it is interrupted.
 func (a *app) watch(cmd *cobra.Command, get func(context.Context, *api.Client) (frame, error)) error {
-	if err := a.onlyFormats("a display prints a stream", "json"); err != nil {
+	if err := a.checkStreamFormat("a display"); err != nil {
 		return err
 	}
 	d := display{out: cmd.OutOrStdout(), stderr: cmd.ErrOrStderr(), json: a.output == "json"}

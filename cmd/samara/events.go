@@ -54,11 +54,16 @@ goes on and misses nothing. With -o json, each line is then a JSON object.`,
 			if o.since != "" && !cmd.Flags().Changed("limit") {
 				o.limit = 0
 			}
+			for flag, words := range map[string][]string{"node": o.nodes, "user": o.users, "kind": o.kinds} {
+				if cmd.Flags().Changed(flag) && isBlank(strings.Join(words, "")) {
+					return usagef("--%s is empty; leave it out to list all events", flag)
+				}
+			}
 			q, err := o.query(args, time.Now())
 			if err != nil {
 				return err
 			}
-			if err := a.onlyFormats("--follow prints a stream", "json"); o.follow && err != nil {
+			if err := a.checkStreamFormat("--follow"); o.follow && err != nil {
 				return err
 			}
 			return a.events(cmd, q, o)
@@ -92,8 +97,6 @@ func (o eventOptions) query(args []string, now time.Time) (q api.EventQuery, err
 		q.Until = q.Until.Add(time.Second - 1)
 	}
 	switch {
-	case slices.Contains(nodes, ""):
-		return q, usagef("the selection of nodes is empty; leave it out to list all events")
 	case o.limit < 0:
 		return q, usagef("--limit %d: want a number of events, or 0 for all", o.limit)
 	case o.follow && o.until != "":

@@ -364,6 +364,12 @@ func (m *fakeController) server() *api.Server {
 	api.Handle(s, api.AddToken, func(_ context.Context, _ *api.Request, r api.TokenRequest) (api.JoinToken, error) {
 		return api.JoinToken{Token: "samara-join.a.b.c", Expires: time.Now().Add(time.Duration(r.Life) * time.Second)}, nil
 	})
+	api.Handle(s, api.GetHostFiles, func(context.Context, *api.Request, api.None) (api.HostFiles, error) {
+		return api.HostFiles{}, nil
+	})
+	api.Handle(s, api.ListOverlays, func(context.Context, *api.Request, api.None) ([]api.OverlayView, error) {
+		return []api.OverlayView{{Overlay: fleet.Overlay{Name: "chrony"}, Shipped: true}}, nil
+	})
 	api.Handle(s, api.TransferLeadership, m.transfer)
 	api.HandleStream(s, api.GetBackup, fakeBackup)
 	return s

@@ -38,7 +38,7 @@ type linesValue struct{ sliceValue }
 func (v linesValue) Set(s string) error {
 	lines := splitLines(s)
 	if len(lines) == 0 {
-		lines = []string{""}
+		lines = []string{s}
 	}
 	for _, line := range lines {
 		if err := v.sliceValue.Set(line); err != nil {

@@ -83,9 +83,10 @@ func (v *namedValue) Type() string {
 	return string(v.Kind)
 }
 
-// Set adds to a list, or replaces the value. "", and Warewulf's UNSET and UNDEF, unset the field.
+// Set adds to a list, or replaces the value. "", and Warewulf's UNSET and UNDEF, unset the field, except in the
+// flags that take one tag as it is.
 func (v *namedValue) Set(s string) error {
-	unset := s == "" || s == "UNSET" || s == "UNDEF"
+	unset := (s == "" || s == "UNSET" || s == "UNDEF") && (v.split || !v.hasKeys())
 	if v.isList() && v.flag != "" && (unset && len(v.words) > 0 || !unset && len(v.words) == 0 && v.hasKeys()) {
 		v.warnf("it is given with and without a value; only the last one counts")
 	}
@@ -134,11 +135,8 @@ func (v *namedValue) checkWord(w string) error {
 
 // checkItem returns an error unless w is one item of a list.
 func checkItem(w string) error {
-	switch {
-	case strings.Count(w, `"`)%2 != 0:
-		return fmt.Errorf("%q: a double quote is not closed", w)
-	case !slices.Equal(fleet.SplitList(w), []string{w}):
-		return fmt.Errorf("%q: want one word without spaces", w)
+	if !fleet.IsListItem(w) {
+		return fmt.Errorf("%q: want one word without spaces, except within a pair of double quotes", w)
 	}
 	return nil
 }
@@ -146,6 +144,9 @@ func checkItem(w string) error {
 // splitWords splits the value of a list into lines, and those at commas. Words without keys also end at spaces. Kernel
 // arguments may contain commas: beside a space a comma separates nothing, and joinKernelArgs decides about the others.
 func (v *namedValue) splitWords(s string) ([]string, error) {
+	if v.hasKeys() && isBlank(s) || strings.Trim(s, "\r\n") == "" {
+		return nil, fmt.Errorf("the value is blank; --%s '' removes all items", v.name)
+	}
 	if strings.Count(s, `"`)%2 != 0 {
 		if v.hasKeys() {
 			return nil, fmt.Errorf("a double quote is not closed; --%s takes one KEY=VALUE as it is", v.alias)
@@ -205,7 +206,7 @@ func (v *namedValue) joinPairs(parts []string) []string {
 // splitLines returns the lines of s that are not blank. They end at LF, CRLF or CR outside of double quotes.
 func splitLines(s string) []string {
 	lines := splitUnquoted(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(s), '\n')
-	return slices.DeleteFunc(lines, func(line string) bool { return strings.TrimSpace(line) == "" })
+	return slices.DeleteFunc(lines, isBlank)
 }
 
 // splitUnquoted splits s at each separator outside of double quotes.

@@ -23,7 +23,7 @@ import (
 // placeholders has values for the arguments in the usage of commands. Others get their own name, in lower case.
 var placeholders = map[string]string{
 	"NODE": "n1", "NODES": "n1", "PROFILE": "default", "PROFILES": "default", "NETWORK": "boot", "REVISION": "1",
-	"IMAGE": "debian", "IMAGE:VERSION": "debian:1", "bash|zsh|fish": "bash", "PATH": "/etc/motd",
+	"IMAGE": "debian", "IMAGE:VERSION": "debian:1", "PATH": "/etc/motd",
 	"SOURCE": "$WORK/debian.tar", "FILE": "$WORK/file", "DIR": "$WORK/dir", "DIRECTORY|FILE": "$WORK/rootfs",
 }
 
@@ -48,6 +48,9 @@ var arguments = map[string]string{
 	"rollout start": "debian:1 n1",
 }
 
+// withoutJSON are the commands whose output has no format.
+var withoutJSON = []string{"serve", "completion", "man", "console", "ssh", "image shell", "image exec"}
+
 // answerForMachines makes a server answer the requests that go to BMCs and agents.
 func answerForMachines(s *api.Server) {
 	answer(s, api.PowerNodes, []power.Result{{Node: "n1", State: power.StateOn}})
@@ -61,8 +64,9 @@ func answer[Req, Res any](s *api.Server, e api.Endpoint[Req, api.ProgressLine[Re
 	api.HandleProgress(s, e, func(context.Context, Req, func(api.Progress)) (Res, error) { return with, nil })
 }
 
-// formats runs every command with -o json, and prints whether it prints, refuses or fails. The standard output of each
-// must be JSON, which only a failure may leave out. Commands fail that need what the fake controller lacks.
+// formats runs every command that has JSON with -o json, and prints whether it prints, refuses or fails. The standard
+// output of each must be JSON, which only a failure may leave out. Commands fail that need what the fake controller
+// lacks.
 func formats(ts *testscript.TestScript, _ bool, _ []string) {
 	refused := errors.New("not in this test")
 	e := environment{
@@ -84,6 +88,9 @@ func formats(ts *testscript.TestScript, _ bool, _ []string) {
 			continue
 		}
 		name := strings.TrimPrefix(cmd.CommandPath(), "samara ")
+		if slices.Contains(withoutJSON, name) {
+			continue
+		}
 		line := os.Expand(commandLine(name, cmd), ts.Getenv)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		out, stderr := &lineLimit{n: 1, reached: cancel}, &strings.Builder{}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -36,6 +37,48 @@ func TestDestructiveCommandsHaveADryRun(t *testing.T) {
 		}
 	}
 	visit(newRoot(hostEnvironment()))
+}
+
+func TestAnEmptyWordSelectsNothing(t *testing.T) {
+	e := newMachine(false)
+	e.socket = filepath.Join(t.TempDir(), "none")
+	for todo := newRoot(e).Commands(); len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
+		cmd := todo[0]
+		usage := strings.Fields(cmd.Use)[1:]
+		at := slices.IndexFunc(usage, func(word string) bool { return strings.Contains(word, "NODES") })
+		if at < 0 && (!isList(cmd) || len(usage) == 0) {
+			continue
+		}
+		for _, word := range []string{"", " "} {
+			args := slices.Concat(strings.Fields(cmd.CommandPath())[1:], usage[:max(at, 0)], []string{word})
+			got := runIn(t, e, "", args...)
+			if got.status != exitInvalid || !strings.Contains(got.stderr, "an argument is empty") {
+				t.Errorf("samara %q: %+v, want it refused", args, got)
+			}
+		}
+	}
+}
+
+func TestQuestionsNameTheContext(t *testing.T) {
+	a := &app{environment: newMachine(true), target: func() (target, error) { return target{context: "hall3"}, nil }}
+	var asked strings.Builder
+	cmd := new(cobra.Command)
+	cmd.SetContext(t.Context())
+	cmd.SetIn(strings.NewReader("y\n"))
+	cmd.SetErr(&asked)
+	err := a.confirm(cmd, false, "delete node n1")
+	if want := "context hall3: delete node n1? [y/N] "; err != nil || asked.String() != want {
+		t.Errorf("asked %q, %v; want %q", &asked, err, want)
+	}
+}
+
+func TestLocalCommandsRefuseAContext(t *testing.T) {
+	for _, line := range []string{"init", "restore FILE", "controller recover"} {
+		got := runIn(t, newMachine(false), "", strings.Fields(line+" --context hall3")...)
+		if got.status != exitInvalid || !strings.Contains(got.stderr, "acts only on this machine") {
+			t.Errorf("samara %s --context hall3: %+v, want it refused", line, got)
+		}
+	}
 }
 
 // A typedAnswer is what a user types, after something else has happened.

@@ -171,7 +171,7 @@ each line is a JSON object.`,
   samara watch --after 1200 -o json`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := a.onlyFormats("watch prints a stream", "json"); err != nil {
+			if err := a.checkStreamFormat("watch"); err != nil {
 				return err
 			}
 			w := watcher{out: cmd.OutOrStdout(), stderr: cmd.ErrOrStderr(), json: a.output == "json", after: fleet.Revision(after)}

@@ -82,9 +82,7 @@ func (e commandError) Error() string { return fmt.Sprintf("the command failed wi
 
 // changeImage runs a command in an image, or a shell if there is no command, and imports what it has changed.
 func (a *app) changeImage(cmd *cobra.Command, arg string, o imageSession, command []string) error {
-	if err := a.onlyFormats("standard output is that of the command in the image"); err != nil {
-		return err
-	}
+	a.ignoreFormat(cmd, "it is that of the command in the image")
 	ref, err := parseImage(arg)
 	if err != nil {
 		return err

@@ -83,7 +83,8 @@ machines with "samara controller join".`,
 		Example: `  samara init
   samara init --name hall3 --address 10.1.0.1 --subnet 10.1.0.0/16 --gateway 10.1.0.254 \
       --dns 10.1.0.1 --ssh-key /root/.ssh/id_ed25519.pub`,
-		Args: cobra.NoArgs,
+		Args:    cobra.NoArgs,
+		PreRunE: a.refuseContext,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			keys, err := readSSHKeys(keyFiles)
 			if err != nil {

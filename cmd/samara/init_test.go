@@ -135,13 +135,14 @@ removed controllers  head2, head3
 		"confirmed by a flag": {args: []string{"--yes"}, recovered: true, want: output{exitOK, done, hint}},
 		"not confirmed": {terminal: true, stdin: "n\n", want: output{exitFailed, "", dryRun +
 			"recover cluster hall3 with controller head1 alone? [y/N] samara: recover cluster hall3 with controller head1 alone: not confirmed; nothing was changed\n"}},
-		"confirmed":                 {terminal: true, stdin: "y\n", recovered: true, want: output{exitOK, done, dryRun + "recover cluster hall3 with controller head1 alone? [y/N] " + hint}},
-		"the controller is running": {args: []string{"--dir", "/running", "--yes"}, want: output{exitFailed, "", "samara: samara serve is running\n"}},
+		"confirmed": {terminal: true, stdin: "y\n", recovered: true, want: output{exitOK, done, dryRun + "recover cluster hall3 with controller head1 alone? [y/N] " + hint}},
+		"the controller is running": {args: []string{"--yes"},
+			want: output{exitFailed, "", "samara: samara serve is running\n"}},
 	} {
 		recovered := false
 		e := newMachine(c.terminal)
 		e.recover = func(_ context.Context, o controller.RecoverOptions) (controller.RecoverPlan, error) {
-			if o.Dir == "/running" {
+			if what == "the controller is running" {
 				return controller.RecoverPlan{}, errors.New("samara serve is running")
 			}
 			recovered = recovered || !o.DryRun

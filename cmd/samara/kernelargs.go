@@ -22,8 +22,17 @@ var (
 	ownArgument = regexp.MustCompile(`=|^~|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|ro|rw|single|nomodeset)$`)
 	// wellKnownArgument matches what is hardly ever a part of the argument before it, unless that is a listArgument.
 	wellKnownArgument = regexp.MustCompile(`^~|^[\w-]+\.[\w.-]+=|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|nomodeset)$`)
+	// loneArgument matches arguments without a value that are no items of a listArgument, but for takesNoSMT.
+	loneArgument = regexp.MustCompile(`^(no(smt|kaslr|l?apic|x2apic|pti|ibrs|ibpb|smap|smep|smp|resume|watchdog|` +
+		`softlockup|spectre_\w+|spec_store_bypass_disable|_timer_check|_console_suspend)|` +
+		`emergency|rescue|ignore_loglevel|threadirqs|irqpoll)$`)
+	// takesNoSMT matches the arguments that have the option nosmt.
+	takesNoSMT = regexp.MustCompile(`^~?(mitigations|mds|l1tf|mmio_stale_data|tsx_async_abort|retbleed)=` +
+		`(auto|full|flush|ibpb|unret|stuff)$`)
+	// commonItem matches the items of a listArgument that only look like a likelyArgument.
+	commonItem = regexp.MustCompile(`^no(uveau|smt|hz|aer|acpi|crs|msi|mmconf|atime|warn|ncq)$`)
 	// likelyArgument matches more words that can stand alone.
-	likelyArgument = regexp.MustCompile(`^no[a-z_]+$|^(debug|emergency|rescue|ignore_loglevel|threadirqs)$`)
+	likelyArgument = regexp.MustCompile(`^(no[a-z_]+|debug)$`)
 )
 
 // joinKernelArgs returns the arguments of a line that was split at commas. It warns of each comma that it had to guess.
@@ -62,11 +71,11 @@ func isAmbiguousComma(arg, next string, joins bool) bool {
 	case !hasValue || strings.HasSuffix(arg, `"`) || strings.HasPrefix(next, name+"="):
 		return false
 	case listArgument.MatchString(arg):
-		return !joins
+		return !joins || likelyArgument.MatchString(next) && !commonItem.MatchString(next)
 	case joins:
 		return !strings.ContainsAny(next[:1], "0123456789") && !strings.ContainsAny(next, ":@/")
 	}
-	return !wellKnownArgument.MatchString(next)
+	return !wellKnownArgument.MatchString(next) && !loneArgument.MatchString(next)
 }
 
 // continuesKernelArg reports whether what follows a comma belongs to the kernel argument before it.
@@ -78,6 +87,8 @@ func continuesKernelArg(arg, next string) bool {
 		return true
 	case !strings.Contains(arg, "=") || strings.HasSuffix(arg, `"`) || ownArgument.MatchString(next):
 		return false
+	case loneArgument.MatchString(next):
+		return next == "nosmt" && takesNoSMT.MatchString(arg)
 	case listArgument.MatchString(arg), strings.ContainsAny(next, ":@/"):
 		return true
 	}

@@ -16,6 +16,8 @@ func TestCommasInKernelArguments(t *testing.T) {
 		"mitigations=auto,nosmt isolcpus=nohz,domain,2-7 pci=realloc=off,noaer samara.rescue",
 		"vfio-pci.ids=10de:2330,abcd:0001 e1000.copybreak=0,0 threadirqs",
 		"lustre.networks=tcp,o2ib nosmt",
+		"iommu=pt nosmt intel_iommu=on nokaslr modprobe.blacklist=nouveau nosmt pci=noaer noapic",
+		"mds=full,nosmt l1tf=flush,nosmt retbleed=auto,nosmt mitigations=off nosmt mitigations=auto nokaslr",
 		"nouveau.modeset=0 fancy",
 		"crashkernel=no nosmt",
 		"console=tty0 console=ttyS1,115200n8 quiet",

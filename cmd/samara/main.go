@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -225,8 +226,8 @@ func newRoot(e environment) *cobra.Command {
 		group("cluster", "Manage cluster-wide settings", newClusterShow(a), newClusterSet(a), newClusterRotateKeys(a)),
 		newWatch(a), newEvents(a), newBackup(a), newRestore(a),
 		newContext(a), newVersion(a),
-		a.withoutFormats(newCompletion(), "the output is a script"),
-		a.withoutFormats(newMan(), "it only writes files"))
+		a.withoutFormats(newCompletion(), "it is a script"),
+		a.withoutFormats(newMan(), "man only writes files"))
 	root.Long = `Samara boots cluster nodes into RAM and distributes their images peer to peer.
 
 A head node that runs "samara serve" is a controller. All other commands connect
@@ -302,7 +303,7 @@ func group(name, short string, subcommands ...*cobra.Command) *cobra.Command {
 func nameArgumentErrors(cmd *cobra.Command) {
 	if check := cmd.Args; check != nil {
 		cmd.Args = func(cmd *cobra.Command, args []string) error {
-			if err := check(cmd, args); err != nil {
+			if err := cmp.Or(check(cmd, args), noEmptySelection(cmd, args)); err != nil {
 				return usagef("%s: %w; usage: %s", strings.TrimPrefix(cmd.CommandPath(), "samara "), err, cmd.UseLine())
 			}
 			return nil
@@ -312,6 +313,20 @@ func nameArgumentErrors(cmd *cobra.Command) {
 		nameArgumentErrors(sub)
 	}
 }
+
+// noEmptySelection rejects an empty argument of a list or of a command that takes nodes. It comes from a variable that
+// is not set, and would select everything.
+func noEmptySelection(cmd *cobra.Command, args []string) error {
+	if strings.Contains(cmd.Use, "COMMAND") {
+		args, _ = cutCommand(cmd, args)
+	}
+	if (isList(cmd) || strings.Contains(cmd.Use, "NODES")) && slices.ContainsFunc(args, isBlank) {
+		return errors.New("an argument is empty")
+	}
+	return nil
+}
+
+func isBlank(s string) bool { return strings.TrimSpace(s) == "" }
 
 func newVersion(a *app) *cobra.Command {
 	return &cobra.Command{

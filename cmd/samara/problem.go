@@ -104,16 +104,14 @@ silences.`,
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: a.completeProblem,
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		r := api.SilenceRequest{Code: args[0], Subject: subject, Reason: cmp.Or(reason, o.Message)}
+		r := api.SilenceRequest{Code: args[0], Subject: subject, Select: joinArgs(args[1:]),
+			Reason: cmp.Or(reason, o.Message)}
 		if duration == "" || r.Reason == "" {
 			return result{}, usagef("problem silence needs --for and --reason, such as: --for 8h --reason 'new board'")
 		}
 		var err error
 		if r.For, err = parseSpan(duration); err != nil {
 			return result{}, usagef("--for %q: want a duration such as 90m, 8h or 3d", duration)
-		}
-		if r.Select, err = silencedNodes(args); err != nil {
-			return result{}, err
 		}
 		o.Message = cmp.Or(o.Message, reason)
 		done, err := c.Silence(ctx, r, o)
@@ -140,25 +138,13 @@ func newProblemUnsilence(a *app) *cobra.Command {
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: a.completeProblem,
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		nodes, err := silencedNodes(args)
-		if err != nil {
-			return result{}, err
-		}
-		done, err := c.Unsilence(ctx, api.SilenceRequest{Code: args[0], Subject: subject, Select: nodes}, o)
+		r := api.SilenceRequest{Code: args[0], Subject: subject, Select: joinArgs(args[1:])}
+		done, err := c.Unsilence(ctx, r, o)
 		return silenceResult(done, "no longer silenced"), err
 	})
 	subjectFlag(cmd, &subject)
 	changeFlags(cmd, &o)
 	return cmd
-}
-
-// silencedNodes returns the selection after a code. An empty word, as from an unset variable, must not mean all nodes.
-func silencedNodes(args []string) (string, error) {
-	nodes := joinArgs(args[1:])
-	if len(args) > 1 && strings.TrimSpace(nodes) == "" {
-		return "", usagef("NODES is empty; leave it out to mean every problem with that code")
-	}
-	return nodes, nil
 }
 
 func silenceResult(done api.SilenceChange, action string) result {

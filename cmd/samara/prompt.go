@@ -96,15 +96,25 @@ func yesFlag(cmd *cobra.Command, yes *bool) {
 	cmd.Flags().BoolVarP(yes, "yes", "y", false, "do not ask for confirmation")
 }
 
-// confirm asks whether to do what, unless yes is set.
+// confirm asks whether to do what, unless yes is set. The question names the context in use.
 func (a *app) confirm(cmd *cobra.Command, yes bool, what string) error {
+	t, _ := a.target() // connect returns its error
+	return a.confirmAt(cmd, t, yes, what)
+}
+
+// confirmAt is confirm for what is done at t.
+func (a *app) confirmAt(cmd *cobra.Command, t target, yes bool, what string) error {
 	if yes {
 		return nil
 	}
 	if !a.isTerminal(cmd.InOrStdin()) {
 		return usagef("%s: not confirmed; add --yes", what)
 	}
-	answer, err := newPrompt(cmd.InOrStdin(), cmd.ErrOrStderr()).line(cmd.Context(), what+"? [y/N]")
+	question := what + "? [y/N]"
+	if t.context != "" {
+		question = "context " + t.context + ": " + question
+	}
+	answer, err := newPrompt(cmd.InOrStdin(), cmd.ErrOrStderr()).line(cmd.Context(), question)
 	if err != nil {
 		return err
 	}

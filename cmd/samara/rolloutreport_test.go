@@ -112,3 +112,11 @@ func TestReportNamesTheTargetWhoWasOffAndEachPause(t *testing.T) {
 		t.Errorf("the page has no %q", want)
 	}
 }
+
+func TestAReasonDoesNotHideWhatBlocksARollout(t *testing.T) {
+	v := api.RolloutView{Blocked: "no canary runs"}
+	v.State, v.Reason = fleet.RolloutPaused, "by mia"
+	if got, want := formatReasons(v), "\nwarning: no canary runs\n\npaused: by mia\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

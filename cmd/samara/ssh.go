@@ -42,16 +42,11 @@ each further one is kept. A terminal gets no control characters from nodes.`,
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: a.completeNodes,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			command := 1
-			if at := cmd.ArgsLenAtDash(); at > 0 {
-				command = at
+			selected, command := cutCommand(cmd, args)
+			if len(command) == 0 {
+				a.ignoreFormat(cmd, "a login is a terminal session")
 			}
-			if command == len(args) {
-				if err := a.onlyFormats("a login is a terminal session"); err != nil {
-					return err
-				}
-			}
-			return s.run(cmd, args[:command], args[command:])
+			return s.run(cmd, selected, command)
 		},
 	}
 	f := cmd.Flags()
@@ -59,6 +54,12 @@ each further one is kept. A terminal gets no control characters from nodes.`,
 	f.IntVar(&s.parallel, "parallel", 64, "`number` of nodes at a time")
 	f.DurationVar(&s.limit, "limit", 0, "end the command on a node after this `duration`; 0 is never")
 	return cmd
+}
+
+// cutCommand returns the arguments before "--", or else the first one, and the command that follows them.
+func cutCommand(cmd *cobra.Command, args []string) (before, command []string) {
+	at := min(max(cmd.ArgsLenAtDash(), 1), len(args))
+	return args[:at], args[at:]
 }
 
 // An sshCommand runs ssh on nodes.
@@ -81,7 +82,7 @@ func (s *sshCommand) run(cmd *cobra.Command, selected, command []string) error {
 	var nodes []api.NodeView
 	var keys api.HostFiles
 	if err := s.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		if nodes, err = c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(selected)}); err == nil {
+		if nodes, err = nodesToActOn(ctx, cmd, c, api.NodeQuery{Select: joinArgs(selected)}); err == nil {
 			keys, err = c.HostFilesOf(ctx, mapSlice(nodes, func(n api.NodeView) string { return n.Name }))
 		}
 		return err
@@ -227,11 +228,15 @@ var sshMessage = regexp.MustCompile(`(?m)^(?:` + strings.Join([]string{
 	`Timeout, (server) HOST( not responding)\.`,
 }, "|") + `)\r?\n\z`)
 
+// hostKeyMessage matches what OpenSSH prints last when it refuses a host key. One of the groups is the host's name.
+var hostKeyMessage = regexp.MustCompile(`[Hh]ost key (?:for (\S+) has changed|is known for (\S+)) ` +
+	`and you have requested strict checking\.\r?\nHost key verification failed\.\s*\z`)
+
 // sshFailure separates the output of a command from the reason why ssh has failed, which then is the same for all nodes
 // that fail alike.
 func sshFailure(output, node string, address netip.Addr) (rest, failure string) {
 	const failed, host = "ssh failed", "HOST"
-	if strings.HasSuffix(strings.TrimSpace(output), "Host key verification failed.") && strings.Contains(output, node) {
+	if key := hostKeyMessage.FindStringSubmatch(output); key != nil && key[1]+key[2] == node {
 		return "", failed + ": its host key is not the one that the cluster gave it; reboot it to restore that"
 	}
 	general := strings.ReplaceAll(output, address.String(), host)

@@ -73,3 +73,18 @@ func TestFailuresOfSSHLackTheAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheHostKeyOfTheNodeIsBlamed(t *testing.T) {
+	const end = " and you have requested strict checking.\r\nHost key verification failed.\r\n"
+	for output, blamed := range map[string]bool{
+		"@@@\r\nHost key for n1 has changed" + end:       true,
+		"No ED25519 host key is known for n1" + end:      true,
+		"n1\nNo ED25519 host key is known for n10" + end: false,
+		"n1\nHost key verification failed.\r\n":          false,
+	} {
+		rest, failure := sshFailure(output, "n1", netip.MustParseAddr("10.1.0.7"))
+		if strings.Contains(failure, "reboot") != blamed || !blamed && rest != output {
+			t.Errorf("%q: got %q and %q", output, rest, failure)
+		}
+	}
+}
