@@ -49,6 +49,7 @@ goes on and misses nothing. With -o json, each line is then a JSON object.`,
 		Example: `  samara events @rack3 --kind power --since 2d
   samara events --user mia -o json
   samara events n7 --follow`,
+		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: a.completeNodes,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.since != "" && !cmd.Flags().Changed("limit") {
