@@ -50,6 +50,10 @@ func (a *app) chooseTarget() (target, error) {
 	switch {
 	case changed("context") && a.context == "":
 		return target{}, usagef("--context is empty; choose one of: samara context list")
+	case a.socket == "" && a.context == "" && flags.local():
+		return target{}, usagef("--socket is empty; leave it out, or name the controller's socket")
+	case changed("server") && flags.local() && a.context == "": // no server has always meant the socket
+		return flags, nil
 	case changed("socket") && a.context != "" && a.context != localContext:
 		return target{}, usagef("--socket cannot be combined with --context %s; give one of them", a.context)
 	case a.namedContext() == localContext, a.context == "" && !flags.local() && flags.Identity != "":

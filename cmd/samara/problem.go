@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/problem"
 )
@@ -170,7 +171,7 @@ func newProblemSilences(a *app) *cobra.Command {
 		for _, s := range silences {
 			t.add(s.Describe(), s.Until.Local().Format(time.DateTime), s.Author, s.Reason)
 		}
-		return result{data: silences, table: t}, err
+		return result{data: silences, names: mapSlice(silences, fleet.Silence.Describe), table: t}, err
 	})
 }
 

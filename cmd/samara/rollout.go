@@ -149,13 +149,13 @@ status is 0 only if it is done and no node has failed.`,
 // newNodeHold returns "node hold" or "node unhold".
 func newNodeHold(a *app, hold bool) *cobra.Command {
 	var o api.ChangeOptions
-	cmd, done := &cobra.Command{Use: "unhold NODES", Short: "Let held nodes get all changes of the configuration at once", Example: "  samara node unhold @all"}, "not held"
+	cmd, done := &cobra.Command{Use: "unhold NODES", Short: "Let held nodes get all changes of the configuration at once", Example: "  samara node unhold @all"}, "hold ended"
 	if hold {
 		cmd, done = &cobra.Command{Use: "hold NODES", Short: "Keep changes of the configuration from nodes until a rollout",
 			Long: `Keep nodes at the present configuration, even if they reboot: their files,
 kernel arguments, init and health checks. A rollout gives them later changes in
-waves. Images and secrets are not held back. The hold of a node ends if its MAC
-or IP address changes.`,
+waves. Images and secrets are not held back. The hold of a node ends if its name,
+MAC or IP address changes.`,
 			Example: `  samara node hold @all
   samara apply -f site.yaml
   samara rollout start --revision latest @all`}, "held"

@@ -152,7 +152,8 @@ var causes = map[problem.Code]cause{
 		make: func(t *testing.T, x *trial) { x.rollOutBadImage(t, "--rollback") },
 		fix: func(t *testing.T, x *trial) {
 			x.fixes(t, "samara rollout report undone")
-			x.fixes(t, "samara problem silence rollout-rolled-back --for 24h --reason REASON", "REASON=known")
+			x.fixes(t, "samara problem silence rollout-rolled-back --subject undone --for 24h --reason REASON",
+				"REASON=known")
 		}},
 	"node-held": {in: nodeScene, node: "held",
 		make: func(t *testing.T, x *trial) {
