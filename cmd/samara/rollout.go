@@ -149,7 +149,11 @@ status is 0 only if it is done and no node has failed.`,
 // newNodeHold returns "node hold" or "node unhold".
 func newNodeHold(a *app, hold bool) *cobra.Command {
 	var o api.ChangeOptions
-	cmd, done := &cobra.Command{Use: "unhold NODES", Short: "Let held nodes get all changes of the configuration at once", Example: "  samara node unhold @all"}, "hold ended"
+	cmd, done := &cobra.Command{
+		Use:     "unhold NODES",
+		Short:   "Let held nodes get all changes of the configuration at once",
+		Example: "  samara node unhold @all",
+	}, "hold ended"
 	if hold {
 		cmd, done = &cobra.Command{Use: "hold NODES", Short: "Keep changes of the configuration from nodes until a rollout",
 			Long: `Keep nodes at the present configuration, even if they reboot: their files,

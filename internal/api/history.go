@@ -51,7 +51,8 @@ const (
 // parseObject parses "KIND/NAME", or "cluster".
 func parseObject(text string) (fleet.Ref, error) {
 	kind, name, _ := strings.Cut(text, "/")
-	if at := slices.Index(difference.Kinds, kind); at < 0 && kind != fleet.ObjectUser || (name == "") != (kind == fleet.ObjectCluster) {
+	known := slices.Contains(difference.Kinds, kind) || kind == fleet.ObjectUser
+	if !known || (name == "") != (kind == fleet.ObjectCluster) {
 		return fleet.Ref{}, fmt.Errorf("%w object %.100q: want KIND/NAME, such as node/n1, or cluster; kinds are node, profile, network, image, controller and user", fleet.ErrInvalid, text)
 	}
 	return fleet.Ref{Kind: kind, Name: name}, nil

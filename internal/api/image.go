@@ -138,7 +138,8 @@ func (c *comparer) boots(names []string, edit bool) ([]NextBoot, []string) {
 		_, existed := c.before.Node(name)
 		return !existed || next[name].IsZero() || next[name] == previous[name] || edit && running(name).IsZero()
 	})
-	return groupBoots(names, running, func(name string) fleet.ImageRef { return next[name] }), problem.MissingImageWarnings(missing)
+	boots := groupBoots(names, running, func(name string) fleet.ImageRef { return next[name] })
+	return boots, problem.MissingImageWarnings(missing)
 }
 
 // affectedNodes returns the nodes whose image or kernel may differ by a command.

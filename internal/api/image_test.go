@@ -81,7 +81,8 @@ func TestChangesNameTheVersionsThatNodesBootNext(t *testing.T) {
 		"a profile that gets one":       {setImage("profile", "all", "debian:2"), []NextBoot{{second, first, []string{"g1", "g2"}}}},
 		"nodes that get what they have": {setImage("node", "g[1-4]", "debian:1"), nil},
 		"new nodes": {func(c *Client, o ChangeOptions) (Change, error) {
-			return c.Patch(t.Context(), Patch{Kind: "node", Select: "x1", Create: true, Set: fieldValues("image", "debian:2")}, o)
+			return c.Patch(t.Context(),
+				Patch{Kind: "node", Select: "x1", Create: true, Set: fieldValues("image", "debian:2")}, o)
 		}, nil},
 		"a current version that is gone": {func(c *Client, o ChangeOptions) (Change, error) { return c.DeleteImage(t.Context(), first, true, o) },
 			[]NextBoot{{second, first, []string{"g1", "g2"}}, {second, fleet.ImageRef{}, []string{"g3"}}}},

@@ -159,7 +159,9 @@ func (s collector) collectController(out metricWriter, state fleet.State, st Sta
 	for name, n := range counts {
 		out.gauge("samara_nodes", "Nodes by state.", float64(n), "state", name)
 	}
-	out.gauge("samara_nodes_outdated", "Nodes that must boot to get their new image version, or new files of system overlays.", float64(len(st.Outdated)))
+	out.gauge("samara_nodes_outdated",
+		"Nodes that must boot to get their new image version, or new files of system overlays.",
+		float64(len(st.Outdated)))
 	out.gauge("samara_nodes_degraded", "Running nodes that lack a mount or an interface, or have a failed unit.",
 		float64(len(st.Degraded)))
 	out.gauge("samara_gossip_members", "Controllers that gossip sees alive.", float64(st.Members))

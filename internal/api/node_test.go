@@ -156,7 +156,8 @@ func TestSelectionsByWhatWasObserved(t *testing.T) {
 		if got := strings.Join(names, " "); got != want && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %q, %v; want %s", text, got, err, want)
 		}
-		got, err := c.Patch(t.Context(), Patch{Kind: fleet.ObjectNode, Select: text, Set: fieldValues("comment", "here")}, ChangeOptions{DryRun: true})
+		got, err := c.Patch(t.Context(),
+			Patch{Kind: fleet.ObjectNode, Select: text, Set: fieldValues("comment", "here")}, ChangeOptions{DryRun: true})
 		if err == nil && len(got.Changed) != len(names) {
 			t.Errorf("%s: a change is of %d nodes, the list has %v", text, len(got.Changed), names)
 		}

@@ -204,13 +204,14 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		}
 		return string(b)
 	}
+	const silence = `{"code":"keys-old","for_ns":1000000000,"reason":"r"}`
 	type visit = struct{ path, body string }
 	return map[string]visit{
 		"GET " + MetricsPath:                  {MetricsPath, ""},
 		"GET /v1/status":                      {"/v1/status", ""},
 		"GET /v1/problems":                    {"/v1/problems", ""},
 		"GET /v1/silences":                    {"/v1/silences", ""},
-		"POST /v1/silences":                   {"/v1/silences?dry_run=1", `{"code":"keys-old","for_ns":1000000000,"reason":"r"}`},
+		"POST /v1/silences":                   {"/v1/silences?dry_run=1", silence},
 		"DELETE /v1/silences/{code}":          {"", ""},
 		"GET /v1/cluster":                     {"/v1/cluster", ""},
 		"POST /v1/cluster/keys":               {"/v1/cluster/keys", `{"finish":true}`},

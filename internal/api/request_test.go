@@ -71,7 +71,8 @@ func TestChanges(t *testing.T) {
 	if e := rig.last(t); e.Author != "admin/admin" || e.Message != "a new rack" || e.At.IsZero() {
 		t.Errorf("audit record: %q %q %s, want admin/admin, a new rack and a time", e.Author, e.Message, e.At)
 	}
-	set, err := rig.local(t).Patch(t.Context(), Patch{Kind: fleet.ObjectNode, Select: "n[1-2]", Set: fieldValues("rack", "r1")}, ChangeOptions{})
+	set, err := rig.local(t).Patch(t.Context(),
+		Patch{Kind: fleet.ObjectNode, Select: "n[1-2]", Set: fieldValues("rack", "r1")}, ChangeOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}

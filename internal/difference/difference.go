@@ -45,7 +45,10 @@ type Field struct {
 }
 
 // Kinds are the kinds of objects, in the order of differences.
-var Kinds = []string{fleet.ObjectCluster, "controller", fleet.ObjectNetwork, "image", fleet.ObjectOverlay, fleet.ObjectSecret, fleet.ObjectProfile, fleet.ObjectNode}
+var Kinds = []string{
+	fleet.ObjectCluster, "controller", fleet.ObjectNetwork, "image", fleet.ObjectOverlay, fleet.ObjectSecret,
+	fleet.ObjectProfile, fleet.ObjectNode,
+}
 
 // A Comparer compares two states, for one goroutine.
 type Comparer struct {
@@ -82,7 +85,8 @@ func (c *Comparer) HoldWarnings(changed []Difference) []string {
 		"a new address or a deletion, and such a machine gets the latest configuration"}
 }
 
-// HeldNodes returns the nodes that do not get a change yet, because they are held. Overlays, networks and the cluster may concern any node.
+// HeldNodes returns the nodes that do not get a change yet, because they are held. Overlays, networks and the cluster
+// may concern any node.
 func (c *Comparer) HeldNodes(changed []Difference, effects []Effect) []string {
 	held := c.After.HeldBack()
 	if len(held) == 0 {
@@ -101,8 +105,8 @@ func (c *Comparer) HeldNodes(changed []Difference, effects []Effect) []string {
 	return slices.DeleteFunc(held, func(name string) bool { return !all && !affected[name] })
 }
 
-// ExclusionWarnings names the nodes that the server which a network migrates from must ignore because of a change, or must no longer
-// ignore.
+// ExclusionWarnings names the nodes that the server which a network migrates from must ignore because of a change, or
+// must no longer ignore.
 func (c *Comparer) ExclusionWarnings(changed []Difference, effects []Effect) []string {
 	names := map[string]bool{}
 	for _, e := range effects {
@@ -397,8 +401,8 @@ func SettingsOf(of any, resolve func(string) (fleet.Node, bool)) fleet.Settings 
 	return n.Settings
 }
 
-// Effects returns how nodes differ by profiles that changed, or that they newly use. It omits nodes whose own difference in
-// changed says the same.
+// Effects returns how nodes differ by profiles that changed, or that they newly use. It omits nodes whose own
+// difference in changed says the same.
 func (c *Comparer) Effects(changed []Difference) []Effect {
 	own := map[string][]Field{}
 	var affected, profiles []string
@@ -461,7 +465,8 @@ func (c *Comparer) Effects(changed []Difference) []Effect {
 	return out
 }
 
-// NeedsReboot reports whether a node differs in a system overlay, or in a setting beside its image that only a boot applies.
+// NeedsReboot reports whether a node differs in a system overlay, or in a setting beside its image that only a boot
+// applies.
 func (c *Comparer) NeedsReboot(node string) bool {
 	was, _ := c.Before.Resolve(node)
 	is, _ := c.After.Resolve(node)

@@ -127,7 +127,8 @@ func TestEveryPhaseCanStall(t *testing.T) {
 		f.boot.Phases[len(f.boot.Phases)-1].At = before(48 * time.Hour)
 		f.boot.LastSeen = diagnosed
 		d := f.diagnose(diagnosed)
-		if (d.state == StateStuck) != (p != fleet.PhaseReady) || strings.Contains(d.reason.Text, "NODE") || strings.Contains(d.reason.Text, "CONTROL") {
+		if (d.state == StateStuck) != (p != fleet.PhaseReady) ||
+			strings.Contains(d.reason.Text, "NODE") || strings.Contains(d.reason.Text, "CONTROL") {
 			t.Errorf("two days after %s: %s, %q", p, d.state, d.reason.Text)
 		}
 	}
@@ -166,7 +167,8 @@ func TestAWrongMACIsGuessedOnlyIfItIsLikely(t *testing.T) {
 				n := fleet.Node{Name: fmt.Sprintf("n%d", last), Settings: fleet.Settings{Interfaces: port(last)}}
 				nodes, missing[n.Name] = append(nodes, n), true
 			}
-			propose(t, store, fleet.Put(append(nodes, fleet.Node{Name: "seen", Settings: fleet.Settings{Interfaces: port(0x13)}})...))
+			nodes = append(nodes, fleet.Node{Name: "seen", Settings: fleet.Settings{Interfaces: port(0x13)}})
+			propose(t, store, fleet.Put(nodes...))
 			got, unclear := findWrongMACs(store.State(), func(name string) bool { return !missing[name] }, c.machines, diagnosed)
 			if m, ok := got[c.want]; ok != (c.want != "") || len(got) > 1 || ok && !strings.HasSuffix(m.reason(c.want), "samara node set n17 --mac "+m.machine.MAC.String()) {
 				t.Errorf("got %v, want %q", got, c.want)

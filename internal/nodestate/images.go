@@ -21,9 +21,9 @@ func Matches(ref, version fleet.ImageRef) bool {
 	return ref.Name == version.Name && (ref.Version == 0 || ref.Version == version.Version)
 }
 
-// NextImages returns the image version that each of some nodes boots next, and why the others cannot boot whose image, or the kernel
-// that they ask for, does not exist. The nodes are with what their profiles say. Those without an image are left out, since they may
-// not be meant to boot, and those that another server boots.
+// NextImages returns the image version that each of some nodes boots next, and why the others cannot boot whose image,
+// or the kernel that they ask for, does not exist. The nodes are with what their profiles say. Those without an image
+// are left out, since they may not be meant to boot, and those that another server boots.
 func NextImages(
 	state fleet.State, nodes iter.Seq[fleet.Node], ran fleet.LastImages,
 ) (next map[string]fleet.ImageRef, missing map[string]string) {

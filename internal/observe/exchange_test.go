@@ -199,7 +199,8 @@ func TestNewsAreBounded(t *testing.T) {
 func TestOthersLearnAllThatANodeReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := fleet.Report{BootID: "x", Phases: []fleet.PhaseReport{{Phase: fleet.PhaseAgent}}, Image: fleet.ImageRef{Name: "debian", Version: 1}, Failure: "a step", Swarm: fleet.SwarmReport{Peers: 1},
-			Files: fleet.OverlayStatus{Failure: "a template"}, Health: fleet.HealthReport{Failure: "a GPU"}, Draining: true, Rebooting: true, Config: 7, UserPorts: 1, CA: "ca", Crash: "a panic",
+			Files: fleet.OverlayStatus{Failure: "a template"}, Health: fleet.HealthReport{Failure: "a GPU"},
+			Draining: true, Rebooting: true, Config: 7, UserPorts: 1, CA: "ca", Crash: "a panic",
 			EnrolledAs: "n0"}
 		r.BootMode, r.Faults = fleet.BootLegacy, []fleet.Fault{{Kind: fleet.FaultMount, Name: "/home"}}
 		for v, i := reflect.ValueOf(r), 0; i < v.NumField(); i++ {

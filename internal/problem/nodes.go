@@ -85,7 +85,8 @@ func wrongMAC(f Facts) []finding {
 	if f.Nodes.Unclear > 0 {
 		what := fmt.Sprintf("%d machines ask to boot whose MAC addresses belong to no node, "+
 			"while nodes on their networks were never seen: is an address mistyped?", f.Nodes.Unclear)
-		all = append(all, report("", what, "samara node unknown lists them; if one is a node: samara node set NAME --mac MAC"))
+		const fix = "samara node unknown lists them; if one is a node: samara node set NAME --mac MAC"
+		all = append(all, report("", what, fix))
 	}
 	return all
 }

@@ -18,7 +18,8 @@ func (l *rolloutLab) switchOff(nodes ...string) {
 
 // switchOn boots a node within a minute.
 func (l *rolloutLab) switchOn(node string) {
-	l.latest[node], l.back[node] = l.latest[node], l.now.Add(time.Minute)
+	b := l.latest[node] // a node that was never seen gets an entry
+	l.latest[node], l.back[node] = b, l.now.Add(time.Minute)
 }
 
 func (l *rolloutLab) resume() {
