@@ -157,7 +157,8 @@ func TestSelectionsByWhatWasObserved(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %s", text, got, err, want)
 		}
 		got, err := c.Patch(t.Context(),
-			Patch{Kind: fleet.ObjectNode, Select: text, Set: fieldValues("comment", "here")}, ChangeOptions{DryRun: true})
+			Patch{Kind: fleet.ObjectNode, Select: text, Set: fieldValues("comment", "here")},
+			ChangeOptions{DryRun: true})
 		if err == nil && len(got.Changed) != len(names) {
 			t.Errorf("%s: a change is of %d nodes, the list has %v", text, len(got.Changed), names)
 		}
