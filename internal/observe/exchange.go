@@ -265,25 +265,3 @@ func startOf(b fleet.Boot) time.Time {
 	}
 	return b.Phases[0].At
 }
-
-// mergeUnknown merges an unknown machine that another controller observed. The caller holds j.mu.
-func (j *Journal) mergeUnknown(remote fleet.UnknownMachine) {
-	have, seen := j.unknown[remote.MAC]
-	j.unsaved.unknown, j.unsaved.news = true, j.unsaved.news || !seen
-	if !seen {
-		if len(j.unknown) >= maxUnknown {
-			j.forgetOldestUnknown()
-		}
-		j.unknown[remote.MAC] = machine{UnknownMachine: remote}
-		return
-	}
-	if remote.First.Before(have.First) {
-		have.First = remote.First
-	}
-	if remote.Last.After(have.Last) {
-		change, first, requests := have.change, have.First, max(have.Requests, remote.Requests)
-		have = machine{remote, change}
-		have.First, have.Requests = first, requests
-	}
-	j.unknown[remote.MAC] = have
-}
