@@ -87,8 +87,14 @@ func (h *head) power(t *testing.T) {
 	}
 	h.samara(t, "node", "delete", "n1", "--yes")
 	h.samara(t, "profile", "delete", "default", "--yes")
-	if found, err := h.LogSays("secret"); err != nil || found {
-		t.Errorf("the controller's log has the BMC's password: %t, %v", found, err)
+	log, err := os.ReadFile(h.Log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(log)) {
+		if strings.Contains(strings.ReplaceAll(line, " secret /", ""), "secret") { // but for changes of secret files
+			t.Errorf("the controller's log has the BMC's password: %s", line)
+		}
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
@@ -163,7 +164,11 @@ func newAPI(store *raftstore.Store, at time.Time) *api.Server {
 	now := func() time.Time { return at }
 	journal := observe.New(func(fleet.MAC) (string, bool) { return "", false }, now)
 	logger := slog.New(slog.DiscardHandler)
-	return api.New(api.Config{Store: store, Journal: journal, Now: now, User: uint32(os.Geteuid()), Logger: logger})
+	return api.New(api.Config{
+		Store: store, Journal: journal, Now: now, User: uint32(os.Geteuid()), Logger: logger,
+		Facts:       func() (problem.Self, []problem.Controller) { return problem.Self{}, nil },
+		BannedPeers: func() []api.BannedPeer { return nil },
+	})
 }
 
 // socketPath returns a path that is short enough for a Unix socket, which those in t.TempDir are not.
