@@ -194,12 +194,12 @@ func (c *Console) open(ctx context.Context) (io.ReadWriteCloser, error) {
 	return conn, err
 }
 
-// Follow calls do with the log from a position on, until ctx ends or do returns an error. Meanwhile the session may be the writer.
-func (c *Console) Follow(ctx context.Context, session string, from int64, do func(text []byte, at int64) error) error {
+// Attach lets a session that reads the log be the writer, until it calls detach.
+func (c *Console) Attach(session string) (detach func()) {
 	c.mu.Lock()
 	c.readers[session]++
 	c.mu.Unlock()
-	defer func() {
+	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.readers[session]--; c.readers[session] == 0 {
@@ -208,8 +208,7 @@ func (c *Console) Follow(ctx context.Context, session string, from int64, do fun
 				c.writer = Writer{}
 			}
 		}
-	}()
-	return c.Log.Follow(ctx, from, do)
+	}
 }
 
 // Input sends input to the console. The error wraps fleet.ErrInUse if another writer has it. With steal, w takes the console over from that

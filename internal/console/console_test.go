@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -93,18 +94,7 @@ func oneSessionWrites(t *testing.T, p personality.Name) {
 	defer b.Close()
 	c := run(t, b, "secret")
 	waitFor(t, c.Log, "console connected")
-	attach := func(session string) (detach func()) {
-		ctx, cancel := context.WithCancel(t.Context())
-		ended := make(chan struct{})
-		attached := make(chan struct{}, 100)
-		go func() {
-			defer close(ended)
-			_ = c.Follow(ctx, session, 0, func([]byte, int64) error { attached <- struct{}{}; return nil })
-		}()
-		<-attached
-		return func() { cancel(); <-ended }
-	}
-	detachAnna, detachBen := attach("1"), attach("2")
+	detachAnna, detachBen := c.Attach("1"), sync.OnceFunc(c.Attach("2"))
 	defer detachBen()
 	anna, ben := Writer{Session: "1", Name: "anna"}, Writer{Session: "2", Name: "ben"}
 	if err := c.Input(t.Context(), anna, []byte("root\r"), false); err != nil {

@@ -214,8 +214,11 @@ func (c *consoles) read(ctx context.Context, node string, q api.ConsoleQuery, se
 		if q.Follow && next == (api.ConsoleCursor{}) {
 			return fmt.Errorf("%w: controller %s, which has the console of %s, does not answer", fleet.ErrUnavailable, owner.ID, node)
 		}
-		send(api.ConsoleOutput{Text: text, Gap: true, Next: next})
-		q.After = next
+		// A client writes once it has output, so the tail waits until the owner has attached the session.
+		direct := send
+		sendTail := sync.OnceFunc(func() { direct(api.ConsoleOutput{Text: text, Gap: true, Next: next}) })
+		defer sendTail()
+		send, q.After = func(o api.ConsoleOutput) { sendTail(); direct(o) }, next
 	}
 	if !q.Follow {
 		return nil
@@ -261,11 +264,12 @@ func (c *consoles) readOwn(ctx context.Context, node string, q api.ConsoleQuery,
 	if q.After.Controller != c.self.ID || from > h.Log.End() {
 		from, gap = h.Begin, true // the controller that had the console is lost
 	}
+	defer h.Attach(q.Session)()
 	send(api.ConsoleOutput{Next: cursor(from)})
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(h.ctx, cancel)()
-	err = h.Follow(ctx, q.Session, from, func(text []byte, at int64) error {
+	err = h.Log.Follow(ctx, from, func(text []byte, at int64) error {
 		send(api.ConsoleOutput{Text: text, Gap: gap || at != from, Next: cursor(at + int64(len(text)))})
 		from, gap = at+int64(len(text)), false
 		return nil
