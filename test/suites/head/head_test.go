@@ -38,6 +38,7 @@ func newHead(t *testing.T) *head {
 	if err := lab.Need(); err != nil {
 		t.Fatalf("%v (test/prepare test does it)", err)
 	}
+	dir := t.TempDir() // first, so that it is removed after the controller that writes to it has ended
 	network, err := lab.NewNetwork(lab.TestNetworkName(prefix), false)
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +48,6 @@ func newHead(t *testing.T) *head {
 			t.Error(err)
 		}
 	})
-	dir := t.TempDir()
 	ssh, err := lab.NewSSH(network, dir)
 	if err != nil {
 		t.Fatal(err)

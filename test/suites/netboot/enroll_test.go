@@ -35,6 +35,7 @@ func newCluster(t *testing.T) *cluster {
 	if err := netlab.Sweep(prefix); err != nil {
 		t.Fatal(err)
 	}
+	dir := t.TempDir() // first, so that it is removed after the controllers that write to it have ended
 	network, err := netlab.NewNetwork(netlab.TestNetworkName(prefix), false)
 	if err != nil {
 		t.Fatal(err)
@@ -45,7 +46,7 @@ func newCluster(t *testing.T) *cluster {
 		}
 	})
 	c := &cluster{bench: &bench{t: t, name: network.Name}, network: network}
-	if c.Cluster, err = network.AddCluster(2, netlab.Binary(t), t.TempDir()); err != nil {
+	if c.Cluster, err = network.AddCluster(2, netlab.Binary(t), dir); err != nil {
 		t.Fatal(err)
 	}
 	first, second := c.Controllers[0], c.Controllers[1]

@@ -125,6 +125,7 @@ func firmwareLease(h *host) string {
 // TestRackMovesFromAnotherServerAndBack moves n1, n2 and n3, which is a machine with real firmware, while n4 and n5 stay.
 func TestRackMovesFromAnotherServerAndBack(t *testing.T) {
 	need(t, "busybox", "busybox-static")
+	dir := t.TempDir() // first, so that it is removed after the controllers that write to it have ended
 	network, err := netlab.NewNetwork(netlab.TestNetworkName("samara-nb3"), false)
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +137,7 @@ func TestRackMovesFromAnotherServerAndBack(t *testing.T) {
 	})
 	const nodes = 5
 	old := newOldHead(t, network, nodes)
-	cluster, err := network.AddCluster(1, netlab.Binary(t), t.TempDir())
+	cluster, err := network.AddCluster(1, netlab.Binary(t), dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -49,6 +49,7 @@ type site struct {
 
 func newSite(t *testing.T) *site {
 	t.Helper()
+	dir := t.TempDir() // first, so that it is removed after the controllers that write to it have ended
 	network, err := netlab.NewNetwork(netlab.TestNetworkName("samara-nb2"), false)
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +59,7 @@ func newSite(t *testing.T) *site {
 			t.Error(err)
 		}
 	})
-	cluster, err := network.AddCluster(2, netlab.Binary(t), t.TempDir())
+	cluster, err := network.AddCluster(2, netlab.Binary(t), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
