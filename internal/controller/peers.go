@@ -68,6 +68,9 @@ type peer struct {
 	previousRevision fleet.Revision // in the answer before the last one; in the first answer until there is a second
 }
 
+// address returns the address of the control port. Unlike that of peerStatus, it copies no field that changes.
+func (c *peer) address() string { return controlAddress(c.Address, c.Ports) }
+
 func newPeers(me self, state func() fleet.State, client *api.PeerClient, merge func(api.Observations), gossip func() []mesh.Member, logger *slog.Logger) *peers {
 	return &peers{self: me, state: state, client: client, merge: merge, gossip: gossip, logger: logger, byID: map[string]*peer{}}
 }
