@@ -79,8 +79,10 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 	})
 	var status api.Status
 	must(t, first.Ask(t.Context(), &status, "status"))
-	if status.Format != fleet.Format || status.OverlayVersion != fleet.OverlayVersion {
-		t.Errorf("format %d and overlay version %d, want the newest ones", status.Format, status.OverlayVersion)
+	needed, _ := fleet.Entry{Command: fleet.SetOverlayVersion{Version: fleet.OverlayVersion}}.Format()
+	if status.Format != needed || status.OverlayVersion != fleet.OverlayVersion {
+		t.Errorf("format %d and overlay version %d, want the newest version and its format %d",
+			status.Format, status.OverlayVersion, needed)
 	}
 }
 
