@@ -31,19 +31,6 @@ func dryRunFlag(cmd *cobra.Command, dryRun *bool) {
 	cmd.Flags().BoolVar(dryRun, "dry-run", false, "show what would change, without changing it")
 }
 
-// guardDryRun refuses a command line in which another flag has taken --dry-run for its value, as in
-// "-m $UNSET --dry-run". The command would act.
-func guardDryRun(root *cobra.Command, args []string) {
-	next := root.PersistentPreRunE
-	root.PersistentPreRunE = func(cmd *cobra.Command, rest []string) error {
-		at, f := slices.Index(args, "--dry-run"), cmd.Flags().Lookup("dry-run")
-		if at > 0 && f != nil && !f.Changed && !slices.Contains(rest, "--dry-run") {
-			return usagef("--dry-run is the value of %s here; give that flag a value, or leave it out", args[at-1])
-		}
-		return next(cmd, rest)
-	}
-}
-
 func messageFlag(cmd *cobra.Command, message *string) {
 	cmd.Flags().StringVarP(message, "message", "m", "", "`text` for the history")
 }

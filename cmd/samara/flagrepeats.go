@@ -1,6 +1,6 @@
 package main
 
-// This file keeps the flags of all commands from dropping a value silently, as pflag does in two ways.
+// This file keeps the flags of all commands from dropping a value silently, as pflag does.
 
 import (
 	"io"
@@ -48,12 +48,17 @@ func (v linesValue) Set(s string) error {
 	return nil
 }
 
-// warnOfRepeatedFlags makes all commands warn if args give several values to a flag that takes one.
-func warnOfRepeatedFlags(root *cobra.Command, args []string) {
+// checkFlagValues makes all commands check what pflag has made of args. They warn if a flag that takes one value is
+// given several, and refuse to run if a flag has taken --dry-run for its value, as in "-m $UNSET --dry-run".
+func checkFlagValues(root *cobra.Command, args []string) {
 	next := root.PersistentPreRunE
 	root.PersistentPreRunE = func(cmd *cobra.Command, positional []string) error {
 		if err := printWarnings(cmd, repeatedFlags(cmd, args)...); err != nil {
 			return err
+		}
+		at, f := slices.Index(args, "--dry-run"), cmd.Flags().Lookup("dry-run")
+		if at > 0 && f != nil && !f.Changed && !slices.Contains(positional, "--dry-run") {
+			return usagef("--dry-run is the value of %s here; give that flag a value, or leave it out", args[at-1])
 		}
 		return next(cmd, positional)
 	}

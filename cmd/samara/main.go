@@ -130,8 +130,7 @@ func hostAddresses() ([]netip.Prefix, error) {
 func run(ctx context.Context, e environment, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	root := newRoot(e)
 	root.SetArgs(args)
-	guardDryRun(root, args)
-	warnOfRepeatedFlags(root, args)
+	checkFlagValues(root, args)
 	root.SetIn(stdin)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
