@@ -38,8 +38,8 @@ type peerStatus struct {
 	Gossip    mesh.Member   // as gossip sees it; zero if it does not
 }
 
-// address returns the address of the peer's control port.
-func (p peerStatus) address() string { return controlAddress(p.Address, p.Ports) }
+// address returns the address of the peer's control port. It reads only fields that never change.
+func (p *peerStatus) address() string { return controlAddress(p.Address, p.Ports) }
 
 // peers are the other controllers of the cluster. Each is sent a heartbeat twice a second; those that answer are alive. The methods
 // are safe for concurrent use.
@@ -67,9 +67,6 @@ type peer struct {
 
 	previousRevision fleet.Revision // in the answer before the last one; in the first answer until there is a second
 }
-
-// address returns the address of the control port. Unlike that of peerStatus, it copies no field that changes.
-func (c *peer) address() string { return controlAddress(c.Address, c.Ports) }
 
 func newPeers(me self, state func() fleet.State, client *api.PeerClient, merge func(api.Observations), gossip func() []mesh.Member, logger *slog.Logger) *peers {
 	return &peers{self: me, state: state, client: client, merge: merge, gossip: gossip, logger: logger, byID: map[string]*peer{}}
