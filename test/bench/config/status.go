@@ -62,5 +62,5 @@ func (b bench) rememberBoots() error {
 		journal.RecordReport(n.Name, n.Interfaces[0].MAC, r)
 	}
 	at = now
-	return b.controller.Remember(journal)
+	return b.controller.Remember(journal, 0)
 }

@@ -3,8 +3,6 @@
 package ha
 
 import (
-	"bytes"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"os"
@@ -109,25 +107,12 @@ func (h *head) node(t *testing.T, name string) (view api.NodeView) {
 // node exists from a revision on.
 func (h *head) saveReport(t *testing.T, node string, mac fleet.MAC, at time.Time, rev fleet.Revision) {
 	t.Helper()
-	var self struct {
-		Cluster string `json:"cluster_id"`
-	}
-	text, err := os.ReadFile(filepath.Join(h.Dir, "controller.json"))
-	if err != nil || json.Unmarshal(text, &self) != nil {
-		t.Fatalf("controller.json: %q, %v", text, err)
-	}
 	journal := observe.New(nil, func() time.Time { return at })
 	r := readyReport
 	r.BootID = "b1"
 	journal.RecordReport(node, mac, r)
 	at = time.Now()
-	var file bytes.Buffer
-	if err := journal.SaveAll(&file, observe.Source{Cluster: self.Cluster, Revision: rev}); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(h.Dir, "observations"), file.Bytes(), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, h.Remember(journal, rev))
 }
 
 // bootsAgent has a machine fetch its script, enroll and send readyReport.
