@@ -73,7 +73,7 @@ type Observations struct {
 	Time     time.Time              `json:"time"` // of the answer, by that controller's clock
 }
 
-// Remembered is a page of all that a controller knows of nodes, whoever observed it. Next is "" on the last page.
+// Remembered is a page of a controller's journal: see observe.Page. Next is "" on the last page.
 type Remembered struct {
 	Observations
 	Watched time.Time `json:"watched,omitzero"` // until when a controller would have received any report

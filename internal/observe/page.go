@@ -10,8 +10,8 @@ import (
 // nodesPerPage bounds a Page, which then has no more boots than Updates.
 const nodesPerPage = maxUpdates / maxBootsPerNode
 
-// A Page is a part of all that a controller knows, whoever observed it. A controller that joins or was down reads all
-// pages of the others, since the one that observed a boot may be lost.
+// A Page is a part of a journal, including what other controllers observed. A controller that joins or was down reads
+// all pages of the others, since the one that observed a boot may be lost.
 type Page struct {
 	Updates
 	Last    string    // the last node in here, to pass to Page; "" on the last page
