@@ -253,6 +253,11 @@ func (c *sshConsole) Read(p []byte) (int, error) {
 
 // Write sends keys to the machine, except for the one that would complete leave.
 func (c *sshConsole) Write(p []byte) (int, error) {
+	select {
+	case <-c.closed: // the package ssh reports a failed write only at the next one
+		return 0, net.ErrClosed
+	default:
+	}
 	keys := p
 	if c.leave != "" {
 		keys = nil
