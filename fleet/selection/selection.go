@@ -10,8 +10,9 @@
 //	&state=failing      only those of which controllers observed that: state, running, next, outdated or arch
 //	!n7  !@rack3        but not these
 //
-// The items of the first two kinds are added up; where there are none, it is all nodes. Conditions filter these nodes and
-// exceptions remove some, in any order. A selection of no nodes is an error, except in a list: see Selection.Matches.
+// The items of the first two kinds are added up; where there are none, it is all nodes. Conditions filter these nodes
+// and exceptions remove some, in any order. A selection of no nodes is an error, except in a list: see
+// Selection.Matches.
 package selection
 
 import (
