@@ -242,6 +242,7 @@ func (c *sshConsole) Read(p []byte) (int, error) {
 		}
 		text, ok := <-c.output
 		if !ok {
+			_ = c.Close()
 			return 0, io.EOF
 		}
 		c.add(text)
