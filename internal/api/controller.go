@@ -75,6 +75,8 @@ type JoinAnswer struct {
 	SealKey     fleet.Secret       `json:"seal_key"`    // opens the sealed secrets of the state
 	Controllers []fleet.Controller `json:"controllers"` // the new one among them
 	Time        time.Time          `json:"time"`        // by the clock of the controller that answers
+
+	Revision fleet.Revision `json:"revision,omitempty"` // of a state that lists the new controller
 }
 
 // A TokenRequest asks for a JoinToken.

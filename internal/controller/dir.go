@@ -41,6 +41,9 @@ type self struct {
 	ClusterID string      `json:"cluster_id"`
 	Address   netip.Addr  `json:"address"`
 	Ports     fleet.Ports `json:"ports"`
+
+	// Joined is a revision at which the cluster listed it. If an earlier state does not, that proves no removal.
+	Joined fleet.Revision `json:"joined,omitempty"`
 }
 
 func (s self) controller() fleet.Controller {

@@ -351,7 +351,9 @@ func (d dir) completeJoin(o JoinOptions, a api.JoinAnswer) error {
 	if err != nil {
 		return err
 	}
-	return d.writeSelf(self{ID: o.ID, Cluster: a.Cluster, ClusterID: a.ClusterID, Address: o.OwnAddress, Ports: o.Ports})
+	return d.writeSelf(self{
+		ID: o.ID, Cluster: a.Cluster, ClusterID: a.ClusterID, Address: o.OwnAddress, Ports: o.Ports, Joined: a.Revision,
+	})
 }
 
 // writeSelf writes controller.json. It is the last file, so its presence means that the directory is complete.

@@ -196,9 +196,10 @@ func (m *membership) join(ctx context.Context, from *api.Request, r api.JoinRequ
 		return api.JoinAnswer{}, err
 	}
 	m.logger.Info("controller joined", "controller", r.ID, "address", r.Address, "version", r.Version)
-	cluster, _ = m.store.State().Cluster()
+	state = m.store.State()
+	cluster, _ = state.Cluster()
 	return api.JoinAnswer{Cluster: cluster.Name, ClusterID: cluster.ID, CA: cluster.CAs(), Certificate: cert, SealKey: sealKey,
-		Controllers: cluster.Controllers, Time: now.UTC()}, nil
+		Controllers: cluster.Controllers, Time: now.UTC(), Revision: state.Revision()}, nil
 }
 
 // proposeJoin commits a join. It does not write a join to the log that would be rejected or change nothing: anybody can send them.
@@ -334,7 +335,7 @@ func (k *core) cluster(ctx context.Context) (fleet.Cluster, error) {
 			return cluster, fmt.Errorf("%s holds the data of another cluster, %s, than controller.json says (%s); move raft/ away and join this controller again", k.Dir, cluster.Name, k.self.Cluster)
 		case ok && k.checkMember(state) == nil:
 			return cluster, nil
-		case !ok || !k.store.Status().Removed:
+		case !ok || state.Revision() < k.self.Joined || !k.store.Status().Removed:
 			led = now
 		case now.Sub(led) >= removedTimeout:
 			return cluster, k.checkMember(state)

@@ -23,14 +23,9 @@ import (
 	"github.com/samara-hpc/samara/raftstore"
 )
 
-// serving returns the membership of a cluster of one controller, whose store runs.
-func serving(t *testing.T) *membership {
+// runningStore runs the store of a directory, without other controllers.
+func runningStore(t *testing.T, d dir, me self) *raftstore.Store {
 	t.Helper()
-	d, _, _ := initialised(t)
-	me, err := d.load()
-	if err != nil {
-		t.Fatal(err)
-	}
 	store, err := raftstore.Open(raftstore.Config{Dir: d.path("raft"), ID: me.ID, Address: controlAddress(me.Address, me.Ports),
 		Stream: func() *raftstore.Stream { return lonelyStream(t, me) }})
 	if err != nil {
@@ -45,7 +40,19 @@ func serving(t *testing.T) *membership {
 			t.Error(err)
 		}
 	})
-	if _, err := store.Leading(ctx); err != nil {
+	return store
+}
+
+// serving returns the membership of a cluster of one controller, whose store runs.
+func serving(t *testing.T) *membership {
+	t.Helper()
+	d, _, _ := initialised(t)
+	me, err := d.load()
+	if err != nil {
+		t.Fatal(err)
+	}
+	store := runningStore(t, d, me)
+	if _, err := store.Leading(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	cluster, ok := store.State().Cluster()
@@ -161,6 +168,9 @@ func TestAJoinIsAnsweredAgain(t *testing.T) {
 		t.Errorf("asked again: from revision %d of the cluster to %d", before.Revision, after.Revision)
 	}
 	for what, a := range map[string]api.JoinAnswer{"first": first, "again": again} {
+		if a.Revision < before.Revision {
+			t.Errorf("%s: revision %d, before that of the join, %d", what, a.Revision, before.Revision)
+		}
 		leaf := parsed(t, a.Certificate)
 		who, err := identity.CertSubject(leaf)
 		if err != nil || who != (identity.Subject{Role: identity.RoleController, Name: "head2"}) {
@@ -176,6 +186,40 @@ func TestAJoinIsAnsweredAgain(t *testing.T) {
 	r.Address = netip.MustParseAddr("127.0.0.4")
 	if _, err := m.join(t.Context(), joinedFrom, r); !errors.Is(err, fleet.ErrJoin) {
 		t.Errorf("from elsewhere: got %v, want %v", err, fleet.ErrJoin)
+	}
+}
+
+// A controller that is stopped right after its join has an old state, and may have no leader for a while.
+func TestAStateFromBeforeTheJoinProvesNoRemoval(t *testing.T) {
+	t.Parallel()
+	d, _, _ := initialised(t)
+	me, err := d.load()
+	if err != nil {
+		t.Fatal(err)
+	}
+	me.ID = "head2"
+	store := runningStore(t, d, me)
+	state, err := store.Wait(t.Context(), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	start := func(ctx context.Context, joined fleet.Revision) error {
+		k := &core{Config: Config{Logger: slog.New(slog.DiscardHandler)}, self: me, store: store}
+		k.self.Joined = joined
+		_, err := k.cluster(ctx)
+		return err
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- start(ctx, state.Revision()+1) }()
+	for _, joined := range []fleet.Revision{state.Revision(), 0} { // 0 is a join by an earlier release
+		if err := start(t.Context(), joined); err == nil || !strings.Contains(err.Error(), "was removed") {
+			t.Errorf("joined at revision %d: %v, want it removed", joined, err)
+		}
+	}
+	cancel()
+	if err := <-ended; !errors.Is(err, context.Canceled) {
+		t.Errorf("joined after its state: %v, want it to wait", err)
 	}
 }
 
