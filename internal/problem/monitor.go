@@ -60,7 +60,8 @@ func scopes() map[Code]scope {
 // hides reports whether facts cannot show that a problem of this scope has begun or ended.
 func (s scope) hides(k key, facts Facts) bool {
 	if s != byAnswer {
-		return s == bySurvey && !facts.Survey.Current
+		// Without its key, a controller renders no files.
+		return s == bySurvey && (!facts.Survey.Current || facts.Self.Authority != nil)
 	}
 	return slices.ContainsFunc(facts.Controllers, func(c Controller) bool {
 		ownBlobs := k.code == "blobs-missing" && c.ID == facts.Self.ID && c.BlobsMissing > 0 // see blobsMissing

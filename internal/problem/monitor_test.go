@@ -3,6 +3,7 @@ package problem
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"strings"
 	"testing"
@@ -97,8 +98,10 @@ func TestWhatWasNotSurveyedDoesNotEnd(t *testing.T) {
 	}
 	w.facts.Survey = Survey{}
 	w.expect(3)
-	w.facts.Survey.Current = true
-	w.expect(2, "files-broken ended n1")
+	w.facts.Survey.Current, w.facts.Self.Authority = true, fs.ErrNotExist
+	w.expect(3, "no-certificates began")
+	w.facts.Self.Authority = nil
+	w.expect(2, "files-broken ended n1", "no-certificates ended")
 }
 
 func TestWhatOnlyAnotherControllerSeesDoesNotEnd(t *testing.T) {
