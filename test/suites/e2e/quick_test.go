@@ -38,11 +38,16 @@ func TestNodesBootFromControllersAndPeers(t *testing.T) {
 // bootWithoutLeader kills the leader when a machine has half of its image, and revives it once the machine is up.
 func (s *scene) bootWithoutLeader(t *testing.T, g guest) {
 	leader := s.leader(t)
-	vm := s.switchOn(t, g)
+	// Each word in the quotes means something to iPXE or to a shell.
+	const quoted, dollar = `site.words="a  b ; c && d || e # f \ g 'h'"`, "site.map=4G$12G"
+	vm := s.switchOn(t, g, "--add-kernel-arg", quoted, "--add-kernel-arg", dollar)
 	ctx, cancel := s.cluster.WhileBooting(t.Context(), vm)
 	defer cancel()
 	s.killAt(ctx, t, leader, halfImage, vm)
 	s.mustUp(t, g, vm)
+	if want := "console=ttyS0 " + quoted + " " + dollar; shown(t, vm, want) == 0 {
+		t.Errorf("the kernel does not show the arguments %s; see %s", want, vm.Console.Path)
+	}
 	s.revive(t, leader)
 }
 
