@@ -103,8 +103,9 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 	e.addNotes(r.State, n)
 	observed := s.observationsOf(r.State, n)
 	e.addObserved(observed.View(n))
-	facts := s.facts(r.State, observed.Sum(slices.Values([]fleet.Node{n})))
-	facts.Survey = problem.Survey{Stored: s.stored.get(r.State), Files: overlay.Findings(failures)}
+	alone := slices.Values([]fleet.Node{n})
+	facts := s.facts(r.State, observed.Sum(alone))
+	facts.Survey = problem.Survey{Stored: problem.FindStored(r.State, alone), Files: overlay.Findings(failures)}
 	found, q := s.monitor.Date(problem.Check(facts), facts.Now), problem.Query{Node: n.Name, Secrets: r.may(operators)}
 	e.Problems = found.Problems(q)
 	q.Silenced = true

@@ -97,7 +97,7 @@ func (c *storedCache) get(state fleet.State) problem.Stored {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.of != state.LastChange() {
-		c.of, c.stored = state.LastChange(), problem.FindStored(state)
+		c.of, c.stored = state.LastChange(), problem.FindStored(state, state.ResolveAll())
 	}
 	return c.stored
 }

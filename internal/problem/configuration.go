@@ -2,6 +2,7 @@ package problem
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 	"time"
@@ -28,9 +29,9 @@ type Stored struct {
 	slurmMemory []string // nodes without it
 }
 
-// FindStored looks at every node of a state.
-func FindStored(s fleet.State) Stored {
-	return Stored{rules.Violations(s), rules.WithoutSlurmMemory(s)}
+// FindStored looks at some nodes of a state, with the fields of their profiles.
+func FindStored(s fleet.State, nodes iter.Seq[fleet.Node]) Stored {
+	return Stored{rules.ViolationsOf(s, nodes), rules.WithoutSlurmMemory(s, nodes)}
 }
 
 // maxKeyAge is the age from which on keys are a problem: a quarter of the life of the CA's certificate.

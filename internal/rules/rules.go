@@ -67,7 +67,12 @@ func (v Violation) refusal() error {
 }
 
 // Violations returns the values of a state that break a rule for some node.
-func Violations(s fleet.State) []Violation { return violations(s, s.ResolveAll(), withNames) }
+func Violations(s fleet.State) []Violation { return ViolationsOf(s, s.ResolveAll()) }
+
+// ViolationsOf is Violations for some resolved nodes.
+func ViolationsOf(s fleet.State, nodes iter.Seq[fleet.Node]) []Violation {
+	return violations(s, nodes, withNames)
+}
 
 // violations returns what breaks some rules for resolved nodes, each violation once.
 func violations(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule) (found []Violation) {

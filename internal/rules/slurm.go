@@ -121,13 +121,13 @@ func SlurmMemoryProblem(nodes, argument string) (what, fix string) {
 		fmt.Sprintf("add RealMemory to the tag slurm, or after a boot: samara node hardware %s --fill", argument)
 }
 
-// WithoutSlurmMemory returns the nodes that Slurm gives 1 MB. It returns none if the cluster has older overlays, with
-// which its site has lived.
-func WithoutSlurmMemory(s fleet.State) []string {
+// WithoutSlurmMemory returns those of some resolved nodes that Slurm gives 1 MB. It returns none if the cluster has
+// older overlays, with which its site has lived.
+func WithoutSlurmMemory(s fleet.State, nodes iter.Seq[fleet.Node]) []string {
 	if s.OverlayVersion() < slurm.HardwareVersion {
 		return nil
 	}
-	return withoutSlurmMemory(s, s.ResolveAll())
+	return withoutSlurmMemory(s, nodes)
 }
 
 // slurmMemoryWarnings returns a warning if a change leaves nodes with 1 MB in Slurm that did not have that before, or
