@@ -144,7 +144,14 @@ func (a *app) callWithoutTimeout(ctx context.Context, do func(context.Context, *
 		return err
 	}
 	defer c.Close()
-	return a.withHint(do(ctx, c))
+	return a.withHint(do(client.WithWarnings(ctx, a.warnOnce), c))
+}
+
+// warnOnce prints a warning of a controller, unless an earlier request of the command has had the same.
+func (a *app) warnOnce(warning string) {
+	if _, printed := a.warned.LoadOrStore(warning, true); !printed {
+		_ = printWarnings(a.root, warning) // a warning that cannot be printed stops no request
+	}
 }
 
 // A nodesFunc does something with nodes that may take long.

@@ -193,6 +193,7 @@ type app struct {
 
 	root   *cobra.Command
 	target func() (target, error) // chooseTarget, once: a command never changes its cluster
+	warned sync.Map               // see warnOnce
 }
 
 func newRoot(e environment) *cobra.Command {

@@ -17,6 +17,7 @@ package selection
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -235,6 +236,27 @@ func (s Selection) Of(c Cluster) ([]string, error) {
 		return nil, fmt.Errorf("nodes %q: %w: there is no such node", s.text, fleet.ErrNotFound)
 	}
 	return chosen, err
+}
+
+// Warnings returns one for each condition such as &rack!=r1 whose value no node has. That is valid, but a typing error
+// in it selects the nodes that it was meant to spare. nodes are those of Cluster.Nodes.
+func (s Selection) Warnings(nodes iter.Seq[fleet.Node]) (warnings []string) {
+	for _, c := range s.only {
+		if !c.not || c.field == profileField || slices.Contains(observedFields, c.field) { // Of checks their values
+			continue
+		}
+		found := false
+		for n := range nodes {
+			if found = c.isValueOf(&n); found {
+				break
+			}
+		}
+		if !found {
+			item := "&" + c.field + "!=" + c.value
+			warnings = append(warnings, fmt.Sprintf("%+.200q leaves out no node: none has that value; check it", item))
+		}
+	}
+	return warnings
 }
 
 // Matches is Of for what only reads: it is no error that no node is left.

@@ -55,6 +55,23 @@ func TestLabelsSelectNodes(t *testing.T) {
 	settings.Observe(t, *x1, "comment", selects("&comment=", "broken", "on loan"))
 }
 
+func TestWarningsNameValuesThatNoNodeHas(t *testing.T) {
+	for text, want := range map[string][]string{
+		"&rack!=r44":                      {"&rack!=r44"},
+		"n1,&tags.role!=logn,&rack!=r4":   {"&tags.role!=logn"},
+		"&rack!=r44,&comment!=a\nb":       {"&rack!=r44", `&comment!=a\nb`},
+		"n1,&tags.role!=login":            nil,
+		"&rack=r44":                       nil,
+		"&state!=failing,&profile!=quiet": nil,
+	} {
+		s, err := Parse(text)
+		got := s.Warnings(slices.Values(hall().Nodes))
+		if err != nil || !slices.EqualFunc(got, want, strings.Contains) {
+			t.Errorf("%q: %q, %v; want warnings of %q", text, got, err, want)
+		}
+	}
+}
+
 func TestSelections(t *testing.T) {
 	for text, want := range map[string]string{
 		"n2":                            "n2",

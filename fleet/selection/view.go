@@ -75,14 +75,17 @@ func (v *view) holds(c condition) (func(*fleet.Node) bool, error) {
 		has, err := v.observed(c.field, c.value)
 		return func(n *fleet.Node) bool { return has(n.Name) }, err
 	}
-	return func(n *fleet.Node) bool {
-		for path, value := range n.Values() {
-			if path == c.field {
-				return value == c.value
-			}
+	return c.isValueOf, nil
+}
+
+// isValueOf reports whether a node has the value in the field.
+func (c condition) isValueOf(n *fleet.Node) bool {
+	for path, value := range n.Values() {
+		if path == c.field {
+			return value == c.value
 		}
-		return false
-	}, nil
+	}
+	return false
 }
 
 // uses returns the profiles that a list stands for: those in it and those that they bring, but for those that "~" takes

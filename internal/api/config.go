@@ -115,6 +115,7 @@ func revisionOf(query url.Values, name string) (fleet.Revision, error) {
 // patchConfig changes the objects of one kind that a selection names.
 func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, error) {
 	r.choosesPrimary = p.Touches("primary_network")
+	r.checkSelection(p.Select)
 	var result patch.Result
 	done, err := s.ChangeConfig(ctx, r, func(state fleet.State) (_ fleet.Edit, _ []fleet.Condition, err error) {
 		result, err = p.Apply(state, s.observer(state))

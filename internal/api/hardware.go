@@ -28,6 +28,7 @@ func (c *Client) FillHardware(ctx context.Context, selection string, o ChangeOpt
 }
 
 func (s *Server) fillHardware(ctx context.Context, r *Request, body HardwareRequest) (Change, error) {
+	r.checkSelection(body.Select)
 	var warnings []string
 	done, err := s.ChangeConfig(ctx, r, func(state fleet.State) (edit fleet.Edit, _ []fleet.Condition, err error) {
 		names, err := patch.SelectNodes(state, s.observer(state), body.Select)

@@ -82,6 +82,7 @@ func (s *Server) selectedNodes(r *Request, text string, resolved bool) ([]NodeVi
 	if err != nil {
 		return nil, err
 	}
+	r.checkSelection(text)
 	choose := patch.SelectNodes
 	if mayBeEmpty {
 		choose = patch.MatchNodes

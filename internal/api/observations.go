@@ -8,6 +8,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/patch"
 )
 
 // A NodeView is a node without secrets, and its state.
@@ -57,6 +58,19 @@ func (s *Server) running() func(node string) fleet.ImageRef {
 func (s *Server) observer(state fleet.State) selection.Observer {
 	now := sync.OnceValue(func() nodestate.Observations { return s.observations(state, state.ResolveAll()) })
 	return func(field, value string) (func(string) bool, error) { return now().Observed(field, value) }
+}
+
+// checkSelection adds the warnings about a selection of nodes to the answer. Whoever evaluates it reports its errors.
+func (r *Request) checkSelection(text string) {
+	if s, err := selection.Parse(text); err == nil {
+		r.warnings = append(r.warnings, s.Warnings(r.State.ResolveAll())...)
+	}
+}
+
+// selectNodes is patch.SelectNodes for the state of a request, with checkSelection.
+func (s *Server) selectNodes(r *Request, text string) ([]string, error) {
+	r.checkSelection(text)
+	return patch.SelectNodes(r.State, s.observer(r.State), text)
 }
 
 // observationsOf returns the present observations for one node with the fields of its profiles. It looks at other

@@ -12,7 +12,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/nodestate"
-	"github.com/samara-hpc/samara/internal/patch"
 	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/internal/rollout"
 )
@@ -160,7 +159,7 @@ func (s *Server) silenceOf(r *Request, code, subject, selection string, selects 
 	one := fleet.Silence{Code: code, Subject: subject}
 	_, err := problem.ParseCode(code)
 	if err == nil && selects {
-		one.Nodes, err = patch.SelectNodes(r.State, s.observer(r.State), selection)
+		one.Nodes, err = s.selectNodes(r, selection)
 	}
 	return one, err
 }

@@ -44,6 +44,7 @@ type Request struct {
 	Revision fleet.Revision // for RevisionHeader
 	ID       string         // of a change
 	next     string         // set by a handler: the path of the next page, if any
+	warnings []string       // set by a handler, for client.WarningHeader
 	restores bool           // set by a handler: the change brings back what was stored, so stricter rules do not apply
 
 	out http.ResponseWriter // for interim answers
@@ -172,6 +173,7 @@ func (w *responseWriter) WriteHeader(status int) {
 	if w.r.next != "" {
 		h.Set("Link", "<"+w.r.next+`>; rel="next"`)
 	}
+	h[client.WarningHeader] = w.r.warnings
 	w.ResponseWriter.WriteHeader(status)
 }
 

@@ -7,7 +7,6 @@ import (
 	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/patch"
 	"github.com/samara-hpc/samara/internal/rollout"
 )
 
@@ -57,10 +56,8 @@ func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
 }
 
 func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest) (RolloutView, error) {
-	cluster, observer := s.rolloutCluster(r.State), s.observer(r.State)
-	plan, err := cluster.Plan(q, func(text string) ([]string, error) {
-		return patch.SelectNodes(r.State, observer, text)
-	})
+	cluster := s.rolloutCluster(r.State)
+	plan, err := cluster.Plan(q, func(text string) ([]string, error) { return s.selectNodes(r, text) })
 	if err == nil && len(plan.Waves) == 0 {
 		return RolloutView{Rollout: plan}, nil
 	}
@@ -84,7 +81,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 }
 
 func (s *Server) holdNodes(ctx context.Context, r *Request, q HoldRequest) (fleet.HoldNodes, error) {
-	names, err := patch.SelectNodes(r.State, s.observer(r.State), q.Select)
+	names, err := s.selectNodes(r, q.Select)
 	c := fleet.HoldNodes{Names: names, Hold: q.Hold}
 	if err == nil {
 		_, err = s.Change(ctx, r, c)

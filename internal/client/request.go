@@ -280,6 +280,7 @@ func (c *Client) attempt(ctx context.Context, cancel context.CancelCauseFunc, ad
 		return nil, notReceived, noAnswer(ctx, address, err)
 	}
 	resp.Body = &body{resp.Body, ctx, cancel, address}
+	reportWarnings(ctx, resp.Header)
 	if resp.StatusCode/100 != 2 {
 		err := decodeError(resp, address)
 		return nil, outcomeOf(err), err
