@@ -101,9 +101,11 @@ func (m *Monitor) Date(r Result, now time.Time) Result {
 // agree on it. One controller has the events of the whole cluster, and each has those that only it can find.
 func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence]) []events.Event {
 	r, scope, forAll := m.Check(facts), scopes(), recordsForAll(facts)
+	// Without a leader this controller may be the one that is cut off, and nodes report to the others.
+	receivesAll := facts.Self.Leader != ""
 	mine := func(k key) bool {
 		s, known := scope[k.code] // a later release may have more kinds
-		return known && (s == onSelf || forAll && !s.hides(k, facts))
+		return known && (s == onSelf || forAll && !s.hides(k, facts) && (receivesAll || k.node == ""))
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -129,19 +131,25 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 	if forAll {
 		due = append(due, m.nodeEvents(facts, nodes)...)
 	}
-	return due
+	return slices.DeleteFunc(due, func(e events.Event) bool {
+		return !receivesAll && e.Kind == events.KindNode && e.Code == nodestate.StateSilent
+	})
 }
 
 // recordsForAll reports whether this controller records the events of the whole cluster: the leader does, and without
-// one the first controller that is alive.
+// a quorum the first controller that is alive. While it sees a quorum, others may have a leader that it cannot reach.
 func recordsForAll(f Facts) bool {
+	if f.Self.Leader != "" {
+		return f.Self.Leader == f.Self.ID
+	}
+	var q Quorum
 	first := f.Self.ID
 	for _, c := range f.Controllers {
-		if c.Alive {
+		if q.Add(c.Voter, c.Alive, c.Suspended != ""); c.Alive {
 			first = min(first, c.ID)
 		}
 	}
-	return cmp.Or(f.Self.Leader, first) == f.Self.ID
+	return q.Tolerates() < 0 && first == f.Self.ID
 }
 
 // problemEvents returns an event for each group of findings. Findings without a node get one of their own, since Learn

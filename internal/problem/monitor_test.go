@@ -118,6 +118,30 @@ func TestWhatOnlyAnotherControllerSeesDoesNotEnd(t *testing.T) {
 	w.expect(3, "blobs-missing ended")
 }
 
+func TestAControllerThatIsCutOffBlamesNoNode(t *testing.T) {
+	w := newWatch(t)
+	ready := nodestate.Presence{State: nodestate.StateReady}
+	w.nodes["n1"] = ready
+	w.facts.fail(nodestate.Drifted, "/etc/hosts", "n1")
+	w.expect(3, "ready n1", "node-drifted began n1")
+
+	w.facts.Self.Leader, w.facts.Controllers[1].Alive = "", false
+	clear(w.facts.Nodes.Conditions)
+	w.facts.fail(nodestate.Lost, "stopped reporting", "n1")
+	w.nodes["n1"], w.nodes["n2"] = nodestate.Presence{State: nodestate.StateSilent}, ready
+	w.expect(3, "ready n2", "no-leader began", "controller-down began")
+
+	w.facts.Self.Leader = w.facts.Self.ID
+	w.expect(2, "node-drifted ended n1", "node-silent began n1", "silent n1", "no-leader ended")
+}
+
+func TestAControllerThatMissesOnlyTheLeaderRecordsNothing(t *testing.T) {
+	w := newWatch(t)
+	w.facts.Controllers = append(w.facts.Controllers, Controller{ID: "head3", Voter: true})
+	w.facts.Self.Leader = ""
+	w.expect(3)
+}
+
 func TestNodesComeAndGo(t *testing.T) {
 	w := newWatch(t)
 	ready := nodestate.Presence{State: nodestate.StateReady, Since: now, Image: fleet.ImageRef{Name: "os", Version: 1}}
