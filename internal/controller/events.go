@@ -91,13 +91,28 @@ func (r *recorder) power(do answering[api.PowerRequest, []power.Result]) answeri
 func (r *recorder) rollout(
 	ctx context.Context, one fleet.Rollout, nodes []string, act func() ([]power.Result, error),
 ) ([]power.Result, error) {
-	return r.switching(ctx, events.Event{
-		Kind:    events.KindReboot,
+	return r.switching(ctx, rolloutEvent(one, events.KindReboot, "reboot"), nodes, act)
+}
+
+// wave records that a wave has begun for nodes that act by themselves. What becomes of them is in the rollout.
+func (r *recorder) wave(one fleet.Rollout, nodes []string) {
+	e := rolloutEvent(one, events.KindReboot, "drain and reboot")
+	if one.Method == fleet.MethodRefresh {
+		e = rolloutEvent(one, events.KindRefresh, "refresh")
+	}
+	if e.Nodes = events.Fold(nodes); len(nodes) > 0 {
+		r.log.Record(e)
+	}
+}
+
+func rolloutEvent(one fleet.Rollout, kind events.Kind, action string) events.Event {
+	return events.Event{
+		Kind:    kind,
 		User:    one.Author,
 		Code:    string(one.Method),
 		Subject: fleet.ObjectRollout + "/" + one.Name,
-		Text:    "reboot by rollout " + one.Name,
-	}, nodes, act)
+		Text:    action + " by rollout " + one.Name,
+	}
 }
 
 // switching records an action on the machines of nodes, and returns what act does.

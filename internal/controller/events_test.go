@@ -46,12 +46,17 @@ func TestActionsThatSwitchAreRecordedWithoutPasswords(t *testing.T) {
 	}
 	_, err := r.rollout(t.Context(), fleet.Rollout{Name: "r1"}, []string{"p1"}, act)
 	must(t, err)
+	r.wave(fleet.Rollout{Name: "r2"}, []string{"p2"})
+	r.wave(fleet.Rollout{Name: "r3"}, nil)
+	r.wave(fleet.Rollout{Name: "r4", Method: fleet.MethodRefresh}, []string{"p1"})
 	want := []string{
 		"power p[1-2]: power off requested",
 		"power p1: power off done",
 		"power p2: power off failed: pdu -P ***: refused",
 		"reboot p1: reboot by rollout r1 requested",
 		"reboot p1: reboot by rollout r1 done",
+		"reboot p2: drain and reboot by rollout r2",
+		"refresh p1: refresh by rollout r4",
 	}
 	if got := eventLines(t, r.log); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)

@@ -87,6 +87,7 @@ func (r *rollouts) lead(leading context.Context) {
 // step commits a step. No node is rebooted before the step that begins its wave.
 func (r *rollouts) step(leading context.Context, step fleet.StepRollout) {
 	// The history keeps the reason of a pause, which a resume removes from the rollout.
+	before := r.machines.confirmed()
 	if !r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name))) {
 		return
 	}
@@ -95,6 +96,7 @@ func (r *rollouts) step(leading context.Context, step fleet.StepRollout) {
 	}
 	if one, _ := r.log.State().Rollout(step.Name); step.Begin > 0 && step.Begin == one.Wave() {
 		r.takeWave(leading, one, true)
+		r.record.wave(one, rollout.ByThemselves(one, r.log.State(), before, r.now()))
 	}
 }
 

@@ -113,6 +113,20 @@ func (w *Wave) Next(one fleet.Rollout, state fleet.State, latest map[string]flee
 	return due
 }
 
+// ByThemselves returns the running nodes of the present wave that nobody reboots: they refresh their files, or reboot
+// once their jobs have ended.
+func ByThemselves(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) (nodes []string) {
+	resolve := state.Resolver()
+	for _, node := range one.Waves[one.Wave()-1] {
+		n, _ := resolve(node)
+		b := latest[node]
+		if reports(b, now) && (one.Method == fleet.MethodRefresh || n.Drain != "" && mayHaveJobs(b)) {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
 // isNew reports whether running nodes may not have reported to this leader yet.
 func (w *Wave) isNew(now time.Time) bool { return now.Sub(w.Elected) <= fleet.ReportsWithin }
 
