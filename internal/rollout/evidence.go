@@ -62,14 +62,18 @@ func proved(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, no
 // stillBroken reports whether a node has a fault that began in an earlier rollout in which it failed. The next target
 // may have the same defect, so the node proves nothing.
 func stillBroken(state fleet.State, b fleet.Boot) bool {
-	for _, f := range b.Faults {
-		for earlier := range state.Rollouts() {
-			if earlier.Failed[b.Node] != "" && f.Since.After(earlier.Started) && !f.Since.After(earlier.Ended) {
-				return true
-			}
+	for earlier := range state.Rollouts() {
+		if brokenBy(earlier, b) {
+			return true
 		}
 	}
 	return false
+}
+
+func brokenBy(r fleet.Rollout, b fleet.Boot) bool {
+	return r.Failed[b.Node] != "" && slices.ContainsFunc(b.Faults, func(f fleet.Fault) bool {
+		return f.Since.After(r.Started) && !f.Since.After(r.Ended)
+	})
 }
 
 // isSound reports whether a node runs, is ready, and is neither quarantined nor degraded.

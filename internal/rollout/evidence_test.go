@@ -123,6 +123,11 @@ func TestACanaryThatAnEarlierRolloutBrokeProvesNothing(t *testing.T) {
 	earlier, _ := l.state.Rollout("r")
 	l.faults["n0000"] = l.latest["n0000"].Faults // as the journal carries them over
 	l.pass(time.Minute)
+	named := func(text string) ([]string, error) { return []string{text}, nil }
+	_, err := l.cluster().Plan(RolloutRequest{Name: "r", Select: "n0000"}, named)
+	if err == nil || !strings.Contains(err.Error(), "another --name") {
+		t.Errorf("a plan that would replace the earlier rollout: %v, want it refused", err)
+	}
 	l.apply(fleet.StartRollout{Rollout: fleet.Rollout{Name: "again", Waves: earlier.Waves, Timeout: time.Hour}})
 	again, _ := l.state.Rollout("again")
 	if w := l.cluster().View(again).Warnings; len(w) != 1 || !strings.HasPrefix(w[0], "n0000: a canary that is degr") {
@@ -174,6 +179,24 @@ func TestANodeOutsideProvesAnImageOnlyForNodesThatAreOff(t *testing.T) {
 		r := l.pass(5 * time.Minute)
 		if r.State != c.want || len(l.reboots) > 0 || (blocked == "") != (c.want == fleet.RolloutDone) {
 			t.Errorf("%s: the rollout is %s after the reboots %v; its plan had %q", name, r.State, l.reboots, blocked)
+		}
+	}
+}
+
+func TestNodesThatDrainOrRefreshActByThemselves(t *testing.T) {
+	l := newRolloutLab(t, 3)
+	for _, name := range []string{"n0000", "n0001"} {
+		n, _ := l.state.Node(name)
+		n.Drain = "true"
+		l.apply(fleet.Put(n))
+	}
+	l.pass(time.Second)
+	delete(l.latest, "n0001")
+	one := fleet.Rollout{Waves: [][]string{{"n0000", "n0001", "n0002"}}, WavesBegun: []time.Time{l.now}}
+	for method, want := range map[fleet.Method]string{"": "n0000", fleet.MethodRefresh: "n0000 n0002"} {
+		one.Method = method
+		if got := strings.Join(ByThemselves(one, l.state, l.latest, l.now), " "); got != want {
+			t.Errorf("method %q: got %q, want %q", method, got, want)
 		}
 	}
 }

@@ -86,8 +86,22 @@ func (p *planner) plan(q RolloutRequest) (fleet.Rollout, error) {
 			return plan, err
 		}
 	}
-	plan.Waves, err = p.waves(q, nodes)
-	return plan, err
+	if plan.Waves, err = p.waves(q, nodes); err != nil {
+		return plan, err
+	}
+	return plan, p.checkName(plan)
+}
+
+// checkName refuses to replace the ended rollout that broke a canary, since stillBroken needs it.
+func (p *planner) checkName(plan fleet.Rollout) error {
+	earlier, _ := p.State.Rollout(plan.Name)
+	for _, node := range plan.Waves[0] {
+		if brokenBy(earlier, p.Latest[node]) {
+			return fmt.Errorf("%w rollout: the canary %s is degraded since the last rollout named %s; repair it, "+
+				"or choose other --canaries or another --name", fleet.ErrInvalid, node, plan.Name)
+		}
+	}
+	return nil
 }
 
 // checkArch returns an error that names the nodes which are no machines of the target's architecture. A node that was
