@@ -103,6 +103,10 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 		}
 	}
 	one, err := rolloutNamed(cluster.State, set.Name)
+	if err == nil && c.State == fleet.RolloutAborted && !one.State.Ended() { // its disk is full, for example
+		err = fmt.Errorf("%w: rollout %s is aborted, but this controller lags and cannot return its nodes; "+
+			"repeat samara rollout abort %[2]s with --server and another controller", fleet.ErrConflict, set.Name)
+	}
 	if err != nil || one.State != fleet.RolloutAborted {
 		return cluster.View(one), err
 	}

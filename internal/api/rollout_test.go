@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -115,6 +116,24 @@ func TestAnAbortReturnsHoldsAndItsDryRunDoesNot(t *testing.T) {
 		if got.State != fleet.RolloutAborted || len(got.Abort.Returned) != step.returned || held != step.held {
 			t.Errorf("got %s, %+v and a hold at %d, want %+v", got.State, got.Abort, held, step)
 		}
+	}
+}
+
+// A forwardingStore has its changes committed elsewhere and does not apply them, as with a full disk.
+type forwardingStore struct{ *memory }
+
+func (s forwardingStore) Propose(context.Context, fleet.Entry) (fleet.Revision, error) {
+	return s.State().Revision() + 1, nil
+}
+
+func TestAnAbortThatCannotReturnNodesIsAnError(t *testing.T) {
+	rig := newRig(t, func(c *Config) { c.Store = forwardingStore{c.Store.(*memory)} })
+	one := fleet.Rollout{Name: "r", Waves: [][]string{{"n1"}}, Timeout: time.Hour}
+	one.Image = fleet.ImageRef{Name: "debian", Version: 1}
+	propose(t, rig.memory, fleet.StartRollout{Rollout: one})
+	_, err := rig.local(t).SetRollout(t.Context(), "r", fleet.RolloutAborted, ChangeOptions{})
+	if err == nil || !strings.Contains(err.Error(), "repeat samara rollout abort r with --server") {
+		t.Errorf("got %v, want it to be repeated elsewhere", err)
 	}
 }
 
