@@ -49,11 +49,11 @@ const rememberedFormat = 5
 func (p *peers) fetchRemembered(ctx context.Context, c *peer, wait waitFunc) {
 	for after := ""; ; {
 		pause := maxObservationPause
-		if page, ok := p.fetchPage(ctx, c, after, wait); ok {
+		if page, took, ok := p.fetchPage(ctx, c, after, wait); ok {
 			if after == "" && len(c.missed) > 0 {
 				<-c.missed // these pages make up for it
 			}
-			p.mergePage(page)
+			p.mergePage(page, took)
 			after, pause = page.Next, minObservationPause
 			if after == "" {
 				select {
@@ -70,18 +70,21 @@ func (p *peers) fetchRemembered(ctx context.Context, c *peer, wait waitFunc) {
 
 // fetchPage fetches one page, once the local replica has the nodes that the peer has. Heartbeats log why a peer does
 // not answer.
-func (p *peers) fetchPage(ctx context.Context, c *peer, after string, wait waitFunc) (page api.Remembered, ok bool) {
+func (p *peers) fetchPage(
+	ctx context.Context, c *peer, after string, wait waitFunc,
+) (page api.Remembered, took time.Duration, ok bool) {
 	p.mu.Lock()
 	heartbeat := c.Heartbeat
 	p.mu.Unlock()
 	if heartbeat.Format < rememberedFormat {
-		return page, false
+		return page, 0, false
 	}
 	if _, err := wait(ctx, max(heartbeat.Revision, 1)-1); err != nil {
-		return page, false
+		return page, 0, false
 	}
+	asked := time.Now()
 	page, err := p.client.Remembered(ctx, c.address(), after)
-	return page, err == nil
+	return page, time.Since(asked), err == nil
 }
 
 const (
@@ -154,12 +157,12 @@ func (m *observationMerger) merge(o api.Observations) {
 }
 
 // mergePage merges a page of what another controller remembers. The tracker gets none of it: only a recent report shows
-// that a node seeds.
-func (m *observationMerger) mergePage(r api.Remembered) {
-	now := m.now()
-	page := observe.Page{Updates: localTimes(r.Observations, now, clockTolerance), Last: r.Next, Watched: r.Watched}
+// that a node seeds. The time that its request took is no difference between the clocks.
+func (m *observationMerger) mergePage(r api.Remembered, took time.Duration) {
+	now, tolerance := m.now(), clockTolerance+took
+	page := observe.Page{Updates: localTimes(r.Observations, now, tolerance), Last: r.Next, Watched: r.Watched}
 	if !page.Watched.IsZero() {
-		toLocalClock(r.Time, now, clockTolerance)(&page.Watched)
+		toLocalClock(r.Time, now, tolerance)(&page.Watched)
 	}
 	m.journal.MergePage(page)
 }

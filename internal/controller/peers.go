@@ -52,7 +52,7 @@ type peers struct {
 	events *events.Log // gets the events of the others; nil fetches none
 	logger *slog.Logger
 
-	mergePage func(api.Remembered) // called with what another controller remembers; set before run
+	mergePage func(page api.Remembered, took time.Duration) // gets what another controller remembers; set before run
 
 	mu   sync.Mutex
 	byID map[string]*peer
