@@ -274,6 +274,7 @@ var causes = map[problem.Code]cause{
 		},
 		fix: func(t *testing.T, x *trial) {
 			x.shows(t, "52:54:aa:bb:cc:d7", x.fourth.suggested(t, x.said, "samara node unknown"))
+			x.undo()
 			x.fixes(t, "samara node set typo --mac 52:54:aa:bb:cc:d7")
 		}},
 	// Of its two fixes, the other one takes half an hour.
@@ -284,7 +285,7 @@ var causes = map[problem.Code]cause{
 				dhcpv4.WithOption(dhcpv4.OptServerIdentifier(lab.OwnAddress.AsSlice())),
 				dhcpv4.WithOption(dhcpv4.OptRequestedIPAddress(m.Address.AsSlice())))
 		},
-		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara network set hall --dhcp proxy") }},
+		fix: func(t *testing.T, x *trial) { x.undo(); x.fixes(t, "samara network set hall --dhcp proxy") }},
 	"user-ports": {in: nodeScene, node: "open",
 		make: bootsWith(func(r *fleet.Report) { r.UserPorts = 80 }),
 		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot open", "--yes") }},

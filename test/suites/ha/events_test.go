@@ -91,9 +91,9 @@ func TestEventsOutlastTheirController(t *testing.T) {
 	}
 	lost.samara(t, append(asMia(lost), "power", "status", "n1")...)
 	lost.samara(t, append(asMia(lost), "power", "off", "n1", "--yes")...)
-	lost.Kill()
 	follows("operator/mia: power off requested", "operator/mia: power off done")
-	lists(left)
+	lists(left) // an action waits only a second for the copy
+	lost.Kill()
 	if log, err := os.ReadFile(lost.Log); err != nil || !strings.Contains(string(log), "power off requested") {
 		t.Errorf("the log of %s has no line about the action: %v\n%s", lost.Host.ID, err, log)
 	}
@@ -110,6 +110,10 @@ func TestEventsOutlastTheirController(t *testing.T) {
 	heads[2].Kill()
 	successor.samara(t, "power", "on", "n1")
 	follows("root@local: power on requested", "root@local: power on done")
+	eventually(t, "the event to be on the disk", func() (bool, string) {
+		saved, err := os.ReadFile(filepath.Join(successor.Dir, "events/v1.log"))
+		return strings.Contains(string(saved), "power on done"), fmt.Sprint(len(saved), err)
+	})
 	successor.Kill()
 	successor.start(t)
 	lists(successor)

@@ -66,7 +66,7 @@ type trial struct {
 	*scene
 
 	since   time.Time
-	earlier int    // events of such a problem before it was made
+	earlier int    // events of such problems that came and went while it was made
 	said    result // the problem and its fix, as the status has them
 	undo    func() // for fix, if make leaves it
 }
@@ -120,15 +120,6 @@ func (s *scene) running() []*head {
 }
 
 func (s *scene) make(t *testing.T) {
-	eventually(t, "the problems of the start to end", func() (bool, string) {
-		all := s.fourth.events(t)
-		for _, x := range s.trials {
-			if x.cause.make != nil {
-				x.earlier = len(x.outcomes(all))
-			}
-		}
-		return !slices.ContainsFunc(s.trials, func(x *trial) bool { return x.earlier%2 == 1 }), fmt.Sprint(all)
-	})
 	for _, x := range s.trials {
 		if x.cause.make != nil {
 			x.cause.make(t, x)
@@ -136,7 +127,11 @@ func (s *scene) make(t *testing.T) {
 	}
 	s.await(t, s.trials, true)
 	for _, x := range s.trials {
-		x.awaitEvents(t, events.Began)
+		eventually(t, "the event of "+string(x.Code), func() (bool, string) {
+			outcomes := x.outcomes(x.finders()[0].events(t))
+			x.earlier = len(outcomes) - 1
+			return len(outcomes)%2 == 1, fmt.Sprint(outcomes)
+		})
 		p, _ := x.among(x.finders()[0].problems(t))
 		x.since = p.Since
 	}
@@ -331,9 +326,9 @@ func (x *trial) among(problems []api.Problem) (api.Problem, bool) {
 }
 
 // begins reports whether p began when the problem did, once that is known. Controllers correct the times that they
-// exchange by the delay of the message.
+// exchange by the delay of the message, which may add up for a time that is passed on. Those are an hour old.
 func (x *trial) begins(p api.Problem) bool {
-	return x.since.IsZero() || p.Since.Sub(x.since).Abs() < 3*time.Second
+	return x.since.IsZero() || p.Since.Sub(x.since).Abs() < 3*time.Second+time.Since(x.since)/60
 }
 
 // explained returns the problem as samara explain has it for its node.

@@ -31,6 +31,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/retry"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
@@ -104,7 +105,8 @@ func (x *trial) bmc(t *testing.T) []string {
 	return []string{"--ipmiaddr", address.String(), "--ipmiuser", "admin", "--ipmipass", "secret"}
 }
 
-// broadcast has a machine send a DHCP request with a MAC address, until a controller shows the problem.
+// broadcast has a machine send a DHCP request with a MAC address until a controller shows the problem, and then each
+// minute until x.undo.
 func (x *trial) broadcast(t *testing.T, m *machine, mac string, modifiers ...dhcpv4.Modifier) {
 	t.Helper()
 	address, err := net.ParseMAC(mac)
@@ -116,10 +118,21 @@ func (x *trial) broadcast(t *testing.T, m *machine, mac string, modifiers ...dhc
 		conn, err = nclient4.NewRawUDPConn(lab.Port, dhcpv4.ClientPort)
 		return err
 	}))
-	defer conn.Close()
-	eventually(t, "a controller to receive the request", func() (bool, string) {
+	x.undo = func() { _ = conn.Close() }
+	t.Cleanup(x.undo)
+	send := func() error {
 		_, err := conn.WriteTo(request.ToBytes(), nclient4.DefaultServers)
-		must(t, err)
+		return err
+	}
+	go func() {
+		for retry.Sleep(t.Context(), time.Minute) == nil {
+			if send() != nil {
+				return
+			}
+		}
+	}()
+	eventually(t, "a controller to receive the request", func() (bool, string) {
+		must(t, send())
 		problems := x.voters[0].problems(t)
 		_, has := x.among(problems)
 		return has, fmt.Sprint(problems)
