@@ -179,7 +179,7 @@ func TestDamageUnderOneControllersBlob(t *testing.T) {
 			t.Errorf("%s was sent corrupt data by %v", n.ID, banned)
 		}
 	}
-	found, err := damaged.LogSays("damaged")
+	found, err := damaged.LogSays("blob is corrupt")
 	if err != nil || !found {
 		t.Errorf("the log of %s does not say that the blob is damaged (%v)", damaged.Host.ID, err)
 	}
