@@ -2,8 +2,12 @@ package api
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
 
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/power"
 )
 
@@ -25,12 +29,18 @@ var PowerNodes = Endpoint[PowerRequest, ProgressLine[[]power.Result]]{
 	doc: "Switch machines on or off by their BMCs, read whether they are on, or reboot nodes. The answer is lines of JSON."}
 
 // Power performs an action on the machines of nodes, and returns the results in their order. It calls progress meanwhile.
+// If the answer to an action that switches breaks off, the error wraps fleet.ErrUncertain.
 func (c *Client) Power(ctx context.Context, r PowerRequest, progress func(Progress)) ([]power.Result, error) {
 	resp, err := c.Do(ctx, newRequest(PowerNodes, r, nil))
 	if err != nil {
 		return nil, err
 	}
-	return readProgress[[]power.Result](resp, progress)
+	results, err := readProgress[[]power.Result](resp, progress)
+	refused := errors.As(err, new(*fleet.Error)) && !client.Temporary(err)
+	if err != nil && !refused && r.Action != power.Status && r.Action != power.Certificate {
+		err = fmt.Errorf("%w: %w", fleet.ErrUncertain, err)
+	}
+	return results, err
 }
 
 // A PowerCheckRequest asks what the BMCs of nodes offer.
