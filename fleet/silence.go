@@ -96,7 +96,7 @@ func (c UnsilenceProblem) apply(s State, e entryContext) (State, error) {
 			ErrInvalid, c.Code)
 	}
 	if !found {
-		return s, fmt.Errorf("silence %.200q: %w; samara problem silences lists them", ended.Describe(), ErrNotFound)
+		return s, fmt.Errorf("silence %.200q: %w; samara problem silences lists them", ended.String(), ErrNotFound)
 	}
 	s.silences, s.operation = others, ended.operation("unsilence")
 	return s, nil
@@ -120,7 +120,16 @@ func (s Silence) removeFrom(others []Silence) (rest []Silence, removed bool) {
 	return rest, removed
 }
 
-// Describe returns what s covers, such as "node-silent of n[1-4]".
+// String returns what s covers, such as "node-silent of n[1-4]" or "controller-down with subject head2".
+func (s Silence) String() string {
+	text := Silence{Code: s.Code, Nodes: s.Nodes}.Describe()
+	if s.Subject != "" {
+		text += " with subject " + s.Subject
+	}
+	return text
+}
+
+// Describe returns the name of s in the history, such as "node-silent of n[1-4]". A subject reads like a node there.
 func (s Silence) Describe() string {
 	text := s.Code
 	for _, part := range []string{s.Subject, FoldNames(s.Nodes)} {
