@@ -309,6 +309,11 @@ func parseRevision(s string) (fleet.Revision, error) {
 	if s == "" {
 		return 0, nil
 	}
+	return requireRevision(s)
+}
+
+// requireRevision is parseRevision for a revision that cannot be left out.
+func requireRevision(s string) (fleet.Revision, error) {
 	n, err := strconv.ParseUint(s, 10, 64)
 	if err != nil || n == 0 {
 		return 0, usagef("revision %q: want a number from samara history", s)

@@ -212,7 +212,7 @@ that return, need to join again with a token and an empty directory.`,
 				return a.print(cmd, result{data: plan, text: formatRecovery(plan, true)})
 			}
 			if !yes {
-				if _, err := io.WriteString(cmd.ErrOrStderr(), formatRecovery(plan, true)); err != nil {
+				if err := printAside(cmd, formatRecovery(plan, true)); err != nil {
 					return err
 				}
 			}

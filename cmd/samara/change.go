@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -71,7 +70,7 @@ func (a *app) preview(cmd *cobra.Command, o api.ChangeOptions, do changeFunc) (p
 // confirmPlan shows what follows from a change, and asks whether to make it.
 func (a *app) confirmPlan(cmd *cobra.Command, plan api.Change, what string) error {
 	if a.isTerminal(cmd.InOrStdin()) {
-		if _, err := io.WriteString(cmd.ErrOrStderr(), formatBoots(plan.Boots)); err != nil {
+		if err := printAside(cmd, formatBoots(plan.Boots)); err != nil {
 			return err
 		}
 		if err := printWarnings(cmd, plan.Warnings...); err != nil {

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -79,13 +80,22 @@ func (t target) connect() (*api.Client, error) {
 	return api.NewClient(addresses, ca, func() (*tls.Certificate, error) { return &pair, nil }), nil
 }
 
-// inContext adds the name of t's context to an error.
+// inContext adds the name of t's context to an error, unless it has it already.
 func (t target) inContext(err error) error {
-	if err == nil || t.context == "" {
+	if err == nil || t.context == "" || errors.As(err, new(contextError)) {
 		return err
 	}
-	return fmt.Errorf("context %s: %w", t.context, err)
+	return contextError{t.context, err}
 }
+
+// A contextError is an error that names the context in use.
+type contextError struct {
+	context string
+	err     error
+}
+
+func (e contextError) Error() string { return "context " + e.context + ": " + e.err.Error() }
+func (e contextError) Unwrap() error { return e.err }
 
 // local reports whether the flags name no remote controller. Commands that act on this machine ignore the current
 // context.
@@ -122,6 +132,9 @@ func withPort(what, server string) (string, error) {
 		s = strings.TrimSuffix(rest, "/")
 	}
 	if host, port, err := net.SplitHostPort(s); err == nil && host != "" && port != "" {
+		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
+			return "", usagef("%s %q: want a port from 1 to 65535", what, server)
+		}
 		return s, nil
 	}
 	if s == "" || net.ParseIP(s) == nil && fleet.CheckDomain(s) != nil {
@@ -302,18 +315,18 @@ func (a *app) read(cmd *cobra.Command, f *readFlags, get func(context.Context, *
 func orStale[T any](
 	ctx context.Context, cmd *cobra.Command, c *api.Client, get func(context.Context, *api.Client) (T, error),
 ) (T, error) {
-	// A small read finds out whether there is a leader, since get may take longer than an election.
-	probe, cancel := context.WithTimeout(ctx, electionTimeout)
-	_, err := c.Networks(probe)
-	cancel()
 	var r T
-	if !isLeaderless(err) && !errors.Is(err, context.DeadlineExceeded) {
-		if err == nil {
-			r, err = get(ctx, c)
-		}
-		if !isLeaderless(err) {
+	err := probeLeader(ctx, c) // get may take longer than an election
+	if err == nil {
+		if r, err = get(ctx, c); !isLeaderless(err) {
 			return r, err
 		}
+		if probeLeader(ctx, c) == nil { // something else is unavailable, or an election has just ended
+			return get(ctx, c)
+		}
+	}
+	if !isLeaderless(err) && !errors.Is(err, context.DeadlineExceeded) {
+		return r, err
 	}
 	c.Consistency = fleet.Stale
 	s, statusErr := c.Status(ctx)
@@ -329,6 +342,14 @@ func orStale[T any](
 		return r, err
 	}
 	return get(ctx, c)
+}
+
+// probeLeader makes a small read that needs a leader.
+func probeLeader(ctx context.Context, c *api.Client) error {
+	ctx, cancel := context.WithTimeout(ctx, electionTimeout)
+	defer cancel()
+	_, err := c.Networks(ctx)
+	return err
 }
 
 // nodesToActOn returns the nodes that q selects, also without a leader: machines must be switched then too.
@@ -349,7 +370,7 @@ func staleReason(s api.Status) string {
 	return "no leader"
 }
 
-// isLeaderless reports whether a request failed because no leader could serve it.
+// isLeaderless reports whether a request may have failed because no leader could serve it.
 func isLeaderless(err error) bool {
 	return errors.Is(err, fleet.ErrNotLeader) || errors.Is(err, fleet.ErrUnavailable)
 }

@@ -52,8 +52,6 @@ func (a *app) chooseTarget() (target, error) {
 		return target{}, usagef("--context is empty; choose one of: samara context list")
 	case a.socket == "" && a.context == "" && flags.local():
 		return target{}, usagef("--socket is empty; leave it out, or name the controller's socket")
-	case changed("server") && flags.local() && a.context == "": // no server has always meant the socket
-		return flags, nil
 	case changed("socket") && a.context != "" && a.context != localContext:
 		return target{}, usagef("--socket cannot be combined with --context %s; give one of them", a.context)
 	case a.namedContext() == localContext, a.context == "" && !flags.local() && flags.Identity != "":
@@ -69,7 +67,18 @@ func (a *app) chooseTarget() (target, error) {
 		return flags, err
 	}
 	t.context = name
-	return t.with(flags), nil
+	return t.with(flags), t.inContext(a.checkTargetFlags())
+}
+
+// checkTargetFlags rejects an empty --server or --identity beside a saved context. It comes from a variable that is not
+// set, so neither the context's value nor the socket is what was meant.
+func (a *app) checkTargetFlags() error {
+	for _, name := range []string{"server", "identity"} {
+		if f := a.root.PersistentFlags().Lookup(name); isEmptyFlag(f) {
+			return emptyFlagError(f)
+		}
+	}
+	return nil
 }
 
 // A contextView is a context as commands print it.
@@ -113,6 +122,9 @@ where it is. The command does not connect to the cluster.`,
 			if name == localContext || cmd.Flags().Changed("socket") {
 				return usagef("context set: the socket is the built-in context %s; "+
 					"save --server and --identity under another name", localContext)
+			}
+			if err := a.checkTargetFlags(); err != nil {
+				return err
 			}
 			return a.changeContexts(cmd, name, use, func(s *savedContexts) (string, error) {
 				t, err := s.Contexts[name].with(target{Servers: a.servers, Identity: a.identity}).forSaving()

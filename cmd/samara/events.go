@@ -55,11 +55,6 @@ goes on and misses nothing. With -o json, each line is then a JSON object.`,
 			if o.since != "" && !cmd.Flags().Changed("limit") {
 				o.limit = 0
 			}
-			for flag, words := range map[string][]string{"node": o.nodes, "user": o.users, "kind": o.kinds} {
-				if cmd.Flags().Changed(flag) && isBlank(strings.Join(words, "")) {
-					return usagef("--%s is empty; leave it out to list all events", flag)
-				}
-			}
 			q, err := o.query(args, time.Now())
 			if err != nil {
 				return err
@@ -79,6 +74,7 @@ goes on and misses nothing. With -o json, each line is then a JSON object.`,
 	f.StringVar(&o.until, "until", "", "only events until this `time`")
 	f.IntVarP(&o.limit, "limit", "n", 50, "maximum `number` of events, the latest ones; 0 for all")
 	f.BoolVarP(&o.follow, "follow", "f", false, "go on with new events")
+	refuseEmpty(cmd, "node", "user", "kind", "since", "until")
 	completeFlag(cmd, "node", a.completeNodes)
 	a.completeFlagNames(cmd, "user", userNames)
 	completeFlag(cmd, "kind", cobra.FixedCompletions(kinds, cobra.ShellCompDirectiveNoFileComp))

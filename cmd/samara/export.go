@@ -71,6 +71,8 @@ longer has. Other files in the directory stay.`,
 	cmd.Flags().StringVarP(&file, "output", "o", "", "output `file` (default standard output)")
 	cmd.Flags().StringVar(&dir, "dir", "", "export into this `directory`, with the overlays")
 	cmd.Flags().StringVar(&revision, "revision", "", "export the configuration at this `revision` (see samara history)")
+	refuseEmpty(cmd, "dir")
+	warnOfEmpty(cmd, "revision")
 	return cmd
 }
 

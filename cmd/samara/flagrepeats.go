@@ -60,6 +60,9 @@ func checkFlagValues(root *cobra.Command, args []string) {
 		if at > 0 && f != nil && !f.Changed && !slices.Contains(positional, "--dry-run") {
 			return usagef("--dry-run is the value of %s here; give that flag a value, or leave it out", args[at-1])
 		}
+		if err := checkEmptyFlags(cmd); err != nil {
+			return err
+		}
 		return next(cmd, positional)
 	}
 }

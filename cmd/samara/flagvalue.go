@@ -171,6 +171,9 @@ func (v *namedValue) splitWords(s string) ([]string, error) {
 			continue
 		}
 		if parts = mapSlice(parts, unquoteCSV); !v.hasKeys() {
+			if v.Path == "filesystems.*.options" && splitsOptionValue(parts) {
+				v.warnf("%q is split at its commas; to keep them, give each word with --add-fsoption", line)
+			}
 			words = append(words, strings.Fields(strings.Join(parts, " "))...)
 			continue
 		}
@@ -181,6 +184,19 @@ func (v *namedValue) splitWords(s string) ([]string, error) {
 		words = append(words, v.joinPairs(parts)...)
 	}
 	return words, nil
+}
+
+// splitsOptionValue reports whether a comma between parts may belong to the value of an option, as in "-O a,b". One
+// before an option or after its name, as in "-m,0,-F", does not.
+func splitsOptionValue(parts []string) bool {
+	for i, next := range parts[1:] {
+		word := parts[i][strings.LastIndex(parts[i], " ")+1:]
+		isName := len(word) == 2 && word[0] == '-' || strings.HasPrefix(word, "--") && !strings.Contains(word, "=")
+		if word != "" && !isName && next != "" && next[0] != '-' && next[0] != ' ' {
+			return true
+		}
+	}
+	return false
 }
 
 // joinPairs returns the KEY=VALUE pairs of a line that was split at commas. A part without a key belongs to the value

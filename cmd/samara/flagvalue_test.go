@@ -43,7 +43,12 @@ func TestListsAreSplit(t *testing.T) {
 		{"tagadd", `a=say "b,c=d"`, []string{`a=say "b,c=d"`}, 0},
 		{"tagadd", "a=1,2,b=3", []string{"a=1,2", "b=3"}, 1},
 		{"tagadd", "slurm=CPUs=4,Weight=2", []string{"slurm=CPUs=4", "Weight=2"}, 1},
+		{"tagadd", "opts=rw,vers=4", []string{"opts=rw", "vers=4"}, 0},
 		{"tagadd", "a=1\na=2", []string{"a=1", "a=2"}, 1},
+		{"fsoptions", "-O a,b", []string{"-O", "a", "b"}, 1},
+		{"fsoptions", "-Estride=16,discard", []string{"-Estride=16", "discard"}, 1},
+		{"fsoptions", "-m,0,-F,--label,x", []string{"-m", "0", "-F", "--label", "x"}, 0},
+		{"fsoptions", `-O,"a,b"`, []string{"-O", "a,b"}, 0},
 		{"tagadd", "motd=one\ntwo", nil, 0},
 		{"tag", "motd=one,a=\"\ntwo", []string{"motd=one,a=\"\ntwo"}, 0},
 	} {

@@ -71,6 +71,7 @@ selected nodes must have the same. Settings such as "samara profile set gpu
 	}
 	cmd.Flags().BoolVar(&fill, "fill", false, "make it what each of the nodes must have")
 	cmd.Flags().StringVar(&profile, "save", "", "make it what the nodes of this `profile` must have")
+	warnOfEmpty(cmd, "save")
 	a.completeFlagNames(cmd, "save", profileNames)
 	changeFlags(cmd, &o)
 	return cmd

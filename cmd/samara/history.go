@@ -44,17 +44,20 @@ them.`,
 			return result{}, usagef("--limit %d: want 1 to %d", limit, fleet.MaxHistory)
 		}
 		entries, err := c.History(ctx, api.HistoryQuery{Before: rev, Limit: limit, Object: strings.Join(args, "")})
-		return result{data: entries, table: historyTable(entries), names: mapSlice(entries, func(e api.HistoryEntry) string { return fmt.Sprint(e.Revision) })}, err
+		names := mapSlice(entries, func(e api.HistoryEntry) string { return fmt.Sprint(e.Revision) })
+		return result{data: entries, table: historyTable(entries, a.output == "csv"), names: names}, err
 	})
 	cmd.Flags().IntVarP(&limit, "limit", "n", 20, "maximum `number` of changes")
 	cmd.Flags().StringVar(&before, "before", "", "only changes before this `revision`")
+	warnOfEmpty(cmd, "before")
 	return cmd
 }
 
-func historyTable(entries []api.HistoryEntry) table {
+// historyTable returns a row for each change, with all the names that it has if whole is set.
+func historyTable(entries []api.HistoryEntry, whole bool) table {
 	t := table{head: []string{"REVISION", "TIME", "AUTHOR", "CHANGE", "MESSAGE"}}
 	for _, e := range entries {
-		changes := mapSlice(e.Changed, summarize)
+		changes := mapSlice(e.Changed, func(n api.ChangedNames) string { return summarize(n, whole) })
 		if e.Operation != nil {
 			changes = append(changes, events.DescribeOperation(*e.Operation))
 		}
@@ -67,9 +70,9 @@ func historyTable(entries []api.HistoryEntry) table {
 const maxNames = 5
 
 // summarize returns "set node n[1-6]".
-func summarize(n api.ChangedNames) string {
+func summarize(n api.ChangedNames, whole bool) string {
 	names, more := n.Names, n.More
-	if n.Kind != fleet.ObjectNode && len(names) > maxNames {
+	if !whole && n.Kind != fleet.ObjectNode && len(names) > maxNames {
 		more += len(names) - maxNames
 		names = names[:maxNames]
 	}
@@ -96,13 +99,16 @@ it seems to hold a key, a password or a token. Secret files are only named.`,
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: a.completeArgs(2, revisions),
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		from, err := parseRevision(args[0])
+		from, err := requireRevision(args[0])
 		if err != nil {
 			return result{}, err
 		}
 		to, err := parseRevision(strings.Join(args[1:], ""))
 		if err != nil {
 			return result{}, err
+		}
+		if len(args) > 1 && to == 0 {
+			a.warnOnce("the second revision is empty, and stands for the current configuration")
 		}
 		d, err := c.Compare(ctx, from, to)
 		text := formatDifferences(d.Changed, d.Effects, false)
@@ -136,7 +142,7 @@ each file whose content of that revision is gone.`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, revisions),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			to, err := parseRevision(args[0])
+			to, err := requireRevision(args[0])
 			if err != nil {
 				return err
 			}

@@ -213,7 +213,7 @@ func (a *app) importChanges(cmd *cobra.Command, tree *rootfs.Tree, ref fleet.Ima
 		if !interactive || cmd.Context().Err() != nil {
 			return v, err
 		}
-		cmd.PrintErrf("samara: %v\n", err)
+		cmd.PrintErrf("samara: %s\n", printable(err.Error()))
 		if err := a.confirm(cmd, false, "try again"); err != nil {
 			return v, err
 		}

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -97,6 +96,7 @@ nodes use the profile "default", if it exists.`,
 	}
 	i.flags(cmd)
 	cmd.Flags().StringVar(&only, "only", "", "import only these `nodes`, such as n[001-100]")
+	warnOfEmpty(cmd, "only")
 	return cmd
 }
 
@@ -195,7 +195,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		if err != nil {
 			return fmt.Errorf("image %s from %s: %w; nodes and profiles were not changed", image.Name, image.Path, err)
 		}
-		if _, err := io.WriteString(cmd.ErrOrStderr(), importedText(image.Name, v)); err != nil {
+		if err := printAside(cmd, importedText(image.Name, v)); err != nil {
 			return err
 		}
 	}

@@ -69,7 +69,8 @@ func TestLongListHasARowForEachInterface(t *testing.T) {
 	want := "NAME  MAC                IP         IMAGE     SINCE      STATE\n" +
 		"n1    02:00:00:00:00:01  10.1.0.11  debian:3  1m30s ago  ready\n" +
 		"      -                  10.2.0.11\n"
-	if diff := cmp.Diff(want, foldedTable("node", []listItem{nodeItem(&n, now)}, longColumns(now)).String()); diff != "" {
+	got := foldedTable("node", []listItem{nodeItem(&n, now, false)}, longColumns(now)).String()
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }

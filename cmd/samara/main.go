@@ -135,7 +135,7 @@ func run(ctx context.Context, e environment, args []string, stdin io.Reader, std
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 	cmd, err := root.ExecuteContextC(ctx)
-	if status, isPlugin := pluginStatus(cmd, err, stdout); isPlugin {
+	if status, isPlugin := pluginStatus(cmd, args, err, stdout); isPlugin {
 		return status
 	}
 	if err == nil {
@@ -257,7 +257,8 @@ for any other error.`
 	completeFlag(root, "context", a.completeContexts(math.MaxInt))
 	f.StringVarP(&a.output, "output", "o", "table", "output `format`: table, json, yaml; for lists also name, csv")
 	a.root = root
-	f.DurationVar(&a.timeout, "timeout", defaultTimeout, "how long to wait for the controller")
+	f.DurationVar(&a.timeout, "timeout", defaultTimeout,
+		"how long to wait for the controller to answer; work in progress, such as a refresh, may take longer")
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return a.checkOutput(cmd) }
 	root.SetFlagErrorFunc(flagError)
 	completeFlag(root, "output", cobra.FixedCompletions([]string{"table", "json", "yaml", "name", "csv"}, cobra.ShellCompDirectiveNoFileComp))

@@ -24,6 +24,9 @@ import (
 func TestMain(m *testing.M) {
 	e := hostEnvironment()
 	e.hasAgents = true // the scripts boot no node, and must pass whether or not make has built the agents
+	if !e.hasSocket {
+		e.socket = "none.sock" // no script may reach a controller of this machine
+	}
 	testscript.Main(m, map[string]func(){"samara": func() { mainIn(e) }})
 }
 

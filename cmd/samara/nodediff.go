@@ -59,7 +59,10 @@ system overlays change when a node boots.
 
 Files of any overlay that were changed or deleted on a node are written again,
 those of system overlays as the node booted with them. The on_change commands of
-their overlays run afterwards.`,
+their overlays run afterwards.
+
+The controller waits for nodes until none has made progress for 45 seconds.
+--timeout does not shorten that.`,
 		Example: `  samara node refresh 'n[001-100]'
   samara node refresh @all`,
 		Args:              cobra.MinimumNArgs(1),

@@ -38,8 +38,8 @@ booted. STATE is the last phase of the node's latest boot, or:
   discovering  the node waits for an unknown machine (see samara node discover)
 
 "ready, degraded" means that the node lacks a mount or an interface, or has a
-failed unit. The reason is truncated. "samara node show", "samara status" and
--o json have all of it.`,
+failed unit. The table truncates the reason. "samara node show", "samara status",
+-o csv and -o json have all of it.`,
 		Example: `  samara node list
   samara node list '@rack3,!n7' -l
   samara node list --fields image,kernel_args,interfaces.*.ip
@@ -67,7 +67,7 @@ failed unit. The reason is truncated. "samara node show", "samara status" and
 		}
 		items := make([]listItem, len(nodes))
 		for i := range nodes {
-			items[i] = nodeItem(&nodes[i], now)
+			items[i] = nodeItem(&nodes[i], now, a.output != "table")
 		}
 		if len(args) == 0 {
 			slices.SortFunc(items, func(a, b listItem) int { return hostlist.Compare(a.name, b.name) })
@@ -85,9 +85,11 @@ failed unit. The reason is truncated. "samara node show", "samara status" and
 	return cmd
 }
 
-func nodeItem(n *api.NodeView, now time.Time) listItem {
+// nodeItem returns a node in a list. Its state has the whole reason if whole is set.
+func nodeItem(n *api.NodeView, now time.Time, whole bool) listItem {
 	values := func(yield func(string, string) bool) { n.Values()(yield) } // which copies the node, and few lists need
-	return listItem{name: n.Name, settings: &n.Settings, values: values, state: nodeStateAndReason(*n, now), running: n.Running.String(), next: n.Next.String(), view: n}
+	return listItem{name: n.Name, settings: &n.Settings, values: values, state: nodeStateAndReason(*n, now, whole),
+		running: n.Running.String(), next: n.Next.String(), view: n}
 }
 
 // image returns the version that a node boots next, after the one that it runs if that is another: "debian:3 -> debian:4".
@@ -122,9 +124,9 @@ func nodeState(n api.NodeView, now time.Time) string {
 // maxReason is the length of a reason in a list.
 const maxReason = 40
 
-// nodeStateAndReason returns a node's state, with the start of what is wrong. The node's name is left out, so that nodes with
-// the same problem share a row.
-func nodeStateAndReason(n api.NodeView, now time.Time) string {
+// nodeStateAndReason returns a node's state, with the start of what is wrong, or the whole of it. The node's name is
+// left out, so that nodes with the same problem share a row.
+func nodeStateAndReason(n api.NodeView, now time.Time, whole bool) string {
 	state, reason := nodeState(n, now), n.Failure
 	if reason == "" && len(n.Warnings) > 0 {
 		reason = n.Warnings[0]
@@ -134,7 +136,11 @@ func nodeStateAndReason(n api.NodeView, now time.Time) string {
 	}
 	if len(n.Degraded) > 0 {
 		state += ", degraded"
-		reason = cmp.Or(n.Failure, n.Degraded[0].String())
+		faults := n.Degraded
+		if !whole {
+			faults = faults[:1]
+		}
+		reason = cmp.Or(n.Failure, strings.Join(mapSlice(faults, fleet.Fault.String), "; "))
 	}
 	if n.Files.Drift != "" {
 		state += ", drifted"
@@ -151,7 +157,10 @@ func nodeStateAndReason(n api.NodeView, now time.Time) string {
 	if rest, ok := strings.CutPrefix(reason, "node "+n.Name); ok {
 		reason = strings.TrimLeft(rest, ": ")
 	}
-	return state + ": " + truncate(reason, maxReason)
+	if !whole {
+		reason = truncate(reason, maxReason)
+	}
+	return state + ": " + reason
 }
 
 // clock formats a time of today.

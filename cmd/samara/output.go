@@ -54,6 +54,12 @@ func (a *app) print(cmd *cobra.Command, r result) error {
 	return err
 }
 
+// printAside writes text that is not the result, such as the plan before a question, to standard error.
+func printAside(cmd *cobra.Command, text string) error {
+	_, err := io.WriteString(cmd.ErrOrStderr(), printableLines(text))
+	return err
+}
+
 // printLine writes one element of a stream to standard output.
 func (a *app) printLine(cmd *cobra.Command, data any, line string) error {
 	if a.output == "json" {

@@ -96,7 +96,7 @@ first node that it concerns, and then asks. --to goes back to an earlier version
 			if o.DryRun || plan.Was == version {
 				return a.print(cmd, result{data: plan, text: formatFileChanges(plan) + formatChange(plan.Change)})
 			}
-			if _, err := fmt.Fprint(cmd.ErrOrStderr(), formatFileChanges(plan), formatChange(plan.Change)); err != nil {
+			if err := printAside(cmd, formatFileChanges(plan)+formatChange(plan.Change)); err != nil {
 				return err
 			}
 			if err := a.confirm(cmd, yes, fmt.Sprintf("switch to overlay version %d", version)); err != nil {

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/power"
 )
@@ -58,7 +60,9 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 			}
 			names := namesOfNodes(nodes)
 			results, err := c.Power(ctx, api.PowerRequest{Nodes: names, Action: action}, bar.update)
-			if err != nil {
+			if errors.Is(err, fleet.ErrUncertain) && action != power.Status {
+				return uncertainPowerError(err, names)
+			} else if err != nil {
 				return err
 			}
 			bar.close()
@@ -73,6 +77,14 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 		cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the nodes, their states and their BMCs, and send nothing")
 	}
 	return cmd
+}
+
+// uncertainPowerError returns the error of an action whose answer was lost. It does not wrap err, which would get the
+// hint for changes of the configuration.
+func uncertainPowerError(err error, nodes []string) error {
+	selection := api.ShellWord(hostlist.Fold(nodes))
+	return fmt.Errorf("%s; it may have taken effect; check with samara power status %s, or samara events %s",
+		err.Error(), selection, selection)
 }
 
 // newPowerTrust returns the command that stores the fingerprints of certificates which are not trusted yet.

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/problem"
 )
@@ -53,6 +54,9 @@ that kind with its fix, also those that the status only counts.`,
 
 func (a *app) problemTable(problems []api.Problem, now time.Time) table {
 	t := table{head: []string{"CODE", "SEVERITY", "SINCE", "SUBJECT", "NODES", "REASON"}}
+	if a.output == "csv" {
+		t.head = append(t.head, "NODE_NAMES")
+	}
 	for _, p := range problems {
 		severity, since := string(p.Severity), ago(p.Since, now)
 		if p.Silence != nil {
@@ -61,7 +65,11 @@ func (a *app) problemTable(problems []api.Problem, now time.Time) table {
 		if a.output == "csv" {
 			since = p.Since.Format(time.RFC3339)
 		}
-		t.add(string(p.Code), severity, since, orDash(p.Subject), fmt.Sprint(len(p.Nodes)), p.What)
+		row := []string{string(p.Code), severity, since, orDash(p.Subject), fmt.Sprint(len(p.Nodes)), p.What}
+		if a.output == "csv" {
+			row = append(row, hostlist.Fold(p.Nodes))
+		}
+		t.add(row...)
 	}
 	return t
 }
@@ -127,6 +135,7 @@ silences.`,
 
 func subjectFlag(cmd *cobra.Command, subject *string) {
 	cmd.Flags().StringVar(subject, "subject", "", "only problems with this `subject`, such as a controller or a rollout")
+	refuseEmpty(cmd, "subject")
 }
 
 func newProblemUnsilence(a *app) *cobra.Command {
@@ -149,7 +158,7 @@ func newProblemUnsilence(a *app) *cobra.Command {
 }
 
 func silenceResult(done api.SilenceChange, action string) result {
-	text := printable(done.Silence.Describe()) + ": " + action
+	text := printable(done.Silence.String()) + ": " + action
 	if done.DryRun {
 		text += " (dry run)"
 	}
@@ -168,10 +177,17 @@ func newProblemSilences(a *app) *cobra.Command {
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
 		silences, err := c.Silences(ctx)
 		t := table{head: []string{"PROBLEM", "UNTIL", "WHO", "REASON"}}
-		for _, s := range silences {
-			t.add(s.Describe(), s.Until.Local().Format(time.DateTime), s.Author, s.Reason)
+		if a.output == "csv" {
+			t.head = append(t.head, "NODE_NAMES")
 		}
-		return result{data: silences, names: mapSlice(silences, fleet.Silence.Describe), table: t}, err
+		for _, s := range silences {
+			row := []string{s.String(), s.Until.Local().Format(time.DateTime), s.Author, s.Reason}
+			if a.output == "csv" {
+				row = append(row, hostlist.Fold(s.Nodes))
+			}
+			t.add(row...)
+		}
+		return result{data: silences, names: mapSlice(silences, fleet.Silence.String), table: t}, err
 	})
 }
 

@@ -96,7 +96,7 @@ func yesFlag(cmd *cobra.Command, yes *bool) {
 	cmd.Flags().BoolVarP(yes, "yes", "y", false, "do not ask for confirmation")
 }
 
-// confirm asks whether to do what, unless yes is set. The question names the context in use.
+// confirm asks whether to do what, unless yes is set. The question and the refusal name the context in use.
 func (a *app) confirm(cmd *cobra.Command, yes bool, what string) error {
 	t, _ := a.target() // connect returns its error
 	return a.confirmAt(cmd, t, yes, what)
@@ -108,18 +108,18 @@ func (a *app) confirmAt(cmd *cobra.Command, t target, yes bool, what string) err
 		return nil
 	}
 	if !a.isTerminal(cmd.InOrStdin()) {
-		return usagef("%s: not confirmed; add --yes", what)
+		return t.inContext(usagef("%s: not confirmed; add --yes", what))
 	}
 	question := what + "? [y/N]"
 	if t.context != "" {
 		question = "context " + t.context + ": " + question
 	}
-	answer, err := newPrompt(cmd.InOrStdin(), cmd.ErrOrStderr()).line(cmd.Context(), question)
+	answer, err := newPrompt(cmd.InOrStdin(), cmd.ErrOrStderr()).line(cmd.Context(), printable(question))
 	if err != nil {
 		return err
 	}
 	if s := strings.ToLower(answer); s != "y" && s != "yes" {
-		return fmt.Errorf("%s: not confirmed; nothing was changed", what)
+		return t.inContext(fmt.Errorf("%s: not confirmed; nothing was changed", what))
 	}
 	return nil
 }

@@ -84,7 +84,9 @@ since "samara node hold". With --reboot they only reboot.`,
 				if plan.Method == fleet.MethodRefresh {
 					verb = "refresh"
 				}
-				cmd.PrintErrln(formatRollout(plan))
+				if err := printAside(cmd, formatRollout(plan)+"\n"); err != nil {
+					return err
+				}
 				nodes, waves := count(countNodes(plan)-len(plan.Off), "node"), count(len(plan.Waves), "wave")
 				what := fmt.Sprintf("%s %s%s in %s", verb, nodes, intoTarget(plan), waves)
 				if err := a.confirm(cmd, false, what); err != nil {
@@ -110,6 +112,7 @@ since "samara node hold". With --reboot they only reboot.`,
 	f.IntVar(&q.WaveSize, "wave", 0, "largest `number` of nodes in a wave; default: a quarter of all")
 	f.StringVar(&q.MaxFailures, "max-failures", "1%", "`number` or percentage of nodes that may fail, in all waves together, before the rollout is paused")
 	f.DurationVar(&q.Timeout, "timeout", 30*time.Minute, "`duration` in which the nodes of a wave must be ready")
+	warnOfEmpty(cmd, "canaries", "revision", "method", "group-by")
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
 	return cmd

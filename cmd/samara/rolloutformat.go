@@ -173,10 +173,10 @@ func abortLines(v api.RolloutView) (lines []string) {
 // formatReasons returns why a rollout is blocked, paused or aborted, and why nodes failed.
 func formatReasons(v api.RolloutView) (text string) {
 	if v.Blocked != "" {
-		text = "\nwarning: " + v.Blocked + "\n"
+		text = "\nwarning: " + printable(v.Blocked) + "\n"
 	}
 	for _, warning := range v.Warnings {
-		text += "\nwarning: " + warning + "\n"
+		text += "\nwarning: " + printable(warning) + "\n"
 	}
 	if v.Reason != "" {
 		text += fmt.Sprintf("\n%s: %s\n", v.State, printable(v.Reason))

@@ -179,10 +179,13 @@ func selectArgs(cmd *cobra.Command, kind string) func(args []string) string {
 		cmd.Flags().BoolVarP(&all, "all", "a", false, "all nodes, as '@all' selects them")
 	}
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if all {
-			return cobra.NoArgs(cmd, args)
+		switch {
+		case !all:
+			return cobra.MinimumNArgs(1)(cmd, args)
+		case len(args) > 0:
+			return fmt.Errorf("--all cannot be combined with names (%s); give one of them", joinArgs(args))
 		}
-		return cobra.MinimumNArgs(1)(cmd, args)
+		return nil
 	}
 	return func(args []string) string {
 		if all {

@@ -102,9 +102,14 @@ const checkAnnotation = "plugin"
 
 // pluginStatus returns the exit status of cmd if it has run as a monitoring plugin. Any other error than a verdict is
 // unknown health, and is printed where monitoring systems read it.
-func pluginStatus(cmd *cobra.Command, err error, stdout io.Writer) (status int, isPlugin bool) {
+func pluginStatus(cmd *cobra.Command, args []string, err error, stdout io.Writer) (status int, isPlugin bool) {
 	f := cmd.Flags().Lookup("check")
-	if err == nil || f == nil || f.Annotations[checkAnnotation] == nil || f.Value.String() != "true" {
+	if err == nil || f == nil || f.Annotations[checkAnnotation] == nil {
+		return 0, false
+	}
+	// Parsing ends at the first wrong flag, which may come before --check.
+	unparsed := !f.Changed && (slices.Contains(args, "--check") || slices.Contains(args, "--check=true"))
+	if f.Value.String() != "true" && !unparsed {
 		return 0, false
 	}
 	v := verdictUnknown

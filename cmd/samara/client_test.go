@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/test/lab/suggested"
+)
+
+// intercept returns e with a socket at which h answers one route, and the controller of e all others.
+func intercept(t *testing.T, e environment, route string, h http.HandlerFunc) environment {
+	t.Helper()
+	socket := e.socket
+	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", socket)
+	}}
+	mux := http.NewServeMux()
+	mux.Handle(route, h)
+	mux.Handle("/", &httputil.ReverseProxy{
+		Transport: transport,
+		Rewrite:   func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", "samara" },
+	})
+	e.socket += "2"
+	l, err := net.Listen("unix", e.socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &http.Server{Handler: mux}
+	go func() { _ = server.Serve(l) }()
+	t.Cleanup(func() {
+		_ = server.Close()
+		transport.CloseIdleConnections()
+	})
+	return e
+}
+
+// answerWith returns a handler that answers with a status and JSON.
+func answerWith(status int, body any) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(status)
+		_ = json.NewEncoder(w).Encode(body)
+	}
+}
+
+func TestWhatIsUnavailableIsNoLostLeader(t *testing.T) {
+	_, e := fakeCluster(t)
+	e = intercept(t, e, "GET /v1/nodes/n1/files/applied", answerWith(http.StatusServiceUnavailable,
+		fleet.Error{Code: "unavailable", Text: "it has not reported files"}))
+	if got, want := runLine(t, e, "overlay diff n1").stderr, "samara: it has not reported files\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestPowerActionWithoutAnswerMayHaveTakenEffect(t *testing.T) {
+	for when, h := range map[string]http.HandlerFunc{
+		"before its answer": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+		"within its answer": func(w http.ResponseWriter, _ *http.Request) {
+			_ = http.NewResponseController(w).Flush()
+			panic(http.ErrAbortHandler)
+		},
+		"in order": answerWith(http.StatusOK, api.ProgressLine[int]{Error: &fleet.Error{Code: "unavailable"}}),
+	} {
+		_, e := fakeCluster(t)
+		mustRun(t, e, "node add n1")
+		dying := intercept(t, e, "POST /v1/power", h)
+		if got := runLine(t, dying, "power status n1"); strings.Contains(got.stderr, "taken effect") {
+			t.Errorf("power status, the controller ends %s: %+v", when, got)
+		}
+		for _, line := range []string{"power on n1", "power off n1 -y", "reboot n1 -y"} {
+			got := runLine(t, dying, line)
+			if got.status != exitFailed || !strings.Contains(got.stderr, "it may have taken effect") {
+				t.Errorf("%s, the controller ends %s: %+v", line, when, got)
+			}
+			try := func(command string) {
+				words, err := suggested.Command(got.stderr, command)
+				if err != nil {
+					t.Fatal(err)
+				}
+				mustRun(t, e, strings.Join(words, " "))
+			}
+			try("samara power status n1")
+			try("samara events n1")
+		}
+	}
+}
+
+func TestPlansPassNoControlCharacters(t *testing.T) {
+	const text = "from a node \x1b[2J"
+	rollout := api.RolloutView{Ready: []int{0}, Blocked: text, Warnings: []string{text}}
+	rollout.Waves = [][]string{{"n1"}}
+	upgrade := api.OverlayUpgrade{Files: []overlay.FileChange{{Path: "/a", Nodes: []string{"n1"}, Diff: text}}}
+	for line, c := range map[string]struct {
+		route string
+		plan  any
+	}{
+		"rollout start --reboot n1": {"POST /v1/rollouts", rollout},
+		"overlay upgrade":           {"POST /v1/cluster/overlay-version", upgrade},
+	} {
+		_, e := fakeCluster(t)
+		got := runLine(t, intercept(t, e, c.route, answerWith(http.StatusOK, c.plan)), line)
+		if !strings.Contains(got.stderr, "from a node") || strings.Contains(got.stderr, "\x1b") {
+			t.Errorf("samara %s: %q, want the plan without control characters", line, got.stderr)
+		}
+	}
+}
+
+func TestCSVIsNotTruncated(t *testing.T) {
+	_, e := fakeCluster(t)
+	mustRun(t, e, "profile add a b c d e f g")
+	n := api.NodeView{}
+	n.Name, n.State = "n1", "ready"
+	n.Degraded = []fleet.Fault{
+		{Kind: "mount", Name: "/home", Reason: "not mounted, since its server does not answer"},
+		{Kind: "unit", Name: "munge.service", Reason: "failed"},
+	}
+	e = intercept(t, e, "GET /v1/nodes", answerWith(http.StatusOK, []api.NodeView{n}))
+	const faults = "its server does not answer; unit munge.service: failed"
+	for line, want := range map[string]string{
+		"node list -o csv":                 faults,
+		"node list -o csv --long":          faults,
+		"node list -o csv --fields state":  faults,
+		"node list -o json --fields state": faults,
+		"history -o csv":                   "a,b,c,d,e,f,g",
+	} {
+		if got := runLine(t, e, line); !strings.Contains(got.out, want) {
+			t.Errorf("samara %s: %+v, want %q", line, got, want)
+		}
+	}
+}
