@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 )
@@ -105,7 +106,10 @@ func nodeProgress(v api.SwarmView, rate string) string {
 	}
 	add(incomplete[api.SwarmFetching], api.SwarmFetching+rate)
 	for _, state := range slices.Sorted(maps.Keys(incomplete)) {
-		if state != api.SwarmFetching {
+		switch {
+		case fleet.Phase(state).Order() >= 0: // the swarm misses reports sooner than a node is silent
+			add(incomplete[state], state+" (report overdue)")
+		case state != api.SwarmFetching:
 			add(incomplete[state], state)
 		}
 	}

@@ -22,6 +22,11 @@ func TestFormatSwarm(t *testing.T) {
 	jobs.Nodes.Paused = 3
 	over, both := one, doneSwarm()
 	over.Nodes.Ended, both.Nodes.Paused, both.Nodes.Ended = 1, 1, 300
+	late := api.SwarmView{Nodes: api.SwarmNodes{Total: 2, Silent: 2}}
+	late.Incomplete = map[string]int{api.StateReady: 1, api.StateSilent: 1}
+	if got, want := nodeProgress(late, ""), "0/2 complete, 1 ready (report overdue), 1 silent"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
 	for what, c := range map[string]struct {
 		v    api.SwarmView
 		want string

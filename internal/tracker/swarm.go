@@ -62,6 +62,10 @@ func (s *Swarms) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
 	v := api.SwarmView{Image: fleet.ImageRef{Name: img.Name, Version: version.Number}, Size: root.Size,
 		Pieces: s.pieces(layer.Torrent)}
 	nodes := s.Tracker.progress(root.Digest, assignedRacks(state, v.Image, s.Ran), now)
+	nodes = slices.DeleteFunc(nodes, func(n nodeProgress) bool {
+		_, exists := state.Node(n.node) // the tracker still has the old names of renamed and deleted nodes
+		return !exists
+	})
 	s.addActivities(state, nodes, now)
 	countNodes(&v, nodes)
 	v.Racks = rackProgress(nodes, root.Size)
@@ -153,12 +157,10 @@ func (s nodeProgress) activityIn(state string, now time.Time) string {
 		return api.SwarmStalled
 	case s.alive:
 		return api.SwarmFetching
-	case phase < 0:
-		return state
-	case phase < fleet.PhaseFirstByte.Order():
+	case phase >= 0 && phase < fleet.PhaseFirstByte.Order():
 		return api.SwarmBooting
 	}
-	return nodestate.StateSilent
+	return state
 }
 
 // countNodes sets the numbers of nodes in each state, their total rate, and the time that is left.
@@ -268,7 +270,7 @@ func stragglerReason(n nodeProgress, median float64, now time.Time) string {
 	case n.failure != "":
 		return "failing: " + n.failure
 	case !n.alive:
-		return "silent for " + seconds(now.Sub(n.lastSeen))
+		return "no report for " + seconds(now.Sub(n.lastSeen))
 	case stuck > starvingAfter && n.swarm.Peers == 0:
 		return fmt.Sprintf("no verified byte for %s, and no peers", seconds(stuck))
 	case stuck > starvingAfter:

@@ -83,15 +83,16 @@ func TestTheViewOfASwarmCountsNodes(t *testing.T) {
 	s.tell(4, 4, func(r *fleet.SwarmReport) { r.Paused = "a job runs" })
 	s.tell(5, 4, func(r *fleet.SwarmReport) { r.Blob = otherImage })
 	s.tell(6, 4, func(r *fleet.SwarmReport) { r.Paused, r.Ended = "seed_after_boot is never", true })
-	s.tell(99, 4) // runs it, though the state does not say so
+	s.tell(99, 4) // the name of a node that was renamed or deleted
 	v = s.view(t)
-	if want := (api.SwarmNodes{Total: 10, Complete: 3, Fetching: 2, Silent: 4, Paused: 1, Ended: 1}); v.Nodes != want {
+	if want := (api.SwarmNodes{Total: 9, Complete: 2, Fetching: 2, Silent: 4, Paused: 1, Ended: 1}); v.Nodes != want {
 		t.Errorf("got %+v, want %+v", v.Nodes, want)
 	}
 	if v.Rate != 2 || v.ETA != 2*time.Second {
 		t.Errorf("two nodes that lack 2 bytes of 4 each and gain one per second: rate %d, %s left", v.Rate, v.ETA)
 	}
-	want := []api.SwarmRack{{Name: "", Nodes: 1}, {Name: "r0", Nodes: 4, Complete: 2, Have: 2.5 / 4}, {Name: "r1", Nodes: 5, Complete: 1, Have: 1.5 / 5}}
+	want := []api.SwarmRack{{Name: "", Nodes: 1}, {Name: "r0", Nodes: 4, Complete: 2, Have: 2.5 / 4},
+		{Name: "r1", Nodes: 4, Have: 0.5 / 4}}
 	if fmt.Sprint(v.Racks) != fmt.Sprint(want) {
 		t.Errorf("got racks %+v, want %+v", v.Racks, want)
 	}
@@ -118,9 +119,10 @@ func TestAViewOfASwarmNamesWhatIncompleteNodesDo(t *testing.T) {
 		"n3": boot(fleet.PhaseFirstByte, time.Minute, "no space left on device"),
 		"n4": boot(fleet.PhaseKernel, 0, ""),
 		"n5": boot(fleet.PhaseReady, time.Hour, ""),
+		"n6": boot(fleet.PhaseReady, 100*time.Second, ""),
 	}
 	v := s.view(t)
-	want := "map[booting:1 failing:1 silent:1 stalled:1 unseen:5]"
+	want := "map[booting:1 failing:1 ready:1 silent:1 stalled:1 unseen:4]"
 	if fmt.Sprint(v.Incomplete) != want || v.Nodes.Silent != 8 || v.Nodes.Fetching != 1 || v.Rate != 0 || v.ETA != 0 {
 		t.Errorf("got %+v, want %s, 8 silent and 1 fetching in Nodes, and neither a rate nor a time", v, want)
 	}
@@ -151,7 +153,7 @@ func TestAViewOfASwarmNamesStragglers(t *testing.T) {
 	for _, g := range s.view(t).Stragglers {
 		why[g.Node] = g.Reason
 	}
-	want := map[string]string{"n7": "no peers", "n9": "silent for 10s", "n8": "slower than half of the others"}
+	want := map[string]string{"n7": "no peers", "n9": "no report for 10s", "n8": "slower than half of the others"}
 	if fmt.Sprint(why) != fmt.Sprint(want) {
 		t.Errorf("got %v, want %v", why, want)
 	}
