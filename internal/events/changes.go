@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // changesOrigin is the origin of changes of the replicated state, which are numbered by their revisions. Each
@@ -30,7 +31,7 @@ func (l *Log) AddChanges(state fleet.State) {
 		if has && !recent {
 			continue
 		}
-		if slices.ContainsFunc(r.Changed, isOfProfile) {
+		if needsEarlierState(r) {
 			if earlier, err := then.At(r.Revision); err == nil { // the history has each of its own revisions
 				then = earlier
 			}
@@ -58,20 +59,31 @@ func (l *Log) AddChanges(state fleet.State) {
 	l.insert(fresh)
 }
 
-func isOfProfile(c fleet.Change) bool { return c.Kind == fleet.ObjectProfile }
+// needsEarlierState reports whether the nodes of a record depend on the configuration of its time.
+func needsEarlierState(r fleet.Record) bool {
+	isShared := func(c fleet.Change) bool { return c.Kind == fleet.ObjectProfile || c.Kind == fleet.ObjectOverlay }
+	o := r.Operation
+	return slices.ContainsFunc(r.Changed, isShared) || o != nil && (o.Kind == string(KindProblem) || replacesImage(*o))
+}
 
-// nodesOf returns the nodes that a record changed, that use a profile that it changed, or whose rollout it is about.
-// then has the profiles of nodes as they were after it.
+// replacesImage reports whether an operation makes another version of an image the current one.
+func replacesImage(o fleet.Operation) bool { return o.Kind == fleet.ObjectImage && o.Was != 0 }
+
+// nodesOf returns the nodes that a record changed, that use a profile, an overlay or the current version of an image
+// that it changed, or whose rollout or silence it is about. then has the configuration as it was after it.
 func nodesOf(r fleet.Record, then fleet.State) []string {
-	var nodes, profiles []string
+	var nodes, profiles, overlays []string
 	for _, c := range r.Changed {
 		switch c.Kind {
 		case fleet.ObjectNode:
 			nodes = append(nodes, c.Name)
 		case fleet.ObjectProfile:
 			profiles = append(profiles, c.Name)
+		case fleet.ObjectOverlay:
+			overlays = append(overlays, c.Name)
 		}
 	}
+	nodes = append(nodes, overlay.NodesUsing(then, overlays)...)
 	if len(profiles) > 0 {
 		nodes = append(nodes, then.NodesUsing(profiles...)...)
 	}
@@ -80,6 +92,21 @@ func nodesOf(r fleet.Record, then fleet.State) []string {
 	case o.Kind == fleet.ObjectNode:
 		list, _, _ := strings.Cut(o.Name, " ") // a long list ends with "and 7 more"
 		nodes = append(nodes, Nodes(list).Names()...)
+	case o.Kind == string(KindProblem): // see fleet.Silence.Describe
+		for _, word := range strings.Split(o.Name, " of ")[1:] {
+			list, _, _ := strings.Cut(word, " ")
+			nodes = append(nodes, slices.DeleteFunc(Nodes(list).Names(), func(name string) bool {
+				_, isNode := then.Node(name)
+				return !isNode
+			})...)
+		}
+	case replacesImage(*o):
+		image, _, _ := strings.Cut(o.Name, ":")
+		for n := range then.ResolveAll() {
+			if n.Image == (fleet.ImageRef{Name: image}) {
+				nodes = append(nodes, n.Name)
+			}
+		}
 	case o.Kind == fleet.ObjectRollout:
 		if one, ok := then.Rollout(o.Name); ok && !one.Started.After(r.At) { // a later one may have taken its name
 			nodes = append(nodes, slices.Concat(one.Waves...)...)

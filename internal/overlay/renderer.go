@@ -25,6 +25,19 @@ func Names(n fleet.Node) []string {
 	return slices.Compact(names)
 }
 
+// NodesUsing returns the nodes that have any of some overlays.
+func NodesUsing(state fleet.State, overlays []string) (nodes []string) {
+	if len(overlays) == 0 {
+		return nil
+	}
+	for n := range state.ResolveAll() {
+		if slices.ContainsFunc(Names(n), func(name string) bool { return slices.Contains(overlays, name) }) {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	return nodes
+}
+
 // A Renderer renders the files of nodes. It keeps the results of templates for as long as what they read does not change. It is for one
 // goroutine.
 type Renderer struct {

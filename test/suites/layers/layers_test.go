@@ -105,7 +105,7 @@ var table = map[string][]string{
 
 	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
 
-	"internal/events": {"fleet", "fleet/hostlist"},
+	"internal/events": {"fleet", "fleet/hostlist", "internal/overlay"},
 
 	"internal/faults": {"fleet"},
 
