@@ -215,6 +215,11 @@ type Boot struct {
 	Previous PhaseEvent `json:"previous,omitzero"`
 	// PreviousFailure is why those boots did not get past it, if an agent reported that.
 	PreviousFailure string `json:"previous_failure,omitempty"`
+
+	// Controllers derive the remaining fields from events, for a node's present boot. They neither save nor send them.
+	PoweredOff   time.Time     `json:"-"` // when a controller switched the machine off, if that is after LastSeen
+	PoweredOffBy string        `json:"-"` // the user who asked for that
+	Unwatched    time.Duration `json:"-"` // how much of the time since LastSeen no controller ran
 }
 
 // A BootMode is how firmware starts a machine. "" is unknown.
@@ -257,6 +262,11 @@ func (b Boot) Reached(p Phase) bool {
 // SilentAfter is the time without a report after which a node is silent.
 const SilentAfter = 5 * time.Minute
 
+// IsSilent reports whether, at a time, the machine was switched off or had sent nothing for SilentAfter.
+func (b Boot) IsSilent(at time.Time) bool {
+	return at.Sub(b.LastSeen) > SilentAfter || !b.PoweredOff.IsZero() && !at.Before(b.PoweredOff)
+}
+
 // ReportsWithin is how long a controller that has just started may not know which nodes run: their agents retry after up to half a minute.
 const ReportsWithin = 45 * time.Second
 
@@ -277,7 +287,8 @@ type PhaseEvent struct {
 
 // A Warning is a reason why a node does not boot, from an unauthenticated request: one that a controller refused, or a report of
 // an agent without a certificate. Anybody on the boot network can send such requests, so that warnings do not change the
-// state of a node whose agent reports.
+// state of a node whose agent reports. A warning about PhasePower is of a running machine whose reports are refused:
+// any new boot ends it.
 type Warning struct {
 	Node   string    `json:"node"`
 	MAC    MAC       `json:"mac"`

@@ -482,3 +482,5 @@ func (m *fakeController) Facts() (problem.Self, []problem.Controller) {
 	status := m.Status()
 	return problem.Self{ID: status.ID, Leader: status.Leader}, nil
 }
+
+func (*fakeController) RecordWarning(fleet.Warning) {}

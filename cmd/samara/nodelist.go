@@ -33,7 +33,7 @@ booted. STATE is the last phase of the node's latest boot, or:
   failing      a step of its boot fails and is retried, or no controller can serve it
   quarantined  it is up and fails a health check
   stuck        its boot makes no progress
-  silent       nothing was received from it for five minutes
+  silent       nothing was received from it for five minutes, or since samara power off
   external     another server boots it (see samara explain)
   discovering  the node waits for an unknown machine (see samara node discover)
 

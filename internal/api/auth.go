@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -277,6 +278,7 @@ func (s *Server) checkNode(r *Request, on route) error {
 		return fmt.Errorf("node %s: %w; if it was deleted, this machine runs on without its configuration: "+
 			"switch it off, or add it as a node and boot it again", r.Name, fleet.ErrNotFound)
 	case n.Created != created:
+		s.warnOfEarlierNode(r, n)
 		return fmt.Errorf("%w: node %s was deleted and added again since this machine booted; boot it again",
 			fleet.ErrStaleBoot, r.Name)
 	case s.isOtherMachine(r, state, n):
@@ -289,4 +291,15 @@ func (s *Server) checkNode(r *Request, on route) error {
 		return nil
 	}
 	return checkExpiry(c.Author, c.certificate, s.Now())
+}
+
+// warnOfEarlierNode records that the sender of r, which has the certificate of an earlier node of n's name, must boot
+// again. Unless it has an address of n, it is another machine and nothing is wrong with n.
+func (s *Server) warnOfEarlierNode(r *Request, n fleet.Node) {
+	isSender := func(i fleet.Interface) bool { return i.IP.IsValid() && i.IP == r.Remote().Addr() }
+	at := slices.IndexFunc(n.Interfaces, func(i fleet.Interface) bool { return i.MAC != fleet.MAC{} })
+	if at >= 0 && slices.ContainsFunc(n.Interfaces, isSender) {
+		reason := "node " + n.Name + " was deleted and added again since its machine booted, so its reports are refused"
+		s.Journal.RecordWarning(fleet.Warning{MAC: n.Interfaces[at].MAC, Phase: fleet.PhasePower, Reason: reason})
+	}
 }

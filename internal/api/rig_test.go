@@ -487,3 +487,5 @@ func (m *memory) MACOfBoot(_, id string) (fleet.MAC, bool) {
 	}
 	return fleet.MAC{}, false
 }
+
+func (m *memory) RecordWarning(fleet.Warning) {}

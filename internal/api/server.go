@@ -218,6 +218,8 @@ type Journal interface {
 	LastImage(node string) fleet.ImageRef
 	// Warnings returns what is wrong with nodes' boots, by the node's name.
 	Warnings() map[string][]fleet.Warning
+	// RecordWarning records a warning about the node that has its MAC.
+	RecordWarning(fleet.Warning)
 }
 
 // ListenSocket creates a Unix socket that only its owner can open, with its directory. It replaces a socket on which no server

@@ -191,7 +191,7 @@ func (m *powerService) reboot(ctx context.Context, state fleet.State, nodes []st
 	results := map[string]power.Result{}
 	waiting := map[string]bool{}
 	for _, name := range nodes {
-		if b := before[name]; b.Reached(fleet.PhaseManifest) && time.Since(b.LastSeen) < fleet.SilentAfter {
+		if b := before[name]; b.Reached(fleet.PhaseManifest) && !b.IsSilent(time.Now()) {
 			waiting[name] = true
 		}
 	}

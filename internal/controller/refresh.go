@@ -156,7 +156,7 @@ func (i *inspector) run(ctx context.Context, job *inspection, nodes []string, pr
 	waiting := map[string]*inspectedNode{}
 	before := i.latest()
 	for _, node := range nodes {
-		if boot := before[node]; boot.Reached(fleet.PhaseSwitched) && time.Since(boot.LastSeen) < fleet.SilentAfter {
+		if boot := before[node]; boot.Reached(fleet.PhaseSwitched) && !boot.IsSilent(time.Now()) {
 			waiting[node] = &inspectedNode{name: node, seen: boot.LastSeen}
 		} else {
 			job.failures = append(job.failures, api.RefreshFailure{Node: node, Reason: job.off})

@@ -15,9 +15,11 @@ type Cause int
 // The causes.
 const (
 	Failing      Cause = iota + 1 // the state StateFailing
+	Refused                       // the same, since controllers refuse the reports of its running machine
 	Stuck                         // the state StateStuck
 	Quarantined                   // the state StateQuarantined
 	Lost                          // the state StateSilent, for less than a day
+	PoweredOff                    // the same, since a controller switched it off
 	Degraded                      // a fleet.Fault
 	Drifted                       // files of overlays have changed; the reason is their paths
 	NoImage                       // what it is to boot does not exist
@@ -124,12 +126,19 @@ func (o Observations) conditions(f nodeObservation, d diagnosis) (all []Conditio
 	if missing != "" {
 		add(NoImage, time.Time{}, QuotedReason(f.node, missing))
 	}
+	obstacle, _ := f.blockingWarning(o.now)
 	switch m, mistaken := o.wrongMACs[name]; {
-	case d.state == StateSilent:
-		if o.now.Sub(d.since) <= switchedOffAfter {
-			add(Lost, d.since, ownReason(name, Names+" stopped reporting: powered off, crashed or disconnected"))
-		}
+	case d.state == StateSilent && f.isOffOnPurpose(o.now):
 		return all
+	case d.state == StateSilent && !f.boot.PoweredOff.IsZero():
+		at := f.boot.PoweredOff.UTC().Format(time.DateTime)
+		add(PoweredOff, d.since, ownReason(name, fmt.Sprintf("powered off by %s at %s UTC", f.boot.PoweredOffBy, at)))
+		return all
+	case d.state == StateSilent:
+		add(Lost, d.since, ownReason(name, Names+" stopped reporting: powered off, crashed or disconnected"))
+		return all
+	case d.state == StateFailing && obstacle.Phase == fleet.PhasePower:
+		add(Refused, d.since, d.reason)
 	case d.state == StateUnseen && mistaken:
 		add(WrongMAC, m.machine.First, QuotedReason(f.node, m.reason(name)))
 	case d.state == StateFailing && d.reason.Text != missing:

@@ -80,7 +80,12 @@ func outdated(state fleet.State, w fleet.Warning) bool {
 
 // reportedLately reports whether the agent did so. Then warnings do not change the state of the node: anybody can cause one.
 func (f nodeObservation) reportedLately(now time.Time) bool {
-	return f.boot.Reached(fleet.PhaseAgent) && now.Sub(f.boot.LastSeen) <= fleet.SilentAfter
+	return f.boot.Reached(fleet.PhaseAgent) && !f.boot.IsSilent(now)
+}
+
+// isOffOnPurpose reports whether controllers have watched the node send nothing for switchedOffAfter.
+func (f nodeObservation) isOffOnPurpose(now time.Time) bool {
+	return now.Sub(f.boot.LastSeen.Add(f.boot.Unwatched)) > switchedOffAfter
 }
 
 // A diagnosis is the state of a node with its reason.
@@ -109,14 +114,16 @@ func (f nodeObservation) diagnose(now time.Time) diagnosis {
 	if own := (fleet.Boot{Phases: b.Phases, LastProgress: b.LastProgress}); b.PreviousFailure != "" && stalled(own.Progress()) {
 		b.Previous, b.PreviousFailure = fleet.PhaseEvent{}, "" // this boot has a problem of its own
 	}
-	at, silent := b.Progress(), now.Sub(b.LastSeen)
+	at := b.Progress()
 	switch last := b.Phases[len(b.Phases)-1]; {
-	case b.Reached(fleet.PhaseAgent) && silent > fleet.SilentAfter, silent > switchedOffAfter:
+	case b.Reached(fleet.PhaseAgent) && b.IsSilent(now), !b.PoweredOff.IsZero(), f.isOffOnPurpose(now):
 		return diagnosis{StateSilent, b.LastSeen, QuotedReason(f.node, b.Failure)}
 	case b.Health.Failure != "" && b.Reached(fleet.PhaseReady): // at some time since, which no phase shows
 		return diagnosis{state: StateQuarantined, reason: f.quarantineReason()}
 	case b.Health.Failure != "":
 		return diagnosis{StateQuarantined, last.At, f.quarantineReason()}
+	case b.Failure != "" && b.Reached(fleet.PhaseReady): // likewise
+		return diagnosis{state: StateFailing, reason: QuotedReason(f.node, b.Failure)}
 	case b.Failure != "":
 		return diagnosis{StateFailing, last.At, QuotedReason(f.node, b.Failure)}
 	case b.LastFailure() != "":

@@ -220,3 +220,13 @@ func TestAQuarantineDoesNotHideAFailingDrain(t *testing.T) {
 		t.Errorf("got %s, %q; want %q", d.state, d.reason.Text, want)
 	}
 }
+
+func TestTheFailureOfANodeThatWasReadyDoesNotDateFromItsBoot(t *testing.T) {
+	failing, quarantined := bootTo(fleet.PhaseReady, time.Minute), bootTo(fleet.PhaseReady, time.Minute)
+	failing.Failure, quarantined.Health.Failure = "drain: exit 1", "no GPU"
+	for state, b := range map[string]fleet.Boot{StateFailing: failing, StateQuarantined: quarantined} {
+		if d := (nodeObservation{boot: b}).diagnose(diagnosed); d.state != state || !d.since.IsZero() {
+			t.Errorf("got %+v, want %s without a time", d, state)
+		}
+	}
+}

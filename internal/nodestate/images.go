@@ -10,7 +10,7 @@ import (
 
 // Running returns the image version that a node runs or is booting; none if its agent does not report.
 func Running(b fleet.Boot, now time.Time) fleet.ImageRef {
-	if now.Sub(b.LastSeen) > fleet.SilentAfter {
+	if b.IsSilent(now) {
 		return fleet.ImageRef{}
 	}
 	return b.Image

@@ -19,7 +19,7 @@ const (
 	StateUnseen  = "unseen"  // no controller has ever seen it
 	StateFailing = "failing" // a step of its boot fails and is being retried, or a controller does not serve it
 	StateStuck   = "stuck"   // its boot has made no progress for longer than a slow machine needs
-	StateSilent  = "silent"  // it has not reported for fleet.SilentAfter
+	StateSilent  = "silent"  // it has not reported for fleet.SilentAfter, or since a controller switched it off
 	StateReady   = string(fleet.PhaseReady)
 
 	StateQuarantined = "quarantined" // it is up and fails a health check: jobs must not run there

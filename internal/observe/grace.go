@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -45,4 +46,43 @@ func (g grace) apply(b *fleet.Boot, now time.Time) {
 	if g.started.Sub(served) > fleet.ReportsWithin && !b.Reached(fleet.PhaseReady) {
 		b.LastProgress = now.Add(-max(served.Sub(b.Progress().At), 0))
 	}
+}
+
+// An Outage is a time in which no controller ran.
+type Outage struct{ From, To time.Time }
+
+// Outage returns the outage that the start of this controller ended, if there was one longer than fleet.SilentAfter.
+// Until fleet.ReportsWithin after the start, another controller may still turn out to have run.
+func (j *Journal) Outage() (Outage, bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.grace.outage()
+}
+
+func (g grace) outage() (Outage, bool) {
+	return Outage{g.watched, g.started}, !g.watched.IsZero() && g.started.Sub(g.watched) > fleet.SilentAfter
+}
+
+// RecordOutage records what Outage has returned to any controller. Like RecordPowerOff, it is called for events.
+func (j *Journal) RecordOutage(o Outage) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.outages = append(j.outages, o)
+	slices.SortFunc(j.outages, func(a, b Outage) int { return a.From.Compare(b.From) })
+}
+
+// unwatchedSince returns for how long no controller ran after a time. Outages may overlap. The caller holds j.mu.
+func (j *Journal) unwatchedSince(t time.Time) (total time.Duration) {
+	add := func(o Outage) {
+		if o.To.After(t) {
+			total, t = total+min(o.To.Sub(t), o.To.Sub(o.From)), o.To
+		}
+	}
+	for _, o := range j.outages {
+		add(o)
+	}
+	if own, was := j.grace.outage(); was {
+		add(own)
+	}
+	return total
 }

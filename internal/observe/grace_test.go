@@ -100,3 +100,15 @@ func TestAControllerThatJoinsSharesTheGrace(t *testing.T) {
 		t.Error("the node is silent before it had the time to report")
 	}
 }
+
+func TestOutagesCountOnceAndOnlyAfterTheLastReport(t *testing.T) {
+	j, now := newJournal()
+	bootUp(j, now, testMAC, "b1")
+	at := func(hours time.Duration) time.Time { return j.Present("n1").LastSeen.Add(hours * time.Hour) }
+	for _, o := range []Outage{{at(11), at(20)}, {at(-9), at(-5)}, {at(10), at(19)}, {at(30), at(31)}} {
+		j.RecordOutage(o)
+	}
+	if got := j.Present("n1").Unwatched; got != 11*time.Hour {
+		t.Errorf("got %s, want 11h", got)
+	}
+}

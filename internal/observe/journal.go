@@ -37,6 +37,8 @@ type Journal struct {
 	changed  chan struct{} // closed at the next one
 	unsaved  unsaved
 	grace    grace
+	off      map[string]powerOff // the last one, by node
+	outages  []Outage            // by their start
 }
 
 // A boot is the record of one boot of one node.
@@ -57,7 +59,8 @@ type warning struct {
 // New returns an empty journal. nodeOf names the node that has a MAC now; now is the clock.
 func New(nodeOf func(fleet.MAC) (string, bool), now func() time.Time) *Journal {
 	return &Journal{nodeOf: nodeOf, now: now, boots: map[string][]*boot{}, warnings: map[string][]warning{}, unknown: map[fleet.MAC]machine{},
-		changed: make(chan struct{}), unsaved: unsaved{nodes: map[string]bool{}}, grace: grace{started: now()}}
+		changed: make(chan struct{}), unsaved: unsaved{nodes: map[string]bool{}}, grace: grace{started: now()},
+		off: map[string]powerOff{}}
 }
 
 // nextChange returns the number of a new observation, and wakes Since. The caller holds j.mu.
@@ -112,6 +115,26 @@ func (j *Journal) RecordPower(mac fleet.MAC, at time.Time, progress string) (wai
 	return !b.Reached(fleet.PhaseDHCP) && i == len(boots)-1
 }
 
+// A powerOff is when a controller switched a machine off, and for whom.
+type powerOff struct {
+	at   time.Time
+	user string
+}
+
+// RecordPowerOff records that the machines of nodes were confirmed to be off at a time. That ends their boots, unless
+// they send something later. The journal neither saves nor exchanges this: each controller takes it from its events.
+func (j *Journal) RecordPowerOff(nodes []string, at time.Time, user string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	now := j.now()
+	at = now.Add(min(at.Sub(now), 0)) // with a monotonic reading, and not ahead of this controller's clock
+	for _, node := range nodes {
+		if at.After(j.off[node].at) {
+			j.off[node] = powerOff{at, user}
+		}
+	}
+}
+
 // RecordTransferProgress records that the machine with that MAC receives more of a kernel or an initramfs.
 func (j *Journal) RecordTransferProgress(mac fleet.MAC) {
 	node, ok := j.nodeOf(mac)
@@ -164,8 +187,8 @@ func (j *Journal) Warnings() map[string][]fleet.Warning {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	all := make(map[string][]fleet.Warning, len(j.warnings))
-	for node, list := range j.warnings {
-		if inForce := warningsInForce(list); len(inForce) > 0 {
+	for node := range j.warnings {
+		if inForce := j.warningsInForce(node); len(inForce) > 0 {
 			all[node] = inForce
 		}
 	}
@@ -176,13 +199,14 @@ func (j *Journal) Warnings() map[string][]fleet.Warning {
 func (j *Journal) WarningsOf(node string) []fleet.Warning {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return warningsInForce(j.warnings[node])
+	return j.warningsInForce(node)
 }
 
-// warningsInForce returns the warnings that were not withdrawn.
-func warningsInForce(list []warning) (inForce []fleet.Warning) {
-	for _, w := range list {
-		if w.Reason != "" {
+// warningsInForce returns the warnings of a node that were not withdrawn, nor ended by switching it off. The caller
+// holds j.mu.
+func (j *Journal) warningsInForce(node string) (inForce []fleet.Warning) {
+	for _, w := range j.warnings[node] {
+		if w.Reason != "" && w.At.After(j.off[node].at) {
 			inForce = append(inForce, w.Warning)
 		}
 	}
@@ -418,7 +442,7 @@ func (j *Journal) Bans() map[netip.Addr]int {
 	nodes, now := map[netip.Addr]int{}, j.now()
 	for _, boots := range j.boots {
 		banned := presentBoot(boots).Swarm.BannedPeers
-		if len(banned) > 0 && now.Sub(j.present(boots, now).LastSeen) <= fleet.SilentAfter {
+		if len(banned) > 0 && !j.present(boots, now).IsSilent(now) {
 			for _, a := range banned {
 				nodes[a.Unmap()]++
 			}
@@ -449,7 +473,12 @@ func (j *Journal) present(boots []*boot, now time.Time) fleet.Boot {
 	for _, other := range slices.Backward(boots) {
 		b.Health.Hardware = cmp.Or(b.Health.Hardware, other.Health.Hardware)
 	}
-	j.grace.apply(&b, now)
+	if off := j.off[b.Node]; off.at.After(b.LastSeen) {
+		b.PoweredOff, b.PoweredOffBy = off.at, off.user
+	} else {
+		j.grace.apply(&b, now)
+	}
+	b.Unwatched = j.unwatchedSince(b.LastSeen)
 	return b
 }
 

@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -13,24 +14,37 @@ func (j *Journal) Reconcile(exists func(node string) bool) {
 	j.mu.Lock()
 	nodes := j.nodes()
 	j.mu.Unlock()
-	var moved Updates
+	moved := strays{off: map[string]powerOff{}}
 	for _, node := range nodes {
 		j.removeStrays(node, exists, &moved)
 	}
-	j.Merge(moved) // at the end, since two nodes may have swapped their machines
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.merge(moved.Updates) // at the end, since two nodes may have swapped their machines
+	maps.Copy(j.off, moved.off)
+}
+
+// strays are records that move to other nodes.
+type strays struct {
+	Updates
+	off map[string]powerOff
 }
 
 // removeStrays removes the records of a node that are not about its machine, and adds them to moved under the name of
 // the node that has their MAC.
-func (j *Journal) removeStrays(node string, exists func(string) bool, moved *Updates) {
+func (j *Journal) removeStrays(node string, exists func(string) bool, moved *strays) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	off := j.off[node]
 	isStray := func(mac fleet.MAC, name *string) bool {
 		owner, _ := j.nodeOf(mac)
 		if owner == node || mac == (fleet.MAC{}) && exists(node) {
 			return false
 		}
 		*name = owner
+		if delete(j.off, node); owner != "" {
+			moved.off[owner] = off
+		}
 		j.markChanged(node)
 		return true
 	}

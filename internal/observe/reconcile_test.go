@@ -74,3 +74,16 @@ func TestHardwareOutlastsBootsThatFail(t *testing.T) {
 		}
 	}
 }
+
+func TestAMachineThatWasSwitchedOffStaysOffUnderANewName(t *testing.T) {
+	j, now := newJournal()
+	bootUp(j, now, testMAC, "b1")
+	j.RecordWarning(fleet.Warning{MAC: testMAC, Phase: fleet.PhasePower, Reason: "refused"})
+	*now = now.Add(time.Second)
+	j.RecordPowerOff([]string{"n1"}, *now, "mia")
+	j.nodeOf = func(fleet.MAC) (string, bool) { return "login1", true }
+	j.Reconcile(func(string) bool { return true })
+	if b := j.Present("login1"); !b.IsSilent(*now) || b.PoweredOffBy != "mia" || len(j.Warnings()) > 0 {
+		t.Errorf("got %+v with the warnings %v, want it off and without any", b, j.Warnings())
+	}
+}

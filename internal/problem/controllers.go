@@ -34,6 +34,15 @@ type Self struct {
 type ImageFault struct {
 	Image fleet.ImageRef
 	Err   error
+
+	Pending bool // the blob is missing, and nothing shows that it cannot be fetched
+}
+
+// isBeingFetched reports whether a fault ends by itself, since another controller has all blobs.
+func (f Facts) isBeingFetched(fault ImageFault) bool {
+	return fault.Pending && slices.ContainsFunc(f.Controllers, func(c Controller) bool {
+		return c.ID != f.Self.ID && c.Alive && c.BlobsMissing+c.BlobsCorrupt == 0
+	})
 }
 
 // A Controller is one controller as the one that checks sees it.
@@ -130,6 +139,14 @@ func blobsMissing(c Controller, self string) (what, fix string) {
 	return "", ""
 }
 
+// anyBlobsMissing includes the controller that checks while it fetches blobs, which imageUnavailable leaves out.
+func anyBlobsMissing(f Facts) []finding {
+	if slices.ContainsFunc(f.Self.Images, f.isBeingFetched) {
+		f.Self.ID = ""
+	}
+	return controllers(blobsMissing)(f)
+}
+
 // A Quorum counts the controllers that elect the leader.
 type Quorum struct {
 	Voters   int `json:"voters"`
@@ -219,8 +236,10 @@ func diskLow(f Facts) (all []finding) {
 	return all
 }
 
+// imageUnavailable names the first faulty blob of each image version.
 func imageUnavailable(f Facts) (all []finding) {
-	for _, fault := range f.Self.Images {
+	faults := slices.DeleteFunc(slices.Clone(f.Self.Images), f.isBeingFetched)
+	for _, fault := range slices.CompactFunc(faults, func(a, b ImageFault) bool { return a.Image == b.Image }) {
 		_, v, _ := f.State.ImageVersion(fault.Image)
 		source := v.Source
 		if source == "" || strings.Contains(source, " ") { // such as "standard input", which cannot be read again

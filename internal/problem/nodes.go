@@ -15,10 +15,13 @@ import (
 const (
 	fixImage       = "choose an image and a kernel that samara image list shows, or import the image"
 	fixFailing     = "remove the cause; the node retries by itself"
+	fixRefused     = "boot it again, on the node itself or with: samara power cycle {nodes}"
 	fixStuck       = "remove the cause, then reset the machine: samara power cycle {nodes}"
 	fixQuarantined = "repair the node, or correct what it must pass"
-	fixSilent      = "see the console, and the link to the controllers; to boot it again: samara power cycle {nodes}; " +
-		"after a day without a report, a node counts as powered off on purpose"
+	fixSilent      = "see the console, and the link to the controllers; to boot it again: samara power cycle {nodes}" +
+		silentLasts
+	fixOff       = "to boot it again: samara power on {nodes}" + silentLasts
+	silentLasts  = "; after a day without a report, a node counts as powered off on purpose"
 	fixDegraded  = "repair it on the node, which notices that by itself; or boot it again: samara reboot {nodes}"
 	fixStale     = "correct the overlay; the node then fetches its files by itself"
 	fixAgent     = "samara reboot {nodes}"
@@ -31,6 +34,14 @@ const (
 // nodes returns the check for conditions of one cause.
 func nodes(cause nodestate.Cause, fix string) func(Facts) []finding {
 	return func(f Facts) []finding { return ofConditions(f.Nodes.Conditions[cause], fix) }
+}
+
+func nodeFailing(f Facts) []finding {
+	return append(nodes(nodestate.Failing, fixFailing)(f), nodes(nodestate.Refused, fixRefused)(f)...)
+}
+
+func nodeSilent(f Facts) []finding {
+	return append(nodes(nodestate.Lost, fixSilent)(f), nodes(nodestate.PoweredOff, fixOff)(f)...)
 }
 
 // ofConditions returns the findings of conditions. Each reason begins with its nodes.

@@ -5,6 +5,7 @@ package problem
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -202,17 +203,21 @@ func (g alike) problem(secrets bool) Problem {
 	case len(nodes) == 1 && g.what.Text != "":
 		what = g.what.Text
 	}
-	names := fleet.FoldNames(nodes)
+	names, argument := fleet.FoldNames(nodes), rules.NodesArgument(nodes)
+	what = commandOnNodes.ReplaceAllString(what, "${1}"+argument)
 	return Problem{
 		Code:    g.code,
 		Subject: g.subject,
 		Nodes:   nodes,
 		Since:   g.since.UTC(),
 		What:    strings.NewReplacer(nodestate.Names, names, nodeRange, fleet.NodeRange(nodes)).Replace(what),
-		Fix:     strings.ReplaceAll(g.fix, nodestate.Names, rules.NodesArgument(nodes)),
+		Fix:     strings.ReplaceAll(g.fix, nodestate.Names, argument),
 		Silence: g.silence,
 	}
 }
+
+// commandOnNodes matches a command in a reason, up to the nodes that are its argument.
+var commandOnNodes = regexp.MustCompile(`(samara (?:[a-z-]+ )+)` + regexp.QuoteMeta(nodestate.Names))
 
 // nodeRange stands in a reason for "node n1" or "nodes n[1-4]".
 const nodeRange = "{node range}"

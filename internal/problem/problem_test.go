@@ -192,3 +192,36 @@ func TestReferenceOfProblemCodes(t *testing.T) {
 	}
 	record.CheckSection(t, "troubleshooting.md", table)
 }
+
+func TestCommandsInReasonsQuoteTheirNodes(t *testing.T) {
+	f := healthy(t, 0)
+	for _, name := range []string{"n1", "n2"} {
+		f.fail(nodestate.NoImage, fmt.Sprintf("node %s has none; samara node set %[1]s --image NAME", name), name)
+	}
+	const want = "node n[1-2] has none; samara node set 'n[1-2]' --image NAME"
+	if got := Check(f).Problems(Query{}); len(got) != 1 || got[0].What != want {
+		t.Errorf("got %v, want %q", got, want)
+	}
+}
+
+func TestAnImageIsUnavailableOnceAndNotWhileItIsFetched(t *testing.T) {
+	for what, c := range map[string]struct {
+		pending    bool
+		otherLacks int
+		want       string
+	}{
+		"another controller has it": {true, 0, "blobs-missing[]"},
+		"it cannot be fetched":      {false, 0, "image-unavailable[]"},
+		"the other lacks blobs too": {true, 1, "image-unavailable[] blobs-missing[]"},
+	} {
+		f := healthy(t, 0)
+		f.Controllers[0].BlobsMissing, f.Controllers[1].BlobsMissing = 3, c.otherLacks
+		for i := range 3 {
+			fault := ImageFault{fleet.ImageRef{Name: "os", Version: 1}, fmt.Errorf("no blob %d", i), c.pending}
+			f.Self.Images = append(f.Self.Images, fault)
+		}
+		if got := outline(Check(f).Problems(Query{})); got != c.want {
+			t.Errorf("%s: got %s, want %s", what, got, c.want)
+		}
+	}
+}

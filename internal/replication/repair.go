@@ -291,8 +291,8 @@ func (m *Manager) Faults() (all []problem.ImageFault) {
 		for _, v := range img.Versions {
 			ref := fleet.ImageRef{Name: img.Name, Version: v.Number}
 			for _, b := range v.Blobs() {
-				if err := m.faultOf(b.Digest, unseeded[b.Digest]); err != nil {
-					all = append(all, problem.ImageFault{Image: ref, Err: err})
+				if pending, err := m.faultOf(b.Digest, unseeded[b.Digest]); err != nil {
+					all = append(all, problem.ImageFault{Image: ref, Err: err, Pending: pending})
 				}
 			}
 		}
@@ -300,18 +300,20 @@ func (m *Manager) Faults() (all []problem.ImageFault) {
 	return all
 }
 
-// faultOf returns what is wrong with a blob: its fault, or else why it is not seeded.
-func (m *Manager) faultOf(d fleet.Digest, unseeded error) error {
+// faultOf returns what is wrong with a blob: its fault, or else why it is not seeded. See problem.ImageFault for
+// pending.
+func (m *Manager) faultOf(d fleet.Digest, unseeded error) (pending bool, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.faults[d]
 	switch {
 	case f == nil:
-		return unseeded
+		return false, unseeded
 	case f.fetchErr != nil:
-		return fmt.Errorf("%w; it could not be fetched: %w", f.err, f.fetchErr)
+		awaitsTorrent := !f.corrupt && errors.Is(f.fetchErr, fs.ErrNotExist)
+		return awaitsTorrent, fmt.Errorf("%w; it could not be fetched: %w", f.err, f.fetchErr)
 	}
-	return f.err
+	return !f.corrupt, f.err
 }
 
 // scrub verifies every blob that the state names, soon after the start and then daily, until ctx ends. It reads at the lowest

@@ -11,7 +11,7 @@ import (
 )
 
 // reports is whether a node has reported lately. Otherwise it is off, as far as controllers know.
-func reports(b fleet.Boot, now time.Time) bool { return now.Sub(b.LastSeen) <= fleet.SilentAfter }
+func reports(b fleet.Boot, now time.Time) bool { return !b.IsSilent(now) }
 
 // isOn reports whether a node of a wave, from 0, reports, or is silent only since the present wave rebooted it.
 func isOn(r fleet.Rollout, wave int, b fleet.Boot, now time.Time) bool {

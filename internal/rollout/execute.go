@@ -163,7 +163,7 @@ func countEarlierWaves(one fleet.Rollout, state fleet.State, latest map[string]f
 	for i, wave := range one.Waves[:one.Wave()-1] {
 		for _, node := range wave {
 			switch b := latest[node]; {
-			case one.Failed[node] != "" || now.Sub(b.LastSeen) > fleet.SilentAfter:
+			case one.Failed[node] != "" || b.IsSilent(now):
 			case b.Draining:
 				count.busy++
 			case !state.Updated(one, i, b):
@@ -207,7 +207,7 @@ func (w *Wave) isOff(node string, b fleet.Boot, one fleet.Rollout, now time.Time
 	if len(one.Undoes) > 0 {
 		began = one.Undoes[one.Wave()-1]
 	}
-	return began.Sub(b.LastSeen) > fleet.SilentAfter
+	return b.IsSilent(began)
 }
 
 // failure returns why a node failed, or "". has is whether this boot is what the rollout wants.
@@ -224,7 +224,7 @@ func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, n
 		return b.Files.Failure
 	case has && harmed != "":
 		return harmed
-	case has && b.Reached(fleet.PhaseReady) && now.Sub(b.LastSeen) > fleet.SilentAfter:
+	case has && b.Reached(fleet.PhaseReady) && b.IsSilent(now):
 		return "it was ready, and stopped reporting"
 	case has && b.Reached(fleet.PhaseReady):
 		return ""
