@@ -161,6 +161,9 @@ func formatChange(ch api.Change) string {
 		}
 	}
 	b.WriteString(formatSeries(ch.Series))
+	if len(ch.OverlayNodes) > 0 {
+		fmt.Fprintf(&b, "nodes with a changed overlay: %s\n", hostlist.Fold(ch.OverlayNodes))
+	}
 	needs := nodeNeeds(ch)
 	if nodes := needs[fleet.NeedsReboot.String()]; len(nodes) > 0 {
 		fmt.Fprintf(&b, "reboot required: %s\n", hostlist.Fold(nodes))

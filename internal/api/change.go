@@ -6,7 +6,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlaydiff"
+	"github.com/samara-hpc/samara/internal/patch"
 	"github.com/samara-hpc/samara/internal/problem"
 )
 
@@ -25,6 +27,8 @@ type Change struct {
 
 	// NotRunning are the affected nodes that do not run. They get the change when they boot.
 	NotRunning []string `json:"not_running,omitempty"`
+
+	OverlayNodes []string `json:"overlay_nodes,omitempty"` // that have an overlay among the changes
 
 	Series []Series `json:"series,omitempty"` // addresses that were counted up
 }
@@ -78,6 +82,18 @@ func (c *comparer) change(command fleet.Command) Change {
 	done.Warnings = append(done.Warnings, by.BootWarnings(changed, effects)...)
 	done.Warnings = append(done.Warnings, by.ExclusionWarnings(changed, effects)...)
 	done.Warnings = append(done.Warnings, by.HoldWarnings(changed)...)
+	_, had := c.before.Profile(patch.DefaultProfile)
+	if _, has := c.after.Profile(patch.DefaultProfile); had && !has {
+		done.Warnings = append(done.Warnings, "without the profile "+patch.DefaultProfile+
+			", nodes that are added get no profile unless --profile names one")
+	}
+	var overlays []string
+	for _, d := range changed {
+		if d.Kind == fleet.ObjectOverlay {
+			overlays = append(overlays, d.Name)
+		}
+	}
+	done.OverlayNodes = overlay.NodesUsing(c.after, overlays)
 	done.NotRunning = c.notRunning(changed, effects)
 	if done.Held = by.HeldNodes(changed, effects); len(done.Held) > 0 {
 		done.Warnings = append(done.Warnings, problem.HeldWarning(done.Held))

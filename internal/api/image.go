@@ -82,19 +82,23 @@ func (s *Server) deleteImage(ctx context.Context, r *Request, _ None) (Change, e
 	if err != nil {
 		return Change{}, err
 	}
-	if !force && len(r.State.NodesBooting(ref)) == 0 { // else the state rejects it
-		var nodes []string
-		running := s.running()
-		for n := range r.State.Nodes() {
-			if nodestate.Matches(ref, running(n.Name)) {
-				nodes = append(nodes, n.Name)
-			}
-		}
-		if len(nodes) > 0 {
-			return Change{}, fmt.Errorf("image %s: %w by %s, which run it now; boot them into another image first, or add --force", ref, fleet.ErrInUse, fleet.NodeRange(nodes))
+	var nodes []string
+	running := s.running()
+	for n := range r.State.Nodes() {
+		if nodestate.Matches(ref, running(n.Name)) {
+			nodes = append(nodes, n.Name)
 		}
 	}
-	return s.Change(ctx, r, fleet.DeleteImage{Image: ref.Name, Version: ref.Version, Force: force})
+	if len(nodes) > 0 && !force && len(r.State.NodesBooting(ref)) == 0 { // the state rejects it if nodes boot it
+		return Change{}, fmt.Errorf("image %s: %w by %s, which run it now; boot them into another image first, "+
+			"or add --force", ref, fleet.ErrInUse, fleet.NodeRange(nodes))
+	}
+	done, err := s.Change(ctx, r, fleet.DeleteImage{Image: ref.Name, Version: ref.Version, Force: force})
+	if err == nil && len(nodes) > 0 {
+		done.Warnings = append(done.Warnings, fmt.Sprintf("%s: running image %s now; such a node keeps running, "+
+			"and cannot boot that image again", fleet.FoldNames(nodes), ref))
+	}
+	return done, err
 }
 
 // An ImageView is an image, and the nodes that run it or boot it next.

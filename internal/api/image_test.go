@@ -142,7 +142,7 @@ func TestChangesWarnOfKernelsThatAreNotThere(t *testing.T) {
 	asks := func(name, kernel string) fleet.Node {
 		return fleet.Node{Name: name, Settings: fleet.Settings{Image: fleet.ImageRef{Name: "two"}, KernelVersion: kernel}}
 	}
-	want := []string{"node n[2-3] cannot boot: image two:1: kernel 5: not found; it has 6.12, 6.1; samara node set n[2-3] --kernelversion RELEASE"}
+	want := []string{"node n[2-3] cannot boot: image two:1: kernel 5: not found; it has 6.12, 6.1; samara node set 'n[2-3]' --kernelversion RELEASE"}
 	for _, dry := range []bool{true, false} {
 		got, err := c.Edit(t.Context(), putNodes(asks("n2", "5"), asks("n3", "5"), asks("n4", "6.1"), asks("n5", "")), ChangeOptions{DryRun: dry})
 		if err != nil || !slices.Equal(got.Warnings, want) {
@@ -160,7 +160,7 @@ func TestNodesWhoseImageIsGoneAreNamed(t *testing.T) {
 	c := rig.local(t)
 	boots := fleet.Settings{Image: fleet.ImageRef{Name: "debian"}}
 	propose(t, rig.memory, putNodes(fleet.Node{Name: "n2", Settings: boots}, fleet.Node{Name: "n3", Settings: boots}, fleet.Node{Name: "n4"}))
-	want := []string{`node n[2-3] cannot boot: image "debian": not found; samara node set n[2-3] --image NAME`}
+	want := []string{`node n[2-3] cannot boot: image "debian": not found; samara node set 'n[2-3]' --image NAME`}
 	for _, dry := range []bool{true, false} {
 		got, err := c.DeleteImage(t.Context(), fleet.ImageRef{Name: "debian"}, true, ChangeOptions{DryRun: dry})
 		if err != nil || !slices.Equal(got.Warnings, want) {
@@ -383,5 +383,14 @@ func TestANodeThatHasBootedAndLostItsImageIsAProblem(t *testing.T) {
 	problems, err := rig.local(t).Problems(t.Context(), "image-missing", false)
 	if err != nil || len(problems) != 1 || !slices.Equal(problems[0].Nodes, []string{"n1"}) {
 		t.Errorf("got %v, %v; want n1, and not the node that never booted", problems, err)
+	}
+}
+
+func TestAForcedDeleteNamesTheNodesThatRunTheImage(t *testing.T) {
+	rig := newRig(t)
+	rig.latest["n1"] = fleet.Boot{Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: time.Now()}
+	got, err := rig.local(t).DeleteImage(t.Context(), fleet.ImageRef{Name: "debian"}, true, ChangeOptions{DryRun: true})
+	if err != nil || len(got.Warnings) != 1 || !strings.HasPrefix(got.Warnings[0], "n1: running image debian now") {
+		t.Errorf("got %q, %v; want a warning about n1", got.Warnings, err)
 	}
 }

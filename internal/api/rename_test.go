@@ -1,9 +1,11 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -167,13 +169,26 @@ func TestChangesNameWhatFollowsForNodes(t *testing.T) {
 			"n2 can no longer boot"},
 		"no MAC address": {Patch{Select: "n2", Set: []FieldValue{{Field: "interfaces.default.mac"}}},
 			"n2 can no longer boot"},
+		"no netboot": {Patch{Select: "n2", Set: []FieldValue{{Field: "netboot", Value: "false"}}},
+			"n2 will no longer be booted by controllers"},
+		"another address": {Patch{Select: "n2", Set: []FieldValue{{Field: "interfaces.default.ip", Value: "10.1.0.99"}}},
+			""},
+		"no DHCP": {Patch{Kind: fleet.ObjectNetwork, Select: "boot", Set: []FieldValue{{Field: "dhcp", Value: "off"}}},
+			"n2 will get no DHCP answer"},
+		"proxy": {Patch{Kind: fleet.ObjectNetwork, Select: "boot", Set: []FieldValue{{Field: "dhcp", Value: "proxy"}}},
+			""},
+		"rename of the default profile": {Patch{Kind: fleet.ObjectProfile, Select: "default", Rename: "std"},
+			"without the profile default"},
+		"no default profile": {Patch{Kind: fleet.ObjectProfile, Select: "default", Delete: true},
+			"without the profile default"},
 	} {
 		r := newRenameRig(t)
 		n2 := nodeOfMachine("n2", 2, "10.1.0.12")
 		n2.Image = fleet.ImageRef{Name: "debian"}
 		r.edit(fleet.Put(n2))
+		r.edit(fleet.Put(fleet.Profile{Name: "default"}))
 		r.latest["n1"] = fleet.Boot{Node: "n1", Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: time.Now()}
-		c.patch.Kind = fleet.ObjectNode
+		c.patch.Kind = cmp.Or(c.patch.Kind, fleet.ObjectNode)
 		for _, dry := range []bool{true, false} {
 			done, err := r.local(t).Patch(t.Context(), c.patch, ChangeOptions{DryRun: dry})
 			got := strings.Join(done.Warnings, "\n")
@@ -225,5 +240,48 @@ func TestNodeOfAnUnfinishedRolloutIsNotRenamed(t *testing.T) {
 	}
 	if err := rename("n1", "login1"); err != nil {
 		t.Errorf("after the abort: %v", err)
+	}
+}
+
+func TestANodeThatControllersStopBootingNeedsNoReboot(t *testing.T) {
+	p := Patch{Kind: fleet.ObjectNode, Select: "n1", Set: []FieldValue{{Field: "netboot", Value: "false"}}}
+	done, err := newRig(t).local(t).Patch(t.Context(), p, ChangeOptions{DryRun: true})
+	if err != nil || done.Changed[0].Fields[0].Needs != "" {
+		t.Errorf("got %+v, %v; want a field without needs", done.Changed, err)
+	}
+}
+
+func TestAChangeOfAnOverlayNamesItsNodes(t *testing.T) {
+	r := newRig(t)
+	propose(t, r.memory, fleet.Put(fleet.Overlay{Name: "site"}),
+		fleet.Put(fleet.Node{Name: "n2", Settings: fleet.Settings{RuntimeOverlays: []string{"site"}}}))
+	edit := fleet.Put(fleet.Overlay{Name: "site", OnChange: "true"})
+	done, err := r.local(t).Edit(t.Context(), edit, ChangeOptions{DryRun: true})
+	if err != nil || !slices.Equal(done.OverlayNodes, []string{"n2"}) {
+		t.Errorf("got %v, %v; want n2", done.OverlayNodes, err)
+	}
+}
+
+func TestARefusedReportIsAProblemOfItsOwnNodeUntilItBoots(t *testing.T) {
+	for address, want := range map[string]int{"10.1.0.13": 1, "10.1.0.11": 0} { // of the sender
+		n := nodeOfMachine("n3", 3, "10.1.0.13")
+		journal := observe.New(func(m fleet.MAC) (string, bool) { return n.Name, m == n.Interfaces[0].MAC }, time.Now)
+		r := newRig(t, func(c *Config) { c.Journal = journal })
+		propose(t, r.memory, fleet.Put(n))
+		first, _ := r.State().Node(n.Name)
+		report := &Request{Request: &http.Request{RemoteAddr: address + ":900"}}
+		report.Name, report.Boot = n.Name, identity.Boot{Created: first.Created, Enrolled: time.Now()}
+		propose(t, r.memory, fleet.Edit{Deletes: []fleet.Ref{{Kind: fleet.ObjectNode, Name: n.Name}}}, fleet.Put(n))
+		if err := r.server.checkNode(report, route{}); !errors.Is(err, fleet.ErrStaleBoot) {
+			t.Errorf("with the address %s: %v, want ErrStaleBoot", address, err)
+		}
+		got, err := r.local(t).Problems(t.Context(), "node-failing", false)
+		if err != nil || len(got) != want || want > 0 && !strings.HasSuffix(got[0].Fix, "samara power cycle n3") {
+			t.Errorf("with the address %s: got %v, %v; want %d problems", address, got, err, want)
+		}
+		journal.RecordPhase(n.Interfaces[0].MAC, fleet.PhaseDHCP, "")
+		if got, err = r.local(t).Problems(t.Context(), "node-failing", false); err != nil || len(got) > 0 {
+			t.Errorf("once it boots: got %v, %v; want none", got, err)
+		}
 	}
 }

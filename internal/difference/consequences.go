@@ -2,6 +2,7 @@ package difference
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -68,34 +69,72 @@ func selection(nodes []string) string {
 	return folded
 }
 
-// BootWarnings names the nodes that a change leaves without the image or the addresses that they booted with.
-func (c *Comparer) BootWarnings(changed []Difference, effects []Effect) []string {
-	removes := func(f Field) bool {
-		return f.Is == "" && (f.Name == "image" || strings.HasSuffix(f.Name, ".mac") || strings.HasSuffix(f.Name, ".ip"))
+// BootWarnings names the nodes that controllers could boot before a change, and cannot afterwards.
+func (c *Comparer) BootWarnings(changed []Difference, effects []Effect) (warnings []string) {
+	lost := map[string][]string{} // nodes by their obstacle
+	before, after := c.Before.Resolver(), c.After.Resolver()
+	for _, name := range c.mayLoseBoot(changed, effects) {
+		was, _ := before(name)
+		is, _ := after(name)
+		had := bootObstacles(c.Before, was)
+		for _, obstacle := range bootObstacles(c.After, is) {
+			if canBoot(c.Before, was) && !slices.Contains(had, obstacle) {
+				lost[obstacle] = append(lost[obstacle], name)
+				break
+			}
+		}
 	}
-	var names []string
+	for _, obstacle := range slices.Sorted(maps.Keys(lost)) {
+		names := lost[obstacle]
+		warnings = append(warnings, fmt.Sprintf("%s %s; samara explain %s", fleet.FoldNames(names), obstacle, names[0]))
+	}
+	return warnings
+}
+
+// mayLoseBoot returns the nodes whose bootObstacles may differ by a change, sorted.
+func (c *Comparer) mayLoseBoot(changed []Difference, effects []Effect) (names []string) {
+	decides := func(f Field) bool {
+		return f.Name == "image" && f.Is == "" || f.Name == "netboot" || f.Name == "dhcp" ||
+			strings.HasSuffix(f.Name, ".mac") || strings.HasSuffix(f.Name, ".ip")
+	}
+	all := false
 	for _, d := range changed {
-		if d.Kind == fleet.ObjectNode && slices.ContainsFunc(d.Fields, removes) {
-			names = append(names, d.Name)
+		if d.Action == "set" && slices.ContainsFunc(d.Fields, decides) {
+			if all = all || d.Kind == fleet.ObjectNetwork; d.Kind == fleet.ObjectNode {
+				names = append(names, d.Name)
+			}
+		}
+	}
+	if all {
+		for n := range c.After.Nodes() {
+			names = append(names, n.Name)
 		}
 	}
 	for _, e := range effects {
-		if slices.ContainsFunc(e.Fields, removes) {
+		if slices.ContainsFunc(e.Fields, decides) {
 			names = append(names, e.Nodes...)
 		}
 	}
 	slices.Sort(names)
-	before, after := c.Before.Resolver(), c.After.Resolver()
-	names = slices.DeleteFunc(slices.Compact(names), func(name string) bool {
-		was, _ := before(name)
-		is, _ := after(name)
-		return !canBoot(c.Before, was) || canBoot(c.After, is)
-	})
-	if len(names) == 0 {
-		return nil
+	return slices.Compact(names)
+}
+
+// bootObstacles returns why controllers do not boot a resolved node, each as the rest of a sentence about nodes.
+func bootObstacles(s fleet.State, n fleet.Node) (all []string) {
+	if !canBoot(s, n) {
+		all = append(all, "can no longer boot, for lack of an image, a MAC address or an IP address")
 	}
-	return []string{fmt.Sprintf("%s can no longer boot, for lack of an image, a MAC address or an IP address; "+
-		"samara explain %s", fleet.FoldNames(names), names[0])}
+	if !s.Netboots(n) {
+		return append(all, "will no longer be booted by controllers, and will need another boot server")
+	}
+	if !slices.ContainsFunc(s.BootInterfaces(n.Settings), func(i fleet.Interface) bool {
+		network, known := s.NetworkOf(i.IP)
+		return known && network.DHCP != fleet.DHCPOff
+	}) {
+		all = append(all, "will get no DHCP answer from controllers, and can boot only if another DHCP server or "+
+			"a Redfish BMC names the loader")
+	}
+	return all
 }
 
 // canBoot reports whether a resolved node has an image, and an interface to boot it from.

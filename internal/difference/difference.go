@@ -372,7 +372,8 @@ func (c *Comparer) needsOf(f Field, before, after any) string {
 			c.stored[part] = true
 		}
 	}
-	if part != "" || field.Needs == fleet.NeedsNothing || f.Name == "image" && c.sameVersion(after) {
+	leaves := f.Name == "netboot" && f.Is == "false" // controllers cannot boot it again
+	if part != "" || leaves || field.Needs == fleet.NeedsNothing || f.Name == "image" && c.sameVersion(after) {
 		return ""
 	}
 	return field.Needs.String()

@@ -41,8 +41,8 @@ type FieldValue struct {
 // authorizedKeys is the field of the cluster that is a list of lines.
 const authorizedKeys = "authorized_keys"
 
-// defaultProfile is used by nodes that are created without profiles, if it exists.
-const defaultProfile = "default"
+// DefaultProfile is used by nodes that are created without profiles, if it exists.
+const DefaultProfile = "default"
 
 // A Result is what a patch changes in a state.
 type Result struct {
@@ -200,8 +200,8 @@ func (p Patch) create(s fleet.State, r fleet.Ref) (fleet.Object, error) {
 	if p.From == "" {
 		o := fleet.NewObject(r)
 		sets := func(v FieldValue) bool { return v.Field == "profiles" }
-		if _, ok := s.Profile(defaultProfile); ok && o.Node != nil && !slices.ContainsFunc(p.Set, sets) {
-			o.Node.Profiles = []string{defaultProfile}
+		if _, ok := s.Profile(DefaultProfile); ok && o.Node != nil && !slices.ContainsFunc(p.Set, sets) {
+			o.Node.Profiles = []string{DefaultProfile}
 		}
 		return o, nil
 	}
