@@ -71,6 +71,11 @@ func (h *head) power(t *testing.T) {
 	bmc.Allow("On", "ForceOff", "GracefulShutdown", "PowerCycle")
 	h.try(t, string(out), "samara power on p1")
 	h.samara(t, "power", "off", "p1", "--yes")
+	h.samara(t, "node", "unset", "p1", "--netboot")
+	eventually(t, "the status to name who switched p1 off", func() (bool, string) {
+		out := h.samara(t, "problem", "list", "node-silent")
+		return strings.Contains(out, "p1: powered off by root@local"), out
+	})
 	bmc.Resets = nil
 	h.samara(t, "node", "delete", "p1", "--yes")
 
