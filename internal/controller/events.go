@@ -78,8 +78,8 @@ func recordOutage(journal *observe.Journal, log *events.Log) {
 // observeEvents adds to a journal which machines were switched off, and when no controller ran.
 func observeEvents(journal *observe.Journal, news []events.Event) {
 	for _, e := range news {
-		switch {
-		case e.Kind == events.KindPower && e.Code == string(power.Off) && e.Outcome == events.Done:
+		switch action := power.Action(e.Code); {
+		case e.Kind == events.KindPower && (action == power.Off || action == power.Soft) && e.Outcome == events.Done:
 			user := e.User
 			if e.Login != "" {
 				user += " (" + e.Login + ")"

@@ -156,8 +156,8 @@ func TestAPowerOffThatIsDoneEndsTheBootAtOnce(t *testing.T) {
 			w.log.Act(t.Context(), e, func() (map[string]string, error) { return map[string]string{"p1": failure}, nil })
 		}
 		act(power.Off, "no answer")
-		act(power.Soft, "")
-		w.want("after a failure and a request", "ready", "")
+		act(power.On, "")
+		w.want("after a failure and power on", "ready", "")
 		act(power.Off, "")
 		const off = "p1: powered off by operator/mia at 2000-01-01 00:00:02 UTC"
 		w.want("after power off", "silent", off)
@@ -165,6 +165,9 @@ func TestAPowerOffThatIsDoneEndsTheBootAtOnce(t *testing.T) {
 		w.want("after a restart", "silent", off)
 		w.report()
 		w.want("after a report", "ready", "")
+		time.Sleep(time.Second)
+		act(power.Soft, "")
+		w.want("after a shutdown", "silent", "p1: powered off by operator/mia at 2000-01-01 00:00:05 UTC")
 	})
 }
 
