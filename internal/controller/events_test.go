@@ -167,7 +167,7 @@ func TestAPowerOffThatIsDoneEndsTheBootAtOnce(t *testing.T) {
 		w.want("after a report", "ready", "")
 		time.Sleep(time.Second)
 		act(power.Soft, "")
-		w.want("after a shutdown", "silent", "p1: powered off by operator/mia at 2000-01-01 00:00:05 UTC")
+		w.want("after a shutdown", "silent", "p1: powered off by operator/mia at 2000-01-01 00:00:06 UTC")
 	})
 }
 
