@@ -323,7 +323,7 @@ func (e *editor) checkNodes() error {
 	check := func(names []string) error {
 		for _, name := range names {
 			if n, ok := e.nodes.get([]byte(name)); ok {
-				if err := e.checkResolved(resolve(n), checkResource); err != nil {
+				if err := e.checkResolved(*resolve(n), checkResource); err != nil {
 					return inObject(Ref{ObjectNode, name}, err)
 				}
 			}

@@ -20,7 +20,7 @@ func (s State) Resolve(name string) (Node, error) {
 	if !ok {
 		return Node{}, fmt.Errorf("node %s: %w", name, ErrNotFound)
 	}
-	return s.resolver()(n), nil
+	return *s.resolver()(n), nil
 }
 
 // ResolveAll yields all nodes as Resolve returns them, by name. Nodes with the same profiles share memory.
@@ -28,7 +28,7 @@ func (s State) ResolveAll() iter.Seq[Node] {
 	return func(yield func(Node) bool) {
 		resolve := s.resolver()
 		for n := range s.nodes.all() {
-			if !yield(resolve(n)) {
+			if !yield(*resolve(n)) {
 				return
 			}
 		}
@@ -44,7 +44,7 @@ func (s State) Resolver() func(name string) (Node, bool) {
 		if !ok {
 			return Node{}, false
 		}
-		return resolve(n), true
+		return *resolve(n), true
 	}
 }
 
@@ -94,30 +94,31 @@ func lastValue[V comparable](s State, n Node, field func(*Settings) V) V {
 	return unset
 }
 
-func (s State) resolve(n Node) Node { return s.resolver()(&n) }
+func (s State) resolve(n Node) Node { return *s.resolver()(&n) }
 
-// resolver returns a function that resolves nodes of s. It caches merged profiles and reuses one Node: it is for one
-// goroutine.
-func (s State) resolver() func(*Node) Node {
-	merged := map[string]Settings{}
+// resolver returns a function that resolves nodes of s. It caches merged profiles, and each call overwrites the result
+// of the last: it is for one goroutine.
+func (s State) resolver() func(*Node) *Node {
+	merged := map[string]*Settings{}
 	var resolved Node
-	return func(n *Node) Node {
+	return func(n *Node) *Node {
 		resolved = *n
 		if len(n.Profiles) > 0 {
 			key := strings.Join(n.Profiles, ",")
 			profiles, ok := merged[key]
 			if !ok {
+				profiles = new(Settings)
 				for _, name := range s.ProfileOrder(n.Profiles) {
 					p, _ := s.Profile(name) // it exists: Edit checks that
 					profiles.merge(&p.Settings)
 				}
 				merged[key] = profiles
 			}
-			resolved.Settings = profiles
+			resolved.Settings = *profiles
 			resolved.Settings.merge(&n.Settings)
 		}
 		resolved.Settings.removeNegated()
-		return resolved
+		return &resolved
 	}
 }
 
