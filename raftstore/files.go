@@ -137,6 +137,8 @@ func (f *files) close() {
 			_ = f.log.disk.Close() // whatever was acknowledged is synced
 		}
 		if f.lock != nil {
+			// Close alone would leave the lock to a child process that has not yet started its program.
+			_ = unix.Flock(int(f.lock.Fd()), unix.LOCK_UN)
 			_ = f.lock.Close() // it is empty
 		}
 	})

@@ -31,6 +31,24 @@ func TestSingleControllerLeadsFast(t *testing.T) {
 	}
 }
 
+func TestAChildProcessDoesNotKeepTheLock(t *testing.T) {
+	dir := t.TempDir()
+	lock, err := lockDir(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	inherited, err := syscall.Dup(int(lock.Fd())) // as by fork
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = syscall.Close(inherited) }()
+	(&files{lock: lock}).close()
+	if lock, err = lockDir(dir); err != nil {
+		t.Fatalf("after close: %v", err)
+	}
+	_ = lock.Close()
+}
+
 func TestBootstrapHappensOnce(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "raft")
 	if has, err := hasState(dir); has || err != nil {

@@ -104,7 +104,11 @@ func (d dir) lock() (unlock func(), err error) {
 			return nil, fmt.Errorf("lock %s: %w", d, err)
 		}
 	}
-	return func() { _ = f.Close() }, nil
+	return func() {
+		// Close alone would leave the lock to a child process that has not yet started its program.
+		_ = unix.Flock(int(f.Fd()), unix.LOCK_UN)
+		_ = f.Close()
+	}, nil
 }
 
 // certificate loads the controller's certificate and key.
