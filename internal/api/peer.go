@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"net/url"
@@ -138,10 +137,6 @@ func (c *PeerClient) Heartbeat(ctx context.Context, address string) (Heartbeat, 
 // error it is not.
 func (c *PeerClient) Propose(ctx context.Context, address string, entry []byte) (fleet.Revision, error) {
 	answer, err := callPeer[Committed](ctx, c.calls, address, client.Request{Method: PeerPropose.method, Path: PeerPropose.pattern, Body: entry})
-	if errors.Is(err, fleet.ErrTooLarge) {
-		err = fmt.Errorf("the leader at %s runs an earlier release: %w; upgrade it, or change fewer objects at a time",
-			address, err)
-	}
 	return answer.Revision, err
 }
 

@@ -274,6 +274,22 @@ func (p *raftPeer) Status(ctx context.Context, address string) (raftstore.Status
 	return status, nil
 }
 
+// largeEntriesFormat is the format of the first release that, as the leader, takes more than fleet.MaxEntry.
+const largeEntriesFormat = 5
+
+// Propose implements raftstore.Peer. It does not send an entry that is too large for the leader's release, since the
+// answer of that one leaves the outcome open.
+func (p *raftPeer) Propose(ctx context.Context, address string, entry []byte) (fleet.Revision, error) {
+	if len(entry) > fleet.MaxEntry {
+		if leader, err := p.Heartbeat(ctx, address); err == nil && leader.Format < largeEntriesFormat {
+			return 0, fmt.Errorf("%w change: %d KiB compressed, and the leader %s runs an earlier release that takes "+
+				"%d; upgrade it, or change fewer objects at a time",
+				fleet.ErrInvalid, len(entry)>>10, leader.ID, fleet.MaxEntry>>10)
+		}
+	}
+	return p.PeerClient.Propose(ctx, address, entry)
+}
+
 // A peerServer answers the other controllers.
 type peerServer struct {
 	store     *raftstore.Store

@@ -38,12 +38,17 @@ func TestReleaseFollowsALargeChange(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "nodes.yaml")
 	must(t, os.WriteFile(file, []byte(document.String()), 0o600))
 
-	run(t, upgraded, "controller", "transfer", order[2].Host.ID)
+	lead := func(c *lab.Controller) {
+		if r.followersFirst(t)[2] != c {
+			run(t, upgraded, "controller", "transfer", c.Host.ID)
+		}
+	}
+	lead(order[2])
 	_, err := upgraded.Run(t.Context(), "apply", "-f", file)
 	if err == nil || !strings.Contains(err.Error(), "runs an earlier release") {
 		t.Errorf("under a leader of the release: %v, want it refused for that", err)
 	}
-	run(t, upgraded, "controller", "transfer", upgraded.Host.ID)
+	lead(upgraded)
 	run(t, upgraded, "apply", "-f", file)
 	r.replace(t, order[1], released) // which then reads the entry from its disk
 	for _, c := range r.Controllers {
