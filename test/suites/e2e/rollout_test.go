@@ -119,7 +119,9 @@ func (s *scene) returnsFromBadFiles(t *testing.T, vms []*lab.VM) {
 	s.mustRun(t, "overlay", "import", dir, "service")
 	s.mustRun(t, "overlay", "set", "service", "--on-change", "echo reloading the service >/dev/console; test ! -e /service.conf")
 	warning, _ := s.controller.Command("node", "set", "n[1-2]", "--runtime-overlays", "service").CombinedOutput()
-	start, err := suggested.Command(string(warning), "samara rollout start --revision latest n[1-2]", "--name=files", "--rollback", "--yes")
+	const unquoted = "'n[1-2]'=n[1-2]" // as by a shell
+	start, err := suggested.Command(string(warning), "samara rollout start --revision latest 'n[1-2]'", unquoted,
+		"--name=files", "--rollback", "--yes")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +136,7 @@ func (s *scene) returnsFromBadFiles(t *testing.T, vms []*lab.VM) {
 		t.Errorf("the overlay's command ran %d times on the canary, and %d times on the other node", canary, other)
 	}
 	s.mustRun(t, "node", "unset", "n[1-2]", "--runtime-overlays")
-	unhold, err := suggested.Command(s.mustRun(t, "status"), "samara node unhold n[1-2]")
+	unhold, err := suggested.Command(s.mustRun(t, "status"), "samara node unhold 'n[1-2]'", unquoted)
 	if err != nil {
 		t.Fatal(err)
 	}
