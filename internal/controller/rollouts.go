@@ -86,8 +86,8 @@ func (r *rollouts) lead(leading context.Context) {
 
 // step commits a step. No node is rebooted before the step that begins its wave.
 func (r *rollouts) step(leading context.Context, step fleet.StepRollout) {
-	// The history keeps the reason of a pause, which a resume removes from the rollout.
 	before := r.machines.confirmed()
+	// The history keeps the reason of a pause, which a resume removes from the rollout.
 	if !r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name))) {
 		return
 	}

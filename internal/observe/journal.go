@@ -115,7 +115,7 @@ func (j *Journal) RecordPower(mac fleet.MAC, at time.Time, progress string) (wai
 	return !b.Reached(fleet.PhaseDHCP) && i == len(boots)-1
 }
 
-// A powerOff is when a controller switched a machine off, and for whom.
+// A powerOff holds the time of a confirmed power-off, and the user who requested it.
 type powerOff struct {
 	at   time.Time
 	user string
