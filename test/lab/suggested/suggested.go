@@ -14,6 +14,9 @@ func Command(output, command string, values ...string) ([]string, error) {
 		return nil, fmt.Errorf("%q does not suggest %q", output, command)
 	}
 	words := strings.Fields(command)[1:]
+	for i, word := range words {
+		words[i] = strings.Trim(word, "'") // as a shell does
+	}
 	for _, v := range values {
 		name, value, _ := strings.Cut(v, "=")
 		if at := slices.Index(words, name); at >= 0 {

@@ -119,8 +119,7 @@ func (s *scene) returnsFromBadFiles(t *testing.T, vms []*lab.VM) {
 	s.mustRun(t, "overlay", "import", dir, "service")
 	s.mustRun(t, "overlay", "set", "service", "--on-change", "echo reloading the service >/dev/console; test ! -e /service.conf")
 	warning, _ := s.controller.Command("node", "set", "n[1-2]", "--runtime-overlays", "service").CombinedOutput()
-	const unquoted = "'n[1-2]'=n[1-2]" // as by a shell
-	start, err := suggested.Command(string(warning), "samara rollout start --revision latest 'n[1-2]'", unquoted,
+	start, err := suggested.Command(string(warning), "samara rollout start --revision latest 'n[1-2]'",
 		"--name=files", "--rollback", "--yes")
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +135,7 @@ func (s *scene) returnsFromBadFiles(t *testing.T, vms []*lab.VM) {
 		t.Errorf("the overlay's command ran %d times on the canary, and %d times on the other node", canary, other)
 	}
 	s.mustRun(t, "node", "unset", "n[1-2]", "--runtime-overlays")
-	unhold, err := suggested.Command(s.mustRun(t, "status"), "samara node unhold 'n[1-2]'", unquoted)
+	unhold, err := suggested.Command(s.mustRun(t, "status"), "samara node unhold 'n[1-2]'")
 	if err != nil {
 		t.Fatal(err)
 	}
