@@ -12,23 +12,24 @@ import (
 var (
 	// listArgument matches arguments whose values are lists of words.
 	listArgument = regexp.MustCompile(`^~?(.*(blacklist|_cpus|_nocbs)|rd\.driver\.\w+|(rd\.)?modules[-_]load|` +
-		`acpi|acpi_sleep|amd_iommu|cgroup_disable|cgroup_enable|cgroup_no_v1|clearcpuid|earlycon|earlyprintk|efi|` +
-		`ftrace_filter|intel_iommu|iommu|isolcpus|l1tf|libata\.force|lsm|mds|mitigations|mmio_stale_data|nmi_watchdog|` +
-		`pci|reboot|retbleed|rootflags|rootfstype|slab_debug|slub_debug|swiotlb|trace_event|trace_options|` +
-		`tsx_async_abort|video)=`)
+		`acpi|acpi_sleep|amd_iommu|cgroup_disable|cgroup_enable|cgroup_no_v1|clearcpuid|driver_async_probe|earlycon|` +
+		`earlyprintk|efi|ftrace_(graph_)?(filter|notrace)|intel_iommu|iommu|isolcpus|kgdboc|l1tf|libata\.force|lsm|` +
+		`mds|mitigations|mmio_stale_data|nmi_watchdog|pci|reboot|retbleed|rootflags|rootfstype|slab_debug|slub_debug|` +
+		`stacktrace_filter|swiotlb|trace_event|trace_options|tsx_async_abort|video)=`)
 	// wordOption matches options of modules whose last value is not a number or a truth value.
 	wordOption = regexp.MustCompile(`^[^=]+\.[^=]+=.*[^0-9,]{2}`)
 	// ownArgument matches what is an argument of its own wherever it stands.
 	ownArgument = regexp.MustCompile(`=|^~|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|ro|rw|single|nomodeset)$`)
 	// wellKnownArgument matches what is hardly ever a part of the argument before it, unless that is a listArgument.
 	wellKnownArgument = regexp.MustCompile(`^~|^[\w-]+\.[\w.-]+=|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|nomodeset)$`)
-	// loneArgument matches arguments without a value that are no items of a listArgument, but for takesNoSMT.
+	// loneArgument matches arguments without a value that are no items of a listArgument, but for a knownOption.
 	loneArgument = regexp.MustCompile(`^(no(smt|kaslr|l?apic|x2apic|pti|ibrs|ibpb|smap|smep|smp|resume|watchdog|` +
 		`softlockup|spectre_\w+|spec_store_bypass_disable|_timer_check|_console_suspend)|` +
 		`emergency|rescue|ignore_loglevel|threadirqs|irqpoll)$`)
-	// takesNoSMT matches the arguments that have the option nosmt.
-	takesNoSMT = regexp.MustCompile(`^~?(mitigations|mds|l1tf|mmio_stale_data|tsx_async_abort|retbleed)=` +
-		`(auto|full|flush|ibpb|unret|stuff)$`)
+	// knownOption matches arguments that end with a comma and one of their few options.
+	knownOption = regexp.MustCompile(`^~?(crashkernel=\d+[KMG],(high|low)|console=uart(8250)?,(io|mmio(16|32)?)|` +
+		`panic_on_taint=\w+,nousertaint|` +
+		`(mitigations|mds|l1tf|mmio_stale_data|tsx_async_abort|retbleed)=(auto|full|flush|ibpb|unret|stuff),nosmt)$`)
 	// commonItem matches the items of a listArgument that only look like a likelyArgument.
 	commonItem = regexp.MustCompile(`^no(uveau|smt|hz|aer|acpi|crs|msi|mmconf|atime|warn|ncq)$`)
 	// likelyArgument matches more words that can stand alone.
@@ -68,7 +69,8 @@ func (v *namedValue) joinKernelArgs(parts []string) []string {
 func isAmbiguousComma(arg, next string, joins bool) bool {
 	name, _, hasValue := strings.Cut(arg, "=")
 	switch {
-	case !hasValue || strings.HasSuffix(arg, `"`) || strings.HasPrefix(next, name+"="):
+	case !hasValue || strings.HasSuffix(arg, `"`) || strings.HasPrefix(next, name+"="),
+		knownOption.MatchString(arg + "," + next):
 		return false
 	case listArgument.MatchString(arg):
 		return !joins || likelyArgument.MatchString(next) && !commonItem.MatchString(next)
@@ -87,8 +89,10 @@ func continuesKernelArg(arg, next string) bool {
 		return true
 	case !strings.Contains(arg, "=") || strings.HasSuffix(arg, `"`) || ownArgument.MatchString(next):
 		return false
+	case knownOption.MatchString(arg + "," + next):
+		return true
 	case loneArgument.MatchString(next):
-		return next == "nosmt" && takesNoSMT.MatchString(arg)
+		return false
 	case listArgument.MatchString(arg), strings.ContainsAny(next, ":@/"):
 		return true
 	}
