@@ -78,15 +78,14 @@ func (r *rollouts) lead(leading context.Context) {
 				rebooting.Go(func() { r.reboot(w, one, due.Reboot, latest) })
 			}
 			if due.Step != nil {
-				r.step(leading, *due.Step)
+				r.step(leading, *due.Step, latest)
 			}
 		}
 	}
 }
 
 // step commits a step. No node is rebooted before the step that begins its wave.
-func (r *rollouts) step(leading context.Context, step fleet.StepRollout) {
-	before := r.machines.confirmed()
+func (r *rollouts) step(leading context.Context, step fleet.StepRollout, before map[string]fleet.Boot) {
 	// The history keeps the reason of a pause, which a resume removes from the rollout.
 	if !r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name))) {
 		return
