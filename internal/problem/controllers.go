@@ -83,7 +83,7 @@ func (c Controller) Fault(self string) string {
 func controllers(check controllerCheck) func(Facts) []finding {
 	return func(f Facts) (all []finding) {
 		for _, c := range f.Controllers {
-			if what, fix := check(c, f.Self.ID); what != "" && fix != "" {
+			if what, fix := check(c, f.Self.ID); what != "" {
 				all = append(all, report(c.ID, "controller "+c.ID+" "+what, fix))
 			}
 		}
@@ -124,11 +124,8 @@ func clockSkew(c Controller, self string) (what, fix string) {
 		"set the clocks of all controllers by NTP, for example with chrony"
 }
 
-// blobsMissing has no fix for the controller that checks: imageUnavailable names its blobs.
-func blobsMissing(c Controller, self string) (what, fix string) {
-	if c.ID != self {
-		fix = "nothing to do: it fetches them from the others; samara controller list shows how far it is"
-	}
+func blobsMissing(c Controller, _ string) (what, fix string) {
+	fix = "nothing to do: it fetches them from the others; samara controller list shows how far it is"
 	switch {
 	case !c.Alive:
 	case c.BlobsCorrupt > 0:
@@ -139,12 +136,13 @@ func blobsMissing(c Controller, self string) (what, fix string) {
 	return "", ""
 }
 
-// anyBlobsMissing includes the controller that checks while it fetches blobs, which imageUnavailable leaves out.
+// anyBlobsMissing includes the controller that checks only while it fetches blobs. Otherwise imageUnavailable names
+// what it lacks.
 func anyBlobsMissing(f Facts) []finding {
-	if slices.ContainsFunc(f.Self.Images, f.isBeingFetched) {
-		f.Self.ID = ""
-	}
-	return controllers(blobsMissing)(f)
+	fetches := slices.ContainsFunc(f.Self.Images, f.isBeingFetched)
+	return slices.DeleteFunc(controllers(blobsMissing)(f), func(one finding) bool {
+		return one.subject == f.Self.ID && !fetches
+	})
 }
 
 // A Quorum counts the controllers that elect the leader.

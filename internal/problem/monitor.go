@@ -64,7 +64,7 @@ func (s scope) hides(k key, facts Facts) bool {
 		return s == bySurvey && (!facts.Survey.Current || facts.Self.Authority != nil)
 	}
 	return slices.ContainsFunc(facts.Controllers, func(c Controller) bool {
-		ownBlobs := k.code == "blobs-missing" && c.ID == facts.Self.ID && c.BlobsMissing > 0 // see blobsMissing
+		ownBlobs := k.code == "blobs-missing" && c.ID == facts.Self.ID && c.BlobsMissing > 0 // see anyBlobsMissing
 		return c.ID == k.subject && (!c.Alive || ownBlobs)
 	})
 }
