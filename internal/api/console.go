@@ -149,7 +149,7 @@ func HandleConsole(s *Server, h func(ctx context.Context, node string, q Console
 		default:
 			return fmt.Errorf("%w: %d consoles are being read at this controller; ask another, or end some", fleet.ErrUnavailable, maxConsoleReaders)
 		}
-		n, err := r.node()
+		n, err := r.Node()
 		if err != nil {
 			return err
 		}

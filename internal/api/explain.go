@@ -59,7 +59,7 @@ type BootImage struct {
 }
 
 func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, error) {
-	n, err := r.node()
+	n, err := r.Node()
 	if err != nil {
 		return Explanation{}, err
 	}

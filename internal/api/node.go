@@ -157,7 +157,7 @@ func (s *Server) node(ctx context.Context, r *Request, _ None) (NodeView, error)
 	if err != nil {
 		return NodeView{}, err
 	}
-	n, err := r.node()
+	n, err := r.Node()
 	if err != nil {
 		return NodeView{}, err
 	}
@@ -175,8 +175,8 @@ func (s *Server) node(ctx context.Context, r *Request, _ None) (NodeView, error)
 	return view, nil
 }
 
-// node returns the node in r's path, without the fields of its profiles.
-func (r *Request) node() (fleet.Node, error) {
+// Node returns the node in r's path, without the fields of its profiles.
+func (r *Request) Node() (fleet.Node, error) {
 	name := r.PathValue("node")
 	n, ok := r.State.Node(name)
 	if !ok {
@@ -186,7 +186,7 @@ func (r *Request) node() (fleet.Node, error) {
 }
 
 func (s *Server) provenance(_ context.Context, r *Request, _ None) ([]fleet.Provenance, error) {
-	n, err := r.node()
+	n, err := r.Node()
 	if err != nil {
 		return nil, err
 	}
@@ -224,7 +224,7 @@ func (s *Server) listProvenance(ctx context.Context, r *Request, _ None) ([]Node
 }
 
 func (s *Server) boots(_ context.Context, r *Request, _ None) ([]fleet.Boot, error) {
-	n, err := r.node()
+	n, err := r.Node()
 	if err != nil {
 		return nil, err
 	}

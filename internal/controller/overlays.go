@@ -173,10 +173,11 @@ func (o *overlays) filesOfNextBoot(ctx context.Context, r *api.Request, _ api.No
 
 // appliedFiles returns the files that a running node has: those of the revisions that it reports.
 func (o *overlays) appliedFiles(ctx context.Context, r *api.Request, _ api.None) (fleet.NodeFiles, error) {
-	node := r.PathValue("node")
-	if _, ok := r.State.Node(node); !ok {
-		return fleet.NodeFiles{}, fmt.Errorf("node %s: %w", node, fleet.ErrNotFound)
+	n, err := r.Node()
+	if err != nil {
+		return fleet.NodeFiles{}, err
 	}
+	node := n.Name
 	boot := o.latest()[node]
 	if boot.Files.System.ID == "" {
 		return fleet.NodeFiles{}, fmt.Errorf("node %s: %w: it has not reported files of overlays; samara node show %s says what it does", node, fleet.ErrUnavailable, node)

@@ -118,7 +118,7 @@ func (h *head) overlays(t *testing.T) {
 		t.Errorf("a refresh of nodes that do not run: %q", said)
 	}
 	h.try(t, h.fails(t, "overlay", "diff", "o1"), "samara node show o1")
-	wantTexts(t, h.fails(t, "overlay", "diff", "nosuch"), "node nosuch: not found", "!last known state")
+	wantTexts(t, h.fails(t, "overlay", "diff", "nosuch"), `node "nosuch": not found`, "!last known state")
 	if said := h.fails(t, "ssh", "o[1-3]", "--", "true"); !strings.Contains(said, "failed on 3 nodes of 3") {
 		t.Errorf("ssh to nodes that do not run: %q", said)
 	}
