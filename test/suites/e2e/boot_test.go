@@ -295,6 +295,9 @@ func (s *scene) addOverlays(t *testing.T) {
 	s.writeOverlay(t, "atboot", map[string]string{"etc/overlay-atboot.ww": "{{ .Overlay }}\n", "etc/settings.ww": "{{ .Tags.role }} {{ .ClusterName }} {{ .Resources.site.color | toJson }}",
 		"etc/systemd/system/slurmd.service":                            "[Unit]\nDescription=Slurm\n[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/bin/sh -c 'test -e /run/trace && echo after the health checks >/run/slurmd'\n",
 		"etc/systemd/system/multi-user.target.wants/slurmd.service.ww": `{{ softlink "../slurmd.service" }}`,
+
+		// Samara's fstab waits 30 s for a disk. An emulated machine on a busy host takes longer to start udevd.
+		"etc/systemd/system/dev-loop0.device.d/emulated.conf": "[Unit]\nJobRunningTimeoutSec=15min\n",
 	})
 	s.writeOverlay(t, "live", map[string]string{"etc/overlay-live.ww": "{{ .Overlay }}\n", "etc/gone": "x"})
 }
