@@ -171,8 +171,11 @@ func filesWrong(f Facts) (all []finding) {
 
 // ofFiles returns the findings of one failure of an overlay.
 func ofFiles(prefix string, f overlay.Finding) []finding {
-	one := report(f.Overlay, prefix+f.Public().What(),
-		"correct the overlay or the setting that is named; samara overlay check lists every such failure")
+	fix := "correct the overlay or the setting that is named"
+	if f.Unavailable {
+		fix = "import again what this controller cannot read, unless it can fetch that from another one"
+	}
+	one := report(f.Overlay, prefix+f.Public().What(), fix+"; samara overlay check lists every such failure")
 	one.secret = prefix + f.What()
 	return one.of(f.Nodes)
 }

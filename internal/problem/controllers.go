@@ -234,21 +234,28 @@ func diskLow(f Facts) (all []finding) {
 	return all
 }
 
-// imageUnavailable names the first faulty blob of each image version.
+// imageUnavailable has one problem for each image version, which names all its faulty blobs.
 func imageUnavailable(f Facts) (all []finding) {
-	faults := slices.DeleteFunc(slices.Clone(f.Self.Images), f.isBeingFetched)
-	for _, fault := range slices.CompactFunc(faults, func(a, b ImageFault) bool { return a.Image == b.Image }) {
-		_, v, _ := f.State.ImageVersion(fault.Image)
+	var images []fleet.ImageRef
+	reasons := map[fleet.ImageRef][]string{}
+	for _, fault := range slices.DeleteFunc(slices.Clone(f.Self.Images), f.isBeingFetched) {
+		if reasons[fault.Image] == nil {
+			images = append(images, fault.Image)
+		}
+		reasons[fault.Image] = append(reasons[fault.Image], fault.Err.Error())
+	}
+	for _, image := range images {
+		_, v, _ := f.State.ImageVersion(image)
 		source := v.Source
 		if source == "" || strings.Contains(source, " ") { // such as "standard input", which cannot be read again
 			source = "SOURCE"
 		}
-		fix := fmt.Sprintf("samara image import --stage %s %s", source, fault.Image.Name)
+		fix := fmt.Sprintf("samara image import --stage %s %s", source, image.Name)
 		if len(f.Controllers) > 1 {
 			fix = "nothing to do at first: it is fetched from other controllers; if none of them has it: " + fix
 		}
-		what := fmt.Sprintf("image %s cannot be served: %v", fault.Image, fault.Err)
-		all = append(all, report(fault.Image.String(), what, fix).of(f.State.NodesBooting(fault.Image))...)
+		what := fmt.Sprintf("image %s cannot be served: %s", image, strings.Join(slices.Compact(reasons[image]), "; "))
+		all = append(all, report(image.String(), what, fix).of(f.State.NodesBooting(image))...)
 	}
 	return all
 }

@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -223,5 +224,20 @@ func TestAnImageIsUnavailableOnceAndNotWhileItIsFetched(t *testing.T) {
 		if got := outline(Check(f).Problems(Query{})); got != c.want {
 			t.Errorf("%s: got %s, want %s", what, got, c.want)
 		}
+	}
+}
+
+func TestADamagedImageHasAllItsBlobsNamedAndNoOverlayBlamed(t *testing.T) {
+	f, image := healthy(t, 1), fleet.ImageRef{Name: "os", Version: 1}
+	f.Self.Images = []ImageFault{{image, errors.New("bad root"), false}, {image, errors.New("bad kernel"), false}}
+	f.Survey.Files = overlay.Findings([]*overlay.Failure{{Node: "n1", Overlay: "site", Reason: "r", Unavailable: true}})
+	found := Check(f)
+	const want = "image os:1 cannot be served: bad root; bad kernel"
+	if got := found.Problems(Query{Code: "image-unavailable"}); len(got) != 1 || got[0].What != want {
+		t.Errorf("got %v, want %q", got, want)
+	}
+	got := found.Problems(Query{Code: "files-broken"})
+	if len(got) != 1 || !strings.HasPrefix(got[0].Fix, "import again") {
+		t.Errorf("got %v, want the advice to import again", got)
 	}
 }
