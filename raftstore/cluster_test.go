@@ -185,12 +185,14 @@ func TestThreeControllersReplicateAndFailOver(t *testing.T) {
 	}
 	old := g.leader()
 	id := old.config.ID
-	term, err := old.leaderContext(testContext(t))
+	term, err := old.leaderContext(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	g.stop(id)
-	if term.Err() == nil {
+	select {
+	case <-term.Done():
+	case <-testContext(t).Done():
 		t.Error("the term of a controller that stopped goes on")
 	}
 	rev := g.add("b")
