@@ -106,8 +106,8 @@ func (s State) settleHolds(before State) (State, error) {
 		return s.indexHolds()
 	}
 	if s.pending != nil && len(s.heldStates) > 0 && s.history.exceeds(heldHistory) {
-		return s, fmt.Errorf("the history is full, since revision %d is %w by held nodes (%s); samara node unhold NODES",
-			s.oldestHold(), ErrInUse, FoldNames(s.HeldBack()))
+		return s, fmt.Errorf("the history is full, since revision %d is %w by held nodes (%s); "+
+			"samara node unhold NODES", s.oldestHold(), ErrInUse, FoldNames(s.HeldBack()))
 	}
 	return s, nil
 }
