@@ -30,6 +30,8 @@ type Cluster struct {
 
 	ImageHash ImageHash `json:"image_hash,omitempty" since:"4"`
 
+	DisksEnabled bool `json:"disks_enabled,omitempty" since:"6"` // see State.DisksEnabled
+
 	// While the keys are rotated, the old ones are accepted as well.
 	OldCA      []byte `json:"old_ca,omitempty"` // PEM: the CA signed by the one before, and that one
 	OldMeshKey Secret `json:"old_mesh_key,omitempty"`

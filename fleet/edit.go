@@ -22,7 +22,7 @@ type Edit struct {
 	// The present content becomes the previous one.
 	Secrets []SecretVersion `json:"secrets,omitempty" since:"2"`
 
-	plainArgsOnly bool // its entry is older than specialArgsFormat, and has kernel arguments that need that format
+	oldFormat int // that of its entry, if it has a value that only a later format allows; otherwise 0
 }
 
 // KindImport is the kind of an Edit with Import.
@@ -78,7 +78,7 @@ func (c Edit) apply(s State, a entryContext) (State, error) {
 	if err := c.check(); err != nil {
 		return s, err
 	}
-	e := editor{State: s, before: s, rev: a.rev, at: a.at, holders: c.Holders, plainArgsOnly: c.plainArgsOnly}
+	e := editor{State: s, before: s, rev: a.rev, at: a.at, holders: c.Holders, oldFormat: c.oldFormat}
 	for _, r := range c.Deletes {
 		if err := e.delete(r); err != nil {
 			return s, inObject(r, err)
@@ -134,7 +134,7 @@ type editor struct {
 	at      time.Time
 	holders []string // see Edit.Holders
 
-	plainArgsOnly bool // see Edit
+	oldFormat int // see Edit
 
 	networksChanged bool
 	changedProfiles []string
@@ -196,7 +196,7 @@ func (e *editor) putProfiles(puts []Object) error {
 		if exists && p.same(&old) {
 			continue
 		}
-		if err := cmp.Or(p.check(), e.checkArgsFormat(o)); err != nil {
+		if err := cmp.Or(p.check(), e.checkOldFormat(o)); err != nil {
 			return inObject(o.Ref(), err)
 		}
 		e.State = e.storeProfile(p, e.rev)
@@ -237,7 +237,7 @@ func (e *editor) putNodes(puts []Object) error {
 		if exists && n.same(old) {
 			continue
 		}
-		err := cmp.Or(n.check(), e.checkArgsFormat(o))
+		err := cmp.Or(n.check(), e.checkOldFormat(o))
 		if err == nil {
 			err = e.checkReferences(n.Image, old.Image, n.Profiles)
 		}

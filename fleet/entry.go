@@ -73,6 +73,7 @@ var kinds = map[string]commandKind{
 	"overlay.version":    {2, func() Command { return new(SetOverlayVersion) }},
 	"problem.silence":    {5, func() Command { return new(SilenceProblem) }},
 	"problem.unsilence":  {5, func() Command { return new(UnsilenceProblem) }},
+	"disks.enable":       {6, func() Command { return new(EnableDisks) }},
 }
 
 // Limits on an entry.
@@ -240,8 +241,9 @@ func (r *EntryDecoder) decode(b []byte, format int) (Entry, error) {
 	if len(b) <= compressAbove { // or its buffer is too large to keep
 		r.idle = d
 	}
-	if edit, ok := c.(*Edit); ok && head.Format < specialArgsFormat {
-		edit.plainArgsOnly = slices.ContainsFunc(edit.Puts, Object.hasSpecialArgs)
+	tooNew := func(o Object) bool { return o.widened().format > head.Format }
+	if edit, ok := c.(*Edit); ok && head.Format < Format && slices.ContainsFunc(edit.Puts, tooNew) {
+		edit.oldFormat = head.Format
 	}
 	e := Entry{Command: c, ID: head.ID, If: head.If, At: head.At, Author: head.Author, Message: head.Message}
 	if err := e.check(); err != nil { // snapshots keep parts of it

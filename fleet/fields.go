@@ -231,7 +231,10 @@ func (s State) UnappliedPart(n Settings, path string) string {
 	f, _ := FieldByPath(path)
 	names := splitPath(path)
 	switch {
-	case names[0] == "disks":
+	case !s.DisksEnabled() && awaitsDisks(f.Path, n):
+		if names[0] == "filesystems" { // which are mounted in any case
+			return path
+		}
 		return names[0]
 	case f.Applied == "":
 		return path

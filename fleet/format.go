@@ -3,6 +3,7 @@ package fleet
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -18,7 +19,7 @@ import (
 //   - Any other new value, such as a wider range, is reported by the type that holds it: see formatted.
 //
 // docs/formats.md has the rules for a new format.
-const Format = 5
+const Format = 6
 
 // A formatted value reports the format that it needs for a reason that tags cannot express.
 type formatted interface {
@@ -154,4 +155,38 @@ func hasWord(v reflect.Value, word string) bool {
 		}
 	}
 	return false
+}
+
+// fieldFormat returns the newest format that allowed a value of s which earlier ones refused. It ignores invalid
+// values, so that a mistake does not raise the cluster's format.
+func (s Settings) fieldFormat() formatUse {
+	switch {
+	case s.Root == RootDisk:
+		return formatUse{disksFormat, "root=disk"}
+	case s.hasDiskSelector():
+		return formatUse{disksFormat, "disks"}
+	case slices.ContainsFunc(s.KernelArgs, isSpecialArg) && checkKernelArgs(s.KernelArgs) == nil:
+		return formatUse{specialArgsFormat, "kernel_args"}
+	}
+	return formatUse{}
+}
+
+// widened returns the fieldFormat of a node or profile.
+func (o Object) widened() formatUse {
+	switch {
+	case o.Node != nil:
+		return o.Node.fieldFormat()
+	case o.Profile != nil:
+		return o.Profile.fieldFormat()
+	}
+	return formatUse{}
+}
+
+// checkOldFormat refuses what earlier releases refused, in an entry that one of them wrote.
+func (e *editor) checkOldFormat(o Object) error {
+	if e.oldFormat == 0 || o.widened().format <= e.oldFormat {
+		return nil
+	}
+	field, _, _ := strings.Cut(o.widened().feature, "=")
+	return inField(field, fmt.Errorf("%w value until every controller is upgraded", ErrInvalid))
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // A hold keeps a node at the configuration of one revision, until a rollout moves it to another. It covers the node's files, kernel arguments,
-// init and health checks. Its image has versions of its own, and its addresses are always the present ones.
+// init, disks and health checks. Its image has versions of its own, and its addresses are always the present ones.
 type hold struct {
 	Node     string   `json:"node"`
 	Revision Revision `json:"revision"`
@@ -52,6 +52,7 @@ func (s State) withHold(n Node) Node {
 		was, _ := held.Resolve(n.Name) // canHold has found it
 		n.KernelArgs, n.Init = was.KernelArgs, was.Init
 		n.Hardware, n.Checks, n.CheckTimeout = was.Hardware, was.Checks, was.CheckTimeout
+		n.takeDisks(&was.Settings)
 	}
 	return n
 }

@@ -95,26 +95,3 @@ func argSyntax(a string) string {
 }
 
 func isSpecialArg(a string) bool { return strings.ContainsAny(a, specialInArg) }
-
-// fieldFormat ignores invalid arguments, so that a mistake does not raise the cluster's format.
-func (s Settings) fieldFormat() formatUse {
-	if slices.ContainsFunc(s.KernelArgs, isSpecialArg) && checkKernelArgs(s.KernelArgs) == nil {
-		return formatUse{specialArgsFormat, "kernel_args"}
-	}
-	return formatUse{}
-}
-
-// hasSpecialArgs reports whether o has a kernel argument that needs specialArgsFormat.
-func (o Object) hasSpecialArgs() bool {
-	return o.Node != nil && slices.ContainsFunc(o.Node.KernelArgs, isSpecialArg) ||
-		o.Profile != nil && slices.ContainsFunc(o.Profile.KernelArgs, isSpecialArg)
-}
-
-// checkArgsFormat refuses what the releases before specialArgsFormat refused, in an entry that one of them wrote.
-func (e *editor) checkArgsFormat(o Object) error {
-	if !e.plainArgsOnly || !o.hasSpecialArgs() {
-		return nil
-	}
-	return inField("kernel_args", fmt.Errorf("%w kernel argument: want one word without blanks, quotes, backslashes "+
-		"or any of $ # ; | &, until every controller is upgraded", ErrInvalid))
-}

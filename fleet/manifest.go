@@ -108,6 +108,8 @@ type Manifest struct {
 	Undrain        string        `json:"undrain,omitempty"` // see Settings
 	Time           time.Time     `json:"time"`              // the controller's clock when it answered
 	WakeKey        []byte        `json:"wake_key"`          // of this boot, for NewWakeUp
+
+	Disks DiskLayout `json:"disks,omitzero"`
 }
 
 // A Report is the state of a boot. Each report is complete, so that a controller that restarted needs no earlier ones.
@@ -128,6 +130,10 @@ type Report struct {
 	BootMode BootMode `json:"boot_mode,omitempty"` // as the node's kernel shows it
 
 	Faults []Fault `json:"faults,omitempty"` // at most MaxFaults; see HealthReport.Compared
+
+	Disks DiskStatus `json:"disks,omitzero"`
+	// Inventory is the one that Disks identifies. It is sent when it has changed, and after ReportResponse.WantInventory.
+	Inventory *DiskInventory `json:"inventory,omitempty"`
 
 	// UserPorts is the first port that processes without privileges may use, if it is below FirstUserPort.
 	UserPorts int `json:"user_ports,omitempty"`
@@ -223,6 +229,9 @@ type ReportResponse struct {
 	Undrain *string `json:"undrain,omitempty"`
 
 	Health HealthPolicy `json:"health,omitzero"`
+
+	// WantInventory means that the controller lacks the DiskInventory that the report identifies.
+	WantInventory bool `json:"want_inventory,omitempty"`
 
 	// Undeclared are the interfaces among the reported faults that the node's settings have dropped since it booted.
 	Undeclared []string `json:"undeclared,omitempty"`

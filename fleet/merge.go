@@ -39,6 +39,13 @@ func (s *Settings) merge(over *Settings) {
 	override(&s.Arch, over.Arch)
 	override(&s.OnFault, over.OnFault)
 	override(&s.CheckInterval, over.CheckInterval)
+	override(&s.Scratch, over.Scratch)
+	override(&s.ScratchWipe, over.ScratchWipe)
+	override(&s.Swap, over.Swap)
+	override(&s.Cache, over.Cache)
+	override(&s.CacheSize, over.CacheSize)
+	s.RAID = mergeNamed(s.RAID, over.RAID, func(r *RAID) string { return r.Name }, (*RAID).merge)
+	override(&s.PrefetchRAM, over.PrefetchRAM)
 }
 
 func (i *Interface) merge(over *Interface) {

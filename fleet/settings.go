@@ -22,7 +22,7 @@ type Settings struct {
 	KernelVersion   string              `json:"kernel_version,omitempty" warewulf:"kernel.version" needs:"reboot" applied:"TestNodesAreSentTheKernelThatTheyAskFor" doc:"kernel release, one of those in the image (samara image show); default: the newest"`
 	KernelArgs      []string            `json:"kernel_args,omitempty" warewulf:"kernel.args" needs:"reboot" field:"negatable" applied:"nodeHasItsSettings" doc:"words to append to the kernel command line"`
 	Init            string              `json:"init,omitempty" warewulf:"init" needs:"reboot" applied:"nodeHasItsSettings" doc:"first program to run in the root filesystem; default: /sbin/init"`
-	Root            RootMode            `json:"root,omitempty" warewulf:"root" needs:"reboot" doc:"root filesystem: overlay, or tmpfs to unpack the image into RAM"`
+	Root            RootMode            `json:"root,omitempty" warewulf:"root" since:"disk=6" needs:"reboot" applied:"rootModesWork" doc:"root filesystem: overlay, tmpfs to unpack the image into RAM, or disk to keep it in a local cache"` //nolint:lll // a tag cannot be folded
 	SystemOverlays  []string            `json:"system_overlays,omitempty" warewulf:"system overlay" needs:"reboot" field:"negatable" applied:"nodeHasItsSettings" doc:"overlays to apply at boot"`
 	RuntimeOverlays []string            `json:"runtime_overlays,omitempty" warewulf:"runtime overlay" needs:"refresh" field:"negatable" applied:"nodeHasItsSettings" doc:"overlays to apply at boot and to refresh while the node runs"`
 	BMC             BMC                 `json:"bmc,omitzero" warewulf:"ipmi"`
@@ -48,6 +48,15 @@ type Settings struct {
 
 	OnFault       FaultMode `json:"on_fault,omitempty" since:"5" needs:"refresh" applied:"TestFaultsQuarantineBySetting" doc:"report a missing mount or interface or a failed unit, or quarantine the node; default: report"` //nolint:lll // a tag cannot be folded
 	CheckInterval string    `json:"check_interval,omitempty" since:"5" needs:"refresh" applied:"TestChecksAreRepeatedBySetting" doc:"time between health checks while the node runs, such as 10m; default: never"`            //nolint:lll // a tag cannot be folded
+
+	Scratch     string `json:"scratch,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"disk selector, such as nvme: these disks become one RAID 0 with xfs at /scratch; or none"`                        //nolint:lll // a tag cannot be folded
+	ScratchWipe *bool  `json:"scratch_wipe,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"whether to empty /scratch at each boot, and to erase whatever else its disks hold; default: false"`          //nolint:lll // a tag cannot be folded
+	Swap        string `json:"swap,omitempty" since:"6" needs:"reboot" applied:"disksAreSetUp" doc:"size of a swap partition on a disk of scratch, or else of cache, such as 16GiB; or none"`                            //nolint:lll // a tag cannot be folded
+	Cache       string `json:"cache,omitempty" since:"6" needs:"reboot" applied:"rootModesWork" doc:"disk selector: one of these disks has the image cache of the root mode disk; default: that of scratch"`             //nolint:lll // a tag cannot be folded
+	CacheSize   string `json:"cache_size,omitempty" since:"6" needs:"reboot" applied:"rootModesWork" doc:"size of the image cache, and of the writable layer beside it; default: a quarter of the disk, at most 100GiB"` //nolint:lll // a tag cannot be folded
+	RAID        []RAID `json:"raid,omitempty" since:"6"`
+
+	PrefetchRAM *bool `json:"prefetch_ram,omitempty" since:"6" needs:"refresh" applied:"imageIsPrefetched" doc:"whether a node without a cache may hold the next image in RAM while jobs run; default: false"` //nolint:lll // a tag cannot be folded
 }
 
 // A DriftMode is what a running node does when a file of its overlays has changed on the node. "" is DriftReport.
@@ -107,34 +116,40 @@ const (
 )
 
 // A Disk is a disk of a node and its partitions.
+//
+//nolint:lll // a tag cannot be folded
 type Disk struct {
-	Device     string      `json:"device"` // its path, such as /dev/sda
-	WipeTable  *bool       `json:"wipe_table,omitempty" warewulf:"wipe_table" needs:"reboot" doc:"whether to replace the partition table"`
+	Device     string      `json:"device"` // its path, such as /dev/sda, or a DiskSelector for any number of disks
+	WipeTable  *bool       `json:"wipe_table,omitempty" warewulf:"wipe_table" needs:"reboot" applied:"disksAreSetUp" doc:"whether to replace the partition table"`
 	Partitions []Partition `json:"partitions,omitempty" warewulf:"partitions"`
 }
 
 // A Partition is one partition of a Disk. Its fields have the meaning that Ignition gives them.
+//
+//nolint:lll // a tag cannot be folded
 type Partition struct {
 	Label              string `json:"label"`
-	Number             int    `json:"number,omitempty" warewulf:"number" needs:"reboot" doc:"partition number; default: the next free one"`
-	SizeMiB            int64  `json:"size_mib,omitempty" warewulf:"size_mib" needs:"reboot" doc:"size in MiB; default: the rest of the disk"`
-	StartMiB           int64  `json:"start_mib,omitempty" warewulf:"start_mib" needs:"reboot" doc:"start in MiB; default: the next free place"`
-	TypeGUID           string `json:"type_guid,omitempty" warewulf:"type_guid" needs:"reboot" doc:"GPT type; default: Linux filesystem data"`
-	GUID               string `json:"guid,omitempty" warewulf:"guid" needs:"reboot" doc:"GPT unique identifier"`
-	WipePartitionEntry *bool  `json:"wipe_partition_entry,omitempty" warewulf:"wipe_partition_entry" needs:"reboot" doc:"whether to replace an existing partition that differs"`
-	ShouldExist        *bool  `json:"should_exist,omitempty" warewulf:"should_exist" needs:"reboot" doc:"whether the partition is to exist"`
-	Resize             *bool  `json:"resize,omitempty" warewulf:"resize" needs:"reboot" doc:"whether to resize an existing partition"`
+	Number             int    `json:"number,omitempty" warewulf:"number" needs:"reboot" applied:"disksAreSetUp" doc:"partition number; default: the next free one"`
+	SizeMiB            int64  `json:"size_mib,omitempty" warewulf:"size_mib" needs:"reboot" applied:"disksAreSetUp" doc:"size in MiB; default: the rest of the disk"`
+	StartMiB           int64  `json:"start_mib,omitempty" warewulf:"start_mib" needs:"reboot" applied:"disksAreSetUp" doc:"start in MiB; default: the next free place"`
+	TypeGUID           string `json:"type_guid,omitempty" warewulf:"type_guid" needs:"reboot" applied:"disksAreSetUp" doc:"GPT type; default: Linux filesystem data"`
+	GUID               string `json:"guid,omitempty" warewulf:"guid" needs:"reboot" applied:"disksAreSetUp" doc:"GPT unique identifier"`
+	WipePartitionEntry *bool  `json:"wipe_partition_entry,omitempty" warewulf:"wipe_partition_entry" needs:"reboot" applied:"disksAreSetUp" doc:"whether to replace an existing partition that differs"`
+	ShouldExist        *bool  `json:"should_exist,omitempty" warewulf:"should_exist" needs:"reboot" applied:"disksAreSetUp" doc:"whether the partition is to exist"`
+	Resize             *bool  `json:"resize,omitempty" warewulf:"resize" needs:"reboot" applied:"disksAreSetUp" doc:"whether to resize an existing partition"`
 }
 
 // A Filesystem is what a block device is formatted with and where it is mounted.
+//
+//nolint:lll // a tag cannot be folded
 type Filesystem struct {
 	Device       string   `json:"device"` // the path of the block device
 	Format       string   `json:"format,omitempty" warewulf:"format" needs:"reboot" applied:"nodeHasItsSettings" doc:"ext4, xfs, swap …"`
 	Path         string   `json:"path,omitempty" warewulf:"path" needs:"reboot" applied:"nodeHasItsSettings" doc:"mount point"`
-	Wipe         *bool    `json:"wipe,omitempty" warewulf:"wipe_filesystem" needs:"reboot" doc:"whether to format the device at each boot"`
-	Label        string   `json:"label,omitempty" warewulf:"label" needs:"reboot" doc:"label"`
-	UUID         string   `json:"uuid,omitempty" warewulf:"uuid" needs:"reboot" doc:"UUID"`
-	Options      []string `json:"options,omitempty" warewulf:"options" needs:"reboot" doc:"options for mkfs, one word each"`
+	Wipe         *bool    `json:"wipe,omitempty" warewulf:"wipe_filesystem" needs:"reboot" applied:"disksAreSetUp" doc:"whether to format the device at each boot"`
+	Label        string   `json:"label,omitempty" warewulf:"label" needs:"reboot" applied:"disksAreSetUp" doc:"label"`
+	UUID         string   `json:"uuid,omitempty" warewulf:"uuid" needs:"reboot" applied:"disksAreSetUp" doc:"UUID"`
+	Options      []string `json:"options,omitempty" warewulf:"options" needs:"reboot" applied:"disksAreSetUp" doc:"options for mkfs, one word each"`
 	MountOptions string   `json:"mount_options,omitempty" warewulf:"mount_options" needs:"reboot" applied:"nodeHasItsSettings" doc:"mount options, separated by commas"`
 }
 
@@ -145,6 +160,7 @@ type RootMode string
 const (
 	RootOverlay RootMode = "overlay"
 	RootTmpfs   RootMode = "tmpfs"
+	RootDisk    RootMode = "disk" // as overlay, with the image and the writable layer on a local disk
 )
 
 // ParseRootMode reads a mode, or what Warewulf calls it: initramfs for overlay, ramfs for tmpfs. Others are returned as they are.
@@ -224,6 +240,11 @@ func (s Settings) clone() Settings {
 	for at := range s.Filesystems {
 		f := &s.Filesystems[at]
 		f.Wipe, f.Options = clonePointer(f.Wipe), slices.Clone(f.Options)
+	}
+	s.ScratchWipe, s.PrefetchRAM, s.RAID = clonePointer(s.ScratchWipe), clonePointer(s.PrefetchRAM), slices.Clone(s.RAID)
+	for at := range s.RAID {
+		r := &s.RAID[at]
+		r.Wipe, r.Devices = clonePointer(r.Wipe), slices.Clone(r.Devices)
 	}
 	return s
 }

@@ -53,8 +53,8 @@ func (s Settings) checkWith(checkResource func(Resource) error) error {
 		}
 	}
 	switch d, isDuration := s.SeedAfterBoot.Duration(); {
-	case !slices.Contains([]RootMode{"", RootOverlay, RootTmpfs}, s.Root):
-		return inField("root", fmt.Errorf("%w value %.40q: want overlay or tmpfs", ErrInvalid, string(s.Root)))
+	case !slices.Contains([]RootMode{"", RootOverlay, RootTmpfs, RootDisk}, s.Root):
+		return inField("root", fmt.Errorf("%w value %.40q: want overlay, tmpfs or disk", ErrInvalid, string(s.Root)))
 	case !slices.Contains([]DriftMode{"", DriftReport, DriftRepair}, s.Drift):
 		return inField("drift", fmt.Errorf("%w value %.40q: want report or repair", ErrInvalid, string(s.Drift)))
 	case s.Arch != "" && CheckArch(s.Arch) != nil:
@@ -78,11 +78,15 @@ func (s Settings) checkWith(checkResource func(Resource) error) error {
 		{"resources", checkResources(s.Resources, checkResource)},
 		{"disks", checkDisks(s.Disks)},
 		{"filesystems", checkFilesystems(s.Filesystems)},
+		{"raid", checkRAIDs(s.RAID)},
 		{"hardware", s.Hardware.check()},
 	} {
 		if one.err != nil {
 			return inField(one.field, one.err)
 		}
+	}
+	if err := s.checkDiskShortcuts(); err != nil {
+		return err
 	}
 	return s.checkCommands()
 }
@@ -249,7 +253,7 @@ func checkDisks(disks []Disk) error {
 		return fmt.Errorf("%w disks: %d, at most %d", ErrInvalid, len(disks), MaxDisks)
 	}
 	for at, d := range disks {
-		if err := checkPath("disk", d.Device); err != nil {
+		if err := checkDiskSelector(d.Device); err != nil {
 			return inField(pathKey(d.Device), err)
 		}
 		if slices.ContainsFunc(disks[:at], func(other Disk) bool { return other.Device == d.Device }) {

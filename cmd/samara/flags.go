@@ -76,6 +76,10 @@ func flagNames() map[string]flagName {
 		"filesystems.*.uuid":                        {"fsuuid", "", ""},
 		"filesystems.*.options":                     {"fsoptions", "", ""},
 		"filesystems.*.mount_options":               {"fsmountoptions", "", ""},
+		"raid.*.level":                              {"raidlevel", "", ""},
+		"raid.*.disks":                              {"raiddisks", "", ""},
+		"raid.*.devices":                            {"raiddevices", "", ""},
+		"raid.*.wipe":                               {"raidwipe", "", ""},
 	}
 }
 
@@ -110,13 +114,14 @@ type fieldChange struct {
 }
 
 // partFlags select the interface, disk, partition and filesystem that other flags are about.
-type partFlags struct{ net, disk, part, fs string }
+type partFlags struct{ net, disk, part, fs, raid string }
 
 func (p *partFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&p.net, "netname", "default", "`name` of the network interface to change, or of its kernel device")
 	f.StringVar(&p.net, "interface", "default", "alias for --netname: a `name`")
-	f.StringVar(&p.disk, "diskname", "", "`path` of the disk to change")
+	f.StringVar(&p.disk, "diskname", "", "`path` of the disk to change, or a selector such as nvme")
+	f.StringVar(&p.raid, "raidname", "", "`name` of the RAID array to change")
 	f.StringVar(&p.part, "partname", "", "`label` of the partition to change, on the disk of --diskname")
 	f.StringVar(&p.fs, "fsname", "", "block device `path` of the filesystem to change")
 }
@@ -131,6 +136,7 @@ func (p *partFlags) change(flag, path, value string, keys ...string) (fieldChang
 		}
 		of := map[string]struct{ flag, name string }{
 			"interfaces": {"netname", p.net}, "disks": {"diskname", p.disk}, "partitions": {"partname", p.part}, "filesystems": {"fsname", p.fs},
+			"raid": {"raidname", p.raid},
 		}[parts[i-1]]
 		if of.name == "" {
 			return fieldChange{}, usagef("--%s: --%s is missing", flag, of.flag)

@@ -115,7 +115,7 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 		Allowlist:  a.allowlist.List(a.reach.every()),
 		Seeding:    state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
 		Undrain: node.Undrain, Time: a.now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
-		Health: state.HealthPolicyOf(node),
+		Health: state.HealthPolicyOf(node), Disks: state.DiskLayoutOf(node),
 	}, nil
 }
 

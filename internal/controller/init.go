@@ -104,6 +104,7 @@ func newCluster(o InitOptions, sealKey []byte, own keyPair, now time.Time) (flee
 		Name: o.Cluster, ID: identity.NewID() + identity.NewID(), Format: fleet.Format,
 		CA: ca, CAKey: sealed, MeshKey: newSecret(), IDKey: newSecret(), HostKeySeed: hostKeys,
 		OverlayVersion: fleet.OverlayVersion,
+		DisksEnabled:   true,
 		AuthorizedKeys: o.AuthorizedKeys,
 		Controllers:    []fleet.Controller{{ID: o.ID, Address: o.Address, Ports: o.Ports, Key: own.digest}},
 	}, authority, nil
