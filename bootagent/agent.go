@@ -67,6 +67,7 @@ type agent struct {
 	enrolled   chan struct{} // closed once client and manifest are final
 
 	crash  crash // of the kernel before
+	disks  disks
 	image  image
 	files  nodeFiles
 	policy policy // that the kernel has
