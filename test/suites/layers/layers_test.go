@@ -109,6 +109,10 @@ var table = map[string][]string{
 
 	"internal/faults": {"fleet"},
 
+	"internal/gpt":       {"fleet"},
+	"internal/diskplan":  {"fleet", "internal/gpt"},
+	"internal/disksetup": {"fleet", "internal/diskplan", "internal/gpt", "internal/reconcile", "internal/retry"},
+
 	"internal/kmod": {},
 	"internal/gpu":  {"fleet", "internal/kmod"},
 
