@@ -71,6 +71,8 @@ type Observations struct {
 	Enrolled []observe.Enrollment   `json:"enrolled,omitempty"`
 	Next     string                 `json:"next"` // cursor for the next request
 	Time     time.Time              `json:"time"` // of the answer, by that controller's clock
+
+	Inventories []observe.Inventory `json:"inventories,omitempty"`
 }
 
 // Remembered is a page of a controller's journal: see observe.Page. Next is "" on the last page.

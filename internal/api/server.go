@@ -220,6 +220,8 @@ type Journal interface {
 	Warnings() map[string][]fleet.Warning
 	// RecordWarning records a warning about the node that has its MAC.
 	RecordWarning(fleet.Warning)
+	// Inventory returns the last known disks of a node, and when it last found them so.
+	Inventory(node string) (found fleet.DiskInventory, seen time.Time, ok bool)
 }
 
 // ListenSocket creates a Unix socket that only its owner can open, with its directory. It replaces a socket on which no server

@@ -78,6 +78,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	answer.Drift, answer.Inspections = state.DriftOf(n), a.inspections.Pending(node)
 	answer.Undrain = newUndrain(state, boot)
 	answer.Health, answer.Undeclared = state.HealthPolicyOf(n), undeclared(state.For(node), node, r.Faults)
+	answer.WantInventory = a.journal.LacksInventory(node, r.Disks)
 	answer.Stale = len(a.ahead(state.Revision())) > 0
 	if r.Rebooting {
 		answer.Method = state.MethodOf(n, boot)

@@ -104,7 +104,9 @@ func (s *peerServer) observed(ctx context.Context, r *api.Request, _ api.None) (
 		done()
 		if len(enrolled) > 0 || news.Next != from.journal || ctx.Err() != nil {
 			next := fmt.Sprintf("%s.%d.%d", s.epoch, news.Next, last)
-			return api.Observations{Boots: news.Boots, Warnings: news.Warnings, Unknown: news.Unknown, Enrolled: enrolled, Next: next, Time: time.Now()}, nil
+			o := observationsOf(news, next)
+			o.Enrolled = enrolled
+			return o, nil
 		}
 	}
 }
@@ -112,8 +114,19 @@ func (s *peerServer) observed(ctx context.Context, r *api.Request, _ api.None) (
 // remembered returns a page of all that this controller knows of nodes.
 func (s *peerServer) remembered(_ context.Context, r *api.Request, _ api.None) (api.Remembered, error) {
 	p := s.journal.Page(r.URL.Query().Get(api.AfterParam))
-	o := api.Observations{Boots: p.Boots, Warnings: p.Warnings, Unknown: p.Unknown, Next: p.Last, Time: time.Now()}
-	return api.Remembered{Observations: o, Watched: p.Watched}, nil
+	return api.Remembered{Observations: observationsOf(p.Updates, p.Last), Watched: p.Watched}, nil
+}
+
+// observationsOf returns updates as they are sent to another controller now.
+func observationsOf(u observe.Updates, next string) api.Observations {
+	return api.Observations{
+		Boots:       u.Boots,
+		Warnings:    u.Warnings,
+		Unknown:     u.Unknown,
+		Inventories: u.Inventories,
+		Next:        next,
+		Time:        time.Now(),
+	}
 }
 
 // A cursor is the last observation that another controller has received.
@@ -174,7 +187,7 @@ const clockTolerance = time.Second
 // localTimes converts the times of another controller's observations to this controller's clock, on which it is now. It leaves
 // clock differences up to tolerance alone. The times get monotonic readings, so that their age stays right when the local clock is set.
 func localTimes(o api.Observations, now time.Time, tolerance time.Duration) observe.Updates {
-	news := observe.Updates{Boots: o.Boots, Warnings: o.Warnings, Unknown: o.Unknown}
+	news := observe.Updates{Boots: o.Boots, Warnings: o.Warnings, Unknown: o.Unknown, Inventories: o.Inventories}
 	return news.WithTimes(toLocalClock(o.Time, now, tolerance))
 }
 

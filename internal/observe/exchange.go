@@ -16,11 +16,14 @@ type Updates struct {
 	Warnings []fleet.Warning        // likewise
 	Unknown  []fleet.UnknownMachine // likewise
 	Next     uint64                 // the last change in here, to pass to Since
+
+	Inventories []Inventory // that have changed
 }
 
 // WithTimes returns a copy of u in which convert has changed each time that is not zero.
 func (u Updates) WithTimes(convert func(*time.Time)) Updates {
 	u.Boots, u.Warnings, u.Unknown = slices.Clone(u.Boots), slices.Clone(u.Warnings), slices.Clone(u.Unknown)
+	u.Inventories = slices.Clone(u.Inventories)
 	for i, b := range u.Boots {
 		u.Boots[i] = cloneBoot(&boot{Boot: b})
 	}
@@ -38,6 +41,9 @@ func (u Updates) eachTime(visit func(*time.Time)) {
 	}
 	for i := range u.Unknown {
 		visitTimes(visit, &u.Unknown[i].First, &u.Unknown[i].Last)
+	}
+	for i := range u.Inventories {
+		visitTimes(visit, &u.Inventories[i].Seen)
 	}
 }
 
@@ -91,10 +97,12 @@ func (j *Journal) updates(after uint64) Updates {
 	if j.changes == after {
 		return n
 	}
+	inventories, until := j.freshInventories(after)
+	n.Next = until
 	var fresh []*boot
 	for _, boots := range j.boots {
 		for _, b := range boots {
-			if b.change > after {
+			if b.change > after && b.change <= until {
 				fresh = append(fresh, b)
 			}
 		}
@@ -106,6 +114,11 @@ func (j *Journal) updates(after uint64) Updates {
 	}
 	for _, b := range fresh {
 		n.Boots = append(n.Boots, cloneBoot(b))
+	}
+	for _, i := range inventories {
+		if i.change <= n.Next {
+			n.Inventories = append(n.Inventories, i.Inventory)
+		}
 	}
 	for _, list := range j.warnings {
 		for _, w := range list {
@@ -142,6 +155,11 @@ func (j *Journal) merge(n Updates) {
 		if node, ok := j.nodeOf(w.MAC); ok && node == w.Node && !slices.ContainsFunc(j.warnings[node], newer) {
 			w.Reason = truncate(w.Reason)
 			j.setWarning(warning{Warning: w})
+		}
+	}
+	for _, remote := range n.Inventories {
+		if node, ok := j.nodeOf(remote.MAC); ok && node == remote.Node {
+			j.mergeInventory(remote)
 		}
 	}
 	for _, remote := range n.Unknown {
@@ -195,6 +213,7 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 		b.Files.Failure, b.Rebooting, b.Health = truncate(remote.Files.Failure), remote.Rebooting, remote.Health
 		b.Health.Failure, b.Draining, b.Config = truncate(remote.Health.Failure), remote.Draining, remote.Config
 		b.Health.Hardware.GPUFiles = truncate(remote.Health.Hardware.GPUFiles)
+		b.Disks = cmp.Or(cleanDiskStatus(remote.Disks), b.Disks) // a controller of an earlier release drops it
 	}
 	b.Health.Compared = compared
 	j.boots[b.Node] = limitBoots(j.boots[b.Node])

@@ -203,6 +203,7 @@ func TestOthersLearnAllThatANodeReports(t *testing.T) {
 			Draining: true, Rebooting: true, Config: 7, UserPorts: 1, CA: "ca", Crash: "a panic",
 			EnrolledAs: "n0"}
 		r.BootMode, r.Faults = fleet.BootLegacy, []fleet.Fault{{Kind: fleet.FaultMount, Name: "/home"}}
+		r.Disks, r.Inventory = fleet.DiskStatus{Inventory: "a", Fallback: "no disk"}, someDisks(1)
 		for v, i := reflect.ValueOf(r), 0; i < v.NumField(); i++ {
 			if v.Field(i).IsZero() {
 				t.Errorf("the report has no %s: give it one here", v.Type().Field(i).Name)

@@ -39,6 +39,9 @@ type Journal struct {
 	grace    grace
 	off      map[string]powerOff // the last one, by node
 	outages  []Outage            // by their start
+
+	inventories     map[string]inventory // the last one, by node
+	inventoryChange uint64               // the change by which this controller last received one
 }
 
 // A boot is the record of one boot of one node.
@@ -59,8 +62,8 @@ type warning struct {
 // New returns an empty journal. nodeOf names the node that has a MAC now; now is the clock.
 func New(nodeOf func(fleet.MAC) (string, bool), now func() time.Time) *Journal {
 	return &Journal{nodeOf: nodeOf, now: now, boots: map[string][]*boot{}, warnings: map[string][]warning{}, unknown: map[fleet.MAC]machine{},
-		changed: make(chan struct{}), unsaved: unsaved{nodes: map[string]bool{}}, grace: grace{started: now()},
-		off: map[string]powerOff{}}
+		changed: make(chan struct{}), unsaved: nothingUnsaved(), grace: grace{started: now()},
+		off: map[string]powerOff{}, inventories: map[string]inventory{}}
 }
 
 // nextChange returns the number of a new observation, and wakes Since. The caller holds j.mu.
@@ -325,6 +328,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	b.Files.Failure, b.Rebooting, b.Draining = truncate(r.Files.Failure), r.Rebooting, r.Draining
 	b.Files.Drift = truncate(r.Files.Drift)
 	j.recordFaults(b, r, now)
+	j.recordDisks(b, r, now)
 	r.Health.Compared = r.Health.Compared || b.Health.Compared
 	r.Health.Hardware = cmp.Or(r.Health.Hardware, b.Health.Hardware)
 	b.Health, b.Config, b.EnrolledAs = r.Health, r.Config, r.EnrolledAs

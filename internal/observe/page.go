@@ -29,12 +29,20 @@ func (j *Journal) Page(after string) (p Page) {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	size := 0
 	for _, node := range nodes {
 		for _, b := range j.boots[node] {
 			p.Boots = append(p.Boots, cloneBoot(b))
 		}
 		for _, w := range j.warnings[node] {
 			p.Warnings = append(p.Warnings, w.Warning)
+		}
+		if i, ok := j.inventories[node]; ok {
+			p.Inventories = append(p.Inventories, i.Inventory)
+			if size += i.size; size > maxInventoriesOut {
+				p.Last = node
+				break
+			}
 		}
 	}
 	if after == "" {

@@ -7,9 +7,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// Reconcile makes records follow their machines after a change of the configuration. A boot or a warning moves to the
-// node that has its MAC, as after a rename, and is forgotten if no node has it. One without a MAC stays while its node
-// exists.
+// Reconcile makes records follow their machines after a change of the configuration. A boot, a warning or an inventory
+// moves to the node that has its MAC, as after a rename, and is forgotten if no node has it. One without a MAC stays
+// while its node exists.
 func (j *Journal) Reconcile(exists func(node string) bool) {
 	j.mu.Lock()
 	nodes := j.nodes()
@@ -62,6 +62,13 @@ func (j *Journal) removeStrays(node string, exists func(string) bool, moved *str
 		}
 		return stray
 	})
+	if i, ok := j.inventories[node]; ok && isStray(i.MAC, &i.Node) {
+		delete(j.inventories, node)
+		j.markInventoryChanged(node)
+		if i.Node != "" {
+			moved.Inventories = append(moved.Inventories, i.Inventory)
+		}
+	}
 }
 
 // deleteFrom deletes records from the list of a node, and the list if it becomes empty.
@@ -81,6 +88,11 @@ func (j *Journal) nodes() []string {
 	}
 	for node := range j.warnings {
 		if j.boots[node] == nil {
+			names = append(names, node)
+		}
+	}
+	for node := range j.inventories {
+		if j.boots[node] == nil && j.warnings[node] == nil {
 			names = append(names, node)
 		}
 	}

@@ -23,8 +23,8 @@ import (
 const fileHeader = "samara observations 1\n"
 
 const (
-	nodesPerBatch = 200      // copied while the journal is locked
-	maxBatchSize  = 64 << 20 // bytes before compression; the longest texts that nodes may send need 50 MB
+	nodesPerBatch = 200       // copied while the journal is locked
+	maxBatchSize  = 128 << 20 // bytes before compression; the longest texts and inventories of nodes need 105 MB
 )
 
 // clockStep is the least difference between the wall clock and the monotonic clock that means that the former was set.
@@ -49,6 +49,8 @@ type batch struct {
 	Nodes   []savedNode
 	Reports []savedReport
 	Unknown []fleet.UnknownMachine // all of them, or none if they have not changed
+
+	Inventories []Inventory // that have changed; one without an ID was forgotten
 }
 
 // A savedNode is all that is known of a node. It is empty if the node was forgotten.
@@ -74,6 +76,18 @@ type unsaved struct {
 	nodes   map[string]bool // true: the whole record; false: only the time of the last report
 	unknown bool
 	news    bool // there is more than repeated reports and requests
+
+	inventories map[string]bool // by node
+}
+
+func nothingUnsaved() unsaved {
+	return unsaved{nodes: map[string]bool{}, inventories: map[string]bool{}}
+}
+
+// markInventoryChanged makes the next Save write the record of a node with its inventory. The caller holds j.mu.
+func (j *Journal) markInventoryChanged(node string) {
+	j.markChanged(node)
+	j.unsaved.inventories[node] = true
 }
 
 // markChanged makes the next Save write the record of a node. The caller holds j.mu.
@@ -111,7 +125,7 @@ func (j *Journal) SaveAll(w io.Writer, of Source) error {
 	j.mu.Lock()
 	j.unsaved.nodes, j.unsaved.unknown = map[string]bool{}, true
 	for _, node := range j.nodes() {
-		j.markChanged(node)
+		j.markInventoryChanged(node)
 	}
 	j.mu.Unlock()
 	return j.SaveChanges(w, of)
@@ -122,7 +136,7 @@ func (j *Journal) SaveAll(w io.Writer, of Source) error {
 func (j *Journal) SaveChanges(w io.Writer, of Source) error {
 	j.mu.Lock()
 	changes := j.unsaved
-	j.unsaved = unsaved{nodes: map[string]bool{}}
+	j.unsaved = nothingUnsaved()
 	j.mu.Unlock()
 	names := slices.Sorted(maps.Keys(changes.nodes)) // neighbours are alike, and compress well
 	z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed)   // the level is valid
@@ -161,6 +175,11 @@ func (j *Journal) batchOf(nodes []string, changes unsaved) batch {
 			n.Warnings = append(n.Warnings, w.Warning)
 		}
 		b.Nodes = append(b.Nodes, n)
+		if changes.inventories[node] {
+			i := j.inventories[node].Inventory
+			i.Node = node
+			b.Inventories = append(b.Inventories, i)
+		}
 	}
 	if changes.unknown {
 		b.Unknown = j.allUnknown()
@@ -190,7 +209,7 @@ func (b *batch) eachTime(visit func(*time.Time)) {
 	for i := range b.Reports {
 		visitTimes(visit, &b.Reports[i].At)
 	}
-	Updates{Unknown: b.Unknown}.eachTime(visit)
+	Updates{Unknown: b.Unknown, Inventories: b.Inventories}.eachTime(visit)
 }
 
 // Load fills a new journal with one that was saved for a cluster, and returns the revision that it is about. If it
@@ -221,6 +240,9 @@ func (j *Journal) Load(r io.Reader, cluster string) (fleet.Revision, error) {
 	for _, m := range all.Unknown {
 		j.mergeUnknown(m)
 	}
+	for _, i := range all.Inventories {
+		j.setInventory(i, 0)
+	}
 	return all.Source.Revision, err
 }
 
@@ -230,8 +252,11 @@ func readBatches(r *bufio.Reader, cluster string) (all batch, err error) {
 		return all, fmt.Errorf("it begins with %q, want %q", line, fileHeader)
 	}
 	_, _ = r.Discard(len(fileHeader)) // they are in the buffer
-	nodes := map[string]savedNode{}
-	defer func() { all.Nodes = slices.Collect(maps.Values(nodes)) }()
+	nodes, inventories := map[string]savedNode{}, map[string]Inventory{}
+	defer func() {
+		maps.DeleteFunc(inventories, func(_ string, i Inventory) bool { return i.ID == "" })
+		all.Nodes, all.Inventories = slices.Collect(maps.Values(nodes)), slices.Collect(maps.Values(inventories))
+	}()
 	var z gzip.Reader
 	var data bytes.Buffer
 	for number := 1; ; number++ {
@@ -247,6 +272,9 @@ func readBatches(r *bufio.Reader, cluster string) (all batch, err error) {
 		}
 		for _, n := range b.Nodes {
 			nodes[n.Name] = n
+		}
+		for _, i := range b.Inventories {
+			inventories[i.Node] = i
 		}
 		for _, report := range b.Reports {
 			if boots := nodes[report.Node].Boots; len(boots) > 0 {

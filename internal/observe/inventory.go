@@ -1,0 +1,179 @@
+package observe
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// Bounds on inventories, in bytes.
+const (
+	maxInventoryText  = 255       // of each name and reason
+	maxInventory      = 256 << 10 // about 300 disks with a partition each
+	maxInventoriesOut = 4 << 20   // in one Updates or Page, which the last one may exceed
+)
+
+// An Inventory is the block devices that the machine of a node has last reported. It is not part of a boot, since it is
+// large and seldom changes. Its slices are shared, and must not be changed.
+type Inventory struct {
+	Node string    `json:"node"`
+	MAC  fleet.MAC `json:"mac"`
+	ID   string    `json:"id"` // see fleet.DiskStatus
+	Seen time.Time `json:"seen"`
+
+	Found    fleet.DiskInventory `json:"found"`
+	TooLarge bool                `json:"too_large,omitempty"` // Found was dropped
+}
+
+// An inventory has the number of the change by which this controller observed it, as a boot has.
+type inventory struct {
+	Inventory
+	size   int
+	change uint64
+}
+
+// Inventory returns the last known disks of a node, and when the node last found them so. The result must not be
+// changed. ok is false if they are unknown.
+func (j *Journal) Inventory(node string) (found fleet.DiskInventory, seen time.Time, ok bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	have, ok := j.inventories[node]
+	if !ok || have.TooLarge {
+		return found, seen, false
+	}
+	seen = have.Seen
+	for _, b := range j.boots[node] { // an agent looks at each boot
+		if b.Disks.Inventory == have.ID && startOf(b.Boot).After(seen) {
+			seen = startOf(b.Boot)
+		}
+	}
+	return have.Found, seen, true
+}
+
+// LacksInventory reports whether the inventory that a report of a node identifies is unknown.
+func (j *Journal) LacksInventory(node string, s fleet.DiskStatus) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return s.Inventory != "" && j.inventories[node].ID != printable(s.Inventory)
+}
+
+// recordDisks records what a report has about disks. The caller holds j.mu.
+func (j *Journal) recordDisks(b *boot, r fleet.Report, now time.Time) {
+	b.Disks = cleanDiskStatus(r.Disks)
+	if id := b.Disks.Inventory; r.Inventory != nil && id != "" && id != j.inventories[b.Node].ID {
+		j.inventoryChange = j.nextChange()
+		j.setInventory(Inventory{Node: b.Node, MAC: b.MAC, ID: id, Seen: now, Found: *r.Inventory}, j.inventoryChange)
+	}
+}
+
+// mergeInventory merges an inventory that another controller received. The caller holds j.mu.
+func (j *Journal) mergeInventory(remote Inventory) {
+	have, ok := j.inventories[remote.Node]
+	if !ok || have.ID != remote.ID && remote.Seen.After(have.Seen) {
+		j.setInventory(remote, 0)
+	}
+}
+
+// setInventory replaces the inventory of a node. The caller holds j.mu.
+func (j *Journal) setInventory(i Inventory, change uint64) {
+	var c cleaner
+	if i.Found = c.inventory(i.Found); c.size > maxInventory { // a plan for a part of the disks would be wrong
+		i.Found, i.TooLarge, c.size = fleet.DiskInventory{}, true, 0
+	}
+	j.inventories[i.Node] = inventory{i, c.size, change}
+	j.markInventoryChanged(i.Node)
+}
+
+// freshInventories returns the first inventories that this controller received after a change, and the last change
+// that they cover. The caller holds j.mu.
+func (j *Journal) freshInventories(after uint64) (fresh []inventory, until uint64) {
+	if j.inventoryChange <= after {
+		return nil, j.changes
+	}
+	for _, i := range j.inventories {
+		if i.change > after {
+			fresh = append(fresh, i)
+		}
+	}
+	slices.SortFunc(fresh, func(a, b inventory) int { return cmp.Compare(a.change, b.change) })
+	size := 0
+	for at, i := range fresh {
+		if size += i.size; size > maxInventoriesOut {
+			return fresh[:at+1], i.change
+		}
+	}
+	return fresh, j.changes
+}
+
+func cleanDiskStatus(s fleet.DiskStatus) fleet.DiskStatus {
+	if !slices.Contains([]fleet.RootMode{fleet.RootOverlay, fleet.RootTmpfs, fleet.RootDisk}, s.Root) {
+		s.Root = ""
+	}
+	s.Inventory, s.Fallback, s.Failure = printable(s.Inventory), truncate(s.Fallback), truncate(s.Failure)
+	return s
+}
+
+// printable returns a short text from a node without what a terminal would interpret.
+func printable(s string) string {
+	return strings.Map(func(r rune) rune {
+		if r == unicode.ReplacementChar || !unicode.IsPrint(r) {
+			return '?'
+		}
+		return r
+	}, s[:min(len(s), maxInventoryText)])
+}
+
+// A cleaner copies an inventory from a node, so that it is safe to print and to plan with.
+type cleaner struct {
+	size int // of the copy in JSON, roughly
+}
+
+func (c *cleaner) texts(texts ...*string) {
+	const overhead = 24 // the name of the field, and a share of the numbers beside it
+	for _, text := range texts {
+		*text = printable(*text)
+		c.size += len(*text) + overhead
+	}
+}
+
+func (c *cleaner) inventory(i fleet.DiskInventory) fleet.DiskInventory {
+	i.Disks, i.Arrays = slices.Clone(i.Disks), slices.Clone(i.Arrays)
+	for at := range i.Disks {
+		c.disk(&i.Disks[at])
+	}
+	for at := range i.Arrays {
+		a := &i.Arrays[at]
+		c.texts(&a.Name, &a.UUID)
+		c.content(&a.Content)
+	}
+	return i
+}
+
+func (c *cleaner) disk(d *fleet.FoundDisk) {
+	d.IDs, d.Partitions = slices.Clone(d.IDs), slices.Clone(d.Partitions)
+	c.texts(&d.Name, (*string)(&d.Kind), &d.Serial, &d.Model, &d.BusPath, &d.Remote, &d.Failure, &d.Fingerprint)
+	c.content(&d.Content)
+	for at := range d.IDs {
+		c.texts(&d.IDs[at])
+	}
+	isSize := func(n int64) bool { return n >= 0 && n < 1<<60 }
+	valid := isSize(d.Size) && d.SectorSize >= 512 && d.SectorSize <= 64<<10
+	for at := range d.Partitions {
+		p := &d.Partitions[at]
+		c.texts(&p.Label, &p.TypeGUID, &p.GUID)
+		c.content(&p.Content)
+		valid = valid && p.Number > 0 && p.Number <= 1<<16 && isSize(p.Start) && isSize(p.Size)
+	}
+	if !valid {
+		d.Size, d.SectorSize, d.Partitions = max(d.Size, 0), 512, nil
+		d.Failure = cmp.Or(d.Failure, "its reported geometry is not valid")
+	}
+}
+
+func (c *cleaner) content(d *fleet.DiskContent) {
+	c.texts(&d.Type, &d.Label, &d.UUID, &d.InUse, &d.Level)
+}

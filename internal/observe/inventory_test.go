@@ -1,0 +1,133 @@
+package observe
+
+import (
+	"fmt"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+func someDisks(count int) *fleet.DiskInventory {
+	var i fleet.DiskInventory
+	for n := range count {
+		i.Disks = append(i.Disks, fleet.FoundDisk{Name: fmt.Sprintf("nvme%dn1", n), Size: 1 << 40, SectorSize: 512})
+	}
+	return &i
+}
+
+func diskReport(boot, id string, i *fleet.DiskInventory) fleet.Report {
+	return fleet.Report{
+		BootID:    boot,
+		Phases:    []fleet.PhaseReport{{Phase: fleet.PhaseAgent}},
+		Disks:     fleet.DiskStatus{Inventory: id, Root: fleet.RootDisk},
+		Inventory: i,
+	}
+}
+
+func TestInventoryIsAskedForUntilItIsKnown(t *testing.T) {
+	j, _ := newJournal()
+	for _, step := range []struct {
+		report fleet.Report
+		lacks  bool
+	}{
+		{diskReport("b1", "", nil), false}, // an agent of an earlier release
+		{diskReport("b1", "a", nil), true},
+		{diskReport("b1", "a", someDisks(2)), false},
+		{diskReport("b1", "a", nil), false},
+		{diskReport("b1", "b", nil), true},
+		{diskReport("b1", "b", someDisks(5000)), false},
+	} {
+		j.RecordReport("n1", testMAC, step.report)
+		if got := j.LacksInventory("n1", step.report.Disks); got != step.lacks {
+			t.Errorf("after a report of %q: got lacks %t, want %t", step.report.Disks.Inventory, got, step.lacks)
+		}
+	}
+	if _, _, ok := j.Inventory("n1"); ok {
+		t.Error("an inventory that is too large is known")
+	}
+}
+
+func TestInventoryReachesOtherControllersAndTheNextProcess(t *testing.T) {
+	j, now := newJournal()
+	file := saved(t, j)
+	j.RecordReport("n1", testMAC, diskReport("b1", "a", someDisks(2)))
+	appendChanges(t, j, file)
+	first := j.Since(t.Context(), 0)
+	for n := range 2 * maxBootsPerNode {
+		*now = now.Add(time.Hour)
+		j.RecordReport("n1", testMAC, diskReport(fmt.Sprint("again", n), "a", someDisks(2)))
+		appendChanges(t, j, file)
+	}
+	later := j.Since(t.Context(), first.Next)
+	if len(later.Inventories) > 0 {
+		t.Errorf("an inventory that has not changed is sent again: %v", later.Inventories)
+	}
+	peer, joined := New(j.nodeOf, j.now), New(j.nodeOf, j.now)
+	peer.Merge(first)
+	peer.Merge(later)
+	joined.MergePage(peer.Page(""))
+	for name, other := range map[string]*Journal{"peer": peer, "joined": joined, "restarted": loaded(t, j, file)} {
+		found, seen, _ := other.Inventory("n1")
+		if !reflect.DeepEqual(found, *someDisks(2)) || !seen.Equal(*now) {
+			t.Errorf("%s: got %v at %v, want two disks at %v", name, found, seen, *now)
+		}
+		if got := other.Present("n1").Disks.Root; got != fleet.RootDisk {
+			t.Errorf("%s: got root mode %q, want disk", name, got)
+		}
+	}
+}
+
+func TestManyInventoriesAreExchangedInParts(t *testing.T) {
+	const nodes = 60
+	nodeOf := func(mac fleet.MAC) (string, bool) { return fmt.Sprint("n", mac[0]), true }
+	j, peer, joined := New(nodeOf, time.Now), New(nodeOf, time.Now), New(nodeOf, time.Now)
+	for n := range byte(nodes) {
+		j.RecordReport(fmt.Sprint("n", n), fleet.MAC{n}, diskReport("b1", "a", someDisks(500)))
+	}
+	parts := 0
+	for after := uint64(0); after != j.changes; parts++ {
+		u := j.Since(t.Context(), after)
+		peer.Merge(u)
+		after = u.Next
+	}
+	for p := (Page{Last: " "}); p.Last != ""; parts++ {
+		p = j.Page(p.Last)
+		joined.MergePage(p)
+	}
+	for _, other := range []*Journal{peer, joined} {
+		if len(other.inventories) != nodes || len(other.boots) != nodes || parts < 4 {
+			t.Errorf("got %d inventories and %d boots in %d parts", len(other.inventories), len(other.boots), parts)
+		}
+	}
+}
+
+func TestInventoryFollowsItsMachine(t *testing.T) {
+	owner := "n1"
+	j := New(func(fleet.MAC) (string, bool) { return owner, owner != "" }, time.Now)
+	j.RecordReport("n1", testMAC, diskReport("b1", "a", someDisks(1)))
+	file := saved(t, j)
+	for _, owner = range []string{"n2", ""} {
+		j.Reconcile(func(node string) bool { return node == owner })
+		appendChanges(t, j, file)
+		for _, node := range []string{"n1", "n2"} {
+			if _, _, ok := loaded(t, j, file).Inventory(node); ok != (node == owner) {
+				t.Errorf("the machine is of %q: got known %t for %s", owner, ok, node)
+			}
+		}
+	}
+}
+
+func TestInventoryIsSafeToPrintAndPlanWith(t *testing.T) {
+	j, _ := newJournal()
+	i := someDisks(1)
+	i.Disks[0].Model, i.Disks[0].SectorSize = "\x1b[2J\xff"+strings.Repeat("x", 1000), 0
+	j.RecordReport("n1", testMAC, diskReport("b1", "a", i))
+	found, _, _ := j.Inventory("n1")
+	d := found.Disks[0]
+	if !strings.HasPrefix(d.Model, "?[2J?x") || len(d.Model) > maxInventoryText || d.SectorSize == 0 || d.Failure == "" {
+		t.Errorf("got %+v", d)
+	}
+}
