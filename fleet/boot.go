@@ -210,7 +210,8 @@ type Boot struct {
 	BootMode BootMode `json:"boot_mode,omitempty"` // see Report
 	Faults   []Fault  `json:"faults,omitempty"`    // see Report
 
-	Disks DiskStatus `json:"disks,omitzero"` // see Report
+	Disks DiskStatus  `json:"disks,omitzero"` // see Report
+	Wipe  *WipeReport `json:"wipe,omitempty"` // see Report
 
 	// Previous is the furthest phase of the boots before this one, if none of them succeeded: a machine in a boot loop makes no
 	// progress.

@@ -300,6 +300,7 @@ func (c ReplaceControllers) apply(s State, a entryContext) (State, error) {
 	}
 	s.cluster = &cluster
 	s.tokens = tree[JoinToken]{}
+	s = s.markWipesRestored()
 	names := make([]string, len(c.Controllers))
 	for i, ctl := range c.Controllers {
 		names[i] = ctl.ID

@@ -377,6 +377,6 @@ func (s State) storeNode(n *Node, rev Revision) State {
 // deleteNode removes n from s and its indexes.
 func (s State) deleteNode(n Node) State {
 	s = s.recordBefore(Ref{ObjectNode, n.Name}).unindexDiscoverable(n).unindexAddresses(n).unindexProfiles(n)
-	s.nodes = s.nodes.drop([]byte(n.Name))
+	s.nodes, s.wipes = s.nodes.drop([]byte(n.Name)), s.wipes.drop([]byte(n.Name))
 	return s
 }

@@ -74,6 +74,9 @@ var kinds = map[string]commandKind{
 	"problem.silence":    {5, func() Command { return new(SilenceProblem) }},
 	"problem.unsilence":  {5, func() Command { return new(UnsilenceProblem) }},
 	"disks.enable":       {6, func() Command { return new(EnableDisks) }},
+	"wipe.order":         {6, func() Command { return new(OrderWipe) }},
+	"wipe.cancel":        {6, func() Command { return new(CancelWipe) }},
+	"wipe.finish":        {6, func() Command { return new(FinishWipe) }},
 }
 
 // Limits on an entry.

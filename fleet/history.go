@@ -40,6 +40,7 @@ type Operation struct {
 	Was int `json:"was,omitempty"` // the version of an image, or of the overlays, that another one replaced
 
 	// A problem is a kind, too, with the actions silence and unsilence.
+	// A node also has the actions "order wipe of", "cancel wipe of", "finish wipe of" and "fail wipe of".
 
 	// Of secret files, which also have the actions restore and forget: the version that each had before.
 	Secrets []SecretVersion `json:"secrets,omitempty" since:"2"`

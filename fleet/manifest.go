@@ -110,6 +110,7 @@ type Manifest struct {
 	WakeKey        []byte        `json:"wake_key"`          // of this boot, for NewWakeUp
 
 	Disks DiskLayout `json:"disks,omitzero"`
+	Wipe  *WipeOrder `json:"wipe,omitempty"` // whether or not Disks asks for anything
 }
 
 // A Report is the state of a boot. Each report is complete, so that a controller that restarted needs no earlier ones.
@@ -134,6 +135,8 @@ type Report struct {
 	Disks DiskStatus `json:"disks,omitzero"`
 	// Inventory is the one that Disks identifies. It is sent when it has changed, and after ReportResponse.WantInventory.
 	Inventory *DiskInventory `json:"inventory,omitempty"`
+
+	Wipe *WipeReport `json:"wipe,omitempty"` // if the manifest had an order
 
 	// UserPorts is the first port that processes without privileges may use, if it is below FirstUserPort.
 	UserPorts int `json:"user_ports,omitempty"`

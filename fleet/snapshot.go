@@ -45,6 +45,7 @@ type snapshotRecord struct {
 
 	PreviousSecret *PreviousSecret `json:"previous_secret,omitempty" since:"2"`
 	Silence        *Silence        `json:"silence,omitempty" since:"5"`
+	Wipe           *Wipe           `json:"wipe,omitempty" since:"6"`
 }
 
 type historyHead struct {
@@ -108,6 +109,9 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	}
 	for _, one := range s.silences {
 		put(snapshotRecord{Silence: &one})
+	}
+	for w := range s.wipes.all() {
+		put(snapshotRecord{Wipe: w})
 	}
 	for o := range s.outcomes.all() {
 		put(snapshotRecord{Outcome: o})
@@ -232,6 +236,8 @@ func (s State) load(rec snapshotRecord) (State, error) {
 		s.holds = s.holds.put([]byte(rec.Hold.Node), *rec.Hold)
 	case rec.Silence != nil:
 		s.silences = append(s.silences, *rec.Silence)
+	case rec.Wipe != nil:
+		s = s.putWipe(*rec.Wipe)
 	case rec.Outcome != nil:
 		if err := rec.Outcome.check(); err != nil {
 			return s, err

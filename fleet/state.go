@@ -40,6 +40,7 @@ type State struct {
 
 	oldSecrets tree[PreviousSecret] // by path
 	silences   []Silence            // the oldest first; never modified
+	wipes      tree[*Wipe]          // by node
 }
 
 // Draft returns a state with controllers and a configuration alone, to try edits on where there is no replica.
@@ -180,11 +181,11 @@ func (s State) LastChange() Revision { return s.history.last() }
 func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
 // WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
-// silences and the previous contents of secret files.
+// silences, wipes and the previous contents of secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
-	s.oldSecrets, s.silences = tree[PreviousSecret]{}, nil
+	s.oldSecrets, s.silences, s.wipes = tree[PreviousSecret]{}, nil, tree[*Wipe]{}
 	return s
 }
 
