@@ -313,6 +313,25 @@ func (m *fakeController) Latest() map[string]fleet.Boot {
 
 func (m *fakeController) LastImage(node string) fleet.ImageRef { return m.Latest()[node].Image }
 
+// Inventory returns the disks of n2: two blank NVMe drives, and a disk with a filesystem.
+func (m *fakeController) Inventory(node string) (fleet.DiskInventory, time.Time, bool) {
+	disk := func(name string, kind fleet.DiskKind, model, serial, path string) fleet.FoundDisk {
+		return fleet.FoundDisk{
+			Name: name, Kind: kind, Model: model, Serial: serial, BusPath: path, Size: 3840e9, SectorSize: 512,
+		}
+	}
+	disks := []fleet.FoundDisk{
+		disk("sda", fleet.DiskHDD, "ST4000", "ZC1", "pci-0000:00:17.0-ata-1"),
+		disk("nvme0n1", fleet.DiskNVMe, "PM9A3", "S61", "pci-0000:41:00.0-nvme-1"),
+		disk("nvme1n1", fleet.DiskNVMe, "PM9A3", "S62", "pci-0000:42:00.0-nvme-1"),
+	}
+	disks[0].Content = fleet.DiskContent{Type: "ext4", Label: "old"}
+	if node != "n2" {
+		return fleet.DiskInventory{}, time.Time{}, false
+	}
+	return fleet.DiskInventory{Disks: disks}, m.began, true
+}
+
 // Warnings returns one about a node that never booted.
 func (m *fakeController) Warnings() map[string][]fleet.Warning {
 	return map[string][]fleet.Warning{"arm1": {{Node: "arm1", Phase: fleet.PhaseDHCP, Reason: "node arm1 boots with UEFI arm64, for which this controller has no loader",

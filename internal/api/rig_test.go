@@ -48,6 +48,7 @@ type memory struct {
 	banned  []BannedPeer
 	unknown []fleet.UnknownMachine
 	warns   map[string][]fleet.Warning
+	disks   map[string]fleet.DiskInventory
 }
 
 func (m *memory) Propose(ctx context.Context, e fleet.Entry) (fleet.Revision, error) {
@@ -103,6 +104,11 @@ func (m *memory) Boots(node string) []fleet.Boot {
 func (m *memory) Latest() map[string]fleet.Boot { return m.latest }
 
 func (m *memory) LastImage(node string) fleet.ImageRef { return m.latest[node].Image }
+
+func (m *memory) Inventory(node string) (fleet.DiskInventory, time.Time, bool) {
+	found, ok := m.disks[node]
+	return found, m.latest[node].LastSeen, ok
+}
 
 func (m *memory) Warnings() map[string][]fleet.Warning { return m.warns }
 

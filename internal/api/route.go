@@ -76,6 +76,9 @@ const unlimited = -1
 // maxBody bounds the body of a request: twice the largest log entry, whose encoding is shorter.
 const maxBody = 2 * fleet.MaxEntry
 
+// maxReport bounds a report, which may have the inventory of some hundred disks.
+const maxReport = 8 * fleet.MaxAgentRequest
+
 // maxNodeList bounds a request that names nodes one by one: rules.MaxNodes names of 63 characters fit.
 const maxNodeList = 4 << 20
 
@@ -208,7 +211,7 @@ var (
 		doc: "A range of an image's root."}
 	agentSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentSumsPath + "{digest}", allow: nodes,
 		doc: "The sums of the pieces of an image's root; 404 until they are ready.", query: []string{preferParam}}
-	AgentReport = Endpoint[fleet.Report, fleet.ReportResponse]{method: http.MethodPost, pattern: fleet.AgentReportPath, allow: nodes, limit: fleet.MaxAgentRequest,
+	AgentReport = Endpoint[fleet.Report, fleet.ReportResponse]{method: http.MethodPost, pattern: fleet.AgentReportPath, allow: nodes, limit: maxReport,
 		doc: "Report the progress of a boot, and get peers."}
 )
 
