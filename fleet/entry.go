@@ -73,6 +73,8 @@ var kinds = map[string]commandKind{
 	"overlay.version":    {2, func() Command { return new(SetOverlayVersion) }},
 	"problem.silence":    {5, func() Command { return new(SilenceProblem) }},
 	"problem.unsilence":  {5, func() Command { return new(UnsilenceProblem) }},
+	"image.copy":         {6, func() Command { return new(CopyImage) }},
+	"image.prune":        {6, func() Command { return new(PruneImages) }},
 	"disks.enable":       {6, func() Command { return new(EnableDisks) }},
 	"wipe.order":         {6, func() Command { return new(OrderWipe) }},
 	"wipe.cancel":        {6, func() Command { return new(CancelWipe) }},

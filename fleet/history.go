@@ -90,6 +90,9 @@ func (r Record) Concerns(object Ref) bool {
 		if names, err := hostlist.Expand(o.Name); slices.Contains(names, object.Name) && err == nil || strings.HasPrefix(o.Name, object.Name+":") || o.Name == object.Name {
 			return true
 		}
+		if o.Kind == ObjectImage && strings.Contains(o.Name, ","+object.Name+":") { // see joinRefs
+			return true
+		}
 		if slices.ContainsFunc(o.Secrets, func(v SecretVersion) bool { return v.Path == object.Name }) {
 			return true
 		}

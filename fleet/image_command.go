@@ -40,24 +40,28 @@ func (c AddImageVersion) apply(s State, a entryContext) (State, error) {
 	if err := s.checkHolders("image "+c.Image, c.Holders); err != nil {
 		return s, err
 	}
-	img, ok := s.Image(c.Image)
+	return s.addVersion(c.Image, c.Version, c.Stage, a.rev)
+}
+
+// addVersion adds a valid version to an image, as AddImageVersion describes.
+func (s State) addVersion(image string, v ImageVersion, stage bool, rev Revision) (State, error) {
+	img, ok := s.Image(image)
 	if !ok {
-		img = Image{Name: c.Image, Next: 1}
+		img = Image{Name: image, Next: 1}
 	}
 	if len(img.Versions) >= MaxImageVersions {
-		return s, fmt.Errorf("%w image %s: it has %d versions; delete some first", ErrInvalid, c.Image, len(img.Versions))
+		return s, fmt.Errorf("%w image %s: it has %d versions; delete some first", ErrInvalid, image, len(img.Versions))
 	}
-	v := c.Version
 	v.Number = img.Next
 	v.Imported = v.Imported.UTC()
 	img.Next++
 	img.Versions = append(slices.Clone(img.Versions), v)
 	current := s.currentSlot(&img, v.Arch)
 	was := *current
-	if !c.Stage || img.Current == 0 {
+	if !stage || img.Current == 0 {
 		*current = v.Number
 	}
-	return s.storeImage(img, a.rev, Operation{Action: "add", Name: ImageRef{img.Name, v.Number}.String()}, was), nil
+	return s.storeImage(img, rev, Operation{Action: "add", Name: ImageRef{img.Name, v.Number}.String()}, was), nil
 }
 
 // storeImage stores an image that an operation changed. was is the version that was current before.
