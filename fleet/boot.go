@@ -210,6 +210,8 @@ type Boot struct {
 	BootMode BootMode `json:"boot_mode,omitempty"` // see Report
 	Faults   []Fault  `json:"faults,omitempty"`    // see Report
 
+	Prefetch PrefetchReport `json:"prefetch,omitzero"` // see Report
+
 	Disks DiskStatus  `json:"disks,omitzero"` // see Report
 	Wipe  *WipeReport `json:"wipe,omitempty"` // see Report
 

@@ -378,5 +378,6 @@ func (s State) storeNode(n *Node, rev Revision) State {
 func (s State) deleteNode(n Node) State {
 	s = s.recordBefore(Ref{ObjectNode, n.Name}).unindexDiscoverable(n).unindexAddresses(n).unindexProfiles(n)
 	s.nodes, s.wipes = s.nodes.drop([]byte(n.Name)), s.wipes.drop([]byte(n.Name))
+	s.prefetches = s.prefetches.drop([]byte(n.Name))
 	return s
 }

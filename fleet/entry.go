@@ -75,6 +75,8 @@ var kinds = map[string]commandKind{
 	"problem.unsilence":  {5, func() Command { return new(UnsilenceProblem) }},
 	"image.copy":         {6, func() Command { return new(CopyImage) }},
 	"image.prune":        {6, func() Command { return new(PruneImages) }},
+	"prefetch.start":     {6, func() Command { return new(StartPrefetch) }},
+	"prefetch.end":       {6, func() Command { return new(EndPrefetch) }},
 	"disks.enable":       {6, func() Command { return new(EnableDisks) }},
 	"wipe.order":         {6, func() Command { return new(OrderWipe) }},
 	"wipe.cancel":        {6, func() Command { return new(CancelWipe) }},

@@ -116,7 +116,8 @@ func (s State) settleHolds(before State) (State, error) {
 // heldHistory is the factor by which the history may exceed its bounds to go back to a hold.
 const heldHistory = 4
 
-// indexHolds returns s with the heldStates that holds and unfinished rollouts need. The error is that of At.
+// indexHolds returns s with the heldStates that holds and unfinished rollouts need, and with prefetching.
+// The error is that of At.
 func (s State) indexHolds() (State, error) {
 	needed := map[Revision]*State{}
 	for h := range s.holds.all() {
@@ -137,7 +138,7 @@ func (s State) indexHolds() (State, error) {
 			needed[rev] = new(then.WithoutHistory())
 		}
 	}
-	s.heldStates = needed
+	s.heldStates, s.prefetching = needed, s.prefetchingRollouts()
 	return s, nil
 }
 

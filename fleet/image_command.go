@@ -186,6 +186,7 @@ func (c DeleteImage) apply(s State, a entryContext) (State, error) {
 			return s, err
 		}
 	}
+	s = s.endPrefetchesOf(ref)
 	o := Operation{Action: "delete", Name: ref.String()}
 	if len(left) == 0 {
 		o.Kind = ObjectImage

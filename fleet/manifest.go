@@ -132,6 +132,8 @@ type Report struct {
 
 	Faults []Fault `json:"faults,omitempty"` // at most MaxFaults; see HealthReport.Compared
 
+	Prefetch PrefetchReport `json:"prefetch,omitzero"`
+
 	Disks DiskStatus `json:"disks,omitzero"`
 	// Inventory is the one that Disks identifies. It is sent when it has changed, and after ReportResponse.WantInventory.
 	Inventory *DiskInventory `json:"inventory,omitempty"`
@@ -221,6 +223,9 @@ type ReportResponse struct {
 
 	// Drain is a command after which the node is to reboot; "" if it is not to.
 	Drain string `json:"drain,omitempty"`
+
+	// Prefetch is the image that the node is to hold beside its own; nil if there is none.
+	Prefetch *PrefetchOrder `json:"prefetch,omitempty"`
 
 	// Method is how a node that has reported Rebooting does so.
 	Method Method `json:"method,omitempty"`

@@ -20,6 +20,9 @@ type Rollout struct {
 	MaxFailures int           `json:"max_failures"`      // how many nodes may fail, in all waves together, before it pauses
 	Timeout     time.Duration `json:"timeout_ns"`        // that the nodes of a wave have to be ready
 
+	// Prefetch sends the image in advance to nodes that have a place for it, and drains them once they have it.
+	Prefetch bool `json:"prefetch,omitempty" since:"6"`
+
 	Author   string       `json:"author,omitempty"`
 	Started  time.Time    `json:"started,omitzero"`
 	Revision Revision     `json:"revision,omitempty"` // of the last step
@@ -148,7 +151,7 @@ func (s State) rebootingRollout(n Node, b Boot) (latest Rollout, wave int, found
 func (s State) DrainOf(n Node, b Boot) string {
 	command := lastValue(s, n, func(s *Settings) string { return s.Drain })
 	if command != "" {
-		if _, _, found := s.rebootingRollout(n, b); found {
+		if r, _, found := s.rebootingRollout(n, b); found && !s.AwaitsPrefetch(r, n, b) {
 			return command
 		}
 	}
@@ -194,6 +197,8 @@ func (c StartRollout) apply(s State, a entryContext) (State, error) {
 		return s, fmt.Errorf("%w method %.20q: want one of %s", ErrInvalid, string(r.Method), Methods())
 	case r.Method == MethodRefresh && r.Config == 0:
 		return s, fmt.Errorf("%w method refresh: it applies the files of a revision, and neither an image nor a reboot", ErrInvalid)
+	case r.Prefetch && r.Image.IsZero():
+		return s, fmt.Errorf("%w rollout %s: it has no image to prefetch", ErrInvalid, r.Name)
 	case r.MaxFailures < 0:
 		return s, fmt.Errorf("%w rollout %s: %d failures, want 0 or more", ErrInvalid, r.Name, r.MaxFailures)
 	case r.Timeout < time.Minute || r.Timeout > MaxRolloutTimeout:
@@ -253,6 +258,7 @@ func errInRollout(node, rollout string) error {
 
 func (s State) startRollout(r Rollout, a entryContext) State {
 	r = Rollout{Name: r.Name, Target: r.Target, Method: r.Method, Rollback: r.Rollback, Waves: r.Waves, Undoes: r.Undoes,
+		Prefetch:    r.Prefetch,
 		MaxFailures: r.MaxFailures, Timeout: r.Timeout, Author: a.author, Started: a.at.UTC(), State: RolloutRunning}
 	return s.forgetRollouts().storeRollout(r, a.rev, "start")
 }
@@ -261,6 +267,7 @@ func (s State) startRollout(r Rollout, a entryContext) State {
 func (s State) rollBack(r Rollout, a entryContext) State {
 	back := r
 	back.Name, back.Target, back.Rollback = r.Name+rollbackSuffix, r.Rollback, Target{}
+	back.Prefetch = false // nodes must not keep running what failed
 	if back.Method == MethodSoftReboot {
 		back.Method = "" // what failed may have left its traces in the kernel
 	}

@@ -46,6 +46,7 @@ type snapshotRecord struct {
 	PreviousSecret *PreviousSecret `json:"previous_secret,omitempty" since:"2"`
 	Silence        *Silence        `json:"silence,omitempty" since:"5"`
 	Wipe           *Wipe           `json:"wipe,omitempty" since:"6"`
+	Prefetch       *Prefetch       `json:"prefetch,omitempty" since:"6"`
 }
 
 type historyHead struct {
@@ -106,6 +107,9 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	}
 	for h := range s.holds.all() {
 		put(snapshotRecord{Hold: &h})
+	}
+	for p := range s.prefetches.all() {
+		put(snapshotRecord{Prefetch: &p})
 	}
 	for _, one := range s.silences {
 		put(snapshotRecord{Silence: &one})
@@ -234,6 +238,8 @@ func (s State) load(rec snapshotRecord) (State, error) {
 		s.rollouts = s.rollouts.put([]byte(rec.Rollout.Name), rec.Rollout)
 	case rec.Hold != nil:
 		s.holds = s.holds.put([]byte(rec.Hold.Node), *rec.Hold)
+	case rec.Prefetch != nil:
+		s.prefetches = s.prefetches.put([]byte(rec.Prefetch.Node), *rec.Prefetch)
 	case rec.Silence != nil:
 		s.silences = append(s.silences, *rec.Silence)
 	case rec.Wipe != nil:

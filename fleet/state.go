@@ -38,6 +38,9 @@ type State struct {
 	pending      *cell[Change] // changes of the command that is being applied, the latest first
 	operation    *Operation    // that of the command that is being applied
 
+	prefetches  tree[Prefetch]      // by node
+	prefetching map[string]*Rollout // the unfinished rollouts with Prefetch, by node; never modified
+
 	oldSecrets tree[PreviousSecret] // by path
 	silences   []Silence            // the oldest first; never modified
 	wipes      tree[*Wipe]          // by node
@@ -181,10 +184,11 @@ func (s State) LastChange() Revision { return s.history.last() }
 func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
 // WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
-// silences, wipes and the previous contents of secret files.
+// silences, wipes, prefetches and the previous contents of secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
+	s.prefetches, s.prefetching = tree[Prefetch]{}, nil
 	s.oldSecrets, s.silences, s.wipes = tree[PreviousSecret]{}, nil, tree[*Wipe]{}
 	return s
 }
