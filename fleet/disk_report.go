@@ -43,8 +43,11 @@ const (
 // HasPath reports whether d is the disk at a path below /dev.
 func (d FoundDisk) HasPath(path string) bool {
 	id, isID := strings.CutPrefix(path, "/dev/disk/by-id/")
-	return path == "/dev/"+d.Name || d.BusPath != "" && path == "/dev/disk/by-path/"+d.BusPath ||
-		isID && slices.Contains(d.IDs, id)
+	bus, isBus := strings.CutPrefix(path, "/dev/disk/by-path/")
+	// udev also has the older names virtio-pci-ADDRESS, and ata-1 for ata-1.0.
+	isOnBus := d.BusPath != "" && (strings.TrimPrefix(bus, "virtio-") == d.BusPath ||
+		strings.Contains(bus, "-ata-") && bus+".0" == d.BusPath)
+	return path == "/dev/"+d.Name || isBus && isOnBus || isID && slices.Contains(d.IDs, id)
 }
 
 // PartitionName returns the kernel's name for a partition of d.
