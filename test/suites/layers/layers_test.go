@@ -109,6 +109,8 @@ var table = map[string][]string{
 
 	"internal/faults": {"fleet"},
 
+	"internal/blockdev": {"fleet", "internal/gpt"},
+
 	"internal/gpt":       {"fleet"},
 	"internal/diskplan":  {"fleet", "internal/gpt"},
 	"internal/disksetup": {"fleet", "internal/diskplan", "internal/gpt", "internal/reconcile", "internal/retry"},
