@@ -157,6 +157,12 @@ bench-login: build ## time a machine from power-on to its login prompt, beside o
 	go build -o bin/bench-login ./test/bench/login
 	$(SUDO) bin/bench-login -samara bin/samara -out $(OUT)
 
+.PHONY: bench-disk
+bench-disk: build ## measure the network, RAM and outage that the root mode disk saves, into out/bench-disk.json
+	./test/prepare test
+	go build -o bin/bench-disk ./test/bench/disk
+	$(SUDO) bin/bench-disk -samara bin/samara -out $(OUT)
+
 .PHONY: bench-storm
 bench-storm: build ## switch 2,000 simulated nodes on at once, with admission control and without, into out/bench-storm.json
 	./test/prepare test

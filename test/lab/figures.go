@@ -103,3 +103,6 @@ func PhaseSeconds(b fleet.Boot, on time.Time) map[string]float64 {
 	}
 	return took
 }
+
+// Fetched returns the bytes of its image that a boot got from the network.
+func Fetched(b fleet.Boot) int64 { return b.Swarm.FromOrigin + b.Swarm.FromPeers + b.Swarm.FromHTTPS }

@@ -44,6 +44,8 @@ type Machine struct {
 	NIC      string  // QEMU's model of its network card; "" is virtio-net-pci
 	Disk     string  // the file with what is on its disk, which its writes do not change; "" for none
 	NVMe     bool    // its disk is an NVMe namespace with native multipath, and not virtio
+
+	Drives []Drive
 }
 
 // A VM is a Machine that is switched on.
@@ -122,6 +124,9 @@ func (m Machine) args(kvm bool, dir, netdev string, more ...string) ([]string, e
 			"-device", "nvme-ns,drive=disk")
 	} else if m.Disk != "" {
 		args = append(args, "-drive", "if=virtio,format=raw,snapshot=on,file="+m.Disk)
+	}
+	for _, d := range m.Drives {
+		args = append(args, d.args()...)
 	}
 	boot, err := m.bootArgs(path(".vars"))
 	return slices.Concat(args, boot, more), err
