@@ -16,12 +16,14 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/download"
+	"github.com/samara-hpc/samara/internal/imagecache"
 	"github.com/samara-hpc/samara/seeder"
 )
 
 // An image is the node's copy of its root image: a file in RAM that is downloaded, mounted and seeded.
 type image struct {
-	file *os.File
+	file  *os.File
+	cache *imagecache.Cache // nil unless the node runs in the root mode disk
 
 	mu       sync.Mutex
 	client   *seeder.Client     // nil while the swarm's port is closed

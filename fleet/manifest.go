@@ -192,10 +192,13 @@ type SwarmReport struct {
 	Uploaded    int64        `json:"uploaded"`
 	Peers       int          `json:"peers,omitempty"`        // connected now
 	Paused      string       `json:"paused,omitempty"`       // why the node does not upload now; "" if it does
-	Ended       bool         `json:"ended,omitempty"`        // it stopped seeding as seed_after_boot says
+	Ended       bool         `json:"ended,omitempty"`        // it stopped seeding: by seed_after_boot, or in the root mode tmpfs
 	Agent       Digest       `json:"agent,omitzero"`         // that it sends to machines that boot; zero if it cannot now
 	Allowlist   string       `json:"allowlist,omitempty"`    // the ID of the present one
 	BannedPeers []netip.Addr `json:"banned_peers,omitempty"` // that sent corrupt data within the last hour; at most MaxBannedPeers
+
+	// Processed is the bytes that it has read from its cache, or unpacked. The boot makes progress while that grows.
+	Processed int64 `json:"processed,omitempty"`
 }
 
 // MaxBannedPeers bounds SwarmReport.BannedPeers.

@@ -299,6 +299,13 @@ type FetchOptions struct {
 
 // FetchWith is Fetch with options. The error is also ErrInfo if the sums are those of another blob.
 func (c *Client) FetchWith(info []byte, blob fleet.Blob, file File, o FetchOptions) (*Download, error) {
+	return c.fetch(info, blob, file, o, func(*Download) error { return nil })
+}
+
+// fetch is FetchWith. It calls prepare before the library knows the download.
+func (c *Client) fetch(info []byte, blob fleet.Blob, file File, o FetchOptions,
+	prepare func(*Download) error,
+) (*Download, error) {
 	i, err := parseInfoOf(info, blob)
 	if err != nil {
 		return nil, fmt.Errorf("downloading: %w", err)
@@ -310,7 +317,10 @@ func (c *Client) FetchWith(info []byte, blob fleet.Blob, file File, o FetchOptio
 	d := newDownload(c, i, InfoHash(info), file)
 	d.verify, d.blockLength = verify, o.blockLength(i.PieceLength)
 	d.data.mapForWriting(i.Size)
-	if err := c.add(info, d); err != nil {
+	if err = prepare(d); err == nil {
+		err = c.add(info, d)
+	}
+	if err != nil {
 		d.data.unmap()
 		return nil, fmt.Errorf("downloading blob %s: %w", i.Digest.Short(), err)
 	}

@@ -20,6 +20,12 @@ type File interface {
 	io.WriterAt
 }
 
+// A Flusher is a File on a disk, which may report a failed write only later.
+type Flusher interface {
+	// Flush returns when all that was written is durable, or why it is not.
+	Flush() error
+}
+
 // MaxPeersPerCall limits the peers that one call of AddPeers uses.
 const MaxPeersPerCall = 64
 
@@ -33,6 +39,7 @@ type Progress struct {
 	FromOrigin int64     // received from controllers over BitTorrent
 	FromPeers  int64     // received from other nodes
 	FromHTTPS  int64     // written by Put
+	FromFile   int64     // found intact by Resume
 	Uploaded   int64
 	Peers      int // connected now
 }
@@ -50,6 +57,7 @@ type Download struct {
 	queue   blobQueue        // of uploads, in Client.scheduler
 
 	blockLength int64 // of requests
+	fromFile    int64 // see Progress
 	offset      int   // the first piece that Missing returns
 
 	fromOrigin, fromPeers, fromControl atomic.Int64
@@ -174,12 +182,13 @@ func (d *Download) Progress() Progress {
 		FromOrigin: d.fromOrigin.Load(),
 		FromPeers:  d.fromPeers.Load(),
 		FromHTTPS:  d.fromControl.Load(),
+		FromFile:   d.fromFile,
 		Uploaded:   d.uploaded.Load(),
 		Peers:      len(d.peers),
 	}
 }
 
-// Wait returns nil when every piece is verified, the error of the file if it cannot be written, ErrDropped after Drop
+// Wait returns nil when every piece is verified, the error of the file if that fails, ErrDropped after Drop
 // or Close, or the error of ctx. It does not stop the download.
 func (d *Download) Wait(ctx context.Context) error {
 	var err error

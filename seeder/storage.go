@@ -96,8 +96,21 @@ func (d *Download) write(b []byte, off int64) error {
 	return err
 }
 
-// check verifies the piece as it is in the file, and records it if it is intact. No block is written between the two.
+// check is inspect for a piece that peers have sent. If the file is at fault it fails the download, and returns an
+// error: the library then bans nobody.
 func (p filePiece) check() (intact bool, err error) {
+	intact, err = p.inspect()
+	if f, ok := p.d.file.(Flusher); ok && !intact && err == nil {
+		err = f.Flush()
+	}
+	if err != nil {
+		p.d.fail(err)
+	}
+	return intact, err
+}
+
+// inspect verifies the piece as it is in the file, and records it if it is intact. No block is written between the two.
+func (p filePiece) inspect() (intact bool, err error) {
 	d := p.d
 	d.fileLock.RLock()
 	defer d.fileLock.RUnlock()

@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -26,7 +27,7 @@ type Controllers interface {
 	PieceSums(ctx context.Context, blob fleet.Digest, prefer piecesum.Algorithm) ([]byte, error)
 }
 
-// A Config describes the download of one blob. Only LinkSpeed and MaxRequest may be left out.
+// A Config describes the download of one blob. Only LinkSpeed, MaxRequest and Resume may be left out.
 type Config struct {
 	Blob        fleet.Blob
 	Torrent     []byte // the blob's info dictionary
@@ -34,6 +35,10 @@ type Config struct {
 	LinkSpeed   int64 // in bytes per second, 0 if unknown; see ExpectedSpeed
 	MaxRequest  int64 // see fleet.Manifest
 	Logger      *slog.Logger
+
+	// Resume means that the file may hold a part of the blob. Run then verifies it before it asks any peer, and
+	// downloads only the pieces that are missing or damaged.
+	Resume bool
 
 	// Run calls these from its own goroutine. They must not block.
 	OnNeedPeers  func()              // at the start and in a stall: ask a controller for peers, and call SetPeers
@@ -51,6 +56,10 @@ type Download struct {
 	// For Run alone.
 	hadPiece bool  // OnFirstPiece was called
 	distrust error // why the next Run does without piece sums; nil if it uses them
+	forged   bool  // the file had the SHA-1 sums of the blob, but not its SHA-256: nothing of it is resumed
+
+	checked atomic.Int64 // see Checked
+	flushed atomic.Bool  // the file needs no Flush, or has had it
 
 	mu      sync.Mutex
 	torrent *seeder.Download // nil before Run, and after it has failed
@@ -61,20 +70,23 @@ type Download struct {
 func New(c Config) *Download { return &Download{config: c, newPolicy: newStallPolicy} }
 
 // Run downloads the blob to the start of file. It returns when the blob is verified, with a text for people that names
-// the hash. swarm seeds the blob from the first piece on, so file must stay open as long as swarm is.
+// the hash. swarm seeds the blob from the first piece on, so file must stay open as long as swarm is. If file is a
+// seeder.Flusher, the blob is complete only once it is durable.
 //
-// After an error swarm has dropped the blob, and Run may be called again to start from zero. See also ErrSums.
+// After an error swarm has dropped the blob, and Run may be called again. See also ErrSums.
 func (d *Download) Run(ctx context.Context, swarm *seeder.Client, file seeder.File) (detail string, err error) {
 	info, err := seeder.ParseInfo(d.config.Torrent)
 	if err != nil {
 		return "", err
 	}
 	sums, algorithm, noSums := d.fetchSums(ctx, info)
-	t, err := swarm.FetchWith(d.config.Torrent, d.config.Blob, file,
-		seeder.FetchOptions{Sums: sums, LinkSpeed: d.config.LinkSpeed, MaxRequest: d.config.MaxRequest})
+	began := time.Now()
+	t, err := d.join(ctx, swarm, file, sums)
 	if err != nil {
 		return "", err
 	}
+	flusher, _ := file.(seeder.Flusher)
+	d.flushed.Store(flusher == nil)
 	d.setTorrent(t)
 	defer func() {
 		if err != nil {
@@ -83,7 +95,7 @@ func (d *Download) Run(ctx context.Context, swarm *seeder.Client, file seeder.Fi
 		}
 	}()
 	d.config.OnNeedPeers()
-	a := attempt{Download: d, torrent: t, info: info, port: swarm.Addr().Port()}
+	a := attempt{Download: d, torrent: t, info: info, port: swarm.Addr().Port(), began: began, flusher: flusher}
 	digest, size := d.config.Blob.Digest.Short(), formatBytes(d.config.Blob.Size)
 	if noSums != nil {
 		lag, err := a.watchAndHash(ctx)
@@ -102,12 +114,26 @@ func (d *Download) Run(ctx context.Context, swarm *seeder.Client, file seeder.Fi
 	return fmt.Sprintf("%s of %s, each piece by its %s sum", digest, size, algorithm), nil
 }
 
+// join adds the blob to the swarm, with what the file has of it.
+func (d *Download) join(ctx context.Context, swarm *seeder.Client, file seeder.File,
+	sums []byte,
+) (*seeder.Download, error) {
+	c := d.config
+	options := seeder.FetchOptions{Sums: sums, LinkSpeed: c.LinkSpeed, MaxRequest: c.MaxRequest}
+	if !c.Resume || d.forged {
+		return swarm.FetchWith(c.Torrent, c.Blob, file, options)
+	}
+	return swarm.Resume(ctx, c.Torrent, c.Blob, file, options, func(length int64) { d.checked.Add(length) })
+}
+
 // An attempt is one Run of a download, from the moment at which the swarm has the torrent.
 type attempt struct {
 	*Download
 	torrent *seeder.Download
 	info    seeder.Info
 	port    uint16 // of the swarm
+	began   time.Time
+	flusher seeder.Flusher // the file, or nil
 }
 
 // watchAndHash is watch for a download without piece sums: it computes the SHA-256 of the whole blob meanwhile. It
@@ -128,6 +154,7 @@ func (a attempt) watchAndHash(ctx context.Context) (lag time.Duration, err error
 	}
 	began := time.Now()
 	err = <-verified
+	a.forged = a.forged || err != nil && ctx.Err() == nil
 	return time.Since(began), err
 }
 
@@ -142,7 +169,6 @@ func verify(r io.Reader, want fleet.Blob) error {
 // watch returns when the last piece has arrived. While the swarm makes no progress it reconnects peers, and fetches
 // pieces over HTTPS.
 func (a attempt) watch(ctx context.Context) error {
-	began := time.Now()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	fallback := newHTTPFallback(a.config.Logger, a.config.Controllers, a.config.Blob.Digest, a.info.PieceLength)
@@ -155,7 +181,9 @@ func (a attempt) watch(ctx context.Context) error {
 	})
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
-	for policy := a.newPolicy(began); ctx.Err() == nil; {
+	policy := a.newPolicy(time.Now())
+	policy.logged = a.torrent.Progress().FromFile // which is no part of the rate
+	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
 		case <-tick.C:
@@ -165,13 +193,20 @@ func (a attempt) watch(ctx context.Context) error {
 	goroutines.Wait()
 	p := a.torrent.Progress()
 	a.recordFirstPiece(p)
+	if err == nil && a.flusher != nil {
+		err = a.flusher.Flush()
+	}
 	if err != nil {
 		return err
 	}
+	a.flushed.Store(true)
 	detail := fmt.Sprintf("%s in %s, %s from controllers, %s from nodes", formatBytes(p.Total),
-		time.Since(began).Round(100*time.Millisecond), formatBytes(p.FromOrigin), formatBytes(p.FromPeers))
+		time.Since(a.began).Round(100*time.Millisecond), formatBytes(p.FromOrigin), formatBytes(p.FromPeers))
 	if p.FromHTTPS > 0 {
 		detail += fmt.Sprintf(", %s from controllers over HTTPS", formatBytes(p.FromHTTPS))
+	}
+	if p.FromFile > 0 {
+		detail += fmt.Sprintf(", %s from the cache", formatBytes(p.FromFile))
 	}
 	a.config.OnLastPiece(detail)
 	return nil
@@ -235,12 +270,26 @@ func (d *Download) SetPeers(peers, origins []netip.AddrPort) {
 	t.AddPeers(origins)
 }
 
-// Progress returns the progress, and false if the swarm does not have the blob: before Run, and after it has failed.
+// Progress returns the progress, and false if the swarm does not have the blob: before Run, while it verifies
+// the file for Config.Resume, and after it has failed.
 func (d *Download) Progress() (seeder.Progress, bool) {
-	if t := d.current(); t != nil {
-		return t.Progress(), true
+	t := d.current()
+	if t == nil {
+		return seeder.Progress{}, false
 	}
-	return seeder.Progress{}, false
+	p := t.Progress()
+	p.Complete = p.Complete && d.flushed.Load()
+	return p, true
+}
+
+// Checked returns how many bytes of the file were read for Config.Resume, intact or not.
+func (d *Download) Checked() int64 { return d.checked.Load() }
+
+// Leave ends the seeding of a blob after Run, so that its file can be closed. Progress stays as it is.
+func (d *Download) Leave(swarm *seeder.Client) {
+	if t := d.current(); t != nil {
+		_ = swarm.Drop(t.Hash()) // the only error is that it was dropped before
+	}
 }
 
 func (d *Download) current() *seeder.Download {

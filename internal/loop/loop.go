@@ -14,7 +14,24 @@ const attempts = 16
 
 // Attach attaches a loop device to file and opens it with a mode, os.O_RDONLY or os.O_RDWR. The kernel detaches it once what is
 // mounted from it is unmounted and the returned file is closed.
-func Attach(file *os.File, mode int) (*os.File, error) {
+func Attach(file *os.File, mode int) (*os.File, error) { return attach(file, mode, unix.LoopConfig{}) }
+
+// rangeBlockSize is the block size of AttachRange. Direct I/O needs one that is no smaller than the disk's sectors.
+const rangeBlockSize = 4096
+
+// AttachRange is Attach for reading a part of a disk, whose offset and size are multiples of 4096. Reads bypass the
+// disk's page cache if the kernel allows it.
+func AttachRange(disk *os.File, offset, size int64) (*os.File, error) {
+	info := unix.LoopInfo64{Offset: uint64(offset), Sizelimit: uint64(size)}
+	device, err := attach(disk, os.O_RDONLY, unix.LoopConfig{Size: rangeBlockSize, Info: info})
+	if err == nil {
+		_ = unix.IoctlSetInt(int(device.Fd()), unix.LOOP_SET_BLOCK_SIZE, rangeBlockSize) // for kernels before 5.8
+		_ = unix.IoctlSetInt(int(device.Fd()), unix.LOOP_SET_DIRECT_IO, 1)
+	}
+	return device, err
+}
+
+func attach(file *os.File, mode int, config unix.LoopConfig) (*os.File, error) {
 	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
 	if err != nil {
 		return nil, fmt.Errorf("loop device: %w; is the kernel module loop there?", err)
@@ -29,7 +46,7 @@ func Attach(file *os.File, mode int) (*os.File, error) {
 		if err != nil {
 			return nil, fmt.Errorf("loop device: %w", err)
 		}
-		err = configure(device, file, mode)
+		err = configure(device, file, mode, config)
 		if err == nil {
 			return device, nil
 		}
@@ -41,8 +58,8 @@ func Attach(file *os.File, mode int) (*os.File, error) {
 	return nil, fmt.Errorf("loop device: other processes took %d free ones", attempts)
 }
 
-func configure(device, file *os.File, mode int) error {
-	config := unix.LoopConfig{Fd: uint32(file.Fd())}
+func configure(device, file *os.File, mode int, config unix.LoopConfig) error {
+	config.Fd = uint32(file.Fd())
 	config.Info.Flags = unix.LO_FLAGS_AUTOCLEAR
 	if mode == os.O_RDONLY {
 		config.Info.Flags |= unix.LO_FLAGS_READ_ONLY

@@ -324,6 +324,9 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	if r.Swarm.Have > b.maxHave {
 		b.maxHave, b.LastProgress = r.Swarm.Have, now
 	}
+	if r.Swarm.Processed > b.Swarm.Processed {
+		b.LastProgress = now
+	}
 	b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = r.Image, truncate(r.Failure), r.Swarm, r.UserPorts, r.CA, r.Files
 	b.Files.Failure, b.Rebooting, b.Draining = truncate(r.Files.Failure), r.Rebooting, r.Draining
 	b.Files.Drift = truncate(r.Files.Drift)

@@ -73,6 +73,7 @@ var table = map[string][]string{
 	"bootagent": {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/stage1",
 		"internal/download", "internal/faults", "internal/hardware",
 		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
+		"internal/imagecache",
 		"internal/reconcile", "internal/retry", "internal/selinux"},
 	"internal/controller": {"fleet", "fleet/hostlist",
 		"raftstore", "mesh", "seeder", "initramfs", "internal/blob", "internal/identity",
@@ -104,6 +105,8 @@ var table = map[string][]string{
 	"internal/tracker": {"fleet", "seeder", "seeder/peerselect", "internal/api", "internal/blob", "internal/nodestate"},
 
 	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
+
+	"internal/imagecache": {"fleet", "internal/loop"},
 
 	"internal/events": {"fleet", "fleet/hostlist", "internal/overlay"},
 
