@@ -4,7 +4,8 @@
 // # Parts
 //
 // An initramfs is a sequence of cpio archives, which the kernel unpacks one after the other. Most of them hold the driver of one network
-// card, and one the agent. Select leaves out those that a machine does not need. parts.go describes them.
+// card, one the agent, and one the drivers of disks. Select leaves out those that a machine does not need. parts.go
+// describes them.
 //
 // # Files
 //
@@ -18,6 +19,7 @@
 //	/lib/modules/RELEASE/  the modules, uncompressed
 //	/lib/firmware/         the firmware of those modules
 //	/lib/samara/           four text files in place of modprobe and its databases
+//	/lib/samara/disks/     the same four for the drivers of disks, which the agent loads; in the part with these
 //
 // The text files are UTF-8, with one record per line and one space between fields. There are no comments or empty
 // lines, and only a TEXT contains spaces. NAME is the name of a module as in /proc/modules, with underscores instead of
@@ -193,7 +195,7 @@ func build(o Options, out func(cards []string, compression string) (io.WriteClos
 	}
 	modules := selected.split()
 	err = write(nil, func(b *builder) error {
-		return errors.Join(b.writeBase(), b.writeLists(rules), b.writeModules(modules[0].modules),
+		return errors.Join(b.writeBase(), b.writeLists("lib/samara", rules), b.writeModules(modules[0].modules),
 			b.writeFirmware(firmware.of("")))
 	})
 	if err == nil {
@@ -203,6 +205,12 @@ func build(o Options, out func(cards []string, compression string) (io.WriteClos
 		if err == nil {
 			err = write(m.cards, func(b *builder) error { return b.writeModules(m.modules) })
 		}
+	}
+	if err == nil {
+		err = write([]string{disksPart}, func(b *builder) error {
+			b.selected = selectDiskModules(kernel)
+			return errors.Join(b.writeLists("lib/samara/disks", b.selected.ruleList()), b.writeModules(b.selected.order))
+		})
 	}
 	if err == nil && o.Shell != nil {
 		err = write([]string{noCard}, (*builder).writeShell)
@@ -293,13 +301,13 @@ func (b *builder) writeShell() error {
 	return b.write(cpio.Symlink("bin/sh", "busybox"))
 }
 
-// writeLists writes the text files in /lib/samara.
-func (b *builder) writeLists(rules string) error {
+// writeLists writes the text files of the selected modules into a directory.
+func (b *builder) writeLists(dir, rules string) error {
 	for _, f := range [...]struct{ name, text string }{
 		{"load", b.selected.loadList()}, {"modules", b.selected.moduleList(b.Release)}, {"modules.alias", b.selected.aliasList()},
 		{"modprobe", rules},
 	} {
-		if err := b.writeFile("lib/samara/"+f.name, []byte(f.text), 0o644); err != nil {
+		if err := b.writeFile(path.Join(dir, f.name), []byte(f.text), 0o644); err != nil {
 			return err
 		}
 	}

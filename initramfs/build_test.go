@@ -173,7 +173,11 @@ func unpackParts(t *testing.T, compression string, sent [][]byte) map[string]cpi
 		must(t, err)
 		here := map[string]bool{".": true}
 		for _, r := range list {
-			if old, twice := records[r.Name]; twice && old.Mode&cpio.S_IFMT != cpio.S_IFDIR && r.Name != cpio.Trailer {
+			old, twice := records[r.Name]
+			if twice && here["lib/samara/disks"] { // the kernel overwrites a file
+				twice = text(t, old) != text(t, r)
+			}
+			if twice && old.Mode&cpio.S_IFMT != cpio.S_IFDIR && r.Name != cpio.Trailer {
 				t.Errorf("%s is there twice", r.Name)
 			}
 			if !here[path.Dir(r.Name)] && r.Name != cpio.Trailer {
@@ -309,6 +313,65 @@ func TestMachineGetsTheDriverOfItsNetworkCard(t *testing.T) {
 	}
 	if got := Select([]byte("of an older release"), "10ec8168", false); len(got) != 1 || string(got[0]) != "of an older release" {
 		t.Errorf("without parts: got %q", got)
+	}
+}
+
+func TestDriversOfDisksAreAPartOfTheirOwn(t *testing.T) {
+	o := options(t, map[string]string{
+		"modules.dep": kernel["modules.dep"] + `nvme.ko: nvme-core.ko
+nvme-core.ko:
+nvme-tcp.ko: nvme-core.ko
+qla2xxx.ko:
+ahci.ko: gone.ko
+virtio_blk.ko: kernel/drivers/virtio/virtio_ring.ko kernel/drivers/virtio/virtio.ko
+`,
+		"modules.alias":   kernel["modules.alias"] + "alias pci:v*d*sv*sd*bc01sc08i02* nvme\n",
+		"modules.softdep": kernel["modules.softdep"] + "softdep nvme_core pre: crypto-crc32c\n",
+
+		"nvme.ko": "1", "nvme-core.ko": "2", "nvme-tcp.ko": "3", "qla2xxx.ko": "4", "virtio_blk.ko": "5",
+	})
+	o.Warn = func(text string) {
+		if strings.Contains(text, "ahci") {
+			t.Errorf("a driver of disks causes a warning: %s", text)
+		}
+	}
+	var with, without bytes.Buffer
+	sum, err := Build(&with, o)
+	must(t, err)
+	_, err = Build(&without, options(t, nil))
+	must(t, err)
+	for _, card := range []string{"10ec8168", ""} { // the first part lists the sizes of the others
+		if !slices.EqualFunc(Select(with.Bytes(), card, true)[1:], Select(without.Bytes(), card, true)[1:], bytes.Equal) {
+			t.Errorf("card %q: the drivers of disks change what a node without disks gets", card)
+		}
+	}
+	sent := append(Select(with.Bytes(), "10ec8168", true), SelectDisks(with.Bytes())...)
+	files := unpackParts(t, sum.Compression, sent)
+	var got []string
+	for line := range strings.Lines(text(t, files["lib/samara/disks/modules"])) {
+		fields := strings.Fields(line)
+		if _, ok := files[fields[1][1:]]; ok {
+			got = append(got, fields[0])
+		}
+	}
+	const want = "crc32c_generic crc32c_intel nvme nvme_core virtio virtio_blk virtio_net virtio_pci virtio_ring"
+	if slices.Sort(got); strings.Join(got, " ") != want {
+		t.Errorf("got the drivers %q, want %q", got, want)
+	}
+	if aliases := text(t, files["lib/samara/disks/modules.alias"]); !strings.Contains(aliases, "i02* nvme\n") {
+		t.Errorf("no device has the driver nvme in\n%s", aliases)
+	}
+}
+
+func TestDriversOfDisksHaveTheRulesOfTheImage(t *testing.T) {
+	got, _ := buildImage(t, files{
+		newerDir + "modules.dep":    "kernel/nvme.ko:\n",
+		newerDir + "kernel/nvme.ko": driver(t, "", "own", newer+flags, 1),
+		"etc/modprobe.d/a.conf":     "options nvme poll_queues=4\nblacklist nvme\n",
+	}, Image{})
+	rules := got["lib/samara/disks/modprobe"]
+	if !strings.HasPrefix(rules, "options nvme poll_queues=4\nblacklist nvme ") || got["lib/samara/modprobe"] != "" {
+		t.Errorf("got the rules %q for disks, and %q for the first stage", rules, got["lib/samara/modprobe"])
 	}
 }
 

@@ -31,12 +31,26 @@ type selection struct {
 	example string   // one such file
 }
 
-// selectModules returns the modules for a node, with their dependencies.
-func selectModules(k *kmod.Kernel) (*selection, error) {
-	s := &selection{
+func newSelection(k *kmod.Kernel) *selection {
+	return &selection{
 		kernel: k, modules: map[string]*kmod.Module{}, position: map[string]int{}, optional: map[string][]string{},
 		leftOut: map[string]bool{},
 	}
+}
+
+// selectDiskModules returns the drivers of local disks, with their dependencies. Its warnings are not shown, since most
+// nodes need none of them: a node that does logs what it cannot load.
+func selectDiskModules(k *kmod.Kernel) *selection {
+	s := newSelection(k)
+	for _, name := range kmod.DiskDrivers() {
+		s.add(name, map[string]bool{})
+	}
+	return s
+}
+
+// selectModules returns the modules for a node, with their dependencies.
+func selectModules(k *kmod.Kernel) (*selection, error) {
+	s := newSelection(k)
 	for _, name := range kmod.Required() {
 		if !k.Listed(name) && !k.Builtin(name) {
 			return nil, fmt.Errorf("the kernel has no module %s, nor is it built in: "+

@@ -102,17 +102,24 @@ func (c *child) checkArgs(err error) (string, error) {
 	return fmt.Sprintf("%d controllers, boot interface %s", len(c.args.Controllers), mac), nil
 }
 
-func (c *child) loadModules(ctx context.Context) (string, error) {
-	set, err := readModuleSet(moduleDir)
+// openModules returns a loader of the modules that the files in dir list, with the rules of the kernel's command line.
+func openModules(dir string, bootMAC fleet.MAC, log *slog.Logger) (*moduleLoader, error) {
+	set, err := readModuleSet(dir)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	text, err := os.ReadFile("/proc/cmdline")
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	set.rules.addCommandLine(string(text))
-	c.modules = newModuleLoader(set, c.args.BootMAC, c.log)
+	return newModuleLoader(set, bootMAC, log), nil
+}
+
+func (c *child) loadModules(ctx context.Context) (_ string, err error) {
+	if c.modules, err = openModules(moduleDir, c.args.BootMAC, c.log); err != nil {
+		return "", err
+	}
 	if err := c.modules.loadAll(ctx, sysBus); err != nil {
 		return "", err
 	}

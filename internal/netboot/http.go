@@ -126,7 +126,11 @@ func (s *Server) sendBlob(w *responseWriter, r *http.Request, file fleet.Blob) (
 	header.Set("Content-Type", "application/octet-stream")
 	if data := s.cache.read(r.Context(), file); data != nil {
 		if query := r.URL.Query(); query.Has("card") {
-			return w.serveContent(r, newMemoryReader(initramfs.Select(data, pciCard(query.Get("card")), query.Get("agent") != "no")...)), nil
+			parts := initramfs.Select(data, pciCard(query.Get("card")), query.Get("agent") != "no")
+			if query.Get("disks") == "yes" {
+				parts = append(parts, initramfs.SelectDisks(data)...)
+			}
+			return w.serveContent(r, newMemoryReader(parts...)), nil
 		}
 		setImmutable(header, file.Digest)
 		return w.serveContent(r, newMemoryReader(data)), nil

@@ -128,12 +128,14 @@ func (s *Server) script(
 
 // bootOf returns what a boot script and the command line of a kexec are made of.
 func (s *Server) bootOf(state fleet.State, plan fleet.BootPlan, servers bootServers) ipxe.Boot {
+	wipe, hasWipe := state.Wipe(plan.Node.Name)
 	return ipxe.Boot{
 		Plan:             plan,
 		FileServers:      servers.files,
 		AgentControllers: servers.agent,
 		Pin:              s.cfg.Pin(),
 		Now:              time.Now(),
+		DiskDrivers:      state.DiskLayoutOf(plan.Node).UsesDisks() || hasWipe && wipe.IsOpen(),
 		PortNames:        links.BootPortNames(state, plan),
 	}
 }

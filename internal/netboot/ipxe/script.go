@@ -47,6 +47,7 @@ type Boot struct {
 	Now              time.Time          // for a machine whose clock is wrong
 	Peers            []netip.AddrPort   // swarm ports of nodes that send the agent, which is then left out of the initramfs
 	WholeInitramfs   bool               // with all drivers and the agent
+	DiskDrivers      bool               // the node uses its disks before it has the image
 	PortNames        []string           // for samara.ifname=: the boot port gets one of them; nil leaves it its name
 }
 
@@ -84,6 +85,9 @@ func (b Boot) initramfs(args string) (blob, line string) {
 		return blob, args
 	}
 	blob += "?card=${netX/busid:hexhyp}"
+	if b.DiskDrivers {
+		blob += "&disks=yes"
+	}
 	var peers, fallback []string
 	for _, p := range b.Peers {
 		peers = append(peers, p.String())

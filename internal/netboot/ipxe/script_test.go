@@ -275,6 +275,8 @@ func TestMachineWhoseAgentDidNotStartGetsWholeInitramfs(t *testing.T) {
 		"?card=${netX/busid:hexhyp}": func(*Boot) {},
 		"":                           func(b *Boot) { b.WholeInitramfs = true },
 		" ":                          func(b *Boot) { b.Plan.Node.KernelArgs = append(b.Plan.Node.KernelArgs, "samara.rescue") },
+
+		"?card=${netX/busid:hexhyp}&disks=yes": func(b *Boot) { b.DiskDrivers = true },
 	} {
 		b := testBoot(1)
 		change(&b)
