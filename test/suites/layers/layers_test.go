@@ -114,9 +114,10 @@ var table = map[string][]string{
 
 	"internal/blockdev": {"fleet", "internal/gpt"},
 
-	"internal/gpt":       {"fleet"},
-	"internal/diskplan":  {"fleet", "internal/gpt"},
-	"internal/disksetup": {"fleet", "internal/diskplan", "internal/gpt", "internal/reconcile", "internal/retry"},
+	"internal/gpt":      {"fleet"},
+	"internal/diskplan": {"fleet", "internal/gpt"},
+	"internal/disksetup": {"fleet", "internal/blockdev", "internal/diskplan", "internal/gpt",
+		"internal/reconcile", "internal/retry"},
 
 	"internal/kmod": {},
 	"internal/gpu":  {"fleet", "internal/kmod"},

@@ -1,0 +1,247 @@
+// Package diskplan decides what a boot does with the local disks of a node: it compares the layout that the
+// configuration declares with what the disks hold. It is pure. The agent plans at boot, and controllers plan with the
+// inventory of a running node to show what its next boot will do.
+//
+// What matches the layout is kept, whoever made it. Data is destroyed only where a wipe setting covers it, and a
+// layout that cannot be had is refused as a whole. The partitions for swap, the image cache and the writable layer hold
+// no data.
+package diskplan
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// Options are what a plan depends on besides layout and disks.
+type Options struct {
+	ImageSize int64 // the bytes that the cache must hold; 0 if that is not known
+}
+
+// A Plan is what a boot does with the disks. The zero value leaves them alone.
+type Plan struct {
+	Steps []Step `json:"steps,omitempty"`
+
+	// Cache and Writable are the partitions of the root mode disk, such as /dev/nvme0n1p1; "" without a cache.
+	Cache    string `json:"cache,omitempty"`
+	Writable string `json:"writable,omitempty"`
+
+	// NoCache is why the root mode disk must fall back to RAM. The rest of the plan holds. A boot goes on with such a
+	// plan, and a change of the configuration that leads to one is refused with this reason.
+	NoCache string `json:"no_cache,omitempty"`
+
+	// The same work as in Steps, for package disksetup.
+	Tables  []Table           `json:"-"`
+	Arrays  []Array           `json:"-"`
+	Volumes []Volume          `json:"-"` // a mount point comes before those below it
+	Links   map[string]string `json:"-"` // the devices of paths below /dev/disk
+}
+
+// A Step is one thing that a boot does or keeps.
+type Step struct {
+	Device   string `json:"device"`           // such as /dev/nvme0n1p2 or /dev/md/scratch
+	Serial   string `json:"serial,omitempty"` // of the disk that the device is on
+	Action   Action `json:"action"`
+	Destroys bool   `json:"destroys,omitempty"` // whether data is lost
+	Text     string `json:"text"`               // for people; it has neither Device nor Serial
+}
+
+// An Action is the kind of a Step.
+type Action string
+
+// The actions.
+const (
+	Keep   Action = "keep"
+	Create Action = "create" // a partition, an array, or a new member of a mirror
+	Resize Action = "resize"
+	Remove Action = "remove" // a partition
+	Erase  Action = "erase"  // the signatures of a device
+	Format Action = "format"
+	Mount  Action = "mount" // or switch swap on
+	Skip   Action = "skip"  // a device that is left to fstab, or stays unused
+)
+
+// Writes reports whether a changes a disk.
+func (a Action) Writes() bool { return a != Keep && a != Mount && a != Skip }
+
+// A Table is the partition table that a disk is to have.
+type Table struct {
+	Disk  fleet.FoundDisk // as it was found
+	Erase bool            // whether the signatures of the whole disk are erased first
+	Write bool            // whether the table differs from the one that was found
+	GUID  string          // "" if the table needs a new one
+
+	Partitions []fleet.FoundPartition // by number; a new one may need a GUID
+	New        []int                  // the numbers of the new partitions, whose stale signatures are erased
+}
+
+// Unfinished is the GPT attribute of a partition while an array or a filesystem is being made on it. Such a partition
+// holds no data. The bit is one of those that UEFI leaves to the owner of a partition type.
+const Unfinished = 1 << 57
+
+// A Device is a disk, a partition or an array.
+type Device struct {
+	Path string
+
+	// Marks are the partitions that are Unfinished while the device is written to: itself, or the members of an
+	// array. Whole disks and the partitions of others have no such mark.
+	Marks []Mark
+}
+
+// A Mark is the place of an attribute Unfinished.
+type Mark struct {
+	Disk      fleet.FoundDisk
+	Partition int
+}
+
+// An Array is a RAID array to start.
+type Array struct {
+	Device
+	Name, Level string
+	Create      bool     // whether it is made anew, and not assembled
+	Members     []string // paths
+	Add         []string // paths of the devices that replace missing members of a mirror
+}
+
+// A Volume is a declared filesystem or swap, and the device that it is on.
+type Volume struct {
+	Device
+	Filesystem fleet.Filesystem
+	Type       string // Filesystem.Format, else what the device holds; "" if neither is known
+	Make       bool   // whether the device is formatted
+	Mount      bool   // whether it is mounted or switched on before the image's init starts
+
+	// Unseen is set for an array that does not run yet. NeedsFormat decides once its content can be read.
+	Unseen bool
+}
+
+// New returns the plan for a layout on a machine with the disks of found, or why the layout is refused. If only the
+// cache of the root mode disk cannot be had, that is no error: the plan has NoCache.
+func New(l fleet.DiskLayout, found fleet.DiskInventory, o Options) (Plan, error) {
+	if !l.UsesDisks() {
+		return Plan{}, nil
+	}
+	plan, err := newPlanner(l, found, o).run()
+	if err == nil || l.Root != fleet.RootDisk {
+		return plan, err
+	}
+	p := newPlanner(withoutCache(l), found, o)
+	p.keepsCache = true
+	plan, restErr := p.run()
+	if restErr != nil {
+		return Plan{}, restErr
+	}
+	plan.NoCache = err.Error()
+	return plan, nil
+}
+
+// withoutCache returns l without the root mode disk, and without the disks that are declared for nothing else.
+func withoutCache(l fleet.DiskLayout) fleet.DiskLayout {
+	l.Root, l.Cache = "", fleet.DiskShare{}
+	l.Disks = slices.DeleteFunc(slices.Clone(l.Disks), func(d fleet.Disk) bool {
+		return len(d.Partitions) > 0 &&
+			!slices.ContainsFunc(d.Partitions, func(p fleet.Partition) bool { return !isForRoot(p.Label) })
+	})
+	return l
+}
+
+func isForRoot(label string) bool { return label == fleet.CacheLabel || label == fleet.WritableLabel }
+
+// holdsNoData reports whether a label is that of a partition that may be made anew at any boot.
+func holdsNoData(label string) bool { return isForRoot(label) || label == fleet.SwapLabel }
+
+type planner struct {
+	layout     fleet.DiskLayout
+	options    Options
+	running    []fleet.FoundArray
+	keepsCache bool // whether a cache that this boot does not use stays for a later one
+
+	disks  []*disk            // in an order that does not depend on the kernel
+	arrays map[string]*device // by path
+	plan   Plan
+
+	// missing is the first declared disk that is absent or has failed. That refuses the layout, unless it explains a
+	// degraded mirror: the mirror is mounted then, and keeps the node from being ready.
+	missing  error
+	degraded bool
+}
+
+func newPlanner(l fleet.DiskLayout, found fleet.DiskInventory, o Options) *planner {
+	p := &planner{layout: l, options: o, running: found.Arrays, arrays: map[string]*device{}}
+	p.plan.Links = map[string]string{}
+	for _, d := range found.Disks {
+		p.disks = append(p.disks, &disk{FoundDisk: d})
+	}
+	slices.SortFunc(p.disks, func(a, b *disk) int {
+		return cmp.Or(cmp.Compare(a.Serial, b.Serial), cmp.Compare(a.BusPath, b.BusPath), slices.Compare(a.IDs, b.IDs),
+			cmp.Compare(a.Size, b.Size), cmp.Compare(a.Name, b.Name))
+	})
+	return p
+}
+
+func (p *planner) run() (Plan, error) {
+	if err := Check(p.layout); err != nil {
+		return Plan{}, err
+	}
+	for _, stage := range []func() error{p.assignDisks, p.planTables, p.planCache, p.planArrays, p.planFilesystems} {
+		if err := stage(); err != nil {
+			return Plan{}, cmp.Or(p.missing, err)
+		}
+	}
+	if p.missing != nil && !p.degraded {
+		return Plan{}, p.missing
+	}
+	return p.plan, nil
+}
+
+// planCache finds the partitions of the root mode disk.
+func (p *planner) planCache() error {
+	if p.layout.Root != fleet.RootDisk {
+		return nil
+	}
+	var found []*device
+	for _, label := range []string{fleet.CacheLabel, fleet.WritableLabel} {
+		all := p.find(func(v *device) bool { return v.entry.Label == label && v.disk.hasWant(label) })
+		if len(all) == 0 {
+			return errors.New("root: disk: no disk has the partition " + label)
+		}
+		if err := all[0].take("the root mode disk"); err != nil {
+			return err
+		}
+		found = append(found, all[0])
+	}
+	if size := found[0].entry.Size; size < p.options.ImageSize {
+		return p.cacheTooSmall(found[0].disk, size, "raise size_mib of the partition "+fleet.CacheLabel)
+	}
+	p.plan.Cache, p.plan.Writable = found[0].Path, found[1].Path
+	return nil
+}
+
+func (p *planner) cacheTooSmall(d *disk, size int64, advice string) error {
+	return fmt.Errorf("a cache of %s on %s is too small for the image of %s; %s",
+		formatSize(size), d, formatSize(p.options.ImageSize), advice)
+}
+
+func (p *planner) step(v *device, action Action, destroys bool, format string, args ...any) {
+	s := Step{Device: v.Path, Action: action, Destroys: destroys, Text: fmt.Sprintf(format, args...)}
+	if v.disk != nil {
+		s.Serial = v.disk.Serial
+	}
+	p.plan.Steps = append(p.plan.Steps, s)
+}
+
+const mib = 1 << 20
+
+func formatSize(bytes int64) string {
+	size, units := float64(bytes)/mib, []string{"MiB", "GiB", "TiB", "PiB"}
+	for size >= 1024 && len(units) > 1 {
+		size, units = size/1024, units[1:]
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + " " + units[0]
+}
+
+func isSet(flag *bool) bool { return flag != nil && *flag }
