@@ -139,6 +139,9 @@ func (r *Root) put(e *entry, f file, content []byte) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := r.saveOriginal(r.upper, resolved, f.kind != unix.S_IFDIR); err != nil {
+		return fmt.Errorf("keep the original: %w", err)
+	}
 	mkdir := r.mkdir
 	if f.kind == 0 {
 		mkdir = nil

@@ -46,7 +46,10 @@ func isInternal(name string) bool {
 }
 
 // inspect returns what is at p. It follows no link, and opens nothing.
-func (p place) inspect() (file, error) {
+func (p place) inspect() (file, error) { return p.inspectWithout(isInternal) }
+
+// inspectWithout is inspect, and leaves out the extended attributes for which omit returns true.
+func (p place) inspectWithout(omit func(name string) bool) (file, error) {
 	var s unix.Stat_t
 	err := unix.Fstatat(p.dir, p.name, &s, unix.AT_SYMLINK_NOFOLLOW)
 	if isMissing(err) {
@@ -74,7 +77,7 @@ func (p place) inspect() (file, error) {
 		return file{}, fmt.Errorf("list attributes: %w", err)
 	}
 	for name := range strings.SplitSeq(names, "\x00") {
-		if name == "" || isInternal(name) {
+		if name == "" || omit(name) {
 			continue
 		}
 		value, err := p.xattr(name)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -35,7 +36,7 @@ func (r *Root) ImageHasLabels() bool {
 
 // Label gives all that lies over the image the labels of a policy, unless its overlay gives it one. Files that are
 // written later get them too. The kernel must have loaded the policy: when it does that, it forgets the labels in a
-// tmpfs.
+// tmpfs. So the files of an unpacked image get the image's labels again.
 func (r *Root) Label(c selinux.Config) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -45,7 +46,11 @@ func (r *Root) Label(c selinux.Config) error {
 	for _, e := range r.order {
 		written[e.resolved] = e
 	}
-	return r.labelUpper("/", written)
+	err := r.labelUpper("/", written)
+	if r.unpacked != nil {
+		r.unpacked.copied = time.Now() // a label changes ctime
+	}
+	return err
 }
 
 // labelUpper labels a file of the upper layer, and all below it.
@@ -85,6 +90,12 @@ func (r *Root) relabel(resolved string, e *entry) (kind uint32, err error) {
 		xattrs, _ := fleet.ParseXattrs(e.Xattrs) // it has been written with them
 		if label := xattrs[labelAttribute]; label != "" {
 			_ = unix.Lsetxattr(p.path(), labelAttribute, []byte(label), 0) // one that the policy refuses shows as drift
+			return f.kind, nil
+		}
+	}
+	if e == nil && r.unpacked != nil {
+		if inImage, err := r.image.inspect(resolved); err == nil && inImage.kind == f.kind && inImage.label != "" {
+			_ = unix.Lsetxattr(p.path(), labelAttribute, []byte(inImage.label), 0) // as far as the policy allows it
 			return f.kind, nil
 		}
 	}

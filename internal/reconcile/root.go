@@ -17,6 +17,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -28,6 +29,10 @@ type Config struct {
 	Root  string // what the node sees
 	Image string // the image alone
 	Upper string // the upper layer of the overlayfs that makes Root of Image
+
+	// Originals is an empty directory if Root is a copy that Unpack made of Image, and "" if it is an overlayfs. Upper
+	// is then Root without the file systems that are mounted in it. See DropImage.
+	Originals string
 
 	// Mounts returns the mount points in Root. What is below them is not compared: it is hidden, or on a server that
 	// may hang. It may be nil.
@@ -48,6 +53,8 @@ type Root struct {
 	gone    map[string]*entry // that are in no layer, and have not been restored yet
 	made    map[string]bool   // directories that were created for files, by resolved path
 	labels  *labels           // nil until Label
+
+	unpacked *unpacked // nil on an overlayfs
 }
 
 // An entry is the file that the layers give a path.
@@ -76,10 +83,14 @@ type onDisk struct {
 // Open opens the directories of a root that has no files of overlays yet.
 func Open(c Config) (*Root, error) {
 	r := &Root{mounts: c.Mounts, gone: map[string]*entry{}, made: map[string]bool{}}
-	var errs [3]error
+	var errs [4]error
 	r.live, errs[0] = openTree(c.Root)
 	r.image, errs[1] = openTree(c.Image)
 	r.upper, errs[2] = openTree(c.Upper)
+	if c.Originals != "" {
+		r.unpacked = &unpacked{saved: map[string]bool{}, copied: time.Now()}
+		r.unpacked.originals, errs[3] = openTree(c.Originals)
+	}
 	if err := errors.Join(errs[:]...); err != nil {
 		r.Close()
 		return nil, err
@@ -92,8 +103,10 @@ func (r *Root) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, t := range []*tree{&r.live, &r.image, &r.upper} {
-		_ = unix.Close(t.fd) // opened with O_PATH, or not at all
-		t.fd = -1
+		t.close()
+	}
+	if r.unpacked != nil {
+		r.unpacked.originals.close()
 	}
 }
 

@@ -25,6 +25,18 @@ func openTree(dir string) (tree, error) {
 	return tree{fd}, nil
 }
 
+// close may be called again.
+func (t *tree) close() {
+	_ = unix.Close(t.fd) // opened with O_PATH, or not at all
+	t.fd = -1
+}
+
+// stat is lstat(2) of a resolved path.
+func (t tree) stat(resolved string) (s unix.Stat_t, err error) {
+	err = unix.Fstatat(t.fd, "."+resolved, &s, unix.AT_SYMLINK_NOFOLLOW)
+	return s, err
+}
+
 // maxLinks limits the symbolic links in a path, as path_resolution(7) does.
 const maxLinks = 40
 

@@ -35,12 +35,13 @@ func (r *Root) Others() (all []drift.Difference, complete bool, err error) {
 			w.needed[dir] = true
 		}
 	}
-	err = w.directory("/", false)
+	err = w.directory("/", r.unpacked != nil)
 	slices.SortFunc(w.found, func(a, b drift.Difference) int { return strings.Compare(a.Path, b.Path) })
 	return w.found, w.complete, err
 }
 
-// An upperWalk reads the upper layer as Documentation/filesystems/overlayfs.rst of Linux describes it.
+// An upperWalk reads the upper layer as Documentation/filesystems/overlayfs.rst of Linux describes it. An unpacked
+// root is one opaque layer.
 type upperWalk struct {
 	*Root
 	ours     map[string]*entry // by resolved path
@@ -64,11 +65,14 @@ func (w *upperWalk) directory(dir string, opaque bool) error {
 	slices.Sort(names)
 	listed := 0
 	for _, name := range slices.Compact(names) {
+		name = path.Join(dir, name)
+		if w.isUntouched(name) {
+			continue
+		}
 		if w.visited++; w.visited > maxVisited || len(w.found) >= maxOthers || listed == maxListed {
 			w.complete = false
 			break
 		}
-		name = path.Join(dir, name)
 		what, err := w.file(name, opaque)
 		if err != nil && !isMissing(err) { // the node goes on working
 			return err
@@ -146,7 +150,9 @@ func (w *upperWalk) changes(p place, name string, present, inImage file) ([]stri
 		return changedIn(what), nil
 	}
 	same := present.size == inImage.size
-	if same {
+	if w.unpacked.lacksContent(name) {
+		same = same && present.modified == inImage.modified
+	} else if same {
 		original, err := w.image.open(name)
 		if err != nil {
 			return nil, err
