@@ -34,7 +34,6 @@ import (
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/reconcile"
 )
 
 // An agent is the state that the steps of a boot share. The steps run one after another in one goroutine. The reporter
@@ -83,6 +82,8 @@ type agent struct {
 
 	previous  *client.Client // in a soft reboot until it has enrolled: with the certificate of the boot before
 	successor *agent         // that takes over for a soft reboot; set before stop is called
+
+	runningLayout fleet.DiskLayout // in a soft reboot: that of the boot before
 
 	stop       context.CancelFunc // ends this boot's agent
 	goroutines sync.WaitGroup     // that close waits for
@@ -172,6 +173,7 @@ func (a *agent) run(ctx context.Context, boot func(context.Context) error) error
 		return err
 	}
 	a.goroutines.Go(func() { a.keepFiles(ctx) })
+	a.goroutines.Go(func() { a.tidyRoot(ctx) })
 	if err := a.runner().OnMachine(a.cmdline.Rescue).Run(ctx, a.readySteps()...); err != nil {
 		return err
 	}
@@ -214,7 +216,7 @@ func (a *agent) fetchSteps() []step.Step {
 // mountSteps returns the steps from a verified image to a complete root.
 func (a *agent) mountSteps() []step.Step {
 	return []step.Step{
-		{Name: "mount the image", Timeout: time.Minute, Do: a.mountRoot},
+		{Name: "mount the image", Do: a.mountRoot},
 		{Name: "write node files", Phase: fleet.PhaseMounted, Timeout: filesTimeout + time.Minute, Do: a.writeNodeFiles},
 	}
 }
@@ -251,15 +253,6 @@ func (a *agent) configureNetwork(ctx context.Context) (_ string, err error) {
 	return iface.String(), nil
 }
 
-func (a *agent) mountRoot(context.Context) (_ string, err error) {
-	if err := mountRoot(a.imageFile(), a.root); err != nil {
-		return "", err
-	}
-	layers := reconcile.Config{Root: a.root, Image: lowerDir, Upper: upperDir, Mounts: mountPoints}
-	a.files.root, err = reconcile.Open(layers)
-	return fmt.Sprintf("%s version %d under an overlay", a.manifest.Image, a.manifest.Version), err
-}
-
 // close ends the agent's goroutines, and closes what the steps opened.
 func (a *agent) close() {
 	a.stop()
@@ -269,6 +262,9 @@ func (a *agent) close() {
 	}
 	if a.image.file != nil {
 		_ = a.image.file.Close() // verified, or useless
+	}
+	if cache := a.image.disk.cache; cache != nil && a.successor == nil {
+		_ = cache.Close() // flushed, or useless
 	}
 	if a.files.root != nil {
 		a.files.root.Close() // after a soft reboot, this is the last hold on the image

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -20,10 +21,21 @@ import (
 	"github.com/samara-hpc/samara/seeder"
 )
 
-// An image is the node's copy of its root image: a file in RAM that is downloaded, mounted and seeded.
+// An image is the node's copy of its root image: a file in RAM or a slot on a disk, which is downloaded, mounted and
+// seeded.
 type image struct {
-	file  *os.File
-	cache *imagecache.Cache // nil unless the node runs in the root mode disk
+	file     *os.File // nil if the image is in slot
+	resume   bool     // the file or the slot may have a part of the image
+	verified bool
+
+	disk   rootDisk
+	placed bool              // placeImage has run
+	cache  *imagecache.Cache // nil unless the node runs in the root mode disk
+	slot   *imagecache.Slot  // likewise
+	intact *imagecache.Slot  // has the image of a node that cannot run from its disk, until file has it
+
+	unpacked atomic.Int64                // bytes, in the root mode tmpfs
+	tidy     func(context.Context) error // for tidyRoot; may be nil
 
 	mu       sync.Mutex
 	client   *seeder.Client     // nil while the swarm's port is closed
@@ -39,7 +51,20 @@ func (a *agent) fetchImage(ctx context.Context) (string, error) {
 	if a.ownsMachine || a.ownsProcess {
 		defer debug.SetMemoryLimit(debug.SetMemoryLimit(downloadMemoryLimit))
 	}
-	if err := a.openImage(); err != nil {
+	a.placeImage()
+	detail, err := a.downloadImage(ctx)
+	if slot := a.image.slot; err != nil && slot != nil && slot.Err() != nil {
+		a.leaveDisk(fmt.Errorf("the image cache fails: %w; check the disk", slot.Err()))
+		detail, err = a.downloadImage(ctx)
+	}
+	a.image.verified = err == nil
+	return detail, err
+}
+
+// downloadImage is one attempt to get the image into its slot or its file.
+func (a *agent) downloadImage(ctx context.Context) (string, error) {
+	file, err := a.openImage()
+	if err != nil {
 		return "", err
 	}
 	client, d := a.image.current()
@@ -47,13 +72,13 @@ func (a *agent) fetchImage(ctx context.Context) (string, error) {
 		d = a.newDownload()
 		a.image.set(client, d)
 	}
-	detail, err := d.Run(ctx, client, a.image.file)
+	detail, err := d.Run(ctx, client, file)
 	if errors.Is(err, download.ErrSums) { // only a new client forgets the peers that it banned for right pieces
 		a.image.set(nil, d)
 		client.Close()
 	}
-	if err != nil {
-		return "", err
+	if err != nil || a.image.slot != nil {
+		return detail, err
 	}
 	return detail, a.image.file.Chmod(0o400)
 }
@@ -66,6 +91,7 @@ func (a *agent) newDownload() *download.Download {
 		Controllers:  a.client,
 		MaxRequest:   a.manifest.MaxRequest,
 		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(a.iface.Name), a.manifest.Seeding),
+		Resume:       a.image.resume,
 		Logger:       a.log,
 		OnNeedPeers:  a.timeline.notifyNow, // the answer to a report names peers
 		OnFirstPiece: func(at time.Time) { a.timeline.reachAt(fleet.PhaseFirstByte, at, "") },
@@ -77,10 +103,14 @@ func (a *agent) newDownload() *download.Download {
 	})
 }
 
-// openImage creates the image file, and opens the swarm's port.
-func (a *agent) openImage() error {
-	if err := a.reserveMemory(a.manifest.Root.Size); err != nil {
-		return err
+// openImage opens the swarm's port, and returns the image's slot or its file.
+func (a *agent) openImage() (seeder.File, error) {
+	size := a.manifest.Root.Size
+	if a.image.slot != nil {
+		size = 0
+	}
+	if err := a.reserveMemory(size); err != nil {
+		return nil, err
 	}
 	if c, d := a.image.current(); c == nil {
 		c, err := seeder.Open(seeder.Config{
@@ -90,12 +120,24 @@ func (a *agent) openImage() error {
 			Logger: a.log,
 		})
 		if err != nil {
-			return err
+			return nil, err
 		}
 		a.image.set(c, d)
 		a.setControllers(a.manifest.Controllers)
 	}
-	if a.image.file != nil {
+	if a.image.slot != nil {
+		return a.image.slot, nil
+	}
+	err := a.createImageFile()
+	return a.image.file, err
+}
+
+// createImageFile creates the image file, or empties it unless it is to be resumed.
+func (a *agent) createImageFile() error {
+	switch {
+	case a.image.file != nil && a.image.resume:
+		return nil
+	case a.image.file != nil:
 		return a.image.file.Truncate(0)
 	}
 	f, err := os.OpenFile(a.imageFile(), os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
@@ -103,6 +145,10 @@ func (a *agent) openImage() error {
 		return fmt.Errorf("create the image file: %w", err)
 	}
 	a.image.file = f
+	if slot := a.image.intact; slot != nil {
+		_, _ = io.Copy(f, io.NewSectionReader(slot, 0, a.manifest.Root.Size)) // the download fetches what is missing
+		a.image.intact, a.image.resume = nil, true
+	}
 	return nil
 }
 
@@ -142,6 +188,15 @@ func (i *image) set(c *seeder.Client, d *download.Download) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.client, i.download = c, d
+}
+
+// processed returns fleet.SwarmReport.Processed.
+func (i *image) processed() int64 {
+	n := i.unpacked.Load()
+	if _, d := i.current(); d != nil {
+		n += d.Checked()
+	}
+	return n
 }
 
 // progress returns the progress of the download, and false if there is none.

@@ -1,6 +1,7 @@
 package bootagent
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,59 +9,124 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/loop"
+	"github.com/samara-hpc/samara/internal/reconcile"
 )
 
 // Mount points. /run moves into the new root, so what is below it keeps its name.
 const (
 	workDir  = "/run/samara"      // tmpfs that holds the image file and, until the root is switched, the enrollment
 	lowerDir = workDir + "/lower" // the mounted image
-	rwDir    = workDir + "/rw"    // tmpfs for what the node writes
-	upperDir = rwDir + "/upper"   // the upper layer of the root
+	rwDir    = workDir + "/rw"    // for what the node writes: a tmpfs, or the writable partition
+	upperDir = rwDir + "/upper"   // the upper layer of a root in RAM
 )
 
 // rwSize limits what a node writes, as a size of tmpfs(5).
 const rwSize = "50%"
 
-// mountRoot mounts an image file at root: a read-only squashfs with a writable tmpfs over it. It unmounts first what
-// an earlier attempt left.
+// mountRoot mounts the root in the mode of the manifest, or in RAM if the disk fails.
+func (a *agent) mountRoot(ctx context.Context) (string, error) {
+	done := func(mode fleet.RootMode, how string, err error) (string, error) {
+		if err == nil {
+			a.disks.setRoot(mode, "")
+		}
+		return fmt.Sprintf("%s version %d %s", a.manifest.Image, a.manifest.Version, how), err
+	}
+	if a.image.slot != nil {
+		err := a.mountFromDisk(ctx)
+		if err == nil || ctx.Err() != nil {
+			return done(fleet.RootDisk, "from the cache, under an overlay on "+a.image.disk.writable, err)
+		}
+		a.leaveDisk(err)
+	}
+	if !a.image.verified {
+		if _, err := a.fetchImage(ctx); err != nil {
+			return "", fmt.Errorf("bring it into RAM: %w", err)
+		}
+	}
+	if a.manifest.Disks.Root == fleet.RootTmpfs {
+		return done(fleet.RootTmpfs, "unpacked into a tmpfs", a.unpackRoot(ctx))
+	}
+	if err := mountRoot(a.imageFile(), a.root); err != nil {
+		return "", err
+	}
+	return done(fleet.RootOverlay, "under an overlay", a.openFiles(upperDir, ""))
+}
+
+// openFiles opens the layers of the root for the node's files.
+func (a *agent) openFiles(upper, originals string) (err error) {
+	a.files.root, err = reconcile.Open(reconcile.Config{
+		Root:      a.root,
+		Image:     lowerDir,
+		Upper:     upper,
+		Originals: originals,
+		Mounts:    mountPoints,
+	})
+	return err
+}
+
+// tidyRoot frees what the root has needed only until it runs.
+func (a *agent) tidyRoot(ctx context.Context) {
+	if a.image.tidy == nil {
+		return
+	}
+	if err := a.image.tidy(ctx); err != nil && ctx.Err() == nil {
+		a.log.Warn("cannot free what the root does not need", "err", err)
+	}
+}
+
+// mountRoot mounts an image file at root: a read-only squashfs with a writable tmpfs over it.
 func mountRoot(image, root string) error {
+	if err := mountLayers(root, attachFile(image)); err != nil {
+		return err
+	}
+	return mountOverlay(root, rwDir)
+}
+
+// mountLayers mounts the image on lowerDir, from the loop device that attach returns, and a tmpfs on rwDir. It unmounts
+// first what an earlier attempt left there, and at root.
+func mountLayers(root string, attach func() (*os.File, error)) error {
 	for _, dir := range []string{root, rwDir, lowerDir} {
 		if err := errors.Join(unmountAll(dir), os.MkdirAll(dir, 0o755)); err != nil {
 			return err
 		}
 	}
-	if err := mountSquashfs(image, lowerDir); err != nil {
+	device, err := attach()
+	if err != nil {
 		return err
+	}
+	defer device.Close()
+	if err := unix.Mount(device.Name(), lowerDir, "squashfs", unix.MS_RDONLY, ""); err != nil {
+		return fmt.Errorf("mount the image, a squashfs, from %s: %w", device.Name(), err)
 	}
 	if err := unix.Mount("tmpfs", rwDir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=700,size="+rwSize); err != nil {
 		return fmt.Errorf("mount a tmpfs of %s on %s: %w", rwSize, rwDir, err)
 	}
-	upper, work := upperDir, rwDir+"/work"
+	return nil
+}
+
+// attachFile returns a function that attaches a loop device to the very file that the node seeds.
+func attachFile(image string) func() (*os.File, error) {
+	return func() (*os.File, error) {
+		file, err := os.Open(image)
+		if err != nil {
+			return nil, fmt.Errorf("open the image: %w", err)
+		}
+		defer file.Close()
+		return loop.Attach(file, os.O_RDONLY)
+	}
+}
+
+// mountOverlay mounts lowerDir at root, with the directory "upper" in the empty directory dir over it.
+func mountOverlay(root, dir string) error {
+	upper, work := dir+"/upper", dir+"/work"
 	if err := errors.Join(os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755), copyMode(lowerDir, upper)); err != nil {
 		return err
 	}
 	options := "lowerdir=" + lowerDir + ",upperdir=" + upper + ",workdir=" + work
 	if err := unix.Mount("overlay", root, "overlay", 0, options); err != nil {
 		return fmt.Errorf("mount the overlay on %s: %w", root, err)
-	}
-	return nil
-}
-
-// mountSquashfs mounts the very file that the node seeds.
-func mountSquashfs(image, target string) error {
-	file, err := os.Open(image)
-	if err != nil {
-		return fmt.Errorf("open the image: %w", err)
-	}
-	defer file.Close()
-	device, err := loop.Attach(file, os.O_RDONLY)
-	if err != nil {
-		return err
-	}
-	defer device.Close()
-	if err := unix.Mount(device.Name(), target, "squashfs", unix.MS_RDONLY, ""); err != nil {
-		return fmt.Errorf("mount the image, a squashfs, from %s: %w", device.Name(), err)
 	}
 	return nil
 }

@@ -214,6 +214,7 @@ func (a *agent) report() fleet.Report {
 	if seederClient, _ := a.image.current(); seederClient != nil {
 		swarm.BannedPeers = seederClient.BannedPeers()
 	}
+	swarm.Processed = a.image.processed()
 	paused := a.seeding.paused()
 	swarm.Allowlist, swarm.Paused, swarm.Ended = a.allowlist.Load().ID, paused.reason, paused.ended
 	if a.seeding.canSendAgent() && !a.rebooting.Load() {

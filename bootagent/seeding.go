@@ -25,6 +25,7 @@ type seeding struct {
 	mu       sync.Mutex
 	settings seedingSettings
 	pause    pauseState
+	ended    string // why the node has no image to seed, whatever the settings; "" if it has one
 }
 
 type seedingSettings struct {
@@ -59,7 +60,19 @@ func (s *seeding) set(limits fleet.Seeding, afterBoot fleet.SeedAfterBoot) {
 func (s *seeding) paused() pauseState {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.ended != "" {
+		return pauseState{s.ended, true}
+	}
 	return s.pause
+}
+
+// end reports that the node has no image to seed any more.
+func (s *seeding) end(reason string) {
+	s.mu.Lock()
+	s.ended = reason
+	s.mu.Unlock()
+	s.log.Info("seeding ended: " + reason)
+	s.timeline.notifyNow()
 }
 
 // minAgentUpload is the lowest upload limit, in bytes per second, with which the agent arrives long before a first stage gives up.

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -64,6 +65,8 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 	s := newAgent(a.log, a.dir)
 	s.ownsMachine, s.root, s.cmdline, s.iface, s.program = true, nextRoot, line, a.iface, a.program
 	s.policy = a.policy
+	s.runningLayout, s.image.disk = a.manifest.Disks, a.image.disk
+	s.image.disk.running = a.manifest.Root.Digest
 	s.clock.setTime(a.clock.now())
 	s.previous, s.client = a.client, s.newClient(line.Controllers, line.Pin)
 	return s, nil
@@ -77,7 +80,8 @@ func (a *agent) softReboot(ctx context.Context) error {
 	a.timeline.reach(fleet.PhaseAgent, string(fleet.MethodSoftReboot))
 	for _, s := range slices.Concat(
 		[]step.Step{{Name: "leave the present image", Timeout: time.Minute, Do: func(context.Context) (string, error) { return "", a.detachDir() }}},
-		a.fetchSteps(), a.mountSteps(),
+		slices.Insert(a.fetchSteps(), 1, step.Step{Name: "compare the disk settings", Do: a.compareLayouts}),
+		a.mountSteps(),
 		[]step.Step{{Name: "restart user space", Phase: fleet.PhaseSwitched, Timeout: 10 * time.Minute, Do: a.restartUserSpace}},
 	) {
 		if err := a.runner().Attempt(ctx, s); err != nil {
@@ -87,6 +91,17 @@ func (a *agent) softReboot(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// compareLayouts returns an error if the manifest of a soft reboot asks for something that only a real one does.
+func (a *agent) compareLayouts(context.Context) (string, error) {
+	switch {
+	case a.manifest.Wipe != nil:
+		return "", errors.New("the next boot wipes disks")
+	case !reflect.DeepEqual(a.manifest.Disks, a.runningLayout):
+		return "", errors.New("the next boot has other disk settings, or another root mode")
+	}
+	return "", nil
 }
 
 // detachDir empties the agent's directory for the next boot. A root keeps its layers although they are detached, and frees their memory when

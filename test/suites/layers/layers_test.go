@@ -73,7 +73,7 @@ var table = map[string][]string{
 	"bootagent": {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/stage1",
 		"internal/download", "internal/faults", "internal/hardware",
 		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
-		"internal/imagecache",
+		"internal/disksetup", "internal/imagecache",
 		"internal/reconcile", "internal/retry", "internal/selinux"},
 	"internal/controller": {"fleet", "fleet/hostlist",
 		"raftstore", "mesh", "seeder", "initramfs", "internal/blob", "internal/identity",

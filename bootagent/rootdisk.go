@@ -1,0 +1,195 @@
+package bootagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disksetup"
+	"github.com/samara-hpc/samara/internal/imagecache"
+)
+
+// A rootDisk is the partitions of the root mode disk. It lasts through soft reboots.
+type rootDisk struct {
+	cache    *imagecache.Cache // nil until it is open
+	writable string            // the partition of the writable layer
+	format   writableFormat    // of writable; zero until it is formatted
+	running  fleet.Digest      // in a soft reboot, the image of the root that still runs
+	failure  string            // why no boot of this kernel can use the disk
+}
+
+// placeImage finds the image's slot in the cache, if the node is to boot from its disk and can.
+func (a *agent) placeImage() {
+	i := &a.image
+	if a.manifest.Disks.Root != fleet.RootDisk || i.placed {
+		return
+	}
+	i.placed = true
+	err := a.openCache()
+	if err == nil {
+		i.slot, err = i.disk.cache.Place(a.manifest.Root, i.disk.running)
+	}
+	if err != nil {
+		a.leaveDisk(err)
+		return
+	}
+	i.cache, i.resume = i.disk.cache, !i.slot.Replaces()
+}
+
+// errNoCache means that the plan of the disks has no cache. a.disks has the reason.
+var errNoCache = errors.New("no cache partition")
+
+func (a *agent) openCache() (err error) {
+	d := &a.image.disk
+	switch {
+	case d.failure != "":
+		return errors.New(d.failure)
+	case d.cache != nil:
+		return nil
+	}
+	var cache string
+	if cache, d.writable = a.disks.cacheDevices(); cache == "" {
+		return errNoCache
+	}
+	d.cache, err = imagecache.Open(cache)
+	return err
+}
+
+// leaveDisk makes this boot go on in RAM, and reports why. The next attempt to fetch the image begins with what the
+// cache has.
+func (a *agent) leaveDisk(reason error) {
+	i := &a.image
+	a.log.Warn("cannot use the root mode disk, booting into RAM", "err", reason)
+	if client, d := i.current(); d != nil {
+		d.Leave(client)
+		i.set(client, nil)
+	}
+	if i.verified && i.slot.Err() == nil {
+		i.intact = i.slot
+	}
+	i.cache, i.slot, i.resume, i.verified = nil, nil, false, false
+	if errors.Is(reason, errNoCache) {
+		a.disks.setRoot(fleet.RootOverlay, "")
+		return
+	}
+	a.disks.setRoot(fleet.RootOverlay, reason.Error())
+	// The image of a soft reboot may fit, but that formats nothing.
+	if !errors.Is(reason, imagecache.ErrNoRoom) || i.disk.format.name == "" {
+		i.disk.failure = reason.Error()
+	}
+}
+
+// mountFromDisk mounts the image in the cache at the root, with a new directory of the writable partition over it.
+func (a *agent) mountFromDisk(ctx context.Context) error {
+	d := &a.image.disk
+	if err := mountLayers(a.root, a.image.slot.Attach); err != nil {
+		return err
+	}
+	if d.format.name == "" {
+		if err := d.formatWritable(ctx, a.root); err != nil {
+			return fmt.Errorf("format %s for the writable layer: %w", d.writable, err)
+		}
+	}
+	if err := unmountAll(rwDir); err != nil {
+		return err
+	}
+	if err := unix.Mount(d.writable, rwDir, d.format.name, unix.MS_NOSUID|unix.MS_NODEV, d.format.options); err != nil {
+		return fmt.Errorf("mount %s, an %s, for the writable layer: %w", d.writable, d.format.name, err)
+	}
+	dir, err := os.MkdirTemp(rwDir, layerPrefix)
+	if err != nil {
+		return fmt.Errorf("make the writable layer on %s: %w", d.writable, err)
+	}
+	if err := mountOverlay(a.root, dir); err != nil {
+		return err
+	}
+	layers, err := os.OpenRoot(rwDir) // which loses its name before the next init starts
+	if err != nil {
+		return err
+	}
+	if err := a.openFiles(dir+"/upper", ""); err != nil {
+		return errors.Join(err, layers.Close())
+	}
+	a.image.tidy = func(context.Context) error { return removeOtherLayers(layers, path.Base(dir)) }
+	return nil
+}
+
+// layerPrefix starts the names of the directories on the writable partition, one for each boot.
+const layerPrefix = "boot-"
+
+// removeOtherLayers removes the writable layers of the boots before a soft reboot, and closes dir.
+func removeOtherLayers(dir *os.Root, own string) error {
+	layers, err := fs.Glob(dir.FS(), layerPrefix+"*")
+	for _, name := range layers {
+		if name != own {
+			err = errors.Join(err, dir.RemoveAll(name))
+		}
+	}
+	if err = errors.Join(err, dir.Close()); err != nil {
+		return fmt.Errorf("remove the writable layer of the boot before: %w", err)
+	}
+	return nil
+}
+
+// A writableFormat is a filesystem for the writable layer. Its arguments skip all that takes time on a large partition,
+// and ext4 needs no journal for data that no later boot reads.
+type writableFormat struct {
+	name    string
+	mkfs    []string
+	options string // of the mount
+}
+
+// writableFormats are tried in this order.
+var writableFormats = [...]writableFormat{
+	{"ext4", []string{"-F", "-q", "-m0", "-O", "^has_journal", "-E", "nodiscard,lazy_itable_init=1"}, "noinit_itable"},
+	{"xfs", []string{"-f", "-q", "-K"}, ""},
+}
+
+// formatTimeout limits the programs that format the writable partition.
+const formatTimeout = 5 * time.Minute
+
+// formatWritable formats the writable partition with a filesystem that the image can make and the kernel can mount.
+// The image's programs run in an overlay at root, over the layers of mountLayers.
+func (d *rootDisk) formatWritable(ctx context.Context, root string) (err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, formatTimeout, fmt.Errorf("timeout after %s", formatTimeout))
+	defer cancel()
+	if err := mountOverlay(root, rwDir); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, unmountAll(root)) }()
+	var failures []string
+	for _, f := range writableFormats {
+		err := disksetup.Run(ctx, root, "mkfs."+f.name, append(slices.Clone(f.mkfs), d.writable)...)
+		if err == nil && !hasFilesystem(f.name) {
+			disksetup.LoadModules(ctx, root, "crc32c", f.name) // ext4 asks for the first only when it mounts
+		}
+		switch {
+		case errors.Is(err, disksetup.ErrNoProgram):
+		case err != nil:
+			failures = append(failures, err.Error())
+		case !hasFilesystem(f.name):
+			failures = append(failures, "the image's modprobe does not load the kernel module "+f.name)
+		default:
+			d.format = f
+			return nil
+		}
+	}
+	if len(failures) == 0 {
+		return errors.New("the image has neither mkfs.ext4 nor mkfs.xfs: install e2fsprogs or xfsprogs in it")
+	}
+	return errors.New(strings.Join(failures, "; "))
+}
+
+// hasFilesystem reports whether the kernel has the driver of a filesystem.
+func hasFilesystem(name string) bool {
+	return slices.Contains(strings.Fields(readText("/proc/filesystems")), name)
+}
