@@ -80,9 +80,8 @@ func (p *planner) assignDisks() error {
 	}
 	if s := p.layout.Swap; s.Size > 0 && !declares(p.layout, fleet.SwapLabel) {
 		wants := func(*disk) ([]want, error) { return []want{newShare(fleet.SwapLabel, s.Size)}, nil }
-		if err := p.assignShare("swap", s.Disks, fleet.SwapLabel, wants); err != nil {
-			return err
-		}
+		err := p.assignShare("swap", s.Disks, fleet.SwapLabel, wants)
+		p.missing = cmp.Or(p.missing, err)
 	}
 	if p.layout.Cache.Disks == "" {
 		return nil
@@ -186,15 +185,13 @@ func (p *planner) assignMembers(r fleet.RAID) error {
 	p.missing = cmp.Or(p.missing, missing)
 	for _, d := range disks {
 		d.wipeArray = d.wipeArray || isSet(r.Wipe)
-		if d.hasWant(r.Name) { // disks declares the member, for example with a size
-			d.array = cmp.Or(d.array, r.Name)
+		if d.array = r.Name; d.hasWant(r.Name) { // disks declares the member, for example with a size
 			continue
 		}
 		if at := slices.IndexFunc(d.wants, func(w want) bool { return w.role == member }); at >= 0 {
 			return fmt.Errorf("the RAID arrays %s and %s both take the rest of %s; give them different disks",
 				d.wants[at].Label, r.Name, d)
 		}
-		d.array = r.Name
 		d.wants = append(d.wants, want{Partition: fleet.Partition{Label: r.Name}, role: member, emptied: p.empties(r)})
 	}
 	return nil
@@ -215,7 +212,7 @@ const maxDefaultCache = 100 << 30
 
 func (p *planner) cacheWants(d *disk) ([]want, error) {
 	size := cmp.Or(p.layout.Cache.Size, max(min(d.Size/4/mib*mib, maxDefaultCache), mib))
-	if size < p.options.ImageSize {
+	if !p.holdsImage(size) {
 		return nil, p.cacheTooSmall(d, size, "raise cache_size")
 	}
 	writable := newShare(fleet.WritableLabel, size)

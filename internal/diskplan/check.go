@@ -119,6 +119,19 @@ type Program struct {
 	EL, Debian, SUSE string // its package; "" if that is not known
 }
 
+// String returns the name of p with its packages.
+func (p Program) String() string {
+	switch {
+	case p.EL == "":
+		return p.Name
+	case p.EL != p.Debian:
+		return fmt.Sprintf("%s (package %s, on Debian %s)", p.Name, p.EL, p.Debian)
+	case p.EL != p.SUSE:
+		return fmt.Sprintf("%s (package %s, on SUSE %s)", p.Name, p.EL, p.SUSE)
+	}
+	return fmt.Sprintf("%s (package %s)", p.Name, p.EL)
+}
+
 // ProgramDirs returns the directories of an image that programs are looked for in.
 func ProgramDirs() []string {
 	return []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}

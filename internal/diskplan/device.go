@@ -22,14 +22,16 @@ type device struct {
 
 func (d *disk) partition(p fleet.FoundPartition) *device {
 	v := &device{Device: Device{Path: "/dev/" + d.PartitionName(p.Number)}, disk: d, entry: p, content: p.Content}
-	if d.canMark(p) {
-		v.Marks = []Mark{{d.FoundDisk, p.Number}}
+	if d.owns(p) {
+		v.allowMark()
 	}
 	if d.isUnfinished(p) {
 		v.content = fleet.DiskContent{}
 	}
 	return v
 }
+
+func (v *device) allowMark() { v.Marks = []Mark{{v.disk.FoundDisk, v.entry.Number}} }
 
 func (v *device) String() string {
 	switch {
@@ -110,13 +112,13 @@ func (v *device) take(user string) error {
 	return nil
 }
 
-// checkNotInUse refuses to erase what a running node uses on a disk that is not ours, whatever the wipe settings are.
+// checkNotInUse refuses to erase what somebody else uses on a running node, whatever the wipe settings are.
 func (v *device) checkNotInUse() error {
-	if v.disk == nil || v.disk.IsOurs() {
+	if v.disk == nil {
 		return nil
 	}
 	use := v.content.InUse
-	if v.isDisk() && v.content.Type != "" {
+	if v.isDisk() {
 		for _, p := range v.disk.Partitions {
 			use = cmp.Or(use, p.Content.InUse)
 		}

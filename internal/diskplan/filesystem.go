@@ -93,10 +93,8 @@ func (p *planner) planFormat(volume *Volume, v *device) (err error) {
 		p.step(v, Keep, false, "keep %s", v.holds())
 		return nil
 	}
-	if use := v.content.InUse; use == "" || use != f.Path && use != f.Format { // else this entry is what uses it
-		if err := v.checkNotInUse(); err != nil {
-			return err
-		}
+	if err := v.checkNotInUse(); err != nil {
+		return err
 	}
 	switch {
 	case f.Format == formatNone:

@@ -164,8 +164,8 @@ type planner struct {
 	arrays map[string]*device // by path
 	plan   Plan
 
-	// missing is the first declared disk that is absent or has failed. That refuses the layout, unless it explains a
-	// degraded mirror: the mirror is mounted then, and keeps the node from being ready.
+	// missing is the first declared disk that is absent or has failed, or swap that finds no disk. That refuses the
+	// layout, unless a degraded mirror explains it: the mirror is mounted then, and keeps the node from being ready.
 	missing  error
 	degraded bool
 }
@@ -174,13 +174,30 @@ func newPlanner(l fleet.DiskLayout, found fleet.DiskInventory, o Options) *plann
 	p := &planner{layout: l, options: o, running: found.Arrays, arrays: map[string]*device{}}
 	p.plan.Links = map[string]string{}
 	for _, d := range found.Disks {
-		p.disks = append(p.disks, &disk{FoundDisk: d})
+		p.disks = append(p.disks, &disk{FoundDisk: withoutOwnUse(d, l)})
 	}
 	slices.SortFunc(p.disks, func(a, b *disk) int {
 		return cmp.Or(cmp.Compare(a.Serial, b.Serial), cmp.Compare(a.BusPath, b.BusPath), slices.Compare(a.IDs, b.IDs),
 			cmp.Compare(a.Size, b.Size), cmp.Compare(a.Name, b.Name))
 	})
 	return p
+}
+
+// withoutOwnUse returns d with InUse only where neither Samara nor the layout is the user. On a running node they are.
+func withoutOwnUse(d fleet.FoundDisk, l fleet.DiskLayout) fleet.FoundDisk {
+	forget := func(c *fleet.DiskContent) {
+		mounts := func(f fleet.Filesystem) bool { return c.InUse == f.Path || c.InUse == f.Format }
+		joins := func(r fleet.RAID) bool { return c.Type == fleet.ContentRAID && c.Label == r.Name }
+		if d.IsOurs() || slices.ContainsFunc(l.Filesystems, mounts) || slices.ContainsFunc(l.RAID, joins) {
+			c.InUse = ""
+		}
+	}
+	forget(&d.Content)
+	d.Partitions = slices.Clone(d.Partitions)
+	for at := range d.Partitions {
+		forget(&d.Partitions[at].Content)
+	}
+	return d
 }
 
 func (p *planner) run() (Plan, error) {
@@ -214,11 +231,16 @@ func (p *planner) planCache() error {
 		}
 		found = append(found, all[0])
 	}
-	if size := found[0].entry.Size; size < p.options.ImageSize {
+	if size := found[0].entry.Size; !p.holdsImage(size) {
 		return p.cacheTooSmall(found[0].disk, size, "raise size_mib of the partition "+fleet.CacheLabel)
 	}
 	p.plan.Cache, p.plan.Writable = found[0].Path, found[1].Path
 	return nil
+}
+
+func (p *planner) holdsImage(cacheSize int64) bool {
+	const overhead = 128 << 10 // the header of package imagecache, and its alignment
+	return cacheSize >= p.options.ImageSize+overhead
 }
 
 func (p *planner) cacheTooSmall(d *disk, size int64, advice string) error {

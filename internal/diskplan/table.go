@@ -19,7 +19,7 @@ func (p *planner) planTables() error {
 		switch {
 		case !d.isUsable():
 			d.keepPartitions()
-		case len(d.wants) > 0 || d.IsOurs() && !isSet(d.wipeTable):
+		case len(d.wants) > 0 || d.IsOurs():
 			err = p.planTable(d)
 		case isSet(d.wipeTable) && hasTable(d.Content):
 			err = p.eraseDisk(d)
@@ -57,68 +57,81 @@ func (p *planner) planTable(d *disk) error {
 	if err != nil {
 		return err
 	}
-	t := Table{Disk: d.FoundDisk, Write: len(a.dropped) > 0}
-	if d.Content.Type != fleet.ContentGPT && len(a.entries) == 0 { // it only has partitions that should not exist
+	hasGPT := d.Content.Type == fleet.ContentGPT
+	if !hasGPT && len(a.entries) == 0 { // it only has partitions that should not exist
 		d.keepPartitions()
 		return nil
 	}
-	if t.Erase = d.Content.Type != fleet.ContentGPT && d.Content.Type != ""; t.Erase {
+	t := Table{Disk: d.FoundDisk, Erase: !hasGPT && d.Content != fleet.DiskContent{}}
+	t.Write = len(a.dropped) > 0 || slices.ContainsFunc(a.entries, func(e entry) bool { return e.Size != e.oldSize })
+	// A table becomes ours when nothing of another owner is left in it.
+	if hasGPT && (d.IsOurs() || !t.Write || !d.mayWipe()) {
+		t.GUID = d.Content.UUID
+	}
+	if t.Erase {
 		if err := p.eraseDisk(d); err != nil {
 			return err
 		}
 	}
 	for _, old := range a.dropped {
-		v := d.partition(old)
-		if err := v.checkNotInUse(); err != nil {
+		if err := p.removePartition(d.partition(old)); err != nil {
 			return err
 		}
-		text := "remove " + describeEntry(old)
-		if !d.isEmpty(old) {
-			text += ", which holds " + v.holds()
-		}
-		p.step(v, Remove, !d.isEmpty(old), "%s", text)
 	}
 	for _, e := range a.entries {
-		v := d.partition(e.FoundPartition)
-		switch {
-		case e.isNew:
-			t.New = append(t.New, e.Number)
-			p.step(v, Create, false, "create %s", describeEntry(v.entry))
-		case e.Size != e.oldSize:
-			p.step(v, Resize, false, "resize %s from %s", describeEntry(v.entry), formatSize(e.oldSize))
-		case len(d.wants) > 0:
-			p.step(v, Keep, false, "keep %s", describeEntry(v.entry))
-		}
-		t.Write = t.Write || e.Size != e.oldSize
-		t.Partitions, d.devices = append(t.Partitions, e.FoundPartition), append(d.devices, v)
-		if link := fleet.ByPartLabel + e.Label; d.hasWant(e.Label) && !strings.Contains(e.Label, "/") {
-			p.plan.Links[link] = cmp.Or(p.plan.Links[link], v.Path)
-		}
+		p.addPartition(d, &t, e)
 	}
-	// A table becomes ours when nothing of another owner is left in it.
-	if d.Content.Type == fleet.ContentGPT && (d.IsOurs() || !t.Write || !d.mayWipe()) {
-		t.GUID = d.Content.UUID
-	}
-	if d.IsOurs() && len(a.entries) == 0 {
+	if d.IsOurs() && len(a.entries) == 0 { // a filesystem or an array may take all of it
 		d.devices[0].content = fleet.DiskContent{}
 	}
-	if t.Write || len(d.wants) > 0 {
+	if t.Write || len(a.entries) > 0 {
 		p.plan.Tables = append(p.plan.Tables, t)
 	}
 	return nil
+}
+
+func (p *planner) removePartition(v *device) error {
+	if v.disk.isEmpty(v.entry) {
+		p.step(v, Remove, false, "remove %s", describeEntry(v.entry))
+		return nil
+	}
+	p.step(v, Remove, true, "remove %s, which holds %s", describeEntry(v.entry), v.holds())
+	return v.checkNotInUse()
+}
+
+func (p *planner) addPartition(d *disk, t *Table, e entry) {
+	v := d.partition(e.FoundPartition)
+	if t.GUID == "" || e.GUID == "" { // it gets one of ours
+		v.allowMark()
+	}
+	t.Partitions, d.devices = append(t.Partitions, e.FoundPartition), append(d.devices, v)
+	switch {
+	case e.want.Label == "":
+		return
+	case e.isNew:
+		t.New = append(t.New, e.Number)
+		p.step(v, Create, false, "create %s", describeEntry(v.entry))
+	case e.Size != e.oldSize:
+		p.step(v, Resize, false, "resize %s from %s", describeEntry(v.entry), formatSize(e.oldSize))
+	default:
+		p.step(v, Keep, false, "keep %s", describeEntry(v.entry))
+	}
+	if link := fleet.ByPartLabel + e.Label; !strings.Contains(e.Label, "/") {
+		p.plan.Links[link] = cmp.Or(p.plan.Links[link], v.Path)
+	}
 }
 
 func describeEntry(p fleet.FoundPartition) string {
 	return fmt.Sprintf("partition %s (%s)", cmp.Or(p.Label, fmt.Sprint(p.Number)), formatSize(p.Size))
 }
 
-// canMark reports whether the attribute Unfinished of a partition is ours to read and write.
-func (d *disk) canMark(p fleet.FoundPartition) bool {
-	return d.IsOurs() || p.GUID == "" && d.hasWant(p.Label) || strings.HasPrefix(p.GUID, fleet.OwnGUIDPrefix)
+// owns reports whether Samara wrote a partition or its table. Others may use the bit of Unfinished differently.
+func (d *disk) owns(p fleet.FoundPartition) bool {
+	return d.IsOurs() || strings.HasPrefix(p.GUID, fleet.OwnGUIDPrefix)
 }
 
 func (d *disk) isUnfinished(p fleet.FoundPartition) bool {
-	return p.Attributes&Unfinished != 0 && d.canMark(p)
+	return p.Attributes&Unfinished != 0 && d.owns(p)
 }
 
 // isEmpty reports whether a partition is ours and holds no data.

@@ -79,12 +79,8 @@ func findProgram(root, name string) (string, bool) {
 func checkPrograms(root string, programs []diskplan.Program) error {
 	var lacking []string
 	for _, p := range programs {
-		switch _, ok := findProgram(root, p.Name); {
-		case ok:
-		case p.EL != "" && p.EL == p.Debian && p.EL == p.SUSE:
-			lacking = append(lacking, fmt.Sprintf("%s (package %s)", p.Name, p.EL))
-		default:
-			lacking = append(lacking, p.Name)
+		if _, ok := findProgram(root, p.Name); !ok {
+			lacking = append(lacking, p.String())
 		}
 	}
 	if len(lacking) > 0 {

@@ -3,6 +3,7 @@
 package disksetup
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -67,7 +68,7 @@ func withDevice(name string, flags int, do func(*os.File) error) error {
 	return errors.Join(do(f), f.Close())
 }
 
-func writeTable(f *os.File, t diskplan.Table) error {
+func writeTable(f gpt.Disk, t diskplan.Table) error {
 	d := t.Disk
 	if t.Erase {
 		if err := eraseSignatures(f, 0, d.Size); err != nil {
@@ -80,10 +81,14 @@ func writeTable(f *os.File, t diskplan.Table) error {
 		}
 		return editTable(f, d, func(*fleet.FoundPartition) {})
 	}
-	table := gpt.Table{GUID: t.GUID, Partitions: slices.Clone(t.Partitions)}
-	if table.GUID == "" {
-		table.GUID = newGUID()
+	table := gpt.Table{GUID: cmp.Or(t.GUID, newGUID())}
+	// Some blank disks read as 0xff. Without a table, zeros on them would be taken for data after a reset.
+	if d.Content.Type != fleet.ContentGPT {
+		if err := gpt.Write(f, d.Size, d.SectorSize, table); err != nil {
+			return err
+		}
 	}
+	table.Partitions = slices.Clone(t.Partitions)
 	for at, p := range table.Partitions {
 		if !slices.Contains(t.New, p.Number) {
 			continue
@@ -100,7 +105,7 @@ func writeTable(f *os.File, t diskplan.Table) error {
 }
 
 // editTable applies edit to each partition. It writes the table if that changes it, or if a reset has damaged it.
-func editTable(f *os.File, d fleet.FoundDisk, edit func(*fleet.FoundPartition)) error {
+func editTable(f gpt.Disk, d fleet.FoundDisk, edit func(*fleet.FoundPartition)) error {
 	table, err := gpt.Read(f, d.Size, d.SectorSize)
 	if err != nil {
 		return err
@@ -146,7 +151,7 @@ func newGUID() string {
 const signatureArea = 5 << 20
 
 // eraseSignatures writes zeros over both ends of the size bytes at start.
-func eraseSignatures(f *os.File, start, size int64) error {
+func eraseSignatures(f gpt.Disk, start, size int64) error {
 	zeros := make([]byte, min(size, signatureArea))
 	// The end comes first: as long as the signature at the start is there, the next boot erases both again.
 	for _, offset := range []int64{start + size - int64(len(zeros)), start} {

@@ -184,10 +184,13 @@ func Write(disk Disk, size int64, sectorSize int, t Table) error {
 		return fmt.Errorf("a disk of %d bytes in sectors of %d has no room for a partition table", size, sectorSize)
 	}
 	sector := int64(sectorSize)
-	primary, backup, err := encode(t, size, sector)
+	h, array, err := encode(t, size, sector)
 	if err != nil {
 		return err
 	}
+	last, backupArray := size/sector-1, int64(h.LastUsable)+1
+	primary := []write{{2 * sector, array}, h.at(1, last, 2, sector)}
+	backup := []write{{backupArray * sector, array}, h.at(last, 1, backupArray, sector)}
 	_, isProtective, err := readMBR(disk)
 	if err != nil {
 		return err
@@ -204,9 +207,10 @@ func Write(disk Disk, size int64, sectorSize int, t Table) error {
 	case !isProtective && primaryErr == nil:
 		writes = slices.Concat([]write{protectiveMBR(size, sector)}, writes)
 	case !isProtective:
-		// The entries of an empty table are zeros, so one sector turns a blank disk into one with a table.
-		empty, _, _ := encode(Table{GUID: t.GUID}, size, sector) // the GUID was checked
-		writes = slices.Concat(empty, []write{protectiveMBR(size, sector)}, writes)
+		// One sector, a header without entries, turns a blank disk into one with a table.
+		empty := h
+		empty.Entries, empty.ArrayCRC = 0, 0
+		writes = slices.Concat([]write{empty.at(1, last, 2, sector), protectiveMBR(size, sector)}, writes)
 	}
 	for _, w := range writes {
 		_, err := disk.WriteAt(w.data, w.offset)
@@ -233,25 +237,34 @@ func protectiveMBR(size, sector int64) write {
 	return write{0, mbr}
 }
 
-// encode returns the two copies of t, each as its entries and then its header.
-func encode(t Table, size, sector int64) (primary, backup []write, err error) {
+// at returns the sector with h for one of the two copies.
+func (h header) at(lba, otherLBA, arrayLBA, sector int64) write {
+	h.LBA, h.OtherLBA, h.ArrayLBA = uint64(lba), uint64(otherLBA), uint64(arrayLBA)
+	b := make([]byte, sector)
+	_, _ = binary.Encode(b, binary.LittleEndian, h) // a sector is longer
+	binary.LittleEndian.PutUint32(b[16:], crc32.ChecksumIEEE(b[:headerSize]))
+	return write{lba * sector, b}
+}
+
+// encode returns what the two copies of t have in common: most of the header, and the entries.
+func encode(t Table, size, sector int64) (h header, array []byte, err error) {
 	start, end := Usable(size, int(sector))
-	array := make([]byte, start-2*sector)
+	array = make([]byte, start-2*sector)
 	for at, p := range t.Partitions {
 		e, err := newEntry(p, sector)
 		switch {
 		case err != nil:
-			return nil, nil, fmt.Errorf("partition %d: %w", p.Number, err)
+			return h, nil, fmt.Errorf("partition %d: %w", p.Number, err)
 		case p.Start < start || p.Size > end-p.Start:
-			return nil, nil, fmt.Errorf("partition %d is not within the bytes %d to %d", p.Number, start, end)
+			return h, nil, fmt.Errorf("partition %d is not within the bytes %d to %d", p.Number, start, end)
 		case slices.ContainsFunc(t.Partitions[:at], func(o fleet.FoundPartition) bool {
 			return o.Number == p.Number || o.Start < p.Start+p.Size && p.Start < o.Start+o.Size
 		}):
-			return nil, nil, fmt.Errorf("partition %d has the number of another, or overlaps it", p.Number)
+			return h, nil, fmt.Errorf("partition %d has the number of another, or overlaps it", p.Number)
 		}
 		_, _ = binary.Encode(array[(p.Number-1)*entrySize:], binary.LittleEndian, e) // the number was checked
 	}
-	h := header{
+	h = header{
 		Signature:   [8]byte([]byte(signature)),
 		Revision:    revision,
 		Size:        headerSize,
@@ -261,18 +274,8 @@ func encode(t Table, size, sector int64) (primary, backup []write, err error) {
 		EntrySize:   entrySize,
 		ArrayCRC:    crc32.ChecksumIEEE(array[:MaxPartitions*entrySize]),
 	}
-	if h.GUID, err = parseGUID(t.GUID); err != nil {
-		return nil, nil, err
-	}
-	copyAt := func(lba, otherLBA, arrayLBA int64) []write {
-		h.LBA, h.OtherLBA, h.ArrayLBA = uint64(lba), uint64(otherLBA), uint64(arrayLBA)
-		b := make([]byte, sector)
-		_, _ = binary.Encode(b, binary.LittleEndian, h) // a sector is longer
-		binary.LittleEndian.PutUint32(b[16:], crc32.ChecksumIEEE(b[:headerSize]))
-		return []write{{arrayLBA * sector, array}, {lba * sector, b}}
-	}
-	last := size/sector - 1
-	return copyAt(1, last, 2), copyAt(last, 1, end/sector), nil
+	h.GUID, err = parseGUID(t.GUID)
+	return h, array, err
 }
 
 func newEntry(p fleet.FoundPartition, sector int64) (e entry, err error) {
