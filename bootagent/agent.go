@@ -34,6 +34,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/disksetup"
 )
 
 // An agent is the state that the steps of a boot share. The steps run one after another in one goroutine. The reporter
@@ -75,6 +76,8 @@ type agent struct {
 	drain  drain
 	resets linkResets
 
+	inventory inventory
+
 	healthyFile string                          // exists once the node has passed its health checks
 	allowlist   atomic.Pointer[fleet.Allowlist] // who may take part in the swarm, as a controller last sent it; never nil
 	seeding     *seeding
@@ -101,6 +104,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 		healthyFile: "/run/samara/healthy"}
 	a.health.wake = make(chan struct{}, 1)
 	a.faults.machine = machine{root: "/", systemctl: systemctl}
+	a.disks.verify = disksetup.Verify
 	a.allowlist.Store(&fleet.Allowlist{})
 	a.files.orders = make(chan fleet.ReportResponse, 1)
 	a.network = a.configureNetwork
@@ -209,6 +213,7 @@ func (a *agent) bootSteps() []step.Step {
 func (a *agent) fetchSteps() []step.Step {
 	return []step.Step{
 		a.enrollStep(),
+		a.partitionStep(),
 		{Name: "download the image", Phase: fleet.PhaseVerified, Do: a.fetchImage},
 	}
 }
@@ -217,7 +222,10 @@ func (a *agent) fetchSteps() []step.Step {
 func (a *agent) mountSteps() []step.Step {
 	return []step.Step{
 		{Name: "mount the image", Do: a.mountRoot},
-		{Name: "write node files", Phase: fleet.PhaseMounted, Timeout: filesTimeout + time.Minute, Do: a.writeNodeFiles},
+		a.formatStep(),
+		a.withDiskSummary(step.Step{
+			Name: "write node files", Phase: fleet.PhaseMounted, Timeout: filesTimeout + time.Minute, Do: a.writeNodeFiles,
+		}),
 	}
 }
 

@@ -135,6 +135,7 @@ func (a *agent) answerInspections(ctx context.Context, w *driftWatch, all []flee
 func (a *agent) inspect(ctx context.Context, i fleet.Inspection) drift.Result {
 	n := &a.files
 	n.status.Inspections++
+	a.rescanDisks(ctx, !i.Repair) // a script may ask for repairs at intervals
 	r := drift.Result{ID: i.ID, Serial: n.status.Inspections}
 	var err error
 	if !a.timeline.hasReached(fleet.PhaseBooted) {

@@ -102,7 +102,8 @@ func (a *agent) watchMachine(ctx context.Context) {
 	a.faults.mu.Unlock()
 	if due {
 		a.compareMachine(ctx, confirmed)
-		a.recountHardware()
+		a.watchDisks(ctx)
+		a.recountHardware(ctx)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/blockdev"
 	hw "github.com/samara-hpc/samara/internal/hardware"
 	"github.com/samara-hpc/samara/internal/retry"
 )
@@ -36,7 +37,7 @@ func readHardware(root string) hardware {
 		cores:    countCPUGroups(root, "thread_siblings_list"),
 		gpus:     len(gpus),
 		gpuFiles: gpuFiles(gpus),
-		disks:    countDisks(root),
+		disks:    blockdev.Scanner{Sys: filepath.Join(root, "sys")}.Count(),
 		links:    readLinks(root),
 	}
 	for line := range strings.Lines(readText(root, "proc/cpuinfo")) {
@@ -60,11 +61,12 @@ func (a *agent) countHardware() hardware {
 	return found
 }
 
-// recountHardware counts the hardware of a running node if it may have changed.
-func (a *agent) recountHardware() {
+// recountHardware counts the hardware of a running node and finds its disks, if they may have changed.
+func (a *agent) recountHardware(ctx context.Context) {
 	if stamp := deviceStamp(a.faults.machine.root); stamp != a.health.devices {
 		a.health.devices = stamp
 		a.countHardware()
+		a.rescanDisks(ctx, false)
 	}
 }
 
@@ -89,10 +91,7 @@ func (a *agent) awaitDevices(ctx context.Context) {
 
 func devicesAreComing(root string) bool {
 	_, err := os.Stat(filepath.Join(root, "run/udev/queue"))
-	states, _ := filepath.Glob(filepath.Join(root, "sys/class/nvme/*/state"))
-	return err == nil || slices.ContainsFunc(states, func(file string) bool {
-		return slices.Contains([]string{"new", "resetting", "connecting"}, readText(file))
-	})
+	return err == nil || blockdev.Scanner{Sys: filepath.Join(root, "sys")}.Probing()
 }
 
 // deviceStamp returns a text that changes when a device comes or goes, or a link does. It costs far less than a count.
@@ -222,18 +221,6 @@ func readLinks(root string) []int {
 		}
 	}
 	return links
-}
-
-func countDisks(root string) int {
-	n := 0
-	disks, _ := filepath.Glob(filepath.Join(root, "sys/block/*/device"))
-	for _, device := range disks {
-		disk := filepath.Dir(device)
-		if readNumber(disk, "size") > 0 && readText(disk, "removable") != "1" && readText(disk, "hidden") != "1" {
-			n++
-		}
-	}
-	return n
 }
 
 // ports returns how many links have at least a speed.

@@ -1,6 +1,7 @@
 package bootagent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,13 +28,14 @@ const (
 // health is what the node found out about its machine.
 type health struct {
 	changed chan fleet.HealthChecks // has the new ones after the configuration of a quarantined node changed
-	wake    chan struct{}           // has a value after the faults or the policy changed
+	wake    chan struct{}           // has a value after the faults, the disks or the policy changed
 
 	// These belong to checkHealth, and then to keepHealth.
 	checks       fleet.HealthChecks
 	checked      time.Time // when they last ended
 	checkFailure string    // why they fail; "" if they pass, or if missing hardware still has time
 	repeated     bool      // they were to be repeated when they last ended, or since
+	lackedDisks  bool      // they have not run, since the disks were not as declared
 	missingSince time.Time // when hardware was first missing; zero if none is
 
 	devices string // deviceStamp at the last count; belongs to keepFiles
@@ -112,9 +114,11 @@ func (a *agent) checkHealth(ctx context.Context) (string, error) {
 	h := &a.health
 	a.goroutines.Go(func() {
 		a.awaitDevices(ctx)
+		a.awaitInventory(ctx)
 		a.compareMachine(ctx, settleTime)
 	})
 	h.checks = a.manifest.Checks
+	a.verifyDisks(ctx, linkTimeout)
 	a.check(ctx)
 	for healthy := false; ctx.Err() == nil; a.awaitHealthChange(ctx) {
 		compared := h.report().Compared
@@ -176,7 +180,9 @@ func (a *agent) awaitHealthChange(ctx context.Context) {
 	}
 	select {
 	case <-h.wake:
-		return
+		if !h.lackedDisks || a.diskVerdict() != "" {
+			return
+		}
 	case <-ctx.Done():
 		return
 	case <-due:
@@ -202,10 +208,14 @@ func atNormalPriority(f func()) {
 	wg.Wait()
 }
 
-// check runs the health checks once: the site's commands if no hardware is missing.
+// check runs the health checks once: the site's commands if no hardware is missing and the disks are as declared.
 func (a *agent) check(ctx context.Context) {
 	h := &a.health
+	disks := a.diskVerdict()
+	h.lackedDisks = disks != ""
 	switch missing := a.countHardware().missing(h.checks.Hardware); {
+	case h.lackedDisks:
+		h.missingSince, h.checkFailure = time.Time{}, disks
 	case missing == "":
 		h.missingSince, h.checkFailure = time.Time{}, a.runChecks(ctx, h.checks)
 	case h.missingSince.IsZero():
@@ -219,9 +229,9 @@ func (a *agent) check(ctx context.Context) {
 
 // verdict returns why the node must be quarantined, or "".
 func (a *agent) verdict() string {
-	faults := a.health.faultList()
-	if a.health.checkFailure != "" || len(faults) == 0 || !a.health.currentPolicy().Quarantine {
-		return a.health.checkFailure
+	failure, faults := cmp.Or(a.diskVerdict(), a.health.checkFailure), a.health.faultList()
+	if failure != "" || len(faults) == 0 || !a.health.currentPolicy().Quarantine {
+		return failure
 	}
 	more := ""
 	if len(faults) > 1 {

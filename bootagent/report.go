@@ -173,6 +173,7 @@ func (a *agent) runReporter(ctx context.Context) {
 // sendReport sends a report, applies the answer, and returns when to send the next.
 func (a *agent) sendReport(ctx context.Context) (time.Duration, error) {
 	report := a.report()
+	a.inventory.addTo(&report)
 	response, err := a.postReport(ctx, report)
 	if err != nil {
 		return 0, err
@@ -184,6 +185,9 @@ func (a *agent) sendReport(ctx context.Context) (time.Duration, error) {
 		a.rebootNode(ctx, response.Method)
 		a.rebooting.Store(false)
 		return minReportInterval, nil
+	}
+	if response.WantInventory && report.Inventory == nil && a.inventory.want() {
+		a.timeline.notify()
 	}
 	a.applyResponse(ctx, response)
 	interval := response.Interval
@@ -225,7 +229,7 @@ func (a *agent) report() fleet.Report {
 	report.UserPorts = firstUserPort("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 	report.Files, report.Draining, report.Rebooting = a.files.report(), a.drain.running.Load(), a.rebooting.Load()
 	report.Health, report.Faults = a.health.snapshot() // last, so that they are not older than the phases and files
-	report.Crash, report.Config = a.crash.text, a.cmdline.Config
+	report.Crash, report.Config, report.Disks = a.crash.text, a.cmdline.Config, a.disks.status()
 	if a.ownsMachine {
 		report.BootMode = bootMode(os.DirFS("/sys"))
 	}

@@ -67,6 +67,9 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 	s.policy = a.policy
 	s.runningLayout, s.image.disk = a.manifest.Disks, a.image.disk
 	s.image.disk.running = a.manifest.Root.Digest
+	if err := s.disks.inherit(&a.disks); err != nil {
+		return nil, err
+	}
 	s.clock.setTime(a.clock.now())
 	s.previous, s.client = a.client, s.newClient(line.Controllers, line.Pin)
 	return s, nil

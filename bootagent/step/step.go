@@ -23,6 +23,7 @@ type Step struct {
 	Name    string
 	Phase   fleet.Phase   // reached when the step is done; "" for none
 	Timeout time.Duration // of one attempt; 0 for none
+	Needed  func() bool   // whether this boot has the step, once those before it are done; nil for always
 	Do      func(ctx context.Context) (detail string, err error)
 }
 
@@ -100,6 +101,9 @@ func (r Runner) runStep(ctx context.Context, s Step) error {
 
 // Attempt runs a step once, within its timeout.
 func (r Runner) Attempt(ctx context.Context, s Step) error {
+	if s.Needed != nil && !s.Needed() {
+		return nil
+	}
 	if s.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, s.Timeout, fmt.Errorf("timeout after %s", s.Timeout))

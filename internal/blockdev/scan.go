@@ -10,10 +10,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -75,6 +78,10 @@ func within[T any](ctx context.Context, f func() (T, error)) (T, error) {
 	var result, none T
 	done := make(chan error, 1)
 	go func() {
+		// At the idle priority of an agent, a disk that is busy with jobs would pass for one that does not answer.
+		const ofThread, normal = 1, 2<<13 | 4 // ioprio_set(2)
+		runtime.LockOSThread()                // the thread ends with the goroutine
+		_, _, _ = unix.Syscall(unix.SYS_IOPRIO_SET, ofThread, 0, normal)
 		var err error
 		result, err = f()
 		done <- err

@@ -71,6 +71,7 @@ var table = map[string][]string{
 	"bootagent/step":    {"fleet", "internal/retry"},
 	"bootagent/stage1":  {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/step", "internal/retry"},
 	"bootagent": {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/stage1",
+		"internal/blockdev", "internal/diskplan", "internal/disksetup",
 		"internal/download", "internal/faults", "internal/hardware",
 		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
 		"internal/disksetup", "internal/imagecache",
