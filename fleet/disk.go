@@ -34,9 +34,7 @@ func (r *RAID) merge(over *RAID) {
 	override(&r.Level, over.Level)
 	override(&r.Disks, over.Disks)
 	override(&r.Wipe, over.Wipe)
-	if len(over.Devices) > 0 {
-		r.Devices = over.Devices
-	}
+	r.Devices = mergeLists(r.Devices, over.Devices)
 }
 
 // Names that the settings scratch, swap and cache give to what they make.

@@ -94,6 +94,7 @@ func jsonPaths(of reflect.Type, above string) []string {
 // TestTheTableOfFieldsIsComplete holds the table to the names in JSON.
 func TestTheTableOfFieldsIsComplete(t *testing.T) {
 	names := []string{"name", "revision", "created", "interfaces.*.name", "disks.*.device", "disks.*.partitions.*.label", "filesystems.*.device"}
+	names = append(names, "raid.*.name")
 	want := slices.DeleteFunc(jsonPaths(reflect.TypeFor[Node](), ""), func(p string) bool { return slices.Contains(names, p) })
 	var got []string
 	for _, f := range Fields() {
