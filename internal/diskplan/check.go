@@ -144,7 +144,7 @@ func Programs(l fleet.DiskLayout) []Program {
 		names = append(names, "mdadm")
 	}
 	if l.Root == fleet.RootDisk {
-		names = append(names, FormatProgram(writableFormat))
+		names = append(names, FormatProgram(writableFormat(l)))
 	}
 	for _, f := range l.Filesystems {
 		if !mayBeLocal(l, f.Device) {
@@ -219,7 +219,7 @@ func Modules(l fleet.DiskLayout) []string {
 		names = append(names, levelOf(r))
 	}
 	if l.Root == fleet.RootDisk {
-		names = append(names, writableFormat)
+		names = append(names, writableFormat(l))
 	}
 	for _, f := range l.Filesystems {
 		if mayBeLocal(l, f.Device) && f.Format != formatSwap && mountsEarly(f) {
@@ -229,8 +229,13 @@ func Modules(l fleet.DiskLayout) []string {
 	return sortedSet(names)
 }
 
-// writableFormat is the filesystem of the writable layer in the root mode disk.
-const writableFormat = "ext4"
+// writableFormat returns the filesystem to ask of an image for the root mode disk, whose writable layer may be either.
+func writableFormat(l fleet.DiskLayout) string {
+	if slices.ContainsFunc(l.Filesystems, func(f fleet.Filesystem) bool { return f.Format == "xfs" }) {
+		return "xfs"
+	}
+	return "ext4"
+}
 
 func sortedSet(names []string) []string {
 	slices.Sort(names)

@@ -137,7 +137,8 @@ func acceptedLayouts() map[string]accepted {
 				"S1: 1 scratch 824 GiB raid0/2 xfs, 2 samara-rw 100 GiB, 3 samara-cache 100 GiB"},
 		"swap is added with wipe": {given: two(scratch), settings: wiped + swap, destroys: true,
 			want: "S0: 1 scratch 1008 GiB raid0/2 xfs, 2 samara-swap 16 GiB swap; S1: 1 scratch 1024 GiB raid0/2 xfs"},
-		"swap is dropped": {given: after(scratch + swap), settings: scratch, want: "S0: 1 scratch 1008 GiB raid0/1 xfs"},
+		"swap is dropped": {given: after(scratch + swap), settings: scratch,
+			want: "S0: 1 scratch 1008 GiB raid0/1 xfs"},
 		"swap shrinks": {given: after(scratch + swap), settings: scratch + `,"swap":"8GiB"`,
 			want: "S0: 1 scratch 1008 GiB raid0/1 xfs, 2 samara-swap 8 GiB swap"},
 		"a cache alone": {given: after(""), settings: `"cache":"nvme"` + root,
@@ -148,7 +149,8 @@ func acceptedLayouts() map[string]accepted {
 			settings: `"cache":"serial=S1","cache_size":"30GiB"` + root,
 			want:     "S0: gpt; S1: 1 samara-rw 30 GiB, 2 samara-cache 30 GiB"},
 		"the cache avoids a foreign disk": {given: with(holding(nvme(0), lvm), nvme(1)),
-			settings: `"cache":"nvme"` + root, want: "S0: LVM2_member; S1: 1 samara-rw 924 GiB, 2 samara-cache 100 GiB"},
+			settings: `"cache":"nvme"` + root,
+			want:     "S0: LVM2_member; S1: 1 samara-rw 924 GiB, 2 samara-cache 100 GiB"},
 		"scratch joins a cache": {given: after(`"cache":"nvme"` + root), settings: scratch + root,
 			want: "S0: 1 scratch 824 GiB raid0/1 xfs, 2 samara-cache 100 GiB, 3 samara-rw 100 GiB"},
 		"a declared cache": {given: after(""), want: "S0: 1 samara-cache 30 GiB, 2 samara-rw 994 GiB",
@@ -193,6 +195,8 @@ func acceptedLayouts() map[string]accepted {
 			want: "S0: 1 data 1024 GiB xfs"},
 		"a partition is added to ours": {given: after(onS0(data, "") + "," + dataFS),
 			settings: onS0(`{"label":"more"}`, ""), want: "S0: 1 data 100 GiB xfs, 2 more 924 GiB"},
+		"a partition is added to declared ones": {given: with(foreign(nvme(0), xfs)),
+			settings: onS0(data+`,{"label":"more"}`, ""), want: "S0: 1 data 100 GiB xfs, 2 more 924 GiB"},
 		"a whole disk": {given: after(""), settings: filesystem("/dev/disk/by-path/pci-0", `,"format":"ext4"`),
 			want: "S0: ext4"},
 		"a partition by its disk": {given: with(foreign(nvme(0), lvm)), want: "S0: 1 pv 100 GiB ext4", destroys: true,
@@ -271,9 +275,13 @@ func TestRefusals(t *testing.T) {
 		settings, want string
 	}{
 		"a foreign signature": {with(nvme(0), holding(nvme(1), lvm)), scratch, `disk nvme1n1 (serial S1) holds ` +
-			`LVM2_member "pv", which is not in the configuration; to erase it, set scratch_wipe, or run samara node wipe`},
+			`LVM2_member "pv", which is not in the configuration; to erase it, set scratch_wipe, ` +
+			"or run samara node wipe"},
 		"a foreign table with room": {with(foreign(nvme(0), xfs)), onS0(`{"label":"more"}`, ""),
-			`partition data (100 GiB) with xfs "data"), which is not in the configuration; to erase it, set wipe_table`},
+			`partition data (100 GiB) with xfs "data"), which is not in the configuration; ` +
+				"to erase it, set wipe_table"},
+		"a table that is declared in part": {with(foreign(nvme(0), xfs, lvm)), onS0(data+`,{"label":"more"}`, ""),
+			"is not in the configuration"},
 		"an empty foreign table": {with(foreign(nvme(0))), scratch, "holds a partition table (gpt)"},
 		"a disk in use":          {with(holding(nvme(0), mounted)), wiped, "is in use (/home)"},
 		"a partition in use":     {with(foreign(nvme(0), mounted)), wiped, "is in use (/home)"},
@@ -290,10 +298,12 @@ func TestRefusals(t *testing.T) {
 
 		"overlapping partitions": {two(""),
 			onS0(`{"label":"a","start_mib":1,"size_mib":100},{"label":"b","start_mib":100}`, ""), "overlap at 100 MiB"},
-		"an overlap of two entries": {two(""), `"disks":[{"device":"nvme","partitions":[{"label":"a","start_mib":9}]},` +
-			`{"device":"all","partitions":[{"label":"b","start_mib":1,"size_mib":10}]}]`, "both take disk nvme0n1"},
+		"an overlap of two entries": {two(""),
+			`"disks":[{"device":"nvme","partitions":[{"label":"a","start_mib":9}]},` +
+				`{"device":"all","partitions":[{"label":"b","start_mib":1,"size_mib":10}]}]`, "both take disk nvme0n1"},
 		"entries that differ": {two(""),
-			`"disks":[{"device":"nvme","wipe_table":true},{"device":"all","wipe_table":false}]`, "differ in wipe_table"},
+			`"disks":[{"device":"nvme","wipe_table":true},{"device":"all","wipe_table":false}]`,
+			"differ in wipe_table"},
 		"a partition too large": {two(""), onS0(`{"label":"a","size_mib":1048576}`, ""),
 			"no room for the partition a of 1 TiB"},
 		"two that take the rest": {two(""), scratch + "," + onS0(`{"label":"a"}`, ""),
@@ -318,9 +328,10 @@ func TestRefusals(t *testing.T) {
 
 		"a lost disk":           {two(scratch, lose(1)), scratch, "had 2 members, and only 1 are there"},
 		"a lost disk with wipe": {two(scratch, lose(1)), wiped + swap, "had 2 members, and only 1 are there"},
-		"a replaced disk":       {two(scratch, lose(1), insert(nvme(2))), scratch, "give up its data: set scratch_wipe"},
-		"another level":         {two(scratch), mirror, "holds a member of the raid0 array scratch; to erase it"},
-		"a mirror of one":       {after(""), mirror, "too few for raid1"},
+		"a replaced disk": {two(scratch, lose(1), insert(nvme(2))), scratch,
+			"give up its data: set scratch_wipe"},
+		"another level":   {two(scratch), mirror, "holds a member of the raid0 array scratch; to erase it"},
+		"a mirror of one": {after(""), mirror, "too few for raid1"},
 		"a new mirror that lacks a disk": {given{disks{nvme(0), nvme(1), nvme(2)}, "", fail}, mirror,
 			"(serial S1) has failed"},
 		"a foreign replacement": {two(mirror, lose(1), insert(holding(nvme(2), lvm))), mirror, "holds LVM2_member"},
@@ -333,7 +344,8 @@ func TestRefusals(t *testing.T) {
 			scratch + `,"filesystems":[{"device":"/dev/md/scratch","format":"ext4"}]`, "set scratch_wipe"},
 		"nothing to mount": {two(""), filesystem("/dev/nvme0n1", ""), "set a format"},
 		"the root":         {two(""), `"filesystems":[{"device":"/dev/sda","path":"/"}]`, "set root to disk"},
-		"one path twice":   {two(""), scratch + `,"filesystems":[{"device":"/dev/sda","path":"/scratch"}]`, "mounted at"},
+		"one path twice": {two(""), scratch + `,"filesystems":[{"device":"/dev/sda","path":"/scratch"}]`,
+			"is mounted at /scratch too"},
 	} {
 		m := c.given.machine(t)
 		m.afterWrite = func(m *machine) { t.Errorf("%s: a disk was changed: %s", name, m) }
@@ -381,8 +393,8 @@ func TestWhoMounts(t *testing.T) {
 func TestProgramsAndModules(t *testing.T) {
 	l := layout(t, mirror+swap+root+","+filesystem("/dev/mapper/lun", `,"format":"btrfs"`))
 	got := fmt.Sprint(Programs(l), Modules(l))
-	const want = "[mdadm (package mdadm) mkfs.ext4 (package e2fsprogs) mkfs.xfs (package xfsprogs) " +
-		"mkswap (package util-linux) mount (package util-linux, on Debian mount)] [ext4 raid1 xfs]"
+	const want = "[mdadm (package mdadm) mkfs.xfs (package xfsprogs) " +
+		"mkswap (package util-linux) mount (package util-linux, on Debian mount)] [raid1 xfs]"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

@@ -211,13 +211,17 @@ func (a *arrangement) fill(keepCache bool) error {
 			}
 		}
 	}
+	// A table whose partitions are all in the configuration is not foreign, whoever wrote it.
+	isUndeclared := func(e entry) bool { return e.want.Label == "" }
+	isDeclared := len(d.Partitions) > 0 && !slices.ContainsFunc(a.entries, isUndeclared)
+	mayAdd := d.Content.Type == "" || d.IsOurs() || d.mayWipe() || isDeclared
 	var todo []want
 	for _, w := range a.wants {
 		kept := a.entryFor(w) != nil
 		if !shouldExist(w.Partition) || kept && !isSet(w.Resize) {
 			continue
 		}
-		if !kept && d.Content.Type != "" && !d.IsOurs() && !d.mayWipe() && !isSet(w.WipePartitionEntry) {
+		if !kept && !mayAdd && !isSet(w.WipePartitionEntry) {
 			return d.foreign()
 		}
 		todo = append(todo, w)

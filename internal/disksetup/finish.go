@@ -181,6 +181,8 @@ func modulesFor(kind string) []string {
 	switch kind {
 	case "", "none", "swap", fleet.ContentUnknown:
 		return nil
+	case "ext4", "xfs", "btrfs":
+		return []string{"crc32c", "fs-" + kind}
 	case "vfat":
 		return []string{"fs-vfat", "nls_cp437", "nls_ascii", "nls_iso8859-1", "nls_utf8"}
 	}

@@ -47,6 +47,9 @@ func partitionDisk(ctx context.Context, t diskplan.Table) error {
 		if err := writeTable(f, t); err != nil {
 			return err
 		}
+		if t.Write { // only in this way does the kernel learn the labels
+			_ = unix.IoctlSetInt(int(f.Fd()), unix.BLKRRPART, 0) // updateKernel makes up for a failure
+		}
 		return updateKernel(f, t.Partitions)
 	})
 	if err != nil {
