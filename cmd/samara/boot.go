@@ -127,6 +127,9 @@ func formatBoot(b fleet.Boot) string {
 	head.add("boot", orDash(b.ID))
 	head.add("mac", b.MAC.String())
 	head.add("started", first.Format(time.RFC3339))
+	if b.Disks.Root != "" {
+		head.add("root", string(b.Disks.Root))
+	}
 	phases := table{head: []string{"PHASE", "AT", "DURATION", "", "DETAIL"}}
 	seconds := func(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
 	for i, p := range b.Phases {

@@ -175,8 +175,8 @@ func formatChange(ch api.Change) string {
 		fmt.Fprintf(&b, "applied at the next boot: %s\n", hostlist.Fold(nodes))
 	}
 	b.WriteString(formatBoots(ch.Boots))
-	if len(ch.Stored) > 0 {
-		fmt.Fprintf(&b, "%s: %s\n", fleet.NotApplied, strings.Join(ch.Stored, ", "))
+	for _, line := range api.DescribeStored(ch.Stored) {
+		b.WriteString(line + "\n")
 	}
 	for _, path := range ch.Kept {
 		if ch.DryRun {

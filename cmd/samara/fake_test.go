@@ -29,6 +29,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/diskcheck"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/problem"
@@ -376,6 +377,12 @@ func (m *fakeController) server() *api.Server {
 		Facts: m.Facts,
 		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: authorityOf, NewKeys: newKeys,
+		ImageContents: func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
+			return diskcheck.Contents{
+				Programs: map[string]bool{"mkfs.ext4": true, "mkfs.xfs": true, "mkswap": true, "mount": true},
+				Modules:  map[string]bool{"ext4": true, "raid0": true, "xfs": true},
+			}, nil
+		},
 		Events: events.Open(events.Config{Dir: os.DevNull, Logger: slog.New(slog.DiscardHandler)}),
 		Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())})
 	answerForMachines(s)

@@ -19,6 +19,7 @@ import (
 
 // fieldWords returns the values of fields that take a word from a list, by the fields' paths.
 func fieldWords() map[string][]string {
+	diskKinds := []string{"all", "hdd", "nvme", "ssd"}
 	return map[string][]string{
 		"arch":                 {"amd64", "arm64"},
 		"bmc.driver":           {fleet.BMCLANPlus, fleet.BMCLAN, fleet.BMCRedfish, fleet.BMCWakeOnLAN},
@@ -26,7 +27,11 @@ func fieldWords() map[string][]string {
 		"filesystems.*.format": {"btrfs", "ext4", "swap", "vfat", "xfs"},
 		"interfaces.*.type":    {"ethernet", "infiniband", "bond", "bond-slave", "vlan", "bridge"},
 		"on_fault":             {string(fleet.FaultsReport), string(fleet.FaultsQuarantine)},
-		"root":                 {string(fleet.RootOverlay), string(fleet.RootTmpfs)},
+		"root":                 {string(fleet.RootOverlay), string(fleet.RootTmpfs), string(fleet.RootDisk)},
+		"raid.*.level":         {fleet.RAID0, fleet.RAID1},
+		"raid.*.disks":         diskKinds,
+		"scratch":              append(diskKinds, "none"),
+		"cache":                append(diskKinds, "none"),
 		"seed_after_boot":      {string(fleet.SeedAlways), string(fleet.SeedNever), string(fleet.SeedUntilRollout)},
 	}
 }
@@ -94,6 +99,7 @@ func (a *app) completeParts(cmd *cobra.Command) {
 	a.completeFlagNames(cmd, "diskname", usedNames("disks.*", ""))
 	a.completeFlagNames(cmd, "partname", usedNames("disks.*.partitions.*", ""))
 	a.completeFlagNames(cmd, "fsname", usedNames("filesystems.*", ""))
+	a.completeFlagNames(cmd, "raidname", usedNames("raid.*", ""))
 }
 
 // completeRemovals completes the flags of removeFlags.

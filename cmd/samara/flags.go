@@ -113,7 +113,7 @@ type fieldChange struct {
 	value string // "" unsets the field and all below it
 }
 
-// partFlags select the interface, disk, partition and filesystem that other flags are about.
+// partFlags select the interface, disk, partition, filesystem and RAID array that other flags are about.
 type partFlags struct{ net, disk, part, fs, raid string }
 
 func (p *partFlags) add(cmd *cobra.Command) {

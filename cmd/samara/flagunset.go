@@ -4,6 +4,7 @@ package main
 
 import (
 	"errors"
+	"strings"
 
 	"github.com/spf13/cobra"
 )
@@ -24,7 +25,20 @@ func (o *removeFlags) add(cmd *cobra.Command) {
 	for _, f := range o.table() {
 		o.names[f.path] = cmd.Flags().StringSlice(f.flag, nil, f.usage)
 	}
+	disks := cmd.Flags().Lookup("diskdel")
+	disks.Value, disks.DefValue = selectorsValue{disks.Value.(sliceValue)}, ""
 	cmd.Flags().BoolVar(&o.dropInterface, "drop-interface", false, "remove the interface that --netname selects")
+}
+
+// A selectorsValue splits paths at commas. It takes any other text for one disk selector, whose terms have commas
+// between them.
+type selectorsValue struct{ sliceValue }
+
+func (v selectorsValue) Set(s string) error {
+	if s == "" || s[0] == '/' || s[0] == '"' || strings.Contains(s, ",/") {
+		return v.sliceValue.Set(s)
+	}
+	return v.sliceValue.Set(`"` + strings.ReplaceAll(s, `"`, `""`) + `"`)
 }
 
 func (*removeFlags) table() []struct{ flag, path, usage string } {
@@ -33,9 +47,10 @@ func (*removeFlags) table() []struct{ flag, path, usage string } {
 		{"nettagdel", "interfaces.*.tags.*", "remove the interface's tags with these `keys`"},
 		{"ipmitagdel", "bmc.tags.*", "remove the BMC's tags with these `keys`"},
 		{"netdel", "interfaces.*", "remove interfaces with these `names`"},
-		{"diskdel", "disks.*", "remove disks with these `paths`"},
+		{"diskdel", "disks.*", "remove disks with these `paths`, or with one selector (repeatable)"},
 		{"partdel", "disks.*.partitions.*", "remove partitions with these `labels`, on the disk of --diskname"},
 		{"fsdel", "filesystems.*", "remove filesystems with these block device `paths`"},
+		{"raiddel", "raid.*", "remove RAID arrays with these `names`"},
 	}
 }
 
@@ -135,6 +150,9 @@ func (o *unsetFlags) changes(cmd *cobra.Command) ([]fieldChange, error) {
 	}
 	if o.fs != "" {
 		err = errors.Join(err, add("fsname", "filesystems.*"))
+	}
+	if o.raid != "" {
+		err = errors.Join(err, add("raidname", "raid.*"))
 	}
 	return out, err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -96,6 +97,9 @@ func (v *namedValue) Set(s string) error {
 	v.flag = v.name
 	if unset {
 		return nil
+	}
+	if _, err := strconv.Atoi(s); err == nil && v.Path == "raid.*.level" { // as mdadm takes it
+		s = "raid" + s
 	}
 	words := []string{s}
 	if v.split && v.splits() {

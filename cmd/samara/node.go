@@ -60,8 +60,8 @@ func newNodeUnset(a *app) *cobra.Command {
 	return a.newUnset(fleet.ObjectNode, &cobra.Command{
 		Short: "Unset fields of nodes",
 		Long: `Unset fields of nodes, so that the nodes inherit them from their profiles again.
---netname, --diskname, --partname and --fsname select the part that the other
-flags are about; without other flags, the whole part is removed.`,
+--netname, --diskname, --partname, --fsname and --raidname select the part that
+the other flags are about; without other flags, the whole part is removed.`,
 		Example: `  samara node unset n1 --image --kernelargs
   samara node unset '@rack3' --tag role
   samara node unset n1 --netname ib0 --mtu
@@ -135,6 +135,9 @@ func nodeTable(n api.NodeView, now time.Time) table {
 	t.add("name", n.Name)
 	t.add("image", orDash(n.Image.String()))
 	t.add("running", orDash(n.Running.String()))
+	if n.RunningRoot != "" {
+		t.add("running root", string(n.RunningRoot))
+	}
 	t.add("next boot", orDash(n.Next.String()))
 	if f := n.Files; f.System.ID != "" {
 		text := fmt.Sprintf("revision %d, system overlays %d", f.Runtime.Revision, f.System.Revision)
@@ -158,6 +161,9 @@ func nodeTable(n api.NodeView, now time.Time) table {
 	}
 	for _, path := range n.Secrets {
 		t.add(path, "(set, hidden)")
+	}
+	for _, line := range api.DescribeStored(n.Stored) {
+		t.add("note", line)
 	}
 	t.add("state", nodeState(n, now))
 	t.add("since", ago(n.Since, now))

@@ -39,9 +39,9 @@ what changed, also on the nodes that use the profiles.`,
 func newProfileUnset(a *app) *cobra.Command {
 	return a.newUnset(fleet.ObjectProfile, &cobra.Command{
 		Short: "Unset fields of profiles",
-		Long: `Unset fields of profiles. --netname, --diskname, --partname and --fsname select
-the part that the other flags are about; without other flags, the whole part is
-removed.`,
+		Long: `Unset fields of profiles. --netname, --diskname, --partname, --fsname and
+--raidname select the part that the other flags are about; without other flags,
+the whole part is removed.`,
 		Example: `  samara profile unset default --kernelargs
   samara profile unset default,gpu --netname ib0 --dry-run`,
 	})
@@ -146,6 +146,9 @@ func newProfileShow(a *app) *cobra.Command {
 		}
 		for _, path := range p.Secrets {
 			t.add(path, "(set, hidden)")
+		}
+		for _, line := range api.DescribeStored(p.Stored) {
+			t.add("note", line)
 		}
 		return result{data: p, table: t}, err
 	})

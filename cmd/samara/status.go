@@ -90,6 +90,10 @@ func statusTable(s api.Status) table {
 		t.add("overlays", fmt.Sprintf("version %d of %d; for the differences: samara overlay upgrade --dry-run",
 			s.OverlayVersion, fleet.OverlayVersion))
 	}
+	if len(s.DisksOff) > 0 {
+		t.add("node disks", "off, so the disk settings of "+fleet.FoldNames(s.DisksOff)+
+			" are not applied; to switch them on: samara disks enable")
+	}
 	t.add("disk", fmt.Sprintf("%s of %s free", size(s.Disk.Free), size(s.Disk.Size)))
 	if len(s.Controllers) > 1 {
 		t.add("replicated", blobReplication(s.Controllers))

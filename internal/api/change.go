@@ -21,7 +21,7 @@ type Change struct {
 	Boots    []NextBoot     `json:"boots,omitempty"`    // nodes that boot another image version next
 	Held     []string       `json:"held,omitempty"`     // affected nodes that do not get the change yet, because they are held
 	Warnings []string       `json:"warnings,omitempty"` // why affected nodes cannot boot
-	Stored   []string       `json:"stored,omitempty"`   // settings among the changes that this release stores and does not apply
+	Stored   []string       `json:"stored,omitempty"`   // settings among the changes that are stored and not applied
 
 	Kept []string `json:"kept,omitempty"` // secret files among the changes whose previous content can be restored
 
@@ -40,6 +40,9 @@ type (
 	Effect         = difference.Effect
 	Field          = difference.Field
 )
+
+// DescribeStored returns a line for each reason why the settings in Change.Stored are not applied.
+func DescribeStored(parts []string) []string { return difference.DescribeStored(parts) }
 
 // A comparer describes the change between two states.
 type comparer struct {

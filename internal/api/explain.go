@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/problem"
 )
@@ -99,6 +99,7 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 			Kernel: v.Kernel.Digest, Initramfs: v.Initramfs.Digest, Root: v.Root}
 		e.Image.Current = n.Image.Version != v.Number // a fixed version may be for the other architecture
 	}
+	s.explainDisks(ctx, r, &e)
 	failures := s.explainFiles(ctx, r, &e)
 	e.addNotes(r.State, n)
 	observed := s.observationsOf(r.State, n)
@@ -192,15 +193,7 @@ func answerWords(network fleet.Network, i fleet.Interface) string {
 // addNotes adds what may be unexpected in the configuration.
 func (e *Explanation) addNotes(state fleet.State, n fleet.Node) {
 	note := func(format string, args ...any) { e.Notes = append(e.Notes, fmt.Sprintf(format, args...)) }
-	stored := map[string]bool{}
-	for path := range n.Values() {
-		if part := state.UnappliedPart(n.Settings, path); part != "" {
-			stored[part] = true
-		}
-	}
-	if len(stored) > 0 {
-		note("%s: %s", fleet.NotApplied, strings.Join(slices.Sorted(maps.Keys(stored)), ", "))
-	}
+	e.Notes = append(e.Notes, difference.DescribeStored(difference.StoredParts(state, n.Settings, n.Values()))...)
 	if init := initArgument(n.KernelArgs); n.Init != "" && init != "" && init != n.Init {
 		note("init is %s, and the kernel argument init=%s says otherwise: the argument counts", n.Init, init)
 	}
@@ -241,7 +234,7 @@ func bootSettings(why []fleet.Provenance) []fleet.Provenance {
 	out := []fleet.Provenance{}
 	for _, p := range why {
 		head, _, _ := strings.Cut(p.Field, ".")
-		if slices.Contains(heads, head) || head == "interfaces" {
+		if slices.Contains(heads, head) || head == "interfaces" || difference.IsOfDisks(head) {
 			out = append(out, p)
 		}
 	}

@@ -65,10 +65,11 @@ func (s *Server) proveFiles(r *Request, c rules.Change) (warnings []string, err 
 	return warnings, nil
 }
 
-// proveImage returns why a node of a rollout could not have its files with the rollout's image.
-func (s *Server) proveImage(r *Request, plan fleet.Rollout) error {
+// proveImage returns why a node of a rollout could not have its files with the rollout's image, or else
+// warnings about its disks.
+func (s *Server) proveImage(r *Request, plan fleet.Rollout) (warnings []string, err error) {
 	if plan.Image.IsZero() {
-		return nil
+		return nil, nil
 	}
 	var nodes []fleet.Node
 	for _, name := range slices.Concat(plan.Waves...) {
@@ -78,10 +79,12 @@ func (s *Server) proveImage(r *Request, plan fleet.Rollout) error {
 	}
 	change, err := rules.NewChange(r.State, fleet.Entry{Command: fleet.Put(nodes...)})
 	if err != nil {
-		return nil // the rollout itself is refused
+		return nil, nil // the rollout itself is refused
 	}
-	_, err = s.proveFiles(r, change)
-	return err
+	if _, err = s.proveFiles(r, change); err != nil {
+		return nil, err
+	}
+	return s.checkDisks(r, diskChange(change, true))
 }
 
 const checkCommand = "samara overlay check"

@@ -10,6 +10,7 @@ import (
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/patch"
 )
@@ -171,6 +172,7 @@ func (s *Server) node(ctx context.Context, r *Request, _ None) (NodeView, error)
 	observed := s.observationsOf(r.State, whole)
 	view := observed.View(n)
 	view.Crash = ConsoleLines([]byte(s.Journal.Present(n.Name).Crash))
+	view.Stored = difference.StoredParts(r.State, whole.Settings, n.Values())
 	s.addConsole(ctx, &view)
 	return view, nil
 }
@@ -191,6 +193,7 @@ func (s *Server) provenance(_ context.Context, r *Request, _ None) ([]fleet.Prov
 		return nil, err
 	}
 	all, err := r.State.Provenance(n.Name)
+	r.warnOfDisksOff(r.resolve(slices.Values([]fleet.Node{n})))
 	return append([]fleet.Provenance{}, all...), err
 }
 
@@ -208,6 +211,9 @@ func (s *Server) listProvenance(ctx context.Context, r *Request, _ None) ([]Node
 	limit, err := limitOf(query, ProvenancePage)
 	if err != nil {
 		return nil, err
+	}
+	if query.Get(AfterParam) == "" {
+		r.warnOfDisksOff(r.State.ResolveAll())
 	}
 	page := make([]NodeProvenance, 0, min(limit, r.State.CountNodes()))
 	for n := range r.pageOf(query, limit) {
@@ -245,7 +251,9 @@ func (s *Server) profile(_ context.Context, r *Request, _ None) (ProfileView, er
 	if !ok {
 		return ProfileView{}, fmt.Errorf("profile %q: %w", name, fleet.ErrNotFound)
 	}
-	return viewProfile(p), nil
+	view := viewProfile(p)
+	view.Stored = difference.StoredParts(r.State, p.Settings, p.Values())
+	return view, nil
 }
 
 func (s *Server) unknown(context.Context, *Request, None) ([]fleet.UnknownMachine, error) {
@@ -288,10 +296,11 @@ func viewCluster(c fleet.Cluster, keys Keys) ClusterView {
 type ProfileView struct {
 	fleet.Profile
 	Secrets []string `json:"secrets,omitempty"` // the paths of the fields that have a value and are not shown
+	Stored  []string `json:"stored,omitempty"`  // the settings that are not applied; lists do not have them
 }
 
 func viewProfile(p fleet.Profile) ProfileView {
-	return ProfileView{p.WithoutSecrets(), nodestate.SecretsOf(p.Settings)}
+	return ProfileView{Profile: p.WithoutSecrets(), Secrets: nodestate.SecretsOf(p.Settings)}
 }
 
 // A NodeQuery selects nodes. The zero value is all of them, with the fields of their profiles.

@@ -228,6 +228,8 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"POST /v1/config":                     {"/v1/config?dry_run=1", `{"puts":[{"profile":{"name":"gpu","rack":"r1"}}],"deletes":[{"kind":"node","name":"g1"}]}`},
 		"PATCH /v1/config":                    {"/v1/config?dry_run=1", `{"kind":"node","select":"n1","set":[{"field":"rack","value":"r1"}]}`},
 		"POST /v1/config/hardware":            {"/v1/config/hardware?dry_run=1", `{"select":"n1"}`},
+		"GET /v1/disks":                       {"/v1/disks?select=n1", ""},
+		"POST /v1/cluster/disks":              {"/v1/cluster/disks?dry_run=1", `{"enabled":true}`},
 		"GET /v1/config/history":              {"/v1/config/history", ""},
 		"GET /v1/config/diff":                 {"/v1/config/diff?from=3", ""},
 		"POST /v1/config/rollback":            {"/v1/config/rollback?dry_run=1", `{"revision":4}`},

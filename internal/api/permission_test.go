@@ -86,6 +86,8 @@ var whoMay = map[string]string{
 	"GET /v1/config":                      "viewers",
 	"POST /v1/config":                     "operators",
 	"POST /v1/config/hardware":            "operators",
+	"GET /v1/disks":                       "viewers",
+	"POST /v1/cluster/disks":              "admins",
 	"PATCH /v1/config":                    "operators",
 	"GET /v1/config/history":              "viewers",
 	"GET /v1/config/diff":                 "viewers",

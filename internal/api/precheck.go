@@ -16,8 +16,12 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 	if warnings, err = s.checkFormat(ctx, r, entry); err != nil {
 		return nil, err
 	}
-	switch entry.Command.(type) {
-	case fleet.Edit, fleet.SetSecretFile, fleet.DeleteSecretFile, fleet.SetOverlayVersion:
+	switch c := entry.Command.(type) {
+	case fleet.Edit, fleet.SetSecretFile, fleet.DeleteSecretFile, fleet.SetOverlayVersion, fleet.PromoteImage:
+	case fleet.EnableDisks:
+		if !c.Enabled { // nothing may stop that
+			return warnings, nil
+		}
 	default:
 		return warnings, nil
 	}
@@ -25,11 +29,22 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 	if err != nil {
 		return warnings, nil // the change itself is rejected, with the same reason
 	}
+	if _, promotes := entry.Command.(fleet.PromoteImage); promotes {
+		more, err := s.checkDisks(r, imageDiskChange(change.Before, change.After))
+		return append(warnings, more...), err
+	}
 	if err := checkRenames(change); err != nil {
 		return nil, err
 	}
 	if !r.restores {
 		more, err := rules.Check(change)
+		if err != nil {
+			return nil, err
+		}
+		warnings = append(warnings, more...)
+	}
+	if change.ChangesNodes() {
+		more, err := s.checkDisks(r, diskChange(change, r.restores || change.Edit.Import))
 		if err != nil {
 			return nil, err
 		}

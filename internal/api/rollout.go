@@ -61,8 +61,9 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	if err == nil && len(plan.Waves) == 0 {
 		return RolloutView{Rollout: plan}, nil
 	}
+	var warnings []string
 	if err == nil {
-		err = s.proveImage(r, plan)
+		warnings, err = s.proveImage(r, plan)
 	}
 	if err == nil {
 		ctx, cancel := r.renewed()
@@ -76,6 +77,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 		plan, _ = s.Store.State().Rollout(plan.Name)
 	}
 	view := cluster.View(plan)
+	view.Warnings = append(view.Warnings, warnings...)
 	view.Peak = rollout.PeakLoad(plan, r.State)
 	return view, nil
 }

@@ -308,6 +308,8 @@ func (s *Server) routes() []route {
 		on(getConfig, s.configuration),
 		on(patchConfig, s.patchConfig),
 		on(fillHardware, s.fillHardware),
+		on(listDisks, s.listDisks),
+		on(switchDisks, s.switchDisks),
 		handle(editConfig, s.editConfig),
 		on(rollbackConfig, s.rollback),
 		on(listHistory, s.history),

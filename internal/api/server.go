@@ -18,6 +18,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/diskcheck"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
@@ -65,6 +66,9 @@ type Config struct {
 
 	// OverlayContent returns the content of a site's file of an overlay; nil has none.
 	OverlayContent func(fleet.Digest) ([]byte, error)
+
+	// ImageContents returns the programs and modules of an image version; nil checks no image for them.
+	ImageContents func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error)
 
 	// ConsoleLines returns the last lines of a node's serial console, as far as controllers have logged it; nil has none.
 	ConsoleLines func(ctx context.Context, node string, lines int) []string

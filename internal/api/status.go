@@ -43,6 +43,9 @@ type Status struct {
 	Degraded []string       `json:"degraded"` // nodes that run, and lack a mount or an interface or have a failed unit
 	Silenced []Problem      `json:"silenced"` // problems that a silence keeps out of Problems
 	Votes    problem.Quorum `json:"votes"`
+
+	// DisksOff are the nodes with disk settings or a root mode that are not applied, since disks are off.
+	DisksOff []string `json:"disks_off,omitempty"`
 }
 
 // BlobUsage is what the controller's blob store holds.
@@ -94,6 +97,7 @@ func (s *Server) statusOf(ctx context.Context, state fleet.State, secrets bool) 
 	}
 	st.Revision, st.Format, st.OverlayVersion = state.Revision(), state.Format(), state.OverlayVersion()
 	st.Nodes, st.Silent, st.Degraded, st.Outdated = nodes.States, nodes.Silent, nodes.Degraded, nodes.Outdated
+	st.DisksOff = s.stored.get(state).DisksOff
 	st.Images = 0
 	for i := range state.Images() {
 		st.Images += len(i.Versions)

@@ -13,7 +13,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/diskcheck"
 	"github.com/samara-hpc/samara/internal/image"
+	"github.com/samara-hpc/samara/internal/squashfs"
 )
 
 // imageFiles reads the files of images that templates and checks need, and keeps them: an image is verified as a whole
@@ -24,6 +26,7 @@ type imageFiles struct {
 	mu       sync.Mutex
 	files    map[imagePath][]byte // nil if the image has no such file
 	verified map[fleet.Digest]verifiedImage
+	contents map[imagePath]diskcheck.Contents // by root and kernel release
 }
 
 type imagePath struct {
@@ -39,6 +42,7 @@ type verifiedImage struct {
 const (
 	maxImageFile     = 1 << 20          // bytes of a file of an image that templates can include
 	maxImageFiles    = 256              // that are kept
+	maxImageContents = 32               // that are kept
 	imageFileTimeout = 15 * time.Minute // 100 GB at the speed of a disk
 	verifiedFor      = time.Minute      // so that the files of one check need one verification
 )
@@ -70,11 +74,11 @@ func (c *imageFiles) read(blobs *blob.Store, state fleet.State, ref fleet.ImageR
 func (c *imageFiles) load(blobs *blob.Store, name imagePath) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), imageFileTimeout)
 	defer cancel()
-	squashfs, err, _ := c.reads.Do(name.root.String(), func() (any, error) { return c.verify(ctx, blobs, name.root) })
+	file, err, _ := c.reads.Do(name.root.String(), func() (any, error) { return c.verify(ctx, blobs, name.root) })
 	if err != nil {
 		return nil, err
 	}
-	content, err := image.ReadFile(ctx, squashfs.(string), name.path, maxImageFile)
+	content, err := image.ReadFile(ctx, file.(string), name.path, maxImageFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && blobs.Has(name.root):
 		content = nil
@@ -90,6 +94,52 @@ func (c *imageFiles) load(blobs *blob.Store, name imagePath) ([]byte, error) {
 	}
 	c.files[name] = content
 	return content, nil
+}
+
+// imageContents returns the programs and modules of an image version. It waits until ctx ends at most, while the
+// reading goes on: no caller can make it start again.
+func (o *overlays) imageContents(ctx context.Context, v fleet.ImageVersion) (diskcheck.Contents, error) {
+	c, name := &o.images, imagePath{v.Root.Digest, v.KernelRelease}
+	c.mu.Lock()
+	contents, known := c.contents[name]
+	c.mu.Unlock()
+	if known {
+		return contents, nil
+	}
+	select {
+	case r := <-c.reads.DoChan(name.root.String()+name.path+"/", func() (any, error) { return c.list(o.blobs, name) }):
+		if errors.Is(r.Err, fs.ErrNotExist) {
+			r.Err = errors.New("this controller lacks it")
+		}
+		return r.Val.(diskcheck.Contents), r.Err
+	case <-ctx.Done():
+		return contents, ctx.Err()
+	}
+}
+
+// list reads the contents of an image for a kernel release into c.contents.
+func (c *imageFiles) list(blobs *blob.Store, name imagePath) (contents diskcheck.Contents, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), imageFileTimeout)
+	defer cancel()
+	file, err, _ := c.reads.Do(name.root.String(), func() (any, error) { return c.verify(ctx, blobs, name.root) })
+	if err != nil {
+		return contents, err
+	}
+	root, err := squashfs.Open(file.(string))
+	if err != nil {
+		return contents, err
+	}
+	contents, err = diskcheck.ReadContents(root, name.path)
+	if err = errors.Join(err, root.Close()); err != nil {
+		return contents, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.contents == nil || len(c.contents) >= maxImageContents {
+		c.contents = map[imagePath]diskcheck.Contents{}
+	}
+	c.contents[name] = contents
+	return contents, nil
 }
 
 // verify returns the path of an image's root, which it verifies unless it has just done so.

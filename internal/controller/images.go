@@ -31,6 +31,9 @@ type images struct {
 	ready func() error                                  // returns why this controller accepts no changes
 	agent func(arch string) (initramfs.Programs, error) // returns the agent and its first stage for nodes of an architecture
 	ran   fleet.LastImages
+
+	// diskWarnings is api.Server.ImageWarnings, or nil.
+	diskWarnings func(ctx context.Context, before, after fleet.State) []string
 }
 
 // Import creates a version of an image and returns it. It publishes the version once a majority of the controllers holds its blobs.
@@ -51,6 +54,7 @@ func (i *images) Import(ctx context.Context, r api.ImportRequest, progress func(
 	if err != nil {
 		return fleet.ImageVersion{}, err
 	}
+	before := i.store.State()
 	rev, err := i.publish(ctx, r, v, release, progress)
 	if err != nil {
 		return fleet.ImageVersion{}, fmt.Errorf("%s: %w", what, err)
@@ -58,7 +62,11 @@ func (i *images) Import(ctx context.Context, r api.ImportRequest, progress func(
 	if v, err = i.published(ctx, r.Name, v, rev); err != nil {
 		return v, err
 	}
-	for _, w := range api.BootWarnings(i.store.State(), fleet.ImageRef{Name: r.Name, Version: v.Number}, i.ran) {
+	warnings := api.BootWarnings(i.store.State(), fleet.ImageRef{Name: r.Name, Version: v.Number}, i.ran)
+	if i.diskWarnings != nil {
+		warnings = append(warnings, i.diskWarnings(ctx, before, i.store.State())...)
+	}
+	for _, w := range warnings {
 		progress(api.Progress{Warning: w})
 	}
 	return v, nil

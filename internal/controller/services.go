@@ -291,6 +291,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Logger:       s.Logger,
 
 		OverlayContent: s.overlays.content,
+		ImageContents:  s.overlays.imageContents,
 	})
 	s.overlays.register(s.api)
 	if s.Program != "" {
@@ -327,6 +328,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 	api.Handle(s.api, api.AddToken, members.addToken)
 	api.Handle(s.api, api.JoinController, members.join)
 	api.Handle(s.api, api.TransferLeadership, members.transfer)
+	s.images.diskWarnings = s.api.ImageWarnings
 	api.HandleProgress(s.api, api.ImportImage, s.images.Import)
 	api.HandleStream(s.api, api.GetBackup, s.record.backup(backups.send))
 	others.register(s.api)

@@ -365,7 +365,7 @@ func (c *Comparer) needsOf(f Field, before, after any) string {
 		c.known[f.Name] = field
 	}
 	part := ""
-	if field.Applied == "" || strings.HasPrefix(f.Name, "interfaces.") {
+	if field.Applied == "" || strings.HasPrefix(f.Name, "interfaces.") || IsOfDisks(f.Name) {
 		if f.Is == "" { // whether it was applied
 			part = c.Before.UnappliedPart(SettingsOf(before, c.resolveBefore), f.Name)
 		} else if part = c.After.UnappliedPart(SettingsOf(after, c.resolveAfter), f.Name); part != "" {

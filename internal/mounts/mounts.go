@@ -97,6 +97,15 @@ func (m Mount) fault() string {
 	return ""
 }
 
+// FilesystemsOf returns the filesystems that a resolved node mounts. Those of the settings scratch and swap exist only
+// while disks are on.
+func FilesystemsOf(s fleet.State, n fleet.Node) []fleet.Filesystem {
+	if !s.DisksEnabled() {
+		return n.Filesystems
+	}
+	return n.DiskLayout().Filesystems
+}
+
 // Local returns the mounts of the filesystems that have a path or are swap, sorted by device.
 func Local(filesystems []fleet.Filesystem) []Mount {
 	var all []Mount

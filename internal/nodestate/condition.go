@@ -29,6 +29,7 @@ const (
 	StaleFiles                    // new files of overlays cannot be applied
 	SwarmBlocked                  // it received nothing from the swarm
 	OldAgent                      // its agent does not know some of its settings
+	DiskFallback                  // it runs in RAM, although its root mode is disk
 )
 
 // A Condition is one thing that is wrong with one node.
@@ -90,6 +91,9 @@ func (f nodeObservation) warningsOf(now time.Time) (all []Condition) {
 	if reason := f.boot.Files.Failure; reason != "" && f.reportedLately(now) {
 		text := fmt.Sprintf("it keeps the files that it has, since new ones fail: %s; see samara overlay check", reason)
 		add(StaleFiles, time.Time{}, QuotedReason(f.node, text))
+	}
+	if reason := f.boot.Disks.Fallback; reason != "" && f.reportedLately(now) {
+		add(DiskFallback, time.Time{}, QuotedReason(f.node, "it runs in RAM, and not from its disk: "+reason))
 	}
 	if s := f.boot.Swarm; s.FromHTTPS > 0 && s.FromOrigin+s.FromPeers == 0 {
 		own(SwarmBlocked, f.placeholders.fill(swarmClosed, f.node, f.boot.MAC))

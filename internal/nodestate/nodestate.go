@@ -44,6 +44,9 @@ type NodeView struct {
 	Files  fleet.OverlayStatus `json:"files,omitzero"`    // which files of overlays it has; none if its agent does not report
 	Found  fleet.Hardware      `json:"found,omitzero"`    // the hardware of its machine when it last booted
 
+	RunningRoot fleet.RootMode `json:"running_root,omitempty"` // the root mode that it runs in, if its agent reports that
+	Stored      []string       `json:"stored,omitempty"`       // settings that are not applied; lists do not have them
+
 	OwnAddress netip.Addr `json:"own_address,omitzero"` // of a node with several interfaces: what its name stands for
 
 	Degraded []fleet.Fault `json:"degraded,omitempty"` // what a running node should have and lacks; it may be ready
@@ -222,7 +225,7 @@ func (o Observations) View(n fleet.Node) NodeView {
 		view.Warnings = append(view.Warnings, reason)
 	}
 	if !view.Running.IsZero() {
-		view.Files = f.boot.Files
+		view.Files, view.RunningRoot = f.boot.Files, f.boot.Disks.Root
 	}
 	if d.state != StateSilent {
 		view.SeedingPaused, view.SeedingEnded = f.boot.Swarm.Paused, f.boot.Swarm.Ended

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/links"
+	"github.com/samara-hpc/samara/internal/mounts"
 )
 
 // The names in this file are those of Warewulf's templates, so that templates of its users work unchanged.
@@ -43,7 +44,9 @@ type Node struct {
 	parsed     *links.Config  // nil until a template needs it
 
 	id       string
-	resolved fleet.Node // that it was made of
+	resolved fleet.Node // that it was made of, with the filesystems of mounts.FilesystemsOf
+
+	declared []fleet.Filesystem // without those of the settings scratch and swap
 }
 
 // Id returns the node's name.
@@ -233,6 +236,8 @@ func newNode(s fleet.State, n fleet.Node) *Node {
 	}
 	out.PrimaryNetDev = primary.Name
 	out.interfaces = fleet.Settings{Interfaces: n.Interfaces, PrimaryNetwork: n.PrimaryNetwork}
+	out.declared = n.Filesystems
+	n.Filesystems = mounts.FilesystemsOf(s, n)
 	out.resolved = n
 	for _, d := range n.Disks {
 		disk := &Disk{id: d.Device, WipeTable: isSet(d.WipeTable), Partitions: map[string]*Partition{}}

@@ -2,20 +2,23 @@ package overlay
 
 import (
 	"encoding/json"
+	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
 )
 
 // ignitionJSON returns the disks and filesystems of the node as a configuration of Ignition 3, or "" if it has none, so that templates can
-// fall back to something else.
+// fall back to something else. It leaves out what Ignition cannot express: selectors, scratch and swap.
 func (c *renderContext) ignitionJSON() (string, error) {
 	n := c.reads(inDisks)
-	if len(n.Disks)+len(n.FileSystems) == 0 {
-		return "", nil
-	}
 	type object = map[string]any
 	var disks, filesystems []object
 	for _, d := range n.DiskList() {
+		if !strings.HasPrefix(d.id, "/") { // a selector
+			continue
+		}
 		var partitions []object
 		for _, p := range d.PartitionList() {
 			partitions = append(partitions, compact(object{"label": p.id, "number": integer(p.Number), "sizeMiB": integer(p.SizeMiB), "startMiB": integer(p.StartMiB),
@@ -24,8 +27,14 @@ func (c *renderContext) ignitionJSON() (string, error) {
 		disks = append(disks, object{"device": d.id, "wipeTable": d.WipeTable, "partitions": partitions})
 	}
 	for _, f := range n.FileSystemList() {
+		if !slices.ContainsFunc(n.declared, func(own fleet.Filesystem) bool { return own.Device == f.id }) {
+			continue
+		}
 		filesystems = append(filesystems, compact(object{"device": f.id, "format": f.Format, "path": f.Path, "wipeFilesystem": f.WipeFileSystem,
 			"label": f.Label, "uuid": f.Uuid, "options": f.Options, "mountOptions": strings.FieldsFunc(f.MountOptions, isSeparator)}))
+	}
+	if len(disks)+len(filesystems) == 0 {
+		return "", nil
 	}
 	b, err := json.Marshal(object{"ignition": object{"version": "3.4.0"}, "storage": compact(object{"disks": disks, "filesystems": filesystems})})
 	return string(b), err

@@ -60,7 +60,7 @@ func (d *root) values(i input) any {
 	case inSlurmNode:
 		return slurm.InputOf(n.resolved.Settings, d.site.slurmVersion()).Key()
 	case inDisks:
-		return []any{n.Disks, n.FileSystems}
+		return []any{n.Disks, n.FileSystems, n.declared}
 	case inKernel:
 		return n.Kernel
 	case inIpmi:

@@ -27,11 +27,26 @@ type Survey struct {
 type Stored struct {
 	violations  []rules.Violation
 	slurmMemory []string // nodes without it
+
+	DisksOff []string // see AwaitingDisks
 }
 
 // FindStored looks at some nodes of a state, with the fields of their profiles.
 func FindStored(s fleet.State, nodes iter.Seq[fleet.Node]) Stored {
-	return Stored{rules.ViolationsOf(s, nodes), rules.WithoutSlurmMemory(s, nodes)}
+	return Stored{rules.ViolationsOf(s, nodes), rules.WithoutSlurmMemory(s, nodes), AwaitingDisks(s, nodes)}
+}
+
+// AwaitingDisks returns those of some resolved nodes whose disk layout is not applied, since disks are off.
+func AwaitingDisks(s fleet.State, nodes iter.Seq[fleet.Node]) (names []string) {
+	if s.DisksEnabled() {
+		return nil
+	}
+	for n := range nodes {
+		if !n.DiskLayout().IsZero() {
+			names = append(names, n.Name)
+		}
+	}
+	return names
 }
 
 // maxKeyAge is the age from which on keys are a problem: a quarter of the life of the CA's certificate.

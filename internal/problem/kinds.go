@@ -79,6 +79,8 @@ func Kinds() []Kind {
 		{"node-silent", Warning, "A node stopped reporting in the last day.", everywhere, nodeSilent},
 		{"node-degraded", Warning, "A running node lacks a mount or an interface, or has a failed unit.", everywhere,
 			nodes(nodestate.Degraded, fixDegraded)},
+		{"disk-fallback", Warning, "A node runs in RAM, although its root mode is disk.", everywhere,
+			nodes(nodestate.DiskFallback, fixFallback)},
 		{"node-drifted", Warning, "Files of overlays were changed on a node.", everywhere, nodeDrifted},
 		{"files-stale", Warning, "A running node cannot apply its new files.", everywhere,
 			nodes(nodestate.StaleFiles, fixStale)},

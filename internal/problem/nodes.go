@@ -23,6 +23,7 @@ const (
 	fixOff       = "to boot it again: samara power on {nodes}" + silentLasts
 	silentLasts  = "; after a day without a report, a node counts as powered off on purpose"
 	fixDegraded  = "repair it on the node, which notices that by itself; or boot it again: samara reboot {nodes}"
+	fixFallback  = "samara node disks {nodes} shows the disks; repair the cause, then: samara reboot {nodes}"
 	fixStale     = "correct the overlay; the node then fetches its files by itself"
 	fixAgent     = "samara reboot {nodes}"
 	fixMAC       = "correct the node's MAC address; samara node unknown lists the machines that ask"

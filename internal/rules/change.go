@@ -54,6 +54,7 @@ func (c Change) changes(ref fleet.Ref) bool {
 
 func (c Change) touched() []string {
 	every := c.Before.OverlayVersion() != c.After.OverlayVersion() ||
+		c.Before.DisksEnabled() != c.After.DisksEnabled() ||
 		!maps.Equal(secretRevisions(c.Before), secretRevisions(c.After))
 	changed := map[string][]string{} // names by kind
 	for _, ref := range c.Edit.Refs() {

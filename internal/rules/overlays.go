@@ -29,7 +29,7 @@ var overlayNamesRule = rule{
 // withoutEffect are the overlays of Warewulf that a list may name, each with the reason why Samara has no such overlay.
 var withoutEffect = map[string]string{
 	"wwinit": byAgent, "wwclient": byAgent, "host": byControllers, "dhcpd": byControllers, "dnsmasq": byControllers,
-	"ignition": noDisks, "sfdisk": noDisks, "mkfs": noDisks, "mkswap": noDisks,
+	"ignition": byLayout, "sfdisk": byLayout, "mkfs": byLayout, "mkswap": byLayout,
 	"debian.interfaces": "the overlay ifupdown writes these files",
 	"debug":             "the settings of a node show what templates can read",
 }
@@ -37,7 +37,7 @@ var withoutEffect = map[string]string{
 const (
 	byAgent       = "the agent boots the node and keeps its files up to date"
 	byControllers = "controllers answer DHCP and TFTP themselves"
-	noDisks       = "this release neither partitions nor formats disks"
+	byLayout      = "the agent partitions and formats disks by the settings disks and filesystems"
 )
 
 type overlayList struct {

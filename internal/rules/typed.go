@@ -80,7 +80,7 @@ func unitsRule(overlay string, swap bool) rule {
 	return rule{
 		overlays: []string{overlay},
 		faults: func(s fleet.State, n fleet.Node) field.Faults {
-			return faultsOf(mounts.Units(n.Filesystems, swap, s.OverlayVersion()))
+			return faultsOf(mounts.Units(mounts.FilesystemsOf(s, n), swap, s.OverlayVersion()))
 		},
 	}
 }

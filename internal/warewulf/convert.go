@@ -44,7 +44,7 @@ func (e *editor) convert(o fleet.Object, to *fleet.Settings, n *node) {
 		{"kernel_version", kernelVersion(n.Kernel)},
 		{"kernel_args", list(e.kernelArgs(o.Ref(), n.Kernel.Args), "")},
 		{"init", n.Init},
-		{"root", n.Root},
+		{"root", e.rootMode(o.Ref(), n.Root)},
 		{"system_overlays", e.overlayNames(list(n.SystemOverlay, ", "), false)},
 		{"runtime_overlays", e.overlayNames(list(n.RuntimeOverlay, ", "), true)},
 		{"asset_key", n.AssetKey},
@@ -144,6 +144,17 @@ func (e *editor) set(o fleet.Object, s setting, names ...string) {
 	} else if err := o.Set(path, s.value.text); err != nil {
 		e.reject(of, s.value.line, path, err)
 	}
+}
+
+// rootMode returns root unless it is a block device, onto which Warewulf unpacks the image.
+func (e *editor) rootMode(of fleet.Ref, root value) value {
+	if !strings.HasPrefix(root.text, "/") && !strings.Contains(root.text, "=") { // as in LABEL=rootfs
+		return root
+	}
+	e.add(NotTaken, e.fileOf(of), root.line, of, "root", root.text+" is a block device, and nodes run from RAM; "+
+		"to keep the image on a disk, set root to disk and cache to a disk selector, "+
+		"and remove the partition and the filesystem of /")
+	return value{}
 }
 
 // tags returns tags without those in deleted. Since 4.6 an empty tag of a node hides that of a profile.

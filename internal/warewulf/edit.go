@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/difference"
 )
 
 // An editor makes an edit of a site. Objects have their new names.
@@ -127,7 +128,7 @@ func (e *editor) keepEdited(now fleet.State, o fleet.Object, edited map[string]b
 	return true
 }
 
-// noteStored notes the fields of o that this release does not apply. all are its settings with those of its profiles.
+// noteStored notes the fields of o that are not applied. all are its settings with those of its profiles.
 func (e *editor) noteStored(o fleet.Object, all fleet.Settings) {
 	noted := map[string]bool{}
 	for path, value := range o.Values() {
@@ -139,7 +140,28 @@ func (e *editor) noteStored(o fleet.Object, all fleet.Settings) {
 		if f, _ := fleet.FieldByPath(path); part != path || f.Kind != fleet.KindList {
 			value = ""
 		}
-		e.add(NotApplied, e.fileOf(o.Ref()), e.lineOf(o.Ref(), path), o.Ref(), part, value)
+		outcome := NotApplied
+		if difference.IsOfDisks(part) {
+			outcome = DisksOff
+		}
+		e.add(outcome, e.fileOf(o.Ref()), e.lineOf(o.Ref(), path), o.Ref(), part, value)
+	}
+	if e.state.DisksEnabled() {
+		e.noteDisks(o)
+	}
+}
+
+// noteDisks notes the fields of o by which a boot writes to disks. Warewulf applies them only with certain overlays.
+func (e *editor) noteDisks(o fleet.Object) {
+	effects := map[string]string{
+		"disks":       "they are partitioned, whichever overlays the node has",
+		"filesystems": "they are made where they are missing; with wipe_filesystem they are erased at each boot",
+	}
+	for path := range o.Values() {
+		if part, _, _ := strings.Cut(path, "."); effects[part] != "" {
+			e.add(OnDisks, e.fileOf(o.Ref()), e.lineOf(o.Ref(), path), o.Ref(), part, effects[part])
+			delete(effects, part)
+		}
 	}
 }
 

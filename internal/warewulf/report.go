@@ -19,12 +19,14 @@ const (
 	NotTaken   Outcome = "not taken over"
 	Kept       Outcome = "not updated, because it was changed here"
 	NotApplied Outcome = fleet.NotApplied
+	DisksOff   Outcome = "stored, not applied while disks are off (see samara disks enable)"
+	OnDisks    Outcome = "applied to local disks at the next boot (see samara node disks NODES)"
 	Changed    Outcome = "changed"
 )
 
 // order returns the place of o in a report.
 func (o Outcome) order() int {
-	return slices.Index([]Outcome{NotTaken, Kept, NotApplied, Changed}, o)
+	return slices.Index([]Outcome{NotTaken, Kept, NotApplied, DisksOff, OnDisks, Changed}, o)
 }
 
 // A Finding is something that is not the same after an import, for all nodes and profiles of which the same is to be said.

@@ -289,6 +289,12 @@ var causes = map[problem.Code]cause{
 	"user-ports": {in: nodeScene, node: "open",
 		make: bootsWith(func(r *fleet.Report) { r.UserPorts = 80 }),
 		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot open", "--yes") }},
+	"disk-fallback": {in: nodeScene, node: "diskless",
+		make: bootsWith(func(r *fleet.Report) { r.Disks.Fallback = "read /dev/nvme0n1p1: input/output error" }),
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara node disks diskless")
+			x.fixes(t, "samara reboot diskless", "--yes")
+		}},
 	"swarm-blocked": {in: nodeScene, node: "walled",
 		make: bootsWith(func(r *fleet.Report) { r.Swarm.FromHTTPS, r.Swarm.FromOrigin = r.Swarm.FromOrigin, 0 }),
 		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot walled", "--yes") }},

@@ -1,0 +1,189 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/diskcheck"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/rules"
+)
+
+// NodeDisks are the disks of some nodes, and what their next boots do with them.
+type NodeDisks struct {
+	Enabled bool                 `json:"enabled"` // if not, the forecasts are for the time after disks are switched on
+	Nodes   []diskcheck.Forecast `json:"nodes"`
+}
+
+// A DiskSwitchRequest switches the disk settings and root modes of all nodes on or off.
+type DiskSwitchRequest struct {
+	Enabled bool `json:"enabled"`
+
+	// Shown is the revision of a dry run. The request fails if the history has a later change, also of images or holds.
+	Shown fleet.Revision `json:"shown,omitempty"`
+}
+
+// A DiskSwitch is the answer to a DiskSwitchRequest.
+type DiskSwitch struct {
+	Change
+	Enabled bool             `json:"enabled"`
+	Was     bool             `json:"was"`
+	Notes   []diskcheck.Note `json:"notes"` // what changes at the next boot of nodes, the gravest first
+}
+
+var (
+	listDisks = Endpoint[None, NodeDisks]{
+		method: http.MethodGet, pattern: "/v1/disks", allow: viewers, reads: consistentRead,
+		doc:   "The disks that all nodes or the selected ones last reported, and what their next boots do with them.",
+		query: []string{selectParam},
+	}
+	switchDisks = Endpoint[DiskSwitchRequest, DiskSwitch]{
+		method: http.MethodPost, pattern: "/v1/cluster/disks", allow: admins, changes: true, reads: consistentRead,
+		doc: "Switch the disk settings and root modes of all nodes on or off. The answer has what their next boots do.",
+	}
+)
+
+// NodeDisks returns the disks of the selected nodes, and what their next boots do with them.
+func (c *Client) NodeDisks(ctx context.Context, selection string) (NodeDisks, error) {
+	return read(ctx, c, listDisks, url.Values{selectParam: {selection}})
+}
+
+// SwitchDisks switches the disk settings and root modes of all nodes on or off.
+func (c *Client) SwitchDisks(ctx context.Context, r DiskSwitchRequest, o ChangeOptions) (DiskSwitch, error) {
+	return change(ctx, c, switchDisks, r, o)
+}
+
+func (s *Server) diskSource() diskcheck.Source {
+	return diskcheck.Source{Inventory: s.Journal.Inventory, Ran: s.Journal.LastImage, Contents: s.ImageContents}
+}
+
+// forecasts takes as long as it needs: an image is verified before it is read for the first time.
+func (s *Server) forecasts(r *Request, nodes []string) (all []diskcheck.Forecast, err error) {
+	err = r.WithProgress("check disks", func(ctx context.Context, _ func(done, total int)) error {
+		all = s.diskSource().Forecasts(ctx, r.State, nodes)
+		return ctx.Err()
+	})
+	return all, err
+}
+
+func (s *Server) listDisks(_ context.Context, r *Request, _ None) (d NodeDisks, err error) {
+	var names []string
+	if query := r.URL.Query(); !query.Has(selectParam) {
+		names = overlay.NodeNames(r.State)
+	} else if names, err = s.selectNodes(r, query.Get(selectParam)); err != nil {
+		return d, err
+	}
+	for _, name := range names {
+		if _, ok := r.State.Node(name); !ok {
+			return d, &fleet.Refusal{Object: fleet.Ref{Kind: fleet.ObjectNode, Name: name}, Err: fleet.ErrNotFound}
+		}
+	}
+	d.Enabled = r.State.DisksEnabled()
+	d.Nodes, err = s.forecasts(r, names)
+	for i, f := range d.Nodes {
+		if b := s.Journal.Present(f.Name); !b.IsSilent(s.Now()) {
+			d.Nodes[i].Running = b.Disks
+		}
+	}
+	return d, err
+}
+
+func (s *Server) switchDisks(_ context.Context, r *Request, q DiskSwitchRequest) (DiskSwitch, error) {
+	done := DiskSwitch{Enabled: q.Enabled, Was: r.State.DisksEnabled(), Notes: []diskcheck.Note{}}
+	if done.Was == q.Enabled { // which must not raise the format
+		done.Change = Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}
+		return done, nil
+	}
+	if last := r.State.LastChange(); q.Shown != 0 && last > q.Shown {
+		const text = "cluster %w: revision %d changed it after revision %d; look at it again"
+		return done, fmt.Errorf(text, fleet.ErrConflict, last, q.Shown)
+	}
+	all, err := s.forecasts(r, overlay.NodeNames(r.State))
+	if err != nil {
+		return done, err
+	}
+	done.Notes = append(done.Notes, diskcheck.Summarize(all, q.Enabled)...)
+	ctx, cancel := r.renewed()
+	defer cancel()
+	r.restores = true // nodes have lived with their settings
+	unchanged := fleet.Condition{Revision: r.State.Revision()}
+	done.Change, err = s.Change(ctx, r, fleet.EnableDisks{Enabled: q.Enabled}, unchanged)
+	field := Field{Name: "disks_enabled", Was: fmt.Sprint(done.Was), Is: fmt.Sprint(q.Enabled)}
+	done.Changed = []Difference{{Kind: fleet.ObjectCluster, Action: "set", Fields: []Field{field}}}
+	return done, err
+}
+
+// checkDisks returns why the disks of a node would not work after a change, or else warnings.
+func (s *Server) checkDisks(r *Request, c diskcheck.Change) (warnings []string, err error) {
+	if len(c.Nodes) == 0 {
+		return nil, nil
+	}
+	var refusal error
+	err = r.WithProgress("check disks", func(ctx context.Context, _ func(done, total int)) error {
+		warnings, refusal = s.diskSource().Check(ctx, c)
+		return ctx.Err()
+	})
+	return warnings, cmp.Or(err, refusal)
+}
+
+func diskChange(c rules.Change, lenient bool) diskcheck.Change {
+	return diskcheck.Change{Before: c.Before, After: c.After, Nodes: c.Nodes, Lenient: lenient}
+}
+
+// imageDiskChange returns a change that can give any node another image.
+func imageDiskChange(before, after fleet.State) diskcheck.Change {
+	return diskcheck.Change{Before: before, After: after, Nodes: overlay.NodeNames(after), Lenient: true}
+}
+
+// ImageWarnings returns what is wrong for the disks of nodes that boot another image version after a change.
+func (s *Server) ImageWarnings(ctx context.Context, before, after fleet.State) []string {
+	warnings, _ := s.diskSource().Check(ctx, imageDiskChange(before, after)) // a lenient check refuses nothing
+	return warnings
+}
+
+// explainDisks notes what the next boot of a node destroys or refuses.
+func (s *Server) explainDisks(ctx context.Context, r *Request, e *Explanation) {
+	if !r.State.DisksEnabled() {
+		return
+	}
+	source := s.diskSource()
+	source.Contents = nil // which may take minutes
+	for _, note := range diskcheck.Summarize(source.Forecasts(ctx, r.State, []string{e.Node}), true) {
+		if note.Kind != diskcheck.Root {
+			e.Notes = append(e.Notes, note.Text)
+		}
+	}
+}
+
+// warnOfDisksOff adds a warning to the answer if the disk layout of one of some resolved nodes is not applied.
+func (r *Request) warnOfDisksOff(nodes iter.Seq[fleet.Node]) {
+	if names := problem.AwaitingDisks(r.State, nodes); len(names) > 0 {
+		r.warnings = append(r.warnings, fmt.Sprintf("the disk settings of %s are %s; %s",
+			fleet.FoldNames(names), difference.DisksOff, difference.HowToEnableDisks))
+	}
+}
+
+// rollbackDisksWarning returns a warning if disks were switched on or off after a revision, or nothing.
+func rollbackDisksWarning(state fleet.State, rev fleet.Revision) []string {
+	switched := false
+	for record := range state.History() {
+		if record.Revision <= rev {
+			break
+		}
+		switched = switched != (record.Kind == fleet.EnableDisks{}.Kind())
+	}
+	switch {
+	case !switched:
+		return nil
+	case state.DisksEnabled():
+		return []string{fmt.Sprintf("disks stay on: at revision %d they were off; samara disks disable", rev)}
+	}
+	return []string{fmt.Sprintf("disks stay off: at revision %d they were on; samara disks enable", rev)}
+}

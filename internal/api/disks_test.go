@@ -1,0 +1,77 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/diskcheck"
+	"github.com/samara-hpc/samara/test/lab/suggested"
+)
+
+func TestDisksAreSwitchedOnlyAsTheyWereShown(t *testing.T) {
+	rig := newRig(t)
+	c, ctx := rig.local(t), t.Context()
+	for _, between := range []fleet.Command{
+		putNodes(fleet.Node{Name: "n2", Settings: fleet.Settings{Scratch: "all"}}),
+		fleet.HoldNodes{Names: []string{"n2"}, Hold: true},
+	} {
+		plan, err := c.SwitchDisks(ctx, DiskSwitchRequest{Enabled: true}, ChangeOptions{DryRun: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		propose(t, rig.memory, between)
+		_, err = c.SwitchDisks(ctx, DiskSwitchRequest{Enabled: true, Shown: plan.Revision}, ChangeOptions{})
+		if !errors.Is(err, fleet.ErrConflict) || rig.State().DisksEnabled() {
+			t.Errorf("after %s: got %v, want ErrConflict and disks off", between.Kind(), err)
+		}
+	}
+}
+
+func TestImageThatLacksProgramsIsNamedWhenPromotedOrRolledOut(t *testing.T) {
+	rig := newRig(t, func(c *Config) {
+		c.ImageContents = func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
+			return diskcheck.Contents{}, nil
+		}
+	})
+	c, ctx := rig.local(t), t.Context()
+	n, _ := rig.State().Node("n1")
+	n.Image, n.Scratch = fleet.ImageRef{Name: "debian"}, "nvme"
+	v := fleet.ImageVersion{Root: blob(5), Torrent: blob(2), Kernel: blob(3), Initramfs: blob(4), Arch: "amd64"}
+	propose(t, rig.memory, fleet.EnableDisks{Enabled: true}, putNodes(n),
+		fleet.AddImageVersion{Image: "debian", Version: v, Stage: true, Holders: []string{"head"}})
+	next, dry := fleet.ImageRef{Name: "debian", Version: 2}, ChangeOptions{DryRun: true}
+	promoted, promoteErr := c.PromoteImage(ctx, next, dry)
+	rollout, rolloutErr := c.StartRollout(ctx, RolloutRequest{Image: next, Select: "n1"}, dry)
+	for _, got := range []string{fmt.Sprint(promoted.Warnings, promoteErr), fmt.Sprint(rollout.Warnings, rolloutErr)} {
+		if !strings.Contains(got, "node n1: image debian:2 lacks mdadm (package mdadm)") {
+			t.Errorf("got %s, want a warning about mdadm", got)
+		}
+	}
+}
+
+func TestNodesBeyondTheFirstWarningsAreLeftToNodeDisks(t *testing.T) {
+	rig := newRig(t)
+	c, ctx := rig.local(t), t.Context()
+	rig.disks = map[string]fleet.DiskInventory{}
+	var nodes []fleet.Node
+	for i := range 7 {
+		n := fleet.Node{Name: fmt.Sprint("g", i), Settings: fleet.Settings{Scratch: fmt.Sprint("serial=S", i)}}
+		nodes, rig.disks[n.Name] = append(nodes, n), fleet.DiskInventory{}
+	}
+	done, err := c.Edit(ctx, putNodes(nodes...), ChangeOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	args, err := suggested.Command(strings.Join(done.Warnings, "\n"), "samara node disks NODES", "NODES=g[5-6]")
+	if err != nil {
+		t.Fatal(err)
+	}
+	d, err := c.NodeDisks(ctx, args[2])
+	if err != nil || len(d.Nodes) != 2 || !strings.Contains(d.Nodes[1].Refusal, "serial=S6 matches no disk") {
+		t.Errorf("got %+v, %v; want the refusals of two nodes", d, err)
+	}
+}

@@ -1,0 +1,95 @@
+package diskcheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/internal/diskplan"
+	"github.com/samara-hpc/samara/internal/kmod"
+)
+
+// Contents are the programs of an image, and the modules of one of its kernels, by name.
+type Contents struct {
+	Programs map[string]bool
+	Modules  map[string]bool // also those that are built in
+}
+
+// ReadContents lists the programs of an image, and the modules of one of its kernels.
+func ReadContents(image fs.FS, release string) (Contents, error) {
+	c := Contents{map[string]bool{}, map[string]bool{}}
+	for _, dir := range diskplan.ProgramDirs() {
+		dir = strings.TrimPrefix(dir, "/")
+		entries, err := fs.ReadDir(image, dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return c, err
+		}
+		for _, e := range entries {
+			// A link that leads nowhere is no program.
+			if info, err := fs.Stat(image, path.Join(dir, e.Name())); err == nil && info.Mode().IsRegular() {
+				c.Programs[e.Name()] = c.Programs[e.Name()] || info.Mode()&0o111 != 0
+			}
+		}
+	}
+	for _, list := range [...]string{"modules.dep", "modules.builtin"} {
+		text, err := kmod.ReadFile(image, path.Join(kmod.Dir(image, release), list))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return c, err
+		}
+		for line := range strings.Lines(string(text)) {
+			file, _, _ := strings.Cut(strings.TrimSpace(line), ":")
+			c.Modules[strings.Clone(kmod.Name(file))] = true
+		}
+	}
+	return c, nil
+}
+
+// lacking returns what the image of an input lacks for its layout, or "".
+func (f *forecaster) lacking(ctx context.Context, in input) string {
+	if in.image.IsZero() || f.Contents == nil {
+		return ""
+	}
+	text, known := f.lacks[in.id()]
+	if !known {
+		text = f.findLacking(ctx, in)
+		f.lacks[in.id()] = text
+	}
+	return text
+}
+
+func describeProgram(p diskplan.Program) string {
+	switch {
+	case p.EL == "":
+		return p.Name
+	case p.EL == p.Debian && p.EL == p.SUSE:
+		return fmt.Sprintf("%s (package %s)", p.Name, p.EL)
+	}
+	return fmt.Sprintf("%s (package %s; on Debian %s, on SUSE %s)", p.Name, p.EL, p.Debian, p.SUSE)
+}
+
+func (f *forecaster) findLacking(ctx context.Context, in input) string {
+	has, err := f.Contents(ctx, in.of)
+	if err != nil {
+		return fmt.Sprintf("image %s was not checked for the programs that set up disks: %v", in.image, err)
+	}
+	var lacks []string
+	for _, p := range diskplan.Programs(in.layout) {
+		if !has.Programs[p.Name] {
+			lacks = append(lacks, describeProgram(p))
+		}
+	}
+	modules := slices.DeleteFunc(diskplan.Modules(in.layout), func(m string) bool { return has.Modules[kmod.Name(m)] })
+	if len(modules) > 0 {
+		lacks = append(lacks, fmt.Sprintf("the modules %s of kernel %s (package kernel-modules or linux-modules-extra)",
+			strings.Join(modules, ", "), in.kernel))
+	}
+	if lacks == nil {
+		return ""
+	}
+	return fmt.Sprintf("image %s lacks %s; install that in the image, or disks cannot be set up",
+		in.image, strings.Join(lacks, ", "))
+}
