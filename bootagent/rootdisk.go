@@ -27,6 +27,13 @@ type rootDisk struct {
 	failure  string            // why no boot of this kernel can use the disk
 }
 
+// rootDiskForSuccessor returns the rootDisk for a soft reboot, which must not overwrite the image that runs.
+func (a *agent) rootDiskForSuccessor() rootDisk {
+	d := a.image.disk
+	d.running = a.manifest.Root.Digest
+	return d
+}
+
 // placeImage finds the image's slot in the cache, if the node is to boot from its disk and can.
 func (a *agent) placeImage() {
 	i := &a.image

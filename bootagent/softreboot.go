@@ -65,8 +65,7 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 	s := newAgent(a.log, a.dir)
 	s.ownsMachine, s.root, s.cmdline, s.iface, s.program = true, nextRoot, line, a.iface, a.program
 	s.policy = a.policy
-	s.runningLayout, s.image.disk = a.manifest.Disks, a.image.disk
-	s.image.disk.running = a.manifest.Root.Digest
+	s.runningLayout, s.image.disk = a.manifest.Disks, a.rootDiskForSuccessor()
 	if err := s.disks.inherit(&a.disks); err != nil {
 		return nil, err
 	}

@@ -63,3 +63,15 @@ func TestWhatLiesOverTheImageGetsThePolicysLabels(t *testing.T) {
 	}
 	check("after a repair")
 }
+
+func TestAnUnpackedImageGetsItsLabelsAgain(t *testing.T) {
+	policy, image := selinux.Config{Type: "test"}, testImage().create(t)
+	must(t, unix.Setxattr(image+"/usr/lib/x", labelAttribute, []byte("image_t"), 0))
+	r, dir := unpack(t, image, layers(listing{policy.ContextsFile(): "644 /.* policy_t", "/etc/passwd": "644 x"}, nil))
+	must(t, unix.Setxattr(dir+"/usr/lib/x", labelAttribute, []byte("tmpfs_t"), 0), r.Label(policy))
+	for name, want := range (listing{"/usr/lib/x": "image_t", "/etc/passwd": "policy_t"}) {
+		if f, err := r.live.inspect(name); err != nil || f.label != want {
+			t.Errorf("%s has the label %q (%v), want %q", name, f.label, err, want)
+		}
+	}
+}
