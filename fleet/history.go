@@ -39,7 +39,7 @@ type Operation struct {
 
 	Was int `json:"was,omitempty"` // the version of an image, or of the overlays, that another one replaced
 
-	// An image also has the actions prefetch and "end prefetch", with a name such as "debian on n[1-4]".
+	// An image also has the actions prefetch and "end prefetch", with a name such as "debian:5 on n[1-4]".
 	// A problem is a kind, too, with the actions silence and unsilence.
 	// A node also has the actions "order wipe of", "cancel wipe of", "finish wipe of" and "fail wipe of".
 

@@ -67,6 +67,9 @@ func (s State) CanPrefetch() bool { return s.Format() >= prefetchFormat }
 // Prefetches yields the requests of users that have not ended, by node. Rollouts prefetch without such a request.
 func (s State) Prefetches() iter.Seq[Prefetch] { return s.prefetches.all() }
 
+// HasPrefetches reports whether Prefetches yields any.
+func (s State) HasPrefetches() bool { return s.prefetches.len() > 0 }
+
 // NodesPrefetching returns the nodes that a user or an unfinished rollout has asked to prefetch a version, by name.
 func (s State) NodesPrefetching(version ImageRef) (names []string) {
 	for p := range s.Prefetches() {
@@ -148,7 +151,7 @@ func (c StartPrefetch) apply(s State, _ entryContext) (State, error) {
 	if len(nodes) == 0 {
 		return s, fmt.Errorf("%w prefetch: it names no node", ErrInvalid)
 	}
-	before := s.prefetches
+	var changed []Prefetch
 	for _, node := range nodes {
 		p := Prefetch{node, ImageRef{c.Image, c.Versions[node]}}
 		if _, ok := s.Node(node); !ok {
@@ -161,12 +164,10 @@ func (c StartPrefetch) apply(s State, _ entryContext) (State, error) {
 			return s, err
 		}
 		if old, _ := s.prefetches.get([]byte(node)); old != p {
-			s.prefetches = s.prefetches.put([]byte(node), p)
+			s.prefetches, changed = s.prefetches.put([]byte(node), p), append(changed, p)
 		}
 	}
-	if s.prefetches != before {
-		s.operation = &Operation{Kind: ObjectImage, Name: c.Image + " on " + FoldNames(nodes), Action: "prefetch"}
-	}
+	s.operation = prefetchOperation("prefetch", changed)
 	return s, nil
 }
 
@@ -183,17 +184,31 @@ type EndPrefetch struct {
 func (EndPrefetch) Kind() string { return "prefetch.end" }
 
 func (c EndPrefetch) apply(s State, _ entryContext) (State, error) {
-	var ended []string
+	var ended []Prefetch
 	for _, node := range c.Nodes {
 		if p, ok := s.prefetches.get([]byte(node)); ok && p.IsOf(c.Image) {
-			s.prefetches, ended = s.prefetches.drop([]byte(node)), append(ended, node)
+			s.prefetches, ended = s.prefetches.drop([]byte(node)), append(ended, p)
 		}
 	}
-	if len(ended) > 0 && !c.Booted {
-		name := c.Image.Name + " on " + FoldNames(ended)
-		s.operation = &Operation{Kind: ObjectImage, Name: name, Action: "end prefetch"}
+	if !c.Booted {
+		s.operation = prefetchOperation("end prefetch", ended)
 	}
 	return s, nil
+}
+
+// prefetchOperation returns the record of an action on some prefetches, or nil if there are none.
+func prefetchOperation(action string, all []Prefetch) *Operation {
+	if len(all) == 0 {
+		return nil
+	}
+	var versions []ImageRef
+	var nodes []string
+	for _, p := range all {
+		if nodes = append(nodes, p.Node); !slices.Contains(versions, p.Image) {
+			versions = append(versions, p.Image)
+		}
+	}
+	return &Operation{Kind: ObjectImage, Name: joinRefs(versions) + " on " + FoldNames(nodes), Action: action}
 }
 
 // IsOf reports whether p is of an image version, or of any version if ref has none.

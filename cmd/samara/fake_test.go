@@ -204,6 +204,8 @@ type fakeController struct {
 	leader string
 	swarm  api.SwarmView // but its Image
 	asking bool          // the unknown machine asks now
+
+	prefetched int64 // bytes that p1 has of its next image
 }
 
 type controllerKey struct{}
@@ -299,7 +301,7 @@ func (m *fakeController) Latest() map[string]fleet.Boot {
 		{Phase: fleet.PhaseScript, At: m.began.Add(2 * time.Second)},
 		{Phase: fleet.PhaseImage, At: m.began.Add(10 * time.Second)},
 	}
-	return map[string]fleet.Boot{
+	return m.withPrefetchers(map[string]fleet.Boot{
 		"n2": {ID: "b2", Node: "n2", MAC: fleet.MAC{2, 0, 0, 0, 0, 2}, LastSeen: time.Now(), Image: runs,
 			Phases: append(phases, fleet.PhaseEvent{Phase: fleet.PhaseReady, At: m.began.Add(11 * time.Second)}),
 			Health: fleet.HealthReport{Hardware: fleet.Hardware{
@@ -309,7 +311,7 @@ func (m *fakeController) Latest() map[string]fleet.Boot {
 				Have: 523e6, Complete: true, FromPeers: 523e6, Uploaded: 1e9, Paused: "seed_after_boot is never", Ended: true,
 			}},
 		"n3": {ID: "b3", Node: "n3", MAC: fleet.MAC{2, 0, 0, 0, 0, 3}, LastSeen: time.Now(), Phases: phases[:2], Failure: "modules: virtio_net: not found"},
-	}
+	})
 }
 
 func (m *fakeController) LastImage(node string) fleet.ImageRef { return m.Latest()[node].Image }

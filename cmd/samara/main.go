@@ -213,7 +213,7 @@ func newRoot(e environment) *cobra.Command {
 		group("import", "Import nodes from other systems", newImportWarewulf(a), newImportHosts(a), newImportCSV(a)),
 		group("user", "Manage remote users", newUserAdd(a), newUserList(a), newUserDelete(a)),
 		group("image", "Manage images, the root filesystems of nodes", newImageImport(a), newImageShell(a), newImageExec(a), newImageList(a),
-			newImageShow(a), newImageSwarm(a), newImagePromote(a), newImageDelete(a)),
+			newImageShow(a), newImageSwarm(a), newImagePrefetch(a), newImagePromote(a), newImageDelete(a)),
 		group("overlay", "Manage overlays, the files that nodes get on top of their images", newOverlayCreate(a), newOverlaySet(a), newOverlayList(a), newOverlayShow(a), newOverlayImport(a),
 			newOverlayEdit(a), newOverlayChmod(a), newOverlayChown(a), newOverlayDelete(a), newOverlayRender(a),
 			newOverlayDiff(a), newOverlayCheck(a), newOverlayUpgrade(a)),

@@ -43,19 +43,17 @@ The nodes of a wave get the version when the wave begins, and boot it from then
 on. The others keep what they have, even if they reboot. Nodes that run the
 version are left out, so that the same command can be repeated.
 
+Nodes that have a place for a second image (see "samara image prefetch")
+download it from the start, and are drained once they have it.
+
 With --revision in place of an image, nodes get the changes of the configuration
 since "samara node hold". With --reboot they only reboot.`,
 		Example: `  samara rollout start debian:5 @all --dry-run
   samara rollout start debian:5 'n[001-100]' --canaries 'n[7,8]' --wave 20 --max-failures 3 --rollback
   samara rollout start --revision latest @all --group-by rack
   samara rollout start --reboot @all --method power`,
-		Args: cobra.MinimumNArgs(1),
-		ValidArgsFunction: func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
-			if len(args) == 0 {
-				return a.completeArgs(1, imageNames)(cmd, args, word)
-			}
-			return a.completeNodes(cmd, args, word)
-		},
+		Args:              cobra.MinimumNArgs(1),
+		ValidArgsFunction: a.completeImageAndNodes,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if !reboot && q.Revision == "" {
 				if len(args) < 2 {
@@ -109,6 +107,7 @@ since "samara node hold". With --reboot they only reboot.`,
 	cmd.MarkFlagsMutuallyExclusive("reboot", "revision")
 	f.StringVar(&q.GroupBy, "group-by", "", "keep nodes with the same `rack|TAG` in one wave, but for canaries")
 	f.BoolVar(&q.Rollback, "rollback", false, "if more nodes fail, return all to what they have now, instead of pausing")
+	f.BoolVar(&q.NoPrefetch, "no-prefetch", false, "let nodes download the image only when they boot it")
 	f.IntVar(&q.WaveSize, "wave", 0, "largest `number` of nodes in a wave; default: a quarter of all")
 	f.StringVar(&q.MaxFailures, "max-failures", "1%", "`number` or percentage of nodes that may fail, in all waves together, before the rollout is paused")
 	f.DurationVar(&q.Timeout, "timeout", 30*time.Minute, "`duration` in which the nodes of a wave must be ready")

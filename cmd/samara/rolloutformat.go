@@ -57,6 +57,9 @@ func rolloutSummary(v api.RolloutView) string {
 	if len(v.Failed) > 0 {
 		text += fmt.Sprintf(", %d failed", len(v.Failed))
 	}
+	if len(v.Awaited) > 0 {
+		text += fmt.Sprintf(", %d waiting for the image", len(v.Awaited))
+	}
 	if len(v.Unseen) > 0 {
 		text += fmt.Sprintf(", %d unseen", len(v.Unseen))
 	}
@@ -107,6 +110,12 @@ func formatRollout(v api.RolloutView) string {
 		t.add(fmt.Sprint(i+1), fleet.FoldNames(wave), fmt.Sprintf("%d/%d", v.Ready[i], len(wave)), fmt.Sprint(failed), state)
 	}
 	text := rolloutSummary(v) + "\n\n" + formatRolloutPlan(v) + "\n" + t.String()
+	if len(v.Prefetching) > 0 {
+		text += "\n" + prefetchTable(v.Prefetching)
+	}
+	if len(v.Awaited) > 0 {
+		text += fmt.Sprintf("\n%s: they keep taking jobs until they have the image\n", fleet.FoldNames(v.Awaited))
+	}
 	if len(v.Busy) > 0 {
 		text += fmt.Sprintf("\n%s: jobs run there; they reboot when the jobs have ended\n", fleet.FoldNames(v.Busy))
 	}

@@ -252,6 +252,7 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"POST /v1/power/check":                {"/v1/power/check", `{"nodes":["n1"]}`},
 		"POST /v1/power/sensors":              {"/v1/power/sensors", `{"nodes":["n1"],"events":1}`},
 		"POST /v1/power":                      {"/v1/power", `{"nodes":["n1"],"action":"status"}`},
+		"POST /v1/nodes/prefetch":             {"/v1/nodes/prefetch", `{"image":"debian","select":"n1"}`},
 		"POST /v1/nodes/hold":                 {"/v1/nodes/hold?dry_run=1", `{"select":"n1","hold":true}`},
 		"GET /v1/rollouts":                    {"/v1/rollouts", ""},
 		"POST /v1/rollouts":                   {"/v1/rollouts?dry_run=1", `{"image":"debian:1","select":"n1"}`},

@@ -62,6 +62,7 @@ var whoMay = map[string]string{
 	"POST /v1/power/check":                "operators",
 	"POST /v1/power/sensors":              "operators",
 	"POST /v1/power":                      "operators",
+	"POST /v1/nodes/prefetch":             "operators",
 	"POST /v1/nodes/hold":                 "operators",
 	"GET /v1/rollouts":                    "viewers",
 	"POST /v1/rollouts":                   "operators",

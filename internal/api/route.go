@@ -265,6 +265,7 @@ func (s *Server) routes() []route {
 		on(explainNode, s.explain),
 		on(discoverNodes, s.discoverNodes),
 		on(holdNodes, s.holdNodes),
+		on(prefetchImage, s.prefetchImage),
 		on(listUnknown, s.unknown),
 		on(listProfiles, s.listProfiles),
 		on(getProfile, s.profile),

@@ -84,11 +84,10 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 		answer.Method = state.MethodOf(n, boot)
 	}
 	if choice.Origin {
-		// Each node has its own constant order, which spreads the load.
-		network, _ := state.NetworkOf(iface.IP)
-		for _, c := range fleet.RendezvousOrder(iface.MAC, a.reach.reachable(a.origins(r.Swarm.Blob), network)) {
-			answer.Origin = append(answer.Origin, netip.AddrPortFrom(c.Address, c.Ports.Swarm))
-		}
+		answer.Origin = a.originsFor(state, iface, r.Swarm.Blob)
+	}
+	if order, sooner := a.prefetchOrder(state, n, iface, boot); order != nil {
+		answer.Prefetch, answer.Interval = order, min(interval, sooner)
 	}
 	if list := a.allowlist.List(a.reach.every()); list.ID != r.Swarm.Allowlist {
 		answer.Allowlist = &list
@@ -97,6 +96,16 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 		answer.Renew = !authority.IsCurrent(from.TLS.PeerCertificates)
 	}
 	return answer, nil
+}
+
+// originsFor returns the controllers that seed a root to an interface. Each node has its own constant order, which
+// spreads the load.
+func (a *agents) originsFor(state fleet.State, iface fleet.Interface, root fleet.Digest) (origins []netip.AddrPort) {
+	network, _ := state.NetworkOf(iface.IP)
+	for _, c := range fleet.RendezvousOrder(iface.MAC, a.reach.reachable(a.origins(root), network)) {
+		origins = append(origins, netip.AddrPortFrom(c.Address, c.Ports.Swarm))
+	}
+	return origins
 }
 
 // newChecks returns the present health checks of a node that fails other ones, or nil.

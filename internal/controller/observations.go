@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -161,7 +162,7 @@ func (m *observationMerger) merge(o api.Observations) {
 	state := m.state()
 	cluster, _ := state.Cluster()
 	for _, b := range localTimes(o, now, 0).Boots {
-		if n, ok := state.Node(b.Node); ok && !b.Swarm.Blob.IsZero() {
+		if n, ok := state.Node(b.Node); ok && !cmp.Or(b.Swarm.Blob, b.Prefetch.Swarm.Blob).IsZero() {
 			if i, ok := n.Interface(b.MAC); ok && i.IP.IsValid() {
 				m.tracker.Merge(b, state.RackOf(n), netip.AddrPortFrom(i.IP, cluster.SwarmPort()), now)
 			}

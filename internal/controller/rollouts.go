@@ -29,6 +29,9 @@ type rollouts struct {
 	elected time.Time
 	waves   map[string]*wave // the present ones of running rollouts, by the rollout's name
 	unfit   []fleet.Hardware // hardware that did not come back from a kexec, until the state has it
+
+	prefetchRevision fleet.Revision // of the state when followPrefetches last looked
+	prefetchLooked   time.Time
 }
 
 // A wave is the present wave of a rollout, with the context of its reboots.
@@ -59,6 +62,7 @@ func (r *rollouts) lead(leading context.Context) {
 	r.elected, r.waves, r.unfit = r.now(), map[string]*wave{}, nil
 	for retry.Sleep(leading, rolloutInterval) == nil {
 		r.disableKexec(leading)
+		r.followPrefetches(leading)
 		state := r.log.State()
 		for one := range state.Rollouts() {
 			if one.State != fleet.RolloutRunning {

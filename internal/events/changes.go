@@ -100,6 +100,8 @@ func nodesOf(r fleet.Record, then fleet.State) []string {
 				return !isNode
 			})...)
 		}
+	case o.Kind == fleet.ObjectImage && strings.Contains(o.Name, " on "): // a prefetch
+		nodes = append(nodes, Nodes(strings.Fields(o.Name)[2]).Names()...)
 	case replacesImage(*o):
 		image, _, _ := strings.Cut(o.Name, ":")
 		for n := range then.ResolveAll() {

@@ -213,6 +213,7 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 		b.Files.Failure, b.Rebooting, b.Health = truncate(remote.Files.Failure), remote.Rebooting, remote.Health
 		b.Health.Failure, b.Draining, b.Config = truncate(remote.Health.Failure), remote.Draining, remote.Config
 		b.Health.Hardware.GPUFiles = truncate(remote.Health.Hardware.GPUFiles)
+		b.Prefetch = cleanPrefetch(remote.Prefetch)
 		b.Disks = cmp.Or(cleanDiskStatus(remote.Disks), b.Disks) // a controller of an earlier release drops it
 	}
 	b.Health.Compared = compared

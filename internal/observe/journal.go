@@ -332,6 +332,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	b.Files.Drift = truncate(r.Files.Drift)
 	j.recordFaults(b, r, now)
 	j.recordDisks(b, r, now)
+	b.Prefetch = cleanPrefetch(r.Prefetch)
 	r.Health.Compared = r.Health.Compared || b.Health.Compared
 	r.Health.Hardware = cmp.Or(r.Health.Hardware, b.Health.Hardware)
 	b.Health, b.Config, b.EnrolledAs = r.Health, r.Config, r.EnrolledAs
@@ -347,6 +348,16 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	}
 	j.markReported(before, b)
 	return cloneBoot(b)
+}
+
+// cleanPrefetch bounds what a node reports of its prefetch.
+func cleanPrefetch(p fleet.PrefetchReport) fleet.PrefetchReport {
+	if p.Store != fleet.PrefetchToCache && p.Store != fleet.PrefetchToRAM {
+		return fleet.PrefetchReport{}
+	}
+	p.Failure, p.Swarm.Paused = truncate(p.Failure), truncate(p.Swarm.Paused)
+	p.Swarm.Allowlist, p.Swarm.BannedPeers = "", nil // Report.Swarm has those of the node
+	return p
 }
 
 // truncate shortens text from a node to fleet.MaxReportText.

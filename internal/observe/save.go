@@ -99,6 +99,7 @@ func (j *Journal) markChanged(node string) {
 func (j *Journal) markReported(before fleet.Boot, b *boot) {
 	routine := func(b fleet.Boot) fleet.Boot {
 		b.LastSeen, b.Swarm.Uploaded, b.Swarm.Peers, b.Swarm.Allowlist = time.Time{}, 0, 0, ""
+		b.Prefetch.Swarm.Uploaded, b.Prefetch.Swarm.Peers = 0, 0
 		return b
 	}
 	wasSilent := b.LastSeen.Sub(before.LastSeen) > fleet.SilentAfter

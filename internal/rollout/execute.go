@@ -35,11 +35,13 @@ type Wave struct {
 	busy  map[string]time.Time // when nodes last waited for their jobs, by name
 	asked map[string]time.Time // when nodes were last made to reboot, by name; zero while they are
 	stuck map[string]string    // nodes that cannot be made to reboot, and why
+
+	prefetched map[string]time.Time // when nodes last waited for the image, by name
 }
 
 // NewWave returns a wave that this leader has just begun, if own, or else takes over.
 func NewWave(own bool, now time.Time) *Wave {
-	return &Wave{Elected: now, own: own, since: now,
+	return &Wave{Elected: now, own: own, since: now, prefetched: map[string]time.Time{},
 		busy: map[string]time.Time{}, asked: map[string]time.Time{}, stuck: map[string]string{}}
 }
 
@@ -66,6 +68,16 @@ func (w *Wave) Next(one fleet.Rollout, state fleet.State, latest map[string]flee
 		if !exists || one.Failed[node] != "" || w.isOff(node, b, one, now) {
 			continue
 		}
+		awaits := w.awaitsPrefetch(one, state, n, b, now)
+		if awaits || mayPrefetch(one, n) && !w.own && w.prefetched[node].IsZero() { // another leader may have waited
+			w.prefetched[node] = now
+		}
+		if awaits {
+			if count.waiting++; b.Prefetch.Image != one.Image {
+				due.Wake = append(due.Wake, node)
+			}
+			continue
+		}
 		if b.Draining || n.Drain != "" && !w.own && w.busy[node].IsZero() { // another leader may have seen it drain until now
 			w.busy[node] = now
 		}
@@ -78,7 +90,7 @@ func (w *Wave) Next(one fleet.Rollout, state fleet.State, latest map[string]flee
 		case has && b.Reached(fleet.PhaseReady):
 			count.updated++
 			continue
-		case b.Draining && now.Sub(one.Begun) > one.Timeout:
+		case b.Draining && w.isLate(node, one, now):
 			count.busy++
 			continue
 		case b.Draining, has:
@@ -210,6 +222,12 @@ func (w *Wave) isOff(node string, b fleet.Boot, one fleet.Rollout, now time.Time
 	return b.IsSilent(began)
 }
 
+// isLate reports whether the timeout of a node has passed. It starts with its wave, or once it has stopped waiting for
+// the image.
+func (w *Wave) isLate(node string, one fleet.Rollout, now time.Time) bool {
+	return now.Sub(one.Begun) > one.Timeout && now.Sub(w.prefetched[node]) > one.Timeout
+}
+
 // failure returns why a node failed, or "". has is whether this boot is what the rollout wants.
 func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, now time.Time) string {
 	harmed := harm(b, one.WavesBegun[one.Wave()-1])
@@ -218,7 +236,7 @@ func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, n
 		return ""
 	case b.Draining && now.Sub(b.LastSeen) > one.Timeout:
 		return "it waited for its jobs, and stopped reporting"
-	case b.Draining && now.Sub(one.Begun) > one.Timeout:
+	case b.Draining && w.isLate(node, one, now):
 		return b.Failure // of its drain command, as when the scheduler does not answer
 	case has && one.Method == fleet.MethodRefresh && b.Files.Failure != "":
 		return b.Files.Failure
@@ -230,7 +248,7 @@ func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, n
 		return ""
 	case w.stuck[node] != "" && !has: // it may have rebooted late
 		return "it does not reboot: " + w.stuck[node]
-	case now.Sub(one.Begun) <= one.Timeout || now.Sub(w.busy[node]) <= one.Timeout:
+	case !w.isLate(node, one, now) || now.Sub(w.busy[node]) <= one.Timeout:
 		return ""
 	case w.Elected.Sub(one.Begun) > one.Timeout && now.Sub(w.Elected) <= one.Timeout:
 		return "" // the time ran out without a leader, when nodes were not rebooted and may have been unable to boot

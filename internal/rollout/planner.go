@@ -27,6 +27,8 @@ type RolloutRequest struct {
 	MaxFailures string         `json:"max_failures,omitempty"` // how many nodes may fail before it pauses: a number or a percentage; default: 1%
 	Rollback    bool           `json:"rollback,omitempty"`     // if more fail, return all nodes to what they have now
 	Timeout     time.Duration  `json:"timeout_ns,omitempty"`   // that the nodes of a wave have to be ready; default: 30 min
+
+	NoPrefetch bool `json:"no_prefetch,omitempty"` // nodes download the image only when they boot it
 }
 
 const defaultRolloutTimeout = 30 * time.Minute
@@ -77,6 +79,7 @@ func (p *planner) plan(q RolloutRequest) (fleet.Rollout, error) {
 			return plan, err
 		}
 	}
+	plan.Prefetch = !p.target.Image.IsZero() && !q.NoPrefetch && p.State.CanPrefetch()
 	plan.Method = cmp.Or(q.Method, p.method(nodes))
 	if plan.MaxFailures, err = failureBudget(cmp.Or(q.MaxFailures, "1%"), len(nodes)); err != nil {
 		return plan, err

@@ -22,6 +22,10 @@ type RolloutView struct {
 	Blocked string `json:"blocked,omitempty"`
 	Abort   *Abort `json:"abort,omitempty"` // only in the answer to its abort
 
+	// Prefetching is how far the running nodes are with the image. It is empty if none of them has a place for it.
+	Prefetching []PrefetchGroup `json:"prefetching,omitempty"`
+	Awaited     []string        `json:"awaited,omitempty"` // nodes whose wave has begun, and that wait for the image
+
 	Warnings []string `json:"warnings,omitempty"` // about the canaries, before the first wave
 
 	Remaining time.Duration `json:"remaining_ns,omitempty"` // see Remaining
@@ -48,6 +52,7 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 			}
 		}
 	}
+	c.addPrefetch(&view)
 	goesOn := len(r.Waves) > 0 && !r.State.Ended() && r.State != fleet.RolloutPaused
 	if !goesOn || len(r.Undoes) > 0 {
 		return view

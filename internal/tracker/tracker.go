@@ -71,7 +71,8 @@ type Tracker struct {
 	domain func(netip.Addr) string // as seeder.ServerConfig has it
 
 	mu        sync.Mutex
-	nodes     map[string]trackedNode
+	nodes     map[string]trackedNode               // in the swarms of the images that they run
+	next      map[string]trackedNode               // in the swarms of the images that they prefetch, which are others
 	swarms    map[fleet.Digest]map[string]struct{} // nodes by the blob that they hold or fetch
 	swept     time.Time                            // when sweep last ran
 	snapshots map[fleet.Digest]*swarmSnapshot
@@ -102,13 +103,15 @@ type trackedNode struct {
 // New returns a Tracker that knows no node. Nodes get only peers of their own domain: see Allowlist.DomainOf.
 func New(domain func(netip.Addr) string) *Tracker {
 	return &Tracker{domain: domain, nodes: map[string]trackedNode{}, swarms: map[fleet.Digest]map[string]struct{}{},
+		next:      map[string]trackedNode{},
 		snapshots: map[fleet.Digest]*swarmSnapshot{},
 		agents:    map[netip.AddrPort]agentSource{}}
 }
 
 // Report records a node's report. The node is in rack and speaks BitTorrent at addr.
 func (t *Tracker) Report(node, rack string, addr netip.AddrPort, r fleet.Report, now time.Time) {
-	t.update(node, trackedNode{addr: addr, rack: rack, bootID: r.BootID, swarm: r.Swarm, lastSeen: now}, now)
+	p := trackedNode{addr: addr, rack: rack, bootID: r.BootID, swarm: r.Swarm, lastSeen: now}
+	t.update(node, p, r.Prefetch.Swarm, now)
 }
 
 // Merge records what a node reported to another controller, at b.LastSeen by this controller's clock.
@@ -117,17 +120,36 @@ func (t *Tracker) Merge(b fleet.Boot, rack string, addr netip.AddrPort, now time
 	if seen.After(now) {
 		seen = now
 	}
-	t.update(b.Node, trackedNode{addr: addr, rack: rack, bootID: b.ID, swarm: b.Swarm, lastSeen: seen}, now)
+	p := trackedNode{addr: addr, rack: rack, bootID: b.ID, swarm: b.Swarm, lastSeen: seen}
+	t.update(b.Node, p, b.Prefetch.Swarm, now)
 }
 
-// update replaces the record of a node, unless it is newer than p.
-func (t *Tracker) update(node string, p trackedNode, now time.Time) {
+// update replaces the records of a node, unless they are newer than p. next is the swarm of its prefetch, or zero.
+func (t *Tracker) update(node string, p trackedNode, next fleet.SwarmReport, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	old, known := t.nodes[node]
-	if known && p.lastSeen.Before(old.lastSeen) {
+	if p.lastSeen.Before(t.nodes[node].lastSeen) {
 		return
 	}
+	if next.Blob == p.swarm.Blob {
+		next = fleet.SwarmReport{}
+	}
+	if t.next[node].swarm.Blob != next.Blob {
+		t.endPrefetch(node) // first, since the node may be booting that blob
+	}
+	t.record(t.nodes, node, p, now)
+	t.agents[p.addr] = agentSource{p.swarm.Agent, t.agents[p.addr].named}
+	if p.swarm = next; !next.Blob.IsZero() {
+		t.record(t.next, node, p, now)
+	}
+	if now.Sub(t.swept) > sweepInterval {
+		t.sweep(now)
+	}
+}
+
+// record replaces the record of a node in t.nodes or t.next. The caller holds t.mu.
+func (t *Tracker) record(table map[string]trackedNode, node string, p trackedNode, now time.Time) {
+	old, known := table[node]
 	p.lastProgress = p.lastSeen
 	if known && old.bootID == p.bootID && old.swarm.Blob == p.swarm.Blob {
 		p.responses = old.responses
@@ -136,7 +158,7 @@ func (t *Tracker) update(node string, p trackedNode, now time.Time) {
 			p.lastProgress = old.lastProgress
 		}
 	}
-	if old.swarm.Blob != p.swarm.Blob {
+	if known && old.swarm.Blob != p.swarm.Blob {
 		t.leaveSwarm(node, old.swarm.Blob)
 		t.countChange(old.swarm.Blob)
 	}
@@ -149,11 +171,24 @@ func (t *Tracker) update(node string, p trackedNode, now time.Time) {
 		t.swarms[p.swarm.Blob] = of
 	}
 	of[node] = struct{}{}
-	t.agents[p.addr] = agentSource{p.swarm.Agent, t.agents[p.addr].named}
-	t.nodes[node] = p
-	if now.Sub(t.swept) > sweepInterval {
-		t.sweep(now)
+	table[node] = p
+}
+
+// endPrefetch removes a node from the swarm of its prefetch, if it is in one. The caller holds t.mu.
+func (t *Tracker) endPrefetch(node string) {
+	if p, known := t.next[node]; known {
+		delete(t.next, node)
+		t.leaveSwarm(node, p.swarm.Blob)
+		t.countChange(p.swarm.Blob)
 	}
+}
+
+// in returns the record of a node that is in the swarm of a blob. The caller holds t.mu.
+func (t *Tracker) in(d fleet.Digest, node string) trackedNode {
+	if p := t.nodes[node]; p.swarm.Blob == d {
+		return p
+	}
+	return t.next[node]
 }
 
 // countChange records that the snapshot of a swarm differs in one more member. The caller holds t.mu.
@@ -193,6 +228,7 @@ func (t *Tracker) sweep(now time.Time) {
 			delete(t.nodes, name)
 			delete(t.agents, p.addr)
 			t.leaveSwarm(name, p.swarm.Blob)
+			t.endPrefetch(name)
 		}
 	}
 }
@@ -210,7 +246,7 @@ func (t *Tracker) IsRunning(d fleet.Digest, now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name := range t.swarms[d] {
-		if t.nodes[name].alive(now) {
+		if t.in(d, name).alive(now) {
 			return true
 		}
 	}
@@ -316,7 +352,7 @@ func (t *Tracker) listMembers(d fleet.Digest, now time.Time) []peerselect.Member
 	defer t.mu.Unlock()
 	members := make([]peerselect.Member, 0, len(t.swarms[d]))
 	for name := range t.swarms[d] {
-		if m := t.nodes[name].member(name, now); m.Holding != peerselect.HoldsNone {
+		if m := t.in(d, name).member(name, now); m.Holding != peerselect.HoldsNone {
 			members = append(members, m)
 		}
 	}
@@ -338,20 +374,37 @@ func (p trackedNode) member(name string, now time.Time) peerselect.Member {
 
 // Respond returns the peers for a node that has just reported, and when it should report again.
 func (t *Tracker) Respond(node string, r fleet.Report, now time.Time) (peerselect.Response, time.Duration) {
-	if r.Swarm.Complete || r.Swarm.Blob.IsZero() {
+	return t.respond(t.nodes, node, r.Swarm, now)
+}
+
+// RespondToPrefetch is Respond for the swarm of the image that the node prefetches.
+func (t *Tracker) RespondToPrefetch(node string, now time.Time) (peerselect.Response, time.Duration) {
+	t.mu.Lock()
+	swarm := t.next[node].swarm
+	t.mu.Unlock()
+	return t.respond(t.next, node, swarm, now)
+}
+
+// respond is Respond for a node's record in t.nodes or t.next.
+func (t *Tracker) respond(
+	table map[string]trackedNode, node string, swarm fleet.SwarmReport, now time.Time,
+) (peerselect.Response, time.Duration) {
+	if swarm.Complete || swarm.Blob.IsZero() {
 		return peerselect.Response{}, seedReportInterval
 	}
 	t.mu.Lock()
-	p := t.nodes[node]
+	p := table[node]
 	t.mu.Unlock()
 	idle := now.Sub(p.lastProgress)
-	answer := t.graph(r.Swarm.Blob, t.domain(p.addr.Addr()), now).PeersFor(peerselect.Request{Name: node, Rack: p.rack, Starving: idle > starvingAfter, Receiving: idle < receivingFor})
+	answer := t.graph(swarm.Blob, t.domain(p.addr.Addr()), now).PeersFor(peerselect.Request{
+		Name: node, Rack: p.rack, Starving: idle > starvingAfter, Receiving: idle < receivingFor,
+	})
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	interval := ReportInterval(p.responses, len(t.swarms[r.Swarm.Blob]))
-	if p, known := t.nodes[node]; known {
+	interval := ReportInterval(p.responses, len(t.swarms[swarm.Blob]))
+	if p, known := table[node]; known {
 		p.responses++
-		t.nodes[node] = p
+		table[node] = p
 	}
 	return answer, interval
 }
@@ -370,7 +423,7 @@ func (t *Tracker) progress(d fleet.Digest, racks map[string]string, now time.Tim
 		}
 	}
 	for name := range t.swarms[d] {
-		p := t.nodes[name]
+		p := t.in(d, name)
 		byName[name] = nodeProgress{node: name, rack: p.rack, trackedNode: p, known: true, complete: p.swarm.Complete, alive: p.alive(now)}
 	}
 	return slices.SortedFunc(maps.Values(byName), func(a, b nodeProgress) int { return cmp.Compare(a.node, b.node) })

@@ -417,3 +417,33 @@ func TestAStormBuildsFewGraphs(t *testing.T) {
 		t.Errorf("the graphs had %d members, want at most %d", work, 6*nodes)
 	}
 }
+
+func TestANodeThatPrefetchesIsInTwoSwarms(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	table := New(oneDomain)
+	prefetching := func(next fleet.SwarmReport) fleet.Report {
+		r := report(theImage, 100, true)
+		r.Prefetch.Swarm = next
+		return r
+	}
+	members := func(d fleet.Digest) string { return fmt.Sprint(names(table.Members(d, now), aliveMember)) }
+	table.Report("has", "r1", swarmPort(1), prefetching(fleet.SwarmReport{Blob: otherImage, Complete: true}), now)
+	table.Report("gets", "r1", swarmPort(2), prefetching(fleet.SwarmReport{Blob: otherImage}), now)
+	if old, next := members(theImage), members(otherImage); old != "[gets has]" || next != "[gets has]" {
+		t.Errorf("the swarms have %s and %s, want both nodes in each", old, next)
+	}
+	got, interval := table.RespondToPrefetch("gets", now)
+	if !slices.Equal(got.Peers, []netip.AddrPort{swarmPort(1)}) || got.Origin || interval > fetchReportInterval {
+		t.Errorf("a node that prefetches gets %+v and %s, want only the node that has the image", got, interval)
+	}
+	boots := report(otherImage, 0, false)
+	table.Report("boots", "r1", swarmPort(3), boots, now)
+	if got, _ := table.Respond("boots", boots, now); !slices.Contains(got.Peers, swarmPort(1)) || got.Origin {
+		t.Errorf("a node that boots the image gets %+v, want the node that has prefetched it", got)
+	}
+	table.Report("has", "r1", swarmPort(1), report(otherImage, 100, true), now) // it has rebooted
+	table.Report("gets", "r1", swarmPort(2), prefetching(fleet.SwarmReport{}), now)
+	if old, next := members(theImage), members(otherImage); old != "[gets]" || next != "[boots has]" {
+		t.Errorf("after a reboot and a cancellation the swarms have %s and %s", old, next)
+	}
+}

@@ -1,0 +1,93 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/rollout"
+)
+
+var prefetchImage = Endpoint[PrefetchRequest, []PrefetchGroup]{
+	method: http.MethodPost, pattern: "/v1/nodes/prefetch", allow: operators, changes: true,
+	doc: "Ask running nodes to download an image beside their own, or cancel that. A dry run returns their progress.",
+}
+
+// A PrefetchRequest asks nodes to download an image version while they run another one.
+type PrefetchRequest struct {
+	Image fleet.ImageRef `json:"image"` // without a version: the current one, or to cancel, any
+	// Select is nodes, as in package selection. The default is those that have the image, or to cancel, all.
+	Select string `json:"select,omitempty"`
+	Cancel bool   `json:"cancel,omitempty"`
+}
+
+// A PrefetchGroup is nodes that are equally far with a prefetch.
+type PrefetchGroup = rollout.PrefetchGroup
+
+// The states of a PrefetchGroup.
+const (
+	PrefetchRunning   = rollout.PrefetchRunning
+	PrefetchComplete  = rollout.PrefetchComplete
+	PrefetchFetching  = rollout.PrefetchFetching
+	PrefetchPlanned   = rollout.PrefetchPlanned
+	PrefetchStalled   = rollout.PrefetchStalled
+	PrefetchFailed    = rollout.PrefetchFailed
+	PrefetchUnable    = rollout.PrefetchUnable
+	PrefetchCancelled = rollout.PrefetchCancelled
+)
+
+func (s *Server) prefetchImage(ctx context.Context, r *Request, q PrefetchRequest) ([]PrefetchGroup, error) {
+	s.readNewest(ctx, r)
+	nodes, err := s.prefetchNodes(r, q)
+	if err != nil {
+		return nil, err
+	}
+	cluster := s.rolloutCluster(r.State)
+	if q.Cancel {
+		groups, end := cluster.CancelPrefetch(q.Image, nodes)
+		if len(end.Nodes) > 0 {
+			_, err = s.Change(ctx, r, end)
+		}
+		return groups, err
+	}
+	groups, start := cluster.PlanPrefetch(q.Image, nodes)
+	if len(start.Versions) == 0 {
+		return groups, nil
+	}
+	if _, err := s.Change(ctx, r, start); err != nil || r.DryRun {
+		return groups, err
+	}
+	groups, _ = s.rolloutCluster(s.Store.State()).PlanPrefetch(q.Image, nodes)
+	return groups, nil
+}
+
+// prefetchNodes returns the nodes of a request; nil for a cancellation that names none.
+func (s *Server) prefetchNodes(r *Request, q PrefetchRequest) (nodes []string, err error) {
+	if _, _, err := r.State.ImageVersion(q.Image); err != nil {
+		return nil, err
+	}
+	if q.Select != "" {
+		if nodes, err = s.selectNodes(r, q.Select); err != nil {
+			return nil, err
+		}
+		for _, name := range nodes {
+			if _, ok := r.State.Node(name); !ok {
+				return nil, fmt.Errorf("node %s: %w", name, fleet.ErrNotFound)
+			}
+		}
+		return nodes, nil
+	}
+	if q.Cancel {
+		return nil, nil
+	}
+	if nodes = r.State.NodesBooting(fleet.ImageRef{Name: q.Image.Name}); len(nodes) == 0 {
+		return nil, fmt.Errorf("%w prefetch: no node has the image %s; name the nodes", fleet.ErrInvalid, q.Image.Name)
+	}
+	return nodes, nil
+}
+
+// PrefetchImage asks nodes to prefetch an image, or cancels that, and returns how far they are.
+func (c *Client) PrefetchImage(ctx context.Context, r PrefetchRequest, o ChangeOptions) ([]PrefetchGroup, error) {
+	return change(ctx, c, prefetchImage, r, o)
+}
