@@ -17,6 +17,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -24,6 +25,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/imagecache"
 	"github.com/samara-hpc/samara/internal/loop"
+	"github.com/samara-hpc/samara/internal/retry"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -63,9 +65,11 @@ func squash(t *testing.T, dir string, programs ...string) []byte {
 }
 
 // newPartition returns a loop device of that size.
-func newPartition(t *testing.T, size int64) string {
+func newPartition(t *testing.T, size int64) string { return newPartitionIn(t, t.TempDir(), size) }
+
+func newPartitionIn(t *testing.T, dir string, size int64) string {
 	t.Helper()
-	f, err := os.Create(filepath.Join(t.TempDir(), "partition"))
+	f, err := os.Create(filepath.Join(dir, "partition"))
 	noError(t, err)
 	noError(t, f.Truncate(size))
 	device, err := loop.Attach(f, os.O_RDWR)
@@ -85,6 +89,7 @@ func enrolledFor(t *testing.T, mode fleet.RootMode, image []byte) *agent {
 	a.manifest.Controllers = []fleet.Controller{{Address: at.Addr(), Ports: fleet.Ports{Control: at.Port()}}}
 	a.iface.Lease.Prefix = netip.MustParsePrefix("127.0.0.1/8")
 	a.manifest.Root = fleet.Blob{Digest: sha256.Sum256(image), Size: int64(len(image))}
+	a.allowlist.Store(new(fleet.NewAllowlist([]netip.Addr{at.Addr()})))
 	a.manifest.Disks.Root = mode
 	var err error
 	a.manifest.Torrent, err = seeder.MakeInfo(bytes.NewReader(image), int64(len(image)))
@@ -110,6 +115,17 @@ func onDisk(t *testing.T, image []byte, writable string) *agent {
 	noError(t, err)
 	putInCache(t, c, image)
 	a.image.disk = rootDisk{cache: c, writable: writable}
+	return a
+}
+
+// inRAM returns an agent whose image file is complete.
+func inRAM(t *testing.T, mode fleet.RootMode, image []byte) *agent {
+	t.Helper()
+	a := enrolledFor(t, mode, image)
+	a.dir, a.image.resume = t.TempDir(), true
+	noError(t, a.createImageFile())
+	_, err := a.image.file.Write(image)
+	noError(t, err)
 	return a
 }
 
@@ -184,6 +200,40 @@ func TestRootModeDiskFallsBackToRAM(t *testing.T) {
 	}
 }
 
+func TestImageGoesToRAMIfTheCacheFails(t *testing.T) {
+	for name, tc := range map[string]struct {
+		size int64
+		want string
+	}{
+		"it is too small":       {1 << 20, "raise cache_size"},
+		"its disk cannot write": {100 << 20, "the image cache fails"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ownRun(t)
+			image := squash(t, tree(t, map[string]string{"large": strings.Repeat("samara ", 1<<20)}))
+			seed := inRAM(t, fleet.RootOverlay, image)
+			_, err := seed.fetchImage(t.Context())
+			noError(t, err, os.Mkdir("/run/disk", 0o700), unix.Mount("tmpfs", "/run/disk", "tmpfs", 0, "size=1m"))
+			a := enrolledFor(t, fleet.RootDisk, image)
+			a.disks.cache = newPartitionIn(t, "/run/disk", tc.size)
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			swarm, _ := seed.image.current()
+			a.goroutines.Go(func() { // in place of the reporter
+				for retry.Sleep(ctx, time.Second/10) == nil {
+					a.applyResponse(ctx, fleet.ReportResponse{Peers: []netip.AddrPort{swarm.Addr()}})
+				}
+			})
+			if got := fetchAndMount(t, a); got.Root != fleet.RootOverlay || !strings.Contains(got.Fallback, tc.want) {
+				t.Errorf("got %+v, want the reason %q", got, tc.want)
+			}
+			if got := a.report().Swarm; !got.Complete || len(got.BannedPeers) > 0 {
+				t.Errorf("the node reports %+v", got)
+			}
+		})
+	}
+}
+
 func TestCachedImageDoesNotStayInRAM(t *testing.T) {
 	ownRun(t)
 	image := make([]byte, 64<<20)
@@ -210,7 +260,7 @@ func TestCachedImageDoesNotStayInRAM(t *testing.T) {
 
 func TestRootModeTmpfsHasAllOfTheImageAndDropsIt(t *testing.T) {
 	ownRun(t)
-	files := tree(t, map[string]string{"etc/motd": "hello", "usr/ping": "ping", "usr/su": "su", "bin": "->usr", "d/": ""})
+	files := tree(t, map[string]string{"etc/motd": "hi", "usr/ping": "ping", "usr/su": "su", "bin": "->usr", "d/": ""})
 	shell(t, files, `ln usr/su d/su; mknod null c 1 3; mkfifo fifo; truncate -s 1G hole; echo end >>hole
 		chown -h 7:8 usr/su bin d; chmod 4755 usr/su; chmod 2750 d; touch -hd @0 bin usr/su; touch -d @1000 d`)
 	const netRaw = "\x01\x00\x00\x02\x00\x20\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00" // cap_net_raw=ep
@@ -219,15 +269,12 @@ func TestRootModeTmpfsHasAllOfTheImageAndDropsIt(t *testing.T) {
 		noError(t, unix.Setxattr(files+"/usr/ping", name, []byte(value), 0))
 	}
 	image := squash(t, files)
-	a := enrolledFor(t, fleet.RootTmpfs, image)
-	noError(t, a.createImageFile())
-	_, err := a.image.file.Write(image)
-	noError(t, err)
-	a.image.resume = true
+	a := inRAM(t, fleet.RootTmpfs, image)
 	if got := fetchAndMount(t, a); got.Root != fleet.RootTmpfs {
 		t.Errorf("got %+v", got)
 	}
-	const list = `find . -exec stat -c '%N %A %u:%g %Y %t:%T' {} + | sort; stat -c %h usr/su; cat etc/motd; tail -c4 hole`
+	const list = `find . -exec stat -c '%N %A %u:%g %Y %t:%T' {} + | sort
+		stat -c %h usr/su; cat etc/motd; tail -c4 hole`
 	if got, want := shell(t, a.root, list), shell(t, files, list); got != want {
 		t.Errorf("the root has\n%s\nwant\n%s", got, want)
 	}
@@ -247,6 +294,9 @@ func TestRootModeTmpfsHasAllOfTheImageAndDropsIt(t *testing.T) {
 	}
 	if _, err := os.Stat(a.imageFile()); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the squashfs is still there: %v", err)
+	}
+	if got := shell(t, "/", "losetup -a"); strings.Contains(got, a.dir) {
+		t.Errorf("a loop device holds the squashfs: %s", got)
 	}
 	for _, runtime := range [][]fleet.NodeFile{{{Path: "/bin/ping", Mode: 0o644, Overlay: "o", Runtime: true}}, nil} {
 		_, err := a.files.root.Update(fleet.NodeFiles{Files: runtime})

@@ -49,3 +49,21 @@ func TestASoftRebootNeedsTheSameLoadedModules(t *testing.T) {
 		}
 	}
 }
+
+func TestSoftRebootNeedsTheSameDisks(t *testing.T) {
+	running := func() fleet.DiskLayout { return fleet.Settings{Root: fleet.RootDisk, Scratch: "nvme"}.DiskLayout() }
+	for name, tc := range map[string]struct {
+		next fleet.Manifest
+		soft bool
+	}{
+		"the same":          {fleet.Manifest{Disks: running()}, true},
+		"another root mode": {fleet.Manifest{Disks: fleet.Settings{Scratch: "nvme"}.DiskLayout()}, false},
+		"a wipe":            {fleet.Manifest{Disks: running(), Wipe: &fleet.WipeOrder{}}, false},
+	} {
+		a := newAgent(quietLog(), t.TempDir())
+		a.runningLayout, a.manifest = running(), tc.next
+		if _, err := a.compareLayouts(t.Context()); (err == nil) != tc.soft {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}

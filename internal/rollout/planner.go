@@ -75,7 +75,13 @@ func (p *planner) plan(q RolloutRequest) (fleet.Rollout, error) {
 		if err := p.checkArch(nodes, v.Arch, q.Select); err != nil {
 			return plan, err
 		}
-		if err := CheckMemory(nodes, p.Latest, p.target.Image, v.Size()); err != nil {
+		var inRAM []string
+		for n := range nodestate.Resolve(p.State, nodes) {
+			if p.State.DiskLayoutOf(n).Root != fleet.RootDisk {
+				inRAM = append(inRAM, n.Name)
+			}
+		}
+		if err := CheckMemory(inRAM, p.Latest, p.target.Image, v.Size()); err != nil {
 			return plan, err
 		}
 	}
