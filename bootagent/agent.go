@@ -35,6 +35,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/disksetup"
+	"github.com/samara-hpc/samara/internal/erase"
 )
 
 // An agent is the state that the steps of a boot share. The steps run one after another in one goroutine. The reporter
@@ -74,6 +75,7 @@ type agent struct {
 	health health
 	faults faultWatch
 	drain  drain
+	wiping wiping
 	resets linkResets
 
 	inventory inventory
@@ -108,6 +110,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	a.allowlist.Store(&fleet.Allowlist{})
 	a.files.orders = make(chan fleet.ReportResponse, 1)
 	a.network = a.configureNetwork
+	a.wiping.erase = erase.Drive
 	a.dialer = bootnet.DialPrivileged
 	return a
 }

@@ -124,6 +124,9 @@ func (a *agent) prepareDisks(ctx context.Context) (string, error) {
 		return "", context.Cause(ctx)
 	}
 	if err != nil {
+		if o := a.manifest.Wipe; o != nil && a.wiping.report() == nil {
+			a.wiping.begin(o.ID, oneLine(err)) // it did not get as far as the wipe
+		}
 		a.failDisks(err)
 		a.dropCache("the disks could not be set up")
 	}
@@ -155,6 +158,15 @@ func (a *agent) dropCache(reason string) {
 
 func (a *agent) partitionDisks(ctx context.Context, loadDrivers func()) error {
 	found, err := a.findDisks(ctx, loadDrivers)
+	if err != nil {
+		return err
+	}
+	changed, err := a.wipeDisks(ctx, found)
+	if changed {
+		var scanErr error
+		found, scanErr = a.scanDisks(ctx)
+		err = cmp.Or(err, scanErr)
+	}
 	if err != nil {
 		return err
 	}

@@ -229,6 +229,7 @@ func (a *agent) report() fleet.Report {
 	report.UserPorts = firstUserPort("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 	report.Files, report.Draining, report.Rebooting = a.files.report(), a.drain.running.Load(), a.rebooting.Load()
 	report.Health, report.Faults = a.health.snapshot() // last, so that they are not older than the phases and files
+	report.Wipe = a.wiping.report()
 	report.Crash, report.Config, report.Disks = a.crash.text, a.cmdline.Config, a.disks.status()
 	if a.ownsMachine {
 		report.BootMode = bootMode(os.DirFS("/sys"))

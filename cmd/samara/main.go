@@ -203,7 +203,7 @@ func newRoot(e environment) *cobra.Command {
 		newInit(a), a.withoutFormats(newServe(a), "a controller only writes a log"), newStatus(a), newTop(a),
 		newProblem(a),
 		group("node", "Manage nodes", newNodeAdd(a), newNodeSet(a), newNodeUnset(a), newNodeEdit(a), newNodeList(a), newNodeShow(a),
-			newNodeDiff(a), newNodeSensors(a), newNodeDisks(a),
+			newNodeDiff(a), newNodeSensors(a), newNodeDisks(a), newNodeWipe(a),
 			newNodeCopy(a), newNodeRename(a), newNodeDelete(a), newNodeUnknown(a), newNodeDiscover(a), newNodeTimeline(a), newNodeRefresh(a), newNodeHold(a, true), newNodeHold(a, false), newNodeHardware(a)),
 		group("profile", "Manage profiles, the settings that nodes share", newProfileAdd(a), newProfileSet(a), newProfileUnset(a), newProfileEdit(a), newProfileList(a),
 			newProfileShow(a), newProfileCopy(a), newProfileRename(a), newProfileDelete(a)),

@@ -35,11 +35,15 @@ func (s *Server) isOtherMachine(r *Request, state fleet.State, n fleet.Node) boo
 	return known && owned && owner.Name != n.Name
 }
 
-// checkRenames refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name.
+// checkRenames refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name,
+// or one with an open wipe.
 func checkRenames(c rules.Change) error {
 	renamed := sync.OnceValue(func() map[string]bool {
 		return (&difference.Comparer{Before: c.Before, After: c.After}).Renamed(c.Edit.Refs())
 	})
+	if err := checkRenamedWipes(c.Before, renamed); err != nil {
+		return err
+	}
 	for r := range c.Before.Rollouts() {
 		if r.State.Ended() {
 			continue

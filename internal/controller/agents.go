@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/rollout"
 	"github.com/samara-hpc/samara/internal/tracker"
+	"github.com/samara-hpc/samara/internal/wipe"
 )
 
 // agents answers the agents of nodes, from the local replica: a boot waits for no leader.
@@ -27,6 +28,7 @@ type agents struct {
 	tracker   *tracker.Tracker
 	allowlist *tracker.Allowlist
 	reach     *addressTable
+	wipes     *wipes
 
 	origins          func(root fleet.Digest) []fleet.Controller // returns the live controllers that seed it
 	authority        func(fleet.Cluster) (*identity.Authority, error)
@@ -71,6 +73,8 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	files := a.files(node, r.Image)
 	r.Files.Failure, r.Files.Needs = cmp.Or(files.failure, r.Files.Failure), files.needs(r.Files)
 	r.Files.Held = files.heldWith(r.Files)
+	ordered, _ := state.Wipe(node)
+	r.Wipe = wipe.Accept(ordered, r.Wipe)
 	boot := a.journal.RecordReport(node, iface.MAC, r)
 	a.tracker.Report(node, state.RackOf(n), netip.AddrPortFrom(iface.IP, cluster.SwarmPort()), r, now)
 	choice, interval := a.tracker.Respond(node, r, now)

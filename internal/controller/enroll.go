@@ -116,6 +116,7 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 		Seeding:    state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
 		Undrain: node.Undrain, Time: a.now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
 		Health: state.HealthPolicyOf(node), Disks: state.DiskLayoutOf(node),
+		Wipe: a.wipes.order(state, node.Name),
 	}, nil
 }
 

@@ -217,6 +217,16 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 	if s.Program != "" {
 		s.overlays.worker = overlay.NewWorker(s.Program)
 	}
+	wipes := &wipes{
+		store:   s.store,
+		present: s.journal.Present,
+		record:  s.events.Record,
+		self:    s.me.ID,
+		logger:  s.Logger,
+		now:     time.Now,
+	}
+	s.run("orders of wipes", wipes.keepConfirmed)
+	s.run("results of wipes", func(ctx context.Context) error { return wipes.run(ctx, s.store.Leading) })
 	s.agents = &agents{
 		state:            s.state,
 		blobs:            s.blobStore,
@@ -224,6 +234,7 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		tracker:          s.tracker,
 		allowlist:        s.allowlist,
 		reach:            s.addresses,
+		wipes:            wipes,
 		origins:          s.blobs.Seeders,
 		authority:        s.keys.authority,
 		requestedAddress: s.boot.RequestedAddress,

@@ -50,6 +50,7 @@ const (
 	KindRefresh Kind = "refresh" // the files of running nodes were refreshed
 	KindConsole Kind = "console" // a user attached to a serial console
 	KindBackup  Kind = "backup"  // a user took a backup
+	KindWipe    Kind = "wipe"    // a node has erased its disks, or has failed to
 	KindChange  Kind = "change"  // the replicated state changed
 	KindNode    Kind = "node"    // nodes changed their state
 	KindProblem Kind = "problem" // a problem came or went
@@ -57,7 +58,9 @@ const (
 
 // Kinds returns all kinds.
 func Kinds() []Kind {
-	return []Kind{KindPower, KindReboot, KindRefresh, KindConsole, KindBackup, KindChange, KindNode, KindProblem}
+	return []Kind{
+		KindPower, KindReboot, KindRefresh, KindConsole, KindBackup, KindChange, KindNode, KindProblem, KindWipe,
+	}
 }
 
 // An Outcome is how far an action has come. An action is recorded as Requested before it begins, and again with the

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/wipe"
 )
 
 // A Cause is a kind of Condition.
@@ -30,6 +31,8 @@ const (
 	SwarmBlocked                  // it received nothing from the swarm
 	OldAgent                      // its agent does not know some of its settings
 	DiskFallback                  // it runs in RAM, although its root mode is disk
+	WipeFailed                    // a disk could not be erased
+	WipeSkipped                   // it has booted without erasing its disks
 )
 
 // A Condition is one thing that is wrong with one node.
@@ -129,6 +132,14 @@ func (o Observations) conditions(f nodeObservation, d diagnosis) (all []Conditio
 	missing := o.missing[name]
 	if missing != "" {
 		add(NoImage, time.Time{}, QuotedReason(f.node, missing))
+	}
+	if w, ok := f.placeholders.state.Wipe(name); ok {
+		switch s := wipe.StatusOf(w, f.boot); s.State {
+		case wipe.Failed:
+			add(WipeFailed, s.Result.At, QuotedReason(f.node, "wipe failed: "+s.Reason))
+		case wipe.Postponed:
+			add(WipeSkipped, time.Time{}, QuotedReason(f.node, "wipe postponed: "+s.Reason))
+		}
 	}
 	obstacle, _ := f.blockingWarning(o.now)
 	switch m, mistaken := o.wrongMACs[name]; {

@@ -48,11 +48,17 @@ var loaderSilent = stall{2 * time.Minute, "loader sent, but script not fetched f
 	"is TCP BOOT open between NODE and CONTROLLERS, and does its switch port forward at once? " +
 	"An old iPXE waits only 15 s for it; see the screen of NODE"}
 
+// wipeStalled is the stall of a node that erases its disks.
+var wipeStalled = stall{5 * time.Minute, "no progress in erasing its disks for 5 min: see the console of NODE"}
+
 // stallAt returns the stall after a phase, and false if a boot may stay there.
 func (f nodeObservation) stallAt(phase fleet.Phase) (stall, bool) {
 	last := f.boot.Phases[len(f.boot.Phases)-1]
 	if phase == fleet.PhaseLoader && last.Phase == phase && last.Detail != "" { // the name of the file that was sent
 		return loaderSilent, true
+	}
+	if w := f.boot.Wipe; phase == fleet.PhaseManifest && w != nil && w.Result == nil && w.Postponed == "" {
+		return wipeStalled, true
 	}
 	s, waits := stalls[phase]
 	return s, waits

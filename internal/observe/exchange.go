@@ -206,6 +206,7 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 	b.EnrolledAs = cmp.Or(b.EnrolledAs, truncate(remote.EnrolledAs))
 	b.PreviousFailure = cmp.Or(b.PreviousFailure, truncate(remote.PreviousFailure))
 	mergeFaults(b, remote, newer)
+	mergeWipe(b, remote.Wipe, newer)
 	compared := b.Health.Compared || remote.Health.Compared
 	remote.Health.Hardware = cmp.Or(remote.Health.Hardware, b.Health.Hardware)
 	if newer {

@@ -331,6 +331,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	b.Files.Failure, b.Rebooting, b.Draining = truncate(r.Files.Failure), r.Rebooting, r.Draining
 	b.Files.Drift = truncate(r.Files.Drift)
 	j.recordFaults(b, r, now)
+	recordWipe(b, r.Wipe, now)
 	j.recordDisks(b, r, now)
 	b.Prefetch = cleanPrefetch(r.Prefetch)
 	r.Health.Compared = r.Health.Compared || b.Health.Compared
@@ -470,8 +471,8 @@ func (j *Journal) Bans() map[netip.Addr]int {
 }
 
 // Present returns the present boot of a node. It is zero if there is none. Until its agent has found the hardware, it
-// has that of an earlier boot. For fleet.ReportsWithin after the start of this controller, a node that ran when the
-// controllers stopped has a LastSeen by which it is not silent.
+// has that of an earlier boot, and so it has the result of a wipe. For fleet.ReportsWithin after the start of this
+// controller, a node that ran when the controllers stopped has a LastSeen by which it is not silent.
 func (j *Journal) Present(node string) fleet.Boot {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -491,6 +492,7 @@ func (j *Journal) present(boots []*boot, now time.Time) fleet.Boot {
 	for _, other := range slices.Backward(boots) {
 		b.Health.Hardware = cmp.Or(b.Health.Hardware, other.Health.Hardware)
 	}
+	b.Wipe = lastWipe(b.Wipe, boots)
 	if off := j.off[b.Node]; off.at.After(b.LastSeen) {
 		b.PoweredOff, b.PoweredOffBy = off.at, off.user
 	} else {

@@ -76,6 +76,7 @@ func Kinds() []Kind {
 		{"node-stuck", Warning, "A boot makes no progress.", everywhere, nodes(nodestate.Stuck, fixStuck)},
 		{"node-quarantined", Warning, "A node fails a health check, and gets no jobs.", everywhere,
 			nodes(nodestate.Quarantined, fixQuarantined)},
+		{"wipe-failed", Warning, "A node cannot erase a disk, or has booted without its wipe.", everywhere, wipeFailed},
 		{"node-silent", Warning, "A node stopped reporting in the last day.", everywhere, nodeSilent},
 		{"node-degraded", Warning, "A running node lacks a mount or an interface, or has a failed unit.", everywhere,
 			nodes(nodestate.Degraded, fixDegraded)},

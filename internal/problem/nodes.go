@@ -29,6 +29,10 @@ const (
 	fixMAC       = "correct the node's MAC address; samara node unknown lists the machines that ask"
 	fixDHCP      = "correct the other server, then boot the node again; the problem ends 30 min after its last occurrence"
 	fixUserPorts = "correct the image, then: samara reboot {nodes}"
+	fixWipe      = "repair the disk, order another wipe and reboot: samara node wipe {nodes}" + orCancelWipe
+	fixPostponed = "once the controllers have a quorum: samara reboot {nodes}; " +
+		"if that does not help, confirm the disks again: samara node wipe {nodes}" + orCancelWipe
+	orCancelWipe = "; to keep the data: samara node wipe {nodes} --cancel"
 	fixSwarm     = "open the port in the firewalls; the problem ends with the next boot: samara reboot {nodes}"
 )
 
@@ -39,6 +43,10 @@ func nodes(cause nodestate.Cause, fix string) func(Facts) []finding {
 
 func nodeFailing(f Facts) []finding {
 	return append(nodes(nodestate.Failing, fixFailing)(f), nodes(nodestate.Refused, fixRefused)(f)...)
+}
+
+func wipeFailed(f Facts) []finding {
+	return append(nodes(nodestate.WipeFailed, fixWipe)(f), nodes(nodestate.WipeSkipped, fixPostponed)(f)...)
 }
 
 func nodeSilent(f Facts) []finding {

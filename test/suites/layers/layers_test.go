@@ -65,7 +65,7 @@ var table = map[string][]string{
 		"internal/diskcheck", "internal/hardware", "internal/nodestate", "internal/patch", "internal/squashfs",
 		"internal/difference", "internal/overlaydiff", "internal/drift", "internal/events", "internal/piecesum",
 		"internal/observe", "internal/overlay", "internal/power", "internal/retry", "internal/rollout", "internal/rules",
-		"internal/problem"},
+		"internal/problem", "internal/wipe"},
 	"bootagent/bootnet": {"fleet"},
 	"bootagent/cmdline": {"fleet"},
 	"bootagent/kmsg":    {},
@@ -75,7 +75,7 @@ var table = map[string][]string{
 		"internal/blockdev", "internal/diskplan", "internal/disksetup",
 		"internal/download", "internal/faults", "internal/hardware",
 		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
-		"internal/disksetup", "internal/imagecache",
+		"internal/erase", "internal/imagecache", "internal/wipe",
 		"internal/reconcile", "internal/retry", "internal/selinux"},
 	"internal/controller": {"fleet", "fleet/hostlist",
 		"raftstore", "mesh", "seeder", "initramfs", "internal/blob", "internal/identity",
@@ -84,14 +84,14 @@ var table = map[string][]string{
 		"internal/diskcheck", "internal/squashfs",
 		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image",
 		"internal/netboot", "internal/api", "internal/retry", "internal/rollout",
-		"internal/nodestate", "internal/problem"},
+		"internal/nodestate", "internal/problem", "internal/wipe"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
 		"internal/hardware", "internal/kmod", "internal/squashfs",
 		"internal/overlaydir", "internal/drift", "internal/difference", "internal/diskcheck", "internal/nodestate",
 		"internal/client", "internal/events", "internal/spelling", "internal/textdiff",
 		"internal/controller", "internal/identity", "internal/inventory", "internal/oci", "internal/overlay",
 		"internal/power", "internal/retry", "internal/rootfs", "internal/warewulf",
-		"internal/problem"},
+		"internal/problem", "internal/wipe"},
 	"cmd/samara-agent": {"bootagent", "bootagent/kmsg", "bootagent/stage1"},
 	"cmd/samara-init":  {"bootagent/kmsg", "bootagent/stage1"},
 	"docs/examples":    {},
@@ -99,7 +99,7 @@ var table = map[string][]string{
 	"internal/piecesum": {"fleet"},
 	"internal/patch":    {"fleet", "fleet/selection", "internal/difference"},
 
-	"internal/nodestate": {"fleet"},
+	"internal/nodestate": {"fleet", "internal/wipe"},
 	"internal/problem": {"fleet", "fleet/hostlist", "internal/events", "internal/identity", "internal/nodestate",
 		"internal/overlay", "internal/rollout", "internal/rules", "internal/spelling"},
 
@@ -114,6 +114,9 @@ var table = map[string][]string{
 	"internal/events": {"fleet", "fleet/hostlist", "internal/overlay"},
 
 	"internal/faults": {"fleet"},
+
+	"internal/erase": {"internal/gpt"},
+	"internal/wipe":  {"fleet"},
 
 	"internal/blockdev": {"fleet", "internal/gpt"},
 

@@ -1,0 +1,136 @@
+package bootagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/erase"
+	"github.com/samara-hpc/samara/internal/wipe"
+)
+
+// wipeReportInterval is the time between reports of the progress of a wipe.
+const wipeReportInterval = 5 * time.Second
+
+// wiping is what this boot does about the wipe in its manifest. Its methods may be called from any goroutine.
+type wiping struct {
+	erase func(context.Context, []erase.Device, erase.Progress) (string, error) // erase.Drive, or a test's
+
+	mu       sync.Mutex
+	state    fleet.WipeReport  // zero until the boot has begun with an order
+	steps    map[string]string // what each drive does, by its names
+	reported time.Time         // when the timeline last got the steps
+}
+
+// report returns fleet.Report.Wipe.
+func (w *wiping) report() *fleet.WipeReport {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.state.Order == "" {
+		return nil
+	}
+	return new(w.state)
+}
+
+func (w *wiping) begin(order, postponed string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.state, w.steps = fleet.WipeReport{Order: order, Postponed: postponed}, map[string]string{}
+}
+
+// advance records the progress of a drive. It returns that of all drives if a report is due, and otherwise "".
+func (w *wiping) advance(drive, step string, percent int) string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.state.Progress++
+	w.steps[drive] = fmt.Sprintf("%s %s %d%%", drive, step, percent)
+	if time.Since(w.reported) < wipeReportInterval {
+		return ""
+	}
+	w.reported = time.Now()
+	return strings.Join(slices.Sorted(maps.Values(w.steps)), ", ")
+}
+
+func (w *wiping) end(r fleet.WipeResult) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.state.Result = &r
+}
+
+// wipeDisks carries out the wipe in the manifest, if there is one, and reports whether it wrote to a disk. It takes as
+// long as the slowest disk. After an error the node must not use its disks.
+func (a *agent) wipeDisks(ctx context.Context, found fleet.DiskInventory) (changed bool, err error) {
+	order := a.manifest.Wipe
+	switch {
+	case order == nil:
+		return false, nil
+	case order.Failure != "":
+		return false, wipeFailure(order.Failure)
+	}
+	plan := wipe.NewPlan(*order, found)
+	a.wiping.begin(order.ID, plan.Postponed)
+	if plan.Postponed != "" {
+		return false, errors.New("wipe postponed: " + plan.Postponed)
+	}
+	note := a.timeline.annotator(fleet.PhaseManifest)
+	var drives sync.WaitGroup
+	for i, drive := range plan.Erase {
+		drives.Go(func() { plan.Result.Disks[i] = a.eraseDrive(ctx, order.ID, drive, note) })
+	}
+	drives.Wait()
+	if ctx.Err() != nil { // the order stays pending
+		return true, ctx.Err()
+	}
+	plan.Result.At = a.clock.now().UTC()
+	a.wiping.end(plan.Result)
+	if failure := plan.Result.Failure(); failure != "" {
+		note("wipe failed")
+		return len(plan.Erase) > 0, wipeFailure(failure)
+	}
+	note("disks wiped")
+	return len(plan.Erase) > 0, nil
+}
+
+func wipeFailure(reason string) error { return errors.New("wipe failed: " + reason) }
+
+// eraseDrive erases a drive for an order. note gets the progress.
+func (a *agent) eraseDrive(ctx context.Context, order string, d wipe.Drive, note func(string)) fleet.ErasedDisk {
+	var devices []erase.Device
+	for _, device := range d {
+		devices = append(devices, erase.Device{Path: "/dev/" + device.Name, GUID: wipe.Marker(order, device)})
+	}
+	a.log.Info("erasing disk", "disk", d.Names(), "serial", d.Serial())
+	began := time.Now()
+	method, err := a.wiping.erase(ctx, devices, func(step string, percent int) {
+		if steps := a.wiping.advance(d.Names(), step, percent); steps != "" {
+			note("wiping disks: " + steps)
+		}
+	})
+	if err != nil {
+		return fleet.ErasedDisk{Serial: d.Serial(), Failure: err.Error()}
+	}
+	a.log.Info("disk erased", "disk", d.Names(), "serial", d.Serial(), "method", method)
+	return fleet.ErasedDisk{Serial: d.Serial(), Method: method, Seconds: int64(time.Since(began).Seconds())}
+}
+
+// annotator returns a function that sets a note after the present detail of a phase, and triggers a report.
+func (t *timeline) annotator(phase fleet.Phase) func(note string) {
+	var detail *string
+	return func(note string) {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if at := slices.IndexFunc(t.phases, func(r reachedPhase) bool { return r.phase == phase }); at >= 0 {
+			if detail == nil {
+				detail = new(t.phases[at].detail)
+			}
+			t.phases[at].detail = clip(*detail + "; " + note)
+		}
+		t.notify()
+	}
+}

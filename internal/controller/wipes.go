@@ -1,0 +1,164 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/events"
+	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/wipe"
+)
+
+const (
+	wipeInterval   = time.Second     // between reads from the leader, while a wipe is pending
+	wipeCurrentFor = 5 * time.Second // after such a read
+	finishInterval = 5 * time.Second // between entries with results, so that one has those of many nodes
+	maxFinished    = 100             // nodes in one entry
+)
+
+// wipes gives nodes their orders to erase disks, and commits the results. A boot never waits for the leader, so the
+// controller finds out in the background whether its state is current.
+type wipes struct {
+	store   api.Store
+	present func(node string) fleet.Boot // see observe.Journal.Present
+	record  func(events.Event)
+	self    string
+	logger  *slog.Logger
+	now     func() time.Time
+
+	confirmed atomic.Pointer[confirmation] // nil unless the last read from the leader has succeeded
+}
+
+// A confirmation is the revision that the leader had at a time.
+type confirmation struct {
+	revision fleet.Revision
+	at       time.Time
+}
+
+// order returns fleet.Manifest.Wipe of a node.
+func (x *wipes) order(state fleet.State, node string) *fleet.WipeOrder {
+	w, ok := state.Wipe(node)
+	if !ok {
+		return nil
+	}
+	c := x.confirmed.Load()
+	current := c != nil && state.Revision() >= c.revision && x.now().Sub(c.at) < wipeCurrentFor
+	return wipe.Order(w, x.present(node), current)
+}
+
+// keepConfirmed calls confirm at intervals and after each change, until ctx ends.
+func (x *wipes) keepConfirmed(ctx context.Context) error {
+	for ctx.Err() == nil {
+		state := x.store.State()
+		x.confirm(ctx, state)
+		pause, cancel := context.WithTimeout(ctx, wipeInterval)
+		if _, err := x.store.Wait(pause, state.Revision()); err != nil {
+			<-pause.Done()
+		}
+		cancel()
+	}
+	return nil
+}
+
+// confirm asks the leader for its revision, if a state has a pending wipe.
+func (x *wipes) confirm(ctx context.Context, state fleet.State) {
+	ctx, cancel := context.WithTimeout(ctx, wipeCurrentFor)
+	defer cancel()
+	var c *confirmation
+	for w := range state.Wipes() {
+		if w.IsOpen() && w.Result == nil {
+			at := x.now()
+			if newest, err := x.store.Read(ctx, fleet.Default); err == nil {
+				c = &confirmation{newest.Revision(), at}
+			}
+			break
+		}
+	}
+	x.confirmed.Store(c)
+}
+
+// run commits results while this controller leads, until ctx ends.
+func (x *wipes) run(ctx context.Context, leading func(context.Context) (context.Context, error)) error {
+	for {
+		term, err := leading(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		for retry.Sleep(term, finishInterval) == nil {
+			if err := x.finish(term); err != nil {
+				x.logger.Warn("cannot record the results of wipes, retrying", "err", err)
+			}
+		}
+	}
+}
+
+// finish commits the results that were observed. Failures get entries of their own, so that the history names them.
+func (x *wipes) finish(ctx context.Context) error {
+	byFailure := map[bool][]fleet.Wipe{}
+	for w := range x.store.State().Wipes() {
+		if w.Result != nil {
+			continue
+		}
+		if w = wipe.Observed(w, x.present(w.Node)); w.Result != nil {
+			failed := w.Result.Failure() != ""
+			byFailure[failed] = append(byFailure[failed], w)
+		}
+	}
+	for _, all := range byFailure {
+		for some := range slices.Chunk(all, maxFinished) {
+			if err := x.commit(ctx, some); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (x *wipes) commit(ctx context.Context, finished []fleet.Wipe) error {
+	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
+	defer cancel()
+	var c fleet.FinishWipe
+	for _, w := range finished {
+		c.Results = append(c.Results, fleet.NodeWipeResult{Node: w.Node, ID: w.ID, Result: *w.Result})
+	}
+	entry := fleet.Entry{Command: c, ID: newRequestID(), At: x.now().UTC(), Author: "controller/" + x.self}
+	if _, err := x.store.Propose(ctx, entry); err != nil {
+		return err
+	}
+	for _, w := range finished {
+		x.record(wipeEvent(w))
+	}
+	return nil
+}
+
+// wipeEvent returns the event with the result of each disk, which outlasts the next order and the node.
+func wipeEvent(w fleet.Wipe) events.Event {
+	var disks []string
+	for _, d := range w.Result.Disks {
+		disks = append(disks, d.Serial+" "+cmp.Or(d.Method, "failed: "+d.Failure))
+	}
+	for _, skipped := range w.Result.Skipped {
+		disks = append(disks, "left out "+skipped)
+	}
+	e := events.Event{
+		Kind:    events.KindWipe,
+		User:    w.Author,
+		Nodes:   events.Fold([]string{w.Node}),
+		Text:    "wipe: " + strings.Join(disks, "; "),
+		Outcome: events.Done,
+	}
+	if w.Result.Failure() != "" {
+		e.Outcome = events.Failed
+	}
+	return e
+}

@@ -1,0 +1,90 @@
+package wipe
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// Accept returns what a controller keeps of a node's report about a wipe, within bounds. It is nil unless the report
+// is about w. Reports are repeated, so a controller that lacks the order loses nothing.
+func Accept(w fleet.Wipe, r *fleet.WipeReport) *fleet.WipeReport {
+	if r == nil || w.ID == "" || r.Order != w.ID {
+		return nil
+	}
+	kept := &fleet.WipeReport{Order: r.Order, Progress: r.Progress, Postponed: fmt.Sprintf("%.400s", r.Postponed)}
+	if r.Result != nil {
+		kept.Result = w.WithResult(*r.Result).Result
+	}
+	return kept
+}
+
+// Observed returns w with the result that the present boot of its node has, if w has none yet.
+func Observed(w fleet.Wipe, b fleet.Boot) fleet.Wipe {
+	if w.Result == nil && b.Wipe != nil && b.Wipe.Order == w.ID {
+		w.Result = b.Wipe.Result
+	}
+	return w
+}
+
+// Order returns what the next manifest of a node has of its last wipe, or nil. b is the present boot of the node.
+// current means that the state with w is known to be the cluster's newest.
+func Order(w fleet.Wipe, b fleet.Boot, current bool) *fleet.WipeOrder {
+	switch w = Observed(w, b); {
+	case w.ID == "" || !w.IsOpen():
+		return nil
+	case w.Result != nil:
+		return &fleet.WipeOrder{ID: w.ID, Failure: w.Result.Failure()}
+	}
+	return &fleet.WipeOrder{ID: w.ID, Disks: w.Disks, Current: current && !w.Restored}
+}
+
+// A State is how far the wipe of a node has come.
+type State string
+
+// The states of a wipe.
+const (
+	Pending   State = "pending"   // until the next boot
+	Erasing   State = "erasing"   // a boot has begun with it
+	Postponed State = "postponed" // a boot has left the disks alone; it is still pending
+	Wiped     State = "wiped"     // every confirmed disk was erased
+	Failed    State = "failed"
+	Canceled  State = "canceled"
+)
+
+// A Status is the last wipe of a node, with what controllers have observed of it.
+type Status struct {
+	fleet.Wipe
+	State  State  `json:"state"`
+	Reason string `json:"reason,omitempty"` // why it has failed or is postponed
+}
+
+// StatusOf returns the status of a wipe. b is the present boot of its node.
+func StatusOf(w fleet.Wipe, b fleet.Boot) Status {
+	w = Observed(w, b)
+	reported := b.Wipe != nil && b.Wipe.Order == w.ID
+	switch {
+	case w.Result != nil && w.Result.Failure() == "":
+		return Status{Wipe: w, State: Wiped}
+	case !w.Canceled.IsZero():
+		return Status{Wipe: w, State: Canceled}
+	case w.Result != nil:
+		return Status{w, Failed, w.Result.Failure()}
+	case reported && b.Wipe.Postponed != "":
+		return Status{w, Postponed, b.Wipe.Postponed}
+	case reported:
+		return Status{Wipe: w, State: Erasing}
+	case b.Reached(fleet.PhaseVerified) && enrolledAfter(b, w):
+		return Status{w, Postponed, "the node has booted without it: " +
+			"its agent is of an earlier release, or its controller lacked the order"}
+	}
+	return Status{Wipe: w, State: Pending}
+}
+
+// enrolledAfter reports whether b got its manifest after w was ordered, whichever controller's clock is ahead.
+func enrolledAfter(b fleet.Boot, w fleet.Wipe) bool {
+	return slices.ContainsFunc(b.Phases, func(e fleet.PhaseEvent) bool {
+		return e.Phase == fleet.PhaseManifest && e.At.Sub(w.Ordered) > fleet.MaxClockSkew
+	})
+}
