@@ -151,8 +151,9 @@ func (c *Cache) Place(blob fleet.Blob, keep ...fleet.Digest) (*Slot, error) {
 }
 
 func (c *Cache) noRoom(blob fleet.Blob, beside string) error {
-	return fmt.Errorf("%w: %s has %d MiB, too little for an image of %d MiB%s: raise cache_size, or use a smaller image",
-		ErrNoRoom, c.device.Name(), c.header.End>>20, mebibytes(blob.Size), beside)
+	return fmt.Errorf("%w: %s has %d MiB, too little for an image of %d MiB%s: "+
+		"raise cache_size, or use a smaller image", ErrNoRoom, c.device.Name(), c.header.End>>20, mebibytes(blob.Size),
+		beside)
 }
 
 func mebibytes(size int64) int64 { return (size + 1<<20 - 1) >> 20 }

@@ -62,6 +62,7 @@ func TestPlace(t *testing.T) {
 	a, b, c := newImage('a', 3), newImage('b', 7), newImage('c', 3)
 	large, huge := newImage('l', 8), newImage('h', 11)
 	type images = []image
+	type digests = []fleet.Digest
 	for name, tc := range map[string]struct {
 		before images
 		place  image
@@ -73,15 +74,15 @@ func TestPlace(t *testing.T) {
 		"the larger one first":     {before: images{b}, place: a, want: images{a, b}},
 		"in place of the older":    {before: images{a, b}, place: c, want: images{b, c}},
 		"not in place of one used": {before: images{a, b, a}, place: c, want: images{a, c}},
-		"not in place of one kept": {before: images{a, b}, place: c, keep: []fleet.Digest{a.Digest}, want: images{a, c}},
+		"not in place of one kept": {before: images{a, b}, place: c, keep: digests{a.Digest}, want: images{a, c}},
 		"in place of both":         {before: images{a, c}, place: large, want: images{large}},
-		"the one that is kept":     {before: images{b}, place: b, keep: []fleet.Digest{b.Digest}, want: images{b}},
+		"the one that is kept":     {before: images{b}, place: b, keep: digests{b.Digest}, want: images{b}},
 		"too large":                {before: images{a, b}, place: huge, err: ErrNoRoom, want: images{a, b}},
 		"too large beside one kept": {
-			before: images{a, c}, place: large, keep: []fleet.Digest{a.Digest}, err: ErrNoRoom, want: images{a, c},
+			before: images{a, c}, place: large, keep: digests{a.Digest}, err: ErrNoRoom, want: images{a, c},
 		},
 		"both kept": {
-			before: images{a, b}, place: c, keep: []fleet.Digest{a.Digest, b.Digest}, err: ErrNoRoom, want: images{a, b},
+			before: images{a, b}, place: c, keep: digests{a.Digest, b.Digest}, err: ErrNoRoom, want: images{a, b},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
