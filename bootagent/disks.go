@@ -91,12 +91,12 @@ func (d *disks) inherit(before *disks) error {
 	return nil
 }
 
+// needsDisks reports whether the agent loads the drivers of disks, or did so before a soft reboot.
+func (a *agent) needsDisks() bool { return a.manifest.Disks.UsesDisks() || a.manifest.Wipe != nil }
+
 // partitionStep returns the step that needs no program of the image, so that the image can be downloaded to a disk.
 func (a *agent) partitionStep() step.Step {
-	needed := func() bool {
-		isRealBoot := a.ownsMachine && a.root != nextRoot
-		return isRealBoot && (a.manifest.Disks.UsesDisks() || a.manifest.Wipe != nil)
-	}
+	needed := func() bool { return a.ownsMachine && a.root != nextRoot && a.needsDisks() }
 	return step.Step{Name: "prepare the disks", Needed: needed, Do: a.prepareDisks}
 }
 

@@ -196,6 +196,17 @@ func TestInventoryIsSentOnceAndReadOnlyAfterAChange(t *testing.T) {
 	})
 }
 
+func TestNoDisksAreReportedOnlyIfDriversWereLoaded(t *testing.T) {
+	n := newNodeWithDisks(t, fleet.Settings{})
+	if <-n.rescanDisks(n.ctx, true); n.sent().Inventory != nil {
+		t.Error("a node without udev reports that it has no disks")
+	}
+	n.write("run/udev/control", "")
+	if <-n.rescanDisks(n.ctx, true); n.sent().Inventory == nil {
+		t.Error("a node with udev reports nothing")
+	}
+}
+
 func TestLargeInventoryIsSentOnRequestOnly(t *testing.T) {
 	for name, c := range map[string]struct{ local, remote, unasked, asked int }{
 		"a few disks":     {16, 2, 18, 18},

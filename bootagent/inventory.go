@@ -5,6 +5,8 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"os"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -74,10 +76,12 @@ func (i *inventory) want() bool {
 	return i.wanted
 }
 
-// scanDisks returns the disks, and puts them into the node's reports.
+// scanDisks returns the disks, and puts them into the node's reports. If there are none and nothing has loaded their
+// drivers, it reports nothing: controllers would refuse every layout for the node.
 func (a *agent) scanDisks(ctx context.Context) (fleet.DiskInventory, error) {
 	found, err := a.disks.scanner.Scan(ctx)
-	if err == nil && a.inventory.set(found) {
+	_, noUdev := os.Stat(filepath.Join(a.faults.machine.root, "run/udev"))
+	if err == nil && (len(found.Disks) > 0 || a.needsDisks() || noUdev == nil) && a.inventory.set(found) {
 		a.timeline.notify()
 	}
 	return found, err

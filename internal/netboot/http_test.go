@@ -191,6 +191,35 @@ func TestNodesAreSentTheKernelThatTheyAskFor(t *testing.T) {
 	settings.Observe(t, n, "kernel_version", release)
 }
 
+func TestOnlyNodesThatUseTheirDisksAskForTheDrivers(t *testing.T) {
+	s := testState(t, 1)
+	n, _ := s.Node("n1")
+	n.Scratch = "nvme"
+	disks := []fleet.WipeDisk{{Serial: "S1"}}
+	wipe := fleet.OrderWipe{ID: "0123456789abcdef", Nodes: []fleet.NodeWipe{{Node: "n1", Disks: disks}}}
+	for _, then := range []struct {
+		command fleet.Command
+		want    bool
+	}{
+		{fleet.Put(n), false},
+		{wipe, true},
+		{fleet.CancelWipe{Nodes: []string{"n1"}}, false},
+		{fleet.EnableDisks{Enabled: true}, true},
+	} {
+		next, err := s.Apply(fleet.Entry{Command: then.command, At: time.Now()}, s.Revision()+1)
+		if s = next; err != nil {
+			t.Fatal(err)
+		}
+		c := testConfig(t, newRecorder())
+		c.State = func() fleet.State { return next }
+		_, url := web(t, c)
+		_, script, err := do(t, http.MethodGet, url+"/boot/"+nodeMAC.String())
+		if err != nil || strings.Contains(script, "&disks=yes") != then.want {
+			t.Errorf("after %s: got %v and\n%s", then.command.Kind(), err, script)
+		}
+	}
+}
+
 func TestBlobRoute(t *testing.T) {
 	name := blobOf(3, nil).Digest.String()
 	sent := `52:54:00:00:00:04 kernel blob ` + name[:12] + ", 0.1 MB"
