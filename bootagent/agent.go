@@ -227,7 +227,10 @@ func (a *agent) mountSteps() []step.Step {
 		{Name: "mount the image", Do: a.mountRoot},
 		a.formatStep(),
 		a.withDiskSummary(step.Step{
-			Name: "write node files", Phase: fleet.PhaseMounted, Timeout: filesTimeout + time.Minute, Do: a.writeNodeFiles,
+			Name:    "write node files",
+			Phase:   fleet.PhaseMounted,
+			Timeout: filesTimeout + time.Minute,
+			Do:      a.writeNodeFiles,
 		}),
 	}
 }

@@ -93,7 +93,8 @@ func TestMissingCacheLetsTheNodeBootIntoRAM(t *testing.T) {
 		n.boot()
 		n.want("without the cache", "healthy ready")
 		cache, _ := n.disks.cacheDevices()
-		if got := n.report().Disks; cache != "" || got.Root != fleet.RootOverlay || !strings.Contains(got.Fallback, "nvme") {
+		got := n.report().Disks
+		if cache != "" || got.Root != fleet.RootOverlay || !strings.Contains(got.Fallback, "nvme") {
 			t.Errorf("got the cache %q and %+v", cache, got)
 		}
 	})

@@ -37,7 +37,8 @@ type inventory struct {
 func (i *inventory) set(found fleet.DiskInventory) bool {
 	text, _ := json.Marshal(found) // it has only texts and numbers
 	if len(text) > maxInventory {  // each path to a volume of a SAN is a disk, and no plan uses one
-		found.Disks = slices.DeleteFunc(slices.Clone(found.Disks), func(d fleet.FoundDisk) bool { return d.Remote != "" })
+		isRemote := func(d fleet.FoundDisk) bool { return d.Remote != "" }
+		found.Disks = slices.DeleteFunc(slices.Clone(found.Disks), isRemote)
 		text, _ = json.Marshal(found)
 	}
 	sum := sha256.Sum256(text)

@@ -209,7 +209,8 @@ func build(o Options, out func(cards []string, compression string) (io.WriteClos
 	if err == nil {
 		err = write([]string{disksPart}, func(b *builder) error {
 			b.selected = selectDiskModules(kernel)
-			return errors.Join(b.writeLists("lib/samara/disks", b.selected.ruleList()), b.writeModules(b.selected.order))
+			err := b.writeLists("lib/samara/disks", b.selected.ruleList())
+			return errors.Join(err, b.writeModules(b.selected.order))
 		})
 	}
 	if err == nil && o.Shell != nil {

@@ -341,7 +341,8 @@ virtio_blk.ko: kernel/drivers/virtio/virtio_ring.ko kernel/drivers/virtio/virtio
 	_, err = Build(&without, options(t, nil))
 	must(t, err)
 	for _, card := range []string{"10ec8168", ""} { // the first part lists the sizes of the others
-		if !slices.EqualFunc(Select(with.Bytes(), card, true)[1:], Select(without.Bytes(), card, true)[1:], bytes.Equal) {
+		got, want := Select(with.Bytes(), card, true)[1:], Select(without.Bytes(), card, true)[1:]
+		if !slices.EqualFunc(got, want, bytes.Equal) {
 			t.Errorf("card %q: the drivers of disks change what a node without disks gets", card)
 		}
 	}

@@ -127,12 +127,12 @@ func TestDisksHaveTheNamesThatUdevGivesThem(t *testing.T) {
 			m.subsystem(m.nvme(m.pci("01", "nvme"), "nvme0", "pcie"))
 		}, nvme("pci-0000:01:00.0-nvme-1")},
 		"NVMe behind VMD": {func(m machine) {
-			drive := m.device(m.device(m.pci("01", "vmd")+"/pci10000:e0", "10000:e0:1d.0", "pci"), "10000:e1:00.0", "pci")
-			m.subsystem(m.nvme(drive, "nvme0", "pcie"))
+			port := m.device(m.pci("01", "vmd")+"/pci10000:e0", "10000:e0:1d.0", "pci")
+			m.subsystem(m.nvme(m.device(port, "10000:e1:00.0", "pci"), "nvme0", "pcie"))
 		}, nvme("pci-0000:01:00.0-pci-10000:e1:00.0-nvme-1")},
 		"virtio": {func(m machine) {
 			m.disk("vda", m.device(m.pci("01", "virtio-pci"), "virtio1", "virtio", "driver->virtio_blk"), "serial=a/b")
-		}, fleet.FoundDisk{Kind: fleet.DiskSSD, Serial: "a/b", BusPath: "pci-0000:01:00.0", IDs: []string{"virtio-a_b"}}},
+		}, fleet.FoundDisk{Kind: "ssd", Serial: "a/b", BusPath: "pci-0000:01:00.0", IDs: []string{"virtio-a_b"}}},
 		"SATA": {func(m machine) {
 			port := m.pci("01", "ahci") + "/ata8"
 			m.write(port, "ata_port/ata8/port_no=3")

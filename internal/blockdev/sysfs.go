@@ -143,7 +143,8 @@ func (s Scanner) describeAll() (disks []fleet.FoundDisk, err error) {
 	for at, dir := range s.diskDirs() {
 		d, wwid := s.describe(dir)
 		if other, seen := first[wwid]; seen && wwid != "" { // multipathd may not run yet
-			d.Remote, disks[other].Remote = cmp.Or(d.Remote, remoteMultipath), cmp.Or(disks[other].Remote, remoteMultipath)
+			d.Remote = cmp.Or(d.Remote, remoteMultipath)
+			disks[other].Remote = cmp.Or(disks[other].Remote, remoteMultipath)
 		}
 		first[wwid], disks = at, append(disks, d)
 	}

@@ -6,8 +6,8 @@ func DiskDrivers() []string {
 	return []string{
 		"nvme", "vmd", "sd_mod",
 		// SATA and ATA
-		"ahci", "ahci_platform", "ahci_xgene", "ata_piix", "ata_generic", "sata_mv", "sata_nv", "sata_sil", "sata_sil24",
-		"pata_amd", "pata_atiixp",
+		"ahci", "ahci_platform", "ahci_xgene", "ata_piix", "ata_generic", "sata_mv", "sata_nv", "sata_sil",
+		"sata_sil24", "pata_amd", "pata_atiixp",
 		// SAS and RAID controllers
 		"mpt3sas", "mpi3mr", "mptsas", "megaraid_sas", "smartpqi", "hpsa", "aacraid", "arcmsr", "pm80xx", "mvsas",
 		"isci", "hisi_sas_v2_hw", "hisi_sas_v3_hw", "3w_9xxx", "3w_sas",
