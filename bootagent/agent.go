@@ -35,6 +35,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/disksetup"
+	"github.com/samara-hpc/samara/internal/download"
 	"github.com/samara-hpc/samara/internal/erase"
 )
 
@@ -80,6 +81,8 @@ type agent struct {
 
 	inventory inventory
 
+	prefetch prefetch
+
 	healthyFile string                          // exists once the node has passed its health checks
 	allowlist   atomic.Pointer[fleet.Allowlist] // who may take part in the swarm, as a controller last sent it; never nil
 	seeding     *seeding
@@ -105,6 +108,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	a := &agent{log: log, timeline: t, dir: dir, root: stage1.NewRoot, stop: func() {}, seeding: newSeeding(log, t), enrolled: make(chan struct{}), renewNow: make(chan struct{}, 1), health: health{changed: make(chan fleet.HealthChecks, 1)},
 		healthyFile: "/run/samara/healthy"}
 	a.health.wake = make(chan struct{}, 1)
+	a.prefetch.changed, a.prefetch.memory = make(chan struct{}, 1), download.Memory
 	a.faults.machine = machine{root: "/", systemctl: systemctl}
 	a.disks.verify = disksetup.Verify
 	a.allowlist.Store(&fleet.Allowlist{})
@@ -274,6 +278,7 @@ func (a *agent) close() {
 	if c, _ := a.image.current(); c != nil {
 		c.Close()
 	}
+	a.handOverPrefetch()
 	if a.image.file != nil {
 		_ = a.image.file.Close() // verified, or useless
 	}
@@ -295,6 +300,7 @@ func (a *agent) runResident(ctx context.Context, lowPriority bool) {
 			a.log.Warn("cannot lower agent priority", "err", err)
 		}
 	}
+	a.goroutines.Go(func() { a.keepPrefetch(ctx) })
 	client, _ := a.image.current()
 	_ = a.seeding.run(ctx, client, &nodeChecks{})
 	<-ctx.Done()

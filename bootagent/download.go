@@ -28,6 +28,8 @@ type image struct {
 	resume   bool     // the file or the slot may have a part of the image
 	verified bool
 
+	prefetched bool // file is from the boot before, and has no name
+
 	disk   rootDisk
 	placed bool              // placeImage has run
 	cache  *imagecache.Cache // nil unless the node runs in the root mode disk
@@ -105,7 +107,7 @@ func (a *agent) newDownload() *download.Download {
 
 // openImage opens the swarm's port, and returns the image's slot or its file.
 func (a *agent) openImage() (seeder.File, error) {
-	size := a.manifest.Root.Size
+	size := a.manifest.Root.Size - a.adoptPrefetch()
 	if a.image.slot != nil {
 		size = 0
 	}
@@ -135,6 +137,8 @@ func (a *agent) openImage() (seeder.File, error) {
 // createImageFile creates the image file, or empties it unless it is to be resumed.
 func (a *agent) createImageFile() error {
 	switch {
+	case a.image.prefetched:
+		return a.linkPrefetch()
 	case a.image.file != nil && a.image.resume:
 		return nil
 	case a.image.file != nil:

@@ -228,6 +228,7 @@ func (a *agent) report() fleet.Report {
 	report.Image = fleet.ImageRef{Name: a.manifest.Image, Version: a.manifest.Version}
 	report.UserPorts = firstUserPort("/proc/sys/net/ipv4/ip_unprivileged_port_start")
 	report.Files, report.Draining, report.Rebooting = a.files.report(), a.drain.running.Load(), a.rebooting.Load()
+	report.Prefetch = a.prefetch.report(a.seeding.pausedBySettings(), time.Now())
 	report.Health, report.Faults = a.health.snapshot() // last, so that they are not older than the phases and files
 	report.Wipe = a.wiping.report()
 	report.Crash, report.Config, report.Disks = a.crash.text, a.cmdline.Config, a.disks.status()
@@ -265,6 +266,9 @@ func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
 	if a.timeline.hasReached(fleet.PhaseSwitched) {
 		a.files.order(r)
 		a.drainNode(ctx, r.Drain)
+	}
+	if r.Prefetch != nil || !r.Stale { // a controller that lags may not know of the order
+		a.prefetch.order(r.Prefetch)
 	}
 	if _, download := a.image.current(); download != nil {
 		download.SetPeers(r.Peers, r.Origin)

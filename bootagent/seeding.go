@@ -66,6 +66,13 @@ func (s *seeding) paused() pauseState {
 	return s.pause
 }
 
+// pausedBySettings returns why the node uploads no image at all, also none that it prefetches.
+func (s *seeding) pausedBySettings() pauseState {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.pause
+}
+
 // end reports that the node has no image to seed any more.
 func (s *seeding) end(reason string) {
 	s.mu.Lock()

@@ -77,11 +77,7 @@ const agentMemory = 32 << 20 // bytes of RAM left to the agent during the downlo
 // CheckMemory reports whether the RAM can hold an image of that size, in place of reusable bytes of an earlier attempt.
 // Without this check the kernel would kill the agent again and again.
 func CheckMemory(size, reusable int64) error {
-	text, err := os.ReadFile("/proc/meminfo")
-	if err != nil {
-		return fmt.Errorf("read the size of the RAM: %w", err)
-	}
-	total, available, err := parseMeminfo(string(text))
+	total, available, err := Memory()
 	if err != nil {
 		return err
 	}
@@ -92,6 +88,15 @@ func CheckMemory(size, reusable int64) error {
 			"use a smaller image, or add RAM", formatBytes(need), formatBytes(total))
 	}
 	return nil
+}
+
+// Memory returns the size of the RAM, and how much of it is available, in bytes.
+func Memory() (total, available int64, err error) {
+	text, err := os.ReadFile("/proc/meminfo")
+	if err != nil {
+		return 0, 0, fmt.Errorf("read the size of the RAM: %w", err)
+	}
+	return parseMeminfo(string(text))
 }
 
 // parseMeminfo returns MemTotal and MemAvailable of proc_meminfo(5), in bytes.

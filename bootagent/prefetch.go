@@ -1,0 +1,359 @@
+package bootagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/download"
+	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/seeder"
+)
+
+const (
+	prefetchInterval = time.Second     // between checks of the pause and of the free memory
+	prefetchRetry    = 5 * time.Minute // after a failure
+
+	minMemoryMargin = 128 << 20 // see checkRoom
+)
+
+// A prefetch is the image that a node downloads and seeds beside the one that it runs. Its methods may be called from
+// any goroutine.
+type prefetch struct {
+	changed chan struct{}                              // has a value after the order has named another image
+	memory  func() (total, available int64, err error) // download.Memory, or a test's
+
+	mu     sync.Mutex
+	store  fleet.PrefetchStore // "" until the node is ready
+	wanted nextImage           // as a controller last ordered it; zero for none
+	job    *prefetchJob        // nil if there is none; it may be for the order before
+	file   *os.File            // in RAM, with a part of blob or all of it; nil if there is none
+	blob   fleet.Blob
+}
+
+// A nextImage is what an order names.
+type nextImage struct {
+	ref  fleet.ImageRef
+	root fleet.Blob
+}
+
+// A prefetchJob is the work on one order. prefetch.mu guards all but its image.
+type prefetchJob struct {
+	nextImage
+	torrent  []byte             // nil until a controller has sent it
+	download *download.Download // nil while the node is not in the swarm
+	have     int64              // verified bytes, when it was last in the swarm
+	complete bool
+	failure  string // of the last attempt; "" during one
+	stall    string // why the download makes no progress, if it knows
+
+	work     int64     // bytes that download had received or checked at the last report
+	workedAt time.Time // when they last grew
+}
+
+// locked calls f with the lock held.
+func (p *prefetch) locked(f func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f()
+}
+
+// order takes the order of a response, which may be nil.
+func (p *prefetch) order(o *fleet.PrefetchOrder) {
+	var wanted nextImage
+	if o != nil {
+		wanted = nextImage{o.Image, o.Root}
+	}
+	var d *download.Download
+	p.locked(func() {
+		if wanted != p.wanted {
+			p.wanted = wanted
+			select {
+			case p.changed <- struct{}{}:
+			default:
+			}
+		}
+		if j := p.job; j != nil && j.nextImage == wanted {
+			if d = j.download; j.torrent == nil {
+				j.torrent = o.Torrent
+			}
+		}
+	})
+	if d != nil {
+		d.SetPeers(o.Peers, o.Origin)
+	}
+}
+
+// report returns the state of the prefetch of a node that has a pause.
+func (p *prefetch) report(pause pauseState, now time.Time) fleet.PrefetchReport {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r, j := fleet.PrefetchReport{Store: p.store}, p.job
+	if r.Store != "" && pause.ended && (j == nil || !j.complete) {
+		r.Failure = "it has stopped seeding: " + pause.reason
+	}
+	if j == nil {
+		return r
+	}
+	if j.download != nil {
+		progress, inSwarm := j.download.Progress()
+		if inSwarm {
+			r.Swarm, j.have = swarmReport(j.root.Digest, progress), progress.Have
+		}
+		if work := progress.Have + j.download.Checked(); work > j.work {
+			j.work, j.workedAt = work, now
+		}
+	}
+	r.Image, r.WantTorrent = j.ref, j.torrent == nil && !j.complete
+	r.Swarm.Have, r.Swarm.Complete, r.Swarm.Paused, r.Swarm.Ended = j.have, j.complete, pause.reason, pause.ended
+	switch {
+	case j.complete, r.Failure != "":
+	case j.failure != "":
+		r.Failure = j.failure
+	case now.Sub(j.workedAt) > fleet.PrefetchPatience:
+		r.Stalled, r.Failure = true, j.stall
+	}
+	return r
+}
+
+// setFile replaces the file in RAM, and frees the one before.
+func (p *prefetch) setFile(f *os.File, blob fleet.Blob) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.file != nil {
+		_ = p.file.Close() // nobody reads it again
+	}
+	p.file, p.blob = f, blob
+}
+
+// takeFile returns the file in RAM and its blob, and leaves it to the caller. It is nil if there is none.
+func (p *prefetch) takeFile() (*os.File, fleet.Blob) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.file
+	p.file = nil
+	return f, p.blob
+}
+
+// keepPrefetch carries out the orders of controllers until ctx ends. It leaves the file in RAM to the next boot.
+func (a *agent) keepPrefetch(ctx context.Context) {
+	p := &a.prefetch
+	p.locked(func() {
+		if p.store = fleet.PrefetchToRAM; a.image.cache != nil {
+			p.store = fleet.PrefetchToCache
+		}
+	})
+	var running background
+	defer running.stop()
+	for {
+		a.timeline.notify()
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.changed:
+		}
+		running.stop()
+		p.setFile(nil, fleet.Blob{})
+		p.locked(func() {
+			if p.job = nil; p.wanted != (nextImage{}) {
+				j := &prefetchJob{nextImage: p.wanted, workedAt: time.Now()}
+				p.job = j
+				running.replace(ctx, func(ctx context.Context) { a.runPrefetch(ctx, j) })
+			}
+		})
+	}
+}
+
+// runPrefetch makes attempts at a job until ctx ends.
+func (a *agent) runPrefetch(ctx context.Context, j *prefetchJob) {
+	p := &a.prefetch
+	for {
+		err := a.holdImage(ctx, j)
+		if ctx.Err() != nil {
+			return
+		}
+		a.log.Warn("cannot prefetch the next image, retrying later", "image", j.ref, "err", err)
+		p.setFile(nil, fleet.Blob{})
+		p.locked(func() { j.failure, j.have, j.complete = clip(err.Error()), 0, false })
+		a.timeline.notify()
+		if retry.Sleep(ctx, prefetchRetry) != nil {
+			return
+		}
+	}
+}
+
+// holdImage downloads the image of a job while seeding is not paused, and then seeds it. It returns why it gives up.
+func (a *agent) holdImage(ctx context.Context, j *prefetchJob) error {
+	p := &a.prefetch
+	if j.root == a.manifest.Root && a.manifest.Disks.Root != fleet.RootTmpfs {
+		return a.holdOwnImage(ctx, j)
+	}
+	file, resume, err := a.openPrefetch(j.root)
+	if err != nil {
+		return err
+	}
+	p.locked(func() { j.failure, j.workedAt = "", time.Now() })
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	var swarm background
+	defer swarm.stop()
+	for inSwarm := false; ; {
+		var torrent []byte
+		var complete bool
+		p.locked(func() { torrent, complete = j.torrent, j.complete })
+		switch paused := a.seeding.pausedBySettings().reason != ""; {
+		case inSwarm && paused && !complete:
+			swarm.stop()
+			inSwarm = false
+		case !inSwarm && !paused && torrent != nil:
+			d := a.newPrefetchDownload(j, torrent, resume)
+			swarm.replace(ctx, func(ctx context.Context) {
+				if err := a.joinSwarm(ctx, j, d, file); ctx.Err() == nil {
+					fail(err)
+				}
+			})
+			inSwarm, resume = true, true
+		}
+		if inRAM, ok := file.(*os.File); ok {
+			// Half of the margin, so that a node which has just enough does not give up at once.
+			if err := p.checkRoom(j.root.Size, allocated(inRAM), 2); err != nil {
+				return err
+			}
+		} else if complete { // a disk needs no watching
+			<-ctx.Done()
+		}
+		if retry.Sleep(ctx, prefetchInterval) != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// holdOwnImage is holdImage for a version with the same bytes as the one that runs. It needs no room.
+func (a *agent) holdOwnImage(ctx context.Context, j *prefetchJob) error {
+	if own := a.image.file; own != nil {
+		fd, err := unix.FcntlInt(own.Fd(), unix.F_DUPFD_CLOEXEC, 0)
+		if err != nil {
+			return fmt.Errorf("open the image again: %w", err)
+		}
+		a.prefetch.setFile(os.NewFile(uintptr(fd), own.Name()), j.root)
+	}
+	a.prefetch.locked(func() { j.have, j.complete = j.root.Size, true })
+	a.timeline.notify()
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// openPrefetch returns the place for the next image, and whether that may have a part of it.
+func (a *agent) openPrefetch(blob fleet.Blob) (_ seeder.File, resume bool, err error) {
+	if cache := a.image.cache; cache != nil {
+		slot, err := cache.Place(blob, a.manifest.Root.Digest)
+		if err != nil {
+			return nil, false, err
+		}
+		return slot, !slot.Replaces(), nil
+	}
+	if err := a.prefetch.checkRoom(blob.Size, 0, 1); err != nil {
+		return nil, false, err
+	}
+	// A file without a name needs no mount, and its memory is free once it is closed, also if the agent dies.
+	fd, err := unix.MemfdCreate("samara-next-image", unix.MFD_CLOEXEC)
+	if err != nil {
+		return nil, false, fmt.Errorf("create a file in RAM: %w", err)
+	}
+	f := os.NewFile(uintptr(fd), "the next image")
+	a.prefetch.setFile(f, blob)
+	return f, false, nil
+}
+
+// checkRoom returns an error unless the rest of an image, of which RAM holds some bytes, leaves a margin free: a tenth
+// of the RAM and at least minMemoryMargin, divided by a number.
+func (p *prefetch) checkRoom(size, held, divisor int64) error {
+	total, available, err := p.memory()
+	if err != nil {
+		return err
+	}
+	if margin := max(total/10, minMemoryMargin); available-max(size-held, 0) < margin/divisor {
+		// Without the available bytes, which differ: machines that are alike report the same failure.
+		return fmt.Errorf("too little RAM is free for %d MiB and a margin of %d MiB", size>>20, margin>>20)
+	}
+	return nil
+}
+
+// allocated returns the bytes of RAM that a file takes, or 0 if that is not known.
+func allocated(f *os.File) int64 {
+	var stat unix.Stat_t
+	_ = unix.Fstat(int(f.Fd()), &stat)
+	return stat.Blocks * 512
+}
+
+func (a *agent) newPrefetchDownload(j *prefetchJob, torrent []byte, resume bool) *download.Download {
+	return download.New(download.Config{
+		Blob:         j.root,
+		Torrent:      torrent,
+		Controllers:  a.client,
+		MaxRequest:   a.manifest.MaxRequest,
+		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(a.iface.Name), a.manifest.Seeding),
+		Resume:       resume,
+		Logger:       slog.New(slog.DiscardHandler), // its lines are for the console of a boot
+		OnNeedPeers:  a.timeline.notifyNow,
+		OnFirstPiece: func(time.Time) {},
+		OnLastPiece:  func(detail string) { a.log.Info("prefetched the next image: "+detail, "image", j.ref) },
+		OnStall:      func(reason string) { a.prefetch.locked(func() { j.stall = clip(reason) }) },
+	})
+}
+
+// joinSwarm downloads the image of a job, and seeds it until ctx ends. It returns why it has left the swarm.
+func (a *agent) joinSwarm(ctx context.Context, j *prefetchJob, d *download.Download, file seeder.File) error {
+	p := &a.prefetch
+	client, _ := a.image.current()
+	p.locked(func() { j.download, j.work, j.stall = d, 0, "" })
+	defer a.timeline.notify()
+	defer p.locked(func() { j.download, j.complete, j.stall = nil, false, "" })
+	if _, err := d.Run(ctx, client, file); err != nil {
+		return err
+	}
+	defer d.Leave(client)
+	p.locked(func() { j.complete = true })
+	a.timeline.notifyNow() // its drain may be due
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// handOverPrefetch gives the file in RAM to the agent of a soft reboot, or else frees it. The swarm must be closed.
+func (a *agent) handOverPrefetch() {
+	if a.successor != nil {
+		a.successor.prefetch.setFile(a.prefetch.takeFile())
+	}
+	a.prefetch.setFile(nil, fleet.Blob{})
+}
+
+// adoptPrefetch makes the file that the boot before has prefetched the image's, if it is of that image, and frees it
+// otherwise. It returns the bytes of RAM that the image has by that.
+func (a *agent) adoptPrefetch() int64 {
+	f, blob := a.prefetch.takeFile()
+	if f == nil {
+		return 0
+	}
+	if blob != a.manifest.Root || a.image.slot != nil {
+		_ = f.Close() // nobody reads it again
+		return 0
+	}
+	a.image.file, a.image.resume, a.image.prefetched = f, true, true
+	return min(allocated(f), blob.Size)
+}
+
+// linkPrefetch gives an adopted file the name by which it is mounted.
+func (a *agent) linkPrefetch() error {
+	err := os.Symlink(fmt.Sprintf("/proc/self/fd/%d", a.image.file.Fd()), a.imageFile())
+	if err != nil && !errors.Is(err, os.ErrExist) { // from an earlier attempt
+		return fmt.Errorf("name the prefetched image: %w", err)
+	}
+	return nil
+}
