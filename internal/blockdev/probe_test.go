@@ -166,20 +166,22 @@ func TestDirectReadsNeedNoAlignment(t *testing.T) {
 }
 
 func FuzzProbe(f *testing.F) {
-	const edge = 20 << 10 // has both copies of a GPT
-	for _, c := range probeCases(f) {
-		if len(c.disk) == diskSize {
-			f.Add([]byte(c.disk[:edge]), []byte(c.disk[diskSize-edge:]), uint32(diskSize))
-		}
+	const most = 128 << 10 // bytes; every signature has a place in that
+	for at, seed := range map[uint32]string{
+		0: "XFSB", 3: "NTFS    ", 54: "FAT16   ", 510: "\x55\xaa",
+		512: "LABELONE................LVM2 001", 1080: "\x53\xef", 4086: "SWAPSPACE2", 4096: md1At(4096),
+		16 << 10: zfsLabel(), 64 << 10: md090(), 64<<10 + 64: "_BHRfS_M", most - 8192: md1At(most - 8192),
+	} {
+		f.Add([]byte(seed), at, uint32(most))
 	}
-	f.Add(append(make([]byte, 16<<10), zfsLabel()...), []byte{}, uint32(mib))
-	f.Fuzz(func(t *testing.T, head, tail []byte, size uint32) {
-		disk := make(memoryDisk, size%(diskSize+1))
-		copy(disk[max(0, len(disk)-len(tail)):], tail)
-		copy(disk, head)
+	f.Add([]byte("LUKS\xba\xbe\x00\x02"), uint32(0), uint32(100))
+	f.Add([]byte("\x80...\x83..."+number(1)+number(1)+string(make([]byte, 48))+"\x55\xaa"), uint32(446), uint32(most))
+	f.Fuzz(func(t *testing.T, data []byte, at, size uint32) {
+		disk := make(memoryDisk, size%(most+1))
+		copy(disk[min(int(at), len(disk)):], data)
 		got, err := Probe(disk, int64(len(disk)))
 		must(t, err)
-		if got.Type == "" && !isBlank(disk[:min(len(disk), mib)]) {
+		if got.Type == "" && !isBlank(disk) {
 			t.Error("a disk with data is blank")
 		}
 		if strings.ContainsFunc(got.Label+got.UUID, unicode.IsControl) {
