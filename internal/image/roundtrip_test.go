@@ -18,6 +18,7 @@ import (
 
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/rootfs"
+	"github.com/samara-hpc/samara/internal/squashfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -117,6 +118,26 @@ func TestEverythingSurvivesTheRoundTrip(t *testing.T) {
 	}
 	if used := blocks(t, filepath.Join(mounted, "sparse")); used > 1<<20 {
 		t.Errorf("the sparse file takes %d bytes", used)
+	}
+}
+
+func TestAnExportMakesTheSameImage(t *testing.T) {
+	root, store := strangeTree(t), openStore(t)
+	must(t, os.Truncate(filepath.Join(root, "sparse"), 1<<20))
+	tree, err := rootfs.ReadDirectory(t.Context(), root)
+	must(t, err)
+	first, err := Import(t.Context(), store, treeTar(t, tree), Options{Level: 1})
+	must(t, err)
+	file, err := store.Path(t.Context(), first.Root.Digest)
+	must(t, err)
+	packed, err := squashfs.Open(file)
+	must(t, err)
+	defer packed.Close()
+	tree, err = packed.Tree()
+	must(t, err)
+	again, err := Import(t.Context(), store, treeTar(t, readTar(t, treeTar(t, tree))), Options{Level: 1})
+	if err != nil || again.Root != first.Root {
+		t.Errorf("got %v, %v; want the root %v", again.Root, err, first.Root)
 	}
 }
 

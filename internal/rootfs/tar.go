@@ -261,7 +261,9 @@ func (t *Tree) WriteTar(out io.Writer) error {
 	first := map[*File]string{} // name under which a file with several names was written
 	err := t.walk(func(name string, f *File) error {
 		if target, ok := first[f]; ok {
-			return w.WriteHeader(&tar.Header{Typeflag: tar.TypeLink, Name: name, Linkname: target, Format: tar.FormatPAX})
+			h := f.Header(name) // docker and podman give the file the owner, mode and attributes of each of its links
+			h.Typeflag, h.Linkname, h.Size = tar.TypeLink, target, 0
+			return w.WriteHeader(h)
 		}
 		if f.Type != tar.TypeReg {
 			if name == "" {
