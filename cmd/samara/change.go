@@ -312,7 +312,7 @@ func formatDifferences(changed []api.Difference, effects []api.Effect, done bool
 	visible := slices.Clone(changed)
 	for i, d := range visible {
 		visible[i].Fields = fieldsBesideContents(d)
-		if d.Action == "delete" || d.Action == "add" && done {
+		if d.Action == "delete" || d.Action == "add" && (done || d.Kind == fleet.ObjectImage) {
 			visible[i].Fields = nil
 		}
 		if d.Action != "set" && done {

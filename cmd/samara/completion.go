@@ -166,6 +166,16 @@ func imageVersions(ctx context.Context, c *api.Client) ([]string, error) {
 	return found, err
 }
 
+// imageRefs returns the names of images and of their versions.
+func imageRefs(ctx context.Context, c *api.Client) ([]string, error) {
+	names, err := imageNames(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	versions, err := imageVersions(ctx, c)
+	return append(names, versions...), err
+}
+
 // changedObjects returns the objects of the latest changes, as samara history names them.
 func changedObjects(ctx context.Context, c *api.Client) ([]string, error) {
 	entries, err := c.History(ctx, api.HistoryQuery{})

@@ -204,6 +204,7 @@ type fakeController struct {
 	leader string
 	swarm  api.SwarmView // but its Image
 	asking bool          // the unknown machine asks now
+	roots  sync.Map      // []byte by fleet.Digest
 
 	prefetched int64 // bytes that p1 has of its next image
 }
@@ -378,7 +379,7 @@ func (m *fakeController) server() *api.Server {
 	s := api.New(api.Config{Store: m, Journal: m, Status: m.Status, Controllers: m.List,
 		Facts: m.Facts,
 		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
-		Authority: authorityOf, NewKeys: newKeys,
+		Authority: authorityOf, NewKeys: newKeys, OpenRoot: m.OpenRoot,
 		ImageContents: func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
 			return diskcheck.Contents{
 				Programs: map[string]bool{"mkfs.ext4": true, "mkfs.xfs": true, "mkswap": true, "mount": true},

@@ -34,6 +34,7 @@ var arguments = map[string]string{
 	"watch":         "--after 1",
 	"apply":         "-f $WORK/site.yaml",
 	"plan":          "-f $WORK/site.yaml",
+	"image prune":   "--keep 1",
 	"import csv":    "$WORK/more.csv",
 	"context set":   "context --server $SERVER --identity $IDENTITY",
 	"network add":   "data --subnet 10.2.0.0/24",

@@ -427,6 +427,43 @@ them as a fixed version.`,
 	return cmd
 }
 
+func newImageCopy(a *app) *cobra.Command {
+	var o api.ChangeOptions
+	var stage bool
+	cmd := &cobra.Command{
+		Use:     "copy IMAGE[:VERSION] NAME",
+		Aliases: []string{"cp"},
+		Short:   "Copy a version of an image to another image",
+		Long: `Copy a version of an image, by default the current one of each architecture.
+The copy shares the files of the original on the controllers, so it takes no
+time and no space. Deleting one does not affect the other.
+
+If the image NAME exists, the copy becomes its next version and the current one,
+as after an import. With --stage the present version stays current.`,
+		Example: `  samara image copy debian gpu
+  samara image copy testing:7 production --stage`,
+		Args: cobra.ExactArgs(2),
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+			if len(args) == 0 {
+				return a.completeArgs(1, imageRefs)(cmd, args, word)
+			}
+			return a.completeArgs(2, imageNames)(cmd, args, word)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			from, err := parseImage(args[0])
+			if err != nil {
+				return err
+			}
+			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+				return c.CopyImage(ctx, from, api.CopyRequest{To: args[1], Stage: stage}, o)
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&stage, "stage", false, "keep the present version current, so that no node boots the copy yet")
+	changeFlags(cmd, &o)
+	return cmd
+}
+
 func newImageDelete(a *app) *cobra.Command {
 	var o api.ChangeOptions
 	var yes, force bool

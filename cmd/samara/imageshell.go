@@ -231,23 +231,19 @@ func (a *app) openImage(cmd *cobra.Command, ref fleet.ImageRef) (session *chroot
 			err = fmt.Errorf("%w in %s", unix.ENOSPC, dir)
 		}
 	}()
-	root, err := os.OpenFile(dir, unix.O_TMPFILE|os.O_RDWR, 0o600) // it has no name, and nothing is left of it
+	if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+		view, err := c.Image(ctx, fleet.ImageRef{Name: ref.Name})
+		image, ref.Version = view.Image, cmp.Or(ref.Version, view.Current)
+		return err
+	}); err != nil {
+		return nil, image, err
+	}
+	v, _ := image.Version(ref.Version) // the download fails if there is none
+	root, err := a.downloadRoot(cmd, imageVersion{v, ref})
 	if err != nil {
 		return nil, image, err
 	}
 	defer root.Close()
-	progress := a.newProgressBar(cmd)
-	defer progress.close()
-	if err := a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		view, err := c.Image(ctx, fleet.ImageRef{Name: ref.Name})
-		if err != nil {
-			return err
-		}
-		image, ref.Version = view.Image, cmp.Or(ref.Version, view.Current)
-		return c.ImageRoot(ctx, ref, &countingWriter{w: root, progress: progress, step: "download"})
-	}); err != nil {
-		return nil, image, err
-	}
 	session, err = chroot.Open(root, dir, ref.Name)
 	return session, image, err
 }

@@ -49,6 +49,7 @@ func runScripts(t *testing.T, dir string) {
 			"ls":      ls,
 			"mode":    mode,
 			"more":    more,
+			"publish": publish,
 			"status":  status,
 			"swarm":   swarm,
 			"try":     try,

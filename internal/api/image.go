@@ -71,6 +71,21 @@ func (s *Server) promoteImage(ctx context.Context, r *Request, _ None) (Change, 
 	return s.Change(ctx, r, fleet.PromoteImage{Image: ref.Name, Version: ref.Version})
 }
 
+// A CopyRequest names the image that gets a copy; see fleet.CopyImage.
+type CopyRequest struct {
+	To    string `json:"to"`
+	Stage bool   `json:"stage,omitempty"`
+}
+
+// copyImage copies the image or the version in r's path.
+func (s *Server) copyImage(ctx context.Context, r *Request, body CopyRequest) (Change, error) {
+	ref, err := fleet.ParseImageRef(r.PathValue("image"))
+	if err != nil {
+		return Change{}, err
+	}
+	return s.Change(ctx, r, fleet.CopyImage{From: ref, To: body.To, Stage: body.Stage})
+}
+
 // deleteImage removes an image or one version of it. The state knows which nodes would boot it next; which run it now is
 // observed, and is asked here: a version that nodes run is what a rollback goes back to.
 func (s *Server) deleteImage(ctx context.Context, r *Request, _ None) (Change, error) {
@@ -152,6 +167,8 @@ func (c *comparer) affectedNodes(command fleet.Command, changed []Difference, ef
 	switch command := command.(type) {
 	case fleet.DeleteImage:
 		names = c.before.NodesBooting(fleet.ImageRef{Name: command.Image, Version: command.Version})
+	case fleet.CopyImage:
+		names = c.after.NodesBooting(fleet.ImageRef{Name: command.To})
 	case fleet.PromoteImage:
 		names = c.after.NodesBooting(fleet.ImageRef{Name: command.Image, Version: command.Version})
 	}
@@ -259,6 +276,11 @@ func (c *Client) ImageRoot(ctx context.Context, ref fleet.ImageRef, w io.Writer)
 // PromoteImage makes a version of an image the current one. ref must have a version.
 func (c *Client) PromoteImage(ctx context.Context, ref fleet.ImageRef, o ChangeOptions) (Change, error) {
 	return change(ctx, c, promoteImage, None{}, o, ref.String())
+}
+
+// CopyImage copies a version of an image to another image, or the current one of each architecture if from has none.
+func (c *Client) CopyImage(ctx context.Context, from fleet.ImageRef, r CopyRequest, o ChangeOptions) (Change, error) {
+	return change(ctx, c, copyImage, r, o, from.String())
 }
 
 // DeleteImage removes an image, or the version of it that ref names. Unless forced, the error is fleet.ErrInUse if nodes run

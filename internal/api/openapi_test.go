@@ -241,6 +241,8 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"GET /v1/images/{image}/root":         {"/v1/images/debian/root", ""},
 		"POST /v1/images/{image}/import":      {"/v1/images/debian/import", "a tar"},
 		"POST /v1/images/{image}/promote":     {"/v1/images/debian:1/promote?dry_run=1", ""},
+		"POST /v1/images/{image}/copy":        {"/v1/images/debian/copy?dry_run=1", `{"to":"other"}`},
+		"POST /v1/images/prune":               {"/v1/images/prune?dry_run=1", `{"keep":1}`},
 		"DELETE /v1/images/{image}":           {"/v1/images/spare?dry_run=1", ""},
 		"GET /v1/overlays":                    {"/v1/overlays", ""},
 		"GET /v1/overlays/{overlay}/file":     {"/v1/overlays/hosts/file?path=/etc/hosts.ww", ""},

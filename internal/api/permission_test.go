@@ -47,6 +47,8 @@ var whoMay = map[string]string{
 	"GET /v1/images/{image}/root":         "operators",
 	"POST /v1/images/{image}/import":      "operators",
 	"POST /v1/images/{image}/promote":     "operators",
+	"POST /v1/images/{image}/copy":        "operators",
+	"POST /v1/images/prune":               "operators",
 	"DELETE /v1/images/{image}":           "operators",
 	"GET /v1/overlays":                    "viewers",
 	"GET /v1/overlays/{overlay}/file":     "operators",

@@ -118,7 +118,9 @@ func (m *memory) tell(verb, node string) {
 	m.told = append(m.told, verb+" "+node)
 }
 
-func (m *memory) Status() Status { return Status{ID: "head", Leader: "head", Quorum: true} }
+func (m *memory) Status() Status {
+	return Status{ID: "head", Leader: "head", Quorum: true, Uptime: time.Hour}
+}
 
 func (m *memory) List() []ControllerView {
 	c, _ := m.State().Cluster()

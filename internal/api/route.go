@@ -129,6 +129,9 @@ var (
 		query: []string{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, whyParam}}
 	promoteImage = Endpoint[None, Change]{method: http.MethodPost, pattern: "/v1/images/{image}/promote", allow: operators, changes: true,
 		doc: "Make the version that NAME:VERSION names the current one: nodes without a fixed version boot it next."}
+	copyImage = Endpoint[CopyRequest, Change]{method: http.MethodPost, pattern: "/v1/images/{image}/copy",
+		allow: operators, changes: true,
+		doc: "Add the version that NAME:VERSION names, or the current one of each architecture, to another image."}
 	deleteImage = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/images/{image}", allow: operators, changes: true,
 		doc: "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next.", query: []string{forceParam}}
 
@@ -278,7 +281,9 @@ func (s *Server) routes() []route {
 		handle(getRoot, func(w http.ResponseWriter, r *Request) error { return s.serveStream(w, r, s.sendRoot) }),
 		registered(s, ImportImage),
 		on(promoteImage, s.promoteImage),
+		on(copyImage, s.copyImage),
 		on(deleteImage, s.deleteImage),
+		on(pruneImages, s.pruneImages),
 		registered(s, ListOverlays),
 		registered(s, GetOverlayFile),
 		registered(s, ChangeOverlay),

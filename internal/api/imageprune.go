@@ -1,0 +1,70 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/prune"
+)
+
+var pruneImages = Endpoint[PruneRequest, Pruned]{
+	method: http.MethodPost, pattern: "/v1/images/prune", allow: operators, changes: true,
+	doc: "Delete the versions of images that a policy selects, except those that nodes run or may return to.",
+}
+
+// A PruneRequest asks to delete versions of images.
+type PruneRequest struct {
+	prune.Policy
+
+	// Planned and Confirmed are the revision and the deleted versions of a dry run that a user has agreed to. If they
+	// are set, the request fails with fleet.ErrConflict unless that plan still holds.
+	Planned   fleet.Revision   `json:"planned,omitempty"`
+	Confirmed []fleet.ImageRef `json:"confirmed,omitempty"`
+}
+
+// Pruned is the answer to a PruneRequest.
+type Pruned struct {
+	prune.Plan
+	Revision fleet.Revision `json:"revision"` // as in Change
+	DryRun   bool           `json:"dry_run,omitempty"`
+	Warnings []string       `json:"warnings,omitempty"`
+}
+
+func (s *Server) pruneImages(ctx context.Context, r *Request, body PruneRequest) (Pruned, error) {
+	if wait := fleet.ReportsWithin - s.Status().Uptime; wait > 0 {
+		return Pruned{}, fmt.Errorf("%w: this controller has just started, and cannot know yet what nodes run; "+
+			"try again in %s", fleet.ErrUnavailable, wait.Truncate(time.Second)+time.Second)
+	}
+	s.readNewest(ctx, r)
+	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun { // it gets the answer of the first request
+		if before, ok := s.Store.StateAt(outcome.Revision - 1); ok {
+			r.State = before
+		}
+	}
+	plan, err := prune.New(r.State, body.Policy, s.Journal.Boots, s.Now())
+	if err != nil {
+		return Pruned{}, err
+	}
+	command := fleet.PruneImages{Versions: plan.Deleted(), Planned: r.State.Revision()}
+	if body.Planned != 0 {
+		if !slices.Equal(command.Versions, body.Confirmed) {
+			return Pruned{}, fmt.Errorf("the plan %w since it was confirmed; nothing is deleted, "+
+				"so run the command again", fleet.ErrConflict)
+		}
+		command.Planned = min(command.Planned, body.Planned)
+	}
+	if len(command.Versions) == 0 {
+		return Pruned{Plan: plan, Revision: r.State.Revision(), DryRun: r.DryRun}, nil
+	}
+	done, err := s.Change(ctx, r, command)
+	return Pruned{Plan: plan, Revision: done.Revision, DryRun: done.DryRun, Warnings: done.Warnings}, err
+}
+
+// PruneImages deletes the versions of images that a policy selects.
+func (c *Client) PruneImages(ctx context.Context, r PruneRequest, o ChangeOptions) (Pruned, error) {
+	return change(ctx, c, pruneImages, r, o)
+}
