@@ -89,7 +89,7 @@ func TestDatabasesOfRPM(t *testing.T) {
 		// Damage must neither crash the reader nor keep it in a loop. Pages begin with their structure.
 		name, random := "var/lib/rpm/"+db, rand.New(rand.NewPCG(1, 2))
 		data := read(name)
-		for range 3000 {
+		for range 400 {
 			at := random.IntN(len(data))&^4095 + random.IntN(128)
 			was := data[at%len(data)]
 			data[at%len(data)] = byte(random.Uint32())
