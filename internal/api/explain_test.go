@@ -92,7 +92,7 @@ func TestExplainNotesWhatABootDoesNotHeed(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, word := range []string{
-		"stored, not applied by this release: root",
+		"stored, not applied while disks are off: root",
 		"init is /bin/init, and the kernel argument init=/bin/bash says otherwise",
 		"must show the asset key",
 	} {
