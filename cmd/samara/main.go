@@ -207,7 +207,7 @@ func newRoot(e environment) *cobra.Command {
 			newNodeCopy(a), newNodeRename(a), newNodeDelete(a), newNodeUnknown(a), newNodeDiscover(a), newNodeTimeline(a), newNodeRefresh(a), newNodeHold(a, true), newNodeHold(a, false), newNodeHardware(a)),
 		group("profile", "Manage profiles, the settings that nodes share", newProfileAdd(a), newProfileSet(a), newProfileUnset(a), newProfileEdit(a), newProfileList(a),
 			newProfileShow(a), newProfileCopy(a), newProfileRename(a), newProfileDelete(a)),
-		group("disks", "Switch the disk settings and root modes of nodes on or off", newDisksEnable(a), newDisksDisable(a)),
+		group("disks", "Switch disk settings and root modes on or off", newDisksEnable(a), newDisksDisable(a)),
 		newExplain(a),
 		newApply(a), newPlan(a), newExport(a), newHistory(a), newDiff(a), newRollback(a),
 		group("import", "Import nodes from other systems", newImportWarewulf(a), newImportHosts(a), newImportCSV(a)),

@@ -214,8 +214,8 @@ var (
 		doc: "A range of an image's root."}
 	agentSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentSumsPath + "{digest}", allow: nodes,
 		doc: "The sums of the pieces of an image's root; 404 until they are ready.", query: []string{preferParam}}
-	AgentReport = Endpoint[fleet.Report, fleet.ReportResponse]{method: http.MethodPost, pattern: fleet.AgentReportPath, allow: nodes, limit: maxReport,
-		doc: "Report the progress of a boot, and get peers."}
+	AgentReport = Endpoint[fleet.Report, fleet.ReportResponse]{method: http.MethodPost, pattern: fleet.AgentReportPath,
+		allow: nodes, limit: maxReport, doc: "Report the progress of a boot, and get peers."}
 )
 
 // A Stream is an answer of bytes that are not held in memory.

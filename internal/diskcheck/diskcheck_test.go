@@ -82,11 +82,12 @@ func node(t testing.TB, name, fields string) fleet.Node {
 }
 
 func TestChangesAreCheckedByTheReportedDisks(t *testing.T) {
+	const wiped = "scratch=all scratch_wipe=true"
 	for name, c := range map[string]struct{ node, before, after, refusal, warning string }{
 		"blank disks":         {"n1", "", "scratch=nvme", "", ""},
 		"a foreign disk":      {"n1", "", "scratch=all", "sda", ""},
 		"no such disk":        {"n1", "", "scratch=model=X", "matches no disk", ""},
-		"a wipe":              {"n1", "", "scratch=all scratch_wipe=true", "", "DESTROYS DATA; /dev/sda (Z-n1)"},
+		"a wipe":              {"n1", "", wiped, "", "DESTROYS DATA; /dev/sda (Z-n1)"},
 		"unknown disks":       {"new", "", "scratch=all", "", "no disks were reported"},
 		"wrong anywhere":      {"new", "", "swap=1G", "swap has no disk", ""},
 		"a small cache":       {"n1", "", "root=disk cache=nvme cache_size=512M", "too small", ""},
@@ -97,7 +98,7 @@ func TestChangesAreCheckedByTheReportedDisks(t *testing.T) {
 		"broken, other field": {"n1", "scratch=all", "scratch=all rack=r1", "", ""},
 		"broken, other image": {"n1", "scratch=all", "scratch=all image=large", "", ""},
 		"broken, same reason": {"n1", "scratch=hdd", "scratch=hdd root=tmpfs", "", "does not get ready"},
-		"wiped as before":     {"n1", "scratch=all scratch_wipe=true", "scratch=all scratch_wipe=true image=large", "", ""},
+		"wiped as before":     {"n1", wiped, wiped + " image=large", "", ""},
 	} {
 		before := apply(t, newCluster(t), fleet.Put(node(t, "n1", c.before)))
 		change := Change{Before: before, After: apply(t, before, fleet.Put(node(t, c.node, c.after)))}

@@ -44,7 +44,7 @@ type NodeView struct {
 	Files  fleet.OverlayStatus `json:"files,omitzero"`    // which files of overlays it has; none if its agent does not report
 	Found  fleet.Hardware      `json:"found,omitzero"`    // the hardware of its machine when it last booted
 
-	RunningRoot fleet.RootMode `json:"running_root,omitempty"` // the root mode that it runs in, if its agent reports that
+	RunningRoot fleet.RootMode `json:"running_root,omitempty"` // its root mode now, if its agent reports that
 	Stored      []string       `json:"stored,omitempty"`       // settings that are not applied; lists do not have them
 
 	OwnAddress netip.Addr `json:"own_address,omitzero"` // of a node with several interfaces: what its name stands for
