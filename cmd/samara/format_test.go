@@ -43,6 +43,7 @@ var arguments = map[string]string{
 	"node copy":     "n1 n9",
 	"node set":      "n1 --rack r1",
 	"node unset":    "n1 --image",
+	"node wipe":     "n2",
 	"profile copy":  "default other",
 	"profile set":   "default --rack r1",
 	"profile unset": "default --rack",

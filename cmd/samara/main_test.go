@@ -54,6 +54,7 @@ func runScripts(t *testing.T, dir string) {
 			"swarm":   swarm,
 			"try":     try,
 			"watch":   watch,
+			"wiped":   wiped,
 		},
 	})
 }

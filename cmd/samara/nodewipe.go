@@ -50,7 +50,7 @@ With --status, the exit status is 1 if a wipe has failed or was postponed.`,
 		case cancel:
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 				done, err := c.CancelWipe(ctx, joinArgs(args), o)
-				return result{data: done, text: formatCanceledWipe(done)}, err
+				return result{data: done, text: formatCanceledWipe(done, joinArgs(args))}, err
 			})
 		}
 		return a.orderWipe(cmd, api.WipeRequest{Select: joinArgs(args), Serials: serials}, yes, o)
@@ -141,9 +141,10 @@ func formatWipeWarnings(ch api.WipeChange) string {
 	return strings.Join(mapSlice(ch.Warnings, func(w string) string { return "warning: " + w + "\n" }), "")
 }
 
-func formatCanceledWipe(ch api.WipeChange) string {
+func formatCanceledWipe(ch api.WipeChange, selection string) string {
 	if len(ch.Nodes) == 0 {
-		return "no wipe is pending or has failed\n"
+		const text = "no wipe is pending or has failed; samara node wipe %s --status shows the last one\n"
+		return fmt.Sprintf(text, api.ShellWord(selection))
 	}
 	text := fleet.FoldNames(mapSlice(ch.Nodes, func(n api.WipeNode) string { return n.Name })) + ": wipe canceled"
 	if ch.DryRun {
@@ -174,16 +175,13 @@ func (a *app) showWipes(cmd *cobra.Command, selection string) error {
 		}
 	}
 	if len(failed) > 0 {
-		return fmt.Errorf("disks of %s were not erased; samara problem list has what to do", fleet.NodeRange(failed))
+		return fmt.Errorf("disks of %s were not erased; samara status shows what to do", fleet.NodeRange(failed))
 	}
 	return nil
 }
 
 // formatWipes returns a row for each disk, and below them what does not fit into a row.
 func formatWipes(all []wipe.Status) string {
-	if len(all) == 0 {
-		return "no wipe was ordered\n"
-	}
 	t := table{head: []string{"NODE", "SERIAL", "STATE", "METHOD", "TOOK", "TIME", "ORDERED BY"}}
 	var notes strings.Builder
 	for _, s := range all {
@@ -197,7 +195,8 @@ func formatWipes(all []wipe.Status) string {
 					state, took = wipe.Wiped, span(time.Duration(erased.Seconds)*time.Second)
 				}
 			}
-			t.add(orDashes(s.Node, d.Serial, string(state), method, took, at.Local().Format(time.DateTime), s.Author)...)
+			when := at.Local().Format(time.DateTime)
+			t.add(orDashes(s.Node, d.Serial, string(state), method, took, when, s.Author)...)
 		}
 		if s.Reason != "" {
 			fmt.Fprintf(&notes, "%s: %s: %s\n", s.Node, s.State, s.Reason)

@@ -42,9 +42,9 @@ type WipeChange struct {
 
 // A WipeNode is a node of a WipeChange. Only an order has its disks.
 type WipeNode struct {
-	Name  string        `json:"name"`
-	Disks []wipe.Choice `json:"disks,omitempty"`
-	Seen  time.Time     `json:"seen,omitzero"` // when it last found them so
+	Name  string            `json:"name"`
+	Disks []wipe.DiskChoice `json:"disks,omitempty"`
+	Seen  time.Time         `json:"seen,omitzero"` // when it last found them so
 }
 
 func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipe.Status, err error) {
@@ -57,10 +57,16 @@ func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipe.St
 		}
 	}
 	all = []wipe.Status{}
+	var without []string
 	for _, name := range names {
 		if w, ok := r.State.Wipe(name); ok {
 			all = append(all, wipe.StatusOf(w, s.Journal.Present(name)))
+		} else {
+			without = append(without, name)
 		}
+	}
+	if len(without) > 0 {
+		r.warnings = append(r.warnings, fleet.NodeRange(without)+": no wipe was ordered")
 	}
 	return all, err
 }

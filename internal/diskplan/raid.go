@@ -126,7 +126,7 @@ func (p *planner) checkNoDiskLost(r fleet.RAID, members []*device) error {
 			}
 			if present < had.Members {
 				return fmt.Errorf("the array on %s had %d members, and only %d are there; bring back or replace the "+
-					"missing disk, or run samara node wipe to start again with fewer", m.disk, had.Members, present)
+					"missing disk, or start again with fewer after samara node wipe", m.disk, had.Members, present)
 			}
 		}
 	}

@@ -98,8 +98,8 @@ func nvmeController(d fleet.FoundDisk) string {
 	return d.Name[:strings.LastIndex(d.Name, "n")]
 }
 
-// A Choice is a disk of a node, and whether an order erases it.
-type Choice struct {
+// A DiskChoice is a disk of a node, and whether an order erases it.
+type DiskChoice struct {
 	fleet.WipeDisk
 	Name    string `json:"name"`               // in the kernel when the node reported it; of all its namespaces
 	LeftOut string `json:"left_out,omitempty"` // why it is not erased; "" if it is
@@ -108,10 +108,10 @@ type Choice struct {
 
 // Choose returns all disks of a node. If confirmed is nil, it chooses those that can be erased and are not removable.
 // Otherwise it chooses those that can be erased and whose serial numbers are confirmed.
-func Choose(found fleet.DiskInventory, confirmed map[string]bool) []Choice {
-	all := []Choice{}
+func Choose(found fleet.DiskInventory, confirmed map[string]bool) []DiskChoice {
+	all := []DiskChoice{}
 	for _, d := range Drives(found) {
-		c := Choice{WipeDisk: d.Disk(), Name: d.Names(), LeftOut: d.obstacle(), Local: d.isLocal()}
+		c := DiskChoice{WipeDisk: d.Disk(), Name: d.Names(), LeftOut: d.obstacle(), Local: d.isLocal()}
 		switch {
 		case c.LeftOut != "" || confirmed[c.Serial]:
 		case d[0].Removable:
@@ -125,7 +125,7 @@ func Choose(found fleet.DiskInventory, confirmed map[string]bool) []Choice {
 }
 
 // Skipped describes the local disks among some that keep their data.
-func Skipped(all []Choice) (texts []string) {
+func Skipped(all []DiskChoice) (texts []string) {
 	for _, c := range all {
 		if c.Local && c.LeftOut != "" {
 			texts = append(texts, strings.TrimSpace(c.Name+" "+c.Serial)+": "+c.LeftOut)

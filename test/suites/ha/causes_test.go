@@ -295,6 +295,21 @@ var causes = map[problem.Code]cause{
 			x.fixes(t, "samara node disks diskless")
 			x.fixes(t, "samara reboot diskless", "--yes")
 		}},
+	"wipe-failed": {in: nodeScene, node: "rented",
+		make: func(t *testing.T, x *trial) {
+			m := x.boot(t, func(r *fleet.Report) {
+				r.Disks.Inventory = "1"
+				r.Inventory = &fleet.DiskInventory{Disks: []fleet.FoundDisk{{Name: "sda", Serial: "A"}}}
+			})
+			x.samara(t, "node", "wipe", x.node, "--serial", "A")
+			c := x.voters[0].Client()
+			defer c.Close()
+			all, err := c.Wipes(t.Context(), x.node)
+			must(t, err)
+			result := &fleet.WipeResult{At: time.Now(), Disks: []fleet.ErasedDisk{{Serial: "A", Failure: "I/O error"}}}
+			m.set(func(r *fleet.Report) { r.Wipe = &fleet.WipeReport{Order: all[0].ID, Result: result} })
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node wipe rented --cancel") }},
 	"swarm-blocked": {in: nodeScene, node: "walled",
 		make: bootsWith(func(r *fleet.Report) { r.Swarm.FromHTTPS, r.Swarm.FromOrigin = r.Swarm.FromOrigin, 0 }),
 		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara reboot walled", "--yes") }},

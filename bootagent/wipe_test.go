@@ -1,0 +1,57 @@
+package bootagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/erase"
+)
+
+func TestWipeErasesDisksTogetherAndFailsIfOneDoes(t *testing.T) {
+	a := newAgent(slog.New(slog.DiscardHandler), t.TempDir())
+	a.timeline.reach(fleet.PhaseManifest, "n1")
+	a.manifest.Wipe = &fleet.WipeOrder{ID: "w1", Current: true, Disks: []fleet.WipeDisk{{Serial: "A"}, {Serial: "B"}}}
+	var begun sync.WaitGroup
+	begun.Add(2)
+	a.wiping.erase = func(_ context.Context, devices []erase.Device, progress erase.Progress) (string, error) {
+		progress("overwrite", 7)
+		begun.Done()
+		begun.Wait()
+		if r := a.report(); r.Wipe.Progress != 2 || !strings.HasSuffix(r.Phases[0].Detail, " overwrite 7%") {
+			t.Errorf("got the report %+v with %+v, want the progress", r.Wipe, r.Phases)
+		}
+		if len(devices) == 1 {
+			return "", errors.New("broken")
+		}
+		return "nvme-format", nil
+	}
+	changed, err := a.wipeDisks(t.Context(), fleet.DiskInventory{Disks: []fleet.FoundDisk{
+		{Name: "nvme0n1", Serial: "A"}, {Name: "nvme0n2", Serial: "A"}, {Name: "sda", Serial: "B"}, {Name: "sdb"},
+	}})
+	result := a.report().Wipe.Result
+	got := fmt.Sprintln(changed, err, result.Disks[0].Method, result.Skipped)
+	if want := "true wipe failed: disk B: broken nvme-format [sdb: no serial number]\n"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestNodeDoesNotUseItsDisksUnlessItsWipeSucceeds(t *testing.T) {
+	for want, order := range map[string]fleet.WipeOrder{
+		"wipe failed: earlier":       {ID: "w1", Failure: "earlier"},
+		"wipe postponed: disk A has": {ID: "w1", Disks: []fleet.WipeDisk{{Serial: "A", Fingerprint: "other"}}},
+		"wipe failed: disk B: the":   {ID: "w1", Disks: []fleet.WipeDisk{{Serial: "B"}}, Current: true},
+	} {
+		a := newAgent(slog.New(slog.DiscardHandler), t.TempDir())
+		a.manifest.Wipe, a.wiping.erase = &order, nil
+		found := fleet.DiskInventory{Disks: []fleet.FoundDisk{{Name: "sda", Serial: "A"}}}
+		if changed, err := a.wipeDisks(t.Context(), found); changed || !strings.HasPrefix(fmt.Sprint(err), want) {
+			t.Errorf("got %t, %v; want %q", changed, err, want)
+		}
+	}
+}
