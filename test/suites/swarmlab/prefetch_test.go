@@ -4,6 +4,7 @@ package swarmlab
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -44,8 +45,10 @@ func TestPrefetch(t *testing.T) {
 	_, err = at.WaitBoot(h.ctx, h.Nodes[0].ID, func(b fleet.Boot) bool { return b.Prefetch.Image.IsZero() })
 	h.must(err)
 
-	for _, version := range []string{":1", ":2"} { // the page calls its image so
-		_, err = at.Run(h.ctx, "image", "copy", imageName+version, "debian")
+	tar := filepath.Join(t.TempDir(), "debian.tar")
+	h.must(WriteRootfs(tar, 1<<20, seed))
+	for range 2 { // the page prefetches debian:2
+		_, err = at.Run(h.ctx, "image", "import", tar, "debian")
 		h.must(err)
 	}
 	_, err = at.RunPage("disks.md#Bring the next image before the reboot", t.Logf)
