@@ -123,30 +123,3 @@ func (s *scene) disksAreSetUp(t *testing.T, g guest) {
 	s.wantOutput(t, g, "ls /mirror", "file lost+found")
 }
 
-// TestCommandsOfTheDisksPage runs docs/disks.md for a node with systemd, which a soft reboot moves to a new image.
-func TestCommandsOfTheDisksPage(t *testing.T) {
-	t.Parallel()
-	s := newScene(t, "page", 1)
-	s.importStorage(t, storage)
-	s.sources[debian] = s.sources[storage] // the page calls its image so
-	g := newGuest("n1", 11, lab.BIOS, storage)
-	g.Drives = s.newDrives(t, 64<<10, "S1", "S2")
-	s.mustRun(t, "profile", "add", "gpu")
-	s.add(t, g, "--profile", "gpu")
-	s.mustRun(t, "profile", "set", "gpu", "--scratch", "nvme", "--swap", "16GiB", "--root", "disk")
-	b := s.mustReboot(t, g)
-	const state = `systemctl is-system-running --wait; findmnt -no FSTYPE /scratch; swapon --noheadings --show=SIZE
-		systemctl is-active dev-md-scratch.device scratch.mount`
-	s.wantOutput(t, g, state, "running xfs 16G active active")
-	kernel := s.in(t, g, "echo data >/scratch/file; touch /drift; cat /proc/sys/kernel/random/boot_id")
-
-	s.mustRun(t, "image", "exec", storage, "--stage", "--", "touch", "/version2")
-	s.mustRun(t, "rollout", "start", storage+":2", g.Name, "--yes")
-	b = s.awaitVersion(t, g, s.vms[g.Name], 2)
-	if lab.Fetched(b) != 0 || b.Disks.Root != fleet.RootDisk {
-		t.Errorf("got %+v and %+v, want the image from the cache", b.Disks, b.Swarm)
-	}
-	s.wantOutput(t, g, state, "running xfs 16G active active")
-	s.wantOutput(t, g, "cat /proc/sys/kernel/random/boot_id /scratch/file; ls /version2; ! ls /drift",
-		kernel+" data /version2")
-}

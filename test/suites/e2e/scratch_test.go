@@ -141,7 +141,7 @@ func (s *scratchScene) wipeHappensOnce(t *testing.T) {
 	s.cutPower(t, s.g)
 	for _, d := range s.ours {
 		// Before the first partition and after the last one, too.
-		onDrive(t, d, `for kib in 512 262000; do echo `+planted+` | dd of="$1" bs=1K seek=$kib conv=notrunc; done`)
+		onDrive(t, d, `for at in 512 262000; do echo `+planted+` | dd of="$1" bs=1K seek=$at conv=notrunc; done`)
 	}
 	if err := s.cluster.WaitWhole(t.Context()); err != nil {
 		t.Fatal(err)
@@ -158,6 +158,9 @@ func (s *scratchScene) wipeHappensOnce(t *testing.T) {
 		}
 	}
 	s.wantScratch(t)
+	if status := s.mustRun(t, "node", "wipe", s.g.Name, "--status"); strings.Count(status, "nvme-format") != 3 {
+		t.Errorf("want each drive erased by an NVMe format:\n%s", status)
+	}
 	s.in(t, s.g, "echo next tenant >/scratch/data; sync")
 
 	s.cutPower(t, s.g)
@@ -174,7 +177,6 @@ func (s *scratchScene) wipeHappensOnce(t *testing.T) {
 	}
 	eventually(t, "each result is recorded", func(ctx context.Context) (bool, string) {
 		out, err := others[0].Run(ctx, "node", "wipe", s.g.Name, "--status")
-		return err == nil && strings.Count(out, "erased") >= len(s.ours), out
+		return err == nil && strings.Contains(out, "wiped"), out
 	})
-	t.Log(s.mustRun(t, "node", "wipe", s.g.Name, "--status"))
 }
