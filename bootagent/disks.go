@@ -188,9 +188,9 @@ func (a *agent) partitionDisks(ctx context.Context, loadDrivers func()) error {
 		if t.Write {
 			a.log.Info("disks: writing the partition table of " + deviceName("/dev/"+t.Disk.Name, t.Disk.Serial))
 		}
-		switch err := disksetup.Partition(ctx, diskplan.Plan{Tables: []diskplan.Table{t}}); {
+		switch err := disksetup.Partition(ctx, t); {
 		case err == nil:
-		case !holdsOnlyRoot(t):
+		case !t.HoldsOnlyRoot():
 			return err
 		default:
 			a.dropCache(err.Error())
@@ -205,13 +205,6 @@ func deviceName(path, serial string) string {
 		return path
 	}
 	return path + " (serial " + serial + ")"
-}
-
-// holdsOnlyRoot reports whether a disk is there for the root mode disk alone.
-func holdsOnlyRoot(t diskplan.Table) bool {
-	return len(t.Partitions) > 0 && !slices.ContainsFunc(t.Partitions, func(p fleet.FoundPartition) bool {
-		return p.Label != fleet.CacheLabel && p.Label != fleet.WritableLabel
-	})
 }
 
 // summarize returns the number of disks, and that of a plan's steps by action: "2 found, keep 4, mount 1".

@@ -165,6 +165,7 @@ func nextBoot(f diskcheck.Forecast, enabled bool) (t table) {
 			add("", diskcheck.DescribeStep(step))
 		}
 	}
+	add("  UNSTABLE", f.Unstable)
 	if f.Refusal != "" {
 		add("  REFUSED", f.Refusal)
 		add("", "no disk is changed, and the node does not get ready")

@@ -49,6 +49,9 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 				refused.add(Refused, f, reason)
 			}
 		}
+		if strict && f.shifted && f.Unstable != before.plan(name, old).Unstable {
+			refused.add(Refused, f, f.Unstable)
+		}
 		if len(refused.notes) > 0 {
 			continue
 		}
@@ -66,7 +69,7 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 
 // without returns f without the risks that an earlier forecast has as well.
 func (f Forecast) without(was Forecast) Forecast {
-	f.UsesDisks = false // if its disks are unknown, they were so before
+	f.UsesDisks, f.Unstable = false, "" // neither depends on the image
 	if f.destruction() == was.destruction() {
 		f.Steps = nil
 	}

@@ -93,6 +93,7 @@ func TestChangesAreCheckedByTheReportedDisks(t *testing.T) {
 		"a small cache":       {"n1", "", "root=disk cache=nvme cache_size=512M", "too small", ""},
 		"a larger image":      {"n1", "root=disk cache=nvme", "root=disk cache=nvme image=large", "too small", ""},
 		"a missing program":   {"n1", "", "scratch=nvme image=other", "", "mkfs.xfs (package xfsprogs)"},
+		"a kernel name":       {"n1", "", "scratch=/dev/nvme1n1 scratch_wipe=true", "", "may be another disk"},
 		"a missing module":    {"n1", "scratch=nvme", "scratch=nvme image=other", "", "modules raid0 of kernel 6.12"},
 		"broken, and renamed": {"n2", "swap=1G", "swap=1G", "", "swap has no disk"},
 		"broken, other field": {"n1", "scratch=all", "scratch=all rack=r1", "", ""},
@@ -114,6 +115,53 @@ func TestChangesAreCheckedByTheReportedDisks(t *testing.T) {
 		if warnings, err = machines(2).Check(t.Context(), change); err != nil ||
 			!strings.Contains(strings.Join(warnings, "\n"), c.refusal) {
 			t.Errorf("%s, lenient: got %q, %v; want a warning with %q", name, warnings, err, c.refusal)
+		}
+	}
+}
+
+func TestWipeOfAKernelName(t *testing.T) {
+	for _, c := range []struct{ disks, device, want string }{ // a remote disk has a star
+		{"sda nvme0n1", "/dev/sda", ""},
+		{"sda sdb*", "/dev/sda", ""},
+		{"sda* sdb*", "/dev/sdb", ""},
+		{"sda sdb", "/dev/disk/by-path/sdb", ""},
+		{"sda sdb sdaa*", "/dev/sdb", "warning"},
+		{"sda sdb* sdc", "/dev/sdb", "refusal"},
+		{"sda* sdb sdc", "/dev/sdb1", "refusal"},
+	} {
+		var found fleet.DiskInventory
+		for _, text := range strings.Fields(c.disks) {
+			name, isRemote := strings.CutSuffix(text, "*")
+			d := fleet.FoundDisk{Name: name, BusPath: name, Size: 4e12, Remote: map[bool]string{true: "iSCSI"}[isRemote]}
+			found.Disks = append(found.Disks, d)
+		}
+		s := Source{Inventory: func(string) (fleet.DiskInventory, time.Time, bool) { return found, time.Time{}, true }}
+		n, wipe := node(t, "n1", ""), true
+		n.Filesystems = []fleet.Filesystem{{Device: c.device, Format: "xfs", Wipe: &wipe}}
+		before := newCluster(t)
+		change := Change{Before: before, After: apply(t, before, fleet.Put(n)), Nodes: []string{"n1"}}
+		warnings, err := s.Check(t.Context(), change)
+		got := ""
+		if err != nil {
+			got = "refusal"
+		} else if len(warnings) > 0 {
+			got = "warning"
+		}
+		if got != c.want || got != "" && !strings.Contains(fmt.Sprint(warnings, err), "may be another disk") {
+			t.Errorf("%s among %s: got %q, %v; want %q", c.device, c.disks, warnings, err, c.want)
+		}
+	}
+}
+
+func TestWritableLayerTakesEitherFilesystem(t *testing.T) {
+	state := apply(t, newCluster(t), fleet.Put(node(t, "n1", "root=disk cache=nvme")))
+	for format, lacks := range map[string]bool{"ext4": false, "xfs": false, "btrfs": true} {
+		s := machines(1)
+		s.Contents = func(context.Context, fleet.ImageVersion) (Contents, error) {
+			return Contents{map[string]bool{"mkfs." + format: true}, map[string]bool{format: true}}, nil
+		}
+		if got := s.Forecasts(t.Context(), state, []string{"n1"})[0].Lacks; (got != "") != lacks {
+			t.Errorf("an image with only %s: got %q", format, got)
 		}
 	}
 }

@@ -36,6 +36,9 @@ type Forecast struct {
 	Refusal   string          `json:"refusal,omitempty"`  // why it changes no disk, and does not get ready
 	Fallback  string          `json:"fallback,omitempty"` // why it runs in RAM, although Root is disk
 	Lacks     string          `json:"lacks,omitempty"`    // what must be installed in its image
+	Unstable  string          `json:"unstable,omitempty"` // why a wipe setting may hit another disk than Steps have
+
+	shifted bool // whether remote disks are the reason for Unstable
 }
 
 // An input is what the configuration gives to the next boot of a node.
@@ -122,6 +125,7 @@ func (f *forecaster) plan(node string, in input) Forecast {
 	found, seen, known := f.Inventory(node)
 	if known {
 		one.Found, one.Seen = &found, seen
+		one.Unstable, one.shifted = unstableName(in.layout, found)
 	}
 	if w, ok := f.state.Wipe(node); ok && w.IsOpen() && w.Result == nil {
 		for _, d := range w.Disks {

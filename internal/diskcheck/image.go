@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/diskplan"
 	"github.com/samara-hpc/samara/internal/kmod"
 )
@@ -61,16 +62,6 @@ func (f *forecaster) lacking(ctx context.Context, in input) string {
 	return text
 }
 
-func describeProgram(p diskplan.Program) string {
-	switch {
-	case p.EL == "":
-		return p.Name
-	case p.EL == p.Debian && p.EL == p.SUSE:
-		return fmt.Sprintf("%s (package %s)", p.Name, p.EL)
-	}
-	return fmt.Sprintf("%s (package %s; on Debian %s, on SUSE %s)", p.Name, p.EL, p.Debian, p.SUSE)
-}
-
 func (f *forecaster) findLacking(ctx context.Context, in input) string {
 	has, err := f.Contents(ctx, in.of)
 	if err != nil {
@@ -79,8 +70,12 @@ func (f *forecaster) findLacking(ctx context.Context, in input) string {
 	var lacks []string
 	for _, p := range diskplan.Programs(in.layout) {
 		if !has.Programs[p.Name] {
-			lacks = append(lacks, describeProgram(p))
+			lacks = append(lacks, p.String())
 		}
+	}
+	canUse := func(format string) bool { return has.Programs[diskplan.FormatProgram(format)] && has.Modules[format] }
+	if in.layout.Root == fleet.RootDisk && !canUse("ext4") && !canUse("xfs") { // for the writable layer
+		lacks = append(lacks, "mkfs.ext4 (package e2fsprogs) or mkfs.xfs (package xfsprogs) with its kernel module")
 	}
 	modules := slices.DeleteFunc(diskplan.Modules(in.layout), func(m string) bool { return has.Modules[kmod.Name(m)] })
 	if len(modules) > 0 {

@@ -16,6 +16,7 @@ type Kind string
 // The kinds of notes.
 const (
 	Destroys Kind = "destroys" // data is lost
+	Unstable Kind = "unstable" // a wipe setting names a disk by a kernel name that another one may get
 	Refused  Kind = "refused"  // no disk is changed, and the node does not get ready
 	Unknown  Kind = "unknown"  // the node has not reported its disks
 	Lacks    Kind = "lacks"    // the image lacks a program or a module
@@ -26,7 +27,7 @@ const (
 )
 
 // kinds are the kinds of notes, the gravest first.
-var kinds = [...]Kind{Destroys, Refused, Unknown, Lacks, Fallback, Root, SetUp, Unused}
+var kinds = [...]Kind{Destroys, Unstable, Refused, Unknown, Lacks, Fallback, Root, SetUp, Unused}
 
 // A Note is one thing that the next boot does on some nodes.
 type Note struct {
@@ -81,6 +82,9 @@ func (s *summary) addRisks(f Forecast) {
 	if lost := f.destruction(); lost != "" {
 		s.add(Destroys, f, "the next boot DESTROYS DATA; "+lost)
 	}
+	if f.Unstable != "" {
+		s.add(Unstable, f, f.Unstable)
+	}
 	if f.Refusal != "" {
 		s.add(Refused, f, "the next boot changes no disk, and does not get ready: "+f.Refusal)
 	} else if f.UsesDisks && f.Found == nil {
@@ -111,7 +115,7 @@ func Summarize(all []Forecast, enable bool) []Note {
 		switch {
 		case f.UsesDisks && !enable:
 			s.add(Unused, f, "the next boot sets up no disk, scratch or swap; the data stays on the disks")
-		case len(f.Steps) > 0 && f.destruction() == "":
+		case len(f.Steps) > 0 && f.destruction() == "" && f.Unstable == "":
 			s.add(SetUp, f, "the next boot sets up the disks, and destroys no data")
 		}
 	}

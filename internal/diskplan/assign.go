@@ -223,7 +223,7 @@ func (p *planner) cacheWants(d *disk) ([]want, error) {
 	return slices.DeleteFunc(wants, func(w want) bool { return declares(p.layout, w.Label) }), nil
 }
 
-// assignShare puts partitions on one of the disks that a selector matches. It prefers a disk that loses no data by it,
+// assignShare puts partitions on one of the disks that a selector matches. It prefers a disk on which no data moves,
 // then the one that has the partition with that label, then the one with the least on it.
 func (p *planner) assignShare(setting, selector, label string, wantsOn func(*disk) ([]want, error)) error {
 	disks, missing, err := p.match(setting, selector)
@@ -244,6 +244,9 @@ func (p *planner) assignShare(setting, selector, label string, wantsOn func(*dis
 		if err == nil {
 			a, err = d.arrange(wants, p.keepsCache)
 		}
+		if err == nil {
+			err = p.checkDisplacesNoData(a, label)
+		}
 		if err != nil {
 			refusal = cmp.Or(refusal, err)
 			continue
@@ -261,5 +264,23 @@ func (p *planner) assignShare(setting, selector, label string, wantsOn func(*dis
 		return fmt.Errorf("%s: %w", setting, refusal)
 	}
 	best.wants = bestWants
+	return nil
+}
+
+// checkDisplacesNoData refuses an arrangement that drops data only to make room for a share, also with wipe_table:
+// otherwise a share whose disk is dead or late would destroy a healthy one.
+func (p *planner) checkDisplacesNoData(a arrangement, label string) error {
+	d := a.disk
+	without, _ := d.arrange(d.wants, p.keepsCache) // what fits with the share fits without it
+	for _, old := range a.dropped {
+		v := d.partition(old)
+		w, _ := a.wantFor(old)
+		formats := func(f fleet.Filesystem) bool { return wipes(f) && v.backs(f.Device) }
+		if !d.isEmpty(old) && !slices.Contains(without.dropped, old) && !w.emptied &&
+			!slices.ContainsFunc(p.layout.Filesystems, formats) {
+			return fmt.Errorf("%s has %w for the partition %s unless %s loses its data; "+
+				"choose another disk, or run samara node wipe", d, errNoRoom, label, describeEntry(old))
+		}
+	}
 	return nil
 }

@@ -137,14 +137,11 @@ func ProgramDirs() []string {
 	return []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
 }
 
-// Programs returns the programs that a layout may need, by name.
+// Programs returns the programs that the arrays and filesystems of a layout may need, by name.
 func Programs(l fleet.DiskLayout) []Program {
 	var names []string
 	if len(l.RAID) > 0 {
 		names = append(names, "mdadm")
-	}
-	if l.Root == fleet.RootDisk {
-		names = append(names, FormatProgram(writableFormat(l)))
 	}
 	for _, f := range l.Filesystems {
 		if !mayBeLocal(l, f.Device) {
@@ -212,14 +209,12 @@ func programs(names []string) []Program {
 	return all
 }
 
-// Modules returns the kernel modules that a layout may need, by name. A kernel may have them built in.
+// Modules returns the kernel modules that the arrays and filesystems of a layout may need, by name. A kernel may have
+// them built in.
 func Modules(l fleet.DiskLayout) []string {
 	var names []string
 	for _, r := range l.RAID {
 		names = append(names, levelOf(r))
-	}
-	if l.Root == fleet.RootDisk {
-		names = append(names, writableFormat(l))
 	}
 	for _, f := range l.Filesystems {
 		if mayBeLocal(l, f.Device) && f.Format != formatSwap && mountsEarly(f) {
@@ -227,14 +222,6 @@ func Modules(l fleet.DiskLayout) []string {
 		}
 	}
 	return sortedSet(names)
-}
-
-// writableFormat returns the filesystem to ask of an image for the root mode disk, whose writable layer may be either.
-func writableFormat(l fleet.DiskLayout) string {
-	if slices.ContainsFunc(l.Filesystems, func(f fleet.Filesystem) bool { return f.Format == "xfs" }) {
-		return "xfs"
-	}
-	return "ext4"
 }
 
 func sortedSet(names []string) []string {

@@ -95,6 +95,34 @@ func (v *device) hasPath(path string) bool {
 		isPart && v.disk.HasPath(disk)
 }
 
+// backs reports whether v has a path, or is a member of the array with that path.
+func (v *device) backs(path string) bool {
+	return v.hasPath(path) || v.content.Type == fleet.ContentRAID && path == fleet.RAID{Name: v.content.Label}.Device()
+}
+
+// lose records that the plan erases or removes v, with its partitions.
+func (p *planner) lose(v device) {
+	p.lost = append(p.lost, v)
+	if v.isDisk() {
+		for _, old := range v.disk.Partitions {
+			p.lost = append(p.lost, *v.disk.partition(old))
+		}
+	}
+}
+
+// checkNotLost refuses to erase the data at a declared path, unless a successor on the same disk gets that path.
+func (p *planner) checkNotLost(path string, successors []*device) error {
+	for _, v := range p.lost {
+		if !v.isBlank() && v.backs(path) &&
+			!slices.ContainsFunc(successors, func(s *device) bool { return s.disk == v.disk }) {
+			return fmt.Errorf("%s holds %s, which a wipe setting would erase although %s is declared; "+
+				"choose other disks for that setting, declare the partition in disks, or remove the entry",
+				&v, v.holds(), path)
+		}
+	}
+	return nil
+}
+
 // take reserves v for one user.
 func (v *device) take(user string) error {
 	rivals := []*device{v}

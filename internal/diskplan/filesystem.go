@@ -45,7 +45,13 @@ func (p *planner) planFilesystem(f fleet.Filesystem) error {
 	}
 	if len(found) == 0 || found[0].disk != nil && found[0].disk.Remote != "" || namesContent(f) && found[0].user != "" {
 		p.step(&device{Device: Device{Path: f.Device}}, Skip, false, "leave it to fstab, and never format it")
-		return nil
+		makesIt := func(o fleet.Filesystem) bool {
+			return !namesContent(o) && o.Format != "" && (f.Device == byLabel+o.Label || f.Device == byUUID+o.UUID)
+		}
+		if slices.ContainsFunc(p.layout.Filesystems, makesIt) {
+			return nil
+		}
+		return p.checkNotLost(f.Device, nil)
 	}
 	v := found[0]
 	if v.disk != nil && v.disk.Failure != "" {
@@ -84,11 +90,13 @@ func (p *planner) planFormat(volume *Volume, v *device) (err error) {
 		p.step(v, Keep, false, "keep %s with its data", cmp.Or(f.Format, "the filesystem"))
 		return nil
 	}
-	isOurSwap := v.entry.Label == fleet.SwapLabel && v.disk.IsOurs() && f.Format == formatSwap
-	if volume.Make, err = needsFormat(f, v); err != nil && !isOurSwap {
+	// Our swap is made at each boot, since its header is valid for one page size only. So it needs no mark.
+	isOurSwap := v.entry.Label == fleet.SwapLabel && len(v.Marks) > 0 && f.Format == formatSwap
+	if isOurSwap {
+		volume.Make, volume.Marks = true, nil
+	} else if volume.Make, err = needsFormat(f, v); err != nil {
 		return err
 	}
-	volume.Make = volume.Make || err != nil
 	if !volume.Make {
 		p.step(v, Keep, false, "keep %s", v.holds())
 		return nil

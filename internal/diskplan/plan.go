@@ -65,9 +65,6 @@ const (
 	Skip   Action = "skip"  // a device that is left to fstab, or stays unused
 )
 
-// Writes reports whether a changes a disk.
-func (a Action) Writes() bool { return a != Keep && a != Mount && a != Skip }
-
 // A Table is the partition table that a disk is to have.
 type Table struct {
 	Disk  fleet.FoundDisk // as it was found
@@ -77,6 +74,12 @@ type Table struct {
 
 	Partitions []fleet.FoundPartition // by number; a new one may need a GUID
 	New        []int                  // the numbers of the new partitions, whose stale signatures are erased
+}
+
+// HoldsOnlyRoot reports whether the disk is there for the root mode disk alone.
+func (t Table) HoldsOnlyRoot() bool {
+	return len(t.Partitions) > 0 &&
+		!slices.ContainsFunc(t.Partitions, func(p fleet.FoundPartition) bool { return !isForRoot(p.Label) })
 }
 
 // Unfinished is the GPT attribute of a partition while an array or a filesystem is being made on it. Such a partition
@@ -120,7 +123,8 @@ type Volume struct {
 }
 
 // New returns the plan for a layout on a machine with the disks of found, or why the layout is refused. If only the
-// cache of the root mode disk cannot be had, that is no error: the plan has NoCache.
+// cache of the root mode disk cannot be had, that is no error: the plan has NoCache. The exception is a cache that is
+// too small or finds no room, if the plan without it would partition its disk and so take the space that it needs.
 func New(l fleet.DiskLayout, found fleet.DiskInventory, o Options) (Plan, error) {
 	if !l.UsesDisks() {
 		return Plan{}, nil
@@ -135,8 +139,23 @@ func New(l fleet.DiskLayout, found fleet.DiskInventory, o Options) (Plan, error)
 	if restErr != nil {
 		return Plan{}, restErr
 	}
+	takesRoom := func(t Table) bool { return t.Write && mayHoldCache(l, t.Disk) }
+	if (errors.Is(err, errTooSmall) || errors.Is(err, errNoRoom)) && slices.ContainsFunc(plan.Tables, takesRoom) {
+		return Plan{}, err
+	}
 	plan.NoCache = err.Error()
 	return plan, nil
+}
+
+// mayHoldCache reports whether the setting cache chooses d, or an entry of disks that declares the cache.
+func mayHoldCache(l fleet.DiskLayout, d fleet.FoundDisk) bool {
+	matches := func(text string) bool {
+		s, err := fleet.ParseDiskSelector(text)
+		return err == nil && s.Matches(d)
+	}
+	return matches(l.Cache.Disks) || slices.ContainsFunc(l.Disks, func(entry fleet.Disk) bool {
+		return matches(entry.Device) && declares(fleet.DiskLayout{Disks: []fleet.Disk{entry}}, fleet.CacheLabel)
+	})
 }
 
 // withoutCache returns l without the root mode disk, and without the disks that are declared for nothing else.
@@ -162,6 +181,7 @@ type planner struct {
 
 	disks  []*disk            // in an order that does not depend on the kernel
 	arrays map[string]*device // by path
+	lost   []device           // whose data is erased or removed, as they were found
 	plan   Plan
 
 	// missing is the first declared disk that is absent or has failed, or swap that finds no disk. That refuses the
@@ -243,15 +263,20 @@ func (p *planner) holdsImage(cacheSize int64) bool {
 	return cacheSize >= p.options.ImageSize+overhead
 }
 
+var errTooSmall = errors.New("too small")
+
 func (p *planner) cacheTooSmall(d *disk, size int64, advice string) error {
-	return fmt.Errorf("a cache of %s on %s is too small for the image of %s; %s",
-		formatSize(size), d, formatSize(p.options.ImageSize), advice)
+	return fmt.Errorf("a cache of %s on %s is %w for the image of %s; %s",
+		formatSize(size), d, errTooSmall, formatSize(p.options.ImageSize), advice)
 }
 
 func (p *planner) step(v *device, action Action, destroys bool, format string, args ...any) {
 	s := Step{Device: v.Path, Action: action, Destroys: destroys, Text: fmt.Sprintf(format, args...)}
 	if v.disk != nil {
 		s.Serial = v.disk.Serial
+		if destroys && action != Format {
+			p.lose(*v)
+		}
 	}
 	p.plan.Steps = append(p.plan.Steps, s)
 }

@@ -38,6 +38,9 @@ func onS0(partitions, more string) string {
 	return `"disks":[{"device":"serial=S0","partitions":[` + partitions + `]` + more + `}]`
 }
 
+// fullS0 gives all of the disk S0 to the partition data, with wipe_table.
+var fullS0 = onS0(`{"label":"data"}`, `,"wipe_table":true`) + ","
+
 func filesystem(device, more string) string {
 	return `"filesystems":[{"device":"` + device + `","path":"/data"` + more + `}]`
 }
@@ -163,6 +166,16 @@ func acceptedLayouts() map[string]accepted {
 		"a cache outlasts a fallback": {given: after(`"cache":"nvme"` + root), noCache: "raise cache_size",
 			settings: `"cache":"nvme","cache_size":"20GiB"` + root,
 			want:     "S0: 1 samara-rw 924 GiB, 2 samara-cache 100 GiB"},
+		"a dead cache disk displaces no data": {given: two(fullS0+dataFS+`,"cache":"nvme"`+root, lose(1)),
+			settings: fullS0 + dataFS + `,"cache":"nvme"` + root, want: "S0: 1 data 1024 GiB xfs",
+			noCache: "no room for the partition samara-cache unless partition data (1024 GiB) loses its data"},
+		"a cache displaces what each boot formats": {given: after(fullS0 + dataFS), destroys: true,
+			settings: fullS0 + filesystem("/dev/disk/by-partlabel/data", `,"format":"xfs","wipe":true`) +
+				`,"cache":"nvme"` + root,
+			want: "S0: 1 data 824 GiB xfs, 2 samara-rw 100 GiB, 3 samara-cache 100 GiB"},
+		"a small cache on another disk": {given: two(""), noCache: "raise cache_size",
+			settings: `"scratch":"serial=S0","cache":"serial=S1","cache_size":"1GiB"` + root,
+			want:     "S0: 1 scratch 1024 GiB raid0/1 xfs; S1: blank"},
 		"a missing cache disk": {given: two(""), settings: scratch + `,"cache":"hdd"` + root, want: stripe2,
 			noCache: "cache: hdd matches no disk"},
 		"a failed cache disk": {given: two("", fail), settings: `"scratch":"serial=S0","cache":"serial=S1"` + root,
@@ -186,6 +199,11 @@ func acceptedLayouts() map[string]accepted {
 			settings: onS0(data, `,"wipe_table":true`) + "," + dataFS, want: "S0: 1 data 100 GiB xfs"},
 		"wipe_table removes the rest": {given: with(foreign(nvme(0), xfs, lvm)), destroys: true,
 			settings: onS0(data, `,"wipe_table":true`), want: "S0: 1 data 100 GiB xfs"},
+		"a label that another entry makes again": {given: with(foreign(nvme(0), xfs)), destroys: true,
+			settings: onS0(`{"label":"new"}`, `,"wipe_table":true`) + `,"filesystems":[` +
+				`{"device":"/dev/disk/by-label/data","path":"/data"},` +
+				`{"device":"/dev/disk/by-partlabel/new","format":"xfs","label":"data"}]`,
+			want: "S0: 1 new 1024 GiB xfs"},
 		"wipe_partition_entry": {given: with(foreign(nvme(0), lvm, xfs)), destroys: true,
 			settings: onS0(`{"label":"new","number":1,"size_mib":1024,"wipe_partition_entry":true}`, ""),
 			want:     "S0: 1 new 1 GiB, 2 data 100 GiB xfs"},
@@ -245,7 +263,8 @@ func TestSecondBootWritesOnlyWhatIsWipedAtEachBoot(t *testing.T) {
 		_, _ = m.boot(l, image)
 		plan, err := renamed(m).boot(l, image)
 		writes := func(s Step) bool {
-			return s.Action.Writes() && (s.Action != Format || !slices.ContainsFunc(l.Filesystems, wipes))
+			isWiped := s.Text == "format it as swap" || slices.ContainsFunc(l.Filesystems, wipes)
+			return s.Action != Keep && s.Action != Mount && s.Action != Skip && (s.Action != Format || !isWiped)
 		}
 		if err != nil || slices.ContainsFunc(plan.Steps, writes) ||
 			slices.ContainsFunc(plan.Tables, func(t Table) bool { return t.Write || t.Erase }) {
@@ -326,6 +345,26 @@ func TestRefusals(t *testing.T) {
 		"should_exist without wipe": {with(foreign(nvme(0), xfs)), onS0(`{"label":"data","should_exist":false}`, ""),
 			"should not exist"},
 
+		"a dead swap disk": {two(fullS0+dataFS+`,"cache":"nvme"`+swap, lose(1)),
+			fullS0 + dataFS + `,"cache":"nvme"` + swap, "unless partition data (1024 GiB) loses its data"},
+		"a small cache beside new scratch": {two(""), scratch + root + `,"cache_size":"1GiB"`, "raise cache_size"},
+		"a huge cache beside new scratch":  {two(""), scratch + root + `,"cache_size":"1TiB"`, "no room"},
+		"a small declared cache beside new scratch": {two(""), scratch + root + "," +
+			onS0(`{"label":"samara-cache","size_mib":99},{"label":"samara-rw","size_mib":99}`, ""), "raise size_mib"},
+
+		"a wipe of a declared label": {with(holding(nvme(0), xfs)),
+			wiped + "," + filesystem("/dev/disk/by-label/data", ""), "a wipe setting would erase"},
+		"a wipe of a declared UUID": {with(foreign(nvme(0), xfs)),
+			onS0("", `,"wipe_table":true`) + "," + filesystem("/dev/disk/by-uuid/u1", ""), "would erase"},
+		"a wipe of a declared partition": {with(foreign(nvme(0), xfs)), wiped + "," + dataFS, "would erase"},
+		"a wipe of a declared number": {with(foreign(nvme(0), lvm, xfs)),
+			wiped + "," + filesystem("/dev/disk/by-id/nvme-S0-part2", ""), "would erase"},
+		"a wipe of an array that the image starts": {two(`"raid":[{"name":"r","disks":"nvme"}]`),
+			wiped + "," + filesystem("/dev/md/r", ""), "would erase"},
+		"a wipe of half a mirror": {two(`"raid":[{"name":"r","level":"raid1","disks":"nvme"}]`),
+			`"scratch":"serial=S0","scratch_wipe":true,` +
+				`"raid":[{"name":"r","level":"raid1","devices":["/dev/disk/by-partlabel/r"]}]`, "would erase"},
+
 		"a lost disk":           {two(scratch, lose(1)), scratch, "had 2 members, and only 1 are there"},
 		"a lost disk with wipe": {two(scratch, lose(1)), wiped + swap, "had 2 members, and only 1 are there"},
 		"a replaced disk": {two(scratch, lose(1), insert(nvme(2))), scratch,
@@ -367,7 +406,7 @@ func TestRunningNodeShowsWhatItKeeps(t *testing.T) {
 		{"/dev/md/scratch", "", Keep, false, "assemble the raid0 array of 1 member"},
 		{"/dev/md/scratch", "", Keep, false, "keep xfs"},
 		{"/dev/md/scratch", "", Mount, false, "mount it at /scratch"},
-		{"/dev/nvme0n1p2", "S0", Keep, false, "keep swap"},
+		{"/dev/nvme0n1p2", "S0", Format, false, "format it as swap"},
 		{"/dev/nvme0n1p2", "S0", Mount, false, "use it as swap"},
 	}
 	if err != nil || !slices.Equal(plan.Steps, want) {

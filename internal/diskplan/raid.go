@@ -72,6 +72,9 @@ func (p *planner) members(r fleet.RAID) ([]*device, error) {
 	}
 	for _, path := range r.Devices {
 		found := p.resolve(path)
+		if err := p.checkNotLost(path, found); err != nil {
+			return nil, err
+		}
 		if len(found) == 0 {
 			p.missing = cmp.Or(p.missing, fmt.Errorf("%s: the member %s does not exist; "+
 				"check the disks, or declare the partition in disks", nameOf(r), path))

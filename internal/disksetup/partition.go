@@ -26,12 +26,10 @@ import (
 	"github.com/samara-hpc/samara/internal/retry"
 )
 
-// Partition writes the partition tables of a plan, and returns when their partitions are in /dev.
-func Partition(ctx context.Context, plan diskplan.Plan) error {
-	for _, t := range plan.Tables {
-		if err := partitionDisk(ctx, t); err != nil {
-			return fmt.Errorf("partition disk %s (serial %s): %w", t.Disk.Name, t.Disk.Serial, err)
-		}
+// Partition writes a partition table of a plan, and returns when its partitions are in /dev.
+func Partition(ctx context.Context, t diskplan.Table) error {
+	if err := partitionDisk(ctx, t); err != nil {
+		return fmt.Errorf("partition disk %s (serial %s): %w", t.Disk.Name, t.Disk.Serial, err)
 	}
 	return nil
 }

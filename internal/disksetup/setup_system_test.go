@@ -115,7 +115,9 @@ func (n *node) boot(settings string) (diskplan.Plan, error) {
 	n.t.Helper()
 	n.powerOff()
 	plan := n.plan(settings)
-	must(n.t, Partition(n.t.Context(), plan))
+	for _, table := range plan.Tables {
+		must(n.t, Partition(n.t.Context(), table))
+	}
 	return plan, Finish(n.t.Context(), plan, n.root)
 }
 
@@ -143,7 +145,8 @@ func TestDataOutlastsAReboot(t *testing.T) {
 			n := newNode(t, sectorSize)
 			plan, err := n.boot(settings)
 			must(t, err)
-			must(t, Finish(t.Context(), plan, n.root)) // as after an error
+			must(t, Finish(t.Context(), plan, n.root))             // as after an error
+			must(t, Finish(t.Context(), n.plan(settings), n.root)) // as an agent that restarts while swap is on
 			table := n.checkTable()
 			if got, want := n.mounts(), []string{"/scratch", "/scratch/sub"}; !slices.Equal(got, want) ||
 				strings.Count(table, "name=") != 5 || strings.Contains(table, "attrs=") {
@@ -174,8 +177,9 @@ func TestDataOutlastsAReboot(t *testing.T) {
 			must(t, err)
 			must(t, Verify(declared))
 			must(t, os.Remove(n.root+"/scratch/data"))
-			if slices.ContainsFunc(plan.Steps, func(s diskplan.Step) bool { return s.Action.Writes() }) ||
-				n.checkTable() != table {
+			if n.checkTable() != table || slices.ContainsFunc(plan.Volumes, func(v diskplan.Volume) bool {
+				return v.Make != (v.Type == "swap")
+			}) {
 				t.Errorf("the second boot changed something: %v", plan.Steps)
 			}
 		})
