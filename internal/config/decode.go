@@ -123,6 +123,9 @@ func (p *parser) readField(f *fieldSchema, key, value *yaml.Node, v reflect.Valu
 	if err := f.codec.read(value, v); err != nil {
 		p.addError(value, err.Error(), "")
 	}
+	if f.path == "raid.*.level" && (v.String() == "0" || v.String() == "1") { // as mdadm takes it
+		v.SetString("raid" + v.String())
+	}
 }
 
 // readNamed reads a value with a name that a user chose.

@@ -133,6 +133,13 @@ nodes:
 }
 
 // TestNodesOfARangeShareNothing changes one node, and looks at the next.
+func TestRAIDLevelMayBeANumber(t *testing.T) {
+	d, err := Parse(File{"f", []byte("nodes: {n1: {raid: {a: {level: 0}, b: {level: 1}}}}")})
+	if err != nil || d.Nodes[0].RAID[0].Level != fleet.RAID0 || d.Nodes[0].RAID[1].Level != fleet.RAID1 {
+		t.Errorf("got %+v, %v", d.Nodes, err)
+	}
+}
+
 func TestNodesOfARangeShareNothing(t *testing.T) {
 	const text = "nodes: {'n[1-2]': {profiles: [p], kernel args: [a], tags: {a: b}, interfaces: {d: {onboot: true, tags: {c: d}}}}}"
 	d, err := Parse(File{"f", []byte(text)})
