@@ -70,22 +70,6 @@ func (s State) Prefetches() iter.Seq[Prefetch] { return s.prefetches.all() }
 // HasPrefetches reports whether Prefetches yields any.
 func (s State) HasPrefetches() bool { return s.prefetches.len() > 0 }
 
-// NodesPrefetching returns the nodes that a user or an unfinished rollout has asked to prefetch a version, by name.
-func (s State) NodesPrefetching(version ImageRef) (names []string) {
-	for p := range s.Prefetches() {
-		if p.Image == version {
-			names = append(names, p.Node)
-		}
-	}
-	for node, r := range s.prefetching {
-		if r.Image == version {
-			names = append(names, node)
-		}
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
-}
-
 // HasPrefetchStore reports whether a node, in its present boot, has a place for a second image and may use it.
 func (s State) HasPrefetchStore(n Node, b Boot) bool {
 	if b.Prefetch.Store != PrefetchToRAM {

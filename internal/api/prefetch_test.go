@@ -2,6 +2,7 @@ package api
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 
@@ -31,7 +32,7 @@ func TestAPrefetchIsStoredOnlyForNodesThatCan(t *testing.T) {
 		{"a cancellation", PrefetchRequest{Image: fleet.ImageRef{Name: "debian"}, Cancel: true}, false, "cancelled", 0},
 	} {
 		got, err := c.PrefetchImage(t.Context(), step.q, ChangeOptions{DryRun: step.dry})
-		stored := rig.State().NodesPrefetching(next)
+		stored := slices.Collect(rig.State().Prefetches())
 		if err != nil || len(got) == 0 || string(got[0].State) != step.state || len(stored) != step.stored {
 			t.Errorf("%s: got %+v, %v, stored for %v; want %s", step.name, got, err, stored, step.state)
 		}

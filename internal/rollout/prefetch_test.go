@@ -155,7 +155,7 @@ func TestAPrefetchEndsWhenTheNodeRunsItsVersion(t *testing.T) {
 	for _, end := range BootedPrefetches(l.state, l.latest) {
 		l.apply(end)
 	}
-	if got := l.state.NodesPrefetching(l.image); fmt.Sprint(got) != "[n0001]" {
+	if got := slices.Collect(l.state.Prefetches()); len(got) != 1 || got[0].Node != "n0001" {
 		t.Errorf("%v still prefetch, want n0001", got)
 	}
 }
