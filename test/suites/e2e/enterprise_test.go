@@ -83,15 +83,32 @@ func TestBootsLikeEnterpriseLinux(t *testing.T) {
 		t.Errorf("want a new kernel, and no firmware:\n%s", vm.Console.Tail(30))
 	}
 	s.isEnforcing(t, g, stock)
-	s.off(t, vm)
+	s.enforcesInEachRootMode(t, g, stock)
 	s.refusesConfinedAgent(t)
+}
+
+// enforcesInEachRootMode boots the node in the other root modes, with a new filesystem and swap.
+func (s *scene) enforcesInEachRootMode(t *testing.T, g guest, stock map[string]string) {
+	t.Helper()
+	g.Drives, g.Memory = s.newDrives(t, 2048, "LOCAL"), 1536
+	s.mustRun(t, "node", "set", g.Name, "--cache", "nvme", "--swap", "32MiB", "--diskname", "nvme", "--partname", "opt",
+		"--partsize", "64", "--fsname", fleet.ByPartLabel+"opt", "--fsformat", "ext4", "--fspath", "/opt")
+	for _, mode := range []fleet.RootMode{fleet.RootDisk, fleet.RootTmpfs} {
+		s.mustRun(t, "node", "set", g.Name, "--root", string(mode))
+		if b := s.mustReboot(t, g); b.Disks.Root != mode {
+			t.Errorf("got %+v, want the mode %s", b.Disks, mode)
+		}
+		s.isEnforcing(t, g, stock)
+		s.wantOutput(t, g, "findmnt -no FSTYPE /opt; stat -c %C /opt | cut -d: -f3", "ext4 usr_t")
+	}
+	s.cutPower(t, g)
 }
 
 // importEnterprise imports the image, with the labels of a container in a part of it, and returns its directory.
 func (s *scene) importEnterprise(t *testing.T) string {
 	t.Helper()
 	release := lab.Release{Name: enterprise, Suite: "trixie", Args: []string{
-		"--include=selinux-policy-default,network-manager", "--customize-hook=" + enterpriseRoot,
+		"--include=selinux-policy-default,network-manager,e2fsprogs", "--customize-hook=" + enterpriseRoot,
 	}}
 	tar, err := release.Rootfs(t.Context(), lab.CacheDir(), t.Logf)
 	if err != nil {

@@ -33,7 +33,7 @@ echo 'options virtio_net napi_weight=48' >etc/modprobe.d/vendor.conf
 
 find "$modules/kernel" -type f |
 	grep -Ev '/(squashfs|overlay|loop|virtio_blk|virtio-rng|(net_)?failover|ext4|jbd2|mbcache|crc16|crc32c_generic)\.ko' |
-	grep -Ev '/(autofs4|configfs|fuse|nfnetlink)\.ko' | xargs rm
+	grep -Ev '/(autofs4|configfs|fuse|nfnetlink|nvme(-core|-auth)?)\.ko' | xargs rm
 chroot . depmod "$release"
 rm -r var/lib/selinux/* var/lib/dpkg usr/share/selinux usr/lib/udev/hwdb.* usr/lib/*/gconv usr/lib/*/perl-base \
 	usr/bin/perl* usr/lib/apt usr/lib/*/libapt* usr/bin/sqv usr/lib/systemd/system/*.wants/systemd-hwdb-update.service
