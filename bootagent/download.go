@@ -1,6 +1,7 @@
 package bootagent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,8 +56,9 @@ func (a *agent) fetchImage(ctx context.Context) (string, error) {
 	}
 	a.placeImage()
 	detail, err := a.downloadImage(ctx)
-	if slot := a.image.slot; err != nil && slot != nil && slot.Err() != nil {
-		a.leaveDisk(fmt.Errorf("the image cache fails: %w; check the disk", slot.Err()))
+	slot := a.image.slot
+	if err != nil && slot != nil && (slot.Err() != nil || errors.Is(err, imagecache.ErrUnreadable)) {
+		a.leaveDisk(fmt.Errorf("the image cache fails: %w; check the disk", cmp.Or(slot.Err(), err)))
 		detail, err = a.downloadImage(ctx)
 	}
 	a.image.verified = err == nil

@@ -15,6 +15,10 @@ import (
 // NVMe drive.
 const maxCheckers = 8
 
+// maxUnreadable limits the pieces that Resume takes for missing because they cannot be read. A drive replaces a bad
+// sector when that is written to, but one with many is dying, and takes seconds for each.
+const maxUnreadable = 8
+
 // Resume is FetchWith for a file that may hold a part of the blob. It verifies all pieces before any peer can connect,
 // and downloads only those that are missing or damaged. It calls onChecked with the length of each piece that it has
 // read, from several goroutines. The error is also that of the file, or of ctx.
@@ -28,7 +32,7 @@ func (c *Client) Resume(ctx context.Context, info []byte, blob fleet.Blob, file 
 func (d *Download) checkAll(ctx context.Context, onChecked func(length int64)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var next atomic.Int64
+	var next, unreadable atomic.Int64
 	var checkers sync.WaitGroup
 	for range min(runtime.GOMAXPROCS(0)+1, maxCheckers) { // one more, which waits for the disk
 		checkers.Go(func() {
@@ -39,7 +43,8 @@ func (d *Download) checkAll(ctx context.Context, onChecked func(length int64)) e
 				}
 				start, length := d.info.Bounds(piece)
 				_, err := filePiece{d, piece, start}.inspect()
-				if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) { // a file may be short
+				isShort := errors.Is(err, io.ErrUnexpectedEOF)
+				if err != nil && !isShort && unreadable.Add(1) > maxUnreadable {
 					cancel(err)
 				}
 				onChecked(length)

@@ -6,10 +6,12 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 
 	"github.com/samara-hpc/samara/internal/piecesum"
+	"github.com/samara-hpc/samara/seeder"
 )
 
 // resumeFrom makes the download resume a file with that content.
@@ -75,6 +77,36 @@ func TestFileWithOnlyTheRightSHA1SumsIsNotResumedAgain(t *testing.T) {
 	n.config.Torrent, n.events = torrent, []string{"first"}
 	if n.complete(t, openClient(t), i); n.Checked() != i.blob.Size {
 		t.Errorf("%d bytes were checked, want those of the first attempt only", n.Checked())
+	}
+}
+
+// A rottenDisk is a file with a sector that cannot be read until it is written to.
+type rottenDisk struct {
+	seeder.File
+	at     int64
+	mended atomic.Bool
+}
+
+func (r *rottenDisk) ReadAt(b []byte, off int64) (int, error) {
+	if off <= r.at && r.at < off+int64(len(b)) && !r.mended.Load() {
+		return 0, syscall.EIO
+	}
+	return r.File.ReadAt(b, off)
+}
+
+func (r *rottenDisk) WriteAt(b []byte, off int64) (int, error) {
+	if off <= r.at && r.at < off+int64(len(b)) {
+		r.mended.Store(true)
+	}
+	return r.File.WriteAt(b, off)
+}
+
+func TestUnreadablePieceIsFetchedAgain(t *testing.T) {
+	i := newImage(t, strings.Repeat("samara ", 200_000))
+	n := newNode(t, i, controllers(t, http.NotFound), i.origin(t)).resumeFrom(t, i.content)
+	_, err := n.Run(t.Context(), openClient(t), &rottenDisk{File: n.file, at: 5})
+	if p, _ := n.Progress(); err != nil || p.FromFile != i.blob.Size-i.info.PieceLength {
+		t.Errorf("got %+v, %v; want all but one piece from the file", p, err)
 	}
 }
 

@@ -29,6 +29,9 @@ func align(size int64) int64 { return (size + alignment - 1) &^ (alignment - 1) 
 // ErrNoRoom means that an image does not fit into the cache.
 var ErrNoRoom = errors.New("no room in the image cache")
 
+// ErrUnreadable means that a read has failed. Writing to the same place may mend that.
+var ErrUnreadable = errors.New("the disk cannot be read")
+
 // A Cache is an open partition. Its methods are safe for concurrent use.
 type Cache struct {
 	device *os.File
@@ -75,9 +78,7 @@ func (c *Cache) readHeader() error {
 		return err
 	}
 	raw := make([]byte, binary.Size(c.header)+sha256.Size)
-	if _, err := c.device.ReadAt(raw, 0); err != nil && !errors.Is(err, io.EOF) {
-		return err
-	}
+	_, _ = c.device.ReadAt(raw, 0) // a header that cannot be read is a damaged one
 	c.header = parseHeader(raw, size&^(alignment-1))
 	return nil
 }
@@ -141,7 +142,9 @@ func (c *Cache) Place(blob fleet.Blob, keep ...fleet.Digest) (*Slot, error) {
 	s.replaces = h.Images[side].Size > 0 && h.Images[side] != blob
 	h.Images[side], h.Latest = blob, uint8(side)
 	if h != c.header {
-		_, err := c.device.WriteAt(h.encode(), 0)
+		raw := make([]byte, alignment) // to write a part of a sector, the kernel would have to read it
+		copy(raw, h.encode())
+		_, err := c.device.WriteAt(raw, 0)
 		if err = errors.Join(err, c.device.Sync()); err != nil {
 			return nil, fmt.Errorf("write the header of the image cache: %w", err)
 		}

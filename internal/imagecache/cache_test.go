@@ -160,7 +160,10 @@ func TestSlotKeepsWithinItsImageAndRemembersFailures(t *testing.T) {
 	if n, err := s.ReadAt(make([]byte, 2), i.Size-1); n != 1 || !errors.Is(err, io.EOF) {
 		t.Errorf("a read beyond the end: %d, %v", n, err)
 	}
-	must(t, s.Err(), c.Close())
+	must(t, c.Close())
+	if _, err := s.ReadAt(make([]byte, 1), 0); !errors.Is(err, ErrUnreadable) || s.Err() != nil {
+		t.Errorf("after the error %v of a read the slot has %v", err, s.Err())
+	}
 	if _, err := s.WriteAt([]byte("x"), 0); err == nil || !errors.Is(s.Flush(), err) {
 		t.Errorf("after the error %v the slot has %v", err, s.Err())
 	}

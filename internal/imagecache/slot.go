@@ -28,7 +28,7 @@ type Slot struct {
 // Replaces reports whether the slot held another image until Place returned it. Then there is nothing to resume.
 func (s *Slot) Replaces() bool { return s.replaces }
 
-// Err returns the first error of the disk, or nil.
+// Err returns the first error of a write or a flush, or nil.
 func (s *Slot) Err() error {
 	if err := s.failure.Load(); err != nil {
 		return *err
@@ -36,13 +36,15 @@ func (s *Slot) Err() error {
 	return nil
 }
 
-// ReadAt implements io.ReaderAt.
+// ReadAt implements io.ReaderAt. An error of the disk is ErrUnreadable.
 func (s *Slot) ReadAt(b []byte, off int64) (int, error) {
 	if off < 0 || off >= s.size {
 		return 0, io.EOF
 	}
 	n, err := s.device.ReadAt(b[:min(int64(len(b)), s.size-off)], s.offset+off)
-	if s.record(n, err); err == nil && n < len(b) {
+	if s.record(n, nil); err != nil {
+		err = fmt.Errorf("%w: %w", ErrUnreadable, err)
+	} else if n < len(b) {
 		err = io.EOF
 	}
 	return n, err
