@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/faults"
 )
 
 const (
@@ -129,12 +130,20 @@ func (s Scanner) read(d fleet.FoundDisk) (_ fleet.FoundDisk, err error) {
 		return d, err
 	}
 	defer disk.Close()
+	return readContents(disk, d)
+}
+
+func readContents(disk io.ReaderAt, d fleet.FoundDisk) (_ fleet.FoundDisk, err error) {
 	if d.Content, d.Partitions, err = probe(disk, d.Size, d.SectorSize); err != nil {
 		return d, err
 	}
 	for at, p := range d.Partitions {
 		d.Partitions[at].Content, _, err = probe(io.NewSectionReader(disk, p.Start, p.Size), p.Size, d.SectorSize)
-		if err != nil {
+		switch {
+		case err == nil:
+		case d.IsOurs() && slices.Contains([]string{fleet.CacheLabel, fleet.WritableLabel, fleet.SwapLabel}, p.Label):
+			d.Partitions[at].Content.Type = fleet.ContentUnknown // it holds no data, and a write mends a bad sector
+		default:
 			return d, fmt.Errorf("partition %d: %w", p.Number, err)
 		}
 	}
@@ -187,23 +196,17 @@ func (s Scanner) readUsers() (users, error) {
 	if err != nil {
 		return nil, err
 	}
-	for line := range strings.Lines(string(mounts)) {
-		mount, filesystem, _ := strings.Cut(line, " - ")
-		if m, f := strings.Fields(mount), strings.Fields(filesystem); len(m) > 4 && len(f) > 1 {
-			point := strings.ReplaceAll(m[4], `\040`, " ")
-			if add(m[2], point); strings.HasPrefix(f[1], "/dev/") { // btrfs has a number of its own
-				add(f[1], point)
-			}
+	for _, m := range faults.ParseMountTable(string(mounts)) {
+		if add(m.Number, m.Point); strings.HasPrefix(m.Source, "/dev/") { // btrfs has a number of its own
+			add(m.Source, m.Point)
 		}
 	}
 	swaps, err := os.ReadFile(filepath.Join(proc, "swaps"))
 	if err != nil && !errors.Is(err, os.ErrNotExist) { // a kernel without swap has no such file
 		return nil, err
 	}
-	for line := range strings.Lines(string(swaps)) {
-		if strings.HasPrefix(line, "/dev/") {
-			add(strings.Fields(line)[0], "swap")
-		}
+	for _, device := range faults.ParseSwaps(string(swaps)) {
+		add(device, "swap")
 	}
 	for _, dir := range glob(s.sys("block", "loop*")) {
 		add(readText(dir, "loop/backing_file"), filepath.Base(dir))

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/gpt"
 )
 
 // A machine is a directory with sys, dev and proc.
@@ -255,6 +257,32 @@ func TestDiskThatCannotBeUsedHasAFailure(t *testing.T) {
 	}
 	if disks[3].Content.Type == "" || disks[4].Failure+disks[4].Content.Type != "" {
 		t.Errorf("got %+v, want only the second to be blank", disks[3:])
+	}
+}
+
+// A badSector is a disk that cannot be read at one place.
+type badSector struct {
+	memoryDisk
+	at int64
+}
+
+func (b badSector) ReadAt(p []byte, offset int64) (int, error) {
+	if offset <= b.at && b.at < offset+int64(len(p)) {
+		return 0, syscall.EIO
+	}
+	return b.memoryDisk.ReadAt(p, offset)
+}
+
+func TestBadSectorInAPartitionWithoutDataSparesTheDisk(t *testing.T) {
+	for label, spared := range map[string]bool{fleet.CacheLabel: true, fleet.WritableLabel: true, "data": false} {
+		disk := blank()
+		p := fleet.FoundPartition{Number: 1, Label: label, Start: mib, Size: mib, TypeGUID: someUUID, GUID: someUUID}
+		guid := fleet.OwnGUIDPrefix + tableGUID[len(fleet.OwnGUIDPrefix):]
+		must(t, gpt.Write(disk, diskSize, 512, gpt.Table{GUID: guid, Partitions: []fleet.FoundPartition{p}}))
+		_, err := readContents(badSector{disk, mib + 4096}, fleet.FoundDisk{Size: diskSize, SectorSize: 512})
+		if (err == nil) != spared {
+			t.Errorf("%s: got %v", label, err)
+		}
 	}
 }
 

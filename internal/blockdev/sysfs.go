@@ -20,7 +20,7 @@ const (
 	remoteSRP       = "SRP"
 	remoteNVMe      = "NVMe-oF"
 	remoteMultipath = "multipath"
-	remoteUnknown   = "an unknown bus"
+	remoteUnknown   = "an unknown bus" // package wipe warns of these
 )
 
 var (

@@ -76,14 +76,31 @@ func ParseUnit(unit string) (Mount, bool) {
 	return m, path.IsAbs(m.Path)
 }
 
+// A MountEntry is a line of proc_pid_mountinfo(5).
+type MountEntry struct {
+	Number              string // of the device, such as 8:1
+	Point, Type, Source string
+	Options             []string // of the mount and of its filesystem
+}
+
+// ParseMountTable returns the lines of proc_pid_mountinfo(5). A mount hides the earlier ones at its point.
+func ParseMountTable(mountinfo string) (all []MountEntry) {
+	for line := range strings.Lines(mountinfo) {
+		mount, filesystem, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " - ")
+		if m := strings.Split(mount, " "); len(m) > 5 {
+			f := append(strings.Split(filesystem, " "), "", "")
+			options := strings.Split(m[5]+","+f[2], ",")
+			all = append(all, MountEntry{m[2], unescape(m[4]), f[0], unescape(f[1]), options})
+		}
+	}
+	return all
+}
+
 // ParseMountInfo returns Machine.Mounted from proc_pid_mountinfo(5).
 func ParseMountInfo(mountinfo string) map[string]string {
 	all := map[string]string{}
-	for line := range strings.Lines(mountinfo) {
-		if f := strings.SplitN(line, " ", 6); len(f) == 6 {
-			_, rest, _ := strings.Cut(f[5], " - ")
-			all[unescape(f[4])], _, _ = strings.Cut(rest, " ")
-		}
+	for _, m := range ParseMountTable(mountinfo) {
+		all[m.Point] = m.Type
 	}
 	return all
 }
@@ -103,7 +120,7 @@ func compareMounts(want []Mount, has Machine) (found []Finding, units []string) 
 	want = slices.SortedFunc(slices.Values(want), func(a, b Mount) int { return strings.Compare(a.Path, b.Path) })
 	for _, m := range want {
 		resolved := has.Resolve(m.Path)
-		own := []string{m.unit(m.Path), m.unit(resolved), escapePath(resolved) + ".automount"}
+		own := m.Units(resolved)
 		units = append(units, own...)
 		failed := slices.IndexFunc(own, func(unit string) bool { return slices.Contains(has.FailedUnits, unit) })
 		kind := has.Mounted[resolved]
@@ -131,6 +148,11 @@ func isUnitOf(unit, mount fleet.Fault) bool {
 	kind, named := strings.CutPrefix(unit.Name, escapePath(mount.Name)+".")
 	return named && (kind == "mount" || kind == "automount" || kind == "swap") ||
 		strings.HasSuffix(mount.Reason, ", "+unit.Name+" failed") // of a path with symbolic links
+}
+
+// Units returns the names of the units that systemd may have for m, whose path leads to resolved.
+func (m Mount) Units(resolved string) []string {
+	return []string{m.unit(m.Path), m.unit(resolved), escapePath(resolved) + ".automount"}
 }
 
 // unit returns the name of the unit for one of the mount's paths.

@@ -123,12 +123,12 @@ var table = map[string][]string{
 	"internal/erase": {"internal/gpt"},
 	"internal/wipe":  {"fleet"},
 
-	"internal/blockdev": {"fleet", "internal/gpt"},
+	"internal/blockdev": {"fleet", "internal/faults", "internal/gpt"},
 
 	"internal/gpt":      {"fleet"},
 	"internal/diskplan": {"fleet", "internal/gpt"},
 	"internal/disksetup": {"fleet", "internal/blockdev", "internal/diskplan", "internal/gpt",
-		"internal/reconcile", "internal/retry"},
+		"internal/faults", "internal/reconcile", "internal/retry"},
 
 	"internal/kmod": {},
 	"internal/gpu":  {"fleet", "internal/kmod"},
