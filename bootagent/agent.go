@@ -233,7 +233,7 @@ func (a *agent) mountSteps() []step.Step {
 		a.withDiskSummary(step.Step{
 			Name:    "write node files",
 			Phase:   fleet.PhaseMounted,
-			Timeout: filesTimeout + time.Minute,
+			Timeout: nodeFilesTimeout,
 			Do:      a.writeNodeFiles,
 		}),
 	}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -26,6 +28,7 @@ const (
 	missingTimeout = 30 * time.Second // that a declared disk has to appear
 	diskRetry      = time.Second / 4  // between two looks at disks that may still come
 	finishTimeout  = 30 * time.Minute // for all arrays and filesystems
+	volumesTimeout = 10 * time.Minute // for all mounts, which may replay journals
 )
 
 // disks is what this boot did with the local disks. Its methods may be called from any goroutine.
@@ -34,15 +37,16 @@ type disks struct {
 	verify  func(fleet.DiskLayout) error // disksetup.Verify, or a test's
 
 	// These belong to the steps.
-	plan    diskplan.Plan // zero if it was refused, or if its partitions could not be made
-	summary string        // for the timeline
+	plan    diskplan.Plan       // zero if it was refused, or if its partitions could not be made
+	found   fleet.DiskInventory // before a wipe
+	volumes []diskplan.Volume   // that can be mounted
+	summary string              // for the timeline
 
 	mu              sync.Mutex
 	cache, writable string
 	root            fleet.RootMode
 	fallback        string
 	failure         string // of this boot; it lasts until the next
-	mountFailure    string // why the agent could not mount everything; it ends once everything is mounted
 	lacking         string // what the running node lacks of its layout
 	verified        bool   // lacking is known
 }
@@ -77,14 +81,14 @@ func oneLine(err error) string { return clip(strings.ReplaceAll(err.Error(), "\n
 func (d *disks) status() fleet.DiskStatus {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return fleet.DiskStatus{Root: d.root, Fallback: d.fallback, Failure: cmp.Or(d.failure, d.mountFailure, d.lacking)}
+	return fleet.DiskStatus{Root: d.root, Fallback: d.fallback, Failure: cmp.Or(d.failure, d.lacking)}
 }
 
 // inherit takes over from the boot before a soft reboot. It fails if that boot has left work which takes a real one.
 func (d *disks) inherit(before *disks) error {
 	before.mu.Lock()
 	defer before.mu.Unlock()
-	if before.failure+before.mountFailure != "" {
+	if before.failure != "" {
 		return errors.New("this boot could not set up the disks")
 	}
 	d.cache, d.writable, d.root, d.fallback = before.cache, before.writable, before.root, before.fallback
@@ -100,10 +104,10 @@ func (a *agent) partitionStep() step.Step {
 	return step.Step{Name: "prepare the disks", Needed: needed, Do: a.prepareDisks}
 }
 
-// formatStep returns the step that makes and mounts filesystems with the programs of the image.
+// formatStep returns the step that makes arrays and filesystems with the programs of the image.
 func (a *agent) formatStep() step.Step {
 	needed := func() bool { return len(a.disks.plan.Steps) > 0 }
-	return step.Step{Name: "mount the disks", Needed: needed, Do: a.mountDisks}
+	return step.Step{Name: "format the disks", Needed: needed, Do: a.formatDisks}
 }
 
 // prepareDisks loads drivers, carries out a wipe, and writes partition tables. A disk that fails does not fail the
@@ -133,10 +137,10 @@ func (a *agent) prepareDisks(ctx context.Context) (string, error) {
 	return a.disks.summary, nil
 }
 
-// detachRoot unmounts what an agent that died has mounted, so that the disks are free. Its arrays and its swap stay:
-// a plan keeps what runs.
+// detachRoot unmounts what an agent that died has mounted, so that the disks are free, and removes its masks. Its
+// arrays and its swap stay: a plan keeps what runs.
 func (a *agent) detachRoot() error {
-	return errors.Join(unmountAll(a.root), unmountAll(rwDir), unmountAll(lowerDir))
+	return errors.Join(unmountAll(a.root), unmountAll(rwDir), unmountAll(lowerDir), os.RemoveAll(a.maskDir()))
 }
 
 func (a *agent) failDisks(err error) {
@@ -161,6 +165,7 @@ func (a *agent) partitionDisks(ctx context.Context, loadDrivers func()) error {
 	if err != nil {
 		return err
 	}
+	a.disks.found = found
 	changed, err := a.wipeDisks(ctx, found)
 	if changed {
 		var scanErr error
@@ -173,6 +178,9 @@ func (a *agent) partitionDisks(ctx context.Context, loadDrivers func()) error {
 	plan, err := diskplan.New(a.manifest.Disks, found, diskplan.Options{ImageSize: a.manifest.Root.Size})
 	if err != nil {
 		return fmt.Errorf("the layout is refused: %w", err)
+	}
+	if err := checkMarkers(a.manifest.Wipe, found, plan); err != nil {
+		return err
 	}
 	d := &a.disks
 	d.mu.Lock()
@@ -305,12 +313,13 @@ func lacksDisks(m fleet.Manifest, found fleet.DiskInventory) bool {
 	})
 }
 
-// mountDisks carries out the rest of the plan. As in prepareDisks, a failure is recorded and the boot goes on.
-func (a *agent) mountDisks(ctx context.Context) (string, error) {
+// formatDisks makes the arrays and filesystems of the plan. As in prepareDisks, a failure is recorded and the boot goes
+// on. No repair ends it: the next boot formats a partition that is still unfinished.
+func (a *agent) formatDisks(ctx context.Context) (_ string, err error) {
 	d := &a.disks
 	limited, cancel := context.WithTimeout(ctx, finishTimeout)
 	defer cancel()
-	err := disksetup.Finish(limited, d.plan, a.root)
+	d.volumes, err = disksetup.Finish(limited, d.plan, a.root)
 	switch {
 	case ctx.Err() != nil:
 		return "", context.Cause(ctx)
@@ -318,18 +327,27 @@ func (a *agent) mountDisks(ctx context.Context) (string, error) {
 		return "", nil
 	}
 	a.failDisks(err)
-	// If the health check looks for every filesystem, it also sees when they have been repaired.
-	if !slices.ContainsFunc(a.manifest.Disks.Filesystems, func(f fleet.Filesystem) bool {
-		return !diskplan.IsMounted(f) || diskplan.HasOption(f, "nofail")
-	}) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if d.failure == oneLine(err) {
-			d.failure, d.mountFailure = "", d.failure
-		}
-	}
 	return d.summary, nil
 }
+
+// mountDisks mounts what formatDisks has made or kept. After a failure of the disks, it keeps the image's init from
+// using the rest, which fstab lists too.
+func (a *agent) mountDisks(ctx context.Context) {
+	d := &a.disks
+	ctx, cancel := context.WithTimeout(ctx, volumesTimeout)
+	defer cancel()
+	if err := disksetup.Mount(ctx, d.volumes, a.root); err != nil {
+		a.failDisks(err)
+	}
+	if d.status().Failure == "" {
+		return
+	}
+	if err := disksetup.Mask(diskplan.LocalFilesystems(a.manifest.Disks, d.found), a.root, a.maskDir()); err != nil {
+		a.log.Error("disks: cannot keep systemd from mounting them", "err", oneLine(err))
+	}
+}
+
+func (a *agent) maskDir() string { return path.Join(a.faults.machine.root, disksetup.MaskDir) }
 
 // withDiskSummary adds what was done with the disks to the detail of a step.
 func (a *agent) withDiskSummary(s step.Step) step.Step {
@@ -365,8 +383,6 @@ func (a *agent) verifyDisks(ctx context.Context, patience time.Duration) {
 	d.mu.Lock()
 	if d.verified, d.lacking = true, ""; err != nil {
 		d.lacking = oneLine(err)
-	} else {
-		d.mountFailure = ""
 	}
 	d.mu.Unlock()
 	if d.status().Failure != before {

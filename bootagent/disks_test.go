@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/blockdev"
+	"github.com/samara-hpc/samara/internal/diskplan"
 )
 
 // newNodeWithDisks returns a node with these settings. It has its mounts while the file scratch exists.
@@ -146,19 +147,40 @@ func TestNodeIsQuarantinedWhileItLacksItsMounts(t *testing.T) {
 	})
 }
 
-func TestFailedMountCanBeRepaired(t *testing.T) {
+func TestFailureToFormatLastsForTheBoot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNodeWithDisks(t, fleet.Settings{Scratch: "nvme"})
-		n.disks.mountFailure = oneLine(errors.Join(errors.New("one"), errors.New("two")))
+		n.root, n.disks.plan.Arrays = t.TempDir(), []diskplan.Array{{Name: fleet.ScratchRAID}} // without mdadm
+		_, err := n.formatDisks(n.ctx)
+		noError(t, err)
 		n.boot()
-		n.want("at once", "quarantined")
-		if got := n.report().Disks.Failure; got != "one; two" {
-			t.Errorf("got the failure %q, want that of the boot", got)
-		}
 		n.write("scratch", "")
 		n.pass()
-		n.want("after the repair", "healthy ready")
+		n.want("after a repair by hand", "quarantined")
 	})
+}
+
+func TestInitIsKeptFromLocalDisksAfterAFailure(t *testing.T) {
+	n := newNodeWithDisks(t, fleet.Settings{Scratch: "nvme", Swap: "1MiB", Filesystems: []fleet.Filesystem{
+		{Device: "/dev/nvme7n1", Path: "/link"}, {Device: "/dev/mapper/lun", Path: "/shared"},
+	}})
+	n.root = t.TempDir()
+	noError(t, os.Symlink("/var/data", n.root+"/link"))
+	n.addNVMe(7, "")
+	if n.mountDisks(n.ctx); !errors.Is(os.Remove(n.maskDir()), os.ErrNotExist) {
+		t.Error("units are masked without a failure")
+	}
+	n.manifest.Wipe = &fleet.WipeOrder{ID: "w1", Failure: "earlier"}
+	n.failDisks(n.partitionDisks(n.ctx, func() {}))
+	n.mountDisks(n.ctx)
+	for unit, want := range map[string]string{
+		"scratch.mount": os.DevNull, "var-data.mount": os.DevNull, "shared.mount": "",
+		`dev-disk-by\x2dpartlabel-samara\x2dswap.swap`: os.DevNull,
+	} {
+		if got, _ := os.Readlink(n.dir + "/run/systemd/system.control/" + unit); got != want {
+			t.Errorf("%s leads to %q, want %q", unit, got, want)
+		}
+	}
 }
 
 // sent returns the next report as the reporter sends it.

@@ -9,22 +9,32 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disksetup"
 	"github.com/samara-hpc/samara/internal/reconcile"
 )
 
-// writeNodeFiles fetches the node's files and writes them. That is one step, so that a retry gets the files of a
-// configuration that was corrected meanwhile.
+// nodeFilesTimeout limits writeNodeFiles.
+const nodeFilesTimeout = filesTimeout + volumesTimeout + time.Minute
+
+// writeNodeFiles fetches the node's files, writes them, and mounts the disks over them. That is one step, so that a
+// retry gets the files of a configuration that was corrected meanwhile.
 func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 	files, err := a.fetchFiles(ctx)
 	if err != nil {
 		return "", fmt.Errorf("fetch the node's files: %w", err)
 	}
-	if err := a.files.boot(a.manifest, a.iface.Lease, files); err != nil {
+	// No file may land on a disk, where it would outlast its overlay.
+	if err := disksetup.Unmount(a.disks.volumes, a.root); err != nil {
+		return "", err
+	}
+	err = a.files.boot(a.manifest, a.iface.Lease, files)
+	if a.mountDisks(ctx); err != nil {
 		return "", fmt.Errorf("write the node's files into the image: %w", err)
 	}
 	a.faults.interfaces = files.Interfaces

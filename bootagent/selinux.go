@@ -18,6 +18,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disksetup"
 	"github.com/samara-hpc/samara/internal/reconcile"
 	"github.com/samara-hpc/samara/internal/selinux"
 )
@@ -61,7 +62,7 @@ func (a *agent) activate(ctx context.Context, p policy) error {
 	if err := loadPolicy(ctx, a.root, p.loader); err != nil {
 		return fmt.Errorf("load the policy %s: %w; install it in the image again", p.config.Type, err)
 	}
-	if err := a.files.root.Label(p.config); err != nil {
+	if err := a.files.root.Label(p.config, disksetup.MountPoints(a.disks.volumes, a.root)...); err != nil {
 		return fmt.Errorf("%w; correct the rule for it in %s*", err, p.config.ContextsFile())
 	}
 	if p.enforces && !mayConnect() {

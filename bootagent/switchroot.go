@@ -29,7 +29,7 @@ func (a *agent) switchStep() step.Step {
 		retried = true
 		return a.switchRoot(ctx)
 	}
-	return step.Step{Name: "switch root", Phase: fleet.PhaseSwitched, Timeout: filesTimeout + time.Minute, Do: do}
+	return step.Step{Name: "switch root", Phase: fleet.PhaseSwitched, Timeout: nodeFilesTimeout, Do: do}
 }
 
 // switchRoot has PID 1 execute the image's init, and moves this process into the new root.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/diskplan"
 	"github.com/samara-hpc/samara/internal/erase"
 	"github.com/samara-hpc/samara/internal/wipe"
 )
@@ -95,6 +96,30 @@ func (a *agent) wipeDisks(ctx context.Context, found fleet.DiskInventory) (chang
 	}
 	note("disks wiped")
 	return len(plan.Erase) > 0, nil
+}
+
+// checkMarkers refuses a plan that overwrites the marker of an order while the controller is not sure of that order.
+// The result may then never reach the others, which would have the next tenant's data erased.
+func checkMarkers(order *fleet.WipeOrder, found fleet.DiskInventory, plan diskplan.Plan) error {
+	if order == nil || order.Current {
+		return nil
+	}
+	var whole []string // devices that are written from their start
+	for _, v := range plan.Volumes {
+		if v.Make {
+			whole = append(whole, v.Path)
+		}
+	}
+	for _, r := range plan.Arrays {
+		whole = slices.Concat(whole, r.Members, r.Add)
+	}
+	for _, d := range found.Disks {
+		if (wipe.Drive{d}).IsErased(order.ID) && slices.Contains(whole, "/dev/"+d.Name) {
+			return fmt.Errorf("the layout would overwrite the only proof that disk %s was wiped, and the controller "+
+				"was not sure that the order is current; reboot the node once the wipe is recorded", d.Serial)
+		}
+	}
+	return nil
 }
 
 func wipeFailure(reason string) error { return errors.New("wipe failed: " + reason) }

@@ -10,7 +10,9 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/diskplan"
 	"github.com/samara-hpc/samara/internal/erase"
+	"github.com/samara-hpc/samara/internal/wipe"
 )
 
 func TestWipeErasesDisksTogetherAndFailsIfOneDoes(t *testing.T) {
@@ -52,6 +54,24 @@ func TestNodeDoesNotUseItsDisksUnlessItsWipeSucceeds(t *testing.T) {
 		found := fleet.DiskInventory{Disks: []fleet.FoundDisk{{Name: "sda", Serial: "A"}}}
 		if changed, err := a.wipeDisks(t.Context(), found); changed || !strings.HasPrefix(fmt.Sprint(err), want) {
 			t.Errorf("got %t, %v; want %q", changed, err, want)
+		}
+	}
+}
+
+func TestMarkerIsOverwrittenOnlyIfTheControllerIsSure(t *testing.T) {
+	d := fleet.FoundDisk{Name: "sda", Serial: "A", Kind: fleet.DiskSSD, Size: 1 << 30, SectorSize: 512}
+	d.Content = fleet.DiskContent{Type: fleet.ContentGPT, UUID: wipe.Marker("w1", d)}
+	found := fleet.DiskInventory{Disks: []fleet.FoundDisk{d}}
+	for name, s := range map[string]fleet.Settings{
+		"partitions":   {Scratch: "ssd", Disks: []fleet.Disk{{Device: "ssd", WipeTable: new(true)}}},
+		"a filesystem": {Filesystems: []fleet.Filesystem{{Device: "/dev/sda", Format: "xfs"}}},
+		"an array":     {RAID: []fleet.RAID{{Name: "data", Devices: []string{"/dev/sda"}}}},
+	} {
+		plan, err := diskplan.New(s.DiskLayout(), found, diskplan.Options{})
+		noError(t, err, checkMarkers(&fleet.WipeOrder{ID: "w1", Current: true}, found, plan))
+		keeps := name == "partitions" && plan.Tables[0].GUID == d.Content.UUID
+		if err := checkMarkers(&fleet.WipeOrder{ID: "w1"}, found, plan); (err == nil) != keeps {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }

@@ -33,6 +33,26 @@ func (p *planner) planFilesystems() error {
 	return nil
 }
 
+// LocalFilesystems returns the filesystems of a layout that are on its arrays or on local disks, also if it is refused.
+func LocalFilesystems(l fleet.DiskLayout, found fleet.DiskInventory) []fleet.Filesystem {
+	var local []*device
+	for _, d := range found.Disks {
+		if d.Remote != "" {
+			continue
+		}
+		on := &disk{FoundDisk: d}
+		local = append(local, &device{disk: on, content: d.Content})
+		for _, p := range d.Partitions {
+			local = append(local, on.partition(p))
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(l.Filesystems), func(f fleet.Filesystem) bool {
+		return f.Device != fleet.ByPartLabel+fleet.SwapLabel &&
+			!slices.ContainsFunc(l.RAID, func(r fleet.RAID) bool { return r.Device() == f.Device }) &&
+			!slices.ContainsFunc(local, func(v *device) bool { return v.hasPath(f.Device) })
+	})
+}
+
 func namesContent(f fleet.Filesystem) bool {
 	return strings.HasPrefix(f.Device, byLabel) || strings.HasPrefix(f.Device, byUUID)
 }

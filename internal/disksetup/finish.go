@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unsafe"
 
 	"golang.org/x/sys/unix"
 
@@ -22,20 +21,20 @@ import (
 )
 
 // Finish carries out the rest of a plan after Partition, with the programs of the image that is mounted at root: it
-// starts the arrays, makes the filesystems and the links in /dev, mounts below root and switches swap on. It writes
-// nothing if the image lacks a program. A second call skips what runs or is mounted.
-func Finish(ctx context.Context, plan diskplan.Plan, root string) error {
+// starts the arrays, and makes the filesystems and the links in /dev. It returns the volumes for Mount, also with an
+// error. It writes nothing if the image lacks a program. A second call skips what runs or is mounted.
+func Finish(ctx context.Context, plan diskplan.Plan, root string) (toMount []diskplan.Volume, _ error) {
 	if err := checkPrograms(root, plan.Programs()); err != nil {
-		return err
+		return nil, err
 	}
 	for link, device := range plan.Links {
 		if err := makeLink(link, device); err != nil {
-			return err
+			return nil, err
 		}
 	}
 	for _, a := range plan.Arrays {
 		if err := startArray(ctx, root, a); err != nil {
-			return fmt.Errorf("RAID array %s: %w", a.Name, err)
+			return nil, fmt.Errorf("RAID array %s: %w", a.Name, err)
 		}
 	}
 	// One filesystem that cannot be had does not keep the others from being mounted.
@@ -43,6 +42,8 @@ func Finish(ctx context.Context, plan diskplan.Plan, root string) error {
 	for _, v := range plan.Volumes {
 		if err := setUpVolume(ctx, root, v); err != nil {
 			failures = append(failures, fmt.Errorf("filesystem %s: %w", v.Filesystem.Device, err))
+		} else if v.Mount {
+			toMount = append(toMount, v)
 		}
 	}
 	for _, a := range plan.Arrays {
@@ -50,7 +51,7 @@ func Finish(ctx context.Context, plan diskplan.Plan, root string) error {
 			failures = append(failures, fmt.Errorf("RAID array %s: %w", a.Name, err))
 		}
 	}
-	return errors.Join(failures...)
+	return toMount, errors.Join(failures...)
 }
 
 // makeLink makes a link as udev does, which takes it over if the image has udev.
@@ -59,6 +60,10 @@ func makeLink(link, device string) error {
 	if err != nil {
 		return err
 	}
+	return replaceLink(link, target)
+}
+
+func replaceLink(link, target string) error {
 	_ = os.Remove(link) // Symlink reports if it is still there
 	return errors.Join(os.MkdirAll(path.Dir(link), 0o755), os.Symlink(target, link))
 }
@@ -133,8 +138,7 @@ func completeMirror(ctx context.Context, root string, a diskplan.Array) error {
 }
 
 func setUpVolume(ctx context.Context, root string, v diskplan.Volume) (err error) {
-	f := v.Filesystem
-	if isActive(root, v.Path, f) {
+	if _, active := findActive(root, v.Path, v.Filesystem); active {
 		return nil
 	}
 	if v.Unseen {
@@ -149,20 +153,9 @@ func setUpVolume(ctx context.Context, root string, v diskplan.Volume) (err error
 	}
 	LoadModules(ctx, root, modulesFor(v.Type)...)
 	if v.Make {
-		if err := format(ctx, root, v); err != nil {
-			return err
-		}
+		return format(ctx, root, v)
 	}
-	switch {
-	case !v.Mount:
-		return nil
-	case f.Format == "swap":
-		return swapOn(v.Path, f.MountOptions)
-	}
-	if _, err := makeDir(root, f.Path); err != nil {
-		return err
-	}
-	return Run(ctx, root, "mount", "-n", "-t", cmp.Or(f.Format, "auto"), "-o", mountOptions(f), v.Path, f.Path)
+	return nil
 }
 
 func probe(device string) (content fleet.DiskContent, err error) {
@@ -204,7 +197,7 @@ func format(ctx context.Context, root string, v diskplan.Volume) error {
 		if err := Run(ctx, root, program, slices.Concat(formatArgs(f), f.Options, []string{v.Path})...); err != nil {
 			return err
 		}
-		if f.Path == fleet.ScratchPath {
+		if f.Device == (fleet.RAID{Name: fleet.ScratchRAID}).Device() && f.Path != "" && f.Format != "swap" {
 			if err := openToAll(root, v); err != nil {
 				return err
 			}
@@ -249,36 +242,4 @@ func openToAll(root string, v diskplan.Volume) error {
 		return fmt.Errorf("mount the new %s: %w; check that the image has its kernel module", v.Type, err)
 	}
 	return errors.Join(os.Chmod(dir, os.ModeSticky|0o777), unmount(dir, 0))
-}
-
-// mountOptions returns the options of f without those for fstab: with nofail, mount would hide a missing device.
-func mountOptions(f fleet.Filesystem) string {
-	options := slices.DeleteFunc(strings.Split(f.MountOptions, ","), func(o string) bool {
-		return o == "" || o == "nofail" || strings.HasPrefix(o, "x-")
-	})
-	return cmp.Or(strings.Join(options, ","), "defaults")
-}
-
-// swapOn is swapon(8). In a chroot, /proc/swaps would show the device by a path that is gone afterwards.
-func swapOn(device, options string) error {
-	const prefer, maxPriority, discard, discardOnce, discardPages = 0x8000, 0x7fff, 1 << 16, 1 << 17, 1 << 18
-	var flags uintptr
-	for option := range strings.SplitSeq(options, ",") {
-		switch name, value, _ := strings.Cut(option, "="); name {
-		case "pri":
-			if priority, err := strconv.Atoi(value); err == nil && priority >= 0 {
-				flags |= prefer | uintptr(min(priority, maxPriority))
-			}
-		case "discard":
-			flags |= discard | map[string]uintptr{"once": discardOnce, "pages": discardPages}[value]
-		}
-	}
-	name, err := unix.BytePtrFromString(device)
-	if err != nil {
-		return err
-	}
-	if _, _, errno := unix.Syscall(unix.SYS_SWAPON, uintptr(unsafe.Pointer(name)), flags, 0); errno != 0 {
-		return fmt.Errorf("switch swap on: %w", errno)
-	}
-	return nil
 }

@@ -118,7 +118,12 @@ func (n *node) boot(settings string) (diskplan.Plan, error) {
 	for _, table := range plan.Tables {
 		must(n.t, Partition(n.t.Context(), table))
 	}
-	return plan, Finish(n.t.Context(), plan, n.root)
+	return plan, n.finish(plan)
+}
+
+func (n *node) finish(plan diskplan.Plan) error {
+	volumes, err := Finish(n.t.Context(), plan, n.root)
+	return errors.Join(err, Mount(n.t.Context(), volumes, n.root))
 }
 
 // checkTable has sfdisk judge the table, and returns its dump.
@@ -145,15 +150,15 @@ func TestDataOutlastsAReboot(t *testing.T) {
 			n := newNode(t, sectorSize)
 			plan, err := n.boot(settings)
 			must(t, err)
-			must(t, Finish(t.Context(), plan, n.root))             // as after an error
-			must(t, Finish(t.Context(), n.plan(settings), n.root)) // as an agent that restarts while swap is on
+			must(t, n.finish(plan))                                // as after an error
+			must(t, n.finish(n.plan(settings))) // as an agent that restarts while swap is on
 			table := n.checkTable()
 			if got, want := n.mounts(), []string{"/scratch", "/scratch/sub"}; !slices.Equal(got, want) ||
 				strings.Count(table, "name=") != 5 || strings.Contains(table, "attrs=") {
 				t.Errorf("got the mounts %v, want %v, and five finished partitions in %s", got, want, table)
 			}
-			if got := run(t, "", "stat", "-c", "%a", n.root+"/scratch"); got != "1777" {
-				t.Errorf("/scratch has the mode %s, want 1777", got)
+			if got := run(t, "", "stat", "-c", "%a", n.root+"/scratch"); got != "755" {
+				t.Errorf("a filesystem that is not on the scratch array has the mode %s, want 755", got)
 			}
 			if got := run(t, "", "findmnt", "-no", "OPTIONS", n.root+"/scratch/sub"); !strings.Contains(got, "noexec") {
 				t.Errorf("got the options %s, want noexec", got)
@@ -184,6 +189,51 @@ func TestDataOutlastsAReboot(t *testing.T) {
 			}
 		})
 	}
+}
+
+const oneFilesystem = `{"filesystems": [{"device": "DISK", "format": "xfs", "path": "/my data"}]}`
+
+func TestScratchIsOpenToAllAtAnyPathAndHidesWhatIsWrittenBeforeMount(t *testing.T) {
+	n := newNode(t, 512)
+	plan := n.plan(oneFilesystem)
+	plan.Volumes[0].Filesystem.Device = fleet.RAID{Name: fleet.ScratchRAID}.Device()
+	volumes, err := Finish(t.Context(), plan, n.root)
+	must(t, err)
+	for range 2 {
+		must(t, os.WriteFile(n.root+"/my data/secret", nil, 0o600))
+		must(t, Mount(t.Context(), volumes, n.root))
+		if got := run(t, "", "find", n.root+"/my data", "-printf", "%m "); got != "1777" {
+			t.Errorf("got files with the modes %s, want only the root with 1777", got)
+		}
+		must(t, Unmount(volumes, n.root))
+	}
+}
+
+func TestFilesystemThatHasFailedIsLacking(t *testing.T) {
+	n := newNode(t, 512)
+	plan, err := n.boot(oneFilesystem)
+	must(t, err)
+	f := fleet.Filesystem{Device: n.disk, Path: n.root + "/my data"}
+	defer func() { must(t, unmount(f.Path, 0)) }()
+	want := func(fault string) {
+		t.Helper()
+		got := fmt.Sprint(Verify(fleet.DiskLayout{Filesystems: []fleet.Filesystem{f}}))
+		if !strings.Contains(got, fault) {
+			t.Errorf("got %s, want %s", got, fault)
+		}
+	}
+	want("<nil>")
+	masks := t.TempDir()
+	must(t, Mask([]fleet.Filesystem{plan.Volumes[0].Filesystem}, n.root, masks))
+	if got := run(t, "", "ls", masks); got != "" {
+		t.Errorf("what is mounted is masked: %s", got)
+	}
+	run(t, "", "mount", "-o", "remount,ro", f.Path)
+	want("is read-only")
+	f.MountOptions = "ro"
+	want("<nil>")
+	run(t, "", "xfs_io", "-x", "-c", "shutdown", f.Path)
+	want("has failed")
 }
 
 // A watchedDisk calls a function whenever a reset would leave something new on it.

@@ -7,38 +7,81 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/diskplan"
+	"github.com/samara-hpc/samara/internal/faults"
 	"github.com/samara-hpc/samara/internal/reconcile"
 )
 
+// verifyTimeout limits Verify, which waits in the kernel if a filesystem hangs.
+const verifyTimeout = time.Minute
+
+// verifying has a value while verify runs, so that a filesystem which hangs takes only one thread.
+var verifying = make(chan struct{}, 1)
+
 // Verify returns what a booted node lacks of a layout: arrays that are not complete, filesystems that are not mounted
-// from their devices, and swap that is off. That includes the entries that are left to fstab, unless they have nofail.
+// from their devices or have failed, and swap that is off. That includes the entries that are left to fstab, unless
+// they have nofail.
 func Verify(l fleet.DiskLayout) error {
-	var faults []string
+	turn, result, timeout := verifying, make(chan error, 1), time.After(verifyTimeout)
+	for {
+		select {
+		case turn <- struct{}{}:
+			turn = nil
+			go func() {
+				result <- verify(l)
+				<-verifying
+			}()
+		case err := <-result:
+			return err
+		case <-timeout:
+			return fmt.Errorf("a filesystem has not answered within %s: see the kernel's log", verifyTimeout)
+		}
+	}
+}
+
+func verify(l fleet.DiskLayout) error {
+	var lacking []string
 	for _, r := range l.RAID {
 		if fault := arrayFault(r.Device()); fault != "" {
-			faults = append(faults, "the RAID array "+r.Name+" "+fault)
+			lacking = append(lacking, "the RAID array "+r.Name+" "+fault)
 		}
 	}
 	for _, f := range l.Filesystems {
-		if !diskplan.IsMounted(f) || diskplan.HasOption(f, "nofail") || isActive("/", f.Device, f) {
+		if !diskplan.IsMounted(f) || diskplan.HasOption(f, "nofail") {
 			continue
 		}
-		switch _, err := os.Stat(f.Device); {
-		case err != nil:
-			faults = append(faults, f.Device+" does not exist: check its disk")
-		case f.Format == "swap":
-			faults = append(faults, f.Device+" is not used as swap: see the node's journal")
-		default:
-			faults = append(faults, fmt.Sprintf("%s is not mounted at %s: see the node's journal", f.Device, f.Path))
+		if fault := filesystemFault(f); fault != "" {
+			lacking = append(lacking, f.Device+" "+fault)
 		}
 	}
-	if len(faults) > 0 {
-		return errors.New(strings.Join(faults, "; "))
+	if len(lacking) > 0 {
+		return errors.New(strings.Join(lacking, "; "))
 	}
 	return nil
+}
+
+func filesystemFault(f fleet.Filesystem) string {
+	_, deviceErr := os.Stat(f.Device)
+	_, pointErr := os.Stat(f.Path)
+	mount, active := findActive("/", f.Device, f)
+	has := func(option string) bool { return slices.Contains(mount.Options, option) }
+	switch {
+	case deviceErr != nil:
+		return "does not exist: check its disk"
+	case !active && f.Format == "swap":
+		return "is not used as swap: see the node's journal"
+	case errors.Is(pointErr, syscall.EIO) || has("shutdown") || has("emergency_ro"): // xfs; ext4 since Linux 6.15
+		return "has failed at " + f.Path + ": see the kernel's log, and check its disk"
+	case !active:
+		return "is not mounted at " + f.Path + ": see the node's journal"
+	case has("ro") && !diskplan.HasOption(f, "ro"):
+		return "is read-only at " + f.Path + ": see the kernel's log, or declare the mount option ro"
+	}
+	return ""
 }
 
 func isRunning(array string) bool {
@@ -65,35 +108,29 @@ func arrayFault(array string) string {
 	}
 }
 
-// isActive reports whether a device is used as swap, or is what is mounted at the path of f below root. It compares
-// device numbers, since a device has many paths.
-func isActive(root, device string, f fleet.Filesystem) bool {
+// findActive reports whether a device is used as swap, or is what is mounted at the path of f below root, and returns
+// that mount. It compares device numbers, since a device has many paths.
+func findActive(root, device string, f fleet.Filesystem) (mount faults.MountEntry, active bool) {
 	number, err := deviceNumber(device)
 	if err != nil {
-		return false
+		return mount, false
 	}
 	isDevice := func(name string) bool {
 		other, err := deviceNumber(name)
 		return err == nil && other == number
 	}
-	active := false
 	if f.Format == "swap" {
-		for line := range strings.Lines(readText("/proc/swaps")) {
-			active = active || isDevice(strings.Fields(line)[0])
-		}
-		return active
+		return mount, slices.ContainsFunc(faults.ParseSwaps(readText("/proc/swaps")), isDevice)
 	}
 	inside, err := reconcile.Resolve(root, f.Path)
 	if err != nil || f.Path == "" {
-		return false
+		return mount, false
 	}
-	for line := range strings.Lines(readText("/proc/self/mountinfo")) { // proc_pid_mountinfo(5)
-		mount, filesystem, _ := strings.Cut(line, " - ")
-		m, fs := strings.Fields(mount), strings.Fields(filesystem)
-		if len(m) > 4 && len(fs) > 1 && m[4] == path.Join(root, inside) {
-			// The last mount hides the others. btrfs has numbers of its own, and a file or a directory has none.
-			active = m[2] == majorMinor(number) || isDevice(fs[1]) || number == 0
+	for _, m := range slices.Backward(faults.ParseMountTable(readText("/proc/self/mountinfo"))) {
+		if m.Point == path.Join(root, inside) {
+			// btrfs has numbers of its own, and a file or a directory has none.
+			return m, m.Number == majorMinor(number) || isDevice(m.Source) || number == 0
 		}
 	}
-	return active
+	return mount, false
 }

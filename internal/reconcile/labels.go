@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -37,7 +39,9 @@ func (r *Root) ImageHasLabels() bool {
 // Label gives all that lies over the image the labels of a policy, unless its overlay gives it one. Files that are
 // written later get them too. The kernel must have loaded the policy: when it does that, it forgets the labels in a
 // tmpfs. So the files of an unpacked image get the image's labels again.
-func (r *Root) Label(c selinux.Config) error {
+//
+// volumes are the resolved mount points of other filesystems. Only their roots are labelled, if they have no label.
+func (r *Root) Label(c selinux.Config, volumes ...string) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.labels = &labels{config: c}
@@ -46,15 +50,23 @@ func (r *Root) Label(c selinux.Config) error {
 	for _, e := range r.order {
 		written[e.resolved] = e
 	}
-	err := r.labelUpper("/", written)
+	err := r.labelUpper("/", written, volumes)
+	for _, point := range volumes {
+		if f, err := r.live.inspect(point); err == nil && (f.label == "" || strings.Contains(f.label, ":unlabeled_t")) {
+			_, _ = r.relabel(point, nil) // the filesystem may be read-only, or have no labels
+		}
+	}
 	if r.unpacked != nil {
 		r.unpacked.copied = time.Now() // a label changes ctime
 	}
 	return err
 }
 
-// labelUpper labels a file of the upper layer, and all below it.
-func (r *Root) labelUpper(resolved string, written map[string]*entry) error {
+// labelUpper labels a file of the upper layer, and all below it but volumes.
+func (r *Root) labelUpper(resolved string, written map[string]*entry, volumes []string) error {
+	if slices.Contains(volumes, resolved) {
+		return nil
+	}
 	kind, err := r.relabel(resolved, written[resolved])
 	if err != nil {
 		return fmt.Errorf("label %s: %w", resolved, err)
@@ -67,7 +79,7 @@ func (r *Root) labelUpper(resolved string, written map[string]*entry) error {
 		return fmt.Errorf("list %s: %w", resolved, err)
 	}
 	for _, name := range names {
-		if err := r.labelUpper(path.Join(resolved, name), written); err != nil {
+		if err := r.labelUpper(path.Join(resolved, name), written, volumes); err != nil {
 			return err
 		}
 	}

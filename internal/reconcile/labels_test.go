@@ -75,3 +75,20 @@ func TestAnUnpackedImageGetsItsLabelsAgain(t *testing.T) {
 		}
 	}
 }
+
+func TestRootOfAVolumeGetsALabelUnlessItHasOne(t *testing.T) {
+	policy := selinux.Config{Type: "test"}
+	files := listing{policy.ContextsFile(): "644 /.* policy_t", "/old/x": "644 x"}
+	r, dir := mount(t, func(string) {}, layers(files, nil))
+	for _, point := range []string{"/old", "/usr/lib"} {
+		must(t, unix.Mount(t.TempDir(), dir+point, "", unix.MS_BIND, ""))
+		defer func() { must(t, unix.Unmount(dir+point, 0)) }()
+	}
+	must(t, os.WriteFile(dir+"/old/x", nil, 0o600), unix.Setxattr(dir+"/old", labelAttribute, []byte("own_t"), 0))
+	must(t, r.Label(policy, "/old", "/usr/lib"))
+	for name, want := range (listing{"/old": "own_t", "/old/x": "", "/usr/lib": "policy_t"}) {
+		if f, err := r.live.inspect(name); err != nil || f.label != want {
+			t.Errorf("%s has the label %q (%v), want %q", name, f.label, err, want)
+		}
+	}
+}

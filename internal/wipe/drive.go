@@ -67,14 +67,22 @@ func (d Drive) Disk() fleet.WipeDisk {
 	return disk
 }
 
-// isLocal reports whether any device of d is the node's own.
+// unknownBus is the FoundDisk.Remote of a disk behind an adapter that package blockdev does not know.
+const unknownBus = "an unknown bus"
+
+// isLocal reports whether any device of d may be the node's own.
 func (d Drive) isLocal() bool {
-	return slices.ContainsFunc(d, func(device fleet.FoundDisk) bool { return device.Remote == "" })
+	return slices.ContainsFunc(d, func(device fleet.FoundDisk) bool {
+		return device.Remote == "" || device.Remote == unknownBus
+	})
 }
 
 // obstacle returns why d is never erased, or "".
 func (d Drive) obstacle() string {
 	for _, device := range d {
+		if device.Remote == unknownBus {
+			return "on an unknown bus, so other machines may share it"
+		}
 		if device.Remote != "" {
 			return "remote (" + device.Remote + ")"
 		}
@@ -103,7 +111,7 @@ type DiskChoice struct {
 	fleet.WipeDisk
 	Name    string `json:"name"`               // in the kernel when the node reported it; of all its namespaces
 	LeftOut string `json:"left_out,omitempty"` // why it is not erased; "" if it is
-	Local   bool   `json:"local"`              // it is not reached through a storage network
+	Local   bool   `json:"local"`              // it is not known to be on a storage network
 }
 
 // Choose returns all disks of a node. If confirmed is nil, it chooses those that can be erased and are not removable.
@@ -147,9 +155,9 @@ func Marker(order string, d fleet.FoundDisk) string {
 	return fmt.Sprintf("%s%x", markerPrefix(order), sum[:4])
 }
 
-// isErased reports whether d was erased for an order. One marker proves that, since none is written before all devices
+// IsErased reports whether d was erased for an order. One marker proves that, since none is written before all devices
 // are erased.
-func (d Drive) isErased(order string) bool {
+func (d Drive) IsErased(order string) bool {
 	return slices.ContainsFunc(d, func(device fleet.FoundDisk) bool {
 		return device.IsOurs() && strings.HasPrefix(device.Content.UUID, markerPrefix(order))
 	})
@@ -176,7 +184,7 @@ func NewPlan(o fleet.WipeOrder, found fleet.DiskInventory) Plan {
 			result.Failure = "the node has no such disk"
 		case drives[at].obstacle() != "":
 			result.Failure = drives[at].obstacle()
-		case drives[at].isErased(o.ID):
+		case drives[at].IsErased(o.ID):
 			result.Method = MethodEarlier
 		case !o.Current && drives[at].Disk().Fingerprint != want.Fingerprint:
 			// The order may have been carried out long ago, so the other disks are left alone as well.

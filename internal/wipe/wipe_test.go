@@ -30,6 +30,14 @@ func erasedFor(order string) func(*fleet.FoundDisk) {
 	}
 }
 
+func TestDiskOnAnUnknownBusIsNotLeftOutSilently(t *testing.T) {
+	found := inventory(disk("sda", "A", func(d *fleet.FoundDisk) { d.Remote = unknownBus }), disk("sdb", "B", remote))
+	got := NewPlan(fleet.WipeOrder{ID: "w1"}, found).Result.Skipped
+	if len(got) != 1 || !strings.HasPrefix(got[0], "sda A: on an unknown bus") {
+		t.Errorf("got %q, want sda alone", got)
+	}
+}
+
 func TestChooseNamesEachLocalDiskThatKeepsItsData(t *testing.T) {
 	found := inventory(disk("nvme0n1", "A"), disk("nvme0n2", "A"), disk("sda", "B"), disk("sdb", ""), disk("sdc", ""),
 		disk("nvme1n1", "C"), disk("nvme10n1", "C"), disk("sdd", "D", remote), disk("sde", "E"), disk("sdf", "E"),
