@@ -150,7 +150,7 @@ func TestDataOutlastsAReboot(t *testing.T) {
 			n := newNode(t, sectorSize)
 			plan, err := n.boot(settings)
 			must(t, err)
-			must(t, n.finish(plan))                                // as after an error
+			must(t, n.finish(plan))             // as after an error
 			must(t, n.finish(n.plan(settings))) // as an agent that restarts while swap is on
 			table := n.checkTable()
 			if got, want := n.mounts(), []string{"/scratch", "/scratch/sub"}; !slices.Equal(got, want) ||
