@@ -15,6 +15,9 @@ const prefetchFormat = 6
 // PrefetchPatience is how long a rollout waits for a prefetch that makes no progress.
 const PrefetchPatience = 2 * time.Minute
 
+// MaxPrefetchWait is how long a wave waits for a prefetch that makes progress: enough for 20 GB at 1 MB/s.
+const MaxPrefetchWait = 6 * time.Hour
+
 // A Prefetch is a user's request that a node download an image version while it runs another one.
 type Prefetch struct {
 	Node  string   `json:"node"`
@@ -70,8 +73,12 @@ func (s State) Prefetches() iter.Seq[Prefetch] { return s.prefetches.all() }
 // HasPrefetches reports whether Prefetches yields any.
 func (s State) HasPrefetches() bool { return s.prefetches.len() > 0 }
 
-// HasPrefetchStore reports whether a node, in its present boot, has a place for a second image and may use it.
+// HasPrefetchStore reports whether a node, in its present boot, has a place for a second image and may use it. No
+// image outlasts an open wipe, which takes a real reboot.
 func (s State) HasPrefetchStore(n Node, b Boot) bool {
+	if w, ok := s.Wipe(n.Name); ok && w.IsOpen() {
+		return false
+	}
 	if b.Prefetch.Store != PrefetchToRAM {
 		return b.Prefetch.Store == PrefetchToCache
 	}
@@ -99,10 +106,15 @@ func (s State) PrefetchOf(n Node, b Boot) ImageRef {
 }
 
 // AwaitsPrefetch reports whether a rollout leaves a node to its jobs for now, because the image is still on its way.
-// A drain that has begun goes on.
+// A drain that has begun goes on. The node's last report is the clock, so that all controllers agree.
 func (s State) AwaitsPrefetch(r Rollout, n Node, b Boot) bool {
 	p := b.Prefetch.Of(r.Image)
-	return !p.Swarm.Complete && !p.Stalled && p.Failure == "" && !b.Draining && !b.Rebooting && s.PrefetchesFor(r, n, b)
+	limit := MaxPrefetchWait
+	if p.Image.IsZero() { // it has not taken the order
+		limit = PrefetchPatience
+	}
+	return b.LastSeen.Sub(r.Begun) < limit && !p.Swarm.Complete && !p.Stalled && p.Failure == "" &&
+		!b.Draining && !b.Rebooting && s.PrefetchesFor(r, n, b)
 }
 
 // prefetchingRollouts returns the value of State.prefetching.

@@ -82,12 +82,11 @@ func Before(nodes []string, has func(string) fleet.Target, target fleet.Target) 
 }
 
 // CheckMemory returns an error that names the nodes whose RAM, as they last reported it, is too small for an image of that many bytes.
-// Nodes that run from their disks need no RAM for it.
 func CheckMemory(nodes []string, latest map[string]fleet.Boot, image fleet.ImageRef, size int64) error {
 	const reserve = 256 << 20 // for the kernel, the agent and an init
 	small := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
 		gib := latest[node].Health.Hardware.MemoryGiB
-		return gib == 0 || latest[node].Disks.Root == fleet.RootDisk || size+reserve <= int64(gib)<<30
+		return gib == 0 || size+reserve <= int64(gib)<<30
 	})
 	if len(small) == 0 {
 		return nil

@@ -228,7 +228,7 @@ func (p *planner) method(nodes []string) fleet.Method {
 	for n := range nodestate.Resolve(p.State, nodes) {
 		if b := p.Latest[n.Name]; soft && p.runs(n.Name) {
 			n.Image = p.target.Image
-			soft = b.Health.SoftReboot && SameKernel(p.State, n, b.Image) != ""
+			soft = b.Health.SoftReboot && SameKernel(p.State, n, b.Image) != "" && !p.hasOpenWipe(n.Name)
 		}
 		if n.Kexec != nil && *n.Kexec {
 			kexec++

@@ -101,12 +101,19 @@ func (c Cluster) obstacle(n fleet.Node) string {
 		return "it is not ready"
 	case p.Store == "":
 		return "its agent is of an earlier release, until it reboots"
+	case c.hasOpenWipe(n.Name):
+		return "its wipe is pending or has failed"
 	case !c.State.HasPrefetchStore(n, b):
 		return "it has no cache on a disk, and prefetch_ram is not set"
 	case p.Image.IsZero():
 		return p.Failure
 	}
 	return ""
+}
+
+func (c Cluster) hasOpenWipe(node string) bool {
+	w, ok := c.State.Wipe(node)
+	return ok && w.IsOpen()
 }
 
 // PlanPrefetch returns how far some nodes are with an image, and the command that asks all of them who can prefetch it.
@@ -214,14 +221,10 @@ func (c Cluster) addPrefetch(view *RolloutView) {
 }
 
 // awaitsPrefetch reports whether a node of the present wave stays as it is, because the image is on its way. The node
-// reports a stall itself. One that is silent, or does not take the order, gets as much time. The caller holds w.mu.
+// reports a stall itself. One that is silent gets as much time. The caller holds w.mu.
 func (w *Wave) awaitsPrefetch(one fleet.Rollout, state fleet.State, n fleet.Node, b fleet.Boot, now time.Time) bool {
-	since := w.since
-	if b.Prefetch.Image == one.Image {
-		since = b.LastSeen
-	}
 	_, asked := w.asked[n.Name]
-	return !asked && now.Sub(since) < fleet.PrefetchPatience && state.AwaitsPrefetch(one, n, b)
+	return !asked && now.Sub(b.LastSeen) < fleet.PrefetchPatience && state.AwaitsPrefetch(one, n, b)
 }
 
 // mayPrefetch reports whether a rollout may have waited for the prefetch of a resolved node, in an earlier boot.

@@ -159,3 +159,34 @@ func TestAPrefetchEndsWhenTheNodeRunsItsVersion(t *testing.T) {
 		t.Errorf("%v still prefetch, want n0001", got)
 	}
 }
+
+func TestTheLeaderAndTheDrainEndTheWaitTogether(t *testing.T) {
+	for limit, taken := range map[time.Duration]bool{fleet.PrefetchPatience: false, fleet.MaxPrefetchWait: true} {
+		l := newPrefetchLab(t, 1)
+		l.set(func(n *fleet.Node) { n.Drain = "drain" })
+		l.startPlan(RolloutRequest{Select: "n0000"})
+		report := fleet.PrefetchReport{Store: fleet.PrefetchToCache}
+		if taken {
+			report.Image = l.image
+		}
+		r := l.pass(10 * time.Second)
+		n, _ := l.state.Node("n0000")
+		for waited, want := range map[time.Duration]bool{limit - time.Second: true, limit: false} {
+			b := l.latest[n.Name]
+			b.Prefetch, b.LastSeen = report, r.Begun.Add(waited)
+			waits := NewWave(true, r.Begun).awaitsPrefetch(r, l.state, n, b, b.LastSeen)
+			if drain := l.state.DrainOf(n, b); waits != want || (drain == "") != want {
+				t.Errorf("after %s of %s: the leader waits: %t, the command is %q", waited, limit, waits, drain)
+			}
+		}
+	}
+}
+
+func TestANodeWithAnOpenWipeDoesNotPrefetch(t *testing.T) {
+	l := newPrefetchLab(t, 1)
+	l.apply(fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{{Node: "n0000", Disks: []fleet.WipeDisk{{Serial: "A"}}}}})
+	groups, start := l.observed().PlanPrefetch(l.image, []string{"n0000"})
+	if len(start.Versions) > 0 || !strings.Contains(groups[0].Reason, "wipe") {
+		t.Errorf("got %+v, and asks %v", groups, start.Versions)
+	}
+}
