@@ -30,7 +30,8 @@ succeeds, or the wipe is canceled.
 Remote disks and those without a serial number of their own are never erased.
 Removable disks are erased only if --serial names them.
 
-With --status, the exit status is 1 if a wipe has failed or was postponed.`,
+With --status, the exit status is 1 if a wipe has failed or was postponed, or if
+the node has found more local disks than were listed with the order.`,
 		Example: `  samara node wipe 'gpu[01-08]'
   samara node wipe gpu01 --serial S6CKNT0W1,S6CKNT0W2
   samara node wipe 'gpu[01-08]' --status
@@ -168,14 +169,21 @@ func (a *app) showWipes(cmd *cobra.Command, selection string) error {
 	if err := a.print(cmd, result{data: all, text: formatWipes(all)}); err != nil {
 		return err
 	}
-	var failed []string
+	var failed, partial []string
 	for _, s := range all {
-		if s.Reason != "" {
+		switch {
+		case s.Reason == "":
+		case s.State == wipe.Wiped:
+			partial = append(partial, s.Node)
+		default:
 			failed = append(failed, s.Node)
 		}
 	}
 	if len(failed) > 0 {
 		return fmt.Errorf("disks of %s were not erased; samara status shows what to do", fleet.NodeRange(failed))
+	}
+	if len(partial) > 0 {
+		return fmt.Errorf("disks of %s keep their data; order another wipe for them", fleet.NodeRange(partial))
 	}
 	return nil
 }
@@ -194,12 +202,18 @@ func formatWipes(all []wipe.Status) string {
 				if erased.Failure == "" {
 					state, took = wipe.Wiped, span(time.Duration(erased.Seconds)*time.Second)
 				}
+				if s.State == wipe.Unrecorded {
+					state = s.State
+				}
 			}
 			when := at.Local().Format(time.DateTime)
 			t.add(orDashes(s.Node, d.Serial, string(state), method, took, when, s.Author)...)
 		}
 		if s.Reason != "" {
 			fmt.Fprintf(&notes, "%s: %s: %s\n", s.Node, s.State, s.Reason)
+		}
+		if s.State == wipe.Unrecorded {
+			fmt.Fprintf(&notes, "%s: the cluster has not recorded the result; do not hand the node over yet\n", s.Node)
 		}
 		if s.State == wipe.Canceled {
 			fmt.Fprintf(&notes, "%s: canceled by %s\n", s.Node, s.CanceledBy)

@@ -45,27 +45,34 @@ type State string
 
 // The states of a wipe.
 const (
-	Pending   State = "pending"   // until the next boot
-	Erasing   State = "erasing"   // a boot has begun with it
-	Postponed State = "postponed" // a boot has left the disks alone; it is still pending
-	Wiped     State = "wiped"     // every confirmed disk was erased
-	Failed    State = "failed"
-	Canceled  State = "canceled"
+	Pending    State = "pending"    // until the next boot
+	Erasing    State = "erasing"    // a boot has begun with it
+	Postponed  State = "postponed"  // a boot has left the disks alone; it is still pending
+	Unrecorded State = "unrecorded" // the node has reported success, and a quorum may still have the order pending
+	Wiped      State = "wiped"      // every confirmed disk was erased, and the cluster has committed that
+	Failed     State = "failed"
+	Canceled   State = "canceled"
 )
 
 // A Status is the last wipe of a node, with what controllers have observed of it.
 type Status struct {
 	fleet.Wipe
 	State  State  `json:"state"`
-	Reason string `json:"reason,omitempty"` // why it has failed or is postponed
+	Reason string `json:"reason,omitempty"` // why it has failed or is postponed, or why data is left after it
 }
 
 // StatusOf returns the status of a wipe. b is the present boot of its node.
 func StatusOf(w fleet.Wipe, b fleet.Boot) Status {
+	committed := w.Result != nil
 	w = Observed(w, b)
 	reported := b.Wipe != nil && b.Wipe.Order == w.ID
+	erased := w.Result != nil && w.Result.Failure() == ""
 	switch {
-	case w.Result != nil && w.Result.Failure() == "":
+	case erased && !committed:
+		return Status{Wipe: w, State: Unrecorded}
+	case erased && len(w.Result.Skipped) > len(w.Skipped):
+		return Status{w, Wiped, "the node has local disks that were not listed with the order, and keep their data"}
+	case erased:
 		return Status{Wipe: w, State: Wiped}
 	case !w.Canceled.IsZero():
 		return Status{Wipe: w, State: Canceled}
