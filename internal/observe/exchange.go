@@ -210,12 +210,11 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 	compared := b.Health.Compared || remote.Health.Compared
 	remote.Health.Hardware = cmp.Or(remote.Health.Hardware, b.Health.Hardware)
 	if newer {
-		b.LastSeen, b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = remote.LastSeen, remote.Image, truncate(remote.Failure), remote.Swarm, remote.UserPorts, remote.CA, remote.Files
-		b.Files.Failure, b.Rebooting, b.Health = truncate(remote.Files.Failure), remote.Rebooting, remote.Health
-		b.Health.Failure, b.Draining, b.Config = truncate(remote.Health.Failure), remote.Draining, remote.Config
-		b.Health.Hardware.GPUFiles = truncate(remote.Health.Hardware.GPUFiles)
+		b.LastSeen, b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = remote.LastSeen, remote.Image, remote.Failure, remote.Swarm, remote.UserPorts, remote.CA, remote.Files
+		b.Rebooting, b.Health, b.Draining, b.Config = remote.Rebooting, remote.Health, remote.Draining, remote.Config
 		b.Prefetch = cleanPrefetch(remote.Prefetch)
 		b.Disks = cmp.Or(cleanDiskStatus(remote.Disks), b.Disks) // a controller of an earlier release drops it
+		boundReported(&b.Boot)
 	}
 	b.Health.Compared = compared
 	j.boots[b.Node] = limitBoots(j.boots[b.Node])

@@ -14,6 +14,7 @@ import (
 const (
 	maxInventoryText  = 255       // of each name and reason
 	maxInventory      = 256 << 10 // about 300 disks with a partition each
+	textOverhead      = 24        // of each text: the name of the field, and a share of the numbers beside it
 	maxInventoriesOut = 4 << 20   // in one Updates or Page, which the last one may exceed
 )
 
@@ -37,13 +38,13 @@ type inventory struct {
 }
 
 // Inventory returns the last known disks of a node, and when the node last found them so. The result must not be
-// changed. ok is false if they are unknown.
+// changed. ok is false if they are unknown; seen is set all the same if they were too many to keep.
 func (j *Journal) Inventory(node string) (found fleet.DiskInventory, seen time.Time, ok bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	have, ok := j.inventories[node]
 	if !ok || have.TooLarge {
-		return found, seen, false
+		return found, have.Seen, false
 	}
 	seen = have.Seen
 	for _, b := range j.boots[node] { // an agent looks at each boot
@@ -81,11 +82,25 @@ func (j *Journal) mergeInventory(remote Inventory) {
 // setInventory replaces the inventory of a node. The caller holds j.mu.
 func (j *Journal) setInventory(i Inventory, change uint64) {
 	var c cleaner
-	if i.Found = c.inventory(i.Found); c.size > maxInventory { // a plan for a part of the disks would be wrong
+	tooLarge := hasTooManyDevices(i.Found) // counted first, since the copy would hold up every boot
+	if !tooLarge {
+		i.Found = c.inventory(i.Found)
+	}
+	if tooLarge || c.size > maxInventory { // a plan for a part of the disks would be wrong
 		i.Found, i.TooLarge, c.size = fleet.DiskInventory{}, true, 0
 	}
 	j.inventories[i.Node] = inventory{i, c.size, change}
 	j.markInventoryChanged(i.Node)
+}
+
+// hasTooManyDevices reports whether an inventory exceeds maxInventory even if all its texts are empty.
+func hasTooManyDevices(i fleet.DiskInventory) bool {
+	const most, leastTexts = maxInventory / textOverhead, 7 // an array has the fewest
+	texts := leastTexts * (len(i.Disks) + len(i.Arrays))
+	for at := 0; at < len(i.Disks) && texts <= most; at++ {
+		texts += leastTexts*len(i.Disks[at].Partitions) + len(i.Disks[at].IDs)
+	}
+	return texts > most
 }
 
 // freshInventories returns the first inventories that this controller received after a change, and the last change
@@ -133,10 +148,9 @@ type cleaner struct {
 }
 
 func (c *cleaner) texts(texts ...*string) {
-	const overhead = 24 // the name of the field, and a share of the numbers beside it
 	for _, text := range texts {
 		*text = printable(*text)
-		c.size += len(*text) + overhead
+		c.size += len(*text) + textOverhead
 	}
 }
 

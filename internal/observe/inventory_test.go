@@ -131,3 +131,24 @@ func TestInventoryIsSafeToPrintAndPlanWith(t *testing.T) {
 		t.Errorf("got %+v", d)
 	}
 }
+
+func TestALargeReportMakesASmallBoot(t *testing.T) {
+	j, _ := newJournal()
+	long := strings.Repeat("x", 64<<10)
+	r := diskReport("b1", "a", &fleet.DiskInventory{Disks: make([]fleet.FoundDisk, 20000)})
+	r.Swarm.Paused, r.Swarm.Allowlist, r.Health.Checks, r.Image.Name = long, long, long, long
+	r.Files.System.ID, r.Files.Runtime.ID = long, long
+	recorded := j.RecordReport("n1", testMAC, r)
+	remote := recorded
+	remote.Swarm, remote.Files, remote.Health = r.Swarm, r.Files, r.Health
+	remote.LastSeen = remote.LastSeen.Add(time.Second)
+	j.mergeBoot(remote)
+	for _, b := range []fleet.Boot{recorded, j.Present("n1")} {
+		if size := len(fmt.Sprint(b)); size > len(long) {
+			t.Errorf("a boot has %d bytes", size)
+		}
+	}
+	if _, seen, ok := j.Inventory("n1"); ok || seen.IsZero() {
+		t.Errorf("too many disks: known %t, seen %v", ok, seen)
+	}
+}

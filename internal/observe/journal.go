@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -327,9 +328,8 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	if r.Swarm.Processed > b.Swarm.Processed {
 		b.LastProgress = now
 	}
-	b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = r.Image, truncate(r.Failure), r.Swarm, r.UserPorts, r.CA, r.Files
-	b.Files.Failure, b.Rebooting, b.Draining = truncate(r.Files.Failure), r.Rebooting, r.Draining
-	b.Files.Drift = truncate(r.Files.Drift)
+	b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = r.Image, r.Failure, r.Swarm, r.UserPorts, r.CA, r.Files
+	b.Rebooting, b.Draining = r.Rebooting, r.Draining
 	j.recordFaults(b, r, now)
 	recordWipe(b, r.Wipe, now)
 	j.recordDisks(b, r, now)
@@ -340,7 +340,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	if r.BootMode == fleet.BootUEFI || r.BootMode == fleet.BootLegacy {
 		b.BootMode = r.BootMode
 	}
-	b.Health.Failure, b.Health.Hardware.GPUFiles = truncate(r.Health.Failure), truncate(r.Health.Hardware.GPUFiles)
+	boundReported(&b.Boot)
 	if r.Crash != "" { // an agent that was restarted does not know it any more
 		b.Crash = r.Crash[:min(len(r.Crash), fleet.MaxCrashText)]
 	}
@@ -349,6 +349,22 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	}
 	j.markReported(before, b)
 	return cloneBoot(b)
+}
+
+// boundReported bounds what a boot has taken over from a report, which may be far larger than a boot may be.
+func boundReported(b *fleet.Boot) {
+	for _, text := range []*string{
+		&b.Image.Name, &b.Failure, &b.Swarm.Paused, &b.Swarm.Allowlist, &b.Prefetch.Image.Name,
+		&b.Files.System.ID, &b.Files.Runtime.ID, &b.Files.Failure, &b.Files.Drift,
+		&b.Health.Failure, &b.Health.Checks, &b.Health.Hardware.GPUFiles,
+	} {
+		*text = truncate(*text)
+	}
+	var banned []netip.Addr
+	for _, a := range b.Swarm.BannedPeers[:min(len(b.Swarm.BannedPeers), fleet.MaxBannedPeers)] {
+		banned = append(banned, a.WithZone("")) // a zone is text of any length
+	}
+	b.Swarm.BannedPeers = banned
 }
 
 // cleanPrefetch bounds what a node reports of its prefetch.
@@ -364,7 +380,7 @@ func cleanPrefetch(p fleet.PrefetchReport) fleet.PrefetchReport {
 // truncate shortens text from a node to fleet.MaxReportText.
 func truncate(s string) string {
 	if len(s) > fleet.MaxReportText {
-		s = s[:fleet.MaxReportText]
+		s = strings.Clone(s[:fleet.MaxReportText]) // so that the rest is freed
 	}
 	return s
 }
