@@ -36,12 +36,12 @@ func (s *Server) isOtherMachine(r *Request, state fleet.State, n fleet.Node) boo
 }
 
 // checkRenames refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name,
-// or one with an open wipe.
+// and what checkOpenWipes refuses.
 func checkRenames(c rules.Change) error {
 	renamed := sync.OnceValue(func() map[string]bool {
 		return (&difference.Comparer{Before: c.Before, After: c.After}).Renamed(c.Edit.Refs())
 	})
-	if err := checkRenamedWipes(c.Before, renamed); err != nil {
+	if err := checkOpenWipes(c, renamed); err != nil {
 		return err
 	}
 	for r := range c.Before.Rollouts() {

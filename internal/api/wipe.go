@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/rules"
 	"github.com/samara-hpc/samara/internal/wipe"
 )
 
@@ -133,6 +135,10 @@ func (s *Server) disksToWipe(r *Request, q WipeRequest) (nodes []WipeNode, err e
 	chosen, leftOut := map[string]bool{}, map[string]string{}
 	for _, name := range names {
 		found, seen, ok := s.Journal.Inventory(name)
+		if !ok && !seen.IsZero() {
+			return nil, fmt.Errorf("%w wipe of node %s: it has more disks and partitions than a controller keeps; "+
+				"erase them on the node itself", fleet.ErrInvalid, name)
+		}
 		if !ok {
 			unknown = append(unknown, name)
 		}
@@ -203,13 +209,32 @@ func (s *Server) changeWipes(ctx context.Context, r *Request, c fleet.Command, n
 	return WipeChange{done.Revision, done.DryRun, nodes, done.Warnings}, err
 }
 
-// checkRenamedWipes refuses to rename a node whose wipe is pending or has failed, since a wipe stays with the name.
-func checkRenamedWipes(before fleet.State, renamed func() map[string]bool) error {
-	for w := range before.Wipes() {
-		if w.IsOpen() && renamed()[w.Node] {
-			return fmt.Errorf("node %s: %w by a wipe; rename it when that is done, "+
-				"or after samara node wipe %[1]s --cancel", w.Node, fleet.ErrInUse)
+// checkOpenWipes refuses to part a machine from a wipe that is pending or has failed. A wipe stays with the name of its
+// node, and only an admin may end it.
+func checkOpenWipes(c rules.Change, renamed func() map[string]bool) error {
+	for w := range c.Before.Wipes() {
+		if !w.IsOpen() {
+			continue
 		}
+		was, _ := c.Before.Node(w.Node)
+		_, stays := c.After.Node(w.Node)
+		losesMAC := func(i fleet.Interface) bool {
+			owner, _ := c.After.NodeByMAC(i.MAC)
+			return i.MAC != fleet.MAC{} && owner.Name != w.Node
+		}
+		var action string
+		switch {
+		case renamed()[w.Node]:
+			action = "rename it"
+		case !stays:
+			action = "delete it"
+		case slices.ContainsFunc(was.Interfaces, losesMAC):
+			action = "change its MAC address"
+		default:
+			continue
+		}
+		return fmt.Errorf("node %s: %w by a wipe; %s when that is done, or after samara node wipe %[1]s --cancel",
+			w.Node, fleet.ErrInUse, action)
 	}
 	return nil
 }

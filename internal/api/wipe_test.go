@@ -3,10 +3,12 @@ package api
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // newWipeRig adds nodes to a rig: n1 and n2 have disks to erase, n3 has none, and n4 has only one without a serial
@@ -64,5 +66,36 @@ func TestWipeOfSeveralNodesIsOneEntry(t *testing.T) {
 	}
 	if want := "n1 pending 1 A [sdb B: not confirmed]\nn2 pending 1 C [sdb: no serial number]\n"; got != want {
 		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
+
+func TestNoEditPartsAMachineFromItsOpenWipe(t *testing.T) {
+	rig := newWipeRig(t)
+	withMAC := func(name string, last byte) fleet.Node {
+		ip := netip.AddrFrom4([4]byte{10, 1, 0, 200 + last})
+		return fleet.Node{Name: name, Settings: fleet.Settings{
+			Interfaces: []fleet.Interface{{Name: "default", MAC: fleet.MAC{2, 9, 0, 0, 0, last}, IP: ip}},
+		}}
+	}
+	propose(t, rig.memory, fleet.Put(withMAC("n6", 1)))
+	disks := []fleet.WipeDisk{{Serial: "A"}}
+	propose(t, rig.memory, fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{{Node: "n6", Disks: disks}}})
+	n6, _ := rig.State().Node("n6")
+	n6.Interfaces = withMAC("n6", 2).Interfaces
+	for what, c := range map[string]struct {
+		edit fleet.Command
+		want error
+	}{
+		"it is deleted":      {fleet.Delete(fleet.ObjectNode, "n6"), fleet.ErrInUse},
+		"its MAC changes":    {fleet.Put(n6), fleet.ErrInUse},
+		"another is deleted": {fleet.Delete(fleet.ObjectNode, "n2"), nil},
+	} {
+		change, err := rules.NewChange(rig.State(), fleet.Entry{Command: c.edit})
+		if err == nil {
+			err = checkRenames(change)
+		}
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", what, err, c.want)
+		}
 	}
 }
