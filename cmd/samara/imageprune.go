@@ -29,8 +29,8 @@ Whatever the policy, these versions stay:
     the one that was current last
   - those that are set on a node or in a profile, or that nodes prefetch
   - those that nodes run or booted last, even if the nodes are off
-  - those that an unfinished rollout or a held node needs, and those that nodes
-    had before their last rollout`,
+  - those that an unfinished rollout or a held node needs, and those that were
+    set on a node or in a profile before the present ones`,
 		Example: `  samara image prune --keep 3 --dry-run
   samara image prune debian --older-than 30d
   samara image prune --keep 5 --older-than 90d --yes`,

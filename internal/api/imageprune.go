@@ -61,6 +61,16 @@ func (s *Server) pruneImages(ctx context.Context, r *Request, body PruneRequest)
 		return Pruned{Plan: plan, Revision: r.State.Revision(), DryRun: r.DryRun}, nil
 	}
 	done, err := s.Change(ctx, r, command)
+	var unseen []string
+	for n := range r.State.Nodes() {
+		if s.Journal.LastImage(n.Name).IsZero() {
+			unseen = append(unseen, n.Name)
+		}
+	}
+	if len(unseen) > 0 {
+		done.Warnings = append(done.Warnings, "no boot of "+fleet.NodeRange(unseen)+" is known, so no version is "+
+			"kept for one; after a restore, wait until running nodes have reported")
+	}
 	return Pruned{Plan: plan, Revision: done.Revision, DryRun: done.DryRun, Warnings: done.Warnings}, err
 }
 

@@ -81,16 +81,22 @@ func TestWhatStays(t *testing.T) {
 		"a skipped one":  {none, commands{add(7, "amd64", true), add(8, "amd64", false)}, nil, "5 4 3 2 1", 500},
 		"a copy":         {none, commands{fleet.CopyImage{From: ref(2), To: "b"}}, nil, "4 3 2 1", 300},
 		"a node's":       {none, commands{pin(2)}, nil, "4 3 1", 300},
-		"no longer set":  {none, commands{pin(2), pin(0)}, nil, "4 3 2 1", 400},
+		"set before":     {none, commands{pin(1), pin(2), pin(0)}, nil, "4 3 1", 300},
 		"a rollout's":    {none, commands{rollout(version(3), version(1))}, nil, "4 2", 200},
-		"a revision's":   {none, commands{pin(2), pin(0), rollout(pinned, fleet.Target{})}, nil, "4 3 1", 300},
 		"a silent node":  {none, nil, []fleet.Boot{{}, {Image: ref(2), Phases: ready}, {Image: ref(1)}}, "4 3 1", 300},
 		"a failing boot": {none, nil, []fleet.Boot{{Image: ref(3)}, {Image: ref(1), Phases: ready}}, "4 2", 200},
+		"a revision's": {none, commands{
+			pin(2), pin(6), pin(0), rollout(pinned, fleet.Target{}),
+		}, nil, "4 3 1", 300},
 		"a profile's": {none, commands{
 			fleet.Put(fleet.Profile{Name: "p", Settings: fleet.Settings{Image: ref(1)}}),
 		}, nil, "4 3 2", 300},
+		"a profile's before": {none, commands{
+			fleet.Put(fleet.Profile{Name: "p", Settings: fleet.Settings{Image: ref(1)}}),
+			fleet.Put(fleet.Profile{Name: "p", Settings: fleet.Settings{Image: ref(6)}}),
+		}, nil, "4 3 2", 300},
 		"a held node's": {none, commands{
-			pin(2), fleet.HoldNodes{Names: []string{"n1"}, Hold: true}, pin(0),
+			pin(2), fleet.HoldNodes{Names: []string{"n1"}, Hold: true}, pin(6), pin(0),
 		}, nil, "4 3 1", 300},
 		"a prefetch": {none, commands{
 			fleet.StartPrefetch{Image: "os", Versions: map[string]int{"n1": 4}},

@@ -92,10 +92,10 @@ func (u uses) addTarget(state fleet.State, r fleet.Rollout, t fleet.Target, text
 }
 
 // addHistory adds what the last steps have replaced: for each image and architecture the version that was current
-// before, and for each node whose image a rollout has set the version that it had.
+// before, and for each node and profile the version that was set before the present one.
 func (u uses) addHistory(state fleet.State) {
 	type slot struct{ image, arch string }
-	promoted, moved := map[slot]bool{}, map[string]bool{}
+	promoted, moved := map[slot]bool{}, map[fleet.Ref]bool{}
 	for record := range state.History() {
 		if o := record.Operation; o != nil && o.Kind == fleet.ObjectImage && o.Was != 0 {
 			name, _, _ := strings.Cut(o.Name, ":")
@@ -106,13 +106,27 @@ func (u uses) addHistory(state fleet.State) {
 			}
 		}
 		for _, c := range record.Changed {
-			was, is := c.Before.Node, c.After.Node
-			if moved[c.Name] || was == nil || is != nil && was.Image == is.Image {
+			was := imageOf(c.Before)
+			if moved[c.Ref()] || was == imageOf(c.After) {
 				continue
 			}
-			if moved[c.Name] = true; record.Kind == (fleet.StepRollout{}).Kind() {
-				u.add(was.Image, "set before the last rollout on", c.Name)
+			switch moved[c.Ref()] = true; {
+			case c.After.Node != nil:
+				u.add(was, "set before on", c.Name)
+			case c.After.Profile != nil:
+				u.add(was, "set before in profile "+c.Name)
 			}
 		}
 	}
+}
+
+// imageOf returns the image that is set on a node or in a profile, or the zero value.
+func imageOf(o fleet.Object) fleet.ImageRef {
+	switch {
+	case o.Node != nil:
+		return o.Node.Image
+	case o.Profile != nil:
+		return o.Profile.Image
+	}
+	return fleet.ImageRef{}
 }
