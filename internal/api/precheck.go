@@ -17,7 +17,8 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 		return nil, err
 	}
 	switch c := entry.Command.(type) {
-	case fleet.Edit, fleet.SetSecretFile, fleet.DeleteSecretFile, fleet.SetOverlayVersion, fleet.PromoteImage:
+	case fleet.Edit, fleet.SetSecretFile, fleet.DeleteSecretFile, fleet.SetOverlayVersion:
+	case fleet.PromoteImage, fleet.CopyImage:
 	case fleet.EnableDisks:
 		if !c.Enabled { // nothing may stop that
 			return warnings, nil
@@ -29,7 +30,8 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 	if err != nil {
 		return warnings, nil // the change itself is rejected, with the same reason
 	}
-	if _, promotes := entry.Command.(fleet.PromoteImage); promotes {
+	switch entry.Command.(type) {
+	case fleet.PromoteImage, fleet.CopyImage:
 		more, err := s.checkDisks(r, imageDiskChange(change.Before, change.After))
 		return append(warnings, more...), err
 	}
