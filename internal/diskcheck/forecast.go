@@ -85,6 +85,10 @@ func (s Source) Forecasts(ctx context.Context, state fleet.State, nodes []string
 		}
 		in := f.inputOf(n, layout)
 		one := f.plan(name, in)
+		if w, _ := state.Wipe(name); w.IsOpen() && w.Result != nil {
+			one.Steps, one.Fallback = nil, ""
+			one.Refusal = "its wipe has failed; order another one, or cancel it"
+		}
 		one.Lacks = f.lacking(ctx, in)
 		all = append(all, one)
 	}
