@@ -199,7 +199,7 @@ func (a *agent) holdImage(ctx context.Context, j *prefetchJob) error {
 	if err != nil {
 		return err
 	}
-	p.locked(func() { j.failure, j.workedAt = "", time.Now() })
+	p.locked(func() { j.failure, j.work, j.workedAt = "", 0, time.Now() })
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	var swarm background
@@ -313,7 +313,7 @@ func (a *agent) newPrefetchDownload(j *prefetchJob, torrent []byte, resume bool)
 func (a *agent) joinSwarm(ctx context.Context, j *prefetchJob, d *download.Download, file seeder.File) error {
 	p := &a.prefetch
 	client, _ := a.image.current()
-	p.locked(func() { j.download, j.work, j.stall = d, 0, "" })
+	p.locked(func() { j.download, j.stall = d, "" })
 	defer a.timeline.notify()
 	defer p.locked(func() { j.download, j.complete, j.stall = nil, false, "" })
 	if _, err := d.Run(ctx, client, file); err != nil {

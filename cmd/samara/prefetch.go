@@ -118,7 +118,7 @@ func (a *app) waitForPrefetch(
 	for i, g := range asked {
 		switch g.State {
 		case api.PrefetchPlanned:
-			asked[i].State = api.PrefetchCancelled
+			asked[i].State = api.PrefetchCanceled
 		case api.PrefetchUnable:
 			asked[i].State = api.PrefetchFailed
 		default:

@@ -27,14 +27,14 @@ type PrefetchGroup = rollout.PrefetchGroup
 
 // The states of a PrefetchGroup.
 const (
-	PrefetchRunning   = rollout.PrefetchRunning
-	PrefetchComplete  = rollout.PrefetchComplete
-	PrefetchFetching  = rollout.PrefetchFetching
-	PrefetchPlanned   = rollout.PrefetchPlanned
-	PrefetchStalled   = rollout.PrefetchStalled
-	PrefetchFailed    = rollout.PrefetchFailed
-	PrefetchUnable    = rollout.PrefetchUnable
-	PrefetchCancelled = rollout.PrefetchCancelled
+	PrefetchRunning  = rollout.PrefetchRunning
+	PrefetchComplete = rollout.PrefetchComplete
+	PrefetchFetching = rollout.PrefetchFetching
+	PrefetchPlanned  = rollout.PrefetchPlanned
+	PrefetchStalled  = rollout.PrefetchStalled
+	PrefetchFailed   = rollout.PrefetchFailed
+	PrefetchUnable   = rollout.PrefetchUnable
+	PrefetchCanceled = rollout.PrefetchCanceled
 )
 
 func (s *Server) prefetchImage(ctx context.Context, r *Request, q PrefetchRequest) ([]PrefetchGroup, error) {
@@ -43,7 +43,7 @@ func (s *Server) prefetchImage(ctx context.Context, r *Request, q PrefetchReques
 	if err != nil {
 		return nil, err
 	}
-	cluster := s.rolloutCluster(r.State)
+	cluster := s.prefetchCluster(r.State, nodes)
 	if q.Cancel {
 		groups, end := cluster.CancelPrefetch(q.Image, nodes)
 		if len(end.Nodes) > 0 {
@@ -58,8 +58,21 @@ func (s *Server) prefetchImage(ctx context.Context, r *Request, q PrefetchReques
 	if _, err := s.Change(ctx, r, start); err != nil || r.DryRun {
 		return groups, err
 	}
-	groups, _ = s.rolloutCluster(s.Store.State()).PlanPrefetch(q.Image, nodes)
+	cluster.State = s.Store.State()
+	groups, _ = cluster.PlanPrefetch(q.Image, nodes)
 	return groups, nil
+}
+
+// prefetchCluster returns a cluster with the boots of some nodes only, since clients poll it. Nil stands for all nodes.
+func (s *Server) prefetchCluster(state fleet.State, nodes []string) rollout.Cluster {
+	if nodes == nil {
+		return s.rolloutCluster(state)
+	}
+	latest := make(map[string]fleet.Boot, len(nodes))
+	for _, name := range nodes {
+		latest[name] = s.Journal.Present(name)
+	}
+	return rollout.Cluster{State: state, Latest: latest, Ran: s.Journal.LastImage, Now: s.Now()}
 }
 
 // prefetchNodes returns the nodes of a request; nil for a cancellation that names none.

@@ -28,8 +28,8 @@ func TestAPrefetchIsStoredOnlyForNodesThatCan(t *testing.T) {
 		{"a dry run", PrefetchRequest{Image: next, Select: "g4,n1"}, true, "planned", 0},
 		{"a node that is off", PrefetchRequest{Image: next, Select: "n1"}, false, "unable", 0},
 		{"a request", PrefetchRequest{Image: next, Select: "g4,n1"}, false, "fetching", 1},
-		{"a dry cancellation", PrefetchRequest{Image: next, Cancel: true}, true, "cancelled", 1},
-		{"a cancellation", PrefetchRequest{Image: fleet.ImageRef{Name: "debian"}, Cancel: true}, false, "cancelled", 0},
+		{"a dry cancellation", PrefetchRequest{Image: next, Cancel: true}, true, "canceled", 1},
+		{"a cancellation", PrefetchRequest{Image: fleet.ImageRef{Name: "debian"}, Cancel: true}, false, "canceled", 0},
 	} {
 		got, err := c.PrefetchImage(t.Context(), step.q, ChangeOptions{DryRun: step.dry})
 		stored := slices.Collect(rig.State().Prefetches())

@@ -16,14 +16,14 @@ type PrefetchState string
 
 // The states, in the order in which they are listed.
 const (
-	PrefetchRunning   PrefetchState = "running"   // they run the version already
-	PrefetchComplete  PrefetchState = "complete"  // they hold it, verified
-	PrefetchFetching  PrefetchState = "fetching"  // with a reason while they pause
-	PrefetchPlanned   PrefetchState = "planned"   // they can take it, and have not been asked
-	PrefetchStalled   PrefetchState = "stalled"   // without progress for fleet.PrefetchPatience
-	PrefetchFailed    PrefetchState = "failed"    // they were asked, and try again later
-	PrefetchUnable    PrefetchState = "unable"    // they are not asked
-	PrefetchCancelled PrefetchState = "cancelled" // only in the answer to a cancellation
+	PrefetchRunning  PrefetchState = "running"  // they run the version already
+	PrefetchComplete PrefetchState = "complete" // they hold it, verified
+	PrefetchFetching PrefetchState = "fetching" // with a reason while they pause
+	PrefetchPlanned  PrefetchState = "planned"  // they can take it, and have not been asked
+	PrefetchStalled  PrefetchState = "stalled"  // without progress for fleet.PrefetchPatience
+	PrefetchFailed   PrefetchState = "failed"   // they were asked, and try again later
+	PrefetchUnable   PrefetchState = "unable"   // they are not asked
+	PrefetchCanceled PrefetchState = "canceled" // only in the answer to a cancellation
 )
 
 // A PrefetchGroup is nodes that are in the same state with one image version.
@@ -170,7 +170,7 @@ func (c Cluster) CancelPrefetch(ref fleet.ImageRef, among []string) (_ []Prefetc
 		if _, selected := slices.BinarySearch(sorted, p.Node); !p.IsOf(ref) || among != nil && !selected {
 			continue
 		}
-		key := prefetchKey{image: p.Image, state: PrefetchCancelled}
+		key := prefetchKey{image: p.Image, state: PrefetchCanceled}
 		n, _ := c.State.Node(p.Node)
 		if r := moving[p.Node]; r != nil && r.Image == p.Image && c.State.PrefetchesFor(*r, n, c.Latest[p.Node]) {
 			key.reason = "rollout " + r.Name + " goes on prefetching it"
