@@ -210,7 +210,8 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 	compared := b.Health.Compared || remote.Health.Compared
 	remote.Health.Hardware = cmp.Or(remote.Health.Hardware, b.Health.Hardware)
 	if newer {
-		b.LastSeen, b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = remote.LastSeen, remote.Image, remote.Failure, remote.Swarm, remote.UserPorts, remote.CA, remote.Files
+		b.LastSeen, b.Image, b.Failure, b.Swarm = remote.LastSeen, remote.Image, remote.Failure, remote.Swarm
+		b.UserPorts, b.CA, b.Files = remote.UserPorts, remote.CA, remote.Files
 		b.Rebooting, b.Health, b.Draining, b.Config = remote.Rebooting, remote.Health, remote.Draining, remote.Config
 		b.Prefetch = cleanPrefetch(remote.Prefetch)
 		b.Disks = cmp.Or(cleanDiskStatus(remote.Disks), b.Disks) // a controller of an earlier release drops it
