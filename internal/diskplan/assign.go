@@ -20,6 +20,8 @@ type disk struct {
 	array     string // that chooses it by a selector
 	wipeArray bool   // whether that array may erase what else the disk holds
 
+	oneOfSeveral bool // whether a selector chooses it with other disks
+
 	devices []*device // itself and its partitions, once its table is planned
 }
 
@@ -108,6 +110,9 @@ func (p *planner) match(setting, text string) (disks []*disk, missing, err error
 		default:
 			disks = append(disks, d)
 		}
+	}
+	for _, d := range disks {
+		d.oneOfSeveral = d.oneOfSeveral || len(disks) > 1
 	}
 	wrongCount := fmt.Errorf("%s: %s must match %d disks and matches %d; check the disks, or correct the selector",
 		setting, text, selector.Count, len(disks))
@@ -279,7 +284,7 @@ func (p *planner) checkDisplacesNoData(a arrangement, label string) error {
 		if !d.isEmpty(old) && !slices.Contains(without.dropped, old) && !w.emptied &&
 			!slices.ContainsFunc(p.layout.Filesystems, formats) {
 			return fmt.Errorf("%s has %w for the partition %s unless %s loses its data; "+
-				"choose another disk, or run samara node wipe", d, errNoRoom, label, describeEntry(old))
+				"choose another disk, or %s", d, errNoRoom, label, describeEntry(old), orderWipe(d.FoundDisk))
 		}
 	}
 	return nil

@@ -14,11 +14,14 @@ import (
 // Check returns what is wrong with a layout on any hardware.
 func Check(l fleet.DiskLayout) error {
 	for _, d := range l.Disks {
-		if err := checkPartitions(d.Partitions); err != nil {
+		if err := cmp.Or(checkSelector(d.Device), checkPartitions(d.Partitions)); err != nil {
 			return fmt.Errorf("disk %s: %w", d.Device, err)
 		}
 	}
 	for at, r := range l.RAID {
+		if err := checkSelector(r.Disks); err != nil {
+			return fmt.Errorf("%s: %w", nameOf(r), err)
+		}
 		if err := checkArray(r, l.RAID[:at]); err != nil {
 			return fmt.Errorf("RAID array %s: %w", r.Name, err)
 		}
@@ -27,6 +30,9 @@ func Check(l fleet.DiskLayout) error {
 		if err := checkFilesystem(f, l.Filesystems[:at]); err != nil {
 			return fmt.Errorf("filesystem %s: %w", f.Device, err)
 		}
+	}
+	if err := cmp.Or(checkSelector(l.Cache.Disks), checkSelector(l.Swap.Disks)); err != nil {
+		return fmt.Errorf("cache: %w", err) // swap has the disks of scratch, or else these
 	}
 	switch {
 	case l.Swap.Size > 0 && l.Swap.Disks == "":

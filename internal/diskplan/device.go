@@ -17,6 +17,7 @@ type device struct {
 	entry   fleet.FoundPartition // zero unless it is a partition
 	content fleet.DiskContent    // zero also if it is unfinished
 	unseen  bool                 // whether it is an array that does not run, so that content is not known
+	size    int64                // of an array that is made anew
 	user    string               // the array or filesystem that has taken it
 }
 
@@ -44,6 +45,14 @@ func (v *device) String() string {
 }
 
 func (v *device) isDisk() bool { return v.disk != nil && v.entry.Number == 0 }
+
+// bytes returns the size of v, or 0 if that is not known.
+func (v *device) bytes() int64 {
+	if v.isDisk() {
+		return v.disk.Size
+	}
+	return cmp.Or(v.entry.Size, v.size)
+}
 
 func (v *device) isBlank() bool { return v.content == fleet.DiskContent{} }
 
@@ -154,8 +163,8 @@ func (v *device) checkNotInUse() error {
 	if use == "" {
 		return nil
 	}
-	return fmt.Errorf("%s holds %s and is in use (%s); leave it out, or end that use and then %s",
-		v, v.holds(), use, v.disk.advice())
+	return fmt.Errorf("%s holds %s and is in use (%s); %sto erase it, end that use and then %s",
+		v, v.holds(), use, cmp.Or(v.disk.howToKeep(), "to keep it, leave it out; "), v.disk.advice())
 }
 
 // holds describes the content of v.

@@ -3,6 +3,7 @@ package diskplan
 import (
 	"cmp"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -57,6 +58,13 @@ func namesContent(f fleet.Filesystem) bool {
 	return strings.HasPrefix(f.Device, byLabel) || strings.HasPrefix(f.Device, byUUID)
 }
 
+// mustBeFound matches the paths that cannot be those of volumes which a plan does not see, such as those of LVM.
+var mustBeFound = regexp.MustCompile(`^/dev/(md/|sd|vd|nvme|disk/by-(part|path/|id/(ata|nvme|scsi|virtio|wwn)-))`)
+
+func (p *planner) warn(f fleet.Filesystem, text string) {
+	p.plan.Warnings = append(p.plan.Warnings, "filesystem "+f.Device+": "+text)
+}
+
 func (p *planner) planFilesystem(f fleet.Filesystem) error {
 	found := p.resolve(f.Device)
 	if len(found) > 1 && found[0].disk.Remote == "" {
@@ -70,6 +78,9 @@ func (p *planner) planFilesystem(f fleet.Filesystem) error {
 		}
 		if slices.ContainsFunc(p.layout.Filesystems, makesIt) {
 			return nil
+		}
+		if mustBeFound.MatchString(f.Device) && p.find(func(v *device) bool { return v.backs(f.Device) }) == nil {
+			p.warn(f, "no such disk, partition or array is declared or was found; correct the path, or declare it")
 		}
 		return p.checkNotLost(f.Device, nil)
 	}
@@ -124,6 +135,9 @@ func (p *planner) planFormat(volume *Volume, v *device) (err error) {
 	if err := v.checkNotInUse(); err != nil {
 		return err
 	}
+	if size := v.bytes(); f.Format == "xfs" && size > 0 && size < 300*mib {
+		p.warn(f, "mkfs.xfs needs 300 MiB since version 5.19; make the device larger, or choose the format ext4")
+	}
 	switch {
 	case f.Format == formatNone:
 		p.step(v, Erase, true, "erase %s", v.holds())
@@ -166,12 +180,12 @@ func needsFormat(f fleet.Filesystem, v *device) (bool, error) {
 	default:
 		return false, nil
 	}
-	setting := "wipe for the filesystem"
+	setting := "wipe for the filesystem" + atEveryBoot
 	if f.Device == (fleet.RAID{Name: fleet.ScratchRAID}).Device() {
 		setting = wipeSetting(fleet.ScratchRAID)
 	}
 	return false, fmt.Errorf("%s holds %s, and should have %s; to erase it, %s",
-		v, v.holds(), should, howToWipe(setting))
+		v, v.holds(), should, v.howToWipe(setting))
 }
 
 // family returns the driver of a format.

@@ -161,7 +161,7 @@ func (w want) defaultType() string {
 func (a *arrangement) noRoom(w want) error {
 	what := "the partition " + w.Label
 	if w.SizeMiB != 0 {
-		what += " of " + formatSize(w.SizeMiB*mib)
+		what += " of " + FormatSize(w.SizeMiB*mib)
 	}
 	if w.StartMiB != 0 {
 		what += fmt.Sprintf(" at %d MiB", w.StartMiB)
@@ -181,7 +181,7 @@ func (a *arrangement) noRoom(w want) error {
 	if len(others) > 0 {
 		what += " beside " + list(others)
 	}
-	return fmt.Errorf("%s of %s has %w for %s; %s", a.disk, formatSize(a.disk.Size), errNoRoom, what, advice)
+	return fmt.Errorf("%s of %s has %w for %s; %s", a.disk, FormatSize(a.disk.Size), errNoRoom, what, advice)
 }
 
 // list joins the first few items.

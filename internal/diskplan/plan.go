@@ -34,6 +34,8 @@ type Plan struct {
 	// plan, and a change of the configuration that leads to one is refused with this reason.
 	NoCache string `json:"no_cache,omitempty"`
 
+	Warnings []string `json:"-"` // what is probably a mistake, and refuses nothing
+
 	// The same work as in Steps, for package disksetup.
 	Tables  []Table           `json:"-"`
 	Arrays  []Array           `json:"-"`
@@ -267,7 +269,7 @@ var errTooSmall = errors.New("too small")
 
 func (p *planner) cacheTooSmall(d *disk, size int64, advice string) error {
 	return fmt.Errorf("a cache of %s on %s is %w for the image of %s; %s",
-		formatSize(size), d, errTooSmall, formatSize(p.options.ImageSize), advice)
+		FormatSize(size), d, errTooSmall, FormatSize(p.options.ImageSize), advice)
 }
 
 func (p *planner) step(v *device, action Action, destroys bool, format string, args ...any) {
@@ -283,7 +285,8 @@ func (p *planner) step(v *device, action Action, destroys bool, format string, a
 
 const mib = 1 << 20
 
-func formatSize(bytes int64) string {
+// FormatSize returns a size in the units of the steps of a plan.
+func FormatSize(bytes int64) string {
 	size, units := float64(bytes)/mib, []string{"MiB", "GiB", "TiB", "PiB"}
 	for size >= 1024 && len(units) > 1 {
 		size, units = size/1024, units[1:]

@@ -160,7 +160,7 @@ func acceptedLayouts() map[string]accepted {
 			settings: onS0(`{"label":"samara-cache","size_mib":30720},{"label":"samara-rw"}`, "") + root},
 
 		"no room for a cache": {given: two(scratch), settings: scratch + root, want: stripe2,
-			noCache: "never shrunk, so choose another disk, or give up the data: set scratch_wipe"},
+			noCache: "never shrunk, so choose another disk, or give up the data: run samara node wipe NODE --serial S0"},
 		"a small cache": {given: with(small), settings: `"cache":"nvme"` + root, want: "S1: blank",
 			noCache: "a cache of 15 GiB on disk nvme1n1 (serial S1) is too small for the image of 20 GiB"},
 		"a cache outlasts a fallback": {given: after(`"cache":"nvme"` + root), noCache: "raise cache_size",
@@ -294,11 +294,12 @@ func TestRefusals(t *testing.T) {
 		settings, want string
 	}{
 		"a foreign signature": {with(nvme(0), holding(nvme(1), lvm)), scratch, `disk nvme1n1 (serial S1) holds ` +
-			`LVM2_member "pv", which is not in the configuration; to erase it, set scratch_wipe, ` +
-			"or run samara node wipe"},
+			`LVM2_member "pv", which is not in the configuration; to keep it, add serial!=S1 to the selector; ` +
+			"to erase it, run samara node wipe NODE --serial S1, " +
+			"or set scratch_wipe, which also empties it at every boot"},
 		"a foreign table with room": {with(foreign(nvme(0), xfs)), onS0(`{"label":"more"}`, ""),
 			`partition data (100 GiB) with xfs "data"), which is not in the configuration; ` +
-				"to erase it, set wipe_table"},
+				"to erase it, run samara node wipe NODE --serial S0, or set wipe_table"},
 		"a table that is declared in part": {with(foreign(nvme(0), xfs, lvm)), onS0(data+`,{"label":"more"}`, ""),
 			"is not in the configuration"},
 		"an empty foreign table": {with(foreign(nvme(0))), scratch, "holds a partition table (gpt)"},
@@ -368,7 +369,7 @@ func TestRefusals(t *testing.T) {
 		"a lost disk":           {two(scratch, lose(1)), scratch, "had 2 members, and only 1 are there"},
 		"a lost disk with wipe": {two(scratch, lose(1)), wiped + swap, "had 2 members, and only 1 are there"},
 		"a replaced disk": {two(scratch, lose(1), insert(nvme(2))), scratch,
-			"give up its data: set scratch_wipe"},
+			"give up its data: run samara node wipe NODE --serial S0, or set scratch_wipe"},
 		"another level":   {two(scratch), mirror, "holds a member of the raid0 array scratch; to erase it"},
 		"a mirror of one": {after(""), mirror, "too few for raid1"},
 		"a new mirror that lacks a disk": {given{disks{nvme(0), nvme(1), nvme(2)}, "", fail}, mirror,
@@ -376,7 +377,8 @@ func TestRefusals(t *testing.T) {
 		"a foreign replacement": {two(mirror, lose(1), insert(holding(nvme(2), lvm))), mirror, "holds LVM2_member"},
 
 		"another format": {with(holding(nvme(0), xfs)), filesystem("/dev/nvme0n1", `,"format":"ext4"`),
-			`holds xfs "data", and should have the format ext4; to erase it, set wipe for the filesystem`},
+			`holds xfs "data", and should have the format ext4; to erase it, run samara node wipe NODE --serial S0, ` +
+				"or set wipe for the filesystem, which also empties it at every boot"},
 		"another label": {with(foreign(nvme(0), xfs)), filesystem("/dev/nvme0n1p1", `,"format":"xfs","label":"x"`),
 			"should have the label x"},
 		"another format in an array": {two(scratch),
@@ -436,5 +438,46 @@ func TestProgramsAndModules(t *testing.T) {
 		"mkswap (package util-linux) mount (package util-linux, on Debian mount)] [raid1 xfs]"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestSelectorsThatCannotMatch(t *testing.T) {
+	for selector, want := range map[string]string{
+		"/dev/nvme0n1,/dev/nvme1n1": "serial=S1|S2",
+		"/scratch":                  "--fspath",
+		"/dev/nvme0n1p1":            "whole disk",
+		"/dev/disk/by-label/data":   "whole disk",
+		"nvme,hdd":                  "write all",
+		"serial=A,serial=B":         "write serial=A|B",
+		"model=A,model=B*":          "write model=A|B*",
+		"size=1TB,size=4TB":         "one range",
+
+		"/dev/nvme0n1": "", "/dev/disk/by-path/pci-0": "", "nvme,ssd": "", "size=1TB-,size=4TB": "",
+		"serial=A|B,serial!=A": "", "serial=A*,serial=*B": "", "serial!=A,serial!=B": "",
+	} {
+		for _, settings := range []string{`"scratch":%q`, `"cache":%q` + root, `"disks":[{"device":%q}]`} {
+			err := Check(layout(t, fmt.Sprintf(settings, selector)))
+			if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+				t.Errorf("%s in %s: got %v, want %q", selector, settings, err, want)
+			}
+		}
+	}
+}
+
+func TestWarnings(t *testing.T) {
+	const small = `{"label":"data","size_mib":299}`
+	for settings, want := range map[string]string{
+		filesystem("/dev/disk/by-partlabel/typo", ""):    "no such disk",
+		filesystem("/dev/md/typo", ""):                   "no such disk",
+		filesystem("/dev/md/scratch", ""):                "",
+		filesystem("/dev/vg/lv", ""):                     "",
+		onS0(small, `,"wipe_table":true`) + "," + dataFS: "needs 300 MiB",
+		fullS0 + dataFS:                                  "",
+	} {
+		plan, err := New(layout(t, settings), after(scratch).machine(t).inventory(), image)
+		got := strings.Join(plan.Warnings, "\n")
+		if err != nil || (got == "") != (want == "") || !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, %v; want %q", settings, got, err, want)
+		}
 	}
 }

@@ -16,13 +16,6 @@ func nameOf(r fleet.RAID) string {
 	return "RAID array " + r.Name
 }
 
-func wipeSetting(array string) string {
-	if array == fleet.ScratchRAID {
-		return "scratch_wipe"
-	}
-	return "wipe for the RAID array " + array
-}
-
 func (p *planner) planArrays() error {
 	for _, r := range p.layout.RAID {
 		if err := p.planArray(r); err != nil {
@@ -128,8 +121,12 @@ func (p *planner) checkNoDiskLost(r fleet.RAID, members []*device) error {
 				}
 			}
 			if present < had.Members {
+				var rest []fleet.FoundDisk
+				for _, v := range members {
+					rest = append(rest, v.disk.FoundDisk)
+				}
 				return fmt.Errorf("the array on %s had %d members, and only %d are there; bring back or replace the "+
-					"missing disk, or start again with fewer after samara node wipe", m.disk, had.Members, present)
+					"missing disk; to start again with fewer, %s", m.disk, had.Members, present, orderWipe(rest...))
 			}
 		}
 	}
@@ -157,7 +154,7 @@ func (p *planner) existing(r fleet.RAID, members []*device) (have, others []*dev
 			return nil, members, nil
 		default:
 			return nil, nil, fmt.Errorf("%s belongs to another array of that name than the members before it; "+
-				"erase the disk that does not belong here with samara node wipe", v)
+				"if it is the disk that does not belong here, %s", v, orderWipe(v.disk.FoundDisk))
 		}
 	}
 	for _, v := range members {
@@ -190,6 +187,11 @@ func (p *planner) createArray(r fleet.RAID, array *device, members []*device) er
 		if err := p.eraseMember(r, v); err != nil {
 			return err
 		}
+		if levelOf(r) == fleet.RAID0 {
+			array.size += v.bytes()
+		} else {
+			array.size = min(cmp.Or(array.size, v.bytes()), v.bytes())
+		}
 	}
 	p.step(array, Create, false, "create a %s array of %s", levelOf(r), countMembers(len(members)))
 	return nil
@@ -204,7 +206,7 @@ func countMembers(n int) string {
 
 // eraseMember frees a device for an array.
 func (p *planner) eraseMember(r fleet.RAID, v *device) error {
-	advice := howToWipe(wipeSetting(r.Name))
+	advice := v.howToWipe(wipeSetting(r.Name))
 	switch {
 	case v.isBlank():
 		return nil

@@ -112,7 +112,7 @@ func (p *planner) addPartition(d *disk, t *Table, e entry) {
 		t.New = append(t.New, e.Number)
 		p.step(v, Create, false, "create %s", describeEntry(v.entry))
 	case e.Size != e.oldSize:
-		p.step(v, Resize, false, "resize %s from %s", describeEntry(v.entry), formatSize(e.oldSize))
+		p.step(v, Resize, false, "resize %s from %s", describeEntry(v.entry), FormatSize(e.oldSize))
 	default:
 		p.step(v, Keep, false, "keep %s", describeEntry(v.entry))
 	}
@@ -122,7 +122,7 @@ func (p *planner) addPartition(d *disk, t *Table, e entry) {
 }
 
 func describeEntry(p fleet.FoundPartition) string {
-	return fmt.Sprintf("partition %s (%s)", cmp.Or(p.Label, fmt.Sprint(p.Number)), formatSize(p.Size))
+	return fmt.Sprintf("partition %s (%s)", cmp.Or(p.Label, fmt.Sprint(p.Number)), FormatSize(p.Size))
 }
 
 // owns reports whether Samara wrote a partition or its table. Others may use the bit of Unfinished differently.
@@ -189,18 +189,9 @@ func (d *disk) foreign() error {
 	if err := whole.checkNotInUse(); err != nil {
 		return err
 	}
-	return fmt.Errorf("%s holds %s, which is not in the configuration; to erase it, %s", d, whole.holds(), d.advice())
+	return fmt.Errorf("%s holds %s, which is not in the configuration; %sto erase it, %s",
+		d, whole.holds(), d.howToKeep(), d.advice())
 }
-
-// advice returns the ways to free a disk.
-func (d *disk) advice() string {
-	if d.array == "" {
-		return howToWipe("wipe_table for the disk")
-	}
-	return howToWipe(wipeSetting(d.array))
-}
-
-func howToWipe(setting string) string { return "set " + setting + ", or run samara node wipe" }
 
 func (a *arrangement) fill(keepCache bool) error {
 	d := a.disk
@@ -270,8 +261,8 @@ func (a *arrangement) review(old fleet.FoundPartition, keepCache bool) error {
 		keep = true
 	case d.isEmpty(old) || d.mayWipe() || isSet(w.WipePartitionEntry):
 	default:
-		return fmt.Errorf("%s of %s holds %s, and %s; to erase it, %s", describeEntry(old), d,
-			d.partition(old).holds(), w.differs(old), howToWipe("wipe_partition_entry for "+w.Label))
+		return fmt.Errorf("%s of %s holds %s, and %s; to erase it, set wipe_partition_entry for %s",
+			describeEntry(old), d, d.partition(old).holds(), w.differs(old), w.Label)
 	}
 	if keep {
 		a.entries = append(a.entries, entry{FoundPartition: old, want: w, oldSize: old.Size})

@@ -1,0 +1,72 @@
+package diskplan
+
+// This file has the remedies that refusals offer. The one that destroys least comes first.
+
+import (
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// AnyNode stands for the name of the node in the commands that a refusal suggests.
+const AnyNode = "NODE"
+
+const atEveryBoot = ", which also empties it at every boot"
+
+// wipeSetting returns the setting that frees the members of an array.
+func wipeSetting(array string) string {
+	if array == fleet.ScratchRAID {
+		return "scratch_wipe" + atEveryBoot
+	}
+	return "wipe for the RAID array " + array
+}
+
+// orderWipe returns how to erase some disks once, and no other.
+func orderWipe(disks ...fleet.FoundDisk) string {
+	var serials []string
+	for _, d := range disks {
+		if d.Serial == "" {
+			return "overwrite the disk with zeros"
+		}
+		serials = append(serials, d.Serial)
+	}
+	list := strings.Join(sortedSet(serials), ",")
+	if strings.Contains(list, " ") {
+		list = "'" + list + "'"
+	}
+	return "run samara node wipe NODE --serial " + list
+}
+
+// howToWipe returns the ways to erase v, one of which is a setting.
+func (v *device) howToWipe(setting string) string {
+	switch {
+	case v.disk == nil && len(v.Marks) == 0:
+		return "set " + setting
+	case v.disk == nil:
+		var disks []fleet.FoundDisk
+		for _, m := range v.Marks {
+			disks = append(disks, m.Disk)
+		}
+		return "set " + setting + "; to erase its whole disks once, " + orderWipe(disks...)
+	case v.isDisk() || len(v.disk.Partitions) == 1:
+		return orderWipe(v.disk.FoundDisk) + ", or set " + setting
+	}
+	return "set " + setting + "; to erase the whole disk, " + orderWipe(v.disk.FoundDisk)
+}
+
+// advice returns the ways to free a disk.
+func (d *disk) advice() string {
+	whole := device{disk: d}
+	if d.array == "" {
+		return whole.howToWipe("wipe_table for the disk")
+	}
+	return whole.howToWipe(wipeSetting(d.array))
+}
+
+// howToKeep returns the clause that takes d out of a selector, or "" if that would leave the selector without a disk.
+func (d *disk) howToKeep() string {
+	if !d.oneOfSeveral || d.Serial == "" {
+		return ""
+	}
+	return "to keep it, add serial!=" + d.Serial + " to the selector; "
+}
