@@ -5,9 +5,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/diskplan"
 )
 
 // A Change is the states before and after a command.
@@ -31,7 +33,12 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 	strict := !c.Lenient && c.After.DisksEnabled()
 	var notes, refused summary
 	for _, name := range c.Nodes {
-		in := after.latestInput(name)
+		n, _ := after.resolve(name)
+		if idle := idleSettings(n.Settings); idle != nil {
+			was, _ := before.resolve(name)
+			notes.addRisks(Forecast{Name: name, Warnings: added(idle, idleSettings(was.Settings))})
+		}
+		in := after.inputOf(n, n.DiskLayout())
 		if !in.layout.UsesDisks() {
 			continue
 		}
@@ -39,26 +46,32 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 		if old.id() == in.id() {
 			continue
 		}
-		f := after.plan(name, in)
+		f, was := after.plan(name, in), before.plan(name, old)
+		isCopy := func() bool { return old.key == "" && stored()[in.key] } // as for a new or a renamed node
 		if reason := cmp.Or(f.Refusal, f.Fallback); strict && reason != "" {
-			was := before.plan(name, old)
 			had := cmp.Or(was.Refusal, was.Fallback)
 			isOld := reason == had || had != "" && old.key == in.key
-			isCopy := after.check(in) != nil && old.key == "" && stored()[in.key] // as for a new or a renamed node
-			if !isOld && !isCopy {
+			if !isOld && (after.check(in) == nil || !isCopy()) {
 				refused.add(Refused, f, reason)
 			}
 		}
-		if strict && f.shifted && f.Unstable != before.plan(name, old).Unstable {
+		if reason := newVitalMount(old.layout, in.layout); strict && reason != "" && !isCopy() {
+			refused.add(Refused, f, reason)
+		}
+		if strict && f.shifted && f.Unstable != was.Unstable {
 			refused.add(Refused, f, f.Unstable)
 		}
 		if len(refused.notes) > 0 {
 			continue
 		}
 		if old.key == in.key { // only the image changes
-			f = f.without(before.plan(name, old))
+			f = f.without(was)
 		}
+		f.Steps, f.Warnings = added(f.Steps, was.Steps), added(f.Warnings, was.Warnings)
 		f.Lacks = after.lacking(ctx, in)
+		if hidden := after.hidden(ctx, in); hidden != nil {
+			f.Warnings = append(f.Warnings, added(hidden, before.hidden(ctx, old))...)
+		}
 		notes.addRisks(f)
 	}
 	if len(refused.notes) > 0 {
@@ -67,12 +80,31 @@ func (s Source) Check(ctx context.Context, c Change) (warnings []string, err err
 	return describe(notes.sorted(), c.After.DisksEnabled()), nil
 }
 
+// added returns those of all that are not in old.
+func added[T comparable](all, old []T) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(one T) bool { return slices.Contains(old, one) })
+}
+
+// idleSettings returns a warning for each disk setting of a resolved node that has no effect without another one.
+func idleSettings(s fleet.Settings) (warnings []string) {
+	if s.ScratchWipe != nil && *s.ScratchWipe && s.Scratch == "" {
+		warnings = append(warnings, "scratch_wipe has no effect without scratch; choose disks with it, such as nvme")
+	}
+	if s.Root == fleet.RootDisk || s.Cache == "none" {
+		return warnings
+	}
+	if s.Cache != "" && s.DiskLayout().Swap.Disks != s.Cache {
+		warnings = append(warnings, "cache has no effect unless root is disk")
+	}
+	if s.CacheSize != "" {
+		warnings = append(warnings, "cache_size has no effect unless root is disk")
+	}
+	return warnings
+}
+
 // without returns f without the risks that an earlier forecast has as well.
 func (f Forecast) without(was Forecast) Forecast {
 	f.UsesDisks, f.Unstable = false, "" // neither depends on the image
-	if f.destruction() == was.destruction() {
-		f.Steps = nil
-	}
 	if f.Refusal == was.Refusal {
 		f.Refusal = ""
 	}
@@ -94,7 +126,7 @@ func (f *forecaster) storedLayouts() map[string]bool {
 // refusal returns the error for the first of some notes.
 func refusal(notes []Note) error {
 	first := notes[0]
-	text := first.Text
+	text := strings.ReplaceAll(first.Text, " "+diskplan.AnyNode+" ", " "+first.Nodes[0]+" ")
 	if len(first.Nodes) > 1 {
 		text += "; likewise on " + fleet.NodeRange(first.Nodes[1:])
 	}

@@ -64,6 +64,7 @@ func machines(drives int) Source {
 			return Contents{
 				Programs: map[string]bool{"mdadm": true, "mkfs.xfs": complete, "mkfs.ext4": true, "mount": true},
 				Modules:  map[string]bool{"raid0": complete, "xfs": true, "ext4": true},
+				Filled:   map[string]bool{"/var": true, "/etc": true},
 			}, nil
 		},
 	}
@@ -83,6 +84,7 @@ func node(t testing.TB, name, fields string) fleet.Node {
 
 func TestChangesAreCheckedByTheReportedDisks(t *testing.T) {
 	const wiped = "scratch=all scratch_wipe=true"
+	const at = "scratch=nvme filesystems./dev/md/scratch.path="
 	for name, c := range map[string]struct{ node, before, after, refusal, warning string }{
 		"blank disks":         {"n1", "", "scratch=nvme", "", ""},
 		"a foreign disk":      {"n1", "", "scratch=all", "sda", ""},
@@ -99,6 +101,16 @@ func TestChangesAreCheckedByTheReportedDisks(t *testing.T) {
 		"broken, other field": {"n1", "scratch=all", "scratch=all rack=r1", "", ""},
 		"broken, other image": {"n1", "scratch=all", "scratch=all image=large", "", ""},
 		"broken, same reason": {"n1", "scratch=hdd", "scratch=hdd root=tmpfs", "", "does not get ready"},
+		"no further loss":     {"n1", wiped, wiped + " root=tmpfs", "", ""},
+		"hidden files":        {"n1", "", at + "/var", "", "at /var hides the files"},
+		"hidden as before":    {"n1", at + "/var", at + "/var image=large", "", ""},
+		"a vital directory":   {"n1", "", at + "/etc", "at /etc hides", ""},
+		"vital, and stored":   {"n1", at + "/etc", at + "/etc root=tmpfs", "", ""},
+		"vital, and renamed":  {"n2", at + "/etc", at + "/etc", "", "at /etc hides"},
+		"an idle cache":       {"n1", "", "cache=nvme", "", "cache has no effect"},
+		"a cache for swap":    {"n1", "", "cache=nvme swap=1G", "", "lacks mkswap"},
+		"an idle wipe":        {"n1", "", "scratch_wipe=true", "", "scratch_wipe has no effect"},
+		"idle as before":      {"n1", "cache=nvme", "cache=nvme rack=r1", "", ""},
 		"wiped as before":     {"n1", wiped, wiped + " image=large", "", ""},
 	} {
 		before := apply(t, newCluster(t), fleet.Put(node(t, "n1", c.before)))
@@ -158,7 +170,7 @@ func TestWritableLayerTakesEitherFilesystem(t *testing.T) {
 	for format, lacks := range map[string]bool{"ext4": false, "xfs": false, "btrfs": true} {
 		s := machines(1)
 		s.Contents = func(context.Context, fleet.ImageVersion) (Contents, error) {
-			return Contents{map[string]bool{"mkfs." + format: true}, map[string]bool{format: true}}, nil
+			return Contents{map[string]bool{"mkfs." + format: true}, map[string]bool{format: true}, nil}, nil
 		}
 		if got := s.Forecasts(t.Context(), state, []string{"n1"})[0].Lacks; (got != "") != lacks {
 			t.Errorf("an image with only %s: got %q", format, got)
@@ -218,6 +230,7 @@ func TestManyNotesOfAKindAreJoined(t *testing.T) {
 func TestContentsOfAnImage(t *testing.T) {
 	link := func(to string) *fstest.MapFile { return &fstest.MapFile{Mode: fs.ModeSymlink, Data: []byte(to)} }
 	c, err := ReadContents(fstest.MapFS{
+		"scratch":                              {Mode: fs.ModeDir},
 		"usr/sbin/mke2fs":                      {Mode: 0o755},
 		"usr/sbin/mkfs.ext4":                   link("mke2fs"),
 		"usr/sbin/mkfs.xfs":                    link("gone"),
@@ -228,5 +241,8 @@ func TestContentsOfAnImage(t *testing.T) {
 	got := fmt.Sprint(c.Programs["mkfs.ext4"], c.Programs["mkfs.xfs"], c.Programs["mdadm"], c.Modules, err)
 	if want := "true false false map[ext4:true raid0:true] <nil>"; got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+	if !c.Filled["/usr"] || !c.Filled["/usr/lib/modules/6.12"] || c.Filled["/scratch"] {
+		t.Errorf("got the filled directories %v", c.Filled)
 	}
 }

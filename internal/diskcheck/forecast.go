@@ -37,6 +37,7 @@ type Forecast struct {
 	Fallback  string          `json:"fallback,omitempty"` // why it runs in RAM, although Root is disk
 	Lacks     string          `json:"lacks,omitempty"`    // what must be installed in its image
 	Unstable  string          `json:"unstable,omitempty"` // why a wipe setting may hit another disk than Steps have
+	Warnings  []string        `json:"warnings,omitempty"` // what is probably a mistake
 
 	shifted bool // whether remote disks are the reason for Unstable
 }
@@ -65,10 +66,11 @@ type forecaster struct {
 	resolve func(string) (fleet.Node, bool)
 	invalid map[string]error // by input.key
 	lacks   map[inputKey]string
+	hides   map[inputKey][]string
 }
 
 func (s Source) forecaster(state fleet.State) *forecaster {
-	return &forecaster{s, state, state.Resolver(), map[string]error{}, map[inputKey]string{}}
+	return &forecaster{s, state, state.Resolver(), map[string]error{}, map[inputKey]string{}, map[inputKey][]string{}}
 }
 
 // Forecasts returns a forecast for each of some nodes of a state, without Running. A node that is held has the disk
@@ -89,7 +91,7 @@ func (s Source) Forecasts(ctx context.Context, state fleet.State, nodes []string
 			one.Steps, one.Fallback = nil, ""
 			one.Refusal = "its wipe has failed; order another one, or cancel it"
 		}
-		one.Lacks = f.lacking(ctx, in)
+		one.Lacks, one.Warnings = f.lacking(ctx, in), append(one.Warnings, f.hidden(ctx, in)...)
 		all = append(all, one)
 	}
 	return all
@@ -123,7 +125,7 @@ func (f *forecaster) check(in input) error {
 	return err
 }
 
-// plan returns the forecast of a node without Lacks.
+// plan returns the forecast of a node without what depends on the contents of its image.
 func (f *forecaster) plan(node string, in input) Forecast {
 	one := Forecast{Name: node, Root: cmp.Or(in.layout.Root, fleet.RootOverlay), UsesDisks: in.layout.UsesDisks()}
 	found, seen, known := f.Inventory(node)
@@ -140,7 +142,7 @@ func (f *forecaster) plan(node string, in input) Forecast {
 	if err == nil && known && one.UsesDisks {
 		var plan diskplan.Plan
 		plan, err = diskplan.New(in.layout, atNextBoot(found, one.Wiped), diskplan.Options{ImageSize: in.of.Size()})
-		one.Steps, one.Fallback = plan.Steps, plan.NoCache
+		one.Steps, one.Fallback, one.Warnings = plan.Steps, plan.NoCache, plan.Warnings
 	}
 	if err != nil {
 		one.Steps, one.Fallback, one.Refusal = nil, "", err.Error()

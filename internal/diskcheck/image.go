@@ -18,11 +18,15 @@ import (
 type Contents struct {
 	Programs map[string]bool
 	Modules  map[string]bool // also those that are built in
+	Filled   map[string]bool // the directories that are not empty, such as /var, down to maxDepth
 }
 
-// ReadContents lists the programs of an image, and the modules of one of its kernels.
+// maxDepth is the depth of /var/lib/slurm/spool.
+const maxDepth = 4
+
+// ReadContents lists the programs and directories of an image, and the modules of one of its kernels.
 func ReadContents(image fs.FS, release string) (Contents, error) {
-	c := Contents{map[string]bool{}, map[string]bool{}}
+	c := Contents{map[string]bool{}, map[string]bool{}, map[string]bool{}}
 	for _, dir := range diskplan.ProgramDirs() {
 		dir = strings.TrimPrefix(dir, "/")
 		entries, err := fs.ReadDir(image, dir)
@@ -46,7 +50,57 @@ func ReadContents(image fs.FS, release string) (Contents, error) {
 			c.Modules[strings.Clone(kmod.Name(file))] = true
 		}
 	}
-	return c, nil
+	return c, fs.WalkDir(image, ".", func(name string, e fs.DirEntry, err error) error {
+		if err != nil || name == "." {
+			return err
+		}
+		if c.Filled[path.Dir("/"+name)] = true; e.IsDir() && strings.Count(name, "/") == maxDepth {
+			return fs.SkipDir
+		}
+		return nil
+	})
+}
+
+// hidden returns a warning for each mount of an input that hides files of its image.
+func (f *forecaster) hidden(ctx context.Context, in input) []string {
+	if in.image.IsZero() || f.Contents == nil {
+		return nil
+	}
+	warnings, known := f.hides[in.id()]
+	if !known {
+		has, _ := f.Contents(ctx, in.of) // lacking reports the error
+		for _, dir := range mountPoints(in.layout) {
+			if has.Filled[dir] {
+				warnings = append(warnings, "the filesystem at "+dir+" hides the files that the image has there; "+
+					"if the node needs them, mount it at an empty directory")
+			}
+		}
+		f.hides[in.id()] = warnings
+	}
+	return warnings
+}
+
+func mountPoints(l fleet.DiskLayout) (dirs []string) {
+	for _, f := range l.Filesystems {
+		if diskplan.IsMounted(f) && f.Format != "swap" {
+			dirs = append(dirs, path.Clean(f.Path))
+		}
+	}
+	return dirs
+}
+
+// newVitalMount returns why no node can boot with a mount point that a layout adds to an old one, or "". A boot does
+// not check this, since a filesystem that was stored earlier may have these files.
+func newVitalMount(old, l fleet.DiskLayout) string {
+	vital := []string{"/bin", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys",
+		"/usr", "/usr/bin", "/usr/lib", "/usr/lib64", "/usr/sbin"}
+	for _, dir := range mountPoints(l) {
+		if slices.Contains(vital, dir) && !slices.Contains(mountPoints(old), dir) {
+			return "a filesystem at " + dir + " hides files without which the node cannot boot; " +
+				"choose another path, or set root to disk to keep the image on a disk"
+		}
+	}
+	return ""
 }
 
 // lacking returns what the image of an input lacks for its layout, or "".

@@ -20,6 +20,7 @@ const (
 	Refused  Kind = "refused"  // no disk is changed, and the node does not get ready
 	Unknown  Kind = "unknown"  // the node has not reported its disks
 	Lacks    Kind = "lacks"    // the image lacks a program or a module
+	Doubtful Kind = "doubtful" // a setting is probably a mistake
 	Fallback Kind = "fallback" // the node runs in RAM, although its root mode is disk
 	Root     Kind = "root"     // the root mode changes
 	SetUp    Kind = "set-up"   // the disks are set up, and no data is lost
@@ -27,7 +28,7 @@ const (
 )
 
 // kinds are the kinds of notes, the gravest first.
-var kinds = [...]Kind{Destroys, Unstable, Refused, Unknown, Lacks, Fallback, Root, SetUp, Unused}
+var kinds = [...]Kind{Destroys, Unstable, Refused, Unknown, Lacks, Doubtful, Fallback, Root, SetUp, Unused}
 
 // A Note is one thing that the next boot does on some nodes.
 type Note struct {
@@ -96,6 +97,9 @@ func (s *summary) addRisks(f Forecast) {
 	}
 	if f.Lacks != "" {
 		s.add(Lacks, Forecast{Name: f.Name}, f.Lacks)
+	}
+	for _, warning := range f.Warnings {
+		s.add(Doubtful, Forecast{Name: f.Name}, warning)
 	}
 }
 
