@@ -207,6 +207,8 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		ch, err := i.change(ctx, c, i.missing, i.options, where)
 		ch.Kept, ch.Warnings = i.stored.Kept, append(i.stored.Warnings, ch.Warnings...)
 		r := i.report(ch)
+		isShown := func(warning string) bool { return slices.Contains(plan.Warnings, warning) }
+		ch.Warnings = slices.DeleteFunc(slices.Clone(ch.Warnings), isShown)
 		r.text = formatChange(ch)
 		return r, err
 	})
@@ -289,6 +291,10 @@ func (i *importer) readSite(ctx context.Context, c *api.Client, site *warewulf.S
 	}
 	edit := config.Documents{Nodes: all.Nodes, Profiles: all.Profiles, Networks: all.Networks}.Edit()
 	now, err := fleet.Draft(cluster.Controllers, withoutImages(edit, mapSlice(present, func(i api.ImageView) string { return i.Name })))
+	if err != nil {
+		return err
+	}
+	now, err = now.Apply(fleet.Entry{Command: fleet.EnableDisks{Enabled: cluster.DisksEnabled}}, now.Revision()+1)
 	if err != nil {
 		return err
 	}

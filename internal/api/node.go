@@ -282,14 +282,16 @@ type ClusterView struct {
 	Controllers    []fleet.Controller `json:"controllers"`
 	Seeding        fleet.Seeding      `json:"seeding,omitzero"`
 	ImageHash      fleet.ImageHash    `json:"image_hash,omitempty"` // absent for auto
-	Format         int                `json:"format"`               // of the log: what every controller is known to understand
+	DisksEnabled   bool               `json:"disks_enabled,omitempty"`
+	Format         int                `json:"format"` // of the log: what every controller is known to understand
 	Revision       fleet.Revision     `json:"revision"`
 	Keys           Keys               `json:"keys"`
 }
 
 func viewCluster(c fleet.Cluster, keys Keys) ClusterView {
 	return ClusterView{Keys: keys, Name: c.Name, ID: c.ID, CA: string(c.CA), AuthorizedKeys: c.AuthorizedKeys, Controllers: c.Controllers,
-		Seeding: c.Seeding, ImageHash: c.ImageHash, Format: max(1, c.Format), Revision: c.Revision}
+		Seeding: c.Seeding, ImageHash: c.ImageHash, Format: max(1, c.Format), Revision: c.Revision,
+		DisksEnabled: c.DisksEnabled}
 }
 
 // A ProfileView is a profile without secrets.

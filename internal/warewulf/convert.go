@@ -109,6 +109,11 @@ func (e *editor) convert(o fleet.Object, to *fleet.Settings, n *node) {
 			to.Resources = map[string]fleet.Resource{}
 		}
 		to.Resources[name] = resource
+		if slices.Contains([]string{"ignition", "sfdisk", "mkfs", "mkswap"}, name) {
+			e.add(NotTaken, e.fileOf(o.Ref()), n.Resources[name].Line, o.Ref(), "resources."+name,
+				"templates can read it, but no disk is set up or mounted by it; "+
+					"declare the same in disks and filesystems, or set scratch and swap")
+		}
 		e.lines[fieldRef{o.Ref(), fleet.FieldPath(fleet.Field{Path: "resources.*"}, name)}] = n.Resources[name].Line
 	}
 	if t := n.Ipxe; !isUnset(t.text) && t.text != "default" && t.text != "dracut" {

@@ -23,3 +23,21 @@ func TestReportShowsWhetherDisksArePartitioned(t *testing.T) {
 		}
 	}
 }
+
+func TestResourcesThatSetUpDisksAreReported(t *testing.T) {
+	dir := t.TempDir()
+	const conf = "nodes: {n1: {resources: {ignition: {a: b}, sfdisk: {a: b}, mkfs: [a], mkswap: [a], own: [a]}}}\n"
+	writeFile(t, filepath.Join(dir, "nodes.conf"), conf)
+	site, err := Read(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, findings := importSite(t, newCluster(t), site, nil)
+	for _, name := range []string{"ignition", "sfdisk", "mkfs", "mkswap", "own"} {
+		want := name != "own"
+		isOf := func(f Finding) bool { return f.Outcome == NotTaken && f.Field == "resources."+name }
+		if slices.ContainsFunc(findings, isOf) != want {
+			t.Errorf("%s: got %+v, want a finding: %t", name, findings, want)
+		}
+	}
+}
