@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/diskcheck"
+	"github.com/samara-hpc/samara/internal/diskplan"
 )
 
 func newNodeDisks(a *app) *cobra.Command {
@@ -103,17 +104,21 @@ func foundDisks(f diskcheck.Forecast) (t table) {
 		if d.Failure != "" {
 			content = "failed: " + d.Failure
 		}
-		t.add(orDashes("  "+d.Name, string(d.Kind), size(d.Size), d.Model, d.Serial, d.BusPath, content)...)
+		capacity := diskplan.FormatSize(d.Size)
+		t.add(orDashes("  "+d.Name, string(d.Kind), capacity, d.Model, d.Serial, d.BusPath, content)...)
 		for _, p := range d.Partitions {
+			if d.IsOurs() && p.Label == fleet.CacheLabel && p.Content.Type == fleet.ContentUnknown {
+				p.Content.Type = "images"
+			}
 			content := describeContent(p.Content)
 			if p.Label != "" {
 				content = p.Label + ": " + content
 			}
-			t.add("    "+d.PartitionName(p.Number), "part", size(p.Size), "", "", "", content)
+			t.add("    "+d.PartitionName(p.Number), "part", diskplan.FormatSize(p.Size), "", "", "", content)
 		}
 	}
 	for _, a := range f.Found.Arrays {
-		t.add("  "+a.Name, "raid", size(a.Size), "", "", "", describeContent(a.Content))
+		t.add("  "+a.Name, "raid", diskplan.FormatSize(a.Size), "", "", "", describeContent(a.Content))
 	}
 	return t
 }
@@ -172,6 +177,9 @@ func nextBoot(f diskcheck.Forecast, enabled bool) (t table) {
 	}
 	add("  in RAM", f.Fallback)
 	add("  image", f.Lacks)
+	for _, warning := range f.Warnings {
+		add("  warning", warning)
+	}
 	return t
 }
 

@@ -123,7 +123,7 @@ func (p *partFlags) add(cmd *cobra.Command) {
 	f.StringVar(&p.disk, "diskname", "", "`path` of the disk to change, or a selector such as nvme")
 	f.StringVar(&p.raid, "raidname", "", "`name` of the RAID array to change")
 	f.StringVar(&p.part, "partname", "", "`label` of the partition to change, on the disk of --diskname")
-	f.StringVar(&p.fs, "fsname", "", "block device `path` of the filesystem to change")
+	f.StringVar(&p.fs, "fsname", "", "block device `path` of the filesystem to change, or the label of its partition")
 }
 
 // change returns the change of a field in the selected parts. keys fill in what is left of its path.
@@ -135,13 +135,21 @@ func (p *partFlags) change(flag, path, value string, keys ...string) (fieldChang
 			continue
 		}
 		of := map[string]struct{ flag, name string }{
-			"interfaces": {"netname", p.net}, "disks": {"diskname", p.disk}, "partitions": {"partname", p.part}, "filesystems": {"fsname", p.fs},
-			"raid": {"raidname", p.raid},
+			"interfaces": {"netname", p.net}, "disks": {"diskname", p.disk}, "partitions": {"partname", p.part},
+			"filesystems": {"fsname", filesystemDevice(p.fs)}, "raid": {"raidname", p.raid},
 		}[parts[i-1]]
 		if of.name == "" {
 			return fieldChange{}, usagef("--%s: --%s is missing", flag, of.flag)
 		}
+		if err := checkSelectorList(of.flag, of.name); of.flag == "diskname" && value != "" && err != nil {
+			return fieldChange{}, err
+		}
 		names = append(names, of.name)
+	}
+	if path == "scratch" || path == "cache" || path == "raid.*.disks" {
+		if err := checkSelectorList(flag, value); err != nil {
+			return fieldChange{}, err
+		}
 	}
 	return fieldChange{flag, fleet.FieldPath(fleet.Field{Path: path}, append(names, keys...)...), value}, nil
 }

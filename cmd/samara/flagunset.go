@@ -59,6 +59,9 @@ func (o *removeFlags) changes(parts *partFlags) ([]fieldChange, error) {
 	var out []fieldChange
 	for _, f := range o.table() {
 		for _, name := range *o.names[f.path] {
+			if f.flag == "fsdel" {
+				name = filesystemDevice(name)
+			}
 			c, err := parts.change(f.flag, f.path, "", name)
 			if err != nil {
 				return nil, err

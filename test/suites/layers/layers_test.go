@@ -90,7 +90,7 @@ var table = map[string][]string{
 		"internal/netboot", "internal/api", "internal/retry", "internal/rollout",
 		"internal/nodestate", "internal/problem", "internal/wipe"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
-		"internal/imagediff", "internal/pkgdb",
+		"internal/imagediff", "internal/pkgdb", "internal/diskplan",
 		"internal/hardware", "internal/kmod", "internal/squashfs",
 		"internal/overlaydir", "internal/drift", "internal/difference", "internal/diskcheck", "internal/nodestate",
 		"internal/client", "internal/events", "internal/spelling", "internal/textdiff",
