@@ -248,7 +248,15 @@ func (a *agent) readySteps() []step.Step {
 	if a.manifest.Undrain != "" {
 		steps = append(steps, a.undrainStep())
 	}
-	steps[len(steps)-1].Phase = fleet.PhaseReady
+	last := &steps[len(steps)-1]
+	do := last.Do
+	last.Phase, last.Do = fleet.PhaseReady, func(ctx context.Context) (string, error) {
+		detail, err := do(ctx)
+		if err == nil {
+			a.offerPrefetch() // a ready node without that is taken for one of an earlier release
+		}
+		return detail, err
+	}
 	return steps
 }
 

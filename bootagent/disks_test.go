@@ -257,3 +257,18 @@ func TestLargeInventoryIsSentOnRequestOnly(t *testing.T) {
 		}
 	}
 }
+
+func TestReadyComesWithTheInventoryAndThePrefetchStore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNodeWithDisks(t, fleet.Settings{})
+		n.addNVMe(0, "")
+		n.manifest.Wipe = &fleet.WipeOrder{ID: "w1"}
+		steps := n.readySteps()
+		if _, err := steps[len(steps)-1].Do(n.ctx); err != nil {
+			t.Fatal(err)
+		}
+		if r := n.sent(); r.Inventory == nil || n.report().Prefetch.Store == "" {
+			t.Errorf("got the inventory %v, and %+v", r.Inventory, n.report().Prefetch)
+		}
+	})
+}

@@ -17,8 +17,11 @@ import (
 // maxInventory bounds the inventory that a controller gets on request, in bytes. It has room for 300 disks.
 const maxInventory = 4 * fleet.MaxAgentRequest
 
-// firstScanTimeout is how long ready waits for the inventory. A disk that does not answer takes longer.
-const firstScanTimeout = 5 * time.Second
+// How long ready waits for the inventory.
+const (
+	firstScanTimeout = 5 * time.Second // a disk that does not answer takes longer
+	rescanTimeout    = time.Minute     // if controllers have the inventory from before the disks were set up
+)
 
 // An inventory is the disks that the agent found last, and whether controllers have them. Its methods may be called
 // from any goroutine.
@@ -115,8 +118,12 @@ func (a *agent) rescanDisks(ctx context.Context, forced bool) <-chan struct{} {
 
 // awaitInventory scans the disks after the boot, so that controllers have them when the node is ready.
 func (a *agent) awaitInventory(ctx context.Context) {
+	patience := firstScanTimeout
+	if a.needsDisks() {
+		patience = rescanTimeout
+	}
 	select {
 	case <-a.rescanDisks(ctx, true):
-	case <-time.After(firstScanTimeout):
+	case <-time.After(patience):
 	}
 }

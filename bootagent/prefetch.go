@@ -142,14 +142,20 @@ func (p *prefetch) takeFile() (*os.File, fleet.Blob) {
 	return f, p.blob
 }
 
-// keepPrefetch carries out the orders of controllers until ctx ends. It leaves the file in RAM to the next boot.
-func (a *agent) keepPrefetch(ctx context.Context) {
+// offerPrefetch puts into the node's reports where it would keep a second image.
+func (a *agent) offerPrefetch() {
 	p := &a.prefetch
 	p.locked(func() {
 		if p.store = fleet.PrefetchToRAM; a.image.cache != nil {
 			p.store = fleet.PrefetchToCache
 		}
 	})
+}
+
+// keepPrefetch carries out the orders of controllers until ctx ends. It leaves the file in RAM to the next boot.
+func (a *agent) keepPrefetch(ctx context.Context) {
+	p := &a.prefetch
+	a.offerPrefetch()
 	var running background
 	defer running.stop()
 	for {

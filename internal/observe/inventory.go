@@ -38,7 +38,8 @@ type inventory struct {
 }
 
 // Inventory returns the last known disks of a node, and when the node last found them so. The result must not be
-// changed. ok is false if they are unknown; seen is set all the same if they were too many to keep.
+// changed. ok is false if they are unknown; seen is set all the same if they were too many to keep. They are
+// unknown while the node has reported other disks than this controller has received.
 func (j *Journal) Inventory(node string) (found fleet.DiskInventory, seen time.Time, ok bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -47,10 +48,17 @@ func (j *Journal) Inventory(node string) (found fleet.DiskInventory, seen time.T
 		return found, have.Seen, false
 	}
 	seen = have.Seen
+	last, lastAt := have.ID, have.Seen
 	for _, b := range j.boots[node] { // an agent looks at each boot
+		if b.Disks.Inventory != "" && !b.LastSeen.Before(lastAt) {
+			last, lastAt = b.Disks.Inventory, b.LastSeen
+		}
 		if b.Disks.Inventory == have.ID && startOf(b.Boot).After(seen) {
 			seen = startOf(b.Boot)
 		}
+	}
+	if last != have.ID {
+		return found, time.Time{}, false
 	}
 	return have.Found, seen, true
 }

@@ -152,3 +152,24 @@ func TestALargeReportMakesASmallBoot(t *testing.T) {
 		t.Errorf("too many disks: known %t, seen %v", ok, seen)
 	}
 }
+
+func TestInventoryIsUnknownWhileTheNodeHasReportedAnother(t *testing.T) {
+	j, now := newJournal()
+	for i, step := range []struct {
+		report fleet.Report
+		disks  int
+	}{
+		{diskReport("b1", "a", someDisks(1)), 1},
+		{diskReport("b1", "b", nil), 0},
+		{diskReport("b2", "", nil), 0},
+		{diskReport("b2", "c", someDisks(2)), 2},
+		{diskReport("b3", "", nil), 2},
+	} {
+		*now = now.Add(time.Minute)
+		j.RecordReport("n1", testMAC, step.report)
+		found, seen, ok := j.Inventory("n1")
+		if len(found.Disks) != step.disks || ok != (step.disks > 0) || seen.IsZero() == ok {
+			t.Errorf("step %d: got %d disks at %v, known %t; want %d", i, len(found.Disks), seen, ok, step.disks)
+		}
+	}
+}
