@@ -241,7 +241,8 @@ func (j *Journal) bootFor(node string, mac fleet.MAC, p fleet.Phase) *boot {
 
 // startBoot adds another boot of node.
 func (j *Journal) startBoot(node string, fresh fleet.Boot) *boot {
-	if last := j.last(node); last != nil && !last.Reached(fleet.PhaseSwitched) && j.mayContinue(node) {
+	last := j.last(node)
+	if last != nil && !last.Reached(fleet.PhaseSwitched) && !isSoftReboot(last.Boot) && j.mayContinue(node) {
 		fresh.Previous, fresh.PreviousFailure = last.Progress(), last.LastFailure()
 		if last.Reached(fleet.PhaseInitramfs) { // its kernel ran, and may have failed in another way
 			fresh.PreviousFailure = last.Failure
@@ -250,6 +251,13 @@ func (j *Journal) startBoot(node string, fresh fleet.Boot) *boot {
 	b := &boot{Boot: fresh}
 	j.boots[node] = limitBoots(append(j.boots[node], b))
 	return b
+}
+
+// isSoftReboot reports whether b began as one. If it gives way to a real reboot, that is no boot loop.
+func isSoftReboot(b fleet.Boot) bool {
+	return slices.ContainsFunc(b.Phases, func(e fleet.PhaseEvent) bool {
+		return e.Phase == fleet.PhaseAgent && e.Detail == string(fleet.MethodSoftReboot)
+	})
 }
 
 // limitBoots drops the oldest boot if there are too many. One that no agent reported goes first, since anybody can make such boots up.

@@ -314,3 +314,16 @@ func TestABootIsFoundUnderAnyNode(t *testing.T) {
 		t.Error("found a boot that was never seen")
 	}
 }
+
+func TestARealRebootInPlaceOfASoftOneIsNoBootLoop(t *testing.T) {
+	for detail, want := range map[string]fleet.Phase{"": fleet.PhaseManifest, string(fleet.MethodSoftReboot): ""} {
+		j, now := newJournal()
+		phases := []fleet.PhaseReport{{Phase: fleet.PhaseAgent, Detail: detail}, {Phase: fleet.PhaseManifest}}
+		j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", Phases: phases})
+		*now = now.Add(time.Minute)
+		b := j.RecordReport("n1", testMAC, diskReport("b2", "", nil))
+		if b.Previous.Phase != want {
+			t.Errorf("after a boot by %q: got the previous phase %q, want %q", detail, b.Previous.Phase, want)
+		}
+	}
+}
