@@ -17,6 +17,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -207,6 +208,8 @@ type fakeController struct {
 	roots  sync.Map      // []byte by fleet.Digest
 
 	prefetched int64 // bytes that p1 has of its next image
+
+	wipeReport atomic.Pointer[fleet.WipeReport] // of n2
 }
 
 type controllerKey struct{}
@@ -304,6 +307,7 @@ func (m *fakeController) Latest() map[string]fleet.Boot {
 	}
 	return m.withPrefetchers(map[string]fleet.Boot{
 		"n2": {ID: "b2", Node: "n2", MAC: fleet.MAC{2, 0, 0, 0, 0, 2}, LastSeen: time.Now(), Image: runs,
+			Wipe:   m.wipeReport.Load(),
 			Phases: append(phases, fleet.PhaseEvent{Phase: fleet.PhaseReady, At: m.began.Add(11 * time.Second)}),
 			Health: fleet.HealthReport{Hardware: fleet.Hardware{
 				CPUs: 128, Sockets: 2, Cores: 64, MemoryGiB: 252, GPUs: 4, GPUFiles: "/dev/nvidia[0-3]",

@@ -125,14 +125,15 @@ func describeWipe(ch api.WipeChange) string {
 }
 
 func formatWipeDisks(ch api.WipeChange) string {
-	t := table{head: []string{"NODE", "DISK", "SERIAL", "MODEL", "SIZE", "ACTION"}}
+	t := table{head: []string{"NODE", "DISK", "SERIAL", "MODEL", "SIZE", "CONTENT", "ACTION"}}
 	for _, n := range ch.Nodes {
 		for _, d := range n.Disks {
 			action := "erase"
 			if d.LeftOut != "" {
 				action = "leave out: " + d.LeftOut
 			}
-			t.add(orDashes(n.Name, d.Name, d.Serial, d.Model, size(d.Size), action)...)
+			holds := strings.Join(slices.Compact(mapSlice(d.Holds, describeContent)), "; ")
+			t.add(orDashes(n.Name, d.Name, d.Serial, d.Model, size(d.Size), holds, action)...)
 		}
 	}
 	return t.String() + formatWipeWarnings(ch)

@@ -11,10 +11,11 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// wiped ends the wipe of a node. The disk with a serial number fails: wiped n2 S61.
+// wiped ends the wipe of a node. The disk with a serial number fails: wiped n2 S61. With "unrecorded", the result
+// is reported and not committed. With "another", the node has found one more disk.
 func wiped(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) != 2 {
-		ts.Fatalf("usage: wiped NODE SERIAL")
+	if neg || len(args) < 2 {
+		ts.Fatalf("usage: wiped NODE SERIAL [unrecorded|another]")
 	}
 	m := ts.Value(controllerKey{}).(*fakeController)
 	w, _ := m.State().Wipe(args[0])
@@ -25,6 +26,13 @@ func wiped(ts *testscript.TestScript, neg bool, args []string) {
 		}
 		return fleet.ErasedDisk{Serial: d.Serial, Method: "nvme-crypto-erase", Seconds: 2}
 	})
+	switch args[len(args)-1] {
+	case "unrecorded":
+		m.wipeReport.Store(&fleet.WipeReport{Order: w.ID, Result: &r.Result})
+		return
+	case "another":
+		r.Result.Skipped = append([]string{"sdb NEW: not confirmed"}, w.Skipped...)
+	}
 	finish := fleet.FinishWipe{Results: []fleet.NodeWipeResult{r}}
 	_, err := m.Propose(context.Background(), fleet.Entry{Command: finish})
 	ts.Check(err)

@@ -93,6 +93,9 @@ func (s *Server) orderWipe(ctx context.Context, r *Request, q WipeRequest) (Wipe
 		}
 		switch {
 		case len(one.Disks) > 0:
+			if err := s.checkReplacedWipe(r, one); err != nil {
+				return WipeChange{}, err
+			}
 			order.Nodes = append(order.Nodes, one)
 		case len(one.Skipped) > 0:
 			return WipeChange{}, fmt.Errorf("%w wipe of node %s: none of its disks would be erased (%s); "+
@@ -116,6 +119,28 @@ func (s *Server) orderWipe(ctx context.Context, r *Request, q WipeRequest) (Wipe
 		done.Warnings = append(done.Warnings, fleet.NodeRange(diskless)+": there is no local disk to erase")
 	}
 	return done, err
+}
+
+// checkReplacedWipe refuses an order that would drop disks from the pending wipe of its node, or lose the result of a
+// wipe that has begun. Disks that have failed may be dropped, with a warning: they may have left the machine.
+func (s *Server) checkReplacedWipe(r *Request, next fleet.NodeWipe) error {
+	w, _ := r.State.Wipe(next.Node)
+	last := wipe.StatusOf(w, s.Journal.Present(next.Node))
+	found, _, _ := s.Journal.Inventory(next.Node)
+	dropped := strings.Join(last.Dropped(next.Disks, found), ",")
+	switch {
+	case last.State == wipe.Erasing, last.State == wipe.Unrecorded:
+		return fmt.Errorf("node %s: %w by a wipe that has begun; wait for its result, which is shown by "+
+			"samara node wipe %[1]s --status", next.Node, fleet.ErrInUse)
+	case dropped == "":
+	case last.State == wipe.Failed:
+		r.warnings = append(r.warnings,
+			fmt.Sprintf("node %s: the last wipe failed to erase %s, which this one leaves out", next.Node, dropped))
+	default:
+		return fmt.Errorf("node %s: %w by a pending wipe of %s, which this one would drop; name all disks with "+
+			"--serial, or first run samara node wipe %[1]s --cancel", next.Node, fleet.ErrInUse, dropped)
+	}
+	return nil
 }
 
 // disksToWipe returns the disks of the nodes of a request. Each of its serial numbers must name a disk that is erased.

@@ -112,6 +112,25 @@ type DiskChoice struct {
 	Name    string `json:"name"`               // in the kernel when the node reported it; of all its namespaces
 	LeftOut string `json:"left_out,omitempty"` // why it is not erased; "" if it is
 	Local   bool   `json:"local"`              // it is not known to be on a storage network
+
+	// Holds is the contents of its partitions, or those of the disk itself if no partition has any.
+	Holds []fleet.DiskContent `json:"holds,omitempty"`
+}
+
+// contents returns DiskChoice.Holds.
+func (d Drive) contents() (all []fleet.DiskContent) {
+	for _, device := range d {
+		before := len(all)
+		for _, p := range device.Partitions {
+			if p.Content.Type != "" {
+				all = append(all, p.Content)
+			}
+		}
+		if len(all) == before {
+			all = append(all, device.Content)
+		}
+	}
+	return all
 }
 
 // Choose returns all disks of a node. If confirmed is nil, it chooses those that can be erased and are not removable.
@@ -120,6 +139,7 @@ func Choose(found fleet.DiskInventory, confirmed map[string]bool) []DiskChoice {
 	all := []DiskChoice{}
 	for _, d := range Drives(found) {
 		c := DiskChoice{WipeDisk: d.Disk(), Name: d.Names(), LeftOut: d.obstacle(), Local: d.isLocal()}
+		c.Holds = d.contents()
 		switch {
 		case c.LeftOut != "" || confirmed[c.Serial]:
 		case d[0].Removable:

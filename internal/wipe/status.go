@@ -89,6 +89,22 @@ func StatusOf(w fleet.Wipe, b fleet.Boot) Status {
 	return Status{Wipe: w, State: Pending}
 }
 
+// Dropped returns the serial numbers of the disks that an open wipe has yet to erase, and that another order lacks.
+func (s Status) Dropped(order []fleet.WipeDisk, found fleet.DiskInventory) (serials []string) {
+	if s.ID == "" || !s.IsOpen() {
+		return nil
+	}
+	drives := Drives(found)
+	for i, d := range s.Disks {
+		at := indexOf(drives, d.Serial)
+		erased := s.Result != nil && s.Result.Disks[i].Failure == "" || at >= 0 && drives[at].IsErased(s.ID)
+		if !erased && !slices.ContainsFunc(order, func(o fleet.WipeDisk) bool { return o.Serial == d.Serial }) {
+			serials = append(serials, d.Serial)
+		}
+	}
+	return serials
+}
+
 // enrolledAfter reports whether b got its manifest after w was ordered, whichever controller's clock is ahead.
 func enrolledAfter(b fleet.Boot, w fleet.Wipe) bool {
 	return slices.ContainsFunc(b.Phases, func(e fleet.PhaseEvent) bool {
