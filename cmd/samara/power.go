@@ -49,10 +49,14 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 			none = []power.Result{}
 		}
 		act := func(ctx context.Context, c *api.Client, nodes []api.NodeView, bar *progressBar) error {
-			if dryRun {
-				return a.print(cmd, planPower(action, nodes))
+			warnings := powerWarnings(action, nodes)
+			if startsBoot(action) {
+				warnings = append(warnings, a.bootLosses(ctx, c, nodes)...)
 			}
-			if err := printWarnings(cmd, powerWarnings(action, nodes)...); err != nil {
+			if dryRun {
+				return a.print(cmd, planPower(action, nodes, warnings))
+			}
+			if err := printWarnings(cmd, warnings...); err != nil {
 				return err
 			}
 			if err := a.confirm(cmd, yes || !ends, describePower(action, nodes)); err != nil {

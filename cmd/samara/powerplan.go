@@ -2,17 +2,20 @@ package main
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/power"
 )
 
-// A powerPlan is what a power action would hit. It is made of the list of nodes alone: a dry run sends no request for
-// the action, so no controller of any release can carry it out.
+// A powerPlan is what a power action would hit. A dry run only reads, and sends no request for the action, so no
+// controller of any release can carry it out.
 type powerPlan struct {
 	Action   power.Action  `json:"action"`
 	DryRun   bool          `json:"dry_run"`
@@ -30,8 +33,8 @@ type powerTarget struct {
 }
 
 // planPower returns the dry run of an action.
-func planPower(action power.Action, nodes []api.NodeView) result {
-	plan := powerPlan{Action: action, DryRun: true, Warnings: powerWarnings(action, nodes)}
+func planPower(action power.Action, nodes []api.NodeView, warnings []string) result {
+	plan := powerPlan{Action: action, DryRun: true, Warnings: warnings}
 	t := table{head: []string{"NODE", "STATE", "RUNNING", "BMC"}}
 	var unreachable []string
 	for _, n := range nodes {
@@ -67,7 +70,6 @@ func namesOfNodes(nodes []api.NodeView) []string {
 // powerWarnings returns what follows from an action: whose jobs end, and who does not come back.
 func powerWarnings(action power.Action, nodes []api.NodeView) (warnings []string) {
 	ends := action != power.On && action != power.Status
-	starts := action != power.Off && action != power.Soft && action != power.Status
 	var running, external, unbootable []string
 	for _, n := range nodes {
 		if n.State == nodestate.StateExternal {
@@ -89,6 +91,21 @@ func powerWarnings(action power.Action, nodes []api.NodeView) (warnings []string
 	add(ends, running, "running; jobs there are not drained, and end")
 	ofExternal := map[power.Action]string{api.PowerReboot: "a reboot is refused"}[action]
 	add(ends, external, "booted by another server; "+cmp.Or(ofExternal, "any jobs there end"))
-	add(starts, unbootable, "no image to boot next")
+	add(startsBoot(action), unbootable, "no image to boot next")
 	return warnings
+}
+
+func startsBoot(action power.Action) bool {
+	return action != power.Off && action != power.Soft && action != power.Status
+}
+
+// bootLosses returns warnings about the data that the next boots of nodes destroy. A failure stops no power action.
+func (a *app) bootLosses(ctx context.Context, c *api.Client, nodes []api.NodeView) []string {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	losses, err := c.BootLosses(ctx, hostlist.Fold(namesOfNodes(nodes)))
+	if err != nil && !errors.Is(err, fleet.ErrNotFound) { // a controller of an earlier release changes no disks
+		return []string{"cannot check whether the next boot destroys data: " + err.Error()}
+	}
+	return losses
 }

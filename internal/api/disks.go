@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/diskcheck"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/rollout"
 	"github.com/samara-hpc/samara/internal/rules"
 )
 
@@ -20,6 +21,9 @@ import (
 type NodeDisks struct {
 	Enabled bool                 `json:"enabled"` // if not, the forecasts are for the time after disks are switched on
 	Nodes   []diskcheck.Forecast `json:"nodes"`
+
+	// Losses are warnings about the data that the next boots destroy. An answer with them has no Nodes.
+	Losses []string `json:"losses,omitempty"`
 }
 
 // A DiskSwitchRequest switches the disk settings and root modes of all nodes on or off.
@@ -42,7 +46,7 @@ var (
 	listDisks = Endpoint[None, NodeDisks]{
 		method: http.MethodGet, pattern: "/v1/disks", allow: viewers, reads: consistentRead,
 		doc:   "The disks that all nodes or the selected ones last reported, and what their next boots do with them.",
-		query: []string{selectParam},
+		query: []string{selectParam, lossesParam},
 	}
 	switchDisks = Endpoint[DiskSwitchRequest, DiskSwitch]{
 		method: http.MethodPost, pattern: "/v1/cluster/disks", allow: admins, changes: true, reads: consistentRead,
@@ -73,7 +77,7 @@ func (s *Server) forecasts(r *Request, nodes []string) (all []diskcheck.Forecast
 	return all, err
 }
 
-func (s *Server) listDisks(_ context.Context, r *Request, _ None) (d NodeDisks, err error) {
+func (s *Server) listDisks(ctx context.Context, r *Request, _ None) (d NodeDisks, err error) {
 	var names []string
 	if query := r.URL.Query(); !query.Has(selectParam) {
 		names = overlay.NodeNames(r.State)
@@ -86,6 +90,10 @@ func (s *Server) listDisks(_ context.Context, r *Request, _ None) (d NodeDisks, 
 		}
 	}
 	d.Enabled = r.State.DisksEnabled()
+	if only, err := flagOf(r.Request, lossesParam); only || err != nil {
+		d.Nodes, d.Losses = []diskcheck.Forecast{}, s.bootLosses(ctx, r.State, names)
+		return d, err
+	}
 	d.Nodes, err = s.forecasts(r, names)
 	for i, f := range d.Nodes {
 		if b := s.Journal.Present(f.Name); !b.IsSilent(s.Now()) {
@@ -172,15 +180,8 @@ func (r *Request) warnOfDisksOff(nodes iter.Seq[fleet.Node]) {
 
 // rollbackDisksWarning returns a warning if disks were switched on or off after a revision, or nothing.
 func rollbackDisksWarning(state fleet.State, rev fleet.Revision) []string {
-	switched := false
-	for record := range state.History() {
-		if record.Revision <= rev {
-			break
-		}
-		switched = switched != (record.Kind == fleet.EnableDisks{}.Kind())
-	}
 	switch {
-	case !switched:
+	case !rollout.DisksSwitchedSince(state, rev):
 		return nil
 	case state.DisksEnabled():
 		return []string{fmt.Sprintf("disks stay on: at revision %d they were off; samara disks disable", rev)}

@@ -31,7 +31,7 @@ func TestDisksAreSwitchedOnlyAsTheyWereShown(t *testing.T) {
 	}
 }
 
-func TestImageThatLacksProgramsIsNamedWhenPromotedOrRolledOut(t *testing.T) {
+func TestImageThatLacksProgramsIsNamedWhenPromotedCopiedOrRolledOut(t *testing.T) {
 	rig := newRig(t, func(c *Config) {
 		c.ImageContents = func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
 			return diskcheck.Contents{}, nil
@@ -50,6 +50,11 @@ func TestImageThatLacksProgramsIsNamedWhenPromotedOrRolledOut(t *testing.T) {
 		if !strings.Contains(got, "node n1: image debian:2 lacks mdadm (package mdadm)") {
 			t.Errorf("got %s, want a warning about mdadm", got)
 		}
+	}
+	propose(t, rig.memory, fleet.AddImageVersion{Image: "other", Version: v, Holders: []string{"head"}})
+	copied, err := c.CopyImage(ctx, fleet.ImageRef{Name: "other"}, CopyRequest{To: "debian"}, dry)
+	if got := fmt.Sprint(copied.Warnings, err); !strings.Contains(got, "node n1: image debian:3 lacks mdadm") {
+		t.Errorf("a copy: got %s, want a warning about mdadm", got)
 	}
 }
 

@@ -190,6 +190,7 @@ func queryParameter(name string) parameter {
 		BlobsParam:    flag("include the blobs of images"),
 		dryRunParam:   flag("return what would change, and change nothing; viewers may do this as well"),
 		firmwareParam: flag("put the image's firmware of network cards into the initramfs"),
+		lossesParam:   flag("answer only with the data that the next boots destroy"),
 		forceParam:    flag("remove it although it is in use or needed"),
 		fromParam:     number("the earlier revision"),
 		ifParam:       text("the change is made only if nobody has changed the configuration since this REVISION, or one object: KIND/NAME@REVISION; may be repeated"),

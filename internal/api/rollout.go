@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/rollout"
@@ -77,7 +78,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 		plan, _ = s.Store.State().Rollout(plan.Name)
 	}
 	view := cluster.View(plan)
-	view.Warnings = append(view.Warnings, warnings...)
+	view.Warnings = slices.Concat(view.Warnings, s.rolloutLosses(r.Context(), cluster, plan), warnings)
 	view.Peak = rollout.PeakLoad(plan, r.State)
 	return view, nil
 }

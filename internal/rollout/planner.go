@@ -225,10 +225,11 @@ func (p *planner) method(nodes []string) fleet.Method {
 		return fleet.MethodRefresh
 	}
 	soft, kexec := !p.target.Image.IsZero() && slices.ContainsFunc(nodes, p.runs), 0
+	soft = soft && len(p.NeedDiskSetup(nodes)) == 0
 	for n := range nodestate.Resolve(p.State, nodes) {
 		if b := p.Latest[n.Name]; soft && p.runs(n.Name) {
 			n.Image = p.target.Image
-			soft = b.Health.SoftReboot && SameKernel(p.State, n, b.Image) != "" && !p.hasOpenWipe(n.Name)
+			soft = b.Health.SoftReboot && SameKernel(p.State, n, b.Image) != ""
 		}
 		if n.Kexec != nil && *n.Kexec {
 			kexec++
