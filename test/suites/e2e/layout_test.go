@@ -122,4 +122,3 @@ func (s *scene) disksAreSetUp(t *testing.T, g guest) {
 	settings.Observe(t, n, "swap", get("swapon --noheadings --show=SIZE")+"iB")
 	s.wantOutput(t, g, "ls /mirror", "file lost+found")
 }
-
