@@ -22,6 +22,7 @@ func TestCommandsOfTheDisksPage(t *testing.T) {
 	g.Drives = s.newDrives(t, 64<<10, "S61", "S62")
 	s.mustRun(t, "profile", "add", "gpu")
 	s.add(t, g, "--profile", "gpu", "--prefetch-ram")
+	s.mustRun(t, "node", "set", g.Name, "--add-kernel-arg", "systemd.mask=systemd-binfmt.service") // no such module
 	s.applyExample(t, "disks.md")
 	s.mustRun(t, "disks", "disable", "--yes")
 	s.runPage(t, "disks.md#Scratch and swap")
