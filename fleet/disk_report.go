@@ -30,6 +30,9 @@ type FoundDisk struct {
 	Partitions []FoundPartition `json:"partitions,omitempty"` // by number
 }
 
+// UnknownBus is the Remote of a disk behind an adapter that Samara does not know. The disk may be a local one.
+const UnknownBus = "an unknown bus"
+
 // A DiskKind is the technology of a disk.
 type DiskKind string
 

@@ -77,7 +77,7 @@ func (s *DiskSelector) add(term string) (err error) {
 		holds, err = patternTerm(value, func(d FoundDisk) string { return d.BusPath })
 	default:
 		return fmt.Errorf("unknown term %.40q; want a path such as /dev/sda, or all, nvme, ssd, hdd, "+
-			"serial=, model=, path=, size= and count=, with commas between them", term)
+			"serial=, model=, path=, size= and count=, with commas between terms and | between patterns", term)
 	}
 	s.terms = append(s.terms, func(d FoundDisk) bool { return !d.Removable && holds(d) != excludes })
 	return err

@@ -202,7 +202,7 @@ func TestDisksThatMayBeSharedAreRemoteAndNotOpened(t *testing.T) {
 		},
 		"nbd": {func(m machine) { m.disk("nbd0", "") }},
 		"rbd": {func(m machine) { m.disk("rbd0", m.device("sys/devices/rbd", "0", "rbd")) }},
-		remoteUnknown: {
+		fleet.UnknownBus: {
 			func(m machine) { m.subsystem() },
 			func(m machine) { m.disk("ublkb0", "") },
 			func(m machine) { m.disk("new0", m.pci("01", "new")) },

@@ -105,7 +105,7 @@ func scsiRemote(device, host string) string {
 	case ataPort.MatchString(device) || localDriver.MatchString(linkName(filepath.Dir(host), "driver")):
 		return ""
 	}
-	return remoteUnknown
+	return fleet.UnknownBus
 }
 
 // scsiPath returns the end of the name that udev's path_id gives a disk behind a host adapter, or "" for iSCSI.

@@ -20,7 +20,6 @@ const (
 	remoteSRP       = "SRP"
 	remoteNVMe      = "NVMe-oF"
 	remoteMultipath = "multipath"
-	remoteUnknown   = "an unknown bus" // package wipe warns of these
 )
 
 var (
@@ -176,7 +175,7 @@ func (s Scanner) describe(dir string) (d fleet.FoundDisk, wwid string) {
 	case networkDisk.MatchString(d.Name):
 		d.Remote = networkDisk.FindString(d.Name)
 	case device == "":
-		d.Remote = remoteUnknown
+		d.Remote = fleet.UnknownBus
 	case strings.HasPrefix(d.Name, "nvme"):
 		wwid = s.describeNVMe(&d, dir)
 	case linkName(device, "subsystem") == "scsi":
@@ -187,7 +186,7 @@ func (s Scanner) describe(dir string) (d fleet.FoundDisk, wwid string) {
 			d.IDs = []string{idName("virtio", d.Serial)}
 		}
 	default:
-		d.Remote = remoteUnknown
+		d.Remote = fleet.UnknownBus
 	}
 	for _, holder := range list(dir, "holders") {
 		if strings.HasPrefix(readText(s.sys("block", holder, "dm/uuid")), "mpath-") {
@@ -217,7 +216,7 @@ func (s Scanner) describeNVMe(d *fleet.FoundDisk, dir string) (wwid string) {
 	case slices.Contains([]string{"tcp", "rdma", "fc", "loop"}, transport):
 		d.Remote = remoteNVMe
 	case transport != "pcie":
-		d.Remote = remoteUnknown
+		d.Remote = fleet.UnknownBus
 	case len(paths) > 1:
 		d.Remote = remoteMultipath
 	default:

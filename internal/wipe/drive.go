@@ -67,20 +67,17 @@ func (d Drive) Disk() fleet.WipeDisk {
 	return disk
 }
 
-// unknownBus is the FoundDisk.Remote of a disk behind an adapter that package blockdev does not know.
-const unknownBus = "an unknown bus"
-
 // isLocal reports whether any device of d may be the node's own.
 func (d Drive) isLocal() bool {
 	return slices.ContainsFunc(d, func(device fleet.FoundDisk) bool {
-		return device.Remote == "" || device.Remote == unknownBus
+		return device.Remote == "" || device.Remote == fleet.UnknownBus
 	})
 }
 
 // obstacle returns why d is never erased, or "".
 func (d Drive) obstacle() string {
 	for _, device := range d {
-		if device.Remote == unknownBus {
+		if device.Remote == fleet.UnknownBus {
 			return "on an unknown bus, so other machines may share it"
 		}
 		if device.Remote != "" {
