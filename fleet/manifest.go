@@ -192,7 +192,7 @@ type SwarmReport struct {
 	Uploaded    int64        `json:"uploaded"`
 	Peers       int          `json:"peers,omitempty"`        // connected now
 	Paused      string       `json:"paused,omitempty"`       // why the node does not upload now; "" if it does
-	Ended       bool         `json:"ended,omitempty"`        // it stopped seeding: by seed_after_boot, or in the root mode tmpfs
+	Ended       bool         `json:"ended,omitempty"`        // it stopped seeding: seed_after_boot, or root mode tmpfs
 	Agent       Digest       `json:"agent,omitzero"`         // that it sends to machines that boot; zero if it cannot now
 	Allowlist   string       `json:"allowlist,omitempty"`    // the ID of the present one
 	BannedPeers []netip.Addr `json:"banned_peers,omitempty"` // that sent corrupt data within the last hour; at most MaxBannedPeers

@@ -242,11 +242,11 @@ func (s Scanner) busPath(device, last string) string {
 	for dir := device; len(dir) > len(root); dir = filepath.Dir(dir) {
 		bus, name := linkName(dir, "subsystem"), filepath.Base(dir)
 		_, port, _ := strings.Cut(name, "-")
-		switch {
-		case bus == below: // bridges and hubs are left out
-		case bus == "usb":
+		switch bus {
+		case below: // bridges and hubs are left out
+		case "usb":
 			parts = append(parts, "usb-0:"+port)
-		case bus == "pci", bus == "platform", bus == "acpi", bus == "xen":
+		case "pci", "platform", "acpi", "xen":
 			parts = append(parts, fmt.Sprint(bus, "-", name))
 		}
 		below = bus

@@ -31,7 +31,8 @@ func erasedFor(order string) func(*fleet.FoundDisk) {
 }
 
 func TestDiskOnAnUnknownBusIsNotLeftOutSilently(t *testing.T) {
-	found := inventory(disk("sda", "A", func(d *fleet.FoundDisk) { d.Remote = fleet.UnknownBus }), disk("sdb", "B", remote))
+	unknown := func(d *fleet.FoundDisk) { d.Remote = fleet.UnknownBus }
+	found := inventory(disk("sda", "A", unknown), disk("sdb", "B", remote))
 	got := NewPlan(fleet.WipeOrder{ID: "w1"}, found).Result.Skipped
 	if len(got) != 1 || !strings.HasPrefix(got[0], "sda A: on an unknown bus") {
 		t.Errorf("got %q, want sda alone", got)
