@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -164,7 +165,11 @@ func (s *scratchScene) wipeHappensOnce(t *testing.T) {
 	s.in(t, s.g, "echo next tenant >/scratch/data; sync")
 
 	s.cutPower(t, s.g)
-	if err := s.controller.Restart(t.Context()); err != nil { // without a quorum, so its state still has the order
+	s.controller.Kill() // it has had no quorum, so its state still has the order
+	if err := s.controller.Start(); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.controller.WaitStatus(t.Context(), func(api.Status) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
 	s.mustReboot(t, s.g)
