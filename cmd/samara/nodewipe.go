@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/diskplan"
 	"github.com/samara-hpc/samara/internal/wipe"
 )
 
@@ -133,7 +134,7 @@ func formatWipeDisks(ch api.WipeChange) string {
 				action = "leave out: " + d.LeftOut
 			}
 			holds := strings.Join(slices.Compact(mapSlice(d.Holds, describeContent)), "; ")
-			t.add(orDashes(n.Name, d.Name, d.Serial, d.Model, size(d.Size), holds, action)...)
+			t.add(orDashes(n.Name, d.Name, d.Serial, d.Model, diskplan.FormatSize(d.Size), holds, action)...)
 		}
 	}
 	return t.String() + formatWipeWarnings(ch)
