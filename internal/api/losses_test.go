@@ -17,6 +17,9 @@ func TestRebootsAndRolloutsWarnOfLostData(t *testing.T) {
 	}
 	rig.disks = map[string]fleet.DiskInventory{"n1": {Disks: []fleet.FoundDisk{disk("sda", "A"), disk("sdb", "B")}}}
 	n, _ := rig.State().Node("n1")
+	n.Image = fleet.ImageRef{Name: "debian"}
+	propose(t, rig.memory, putNodes(n))
+	n, _ = rig.State().Node("n1")
 	n.Scratch, n.ScratchWipe = "serial=A", new(true)
 	wipe := fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{{Node: "n1", Disks: []fleet.WipeDisk{{Serial: "B"}}}}}
 	propose(t, rig.memory, fleet.EnableDisks{Enabled: true}, wipe)

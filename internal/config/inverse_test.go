@@ -130,6 +130,9 @@ func fill(t *rapid.T, v reflect.Value, leave func(reflect.StructField) bool) {
 				fill(t, v.Field(i), leave)
 			}
 		}
+		if r, ok := v.Addr().Interface().(*fleet.RAID); ok && r.Level != "" {
+			r.Level = "raid" + r.Level // Parse completes a bare number
+		}
 	case reflect.Map:
 		v.Set(reflect.MakeMap(v.Type()))
 		for range rapid.IntRange(1, 3).Draw(t, "keys") {

@@ -11,7 +11,9 @@ func TestNoSoftRebootIsPlannedWhereDisksNeedARealOne(t *testing.T) {
 	l := newRolloutLab(t, 1)
 	const node = "n0000"
 	boot := func() {
-		l.report(node, func(b *fleet.Boot) { b.Health.SoftReboot, b.Files.System.Revision = true, l.state.Revision() })
+		l.report(node, func(b *fleet.Boot) {
+			b.LastSeen, b.Health.SoftReboot, b.Files.System.Revision = l.now, true, l.state.Revision()
+		})
 	}
 	scratch := func(disks string) func() { return func() { l.set(func(n *fleet.Node) { n.Scratch = disks }) } }
 	wipe := fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{{Node: node, Disks: []fleet.WipeDisk{{Serial: "A"}}}}}
