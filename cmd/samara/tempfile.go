@@ -17,7 +17,7 @@ import (
 // name where that is possible. The others are locked while they are in use, and the next command removes the rest.
 const (
 	incompletePrefix = "samara-incomplete-" // of a file that is being written
-	scratchPrefix    = "samara-scratch-"    // of a directory with files for another program
+	scratchPrefix    = "samara-tempfiles-"  // of a directory with files for another program
 )
 
 // replaceFile creates or replaces a regular file. It appears under its name once all of it is on disk; after an
