@@ -10,10 +10,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -111,12 +113,22 @@ func (h *head) killedImport(t *testing.T) {
 	})
 }
 
+// initramfsFits bounds the initramfs for a machine with an unknown network card, and for one with a ConnectX-5 that
+// uses its disks. A machine with an unknown card that uses its disks gets more.
 func (h *head) initramfsFits(t *testing.T) {
-	v := h.image(t)
-	if limit := int64(16 << 20); v.Initramfs.Size > limit {
-		t.Errorf("the initramfs has %d bytes, want at most %d", v.Initramfs.Size, limit)
+	whole, err := os.ReadFile(h.BlobPath(h.image(t).Initramfs))
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Logf("initramfs: %d bytes, image: %d bytes", v.Initramfs.Size, v.Root.Size)
+	for with, parts := range map[string][][]byte{
+		"all network drivers":  initramfs.Select(whole, "", true),
+		"the drivers of disks": append(initramfs.Select(whole, "15b31017", true), initramfs.SelectDisks(whole)...),
+	} {
+		size, limit := len(slices.Concat(parts...)), 16<<20
+		if t.Logf("with %s: %d of %d bytes", with, size, len(whole)); size > limit {
+			t.Errorf("the initramfs with %s has %d bytes, want at most %d", with, size, limit)
+		}
+	}
 }
 
 // changes has commands change the image: only those that succeed and change something make a version of it.
