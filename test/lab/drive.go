@@ -68,7 +68,8 @@ func StorageRootfs(ctx context.Context, dir string, log Logf) (string, error) {
 // WithoutSystemd unpacks a Debian root filesystem into the new directory dir. Its init there starts sshd, and shows a
 // login prompt: that takes an emulated machine seconds instead of a minute.
 func WithoutSystemd(ctx context.Context, tar, dir string) error {
-	const script = `mkdir "$2" && cd "$2" && tar -xf "$1" && rm usr/bin/systemctl usr/sbin/init &&
+	const script = `mkdir "$2" && cd "$2" && tar -xf "$1" &&
+		rm usr/bin/systemctl usr/sbin/init usr/lib/systemd/system/soft-reboot.target &&
 		printf %s "$3" >usr/sbin/init && chmod +x usr/sbin/init &&
 		printf 'KexAlgorithms curve25519-sha256\nUsePAM no\n' >etc/ssh/sshd_config.d/quick.conf`
 	const init = "#!/bin/sh\nmkdir /run/sshd\n/usr/sbin/sshd\necho \"$(hostname) login: \"\nexec sleep infinity\n"

@@ -28,7 +28,7 @@ import (
 
 const (
 	ballast  = 384 << 20 // bytes that the large versions of the image have beyond the small one
-	linkRate = 4 << 20   // bytes per second in the rollouts: a large version takes as long as 12 GB on 1 GbE
+	linkRate = 4 << 20   // bytes per second in the rollouts: a large version takes as long as 14 GB on 1 GbE
 
 	image = "bench"
 )
@@ -45,7 +45,7 @@ type result struct {
 	OverlayRAMRatio float64 `json:"overlay_ram_ratio"`
 
 	LinkRate     int64   `json:"link_bytes_per_s"`
-	Outage       float64 `json:"outage_s"` // from the node's last report before its reboot to ready
+	Outage       float64 `json:"outage_s"` // from the drain to ready
 	StagedOutage float64 `json:"prestaged_outage_s"`
 	OutageRatio  float64 `json:"outage_ratio"`
 }
@@ -200,7 +200,7 @@ func (b *bench) boot(ctx context.Context, mode fleet.RootMode, version int) (fle
 func (b *bench) outage(ctx context.Context, version int, flags ...string) (float64, error) {
 	harness.Logf("rolling out version %d %s", version, flags)
 	name := b.machine.Name
-	start := append([]string{"rollout", "start", ref(version), name, "--yes"}, flags...)
+	start := append([]string{"rollout", "start", ref(version), name, "--method", "kexec", "--yes"}, flags...)
 	if _, err := b.controller.Run(ctx, start...); err != nil {
 		return 0, err
 	}
@@ -217,6 +217,11 @@ func (b *bench) outage(ctx context.Context, version int, flags ...string) (float
 	seconds := time.Since(began).Seconds()
 	if err == nil {
 		_, err = b.controller.Run(ctx, "rollout", "watch")
+	}
+	if err == nil {
+		var timeline string
+		timeline, err = b.controller.Run(ctx, "node", "timeline", name)
+		harness.Logf("the drain began at %s\n%s", began.UTC().Format(time.RFC3339), timeline)
 	}
 	return seconds, err
 }
