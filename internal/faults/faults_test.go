@@ -148,3 +148,10 @@ func TestInterfacesAreCompared(t *testing.T) {
 		}
 	}
 }
+
+func TestSwapFromBeforeASoftRebootIsInDev(t *testing.T) {
+	got := ParseSwaps("Filename\tType\n/nvme0n1p2 partition 1 0 -2\n/swapfile file 1 0 -3\n/dev/sda partition 1 0 -4\n")
+	if want := "/dev/nvme0n1p2 /swapfile /dev/sda"; strings.Join(got, " ") != want {
+		t.Errorf("got %q, want %s", got, want)
+	}
+}

@@ -108,9 +108,15 @@ func ParseMountInfo(mountinfo string) map[string]string {
 // ParseSwaps returns Machine.Swaps from proc_swaps(5).
 func ParseSwaps(swaps string) (all []string) {
 	for line := range strings.Lines(swaps) {
-		if strings.HasPrefix(line, "/") {
-			all = append(all, unescape(strings.Fields(line)[0]))
+		fields := strings.Fields(line)
+		if len(fields) < 2 || !strings.HasPrefix(line, "/") {
+			continue
 		}
+		name := unescape(fields[0])
+		if fields[1] == "partition" && !strings.Contains(name[1:], "/") { // a soft reboot has detached that /dev
+			name = "/dev" + name
+		}
+		all = append(all, name)
 	}
 	return all
 }
