@@ -339,6 +339,9 @@ func (a *agent) mountDisks(ctx context.Context) {
 	if err := disksetup.Mount(ctx, d.volumes, a.root); err != nil {
 		a.failDisks(err)
 	}
+	if err := disksetup.AwaitDevices(d.volumes, a.root, a.maskDir()); err != nil {
+		a.log.Warn("disks: cannot make systemd wait for a slow udev", "err", oneLine(err))
+	}
 	if d.status().Failure == "" {
 		return
 	}

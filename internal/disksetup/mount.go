@@ -15,8 +15,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/diskplan"
-	"github.com/samara-hpc/samara/internal/faults"
-	"github.com/samara-hpc/samara/internal/reconcile"
 )
 
 // Mount mounts volumes below root with the image's mount, and switches swap on. It skips what is active, and goes on
@@ -63,30 +61,6 @@ func Unmount(volumes []diskplan.Volume, root string) error {
 		}
 	}
 	return nil
-}
-
-// MaskDir is where Mask masks the units of a machine. Unlike /run/systemd/system, it comes before /etc in the load path
-// of systemd.unit(5), and does not make a machine pass for one that systemd runs.
-const MaskDir = "/run/systemd/system.control"
-
-// Mask keeps the systemd of the image at root from checking, mounting or swapping on those filesystems that are not
-// active. It masks their units in dir.
-func Mask(filesystems []fleet.Filesystem, root, dir string) (err error) {
-	for _, f := range filesystems {
-		m := faults.Mount{Path: f.Path}
-		if f.Format == "swap" {
-			m = faults.Mount{Path: f.Device, Swap: true}
-		}
-		if _, active := findActive(root, f.Device, f); active || m.Path == "" {
-			continue
-		}
-		m.Path = path.Clean(m.Path)
-		resolved, _ := reconcile.Resolve(root, m.Path) // systemd cannot resolve it either
-		for _, unit := range m.Units(cmp.Or(resolved, m.Path)) {
-			err = errors.Join(err, replaceLink(path.Join(dir, unit), "/dev/null"))
-		}
-	}
-	return err
 }
 
 // mountOptions returns the options of f without those for fstab: with nofail, mount would hide a missing device.

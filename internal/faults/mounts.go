@@ -169,6 +169,9 @@ func (m Mount) unit(name string) string {
 	return escapePath(name) + ".mount"
 }
 
+// DeviceUnit returns the name of systemd's unit for the device at a path.
+func DeviceUnit(device string) string { return escapePath(device) + ".device" }
+
 // escapePath does what systemd-escape --path does.
 func escapePath(name string) string {
 	if name == "/" {

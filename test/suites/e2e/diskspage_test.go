@@ -41,6 +41,7 @@ func TestCommandsOfTheDisksPage(t *testing.T) {
 	const state = `systemctl is-system-running --wait; findmnt -no FSTYPE /scratch; grep -c scratch.*noatime /proc/mounts
 		swapon --noheadings --show=SIZE; systemctl is-active dev-md-scratch.device scratch.mount`
 	s.wantOutput(t, g, state, "running xfs 1 16G active active")
+	s.wantOutput(t, g, "systemctl show -P JobRunningTimeoutUSec dev-md-scratch.device", "5min")
 	s.in(t, g, "echo data >/scratch/file")
 	s.softRebootTo(t, g, 3, fleet.RootDisk)
 	s.wantOutput(t, g, state+"; cat /scratch/file", "running xfs 1 16G active active data")
