@@ -43,6 +43,7 @@ func TestBootsLikeEnterpriseLinux(t *testing.T) {
 	s := newScene(t, "el", 1)
 	root := s.importEnterprise(t)
 	g := newGuest("n1", 61, lab.NoFirmware, enterprise)
+	g.Drives = s.newDrives(t, 2048, "LOCAL") // from the first boot, since a layout is checked against the last report
 	s.addEnterpriseNode(t, g)
 	vm := s.power(t, g.Machine)
 	disk := newGuest("disk", 62, lab.NoFirmware, "")
@@ -90,7 +91,7 @@ func TestBootsLikeEnterpriseLinux(t *testing.T) {
 // enforcesInEachRootMode boots the node in the other root modes, with a new filesystem and swap.
 func (s *scene) enforcesInEachRootMode(t *testing.T, g guest, stock map[string]string) {
 	t.Helper()
-	g.Drives, g.Memory = s.newDrives(t, 2048, "LOCAL"), 1536
+	g.Memory = 1536
 	s.mustRun(t, "node", "set", g.Name, "--cache", "nvme", "--swap", "32MiB", "--diskname", "nvme", "--partname", "opt",
 		"--partsize", "64", "--fsname", fleet.ByPartLabel+"opt", "--fsformat", "ext4", "--fspath", "/opt")
 	for _, mode := range []fleet.RootMode{fleet.RootDisk, fleet.RootTmpfs} {
