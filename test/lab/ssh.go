@@ -38,7 +38,8 @@ func (s *SSH) PublicKey() string { return s.key + ".pub" }
 // options are for machines that make a new host key with every boot, on a network that nobody else is on.
 func (s *SSH) options() []string {
 	return []string{"-i", s.key, "-o", "IdentitiesOnly=yes", "-o", "StrictHostKeyChecking=no", "-o", "UserKnownHostsFile=/dev/null",
-		"-o", "LogLevel=ERROR", "-o", "BatchMode=yes", "-o", "ConnectTimeout=120", "-F", "/dev/null"}
+		"-o", "LogLevel=ERROR", "-o", "BatchMode=yes", "-o", "ConnectTimeout=120", "-F", "/dev/null",
+		"-o", "ServerAliveInterval=60"} // three of these end the wait for a machine that has crashed
 }
 
 // Run runs a shell command on the machine with that address and returns what it wrote to stdout. The error has what
