@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/phrase"
 )
 
 // changeFlags adds the flags of commands that change the configuration.
@@ -183,7 +184,7 @@ func formatChange(ch api.Change) string {
 			fmt.Fprintf(&b, "the present content of %s would be kept\n", printable(path))
 		} else {
 			fmt.Fprintf(&b, "the previous content is kept; to get it back: samara secret restore %s\n",
-				printable(api.ShellWord(path)))
+				printable(phrase.ShellWord(path)))
 		}
 	}
 	for _, warning := range ch.Warnings {

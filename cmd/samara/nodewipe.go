@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/diskplan"
+	"github.com/samara-hpc/samara/internal/phrase"
 	"github.com/samara-hpc/samara/internal/wipe"
 )
 
@@ -99,7 +100,7 @@ func (a *app) orderWipe(cmd *cobra.Command, q api.WipeRequest, yes bool, o api.C
 	if !o.DryRun {
 		nodes, _ := wipedDisks(done)
 		text = fmt.Sprintf("%s will be erased at the next boot\nto boot now: samara reboot %s\n",
-			describeWipe(done), api.ShellWord(hostlist.Fold(nodes)))
+			describeWipe(done), phrase.ShellWord(hostlist.Fold(nodes)))
 	}
 	if !asks {
 		text = formatWipeDisks(done) + text
@@ -147,7 +148,7 @@ func formatWipeWarnings(ch api.WipeChange) string {
 func formatCanceledWipe(ch api.WipeChange, selection string) string {
 	if len(ch.Nodes) == 0 {
 		const text = "no wipe is pending or has failed; samara node wipe %s --status shows the last one\n"
-		return fmt.Sprintf(text, api.ShellWord(selection))
+		return fmt.Sprintf(text, phrase.ShellWord(selection))
 	}
 	text := fleet.FoldNames(mapSlice(ch.Nodes, func(n api.WipeNode) string { return n.Name })) + ": wipe canceled"
 	if ch.DryRun {

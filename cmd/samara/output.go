@@ -17,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/inventory"
+	"github.com/samara-hpc/samara/internal/phrase"
 )
 
 // A result is what a command prints, in the forms that --output selects.
@@ -217,30 +218,9 @@ func addressText(a netip.Addr) string {
 	return a.String()
 }
 
-// count returns "1 node" or "3 nodes".
-func count(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
+func count(n int, noun string) string { return phrase.Count(n, noun) }
 
-// size formats bytes in powers of 1000, as disks and networks are measured.
-func size(n int64) string {
-	if n < 1000 {
-		return fmt.Sprintf("%d B", n)
-	}
-	v, unit := float64(n), 0
-	units := []string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
-	for v >= 999.5 && unit < len(units)-1 {
-		v /= 1000
-		unit++
-	}
-	if v < 9.95 {
-		return fmt.Sprintf("%.1f %s", v, units[unit])
-	}
-	return fmt.Sprintf("%.0f %s", v, units[unit])
-}
+func size(n int64) string { return phrase.Size(n) }
 
 // span formats a duration in its two largest units.
 func span(d time.Duration) string {

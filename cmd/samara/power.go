@@ -13,23 +13,25 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/phrase"
 	"github.com/samara-hpc/samara/internal/power"
+	"github.com/samara-hpc/samara/internal/powerplan"
 )
 
 func newPower(a *app) *cobra.Command {
 	return group("power", "Switch machines on and off by their BMCs",
-		a.newPowerAction(power.Status, "Show which machines are on", false),
-		a.newPowerAction(power.On, "Switch machines on; they boot from the network", false),
-		a.newPowerAction(power.Soft, "Ask machines to shut down", true),
-		a.newPowerAction(power.Off, "Switch machines off at once", true),
-		a.newPowerAction(power.Cycle, "Switch machines off and on", true),
-		a.newPowerAction(power.Reset, "Reset machines without a loss of power", true),
+		a.newPowerAction(power.Status, "Show which machines are on"),
+		a.newPowerAction(power.On, "Switch machines on; they boot from the network"),
+		a.newPowerAction(power.Soft, "Ask machines to shut down"),
+		a.newPowerAction(power.Off, "Switch machines off at once"),
+		a.newPowerAction(power.Cycle, "Switch machines off and on"),
+		a.newPowerAction(power.Reset, "Reset machines without a loss of power"),
 		newPowerTrust(a),
 		newPowerCheck(a))
 }
 
 func newReboot(a *app) *cobra.Command {
-	cmd := a.newPowerAction(api.PowerReboot, "Reboot nodes", true)
+	cmd := a.newPowerAction(api.PowerReboot, "Reboot nodes")
 	cmd.Long = `Reboot nodes. Those that run shut down in order; the BMCs of those that do not
 answer switch them off and on. "samara node list" shows how they boot.`
 	cmd.Example = "  samara reboot 'n[001-100]'\n  samara reboot '&outdated=true'"
@@ -37,7 +39,7 @@ answer switch them off and on. "samara node list" shows how they boot.`
 }
 
 // newPowerAction returns the command for an action. One that ends what runs on a machine asks for confirmation.
-func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobra.Command {
+func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 	var yes, dryRun bool
 	cmd := &cobra.Command{
 		Use: string(action) + " NODES", Short: short, Args: cobra.MinimumNArgs(1), ValidArgsFunction: a.completeNodes,
@@ -49,17 +51,18 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 			none = []power.Result{}
 		}
 		act := func(ctx context.Context, c *api.Client, nodes []api.NodeView, bar *progressBar) error {
-			warnings := powerWarnings(action, nodes)
-			if startsBoot(action) {
-				warnings = append(warnings, a.bootLosses(ctx, c, nodes)...)
+			var losses []string
+			if powerplan.Boots(action) {
+				losses = a.bootLosses(ctx, c, nodes)
 			}
+			plan := powerplan.New(action, joinArgs(args), nodes, losses)
 			if dryRun {
-				return a.print(cmd, planPower(action, nodes, warnings))
+				return a.print(cmd, formatPowerPlan(plan))
 			}
-			if err := printWarnings(cmd, warnings...); err != nil {
+			if err := printWarnings(cmd, append(powerplan.Consequences(action, nodes), losses...)...); err != nil {
 				return err
 			}
-			if err := a.confirm(cmd, yes || !ends, describePower(action, nodes)); err != nil {
+			if err := a.confirm(cmd, yes || !plan.Confirm, plan.Question); err != nil {
 				return err
 			}
 			names := namesOfNodes(nodes)
@@ -74,7 +77,7 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 		}
 		return a.readViews(cmd, args, none, act)
 	}
-	if ends {
+	if powerplan.Interrupts(action) {
 		yesFlag(cmd, &yes)
 	}
 	if action != power.Status {
@@ -86,7 +89,7 @@ func (a *app) newPowerAction(action power.Action, short string, ends bool) *cobr
 // uncertainPowerError returns the error of an action whose answer was lost. It does not wrap err, which would get the
 // hint for changes of the configuration.
 func uncertainPowerError(err error, nodes []string) error {
-	selection := api.ShellWord(hostlist.Fold(nodes))
+	selection := phrase.ShellWord(hostlist.Fold(nodes))
 	return fmt.Errorf("%s; it may have taken effect; check with samara power status %s, or samara events %s",
 		err.Error(), selection, selection)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -175,19 +174,7 @@ func formatPrefetch(q api.PrefetchRequest, groups []api.PrefetchGroup, dryRun bo
 func prefetchTable(groups []api.PrefetchGroup) string {
 	t := table{head: []string{"NODES", "IMAGE", "PREFETCH", "DETAIL"}}
 	for _, g := range groups {
-		var details []string
-		if g.Store != "" && g.State != api.PrefetchFailed {
-			details = append(details, map[fleet.PrefetchStore]string{
-				fleet.PrefetchToCache: "in the cache", fleet.PrefetchToRAM: "in RAM",
-			}[g.Store])
-		}
-		if (g.State == api.PrefetchFetching || g.State == api.PrefetchStalled) && g.Size > 0 {
-			details = append(details, fmt.Sprintf("%d%%", g.Have*100/g.Size))
-		}
-		if g.Reason != "" {
-			details = append(details, printable(g.Reason))
-		}
-		t.add(hostlist.Fold(g.Nodes), g.Image.String(), string(g.State), strings.Join(details, ", "))
+		t.add(hostlist.Fold(g.Nodes), g.Image.String(), string(g.State), g.Detail())
 	}
 	return t.String()
 }

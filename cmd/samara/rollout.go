@@ -10,8 +10,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/rollout"
 )
 
 func newRollout(a *app) *cobra.Command {
@@ -78,16 +80,10 @@ since "samara node hold". With --reboot they only reboot.`,
 						return result{data: plan, text: formatRollout(plan)}, nil
 					})
 				}
-				verb := "reboot"
-				if plan.Method == fleet.MethodRefresh {
-					verb = "refresh"
-				}
 				if err := printAside(cmd, formatRollout(plan)+"\n"); err != nil {
 					return err
 				}
-				nodes, waves := count(countNodes(plan)-len(plan.Off), "node"), count(len(plan.Waves), "wave")
-				what := fmt.Sprintf("%s %s%s in %s", verb, nodes, intoTarget(plan), waves)
-				if err := a.confirm(cmd, false, what); err != nil {
+				if err := a.confirm(cmd, false, rollout.Describe(plan).Question); err != nil {
 					return err
 				}
 			}
@@ -109,8 +105,9 @@ since "samara node hold". With --reboot they only reboot.`,
 	f.BoolVar(&q.Rollback, "rollback", false, "if more nodes fail, return all to what they have now, instead of pausing")
 	f.BoolVar(&q.NoPrefetch, "no-prefetch", false, "let nodes download the image only when they boot it")
 	f.IntVar(&q.WaveSize, "wave", 0, "largest `number` of nodes in a wave; default: a quarter of all")
-	f.StringVar(&q.MaxFailures, "max-failures", "1%", "`number` or percentage of nodes that may fail, in all waves together, before the rollout is paused")
-	f.DurationVar(&q.Timeout, "timeout", 30*time.Minute, "`duration` in which the nodes of a wave must be ready")
+	f.StringVar(&q.MaxFailures, "max-failures", rollout.DefaultMaxFailures,
+		"`number` or percentage of nodes that may fail, in all waves together, before the rollout is paused")
+	f.DurationVar(&q.Timeout, "timeout", rollout.DefaultTimeout, "`duration` in which the nodes of a wave must be ready")
 	warnOfEmpty(cmd, "canaries", "revision", "method", "group-by")
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
@@ -272,7 +269,7 @@ func newRolloutList(a *app) *cobra.Command {
 			all, err := c.Rollouts(ctx)
 			t := table{head: []string{"NAME", "TARGET", "STATE", "WAVE", "READY", "FAILED", "STARTED"}}
 			for _, v := range all {
-				t.add(v.Name, v.Describe(), string(v.State), fmt.Sprintf("%d/%d", v.Wave(), len(v.Waves)), fmt.Sprintf("%d/%d", readyNodes(v), countNodes(v)), fmt.Sprint(len(v.Failed)), ago(v.Started, time.Now()))
+				t.add(v.Name, v.Describe(), string(v.State), fmt.Sprintf("%d/%d", v.Wave(), len(v.Waves)), fmt.Sprintf("%d/%d", v.CountReady(), v.CountNodes()), fmt.Sprint(len(v.Failed)), ago(v.Started, time.Now()))
 			}
 			return result{data: all, table: t, names: mapSlice(all, func(v api.RolloutView) string { return v.Name })}, err
 		})
@@ -293,7 +290,7 @@ func (a *app) newRolloutChange(verb, short string, state fleet.RolloutState) *co
 			return result{}, err
 		}
 		v, err := c.SetRollout(ctx, name, state, o)
-		text := formatRollout(v) + paragraph(abortLines(v))
+		text := formatRollout(v) + paragraph(v.AbortLines(hostlist.Fold))
 		if o.DryRun {
 			text += "\ndry run: nothing was changed\n"
 		}

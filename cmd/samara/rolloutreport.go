@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/rollout"
 )
 
 func newRolloutReport(a *app) *cobra.Command {
@@ -50,7 +51,7 @@ the rollout.`,
 type reportSummary struct {
 	api.RolloutReport
 	Title    string
-	Failures []failureGroup
+	Failures []rollout.FailureGroup
 	Sources  string   // who sent the image
 	Absent   []string // a line for each kind of nodes that are off, or were
 	Paused   []string // a line for each pause
@@ -61,7 +62,11 @@ func summarizeReport(r api.RolloutReport) reportSummary {
 		r.Statistics = r.Summarize()
 	}
 	v := r.RolloutView
-	s := reportSummary{RolloutReport: r, Title: rolloutSummary(v), Failures: failures(v), Absent: offLines(v)}
+	s := reportSummary{RolloutReport: r, Title: rolloutSummary(v), Failures: v.Failures()}
+	s.Absent = v.OffLines(hostlist.Fold)
+	for i, f := range s.Failures {
+		s.Failures[i].Reason = printable(f.Reason)
+	}
 	if sent := r.Statistics; sent.FromControllers+sent.FromNodes > 0 {
 		s.Sources = fmt.Sprintf("Of the image, controllers sent %s and nodes %s.",
 			size(sent.FromControllers), size(sent.FromNodes))
@@ -181,7 +186,7 @@ type chartMark struct {
 }
 
 func newProgressChart(s reportSummary) progressChart {
-	c := progressChart{Nodes: countNodes(s.RolloutView), Width: chartWidth, Height: chartHeight}
+	c := progressChart{Nodes: s.CountNodes(), Width: chartWidth, Height: chartHeight}
 	if len(s.Statistics.ReadyAt) == 0 {
 		return c
 	}

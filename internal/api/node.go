@@ -92,6 +92,11 @@ func (s *Server) selectedNodes(r *Request, text string, resolved bool) ([]NodeVi
 	if err != nil {
 		return nil, err
 	}
+	return s.viewNamed(r, names, resolved)
+}
+
+// viewNamed returns views of the nodes with these names, in their order.
+func (s *Server) viewNamed(r *Request, names []string, resolved bool) ([]NodeView, error) {
 	nodes := make([]fleet.Node, len(names))
 	for i, name := range names {
 		n, ok := r.State.Node(name)

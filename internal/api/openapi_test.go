@@ -252,6 +252,7 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"POST /v1/overlays/check":             {"/v1/overlays/check", ""},
 		"GET /v1/nodes/{node}/files/applied":  {"/v1/nodes/n1/files/applied", ""},
 		"POST /v1/power/check":                {"/v1/power/check", `{"nodes":["n1"]}`},
+		"POST /v1/power/plan":                 {"/v1/power/plan", `{"select":"n1","action":"off"}`},
 		"POST /v1/power/sensors":              {"/v1/power/sensors", `{"nodes":["n1"],"events":1}`},
 		"POST /v1/power":                      {"/v1/power", `{"nodes":["n1"],"action":"status"}`},
 		"POST /v1/nodes/prefetch":             {"/v1/nodes/prefetch", `{"image":"debian","select":"n1"}`},

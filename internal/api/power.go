@@ -9,6 +9,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/power"
+	"github.com/samara-hpc/samara/internal/powerplan"
 )
 
 // A PowerRequest asks for an action on the machines of nodes.
@@ -18,7 +19,7 @@ type PowerRequest struct {
 }
 
 // PowerReboot asks running nodes to reboot, and the BMCs of the others to switch them off and on.
-const PowerReboot power.Action = "reboot"
+const PowerReboot = powerplan.Reboot
 
 // StateRebooting is the state of a node that has said that it reboots.
 const StateRebooting power.State = "rebooting"
@@ -41,6 +42,40 @@ func (c *Client) Power(ctx context.Context, r PowerRequest, progress func(Progre
 		err = fmt.Errorf("%w: %w", fleet.ErrUncertain, err)
 	}
 	return results, err
+}
+
+// A PowerPlanRequest asks for the preview of a power action.
+type PowerPlanRequest struct {
+	Select string       `json:"select"` // nodes, as in package selection
+	Action power.Action `json:"action"` // also PowerReboot
+}
+
+var planPower = Endpoint[PowerPlanRequest, powerplan.PowerPlan]{
+	method:  http.MethodPost,
+	pattern: "/v1/power/plan",
+	allow:   viewers,
+	limit:   maxNodeList,
+	doc:     "Preview a power action: its nodes, warnings, question and command. Nothing is sent to a BMC.",
+}
+
+// planPower reads this controller's replica, since power actions work without a quorum.
+func (s *Server) planPower(ctx context.Context, r *Request, q PowerPlanRequest) (powerplan.PowerPlan, error) {
+	if err := powerplan.CheckAction(q.Action); err != nil {
+		return powerplan.PowerPlan{}, err
+	}
+	names, err := s.selectNodes(r, q.Select)
+	if err != nil {
+		return powerplan.PowerPlan{}, err
+	}
+	nodes, err := s.viewNamed(r, names, true)
+	if err != nil {
+		return powerplan.PowerPlan{}, err
+	}
+	var losses []string
+	if powerplan.Boots(q.Action) {
+		losses = s.bootLosses(ctx, r.State, names)
+	}
+	return powerplan.New(q.Action, q.Select, nodes, losses), nil
 }
 
 // A PowerCheckRequest asks what the BMCs of nodes offer.

@@ -48,6 +48,11 @@ func (s *Server) rolloutCluster(state fleet.State) rollout.Cluster {
 	return rollout.Cluster{State: state, Latest: s.Journal.Latest(), Ran: s.Journal.LastImage, Now: s.Now()}
 }
 
+func described(v RolloutView) RolloutView {
+	v.Description = rollout.Describe(v)
+	return v
+}
+
 func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
 	r, ok := state.Rollout(name)
 	if !ok {
@@ -60,7 +65,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	cluster := s.rolloutCluster(r.State)
 	plan, err := cluster.Plan(q, func(text string) ([]string, error) { return s.selectNodes(r, text) })
 	if err == nil && len(plan.Waves) == 0 {
-		return RolloutView{Rollout: plan}, nil
+		return described(RolloutView{Rollout: plan}), nil
 	}
 	var warnings []string
 	if err == nil {
@@ -80,6 +85,10 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	view := cluster.View(plan)
 	view.Warnings = slices.Concat(view.Warnings, s.rolloutLosses(r.Context(), cluster, plan), warnings)
 	view.Peak = rollout.PeakLoad(plan, r.State)
+	view = described(view)
+	if r.DryRun {
+		view.Description.Command = q.Command(r.URL.Query().Get(whyParam))
+	}
 	return view, nil
 }
 
@@ -111,7 +120,7 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 			"repeat samara rollout abort %[2]s with --server and another controller", fleet.ErrConflict, set.Name)
 	}
 	if err != nil || one.State != fleet.RolloutAborted {
-		return cluster.View(one), err
+		return described(cluster.View(one)), err
 	}
 	view := cluster.View(one)
 	abort, commands := cluster.Abort(one)
@@ -122,7 +131,7 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 				"repeat samara rollout abort %[1]s", set.Name, abort.Target.Describe(), err)
 		}
 	}
-	return view, nil
+	return described(view), nil
 }
 
 // returnNodes commits the commands that follow an abort, unless the configuration has changed since a revision.
@@ -149,11 +158,17 @@ func (s *Server) reportRollout(_ context.Context, r *Request, _ None) (RolloutRe
 	if err != nil {
 		return RolloutReport{}, err
 	}
-	return s.rolloutCluster(r.State).Report(one, s.Journal.Boots), nil
+	report := s.rolloutCluster(r.State).Report(one, s.Journal.Boots)
+	report.RolloutView = described(report.RolloutView)
+	return report, nil
 }
 
 func (s *Server) listRollouts(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
-	return s.rolloutCluster(r.State).Views(), nil
+	views := s.rolloutCluster(r.State).Views()
+	for i, v := range views {
+		views[i] = described(v)
+	}
+	return views, nil
 }
 
 // HoldNodes holds nodes at the present configuration, or ends that, and returns their names.

@@ -152,3 +152,26 @@ func TestAHeldNodeIsExplainedAsItBootsAndARenameWarns(t *testing.T) {
 		t.Errorf("a rename warns of %q, %v; want the end of the hold", done.Warnings, err)
 	}
 }
+
+func TestEveryAnswerDescribesItsRollout(t *testing.T) {
+	c, ctx, q := newSite(t).local(t), t.Context(), RolloutRequest{Name: "r1", Select: "g4"}
+	check := func(v RolloutView, err error, want string) {
+		t.Helper()
+		d := v.Description
+		if got := strings.TrimSpace(d.Name + " " + d.State + " " + d.Command); got != want || err != nil {
+			t.Errorf("got %q, %v, want %q", got, err, want)
+		}
+	}
+	v, err := c.StartRollout(ctx, q, ChangeOptions{DryRun: true})
+	check(v, err, "r1 planned samara rollout start --reboot g4 --name r1")
+	v, err = c.StartRollout(ctx, q, ChangeOptions{})
+	check(v, err, "r1 running")
+	v, err = c.SetRollout(ctx, "r1", fleet.RolloutPaused, ChangeOptions{})
+	check(v, err, "r1 paused")
+	report, err := c.RolloutReport(ctx, "r1")
+	check(report.RolloutView, err, "r1 paused")
+	v, err = c.SetRollout(ctx, "r1", fleet.RolloutAborted, ChangeOptions{})
+	check(v, err, "r1 aborted")
+	all, err := c.Rollouts(ctx)
+	check(all[0], err, "r1 aborted")
+}

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/phrase"
 )
 
 // A SecretFile is a secret file without its content. One that is deleted has only Path and Previous.
@@ -182,7 +182,7 @@ func rollbackSecrets(state fleet.State, to RollbackRequest) (restore []fleet.Sec
 		switch {
 		case v.Version != 0 && v.Version != previous.Version():
 			warnings = append(warnings, fmt.Sprintf("%s; the content that it had then is not kept; from a copy: "+
-				"samara secret set %s FILE", stays, ShellWord(v.Path)))
+				"samara secret set %s FILE", stays, phrase.ShellWord(v.Path)))
 		case to.Secrets:
 			restore = append(restore, v)
 		default:
@@ -224,15 +224,6 @@ func actionOf(existed, exists bool) string {
 		return "delete"
 	}
 	return "set"
-}
-
-// ShellWord returns s as one word of a command that a message suggests.
-func ShellWord(s string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-+@:,="
-	if s != "" && strings.Trim(s, plain) == "" {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
 
 // PreviousSecrets returns the secret files whose previous content is kept, also the deleted ones.

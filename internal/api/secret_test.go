@@ -139,13 +139,3 @@ func TestALargeSecretIsRefusedBeforeItsHandlerRuns(t *testing.T) {
 		t.Errorf("got %v, want ErrInvalid and the limit", err)
 	}
 }
-
-func TestShellWord(t *testing.T) {
-	for word, want := range map[string]string{
-		"/etc/a-b.key": "/etc/a-b.key", "/a b": "'/a b'", "/it's$(x)": `'/it'\''s$(x)'`,
-	} {
-		if got := ShellWord(word); got != want {
-			t.Errorf("%q: got %s, want %s", word, got, want)
-		}
-	}
-}

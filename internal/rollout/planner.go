@@ -31,7 +31,11 @@ type RolloutRequest struct {
 	NoPrefetch bool `json:"no_prefetch,omitempty"` // nodes download the image only when they boot it
 }
 
-const defaultRolloutTimeout = 30 * time.Minute
+// The defaults of a RolloutRequest.
+const (
+	DefaultTimeout     = 30 * time.Minute
+	DefaultMaxFailures = "1%"
+)
 
 // A Cluster is a state, and what was observed of its nodes.
 type Cluster struct {
@@ -62,7 +66,7 @@ func (p *planner) plan(q RolloutRequest) (fleet.Rollout, error) {
 	if err != nil {
 		return fleet.Rollout{}, err
 	}
-	plan := fleet.Rollout{Name: cmp.Or(q.Name, name), Target: p.target, Timeout: cmp.Or(q.Timeout, defaultRolloutTimeout)}
+	plan := fleet.Rollout{Name: cmp.Or(q.Name, name), Target: p.target, Timeout: cmp.Or(q.Timeout, DefaultTimeout)}
 	nodes, err := p.choose(q.Select)
 	if err != nil {
 		return plan, err
@@ -87,7 +91,7 @@ func (p *planner) plan(q RolloutRequest) (fleet.Rollout, error) {
 	}
 	plan.Prefetch = !p.target.Image.IsZero() && !q.NoPrefetch && p.State.CanPrefetch()
 	plan.Method = cmp.Or(q.Method, p.method(nodes))
-	if plan.MaxFailures, err = failureBudget(cmp.Or(q.MaxFailures, "1%"), len(nodes)); err != nil {
+	if plan.MaxFailures, err = failureBudget(cmp.Or(q.MaxFailures, DefaultMaxFailures), len(nodes)); err != nil {
 		return plan, err
 	}
 	if q.Rollback {

@@ -30,6 +30,8 @@ type RolloutView struct {
 
 	Remaining time.Duration `json:"remaining_ns,omitempty"` // see Remaining
 	Peak      Load          `json:"peak,omitzero"`          // only in the answer to its start
+
+	Description Description `json:"description,omitzero"` // only in answers of the API
 }
 
 // View returns a rollout with what its nodes do.
