@@ -45,12 +45,24 @@ type Config struct {
 
 	// Health returns why the node with an index fails its health check with an image, or "". nil: none does.
 	Health func(node int, image fleet.ImageRef) string
+
+	// Pace is how long a typical boot takes. Nodes then report each phase in turn, their download and their hardware.
+	// 0: they boot as fast as the controllers answer, and report only the end.
+	Pace time.Duration
+
+	// Failure returns why the boot of a node with an image gets no further than a phase, which is fleet.PhaseManifest or
+	// a later one. The reason is "" if the boot succeeds. It needs Pace. nil: all succeed.
+	Failure func(node int, image fleet.ImageRef) (after fleet.Phase, reason string)
+
+	RackDelay time.Duration       // between the power-on of one rack of 40 nodes and that of the next
+	Off       func(node int) bool // reports whether a node is never switched on; nil: all are
 }
 
 // A Crowd is simulated nodes of a cluster.
 type Crowd struct {
 	Nodes   []*Node
 	Answers atomic.Int64 // that nodes got to requests of any protocol while they booted
+	Changes atomic.Int64 // of the state of a node, which a controller has seen
 
 	config      Config
 	agent       fleet.Digest // that nodes report
@@ -60,6 +72,7 @@ type Crowd struct {
 	wakeUps     *net.UDPConn
 	byMAC       map[fleet.MAC]*Node
 	byAddress   map[netip.Addr]*Node
+	reboots     chan struct{} // from Churn to any node that is ready
 
 	mu                      sync.Mutex
 	rebooting, maxRebooting int
@@ -68,6 +81,7 @@ type Crowd struct {
 // Open adds a crowd's router to the lab, and its network and nodes to a cluster. The nodes are off until Run, which closes what Open has opened.
 func Open(ctx context.Context, cluster *lab.Cluster, config Config) (*Crowd, error) {
 	c := &Crowd{config: config, byMAC: map[fleet.MAC]*Node{}, byAddress: map[netip.Addr]*Node{}}
+	c.reboots = make(chan struct{})
 	for i := range config.Nodes {
 		rack, slot := byte(1+i/rackSize), byte(1+i%rackSize)
 		n := &Node{Name: fmt.Sprintf("c%04d", i), index: i, crowd: c, mac: fleet.MAC{0x02, 0x78, 0, 0, rack, slot}, address: netip.AddrFrom4([4]byte{10, 78, rack, slot}),
@@ -142,17 +156,22 @@ func listenUDP(at netip.AddrPort) (*net.UDPConn, error) {
 	return conn.(*net.UDPConn), nil
 }
 
-// Run switches all nodes on at once, and off when ctx ends.
+// Run switches the nodes on as the Config says, by default all at once. It switches them off when ctx ends.
 func (c *Crowd) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	running.Go(c.relayReplies)
 	running.Go(c.deliverWakeUps)
-	for _, n := range c.Nodes {
+	for _, n := range c.switchedOn() {
 		running.Go(func() { n.run(ctx) })
 	}
 	<-ctx.Done()
 	_, _ = c.relay.Close(), c.wakeUps.Close()
 	running.Wait()
+}
+
+func (c *Crowd) switchedOn() []*Node {
+	off := c.config.Off
+	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return off != nil && off(n.index) })
 }
 
 func (c *Crowd) relayReplies() {
@@ -188,16 +207,18 @@ func offer[T any](queue chan T, v T) {
 	}
 }
 
-// WaitUp waits until every node has booted or given up. It fails once none has for lab.StallTimeout.
+// WaitUp waits until every node that is switched on has booted, failed or given up. It fails once none has for
+// lab.StallTimeout.
 func (c *Crowd) WaitUp(ctx context.Context) error {
+	nodes := c.switchedOn()
 	return lab.PollProgress(ctx, 100*time.Millisecond, func(context.Context) (bool, int, string) {
 		done := 0
-		for _, n := range c.Nodes {
-			if s := n.Status(); s.Boots > 0 || s.Lost {
+		for _, n := range nodes {
+			if s := n.Status(); s.Up || s.Lost {
 				done++
 			}
 		}
-		return done == len(c.Nodes), done, fmt.Sprintf("%d of %d nodes are up", done, len(c.Nodes))
+		return done == len(nodes), done, fmt.Sprintf("%d of %d nodes are up", done, len(nodes))
 	})
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 	"github.com/insomniacslk/dhcp/iana"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/retry"
 	"github.com/samara-hpc/samara/test/lab"
 )
@@ -33,9 +34,11 @@ func (n *Node) runFirmware(ctx context.Context) (script lab.BootScript, err erro
 	if err != nil {
 		return script, err
 	}
+	n.advance(ctx, fleet.PhaseLoader)
 	if err := n.fetchLoader(&net.UDPAddr{IP: lease.ServerIPAddr, Port: 69}, lease.BootFileName); err != nil {
 		return script, fmt.Errorf("TFTP: %w", err)
 	}
+	n.advance(ctx, fleet.PhaseScript)
 	if lease, err = n.requestLease(ctx, append(pxe, dhcpv4.WithUserClass("iPXE", false))...); err != nil {
 		return script, err
 	}
@@ -56,7 +59,9 @@ func (n *Node) runFirmware(ctx context.Context) (script lab.BootScript, err erro
 		}
 		n.update(func(s *Status) { s.Queued = s.Queued || strings.Contains(text, "in the queue") })
 	}
+	n.advance(ctx, fleet.PhaseKernel)
 	if _, err = n.fetch(ctx, transport, script.Kernel); err == nil {
+		n.advance(ctx, fleet.PhaseInitramfs)
 		_, err = n.fetch(ctx, transport, script.Initramfs)
 	}
 	return script, err

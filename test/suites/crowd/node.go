@@ -50,6 +50,7 @@ type Status struct {
 	Queued  bool           // a controller has made it wait
 	Retries int            // of its firmware or its enrollment
 	Err     error          // the reason for the last one
+	Up      bool           // a boot has got as far as it will
 	Lost    bool           // it has given up
 }
 
@@ -66,24 +67,30 @@ func (n *Node) update(change func(*Status)) {
 	change(&n.status)
 }
 
-// run boots the node, and again whenever a controller asks for it.
+// run boots the node, and again whenever a controller or Crowd.Churn asks for it.
 func (n *Node) run(ctx context.Context) {
-	for first := true; ctx.Err() == nil; first = false {
+	_ = retry.Sleep(ctx, time.Duration(n.index/rackSize)*n.crowd.config.RackDelay) // the loop checks ctx
+	for asked := false; ctx.Err() == nil; {
 		var script lab.BootScript
 		var e lab.Enrollment
 		on := time.Now()
-		up := n.attempt(ctx, func() (err error) { script, err = n.runFirmware(ctx); return err }) &&
-			n.attempt(ctx, func() (err error) { e, err = n.enroll(ctx, script); return err })
-		if !up {
+		up := n.attempt(ctx, func() (err error) { script, err = n.runFirmware(ctx); return err })
+		n.advance(ctx, fleet.PhaseAgent)
+		started := time.Now()
+		_ = retry.Sleep(ctx, n.duration(fleet.PhaseNetwork)+n.duration(fleet.PhaseManifest)) // enroll checks ctx
+		if !up || !n.attempt(ctx, func() (err error) { e, err = n.enroll(ctx, script); return err }) {
 			n.update(func(s *Status) { s.Lost = true })
 			return
 		}
 		image := fleet.ImageRef{Name: e.Manifest.Image, Version: e.Manifest.Version}
-		n.update(func(s *Status) { s.Boots, s.Image, s.Took = s.Boots+1, image, time.Since(on) })
-		if !first {
+		n.update(func(s *Status) {
+			s.Boots, s.Image, s.Took = s.Boots+1, image, time.Since(on)
+			s.Up = s.Up || n.crowd.config.Pace == 0
+		})
+		if asked {
 			n.crowd.countRebooting(-1)
 		}
-		if n.report(ctx, e, image) {
+		if asked = n.report(ctx, e, image, started); asked {
 			n.crowd.countRebooting(1)
 		}
 	}
@@ -119,33 +126,59 @@ func (n *Node) enroll(ctx context.Context, script lab.BootScript) (lab.Enrollmen
 
 const callTimeout = 20 * time.Second
 
-// report sends the reports of a node that is up. It returns true once a controller knows that the node reboots, or false when ctx ends.
-func (n *Node) report(ctx context.Context, e lab.Enrollment, image fleet.ImageRef) (reboots bool) {
+// report sends the reports of an agent that started at a time. It returns true once a controller knows that the node
+// reboots as it has asked, or false when the node reboots for Crowd.Churn or ctx ends.
+func (n *Node) report(ctx context.Context, e lab.Enrollment, image fleet.ImageRef, started time.Time) (asked bool) {
 	c := client.New(e.Config)
 	defer c.Close()
-	m, up, last := e.Manifest, time.Now(), fleet.PhaseReady
-	r := fleet.Report{BootID: m.BootID, Image: image, Swarm: fleet.SwarmReport{Blob: m.Root.Digest, Have: m.Root.Size, Complete: true, Agent: n.crowd.agent, Allowlist: m.Allowlist.ID}}
-	if health := n.crowd.config.Health; health != nil && health(n.index, image) != "" {
-		r.Health.Failure, r.Health.Checks, last = health(n.index, image), m.Checks.ID(), fleet.PhaseBooted
+	m, last, health := e.Manifest, fleet.PhaseReady, fleet.HealthReport{}
+	if n.crowd.config.Pace > 0 {
+		health.Hardware = hardware
 	}
+	if check := n.crowd.config.Health; check != nil && check(n.index, image) != "" {
+		health.Failure, health.Checks, last = check(n.index, image), m.Checks.ID(), fleet.PhaseBooted
+	}
+	plan := n.plan(started, image, last)
+	r := fleet.Report{BootID: m.BootID, Image: image}
+	r.Swarm = fleet.SwarmReport{Blob: m.Root.Digest, Agent: n.crowd.agent, Allowlist: m.Allowlist.ID}
 	var lastWakeUp uint64
-	for failures := 0; ; {
-		r.Phases = []fleet.PhaseReport{{Phase: fleet.PhaseAgent, Age: time.Since(up)}, {Phase: last, Age: time.Since(up)}}
+	for failures, reported := 0, 0; ; {
+		now := time.Now()
+		next := plan.fill(&r, m.Root.Size, now)
+		reached := r.Phases[len(r.Phases)-1].Phase
+		if r.Health.Hardware = health.Hardware; reached == last {
+			r.Health = health
+		}
 		var response fleet.ReportResponse
 		call, cancel := context.WithTimeout(ctx, callTimeout)
 		err := c.Call(call, client.Request{Method: http.MethodPost, Path: fleet.AgentReportPath, Body: r, Idempotent: true, AskAll: true}, &response)
 		cancel()
 		wait := backoff.Delay(failures)
+		var reboots chan struct{}
 		if failures++; err == nil {
 			if r.Rebooting {
 				return true
 			}
+			if len(r.Phases) > reported {
+				reported = len(r.Phases)
+				n.crowd.Changes.Add(1)
+			}
 			wait, failures = retry.Jitter(response.Interval), 0
+			if next > 0 {
+				wait = min(wait, next-time.Since(now))
+			} else {
+				n.update(func(s *Status) { s.Up = true })
+			}
+			if reached == fleet.PhaseReady {
+				reboots = n.crowd.reboots
+			}
 		}
 		select {
 		case datagram := <-n.wakeUps:
 			r.Rebooting = r.Rebooting || fleet.ReadWakeUp(m.WakeKey, datagram, &lastWakeUp) == fleet.WakeUpReboot
 		case <-time.After(wait):
+		case <-reboots:
+			return false
 		case <-ctx.Done():
 			return false
 		}
