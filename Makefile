@@ -114,12 +114,25 @@ test-all: ## make test, static checks, the build for arm64, fuzzing, the race de
 LINT_BASE := 29ba863
 
 .PHONY: lint
-lint: ## check formatting, vet, staticcheck and go.mod everywhere; golangci-lint and shellcheck on what is new
+lint: lint-js ## check formatting, vet, staticcheck and go.mod everywhere; golangci-lint and shellcheck on what is new
 	@hash git shellcheck 2>/dev/null || ./test/prepare lint
-	@unformatted=$$(gofmt -l .); [ -z "$$unformatted" ] || { echo "not gofmt'ed: $$unformatted" >&2; exit 1; }
+	@unformatted=$$(find . -name node_modules -prune -o -name '*.go' -exec gofmt -l {} +); \
+	[ -z "$$unformatted" ] || { echo "not gofmt'ed: $$unformatted" >&2; exit 1; }
 	$(GO) run -trimpath ./test/lint -base $(LINT_BASE) -tags $(TAGS)
 	for module in . test/tools test/tools/golangci-lint; do go -C $$module mod tidy -diff; done
 	go mod verify
+
+.PHONY: lint-js
+lint-js: node-modules ## run ESLint on the dashboard and the scripts that test it, and tsc on the dashboard
+	test/node_modules/.bin/eslint --config test/eslint.config.js --max-warnings 0 internal/dashboard/page test
+	test/node_modules/.bin/tsc --project test
+
+# Only tests, benchmarks and lint need the npm packages. npm writes this file when it has installed them all.
+.PHONY: node-modules
+node-modules: test/node_modules/.package-lock.json
+test/node_modules/.package-lock.json: test/package.json test/package-lock.json
+	@hash npm 2>/dev/null || ./test/prepare npm
+	cd test && npm ci --ignore-scripts --no-audit --no-fund
 
 .PHONY: bench
 bench: ## time the hot paths, into out/bench.json too
@@ -217,5 +230,5 @@ docs: ## generate docs/reference, and write the manual pages to out/man
 
 .PHONY: clean
 clean: ## remove what was built, not the caches of the demo
-	rm -rf bin $(AGENTS)
+	rm -rf bin $(AGENTS) test/node_modules
 	rm -rf $(OUT)/man

@@ -2,6 +2,9 @@ module github.com/samara-hpc/samara
 
 go 1.26.0
 
+// One of the npm packages for the tests has a Go file.
+ignore ./test/node_modules
+
 // Some generators of self-signed certificates, which BMCs have, write negative serial numbers.
 godebug x509negativeserial=1
 

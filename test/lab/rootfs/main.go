@@ -1,5 +1,6 @@
-// Command rootfs builds the root filesystems that tests boot, unless they are in the cache. A test would build them on
-// first use; test/run calls this early, so that the downloads overlap with other work. It needs root.
+// Command rootfs builds the root filesystems that tests boot and the one with the browser, unless they are in the
+// cache. A test would build them on first use; test/run calls this early, so that the downloads overlap with other
+// work. It needs root.
 package main
 
 import (
@@ -10,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/samara-hpc/samara/test/lab"
+	"github.com/samara-hpc/samara/test/lab/browser"
 )
 
 func main() {
@@ -25,6 +27,9 @@ func build() error {
 	if err != nil {
 		return err
 	}
-	_, err = lab.SmallRootfs(ctx, tar)
+	if _, err := lab.SmallRootfs(ctx, tar); err != nil {
+		return err
+	}
+	_, err = browser.Open(ctx, log.Printf)
 	return err
 }

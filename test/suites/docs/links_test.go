@@ -61,6 +61,8 @@ func deadLinks(files fs.FS) (dead []string, links int, err error) {
 			return err
 		case d.IsDir() && (name == "out" || name == "bin" || name == ".git" || d.Name() == "testdata"):
 			return fs.SkipDir
+		case name == "test/node_modules":
+			return fs.SkipDir
 		case path.Ext(name) != ".md":
 			return nil
 		}
