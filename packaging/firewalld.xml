@@ -10,4 +10,5 @@
   <port protocol="tcp" port="7602"/> <!-- BitTorrent -->
   <port protocol="tcp" port="7603"/> <!-- gossip -->
   <port protocol="udp" port="7603"/> <!-- gossip -->
+  <port protocol="tcp" port="7604"/> <!-- dashboard -->
 </service>

@@ -27,7 +27,7 @@ const defaultDir = "/var/lib/samara"
 const defaultMaxBooting = 128
 
 func newServe(a *app) *cobra.Command {
-	var metrics, logLevel, logFormat string
+	var metrics, dashboard, logLevel, logFormat string
 	var interfaces []string
 	var c controller.Config
 	cmd := &cobra.Command{
@@ -38,7 +38,8 @@ packages run it as the service samara, with the flags in /etc/samara/serve.env.
 It needs root, or CAP_NET_BIND_SERVICE and CAP_NET_RAW, for DHCP and TFTP. Logs
 are written to standard error. Metrics are served on the control port to
 viewers; --metrics also serves them without authentication or encryption. They
-contain no secrets.`,
+contain no secrets. The dashboard is served over HTTPS on port 7604, to browsers
+that "samara dashboard" has logged in.`,
 		Example: `  samara serve
   samara serve --interface eth1 --log-level debug
   samara serve --metrics 10.1.0.1:7605`,
@@ -59,6 +60,9 @@ contain no secrets.`,
 				if c.Metrics, err = netip.ParseAddrPort(metrics); err != nil {
 					return usagef("--metrics %q: want an address of this machine and a port, such as 10.1.0.1:7605", metrics)
 				}
+			}
+			if err := parseDashboardFlags(dashboard, &c.Dashboard); err != nil {
+				return err
 			}
 			for _, name := range interfaces {
 				if name = strings.TrimSpace(name); name != "" {
@@ -86,6 +90,7 @@ contain no secrets.`,
 		"`number` of machines that fetch kernel, initramfs or agent at once, while others wait; 0: no limit")
 	f.DurationVar(&c.CollectAfter, "keep-blobs", 10*time.Minute, "how long to keep blobs that no image and no node needs")
 	f.StringVar(&metrics, "metrics", "", "also serve metrics in clear text on this `address:port`, at /metrics")
+	addDashboardFlags(cmd, &dashboard, &c.Dashboard)
 	f.StringVar(&logLevel, "log-level", "info", "minimum log `level`: debug, info, warn, error")
 	f.StringVar(&logFormat, "log-format", "text", "log `format`: text or json")
 	completeFlag(cmd, "log-level", cobra.FixedCompletions([]string{"debug", "info", "warn", "error"}, cobra.ShellCompDirectiveNoFileComp))

@@ -18,15 +18,17 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/session"
 )
 
 // A caller is the authenticated sender of a request.
 type caller struct {
 	level  permission
-	Name   string // the node's or the controller's, at those levels
+	Name   string // of the node, the controller or the user that a certificate names
 	Author string // for audit records
 	user   bool   // its certificate can be revoked
 
+	session     *session.Session  // of a browser
 	certificate *x509.Certificate // of a node
 	Boot        identity.Boot     // of a node, which the certificate belongs to
 	FormerName  string            // of a node that was renamed since it booted: the name in the certificate
@@ -143,6 +145,9 @@ func (s *Server) callerOf(r *http.Request, state fleet.State) (caller, error) {
 	if p, ok := r.Context().Value(peerKey{}).(socketPeer); ok {
 		return s.localCaller(p)
 	}
+	if r.Context().Value(browserKey{}) != nil {
+		return s.sessionCaller(r, state)
+	}
 	if r.TLS == nil {
 		return caller{}, fmt.Errorf("%w: neither TLS nor the local socket", fleet.ErrForbidden)
 	}
@@ -226,7 +231,7 @@ func userCaller(level permission, who identity.Subject, certificate *x509.Certif
 		return caller{}, fmt.Errorf("certificate %s of %s was %w, or the cluster never knew of it; an admin makes another: samara user add %s --role %s",
 			serial, who, fleet.ErrRevoked, who.Name, who.Role)
 	}
-	return caller{level: level, Author: who.String(), user: true}, nil
+	return caller{level: level, Name: who.Name, Author: who.String(), user: true}, nil
 }
 
 // checkMember rejects the certificate of a controller that was removed, or whose name another controller has now. Without a

@@ -40,6 +40,7 @@ type ControllerView struct {
 	Suspended bool            `json:"suspended,omitempty"` // it takes no part in changes, as its disk cannot be written; it still boots nodes
 	Addresses fleet.Addresses `json:"addresses,omitempty"` // by network: where its nodes reach the controller, if not at Address
 	CA        string          `json:"ca,omitempty"`        // see Heartbeat
+	Dashboard string          `json:"dashboard,omitempty"` // see Heartbeat
 }
 
 // IsVoter reports whether a controller has a vote.

@@ -162,6 +162,8 @@ func EventOf(ctx context.Context, kind events.Kind) events.Event {
 	e := events.Event{Kind: kind, User: c.Author}
 	if p, ok := ctx.Value(peerKey{}).(socketPeer); ok {
 		e.Login = loginOf(fmt.Sprintf("/proc/%d/loginuid", p.pid))
+	} else if c.session != nil {
+		e.Login = c.session.Login
 	}
 	return e
 }

@@ -27,14 +27,19 @@ const (
 
 // observations returns the present observations, for nodes of state with the fields of their profiles.
 func (s *Server) observations(state fleet.State, nodes iter.Seq[fleet.Node]) nodestate.Observations {
-	return nodestate.New(state, nodes, nodestate.Source{
+	return nodestate.New(state, nodes, s.source())
+}
+
+// source returns what was observed of all nodes.
+func (s *Server) source() nodestate.Source {
+	return nodestate.Source{
 		Now:       s.Now(),
 		Latest:    s.Journal.Latest(),
 		Warnings:  s.Journal.Warnings(),
 		Unknown:   s.Journal.UnknownMachines(),
 		Ran:       s.Journal.LastImage,
 		Addresses: s.addresses(),
-	})
+	}
 }
 
 // addresses returns where nodes reach each controller, by its id.

@@ -70,8 +70,11 @@ type documentAnswer struct {
 // apiVersion is that of the paths that begin with /v1.
 const apiVersion = "1"
 
-// certificateScheme names the security scheme.
-const certificateScheme = "certificate"
+// The names of the security schemes.
+const (
+	certificateScheme = "certificate"
+	sessionScheme     = "session"
+)
 
 const documentWords = `The API of a Samara controller, over TLS with a client certificate, or over the local socket. ` +
 	`The role in the certificate, viewer, operator or admin, includes those before it. ` +
@@ -93,6 +96,7 @@ func describe(routes []route) document {
 		Paths:   map[string]map[string]operation{},
 		Components: components{Schemas: types.named, SecuritySchemes: map[string]map[string]string{
 			certificateScheme: {"type": "mutualTLS", "description": "a certificate that the cluster's authority issued for the role"},
+			sessionScheme:     {"type": "http", "scheme": "bearer", "description": "the token of a session, on the dashboard's port"},
 		}},
 	}
 	failure := types.of(reflect.TypeFor[fleet.Error]())
@@ -104,6 +108,9 @@ func describe(routes []route) document {
 		op := operation{ID: operationID(r), Summary: r.doc, Tags: []string{tagsOf(r.allow)}, Parameters: parametersOf(r), Security: []map[string][]string{{}}}
 		if r.allow != anyone {
 			op.Security = []map[string][]string{{certificateScheme: {r.allow.String()}}}
+		}
+		if r.allow.forUsers() {
+			op.Security = append(op.Security, map[string][]string{sessionScheme: {r.allow.String()}})
 		}
 		if r.request != reflect.TypeFor[None]() {
 			op.RequestBody = &content{Required: true, Content: types.media(r.request)}
@@ -315,7 +322,7 @@ func (w *typeWriter) media(t reflect.Type) map[string]mediaType {
 		return map[string]mediaType{metricsType: {&schema{Type: "string"}}}
 	case reflect.TypeFor[ImportRequest]():
 		return map[string]mediaType{tarType: {bytes}}
-	case reflect.TypeFor[ConsoleOutput]():
+	case reflect.TypeFor[ConsoleOutput](), reflect.TypeFor[OverviewLine]():
 		return map[string]mediaType{linesType: {w.of(t)}}
 	case reflect.TypeFor[WatchLine]():
 		return map[string]mediaType{linesType: {w.of(t)}, eventsType: {w.of(t)}}

@@ -219,6 +219,11 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"GET /v1/nodes/{node}":                {"/v1/nodes/n1", ""},
 		"GET /v1/nodes/{node}/boots":          {"/v1/nodes/n1/boots", ""},
 		"GET /v1/nodes/{node}/why":            {"/v1/nodes/n1/why", ""},
+		"GET /v1/overview":                    {"/v1/overview?select=n1", ""},
+		"POST /v1/session/links":              {"/v1/session/links", "{}"},
+		"POST /v1/session":                    {"", ""},
+		"GET /v1/session":                     {"", ""},
+		"DELETE /v1/session":                  {"", ""},
 		"GET /v1/node-names":                  {"/v1/node-names", ""},
 		"GET /v1/why":                         {"/v1/why", ""},
 		"GET /v1/profiles":                    {"/v1/profiles", ""},
@@ -405,7 +410,7 @@ func describedRig(t *testing.T) *rig {
 	return rig
 }
 
-// visitPath asks for a path and returns the type and the body of the answer: of a watch, its first two lines.
+// visitPath asks for a path and returns the type and the body of the answer: of an endless one, its first two lines.
 func visitPath(t *testing.T, c *Client, method, path, body string) (kind, text string) {
 	t.Helper()
 	var header []string
@@ -415,7 +420,8 @@ func visitPath(t *testing.T, c *Client, method, path, body string) (kind, text s
 	resp := plain(t, c, method, path, body, header...)
 	var all strings.Builder
 	in := bufio.NewReader(resp.Body)
-	for lines := 0; !strings.HasPrefix(path, "/v1/watch") || lines < 2; lines++ {
+	endless := strings.HasPrefix(path, getWatch.pattern) || strings.HasPrefix(path, getOverview.pattern)
+	for lines := 0; !endless || lines < 2; lines++ {
 		line, err := in.ReadString('\n')
 		all.WriteString(line)
 		if errors.Is(err, io.EOF) {

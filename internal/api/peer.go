@@ -32,6 +32,7 @@ type Heartbeat struct {
 	Seeds        []SeededRoot    `json:"seeds,omitempty"`
 	Addresses    fleet.Addresses `json:"addresses,omitempty"` // where nodes reach it, beside its address in the state
 	CA           string          `json:"ca"`                  // identity.IssuerID of its certificate
+	Dashboard    string          `json:"dashboard,omitempty"` // URL of its dashboard, if it serves one
 }
 
 // A SeededRoot is a root that a controller gives to peers, and what it gave.

@@ -105,6 +105,12 @@ var whoMay = map[string]string{
 	"POST /v1/controllers/join":           "anyone",
 	"POST /v1/controllers/transfer":       "admins",
 	"DELETE /v1/controllers/{controller}": "admins",
+	"POST /v1/power/plan":                 "viewers",
+	"POST /v1/session/links":              "viewers",
+	"POST /v1/session":                    "anyone",
+	"GET /v1/session":                     "viewers",
+	"DELETE /v1/session":                  "viewers",
+	"GET /v1/overview":                    "viewers",
 	"GET /v1/users":                       "viewers",
 	"POST /v1/users":                      "admins",
 	"DELETE /v1/users/{user}":             "admins",
@@ -193,6 +199,10 @@ func visit(t *testing.T, c *Client, route string) int {
 	path := strings.NewReplacer("{node}", "n1", "{image}", "no-such", "{network}", "no-such", "{profile}", "no-such", "{user}", "no-such", "{controller}", "no-such", "{digest}", "no-such").Replace(pattern)
 	path += "?after=x&blobs=x" // what would answer with more than one JSON value does not take these
 	resp := plain(t, c, method, path, "no JSON")
+	if resp.StatusCode == http.StatusOK && pattern == getOverview.pattern { // it has no end
+		_ = resp.Body.Close()
+		return resp.StatusCode
+	}
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)

@@ -26,6 +26,7 @@ import (
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/session"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -127,6 +128,7 @@ func (m *memory) List() []ControllerView {
 	var all []ControllerView
 	for i, ctl := range c.Controllers {
 		v := ControllerView{ID: ctl.ID, Address: netip.AddrPortFrom(ctl.Address, ctl.Ports.Control), Role: RoleVoter, Alive: true, Self: i == 0}
+		v.Dashboard = "https://" + ctl.ID
 		if v.Self {
 			v.Role = RoleLeader
 		}
@@ -289,6 +291,8 @@ func newRig(t testing.TB, edit ...func(*Config)) *rig {
 		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: func(fleet.Cluster) (*identity.Authority, error) { return authority, nil }, OpenRoot: (&rootStore{digest: blob(1).Digest, bytes: []byte("{}")}).OpenRoot, Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())}
 	c.PieceSums = sumsOfAll
+	c.Sessions = session.NewIssuer("head", func() ([]byte, error) { return secret, nil }, time.Now())
+	c.DashboardFingerprint = func() string { return "" }
 	c.Events = events.Open(events.Config{Dir: t.TempDir(), Controller: "head", Logger: c.Logger})
 	for _, e := range edit {
 		e(&c)

@@ -297,6 +297,7 @@ func (s *Server) routes() []route {
 		registered(s, PeerInspect),
 		registered(s, AgentInspection),
 		registered(s, PowerNodes),
+		on(planPower, s.planPower),
 		registered(s, CheckPower),
 		registered(s, ReadSensors),
 		on(listRollouts, s.listRollouts),
@@ -336,6 +337,11 @@ func (s *Server) routes() []route {
 		on(listUsers, s.listUsers),
 		on(addUser, s.addUser),
 		on(deleteUser, s.deleteUser),
+		on(addLink, s.addLink),
+		on(logIn, s.logIn),
+		on(getSession, s.session),
+		on(logOut, s.logOut),
+		handle(getOverview, s.overview),
 		on(getOpenAPI, s.openAPI),
 		registered(s, PeerHeartbeat),
 		registered(s, PeerPropose),
@@ -374,12 +380,11 @@ func (s *Server) CheckRoutes() error {
 	return errors.Join(errs...)
 }
 
-// mux returns the handler of all routes. Unknown paths return the same error as routes for users, so that unauthenticated
+// mux returns the handler of routes. Unknown paths return the same error as routes for users, so that unauthenticated
 // clients cannot probe for routes.
-func (s *Server) mux() http.Handler {
+func (s *Server) mux(routes []route) http.Handler {
 	m := http.NewServeMux()
-	for _, r := range s.routes() {
-		s.handlers[r.key()] = r.serve
+	for _, r := range routes {
 		m.Handle(r.key(), s.guard(r))
 	}
 	m.Handle("/", s.guard(route{allow: viewers, limit: maxBody}))

@@ -24,6 +24,7 @@ import (
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/piecesum"
 	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/session"
 )
 
 // Config is what a Server answers from.
@@ -73,6 +74,11 @@ type Config struct {
 	// ConsoleLines returns the last lines of a node's serial console, as far as controllers have logged it; nil has none.
 	ConsoleLines func(ctx context.Context, node string, lines int) []string
 
+	// Sessions logs browsers in.
+	Sessions *session.Issuer
+	// DashboardFingerprint returns Link.Fingerprint.
+	DashboardFingerprint func() string
+
 	Logger *slog.Logger
 	User   uint32           // the user id that the Unix socket obeys; the zero value is root
 	Now    func() time.Time // nil is time.Now
@@ -90,6 +96,7 @@ type Server struct {
 	heartbeat time.Duration                                        // of watches
 	feed      watchCache
 	gauge     metricsCache
+	overviews overviewCache
 	stored    storedCache
 	monitor   problem.Monitor
 	joins     joinLimiter
@@ -109,7 +116,11 @@ func New(c Config) *Server {
 	s := &Server{Config: c, handlers: map[string]func(http.ResponseWriter, *Request) error{}, watchers: make(chan struct{}, maxWatchers),
 		edits: make(slots, maxEdits), dryEdits: make(slots, maxDryEdits), recalling: make(slots, maxRecalling), heartbeat: watchHeartbeat}
 	s.described = sync.OnceValue(func() document { return describe(s.routes()) })
-	s.handler = s.mux()
+	s.overviews.streams = make(slots, maxOverviews)
+	for _, r := range s.routes() {
+		s.handlers[r.key()] = r.serve
+	}
+	s.handler = s.mux(s.routes())
 	return s
 }
 
@@ -137,14 +148,16 @@ func shutdownContext(ctx context.Context) (context.Context, context.CancelFunc) 
 
 // Serve serves requests on l until ctx ends, then closes l and waits a second for requests before it cancels them. l is a Unix
 // socket of ListenSocket, or returns *tls.Conn with identity.ServerConfig. The error is nil if ctx ended.
-func (s *Server) Serve(ctx context.Context, l net.Listener) error {
+func (s *Server) Serve(ctx context.Context, l net.Listener) error { return s.serve(ctx, l, s.handler) }
+
+func (s *Server) serve(ctx context.Context, l net.Listener, h http.Handler) error {
 	requests, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	streams, endStreams := context.WithCancel(context.WithoutCancel(ctx))
 	defer endStreams()
 	var conns sync.WaitGroup
 	srv := &http.Server{
-		Handler:           s.handler,
+		Handler:           h,
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,

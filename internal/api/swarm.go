@@ -21,6 +21,10 @@ type SwarmView struct {
 	Rate   int64         `json:"rate"`             // bytes per second that nodes receive now, all together
 	ETA    time.Duration `json:"eta_ns,omitempty"` // until all that fetch have it, at that rate; 0 if none fetches, or nothing moves
 
+	// The bytes that the nodes have received in their present boots, as they report them.
+	FromControllers int64 `json:"from_controllers"`
+	FromNodes       int64 `json:"from_nodes"`
+
 	// Incomplete counts the nodes that lack the image, or do not report: by SwarmFetching, SwarmStalled, SwarmBooting,
 	// or else by their state, as in a NodeView.
 	Incomplete map[string]int `json:"incomplete,omitempty"`

@@ -18,6 +18,7 @@ const (
 // anonymousConns count the open connections without a certificate, by the client's address: users of a node must not keep others from the
 // control port. The methods are safe for concurrent use.
 type anonymousConns struct {
+	port   string // its name, for the log
 	logger *slog.Logger
 
 	mu         sync.Mutex
@@ -26,8 +27,8 @@ type anonymousConns struct {
 	logged     time.Time // when a limit was last logged
 }
 
-func newAnonymousConns(logger *slog.Logger) *anonymousConns {
-	return &anonymousConns{logger: logger, perAddress: map[netip.Addr]int{}}
+func newAnonymousConns(port string, logger *slog.Logger) *anonymousConns {
+	return &anonymousConns{port: port, logger: logger, perAddress: map[netip.Addr]int{}}
 }
 
 // admit counts conn until it is closed, or until leave is called. Over a limit it closes conn and returns false.
@@ -37,8 +38,9 @@ func (a *anonymousConns) admit(conn net.Conn, from netip.Addr) (counted net.Conn
 	if a.total >= maxAnonymousConns || a.perAddress[from] >= maxAnonymousConnsPerAddress {
 		if now := time.Now(); now.Sub(a.logged) >= time.Minute {
 			a.logged = now
-			a.logger.Warn(fmt.Sprintf("control port: closing a connection of %s: it has %d without a certificate (limit %d), all clients %d (limit %d)",
-				from, a.perAddress[from], maxAnonymousConnsPerAddress, a.total, maxAnonymousConns))
+			a.logger.Warn(fmt.Sprintf("%s: closing a connection of %s: "+
+				"it has %d without a certificate (limit %d), all clients %d (limit %d)",
+				a.port, from, a.perAddress[from], maxAnonymousConnsPerAddress, a.total, maxAnonymousConns))
 		}
 		_ = conn.Close()
 		return nil, nil, false
@@ -66,4 +68,24 @@ type anonymousConn struct {
 func (c *anonymousConn) Close() error {
 	c.leave()
 	return c.Conn.Close()
+}
+
+// An anonymousListener is a TCP port whose clients never show a certificate.
+type anonymousListener struct {
+	net.Listener
+	conns *anonymousConns
+}
+
+// Accept implements net.Listener.
+func (l anonymousListener) Accept() (net.Conn, error) {
+	for {
+		conn, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		client, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
+		if counted, _, ok := l.conns.admit(conn, client.Addr().Unmap()); ok {
+			return counted, nil
+		}
+	}
 }

@@ -42,6 +42,7 @@ type health struct {
 	controllers func() ([]api.ControllerView, []problem.Controller) // see membership.inspect
 	live        func() []fleet.Controller
 	reach       *addressTable
+	dashboard   string // its URL; "" if there is none
 }
 
 // Status returns the status of this controller.
@@ -124,7 +125,7 @@ func (h *health) heartbeat() api.Heartbeat {
 		ID: h.self.ID, Cluster: cluster.ID, Version: h.version, Format: fleet.Format, Raft: raft,
 		Revision: state.Revision(), Disk: h.disk(),
 		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: h.now().UTC(),
-		Seeds: h.manager.Seeds(), Addresses: h.reach.addresses(h.self.ID), CA: ca,
+		Seeds: h.manager.Seeds(), Addresses: h.reach.addresses(h.self.ID), CA: ca, Dashboard: h.dashboard,
 	}
 }
 

@@ -87,7 +87,7 @@ func (m *membership) view(s peerStatus, c fleet.Controller, member raftstore.Mem
 		ID: c.ID, Address: netip.AddrPortFrom(c.Address, c.Ports.Control), Alive: s.Alive, Seen: s.LastSeen,
 		Revision: s.Heartbeat.Revision, Version: s.Heartbeat.Version, Format: s.Heartbeat.Format,
 		Blobs: s.Heartbeat.Blobs, BlobsMissing: s.Heartbeat.BlobsMissing + s.Heartbeat.BlobsCorrupt, Disk: s.Heartbeat.Disk, Self: c.ID == m.self.ID,
-		Addresses: s.Heartbeat.Addresses, CA: s.Heartbeat.CA,
+		Addresses: s.Heartbeat.Addresses, CA: s.Heartbeat.CA, Dashboard: s.Heartbeat.Dashboard,
 	}
 	switch {
 	case !inRaft:

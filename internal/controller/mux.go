@@ -42,7 +42,8 @@ type portMux struct {
 // newPortMux serves the protocols of config.NextProtos on l, which accepts plain TCP.
 func newPortMux(l net.Listener, config *tls.Config, isReserved func(netip.AddrPort) bool, logger *slog.Logger) *portMux {
 	m := &portMux{l: l, config: config, logger: logger, routes: map[string]*muxListener{}, isReserved: isReserved,
-		slots: make(chan struct{}, maxHandshakes), reserved: make(chan struct{}, maxReservedHandshakes), anonymous: newAnonymousConns(logger)}
+		slots: make(chan struct{}, maxHandshakes), reserved: make(chan struct{}, maxReservedHandshakes),
+		anonymous: newAnonymousConns("control port", logger)}
 	for _, p := range config.NextProtos {
 		m.routes[p] = newMuxListener(l.Addr())
 	}

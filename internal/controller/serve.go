@@ -36,6 +36,7 @@ type Config struct {
 	Logger     *slog.Logger
 	Started    func() // is called once there is a leader, or after startTimeout; perhaps twice
 
+	Dashboard    DashboardConfig
 	Metrics      netip.AddrPort // for metrics over plain HTTP; none if invalid
 	CollectAfter time.Duration  // how long an unneeded blob stays; 0 means ten minutes
 }

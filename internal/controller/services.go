@@ -49,6 +49,7 @@ type services struct {
 	addresses *addressTable
 	boot      *netboot.Server
 	agents    *agents
+	dashboard dashboardPort
 	api       *api.Server
 
 	components []component
@@ -70,6 +71,7 @@ func (k *core) open(cluster fleet.Cluster) ([]component, error) {
 		s.openSwarm,
 		s.openEvents,
 		s.openBoot,
+		s.openDashboard,
 		s.openAPI,
 		s.openSocket,
 		s.openMetrics,
@@ -264,7 +266,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		boot: s.boot.Counters, live: s.peers.live, reach: s.addresses, started: time.Now(), now: time.Now}
 	members := &membership{dir: s.dir, self: s.self, version: s.Version, pin: s.pin, store: s.store, peers: s.peers, peer: s.peer,
 		heartbeat: health.heartbeat, authority: s.keys.authority, logger: s.Logger, now: time.Now}
-	health.controllers = members.inspect
+	health.controllers, health.dashboard = members.inspect, s.dashboard.url
 	swarms := &tracker.Swarms{
 		State:     s.state,
 		Blobs:     s.blobStore,
@@ -303,6 +305,9 @@ func (s *services) openAPI(fleet.Cluster) error {
 
 		OverlayContent: s.overlays.content,
 		ImageContents:  s.overlays.imageContents,
+
+		Sessions:             s.dashboard.sessions,
+		DashboardFingerprint: s.dashboardFingerprint,
 	})
 	s.overlays.register(s.api)
 	if s.Program != "" {

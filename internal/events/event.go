@@ -50,6 +50,7 @@ const (
 	KindRefresh Kind = "refresh" // the files of running nodes were refreshed
 	KindConsole Kind = "console" // a user attached to a serial console
 	KindBackup  Kind = "backup"  // a user took a backup
+	KindSession Kind = "session" // a browser logged in to the dashboard, or out
 	KindWipe    Kind = "wipe"    // a node has erased its disks, or has failed to
 	KindChange  Kind = "change"  // the replicated state changed
 	KindNode    Kind = "node"    // nodes changed their state
@@ -60,6 +61,7 @@ const (
 func Kinds() []Kind {
 	return []Kind{
 		KindPower, KindReboot, KindRefresh, KindConsole, KindBackup, KindChange, KindNode, KindProblem, KindWipe,
+		KindSession,
 	}
 }
 

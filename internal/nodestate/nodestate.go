@@ -233,6 +233,20 @@ func (o Observations) View(n fleet.Node) NodeView {
 	return view
 }
 
+// A Brief is the part of a NodeView that a picture of the whole cluster shows. It is comparable.
+type Brief struct {
+	State    string         `json:"state"`
+	Running  fleet.ImageRef `json:"running,omitzero"`
+	Degraded bool           `json:"degraded,omitempty"`
+	Outdated bool           `json:"outdated,omitempty"` // it must boot to get its new image version or new files
+}
+
+// Brief returns the brief of a node.
+func (o Observations) Brief(n fleet.Node) Brief {
+	f := o.ofNode(n)
+	return Brief{f.diagnose(o.now).state, Running(f.boot, o.now), len(f.faults(o.now)) > 0, o.outdated(n.Name)}
+}
+
 // PasswordPath is the path of the one field that can be written and not read.
 const PasswordPath = "bmc.password"
 

@@ -170,6 +170,8 @@ func countNodes(v *api.SwarmView, nodes []nodeProgress) {
 	var rate float64
 	v.Incomplete = map[string]int{}
 	for _, n := range nodes {
+		v.FromControllers += n.swarm.FromOrigin + n.swarm.FromHTTPS
+		v.FromNodes += n.swarm.FromPeers
 		if n.activity != "" {
 			v.Incomplete[n.activity]++
 		}

@@ -121,6 +121,12 @@ func CheckSection(t testing.TB, file, text string) {
 }
 
 // checkFile fails the test unless a file has the text. Under make docs it writes the file.
+// CheckSource is CheckPage for generated source code. file is relative to the repository.
+func CheckSource(t testing.TB, file, text string) {
+	t.Helper()
+	checkFile(t, filepath.Join(root(t), file), text)
+}
+
 func checkFile(t testing.TB, path, text string) {
 	t.Helper()
 	if os.Getenv(writeVariable) == "docs" {

@@ -1,0 +1,172 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/fleet/selection"
+	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/overview"
+	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/rollout"
+)
+
+const (
+	snapshotInterval = time.Second
+	phasesInterval   = 5 * time.Second       // their percentiles move slowly
+	snapshotWait     = 50 * time.Millisecond // for a survey; a later snapshot has its result
+
+	maxProblemNodes = 8    // that an OverviewProblem names
+	maxSelect       = 4000 // bytes of its selection, which must fit into a URL
+	maxDownloads    = 4
+)
+
+// An overviewCache has the latest snapshot, which all streams of the overview share. So their cost grows with the
+// number of nodes, and hardly with the number of clients.
+type overviewCache struct {
+	streams slots
+
+	mu     sync.Mutex
+	latest snapshot
+}
+
+// A snapshot is the cluster at one time. Nothing in it is modified once it is made.
+type snapshot struct {
+	picture // for viewers, without a selection
+
+	secretProblems []OverviewProblem // for operators
+	cluster        selection.Cluster
+	staleAt        time.Time // by the real clock, as phasesAt
+	phasesAt       time.Time
+}
+
+// snapshot returns the latest snapshot, and makes a new one if that is stale.
+func (s *Server) snapshot(ctx context.Context) snapshot {
+	c := &s.overviews
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !time.Now().Before(c.latest.staleAt) {
+		c.latest = s.nextSnapshot(ctx, c.latest)
+	}
+	return c.latest
+}
+
+// nextSnapshot returns the successor of a snapshot, with whose parts it saves work.
+func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
+	state := s.Store.State()
+	if next.Summary == nil || next.Summary.Revision != state.Revision() {
+		next.cluster.Nodes = slices.AppendSeq(make([]fleet.Node, 0, state.CountNodes()), state.ResolveAll())
+		next.cluster.Profiles, next.Racks = slices.Collect(state.Profiles()), overview.Racks(next.cluster.Nodes)
+	}
+	ctx, cancel := context.WithTimeout(ctx, snapshotWait)
+	defer cancel()
+	survey := s.survey(ctx, state)
+
+	source, nodes := s.source(), slices.Values(next.cluster.Nodes)
+	observed := nodestate.New(state, nodes, source)
+	next.Time, next.cluster.Observed = source.Now.UTC(), observed.Observed
+	next.grid = overview.NewGrid(state, next.cluster.Nodes, observed, source.Latest)
+
+	facts := s.facts(state, observed.Sum(nodes))
+	facts.Survey = survey
+	found := s.monitor.Check(facts)
+	next.Problems = briefProblems(found.Problems(problem.Query{}))
+	next.secretProblems = briefProblems(found.Problems(problem.Query{Secrets: true}))
+
+	next.Controllers = s.Controllers()
+	cluster, _ := state.Cluster()
+	_, ha := availability(next.Controllers)
+	next.Summary = &OverviewSummary{
+		Cluster:  cluster.Name,
+		ID:       facts.Self.ID,
+		Leader:   facts.Self.Leader,
+		HA:       ha,
+		Revision: state.Revision(),
+		Silenced: len(found.Problems(problem.Query{Silenced: true})),
+	}
+	next.Rollouts = unfinishedRollouts(rollout.Cluster{State: state, Latest: source.Latest, Ran: source.Ran, Now: source.Now})
+	next.Downloads = s.downloads(next.grid)
+	if time.Since(next.phasesAt) >= phasesInterval {
+		next.Phases = append([]nodestate.PhaseTime{}, nodestate.PhaseTimes(maps.Values(source.Latest))...)
+		next.phasesAt = time.Now()
+	}
+	next.staleAt = time.Now().Add(snapshotInterval)
+	return next
+}
+
+func briefProblems(all []Problem) []OverviewProblem {
+	brief := make([]OverviewProblem, len(all))
+	for i, p := range all {
+		brief[i] = OverviewProblem{Problem: p, NodeCount: len(p.Nodes)}
+		brief[i].Nodes = p.Nodes[:min(len(p.Nodes), maxProblemNodes)]
+		if folded := hostlist.Fold(p.Nodes); len(folded) <= maxSelect {
+			brief[i].Select = folded
+		}
+	}
+	return brief
+}
+
+func unfinishedRollouts(c rollout.Cluster) []rollout.Description {
+	all := []rollout.Description{}
+	for r := range c.State.Rollouts() {
+		if !r.State.Ended() {
+			all = append(all, rollout.Describe(c.View(r)))
+		}
+	}
+	return all
+}
+
+// downloads returns the image versions that most nodes of a grid download.
+func (s *Server) downloads(grid overview.Grid) []Download {
+	fetching := map[fleet.ImageRef]int{}
+	for _, c := range grid {
+		if phase := fleet.Phase(c.State); phase == fleet.PhaseManifest || phase == fleet.PhaseFirstByte {
+			fetching[c.Running]++
+		}
+	}
+	refs := slices.SortedFunc(maps.Keys(fetching), func(a, b fleet.ImageRef) int {
+		return cmp.Or(fetching[b]-fetching[a], cmp.Compare(a.String(), b.String()))
+	})
+	all := []Download{}
+	for _, ref := range refs[:min(len(refs), maxDownloads)] {
+		v, err := s.Swarm(ref)
+		if err != nil {
+			continue // it was deleted meanwhile
+		}
+		d := Download{Image: v.Image, Nodes: v.Nodes, Rate: v.Rate, ETA: v.ETA}
+		for _, c := range v.Controllers {
+			d.ControllerRate += c.Rate
+		}
+		all = append(all, d)
+	}
+	return all
+}
+
+// pictureFor returns what one client gets to see. An empty text selects all nodes.
+func (s snapshot) pictureFor(secrets bool, text string) picture {
+	p := s.picture
+	if secrets {
+		p.Problems = s.secretProblems
+	}
+	if text == "" {
+		return p
+	}
+	var names []string
+	chosen, err := selection.Parse(text)
+	if err == nil {
+		names, err = chosen.Matches(s.cluster)
+	}
+	if err != nil {
+		p.Selection = &OverviewSelection{Error: err.Error()}
+		return p
+	}
+	p.Selection = &OverviewSelection{Nodes: len(names), Warnings: chosen.Warnings(slices.Values(s.cluster.Nodes))}
+	p.grid = p.grid.Only(names)
+	return p
+}

@@ -1,0 +1,56 @@
+// Package dashboard serves the web page of a controller. The page is the ES modules in the directory page, as they are
+// written. It shows what the API computes: see docs/internals.md.
+package dashboard
+
+import (
+	"embed"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// DefaultPort is the dashboard's TCP port, unless a site chooses another.
+const DefaultPort = 7604
+
+//go:embed page/*.html page/*.css page/*.js page/*.svg
+var files embed.FS
+
+// policy lets the page load only its own files, and makes the browser refuse every assignment of HTML (Trusted Types).
+const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; " +
+	"form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+
+// Handler serves the page, and passes requests below /v1 to api unless another site has sent them. others returns the
+// URLs of the other controllers' dashboards, which the page may probe when this one is gone.
+func Handler(api http.Handler, others func() []string) http.Handler {
+	mux := http.NewServeMux()
+	// A session is a bearer token, which no other site can make a browser send. This is the second barrier.
+	mux.Handle("/v1/", http.NewCrossOriginProtection().Handler(api))
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
+		connect := strings.Join(append([]string{"; connect-src 'self'"}, others()...), " ")
+		w.Header().Set("Content-Security-Policy", policy+connect)
+		http.ServeFileFS(w, r, files, "page/index.html")
+	})
+	mux.HandleFunc("GET /{file}", func(w http.ResponseWriter, r *http.Request) {
+		http.ServeFileFS(w, r, files, "page/"+r.PathValue("file"))
+	})
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h := w.Header()
+		h.Set("Content-Security-Policy", policy)
+		h.Set("Cache-Control", "no-cache")
+		h.Set("Cross-Origin-Opener-Policy", "same-origin")
+		h.Set("Referrer-Policy", "no-referrer")
+		h.Set("X-Content-Type-Options", "nosniff")
+		mux.ServeHTTP(w, r)
+	})
+}
+
+// ParseURL returns the address of a dashboard as https://HOST[:PORT]. The scheme may be left out.
+func ParseURL(text string) (string, error) {
+	host := strings.TrimSuffix(strings.TrimPrefix(text, "https://"), "/")
+	u, err := url.Parse("https://" + host)
+	if err != nil || u.Host != host || u.Hostname() == "" || strings.ContainsAny(host, ";,'*") {
+		return "", fmt.Errorf("%q: want https://HOST or https://HOST:PORT, without a path", text)
+	}
+	return "https://" + host, nil
+}

@@ -1,0 +1,137 @@
+// The view of the whole cluster: problems, figures, and the grid of nodes with its selection.
+
+import { actionButton, powerButtons } from "./action.js";
+import { h } from "./dom.js";
+import { bytes, count, nanoseconds, number } from "./format.js";
+import { grid } from "./grid.js";
+import { cluster } from "./live.js";
+import { lookOf, looks, stages, symbol } from "./looks.js";
+import { rolloutBadge, rolloutBar } from "./rollouts.js";
+import { href, selectionHref } from "./route.js";
+import { bar, card, imageLink, nodeLink, note, problem, rateChart, stateOf, table, warnings } from "./widgets.js";
+
+/** @import { Child } from "./dom.js" */
+
+/** How many problems are shown without a click, and how many selected nodes are listed. */
+const maxProblems = 3;
+const maxRows = 100;
+
+/** @param {import("./route.js").Route} route */
+export function clusterView({ query }) {
+  const select = query.get("select") ?? "";
+  const counts = cluster.count(lookOf);
+  return [
+    h("h1.hidden", {}, "Cluster"),
+    problems(),
+    h("div.tiles", {}, nodesTile(counts), bootsTile(), downloadTile(), rolloutTile()),
+    h("section.card", { "aria-label": "Nodes" }, toolbar(select), legend(counts),
+      cluster.cells.size > 0 ? grid() : note("There are no nodes yet. The command samara node add adds some.")),
+    isSelected() && selectedNodes(),
+  ];
+}
+
+function problems() {
+  const all = cluster.parts.problems ?? [], silenced = cluster.parts.summary?.silenced;
+  const rest = all.slice(maxProblems);
+  return h("section.problems", { "aria-label": "Problems" },
+    all.length > 0 ? h("ul", {}, all.slice(0, maxProblems).map(problem)) : h("p.problem.good", {}, "No problems."),
+    rest.length > 0 && h("details", {},
+      h("summary", {}, `${count(rest.length, "more problem")}: ${[...new Set(rest.map((p) => p.code))].join(", ")}`),
+      h("ul", {}, rest.map(problem))),
+    silenced ? note(`${count(silenced, "silenced problem")}: `, h("code", {}, "samara problem silences")) : null);
+}
+
+/**
+ * @param {string} title
+ * @param {Child} figure
+ * @param {Child} detail
+ * @param {Child} picture
+ */
+function tile(title, figure, detail, picture) {
+  return h("section.card.tile", {}, h("h2", {}, title),
+    h("p", {}, h("span.figure", {}, figure), " ", h("span.muted", {}, detail)), picture);
+}
+
+/** @param {Map<import("./looks.js").Look, number>} counts */
+function nodesTile(counts) {
+  const total = [...counts.values()].reduce((sum, n) => sum + n, 0);
+  const ready = cluster.count((cell) => cell.state).get("ready") ?? 0;
+  /** @type {[string, number][]} */
+  const parts = Object.values(looks).map((look) => [look.tone, counts.get(look) ?? 0]);
+  const noun = isSelected() ? "selected node" : "node";
+  return tile("Ready", number(ready), `of ${count(total, noun)}`, bar(total, ...parts));
+}
+
+function bootsTile() {
+  const counts = cluster.count((cell) => cell.state);
+  const phases = stages.flatMap(([look, names]) => names.map((name) => ({ look, name, n: counts.get(name) ?? 0 })));
+  const most = Math.max(1, ...phases.map(({ n }) => n));
+  const usual = cluster.parts.phases?.find(({ phase }) => phase === "total");
+  return tile("Booting", number(phases.reduce((sum, { n }) => sum + n, 0)),
+    usual && `median boot ${nanoseconds(usual.p50_ns)}`,
+    h("div.columns", {}, phases.map(({ look, name, n }) => h("span", { title: `${name}: ${number(n)}` },
+      h(`span.${look.tone}`, { style: { height: `${100 * n / most}%` } })))));
+}
+
+function downloadTile() {
+  const rate = cluster.rates[cluster.rates.length - 1];
+  const detail = cluster.parts.downloads?.length ? `${bytes(rate.controllers)}/s from controllers` : "no downloads";
+  return tile("Swarm", `${bytes(rate.nodes)}/s`, detail, rateChart());
+}
+
+function rolloutTile() {
+  const [first, ...others] = cluster.parts.rollouts ?? [];
+  if (!first) return tile("Rollout", "None", "is under way", bar(1));
+  return tile(others.length > 0 ? `Rollout (1 of ${others.length + 1})` : "Rollout",
+    h("a", { href: href("rollouts", first.name) }, first.name),
+    [rolloutBadge(first), ` ${number(first.ready)} of ${number(first.nodes)}`], rolloutBar(first.nodes, first));
+}
+
+function isSelected() {
+  return cluster.parts.selection !== undefined && !cluster.parts.selection.error;
+}
+
+/** @param {string} select */
+function toolbar(select) {
+  const { selection } = cluster.parts, usable = isSelected() && selection?.nodes !== 0;
+  const onsubmit = (/** @type {SubmitEvent} */ event) => {
+    event.preventDefault();
+    const text = new FormData(/** @type {HTMLFormElement} */ (event.target)).get("select");
+    // The command line takes several words as well, and a pasted selection has its quotes.
+    location.hash = selectionHref(`${text}`.replaceAll("'", "").trim().replace(/\s*,\s*|\s+/g, ","));
+  };
+  return h("div.stack", {},
+    h("div.toolbar", {},
+      h("form", { role: "search", onsubmit },
+        h("input", { name: "select", value: select, "aria-label": "Selection of nodes", spellcheck: "false",
+          autocomplete: "off", placeholder: "n[001-100]  @rack3  &state=failing  !n7  @all" }),
+        h("button", {}, "Select"),
+        select && h("a", { href: href("") }, "Clear")),
+      h("div.buttons", {}, powerButtons(usable ? select : ""),
+        actionButton("Roll out", () => location.assign(href("rollouts", "", { select })), usable))),
+    selection?.error && h("p.notice.bad", { role: "alert" }, selection.error),
+    warnings(selection?.warnings));
+}
+
+/** @param {Map<import("./looks.js").Look, number>} counts */
+function legend(counts) {
+  return h("ul.legend", {}, Object.values(looks).map((/** @type {import("./looks.js").Look} */ look) => {
+    const n = counts.get(look);
+    return n && h("li", {}, h(look.select ? "a" : "span", { href: look.select && selectionHref(look.select) },
+      symbol(look), h("strong", {}, number(n)), " ", look.label));
+  }));
+}
+
+function selectedNodes() {
+  const rows = (cluster.parts.racks ?? []).flatMap((rack) => (rack.nodes ?? []).flatMap((name) => {
+    const cell = cluster.cells.get(name);
+    return cell && !cell.excluded ? [{ name, rack: rack.name, cell }] : [];
+  }));
+  return card("Selected nodes", rows.length > maxRows && note(`the first ${maxRows} of ${number(rows.length)}`),
+    table("Selected nodes", rows.slice(0, maxRows), {
+      Node: ({ name }) => nodeLink(name),
+      Rack: ({ rack }) => rack && h("a", { href: selectionHref(`@${rack}`) }, rack),
+      State: ({ cell }) => stateOf(cell),
+      Running: ({ cell }) => imageLink(cell.running),
+    }, "No node is in this selection now."));
+}

@@ -1,0 +1,60 @@
+// The view of the controllers, and the way to another one's dashboard.
+
+import { h } from "./dom.js";
+import { age, bytes, number } from "./format.js";
+import { cluster, session } from "./live.js";
+import { badge, bar, card, facts, note, warnings } from "./widgets.js";
+
+export function controllersView() {
+  const { controllers = [], summary } = cluster.parts;
+  return [
+    h("h1.hidden", {}, "Controllers"),
+    summary?.ha ? warnings([summary.ha]) : h("p.problem.good", {}, "The cluster outlasts the loss of a controller."),
+    h("div.tiles", {}, controllers.map(controller)),
+  ];
+}
+
+/** @param {Api.ControllerView} c */
+function controller(c) {
+  const link = session().value?.others?.find((other) => other.controller === c.id);
+  const state = !c.alive ? badge("bad", "down") : c.suspended ? badge("warn", "suspended") : badge("good", "up");
+  return card(c.id, [state, badge(c.role === "leader" ? "busy" : "muted", c.role)],
+    warnings(c.problem ? [c.problem] : []),
+    facts({
+      Address: c.address,
+      Version: c.version,
+      Revision: `${c.revision}`,
+      Lag: `${number(c.lag)} entries`,
+      Blobs: `${number(c.blobs)}, ${number(c.blobs_missing)} missing`,
+      "Last answer": !c.alive && (c.seen ? `${age(c.seen, cluster.now)} ago` : "never"),
+      "Free disk space": c.disk.size > 0 && `${bytes(c.disk.free)} of ${bytes(c.disk.size)}`,
+    }),
+    c.disk.size > 0 && bar(c.disk.size, ["busy", c.disk.size - c.disk.free]),
+    c.self ? note("This page reads from it.") : link && h("p", {}, continueLink(link)));
+}
+
+/**
+ * Returns a link that opens the present view at another controller, in the same session.
+ * @param {Api.Link} link
+ */
+export function continueLink(link) {
+  return h("a", { href: continueURL(link) }, `Continue at ${link.controller}`);
+}
+
+/** @param {Api.Link} link */
+function continueURL(link) {
+  return `${link.url}?${new URLSearchParams({ next: location.hash })}`;
+}
+
+let probing = false;
+
+/** Goes to the first other controller that answers, with a certificate that the browser accepts. */
+export async function failOver() {
+  if (probing) return;
+  probing = true;
+  for (const link of session().value?.others ?? []) {
+    const probe = fetch(new URL("/icon.svg", link.url), { mode: "no-cors", signal: AbortSignal.timeout(3000) });
+    if (await probe.then(() => true, () => false)) return location.replace(continueURL(link));
+  }
+  setTimeout(() => probing = false, 10_000);
+}

@@ -1,0 +1,72 @@
+// How the state of a node looks. Each look has a shape of its own, so that none depends on its colour.
+
+import { h } from "./dom.js";
+
+/**
+ * @typedef {object} Look
+ * @property {string} label
+ * @property {string} tone the name of its colour in style.css
+ * @property {string} shape an SVG path within a square of 10, filled by the even-odd rule
+ * @property {string} [select] the selection of such nodes
+ */
+
+const square = "M0 0h10v10H0z";
+const disc = "M0 5a5 5 0 0 0 10 0A5 5 0 0 0 0 5z";
+
+/** In the order of the legend. @satisfies {Record<string, Look>} */
+export const looks = {
+  ready: { label: "ready", tone: "good", shape: square, select: "&state=ready" },
+  pending: { label: "awaits rollout", tone: "idle", shape: square + "M2 2h6v6H2z" },
+  outdated: { label: "outdated", tone: "idle", shape: square + "M1.5 1.5h7l-7 7z", select: "&outdated=true" },
+  firmware: { label: "in firmware", tone: "early", shape: disc + "M2.5 5a2.5 2.5 0 0 0 5 0 2.5 2.5 0 0 0-5 0z" },
+  fetching: { label: "fetching", tone: "busy", shape: "M0 .5h10L5 10z" },
+  starting: { label: "starting", tone: "late", shape: disc },
+  degraded: { label: "degraded", tone: "warn", shape: "M0 0h4.5v5.5H10V10H0z", select: "&degraded=true" },
+  quarantined: { label: "quarantined", tone: "apart", shape: "M5 0l5 5-5 5-5-5z", select: "&state=quarantined" },
+  stuck: { label: "stuck", tone: "warn", shape: "M5 0l5 9.5H0z", select: "&state=stuck" },
+  failing: {
+    label: "failing",
+    tone: "bad",
+    shape: "M2.2 0 5 2.8 7.8 0 10 2.2 7.2 5 10 7.8 7.8 10 5 7.2 2.2 10 0 7.8 2.8 5 0 2.2z",
+    select: "&state=failing",
+  },
+  silent: { label: "silent", tone: "muted", shape: "M0 3.5h10v3H0z", select: "&state=silent" },
+  external: { label: "external", tone: "muted", shape: "M7 0h3L3 10H0z", select: "&state=external" },
+  unseen: { label: "unseen", tone: "faint", shape: "M3 3h4v4H3z", select: "&state=unseen" },
+};
+
+/** The phases of a boot that share a look. @type {[Look, string[]][]} */
+export const stages = [
+  [looks.firmware, ["power", "dhcp", "loader", "script", "kernel", "initramfs"]],
+  [looks.fetching, ["agent", "network", "manifest", "first-byte"]],
+  [looks.starting, ["image", "verified", "mounted", "switched", "booted"]],
+];
+
+/** @type {Map<string, Look>} */
+const byState = new Map(Object.entries(looks));
+for (const [look, phases] of stages) {
+  phases.forEach((phase) => byState.set(phase, look));
+}
+
+/**
+ * @param {import("./live.js").Cell} cell
+ * @returns {Look}
+ */
+export function lookOf({ state, degraded, pending, outdated }) {
+  if (state !== "ready") return byState.get(state) ?? looks.starting;
+  return degraded ? looks.degraded : pending ? looks.pending : outdated ? looks.outdated : looks.ready;
+}
+
+/**
+ * Returns the state of a node in words, such as "ready, degraded".
+ * @param {import("./live.js").Cell} cell
+ */
+export function describe(cell) {
+  return [cell.state, cell.degraded && "degraded", cell.pending ? "awaits rollout" : cell.outdated && "outdated"]
+    .filter(Boolean).join(", ");
+}
+
+/** @param {Look} look */
+export function symbol(look) {
+  return h(`svg.symbol.${look.tone}`, { viewBox: "0 0 10 10", "aria-hidden": "true" }, h("path", { d: look.shape }));
+}

@@ -1,0 +1,33 @@
+// The URLs of views: #/VIEW/NAME?PARAMETERS.
+
+import { withQuery } from "./api.js";
+
+/** @typedef {{view: string, name: string, query: URLSearchParams}} Route */
+
+/**
+ * @param {string} hash
+ * @returns {Route}
+ */
+export function parseRoute(hash) {
+  const [, view, name, query] = /^#?\/?([^/?]*)\/?([^?]*)\??(.*)$/s.exec(hash) ?? [];
+  // This decodes as decodeURIComponent does, but does not throw at a malformed escape.
+  return { view, name: new URLSearchParams(`name=${name}`).get("name") ?? "", query: new URLSearchParams(query) };
+}
+
+/**
+ * Returns the URL of a view.
+ * @param {string} view
+ * @param {string} [name]
+ * @param {Record<string, string | number | undefined>} [query]
+ */
+export function href(view, name = "", query = {}) {
+  return withQuery(`#/${view}${name && "/"}${encodeURIComponent(name).replaceAll("%3A", ":")}`, query);
+}
+
+/**
+ * Returns the URL of the cluster's view with a selection of nodes.
+ * @param {string} select
+ */
+export function selectionHref(select) {
+  return href("", "", { select });
+}

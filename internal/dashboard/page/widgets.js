@@ -1,0 +1,148 @@
+// The parts that several views are made of.
+
+import { h } from "./dom.js";
+import { age, bytes, dateTime, number } from "./format.js";
+import { cluster } from "./live.js";
+import { describe, lookOf, symbol } from "./looks.js";
+import { href, selectionHref } from "./route.js";
+
+/** @import { Child } from "./dom.js" */
+
+/**
+ * @param {string} title
+ * @param {Child} aside beside the title
+ * @param {...Child} content
+ */
+export function card(title, aside, ...content) {
+  return h("section.card", {}, h("header", {}, h("h2", {}, title), aside), ...content);
+}
+
+/** @param {...Child} text */
+export function note(...text) {
+  return h("p.muted", {}, ...text);
+}
+
+/** @param {string[] | null | undefined} texts */
+export function warnings(texts) {
+  return h("div.stack", {}, texts?.map((text) => h("p.notice.warn", {}, text)));
+}
+
+/**
+ * Shows an answer once it has come, and the error if the last request has failed.
+ * @template T
+ * @param {import("./live.js").Loaded<T>} answer
+ * @param {(value: T) => Child} show
+ */
+export function loaded({ value, error }, show) {
+  return h("div.stack", {}, error && h("p.notice.bad", { role: "alert" }, error),
+    value !== undefined ? show(value) : !error && note("Loading…"));
+}
+
+/**
+ * @template T
+ * @param {string} label of the table, for screen readers
+ * @param {T[] | null | undefined} rows
+ * @param {Record<string, (row: T) => Child>} columns by their headings. One that begins with # has numbers.
+ * @param {string} [empty] is shown if there are no rows
+ */
+export function table(label, rows, columns, empty) {
+  if (!rows?.length) return empty && note(empty);
+  const kind = (/** @type {string} */ heading) => heading.startsWith("#") ? ".number" : "";
+  return h("div.scroll", { tabindex: 0, role: "group", "aria-label": label }, h("table", {},
+    h("thead", {}, h("tr", {}, Object.keys(columns).map((heading) =>
+      h(`th${kind(heading)}`, { scope: "col" }, heading.replace(/^#/, ""))))),
+    h("tbody", {}, rows.map((row) => h("tr", {}, Object.entries(columns).map(([heading, cell]) =>
+      h(`td${kind(heading)}`, {}, cell(row))))))));
+}
+
+/**
+ * Shows those of some values that are set.
+ * @param {Record<string, Child>} values by their names
+ */
+export function facts(values) {
+  return h("dl.facts", {}, Object.entries(values).filter(([, value]) => value).map(([name, value]) =>
+    h("div", {}, h("dt", {}, name), h("dd", {}, value))));
+}
+
+/**
+ * Shows the shares of a whole. It is decoration: the numbers stand beside it.
+ * @param {number} whole
+ * @param {...[tone: string, amount: number]} parts
+ */
+export function bar(whole, ...parts) {
+  return h("div.bar", {}, parts.filter(([, amount]) => amount > 0).map(([tone, amount]) =>
+    h(`span.${tone}`, { style: { width: `${100 * amount / whole}%` } })));
+}
+
+/**
+ * @param {string} tone
+ * @param {string} text
+ */
+export function badge(tone, text) {
+  return h(`span.badge.${tone}`, {}, text);
+}
+
+/**
+ * @param {string} label
+ * @param {string} text
+ * @param {string} [kind] its class
+ */
+export function preformatted(label, text, kind = "text") {
+  return h(`pre.${kind}`, { tabindex: 0, role: "group", "aria-label": label }, h("code", {}, text));
+}
+
+/** @param {string} name */
+export function nodeLink(name) {
+  return h("a", { href: href("nodes", name) }, name);
+}
+
+/** @param {string | undefined} ref such as "debian:3" */
+export function imageLink(ref) {
+  return ref && h("a", { href: href("images", ref) }, ref);
+}
+
+/** @param {import("./live.js").Cell} cell */
+export function stateOf(cell) {
+  return h("span.state", {}, symbol(lookOf(cell)), describe(cell));
+}
+
+/** @param {string | undefined} time */
+export function timeOf(time) {
+  return time && h("time", { datetime: time }, dateTime(time));
+}
+
+/** @param {Api.Problem & Partial<Api.OverviewProblem>} p */
+export function problem(p) {
+  const nodes = p.nodes ?? [], total = p.node_count ?? 0;
+  return h(p.severity === "critical" ? "li.problem.bad" : "li.problem.warn", {},
+    h("div", {}, h("strong", {}, p.code), h("div.muted", {}, p.severity, p.since && `, ${age(p.since, cluster.now)}`)),
+    h("div", {}, h("div", {}, p.what), h("div.muted", {}, "Fix: ", p.fix)),
+    total > 0 && h("div.links", {}, nodes.slice(0, total > 3 ? 2 : 3).map(nodeLink),
+      total > 1 && p.select && h("a", { href: selectionHref(p.select) }, `all ${number(total)}`)));
+}
+
+/** Shows the rates of the last minutes: what nodes receive, and in front of it what controllers send. */
+export function rateChart() {
+  const { rates } = cluster, last = rates.length - 1, span = Math.max(60, last);
+  const peak = Math.max(...rates.flatMap((rate) => [rate.nodes, rate.controllers]));
+  const area = (/** @type {"nodes" | "controllers"} */ of) => `M${span - last} 100` +
+    rates.map((rate, i) => `L${span - last + i} ${100 - 98 * rate[of] / (peak || 1)}`).join("") + "V100z";
+  return h("svg.chart", {
+    viewBox: `0 0 ${span} 100`,
+    preserveAspectRatio: "none",
+    role: "img",
+    "aria-label": `Rates of the last ${span} seconds. The highest was ${bytes(peak)}/s.`,
+  }, h("path.busy", { d: area("nodes") }), h("path.warn", { d: area("controllers") }));
+}
+
+/** @param {Api.EventsEvent[] | null} events */
+export function eventTable(events) {
+  return table("Events", events, {
+    Time: (e) => timeOf(e.time),
+    Kind: (e) => e.revision ? h("a", { href: href("history", `${e.revision}`) }, `revision ${e.revision}`) : e.kind,
+    User: (e) => [e.user, e.login && ` (${e.login})`],
+    Nodes: (e) => e.nodes && h("a.clip", { href: selectionHref(e.nodes) }, e.nodes),
+    What: (e) => [e.text, e.kind !== "problem" && e.outcome && `: ${e.outcome}`,
+      e.message && h("div.muted", {}, e.message)],
+  }, "No events.");
+}

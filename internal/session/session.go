@@ -1,0 +1,200 @@
+// Package session logs browsers in without passwords. A user of the API gets a ticket, which one controller exchanges
+// once for the token of a session.
+//
+// Tickets and tokens are signed with a key that all controllers share, and are not stored. So a login needs no quorum,
+// and a session outlasts its controller.
+package session
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// Lifetimes of sessions and of unused tickets.
+const (
+	DefaultLife  = 12 * time.Hour
+	DefaultValid = 10 * time.Minute
+	MaxLife      = 90 * 24 * time.Hour
+)
+
+// A Session is what a browser may do, and for whom. The short keys keep links short.
+type Session struct {
+	ID     string         `json:"i"` // not secret; the same at every controller
+	Role   fleet.UserRole `json:"r"`
+	Author string         `json:"a"`           // for audit records
+	Login  string         `json:"l,omitempty"` // see events.Event
+	User   string         `json:"u,omitempty"` // "" for root on a controller, who cannot be deleted
+	Serial string         `json:"s,omitempty"` // of the certificate with which User asked for the ticket
+	Ends   int64          `json:"e"`           // seconds since 1970
+}
+
+// NewID returns the ID of a new session.
+func NewID() string { return strings.ToLower(rand.Text()[:16]) }
+
+// End returns when s expires.
+func (s Session) End() time.Time { return time.Unix(s.Ends, 0).UTC() }
+
+// Check returns why s is not valid in a state. The error wraps fleet.ErrRevoked.
+func (s Session) Check(state fleet.State) error {
+	u, _ := state.User(s.User)
+	if _, ok := u.Certificate(s.Serial); !ok && s.User != "" {
+		return fmt.Errorf("the access of %s was %w; an admin can restore it with samara user add", s.Author,
+			fleet.ErrRevoked)
+	}
+	return nil
+}
+
+type ticket struct {
+	Session
+	Controller string `json:"c"`
+	Issued     int64  `json:"t"` // microseconds since 1970
+	Expires    int64  `json:"x"` // seconds since 1970
+}
+
+// maxUsed bounds the used tickets that a controller remembers.
+const maxUsed = 100_000
+
+// An Issuer makes and verifies the tickets and tokens of one controller. Its methods are safe for concurrent use.
+type Issuer struct {
+	controller string
+	key        func() ([]byte, error)
+
+	mu    sync.Mutex
+	since time.Time            // earlier tickets are refused, since used does not go back that far
+	used  map[ticket]bool      // tickets that were redeemed here
+	ended map[string]time.Time // sessions whose users have logged out, by ID
+}
+
+// NewIssuer returns the Issuer of a controller that starts now. key returns the cluster's present key.
+func NewIssuer(controller string, key func() ([]byte, error), now time.Time) *Issuer {
+	return &Issuer{controller: controller, key: key, since: now, used: map[ticket]bool{}, ended: map[string]time.Time{}}
+}
+
+// Ticket returns a ticket for s that one controller redeems once, until it expires or that controller restarts.
+func (i *Issuer) Ticket(s Session, controller string, now, expires time.Time) (string, error) {
+	return i.sign("link", ticket{s, controller, now.UnixMicro(), expires.Unix()})
+}
+
+// Redeem uses a ticket up, and returns its session with the token. A refusal wraps fleet.ErrNotTrusted.
+func (i *Issuer) Redeem(text string, now time.Time) (s Session, token string, err error) {
+	var t ticket
+	if err := i.open("link", text, &t); err != nil {
+		return s, "", err
+	}
+	if err := i.checkSession(t.Session, now); err != nil {
+		return s, "", err
+	}
+	if err := i.use(t, now); err != nil {
+		return s, "", err
+	}
+	token, err = i.sign("session", t.Session)
+	return t.Session, token, err
+}
+
+func (i *Issuer) use(t ticket, now time.Time) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	switch {
+	case t.Controller != i.controller:
+		return refuse("this link is for controller " + t.Controller + ", and has reached " + i.controller)
+	case i.used[t]:
+		return refuse("this link was used already")
+	case now.Unix() >= t.Expires:
+		return refuse("this link has expired")
+	case t.Issued < i.since.UnixMicro():
+		return refuse("controller " + i.controller + " has restarted since this link was made")
+	}
+	if len(i.used) >= maxUsed {
+		i.used, i.since = map[ticket]bool{}, now
+	}
+	i.used[t] = true
+	return nil
+}
+
+// Verify returns the session of a token. A refusal wraps fleet.ErrNotTrusted. The caller must also call Session.Check.
+func (i *Issuer) Verify(token string, now time.Time) (s Session, err error) {
+	if token == "" {
+		return s, refuse("you are not logged in")
+	}
+	if err := i.open("session", token, &s); err != nil {
+		return s, err
+	}
+	return s, i.checkSession(s, now)
+}
+
+func (i *Issuer) checkSession(s Session, now time.Time) error {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if _, ended := i.ended[s.ID]; ended {
+		return refuse("you have logged out")
+	}
+	if !now.Before(s.End()) {
+		return refuse("the session has expired")
+	}
+	return nil
+}
+
+// End refuses the tokens and tickets of a session whose user logged out at a time.
+func (i *Issuer) End(id string, at time.Time) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	maps.DeleteFunc(i.ended, func(_ string, ended time.Time) bool { return at.Sub(ended) > MaxLife })
+	i.ended[id] = at
+}
+
+func refuse(why string) error {
+	return fmt.Errorf("%w: %s; samara dashboard prints a new link", fleet.ErrNotTrusted, why)
+}
+
+// macSize is the length of a signature in bytes: half of the hash, the least that RFC 2104 recommends.
+const macSize = sha256.Size / 2
+
+// mac returns the signature of a payload. The purpose keeps a ticket from passing for a token.
+func (i *Issuer) mac(purpose string, payload []byte) ([]byte, error) {
+	key, err := i.key()
+	if err != nil {
+		return nil, fmt.Errorf("key of sessions: %w", err)
+	}
+	h := hmac.New(sha256.New, key)
+	h.Write([]byte(purpose + "\x00"))
+	h.Write(payload)
+	return h.Sum(nil)[:macSize], nil
+}
+
+func (i *Issuer) sign(purpose string, v any) (string, error) {
+	payload, err := json.Marshal(v)
+	if err != nil {
+		return "", fmt.Errorf("encode %s: %w", purpose, err)
+	}
+	mac, err := i.mac(purpose, payload)
+	if err != nil {
+		return "", err
+	}
+	return base64.RawURLEncoding.EncodeToString(append(mac, payload...)), nil
+}
+
+func (i *Issuer) open(purpose, text string, to any) error {
+	invalid := refuse("this " + purpose + " is incomplete, of another cluster, or older than the cluster's keys")
+	b, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || len(b) < macSize {
+		return invalid
+	}
+	mac, err := i.mac(purpose, b[macSize:])
+	if err != nil {
+		return err
+	}
+	if !hmac.Equal(mac, b[:macSize]) || json.Unmarshal(b[macSize:], to) != nil {
+		return invalid
+	}
+	return nil
+}
