@@ -1,0 +1,31 @@
+// Controllers hang and die under open pages. This leaves the cluster without a quorum.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { controllers, logIn, visit } from "./scene.js";
+
+const expected = /Failed to load resource: net::/;
+
+test("the page says that its controller is gone, and goes on from another", async (t) => {
+  const trusting = await logIn(t, [], { expected }), wary = await logIn(t, [], { expected });
+  // So does a browser that has not accepted the other controllers' certificates.
+  await wary.route("**/icon.svg", (route) => route.request().resourceType() === "fetch" ? route.abort() : route.continue());
+  await visit(trusting, "#/nodes/c0002");
+
+  process.kill(controllers[0].pid, "SIGSTOP");
+  await wary.getByRole("alert").getByText("Controller head1 does not answer").waitFor();
+  assert.match(await wary.title(), /stale/);
+  await trusting.getByText("live from head2").waitFor();
+  await trusting.getByRole("heading", { name: "c0002" }).waitFor();
+  process.kill(controllers[0].pid, "SIGCONT");
+  await wary.getByText("live from head1").waitFor();
+
+  process.kill(controllers[0].pid, "SIGKILL");
+  await wary.getByRole("link", { name: "Continue at head3" }).click();
+  await wary.getByText("live from head3").waitFor();
+  await wary.getByRole("region", { name: "Problems" }).getByText("controller-down").waitFor();
+
+  process.kill(controllers[1].pid, "SIGKILL");
+  await trusting.getByText("live from head3").waitFor();
+  await trusting.getByText("no quorum", { exact: true }).waitFor();
+  await trusting.getByRole("cell", { name: "quiet" }).waitFor();
+});

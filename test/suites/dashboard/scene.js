@@ -1,0 +1,86 @@
+// What the scripts share: the controllers that scene_test.go has started, and a browser.
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { after } from "node:test";
+import { promisify } from "node:util";
+import axe from "axe-core";
+import { launch } from "../../lab/browser/launch.js";
+
+export const controllers = JSON.parse(process.env.CONTROLLERS);
+
+/** A wait for one step of the page fails after as long as lab.StallTimeout. */
+const stallTimeout = 40_000;
+
+const browser = await launch();
+after(() => browser.close());
+
+/** Runs samara, by default on the first controller, and returns what it prints. */
+export async function samara(...args) {
+  const target = args.includes("--server") || args.includes("--socket") ? [] : ["--socket", controllers[0].socket];
+  const { stdout } = await promisify(execFile)(process.env.SAMARA, [...target, ...args], { maxBuffer: 1 << 26 });
+  return stdout.trim();
+}
+
+/**
+ * Opens a URL in a browser profile of its own. The test fails if the page logs an error that expected does not match,
+ * or opens an alert.
+ */
+export async function open(t, url, { expected, ...options } = {}) {
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 1440, height: 900 }, ...options });
+  context.setDefaultTimeout(stallTimeout);
+  const page = await context.newPage(), errors = [];
+  page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
+  page.on("pageerror", (error) => errors.push(error.stack));
+  page.on("dialog", (dialog) => errors.push(`alert: ${dialog.message()}`) && dialog.dismiss());
+  t.after(async () => {
+    await context.close();
+    assert.deepEqual(errors.filter((error) => !expected?.test(error)), []);
+  });
+  await page.goto(url);
+  return page;
+}
+
+/** Opens the link that samara dashboard prints, and waits for the cluster. */
+export async function logIn(t, args = [], options = {}) {
+  const page = await open(t, await samara("dashboard", ...args), options);
+  await page.getByRole("application").waitFor();
+  await page.locator(".who .muted").waitFor();
+  return page;
+}
+
+/** Goes to a view, and waits until it has all its answers. */
+export async function visit(page, hash) {
+  await page.evaluate(async (hash) => {
+    location.hash = hash;
+    await new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)));
+  }, hash);
+  await page.getByText("Loading…").first().waitFor({ state: "detached" });
+}
+
+/** Fails if axe finds something serious in the page. */
+export async function checkAccessibility(page) {
+  await page.evaluate(axe.source);
+  const { violations } = await page.evaluate("axe.run({ resultTypes: ['violations'] })");
+  const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
+  assert.deepEqual(serious.map(({ id, nodes }) => `${page.url()} ${id}: ${nodes[0].html} ${nodes[0].failureSummary}`), []);
+}
+
+/** Fails if the page must be scrolled sideways. */
+export async function checkWidth(page) {
+  const over = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
+  assert.ok(over <= 0, `${page.url()} is ${over} pixels too wide for ${page.viewportSize().width}`);
+}
+
+/** Returns the URLs of all views, by name. */
+export async function views() {
+  const [{ revision }] = JSON.parse(await samara("history", "node/c0002", "-o", "json"));
+  return {
+    cluster: "#/",
+    selection: "#/?select=@r0",
+    node: "#/nodes/c0002",
+    images: "#/images",
+    rollouts: "#/rollouts",
+    controllers: "#/controllers",
+    history: `#/history/${revision}`,
+  };
+}
