@@ -182,6 +182,12 @@ bench-storm: build ## switch 2,000 simulated nodes on at once, with admission co
 	go build -o bin/bench-storm ./test/bench/storm
 	$(SUDO) bin/bench-storm -samara bin/samara -out $(OUT)
 
+.PHONY: bench-dashboard
+bench-dashboard: build node-modules ## open the dashboard of 5,000 simulated nodes, into out/bench-dashboard.json
+	./test/prepare test
+	go build -o bin/bench-dashboard ./test/bench/dashboard
+	$(SUDO) bin/bench-dashboard -samara bin/samara -out $(OUT)
+
 .PHONY: bench-swarm
 bench-swarm: build ## give an image to up to 64 nodes behind limited links, by Samara, by stock BitTorrent, by HTTP
 	./test/prepare test
