@@ -43,6 +43,9 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	if len(args) == 0 {
 		return errUsage
 	}
+	if len(args) == 2 && args[0] == "forward" { // see demo.expose
+		return forward(ctx, args[1])
+	}
 	flags := flag.NewFlagSet("demo", flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	binary := flags.String("samara", "bin/quick/samara", "")

@@ -99,6 +99,7 @@ func (d *demo) printNextSteps() {
 	d.print(`
 Try next, as root:
   export SAMARA_SOCKET=%s
+  %[2]s dashboard
   %[2]s status
   %[2]s controller list
   %[2]s node list

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -143,6 +144,9 @@ func (d *demo) prepare(ctx context.Context) (err error) {
 	if err := d.form(ctx); err != nil {
 		return err
 	}
+	if err := d.printLink(ctx); err != nil {
+		return err
+	}
 
 	d.step("An image")
 	d.print("$ samara image import %s %s", tar, imageName)
@@ -178,6 +182,9 @@ func (d *demo) form(ctx context.Context) (err error) {
 			err = c.Join(ctx, d.controller)
 		}
 		if err != nil {
+			return err
+		}
+		if err := d.expose(c); err != nil {
 			return err
 		}
 		if err := d.serve(ctx, c); err != nil {
@@ -273,11 +280,7 @@ func (d *demo) bootThroughKill(ctx context.Context, g guest) error {
 	if err != nil {
 		return err
 	}
-	for _, c := range d.cluster.Controllers {
-		if c != leader {
-			d.controller = c
-		}
-	}
+	d.controller = d.other(leader)
 	d.step("While %s loads its image, %s, which leads, will be killed", g.Name, leader.Host.ID)
 	if err := d.boot(ctx, g, func(ctx context.Context, vm *lab.VM) error { return d.kill(ctx, vm, leader) }); err != nil {
 		return err
@@ -291,6 +294,12 @@ func (d *demo) bootThroughKill(ctx context.Context, g guest) error {
 		return err
 	}
 	return d.cluster.WaitWhole(ctx)
+}
+
+// other returns a controller that is not c.
+func (d *demo) other(c *lab.Controller) *lab.Controller {
+	all := d.cluster.Controllers
+	return all[slices.IndexFunc(all, func(one *lab.Controller) bool { return one != c })]
 }
 
 // kill waits until a machine has half of its image, and kills a controller there.
