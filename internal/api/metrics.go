@@ -17,8 +17,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/common/expfmt"
 	"golang.org/x/net/netutil"
+	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/problem"
 )
 
@@ -36,34 +38,53 @@ const (
 // A metricsText has metrics in Prometheus' text format.
 type metricsText []byte
 
-// A metricsCache has the latest metrics. Its zero value is ready.
+// A metricsCache has the latest answers to Prometheus. Its zero value is ready.
 type metricsCache struct {
-	mu   sync.Mutex
-	text metricsText
-	at   time.Time
+	cluster answerCache[metricsText]
+	nodes   answerCache[metricsText]
+	targets answerCache[[]TargetGroup]
+}
+
+// An answerCache computes one answer at a time, and keeps the last one for metricsFresh. Its zero value is ready.
+type answerCache[T any] struct {
+	mu     sync.Mutex
+	key    string
+	answer T
+	until  time.Time
+}
+
+// get returns the answer to the question that key stands for. Callers must not change it.
+func (c *answerCache[T]) get(key string, now func() time.Time, compute func() (T, error)) (T, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.key == key && now().Before(c.until) {
+		return c.answer, nil
+	}
+	answer, err := compute()
+	if err == nil {
+		c.key, c.answer, c.until = key, answer, now().Add(metricsFresh)
+	}
+	return answer, err
 }
 
 func (s *Server) metrics(ctx context.Context, _ *Request, _ None) (metricsText, error) {
-	s.gauge.mu.Lock() // concurrent requests share one collection
-	defer s.gauge.mu.Unlock()
-	if s.gauge.text != nil && s.Now().Sub(s.gauge.at) < metricsFresh {
-		return s.gauge.text, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, metricsTime)
-	defer cancel()
-	text, err := s.expose(ctx)
-	if err == nil {
-		s.gauge.text, s.gauge.at = text, s.Now()
-	}
-	return text, err
+	return s.gauge.cluster.get("", s.Now, func() (metricsText, error) {
+		ctx, cancel := context.WithTimeout(ctx, metricsTime)
+		defer cancel()
+		return s.expose(ctx)
+	})
 }
 
-// expose collects all metrics once.
+// expose collects the metrics of MetricsPath once.
 func (s *Server) expose(ctx context.Context) (metricsText, error) {
+	process := collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})
+	return gather(collectors.NewGoCollector(), process, collector{s, ctx})
+}
+
+// gather returns what collectors collect.
+func gather(all ...prometheus.Collector) (metricsText, error) {
 	registry := prometheus.NewRegistry()
-	for _, c := range []prometheus.Collector{
-		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collector{s, ctx},
-	} {
+	for _, c := range all {
 		if err := registry.Register(c); err != nil {
 			return nil, fmt.Errorf("metrics: %w", err)
 		}
@@ -81,8 +102,8 @@ func (s *Server) expose(ctx context.Context) (metricsText, error) {
 	return b.Bytes(), nil
 }
 
-// ServeMetrics serves the metrics on l without TLS and authentication, until ctx ends, and closes l. They hold no secret. The
-// error is nil if ctx ended.
+// ServeMetrics serves the metrics and the service discovery on l without TLS and authentication, until ctx ends, and
+// closes l. They hold no secret. The error is nil if ctx ended.
 func (s *Server) ServeMetrics(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+MetricsPath, func(w http.ResponseWriter, r *http.Request) {
@@ -94,6 +115,9 @@ func (s *Server) ServeMetrics(ctx context.Context, l net.Listener) error {
 		}
 		_ = writeAnswer(w, text) // the scraper may have disconnected
 	})
+	limiter := rate.NewLimiter(publicNodeRate, maxScrapers)
+	mux.Handle("GET "+getNodeMetrics.pattern, publicRoute(s, limiter, s.nodeMetrics))
+	mux.Handle("GET "+listTargets.pattern, publicRoute(s, limiter, s.targets))
 	srv := &http.Server{
 		Handler: mux, ReadHeaderTimeout: headerTimeout, ReadTimeout: headerTimeout, WriteTimeout: metricsTime + headerTimeout,
 		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes, BaseContext: func(net.Listener) context.Context { return ctx },
@@ -139,6 +163,7 @@ func (s collector) Collect(ch chan<- prometheus.Metric) {
 	s.collectController(out, state, st)
 	collectProblems(out, st)
 	collectBoot(out, st)
+	s.collectPhases(out, state)
 	out.gauge("samara_raft_voters", "Controllers that have a vote.", float64(st.Voters))
 	for _, c := range st.Controllers {
 		out.gauge("samara_controller_alive", "Whether this controller hears of that one.", boolValue(c.Alive), "controller", c.ID)
@@ -154,7 +179,12 @@ func (s collector) collectController(out metricWriter, state fleet.State, st Sta
 	out.gauge("samara_raft_leader", "Whether this controller leads.", boolValue(st.ID != "" && st.Leader == st.ID))
 	out.gauge("samara_raft_quorum", "Whether changes can be committed.", boolValue(st.Quorum))
 	out.gauge("samara_raft_revision", "Revision of the state that this controller has applied.", float64(state.Revision()))
-	counts := map[string]int{StateUnseen: 0, StateFailing: 0, StateQuarantined: 0, StateStuck: 0, StateSilent: 0, StateReady: 0}
+	counts := map[string]int{
+		StateUnseen: 0, StateFailing: 0, StateQuarantined: 0, StateStuck: 0, StateSilent: 0, StateExternal: 0,
+	}
+	for _, p := range fleet.Phases() {
+		counts[string(p)] = 0
+	}
 	maps.Copy(counts, st.Nodes)
 	for name, n := range counts {
 		out.gauge("samara_nodes", "Nodes by state.", float64(n), "state", name)
@@ -218,6 +248,31 @@ func collectBoot(out metricWriter, st Status) {
 	out.gauge("samara_boot_waiting_machines", "Machines in the queue for boot files.", float64(b.Waiting))
 	out.gauge("samara_boot_cached_files", "Kernels and initramfs in memory.", float64(b.CachedFiles))
 	out.gauge("samara_boot_cached_bytes", "Bytes of those.", float64(b.CachedBytes))
+}
+
+// collectPhases collects how long the latest boots of all nodes took.
+func (s collector) collectPhases(out metricWriter, state fleet.State) {
+	latest := s.Journal.Latest()
+	boots := func(yield func(fleet.Boot) bool) {
+		for name, b := range latest {
+			if _, exists := state.Node(name); exists && !yield(b) {
+				return
+			}
+		}
+	}
+	for _, p := range nodestate.PhaseTimes(boots) {
+		phase := string(p.Phase)
+		out.gauge("samara_boot_phase_nodes", "Nodes whose latest boot was measured in a phase.",
+			float64(p.Count), "phase", phase)
+		for percentile, took := range map[string]time.Duration{"50": p.P50, "90": p.P90, "99": p.P99, "100": p.Max} {
+			out.gauge("samara_boot_phase_seconds", "Time that they took to reach it from the phase before.",
+				took.Seconds(), "phase", phase, "percentile", percentile)
+		}
+		for _, o := range p.Outliers {
+			out.gauge("samara_boot_phase_outlier_seconds", "Time of a node that took far longer than the others.",
+				o.Took.Seconds(), "phase", phase, "node", o.Node)
+		}
+	}
 }
 
 // collectSwarms collects the image versions that nodes boot, or that controllers have sent to any.

@@ -45,13 +45,29 @@ func scrape(t *testing.T, resp *http.Response) string {
 	return string(b)
 }
 
-func TestMetricsAreAsDocumented(t *testing.T) {
+// allMetrics returns what a viewer scrapes, with a series in every family.
+func allMetrics(t *testing.T) string {
+	t.Helper()
 	rig := busy(t)
+	for i, took := range []time.Duration{2, 3, 4, 60, 600} {
+		name, now := fmt.Sprint("b", i), time.Now()
+		rig.latest[name] = fleet.Boot{Node: name, LastSeen: now, Phases: []fleet.PhaseEvent{
+			{Phase: fleet.PhaseAgent, At: now.Add(-took * time.Second)}, {Phase: fleet.PhaseReady, At: now},
+		}}
+		if name != "b4" { // which was deleted
+			propose(t, rig.memory, fleet.Put(fleet.Node{Name: name}))
+		}
+	}
 	r1 := fleet.Rollout{Name: "r1", Waves: [][]string{{"n1"}}, Timeout: time.Hour}
 	r1.Image = fleet.ImageRef{Name: "debian", Version: 1}
 	propose(t, rig.memory, fleet.StartRollout{Rollout: r1})
-	c := rig.remote(t, identity.Subject{Role: identity.RoleAdmin, Name: "prometheus"})
-	text := scrape(t, plain(t, c, http.MethodGet, MetricsPath, ""))
+	c := rig.remote(t, identity.Subject{Role: identity.RoleViewer, Name: "prometheus"})
+	return scrape(t, plain(t, c, http.MethodGet, MetricsPath, "")) +
+		scrape(t, plain(t, c, http.MethodGet, getNodeMetrics.pattern, ""))
+}
+
+func TestMetricsAreAsDocumented(t *testing.T) {
+	text := allMetrics(t)
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(strings.NewReader(text))
 	if err != nil {
@@ -89,7 +105,11 @@ func TestMetricsAreAsDocumented(t *testing.T) {
 		`samara_swarm_peer_bans{address="10.1.0.11",node="n1"} 2`, `samara_swarm_rack_nodes{image="debian:1",rack="r\"1\\\n"} 3`,
 		`samara_rollouts{state="running"} 1`, `samara_rollout_state{rollout="r1",state="paused"} 0`,
 		`samara_rollout_nodes{outcome="unseen",rollout="r1"} 1`, `samara_rollout_waves{rollout="r1"} 1`,
-		`samara_raft_leader 1`, `samara_nodes{state="unseen"} 1`,
+		`samara_raft_leader 1`, `samara_nodes{state="unseen"} 1`, `samara_nodes{state="kernel"} 0`,
+		`samara_rollout_blocked{rollout="r1"} 0`, `samara_boot_phase_nodes{phase="ready"} 4`,
+		`samara_boot_phase_seconds{percentile="50",phase="total"} 3`,
+		`samara_boot_phase_seconds{percentile="100",phase="ready"} 60`,
+		`samara_boot_phase_outlier_seconds{node="b3",phase="ready"} 60`,
 	} {
 		if !strings.Contains(text, line+"\n") {
 			t.Errorf("want the line %s", line)
@@ -115,6 +135,20 @@ func documented(t *testing.T) []string {
 	}
 	slices.Sort(all)
 	return all
+}
+
+func TestRolloutIsBlockedOnceItsCanaryIsMissed(t *testing.T) {
+	rig := newRig(t)
+	propose(t, rig.memory, fleet.Put(fleet.Node{Name: "n2"}))
+	r1 := fleet.Rollout{Name: "r1", Waves: [][]string{{"n1"}, {"n2"}}, Timeout: time.Hour}
+	r1.Image = fleet.ImageRef{Name: "debian", Version: 1}
+	for want, c := range []fleet.Command{fleet.StartRollout{Rollout: r1}, fleet.StepRollout{Name: "r1", Begin: 1}} {
+		propose(t, rig.memory, c)
+		text, err := rig.server.expose(t.Context())
+		if line := fmt.Sprintln(`samara_rollout_blocked{rollout="r1"}`, want); !bytes.Contains(text, []byte(line)) {
+			t.Errorf("after %s: %v; want the line %s", c.Kind(), err, line)
+		}
+	}
 }
 
 func TestSeriesAreBounded(t *testing.T) {

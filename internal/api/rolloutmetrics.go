@@ -30,6 +30,8 @@ func (s collector) collectRollouts(out metricWriter, state fleet.State) {
 		}
 		out.gauge("samara_rollout_wave", "Waves of a rollout that have begun.", float64(v.Wave()), "rollout", v.Name)
 		out.gauge("samara_rollout_waves", "Waves of a rollout.", float64(len(v.Waves)), "rollout", v.Name)
+		out.gauge("samara_rollout_blocked", "Whether a running rollout waits because none of its canaries runs.",
+			boolValue(v.Blocked != "" && v.Wave() > 0), "rollout", v.Name)
 		for outcome, n := range v.Outcomes() {
 			out.gauge("samara_rollout_nodes", "Nodes of a rollout by outcome.", float64(n),
 				"rollout", v.Name, "outcome", outcome)

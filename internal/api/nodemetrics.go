@@ -1,0 +1,228 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/patch"
+)
+
+// The query parameters of listTargets, beside selectParam.
+const (
+	portParam    = "port"
+	networkParam = "network"
+	bmcParam     = "bmc" // "1"
+)
+
+const nodeExporterPort = 9100
+
+// What Prometheus asks about single nodes. Both routes answer without a leader, and ServeMetrics has them too.
+var (
+	getNodeMetrics = Endpoint[None, metricsText]{method: http.MethodGet, pattern: MetricsPath + "/nodes", allow: viewers,
+		doc: "One series for Prometheus for each node, or for the selected ones.", query: []string{selectParam}}
+	listTargets = Endpoint[None, []TargetGroup]{method: http.MethodGet, pattern: "/v1/prometheus/targets", allow: viewers,
+		doc:   "The exporters of all nodes, or of the selected ones, for Prometheus' HTTP service discovery.",
+		query: []string{selectParam, portParam, networkParam, bmcParam}}
+)
+
+// A TargetGroup is one node in the format of https://prometheus.io/docs/prometheus/latest/http_sd/.
+type TargetGroup struct {
+	Targets []string          `json:"targets"`
+	Labels  map[string]string `json:"labels"`
+}
+
+func questionKey(state fleet.State, query url.Values) string {
+	return formatRevision(state.Revision()) + "?" + query.Encode()
+}
+
+// nodeMetrics answers getNodeMetrics.
+func (s *Server) nodeMetrics(state fleet.State, query url.Values) (metricsText, error) {
+	return s.gauge.nodes.get(questionKey(state, query), s.Now, func() (metricsText, error) {
+		views, err := s.monitoredNodes(state, query)
+		if err != nil {
+			return nil, err
+		}
+		return gather(nodeCollector(views))
+	})
+}
+
+// A nodeCollector collects one series for each of its nodes.
+type nodeCollector []NodeView
+
+// Describe implements prometheus.Collector.
+func (nodeCollector) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (views nodeCollector) Collect(ch chan<- prometheus.Metric) {
+	for _, v := range views {
+		metricWriter{ch}.gauge("samara_node_info", "A node with its state and its images; always 1.", 1,
+			"node", v.Name, "rack", v.Rack, "state", v.State, "running", v.Running.String(), "next", v.Next.String())
+	}
+}
+
+// targets answers listTargets. It leaves out the nodes that lack the address.
+func (s *Server) targets(state fleet.State, query url.Values) ([]TargetGroup, error) {
+	return s.gauge.targets.get(questionKey(state, query), s.Now, func() ([]TargetGroup, error) {
+		addressOf, err := exporterAddress(state, query)
+		if err != nil {
+			return nil, err
+		}
+		port, err := exporterPort(query)
+		if err != nil {
+			return nil, err
+		}
+		views, err := s.monitoredNodes(state, query)
+		groups := make([]TargetGroup, 0, len(views))
+		for _, v := range views {
+			if address := addressOf(v.Node); address.IsValid() {
+				groups = append(groups, targetGroup(state, v, address, port))
+			}
+		}
+		return groups, err
+	})
+}
+
+// targetGroup returns the target of a node; with port 0 that is the bare address.
+func targetGroup(state fleet.State, v NodeView, address netip.Addr, port uint16) TargetGroup {
+	target := netip.AddrPortFrom(address, port).String()
+	if port == 0 {
+		target = strings.TrimSuffix(target, ":0") // an IPv6 address keeps its brackets, as in a URL
+	}
+	return TargetGroup{[]string{target}, map[string]string{
+		"__meta_samara_node":  v.Name,
+		"__meta_samara_rack":  v.Rack,
+		"__meta_samara_group": v.Group,
+		// As in Prometheus' own lists, so that .*,gpu,.* matches in any position.
+		"__meta_samara_profiles": "," + strings.Join(state.ProfileOrder(v.Profiles), ",") + ",",
+		"__meta_samara_state":    v.State,
+		"__meta_samara_running":  v.Running.String(),
+		"__meta_samara_next":     v.Next.String(),
+	}}
+}
+
+// exporterPort returns the port that a query asks for. By default that is node_exporter's, and 0 for BMCs.
+func exporterPort(query url.Values) (uint16, error) {
+	switch {
+	case query.Has(portParam):
+	case query.Has(bmcParam):
+		return 0, nil
+	default:
+		return nodeExporterPort, nil
+	}
+	port, err := strconv.ParseUint(query.Get(portParam), 10, 16)
+	if err != nil || port == 0 {
+		return 0, fmt.Errorf("%w %s=%.40q: want the TCP port of the exporter, such as port=9100",
+			fleet.ErrInvalid, portParam, query.Get(portParam))
+	}
+	return uint16(port), nil
+}
+
+// exporterAddress returns a function for the address of a resolved node that a query asks for, or the zero address.
+func exporterAddress(state fleet.State, query url.Values) (func(fleet.Node) netip.Addr, error) {
+	switch {
+	case query.Has(bmcParam) && (query.Get(bmcParam) != "1" || query.Has(networkParam)):
+		return nil, fmt.Errorf("%w %s=%.40q: want 1, and no %s beside it",
+			fleet.ErrInvalid, bmcParam, query.Get(bmcParam), networkParam)
+	case query.Has(bmcParam):
+		return func(n fleet.Node) netip.Addr { return n.BMC.Address }, nil
+	case !query.Has(networkParam):
+		return func(n fleet.Node) netip.Addr {
+			i, _ := state.Primary(n.Settings)
+			return cmp.Or(i.IP, i.IP6)
+		}, nil
+	}
+	network, ok := state.Network(query.Get(networkParam))
+	if !ok {
+		return nil, fmt.Errorf("network %.40q: %w; samara network list shows the networks",
+			query.Get(networkParam), fleet.ErrNotFound)
+	}
+	return func(n fleet.Node) netip.Addr {
+		primary, _ := state.Primary(n.Settings)
+		for _, i := range append([]fleet.Interface{primary}, n.Interfaces...) {
+			if network.Subnet.Contains(i.IP) {
+				return i.IP
+			}
+		}
+		return netip.Addr{}
+	}, nil
+}
+
+// monitoredNodes returns resolved views of the nodes that a query selects, or of all. A selection may have no nodes,
+// or name some that were deleted: after an error Prometheus would go on with its last list.
+func (s *Server) monitoredNodes(state fleet.State, query url.Values) ([]NodeView, error) {
+	switch {
+	case !query.Has(selectParam):
+		return s.viewAllNodes(state), nil
+	case query.Get(selectParam) == "":
+		return nil, nil
+	}
+	names, err := patch.MatchNodes(state, s.observer(state), query.Get(selectParam))
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(s.viewAllNodes(state), func(v NodeView) bool {
+		_, selected := slices.BinarySearch(names, v.Name)
+		return !selected
+	}), nil
+}
+
+// viewerRoute returns the handler of the API for a question about nodes.
+func viewerRoute[T any](h func(fleet.State, url.Values) (T, error)) func(context.Context, *Request, None) (T, error) {
+	return func(_ context.Context, r *Request, _ None) (T, error) { return h(r.State, r.URL.Query()) }
+}
+
+// publicNodeRate is how many questions about nodes ServeMetrics answers in a second. Each new one visits all nodes.
+const publicNodeRate = 2
+
+// publicRoute returns the handler of ServeMetrics for a question about nodes.
+func publicRoute[T any](s *Server, limiter *rate.Limiter, h func(fleet.State, url.Values) (T, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var answer T
+		err := checkPublic(r.URL.Query())
+		if err == nil {
+			err = limiter.Wait(r.Context())
+		}
+		if err == nil {
+			answer, err = h(s.Store.State(), r.URL.Query())
+		}
+		if err == nil {
+			err = writeAnswer(w, answer)
+		}
+		if err != nil {
+			s.writeError(w, r, route{allow: anyone}, err)
+		}
+	}
+}
+
+// conditionField matches the field of a condition in a selection.
+var conditionField = regexp.MustCompile(`&([^&!=]*)`)
+
+// checkPublic refuses what needs a certificate: the addresses of BMCs, and conditions on fields that the answer does
+// not show. Such a condition would confirm a guess at a tag, an asset key or a MAC address.
+func checkPublic(query url.Values) error {
+	const advice = "needs a certificate; ask the control port, with one from samara user add"
+	if query.Has(bmcParam) {
+		return fmt.Errorf("%w: %s=1 %s", fleet.ErrForbidden, bmcParam, advice)
+	}
+	shown := []string{"profile", "rack", "group", "state", "running", "next"}
+	for _, m := range conditionField.FindAllStringSubmatch(query.Get(selectParam), -1) {
+		if !slices.Contains(shown, m[1]) {
+			return fmt.Errorf("%w: a condition on %.40q %s; or use one on %s",
+				fleet.ErrForbidden, m[1], advice, strings.Join(shown, ", "))
+		}
+	}
+	return nil
+}
