@@ -19,6 +19,9 @@ contents:
   - {src: packaging/sysusers.conf, dst: /usr/lib/sysusers.d/samara.conf, file_info: {mode: 0644}}
   - {src: packaging/sysctl.conf, dst: /usr/lib/sysctl.d/30-samara.conf, file_info: {mode: 0644}}
   - {src: packaging/firewalld.xml, dst: /usr/lib/firewalld/services/samara.xml, file_info: {mode: 0644}}
+  - {dst: /usr/share/samara, type: dir}
+  - {src: packaging/prometheus-alerts.yml, dst: /usr/share/samara/prometheus-alerts.yml, file_info: {mode: 0644}}
+  - {src: packaging/grafana-dashboard.json, dst: /usr/share/samara/grafana-dashboard.json, file_info: {mode: 0644}}
   - {src: "${BUILD}/man", dst: /usr/share/man/man1, type: tree, expand: true}
   - {src: "${BUILD}/bash", dst: /usr/share/bash-completion/completions/samara, expand: true}
   - {src: "${BUILD}/fish", dst: /usr/share/fish/vendor_completions.d/samara.fish, expand: true}

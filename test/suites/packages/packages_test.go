@@ -115,6 +115,7 @@ func TestPackagesInstallUpgradeAndLeave(t *testing.T) {
 		inside("systemd-analyze", "security", "--offline=true", "--threshold=40", "samara.service")
 		inside("samara", "--version")
 		inside("ls", "/usr/lib/firewalld/services/samara.xml")
+		inside("ls", "/usr/share/samara/prometheus-alerts.yml", "/usr/share/samara/grafana-dashboard.json")
 		inside("ls", "/etc/samara", "/usr/share/man/man1/samara.1.gz", "/usr/share/bash-completion/completions/samara")
 		inside("getent", "passwd", "samara")
 		if out, err := exec.Command("chroot", root, "systemctl", "is-enabled", "samara").Output(); err == nil {
