@@ -38,8 +38,8 @@ packages run it as the service samara, with the flags in /etc/samara/serve.env.
 It needs root, or CAP_NET_BIND_SERVICE and CAP_NET_RAW, for DHCP and TFTP. Logs
 are written to standard error. Metrics are served on the control port to
 viewers; --metrics also serves them without authentication or encryption. They
-contain no secrets. The dashboard is served over HTTPS on port 7604, to browsers
-that "samara dashboard" has logged in.`,
+contain no secrets, but the names and addresses of nodes. The dashboard is served
+over HTTPS on port 7604, to browsers that "samara dashboard" has logged in.`,
 		Example: `  samara serve
   samara serve --interface eth1 --log-level debug
   samara serve --metrics 10.1.0.1:7605`,

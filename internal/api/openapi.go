@@ -228,6 +228,9 @@ func queryParameter(name string) parameter {
 		subjectParam:     text("only the silences of this subject, such as a controller"),
 		codeParam:        text("only problems with this code, and all of them"),
 		silencedParam:    flag("the problems that silences hide, instead of the others"),
+		portParam:        number("the TCP port of the exporter; default: 9100, and none with bmc"),
+		networkParam:     text("the address of each node in this network, instead of its own"),
+		bmcParam:         flag("the address of each node's BMC, instead of its own"),
 		preferParam:      text("blake3 or sha256, the default; the cluster's settings may require sha256"),
 	}[name]
 	p.Name, p.In = name, "query"

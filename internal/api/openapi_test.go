@@ -208,6 +208,8 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 	type visit = struct{ path, body string }
 	return map[string]visit{
 		"GET " + MetricsPath:                  {MetricsPath, ""},
+		"GET /metrics/nodes":                  {"/metrics/nodes", ""},
+		"GET /v1/prometheus/targets":          {"/v1/prometheus/targets", ""},
 		"GET /v1/status":                      {"/v1/status", ""},
 		"GET /v1/problems":                    {"/v1/problems", ""},
 		"GET /v1/silences":                    {"/v1/silences", ""},

@@ -23,6 +23,8 @@ import (
 // whoMay is the table of permissions, written down a second time: a change of one must be a change of both.
 var whoMay = map[string]string{
 	"GET " + MetricsPath:                  "viewers",
+	"GET /metrics/nodes":                  "viewers",
+	"GET /v1/prometheus/targets":          "viewers",
 	"GET /v1/events":                      "viewers",
 	"GET /v1/peer/events":                 "controllers",
 	"GET /v1/problems":                    "viewers",
@@ -210,7 +212,7 @@ func visit(t *testing.T, c *Client, route string) int {
 	if rev, err := strconv.Atoi(resp.Header.Get(RevisionHeader)); err != nil || rev < 3 {
 		t.Errorf("%s: %s %q, want a number from 3", route, RevisionHeader, resp.Header.Get(RevisionHeader))
 	}
-	if told := (route == "GET "+MetricsPath || route == "POST "+CheckOverlays.pattern) && resp.StatusCode == http.StatusOK; !told && (!json.Valid(body) || resp.Header.Get("Content-Type") != jsonType) {
+	if told := (strings.HasPrefix(route, "GET "+MetricsPath) || route == "POST "+CheckOverlays.pattern) && resp.StatusCode == http.StatusOK; !told && (!json.Valid(body) || resp.Header.Get("Content-Type") != jsonType) {
 		t.Errorf("%s: %d %s %q, want JSON", route, resp.StatusCode, resp.Header.Get("Content-Type"), body)
 	}
 	return resp.StatusCode

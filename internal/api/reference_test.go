@@ -71,12 +71,8 @@ func TestRecordHasRoutes(t *testing.T) {
 }
 
 func TestRecordHasMetrics(t *testing.T) {
-	text, err := busy(t).server.expose(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
 	parser := expfmt.NewTextParser(model.UTF8Validation)
-	families, err := parser.TextToMetricFamilies(strings.NewReader(string(text)))
+	families, err := parser.TextToMetricFamilies(strings.NewReader(allMetrics(t)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -328,6 +328,8 @@ func (s *Server) routes() []route {
 		on(listEvents, s.listEvents),
 		on(peerEvents, s.sendEvents),
 		on(getMetrics, s.metrics),
+		on(getNodeMetrics, viewerRoute(s.nodeMetrics)),
+		on(listTargets, viewerRoute(s.targets)),
 		registered(s, GetBackup),
 		on(listControllers, s.listControllers),
 		registered(s, AddToken),
