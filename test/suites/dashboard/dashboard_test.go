@@ -16,5 +16,6 @@ func TestAnAdministratorUsesTheDashboard(t *testing.T) {
 	s := newScene(t, 3)
 	nodes := s.boot(t, crowd.Config{Nodes: 80, Pace: 2 * time.Second}, markup)
 	check(t, nodes.WaitUp(t.Context()))
+	s.openTunnel(t)
 	s.browse(t, []string{"MARKUP=" + markup}, "modules.test.js", "use.test.js", "failover.test.js")
 }

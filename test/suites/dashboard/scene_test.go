@@ -30,7 +30,7 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// A scene is a cluster with two versions of the image rocky.
+// A scene is a cluster, and a network from which a browser reaches it.
 type scene struct {
 	*lab.Cluster
 	network *lab.Network
@@ -56,13 +56,7 @@ func newScene(t *testing.T, controllers int) *scene {
 	cluster, err := network.AddCluster(controllers, lab.Binary(t), dir)
 	check(t, err)
 	check(t, cluster.Form(t.Context(), "lab", ""))
-	s := &scene{cluster, network, dir}
-	for seed := range uint64(2) {
-		tar := filepath.Join(dir, "rootfs.tar")
-		check(t, swarmlab.WriteRootfs(tar, 16<<20, seed))
-		s.samara(t, "image", "import", tar, "rocky", "--stage")
-	}
-	return s
+	return &scene{cluster, network, dir}
 }
 
 func (s *scene) samara(t *testing.T, args ...string) string {
@@ -78,9 +72,15 @@ const (
 	failingNode  = "c0002"
 )
 
-// boot switches simulated nodes on. The failing node has text in its reason, its comment and its console.
+// boot imports two versions of the image rocky, and switches simulated nodes on.
+// The failing node has text in its reason, its comment and its console.
 func (s *scene) boot(t *testing.T, config crowd.Config, text string) *crowd.Crowd {
 	t.Helper()
+	for seed := range uint64(2) {
+		tar := filepath.Join(s.dir, "rootfs.tar")
+		check(t, swarmlab.WriteRootfs(tar, 16<<20, seed))
+		s.samara(t, "image", "import", tar, "rocky", "--stage")
+	}
 	config.Image = "rocky"
 	config.Failure = func(node int, _ fleet.ImageRef) (fleet.Phase, string) {
 		if node%1000 != failingIndex {

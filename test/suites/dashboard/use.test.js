@@ -35,6 +35,12 @@ test("a link logs one browser in, once, and the page loads nothing from elsewher
   await checkAccessibility(second);
 });
 
+test("a link works through ssh -L", async (t) => {
+  const page = await logIn(t, ["--at", "localhost:7604"]);
+  await page.getByText("live from head1").waitFor();
+  assert.equal(page.url(), "https://localhost:7604/#/");
+});
+
 test("an administrator finds the failing node and reads its reason, all as text", async (t) => {
   const page = await logIn(t);
   await page.getByRole("region", { name: "Problems" }).getByText(`mount /scratch: ${markup}`).waitFor();

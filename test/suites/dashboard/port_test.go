@@ -1,0 +1,47 @@
+//go:build system
+
+package dashboard_test
+
+import (
+	"net/netip"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/internal/dashboard"
+)
+
+func TestSiteChoosesPortAndCertificate(t *testing.T) {
+	s := newScene(t, 1)
+	c := s.Controllers[0]
+	if blocks, err := c.RunPage("dashboard.md", t.Logf); err != nil || blocks != 3 {
+		t.Fatalf("docs/dashboard.md has %d blocks of commands, want 3: %v", blocks, err)
+	}
+
+	certificate, key := filepath.Join(s.dir, "dashboard.crt"), filepath.Join(s.dir, "dashboard.key")
+	_, err := c.Host.Output(t.Context(), "openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/O=site",
+		"-addext", "subjectAltName=DNS:head1.example.org", "-out", certificate, "-keyout", key)
+	check(t, err)
+	c.Flags = strings.Fields(strings.ReplaceAll(example(t, "--dashboard "), "/etc/samara", s.dir))
+	check(t, c.Restart(t.Context()))
+	link := strings.TrimSpace(s.samara(t, "dashboard"))
+	got, err := s.network.Output(t.Context(), "curl", "--fail", "--silent", "--noproxy", "*", "--cacert", certificate,
+		"--resolve", "head1.example.org:443:"+c.Host.Address.String(), "--write-out", "HTTP/%{http_version}", link)
+	if err != nil || !strings.Contains(got, "<title>Samara") || !strings.HasSuffix(got, "HTTP/2") {
+		t.Errorf("curl %s: got %q, %v, want the page over HTTP/2", link, got, err)
+	}
+
+	// An upgrade must not stop a controller on whose machine another program has the port.
+	other, err := c.Host.Listen(netip.AddrPortFrom(c.Host.Address, dashboard.DefaultPort))
+	check(t, err)
+	defer other.Close()
+	for _, c.Flags = range [][]string{nil, {"--dashboard", "off"}} {
+		check(t, c.Restart(t.Context()))
+		if _, err := c.Run(t.Context(), "dashboard"); err == nil || !strings.Contains(err.Error(), "its log says why") {
+			t.Errorf("samara dashboard after serve %v: got %v, want that there is none", c.Flags, err)
+		}
+	}
+	if says, err := c.LogSays("serving no dashboard", "address already in use"); !says {
+		t.Errorf("%s does not say that the port is in use: %v", c.Log, err)
+	}
+}
