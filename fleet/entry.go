@@ -81,6 +81,8 @@ var kinds = map[string]commandKind{
 	"wipe.order":         {6, func() Command { return new(OrderWipe) }},
 	"wipe.cancel":        {6, func() Command { return new(CancelWipe) }},
 	"wipe.finish":        {6, func() Command { return new(FinishWipe) }},
+	"webhook.set":        {7, func() Command { return new(SetWebhook) }},
+	"webhook.delete":     {7, func() Command { return new(DeleteWebhook) }},
 }
 
 // Limits on an entry.

@@ -41,6 +41,7 @@ type Operation struct {
 
 	// An image also has the actions prefetch and "end prefetch", with a name such as "debian:5 on n[1-4]".
 	// A problem is a kind, too, with the actions silence and unsilence.
+	// So is a webhook, with add, set and delete.
 	// A node also has the actions "order wipe of", "cancel wipe of", "finish wipe of" and "fail wipe of".
 
 	// Of secret files, which also have the actions restore and forget: the version that each had before.

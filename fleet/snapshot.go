@@ -47,6 +47,7 @@ type snapshotRecord struct {
 	Silence        *Silence        `json:"silence,omitempty" since:"5"`
 	Wipe           *Wipe           `json:"wipe,omitempty" since:"6"`
 	Prefetch       *Prefetch       `json:"prefetch,omitempty" since:"6"`
+	Webhook        *Webhook        `json:"webhook,omitempty" since:"7"`
 }
 
 type historyHead struct {
@@ -116,6 +117,9 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	}
 	for w := range s.wipes.all() {
 		put(snapshotRecord{Wipe: w})
+	}
+	for w := range s.webhooks.all() {
+		put(snapshotRecord{Webhook: w})
 	}
 	for o := range s.outcomes.all() {
 		put(snapshotRecord{Outcome: o})
@@ -244,6 +248,8 @@ func (s State) load(rec snapshotRecord) (State, error) {
 		s.silences = append(s.silences, *rec.Silence)
 	case rec.Wipe != nil:
 		s = s.putWipe(*rec.Wipe)
+	case rec.Webhook != nil:
+		s.webhooks = s.webhooks.put([]byte(rec.Webhook.Name), rec.Webhook)
 	case rec.Outcome != nil:
 		if err := rec.Outcome.check(); err != nil {
 			return s, err

@@ -44,6 +44,7 @@ type State struct {
 	oldSecrets tree[PreviousSecret] // by path
 	silences   []Silence            // the oldest first; never modified
 	wipes      tree[*Wipe]          // by node
+	webhooks   tree[*Webhook]       // by name
 }
 
 // Draft returns a state with controllers and a configuration alone, to try edits on where there is no replica.
@@ -184,12 +185,12 @@ func (s State) LastChange() Revision { return s.history.last() }
 func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
 // WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
-// silences, wipes, prefetches and the previous contents of secret files.
+// silences, wipes, prefetches, webhooks and the previous contents of secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
 	s.prefetches, s.prefetching = tree[Prefetch]{}, nil
-	s.oldSecrets, s.silences, s.wipes = tree[PreviousSecret]{}, nil, tree[*Wipe]{}
+	s.oldSecrets, s.silences, s.wipes, s.webhooks = tree[PreviousSecret]{}, nil, tree[*Wipe]{}, tree[*Webhook]{}
 	return s
 }
 
