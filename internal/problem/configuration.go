@@ -194,3 +194,17 @@ func ofFiles(prefix string, f overlay.Finding) []finding {
 	one.secret = prefix + f.What()
 	return one.of(f.Nodes)
 }
+
+// A FailingWebhook is a webhook whose messages are not delivered.
+type FailingWebhook struct {
+	Name, Reason string
+}
+
+func webhookFailing(f Facts) (all []finding) {
+	for _, w := range f.Webhooks {
+		fix := fmt.Sprintf("repair the receiver, then check it: samara webhook test %s; "+
+			"or correct the webhook: samara webhook add %[1]s URL --replace", w.Name)
+		all = append(all, report(w.Name, "notifications do not reach webhook "+w.Name+": "+w.Reason, fix))
+	}
+	return all
+}

@@ -20,6 +20,7 @@ type Facts struct {
 	Nodes       nodestate.Summary
 	Rollouts    []rollout.RolloutView // those that are running
 	BannedPeers []BannedPeer
+	Webhooks    []FailingWebhook
 	Survey      Survey
 }
 
@@ -59,6 +60,7 @@ func Kinds() []Kind {
 		{"neighbour-table", Warning, "This controller's ARP table is too small for its nodes.", onSelf, neighbourTable},
 		{"network-unreachable", Critical, "Nodes on a network reach no controller.", everywhere, networkUnreachable},
 
+		{"webhook-failing", Warning, "Notifications do not reach a webhook.", everywhere, webhookFailing},
 		{"keys-rotating", Warning, "A rotation of the cluster's keys is not finished.", everywhere, keysRotating},
 		{"keys-old", Warning, "The cluster's keys are older than five years.", everywhere, keysOld},
 		{"rollout-paused", Warning, "A rollout waits for a decision.", everywhere, rolloutPaused},

@@ -100,13 +100,7 @@ func (m *Monitor) Date(r Result, now time.Time) Result {
 // Events returns the events that are due. It is to be called at intervals: a problem begins or ends once two calls
 // agree on it. One controller has the events of the whole cluster, and each has those that only it can find.
 func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence]) []events.Event {
-	r, scope, forAll := m.Check(facts), scopes(), recordsForAll(facts)
-	// Without a leader this controller may be the one that is cut off, and nodes report to the others.
-	receivesAll := facts.Self.Leader != ""
-	mine := func(k key) bool {
-		s, known := scope[k.code] // a later release may have more kinds
-		return known && (s == onSelf || forAll && !s.hides(k, facts) && (receivesAll || k.node == ""))
-	}
+	r, mine, forAll := m.Check(facts), records(facts), recordsForAll(facts)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	present := make(map[key]bool, len(r.findings))
@@ -132,9 +126,22 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 		due = append(due, m.nodeEvents(facts, nodes)...)
 	}
 	return slices.DeleteFunc(due, func(e events.Event) bool {
-		return !receivesAll && e.Kind == events.KindNode && e.Code == nodestate.StateSilent
+		return !receivesAll(facts) && e.Kind == events.KindNode && e.Code == nodestate.StateSilent
 	})
 }
+
+// records returns a function that reports whether this controller decides that a problem has begun or ended.
+func records(f Facts) func(key) bool {
+	scope, forAll := scopes(), recordsForAll(f)
+	return func(k key) bool {
+		s, known := scope[k.code] // a later release may have more kinds
+		return known && (s == onSelf || forAll && !s.hides(k, f) && (receivesAll(f) || k.node == ""))
+	}
+}
+
+// receivesAll reports whether this controller has the reports of all nodes. Without a leader it may be the one that is
+// cut off, and nodes report to the others.
+func receivesAll(f Facts) bool { return f.Self.Leader != "" }
 
 // recordsForAll reports whether this controller records the events of the whole cluster: the leader does, and without
 // a quorum the first controller that is alive. While it sees a quorum, others may have a leader that it cannot reach.
