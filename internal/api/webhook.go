@@ -1,0 +1,125 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/notify"
+)
+
+var (
+	listWebhooks = Endpoint[None, []WebhookView]{method: http.MethodGet, pattern: "/v1/webhooks", allow: viewers,
+		doc: "The webhooks by name, with how far their messages are.", reads: consistentRead}
+	addWebhook = Endpoint[WebhookRequest, Change]{method: http.MethodPost, pattern: "/v1/webhooks", allow: admins,
+		doc: "Add or replace a webhook, which is notified when problems begin and end.", changes: true}
+	deleteWebhook = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/webhooks/{webhook}", allow: admins,
+		doc: "Delete a webhook, and the messages that wait for it.", changes: true}
+	testWebhook = Endpoint[None, WebhookTest]{method: http.MethodPost, pattern: "/v1/webhooks/{webhook}/test",
+		doc: "Send a test message from the controller that answers, once.", allow: admins}
+)
+
+// A WebhookView is a webhook without its secrets.
+type WebhookView struct {
+	Name     string          `json:"name"`
+	Severity string          `json:"severity"`
+	Origin   string          `json:"origin,omitempty"` // scheme, host and port of its URL; only for admins
+	Delivery notify.Delivery `json:"delivery"`
+}
+
+// A WebhookRequest adds a webhook.
+type WebhookRequest struct {
+	Name        string             `json:"name"`
+	Severity    string             `json:"severity,omitempty"` // the least to notify of; default: warning
+	Destination notify.Destination `json:"destination"`
+	Replace     bool               `json:"replace,omitempty"` // one of that name, which keeps its messages
+}
+
+// validate implements validator.
+func (q *WebhookRequest) validate(*Request) error {
+	if err := fleet.CheckName(fleet.ObjectWebhook, q.Name); err != nil { // its error quotes what may be the URL
+		return fmt.Errorf("%w name of a webhook: want a short word such as chat, before the URL", fleet.ErrInvalid)
+	}
+	if err := q.Destination.Check(); err != nil {
+		return fmt.Errorf("webhook %s: %w", q.Name, err)
+	}
+	return nil
+}
+
+// A WebhookTest is the outcome of a test message.
+type WebhookTest struct {
+	Controller string `json:"controller"`      // that sent it
+	Error      string `json:"error,omitempty"` // why it was not delivered
+}
+
+func (s *Server) listWebhooks(_ context.Context, r *Request, _ None) ([]WebhookView, error) {
+	all := []WebhookView{}
+	for w := range r.State.Webhooks() {
+		view := WebhookView{Name: w.Name, Severity: w.Severity, Delivery: s.Notifier.Delivery(w)}
+		if r.may(admins) {
+			to, _ := s.Notifier.Unseal(w) // a controller without its key has the problem no-certificates
+			view.Origin = to.Origin()
+		}
+		all = append(all, view)
+	}
+	return all, nil
+}
+
+func (s *Server) addWebhook(ctx context.Context, r *Request, q WebhookRequest) (Change, error) {
+	sealed, err := s.Notifier.Seal(q.Name, q.Destination)
+	if err != nil {
+		return Change{}, fmt.Errorf("webhook %s: %w", q.Name, err)
+	}
+	_, missing := r.State.Webhook(q.Name)
+	severity := cmp.Or(q.Severity, fleet.SeverityWarning)
+	done, err := s.Change(ctx, r, fleet.SetWebhook{Name: q.Name, Severity: severity, Sealed: sealed, Replace: q.Replace})
+	action := actionOf(q.Replace && missing == nil, true)
+	done.Changed = []Difference{{Kind: fleet.ObjectWebhook, Name: q.Name, Action: action}}
+	if strings.HasPrefix(q.Destination.Origin(), "http:") {
+		done.Warnings = append(done.Warnings, "without https, the URL, a token and the messages are sent in clear text")
+	}
+	return done, err
+}
+
+func (s *Server) deleteWebhook(ctx context.Context, r *Request, _ None) (Change, error) {
+	name := r.PathValue("webhook")
+	done, err := s.Change(ctx, r, fleet.DeleteWebhook{Name: name})
+	done.Changed = []Difference{{Kind: fleet.ObjectWebhook, Name: name, Action: "delete"}}
+	return done, err
+}
+
+func (s *Server) testWebhook(ctx context.Context, r *Request, _ None) (WebhookTest, error) {
+	s.readNewest(ctx, r) // it may just have been added through another controller
+	w, err := r.State.Webhook(r.PathValue("webhook"))
+	if err != nil {
+		return WebhookTest{}, err
+	}
+	test := WebhookTest{Controller: s.Events.Controller}
+	if err := s.Notifier.Test(ctx, w); err != nil {
+		test.Error = err.Error()
+	}
+	return test, nil
+}
+
+// Webhooks returns the webhooks, by name.
+func (c *Client) Webhooks(ctx context.Context) ([]WebhookView, error) {
+	return read(ctx, c, listWebhooks, nil)
+}
+
+// AddWebhook adds or replaces a webhook.
+func (c *Client) AddWebhook(ctx context.Context, q WebhookRequest, o ChangeOptions) (Change, error) {
+	return change(ctx, c, addWebhook, q, o)
+}
+
+// DeleteWebhook deletes a webhook.
+func (c *Client) DeleteWebhook(ctx context.Context, name string, o ChangeOptions) (Change, error) {
+	return change(ctx, c, deleteWebhook, None{}, o, name)
+}
+
+// TestWebhook has one controller send a test message. That the message is not delivered is no error.
+func (c *Client) TestWebhook(ctx context.Context, name string) (test WebhookTest, err error) {
+	return test, c.Call(ctx, newRequest(testWebhook, None{}, nil, name), &test)
+}
