@@ -4,6 +4,7 @@ package ha
 
 import (
 	"fmt"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -127,6 +128,15 @@ var causes = map[problem.Code]cause{
 			x.fixes(t, "samara network set far --gateway ADDRESS", "ADDRESS=10.80.0.1")
 		}},
 
+	// The message that it refuses is about the other problems of the scene.
+	"webhook-failing": {in: nodeScene, subject: "chat",
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "webhook", "add", "chat", x.receiver(t, http.StatusNotFound).url)
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.shows(t, "404", x.fourth.suggested(t, x.said, "samara webhook test chat"))
+			x.fixes(t, "samara webhook add chat URL --replace", "URL="+x.receiver(t, http.StatusOK).url)
+		}},
 	"keys-rotating": {in: fullScene,
 		make: func(t *testing.T, x *trial) { x.samara(t, "cluster", "rotate-keys") },
 		fix: func(t *testing.T, x *trial) {
