@@ -33,6 +33,7 @@ import (
 	"github.com/samara-hpc/samara/internal/diskcheck"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/notify"
 	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/internal/rootfs"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -392,6 +393,8 @@ func (m *fakeController) server() *api.Server {
 		},
 		Events: events.Open(events.Config{Dir: os.DevNull, Logger: slog.New(slog.DiscardHandler)}),
 		Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())})
+	sealKey := func() ([]byte, error) { return make([]byte, 32), nil }
+	s.Notifier = notify.New(notify.Config{State: m.State, Log: s.Events, SealKey: sealKey}) // it does not run
 	answerForMachines(s)
 	api.HandleProgress(s, api.ImportImage, m.Import)
 	api.Handle(s, api.AddToken, func(_ context.Context, _ *api.Request, r api.TokenRequest) (api.JoinToken, error) {

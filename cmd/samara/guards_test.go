@@ -20,7 +20,7 @@ var harmless = []string{
 	"timeline", "unknown", "sensors", "swarm", "exclusions", "export", "backup", "hosts", "version", "completion", "man",
 	"serve", "init", "controller join", "controller token", "controller transfer", "user add", "node refresh",
 	"image import", "image shell", "image exec", "context set", "context use", "context current",
-	"top", "problem silence", "problem unsilence", "problem silences", "node disks",
+	"top", "problem silence", "problem unsilence", "problem silences", "node disks", "webhook test",
 	"ssh", "console", // what these do is typed by the user
 }
 

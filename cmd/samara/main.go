@@ -201,7 +201,7 @@ func newRoot(e environment) *cobra.Command {
 	a.target = sync.OnceValues(a.chooseTarget)
 	root := group("samara", "Boot cluster nodes into RAM",
 		newInit(a), a.withoutFormats(newServe(a), "a controller only writes a log"), newStatus(a), newTop(a),
-		newDashboard(a), newProblem(a),
+		newDashboard(a), newProblem(a), newWebhook(a),
 		group("node", "Manage nodes", newNodeAdd(a), newNodeSet(a), newNodeUnset(a), newNodeEdit(a), newNodeList(a), newNodeShow(a),
 			newNodeDiff(a), newNodeSensors(a), newNodeDisks(a), newNodeWipe(a),
 			newNodeCopy(a), newNodeRename(a), newNodeDelete(a), newNodeUnknown(a), newNodeDiscover(a), newNodeTimeline(a), newNodeRefresh(a), newNodeHold(a, true), newNodeHold(a, false), newNodeHardware(a)),

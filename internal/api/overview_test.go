@@ -51,7 +51,9 @@ func (f *follower) wants(t *testing.T, selection string, parts ...string) {
 
 func TestOverviewSendsWhatHasChanged(t *testing.T) {
 	f := &follower{rig: newRig(t)}
-	inRack := func(name, rack string) fleet.Node { return fleet.Node{Name: name, Settings: fleet.Settings{Rack: rack}} }
+	inRack := func(name, rack string) fleet.Node {
+		return fleet.Node{Name: name, Settings: fleet.Settings{Rack: rack}}
+	}
 	propose(t, f.memory, putNodes(inRack("n10", "r9"), inRack("n2", "r9"), inRack("n3", "r10")))
 	f.wants(t, "",
 		`"racks":[{"name":"r9","nodes":["n2","n10"]},{"name":"r10","nodes":["n3"]},{"name":"","nodes":["n1"]}]`,

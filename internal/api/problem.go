@@ -59,6 +59,9 @@ type SilenceChange struct {
 func (s *Server) facts(state fleet.State, nodes nodestate.Summary) problem.Facts {
 	f := problem.Facts{Now: s.Now(), State: state, Nodes: nodes, BannedPeers: s.BannedPeers()}
 	f.Self, f.Controllers = s.Facts()
+	if s.Notifier != nil {
+		f.Webhooks = s.Notifier.Failing(state)
+	}
 	cluster := sync.OnceValue(func() rollout.Cluster { return s.rolloutCluster(state) })
 	for r := range state.Rollouts() {
 		if r.State == fleet.RolloutRunning {
@@ -201,6 +204,9 @@ func (s *Server) Monitor(ctx context.Context, log *events.Log) error {
 		f.Survey = survey
 		for _, e := range s.monitor.Events(f, observed.Presences(state.Nodes())) {
 			log.Record(e)
+		}
+		if s.Notifier != nil {
+			s.Notifier.Observe(&s.monitor, f)
 		}
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/notify"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/internal/session"
@@ -309,6 +310,7 @@ func newRig(t testing.TB, edit ...func(*Config)) *rig {
 		t.Fatal(err)
 	}
 	r.address = tcp.Addr().String()
+	c.Notifier = notify.New(notify.Config{SealKey: func() ([]byte, error) { return make([]byte, 32), nil }})
 	r.server = New(c)
 	m.register(r.server)
 	registerOverlays(r.server)

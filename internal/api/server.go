@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/diskcheck"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/notify"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/piecesum"
 	"github.com/samara-hpc/samara/internal/problem"
@@ -61,6 +62,9 @@ type Config struct {
 	// CheckFormat returns why the cluster's format cannot rise to that of an entry; see raftstore.Store.CheckFormat.
 	// nil checks nothing.
 	CheckFormat func(context.Context, fleet.Entry) error
+
+	// Notifier gets the rounds of Monitor, and knows the deliveries of webhooks. Only their routes need one.
+	Notifier *notify.Notifier
 
 	// Files checks the files of nodes; nil checks nothing.
 	Files FileChecker

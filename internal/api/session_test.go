@@ -27,7 +27,9 @@ func (r *rig) browser(t *testing.T) *browser {
 		t.Fatal(err)
 	}
 	ended := make(chan error)
-	go func() { ended <- r.server.ServeBrowsers(t.Context(), l, func(h http.Handler) http.Handler { return h }) }()
+	go func() {
+		ended <- r.server.ServeBrowsers(t.Context(), l, func(h http.Handler) http.Handler { return h })
+	}()
 	t.Cleanup(func() {
 		if err := <-ended; err != nil {
 			t.Error(err)

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/netboot"
 	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/notify"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/replication"
@@ -284,10 +285,15 @@ func (s *services) openAPI(fleet.Cluster) error {
 	backups := &backups{dir: s.dir, state: s.state, blobs: s.blobStore, version: s.Version, now: time.Now}
 	others := &peerServer{store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled, epoch: identity.NewID(), heartbeat: health.heartbeat}
 	consoles := newConsoles(s.dir.path("consoles"), s.me, s.state, s.peers, s.Logger)
+	notifier := notify.New(notify.Config{
+		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboard.url, Logger: s.Logger,
+	})
+	s.run("notifications", notifier.Run)
 	s.api = api.New(api.Config{
 		Store:        s.store,
 		Journal:      s.journal,
 		Events:       s.events,
+		Notifier:     notifier,
 		Status:       health.Status,
 		Controllers:  members.List,
 		Facts:        health.Facts,

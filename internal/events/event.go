@@ -38,6 +38,8 @@ type Event struct {
 
 	Revision fleet.Revision `json:"revision,omitempty"` // of a change
 	Message  string         `json:"message,omitempty"`  // of a change
+
+	Data string `json:"data,omitempty"` // of a notification: what controllers need to deliver it; its form may change
 }
 
 // A Kind is a class of events.
@@ -55,13 +57,15 @@ const (
 	KindChange  Kind = "change"  // the replicated state changed
 	KindNode    Kind = "node"    // nodes changed their state
 	KindProblem Kind = "problem" // a problem came or went
+
+	KindNotification Kind = "notification" // a message for a webhook was queued or delivered, or was not
 )
 
 // Kinds returns all kinds.
 func Kinds() []Kind {
 	return []Kind{
 		KindPower, KindReboot, KindRefresh, KindConsole, KindBackup, KindChange, KindNode, KindProblem, KindWipe,
-		KindSession,
+		KindNotification, KindSession,
 	}
 }
 

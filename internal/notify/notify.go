@@ -35,7 +35,7 @@ type Config struct {
 	State     func() fleet.State
 	Log       *events.Log
 	SealKey   func() ([]byte, error)
-	Dashboard func() string // returns the URL of this controller's dashboard, or ""; nil has none
+	Dashboard string // the URL of this controller's dashboard, or ""
 	Logger    *slog.Logger
 
 	dial func(ctx context.Context, network, address string) (net.Conn, error) // nil but in virtual time
@@ -54,9 +54,6 @@ type Notifier struct {
 
 // New returns a Notifier, which does nothing until it runs.
 func New(c Config) *Notifier {
-	if c.Dashboard == nil {
-		c.Dashboard = func() string { return "" }
-	}
 	return &Notifier{
 		Config:   c,
 		run:      rand.Text()[:10],
@@ -240,7 +237,7 @@ func (n *Notifier) post(ctx context.Context, w fleet.Webhook, m Message) error {
 	if err != nil {
 		return err
 	}
-	return to.post(ctx, m.withText(n.Dashboard()), n.dial)
+	return to.post(ctx, m.withText(n.Dashboard), n.dial)
 }
 
 // Test sends a message without problems to a webhook, once and past its queue. The error has no secret.

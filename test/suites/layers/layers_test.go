@@ -69,7 +69,7 @@ var table = map[string][]string{
 		"internal/diskcheck", "internal/hardware", "internal/nodestate", "internal/patch", "internal/squashfs",
 		"internal/difference", "internal/overlaydiff", "internal/drift", "internal/events", "internal/piecesum",
 		"internal/observe", "internal/overlay", "internal/power", "internal/retry", "internal/rollout", "internal/rules",
-		"internal/problem", "internal/wipe"},
+		"internal/notify", "internal/problem", "internal/wipe"},
 	"bootagent/bootnet": {"fleet"},
 	"bootagent/cmdline": {"fleet"},
 	"bootagent/kmsg":    {},
@@ -88,7 +88,7 @@ var table = map[string][]string{
 		"internal/diskcheck", "internal/squashfs", "internal/dashboard", "internal/session",
 		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image",
 		"internal/netboot", "internal/api", "internal/retry", "internal/rollout",
-		"internal/nodestate", "internal/problem", "internal/wipe"},
+		"internal/nodestate", "internal/notify", "internal/problem", "internal/wipe"},
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
 		"internal/imagediff", "internal/pkgdb", "internal/diskplan",
 		"internal/dashboard", "internal/phrase", "internal/powerplan", "internal/rollout", "internal/session",
@@ -117,6 +117,7 @@ var table = map[string][]string{
 
 	"internal/imagecache": {"fleet", "internal/loop"},
 
+	"internal/notify": {"fleet", "internal/events", "internal/identity", "internal/problem", "internal/retry"},
 	"internal/events": {"fleet", "fleet/hostlist", "internal/overlay"},
 
 	"internal/faults": {"fleet"},
