@@ -59,6 +59,10 @@ func serveScript(env *testscript.Env) error {
 	if err != nil {
 		return err
 	}
+	packaging, err := filepath.Abs("../../packaging")
+	if err != nil {
+		return err
+	}
 	server := m.server()
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -79,6 +83,7 @@ func serveScript(env *testscript.Env) error {
 	}
 	env.Setenv("SAMARA_SOCKET", socket.Addr().String())
 	env.Setenv("XDG_CONFIG_HOME", filepath.Join(env.WorkDir, "xdg"))
+	env.Setenv("PACKAGING", packaging)
 	env.Setenv("SERVER", port.Addr().String())
 	env.Setenv("IDENTITY", filepath.Join(env.WorkDir, "admin"))
 	return nil

@@ -220,7 +220,7 @@ func newRoot(e environment) *cobra.Command {
 			newOverlayDiff(a), newOverlayCheck(a), newOverlayUpgrade(a)),
 		group("secret", "Manage secret files that templates include", newSecretSet(a), newSecretList(a),
 			newSecretDelete(a), newSecretRestore(a), newSecretForget(a)),
-		newPower(a), newReboot(a), newRollout(a), newConsole(a), newHosts(a), newSSH(a),
+		newPower(a), newReboot(a), newRollout(a), newConsole(a), newHosts(a), newSSH(a), newInventory(a),
 		group("network", "Manage networks that nodes boot on", newNetworkAdd(a), newNetworkSet(a), newNetworkList(a), newNetworkShow(a), newNetworkDelete(a),
 			newNetworkExclusions(a)),
 		group("controller", "Manage controllers", newControllerList(a), newControllerToken(a), newControllerJoin(a), newControllerRemove(a),

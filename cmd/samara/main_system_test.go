@@ -4,5 +4,5 @@ package main
 
 import "testing"
 
-// TestScriptsThatNeedPrograms runs the scripts that call a shell, skopeo or unshare.
+// TestScriptsThatNeedPrograms runs the scripts that call a shell, skopeo, unshare, Ansible or nodeset.
 func TestScriptsThatNeedPrograms(t *testing.T) { runScripts(t, "testdata/system") }

@@ -230,6 +230,7 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"POST /v1/session":                    {"", ""},
 		"GET /v1/session":                     {"", ""},
 		"DELETE /v1/session":                  {"", ""},
+		"GET /v1/inventory":                   {"/v1/inventory", ""},
 		"GET /v1/node-names":                  {"/v1/node-names", ""},
 		"GET /v1/why":                         {"/v1/why", ""},
 		"GET /v1/profiles":                    {"/v1/profiles", ""},

@@ -268,6 +268,7 @@ func (s *Server) routes() []route {
 		on(listBoots, s.boots),
 		on(nodeProvenance, s.provenance),
 		on(listNodeNames, s.listNodeNames),
+		on(getInventory, s.inventory),
 		on(listProvenance, s.listProvenance),
 		on(explainNode, s.explain),
 		on(discoverNodes, s.discoverNodes),

@@ -27,6 +27,15 @@ const (
 	StateExternal = "external" // another server boots it (fleet.State.Netboots), and it does not run an image of this cluster now
 )
 
+// States returns the states that a NodeView can have.
+func States() []string {
+	states := []string{StateUnseen, StateFailing, StateQuarantined, StateStuck, StateSilent, StateExternal}
+	for _, p := range fleet.Phases() {
+		states = append(states, string(p))
+	}
+	return states
+}
+
 // A NodeView is a node without secrets, with or without the fields of its profiles, and its state.
 type NodeView struct {
 	fleet.Node
@@ -148,10 +157,7 @@ func (o Observations) Observed(field, value string) (func(node string) bool, err
 			return ArchOf(o.state, n, o.ran) == value
 		}, fleet.CheckArch(value)
 	case "state":
-		states := []string{StateUnseen, stateDiscovering, StateFailing, StateQuarantined, StateStuck, StateSilent, StateExternal}
-		for _, p := range fleet.Phases() {
-			states = append(states, string(p))
-		}
+		states := slices.Insert(States(), 1, stateDiscovering)
 		if !slices.Contains(states, value) {
 			return nil, fmt.Errorf("%w state %.40q: want one of %s", fleet.ErrInvalid, value, strings.Join(states, ", "))
 		}

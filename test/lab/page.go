@@ -12,20 +12,28 @@ import (
 // indented matches the blocks of commands in a page. Those between ``` are examples that are not run.
 var indented = regexp.MustCompile(`(?m)(?:^    .*\n)+`)
 
-// RunPage runs the commands of a page in docs as root on the controller's host, with the controller's samara, and
-// returns the number of blocks. name may end with # and the heading of the only section to run. log gets each block
-// with what it writes.
-func (c *Controller) RunPage(name string, log func(format string, args ...any)) (blocks int, err error) {
+// PageCommands returns the blocks of commands of a page in docs. name may end with # and the heading of a section.
+func PageCommands(name string) ([]string, error) {
 	name, heading, one := strings.Cut(name, "#")
 	page, err := os.ReadFile(RepositoryPath("docs/" + name))
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	if one {
 		_, page, _ = bytes.Cut(page, []byte("# "+heading+"\n"))
 		if page, _, _ = bytes.Cut(page, []byte("\n#")); !indented.Match(page) {
-			return 0, fmt.Errorf("%s has no commands under %q", name, heading)
+			return nil, fmt.Errorf("%s has no commands under %q", name, heading)
 		}
+	}
+	return indented.FindAllString(string(page), -1), nil
+}
+
+// RunPage runs the PageCommands of name as root on the controller's host, with the controller's samara, and returns
+// the number of blocks. log gets each block with what it writes.
+func (c *Controller) RunPage(name string, log func(format string, args ...any)) (blocks int, err error) {
+	all, err := PageCommands(name)
+	if err != nil {
+		return 0, err
 	}
 	dir, err := os.MkdirTemp("", "samara-page-")
 	if err != nil {
@@ -39,7 +47,6 @@ func (c *Controller) RunPage(name string, log func(format string, args ...any)) 
 	if err != nil {
 		return 0, err
 	}
-	all := indented.FindAllString(string(page), -1)
 	for _, commands := range all {
 		cmd := c.Host.Command("sh", "-ec", commands)
 		cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"), "SAMARA_SOCKET="+c.Socket)

@@ -58,6 +58,7 @@ func TestMachinesBootAndFeedEachOther(t *testing.T) {
 		{"files of runtime overlays follow a change", s.filesFollowChanges},
 		{"a secret stays with its node", s.secretsStayWithTheirNode},
 		{"samara ssh runs commands", s.commandsRunByName},
+		{"Ansible and clush reach the node", s.toolsReachTheNode},
 		{"the agent outlives systemctl isolate", s.agentOutlivesIsolate},
 		{"the agent takes what its node leaves", s.agentStepsAside},
 		{"the last machine is fed by its peers alone", s.fedByPeers},

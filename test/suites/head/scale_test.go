@@ -50,6 +50,7 @@ func TestCommandsWorkAtTheLimitOfNodes(t *testing.T) {
 		{"hosts", "\tn49999-ib\n"},
 		{"overlay render n00000 /etc/hosts", "\tn49999-ib\n"},
 		{"node list", "n[00000-49999]"},
+		{"inventory --nodes-of profile_compute", "n[00000-49999]"},
 		{"node delete @all -y", "deleted node n[00000-49999]"},
 	} {
 		if got := h.samara(t, strings.Fields(step.command)...); !strings.Contains(got, step.want) {

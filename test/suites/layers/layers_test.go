@@ -66,6 +66,7 @@ var table = map[string][]string{
 	"internal/rules":  withTyped("fleet", "fleet/hostlist", "internal/overlay", "internal/spelling"),
 	"internal/api": {"fleet", "fleet/hostlist", "fleet/selection", "internal/client", "internal/identity",
 		"internal/prune", "internal/overview", "internal/phrase", "internal/powerplan", "internal/session",
+		"internal/hostgroups",
 		"internal/diskcheck", "internal/hardware", "internal/nodestate", "internal/patch", "internal/squashfs",
 		"internal/difference", "internal/overlaydiff", "internal/drift", "internal/events", "internal/piecesum",
 		"internal/observe", "internal/overlay", "internal/power", "internal/retry", "internal/rollout", "internal/rules",
@@ -92,6 +93,7 @@ var table = map[string][]string{
 	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
 		"internal/imagediff", "internal/pkgdb", "internal/diskplan",
 		"internal/dashboard", "internal/phrase", "internal/powerplan", "internal/rollout", "internal/session",
+		"internal/hostgroups",
 		"internal/hardware", "internal/kmod", "internal/squashfs",
 		"internal/overlaydir", "internal/drift", "internal/difference", "internal/diskcheck", "internal/nodestate",
 		"internal/client", "internal/events", "internal/spelling", "internal/textdiff",
@@ -122,11 +124,12 @@ var table = map[string][]string{
 
 	"internal/faults": {"fleet"},
 
-	"internal/dashboard": {},
-	"internal/overview":  {"fleet", "fleet/hostlist", "internal/nodestate"},
-	"internal/phrase":    {},
-	"internal/powerplan": {"fleet", "internal/nodestate", "internal/phrase", "internal/power"},
-	"internal/session":   {"fleet"},
+	"internal/dashboard":  {},
+	"internal/overview":   {"fleet", "fleet/hostlist", "internal/nodestate"},
+	"internal/phrase":     {},
+	"internal/powerplan":  {"fleet", "internal/nodestate", "internal/phrase", "internal/power"},
+	"internal/session":    {"fleet"},
+	"internal/hostgroups": {"fleet", "fleet/hostlist", "internal/nodestate"},
 
 	"internal/erase": {"internal/gpt"},
 	"internal/wipe":  {"fleet"},

@@ -1,0 +1,25 @@
+package api
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/samara-hpc/samara/internal/hostgroups"
+)
+
+var getInventory = Endpoint[None, hostgroups.Inventory]{
+	method:  http.MethodGet,
+	pattern: "/v1/inventory",
+	allow:   viewers,
+	reads:   consistentRead,
+	doc:     "All nodes and their groups by profile, rack, group, image and state, for Ansible and ClusterShell.",
+}
+
+func (s *Server) inventory(_ context.Context, r *Request, _ None) (hostgroups.Inventory, error) {
+	return hostgroups.New(r.State, s.viewAllNodes(r.State)), nil
+}
+
+// Inventory returns all nodes and their groups.
+func (c *Client) Inventory(ctx context.Context) (hostgroups.Inventory, error) {
+	return read(ctx, c, getInventory, nil)
+}
