@@ -269,7 +269,8 @@ func newRolloutList(a *app) *cobra.Command {
 			all, err := c.Rollouts(ctx)
 			t := table{head: []string{"NAME", "TARGET", "STATE", "WAVE", "READY", "FAILED", "STARTED"}}
 			for _, v := range all {
-				t.add(v.Name, v.Describe(), string(v.State), fmt.Sprintf("%d/%d", v.Wave(), len(v.Waves)), fmt.Sprintf("%d/%d", v.CountReady(), v.CountNodes()), fmt.Sprint(len(v.Failed)), ago(v.Started, time.Now()))
+				t.add(v.Name, v.Describe(), string(v.State), fmt.Sprintf("%d/%d", v.Wave(), len(v.Waves)),
+					fmt.Sprintf("%d/%d", v.CountReady(), v.CountNodes()), fmt.Sprint(len(v.Failed)), ago(v.Started, time.Now()))
 			}
 			return result{data: all, table: t, names: mapSlice(all, func(v api.RolloutView) string { return v.Name })}, err
 		})
