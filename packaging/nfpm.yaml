@@ -20,13 +20,12 @@ contents:
   - {src: packaging/sysctl.conf, dst: /usr/lib/sysctl.d/30-samara.conf, file_info: {mode: 0644}}
   - {src: packaging/firewalld.xml, dst: /usr/lib/firewalld/services/samara.xml, file_info: {mode: 0644}}
   - {dst: /usr/share/samara, type: dir}
+  - {dst: /usr/share/samara/ansible, type: dir}
+  - {dst: /usr/share/samara/clustershell, type: dir}
   - {src: packaging/prometheus-alerts.yml, dst: /usr/share/samara/prometheus-alerts.yml, file_info: {mode: 0644}}
   - {src: packaging/grafana-dashboard.json, dst: /usr/share/samara/grafana-dashboard.json, file_info: {mode: 0644}}
   - {src: packaging/ansible/inventory, dst: /usr/share/samara/ansible/inventory, file_info: {mode: 0755}}
-  - src: packaging/clustershell/samara.conf
-    dst: /etc/clustershell/groups.conf.d/samara.conf
-    type: config|noreplace
-    file_info: {mode: 0644}
+  - {src: packaging/clustershell/samara.conf, dst: /usr/share/samara/clustershell/samara.conf, file_info: {mode: 0644}}
   - {src: "${BUILD}/man", dst: /usr/share/man/man1, type: tree, expand: true}
   - {src: "${BUILD}/bash", dst: /usr/share/bash-completion/completions/samara, expand: true}
   - {src: "${BUILD}/fish", dst: /usr/share/fish/vendor_completions.d/samara.fish, expand: true}

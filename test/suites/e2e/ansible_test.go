@@ -21,7 +21,7 @@ for dir in /etc /usr/share; do
 	mount -t overlay -o "lowerdir=$dir,upperdir=$HOME/upper$dir,workdir=$HOME/work$dir" overlay $dir
 done
 install -D "$PACKAGING/ansible/inventory" /usr/share/samara/ansible/inventory
-install -D "$PACKAGING/clustershell/samara.conf" /etc/clustershell/groups.conf.d/samara.conf
+install -D "$PACKAGING/clustershell/samara.conf" /usr/share/samara/clustershell/samara.conf
 sed -i -E "s|^(root:([^:]*:){4})[^:]*|\1$HOME|" /etc/passwd # ssh ignores HOME
 install -D -m 600 "$KEY" .ssh/id_ed25519
 echo 'StrictHostKeyChecking yes' >.ssh/config
