@@ -20,7 +20,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/problem"
 )
 
@@ -252,15 +251,7 @@ func collectBoot(out metricWriter, st Status) {
 
 // collectPhases collects how long the latest boots of all nodes took.
 func (s collector) collectPhases(out metricWriter, state fleet.State) {
-	latest := s.Journal.Latest()
-	boots := func(yield func(fleet.Boot) bool) {
-		for name, b := range latest {
-			if _, exists := state.Node(name); exists && !yield(b) {
-				return
-			}
-		}
-	}
-	for _, p := range nodestate.PhaseTimes(boots) {
+	for _, p := range phaseTimes(state, s.Journal.Latest()) {
 		phase := string(p.Phase)
 		out.gauge("samara_boot_phase_nodes", "Nodes whose latest boot was measured in a phase.",
 			float64(p.Count), "phase", phase)

@@ -94,3 +94,14 @@ func (s *Server) observationsOf(state fleet.State, n fleet.Node) nodestate.Obser
 		Addresses: s.addresses(),
 	})
 }
+
+// phaseTimes returns how long the latest boots took. It leaves out deleted nodes, which the journal may still have.
+func phaseTimes(state fleet.State, latest map[string]fleet.Boot) []nodestate.PhaseTime {
+	return nodestate.PhaseTimes(func(yield func(fleet.Boot) bool) {
+		for name, b := range latest {
+			if _, exists := state.Node(name); exists && !yield(b) {
+				return
+			}
+		}
+	})
+}

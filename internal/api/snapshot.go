@@ -93,8 +93,7 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 	next.Rollouts = unfinishedRollouts(rollout.Cluster{State: state, Latest: source.Latest, Ran: source.Ran, Now: source.Now})
 	next.Downloads = s.downloads(next.grid)
 	if time.Since(next.phasesAt) >= phasesInterval {
-		next.Phases = append([]nodestate.PhaseTime{}, nodestate.PhaseTimes(maps.Values(source.Latest))...)
-		next.phasesAt = time.Now()
+		next.Phases, next.phasesAt = phaseTimes(state, source.Latest), time.Now()
 	}
 	next.staleAt = time.Now().Add(snapshotInterval)
 	return next

@@ -12,7 +12,7 @@ import { bar, card, imageLink, nodeLink, note, problem, rateChart, stateOf, tabl
 
 /** @import { Child } from "./dom.js" */
 
-/** How many problems are shown without a click, and how many selected nodes are listed. */
+/** How many problems are shown without a click, and how many nodes are listed. */
 const maxProblems = 3;
 const maxRows = 100;
 
@@ -26,7 +26,7 @@ export function clusterView({ query }) {
     h("div.tiles", {}, nodesTile(counts), bootsTile(), downloadTile(), rolloutTile()),
     h("section.card", { "aria-label": "Nodes" }, toolbar(select), legend(counts),
       cluster.cells.size > 0 ? grid() : note("There are no nodes yet. The command samara node add adds some.")),
-    isSelected() && selectedNodes(),
+    (isSelected() || cluster.cells.size <= maxRows) && nodeList(),
   ];
 }
 
@@ -67,15 +67,16 @@ function bootsTile() {
   const phases = stages.flatMap(([look, names]) => names.map((name) => ({ look, name, n: counts.get(name) ?? 0 })));
   const most = Math.max(1, ...phases.map(({ n }) => n));
   const usual = cluster.parts.phases?.find(({ phase }) => phase === "total");
-  return tile("Booting", number(phases.reduce((sum, { n }) => sum + n, 0)),
-    usual && `median boot ${nanoseconds(usual.p50_ns)}`,
+  const total = phases.reduce((sum, { n }) => sum + n, 0);
+  return tile("Booting", number(total),
+    [total === 1 ? "node" : "nodes", usual && ` · median boot ${nanoseconds(usual.p50_ns)}`],
     h("div.columns", {}, phases.map(({ look, name, n }) => h("span", { title: `${name}: ${number(n)}` },
       h(`span.${look.tone}`, { style: { height: `${100 * n / most}%` } })))));
 }
 
 function downloadTile() {
   const rate = cluster.rates[cluster.rates.length - 1];
-  const detail = cluster.parts.downloads?.length ? `${bytes(rate.controllers)}/s from controllers` : "no downloads";
+  const detail = cluster.parts.downloads?.length ? `· controllers ${bytes(rate.controllers)}/s` : "· no downloads";
   return tile("Swarm", `${bytes(rate.nodes)}/s`, detail, rateChart());
 }
 
@@ -104,7 +105,7 @@ function toolbar(select) {
     h("div.toolbar", {},
       h("form", { role: "search", onsubmit },
         h("input", { name: "select", value: select, "aria-label": "Selection of nodes", spellcheck: "false",
-          autocomplete: "off", placeholder: "n[001-100]  @rack3  &state=failing  !n7  @all" }),
+          autocomplete: "off", placeholder: "such as n[001-100], @rack3, &state=failing or @all" }),
         h("button", {}, "Select"),
         select && h("a", { href: href("") }, "Clear")),
       h("div.buttons", {}, powerButtons(usable ? select : ""),
@@ -122,13 +123,14 @@ function legend(counts) {
   }));
 }
 
-function selectedNodes() {
+function nodeList() {
   const rows = (cluster.parts.racks ?? []).flatMap((rack) => (rack.nodes ?? []).flatMap((name) => {
     const cell = cluster.cells.get(name);
     return cell && !cell.excluded ? [{ name, rack: rack.name, cell }] : [];
   }));
-  return card("Selected nodes", rows.length > maxRows && note(`the first ${maxRows} of ${number(rows.length)}`),
-    table("Selected nodes", rows.slice(0, maxRows), {
+  const title = isSelected() ? "Selected nodes" : "All nodes";
+  return (rows.length > 0 || isSelected()) && card(title, rows.length > maxRows && note(`the first ${maxRows} of ${number(rows.length)}`),
+    table(title, rows.slice(0, maxRows), {
       Node: ({ name }) => nodeLink(name),
       Rack: ({ rack }) => rack && h("a", { href: selectionHref(`@${rack}`) }, rack),
       State: ({ cell }) => stateOf(cell),

@@ -16,7 +16,7 @@ const disc = "M0 5a5 5 0 0 0 10 0A5 5 0 0 0 0 5z";
 /** In the order of the legend. @satisfies {Record<string, Look>} */
 export const looks = {
   ready: { label: "ready", tone: "good", shape: square, select: "&state=ready" },
-  pending: { label: "awaits rollout", tone: "idle", shape: square + "M2 2h6v6H2z" },
+  pending: { label: "awaiting rollout", tone: "idle", shape: square + "M2 2h6v6H2z" },
   outdated: { label: "outdated", tone: "idle", shape: square + "M1.5 1.5h7l-7 7z", select: "&outdated=true" },
   firmware: { label: "in firmware", tone: "early", shape: disc + "M2.5 5a2.5 2.5 0 0 0 5 0 2.5 2.5 0 0 0-5 0z" },
   fetching: { label: "fetching", tone: "busy", shape: "M0 .5h10L5 10z" },
@@ -62,7 +62,7 @@ export function lookOf({ state, degraded, pending, outdated }) {
  * @param {import("./live.js").Cell} cell
  */
 export function describe(cell) {
-  return [cell.state, cell.degraded && "degraded", cell.pending ? "awaits rollout" : cell.outdated && "outdated"]
+  return [cell.state, cell.degraded && "degraded", cell.pending ? "awaiting rollout" : cell.outdated && "outdated"]
     .filter(Boolean).join(", ");
 }
 

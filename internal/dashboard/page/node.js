@@ -35,7 +35,7 @@ export function nodeView({ name, query }) {
         timeline(name, load(`${path}/boots`, 1000), Number(query.get("boot"))),
         card("Drift", actionButton("Compare now", () => ask(drifts, name, "/v1/drift")), loaded(node, drift))),
       h("div.stack", {},
-        card("Settings", null, loaded(explanation, settings)),
+        card("Settings", null, loaded(load(`${path}/why`, Infinity), settings)),
         card("Hardware", null, loaded(node, hardware)),
         card("Sensors", actionButton("Read now", () => ask(sensors, name, "/v1/power/sensors", { events: 10 })),
           readings(name)))),
@@ -80,14 +80,17 @@ function timeline(name, boots, index) {
     if (!all[index]?.phases?.length) return note("No controller has seen such a boot.");
     const { phases, failure, swarm } = all[index], times = phases.map((p) => Date.parse(p.at));
     const total = Math.max(...times) - times[0];
-    const rows = phases.map((p, i) => ({ ...p, end: times[i] - times[0], took: i && times[i] - times[i - 1] }));
+    const rows = phases.map((p, i) => {
+      const before = Math.max(0, i - 1), { tone } = lookOf({ state: phases[before].phase });
+      return { ...p, tone, from: times[before] - times[0], took: times[i] - times[before] };
+    });
     const share = (/** @type {number} */ ms) => `${100 * Math.max(0, ms) / (total || 1)}%`;
     return [
       table("Boot timeline", rows, {
         Phase: (p) => h("span.name", {}, p.phase),
         "#Took": (p) => p.took > 0 && duration(p.took),
-        Timeline: (p) => h("div.bar.wide", {}, h(`span.${lookOf({ state: p.phase }).tone}`,
-          { style: { marginLeft: share(p.end - p.took), width: share(p.took) } })),
+        Timeline: (p) => h("div.bar.wide", {},
+          h(`span.${p.tone}`, { style: { marginLeft: share(p.from), width: share(p.took) } })),
         Detail: (p) => p.detail && h("span.muted.clip", { title: p.detail }, p.detail),
       }),
       failure && h("p.notice.bad", {}, failure),
@@ -102,9 +105,9 @@ function timeline(name, boots, index) {
   }));
 }
 
-/** @param {Api.Explanation} explanation */
-function settings({ settings }) {
-  return table("Settings", settings, {
+/** @param {Api.Provenance[]} values */
+function settings(values) {
+  return table("Settings", values, {
     Setting: (s) => h("code", {}, s.field),
     Value: (s) => s.value,
     From: (s) => [s.source, s.superseded?.map((old) => h("div.muted", {}, `overrides ${old.value} of ${old.source}`))],

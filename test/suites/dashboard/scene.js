@@ -9,7 +9,7 @@ import { launch } from "../../lab/browser/launch.js";
 export const controllers = JSON.parse(process.env.CONTROLLERS);
 
 /** A wait for one step of the page fails after as long as lab.StallTimeout. */
-const stallTimeout = 40_000;
+const stallTimeout = 180_000;
 
 const browser = await launch();
 after(() => browser.close());

@@ -117,7 +117,7 @@ test("an operator starts a rollout, pauses it and resumes it", async (t) => {
   }
   await samara("rollout", "pause");
   await visit(page, "#/");
-  await page.getByText("awaits rollout").waitFor();
+  await page.locator(".legend").getByText("awaiting rollout").waitFor();
 });
 
 test("a viewer can change nothing, and is logged out when the user is deleted", async (t) => {
