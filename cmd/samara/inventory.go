@@ -76,7 +76,7 @@ files that connect both tools: see ansible.md in its documents.`,
 	})
 }
 
-func hostVariables(inv hostgroups.Inventory, node string) (result, error) {
+func hostVariables(inv hostgroups.HostGroups, node string) (result, error) {
 	i := slices.IndexFunc(inv.Hosts, func(h hostgroups.InventoryHost) bool { return h.Name == node })
 	if i < 0 {
 		return result{}, fmt.Errorf("node %q: %w; samara node list shows all", node, fleet.ErrNotFound)
@@ -85,7 +85,7 @@ func hostVariables(inv hostgroups.Inventory, node string) (result, error) {
 }
 
 // nodesOfGroup refuses an unknown group: as an empty one, it would exclude no node from a command.
-func nodesOfGroup(inv hostgroups.Inventory, group string) (result, error) {
+func nodesOfGroup(inv hostgroups.HostGroups, group string) (result, error) {
 	nodes, ok := inv.Groups[group]
 	if !ok {
 		return result{}, fmt.Errorf("group %q: %w; samara inventory --groups lists the groups%s",
@@ -95,7 +95,7 @@ func nodesOfGroup(inv hostgroups.Inventory, group string) (result, error) {
 }
 
 // groupTable returns a row for each group that has nodes.
-func groupTable(inv hostgroups.Inventory) table {
+func groupTable(inv hostgroups.HostGroups) table {
 	t := table{head: []string{"GROUP", "COUNT", "NODES"}}
 	for _, name := range inv.GroupNames() {
 		if nodes := inv.Groups[name]; len(nodes) > 0 {

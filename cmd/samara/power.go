@@ -57,7 +57,7 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 			}
 			plan := powerplan.New(action, joinArgs(args), nodes, losses)
 			if dryRun {
-				return a.print(cmd, formatPowerPlan(plan))
+				return a.print(cmd, planPower(plan))
 			}
 			if err := printWarnings(cmd, append(powerplan.Consequences(action, nodes), losses...)...); err != nil {
 				return err

@@ -20,8 +20,8 @@ type powerDryRun struct {
 	Warnings []string                `json:"warnings,omitempty"`
 }
 
-// formatPowerPlan returns the result of a dry run.
-func formatPowerPlan(plan powerplan.PowerPlan) result {
+// planPower returns the result of a dry run.
+func planPower(plan powerplan.PowerPlan) result {
 	t := table{head: []string{"NODE", "STATE", "RUNNING", "BMC"}}
 	for _, n := range plan.Nodes {
 		bmc := addressText(n.BMC)

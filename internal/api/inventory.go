@@ -7,7 +7,7 @@ import (
 	"github.com/samara-hpc/samara/internal/hostgroups"
 )
 
-var getInventory = Endpoint[None, hostgroups.Inventory]{
+var getInventory = Endpoint[None, hostgroups.HostGroups]{
 	method:  http.MethodGet,
 	pattern: "/v1/inventory",
 	allow:   viewers,
@@ -15,11 +15,11 @@ var getInventory = Endpoint[None, hostgroups.Inventory]{
 	doc:     "All nodes and their groups by profile, rack, group, image and state, for Ansible and ClusterShell.",
 }
 
-func (s *Server) inventory(_ context.Context, r *Request, _ None) (hostgroups.Inventory, error) {
+func (s *Server) inventory(_ context.Context, r *Request, _ None) (hostgroups.HostGroups, error) {
 	return hostgroups.New(r.State, s.viewAllNodes(r.State)), nil
 }
 
 // Inventory returns all nodes and their groups.
-func (c *Client) Inventory(ctx context.Context) (hostgroups.Inventory, error) {
+func (c *Client) Inventory(ctx context.Context) (hostgroups.HostGroups, error) {
 	return read(ctx, c, getInventory, nil)
 }

@@ -48,7 +48,7 @@ func reservedByAnsible(node string) bool {
 }
 
 // Ansible returns what an inventory script answers to --list, and a warning for each node that it leaves out.
-func (inv Inventory) Ansible() (list map[string]any, warnings []string) {
+func (inv HostGroups) Ansible() (list map[string]any, warnings []string) {
 	variables := make(map[string]AnsibleVariables, len(inv.Hosts))
 	for _, h := range inv.Hosts {
 		if reservedByAnsible(h.Name) {

@@ -17,8 +17,8 @@ import (
 // All is the group of all nodes. Every other group has an underscore in its name, which no node has.
 const All = "all"
 
-// An Inventory is all nodes, and their groups.
-type Inventory struct {
+// HostGroups are all nodes, and their groups.
+type HostGroups struct {
 	Hosts    []InventoryHost     `json:"hosts"`
 	Groups   map[string][]string `json:"groups"` // the names of the nodes in each; a group may be empty
 	Warnings []string            `json:"warnings,omitempty"`
@@ -40,8 +40,8 @@ type InventoryHost struct {
 //
 // Each profile, image and state has a group even if it is empty. Tools can then tell "all but the failing nodes"
 // from a misspelt group.
-func New(state fleet.State, nodes []nodestate.NodeView) Inventory {
-	inv := Inventory{Hosts: make([]InventoryHost, len(nodes)), Groups: map[string][]string{All: {}}}
+func New(state fleet.State, nodes []nodestate.NodeView) HostGroups {
+	inv := HostGroups{Hosts: make([]InventoryHost, len(nodes)), Groups: map[string][]string{All: {}}}
 	for i, n := range nodes {
 		primary, _ := state.Primary(n.Settings)
 		inv.Hosts[i] = InventoryHost{
@@ -109,11 +109,11 @@ func groupName(kind, value string) string {
 }
 
 // GroupNames returns the names of all groups, sorted.
-func (inv Inventory) GroupNames() []string {
+func (inv HostGroups) GroupNames() []string {
 	return slices.SortedFunc(maps.Keys(inv.Groups), hostlist.Compare)
 }
 
 // GroupsOf returns the names of the groups of a node, sorted; none if there is no such node.
-func (inv Inventory) GroupsOf(node string) []string {
+func (inv HostGroups) GroupsOf(node string) []string {
 	return slices.DeleteFunc(inv.GroupNames(), func(g string) bool { return !slices.Contains(inv.Groups[g], node) })
 }

@@ -188,6 +188,7 @@ declare namespace Api {
   interface EventsEvent {
     code?: string;
     controller?: string;
+    data?: string;
     id: string;
     kind: string;
     login?: string;

@@ -82,7 +82,7 @@ function downloadTile() {
 
 function rolloutTile() {
   const [first, ...others] = cluster.parts.rollouts ?? [];
-  if (!first) return tile("Rollout", "None", "is under way", bar(1));
+  if (!first) return tile("Rollout", "None", "under way", bar(1));
   return tile(others.length > 0 ? `Rollout (1 of ${others.length + 1})` : "Rollout",
     h("a", { href: href("rollouts", first.name) }, first.name),
     [rolloutBadge(first), ` ${number(first.ready)} of ${number(first.nodes)}`], rolloutBar(first.nodes, first));
@@ -116,7 +116,7 @@ function toolbar(select) {
 
 /** @param {Map<import("./looks.js").Look, number>} counts */
 function legend(counts) {
-  return h("ul.legend", {}, Object.values(looks).map((/** @type {import("./looks.js").Look} */ look) => {
+  return h("ul.legend", {}, Object.values(looks).map((look) => {
     const n = counts.get(look);
     return n && h("li", {}, h(look.select ? "a" : "span", { href: look.select && selectionHref(look.select) },
       symbol(look), h("strong", {}, number(n)), " ", look.label));
@@ -129,7 +129,8 @@ function nodeList() {
     return cell && !cell.excluded ? [{ name, rack: rack.name, cell }] : [];
   }));
   const title = isSelected() ? "Selected nodes" : "All nodes";
-  return (rows.length > 0 || isSelected()) && card(title, rows.length > maxRows && note(`the first ${maxRows} of ${number(rows.length)}`),
+  return (rows.length > 0 || isSelected()) && card(title,
+    rows.length > maxRows && note(`the first ${maxRows} of ${number(rows.length)}`),
     table(title, rows.slice(0, maxRows), {
       Node: ({ name }) => nodeLink(name),
       Rack: ({ rack }) => rack && h("a", { href: selectionHref(`@${rack}`) }, rack),

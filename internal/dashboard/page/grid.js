@@ -9,6 +9,11 @@ import { href } from "./route.js";
 /** From this pitch on, a node is a tile with its name. */
 const tilePitch = 72;
 
+const haloRadius = 8;
+
+/** More nodes than this are seen without halos, which would only hide their neighbours. */
+const maxHalos = 100;
+
 const canvas = document.createElement("canvas");
 const shapes = new Map(Object.values(looks).map(({ shape }) => [shape, new Path2D(shape)]));
 
@@ -107,6 +112,8 @@ function paint(width, style) {
   const colour = (/** @type {string} */ tone) => style.getPropertyValue(`--${tone}`);
   const colours = new Map(Object.values(looks).map(({ tone }) => [tone, colour(tone)]));
   const font = style.fontFamily;
+  /** @type {{x: number, y: number, look: import("./looks.js").Look}[]} */
+  const urgent = [];
 
   for (const block of blocks) {
     Object.assign(pen, { font: `11px ${font}`, textAlign: "left", fillStyle: colour("muted"), globalAlpha: 1 });
@@ -117,6 +124,7 @@ function paint(width, style) {
       const look = lookOf(cell), fill = colours.get(look.tone), { x, y } = corner(block, i, pitch);
       const opacity = cell.excluded ? 0.15 : 1;
       Object.assign(pen, { fillStyle: fill, globalAlpha: opacity });
+      if (look.urgent && !cell.excluded && size < haloRadius * 2) urgent.push({ x, y, look });
       if (pitch < tilePitch) return stamp(pen, look.shape, x, y, size);
       stamp(pen, look.shape, x + size * 0.37, y + size * 0.18, size * 0.26);
       pen.globalAlpha = opacity * 0.13;
@@ -129,6 +137,12 @@ function paint(width, style) {
       pen.font = `11px ${font}`;
       write(pen, cell.state, x + size / 2, y + size * 0.58 + 21, size - 6);
     });
+  }
+  for (const { x, y, look } of urgent.length <= maxHalos ? urgent : []) {
+    Object.assign(pen, { strokeStyle: colours.get(look.tone), lineWidth: 2.5, globalAlpha: 1 });
+    pen.beginPath();
+    pen.arc(x + size / 2, y + size / 2, haloRadius, 0, 2 * Math.PI);
+    pen.stroke();
   }
 }
 

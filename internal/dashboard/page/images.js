@@ -7,7 +7,7 @@ import { href, selectionHref } from "./route.js";
 import { badge, bar, card, facts, loaded, nodeLink, note, rateChart, table, timeOf } from "./widgets.js";
 
 /** How many racks and slow nodes are listed. */
-const maxRows = 10;
+const maxRows = 5;
 
 /** @param {import("./route.js").Route} route */
 export function imagesView({ name }) {
@@ -32,11 +32,10 @@ export function imagesView({ name }) {
           Kernel: (v) => `${v.kernel_release} ${v.arch}`,
           Imported: (v) => timeOf(v.imported),
         }, "There are no images yet. The command samara image import adds one."))),
-        card("Boot phases", note("time to reach each phase, in the latest boots"), phases())),
-      h("div.stack", {},
-        card("Rates", rates(), rateChart()),
-        shown && card(`Swarm of ${shown}`, null,
-          loaded(load(`/v1/images/${encodeURIComponent(shown)}/swarm`, 2000), swarm)))),
+        card("Rates", rates(), rateChart())),
+      shown && card(`Swarm of ${shown}`, null,
+        loaded(load(`/v1/images/${encodeURIComponent(shown)}/swarm`, 2000), swarm))),
+    card("Boot phases", note("time to reach each phase, in the latest boots"), phases()),
   ];
 }
 

@@ -6,7 +6,7 @@ import { redraw } from "./dom.js";
 /** @typedef {Omit<Api.Group, "nodes">} Cell */
 
 /** The controller sends a line each second. Milliseconds without one: */
-const staleAfter = 5000;
+const staleAfter = 8000;
 const reconnectAfter = 15_000;
 
 const retryDelay = 2000;
@@ -64,7 +64,7 @@ export const cluster = new Cluster();
 export const stream = {
   /** @type {string | undefined} */
   select: undefined,
-  /** When the last line came, or the stream was opened. */
+  /** When the last line came. */
   heard: performance.now(),
   /** Why it has ended; undefined while it runs. @type {unknown} */
   error: undefined,
@@ -79,7 +79,7 @@ export function isStale() {
 /** Reports whether the controller has not answered at all for a while. */
 export function isLost() {
   return stream.error !== undefined && !(stream.error instanceof Refusal) &&
-    performance.now() - stream.heard > staleAfter;
+    performance.now() - stream.heard > 2 * retryDelay;
 }
 
 /**

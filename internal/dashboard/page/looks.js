@@ -7,13 +7,16 @@ import { h } from "./dom.js";
  * @property {string} label
  * @property {string} tone the name of its colour in style.css
  * @property {string} shape an SVG path within a square of 10, filled by the even-odd rule
+ * @property {boolean} [urgent] it gets a halo, to be seen among thousands
  * @property {string} [select] the selection of such nodes
  */
 
 const square = "M0 0h10v10H0z";
+const diamond = "M5 0l5 5-5 5-5-5z";
+const cross = "M2.2 0 5 2.8 7.8 0 10 2.2 7.2 5 10 7.8 7.8 10 5 7.2 2.2 10 0 7.8 2.8 5 0 2.2z";
 const disc = "M0 5a5 5 0 0 0 10 0A5 5 0 0 0 0 5z";
 
-/** In the order of the legend. @satisfies {Record<string, Look>} */
+/** In the order of the legend. @type {Record<string, Look>} */
 export const looks = {
   ready: { label: "ready", tone: "good", shape: square, select: "&state=ready" },
   pending: { label: "awaiting rollout", tone: "idle", shape: square + "M2 2h6v6H2z" },
@@ -22,14 +25,9 @@ export const looks = {
   fetching: { label: "fetching", tone: "busy", shape: "M0 .5h10L5 10z" },
   starting: { label: "starting", tone: "late", shape: disc },
   degraded: { label: "degraded", tone: "warn", shape: "M0 0h4.5v5.5H10V10H0z", select: "&degraded=true" },
-  quarantined: { label: "quarantined", tone: "apart", shape: "M5 0l5 5-5 5-5-5z", select: "&state=quarantined" },
-  stuck: { label: "stuck", tone: "warn", shape: "M5 0l5 9.5H0z", select: "&state=stuck" },
-  failing: {
-    label: "failing",
-    tone: "bad",
-    shape: "M2.2 0 5 2.8 7.8 0 10 2.2 7.2 5 10 7.8 7.8 10 5 7.2 2.2 10 0 7.8 2.8 5 0 2.2z",
-    select: "&state=failing",
-  },
+  quarantined: { label: "quarantined", tone: "apart", shape: diamond, select: "&state=quarantined", urgent: true },
+  stuck: { label: "stuck", tone: "warn", shape: "M5 0l5 9.5H0z", select: "&state=stuck", urgent: true },
+  failing: { label: "failing", tone: "bad", shape: cross, select: "&state=failing", urgent: true },
   silent: { label: "silent", tone: "muted", shape: "M0 3.5h10v3H0z", select: "&state=silent" },
   external: { label: "external", tone: "muted", shape: "M7 0h3L3 10H0z", select: "&state=external" },
   unseen: { label: "unseen", tone: "faint", shape: "M3 3h4v4H3z", select: "&state=unseen" },

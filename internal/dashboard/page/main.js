@@ -88,7 +88,8 @@ function header() {
     h("div.who", {},
       summary?.leader === "" && badge("bad", "no quorum"),
       isStale() ? badge("bad", "stale") : summary && badge("good", `live from ${summary.id}`),
-      who && h("span.muted", { title: `until ${dateTime(who.ends)}` }, `${who.user} as ${who.role}`),
+      who && h("span.muted", { title: `until ${dateTime(who.ends)}` },
+        who.user.startsWith(`${who.role}/`) ? who.user : `${who.user} as ${who.role}`),
       h("button", { onclick: leave }, "Log out")));
 }
 

@@ -139,7 +139,8 @@ export function rateChart() {
 export function eventTable(events) {
   return table("Events", events, {
     Time: (e) => timeOf(e.time),
-    Kind: (e) => e.revision ? h("a", { href: href("history", `${e.revision}`) }, `revision ${e.revision}`) : e.kind,
+    Kind: (e) => e.revision ?
+      h("a.name", { href: href("history", `${e.revision}`) }, `revision ${e.revision}`) : e.kind,
     User: (e) => [e.user, e.login && ` (${e.login})`],
     Nodes: (e) => e.nodes && h("a.clip", { href: selectionHref(e.nodes) }, e.nodes),
     What: (e) => [e.text, e.kind !== "problem" && e.outcome && `: ${e.outcome}`,

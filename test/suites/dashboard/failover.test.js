@@ -8,7 +8,8 @@ const expected = /Failed to load resource: net::/;
 test("the page says that its controller is gone, and goes on from another", async (t) => {
   const trusting = await logIn(t, [], { expected }), wary = await logIn(t, [], { expected });
   // So does a browser that has not accepted the other controllers' certificates.
-  await wary.route("**/icon.svg", (route) => route.request().resourceType() === "fetch" ? route.abort() : route.continue());
+  await wary.route("**/icon.svg", (route) =>
+    route.request().resourceType() === "fetch" ? route.abort() : route.continue());
   await visit(trusting, "#/nodes/c0002");
 
   process.kill(controllers[0].pid, "SIGSTOP");

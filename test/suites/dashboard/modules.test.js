@@ -36,7 +36,8 @@ test("the cursor stays within the nodes", () => {
 
 test("numbers are rounded before their unit is chosen", () => {
   assert.deepEqual([0, 999, 999_700, 1.44e9].map(bytes), ["0 B", "999 B", "1.0 MB", "1.4 GB"]);
-  assert.deepEqual([-5, 999.7, 9990, 59_700, 3_600_000].map(duration), ["0 ms", "1.0 s", "10 s", "1 min 0 s", "1 h 0 min"]);
+  assert.deepEqual([-5, 999.7, 9990, 59_700, 3_600_000].map(duration),
+    ["0 ms", "1.0 s", "10 s", "1 min 0 s", "1 h 0 min"]);
 });
 
 test("a console loses its control sequences, and keeps its text", () => {

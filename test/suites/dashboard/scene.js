@@ -26,7 +26,8 @@ export async function samara(...args) {
  * or opens an alert.
  */
 export async function open(t, url, { expected, ...options } = {}) {
-  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport: { width: 1440, height: 900 }, ...options });
+  const viewport = { width: 1440, height: 900 };
+  const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport, ...options });
   context.setDefaultTimeout(stallTimeout);
   const page = await context.newPage(), errors = [];
   page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
@@ -62,7 +63,8 @@ export async function checkAccessibility(page) {
   await page.evaluate(axe.source);
   const { violations } = await page.evaluate("axe.run({ resultTypes: ['violations'] })");
   const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
-  assert.deepEqual(serious.map(({ id, nodes }) => `${page.url()} ${id}: ${nodes[0].html} ${nodes[0].failureSummary}`), []);
+  const found = serious.map(({ id, nodes: [first] }) => `${page.url()} ${id}: ${first.html} ${first.failureSummary}`);
+  assert.deepEqual(found, []);
 }
 
 /** Fails if the page must be scrolled sideways. */

@@ -16,7 +16,8 @@ const card = (page, name) => page.locator("section", { has: page.getByRole("head
 /** Sends a request with the page's token, and returns the status. */
 function send(page, method, path, body) {
   return page.evaluate(async ([method, path, body]) => {
-    const headers = { Authorization: `Bearer ${localStorage.getItem("samara-token")}`, "Content-Type": "application/json" };
+    const token = localStorage.getItem("samara-token");
+    const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
     return (await fetch(path, { method, headers, body: JSON.stringify(body) })).status;
   }, [method, path, body]);
 }

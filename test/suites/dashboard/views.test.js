@@ -20,22 +20,25 @@ async function inspect(page, name) {
   }
 }
 
-/** Waits until the page counts so many ready nodes. It gives up only when their number stands still. */
-async function waitForReady(page, wanted) {
-  const figure = page.locator(".figure").first();
-  for (let text = await figure.textContent(); text.replace(",", "") < wanted; text = await figure.textContent()) {
-    await figure.filter({ hasNotText: new RegExp(`^${text}$`) }).waitFor();
+/** Waits until the legend counts so many nodes with a label. It gives up only when the legend stands still. */
+async function waitForNodes(page, label, wanted) {
+  const legend = page.locator(".legend");
+  for (;;) {
+    const text = await legend.textContent();
+    if (Number(new RegExp(`([0-9]+) ${label}`).exec(text.replaceAll(",", ""))?.[1]) >= wanted) return;
+    await legend.filter({ hasNotText: new RegExp(`^${text}$`) }).waitFor();
   }
 }
 
 test("every view fits and is accessible", async (t) => {
   const page = await logIn(t);
-  await waitForReady(page, nodes * 0.35);
+  await waitForNodes(page, "ready", nodes * 0.35);
   await inspect(page, "storm");
-  await waitForReady(page, Math.floor(nodes * 0.97));
-  await samara("rollout", "start", "rocky:2", "@all,!c0002,&state=ready", "--group-by", "rack", "--yes",
-    "--canaries", nodes > 4 ? "c[0040-0639]" : "c0000");
-  await page.locator(".legend").getByText("fetching").waitFor();
+  await waitForNodes(page, "ready", Math.floor(nodes * 0.98));
+  await samara("rollout", "start", "rocky:2", "&state=ready", "--yes",
+    ...nodes > 4 ? ["--canaries", "c[0003-0599],&state=ready", "--wave", "640"] : []);
+  await waitForNodes(page, "awaiting rollout", 1);
+  await waitForNodes(page, "ready", nodes * 0.14);
   for (const [name, hash] of Object.entries(await views())) {
     await visit(page, hash);
     await inspect(page, name);

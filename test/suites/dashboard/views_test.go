@@ -14,15 +14,16 @@ import (
 
 // TestEveryViewFitsAndIsAccessible saves screenshots in the directory SAMARA_SCREENSHOTS, if that is set.
 func TestEveryViewFitsAndIsAccessible(t *testing.T) {
-	for _, config := range []crowd.Config{
-		{Nodes: 4, Pace: 10 * time.Second},
-		{Nodes: 5000, Pace: 30 * time.Second, RackDelay: time.Second, Off: func(node int) bool { return node >= 4960 }},
+	// Two cores are too few for three controllers, 5,000 nodes and a browser.
+	for controllers, config := range map[int]crowd.Config{
+		3: {Nodes: 4, Pace: 10 * time.Second},
+		1: {Nodes: 5000, Pace: 30 * time.Second, RackDelay: time.Second, Off: func(node int) bool { return node >= 4960 }},
 	} {
 		t.Run(fmt.Sprint(config.Nodes), func(t *testing.T) {
 			config.Health = func(node int, _ fleet.ImageRef) string {
 				return map[bool]string{true: "7 GPUs instead of 8"}[node%1700 == 1234]
 			}
-			s := newScene(t, 3)
+			s := newScene(t, controllers)
 			s.boot(t, config, "no such device")
 			env := []string{fmt.Sprint("NODES=", config.Nodes), "SCREENSHOTS=" + os.Getenv("SAMARA_SCREENSHOTS")}
 			s.browse(t, env, "views.test.js")
