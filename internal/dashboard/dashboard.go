@@ -5,8 +5,10 @@ package dashboard
 import (
 	"embed"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/url"
+	"path"
 	"strings"
 )
 
@@ -23,12 +25,18 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src
 // Handler serves the page, and passes requests below /v1 to api unless another site has sent them. others returns the
 // URLs of the other controllers' dashboards, which the page may probe when this one is gone.
 func Handler(api http.Handler, others func() []string) http.Handler {
+	// Without this a browser finds the modules one level of imports after the other.
+	modules, _ := fs.Glob(files, "page/*.js") // fails only for a malformed pattern
+	for i, file := range modules {
+		modules[i] = "</" + path.Base(file) + ">; rel=modulepreload"
+	}
 	mux := http.NewServeMux()
 	// A session is a bearer token, which no other site can make a browser send. This is the second barrier.
 	mux.Handle("/v1/", http.NewCrossOriginProtection().Handler(api))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
 		connect := strings.Join(append([]string{"; connect-src 'self'"}, others()...), " ")
 		w.Header().Set("Content-Security-Policy", policy+connect)
+		w.Header().Set("Link", strings.Join(modules, ", "))
 		http.ServeFileFS(w, r, files, "page/index.html")
 	})
 	mux.HandleFunc("GET /{file}", func(w http.ResponseWriter, r *http.Request) {

@@ -89,6 +89,10 @@ func run(ctx context.Context, o options) (err error) {
 	if err := b.crowd.WaitUp(ctx); err != nil {
 		return err
 	}
+	_, quietPaint, err := b.firstPaints(ctx)
+	if err != nil {
+		return err
+	}
 	harness.Logf("they begin to reboot in turn")
 	running.Go(func() { b.crowd.Churn(ctx, o.changes) })
 	if err := retry.Sleep(ctx, o.pace); err != nil { // until nodes are in all phases
@@ -98,6 +102,7 @@ func run(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
+	r.QuietPaint = quietPaint
 	text, err := harness.WriteJSON(filepath.Join(o.out, "bench-dashboard.json"), r)
 	fmt.Printf("%s", text)
 	return err

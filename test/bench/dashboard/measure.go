@@ -31,11 +31,12 @@ type result struct {
 	Nodes       int `json:"nodes"`
 	Controllers int `json:"controllers"`
 
-	Changes    float64 `json:"changes_per_s"`    // achieved while Chromium ran
-	Bytes      float64 `json:"bytes_per_s"`      // of one open page, after its first paint
-	PollBytes  int64   `json:"poll_bytes_per_s"` // of a page that would ask for GET /v1/nodes each second instead
-	FirstPaint float64 `json:"first_paint_s"`    // the median of FirstPaints
-	CPU        float64 `json:"cpu_cores"`        // the mean of WithPages less that of WithoutPages
+	Changes    float64 `json:"changes_per_s"`       // achieved while Bytes were measured
+	Bytes      float64 `json:"bytes_per_s"`         // of one open page, after its first paint
+	PollBytes  int64   `json:"poll_bytes_per_s"`    // of a page that would ask for GET /v1/nodes each second instead
+	FirstPaint float64 `json:"first_paint_s"`       // the median of FirstPaints
+	QuietPaint float64 `json:"quiet_first_paint_s"` // the same before the nodes began to reboot
+	CPU        float64 `json:"cpu_cores"`           // the mean of WithPages less that of WithoutPages
 
 	FirstPaints  []float64 `json:"first_paints_s"` // from navigation to the mark grid-painted, with an empty cache
 	Requests     []string  `json:"other_requests"` // of the open page beside its stream; CPU does not include them
@@ -49,14 +50,26 @@ type sample struct {
 	Changes float64 `json:"changes_per_s"`
 }
 
+// firstPaints returns the times of first paints, and their median.
+func (b *bench) firstPaints(ctx context.Context) (all []float64, median float64, err error) {
+	var r result
+	if err := b.runChromium(ctx, b.rounds, 0, &r); err != nil {
+		return nil, 0, err
+	}
+	return r.FirstPaints, slices.Sorted(slices.Values(r.FirstPaints))[b.rounds/2], nil
+}
+
 func (b *bench) measure(ctx context.Context) (result, error) {
 	r := result{Nodes: b.nodes, Controllers: b.controllers}
 	harness.Logf("Chromium opens the page")
-	whileOpen, err := b.sample(func() error { return b.runChromium(ctx, &r) })
+	whileOpen, err := b.sample(func() error { return b.runChromium(ctx, 0, 6*b.window, &r) })
 	if err != nil {
 		return r, err
 	}
-	r.Changes, r.FirstPaint = whileOpen.Changes, slices.Sorted(slices.Values(r.FirstPaints))[len(r.FirstPaints)/2]
+	r.Changes = whileOpen.Changes
+	if r.FirstPaints, r.FirstPaint, err = b.firstPaints(ctx); err != nil {
+		return r, err
+	}
 
 	sessions := make([]session, pages)
 	for i := range sessions {
@@ -98,8 +111,8 @@ func (b *bench) sample(do func() error) (sample, error) {
 	return s, errors.Join(err, errBefore, errAfter)
 }
 
-// runChromium sets the figures of r that page.js measures.
-func (b *bench) runChromium(ctx context.Context, r *result) error {
+// runChromium sets the figures of r that page.js measures: of some first paints, and of a page that stays open.
+func (b *bench) runChromium(ctx context.Context, paints int, open time.Duration, r *result) error {
 	link, err := b.controller.Run(ctx, "dashboard")
 	if err != nil {
 		return err
@@ -109,8 +122,8 @@ func (b *bench) runChromium(ctx context.Context, r *result) error {
 		"LINK=" + strings.TrimSpace(link),
 		"INTERFACE=" + lab.Port,
 		"FIGURES=" + figures,
-		fmt.Sprint("ROUNDS=", b.rounds),
-		fmt.Sprint("SECONDS_OPEN=", 3*b.window.Seconds()),
+		fmt.Sprint("ROUNDS=", paints),
+		fmt.Sprint("SECONDS_OPEN=", open.Seconds()),
 	}
 	script := lab.RepositoryPath("test/bench/dashboard/page.js")
 	if err := b.browser.Run(ctx, b.viewer.Namespace, env, os.Stderr, script); err != nil {

@@ -1,10 +1,14 @@
 // Measures the first paint and the traffic of the dashboard in Chromium. measure.go sets the environment, and has the
 // meaning of the figures.
 import { readFileSync, writeFileSync } from "node:fs";
+import { setPriority } from "node:os";
 import { setTimeout } from "node:timers/promises";
 import { launch } from "../../lab/browser/launch.js";
 
 const { LINK, INTERFACE, FIGURES, ROUNDS, SECONDS_OPEN } = process.env;
+
+// A real browser has a machine of its own. This one at least does not queue behind thousands of simulated nodes.
+setPriority(-15);
 const browser = await launch();
 
 /** Opens a URL with an empty cache and no connections. Returns the page and the seconds until its grid was painted. */
