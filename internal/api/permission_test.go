@@ -333,6 +333,8 @@ func TestNoAnswerHoldsASecret(t *testing.T) {
 		switch r.pattern {
 		case getWatch.pattern:
 			path += "?after=0" // all that there ever was
+		case getSession.pattern:
+			continue // only for a bearer token
 		case compareRevisions.pattern:
 			path += "?from=1"
 		}

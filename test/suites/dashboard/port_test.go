@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/internal/dashboard"
+	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
 func TestSiteChoosesPortAndCertificate(t *testing.T) {
@@ -24,11 +25,19 @@ func TestSiteChoosesPortAndCertificate(t *testing.T) {
 	check(t, err)
 	c.Flags = strings.Fields(strings.ReplaceAll(example(t, "--dashboard "), "/etc/samara", s.dir))
 	check(t, c.Restart(t.Context()))
-	link := strings.TrimSpace(s.samara(t, "dashboard"))
-	got, err := s.network.Output(t.Context(), "curl", "--fail", "--silent", "--noproxy", "*", "--cacert", certificate,
-		"--resolve", "head1.example.org:443:"+c.Host.Address.String(), "--write-out", "HTTP/%{http_version}", link)
-	if err != nil || !strings.Contains(got, "<title>Samara") || !strings.HasSuffix(got, "HTTP/2") {
-		t.Errorf("curl %s: got %q, %v, want the page over HTTP/2", link, got, err)
+	curl := func(args ...string) string {
+		t.Helper()
+		out, err := s.network.Output(t.Context(), "curl", append(args, "--silent", "--show-error", "--noproxy", "*",
+			"--cacert", certificate, "--resolve", "head1.example.org:443:"+c.Host.Address.String())...)
+		check(t, err)
+		return out
+	}
+	command, err := suggested.Command(curl("https://head1.example.org/v1/status"), "samara dashboard")
+	check(t, err)
+	base, ticket, _ := strings.Cut(strings.TrimSpace(s.samara(t, command...)), "/#/login/")
+	got := curl(base+"/v1/session", "--data", `{"ticket":"`+ticket+`"}`, "--write-out", "HTTP/%{http_version}")
+	if !strings.HasPrefix(got, `{"token":`) || !strings.HasSuffix(got, "HTTP/2") {
+		t.Errorf("login at %s: got %q, want a token over HTTP/2", base, got)
 	}
 
 	// An upgrade must not stop a controller on whose machine another program has the port.
