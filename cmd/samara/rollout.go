@@ -86,6 +86,7 @@ since "samara node hold". With --reboot they only reboot.`,
 				if err := a.confirm(cmd, false, rollout.Describe(plan).Question); err != nil {
 					return err
 				}
+				q = q.Confirmed(plan.Rollout)
 			}
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 				v, err := c.StartRollout(ctx, q, o)

@@ -88,6 +88,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	view = described(view)
 	if r.DryRun {
 		view.Description.Command = q.Command(r.URL.Query().Get(whyParam))
+		view.Description.Request = new(q.Confirmed(plan))
 	}
 	return view, nil
 }

@@ -35,9 +35,11 @@ type Description struct {
 	Warnings []string        `json:"warnings"` // why it is blocked or paused, and why nodes failed
 	Actions  []RolloutAction `json:"actions"`  // those that fit its state
 
-	// Only a plan has the question that a person answers before it starts, and the command that starts it.
-	Question string `json:"question,omitempty"`
-	Command  string `json:"command,omitempty"`
+	// Only a plan has the question that a person answers before it starts, the command that starts it, and the request
+	// to send after that answer: see RolloutRequest.Confirmed.
+	Question string          `json:"question,omitempty"`
+	Command  string          `json:"command,omitempty"`
+	Request  *RolloutRequest `json:"request,omitempty"`
 }
 
 // A RolloutFact is the method, the gate or a peak load of a rollout.
@@ -66,7 +68,7 @@ type RolloutAction struct {
 // maxGroups bounds the lines about groups of nodes in a Description: each node may fail for a reason of its own.
 const maxGroups = 10
 
-// Describe returns a rollout in words, without Command: that needs the request.
+// Describe returns a rollout in words, without Command and Request: they need the request.
 func Describe(v RolloutView) Description {
 	d := Description{
 		Name:     v.Name,

@@ -37,6 +37,19 @@ const (
 	DefaultMaxFailures = "1%"
 )
 
+// Confirmed returns q with the nodes, the target and the method of its plan, which has waves. While a person reads the
+// plan, a selection may come to stand for other nodes, and an image or "latest" for another version.
+func (q RolloutRequest) Confirmed(plan fleet.Rollout) RolloutRequest {
+	q.Select, q.Image, q.Method = hostlist.Fold(slices.Concat(plan.Waves...)), plan.Image, plan.Method
+	if plan.Config != 0 {
+		q.Revision = strconv.FormatUint(uint64(plan.Config), 10)
+	}
+	if q.Canaries != "" {
+		q.Canaries = hostlist.Fold(plan.Waves[0])
+	}
+	return q
+}
+
 // A Cluster is a state, and what was observed of its nodes.
 type Cluster struct {
 	State  fleet.State

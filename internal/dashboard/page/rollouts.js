@@ -132,7 +132,7 @@ function start(event) {
     const view = await call("POST", "/v1/rollouts?dry_run=1", request);
     const act = async () => {
       /** @type {Api.RolloutView} */
-      const started = await call("POST", "/v1/rollouts", request);
+      const started = await call("POST", "/v1/rollouts", view.description?.request);
       location.hash = href("rollouts", started.name);
       return undefined;
     };

@@ -103,10 +103,14 @@ test("an operator starts a rollout, pauses it and resumes it", async (t) => {
   await button(page, "Roll out").click();
   await page.getByLabel("Target").selectOption("rocky:2");
   await page.getByLabel("Largest wave").fill("1");
+  await samara("image", "copy", "rocky:1", "alma"); // the choice must outlast a new option before it
+  await page.getByRole("option", { name: "alma:1" }).waitFor({ state: "attached" });
   await button(page, "Preview").click();
   await dialog.getByText("reboot 40 nodes into rocky:2 in 40 waves?").waitFor();
   await dialog.getByText("samara rollout start rocky:2 @r1 --wave 1").waitFor();
+  await samara("node", "set", "c0039", "--rack", "r1"); // nobody has confirmed this node
   await button(dialog, "Start rollout").click();
+  await card(page, "Rollout rocky-2").getByText("of 40 nodes ready").waitFor();
 
   for (const [verb, wanted, next] of [["Pause", "paused", "Resume"], ["Resume", "running", "Pause"]]) {
     await button(card(page, "Rollout rocky-2"), verb).click();
