@@ -46,6 +46,9 @@ func (m *membership) List() []api.ControllerView {
 	return views
 }
 
+// gossipLag is longer than gossip needs to find a dead controller.
+const gossipLag = 30 * time.Second
+
 // inspect returns the same as List, and the facts about each controller from which its problems follow.
 func (m *membership) inspect() (views []api.ControllerView, facts []problem.Controller) {
 	cluster, _ := m.store.State().Cluster()
@@ -74,6 +77,8 @@ func (m *membership) inspect() (views []api.ControllerView, facts []problem.Cont
 		}
 		v := m.view(s, c, member, inRaft, newest, own.Blobs+own.BlobsMissing+own.BlobsCorrupt)
 		f := factsOf(s, v, cluster.ID)
+		// Gossip takes longer than heartbeats to find that a controller has died. Until then it proves no firewall.
+		f.GossipAlive = f.GossipAlive && m.now().Sub(s.LastSeen) > gossipLag
 		v.Suspended, v.Problem = f.Suspended != "", f.Fault(m.self.ID)
 		views, facts = append(views, v), append(facts, f)
 	}
