@@ -19,7 +19,7 @@ import (
 
 func newDashboard(a *app) *cobra.Command {
 	var q api.LinkRequest
-	var at string
+	var at, life, valid string
 	cmd := &cobra.Command{
 		Use:   "dashboard",
 		Short: "Print a link that logs a browser in to the dashboard",
@@ -31,9 +31,15 @@ If your browser cannot reach the controller's address, forward the dashboard's
 port with ssh -L, and name the near end of the tunnel with --at.`,
 		Example: `  samara dashboard
   samara dashboard --at localhost:7604
-  samara dashboard --role viewer --life 720h`,
+  samara dashboard --role viewer --life 30d`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if q.Life, err = parseSpan(life); err != nil || q.Life <= 0 {
+				return usagef("--life %q: want a duration such as 90m, 8h or 30d", life)
+			}
+			if q.Valid, err = parseSpan(valid); err != nil || q.Valid <= 0 {
+				return usagef("--valid %q: want a duration such as 90m, 8h or 30d", valid)
+			}
 			if at != "" {
 				if at, err = dashboard.ParseURL(at); err != nil {
 					return usagef("--at %w", err)
@@ -60,8 +66,8 @@ port with ssh -L, and name the near end of the tunnel with --at.`,
 	}
 	f := cmd.Flags()
 	f.StringVar((*string)(&q.Role), "role", "", "`role` of the session: viewer, operator or admin; default: yours")
-	f.DurationVar(&q.Life, "life", session.DefaultLife, "`duration` of the session")
-	f.DurationVar(&q.Valid, "valid", session.DefaultValid, "`duration` in which the link must be opened")
+	f.StringVar(&life, "life", session.DefaultLife.String(), "`duration` of the session, such as 8h or 30d")
+	f.StringVar(&valid, "valid", session.DefaultValid.String(), "`duration` in which the link must be opened")
 	f.StringVar(&at, "at", "", "`host:port` at which your browser reaches the controller, such as localhost:7604")
 	roles := []string{string(fleet.UserViewer), string(fleet.UserOperator), string(fleet.UserAdmin)}
 	completeFlag(cmd, "role", cobra.FixedCompletions(roles, cobra.ShellCompDirectiveNoFileComp))

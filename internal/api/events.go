@@ -163,7 +163,7 @@ func EventOf(ctx context.Context, kind events.Kind) events.Event {
 	if p, ok := ctx.Value(peerKey{}).(socketPeer); ok {
 		e.Login = loginOf(fmt.Sprintf("/proc/%d/loginuid", p.pid))
 	} else if c.session != nil {
-		e.Login = c.session.Login
+		e.Login = c.session.Account
 	}
 	return e
 }

@@ -292,7 +292,7 @@ func newRig(t testing.TB, edit ...func(*Config)) *rig {
 		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: func(fleet.Cluster) (*identity.Authority, error) { return authority, nil }, OpenRoot: (&rootStore{digest: blob(1).Digest, bytes: []byte("{}")}).OpenRoot, Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())}
 	c.PieceSums = sumsOfAll
-	c.Sessions = session.NewIssuer("head", func() ([]byte, error) { return secret, nil }, time.Now())
+	c.Sessions = session.NewIssuer("head", func() ([]byte, error) { return secret, nil })
 	c.DashboardFingerprint = func() string { return "" }
 	c.Events = events.Open(events.Config{Dir: t.TempDir(), Controller: "head", Logger: c.Logger})
 	for _, e := range edit {

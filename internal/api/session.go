@@ -61,11 +61,8 @@ type SessionView struct {
 	User   string         `json:"user"` // as in the history
 	Role   fleet.UserRole `json:"role"`
 	Ends   time.Time      `json:"ends"`
-	Others []Link         `json:"others"` // to the dashboards of the other controllers that are alive
+	Others []Link         `json:"others"` // to the dashboards of the other controllers, also those that are down
 }
-
-// CodeLogout is the code of the event that ends the session whose ID is its subject.
-const CodeLogout = "logout"
 
 // userRoles returns the role of each permission of users.
 func userRoles() map[fleet.UserRole]permission {
@@ -84,8 +81,8 @@ func (s *Server) addLink(ctx context.Context, r *Request, q LinkRequest) (Link, 
 		return Link{}, fmt.Errorf("a link for the role %s is %w for %s; ask for %s or less", q.Role, fleet.ErrForbidden,
 			r.Author, own)
 	case min(q.Life, q.Valid) < time.Minute || max(q.Life, q.Valid) > session.MaxLife:
-		return Link{}, fmt.Errorf("%w lifetime %s of a session or %s of its link: want a minute to %d hours",
-			fleet.ErrInvalid, q.Life, q.Valid, session.MaxLife/time.Hour)
+		return Link{}, fmt.Errorf("%w lifetime %s of a session or %s of its link: want a minute to %d days",
+			fleet.ErrInvalid, q.Life, q.Valid, session.MaxLife/(24*time.Hour))
 	}
 	all := s.Controllers()
 	self := slices.IndexFunc(all, func(c ControllerView) bool { return c.Self && c.Dashboard != "" })
@@ -95,7 +92,7 @@ func (s *Server) addLink(ctx context.Context, r *Request, q LinkRequest) (Link, 
 	}
 	now := s.Now()
 	one := session.Session{ID: session.NewID(), Role: q.Role, Author: r.Author, Ends: now.Add(q.Life).Unix()}
-	one.Login = EventOf(ctx, events.KindSession).Login
+	one.Account = EventOf(ctx, events.KindSession).Login
 	if r.TLS != nil {
 		certificate := r.TLS.PeerCertificates[0]
 		one.Ends = min(one.Ends, certificate.NotAfter.Unix())
@@ -118,19 +115,15 @@ func (s *Server) link(one session.Session, at ControllerView, expires time.Time)
 }
 
 func (s *Server) logIn(_ context.Context, r *Request, q LoginRequest) (Login, error) {
-	one, token, err := s.Sessions.Redeem(q.Ticket, s.Now())
+	one, err := s.Sessions.Redeem(q.Ticket, s.Now())
 	if err == nil {
 		err = one.Check(r.State)
 	}
 	if err != nil {
 		return Login{}, err
 	}
-	s.Events.Record(sessionEvent(one, "login", fmt.Sprintf("dashboard login as %s from %s", one.Role, r.Remote().Addr())))
-	return Login{token}, nil
-}
-
-func sessionEvent(one session.Session, code, text string) events.Event {
-	return events.Event{Kind: events.KindSession, User: one.Author, Login: one.Login, Code: code, Subject: one.ID, Text: text}
+	s.Events.Commit(one.Event(r.Remote().Addr()))
+	return Login{one.Token}, nil
 }
 
 var errNoSession = fmt.Errorf("session: %w: this request has no bearer token; samara dashboard starts a session",
@@ -143,7 +136,7 @@ func (s *Server) session(_ context.Context, r *Request, _ None) (SessionView, er
 	}
 	view := SessionView{ID: one.ID, User: one.Author, Role: one.Role, Ends: one.End(), Others: []Link{}}
 	for _, c := range s.Controllers() {
-		if c.Alive && !c.Self && c.Dashboard != "" {
+		if !c.Self && c.Dashboard != "" {
 			link, err := s.link(*one, c, one.End())
 			if err != nil {
 				return view, err
@@ -159,7 +152,7 @@ func (s *Server) logOut(_ context.Context, r *Request, _ None) (None, error) {
 		return None{}, errNoSession
 	}
 	s.Sessions.End(r.session.ID, s.Now())
-	s.Events.Commit(sessionEvent(*r.session, CodeLogout, "dashboard logout"))
+	s.Events.Commit(r.session.LogoutEvent())
 	return None{}, nil
 }
 

@@ -10,10 +10,8 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/dashboard"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/session"
@@ -39,7 +37,8 @@ type dashboardPort struct {
 // client certificate.
 func (s *services) openDashboard(fleet.Cluster) error {
 	c := s.Dashboard
-	s.dashboard.sessions = session.NewIssuer(s.me.ID, s.sessionKey, time.Now())
+	s.dashboard.sessions = session.NewIssuer(s.me.ID, s.sessionKey)
+	s.followSessions()
 	if c.Off {
 		return nil
 	}
@@ -76,7 +75,6 @@ func (s *services) openDashboard(fleet.Cluster) error {
 			return dashboard.Handler(routes, s.otherDashboards)
 		})
 	})
-	s.run("logouts", s.followLogouts)
 	return nil
 }
 
@@ -90,18 +88,26 @@ func (s *services) sessionKey() ([]byte, error) {
 	return hkdf.Key(sha256.New, seal, cluster.MeshKey, "samara sessions", sha256.Size)
 }
 
-// followLogouts ends the sessions whose users log out, at any controller and also before this one started.
-func (s *services) followLogouts(ctx context.Context) error {
-	for cursor := (events.Cursor{}); ctx.Err() == nil; {
+// followSessions has the sessions learn the events that this controller has, and then new ones as they come.
+func (s *services) followSessions() {
+	var cursor events.Cursor
+	learn := func(ctx context.Context) (some bool) {
 		var news []events.Event
 		news, cursor = s.events.After(ctx, cursor)
-		for _, e := range news {
-			if e.Kind == events.KindSession && e.Code == api.CodeLogout {
-				s.dashboard.sessions.End(e.Subject, e.Time)
-			}
-		}
+		s.dashboard.sessions.Learn(news)
+		return len(news) > 0
 	}
-	return nil
+	atOnce, cancel := context.WithCancel(context.Background())
+	cancel()
+	for more := true; more; {
+		more = learn(atOnce)
+	}
+	s.run("sessions", func(ctx context.Context) error {
+		for ctx.Err() == nil {
+			learn(ctx)
+		}
+		return nil
+	})
 }
 
 // otherDashboards returns the URLs of the other controllers' dashboards.

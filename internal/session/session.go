@@ -29,13 +29,13 @@ const (
 
 // A Session is what a browser may do, and for whom. The short keys keep links short.
 type Session struct {
-	ID     string         `json:"i"` // not secret; the same at every controller
-	Role   fleet.UserRole `json:"r"`
-	Author string         `json:"a"`           // for audit records
-	Login  string         `json:"l,omitempty"` // see events.Event
-	User   string         `json:"u,omitempty"` // "" for root on a controller, who cannot be deleted
-	Serial string         `json:"s,omitempty"` // of the certificate with which User asked for the ticket
-	Ends   int64          `json:"e"`           // seconds since 1970
+	ID      string         `json:"i"` // not secret; the same at every controller
+	Role    fleet.UserRole `json:"r"`
+	Author  string         `json:"a"`           // for audit records
+	Account string         `json:"l,omitempty"` // events.Event.Login
+	User    string         `json:"u,omitempty"` // "" for root on a controller, who cannot be deleted
+	Serial  string         `json:"s,omitempty"` // of the certificate with which User asked for the ticket
+	Ends    int64          `json:"e"`           // seconds since 1970
 }
 
 // NewID returns the ID of a new session.
@@ -56,69 +56,84 @@ func (s Session) Check(state fleet.State) error {
 
 type ticket struct {
 	Session
+	Use        Use    `json:"t"`
 	Controller string `json:"c"`
-	Issued     int64  `json:"t"` // microseconds since 1970
 	Expires    int64  `json:"x"` // seconds since 1970
+}
+
+// A Use names one ticket of a session. It is the time at which the ticket was made, in microseconds since 1970.
+type Use int64
+
+type usedTicket struct {
+	session string
+	use     Use
 }
 
 // maxUsed bounds the used tickets that a controller remembers.
 const maxUsed = 100_000
 
-// An Issuer makes and verifies the tickets and tokens of one controller. Its methods are safe for concurrent use.
+// An Issuer makes and verifies the tickets and tokens of one controller. Before it serves, it must Learn the
+// events that the controller has. Its methods are safe for concurrent use.
 type Issuer struct {
 	controller string
 	key        func() ([]byte, error)
 
 	mu    sync.Mutex
-	since time.Time            // earlier tickets are refused, since used does not go back that far
-	used  map[ticket]bool      // tickets that were redeemed here
+	used  map[usedTicket]bool
+	since Use                  // earlier tickets are refused, since used was emptied then
 	ended map[string]time.Time // sessions whose users have logged out, by ID
 }
 
-// NewIssuer returns the Issuer of a controller that starts now. key returns the cluster's present key.
-func NewIssuer(controller string, key func() ([]byte, error), now time.Time) *Issuer {
-	return &Issuer{controller: controller, key: key, since: now, used: map[ticket]bool{}, ended: map[string]time.Time{}}
+// NewIssuer returns the Issuer of a controller. key returns the cluster's present key.
+func NewIssuer(controller string, key func() ([]byte, error)) *Issuer {
+	return &Issuer{controller: controller, key: key, used: map[usedTicket]bool{}, ended: map[string]time.Time{}}
 }
 
-// Ticket returns a ticket for s that one controller redeems once, until it expires or that controller restarts.
+// Ticket returns a ticket for s that one controller redeems once, until it expires.
 func (i *Issuer) Ticket(s Session, controller string, now, expires time.Time) (string, error) {
-	return i.sign("link", ticket{s, controller, now.UnixMicro(), expires.Unix()})
+	return i.sign("link", ticket{s, Use(now.UnixMicro()), controller, expires.Unix()})
 }
 
-// Redeem uses a ticket up, and returns its session with the token. A refusal wraps fleet.ErrNotTrusted.
-func (i *Issuer) Redeem(text string, now time.Time) (s Session, token string, err error) {
+// A Login is a redeemed ticket.
+type Login struct {
+	Session
+	Use   Use
+	Token string
+}
+
+// Redeem uses a ticket up. A refusal wraps fleet.ErrNotTrusted.
+func (i *Issuer) Redeem(text string, now time.Time) (Login, error) {
 	var t ticket
-	if err := i.open("link", text, &t); err != nil {
-		return s, "", err
+	err := i.open("link", text, &t)
+	if err == nil {
+		err = i.checkSession(t.Session, now)
 	}
-	if err := i.checkSession(t.Session, now); err != nil {
-		return s, "", err
+	switch {
+	case err != nil:
+		return Login{}, err
+	case t.Controller != i.controller:
+		return Login{}, refuse("this link is for controller " + t.Controller + ", and has reached " + i.controller)
+	case now.Unix() >= t.Expires:
+		return Login{}, refuse("this link has expired")
+	case i.use(t.ID, t.Use, now):
+		return Login{}, refuse("this link was used already")
 	}
-	if err := i.use(t, now); err != nil {
-		return s, "", err
-	}
-	token, err = i.sign("session", t.Session)
-	return t.Session, token, err
+	token, err := i.sign("session", t.Session)
+	return Login{t.Session, t.Use, token}, err
 }
 
-func (i *Issuer) use(t ticket, now time.Time) error {
+// use notes that a ticket of a session was redeemed at a time, and reports whether it may have been before.
+func (i *Issuer) use(id string, use Use, at time.Time) (before bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	switch {
-	case t.Controller != i.controller:
-		return refuse("this link is for controller " + t.Controller + ", and has reached " + i.controller)
-	case i.used[t]:
-		return refuse("this link was used already")
-	case now.Unix() >= t.Expires:
-		return refuse("this link has expired")
-	case t.Issued < i.since.UnixMicro():
-		return refuse("controller " + i.controller + " has restarted since this link was made")
+	if use < i.since || i.used[usedTicket{id, use}] {
+		return true
 	}
 	if len(i.used) >= maxUsed {
-		i.used, i.since = map[ticket]bool{}, now
+		i.used, i.since = map[usedTicket]bool{}, Use(at.UnixMicro())
 	}
-	i.used[t] = true
-	return nil
+	i.used[usedTicket{id, use}] = true
+	return false
 }
 
 // Verify returns the session of a token. A refusal wraps fleet.ErrNotTrusted. The caller must also call Session.Check.

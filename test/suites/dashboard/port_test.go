@@ -39,6 +39,13 @@ func TestSiteChoosesPortAndCertificate(t *testing.T) {
 	if !strings.HasPrefix(got, `{"token":`) || !strings.HasSuffix(got, "HTTP/2") {
 		t.Errorf("login at %s: got %q, want a token over HTTP/2", base, got)
 	}
+	_, unused, _ := strings.Cut(strings.TrimSpace(s.samara(t, "dashboard")), "/#/login/")
+	check(t, c.Restart(t.Context()))
+	for ticket, want := range map[string]string{ticket: "used already", unused: `{"token":`} {
+		if got := curl(base+"/v1/session", "--data", `{"ticket":"`+ticket+`"}`); !strings.Contains(got, want) {
+			t.Errorf("login after a restart: got %q, want %q", got, want)
+		}
+	}
 
 	// An upgrade must not stop a controller on whose machine another program has the port.
 	other, err := c.Host.Listen(netip.AddrPortFrom(c.Host.Address, dashboard.DefaultPort))

@@ -128,7 +128,7 @@ var table = map[string][]string{
 	"internal/overview":   {"fleet", "fleet/hostlist", "internal/nodestate"},
 	"internal/phrase":     {},
 	"internal/powerplan":  {"fleet", "internal/nodestate", "internal/phrase", "internal/power"},
-	"internal/session":    {"fleet"},
+	"internal/session":    {"fleet", "internal/events"},
 	"internal/hostgroups": {"fleet", "fleet/hostlist", "internal/nodestate"},
 
 	"internal/erase": {"internal/gpt"},
