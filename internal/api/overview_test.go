@@ -73,6 +73,7 @@ func TestOverviewSendsWhatHasChanged(t *testing.T) {
 
 	propose(t, f.memory, fleet.Edit{Deletes: []fleet.Ref{{Kind: fleet.ObjectNode, Name: "n3"}}})
 	f.wants(t, "", `"racks":[{"name":"r9","nodes":["n2","n10"]},{"name":"","nodes":["n1"]}]`)
+	f.wants(t, "n[1-3]", `"selection":{"nodes":2,"warnings":["node n3: not found`)
 }
 
 func TestOverviewOfAProblemDoesNotGrowWithItsNodes(t *testing.T) {

@@ -156,16 +156,36 @@ func (s snapshot) pictureFor(secrets bool, text string) picture {
 	if text == "" {
 		return p
 	}
-	var names []string
-	chosen, err := selection.Parse(text)
-	if err == nil {
-		names, err = chosen.Matches(s.cluster)
-	}
+	names, warnings, err := s.match(text)
 	if err != nil {
 		p.Selection = &OverviewSelection{Error: err.Error()}
 		return p
 	}
-	p.Selection = &OverviewSelection{Nodes: len(names), Warnings: chosen.Warnings(slices.Values(s.cluster.Nodes))}
-	p.grid = p.grid.Only(names)
+	p.Selection, p.grid = &OverviewSelection{Nodes: len(names), Warnings: warnings}, p.grid.Only(names)
 	return p
+}
+
+// match returns the nodes of a selection. A list of names may be that of an old event, and have some that are gone.
+func (s snapshot) match(text string) (names, warnings []string, err error) {
+	chosen, err := selection.Parse(text)
+	if err != nil {
+		return nil, nil, err
+	}
+	listed, _, _ := chosen.Names()
+	if len(listed) == 0 {
+		names, err = chosen.Matches(s.cluster)
+		return names, chosen.Warnings(slices.Values(s.cluster.Nodes)), err
+	}
+	var gone []string
+	for _, name := range listed {
+		if _, exists := s.grid[name]; exists {
+			names = append(names, name)
+		} else {
+			gone = append(gone, name)
+		}
+	}
+	if len(gone) > 0 {
+		warnings = []string{fleet.NodeRange(gone) + ": not found; deleted, renamed or mistyped"}
+	}
+	return names, warnings, nil
 }

@@ -72,7 +72,7 @@ export async function confirm(title, plan) {
  * @param {boolean} [enabled]
  */
 export function actionButton(label, onclick, enabled = true) {
-  return mayOperate() && h("button", { key: label, onclick, disabled: !enabled || isStale() }, label);
+  return mayOperate() && h("button", { onclick, disabled: !enabled || isStale() }, label);
 }
 
 const powerActions = { reboot: "Reboot", on: "Power on", soft: "Shut down", off: "Power off", cycle: "Power cycle",

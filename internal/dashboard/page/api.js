@@ -5,8 +5,32 @@ import { redraw } from "./dom.js";
 // Unlike a cookie, local storage is not shared with other ports of the host, and is never sent by itself.
 const tokenKey = "samara-token";
 
-/** Why the controller does not accept the session; "" while it does. */
-export let loggedOut = localStorage.getItem(tokenKey) ? "" : "You are not logged in.";
+/** A tab keeps its session, so that another login does not give it another role. A new tab gets the latest one. */
+let token = "";
+
+/** Why this tab has no session; "" while it has one. */
+export let loggedOut = "You are not logged in.";
+
+/** @param {string | null} fresh */
+function useToken(fresh) {
+  if (!fresh) return;
+  [token, loggedOut] = [fresh, ""];
+  sessionStorage.setItem(tokenKey, token);
+}
+
+useToken(sessionStorage.getItem(tokenKey) ?? localStorage.getItem(tokenKey));
+
+addEventListener("storage", ({ key, newValue }) => {
+  if (key === tokenKey && newValue && loggedOut) location.reload();
+});
+
+/** @param {string} why */
+function dropToken(why) {
+  if (localStorage.getItem(tokenKey) === token) localStorage.removeItem(tokenKey);
+  sessionStorage.removeItem(tokenKey);
+  [token, loggedOut] = ["", why];
+  redraw();
+}
 
 /** An error that the controller has sent. */
 export class Refusal extends Error {
@@ -20,12 +44,10 @@ export class Refusal extends Error {
 /**
  * Returns the error for an answer of the controller, and notes if that ends the session.
  * @param {Api.Error} error
+ * @param {string} sent the token of the request, which a login may have replaced since
  */
-function refusal(error) {
-  if (error.code === "not_trusted" || error.code === "revoked") {
-    loggedOut = error.error;
-    redraw();
-  }
+function refusal(error, sent) {
+  if ((error.code === "not_trusted" || error.code === "revoked") && token && sent === token) dropToken(error.error);
   return new Refusal(error);
 }
 
@@ -54,7 +76,7 @@ export function withQuery(path, query) {
  * @param {AbortSignal} [signal]
  */
 function send(method, path, body, signal) {
-  const headers = { Authorization: `Bearer ${localStorage.getItem(tokenKey)}`, "Content-Type": "application/json" };
+  const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
   return fetch(path, { method, headers, body: JSON.stringify(body), signal });
 }
 
@@ -70,8 +92,8 @@ const timeout = 35_000;
  * @returns {Promise<T>}
  */
 export async function call(method, path, body) {
-  const response = await send(method, path, body, AbortSignal.timeout(timeout));
-  if (!response.ok) throw refusal(await response.json());
+  const sent = token, response = await send(method, path, body, AbortSignal.timeout(timeout));
+  if (!response.ok) throw refusal(await response.json(), sent);
   return response.json();
 }
 
@@ -85,15 +107,15 @@ export async function call(method, path, body) {
  * @returns {AsyncGenerator<T>}
  */
 export async function* lines(method, path, body, signal) {
-  const response = await send(method, path, body, signal);
-  if (!response.ok || !response.body) throw refusal(await response.json());
+  const sent = token, response = await send(method, path, body, signal);
+  if (!response.ok || !response.body) throw refusal(await response.json(), sent);
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   for (let rest = "", chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
     const texts = (rest + chunk.value).split("\n");
     rest = texts.pop() ?? "";
     for (const text of texts) {
       const line = /** @type {T} */ (JSON.parse(text));
-      if (line.error) throw refusal(line.error);
+      if (line.error) throw refusal(line.error, sent);
       yield line;
     }
   }
@@ -122,13 +144,15 @@ export async function perform(path, body) {
 export async function logIn(ticket) {
   const response = await send("POST", "/v1/session", { ticket }, AbortSignal.timeout(timeout));
   if (!response.ok) throw new Refusal(await response.json());
-  localStorage.setItem(tokenKey, /** @type {Api.Login} */ (await response.json()).token);
-  loggedOut = "";
+  useToken(/** @type {Api.Login} */ (await response.json()).token);
+  localStorage.setItem(tokenKey, token);
 }
 
+/** Ends the session. The browser forgets it at once, also if the controller is down. */
 export async function logOut() {
-  await call("DELETE", "/v1/session");
-  localStorage.removeItem(tokenKey);
-  loggedOut = "You have logged out.";
-  redraw();
+  const ended = send("DELETE", "/v1/session", undefined, AbortSignal.timeout(timeout));
+  dropToken("You have logged out.");
+  if (!await ended.then((response) => response.ok, () => false) && !token) {
+    dropToken("This tab has logged out, but the controller does not answer. Other tabs may go on with the session.");
+  }
 }

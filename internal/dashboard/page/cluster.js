@@ -1,8 +1,8 @@
 // The view of the whole cluster: problems, figures, and the grid of nodes with its selection.
 
 import { actionButton, powerButtons } from "./action.js";
-import { h } from "./dom.js";
-import { bytes, count, nanoseconds, number } from "./format.js";
+import { h, redraw } from "./dom.js";
+import { bytes, count, nanoseconds, number, parseSelection } from "./format.js";
 import { grid } from "./grid.js";
 import { cluster } from "./live.js";
 import { lookOf, looks, stages, symbol } from "./looks.js";
@@ -94,16 +94,17 @@ function isSelected() {
 
 /** @param {string} select */
 function toolbar(select) {
-  const { selection } = cluster.parts, usable = isSelected() && selection?.nodes !== 0;
+  const { selection } = cluster.parts;
+  const typed = () => parseSelection(document.forms.namedItem("selection")?.select.value ?? select);
+  // A button must not act on the last selection while the field shows another.
+  const usable = isSelected() && selection?.nodes !== 0 && typed() === parseSelection(select);
   const onsubmit = (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
-    const text = new FormData(/** @type {HTMLFormElement} */ (event.target)).get("select");
-    // The command line takes several words as well, and a pasted selection has its quotes.
-    location.hash = selectionHref(`${text}`.replaceAll("'", "").trim().replace(/\s*,\s*|\s+/g, ","));
+    location.hash = selectionHref(typed());
   };
   return h("div.stack", {},
     h("div.toolbar", {},
-      h("form", { role: "search", onsubmit },
+      h("form", { name: "selection", role: "search", onsubmit, oninput: redraw },
         h("input", { name: "select", value: select, "aria-label": "Selection of nodes", spellcheck: "false",
           autocomplete: "off", placeholder: "such as n[001-100], @rack3, &state=failing or @all" }),
         h("button", {}, "Select"),
@@ -136,5 +137,5 @@ function nodeList() {
       Rack: ({ rack }) => rack && h("a", { href: selectionHref(`@${rack}`) }, rack),
       State: ({ cell }) => stateOf(cell),
       Running: ({ cell }) => imageLink(cell.running),
-    }, "No node is in this selection now."));
+    }, "No node is in this selection now.", ({ name }) => name));
 }

@@ -30,7 +30,7 @@ function controller(c) {
       "Free disk space": c.disk.size > 0 && `${bytes(c.disk.free)} of ${bytes(c.disk.size)}`,
     }),
     c.disk.size > 0 && bar(c.disk.size, ["busy", c.disk.size - c.disk.free]),
-    c.self ? note("This page reads from it.") : link && h("p", {}, continueLink(link)));
+    c.self ? note("This page reads from it.") : c.alive && link && h("p", {}, continueLink(link)));
 }
 
 /**

@@ -5,8 +5,8 @@
  * @typedef {{tag: string, props: Props, children: Child[]}} View
  * @typedef {View | Element | string | number | false | null | undefined} Leaf
  * @typedef {Leaf | (Leaf | (Leaf | Leaf[])[])[]} Child
- * @typedef {Record<string, unknown>} Props Attributes, handlers such as onclick, style as an object, and key: an
- *   element is replaced when its key changes.
+ * @typedef {Record<string, unknown>} Props Attributes, handlers such as onclick, style as an object, and key, which
+ *   identifies an element among its siblings.
  */
 
 /**
@@ -34,6 +34,8 @@ const shown = new WeakMap();
 export function render(parent, children) {
   // An absent child keeps its place as empty text, so that its siblings stay the same elements.
   const leaves = children.flat(3).map((child) => child === 0 ? "0" : child || "");
+  const keys = leaves.map((leaf) => typeof leaf === "object" && "props" in leaf ? leaf.props.key : undefined);
+  if (!keys.includes(undefined)) alignList(parent, keys);
   leaves.forEach((leaf, i) => {
     const old = parent.childNodes[i];
     const node = update(old, leaf, parent);
@@ -41,6 +43,24 @@ export function render(parent, children) {
     else if (old !== node) old.replaceWith(node);
   });
   while (parent.childNodes.length > leaves.length) parent.lastChild?.remove();
+}
+
+/**
+ * Puts the children of parent where their keys now are, so that an item keeps its element when others come and go.
+ * @param {Element} parent
+ * @param {unknown[]} keys
+ */
+function alignList(parent, keys) {
+  const wanted = new Set(keys), kept = new Map();
+  for (const child of [...parent.childNodes]) {
+    const key = shown.get(child)?.props.key;
+    if (wanted.has(key)) kept.set(key, child);
+    else child.remove();
+  }
+  keys.forEach((key, i) => {
+    const child = kept.get(key) ?? new Text();
+    if (child !== parent.childNodes[i]) parent.insertBefore(child, parent.childNodes[i] ?? null);
+  });
 }
 
 /**

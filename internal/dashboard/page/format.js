@@ -1,4 +1,4 @@
-// Numbers, times and console output as text.
+// Numbers, times and console output as text, and typed selections.
 
 const numbers = new Intl.NumberFormat("en");
 
@@ -73,4 +73,13 @@ export function consoleText(base64) {
   const text = new TextDecoder().decode(Uint8Array.from(atob(base64), (c) => c.charCodeAt(0)));
   // eslint-disable-next-line no-control-regex -- these characters are what it is to find
   return text.replace(/\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*\x07?|[ -/]*[0-~])|[^\P{Cc}\n\t]/gu, "");
+}
+
+/**
+ * Returns a selection as the API takes it. People type several words, or paste them with the quotes of a shell.
+ * The value of a condition may have spaces.
+ * @param {string} text
+ */
+export function parseSelection(text) {
+  return text.match(/&[^,'"]*?(?=\s+[@&!]|\s*([,'"]|$))|[^\s,'"]+/g)?.join(",") ?? "";
 }

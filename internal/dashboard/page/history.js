@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { count } from "./format.js";
 import { load } from "./live.js";
 import { href } from "./route.js";
-import { badge, card, eventTable, loaded, note, preformatted, table } from "./widgets.js";
+import { badge, card, eventTable, facts, loaded, note, preformatted, table, timeOf } from "./widgets.js";
 
 /** The kinds of events that have a tab, with their labels. */
 const kinds = {
@@ -24,7 +24,7 @@ export function historyView({ name, query }) {
     h("a", { href: href("history", "", { kind: one, select }), "aria-current": one === kind && "true" }, label)));
   return [
     h("h1.hidden", {}, "History"),
-    name && revision(Number(name)),
+    name && (/^[1-9]\d*$/.test(name) ? revision(Number(name)) : note(`There is no revision ${name}.`)),
     card(select ? `History of ${select}` : "History", tabs, loaded(events, ({ events, next_page: older }) => [
       eventTable(events),
       older && h("p", {}, h("a", { href: href("history", "", { kind, select, page: older }) }, "Older events")),
@@ -36,10 +36,19 @@ export function historyView({ name, query }) {
 function revision(to) {
   /** @type {import("./live.js").Loaded<Api.Comparison>} */
   const comparison = load("/v1/config/diff", Infinity, { from: to - 1, to });
+  /** @type {import("./live.js").Loaded<Api.HistoryEntry[]>} */
+  const entries = load("/v1/config/history", Infinity, { before: to + 1, limit: 1 });
+  const entry = entries.value?.find((e) => e.revision === to), operation = entry?.operation;
+  const summary = entry && facts({
+    Time: timeOf(entry.at),
+    By: entry.who,
+    What: operation && [operation.action, operation.kind, operation.name].join(" "),
+    Message: entry.why,
+  });
   const command = h("code", {}, `samara diff ${to - 1} ${to}`);
-  return card(`Revision ${to}`, command, loaded(comparison, ({ changed, effects }) => [
+  return card(`Revision ${to}`, command, summary, loaded(comparison, ({ changed, effects }) => [
     changed?.length ? h("div.stack", {}, changed.slice(0, maxObjects).map(difference)) :
-      note("It changed no part of the configuration."),
+      !operation && note("It changed no part of the configuration."),
     changed && changed.length > maxObjects && note(`And ${count(changed.length - maxObjects, "more object")}.`),
     h("div.stack", {}, effects?.slice(0, maxObjects).map(({ nodes, fields }) => h("div", {},
       h("h3", {}, `Effect on ${nodes?.length === 1 ? nodes[0] : count(nodes?.length ?? 0, "node")}`),

@@ -31,7 +31,7 @@ export function imagesView({ name }) {
           "#Size": (v) => bytes(v.root.size),
           Kernel: (v) => `${v.kernel_release} ${v.arch}`,
           Imported: (v) => timeOf(v.imported),
-        }, "There are no images yet. The command samara image import adds one."))),
+        }, "There are no images yet. The command samara image import adds one.", (v) => v.ref))),
         card("Rates", rates(), rateChart())),
       shown && card(`Swarm of ${shown}`, null,
         loaded(load(`/v1/images/${encodeURIComponent(shown)}/swarm`, 2000), swarm))),

@@ -28,23 +28,30 @@ const app = /** @type {HTMLElement} */ (document.getElementById("app"));
 
 let route = parseRoute("");
 
-/** Why the last login or logout failed; it is shown until the next navigation. */
+/** In local storage: the view that asked for a login. The link is often opened in another tab. */
+const wantedKey = "samara-wanted";
+
+/** Why the last login failed; it is shown until the next navigation. */
 let failure = "";
 
 async function navigate() {
   const before = route, next = parseRoute(location.hash);
   failure = "";
   if (next.view === "login") {
-    history.replaceState(null, "", `#${next.query.get("next")?.replace(/^#/, "") || "/"}`);
+    const wanted = next.query.get("next") ?? localStorage.getItem(wantedKey);
+    localStorage.removeItem(wantedKey);
+    history.replaceState(null, "", `#${wanted?.replace(/^#/, "") || "/"}`);
     await logIn(next.name).catch((error) => failure = explain(error));
     forgetUnused(); // the answers of an earlier session
     stream.select = undefined;
   }
   route = parseRoute(location.hash);
+  if (loggedOut) localStorage.setItem(wantedKey, location.hash);
   const select = route.view === "" && route.query.get("select") || "";
   if (select !== stream.select) follow(select);
   draw();
   document.querySelectorAll("form").forEach((form) => form.reset()); // to the values of the URL
+  redraw();
   if (route.view !== before.view || route.name !== before.name) {
     document.querySelector("main")?.focus({ preventScroll: true });
     scrollTo(0, 0);
@@ -76,10 +83,6 @@ function loginPage() {
 
 function header() {
   const { summary } = cluster.parts, who = session().value;
-  const leave = () => logOut().catch((error) => {
-    failure = explain(error);
-    redraw();
-  });
   return h("header.top", {},
     h("a.brand", { href: href("") }, h("img", { src: "icon.svg", alt: "", width: 22, height: 22 }),
       summary?.cluster ?? "Samara"),
@@ -90,7 +93,7 @@ function header() {
       isStale() ? badge("bad", "stale") : summary && badge("good", `live from ${summary.id}`),
       who && h("span.muted", { title: `until ${dateTime(who.ends)}` },
         who.user.startsWith(`${who.role}/`) ? who.user : `${who.user} as ${who.role}`),
-      h("button", { onclick: leave }, "Log out")));
+      h("button", { onclick: logOut }, "Log out")));
 }
 
 function staleNotice() {

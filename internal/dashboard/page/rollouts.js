@@ -3,7 +3,7 @@
 import { actionButton, confirm } from "./action.js";
 import { call } from "./api.js";
 import { h } from "./dom.js";
-import { number } from "./format.js";
+import { number, parseSelection } from "./format.js";
 import { cluster, load, mayOperate } from "./live.js";
 import { href } from "./route.js";
 import { badge, bar, card, facts, loaded, note, table, timeOf, warnings } from "./widgets.js";
@@ -28,7 +28,7 @@ export function rolloutsView({ name, query }) {
       "#Failed": (r) => r.failed,
       Started: (r) => timeOf(r.started),
       By: (r) => r.author,
-    }, "There has been no rollout yet."))),
+    }, "There has been no rollout yet.", (r) => r.name))),
   ];
 }
 
@@ -118,8 +118,8 @@ function start(event) {
   const request = {
     image: target?.includes(":") ? target : undefined,
     revision: target === "latest" ? target : undefined,
-    select: field("select") ?? "",
-    canaries: field("canaries"),
+    select: parseSelection(field("select") ?? ""),
+    canaries: parseSelection(field("canaries") ?? ""),
     wave_size: Number(field("wave")) || undefined,
     max_failures: field("failures"),
     timeout_ns: Number(field("minutes")) * 60e9 || undefined,

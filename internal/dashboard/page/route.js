@@ -10,8 +10,10 @@ import { withQuery } from "./api.js";
  */
 export function parseRoute(hash) {
   const [, view, name, query] = /^#?\/?([^/?]*)\/?([^?]*)\??(.*)$/s.exec(hash) ?? [];
+  // The cluster's view has one parameter, so that a URL typed by hand may have the & of a condition.
+  const parameters = new URLSearchParams(view === "" ? query.replaceAll("&", "%26") : query);
   // This decodes as decodeURIComponent does, but does not throw at a malformed escape.
-  return { view, name: new URLSearchParams(`name=${name}`).get("name") ?? "", query: new URLSearchParams(query) };
+  return { view, name: new URLSearchParams(`name=${name}`).get("name") ?? "", query: parameters };
 }
 
 /**

@@ -44,14 +44,15 @@ export function loaded({ value, error }, show) {
  * @param {T[] | null | undefined} rows
  * @param {Record<string, (row: T) => Child>} columns by their headings. One that begins with # has numbers.
  * @param {string} [empty] is shown if there are no rows
+ * @param {(row: T) => string} [keyOf] identifies rows that have links and may move, so that the focus moves with them
  */
-export function table(label, rows, columns, empty) {
+export function table(label, rows, columns, empty, keyOf) {
   if (!rows?.length) return empty && note(empty);
   const kind = (/** @type {string} */ heading) => heading.startsWith("#") ? ".number" : "";
   return h("div.scroll", { tabindex: 0, role: "group", "aria-label": label }, h("table", {},
     h("thead", {}, h("tr", {}, Object.keys(columns).map((heading) =>
       h(`th${kind(heading)}`, { scope: "col" }, heading.replace(/^#/, ""))))),
-    h("tbody", {}, rows.map((row) => h("tr", {}, Object.entries(columns).map(([heading, cell]) =>
+    h("tbody", {}, rows.map((row) => h("tr", { key: keyOf?.(row) }, Object.entries(columns).map(([heading, cell]) =>
       h(`td${kind(heading)}`, {}, cell(row))))))));
 }
 
@@ -145,5 +146,5 @@ export function eventTable(events) {
     Nodes: (e) => e.nodes && h("a.clip", { href: selectionHref(e.nodes) }, e.nodes),
     What: (e) => [e.text, e.kind !== "problem" && e.outcome && `: ${e.outcome}`,
       e.message && h("div.muted", {}, e.message)],
-  }, "No events.");
+  }, "No events.", (e) => e.id);
 }

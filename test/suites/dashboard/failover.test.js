@@ -1,4 +1,4 @@
-// Controllers hang and die under open pages. This leaves the cluster without a quorum.
+// Controllers hang and die under open pages. In the end none is left.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { controllers, logIn, visit } from "./scene.js";
@@ -29,4 +29,9 @@ test("the page says that its controller is gone, and goes on from another", asyn
   await trusting.getByText("live from head3").waitFor();
   await trusting.getByText("no quorum", { exact: true }).waitFor();
   await trusting.getByRole("cell", { name: "quiet" }).waitFor();
+
+  process.kill(controllers[2].pid, "SIGKILL");
+  await trusting.getByRole("button", { name: "Log out" }).click();
+  await trusting.getByText("This tab has logged out, but the controller does not answer.").waitFor();
+  assert.equal(await trusting.evaluate(() => localStorage.length + sessionStorage.length), 0);
 });

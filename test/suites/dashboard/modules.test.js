@@ -1,7 +1,7 @@
 // The modules of the page that need no browser.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { bytes, consoleText, duration } from "../../../internal/dashboard/page/format.js";
+import { bytes, consoleText, duration, parseSelection } from "../../../internal/dashboard/page/format.js";
 import { corner, fit, move, nodeAt } from "../../../internal/dashboard/page/layout.js";
 
 const racks = (count, size) => Array.from({ length: count }, (_, r) =>
@@ -43,4 +43,15 @@ test("numbers are rounded before their unit is chosen", () => {
 test("a console loses its control sequences, and keeps its text", () => {
   const output = Buffer.from("\x1b[2J\x1b]0;title\x07\x1b(B\x1b[1;31mgrün\x1b[0m\x00\r\n\tok");
   assert.equal(consoleText(output.toString("base64")), "grün\n\tok");
+});
+
+test("a selection may be typed as on the command line", () => {
+  const selections = {
+    " '@r1'  '!n7' ": "@r1,!n7",
+    "n[1, 3-4] n9": "n[1,3-4],n9",
+    "@r1, &comment=new board !n7": "@r1,&comment=new board,!n7",
+    "&rack!=r1 &state=ready ": "&rack!=r1,&state=ready",
+    "": "",
+  };
+  assert.deepEqual(Object.keys(selections).map(parseSelection), Object.values(selections));
 });

@@ -36,6 +36,20 @@ test("a link logs one browser in, once, and the page loads nothing from elsewher
   await checkAccessibility(second);
 });
 
+test("a login leads to the view that asked for it, and leaves other tabs their role", async (t) => {
+  const first = await open(t, `https://${controllers[0].address}:7604/#/nodes/c0005`);
+  await first.getByText("You are not logged in.").waitFor();
+  const second = await first.context().newPage();
+  await second.goto(await samara("dashboard", "--role", "viewer"));
+  await second.getByRole("heading", { name: "c0005" }).waitFor();
+  await first.getByText("root@local as viewer").waitFor();
+
+  await second.goto(await samara("dashboard"));
+  await second.getByText("root@local as admin").waitFor();
+  await first.reload();
+  await first.getByText("root@local as viewer").waitFor();
+});
+
 test("a link works through ssh -L", async (t) => {
   const page = await logIn(t, ["--at", "localhost:7604"]);
   await page.getByText("live from head1").waitFor();
@@ -69,6 +83,8 @@ test("the keyboard selects nodes and opens one", async (t) => {
   await page.getByRole("textbox").fill("'@r1' '!c0079'");
   await page.keyboard.press("Enter");
   await page.getByText("of 39 selected nodes").waitFor();
+  await page.getByRole("textbox").fill("c0005"); // without Enter
+  await page.getByRole("button", { name: "Reboot", disabled: true }).waitFor();
 
   while (await page.evaluate(() => document.activeElement.role) !== "application") await page.keyboard.press("Tab");
   await page.keyboard.press("PageDown");
