@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/dashboard"
 	"github.com/samara-hpc/samara/internal/netboot"
 )
 
@@ -30,7 +31,7 @@ func TestFirewalldServiceHasThePortsOfAController(t *testing.T) {
 	for _, p := range service.Ports {
 		got = append(got, p.Port+"/"+p.Protocol)
 	}
-	want := []string{fmt.Sprintf("%d/udp", fleet.DefaultPorts.Gossip)}
+	want := []string{fmt.Sprintf("%d/udp", fleet.DefaultPorts.Gossip), fmt.Sprintf("%d/tcp", dashboard.DefaultPort)}
 	for protocol, ports := range map[string]any{"tcp": fleet.DefaultPorts, "udp": netboot.DefaultPorts()} {
 		for _, port := range reflect.ValueOf(ports).Fields() { // so that a new one is noticed
 			want = append(want, fmt.Sprintf("%d/%s", port.Uint(), protocol))
