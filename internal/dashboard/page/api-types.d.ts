@@ -79,6 +79,12 @@ declare namespace Api {
     network?: string;
     scripts?: string[];
   }
+  interface ChangedNames {
+    action: string;
+    kind: string;
+    more?: number;
+    names: string[] | null;
+  }
   interface Comparison {
     changed: Difference[] | null;
     effects?: Effect[];
@@ -122,6 +128,7 @@ declare namespace Api {
     notes: string[] | null;
     question?: string;
     ready: number;
+    request?: RolloutRequest;
     started?: string;
     state: string;
     summary: string;
@@ -279,6 +286,15 @@ declare namespace Api {
     hardware?: Hardware;
     soft_reboot?: boolean;
   }
+  interface HistoryEntry {
+    at: string;
+    changed: ChangedNames[] | null;
+    kind: string;
+    operation?: Operation;
+    revision: number;
+    who: string;
+    why?: string;
+  }
   interface ImageVersion {
     agent: string;
     arch: string;
@@ -417,6 +433,17 @@ declare namespace Api {
     undrain?: string;
     upload_limit?: number;
     warnings?: string[];
+  }
+  interface Operation {
+    action: string;
+    expires?: string;
+    kind: string;
+    name?: string;
+    revoked?: string[];
+    role?: string;
+    secrets?: SecretVersion[];
+    serial?: string;
+    was?: number;
   }
   interface Outlier {
     node: string;
@@ -637,6 +664,10 @@ declare namespace Api {
     warnings?: string[];
     waves: string[][] | null;
     waves_begun?: string[];
+  }
+  interface SecretVersion {
+    path: string;
+    version?: number;
   }
   interface Sensors {
     cause?: string;
