@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/retry"
 )
 
 // StallTimeout is how long a wait lasts while nothing moves. It is many times what a step takes on a quiet host: an
@@ -53,6 +54,19 @@ func WithStallTimeout(ctx context.Context, timeout time.Duration, signs func(con
 // uptimes, ages and counters change while nothing moves.
 func Poll(ctx context.Context, ready func(context.Context) (done bool, state string)) error {
 	return PollEvery(ctx, 100*time.Millisecond, ready)
+}
+
+// PollLasting is Poll for a state that lasts once it is reached, and that is expensive to ask for, as by a command.
+// It also pauses for a fifth of the time that has passed, up to a second.
+func PollLasting(ctx context.Context, ready func(context.Context) (done bool, state string)) error {
+	began := time.Now()
+	return Poll(ctx, func(ctx context.Context) (bool, string) {
+		done, state := ready(ctx)
+		if !done {
+			_ = retry.Sleep(ctx, min(time.Since(began)/5, time.Second)) // Poll reports the end of ctx
+		}
+		return done, state
+	})
 }
 
 // PollEvery is Poll with another interval.

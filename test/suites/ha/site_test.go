@@ -295,7 +295,7 @@ func (h *head) suggested(t *testing.T, answer result, command string, values ...
 // eventually polls ok until it returns true. The text is what it saw last.
 func eventually(t *testing.T, what string, ok func() (bool, string)) {
 	t.Helper()
-	if err := lab.Poll(t.Context(), func(context.Context) (bool, string) { return ok() }); err != nil {
+	if err := lab.PollLasting(t.Context(), func(context.Context) (bool, string) { return ok() }); err != nil {
 		t.Fatalf("%s: %v", what, err)
 	}
 }

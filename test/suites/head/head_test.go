@@ -135,7 +135,7 @@ func (h *head) killAndServe(t *testing.T) {
 // eventually waits until ok, which says what it saw.
 func eventually(t *testing.T, what string, ok func() (bool, string)) {
 	t.Helper()
-	if err := lab.Poll(t.Context(), func(context.Context) (bool, string) { return ok() }); err != nil {
+	if err := lab.PollLasting(t.Context(), func(context.Context) (bool, string) { return ok() }); err != nil {
 		t.Fatalf("%s: %v", what, err)
 	}
 }
