@@ -89,6 +89,22 @@ func TestOverviewOfAProblemDoesNotGrowWithItsNodes(t *testing.T) {
 	}
 }
 
+func TestOverviewHasDownloadsOfBootsAndPrefetches(t *testing.T) {
+	f, image := &follower{rig: newRig(t)}, fleet.ImageRef{Name: "debian", Version: 1}
+	f.memory.swarm = SwarmView{Rate: 7, Controllers: []SwarmController{{Rate: 1}, {Rate: 2}}}
+	part, whole := fleet.SwarmReport{Blob: blob(1).Digest}, fleet.SwarmReport{Blob: blob(1).Digest, Complete: true}
+	for _, b := range []fleet.Boot{
+		{Image: image, Swarm: part},
+		{Swarm: whole, Prefetch: fleet.PrefetchReport{Image: image, Swarm: part}},
+	} {
+		b.LastSeen = time.Now()
+		f.latest["n1"] = b
+		f.wants(t, "", `"downloads":[{"image":"debian:1"`, `"rate":7,"controller_rate":3`)
+		f.latest["n1"] = fleet.Boot{Image: image, Swarm: whole, LastSeen: time.Now()}
+		f.wants(t, "", `"downloads":[]`)
+	}
+}
+
 // crowded returns a cluster whose nodes are ready.
 func crowded(t testing.TB, size int) *follower {
 	f, now := &follower{rig: newRig(t)}, time.Now()

@@ -91,7 +91,7 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 		Silenced: len(found.Problems(problem.Query{Silenced: true})),
 	}
 	next.Rollouts = unfinishedRollouts(rollout.Cluster{State: state, Latest: source.Latest, Ran: source.Ran, Now: source.Now})
-	next.Downloads = s.downloads(next.grid)
+	next.Downloads = s.downloads(source)
 	if time.Since(next.phasesAt) >= phasesInterval {
 		next.Phases, next.phasesAt = phaseTimes(state, source.Latest), time.Now()
 	}
@@ -121,12 +121,16 @@ func unfinishedRollouts(c rollout.Cluster) []rollout.Description {
 	return all
 }
 
-// downloads returns the image versions that most nodes of a grid download.
-func (s *Server) downloads(grid overview.Grid) []Download {
+// downloads returns the image versions that most nodes download, for their boots or in advance.
+func (s *Server) downloads(source nodestate.Source) []Download {
 	fetching := map[fleet.ImageRef]int{}
-	for _, c := range grid {
-		if phase := fleet.Phase(c.State); phase == fleet.PhaseManifest || phase == fleet.PhaseFirstByte {
-			fetching[c.Running]++
+	for _, b := range source.Latest {
+		switch {
+		case b.IsSilent(source.Now):
+		case !b.Swarm.Blob.IsZero() && !b.Swarm.Complete:
+			fetching[b.Image]++
+		case !b.Prefetch.Swarm.Blob.IsZero() && !b.Prefetch.Swarm.Complete:
+			fetching[b.Prefetch.Image]++
 		}
 	}
 	refs := slices.SortedFunc(maps.Keys(fetching), func(a, b fleet.ImageRef) int {
