@@ -96,7 +96,7 @@ func describe(routes []route) document {
 		Paths:   map[string]map[string]operation{},
 		Components: components{Schemas: types.named, SecuritySchemes: map[string]map[string]string{
 			certificateScheme: {"type": "mutualTLS", "description": "a certificate that the cluster's authority issued for the role"},
-			sessionScheme:     {"type": "http", "scheme": "bearer", "description": "the token of a session, on the dashboard's port"},
+			sessionScheme:     {"type": "http", "scheme": "bearer", "description": "a session's token, on the dashboard's port"},
 		}},
 	}
 	failure := types.of(reflect.TypeFor[fleet.Error]())

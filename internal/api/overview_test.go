@@ -91,7 +91,7 @@ func TestOverviewOfAProblemDoesNotGrowWithItsNodes(t *testing.T) {
 
 func TestOverviewHasDownloadsOfBootsAndPrefetches(t *testing.T) {
 	f, image := &follower{rig: newRig(t)}, fleet.ImageRef{Name: "debian", Version: 1}
-	f.memory.swarm = SwarmView{Rate: 7, Controllers: []SwarmController{{Rate: 1}, {Rate: 2}}}
+	f.swarm = SwarmView{Rate: 7, Controllers: []SwarmController{{Rate: 1}, {Rate: 2}}}
 	part, whole := fleet.SwarmReport{Blob: blob(1).Digest}, fleet.SwarmReport{Blob: blob(1).Digest, Complete: true}
 	for _, b := range []fleet.Boot{
 		{Image: image, Swarm: part},

@@ -217,7 +217,9 @@ func visit(t *testing.T, c *Client, route string) int {
 	if rev, err := strconv.Atoi(resp.Header.Get(RevisionHeader)); err != nil || rev < 3 {
 		t.Errorf("%s: %s %q, want a number from 3", route, RevisionHeader, resp.Header.Get(RevisionHeader))
 	}
-	if told := (strings.HasPrefix(route, "GET "+MetricsPath) || route == "POST "+CheckOverlays.pattern) && resp.StatusCode == http.StatusOK; !told && (!json.Valid(body) || resp.Header.Get("Content-Type") != jsonType) {
+	text := strings.HasPrefix(route, "GET "+MetricsPath) || route == "POST "+CheckOverlays.pattern
+	told := text && resp.StatusCode == http.StatusOK
+	if !told && (!json.Valid(body) || resp.Header.Get("Content-Type") != jsonType) {
 		t.Errorf("%s: %d %s %q, want JSON", route, resp.StatusCode, resp.Header.Get("Content-Type"), body)
 	}
 	return resp.StatusCode

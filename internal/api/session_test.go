@@ -93,7 +93,8 @@ func TestSessionHasTheRoutesOfItsRoleAndNoOthers(t *testing.T) {
 				b.send(r.method, r.pattern, "no JSON", &refusal)
 			}
 			got := status != http.StatusUnauthorized && status != http.StatusForbidden && refusal.Code != "no_route"
-			if want := r.allow.forUsers() && level >= r.allow || r.method == logIn.method && r.pattern == logIn.pattern; got != want {
+			isLogin := r.method == logIn.method && r.pattern == logIn.pattern
+			if want := r.allow.forUsers() && level >= r.allow || isLogin; got != want {
 				t.Errorf("role %q, %s: got %d %s, want admitted %t", role, r.key(), status, refusal.Text, want)
 			}
 		}
@@ -121,7 +122,8 @@ func TestLinkGrantsNoMoreThanItsCallerHas(t *testing.T) {
 	if status := b.send(http.MethodPost, "/v1/session/links", "{}", nil); status != http.StatusForbidden {
 		t.Errorf("a session asks for another: status %d, want 403", status)
 	}
-	resp := plain(t, rig.remote(t, identity.Subject{}), http.MethodGet, "/v1/status", "", "Authorization", "Bearer "+b.token)
+	stranger := rig.remote(t, identity.Subject{})
+	resp := plain(t, stranger, http.MethodGet, "/v1/status", "", "Authorization", "Bearer "+b.token)
 	if resp.Body.Close(); resp.StatusCode != http.StatusUnauthorized {
 		t.Errorf("a token on the control port: status %d, want 401", resp.StatusCode)
 	}

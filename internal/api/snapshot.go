@@ -90,7 +90,8 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 		Revision: state.Revision(),
 		Silenced: len(found.Problems(problem.Query{Silenced: true})),
 	}
-	next.Rollouts = unfinishedRollouts(rollout.Cluster{State: state, Latest: source.Latest, Ran: source.Ran, Now: source.Now})
+	reported := rollout.Cluster{State: state, Latest: source.Latest, Ran: source.Ran, Now: source.Now}
+	next.Rollouts = unfinishedRollouts(reported)
 	next.Downloads = s.downloads(source)
 	if time.Since(next.phasesAt) >= phasesInterval {
 		next.Phases, next.phasesAt = phaseTimes(state, source.Latest), time.Now()

@@ -46,7 +46,9 @@ type Cell struct {
 type Grid map[string]Cell
 
 // NewGrid returns the grid of a state's nodes. latest has their present boots.
-func NewGrid(state fleet.State, nodes []fleet.Node, observed nodestate.Observations, latest map[string]fleet.Boot) Grid {
+func NewGrid(
+	state fleet.State, nodes []fleet.Node, observed nodestate.Observations, latest map[string]fleet.Boot,
+) Grid {
 	pending := map[string]bool{}
 	for r := range state.Rollouts() {
 		if r.State.Ended() {
