@@ -35,7 +35,11 @@ func (s *scene) toolsReachTheNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	home := t.TempDir()
+	home, err := os.MkdirTemp("", "home") // t.TempDir is too long for the sockets of ssh
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer os.RemoveAll(home)
 	cmd := s.controller.Host.Command("unshare", "--mount", "sh", "-ec", privateHead+strings.Join(blocks, ""))
 	cmd.Env = []string{
 		"HOME=" + home, "PATH=" + home + "/bin:" + os.Getenv("PATH"), "LC_ALL=C.UTF-8", "ANSIBLE_TIMEOUT=120",
