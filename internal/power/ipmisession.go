@@ -105,12 +105,22 @@ func (i *ipmiBMC) login(ctx context.Context) (err error) {
 		connect = i.connect15
 	}
 	if err = i.checkVersion(ctx); err == nil {
+		ctx, cancel := withGrace(ctx)
+		defer cancel()
 		err = guard(func() error { return connect(ctx) })
 	}
 	if err != nil {
 		_ = i.link.Close()
 	}
 	return err
+}
+
+// withGrace returns a context that ends a moment after ctx. It is for requests that take a session or the console: a
+// BMC has few of these, and only one that was answered can be given back.
+func withGrace(ctx context.Context) (context.Context, context.CancelFunc) {
+	later, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(ipmiShortTimeout, cancel) })
+	return later, func() { stop(); cancel() }
 }
 
 // checkVersion returns an error if the BMC lacks the version of IPMI in the settings. The request begins each login,

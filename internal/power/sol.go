@@ -121,6 +121,8 @@ func errConsoleInUse(m Machine, holder netip.AddrPort) error {
 }
 
 func (s *solConsole) activate(ctx context.Context) error {
+	ctx, cancel := withGrace(ctx)
+	defer cancel()
 	return s.bmc.ask(ctx, &transport.ActivatePayloadRequest{
 		PayloadType:          types.PayloadTypeSOL,
 		PayloadInstance:      1,

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/netip"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
+	"github.com/samara-hpc/samara/test/fakes/personality"
 )
 
 var stealing = ConsoleOptions{TakeOver: func(netip.AddrPort) bool { return true }}
@@ -40,6 +43,57 @@ func TestSOLIsFreeAfterClose(t *testing.T) {
 			}
 		}
 	})
+}
+
+// delayPacket relays the packets of one client to a BMC, and returns its port. It calls at when the nth packet comes,
+// and lets the next one overtake that. The channel is closed when the BMC has had time to carry it out.
+func delayPacket(t *testing.T, b *ipmi.Server, n int, at func()) (port int, delivered <-chan struct{}) {
+	t.Helper()
+	relay, err := net.ListenUDP("udp", &net.UDPAddr{IP: b.Address.Addr().AsSlice()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = relay.Close() })
+	done := make(chan struct{})
+	go func() {
+		var client netip.AddrPort
+		deliver := func() {}
+		for {
+			packet := make([]byte, 1024)
+			size, from, err := relay.ReadFromUDPAddrPort(packet)
+			if err != nil {
+				return
+			}
+			send := func(to netip.AddrPort) { _, _ = relay.WriteToUDPAddrPort(packet[:size], to) }
+			if from == b.Address {
+				deliver()
+				send(client)
+			} else if client, n = from, n-1; n != 0 {
+				send(b.Address)
+			} else {
+				at()
+				deliver = sync.OnceFunc(func() { send(b.Address); time.Sleep(20 * time.Millisecond); close(done) })
+				time.AfterFunc(20*time.Millisecond, deliver)
+			}
+		}
+	}()
+	return relay.LocalAddr().(*net.UDPAddr).Port, done
+}
+
+func TestSOLThatIsGivenUpWhileItOpensLeavesNothingAtTheBMC(t *testing.T) {
+	for n, step := range []string{"version", "session", "RAKP 1", "RAKP 3", "privilege", "activation", "holder"} {
+		b, m := newIPMI(t, personality.OpenBMC)
+		ctx, cancel := context.WithCancel(t.Context())
+		var delivered <-chan struct{}
+		m.BMC.Port, delivered = delayPacket(t, b, n+1, cancel)
+		if c, err := openSOL(ctx, m, ConsoleOptions{}); err == nil {
+			_ = c.Close()
+		}
+		<-delivered
+		if id, open := b.BMC.SOL.ActiveSessionID(1), b.BMC.Sessions.Count(); id != 0 || open != 0 {
+			t.Errorf("given up at the %s: session %x has the console, and %d sessions are open", step, id, open)
+		}
+	}
 }
 
 func TestSOLOfASessionThatHasExpiredIsTaken(t *testing.T) {
