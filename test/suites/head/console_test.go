@@ -67,7 +67,11 @@ func (h *head) console(t *testing.T) {
 		})
 		return log
 	}
-	bmc.Print("login: ") // not before: a session of the page that ends at once would discard it
+	eventually(t, "the console to be connected", func() (bool, string) { // what a machine prints before is lost
+		last := h.samara(t, "console", "n1", "--log", "--lines", "1")
+		return strings.Contains(last, "console connected"), last
+	})
+	bmc.Print("login: ")
 	logged("login: ")
 
 	// Another program takes the console, and gives it back on request.
