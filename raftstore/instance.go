@@ -124,6 +124,7 @@ func (i *instance) startRaft(snapshots raft.SnapshotStore) (err error) {
 // once, even if ctx has ended. The error is the failure.
 func (i *instance) run(ctx context.Context) error {
 	i.background.Go(func() { i.reconcile(ctx) })
+	i.background.Go(i.markCommits)
 	select {
 	case <-ctx.Done():
 	case <-i.ctx.Done():
@@ -133,6 +134,7 @@ func (i *instance) run(ctx context.Context) error {
 		_ = i.proposals.Acquire(drained, maxProposals) // from now on new ones wait, and get ErrClosed like those that are left
 		cancel()
 		i.transferBeforeClose()
+		i.markCommit()
 	}
 	i.end(ErrClosed)
 	i.close()

@@ -213,11 +213,39 @@ func TestNewControllersJoinByTheStateAlone(t *testing.T) {
 	}
 }
 
+// A pausingPeer calls pause before each poll. A reconciler polls before it changes anything.
+type pausingPeer struct {
+	Peer
+	pause func()
+}
+
+func (p pausingPeer) Status(ctx context.Context, address string) (Status, error) {
+	p.pause()
+	return p.Peer.Status(ctx, address)
+}
+
+// Raft may stop replicating to a follower before that knows of its removal. The next test has this case; here the
+// reconciler is paused until the follower knows.
 func TestRemovedFollowerLeavesTheOthersAlone(t *testing.T) {
-	c := newCluster(t, 3, fastElections)
+	var pausing, paused atomic.Bool
+	resumed, resume := context.WithCancel(t.Context())
+	defer resume()
+	c := newCluster(t, 3, func(config *Config) {
+		fastElections(config)
+		config.Peer = pausingPeer{config.Peer, func() {
+			if pausing.Load() {
+				paused.Store(true)
+				<-resumed.Done()
+			}
+		}}
+	})
 	id := c.anyFollower()
 	gone := c.stores[id]
+	pausing.Store(true)
+	c.until("the reconciler is paused", paused.Load)
 	c.propose(fleet.RemoveController{ID: id})
+	c.agree(c.add("after-the-removal"))
+	resume()
 	c.settled()
 	delete(c.stores, id)
 	t.Cleanup(func() { gone.stop(t) })
