@@ -335,12 +335,15 @@ func (k *core) cluster(ctx context.Context) (fleet.Cluster, error) {
 	for seen := fleet.Revision(0); ; {
 		state := k.store.State()
 		cluster, ok := state.Cluster()
+		// One that joins has a leader and no vote. One that was removed by force may still have both.
+		status := k.store.Status()
+		joining := state.Revision() < k.self.Joined || !status.Removed && !status.Voter
 		switch now := time.Now(); {
 		case ok && cluster.ID != k.self.ClusterID:
 			return cluster, fmt.Errorf("%s holds the data of another cluster, %s, than controller.json says (%s); move raft/ away and join this controller again", k.Dir, cluster.Name, k.self.Cluster)
 		case ok && k.checkMember(state) == nil:
 			return cluster, nil
-		case !ok || state.Revision() < k.self.Joined || !k.store.Status().Removed:
+		case !ok || joining:
 			led = now
 		case now.Sub(led) >= removedTimeout:
 			return cluster, k.checkMember(state)
