@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
@@ -29,7 +30,7 @@ func (s State) checkNodeAddresses(n Node) error {
 			if !ok {
 				return in("ip", fmt.Errorf("%w address %s: in no network; samara network list shows them", ErrInvalid, i.IP))
 			}
-			if err := s.checkHostAddress(network, i.IP); err != nil {
+			if err := cmp.Or(s.checkHostAddress(network, i.IP), network.checkOutsideBMCPool(i.IP)); err != nil {
 				return in("ip", err)
 			}
 		}
@@ -83,7 +84,7 @@ func (s State) checkSubnets(n Node) error {
 			continue
 		}
 		network, ok := s.NetworkOf(i.IP)
-		err := s.checkHostAddress(network, i.IP)
+		err := cmp.Or(s.checkHostAddress(network, i.IP), network.checkOutsideBMCPool(i.IP))
 		if !ok {
 			err = fmt.Errorf("%w address %s: it would be in no network", ErrInvalid, i.IP)
 		}

@@ -215,6 +215,8 @@ type Boot struct {
 	Disks DiskStatus  `json:"disks,omitzero"` // see Report
 	Wipe  *WipeReport `json:"wipe,omitempty"` // see Report
 
+	BMC BMCReport `json:"bmc,omitzero"` // see Report
+
 	// Previous is the furthest phase of the boots before this one, if none of them succeeded: a machine in a boot loop makes no
 	// progress.
 	Previous PhaseEvent `json:"previous,omitzero"`
@@ -306,7 +308,8 @@ type Warning struct {
 	Revision Revision `json:"revision,omitempty"`
 }
 
-// An UnknownMachine is a machine that requested to boot, and whose MAC address no node has. It is not served.
+// An UnknownMachine is a machine that requested to boot or an address, and whose MAC address no node has. It gets
+// nothing, except an address of a BMC pool.
 type UnknownMachine struct {
 	MAC         MAC        `json:"mac"`
 	First       time.Time  `json:"first"`
@@ -318,4 +321,16 @@ type UnknownMachine struct {
 	VendorClass string     `json:"vendor_class"`       // DHCP option 60, as sent
 	Firmware    string     `json:"firmware"`           // such as "UEFI x86-64", from DHCP option 93
 	UUID        string     `json:"uuid,omitempty"`     // DHCP option 97, if sent
+
+	SwitchPort string `json:"switch_port,omitempty"` // from DHCP option 82, as the setting switch_port takes it
+	HostName   string `json:"host_name,omitempty"`   // DHCP option 12, where many BMCs send their serial number
+
+	// A controller derives the remaining fields from its state when it lists machines.
+	Address netip.Addr `json:"address,omitzero"`  // that it has of a BMC pool
+	Node    string     `json:"node,omitempty"`    // that has its switch port
+	Command string     `json:"command,omitempty"` // that makes it that node, or that node's BMC
+	Note    string     `json:"note,omitempty"`    // one line about its port or the pool, with what to do
 }
+
+// Boots reports whether the machine asked for something to boot, and not only for an address.
+func (m UnknownMachine) Boots() bool { return m.Firmware != "" }

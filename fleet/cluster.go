@@ -32,6 +32,8 @@ type Cluster struct {
 
 	DisksEnabled bool `json:"disks_enabled,omitempty" since:"6"` // see State.DisksEnabled
 
+	Services
+
 	// While the keys are rotated, the old ones are accepted as well.
 	OldCA      []byte `json:"old_ca,omitempty"` // PEM: the CA signed by the one before, and that one
 	OldMeshKey Secret `json:"old_mesh_key,omitempty"`
@@ -68,6 +70,9 @@ func (c Cluster) check() error {
 		return err
 	}
 	if err := c.ImageHash.check(); err != nil {
+		return err
+	}
+	if err := c.Services.check(); err != nil {
 		return err
 	}
 	return checkAuthorizedKeys(c.AuthorizedKeys)
@@ -135,16 +140,19 @@ type ClusterSettings struct {
 	Seeding        Seeding  `json:"seeding,omitzero"`
 
 	ImageHash ImageHash `json:"image_hash,omitempty" since:"4" doc:"hash of images' pieces: sha256, or auto (default)"`
+
+	Services
 }
 
 // Settings returns what people chose for the whole cluster.
 func (c Cluster) Settings() ClusterSettings {
-	return ClusterSettings{AuthorizedKeys: c.AuthorizedKeys, Seeding: c.Seeding, ImageHash: c.ImageHash}
+	return ClusterSettings{AuthorizedKeys: c.AuthorizedKeys, Seeding: c.Seeding, ImageHash: c.ImageHash,
+		Services: c.Services}
 }
 
 func (c ClusterSettings) same(other ClusterSettings) bool {
 	return slices.Equal(c.AuthorizedKeys, other.AuthorizedKeys) && c.Seeding == other.Seeding &&
-		c.ImageHash == other.ImageHash
+		c.ImageHash == other.ImageHash && c.Services.same(other.Services)
 }
 
 // editCluster returns s with c in the place of what was chosen.
@@ -161,12 +169,16 @@ func (s State) editCluster(c ClusterSettings, rev Revision) (State, error) {
 	if err := c.ImageHash.check(); err != nil {
 		return s, inField("image_hash", err)
 	}
+	if err := c.check(); err != nil {
+		return s, err
+	}
+	c.Services = c.over(s.cluster.Services)
 	if s.cluster.Settings().same(c) {
 		return s, nil
 	}
 	cluster := *s.cluster
 	cluster.AuthorizedKeys, cluster.Seeding, cluster.Revision = slices.Clone(c.AuthorizedKeys), c.Seeding, rev
-	cluster.ImageHash = c.ImageHash
+	cluster.ImageHash, cluster.Services = c.ImageHash, c.Services
 	s.cluster = &cluster
 	return s, nil
 }

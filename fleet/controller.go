@@ -239,7 +239,7 @@ func (s State) checkControllerAddress(ctl Controller) error {
 	if !ok {
 		return nil // nodes reach it through a gateway; it may be a network's gateway as well
 	}
-	if err := n.CheckHost(ctl.Address); err != nil {
+	if err := cmp.Or(n.CheckHost(ctl.Address), n.checkOutsideBMCPool(ctl.Address)); err != nil {
 		return fmt.Errorf("controller %s: %w", ctl.ID, err)
 	}
 	if n.Discovery.Contains(ctl.Address) {

@@ -82,7 +82,7 @@ func (c ClaimNode) apply(s State, a entryContext) (State, error) {
 	if holder, ok := s.NodeByMAC(c.MAC); ok {
 		return s, fmt.Errorf("MAC %s %w: node %s has it", c.MAC, ErrExists, holder.Name)
 	}
-	name, ok := s.firstDiscoverable(c.Network, a.at)
+	name, ok := s.FirstDiscoverable(c.Network, a.at)
 	if !ok {
 		return s, fmt.Errorf("node that waits for a machine on network %s: %w", c.Network, ErrNotFound)
 	}
@@ -140,9 +140,9 @@ func cutDiscoverableKey(key []byte, network string) (until time.Time, name []byt
 	return time.Unix(0, int64(^binary.BigEndian.Uint64(rest))).UTC(), rest[8:], true
 }
 
-// firstDiscoverable returns the node that the next machine on that network claims. It reads one key for each time until which nodes
-// of the network are discoverable.
-func (s State) firstDiscoverable(network string, at time.Time) (string, bool) {
+// FirstDiscoverable returns the node that the next machine on that network claims. It reads one key for each time
+// until which nodes of the network are discoverable.
+func (s State) FirstDiscoverable(network string, at time.Time) (string, bool) {
 	var first []byte
 	var found string
 	for from := discoverablePrefix(network); ; {

@@ -251,6 +251,9 @@ func (e *editor) putNodes(puts []Object) error {
 		if !slices.Equal(old.Profiles, n.Profiles) {
 			e.State = e.unindexProfiles(*old).indexProfiles(n)
 		}
+		if !slices.Equal(old.BMC.Password, n.BMC.Password) {
+			e.State = e.unindexPassword(*old).indexPassword(n)
+		}
 		changed = append(changed, &n)
 	}
 	for _, n := range changed {
@@ -369,15 +372,12 @@ func (s State) storeNode(n *Node, rev Revision) State {
 	if old, ok := s.nodes.get([]byte(n.Name)); ok {
 		n.Created = old.Created
 	}
-	s = s.recordBefore(Ref{ObjectNode, n.Name})
-	s.nodes = s.nodes.put([]byte(n.Name), n)
-	return s
+	return s.recordBefore(Ref{ObjectNode, n.Name}).withNode(n.Name, n)
 }
 
 // deleteNode removes n from s and its indexes.
 func (s State) deleteNode(n Node) State {
 	s = s.recordBefore(Ref{ObjectNode, n.Name}).unindexDiscoverable(n).unindexAddresses(n).unindexProfiles(n)
-	s.nodes, s.wipes = s.nodes.drop([]byte(n.Name)), s.wipes.drop([]byte(n.Name))
-	s.prefetches = s.prefetches.drop([]byte(n.Name))
-	return s
+	s.wipes, s.prefetches = s.wipes.drop([]byte(n.Name)), s.prefetches.drop([]byte(n.Name))
+	return s.unindexPassword(n).withNode(n.Name, nil)
 }

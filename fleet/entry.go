@@ -83,6 +83,7 @@ var kinds = map[string]commandKind{
 	"wipe.finish":        {6, func() Command { return new(FinishWipe) }},
 	"webhook.set":        {7, func() Command { return new(SetWebhook) }},
 	"webhook.delete":     {7, func() Command { return new(DeleteWebhook) }},
+	"bmc.lease":          {8, func() Command { return new(LeaseBMC) }},
 }
 
 // Limits on an entry.

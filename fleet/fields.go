@@ -14,8 +14,8 @@ import (
 // differences and messages.
 //
 // Fields are defined by the tags of Node, Settings and the structs within: "json" is a field's name, "warewulf" that in
-// Warewulf's nodes.conf, "doc" the documentation, and "needs" is refresh or reboot. "applied" marks a field
-// that this release applies, with the name of the test that observes its effect. "field" lists what is special: node-only,
+// Warewulf's nodes.conf, "doc" the documentation, and "needs" is refresh or reboot. "applied" names
+// the test that observes its effect. "field" lists what is special: node-only,
 // negatable, or lines for a list of lines. A list of structs is keyed by the first field of these.
 type Field struct {
 	Path     string    // in JSON, with "*" for a name that users choose: "bmc.user", "interfaces.*.mac", "tags.*"
@@ -23,7 +23,7 @@ type Field struct {
 	Alias    string    // another name that is accepted for Path and shown nowhere; "" for none
 	Kind     FieldKind // the type of its value
 	Needs    Needs     // what makes a change effective on a running node
-	Applied  string    // the function in our tests that observes its effect; "" if this release does not apply it
+	Applied  string    // the function in our tests that observes its effect
 	Secret   bool      // it can be written and not read
 	NodeOnly bool      // a profile cannot have it
 	Doc      string    // one line without a full stop
@@ -221,12 +221,13 @@ func FieldByPath(path string) (Field, bool) {
 	return Field{}, false
 }
 
-// NotApplied is how messages describe fields without an effect.
+// NotApplied is how messages describe what is stored without an effect, if nothing switches it on. No field of this
+// release is like that.
 const NotApplied = "stored, not applied by this release"
 
-// UnappliedPart returns the part of a node with a field that this release stores and does not apply: the field's path,
-// such as "bmc.vlan", or "disks", of which it applies nothing; "" if it applies the field. n has the settings of its
-// profiles, or is a profile's. The path is one that Values yields.
+// UnappliedPart returns the part of a node with a field that waits to be switched on, or that another DHCP server
+// decides: the field's path, such as "bmc.vlan", or "disks", of which nothing is applied; "" if the field is applied.
+// n has the settings of its profiles, or is a profile's. The path is one that Values yields.
 func (s State) UnappliedPart(n Settings, path string) string {
 	f, _ := FieldByPath(path)
 	names := splitPath(path)
@@ -236,7 +237,9 @@ func (s State) UnappliedPart(n Settings, path string) string {
 			return path
 		}
 		return names[0]
-	case f.Applied == "":
+	case f.Path == "bmc.write" && isOn(n.BMC.Write) && !s.WritesBMCs(),
+		f.Path == "bmc.vlan" && !s.WritesBMC(n),
+		f.Path == "switch_port" && s.SwitchPorts() == SwitchPortsOff:
 		return path
 	case f.Path != "interfaces.*.netmask" && f.Path != "interfaces.*.gateway" && f.Path != "interfaces.*.mtu":
 		return ""

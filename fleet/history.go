@@ -300,7 +300,7 @@ func (s State) At(rev Revision) (State, error) {
 	then := s.withOverlayVersionAt(rev)
 	for _, c := range changes { // the index of discoverable nodes depends on the present networks
 		if n := c.After.Node; n != nil {
-			then = then.unindexDiscoverable(*n).unindexAddresses(*n).unindexProfiles(*n)
+			then = then.unindexDiscoverable(*n).unindexAddresses(*n).unindexProfiles(*n).unindexPassword(*n)
 		}
 	}
 	for _, c := range changes {
@@ -315,7 +315,7 @@ func (s State) At(rev Revision) (State, error) {
 	}
 	for _, c := range changes {
 		if n := c.Before.Node; n != nil {
-			then = then.indexAddresses(*n).indexProfiles(*n).indexDiscoverable(*n)
+			then = then.indexAddresses(*n).indexProfiles(*n).indexDiscoverable(*n).indexPassword(*n)
 		}
 	}
 	then.history = s.history.until(rev)
@@ -326,7 +326,7 @@ func (s State) At(rev Revision) (State, error) {
 func (s State) replace(r Ref, o Object) State {
 	switch key := []byte(r.Name); r.Kind {
 	case ObjectNode:
-		s.nodes = replaced(s.nodes, key, o.Node)
+		s = s.withNode(r.Name, o.Node)
 	case ObjectProfile:
 		s.profiles = replaced(s.profiles, key, o.Profile)
 	case ObjectNetwork:
@@ -336,7 +336,7 @@ func (s State) replace(r Ref, o Object) State {
 	case ObjectCluster:
 		cluster := *s.cluster
 		cluster.AuthorizedKeys, cluster.Seeding = o.Cluster.AuthorizedKeys, o.Cluster.Seeding
-		cluster.ImageHash = o.Cluster.ImageHash
+		cluster.ImageHash, cluster.Services = o.Cluster.ImageHash, o.Cluster.Services
 		s.cluster = &cluster
 	}
 	return s
@@ -355,7 +355,11 @@ func (s State) Rollback(rev Revision) (Edit, error) {
 		case gone && c.After != (Object{}):
 			back.Deletes = append(back.Deletes, c.Ref())
 		case !gone && !c.Before.same(c.After):
-			back.Puts = append(back.Puts, c.Before.asReplacement())
+			put := c.Before.asReplacement()
+			if put.Cluster != nil {
+				put.Cluster.Services = put.Cluster.replacing(s.Services())
+			}
+			back.Puts = append(back.Puts, put)
 		}
 	}
 	return back, nil

@@ -111,6 +111,8 @@ type Manifest struct {
 
 	Disks DiskLayout `json:"disks,omitzero"`
 	Wipe  *WipeOrder `json:"wipe,omitempty"` // whether or not Disks asks for anything
+
+	BMC *BMCOrder `json:"bmc,omitempty"` // nil if the node leaves its BMC as it is
 }
 
 // A Report is the state of a boot. Each report is complete, so that a controller that restarted needs no earlier ones.
@@ -139,6 +141,8 @@ type Report struct {
 	Inventory *DiskInventory `json:"inventory,omitempty"`
 
 	Wipe *WipeReport `json:"wipe,omitempty"` // if the manifest had an order
+
+	BMC BMCReport `json:"bmc,omitzero"`
 
 	// UserPorts is the first port that processes without privileges may use, if it is below FirstUserPort.
 	UserPorts int `json:"user_ports,omitempty"`

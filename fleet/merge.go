@@ -46,6 +46,7 @@ func (s *Settings) merge(over *Settings) {
 	override(&s.CacheSize, over.CacheSize)
 	s.RAID = mergeNamed(s.RAID, over.RAID, func(r *RAID) string { return r.Name }, (*RAID).merge)
 	override(&s.PrefetchRAM, over.PrefetchRAM)
+	override(&s.HostsFile, over.HostsFile)
 }
 
 func (i *Interface) merge(over *Interface) {
@@ -60,6 +61,7 @@ func (i *Interface) merge(over *Interface) {
 	override(&i.Gateway6, over.Gateway6)
 	override(&i.MTU, over.MTU)
 	override(&i.OnBoot, over.OnBoot)
+	i.Aliases = mergeLists(i.Aliases, over.Aliases)
 	i.Tags = mergeMaps(i.Tags, over.Tags, func(_, over string) string { return over })
 }
 

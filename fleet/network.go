@@ -20,6 +20,8 @@ type Network struct {
 
 	MigrateFrom netip.Addr `json:"migrate_from,omitzero" doc:"another boot server, which boots all nodes but those with netboot"`
 	Revision    Revision   `json:"revision,omitempty"`
+
+	BMCPool Range `json:"bmc_pool,omitzero" since:"8" doc:"addresses for BMCs that no node has yet"`
 }
 
 // A DHCPMode says what Samara answers on a network.
@@ -152,13 +154,17 @@ func (n Network) check() error {
 	if a := n.MigrateFrom; a.IsValid() && (!a.Is4() || a.IsUnspecified() || a.IsMulticast()) {
 		return inField("migrate_from", fmt.Errorf("%w address %s of the other boot server: want IPv4", ErrInvalid, a))
 	}
+	if err := n.checkBMCPool(); err != nil {
+		return inField("bmc_pool", err)
+	}
 	return inField("domain", CheckDomain(n.Domain))
 }
 
 // same reports whether two networks say the same, whenever they were written.
 func (n Network) same(other Network) bool {
 	return n.Name == other.Name && n.Subnet == other.Subnet && n.Gateway == other.Gateway && slices.Equal(n.DNS, other.DNS) &&
-		n.Domain == other.Domain && n.DHCP == other.DHCP && n.Discovery == other.Discovery && n.MigrateFrom == other.MigrateFrom
+		n.Domain == other.Domain && n.DHCP == other.DHCP && n.Discovery == other.Discovery &&
+		n.MigrateFrom == other.MigrateFrom && n.BMCPool == other.BMCPool
 }
 
 // checkNetwork validates n against the rest of the state.
@@ -168,8 +174,11 @@ func (s State) checkNetwork(n Network) error {
 			return inField("subnet", fmt.Errorf("%w subnet %s: overlaps network %s (%s)", ErrInvalid, n.Subnet, other.Name, other.Subnet))
 		}
 	}
-	if s.cluster != nil && !n.Discovery.IsZero() {
+	if s.cluster != nil {
 		for _, ctl := range s.cluster.Controllers {
+			if err := n.checkOutsideBMCPool(ctl.Address); err != nil {
+				return inField("bmc_pool", fmt.Errorf("controller %s: %w", ctl.ID, err))
+			}
 			if n.Discovery.Contains(ctl.Address) {
 				return inField("discovery", fmt.Errorf("%w pool %s: contains controller %s (%s)", ErrInvalid, n.Discovery, ctl.ID, ctl.Address))
 			}

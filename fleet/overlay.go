@@ -22,6 +22,8 @@ type Overlay struct {
 	Files    []OverlayFile `json:"files,omitempty"`
 	Changed  time.Time     `json:"changed,omitzero"` // when it was changed last
 	Revision Revision      `json:"revision,omitempty"`
+
+	Warewulf string `json:"warewulf,omitempty" since:"8" doc:"release of Warewulf that its templates are written for"`
 }
 
 // An OverlayFile is one file, directory or symbolic link of an Overlay. Its content is a blob, which controllers replicate among
@@ -130,6 +132,9 @@ func (o Overlay) check() error {
 	if err := checkText("command", o.OnChange, maxOnChange); err != nil {
 		return inField("on_change", err)
 	}
+	if !slices.Contains([]string{"", "4.3", "4.4", "4.5", "4.6", "4.7"}, o.Warewulf) {
+		return inField("warewulf", fmt.Errorf("%w release %.20q: want 4.3, 4.4, 4.5, 4.6 or 4.7", ErrInvalid, o.Warewulf))
+	}
 	if len(o.Files) > MaxOverlayFiles {
 		return inField("files", fmt.Errorf("%w list: %d files, at most %d in one overlay", ErrInvalid, len(o.Files), MaxOverlayFiles))
 	}
@@ -217,7 +222,8 @@ func (o *Overlay) normalize() { overlayFields.normalize(reflect.ValueOf(o).Elem(
 
 // same reports whether two normalized overlays have the same files, whenever they were written.
 func (o Overlay) same(other Overlay) bool {
-	return o.Name == other.Name && o.Comment == other.Comment && o.OnChange == other.OnChange && slices.Equal(o.Files, other.Files)
+	return o.Name == other.Name && o.Comment == other.Comment && o.OnChange == other.OnChange &&
+		slices.Equal(o.Files, other.Files) && o.Warewulf == other.Warewulf
 }
 
 // Overlay returns the overlay of the state with that name.

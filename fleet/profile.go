@@ -2,7 +2,7 @@ package fleet
 
 import (
 	"fmt"
-	"maps"
+	"iter"
 	"reflect"
 	"slices"
 	"strings"
@@ -91,6 +91,11 @@ func (s State) unindexProfiles(n Node) State {
 
 // NodesUsing returns the sorted names of the nodes that have one of these profiles, directly or through other profiles.
 func (s State) NodesUsing(profiles ...string) []string {
+	return slices.Compact(slices.Sorted(s.nodesUsing(profiles)))
+}
+
+// nodesUsing yields those names in any order, some more than once.
+func (s State) nodesUsing(profiles []string) iter.Seq[string] {
 	reached := map[string]bool{}
 	for _, p := range profiles {
 		reached[p] = true
@@ -103,13 +108,15 @@ func (s State) NodesUsing(profiles ...string) []string {
 			}
 		}
 	}
-	nodes := map[string]bool{}
-	for profile := range reached {
-		for node := range s.profileNodes.under(profilePrefix(profile)) {
-			nodes[node] = true
+	return func(yield func(string) bool) {
+		for profile := range reached {
+			for node := range s.profileNodes.under(profilePrefix(profile)) {
+				if !yield(node) {
+					return
+				}
+			}
 		}
 	}
-	return slices.Sorted(maps.Keys(nodes))
 }
 
 // checkProfileUnused reports which nodes and profiles have a profile.

@@ -175,7 +175,7 @@ func reread(t interface{ Fatal(...any) }, s State) State {
 
 // checkIndexes reports where the indexes of s do not say what its nodes say, or two nodes have one address.
 func checkIndexes(s State) error {
-	macs, ips, bmcs, users := 0, 0, 0, map[string]bool{}
+	macs, ips, bmcs, passwords, users := 0, 0, 0, 0, map[string]bool{}
 	var discoverable []string
 	for n := range s.Nodes() {
 		for _, i := range n.Interfaces {
@@ -204,6 +204,12 @@ func checkIndexes(s State) error {
 				return fmt.Errorf("BMC %s of %s is indexed for %q", n.BMC.Address, n.Name, holder)
 			}
 		}
+		if len(n.BMC.Password) > 0 {
+			passwords++
+			if holder, _ := s.bmcPasswords.get(passwordKey(n.BMC.Password, n.Name)); holder != n.Name {
+				return fmt.Errorf("the BMC password of %s is indexed for %q", n.Name, holder)
+			}
+		}
 		for _, p := range n.Profiles {
 			key := profileKey(strings.TrimPrefix(p, "~"), n.Name)
 			users[string(key)] = true
@@ -220,6 +226,9 @@ func checkIndexes(s State) error {
 	}
 	if macs != s.macs.len() || ips != s.ips.len() {
 		return fmt.Errorf("%d MACs and %d addresses, %d and %d are indexed", macs, ips, s.macs.len(), s.ips.len())
+	}
+	if passwords != s.bmcPasswords.len() {
+		return fmt.Errorf("%d BMC passwords, %d are indexed", passwords, s.bmcPasswords.len())
 	}
 	if bmcs != s.bmcs.len() || len(users) != s.profileNodes.len() {
 		return fmt.Errorf("%d BMCs and %d uses of profiles, %d and %d are indexed", bmcs, len(users), s.bmcs.len(), s.profileNodes.len())

@@ -31,7 +31,7 @@ type Settings struct {
 	Disks           []Disk              `json:"disks,omitempty" warewulf:"disks"`
 	Filesystems     []Filesystem        `json:"filesystems,omitempty" warewulf:"filesystems"`
 	Rack            string              `json:"rack,omitempty" applied:"TestAgentsAreToldWhatProfilesSay" doc:"location; peers in the same rack exchange pieces first"`
-	SwitchPort      string              `json:"switch_port,omitempty" doc:"switch port, as the switch names it in DHCP"`
+	SwitchPort      string              `json:"switch_port,omitempty" applied:"TestPortsIdentifyMachines" doc:"SWITCH:PORT in DHCP option 82, by which a new machine is found; samara node unknown shows it"` //nolint:lll // a tag cannot be folded
 	SeedAfterBoot   SeedAfterBoot       `json:"seed_after_boot,omitempty" needs:"refresh" applied:"TestWarmImageNeedsNoOrigin" doc:"how long to seed the image after boot: always, never, until-rollout-done or a duration"`
 	UploadLimit     Rate                `json:"upload_limit,omitempty" needs:"refresh" applied:"TestAgentsAreToldWhatProfilesSay" doc:"upload limit after boot, such as 100MB or 1Gbit per second"`
 	Group           string              `json:"group,omitempty" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
@@ -57,6 +57,8 @@ type Settings struct {
 	RAID        []RAID `json:"raid,omitempty" since:"6"`
 
 	PrefetchRAM *bool `json:"prefetch_ram,omitempty" since:"6" needs:"refresh" applied:"imageIsPrefetched" doc:"whether a node without a cache may hold the next image in RAM while jobs run; default: false"` //nolint:lll // a tag cannot be folded
+
+	HostsFile HostsFile `json:"hosts_file,omitempty" since:"8" needs:"refresh" applied:"TestHostsFileFollowsItsSettings" doc:"nodes in /etc/hosts: all, or own, which leaves the others to DNS; default: all"` //nolint:lll // a tag cannot be folded
 }
 
 // A DriftMode is what a running node does when a file of its overlays has changed on the node. "" is DriftReport.
@@ -84,22 +86,24 @@ type Interface struct {
 	MTU      int               `json:"mtu,omitempty" warewulf:"mtu" needs:"reboot" applied:"nodeHasItsSettings" doc:"largest packet, in bytes; default: the driver's"`
 	OnBoot   *bool             `json:"onboot,omitempty" warewulf:"onboot" needs:"reboot" applied:"nodeHasItsSettings" doc:"whether to bring the interface up at boot; default: true"`
 	Tags     map[string]string `json:"tags,omitempty" warewulf:"tags" needs:"reboot" applied:"nodeHasItsSettings" doc:"text for templates, such as DNS1, master, vlan_id"`
+
+	Aliases []string `json:"aliases,omitempty" since:"8" needs:"refresh" field:"node-only" applied:"TestHostsFileFollowsItsSettings" doc:"further host names of its addresses"` //nolint:lll // a tag cannot be folded
 }
 
 // A BMC is a node's baseboard management controller.
 type BMC struct {
 	Address     netip.Addr        `json:"address,omitzero" warewulf:"ipaddr" field:"node-only" applied:"TestRedfishSwitchesMachines" doc:"IPv4 or IPv6 address of the BMC"`
-	Netmask     Netmask           `json:"netmask,omitempty" warewulf:"netmask" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"netmask of its network, for ranges of addresses and for templates"` //nolint:lll // a tag cannot be folded
-	Gateway     netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"gateway of its network, for ranges of addresses and for templates"`  //nolint:lll // a tag cannot be folded
+	Netmask     Netmask           `json:"netmask,omitempty" warewulf:"netmask" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"netmask of its network, for bmc.write, ranges of addresses and templates"` //nolint:lll // a tag cannot be folded
+	Gateway     netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" applied:"TestBMCAddressesCountUpInTheirNetwork" doc:"gateway of its network, for bmc.write, ranges of addresses and templates"`  //nolint:lll // a tag cannot be folded
 	User        string            `json:"user,omitempty" warewulf:"username" applied:"TestRedfishSwitchesMachines" doc:"user name"`
 	Password    Secret            `json:"password,omitzero" warewulf:"password" applied:"TestRedfishSwitchesMachines" doc:"password, which is never shown"` // in an Edit nil keeps the present one, and an empty one removes it
 	Port        int               `json:"port,omitempty" warewulf:"port" applied:"TestRedfishSwitchesMachines" doc:"port; default: the driver's"`
 	Driver      string            `json:"driver,omitempty" warewulf:"interface" applied:"TestRedfishSwitchesMachines" doc:"protocol: lanplus (IPMI 2.0), lan (IPMI 1.5), redfish, or wol for Wake-on-LAN without a BMC; default: lanplus"`
 	Certificate string            `json:"certificate,omitempty" field:"node-only" applied:"TestRedfishSwitchesMachines" doc:"SHA-256 fingerprint of the certificate of a Redfish BMC; default: a CA that the controllers trust must have signed it"`
-	VLAN        int               `json:"vlan,omitempty" warewulf:"tags.vlan" doc:"VLAN ID; default: untagged"`
+	VLAN        int               `json:"vlan,omitempty" warewulf:"tags.vlan" applied:"bmcIsConfigured" doc:"VLAN ID that bmc.write sets; default: the BMC keeps its own"` //nolint:lll // a tag cannot be folded
 	EscapeChar  string            `json:"escape_char,omitempty" warewulf:"escapechar" applied:"TestConsoleEndsWithTheEscapeCharacter" doc:"character that ends a serial console; default: ~"`
 	Console     *bool             `json:"console,omitempty" applied:"TestControllersLogAConsole" doc:"whether a controller logs the serial console all the time; default: false, only while somebody reads it"`
-	Write       *bool             `json:"write,omitempty" warewulf:"write" needs:"reboot" doc:"whether the node configures its BMC like this at boot; default: false"`
+	Write       *bool             `json:"write,omitempty" warewulf:"write" needs:"reboot" applied:"bmcIsConfigured" doc:"whether the node writes address, VLAN and user into its BMC at boot; default: false"` //nolint:lll // a tag cannot be folded
 	Template    string            `json:"template,omitempty" warewulf:"template" applied:"TestSiteProgramSwitchesMachines" doc:"program in /etc/samara/power on the controllers that switches the machine, in place of a protocol"`
 	Tags        map[string]string `json:"tags,omitempty" warewulf:"tags" applied:"TestTemplatesReadTheTagsOfABMC" doc:"text for templates"` //nolint:lll // a tag cannot be folded
 
@@ -218,7 +222,7 @@ func (s Settings) clone() Settings {
 	s.Interfaces = slices.Clone(s.Interfaces)
 	for at := range s.Interfaces {
 		i := &s.Interfaces[at]
-		i.OnBoot, i.Tags = clonePointer(i.OnBoot), maps.Clone(i.Tags)
+		i.OnBoot, i.Tags, i.Aliases = clonePointer(i.OnBoot), maps.Clone(i.Tags), slices.Clone(i.Aliases)
 	}
 	s.KernelArgs = slices.Clone(s.KernelArgs)
 	s.SystemOverlays = slices.Clone(s.SystemOverlays)

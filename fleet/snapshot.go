@@ -48,6 +48,7 @@ type snapshotRecord struct {
 	Wipe           *Wipe           `json:"wipe,omitempty" since:"6"`
 	Prefetch       *Prefetch       `json:"prefetch,omitempty" since:"6"`
 	Webhook        *Webhook        `json:"webhook,omitempty" since:"7"`
+	BMCLease       *BMCLease       `json:"bmc_lease,omitempty" since:"8"`
 }
 
 type historyHead struct {
@@ -120,6 +121,9 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	}
 	for w := range s.webhooks.all() {
 		put(snapshotRecord{Webhook: w})
+	}
+	for l := range s.bmcLeases.all() {
+		put(snapshotRecord{BMCLease: &l})
 	}
 	for o := range s.outcomes.all() {
 		put(snapshotRecord{Outcome: o})
@@ -223,8 +227,8 @@ func (s State) load(rec snapshotRecord) (State, error) {
 	case rec.Profile != nil:
 		s.profiles = s.profiles.put([]byte(rec.Profile.Name), rec.Profile)
 	case rec.Node != nil:
-		s = s.indexAddresses(*rec.Node).indexProfiles(*rec.Node).indexDiscoverable(*rec.Node)
-		s.nodes = s.nodes.put([]byte(rec.Node.Name), rec.Node)
+		s = s.indexAddresses(*rec.Node).indexProfiles(*rec.Node).indexDiscoverable(*rec.Node).indexPassword(*rec.Node)
+		s = s.withNode(rec.Node.Name, rec.Node)
 	case rec.Overlay != nil:
 		s.overlays = s.overlays.put([]byte(rec.Overlay.Name), rec.Overlay)
 	case rec.Secret != nil:
@@ -250,6 +254,8 @@ func (s State) load(rec snapshotRecord) (State, error) {
 		s = s.putWipe(*rec.Wipe)
 	case rec.Webhook != nil:
 		s.webhooks = s.webhooks.put([]byte(rec.Webhook.Name), rec.Webhook)
+	case rec.BMCLease != nil:
+		s = s.putLease(*rec.BMCLease)
 	case rec.Outcome != nil:
 		if err := rec.Outcome.check(); err != nil {
 			return s, err

@@ -28,6 +28,7 @@ type State struct {
 	bmcs         tree[string]     // 16 bytes of a BMC's address to node name
 	discoverable tree[string]     // discoverableKey to node name
 	profileNodes tree[string]     // profileKey to node name
+	bmcPasswords tree[string]     // passwordKey to node name
 	tokens       tree[JoinToken]
 	users        tree[*User] // by name
 	rollouts     tree[*Rollout]
@@ -45,6 +46,10 @@ type State struct {
 	silences   []Silence            // the oldest first; never modified
 	wipes      tree[*Wipe]          // by node
 	webhooks   tree[*Webhook]       // by name
+
+	ports          tree[string]   // portPrefix and node name to node name
+	bmcLeases      tree[BMCLease] // by address
+	bmcLeasesByMAC tree[BMCLease] // by MAC and address
 }
 
 // Draft returns a state with controllers and a configuration alone, to try edits on where there is no replica.
@@ -185,12 +190,13 @@ func (s State) LastChange() Revision { return s.history.last() }
 func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
 // WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
-// silences, wipes, prefetches, webhooks and the previous contents of secret files.
+// silences, wipes, prefetches, webhooks, leases of BMCs and the previous contents of secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
 	s.prefetches, s.prefetching = tree[Prefetch]{}, nil
 	s.oldSecrets, s.silences, s.wipes, s.webhooks = tree[PreviousSecret]{}, nil, tree[*Wipe]{}, tree[*Webhook]{}
+	s.bmcLeases, s.bmcLeasesByMAC = tree[BMCLease]{}, tree[BMCLease]{}
 	return s
 }
 

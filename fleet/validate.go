@@ -57,6 +57,8 @@ func (s Settings) checkWith(checkResource func(Resource) error) error {
 		return inField("root", fmt.Errorf("%w value %.40q: want overlay, tmpfs or disk", ErrInvalid, string(s.Root)))
 	case !slices.Contains([]DriftMode{"", DriftReport, DriftRepair}, s.Drift):
 		return inField("drift", fmt.Errorf("%w value %.40q: want report or repair", ErrInvalid, string(s.Drift)))
+	case !slices.Contains([]HostsFile{"", HostsAll, HostsOwn}, s.HostsFile):
+		return inField("hosts_file", fmt.Errorf("%w value %.40q: want all or own", ErrInvalid, s.HostsFile))
 	case s.Arch != "" && CheckArch(s.Arch) != nil:
 		return inField("arch", CheckArch(s.Arch))
 	case s.UploadLimit != 0 && s.UploadLimit < MinUpload:
@@ -149,6 +151,9 @@ func (i Interface) check() error {
 		if err := checkWord("device", i.Device); err != nil {
 			return inField("device", err)
 		}
+	}
+	if err := checkAliases(i.Aliases); err != nil {
+		return inField("aliases", err)
 	}
 	return inField("tags", checkTags(i.Tags))
 }

@@ -353,7 +353,7 @@ func BMCOf(of any) *fleet.BMC {
 	return nil
 }
 
-// needsOf returns the Needs of a field that differs between two nodes or profiles: none if this release only stores it.
+// needsOf returns the Needs of a field that differs between two nodes or profiles: none if it is not applied.
 func (c *Comparer) needsOf(f Field, before, after any) string {
 	field, known := c.known[f.Name]
 	if !known {
@@ -365,11 +365,17 @@ func (c *Comparer) needsOf(f Field, before, after any) string {
 		c.known[f.Name] = field
 	}
 	part := ""
-	if field.Applied == "" || strings.HasPrefix(f.Name, "interfaces.") || IsOfDisks(f.Name) {
+	if mayBeStored(f.Name) {
 		if f.Is == "" { // whether it was applied
 			part = c.Before.UnappliedPart(SettingsOf(before, c.resolveBefore), f.Name)
 		} else if part = c.After.UnappliedPart(SettingsOf(after, c.resolveAfter), f.Name); part != "" {
 			c.stored[part] = true
+		}
+	}
+	if isWrittenToBMC(f.Name) { // a BMC keeps what is no longer set
+		field.Needs = fleet.NeedsNothing
+		if f.Is != "" && c.After.WritesBMCs() && c.After.WritesBMC(SettingsOf(after, c.resolveAfter)) {
+			field.Needs = fleet.NeedsReboot
 		}
 	}
 	leaves := f.Name == "netboot" && f.Is == "false" // controllers cannot boot it again
@@ -484,5 +490,5 @@ func (c *Comparer) NeedsReboot(node string) bool {
 	})
 }
 
-// Stored returns the settings among the differences found so far that this release stores and does not apply.
+// Stored returns the settings among the differences found so far that are not applied.
 func (c *Comparer) Stored() []string { return slices.Sorted(maps.Keys(c.stored)) }

@@ -15,6 +15,9 @@ const DisksOff = "stored, not applied while disks are off"
 // HowToEnableDisks follows DisksOff.
 const HowToEnableDisks = "to see what they would do and switch them on: samara disks enable"
 
+// OtherDHCP is how messages describe the settings of an interface that another DHCP server sends.
+const OtherDHCP = "stored, not applied since another DHCP server decides"
+
 // IsOfDisks reports whether a field, or a result of fleet.State.UnappliedPart, is about local disks or the root mode.
 func IsOfDisks(part string) bool {
 	switch first, _, _ := strings.Cut(part, "."); first {
@@ -35,21 +38,65 @@ func StoredParts(s fleet.State, all fleet.Settings, values iter.Seq2[string, str
 	return slices.Sorted(maps.Keys(parts))
 }
 
+// The parts that wait for a switch other than that of the disks.
+const (
+	partBMCWrite   = "bmc.write"
+	partBMCVLAN    = "bmc.vlan"
+	partSwitchPort = "switch_port"
+)
+
+// WhyStored returns why a result of fleet.State.UnappliedPart is not applied, and what to do about it.
+func WhyStored(part string) (reason, remedy string) {
+	switch {
+	case IsOfDisks(part):
+		return DisksOff, HowToEnableDisks
+	case part == partBMCWrite:
+		return "stored, not applied while the cluster's bmc_write is off",
+			"to switch it on: samara cluster set --bmc-write on"
+	case part == partBMCVLAN:
+		return "stored, not applied while the node does not write its BMC",
+			"to switch it on: samara node set NODES --ipmiwrite, and samara cluster set --bmc-write on"
+	case part == partSwitchPort:
+		return "stored, not applied while the cluster's switch_ports is off",
+			"to switch it on: samara cluster set --switch-ports confirm"
+	case strings.HasPrefix(part, "interfaces."):
+		return OtherDHCP, "set the values in that server"
+	}
+	return fleet.NotApplied, "the controllers run another release than this program"
+}
+
 // DescribeStored returns a line for each reason why some of parts are not applied.
 func DescribeStored(parts []string) (lines []string) {
-	var never, off []string
+	type cause struct{ reason, remedy string }
+	var causes []cause
+	partsBy := map[cause][]string{}
 	for _, part := range parts {
-		if IsOfDisks(part) {
-			off = append(off, part)
-		} else {
-			never = append(never, part)
+		var c cause
+		if c.reason, c.remedy = WhyStored(part); part == partBMCVLAN && slices.Contains(parts, partBMCWrite) {
+			c.reason, c.remedy = WhyStored(partBMCWrite) // only the cluster's switch is missing
 		}
+		if partsBy[c] == nil {
+			causes = append(causes, c)
+		}
+		partsBy[c] = append(partsBy[c], part)
 	}
-	if never != nil {
-		lines = append(lines, fleet.NotApplied+": "+strings.Join(never, ", "))
-	}
-	if off != nil {
-		lines = append(lines, DisksOff+": "+strings.Join(off, ", ")+"; "+HowToEnableDisks)
+	for _, c := range causes {
+		lines = append(lines, c.reason+": "+strings.Join(partsBy[c], ", ")+"; "+c.remedy)
 	}
 	return lines
+}
+
+// mayBeStored reports whether fleet.State.UnappliedPart can return something for a field.
+func mayBeStored(path string) bool {
+	reason, _ := WhyStored(path)
+	return reason != fleet.NotApplied
+}
+
+// isWrittenToBMC reports whether a field is applied at boot on a node that writes its BMC.
+func isWrittenToBMC(path string) bool {
+	switch path {
+	case "bmc.address", "bmc.netmask", "bmc.gateway", "bmc.user", "bmc.password", partBMCVLAN, partBMCWrite:
+		return true
+	}
+	return false
 }

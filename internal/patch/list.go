@@ -16,7 +16,7 @@ func (e *editor) editLists() error {
 	for _, profiles := range []bool{true, false} {
 		for at, v := range slices.Concat(e.Remove, e.Add) {
 			removes := at < len(e.Remove)
-			if v.Field == authorizedKeys || removes && v.Value == "" || (v.Field == profilesField) != profiles {
+			if isLines(v.Field) || removes && v.Value == "" || (v.Field == profilesField) != profiles {
 				continue
 			}
 			if err := e.editList(v, removes); err != nil {
@@ -146,43 +146,4 @@ func (l list) remove(item string) ([]string, error) {
 
 func without(items []string, item string) []string {
 	return slices.DeleteFunc(slices.Clone(items), func(other string) bool { return other == item })
-}
-
-// editKeys removes lines of the cluster's authorized keys, and then adds lines.
-func (e *editor) editKeys() error {
-	c := e.objects[0].Cluster
-	for at, v := range slices.Concat(e.Remove, e.Add) {
-		switch removes := at < len(e.Remove); {
-		case v.Field != authorizedKeys || removes && v.Value == "":
-		case c == nil:
-			return fmt.Errorf("%w patch: only the cluster has %s", fleet.ErrInvalid, authorizedKeys)
-		case removes:
-			if err := removeLine(v, c); err != nil {
-				return err
-			}
-		default:
-			addLine(v, c)
-		}
-	}
-	return nil
-}
-
-// addLine adds a line to the authorized keys, unless they have it.
-func addLine(v FieldValue, c *fleet.ClusterSettings) {
-	if !slices.Contains(c.AuthorizedKeys, v.Value) {
-		c.AuthorizedKeys = append(slices.Clone(c.AuthorizedKeys), v.Value)
-	}
-}
-
-// removeLine removes the one authorized key that is v, or has it as its comment.
-func removeLine(v FieldValue, c *fleet.ClusterSettings) error {
-	left := slices.DeleteFunc(slices.Clone(c.AuthorizedKeys), func(key string) bool { return key == v.Value || strings.HasSuffix(key, " "+v.Value) })
-	switch len(c.AuthorizedKeys) - len(left) {
-	case 0:
-		return fmt.Errorf("key %.100q: %w; samara cluster show lists the keys", v.Value, fleet.ErrNotFound)
-	case 1:
-		c.AuthorizedKeys = left
-		return nil
-	}
-	return fmt.Errorf("%w key %.100q: several keys have this comment; want the whole line", fleet.ErrInvalid, v.Value)
 }

@@ -24,6 +24,7 @@ type Patch struct {
 	// Remove without a Value comes before Set, and unsets a field or a part such as "interfaces.ib0". With a Value it
 	// comes after Set, and removes one item from a list; an item that profiles add is negated with ~. One of the objects
 	// at least must have what is removed. An item of the cluster's authorized_keys is a line, or the comment of one.
+	// An item of its dns.records is a record, or its first words, which stand for all records that begin with them.
 	Remove []FieldValue `json:"remove,omitempty"`
 	// Add comes last, and adds one item to a list, unless the object has it already, by itself or by its profiles.
 	Add []FieldValue `json:"add,omitempty"`
@@ -37,9 +38,6 @@ type FieldValue struct {
 	// one for each in the order of the selection. IP addresses are too, or the others count up from one.
 	Value string `json:"value"`
 }
-
-// authorizedKeys is the field of the cluster that is a list of lines.
-const authorizedKeys = "authorized_keys"
 
 // DefaultProfile is used by nodes that are created without profiles, if it exists.
 const DefaultProfile = "default"
@@ -58,7 +56,7 @@ func (p Patch) Apply(s fleet.State, observed selection.Observer) (Result, error)
 		return Result{Edit: edit}, err
 	}
 	e := editor{Patch: p, state: s, objects: edit.Puts, resolve: s.Resolver(), ofProfiles: map[[2]string]string{}}
-	for _, step := range []func() error{e.removeFields, e.editKeys, e.setFields, e.editLists, e.countAddresses} {
+	for _, step := range []func() error{e.removeFields, e.editLines, e.setFields, e.editLists, e.countAddresses} {
 		if err := step(); err != nil {
 			return Result{}, err
 		}
