@@ -23,6 +23,7 @@ package config
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
@@ -31,6 +32,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/textfile"
 )
 
 // MaxSize bounds the bytes of all files of one Parse together.
@@ -42,6 +44,15 @@ type File struct {
 	Data []byte
 }
 
+// Text decodes the file, however it was saved. The error is ParseErrors.
+func (f File) Text() (textfile.Text, error) {
+	text, err := textfile.Decode(f.Data)
+	if e, ok := errors.AsType[*textfile.Error](err); ok {
+		return text, ParseErrors{{Position: Position{f.Name, e.Line, 1}, Message: e.Cause}}
+	}
+	return text, err
+}
+
 // Documents are the objects that files define, sorted by hostlist.Compare. Parts of an object that have names, such as
 // interfaces, are sorted by name.
 type Documents struct {
@@ -50,7 +61,7 @@ type Documents struct {
 	Networks []fleet.Network
 	Cluster  *fleet.ClusterSettings // nil: the files have no section for it
 
-	Warnings ParseErrors // keys of Warewulf that have no effect here, each at its first place
+	Warnings ParseErrors // such as keys of Warewulf that have no effect here, each at its first place
 
 	locations map[fleet.Ref]*location // the nodes of a range share one
 }

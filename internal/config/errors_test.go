@@ -18,7 +18,6 @@ func TestParseSaysWhatIsWrong(t *testing.T) {
 		"two colons":                    {"nodes: n1: {}\n", `f:1:10: mapping values are not allowed in this context; indent the keys of a mapping alike, and put text that has ": " in quotes`},
 		"indentation":                   {"nodes:\n  n1:\n    init: /i\n   rack: r\n", `f:4:4: did not find expected key while parsing a block mapping that begins in line 2; indent what belongs together alike, and put all of a text in quotes, or nothing of it`},
 		"more indentation":              {"nodes:\n  n1:\n    init: /i\n      rack: r\n", `f:4:11: mapping values are not allowed in this context; indent the keys of a mapping alike, and put text that has ": " in quotes`},
-		"not UTF-8":                     {"nodes:\n  # \xff\n", "f:2:5: byte 0xff is not UTF-8"},
 		"an alias of nothing":           {"nodes: {n1: *x}", "f:1:13: unknown anchor 'x' referenced; text that begins with * needs quotes"},
 		"an alias within itself":        {"nodes: {n1: &x {tags: *x}}", "f:1:23: alias *x refers to a collection that contains it"},
 		"no sections":                   {"- a\n", "f:1:1: a list where the sections nodeprofiles, nodes, networks and cluster are wanted"},

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -22,6 +21,7 @@ import (
 //	  /etc/motd: {type: absent}
 type OverlayAttributes struct {
 	Comment, OnChange string
+	Warewulf          string // see fleet.Overlay
 	Files             []FileAttributes
 }
 
@@ -34,14 +34,9 @@ type FileAttributes struct {
 
 // ParseOverlay reads the attributes of an overlay. An empty file has none. The error is ParseErrors.
 func ParseOverlay(f File) (OverlayAttributes, error) {
-	docs, err := ParseYAML(f.Data)
-	if syntax := (*SyntaxError)(nil); errors.As(err, &syntax) {
-		at := Position{f.Name, syntax.Line, syntax.Column}
-		return OverlayAttributes{}, ParseErrors{{Position: at, Message: syntax.Message}}
-	}
 	p := &parser{files: []File{f}}
 	var o OverlayAttributes
-	for i, doc := range docs {
+	for i, doc := range p.documents(f) {
 		if i > 0 {
 			p.addError(doc, "a second document; an overlay has one", "")
 			break
@@ -49,6 +44,7 @@ func ParseOverlay(f File) (OverlayAttributes, error) {
 		p.readKeys(doc, []keyReader{
 			{"comment", scalarInto(&o.Comment)},
 			{"on_change", scalarInto(&o.OnChange)},
+			{"warewulf", scalarInto(&o.Warewulf)},
 			{"files", func(n *yaml.Node) error { o.Files = p.readFileAttributes(n); return nil }},
 		})
 	}
@@ -166,6 +162,7 @@ func EncodeOverlay(o OverlayAttributes) []byte {
 	e.line("# and have the mode 0644, or 0755 if they are executable.")
 	text("comment", o.Comment)
 	text("on_change", o.OnChange)
+	text("warewulf", o.Warewulf)
 	e.below("files:", func() {
 		for _, f := range o.Files {
 			e.below(quote(f.Path)+":", func() {

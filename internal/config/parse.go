@@ -1,7 +1,6 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"net/netip"
 	"reflect"
@@ -111,13 +110,7 @@ type objectNode struct {
 
 // readFile collects the objects in the documents of a file.
 func (p *parser) readFile(f File) {
-	docs, err := ParseYAML(f.Data)
-	var syntax *SyntaxError
-	if errors.As(err, &syntax) {
-		p.errors.add(ParseError{Position: Position{f.Name, syntax.Line, syntax.Column}, Message: syntax.Message, file: p.file})
-		return
-	}
-	for _, doc := range docs {
+	for _, doc := range p.documents(f) {
 		if doc.Kind != yaml.MappingNode {
 			p.addError(doc, fmt.Sprintf("%s where the sections %s are wanted", describe(doc), sectionNames), "")
 			continue

@@ -59,7 +59,7 @@ func (x Export) Write(dir string) (warnings []string, err error) {
 // addOverlay adds the files of an overlay to outputs, by their names below the export's directory.
 func (x Export) addOverlay(outputs map[string]output, o fleet.Overlay) error {
 	dir := path.Join(overlaysName, o.Name)
-	attributes := config.OverlayAttributes{Comment: o.Comment, OnChange: o.OnChange}
+	attributes := config.OverlayAttributes{Comment: o.Comment, OnChange: o.OnChange, Warewulf: o.Warewulf}
 	for _, f := range o.Files {
 		a := config.FileAttributes{OverlayFile: f}
 		inTree := fitsTree(o, f)

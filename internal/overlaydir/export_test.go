@@ -55,7 +55,7 @@ func TestAnExportIsReadBackAsItWas(t *testing.T) {
 		fleet.OverlayFile{Path: "/etc/link.ww", Type: fleet.TypeLink, Target: "nowhere"},
 		fleet.OverlayFile{Path: `/etc/a: "b" #ü`, Xattrs: "user.a=0sAA==\nuser.b=0s\n"},
 	)...)
-	odd.Comment, odd.OnChange = "null", `echo "a: b" # c`
+	odd.Comment, odd.OnChange, odd.Warewulf = "null", `echo "a: b" # c`, "4.5"
 	want := []fleet.Overlay{{Name: "empty"}, odd}
 	dir := t.TempDir()
 	if warnings := export(t, dir, want...); warnings != "" {
@@ -68,7 +68,9 @@ func TestAnExportIsReadBackAsItWas(t *testing.T) {
 	var got []fleet.Overlay
 	for _, d := range all {
 		o := stored(d.Name, d.Files)
-		o.Comment, o.OnChange = d.Comment, d.OnChange
+		if o.Comment, o.OnChange = d.Comment, d.OnChange; d.Warewulf != nil {
+			o.Warewulf = *d.Warewulf
+		}
 		got = append(got, o)
 	}
 	if diff := cmp.Diff(want, got); diff != "" || len(warnings)+len(more) > 0 {
@@ -76,6 +78,20 @@ func TestAnExportIsReadBackAsItWas(t *testing.T) {
 	}
 	if info, err := os.Stat(filepath.Join(dir, "overlays/odd/rootfs/etc/key.ww")); err != nil || info.Mode() != 0o600 {
 		t.Errorf("a private file in the export: got %v, %v; want the mode 0600", info, err)
+	}
+}
+
+func TestLoadSendsTheReleaseOnlyToChangeIt(t *testing.T) {
+	dir := t.TempDir()
+	export(t, dir, fleet.Overlay{Name: "a"})
+	for present, sends := range map[string]bool{"": false, "4.5": true} {
+		all, _, err := Find(dir)
+		must(t, err)
+		_, err = Load(all, map[string]fleet.Overlay{"a": {Warewulf: present}})
+		must(t, err)
+		if got := all[0].Warewulf != nil; got != sends {
+			t.Errorf("the cluster has the release %q: Load sets an empty one: %t, want %t", present, got, sends)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package overlaydir
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/textfile"
 )
 
 // Options say which attributes on disk are meant for nodes. They replace those that the overlay has.
@@ -117,6 +119,7 @@ func (t *Tree) Import(present fleet.Overlay, o Options) (files []File, warnings 
 	for _, e := range t.entries {
 		if e.Type != fleet.TypeDirectory {
 			files = append(files, File{i.file(e), e.Content})
+			i.notes.addFlaw(e.Path, e.Content, present)
 		} else if dir, stored := i.directory(e); stored {
 			files = append(files, File{OverlayFile: dir})
 		}
@@ -298,6 +301,15 @@ const (
 type notes map[note][]string
 
 func (n notes) add(about note, file string) { n[about] = append(n[about], file) }
+
+// addFlaw notes a new content that was saved in a way that programs on nodes do not understand.
+func (n notes) addFlaw(at string, content []byte, present fleet.Overlay) {
+	if flaw, ok := textfile.FindFlaw(content); ok {
+		if old, _ := present.File(at); old.Digest != sha256.Sum256(content) {
+			n.add(note(flaw.Warning("%[1]s")), at)
+		}
+	}
+}
 
 // texts returns a line for each note.
 func (n notes) texts(overlay string) (all []string) {

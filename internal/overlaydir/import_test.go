@@ -205,3 +205,18 @@ func TestImportLeavesOutVersionControl(t *testing.T) {
 		t.Errorf("got warnings %q, want %q", warnings, want)
 	}
 }
+
+func TestScriptWithCarriageReturnsIsStoredWithAWarning(t *testing.T) {
+	const script = "#!/bin/sh\r\necho 100%\r\n"
+	tree, err := ReadStream(strings.NewReader(script), "start", "/etc/start")
+	must(t, err)
+	files, warnings := tree.Import(fleet.Overlay{Name: "site"}, Options{})
+	const want = "overlay site: /etc/start: stored with carriage returns, which shells and most programs on nodes " +
+		`do not understand; to repair a file: tr -d '\r' <FILE >FILE.new`
+	if string(files[0].Content) != script || !slices.Equal(warnings, []string{want}) {
+		t.Errorf("got %q with the warnings %q, want %q", files[0].Content, warnings, want)
+	}
+	if _, warnings := tree.Import(stored("site", files), Options{}); len(warnings) > 0 {
+		t.Errorf("the same content again: %q", warnings)
+	}
+}

@@ -34,7 +34,8 @@ const (
 type Declared struct {
 	Name, Dir         string
 	Comment, OnChange string
-	Files             []File // set by Load
+	Warewulf          *string // Load makes it nil if it is and was empty: older controllers refuse the field
+	Files             []File  // set by Load
 
 	tree Tree                         // with the attributes that nodes get, and without parent directories
 	disk map[string]fleet.Permissions // of the files without attributes: their modes on disk, without the umask
@@ -103,7 +104,8 @@ func Declare(dir, name string) (*Declared, error) {
 			return nil, err
 		}
 	}
-	d := &Declared{Name: name, Dir: dir, Comment: attributes.Comment, OnChange: attributes.OnChange}
+	d := &Declared{Name: name, Dir: dir}
+	d.Comment, d.OnChange, d.Warewulf = attributes.Comment, attributes.OnChange, &attributes.Warewulf
 	d.disk, d.at, d.tree.leftOut = map[string]fleet.Permissions{}, map[string]config.Position{}, found.leftOut
 	return d, d.combine(found, attributes.Files)
 }
@@ -199,6 +201,9 @@ func Load(all []*Declared, present map[string]fleet.Overlay) (warnings []string,
 				n.add(noteLeftOut, at)
 			}
 		}
+		if d.Warewulf != nil && *d.Warewulf == "" && present[d.Name].Warewulf == "" {
+			d.Warewulf = nil
+		}
 		d.Files = nil
 		for _, e := range d.tree.entries {
 			old, _ := present[d.Name].File(e.Path)
@@ -213,6 +218,7 @@ func Load(all []*Declared, present map[string]fleet.Overlay) (warnings []string,
 			if d.opens(f.OverlayFile, present[d.Name]) {
 				n.add(noteDeclared, f.Path)
 			}
+			n.addFlaw(f.Path, f.Content, present[d.Name])
 			d.Files = append(d.Files, f)
 		}
 		warnings = append(warnings, n.texts(d.Name)...)
