@@ -251,8 +251,8 @@ func (p *parser) collectDNS() {
 			continue
 		}
 		network, _ := p.state.NetworkOf(l.from.IP)
-		if !servers && len(l.DNS) == 0 && len(network.DNS) > 0 {
-			l.DNS, p.Servers, servers = slices.Clone(network.DNS), appendNew(p.Servers, network.DNS...), true
+		if given := p.servers(network); !servers && len(l.DNS) == 0 && len(given) > 0 {
+			l.DNS, p.Servers, servers = slices.Clone(given), appendNew(p.Servers, given...), true
 		}
 		if !domain && len(l.Domains) == 0 && network.Domain != "" {
 			l.Domains, p.Domains, domain = []string{network.Domain}, appendNew(p.Domains, network.Domain), true

@@ -91,11 +91,17 @@ type parser struct {
 	*Config
 	state   fleet.State
 	primary *Link
+	servers func(fleet.Network) []netip.Addr
 }
 
 // Parse parses the interfaces of a resolved node. It reads only Interfaces and PrimaryNetwork of the settings.
 func Parse(s fleet.State, of fleet.Settings) *Config {
-	p := &parser{Config: new(Config), state: s}
+	return ParseWithServers(s, of, func(n fleet.Network) []netip.Addr { return n.DNS })
+}
+
+// ParseWithServers is Parse with a function that returns the name servers that a network gives the node.
+func ParseWithServers(s fleet.State, of fleet.Settings, servers func(fleet.Network) []netip.Addr) *Config {
+	p := &parser{Config: new(Config), state: s, servers: servers}
 	primary, _ := s.Primary(of)
 	boot := s.BootInterfaces(of)
 	for _, i := range of.Interfaces {

@@ -1,0 +1,194 @@
+// Package hostnames says which names a cluster has, and which name servers its nodes get. It is pure, and the one
+// source for /etc/hosts and for DNS.
+package hostnames
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// A Host is an address and its names.
+type Host struct {
+	Address netip.Addr
+	Name    string   // without the domain
+	Aliases []string // they may have dots and capitals
+	Domain  string   // of the address's network; may be ""
+
+	// DNSOnly keeps the host out of /etc/hosts. Earlier releases did not list it there, and an upgrade changes no file.
+	DNSOnly bool
+}
+
+// FullName returns the name with its domain. A name with a dot is complete as it is.
+func (h Host) FullName() string { return qualify(h.Name, h.Domain) }
+
+func qualify(name, domain string) string {
+	if domain == "" || strings.Contains(name, ".") {
+		return name
+	}
+	return name + "." + domain
+}
+
+// Line returns the line of /etc/hosts, without its end.
+func (h Host) Line() string {
+	var names []string
+	for _, name := range append([]string{h.Name}, h.Aliases...) {
+		for _, form := range [...]string{qualify(name, h.Domain), name} {
+			if !slices.Contains(names, form) {
+				names = append(names, form)
+			}
+		}
+	}
+	return h.Address.String() + "\t" + strings.Join(names, " ")
+}
+
+// domainOf returns the domain of an address's network, or fallback if it is in none.
+func domainOf(s fleet.State, a netip.Addr, fallback string) string {
+	if n, ok := s.NetworkOf(a); ok {
+		return n.Domain
+	}
+	return fallback
+}
+
+// OfNode returns the addresses of a resolved node, by the name of the interface. The primary interface has the node's
+// name, and the others NODE-INTERFACE.
+func OfNode(s fleet.State, n fleet.Node) (hosts []Host) {
+	primary, _ := s.Primary(n.Settings)
+	domain := domainOf(s, primary.IP, "")
+	interfaces := slices.Clone(n.Interfaces)
+	slices.SortFunc(interfaces, func(a, b fleet.Interface) int { return cmp.Compare(a.Name, b.Name) })
+	for _, i := range interfaces {
+		h := Host{Name: n.Name, Aliases: i.Aliases, Domain: domainOf(s, i.IP, domain)}
+		if i.Name != primary.Name {
+			h.Name += "-" + i.Name
+		}
+		if h.Address = i.IP; i.IP.IsValid() {
+			hosts = append(hosts, h)
+		}
+		if h.Address, h.DNSOnly = i.IP6, i.IP.IsValid() || len(i.Aliases) == 0; i.IP6.IsValid() {
+			hosts = append(hosts, h)
+		}
+	}
+	return hosts
+}
+
+// OfBMC returns the BMC of a resolved node, which is called NODE-bmc; false if it has no address.
+func OfBMC(s fleet.State, n fleet.Node) (Host, bool) {
+	if !n.BMC.Address.IsValid() {
+		return Host{}, false
+	}
+	primary, _ := s.Primary(n.Settings)
+	domain := domainOf(s, n.BMC.Address, domainOf(s, primary.IP, ""))
+	return Host{Address: n.BMC.Address, Name: n.Name + "-bmc", Domain: domain, DNSOnly: true}, true
+}
+
+// OfController returns the addresses of a controller. The further ones are called CONTROLLER-NETWORK.
+func OfController(s fleet.State, c fleet.Controller, further fleet.Addresses) []Host {
+	hosts := []Host{{Address: c.Address, Name: c.ID, Domain: domainOf(s, c.Address, "")}}
+	for _, network := range slices.Sorted(maps.Keys(further)) {
+		a := further[network]
+		hosts = append(hosts, Host{Address: a, Name: c.ID + "-" + network, Domain: domainOf(s, a, ""), DNSOnly: true})
+	}
+	return hosts
+}
+
+// Lines returns the lines of /etc/hosts for resolved nodes, and then those for the site's address records.
+func Lines(s fleet.State, nodes iter.Seq[fleet.Node]) (lines []string) {
+	for n := range nodes {
+		for _, h := range OfNode(s, n) {
+			if !h.DNSOnly {
+				lines = append(lines, h.Line())
+			}
+		}
+	}
+	for _, r := range Records(s) {
+		if h, ok := r.Host(s); ok {
+			lines = append(lines, h.Line())
+		}
+	}
+	return lines
+}
+
+// Domains returns the domains of the cluster's networks, each once, the longest first.
+func Domains(s fleet.State) (domains []string) {
+	for n := range s.Networks() {
+		if n.Domain != "" && !slices.Contains(domains, n.Domain) {
+			domains = append(domains, n.Domain)
+		}
+	}
+	slices.SortStableFunc(domains, func(a, b string) int { return len(b) - len(a) })
+	return domains
+}
+
+// Short returns a name in lower case, without the first of the domains that it ends with; false if there is none.
+func Short(name string, domains []string) (string, bool) {
+	name = strings.ToLower(name)
+	for _, domain := range domains {
+		if rest, ok := strings.CutSuffix(name, domain); ok && strings.HasSuffix(rest, ".") {
+			return rest[:len(rest)-1], true
+		}
+	}
+	return name, false
+}
+
+// Servers returns the name servers that a network gives a resolved node, in the order in which it asks them. reach
+// returns a controller with its address on a network: see fleet.Addresses.Reach.
+//
+// If controllers serve DNS, they come first, in an order that spreads nodes evenly. The network's own servers fill the
+// places that are left, unless the node depends on DNS for the names of other nodes: these servers may deny them, and
+// systemd-resolved stays with a server for as long as it answers.
+func Servers(
+	s fleet.State, n fleet.Node, on fleet.Network, reach func(fleet.Controller, fleet.Network) (fleet.Controller, bool),
+) (servers []netip.Addr) {
+	if !s.ServesDNS() || on.Name == "" {
+		return on.DNS
+	}
+	cluster, _ := s.Cluster()
+	primary, _ := s.Primary(n.Settings)
+	for _, c := range fleet.RendezvousOrder(primary.MAC, cluster.Controllers) {
+		if c, ok := reach(c, on); ok {
+			servers = append(servers, c.Address)
+		}
+	}
+	if n.HostsFile != fleet.HostsOwn || len(servers) == 0 {
+		for _, a := range on.DNS {
+			if !slices.Contains(servers, a) {
+				servers = append(servers, a)
+			}
+		}
+	}
+	return servers[:min(len(servers), fleet.MaxDNS)]
+}
+
+// Port is the port of DNS, for UDP and TCP.
+const Port = 53
+
+// Upstreams returns the servers to which the queries of a network's clients are forwarded: those of the setting
+// dns.forward, or else the network's own, or else those of this machine. It leaves out the name servers of controllers.
+func Upstreams(
+	s fleet.State, n fleet.Network, machine []netip.Addr, isController func(netip.Addr) bool,
+) (servers []netip.AddrPort) {
+	add := func(server netip.AddrPort) {
+		if server.Port() != Port || !isController(server.Addr().Unmap()) {
+			servers = append(servers, server)
+		}
+	}
+	for _, text := range s.Services().DNS.Forward {
+		server, _ := fleet.ParseDNSServer(text) // the state has checked it
+		add(server)
+	}
+	for _, list := range [...][]netip.Addr{n.DNS, machine} {
+		if len(servers) > 0 {
+			break
+		}
+		for _, a := range list {
+			add(netip.AddrPortFrom(a, Port))
+		}
+	}
+	return servers
+}
