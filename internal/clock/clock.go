@@ -1,4 +1,4 @@
-// Package clock reads the tags that set a node's time zone and its time servers.
+// Package clock finds the time zone and the time servers of a node.
 package clock
 
 import (
@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/field"
 	"github.com/samara-hpc/samara/internal/spelling"
 )
@@ -79,4 +80,33 @@ func isHost(s string) bool {
 		return a.Zone() == "" || hostName.MatchString(a.Zone())
 	}
 	return len(s) <= 254 && hostName.MatchString(s)
+}
+
+// HasOwnServers reports whether tags name time servers, which then win against the cluster's controller_time.
+func HasOwnServers(tags map[string]string) bool {
+	servers, faults := Servers(tags)
+	return len(servers) > 0 || len(faults) > 0
+}
+
+// ServersOf returns the time servers of a node on a network: those of its tags, or else with controller_time all
+// controllers that it reaches. reach is as fleet.Addresses.Reach.
+func ServersOf(
+	s fleet.State, tags map[string]string, on fleet.Network,
+	reach func(fleet.Controller, fleet.Network) (fleet.Controller, bool),
+) ([]string, field.Faults) {
+	if !s.ControllerTime() || HasOwnServers(tags) {
+		return Servers(tags)
+	}
+	cluster, _ := s.Cluster()
+	var reached, all []string
+	for _, c := range cluster.Controllers {
+		if there, ok := reach(c, on); ok {
+			reached = append(reached, there.Address.String())
+		}
+		all = append(all, c.Address.String())
+	}
+	if reached == nil { // it may boot from another interface
+		return all, nil
+	}
+	return reached, nil
 }

@@ -131,6 +131,11 @@ func (r *Renderer) check(n fleet.Node, of *root, only []string) (_ []*Failure, e
 	if only != nil || slices.ContainsFunc(failures, func(f *Failure) bool { return f.Level == Fatal }) {
 		return failures, nil
 	}
+	ofTime, err := r.checkControllerTime(n, of, uses)
+	if err != nil {
+		return nil, err
+	}
+	failures = append(failures, ofTime...)
 	found, checked := r.shapes[string(shape)]
 	if !checked {
 		if found, err = r.checkFiles(of, uses); err != nil {

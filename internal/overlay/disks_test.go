@@ -50,3 +50,15 @@ func TestIgnitionGetsNoSelectorAndNoScratch(t *testing.T) {
 		t.Errorf("got %s, %v; want only /dev/sda", got, err)
 	}
 }
+
+func TestIgnitionGetsNoUnsetShouldExistOnceDisksAreOn(t *testing.T) {
+	for enabled, want := range map[bool]string{false: "true", true: "false"} {
+		s := newSite(t, map[string]string{"/i.ww": `{{ contains "shouldExist" IgnitionJson }}`})
+		s = withNode(t, after(t, s, fleet.EnableDisks{Enabled: enabled}), "n1", func(n *fleet.Node) {
+			n.Disks = []fleet.Disk{{Device: "/dev/sda", Partitions: []fleet.Partition{{Label: "scratch"}}}}
+		})
+		if files, err := render(t, s, "n1"); err != nil || files["/i"] != want {
+			t.Errorf("disks enabled %t: shouldExist is there: got %q, %v; want %s", enabled, files["/i"], err, want)
+		}
+	}
+}

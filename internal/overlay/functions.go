@@ -37,10 +37,11 @@ func (c *renderContext) functions() template.FuncMap {
 		"Include":      c.include,
 		"IncludeFrom":  c.includeFrom,
 		"IncludeBlock": c.includeBlock,
-		"ImportLink": func(string) (string, error) {
-			return "", errors.New("links of a controller cannot be read; use softlink with the target")
+		"ImportLink": func(name string) (string, error) {
+			target, err := c.readLink(name)
+			return markStart + markLink + target + markEnd, err
 		},
-		"readlink":          func(string) (string, error) { return "", errors.New("links of a controller cannot be read") },
+		"readlink":          c.readLink,
 		"basename":          path.Base,
 		"inc":               func(i int) int { return i + 1 },
 		"dec":               func(i int) int { return i - 1 },
@@ -76,6 +77,9 @@ func (c *renderContext) functions() template.FuncMap {
 		"until":     func(n int) ([]int, error) { return steps(0, n, 1) },
 		"untilStep": steps,
 	})
+	if c.release.isOld() {
+		c.useOldFunctions(all)
+	}
 	return all
 }
 
@@ -128,6 +132,9 @@ func (c *renderContext) includeBlock(name, word string) string {
 // "" if there is no such image or file.
 func (c *renderContext) includeFrom(image, name string) (string, error) {
 	c.reads(inImageFiles)
+	if c.release != samara {
+		image = c.origin().images.current(image)
+	}
 	nothing := func(reason string) (string, error) {
 		if !c.shipped && image != "" {
 			c.warn(path.Base(c.source) + " includes nothing: " + reason)

@@ -3,10 +3,12 @@ package overlay
 import (
 	"crypto/sha256"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/field"
 	"github.com/samara-hpc/samara/internal/links"
 )
@@ -142,8 +144,9 @@ func (d *root) Resolver() (Resolver, error) {
 func (d *root) checkedLinks() (*links.Config, error) {
 	d.reads(inCluster)
 	n := d.reads(inNetDevs)
-	if n.parsed == nil {
-		n.parsed = links.Parse(d.site.State, n.interfaces)
+	if d.reads(inHostsFile); n.parsed == nil {
+		servers := func(on fleet.Network) []netip.Addr { return d.site.nameServers(n, on) }
+		n.parsed = links.ParseWithServers(d.site.State, n.interfaces, servers)
 	}
 	for _, f := range n.parsed.Faults(d.overlay) {
 		switch {

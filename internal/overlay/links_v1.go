@@ -25,7 +25,7 @@ var linkKinds = []string{"bond", "bridge", "ethernet", "infiniband", "vlan"}
 func (s *Site) linksV1(n *Node) []*Link {
 	var all []*Link
 	for _, name := range sortedKeys(n.NetDevs) {
-		all = append(all, s.link(name, n.NetDevs[name]))
+		all = append(all, s.link(n, name))
 	}
 	for _, l := range slices.Clone(all) {
 		tags := n.NetDevs[l.Name].Tags
@@ -66,7 +66,8 @@ func findLink(all *[]*Link, name, kind string) *Link {
 	return l
 }
 
-func (s *Site) link(name string, d *NetDev) *Link {
+func (s *Site) link(n *Node, name string) *Link {
+	d := n.NetDevs[name]
 	network := s.networkOf(d.Ipaddr)
 	l := &Link{
 		Name:   name,
@@ -110,9 +111,7 @@ func (s *Site) link(name string, d *NetDev) *Link {
 		}
 	}
 	if len(l.DNS) == 0 && d.primary {
-		for _, a := range network.DNS {
-			l.DNS = append(l.DNS, a.String())
-		}
+		l.DNS = texts(s.nameServers(n, network))
 	}
 	if len(l.Domains) == 0 && d.primary && network.Domain != "" {
 		l.Domains = []string{network.Domain}

@@ -37,7 +37,7 @@ func (c *compiled) traceValues() {
 			}
 			place, _ := t.ErrorContext(a)
 			call := &parse.CommandNode{NodeType: parse.NodeCommand, Args: []parse.Node{parse.NewIdentifier(valueFunction)}}
-			for _, text := range []string{place, a.Pipe.String()} {
+			for _, text := range []string{place, asWritten(a.Pipe.String())} {
 				argument := &parse.StringNode{NodeType: parse.NodeString, Quoted: strconv.Quote(text), Text: text}
 				call.Args = append(call.Args, argument)
 			}
@@ -81,17 +81,19 @@ func (c *renderContext) value(place, action string, v any) string {
 }
 
 // hint suggests a tag, a resource or an interface of the node for one that an action names and the node lacks.
-func (d *root) hint(action string) string {
+func (c *renderContext) hint(action string) string {
 	words := strings.FieldsFunc(action, func(r rune) bool { return strings.ContainsRune(". ()|", r) })
 	for i := 1; i < len(words); i++ {
 		var names []string
 		switch words[i-1] {
 		case "Tags":
-			names = sortedKeys(d.Tags())
+			names = sortedKeys(c.Tags())
 		case "Resources":
-			names = sortedKeys(d.reads(inResources).resolved.Resources)
+			names = sortedKeys(c.reads(inResources).resolved.Resources)
 		case "NetDevs":
-			names = sortedKeys(d.NetDevs())
+			if names = sortedKeys(c.NetDevs()); c.release != samara {
+				names = sortedKeys((&importedRoot{c.root, c.release}).NetDevs())
+			}
 		}
 		if hint := spelling.Hint(words[i], names); hint != "" && !slices.Contains(names, words[i]) {
 			return hint

@@ -33,8 +33,10 @@ func (d *root) addNote(n note) {
 // secret returns the bytes of a secret file, and whether there is one.
 func (d *root) secret(path string) ([]byte, bool) {
 	d.reads(inSecrets)
-	content, ok := d.site.Secrets[path]
-	return content, ok
+	if content, ok := d.site.Secrets[path]; ok {
+		return content, true
+	}
+	return d.trace(ReadFile, path)
 }
 
 // noSecret describes a secret file that does not exist.

@@ -216,7 +216,7 @@ func Findings(failures []*Failure) []Finding {
 		}
 		all[index[key]].Nodes = append(all[index[key]].Nodes, f.Node)
 	}
-	order := []Level{Fatal, Wrong, Waiting, Warning}
+	order := []Level{Fatal, Wrong, Waiting, NotApplied, Warning}
 	slices.SortStableFunc(all, func(a, b Finding) int {
 		return cmp.Or(slices.Index(order, a.Level)-slices.Index(order, b.Level), len(b.Nodes)-len(a.Nodes))
 	})

@@ -21,6 +21,26 @@ func TestRecordHasTemplateNames(t *testing.T) {
 		}
 	}
 	recordMembers(names, "", reflect.TypeFor[*root](), nil)
+	for name, f := range (&renderContext{release: warewulf45}).functions() {
+		if signature := reflect.TypeOf(f).String(); name[0] != '_' && names[name] != signature &&
+			!slices.Contains(unavailable, name) {
+			names["4.5:"+name] = signature
+		}
+	}
+	for prefix, of := range map[string]reflect.Type{
+		"4.5:": reflect.TypeFor[*oldRoot](),
+		"4.6:": reflect.TypeFor[*importedRoot](),
+	} {
+		members := record.Names{}
+		recordMembers(members, "", of, nil)
+		for name, kind := range members {
+			repeats := strings.HasPrefix(name, ".ThisNode.") || // the members of .AllNodes
+				isEntryMethod(name) && !strings.HasPrefix(name, ".AllNodes[].Id.")
+			if !repeats && names[name] != kind { // the others are those of Samara's templates
+				names[prefix+name] = strings.ReplaceAll(kind, "github.com/samara-hpc/samara/internal/", "")
+			}
+		}
+	}
 	record.Check(t, "templates.txt", names)
 }
 
@@ -60,4 +80,10 @@ func recordMembers(names record.Names, path string, t reflect.Type, above []refl
 			}
 		}
 	}
+}
+
+// isEntryMethod reports whether a path ends with a method of entry.
+func isEntryMethod(path string) bool {
+	_, found := reflect.TypeFor[*entry]().MethodByName(path[strings.LastIndex(path, ".")+1:])
+	return found
 }

@@ -76,6 +76,7 @@ type templateID struct {
 	digest        fleet.Digest
 	changed       int64
 	version       int // of the overlays
+	release       release
 }
 
 // A renderedTemplate is a template and its results so far.
@@ -301,7 +302,7 @@ func (r *Renderer) content(o layers, f fleet.OverlayFile) ([]byte, error) {
 
 // template returns what a template makes for a node: an earlier result if it read nothing that differs.
 func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateResult {
-	id := templateID{o.Name, f.Path, f.Digest, o.Changed.UnixNano(), r.site.State.OverlayVersion()}
+	id := templateID{o.Name, f.Path, f.Digest, o.Changed.UnixNano(), r.site.State.OverlayVersion(), o.releaseOf(f)}
 	t := r.templates[id]
 	if t == nil {
 		content, err := r.content(o, f)
@@ -309,7 +310,7 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 			return &templateResult{err: fmt.Errorf("%s: %w", f.Path, err)} // another time it may be there
 		}
 		t = &renderedTemplate{results: map[fleet.Digest]*templateResult{}}
-		t.compiled, t.err = compile(path.Base(f.Path), string(content))
+		t.compiled, t.err = compile(path.Base(f.Path), string(content), id.release)
 		r.templates[id] = t
 	}
 	if t.round = r.round; t.err != nil {

@@ -34,6 +34,9 @@ const (
 	inSlurm                   // the resource slurm alone, so that nodes with resources of their own share one slurm.conf
 	inSlurmNode               // the node's tags for Slurm, and its hardware
 	inChecking                // whether the result is for Renderer.Check, and reaches no node
+	inOrigin                  // the resource warewulf, and the kernel version as it is set
+	inStored                  // the node as it is stored, and all profiles
+	inHostsFile               // whether its hosts file lists only the node, and then its names
 	numInputs
 )
 
@@ -60,13 +63,20 @@ func (d *root) values(i input) any {
 	case inSlurmNode:
 		return slurm.InputOf(n.resolved.Settings, d.site.slurmVersion()).Key()
 	case inDisks:
-		return []any{n.Disks, n.FileSystems, n.declared}
+		return []any{n.Disks, n.FileSystems, n.declared, n.resolved.Disks}
+	case inOrigin:
+		return []any{d.site.resourceDigest(d.originResource()), n.resolved.KernelVersion}
+	case inStored:
+		stored, _ := d.site.State.Node(n.id)
+		return []any{stored, d.site.digest(inStored)}
 	case inKernel:
 		return n.Kernel
 	case inIpmi:
 		return n.Ipmi
 	case inSettings:
 		return []any{n.Discoverable, n.AssetKey, n.Comment, n.ClusterName, n.ImageName, n.Ipxe, n.Profiles, n.SystemOverlay, n.RuntimeOverlay, n.Init, n.Root, n.Rack}
+	case inHostsFile:
+		return d.ownHosts()
 	case inServer:
 		return d.server
 	case inChecking:
@@ -112,6 +122,9 @@ type root struct {
 	shipped bool   // the template comes with Samara
 	public  bool   // all users of the node may read its files
 	changed time.Time
+
+	namesOldServer bool  // of the template; see the function
+	importedNode   *Node // nil until importedRoot needs it
 
 	checking bool
 
@@ -178,10 +191,18 @@ func (d *root) resource(name string) fleet.Resource {
 
 // ThisNode returns the node alone. A template that uses it depends on all of the node's settings.
 func (d *root) ThisNode() *Node {
+	d.readsNode()
+	return d.node.decodeResources(fleet.Resource.Value)
+}
+
+// Node is ThisNode.
+func (d *root) Node() *Node { return d.ThisNode() }
+
+// readsNode records that the template reads all settings of the node.
+func (d *root) readsNode() {
 	for i := inName; i <= inSettings; i++ {
 		d.reads(i)
 	}
-	return d.node.decodeResources(fleet.Resource.Value)
 }
 
 // AllNodes returns all nodes by name.
@@ -196,13 +217,6 @@ func (d *root) Controllers() []fleet.Controller {
 	return d.site.cluster.Controllers
 }
 
-// HostNames returns the addresses and names of all nodes, one line for /etc/hosts each.
-func (d *root) HostNames() []string {
-	d.reads(inNodes)
-	d.reads(inCluster)
-	return d.site.hostNames()
-}
-
 // AuthorizedKeys returns the SSH keys that may log in as root on every node.
 func (d *root) AuthorizedKeys() []string {
 	d.reads(inCluster)
@@ -211,15 +225,6 @@ func (d *root) AuthorizedKeys() []string {
 
 // Domain returns the DNS domain of the node's network, or "".
 func (d *root) Domain() string { return d.network().Domain }
-
-// DNS returns the name servers of the node's network.
-func (d *root) DNS() []string {
-	var all []string
-	for _, a := range d.network().DNS {
-		all = append(all, a.String())
-	}
-	return all
-}
 
 // network returns the network of the node's own address.
 func (d *root) network() fleet.Network {
@@ -302,7 +307,6 @@ type (
 		TftpRoot, SystemdName string
 		IpxeBinaries          map[string]string
 	}
-	pathsConf struct{ Sysconfdir, WWClientdir, Datadir, Localstatedir string }
 )
 
 func (d *root) Warewulf() warewulfConf {
@@ -313,4 +317,4 @@ func (d *root) Dhcp() dhcpConf   { return dhcpConf{Enabled: true, Template: "def
 func (d *root) Nfs() nfsConf     { return nfsConf{} }
 func (d *root) Ssh() sshConf     { return sshConf{KeyTypes: hostKeyTypes} }
 func (d *root) Tftp() tftpConf   { return tftpConf{Enabled: true, IpxeBinaries: map[string]string{}} }
-func (d *root) Paths() pathsConf { return pathsConf{"/etc", "/warewulf", "/usr/share", "/var/lib"} }
+func (d *root) Paths() pathsConf { return newPaths(nil) }

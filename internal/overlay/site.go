@@ -34,6 +34,8 @@ type Site struct {
 	accounts *mergedAccounts
 
 	resourceDigest func(fleet.Resource) fleet.Digest
+	originOf       func(fleet.Resource) *origin
+	read           func(Read) ([]byte, bool) // nil except in TraceReads
 }
 
 // init prepares what templates share. State must not change afterwards.
@@ -42,6 +44,7 @@ func (s *Site) init() {
 	s.accounts = nil
 	s.resolve, s.digests = s.State.Resolver(), [numInputs]fleet.Digest{}
 	s.resourceDigest = memoize(func(r fleet.Resource) fleet.Digest { return sha256.Sum256([]byte(r)) })
+	s.originOf = memoize(newOrigin)
 	s.allNodes = sync.OnceValue(func() []*Node {
 		all := make([]*Node, 0, s.State.CountNodes())
 		decode := memoize(fleet.Resource.Value) // nodes share the resources of their profiles
@@ -78,6 +81,8 @@ func (s *Site) digest(i input) fleet.Digest {
 		of = []any{s.digestOfNodes(), s.partial}
 	case inImageFiles:
 		of = slices.Collect(s.State.Images())
+	case inStored:
+		of = slices.Collect(s.State.Profiles())
 	case inSecrets:
 		of = []any{s.Secrets, s.HostKeySeed}
 	case inCluster:
@@ -86,7 +91,8 @@ func (s *Site) digest(i input) fleet.Digest {
 			n.Revision = 0
 			networks = append(networks, n)
 		}
-		of = []any{s.cluster.Name, s.cluster.Controllers, s.cluster.AuthorizedKeys, networks}
+		of = []any{s.cluster.Name, s.cluster.Controllers, s.cluster.AuthorizedKeys, networks,
+			s.cluster.Services, s.Addresses}
 	}
 	s.digests[i] = digestOf(of)
 	return s.digests[i]
@@ -104,29 +110,6 @@ func (s *Site) digestOfNodes() fleet.Digest {
 		_ = enc.Encode(n)
 	}
 	return fleet.Digest(h.Sum(nil))
-}
-
-// hostNames returns a line of /etc/hosts for each address of a node. The node's name stands for its own address; the names of others
-// end with that of the interface.
-func (s *Site) hostNames() []string {
-	var lines []string
-	for _, n := range s.nodes() {
-		for _, name := range sortedKeys(n.NetDevs) {
-			d := n.NetDevs[name]
-			if d.Ipaddr == nil {
-				continue
-			}
-			host := n.id
-			if !d.primary {
-				host += "-" + name
-			}
-			if domain := s.networkOf(d.Ipaddr).Domain; domain != "" {
-				host = host + "." + domain + " " + host
-			}
-			lines = append(lines, d.Ipaddr.String()+"\t"+host)
-		}
-	}
-	return lines
 }
 
 // networkOf returns the network of an address, or the zero Network.

@@ -31,11 +31,14 @@ type compiled struct {
 	tmpl    *template.Template
 	context *renderContext
 	traced  func() *compiled // the same with traceValues
+
+	namesOldServer bool // see the function
 }
 
 // A renderContext is one execution of a template.
 type renderContext struct {
 	*root
+	release release
 	out     bytes.Buffer
 	started time.Duration // cpuTime at the start
 	loops   int
@@ -47,23 +50,29 @@ type renderContext struct {
 var errAbort = errors.New("abort")
 
 // compile parses a template. name is what errors call it: the overlay and the path.
-func compile(name, content string) (*compiled, error) {
-	c := &compiled{context: new(renderContext)}
+func compile(name, content string, r release) (*compiled, error) {
+	c := &compiled{context: &renderContext{release: r}, namesOldServer: namesOldServer(name, content)}
 	t, err := template.New(name).Option("missingkey=default").Funcs(c.context.functions()).Parse(content + "{{" + checkFunction + "}}")
 	if err != nil {
 		return nil, renderError{err}
 	}
 	for _, one := range t.Templates() {
+		if r.isOld() {
+			eachPipe(one.Root, allowGetters)
+		}
 		if one.Name() == name {
 			root := one.Tree.Root
 			check := root.Nodes[len(root.Nodes)-1]
 			root.Nodes = root.Nodes[:len(root.Nodes)-1]
-			rewrite(root, check.(*parse.ActionNode))
+			addChecks(root, check.(*parse.ActionNode))
+			if !r.isOld() {
+				eachPipe(root, dropGetters)
+			}
 		}
 	}
 	c.tmpl = t
 	c.traced = sync.OnceValue(func() *compiled {
-		traced, _ := compile(name, content) // it was parsed above
+		traced, _ := compile(name, content, r) // it was parsed above
 		traced.traceValues()
 		return traced
 	})
@@ -74,57 +83,47 @@ func compile(name, content string) (*compiled, error) {
 // the loop's line.
 const checkFunction = "_check"
 
-// rewrite adapts a template to ours: it drops the methods Get, GetSlice and GetB, with which templates for Warewulf 4.5 and older read
-// values, and puts check into the body of every loop.
-func rewrite(n parse.Node, check *parse.ActionNode) {
-	switch n := n.(type) {
-	case *parse.ListNode:
-		if n == nil {
-			return
+// addChecks puts check into the body of every loop.
+func addChecks(list *parse.ListNode, check *parse.ActionNode) {
+	if list == nil {
+		return
+	}
+	for _, n := range list.Nodes {
+		var branch parse.BranchNode
+		switch n := n.(type) {
+		case *parse.IfNode:
+			branch = n.BranchNode
+		case *parse.WithNode:
+			branch = n.BranchNode
+		case *parse.RangeNode:
+			branch = n.BranchNode
+			n.List.Nodes = slices.Insert(n.List.Nodes, 0, parse.Node(checkAt(check, n.Position())))
 		}
-		for _, child := range n.Nodes {
-			rewrite(child, check)
-		}
-	case *parse.ActionNode:
-		rewrite(n.Pipe, check)
-	case *parse.IfNode:
-		rewriteBranch(&n.BranchNode, check)
-	case *parse.WithNode:
-		rewriteBranch(&n.BranchNode, check)
-	case *parse.RangeNode:
-		rewriteBranch(&n.BranchNode, check)
-		n.List.Nodes = slices.Insert(n.List.Nodes, 0, parse.Node(checkAt(check, n.Position())))
-	case *parse.TemplateNode:
-		rewrite(n.Pipe, check)
-	case *parse.PipeNode:
-		if n == nil {
-			return
-		}
-		for _, c := range n.Cmds {
-			for i, arg := range c.Args {
-				rewrite(arg, check)
-				if chain, ok := arg.(*parse.ChainNode); ok && len(chain.Field) == 0 {
-					c.Args[i] = chain.Node
-				}
-			}
-		}
-	case *parse.FieldNode:
-		n.Ident = withoutGet(n.Ident)
-	case *parse.VariableNode:
-		n.Ident = withoutGet(n.Ident)
-	case *parse.ChainNode:
-		rewrite(n.Node, check)
-		n.Field = withoutGet(append([]string{""}, n.Field...))[1:] // the first name follows a value
+		addChecks(branch.List, check)
+		addChecks(branch.ElseList, check)
 	}
 }
 
-func rewriteBranch(b *parse.BranchNode, check *parse.ActionNode) {
-	rewrite(b.Pipe, check)
-	rewrite(b.List, check)
-	if b.ElseList != nil {
-		rewrite(b.ElseList, check)
+// dropGetters removes the methods with which templates for Warewulf 4.5 and older read values, so that most of them
+// also work in an overlay that does not name that release.
+func dropGetters(p *parse.PipeNode) {
+	for _, c := range p.Cmds {
+		for i, arg := range c.Args {
+			switch n := arg.(type) {
+			case *parse.FieldNode:
+				n.Ident = withoutGet(n.Ident)
+			case *parse.VariableNode:
+				n.Ident = withoutGet(n.Ident)
+			case *parse.ChainNode:
+				if n.Field = withoutGet(append([]string{""}, n.Field...))[1:]; len(n.Field) == 0 { // they follow a value
+					c.Args[i] = n.Node
+				}
+			}
+		}
 	}
 }
+
+func isGetter(name string) bool { return name == "Get" || name == "GetSlice" || name == "GetB" }
 
 // checkAt returns a copy of check at another position.
 func checkAt(check *parse.ActionNode, at parse.Pos) *parse.ActionNode {
@@ -145,7 +144,7 @@ func checkAt(check *parse.ActionNode, at parse.Pos) *parse.ActionNode {
 func withoutGet(names []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		i := slices.Index(names, name)
-		return i > 0 && (name == "Get" || name == "GetSlice" || name == "GetB") && names[i-1] != "Tags"
+		return i > 0 && isGetter(name) && names[i-1] != "Tags"
 	})
 }
 
@@ -205,7 +204,14 @@ func (c *compiled) execute(of *root, f fleet.OverlayFile) ([]fleet.NodeFile, err
 	case c.context.out.Len() > maxOutput:
 		return nil, errOutput
 	}
-	files, err := split(strings.TrimSuffix(f.Path, fleet.TemplateSuffix), c.context.out.Bytes())
+	out := c.context.out.Bytes()
+	if c.context.release.isOld() {
+		out = withFileMarks(out)
+	}
+	if of.site.read != nil && hasPreamble(out) {
+		of.trace(ReadPreamble, "")
+	}
+	files, err := split(strings.TrimSuffix(f.Path, fleet.TemplateSuffix), out)
 	if slices.ContainsFunc(files, hasMissingValue) {
 		_ = c.traced().run(of, f) // only its notes count
 	}
@@ -214,15 +220,18 @@ func (c *compiled) execute(of *root, f fleet.OverlayFile) ([]fleet.NodeFile, err
 
 // run executes the template into c.context.
 func (c *compiled) run(of *root, f fleet.OverlayFile) error {
-	*c.context = renderContext{root: of, started: cpuTime(), loops: 1}
+	*c.context = renderContext{root: of, release: c.context.release, started: cpuTime(), loops: 1}
+	of.namesOldServer = c.namesOldServer
 	c.context.random = sync.OnceValue(func() *random { return newRandom(of.overlay, f, of.reads(inName).id) })
-	return c.tmpl.Execute(c.context, of)
+	return c.tmpl.Execute(c.context, of.dot(c.context.release))
 }
 
 // A renderError is an error of text/template without the prefix "template: ".
 type renderError struct{ error }
 
-func (e renderError) Error() string { return strings.TrimPrefix(e.error.Error(), "template: ") }
+func (e renderError) Error() string {
+	return asWritten(strings.TrimPrefix(e.error.Error(), "template: "))
+}
 
 func (e renderError) Unwrap() error { return e.error }
 
@@ -266,6 +275,12 @@ func split(name string, out []byte) ([]fleet.NodeFile, error) {
 		current, named = fleet.NodeFile{Path: at}, true
 	}
 	return append(files, finished(current)), nil
+}
+
+// hasPreamble reports whether split drops more than blanks before the first call of "file".
+func hasPreamble(out []byte) bool {
+	text, rest, _ := bytes.Cut(out, []byte(markStart))
+	return bytes.HasPrefix(rest, []byte(markFile)) && len(bytes.TrimSpace(text)) > 0
 }
 
 // finished returns a file, or a link without content.

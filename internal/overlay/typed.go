@@ -71,12 +71,6 @@ func (d *root) TimeZone() (string, error) {
 	return zone, err
 }
 
-// TimeServers returns the servers of the tags ntp_server and ntp_servers.
-func (d *root) TimeServers() ([]string, error) {
-	servers, faults := clock.Servers(d.reads(inTags).Tags)
-	return servers, faults.Err()
-}
-
 // MigProfiles returns the MIG profiles of each GPU, or one list for all GPUs.
 func (d *root) MigProfiles() ([]string, error) {
 	profiles, faults := mig.Profiles(d.reads(inTags).Tags, fleet.OverlayVersion)

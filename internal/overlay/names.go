@@ -1,0 +1,53 @@
+package overlay
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/hostnames"
+)
+
+// HostNames returns lines for /etc/hosts: one for each address of the nodes that the setting hosts_file selects, and
+// one for each of the site's address records.
+func (d *root) HostNames() []string {
+	d.reads(inCluster)
+	if n := d.reads(inHostsFile).resolved; n.HostsFile == fleet.HostsOwn {
+		return hostnames.Lines(d.site.State, slices.Values([]fleet.Node{n}))
+	}
+	d.reads(inNodes)
+	return d.site.hostNames()
+}
+
+// hostNames returns the lines of /etc/hosts for all nodes and records.
+func (s *Site) hostNames() []string { return hostnames.Lines(s.State, s.State.ResolveAll()) }
+
+// ownHosts returns the value of inHostsFile. It is the same for all nodes whose hosts file lists every node.
+func (d *root) ownHosts() any {
+	if n := d.node.resolved; n.HostsFile == fleet.HostsOwn {
+		return []any{hostnames.OfNode(d.site.State, n)}
+	}
+	return nil
+}
+
+// DNS returns the name servers that the node's network gives it.
+func (d *root) DNS() []string {
+	return texts(d.site.nameServers(d.reads(inHostsFile), d.network()))
+}
+
+// nameServers returns the name servers that a network gives a node. They depend on inCluster, inNetDevs and
+// inHostsFile.
+func (s *Site) nameServers(n *Node, on fleet.Network) []netip.Addr {
+	return hostnames.Servers(s.State, n.resolved, on, func(c fleet.Controller, on fleet.Network) (fleet.Controller, bool) {
+		return s.Addresses[c.ID].Reach(c, on)
+	})
+}
+
+// ResolverOptions returns the options for resolv.conf. If controllers serve DNS, a dead one delays a lookup by one
+// second in place of five, and a third attempt leaves time for a slow upstream server.
+func (d *root) ResolverOptions() []string {
+	if d.reads(inCluster); !d.site.State.ServesDNS() {
+		return nil
+	}
+	return []string{"timeout:1", "attempts:3"}
+}
