@@ -78,6 +78,7 @@ type agent struct {
 	drain  drain
 	wiping wiping
 	resets linkResets
+	bmc    bmcWriter
 
 	inventory inventory
 
@@ -115,6 +116,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	a.files.orders = make(chan fleet.ReportResponse, 1)
 	a.network = a.configureNetwork
 	a.wiping.erase = erase.Drive
+	a.bmc.apply = writeLocalBMC
 	a.dialer = bootnet.DialPrivileged
 	return a
 }
@@ -185,6 +187,7 @@ func (a *agent) run(ctx context.Context, boot func(context.Context) error) error
 	}
 	a.goroutines.Go(func() { a.keepFiles(ctx) })
 	a.goroutines.Go(func() { a.tidyRoot(ctx) })
+	a.startBMC(ctx)
 	if err := a.runner().OnMachine(a.cmdline.Rescue).Run(ctx, a.readySteps()...); err != nil {
 		return err
 	}

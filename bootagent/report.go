@@ -230,7 +230,7 @@ func (a *agent) report() fleet.Report {
 	report.Files, report.Draining, report.Rebooting = a.files.report(), a.drain.running.Load(), a.rebooting.Load()
 	report.Prefetch = a.prefetch.report(a.seeding.pausedBySettings(), time.Now())
 	report.Health, report.Faults = a.health.snapshot() // last, so that they are not older than the phases and files
-	report.Wipe = a.wiping.report()
+	report.Wipe, report.BMC = a.wiping.report(), a.bmc.report()
 	report.Crash, report.Config, report.Disks = a.crash.text, a.cmdline.Config, a.disks.status()
 	if a.ownsMachine {
 		report.BootMode = bootMode(os.DirFS("/sys"))

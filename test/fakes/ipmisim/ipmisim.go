@@ -87,10 +87,22 @@ exec curl -sf --unix-socket %s "http://chassis/$*"
 // Start starts a BMC at a UDP address, with its files in an empty directory of a short path. Its machine's serial port is at the TCP address serial.
 // command makes its process, which may be in a network namespace.
 func Start(dir string, at, serial netip.AddrPort, command func(program string, args ...string) *exec.Cmd) (*BMC, error) {
+	return start(dir, at, serial, "", command)
+}
+
+// StartWithHost is Start for a BMC without a console, whose machine reaches it at the TCP address host, as QEMU's
+// ipmi-bmc-extern does. The BMC stays at its UDP address, whichever one it is given.
+func StartWithHost(dir string, at, host netip.AddrPort, command func(string, ...string) *exec.Cmd) (*BMC, error) {
+	return start(dir, at, at, fmt.Sprintf("  serial 15 %s %d codec VM\n", host.Addr(), host.Port()), command)
+}
+
+// start is Start with more lines of configuration.
+func start(dir string, at, serial netip.AddrPort, more string,
+	command func(string, ...string) *exec.Cmd) (*BMC, error) {
 	b := &BMC{}
 	path := func(name string) string { return filepath.Join(dir, name) }
 	for name, text := range map[string]string{
-		"lan.conf": fmt.Sprintf(config, at.Addr(), at.Port(), path("chassis"), serial.Addr(), serial.Port()),
+		"lan.conf": fmt.Sprintf(config, at.Addr(), at.Port(), path("chassis"), serial.Addr(), serial.Port()) + more,
 		"setup":    setup(),
 		"chassis":  fmt.Sprintf(script, path("socket")),
 	} {

@@ -1,0 +1,115 @@
+package bootagent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmcsetup"
+	"github.com/samara-hpc/samara/internal/retry"
+)
+
+const (
+	bmcAttempts     = 8               // in ten to twenty minutes: a BMC may start later than its machine
+	bmcTimeout      = 5 * time.Minute // of one attempt
+	modprobeTimeout = 2 * time.Minute
+	bmcDeviceWaits  = 10 // seconds that the device has to appear after its drivers are loaded
+)
+
+var bmcBackoff = retry.Backoff{Base: 20 * time.Second, Max: 5 * time.Minute}
+
+// A bmcWriter carries out the manifest's order for the BMC.
+type bmcWriter struct {
+	apply  func(context.Context, fleet.BMCOrder) (changed []string, err error) // writeLocalBMC, or a test's
+	status atomic.Pointer[fleet.BMCReport]
+}
+
+func (w *bmcWriter) report() fleet.BMCReport {
+	if r := w.status.Load(); r != nil {
+		return *r
+	}
+	return fleet.BMCReport{State: fleet.BMCUntouched}
+}
+
+// startBMC configures the BMC in the background, so that a missing or slow one does not delay the boot. It waits for
+// the image's init, which may load the drivers, and under SELinux decides the domain of modprobe.
+func (a *agent) startBMC(ctx context.Context) {
+	if order := a.manifest.BMC; order != nil && a.ownsMachine {
+		a.bmc.status.Store(&fleet.BMCReport{State: fleet.BMCWriting})
+		a.goroutines.Go(func() {
+			for !a.timeline.hasReached(fleet.PhaseBooted) {
+				if retry.Sleep(ctx, time.Second) != nil {
+					return
+				}
+			}
+			a.writeBMC(ctx, *order)
+		})
+	}
+}
+
+// writeBMC tries an order until it succeeds, for a limited time, and reports the result of each attempt.
+func (a *agent) writeBMC(ctx context.Context, order fleet.BMCOrder) {
+	var changed []string
+	for failures := 0; ; failures++ {
+		attempt, cancel := context.WithTimeoutCause(ctx, bmcTimeout, fmt.Errorf("no result after %s", bmcTimeout))
+		names, err := a.bmc.apply(attempt, order)
+		if cancel(); ctx.Err() != nil {
+			return
+		}
+		changed = append(changed, slices.DeleteFunc(names, func(n string) bool { return slices.Contains(changed, n) })...)
+		r := fleet.BMCReport{State: fleet.BMCVerified, Changed: strings.Join(changed, ", ")}
+		if err == nil {
+			a.log.Info("the BMC is configured", "changed", cmp.Or(r.Changed, "nothing"))
+		} else if r.State, r.Failure = fleet.BMCFailed, clip(err.Error()); r.Failure != a.bmc.report().Failure {
+			a.log.Warn("cannot configure the BMC", "err", err)
+		}
+		a.bmc.status.Store(&r)
+		a.timeline.notify()
+		if err == nil || failures+1 == bmcAttempts || bmcBackoff.Sleep(ctx, failures) != nil {
+			return
+		}
+	}
+}
+
+// writeLocalBMC carries out an order on the BMC of this machine.
+func writeLocalBMC(ctx context.Context, order fleet.BMCOrder) ([]string, error) {
+	device, err := openBMC(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer device.Close()
+	return bmcsetup.Apply(ctx, device, order)
+}
+
+// openBMC opens the BMC's device. If there is none, it loads the image's drivers: ipmi_si for KCS and BT, and
+// ipmi_ssif for SMBus. A driver that finds no BMC may fail to load, so only the device decides.
+func openBMC(ctx context.Context) (*bmcsetup.Device, error) {
+	device, err := bmcsetup.Open()
+	if !errors.Is(err, fs.ErrNotExist) {
+		return device, err
+	}
+	var failed error
+	for _, module := range []string{"ipmi_devintf", "ipmi_si", "ipmi_ssif"} {
+		failed = cmp.Or(failed, runCommand(ctx, "modprobe "+module, modprobeTimeout))
+	}
+	for waited := 0; ; waited++ {
+		if device, err = bmcsetup.Open(); !errors.Is(err, fs.ErrNotExist) {
+			return device, err
+		}
+		if waited == bmcDeviceWaits || retry.Sleep(ctx, time.Second) != nil {
+			break
+		}
+	}
+	err = errors.New("the kernel finds no BMC (" + bmcsetup.DevicePath + ")")
+	if failed != nil {
+		err = fmt.Errorf("%w; the machine must have one, and the image its IPMI modules: %w", err, failed)
+	}
+	return nil, err
+}

@@ -1,0 +1,67 @@
+package bootagent
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+func TestBMCIsConfiguredBesideTheBoot(t *testing.T) {
+	failsAtFirst := func(failures int) func(context.Context, int) ([]string, error) {
+		return func(_ context.Context, attempt int) ([]string, error) {
+			if attempt <= failures {
+				return []string{"address"}, errors.New("busy")
+			}
+			return []string{"address", "VLAN"}, nil
+		}
+	}
+	hangs := func(ctx context.Context, _ int) ([]string, error) {
+		<-ctx.Done()
+		return nil, context.Cause(ctx)
+	}
+	verified := fleet.BMCReport{State: fleet.BMCVerified, Changed: "address, VLAN"}
+	for name, c := range map[string]struct {
+		bmc      func(ctx context.Context, attempt int) ([]string, error)
+		want     fleet.BMCReport
+		attempts int
+	}{
+		"a sound BMC": {failsAtFirst(0), verified, 1},
+		"a late one":  {failsAtFirst(3), verified, 4},
+		"a broken one": {
+			failsAtFirst(99), fleet.BMCReport{State: fleet.BMCFailed, Changed: "address", Failure: "busy"}, bmcAttempts},
+		"one that hangs": {hangs, fleet.BMCReport{State: fleet.BMCFailed, Failure: "no result after 5m0s"}, bmcAttempts},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a, attempts, began := newAgent(slog.New(slog.DiscardHandler), t.TempDir()), 0, time.Now()
+			a.ownsMachine, a.manifest.BMC = true, &fleet.BMCOrder{VLAN: 7}
+			a.bmc.apply = func(ctx context.Context, _ fleet.BMCOrder) ([]string, error) {
+				attempts++
+				return c.bmc(ctx, attempts)
+			}
+			a.startBMC(t.Context())
+			if synctest.Wait(); attempts > 0 || time.Since(began) > 0 || a.bmc.report().State != fleet.BMCWriting {
+				t.Errorf("%s: before the init is up: %d attempts, %+v", name, attempts, a.bmc.report())
+			}
+			a.timeline.reach(fleet.PhaseBooted, "")
+			a.goroutines.Wait()
+			if got := a.report(); got.BMC != c.want || attempts != c.attempts || got.Failure != "" {
+				t.Errorf("%s: got %+v after %d attempts, want %+v after %d", name, got, attempts, c.want, c.attempts)
+			}
+		})
+	}
+}
+
+func TestPeerLeavesTheBMCOfItsHostAlone(t *testing.T) {
+	a := newAgent(slog.New(slog.DiscardHandler), t.TempDir())
+	a.manifest.BMC, a.bmc.apply = &fleet.BMCOrder{VLAN: 7}, nil
+	a.timeline.reach(fleet.PhaseBooted, "")
+	a.startBMC(t.Context())
+	if a.goroutines.Wait(); a.report().BMC.State != fleet.BMCUntouched {
+		t.Errorf("got %+v", a.report().BMC)
+	}
+}
