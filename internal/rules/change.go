@@ -2,6 +2,7 @@ package rules
 
 import (
 	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -47,7 +48,9 @@ func (c Change) changes(ref fleet.Ref) bool {
 		return o.Overlay.Revision == c.After.Revision()
 	case o.Cluster != nil:
 		was, _ := c.Before.Cluster()
-		return !slices.Equal(was.AuthorizedKeys, o.Cluster.AuthorizedKeys) // templates read nothing else of it
+		// Templates read nothing else of it.
+		return !slices.Equal(was.AuthorizedKeys, o.Cluster.AuthorizedKeys) ||
+			!reflect.DeepEqual(was.Services, o.Cluster.Services)
 	}
 	return true // it is deleted
 }

@@ -79,7 +79,13 @@ func nodeWithHostName(s fleet.State, host, except string) string {
 
 // CheckControllerName returns an error that wraps fleet.ErrExists if a node has the host name of a new controller.
 func CheckControllerName(s fleet.State, id string) error {
-	if owner := nodeWithHostName(s, id, ""); owner != "" {
+	owner := nodeWithHostName(s, id, "")
+	for name, a := range aliasesOf(s) {
+		if name == id {
+			owner = "node " + a.node
+		}
+	}
+	if owner != "" {
 		return fmt.Errorf("controller %s: the host name %w, as that of %s; join with another --id, or rename the node",
 			id, fleet.ErrExists, owner)
 	}

@@ -208,6 +208,11 @@ func Check(c Change) (warnings []string, err error) {
 	if warnings, err = checkOverlayNames(c); err != nil {
 		return nil, err
 	}
+	names, err := checkDNS(c)
+	if err != nil {
+		return nil, err
+	}
+	warnings = append(warnings, names...)
 	for _, v := range violations(c.After, resolved(c.After, c.Nodes), withNames) {
 		switch {
 		case stored()[v.value()]:

@@ -1,0 +1,192 @@
+package rules
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"iter"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// A BMCOmission is a setting that a node with bmc.write does not write, and what to do about it.
+type BMCOmission struct {
+	What string // follows the names of the nodes
+	fix  string // NODES stands for their names
+}
+
+// Fix returns what to do. nodes is the argument for commands.
+func (o BMCOmission) Fix(nodes string) string {
+	return strings.ReplaceAll(o.fix+"; or configure the BMC in another way: samara node set NODES --ipmiwrite=false",
+		"NODES", nodes)
+}
+
+var (
+	sharedPassword = BMCOmission{
+		"the password is not written to the BMC: another node has the same one, which root on this node must not learn",
+		"give each node a password of its own: samara node set NAME --ipmipass -"}
+	longPassword = BMCOmission{
+		fmt.Sprintf("the password is not written to the BMC: IPMI takes at most %d bytes", fleet.MaxBMCPassword),
+		"choose a shorter one: samara node set NAME --ipmipass -"}
+	noUser = BMCOmission{
+		"the password is not written to the BMC: bmc.user is not set",
+		"name the user: samara node set NODES --ipmiuser USER"}
+	longUser = BMCOmission{
+		fmt.Sprintf("user and password are not written to the BMC: IPMI takes names of at most %d bytes", fleet.MaxBMCUser),
+		"choose a shorter name: samara node set NODES --ipmiuser USER"}
+	ipv6Address = BMCOmission{
+		"the address is not written to the BMC: nodes write only IPv4",
+		"give it an IPv4 address: samara node set NODES --ipmiaddr ADDRESS"}
+	ipv6Gateway = BMCOmission{
+		"the gateway is not written to the BMC: nodes write only IPv4",
+		"give it an IPv4 gateway: samara node set NODES --ipmigateway ADDRESS"}
+	farGateway = BMCOmission{
+		"the gateway is not written to the BMC: it is outside the BMC's subnet",
+		"correct the netmask, or the gateway: samara node set NODES --ipmigateway ADDRESS"}
+	longLANPassword = BMCOmission{
+		fmt.Sprintf("the password is not written to the BMC: the driver lan sends at most %d bytes", maxLANPassword),
+		"choose a shorter one: samara node set NAME --ipmipass -"}
+)
+
+// maxLANPassword is the length of a password in IPMI 1.5.
+const maxLANPassword = 16
+
+// BMCOrder returns what a resolved node writes into its BMC, or nil if it does not write, and what is left out of that.
+// It does no work for other nodes.
+func BMCOrder(s fleet.State, n fleet.Node) (*fleet.BMCOrder, []BMCOmission) {
+	if !s.WritesBMC(n.Settings) {
+		return nil, nil
+	}
+	b := n.BMC
+	var omitted []BMCOmission
+	order := &fleet.BMCOrder{VLAN: b.VLAN}
+	order.IPMIOverLAN = b.Template == "" && b.Driver != fleet.BMCRedfish && b.Driver != fleet.BMCWakeOnLAN
+	if b.Address.Is6() {
+		omitted = append(omitted, ipv6Address)
+	} else if b.Address.IsValid() {
+		order.Address, order.Netmask, order.Gateway = b.Address, b.Netmask, b.Gateway
+		if network, ok := s.NetworkOf(b.Address); ok {
+			order.Netmask = cmp.Or(b.Netmask, fleet.Netmask(network.Subnet.Bits()))
+			order.Gateway = cmp.Or(b.Gateway, network.Gateway)
+		}
+		switch subnet := netip.PrefixFrom(b.Address, int(order.Netmask)); {
+		case b.Gateway.Is6():
+			omitted = append(omitted, ipv6Gateway)
+		case order.Gateway.IsGlobalUnicast() && !subnet.Contains(order.Gateway):
+			order.Gateway, omitted = netip.Addr{}, append(omitted, farGateway)
+		}
+	}
+	if len(b.User) > fleet.MaxBMCUser {
+		return order, append(omitted, longUser)
+	}
+	switch order.User = b.User; {
+	case len(b.Password) == 0:
+	case b.User == "":
+		omitted = append(omitted, noUser)
+	case sharesPassword(s, n):
+		omitted = append(omitted, sharedPassword)
+	case len(b.Password) > maxLANPassword && b.Driver == fleet.BMCLAN:
+		omitted = append(omitted, longLANPassword)
+	case len(b.Password) > fleet.MaxBMCPassword:
+		omitted = append(omitted, longPassword)
+	default:
+		order.Password = b.Password
+	}
+	return order, omitted
+}
+
+func sharesPassword(s fleet.State, n fleet.Node) bool {
+	for other := range s.NodesWithBMCPassword(n.BMC.Password) {
+		if other != n.Name {
+			return true
+		}
+	}
+	return false
+}
+
+// BMCOmissions yields each omission of some resolved nodes with the names of those that have it, in a constant order.
+func BMCOmissions(s fleet.State, nodes iter.Seq[fleet.Node]) iter.Seq2[BMCOmission, []string] {
+	found := map[BMCOmission][]string{}
+	if s.WritesBMCs() {
+		for n := range nodes {
+			_, omitted := BMCOrder(s, n)
+			for _, o := range omitted {
+				found[o] = append(found[o], n.Name)
+			}
+		}
+	}
+	order := slices.SortedFunc(maps.Keys(found), func(a, b BMCOmission) int { return cmp.Compare(a.What, b.What) })
+	return func(yield func(BMCOmission, []string) bool) {
+		for _, o := range order {
+			if !yield(o, found[o]) {
+				return
+			}
+		}
+	}
+}
+
+// NodesWithBMCWrite returns those of some resolved nodes that have bmc.write, whatever the cluster's switch says.
+func NodesWithBMCWrite(nodes iter.Seq[fleet.Node]) (names []string) {
+	for n := range nodes {
+		if n.BMC.Write != nil && *n.BMC.Write {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// BMCWarnings returns which nodes begin to write their BMCs by the cluster's switch, and what a change keeps nodes from
+// writing. Without secrets it leaves out the latter, which would tell whether two passwords are the same.
+func BMCWarnings(c Change, secrets bool) (warnings []string) {
+	if !c.After.WritesBMCs() {
+		return nil
+	}
+	var nodes []string
+	if c.Before.WritesBMCs() {
+		nodes = withOtherBMCOrder(c)
+	} else if nodes = NodesWithBMCWrite(c.After.ResolveAll()); nodes != nil {
+		warnings = append(warnings, fmt.Sprintf("%s will write address, VLAN and user into the BMC at each boot from "+
+			"now on; to see the values: samara node list %s --ipmi", fleet.NodeRange(nodes), NodesArgument(nodes)))
+	}
+	if !secrets {
+		return warnings
+	}
+	for o, names := range BMCOmissions(c.After, resolved(c.After, nodes)) {
+		warnings = append(warnings, fleet.NodeRange(names)+": "+o.What+"; "+o.Fix(NodesArgument(names)))
+	}
+	return warnings
+}
+
+// withOtherBMCOrder returns the nodes whose password a change sets or gives to another node, or that it keeps from
+// writing something else than before.
+func withOtherBMCOrder(c Change) (names []string) {
+	before := c.Before.Resolver()
+	consider := func(is fleet.Node) {
+		was, _ := before(is.Name)
+		_, old := BMCOrder(c.Before, was)
+		_, omitted := BMCOrder(c.After, is)
+		if !slices.Equal(old, omitted) || !bytes.Equal(was.BMC.Password, is.BMC.Password) {
+			names = append(names, is.Name)
+		}
+	}
+	holders := map[string]string{} // a node that had a password before, by password
+	for is := range resolved(c.After, c.Nodes) {
+		consider(is)
+		password := is.BMC.Password
+		if _, known := holders[string(password)]; !known {
+			for holder := range c.Before.NodesWithBMCPassword(password) {
+				holders[string(password)] = holder
+				break // if there are more, none of them wrote it
+			}
+		}
+	}
+	for is := range resolved(c.After, slices.Collect(maps.Values(holders))) {
+		consider(is)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
