@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/hostnames"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/problem"
 )
@@ -140,7 +141,10 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 		addObstacle("%s", err)
 		return
 	}
-	iface.Answer = answerWords(network, i)
+	reach := func(c fleet.Controller, on fleet.Network) (fleet.Controller, bool) {
+		return addresses[c.ID].Reach(c, on)
+	}
+	iface.Answer = answerWords(network, i, hostnames.Servers(state, n, network, reach))
 	switch {
 	case network.DHCP == fleet.DHCPOff && n.BMC.Driver == fleet.BMCRedfish:
 		iface.Answer = fmt.Sprintf("none: DHCP is off on network %s; when its BMC switches it on, it tells the firmware what to load", network.Name)
@@ -170,7 +174,7 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 }
 
 // answerWords describes the answer to a DHCP request from i.
-func answerWords(network fleet.Network, i fleet.Interface) string {
+func answerWords(network fleet.Network, i fleet.Interface, nameServers []netip.Addr) string {
 	if network.DHCP == fleet.DHCPProxy {
 		return fmt.Sprintf("what to boot: the loader for its firmware, then the script; another server on network %s gives the address, which must be %s", network.Name, i.IP)
 	}
@@ -181,7 +185,7 @@ func answerWords(network fleet.Network, i fleet.Interface) string {
 	if i.MTU > 0 {
 		words += fmt.Sprintf(", MTU %d", i.MTU)
 	}
-	for at, dns := range network.DNS {
+	for at, dns := range nameServers {
 		words += []string{", DNS ", " and "}[min(at, 1)] + dns.String()
 	}
 	if network.Domain != "" {

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/nameserver"
 	"github.com/samara-hpc/samara/internal/problem"
 )
 
@@ -162,6 +163,7 @@ func (s collector) Collect(ch chan<- prometheus.Metric) {
 	s.collectController(out, state, st)
 	collectProblems(out, st)
 	collectBoot(out, st)
+	s.collectDNS(out)
 	s.collectPhases(out, state)
 	out.gauge("samara_raft_voters", "Controllers that have a vote.", float64(st.Voters))
 	for _, c := range st.Controllers {
@@ -247,6 +249,19 @@ func collectBoot(out metricWriter, st Status) {
 	out.gauge("samara_boot_waiting_machines", "Machines in the queue for boot files.", float64(b.Waiting))
 	out.gauge("samara_boot_cached_files", "Kernels and initramfs in memory.", float64(b.CachedFiles))
 	out.gauge("samara_boot_cached_bytes", "Bytes of those.", float64(b.CachedBytes))
+}
+
+func (s collector) collectDNS(out metricWriter) {
+	var q nameserver.Queries
+	if s.DNSQueries != nil {
+		q = s.DNSQueries()
+	}
+	for outcome, n := range map[string]uint64{
+		"local": q.Local, "forwarded": q.Forwarded, "failed": q.Failed,
+		"refused": q.Refused, "limited": q.Limited, "malformed": q.Malformed,
+	} {
+		out.counter("samara_dns_queries_total", "DNS queries.", float64(n), "outcome", outcome)
+	}
 }
 
 // collectPhases collects how long the latest boots of all nodes took.

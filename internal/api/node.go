@@ -261,10 +261,6 @@ func (s *Server) profile(_ context.Context, r *Request, _ None) (ProfileView, er
 	return view, nil
 }
 
-func (s *Server) unknown(context.Context, *Request, None) ([]fleet.UnknownMachine, error) {
-	return append([]fleet.UnknownMachine{}, s.Journal.UnknownMachines()...), nil
-}
-
 func (s *Server) listNetworks(_ context.Context, r *Request, _ None) ([]fleet.Network, error) {
 	return slices.AppendSeq([]fleet.Network{}, r.State.Networks()), nil
 }
@@ -291,12 +287,14 @@ type ClusterView struct {
 	Format         int                `json:"format"` // of the log: what every controller is known to understand
 	Revision       fleet.Revision     `json:"revision"`
 	Keys           Keys               `json:"keys"`
+
+	fleet.Services
 }
 
 func viewCluster(c fleet.Cluster, keys Keys) ClusterView {
 	return ClusterView{Keys: keys, Name: c.Name, ID: c.ID, CA: string(c.CA), AuthorizedKeys: c.AuthorizedKeys, Controllers: c.Controllers,
 		Seeding: c.Seeding, ImageHash: c.ImageHash, Format: max(1, c.Format), Revision: c.Revision,
-		DisksEnabled: c.DisksEnabled}
+		DisksEnabled: c.DisksEnabled, Services: c.Services}
 }
 
 // A ProfileView is a profile without secrets.

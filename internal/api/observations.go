@@ -36,7 +36,7 @@ func (s *Server) source() nodestate.Source {
 		Now:       s.Now(),
 		Latest:    s.Journal.Latest(),
 		Warnings:  s.Journal.Warnings(),
-		Unknown:   s.Journal.UnknownMachines(),
+		Unknown:   s.unknownMachines(s.Store.State()),
 		Ran:       s.Journal.LastImage,
 		Addresses: s.addresses(),
 	}
@@ -86,7 +86,12 @@ func (s *Server) observationsOf(state fleet.State, n fleet.Node) nodestate.Obser
 	if boot.Node == "" && len(s.Journal.UnknownMachines()) > 0 {
 		return s.observations(state, one)
 	}
+	var atPort []fleet.UnknownMachine
+	if n.SwitchPort != "" {
+		atPort = slices.DeleteFunc(s.unknownMachines(state), func(m fleet.UnknownMachine) bool { return m.Node != n.Name })
+	}
 	return nodestate.New(state, one, nodestate.Source{
+		Unknown:   atPort,
 		Now:       s.Now(),
 		Latest:    map[string]fleet.Boot{n.Name: boot},
 		Warnings:  map[string][]fleet.Warning{n.Name: s.Journal.WarningsOf(n.Name)},

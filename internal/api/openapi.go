@@ -425,9 +425,6 @@ func (w *typeWriter) property(t reflect.Type, f reflect.StructField, tag string,
 		if doc.Needs != fleet.NeedsNothing {
 			p.Description += " (a change needs a " + doc.Needs.String() + ")"
 		}
-		if doc.Applied == "" {
-			p.Description += "; " + fleet.NotApplied
-		}
 	}
 	return p
 }

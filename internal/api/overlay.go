@@ -28,6 +28,7 @@ type OverlayChange struct {
 
 	Comment  *string `json:"comment,omitempty"`   // nil keeps it
 	OnChange *string `json:"on_change,omitempty"` // likewise
+	Warewulf *string `json:"warewulf,omitempty"`  // likewise
 }
 
 // An OverlaysChange changes several overlays together with other objects, all or none.

@@ -45,7 +45,9 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 		}
 		warnings = append(warnings, more...)
 	}
+	warnings = append(warnings, rules.BMCWarnings(change, r.may(operators))...)
 	if change.ChangesNodes() {
+		warnings = append(warnings, rules.MachineWarnings(change, s.Now())...)
 		more, err := s.checkDisks(r, diskChange(change, r.restores || change.Edit.Import))
 		if err != nil {
 			return nil, err

@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/diskcheck"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/nameserver"
 	"github.com/samara-hpc/samara/internal/notify"
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/piecesum"
@@ -49,6 +50,8 @@ type Config struct {
 	IsCurrent func(observe.Enrollment) bool
 	// LastEnrolled returns when the newest known boot under a node's name has enrolled; the zero time if there is none.
 	LastEnrolled func(node string) time.Time
+	// Runs reports whether the machine of a node may be running or booting. nil means that none does.
+	Runs func(node string) bool
 	// Authority signs certificates for users.
 	Authority func(fleet.Cluster) (*identity.Authority, error)
 	// NewKeys creates the successors of a cluster's keys.
@@ -65,6 +68,9 @@ type Config struct {
 
 	// Notifier gets the rounds of Monitor, and knows the deliveries of webhooks. Only their routes need one.
 	Notifier *notify.Notifier
+
+	// DNSQueries returns the counters of the name server; nil has counted nothing.
+	DNSQueries func() nameserver.Queries
 
 	// Files checks the files of nodes; nil checks nothing.
 	Files FileChecker

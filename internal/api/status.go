@@ -46,6 +46,9 @@ type Status struct {
 
 	// DisksOff are the nodes with disk settings or a root mode that are not applied, since disks are off.
 	DisksOff []string `json:"disks_off,omitempty"`
+
+	// BMCWriteOff are the nodes whose bmc.write is not applied, since the cluster's bmc_write is off.
+	BMCWriteOff []string `json:"bmc_write_off,omitempty"`
 }
 
 // BlobUsage is what the controller's blob store holds.
@@ -97,7 +100,8 @@ func (s *Server) statusOf(ctx context.Context, state fleet.State, secrets bool) 
 	}
 	st.Revision, st.Format, st.OverlayVersion = state.Revision(), state.Format(), state.OverlayVersion()
 	st.Nodes, st.Silent, st.Degraded, st.Outdated = nodes.States, nodes.Silent, nodes.Degraded, nodes.Outdated
-	st.DisksOff = s.stored.get(state).DisksOff
+	stored := s.stored.get(state)
+	st.DisksOff, st.BMCWriteOff = stored.DisksOff, stored.BMCWriteOff
 	st.Images = 0
 	for i := range state.Images() {
 		st.Images += len(i.Versions)

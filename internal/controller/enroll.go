@@ -11,7 +11,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/hostnames"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // enroll gives the machine that has a node's address the node's certificate and manifest. The machine can ask again.
@@ -104,10 +106,12 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 	if err != nil {
 		return fleet.Manifest{}, fmt.Errorf("image %s: torrent: %w", r.Image, err)
 	}
+	bmc, _ := rules.BMCOrder(state, node) // the status names what is left out
 	return fleet.Manifest{
 		Revision: state.Revision(), Cluster: cluster.Name, ClusterID: cluster.ID,
 		Node: node.Name, BootID: r.BootID, MAC: iface.MAC, Rack: node.Rack,
-		Address: netip.PrefixFrom(iface.IP, network.Subnet.Bits()), Gateway: cmp.Or(iface.Gateway, network.Gateway), DNS: network.DNS, Domain: network.Domain,
+		Address: netip.PrefixFrom(iface.IP, network.Subnet.Bits()), Gateway: cmp.Or(iface.Gateway, network.Gateway),
+		DNS: hostnames.Servers(state, node, network, a.reach.to), Domain: network.Domain,
 		MachineID: cluster.MachineID(node.Name), AuthorizedKeys: cluster.AuthorizedKeys,
 		Image: img.Name, Version: version.Number, Root: version.Root, Init: node.Init, Torrent: info,
 		Controllers: a.reach.reachable(cluster.Controllers, network), SwarmPort: cluster.SwarmPort(),
@@ -116,7 +120,7 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 		Seeding:    state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
 		Undrain: node.Undrain, Time: a.now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
 		Health: state.HealthPolicyOf(node), Disks: state.DiskLayoutOf(node),
-		Wipe: a.wipes.order(state, node.Name),
+		Wipe: a.wipes.order(state, node.Name), BMC: bmc,
 	}, nil
 }
 

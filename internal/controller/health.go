@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/netboot"
+	"github.com/samara-hpc/samara/internal/probe"
 	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/mesh"
@@ -41,7 +42,9 @@ type health struct {
 
 	controllers func() ([]api.ControllerView, []problem.Controller) // see membership.inspect
 	live        func() []fleet.Controller
+	dnsFailures func() map[netip.Addr]error // see nameserver.Server.Failures
 	reach       *addressTable
+	servers     func() probe.Report
 	dashboard   string // its URL; "" if there is none
 }
 
@@ -90,7 +93,9 @@ func (h *health) Facts() (problem.Self, []problem.Controller) {
 		BlobDir:        h.blobs.Dir(),
 		NoImports:      h.blobs.CheckSpace(),
 		Images:         h.manager.Faults(),
+		DNSPorts:       h.dnsFailures(),
 		NeighbourLimit: neighbourLimit(),
+		Servers:        h.servers(),
 	}
 	if cluster, ok := state.Cluster(); ok {
 		_, self.Authority = h.authority(cluster)

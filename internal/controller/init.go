@@ -32,6 +32,7 @@ type InitOptions struct {
 	Ports          fleet.Ports
 	Networks       []fleet.Network
 	AuthorizedKeys []string // root's, on every node
+	ServeDNS       bool     // see CheckDNSPort
 }
 
 // initTimeout bounds the election of the only voter and the commit of the first entry.
@@ -49,6 +50,9 @@ func Init(ctx context.Context, o InitOptions) error {
 	cluster, authority, err := newCluster(o, sealKey, key, time.Now())
 	if err != nil {
 		return err
+	}
+	if o.ServeDNS {
+		cluster.DNS.Serve = new(true)
 	}
 	first := fleet.Entry{Command: &fleet.InitCluster{Cluster: cluster, Networks: o.Networks}, At: time.Now().UTC(), Author: "samara init"}
 	if _, err := (fleet.State{}).Apply(first, 1); err != nil {
@@ -105,6 +109,7 @@ func newCluster(o InitOptions, sealKey []byte, own keyPair, now time.Time) (flee
 		CA: ca, CAKey: sealed, MeshKey: newSecret(), IDKey: newSecret(), HostKeySeed: hostKeys,
 		OverlayVersion: fleet.OverlayVersion,
 		DisksEnabled:   true,
+		Services:       fleet.Services{SwitchPorts: fleet.SwitchPortsConfirm, BMCWrite: new(true)},
 		AuthorizedKeys: o.AuthorizedKeys,
 		Controllers:    []fleet.Controller{{ID: o.ID, Address: o.Address, Ports: o.Ports, Key: own.digest}},
 	}, authority, nil

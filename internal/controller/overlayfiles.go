@@ -178,7 +178,7 @@ func overlaysEdit(
 }
 
 func sameOverlay(a, b fleet.Overlay) bool {
-	return a.Comment == b.Comment && a.OnChange == b.OnChange && slices.Equal(a.Files, b.Files)
+	return a.Comment == b.Comment && a.OnChange == b.OnChange && a.Warewulf == b.Warewulf && slices.Equal(a.Files, b.Files)
 }
 
 // changedOverlay returns the site's part of an overlay after a change. files are those of c, with their digests.
@@ -206,6 +206,9 @@ func changedOverlay(state fleet.State, name string, c api.OverlayChange, files [
 	}
 	if c.OnChange != nil {
 		own.OnChange = *c.OnChange
+	}
+	if c.Warewulf != nil {
+		own.Warewulf = *c.Warewulf
 	}
 	return own, overlaydir.CheckChange(old, own)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/events"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/nameserver"
 	"github.com/samara-hpc/samara/internal/netboot"
 	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/notify"
@@ -49,6 +50,7 @@ type services struct {
 	record    *recorder
 	addresses *addressTable
 	boot      *netboot.Server
+	dns       *nameserver.Server
 	agents    *agents
 	dashboard dashboardPort
 	api       *api.Server
@@ -72,6 +74,7 @@ func (k *core) open(cluster fleet.Cluster) ([]component, error) {
 		s.openSwarm,
 		s.openEvents,
 		s.openBoot,
+		s.openDNS,
 		s.openDashboard,
 		s.openAPI,
 		s.openSocket,
@@ -192,10 +195,11 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 // openBoot opens DHCP, TFTP and the HTTP server for boot files, at all addresses that nodes boot from.
 func (s *services) openBoot(fleet.Cluster) (err error) {
 	s.addresses = newAddressTable(s.me, s.state, s.peers.addresses, s.Interfaces, s.listenAt, s.Logger)
-	discovery := newDiscovery(s.store.Propose, s.state, s.me.ID, s.Logger)
+	discovery := newDiscovery(s.store.Propose, s.state, s.journal, s.me.ID, s.Logger)
 	s.boot, err = netboot.Open(netboot.Config{
 		State: s.state, Self: s.me, Pin: s.pin, Observer: s.journal,
 		Live: s.peers.live, Ahead: s.peers.ahead, Reach: s.addresses.to, Claim: discovery.claim,
+		ClaimPort: discovery.claimPort, LeaseBMC: discovery.leaseBMC,
 		Blob:        func(d fleet.Digest) (netboot.Blob, error) { return s.blobStore.Open(d) },
 		AgentFailed: s.journal.AgentFailed, Seeds: s.tracker.Seeds, AgentPeers: s.tracker.AgentPeers,
 		MaxBooting: s.MaxBooting,
@@ -267,7 +271,9 @@ func (s *services) openAPI(fleet.Cluster) error {
 		boot: s.boot.Counters, live: s.peers.live, reach: s.addresses, started: time.Now(), now: time.Now}
 	members := &membership{dir: s.dir, self: s.self, version: s.Version, pin: s.pin, store: s.store, peers: s.peers, peer: s.peer,
 		heartbeat: health.heartbeat, authority: s.keys.authority, logger: s.Logger, now: time.Now}
+	health.dnsFailures = s.dns.Failures
 	health.controllers, health.dashboard = members.inspect, s.dashboard.url
+	health.servers = s.runProbes()
 	swarms := &tracker.Swarms{
 		State:     s.state,
 		Blobs:     s.blobStore,
@@ -301,12 +307,14 @@ func (s *services) openAPI(fleet.Cluster) error {
 		BannedPeers:  swarms.BannedPeers,
 		IsCurrent:    s.enrolled.Accept,
 		LastEnrolled: s.enrolled.Last,
+		Runs:         s.journal.Runs,
 		Authority:    s.keys.authority,
 		NewKeys:      s.keys.next,
 		OpenRoot:     s.blobs.OpenRoot,
 		PieceSums:    s.blobs.PieceSums,
 		CheckFormat:  s.store.CheckFormat,
 		ConsoleLines: consoles.lastLines,
+		DNSQueries:   s.dns.Queries,
 		Logger:       s.Logger,
 
 		OverlayContent: s.overlays.content,

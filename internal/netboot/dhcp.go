@@ -17,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/netboot/dhcp"
+	"github.com/samara-hpc/samara/internal/switchport"
 )
 
 // Bounds of the DHCP service. An answer takes about 20 µs, so a full queue is empty long before a client retries.
@@ -152,11 +153,21 @@ func (s *Server) handle(d *datagram) {
 		s.machines.addressRequested(client, dhcp.RequestedAddress(req))
 	}
 	network := networkOf(state, client.MAC, netip.Addr{})
+	if !isNode {
+		link := dhcp.Context{State: state, Proxy: d.listener.proxy, LinkAddresses: ifc.prefixes}
+		network, _ = dhcp.BMCNetwork(req, client, link)
+	}
 	self, _ := s.cfg.Reach(s.cfg.Self, network)
 	reply, decision := dhcp.Answer(req, client, dhcp.Context{
+		Now:   time.Now(),
 		State: state, Server: self.Address, OtherControllers: s.addressesOn(network, state), BootPort: s.cfg.Self.Ports.Boot, Loaders: s.loaders.byPlatform,
 		Proxy: d.listener.proxy, Source: d.source, LinkAddresses: ifc.prefixes, Interfaces: s.interfaces.all,
+		Reach: s.cfg.Reach,
 	})
+	if l := decision.Lease; l != nil && s.cfg.LeaseBMC != nil {
+		l.Avoid = s.addressesOn(network, state)
+		s.cfg.LeaseBMC(*l)
+	}
 	if reply.Packet != nil {
 		s.replyInOrder(d.packetInfo, s.reachable(s.live(), network), key, reply, decision)
 		return
@@ -168,7 +179,7 @@ func (s *Server) handle(d *datagram) {
 	if decision.MigrateFrom.IsValid() {
 		s.watchOtherServer(decision, key, state.Revision())
 	}
-	if decision.Verdict == dhcp.Unknown && client.Boots() {
+	if decision.Verdict == dhcp.Unknown && client.Boots() && !s.claimPort(state, decision) {
 		s.claim(state, client.MAC, decision.Networks)
 	}
 }
@@ -278,16 +289,18 @@ func (s *Server) sendAndRecord(info packetInfo, key requestKey, r dhcp.Reply, d 
 
 // record counts a decision, and reports what an operator can act on.
 func (s *Server) record(d dhcp.Decision, ifName string) {
-	switch d.Verdict {
-	case dhcp.Malformed:
-		s.counters.malformed.Add(1)
-	case dhcp.Unknown:
-		s.counters.unknown.Add(1)
+	if d.Verdict == dhcp.Unknown || d.UnassignedBMC {
 		from := ifName
 		if d.Relay.IsValid() {
 			from = "relay " + d.Relay.String()
 		}
 		s.cfg.Observer.RecordUnknown(d.Unknown(from, time.Now()))
+	}
+	switch d.Verdict {
+	case dhcp.Malformed:
+		s.counters.malformed.Add(1)
+	case dhcp.Unknown:
+		s.counters.unknown.Add(1)
 	case dhcp.Refused:
 		s.counters.declined.Add(1)
 		w := fleet.Warning{MAC: d.Client.MAC, Phase: fleet.PhaseDHCP, Reason: d.Reason}
@@ -346,6 +359,18 @@ func (s *Server) send(info packetInfo, r dhcp.Reply) error {
 	}
 	_, err := info.listener.conn.WriteTo(b, control, net.UDPAddrFromAddrPort(to))
 	return err
+}
+
+// claimPort asks for the node at the switch port of an unknown machine, and reports whether there is one.
+func (s *Server) claimPort(state fleet.State, d dhcp.Decision) bool {
+	m := d.Unknown("", time.Now())
+	if s.cfg.ClaimPort == nil || switchport.Find(state, m).Node.Name == "" {
+		return false
+	}
+	if s.machines.claimDue(m.MAC, s.position(m.MAC, s.live())) {
+		s.cfg.ClaimPort(m)
+	}
+	return true
 }
 
 // claim asks for an identity for a machine that no node has, if a node on one of those networks waits for a machine

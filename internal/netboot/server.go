@@ -71,6 +71,10 @@ type Config struct {
 	// Claim is called for a machine that no node has, on a network where a node waits for one (samara node discover), and again
 	// while the machine asks. It must not block. nil disables discovery.
 	Claim func(mac fleet.MAC, network string)
+	// ClaimPort is called in place of Claim for a machine that boots from the switch port of a node. nil ignores ports.
+	ClaimPort func(fleet.UnknownMachine)
+	// LeaseBMC is called for each request of a BMC that needs a new or a longer lease. It must not block, and may be nil.
+	LeaseBMC func(fleet.LeaseBMC)
 
 	MaxBooting int          // machines that fetch boot files or the agent at once; 0 means any number
 	LoaderDir  string       // directory of iPXE; "" means where distributions install it

@@ -33,6 +33,8 @@ const (
 	DiskFallback                  // it runs in RAM, although its root mode is disk
 	WipeFailed                    // a disk could not be erased
 	WipeSkipped                   // it has booted without erasing its disks
+	BMCFailed                     // it cannot configure its BMC
+	NewMachine                    // an unknown machine asks to boot from its switch port
 )
 
 // A Condition is one thing that is wrong with one node.
@@ -104,7 +106,21 @@ func (f nodeObservation) warningsOf(now time.Time) (all []Condition) {
 	if f.reportedLately(now) && f.ignoresHealthPolicy() {
 		own(OldAgent, "its agent is of an earlier release, and does not apply on_fault and check_interval")
 	}
+	switch r := f.boot.BMC; {
+	case !f.reportedLately(now):
+	case r.State == fleet.BMCFailed && f.writesBMC():
+		add(BMCFailed, time.Time{}, QuotedReason(f.node, "it cannot configure its BMC: "+r.Failure))
+	case r.State == "" && f.boot.Reached(fleet.PhaseReady) && f.writesBMC():
+		own(OldAgent, "its agent is of an earlier release, and does not apply bmc.write")
+	}
 	return all
+}
+
+// writesBMC reports whether the node is to configure its BMC.
+func (f nodeObservation) writesBMC() bool {
+	state := f.placeholders.state
+	n, _ := state.Node(f.node.Name)
+	return state.NodeWritesBMC(n)
 }
 
 // ignoresHealthPolicy reports whether a node has settings for its health that its agent does not know.
@@ -140,6 +156,9 @@ func (o Observations) conditions(f nodeObservation, d diagnosis) (all []Conditio
 		case wipe.Postponed:
 			add(WipeSkipped, time.Time{}, QuotedReason(f.node, "wipe postponed: "+s.Reason))
 		}
+	}
+	if m, ok := o.newMachines[name]; ok {
+		add(NewMachine, m.First, Reason{m.Note, m.Note})
 	}
 	obstacle, _ := f.blockingWarning(o.now)
 	switch m, mistaken := o.wrongMACs[name]; {

@@ -140,9 +140,11 @@ func TestAWrongMACIsGuessedOnlyIfItIsLikely(t *testing.T) {
 		return []fleet.Interface{{Name: "default", MAC: fleet.MAC{2, 0xaa, 0xbb, 0xcc, 7, last}, IP: netip.AddrFrom4([4]byte{10, 1, 0, last})}}
 	}
 	machine := func(ago time.Duration, mac ...byte) fleet.UnknownMachine {
-		return fleet.UnknownMachine{MAC: fleet.MAC(mac), Last: before(ago), Networks: []string{network}}
+		return fleet.UnknownMachine{MAC: fleet.MAC(mac), Last: before(ago), Networks: []string{network}, Firmware: "BIOS"}
 	}
 	typo, other := machine(time.Minute, 2, 0xaa, 0xbb, 0xcc, 0x70, 0x11), machine(time.Minute, 0xac, 0x1f, 0x6b, 1, 2, 3)
+	bmc, atPort := typo, other
+	bmc.Firmware, atPort.Node = "", "n17"
 	for what, c := range map[string]struct {
 		unseen   []byte
 		machines []fleet.UnknownMachine
@@ -156,6 +158,8 @@ func TestAWrongMACIsGuessedOnlyIfItIsLikely(t *testing.T) {
 		"as near to one as to another":      {[]byte{0x11, 0x12}, []fleet.UnknownMachine{machine(0, 2, 0xaa, 0xbb, 0xcc, 7, 0x13)}, "", 1},
 		"as near to a node that was seen":   {[]byte{0x11, 0x55}, []fleet.UnknownMachine{machine(0, 2, 0xaa, 0xbb, 0xcc, 7, 0x12)}, "", 1},
 		"it asked an hour ago":              {[]byte{0x11}, []fleet.UnknownMachine{machine(time.Hour, 2, 0xaa, 0xbb, 0xcc, 0x70, 0x11)}, "", 0},
+		"a BMC that waits for an address":   {[]byte{0x11}, []fleet.UnknownMachine{bmc}, "", 0},
+		"another is at the node's port":     {[]byte{0x11}, []fleet.UnknownMachine{typo, atPort}, "", 0},
 		"nobody is missing":                 {nil, []fleet.UnknownMachine{typo}, "", 0},
 		"more new machines than are missed": {[]byte{0x11}, make([]fleet.UnknownMachine, 5000), "", 0},
 	} {
@@ -169,6 +173,9 @@ func TestAWrongMACIsGuessedOnlyIfItIsLikely(t *testing.T) {
 			}
 			nodes = append(nodes, fleet.Node{Name: "seen", Settings: fleet.Settings{Interfaces: port(0x13)}})
 			propose(t, store, fleet.Put(nodes...))
+			boot, _ := store.State().Network(network)
+			boot.BMCPool = fleet.Range{First: netip.MustParseAddr("10.1.0.150"), Last: netip.MustParseAddr("10.1.0.160")}
+			propose(t, store, fleet.Put(boot))
 			got, unclear := findWrongMACs(store.State(), func(name string) bool { return !missing[name] }, c.machines, diagnosed)
 			if m, ok := got[c.want]; ok != (c.want != "") || len(got) > 1 || ok && !strings.HasSuffix(m.reason(c.want), "samara node set n17 --mac "+m.machine.MAC.String()) {
 				t.Errorf("got %v, want %q", got, c.want)

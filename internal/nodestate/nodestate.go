@@ -86,6 +86,7 @@ type Observations struct {
 	ran          fleet.LastImages
 	warnings     map[string][]fleet.Warning
 	wrongMACs    map[string]wrongMAC
+	newMachines  map[string]fleet.UnknownMachine
 	next         map[string]fleet.ImageRef // the image version that each node boots next, by name
 	missing      map[string]string         // why nodes cannot boot that lack their image, by name
 	external     map[string]bool           // nodes that another server boots
@@ -126,6 +127,7 @@ func New(state fleet.State, nodes iter.Seq[fleet.Node], from Source) Observation
 	}, o.ran)
 	maps.Copy(o.missing, unset)
 	o.wrongMACs, o.unclear = findWrongMACs(state, o.seen, from.Unknown, from.Now)
+	o.newMachines = findNewMachines(from.Unknown, from.Now)
 	return o
 }
 
@@ -222,6 +224,9 @@ func (o Observations) View(n fleet.Node) NodeView {
 	}
 	for _, w := range f.warningsOf(o.now) {
 		view.Warnings = append(view.Warnings, w.Text)
+	}
+	if m, ok := o.newMachines[n.Name]; ok {
+		view.Warnings = append(view.Warnings, m.Note)
 	}
 	view.OwnAddress = o.own[n.Name]
 	if m, ok := o.wrongMACs[n.Name]; ok && d.state == StateUnseen {

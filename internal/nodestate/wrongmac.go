@@ -15,6 +15,18 @@ const (
 	typingError = 2                // digits of the MAC address
 )
 
+// findNewMachines returns the machines that ask to boot from the switch ports of nodes, by the node's name. Of several
+// it keeps the one that began to ask last.
+func findNewMachines(machines []fleet.UnknownMachine, now time.Time) map[string]fleet.UnknownMachine {
+	found := map[string]fleet.UnknownMachine{}
+	for _, m := range machines {
+		if m.Node != "" && m.Boots() && now.Sub(m.Last) <= askedWithin && !m.First.Before(found[m.Node].First) {
+			found[m.Node] = m
+		}
+	}
+	return found
+}
+
 // A wrongMAC is a node that was probably given a wrong MAC address.
 type wrongMAC struct {
 	machine fleet.UnknownMachine
@@ -37,7 +49,7 @@ func findWrongMACs(state fleet.State, seen func(node string) bool, machines []fl
 	var asking []fleet.UnknownMachine
 	others := map[string]int{} // unknown machines, by network
 	for _, m := range machines {
-		if now.Sub(m.Last) <= askedWithin && len(m.Networks) > 0 {
+		if now.Sub(m.Last) <= askedWithin && len(m.Networks) > 0 && m.Node == "" && !countsAsBMC(state, m) {
 			asking = append(asking, m)
 			others[m.Networks[0]]++
 		}
@@ -50,8 +62,9 @@ func findWrongMACs(state fleet.State, seen func(node string) bool, machines []fl
 		network, _ := state.Network(m.Networks[0])
 		guesses[i] = guess{subnet: network.Subnet, nearestSeen: typingError + 1}
 	}
+	atPorts := findNewMachines(machines, now) // a port says more than a similar address
 	for n := range state.Nodes() {
-		seen := seen(n.Name)
+		seen := seen(n.Name) || atPorts[n.Name].Node != ""
 		for _, iface := range n.Interfaces {
 			for i, m := range asking {
 				if iface.MAC == (fleet.MAC{}) || !guesses[i].subnet.Contains(iface.IP) {
@@ -85,6 +98,12 @@ func findWrongMACs(state fleet.State, seen func(node string) bool, machines []fl
 		}
 	}
 	return found, unclear
+}
+
+// countsAsBMC reports whether a machine has an address of its network's BMC pool, or waits for one.
+func countsAsBMC(state fleet.State, m fleet.UnknownMachine) bool {
+	network, _ := state.Network(m.Networks[0])
+	return !m.Boots() && !network.BMCPool.IsZero()
 }
 
 // reason returns what is wrong with the node of that name, and how to correct it.

@@ -215,6 +215,7 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 		b.Rebooting, b.Health, b.Draining, b.Config = remote.Rebooting, remote.Health, remote.Draining, remote.Config
 		b.Prefetch = cleanPrefetch(remote.Prefetch)
 		b.Disks = cmp.Or(cleanDiskStatus(remote.Disks), b.Disks) // a controller of an earlier release drops it
+		b.BMC = cmp.Or(remote.BMC, b.BMC)
 		boundReported(&b.Boot)
 	}
 	b.Health.Compared = compared

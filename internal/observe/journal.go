@@ -337,7 +337,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 		b.LastProgress = now
 	}
 	b.Image, b.Failure, b.Swarm, b.UserPorts, b.CA, b.Files = r.Image, r.Failure, r.Swarm, r.UserPorts, r.CA, r.Files
-	b.Rebooting, b.Draining = r.Rebooting, r.Draining
+	b.Rebooting, b.Draining, b.BMC = r.Rebooting, r.Draining, r.BMC
 	j.recordFaults(b, r, now)
 	recordWipe(b, r.Wipe, now)
 	j.recordDisks(b, r, now)
@@ -365,6 +365,7 @@ func boundReported(b *fleet.Boot) {
 		&b.Image.Name, &b.Failure, &b.Swarm.Paused, &b.Swarm.Allowlist, &b.Prefetch.Image.Name,
 		&b.Files.System.ID, &b.Files.Runtime.ID, &b.Files.Failure, &b.Files.Drift,
 		&b.Health.Failure, &b.Health.Checks, &b.Health.Hardware.GPUFiles,
+		(*string)(&b.BMC.State), &b.BMC.Changed, &b.BMC.Failure,
 	} {
 		*text = truncate(*text)
 	}

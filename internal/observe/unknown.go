@@ -1,7 +1,9 @@
 package observe
 
 import (
+	"cmp"
 	"slices"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -25,8 +27,24 @@ func (j *Journal) RecordUnknown(m fleet.UnknownMachine) {
 	if seen {
 		m.First = old.First
 	}
-	j.unknown[m.MAC] = machine{m, j.nextChange()}
+	j.unknown[m.MAC] = machine{withPortOf(old.UnknownMachine, m), j.nextChange()}
 	j.unsaved.unknown, j.unsaved.news = true, j.unsaved.news || !seen
+}
+
+// samePlace is the longest pause after which a machine is still taken to be at the same switch port.
+const samePlace = time.Minute
+
+// withPortOf returns the record of a request with the switch port of the one before, if it has none. Requests for a
+// boot script or to port 4011 never have one, nor has the copy of a request that came past the relay agent.
+func withPortOf(before, m fleet.UnknownMachine) fleet.UnknownMachine {
+	if m.SwitchPort != "" || before.SwitchPort == "" || m.Last.Sub(before.Last) > samePlace {
+		return m
+	}
+	m.SwitchPort, m.HostName = before.SwitchPort, cmp.Or(m.HostName, before.HostName)
+	if len(m.Networks) == 0 {
+		m.Networks = before.Networks
+	}
+	return m
 }
 
 func (j *Journal) forgetOldestUnknown() {
@@ -58,6 +76,45 @@ func (j *Journal) UnknownMachines() []fleet.UnknownMachine {
 	return machines
 }
 
+// UnknownMachine returns the record of one machine, or the zero value.
+func (j *Journal) UnknownMachine(mac fleet.MAC) fleet.UnknownMachine {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.unknown[mac].UnknownMachine
+}
+
+// MachinesAt returns the unknown machines at a switch port, in no order. Those that have just become a node are among
+// them.
+func (j *Journal) MachinesAt(port string) (all []fleet.UnknownMachine) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, m := range j.unknown {
+		if m.SwitchPort == port {
+			all = append(all, m.UnknownMachine)
+		}
+	}
+	return all
+}
+
+// Runs reports whether the machine of a node has sent anything within fleet.SilentAfter, and was not switched off
+// since. To switch a machine on is no sign of it: its BMC may be that of a new board.
+func (j *Journal) Runs(node string) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	now := j.now()
+	lately := func(at time.Time) bool { return now.Sub(at) <= fleet.SilentAfter && !j.off[node].at.After(at) }
+	for _, one := range j.boots[node] {
+		b := one.Boot
+		if !j.off[node].at.After(b.LastSeen) {
+			j.grace.apply(&b, now)
+		}
+		if b.Reached(fleet.PhaseDHCP) && lately(b.LastSeen) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(j.warnings[node], func(w warning) bool { return lately(w.At) })
+}
+
 // mergeUnknown merges an unknown machine that another controller observed. The caller holds j.mu.
 func (j *Journal) mergeUnknown(remote fleet.UnknownMachine) {
 	have, seen := j.unknown[remote.MAC]
@@ -74,7 +131,7 @@ func (j *Journal) mergeUnknown(remote fleet.UnknownMachine) {
 	}
 	if remote.Last.After(have.Last) {
 		change, first, requests := have.change, have.First, max(have.Requests, remote.Requests)
-		have = machine{remote, change}
+		have = machine{withPortOf(have.UnknownMachine, remote), change}
 		have.First, have.Requests = first, requests
 	}
 	j.unknown[remote.MAC] = have

@@ -26,15 +26,30 @@ type Survey struct {
 // Stored is what is wrong with the values in a state.
 type Stored struct {
 	violations  []rules.Violation
-	slurmMemory []string // nodes without it
+	slurmMemory []string  // nodes without it
+	bmcs        []finding // of what nodes do not write into their BMCs
 
-	DisksOff []string // see AwaitingDisks
+	DisksOff    []string // see AwaitingDisks
+	BMCWriteOff []string // nodes with bmc.write while the cluster's switch is off
 }
 
 // FindStored looks at some nodes of a state, with the fields of their profiles.
 func FindStored(s fleet.State, nodes iter.Seq[fleet.Node]) Stored {
-	return Stored{rules.ViolationsOf(s, nodes), rules.WithoutSlurmMemory(s, nodes), AwaitingDisks(s, nodes)}
+	found := Stored{
+		violations:  rules.ViolationsOf(s, nodes),
+		slurmMemory: rules.WithoutSlurmMemory(s, nodes),
+		DisksOff:    AwaitingDisks(s, nodes),
+	}
+	if !s.WritesBMCs() {
+		found.BMCWriteOff = rules.NodesWithBMCWrite(nodes)
+	}
+	for o, names := range rules.BMCOmissions(s, nodes) {
+		found.bmcs = append(found.bmcs, report("", nodestate.Names+": "+o.What, o.Fix(nodestate.Names)).of(names)...)
+	}
+	return found
 }
+
+func bmcWithheld(f Facts) []finding { return slices.Clone(f.Survey.bmcs) }
 
 // AwaitingDisks returns those of some resolved nodes whose disk layout is not applied, since disks are off.
 func AwaitingDisks(s fleet.State, nodes iter.Seq[fleet.Node]) (names []string) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/probe"
 )
 
 // Self is what only the controller that checks knows about itself.
@@ -23,11 +24,14 @@ type Self struct {
 
 	Images      []ImageFault
 	Ports       map[netip.Addr]error // addresses at which it cannot serve nodes, and why
+	DNSPorts    map[netip.Addr]error // addresses at which it cannot answer DNS, and why
 	Addresses   []netip.Addr         // at which it serves nodes
 	Unreachable map[string][]string  // nodes that reach no live controller, by the name of their network
 
 	Neighbours     int // addresses of nodes on its own networks
 	NeighbourLimit int // of its kernel; 0 if that is not known
+
+	Servers probe.Report // the name servers and time servers of nodes, as it finds them
 }
 
 // An ImageFault is why a controller cannot serve one blob of an image version.
@@ -273,6 +277,15 @@ func portInUse(f Facts) (all []finding) {
 	for _, a := range slices.SortedFunc(maps.Keys(f.Self.Ports), netip.Addr.Compare) {
 		what := fmt.Sprintf("nodes are not served at %s: %s", a, f.Self.Ports[a])
 		all = append(all, report(a.String(), what, "free the port; it is tried again every second"))
+	}
+	return all
+}
+
+func dnsPort(f Facts) (all []finding) {
+	for _, a := range slices.SortedFunc(maps.Keys(f.Self.DNSPorts), netip.Addr.Compare) {
+		what := fmt.Sprintf("controller %s does not answer DNS at %s: %s", f.Self.ID, a, f.Self.DNSPorts[a])
+		fix := "free port 53 (ss -lnptu names the program); it is tried again every second; or samara cluster set --dns off"
+		all = append(all, report(a.String(), what, fix))
 	}
 	return all
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/probe"
 	"github.com/samara-hpc/samara/internal/rollout"
 	"github.com/samara-hpc/samara/internal/spelling"
 )
@@ -42,6 +43,7 @@ const (
 	onSelf                  // only the controller that has it
 	byAnswer                // every controller, while the one that has it answers
 	bySurvey                // every controller, once it has a current Survey
+	byProbe                 // every controller, once it has probed the server
 )
 
 // Kinds returns all kinds of problems, in the order in which they are shown. A released code never changes its meaning.
@@ -56,10 +58,15 @@ func Kinds() []Kind {
 		{"image-unavailable", Critical, "This controller cannot serve an image version.", onSelf, imageUnavailable},
 		{"no-certificates", Critical, "This controller cannot issue certificates to nodes.", onSelf, noCertificates},
 		{"port-in-use", Critical, "This controller cannot open its ports on a boot network.", onSelf, portInUse},
+		{"dns-port", Warning, "This controller cannot open the port of DNS.", onSelf, dnsPort},
 		{"address-conflict", Warning, "A node has an address of this controller.", onSelf, addressConflict},
 		{"neighbour-table", Warning, "This controller's ARP table is too small for its nodes.", onSelf, neighbourTable},
 		{"network-unreachable", Critical, "Nodes on a network reach no controller.", everywhere, networkUnreachable},
 
+		{nameServerFailing, Warning, "A name server of nodes does not answer, or refuses.", byProbe,
+			servers(probe.DNS, "name server", fixNameServer)},
+		{timeServerFailing, Warning, "A time server of nodes does not answer, or is not synchronised.", byProbe,
+			servers(probe.NTP, "time server", fixTimeServer)},
 		{"webhook-failing", Warning, "Notifications do not reach a webhook.", everywhere, webhookFailing},
 		{"keys-rotating", Warning, "A rotation of the cluster's keys is not finished.", everywhere, keysRotating},
 		{"keys-old", Warning, "The cluster's keys are older than five years.", everywhere, keysOld},
@@ -69,6 +76,8 @@ func Kinds() []Kind {
 		{"node-held", Warning, "Nodes are held at an earlier configuration.", everywhere, nodeHeld},
 		{"setting-invalid", Warning, "A stored value would be refused today.", bySurvey, settingInvalid},
 		{"slurm-memory", Warning, "Slurm gives nodes 1 MB of memory.", bySurvey, slurmMemory},
+		{"bmc-withheld", Warning, "A node is not given a setting for its BMC, such as a shared password.", bySurvey,
+			bmcWithheld},
 		{"files-broken", Critical, "The overlays of nodes cannot be rendered.", bySurvey, filesBroken},
 		{"files-wrong", Warning, "Nodes get a wrong file, or files cannot be checked.", bySurvey, filesWrong},
 
@@ -84,12 +93,15 @@ func Kinds() []Kind {
 			nodes(nodestate.Degraded, fixDegraded)},
 		{"disk-fallback", Warning, "A node runs in RAM, although its root mode is disk.", everywhere,
 			nodes(nodestate.DiskFallback, fixFallback)},
+		{"bmc-failed", Warning, "A node cannot configure its BMC.", everywhere, nodes(nodestate.BMCFailed, fixBMC)},
 		{"node-drifted", Warning, "Files of overlays were changed on a node.", everywhere, nodeDrifted},
 		{"files-stale", Warning, "A running node cannot apply its new files.", everywhere,
 			nodes(nodestate.StaleFiles, fixStale)},
 		{"agent-outdated", Warning, "The agent of a running node is too old for its settings.", everywhere,
 			nodes(nodestate.OldAgent, fixAgent)},
 		{"wrong-mac", Warning, "An unknown machine asks to boot while a node was never seen.", everywhere, wrongMAC},
+		{"new-machine", Warning, "An unknown machine asks to boot from the switch port of a node.", everywhere,
+			nodes(nodestate.NewMachine, fixNewMachine)},
 		{"dhcp-conflict", Warning, "Another DHCP server answers a node wrongly, or not at all.", everywhere,
 			nodes(nodestate.WrongAnswer, fixDHCP)},
 		{"user-ports", Warning, "Users of a node could obtain its certificate.", everywhere,

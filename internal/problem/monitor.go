@@ -59,6 +59,9 @@ func scopes() map[Code]scope {
 
 // hides reports whether facts cannot show that a problem of this scope has begun or ended.
 func (s scope) hides(k key, facts Facts) bool {
+	if s == byProbe {
+		return !facts.isProbed(k)
+	}
 	if s != byAnswer {
 		// Without its key, a controller renders no files.
 		return s == bySurvey && (!facts.Survey.Current || facts.Self.Authority != nil)

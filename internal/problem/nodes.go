@@ -20,10 +20,12 @@ const (
 	fixQuarantined = "repair the node, or correct what it must pass"
 	fixSilent      = "see the console, and the link to the controllers; to boot it again: samara power cycle {nodes}" +
 		silentLasts
-	fixOff       = "to boot it again: samara power on {nodes}" + silentLasts
-	silentLasts  = "; after a day without a report, a node counts as powered off on purpose"
-	fixDegraded  = "repair it on the node, which notices that by itself; or boot it again: samara reboot {nodes}"
-	fixFallback  = "samara node disks {nodes} shows the disks; repair the cause, then: samara reboot {nodes}"
+	fixOff      = "to boot it again: samara power on {nodes}" + silentLasts
+	silentLasts = "; after a day without a report, a node counts as powered off on purpose"
+	fixDegraded = "repair it on the node, which notices that by itself; or boot it again: samara reboot {nodes}"
+	fixFallback = "samara node disks {nodes} shows the disks; repair the cause, then: samara reboot {nodes}"
+	fixBMC      = "remove the cause; the node retries for ten minutes or more, or: samara reboot {nodes}; " +
+		"to leave the BMC as it is: samara node set {nodes} --ipmiwrite=false"
 	fixStale     = "correct the overlay; the node then fetches its files by itself"
 	fixAgent     = "samara reboot {nodes}"
 	fixMAC       = "correct the node's MAC address; samara node unknown lists the machines that ask"
@@ -35,6 +37,9 @@ const (
 	orCancelWipe = "; to keep the data: samara node wipe {nodes} --cancel"
 	fixSwarm     = "open the port in the firewalls; the problem ends with the next boot: samara reboot {nodes}"
 )
+
+const fixNewMachine = "confirm the machine with that command, or switch it off; " +
+	"samara node unknown lists all such machines"
 
 // nodes returns the check for conditions of one cause.
 func nodes(cause nodestate.Cause, fix string) func(Facts) []finding {
@@ -103,8 +108,11 @@ func nodeDrifted(f Facts) []finding {
 func wrongMAC(f Facts) []finding {
 	all := ofConditions(f.Nodes.Conditions[nodestate.WrongMAC], fixMAC)
 	if f.Nodes.Unclear > 0 {
-		what := fmt.Sprintf("%d machines ask to boot whose MAC addresses belong to no node, "+
-			"while nodes on their networks were never seen: is an address mistyped?", f.Nodes.Unclear)
+		what := fmt.Sprintf("%d machines ask to boot whose MAC addresses belong to no node", f.Nodes.Unclear)
+		if f.Nodes.Unclear == 1 {
+			what = "a machine asks to boot whose MAC address belongs to no node"
+		}
+		what += ", while nodes on the same network were never seen: is an address mistyped?"
 		const fix = "samara node unknown lists them; if one is a node: samara node set NAME --mac MAC"
 		all = append(all, report("", what, fix))
 	}

@@ -24,6 +24,11 @@ declare namespace Api {
     vlan?: number;
     write?: boolean;
   }
+  interface BMCReport {
+    changed?: string;
+    failure?: string;
+    state: string;
+  }
   interface BannedPeer {
     address: string;
     banned_by: number;
@@ -34,6 +39,7 @@ declare namespace Api {
     size: number;
   }
   interface Boot {
+    bmc?: BMCReport;
     boot_mode?: string;
     ca?: string;
     config?: number;
@@ -320,6 +326,7 @@ declare namespace Api {
     versions: ImageVersion[] | null;
   }
   interface Interface {
+    aliases?: string[];
     device?: string;
     gateway?: string;
     gateway6?: string;
@@ -396,6 +403,7 @@ declare namespace Api {
     group?: string;
     hardware?: Hardware;
     held_at?: number;
+    hosts_file?: string;
     image?: string;
     init?: string;
     interfaces?: Interface[];

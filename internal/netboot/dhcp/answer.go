@@ -3,8 +3,8 @@
 //
 // It follows RFC 2131 and 2132 for DHCP, RFC 3046, 3527, 5107 and 8357 for relay agents, RFC 4578 and the PXE 2.1 specification
 // for network booting, UEFI 2.10, 24.7, for HTTP boot, and iPXE's source where nothing is specified. Addresses are reservations in
-// the replicated state, so there is no lease database: every controller gives the same reply, and a lease only bounds how long a
-// client waits before it asks again.
+// the replicated state, also those of BMC pools: every controller gives the same reply, and a lease only bounds how
+// long a client waits before it asks again.
 package dhcp
 
 import (
@@ -40,6 +40,11 @@ type Context struct {
 	Proxy            bool           // the request came to port 4011 instead of 67
 	Source           netip.AddrPort // where the datagram came from
 	LinkAddresses    []netip.Prefix // of the interface that received the datagram
+	Now              time.Time
+
+	// Reach returns a controller with its address on a network, and false if nodes there do not reach it. nil means that
+	// controllers have no further addresses.
+	Reach func(fleet.Controller, fleet.Network) (fleet.Controller, bool)
 
 	// Interfaces returns the addresses of each interface of this machine. It is called for nodes that ask from another
 	// network than their own; nil stands for no interface.
@@ -85,11 +90,18 @@ type Decision struct {
 	// OtherNetwork is a network on the node's link if its own network is not known to be there; "" otherwise. The two may
 	// share that link.
 	OtherNetwork string
+
+	SwitchPort    string          // that the request came from; "" if it does not say
+	UnassignedBMC bool            // the client is served from a BMC pool, and no node has its address
+	Lease         *fleet.LeaseBMC // what to propose for a BMC that needs an address, or whose lease is due; or nil
 }
 
 // Detail describes the client for its node's timeline: its firmware, and where it is if that may be wrong.
 func (d Decision) Detail() string {
 	detail := d.Client.Firmware()
+	if d.SwitchPort != "" {
+		detail += ", switch port " + d.SwitchPort
+	}
 	if d.OtherNetwork != "" {
 		detail += fmt.Sprintf(", on the link of network %s: check its cabling, unless its own network shares that link", d.OtherNetwork)
 	}
@@ -101,6 +113,7 @@ func (d Decision) Unknown(from string, at time.Time) fleet.UnknownMachine {
 	return fleet.UnknownMachine{
 		MAC: d.Client.MAC, First: at, Last: at, Requests: 1, From: from, Relay: d.Relay,
 		VendorClass: d.Client.VendorClass, Firmware: d.Client.Firmware(), UUID: d.Client.UUID, Networks: d.Networks,
+		SwitchPort: d.SwitchPort, HostName: d.Client.HostName,
 	}
 }
 
@@ -121,10 +134,14 @@ type exchange struct {
 // Answer returns the reply to req, which client sent (see ParseClient). Its Packet is nil if there is none.
 //
 // Nodes get the addresses reserved for them, with or without an image: the boot script says what is missing. A machine that no
-// node has gets nothing. All controllers give the same reply, except that each names itself as the boot server.
+// node has gets nothing, except an address of a BMC pool. All controllers give the same reply, except that each names
+// itself as the boot server.
 func Answer(req *dhcpv4.DHCPv4, client Client, ctx Context) (Reply, Decision) {
 	x := exchange{Context: ctx, req: req, kind: req.MessageType(), client: client, relay: parseRelay(req)}
 	d := Decision{Client: client, Relay: x.relay.agent}
+	if !ctx.Proxy { // any user can send to that port, and no switch looks at it
+		d.SwitchPort = switchPortOf(req)
+	}
 	switch x.kind {
 	case dhcpv4.MessageTypeDiscover, dhcpv4.MessageTypeRequest, dhcpv4.MessageTypeInform, dhcpv4.MessageTypeDecline:
 	case dhcpv4.MessageTypeRelease: // reservations are not released
@@ -144,6 +161,9 @@ func Answer(req *dhcpv4.DHCPv4, client Client, ctx Context) (Reply, Decision) {
 	}
 	switch {
 	case errors.Is(err, fleet.ErrUnknownMachine):
+		if on, ok := BMCNetwork(req, client, ctx); ok {
+			return x.decideBMC(d, on)
+		}
 		d.Verdict, d.Networks = x.unknown()
 		d.Reason = err.Error()
 		return Reply{}, d
@@ -274,7 +294,7 @@ func (x exchange) decideFull(d Decision) (Reply, Decision) {
 		return x.lease(dhcpv4.MessageTypeOffer, d.BootFile), d
 	case dhcpv4.MessageTypeInform: // configuration without an address or a lease (RFC 2131, 4.3.5)
 		if ciaddr != x.address {
-			d.Reason = fmt.Sprintf("asks about %s, which is not the address of node %s", ciaddr, x.node.Name)
+			d.Reason = fmt.Sprintf("asks about %s, which is not the address of %s", ciaddr, x.holder())
 			return Reply{}, d
 		}
 		d.Verdict = Answered
@@ -307,11 +327,19 @@ func (x exchange) decideFull(d Decision) (Reply, Decision) {
 		// No other server may confirm an address on this network, and a client that keeps a wrong one collides with the node
 		// that has it now.
 		d.Verdict, d.BootFile = Answered, ""
-		d.Reason = fmt.Sprintf("requests %s, but the address of node %s is %s", wanted, x.node.Name, x.address)
+		d.Reason = fmt.Sprintf("requests %s, but the address of %s is %s", wanted, x.holder(), x.address)
 		return x.nak(d.Reason), d
 	}
 	d.Verdict = Answered
 	return x.lease(dhcpv4.MessageTypeAck, d.BootFile), d
+}
+
+// holder names who has x.address.
+func (x exchange) holder() string {
+	if x.node.Name == "" {
+		return "this BMC"
+	}
+	return "node " + x.node.Name
 }
 
 // isController reports whether a is the address of a controller.

@@ -4,8 +4,10 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"iter"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,6 +15,7 @@ import (
 	"github.com/insomniacslk/dhcp/iana"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/switchport"
 )
 
 // A Client is the machine that sent a request.
@@ -23,6 +26,7 @@ type Client struct {
 	VendorClass string    // option 60, printable ASCII, at most 128 bytes
 	UUID        string    // option 97 in the order of the wire, "" if absent or malformed
 	HTTP        bool      // IPXE only: this build can fetch over HTTP
+	HostName    string    // option 12, as VendorClass
 }
 
 // ImageArch returns the architecture of the client's machine as images name it, or "" if it is not known.
@@ -154,6 +158,7 @@ func ParseClient(req *dhcpv4.DHCPv4) (Client, error) {
 	}
 	class := strings.TrimRight(string(req.Options.Get(dhcpv4.OptionClassIdentifier)), "\x00")
 	c.VendorClass = printable(class)
+	c.HostName = printable(strings.TrimRight(string(req.Options.Get(dhcpv4.OptionHostName)), "\x00"))
 	c.UUID = uuidOf(req.Options.Get(dhcpv4.OptionClientMachineIdentifier))
 	switch {
 	case isIPXE(req.Options.Get(dhcpv4.OptionUserClassInformation)):
@@ -291,15 +296,8 @@ func parseRelay(req *dhcpv4.DHCPv4) relay {
 		return r
 	}
 	r.link = r.agent
-	info := req.Options.Get(dhcpv4.OptionRelayAgentInformation)
-	for len(info) >= 2 {
-		code, n := info[0], int(info[1])
-		if n > len(info)-2 {
-			break
-		}
-		value := info[2 : 2+n]
-		info = info[2+n:]
-		switch {
+	for code, value := range relayInformation(req) {
+		switch n := len(value); {
 		case code == dhcpv4.LinkSelectionSubOption.Code() && n == 4:
 			r.link, r.linkSelected = netip.AddrFrom4([4]byte(value)), true
 		case code == dhcpv4.ServerIdentifierOverrideSubOption.Code() && n == 4:
@@ -309,6 +307,38 @@ func parseRelay(req *dhcpv4.DHCPv4) relay {
 		}
 	}
 	return r
+}
+
+// relayInformation yields the suboptions of option 82, up to the first that is torn.
+func relayInformation(req *dhcpv4.DHCPv4) iter.Seq2[byte, []byte] {
+	return func(yield func(byte, []byte) bool) {
+		info := req.Options.Get(dhcpv4.OptionRelayAgentInformation)
+		for len(info) >= 2 && int(info[1]) <= len(info)-2 {
+			end := 2 + int(info[1])
+			if !yield(info[0], info[2:end]) {
+				return
+			}
+			info = info[end:]
+		}
+	}
+}
+
+// switchPortOf returns the switch port in option 82, or "". It needs no giaddr, since a snooping switch sets none. An
+// ID that comes twice gives no port: an agent has appended its option to another, which the client may have made up.
+func switchPortOf(req *dhcpv4.DHCPv4) string {
+	var circuits, remotes [][]byte
+	for code, value := range relayInformation(req) {
+		switch code {
+		case dhcpv4.AgentCircuitIDSubOption.Code():
+			circuits = append(circuits, value)
+		case dhcpv4.AgentRemoteIDSubOption.Code():
+			remotes = append(remotes, value)
+		}
+	}
+	if len(circuits) != 1 || len(remotes) > 1 {
+		return ""
+	}
+	return switchport.Name(circuits[0], slices.Concat(remotes...), addrOf(req.GatewayIPAddr))
 }
 
 // RequestedAddress returns the address that a DHCPREQUEST asks for, of any server; invalid if there is none.

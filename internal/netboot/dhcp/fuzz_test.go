@@ -3,17 +3,20 @@ package dhcp
 import (
 	"errors"
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/switchport"
 )
 
 func seeds() [][]byte {
 	var all [][]byte
 	for _, kind := range []dhcpv4.MessageType{dhcpv4.MessageTypeDiscover, dhcpv4.MessageTypeRequest, dhcpv4.MessageTypeInform, dhcpv4.MessageTypeDecline} {
-		for _, mac := range []fleet.MAC{knownMAC, proxyMAC, quietMAC, bareMAC, alienMAC} {
+		for _, mac := range []fleet.MAC{knownMAC, proxyMAC, quietMAC, bareMAC, alienMAC, leasedMAC, assignedMAC} {
 			for _, firmware := range []change{pxe(0), httpBoot(16), ipxe(7, 0x13, 1, 1), text(60, "dhclient")} {
 				all = append(all, request(kind, mac, firmware, giaddr("10.1.3.254"), option(82, 5, 4, 10, 1, 0, 0), ip(50, "10.1.0.11")).ToBytes())
 				all = append(all, request(kind, mac, firmware, option(43, 71, 4, 0, 1, 0, 2, 255), ciaddr("10.1.0.11")).ToBytes())
@@ -23,13 +26,14 @@ func seeds() [][]byte {
 	return append(all, nil, []byte{1}, make([]byte, 240), make([]byte, 1500))
 }
 
-// FuzzAnswer holds for any datagram, on both ports: no panic; a reply only to a node; never too large to arrive.
+// FuzzAnswer holds for any datagram, on both ports: no panic; a reply only to a node, or to a BMC with its own
+// address and nothing to boot; never too large to arrive.
 func FuzzAnswer(f *testing.F) {
 	for _, b := range seeds() {
 		f.Add(b, false)
 		f.Add(b, true)
 	}
-	ctx := testContext(f)
+	ctx := poolContext(f)
 	f.Fuzz(func(t *testing.T, b []byte, proxy bool) {
 		req, err := Parse(b)
 		if err != nil {
@@ -47,7 +51,13 @@ func FuzzAnswer(f *testing.F) {
 		if r.Packet == nil {
 			return
 		}
-		if _, known := ctx.State.NodeByMAC(fleet.MAC(req.ClientHWAddr)); !known {
+		boot, _ := ctx.State.Network("boot")
+		lease, isBMC := ctx.State.BMCLease(d.Client.MAC, boot)
+		given := addrOf(r.Packet.YourIPAddr)
+		if isBMC && (r.Packet.BootFileName != "" || given.IsValid() && given != lease.Address) {
+			t.Fatalf("the BMC with %s got %s", lease.Address, r.Packet.Summary())
+		}
+		if _, known := ctx.State.NodeByMAC(fleet.MAC(req.ClientHWAddr)); !known && !isBMC {
 			t.Fatalf("%s is no node, but was answered: %s", req.ClientHWAddr, r.Packet.Summary())
 		}
 		if !r.To.IsValid() || r.Packet.TransactionID != req.TransactionID {
@@ -80,5 +90,33 @@ func FuzzOptions(f *testing.F) {
 			}
 		}
 		parseRelay(req)
+		switchPortOf(req)
+	})
+}
+
+// FuzzSwitchPort holds for any IDs in option 82: the port is safe to print, and a node with it as switch_port is found.
+func FuzzSwitchPort(f *testing.F) {
+	f.Add([]byte("swp7"), []byte("leaf1"))
+	f.Add([]byte("ge-0/0/7.0:compute"), []byte("02:1b:21:aa:bb:cc"))
+	f.Add([]byte{0, 4, 0, 100, 1, 7}, []byte{0, 6, 2, 1, 2, 3, 4, 5})
+	f.Add([]byte{1, 2, '7', 0}, []byte{10, 1, 0, 250})
+	f.Add([]byte{0, 49}, []byte{})
+	ctx := testContext(f)
+	f.Fuzz(func(t *testing.T, circuit, remote []byte) {
+		info := slices.Concat([]byte{1, byte(len(circuit))}, circuit, []byte{2, byte(len(remote))}, remote)
+		_, d := answer(request(dhcpv4.MessageTypeDiscover, alienMAC, pxe(7), option(82, info...)), ctx)
+		if strings.ContainsFunc(d.SwitchPort, func(r rune) bool { return r < ' ' || r > '~' }) {
+			t.Fatalf("port %q is not printable", d.SwitchPort)
+		}
+		edit := fleet.Put(fleet.Node{Name: "new", Settings: fleet.Settings{SwitchPort: d.SwitchPort}})
+		on := fleet.ClusterSettings{Services: fleet.Services{SwitchPorts: fleet.SwitchPortsConfirm}}
+		edit.Puts = append(edit.Puts, fleet.Object{Cluster: &on})
+		state, err := ctx.State.Apply(fleet.Entry{Command: edit}, ctx.State.Revision()+1)
+		if err != nil {
+			t.Fatalf("port %q: %v", d.SwitchPort, err)
+		}
+		if found := switchport.Find(state, d.Unknown("eth0", ctx.Now)); (found.Node.Name == "new") != (d.SwitchPort != "") {
+			t.Fatalf("port %q: found %+v", d.SwitchPort, found)
+		}
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/hostnames"
 )
 
 // A Reply is a packet and how to deliver it.
@@ -59,15 +60,21 @@ func (x exchange) configure(p *dhcpv4.DHCPv4) {
 	binary.BigEndian.PutUint32(mask, ^uint32(0)<<(32-bits))
 	p.Options[dhcpv4.OptionSubnetMask.Code()] = mask
 	p.Options[dhcpv4.OptionBroadcastAddress.Code()] = ipOf(x.network.Broadcast())
-	p.Options[dhcpv4.OptionHostName.Code()] = []byte(x.node.Name)
+	if x.node.Name != "" { // a BMC keeps its own
+		p.Options[dhcpv4.OptionHostName.Code()] = []byte(x.node.Name)
+	}
 	if gateway := cmp.Or(x.iface.Gateway, x.network.Gateway); gateway.IsValid() {
 		p.Options[dhcpv4.OptionRouter.Code()] = ipOf(gateway)
 	}
 	if x.iface.MTU > 0 && !x.client.Boots() && x.req.IsOptionRequested(dhcpv4.OptionInterfaceMTU) {
 		p.Options[dhcpv4.OptionInterfaceMTU.Code()] = binary.BigEndian.AppendUint16(nil, uint16(x.iface.MTU))
 	}
+	reach := x.Reach
+	if reach == nil {
+		reach = fleet.Addresses{}.Reach
+	}
 	var servers []byte
-	for _, a := range x.network.DNS {
+	for _, a := range hostnames.Servers(x.State, x.node, x.network, reach) {
 		servers = append(servers, ipOf(a)...)
 	}
 	if len(servers) > 0 {

@@ -1,0 +1,78 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"syscall"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/nameserver"
+)
+
+// resolvConf has the name servers of this machine.
+const resolvConf = "/etc/resolv.conf"
+
+// openDNS creates the name server. It opens its ports by itself, while the cluster has DNS switched on.
+func (s *services) openDNS(fleet.Cluster) error {
+	s.dns = nameserver.New(nameserver.Config{
+		Addresses:  s.addresses.addresses,
+		Listen:     func(state fleet.State) []netip.AddrPort { return dnsPorts(state, s.me, machineAddresses()) },
+		ResolvConf: resolvConf,
+		Logger:     s.Logger,
+	})
+	s.run("name server", s.dns.Run)
+	s.run("names", func(ctx context.Context) error {
+		return eachState(ctx, s.store.Wait, func(state fleet.State) error {
+			s.dns.SetState(state)
+			return nil
+		})
+	})
+	return nil
+}
+
+// dnsPorts returns where a controller answers DNS: at its own address, and at those of its machine's addresses that are
+// in the cluster's networks. It leaves all others to programs such as systemd-resolved.
+func dnsPorts(state fleet.State, self fleet.Controller, machine []netip.Addr) []netip.AddrPort {
+	ports := []netip.AddrPort{netip.AddrPortFrom(self.Address, nameserver.Port)}
+	if self.Address.IsLoopback() { // for tests on one machine
+		return ports
+	}
+	cluster, _ := state.Cluster()
+	for _, a := range machine {
+		_, inside := state.NetworkOf(a)
+		if inside && !slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool { return c.Address == a }) {
+			ports = append(ports, netip.AddrPortFrom(a, nameserver.Port))
+		}
+	}
+	return ports
+}
+
+// machineAddresses returns the addresses of this machine's interfaces.
+func machineAddresses() (addresses []netip.Addr) {
+	all, _ := net.InterfaceAddrs() // if that fails, the next check finds them
+	for _, a := range all {
+		if p, err := netip.ParsePrefix(a.String()); err == nil {
+			addresses = append(addresses, p.Addr())
+		}
+	}
+	return addresses
+}
+
+// CheckDNSPort returns why a controller with that address could not answer DNS for nodes, and what to do about it.
+func CheckDNSPort(a netip.Addr) error {
+	if a.IsLoopback() {
+		return fmt.Errorf("no node can use %s as its name server", a)
+	}
+	switch err := nameserver.CheckPort(netip.AddrPortFrom(a, nameserver.Port)); {
+	case errors.Is(err, syscall.EADDRINUSE):
+		return fmt.Errorf("port 53 of %s is in use (ss -lnptu names the program)", a)
+	case errors.Is(err, syscall.EACCES):
+		return errors.New("only root can check that port 53 is free")
+	default:
+		return err
+	}
+}

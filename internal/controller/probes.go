@@ -1,0 +1,54 @@
+package controller
+
+import (
+	"context"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/probe"
+	"github.com/samara-hpc/samara/internal/retry"
+)
+
+// How often the servers of nodes are listed again after a change. That looks at all nodes, so it grows with them.
+const (
+	minTargetsInterval     = time.Second
+	targetsIntervalPerNode = time.Millisecond
+)
+
+// runProbes adds the components that probe the name servers and time servers of nodes, and returns their results.
+func (s *services) runProbes() func() probe.Report {
+	p := &probe.Prober{
+		Dial:   new(net.Dialer).DialContext,
+		Lookup: net.DefaultResolver.LookupNetIP,
+		IsAlive: func(id string) bool {
+			return slices.ContainsFunc(s.peers.live(), func(c fleet.Controller) bool { return c.ID == id })
+		},
+	}
+	if s.me.Address.IsLoopback() { // no node reaches this controller, and it is to reach nothing but this machine
+		return p.Report
+	}
+	lists := make(chan []probe.Target)
+	s.run("probes", func(ctx context.Context) error { p.Run(ctx, lists); return nil })
+	s.run("servers of nodes", func(ctx context.Context) error { s.listTargets(ctx, lists); return nil })
+	return p.Report
+}
+
+// listTargets sends the servers of nodes after each change of the state or of controllers' addresses, until ctx ends.
+func (s *services) listTargets(ctx context.Context, lists chan<- []probe.Target) {
+	var listed fleet.Revision
+	addresses := s.addresses.every()
+	for pause := minTargetsInterval; retry.Sleep(ctx, pause) == nil; {
+		state, now := s.state(), s.addresses.every()
+		if pause = minTargetsInterval; state.LastChange() == listed && slices.Equal(now, addresses) {
+			continue
+		}
+		listed, addresses = state.LastChange(), now
+		pause += time.Duration(state.CountNodes()) * targetsIntervalPerNode
+		select {
+		case lists <- probe.Targets(state, s.addresses.to):
+		case <-ctx.Done():
+		}
+	}
+}
