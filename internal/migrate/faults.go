@@ -1,0 +1,68 @@
+package migrate
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay"
+)
+
+// FinishWithoutFaults is Finish for the editor that build returns, without the values for which one of Samara's
+// overlays fails. Other systems store any text as a route or a name server, and the cluster would refuse the whole
+// change for one of them. build is called again after such values were found. replaced are the overlays of Samara that
+// the site has its own versions of.
+func FinishWithoutFaults(build func() *Editor, replaced []string) (fleet.Edit, []Finding) {
+	faults := map[string][]overlay.Fault{} // by node
+	for {
+		e := build()
+		e.leaveOutFaults(faults)
+		edit, findings := e.Finish()
+		found := overlay.ShippedFaults(e.State, e.NodeNames(), replaced)
+		if len(found) == 0 {
+			return edit, findings
+		}
+		for node, f := range found {
+			faults[node] = append(faults[node], f)
+		}
+	}
+}
+
+// leaveOutFaults removes wrong values of tags and interfaces from nodes. It removes the node if that has not helped, or
+// if the fault is in another field: a resource has all mounts or all users.
+func (e *Editor) leaveOutFaults(faults map[string][]overlay.Fault) {
+	excluded := map[FieldRef][]string{}
+	for _, name := range slices.Sorted(maps.Keys(faults)) {
+		o, removed := fleet.Object{Node: e.Nodes[name]}, map[string]bool{}
+		for _, f := range faults[name] {
+			from := FieldRef{Ref: o.Ref(), Path: f.Field}
+			isOwn := HasField(o, f.Field)
+			if profile := e.ProfileWith(o.Node, f.Field); !isOwn && e.Profiles[profile] != nil {
+				from.Ref = fleet.Ref{Kind: fleet.ObjectProfile, Name: profile}
+			}
+			isSingle := strings.HasPrefix(f.Field, "tags.") || strings.HasPrefix(f.Field, "interfaces.")
+			switch {
+			case removed[f.Field] || !isSingle || !isOwn && from.Ref == o.Ref():
+				f.Reason = "the node is not imported: " + f.Reason
+				delete(e.Nodes, name)
+			case isOwn:
+				_ = o.Set(f.Field, "") // it has the field
+			default:
+				excluded[from] = append(excluded[from], name)
+			}
+			removed[f.Field] = true
+			e.Note(NotTaken, e.PositionOf(from.Ref, f.Field), o.Ref(), f.Field, f.Reason)
+		}
+	}
+	byName := func(a, b FieldRef) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Path, b.Path))
+	}
+	for _, from := range slices.SortedFunc(maps.Keys(excluded), byName) {
+		nodes := slices.DeleteFunc(excluded[from], func(name string) bool { return e.Nodes[name] == nil })
+		if len(nodes) > 0 {
+			e.Exclude(from, nodes)
+		}
+	}
+}
