@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/overlaydir"
+	"github.com/samara-hpc/samara/internal/textfile"
 )
 
 func newApply(a *app) *cobra.Command {
@@ -152,7 +153,9 @@ func (in *applyInput) apply(ctx context.Context, c *api.Client, o api.ChangeOpti
 
 // declaredChange returns the change that makes an overlay what a directory declares.
 func declaredChange(d *overlaydir.Declared) api.OverlayChange {
-	return api.OverlayChange{Replace: true, Files: overlayContents(d.Files), Comment: &d.Comment, OnChange: &d.OnChange}
+	return api.OverlayChange{
+		Replace: true, Files: overlayContents(d.Files), Comment: &d.Comment, OnChange: &d.OnChange, Warewulf: d.Warewulf,
+	}
 }
 
 func (in *applyInput) where(kind, name, path string) (config.Position, bool) {
@@ -241,6 +244,9 @@ func (f *applyFlags) read(cmd *cobra.Command) (*applyInput, error) {
 		}
 		for _, name := range names {
 			file, err := readInput(cmd, name, left)
+			if _, tooLarge := errors.AsType[*textfile.Error](err); tooLarge {
+				return nil, usagef("%s: too large; all files together may have %s", name, size(config.MaxSize))
+			}
 			if err != nil {
 				return nil, err
 			}
@@ -260,7 +266,8 @@ func configFilesIn(dir string) ([]string, error) {
 	}
 	var names []string
 	for _, e := range entries {
-		isConfig := slices.Contains([]string{".yaml", ".yml"}, filepath.Ext(e.Name())) || e.Name() == "nodes.conf"
+		isConfig := slices.Contains([]string{".yaml", ".yml"}, strings.ToLower(filepath.Ext(e.Name()))) ||
+			e.Name() == "nodes.conf"
 		if isConfig && !e.IsDir() && !strings.HasPrefix(e.Name(), ".") {
 			names = append(names, filepath.Join(dir, e.Name()))
 		}
@@ -280,12 +287,12 @@ func readInput(cmd *cobra.Command, name string, limit int64) (config.File, error
 		}
 		in = f
 	}
-	data, err := io.ReadAll(io.LimitReader(in, limit+1))
+	data, err := textfile.ReadBytes(in, limit)
+	if _, tooLarge := errors.AsType[*textfile.Error](err); tooLarge {
+		err = usageError{err}
+	}
 	if err := errors.Join(err, in.Close()); err != nil {
 		return config.File{}, fmt.Errorf("%s: %w", name, err)
-	}
-	if int64(len(data)) > limit {
-		return config.File{}, usagef("%s: too large; all files together may have %s", name, size(config.MaxSize))
 	}
 	return config.File{Name: name, Data: data}, nil
 }

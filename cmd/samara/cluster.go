@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -60,6 +59,7 @@ func clusterTable(c api.ClusterView, pin string) table {
 	if c.Seeding.PauseCommand != "" {
 		t.add("pause seeding", "while this command succeeds: "+c.Seeding.PauseCommand)
 	}
+	addServices(&t, c.Services)
 	for _, key := range c.AuthorizedKeys {
 		t.add("ssh key", key)
 	}
@@ -68,6 +68,7 @@ func clusterTable(c api.ClusterView, pin string) table {
 
 func newClusterSet(a *app) *cobra.Command {
 	var keyFiles, removedKeys []string
+	var services serviceFlags
 	var o api.ChangeOptions
 	cmd := &cobra.Command{
 		Use:   "set",
@@ -92,18 +93,23 @@ within 30 seconds, without a reboot.
 
 Nodes verify each piece of an image with SHA-256 or BLAKE3, whichever is faster
 on their processor. --image-hash sha256 makes all of them use SHA-256, for sites
-that allow only FIPS-approved hashes. It applies from the next download on.`,
+that allow only FIPS-approved hashes. It applies from the next download on.
+
+` + servicesHelp,
 		Example: `  samara cluster set --ssh-key /root/.ssh/id_ed25519.pub
   samara cluster set --remove-ssh-key mia@laptop
   samara cluster set --node-upload 1Gbit --origin-upload 5GB
   samara cluster set --pause-file /run/job --dry-run
   samara cluster set --pause-command 'pgrep -u slurm slurmstepd'
   samara cluster set --node-upload none --pause-file ""
-  samara cluster set --image-hash sha256`,
+  samara cluster set --image-hash sha256
+  samara cluster set --dns on --dns-forward 192.0.2.53
+  samara cluster set --dns-record 'nfs A 10.1.0.9'
+  samara cluster set --controller-time on`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p := api.Patch{Kind: fleet.ObjectCluster}
-			var fields []fieldChange
+			fields := services.change(cmd, &p)
 			for _, f := range []struct{ flag, field string }{{"node-upload", "seeding.node_upload"}, {"origin-upload", "seeding.origin_upload"},
 				{"pause-file", "seeding.pause_file"}, {"pause-command", "seeding.pause_command"},
 				{"image-hash", "image_hash"}} {
@@ -111,7 +117,7 @@ that allow only FIPS-approved hashes. It applies from the next download on.`,
 					fields = append(fields, fieldChange{f.flag, f.field, cmd.Flag(f.flag).Value.String()})
 				}
 			}
-			keys, err := readSSHKeys(keyFiles)
+			keys, err := readSSHKeys(cmd, keyFiles)
 			if err != nil {
 				return err
 			}
@@ -136,6 +142,7 @@ that allow only FIPS-approved hashes. It applies from the next download on.`,
 	f.String("pause-file", "", "pause seeding on a node while this absolute `path` exists there")
 	f.String("pause-command", "", "pause seeding on a node while this shell `command` succeeds there")
 	f.String("image-hash", "", "`hash` that verifies the pieces of images: sha256, or auto for each node's fastest")
+	services.add(cmd)
 	changeFlags(cmd, &o)
 	ignoredYesFlag(cmd)
 	return cmd
@@ -244,30 +251,6 @@ func formatKeys(k api.Keys) string {
 		text += "to give a user another certificate: samara user add USER --role ROLE --dir DIRECTORY\n"
 	}
 	return text + "to reject the old keys: samara cluster rotate-keys --finish\n"
-}
-
-// readSSHKeys returns the keys in files of sshd(8)'s authorized_keys format. It is never nil.
-func readSSHKeys(files []string) ([]string, error) {
-	keys := []string{}
-	for _, name := range files {
-		b, err := os.ReadFile(name)
-		if err != nil {
-			return nil, usagef("--ssh-key: %w", err)
-		}
-		before := len(keys)
-		for line := range strings.Lines(string(b)) {
-			switch key := strings.TrimSpace(line); {
-			case strings.Contains(key, "PRIVATE KEY"):
-				return nil, usagef("--ssh-key %s: this is a private key; use the .pub file next to it", name)
-			case key != "" && !strings.HasPrefix(key, "#"):
-				keys = append(keys, key)
-			}
-		}
-		if len(keys) == before {
-			return nil, usagef("--ssh-key %s: no key in this file", name)
-		}
-	}
-	return keys, nil
 }
 
 // formatRate returns "500 MB/s (4 Gbit/s)".

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/textfile"
 )
 
 func newNodeEdit(a *app) *cobra.Command {
@@ -236,6 +237,9 @@ func (e *editSession) editText() ([]byte, error) {
 		return nil, err
 	}
 	edited, err := os.ReadFile(path)
+	if text, err := textfile.Decode(edited); err == nil && text.Note == "" { // else the parser says what is wrong
+		edited = []byte(text.Content)
+	}
 	for bytes.HasPrefix(edited, []byte("# ")) {
 		_, edited, _ = bytes.Cut(edited, []byte("\n"))
 	}

@@ -25,6 +25,7 @@ func fieldWords() map[string][]string {
 		"bmc.driver":           {fleet.BMCLANPlus, fleet.BMCLAN, fleet.BMCRedfish, fleet.BMCWakeOnLAN},
 		"drift":                {string(fleet.DriftReport), string(fleet.DriftRepair)},
 		"filesystems.*.format": {"btrfs", "ext4", "swap", "vfat", "xfs"},
+		"hosts_file":           {string(fleet.HostsAll), string(fleet.HostsOwn)},
 		"interfaces.*.type":    {"ethernet", "infiniband", "bond", "bond-slave", "vlan", "bridge"},
 		"on_fault":             {string(fleet.FaultsReport), string(fleet.FaultsQuarantine)},
 		"root":                 {string(fleet.RootOverlay), string(fleet.RootTmpfs), string(fleet.RootDisk)},
@@ -73,7 +74,7 @@ func (a *app) completeField(f fleet.Field) completion {
 
 // completeFields completes the flags of fieldFlags.
 func (a *app) completeFields(cmd *cobra.Command, kind string) {
-	items := itemFlagsOfSettings()
+	items := itemFlagsOfSettings(kind)
 	for _, f := range fieldsOf(kind) {
 		flags := []string{f.name}
 		if f.alias != "" {

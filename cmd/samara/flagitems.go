@@ -5,21 +5,26 @@ package main
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 )
 
 // An itemFlag is a list, and the name of its items in --add-NAME and --remove-NAME.
 type itemFlag struct{ path, name, item string }
 
-// itemFlagsOfSettings returns the lists of nodes and profiles.
-func itemFlagsOfSettings() []itemFlag {
-	return []itemFlag{
+// itemFlagsOfSettings returns the lists of nodes or profiles.
+func itemFlagsOfSettings(kind string) []itemFlag {
+	lists := []itemFlag{
 		{"profiles", "profile", "`profile`"},
 		{"kernel_args", "kernel-arg", "kernel `argument`"},
 		{"system_overlays", "system-overlay", "system `overlay`"},
 		{"runtime_overlays", "runtime-overlay", "runtime `overlay`"},
 		{"filesystems.*.options", "fsoption", "`option` for mkfs, of the filesystem of --fsname,"},
 	}
+	if kind == fleet.ObjectNode {
+		lists = append(lists, itemFlag{"interfaces.*.aliases", "alias", "host `name` of the interface of --netname"})
+	}
+	return lists
 }
 
 // itemChanges are the items that flags add and remove. Their fields are paths that may have "*".

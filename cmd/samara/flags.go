@@ -44,6 +44,7 @@ func flagNames() map[string]flagName {
 		"interfaces.*.gateway6":          {"gateway6", "", ""},
 		"interfaces.*.mtu":               {"mtu", "", ""},
 		"interfaces.*.onboot":            {"onboot", "", ""},
+		"interfaces.*.aliases":           {"aliases", "", ""},
 		"interfaces.*.tags.*":            {"nettagadd", "", "nettag"},
 		"bmc.address":                    {"ipmiaddr", "", ""},
 		"bmc.netmask":                    {"ipminetmask", "", ""},
@@ -182,7 +183,7 @@ func (o *fieldFlags) add(a *app, cmd *cobra.Command, kind string) {
 			f.Var(&namedValue{v, field.alias, false}, field.alias, "alias for --"+field.name)
 		}
 	}
-	o.items.add(cmd, itemFlagsOfSettings()...)
+	o.items.add(cmd, itemFlagsOfSettings(kind)...)
 	o.partFlags.add(cmd)
 	cmd.PreRunE = func(cmd *cobra.Command, _ []string) error {
 		for _, v := range o.values {

@@ -91,10 +91,10 @@ func (o *unsetFlags) add(cmd *cobra.Command, kind string) {
 	f.SortFlags = false
 	for _, field := range o.fields {
 		if name, ok := keyFlags()[field.Path]; ok {
-			f.StringSlice(name, nil, field.Doc+": `keys`"+storedOnly(field.Field))
+			f.StringSlice(name, nil, field.Doc+": `keys`")
 			continue
 		}
-		f.BoolP(field.name, field.short, false, field.Doc+storedOnly(field.Field))
+		f.BoolP(field.name, field.short, false, field.Doc)
 		if field.alias != "" {
 			f.Bool(field.alias, false, "alias for --"+field.name)
 		}

@@ -32,17 +32,7 @@ func (v *fieldValue) isList() bool { return v.hasKeys() || v.Kind == fleet.KindL
 // splits reports whether one value of the field's main flag may have several of them.
 func (v *fieldValue) splits() bool { return v.isList() && v.Kind != fleet.KindValue && !v.isCommand() }
 
-func (v *fieldValue) usage() string { return v.describe() + storedOnly(v.Field) }
-
-// storedOnly marks the fields that this release does not apply, in help texts.
-func storedOnly(f fleet.Field) string {
-	if f.Applied == "" {
-		return " [" + fleet.NotApplied + "]"
-	}
-	return ""
-}
-
-func (v *fieldValue) describe() string {
+func (v *fieldValue) usage() string {
 	switch {
 	case v.Kind == fleet.KindValue || v.isCommand():
 		return v.Doc + " (repeatable)"

@@ -76,6 +76,7 @@ func formats(ts *testscript.TestScript, _ bool, _ []string) {
 		isTerminal: func(any) bool { return false },
 		hostname:   func() (string, error) { return "head", nil },
 		addresses:  func() ([]netip.Prefix, error) { return []netip.Prefix{netip.MustParsePrefix("10.1.0.1/24")}, nil },
+		checkDNS:   func(netip.Addr) error { return nil },
 		init:       func(context.Context, controller.InitOptions) error { return nil },
 		restore: func(context.Context, controller.RestoreOptions) (plan controller.RestorePlan, _ error) {
 			return plan, refused

@@ -1,134 +1,22 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/inventory"
+	"github.com/samara-hpc/samara/internal/migrate"
 	"github.com/samara-hpc/samara/internal/oci"
-	"github.com/samara-hpc/samara/internal/warewulf"
 )
-
-func newImportWarewulf(a *app) *cobra.Command {
-	i := importer{app: a}
-	var noImages, overwrite bool
-	cmd := &cobra.Command{
-		Use:   "warewulf DIR",
-		Short: "Import nodes, profiles, overlays and images from a Warewulf server",
-		Long: `Import the nodes, profiles and networks of a Warewulf 4 server, from any release
-between 4.2 and 4.7, the overlays that were made or changed there, and the images
-that its nodes use, which takes minutes for each. DIR is the root of its disk
-("/" on the server itself), the prefix that it is installed in, or the directory
-with its nodes.conf.
-
-Templates are rendered for every node first; one that fails is left out. Files
-that they include, such as /etc/munge/munge.key, are stored as secrets.
-
-The command reports what it does not take over, what this release does not
-apply, and what it changes, with file names and lines. Then it shows what would
-change here, and asks for confirmation.
-
-Nothing is changed on the Warewulf server. Import again after changes there: it
-updates nodes and profiles, but not the fields that were changed here, and it
-does not add again what was deleted here. The report lists both. With
---overwrite, they become what they are in Warewulf, too. Nothing is deleted here.`,
-		Example: `  samara import warewulf --dry-run /
-  samara import warewulf /mnt/oldhead -m 'migrate from Warewulf'`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			site, err := interruptible(cmd.Context(), func() (*warewulf.Site, error) { return warewulf.Read(args[0]) })
-			if err != nil {
-				return err
-			}
-			return i.run(cmd, func(ctx context.Context, c *api.Client) error { return i.readSite(ctx, c, site, !noImages, overwrite) })
-		},
-	}
-	i.flags(cmd)
-	cmd.Flags().BoolVar(&noImages, "no-images", false, "do not import images; nodes whose image the cluster does not have get none")
-	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "also undo what was changed or deleted here since the last import")
-	return cmd
-}
-
-func newImportHosts(a *app) *cobra.Command {
-	i := importer{app: a}
-	var only string
-	cmd := &cobra.Command{
-		Use:   "hosts FILE",
-		Short: "Import nodes and their addresses from a hosts file",
-		Long: `Import nodes and their addresses from a file in the format of /etc/hosts. A name
-such as n1-ib0 is another interface of n1, if n1 has a line too, and n1-bmc or
-n1-ipmi is its BMC. Of existing nodes, only what is in the file is changed. New
-nodes use the profile "default", if it exists.`,
-		Example: `  samara import hosts /etc/hosts --only 'n[001-100]' --dry-run`,
-		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			var names []string
-			var err error
-			if only != "" {
-				if names, err = hostlist.Expand(only); err != nil {
-					return err
-				}
-			}
-			var faults config.ParseErrors
-			nodes, err := interruptible(cmd.Context(), func() (nodes []inventory.Node, err error) {
-				f, err := readInput(cmd, args[0], config.MaxSize)
-				nodes, faults = inventory.ParseHosts(f, names)
-				return nodes, err
-			})
-			if err != nil {
-				return err
-			}
-			for _, fault := range faults {
-				if _, err := fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; the line is ignored\n", printable(fault.String())); err != nil {
-					return err
-				}
-			}
-			return i.run(cmd, func(ctx context.Context, c *api.Client) error { return i.mergeNodes(ctx, c, nodes) })
-		},
-	}
-	i.flags(cmd)
-	cmd.Flags().StringVar(&only, "only", "", "import only these `nodes`, such as n[001-100]")
-	warnOfEmpty(cmd, "only")
-	return cmd
-}
-
-func newImportCSV(a *app) *cobra.Command {
-	i := importer{app: a}
-	cmd := &cobra.Command{
-		Use:   "csv FILE",
-		Short: "Import nodes from a CSV file",
-		Long: `Import nodes from a CSV file. The first row names the columns: name, and fields
-of nodes such as mac, ip, rack, tags.owner or interfaces.ib0.ip. Empty cells are
-ignored. Of existing nodes, only what is in the file is changed. New nodes use
-the profile "default", if it exists and there is no column profiles.`,
-		Example: `  samara import csv delivery.csv -m 'rack 7'
-  samara node list --fields rack,interfaces.default.mac -o csv`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			nodes, err := interruptible(cmd.Context(), func() ([]inventory.Node, error) {
-				f, err := readInput(cmd, args[0], config.MaxSize)
-				if err != nil {
-					return nil, err
-				}
-				return inventory.ParseCSV(f)
-			})
-			if err != nil {
-				return printParseErrors(cmd.ErrOrStderr(), err)
-			}
-			return i.run(cmd, func(ctx context.Context, c *api.Client) error { return i.mergeNodes(ctx, c, nodes) })
-		},
-	}
-	i.flags(cmd)
-	return cmd
-}
 
 // An importer makes what was read from files part of the cluster.
 type importer struct {
@@ -136,12 +24,14 @@ type importer struct {
 	options api.ChangeOptions
 	yes     bool
 
+	target    importTarget // of a site
 	edit      fleet.Edit
 	overlays  []importedOverlay
 	secrets   []importedSecret // to be stored before the edit
 	stored    api.Change       // what storing them kept and warned of
-	findings  []warewulf.Finding
-	images    []warewulf.Image           // to be imported before the edit
+	findings  []migrate.Finding
+	columns   []inventory.Column         // of a table
+	images    []migrate.Image            // to be imported before the edit
 	missing   []string                   // images that objects of the edit use, and that there will not be
 	positions map[string]config.Position // of nodes
 }
@@ -160,6 +50,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 	if err := i.call(cmd.Context(), prepare); err != nil {
 		return err
 	}
+	i.keepImages()
 	missing := slices.Clone(i.missing)
 	for _, image := range i.images {
 		missing = append(missing, image.Name)
@@ -175,6 +66,10 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		if tried = err == nil; !tried && !i.leaveOut(err) {
 			return err
 		}
+	}
+	for _, s := range i.secrets { // which the dry run lacks, and the change will have
+		isAbout := func(warning string) bool { return strings.Contains(warning, "no secret file "+s.Path+";") }
+		plan.Warnings = slices.DeleteFunc(plan.Warnings, isAbout)
 	}
 	i.overlays = slices.DeleteFunc(i.overlays, func(o importedOverlay) bool { // of which the cluster has all files that it accepts
 		return !slices.ContainsFunc(plan.Changed, func(d api.Difference) bool { return d.Kind == fleet.ObjectOverlay && d.Name == o.Name })
@@ -231,7 +126,8 @@ func (i *importer) change(ctx context.Context, c *api.Client, missing []string, 
 // report returns what the import found, and a change.
 func (i *importer) report(ch api.Change) result {
 	var b strings.Builder
-	_ = warewulf.WriteReport(&b, i.findings) // a Builder never fails
+	b.WriteString(formatColumns(i.columns))
+	_ = migrate.WriteReport(&b, i.findings) // a Builder never fails
 	for _, image := range i.images {
 		fmt.Fprintf(&b, "image %s: to be imported from %s\n", image.Name, image.Path)
 	}
@@ -253,12 +149,13 @@ func (i *importer) report(ch api.Change) result {
 	}
 	b.WriteString(formatChange(brief))
 	return result{text: b.String(), data: struct {
-		Findings []warewulf.Finding `json:"findings,omitempty"`
-		Images   []warewulf.Image   `json:"images,omitempty"`
+		Columns  []inventory.Column `json:"columns,omitempty"`
+		Findings []migrate.Finding  `json:"findings,omitempty"`
+		Images   []migrate.Image    `json:"images,omitempty"`
 		Overlays []importedOverlay  `json:"overlays,omitempty"`
 		Secrets  []importedSecret   `json:"secrets,omitempty"`
 		Change   api.Change         `json:"change"`
-	}{i.findings, i.images, i.overlays, i.secrets, ch}}
+	}{i.columns, i.findings, i.images, i.overlays, i.secrets, ch}}
 }
 
 // withoutImages returns an edit in which no node or profile uses the given images.
@@ -266,7 +163,7 @@ func withoutImages(e fleet.Edit, images []string) fleet.Edit {
 	e.Puts = slices.Clone(e.Puts)
 	for at, o := range e.Puts {
 		for field, name := range o.Values() {
-			if field == "image" && slices.Contains(images, name) {
+			if name, _, _ = strings.Cut(name, ":"); field == "image" && slices.Contains(images, name) {
 				e.Puts[at] = o.Renamed(o.Ref().Name)
 				_ = e.Puts[at].Set("image", "") // it has the field
 			}
@@ -275,53 +172,94 @@ func withoutImages(e fleet.Edit, images []string) fleet.Edit {
 	return e
 }
 
-// readSite computes the edit that adds all objects of a site, and updates those that exist.
-func (i *importer) readSite(ctx context.Context, c *api.Client, site *warewulf.Site, withImages, overwrite bool) error {
+// An importTarget is the cluster that a site is imported into.
+type importTarget struct {
+	state   fleet.State    // its configuration, without images and secrets
+	objects []fleet.Object // the same with images
+	edited  migrate.Edited
+	images  []api.ImageView
+}
+
+// readCluster returns the cluster as it is now, and makes the import depend on that revision. With overwrite, nothing
+// counts as edited.
+func (i *importer) readCluster(ctx context.Context, c *api.Client, overwrite bool) (importTarget, error) {
 	cluster, err := c.Cluster(ctx)
 	if err != nil {
-		return err
+		return importTarget{}, err
 	}
 	all, err := c.Configuration(ctx, 0)
 	if err != nil {
-		return err
+		return importTarget{}, err
 	}
 	present, err := c.Images(ctx)
 	if err != nil {
-		return err
+		return importTarget{}, err
 	}
-	edit := config.Documents{Nodes: all.Nodes, Profiles: all.Profiles, Networks: all.Networks}.Edit()
-	now, err := fleet.Draft(cluster.Controllers, withoutImages(edit, mapSlice(present, func(i api.ImageView) string { return i.Name })))
+	documents := config.Documents{Nodes: all.Nodes, Profiles: all.Profiles, Networks: all.Networks, Cluster: &all.Cluster}
+	edit := documents.Edit()
+	images := mapSlice(present, func(i api.ImageView) string { return i.Name })
+	now, err := fleet.Draft(cluster.Controllers, withoutImages(edit, images))
 	if err != nil {
-		return err
+		return importTarget{}, err
 	}
 	now, err = now.Apply(fleet.Entry{Command: fleet.EnableDisks{Enabled: cluster.DisksEnabled}}, now.Revision()+1)
 	if err != nil {
-		return err
+		return importTarget{}, err
 	}
-	var edited warewulf.Edited
+	status, err := c.Status(ctx)
+	if err != nil {
+		return importTarget{}, err
+	}
+	version := fleet.SetOverlayVersion{Version: min(max(status.OverlayVersion, 1), fleet.OverlayVersion)}
+	if now, err = applyToDraft(now, version); err != nil {
+		return importTarget{}, err
+	}
+	var edited migrate.Edited
 	if !overwrite {
 		if edited, err = editedSinceImport(ctx, c, all); err != nil {
-			return err
+			return importTarget{}, err
 		}
 	}
 	i.options.If = append(i.options.If, fleet.Condition{Revision: all.Revision})
-	i.edit, i.findings = site.Edit(now, edited)
-	for _, image := range site.Images {
+	i.target = importTarget{now, edit.Puts, edited, present}
+	return i.target, nil
+}
+
+// keepImages gives objects of the edit the images that they have in the cluster, which the importers do not see: those
+// that were chosen here, or all if the files name no image.
+func (i *importer) keepImages() {
+	imageOf := func(o fleet.Object) string { return maps.Collect(o.Values())["image"] }
+	namesImages := slices.ContainsFunc(i.edit.Puts, func(o fleet.Object) bool { return imageOf(o) != "" })
+	kept := map[fleet.Ref]fleet.Object{}
+	for _, o := range i.target.objects {
+		if edited := i.target.edited; edited[o.Ref()]["image"] || edited != nil && !namesImages {
+			kept[o.Ref()] = o
+		}
+	}
+	for _, o := range i.edit.Puts {
+		if present, ok := kept[o.Ref()]; ok {
+			o.CopyField(present, "image")
+		}
+	}
+}
+
+// addImages plans to import the images of a site that the cluster lacks. Nodes get none that cannot be imported.
+func (i *importer) addImages(images []migrate.Image, now importTarget, withImages bool) {
+	for _, image := range images {
 		switch {
-		case slices.ContainsFunc(present, func(p api.ImageView) bool { return p.Name == image.Name }):
+		case slices.ContainsFunc(now.images, func(p api.ImageView) bool { return p.Name == image.Name }):
 		case withImages && image.Path != "":
 			i.images = append(i.images, image)
 		default:
 			i.missing = append(i.missing, image.Name)
-			source := image.Path
-			if source == "" {
-				source = "SOURCE"
-			}
-			i.findings = slices.Insert(i.findings, 0, warewulf.Finding{Outcome: warewulf.NotTaken, Field: "image " + image.Name,
-				Text: fmt.Sprintf("nodes that use it get no image; samara image import %s %s, and import again", source, image.Name)})
+			i.findings = slices.Insert(i.findings, 0, migrate.Finding{
+				Outcome: migrate.NotTaken,
+				Field:   "image " + image.Name,
+				Text: fmt.Sprintf("nodes that use it get no image; samara image import %s %s, and import again",
+					cmp.Or(image.Path, "SOURCE"), image.Name),
+			})
 		}
 	}
-	return i.readOverlays(ctx, c, site, edited, overwrite)
 }
 
 // overlayFiles stands for the files of an overlay among its fields. In the result of editedSinceImport it is false if they come from an
@@ -330,7 +268,7 @@ const overlayFiles = "files"
 
 // editedSinceImport returns which fields of the present configuration do not come from an import. What is older than the history counts
 // as edited.
-func editedSinceImport(ctx context.Context, c *api.Client, now api.Configuration) (warewulf.Edited, error) {
+func editedSinceImport(ctx context.Context, c *api.Client, now api.Configuration) (migrate.Edited, error) {
 	history, err := c.History(ctx, api.HistoryQuery{Limit: fleet.MaxHistory})
 	if err != nil {
 		return nil, err
@@ -343,7 +281,7 @@ func editedSinceImport(ctx context.Context, c *api.Client, now api.Configuration
 			return nil, err
 		}
 	}
-	edited := warewulf.Edited{}
+	edited := migrate.Edited{}
 	set := func(of fleet.Ref, field string, is bool) {
 		if edited[of] == nil {
 			edited[of] = map[string]bool{}
@@ -367,9 +305,22 @@ func editedSinceImport(ctx context.Context, c *api.Client, now api.Configuration
 		d, err := c.Compare(ctx, from, to)
 		for _, o := range d.Changed {
 			of := fleet.Ref{Kind: o.Kind, Name: o.Name}
+			if o.Kind == fleet.ObjectCluster {
+				of.Name = ""
+			}
 			set(of, "", edits && o.Action == "delete")
 			for _, f := range o.Fields {
 				set(of, f.Name, edits)
+				if f.Name != migrate.Records {
+					continue
+				}
+				records, err := changedRecords(ctx, c, from, to)
+				if err != nil {
+					return err
+				}
+				for _, record := range records {
+					set(of, record, edits)
+				}
 			}
 			if o.Kind == fleet.ObjectOverlay {
 				edited[of][overlayFiles] = edits
@@ -392,37 +343,15 @@ func editedSinceImport(ctx context.Context, c *api.Client, now api.Configuration
 	return edited, nil
 }
 
-// mergeNodes computes the edit that adds new nodes, and sets on existing nodes only what a file has of them.
-func (i *importer) mergeNodes(ctx context.Context, c *api.Client, nodes []inventory.Node) error {
-	now, err := c.Configuration(ctx, 0)
+// changedRecords returns the DNS records that the cluster has at only one of two revisions.
+func changedRecords(ctx context.Context, c *api.Client, from, to fleet.Revision) ([]string, error) {
+	before, err := c.Configuration(ctx, from)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	i.options.If = append(i.options.If, fleet.Condition{Revision: now.Revision})
-	existing := make(map[string]fleet.Node, len(now.Nodes))
-	for _, n := range now.Nodes {
-		existing[n.Name] = n
-	}
-	var profiles []string
-	if slices.ContainsFunc(now.Profiles, func(p fleet.Profile) bool { return p.Name == "default" }) {
-		profiles = []string{"default"}
-	}
-	i.positions = map[string]config.Position{}
-	for _, read := range nodes {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		i.positions[read.Name] = read.Position
-		n, ok := existing[read.Name]
-		if !ok {
-			n = fleet.Node{Name: read.Name, Profiles: profiles}
-		}
-		for _, f := range read.Fields {
-			if err := n.Set(f.Path, f.Value); err != nil {
-				return fmt.Errorf("%s: node %s: %w", read.Position, n.Name, err)
-			}
-		}
-		i.edit.Puts = append(i.edit.Puts, fleet.Object{Node: &n})
-	}
-	return nil
+	after, err := c.Configuration(ctx, to)
+	was, is := before.Cluster.DNS.Records, after.Cluster.DNS.Records
+	return slices.DeleteFunc(slices.Concat(was, is), func(record string) bool {
+		return slices.Contains(was, record) && slices.Contains(is, record)
+	}), err
 }

@@ -5,8 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
-	"maps"
 	"os"
 	"path"
 	"slices"
@@ -14,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/migrate"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlaydir"
 	"github.com/samara-hpc/samara/internal/warewulf"
@@ -28,92 +27,66 @@ type importedOverlay struct {
 	change api.OverlayChange
 }
 
-// An importedSecret is a file that templates of the site include.
-type importedSecret struct {
-	Path string `json:"path"`
-	File string `json:"file"` // on this machine
-}
-
-// readOverlays adds the overlays that the people of the site have made or changed, and the files of the server that templates include.
-func (i *importer) readOverlays(ctx context.Context, c *api.Client, site *warewulf.Site, edited warewulf.Edited, overwrite bool) error {
+// readOverlays adds the overlays that the people of the site have made or changed. It returns all that it could read,
+// also those that the import leaves as they are.
+func (i *importer) readOverlays(ctx context.Context, c *api.Client, site *warewulf.Site, edited migrate.Edited,
+	overwrite bool,
+) (all []importedOverlay, err error) {
 	var present []api.OverlayView
 	if len(site.Overlays) > 0 {
-		var err error
 		if present, err = c.Overlays(ctx); err != nil {
-			return err
+			return nil, err
 		}
 		if os.Geteuid() != 0 {
-			i.note(warewulf.NotTaken, "", 0, "owners of files in overlays: only root can import them")
+			i.note(migrate.NotTaken, "", 0, "owners of files in overlays: only root can import them")
 		}
 	}
-	var all []includes
 	left := overlaydir.MaxContents
 	for _, o := range site.Overlays {
 		read, size, err := i.readSiteOverlay(o)
 		if err != nil {
-			i.note(warewulf.NotTaken, o.Path, 0, err.Error())
+			i.note(migrate.NotTaken, o.Path, 0, err.Error())
 			continue
 		}
+		read.change.Warewulf = new(site.Release())
 		at := slices.IndexFunc(present, func(p api.OverlayView) bool { return p.Name == o.Name && p.Site })
 		fields := edited[fleet.Ref{Kind: fleet.ObjectOverlay, Name: o.Name}]
 		changed, known := fields[overlayFiles]
+		same := at >= 0 && hasFiles(present[at], read.change.Files)
 		switch {
-		case read.Files == 0 || at >= 0 && hasFiles(present[at], read.change.Files):
+		case len(read.change.Files) == 0:
+			i.note(migrate.NotTaken, o.Path, 0, "the overlay has no file for nodes")
 			continue
-		case at >= 0 && !overwrite && (changed || !known):
-			i.note(warewulf.Kept, o.Path, 0, "overlay "+o.Name)
-			continue
+		case same && (present[at].Warewulf == site.Release() || fields["warewulf"]):
+		case at >= 0 && !same && !overwrite && (changed || !known):
+			i.note(migrate.Kept, o.Path, 0, "overlay "+o.Name)
 		case fields[""]:
-			i.note(warewulf.Kept, o.Path, 0, fmt.Sprintf("overlay %s was deleted", o.Name))
+			i.note(migrate.Kept, o.Path, 0, fmt.Sprintf("overlay %s was deleted", o.Name))
 			continue
 		case size > left:
-			i.note(warewulf.NotTaken, o.Path, 0, fmt.Sprintf("the overlays of the site have more than %d MiB; import again",
+			i.note(migrate.NotTaken, o.Path, 0, fmt.Sprintf("the overlays of the site have more than %d MiB; import again",
 				overlaydir.MaxContents>>20))
 			continue
+		default:
+			left -= size
+			i.overlays = append(i.overlays, read)
 		}
-		left -= size
-		for _, f := range read.change.Files {
-			if f.IsTemplate() {
-				all = append(all, includes{overlaydir.Root(o.Path) + f.Path, overlay.Includes(string(f.Content))})
-			}
-		}
-		i.overlays = append(i.overlays, read)
+		all = append(all, read)
 	}
-	for _, name := range i.shippedOverlays(site) {
-		for _, f := range overlay.Shipped(1)[name].Files { // the templates of version 1 name the secrets that they read
-			content, err := overlay.ShippedContent(1, name, f.Path)
-			if err == nil && f.IsTemplate() && f.Path != "/etc/shadow.ww" { // Warewulf does not copy passwords
-				all = append(all, includes{"overlay " + name, overlay.Includes(string(content))})
-			}
-		}
-	}
-	return i.readIncluded(ctx, c, site, all, overwrite)
+	return all, nil
 }
 
-// includes are the files that a template of the site or of Samara includes.
-type includes struct {
-	template string
-	files    []overlay.Include
-}
-
-// shippedOverlays returns the overlays in the lists of imported nodes and profiles that come with Samara, and that the site does not replace.
-func (i *importer) shippedOverlays(site *warewulf.Site) []string {
-	names := map[string]bool{}
-	for _, o := range i.edit.Puts {
-		for field, list := range o.Values() {
-			if field == "system_overlays" || field == "runtime_overlays" {
-				for name := range strings.FieldsSeq(list) {
-					names[name] = true
-				}
-			}
+// stored returns o as a cluster stores it, and adds the contents of its files to contents.
+func (o importedOverlay) stored(contents map[fleet.Digest][]byte) fleet.Overlay {
+	stored := fleet.Overlay{Name: o.Name, Warewulf: *o.change.Warewulf}
+	for _, f := range o.change.Files {
+		if len(f.Content) > 0 {
+			f.Digest, f.Size = sha256.Sum256(f.Content), int64(len(f.Content))
+			contents[f.Digest] = f.Content
 		}
+		stored.Files = append(stored.Files, f.OverlayFile)
 	}
-	for _, o := range site.Overlays {
-		delete(names, o.Name)
-	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool {
-		return !slices.Contains(fleet.ShippedOverlays[:], name)
-	})
+	return stored
 }
 
 // readSiteOverlay returns an overlay of the site and the size of its contents.
@@ -121,7 +94,7 @@ func (i *importer) readSiteOverlay(o warewulf.Overlay) (read importedOverlay, si
 	read = importedOverlay{Name: o.Name, Path: o.Path}
 	tree, err := overlaydir.Scan(overlaydir.Root(o.Path), overlaydir.Filter{
 		Takes:   o.Imports,
-		Refused: func(name string, why error) { i.note(warewulf.NotTaken, name, 0, why.Error()) },
+		Refused: func(name string, why error) { i.note(migrate.NotTaken, name, 0, why.Error()) },
 	})
 	if err == nil {
 		err = tree.Read()
@@ -133,7 +106,7 @@ func (i *importer) readSiteOverlay(o warewulf.Overlay) (read importedOverlay, si
 	files, notes := tree.Import(fleet.Overlay{Name: o.Name}, overlaydir.Options{Modes: true, Owners: os.Geteuid() == 0})
 	read.change = api.OverlayChange{Replace: true, Files: overlayContents(files)}
 	for _, text := range notes {
-		i.note(warewulf.Changed, o.Path, 0, text)
+		i.note(migrate.Changed, o.Path, 0, text)
 	}
 	var started []string // by Warewulf
 	for _, f := range read.change.Files {
@@ -147,9 +120,10 @@ func (i *importer) readSiteOverlay(o warewulf.Overlay) (read importedOverlay, si
 		}
 	}
 	if len(started) > 0 {
-		i.note(warewulf.NotApplied, o.Path, 0, "scripts that Warewulf runs when a node boots, and Samara does not: "+strings.Join(started, " ")+"; a systemd unit can run them")
+		i.note(migrate.NotApplied, o.Path, 0, "scripts that Warewulf runs when a node boots, and Samara does not: "+
+			strings.Join(started, " ")+"; a systemd unit can run them")
 	}
-	if read.Files == 0 || !o.Replaces() {
+	if len(read.change.Files) == 0 || !o.Replaces() {
 		return read, size, nil
 	}
 	var replaced []string
@@ -161,7 +135,9 @@ func (i *importer) readSiteOverlay(o warewulf.Overlay) (read importedOverlay, si
 		}
 	}
 	if len(replaced) > 0 {
-		i.note(warewulf.Changed, o.Path, 0, fmt.Sprintf("overlay %s replaces the one that comes with Samara, which also has %s; samara overlay delete %s restores that", o.Name, strings.Join(replaced, " "), o.Name))
+		i.note(migrate.Changed, o.Path, 0, fmt.Sprintf(
+			"overlay %s replaces the one that comes with Samara, which also has %s; samara overlay delete %s restores that",
+			o.Name, strings.Join(replaced, " "), o.Name))
 	}
 	return read, size, nil
 }
@@ -175,77 +151,6 @@ func hasFiles(present api.OverlayView, files []api.OverlayContent) bool {
 		own, ok := present.File(f.Path)
 		return !ok || own != f.OverlayFile
 	})
-}
-
-// readIncluded adds the files that templates include to the secrets that the cluster does not have.
-func (i *importer) readIncluded(ctx context.Context, c *api.Client, site *warewulf.Site, all []includes, overwrite bool) error {
-	if !slices.ContainsFunc(all, func(t includes) bool { return len(t.files) > 0 }) {
-		return nil
-	}
-	secrets, err := c.Secrets(ctx)
-	if err != nil {
-		return err
-	}
-	seen := map[string]bool{}
-	for _, s := range secrets {
-		seen[s.Path] = !overwrite
-	}
-	for _, t := range all {
-		for _, f := range t.files {
-			if f.Path == "" {
-				i.note(warewulf.NotTaken, t.template, f.Line, "it includes files whose names it computes; for each of them: samara secret set PATH")
-			}
-			if f.Path == "" || seen[f.Path] {
-				continue
-			}
-			seen[f.Path] = true
-			from := site.IncludedFile(f.Path)
-			if err := checkSecret(from); err == nil {
-				i.secrets = append(i.secrets, importedSecret{f.Path, from})
-			} else if from == "" || !errors.Is(err, fs.ErrNotExist) { // else the template gets an empty text there, too
-				i.note(warewulf.NotTaken, t.template, f.Line, fmt.Sprintf("it includes %s: %v; with a copy: samara secret set %s FILE", f.Path, err, f.Path))
-			}
-		}
-	}
-	return nil
-}
-
-// checkSecret reports why a file cannot be stored as a secret.
-func checkSecret(name string) error {
-	if name == "" {
-		return errors.New("the disk of the Warewulf server is not here")
-	}
-	info, err := os.Stat(name)
-	switch {
-	case err != nil:
-		return err
-	case !info.Mode().IsRegular():
-		return errors.New("not a file")
-	case info.Size() > fleet.MaxSecretFile:
-		return fmt.Errorf("it has %d KiB, at most %d in a secret", info.Size()>>10, fleet.MaxSecretFile>>10)
-	}
-	f, err := os.Open(name)
-	if err == nil {
-		err = f.Close()
-	}
-	return err
-}
-
-// storeSecrets stores the files that templates include.
-func (i *importer) storeSecrets(ctx context.Context, c *api.Client) error {
-	for _, s := range i.secrets {
-		content, err := os.ReadFile(s.File)
-		var done api.Change
-		if err == nil {
-			done, err = c.SetSecret(ctx, s.Path, content, api.ChangeOptions{Message: i.options.Message})
-		}
-		if err != nil {
-			return fmt.Errorf("secret %s: %w; nodes and profiles were not changed", s.Path, err)
-		}
-		i.stored.Kept = append(i.stored.Kept, done.Kept...)
-		i.stored.Warnings = append(i.stored.Warnings, done.Warnings...)
-	}
-	return nil
 }
 
 // leaveOut removes the file or the overlay from the import that the cluster rejects, such as a template that fails for a node. It returns
@@ -265,18 +170,21 @@ func (i *importer) leaveOut(err error) bool {
 		return r.Field == field || strings.HasPrefix(r.Field, field+".")
 	})
 	if file < 0 {
-		i.note(warewulf.NotTaken, o.Path, 0, r.Err.Error())
+		i.note(migrate.NotTaken, o.Path, 0, r.Err.Error())
 		i.overlays = slices.Delete(i.overlays, at, at+1)
 		return true
 	}
-	i.note(warewulf.NotTaken, overlaydir.Root(o.Path)+o.change.Files[file].Path, 0, r.Err.Error())
+	i.note(migrate.NotTaken, overlaydir.Root(o.Path)+o.change.Files[file].Path, 0, r.Err.Error())
+	if o.change.Files[file].Type != fleet.TypeDirectory {
+		o.Files--
+	}
 	o.change.Files = slices.Delete(o.change.Files, file, file+1)
-	if o.Files--; o.Files == 0 {
+	if !slices.ContainsFunc(o.change.Files, func(f api.OverlayContent) bool { return f.Type != fleet.TypeAbsent }) {
 		i.overlays = slices.Delete(i.overlays, at, at+1)
 	}
 	return true
 }
 
-func (i *importer) note(outcome warewulf.Outcome, file string, line int, text string) {
-	i.findings = append(i.findings, warewulf.Finding{Outcome: outcome, File: file, Line: line, Text: text})
+func (i *importer) note(outcome migrate.Outcome, file string, line int, text string) {
+	i.findings = append(i.findings, migrate.Finding{Outcome: outcome, File: file, Line: line, Text: text})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"path/filepath"
@@ -79,14 +78,16 @@ func newInit(a *app) *cobra.Command {
 authority, its keys, and the network that nodes boot on. On a terminal, the
 command asks for missing settings. Then start the controller with "samara
 serve". A cluster needs three controllers to survive the loss of one: add two
-machines with "samara controller join".`,
+machines with "samara controller join".
+
+The controllers answer DNS for the nodes, unless port 53 is in use.`,
 		Example: `  samara init
   samara init --name hall3 --address 10.1.0.1 --subnet 10.1.0.0/16 --gateway 10.1.0.254 \
-      --dns 10.1.0.1 --ssh-key /root/.ssh/id_ed25519.pub`,
+      --domain hall3.internal --ssh-key /root/.ssh/id_ed25519.pub`,
 		Args:    cobra.NoArgs,
 		PreRunE: a.refuseContext,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			keys, err := readSSHKeys(keyFiles)
+			keys, err := readSSHKeys(cmd, keyFiles)
 			if err != nil {
 				return err
 			}
@@ -121,21 +122,22 @@ machines with "samara controller join".`,
 					return fmt.Errorf("--%s: %w", f.flag, err)
 				}
 			}
+			noDNS := a.checkDNS(address)
 			if err := a.init(cmd.Context(), controller.InitOptions{Dir: host.dir, Cluster: cluster, ID: host.id, Address: address, Ports: host.ports,
-				Networks: []fleet.Network{*n.Network}, AuthorizedKeys: keys}); err != nil {
+				Networks: []fleet.Network{*n.Network}, AuthorizedKeys: keys, ServeDNS: noDNS == nil}); err != nil {
 				return err
 			}
 			if err := a.print(cmd, result{
 				data: map[string]any{
 					"cluster": cluster, "id": host.id, "address": address,
-					"network": network, "subnet": n.Network.Subnet, "dir": host.dir,
+					"network": network, "subnet": n.Network.Subnet, "dir": host.dir, "dns": noDNS == nil,
 				},
 				text: fmt.Sprintf("created cluster %s: controller %s at %s, network %s (%s), state in %s\n",
 					cluster, host.id, address, network, n.Network.Subnet, host.dir),
 			}); err != nil {
 				return err
 			}
-			_, err = fmt.Fprint(cmd.ErrOrStderr(), startHint(host.dir),
+			_, err = fmt.Fprint(cmd.ErrOrStderr(), dnsHint(noDNS), startHint(host.dir),
 				"For access from another machine, then create a user: samara user add USER --role admin\n")
 			return err
 		},
@@ -147,6 +149,14 @@ machines with "samara controller join".`,
 	f.StringArrayVar(&keyFiles, "ssh-key", nil, "`file` with public keys for root on every node (repeatable)")
 	host.add(cmd)
 	return cmd
+}
+
+// dnsHint tells why a new cluster has DNS switched off. It is "" if DNS is on.
+func dnsHint(reason error) string {
+	if reason == nil {
+		return ""
+	}
+	return fmt.Sprintf("DNS is off: %v. To switch it on later: samara cluster set --dns on\n", reason)
 }
 
 // startHint tells how to start a new controller.
@@ -276,7 +286,7 @@ func (a *app) readJoinToken(cmd *cobra.Command, flag string) (string, error) {
 	case flag == "-" && a.isTerminal(cmd.InOrStdin()):
 		return newPrompt(cmd.InOrStdin(), cmd.ErrOrStderr()).line(cmd.Context(), "Token:")
 	case flag == "-":
-		return newPrompt(cmd.InOrStdin(), io.Discard).line(cmd.Context(), "")
+		return readPipedLine(cmd)
 	case flag != "":
 		return flag, nil
 	case a.joinToken != "":

@@ -196,6 +196,7 @@ func TestRestore(t *testing.T) {
 func TestInitAsksOnATerminal(t *testing.T) {
 	var got controller.InitOptions
 	p := environment{
+		checkDNS:   func(netip.Addr) error { return nil },
 		init:       func(_ context.Context, o controller.InitOptions) error { got = o; return nil },
 		hostname:   func() (string, error) { return "Head.example.org", nil },
 		addresses:  func() ([]netip.Prefix, error) { return []netip.Prefix{netip.MustParsePrefix("10.1.0.1/16")}, nil },
@@ -210,6 +211,7 @@ func TestInitAsksOnATerminal(t *testing.T) {
 		Dir: "/var/lib/samara", Cluster: "samara", ID: "head", Address: netip.MustParseAddr("10.1.0.2"), Ports: fleet.DefaultPorts,
 		Networks:       []fleet.Network{{Name: "boot", Subnet: netip.MustParsePrefix("10.1.0.0/16"), Gateway: netip.MustParseAddr("10.1.0.254"), DHCP: fleet.DHCPProxy}},
 		AuthorizedKeys: []string{},
+		ServeDNS:       true,
 	}
 	if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" {
 		t.Errorf("init (-want +got):\n%s", diff)
@@ -227,6 +229,7 @@ func TestInitAsksOnATerminal(t *testing.T) {
 func TestInitSuggestsNoAddressIfThereAreSeveral(t *testing.T) {
 	var got controller.InitOptions
 	p := environment{
+		checkDNS: func(netip.Addr) error { return nil },
 		init:     func(_ context.Context, o controller.InitOptions) error { got = o; return nil },
 		hostname: func() (string, error) { return "head", nil },
 		addresses: func() ([]netip.Prefix, error) {

@@ -77,7 +77,8 @@ type environment struct {
 	recover    func(context.Context, controller.RecoverOptions) (controller.RecoverPlan, error)
 	serve      func(context.Context, controller.Config) error
 	agent      func(arch string) (initramfs.Programs, error)
-	hasAgents  bool // false after a plain go build
+	hasAgents  bool                   // false after a plain go build
+	checkDNS   func(netip.Addr) error // returns why a controller at that address could not answer DNS
 	hostname   func() (string, error)
 	addresses  func() ([]netip.Prefix, error) // IPv4 addresses of this machine
 	isTerminal func(stream any) bool
@@ -101,6 +102,7 @@ func hostEnvironment() environment {
 		serve:     controller.Serve,
 		agent:     func(arch string) (initramfs.Programs, error) { return readAgent(agents, arch) },
 		hasAgents: hasAgents(agents),
+		checkDNS:  controller.CheckDNSPort,
 		hostname:  os.Hostname,
 		addresses: hostAddresses,
 		isTerminal: func(stream any) bool {
@@ -210,7 +212,8 @@ func newRoot(e environment) *cobra.Command {
 		group("disks", "Switch disk settings and root modes on or off", newDisksEnable(a), newDisksDisable(a)),
 		newExplain(a),
 		newApply(a), newPlan(a), newExport(a), newHistory(a), newDiff(a), newRollback(a),
-		group("import", "Import nodes from other systems", newImportWarewulf(a), newImportHosts(a), newImportCSV(a)),
+		group("import", "Import nodes from other systems",
+			newImportWarewulf(a), newImportXCAT(a), newImportHosts(a), newImportCSV(a)),
 		group("user", "Manage remote users", newUserAdd(a), newUserList(a), newUserDelete(a)),
 		group("image", "Manage images, the root filesystems of nodes", newImageImport(a), newImageShell(a), newImageExec(a), newImageList(a),
 			newImageShow(a), newImageSwarm(a), newImagePrefetch(a), newImagePromote(a), newImageDelete(a),
@@ -224,7 +227,7 @@ func newRoot(e environment) *cobra.Command {
 		group("network", "Manage networks that nodes boot on", newNetworkAdd(a), newNetworkSet(a), newNetworkList(a), newNetworkShow(a), newNetworkDelete(a),
 			newNetworkExclusions(a)),
 		group("controller", "Manage controllers", newControllerList(a), newControllerToken(a), newControllerJoin(a), newControllerRemove(a),
-			newControllerTransfer(a), newControllerRecover(a)),
+			newControllerTransfer(a), newControllerRecover(a), newControllerChrony(a)),
 		group("cluster", "Manage cluster-wide settings", newClusterShow(a), newClusterSet(a), newClusterRotateKeys(a)),
 		newWatch(a), newEvents(a), newBackup(a), newRestore(a),
 		newContext(a), newVersion(a),

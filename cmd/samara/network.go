@@ -20,7 +20,7 @@ func newNetworkAdd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NETWORK",
 		Short: "Add a network",
-		Example: `  samara network add boot --subnet 10.1.0.0/16 --gateway 10.1.0.254 --dns 10.1.0.1
+		Example: `  samara network add boot --subnet 10.1.0.0/16 --gateway 10.1.0.254 --dns 192.0.2.53
   samara network add lab --subnet 192.168.7.0/24 --dhcp proxy`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
@@ -44,7 +44,8 @@ func newNetworkSet(a *app) *cobra.Command {
 		Short: "Change a network",
 		Long: `Change a network. Settings without a flag keep their values. The change is
 rejected if the address of a node would no longer be valid.`,
-		Example: `  samara network set boot --dns 10.1.0.1,10.1.0.2
+		Example: `  samara network set boot --dns 192.0.2.53,192.0.2.54
+  samara network set boot --bmc-pool 10.1.0.200-10.1.0.250
   samara network set boot --dhcp off`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, networkNames),
@@ -80,6 +81,7 @@ func networkFlags(cmd *cobra.Command) {
 	f.StringSlice("dns", nil, "up to 3 name server `addresses`, comma-separated")
 	f.String("domain", "", "DNS `domain` of the nodes")
 	f.String("discovery", "", "address range `FIRST-LAST` for machines that are being discovered")
+	f.String("bmc-pool", "", "address range `FIRST-LAST` for unknown BMCs; \"\" for none")
 	f.String("migrate-from", "", "`address` of another boot server, which keeps booting all nodes but those with --netboot; \"\" for none")
 	f.String("dhcp", string(fleet.DHCPFull), "DHCP `mode`: full, proxy (next to another DHCP server) or off")
 	completeFlag(cmd, "dhcp", cobra.FixedCompletions([]string{string(fleet.DHCPFull), string(fleet.DHCPProxy), string(fleet.DHCPOff)}, cobra.ShellCompDirectiveNoFileComp))
@@ -88,7 +90,7 @@ func networkFlags(cmd *cobra.Command) {
 // networkChanges returns what the given flags change.
 func networkChanges(cmd *cobra.Command) []fieldChange {
 	var out []fieldChange
-	for _, name := range []string{"subnet", "gateway", "dns", "domain", "discovery", "dhcp", "migrate-from"} {
+	for _, name := range []string{"subnet", "gateway", "dns", "domain", "discovery", "bmc-pool", "dhcp", "migrate-from"} {
 		f := cmd.Flags().Lookup(name)
 		if !f.Changed {
 			continue
@@ -111,7 +113,7 @@ func newNetworkList(a *app) *cobra.Command {
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
 		networks, err := c.Networks(ctx)
-		t := table{head: []string{"NAME", "SUBNET", "GATEWAY", "DNS", "DOMAIN", "DHCP", "DISCOVERY", "MIGRATE FROM"}}
+		t := table{head: networkColumns()}
 		for _, n := range networks {
 			t.add(networkCells(n)...)
 		}
@@ -130,15 +132,20 @@ func newNetworkShow(a *app) *cobra.Command {
 		n, err := c.Network(ctx, args[0])
 		var t table
 		for i, cell := range networkCells(n) {
-			t.add([]string{"name", "subnet", "gateway", "dns", "domain", "dhcp", "discovery", "migrate from"}[i], cell)
+			t.add(strings.ToLower(networkColumns()[i]), cell)
 		}
 		return result{data: n, table: t}, err
 	})
 }
 
+func networkColumns() []string {
+	return []string{"NAME", "SUBNET", "GATEWAY", "DNS", "DOMAIN", "DHCP", "DISCOVERY", "MIGRATE FROM", "BMC POOL"}
+}
+
 func networkCells(n fleet.Network) []string {
 	dns := strings.Join(mapSlice(n.DNS, addressText), ",")
-	return orDashes(n.Name, n.Subnet.String(), addressText(n.Gateway), dns, n.Domain, string(n.DHCP), n.Discovery.String(), addressText(n.MigrateFrom))
+	return orDashes(n.Name, n.Subnet.String(), addressText(n.Gateway), dns, n.Domain, string(n.DHCP),
+		n.Discovery.String(), addressText(n.MigrateFrom), n.BMCPool.String())
 }
 
 func newNetworkExclusions(a *app) *cobra.Command {

@@ -191,32 +191,6 @@ func nodeTable(n api.NodeView, now time.Time) table {
 	return t
 }
 
-func newNodeUnknown(a *app) *cobra.Command {
-	return a.showCommand(&cobra.Command{
-		Use:   "unknown",
-		Short: "List unknown machines that tried to boot",
-		Long: `List machines that tried to boot and whose MAC address no node has. They get no
-answer. To boot such a machine, set its MAC address on a node. For many
-machines, add the nodes and assign the machines in the order in which they boot
-with "samara node discover".`,
-		Example: `  samara node unknown
-  samara node add n1 --mac "$(samara node unknown -o name | head -1)" --ip 10.1.0.11`,
-		Args: cobra.NoArgs,
-	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		machines, err := c.Unknown(ctx)
-		now := time.Now()
-		t := table{head: []string{"MAC", "LAST SEEN", "REQUESTS", "FROM", "FIRMWARE", "VENDOR CLASS"}, fit: true}
-		for _, m := range machines {
-			from := m.From
-			if m.Relay.IsValid() {
-				from += " via " + m.Relay.String()
-			}
-			t.add(orDashes(m.MAC.String(), ago(m.Last, now), fmt.Sprint(m.Requests), from, m.Firmware, m.VendorClass)...)
-		}
-		return result{data: machines, table: t, names: mapSlice(machines, func(m fleet.UnknownMachine) string { return m.MAC.String() })}, err
-	})
-}
-
 func newNodeDiscover(a *app) *cobra.Command {
 	var o api.ChangeOptions
 	var duration time.Duration
@@ -231,7 +205,10 @@ node that is left, in the order of their names. No node is assigned twice, even
 if many machines boot at once and ask different controllers.
 
 Power on the machines in their physical order, each one when the previous one
-appears in "samara node list".`,
+appears in "samara node list".
+
+If switches name the ports of machines, a node with --switch-port gets only the
+machine at that port, whenever it boots.`,
 		Example: `  samara node add 'n[001-040]' --ip 10.1.0.11 --image debian
   samara node discover 'n[001-040]' --for 2h
   samara node discover 'n[001-040]' --off`,

@@ -122,7 +122,7 @@ them once their settings or profiles name the overlay.`,
 func newOverlaySet(a *app) *cobra.Command {
 	return a.overlaySettings(&cobra.Command{
 		Use:   "set OVERLAY",
-		Short: "Change the comment of an overlay, or what nodes run after its files have changed",
+		Short: "Change the comment of an overlay, its command after a change, or its Warewulf release",
 		Example: `  samara overlay set slurm --on-change 'systemctl reload slurmd'
   samara overlay set slurm --on-change ''`,
 	}, true)
@@ -130,7 +130,7 @@ func newOverlaySet(a *app) *cobra.Command {
 
 // overlaySettings returns a command that creates an overlay, or changes an existing one.
 func (a *app) overlaySettings(cmd *cobra.Command, existing bool) *cobra.Command {
-	var comment, onChange string
+	var comment, onChange, release string
 	var o api.ChangeOptions
 	cmd.Args = cobra.ExactArgs(1)
 	if existing {
@@ -144,7 +144,10 @@ func (a *app) overlaySettings(cmd *cobra.Command, existing bool) *cobra.Command 
 		if cmd.Flags().Changed("on-change") {
 			edit.OnChange = &onChange
 		}
-		if existing && edit.Comment == nil && edit.OnChange == nil {
+		if cmd.Flags().Changed("warewulf") {
+			edit.Warewulf = &release
+		}
+		if existing && edit.Comment == nil && edit.OnChange == nil && edit.Warewulf == nil {
 			return errNoChange(cmd)
 		}
 		return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
@@ -159,6 +162,8 @@ func (a *app) overlaySettings(cmd *cobra.Command, existing bool) *cobra.Command 
 	}
 	cmd.Flags().StringVar(&comment, "comment", "", "free `text`")
 	cmd.Flags().StringVar(&onChange, "on-change", "", "`command` that a running node runs after files of the overlay have changed")
+	cmd.Flags().StringVar(&release, "warewulf", "",
+		"`release` of Warewulf that the templates are written for, 4.3 to 4.7; '' for Samara")
 	changeFlags(cmd, &o)
 	return cmd
 }

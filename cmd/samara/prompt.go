@@ -82,7 +82,7 @@ func (p *prompt) ask(ctx context.Context, question, def string, accept func(stri
 func readPassword(cmd *cobra.Command, what string) (string, error) {
 	f, ok := cmd.InOrStdin().(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {
-		return newPrompt(cmd.InOrStdin(), io.Discard).line(cmd.Context(), "")
+		return readPipedLine(cmd)
 	}
 	if _, err := fmt.Fprintf(cmd.ErrOrStderr(), "%s: ", what); err != nil {
 		return "", err

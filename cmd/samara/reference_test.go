@@ -148,7 +148,6 @@ All fields of [nodes and profiles](#nodes-and-profiles), [networks](#networks) a
 | flag | of the commands that add and set the object |
 | key in YAML | Warewulf's key, where both mean the same; a colon separates nested keys |
 | needs | what makes a change take effect on a running node: a *reboot*, a *refresh*, or nothing |
-| applied | *no* if this release stores the field and does not apply it |
 
 A node refreshes by itself within half a minute.
 
@@ -160,15 +159,13 @@ A node refreshes by itself within half a minute.
 const networksIntroduction = `
 ## Networks
 
-This release applies all these fields. A running node keeps its address and route until it boots again, unless its
-image runs a DHCP client.
+A running node keeps its address and route until it boots again, unless its image runs a DHCP client.
 `
 
 const clusterIntroduction = `
 ## Cluster
 
-This release applies all these fields. [samara cluster set](commands.md#samara-cluster-set) says when a change takes
-effect.
+[samara cluster set](commands.md#samara-cluster-set) says when a change takes effect.
 `
 
 func TestReferenceOfSettings(t *testing.T) {
@@ -179,7 +176,7 @@ func TestReferenceOfSettings(t *testing.T) {
 	}
 	var b strings.Builder
 	b.WriteString(settingsIntroduction)
-	b.WriteString(record.Head("field", "type", "flag", "key in YAML", "needs", "applied", "description"))
+	b.WriteString(record.Head("field", "type", "flag", "key in YAML", "needs", "description"))
 	nodes := settingsIn(reflect.TypeFor[fleet.Node](), "", "")
 	if got, want := len(nodes), len(fleet.Fields()); got != want {
 		t.Fatalf("found %d fields in the tags of fleet.Node, want the %d of fleet.Fields", got, want)
@@ -197,9 +194,7 @@ func TestReferenceOfSettings(t *testing.T) {
 			doc += "; nodes only"
 		}
 		needs := strings.TrimPrefix(f.Needs.String(), fleet.NeedsNothing.String())
-		applied := map[bool]string{true: "yes", false: "**no**"}[f.Applied != ""]
-		b.WriteString(record.Row("`"+f.Path+"`", string(f.Kind), flag, "`"+nodes[i].key+"`", needs, applied,
-			record.Plain(doc)))
+		b.WriteString(record.Row("`"+f.Path+"`", string(f.Kind), flag, "`"+nodes[i].key+"`", needs, record.Plain(doc)))
 	}
 	b.WriteString(networksIntroduction)
 	b.WriteString(settingsTable(t, root, "network", "networks: *: ", reflect.TypeFor[fleet.Network]()))
@@ -218,7 +213,9 @@ func settingsTable(t *testing.T, root *cobra.Command, kind, section string, obje
 	for _, s := range settingsIn(object, "", "") {
 		checkKey(t, section+s.key)
 		name := strings.ReplaceAll(s.path[strings.LastIndex(s.path, ".")+1:], "_", "-")
-		name = cmp.Or(map[string]string{"authorized_keys": "ssh-key"}[s.path], name)
+		name = cmp.Or(map[string]string{
+			"authorized_keys": "ssh-key", "dns.serve": "dns", "dns.forward": "dns-forward", "dns.records": "dns-record",
+		}[s.path], name)
 		if set.Flags().Lookup(name) == nil {
 			t.Errorf("%s has no flag --%s for the field %s", set.CommandPath(), name, s.path)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/textfile"
 )
 
 func newSecretSet(a *app) *cobra.Command {
@@ -40,7 +41,11 @@ secret restore". Setting the same content again changes nothing.`,
 				return err
 			}
 			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return c.SetSecret(ctx, args[0], content, o)
+				done, err := c.SetSecret(ctx, args[0], content, o)
+				if flaw, ok := textfile.FindFlaw(content); ok {
+					done.Warnings = append(done.Warnings, flaw.Warning("secret "+args[0]))
+				}
+				return done, err
 			})
 		},
 	}

@@ -196,7 +196,7 @@ func selectArgs(cmd *cobra.Command, kind string) func(args []string) string {
 }
 
 // joinArgs returns the selection that several arguments are together.
-func joinArgs(args []string) string { return strings.Join(args, ",") }
+func joinArgs(args []string) string { return strings.Join(linesOf(args), ",") }
 
 // completeKind completes arguments with objects of a kind.
 func (a *app) completeKind(kind string) completion {

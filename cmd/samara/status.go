@@ -94,6 +94,10 @@ func statusTable(s api.Status) table {
 		t.add("node disks", "off, so the disk settings of "+fleet.FoldNames(s.DisksOff)+
 			" are not applied; to switch them on: samara disks enable")
 	}
+	if len(s.BMCWriteOff) > 0 {
+		t.add("bmc write", "off, so bmc.write of "+fleet.FoldNames(s.BMCWriteOff)+
+			" is not applied; to switch it on: samara cluster set --bmc-write on")
+	}
 	t.add("disk", fmt.Sprintf("%s of %s free", size(s.Disk.Free), size(s.Disk.Size)))
 	if len(s.Controllers) > 1 {
 		t.add("replicated", blobReplication(s.Controllers))

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/textfile"
 )
 
 func newWebhook(a *app) *cobra.Command {
@@ -94,7 +95,14 @@ func readSecretFlags(cmd *cobra.Command, flags []secretFlag) error {
 		if err != nil {
 			return fmt.Errorf("--%s: %w", f.name, err)
 		}
-		if *f.into = strings.TrimSpace(string(content)); *f.into == "" {
+		text, err := textfile.Decode(content)
+		if err != nil {
+			return usagef("--%s %s: %w", f.name, file, err)
+		}
+		if err := warnOfFile(cmd, file, text.Note); err != nil {
+			return err
+		}
+		if *f.into = strings.TrimSpace(text.Content); *f.into == "" {
 			return usagef("--%s %s: it is empty", f.name, file)
 		}
 	}

@@ -36,8 +36,9 @@ type node struct {
 	Disks          map[string]*disk       `yaml:"disks"`
 	FileSystems    map[string]*fileSystem `yaml:"filesystems"`
 	Resources      map[string]*yaml.Node  `yaml:"resources"`
-	Disabled       ignored                `former:"disabled"`
 }
+
+func (node) dropped() map[string]string { return map[string]string{"disabled": unread} }
 
 type kernel struct {
 	Version  value   `yaml:"version"`
@@ -77,8 +78,9 @@ type netDev struct {
 	Primary    value            `former:"primary,default"`
 	Tags       map[string]value `yaml:"tags"`
 	TagsDel    []value          `former:"tagsdel"`
-	Prefix     ignored          `former:"prefix"`
 }
+
+func (netDev) dropped() map[string]string { return map[string]string{"prefix": unread} }
 
 type disk struct {
 	WipeTable  value                 `yaml:"wipe_table"`
@@ -106,34 +108,93 @@ type fileSystem struct {
 	MountOptions   value   `yaml:"mount_options"`
 }
 
-// A warewulfConf has the sections of warewulf.conf; those that configure Warewulf's own services are ignored.
+// Reasons that several dropped keys share.
+const (
+	unread     = "Warewulf does not apply it either"
+	ofServices = "settings of Warewulf's own services, which the controllers replace"
+	ofIPv6     = "nodes boot over IPv4 only"
+	ofMounts   = "a command in an image gets only the mounts that its flag --bind names"
+)
+
 type warewulfConf struct {
-	Ipaddr   value `yaml:"ipaddr"`
-	Netmask  value `yaml:"netmask"`
-	Network  value `yaml:"network"`
-	Warewulf struct {
-		GrubBoot  value   `yaml:"grubboot"`
-		DataStore value   `former:"datastore"`
-		Rest      ignored `yaml:"*"`
-	} `yaml:"warewulf"`
-	DHCP struct {
-		Template   value   `yaml:"template"`
-		RangeStart value   `yaml:"range start"`
-		RangeEnd   value   `yaml:"range end"`
-		Rest       ignored `yaml:"*"`
-	} `yaml:"dhcp"`
-	NFS struct {
-		Exports     []value     `former:"exports"`
-		ExportPaths []nfsExport `yaml:"export paths"`
-		Rest        ignored     `yaml:"*"`
-	} `yaml:"nfs"`
-	Paths map[string]value `yaml:"paths"`
-	Rest  ignored          `yaml:"*"`
+	Release  value            `yaml:"WW_INTERNAL"`
+	Ipaddr   value            `yaml:"ipaddr"`
+	Ipaddr6  value            `yaml:"ipaddr6"`
+	Netmask  value            `yaml:"netmask"`
+	Network  value            `yaml:"network"`
+	Fqdn     value            `yaml:"fqdn"`
+	Warewulf serviceConf      `yaml:"warewulf"`
+	DHCP     dhcpConf         `yaml:"dhcp"`
+	NFS      nfsConf          `yaml:"nfs"`
+	Paths    map[string]value `yaml:"paths"`
 }
 
+func (warewulfConf) dropped() map[string]string {
+	return map[string]string{
+		"comment":          ofServices,
+		"paths":            ofServices,
+		"tftp":             ofServices,
+		"wwclient":         ofServices,
+		"ipaddr6":          ofIPv6,
+		"ipv6net":          ofIPv6,
+		"prefixlen6":       ofIPv6,
+		"image mounts":     ofMounts,
+		"container mounts": ofMounts,
+		"api":              "Samara has an API of its own, with other routes; samara user add USER",
+		"ssh":              "each node has host keys of its own, of the types ed25519 and ecdsa",
+	}
+}
+
+type serviceConf struct {
+	DataStore value `former:"datastore"`
+}
+
+func (serviceConf) dropped() map[string]string {
+	return map[string]string{
+		"autobuild overlays": ofServices,
+		"datastore":          ofServices,
+		"host overlay":       ofServices,
+		"port":               ofServices,
+		"secure":             ofServices,
+		"secure files":       ofServices,
+		"syslog":             ofServices,
+		"systemd name":       ofServices,
+		"tls":                ofServices,
+		"tls port":           ofServices,
+		"grubboot":           "nodes boot with iPXE, not with shim and GRUB; turn Secure Boot off",
+		"update interval":    "nodes get the files of runtime overlays when these change",
+	}
+}
+
+type dhcpConf struct {
+	RangeStart value `yaml:"range start"`
+	RangeEnd   value `yaml:"range end"`
+}
+
+func (dhcpConf) dropped() map[string]string {
+	return map[string]string{
+		"enabled":      ofServices,
+		"systemd name": ofServices,
+		"template":     ofServices,
+		"range6 start": ofIPv6,
+		"range6 end":   ofIPv6,
+	}
+}
+
+type nfsConf struct {
+	Enabled     value       `yaml:"enabled"`
+	Exports     []value     `former:"exports"`
+	ExportPaths []nfsExport `yaml:"export paths"`
+}
+
+func (nfsConf) dropped() map[string]string {
+	return map[string]string{"enabled": ofServices, "systemd name": ofServices}
+}
+
+// An nfsExport is reported as a whole, by noteExports.
 type nfsExport struct {
-	Path         value   `yaml:"path"`
-	Mount        value   `former:"mount"`
-	MountOptions value   `former:"mount options"`
-	Rest         ignored `yaml:"*"`
+	Path          value `yaml:"path"`
+	ExportOptions value `yaml:"export options"`
+	Mount         value `former:"mount"`
+	MountOptions  value `former:"mount options"`
 }

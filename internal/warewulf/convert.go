@@ -5,14 +5,13 @@ import (
 	"fmt"
 	"iter"
 	"maps"
-	"path"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/migrate"
 )
 
 // A setting is the path of a field of fleet, with "*" for names, and its value in the Warewulf files.
@@ -23,7 +22,7 @@ type setting struct {
 
 // convert sets in o, whose settings are to, what a node or profile has at the site.
 func (e *editor) convert(o fleet.Object, to *fleet.Settings, n *node) {
-	e.lines[fieldRef{o.Ref(), ""}] = n.Line
+	e.locate(o.Ref(), n.Line, "")
 	list := func(values []value, separators string) value {
 		all := words(values, separators)
 		if len(all) == 0 {
@@ -33,22 +32,26 @@ func (e *editor) convert(o fleet.Object, to *fleet.Settings, n *node) {
 	}
 	vlan, hasVLAN := n.Ipmi.Tags["vlan"]
 	if hasVLAN && (vlan.text == "" || vlan.text == "off") {
+		if vlan.text == "off" {
+			e.Add(migrate.Changed, e.fileOf(o.Ref()), vlan.line, o.Ref(), "bmc.vlan",
+				"off is stored as no value, with which bmc.write leaves the VLAN of a BMC as it is")
+		}
 		vlan.text = ""
-		e.unset = append(e.unset, fieldRef{o.Ref(), "bmc.vlan"})
+		e.unset = append(e.unset, migrate.FieldRef{Ref: o.Ref(), Path: "bmc.vlan"})
 	}
 	for _, s := range []setting{
 		{"comment", value{strings.Join(strings.Fields(n.Comment.text), " "), n.Comment.line}},
 		{"profiles", e.profileNames(list(n.Profiles, ", "))},
 		{"cluster", n.ClusterName},
 		{"image", value{e.newNames["image"][n.ImageName.text], n.ImageName.line}},
-		{"kernel_version", kernelVersion(n.Kernel)},
+		{"kernel_version", e.kernelVersion(o.Ref(), n.Kernel)},
 		{"kernel_args", list(e.kernelArgs(o.Ref(), n.Kernel.Args), "")},
 		{"init", n.Init},
 		{"root", e.rootMode(o.Ref(), n.Root)},
 		{"system_overlays", e.overlayNames(list(n.SystemOverlay, ", "), false)},
 		{"runtime_overlays", e.overlayNames(list(n.RuntimeOverlay, ", "), true)},
 		{"asset_key", n.AssetKey},
-		{"primary_network", e.primaryNetwork(n)},
+		{"primary_network", e.primaryNetwork(o.Ref(), n)},
 		{"bmc.address", n.Ipmi.Ipaddr},
 		{"bmc.netmask", n.Ipmi.Netmask},
 		{"bmc.gateway", n.Ipmi.Gateway},
@@ -69,6 +72,9 @@ func (e *editor) convert(o fleet.Object, to *fleet.Settings, n *node) {
 		d, newName := *n.NetDevs[name], e.newNames["interface"][name]
 		if e.release == 42 { // which has no other name for a device
 			d.Device = value{name, d.Line}
+		}
+		if c := d.IpCIDR; c.text != "" && d.Ipaddr.text != "" && !strings.HasPrefix(c.text, d.Ipaddr.text+"/") {
+			e.Add(migrate.NotTaken, e.fileOf(o.Ref()), c.line, o.Ref(), "network devices."+name+".ipcidr", shadowed)
 		}
 		if len(d.Hwaddr.text) == infinibandAddressLen { // it is no MAC: nodes do not boot by it
 			tags := map[string]value{"hwaddr": d.Hwaddr}
@@ -110,16 +116,19 @@ func (e *editor) convert(o fleet.Object, to *fleet.Settings, n *node) {
 		}
 		to.Resources[name] = resource
 		if slices.Contains([]string{"ignition", "sfdisk", "mkfs", "mkswap"}, name) {
-			e.add(NotTaken, e.fileOf(o.Ref()), n.Resources[name].Line, o.Ref(), "resources."+name,
+			e.Add(migrate.NotTaken, e.fileOf(o.Ref()), n.Resources[name].Line, o.Ref(), "resources."+name,
 				"templates can read it, but no disk is set up or mounted by it; "+
 					"declare the same in disks and filesystems, or set scratch and swap")
 		}
-		e.lines[fieldRef{o.Ref(), fleet.FieldPath(fleet.Field{Path: "resources.*"}, name)}] = n.Resources[name].Line
+		e.locate(o.Ref(), n.Resources[name].Line, fleet.FieldPath(fleet.Field{Path: "resources.*"}, name))
 	}
-	if t := n.Ipxe; !isUnset(t.text) && t.text != "default" && t.text != "dracut" {
+	if t := n.Ipxe; t.text == "dracut" {
+		e.Add(migrate.Changed, e.fileOf(o.Ref()), t.line, o.Ref(), "ipxe template", "dracut is not needed: "+
+			"every node boots in two stages, with Samara's initramfs")
+	} else if !isUnset(t.text) && t.text != "default" {
 		e.reject(o.Ref(), t.line, "ipxe template", fmt.Errorf("template %q: Samara writes boot scripts itself; set the kernel arguments that the template adds", t.text))
 	}
-	if t := n.Discoverable; slices.Contains([]string{"true", "yes", "1"}, strings.ToLower(t.text)) {
+	if t := n.Discoverable; t.isTrue() {
 		e.reject(o.Ref(), t.line, "discoverable", fmt.Errorf("nodes wait for unknown machines for a limited time; samara node discover NODES"))
 	}
 }
@@ -143,9 +152,11 @@ func (e *editor) set(o fleet.Object, s setting, names ...string) {
 		return
 	}
 	path, of := fleet.FieldPath(fleet.Field{Path: s.field}, names...), o.Ref()
-	e.lines[fieldRef{of, path}] = s.value.line
+	e.locate(of, s.value.line, path)
 	if f, _ := fleet.FieldByPath(path); f.NodeOnly && o.Profile != nil {
 		e.nodeOnly[of.Name] = append(e.nodeOnly[of.Name], setting{path, s.value})
+		e.Add(migrate.Changed, e.fileOf(of), s.value.line, of, path,
+			"only nodes can have it; those that use the profile get it, unless they have their own")
 	} else if err := o.Set(path, s.value.text); err != nil {
 		e.reject(of, s.value.line, path, err)
 	}
@@ -156,7 +167,7 @@ func (e *editor) rootMode(of fleet.Ref, root value) value {
 	if !strings.HasPrefix(root.text, "/") && !strings.Contains(root.text, "=") { // as in LABEL=rootfs
 		return root
 	}
-	e.add(NotTaken, e.fileOf(of), root.line, of, "root", root.text+" is a block device, and nodes run from RAM; "+
+	e.Add(migrate.NotTaken, e.fileOf(of), root.line, of, "root", root.text+" is a block device, and nodes run from RAM; "+
 		"to keep the image on a disk, set root to disk and cache to a disk selector, "+
 		"and remove the partition and the filesystem of /")
 	return value{}
@@ -170,7 +181,7 @@ func (e *editor) tags(o fleet.Object, tags map[string]value, deleted []value, fi
 			continue
 		}
 		all[key] = v.text
-		e.lines[fieldRef{o.Ref(), fleet.FieldPath(fleet.Field{Path: field}, append(names, key)...)}] = v.line
+		e.locate(o.Ref(), v.line, fleet.FieldPath(fleet.Field{Path: field}, append(names, key)...))
 	}
 	return all
 }
@@ -188,57 +199,20 @@ func (e *editor) profileNames(list value) value {
 }
 
 // primaryNetwork returns the interface with the node's own address, which older releases mark in the device.
-func (e *editor) primaryNetwork(n *node) value {
-	if name := n.PrimaryNetDev; name.text != "" {
-		if newName, ok := e.newNames["interface"][name.text]; ok {
-			name.text = newName
-		}
-		return name
-	}
+func (e *editor) primaryNetwork(of fleet.Ref, n *node) value {
+	primary := n.PrimaryNetDev
 	for _, name := range slices.Sorted(maps.Keys(n.NetDevs)) {
-		if p := n.NetDevs[name].Primary; p.text == "true" || p.text == "yes" {
-			return value{e.newNames["interface"][name], p.line}
+		switch p := n.NetDevs[name].Primary; {
+		case !p.isTrue() || name == primary.text:
+		case primary.text == "":
+			primary = value{name, p.line}
+		default:
+			e.Add(migrate.NotTaken, e.fileOf(of), p.line, of, "network devices."+name+".primary",
+				"only one interface is the primary one, and that is "+primary.text)
 		}
 	}
-	return value{}
-}
-
-// quotedArg matches a kernel argument with quotes.
-var quotedArg = regexp.MustCompile(`\S*("[^"]*"|'[^']*')\S*`)
-
-// kernelArgs returns the arguments without those in single quotes, which may contain blanks and which the kernel does
-// not know.
-func (e *editor) kernelArgs(of fleet.Ref, args []value) []value {
-	args = slices.Clone(args)
-	for i := range args {
-		args[i].text = quotedArg.ReplaceAllStringFunc(args[i].text, func(arg string) string {
-			if strings.Contains(arg, `"`) {
-				return arg
-			}
-			err := fmt.Errorf("%w kernel argument %s: want double quotes", fleet.ErrInvalid, arg)
-			e.reject(of, args[i].line, "kernel_args", err)
-			return ""
-		})
-	}
-	return args
-}
-
-// kernelVersion returns the version of a kernel, which the site may give as a path such as /boot/vmlinuz-6.8.0.
-func kernelVersion(k kernel) value {
-	v := k.Version
-	if v.text == "" {
-		v = k.Override
-	}
-	if base := path.Base(v.text); base == "vmlinuz" || base == "Image" { // /lib/modules/6.8.0/vmlinuz
-		v.text = path.Dir(v.text)
-	}
-	if strings.Contains(v.text, "/") {
-		v.text = path.Base(v.text)
-		for _, prefix := range []string{"vmlinuz-", "vmlinux-", "Image-", "kernel-"} {
-			v.text = strings.TrimPrefix(v.text, prefix)
-		}
-	}
-	return v
+	primary.text = cmp.Or(e.newNames["interface"][primary.text], primary.text)
+	return primary
 }
 
 // chooseNames returns valid names, by kind of object and by name in the Warewulf files, and notes those that differ.
@@ -288,12 +262,12 @@ func (s *Site) chooseNamesOf(kind string, names iter.Seq[string], check func(str
 			continue
 		}
 		label, domain, _ := strings.Cut(strings.ToLower(oldName), ".")
-		name := plainName(oldName)
+		name := migrate.PlainName(oldName)
 		if kind == fleet.ObjectNode && domain != "" {
 			name = label
 		}
 		for i := 2; taken[name] || check(name) != nil; i++ {
-			name = fmt.Sprintf("%s-%d", plainName(oldName), i)
+			name = fmt.Sprintf("%s-%d", migrate.PlainName(oldName), i)
 		}
 		newNames[oldName], taken[name] = name, true
 		of, line, text := fleet.Ref{}, 0, fmt.Sprintf("%s %q is renamed to %s", kind, oldName, name)
@@ -306,19 +280,7 @@ func (s *Site) chooseNamesOf(kind string, names iter.Seq[string], check func(str
 		case fleet.ObjectProfile:
 			line = s.conf.Profiles[oldName].Line
 		}
-		s.report.add(Changed, s.nodesFile, line, of, "", text)
+		s.report.Add(migrate.Changed, s.nodesFile, line, of, "", text)
 	}
 	return newNames
-}
-
-// plainName returns letters, digits and hyphens for a name.
-func plainName(name string) string {
-	name = strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
-			return r
-		}
-		return '-'
-	}, strings.ToLower(name))
-	name = strings.Trim(name[:min(len(name), 50)], "-")
-	return cmp.Or(name, "unnamed")
 }

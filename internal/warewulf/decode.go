@@ -1,6 +1,7 @@
 package warewulf
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,7 +13,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/migrate"
 	"github.com/samara-hpc/samara/internal/spelling"
+	"github.com/samara-hpc/samara/internal/textfile"
 )
 
 // A value is a scalar of a file, or a list of them joined by commas. The zero value is a key that is not there.
@@ -21,15 +24,45 @@ type value struct {
 	line int
 }
 
-// ignored is the type of keys without meaning for an import. With the tag "*" it stands for all keys that the struct does not have.
-type ignored struct{}
+// isTrue reports whether v is a word for true in YAML 1.1 or in Warewulf's commands.
+func (v value) isTrue() bool {
+	return slices.Contains([]string{"true", "yes", "y", "on", "1"}, strings.ToLower(v.text))
+}
+
+// A dropper is a struct of a file with keys that have no counterpart in Samara. Each of them becomes a finding, as does
+// every key that is neither here nor a field of the struct. So no key of a file is passed over in silence.
+type dropper interface {
+	// dropped returns the reason for each key. A key that is also a field is read, too.
+	dropped() map[string]string
+}
+
+// A droppedKey is a key of a file that a dropper names.
+type droppedKey struct {
+	line int
+	path string
+}
 
 // A decoder reads a YAML file into the structs of this package. What it cannot read becomes a finding.
 type decoder struct {
 	file string
-	*report
+	*migrate.Report
 	of           fleet.Ref // the node or profile that is being read, with its name in the file
 	older, newer bool      // whether the file has spellings of former releases, or present ones where these differ
+
+	dropped  map[string][]droppedKey // outside nodes and profiles, by reason
+	document *yaml.Node              // nil if the file is empty
+}
+
+// readFile decodes d.file. The error names the file.
+func (d *decoder) readFile(to any) error {
+	text, err := textfile.Load(d.file, config.MaxSize)
+	if err != nil {
+		return err
+	}
+	if text.Note != "" {
+		d.Add(migrate.Changed, d.file, 0, fleet.Ref{}, "", text.Note)
+	}
+	return d.decode([]byte(text.Content), to)
 }
 
 // decode reads a file of one document. The error says where its syntax is wrong.
@@ -41,8 +74,23 @@ func (d *decoder) decode(data []byte, to any) error {
 		return fmt.Errorf("%s:%w", d.file, syntax)
 	case err != nil:
 		return fmt.Errorf("%s: %w", d.file, err)
-	case len(docs) > 0:
-		d.read(docs[0], reflect.ValueOf(to).Elem(), "")
+	case len(docs) == 0:
+		return nil
+	}
+	d.document, d.dropped = docs[0], map[string][]droppedKey{}
+	d.read(docs[0], reflect.ValueOf(to).Elem(), "")
+	for _, doc := range docs[1:] {
+		if doc.Tag != "!!null" {
+			d.note(doc.Line, "", "a further YAML document, which Warewulf does not read either")
+		}
+	}
+	for reason, keys := range d.dropped {
+		slices.SortFunc(keys, func(a, b droppedKey) int { return cmp.Or(a.line-b.line, cmp.Compare(a.path, b.path)) })
+		paths := make([]string, len(keys))
+		for i, key := range keys {
+			paths[i] = key.path
+		}
+		d.note(keys[0].line, strings.Join(paths, ", "), reason)
 	}
 	return nil
 }
@@ -51,14 +99,15 @@ func (d *decoder) decode(data []byte, to any) error {
 func (d *decoder) read(n *yaml.Node, to reflect.Value, path string) {
 	isNull := n.Kind == yaml.ScalarNode && n.Tag == "!!null"
 	switch v := to.Addr().Interface().(type) {
-	case *ignored:
-		return
 	case **yaml.Node:
 		*v = n
 		return
 	case *value:
 		switch {
 		case v.line != 0:
+			if !isNull && n.Value != v.text {
+				d.note(n.Line, path, shadowed)
+			}
 		case n.Kind == yaml.ScalarNode && !isNull:
 			*v = value{n.Value, n.Line}
 		case n.Kind == yaml.SequenceNode:
@@ -99,11 +148,15 @@ func (d *decoder) read(n *yaml.Node, to reflect.Value, path string) {
 	}
 }
 
+const shadowed = "the file also has it in a newer spelling, which counts"
+
 func (d *decoder) unreadable(n *yaml.Node, path, want string) {
 	d.note(n.Line, path, "want "+want+" here")
 }
 
-func (d *decoder) note(line int, path, text string) { d.add(NotTaken, d.file, line, d.of, path, text) }
+func (d *decoder) note(line int, path, text string) {
+	d.Add(migrate.NotTaken, d.file, line, d.of, path, text)
+}
 
 func (d *decoder) readMap(n *yaml.Node, to reflect.Value, path string) {
 	if to.IsNil() {
@@ -112,6 +165,7 @@ func (d *decoder) readMap(n *yaml.Node, to reflect.Value, path string) {
 	for name, e := range d.entries(n, path) {
 		key := reflect.ValueOf(name)
 		if to.MapIndex(key).IsValid() {
+			d.note(e.line, join(path, name), shadowed)
 			continue
 		}
 		item := reflect.New(to.Type().Elem()).Elem()
@@ -137,13 +191,11 @@ func (d *decoder) readMap(n *yaml.Node, to reflect.Value, path string) {
 func (d *decoder) readStruct(n *yaml.Node, to reflect.Value, path string) {
 	entries := d.entries(n, path)
 	sections := map[string]reflect.Value{}
-	var known []string
+	known := d.drop(entries, to, path)
+	dropped := len(known)
 	for i := range to.NumField() {
 		tag := to.Type().Field(i).Tag
 		present, former := tag.Get("yaml"), strings.Split(tag.Get("former"), ",")
-		if present == "*" {
-			return
-		}
 		for _, key := range append([]string{present}, former...) {
 			if key == "" {
 				continue
@@ -160,6 +212,9 @@ func (d *decoder) readStruct(n *yaml.Node, to reflect.Value, path string) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(entries)) {
 		e := entries[key]
+		if slices.Contains(known[:dropped], key) {
+			continue
+		}
 		// Release 4.2 has "ipmi netmask" for netmask in the section ipmi.
 		section, name, inline := strings.Cut(key, " ")
 		if to := sections[section]; inline && to.IsValid() && to.Kind() == reflect.Struct {
@@ -169,6 +224,25 @@ func (d *decoder) readStruct(n *yaml.Node, to reflect.Value, path string) {
 		}
 		d.note(e.line, join(path, key), "Warewulf has no such key"+spelling.Hint(key, known))
 	}
+}
+
+// drop notes those entries that the struct to drops. It returns all keys that it would drop.
+func (d *decoder) drop(entries map[string]entry, to reflect.Value, path string) []string {
+	s, ok := to.Interface().(dropper)
+	if !ok {
+		return nil
+	}
+	reasons := s.dropped()
+	for key, reason := range reasons {
+		switch e, ok := entries[key]; {
+		case !ok:
+		case d.of != fleet.Ref{}: // the report folds these over nodes
+			d.note(e.line, join(path, key), reason)
+		default:
+			d.dropped[reason] = append(d.dropped[reason], droppedKey{e.line, join(path, key)})
+		}
+	}
+	return slices.Sorted(maps.Keys(reasons))
 }
 
 func join(path, name string) string { return strings.TrimPrefix(path+"."+name, ".") }
@@ -199,6 +273,10 @@ func (d *decoder) entries(n *yaml.Node, path string) map[string]entry {
 		}
 	}
 	for _, m := range merged {
+		if m.Kind != yaml.MappingNode {
+			d.unreadable(m, join(path, "<<"), "a mapping")
+			continue
+		}
 		for key, e := range d.entries(m, path) {
 			if _, exists := all[key]; !exists {
 				all[key] = e

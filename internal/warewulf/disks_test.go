@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/migrate"
 )
 
 func TestReportShowsWhetherDisksArePartitioned(t *testing.T) {
@@ -15,9 +16,9 @@ func TestReportShowsWhetherDisksArePartitioned(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for on, want := range map[bool]Outcome{false: DisksOff, true: OnDisks} {
+	for on, want := range map[bool]migrate.Outcome{false: migrate.DisksOff, true: migrate.OnDisks} {
 		_, findings := importSite(t, apply(t, newCluster(t), fleet.EnableDisks{Enabled: on}), site, nil)
-		findings = slices.DeleteFunc(findings, func(f Finding) bool { return f.Field != "disks" })
+		findings = slices.DeleteFunc(findings, func(f migrate.Finding) bool { return f.Field != "disks" })
 		if len(findings) != 1 || findings[0].Outcome != want {
 			t.Errorf("disks on %t: got %+v, want one that is %q", on, findings, want)
 		}
@@ -35,7 +36,7 @@ func TestResourcesThatSetUpDisksAreReported(t *testing.T) {
 	_, findings := importSite(t, newCluster(t), site, nil)
 	for _, name := range []string{"ignition", "sfdisk", "mkfs", "mkswap", "own"} {
 		want := name != "own"
-		isOf := func(f Finding) bool { return f.Outcome == NotTaken && f.Field == "resources."+name }
+		isOf := func(f migrate.Finding) bool { return f.Outcome == migrate.NotTaken && f.Field == "resources."+name }
 		if slices.ContainsFunc(findings, isOf) != want {
 			t.Errorf("%s: got %+v, want a finding: %t", name, findings, want)
 		}

@@ -2,6 +2,7 @@ package warewulf
 
 import (
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
@@ -12,7 +13,7 @@ import (
 // A rootDir is the root directory of a server: "/", or where its disk is mounted. Symbolic links are followed as on the server.
 type rootDir string
 
-// findRoot returns the root directory above a directory of this machine, which is the nearest one with /usr, and the path from there.
+// findRoot returns the root directory above a directory of this machine, and the path from there.
 func findRoot(dir string) (rootDir, string, error) {
 	abs, err := filepath.Abs(dir)
 	if err != nil {
@@ -24,10 +25,22 @@ func findRoot(dir string) (rootDir, string, error) {
 		return "", "", fmt.Errorf("%s: not a directory; want the root of a Warewulf server's disk, or its /etc/warewulf", dir)
 	}
 	for root := abs; ; root = filepath.Dir(root) {
-		if info, err := os.Stat(filepath.Join(root, "usr")); err == nil && info.IsDir() || root == filepath.Dir(root) {
+		if rootDir(root).isRoot() || root == filepath.Dir(root) {
 			return rootDir(root), strings.TrimSuffix(strings.TrimPrefix(abs, strings.TrimSuffix(root, "/")), "/"), nil
 		}
 	}
+}
+
+// isRoot reports whether d is the root of a disk, or of a copy of Warewulf's directories, which may have no /usr.
+// The prefix of an installation has etc/warewulf too.
+func (d rootDir) isRoot() bool {
+	if info, err := os.Stat(d.path("/usr")); err == nil && info.IsDir() {
+		return true
+	}
+	inOpt, _ := fs.Glob(os.DirFS(string(d)), "opt/*/etc/warewulf") // the pattern is valid
+	isPrefix := strings.HasSuffix(string(d), "/usr/local") || d.has("/bin/wwctl") ||
+		path.Base(path.Dir(string(d))) == "opt" && d.first("/var/lib/warewulf", "/var/local/warewulf") == ""
+	return (len(inOpt) > 0 || d.has("/etc/warewulf")) && !isPrefix
 }
 
 // path returns where a path of the server is on this machine.
@@ -53,6 +66,16 @@ func (d rootDir) path(name string) string {
 func (d rootDir) has(name string) bool {
 	_, err := os.Stat(d.path(name))
 	return err == nil
+}
+
+// list returns the names in a directory, or none if it cannot be read.
+func (d rootDir) list(dir string) []string {
+	entries, _ := os.ReadDir(d.path(dir))
+	names := make([]string, len(entries))
+	for i, e := range entries {
+		names[i] = e.Name()
+	}
+	return names
 }
 
 // first returns the first of some directories that exists, or "".

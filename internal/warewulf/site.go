@@ -16,6 +16,8 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/migrate"
 )
 
 // A Site is the configuration of a Warewulf server. Its methods do not modify it.
@@ -24,7 +26,7 @@ type Site struct {
 	Images   []Image    // that nodes or profiles use, by name
 	Overlays []Overlay  // by name
 
-	release                             int // 42, 43 or 45; 46 stands for all since
+	release                             int // 42 to 45; 46 stands for all since
 	conf                                nodesConf
 	server                              warewulfConf
 	device                              *netDev // what network devices have by default; nil since 4.6
@@ -32,18 +34,28 @@ type Site struct {
 	root                                rootDir
 	confDir                             string                       // of nodes.conf, below root
 	newNames                            map[string]map[string]string // by kind of object and name in the files
-	report                              report
+	report                              migrate.Report
+
+	prefix         string            // of the installation, below root; "" for that of a package
+	serverDocument *yaml.Node        // warewulf.conf; nil if it is missing or empty
+	wwinitCopies   []string          // overlays of the site that began as a copy of wwinit, by their names in Warewulf
+	leftOut        []Overlay         // the files in packaged overlays that the site may have changed
+	links          map[string]string // of the server that templates read, with their targets
 }
 
 // An Image is an image of the site.
-type Image struct {
-	Name string `json:"name"`           // in this cluster
-	Path string `json:"path,omitempty"` // its root directory on this machine; "" if there is none
-}
+type Image = migrate.Image
 
 // Read reads the site below a directory: the root of a server's disk, the prefix of an installation such as /usr/local, or the
 // directory with nodes.conf. The error says what is missing, or where the syntax of a file is wrong.
-func Read(dir string) (*Site, error) {
+func Read(dir string) (*Site, error) { return ReadRelease(dir, "") }
+
+// ReadRelease is Read for a server of one of Releases. With "", it detects the release.
+func ReadRelease(dir, release string) (*Site, error) {
+	if release != "" && !slices.Contains(Releases[:], release) {
+		return nil, fmt.Errorf("%w release %.20q: want one of %s", fleet.ErrInvalid, release,
+			strings.Join(Releases[:], ", "))
+	}
 	d, dir, err := findRoot(dir)
 	if err != nil {
 		return nil, err
@@ -52,41 +64,40 @@ func Read(dir string) (*Site, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Site{release: 46, root: d, confDir: conf, nodesFile: d.path(conf + "/nodes.conf"), serverFile: d.path(conf + "/warewulf.conf")}
-	nodes := decoder{file: s.nodesFile, report: &s.report}
+	s := &Site{
+		root:       d,
+		confDir:    conf,
+		prefix:     strings.TrimSuffix(conf, "/etc/warewulf"),
+		nodesFile:  d.path(conf + "/nodes.conf"),
+		serverFile: d.path(conf + "/warewulf.conf"),
+	}
+	nodes := decoder{file: s.nodesFile, Report: &s.report}
 	if err := nodes.readFile(&s.conf); err != nil {
 		return nil, err
 	}
-	server := decoder{file: s.serverFile, report: &s.report}
+	server := decoder{file: s.serverFile, Report: &s.report}
 	if err := server.readFile(&s.server); errors.Is(err, fs.ErrNotExist) {
-		s.report.add(NotTaken, s.serverFile, 0, fleet.Ref{}, "", "the file is not there, and with it the network that nodes boot on; those of this cluster: samara network list")
+		s.report.Add(migrate.NotTaken, s.serverFile, 0, fleet.Ref{}, "",
+			"the file is not there, and with it the network that nodes boot on; those of this cluster: samara network list")
 	} else if err != nil {
 		return nil, err
 	}
-	s.Server = s.server.address()
-	switch {
-	case s.conf.Release.text != "":
-		s.release = 45
-		if s.conf.Release.text < "45" {
-			s.release = 43
-		}
-	case nodes.older && !nodes.newer:
-		s.release = 42
+	s.Server, s.serverDocument = s.server.address(), server.document
+	s.setRelease(release, &nodes)
+	s.findOverlays()
+	if err := s.addDefaults(); err != nil {
+		return nil, err
 	}
-	prefix := strings.TrimSuffix(conf, "/etc/warewulf")
-	if s.release < 46 {
-		if err := s.addDefaults(d, prefix, conf); err != nil {
-			return nil, err
-		}
-	}
-	s.findOverlays(d, prefix, conf)
 	s.newNames = s.chooseNames()
 	for i, o := range s.Overlays {
 		s.Overlays[i].Name = s.newNames[fleet.ObjectOverlay][o.source]
 	}
 	slices.SortFunc(s.Overlays, func(a, b Overlay) int { return strings.Compare(a.Name, b.Name) })
-	s.findImages(d, prefix, conf)
-	s.noteFiles(d, prefix, conf)
+	s.findImages()
+	s.noteExports()
+	s.noteStockOverlays()
+	s.noteConflicts()
+	s.noteFiles()
 	return s, nil
 }
 
@@ -105,14 +116,6 @@ func (d rootDir) findConf(dir string) (string, error) {
 		return found[0], nil
 	}
 	return "", fmt.Errorf("%w directory %s: it has several sites; want one of %s", fleet.ErrInvalid, d.path(dir), strings.Join(found, ", "))
-}
-
-func (d *decoder) readFile(to any) error {
-	data, err := os.ReadFile(d.file)
-	if err != nil {
-		return err
-	}
-	return d.decode(data, to)
 }
 
 // address returns the server's address, without the length of a prefix.
@@ -136,105 +139,116 @@ func (c warewulfConf) subnet() (netip.Prefix, bool) {
 	return netip.PrefixFrom(a, int(mask)).Masked(), err == nil && mask > 0 && a.Is4()
 }
 
-// builtin are the defaults of releases before 4.6 that have an effect, by Site.release.
-var builtin = map[int]string{
-	42: "defaultnode: {system overlay: [default], runtime overlay: [default], kernel: {args: quiet crashkernel=no vga=791 rootfstype=rootfs}}",
-	43: "defaultnode: {system overlay: [wwinit], runtime overlay: [generic], kernel: {args: quiet crashkernel=no vga=791}, network devices: {dummy: {netmask: 255.255.255.0}}}",
-	45: "defaultnode: {system overlay: [wwinit], runtime overlay: [generic], kernel: {args: quiet crashkernel=no vga=791 net.naming-scheme=v238}, network devices: {dummy: {netmask: 255.255.255.0}}}",
-}
-
-// defaultsProfile is the first profile of each node of a release before 4.6. It has what nodes.conf does not say.
-const defaultsProfile = "warewulf-defaults"
-
-// addDefaults adds that profile. 4.4 has defaults.conf beside nodes.conf, and 4.5 in the data directory; it replaces what is built in.
-func (s *Site) addDefaults(d rootDir, prefix, conf string) error {
-	defaults := decoder{report: &s.report}
-	data := []byte(builtin[s.release])
-	for _, dir := range []string{s.server.Warewulf.DataStore.text + "/warewulf", prefix + "/share/warewulf", "/usr/share/warewulf", conf} {
-		name := d.path(dir + "/defaults.conf")
-		if text, err := os.ReadFile(name); err == nil && s.release > 42 {
-			data, defaults.file = text, name
-			break
-		}
-	}
-	var file struct {
-		Node node `yaml:"defaultnode"`
-	}
-	if err := defaults.decode(data, &file); err != nil {
-		return err
-	}
-	s.device = file.Node.NetDevs["dummy"]
-	file.Node.NetDevs, file.Node.Profiles, file.Node.Resources = nil, nil, s.server.mounts()
-	for _, n := range s.conf.Nodes {
-		if len(n.Profiles) == 0 && s.conf.Profiles["default"] != nil {
-			n.Profiles = []value{{"default", n.Line}}
-		}
-		n.Profiles = append([]value{{defaultsProfile, n.Line}}, n.Profiles...)
-	}
-	if s.conf.Profiles == nil {
-		s.conf.Profiles = map[string]*node{}
-	}
-	s.conf.Profiles[defaultsProfile] = &file.Node
-	s.defaultsFile = defaults.file
-	s.report.add(Changed, s.defaultsFile, 0, fleet.Ref{}, "", "profile "+defaultsProfile+" has what this release of Warewulf gives nodes by default")
-	return nil
-}
-
-// mounts returns the resource fstab with what nodes mount from the server in releases before 4.6.
-func (c warewulfConf) mounts() map[string]*yaml.Node {
-	var fstab []map[string]string
-	mount := func(path, options string) {
-		line := map[string]string{"spec": "warewulf:" + path, "file": path, "vfstype": "nfs"}
-		if options != "" {
-			line["mntops"] = options
-		}
-		fstab = append(fstab, line)
-	}
-	for _, path := range c.NFS.Exports {
-		mount(path.text, "")
-	}
-	for _, e := range c.NFS.ExportPaths {
-		if e.Mount.text == "true" {
-			mount(e.Path.text, e.MountOptions.text)
-		}
-	}
-	var n yaml.Node
-	if len(fstab) == 0 || n.Encode(fstab) != nil {
-		return nil
-	}
-	return map[string]*yaml.Node{"fstab": &n}
-}
-
 // findImages looks for the images that nodes and profiles use.
-func (s *Site) findImages(d rootDir, prefix, conf string) {
-	chroots := d.first(append([]string{s.server.Paths["wwchrootdir"].text}, dataDirs(prefix, conf, "chroots")...)...)
+func (s *Site) findImages() {
+	chroots := s.chrootDir()
 	for oldName, name := range s.newNames["image"] {
 		image := Image{Name: name}
-		if rootfs := path.Join(chroots, oldName, "rootfs"); chroots != "" && d.has(rootfs) {
-			image.Path = d.path(rootfs)
+		if rootfs := path.Join(chroots, oldName, "rootfs"); chroots != "" && s.root.has(rootfs) {
+			image.Path = s.root.path(rootfs)
 		}
 		s.Images = append(s.Images, image)
 	}
 	slices.SortFunc(s.Images, func(a, b Image) int { return strings.Compare(a.Name, b.Name) })
 }
 
-// dataDirs returns where releases have their images or overlays, unless warewulf.conf says otherwise.
-func dataDirs(prefix, conf, name string) []string {
-	return []string{conf + "/" + name, prefix + "/var/warewulf/" + name, "/var/lib/warewulf/" + name, "/var/local/warewulf/" + name, "/srv/warewulf/" + name}
+// ImageFile returns where a file of an image is on this machine. Links are followed as on a node.
+func ImageFile(i Image, name string) string { return rootDir(i.Path).path(name) }
+
+// KernelRelease returns the release of the newest kernel for which an image has modules, or "unknown".
+func KernelRelease(i Image) string {
+	releases := slices.DeleteFunc(rootDir(i.Path).list("/lib/modules"), func(name string) bool {
+		return !kernelRelease.MatchString(name)
+	})
+	if len(releases) == 0 {
+		return "unknown"
+	}
+	return slices.MaxFunc(releases, hostlist.Compare)
+}
+
+// chrootDir returns the directory of the images, or "".
+func (s *Site) chrootDir() string { return s.root.first(s.dataDirs("wwchrootdir", "chroots")...) }
+
+// dataDirs returns where a server may have a directory: first where a key of paths in warewulf.conf says, and then
+// where releases and packages put it.
+func (s *Site) dataDirs(key, name string) []string {
+	dirs := []string{s.server.Paths[key].text}
+	for _, dir := range []string{
+		s.confDir, s.prefix + "/var/warewulf", "/var/lib/warewulf", "/var/local/warewulf", "/srv/warewulf",
+		s.prefix + "/var/lib/warewulf", s.prefix + "/srv/warewulf",
+	} {
+		if dir = path.Join("/", dir, name); !slices.Contains(dirs, dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// noteExports notes the directories that the server exports.
+func (s *Site) noteExports() {
+	note := func(key string, paths []value) {
+		if len(paths) > 0 {
+			s.report.Add(migrate.NotTaken, s.serverFile, paths[0].line, fleet.Ref{}, key, "controllers export nothing; "+
+				"keep the old server's NFS service, or export these elsewhere: "+joinValues(paths, " "))
+		}
+	}
+	var paths []value
+	for _, e := range s.server.NFS.ExportPaths {
+		paths = append(paths, e.Path)
+	}
+	note("nfs.exports", s.server.NFS.Exports)
+	note("nfs.export paths", paths)
 }
 
 // noteFiles notes files of the site that are not taken over.
-func (s *Site) noteFiles(d rootDir, prefix, conf string) {
+func (s *Site) noteFiles() {
 	note := func(name, text string) {
-		if d.has(name) {
-			s.report.add(NotTaken, d.path(name), 0, fleet.Ref{}, "", text)
+		if s.root.has(name) {
+			s.report.Add(migrate.NotTaken, s.root.path(name), 0, fleet.Ref{}, "", text)
 		}
 	}
-	note(conf+"/auth.conf", "users of Warewulf's API; samara user add USER")
-	note(conf+"/keys", "SSH host keys that all nodes share; here each node has its own")
+	const scripts = "Samara writes boot scripts itself; if these were changed, set the kernel arguments that they add"
+	note(s.confDir+"/auth.conf", "users of Warewulf's API; samara user add USER")
+	note(s.confDir+"/keys", "SSH host keys that all nodes share; here each node has its own")
+	note(s.confDir+"/tls", "the certificate of Warewulf's server; controllers have their own")
+	note(s.confDir+"/ipxe", scripts)
+	note(s.confDir+"/grub", scripts)
+	if files := s.root.first(s.dataDirs("wwfilesdir", "files")...); files != "" && len(s.root.list(files)) > 0 {
+		note(files, "files that nodes download from Warewulf's server; put them into an overlay or on a web server")
+	}
 }
 
 // objects returns all nodes and profiles, in no order.
 func (s *Site) objects() []*node {
 	return slices.AppendSeq(slices.Collect(maps.Values(s.conf.Nodes)), maps.Values(s.conf.Profiles))
+}
+
+// profilesOf returns the profiles of a node in the order in which Warewulf applies them.
+func (s *Site) profilesOf(n *node) []string {
+	var names []string
+	seen := map[string]bool{}
+	var add func(*node)
+	add = func(n *node) {
+		for _, name := range words(n.Profiles, ", ") {
+			if seen[name.text] {
+				continue
+			}
+			seen[name.text] = true
+			if p := s.conf.Profiles[name.text]; p != nil {
+				add(p)
+				names = append(names, name.text)
+			}
+		}
+	}
+	add(n)
+	return slices.DeleteFunc(names, func(name string) bool { return seen["~"+name] })
+}
+
+// layersOf returns the profiles of a node, and then the node.
+func (s *Site) layersOf(n *node) []*node {
+	var all []*node
+	for _, name := range s.profilesOf(n) {
+		all = append(all, s.conf.Profiles[name])
+	}
+	return append(all, n)
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/migrate"
 )
 
 var update = flag.Bool("update", false, "write what is wanted in testdata anew")
@@ -66,7 +67,7 @@ func TestSites(t *testing.T) {
 				fmt.Fprintf(&b, "overlay %s of %s %q\n", o.Name, o.Path, o.only)
 			}
 			b.WriteString("\n")
-			if err := WriteReport(&b, findings); err != nil {
+			if err := migrate.WriteReport(&b, findings); err != nil {
 				t.Fatal(err)
 			}
 			got := strings.ReplaceAll(b.String(), dir+"/", "")
@@ -88,7 +89,7 @@ func TestSites(t *testing.T) {
 // importAgain checks that this changes nothing: neither if all values are those of the site, nor if all of them were changed since.
 func importAgain(t testing.TB, s fleet.State, site *Site) {
 	t.Helper()
-	for _, edited := range []Edited{nil, editEach(s, 1)} {
+	for _, edited := range []migrate.Edited{nil, editEach(s, 1)} {
 		again, _ := importSite(t, s, site, edited)
 		if diff := cmp.Diff(objects(t, s), objects(t, again)); diff != "" {
 			t.Errorf("importing again with %d objects edited changes (-before +after):\n%s", len(edited), diff)
@@ -97,8 +98,8 @@ func importAgain(t testing.TB, s fleet.State, site *Site) {
 }
 
 // editEach returns every nth field of all nodes and profiles.
-func editEach(s fleet.State, nth int) Edited {
-	edited, count := Edited{}, 0
+func editEach(s fleet.State, nth int) migrate.Edited {
+	edited, count := migrate.Edited{}, 0
 	add := func(o fleet.Object) {
 		edited[o.Ref()] = map[string]bool{}
 		for path := range o.Values() {
@@ -175,7 +176,7 @@ func newCluster(t testing.TB) fleet.State {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return s
+	return apply(t, s, fleet.SetOverlayVersion{Version: fleet.OverlayVersion})
 }
 
 func apply(t testing.TB, s fleet.State, c fleet.Command) fleet.State {
@@ -188,7 +189,7 @@ func apply(t testing.TB, s fleet.State, c fleet.Command) fleet.State {
 }
 
 // importSite adds the site's images to a cluster, and then makes its edit, all of which the cluster must accept.
-func importSite(t testing.TB, s fleet.State, site *Site, edited Edited) (fleet.State, []Finding) {
+func importSite(t testing.TB, s fleet.State, site *Site, edited migrate.Edited) (fleet.State, []migrate.Finding) {
 	t.Helper()
 	edit, findings := site.Edit(s, edited)
 	blob := fleet.Blob{Digest: fleet.Digest{1}, Size: 1}

@@ -122,11 +122,12 @@ func (h *head) exportsToGit(t *testing.T) {
 	shell(t, dir, `mkdir -p more/etc/skel more/mnt/empty; echo '*' >more/etc/skel/.gitignore; echo x >more/etc/skel/x
 		echo 'no: configuration' >more/site.yaml; ln -s /usr/lib more/lib; echo SECRET >secret`)
 	h.samara(t, "overlay", "import", filepath.Join(dir, "more"), "more")
-	h.samara(t, "overlay", "set", "more", "--on-change", "true")
+	h.samara(t, "overlay", "set", "more", "--on-change", "true", "--warewulf", "4.5")
 	h.samara(t, "overlay", "chmod", "hosts", "/etc/hosts.ww", "0664")
 	h.samara(t, "secret", "set", "/etc/secret", filepath.Join(dir, "secret"))
 	h.try(t, h.says(t, "export"), "samara export --dir DIRECTORY", "DIRECTORY="+repository)
 	shell(t, repository, `if grep -r SECRET .; then exit 1; fi
+		grep -q '^warewulf: "4.5"' overlays/more/samara-overlay.yaml || exit 1
 		git init -q; git add .; git -c user.name=test -c user.email=test@example.org commit -qm export`)
 	for _, umask := range []string{"002", "077"} {
 		shell(t, dir, "rm -rf clone; umask "+umask+"; git clone -q repository clone; chown -R 1000:1000 clone")

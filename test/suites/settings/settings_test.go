@@ -70,15 +70,12 @@ func observed(n ast.Node) (path string, ok bool) {
 	return path, true
 }
 
-// A setting counts as applied if, and only if, a test observes its effect.
+// No setting is only stored: a test observes the effect of each.
 func TestAppliedSettingsAreThoseThatTestsObserve(t *testing.T) {
 	by := observers(t)
 	for _, f := range fleet.Fields() {
-		switch functions := by[f.Path]; {
-		case f.Applied != "" && !slices.Contains(functions, f.Applied):
-			t.Errorf("%s: its tag names the test %s, which does not observe it; observed in %q", f.Path, f.Applied, functions)
-		case f.Applied == "" && len(functions) > 0:
-			t.Errorf("%s: %q observe it, and it has no tag \"applied\"", f.Path, functions)
+		if functions := by[f.Path]; !slices.Contains(functions, f.Applied) {
+			t.Errorf("%s: its tag \"applied\" is %q, want a test that observes it; these do: %q", f.Path, f.Applied, functions)
 		}
 	}
 }

@@ -1,0 +1,228 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/migrate"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/overlaydir"
+	"github.com/samara-hpc/samara/internal/warewulf"
+)
+
+// An importedSecret is a file that templates of the site include.
+type importedSecret struct {
+	Path string `json:"path"`
+	File string `json:"file"` // on this machine
+}
+
+// An include is a file of the Warewulf server that a template of the site or of Samara reads.
+type include struct {
+	template string
+	overlay.Include
+}
+
+// traceTemplates renders the templates of the site for its nodes in a state. It returns the files that they include,
+// and the targets of the links that they read.
+func (i *importer) traceTemplates(site *warewulf.Site, state fleet.State, overlays []importedOverlay) (
+	includes []include, links map[string]string,
+) {
+	links = map[string]string{}
+	for _, o := range overlays {
+		root, contents := overlaydir.Root(o.Path), map[fleet.Digest][]byte{}
+		computes := map[string]int{} // the templates that compute a name, and the line
+		for _, f := range o.change.Files {
+			if !f.IsTemplate() {
+				continue
+			}
+			for _, found := range overlay.Includes(string(f.Content)) { // also in branches that no node takes
+				if found.Path == "" {
+					computes[f.Path] = found.Line
+				} else {
+					includes = append(includes, include{root + f.Path, found})
+				}
+			}
+			for _, changed := range changedValues {
+				if at := changed.use.FindIndex(f.Content); at != nil {
+					i.note(migrate.Changed, root+f.Path, 1+bytes.Count(f.Content[:at[0]], []byte("\n")), changed.text)
+				}
+			}
+			if f.Path != "/etc/hosts.ww" && usesBuildHost.Match(f.Content) {
+				i.note(migrate.Changed, root+f.Path, 0, ".BuildHost is the name of a controller; "+
+					"where the old server is meant, write its name")
+			}
+		}
+		s := &overlay.Site{State: state, Content: func(d fleet.Digest) ([]byte, error) { return contents[d], nil }}
+		overlay.TraceReads(s, o.stored(contents), func(r overlay.Read) ([]byte, bool) {
+			switch r.Kind {
+			case overlay.ReadFile:
+				found := overlay.Include{Path: r.Path, Line: computes[r.Template]}
+				includes = append(includes, include{root + r.Template, found})
+				content, err := readSecretFile(site.IncludedFile(r.Path))
+				return content, err == nil
+			case overlay.ReadLink:
+				target, ok := site.LinkTarget(r.Path)
+				if ok {
+					links[r.Path] = target
+				}
+				return []byte(target), ok
+			}
+			i.note(migrate.Changed, root+r.Template, 0, changedReads[r.Kind])
+			return nil, false
+		})
+		for _, name := range slices.Sorted(maps.Keys(computes)) {
+			i.note(migrate.Changed, root+name, computes[name], "it computes the names of files to include; "+
+				"only those that it includes for today's nodes become secrets")
+		}
+	}
+	return includes, links
+}
+
+// changedReads are the findings for what rendering shows to be different here.
+var changedReads = map[overlay.ReadKind]string{
+	overlay.ReadServer:  ".Ipaddr is the address of a controller; where the old server is meant, write its address",
+	overlay.ReadCIDR:    ".IpCIDR is the address of a controller; where the old server is meant, write its address",
+	overlay.ReadServer6: ".Ipaddr6 is empty; where the old server is meant, write its address",
+	overlay.ReadPreamble: "text before the first call of file is dropped, as in Warewulf 4.7; " +
+		"4.6 puts it into the first file, so move it below the call",
+}
+
+// changedValues are the findings for uses of values that have another form here.
+var changedValues = [...]struct {
+	use  *regexp.Regexp
+	text string
+}{
+	{
+		regexp.MustCompile(`\b(eq|ne) [^{}"]*\.(OnBoot|Primary|Write)(\.Get)?\)* +"(?i:yes|no|0|1)"`),
+		`booleans are true or false here, however nodes.conf spells them; compare with "true" or "false"`,
+	},
+	{
+		regexp.MustCompile(`\bto\w*Json +[$\w.]*` + nodePart + `[ )}]|` + nodePart + ` *\| *to\w*Json`),
+		"JSON of nodes and their parts has other keys here, such as Ipaddr for ipaddr; build it with dict",
+	},
+	{regexp.MustCompile(`{{[^{}]*\.Ipxe\b`), ".Ipxe does not name the node's iPXE template, since there is none here"},
+	{regexp.MustCompile(`{{[^{}]*\.Comment\b`), ".Comment is the node's own; nodes do not inherit that of a profile"},
+}
+
+// nodePart matches the values of a template that are, or consist of, structs.
+const nodePart = `\.(AllNodes|ThisNode|NetDevs(\.\w+)?|Ipmi|Kernel|Disks|FileSystems)`
+
+// usesBuildHost matches a line of a template that writes .BuildHost, and is no comment.
+var usesBuildHost = regexp.MustCompile(`(?m)^(?:[^#;<\n].*)?{{-? *\$?\.BuildHost`)
+
+// shippedIncludes returns the files that Samara's overlays read in the place of Warewulf's.
+func (i *importer) shippedIncludes(site *warewulf.Site) (all []include) {
+	for _, name := range i.shippedOverlays(site) {
+		for _, f := range overlay.Shipped(1)[name].Files { // the templates of version 1 name the secrets that they read
+			content, err := overlay.ShippedContent(1, name, f.Path)
+			if err != nil || !f.IsTemplate() || f.Path == "/etc/shadow.ww" { // Warewulf does not copy passwords
+				continue
+			}
+			for _, found := range overlay.Includes(string(content)) {
+				if found.Path != "" {
+					all = append(all, include{"overlay " + name, found})
+				}
+			}
+		}
+	}
+	return all
+}
+
+// shippedOverlays returns the overlays in the lists of imported nodes and profiles that come with Samara, and that the
+// site does not replace.
+func (i *importer) shippedOverlays(site *warewulf.Site) []string {
+	names := map[string]bool{}
+	for _, o := range i.edit.Puts {
+		for field, list := range o.Values() {
+			if field == "system_overlays" || field == "runtime_overlays" {
+				for name := range strings.FieldsSeq(list) {
+					names[name] = true
+				}
+			}
+		}
+	}
+	for _, o := range site.Overlays {
+		delete(names, o.Name)
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool {
+		return !slices.Contains(fleet.ShippedOverlays[:], name)
+	})
+}
+
+// readIncluded adds the files that templates include to the secrets that the cluster does not have.
+func (i *importer) readIncluded(ctx context.Context, c *api.Client, site *warewulf.Site, all []include,
+	edited migrate.Edited, overwrite bool,
+) error {
+	if len(all) == 0 {
+		return nil
+	}
+	secrets, err := c.Secrets(ctx)
+	if err != nil {
+		return err
+	}
+	seen := map[string]bool{}
+	for _, s := range secrets {
+		seen[s.Path] = !overwrite
+	}
+	for _, f := range all {
+		if seen[f.Path] {
+			continue
+		}
+		seen[f.Path] = true
+		from := site.IncludedFile(f.Path)
+		switch _, err := readSecretFile(from); {
+		case edited[fleet.Ref{Kind: fleet.ObjectSecret, Name: f.Path}][""]:
+			i.note(migrate.Kept, f.template, f.Line, "secret "+f.Path+" was deleted")
+		case err == nil:
+			i.secrets = append(i.secrets, importedSecret{f.Path, from})
+		case site.IsPartial() || !errors.Is(err, fs.ErrNotExist): // else the template gets an empty text there, too
+			i.note(migrate.NotTaken, f.template, f.Line,
+				fmt.Sprintf("it includes %s: %v; with a copy: samara secret set %s FILE", f.Path, err, f.Path))
+		}
+	}
+	return nil
+}
+
+// readSecretFile returns the content of a file, or why it cannot be stored as a secret.
+func readSecretFile(name string) ([]byte, error) {
+	if name == "" {
+		return nil, errors.New("the disk of the Warewulf server is not here")
+	}
+	info, err := os.Stat(name)
+	switch {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, errors.New("not a file")
+	case info.Size() > fleet.MaxSecretFile:
+		return nil, fmt.Errorf("it has %d KiB, at most %d in a secret", info.Size()>>10, fleet.MaxSecretFile>>10)
+	}
+	return os.ReadFile(name)
+}
+
+// storeSecrets stores the files that templates include.
+func (i *importer) storeSecrets(ctx context.Context, c *api.Client) error {
+	for _, s := range i.secrets {
+		content, err := os.ReadFile(s.File)
+		var done api.Change
+		if err == nil {
+			done, err = c.SetSecret(ctx, s.Path, content, api.ChangeOptions{Message: i.options.Message})
+		}
+		if err != nil {
+			return fmt.Errorf("secret %s: %w; nodes and profiles were not changed", s.Path, err)
+		}
+		i.stored.Kept = append(i.stored.Kept, done.Kept...)
+		i.stored.Warnings = append(i.stored.Warnings, done.Warnings...)
+	}
+	return nil
+}

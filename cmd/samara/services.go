@@ -1,0 +1,88 @@
+package main
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+)
+
+const servicesHelp = `With --dns on, every controller answers for the names of the cluster, and nodes
+use the controllers as name servers. --dns-record adds a record of the site.
+Other names go to the servers of --dns-forward, or else to those that each
+controller uses itself.
+
+With --controller-time on, nodes take their time from the controllers.
+
+--switch-ports says what happens when a new machine appears at the switch_port
+of a node: with confirm it becomes that node when you confirm it, and with auto
+by itself.
+
+With --bmc-write on, nodes that have bmc.write configure their BMCs at boot.`
+
+// serviceFlags are the flags of samara cluster set for fleet.Services.
+type serviceFlags struct {
+	forward, records, removedRecords []string
+}
+
+func (s *serviceFlags) add(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.String("dns", "", "whether controllers answer DNS: `on|off`")
+	f.StringSliceVar(&s.forward, "dns-forward", nil,
+		"`servers` for other names, separated by commas; \"\" for the default")
+	f.StringArrayVar(&s.records, "dns-record", nil, "`record` to add, as 'NAME TYPE VALUE' (repeatable)")
+	f.StringArrayVar(&s.removedRecords, "remove-dns-record", nil,
+		"`record` to remove, or a name for all its records (repeatable)")
+	f.String("controller-time", "", "whether nodes take their time from the controllers: `on|off`")
+	f.String("switch-ports", "", "whether switch ports identify new machines: `off|confirm|auto`")
+	f.String("bmc-write", "", "whether nodes with bmc.write configure their BMCs: `on|off`")
+	refuseEmpty(cmd, "dns", "dns-record", "remove-dns-record", "controller-time", "switch-ports", "bmc-write")
+}
+
+// change adds the changes of records to p, and returns the fields that the other flags set.
+func (s *serviceFlags) change(cmd *cobra.Command, p *api.Patch) (fields []fieldChange) {
+	for _, f := range []struct{ flag, field string }{
+		{"dns", "dns.serve"},
+		{"controller-time", "controller_time"},
+		{"switch-ports", "switch_ports"},
+		{"bmc-write", "bmc_write"},
+	} {
+		if cmd.Flags().Changed(f.flag) {
+			fields = append(fields, fieldChange{f.flag, f.field, cmd.Flag(f.flag).Value.String()})
+		}
+	}
+	if cmd.Flags().Changed("dns-forward") {
+		fields = append(fields, fieldChange{"dns-forward", "dns.forward", strings.Join(s.forward, " ")})
+	}
+	for _, record := range s.records { // which may be copied from a zone file, with tabs
+		record = strings.TrimSpace(strings.ReplaceAll(record, "\t", " "))
+		p.Add = append(p.Add, api.FieldValue{Field: "dns.records", Value: record})
+	}
+	for _, record := range s.removedRecords {
+		p.Remove = append(p.Remove, api.FieldValue{Field: "dns.records", Value: record})
+	}
+	return fields
+}
+
+// addServices adds the rows of samara cluster show for s.
+func addServices(t *table, s fleet.Services) {
+	onOff := func(on *bool) string {
+		if on != nil && *on {
+			return "on"
+		}
+		return "off"
+	}
+	t.add("dns", onOff(s.DNS.Serve))
+	if len(s.DNS.Forward) > 0 {
+		t.add("dns forward", strings.Join(s.DNS.Forward, ", "))
+	}
+	for _, record := range s.DNS.Records {
+		t.add("dns record", record)
+	}
+	t.add("controller time", onOff(s.ControllerTime))
+	t.add("switch ports", string(cmp.Or(s.SwitchPorts, fleet.SwitchPortsOff)))
+	t.add("bmc write", onOff(s.BMCWrite))
+}
