@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -46,6 +47,8 @@ type Machine struct {
 	NVMe     bool    // its disk is an NVMe namespace with native multipath, and not virtio
 
 	Drives []Drive
+
+	BMC netip.AddrPort // where ipmi_sim waits for the machine's KCS interface; zero for none
 }
 
 // A VM is a Machine that is switched on.
@@ -117,6 +120,12 @@ func (m Machine) args(kvm bool, dir, netdev string, more ...string) ([]string, e
 	)
 	if m.Asset != "" {
 		args = append(args, "-smbios", "type=3,asset="+m.Asset)
+	}
+	if m.BMC.IsValid() {
+		// Without reconnect, QEMU 7.2 does not start.
+		socket := fmt.Sprintf("socket,id=ipmi,host=%s,port=%d,reconnect=1", m.BMC.Addr(), m.BMC.Port())
+		args = append(args, "-chardev", socket,
+			"-device", "ipmi-bmc-extern,id=bmc,chardev=ipmi", "-device", "isa-ipmi-kcs,bmc=bmc")
 	}
 	if m.NVMe {
 		args = append(args, "-drive", "if=none,id=disk,format=raw,snapshot=on,file="+m.Disk,

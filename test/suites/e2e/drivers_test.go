@@ -14,11 +14,13 @@ import (
 )
 
 // TestDriversFollowTheRulesOfTheImage boots by an e1000 whose driver is compressed, and only behind an absolute link in
-// weak-updates. The image's modprobe.d has an option for it.
+// weak-updates. The image's modprobe.d has an option for it. The drivers of a BMC come from the image, too.
 func TestDriversFollowTheRulesOfTheImage(t *testing.T) {
 	s := newScene(t, "drivers", 1)
 	s.sources[small] = s.withWeakDriver(t)
+	s.addIPMIDrivers(t, s.sources[small])
 	s.importImage(t, small)
+	t.Run("bmc", s.bmcIsConfigured)
 	for i, c := range []struct{ name, args, want, report string }{
 		{"image", "modprobe.blacklist=virtio-rng,nouveau", "copybreak 128, rng no", ""},
 		{"argument", "e1000.copybreak=0 modprobe.blacklist=e1000", "copybreak 0, rng yes",

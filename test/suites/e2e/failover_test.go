@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -27,7 +28,7 @@ func TestBootsOutliveTheLeader(t *testing.T) {
 		}
 	}
 	t.Run("rollouts go on after a kill -9 of the leader, and reboot each node once", s.rolloutOutlivesTheLeader)
-	t.Run("one controller of three boots a known node, and refuses changes", s.bootsWithoutQuorum)
+	t.Run("one controller of three boots a known node, answers its DNS, and refuses changes", s.bootsWithoutQuorum)
 }
 
 // bootThroughKills boots a machine by its firmware, and another without, and kills the leader at two points of the first
@@ -76,8 +77,22 @@ func answeredBy(c *lab.Controller, cluster *lab.Cluster, series byte) fleet.MAC 
 	}
 }
 
+// lookups is an init that resolves another node forward and backward with the C library, and starts the image's init.
+const lookups = `#!/bin/sh
+b=/bin/busybox
+echo "hosts has k1a: $($b grep -c k1a /etc/hosts)"
+$b ping -c 1 -W 1 k1a
+$b ipcalc -h 10.77.0.22
+exec /sbin/init
+`
+
 // bootsWithoutQuorum leaves one controller, which knows a node of an earlier round.
 func (s *scene) bootsWithoutQuorum(t *testing.T) {
+	known := newGuest("k1b", 23, lab.NoFirmware, small)
+	s.writeOverlay(t, "lookups", map[string]string{"sbin/lookups": lookups})
+	s.mustRun(t, "overlay", "chmod", "lookups", "/sbin/lookups", "0755")
+	s.mustRun(t, "node", "set", known.Name, "--hosts-file", "own", "--add-system-overlay", "lookups",
+		"--init", "/sbin/lookups")
 	leader := s.leader(t)
 	killed := []*lab.Controller{leader}
 	for _, c := range s.cluster.Controllers {
@@ -89,12 +104,20 @@ func (s *scene) bootsWithoutQuorum(t *testing.T) {
 			s.controller = c
 		}
 	}
+	eventually(t, "the last controller has the change, and the overlay", func(ctx context.Context) (bool, string) {
+		out, err := s.controller.Run(ctx, "overlay", "render", known.Name, "/sbin/lookups")
+		return out == lookups, fmt.Sprint(out, err)
+	})
 	for _, c := range killed {
 		c.Kill()
 	}
-	known := newGuest("k1b", 23, lab.NoFirmware, small)
 	vm := s.power(t, known.Machine)
 	s.mustUp(t, known, vm)
+	for _, want := range []string{"hosts has k1a: 0", "PING k1a (10.77.0.22)", "HOSTNAME=k1a"} {
+		if shown(t, vm, want) == 0 {
+			t.Errorf("the console lacks %q:\n%s", want, vm.Console.Tail(30))
+		}
+	}
 	_, err := s.controller.Run(t.Context(), "node", "set", known.Name, "--rack", "r1")
 	if err == nil || !strings.Contains(err.Error(), "majority") || !strings.Contains(err.Error(), "samara controller recover") {
 		t.Errorf("a change with one controller of three: got %v, want a refusal that says why and what to do", err)

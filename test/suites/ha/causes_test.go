@@ -99,6 +99,18 @@ var causes = map[problem.Code]cause{
 			x.samara(t, "network", "add", "second", "--subnet", "10.78.0.0/24")
 		},
 		fix: undo},
+	"dns-port": {in: sickScene, subject: "10.81.0.4", own: true,
+		make: func(t *testing.T, x *trial) {
+			x.fourth.execute(t, "ip", "address", "add", "10.81.0.4/24", "dev", lab.Port)
+			l, err := x.fourth.Host.Listen(netip.AddrPortFrom(netip.MustParseAddr(x.subject), 53))
+			must(t, err)
+			x.undo = func() { must(t, l.Close()) }
+			x.samara(t, "network", "add", "named", "--subnet", "10.81.0.0/24")
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara cluster set --dns off", "--dry-run") // TestControllersAnswerDNS switches it off
+			x.undo()
+		}},
 	"address-conflict": {in: sickScene, node: "twin", own: true,
 		make: func(t *testing.T, x *trial) {
 			x.samara(t, "network", "add", "third", "--subnet", "10.79.0.0/24")
@@ -126,6 +138,25 @@ var causes = map[problem.Code]cause{
 		},
 		fix: func(t *testing.T, x *trial) {
 			x.fixes(t, "samara network set far --gateway ADDRESS", "ADDRESS=10.80.0.1")
+		}},
+
+	// The server is no voter: any of them may lead and be killed, and is then not probed.
+	"name-server-failing": {in: fullScene, subject: lab.OwnAddress.String(), node: "nameless",
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "node", "add", "nameless", "--ip", "10.77.0.120", "--nettagadd", "DNS1="+x.subject)
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.shows(t, x.subject, x.fourth.suggested(t, x.said, "samara node show nameless"))
+			x.samara(t, "node", "set", "nameless", "--nettagdel", "DNS1")
+		}},
+	// The suite packages runs the fix for a controller's chrony.
+	"time-server-failing": {in: fullScene, subject: lab.OwnAddress.String(), node: "timeless",
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "node", "add", "timeless", "--tagadd", "ntp_server="+x.subject)
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.shows(t, x.subject, x.fourth.suggested(t, x.said, "samara node show timeless"))
+			x.samara(t, "node", "set", "timeless", "--tagdel", "ntp_server")
 		}},
 
 	// The message that it refuses is about the other problems of the scene.
@@ -194,6 +225,18 @@ var causes = map[problem.Code]cause{
 			x.boot(t, sound, "--runtime-overlays", "slurm", "--tagadd", "slurm=auto")
 		},
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node hardware compute --fill") }},
+	"bmc-withheld": {in: nodeScene, node: "sharing",
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "node", "add", "sharing,shared", "--ipmiuser", "admin", "--ipmipass", "the-same")
+			x.samara(t, "node", "set", "sharing", "--ipmiwrite")
+		},
+		fix: func(t *testing.T, x *trial) {
+			set := x.voters[0].Command(x.fourth.suggested(t, x.said, "samara node set NAME --ipmipass -", "NAME=sharing")...)
+			set.Stdin = strings.NewReader("its-own\n")
+			if out, err := set.CombinedOutput(); err != nil {
+				t.Fatalf("%v: %s", err, out)
+			}
+		}},
 	// Its image goes back to a version that lacks the owner of a file.
 	"files-broken": {in: nodeScene, node: "orphan",
 		make: func(t *testing.T, x *trial) {
@@ -287,6 +330,19 @@ var causes = map[problem.Code]cause{
 			x.undo()
 			x.fixes(t, "samara node set typo --mac 52:54:aa:bb:cc:d7")
 		}},
+	"new-machine": {in: nodeScene, node: "swapped",
+		make: func(t *testing.T, x *trial) {
+			m := x.add(t, "--mac", "52:54:11:22:33:44", "--switch-port", "leaf1:swp7")
+			x.broadcast(t, m, m.MAC, dhcpv4.WithMessageType(dhcpv4.MessageTypeDiscover),
+				dhcpv4.WithOption(dhcpv4.OptClassIdentifier("PXEClient:Arch:00000:UNDI:002001")),
+				dhcpv4.WithGeneric(dhcpv4.OptionRelayAgentInformation, []byte("\x01\x04swp7\x02\x05leaf1")))
+		},
+		fix: func(t *testing.T, x *trial) {
+			mac := x.machines[x.node].MAC
+			x.shows(t, "leaf1:swp7", x.fourth.suggested(t, x.said, "samara node unknown"))
+			x.undo()
+			x.fixes(t, "samara node set swapped --mac "+mac)
+		}},
 	// Of its two fixes, the other one takes half an hour.
 	"dhcp-conflict": {in: oldScene, node: "lured",
 		make: func(t *testing.T, x *trial) {
@@ -305,6 +361,12 @@ var causes = map[problem.Code]cause{
 			x.fixes(t, "samara node disks diskless")
 			x.fixes(t, "samara reboot diskless", "--yes")
 		}},
+	"bmc-failed": {in: nodeScene, node: "unmanaged",
+		make: func(t *testing.T, x *trial) {
+			failed := fleet.BMCReport{State: fleet.BMCFailed, Failure: "the kernel finds no BMC (/dev/ipmi0)"}
+			x.boot(t, func(r *fleet.Report) { r.BMC = failed }, "--ipmiwrite")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara reboot unmanaged", "--yes") }},
 	"wipe-failed": {in: nodeScene, node: "rented",
 		make: func(t *testing.T, x *trial) {
 			m := x.boot(t, func(r *fleet.Report) {

@@ -160,6 +160,7 @@ func soundReport(m fleet.Manifest) fleet.Report {
 		Swarm:  fleet.SwarmReport{Blob: m.Root.Digest, Have: m.Root.Size, Complete: true, FromOrigin: m.Root.Size},
 		Files:  fleet.OverlayStatus{Compared: true},
 		Health: fleet.HealthReport{Hardware: readyReport.Health.Hardware, Compared: true},
+		BMC:    fleet.BMCReport{State: fleet.BMCUntouched},
 	}
 	if m.Image == badImage {
 		failsCheck(&r, "gpus")

@@ -156,7 +156,7 @@ func (c *cluster) enrolls(*testing.T) {
 }
 
 // behindRelay plugs a machine into a network of its own, 10.78.0.0/24, behind a router with ISC's relay agent.
-func (c *cluster) behindRelay(mac fleet.MAC, address string) *host {
+func (c *cluster) behindRelay(mac fleet.MAC, address string, relayFlags ...string) *host {
 	c.t.Helper()
 	need(c.t, "dhcrelay", "isc-dhcp-relay")
 	need(c.t, "sysctl", "procps")
@@ -167,7 +167,7 @@ func (c *cluster) behindRelay(mac fleet.MAC, address string) *host {
 	c.ip(router.Name, "link add br0 type bridge stp_state 0 forward_delay 0")
 	c.ip(router.Name, "link set br0 up")
 	c.ip(router.Name, "address add %s/24 dev br0", farGateway)
-	args := []string{"-d", "-4", "-iu", netlab.Port, "-id", "br0"}
+	args := append([]string{"-d", "-4", "-iu", netlab.Port, "-id", "br0"}, relayFlags...)
 	for _, one := range c.Controllers {
 		c.ip(one.Host.Name, "route add 10.78.0.0/24 via %s", router.Address)
 		args = append(args, one.Host.Address.String())

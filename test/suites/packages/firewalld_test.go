@@ -32,6 +32,7 @@ func TestFirewalldServiceHasThePortsOfAController(t *testing.T) {
 		got = append(got, p.Port+"/"+p.Protocol)
 	}
 	want := []string{fmt.Sprintf("%d/udp", fleet.DefaultPorts.Gossip), fmt.Sprintf("%d/tcp", dashboard.DefaultPort)}
+	want = append(want, "53/tcp", "53/udp", "123/udp") // DNS and NTP
 	for protocol, ports := range map[string]any{"tcp": fleet.DefaultPorts, "udp": netboot.DefaultPorts()} {
 		for _, port := range reflect.ValueOf(ports).Fields() { // so that a new one is noticed
 			want = append(want, fmt.Sprintf("%d/%s", port.Uint(), protocol))

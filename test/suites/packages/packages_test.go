@@ -117,6 +117,10 @@ func TestPackagesInstallUpgradeAndLeave(t *testing.T) {
 		inside("ls", "/usr/lib/firewalld/services/samara.xml")
 		inside("ls", "/usr/share/samara/prometheus-alerts.yml", "/usr/share/samara/grafana-dashboard.json")
 		inside("ls", "/etc/samara", "/usr/share/man/man1/samara.1.gz", "/usr/share/bash-completion/completions/samara")
+		inside("ls", "/usr/share/samara/chrony.conf")
+		if got := inside("find", "/etc", "-path", "*chrony*"); got != "" {
+			t.Errorf("%s configures chrony by itself:\n%s", format.old, got)
+		}
 		inside("getent", "passwd", "samara")
 		if out, err := exec.Command("chroot", root, "systemctl", "is-enabled", "samara").Output(); err == nil {
 			t.Errorf("%s: the service is %s after an installation, want it disabled", format.old, out)

@@ -70,7 +70,7 @@ func commands(t *testing.T, page string) (blocks []block) {
 	}
 	text = regexp.MustCompile("(?ms)^```.*?^```").ReplaceAll(text, nil) // examples, which may have indented lines
 	section := ""
-	for _, m := range regexp.MustCompile(`(?m)^## (.*)\n|((?:^    .*\n)+)`).FindAllStringSubmatch(string(text), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^## (.*)\n|((?:^\n?    .*\n)+)`).FindAllStringSubmatch(string(text), -1) {
 		if m[1] != "" {
 			section = m[1]
 			continue
@@ -88,8 +88,8 @@ type head struct {
 	nspawn  *lab.Process
 }
 
-// newHead returns a running head node with the address that the pages use.
-func newHead(t *testing.T) *head {
+// newHead returns a running head node with the address that the pages use. flags are for systemd-nspawn.
+func newHead(t *testing.T, flags ...string) *head {
 	t.Helper()
 	h := &head{root: newRoot(t), dir: t.TempDir()}
 	// Nodes have SSH; a new head node may not.
@@ -128,7 +128,7 @@ func newHead(t *testing.T) *head {
 	if _, err := os.Stat("/run/systemd/system"); err != nil { // sd_booted(3): nobody to make a scope
 		args = append(args, "--keep-unit")
 	}
-	nspawn := exec.Command("systemd-nspawn", args...)
+	nspawn := exec.Command("systemd-nspawn", append(args, flags...)...)
 	nspawn.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if h.nspawn, err = lab.StartProcess("head node", filepath.Join(h.dir, "head.log"), nspawn); err != nil {
 		t.Fatal(err)

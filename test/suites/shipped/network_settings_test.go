@@ -125,7 +125,8 @@ func TestEverySettingReachesEveryNetworkService(t *testing.T) {
 func TestReadingsHaveEveryDocumentedSetting(t *testing.T) {
 	var settings []string
 	for _, f := range fleet.Fields() {
-		if name, ok := strings.CutPrefix(f.Path, "interfaces.*."); ok && name != "tags.*" {
+		// Aliases are for /etc/hosts and DNS. No network service reads them.
+		if name, ok := strings.CutPrefix(f.Path, "interfaces.*."); ok && name != "tags.*" && name != "aliases" {
 			settings = append(settings, name)
 		}
 	}
