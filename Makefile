@@ -154,6 +154,12 @@ bench-overlay: build ## render files for 200 nodes at once, and check 10,000 nod
 	go build -o bin/bench-overlay ./test/bench/overlay
 	$(SUDO) bin/bench-overlay -samara bin/samara -out $(OUT)
 
+.PHONY: bench-dns
+bench-dns: build ## ask a controller for the names of 10,000 nodes, beside dnsmasq, into out/bench-dns.json
+	./test/prepare test
+	go build -o bin/bench-dns ./test/bench/dns
+	$(SUDO) bin/bench-dns -samara bin/samara -out $(OUT)
+
 .PHONY: bench-image
 bench-image: build ## import a container image of 1 GB beside skopeo copy and mksquashfs, into out/bench-image.json
 	./test/prepare test
