@@ -37,7 +37,9 @@ func formatExplanation(e api.Explanation) string {
 		t.add("obstacle", obstacle)
 	}
 	for _, note := range e.Notes {
-		repeats := func(p api.Problem) bool { return strings.HasSuffix(note, strings.TrimPrefix(p.What, e.Node+": ")) }
+		repeats := func(p api.Problem) bool {
+			return strings.HasSuffix(note, strings.TrimPrefix(strings.TrimPrefix(p.What, "node "), e.Node+": "))
+		}
 		if !slices.ContainsFunc(e.Problems, repeats) {
 			t.add("note", note)
 		}

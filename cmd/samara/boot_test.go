@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -18,6 +19,18 @@ func TestTimelineOfANodeThatDidNotBoot(t *testing.T) {
 		n := api.NodeView{Node: fleet.Node{Name: "n1"}, State: api.StateFailing, Failure: c.failure}
 		if got := formatTimeline(n, nil); got != c.want {
 			t.Errorf("%s: got %q, want %q", what, got, c.want)
+		}
+	}
+}
+
+func TestExplanationHasNoNoteThatRepeatsAProblem(t *testing.T) {
+	const fault, other = "overlay chrony: the image has no chrony", "the asset key is needed"
+	for _, node := range []string{"n1", fleet.NodeRange([]string{"n1"})} {
+		got := formatExplanation(api.Explanation{
+			Node: "n1", Notes: []string{fault, other}, Problems: []api.Problem{{What: node + ": " + fault}},
+		})
+		if strings.Count(got, fault) != 1 || strings.Count(got, other) != 1 {
+			t.Errorf("with a problem of %q, want each note once:\n%s", node, got)
 		}
 	}
 }
