@@ -23,6 +23,12 @@ func TestNoFormatPassesControlCharacters(t *testing.T) {
 	}
 }
 
+func TestSpacesOfSpreadsheetsArePrintable(t *testing.T) {
+	if got, want := printable("rack\u00a07\u3000a\u2028\n"), "rack\u00a07\u3000a\ufffd\ufffd"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestCSVHasNoFormulas(t *testing.T) {
 	for cell, want := range map[string]string{
 		"=1+1": "'=1+1", "+1": "'+1", "-1+1": "'-1+1", "@SUM(A1)": "'@SUM(A1)", "\t=1": "'\t=1", " =1": "' =1",
