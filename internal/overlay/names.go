@@ -38,9 +38,7 @@ func (d *root) DNS() []string {
 // nameServers returns the name servers that a network gives a node. They depend on inCluster, inNetDevs and
 // inHostsFile.
 func (s *Site) nameServers(n *Node, on fleet.Network) []netip.Addr {
-	return hostnames.Servers(s.State, n.resolved, on, func(c fleet.Controller, on fleet.Network) (fleet.Controller, bool) {
-		return s.Addresses[c.ID].Reach(c, on)
-	})
+	return hostnames.Servers(s.State, n.resolved, on, s.reach)
 }
 
 // ResolverOptions returns the options for resolv.conf. If controllers serve DNS, a dead one delays a lookup by one

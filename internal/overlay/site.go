@@ -133,7 +133,7 @@ func (s *Site) serverOf(n fleet.Node) server {
 	}
 	c := controllers[0]
 	for _, other := range controllers {
-		if reached, ok := s.Addresses[other.ID].Reach(other, network); ok {
+		if reached, ok := s.reach(other, network); ok {
 			c = reached
 			break
 		}
@@ -209,4 +209,9 @@ func listOf(n fleet.Node, runtime bool) []string {
 		}
 	}
 	return names
+}
+
+// reach returns a controller with the address at which nodes on a network reach it; false if they cannot.
+func (s *Site) reach(c fleet.Controller, on fleet.Network) (fleet.Controller, bool) {
+	return s.Addresses[c.ID].Reach(c, on)
 }

@@ -27,10 +27,7 @@ func (d *root) TimeServers() ([]string, error) {
 	if d.site.State.ControllerTime() { // otherwise nodes with the same tags share the result
 		on = d.network()
 	}
-	reach := func(c fleet.Controller, n fleet.Network) (fleet.Controller, bool) {
-		return d.site.Addresses[c.ID].Reach(c, n)
-	}
-	servers, faults := clock.ServersOf(d.site.State, tags, on, reach)
+	servers, faults := clock.ServersOf(d.site.State, tags, on, d.site.reach)
 	return servers, faults.Err()
 }
 
