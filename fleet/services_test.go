@@ -30,17 +30,9 @@ func TestServicesNeedFormat8(t *testing.T) {
 }
 
 func TestServicesStayOnUntilTheyAreSwitchedOff(t *testing.T) {
-	apply := func(s State, c Command) State {
-		t.Helper()
-		s, err := s.Apply(Entry{Command: c, At: noon}, s.Revision()+1)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}
 	before := start(t)
 	var snapshot bytes.Buffer
-	if _, err := apply(before, Put(allServices())).WriteTo(&snapshot); err != nil {
+	if _, err := apply(t, before, noon, Put(allServices())).WriteTo(&snapshot); err != nil {
 		t.Fatal(err)
 	}
 	on, err := ReadState(&snapshot)
@@ -51,6 +43,7 @@ func TestServicesStayOnUntilTheyAreSwitchedOff(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	put := func(c ClusterSettings) State { return apply(t, on, noon, Put(c)) }
 	off := Services{DNS: DNS{Serve: new(false)}, SwitchPorts: SwitchPortsOff}
 	for name, c := range map[string]struct {
 		state State
@@ -58,9 +51,9 @@ func TestServicesStayOnUntilTheyAreSwitchedOff(t *testing.T) {
 	}{
 		"at first":             {before, [4]bool{}},
 		"after a snapshot":     {on, [4]bool{true, true, true, true}},
-		"after an older file":  {apply(on, Put(ClusterSettings{ImageHash: HashSHA256})), [4]bool{true, true, true, true}},
-		"with two of them off": {apply(on, Put(ClusterSettings{Services: off})), [4]bool{false, true, false, true}},
-		"after a rollback":     {apply(on, undo), [4]bool{}},
+		"after an older file":  {put(ClusterSettings{ImageHash: HashSHA256}), [4]bool{true, true, true, true}},
+		"with two of them off": {put(ClusterSettings{Services: off}), [4]bool{false, true, false, true}},
+		"after a rollback":     {apply(t, on, noon, undo), [4]bool{}},
 	} {
 		if got := switchedOn(c.state); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
