@@ -38,7 +38,7 @@ const (
 	maxDNSRecord = 1024 // bytes
 )
 
-// A SwitchPortMode says what happens when an unknown machine asks for an address from the switch port of a node.
+// A SwitchPortMode decides what happens when an unknown machine asks for an address from the switch port of a node.
 type SwitchPortMode string
 
 // The modes.
@@ -48,7 +48,7 @@ const (
 	SwitchPortsAuto    SwitchPortMode = "auto"    // it becomes the node
 )
 
-// A HostsFile says which nodes the /etc/hosts of a node lists. "" is HostsAll.
+// A HostsFile selects which nodes the /etc/hosts of a node lists. "" is HostsAll.
 type HostsFile string
 
 // The values.
@@ -113,7 +113,7 @@ func (s Services) replacing(present Services) Services {
 	return s
 }
 
-// same reports whether two Services of states say the same.
+// same reports whether two Services of states are equal.
 func (s Services) same(other Services) bool {
 	for i, one := range s.switches() {
 		if isOn(*one) != isOn(*other.switches()[i]) {
@@ -124,7 +124,7 @@ func (s Services) same(other Services) bool {
 		slices.Equal(s.DNS.Records, other.DNS.Records)
 }
 
-// check bounds s. What a record says is checked before a change is proposed.
+// check bounds s. The content of a record is checked before a change is proposed.
 func (s Services) check() error {
 	if !slices.Contains([]SwitchPortMode{"", SwitchPortsOff, SwitchPortsConfirm, SwitchPortsAuto}, s.SwitchPorts) {
 		return inField("switch_ports", fmt.Errorf("%w value %.40q: want off, confirm or auto", ErrInvalid, s.SwitchPorts))

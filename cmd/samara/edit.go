@@ -237,7 +237,7 @@ func (e *editSession) editText() ([]byte, error) {
 		return nil, err
 	}
 	edited, err := os.ReadFile(path)
-	if text, err := textfile.Decode(edited); err == nil && text.Note == "" { // else the parser says what is wrong
+	if text, err := textfile.Decode(edited); err == nil && text.Note == "" { // else the parser reports the fault
 		edited = []byte(text.Content)
 	}
 	for bytes.HasPrefix(edited, []byte("# ")) {

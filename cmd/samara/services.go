@@ -17,7 +17,7 @@ controller uses itself.
 
 With --controller-time on, nodes take their time from the controllers.
 
---switch-ports says what happens when a new machine appears at the switch_port
+--switch-ports sets what happens when a new machine appears at the switch_port
 of a node: with confirm it becomes that node when you confirm it, and with auto
 by itself.
 

@@ -1,4 +1,4 @@
-// Package hostnames says which names a cluster has, and which name servers its nodes get. It is pure, and the one
+// Package hostnames computes the names of a cluster and the name servers of its nodes. It is pure, and the one
 // source for /etc/hosts and for DNS.
 package hostnames
 

@@ -12,7 +12,7 @@ import (
 	"github.com/samara-hpc/samara/internal/config"
 )
 
-// A Column says how a column of a table was understood.
+// A Column describes how a column of a table was understood.
 type Column struct {
 	Letter  string `json:"column"` // as spreadsheets show it
 	Heading string `json:"heading"`

@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/config"
 )
 
-// HostsOptions say which lines of a hosts file are wanted, and what the cluster has.
+// HostsOptions select the lines of a hosts file, and list what the cluster has.
 type HostsOptions struct {
 	Only    []string // nodes; empty for all
 	Aliases bool     // take the further names of each line

@@ -24,7 +24,7 @@ const (
 	maxFaults    = 100
 )
 
-// TableOptions say what a table does not say itself.
+// TableOptions select the sheet of a table and map its columns.
 type TableOptions struct {
 	// Columns have the form COLUMN=FIELD. COLUMN is a heading, or a letter as spreadsheets show it.
 	// FIELD is a field of nodes, or skip.
