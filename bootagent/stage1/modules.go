@@ -89,6 +89,7 @@ func parseModules(modules, aliases, load []byte) (moduleSet, error) {
 			return fmt.Errorf("pattern %q: %w", f[0], err)
 		}
 		bus, _, _ := strings.Cut(f[0], ":")
+		bus = strings.TrimSuffix(bus, "*") // the patterns for ACPI begin with acpi*:
 		s.aliases[bus] = append(s.aliases[bus], alias{pattern: f[0], module: f[1]})
 		return nil
 	})

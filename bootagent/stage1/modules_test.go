@@ -80,6 +80,13 @@ func TestModuleMatch(t *testing.T) {
 	}
 }
 
+func TestDevicesOfACPIGetTheirDrivers(t *testing.T) {
+	s, err := parseModules(nil, []byte("acpi*:MSFT0101:* tpm_tis\n"), nil)
+	if got := s.match("acpi:NTC0702:MSFT0101:"); err != nil || !slices.Equal(got, []string{"tpm_tis"}) {
+		t.Errorf("got %q, %v; want tpm_tis", got, err)
+	}
+}
+
 func TestParseModulesRefuses(t *testing.T) {
 	for name, tc := range map[string]struct{ modules, aliases, want string }{
 		"a module without a file": {"loop\n", "", "modules line 1"},
