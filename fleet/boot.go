@@ -161,7 +161,7 @@ const (
 	PhasePower     Phase = "power"      // switched on by a controller; the detail is the progress of its firmware, if the BMC reports it
 	PhaseDHCP      Phase = "dhcp"       // first DHCP answer of this boot
 	PhaseLoader    Phase = "loader"     // network boot program sent over TFTP or HTTP, or seen to run
-	PhaseScript    Phase = "script"     // iPXE script sent; the boot ID is generated here
+	PhaseScript    Phase = "script"     // boot script sent; the boot ID is generated here
 	PhaseKernel    Phase = "kernel"     // kernel sent
 	PhaseInitramfs Phase = "initramfs"  // initramfs sent
 	PhaseAgent     Phase = "agent"      // first stage of the agent started
@@ -216,6 +216,9 @@ type Boot struct {
 	Wipe  *WipeReport `json:"wipe,omitempty"` // see Report
 
 	BMC BMCReport `json:"bmc,omitzero"` // see Report
+
+	SecureBoot  SecureBootState `json:"secure_boot,omitempty"` // see Report
+	Attestation Attestation     `json:"attestation,omitzero"`  // see Report
 
 	// Previous is the furthest phase of the boots before this one, if none of them succeeded: a machine in a boot loop makes no
 	// progress.
@@ -306,6 +309,9 @@ type Warning struct {
 
 	// Revision is that of the state if its configuration is the reason, which a later change may have fixed; otherwise 0.
 	Revision Revision `json:"revision,omitempty"`
+
+	// Attestation is that of a machine which got no certificate because of it. Such a warning is about PhaseAgent.
+	Attestation Attestation `json:"attestation,omitzero"`
 }
 
 // An UnknownMachine is a machine that requested to boot or an address, and whose MAC address no node has. It gets

@@ -30,6 +30,9 @@ type Cluster struct {
 
 	ImageHash ImageHash `json:"image_hash,omitempty" since:"4"`
 
+	// TPMCAs are the DER certificates of the vendors whose TPMs nodes may enroll. Without any, they may enroll every TPM.
+	TPMCAs [][]byte `json:"tpm_cas,omitempty" since:"9"`
+
 	DisksEnabled bool `json:"disks_enabled,omitempty" since:"6"` // see State.DisksEnabled
 
 	Services

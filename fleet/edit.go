@@ -97,6 +97,7 @@ func (c Edit) apply(s State, a entryContext) (State, error) {
 	if err := e.checkNodes(); err != nil {
 		return s, err
 	}
+	e.moveTPMs()
 	if len(c.Secrets) > 0 {
 		return e.restoreSecrets(c.Secrets, a.rev)
 	}
@@ -379,5 +380,5 @@ func (s State) storeNode(n *Node, rev Revision) State {
 func (s State) deleteNode(n Node) State {
 	s = s.recordBefore(Ref{ObjectNode, n.Name}).unindexDiscoverable(n).unindexAddresses(n).unindexProfiles(n)
 	s.wipes, s.prefetches = s.wipes.drop([]byte(n.Name)), s.prefetches.drop([]byte(n.Name))
-	return s.unindexPassword(n).withNode(n.Name, nil)
+	return s.unindexPassword(n).dropTPM(n.Name).withNode(n.Name, nil)
 }

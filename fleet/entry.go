@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"slices"
 	"time"
 )
@@ -40,50 +41,61 @@ type entryContext struct {
 // A commandKind describes the commands of one name.
 type commandKind struct {
 	since int // the first format that has them
-	make  func() Command
+	empty Command
+}
+
+// make returns a pointer to a new command. With a function for each kind in the table, the linker could not leave the
+// table out of the first stage, which would grow with every kind.
+func (k commandKind) make() Command {
+	c := reflect.New(reflect.TypeOf(k.empty))
+	c.Elem().Set(reflect.ValueOf(k.empty))
+	return c.Interface().(Command)
 }
 
 // kinds maps the name of each kind of command in the log to its type. It is append-only: old logs hold these names.
 var kinds = map[string]commandKind{
-	"cluster.init":       {1, func() Command { return new(InitCluster) }},
-	"image.add":          {1, func() Command { return new(AddImageVersion) }},
-	"image.initramfs":    {1, func() Command { return new(SetInitramfs) }},
-	"image.promote":      {1, func() Command { return new(PromoteImage) }},
-	"image.delete":       {1, func() Command { return new(DeleteImage) }},
-	"cluster.format":     {1, func() Command { return new(SetFormat) }},
-	"token.add":          {1, func() Command { return new(AddJoinToken) }},
-	"controller.join":    {1, func() Command { return new(JoinController) }},
-	"controller.remove":  {1, func() Command { return new(RemoveController) }},
-	"controller.replace": {1, func() Command { return new(ReplaceControllers) }},
-	"discovery.set":      {1, func() Command { return new(SetDiscoverable) }},
-	"discovery.claim":    {1, func() Command { return new(ClaimNode) }},
-	"config.edit":        {1, func() Command { return new(Edit) }},
-	KindImport:           {1, func() Command { return &Edit{Import: true} }},
-	"user.add":           {1, func() Command { return new(AddCertificate) }},
-	"user.delete":        {1, func() Command { return new(DeleteUser) }},
-	"keys.rotate":        {1, func() Command { return new(RotateKeys) }},
-	"keys.finish":        {1, func() Command { return new(RemoveOldKeys) }},
-	"secret.set":         {1, func() Command { return new(SetSecretFile) }},
-	"secret.delete":      {1, func() Command { return new(DeleteSecretFile) }},
-	"secret.forget":      {2, func() Command { return new(ForgetSecret) }},
-	"rollout.start":      {1, func() Command { return new(StartRollout) }},
-	"rollout.step":       {1, func() Command { return new(StepRollout) }},
-	"rollout.set":        {1, func() Command { return new(SetRollout) }},
-	"node.hold":          {1, func() Command { return new(HoldNodes) }},
-	"overlay.version":    {2, func() Command { return new(SetOverlayVersion) }},
-	"problem.silence":    {5, func() Command { return new(SilenceProblem) }},
-	"problem.unsilence":  {5, func() Command { return new(UnsilenceProblem) }},
-	"image.copy":         {6, func() Command { return new(CopyImage) }},
-	"image.prune":        {6, func() Command { return new(PruneImages) }},
-	"prefetch.start":     {6, func() Command { return new(StartPrefetch) }},
-	"prefetch.end":       {6, func() Command { return new(EndPrefetch) }},
-	"disks.enable":       {6, func() Command { return new(EnableDisks) }},
-	"wipe.order":         {6, func() Command { return new(OrderWipe) }},
-	"wipe.cancel":        {6, func() Command { return new(CancelWipe) }},
-	"wipe.finish":        {6, func() Command { return new(FinishWipe) }},
-	"webhook.set":        {7, func() Command { return new(SetWebhook) }},
-	"webhook.delete":     {7, func() Command { return new(DeleteWebhook) }},
-	"bmc.lease":          {8, func() Command { return new(LeaseBMC) }},
+	"cluster.init":       {1, InitCluster{}},
+	"image.add":          {1, AddImageVersion{}},
+	"image.initramfs":    {1, SetInitramfs{}},
+	"image.promote":      {1, PromoteImage{}},
+	"image.delete":       {1, DeleteImage{}},
+	"cluster.format":     {1, SetFormat{}},
+	"token.add":          {1, AddJoinToken{}},
+	"controller.join":    {1, JoinController{}},
+	"controller.remove":  {1, RemoveController{}},
+	"controller.replace": {1, ReplaceControllers{}},
+	"discovery.set":      {1, SetDiscoverable{}},
+	"discovery.claim":    {1, ClaimNode{}},
+	"config.edit":        {1, Edit{}},
+	KindImport:           {1, Edit{Import: true}},
+	"user.add":           {1, AddCertificate{}},
+	"user.delete":        {1, DeleteUser{}},
+	"keys.rotate":        {1, RotateKeys{}},
+	"keys.finish":        {1, RemoveOldKeys{}},
+	"secret.set":         {1, SetSecretFile{}},
+	"secret.delete":      {1, DeleteSecretFile{}},
+	"secret.forget":      {2, ForgetSecret{}},
+	"rollout.start":      {1, StartRollout{}},
+	"rollout.step":       {1, StepRollout{}},
+	"rollout.set":        {1, SetRollout{}},
+	"node.hold":          {1, HoldNodes{}},
+	"overlay.version":    {2, SetOverlayVersion{}},
+	"problem.silence":    {5, SilenceProblem{}},
+	"problem.unsilence":  {5, UnsilenceProblem{}},
+	"image.copy":         {6, CopyImage{}},
+	"image.prune":        {6, PruneImages{}},
+	"prefetch.start":     {6, StartPrefetch{}},
+	"prefetch.end":       {6, EndPrefetch{}},
+	"disks.enable":       {6, EnableDisks{}},
+	"wipe.order":         {6, OrderWipe{}},
+	"wipe.cancel":        {6, CancelWipe{}},
+	"wipe.finish":        {6, FinishWipe{}},
+	"webhook.set":        {7, SetWebhook{}},
+	"webhook.delete":     {7, DeleteWebhook{}},
+	"bmc.lease":          {8, LeaseBMC{}},
+	"tpm.enroll":         {9, EnrollTPM{}},
+	"tpm.accept":         {9, AcceptTPMs{}},
+	"tpm.cas":            {9, SetTPMCAs{}},
 }
 
 // Limits on an entry.

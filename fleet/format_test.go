@@ -48,7 +48,7 @@ func (tomorrow) apply(s State, _ entryContext) (State, error) { return s, nil }
 // TestMixedReleases has controllers of this release and of one that knows one format more in one cluster.
 func TestMixedReleases(t *testing.T) {
 	const next = Format + 1
-	kinds["test.tomorrow"] = commandKind{next, func() Command { return new(tomorrow) }}
+	kinds["test.tomorrow"] = commandKind{next, tomorrow{}}
 	defer delete(kinds, "test.tomorrow")
 	s := start(t)
 	if _, err := EncodeEntry(Entry{Command: tomorrow{}}, s.Format()); !errors.Is(err, ErrFormat) || !IsRefusal(err) || !strings.Contains(err.Error(), "samara controller list") {

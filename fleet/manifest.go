@@ -58,12 +58,18 @@ type EnrollRequest struct {
 	Image  ImageRef `json:"image"`           // with a version, from samara.image: the root must fit the kernel that runs
 	Asset  string   `json:"asset,omitempty"` // asset tag of the chassis, if it has one
 	CSR    []byte   `json:"csr"`             // DER PKCS #10, of which only the public key is used
+
+	// Attests means that the agent understands EnrollResponse.Attest.
+	Attests bool `json:"attests,omitempty"`
 }
 
 // An EnrollResponse has the node's certificate and manifest.
 type EnrollResponse struct {
 	Certificate []byte   `json:"certificate"` // PEM: the node's certificate
 	Manifest    Manifest `json:"manifest"`
+
+	// Attest means that the response has neither: the agent must ask again, with evidence from its TPM.
+	Attest bool `json:"attest,omitempty"`
 }
 
 // A RenewRequest requests a new certificate for the same key, before or after the present one expires.
@@ -151,6 +157,9 @@ type Report struct {
 
 	// EnrolledAs is the name in the node's certificate, which a rename does not change. The controller sets it.
 	EnrolledAs string `json:"enrolled_as,omitempty"`
+
+	SecureBoot  SecureBootState `json:"secure_boot,omitempty"` // as the node's kernel shows it
+	Attestation Attestation     `json:"attestation,omitzero"`  // from the node's certificate; the controller sets it
 }
 
 // An OverlayStatus identifies the overlay files of a node.
@@ -278,6 +287,9 @@ type NextBoot struct {
 	Initramfs   Blob     `json:"initramfs,omitzero"`
 	CommandLine string   `json:"command_line,omitempty"`
 	Servers     []string `json:"servers,omitempty"` // URLs of controllers: a blob is at /blob/DIGEST
+
+	// NeedsFirmware is why neither kexec nor a soft reboot may start it, or "".
+	NeedsFirmware string `json:"needs_firmware,omitempty"`
 }
 
 // A FilesRequest asks for the files that overlays put into a node's root.

@@ -47,6 +47,8 @@ func (s *Settings) merge(over *Settings) {
 	s.RAID = mergeNamed(s.RAID, over.RAID, func(r *RAID) string { return r.Name }, (*RAID).merge)
 	override(&s.PrefetchRAM, over.PrefetchRAM)
 	override(&s.HostsFile, over.HostsFile)
+	override(&s.SecureBoot, over.SecureBoot)
+	override(&s.Attestation, over.Attestation)
 }
 
 func (i *Interface) merge(over *Interface) {

@@ -59,6 +59,9 @@ type Settings struct {
 	PrefetchRAM *bool `json:"prefetch_ram,omitempty" since:"6" needs:"refresh" applied:"imageIsPrefetched" doc:"whether a node without a cache may hold the next image in RAM while jobs run; default: false"` //nolint:lll // a tag cannot be folded
 
 	HostsFile HostsFile `json:"hosts_file,omitempty" since:"8" needs:"refresh" applied:"TestHostsFileFollowsItsSettings" doc:"nodes in /etc/hosts: all, or own, which leaves the others to DNS; default: all"` //nolint:lll // a tag cannot be folded
+
+	SecureBoot  *bool           `json:"secure_boot,omitempty" since:"9" needs:"reboot" applied:"TestTrustedBoot" doc:"whether to boot by the image's signed shim and GRUB, as Secure Boot needs; default: false"` //nolint:lll // a tag cannot be folded
+	Attestation AttestationMode `json:"attestation,omitempty" since:"9" needs:"reboot" applied:"TestTrustedBoot" doc:"whether the node's TPM must vouch for each boot: off, log or require; default: off"`        //nolint:lll // a tag cannot be folded
 }
 
 // A DriftMode is what a running node does when a file of its overlays has changed on the node. "" is DriftReport.
@@ -218,7 +221,7 @@ func (s Secret) MarshalJSON() ([]byte, error) { return json.Marshal([]byte(s)) }
 
 // clone returns a copy of s that shares no memory with it.
 func (s Settings) clone() Settings {
-	s.Netboot, s.Kexec = clonePointer(s.Netboot), clonePointer(s.Kexec)
+	s.Netboot, s.Kexec, s.SecureBoot = clonePointer(s.Netboot), clonePointer(s.Kexec), clonePointer(s.SecureBoot)
 	s.Interfaces = slices.Clone(s.Interfaces)
 	for at := range s.Interfaces {
 		i := &s.Interfaces[at]

@@ -49,6 +49,7 @@ type snapshotRecord struct {
 	Prefetch       *Prefetch       `json:"prefetch,omitempty" since:"6"`
 	Webhook        *Webhook        `json:"webhook,omitempty" since:"7"`
 	BMCLease       *BMCLease       `json:"bmc_lease,omitempty" since:"8"`
+	TPM            *EnrolledTPM    `json:"tpm,omitempty" since:"9"`
 }
 
 type historyHead struct {
@@ -124,6 +125,9 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	}
 	for l := range s.bmcLeases.all() {
 		put(snapshotRecord{BMCLease: &l})
+	}
+	for t := range s.tpms.all() {
+		put(snapshotRecord{TPM: t})
 	}
 	for o := range s.outcomes.all() {
 		put(snapshotRecord{Outcome: o})
@@ -256,6 +260,8 @@ func (s State) load(rec snapshotRecord) (State, error) {
 		s.webhooks = s.webhooks.put([]byte(rec.Webhook.Name), rec.Webhook)
 	case rec.BMCLease != nil:
 		s = s.putLease(*rec.BMCLease)
+	case rec.TPM != nil:
+		s = s.putTPM(*rec.TPM)
 	case rec.Outcome != nil:
 		if err := rec.Outcome.check(); err != nil {
 			return s, err

@@ -50,6 +50,9 @@ type State struct {
 	ports          tree[string]   // portPrefix and node name to node name
 	bmcLeases      tree[BMCLease] // by address
 	bmcLeasesByMAC tree[BMCLease] // by MAC and address
+
+	tpms     tree[*EnrolledTPM] // by node
+	tpmNodes tree[string]       // key and node name to node name
 }
 
 // Draft returns a state with controllers and a configuration alone, to try edits on where there is no replica.
@@ -190,13 +193,14 @@ func (s State) LastChange() Revision { return s.history.last() }
 func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
 // WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
-// silences, wipes, prefetches, webhooks, leases of BMCs and the previous contents of secret files.
+// silences, wipes, prefetches, webhooks, leases of BMCs, TPMs and the previous contents of secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
 	s.prefetches, s.prefetching = tree[Prefetch]{}, nil
 	s.oldSecrets, s.silences, s.wipes, s.webhooks = tree[PreviousSecret]{}, nil, tree[*Wipe]{}, tree[*Webhook]{}
 	s.bmcLeases, s.bmcLeasesByMAC = tree[BMCLease]{}, tree[BMCLease]{}
+	s.tpms, s.tpmNodes = tree[*EnrolledTPM]{}, tree[string]{}
 	return s
 }
 

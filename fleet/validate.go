@@ -57,6 +57,8 @@ func (s Settings) checkWith(checkResource func(Resource) error) error {
 		return inField("root", fmt.Errorf("%w value %.40q: want overlay, tmpfs or disk", ErrInvalid, string(s.Root)))
 	case !slices.Contains([]DriftMode{"", DriftReport, DriftRepair}, s.Drift):
 		return inField("drift", fmt.Errorf("%w value %.40q: want report or repair", ErrInvalid, string(s.Drift)))
+	case !slices.Contains([]AttestationMode{"", AttestationOff, AttestationLog, AttestationRequire}, s.Attestation):
+		return inField("attestation", fmt.Errorf("%w value %.40q: want off, log or require", ErrInvalid, s.Attestation))
 	case !slices.Contains([]HostsFile{"", HostsAll, HostsOwn}, s.HostsFile):
 		return inField("hosts_file", fmt.Errorf("%w value %.40q: want all or own", ErrInvalid, s.HostsFile))
 	case s.Arch != "" && CheckArch(s.Arch) != nil:
@@ -406,6 +408,10 @@ func (s State) checkResolved(n Node, checkResource func(Resource) error) error {
 		if r := (*Refusal)(nil); errors.As(n.checkWith(checkResource), &r) {
 			return inField(r.Field, fmt.Errorf("with its profiles: %w", r.Err))
 		}
+	}
+	if n.Attestation == AttestationRequire && !isOn(n.SecureBoot) {
+		return inField("attestation", fmt.Errorf("%w value require without secure_boot: only GRUB measures a boot; "+
+			"set --secure-boot too, or use --attestation log", ErrInvalid))
 	}
 	if p := n.PrimaryNetwork; p != "" && !slices.ContainsFunc(n.Interfaces, func(i Interface) bool { return i.Name == p }) {
 		return inField("primary_network", fmt.Errorf("%w network %s: there is no such interface", ErrInvalid, p))
