@@ -200,8 +200,8 @@ func (k *Kernel) read(name string) *file {
 	return f
 }
 
-// signatureMark ends a signed module (include/linux/module_signature.h).
-const signatureMark = "~Module signature appended~\n"
+// SignatureMark ends a signed module (include/linux/module_signature.h).
+const SignatureMark = "~Module signature appended~\n"
 
 // judge returns why the kernel will refuse a module, or else why it may. The kernel ignores the release in the
 // vermagic of a module that has checksums of its symbols, and compares these (kernel/module/version.c). That is
@@ -210,7 +210,7 @@ func (k *Kernel) judge(name string, f *file) (doubt string, refusal error) {
 	if f.info.Vermagic == "" {
 		return "", nil
 	}
-	if k.Enabled("CONFIG_MODULE_SIG_FORCE") && !bytes.HasSuffix(f.data, []byte(signatureMark)) {
+	if k.Enabled("CONFIG_MODULE_SIG_FORCE") && !bytes.HasSuffix(f.data, []byte(SignatureMark)) {
 		return "", fmt.Errorf("%s is not signed, and the kernel loads only signed modules", k.absolute(name))
 	}
 	release, flags, _ := strings.Cut(f.info.Vermagic, " ")
