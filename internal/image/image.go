@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/gpu"
+	"github.com/samara-hpc/samara/internal/secureboot"
 	"github.com/samara-hpc/samara/internal/squashfs"
 )
 
@@ -40,7 +41,8 @@ type Result struct {
 	Warnings []string       // for the administrator
 	Notes    []string       // what the import has done that is no fault
 
-	Findings []fleet.Finding // of its GPU and InfiniBand drivers
+	Findings   []fleet.Finding // of its GPU and InfiniBand drivers
+	Signatures []string        // who signed its loaders, kernels and modules
 }
 
 // Import packs a root filesystem and stores it. It reads a plain tar to its end, as rootfs.Tree writes it: each name once,
@@ -115,6 +117,11 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 		return Result{}, err
 	}
 	res.Warnings = append(res.Warnings, c.selinuxWarnings(kernels)...)
+
+	res.Signatures = []string{secureboot.DescribeLoaders(fsys, res.Arch)}
+	for _, k := range kernels {
+		res.Signatures = append(res.Signatures, secureboot.DescribeKernel(ctx, fsys, k.arch, k.release, k.bytes))
+	}
 
 	if o.Compression == "" && compression != Zstd {
 		res.Notes = append(res.Notes, c.explainCompression(compression, offered, kernels))
