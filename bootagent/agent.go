@@ -37,6 +37,7 @@ import (
 	"github.com/samara-hpc/samara/internal/disksetup"
 	"github.com/samara-hpc/samara/internal/download"
 	"github.com/samara-hpc/samara/internal/erase"
+	"github.com/samara-hpc/samara/internal/tpm"
 )
 
 // An agent is the state that the steps of a boot share. The steps run one after another in one goroutine. The reporter
@@ -82,6 +83,9 @@ type agent struct {
 
 	inventory inventory
 
+	openTPM    func() (tpm.Device, error) // that of this machine, or a test's
+	secureBoot secureBootWatch
+
 	prefetch prefetch
 
 	healthyFile string                          // exists once the node has passed its health checks
@@ -116,6 +120,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	a.files.orders = make(chan fleet.ReportResponse, 1)
 	a.network = a.configureNetwork
 	a.wiping.erase = erase.Drive
+	a.openTPM = a.openOwnTPM
 	a.bmc.apply = writeLocalBMC
 	a.dialer = bootnet.DialPrivileged
 	return a
@@ -263,8 +268,9 @@ func (a *agent) readySteps() []step.Step {
 	return steps
 }
 
+// enrollStep has time for a TPM that makes its first keys. Each request has a shorter timeout of its own.
 func (a *agent) enrollStep() step.Step {
-	return step.Step{Name: "enroll", Phase: fleet.PhaseManifest, Timeout: 30 * time.Second, Do: a.enroll}
+	return step.Step{Name: "enroll", Phase: fleet.PhaseManifest, Timeout: 5 * time.Minute, Do: a.enroll}
 }
 
 // configureNetwork asks a DHCP server for the machine's address, and configures the boot interface if the agent owns the machine.

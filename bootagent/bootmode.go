@@ -1,7 +1,9 @@
 package bootagent
 
 import (
+	"errors"
 	"io/fs"
+	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -23,4 +25,49 @@ func bootMode(sys fs.FS) fleet.BootMode {
 		return ""
 	}
 	return fleet.BootLegacy
+}
+
+// A secureBootWatch finds out once whether Secure Boot is on: reading a variable of the firmware may halt every
+// processor. It is safe for concurrent use.
+type secureBootWatch struct {
+	mu    sync.Mutex
+	known fleet.SecureBootState
+}
+
+func (w *secureBootWatch) state(sys fs.FS) fleet.SecureBootState {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.known == "" {
+		w.known = secureBootState(sys)
+	}
+	return w.known
+}
+
+// The state in the boot parameters of an x86 kernel (Documentation/arch/x86/zero-page.rst, enum efi_secureboot_mode).
+const (
+	secureBootOffset   = 0x1ec
+	secureBootDisabled = 2
+	secureBootEnabled  = 3
+)
+
+// secureBootState returns what sysfs shows. On arm64 that is nothing until the image's init has mounted efivarfs.
+func secureBootState(sys fs.FS) fleet.SecureBootState {
+	var param byte
+	if params, _ := fs.ReadFile(sys, "kernel/boot_params/data"); len(params) > secureBootOffset {
+		param = params[secureBootOffset]
+	}
+	switch {
+	case param == secureBootEnabled:
+		return fleet.SecureBootOn
+	case param == secureBootDisabled, bootMode(sys) == fleet.BootLegacy:
+		return fleet.SecureBootOff
+	}
+	const attributes = 4 // bytes before the value
+	switch value, err := fs.ReadFile(sys, "firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c"); {
+	case errors.Is(err, fs.ErrNotExist):
+		return ""
+	case len(value) > attributes && value[attributes] == 1:
+		return fleet.SecureBootOn
+	}
+	return fleet.SecureBootOff
 }

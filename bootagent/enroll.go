@@ -75,6 +75,7 @@ func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto
 		return response, err
 	}
 	request := fleet.EnrollRequest{MAC: a.iface.MAC, BootID: bootID, Image: a.cmdline.Image, Asset: chassisAsset(), CSR: csr}
+	request.Attests = true
 	if previous := a.previous; previous != nil { // the image has configured the network, and DHCP may not work on it
 		defer previous.Close()
 		a.previous = nil
@@ -87,11 +88,17 @@ func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto
 		c := client.New(config)
 		request.MAC = a.iface.MAC
 		err = call(ctx, c, fleet.AgentEnrollPath, request, &response)
+		if err == nil && response.Attest {
+			response, err = a.attest(ctx, c, request)
+		}
 		c.Close()
 		if repeated || !errors.Is(err, fleet.ErrNoLease) {
 			return response, err
 		}
-		if _, err := a.network(ctx); err != nil {
+		lease, cancel := context.WithTimeout(ctx, callTimeout)
+		_, err = a.network(lease)
+		cancel()
+		if err != nil {
 			return response, err
 		}
 	}

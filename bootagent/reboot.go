@@ -28,6 +28,9 @@ func (a *agent) rebootNode(ctx context.Context, method fleet.Method) {
 	if a.timeline.hasReached(fleet.PhaseSwitched) || a.root == nextRoot {
 		var next fleet.NextBoot
 		err := call(ctx, a.client, fleet.AgentNextPath, fleet.NextBootRequest{Image: a.cmdline.Image, Method: method}, &next)
+		if err == nil && next.NeedsFirmware != "" {
+			err = errors.New(next.NeedsFirmware)
+		}
 		if err == nil && method == fleet.MethodSoftReboot {
 			successor, err := a.newSuccessor(next)
 			if err == nil {

@@ -233,7 +233,8 @@ func (a *agent) report() fleet.Report {
 	report.Wipe, report.BMC = a.wiping.report(), a.bmc.report()
 	report.Crash, report.Config, report.Disks = a.crash.text, a.cmdline.Config, a.disks.status()
 	if a.ownsMachine {
-		report.BootMode = bootMode(os.DirFS("/sys"))
+		sys := os.DirFS("/sys")
+		report.BootMode, report.SecureBoot = bootMode(sys), a.secureBoot.state(sys)
 	}
 	return report
 }

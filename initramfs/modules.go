@@ -16,6 +16,9 @@ func essential() []string { return append(kmod.Required(), "af_packet", "unix") 
 // alwaysLoaded returns the modules that are loaded without a device for them.
 func alwaysLoaded() []string { return append(essential(), "virtio_rng", "efi_pstore") }
 
+// tpmDrivers returns the drivers of TPMs, which most kernels have built in. NVIDIA's Grace has its TPM on an SPI bus.
+func tpmDrivers() []string { return []string{"tpm_crb", "tpm_tis", "tpm_tis_spi", "spi_tegra210_quad"} }
+
 // A selection is the modules of an initramfs.
 type selection struct {
 	kernel   *kmod.Kernel
@@ -66,7 +69,7 @@ func selectModules(k *kmod.Kernel) (*selection, error) {
 			return nil, fmt.Errorf("module %s: %w. %s", name, err, k.Cure())
 		}
 	}
-	for _, name := range append(alwaysLoaded(), k.NetworkDrivers()...) {
+	for _, name := range slices.Concat(alwaysLoaded(), k.NetworkDrivers(), tpmDrivers()) {
 		s.add(name, map[string]bool{})
 	}
 	if len(s.missing) > 0 {

@@ -305,6 +305,10 @@ func (c *Client) newRequest(ctx context.Context, address string, r Request) (*ht
 		content = bytes.NewReader(b)
 	case io.Reader:
 		content = b
+	case SessionBody:
+		reader := &sessionReader{body: b}
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: reader.connected})
+		content, contentType = reader, "application/json"
 	default:
 		encoded, err := json.Marshal(b)
 		if err != nil {
