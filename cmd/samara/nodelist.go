@@ -17,7 +17,7 @@ import (
 
 func newNodeList(a *app) *cobra.Command {
 	var o listFlags
-	var long bool
+	var long, secureBoot bool
 	cmd := a.readCommand(&cobra.Command{
 		Use:     "list [NODES]",
 		Aliases: []string{"ls"},
@@ -57,6 +57,9 @@ failed unit. The table truncates the reason. "samara node show", "samara status"
 		if long {
 			def = longColumns(now)
 		}
+		if secureBoot {
+			def = secureBootColumns()
+		}
 		shown, err := o.columns(def)
 		if err != nil {
 			return result{}, err
@@ -81,7 +84,8 @@ failed unit. The table truncates the reason. "samara node show", "samara status"
 	})
 	o.add(cmd)
 	cmd.Flags().BoolVarP(&long, "long", "l", false, "show addresses, and when the state changed")
-	cmd.MarkFlagsMutuallyExclusive("fields", "all", "net", "ipmi", "long")
+	cmd.Flags().BoolVar(&secureBoot, "secure-boot", false, "show which nodes run under Secure Boot, and their attestation")
+	cmd.MarkFlagsMutuallyExclusive("fields", "all", "net", "ipmi", "long", "secure-boot")
 	return cmd
 }
 
@@ -111,6 +115,14 @@ func longColumns(now time.Time) columns {
 		rows := mapSlice(interfaces, func(i fleet.Interface) []string { return []string{i.MAC.String(), addressText(i.IP)} })
 		rows[0] = append(rows[0], n.image(), ago(n.view.(*api.NodeView).Since, now), n.state)
 		return rows
+	}}
+}
+
+// secureBootColumns shows what machines run with, whatever their settings are.
+func secureBootColumns() columns {
+	return columns{[]string{"SECURE BOOT", "ATTESTATION", "STATE"}, func(n *listItem) [][]string {
+		v := n.view.(*api.NodeView)
+		return [][]string{{string(v.RunningSecureBoot), cmp.Or(v.Attested, string(fleet.AttestationOff)), n.state}}
 	}}
 }
 

@@ -86,6 +86,8 @@ over HTTPS on port 7604, to browsers that "samara dashboard" has logged in.`,
 	f.StringVar(&c.Dir, "dir", defaultDir, "state `directory`, created by samara init, controller join or restore")
 	f.StringSliceVar(&interfaces, "interface", nil, "network `interface` on which to answer boot requests (repeatable; default: those on the cluster's networks)")
 	f.StringVar(&c.LoaderDir, "loader-dir", "", "`directory` with iPXE binaries (default: where the distribution installs them)")
+	f.StringVar(&c.SecureBootDir, "secure-boot-dir", "/etc/samara/secure-boot",
+		"`directory` with signed shim and GRUB for images without them; those in its subdirectory IMAGE come first")
 	f.IntVar(&c.MaxBooting, "max-booting", defaultMaxBooting,
 		"`number` of machines that fetch kernel, initramfs or agent at once, while others wait; 0: no limit")
 	f.DurationVar(&c.CollectAfter, "keep-blobs", 10*time.Minute, "how long to keep blobs that no image and no node needs")

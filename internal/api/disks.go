@@ -150,10 +150,10 @@ func imageDiskChange(before, after fleet.State) diskcheck.Change {
 	return diskcheck.Change{Before: before, After: after, Nodes: overlay.NodeNames(after), Lenient: true}
 }
 
-// ImageWarnings returns what is wrong for the disks of nodes that boot another image version after a change.
+// ImageWarnings returns what is wrong for nodes that boot another image version after a change.
 func (s *Server) ImageWarnings(ctx context.Context, before, after fleet.State) []string {
 	warnings, _ := s.diskSource().Check(ctx, imageDiskChange(before, after)) // a lenient check refuses nothing
-	return warnings
+	return append(warnings, s.secureBootWarnings(ctx, before, after, overlay.NodeNames(after))...)
 }
 
 // explainDisks notes what the next boot of a node destroys or refuses.

@@ -101,6 +101,7 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 		e.Image.Current = n.Image.Version != v.Number // a fixed version may be for the other architecture
 	}
 	s.explainDisks(ctx, r, &e)
+	e.Notes = append(e.Notes, s.secureBootWarnings(ctx, fleet.State{}, r.State, []string{e.Node})...)
 	failures := s.explainFiles(ctx, r, &e)
 	e.addNotes(r.State, n)
 	observed := s.observationsOf(r.State, n)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/rules"
 )
 
@@ -32,6 +33,8 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 	}
 	switch entry.Command.(type) {
 	case fleet.PromoteImage, fleet.CopyImage:
+		all := overlay.NodeNames(change.After)
+		warnings = append(warnings, s.secureBootWarnings(ctx, change.Before, change.After, all)...)
 		more, err := s.checkDisks(r, imageDiskChange(change.Before, change.After))
 		return append(warnings, more...), err
 	}
@@ -48,6 +51,7 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 	warnings = append(warnings, rules.BMCWarnings(change, r.may(operators))...)
 	if change.ChangesNodes() {
 		warnings = append(warnings, rules.MachineWarnings(change, s.Now())...)
+		warnings = append(warnings, s.secureBootWarnings(ctx, change.Before, change.After, change.Nodes)...)
 		more, err := s.checkDisks(r, diskChange(change, r.restores || change.Edit.Import))
 		if err != nil {
 			return nil, err

@@ -26,6 +26,7 @@ import (
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/piecesum"
 	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/secureboot"
 	"github.com/samara-hpc/samara/internal/session"
 )
 
@@ -80,6 +81,9 @@ type Config struct {
 
 	// ImageContents returns the programs and modules of an image version; nil checks no image for them.
 	ImageContents func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error)
+
+	// Chains has the signed programs of images; nil checks no image for them.
+	Chains *secureboot.Cache
 
 	// ConsoleLines returns the last lines of a node's serial console, as far as controllers have logged it; nil has none.
 	ConsoleLines func(ctx context.Context, node string, lines int) []string

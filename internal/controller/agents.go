@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/attestation"
 	"github.com/samara-hpc/samara/internal/blob"
 	"github.com/samara-hpc/samara/internal/drift"
 	"github.com/samara-hpc/samara/internal/identity"
@@ -38,6 +39,7 @@ type agents struct {
 	nextBoot         func(fleet.MAC, netip.Addr, string) (fleet.NextBoot, error) // see netboot.Server.NextBoot
 	ahead            func(fleet.Revision) []fleet.Controller                     // see peers.ahead
 	maxRequest       func() int64                                                // see peers.maxRequest
+	propose          func(context.Context, fleet.Entry) (fleet.Revision, error)  // only for the first TPM of a node
 	now              func() time.Time
 
 	inspections drift.Broker
@@ -54,7 +56,7 @@ func (a *agents) next(_ context.Context, from *api.Request, r fleet.NextBootRequ
 	address := from.Remote().Addr()
 	next, err := a.nextBoot(interfaceAt(state, n, address).MAC, address, n.Arch)
 	next.Kexec, next.SameKernel = r.Method.UsesKexec(n), rollout.SameKernel(state, n, r.Image)
-	return next, err
+	return attestation.PassOn(state, n, from.Boot.Attestation, next, a.now()), err
 }
 
 // report takes note of a boot and says whom to fetch the image from.
@@ -67,7 +69,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	}
 	cluster, _ := state.Cluster()
 	r.BootID, r.CA = from.Boot.ID, identity.IssuerID(from.TLS.PeerCertificates[0])
-	r.EnrolledAs = cmp.Or(from.FormerName, node)
+	r.EnrolledAs, r.Attestation = cmp.Or(from.FormerName, node), from.Boot.Attestation
 	r.Swarm.BannedPeers = r.Swarm.BannedPeers[:min(len(r.Swarm.BannedPeers), fleet.MaxBannedPeers)]
 	iface := interfaceAt(state, n, from.Remote().Addr())
 	files := a.files(node, r.Image)

@@ -8,19 +8,67 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/attestation"
 	"github.com/samara-hpc/samara/internal/hostnames"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/rules"
+	"github.com/samara-hpc/samara/internal/tpm"
 )
+
+// errEvidenceWanted means that a machine is to enroll again, with evidence from its TPM.
+var errEvidenceWanted = errors.New("evidence wanted")
 
 // enroll gives the machine that has a node's address the node's certificate and manifest. The machine can ask again.
 func (a *agents) enroll(_ context.Context, from *api.Request, r fleet.EnrollRequest) (fleet.EnrollResponse, error) {
-	return a.issue(r, func(n fleet.Node, i fleet.Interface, network fleet.Network) error {
-		return a.checkMachine(from.Remote(), n, i, network)
+	response, err := a.issue(r, a.byAddress(from), func(state fleet.State, n fleet.Node) (fleet.Attestation, error) {
+		if r.Attests {
+			return fleet.Attestation{}, errEvidenceWanted
+		}
+		result, err := attestation.Absent(n)
+		return result, a.enforce(state, n, r.MAC, result, err)
 	})
+	if errors.Is(err, errEvidenceWanted) {
+		return fleet.EnrollResponse{Attest: true}, nil
+	}
+	return response, err
+}
+
+// enrollTimeout bounds the wait for a quorum at the first enrollment of a TPM. It outlasts an election.
+const enrollTimeout = 8 * time.Second
+
+// attest is enroll for a machine with evidence from its TPM.
+func (a *agents) attest(ctx context.Context, from *api.Request, r tpm.AttestedRequest) (fleet.EnrollResponse, error) {
+	return a.issue(r.EnrollRequest, a.byAddress(from), func(state fleet.State, n fleet.Node) (fleet.Attestation, error) {
+		nonce, err := tpm.Nonce(from.TLS)
+		if err != nil {
+			return fleet.Attestation{}, err
+		}
+		v := attestation.Verifier{State: state, Now: a.now(), Enroll: func(c fleet.EnrollTPM) error {
+			ctx, cancel := context.WithTimeout(ctx, enrollTimeout)
+			defer cancel()
+			_, err := a.propose(ctx, fleet.Entry{Command: c, ID: newRequestID(), At: a.now().UTC(), Author: "node/" + n.Name})
+			return err
+		}}
+		result, err := v.Verify(n, r, nonce)
+		if ctx.Err() != nil { // the machine has the answer of another controller
+			return result, ctx.Err()
+		}
+		return result, a.enforce(state, n, r.MAC, result, err)
+	})
+}
+
+// enforce returns and reports the failure of an attestation, if the node requires one.
+func (a *agents) enforce(state fleet.State, n fleet.Node, mac fleet.MAC, result fleet.Attestation, failure error) error {
+	if failure == nil || state.AttestationOf(n) != fleet.AttestationRequire {
+		return nil
+	}
+	reason := "gets no certificate: " + result.Reason
+	a.journal.RecordWarning(fleet.Warning{MAC: mac, Phase: fleet.PhaseAgent, Reason: reason, Attestation: result})
+	return failure
 }
 
 // reenroll starts another boot of a node that runs. The certificate of its present boot is the proof, and is void afterwards.
@@ -30,11 +78,25 @@ func (a *agents) reenroll(_ context.Context, from *api.Request, r fleet.EnrollRe
 			return fmt.Errorf("%w: %s is no MAC address of node %s", fleet.ErrForbidden, r.MAC, from.Name)
 		}
 		return nil
+	}, func(state fleet.State, n fleet.Node) (fleet.Attestation, error) {
+		return attestation.SoftReboot(state, n, from.Boot.Attestation)
 	})
 }
 
+// An authorizer returns an error unless the sender of a request is the machine of a node.
+type authorizer func(fleet.Node, fleet.Interface, fleet.Network) error
+
+func (a *agents) byAddress(from *api.Request) authorizer {
+	return func(n fleet.Node, i fleet.Interface, network fleet.Network) error {
+		return a.checkMachine(from.Remote(), n, i, network)
+	}
+}
+
 // issue returns the certificate and the manifest of a new boot, if authorize accepts the sender as the node with r.MAC.
-func (a *agents) issue(r fleet.EnrollRequest, authorize func(fleet.Node, fleet.Interface, fleet.Network) error) (fleet.EnrollResponse, error) {
+// So must attest, unless the node's attestation is off.
+func (a *agents) issue(
+	r fleet.EnrollRequest, authorize authorizer, attest func(fleet.State, fleet.Node) (fleet.Attestation, error),
+) (fleet.EnrollResponse, error) {
 	state, now := a.state(), a.now()
 	cluster, ok := state.Cluster()
 	if !ok {
@@ -57,6 +119,12 @@ func (a *agents) issue(r fleet.EnrollRequest, authorize func(fleet.Node, fleet.I
 	if err != nil {
 		return fleet.EnrollResponse{}, fmt.Errorf("%w enrollment of %s: %w", fleet.ErrInvalid, node.Name, err)
 	}
+	boot := identity.Boot{ID: r.BootID, Created: node.Created}
+	if state.AttestationOf(node) != fleet.AttestationOff {
+		if boot.Attestation, err = attest(state, node); err != nil {
+			return fleet.EnrollResponse{}, err
+		}
+	}
 	manifest, err := a.manifest(state, cluster, node, iface, network, r)
 	if err != nil {
 		return fleet.EnrollResponse{}, err
@@ -65,7 +133,7 @@ func (a *agents) issue(r fleet.EnrollRequest, authorize func(fleet.Node, fleet.I
 	if err != nil {
 		return fleet.EnrollResponse{}, err
 	}
-	boot := identity.Boot{ID: r.BootID, Created: node.Created, Enrolled: a.enrolled.Enroll(node.Name, r.BootID, now)}
+	boot.Enrolled = a.enrolled.Enroll(node.Name, r.BootID, now)
 	cert, err := authority.IssueNode(node.Name, boot, key, now)
 	return fleet.EnrollResponse{Certificate: cert, Manifest: manifest}, err
 }

@@ -32,8 +32,8 @@ type images struct {
 	agent func(arch string) (initramfs.Programs, error) // returns the agent and its first stage for nodes of an architecture
 	ran   fleet.LastImages
 
-	// diskWarnings is api.Server.ImageWarnings, or nil.
-	diskWarnings func(ctx context.Context, before, after fleet.State) []string
+	// nodeWarnings is api.Server.ImageWarnings, or nil.
+	nodeWarnings func(ctx context.Context, before, after fleet.State) []string
 }
 
 // Import creates a version of an image and returns it. It publishes the version once a majority of the controllers holds its blobs.
@@ -63,8 +63,8 @@ func (i *images) Import(ctx context.Context, r api.ImportRequest, progress func(
 		return v, err
 	}
 	warnings := api.BootWarnings(i.store.State(), fleet.ImageRef{Name: r.Name, Version: v.Number}, i.ran)
-	if i.diskWarnings != nil {
-		warnings = append(warnings, i.diskWarnings(ctx, before, i.store.State())...)
+	if i.nodeWarnings != nil {
+		warnings = append(warnings, i.nodeWarnings(ctx, before, i.store.State())...)
 	}
 	for _, w := range warnings {
 		progress(api.Progress{Warning: w})
@@ -93,7 +93,7 @@ func (i *images) build(
 	for _, w := range append(made.Warnings, findingWarnings(made.Findings)...) {
 		warn(w)
 	}
-	for _, note := range made.Notes {
+	for _, note := range append(made.Notes, made.Signatures...) {
 		progress(api.Progress{Note: note})
 	}
 	v = fleet.ImageVersion{Root: made.Root, Kernel: made.Kernels[0].Kernel, KernelRelease: made.Kernels[0].Name, Arch: made.Arch, Firmware: r.Firmware, Source: r.Source, Imported: time.Now().UTC()}

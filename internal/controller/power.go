@@ -27,11 +27,13 @@ type powerService struct {
 	ran        fleet.LastImages
 	switches   *power.Switch
 	started    time.Time // when this controller did
-	loaderURL  func(arch string, network fleet.Network) string
+	loaderURL  func(fleet.BootPlan) string
 	switchedOn chan power.Machine // for followFirmware
 }
 
-func newPowerService(state func() fleet.State, journal *observe.Journal, loaderURL func(string, fleet.Network) string) *powerService {
+func newPowerService(
+	state func() fleet.State, journal *observe.Journal, loaderURL func(fleet.BootPlan) string,
+) *powerService {
 	m := &powerService{state: state, latest: journal.Latest, switches: power.NewSwitch(powerPrograms), started: time.Now(), loaderURL: loaderURL, switchedOn: make(chan power.Machine, 1024)}
 	m.bootMode = journal.BootMode
 	m.ran = journal.LastImage
@@ -122,7 +124,7 @@ func (m *powerService) machineOf(state fleet.State, node string) power.Machine {
 		network, ok := state.NetworkOf(boot[0].IP)
 		n = state.WithArchOf(n, m.ran.Of(node))
 		if _, version, err := state.BootVersion(n); ok && err == nil && network.DHCP == fleet.DHCPOff && n.Netboots(network) {
-			machine.BootURL = m.loaderURL(version.Arch, network)
+			machine.BootURL = m.loaderURL(fleet.BootPlan{Node: n, Interface: boot[0], Network: network, Version: version})
 		}
 	}
 	return machine

@@ -39,6 +39,8 @@ type Config struct {
 	Dashboard    DashboardConfig
 	Metrics      netip.AddrPort // for metrics over plain HTTP; none if invalid
 	CollectAfter time.Duration  // how long an unneeded blob stays; 0 means ten minutes
+
+	SecureBootDir string // see secureboot.Cache.Dir
 }
 
 // Serve runs the controller in c.Dir until ctx ends or a component fails. It serves nodes once its replica has the cluster's state.

@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/replication"
 	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/secureboot"
 	"github.com/samara-hpc/samara/internal/tracker"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/seeder"
@@ -49,6 +50,7 @@ type services struct {
 	events    *events.Log
 	record    *recorder
 	addresses *addressTable
+	chains    *secureboot.Cache
 	boot      *netboot.Server
 	dns       *nameserver.Server
 	agents    *agents
@@ -196,14 +198,15 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 func (s *services) openBoot(fleet.Cluster) (err error) {
 	s.addresses = newAddressTable(s.me, s.state, s.peers.addresses, s.Interfaces, s.listenAt, s.Logger)
 	discovery := newDiscovery(s.store.Propose, s.state, s.journal, s.me.ID, s.Logger)
+	s.chains = &secureboot.Cache{Blobs: s.blobStore, Dir: s.SecureBootDir}
 	s.boot, err = netboot.Open(netboot.Config{
 		State: s.state, Self: s.me, Pin: s.pin, Observer: s.journal,
 		Live: s.peers.live, Ahead: s.peers.ahead, Reach: s.addresses.to, Claim: discovery.claim,
 		ClaimPort: discovery.claimPort, LeaseBMC: discovery.leaseBMC,
 		Blob:        func(d fleet.Digest) (netboot.Blob, error) { return s.blobStore.Open(d) },
 		AgentFailed: s.journal.AgentFailed, Seeds: s.tracker.Seeds, AgentPeers: s.tracker.AgentPeers,
-		MaxBooting: s.MaxBooting,
-		LoaderDir:  s.LoaderDir, Interfaces: s.Interfaces, Logger: s.Logger,
+		MaxBooting: s.MaxBooting, Chain: s.chains.Chain,
+		LoaderDir: s.LoaderDir, Interfaces: s.Interfaces, Logger: s.Logger,
 	})
 	if err != nil {
 		return err
@@ -250,6 +253,7 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		nextBoot:         s.boot.NextBoot,
 		ahead:            s.peers.ahead,
 		maxRequest:       s.peers.maxRequest,
+		propose:          s.store.Propose,
 		now:              time.Now,
 	}
 	s.run("overlays", s.overlays.run)
@@ -319,6 +323,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 
 		OverlayContent: s.overlays.content,
 		ImageContents:  s.overlays.imageContents,
+		Chains:         s.chains,
 
 		Sessions:             s.dashboard.sessions,
 		DashboardFingerprint: s.dashboardFingerprint,
@@ -351,6 +356,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 	consoles.register(s.api, s.record)
 	s.run("consoles", consoles.run)
 	api.Handle(s.api, api.AgentEnroll, s.agents.enroll)
+	api.Handle(s.api, api.AgentAttest, s.agents.attest)
 	api.Handle(s.api, api.AgentReenroll, s.agents.reenroll)
 	api.Handle(s.api, api.AgentRenew, s.agents.renew)
 	api.Handle(s.api, api.AgentNext, s.agents.next)
@@ -358,7 +364,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 	api.Handle(s.api, api.AddToken, members.addToken)
 	api.Handle(s.api, api.JoinController, members.join)
 	api.Handle(s.api, api.TransferLeadership, members.transfer)
-	s.images.diskWarnings = s.api.ImageWarnings
+	s.images.nodeWarnings = s.api.ImageWarnings
 	api.HandleProgress(s.api, api.ImportImage, s.images.Import)
 	api.HandleStream(s.api, api.GetBackup, s.record.backup(backups.send))
 	others.register(s.api)

@@ -13,6 +13,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/hex"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -200,15 +201,26 @@ type Boot struct {
 	ID       string         // NewID
 	Created  fleet.Revision // of the node: another node of the same name has another one
 	Enrolled time.Time      // when the boot got its first certificate, in milliseconds
+
+	// Attestation travels in the certificate, so that every controller knows it, and the node cannot change it.
+	Attestation fleet.Attestation
 }
 
 // IssueNode returns a PEM chain like Issue, for one boot of a node.
 func (a *Authority) IssueNode(node string, b Boot, public crypto.PublicKey, now time.Time) ([]byte, error) {
 	subject := Subject{RoleNode, node}
 	t := newLeaf(subject, newSerial(), now, now.Add(NodeLife))
-	t.URIs[0].RawQuery = url.Values{
+	query := url.Values{
 		"boot": {b.ID}, "created": {strconv.FormatUint(uint64(b.Created), 10)}, "enrolled": {strconv.FormatInt(b.Enrolled.UnixMilli(), 10)},
-	}.Encode()
+	}
+	if b.Attestation != (fleet.Attestation{}) {
+		text, err := json.Marshal(b.Attestation)
+		if err != nil {
+			return nil, err
+		}
+		query.Set("attestation", string(text))
+	}
+	t.URIs[0].RawQuery = query.Encode()
 	return a.sign(subject, t, public)
 }
 
@@ -219,7 +231,10 @@ func CertBoot(c *x509.Certificate) (Boot, error) {
 		created, err1 := strconv.ParseUint(q.Get("created"), 10, 64)
 		enrolled, err2 := strconv.ParseInt(q.Get("enrolled"), 10, 64)
 		if u.Scheme == "samara" && q.Get("boot") != "" && err1 == nil && err2 == nil {
-			return Boot{q.Get("boot"), fleet.Revision(created), time.UnixMilli(enrolled)}, nil
+			b := Boot{ID: q.Get("boot"), Created: fleet.Revision(created), Enrolled: time.UnixMilli(enrolled)}
+			if !q.Has("attestation") || json.Unmarshal([]byte(q.Get("attestation")), &b.Attestation) == nil {
+				return b, nil
+			}
 		}
 	}
 	return Boot{}, fmt.Errorf("%w: certificate of a node without its boot", fleet.ErrNotTrusted)

@@ -3,6 +3,7 @@ package netboot
 import (
 	"bufio"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"math"
@@ -43,6 +44,8 @@ type cachedFile struct {
 	used  time.Time // last request, guarded by the cache's lock
 	ready chan struct{}
 	data  []byte
+
+	digests sync.Map // of its variants: a func() fleet.Digest by variant
 }
 
 func newBootFileCache(open func(fleet.Digest) (Blob, error)) *bootFileCache {
@@ -64,6 +67,20 @@ func (c *bootFileCache) read(ctx context.Context, b fleet.Blob) []byte {
 	case <-ctx.Done():
 		return nil
 	}
+}
+
+// digest returns the SHA-256 of a variant of a file, which it computes once. It returns false if read returns nil.
+func (c *bootFileCache) digest(ctx context.Context, b fleet.Blob, v variant) (fleet.Digest, bool) {
+	f, data := c.load(b), c.read(ctx, b)
+	if f == nil || data == nil {
+		return fleet.Digest{}, false
+	}
+	compute, _ := f.digests.LoadOrStore(v, sync.OnceValue(func() fleet.Digest {
+		sum := sha256.New()
+		_, _ = io.Copy(sum, v.of(data)) // neither fails
+		return fleet.Digest(sum.Sum(nil))
+	}))
+	return compute.(func() fleet.Digest)(), true
 }
 
 // load returns a file, which may still be being loaded, or nil if it does not fit. It does not wait.
@@ -251,57 +268,4 @@ func (r *memoryReader) next(n int64) []byte {
 		}
 	}
 	return nil
-}
-
-// bootFiles are the blobs that machines without a certificate may fetch: the kernel and initramfs of every image version. They
-// are collected once per revision.
-type bootFiles struct {
-	revision fleet.Revision
-	files    map[fleet.Digest]bootFile
-	agents   map[fleet.Digest][]fleet.Blob // the initramfs that hold each agent
-}
-
-// A bootFile is a kernel or an initramfs.
-type bootFile struct {
-	fleet.Blob
-	phase fleet.Phase // PhaseKernel or PhaseInitramfs
-}
-
-// bootFile returns the boot file with that digest, or false if no image boots with it.
-func (s *Server) bootFile(state fleet.State, d fleet.Digest) (bootFile, bool) {
-	f, ok := s.bootFilesOf(state).files[d]
-	return f, ok
-}
-
-func (s *Server) bootFilesOf(state fleet.State) *bootFiles {
-	b := s.bootFiles.Load()
-	if b == nil || b.revision != state.Revision() {
-		b = &bootFiles{revision: state.Revision(), files: map[fleet.Digest]bootFile{}, agents: map[fleet.Digest][]fleet.Blob{}}
-		for image := range state.Images() {
-			for _, version := range image.Versions {
-				for _, v := range version.ByKernel() {
-					b.files[v.Kernel.Digest] = bootFile{v.Kernel, fleet.PhaseKernel}
-					b.files[v.Initramfs.Digest] = bootFile{v.Initramfs, fleet.PhaseInitramfs}
-					b.agents[v.Agent] = append(b.agents[v.Agent], v.Initramfs)
-				}
-			}
-		}
-		s.bootFiles.Store(b)
-		s.cache.retain(b.files)
-	}
-	return b
-}
-
-// missingBlob returns the first of a version's kernel and initramfs that this controller cannot open, and why. It loads the
-// others into the cache, since the machine fetches them next.
-func (s *Server) missingBlob(v fleet.ImageVersion) (fleet.Digest, error) {
-	for _, want := range []fleet.Blob{v.Kernel, v.Initramfs} {
-		b, err := s.cfg.Blob(want.Digest)
-		if err != nil {
-			return want.Digest, err
-		}
-		_ = b.Close()
-		s.cache.load(want)
-	}
-	return fleet.Digest{}, nil
 }

@@ -162,7 +162,7 @@ func (s *Server) handle(d *datagram) {
 		Now:   time.Now(),
 		State: state, Server: self.Address, OtherControllers: s.addressesOn(network, state), BootPort: s.cfg.Self.Ports.Boot, Loaders: s.loaders.byPlatform,
 		Proxy: d.listener.proxy, Source: d.source, LinkAddresses: ifc.prefixes, Interfaces: s.interfaces.all,
-		Reach: s.cfg.Reach,
+		Reach: s.cfg.Reach, Shim: s.shimFor,
 	})
 	if l := decision.Lease; l != nil && s.cfg.LeaseBMC != nil {
 		l.Avoid = s.addressesOn(network, state)

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/initramfs"
+	"github.com/samara-hpc/samara/internal/netboot/grub"
 )
 
 // Bounds of the HTTP service. A response may take as long as it makes progress: each write has writeTimeout.
@@ -34,11 +34,18 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("GET /boot/{mac}", s.serveScript)
 	mux.HandleFunc("POST /boot/{mac}", s.serveReport)
 	mux.HandleFunc("GET /blob/{digest}", s.serveBlob)
+	mux.HandleFunc("GET /blob/{digest}/{variant}", s.serveBlob)
 	mux.HandleFunc("GET "+fleet.AgentProgramPath+"{digest}", s.serveAgent)
 	mux.HandleFunc("GET /loader/{name}", s.serveLoader)
+	for _, dir := range []string{grub.Dir, grub.StaleDir, "grub"} { // the last is built into Debian's GRUB
+		mux.HandleFunc("GET /"+dir+"/", s.serveSecure)
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.counters.http.Add(1)
 		rw := &responseWriter{ResponseWriter: w, control: http.NewResponseController(w)}
+		if clean := cleanPath(r.URL.Path); strings.HasPrefix(clean, "/"+grub.Dir+"/") { // shim follows no redirect
+			r.URL.Path, r.URL.RawPath = clean, ""
+		}
 		mux.ServeHTTP(rw, r)
 		queued := rw.status == http.StatusServiceUnavailable
 		if rw.status >= http.StatusBadRequest && !queued {
@@ -83,87 +90,34 @@ func (s *Server) serveBlob(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	state, client := s.cfg.State(), addressOf(r.RemoteAddr)
-	file, ok := s.bootFile(state, digest)
-	if !ok {
-		http.Error(w, fmt.Sprintf("blob %s: no image boots with it", digest.Short()), http.StatusNotFound)
-		s.warnNotServed(client, fleet.PhaseKernel, "asks for the kernel of an image that was deleted meanwhile; restart it")
-		return
-	}
 	if l, ok := s.httpListener.(*limitedListener); ok && l.nearlyFull() {
 		w.Header().Set("Connection", "close") // others wait for a connection
 	}
-	mac, known := s.machines.machineAt(state, client)
-	rw := w.(*responseWriter)
-	if known {
-		s.booting.extend(mac)
-		rw.onProgress = func() { s.transferProgressed(mac) }
+	v := parseVariant(r.PathValue("variant"))
+	if q := r.URL.Query(); q.Has("card") {
+		v = variant{partial: true, card: pciCard(q.Get("card")), disks: q.Get("disks") == "yes", agent: q.Get("agent") != "no"}
 	}
-	complete, err := s.sendBlob(rw, r, file.Blob)
-	if known && (file.phase == fleet.PhaseInitramfs || !complete) {
-		s.booting.release(mac)
-	}
-	switch {
-	case err != nil:
-		s.warnNotServed(client, file.phase, fmt.Sprintf("does not get its %s from controller %s, which has no good copy of it; samara controller list shows what each controller lacks", file.phase, s.cfg.Self.ID))
-	case known && complete:
-		s.machines.phaseReached(mac, file.phase, fmt.Sprintf("blob %s, %.1f MB", digest.Short(), float64(rw.sent)/1e6))
-	case rw.err != nil:
-		s.transferFailed(client, file.phase, "its "+string(file.phase), rw.err)
-	}
-}
-
-// transferProgressed keeps the slot of a machine, and keeps its boot from counting as stuck.
-func (s *Server) transferProgressed(mac fleet.MAC) {
-	s.booting.extend(mac)
-	s.cfg.Observer.RecordTransferProgress(mac)
-}
-
-// sendBlob answers with a blob, from the cache or from the store. complete reports whether its last byte was sent; the error is
-// the store's.
-func (s *Server) sendBlob(w *responseWriter, r *http.Request, file fleet.Blob) (complete bool, err error) {
-	header := w.Header()
-	header.Set("Content-Type", "application/octet-stream")
-	if data := s.cache.read(r.Context(), file); data != nil {
-		if query := r.URL.Query(); query.Has("card") {
-			parts := initramfs.Select(data, pciCard(query.Get("card")), query.Get("agent") != "no")
-			if query.Get("disks") == "yes" {
-				parts = append(parts, initramfs.SelectDisks(data)...)
-			}
-			return w.serveContent(r, newMemoryReader(parts...)), nil
+	t, err := s.openTransfer(r.Context(), addressOf(r.RemoteAddr), digest, v)
+	if err != nil {
+		status := http.StatusInternalServerError
+		if errors.Is(err, fs.ErrNotExist) {
+			status = http.StatusNotFound
 		}
-		setImmutable(header, file.Digest)
-		return w.serveContent(r, newMemoryReader(data)), nil
+		http.Error(w, err.Error(), status)
+		return
 	}
-	b, err := s.cfg.Blob(file.Digest)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		http.Error(w, fmt.Sprintf("blob %s: this controller does not have it", file.Digest.Short()), http.StatusNotFound)
-		return false, err
-	case err != nil:
-		s.cfg.Logger.Error("cannot open boot file", "blob", file.Digest, "err", err)
-		http.Error(w, fmt.Sprintf("blob %s: this controller cannot read it; its log says why", file.Digest.Short()), http.StatusInternalServerError)
-		return false, err
+	w.Header().Set("Content-Type", "application/octet-stream")
+	if v == (variant{}) {
+		setImmutable(w.Header(), digest)
 	}
-	defer b.Close()
-	setImmutable(header, file.Digest)
-	content := &blobReader{ReadSeeker: io.NewSectionReader(b, 0, b.Size())}
-	complete = w.serveContent(r, content)
-	if content.err != nil {
-		// Fewer bytes than announced were sent, so net/http closes the connection and the client sees the failure.
+	rw := w.(*responseWriter)
+	rw.onProgress = t.progressed
+	// After an error of the store fewer bytes than announced are sent, so net/http closes the connection.
+	complete := rw.serveContent(r, t.content)
+	if t.stored.err != nil {
 		s.counters.httpFailed.Add(1)
-		s.cfg.Logger.Error("cannot read boot file", "blob", file.Digest, "from", r.RemoteAddr, "err", content.err)
 	}
-	return complete, content.err
-}
-
-// pciCard returns the vendor and the device of a PCI network card, as 8 hexadecimal digits, from its bus ID in iPXE's words: 01-80-86-10-0e.
-// It returns "" for another bus.
-func pciCard(busID string) string {
-	if card, ok := strings.CutPrefix(strings.ReplaceAll(busID, "-", ""), "01"); ok && len(card) == 8 {
-		return card
-	}
-	return ""
+	t.end(complete, rw.sent, rw.err)
 }
 
 // setImmutable sets the header fields of a blob, whose bytes never change.
@@ -172,19 +126,21 @@ func setImmutable(header http.Header, d fleet.Digest) {
 	header.Set("Cache-Control", "public, max-age=31536000, immutable")
 }
 
-// A blobReader reads a blob for one response and keeps the error that ended it.
-type blobReader struct {
-	io.ReadSeeker
-	err error
-}
-
-// Read implements io.Reader.
-func (b *blobReader) Read(p []byte) (int, error) {
-	n, err := b.ReadSeeker.Read(p)
-	if err != nil && err != io.EOF {
-		b.err = err
+// serveSecure serves shim, GRUB and GRUB's scripts.
+func (s *Server) serveSecure(w http.ResponseWriter, r *http.Request) {
+	client := addressOf(r.RemoteAddr)
+	f, err := s.secureFile(r.Context(), client, r.URL.Path, grub.HTTP)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusNotFound)
+		return
 	}
-	return n, err
+	w.Header().Set("Cache-Control", "no-store")
+	if f.loader != "" {
+		w.Header().Set("Content-Type", "application/efi")
+	}
+	if w.(*responseWriter).serveContent(r, newMemoryReader(f.data)) {
+		s.loaderSent(f, client, grub.HTTP)
+	}
 }
 
 // serveLoader serves the files that TFTP has, to firmware that boots by HTTP.

@@ -445,22 +445,28 @@ func TestTFTPThatBreaksOffAgainAndAgainIsReported(t *testing.T) {
 		want  string
 	}{
 		"probes for the size":   {errors.New("aborted"), maxBrokenTransfers, node, ""},
-		"again and again":       {errors.New("timeout"), maxBrokenTransfers + 1, node, "node n1 does not receive x.efi by TFTP: the transfer breaks off again and again (timeout)"},
+		"again and again":       {errors.New("timeout"), maxBrokenTransfers + 1, node, "node n1 does not receive snponly.efi by TFTP: the transfer breaks off again and again (timeout)"},
 		"no such file":          {fs.ErrNotExist, 1, node, `node n1 asks by TFTP for "x.efi", which no controller has`},
 		"a machine of nobody's": {fs.ErrNotExist, 1, netip.MustParseAddrPort("10.1.0.77:2000"), ""},
 	} {
 		w := newRecorder()
 		s := open(t, testConfig(t, w))
 		s.machines.byMAC[nodeMAC] = &machine{boot: &boot{reached: fleet.PhaseDHCP.Order()}}
+		ask := func(outcome error) {
+			name := map[bool]string{true: "x.efi", false: snpLoader}[errors.Is(outcome, fs.ErrNotExist)]
+			if f, err := s.openTFTP(t.Context(), c.ip.Addr(), name); err == nil {
+				f.Done(tftp.Transfer{Err: outcome})
+			}
+		}
 		for range c.times {
-			s.recordTFTP(tftp.Transfer{Client: c.ip, File: "x.efi", Err: c.err})
+			ask(c.err)
 		}
 		if got := w.all(); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%s: observed %q, want %q", name, got, c.want)
 		}
 		s.machines.phaseReached(nodeMAC, fleet.PhaseLoader, "")
 		before := w.all()
-		if s.recordTFTP(tftp.Transfer{Client: c.ip, File: "x.efi", Err: fs.ErrNotExist}); w.all() != before {
+		if ask(fs.ErrNotExist); w.all() != before {
 			t.Errorf("%s: a machine that has its loader is reported: %q", name, w.all())
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/netboot/dhcp"
+	"github.com/samara-hpc/samara/internal/netboot/grub"
 	"github.com/samara-hpc/samara/internal/netboot/tftp"
 )
 
@@ -112,18 +113,21 @@ func loadLoaders(dir, efi string) (loaders, error) {
 	return l, nil
 }
 
-// LoaderURL returns the URL of the loader for machines with UEFI and a processor of that architecture, as in images, on a network; "" if this
-// controller has none. Firmware that gets the URL from elsewhere needs no answer of ours to its DHCP request.
-func (s *Server) LoaderURL(arch string, network fleet.Network) string {
-	name := s.loaders.byPlatform.X64
-	if arch == "arm64" {
+// LoaderURL returns the URL of the first loader of a boot by UEFI, or "" if this controller has none. Firmware that
+// gets the URL from elsewhere needs no answer of ours to its DHCP request.
+func (s *Server) LoaderURL(plan fleet.BootPlan) string {
+	dir, name := "loader/", s.loaders.byPlatform.X64
+	switch {
+	case s.cfg.State().UsesSecureBoot(plan.Node):
+		dir, name = "", grub.ShimPath(plan.Interface.MAC, plan.Version.Arch)
+	case plan.Version.Arch == "arm64":
 		name = s.loaders.byPlatform.ARM64
 	}
-	self, ok := s.cfg.Reach(s.cfg.Self, network)
+	self, ok := s.cfg.Reach(s.cfg.Self, plan.Network)
 	if !ok || name == "" {
 		return ""
 	}
-	return fmt.Sprintf("http://%s:%d/loader/%s", self.Address, self.Ports.Boot, name)
+	return fmt.Sprintf("http://%s:%d/%s%s", self.Address, self.Ports.Boot, dir, name)
 }
 
 // load reads the first of l's files that exists. The error wraps fs.ErrNotExist if none does.

@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/attestation"
 	"github.com/samara-hpc/samara/internal/links"
+	"github.com/samara-hpc/samara/internal/netboot/bootline"
 	"github.com/samara-hpc/samara/internal/netboot/ipxe"
 	"github.com/samara-hpc/samara/internal/netboot/tftp"
 )
@@ -29,27 +31,6 @@ func (s *Server) resolve(client netip.Addr, name string) (string, []byte, error)
 		}
 	}
 	return known, data, err
-}
-
-// recordTFTP records a TFTP transfer.
-func (s *Server) recordTFTP(t tftp.Transfer) {
-	client := t.Client.Addr()
-	if t.Err != nil {
-		s.counters.tftpFailed.Add(1)
-		s.cfg.Logger.Debug("TFTP transfer failed", "from", t.Client, "file", t.File, "err", t.Err)
-		switch {
-		case errors.Is(t.Err, tftp.ErrBusy): // the client's address may be made up
-		case errors.Is(t.Err, fs.ErrNotExist):
-			s.warnNotServed(client, fleet.PhaseLoader, fmt.Sprintf("asks by TFTP for %.100q, which no controller has: does another DHCP server, or a setting of its firmware, name that file?", t.File))
-		default:
-			s.transferFailed(client, fleet.PhaseLoader, t.File+" by TFTP", t.Err)
-		}
-		return
-	}
-	s.counters.tftp.Add(1)
-	if mac, known := s.machines.machineAt(s.cfg.State(), client); known && t.File != autoexecScript {
-		s.machines.phaseReached(mac, fleet.PhaseLoader, t.File+" by TFTP")
-	}
 }
 
 // serveScript serves a machine's boot script. Errors are scripts, too, since iPXE does not show the text of an HTTP error.
@@ -74,11 +55,18 @@ func (s *Server) serveScript(w http.ResponseWriter, r *http.Request) {
 	if len(ahead) > 0 {
 		script, image = ipxe.Forward(mac, ahead, script), ""
 	}
-	if image != "" && s.machines.bootsAt(mac, from) { // before the machine can reach the next phase
+	if image != "" {
+		s.recordScript(mac, from, image)
+	}
+	_, _ = w.Write(script) // a machine that does not receive it asks again
+}
+
+// recordScript records that a machine gets the script for an image, before it can reach the next phase.
+func (s *Server) recordScript(mac fleet.MAC, from netip.Addr, image string) {
+	if s.machines.bootsAt(mac, from) {
 		s.machines.scriptSent(mac, from)
 		s.machines.phaseReached(mac, fleet.PhaseScript, image)
 	}
-	_, _ = w.Write(script) // a machine that does not receive it asks again
 }
 
 // script returns the boot script of a machine, which asks from an address, and the image that it boots; "" if it boots none.
@@ -88,28 +76,50 @@ func (s *Server) script(
 ) (script []byte, image string) {
 	state := s.cfg.State()
 	servers := s.serversFor(mac, from, state)
-	plan, err := state.PlanFor(mac, arch)
+	boot, err := s.planBoot(ctx, state, mac, from, arch, servers)
+	if err == nil {
+		script, err = ipxe.Boot(boot).Script()
+	}
+	var queued queuedError
 	switch {
+	case errors.As(err, &queued):
+		return ipxe.Queued(mac, queued.place, queued.sleep, queued.servers), ""
 	case errors.Is(err, fleet.ErrUnknownMachine):
 		return s.scriptForUnknown(mac, from, state, servers), ""
 	case errors.Is(err, fleet.ErrExternal):
 		return ipxe.Restart(err.Error()), ""
 	case err != nil:
-		return s.refuse(mac, err, servers), ""
+		s.recordRefusal(mac, err)
+		return ipxe.Refusal(mac, err.Error(), servers.scripts), ""
 	}
-	image = fmt.Sprintf("%s:%d", plan.Image, plan.Version.Number)
+	return script, imageOf(boot.Plan).String()
+}
+
+func imageOf(p fleet.BootPlan) fleet.ImageRef {
+	return fleet.ImageRef{Name: p.Image, Version: p.Version.Number}
+}
+
+// planBoot returns what a machine is to boot now. The error is a queuedError, one of fleet.State.Plan, or another
+// reason why the node cannot boot.
+func (s *Server) planBoot(
+	ctx context.Context, state fleet.State, mac fleet.MAC, from netip.Addr, arch string, servers bootServers,
+) (bootline.Boot, error) {
+	plan, err := state.PlanFor(mac, arch)
+	if err != nil {
+		return bootline.Boot{}, err
+	}
 	if blob, err := s.missingBlob(plan.Version); err != nil {
-		err = fmt.Errorf("node %s: image %s: blob %s: %w", plan.Node.Name, image, blob.Short(), err)
+		err = fmt.Errorf("node %s: image %s: blob %s: %w", plan.Node.Name, imageOf(plan), blob.Short(), err)
 		if len(servers.agent) == 1 {
-			return s.refuse(mac, err, servers), ""
+			return bootline.Boot{}, err
 		}
 		servers.files = append(slices.DeleteFunc(servers.files, s.isSelf), servers.agent[0]) // the others may have it
 		s.logCannotBoot(err.Error(), err)
 	}
 	var peers []netip.AddrPort
 	if s.machines.bootsAt(mac, from) { // any user can ask for a script, and must not take slots
-		if wait := s.queueScript(ctx, plan, servers); wait != nil {
-			return wait, ""
+		if err := s.awaitTurn(ctx, plan, servers); err != nil {
+			return bootline.Boot{}, err
 		}
 		if s.cfg.AgentPeers != nil {
 			peers = s.cfg.AgentPeers(plan, from)
@@ -119,29 +129,34 @@ func (s *Server) script(
 	everything := s.cfg.AgentFailed != nil && s.cfg.AgentFailed(plan.Node.Name)
 	boot := s.bootOf(state, plan, servers)
 	boot.WholeInitramfs, boot.Peers = everything, peers
-	script, err = boot.Script()
-	if err != nil {
-		return s.refuse(mac, err, servers), ""
-	}
-	return script, image
+	return boot, nil
 }
 
 // bootOf returns what a boot script and the command line of a kexec are made of.
-func (s *Server) bootOf(state fleet.State, plan fleet.BootPlan, servers bootServers) ipxe.Boot {
+func (s *Server) bootOf(state fleet.State, plan fleet.BootPlan, servers bootServers) bootline.Boot {
 	wipe, hasWipe := state.Wipe(plan.Node.Name)
-	return ipxe.Boot{
+	return bootline.Boot{
 		Plan:             plan,
 		FileServers:      servers.files,
 		AgentControllers: servers.agent,
 		Pin:              s.cfg.Pin(),
 		Now:              time.Now(),
 		DiskDrivers:      state.DiskLayoutOf(plan.Node).UsesDisks() || hasWipe && wipe.IsOpen(),
+		TPMDrivers:       state.AttestationOf(plan.Node) != fleet.AttestationOff,
 		PortNames:        links.BootPortNames(state, plan),
 	}
 }
 
-// queueScript returns the script of a machine that must wait for its turn, or nil. It queues at the controller that sends its files.
-func (s *Server) queueScript(ctx context.Context, plan fleet.BootPlan, servers bootServers) []byte {
+// A queuedError means that a machine must wait for its turn, and ask these servers again after sleep seconds.
+type queuedError struct {
+	place, sleep int
+	servers      []fleet.Controller
+}
+
+func (e queuedError) Error() string { return fmt.Sprintf("number %d in the queue", e.place) }
+
+// awaitTurn returns a queuedError if a machine must wait. It queues at the controller that sends its files.
+func (s *Server) awaitTurn(ctx context.Context, plan fleet.BootPlan, servers bootServers) error {
 	mac, rack := plan.Interface.MAC, plan.Node.Rack
 	place, sleep := s.booting.length(), 1 // the queue of another controller is about as long
 	if s.isSelf(servers.files[0]) {
@@ -152,7 +167,7 @@ func (s *Server) queueScript(ctx context.Context, plan fleet.BootPlan, servers b
 	}
 	s.cfg.Observer.RecordPhase(mac, fleet.PhaseLoader, "queued at "+servers.files[0].ID+": many machines boot at once")
 	s.cfg.Observer.RecordTransferProgress(mac)
-	return ipxe.Queued(mac, place, sleep, servers.files)
+	return queuedError{place, sleep, servers.files}
 }
 
 // NextBoot returns what the machine with that MAC address boots next, for a kernel that starts it without the firmware. The error is
@@ -167,7 +182,11 @@ func (s *Server) NextBoot(mac fleet.MAC, at netip.Addr, arch string) (fleet.Next
 		return fleet.NextBoot{}, err
 	}
 	servers := s.serversFor(mac, at, state)
-	line, err := s.bootOf(state, plan, servers).CommandLine()
+	boot := s.bootOf(state, plan, servers)
+	if state.AttestationOf(plan.Node) != fleet.AttestationOff {
+		boot.Reserved = attestation.VoucherSize
+	}
+	line, err := boot.CommandLine()
 	if err != nil {
 		return fleet.NextBoot{}, fmt.Errorf("node %s: %w", plan.Node.Name, err)
 	}
@@ -190,15 +209,14 @@ func (s *Server) scriptForUnknown(mac fleet.MAC, from netip.Addr, state fleet.St
 	return ipxe.Unknown(mac, cluster.Name, servers.scripts)
 }
 
-// refuse returns a script that shows why a node cannot boot and retries. It logs and reports the reason.
-func (s *Server) refuse(mac fleet.MAC, reason error, servers bootServers) []byte {
+// recordRefusal logs and reports why a node cannot boot.
+func (s *Server) recordRefusal(mac fleet.MAC, reason error) {
 	s.logCannotBoot(mac.String(), reason)
 	w := fleet.Warning{MAC: mac, Phase: fleet.PhaseScript, Reason: reason.Error()}
 	if errors.Is(reason, fleet.ErrNotFound) { // a change of the node may be the cure
 		w.Revision = s.cfg.State().Revision()
 	}
 	s.cfg.Observer.RecordWarning(w)
-	return ipxe.Refusal(mac, reason.Error(), servers.scripts)
 }
 
 // logCannotBoot logs a reason, at most once a minute for each key.

@@ -1,6 +1,6 @@
 // Package netboot answers machines that boot from the network: DHCP on ports 67 and 4011, TFTP, and plain HTTP. It holds the
-// sockets. Its sub-packages dhcp, tftp and ipxe decide what is answered, from the local replica of the state alone: nothing here
-// waits for another controller.
+// sockets. Its sub-packages dhcp, tftp, ipxe and grub decide what is answered, from the local replica of the state
+// alone: nothing here waits for another controller.
 //
 // Every controller receives every request. Each machine has its own order of them (fleet.RendezvousOrder): the first replies at once, the
 // others after a delay, unless the machine has gone on by then. Which controllers are alive is a hint that saves the delay.
@@ -23,6 +23,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/netboot/dhcp"
 	"github.com/samara-hpc/samara/internal/netboot/tftp"
+	"github.com/samara-hpc/samara/internal/secureboot"
 )
 
 // A Blob is an open blob. Its ReadAt returns an error rather than wrong bytes.
@@ -54,6 +55,8 @@ type Config struct {
 	Blob     func(fleet.Digest) (Blob, error) // the error wraps fs.ErrNotExist if this controller does not have it
 	Observer Observer
 
+	// Chain is secureboot.Cache.Chain. It is called only for nodes with secure_boot.
+	Chain func(ctx context.Context, image string, v fleet.ImageVersion) (secureboot.Chain, error)
 	// Live returns the controllers that are alive, this one among them. It is called for each reply and must not block. If it
 	// is nil or returns none, this controller acts as if it were alone.
 	Live func() []fleet.Controller
@@ -144,7 +147,8 @@ func Open(c Config) (*Server, error) {
 		booting: newBootQueue(c.MaxBooting),
 	}
 	s.sendReply = s.send
-	s.tftp = tftp.New(s.resolve, func(a netip.Addr) bool { _, ok := s.cfg.State().NodeByIP(a); return ok }, s.recordTFTP)
+	isNode := func(a netip.Addr) bool { _, ok := s.cfg.State().NodeByIP(a); return ok }
+	s.tftp = tftp.New(s.openTFTP, isNode, s.countTFTP)
 	if err := s.bind(); err != nil {
 		s.Close()
 		return nil, err

@@ -15,26 +15,30 @@ type Cause int
 
 // The causes.
 const (
-	Failing      Cause = iota + 1 // the state StateFailing
-	Refused                       // the same, since controllers refuse the reports of its running machine
-	Stuck                         // the state StateStuck
-	Quarantined                   // the state StateQuarantined
-	Lost                          // the state StateSilent, for less than a day
-	PoweredOff                    // the same, since a controller switched it off
-	Degraded                      // a fleet.Fault
-	Drifted                       // files of overlays have changed; the reason is their paths
-	NoImage                       // what it is to boot does not exist
-	WrongMAC                      // it was never seen, and an unknown machine asks in its place
-	WrongAnswer                   // another DHCP server answers it, or fails to
-	UserPorts                     // users may use the ports that identify its agent
-	StaleFiles                    // new files of overlays cannot be applied
-	SwarmBlocked                  // it received nothing from the swarm
-	OldAgent                      // its agent does not know some of its settings
-	DiskFallback                  // it runs in RAM, although its root mode is disk
-	WipeFailed                    // a disk could not be erased
-	WipeSkipped                   // it has booted without erasing its disks
-	BMCFailed                     // it cannot configure its BMC
-	NewMachine                    // an unknown machine asks to boot from its switch port
+	Failing       Cause = iota + 1 // the state StateFailing
+	Refused                        // the same, since controllers refuse the reports of its running machine
+	Stuck                          // the state StateStuck
+	Quarantined                    // the state StateQuarantined
+	Lost                           // the state StateSilent, for less than a day
+	PoweredOff                     // the same, since a controller switched it off
+	Degraded                       // a fleet.Fault
+	Drifted                        // files of overlays have changed; the reason is their paths
+	NoImage                        // what it is to boot does not exist
+	WrongMAC                       // it was never seen, and an unknown machine asks in its place
+	WrongAnswer                    // another DHCP server answers it, or fails to
+	UserPorts                      // users may use the ports that identify its agent
+	StaleFiles                     // new files of overlays cannot be applied
+	SwarmBlocked                   // it received nothing from the swarm
+	OldAgent                       // its agent does not know some of its settings
+	DiskFallback                   // it runs in RAM, although its root mode is disk
+	WipeFailed                     // a disk could not be erased
+	WipeSkipped                    // it has booted without erasing its disks
+	BMCFailed                      // it cannot configure its BMC
+	NewMachine                     // an unknown machine asks to boot from its switch port
+	NotAdmitted                    // a machine fails the attestation that the node requires
+	NotAttested                    // it runs, and has not passed an attestation
+	NewFirmware                    // its TPM has measured other firmware than was accepted
+	SecureBootOff                  // it runs without Secure Boot, although it has the setting
 )
 
 // A Condition is one thing that is wrong with one node.
@@ -113,7 +117,7 @@ func (f nodeObservation) warningsOf(now time.Time) (all []Condition) {
 	case r.State == "" && f.boot.Reached(fleet.PhaseReady) && f.writesBMC():
 		own(OldAgent, "its agent is of an earlier release, and does not apply bmc.write")
 	}
-	return all
+	return append(all, f.trustConditions(now)...)
 }
 
 // writesBMC reports whether the node is to configure its BMC.
@@ -173,6 +177,8 @@ func (o Observations) conditions(f nodeObservation, d diagnosis) (all []Conditio
 		return all
 	case d.state == StateFailing && obstacle.Phase == fleet.PhasePower:
 		add(Refused, d.since, d.reason)
+	case d.state == StateFailing && obstacle.Attestation.Result != "":
+		add(NotAdmitted, d.since, d.reason)
 	case d.state == StateUnseen && mistaken:
 		add(WrongMAC, m.machine.First, QuotedReason(f.node, m.reason(name)))
 	case d.state == StateFailing && d.reason.Text != missing:

@@ -44,9 +44,10 @@ var stalls = map[fleet.Phase]stall{
 
 // loaderSilent is the stall of a machine whose loader was sent, and has not asked for an address since. The loader may
 // have reset the link, which a switch with spanning tree then blocks for 50 s.
-var loaderSilent = stall{2 * time.Minute, "loader sent, but script not fetched for 2 min: " +
-	"is TCP BOOT open between NODE and CONTROLLERS, and does its switch port forward at once? " +
-	"An old iPXE waits only 15 s for it; see the screen of NODE"}
+var loaderSilent = stall{2 * time.Minute, "loader sent, but script not fetched for 2 min: " + loaderQuestions}
+
+const loaderQuestions = "is TCP BOOT open between NODE and CONTROLLERS, and does its switch port forward at once? " +
+	"An old iPXE waits only 15 s for it; see the screen of NODE"
 
 // wipeStalled is the stall of a node that erases its disks.
 var wipeStalled = stall{5 * time.Minute, "no progress in erasing its disks for 5 min: see the console of NODE"}
@@ -54,6 +55,9 @@ var wipeStalled = stall{5 * time.Minute, "no progress in erasing its disks for 5
 // stallAt returns the stall after a phase, and false if a boot may stay there.
 func (f nodeObservation) stallAt(phase fleet.Phase) (stall, bool) {
 	last := f.boot.Phases[len(f.boot.Phases)-1]
+	if s, ok := f.secureBootStall(phase, last); ok {
+		return s, true
+	}
 	if phase == fleet.PhaseLoader && last.Phase == phase && last.Detail != "" { // the name of the file that was sent
 		return loaderSilent, true
 	}
@@ -81,7 +85,7 @@ func outdated(state fleet.State, w fleet.Warning) bool {
 	n, _ := state.Node(w.Node)
 	i, _ := n.Interface(w.MAC)
 	network, _ := state.NetworkOf(i.IP)
-	return w.Revision > 0 && max(n.Revision, network.Revision) > w.Revision
+	return w.Revision > 0 && max(n.Revision, network.Revision) > w.Revision || isLifted(state, w)
 }
 
 // reportedLately reports whether the agent did so. Then warnings do not change the state of the node: anybody can cause one.
@@ -159,6 +163,9 @@ func (f nodeObservation) quarantineReason() Reason {
 func (f nodeObservation) blockingWarning(now time.Time) (latest fleet.Warning, found bool) {
 	if f.reportedLately(now) {
 		return latest, false
+	}
+	if w, ok := f.refusal(now); ok && now.Sub(w.At) <= warningFor { // before what its agent reports of that
+		return w, true
 	}
 	for _, w := range f.warnings {
 		// A phase that is reached again keeps its first time, but every phase follows an answer to DHCP.

@@ -60,6 +60,9 @@ type NodeView struct {
 
 	Degraded []fleet.Fault `json:"degraded,omitempty"` // what a running node should have and lacks; it may be ready
 
+	RunningSecureBoot fleet.SecureBootState `json:"running_secure_boot,omitempty"` // as its agent reports it
+	Attested          string                `json:"attested,omitempty"`            // Trust.State, unless its attestation is off
+
 	Warnings []string `json:"warnings,omitempty"` // problems of a node that runs, and what to do
 
 	// The last lines of its serial console, if the node is failing, stuck or silent, and of its kernel before the present boot, if that
@@ -227,6 +230,10 @@ func (o Observations) View(n fleet.Node) NodeView {
 	}
 	if m, ok := o.newMachines[n.Name]; ok {
 		view.Warnings = append(view.Warnings, m.Note)
+	}
+	trust := f.trust(o.now)
+	if view.RunningSecureBoot = trust.SecureBoot; trust.State != TrustOff {
+		view.Attested = trust.State
 	}
 	view.OwnAddress = o.own[n.Name]
 	if m, ok := o.wrongMACs[n.Name]; ok && d.state == StateUnseen {

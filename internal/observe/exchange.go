@@ -203,6 +203,7 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 		b.Previous = remote.Previous
 	}
 	b.BootMode = cmp.Or(remote.BootMode, b.BootMode)
+	b.SecureBoot, b.Attestation = cmp.Or(remote.SecureBoot, b.SecureBoot), cmp.Or(remote.Attestation, b.Attestation)
 	b.EnrolledAs = cmp.Or(b.EnrolledAs, truncate(remote.EnrolledAs))
 	b.PreviousFailure = cmp.Or(b.PreviousFailure, truncate(remote.PreviousFailure))
 	mergeFaults(b, remote, newer)

@@ -348,6 +348,10 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	if r.BootMode == fleet.BootUEFI || r.BootMode == fleet.BootLegacy {
 		b.BootMode = r.BootMode
 	}
+	if r.SecureBoot == fleet.SecureBootOn || r.SecureBoot == fleet.SecureBootOff {
+		b.SecureBoot = r.SecureBoot
+	}
+	b.Attestation = r.Attestation
 	boundReported(&b.Boot)
 	if r.Crash != "" { // an agent that was restarted does not know it any more
 		b.Crash = r.Crash[:min(len(r.Crash), fleet.MaxCrashText)]

@@ -41,6 +41,13 @@ const (
 const fixNewMachine = "confirm the machine with that command, or switch it off; " +
 	"samara node unknown lists all such machines"
 
+const (
+	fixNotAdmitted = "remove the cause; the machine retries by itself, and samara node attest {nodes} has the details"
+	fixNotAttested = "remove the cause, and boot it by its firmware: samara power cycle {nodes}"
+	fixFirmware    = "if you have updated the firmware or changed a card: samara node attest {nodes} --accept-firmware"
+	fixSecureBoot  = "switch Secure Boot on in the firmware's setup, and boot it again"
+)
+
 // nodes returns the check for conditions of one cause.
 func nodes(cause nodestate.Cause, fix string) func(Facts) []finding {
 	return func(f Facts) []finding { return ofConditions(f.Nodes.Conditions[cause], fix) }
@@ -48,6 +55,10 @@ func nodes(cause nodestate.Cause, fix string) func(Facts) []finding {
 
 func nodeFailing(f Facts) []finding {
 	return append(nodes(nodestate.Failing, fixFailing)(f), nodes(nodestate.Refused, fixRefused)(f)...)
+}
+
+func attestationFailed(f Facts) []finding {
+	return append(nodes(nodestate.NotAdmitted, fixNotAdmitted)(f), nodes(nodestate.NotAttested, fixNotAttested)(f)...)
 }
 
 func wipeFailed(f Facts) []finding {

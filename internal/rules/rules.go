@@ -13,6 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/field"
+	"github.com/samara-hpc/samara/internal/netboot/grub"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/spelling"
 )
@@ -44,8 +45,19 @@ var all = [...]rule{
 	linksRule("resolv"),
 }
 
-// withNames has all rules, and the one for host names. That is apart since no file of a node fails for it.
-var withNames = append(all[:], hostNamesRule)
+// withNames has all rules, and those for host names and GRUB. These are apart since no file of a node fails for them.
+var withNames = append(all[:], hostNamesRule, grubRule)
+
+// grubRule refuses kernel arguments that would not reach the kernel of a node with secure_boot unchanged.
+var grubRule = rule{faults: func(s fleet.State, n fleet.Node) field.Faults {
+	if !s.UsesSecureBoot(n) {
+		return nil
+	}
+	if _, err := grub.Arguments(n.KernelArgs); err != nil {
+		return field.Faults{{Field: "kernel_args", Reason: err.Error()}}
+	}
+	return nil
+}}
 
 // A Violation is a value that breaks a rule.
 type Violation struct {

@@ -161,7 +161,7 @@ func (serviceConf) dropped() map[string]string {
 		"systemd name":       ofServices,
 		"tls":                ofServices,
 		"tls port":           ofServices,
-		"grubboot":           "nodes boot with iPXE, not with shim and GRUB; turn Secure Boot off",
+		"grubboot":           "nodes boot with iPXE unless they have the setting secure_boot",
 		"update interval":    "nodes get the files of runtime overlays when these change",
 	}
 }

@@ -7,6 +7,14 @@ declare namespace Api {
     target?: Target;
     untried?: string[];
   }
+  interface Attestation {
+    chain?: string;
+    firmware?: Firmware;
+    reason?: string;
+    result: string;
+    tpm?: string;
+    via?: string;
+  }
   interface BMC {
     address?: string;
     certificate?: string;
@@ -39,6 +47,7 @@ declare namespace Api {
     size: number;
   }
   interface Boot {
+    attestation?: Attestation;
     bmc?: BMCReport;
     boot_mode?: string;
     ca?: string;
@@ -62,6 +71,7 @@ declare namespace Api {
     previous?: PhaseEvent;
     previous_failure?: string;
     rebooting?: boolean;
+    secure_boot?: string;
     swarm: SwarmReport;
     user_ports?: number;
     wipe?: WipeReport;
@@ -265,6 +275,11 @@ declare namespace Api {
     message: string;
     status: string;
   }
+  interface Firmware {
+    code?: string;
+    option_roms?: string;
+    programs?: number;
+  }
   interface Group {
     degraded?: boolean;
     excluded?: boolean;
@@ -379,6 +394,8 @@ declare namespace Api {
   interface NodeView {
     arch?: string;
     asset_key?: string;
+    attestation?: string;
+    attested?: string;
     bmc?: BMC;
     cache?: string;
     cache_size?: string;
@@ -426,10 +443,12 @@ declare namespace Api {
     root?: string;
     running?: string;
     running_root?: string;
+    running_secure_boot?: string;
     runtime_overlays?: string[];
     scratch?: string;
     scratch_wipe?: boolean;
     secrets?: string[];
+    secure_boot?: boolean;
     seed_after_boot?: string;
     since?: string;
     state: string;

@@ -46,6 +46,9 @@ type Context struct {
 	// controllers have no further addresses.
 	Reach func(fleet.Controller, fleet.Network) (fleet.Controller, bool)
 
+	// Shim returns the path of the first loader for a node with secure_boot, or why it cannot boot.
+	Shim func(mac fleet.MAC, arch string) (string, error)
+
 	// Interfaces returns the addresses of each interface of this machine. It is called for nodes that ask from another
 	// network than their own; nil stands for no interface.
 	Interfaces func() [][]netip.Prefix
@@ -378,6 +381,9 @@ func (x exchange) bootFile() (string, error) {
 	if !x.client.Boots() {
 		return "", nil
 	}
+	if x.State.UsesSecureBoot(x.node) {
+		return x.shim()
+	}
 	if x.client.Kind == IPXE && x.client.HTTP && platformOf(x.client.Arch) != ia32 {
 		// A loader of either EFI kind, or in a BIOS, can read a script; the script checks the processor.
 		return fmt.Sprintf("http://%s:%d/boot/%s", x.Server, x.BootPort, x.client.MAC), nil
@@ -402,4 +408,17 @@ func (x exchange) bootFile() (string, error) {
 		return fmt.Sprintf("http://%s:%d/loader/%s", x.Server, x.BootPort, loader), nil
 	}
 	return loader, nil
+}
+
+// shim is bootFile for a node with secure_boot. An iPXE in a network card loads it as firmware does.
+func (x exchange) shim() (string, error) {
+	if p := platformOf(x.client.Arch); p != x64 && p != arm64 {
+		return "", fmt.Errorf("node %s has secure_boot, and boots with %s; set its firmware to UEFI boot, "+
+			"or: samara node set %[1]s --secure-boot=false", x.node.Name, p)
+	}
+	file, err := x.Shim(x.client.MAC, x.client.ImageArch())
+	if x.client.Kind == HTTPBoot {
+		file = fmt.Sprintf("http://%s:%d/%s", x.Server, x.BootPort, file)
+	}
+	return file, err
 }

@@ -9,21 +9,15 @@ package ipxe
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"hash/fnv"
-	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/netboot/bootline"
 )
-
-// MaxControllers is how many controllers a script names, so that the kernel's command line stays within bounds.
-const MaxControllers = 8
-
-// maxCommandLine is what an x86 kernel keeps of its command line: COMMAND_LINE_SIZE, 2048, with the final NUL.
-const maxCommandLine = 2047
 
 // Timeouts of iPXE without a received byte, after which it asks the next controller (iPXE, core/monojob.c; since March 2014).
 // Without them iPXE connects for 16 s, and waits for the rest of a file for ever, or since December 2025 for two minutes. A kernel
@@ -34,32 +28,20 @@ const (
 	fileTimeout   = 10 * time.Second
 )
 
-// initrdName is the initramfs's name in iPXE and for the kernel. A kernel started by UEFI asks for the file that initrd= names; one
-// started by a BIOS gets it in memory and ignores the argument.
-const initrdName = "initrd.img"
-
 // A Boot is the input of a node's boot script.
-type Boot struct {
-	Plan             fleet.BootPlan
-	FileServers      []fleet.Controller // for kernel and initramfs, in the order in which iPXE tries them; at least one
-	AgentControllers []fleet.Controller // for samara.ctl=, in order; at least one, and as many as fit into the kernel's command line
-	Pin              string             // SHA-256 of the cluster's CA key, 64 hexadecimal digits
-	Now              time.Time          // for a machine whose clock is wrong
-	Peers            []netip.AddrPort   // swarm ports of nodes that send the agent, which is then left out of the initramfs
-	WholeInitramfs   bool               // with all drivers and the agent
-	DiskDrivers      bool               // the node uses its disks before it has the image
-	PortNames        []string           // for samara.ifname=: the boot port gets one of them; nil leaves it its name
-}
+type Boot bootline.Boot
 
 // Script returns the script that boots the node. The error names the part of b that iPXE or the kernel cannot take, and what to
 // change.
 func (b Boot) Script() ([]byte, error) {
-	args, err := b.CommandLine()
+	parts, args, err := bootline.Boot(b).Load()
+	for _, a := range b.Plan.Node.KernelArgs {
+		err = cmp.Or(checkArgument(a), err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("node %s: %w", b.Plan.Node.Name, err)
 	}
-	v, controllers := b.Plan.Version, limitControllers(b.FileServers)
-	initramfs, args := b.initramfs(args)
+	v, controllers := b.Plan.Version, bootline.Limit(b.FileServers)
 	var s script
 	s.line("#!ipxe")
 	s.line("echo")
@@ -67,7 +49,7 @@ func (b Boot) Script() ([]byte, error) {
 	s.line("imgfree ||")
 	s.checkProcessor(v.Arch, b.Plan.Interface.MAC, controllers)
 	s.fetch("kernel", "vmlinuz", v.Kernel.Digest.String(), controllers)
-	s.fetch("initrd", initrdName, initramfs, controllers)
+	s.fetch("initrd", bootline.InitrdName, v.Initramfs.Digest.String()+b.query(parts), controllers)
 	s.line("imgargs vmlinuz %s || goto failed", escapeArguments(args))
 	s.line("echo %s", escapeText("Samara: starting the kernel"))
 	s.line("boot || goto failed")
@@ -77,76 +59,22 @@ func (b Boot) Script() ([]byte, error) {
 	return s.Bytes(), nil
 }
 
-// initramfs returns the blob to fetch, and the command line that goes with it. The controller leaves out the drivers of other network cards, and the agent if
-// the command line has room for its sources. A machine that may open a rescue shell gets everything.
-func (b Boot) initramfs(args string) (blob, line string) {
-	blob = b.Plan.Version.Initramfs.Digest.String()
-	if b.WholeInitramfs || slices.Contains(b.Plan.Node.KernelArgs, "samara.rescue") {
-		return blob, args
+// query returns the query that asks for parts of the initramfs. The controller leaves out the drivers of other cards.
+func (b Boot) query(p bootline.Parts) string {
+	if p.Whole {
+		return ""
 	}
-	blob += "?card=${netX/busid:hexhyp}"
-	if b.DiskDrivers {
-		blob += "&disks=yes"
+	query := "?card="
+	if !b.TPMDrivers {
+		query += "${netX/busid:hexhyp}"
 	}
-	var peers, fallback []string
-	for _, p := range b.Peers {
-		peers = append(peers, p.String())
+	if p.Disks {
+		query += "&disks=yes"
 	}
-	for _, c := range limitControllers(b.FileServers) {
-		fallback = append(fallback, fmt.Sprintf("%s:%d", c.Address, c.Ports.Boot))
+	if !p.Agent {
+		query += "&agent=no"
 	}
-	line = fmt.Sprintf("samara.peers=%s samara.fallback=%s %s", strings.Join(peers, ","), strings.Join(fallback, ","), args)
-	if len(peers) == 0 || len(line) > maxCommandLine {
-		return blob, args
-	}
-	return blob + "&agent=no", line
-}
-
-// CommandLine returns the kernel's arguments: Samara's, then the node's own.
-func (b Boot) CommandLine() (string, error) {
-	if len(b.FileServers) == 0 || len(b.AgentControllers) == 0 {
-		return "", fmt.Errorf("%w boot script: no controller", fleet.ErrInvalid)
-	}
-	if len(b.Pin) != 64 || strings.Trim(b.Pin, "0123456789abcdef") != "" {
-		return "", fmt.Errorf("%w CA pin %q: want 64 lower-case hexadecimal digits", fleet.ErrInvalid, b.Pin)
-	}
-	for _, a := range b.Plan.Node.KernelArgs {
-		if err := checkArgument(a); err != nil {
-			return "", fmt.Errorf("node %s: %w", b.Plan.Node.Name, err)
-		}
-	}
-	line := ""
-	for named := limitControllers(b.AgentControllers); len(named) > 0; named = named[:len(named)-1] {
-		if line = b.arguments(named); len(line) <= maxCommandLine {
-			return line, nil
-		}
-	}
-	return "", fmt.Errorf("%w kernel arguments: %d characters with those of Samara, at most %d", fleet.ErrInvalid, len(line), maxCommandLine)
-}
-
-// arguments returns the command line that names those controllers.
-func (b Boot) arguments(named []fleet.Controller) string {
-	var control []string
-	for _, c := range named {
-		control = append(control, fmt.Sprintf("%s:%d", c.Address, c.Ports.Control))
-	}
-	words := []string{
-		"initrd=" + initrdName,
-		"samara.ctl=" + strings.Join(control, ","),
-		"samara.ca=" + b.Pin,
-		fmt.Sprintf("samara.image=%s:%d", b.Plan.Image, b.Plan.Version.Number),
-		fmt.Sprintf("samara.http=%s:%d", named[0].Address, named[0].Ports.Boot),
-		fmt.Sprintf("samara.time=%d", b.Now.Unix()),
-	}
-	if b.Plan.Held != 0 {
-		words = append(words, fmt.Sprintf("samara.config=%d", b.Plan.Held))
-	}
-	// As pxelinux writes it: the hardware type, 1 for Ethernet, then the address (RFC 826). Agents take what follows for the node's own.
-	words = append(words, "BOOTIF=01-"+hyphens(b.Plan.Interface.MAC))
-	if len(b.PortNames) > 0 { // after BOOTIF, so that another name rules out a soft reboot
-		words = append(words, "samara.ifname="+strings.Join(b.PortNames, ","))
-	}
-	return strings.Join(append(words, b.Plan.Node.KernelArgs...), " ")
+	return query
 }
 
 // Unknown returns the script for a machine that no node has: it shows the MAC address and how to add a node, and retries.
@@ -156,7 +84,7 @@ func Unknown(mac fleet.MAC, cluster string, controllers []fleet.Controller) []by
 	s.line("echo")
 	s.line("echo %s", escapeText(fmt.Sprintf("Samara: %s is the MAC address of no node of cluster %s.", mac, cluster)))
 	s.line("echo %s", escapeText("To make it one, on a controller: samara node add NAME --mac "+mac.String()+" --ip ADDRESS --image IMAGE"))
-	s.retry(mac, limitControllers(controllers), 30)
+	s.retry(mac, bootline.Limit(controllers), 30)
 	return s.Bytes()
 }
 
@@ -166,7 +94,7 @@ func Discovered(mac fleet.MAC, cluster string, controllers []fleet.Controller) [
 	s.line("#!ipxe")
 	s.line("echo")
 	s.line("echo %s", escapeText(fmt.Sprintf("Samara: %s is new to cluster %s; a node is being chosen for it", mac, cluster)))
-	s.retry(mac, limitControllers(controllers), 2)
+	s.retry(mac, bootline.Limit(controllers), 2)
 	return s.Bytes()
 }
 
@@ -176,7 +104,7 @@ func Refusal(mac fleet.MAC, reason string, controllers []fleet.Controller) []byt
 	s.line("#!ipxe")
 	s.line("echo")
 	s.line("echo %s", escapeText("Samara: "+reason))
-	s.retry(mac, limitControllers(controllers), 10)
+	s.retry(mac, bootline.Limit(controllers), 10)
 	return s.Bytes()
 }
 
@@ -187,8 +115,8 @@ func Queued(mac fleet.MAC, place, seconds int, controllers []fleet.Controller) [
 	s.line("echo Samara: many machines boot at once, this one is number %d in the queue", place)
 	s.line("sleep %d ||", seconds)
 	s.line("imgfree ||")
-	s.chain(hyphens(mac), limitControllers(controllers))
-	s.retry(mac, limitControllers(controllers), 5)
+	s.chain(hyphens(mac), bootline.Limit(controllers))
+	s.retry(mac, bootline.Limit(controllers), 5)
 	return s.Bytes()
 }
 
@@ -196,7 +124,7 @@ func Queued(mac fleet.MAC, place, seconds int, controllers []fleet.Controller) [
 func Forward(mac fleet.MAC, controllers []fleet.Controller, fallback []byte) []byte {
 	var s script
 	s.line("#!ipxe")
-	s.chain(hyphens(mac), limitControllers(controllers))
+	s.chain(hyphens(mac), bootline.Limit(controllers))
 	s.Write(bytes.TrimPrefix(fallback, []byte("#!ipxe\n")))
 	return s.Bytes()
 }
@@ -238,7 +166,7 @@ func Autoexec(controllers []fleet.Controller) []byte {
 	s.line("isset ${net${samara-port}/mac} && goto port ||")
 	s.line("set samara-round:int32 0 ||")
 	s.line(":again")
-	s.chain("${netX/mac:hexhyp}", limitControllers(controllers))
+	s.chain("${netX/mac:hexhyp}", bootline.Limit(controllers))
 	s.line("echo %s", escapeText("Samara: no controller answers; trying again"))
 	s.line("sleep 3 ||")
 	s.line("inc samara-round ||")
@@ -308,10 +236,6 @@ func (s *script) retry(mac fleet.MAC, controllers []fleet.Controller, seconds in
 
 // bootURL returns the URL of a controller's boot service.
 func bootURL(c fleet.Controller) string { return fmt.Sprintf("http://%s:%d", c.Address, c.Ports.Boot) }
-
-func limitControllers(controllers []fleet.Controller) []fleet.Controller {
-	return controllers[:min(len(controllers), MaxControllers)]
-}
 
 func hyphens(m fleet.MAC) string { return strings.ReplaceAll(m.String(), ":", "-") }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/netboot/bootline"
 )
 
 var update = flag.Bool("update", false, "write the golden scripts anew")
@@ -150,10 +151,10 @@ func TestCommandLineNamesAsManyControllersAsFit(t *testing.T) {
 	b.AgentControllers = controllers(8)
 	for args, want := range map[int]int{0: 8, 18: 3, 19: 0} {
 		b.Plan.Node.KernelArgs = slices.Repeat([]string{strings.Repeat("x", 99)}, args)
-		line, err := b.CommandLine()
+		line, err := bootline.Boot(b).CommandLine()
 		_, rest, _ := strings.Cut(line, "samara.ctl=")
 		list, _, _ := strings.Cut(rest, " ")
-		if got := strings.Count(list, ":"); got != want || (err == nil) != (want > 0) || len(line) > maxCommandLine {
+		if got := strings.Count(list, ":"); got != want || (err == nil) != (want > 0) || len(line) > bootline.MaxLength {
 			t.Errorf("%d long arguments: %d controllers in %d characters, %v; want %d", args, got, len(line), err, want)
 		}
 	}
@@ -240,7 +241,7 @@ func TestKernelReceivesSpecialCharacters(t *testing.T) {
 	b.Plan.Node.KernelArgs = specialArguments
 	m := newMachine(t, "x86_64", func(string) bool { return false })
 	m.run(mustScript(t, b))
-	line, err := b.CommandLine() // which kexec gets
+	line, err := bootline.Boot(b).CommandLine() // which kexec gets
 	got := m.images["vmlinuz"]
 	if err != nil || got != line || !strings.HasSuffix(got, strings.Join(specialArguments, " ")) {
 		t.Errorf("by iPXE: %s\nby kexec: %s, %v", got, line, err)
@@ -299,8 +300,8 @@ func TestTheAgentIsLeftOutOnlyIfTheKernelLearnsWhoHasIt(t *testing.T) {
 		"none does":              {func(b *Boot) { b.Peers = nil }, false},
 		"the boot before failed": {func(b *Boot) { b.WholeInitramfs = true }, false},
 		"the command line is full": {func(b *Boot) {
-			line, _ := b.CommandLine()
-			b.Plan.Node.KernelArgs = append(b.Plan.Node.KernelArgs, strings.Repeat("x", maxCommandLine-len(line)-1))
+			line, _ := bootline.Boot(*b).CommandLine()
+			b.Plan.Node.KernelArgs = append(b.Plan.Node.KernelArgs, strings.Repeat("x", bootline.MaxLength-len(line)-1))
 		}, false},
 	} {
 		b := testBoot(1)

@@ -1,7 +1,8 @@
-// Package tftp serves network boot programs by TFTP (RFC 1350, 2347, 2348, 2349): a fixed set of names, each mapped to bytes in
-// memory. There is no directory behind it and nothing can be written, so a name from the network can at worst be unknown.
+// Package tftp serves boot files by TFTP (RFC 1350, 2347, 2348, 2349). There is no directory behind it and nothing can
+// be written, so a name from the network can at worst be unknown.
 //
-// TFTP sends one block per round trip, which is slow but enough for the 75 to 900 KB of a loader. Kernels are served by HTTP.
+// TFTP sends one block per round trip, which is slow but enough for a loader. Kernels are served by HTTP, unless the
+// loader lacks that.
 package tftp
 
 import (
@@ -9,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"net"
 	"net/netip"
@@ -20,10 +22,11 @@ import (
 
 // Bounds of a Server.
 const (
-	maxTransfers    = 1000 // at a time to nodes, and as many to other machines
-	maxPerClient    = 8    // at a time; a ROM has one or two
-	transferTimeout = 3 * time.Minute
-	maxReadErrors   = 100 // in a row
+	maxTransfers    = 1000            // at a time to nodes, and as many to other machines
+	maxPerClient    = 8               // at a time; a ROM has one or two
+	transferTimeout = 3 * time.Minute // and the time that a file takes at minRate
+	minRate         = 32 << 10        // bytes per second
+	maxReadErrors   = 100             // in a row
 )
 
 // A Transfer is the outcome of one request.
@@ -65,8 +68,15 @@ type slot struct {
 	drop    context.CancelCauseFunc
 }
 
-// A Resolver returns the file that a client requests, and its known name, as Files.Resolve does.
-type Resolver func(client netip.Addr, name string) (known string, data []byte, err error)
+// A Resolver opens the file that a client requests. The error wraps fs.ErrNotExist if there is none.
+type Resolver func(ctx context.Context, client netip.Addr, name string) (File, error)
+
+// A File is what is sent for one request.
+type File struct {
+	Name    string // its known name
+	Content io.ReadSeeker
+	Done    func(Transfer) // is called when the transfer has ended; may be nil
+}
 
 // New returns a server of the files that resolve returns. isNode reports whether a node has an address. It calls done, unless nil,
 // after each request, from many goroutines.
@@ -135,17 +145,18 @@ func (s *Server) serve(ctx context.Context, t *Transfer, r request, from net.IP,
 			err = fmt.Errorf("internal error: %v", p)
 		}
 	}()
-	ctx, cancel := context.WithTimeout(ctx, transferTimeout)
-	defer cancel()
 	conn, err := net.DialUDP("udp4", &net.UDPAddr{IP: from}, net.UDPAddrFromAddrPort(t.Client))
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	name, data, err := s.resolve(t.Client.Addr(), t.File)
+	f, err := s.resolve(ctx, t.Client.Addr(), t.File)
 	if err == nil {
-		t.File = name
-		t.Bytes, err = send(ctx, conn, r, data, func() { s.acknowledged(p) })
+		t.File = f.Name
+		t.Bytes, err = send(ctx, conn, r, f.Content, func() { s.acknowledged(p) })
+		if t.Err = err; f.Done != nil {
+			f.Done(*t)
+		}
 	}
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		_, _ = conn.Write(errorPacket(err))

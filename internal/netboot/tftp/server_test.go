@@ -41,7 +41,10 @@ func serve(t *testing.T, files Files) (string, <-chan Transfer) {
 }
 
 func resolver(files Files) Resolver {
-	return func(_ netip.Addr, name string) (string, []byte, error) { return files.Resolve(name) }
+	return func(_ context.Context, _ netip.Addr, name string) (File, error) {
+		known, data, err := files.Resolve(name)
+		return File{Name: known, Content: bytes.NewReader(data)}, err
+	}
 }
 
 func fetch(t *testing.T, addr, name string, block int) ([]byte, error) {

@@ -97,16 +97,24 @@ func errorPacket(err error) []byte {
 
 // send sends a file to the client that conn is connected to, and returns how much of it the client has acknowledged. It calls
 // acknowledged at the first acknowledgement.
-func send(ctx context.Context, conn *net.UDPConn, r request, data []byte, acknowledged func()) (sent int64, err error) {
+func send(
+	ctx context.Context, conn *net.UDPConn, r request, file io.ReadSeeker, acknowledged func(),
+) (sent int64, err error) {
+	size, _ := file.Seek(0, io.SeekEnd)
+	if _, err := file.Seek(0, io.SeekStart); err != nil {
+		return 0, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, transferTimeout+time.Duration(size/minRate)*time.Second)
+	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })()
-	accepted, block := r.accept(len(data), maxBlockOn(conn))
+	accepted, block := r.accept(int(size), maxBlockOn(conn))
 	if accepted != nil {
 		if err := deliver(ctx, conn, append([]byte{0, opOAck}, accepted...), 0); err != nil {
 			return 0, err
 		}
 		acknowledged()
 	}
-	var content io.Reader = bytes.NewReader(data)
+	var content io.Reader = file
 	if strings.EqualFold(r.mode, "netascii") {
 		content = netascii.ToReader(content)
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/identity"
 	"github.com/samara-hpc/samara/internal/links"
+	"github.com/samara-hpc/samara/internal/netboot/bootline"
 	"github.com/samara-hpc/samara/internal/netboot/dhcp"
-	"github.com/samara-hpc/samara/internal/netboot/ipxe"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -194,7 +194,7 @@ func boot(t *testing.T, state fleet.State, mac fleet.MAC) map[string]any {
 	pin, err := identity.Pin(cluster.CA)
 	must(t, err)
 	all := cluster.Controllers
-	script := ipxe.Boot{Plan: plan, FileServers: all, AgentControllers: all, Pin: pin}
+	script := bootline.Boot{Plan: plan, FileServers: all, AgentControllers: all, Pin: pin}
 	script.PortNames = links.BootPortNames(state, plan)
 	line, err := script.CommandLine()
 	must(t, err)

@@ -1,0 +1,217 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/attestation"
+	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/tpm"
+)
+
+// AgentAttest is AgentEnroll with evidence from a TPM.
+var AgentAttest = Endpoint[tpm.AttestedRequest, fleet.EnrollResponse]{
+	method: http.MethodPost, pattern: tpm.EnrollPath, allow: anyone, limit: tpm.MaxRequest,
+	doc: "Issue a node's certificate and manifest to the machine that has the node's address and TPM.",
+}
+
+var (
+	agentChallenge = Endpoint[tpm.PublicKeys, tpm.Challenge]{
+		method: http.MethodPost, pattern: tpm.ChallengePath, allow: anyone, limit: fleet.MaxAgentRequest,
+		doc: "A challenge that only the TPM with these keys can answer.",
+	}
+	listAttestations = Endpoint[None, []Trust]{
+		method: http.MethodGet, pattern: "/v1/attestations", allow: viewers, reads: consistentRead,
+		doc: "Secure Boot, TPM and the last attestation of all nodes, or of the selected ones.", query: []string{selectParam},
+	}
+	acceptAttestations = Endpoint[AcceptRequest, Acceptance]{
+		method: http.MethodPost, pattern: "/v1/attestations/accept", allow: operators, changes: true, limit: maxNodeList,
+		doc: "Accept the other TPM or the other firmware that the machines of nodes have shown.",
+	}
+	listTPMCAs = Endpoint[None, []TPMCA]{
+		method: http.MethodGet, pattern: "/v1/cluster/tpm-cas", allow: viewers, reads: consistentRead,
+		doc: "The CAs of the vendors whose TPMs nodes may enroll. Without any, they may enroll every TPM.",
+	}
+	setTPMCAs = Endpoint[fleet.SetTPMCAs, TPMCAChange]{
+		method: http.MethodPost, pattern: "/v1/cluster/tpm-cas", allow: admins, changes: true, reads: consistentRead,
+		doc: "Replace those CAs. Each item is a file with certificates in PEM or DER.",
+	}
+)
+
+// A Trust is what is known of the Secure Boot and the TPM of a node.
+type Trust = nodestate.Trust
+
+// An AcceptRequest accepts what the machines of nodes have last shown.
+type AcceptRequest struct {
+	Select   string `json:"select"`             // nodes, as in package selection
+	Firmware bool   `json:"firmware,omitempty"` // the firmware of machines with the enrolled TPM; otherwise other TPMs
+
+	// Keys are those of the TPMs that a dry run has listed. If there are any, no other TPM is accepted.
+	Keys []fleet.Digest `json:"keys,omitempty"`
+}
+
+// An Acceptance is the answer to an AcceptRequest.
+type Acceptance struct {
+	Revision fleet.Revision      `json:"revision"`
+	DryRun   bool                `json:"dry_run,omitempty"`
+	Accepted []fleet.EnrolledTPM `json:"accepted"`
+}
+
+// A TPMCA is the CA of a vendor of TPMs.
+type TPMCA struct {
+	Subject string    `json:"subject"`
+	Expires time.Time `json:"expires"`
+}
+
+// A TPMCAChange has the CAs after a change.
+type TPMCAChange struct {
+	Revision fleet.Revision `json:"revision"`
+	DryRun   bool           `json:"dry_run,omitempty"`
+	CAs      []TPMCA        `json:"cas"`
+}
+
+// fromRoot returns a route that refuses the ports of users before it reads a body, which is large or costs time.
+func fromRoot(on route) route {
+	if serve := on.serve; serve != nil {
+		on.serve = func(w http.ResponseWriter, r *Request) error {
+			if r.level == anyone && r.Remote().Port() >= fleet.FirstUserPort {
+				return fmt.Errorf("%w request: agents send it from a port below %d", fleet.ErrInvalid, fleet.FirstUserPort)
+			}
+			return serve(w, r)
+		}
+	}
+	return on
+}
+
+func (s *Server) challenge(_ context.Context, r *Request, k tpm.PublicKeys) (tpm.Challenge, error) {
+	return attestation.NewChallenge(r.State, k)
+}
+
+func (s *Server) listAttestations(_ context.Context, r *Request, _ None) ([]Trust, error) {
+	if query := r.URL.Query(); query.Has(selectParam) {
+		return s.trustIn(r, query.Get(selectParam))
+	}
+	return s.trustOf(r.State, overlay.NodeNames(r.State))
+}
+
+func (s *Server) trustIn(r *Request, selection string) ([]Trust, error) {
+	names, err := s.selectNodes(r, selection)
+	if err != nil {
+		return nil, err
+	}
+	return s.trustOf(r.State, names)
+}
+
+func (s *Server) trustOf(state fleet.State, names []string) ([]Trust, error) {
+	all := make([]Trust, len(names))
+	for i, name := range names {
+		n, ok := state.Node(name)
+		if !ok {
+			return nil, &fleet.Refusal{Object: fleet.Ref{Kind: fleet.ObjectNode, Name: name}, Err: fleet.ErrNotFound}
+		}
+		all[i] = nodestate.TrustOf(state, n, s.Journal.Present(name), s.Journal.WarningsOf(name), s.Now())
+	}
+	return all, nil
+}
+
+func (s *Server) acceptAttestations(ctx context.Context, r *Request, q AcceptRequest) (Acceptance, error) {
+	s.readNewest(ctx, r)
+	all, err := s.trustIn(r, q.Select)
+	if err != nil {
+		return Acceptance{}, err
+	}
+	accepted := []fleet.EnrolledTPM{}
+	for _, t := range all {
+		shown, ok := t.NewFirmware()
+		if !q.Firmware {
+			if shown, ok, err = t.NewTPM(); err != nil {
+				return Acceptance{}, err
+			}
+		}
+		if ok && len(q.Keys) > 0 && !slices.Contains(q.Keys, shown.Key) {
+			return Acceptance{}, fmt.Errorf("the TPM that asks for node %s %w meanwhile; look at it again",
+				t.Node, fleet.ErrConflict)
+		}
+		if ok {
+			accepted = append(accepted, shown)
+		}
+	}
+	if len(accepted) == 0 {
+		return Acceptance{r.State.Revision(), r.DryRun, accepted}, nil
+	}
+	done, err := s.Change(ctx, r, fleet.AcceptTPMs{TPMs: accepted})
+	return Acceptance{done.Revision, done.DryRun, accepted}, err
+}
+
+func (s *Server) listTPMCAs(_ context.Context, r *Request, _ None) ([]TPMCA, error) {
+	c, _ := r.State.Cluster()
+	return describeCAs(c.TPMCAs), nil
+}
+
+func describeCAs(cas [][]byte) []TPMCA {
+	all := []TPMCA{}
+	for _, der := range cas {
+		if c, err := x509.ParseCertificate(der); err == nil { // as setTPMCAs has found
+			all = append(all, TPMCA{c.Subject.String(), c.NotAfter})
+		}
+	}
+	return all
+}
+
+func (s *Server) setTPMCAs(ctx context.Context, r *Request, q fleet.SetTPMCAs) (TPMCAChange, error) {
+	var cas [][]byte
+	for i, file := range q.CAs {
+		certificates, err := attestation.ParseCAs(file)
+		if err != nil {
+			return TPMCAChange{}, fmt.Errorf("file %d: %w", i+1, err)
+		}
+		for _, c := range certificates {
+			cas = append(cas, c.Raw)
+		}
+	}
+	slices.SortFunc(cas, bytes.Compare)
+	cas = slices.CompactFunc(cas, bytes.Equal)
+	if c, _ := r.State.Cluster(); slices.EqualFunc(c.TPMCAs, cas, bytes.Equal) { // which must not raise the format
+		return TPMCAChange{r.State.Revision(), r.DryRun, describeCAs(cas)}, nil
+	}
+	done, err := s.Change(ctx, r, fleet.SetTPMCAs{CAs: cas})
+	r.warnings = append(r.warnings, done.Warnings...)
+	return TPMCAChange{done.Revision, done.DryRun, describeCAs(cas)}, err
+}
+
+// secureBootWarnings returns why some nodes cannot boot under Secure Boot after a change.
+func (s *Server) secureBootWarnings(ctx context.Context, before, after fleet.State, nodes []string) []string {
+	if s.Chains == nil {
+		return nil
+	}
+	return s.Chains.Warnings(ctx, before, after, nodes, s.Journal.LastImage)
+}
+
+// Attestations returns the trust in the selected nodes, or in all for "".
+func (c *Client) Attestations(ctx context.Context, selection string) ([]Trust, error) {
+	if selection == "" {
+		return read(ctx, c, listAttestations, nil)
+	}
+	return read(ctx, c, listAttestations, url.Values{selectParam: {selection}})
+}
+
+// Accept accepts the other TPM or the other firmware that the machines of nodes have shown.
+func (c *Client) Accept(ctx context.Context, r AcceptRequest, o ChangeOptions) (Acceptance, error) {
+	return change(ctx, c, acceptAttestations, r, o)
+}
+
+// TPMCAs returns the CAs of the vendors whose TPMs nodes may enroll.
+func (c *Client) TPMCAs(ctx context.Context) ([]TPMCA, error) { return read(ctx, c, listTPMCAs, nil) }
+
+// SetTPMCAs replaces these CAs by the certificates in some files.
+func (c *Client) SetTPMCAs(ctx context.Context, files [][]byte, o ChangeOptions) (TPMCAChange, error) {
+	return change(ctx, c, setTPMCAs, fleet.SetTPMCAs{CAs: files}, o)
+}

@@ -1,0 +1,111 @@
+// Package bootline composes the kernel's command line, and chooses the parts of the initramfs that go with it. iPXE,
+// GRUB and kexec all start a kernel with these. It is pure.
+package bootline
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// MaxControllers is how many controllers a script names, so that the kernel's command line stays within bounds.
+const MaxControllers = 8
+
+// Limit returns the first MaxControllers of some controllers.
+func Limit(controllers []fleet.Controller) []fleet.Controller {
+	return controllers[:min(len(controllers), MaxControllers)]
+}
+
+// MaxLength is what an x86 kernel keeps of its command line: COMMAND_LINE_SIZE, 2048, with the final NUL.
+const MaxLength = 2047
+
+// InitrdName is the initramfs's name in iPXE and for the kernel. A kernel that iPXE starts by UEFI asks for the file
+// that initrd= names; one started by a BIOS gets it in memory and ignores the argument.
+const InitrdName = "initrd.img"
+
+// A Boot is the input of a node's boot script.
+type Boot struct {
+	Plan             fleet.BootPlan
+	FileServers      []fleet.Controller // for kernel and initramfs, in the order in which they are tried; at least one
+	AgentControllers []fleet.Controller // for samara.ctl=, in order; at least one, and as many as fit are named
+	Pin              string             // SHA-256 of the cluster's CA key, 64 hexadecimal digits
+	Now              time.Time          // for a machine whose clock is wrong
+	Peers            []netip.AddrPort   // swarm ports of nodes that send the agent, which the initramfs then lacks
+	WholeInitramfs   bool               // with all drivers and the agent
+	DiskDrivers      bool               // the node uses its disks before it has the image
+	TPMDrivers       bool               // the node uses its TPM, whose drivers come with those of all network cards
+	PortNames        []string           // for samara.ifname=: the boot port gets one of them; nil leaves it its name
+	Reserved         int                // characters that are added to the command line later
+}
+
+// Parts select what an initramfs has beside the first stage and the drivers of network cards.
+type Parts struct{ Whole, Disks, Agent bool }
+
+// Load returns the parts that a boot loader fetches, and the command line for them. The agent is left out if the
+// command line has room for its sources. A machine that may open a rescue shell gets everything.
+func (b Boot) Load() (Parts, string, error) {
+	args, err := b.CommandLine()
+	if err != nil || b.WholeInitramfs || slices.Contains(b.Plan.Node.KernelArgs, "samara.rescue") {
+		return Parts{Whole: true}, args, err
+	}
+	var peers, fallback []string
+	for _, p := range b.Peers {
+		peers = append(peers, p.String())
+	}
+	for _, c := range Limit(b.FileServers) {
+		fallback = append(fallback, fmt.Sprintf("%s:%d", c.Address, c.Ports.Boot))
+	}
+	line := "samara.peers=" + strings.Join(peers, ",") + " samara.fallback=" + strings.Join(fallback, ",") + " " + args
+	if len(peers) == 0 || b.Reserved+len(line) > MaxLength {
+		return Parts{Disks: b.DiskDrivers, Agent: true}, args, nil
+	}
+	return Parts{Disks: b.DiskDrivers}, line, nil
+}
+
+// CommandLine returns the kernel's arguments: Samara's, then the node's own.
+func (b Boot) CommandLine() (string, error) {
+	if len(b.FileServers) == 0 || len(b.AgentControllers) == 0 {
+		return "", fmt.Errorf("%w boot script: no controller", fleet.ErrInvalid)
+	}
+	if len(b.Pin) != 64 || strings.Trim(b.Pin, "0123456789abcdef") != "" {
+		return "", fmt.Errorf("%w CA pin %q: want 64 lower-case hexadecimal digits", fleet.ErrInvalid, b.Pin)
+	}
+	line := ""
+	for named := Limit(b.AgentControllers); len(named) > 0; named = named[:len(named)-1] {
+		if line = b.arguments(named); b.Reserved+len(line) <= MaxLength {
+			return line, nil
+		}
+	}
+	return "", fmt.Errorf("%w kernel arguments: %d characters with those of Samara, at most %d",
+		fleet.ErrInvalid, b.Reserved+len(line), MaxLength)
+}
+
+// arguments returns the command line that names those controllers.
+func (b Boot) arguments(named []fleet.Controller) string {
+	var control []string
+	for _, c := range named {
+		control = append(control, fmt.Sprintf("%s:%d", c.Address, c.Ports.Control))
+	}
+	words := []string{
+		"initrd=" + InitrdName,
+		"samara.ctl=" + strings.Join(control, ","),
+		"samara.ca=" + b.Pin,
+		fmt.Sprintf("samara.image=%s:%d", b.Plan.Image, b.Plan.Version.Number),
+		fmt.Sprintf("samara.http=%s:%d", named[0].Address, named[0].Ports.Boot),
+		fmt.Sprintf("samara.time=%d", b.Now.Unix()),
+	}
+	if b.Plan.Held != 0 {
+		words = append(words, fmt.Sprintf("samara.config=%d", b.Plan.Held))
+	}
+	// As pxelinux writes it: the hardware type, 1 for Ethernet, then the address (RFC 826). Agents take what follows
+	// for the node's own.
+	words = append(words, "BOOTIF=01-"+strings.ReplaceAll(b.Plan.Interface.MAC.String(), ":", "-"))
+	if len(b.PortNames) > 0 { // after BOOTIF, so that another name rules out a soft reboot
+		words = append(words, "samara.ifname="+strings.Join(b.PortNames, ","))
+	}
+	return strings.Join(append(words, b.Plan.Node.KernelArgs...), " ")
+}
