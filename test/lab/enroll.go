@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/tpm"
 )
 
 // RequestLease has h ask for its address by DHCP, as the machine with its hardware address, and returns the answer.
@@ -47,7 +48,19 @@ type Dialer func(ctx context.Context, network, address string) (net.Conn, error)
 
 // Enroll asks for the certificate and the manifest of the node with a hardware address, as its agent does with the command line of a
 // boot script.
-func Enroll(ctx context.Context, dial Dialer, script, mac string) (e Enrollment, err error) {
+func Enroll(ctx context.Context, dial Dialer, script, mac string) (Enrollment, error) {
+	return Attest(ctx, dial, script, mac, nil)
+}
+
+// A Prover is a tpm.Prover, or one that cheats.
+type Prover interface {
+	Keys() tpm.PublicKeys
+	Answer(tpm.Challenge) error
+	Evidence(*tls.ConnectionState) tpm.Evidence
+}
+
+// Attest is Enroll with evidence from a TPM, unless p is nil.
+func Attest(ctx context.Context, dial Dialer, script, mac string, p Prover) (e Enrollment, err error) {
 	e.Config = client.Config{Addresses: strings.Split(argument(script, "samara.ctl"), ","), Pins: identity.Pinned(argument(script, "samara.ca")), Dial: dial}
 	request := fleet.EnrollRequest{BootID: identity.NewID()}
 	if request.Image, err = fleet.ParseImageRef(argument(script, "samara.image")); err != nil {
@@ -65,7 +78,21 @@ func Enroll(ctx context.Context, dial Dialer, script, mac string) (e Enrollment,
 	}
 	c := client.New(e.Config)
 	defer c.Close()
-	if err := c.Call(ctx, client.Request{Method: http.MethodPost, Path: fleet.AgentEnrollPath, Body: request, Idempotent: true}, &e.EnrollResponse); err != nil {
+	r := client.Request{Method: http.MethodPost, Path: fleet.AgentEnrollPath, Body: request, Idempotent: true}
+	if p != nil {
+		var challenge tpm.Challenge
+		r.Path, r.Body = tpm.ChallengePath, p.Keys()
+		if err = c.Call(ctx, r, &challenge); err == nil {
+			err = p.Answer(challenge)
+		}
+		r.Path, r.Body = tpm.EnrollPath, client.SessionBody(func(session *tls.ConnectionState) any {
+			return tpm.AttestedRequest{EnrollRequest: request, Evidence: p.Evidence(session)}
+		})
+	}
+	if err == nil {
+		err = c.Call(ctx, r, &e.EnrollResponse)
+	}
+	if err != nil {
 		return e, err
 	}
 	pair, err := tls.X509KeyPair(e.Certificate, keyPEM)
@@ -75,7 +102,7 @@ func Enroll(ctx context.Context, dial Dialer, script, mac string) (e Enrollment,
 
 // argument returns the value of a kernel argument in a boot script.
 func argument(script, name string) string {
-	found := regexp.MustCompile(regexp.QuoteMeta(name) + `=(\S+)`).FindStringSubmatch(script)
+	found := regexp.MustCompile(regexp.QuoteMeta(name) + `=([^\s']+)`).FindStringSubmatch(script)
 	if found == nil {
 		return ""
 	}

@@ -18,7 +18,10 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 )
 
-const qemu = "qemu-system-x86_64"
+const (
+	qemu    = "qemu-system-x86_64"
+	qemuARM = "qemu-system-aarch64"
+)
 
 // Firmware is what a machine runs when it is switched on, and how that looks for something to boot.
 type Firmware string
@@ -49,6 +52,18 @@ type Machine struct {
 	Drives []Drive
 
 	BMC netip.AddrPort // where ipmi_sim waits for the machine's KCS interface; zero for none
+
+	SecureBoot  bool // its UEFI enforces that, with Microsoft's keys; it is always emulated
+	RevokesShim bool
+	TPM         string // the directory with the state of its TPM; "" for none
+	OldTPM      bool   // that is of version 1.2
+	Intruder    Intruder
+}
+
+// An Intruder is a TFTP server from which a machine with UEFI loads shimx64.efi, by a second network card.
+type Intruder struct {
+	Dir     string     // with its files; "" for no intruder
+	Address netip.Addr // that it pretends to have
 }
 
 // A VM is a Machine that is switched on.
@@ -59,6 +74,7 @@ type VM struct {
 	On       time.Time // when it was switched on
 	monitor  string    // socket of QEMU's monitor
 	network  *Network
+	tpm      *Process // or nil
 }
 
 // Boot attaches m to the network and switches it on. Its files, the console's log NAME.console among them, lie in dir.
@@ -82,8 +98,12 @@ func (n *Network) Boot(m Machine, accel *Accelerator, dir string) (*VM, error) {
 		}
 		return n.Command(qemu, args...), err
 	}
-	kvm := accel.kvm.Load() && !m.ARM
+	kvm := accel.kvm.Load() && !m.ARM && !m.SecureBoot && m.TPM == ""
 	cmd, err := command(kvm)
+	if err != nil {
+		return fail(err)
+	}
+	tpm, err := n.startTPM(m, path(".tpm"))
 	if err != nil {
 		return fail(err)
 	}
@@ -92,7 +112,7 @@ func (n *Network) Boot(m Machine, accel *Accelerator, dir string) (*VM, error) {
 	if err != nil {
 		return nil, err
 	}
-	vm := &VM{Machine: m, Process: p, On: on, monitor: path(".monitor"), network: n}
+	vm := &VM{Machine: m, Process: p, On: on, monitor: path(".monitor"), network: n, tpm: tpm}
 	vm.Console = &Console{Path: path(".console"), ended: p.Ended}
 	if kvm {
 		go vm.supervise(accel, func() (*exec.Cmd, error) { return command(false) })
@@ -138,7 +158,7 @@ func (m Machine) args(kvm bool, dir, netdev string, more ...string) ([]string, e
 		args = append(args, d.args()...)
 	}
 	boot, err := m.bootArgs(path(".vars"))
-	return slices.Concat(args, boot, more), err
+	return slices.Concat(args, boot, m.trustArgs(path(".tpm")), more), err
 }
 
 // bootArgs returns what makes QEMU boot m. vars is the file for what its firmware keeps: OVMF's variables, or without firmware what a kernel
@@ -154,17 +174,18 @@ func (m Machine) bootArgs(vars string) ([]string, error) {
 		// tries again when that has failed.
 		return []string{"-device", nic + ",bootindex=0", "-boot", "reboot-timeout=2000"}, nil
 	}
-	code, template := ovmfCode, ovmfVars
-	if m.ARM {
-		code, template = aavmfCode, aavmfVars
+	code, template := m.firmwareFiles()
+	err := copyFile(template, vars)
+	if err == nil && m.RevokesShim {
+		err = revokeShim(vars)
 	}
-	if err := copyFile(template, vars); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	args := []string{
 		"-drive", "if=pflash,unit=0,format=raw,readonly=on,file=" + code,
 		"-drive", "if=pflash,unit=1,format=raw,file=" + vars,
-		"-device", nic + ",bootindex=0,romfile=", // no iPXE in the card: OVMF's own network stack is what is wanted
+		"-device", nic + ",bootindex=1,romfile=", // no iPXE in the card: OVMF's own network stack is what is wanted
 		"-fw_cfg", "name=opt/org.tianocore/IPv6PXESupport,string=n",
 	}
 	if m.Firmware == UEFIHTTP {
@@ -189,6 +210,9 @@ func (v *VM) Reset(ctx context.Context) error {
 // Off switches the machine off, as by its plug, and unplugs it from the network, so that it can boot again.
 func (v *VM) Off() error {
 	v.Kill()
+	if v.tpm != nil {
+		v.tpm.Kill()
+	}
 	return v.network.ip("link", "del", "dev", v.Name)
 }
 

@@ -14,6 +14,12 @@ const (
 	ovmfVars = "/usr/share/OVMF/OVMF_VARS_4M.fd"
 )
 
+// The same for arm64 machines, package qemu-efi-aarch64.
+const (
+	aavmfCode = "/usr/share/AAVMF/AAVMF_CODE.fd"
+	aavmfVars = "/usr/share/AAVMF/AAVMF_VARS.fd"
+)
+
 const debianKeyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
 
 // A need is a program, or a file if it begins with a slash, and the package that provides it.

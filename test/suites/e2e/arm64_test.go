@@ -20,7 +20,7 @@ import (
 // TestARMMachineBootsByUEFIAndByKexec has one image with both architectures, and nodes without the setting arch.
 func TestARMMachineBootsByUEFIAndByKexec(t *testing.T) {
 	s := newScene(t, "arm", 1, small)
-	root, err := lab.ARMRootfs(t.Context(), lab.CacheDir())
+	root, err := lab.SignedRootfs(t.Context(), lab.CacheDir(), "trixie", "arm64")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +74,7 @@ func TestARMMachineBootsByUEFIAndByKexec(t *testing.T) {
 }
 
 // withKernel returns a copy of a root filesystem whose kernel is packed.
-func withKernel(t *testing.T, root lab.ARMRoot, pack func(*testing.T, []byte) []byte) string {
+func withKernel(t *testing.T, root lab.SignedRoot, pack func(*testing.T, []byte) []byte) string {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "root")
 	if out, err := exec.Command("cp", "-a", root.Dir, dir).CombinedOutput(); err != nil {

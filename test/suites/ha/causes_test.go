@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/test/fakes/swtpm"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -287,6 +288,28 @@ var causes = map[problem.Code]cause{
 			}, x.bmc(t)...)
 		},
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara power cycle stuck", "--yes"); x.undo() }},
+	"attestation-failed": {in: nodeScene, node: "board",
+		make: func(t *testing.T, x *trial) {
+			m, other := x.add(t, "--attestation", "log"), swtpm.Chip(t.TempDir())
+			x.voters[0].bootWithTPM(t, m.Host, swtpm.Chip(t.TempDir()), "1")
+			x.keepRunning(t, x.voters[0].bootWithTPM(t, m.Host, other, "1"))
+			x.undo = func() { x.keepRunning(t, x.voters[0].bootWithTPM(t, m.Host, other, "1")) }
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node attest board --accept-tpm", "--yes"); x.undo() }},
+	"firmware-changed": {in: nodeScene, node: "flashed",
+		make: func(t *testing.T, x *trial) {
+			m, chip := x.add(t, "--attestation", "log"), swtpm.Chip(t.TempDir())
+			x.voters[0].bootWithTPM(t, m.Host, chip, "1")
+			x.keepRunning(t, x.voters[0].bootWithTPM(t, m.Host, chip, "2"))
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node attest flashed --accept-firmware") }},
+	"secure-boot-off": {in: nodeScene, node: "unlocked",
+		make: func(t *testing.T, x *trial) {
+			x.boot(t, func(r *fleet.Report) { r.SecureBoot = fleet.SecureBootOff }, "--secure-boot")
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.machines[x.node].switchOn(t, x.voters[0], func(r *fleet.Report) { r.SecureBoot = fleet.SecureBootOn })
+		}},
 	"node-quarantined": {in: nodeScene, node: "unfit",
 		make: bootsWith(func(r *fleet.Report) { failsCheck(r, "disks") }),
 		fix:  repair},
