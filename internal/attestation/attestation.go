@@ -56,7 +56,7 @@ func (v Verifier) Verify(n fleet.Node, r tpm.AttestedRequest, nonce []byte) (fle
 		return fail(n, a, fmt.Errorf("another machine asks: it has TPM %s, and %s is enrolled; if the board was replaced%s",
 			a.TPM.Short(), enrolled.Key.Short(), acceptTPM))
 	case ok && a.Firmware.Programs > enrolled.Firmware.Programs:
-		return fail(n, a, fmt.Errorf("%d unknown EFI programs ran before shim, and %d when it was enrolled; "+
+		return fail(n, a, fmt.Errorf("%d unknown EFI programs ran before shim, and %d are accepted; "+
 			"if they are the firmware's own: samara node attest %s --accept-firmware",
 			a.Firmware.Programs, enrolled.Firmware.Programs, n.Name))
 	case !ok && (bootErr == nil || v.State.AttestationOf(n) == fleet.AttestationLog):
@@ -117,8 +117,13 @@ func fail(n fleet.Node, a fleet.Attestation, reason error) (fleet.Attestation, e
 	if errors.Is(reason, errNoQuorum) {
 		kind = fleet.ErrUnavailable
 	}
-	return a, fmt.Errorf("%w: attestation of node %s: %s", kind, n.Name, a.Reason)
+	return a, fmt.Errorf("%w%s%s: %s", kind, refusalMark, n.Name, a.Reason)
 }
+
+const refusalMark = ": attestation of node "
+
+// QuotesRefusal reports whether the report of an agent repeats an error of Verify.
+func QuotesRefusal(report string) bool { return strings.Contains(report, refusalMark) }
 
 // Absent returns the results of Verify for a machine that cannot be asked for evidence.
 func Absent(n fleet.Node) (fleet.Attestation, error) {
@@ -132,7 +137,17 @@ func hasStanding(state fleet.State, n fleet.Node, a fleet.Attestation) bool {
 	return a.Result == fleet.AttestationVerified && a.TPM == enrolled.Key
 }
 
-const needsFirmware = "attestation is required, and only a boot that was verified can pass on its standing"
+const needsFirmware = "attestation is on, and only a boot that was verified can pass on its standing"
+
+// NeedsFirmware reports whether the next boot of a node must be measured, and so go through its firmware. With log,
+// that happens once.
+func NeedsFirmware(state fleet.State, n fleet.Node, present fleet.Attestation) bool {
+	mode := state.AttestationOf(n)
+	if mode == fleet.AttestationLog {
+		return state.UsesSecureBoot(n) && (present.Result == "" || present.Result == fleet.AttestationIdentified)
+	}
+	return mode == fleet.AttestationRequire && !hasStanding(state, n, present)
+}
 
 // SoftReboot returns the attestation of a soft reboot, which keeps the kernel and the agent of the boot before. The
 // error wraps fleet.ErrForbidden.
@@ -149,17 +164,18 @@ func SoftReboot(state fleet.State, n fleet.Node, before fleet.Attestation) (flee
 // VoucherSize bounds what PassOn adds to a command line, in characters.
 const VoucherSize = 80
 
-// PassOn returns the next boot of a node, so that a kexec keeps the standing of the present boot. If the node needs one
-// and has none, it must go through its firmware.
-func PassOn(state fleet.State, n fleet.Node, present fleet.Attestation, next fleet.NextBoot, now time.Time) fleet.NextBoot {
-	switch mode := state.AttestationOf(n); {
-	case mode == fleet.AttestationOff:
+// PassOn returns the next boot of a node, so that a kexec keeps the standing of the present boot.
+func PassOn(
+	state fleet.State, n fleet.Node, present fleet.Attestation, next fleet.NextBoot, now time.Time,
+) fleet.NextBoot {
+	switch {
+	case state.AttestationOf(n) == fleet.AttestationOff:
+	case NeedsFirmware(state, n, present):
+		next.Kexec, next.SameKernel, next.NeedsFirmware = false, "", needsFirmware
 	case hasStanding(state, n, present):
 		next.CommandLine = tpm.VoucherArgument + voucher(state, present, now) + " " + next.CommandLine
-	case mode == fleet.AttestationLog:
-		next.CommandLine = tpm.VoucherArgument + noVoucher + " " + next.CommandLine
 	default:
-		next.Kexec, next.SameKernel, next.NeedsFirmware = false, "", needsFirmware
+		next.CommandLine = tpm.VoucherArgument + noVoucher + " " + next.CommandLine
 	}
 	return next
 }

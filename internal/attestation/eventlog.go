@@ -161,7 +161,8 @@ func (l eventLog) trace() (t grub.Trace, measuresScripts bool, err error) {
 // checkFiles returns an error unless GRUB has read the kernel and the initramfs of a ticket, and nothing that could be
 // another initramfs.
 func (l eventLog) checkFiles(t Ticket, scripts [][]byte, measuresScripts bool) error {
-	if l.index(pcrFiles, t.Kernel) < 0 {
+	// With Enterprise Linux 8 on arm64, only shim measures the kernel.
+	if l.index(pcrFiles, t.Kernel) < 0 && (measuresScripts || l.index(pcrPrograms, t.Programs.Kernel) < 0) {
 		return errors.New("the kernel is not the one that controllers sent")
 	}
 	if !slices.ContainsFunc(t.Initramfs, func(d fleet.Digest) bool { return l.index(pcrFiles, d) >= 0 }) {
@@ -188,7 +189,7 @@ func (l eventLog) checkFiles(t Ticket, scripts [][]byte, measuresScripts bool) e
 	}
 	// GRUB reads an initramfs only after a kernel, and any unknown file may be the kernel with another signature. So one
 	// unknown file before the kernel does no harm: a second configuration, or a transfer that broke off.
-	afterKernel := false
+	afterKernel := !measuresScripts
 	for _, e := range files {
 		if afterKernel && !known[e.digest] {
 			return fmt.Errorf("GRUB read a file that no controller sent, or its transfer broke off: %.100q",

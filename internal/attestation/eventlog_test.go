@@ -51,7 +51,9 @@ func (m machine) boot(t testing.TB) []swtpm.Event {
 		MAC: m.node.Interfaces[0].MAC, At: m.now, Image: m.image,
 		Boot:   grub.Boot{Devices: []string{"(a)", "(b)"}, Kernel: "/k", Initramfs: "/i", Args: []string{"quiet", "a=b c"}},
 		Kernel: fleet.Digest{1}, Initramfs: []fleet.Digest{{2}},
-		Programs: Programs{Shim: fleet.Digest{3}, GRUB: fleet.Digest{4}, MokManager: fleet.Digest{5}, Kernel: fleet.Digest{6}},
+		Programs: Programs{
+			Shim: fleet.Digest{3}, GRUB: fleet.Digest{4}, MokManager: fleet.Digest{5}, Kernel: fleet.Digest{6},
+		},
 	}
 	sealed, err := ticket.Seal(m.state)
 	if err != nil {
@@ -77,7 +79,7 @@ func wantError(t *testing.T, what string, err error, want string) {
 }
 
 // realLogs returns the files in testdata. They are from QEMU with EDK II, swtpm and Debian's shim, GRUB and kernel, as
-// lab.SignedRoot prints them. Each line is an event of PCR 4, 7, 8 or 9: register, SHA-256, and data unless it is binary.
+// lab.SignedRoot prints them. Each line is an event of PCR 4, 7, 8 or 9: register, SHA-256, and data if it is text.
 func realLogs(t testing.TB) (logs []string) {
 	files, _ := filepath.Glob("testdata/*.log")
 	for _, file := range files {
@@ -152,34 +154,43 @@ func TestEveryEventIsAccountedFor(t *testing.T) {
 		programs int
 		want     string
 	}{
-		"a sound boot":           {},
-		"Enterprise Linux 8":     {changes: all{asEnterpriseLinux8}},
-		"rounds in the queue":    {changes: all{before("script", slices.Concat(queued, queued)...)}},
-		"a controller fails":     {changes: all{before("grub_cmd: linux", command("linux (b)/k"), signed.Measure(9, "404", ""))}},
-		"a kernel breaks off":    {changes: all{before("kernel file", file)}},
-		"MokManager ran":         {changes: all{before("GRUB", swtpm.Event{PCR: 4, Digest: fleet.Digest{5}})}},
-		"a program before shim":  {changes: all{before("shim", program)}, programs: 1},
-		"a program after GRUB":   {changes: all{before("kernel program", program)}, want: "started after GRUB"},
-		"another shim":           {changes: all{replace("shim", program)}, want: "shim or GRUB is not"},
-		"another GRUB":           {changes: all{replace("GRUB", program)}, want: "shim or GRUB is not"},
-		"shim starts the kernel": {changes: all{before("GRUB", swtpm.Event{PCR: 4, Digest: fleet.Digest{6}})}, want: "GRUB is not"},
-		"another kernel":         {changes: all{replace("kernel file", file)}, want: "the kernel is not"},
-		"another initramfs":      {changes: all{replace("initramfs", file)}, want: "the initramfs is not"},
-		"no initramfs":           {changes: all{before("grub_cmd: initrd", command("boot"))}, want: "without its initramfs"},
-		"two initramfs":          {changes: all{replace("grub_cmd: initrd", command("initrd (a)/i /x"))}, want: "initramfs is not"},
-		"another argument":       {changes: all{signed.AddArgument("rdinit=/bin/sh")}, want: `"rdinit=/bin/sh" was added`},
-		"a missing argument":     {changes: all{replace("kernel_cmdline", command("(a)/k quiet"))}, want: "is missing"},
-		"another command":        {changes: all{before("grub_cmd: boot", command("! acpi /x"))}, want: `ran "! acpi /x"`},
-		"a kernel named echo":    {changes: all{before("grub_cmd: boot", command("linux echo x"))}, want: "no controller sent"},
-		"no ticket":              {changes: all{replace("grub_cmd: set")}, want: "no boot script"},
-		"Secure Boot is off":     {changes: all{replace("SecureBoot")}, want: "Secure Boot is off"},
+		"a sound boot":          {},
+		"Enterprise Linux 8":    {changes: all{asEnterpriseLinux8}},
+		"that on arm64":         {changes: all{asEnterpriseLinux8, replace("kernel file")}},
+		"rounds in the queue":   {changes: all{before("script", slices.Concat(queued, queued)...)}},
+		"a kernel breaks off":   {changes: all{before("kernel file", file)}},
+		"MokManager ran":        {changes: all{before("GRUB", swtpm.Event{PCR: 4, Digest: fleet.Digest{5}})}},
+		"a program before shim": {changes: all{before("shim", program)}, programs: 1},
+		"a program after GRUB":  {changes: all{before("kernel program", program)}, want: "started after GRUB"},
+		"another shim":          {changes: all{replace("shim", program)}, want: "shim or GRUB is not"},
+		"another GRUB":          {changes: all{replace("GRUB", program)}, want: "shim or GRUB is not"},
+		"another kernel":        {changes: all{replace("kernel file", file)}, want: "the kernel is not"},
+		"another initramfs":     {changes: all{replace("initramfs", file)}, want: "the initramfs is not"},
+		"no initramfs":          {changes: all{before("grub_cmd: initrd", command("boot"))}, want: "without its initramfs"},
+		"another argument":      {changes: all{signed.AddArgument("rdinit=/bin/sh")}, want: `"rdinit=/bin/sh" was added`},
+		"a missing argument":    {changes: all{replace("kernel_cmdline", command("(a)/k quiet"))}, want: "is missing"},
+		"another command":       {changes: all{before("grub_cmd: boot", command("! acpi /x"))}, want: `ran "! acpi /x"`},
+		"no ticket":             {changes: all{replace("grub_cmd: set")}, want: "no boot script"},
+		"Secure Boot is off":    {changes: all{replace("SecureBoot")}, want: "Secure Boot is off"},
 
 		"Secure Boot is claimed later": {changes: all{replace("SecureBoot"), before("shim", on)}, want: "Secure Boot is off"},
+		"a controller fails": {
+			changes: all{before("grub_cmd: linux", command("linux (b)/k"), signed.Measure(9, "404", ""))}},
+		"shim starts the kernel": {
+			changes: all{before("GRUB", swtpm.Event{PCR: 4, Digest: fleet.Digest{6}})}, want: "GRUB is not"},
+		"two initramfs": {
+			changes: all{replace("grub_cmd: initrd", command("initrd (a)/i /x"))}, want: "initramfs is not"},
+		"a kernel named echo": {
+			changes: all{before("grub_cmd: boot", command("linux echo x"))}, want: "no controller sent"},
 		"a command with a false text": {
 			changes: all{before("grub_cmd: boot", signed.Measure(8, "grub_cmd: echo", "acpi /x"))}, want: "not what the TPM"},
 		"an initramfs appends the right one": {changes: all{before("initramfs", file)}, want: "a file that no controller"},
 		"it appends kernel and initramfs": {
 			changes: all{replace("script", resigned, file)}, want: "a file that no controller"},
+		"it does so where only shim measures the kernel": {
+			changes: all{asEnterpriseLinux8, replace("kernel file", file)}, want: "a file that no controller"},
+		"nothing measures the kernel": {
+			changes: all{asEnterpriseLinux8, replace("kernel file"), replace("kernel program")}, want: "the kernel is not"},
 		"it does so on Enterprise Linux 8": {
 			changes: all{asEnterpriseLinux8, before("kernel file", resigned, file)}, want: "a file that no controller"},
 	} {

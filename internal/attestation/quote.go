@@ -83,7 +83,9 @@ func checkVendor(cas [][]byte, k tpm.PublicKeys, now time.Time) (string, error) 
 	if key, err := x509.MarshalPKIXPublicKey(c.PublicKey); err != nil || !bytes.Equal(key, k.EK) {
 		return "", errors.New("the certificate of its TPM is for another key")
 	}
-	o := x509.VerifyOptions{Roots: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+	o := x509.VerifyOptions{
+		Roots: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+	}
 	for _, der := range cas {
 		if ca, err := x509.ParseCertificate(der); err == nil { // as ParseCAs has found
 			o.Roots.AddCert(ca)
@@ -116,7 +118,8 @@ func ParseCAs(file []byte) ([]*x509.Certificate, error) {
 	}
 	all, err := x509.ParseCertificates(der)
 	if err != nil || len(all) == 0 {
-		return nil, fmt.Errorf("%w certificates (%w); want X.509 in PEM or DER",
+		return nil, fmt.Errorf("%w certificates (%w); want X.509 in PEM or DER; "+
+			"openssl pkcs7 -print_certs converts a .p7b file",
 			fleet.ErrInvalid, cmp.Or(err, errors.New("there are none")))
 	}
 	if i := slices.IndexFunc(all, func(c *x509.Certificate) bool { return !c.IsCA }); i >= 0 {
