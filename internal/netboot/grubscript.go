@@ -69,7 +69,9 @@ func (s *Server) grubScript(ctx context.Context, p securePath, from netip.Addr, 
 const grubPrefix = 128
 
 // grubBoot returns the script that starts a kernel.
-func (s *Server) grubBoot(ctx context.Context, state fleet.State, boot bootline.Boot, by grub.Protocol) ([]byte, error) {
+func (s *Server) grubBoot(
+	ctx context.Context, state fleet.State, boot bootline.Boot, by grub.Protocol,
+) ([]byte, error) {
 	plan, v := boot.Plan, boot.Plan.Version
 	chain, err := s.chainOf(ctx, plan)
 	if err != nil {

@@ -95,7 +95,9 @@ func (s *Server) serveBlob(w http.ResponseWriter, r *http.Request) {
 	}
 	v := parseVariant(r.PathValue("variant"))
 	if q := r.URL.Query(); q.Has("card") {
-		v = variant{partial: true, card: pciCard(q.Get("card")), disks: q.Get("disks") == "yes", agent: q.Get("agent") != "no"}
+		v = variant{
+			partial: true, card: pciCard(q.Get("card")), disks: q.Get("disks") == "yes", agent: q.Get("agent") != "no",
+		}
 	}
 	t, err := s.openTransfer(r.Context(), addressOf(r.RemoteAddr), digest, v)
 	if err != nil {

@@ -444,8 +444,9 @@ func TestTFTPThatBreaksOffAgainAndAgainIsReported(t *testing.T) {
 		ip    netip.AddrPort
 		want  string
 	}{
-		"probes for the size":   {errors.New("aborted"), maxBrokenTransfers, node, ""},
-		"again and again":       {errors.New("timeout"), maxBrokenTransfers + 1, node, "node n1 does not receive snponly.efi by TFTP: the transfer breaks off again and again (timeout)"},
+		"probes for the size": {errors.New("aborted"), maxBrokenTransfers, node, ""},
+		"again and again": {errors.New("timeout"), maxBrokenTransfers + 1, node,
+			"node n1 does not receive snponly.efi by TFTP: the transfer breaks off again and again (timeout)"},
 		"no such file":          {fs.ErrNotExist, 1, node, `node n1 asks by TFTP for "x.efi", which no controller has`},
 		"a machine of nobody's": {fs.ErrNotExist, 1, netip.MustParseAddrPort("10.1.0.77:2000"), ""},
 	} {

@@ -258,6 +258,9 @@ func (s *Server) serveReport(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, fmt.Sprintf("%s is not the MAC address of the node that asks", mac), http.StatusForbidden)
 		return
 	}
+	if attestation.QuotesRefusal(string(text)) {
+		return // the controller that refused has recorded it, in a warning that ends with its cause
+	}
 	s.cfg.Observer.RecordWarning(fleet.Warning{MAC: mac, Phase: fleet.PhaseManifest,
 		Reason: fmt.Sprintf("its agent reports, unverified: %s", strings.ToValidUTF8(string(text), "?"))})
 }

@@ -93,6 +93,10 @@ func loaderOf(file string) string {
 			return loader
 		}
 	}
+	// Before 16.0, shim takes a word of some Dell boot entries for the name of GRUB (rhboot/shim#649).
+	if !strings.ContainsAny(file, "./") {
+		return fleet.LoaderGRUB
+	}
 	return ""
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"net/netip"
 	"regexp"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/attestation"
 	"github.com/samara-hpc/samara/internal/netboot/dhcp"
 	"github.com/samara-hpc/samara/internal/netboot/grub"
 	"github.com/samara-hpc/samara/internal/netboot/tftp"
@@ -61,6 +63,7 @@ func TestShimAndGRUBFindTheirFiles(t *testing.T) {
 		"secure/any/x86_64/shimx64.efi":                   "a shim",
 		secureDir + "/grubx64.efi":                        withHTTP,
 		secureDir + `\grub.efi`:                           withHTTP,
+		secureDir + "\xc2Onboard":                         withHTTP,
 		secureDir + "mmx64.efi":                           "a manager",
 		secureDir + "grub.cfg":                            "samara_servers=(http,127.0.0.1:",
 		"/EFI/rocky/grub.cfg":                             "samara_servers=(http,127.0.0.1:",
@@ -154,12 +157,27 @@ func TestAKernelThatIsSignedOnlyWhenPackedIsSentSo(t *testing.T) {
 
 func FuzzNamesOfGRUB(f *testing.F) {
 	s := open(f, secureConfig(f, newRecorder(), withHTTP))
-	for _, name := range []string{"stale/" + secureDir + "boot.cfg", "/blob/" + blobOf(4, initrd).Digest.String() + "/agent-net"} {
-		f.Add(name)
-	}
+	f.Add("stale/" + secureDir + "boot.cfg")
+	f.Add("/blob/" + blobOf(4, initrd).Digest.String() + "/agent-net")
 	f.Fuzz(func(t *testing.T, name string) {
 		if got := byTFTP(t, s, name); got == "" {
 			t.Errorf("%q: got neither a file nor an error", name)
 		}
 	})
+}
+
+func TestAnAgentsEchoOfARefusalIsNoSecondWarning(t *testing.T) {
+	w := newRecorder()
+	_, url := web(t, secureConfig(t, w, ""))
+	_, refusal := attestation.Absent(fleet.Node{Name: "n1"})
+	for _, report := range []string{"enroll: " + refusal.Error(), "enroll: timeout"} {
+		resp, err := http.Post(url+"/boot/"+nodeMAC.String(), "text/plain", strings.NewReader(report))
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = resp.Body.Close()
+	}
+	if got := w.all(); strings.Contains(got, "evidence") || !strings.Contains(got, "timeout") {
+		t.Errorf("got the warnings %s, want only the timeout", got)
+	}
 }

@@ -32,7 +32,8 @@ func TestGRUBObeysTheScripts(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	emulator := exec.CommandContext(t.Context(), "grub-emu", "--root", "host", "--directory", dir, "--device-map", os.DevNull)
+	emulator := exec.CommandContext(t.Context(), "grub-emu",
+		"--root", "host", "--directory", dir, "--device-map", os.DevNull)
 	emulator.Stdin, emulator.Env = strings.NewReader("halt\n"), []string{"TERM=dumb", "SDL_VIDEODRIVER=dummy"}
 	out, err := emulator.CombinedOutput()
 	all := "<" + strings.Join(args, "><") + ">"
