@@ -76,15 +76,19 @@ func efiArch(arch string) string {
 var errNoShim = errors.New("no signed shim")
 
 // find reads the loaders for an architecture. root is the path of fsys, for messages.
-func (l layout) find(fsys fs.FS, root, arch string) (found Loaders, err error) {
-	if found.Shim, err = findProgram(fsys, root, arch, l.shim); found.Shim.Data == nil {
-		return Loaders{}, cmp.Or(err, errNoShim)
+func (l layout) find(fsys fs.FS, root, arch string) (Loaders, error) {
+	shim, shimErr := findProgram(fsys, root, arch, l.shim)
+	grub, grubErr := findProgram(fsys, root, arch, l.grub)
+	switch {
+	case shim.Data == nil && grub.Data == nil:
+		return Loaders{}, cmp.Or(shimErr, grubErr, errNoShim)
+	case shim.Data == nil:
+		return Loaders{}, cmp.Or(shimErr, fmt.Errorf("no signed shim for %s", grub.Path))
+	case grub.Data == nil:
+		return Loaders{}, cmp.Or(grubErr, fmt.Errorf("no signed GRUB for %s", shim.Path))
 	}
-	if found.GRUB, err = findProgram(fsys, root, arch, l.grub); found.GRUB.Data == nil {
-		return Loaders{}, cmp.Or(err, fmt.Errorf("no signed GRUB for %s", found.Shim.Path))
-	}
-	found.MokManager, _ = findProgram(fsys, root, arch, l.mokManager) // a boot does not need it
-	return found, nil
+	mokManager, _ := findProgram(fsys, root, arch, l.mokManager) // a boot does not need it
+	return Loaders{shim, grub, mokManager}, nil
 }
 
 // findProgram returns the first signed program that matches. If there is none, the error is about the first match.

@@ -46,6 +46,7 @@ func TestTheDirectoryReplacesOrCompletesImages(t *testing.T) {
 		"none":                 {"", "", "no signed shim; install shim-x64"},
 		"no GRUB in the image": {"usr/lib/shim/shimx64.efi.signed", "", "no signed GRUB for /usr/lib/shim"},
 		"half a replacement":   {rocky, "rocky/shimx64.efi", "no signed GRUB for DIR/rocky/shimx64.efi; put"},
+		"the other half":       {rocky, "rocky/grubx64.efi", "no signed shim for DIR/rocky/grubx64.efi; put"},
 	} {
 		dir := t.TempDir()
 		if err := os.CopyFS(dir, programs(t, c.dir)); err != nil {
@@ -77,7 +78,9 @@ func TestUnusableLoadersAreNamed(t *testing.T) {
 
 func TestAKernelThatShimDoesNotTrustIsDoubted(t *testing.T) {
 	l, _ := findLoaders(programs(t, rocky), "", "", "amd64")
-	for ca, want := range map[string]string{"Vendor": "", "": "its kernel is not signed", "Site": `its kernel is signed by "Site"`} {
+	for ca, want := range map[string]string{
+		"Vendor": "", "": "its kernel is not signed", "Site": `its kernel is signed by "Site"`,
+	} {
 		got := Chain{l, findKernel(nil, "amd64", "6.1", signed.Program(t, "amd64", ca, ""))}.Doubt()
 		if !strings.HasPrefix(got, want) || (got == "") != (want == "") {
 			t.Errorf("signed by %q: got %q, want %q", ca, got, want)

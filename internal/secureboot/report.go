@@ -31,7 +31,7 @@ func DescribeLoaders(image fs.FS, arch string) string {
 
 // DescribeKernel returns a line for an import about the signatures of a kernel and its modules.
 func DescribeKernel(ctx context.Context, image fs.FS, arch, release string, kernel []byte) string {
-	parts := []string{fmt.Sprintf("Secure Boot: kernel %s is %s", release, findKernel(image, arch, release, kernel).Signature)}
+	parts := []string{"Secure Boot: kernel " + release + " is " + findKernel(image, arch, release, kernel).String()}
 	own, added := moduleSignatures(ctx, image, kmod.Dir(image, release))
 	if len(own) > 0 {
 		parts = append(parts, "its modules are "+strings.Join(slices.Sorted(maps.Keys(own)), ", or "))

@@ -86,7 +86,9 @@ func inspectProgram(b []byte) (arch string, s Signature, err error) {
 	if _, err := binary.Decode(b[at:], binary.LittleEndian, &header); err != nil || string(header.Magic[:2]) != "PE" {
 		return "", s, errNoProgram
 	}
-	arch = map[uint16]string{pe.IMAGE_FILE_MACHINE_AMD64: "amd64", pe.IMAGE_FILE_MACHINE_ARM64: "arm64"}[header.File.Machine]
+	arch = map[uint16]string{
+		pe.IMAGE_FILE_MACHINE_AMD64: "amd64", pe.IMAGE_FILE_MACHINE_ARM64: "arm64",
+	}[header.File.Machine]
 	if header.Optional.NumberOfRvaAndSizes <= pe.IMAGE_DIRECTORY_ENTRY_SECURITY {
 		return arch, s, nil
 	}
