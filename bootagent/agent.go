@@ -37,7 +37,6 @@ import (
 	"github.com/samara-hpc/samara/internal/disksetup"
 	"github.com/samara-hpc/samara/internal/download"
 	"github.com/samara-hpc/samara/internal/erase"
-	"github.com/samara-hpc/samara/internal/tpm"
 )
 
 // An agent is the state that the steps of a boot share. The steps run one after another in one goroutine. The reporter
@@ -83,7 +82,6 @@ type agent struct {
 
 	inventory inventory
 
-	openTPM    func() (tpm.Device, error) // that of this machine, or a test's
 	secureBoot secureBootWatch
 
 	prefetch prefetch
@@ -120,7 +118,6 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	a.files.orders = make(chan fleet.ReportResponse, 1)
 	a.network = a.configureNetwork
 	a.wiping.erase = erase.Drive
-	a.openTPM = a.openOwnTPM
 	a.bmc.apply = writeLocalBMC
 	a.dialer = bootnet.DialPrivileged
 	return a

@@ -12,8 +12,8 @@ import (
 	"github.com/samara-hpc/samara/internal/tpm"
 )
 
-// attest enrolls with evidence from the machine's TPM. If there is none, it sends the reason: controllers decide whether
-// the node boots without.
+// attest enrolls with evidence from the machine's TPM. If there is none, it sends the reason: controllers decide
+// whether the node boots without.
 func (a *agent) attest(
 	ctx context.Context, c *client.Client, r fleet.EnrollRequest,
 ) (response fleet.EnrollResponse, err error) {
@@ -22,7 +22,10 @@ func (a *agent) attest(
 		err := call(ctx, c, tpm.EnrollPath, request, &response)
 		return response, err
 	}
-	device, err := a.openTPM()
+	if !a.ownsMachine {
+		return without(errors.New("its agent runs as a peer, which has no TPM"))
+	}
+	device, err := tpm.Open("/")
 	if err != nil {
 		return without(err)
 	}
@@ -46,13 +49,6 @@ func (a *agent) attest(
 		return tpm.AttestedRequest{EnrollRequest: r, Evidence: evidence}
 	}), &response)
 	return response, err
-}
-
-func (a *agent) openOwnTPM() (tpm.Device, error) {
-	if !a.ownsMachine {
-		return nil, errors.New("its agent runs as a peer, which has no TPM")
-	}
-	return tpm.Open("/")
 }
 
 // voucherIn returns the voucher that a kexec has put on a kernel's command line, or "".

@@ -25,3 +25,26 @@ func TestBootModeIsReadFromSysfs(t *testing.T) {
 		}
 	}
 }
+
+func TestSecureBootIsReadFromSysfs(t *testing.T) {
+	const params = "kernel/boot_params/data"
+	const variable = "firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c"
+	at := func(offset int, b byte) *fstest.MapFile {
+		return &fstest.MapFile{Data: append(make([]byte, offset), b)}
+	}
+	for what, c := range map[string]struct {
+		sys  fstest.MapFS
+		want fleet.SecureBootState
+	}{
+		"x86, on":     {fstest.MapFS{params: at(0x1ec, 3)}, fleet.SecureBootOn},
+		"x86, off":    {fstest.MapFS{params: at(0x1ec, 2)}, fleet.SecureBootOff},
+		"BIOS":        {fstest.MapFS{params: at(0x210, 0x40)}, fleet.SecureBootOff},
+		"arm64, on":   {fstest.MapFS{variable: at(4, 1)}, fleet.SecureBootOn},
+		"arm64, off":  {fstest.MapFS{variable: at(4, 0)}, fleet.SecureBootOff},
+		"no efivarfs": {fstest.MapFS{"firmware/efi/systab": {}}, ""},
+	} {
+		if got := secureBootState(c.sys); got != c.want {
+			t.Errorf("%s: got %q, want %q", what, got, c.want)
+		}
+	}
+}
