@@ -411,7 +411,7 @@ func (s State) checkResolved(n Node, checkResource func(Resource) error) error {
 	}
 	if n.Attestation == AttestationRequire && !isOn(n.SecureBoot) {
 		return inField("attestation", fmt.Errorf("%w value require without secure_boot: only GRUB measures a boot; "+
-			"set --secure-boot too, or use --attestation log", ErrInvalid))
+			"use it with --secure-boot, or use --attestation log", ErrInvalid))
 	}
 	if p := n.PrimaryNetwork; p != "" && !slices.ContainsFunc(n.Interfaces, func(i Interface) bool { return i.Name == p }) {
 		return inField("primary_network", fmt.Errorf("%w network %s: there is no such interface", ErrInvalid, p))

@@ -69,6 +69,9 @@ func formatExplanation(e api.Explanation) string {
 		t.add("image", image)
 		t.add("kernel", strings.TrimSpace(e.Image.KernelRelease+" "+e.Image.Arch))
 	}
+	for _, loader := range e.Loaders {
+		t.add("loader", loader)
+	}
 	t.add("kernel args", orDash(strings.Join(e.Arguments, " ")))
 	if len(e.Settings) == 0 {
 		return t.String()

@@ -97,7 +97,7 @@ func trustsTable(all []api.Trust) table {
 		}
 		names[row] = append(names[row], t.Node)
 	}
-	t := table{head: []string{"NODE", "ATTESTATION", "SECURE BOOT", "RESULT", "NOTE"}}
+	t := table{head: []string{"NODE", "MODE", "SECURE BOOT", "RESULT", "NOTE"}}
 	for _, row := range rows {
 		t.add(orDashes(append([]string{hostlist.Fold(names[row])}, row[:]...)...)...)
 	}
@@ -125,7 +125,7 @@ func trustTable(n api.Trust) (t table) {
 	if programs := n.Enrolled.Firmware.Programs; programs > 0 {
 		t.add("before shim", "the firmware may start "+count(programs, "EFI program")+" that controllers cannot verify")
 	}
-	if n.Running && n.Mode == fleet.AttestationRequire && n.Boot.Result != fleet.AttestationVerified {
+	if n.NeedsFirmware {
 		t.add("next boot", "by the firmware: kexec and soft reboots need a verified boot")
 	}
 	if n.Refused.Reason != "" {
@@ -157,7 +157,7 @@ func describeAttestedBoot(n api.Trust) string {
 	case b.Result == fleet.AttestationFailed:
 		return b.Reason
 	case b.Result == fleet.AttestationIdentified:
-		return "the enrolled TPM has answered; nothing is measured without secure_boot"
+		return "the enrolled TPM has answered; this boot began without secure_boot, and is not measured"
 	case b.Via == fleet.MethodKexec:
 		return "a verified boot has started this one by kexec, which the TPM does not measure"
 	case b.Via == fleet.MethodSoftReboot:

@@ -14,18 +14,19 @@ import (
 	"github.com/samara-hpc/samara/internal/attestation"
 	"github.com/samara-hpc/samara/internal/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/rules"
 	"github.com/samara-hpc/samara/internal/tpm"
 )
 
 // AgentAttest is AgentEnroll with evidence from a TPM.
 var AgentAttest = Endpoint[tpm.AttestedRequest, fleet.EnrollResponse]{
-	method: http.MethodPost, pattern: tpm.EnrollPath, allow: anyone, limit: tpm.MaxRequest,
+	method: http.MethodPost, pattern: tpm.EnrollPath, allow: anyone, limit: tpm.MaxRequest, fromRoot: true,
 	doc: "Issue a node's certificate and manifest to the machine that has the node's address and TPM.",
 }
 
 var (
 	agentChallenge = Endpoint[tpm.PublicKeys, tpm.Challenge]{
-		method: http.MethodPost, pattern: tpm.ChallengePath, allow: anyone, limit: fleet.MaxAgentRequest,
+		method: http.MethodPost, pattern: tpm.ChallengePath, allow: anyone, limit: fleet.MaxAgentRequest, fromRoot: true,
 		doc: "A challenge that only the TPM with these keys can answer.",
 	}
 	listAttestations = Endpoint[None, []Trust]{
@@ -78,19 +79,6 @@ type TPMCAChange struct {
 	CAs      []TPMCA        `json:"cas"`
 }
 
-// fromRoot returns a route that refuses the ports of users before it reads a body, which is large or costs time.
-func fromRoot(on route) route {
-	if serve := on.serve; serve != nil {
-		on.serve = func(w http.ResponseWriter, r *Request) error {
-			if r.level == anyone && r.Remote().Port() >= fleet.FirstUserPort {
-				return fmt.Errorf("%w request: agents send it from a port below %d", fleet.ErrInvalid, fleet.FirstUserPort)
-			}
-			return serve(w, r)
-		}
-	}
-	return on
-}
-
 func (s *Server) challenge(_ context.Context, r *Request, k tpm.PublicKeys) (tpm.Challenge, error) {
 	return attestation.NewChallenge(r.State, k)
 }
@@ -118,6 +106,7 @@ func (s *Server) trustOf(state fleet.State, names []string) ([]Trust, error) {
 			return nil, &fleet.Refusal{Object: fleet.Ref{Kind: fleet.ObjectNode, Name: name}, Err: fleet.ErrNotFound}
 		}
 		all[i] = nodestate.TrustOf(state, n, s.Journal.Present(name), s.Journal.WarningsOf(name), s.Now())
+		all[i].NeedsFirmware = all[i].Running && attestation.NeedsFirmware(state, n, all[i].Boot)
 	}
 	return all, nil
 }
@@ -175,6 +164,10 @@ func (s *Server) setTPMCAs(ctx context.Context, r *Request, q fleet.SetTPMCAs) (
 		}
 		for _, c := range certificates {
 			cas = append(cas, c.Raw)
+			if s.Now().After(c.NotAfter) {
+				r.warnings = append(r.warnings, fmt.Sprintf("CA %.100q has expired, and certifies no TPM; "+
+					"ask its vendor for a newer certificate", c.Subject.String()))
+			}
 		}
 	}
 	slices.SortFunc(cas, bytes.Compare)
@@ -185,6 +178,34 @@ func (s *Server) setTPMCAs(ctx context.Context, r *Request, q fleet.SetTPMCAs) (
 	done, err := s.Change(ctx, r, fleet.SetTPMCAs{CAs: cas})
 	r.warnings = append(r.warnings, done.Warnings...)
 	return TPMCAChange{done.Revision, done.DryRun, describeCAs(cas)}, err
+}
+
+// rollbackTPMWarnings names the changes of TPMs since a revision, which a rollback does not undo.
+func rollbackTPMWarnings(state fleet.State, rev fleet.Revision) (warnings []string) {
+	stays := map[string]string{
+		fleet.SetTPMCAs{}.Kind():  "the CAs of TPMs have changed since, and stay; samara cluster tpm-cas shows them",
+		fleet.AcceptTPMs{}.Kind(): "TPMs or firmware were accepted since, and stay; samara history shows the nodes",
+	}
+	for record := range state.History() {
+		if text, ok := stays[record.Kind]; ok && record.Revision > rev && !slices.Contains(warnings, text) {
+			warnings = append(warnings, text)
+		}
+	}
+	return warnings
+}
+
+// lostTPMWarnings names the nodes with attestation that a rollback brings back without a TPM.
+func lostTPMWarnings(c rules.Change) []string {
+	lost := slices.DeleteFunc(slices.Clone(c.Nodes), func(name string) bool {
+		_, existed := c.Before.Node(name)
+		_, enrolled := c.After.TPM(name)
+		n, _ := c.After.Node(name)
+		return existed || enrolled || c.After.AttestationOf(n) == fleet.AttestationOff
+	})
+	if len(lost) == 0 {
+		return nil
+	}
+	return []string{"no TPM is restored for " + fleet.NodeRange(lost) + ": the next boot is a first enrollment"}
 }
 
 // secureBootWarnings returns why some nodes cannot boot under Secure Boot after a change.

@@ -194,7 +194,8 @@ func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest)
 		done.Warnings = append(done.Warnings, fmt.Sprintf("image %s stays as it is: at revision %d the current version was %d; samara image promote %s", promoted.Name, body.Revision, promoted.Version, promoted))
 	}
 	_, warnings := rollbackSecrets(r.State, body)
-	done.Warnings = slices.Concat(done.Warnings, warnings, rollbackDisksWarning(r.State, body.Revision))
+	done.Warnings = slices.Concat(done.Warnings, warnings, rollbackDisksWarning(r.State, body.Revision),
+		rollbackTPMWarnings(r.State, body.Revision))
 	return done, err
 }
 

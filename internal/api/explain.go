@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,8 +14,10 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/difference"
 	"github.com/samara-hpc/samara/internal/hostnames"
+	"github.com/samara-hpc/samara/internal/netboot/grub"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/secureboot"
 )
 
 // An Explanation describes how a node would boot now. It follows from the state and from what was observed; nothing is tried.
@@ -30,6 +33,8 @@ type Explanation struct {
 	Arguments    []string           `json:"arguments"`              // of the kernel, without those that Samara adds before them
 	Settings     []fleet.Provenance `json:"settings"`               // the fields that decide it, each with the profile or object that sets it
 	Discoverable string             `json:"discoverable,omitempty"` // which machine may claim the node, and until when; "" is none
+
+	Loaders []string `json:"loaders,omitempty"` // with secure_boot: the paths of shim and GRUB, and who signed them
 
 	Problems []Problem `json:"problems"` // those of the status that the node has, also silenced ones
 
@@ -99,9 +104,11 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 		e.Image = &BootImage{Name: image, Version: v.Number, KernelRelease: v.KernelRelease, Arch: v.Arch,
 			Kernel: v.Kernel.Digest, Initramfs: v.Initramfs.Digest, Root: v.Root}
 		e.Image.Current = n.Image.Version != v.Number // a fixed version may be for the other architecture
+		if s.Chains != nil && r.State.UsesSecureBoot(n) {
+			e.addChain(s.Chains.Chain(ctx, image, v))
+		}
 	}
 	s.explainDisks(ctx, r, &e)
-	e.Notes = append(e.Notes, s.secureBootWarnings(ctx, fleet.State{}, r.State, []string{e.Node})...)
 	failures := s.explainFiles(ctx, r, &e)
 	e.addNotes(r.State, n)
 	observed := s.observationsOf(r.State, n)
@@ -174,6 +181,27 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 	e.Boots = e.Boots || iface.Boots
 }
 
+// addChain adds the signed programs of a node with secure_boot, or why there are none. Its scripts are GRUB's.
+func (e *Explanation) addChain(chain secureboot.Chain, err error) {
+	for at, i := range e.Interfaces {
+		e.Interfaces[at].Boots = i.Boots && err == nil
+		for k, script := range i.Scripts {
+			server, _, _ := strings.Cut(script, "/boot/")
+			i.Scripts[k] = server + path.Join("/", path.Dir(grub.ShimPath(i.MAC, e.Image.Arch)), grub.ScriptFile)
+		}
+	}
+	if err != nil {
+		e.Boots, e.Obstacles = false, append(e.Obstacles, "secure_boot: "+err.Error())
+		return
+	}
+	for _, p := range []secureboot.Program{chain.Shim, chain.GRUB} {
+		e.Loaders = append(e.Loaders, p.Path+", "+p.String())
+	}
+	if doubt := chain.Doubt(); doubt != "" {
+		e.Notes = append(e.Notes, "Secure Boot may refuse its image: "+doubt)
+	}
+}
+
 // answerWords describes the answer to a DHCP request from i.
 func answerWords(network fleet.Network, i fleet.Interface, nameServers []netip.Addr) string {
 	if network.DHCP == fleet.DHCPProxy {
@@ -236,6 +264,7 @@ func (e *Explanation) addObserved(v NodeView) {
 // bootSettings returns the fields that a boot depends on.
 func bootSettings(why []fleet.Provenance) []fleet.Provenance {
 	heads := []string{"profiles", "image", "kernel_version", "kernel_args", "init", "root", "system_overlays", "runtime_overlays", "primary_network", "asset_key", "discover"}
+	heads = append(heads, "secure_boot", "attestation")
 	out := []fleet.Provenance{}
 	for _, p := range why {
 		head, _, _ := strings.Cut(p.Field, ".")

@@ -17,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/tpm"
 )
 
 // served is the document as a client reads it.
@@ -319,6 +320,12 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"POST " + fleet.AgentRenewPath:        {fleet.AgentRenewPath, `{}`},
 		"POST " + fleet.AgentNextPath:         {fleet.AgentNextPath, `{"image":"debian:1"}`},
 		"POST " + fleet.AgentReenrollPath:     {"", ""},
+		"POST " + tpm.EnrollPath:              {"", ""},
+		"POST " + tpm.ChallengePath:           {"", ""},
+		"GET /v1/attestations":                {"/v1/attestations", ""},
+		"POST /v1/attestations/accept":        {"/v1/attestations/accept", `{"select":"n1"}`},
+		"GET /v1/cluster/tpm-cas":             {"/v1/cluster/tpm-cas", ""},
+		"POST /v1/cluster/tpm-cas":            {"/v1/cluster/tpm-cas", `{}`},
 		"POST " + fleet.AgentReportPath:       {fleet.AgentReportPath, `{"boot_id":"b"}`},
 		"GET /v1/agent/sums/{digest}":         {fleet.AgentSumsPath + fleet.Digest{1}.String(), ""},
 		"GET /v1/agent/blob/{digest}":         {"", ""},

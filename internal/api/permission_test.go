@@ -18,6 +18,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/tpm"
 )
 
 // whoMay is the table of permissions, written down a second time: a change of one must be a change of both.
@@ -131,6 +132,12 @@ var whoMay = map[string]string{
 	"GET /v1/peer/sums/{digest}":          "controllers",
 	"GET /v1/peer/blob/{digest}":          "controllers",
 	"POST " + fleet.AgentEnrollPath:       "anyone",
+	"POST " + tpm.EnrollPath:              "anyone",
+	"POST " + tpm.ChallengePath:           "anyone",
+	"GET /v1/attestations":                "viewers",
+	"POST /v1/attestations/accept":        "operators",
+	"GET /v1/cluster/tpm-cas":             "viewers",
+	"POST /v1/cluster/tpm-cas":            "admins",
 	"POST " + fleet.AgentRenewPath:        "nodes",
 	"POST " + fleet.AgentReenrollPath:     "nodes",
 	"POST " + fleet.AgentNextPath:         "nodes",
@@ -429,5 +436,15 @@ func TestStrangersAreNotToldOfFaults(t *testing.T) {
 	}
 	if !strings.Contains(log.String(), "disk on fire") {
 		t.Errorf("the log lacks the reason: %s", log.String())
+	}
+}
+
+func TestEvidenceFromTheUsersOfNodesIsNotRead(t *testing.T) {
+	c := newRig(t).remote(t, identity.Subject{})
+	for _, path := range []string{tpm.ChallengePath, tpm.EnrollPath} {
+		answer, err := io.ReadAll(plain(t, c, http.MethodPost, path, "no JSON").Body) //nolint:bodyclose // plain does
+		if !strings.Contains(string(answer), "from a port below 1024") {
+			t.Errorf("%s: got %s, %v; want a refusal of the port", path, answer, err)
+		}
 	}
 }

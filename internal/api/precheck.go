@@ -41,7 +41,9 @@ func (s *Server) precheck(ctx context.Context, r *Request, entry fleet.Entry) (w
 	if err := checkRenames(change); err != nil {
 		return nil, err
 	}
-	if !r.restores {
+	if r.restores {
+		warnings = append(warnings, lostTPMWarnings(change)...)
+	} else {
 		more, err := rules.Check(change)
 		if err != nil {
 			return nil, err

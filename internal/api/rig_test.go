@@ -28,6 +28,7 @@ import (
 	"github.com/samara-hpc/samara/internal/observe"
 	"github.com/samara-hpc/samara/internal/problem"
 	"github.com/samara-hpc/samara/internal/session"
+	"github.com/samara-hpc/samara/internal/tpm"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -146,6 +147,9 @@ func (m *memory) register(s *Server) {
 		}
 		m.tell("enroll", r.Remote().Addr().String())
 		return fleet.EnrollResponse{Certificate: []byte("cert")}, nil
+	})
+	Handle(s, AgentAttest, func(context.Context, *Request, tpm.AttestedRequest) (fleet.EnrollResponse, error) {
+		return fleet.EnrollResponse{}, nil
 	})
 	Handle(s, AgentReenroll, func(context.Context, *Request, fleet.EnrollRequest) (fleet.EnrollResponse, error) {
 		return fleet.EnrollResponse{}, nil

@@ -60,6 +60,8 @@ type Endpoint[Req, Res any] struct {
 	changes bool     // takes dryRunParam, whyParam and ifParam
 	query   []string // its other parameters; see queryParameter
 	doc     string   // for OpenAPI
+
+	fromRoot bool // a request from a user's port is refused before its body, which is large or costs time, is read
 }
 
 // A readMode selects the state that an endpoint answers from. The zero value is the one that this controller has applied.
@@ -364,8 +366,8 @@ func (s *Server) routes() []route {
 		registered(s, PeerBlob),
 		handle(peerSums, s.sendSums),
 		registered(s, AgentEnroll),
-		fromRoot(on(agentChallenge, s.challenge)),
-		fromRoot(registered(s, AgentAttest)),
+		on(agentChallenge, s.challenge),
+		registered(s, AgentAttest),
 		registered(s, AgentRenew),
 		registered(s, AgentReenroll),
 		registered(s, AgentNext),
@@ -408,6 +410,9 @@ func (s *Server) mux(routes []route) http.Handler {
 func on[Req, Res any](e Endpoint[Req, Res], h func(context.Context, *Request, Req) (Res, error)) route {
 	return handle(e, func(w http.ResponseWriter, r *Request) error {
 		return within(w, r, func(ctx context.Context) (any, error) {
+			if e.fromRoot && r.level == anyone && r.Remote().Port() >= fleet.FirstUserPort {
+				return nil, fmt.Errorf("%w request: agents send it from a port below %d", fleet.ErrInvalid, fleet.FirstUserPort)
+			}
 			var body Req
 			if err := decode(r, &body); err != nil {
 				return nil, err

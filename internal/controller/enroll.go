@@ -62,7 +62,9 @@ func (a *agents) attest(ctx context.Context, from *api.Request, r tpm.AttestedRe
 }
 
 // enforce returns and reports the failure of an attestation, if the node requires one.
-func (a *agents) enforce(state fleet.State, n fleet.Node, mac fleet.MAC, result fleet.Attestation, failure error) error {
+func (a *agents) enforce(
+	state fleet.State, n fleet.Node, mac fleet.MAC, result fleet.Attestation, failure error,
+) error {
 	if failure == nil || state.AttestationOf(n) != fleet.AttestationRequire {
 		return nil
 	}

@@ -35,7 +35,9 @@ func TestPowerOn(t *testing.T) {
 			BMC:        fleet.BMC{Address: netip.MustParseAddr("10.9.0.111"), Port: int(at.Port()), Driver: fleet.BMCRedfish, User: "admin", Password: fleet.Secret("secret"), Certificate: bmc.Fingerprint()},
 		}}))
 	journal := observe.New(func(m fleet.MAC) (string, bool) { n, ok := state.NodeByMAC(m); return n.Name, ok }, time.Now)
-	m := newPowerService(func() fleet.State { return state }, journal, func(arch string, on fleet.Network) string { return "http://10.0.0.1/" + arch + "/" + on.Name })
+	m := newPowerService(func() fleet.State { return state }, journal, func(p fleet.BootPlan) string {
+		return "http://10.0.0.1/" + p.Version.Arch + "/" + p.Network.Name
+	})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- m.followFirmware(ctx, journal) }()

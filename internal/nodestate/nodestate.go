@@ -61,7 +61,7 @@ type NodeView struct {
 	Degraded []fleet.Fault `json:"degraded,omitempty"` // what a running node should have and lacks; it may be ready
 
 	RunningSecureBoot fleet.SecureBootState `json:"running_secure_boot,omitempty"` // as its agent reports it
-	Attested          string                `json:"attested,omitempty"`            // Trust.State, unless its attestation is off
+	Attested          string                `json:"attested,omitempty"`            // Trust.State, unless that is off
 
 	Warnings []string `json:"warnings,omitempty"` // problems of a node that runs, and what to do
 

@@ -21,6 +21,9 @@ type Trust struct {
 	SecureBoot fleet.SecureBootState `json:"secure_boot,omitempty"`
 	Boot       fleet.Attestation     `json:"boot,omitzero"`
 
+	// NeedsFirmware means that neither kexec nor a soft reboot may follow that boot. Package api sets it.
+	NeedsFirmware bool `json:"needs_firmware,omitempty"`
+
 	// Refused is the last machine that got no certificate, unless the node has got one since.
 	Refused      fleet.Attestation `json:"refused,omitzero"`
 	RefusedSince time.Time         `json:"refused_since,omitzero"`

@@ -206,6 +206,7 @@ func TestOthersLearnAllThatANodeReports(t *testing.T) {
 		r.Disks, r.Inventory = fleet.DiskStatus{Inventory: "a", Fallback: "no disk"}, someDisks(1)
 		r.Prefetch = fleet.PrefetchReport{Store: fleet.PrefetchToRAM, Image: r.Image, Failure: "no room"}
 		r.Wipe = &fleet.WipeReport{Order: "w1", Progress: 1}
+		r.SecureBoot, r.Attestation = fleet.SecureBootOn, fleet.Attestation{Result: fleet.AttestationVerified}
 		r.BMC = fleet.BMCReport{State: fleet.BMCFailed, Changed: "address", Failure: "busy"}
 		for v, i := reflect.ValueOf(r), 0; i < v.NumField(); i++ {
 			if v.Field(i).IsZero() {

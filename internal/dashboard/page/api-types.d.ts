@@ -231,6 +231,7 @@ declare namespace Api {
     discoverable?: string;
     image?: BootImage;
     interfaces: BootInterface[] | null;
+    loaders?: string[];
     node: string;
     notes: string[] | null;
     obstacles: string[] | null;

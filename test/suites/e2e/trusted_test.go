@@ -15,10 +15,9 @@ import (
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
-	"github.com/samara-hpc/samara/internal/retry"
-
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/retry"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/lab/suggested"
 	"github.com/samara-hpc/samara/test/suites/settings"
@@ -94,8 +93,8 @@ func (s *scene) nextBoot(t *testing.T, vm *lab.VM, before fleet.Boot) fleet.Boot
 	return b
 }
 
-// slowFirstController returns the controllers in the order in which a guest fetches files from them. The first takes ten
-// seconds for a kernel or an initramfs, and the second becomes the one that is asked.
+// slowFirstController returns the controllers in the order in which a guest fetches files from them. The first takes
+// ten seconds for a kernel or an initramfs, and the second becomes the one that is asked.
 func (s *scene) slowFirstController(t *testing.T, g guest) []*lab.Controller {
 	t.Helper()
 	var cluster api.ClusterView
@@ -153,7 +152,8 @@ func TestTrustedBoot(t *testing.T) {
 	settings.Observe(t, nodes[0].Node, "secure_boot", strconv.FormatBool(nodes[0].RunningSecureBoot == fleet.SecureBootOn))
 
 	// A new image needs no acceptance, and a kexec under lockdown keeps the standing.
-	s.importSigned(t, signed, "trixie", "amd64", "mkdir etc/modprobe.d; echo options loop max_loop=9 >etc/modprobe.d/x.conf")
+	s.importSigned(t, signed, "trixie", "amd64",
+		"mkdir etc/modprobe.d; echo options loop max_loop=9 >etc/modprobe.d/x.conf")
 	s.mustRun(t, "reboot", g.Name, "--yes")
 	b = s.nextBoot(t, vm, b)
 	s.wantVerified(t, vm, b, fleet.MethodKexec)
@@ -262,7 +262,8 @@ func (s *scene) holdSlot(t *testing.T, number int) (release func()) {
 
 // intercept is the script of an intruder who copies the files of the machine $1 from the controller $0. The machine
 // asks by another network card, and GRUB has only TFTP there.
-const intercept = `get() { curl --silent --show-error --noproxy '*' --tftp-blksize 1400 --create-dirs -o "$2" "tftp://$0/$1"; }
+const intercept = `
+	get() { curl --silent --show-error --noproxy '*' --tftp-blksize 1400 --create-dirs -o "$2" "tftp://$0/$1"; }
 	for file in shimx64.efi grubx64.efi boot.cfg; do get "secure/$1/x86_64/$file" $file; done
 	for file in $(grep -oE '(secure|blob)/[0-9a-z/-]*' boot.cfg); do get "$file" "$file"; done
 	mkdir grub
@@ -325,7 +326,7 @@ func TestObstaclesToTrustedBootAreNamed(t *testing.T) {
 	}{
 		{"ipxe", "", func(*guest) {}, "Access Denied", "probably Secure Boot is on"},
 		{"revoked", require, func(g *guest) { g.RevokesShim = true }, "Verifying shim SBAT data failed", "shim is revoked"},
-		{"kernel", require, func(g *guest) { g.image = "unsigned" }, "could not be started", "refuses the kernel's signature"},
+		{"kernel", require, func(g *guest) { g.image = "unsigned" }, "could not be started", "refuses the kernel's"},
 		{"grub", require, func(g *guest) { g.image = "foreign" }, "Verification failed", "shim refuses a GRUB"},
 		{"open", require, func(g *guest) { g.SecureBoot = false }, "not allowed", "Secure Boot is off"},
 		{"notpm", require, func(g *guest) { g.TPM = "" }, "not allowed", "its kernel finds no TPM"},
@@ -348,6 +349,12 @@ func TestObstaclesToTrustedBootAreNamed(t *testing.T) {
 	for i, o := range obstacles {
 		problems = s.awaitProblem(t, vms[i], o.reason)
 	}
+	without, err := suggested.Command(problems, "samara node set notpm --attestation off")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.mustRun(t, without...)
+	s.mustRun(t, "node", "attest", "notpm") // which fails while it is refused
 	cure, err := suggested.Command(problems, "samara node set ipxe --secure-boot")
 	if err != nil {
 		t.Fatal(err)

@@ -12,10 +12,12 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
+
+	"github.com/insomniacslk/dhcp/dhcpv4"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
@@ -66,7 +68,8 @@ func attest(t *testing.T, m *lab.Host, script []byte, d *swtpm.Device, replays b
 // bootWithTPM boots a machine by iPXE, with a version of its firmware.
 func (h *head) bootWithTPM(t *testing.T, m *lab.Host, chip swtpm.Chip, firmware string) lab.Enrollment {
 	t.Helper()
-	e, err := attest(t, m, h.fetch(t, m, "/boot/"+m.MAC), chip.On(t, []swtpm.Event{signed.Measure(0, "", firmware)}), false)
+	device := chip.On(t, []swtpm.Event{signed.Measure(0, "", firmware)})
+	e, err := attest(t, m, h.fetch(t, m, "/boot/"+m.MAC), device, false)
 	must(t, err)
 	return e
 }
@@ -158,6 +161,9 @@ func (c *custody) setUp(t *testing.T) {
 	}
 	c.shows(t, "require without secure_boot", "profile", "set", "compute", "--attestation", "require")
 	c.shows(t, "n[1-2] cannot boot rocky:1 with secure_boot: no signed shim", "profile", "set", "compute", "--secure-boot")
+	if r := c.shows(t, "secure_boot: no signed shim", "explain", "n1"); !strings.Contains(r.out, "boots no") {
+		t.Errorf("got %v, want that it does not boot", r)
+	}
 	c.shows(t, "GRUB cannot pass on", "node", "set", "n1", "--kernel-arg", `memo="it's"`)
 
 	c.at.execute(t, "tar", "-xf", bare, "-C", root)
@@ -167,6 +173,18 @@ func (c *custody) setUp(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join(dir, name), signed.Program(t, "amd64", "Rocky", name), 0o700))
 	}
 	c.shows(t, "n[1-2] may not boot rocky:2 with secure_boot: its kernel is not signed", "image", "import", root, "rocky")
+	c.shows(t, `/boot/efi/EFI/rocky/grubx64.efi, signed by "Rocky"`, "explain", "n1")
+	c.shows(t, "/x86_64/boot.cfg", "explain", "n1")
+
+	bios, switchOff := context.WithCancel(t.Context())
+	go lab.Heartbeat(bios, time.Second, func() {
+		_, _ = c.machines[1].RequestLease(bios, dhcpv4.WithOption(dhcpv4.OptClassIdentifier("PXEClient:Arch:00000")))
+	})
+	problem := c.shows(t, "has secure_boot, and boots with BIOS", "status")
+	switchOff()
+	c.at.samara(t, c.at.suggested(t, problem, "samara node set n2 --secure-boot=false")...)
+	c.shows(t, "/boot/"+c.machines[1].MAC, "explain", "n2")
+	c.at.samara(t, "node", "unset", "n2", "--secure-boot")
 	for _, section := range []string{"Switch it on", "Switch attestation on"} {
 		_, err = c.at.RunPage("trusted-boot.md#"+section, t.Logf)
 		must(t, err)
@@ -184,7 +202,15 @@ func (c *custody) vendors(t *testing.T) {
 	must(t, err)
 	c.shows(t, "certified by swtpm-localca", "node", "attest", "n1")
 	c.shows(t, "n1 on verified ready", "node", "list", "--secure-boot")
+
+	var history []struct{ Revision fleet.Revision }
+	must(t, c.at.Ask(t.Context(), &history, "history"))
+	before := fmt.Sprint(max(history[0].Revision, history[len(history)-1].Revision))
 	c.shows(t, "no CAs", "cluster", "tpm-cas", "--clear")
+	c.at.samara(t, "node", "delete", "n2", "--yes")
+	c.shows(t, "no TPM is restored for node n2", "rollback", before, "--dry-run")
+	warned := c.shows(t, "the CAs of TPMs have changed since", "rollback", before)
+	c.shows(t, "no CAs", c.at.suggested(t, warned, "samara cluster tpm-cas")...)
 }
 
 func (c *custody) attacks(t *testing.T) {
@@ -201,7 +227,8 @@ func (c *custody) attacks(t *testing.T) {
 		if !errors.Is(err, fleet.ErrForbidden) || e.Certificate != nil || e.Manifest.Node != "" {
 			t.Errorf("%s: got %v and %+v, want only a refusal", reason, err, e.EnrollResponse)
 		}
-		if err := post(t.Context(), e, fleet.AgentFilesPath, fleet.FilesRequest{}, nil); !errors.Is(err, fleet.ErrNotTrusted) {
+		err = post(t.Context(), e, fleet.AgentFilesPath, fleet.FilesRequest{}, nil)
+		if !errors.Is(err, fleet.ErrNotTrusted) {
 			t.Errorf("%s: got %v for its files, want a refusal", reason, err)
 		}
 		c.shows(t, reason, "status")
@@ -226,9 +253,10 @@ func (c *custody) attacks(t *testing.T) {
 
 func (c *custody) standing(t *testing.T) {
 	reboot := func(e lab.Enrollment) (next fleet.NextBoot, soft lab.Enrollment, err error) {
-		m := e.Manifest
-		r := fleet.EnrollRequest{MAC: m.MAC, BootID: identity.NewID(), Image: fleet.ImageRef{Name: m.Image, Version: m.Version}}
-		must(t, post(t.Context(), e, fleet.AgentNextPath, fleet.NextBootRequest{Image: r.Image, Method: fleet.MethodKexec}, &next))
+		image := fleet.ImageRef{Name: e.Manifest.Image, Version: e.Manifest.Version}
+		kexec := fleet.NextBootRequest{Image: image, Method: fleet.MethodKexec}
+		r := fleet.EnrollRequest{MAC: e.Manifest.MAC, BootID: identity.NewID(), Image: image}
+		must(t, post(t.Context(), e, fleet.AgentNextPath, kexec, &next))
 		key, keyPEM, err := identity.NewKey()
 		must(t, err)
 		r.CSR, err = identity.NewRequest(key)
@@ -240,6 +268,12 @@ func (c *custody) standing(t *testing.T) {
 		}
 		err = post(t.Context(), e, fleet.AgentReenrollPath, r, &soft.EnrollResponse)
 		return next, soft, err
+	}
+	c.at.samara(t, "node", "set", "n1", "--secure-boot=false")
+	unmeasured := c.at.bootWithTPM(t, c.machines[0], c.chip, "1")
+	c.at.samara(t, "node", "set", "n1", "--secure-boot")
+	if next, _, _ := reboot(unmeasured); next.Kexec {
+		t.Errorf("after a boot by iPXE: got %+v, want a boot by the firmware", next)
 	}
 	e, err := c.boot(t, attempt{replays: true})
 	must(t, err)
@@ -277,12 +311,15 @@ func (c *custody) newBoard(t *testing.T) {
 }
 
 func (c *custody) noQuorum(t *testing.T) {
-	for _, h := range slices.DeleteFunc(slices.Clone(c.heads), func(h *head) bool { return h == c.at }) {
-		h.Kill()
+	for _, h := range c.heads {
+		if h != c.at {
+			h.Kill()
+		}
 	}
 	_, err := c.boot(t, attempt{})
 	must(t, err)
-	if _, err := c.boot(t, attempt{machine: c.machines[1], chip: swtpm.Chip(t.TempDir())}); !errors.Is(err, fleet.ErrUnavailable) {
+	_, err = c.boot(t, attempt{machine: c.machines[1], chip: swtpm.Chip(t.TempDir())})
+	if !errors.Is(err, fleet.ErrUnavailable) {
 		t.Errorf("a first enrollment: got %v, want it to wait", err)
 	}
 	c.shows(t, "n2: gets no certificate: the first enrollment of its TPM needs a quorum", "status")

@@ -74,7 +74,7 @@ var table = map[string][]string{
 		"internal/difference", "internal/overlaydiff", "internal/drift", "internal/events", "internal/piecesum",
 		"internal/observe", "internal/overlay", "internal/power", "internal/retry", "internal/rollout", "internal/rules",
 		"internal/notify", "internal/problem", "internal/wipe",
-		"internal/attestation", "internal/secureboot", "internal/tpm",
+		"internal/attestation", "internal/netboot/grub", "internal/secureboot", "internal/tpm",
 		"internal/hostnames", "internal/nameserver", "internal/switchport"},
 	"bootagent/bootnet": {"fleet"},
 	"bootagent/cmdline": {"fleet"},
