@@ -188,7 +188,7 @@ func (l eventLog) checkFiles(t Ticket, scripts [][]byte, measuresScripts bool) e
 		files = files[1:]
 	}
 	// GRUB reads an initramfs only after a kernel, and any unknown file may be the kernel with another signature. So one
-	// unknown file before the kernel does no harm: a second configuration, or a transfer that broke off.
+	// unknown file before the kernel does no harm, such as a second configuration.
 	afterKernel := !measuresScripts
 	for _, e := range files {
 		if afterKernel && !known[e.digest] {
@@ -211,8 +211,8 @@ func (l eventLog) checkPrograms(p Programs) (others int, err error) {
 		switch {
 		case slices.Contains([]fleet.Digest{p.Shim, p.GRUB, p.MokManager, p.Kernel}, e.digest):
 		case len(e.data) <= 64 && e.digest == sha256.Sum256(e.data): // a separator or a note: no program is that short
-		case i > loader:
-			return 0, errors.New("a program that no controller sent was started after GRUB")
+		case i > loader: // shim also measures what it refuses, and the log does not prove that it has
+			return 0, errors.New("a program that no controller sent was started after GRUB, or the kernel's transfer broke off")
 		default:
 			others++
 		}

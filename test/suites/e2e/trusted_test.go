@@ -116,7 +116,7 @@ func TestTrustedBoot(t *testing.T) {
 	t.Parallel()
 	s := newScene(t, "trusted", 3)
 	s.importSigned(t, signed, "trixie", "amd64", "")
-	g := trustedGuest(t, "n1", 11, lab.UEFIHTTP)
+	g := trustedGuest(t, "n1", 11, lab.UEFIPXE)
 	s.mustRun(t, "profile", "add", "trusted", "--secure-boot", "--attestation", "require", "--kexec=true",
 		"--kernel-arg", `memo="two $words; here"`)
 	s.add(t, g, "--profile", "trusted")
@@ -159,7 +159,7 @@ func TestTrustedBoot(t *testing.T) {
 	s.wantVerified(t, vm, b, fleet.MethodKexec)
 	s.off(t, vm)
 
-	g.TPM, g.Firmware = t.TempDir(), lab.UEFIPXE
+	g.TPM, g.Firmware = t.TempDir(), lab.UEFIHTTP
 	vm = s.power(t, g.Machine)
 	problem := s.awaitProblem(t, vm, "gets no certificate: another machine asks")
 	mode := map[bool]string{true: "require"}[shown(t, vm, "write node files") == 0]
@@ -181,12 +181,13 @@ func TestTrustedBoot(t *testing.T) {
 	s.off(t, vm)
 }
 
+// After an HTTP boot, GRUB takes a failed transfer for a good one. The machine may restart to get over it.
 func TestGRUBStartsNoInitramfsThatBrokeOff(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, "broken", 2)
+	s := newScene(t, "broken", 3)
 	s.importSigned(t, signed, "trixie", "amd64", "")
 	g := trustedGuest(t, "n1", 11, lab.UEFIHTTP)
-	s.add(t, g, "--secure-boot")
+	s.add(t, g, "--secure-boot", "--attestation", "require")
 	first := s.slowFirstController(t, g)[0]
 	vm := s.power(t, g.Machine)
 	ctx, cancel := s.cluster.WhileBooting(t.Context(), vm)
@@ -200,9 +201,9 @@ func TestGRUBStartsNoInitramfsThatBrokeOff(t *testing.T) {
 		return now.Out-before.Out > s.images[signed].Kernel.Size+2<<20, fmt.Sprint(now, err)
 	})
 	first.Kill()
-	s.mustUp(t, g, vm)
-	if shown(t, vm, "Initramfs unpacking failed") > 0 || shown(t, vm, "Samara: node n1") != 1 {
-		t.Errorf("GRUB has not fetched the files again from the other controller:\n%s", vm.Console.Tail(30))
+	s.wantVerified(t, vm, s.mustUp(t, g, vm), "")
+	if shown(t, vm, "Initramfs unpacking failed") > 0 {
+		t.Error("GRUB has started the kernel with a part of the initramfs")
 	}
 	s.off(t, vm)
 }
