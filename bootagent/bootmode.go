@@ -62,12 +62,20 @@ func secureBootState(sys fs.FS) fleet.SecureBootState {
 	case param == secureBootDisabled, bootMode(sys) == fleet.BootLegacy:
 		return fleet.SecureBootOff
 	}
-	const attributes = 4 // bytes before the value
-	switch value, err := fs.ReadFile(sys, "firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c"); {
-	case errors.Is(err, fs.ErrNotExist):
+	on, err := isVariableOn(sys, "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c")
+	if errors.Is(err, fs.ErrNotExist) {
 		return ""
-	case len(value) > attributes && value[attributes] == 1:
+	}
+	// mokutil --disable-validation makes shim start anything. The boot parameters count that as off, too.
+	if skips, _ := isVariableOn(sys, "MokSBStateRT-605dab50-e046-4300-abb6-3dd810dd8b23"); on && !skips {
 		return fleet.SecureBootOn
 	}
 	return fleet.SecureBootOff
+}
+
+// isVariableOn reports whether a UEFI variable has the value 1.
+func isVariableOn(sys fs.FS, name string) (bool, error) {
+	const attributes = 4 // bytes before the value
+	value, err := fs.ReadFile(sys, "firmware/efi/efivars/"+name)
+	return len(value) > attributes && value[attributes] == 1, err
 }

@@ -29,6 +29,7 @@ func TestBootModeIsReadFromSysfs(t *testing.T) {
 func TestSecureBootIsReadFromSysfs(t *testing.T) {
 	const params = "kernel/boot_params/data"
 	const variable = "firmware/efi/efivars/SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c"
+	const shimSkips = "firmware/efi/efivars/MokSBStateRT-605dab50-e046-4300-abb6-3dd810dd8b23"
 	at := func(offset int, b byte) *fstest.MapFile {
 		return &fstest.MapFile{Data: append(make([]byte, offset), b)}
 	}
@@ -41,6 +42,7 @@ func TestSecureBootIsReadFromSysfs(t *testing.T) {
 		"BIOS":        {fstest.MapFS{params: at(0x210, 0x40)}, fleet.SecureBootOff},
 		"arm64, on":   {fstest.MapFS{variable: at(4, 1)}, fleet.SecureBootOn},
 		"arm64, off":  {fstest.MapFS{variable: at(4, 0)}, fleet.SecureBootOff},
+		"arm64, shim": {fstest.MapFS{variable: at(4, 1), shimSkips: at(4, 1)}, fleet.SecureBootOff},
 		"no efivarfs": {fstest.MapFS{"firmware/efi/systab": {}}, ""},
 	} {
 		if got := secureBootState(c.sys); got != c.want {

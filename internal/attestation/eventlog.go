@@ -53,6 +53,10 @@ func checkBoot(e tpm.Evidence, open func(sealed string) (Ticket, error)) (progra
 	if !log.hasSecureBoot() {
 		return 0, errors.New("Secure Boot is off; switch it on in the firmware's setup") //nolint:staticcheck // a name
 	}
+	if log.skipsValidation() {
+		return 0, errors.New("shim checks no signatures, as after mokutil --disable-validation; boot the machine with " +
+			"attestation log, run mokutil --enable-validation there, and confirm that on its screen at the next boot")
+	}
 	trace, measuresScripts, err := log.trace()
 	if err != nil {
 		return 0, err
@@ -113,13 +117,31 @@ func replay(e tpm.Evidence) (eventLog, error) {
 // hasSecureBoot reports whether the firmware has measured the variable SecureBoot as 1. It does that before the
 // separator, after which other programs run.
 func (l eventLog) hasSecureBoot() bool {
-	const global = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c"  // EFI_GLOBAL_VARIABLE
-	const lengths = "\x0a\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00" // of the name, and of the value
-	on := l.index(pcrSecureBoot, sha256.Sum256(slices.Concat([]byte(global+lengths), utf16("SecureBoot"), []byte{1})))
+	on := l.index(pcrSecureBoot, sha256.Sum256(variableOn(globalVendor, "SecureBoot")))
 	isSeparator := func(e event) bool {
 		return e.digest == sha256.Sum256([]byte{0, 0, 0, 0}) || e.digest == sha256.Sum256([]byte{255, 255, 255, 255})
 	}
 	return on >= 0 && on < slices.IndexFunc(l[pcrSecureBoot], isSeparator)
+}
+
+// skipsValidation reports whether shim has measured the variable MokSBState as 1. GRUB then loads unsigned modules,
+// which could forge the rest of the log. Before 15.3, shim measures a byte of padding, too.
+func (l eventLog) skipsValidation() bool {
+	v := variableOn(shimVendor, "MokSBState")
+	return l.index(pcrSecureBoot, sha256.Sum256(v)) >= 0 || l.index(pcrSecureBoot, sha256.Sum256(append(v, 0))) >= 0
+}
+
+// The vendors of UEFI variables, as encoded GUIDs.
+const (
+	globalVendor = "\x61\xdf\xe4\x8b\xca\x93\xd2\x11\xaa\x0d\x00\xe0\x98\x03\x2b\x8c" // EFI_GLOBAL_VARIABLE
+	shimVendor   = "\x50\xab\x5d\x60\x46\xe0\x00\x43\xab\xb6\x3d\xd8\x10\xdd\x8b\x23" // SHIM_LOCK_GUID
+)
+
+// variableOn returns what is measured of a variable whose value is the byte 1: the profile's UEFI_VARIABLE_DATA.
+func variableOn(vendor, name string) []byte {
+	b := binary.LittleEndian.AppendUint64([]byte(vendor), uint64(len(name)))
+	b = binary.LittleEndian.AppendUint64(b, 1)
+	return append(append(b, utf16(name)...), 1)
 }
 
 // index returns the position of the first event with a digest in a register, or -1.

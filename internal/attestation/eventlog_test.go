@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -78,16 +79,18 @@ func wantError(t *testing.T, what string, err error, want string) {
 	}
 }
 
-// realLogs returns the files in testdata. They are from QEMU with EDK II, swtpm and Debian's shim, GRUB and kernel, as
-// lab.SignedRoot prints them. Each line is an event of PCR 4, 7, 8 or 9: register, SHA-256, and data if it is text.
-func realLogs(t testing.TB) (logs []string) {
+// realLogs returns the files in testdata by name. They are from QEMU with EDK II, swtpm, the GRUB that each names and
+// Debian's kernel, as lab.SignedRoot prints them. Each line is an event of PCR 4, 7, 8 or 9: register, SHA-256, and
+// data if it is text.
+func realLogs(t testing.TB) map[string]string {
+	logs := map[string]string{}
 	files, _ := filepath.Glob("testdata/*.log")
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		logs = append(logs, string(text))
+		logs[file] = string(text)
 	}
 	if len(logs) == 0 {
 		t.Fatal("no logs in testdata")
@@ -119,9 +122,29 @@ func anyTicket(sealed string) (t Ticket, err error) {
 
 // This also fails if the text of the boot script changes, which controllers of other releases must recognize.
 func TestRealBootsAreVerified(t *testing.T) {
-	for i, log := range realLogs(t) {
+	for name, log := range realLogs(t) {
 		if programs, err := checkBoot(evidenceOf(parseEvents(log)), anyTicket); err != nil || programs != 0 {
-			t.Errorf("log %d: got %d unknown programs and %v, want neither", i, programs, err)
+			t.Errorf("%s: got %d unknown programs and %v, want neither", name, programs, err)
+		}
+	}
+}
+
+func TestChangesOfRealBootsAreFound(t *testing.T) {
+	// As shim 15.6 has measured it after mokutil --disable-validation.
+	const noValidation = `7 85771835c3c01bf8de944c224083904bdab4fb357da9e793c9afab1f20b5c630 ""`
+	for name, log := range realLogs(t) {
+		sent, _ := anyTicket(regexp.MustCompile(`samara_ticket=([\w-]+)`).FindStringSubmatch(log)[1])
+		other := func(d fleet.Digest) string {
+			return strings.ReplaceAll(log, " "+d.String(), " "+fleet.Digest{1}.String())
+		}
+		for want, changed := range map[string]string{
+			"the initramfs is not":      other(sent.Initramfs[len(sent.Initramfs)-1]),
+			"shim or GRUB is not":       other(sent.Programs.GRUB),
+			"started after GRUB":        other(sent.Programs.Kernel),
+			"shim checks no signatures": log + noValidation,
+		} {
+			_, err := checkBoot(evidenceOf(parseEvents(changed)), anyTicket)
+			wantError(t, name, err, want)
 		}
 	}
 }

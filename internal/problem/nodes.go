@@ -45,7 +45,8 @@ const (
 	fixNotAdmitted = "remove the cause; the machine retries by itself, and samara node attest {nodes} has the details"
 	fixNotAttested = "remove the cause, and boot it by its firmware: samara power cycle {nodes}"
 	fixFirmware    = "if you have updated the firmware or changed a card: samara node attest {nodes} --accept-firmware"
-	fixSecureBoot  = "switch Secure Boot on in the firmware's setup, and boot it again"
+	fixSecureBoot  = "switch Secure Boot on in the firmware's setup; if it is on there, run mokutil --enable-validation " +
+		"on the node; then boot it again"
 )
 
 // nodes returns the check for conditions of one cause.

@@ -53,11 +53,11 @@ type Machine struct {
 
 	BMC netip.AddrPort // where ipmi_sim waits for the machine's KCS interface; zero for none
 
-	SecureBoot  bool // its UEFI enforces that, with Microsoft's keys; it is always emulated
-	RevokesShim bool
-	TPM         string // the directory with the state of its TPM; "" for none
-	OldTPM      bool   // that is of version 1.2
-	Intruder    Intruder
+	SecureBoot   bool // its UEFI enforces that, with Microsoft's keys; it is always emulated
+	ShimVariable ShimVariable
+	TPM          string // the directory with the state of its TPM; "" for none
+	OldTPM       bool   // that is of version 1.2
+	Intruder     Intruder
 }
 
 // An Intruder is a TFTP server from which a machine with UEFI loads shimx64.efi, by a second network card.
@@ -176,8 +176,8 @@ func (m Machine) bootArgs(vars string) ([]string, error) {
 	}
 	code, template := m.firmwareFiles()
 	err := copyFile(template, vars)
-	if err == nil && m.RevokesShim {
-		err = revokeShim(vars)
+	if err == nil && m.ShimVariable.Name != "" {
+		err = m.ShimVariable.addTo(vars)
 	}
 	if err != nil {
 		return nil, err

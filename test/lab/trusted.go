@@ -62,15 +62,21 @@ func (n *Network) startTPM(m Machine, socket string) (*Process, error) {
 	return p, poll(context.Background(), 20*time.Millisecond, func() (bool, error) { return exists(socket), p.Ended() })
 }
 
-// revokeShim adds an SBAT level to a file of variables that no shim has, as an update of another system may. The format
-// is AUTHENTICATED_VARIABLE_HEADER of EDK II's VariableFormat.h.
-func revokeShim(file string) error {
+// A ShimVariable is a UEFI variable of shim that another system has left in a machine. The zero value is none.
+type ShimVariable struct{ Name, Value string }
+
+// RevokedShim returns an SBAT level that no shim has.
+func RevokedShim() ShimVariable { return ShimVariable{"SbatLevel", "sbat,1,2099010100\nshim,99\n"} }
+
+// NoValidation returns what mokutil --disable-validation leaves.
+func NoValidation() ShimVariable { return ShimVariable{"MokSBState", "\x01"} }
+
+// addTo adds v to a file of variables. The format is AUTHENTICATED_VARIABLE_HEADER of EDK II's VariableFormat.h.
+func (v ShimVariable) addTo(file string) error {
 	const (
 		first, headerSize, sizesAt = 0x64, 60, 36
 		added                      = "\xaa\x55\x3f\x00\x03\x00\x00\x00" // non-volatile, for boot services
 		shimGUID                   = "\x50\xab\x5d\x60\x46\xe0\x00\x43\xab\xb6\x3d\xd8\x10\xdd\x8b\x23"
-		name                       = "S\x00b\x00a\x00t\x00L\x00e\x00v\x00e\x00l\x00\x00\x00"
-		level                      = "sbat,1,2099010100\nshim,99\n"
 	)
 	store, err := os.ReadFile(file)
 	if err != nil {
@@ -80,7 +86,12 @@ func revokeShim(file string) error {
 	for bytes.HasPrefix(store[at:], []byte(added[:2])) {
 		at += (headerSize + int(order.Uint32(store[at+sizesAt:])+order.Uint32(store[at+sizesAt+4:])) + 3) &^ 3
 	}
-	sizes := order.AppendUint32(order.AppendUint32(nil, uint32(len(name))), uint32(len(level)))
-	copy(store[at:], slices.Concat([]byte(added), make([]byte, sizesAt-len(added)), sizes, []byte(shimGUID+name+level)))
+	var name []byte
+	for _, c := range v.Name + "\x00" {
+		name = order.AppendUint16(name, uint16(c))
+	}
+	header := append([]byte(added), make([]byte, sizesAt-len(added))...)
+	header = order.AppendUint32(order.AppendUint32(header, uint32(len(name))), uint32(len(v.Value)))
+	copy(store[at:], slices.Concat(header, []byte(shimGUID), name, []byte(v.Value)))
 	return os.WriteFile(file, store, 0o600)
 }

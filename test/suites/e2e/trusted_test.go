@@ -319,6 +319,7 @@ func TestObstaclesToTrustedBootAreNamed(t *testing.T) {
 		openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=site -keyout key -out crt
 		sbsign --key key --cert crt --output $grub $grub`)
 	const require = "--secure-boot --attestation require"
+	shimHas := func(v lab.ShimVariable) func(*guest) { return func(g *guest) { g.ShimVariable = v } }
 	obstacles := []struct {
 		name, flags string
 		change      func(*guest)
@@ -326,7 +327,8 @@ func TestObstaclesToTrustedBootAreNamed(t *testing.T) {
 		reason      string
 	}{
 		{"ipxe", "", func(*guest) {}, "Access Denied", "probably Secure Boot is on"},
-		{"revoked", require, func(g *guest) { g.RevokesShim = true }, "Verifying shim SBAT data failed", "shim is revoked"},
+		{"revoked", require, shimHas(lab.RevokedShim()), "Verifying shim SBAT data failed", "shim is revoked"},
+		{"lax", require, shimHas(lab.NoValidation()), "not allowed", "shim checks no signatures"},
 		{"kernel", require, func(g *guest) { g.image = "unsigned" }, "could not be started", "refuses the kernel's"},
 		{"grub", require, func(g *guest) { g.image = "foreign" }, "Verification failed", "shim refuses a GRUB"},
 		{"open", require, func(g *guest) { g.SecureBoot = false }, "not allowed", "Secure Boot is off"},
