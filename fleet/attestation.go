@@ -51,6 +51,9 @@ type Attestation struct {
 	Firmware Firmware          `json:"firmware,omitzero"`
 	Chain    Digest            `json:"chain,omitzero"` // of the registers with all that the firmware and GRUB started
 	Via      Method            `json:"via,omitempty"`  // by which this boot followed the one that was measured
+
+	// Unaccepted means that it failed because this TPM, or its number of programs, was not the enrolled one.
+	Unaccepted bool `json:"unaccepted,omitempty"`
 }
 
 // An AttestationResult is the verdict of an Attestation.

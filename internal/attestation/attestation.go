@@ -16,7 +16,7 @@ import (
 // The next steps at the end of reasons. nodeName stands for the node's name.
 const (
 	nodeName     = "{node}"
-	bootAgain    = "; boot it by its firmware: samara power cycle " + nodeName
+	bootAgain    = "; boot it again: samara reboot " + nodeName
 	findIntruder = "; if that happens again, look for a machine that intercepts boots on its network"
 	acceptTPM    = ": samara node attest " + nodeName + " --accept-tpm"
 )
@@ -53,14 +53,17 @@ func (v Verifier) Verify(n fleet.Node, r tpm.AttestedRequest, nonce []byte) (fle
 	enrolled, ok := v.State.TPM(n.Name)
 	switch {
 	case ok && enrolled.Key != a.TPM:
+		a.Unaccepted = true
 		return fail(n, a, fmt.Errorf("another machine asks: it has TPM %s, and %s is enrolled; if the board was replaced%s",
 			a.TPM.Short(), enrolled.Key.Short(), acceptTPM))
 	case ok && a.Firmware.Programs > enrolled.Firmware.Programs:
+		a.Unaccepted = true
 		return fail(n, a, fmt.Errorf("%d unknown EFI programs ran before shim, and %d are accepted; "+
 			"if they are the firmware's own: samara node attest %s --accept-firmware",
 			a.Firmware.Programs, enrolled.Firmware.Programs, n.Name))
 	case !ok && (bootErr == nil || v.State.AttestationOf(n) == fleet.AttestationLog):
 		if err := v.enroll(fleet.EnrolledTPM{Node: n.Name, Key: a.TPM, Firmware: a.Firmware}, e.Keys); err != nil {
+			a.Unaccepted = true
 			return fail(n, a, err)
 		}
 	}
@@ -137,16 +140,11 @@ func hasStanding(state fleet.State, n fleet.Node, a fleet.Attestation) bool {
 	return a.Result == fleet.AttestationVerified && a.TPM == enrolled.Key
 }
 
-const needsFirmware = "attestation is on, and only a boot that was verified can pass on its standing"
+const needsFirmware = "attestation is on, and kexec and soft reboots need a boot that was verified"
 
-// NeedsFirmware reports whether the next boot of a node must be measured, and so go through its firmware. With log,
-// that happens once.
+// NeedsFirmware reports whether the next boot of a node must be measured, and so go through its firmware.
 func NeedsFirmware(state fleet.State, n fleet.Node, present fleet.Attestation) bool {
-	mode := state.AttestationOf(n)
-	if mode == fleet.AttestationLog {
-		return state.UsesSecureBoot(n) && (present.Result == "" || present.Result == fleet.AttestationIdentified)
-	}
-	return mode == fleet.AttestationRequire && !hasStanding(state, n, present)
+	return state.AttestationOf(n) != fleet.AttestationOff && state.UsesSecureBoot(n) && !hasStanding(state, n, present)
 }
 
 // SoftReboot returns the attestation of a soft reboot, which keeps the kernel and the agent of the boot before. The
@@ -174,8 +172,6 @@ func PassOn(
 		next.Kexec, next.SameKernel, next.NeedsFirmware = false, "", needsFirmware
 	case hasStanding(state, n, present):
 		next.CommandLine = tpm.VoucherArgument + voucher(state, present, now) + " " + next.CommandLine
-	default:
-		next.CommandLine = tpm.VoucherArgument + noVoucher + " " + next.CommandLine
 	}
 	return next
 }

@@ -106,9 +106,6 @@ func (m machine) ticket(sealed string) (t Ticket, err error) {
 	return t, nil
 }
 
-// noVoucher is the voucher of a boot that has no standing to pass on.
-const noVoucher = "no"
-
 // voucher returns the proof that a verified boot starts an image by kexec. It is of use only with that TPM, and only
 // while its registers have that boot.
 func voucher(state fleet.State, a fleet.Attestation, now time.Time) string {
@@ -117,9 +114,6 @@ func voucher(state fleet.State, a fleet.Attestation, now time.Time) string {
 
 // checkVoucher returns why a kexec has not kept the standing of the boot before.
 func (m machine) checkVoucher(sealed string, a fleet.Attestation) error {
-	if sealed == noVoucher {
-		return errors.New("kexec started it from a boot that was not verified" + bootAgain)
-	}
 	content, ok := signerOf(m.state).open("voucher", sealed, append(a.TPM[:], a.Chain[:]...))
 	at, _ := strconv.ParseInt(string(content), 10, 64)
 	switch {

@@ -64,6 +64,9 @@ func (f nodeObservation) trust(now time.Time) Trust {
 	if t.Running && f.boot.Attestation.Result != "" {
 		t.State, t.Boot = string(f.boot.Attestation.Result), f.boot.Attestation
 	}
+	if isAcceptedSince(t.Enrolled, t.Boot) {
+		t.Boot.Reason = "its TPM or firmware was accepted after this boot began; boot it again: samara reboot " + t.Node
+	}
 	if t.isEnrolled(t.Boot) {
 		t.FirmwareChange = firmwareChange(t.Enrolled.Firmware, t.Boot.Firmware)
 	}
@@ -99,8 +102,13 @@ func isLifted(state fleet.State, w fleet.Warning) bool {
 		return false
 	}
 	n, _ := state.Node(w.Node)
-	t, ok := state.TPM(w.Node)
-	return state.AttestationOf(n) != fleet.AttestationRequire || ok && t.Key == w.Attestation.TPM && t.Enrolled.After(w.At)
+	t, _ := state.TPM(w.Node)
+	return state.AttestationOf(n) != fleet.AttestationRequire || isAcceptedSince(t, w.Attestation)
+}
+
+// isAcceptedSince reports whether an attestation failed for what is now enrolled.
+func isAcceptedSince(t fleet.EnrolledTPM, a fleet.Attestation) bool {
+	return a.Unaccepted && a.TPM == t.Key && a.Firmware.Programs <= t.Firmware.Programs
 }
 
 func firmwareChange(was, is fleet.Firmware) string {

@@ -43,7 +43,7 @@ const fixNewMachine = "confirm the machine with that command, or switch it off; 
 
 const (
 	fixNotAdmitted = "remove the cause; the machine retries by itself, and samara node attest {nodes} has the details"
-	fixNotAttested = "remove the cause, and boot it by its firmware: samara power cycle {nodes}"
+	fixNotAttested = "remove the cause, and boot it again: samara reboot {nodes}"
 	fixFirmware    = "if you have updated the firmware or changed a card: samara node attest {nodes} --accept-firmware"
 	fixSecureBoot  = "switch Secure Boot on in the firmware's setup; if it is on there, run mokutil --enable-validation " +
 		"on the node; then boot it again"

@@ -277,6 +277,11 @@ func (c *custody) standing(t *testing.T) {
 	}
 	e, err := c.boot(t, attempt{replays: true})
 	must(t, err)
+	if next, _, _ := reboot(e); next.Kexec || next.NeedsFirmware == "" {
+		t.Errorf("after a failed attestation with log: got %+v, want a boot by the firmware", next)
+	}
+	e, err = c.boot(t, attempt{replays: true})
+	must(t, err)
 	c.at.samara(t, "profile", "set", "compute", "--attestation", "require")
 	if next, _, err := reboot(e); next.Kexec || next.NeedsFirmware == "" || !errors.Is(err, fleet.ErrForbidden) {
 		t.Errorf("after a failed attestation: got %+v and %v, want only a boot by the firmware", next, err)
@@ -294,6 +299,15 @@ func (c *custody) standing(t *testing.T) {
 	_, err = c.at.RunPage("trusted-boot.md#A firmware update", t.Logf)
 	must(t, err)
 	c.shows(t, "firmware unchanged", "node", "attest", "n1")
+
+	if _, err := c.boot(t, attempt{tamper: signed.Before("shim", signed.Measure(4, "", "MZ"))}); err == nil {
+		t.Fatal("a program before shim is not refused")
+	}
+	problem := c.shows(t, "1 unknown EFI programs ran before shim", "status")
+	c.at.samara(t, c.at.suggested(t, problem, "samara node attest n1 --accept-firmware")...)
+	if r := c.at.run(t, "node", "attest", "n1"); r.status != 0 {
+		t.Errorf("after the program was accepted: got %v, want no refusal", r)
+	}
 }
 
 func (c *custody) newBoard(t *testing.T) {

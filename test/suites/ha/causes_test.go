@@ -295,7 +295,12 @@ var causes = map[problem.Code]cause{
 			x.keepRunning(t, x.voters[0].bootWithTPM(t, m.Host, other, "1"))
 			x.undo = func() { x.keepRunning(t, x.voters[0].bootWithTPM(t, m.Host, other, "1")) }
 		},
-		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara node attest board --accept-tpm", "--yes"); x.undo() }},
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara node attest board --accept-tpm", "--yes")
+			x.shows(t, "accepted after this boot began", []string{"node", "attest", "board"})
+			x.fixes(t, "samara reboot board", "--yes")
+			x.undo()
+		}},
 	"firmware-changed": {in: nodeScene, node: "flashed",
 		make: func(t *testing.T, x *trial) {
 			m, chip := x.add(t, "--attestation", "log"), swtpm.Chip(t.TempDir())
