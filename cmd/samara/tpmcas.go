@@ -26,8 +26,9 @@ func newClusterTPMCAs(a *app) *cobra.Command {
 boots as it. With CAs, one of them must have signed the certificate in that TPM.
 That is usually an intermediate CA of its vendor, and not the root.
 
-The files have certificates in PEM or DER, and replace the whole list. TPMs that
-are enrolled stay so. Without files, the command shows the list.`,
+The files have certificates in PEM or DER, or are .p7b bundles. They replace the
+whole list. TPMs that are enrolled stay so. Without files, the command shows the
+list.`,
 		Example: `  samara cluster tpm-cas vendor-a.pem vendor-b.crt
   samara cluster tpm-cas
   samara cluster tpm-cas --clear`,

@@ -3,7 +3,6 @@ package api
 import (
 	"bytes"
 	"context"
-	"crypto/x509"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -43,7 +42,7 @@ var (
 	}
 	setTPMCAs = Endpoint[fleet.SetTPMCAs, TPMCAChange]{
 		method: http.MethodPost, pattern: "/v1/cluster/tpm-cas", allow: admins, changes: true, reads: consistentRead,
-		doc: "Replace those CAs. Each item is a file with certificates in PEM or DER.",
+		doc: "Replace those CAs. Each item is a file with certificates in PEM or DER, or a PKCS #7 bundle.",
 	}
 )
 
@@ -148,7 +147,7 @@ func (s *Server) listTPMCAs(_ context.Context, r *Request, _ None) ([]TPMCA, err
 func describeCAs(cas [][]byte) []TPMCA {
 	all := []TPMCA{}
 	for _, der := range cas {
-		if c, err := x509.ParseCertificate(der); err == nil { // as setTPMCAs has found
+		if c, err := attestation.ParseCertificate(der); err == nil { // as setTPMCAs has found
 			all = append(all, TPMCA{c.Subject.String(), c.NotAfter})
 		}
 	}

@@ -43,7 +43,7 @@ type machine struct {
 func (v Verifier) Verify(n fleet.Node, r tpm.AttestedRequest, nonce []byte) (fleet.Attestation, error) {
 	m, e := machine{v.State, v.Now, n, r.Image}, r.Evidence
 	if e.Failure != "" {
-		return fail(n, fleet.Attestation{}, fmt.Errorf("the machine reports: %.300s; to do without: "+
+		return fail(n, fleet.Attestation{}, fmt.Errorf("the machine reports: %.330s; to do without: "+
 			"samara node set %s --attestation off", printable(e.Failure), n.Name))
 	}
 	if err := checkQuote(v.State, e, nonce); err != nil {

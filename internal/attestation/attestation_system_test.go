@@ -4,10 +4,7 @@ package attestation
 
 import (
 	"bytes"
-	"encoding/pem"
 	"errors"
-	"os"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -102,39 +99,6 @@ func TestAKexecKeepsTheStandingWhileTheTPMHasThatBoot(t *testing.T) {
 	m.now = m.now.Add(2 * time.Hour)
 	_, err = m.verify(same)
 	wantError(t, "hours later", err, "more than an hour ago")
-}
-
-func TestVendorsCertifyFirstEnrollments(t *testing.T) {
-	m := newMachine(t)
-	m.now = time.Now().Add(time.Hour)
-	chip, file := swtpm.Manufacture(t)
-	foreign, _ := swtpm.Manufacture(t)
-	ca, err := os.ReadFile(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	block, _ := pem.Decode(ca)
-	m.state = apply(t, m.state, fleet.SetTPMCAs{CAs: [][]byte{block.Bytes}})
-	sound, other := m.prove(t, chip.On(t, m.boot(t))), m.prove(t, foreign.On(t, m.boot(t)))
-	_, err = m.verify(other)
-	wantError(t, "another vendor", err, "not among the cluster's CAs")
-	other.Keys.Certificate = sound.Keys.Certificate
-	_, err = m.verify(other)
-	wantError(t, "a copied certificate", err, "for another key")
-	_, err = m.verify(sound)
-	wantError(t, "the vendor's TPM", err, "")
-
-	for content, want := range map[string]string{
-		string(block.Bytes):                           "",
-		"# two\n" + string(ca) + string(ca):           "",
-		string(slices.Concat(ca, ca[:len(ca)/2], ca)): "PEM block 2",
-		string(sound.Keys.Certificate):                "of no CA",
-		"<html>":                                      "want X.509",
-		"":                                            "there are none",
-	} {
-		_, err := ParseCAs([]byte(content))
-		wantError(t, "a file of CAs", err, want)
-	}
 }
 
 func FuzzEvidence(f *testing.F) {

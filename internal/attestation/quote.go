@@ -2,15 +2,11 @@ package attestation
 
 import (
 	"bytes"
-	"cmp"
 	"crypto"
 	"crypto/rsa"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
 
 	"github.com/google/go-attestation/attest"
 
@@ -72,59 +68,4 @@ func pcrsOf(registers tpm.Registers) (pcrs []attest.PCR) {
 		pcrs = append(pcrs, attest.PCR{Index: i, Digest: value[:], DigestAlg: crypto.SHA256})
 	}
 	return pcrs
-}
-
-// checkVendor returns the name of the CA among cas that has certified an endorsement key.
-func checkVendor(cas [][]byte, k tpm.PublicKeys, now time.Time) (string, error) {
-	c, err := attest.ParseEKCertificate(k.Certificate)
-	if err != nil {
-		return "", errors.New("its TPM has no certificate of its vendor")
-	}
-	if key, err := x509.MarshalPKIXPublicKey(c.PublicKey); err != nil || !bytes.Equal(key, k.EK) {
-		return "", errors.New("the certificate of its TPM is for another key")
-	}
-	o := x509.VerifyOptions{
-		Roots: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
-	}
-	for _, der := range cas {
-		if ca, err := x509.ParseCertificate(der); err == nil { // as ParseCAs has found
-			o.Roots.AddCert(ca)
-		}
-	}
-	c.UnhandledCriticalExtensions = nil // the model of the TPM is a critical alternative name, of a kind that Go skips
-	issuer := fmt.Sprintf("%.100s", printable(cmp.Or(c.Issuer.CommonName, c.Issuer.String())))
-	switch _, err := c.Verify(o); {
-	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "", fmt.Errorf("its TPM is certified by %q, which is not among the cluster's CAs for TPMs", issuer)
-	case err != nil:
-		return "", fmt.Errorf("the certificate of its TPM is not valid (%.150s)", err.Error())
-	}
-	return issuer, nil
-}
-
-// ParseCAs returns the certificates in a file as vendors publish it: DER, or any number in PEM. The error wraps
-// fleet.ErrInvalid.
-func ParseCAs(file []byte) ([]*x509.Certificate, error) {
-	der := file
-	if blocks := bytes.Split(file, []byte("-----BEGIN ")); len(blocks) > 1 {
-		der = nil
-		for i, text := range blocks[1:] { // pem.Decode by itself would skip a damaged one
-			block, _ := pem.Decode(append([]byte("-----BEGIN "), text...))
-			if block == nil || block.Type != "CERTIFICATE" {
-				return nil, fmt.Errorf("%w PEM block %d: it is damaged or no certificate; remove it", fleet.ErrInvalid, i+1)
-			}
-			der = append(der, block.Bytes...)
-		}
-	}
-	all, err := x509.ParseCertificates(der)
-	if err != nil || len(all) == 0 {
-		return nil, fmt.Errorf("%w certificates (%w); want X.509 in PEM or DER; "+
-			"openssl pkcs7 -print_certs converts a .p7b file",
-			fleet.ErrInvalid, cmp.Or(err, errors.New("there are none")))
-	}
-	if i := slices.IndexFunc(all, func(c *x509.Certificate) bool { return !c.IsCA }); i >= 0 {
-		return nil, fmt.Errorf("%w certificate %d: it is of no CA; give that of its issuer, %.100q",
-			fleet.ErrInvalid, i+1, all[i].Issuer.String())
-	}
-	return all, nil
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/google/go-attestation/attest"
+	"github.com/google/go-tpm/legacy/tpm2"
 )
 
 // A Prover makes the evidence of one enrollment. Its errors include what to do. After Answer, its methods are safe for
@@ -23,6 +24,9 @@ type Prover struct {
 // storageKey is the handle of the key that all users of a TPM share as the parent of theirs (TCG TPM v2.0 Provisioning
 // Guidance, 7.8). It is created if the TPM has none.
 const storageKey = 0x81000001
+
+// certificateIndex is where a TPM keeps the certificate of its endorsement key for RSA 2048, if it has one.
+const certificateIndex = 0x01c00002
 
 // Prepare makes an attestation key, and reads the registers and the event log. The prover owns the device, which is
 // closed after an error. A TPM may need a minute the first time, to make its endorsement key.
@@ -48,7 +52,7 @@ func (p *Prover) prepare(d Device) (err error) {
 			copy(p.evidence.PCRs[r.Index][:], r.Digest)
 		}
 	}
-	if err := p.loadEK(); err != nil {
+	if err := p.loadEK(d); err != nil {
 		return refused("provide its endorsement key", err)
 	}
 	parent := &attest.ParentKeyConfig{Algorithm: attest.ECDSA, Handle: storageKey}
@@ -70,7 +74,7 @@ func (p *Prover) prepare(d Device) (err error) {
 }
 
 // loadEK finds the endorsement key. EKs alone would miss that another key may have the usual handle.
-func (p *Prover) loadEK() error {
+func (p *Prover) loadEK(d Device) error {
 	keys, err := p.tpm.EKCertificates()
 	if len(keys) == 0 {
 		keys, err = p.tpm.EKs()
@@ -80,13 +84,15 @@ func (p *Prover) loadEK() error {
 	}
 	if p.ek = keys[0]; p.ek.Certificate != nil {
 		p.evidence.Keys.Certificate = p.ek.Certificate.Raw
+	} else { // go-attestation drops one that it cannot parse; controllers are more lenient
+		p.evidence.Keys.Certificate, _ = tpm2.NVReadEx(d, certificateIndex, certificateIndex, "", 0)
 	}
 	p.evidence.Keys.EK, err = x509.MarshalPKIXPublicKey(p.ek.Public)
 	return err
 }
 
 func refused(action string, err error) error {
-	return fmt.Errorf("its TPM does not %s (%.150s); if another system has set a password or keys, "+
+	return fmt.Errorf("its TPM does not %s (%.180s); if another system has set a password or keys, "+
 		"clear the TPM in the firmware's setup", action, err.Error())
 }
 
