@@ -122,8 +122,8 @@ func findLoaders(image fs.FS, dir, name, arch string) (Loaders, error) {
 		place := filepath.Join(dir, sub)
 		l, err := directoryLayout().find(os.DirFS(place), place, arch)
 		if err != nil {
-			err = fmt.Errorf("%w; put a signed shim%[2]s.efi and grub%[2]s.efi there, readable by the controller's user",
-				err, efiArch(arch))
+			err = fmt.Errorf("%w; put a signed shim%[2]s.efi and grub%[2]s.efi (of Debian and Ubuntu: "+
+				"grubnet%[2]s.efi.signed) there, readable by the controller's user", err, efiArch(arch))
 		}
 		return l, err
 	}

@@ -75,6 +75,9 @@ func efiArch(arch string) string {
 // errNoShim means that a place has no loaders at all, so that the next one may be tried.
 var errNoShim = errors.New("no signed shim")
 
+// tftpMark is in every GRUB that has its module for TFTP: it is an option of that protocol.
+const tftpMark = "blksize"
+
 // find reads the loaders for an architecture. root is the path of fsys, for messages.
 func (l layout) find(fsys fs.FS, root, arch string) (Loaders, error) {
 	shim, shimErr := findProgram(fsys, root, arch, l.shim)
@@ -86,6 +89,8 @@ func (l layout) find(fsys fs.FS, root, arch string) (Loaders, error) {
 		return Loaders{}, cmp.Or(shimErr, fmt.Errorf("no signed shim for %s", grub.Path))
 	case grub.Data == nil:
 		return Loaders{}, cmp.Or(grubErr, fmt.Errorf("no signed GRUB for %s", shim.Path))
+	case !bytes.Contains(grub.Data, []byte(tftpMark)):
+		return Loaders{}, fmt.Errorf("%s cannot boot from a network", grub.Path)
 	}
 	mokManager, _ := findProgram(fsys, root, arch, l.mokManager) // a boot does not need it
 	return Loaders{shim, grub, mokManager}, nil

@@ -15,7 +15,7 @@ func programs(t *testing.T, paths string) fstest.MapFS {
 	fsys := fstest.MapFS{}
 	for name := range strings.FieldsSeq(paths) {
 		arch := map[bool]string{false: "amd64", true: "arm64"}[strings.Contains(name, "aa64")]
-		fsys[name] = &fstest.MapFile{Data: signed.Program(t, arch, "Vendor", name), Mode: 0o644}
+		fsys[name] = &fstest.MapFile{Data: signed.Program(t, arch, "Vendor", name+tftpMark), Mode: 0o644}
 	}
 	return fsys
 }
@@ -60,10 +60,11 @@ func TestTheDirectoryReplacesOrCompletesImages(t *testing.T) {
 }
 
 func TestUnusableLoadersAreNamed(t *testing.T) {
-	good := signed.Program(t, "amd64", "Vendor", "")
+	good := signed.Program(t, "amd64", "Vendor", tftpMark)
 	for want, data := range map[string][]byte{
 		"grubx64.efi: not signed":                          signed.Program(t, "amd64", "", ""),
 		"grubx64.efi: not a program for amd64":             signed.Program(t, "arm64", "Vendor", ""),
+		"grubx64.efi cannot boot from a network":           signed.Program(t, "amd64", "Vendor", ""),
 		"grubx64.efi: cut off":                             good[:len(good)-1],
 		"grubx64.efi: not an EFI program":                  []byte("<html>"),
 		`GRUB is signed by "Vendor"; this GRUB lacks HTTP`: good,

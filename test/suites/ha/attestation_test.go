@@ -170,7 +170,7 @@ func (c *custody) setUp(t *testing.T) {
 	dir := filepath.Join(root, "boot/efi/EFI/rocky")
 	must(t, os.MkdirAll(dir, 0o700))
 	for _, name := range []string{"shimx64.efi", "grubx64.efi"} {
-		must(t, os.WriteFile(filepath.Join(dir, name), signed.Program(t, "amd64", "Rocky", name), 0o700))
+		must(t, os.WriteFile(filepath.Join(dir, name), signed.Program(t, "amd64", "Rocky", name+" blksize"), 0o700))
 	}
 	c.shows(t, "n[1-2] may not boot rocky:2 with secure_boot: its kernel is not signed", "image", "import", root, "rocky")
 	c.shows(t, `/boot/efi/EFI/rocky/grubx64.efi, signed by "Rocky"`, "explain", "n1")
