@@ -34,7 +34,7 @@ func cleanPath(name string) string { return path.Clean("/" + strings.ReplaceAll(
 func (s *Server) parseSecurePath(client netip.Addr, name string) (p securePath, ok bool) {
 	m := securePattern.FindStringSubmatch(cleanPath(name))
 	if m == nil {
-		return p, false
+		return s.parseRootPath(client, name)
 	}
 	p = securePath{arch: strings.Replace(m[3], "x86_64", "amd64", 1), file: m[4], stale: m[1] != ""}
 	if m[2] == grub.AnyMachine {
@@ -44,6 +44,22 @@ func (s *Server) parseSecurePath(client netip.Addr, name string) (p securePath, 
 	mac, err := fleet.ParseMAC(m[2])
 	p.mac = mac
 	return p, err == nil
+}
+
+// parseRootPath reads the name of a loader without a directory. shim asks for these if a DHCP server names it in option
+// 67 alone, or if the firmware does not pass on the field file (rhboot/shim#710, #524).
+func (s *Server) parseRootPath(client netip.Addr, name string) (securePath, bool) {
+	state := s.cfg.State()
+	mac, _ := s.machines.machineAt(state, client)
+	n, _ := state.NodeByMAC(mac)
+	dir, file := path.Split(cleanPath(name))
+	p := securePath{mac: mac, arch: s.machines.archOf(mac), file: file}
+	if strings.Contains(file, "aa64") {
+		p.arch = "arm64"
+	} else if strings.Contains(file, "x64") {
+		p.arch = "amd64"
+	}
+	return p, dir == "/" && file != "" && state.UsesSecureBoot(n)
 }
 
 // A secureFile is a loader or a script for a machine with Secure Boot.

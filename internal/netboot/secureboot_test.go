@@ -64,6 +64,8 @@ func TestShimAndGRUBFindTheirFiles(t *testing.T) {
 		secureDir + "/grubx64.efi":                        withHTTP,
 		secureDir + `\grub.efi`:                           withHTTP,
 		secureDir + "\xc2Onboard":                         withHTTP,
+		"grubx64.efi":                                     withHTTP,
+		"other/grubx64.efi":                               "does not exist",
 		secureDir + "mmx64.efi":                           "a manager",
 		secureDir + "grub.cfg":                            "samara_servers=(http,127.0.0.1:",
 		"/EFI/rocky/grub.cfg":                             "samara_servers=(http,127.0.0.1:",
