@@ -60,7 +60,7 @@ type condition struct {
 const profileField = "profile"
 
 // observedFields are no fields of nodes: Cluster.Observed decides what they mean.
-var observedFields = []string{"state", "running", "next", "outdated", "drifted", "degraded", "arch"}
+var observedFields = []string{"state", "running", "next", "outdated", "drifted", "degraded", "arch", "attested"}
 
 // A Cluster is what is chosen from.
 type Cluster struct {

@@ -161,6 +161,8 @@ func (o Observations) Observed(field, value string) (func(node string) bool, err
 			n, _ := resolve(node)
 			return ArchOf(o.state, n, o.ran) == value
 		}, fleet.CheckArch(value)
+	case "attested":
+		return o.attestedAs(value)
 	case "state":
 		states := slices.Insert(States(), 1, stateDiscovering)
 		if !slices.Contains(states, value) {

@@ -40,6 +40,22 @@ const (
 	TrustRefused   = "refused"
 )
 
+// attestedAs is Observed for the state of a Trust.
+func (o Observations) attestedAs(value string) (func(node string) bool, error) {
+	states := []string{
+		string(fleet.AttestationVerified), string(fleet.AttestationIdentified), string(fleet.AttestationFailed),
+		TrustRefused, TrustUnchecked, TrustOff,
+	}
+	if !slices.Contains(states, value) {
+		return nil, fmt.Errorf("%w condition attested=%.40q: want one of %s",
+			fleet.ErrInvalid, value, strings.Join(states, ", "))
+	}
+	return func(node string) bool {
+		n, _ := o.state.Node(node)
+		return o.ofNode(n).trust(o.now).State == value
+	}, nil
+}
+
 // TrustOf returns the trust in a node with its present boot and its warnings.
 func TrustOf(state fleet.State, n fleet.Node, b fleet.Boot, warnings []fleet.Warning, now time.Time) Trust {
 	warnings = slices.DeleteFunc(slices.Clone(warnings), func(w fleet.Warning) bool { return outdated(state, w) })
