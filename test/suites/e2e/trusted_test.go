@@ -181,6 +181,32 @@ func TestTrustedBoot(t *testing.T) {
 	s.off(t, vm)
 }
 
+// A kexec would pass the failure on.
+func TestARebootEndsAFailureThatWasCured(t *testing.T) {
+	t.Parallel()
+	s := newScene(t, "cured", 1)
+	s.importSigned(t, signed, "trixie", "amd64", "")
+	g := trustedGuest(t, "n1", 11, lab.UEFIHTTP)
+	vm := s.switchOn(t, g, "--secure-boot", "--attestation", "log", "--kexec=true")
+	b := s.mustUp(t, g, vm)
+	s.off(t, vm)
+	g.TPM = t.TempDir()
+	vm = s.power(t, g.Machine)
+	b = s.nextBoot(t, vm, b)
+	for _, step := range []struct{ problem, command string }{
+		{"another machine asks", "samara node attest n1 --accept-tpm"},
+		{"accepted after this boot began", "samara reboot n1"},
+	} {
+		cure, err := suggested.Command(s.awaitProblem(t, vm, step.problem), step.command, "--yes")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.mustRun(t, cure...)
+	}
+	s.wantVerified(t, vm, s.nextBoot(t, vm, b), "")
+	s.off(t, vm)
+}
+
 // After an HTTP boot, GRUB takes a failed transfer for a good one. The machine may restart to get over it.
 func TestGRUBStartsNoInitramfsThatBrokeOff(t *testing.T) {
 	t.Parallel()
