@@ -136,7 +136,22 @@ func (s *Server) acceptAttestations(ctx context.Context, r *Request, q AcceptReq
 		return Acceptance{r.State.Revision(), r.DryRun, accepted}, nil
 	}
 	done, err := s.Change(ctx, r, fleet.AcceptTPMs{TPMs: accepted})
+	if !q.Firmware {
+		r.warnings = append(r.warnings, movedTPMWarnings(r.State, accepted)...)
+	}
 	return Acceptance{done.Revision, done.DryRun, accepted}, err
+}
+
+// movedTPMWarnings names the nodes that keep a TPM which others get. Without it, they would be open to any machine.
+func movedTPMWarnings(state fleet.State, accepted []fleet.EnrolledTPM) (warnings []string) {
+	for _, t := range accepted {
+		other := state.NodeOfTPM(t.Key)
+		if other != "" && !slices.ContainsFunc(accepted, func(a fleet.EnrolledTPM) bool { return a.Node == other }) {
+			warnings = append(warnings, fmt.Sprintf("TPM %s stays enrolled for node %s, too, so its machine can boot as "+
+				"either node until you delete %[2]s or accept its next board", t.Key.Short(), other))
+		}
+	}
+	return warnings
 }
 
 func (s *Server) listTPMCAs(_ context.Context, r *Request, _ None) ([]TPMCA, error) {
@@ -205,14 +220,6 @@ func lostTPMWarnings(c rules.Change) []string {
 		return nil
 	}
 	return []string{"no TPM is restored for " + fleet.NodeRange(lost) + ": the next boot is a first enrollment"}
-}
-
-// secureBootWarnings returns why some nodes cannot boot under Secure Boot after a change.
-func (s *Server) secureBootWarnings(ctx context.Context, before, after fleet.State, nodes []string) []string {
-	if s.Chains == nil {
-		return nil
-	}
-	return s.Chains.Warnings(ctx, before, after, nodes, s.Journal.LastImage)
 }
 
 // Attestations returns the trust in the selected nodes, or in all for "".

@@ -113,6 +113,9 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 	e.addNotes(r.State, n)
 	observed := s.observationsOf(r.State, n)
 	e.addObserved(observed.View(n))
+	if !r.State.UsesSecureBoot(n) && s.Journal.Present(n.Name).SecureBoot == fleet.SecureBootOn {
+		e.Notes = append(e.Notes, "it "+refusesIPXE)
+	}
 	alone := slices.Values([]fleet.Node{n})
 	facts := s.facts(r.State, observed.Sum(alone))
 	facts.Survey = problem.Survey{Stored: problem.FindStored(r.State, alone), Files: overlay.Findings(failures)}

@@ -65,8 +65,8 @@ func (s *Server) proveFiles(r *Request, c rules.Change) (warnings []string, err 
 	return warnings, nil
 }
 
-// proveImage returns why a node of a rollout could not have its files with the rollout's image, or else
-// warnings about its disks.
+// proveImage returns why a node of a rollout could not have its files or loaders with the rollout's image, or else
+// warnings.
 func (s *Server) proveImage(r *Request, plan fleet.Rollout) (warnings []string, err error) {
 	if plan.Image.IsZero() {
 		return nil, nil
@@ -84,7 +84,11 @@ func (s *Server) proveImage(r *Request, plan fleet.Rollout) (warnings []string, 
 	if _, err = s.proveFiles(r, change); err != nil {
 		return nil, err
 	}
-	return s.checkDisks(r, diskChange(change, true))
+	if warnings, err = s.proveLoaders(r.Context(), change); err != nil {
+		return nil, err
+	}
+	more, err := s.checkDisks(r, diskChange(change, true))
+	return append(warnings, more...), err
 }
 
 const checkCommand = "samara overlay check"

@@ -205,6 +205,8 @@ type Summary struct {
 	Outdated   []string // those that must boot to get their new image version or new files
 	Conditions map[Cause][]Condition
 	Unclear    int // machines that may be nodes with a wrong MAC address
+
+	SecureBoot map[fleet.ImageRef][]string // those with that setting, by the image version that they boot next
 }
 
 // Sum summarizes nodes.
@@ -216,6 +218,7 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		Outdated:   []string{},
 		Conditions: map[Cause][]Condition{},
 		Unclear:    o.unclear,
+		SecureBoot: map[fleet.ImageRef][]string{},
 	}
 	for n := range nodes {
 		f := o.ofNode(n)
@@ -229,6 +232,9 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		}
 		if o.outdated(n.Name) {
 			s.Outdated = append(s.Outdated, n.Name)
+		}
+		if next, boots := o.next[n.Name]; boots && o.state.UsesSecureBoot(n) {
+			s.SecureBoot[next] = append(s.SecureBoot[next], n.Name)
 		}
 		for _, c := range o.conditions(f, d) {
 			s.Conditions[c.Cause] = append(s.Conditions[c.Cause], c)

@@ -1,6 +1,7 @@
 package problem
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math/bits"
@@ -23,10 +24,11 @@ type Self struct {
 	Authority error // why it cannot issue certificates
 
 	Images      []ImageFault
-	Ports       map[netip.Addr]error // addresses at which it cannot serve nodes, and why
-	DNSPorts    map[netip.Addr]error // addresses at which it cannot answer DNS, and why
-	Addresses   []netip.Addr         // at which it serves nodes
-	Unreachable map[string][]string  // nodes that reach no live controller, by the name of their network
+	Loaders     map[fleet.ImageRef]error // images of nodes with secure_boot for which it has no loaders, and why
+	Ports       map[netip.Addr]error     // addresses at which it cannot serve nodes, and why
+	DNSPorts    map[netip.Addr]error     // addresses at which it cannot answer DNS, and why
+	Addresses   []netip.Addr             // at which it serves nodes
+	Unreachable map[string][]string      // nodes that reach no live controller, by the name of their network
 
 	Neighbours     int // addresses of nodes on its own networks
 	NeighbourLimit int // of its kernel; 0 if that is not known
@@ -239,6 +241,16 @@ func diskLow(f Facts) (all []finding) {
 }
 
 // imageUnavailable has one problem for each image version, which names all its faulty blobs.
+func loadersMissing(f Facts) (all []finding) {
+	const fix = "add the loaders; for machines that run with Secure Boot off: samara node set {nodes} --secure-boot=false"
+	byName := func(a, b fleet.ImageRef) int { return cmp.Compare(a.String(), b.String()) }
+	for _, image := range slices.SortedFunc(maps.Keys(f.Self.Loaders), byName) {
+		what := fmt.Sprintf("%s cannot boot %s with secure_boot: %v", nodeRange, image, f.Self.Loaders[image])
+		all = append(all, report(image.String(), what, fix).of(f.Nodes.SecureBoot[image])...)
+	}
+	return all
+}
+
 func imageUnavailable(f Facts) (all []finding) {
 	var images []fleet.ImageRef
 	reasons := map[fleet.ImageRef][]string{}

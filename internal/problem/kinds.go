@@ -56,6 +56,8 @@ func Kinds() []Kind {
 		{"clock-skew", Warning, "The clocks of two controllers differ.", byAnswer, controllers(clockSkew)},
 		{"blobs-missing", Warning, "A controller lacks parts of images.", byAnswer, anyBlobsMissing},
 		{"image-unavailable", Critical, "This controller cannot serve an image version.", onSelf, imageUnavailable},
+		{"loaders-missing", Critical, "This controller has no shim and GRUB for nodes with secure_boot.", onSelf,
+			loadersMissing},
 		{"no-certificates", Critical, "This controller cannot issue certificates to nodes.", onSelf, noCertificates},
 		{"port-in-use", Critical, "This controller cannot open its ports on a boot network.", onSelf, portInUse},
 		{"dns-port", Warning, "This controller cannot open the port of DNS.", onSelf, dnsPort},

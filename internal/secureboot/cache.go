@@ -78,10 +78,11 @@ func (c *Cache) entry(image string, v fleet.ImageVersion) *cacheEntry {
 	return e
 }
 
+var errUnreadable = errors.New("this controller cannot read the image")
+
 func (c *Cache) read(image string, v fleet.ImageVersion) (Chain, error) {
 	unreadable := func(err error) (Chain, error) {
-		return Chain{}, fmt.Errorf("this controller cannot read the image: %w; "+
-			"samara controller list shows what each controller lacks", err)
+		return Chain{}, fmt.Errorf("%w: %w; samara controller list shows what each controller lacks", errUnreadable, err)
 	}
 	root, err := c.Blobs.Open(v.Root.Digest)
 	if err != nil {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/kmod"
 )
 
@@ -80,47 +79,4 @@ func moduleSignatures(ctx context.Context, image fs.FS, dir string) (own, added 
 		group[signature] = append(group[signature], kmod.Name(file))
 	}
 	return own, added
-}
-
-// Warnings returns why nodes cannot boot under Secure Boot, of those that a change gives this setting or another kernel
-// or image version.
-func (c *Cache) Warnings(
-	ctx context.Context, before, after fleet.State, nodes []string, ran fleet.LastImages,
-) (warnings []string) {
-	boots := func(s fleet.State, name string) (image string, v fleet.ImageVersion) {
-		if n, _ := s.Node(name); s.UsesSecureBoot(n) {
-			n, _ = s.Resolve(name)
-			image, v, _ = s.BootVersion(s.WithArchOf(n, ran.Of(name))) // a missing image has a warning of its own
-		}
-		return image, v
-	}
-	reasons, affected := map[cacheKey]string{}, map[string][]string{}
-	for _, name := range nodes {
-		image, v := boots(after, name)
-		if _, was := boots(before, name); image == "" || was.Root == v.Root && was.Kernel == v.Kernel {
-			continue
-		}
-		key := cacheKey{image, v.Root.Digest, v.Kernel.Digest}
-		if _, known := reasons[key]; !known {
-			reasons[key] = c.obstacle(ctx, image, v)
-		}
-		affected[reasons[key]] = append(affected[reasons[key]], name)
-	}
-	delete(affected, "")
-	for _, reason := range slices.Sorted(maps.Keys(affected)) {
-		warnings = append(warnings, fleet.NodeRange(affected[reason])+" "+reason)
-	}
-	return warnings
-}
-
-// obstacle returns the end of a sentence about nodes that are to boot an image version, or "" if nothing is wrong.
-func (c *Cache) obstacle(ctx context.Context, image string, v fleet.ImageVersion) string {
-	chain, err := c.Chain(ctx, image, v)
-	if err != nil {
-		return fmt.Sprintf("cannot boot %s:%d with secure_boot: %v", image, v.Number, err)
-	}
-	if doubt := chain.Doubt(); doubt != "" {
-		return fmt.Sprintf("may not boot %s:%d with secure_boot: %s", image, v.Number, doubt)
-	}
-	return ""
 }

@@ -13,6 +13,7 @@ declare namespace Api {
     reason?: string;
     result: string;
     tpm?: string;
+    unaccepted?: boolean;
     via?: string;
   }
   interface BMC {

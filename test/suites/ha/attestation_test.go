@@ -164,6 +164,7 @@ func (c *custody) setUp(t *testing.T) {
 	if r := c.shows(t, "secure_boot: no signed shim", "explain", "n1"); !strings.Contains(r.out, "boots no") {
 		t.Errorf("got %v, want that it does not boot", r)
 	}
+	c.shows(t, "n[1-2] cannot boot rocky:1 with secure_boot: no signed shim", "status")
 	c.shows(t, "GRUB cannot pass on", "node", "set", "n1", "--kernel-arg", `memo="it's"`)
 
 	c.at.execute(t, "tar", "-xf", bare, "-C", root)
@@ -175,6 +176,10 @@ func (c *custody) setUp(t *testing.T) {
 	c.shows(t, "n[1-2] may not boot rocky:2 with secure_boot: its kernel is not signed", "image", "import", root, "rocky")
 	c.shows(t, `/boot/efi/EFI/rocky/grubx64.efi, signed by "Rocky"`, "explain", "n1")
 	c.shows(t, "/x86_64/boot.cfg", "explain", "n1")
+	const refusal = "node n1 cannot boot rocky:1 with secure_boot: no signed shim"
+	if r := c.shows(t, refusal, "rollout", "start", "rocky:1", "n1", "--yes"); r.status == 0 {
+		t.Errorf("a rollout to an image without loaders: got %v, want a refusal", r)
+	}
 
 	bios, switchOff := context.WithCancel(t.Context())
 	go lab.Heartbeat(bios, time.Second, func() {
@@ -202,6 +207,10 @@ func (c *custody) vendors(t *testing.T) {
 	must(t, err)
 	c.shows(t, "certified by swtpm-localca", "node", "attest", "n1")
 	c.shows(t, "n1 on verified ready", "node", "list", "--secure-boot")
+	if got := c.at.samara(t, "node", "list", "&attested!=verified", "-o", "name"); strings.TrimSpace(got) != "n2" {
+		t.Errorf("got %q as the nodes that are not verified, want n2", got)
+	}
+	c.shows(t, "want one of verified", "node", "list", "&attested=yes")
 
 	var history []struct{ Revision fleet.Revision }
 	must(t, c.at.Ask(t.Context(), &history, "history"))
@@ -269,7 +278,8 @@ func (c *custody) standing(t *testing.T) {
 		err = post(t.Context(), e, fleet.AgentReenrollPath, r, &soft.EnrollResponse)
 		return next, soft, err
 	}
-	c.at.samara(t, "node", "set", "n1", "--secure-boot=false")
+	c.shows(t, "node n1 last ran with Secure Boot on", "node", "set", "n1", "--secure-boot=false")
+	c.shows(t, "it last ran with Secure Boot on", "explain", "n1")
 	unmeasured := c.at.bootWithTPM(t, c.machines[0], c.chip, "1")
 	c.at.samara(t, "node", "set", "n1", "--secure-boot")
 	if next, _, _ := reboot(unmeasured); next.Kexec {
@@ -322,6 +332,10 @@ func (c *custody) newBoard(t *testing.T) {
 	if _, err := c.boot(t, attempt{chip: old}); !errors.Is(err, fleet.ErrForbidden) {
 		t.Errorf("the old board: got %v, want a refusal", err)
 	}
+	if _, err := c.boot(t, attempt{machine: c.machines[1]}); !errors.Is(err, fleet.ErrForbidden) {
+		t.Fatalf("the board of n1 in n2: got %v, want a refusal", err)
+	}
+	c.shows(t, "stays enrolled for node n1, too", "node", "attest", "n2", "--accept-tpm", "--dry-run")
 }
 
 func (c *custody) noQuorum(t *testing.T) {

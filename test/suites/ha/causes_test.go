@@ -80,6 +80,9 @@ var causes = map[problem.Code]cause{
 		fix: func(t *testing.T, x *trial) {
 			x.fixes(t, fmt.Sprintf("samara image import --stage %s lost", x.images["lost"]))
 		}},
+	"loaders-missing": {in: nodeScene, subject: "plain:1", node: "shimless", own: true,
+		make: func(t *testing.T, x *trial) { x.add(t, "--secure-boot", "--image", x.image(t, "plain")) },
+		fix:  func(t *testing.T, x *trial) { x.fixes(t, "samara node set shimless --secure-boot=false") }},
 	"no-certificates": {in: sickScene, subject: "head4", own: true,
 		make: func(t *testing.T, x *trial) {
 			x.fourth.Kill()
@@ -298,7 +301,7 @@ var causes = map[problem.Code]cause{
 		fix: func(t *testing.T, x *trial) {
 			x.fixes(t, "samara node attest board --accept-tpm", "--yes")
 			x.shows(t, "accepted after this boot began", []string{"node", "attest", "board"})
-			x.fixes(t, "samara reboot board", "--yes")
+			x.suggests(t, "samara reboot board") // which the suite e2e runs
 			x.undo()
 		}},
 	"firmware-changed": {in: nodeScene, node: "flashed",
