@@ -287,15 +287,8 @@ func (s *Server) sendAndRecord(info packetInfo, key requestKey, r dhcp.Reply, d 
 	s.machines.recordAnswer(d.Client.MAC, key)
 }
 
-// record counts a decision, and reports what an operator can act on.
+// record counts a decision, and then reports what an operator can act on: whoever sees a report finds it counted.
 func (s *Server) record(d dhcp.Decision, ifName string) {
-	if d.Verdict == dhcp.Unknown || d.UnassignedBMC {
-		from := ifName
-		if d.Relay.IsValid() {
-			from = "relay " + d.Relay.String()
-		}
-		s.cfg.Observer.RecordUnknown(d.Unknown(from, time.Now()))
-	}
 	switch d.Verdict {
 	case dhcp.Malformed:
 		s.counters.malformed.Add(1)
@@ -318,6 +311,13 @@ func (s *Server) record(d dhcp.Decision, ifName string) {
 		}
 	case dhcp.Ignore, dhcp.Answered:
 		s.cfg.Logger.Debug("DHCP", "node", d.Node, "mac", d.Client.MAC, "boot", d.BootFile, "reason", d.Reason)
+	}
+	if d.Verdict == dhcp.Unknown || d.UnassignedBMC {
+		from := ifName
+		if d.Relay.IsValid() {
+			from = "relay " + d.Relay.String()
+		}
+		s.cfg.Observer.RecordUnknown(d.Unknown(from, time.Now()))
 	}
 }
 
