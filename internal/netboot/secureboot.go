@@ -49,17 +49,20 @@ func (s *Server) parseSecurePath(client netip.Addr, name string) (p securePath, 
 // parseRootPath reads the name of a loader without a directory. shim asks for these if a DHCP server names it in option
 // 67 alone, or if the firmware does not pass on the field file (rhboot/shim#710, #524).
 func (s *Server) parseRootPath(client netip.Addr, name string) (securePath, bool) {
+	dir, file := path.Split(cleanPath(name))
+	if dir != "/" || file == "" {
+		return securePath{}, false
+	}
 	state := s.cfg.State()
 	mac, _ := s.machines.machineAt(state, client)
 	n, _ := state.NodeByMAC(mac)
-	dir, file := path.Split(cleanPath(name))
 	p := securePath{mac: mac, arch: s.machines.archOf(mac), file: file}
 	if strings.Contains(file, "aa64") {
 		p.arch = "arm64"
 	} else if strings.Contains(file, "x64") {
 		p.arch = "amd64"
 	}
-	return p, dir == "/" && file != "" && state.UsesSecureBoot(n)
+	return p, state.UsesSecureBoot(n)
 }
 
 // A secureFile is a loader or a script for a machine with Secure Boot.
