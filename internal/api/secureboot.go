@@ -23,7 +23,7 @@ func (s *Server) secureBootObstacles(
 // secureBootWarnings returns why some nodes cannot boot under Secure Boot after a change.
 func (s *Server) secureBootWarnings(ctx context.Context, before, after fleet.State, nodes []string) []string {
 	o := s.secureBootObstacles(ctx, before, after, nodes)
-	return slices.Concat(o.Certain, o.Likely, s.lostShimWarnings(before, after, nodes))
+	return slices.Concat(o.Certain, o.Likely, o.Unchecked, s.lostShimWarnings(before, after, nodes))
 }
 
 // refusesIPXE is what happens to a machine that enforces Secure Boot, if its node lacks the setting.
@@ -51,6 +51,10 @@ func (s *Server) proveLoaders(ctx context.Context, c rules.Change) (warnings []s
 	if len(o.Certain) > 0 {
 		return nil, fmt.Errorf("%w rollout: %s", fleet.ErrInvalid, o.Certain[0])
 	}
+	if len(o.Unchecked) > 0 {
+		return nil, fmt.Errorf("%w: the loaders for the rollout are not checked, so try again: %s",
+			fleet.ErrUnavailable, o.Unchecked[0])
+	}
 	return o.Likely, nil
 }
 
@@ -66,7 +70,11 @@ func (s *Server) missingLoaders(state fleet.State, images map[fleet.ImageRef][]s
 	defer cancel()
 	missing := map[fleet.ImageRef]error{}
 	for image := range images {
-		if err := s.Chains.Lacks(ctx, state, image); err != nil {
+		_, v, err := state.ImageVersion(image)
+		if err != nil {
+			continue // that is a problem of its own
+		}
+		if err := s.Chains.Lacks(ctx, image.Name, v); err != nil {
 			missing[image] = err
 		}
 	}

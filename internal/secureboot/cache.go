@@ -17,8 +17,14 @@ import (
 	"github.com/samara-hpc/samara/internal/squashfs"
 )
 
-// cacheTime is how long a chain, or the reason why there is none, is kept. Changes of the directory count after that.
-const cacheTime = 15 * time.Second
+const (
+	// cacheTime is how long a chain, or the reason why there is none, is kept. Changes of the directory count after that.
+	cacheTime = 15 * time.Second
+	// foundTime is how long Lacks relies on loaders that were found, so that an idle controller seldom reads them.
+	foundTime = 10 * time.Minute
+	// verdictTime is how long the verdict on an image version is kept when it is not read again.
+	verdictTime = 24 * time.Hour
+)
 
 // A Cache reads chains when machines need them. So images of earlier releases need no new import, and the state holds
 // nothing about loaders. Its methods are safe for concurrent use.
@@ -27,13 +33,18 @@ type Cache struct {
 	// Dir has loaders for images without any. Those in Dir/IMAGE replace the image's own. "" is no directory.
 	Dir string
 
-	mu      sync.Mutex
-	entries map[cacheKey]*cacheEntry
+	mu       sync.Mutex
+	entries  map[cacheKey]*cacheEntry
+	verdicts map[cacheKey]verdict
 }
 
 type cacheKey struct {
 	image        string
 	root, kernel fleet.Digest
+}
+
+func keyOf(image string, v fleet.ImageVersion) cacheKey {
+	return cacheKey{image, v.Root.Digest, v.Kernel.Digest}
 }
 
 // A cacheEntry is being read until ready is closed.
@@ -42,6 +53,12 @@ type cacheEntry struct {
 	expires time.Time // zero while it is being read; guarded by the cache's lock
 	chain   Chain
 	err     error
+}
+
+// A verdict is the result of the last search for loaders that could read the image.
+type verdict struct {
+	at  time.Time
+	err error
 }
 
 // Chain returns the chain of an image version, with its default kernel. If ctx ends first, the reading goes on.
@@ -55,17 +72,32 @@ func (c *Cache) Chain(ctx context.Context, image string, v fleet.ImageVersion) (
 	}
 }
 
+// Lacks returns why this controller has no loaders for an image version, or nil. If ctx ends first or the image cannot
+// be read, the last verdict stands.
+func (c *Cache) Lacks(ctx context.Context, image string, v fleet.ImageVersion) error {
+	last := func() verdict {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.verdicts[keyOf(image, v)]
+	}
+	if l := last(); l.err != nil || time.Since(l.at) > foundTime {
+		_, _ = c.Chain(ctx, image, v) // renews the verdict
+	}
+	return last().err
+}
+
 func (c *Cache) entry(image string, v fleet.ImageVersion) *cacheEntry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now, key := time.Now(), cacheKey{image, v.Root.Digest, v.Kernel.Digest}
+	now, key := time.Now(), keyOf(image, v)
 	maps.DeleteFunc(c.entries, func(_ cacheKey, e *cacheEntry) bool { return !e.expires.IsZero() && now.After(e.expires) })
 	if e, ok := c.entries[key]; ok {
 		return e
 	}
 	if c.entries == nil {
-		c.entries = map[cacheKey]*cacheEntry{}
+		c.entries, c.verdicts = map[cacheKey]*cacheEntry{}, map[cacheKey]verdict{}
 	}
+	maps.DeleteFunc(c.verdicts, func(_ cacheKey, v verdict) bool { return now.Sub(v.at) > verdictTime })
 	e := &cacheEntry{ready: make(chan struct{})}
 	c.entries[key] = e
 	go func() {
@@ -74,6 +106,9 @@ func (c *Cache) entry(image string, v fleet.ImageVersion) *cacheEntry {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		e.expires = time.Now().Add(cacheTime)
+		if !errors.Is(e.err, errUnreadable) {
+			c.verdicts[key] = verdict{time.Now(), e.err}
+		}
 	}()
 	return e
 }

@@ -12,8 +12,9 @@ import (
 
 // Obstacles are the reasons why nodes do not boot under Secure Boot. Each is a sentence that begins with the nodes.
 type Obstacles struct {
-	Certain []string // there are no loaders for their image
-	Likely  []string // see Chain.Doubt
+	Certain   []string // there are no loaders for their image
+	Likely    []string // see Chain.Doubt
+	Unchecked []string // this controller cannot read their image, or not in time
 }
 
 // Obstacles returns those of some nodes that a change gives the setting secure_boot, or another kernel or image
@@ -32,22 +33,26 @@ func (c *Cache) Obstacles(
 	for _, name := range nodes {
 		image, v := boots(after, name)
 		if _, was := boots(before, name); image != "" && (was.Root != v.Root || was.Kernel != v.Kernel) {
-			key := cacheKey{image, v.Root.Digest, v.Kernel.Digest}
+			key := keyOf(image, v)
 			versions[key], booting[key] = v, append(booting[key], name)
 		}
 	}
-	certain, likely := map[string][]string{}, map[string][]string{}
+	certain, likely, unchecked := map[string][]string{}, map[string][]string{}, map[string][]string{}
 	for key, v := range versions {
-		chain, err := c.Chain(ctx, key.image, v)
-		if err != nil {
-			reason := fmt.Sprintf("cannot boot %s:%d with secure_boot: %v", key.image, v.Number, err)
-			certain[reason] = append(certain[reason], booting[key]...)
-		} else if doubt := chain.Doubt(); doubt != "" {
-			reason := fmt.Sprintf("may not boot %s:%d with secure_boot: %s", key.image, v.Number, doubt)
-			likely[reason] = append(likely[reason], booting[key]...)
+		add := func(to map[string][]string, verb string, why any) {
+			reason := fmt.Sprintf("%s boot %s:%d with secure_boot: %v", verb, key.image, v.Number, why)
+			to[reason] = append(to[reason], booting[key]...)
+		}
+		switch chain, err := c.Chain(ctx, key.image, v); {
+		case errors.Is(err, errUnreadable), err != nil && ctx.Err() != nil:
+			add(unchecked, "may not", err)
+		case err != nil:
+			add(certain, "cannot", err)
+		case chain.Doubt() != "":
+			add(likely, "may not", chain.Doubt())
 		}
 	}
-	return Obstacles{sentences(certain), sentences(likely)}
+	return Obstacles{sentences(certain), sentences(likely), sentences(unchecked)}
 }
 
 // sentences puts the nodes before each reason.
@@ -56,17 +61,4 @@ func sentences(nodesByReason map[string][]string) (all []string) {
 		all = append(all, fleet.NodeRange(nodesByReason[reason])+" "+reason)
 	}
 	return all
-}
-
-// Lacks returns why this controller has no loaders for an image version. It returns nil if it has them, and if it
-// cannot tell because ctx has ended or the image cannot be read.
-func (c *Cache) Lacks(ctx context.Context, state fleet.State, image fleet.ImageRef) error {
-	_, v, err := state.ImageVersion(image)
-	if err != nil {
-		return nil
-	}
-	if _, err = c.Chain(ctx, image.Name, v); errors.Is(err, errUnreadable) || errors.Is(err, ctx.Err()) {
-		return nil
-	}
-	return err
 }
