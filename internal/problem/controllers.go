@@ -240,7 +240,6 @@ func diskLow(f Facts) (all []finding) {
 	return all
 }
 
-// imageUnavailable has one problem for each image version, which names all its faulty blobs.
 func loadersMissing(f Facts) (all []finding) {
 	const fix = "add the loaders; for machines that run with Secure Boot off: samara node set {nodes} --secure-boot=false"
 	byName := func(a, b fleet.ImageRef) int { return cmp.Compare(a.String(), b.String()) }
@@ -251,6 +250,7 @@ func loadersMissing(f Facts) (all []finding) {
 	return all
 }
 
+// imageUnavailable has one problem for each image version, which names all its faulty blobs.
 func imageUnavailable(f Facts) (all []finding) {
 	var images []fleet.ImageRef
 	reasons := map[fleet.ImageRef][]string{}
