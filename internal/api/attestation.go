@@ -142,8 +142,8 @@ func (s *Server) acceptAttestations(ctx context.Context, r *Request, q AcceptReq
 	return Acceptance{done.Revision, done.DryRun, accepted}, err
 }
 
-// movedTPMWarnings names the nodes whose TPM is accepted for another node. They stay enrolled, since a node without a
-// TPM would enroll the next machine that asks.
+// movedTPMWarnings names the nodes whose TPM is accepted for another node. They stay enrolled, since a node without an
+// enrolled TPM would enroll the next machine that asks.
 func movedTPMWarnings(state fleet.State, accepted []fleet.EnrolledTPM) (warnings []string) {
 	for _, t := range accepted {
 		other := state.NodeOfTPM(t.Key)

@@ -287,7 +287,8 @@ func (s *Server) sendAndRecord(info packetInfo, key requestKey, r dhcp.Reply, d 
 	s.machines.recordAnswer(d.Client.MAC, key)
 }
 
-// record counts a decision, and then reports what an operator can act on: whoever sees a report finds it counted.
+// record counts a decision, and reports what an operator can act on. It increments counters before it calls the
+// observer, so that they never lag behind a report.
 func (s *Server) record(d dhcp.Decision, ifName string) {
 	switch d.Verdict {
 	case dhcp.Malformed:
