@@ -140,7 +140,7 @@ func flagText(name, short string) string {
 const settingsIntroduction = `# Settings
 
 All fields of [nodes and profiles](#nodes-and-profiles), [networks](#networks) and [the cluster](#cluster).
-[configuration.md](../configuration.md) explains how to set them, and how profiles are merged.
+[configuration.md](../how-to/configuration.md) explains how to set them, and how profiles are merged.
 
 | column | meaning |
 |---|---|

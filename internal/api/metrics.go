@@ -146,7 +146,7 @@ const (
 	maxBannedSeries = 128 // banned peers
 )
 
-// A collector collects the metrics of a controller once; docs/metrics.md describes them.
+// A collector collects the metrics of a controller once; docs/reference/metrics.md describes them.
 type collector struct {
 	*Server
 	ctx context.Context

@@ -89,7 +89,7 @@ func TestMetricsAreAsDocumented(t *testing.T) {
 	}
 	slices.Sort(got)
 	if diff := cmp.Diff(documented(t), got); diff != "" {
-		t.Errorf("docs/metrics.md and /metrics (-documented +told):\n%s", diff)
+		t.Errorf("docs/reference/metrics.md and /metrics (-documented +told):\n%s", diff)
 	}
 	if families["go_goroutines"] == nil || families["process_resident_memory_bytes"] == nil {
 		t.Error("nothing of the process itself")
@@ -120,10 +120,10 @@ func TestMetricsAreAsDocumented(t *testing.T) {
 	}
 }
 
-// documented returns the families in the table of docs/metrics.md.
+// documented returns the families in the table of docs/reference/metrics.md.
 func documented(t *testing.T) []string {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/metrics.md")
+	text, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}

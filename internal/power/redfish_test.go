@@ -264,7 +264,7 @@ func TestSlowBMCsHoldUpNobody(t *testing.T) {
 	}
 }
 
-// TestMoreBMCsHangThanAreAskedAtATime has no bound but the one that docs/power.md states:
+// TestMoreBMCsHangThanAreAskedAtATime has no bound but the one that docs/how-to/power.md states:
 // a deadline for each maxRequests of them.
 func TestMoreBMCsHangThanAreAskedAtATime(t *testing.T) {
 	r := newRedfishServer(t, personality.DGX)

@@ -38,7 +38,7 @@ func writeLarge(ctx context.Context, docs string, m measured) error {
 		return err
 	}
 	return errors.Join(largeTable.write(docs, table(runs)),
-		os.WriteFile(filepath.Join(docs, "swarm-simulated.svg"), []byte(draw(runs)), 0o644))
+		os.WriteFile(filepath.Join(docs, "pictures/swarm-simulated.svg"), []byte(draw(runs)), 0o644))
 }
 
 func simulateLarge(ctx context.Context, costs simulate.Costs) ([]largeRun, error) {

@@ -88,7 +88,7 @@ func runLogged(ctx context.Context, s simulate.Scenario) (simulate.Result, error
 type section struct{ page, name string }
 
 var (
-	clusterTable   = section{"swarm.md", "cluster"}
+	clusterTable   = section{"explanation/swarm.md", "cluster"}
 	labTable       = section{"swarm-simulated.md", "lab"}
 	reductionTable = section{"swarm-simulated.md", "reduction"}
 	largeTable     = section{"swarm-simulated.md", "large"}

@@ -15,8 +15,8 @@ import (
 func TestSiteChoosesPortAndCertificate(t *testing.T) {
 	s := newScene(t, 1)
 	c := s.Controllers[0]
-	if blocks, err := c.RunPage("dashboard.md", t.Logf); err != nil || blocks != 3 {
-		t.Fatalf("docs/dashboard.md has %d blocks of commands, want 3: %v", blocks, err)
+	if blocks, err := c.RunPage("how-to/dashboard.md", t.Logf); err != nil || blocks != 3 {
+		t.Fatalf("docs/how-to/dashboard.md has %d blocks of commands, want 3: %v", blocks, err)
 	}
 
 	certificate, key := filepath.Join(s.dir, "dashboard.crt"), filepath.Join(s.dir, "dashboard.key")

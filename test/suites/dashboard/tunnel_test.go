@@ -20,7 +20,7 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// openTunnel runs the ssh command of docs/dashboard.md beside the browser. The server on the controller's host only
+// openTunnel runs the ssh command of docs/how-to/dashboard.md beside the browser. The server on the controller's host only
 // forwards ports: installing sshd would start it on a developer's machine.
 func (s *scene) openTunnel(t *testing.T) {
 	t.Helper()
@@ -85,14 +85,14 @@ func forward(ctx context.Context, from *lab.Host, request ssh.NewChannel) {
 	_, _ = io.Copy(conn, channel)
 }
 
-// example returns the block between ``` in docs/dashboard.md that begins with a text.
+// example returns the block between ``` in docs/how-to/dashboard.md that begins with a text.
 func example(t *testing.T, begins string) string {
 	t.Helper()
-	page, err := os.ReadFile(lab.RepositoryPath("docs/dashboard.md"))
+	page, err := os.ReadFile(lab.RepositoryPath("docs/how-to/dashboard.md"))
 	check(t, err)
 	_, rest, found := strings.Cut(string(page), "```\n"+begins)
 	if !found {
-		t.Fatalf("docs/dashboard.md has no example that begins with %q", begins)
+		t.Fatalf("docs/how-to/dashboard.md has no example that begins with %q", begins)
 	}
 	rest, _, _ = strings.Cut(rest, "```")
 	return begins + rest

@@ -29,9 +29,9 @@ sed -i 's/^connect_timeout:.*/connect_timeout: 120/' /etc/clustershell/clush.con
 install -D "$SAMARA" bin/samara
 `
 
-// toolsReachTheNode runs docs/ansible.md. Only n1 has the image debian.
+// toolsReachTheNode runs docs/how-to/ansible.md. Only n1 has the image debian.
 func (s *scene) toolsReachTheNode(t *testing.T) {
-	blocks, err := lab.PageCommands("ansible.md")
+	blocks, err := lab.PageCommands("how-to/ansible.md")
 	if err != nil {
 		t.Fatal(err)
 	}

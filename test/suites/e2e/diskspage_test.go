@@ -12,7 +12,7 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// TestCommandsOfTheDisksPage runs docs/disks.md for a node with systemd, and moves it to new images by soft reboots.
+// TestCommandsOfTheDisksPage runs docs/how-to/disks.md for a node with systemd, and moves it to new images by soft reboots.
 // The commands of image prefetch are run by suites/swarmlab.
 func TestCommandsOfTheDisksPage(t *testing.T) {
 	t.Parallel()
@@ -23,10 +23,10 @@ func TestCommandsOfTheDisksPage(t *testing.T) {
 	s.mustRun(t, "profile", "add", "gpu")
 	s.add(t, g, "--profile", "gpu", "--prefetch-ram")
 	s.mustRun(t, "node", "set", g.Name, "--add-kernel-arg", "systemd.mask=systemd-binfmt.service") // no such module
-	s.applyExample(t, "disks.md")
+	s.applyExample(t, "how-to/disks.md")
 	s.mustRun(t, "disks", "disable", "--yes")
-	s.runPage(t, "disks.md#Scratch and swap")
-	s.runPage(t, "disks.md#`disk`")
+	s.runPage(t, "how-to/disks.md#Scratch and swap")
+	s.runPage(t, "how-to/disks.md#`disk`")
 
 	if b := s.mustReboot(t, g); b.Disks.Root != fleet.RootOverlay {
 		t.Errorf("with disks off: got %+v", b.Disks)
@@ -35,8 +35,8 @@ func TestCommandsOfTheDisksPage(t *testing.T) {
 	s.waitDisks(t, g, "S62")
 	s.softRebootTo(t, g, 2, fleet.RootOverlay)
 
-	s.runPage(t, "disks.md#Switch disks on after an upgrade")
-	s.runPage(t, "disks.md#See what will happen")
+	s.runPage(t, "how-to/disks.md#Switch disks on after an upgrade")
+	s.runPage(t, "how-to/disks.md#See what will happen")
 	s.mustReboot(t, g)
 	const state = `systemctl is-system-running --wait; findmnt -no FSTYPE /scratch; grep -c scratch.*noatime /proc/mounts
 		swapon --noheadings --show=SIZE; systemctl is-active dev-md-scratch.device scratch.mount`
@@ -45,7 +45,7 @@ func TestCommandsOfTheDisksPage(t *testing.T) {
 	s.in(t, g, "echo data >/scratch/file")
 	s.softRebootTo(t, g, 3, fleet.RootDisk)
 	s.wantOutput(t, g, state+"; cat /scratch/file", "running xfs 1 16G active active data")
-	s.runPage(t, "disks.md#Wipe between tenants")
+	s.runPage(t, "how-to/disks.md#Wipe between tenants")
 }
 
 // applyExample applies the YAML document of a page.

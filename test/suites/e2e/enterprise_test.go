@@ -148,7 +148,7 @@ func runScript(t *testing.T, script string, args ...string) {
 func (s *scene) addEnterpriseNode(t *testing.T, g guest) {
 	t.Helper()
 	s.mustRun(t, "profile", "add", "default")
-	s.runPage(t, "selinux.md#Debian")
+	s.runPage(t, "how-to/selinux.md#Debian")
 	s.writeOverlay(t, "site", map[string]string{
 		"etc/systemd/system/site.service": "[Service]\nType=oneshot\nExecStart=/bin/true\n",
 	})

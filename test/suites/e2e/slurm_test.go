@@ -29,7 +29,7 @@ var slurmRelease = lab.Release{Suite: "trixie", Args: []string{
 // notResponding is what Slurm appends to the reason of a node whose reboot takes longer than SlurmdTimeout.
 const notResponding = " : Not responding"
 
-// TestRolloutAroundSlurmJobs runs the commands of docs/slurm.md while one job runs and another one waits.
+// TestRolloutAroundSlurmJobs runs the commands of docs/how-to/slurm.md while one job runs and another one waits.
 func TestRolloutAroundSlurmJobs(t *testing.T) {
 	t.Parallel()
 	s := newScene(t, "slurm", 1)
@@ -38,11 +38,11 @@ func TestRolloutAroundSlurmJobs(t *testing.T) {
 	s.mustRun(t, "profile", "add", "default") // which the page expects
 	s.add(t, g)
 	s.setMungeKey(t, root)
-	s.runPage(t, "slurm.md#Set it up")
+	s.runPage(t, "how-to/slurm.md#Set it up")
 	vm := s.power(t, g.Machine)
 	s.mustUp(t, g, vm)
-	s.runPage(t, "slurm.md#Fill in the hardware")
-	s.runPage(t, "slurm.md#Start slurmctld")
+	s.runPage(t, "how-to/slurm.md#Fill in the hardware")
+	s.runPage(t, "how-to/slurm.md#Start slurmctld")
 	slurm := s.startSlurmctld(t, root)
 	await := func(want string, command ...string) {
 		t.Helper()
@@ -74,7 +74,7 @@ func TestRolloutAroundSlurmJobs(t *testing.T) {
 	}
 	await("RUNNING\nPENDING", jobs...)
 
-	s.runPage(t, "slurm.md#Roll an image out")
+	s.runPage(t, "how-to/slurm.md#Roll an image out")
 	await("draining, samara rollout", node...)
 	s.mustRun(t, "rollout", "pause", "debian-2")
 	await("allocated", "sinfo", "--noheader", "--format=%T")
@@ -118,13 +118,13 @@ func TestRolloutAroundSlurmJobs(t *testing.T) {
 	}
 }
 
-// jobOfPage returns the srun command of docs/slurm.md.
+// jobOfPage returns the srun command of docs/how-to/slurm.md.
 func jobOfPage(t *testing.T) string {
 	t.Helper()
-	page, err := os.ReadFile(lab.RepositoryPath("docs/slurm.md"))
+	page, err := os.ReadFile(lab.RepositoryPath("docs/how-to/slurm.md"))
 	command := regexp.MustCompile(`(?m)^    srun .*`).Find(page)
 	if command == nil {
-		t.Fatalf("docs/slurm.md has no srun command: %v", err)
+		t.Fatalf("docs/how-to/slurm.md has no srun command: %v", err)
 	}
 	return string(command)
 }

@@ -34,7 +34,7 @@ func (h *head) awaitFailing(t *testing.T, server string, want bool) {
 	})
 }
 
-// The commands are those of docs/dns.md. Hosts have no route to any name server but the test's own.
+// The commands are those of docs/how-to/dns.md. Hosts have no route to any name server but the test's own.
 func TestControllersAnswerDNS(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "samara-dns")
@@ -103,7 +103,7 @@ func TestControllersAnswerDNS(t *testing.T) {
 			heads[0].Kill()
 			heads[1].Kill()
 			client.digs(t, heads[2], "+short n1", `^10\.77\.0\.11$`)
-			must(t, heads[2].Process().Terminate(lab.StallTimeout)) // a kill may hide the change just made: docs/ha.md
+			must(t, heads[2].Process().Terminate(lab.StallTimeout)) // a kill may hide the change just made: docs/explanation/ha.md
 			heads[2].start(t)
 			for query, want := range map[string]string{
 				"+short n1.hall.example":             `^10\.77\.0\.11$`,

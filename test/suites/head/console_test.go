@@ -44,7 +44,7 @@ func (h *head) oldIPMI(t *testing.T) {
 	h.prints(t, "off", "power", "status", "old1")
 }
 
-// console runs the commands of docs/console.md, and takes the advice in errors.
+// console runs the commands of docs/how-to/console.md, and takes the advice in errors.
 func (h *head) console(t *testing.T) {
 	h.oldIPMI(t)
 	bmc := h.startIPMI(t, 623, personality.OpenBMC) // which frees a console only on request
@@ -56,8 +56,8 @@ func (h *head) console(t *testing.T) {
 	h.try(t, h.fails(t, "console", "n1"), "samara node set n1 --ipmiaddr ADDRESS", "ADDRESS="+lab.OwnAddress.String())
 	h.try(t, h.fails(t, "console", "n1"), "samara node set n1 --ipmiinterface lanplus")
 
-	if blocks, err := h.RunPage("console.md", t.Logf); err != nil || blocks != 3 {
-		t.Fatalf("docs/console.md has %d blocks of commands, want 3: %v", blocks, err)
+	if blocks, err := h.RunPage("how-to/console.md", t.Logf); err != nil || blocks != 3 {
+		t.Fatalf("docs/how-to/console.md has %d blocks of commands, want 3: %v", blocks, err)
 	}
 	logged := func(text string) (log string) {
 		t.Helper()

@@ -1,4 +1,4 @@
-// Package monitoring tests the alert rules, the Grafana dashboard and the configurations in docs/metrics.md.
+// Package monitoring tests the alert rules, the Grafana dashboard and the configurations in docs/reference/metrics.md.
 package monitoring
 
 import (
@@ -17,7 +17,7 @@ const (
 	checkout      = "../../../"
 	rulesFile     = checkout + "packaging/prometheus-alerts.yml"
 	dashboardFile = checkout + "packaging/grafana-dashboard.json"
-	pageFile      = checkout + "docs/metrics.md"
+	pageFile      = checkout + "docs/reference/metrics.md"
 	ruleTestsFile = "testdata/alerts.yml"
 )
 
@@ -84,7 +84,7 @@ func dashboardQueries(t *testing.T) (queries []string) {
 func TestEveryAlertIsExplainedDocumentedAndTested(t *testing.T) {
 	page, tests, alerts := read(t, pageFile), read(t, ruleTestsFile), alertRules(t)
 	if rows := matches(t, "(?m)^\\| `(Samara\\w+)`", page); len(rows) != len(alerts) {
-		t.Errorf("docs/metrics.md has the alerts %s, want %d", rows, len(alerts))
+		t.Errorf("docs/reference/metrics.md has the alerts %s, want %d", rows, len(alerts))
 	}
 	for _, r := range alerts {
 		if r.Annotations["summary"] == "" || r.Annotations["description"] == "" {
@@ -92,7 +92,7 @@ func TestEveryAlertIsExplainedDocumentedAndTested(t *testing.T) {
 		}
 		row := "| `" + r.Alert + "` | " + r.Labels["severity"] + " | " + strings.Replace(r.For, "m", " min", 1)
 		if !strings.Contains(page, row) {
-			t.Errorf("docs/metrics.md lacks the row %s", row)
+			t.Errorf("docs/reference/metrics.md lacks the row %s", row)
 		}
 		if !strings.Contains(tests, `alertname="`+r.Alert+`"`) {
 			t.Errorf("%s does not fire in %s", r.Alert, ruleTestsFile)
@@ -106,7 +106,7 @@ func TestQueriesNameWhatExists(t *testing.T) {
 	page, rules := read(t, pageFile), read(t, rulesFile)
 	for _, name := range matches(t, `[^:\w](samara_\w+)`, rules+strings.Join(dashboardQueries(t), "\n")) {
 		if !strings.Contains(page, "\n| `"+name+"` |") {
-			t.Errorf("docs/metrics.md has no metric %s", name)
+			t.Errorf("docs/reference/metrics.md has no metric %s", name)
 		}
 	}
 	for _, codes := range matches(t, `code[=!~]+"([^"]+)"`, rules) {

@@ -200,7 +200,7 @@ func bootSlowly(t *testing.T, c *lab.Controller, h *lab.Host) {
 	check(t, agent.Call(ctx, request, new(fleet.ReportResponse)))
 }
 
-// TestPrometheusWatchesACluster runs both configurations of docs/metrics.md against three controllers. The alerts are
+// TestPrometheusWatchesACluster runs both configurations of docs/reference/metrics.md against three controllers. The alerts are
 // only pending here; promtool tests when they fire.
 func TestPrometheusWatchesACluster(t *testing.T) {
 	cluster := newCluster(t)

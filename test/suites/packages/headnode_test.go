@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// TestHeadNodePageWorks follows the quick start up to the first boot, and then docs/head-node.md. A virtual machine
+// TestHeadNodePageWorks follows the quick start up to the first boot, and then docs/how-to/head-node.md. A virtual machine
 // gets its time, a user and her home directory from the head node.
 //
 // It does not run beside TestPagesWork: their head nodes have the same network name and control group.
@@ -28,7 +28,7 @@ func TestHeadNodePageWorks(t *testing.T) {
 	run(t, "cp", deb, filepath.Join(h.root, "root"))
 	run(t, "cp", image, filepath.Join(h.root, "root/debian.tar"))
 	var mac string
-	for _, b := range commands(t, "quick-start.md") {
+	for _, b := range commands(t, "tutorial/quick-start.md") {
 		if strings.Contains(b.commands, "node timeline") {
 			break
 		}
@@ -39,14 +39,14 @@ func TestHeadNodePageWorks(t *testing.T) {
 		b.commands = regexp.MustCompile(`(?m)^\S*/debian-image .*\n`).ReplaceAllString(b.commands, "")
 		h.mustRun(t, b)
 	}
-	for _, b := range commands(t, "head-node.md") {
+	for _, b := range commands(t, "how-to/head-node.md") {
 		switch b.section {
 		case "Check a node":
 			h.boot(t, mac)
 			h.await(t, b.commands, `mia:\*:2000:2000:(?s:.*)10\.1\.0\.1:/home +nfs4`) // SSSD may still be starting
 			h.await(t, "ssh n1 chronyc -n sources; stat -c %U /home/mia/hello", `\^\* 10\.1\.0\.1 (?s:.*)\nmia\n`)
 			continue
-		case "Jobs": // in place of docs/slurm.md, which the suite e2e follows
+		case "Jobs": // in place of docs/how-to/slurm.md, which the suite e2e follows
 			h.mustRun(t, block{b.section, "samara node set n1 --runtime-overlays slurm --tagadd slurm=auto\n" +
 				"samara node hardware n1 --fill\n"})
 		}

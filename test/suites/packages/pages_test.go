@@ -22,7 +22,7 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// TestPagesWork runs the commands of the quick start, the two pages on overlays and docs/operations.md, and no others,
+// TestPagesWork runs the commands of the quick start, the two pages on overlays and docs/how-to/operations.md, and no others,
 // on a clean Debian. A virtual machine is switched on when the quick start says so.
 func TestPagesWork(t *testing.T) {
 	t.Parallel()
@@ -35,7 +35,7 @@ func TestPagesWork(t *testing.T) {
 	}
 	download(oldDeb)
 	var mac string
-	for _, b := range commands(t, "quick-start.md") {
+	for _, b := range commands(t, "tutorial/quick-start.md") {
 		if found := regexp.MustCompile(`--mac (\S+)`).FindStringSubmatch(b.commands); found != nil {
 			mac = found[1]
 		}
@@ -44,10 +44,10 @@ func TestPagesWork(t *testing.T) {
 		}
 		h.mustRun(t, b)
 	}
-	for _, b := range slices.Concat(commands(t, "overlays.md"), commands(t, "shipped-overlays.md")) {
+	for _, b := range slices.Concat(commands(t, "how-to/overlays.md"), commands(t, "reference/shipped-overlays.md")) {
 		h.mustRun(t, b)
 	}
-	for _, b := range commands(t, "operations.md") {
+	for _, b := range commands(t, "how-to/operations.md") {
 		if b.section == "Upgrade" {
 			download(newDeb)
 		}

@@ -130,13 +130,13 @@ func TestReadingsHaveEveryDocumentedSetting(t *testing.T) {
 			settings = append(settings, name)
 		}
 	}
-	manual, err := os.ReadFile("../../../docs/shipped-overlays.md")
+	manual, err := os.ReadFile("../../../docs/reference/shipped-overlays.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, table, found := strings.Cut(string(manual), "| type | tags |\n")
 	if !found {
-		t.Fatal("docs/shipped-overlays.md has no table of types and tags")
+		t.Fatal("docs/reference/shipped-overlays.md has no table of types and tags")
 	}
 	table, _, _ = strings.Cut(table, "\n\n")
 	for row := range strings.Lines(table) {

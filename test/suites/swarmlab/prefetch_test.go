@@ -51,7 +51,7 @@ func TestPrefetch(t *testing.T) {
 		_, err = at.Run(h.ctx, "image", "import", tar, "debian")
 		h.must(err)
 	}
-	_, err = at.RunPage("disks.md#Bring the next image before the reboot", t.Logf)
+	_, err = at.RunPage("how-to/disks.md#Bring the next image before the reboot", t.Logf)
 	h.must(err)
 }
 
