@@ -124,7 +124,7 @@ lint: lint-js ## check formatting, vet, staticcheck and go.mod everywhere; golan
 
 .PHONY: lint-js
 lint-js: node-modules ## run ESLint on the dashboard and the scripts that test it, and tsc on the dashboard
-	test/node_modules/.bin/eslint --config test/eslint.config.js --max-warnings 0 internal/dashboard/page test
+	test/node_modules/.bin/eslint --config test/eslint.config.js --max-warnings 0 internal/api/dashboard/page test
 	test/node_modules/.bin/tsc --project test
 
 # Only tests, benchmarks and lint need the npm packages. npm writes this file when it has installed them all.
@@ -168,7 +168,7 @@ bench-image: build ## import a container image of 1 GB beside skopeo copy and mk
 
 .PHONY: bench-boot
 bench-boot: ## time 64 machines that fetch one initramfs at once, beside a bare HTTP server of bytes in memory
-	go test -run '^$$' -bench BootFiles -benchtime 5x ./internal/netboot
+	go test -run '^$$' -bench BootFiles -benchtime 5x ./internal/boot/netboot
 
 .PHONY: bench-login
 bench-login: build ## time a machine from power-on to its login prompt, beside one with a disk, into out/bench-login.json
@@ -229,7 +229,7 @@ fuzz: ## fuzz every parser of what comes from the network, FUZZTIME each (defaul
 	./test/fuzz $(or $(FUZZTIME),30s)
 
 # The packages whose tests list the released names and generate the references: see test/lab/record.
-RECORDED := ./cmd/samara ./internal/api ./internal/config ./internal/overlay ./internal/problem ./test/suites/released
+RECORDED := ./cmd/samara ./internal/api ./internal/config ./internal/overlay ./internal/monitor/problem ./test/suites/released
 
 .PHONY: record
 record: ## add new commands, flags, routes, fields, metrics and Go names to the record in test/suites/released

@@ -34,9 +34,9 @@ import (
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/disksetup"
-	"github.com/samara-hpc/samara/internal/download"
-	"github.com/samara-hpc/samara/internal/erase"
+	"github.com/samara-hpc/samara/internal/disk/disksetup"
+	"github.com/samara-hpc/samara/internal/disk/erase"
+	"github.com/samara-hpc/samara/internal/swarm/download"
 )
 
 // An agent is the state that the steps of a boot share. The steps run one after another in one goroutine. The reporter

@@ -8,8 +8,8 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/tpm"
 )
 
 // attest enrolls with evidence from the machine's TPM. If there is none, it sends the reason: controllers decide

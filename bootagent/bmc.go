@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmcsetup"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/bmc/bmcsetup"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 const (

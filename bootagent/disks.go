@@ -16,10 +16,10 @@ import (
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/blockdev"
-	"github.com/samara-hpc/samara/internal/diskplan"
-	"github.com/samara-hpc/samara/internal/disksetup"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/disk/blockdev"
+	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/disk/disksetup"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/loop"
+	"github.com/samara-hpc/samara/internal/lib/loop"
 )
 
 func TestRestartedAgentKeepsThePartitionsOfItsPredecessor(t *testing.T) {

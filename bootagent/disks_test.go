@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/blockdev"
-	"github.com/samara-hpc/samara/internal/diskplan"
+	"github.com/samara-hpc/samara/internal/disk/blockdev"
+	"github.com/samara-hpc/samara/internal/disk/diskplan"
 )
 
 // newNodeWithDisks returns a node with these settings. It has its mounts while the file scratch exists.

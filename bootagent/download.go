@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/download"
-	"github.com/samara-hpc/samara/internal/imagecache"
+	"github.com/samara-hpc/samara/internal/disk/imagecache"
+	"github.com/samara-hpc/samara/internal/swarm/download"
 	"github.com/samara-hpc/samara/seeder"
 )
 

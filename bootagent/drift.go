@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/drift"
-	"github.com/samara-hpc/samara/internal/faults"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/faults"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/seeder"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/kmsg"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/faults"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/faults"
 )
 
 const (

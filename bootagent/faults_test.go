@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/faults"
+	"github.com/samara-hpc/samara/internal/node/faults"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
 

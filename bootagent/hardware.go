@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/blockdev"
-	hw "github.com/samara-hpc/samara/internal/hardware"
-	"github.com/samara-hpc/samara/internal/retry"
+	hw "github.com/samara-hpc/samara/internal/config/hardware"
+	"github.com/samara-hpc/samara/internal/disk/blockdev"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // A hardware is what the kernel found of this node's hardware.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // The image's network service brings ports up, and resets the boot port to put it into a bond or to set its MTU. A

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/faults"
+	"github.com/samara-hpc/samara/internal/node/faults"
 )
 
 // A machine reads what a running node has, for package faults. It touches no mounted filesystem but the root, /dev,

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/loop"
-	"github.com/samara-hpc/samara/internal/reconcile"
+	"github.com/samara-hpc/samara/internal/lib/loop"
+	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
 // Mount points. /run moves into the new root, so what is below it keeps its name.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/disksetup"
-	"github.com/samara-hpc/samara/internal/reconcile"
+	"github.com/samara-hpc/samara/internal/disk/disksetup"
+	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
 // nodeFilesTimeout limits writeNodeFiles.

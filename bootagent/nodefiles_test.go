@@ -10,7 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/reconcile"
+	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
 func testManifest() fleet.Manifest {

@@ -11,7 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/reconcile"
+	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
 // nodeFiles are the files that overlays put into this node's root. The steps of the boot use them until the root is

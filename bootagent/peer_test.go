@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/piecesum"
+	"github.com/samara-hpc/samara/internal/image/piecesum"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/seeder"
 )
 

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/imagecache"
+	"github.com/samara-hpc/samara/internal/disk/imagecache"
 	"github.com/samara-hpc/samara/seeder"
 )
 

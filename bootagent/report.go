@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/kmsg"
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/seeder"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
 

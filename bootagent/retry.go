@@ -3,7 +3,7 @@ package bootagent
 import (
 	"time"
 
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // The steps of a boot are retried by package step, and package stage1 restarts an agent that died.

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/disksetup"
-	"github.com/samara-hpc/samara/internal/imagecache"
+	"github.com/samara-hpc/samara/internal/disk/disksetup"
+	"github.com/samara-hpc/samara/internal/disk/imagecache"
 )
 
 // A rootDisk is the partitions of the root mode disk. It lasts through soft reboots.

@@ -18,9 +18,9 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/disksetup"
-	"github.com/samara-hpc/samara/internal/reconcile"
-	"github.com/samara-hpc/samara/internal/selinux"
+	"github.com/samara-hpc/samara/internal/disk/disksetup"
+	"github.com/samara-hpc/samara/internal/image/selinux"
+	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
 // selinuxDir is where selinuxfs is mounted. The kernel has the directory only if it has started SELinux.

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/selinux"
+	"github.com/samara-hpc/samara/internal/image/selinux"
 )
 
 func TestPolicyIsChosenByFilesAndKernel(t *testing.T) {

@@ -18,7 +18,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // A soft reboot is a boot without firmware, kernel and initramfs: another agent in this process enrolls, downloads and mounts the next image while the

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // listenForWakeUps does what controllers ask for: it triggers a report, or has runReporter reboot the node. Without such requests the node

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/diskplan"
-	"github.com/samara-hpc/samara/internal/erase"
-	"github.com/samara-hpc/samara/internal/wipe"
+	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/disk/erase"
+	"github.com/samara-hpc/samara/internal/disk/wipe"
 )
 
 // wipeReportInterval is the time between reports of the progress of a wipe.

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/diskplan"
-	"github.com/samara-hpc/samara/internal/erase"
-	"github.com/samara-hpc/samara/internal/wipe"
+	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/disk/erase"
+	"github.com/samara-hpc/samara/internal/disk/wipe"
 )
 
 func TestWipeErasesDisksTogetherAndFailsIfOneDoes(t *testing.T) {

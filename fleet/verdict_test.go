@@ -123,7 +123,7 @@ func TestVerdictsOfEachFormatAreRecorded(t *testing.T) {
 		}
 		for at := range got {
 			if got[at] != want[at] {
-				t.Fatalf("Apply has changed for format %d; a stricter rule belongs in internal/rules, and anything else "+
+				t.Fatalf("Apply has changed for format %d; a stricter rule belongs in internal/change/rules, and anything else "+
 					"needs a new format:\n got %s\nwant %s", format, got[at], want[at])
 			}
 		}

@@ -74,7 +74,7 @@ import (
 	"github.com/u-root/u-root/pkg/cpio"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/kmod"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 )
 
 // Programs are the static programs that boot the nodes of one architecture.

@@ -22,7 +22,7 @@ import (
 	"github.com/u-root/u-root/pkg/cpio"
 	"github.com/ulikunitz/xz"
 
-	"github.com/samara-hpc/samara/internal/kmod"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 )
 
 const release = "6.1.0-1-test"

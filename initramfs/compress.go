@@ -9,7 +9,7 @@ import (
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/samara-hpc/samara/internal/kmod"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 )
 
 // compressionFor returns the best compression that the kernel can read.

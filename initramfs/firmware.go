@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/kmod"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 )
 
 // A firmwareNeed describes a driver whose firmware is always in the initramfs. A driver requests firmware when it is

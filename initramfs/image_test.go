@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/samara-hpc/samara/internal/kmod"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 	"github.com/samara-hpc/samara/test/fakes/modules"
 )
 

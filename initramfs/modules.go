@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/kmod"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 )
 
 // essential returns the modules that the agent itself uses. No blacklist keeps them out.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/u-root/u-root/pkg/cpio"
 
-	"github.com/samara-hpc/samara/internal/kmod"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 )
 
 // partsFile lists the parts of an initramfs. It is alone in the first archive, which is not compressed. Each line describes one of the

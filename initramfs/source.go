@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/samara-hpc/samara/internal/kmod"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 )
 
 // An Image is a whole root filesystem, in which links may lead from one kernel's modules to another's.

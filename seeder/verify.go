@@ -6,7 +6,7 @@ import (
 	"io"
 	"sync/atomic"
 
-	"github.com/samara-hpc/samara/internal/piecesum"
+	"github.com/samara-hpc/samara/internal/image/piecesum"
 )
 
 // A pieceVerifier compares data with the sum of a piece. The error is piecesum.ErrMismatch.

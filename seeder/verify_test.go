@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/piecesum"
+	"github.com/samara-hpc/samara/internal/image/piecesum"
 )
 
 // testSums returns the encoded list of a blob's piece sums.

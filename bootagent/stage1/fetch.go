@@ -22,7 +22,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/kmsg"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // Limits on the download of the agent.

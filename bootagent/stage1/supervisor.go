@@ -18,7 +18,7 @@ import (
 	"github.com/samara-hpc/samara/bootagent/kmsg"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // Init is PID 1 of the initramfs. It mounts /dev, /proc, /sys and /run, keeps the agent running, and executes the

@@ -15,10 +15,10 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/config"
-	"github.com/samara-hpc/samara/internal/difference"
-	"github.com/samara-hpc/samara/internal/overlaydir"
-	"github.com/samara-hpc/samara/internal/textfile"
+	"github.com/samara-hpc/samara/internal/lib/textfile"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
 func newApply(a *app) *cobra.Command {

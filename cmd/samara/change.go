@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/phrase"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // changeFlags adds the flags of commands that change the configuration.

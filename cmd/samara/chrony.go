@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/chrony"
+	"github.com/samara-hpc/samara/internal/config/chrony"
 )
 
 // A chronyConfig is what samara controller chrony prints.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/api/dashboard"
+	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/controller"
-	"github.com/samara-hpc/samara/internal/dashboard"
-	"github.com/samara-hpc/samara/internal/session"
 )
 
 func newDashboard(a *app) *cobra.Command {

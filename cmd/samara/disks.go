@@ -13,8 +13,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/diskcheck"
-	"github.com/samara-hpc/samara/internal/diskplan"
+	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/disk/diskplan"
 )
 
 func newNodeDisks(a *app) *cobra.Command {

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/diskcheck"
+	"github.com/samara-hpc/samara/internal/change/diskcheck"
 )
 
 func TestCacheIsNoUnknownData(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
-	"github.com/samara-hpc/samara/internal/textfile"
+	"github.com/samara-hpc/samara/internal/lib/textfile"
 )
 
 func newNodeEdit(a *app) *cobra.Command {

@@ -17,8 +17,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/events"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 // eventOptions are the flags of samara events.

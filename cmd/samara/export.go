@@ -14,7 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
-	"github.com/samara-hpc/samara/internal/overlaydir"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
 func newExport(a *app) *cobra.Command {

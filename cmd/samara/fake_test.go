@@ -30,12 +30,12 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/diskcheck"
-	"github.com/samara-hpc/samara/internal/events"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/notify"
-	"github.com/samara-hpc/samara/internal/problem"
-	"github.com/samara-hpc/samara/internal/rootfs"
+	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/monitor/notify"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 

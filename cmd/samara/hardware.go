@@ -11,7 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/hardware"
+	"github.com/samara-hpc/samara/internal/config/hardware"
 )
 
 // nodeHardware is what a node's machine has and must have.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/events"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 func newHistory(a *app) *cobra.Command {

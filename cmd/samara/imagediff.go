@@ -9,9 +9,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/imagediff"
-	"github.com/samara-hpc/samara/internal/pkgdb"
-	"github.com/samara-hpc/samara/internal/rootfs"
+	"github.com/samara-hpc/samara/internal/image/imagediff"
+	"github.com/samara-hpc/samara/internal/image/pkgdb"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 )
 
 // An imageDiff is how one image version differs from another. A list is nil if it was not compared.

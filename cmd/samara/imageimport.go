@@ -15,9 +15,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/oci"
-	"github.com/samara-hpc/samara/internal/rootfs"
-	"github.com/samara-hpc/samara/internal/squashfs"
+	"github.com/samara-hpc/samara/internal/image/oci"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
 func newImageImport(a *app) *cobra.Command {

@@ -13,9 +13,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
-	"github.com/samara-hpc/samara/internal/inventory"
-	"github.com/samara-hpc/samara/internal/migrate"
-	"github.com/samara-hpc/samara/internal/oci"
+	"github.com/samara-hpc/samara/internal/image/oci"
+	"github.com/samara-hpc/samara/internal/importer/inventory"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
 )
 
 // An importer makes what was read from files part of the cluster.

@@ -15,9 +15,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/importer/warewulf"
+	"github.com/samara-hpc/samara/internal/importer/warewulfdiff"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/warewulf"
-	"github.com/samara-hpc/samara/internal/warewulfdiff"
 )
 
 // compareSite shows how the files that nodes would get after an import differ from those that Warewulf has built.

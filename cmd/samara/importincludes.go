@@ -14,10 +14,10 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/migrate"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/importer/warewulf"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/overlaydir"
-	"github.com/samara-hpc/samara/internal/warewulf"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
 // An importedSecret is a file that templates of the site include.

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/migrate"
-	"github.com/samara-hpc/samara/internal/warewulf"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/importer/warewulf"
 )
 
 // templateFindings returns what an import notes about the only template of a site.

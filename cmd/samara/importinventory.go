@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
-	"github.com/samara-hpc/samara/internal/inventory"
+	"github.com/samara-hpc/samara/internal/importer/inventory"
 )
 
 func newImportHosts(a *app) *cobra.Command {

@@ -12,10 +12,10 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/migrate"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/importer/warewulf"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/overlaydir"
-	"github.com/samara-hpc/samara/internal/warewulf"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
 // An importedOverlay is an overlay that an import creates or replaces.

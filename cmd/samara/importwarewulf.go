@@ -12,8 +12,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/migrate"
-	"github.com/samara-hpc/samara/internal/warewulf"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/importer/warewulf"
 )
 
 func newImportWarewulf(a *app) *cobra.Command {

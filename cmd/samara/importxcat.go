@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/migrate"
-	"github.com/samara-hpc/samara/internal/xcat"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/importer/xcat"
 )
 
 func newImportXCAT(a *app) *cobra.Command {

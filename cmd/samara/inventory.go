@@ -11,8 +11,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/hostgroups"
-	"github.com/samara-hpc/samara/internal/spelling"
+	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/node/hostgroups"
 )
 
 func newInventory(a *app) *cobra.Command {

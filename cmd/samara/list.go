@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/spelling"
+	"github.com/samara-hpc/samara/internal/lib/spelling"
 )
 
 // A listItem is a node or a profile in a list.

@@ -26,11 +26,11 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/initramfs"
-	"github.com/samara-hpc/samara/internal/chroot"
 	"github.com/samara-hpc/samara/internal/controller"
-	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/image/chroot"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/spelling"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/spelling"
 )
 
 // version is set by the linker: -ldflags "-X main.version=…".

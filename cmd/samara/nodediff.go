@@ -10,7 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
 func newNodeDiff(a *app) *cobra.Command {

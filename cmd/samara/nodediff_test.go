@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
 func TestDifferencesAreShownUnderTheirNodes(t *testing.T) {

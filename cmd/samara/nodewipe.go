@@ -12,9 +12,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/diskplan"
-	"github.com/samara-hpc/samara/internal/phrase"
-	"github.com/samara-hpc/samara/internal/wipe"
+	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 func newNodeWipe(a *app) *cobra.Command {

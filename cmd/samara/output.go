@@ -16,8 +16,8 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/inventory"
-	"github.com/samara-hpc/samara/internal/phrase"
+	"github.com/samara-hpc/samara/internal/importer/inventory"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A result is what a command prints, in the forms that --output selects.

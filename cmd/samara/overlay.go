@@ -12,7 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/overlaydir"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
 func newOverlayList(a *app) *cobra.Command {

@@ -15,8 +15,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/kmod"
-	"github.com/samara-hpc/samara/internal/overlaydir"
+	"github.com/samara-hpc/samara/internal/image/kmod"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
 func newOverlayImport(a *app) *cobra.Command {

@@ -13,9 +13,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/internal/lib/textdiff"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/textdiff"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
 func newOverlayRender(a *app) *cobra.Command {

@@ -13,9 +13,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/phrase"
-	"github.com/samara-hpc/samara/internal/power"
-	"github.com/samara-hpc/samara/internal/powerplan"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/powerplan"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 func newPower(a *app) *cobra.Command {

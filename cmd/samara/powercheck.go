@@ -10,7 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/power"
+	"github.com/samara-hpc/samara/internal/bmc/power"
 )
 
 func newPowerCheck(a *app) *cobra.Command {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/samara-hpc/samara/internal/power"
+	"github.com/samara-hpc/samara/internal/bmc/power"
 )
 
 // printed returns what a function of app prints as a table, and its error.

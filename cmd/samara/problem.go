@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
 func newProblem(a *app) *cobra.Command {

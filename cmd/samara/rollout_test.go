@@ -13,7 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/rollout"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 func TestTheCommandOfAPlanSendsItsRequest(t *testing.T) {

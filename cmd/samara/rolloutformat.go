@@ -10,7 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/rollout"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 // rolloutSummary returns "debian-5: running, wave 2 of 4, 3 of 40 nodes ready, 1 failed, about 12 min left".

@@ -12,7 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/rollout"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 // exampleReport has 13 nodes, of which one fails and the last one needs twice as long as the others.

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/power"
+	"github.com/samara-hpc/samara/internal/bmc/power"
 )
 
 func newNodeSensors(a *app) *cobra.Command {

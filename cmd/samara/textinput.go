@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/samara-hpc/samara/internal/publickeys"
-	"github.com/samara-hpc/samara/internal/textfile"
+	"github.com/samara-hpc/samara/internal/config/publickeys"
+	"github.com/samara-hpc/samara/internal/lib/textfile"
 )
 
 // maxKeyFile leaves room for fleet.MaxAuthorizedKeys keys of the largest size.

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/attestation"
-	"github.com/samara-hpc/samara/internal/textfile"
+	"github.com/samara-hpc/samara/internal/boot/attestation"
+	"github.com/samara-hpc/samara/internal/lib/textfile"
 )
 
 func newClusterTPMCAs(a *app) *cobra.Command {

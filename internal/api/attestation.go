@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/attestation"
-	"github.com/samara-hpc/samara/internal/nodestate"
+	"github.com/samara-hpc/samara/internal/boot/attestation"
+	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/rules"
-	"github.com/samara-hpc/samara/internal/tpm"
 )
 
 // AgentAttest is AgentEnroll with evidence from a TPM.

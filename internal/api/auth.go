@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/session"
+	"github.com/samara-hpc/samara/internal/api/session"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 // A caller is the authenticated sender of a request.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 // cutter listens on a socket and passes connections on to another, but breaks the first ones as soon as it answers. It returns

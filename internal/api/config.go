@@ -11,10 +11,10 @@ import (
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/difference"
-	"github.com/samara-hpc/samara/internal/nodestate"
-	"github.com/samara-hpc/samara/internal/patch"
-	"github.com/samara-hpc/samara/internal/rules"
+	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // The query parameters of every request that changes something.

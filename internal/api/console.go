@@ -17,7 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // The endpoints of serial consoles.

@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
 // A DiffRequest names nodes whose disks are to be compared with their overlays.

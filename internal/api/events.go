@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/events"
-	"github.com/samara-hpc/samara/internal/patch"
+	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 // The endpoints of events. Both work without a quorum.

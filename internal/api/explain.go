@@ -12,12 +12,12 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/difference"
-	"github.com/samara-hpc/samara/internal/hostnames"
-	"github.com/samara-hpc/samara/internal/netboot/grub"
+	"github.com/samara-hpc/samara/internal/boot/grub"
+	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/config/hostnames"
+	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/problem"
-	"github.com/samara-hpc/samara/internal/secureboot"
 )
 
 // An Explanation describes how a node would boot now. It follows from the state and from what was observed; nothing is tried.

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // A FileChecker renders the files of nodes to find what is wrong with them.

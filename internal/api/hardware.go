@@ -5,8 +5,8 @@ import (
 	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/hardware"
-	"github.com/samara-hpc/samara/internal/patch"
+	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/config/hardware"
 )
 
 // A HardwareRequest gives nodes the hardware that they found as their settings.

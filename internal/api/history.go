@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/change/difference"
 )
 
 // recalls names requests that compute earlier states.

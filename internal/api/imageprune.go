@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/prune"
+	"github.com/samara-hpc/samara/internal/image/prune"
 )
 
 var pruneImages = Endpoint[PruneRequest, Pruned]{

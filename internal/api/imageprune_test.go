@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/prune"
+	"github.com/samara-hpc/samara/internal/image/prune"
 )
 
 // newPrunable serves the versions 1 to 4 of debian, and returns a confirmed request that deletes 1 and 2.

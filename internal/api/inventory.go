@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/http"
 
-	"github.com/samara-hpc/samara/internal/hostgroups"
+	"github.com/samara-hpc/samara/internal/node/hostgroups"
 )
 
 var getInventory = Endpoint[None, hostgroups.HostGroups]{

@@ -8,9 +8,9 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/diskcheck"
-	"github.com/samara-hpc/samara/internal/nodestate"
-	"github.com/samara-hpc/samara/internal/rollout"
+	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // lossesParam asks for NodeDisks.Losses alone.

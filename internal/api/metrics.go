@@ -20,8 +20,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/nameserver"
-	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/boot/nameserver"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
 // MetricsPath serves the metrics in Prometheus' text format (version 0.0.4): on the control port and the local socket to viewers,

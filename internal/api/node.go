@@ -10,9 +10,9 @@ import (
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/difference"
-	"github.com/samara-hpc/samara/internal/nodestate"
-	"github.com/samara-hpc/samara/internal/patch"
+	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // The query parameters of lists of nodes, beside AfterParam.

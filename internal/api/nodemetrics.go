@@ -16,7 +16,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/patch"
+	"github.com/samara-hpc/samara/internal/change/patch"
 )
 
 // The query parameters of listTargets, beside selectParam.

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/tpm"
+	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 // served is the document as a client reads it.

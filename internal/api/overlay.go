@@ -7,8 +7,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/drift"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
 // An OverlayView is an overlay as nodes get it: the files that come with Samara, with those of the site in their place.

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/power"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
 // registerOverlays answers the endpoints of overlays as a controller would, without rendering any.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
 // A Heartbeat is a controller's answer to a heartbeat.

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/tpm"
+	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 // whoMay is the table of permissions, written down a second time: a change of one must be a change of both.

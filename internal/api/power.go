@@ -7,9 +7,9 @@ import (
 	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/power"
-	"github.com/samara-hpc/samara/internal/powerplan"
 )
 
 // A PowerRequest asks for an action on the machines of nodes.

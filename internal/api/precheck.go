@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/difference"
+	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // precheck returns why an entry is not proposed although the state would accept it, or else what its author should

@@ -6,7 +6,7 @@ import (
 	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/rollout"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 var prefetchImage = Endpoint[PrefetchRequest, []PrefetchGroup]{

@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/difference"
-	"github.com/samara-hpc/samara/internal/observe"
-	"github.com/samara-hpc/samara/internal/rules"
+	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
 // renamesOf returns the renames of the node that sent r since it enrolled. Its certificate keeps the name of that time.

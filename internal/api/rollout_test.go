@@ -9,8 +9,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/problem"
-	"github.com/samara-hpc/samara/internal/rollout"
+	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/phrase"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A SecretFile is a secret file without its content. One that is deleted has only Path and Previous.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/rules"
-	"github.com/samara-hpc/samara/internal/secureboot"
+	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/image/secureboot"
 )
 
 func (s *Server) secureBootObstacles(

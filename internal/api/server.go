@@ -17,17 +17,17 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/difference"
-	"github.com/samara-hpc/samara/internal/diskcheck"
-	"github.com/samara-hpc/samara/internal/events"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/nameserver"
-	"github.com/samara-hpc/samara/internal/notify"
-	"github.com/samara-hpc/samara/internal/observe"
-	"github.com/samara-hpc/samara/internal/piecesum"
-	"github.com/samara-hpc/samara/internal/problem"
-	"github.com/samara-hpc/samara/internal/secureboot"
-	"github.com/samara-hpc/samara/internal/session"
+	"github.com/samara-hpc/samara/internal/api/session"
+	"github.com/samara-hpc/samara/internal/boot/nameserver"
+	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/image/piecesum"
+	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/monitor/notify"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
 // Config is what a Server answers from.

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/events"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/session"
+	"github.com/samara-hpc/samara/internal/api/session"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 // The endpoints of browsers' sessions. All work without a quorum.

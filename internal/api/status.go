@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
 // A Status is how a controller and its cluster are.

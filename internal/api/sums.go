@@ -8,7 +8,7 @@ import (
 	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/piecesum"
+	"github.com/samara-hpc/samara/internal/image/piecesum"
 )
 
 // preferParam is the query parameter with the piecesum.Algorithm that is fastest for the caller.

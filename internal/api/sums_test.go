@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/piecesum"
+	"github.com/samara-hpc/samara/internal/image/piecesum"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 func listOf(d fleet.Digest, a piecesum.Algorithm) piecesum.List {

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
 // A SwarmView is the state of the swarm of one image version, from the reports of nodes and controllers.

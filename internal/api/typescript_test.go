@@ -17,7 +17,7 @@ import (
 // to. So tsc finds a field that the page reads and the API lacks.
 func TestReferenceOfTypesForThePage(t *testing.T) {
 	_, schemas := describedRoutes()
-	modules, err := filepath.Glob("../dashboard/page/*.js")
+	modules, err := filepath.Glob("dashboard/page/*.js")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +50,7 @@ func TestReferenceOfTypesForThePage(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(declared)) {
 		text += "  interface " + name + " {\n" + declared[name] + "  }\n"
 	}
-	record.CheckSource(t, "internal/dashboard/page/api-types.d.ts", text+"}\n")
+	record.CheckSource(t, "internal/api/dashboard/page/api-types.d.ts", text+"}\n")
 }
 
 // typeScriptOf returns the type of a schema, and calls declare for each name in it.

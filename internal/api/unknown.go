@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/switchport"
+	"github.com/samara-hpc/samara/internal/boot/switchport"
 )
 
 // unknownMachines returns the machines that asked and that no node has, with what a state knows of them: their address

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 // A UserRequest requests a certificate for a remote user. An existing user with the same role gets another certificate.

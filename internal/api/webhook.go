@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/notify"
+	"github.com/samara-hpc/samara/internal/monitor/notify"
 )
 
 var (

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/rules"
-	"github.com/samara-hpc/samara/internal/wipe"
+	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/disk/wipe"
 )
 
 var (

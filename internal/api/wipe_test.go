@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/rules"
+	"github.com/samara-hpc/samara/internal/change/rules"
 )
 
 // newWipeRig adds nodes to a rig: n1 and n2 have disks to erase, n3 has none, and n4 has only one without a serial

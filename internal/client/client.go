@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 const (

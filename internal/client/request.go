@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // RequestIDHeader holds the id of a change. A change that is sent several times with one id is made once.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/piecesum"
+	"github.com/samara-hpc/samara/internal/image/piecesum"
 )
 
 // maxLine bounds a line of a streaming answer, in bytes: all of 10,000 nodes in one.

@@ -32,7 +32,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/textfile"
+	"github.com/samara-hpc/samara/internal/lib/textfile"
 )
 
 // MaxSize bounds the bytes of all files of one Parse together.

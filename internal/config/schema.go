@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/spelling"
+	"github.com/samara-hpc/samara/internal/lib/spelling"
 )
 
 // A schema is the keys that may stand in each section. It is made from the tags of fleet's structs: see fleet.Field.

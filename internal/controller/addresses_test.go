@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
 // TestNodesAreSentToTheAddressThatTheyReach has a controller at 10.0.0.1 that sends to each network from one of its addresses.

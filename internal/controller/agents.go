@@ -10,15 +10,15 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/attestation"
-	"github.com/samara-hpc/samara/internal/blob"
-	"github.com/samara-hpc/samara/internal/drift"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/links"
-	"github.com/samara-hpc/samara/internal/observe"
-	"github.com/samara-hpc/samara/internal/rollout"
-	"github.com/samara-hpc/samara/internal/tracker"
-	"github.com/samara-hpc/samara/internal/wipe"
+	"github.com/samara-hpc/samara/internal/boot/attestation"
+	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/config/links"
+	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 // agents answers the agents of nodes, from the local replica: a boot waits for no leader.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/image/blob"
 )
 
 // A backup is a tar archive: about.json, the state, the seal key, optionally blobs, and at the end SHA256SUMS over all of them, for

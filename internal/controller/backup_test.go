@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/raftstore"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/power"
+	"github.com/samara-hpc/samara/internal/bmc/power"
 )
 
 // check asks the BMCs of nodes what they offer.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
 func TestAMachineIsSwitchedOnInTheModeOfItsLastBoot(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/observe"
-	"github.com/samara-hpc/samara/internal/tracker"
+	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 // A clockJump is a controller that hears of n2 from another one. The clock of one of the two is set on the way: what they

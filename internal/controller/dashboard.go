@@ -12,9 +12,9 @@ import (
 	"net/netip"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/dashboard"
-	"github.com/samara-hpc/samara/internal/events"
-	"github.com/samara-hpc/samara/internal/session"
+	"github.com/samara-hpc/samara/internal/api/dashboard"
+	"github.com/samara-hpc/samara/internal/api/session"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 // DashboardConfig configures the dashboard. The zero value serves it at the controller's address, on

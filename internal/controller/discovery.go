@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/hostnames"
-	"github.com/samara-hpc/samara/internal/observe"
-	"github.com/samara-hpc/samara/internal/switchport"
+	"github.com/samara-hpc/samara/internal/boot/switchport"
+	"github.com/samara-hpc/samara/internal/config/hostnames"
+	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/nameserver"
+	"github.com/samara-hpc/samara/internal/boot/nameserver"
 )
 
 // resolvConf has the name servers of this machine.

@@ -12,11 +12,11 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/attestation"
-	"github.com/samara-hpc/samara/internal/hostnames"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/rules"
-	"github.com/samara-hpc/samara/internal/tpm"
+	"github.com/samara-hpc/samara/internal/boot/attestation"
+	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/config/hostnames"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 // errEvidenceWanted means that a machine is to enroll again, with evidence from its TPM.

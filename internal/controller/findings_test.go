@@ -13,7 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/rootfs"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 

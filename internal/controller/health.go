@@ -15,12 +15,12 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/blob"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/netboot"
-	"github.com/samara-hpc/samara/internal/probe"
-	"github.com/samara-hpc/samara/internal/problem"
-	"github.com/samara-hpc/samara/internal/replication"
+	"github.com/samara-hpc/samara/internal/boot/netboot"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor/probe"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
 )

@@ -14,7 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/rootfs"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 )
 
 // writeRoot writes the least root filesystem that boots with kernels of these releases. Their drivers are built in, but for those

@@ -20,7 +20,7 @@ import (
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image"
-	"github.com/samara-hpc/samara/internal/replication"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
 // writeInitramfs builds and stores the initramfs of a version: this controller's agent and the image's own modules.

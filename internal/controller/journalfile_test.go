@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
 // openJournalFile returns the loaded file at path of a cluster in which n1 has every MAC, and its log.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/observe"
-	"github.com/samara-hpc/samara/internal/retry"
-	"github.com/samara-hpc/samara/internal/tracker"
+	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 // The pause between two requests for observations. A tracker learns of the nodes that report to other controllers at

@@ -9,8 +9,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // overlayChecker finds what is wrong with the files of nodes: now, and after a change. It implements api.FileChecker.

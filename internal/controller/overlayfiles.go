@@ -11,7 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/overlaydir"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
 // list returns all overlays.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/rollout"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 // prefetchOrder returns the order for a node that has just reported from an interface, and when it should report again.

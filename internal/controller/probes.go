@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/probe"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/monitor/probe"
 )
 
 // How often the servers of nodes are listed again after a change. That looks at all nodes, so it grows with them.

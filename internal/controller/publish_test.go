@@ -17,9 +17,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/blob"
-	"github.com/samara-hpc/samara/internal/piecesum"
-	"github.com/samara-hpc/samara/internal/replication"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/image/piecesum"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/seeder"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/drift"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 	"github.com/samara-hpc/samara/mesh"
 )
 

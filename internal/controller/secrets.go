@@ -6,7 +6,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 func (o *overlays) secrets(_ context.Context, r *api.Request, _ api.None) ([]api.SecretFile, error) {

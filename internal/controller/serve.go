@@ -18,8 +18,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/blob"
-	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/raftstore"
 )
 

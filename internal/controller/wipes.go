@@ -11,9 +11,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/events"
-	"github.com/samara-hpc/samara/internal/retry"
-	"github.com/samara-hpc/samara/internal/wipe"
+	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 const (

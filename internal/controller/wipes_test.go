@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/events"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 

@@ -9,8 +9,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/selinux"
-	"github.com/samara-hpc/samara/internal/squashfs"
+	"github.com/samara-hpc/samara/internal/image/selinux"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
 // Compressions of the squashfs, the preferred one first.

@@ -16,7 +16,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/image/blob"
 	"golang.org/x/sys/unix"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/samara-hpc/samara/internal/blob"
-	"github.com/samara-hpc/samara/internal/rootfs"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 )
 
 const testRelease = "6.1.0-9-test"

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/blob"
-	"github.com/samara-hpc/samara/internal/gpu"
-	"github.com/samara-hpc/samara/internal/secureboot"
-	"github.com/samara-hpc/samara/internal/squashfs"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/image/gpu"
+	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
 // Options describe how to import.

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/samara-hpc/samara/internal/blob"
+	"github.com/samara-hpc/samara/internal/image/blob"
 )
 
 func wantOneLine(t *testing.T, err error, part string) {

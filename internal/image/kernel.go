@@ -18,7 +18,7 @@ import (
 	rpm "github.com/knqyf263/go-rpm-version"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/rootfs"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 )
 
 type kernel struct {

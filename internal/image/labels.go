@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/rootfs"
-	"github.com/samara-hpc/samara/internal/selinux"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/image/selinux"
 )
 
 // maxPolicyFile is the size of the largest file of an SELinux policy that nodes read, in bytes.

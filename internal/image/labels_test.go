@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/samara-hpc/samara/internal/selinux"
+	"github.com/samara-hpc/samara/internal/image/selinux"
 )
 
 const (

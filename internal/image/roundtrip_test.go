@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/samara-hpc/samara/internal/blob"
-	"github.com/samara-hpc/samara/internal/rootfs"
-	"github.com/samara-hpc/samara/internal/squashfs"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
 	"golang.org/x/sys/unix"
 )
 

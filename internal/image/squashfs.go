@@ -12,8 +12,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/rootfs"
-	"github.com/samara-hpc/samara/internal/squashfs"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
 // A packer makes a squashfs of a tar, in the steps of a squashfs.Layout.

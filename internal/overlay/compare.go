@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/textdiff"
+	"github.com/samara-hpc/samara/internal/lib/textdiff"
 )
 
 // A FileChange is a path at which nodes get another file.

@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/links"
-	"github.com/samara-hpc/samara/internal/mounts"
+	"github.com/samara-hpc/samara/internal/config/links"
+	"github.com/samara-hpc/samara/internal/config/mounts"
 )
 
 // The names in this file are those of Warewulf's templates, so that templates of its users work unchanged.

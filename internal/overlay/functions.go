@@ -18,7 +18,7 @@ import (
 	"github.com/Masterminds/sprig/v3"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/spelling"
+	"github.com/samara-hpc/samara/internal/lib/spelling"
 )
 
 // functions returns what templates can call: the functions of Sprig and of Warewulf, and our own.

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/field"
-	"github.com/samara-hpc/samara/internal/links"
+	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/links"
 )
 
 // A Link is a network interface of a node with what the tags of a Warewulf site say about it, in the form that configuration files

@@ -9,7 +9,7 @@ import (
 	"text/template/parse"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/spelling"
+	"github.com/samara-hpc/samara/internal/lib/spelling"
 )
 
 // What text/template writes for a value that does not exist. Warewulf's templates test for such values, so reading one

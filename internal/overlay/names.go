@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/hostnames"
+	"github.com/samara-hpc/samara/internal/config/hostnames"
 )
 
 // HostNames returns lines for /etc/hosts: one for each address of the nodes that the setting hosts_file selects, and

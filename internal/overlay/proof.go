@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/spelling"
+	"github.com/samara-hpc/samara/internal/lib/spelling"
 )
 
 // checkChunk is how many nodes a worker checks between two calls of progress.

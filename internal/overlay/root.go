@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/slurm"
+	"github.com/samara-hpc/samara/internal/config/slurm"
 )
 
 // An input is something that a template can read and that can change without the template. The result of a template is kept for as

@@ -4,8 +4,8 @@ import (
 	"iter"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/field"
-	"github.com/samara-hpc/samara/internal/slurm"
+	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/slurm"
 )
 
 // This file gives templates the files of Slurm, which package slurm writes.

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/field"
+	"github.com/samara-hpc/samara/internal/config/field"
 )
 
 // Limits on one template for one node. A worker enforces limits on memory and time that hold even if a single function exceeds them.

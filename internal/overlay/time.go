@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/chrony"
-	"github.com/samara-hpc/samara/internal/clock"
+	"github.com/samara-hpc/samara/internal/config/chrony"
+	"github.com/samara-hpc/samara/internal/config/clock"
 )
 
 // NotApplied is the Level of a node whose files keep a setting of the cluster from taking effect. The status lists it,

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/field"
+	"github.com/samara-hpc/samara/internal/config/field"
 )
 
 // A Read is something of the Warewulf server that a template reads.

@@ -4,15 +4,15 @@ import (
 	"fmt"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/accounts"
-	"github.com/samara-hpc/samara/internal/clock"
-	"github.com/samara-hpc/samara/internal/field"
-	"github.com/samara-hpc/samara/internal/mig"
-	"github.com/samara-hpc/samara/internal/mounts"
+	"github.com/samara-hpc/samara/internal/config/accounts"
+	"github.com/samara-hpc/samara/internal/config/clock"
+	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/mig"
+	"github.com/samara-hpc/samara/internal/config/mounts"
 )
 
 // This file gives templates the settings that have types: mounts, users, time and MIG. The packages that parse
-// them also serve internal/rules. A fault fails the template, unless one of overlay version 1 calls the method.
+// them also serve internal/change/rules. A fault fails the template, unless one of overlay version 1 calls the method.
 
 // overlayVersion returns the overlay version of the cluster. It is no input, since it is a part of templateID.
 func (d *root) overlayVersion() int { return d.site.State.OverlayVersion() }

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/dashboard"
+	"github.com/samara-hpc/samara/internal/api/dashboard"
 	"github.com/samara-hpc/samara/test/lab"
 )
 

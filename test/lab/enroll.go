@@ -15,9 +15,9 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/tpm"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 // RequestLease has h ask for its address by DHCP, as the machine with its hardware address, and returns the answer.

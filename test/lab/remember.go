@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/observe"
+	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
 // Remember gives a stopped controller the boots in a journal, in place of those that it has observed. They are about

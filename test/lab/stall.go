@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // StallTimeout is how long a wait lasts while nothing moves. It is many times what a step takes on a quiet host: an

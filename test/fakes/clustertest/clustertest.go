@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/samara-hpc/samara/internal/identity"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 // A Cluster has a certificate authority, for the controllers that a test starts.

@@ -21,8 +21,8 @@ import (
 	"github.com/smallstep/pkcs7"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/kmod"
-	"github.com/samara-hpc/samara/internal/netboot/grub"
+	"github.com/samara-hpc/samara/internal/boot/grub"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 	"github.com/samara-hpc/samara/test/fakes/swtpm"
 )
 
@@ -89,7 +89,7 @@ func Measure(pcr int, name, content string) swtpm.Event {
 func Command(text string) swtpm.Event { return Measure(8, "grub_cmd: "+text+"\x00", text) }
 
 // Boot returns the events of a machine that obeys a boot script with a ticket. They follow the logs of real boots in
-// internal/attestation/testdata.
+// internal/boot/attestation/testdata.
 func Boot(t testing.TB, script []byte) []swtpm.Event {
 	t.Helper()
 	sealed := regexp.MustCompile(`samara_ticket='(.+)'`).FindSubmatch(script)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/samara-hpc/samara/internal/tracker"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/seeder/peerselect"
 )
 

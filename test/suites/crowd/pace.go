@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // shares are the parts of Config.Pace that pass before each phase. They add up to 1.

@@ -1,8 +1,8 @@
 // The modules of the page that need no browser.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { bytes, consoleText, duration, parseSelection } from "../../../internal/dashboard/page/format.js";
-import { corner, fit, move, nodeAt } from "../../../internal/dashboard/page/layout.js";
+import { bytes, consoleText, duration, parseSelection } from "../../../internal/api/dashboard/page/format.js";
+import { corner, fit, move, nodeAt } from "../../../internal/api/dashboard/page/layout.js";
 
 const racks = (count, size) => Array.from({ length: count }, (_, r) =>
   ({ name: `r${r}`, nodes: Array.from({ length: size }, (_, n) => `r${r}n${n}`) }));

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/samara-hpc/samara/internal/dashboard"
+	"github.com/samara-hpc/samara/internal/api/dashboard"
 	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 

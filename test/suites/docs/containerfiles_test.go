@@ -11,8 +11,8 @@ import (
 	"testing/fstest"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/gpu"
-	"github.com/samara-hpc/samara/internal/rootfs"
+	"github.com/samara-hpc/samara/internal/image/gpu"
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 )
 
 const rocky = "ID=rocky\nID_LIKE=\"rhel centos fedora\"\n"

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/selinux"
-	"github.com/samara-hpc/samara/internal/squashfs"
+	"github.com/samara-hpc/samara/internal/image/selinux"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
 	"github.com/samara-hpc/samara/test/lab"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/netboot/ipxe"
+	"github.com/samara-hpc/samara/internal/boot/ipxe"
 	"github.com/samara-hpc/samara/test/lab"
 )
 

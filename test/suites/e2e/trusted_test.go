@@ -17,7 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/retry"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/lab/suggested"
 	"github.com/samara-hpc/samara/test/suites/settings"

@@ -20,9 +20,9 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/client"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/tpm"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/test/fakes/signed"
 	"github.com/samara-hpc/samara/test/fakes/swtpm"
 	"github.com/samara-hpc/samara/test/lab"

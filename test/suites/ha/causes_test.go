@@ -17,7 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/test/fakes/swtpm"
 	"github.com/samara-hpc/samara/test/lab"
 )

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/samara-hpc/samara/internal/events"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/lab"

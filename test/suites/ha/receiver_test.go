@@ -9,7 +9,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/samara-hpc/samara/internal/notify"
+	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/test/lab"
 )
 

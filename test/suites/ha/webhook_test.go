@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/samara-hpc/samara/internal/notify"
-	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/monitor/notify"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
 func (r *receiver) answer(status int) {

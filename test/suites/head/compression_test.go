@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/samara-hpc/samara/internal/squashfs"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
 func TestChosenCompressionSurvivesImageExec(t *testing.T) {

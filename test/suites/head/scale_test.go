@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/samara-hpc/samara/internal/rules"
+	"github.com/samara-hpc/samara/internal/change/rules"
 )
 
 // largestSite returns rules.MaxNodes nodes as YAML. Their MAC addresses and serial numbers do not compress.

@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/samara-hpc/samara/internal/problem"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
 const (

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/netboot"
+	"github.com/samara-hpc/samara/internal/boot/netboot"
 	netlab "github.com/samara-hpc/samara/test/lab"
 )
 

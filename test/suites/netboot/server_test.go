@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/netboot"
+	"github.com/samara-hpc/samara/internal/boot/netboot"
 )
 
 // The fleet that the server serves. Networks boot and lab are on the bridge, far is behind a relay agent.

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/dashboard"
-	"github.com/samara-hpc/samara/internal/netboot"
+	"github.com/samara-hpc/samara/internal/api/dashboard"
+	"github.com/samara-hpc/samara/internal/boot/netboot"
 )
 
 func TestFirewalldServiceHasThePortsOfAController(t *testing.T) {

@@ -66,7 +66,7 @@ func TestRecordHasJSONOutput(t *testing.T) {
 // TestRecordHasBootRoutes records the routes of the boot port, which firmware and first stages ask for.
 func TestRecordHasBootRoutes(t *testing.T) {
 	names := record.Names{}
-	netboot := product(t)["internal/netboot"]
+	netboot := product(t)["internal/boot/netboot"]
 	for _, file := range netboot.files {
 		for n := range ast.Preorder(file) {
 			if call, ok := n.(*ast.CallExpr); ok && strings.HasSuffix(types.ExprString(call.Fun), ".HandleFunc") {

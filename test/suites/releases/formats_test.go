@@ -15,11 +15,11 @@ import (
 	"github.com/insomniacslk/dhcp/dhcpv4"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/boot/bootline"
+	"github.com/samara-hpc/samara/internal/boot/dhcp"
+	"github.com/samara-hpc/samara/internal/config/links"
 	"github.com/samara-hpc/samara/internal/controller"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/links"
-	"github.com/samara-hpc/samara/internal/netboot/bootline"
-	"github.com/samara-hpc/samara/internal/netboot/dhcp"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 

@@ -21,8 +21,8 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/controller"
-	"github.com/samara-hpc/samara/internal/identity"
-	"github.com/samara-hpc/samara/internal/prerelease"
+	"github.com/samara-hpc/samara/internal/importer/prerelease"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 // cf7c2ef is the last version before the first release.

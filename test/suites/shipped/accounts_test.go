@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/accounts"
+	"github.com/samara-hpc/samara/internal/config/accounts"
 )
 
 const (

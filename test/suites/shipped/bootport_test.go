@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/links"
+	"github.com/samara-hpc/samara/internal/config/links"
 )
 
 // bootPortName returns the name that the first stage gives to the boot port of n1, which the kernel calls eth0.

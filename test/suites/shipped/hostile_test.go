@@ -13,8 +13,8 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // hostileTexts returns harmless words, each piece of syntax at the start, in the middle and at the end of one, and

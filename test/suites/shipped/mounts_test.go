@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/mounts"
+	"github.com/samara-hpc/samara/internal/config/mounts"
 )
 
 // verifyFstab makes what a node has besides the file. The kernel of the test may lack a type, which is only a warning.

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/rules"
+	"github.com/samara-hpc/samara/internal/change/rules"
 )
 
 // A reading is what each service must have made of a setting, as a regular expression. netplan must make the same as

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/rules"
 )
 
 // interfaceTexts are the text fields of everyInterface, each with a valid value that has %s for the hostile text.

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/chrony"
+	"github.com/samara-hpc/samara/internal/config/chrony"
 	"github.com/samara-hpc/samara/test/lab"
 )
 

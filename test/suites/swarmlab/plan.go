@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/samara-hpc/samara/internal/rollout"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 // A System is a way to distribute an image.

@@ -23,7 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/download"
+	"github.com/samara-hpc/samara/internal/swarm/download"
 )
 
 // Word is the first argument of a program that becomes a peer. The second is its Config as JSON.

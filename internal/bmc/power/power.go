@@ -1,0 +1,364 @@
+// Package power turns machines on and off: by Redfish, IPMI, Wake-on-LAN, or a program of the site. A BMC may be slow, hang, or claim
+// what is not true. So every request has a deadline, and an action counts once the state that it leads to was read back.
+package power
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"golang.org/x/sync/semaphore"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/retry"
+)
+
+// An Action is what to do with a machine.
+type Action string
+
+// The actions. On, Cycle and Reset make the machine boot from the network once, if its BMC can.
+const (
+	Status Action = "status" // read the state
+	On     Action = "on"
+	Off    Action = "off"   // at once, as by a long press of the power button
+	Soft   Action = "soft"  // ask the operating system to shut down
+	Cycle  Action = "cycle" // off and on; on if it is off
+	Reset  Action = "reset" // without a loss of power; on if it is off
+
+	Certificate Action = "certificate" // read the certificate of the BMC
+)
+
+// Actions returns all actions.
+func Actions() []Action { return []Action{Status, On, Off, Soft, Cycle, Reset, Certificate} }
+
+// A State is whether a machine has power. "" is unknown.
+type State string
+
+// The states.
+const (
+	StateOn  State = "on"
+	StateOff State = "off"
+)
+
+// A Machine is a node with what is needed to reach its BMC.
+type Machine struct {
+	Node      string
+	BMC       fleet.BMC
+	MACs      []fleet.MAC // of its interfaces: a BMC that knows others belongs to another machine
+	Broadcast netip.Addr  // of the network that it boots on, for Wake-on-LAN
+	BootURL   string      // of a network boot program, if DHCP names none: firmware loads it by UEFI HTTP boot
+
+	// BootMode is how the machine last booted. A boot override asks for the same, and for UEFI if it is unknown.
+	BootMode fleet.BootMode
+}
+
+// A Result is the state of a machine after an action, or why it is not as wanted.
+type Result struct {
+	Node  string `json:"node"`
+	State State  `json:"state,omitempty"`
+	// Certificate is the SHA-256 fingerprint of the BMC's certificate, "" if that is trusted. Only the action Certificate reads it.
+	Certificate string `json:"certificate,omitempty"`
+	Error       string `json:"error,omitempty"`
+	// Cause is Error without the names, addresses and fingerprints of the machine, so that alike failures are equal.
+	Cause string `json:"cause,omitempty"`
+}
+
+// Limits. A machine may take a minute to report that it is on, and be on all the same.
+const (
+	statusTimeout = 20 * time.Second
+	actionTimeout = 2 * time.Minute
+	pollInterval  = 2 * time.Second
+	maxRequests   = 64 // BMCs at a time
+	maxStarts     = 3  // tries to switch on a machine that has just gone off, and whose BMC may not be ready
+)
+
+// A bmc is a connection to one BMC.
+type bmc interface {
+	// state returns whether the machine is on.
+	state(ctx context.Context) (State, error)
+	// act starts an action other than Status. The machine boots from the network next, if netboot is set and the BMC can.
+	act(ctx context.Context, a Action, netboot bool) error
+	close()
+}
+
+// errBusy means that a BMC rejects a request for now.
+var errBusy = errors.New("the BMC is busy")
+
+var busyBackoff = retry.Backoff{Base: time.Second, Max: 10 * time.Second}
+
+// A Switch turns machines on and off, a limited number at a time and each by one request at a time. Its methods may be called from any
+// goroutine.
+type Switch struct {
+	// Started is called for each machine whose BMC has accepted to start it. nil is for nobody.
+	Started func(Machine)
+
+	programs string // directory with programs for BMCs whose settings name one as template
+	status   time.Duration
+	action   time.Duration
+	poll     time.Duration // between two requests for the state of a machine that was switched
+	progress time.Duration // between two requests for the progress of a machine's firmware
+
+	slots *semaphore.Weighted // for requests that somebody waits for
+	polls *semaphore.Weighted // for those of FollowFirmware
+	mu    sync.Mutex
+	locks map[netip.Addr]*semaphore.Weighted // by the address of the BMC
+}
+
+// NewSwitch returns a Switch that runs the site's programs in a directory.
+func NewSwitch(programs string) *Switch {
+	return &Switch{
+		programs: programs,
+		status:   statusTimeout,
+		action:   actionTimeout,
+		poll:     pollInterval,
+		progress: progressInterval,
+		slots:    semaphore.NewWeighted(maxRequests),
+		polls:    semaphore.NewWeighted(maxPolls),
+		locks:    map[netip.Addr]*semaphore.Weighted{},
+	}
+}
+
+// Do performs an action on machines, and returns the results in their order. It takes one deadline at most, and another one for each
+// maxRequests BMCs that do not answer. It calls progress with the number of machines that are done.
+func (s *Switch) Do(ctx context.Context, machines []Machine, a Action, progress func(done int)) []Result {
+	return forEach(machines, progress, func(m Machine) Result { return s.one(ctx, m, a) })
+}
+
+// forEach calls do for all machines at once, and returns the results in their order.
+func forEach[T any](machines []Machine, progress func(done int), do func(Machine) T) []T {
+	results := make([]T, len(machines))
+	var wait sync.WaitGroup
+	var mu sync.Mutex
+	done := 0
+	for i, m := range machines {
+		wait.Go(func() {
+			results[i] = do(m)
+			mu.Lock()
+			defer mu.Unlock()
+			done++
+			progress(done)
+		})
+	}
+	wait.Wait()
+	return results
+}
+
+// acquire waits until a machine's BMC may be asked. The caller calls release when it is done.
+func (s *Switch) acquire(ctx context.Context, m Machine) (release func(), err error) {
+	lock := s.lockOf(m.BMC.Address)
+	if err := lock.Acquire(ctx, 1); err != nil {
+		return nil, err
+	}
+	if err := s.slots.Acquire(ctx, 1); err != nil {
+		lock.Release(1)
+		return nil, err
+	}
+	return func() {
+		s.slots.Release(1)
+		lock.Release(1)
+	}, nil
+}
+
+func (s *Switch) one(ctx context.Context, m Machine, a Action) Result {
+	release, err := s.acquire(ctx, m)
+	if err != nil {
+		return Result{Node: m.Node, Error: err.Error(), Cause: err.Error()}
+	}
+	defer release()
+	timeout := s.action
+	if a == Status || a == Certificate {
+		timeout = s.status
+	}
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	r := Result{Node: m.Node}
+	if a == Certificate {
+		r.Certificate, err = untrustedCertificate(limited, m)
+	} else {
+		r.State, err = s.perform(limited, m, a)
+	}
+	switch {
+	case err == nil:
+		return r
+	case expired(limited) && r.State != "" && !errors.Is(err, errBusy) && !errors.Is(err, errLeftOff):
+		err = fmt.Errorf("it is still %s %s after the request", r.State, timeout)
+	case expired(limited):
+		err = errTimeout(m, timeout, err)
+	}
+	r.Error, r.Cause = describe(err)
+	return r
+}
+
+// errTimeout returns the error for a deadline that has passed. last is that of the last request.
+func errTimeout(m Machine, timeout time.Duration, last error) error {
+	switch {
+	case errors.Is(last, errLeftOff):
+		return last
+	case errors.Is(last, errBusy):
+		return errorf("%s is still busy after %s; try again, or restart it: %w", m.itsBMC(), timeout, last)
+	}
+	return errorf("no answer from %s within %s", m.itsBMC(), timeout)
+}
+
+// expired reports whether the deadline of ctx has passed, even if its timer has not fired yet.
+func expired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ok && !time.Now().Before(deadline)
+}
+
+// maxText bounds a text of a BMC, or an error that quotes one, in characters.
+const maxText = 500
+
+// printable returns a text of a BMC as one line of limited length that cannot control a terminal.
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return unicode.ReplacementChar
+	}, fmt.Sprintf("%.*s", maxText, strings.Join(strings.Fields(text), " ")))
+}
+
+func (s *Switch) lockOf(bmc netip.Addr) *semaphore.Weighted {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !bmc.IsValid() {
+		return semaphore.NewWeighted(1)
+	}
+	if s.locks[bmc] == nil {
+		s.locks[bmc] = semaphore.NewWeighted(1)
+	}
+	return s.locks[bmc]
+}
+
+// perform performs an action, and returns the last state that was read.
+func (s *Switch) perform(ctx context.Context, m Machine, a Action) (State, error) {
+	c, err := retryWhileBusy(ctx, func() (bmc, error) { return s.connect(ctx, m, a) })
+	if err != nil {
+		return "", err
+	}
+	defer c.close()
+	state, err := retryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
+	if err != nil || a == Status {
+		return state, err
+	}
+	wanted := StateOn
+	if a == Off || a == Soft {
+		wanted = StateOff
+	}
+	if state == wanted && (a == On || a == Off || a == Soft) {
+		return state, nil
+	}
+	if state == StateOff {
+		a = On
+	}
+	if c, ok := c.(stepwise); ok && c.needsOffAndOn(ctx, a) {
+		return s.offAndOn(ctx, m, c)
+	}
+	if err := s.request(ctx, m, c, a); errors.Is(err, errNoCycle) {
+		return s.offAndOn(ctx, m, c)
+	} else if err != nil {
+		return state, err
+	}
+	return s.await(ctx, c, state, wanted)
+}
+
+// A stepwise bmc may have no single request for Cycle or Reset.
+type stepwise interface {
+	bmc
+	needsOffAndOn(ctx context.Context, a Action) bool
+}
+
+var errLeftOff = errors.New("it was switched off, but not on again")
+
+// offAndOn switches a machine off, waits until it is, and switches it on. Only the deadline of ctx ends it: a caller
+// who leaves in between must not leave the machine off.
+func (s *Switch) offAndOn(ctx context.Context, m Machine, c bmc) (State, error) {
+	if err := ctx.Err(); err != nil {
+		return StateOn, err
+	}
+	deadline, _ := ctx.Deadline()
+	steps, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	defer cancel()
+	if err := s.request(steps, m, c, Off); err != nil {
+		return StateOn, err
+	}
+	if state, err := s.await(steps, c, StateOn, StateOff); err != nil {
+		return state, err
+	}
+	var err error
+	for range maxStarts {
+		if err = retry.Sleep(steps, s.poll); err != nil { // also for the voltages to fall
+			break
+		}
+		if err = s.request(steps, m, c, On); err == nil {
+			return s.await(ctx, c, StateOff, StateOn)
+		}
+	}
+	return StateOff, errorf("%w (%w); samara power on %s", errLeftOff, err, m.name())
+}
+
+// request has a BMC start an action.
+func (s *Switch) request(ctx context.Context, m Machine, c bmc, a Action) error {
+	starts := a != Off && a != Soft
+	_, err := retryWhileBusy(ctx, func() (State, error) { return "", c.act(ctx, a, starts) })
+	if err == nil && starts && s.Started != nil {
+		s.Started(m)
+	}
+	return err
+}
+
+// await waits until a machine has the wanted state, and returns the last one that was read.
+func (s *Switch) await(ctx context.Context, c bmc, state, wanted State) (State, error) {
+	for {
+		if err := retry.Sleep(ctx, s.poll); err != nil {
+			return state, err
+		}
+		now, err := retryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
+		if err != nil {
+			return state, err
+		}
+		if state = now; state == wanted || state == "" { // Wake-on-LAN has no answer
+			return state, nil
+		}
+	}
+}
+
+// retryWhileBusy repeats a request until the BMC has time for it.
+func retryWhileBusy[T any](ctx context.Context, request func() (T, error)) (T, error) {
+	for failures := 0; ; failures++ {
+		answer, err := request()
+		if !errors.Is(err, errBusy) || busyBackoff.Sleep(ctx, failures) != nil {
+			return answer, err
+		}
+	}
+}
+
+// connect connects to the BMC of a machine by the protocol in its settings.
+func (s *Switch) connect(ctx context.Context, m Machine, a Action) (bmc, error) {
+	switch {
+	case m.BMC.Driver == fleet.BMCWakeOnLAN:
+		return wakeOnLAN{m}, nil
+	case !m.BMC.Address.IsValid():
+		return nil, errNoAddress(m)
+	case m.BMC.Template != "" && m.BMC.Template != warewulfTemplate:
+		return openProgram(s.programs, m)
+	case m.BMC.User == "":
+		return nil, errRejected(m)
+	case m.BMC.Driver == fleet.BMCRedfish:
+		return openRedfish(ctx, m, a)
+	}
+	return openIPMI(ctx, m)
+}
+
+func errNoAddress(m Machine) error {
+	return errorf("it has no BMC address; samara node set %s --ipmiaddr ADDRESS", m.name())
+}
+
+// warewulfTemplate is what Warewulf calls IPMI.
+const warewulfTemplate = "ipmitool.tmpl"

@@ -1,0 +1,252 @@
+package dhcp
+
+import (
+	"cmp"
+	"encoding/binary"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/insomniacslk/dhcp/dhcpv4"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/hostnames"
+)
+
+// A Reply is a packet and how to deliver it.
+type Reply struct {
+	Packet   *dhcpv4.DHCPv4 // nil if there is no reply
+	Delivery Delivery
+	To       netip.AddrPort // for Link, the address that the client is given
+	MAC      fleet.MAC      // for Link
+	From     netip.Addr     // the address of this machine to send it from
+}
+
+// A Delivery is how a reply is delivered (RFC 2131, 4.1).
+type Delivery int
+
+// The ways.
+const (
+	Unicast   Delivery = iota // an ordinary datagram: to a relay agent, or to a client that has its address
+	Broadcast                 // on the interface that received the request
+	Frame                     // to the client's MAC, since it has no address yet and cannot answer ARP; Broadcast works as well
+)
+
+// lease assigns the node its address.
+func (x exchange) lease(kind dhcpv4.MessageType, boot string) Reply {
+	p := x.reply(kind)
+	p.YourIPAddr = ipOf(x.address)
+	p.ClientIPAddr = x.req.ClientIPAddr
+	p.UpdateOption(dhcpv4.OptIPAddressLeaseTime(LeaseTime))
+	x.configure(p)
+	x.addBoot(p, boot)
+	return x.deliver(p)
+}
+
+// inform answers a client that has its address already.
+func (x exchange) inform(boot string) Reply {
+	p := x.reply(dhcpv4.MessageTypeAck)
+	p.ClientIPAddr = x.req.ClientIPAddr
+	x.configure(p)
+	x.addBoot(p, boot)
+	return x.deliver(p)
+}
+
+// configure adds options 1, 3, 6, 12, 15, 26 and 28 (RFC 2132, 3 and 5). The MTU is for the agent and for operating systems,
+// which request it; firmware that does not would get larger packets than it has buffers for.
+func (x exchange) configure(p *dhcpv4.DHCPv4) {
+	bits := x.network.Subnet.Bits()
+	mask := make([]byte, 4)
+	binary.BigEndian.PutUint32(mask, ^uint32(0)<<(32-bits))
+	p.Options[dhcpv4.OptionSubnetMask.Code()] = mask
+	p.Options[dhcpv4.OptionBroadcastAddress.Code()] = ipOf(x.network.Broadcast())
+	if x.node.Name != "" { // a BMC keeps its own
+		p.Options[dhcpv4.OptionHostName.Code()] = []byte(x.node.Name)
+	}
+	if gateway := cmp.Or(x.iface.Gateway, x.network.Gateway); gateway.IsValid() {
+		p.Options[dhcpv4.OptionRouter.Code()] = ipOf(gateway)
+	}
+	if x.iface.MTU > 0 && !x.client.Boots() && x.req.IsOptionRequested(dhcpv4.OptionInterfaceMTU) {
+		p.Options[dhcpv4.OptionInterfaceMTU.Code()] = binary.BigEndian.AppendUint16(nil, uint16(x.iface.MTU))
+	}
+	reach := x.Reach
+	if reach == nil {
+		reach = fleet.Addresses{}.Reach
+	}
+	var servers []byte
+	for _, a := range hostnames.Servers(x.State, x.node, x.network, reach) {
+		servers = append(servers, ipOf(a)...)
+	}
+	if len(servers) > 0 {
+		p.Options[dhcpv4.OptionDomainNameServer.Code()] = servers
+	}
+	if x.network.Domain != "" {
+		p.Options[dhcpv4.OptionDomainName.Code()] = []byte(x.network.Domain)
+	}
+}
+
+// addBoot names the file or URL to boot. Clients differ in where they look: in the fields siaddr, sname and file of RFC 951, or
+// in options 66 and 67 (RFC 2132, 9.4 and 9.5); so both are set. file holds 127 bytes, which our URLs fit in. Option 67
+// ends with a NUL, since old ROMs read on until they find one.
+func (x exchange) addBoot(p *dhcpv4.DHCPv4, boot string) {
+	if boot == "" {
+		return
+	}
+	p.ServerIPAddr = ipOf(x.Server)
+	p.ServerHostName = x.Server.String()
+	p.BootFileName = boot
+	p.Options[dhcpv4.OptionTFTPServerName.Code()] = []byte(x.Server.String())
+	p.Options[dhcpv4.OptionBootfileName.Code()] = append([]byte(boot), 0)
+	switch {
+	case x.client.Kind == HTTPBoot:
+		// Firmware drops an offer that does not repeat its class (UEFI 2.10, 24.7.3.1).
+		p.Options[dhcpv4.OptionClassIdentifier.Code()] = []byte(classHTTP)
+	case x.client.Kind == IPXE && !x.Proxy && x.network.DHCP == fleet.DHCPFull:
+		// "no-pxedhcp": there is no ProxyDHCP offer for iPXE to wait seconds for (iPXE, ipxe/dhcp.h).
+		p.Options[dhcpv4.OptionEtherboot.Code()] = []byte{0xb0, 1, 1}
+	case x.client.Kind == PXE && p.MessageType() == dhcpv4.MessageTypeAck &&
+		(strings.HasPrefix(boot, "undionly") || strings.HasPrefix(boot, "snponly")):
+		p.Options[dhcpv4.OptionEtherboot.Code()] = append([]byte{0x51, byte(len(scriptlet))}, scriptlet...)
+	}
+}
+
+// scriptlet is the command that iPXE finds in the firmware's lease, and runs in place of its one attempt to boot (iPXE,
+// usr/autoboot.c). iPXE may reset the link when it starts, and gives up on DHCP after 15 s unless it sees RSTP or LACP.
+// Six attempts outlast spanning tree, and unlike the command dhcp they leave the link up. They would try every port in
+// turn, so they are only for the loaders that know no port but the one that loaded them. Builds for UEFI read the
+// firmware's lease since February 2021.
+const scriptlet = "autoboot || autoboot || autoboot || autoboot || autoboot || autoboot"
+
+// proxy returns boot options without an address. Option 60 marks the reply as one of a ProxyDHCP server (PXE 2.1, 2.2.3).
+func (x exchange) proxy(kind dhcpv4.MessageType, boot string) Reply {
+	p := x.reply(kind)
+	p.ClientIPAddr = x.req.ClientIPAddr
+	x.addBoot(p, boot)
+	if x.client.Kind != HTTPBoot {
+		p.Options[dhcpv4.OptionClassIdentifier.Code()] = []byte(classPXE)
+	}
+	if x.client.Kind != HTTPBoot && platformOf(x.client.Arch) == bios {
+		p.Options[dhcpv4.OptionVendorSpecificInformation.Code()] = x.bootControl()
+	}
+	return x.deliver(p)
+}
+
+// bootControl is option 43 for a BIOS: PXE_DISCOVERY_CONTROL (6) with bit 3, "boot the file named in this reply,
+// without a menu or a search for boot servers" (PXE 2.1, table 2-1). UEFI needs none, and some of it trips over it.
+// A client that asks for a boot item (71) wants to see it again.
+func (x exchange) bootControl() []byte {
+	control := []byte{6, 1, 8}
+	asked := x.req.Options.Get(dhcpv4.OptionVendorSpecificInformation)
+	for i := 0; i+1 < len(asked) && asked[i] != 255; {
+		if asked[i] == 0 {
+			i++
+			continue
+		}
+		end := i + 2 + int(asked[i+1])
+		if end > len(asked) {
+			break
+		}
+		if asked[i] == 71 && asked[i+1] == 4 {
+			control = append(control, asked[i:end]...)
+			break
+		}
+		i = end
+	}
+	return append(control, 255)
+}
+
+// nak returns a DHCPNAK, after which the client starts over (RFC 2131, 4.3.2).
+func (x exchange) nak(reason string) Reply {
+	p := x.reply(dhcpv4.MessageTypeNak)
+	p.Options[dhcpv4.OptionMessage.Code()] = []byte(reason[:min(len(reason), 200)])
+	r := x.deliver(p)
+	if x.relay.agent.IsValid() {
+		p.SetBroadcast() // the relay agent must not send it to an address that the client may not have
+		return r
+	}
+	r.Delivery, r.To = Broadcast, broadcastAddress()
+	return r
+}
+
+// broadcastAddress is the limited broadcast address with the clients' port.
+func broadcastAddress() netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{255, 255, 255, 255}), ClientPort)
+}
+
+// reply returns what all replies share (RFC 2131, table 3). Echoed are the relay's information (RFC 3046, 2.2),
+// the client identifier (RFC 6842) and the machine's UUID, without which PXE drops the reply (RFC 4578, 2.3).
+func (x exchange) reply(kind dhcpv4.MessageType) *dhcpv4.DHCPv4 {
+	server := x.Server
+	switch {
+	case x.relay.server.IsValid():
+		server = x.relay.server
+	case x.onBehalfOf.IsValid():
+		// iPXE, EDK II and nclient4 drop an acknowledgement by another server than the one whose offer they took.
+		server = x.onBehalfOf
+	}
+	p := &dhcpv4.DHCPv4{
+		OpCode:        dhcpv4.OpcodeBootReply,
+		HWType:        x.req.HWType,
+		TransactionID: x.req.TransactionID,
+		Flags:         x.req.Flags,
+		ClientIPAddr:  ipOf(netip.Addr{}),
+		YourIPAddr:    ipOf(netip.Addr{}),
+		ServerIPAddr:  ipOf(netip.Addr{}),
+		GatewayIPAddr: x.req.GatewayIPAddr,
+		ClientHWAddr:  slices.Clone(x.req.ClientHWAddr),
+		Options:       dhcpv4.Options{},
+	}
+	p.UpdateOption(dhcpv4.OptMessageType(kind))
+	p.Options[dhcpv4.OptionServerIdentifier.Code()] = ipOf(server)
+	for _, code := range []dhcpv4.OptionCode{dhcpv4.OptionRelayAgentInformation, dhcpv4.OptionClientIdentifier, dhcpv4.OptionClientMachineIdentifier} {
+		if v, ok := x.req.Options[code.Code()]; ok {
+			p.Options[code.Code()] = slices.Clone(v)
+		}
+	}
+	return p
+}
+
+// deliver shrinks p to what the client accepts and chooses its way (RFC 2131, 4.1; for port 4011, PXE 2.1, 2.4.4).
+func (x exchange) deliver(p *dhcpv4.DHCPv4) Reply {
+	shrink(p, maxPayload(x.req))
+	r := Reply{Packet: p, MAC: x.client.MAC, From: x.Server}
+	ciaddr := addrOf(x.req.ClientIPAddr)
+	switch {
+	case x.Proxy && ciaddr.IsValid():
+		r.To = netip.AddrPortFrom(ciaddr, x.Source.Port())
+	case x.Proxy && !x.Source.Addr().IsUnspecified():
+		r.To = x.Source
+	case x.relay.agent.IsValid() && x.relay.toSourcePort:
+		r.To = netip.AddrPortFrom(x.relay.agent, x.Source.Port())
+	case x.relay.agent.IsValid():
+		r.To = netip.AddrPortFrom(x.relay.agent, ServerPort)
+	case ciaddr.IsValid() && x.kind != dhcpv4.MessageTypeDiscover: // a client that discovers has no address
+		r.To = netip.AddrPortFrom(ciaddr, ClientPort)
+	case x.req.IsBroadcast() || !addrOf(p.YourIPAddr).IsValid():
+		r.Delivery, r.To = Broadcast, broadcastAddress()
+	default:
+		r.Delivery, r.To = Frame, netip.AddrPortFrom(x.address, ClientPort)
+	}
+	return r
+}
+
+// maxPayload returns how many bytes of DHCP the client accepts: option 57 (RFC 2132, 9.10) counts the IP and UDP headers, 28
+// bytes, and is at least 576; more than Ethernet carries would be fragmented, which boot ROMs cannot put together.
+func maxPayload(req *dhcpv4.DHCPv4) int {
+	size := 576
+	if v := req.Options.Get(dhcpv4.OptionMaximumDHCPMessageSize); len(v) == 2 {
+		size = int(binary.BigEndian.Uint16(v))
+	}
+	return min(max(size, 576), 1500) - 28
+}
+
+// shrink removes options that a client can boot without, the least needed first, until p is at most limit bytes.
+func shrink(p *dhcpv4.DHCPv4, limit int) {
+	for _, code := range []dhcpv4.OptionCode{dhcpv4.OptionDomainName, dhcpv4.OptionBroadcastAddress, dhcpv4.OptionTFTPServerName,
+		dhcpv4.OptionHostName, dhcpv4.OptionDomainNameServer, dhcpv4.OptionEtherboot} {
+		if len(p.ToBytes()) <= limit {
+			return
+		}
+		p.Options.Del(code)
+	}
+}

@@ -1,0 +1,165 @@
+// Package diskcheck predicts what the next boot of nodes does with their disks, from what they last reported. It also
+// checks changes of the configuration by that prediction.
+package diskcheck
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disk/diskplan"
+)
+
+// A Source is what a controller knows of machines and images.
+type Source struct {
+	Inventory func(node string) (found fleet.DiskInventory, seen time.Time, ok bool)
+	Ran       fleet.LastImages
+
+	// Contents returns what an image version has for its default kernel. With nil, images are not checked.
+	Contents func(context.Context, fleet.ImageVersion) (Contents, error)
+}
+
+// A Forecast is the disks of a node, and what its next boot does with them while disks are on.
+type Forecast struct {
+	Name    string               `json:"name"`
+	Found   *fleet.DiskInventory `json:"found,omitempty"` // nil if the node has not reported its disks
+	Seen    time.Time            `json:"seen,omitzero"`   // when it found them so
+	Running fleet.DiskStatus     `json:"running,omitzero"`
+
+	Root      fleet.RootMode  `json:"root"`               // that its settings ask for
+	UsesDisks bool            `json:"uses_disks"`         // if so, and Found is nil, the outcome is unknown
+	Wiped     []string        `json:"wiped,omitempty"`    // serial numbers of the disks that a wipe erases first
+	Steps     []diskplan.Step `json:"steps,omitempty"`    // none after a refusal
+	Refusal   string          `json:"refusal,omitempty"`  // why it changes no disk, and does not get ready
+	Fallback  string          `json:"fallback,omitempty"` // why it runs in RAM, although Root is disk
+	Lacks     string          `json:"lacks,omitempty"`    // what must be installed in its image
+	Unstable  string          `json:"unstable,omitempty"` // why a wipe setting may hit another disk than Steps have
+	Warnings  []string        `json:"warnings,omitempty"` // what is probably a mistake
+
+	shifted bool // whether remote disks are the reason for Unstable
+}
+
+// An input is what the configuration gives to the next boot of a node.
+type input struct {
+	layout fleet.DiskLayout
+	key    string             // the same for equal layouts; "" for the zero one
+	image  fleet.ImageRef     // zero if the layout uses no disk, or the node cannot boot
+	kernel string             // its release
+	of     fleet.ImageVersion // with that kernel
+}
+
+// An inputKey is the same for equal inputs.
+type inputKey struct {
+	layout, kernel string
+	image          fleet.ImageRef
+}
+
+func (in input) id() inputKey { return inputKey{in.key, in.kernel, in.image} }
+
+// A forecaster makes forecasts for one state. What does not depend on a machine is computed once for equal inputs.
+type forecaster struct {
+	Source
+	state   fleet.State
+	resolve func(string) (fleet.Node, bool)
+	invalid map[string]error // by input.key
+	lacks   map[inputKey]string
+	hides   map[inputKey][]string
+}
+
+func (s Source) forecaster(state fleet.State) *forecaster {
+	return &forecaster{s, state, state.Resolver(), map[string]error{}, map[inputKey]string{}, map[inputKey][]string{}}
+}
+
+// Forecasts returns a forecast for each of some nodes of a state, without Running. A node that is held has the disk
+// settings of its hold.
+func (s Source) Forecasts(ctx context.Context, state fleet.State, nodes []string) []Forecast {
+	f := s.forecaster(state)
+	all := make([]Forecast, 0, len(nodes))
+	for _, name := range nodes {
+		n, _ := f.resolve(name)
+		layout := n.DiskLayout()
+		if state.HeldAt(name) != 0 {
+			held, _ := state.For(name).Resolve(name) // only nodes that existed are held
+			layout = held.DiskLayout()
+		}
+		in := f.inputOf(n, layout)
+		one := f.plan(name, in)
+		if w, _ := state.Wipe(name); w.IsOpen() && w.Result != nil {
+			one.Steps, one.Fallback = nil, ""
+			one.Refusal = "its wipe has failed; order another one, or cancel it"
+		}
+		one.Lacks, one.Warnings = f.lacking(ctx, in), append(one.Warnings, f.hidden(ctx, in)...)
+		all = append(all, one)
+	}
+	return all
+}
+
+// latestInput returns the input of a node without regard to its hold. It is zero if there is no such node.
+func (f *forecaster) latestInput(name string) input {
+	n, _ := f.resolve(name)
+	return f.inputOf(n, n.DiskLayout())
+}
+
+func (f *forecaster) inputOf(n fleet.Node, layout fleet.DiskLayout) input {
+	if layout.IsZero() {
+		return input{}
+	}
+	key, _ := json.Marshal(layout) // it comes from JSON
+	in := input{layout: layout, key: string(key)}
+	if name, v, err := f.state.BootVersion(f.state.WithArchOf(n, f.Ran.Of(n.Name))); err == nil && layout.UsesDisks() {
+		in.image, in.kernel, in.of = fleet.ImageRef{Name: name, Version: v.Number}, v.KernelRelease, v
+	}
+	return in
+}
+
+// check returns what is wrong with a layout on any machine.
+func (f *forecaster) check(in input) error {
+	err, known := f.invalid[in.key]
+	if !known {
+		err = diskplan.Check(in.layout)
+		f.invalid[in.key] = err
+	}
+	return err
+}
+
+// plan returns the forecast of a node without what depends on the contents of its image.
+func (f *forecaster) plan(node string, in input) Forecast {
+	one := Forecast{Name: node, Root: cmp.Or(in.layout.Root, fleet.RootOverlay), UsesDisks: in.layout.UsesDisks()}
+	found, seen, known := f.Inventory(node)
+	if known {
+		one.Found, one.Seen = &found, seen
+		one.Unstable, one.shifted = unstableName(in.layout, found)
+	}
+	if w, ok := f.state.Wipe(node); ok && w.IsOpen() && w.Result == nil {
+		for _, d := range w.Disks {
+			one.Wiped = append(one.Wiped, d.Serial)
+		}
+	}
+	err := f.check(in)
+	if err == nil && known && one.UsesDisks {
+		var plan diskplan.Plan
+		plan, err = diskplan.New(in.layout, atNextBoot(found, one.Wiped), diskplan.Options{ImageSize: in.of.Size()})
+		one.Steps, one.Fallback, one.Warnings = plan.Steps, plan.NoCache, plan.Warnings
+	}
+	if err != nil {
+		one.Steps, one.Fallback, one.Refusal = nil, "", err.Error()
+	}
+	return one
+}
+
+// atNextBoot returns an inventory in which the disks with some serial numbers are blank.
+func atNextBoot(found fleet.DiskInventory, wiped []string) fleet.DiskInventory {
+	if len(wiped) == 0 {
+		return found
+	}
+	found.Disks = slices.Clone(found.Disks)
+	for i, d := range found.Disks {
+		if d.Remote == "" && slices.Contains(wiped, d.Serial) {
+			found.Disks[i].Content, found.Disks[i].Partitions = fleet.DiskContent{}, nil
+		}
+	}
+	return found
+}

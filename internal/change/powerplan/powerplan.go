@@ -1,0 +1,111 @@
+// Package powerplan previews power actions: which nodes they hit, what follows, and what to ask before them.
+package powerplan
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// Reboot asks running nodes to reboot, and the BMCs of the others to switch them off and on.
+const Reboot power.Action = "reboot"
+
+// A PowerPlan is the preview of a power action. Its lists are never nil.
+type PowerPlan struct {
+	Action   power.Action  `json:"action"`
+	Nodes    []PowerTarget `json:"nodes"`
+	Warnings []string      `json:"warnings"`
+	Question string        `json:"question"` // such as "off n[1-3] (3 nodes)"
+	Confirm  bool          `json:"confirm"`  // a person must answer the question before the action
+	Command  string        `json:"command"`  // that performs the action, for a shell
+}
+
+// A PowerTarget is a node of a PowerPlan.
+type PowerTarget struct {
+	Node    string         `json:"node"`
+	State   string         `json:"state"`
+	Running fleet.ImageRef `json:"running,omitzero"`
+	BMC     netip.Addr     `json:"bmc,omitzero"`
+	Driver  string         `json:"driver,omitempty"`
+}
+
+// CheckAction returns an error if an action has no preview.
+func CheckAction(action power.Action) error {
+	if action == power.Status || action == power.On || Interrupts(action) {
+		return nil
+	}
+	return fmt.Errorf("%w action %.20q: want status, on, soft, off, cycle, reset or reboot", fleet.ErrInvalid, action)
+}
+
+// Interrupts reports whether an action ends what runs on a machine.
+func Interrupts(action power.Action) bool {
+	return slices.Contains([]power.Action{power.Soft, power.Off, power.Cycle, power.Reset, Reboot}, action)
+}
+
+// Boots reports whether an action starts a boot.
+func Boots(action power.Action) bool {
+	return slices.Contains([]power.Action{power.On, power.Cycle, power.Reset, Reboot}, action)
+}
+
+// New returns the plan of an action on the nodes that a selection stands for. losses are warnings about the data that
+// their next boots destroy.
+func New(action power.Action, selection string, nodes []nodestate.NodeView, losses []string) PowerPlan {
+	plan := PowerPlan{
+		Action:   action,
+		Nodes:    make([]PowerTarget, len(nodes)),
+		Warnings: append(Consequences(action, nodes), losses...),
+		Confirm:  Interrupts(action),
+		Command:  phrase.Command("power", string(action), selection),
+	}
+	if action == Reboot {
+		plan.Command = phrase.Command("reboot", selection)
+	}
+	var names, unreachable []string
+	for i, n := range nodes {
+		plan.Nodes[i] = PowerTarget{n.Name, n.State, n.Running, n.BMC.Address, n.BMC.Driver}
+		names = append(names, n.Name)
+		hasBMC := n.BMC.Address.IsValid() || n.BMC.Driver == fleet.BMCWakeOnLAN
+		if !hasBMC && (action != Reboot || n.Running.IsZero()) {
+			unreachable = append(unreachable, n.Name)
+		}
+	}
+	if len(unreachable) > 0 {
+		plan.Warnings = append(plan.Warnings, fleet.FoldNames(unreachable)+": no BMC address; this would fail")
+	}
+	plan.Question = fmt.Sprintf("%s %s (%s)", action, fleet.FoldNames(names), phrase.Count(len(names), "node"))
+	return plan
+}
+
+// Consequences returns warnings about whose jobs end, and who does not come back. The result is never nil.
+func Consequences(action power.Action, nodes []nodestate.NodeView) []string {
+	var running, external, unbootable []string
+	for _, n := range nodes {
+		if n.State == nodestate.StateExternal {
+			external = append(external, n.Name)
+			continue
+		}
+		if !n.Running.IsZero() {
+			running = append(running, n.Name)
+		}
+		if n.Next.IsZero() {
+			unbootable = append(unbootable, n.Name)
+		}
+	}
+	warnings := []string{}
+	add := func(applies bool, names []string, what string) {
+		if applies && len(names) > 0 {
+			warnings = append(warnings, fleet.FoldNames(names)+": "+what)
+		}
+	}
+	add(Interrupts(action), running, "running; jobs there are not drained, and end")
+	ofExternal := map[power.Action]string{Reboot: "a reboot is refused"}[action]
+	add(Interrupts(action), external, "booted by another server; "+cmp.Or(ofExternal, "any jobs there end"))
+	add(Boots(action), unbootable, "no image to boot next")
+	return warnings
+}

@@ -1,0 +1,317 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// A RolloutRequest describes a rollout. Without an image and a revision, the nodes only reboot.
+type RolloutRequest struct {
+	Name        string         `json:"name,omitempty"` // default: that of the target, such as debian-5
+	Image       fleet.ImageRef `json:"image,omitzero"`
+	Revision    string         `json:"revision,omitempty"`     // of the configuration: a number, or "latest"
+	Method      fleet.Method   `json:"method,omitempty"`       // default: the fastest one that applies what changes
+	Select      string         `json:"select"`                 // nodes, as in package selection
+	Canaries    string         `json:"canaries,omitempty"`     // the first wave; default: the first healthy node
+	GroupBy     string         `json:"group_by,omitempty"`     // "rack" or a tag: nodes with the same value are in one wave, but for canaries
+	WaveSize    int            `json:"wave_size,omitempty"`    // the most nodes of any other wave, unless a group has more; default: a quarter of all
+	MaxFailures string         `json:"max_failures,omitempty"` // how many nodes may fail before it pauses: a number or a percentage; default: 1%
+	Rollback    bool           `json:"rollback,omitempty"`     // if more fail, return all nodes to what they have now
+	Timeout     time.Duration  `json:"timeout_ns,omitempty"`   // that the nodes of a wave have to be ready; default: 30 min
+
+	NoPrefetch bool `json:"no_prefetch,omitempty"` // nodes download the image only when they boot it
+}
+
+// The defaults of a RolloutRequest.
+const (
+	DefaultTimeout     = 30 * time.Minute
+	DefaultMaxFailures = "1%"
+)
+
+// Confirmed returns q with the nodes, the target and the method of its plan, which has waves. While a person reads the
+// plan, a selection may come to stand for other nodes, and an image or "latest" for another version.
+func (q RolloutRequest) Confirmed(plan fleet.Rollout) RolloutRequest {
+	q.Select, q.Image, q.Method = hostlist.Fold(slices.Concat(plan.Waves...)), plan.Image, plan.Method
+	if plan.Config != 0 {
+		q.Revision = strconv.FormatUint(uint64(plan.Config), 10)
+	}
+	if q.Canaries != "" {
+		q.Canaries = hostlist.Fold(plan.Waves[0])
+	}
+	return q
+}
+
+// A Cluster is a state, and what was observed of its nodes.
+type Cluster struct {
+	State  fleet.State
+	Latest map[string]fleet.Boot // the present boot of each node
+	Ran    fleet.LastImages
+	Now    time.Time
+}
+
+// A planner makes a rollout of one request.
+type planner struct {
+	Cluster
+	selectNodes func(string) ([]string, error)
+
+	target    fleet.Target
+	config    fleet.State                             // at target.Config
+	comparers map[fleet.Revision]*difference.Comparer // what comparerFrom has returned
+}
+
+// Plan returns the rollout that a request asks for. It leaves out the nodes that have the target. If all have it, it is
+// done and has no waves. selectNodes returns the names that a selection stands for.
+func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, error)) (fleet.Rollout, error) {
+	return (&planner{Cluster: c, selectNodes: selectNodes}).plan(q)
+}
+
+func (p *planner) plan(q RolloutRequest) (fleet.Rollout, error) {
+	name, err := p.setTarget(q)
+	if err != nil {
+		return fleet.Rollout{}, err
+	}
+	plan := fleet.Rollout{Name: cmp.Or(q.Name, name), Target: p.target, Timeout: cmp.Or(q.Timeout, DefaultTimeout)}
+	nodes, err := p.choose(q.Select)
+	if err != nil {
+		return plan, err
+	}
+	if len(nodes) == 0 {
+		plan.State = fleet.RolloutDone
+		return plan, nil
+	}
+	if _, v, err := p.State.ImageVersion(p.target.Image); err == nil {
+		if err := p.checkArch(nodes, v.Arch, q.Select); err != nil {
+			return plan, err
+		}
+		var inRAM []string
+		for n := range nodestate.Resolve(p.State, nodes) {
+			if p.State.DiskLayoutOf(n).Root != fleet.RootDisk {
+				inRAM = append(inRAM, n.Name)
+			}
+		}
+		if err := CheckMemory(inRAM, p.Latest, p.target.Image, v.Size()); err != nil {
+			return plan, err
+		}
+	}
+	plan.Prefetch = !p.target.Image.IsZero() && !q.NoPrefetch && p.State.CanPrefetch()
+	plan.Method = cmp.Or(q.Method, p.method(nodes))
+	if plan.MaxFailures, err = failureBudget(cmp.Or(q.MaxFailures, DefaultMaxFailures), len(nodes)); err != nil {
+		return plan, err
+	}
+	if q.Rollback {
+		if plan.Rollback, err = Before(nodes, p.has, p.target); err != nil {
+			return plan, err
+		}
+	}
+	if plan.Waves, err = p.waves(q, nodes); err != nil {
+		return plan, err
+	}
+	return plan, p.checkName(plan)
+}
+
+// checkName refuses to replace the ended rollout that broke a canary, since stillBroken needs it.
+func (p *planner) checkName(plan fleet.Rollout) error {
+	earlier, _ := p.State.Rollout(plan.Name)
+	for _, node := range plan.Waves[0] {
+		if brokenBy(earlier, p.Latest[node]) {
+			return fmt.Errorf("%w rollout: the canary %s is degraded since the last rollout named %s; repair it, "+
+				"or choose other --canaries or another --name", fleet.ErrInvalid, node, plan.Name)
+		}
+	}
+	return nil
+}
+
+// checkArch returns an error that names the nodes which are no machines of the target's architecture. A node that was
+// never seen passes, unless it has the setting arch or an image for both.
+func (p *planner) checkArch(nodes []string, arch, selection string) error {
+	var others []string
+	for n := range nodestate.Resolve(p.State, nodes) {
+		img, _ := p.State.Image(n.Image.Name)
+		known := img.OtherCurrent != 0 || p.State.WithArchOf(n, p.Ran.Of(n.Name)).Arch != ""
+		if known && nodestate.ArchOf(p.State, n, p.Ran) != arch {
+			others = append(others, n.Name)
+		}
+	}
+	fix := fmt.Sprintf("select '%s,&arch=%s', and give the others a rollout of their own", selection, arch)
+	switch len(others) {
+	case 0:
+		return nil
+	case len(nodes):
+		fix = "name a version for their architecture, which samara image list shows"
+	}
+	return fmt.Errorf("%w rollout: %s is for %s, unlike %s; %s",
+		fleet.ErrInvalid, p.target.Image, arch, fleet.NodeRange(others), fix)
+}
+
+// setTarget resolves the image or the revision of a request, and returns a name for its rollout.
+func (p *planner) setTarget(q RolloutRequest) (name string, err error) {
+	switch {
+	case !q.Image.IsZero() && q.Revision != "":
+		return "", fmt.Errorf("%w rollout: want an image or a revision, not both", fleet.ErrInvalid)
+	case !q.Image.IsZero():
+		img, v, err := p.State.ImageVersion(q.Image)
+		p.target.Image = fleet.ImageRef{Name: img.Name, Version: v.Number}
+		return fmt.Sprintf("%s-%d", img.Name, v.Number), err
+	case q.Revision == "":
+		return fmt.Sprintf("reboot-%d", p.State.Revision()), nil
+	}
+	p.config, p.comparers = p.State, map[fleet.Revision]*difference.Comparer{}
+	if q.Revision != "latest" {
+		number, notNumber := strconv.ParseUint(q.Revision, 10, 64)
+		if notNumber != nil {
+			return "", fmt.Errorf("%w revision %.40q: want latest, or a number that samara history shows", fleet.ErrInvalid, q.Revision)
+		}
+		p.config, err = p.State.At(fleet.Revision(number))
+	}
+	p.target.Config = p.config.LastEdit()
+	return fmt.Sprintf("revision-%d", p.target.Config), err
+}
+
+// choose returns the nodes of a selection that lack the target, by name.
+func (p *planner) choose(text string) ([]string, error) {
+	names, err := p.selectNodes(text)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		if _, ok := p.State.Node(name); !ok {
+			return nil, fmt.Errorf("node %s: %w", name, fleet.ErrNotFound)
+		}
+	}
+	slices.SortFunc(names, hostlist.Compare)
+	next, _ := nodestate.NextImages(p.State, nodestate.Resolve(p.State, names), p.Ran)
+	return slices.DeleteFunc(names, func(name string) bool {
+		if p.target.Config != 0 {
+			return p.has(name) == p.target && !p.needsReboot(name)
+		}
+		return !p.target.Image.IsZero() && p.has(name) == p.target && next[name] == p.target.Image
+	}), nil
+}
+
+// has returns what a node has in place of the target: the image version that it runs, or the revision that it gets.
+func (p *planner) has(node string) (t fleet.Target) {
+	if p.target.Config != 0 {
+		t.Config = cmp.Or(p.State.HeldAt(node), p.State.LastEdit())
+	} else if !p.target.Image.IsZero() {
+		t.Image = nodestate.Running(p.Latest[node], p.Now)
+	}
+	return t
+}
+
+func (p *planner) runs(node string) bool {
+	return !nodestate.Running(p.Latest[node], p.Now).IsZero()
+}
+
+// needsReboot reports whether a node runs, and the target revision has something for it that only a boot applies.
+func (p *planner) needsReboot(node string) bool {
+	if !p.runs(node) {
+		return false
+	}
+	gets, files := p.has(node).Config, p.Latest[node].Files
+	if gets == p.target.Config && files.Needs == fleet.NeedsReboot {
+		return true
+	}
+	// The history may not go back to its boot, and always to what it gets.
+	return cmp.Or(p.comparerFrom(files.System.Revision), p.comparerFrom(gets)).NeedsReboot(node)
+}
+
+// comparerFrom returns the comparer of a revision with the target; nil if the history lacks that.
+func (p *planner) comparerFrom(rev fleet.Revision) *difference.Comparer {
+	c, known := p.comparers[rev]
+	if !known {
+		if then, err := p.State.At(rev); err == nil {
+			c = &difference.Comparer{Before: then, After: p.config}
+		}
+		p.comparers[rev] = c
+	}
+	return c
+}
+
+// method returns the fastest method that gives all nodes the target.
+func (p *planner) method(nodes []string) fleet.Method {
+	if p.target.Config != 0 && !slices.ContainsFunc(nodes, p.needsReboot) {
+		return fleet.MethodRefresh
+	}
+	soft, kexec := !p.target.Image.IsZero() && slices.ContainsFunc(nodes, p.runs), 0
+	soft = soft && len(p.NeedDiskSetup(nodes)) == 0
+	for n := range nodestate.Resolve(p.State, nodes) {
+		if b := p.Latest[n.Name]; soft && p.runs(n.Name) {
+			n.Image = p.target.Image
+			soft = b.Health.SoftReboot && SameKernel(p.State, n, b.Image) != ""
+		}
+		if n.Kexec != nil && *n.Kexec {
+			kexec++
+		}
+	}
+	switch {
+	case soft:
+		return fleet.MethodSoftReboot
+	case kexec == len(nodes):
+		return fleet.MethodKexec
+	case kexec == 0:
+		return fleet.MethodReboot
+	}
+	return ""
+}
+
+func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
+	groups, err := Groups(nodestate.Resolve(p.State, nodes), q.GroupBy)
+	if err != nil {
+		return nil, err
+	}
+	var canaries []string
+	if q.Canaries != "" {
+		if canaries, err = p.choose(q.Canaries); err != nil {
+			return nil, err
+		}
+	}
+	sorted := slices.Sorted(slices.Values(nodes))
+	isOutside := func(name string) bool {
+		_, found := slices.BinarySearch(sorted, name)
+		return !found
+	}
+	if slices.ContainsFunc(canaries, isOutside) {
+		return nil, fmt.Errorf("%w canaries %s: they must be among the nodes of the rollout", fleet.ErrInvalid, fleet.FoldNames(canaries))
+	}
+	for _, fit := range []func(string) bool{p.isHealthy, p.runs} { // one that is off proves nothing
+		if first := slices.IndexFunc(nodes, fit); first >= 0 && len(canaries) == 0 {
+			canaries = []string{nodes[first]}
+		}
+	}
+	// Nodes that are off come last: they neither prove nor seed the image, so waves must not grow by them.
+	var on, off [][]string
+	for _, group := range groups {
+		if slices.ContainsFunc(group, p.runs) {
+			on = append(on, group)
+		} else {
+			off = append(off, group)
+		}
+	}
+	return Waves(slices.Concat(on, off), canaries, q.WaveSize), nil
+}
+
+// isHealthy reports whether a node is ready, and neither quarantined nor degraded.
+func (p *planner) isHealthy(node string) bool {
+	return p.runs(node) && isSound(p.Latest[node], p.Now)
+}
+
+// failureBudget returns how many of some nodes "3" or "2.5%" are, rounded down.
+func failureBudget(text string, nodes int) (int, error) {
+	if number, ok := strings.CutSuffix(text, "%"); ok {
+		if rate, err := strconv.ParseFloat(number, 64); err == nil && rate >= 0 && rate <= 100 {
+			return int(rate * float64(nodes) / 100), nil
+		}
+	} else if count, err := strconv.Atoi(text); err == nil && count >= 0 {
+		return count, nil
+	}
+	return 0, fmt.Errorf("%w max_failures %.20q: want a number of nodes, or a percentage such as 2%%", fleet.ErrInvalid, text)
+}

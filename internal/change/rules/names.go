@@ -1,0 +1,93 @@
+package rules
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/field"
+)
+
+// loopbackNames are the names that the hosts files of distributions give to loopback and multicast addresses.
+var loopbackNames = [...]string{
+	"localhost", "localhost4", "localhost6", "ipv6-localhost", "ipv6-loopback", "ip6-localhost", "ip6-loopback",
+	"ip6-localnet", "ip6-mcastprefix", "ip6-allnodes", "ip6-allrouters", "ip6-allhosts",
+}
+
+// hostNamesRule is that each name in the hosts file stands for one machine. A node has its own name there, and
+// NODE-INTERFACE for each further interface with an address. All names are in lower case: see fleet.CheckName.
+var hostNamesRule = rule{faults: func(s fleet.State, n fleet.Node) (faults field.Faults) {
+	check := func(path, host, fix string) {
+		if owner := ownerOf(s, host, n.Name); owner != "" {
+			reason := fmt.Sprintf("the host name %q is also that of %s; %s", host, owner, fix)
+			faults = append(faults, field.Fault{Field: path, Reason: reason})
+		}
+	}
+	check("name", n.Name, "give the node another name")
+	for _, name := range furtherInterfaces(s, n) {
+		check("interfaces."+name+".ip", n.Name+"-"+name, "give the node or the interface another name")
+	}
+	return faults
+}}
+
+// furtherInterfaces returns the interfaces of a resolved node that have host names of their own.
+func furtherInterfaces(s fleet.State, n fleet.Node) (names []string) {
+	if len(n.Interfaces) < 2 {
+		return nil
+	}
+	primary, _ := s.Primary(n.Settings)
+	for _, i := range n.Interfaces {
+		if i.IP.IsValid() && i.Name != primary.Name {
+			names = append(names, i.Name)
+		}
+	}
+	return names
+}
+
+// ownerOf describes what has a host name, apart from one node. It returns "" if nothing has.
+func ownerOf(s fleet.State, host, except string) string {
+	if slices.Contains(loopbackNames[:], host) {
+		return "every machine's loopback or multicast address"
+	}
+	cluster, _ := s.Cluster()
+	if _, ok := cluster.Controller(host); ok {
+		return "controller " + host
+	}
+	return nodeWithHostName(s, host, except)
+}
+
+// nodeWithHostName describes the node or interface that has a host name, apart from one node, or returns "".
+func nodeWithHostName(s fleet.State, host, except string) string {
+	if host != except {
+		if _, ok := s.Node(host); ok {
+			return "node " + host
+		}
+	}
+	for at, r := range host {
+		if r != '-' || host[:at] == except {
+			continue
+		}
+		if _, ok := s.Node(host[:at]); !ok {
+			continue
+		}
+		if n, _ := s.Resolve(host[:at]); slices.Contains(furtherInterfaces(s, n), host[at+1:]) {
+			return fmt.Sprintf("interface %s of node %s", host[at+1:], n.Name)
+		}
+	}
+	return ""
+}
+
+// CheckControllerName returns an error that wraps fleet.ErrExists if a node has the host name of a new controller.
+func CheckControllerName(s fleet.State, id string) error {
+	owner := nodeWithHostName(s, id, "")
+	for name, a := range aliasesOf(s) {
+		if name == id {
+			owner = "node " + a.node
+		}
+	}
+	if owner != "" {
+		return fmt.Errorf("controller %s: the host name %w, as that of %s; join with another --id, or rename the node",
+			id, fleet.ErrExists, owner)
+	}
+	return nil
+}

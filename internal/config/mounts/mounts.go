@@ -1,0 +1,163 @@
+// Package mounts reads the resource fstab and the setting filesystems, and writes them as fstab(5).
+package mounts
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/field"
+)
+
+// A Mount is a line of fstab, without escapes.
+type Mount struct {
+	Source, Target, Type, Options string
+	Freq, Pass                    uint32
+}
+
+var keys = field.Keys{
+	Required: []string{"spec", "file"},
+	Optional: []string{"vfstype", "mntops", "freq", "passno"},
+	Synonyms: map[string]string{
+		"device": "spec", "source": "spec", "src": "spec", "what": "spec",
+		"dir": "file", "mount_point": "file", "mountpoint": "file", "path": "file", "target": "file", "where": "file",
+		"format": "vfstype", "fstype": "vfstype", "type": "vfstype",
+		"mount_options": "mntops", "options": "mntops", "opts": "mntops",
+		"dump": "freq", "pass": "passno",
+	},
+}
+
+var (
+	typeNames   = regexp.MustCompile(`^\w[\w.,+-]*$`)
+	octalEscape = regexp.MustCompile(`\\[0-7]{3}`)
+	// blankInName matches options with a blank in the name of one, such as "ro, nofail". A value may have blanks.
+	blankInName = regexp.MustCompile(`(^|,)[^,=]* `)
+	quoted      = regexp.MustCompile(`"[^"]*"`)
+)
+
+// Parse reads the resource fstab for the overlays of a version.
+func Parse(resource fleet.Resource, version int) ([]Mount, field.Faults) {
+	r := field.Reader{Field: "resources.fstab", Version: version}
+	var all []Mount
+	for _, item := range r.Records(resource, "mount", `{"spec": "nfs1:/home", "file": "/home"}`) {
+		if !item.Check(keys) {
+			continue
+		}
+		if list, ok := item.Value("mntops").([]any); ok && len(list) > 0 {
+			item.FailAtVersion1(`has a list as "mntops"; write one text with commas`)
+		}
+		before := len(r.Faults)
+		m := Mount{
+			Source:  unescape(item, item.Text("spec")),
+			Target:  unescape(item, item.Text("file")),
+			Type:    cmp.Or(item.Text("vfstype"), "nfs"),
+			Options: cmp.Or(unescape(item, strings.Join(item.List("mntops"), ",")), "defaults"),
+			Freq:    item.Number("freq", math.MaxInt32),
+			Pass:    item.Number("passno", math.MaxInt32),
+		}
+		if reason := m.fault(); reason != "" && len(r.Faults) == before {
+			item.Fail("%s", reason)
+		}
+		all = append(all, m)
+	}
+	return all, r.Faults
+}
+
+// unescape takes \040 for a blank, as people copy it from an fstab. Any other backslash stands for itself.
+func unescape(item field.Record, s string) string {
+	s = strings.ReplaceAll(s, `\040`, " ")
+	if escape := octalEscape.FindString(s); escape != "" {
+		item.FailAtVersion1("has %s, which mount would take for one character; remove it", escape)
+	}
+	return s
+}
+
+// fault returns why a mount cannot work, or "".
+func (m Mount) fault() string {
+	options := quoted.ReplaceAllString(m.Options, "")
+	switch {
+	case strings.HasPrefix(m.Source, "#"):
+		return `has a "spec" that begins with #, which makes the line a comment`
+	case !typeNames.MatchString(m.Type):
+		return `has no type of filesystem as "vfstype"; want one such as nfs, lustre or xfs`
+	case (m.Type == "nfs" || m.Type == "nfs4") && !strings.Contains(m.Source, ":"):
+		return `is of the type nfs, whose "spec" is SERVER:/PATH; add the server, or set another "vfstype"`
+	case !path.IsAbs(m.Target) && m.Type != "swap":
+		return `has no absolute path as "file"; want a mount point such as /home`
+	case strings.Contains(options, `"`):
+		return `has a quote in "mntops" that is not closed`
+	case blankInName.MatchString(options):
+		return `has a blank between the options of "mntops"; separate them with commas alone`
+	}
+	return ""
+}
+
+// FilesystemsOf returns the filesystems that a resolved node mounts. Those of the settings scratch and swap exist only
+// while disks are on.
+func FilesystemsOf(s fleet.State, n fleet.Node) []fleet.Filesystem {
+	if !s.DisksEnabled() {
+		return n.Filesystems
+	}
+	return n.DiskLayout().Filesystems
+}
+
+// Local returns the mounts of the filesystems that have a path or are swap, sorted by device.
+func Local(filesystems []fleet.Filesystem) []Mount {
+	var all []Mount
+	for _, f := range filesystems {
+		m := Mount{Source: f.Device, Target: f.Path, Type: cmp.Or(f.Format, "auto"), Pass: 2}
+		m.Options = cmp.Or(f.MountOptions, "defaults")
+		options := strings.Split(m.Options, ",")
+		if !slices.Contains(options, "nofail") && !slices.Contains(options, "noauto") {
+			m.Options += ",nofail,x-systemd.device-timeout=30s" // a missing disk must not keep the node from booting
+		}
+		if f.Format == "swap" {
+			m.Target, m.Pass = "none", 0
+		}
+		if m.Target != "" {
+			all = append(all, m)
+		}
+	}
+	slices.SortFunc(all, func(a, b Mount) int { return cmp.Compare(a.Source, b.Source) })
+	return all
+}
+
+var escaper = strings.NewReplacer(" ", `\040`, `\`, `\134`)
+
+// Build returns an fstab, and a warning for each mount point that different mounts have. A mount that is there twice,
+// as from two profiles, is written once. The order is kept, but a mount comes before those below it, which it would
+// hide.
+func Build(all []Mount) (fstab string, warnings []string) {
+	at := map[string][]Mount{} // by mount point
+	for _, m := range all {
+		if dir := path.Clean(m.Target); !slices.Contains(at[dir], m) {
+			at[dir] = append(at[dir], m)
+		}
+	}
+	var b strings.Builder
+	var write func(dir string)
+	write = func(dir string) {
+		if parent := path.Dir(dir); parent != dir {
+			write(parent)
+		}
+		if here := at[dir]; len(here) > 1 && here[0].Type != "swap" {
+			const text = "%s and %s are both mounted at %s, and systemd takes only the first; " +
+				"remove one from filesystems or from the resource fstab"
+			warnings = append(warnings, fmt.Sprintf(text, here[0].Source, here[1].Source, dir))
+		}
+		for _, m := range at[dir] {
+			fmt.Fprintln(&b, escaper.Replace(m.Source), escaper.Replace(m.Target), m.Type, escaper.Replace(m.Options),
+				m.Freq, m.Pass)
+		}
+		delete(at, dir)
+	}
+	for _, m := range all {
+		write(path.Clean(m.Target))
+	}
+	return b.String(), warnings
+}

@@ -1,0 +1,352 @@
+package blob
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/image/piecesum"
+)
+
+// A Writer writes one new blob. It is not safe for concurrent use. End it with Commit or Abort; Abort after Commit does
+// nothing, so it can be deferred.
+type Writer struct {
+	store *Store
+	file  *os.File // nil after Commit or Abort
+	hash  *hasher
+	err   error // first error of Write
+}
+
+// ErrMismatch means that data is not the expected blob.
+var ErrMismatch = errors.New("data does not match the expected blob")
+
+var errClosed = errors.New("write blob: the writer has ended")
+
+// Create starts a new blob.
+func (s *Store) Create() (*Writer, error) {
+	err := s.checkReserve(0)
+	var f *os.File
+	if err == nil {
+		f, err = s.createTemp()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("create blob: %w", s.addSpaceHint(err))
+	}
+	return &Writer{store: s, file: f, hash: newHasher()}, nil
+}
+
+func (w *Writer) Write(p []byte) (int, error) {
+	if w.file == nil {
+		return 0, errClosed
+	}
+	if w.err != nil {
+		return 0, w.err
+	}
+	var err error
+	if w.hash.filled+len(p) >= chunkSize { // once per chunk
+		err = w.store.checkReserve(int64(len(p)))
+	}
+	n := 0
+	if err == nil {
+		n, err = w.file.Write(p)
+	}
+	w.hash.Write(p[:n])
+	if err != nil {
+		w.err = fmt.Errorf("write blob: %w", w.store.addSpaceHint(err))
+	}
+	return n, w.err
+}
+
+// Commit adds the blob to the store. It is durable when Commit returns, and replaces a corrupt file of the same digest.
+// After an error nothing is left behind.
+func (w *Writer) Commit() (fleet.Blob, error) { return w.commit(nil) }
+
+// CommitAs is Commit for a known blob. The error is ErrMismatch if other data was written; the store is unchanged then.
+func (w *Writer) CommitAs(want fleet.Blob) error {
+	_, err := w.commit(&want)
+	return err
+}
+
+func (w *Writer) commit(want *fleet.Blob) (fleet.Blob, error) {
+	if w.file == nil {
+		return fleet.Blob{}, errClosed
+	}
+	if w.err != nil {
+		w.Abort()
+		return fleet.Blob{}, w.err
+	}
+	of := w.hash.sums()
+	err := of.compare(want)
+	if err == nil {
+		_, err = w.store.commit(w.file, of)
+	}
+	if err != nil {
+		w.Abort()
+		return fleet.Blob{}, err
+	}
+	err = w.file.Close()
+	w.file = nil
+	return of.blob, err
+}
+
+// Abort removes what was written.
+func (w *Writer) Abort() {
+	if w.file == nil {
+		return
+	}
+	_ = os.Remove(w.file.Name())
+	_ = w.file.Close()
+	w.file = nil
+}
+
+// Adopt turns a file that another program wrote to a Temp of this store into a blob without copying it. After an error
+// the file is unchanged.
+func (s *Store) Adopt(ctx context.Context, path string) (fleet.Blob, error) {
+	return s.adopt(ctx, path, nil)
+}
+
+// AdoptAs is Adopt for a known blob. The error is ErrMismatch if the file holds other data.
+func (s *Store) AdoptAs(ctx context.Context, path string, want fleet.Blob) error {
+	_, err := s.adopt(ctx, path, &want)
+	return err
+}
+
+// AdoptPieces is AdoptAs for the blob that want describes, which must have come from a controller over TLS. It compares
+// the file with want on all cores, and leaves the comparison with the digest to Verify. The blob has its piece sums
+// afterwards.
+func (s *Store) AdoptPieces(ctx context.Context, path string, want piecesum.List) error {
+	f, size, err := s.openTemp(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // commit syncs it
+	b := want.Blob
+	if size != b.Size {
+		return fmt.Errorf("blob %s of %d bytes: %w: %d bytes", b.Digest.Short(), b.Size, ErrMismatch, size)
+	}
+	// The checksums come first, so that the comparison notices a file that has changed since they were computed.
+	chunks, err := hashChunks(ctx, f, size)
+	if err != nil {
+		return fmt.Errorf("adopt blob: %w", err)
+	}
+	lists, err := piecesum.Build(ctx, f, b, want.PieceLength, algorithms...)
+	if err != nil {
+		return fmt.Errorf("adopt blob: %w", err)
+	}
+	if !slices.ContainsFunc(lists, func(l piecesum.List) bool { return slices.Equal(l.Sums, want.Sums) }) {
+		return fmt.Errorf("blob %s: %w: its %s piece sums differ", b.Digest.Short(), ErrMismatch, want.Algorithm)
+	}
+	if _, err := s.commit(f, checksums{b, chunks}); err != nil {
+		return err
+	}
+	s.keepPieceSums(b.Digest, lists)
+	return nil
+}
+
+// openTemp opens a file in a Temp for adoption, and returns its size.
+func (s *Store) openTemp(path string) (*os.File, int64, error) {
+	if rel, err := filepath.Rel(s.tmp(), path); err != nil || strings.HasPrefix(rel, "..") {
+		return nil, 0, fmt.Errorf("adopt blob: %s is not below %s", path, s.tmp())
+	}
+	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return nil, 0, fmt.Errorf("adopt blob: %w", err)
+	}
+	info, err := f.Stat()
+	if err == nil && !info.Mode().IsRegular() {
+		err = fmt.Errorf("%s is not a regular file", path)
+	}
+	if err != nil {
+		_ = f.Close()
+		return nil, 0, fmt.Errorf("adopt blob: %w", err)
+	}
+	return f, info.Size(), nil
+}
+
+func (s *Store) adopt(ctx context.Context, path string, want *fleet.Blob) (fleet.Blob, error) {
+	f, _, err := s.openTemp(path)
+	if err != nil {
+		return fleet.Blob{}, err
+	}
+	defer f.Close()
+	of, err := hashFile(f, func(*os.File, int64, int) error { return ctx.Err() })
+	if err != nil {
+		return fleet.Blob{}, fmt.Errorf("adopt blob: %w", err)
+	}
+	if err := of.compare(want); err != nil {
+		return fleet.Blob{}, err
+	}
+	return s.commit(f, of)
+}
+
+// commit renames f, whose checksums are of, to its name in the store.
+func (s *Store) commit(f *os.File, of checksums) (fleet.Blob, error) {
+	fail := func(err error) (fleet.Blob, error) {
+		return fleet.Blob{}, fmt.Errorf("commit blob: %w", s.addSpaceHint(err))
+	}
+	if err := f.Chmod(0o444); err != nil {
+		return fail(err)
+	}
+	if err := f.Sync(); err != nil {
+		return fail(err)
+	}
+	name, err := s.writeTemp(of.encode())
+	if err != nil {
+		return fail(err)
+	}
+	_ = s.dropPieceSums(of.blob.Digest) // they may be those of a corrupt file; a list that stays is not loaded again
+	// In this order a crash leaves at most a blob without checksums, which are rebuilt.
+	if err := os.Rename(f.Name(), s.path(of.blob.Digest)); err != nil {
+		_ = os.Remove(name)
+		return fail(err)
+	}
+	if err := os.Rename(name, s.sumsPath(of.blob.Digest)); err != nil {
+		_ = os.Remove(name)
+		return fail(err)
+	}
+	return of.blob, s.sync()
+}
+
+// A Temp is a directory for files that other programs write, on the store's file system. If the process dies before
+// Remove, the next Open removes it.
+type Temp struct {
+	store *Store
+	path  string
+	lock  *os.File
+}
+
+// TempDir creates an empty Temp.
+func (s *Store) TempDir() (*Temp, error) {
+	err := s.checkReserve(0)
+	if err == nil {
+		err = os.MkdirAll(s.tmp(), 0o755) // Open could not create it if the disk was full
+	}
+	if err != nil {
+		return nil, fmt.Errorf("make temporary directory: %w", s.addSpaceHint(err))
+	}
+	path, err := os.MkdirTemp(s.tmp(), "dir-")
+	if err != nil {
+		return nil, fmt.Errorf("make temporary directory: %w", s.addSpaceHint(err))
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		_ = os.Remove(path)
+		return nil, fmt.Errorf("make temporary directory: %w", err)
+	}
+	if err := lockTemp(f); err != nil {
+		_ = os.Remove(path)
+		_ = f.Close()
+		return nil, fmt.Errorf("make temporary directory: %w", err)
+	}
+	return &Temp{store: s, path: path, lock: f}, nil
+}
+
+// Create creates a file of size bytes, and allocates them on the disk, so that a full disk is noticed now. The caller
+// closes the file.
+func (t *Temp) Create(name string, size int64) (*os.File, error) {
+	if err := t.store.checkReserve(size); err != nil {
+		return nil, fmt.Errorf("take %d bytes for a temporary file: %w", size, t.store.addSpaceHint(err))
+	}
+	f, err := os.OpenFile(filepath.Join(t.path, name), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, fmt.Errorf("make temporary file: %w", t.store.addSpaceHint(err))
+	}
+	for again := true; again; again = errors.Is(err, unix.EINTR) {
+		err = unix.Fallocate(int(f.Fd()), 0, 0, size)
+	}
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		err = f.Truncate(size) // the file system cannot allocate
+	}
+	if err != nil {
+		_ = os.Remove(f.Name())
+		_ = f.Close()
+		return nil, fmt.Errorf("take %d bytes for a temporary file: %w", size, t.store.addSpaceHint(err))
+	}
+	return f, nil
+}
+
+// Path returns the absolute path of the directory.
+func (t *Temp) Path() string { return t.path }
+
+// Remove removes the directory with its content. It may be called again.
+func (t *Temp) Remove() error {
+	err := os.RemoveAll(t.path)
+	_ = t.lock.Close()
+	if err != nil {
+		return fmt.Errorf("remove temporary directory: %w", err)
+	}
+	return nil
+}
+
+// createTemp creates a temporary file that is locked until it is closed.
+func (s *Store) createTemp() (*os.File, error) {
+	if err := os.MkdirAll(s.tmp(), 0o755); err != nil { // Open could not create it if the disk was full
+		return nil, err
+	}
+	f, err := os.CreateTemp(s.tmp(), "file-")
+	if err != nil {
+		return nil, err
+	}
+	if err := lockTemp(f); err != nil {
+		_ = os.Remove(f.Name())
+		_ = f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+// lockTemp locks f with flock(2) to mark it as in use. The kernel releases the lock when the process dies. Another
+// process may remove f before it is locked, which is an error.
+func lockTemp(f *os.File) error {
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		return fmt.Errorf("lock %s: %w", f.Name(), err)
+	}
+	held, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	named, err := os.Lstat(f.Name())
+	if err != nil {
+		return err
+	}
+	if !os.SameFile(held, named) {
+		return fmt.Errorf("%s was replaced by another process", f.Name())
+	}
+	return nil
+}
+
+// removeAllStale removes the temporary files of dead processes.
+func (s *Store) removeAllStale() error {
+	entries, err := os.ReadDir(s.tmp())
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if err := removeStale(filepath.Join(s.tmp(), e.Name())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func removeStale(path string) error {
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		defer f.Close()
+		if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); errors.Is(err, unix.EWOULDBLOCK) {
+			return nil // its process is alive
+		}
+	}
+	return os.RemoveAll(path)
+}

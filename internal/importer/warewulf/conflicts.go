@@ -1,0 +1,49 @@
+package warewulf
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+)
+
+// networkDirs are the default overlays for network services, by the directories that those services read.
+var networkDirs = map[string]string{
+	"/etc/NetworkManager/system-connections": "NetworkManager",
+	"/etc/sysconfig/network-scripts":         "NetworkManager",
+	"/etc/systemd/network":                   "systemd.networkd",
+	"/etc/netplan":                           "netplan",
+}
+
+// noteConflicts notes files of the site that are imported as they are, but conflict with what Samara gives nodes.
+func (s *Site) noteConflicts() {
+	renamesNodes := false
+	for oldName, name := range s.newNames[fleet.ObjectNode] {
+		renamesNodes = renamesNodes || oldName != name
+	}
+	for _, o := range s.Overlays {
+		var texts []string
+		for _, file := range o.files {
+			made := strings.TrimSuffix(file, fleet.TemplateSuffix)
+			switch service := networkDirs[path.Dir(file)]; {
+			case made == "/etc/ssh/ssh_host_ed25519_key", made == "/etc/ssh/ssh_host_ecdsa_key":
+				texts = append(texts, "its SSH host keys replace those that the cluster gives each node, "+
+					"and that controllers expect")
+			case file == "/etc/hosts.ww" && renamesNodes:
+				texts = append(texts, "its /etc/hosts has only the new names of renamed nodes; "+
+					"that of Samara's overlay hosts also has the old ones")
+			case service != "" && path.Ext(made) != ".link" && !isOfWarewulf(o.source) &&
+				!s.copyReplaces(o.source, service):
+				texts = append(texts, fmt.Sprintf("it has network configuration, and so has the overlay %s, which "+
+					"all nodes have here; to switch that off, add ~%[1]s to system_overlays", service))
+			}
+		}
+		slices.Sort(texts)
+		for _, text := range slices.Compact(texts) {
+			s.report.Add(migrate.Changed, o.Path, 0, fleet.Ref{}, "", text)
+		}
+	}
+}

@@ -1,0 +1,254 @@
+// Package warewulf reads the configuration of a Warewulf 4 server, of any release from 4.2 to 4.7, and converts it to an edit of
+// the cluster's configuration. What is not the same afterwards is a Finding with file and line.
+package warewulf
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/netip"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v4"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+)
+
+// A Site is the configuration of a Warewulf server. Its methods do not modify it.
+type Site struct {
+	Server   netip.Addr // of the Warewulf server; invalid if warewulf.conf does not have it
+	Images   []Image    // that nodes or profiles use, by name
+	Overlays []Overlay  // by name
+
+	release                             int // 42 to 45; 46 stands for all since
+	conf                                nodesConf
+	server                              warewulfConf
+	device                              *netDev // what network devices have by default; nil since 4.6
+	nodesFile, serverFile, defaultsFile string
+	root                                rootDir
+	confDir                             string                       // of nodes.conf, below root
+	newNames                            map[string]map[string]string // by kind of object and name in the files
+	report                              migrate.Report
+
+	prefix         string            // of the installation, below root; "" for that of a package
+	serverDocument *yaml.Node        // warewulf.conf; nil if it is missing or empty
+	wwinitCopies   []string          // overlays of the site that began as a copy of wwinit, by their names in Warewulf
+	leftOut        []Overlay         // the files in packaged overlays that the site may have changed
+	links          map[string]string // of the server that templates read, with their targets
+}
+
+// An Image is an image of the site.
+type Image = migrate.Image
+
+// Read reads the site below a directory: the root of a server's disk, the prefix of an installation such as /usr/local, or the
+// directory with nodes.conf. The error says what is missing, or where the syntax of a file is wrong.
+func Read(dir string) (*Site, error) { return ReadRelease(dir, "") }
+
+// ReadRelease is Read for a server of one of Releases. With "", it detects the release.
+func ReadRelease(dir, release string) (*Site, error) {
+	if release != "" && !slices.Contains(Releases[:], release) {
+		return nil, fmt.Errorf("%w release %.20q: want one of %s", fleet.ErrInvalid, release,
+			strings.Join(Releases[:], ", "))
+	}
+	d, dir, err := findRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	conf, err := d.findConf(dir)
+	if err != nil {
+		return nil, err
+	}
+	s := &Site{
+		root:       d,
+		confDir:    conf,
+		prefix:     strings.TrimSuffix(conf, "/etc/warewulf"),
+		nodesFile:  d.path(conf + "/nodes.conf"),
+		serverFile: d.path(conf + "/warewulf.conf"),
+	}
+	nodes := decoder{file: s.nodesFile, Report: &s.report}
+	if err := nodes.readFile(&s.conf); err != nil {
+		return nil, err
+	}
+	server := decoder{file: s.serverFile, Report: &s.report}
+	if err := server.readFile(&s.server); errors.Is(err, fs.ErrNotExist) {
+		s.report.Add(migrate.NotTaken, s.serverFile, 0, fleet.Ref{}, "",
+			"the file is not there, and with it the network that nodes boot on; those of this cluster: samara network list")
+	} else if err != nil {
+		return nil, err
+	}
+	s.Server, s.serverDocument = s.server.address(), server.document
+	s.setRelease(release, &nodes)
+	s.findOverlays()
+	if err := s.addDefaults(); err != nil {
+		return nil, err
+	}
+	s.newNames = s.chooseNames()
+	for i, o := range s.Overlays {
+		s.Overlays[i].Name = s.newNames[fleet.ObjectOverlay][o.source]
+	}
+	slices.SortFunc(s.Overlays, func(a, b Overlay) int { return strings.Compare(a.Name, b.Name) })
+	s.findImages()
+	s.noteExports()
+	s.noteStockOverlays()
+	s.noteConflicts()
+	s.noteFiles()
+	return s, nil
+}
+
+// findConf returns the directory of nodes.conf in or below a directory.
+func (d rootDir) findConf(dir string) (string, error) {
+	candidates := []string{dir, dir + "/warewulf", dir + "/etc/warewulf", dir + "/usr/local/etc/warewulf"}
+	prefixes, _ := os.ReadDir(d.path(dir + "/opt")) // there may be none
+	for _, p := range prefixes {
+		candidates = append(candidates, dir+"/opt/"+p.Name()+"/etc/warewulf")
+	}
+	found := slices.DeleteFunc(candidates, func(conf string) bool { return !d.has(conf + "/nodes.conf") })
+	switch len(found) {
+	case 0:
+		return "", fmt.Errorf("%s: no nodes.conf, and none in its etc/warewulf, usr/local/etc/warewulf or opt/*/etc/warewulf: %w", d.path(dir), fs.ErrNotExist)
+	case 1:
+		return found[0], nil
+	}
+	return "", fmt.Errorf("%w directory %s: it has several sites; want one of %s", fleet.ErrInvalid, d.path(dir), strings.Join(found, ", "))
+}
+
+// address returns the server's address, without the length of a prefix.
+func (c warewulfConf) address() netip.Addr {
+	text, _, _ := strings.Cut(c.Ipaddr.text, "/")
+	a, _ := netip.ParseAddr(text)
+	return a
+}
+
+// subnet returns the network of the server; false if the file does not have all of it.
+func (c warewulfConf) subnet() (netip.Prefix, bool) {
+	address, bits, _ := strings.Cut(c.Ipaddr.text, "/")
+	if c.Netmask.text != "" {
+		bits = c.Netmask.text
+	}
+	if c.Network.text != "" {
+		address = c.Network.text
+	}
+	mask, err := fleet.ParseNetmask(bits)
+	a, _ := netip.ParseAddr(address)
+	return netip.PrefixFrom(a, int(mask)).Masked(), err == nil && mask > 0 && a.Is4()
+}
+
+// findImages looks for the images that nodes and profiles use.
+func (s *Site) findImages() {
+	chroots := s.chrootDir()
+	for oldName, name := range s.newNames["image"] {
+		image := Image{Name: name}
+		if rootfs := path.Join(chroots, oldName, "rootfs"); chroots != "" && s.root.has(rootfs) {
+			image.Path = s.root.path(rootfs)
+		}
+		s.Images = append(s.Images, image)
+	}
+	slices.SortFunc(s.Images, func(a, b Image) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// ImageFile returns where a file of an image is on this machine. Links are followed as on a node.
+func ImageFile(i Image, name string) string { return rootDir(i.Path).path(name) }
+
+// KernelRelease returns the release of the newest kernel for which an image has modules, or "unknown".
+func KernelRelease(i Image) string {
+	releases := slices.DeleteFunc(rootDir(i.Path).list("/lib/modules"), func(name string) bool {
+		return !kernelRelease.MatchString(name)
+	})
+	if len(releases) == 0 {
+		return "unknown"
+	}
+	return slices.MaxFunc(releases, hostlist.Compare)
+}
+
+// chrootDir returns the directory of the images, or "".
+func (s *Site) chrootDir() string { return s.root.first(s.dataDirs("wwchrootdir", "chroots")...) }
+
+// dataDirs returns where a server may have a directory: first where a key of paths in warewulf.conf says, and then
+// where releases and packages put it.
+func (s *Site) dataDirs(key, name string) []string {
+	dirs := []string{s.server.Paths[key].text}
+	for _, dir := range []string{
+		s.confDir, s.prefix + "/var/warewulf", "/var/lib/warewulf", "/var/local/warewulf", "/srv/warewulf",
+		s.prefix + "/var/lib/warewulf", s.prefix + "/srv/warewulf",
+	} {
+		if dir = path.Join("/", dir, name); !slices.Contains(dirs, dir) {
+			dirs = append(dirs, dir)
+		}
+	}
+	return dirs
+}
+
+// noteExports notes the directories that the server exports.
+func (s *Site) noteExports() {
+	note := func(key string, paths []value) {
+		if len(paths) > 0 {
+			s.report.Add(migrate.NotTaken, s.serverFile, paths[0].line, fleet.Ref{}, key, "controllers export nothing; "+
+				"keep the old server's NFS service, or export these elsewhere: "+joinValues(paths, " "))
+		}
+	}
+	var paths []value
+	for _, e := range s.server.NFS.ExportPaths {
+		paths = append(paths, e.Path)
+	}
+	note("nfs.exports", s.server.NFS.Exports)
+	note("nfs.export paths", paths)
+}
+
+// noteFiles notes files of the site that are not taken over.
+func (s *Site) noteFiles() {
+	note := func(name, text string) {
+		if s.root.has(name) {
+			s.report.Add(migrate.NotTaken, s.root.path(name), 0, fleet.Ref{}, "", text)
+		}
+	}
+	const scripts = "Samara writes boot scripts itself; if these were changed, set the kernel arguments that they add"
+	note(s.confDir+"/auth.conf", "users of Warewulf's API; samara user add USER")
+	note(s.confDir+"/keys", "SSH host keys that all nodes share; here each node has its own")
+	note(s.confDir+"/tls", "the certificate of Warewulf's server; controllers have their own")
+	note(s.confDir+"/ipxe", scripts)
+	note(s.confDir+"/grub", scripts)
+	if files := s.root.first(s.dataDirs("wwfilesdir", "files")...); files != "" && len(s.root.list(files)) > 0 {
+		note(files, "files that nodes download from Warewulf's server; put them into an overlay or on a web server")
+	}
+}
+
+// objects returns all nodes and profiles, in no order.
+func (s *Site) objects() []*node {
+	return slices.AppendSeq(slices.Collect(maps.Values(s.conf.Nodes)), maps.Values(s.conf.Profiles))
+}
+
+// profilesOf returns the profiles of a node in the order in which Warewulf applies them.
+func (s *Site) profilesOf(n *node) []string {
+	var names []string
+	seen := map[string]bool{}
+	var add func(*node)
+	add = func(n *node) {
+		for _, name := range words(n.Profiles, ", ") {
+			if seen[name.text] {
+				continue
+			}
+			seen[name.text] = true
+			if p := s.conf.Profiles[name.text]; p != nil {
+				add(p)
+				names = append(names, name.text)
+			}
+		}
+	}
+	add(n)
+	return slices.DeleteFunc(names, func(name string) bool { return seen["~"+name] })
+}
+
+// layersOf returns the profiles of a node, and then the node.
+func (s *Site) layersOf(n *node) []*node {
+	var all []*node
+	for _, name := range s.profilesOf(n) {
+		all = append(all, s.conf.Profiles[name])
+	}
+	return append(all, n)
+}

@@ -1,0 +1,218 @@
+package xcat
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+)
+
+// A network is one of the site.
+type network struct {
+	*object
+	subnet netip.Prefix
+}
+
+func (e *editor) readNetworks() {
+	for _, o := range e.site.networks.sorted() {
+		address, length, _ := strings.Cut(e.take(o, "net").text, "/")
+		length = strings.TrimPrefix(cmp.Or(e.take(o, "mask").text, length), "/")
+		bits, err := strconv.Atoi(length)
+		if err != nil {
+			mask, _ := fleet.ParseNetmask(length)
+			bits = int(mask)
+		}
+		if subnet := netip.PrefixFrom(parseAddr(address), bits).Masked(); subnet.IsValid() && bits > 0 {
+			e.networks = append(e.networks, network{o, subnet})
+		} else {
+			e.Note(migrate.NotTaken, o.at, fleet.Ref{}, "network "+o.name,
+				"its net and mask are no subnet; for all attributes of networks: lsdef -t network -l -z")
+		}
+	}
+}
+
+// networkOf returns the network of the site that has an address; nil if there is none.
+func (e *editor) networkOf(a netip.Addr) *network {
+	if i := slices.IndexFunc(e.networks, func(n network) bool { return n.subnet.Contains(a) }); i >= 0 {
+		return &e.networks[i]
+	}
+	return nil
+}
+
+// masterKeyword stands for the address that the management node has in a network.
+const masterKeyword = "<xcatmaster>"
+
+// servers returns a list of servers, with master in the place of masterKeyword.
+func (e *editor) servers(list value, attribute string, master netip.Addr) (all []string) {
+	for _, name := range splitList(list.text) {
+		switch {
+		case name != masterKeyword && name != "<myself>":
+			all = append(all, name)
+		case master.IsValid():
+			all = append(all, master.String())
+		default:
+			e.Note(migrate.NotTaken, list.at, fleet.Ref{}, attribute,
+				"no file has the address of "+masterKeyword+" in this network")
+		}
+	}
+	return all
+}
+
+// noteIfMaster notes that nodes keep using xCAT's server, which has the address master in their network.
+func (e *editor) noteIfMaster(at migrate.Position, attribute string, a, master netip.Addr) {
+	if a.IsValid() && (a == master || a == e.master) {
+		e.Note(migrate.Changed, at, fleet.Ref{}, attribute,
+			fmt.Sprintf("%s is xCAT's server; nodes need another before it is switched off", a))
+	}
+}
+
+// addNetworks adds the networks that the cluster does not have. Where nodes boot, xCAT keeps booting them.
+func (e *editor) addNetworks(nodes []*view) {
+	bootServers := map[netip.Prefix]netip.Addr{} // of networks that nodes boot in; as far as the nodes name one
+	for _, n := range nodes {
+		own := e.resolve(n.name)
+		server := cmp.Or(e.resolve(n.get("xcatmaster").text), e.resolve(n.get("tftpserver").text))
+		if network := e.networkOf(own); network != nil {
+			bootServers[network.subnet] = cmp.Or(bootServers[network.subnet], server)
+		} else if present, ok := e.State.NetworkOf(own); ok {
+			e.noteBootNetwork(present, cmp.Or(server, e.master))
+		}
+	}
+	for _, from := range e.networks {
+		if from.subnet.Addr().Is6() {
+			e.Note(migrate.NotTaken, from.at, fleet.Ref{}, "network "+from.name,
+				"networks are IPv4 here; interfaces keep their IPv6 addresses")
+			continue
+		}
+		server, boots := bootServers[from.subnet]
+		master := e.masterIn(from, server)
+		n := e.convertNetwork(from, master)
+		server = cmp.Or(e.resolve(from.attrs["dhcpserver"].text), master, server, e.master)
+		if boots = boots || len(nodes) == 0 && from.subnet.Contains(e.master); boots && server.Is4() {
+			n.DHCP, n.MigrateFrom = fleet.DHCPFull, server
+			e.take(from.object, "dhcpserver")
+			e.take(from.object, "tftpserver")
+		}
+		e.convertPool(from, &n)
+		e.take(from.object, "mtu") // which interfaces get
+		e.noteRestAsOne(from.object, "network "+from.name, "Samara has no such settings")
+		all := slices.Collect(e.State.Networks())
+		if i := slices.IndexFunc(all, func(o fleet.Network) bool { return o.Subnet.Overlaps(n.Subnet) }); i >= 0 {
+			if e.noteDifferences(from, n, all[i]); boots {
+				e.noteBootNetwork(all[i], server)
+			}
+		} else if n.Name = e.AddNetwork(from.at, n); n.Name != "" && boots {
+			e.noteBootNetwork(n, server)
+		}
+	}
+}
+
+// masterIn returns the address that the management node, or the service node of its nodes, has in a network.
+func (e *editor) masterIn(n network, ofNodes netip.Addr) netip.Addr {
+	tftp, dhcp := e.resolve(n.attrs["tftpserver"].text), e.resolve(n.attrs["dhcpserver"].text)
+	for _, a := range []netip.Addr{ofNodes, e.master, tftp, dhcp} {
+		if n.subnet.Contains(a) {
+			return a
+		}
+	}
+	return netip.Addr{}
+}
+
+// convertNetwork returns a network with DHCP off.
+func (e *editor) convertNetwork(from network, master netip.Addr) fleet.Network {
+	n := fleet.Network{Name: migrate.PlainName(from.name), Subnet: from.subnet, DHCP: fleet.DHCPOff}
+	n.Domain = strings.ToLower(cmp.Or(e.take(from.object, "domain").text, e.take(e.site.settings, "domain").text))
+	addresses := func(attribute string, list value) (all []netip.Addr) {
+		for _, name := range e.servers(list, "network "+from.name+": "+attribute, master) {
+			if a := e.resolve(name); a.IsValid() {
+				all = append(all, a)
+				e.noteIfMaster(list.at, attribute, a, master)
+			} else {
+				e.Note(migrate.NotTaken, list.at, fleet.Ref{}, attribute, "no file has the address of "+name+"; "+addHostsFile)
+			}
+		}
+		return all
+	}
+	if gateways := addresses("gateway", e.take(from.object, "gateway")); len(gateways) > 0 {
+		n.Gateway = gateways[0]
+	}
+	servers := e.take(from.object, "nameservers")
+	if servers.text == "" && (master.IsValid() || !strings.Contains(e.site.settings.attrs["nameservers"].text, "<")) {
+		servers = e.take(e.site.settings, "nameservers")
+	}
+	if n.DNS = addresses("nameservers", servers); len(n.DNS) > fleet.MaxDNS {
+		n.DNS = n.DNS[:fleet.MaxDNS]
+		e.Note(migrate.NotTaken, servers.at, fleet.Ref{}, "nameservers", "those after the third, which nodes do not ask")
+	}
+	return n
+}
+
+// convertPool makes the dynamic range the pool for discovery, if controllers can use it.
+func (e *editor) convertPool(from network, n *fleet.Network) {
+	list := e.take(from.object, "dynamicrange")
+	ranges := strings.FieldsFunc(strings.ReplaceAll(list.text, " ", ""), func(r rune) bool { return r == ';' || r == ',' })
+	if len(ranges) == 0 {
+		return
+	}
+	pool, err := fleet.ParseRange(ranges[0])
+	why := ""
+	switch {
+	case err != nil:
+		why = err.Error()
+	case n.DHCP == fleet.DHCPOff:
+		why = "controllers answer no DHCP in this network"
+	case slices.ContainsFunc(e.hosts, func(h host) bool { return pool.Contains(h.address) }):
+		why = "machines have some of its addresses"
+	case len(ranges) > 1:
+		n.Discovery, why = pool, "further ranges; a network has one here"
+	default:
+		n.Discovery = pool
+		return
+	}
+	e.Note(migrate.NotTaken, list.at, fleet.Ref{}, "network "+from.name+": dynamicrange", why)
+}
+
+// noteDifferences notes how a network of the site differs from the one that the cluster has, which stays as it is.
+func (e *editor) noteDifferences(from network, n, present fleet.Network) {
+	field := "network " + from.name
+	if n.Subnet != present.Subnet {
+		e.Note(migrate.NotTaken, from.at, fleet.Ref{}, field,
+			fmt.Sprintf("it is %s; network %s stays %s", n.Subnet, present.Name, present.Subnet))
+		return
+	}
+	want := maps.Collect(fleet.Object{Network: &n}.Values())
+	has := maps.Collect(fleet.Object{Network: &present}.Values())
+	var flags string
+	for _, name := range []string{"gateway", "dns", "domain", "discovery"} {
+		if want[name] != "" && want[name] != has[name] {
+			flags += " --" + name + " " + strings.ReplaceAll(want[name], " ", ",")
+		}
+	}
+	if flags != "" {
+		e.Note(migrate.NotTaken, from.at, fleet.Ref{}, field,
+			"networks that the cluster has stay as they are; for xCAT's values: samara network set "+present.Name+flags)
+	}
+}
+
+// noteBootNetwork warns, at the first import, if a network that nodes boot in is not set up for their move.
+func (e *editor) noteBootNetwork(n fleet.Network, server netip.Addr) {
+	if !e.IsFirst || n.DHCP != fleet.DHCPOff && n.MigrateFrom.IsValid() {
+		return
+	}
+	address := "ADDRESS"
+	if server.Is4() {
+		address = server.String()
+	}
+	format := "two servers would answer the nodes; if xCAT still boots them: samara network set %s --migrate-from %s"
+	if n.DHCP == fleet.DHCPOff {
+		format = "controllers answer no DHCP where nodes boot; before they move: " +
+			"samara network set %s --dhcp full --migrate-from %s"
+	}
+	e.Note(migrate.NotTaken, migrate.Position{}, fleet.Ref{}, "", fmt.Sprintf(format, n.Name, address))
+}

@@ -1,0 +1,349 @@
+package problem
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/bits"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/monitor/probe"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// Self is what only the controller that checks knows about itself.
+type Self struct {
+	ID        string
+	Leader    string // the id of the leader; "" if none is known
+	BlobDir   string
+	NoImports error // why its disk has no room for any import
+	Authority error // why it cannot issue certificates
+
+	Images      []ImageFault
+	Loaders     map[fleet.ImageRef]error // images of nodes with secure_boot for which it has no loaders, and why
+	Ports       map[netip.Addr]error     // addresses at which it cannot serve nodes, and why
+	DNSPorts    map[netip.Addr]error     // addresses at which it cannot answer DNS, and why
+	Addresses   []netip.Addr             // at which it serves nodes
+	Unreachable map[string][]string      // nodes that reach no live controller, by the name of their network
+
+	Neighbours     int // addresses of nodes on its own networks
+	NeighbourLimit int // of its kernel; 0 if that is not known
+
+	Servers probe.Report // the name servers and time servers of nodes, as it finds them
+}
+
+// An ImageFault is why a controller cannot serve one blob of an image version.
+type ImageFault struct {
+	Image fleet.ImageRef
+	Err   error
+
+	Pending bool // the blob is missing, and nothing shows that it cannot be fetched
+}
+
+// isBeingFetched reports whether a fault ends by itself, since another controller has all blobs.
+func (f Facts) isBeingFetched(fault ImageFault) bool {
+	return fault.Pending && slices.ContainsFunc(f.Controllers, func(c Controller) bool {
+		return c.ID != f.Self.ID && c.Alive && c.BlobsMissing+c.BlobsCorrupt == 0
+	})
+}
+
+// A Controller is one controller as the one that checks sees it.
+type Controller struct {
+	ID      string
+	Address netip.AddrPort // of its control port
+	Voter   bool
+	Joining bool // it is in the state, and not yet in the Raft group
+
+	Alive       bool
+	Seen        time.Time // its last answer; zero if there was none
+	GossipAlive bool
+	Stranger    string // why its answer is not that of a member of this cluster
+
+	Suspended    string        // why it cannot write to its disk
+	ClockSkew    time.Duration // against the clock of the one that checks
+	BlobsMissing int
+	BlobsCorrupt int
+	DiskFree     int64 // bytes
+	DiskSize     int64 // 0 if it is not known
+}
+
+// A controllerCheck returns what is wrong with a controller, without its name, and the fix; "" if nothing is. self is
+// the id of the one that checks.
+type controllerCheck func(c Controller, self string) (what, fix string)
+
+// Fault returns the worst that is wrong with c, without its name, or "".
+func (c Controller) Fault(self string) string {
+	for _, check := range []controllerCheck{controllerDown, diskUnwritable, clockSkew, blobsMissing} {
+		if what, _ := check(c, self); what != "" {
+			return what
+		}
+	}
+	return ""
+}
+
+// controllers returns a check of all controllers.
+func controllers(check controllerCheck) func(Facts) []finding {
+	return func(f Facts) (all []finding) {
+		for _, c := range f.Controllers {
+			if what, fix := check(c, f.Self.ID); what != "" {
+				all = append(all, report(c.ID, "controller "+c.ID+" "+what, fix))
+			}
+		}
+		return all
+	}
+}
+
+func controllerDown(c Controller, _ string) (what, fix string) {
+	fix = fmt.Sprintf("start samara on %s (%s)", c.ID, c.Address.Addr())
+	if !c.Joining {
+		fix += ", or look at its network; if it is gone for good: samara controller remove " + c.ID + ", then join another"
+	}
+	switch {
+	case c.Alive:
+		return c.Stranger, "samara status on " + c.ID + " says more"
+	case c.Seen.IsZero() && c.Joining:
+		return "has not been started yet", fix
+	case c.GossipAlive:
+		return fmt.Sprintf("does not answer on control port %d, though gossip reaches it", c.Address.Port()), fix
+	case c.Seen.IsZero():
+		return "has not answered since this controller started", fix
+	}
+	return "does not answer", fix
+}
+
+func diskUnwritable(c Controller, _ string) (what, fix string) {
+	if !c.Alive || c.Suspended == "" {
+		return "", ""
+	}
+	return "takes no changes now, known nodes still boot: " + c.Suspended, "follow the advice above; no restart is needed"
+}
+
+func clockSkew(c Controller, self string) (what, fix string) {
+	if !c.Alive || c.ClockSkew.Abs() <= fleet.MaxClockSkew {
+		return "", ""
+	}
+	return fmt.Sprintf("has a clock that differs by %s from that of %s", c.ClockSkew.Abs().Round(time.Second), self),
+		"set the clocks of all controllers by NTP, for example with chrony"
+}
+
+func blobsMissing(c Controller, _ string) (what, fix string) {
+	fix = "nothing to do: it fetches them from the others; samara controller list shows how far it is"
+	switch {
+	case !c.Alive:
+	case c.BlobsCorrupt > 0:
+		return fmt.Sprintf("has %d corrupt blobs", c.BlobsCorrupt), fix
+	case c.BlobsMissing > 0:
+		return fmt.Sprintf("lacks %d blobs, and fetches them", c.BlobsMissing), fix
+	}
+	return "", ""
+}
+
+// anyBlobsMissing includes the controller that checks only while it fetches blobs. Otherwise imageUnavailable names
+// what it lacks.
+func anyBlobsMissing(f Facts) []finding {
+	fetches := slices.ContainsFunc(f.Self.Images, f.isBeingFetched)
+	return slices.DeleteFunc(controllers(blobsMissing)(f), func(one finding) bool {
+		return one.subject == f.Self.ID && !fetches
+	})
+}
+
+// A Quorum counts the controllers that elect the leader.
+type Quorum struct {
+	Voters   int `json:"voters"`
+	Healthy  int `json:"healthy"`  // voters that answer and can write
+	Learners int `json:"learners"` // controllers that answer and have no vote
+}
+
+// Add counts one controller.
+func (q *Quorum) Add(voter, alive, suspended bool) {
+	switch {
+	case voter && alive && !suspended:
+		q.Healthy++
+		fallthrough
+	case voter:
+		q.Voters++
+	case alive:
+		q.Learners++
+	}
+}
+
+// Tolerates returns how many more voters may fail; below 0, how many are missing.
+func (q Quorum) Tolerates() int {
+	if q.Voters == 0 { // unknown
+		return 0
+	}
+	return q.Healthy - (q.Voters/2 + 1)
+}
+
+func noLeader(f Facts) []finding {
+	var silent []string
+	var q Quorum
+	suspended := false
+	for _, c := range f.Controllers {
+		q.Add(c.Voter, c.Alive, c.Suspended != "")
+		if !c.Alive {
+			silent = append(silent, c.ID)
+		}
+		suspended = suspended || c.ID == f.Self.ID && c.Suspended != ""
+	}
+	if f.Self.Leader != "" || suspended && silent == nil { // then diskUnwritable has the cause
+		return nil
+	}
+	const still = ": nothing can be changed; known nodes still boot"
+	if q.Tolerates() >= 0 {
+		return report("", "no controller leads"+still,
+			"wait a few seconds for an election, and see the logs of the controllers").of(nil)
+	}
+	fix := "free space on the disks of the controllers that cannot write"
+	if silent != nil {
+		fix = "start samara on " + strings.Join(silent, ", ") + "; only if a majority is lost for good: " +
+			"systemctl stop samara, then samara controller recover, on the one controller that is to go on"
+	}
+	what := fmt.Sprintf("no controller leads, because only %d of %d voters answer and can write", q.Healthy, q.Voters)
+	return report("", what+still, fix).of(nil)
+}
+
+// minFree is the free disk space, in bytes, below which there is always a problem: room for the log, its snapshots and
+// a small image.
+const minFree = 2 << 30
+
+// diskLow finds disks without room for two more blobs as large as the largest one. It does not use a percentage: a
+// tenth of a large shared disk may be plenty, and a tenth of a small one less than the next image.
+func diskLow(f Facts) (all []finding) {
+	largest := int64(0)
+	for image := range f.State.Images() {
+		for _, v := range image.Versions {
+			largest = max(largest, v.Root.Size)
+		}
+	}
+	const fix = "delete image versions that no node uses (samara image list): samara image delete IMAGE:VERSION; " +
+		"their space is free after --keep-blobs, by default 10 min; or give it a larger disk"
+	for _, c := range f.Controllers {
+		self, disk := c.ID == f.Self.ID, "controller "+c.ID
+		if self {
+			disk = f.Self.BlobDir
+		}
+		switch {
+		case !c.Alive || c.Suspended != "":
+		case self && f.Self.NoImports != nil:
+			all = append(all, report(c.ID, "images cannot be imported: "+f.Self.NoImports.Error(), fix))
+		case c.DiskSize > 0 && c.DiskFree < max(minFree, 2*largest):
+			what := fmt.Sprintf("only %d MiB are free on the disk of %s: new images may not fit (the largest takes %d MiB)",
+				c.DiskFree>>20, disk, largest>>20)
+			all = append(all, report(c.ID, what, fix))
+		}
+	}
+	return all
+}
+
+func loadersMissing(f Facts) (all []finding) {
+	const fix = "add the loaders; for machines that run with Secure Boot off: samara node set {nodes} --secure-boot=false"
+	byName := func(a, b fleet.ImageRef) int { return cmp.Compare(a.String(), b.String()) }
+	for _, image := range slices.SortedFunc(maps.Keys(f.Self.Loaders), byName) {
+		what := fmt.Sprintf("%s cannot boot %s with secure_boot: %v", nodeRange, image, f.Self.Loaders[image])
+		all = append(all, report(image.String(), what, fix).of(f.Nodes.SecureBoot[image])...)
+	}
+	return all
+}
+
+// imageUnavailable has one problem for each image version, which names all its faulty blobs.
+func imageUnavailable(f Facts) (all []finding) {
+	var images []fleet.ImageRef
+	reasons := map[fleet.ImageRef][]string{}
+	for _, fault := range slices.DeleteFunc(slices.Clone(f.Self.Images), f.isBeingFetched) {
+		if reasons[fault.Image] == nil {
+			images = append(images, fault.Image)
+		}
+		reasons[fault.Image] = append(reasons[fault.Image], fault.Err.Error())
+	}
+	for _, image := range images {
+		_, v, _ := f.State.ImageVersion(image)
+		source := v.Source
+		if source == "" || strings.Contains(source, " ") { // such as "standard input", which cannot be read again
+			source = "SOURCE"
+		}
+		fix := fmt.Sprintf("samara image import --stage %s %s", source, image.Name)
+		if len(f.Controllers) > 1 {
+			fix = "nothing to do at first: it is fetched from other controllers; if none of them has it: " + fix
+		}
+		what := fmt.Sprintf("image %s cannot be served: %s", image, strings.Join(slices.Compact(reasons[image]), "; "))
+		all = append(all, report(image.String(), what, fix).of(f.State.NodesBooting(image))...)
+	}
+	return all
+}
+
+func noCertificates(f Facts) []finding {
+	if f.Self.Authority == nil {
+		return nil
+	}
+	what := fmt.Sprintf("%s issues no certificates, so that no node can boot from it: %v", f.Self.ID, f.Self.Authority)
+	const fix = "copy keys/seal.key in its directory from another controller, or restore a backup"
+	return report(f.Self.ID, what, fix).of(nil)
+}
+
+func portInUse(f Facts) (all []finding) {
+	for _, a := range slices.SortedFunc(maps.Keys(f.Self.Ports), netip.Addr.Compare) {
+		what := fmt.Sprintf("nodes are not served at %s: %s", a, f.Self.Ports[a])
+		all = append(all, report(a.String(), what, "free the port; it is tried again every second"))
+	}
+	return all
+}
+
+func dnsPort(f Facts) (all []finding) {
+	for _, a := range slices.SortedFunc(maps.Keys(f.Self.DNSPorts), netip.Addr.Compare) {
+		what := fmt.Sprintf("controller %s does not answer DNS at %s: %s", f.Self.ID, a, f.Self.DNSPorts[a])
+		fix := "free port 53 (ss -lnptu names the program); it is tried again every second; or samara cluster set --dns off"
+		all = append(all, report(a.String(), what, fix))
+	}
+	return all
+}
+
+func addressConflict(f Facts) (all []finding) {
+	for _, a := range f.Self.Addresses {
+		n, _ := f.State.NodeByIP(a)
+		for _, i := range n.Interfaces {
+			if i.IP == a {
+				what := fmt.Sprintf("node %s has the address %s of controller %s", nodestate.Names, a, f.Self.ID)
+				fix := "give the node another: " + n.SetCommand(i, "--ip ADDRESS")
+				all = append(all, report(f.Self.ID, what, fix).of([]string{n.Name})...)
+			}
+		}
+	}
+	return all
+}
+
+// neighbourTable leaves a quarter of the table for others than nodes. Nodes that do not fit cannot be reached, and only
+// the kernel's log shows why.
+func neighbourTable(f Facts) []finding {
+	neighbours, limit := f.Self.Neighbours, f.Self.NeighbourLimit
+	if limit == 0 || 4*neighbours <= 3*limit {
+		return nil
+	}
+	enough := 1 << bits.Len(uint(2*neighbours))
+	what := fmt.Sprintf("the kernel keeps at most %d neighbours, and the addresses of %d nodes are on this "+
+		"controller's networks: some cannot be reached when all boot at once", limit, neighbours)
+	fix := fmt.Sprintf("sysctl -w net.ipv4.neigh.default.gc_thresh2=%d net.ipv4.neigh.default.gc_thresh3=%d, "+
+		"and the same in a file of /etc/sysctl.d", enough/2, enough)
+	return report(f.Self.ID, what, fix).of(nil)
+}
+
+func networkUnreachable(f Facts) (all []finding) {
+	for n := range f.State.Networks() {
+		if nodes := f.Self.Unreachable[n.Name]; nodes != nil {
+			what := fmt.Sprintf("nodes on network %s (%s) reach no controller", n.Name, n.Subnet)
+			all = append(all, report(n.Name, what, ReachFix(n)).of(nodes)...)
+		}
+	}
+	return all
+}
+
+// ReachFix returns what to do about a network from which no controller is reachable.
+func ReachFix(n fleet.Network) string {
+	return fmt.Sprintf("give a controller an address in %s, or name the network's router: "+
+		"samara network set %s --gateway ADDRESS; "+
+		"if a controller has an address there, start it with --interface", n.Subnet, n.Name)
+}

@@ -1,0 +1,137 @@
+package problem
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/monitor/probe"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// Facts are what the checks look at, as one controller knows them.
+type Facts struct {
+	Now         time.Time
+	State       fleet.State
+	Self        Self
+	Controllers []Controller // all of them, also the one that checks
+	Nodes       nodestate.Summary
+	Rollouts    []rollout.RolloutView // those that are running
+	BannedPeers []BannedPeer
+	Webhooks    []FailingWebhook
+	Survey      Survey
+}
+
+// A Kind is one kind of problem, with the check that finds it.
+type Kind struct {
+	Code     Code
+	Severity Severity
+	Meaning  string // for docs/how-to/troubleshooting.md
+
+	scope scope
+	check func(Facts) []finding
+}
+
+// A scope is who can find a kind of problem, and when.
+type scope int
+
+const (
+	everywhere scope = iota // every controller, at any time
+	onSelf                  // only the controller that has it
+	byAnswer                // every controller, while the one that has it answers
+	bySurvey                // every controller, once it has a current Survey
+	byProbe                 // every controller, once it has probed the server
+)
+
+// Kinds returns all kinds of problems, in the order in which they are shown. A released code never changes its meaning.
+func Kinds() []Kind {
+	return []Kind{
+		{"no-leader", Critical, "No controller leads, so nothing can be changed.", everywhere, noLeader},
+		{"controller-down", Warning, "Another controller does not answer.", everywhere, controllers(controllerDown)},
+		{"disk-unwritable", Critical, "A controller cannot write to its disk.", byAnswer, controllers(diskUnwritable)},
+		{"disk-low", Warning, "A controller has too little disk space for new images.", byAnswer, diskLow},
+		{"clock-skew", Warning, "The clocks of two controllers differ.", byAnswer, controllers(clockSkew)},
+		{"blobs-missing", Warning, "A controller lacks parts of images.", byAnswer, anyBlobsMissing},
+		{"image-unavailable", Critical, "This controller cannot serve an image version.", onSelf, imageUnavailable},
+		{"loaders-missing", Critical, "This controller has no shim and GRUB for nodes with secure_boot.", onSelf,
+			loadersMissing},
+		{"no-certificates", Critical, "This controller cannot issue certificates to nodes.", onSelf, noCertificates},
+		{"port-in-use", Critical, "This controller cannot open its ports on a boot network.", onSelf, portInUse},
+		{"dns-port", Warning, "This controller cannot open the port of DNS.", onSelf, dnsPort},
+		{"address-conflict", Warning, "A node has an address of this controller.", onSelf, addressConflict},
+		{"neighbour-table", Warning, "This controller's ARP table is too small for its nodes.", onSelf, neighbourTable},
+		{"network-unreachable", Critical, "Nodes on a network reach no controller.", everywhere, networkUnreachable},
+
+		{nameServerFailing, Warning, "A name server of nodes does not answer, or refuses.", byProbe,
+			servers(probe.DNS, "name server", fixNameServer)},
+		{timeServerFailing, Warning, "A time server of nodes does not answer, or is not synchronised.", byProbe,
+			servers(probe.NTP, "time server", fixTimeServer)},
+		{"webhook-failing", Warning, "Notifications do not reach a webhook.", everywhere, webhookFailing},
+		{"keys-rotating", Warning, "A rotation of the cluster's keys is not finished.", everywhere, keysRotating},
+		{"keys-old", Warning, "The cluster's keys are older than five years.", everywhere, keysOld},
+		{"rollout-paused", Warning, "A rollout waits for a decision.", everywhere, rolloutPaused},
+		{"rollout-blocked", Warning, "A rollout waits, and none of its canaries runs.", everywhere, rolloutBlocked},
+		{"rollout-rolled-back", Warning, "A rollout was rolled back in the last day.", everywhere, rolloutRolledBack},
+		{"node-held", Warning, "Nodes are held at an earlier configuration.", everywhere, nodeHeld},
+		{"setting-invalid", Warning, "A stored value would be refused today.", bySurvey, settingInvalid},
+		{"slurm-memory", Warning, "Slurm gives nodes 1 MB of memory.", bySurvey, slurmMemory},
+		{"bmc-withheld", Warning, "A node is not given a setting for its BMC, such as a shared password.", bySurvey,
+			bmcWithheld},
+		{"files-broken", Critical, "The overlays of nodes cannot be rendered.", bySurvey, filesBroken},
+		{"files-wrong", Warning, "Nodes get a wrong file, or files cannot be checked.", bySurvey, filesWrong},
+
+		{"image-missing", Critical, "The image or kernel that nodes are to boot does not exist.", everywhere,
+			nodes(nodestate.NoImage, fixImage)},
+		{"node-failing", Warning, "A step of a boot fails, or no controller serves the node.", everywhere, nodeFailing},
+		{"attestation-failed", Warning, "A machine lacks its node's TPM, or has not proved what it booted.", everywhere,
+			attestationFailed},
+		{"firmware-changed", Warning, "The TPM of a node has measured other firmware.", everywhere,
+			nodes(nodestate.NewFirmware, fixFirmware)},
+		{"secure-boot-off", Warning, "A node with secure_boot runs with Secure Boot off.", everywhere,
+			nodes(nodestate.SecureBootOff, fixSecureBoot)},
+		{"node-stuck", Warning, "A boot makes no progress.", everywhere, nodes(nodestate.Stuck, fixStuck)},
+		{"node-quarantined", Warning, "A node fails a health check, and gets no jobs.", everywhere,
+			nodes(nodestate.Quarantined, fixQuarantined)},
+		{"wipe-failed", Warning, "A node cannot erase a disk, or has booted without its wipe.", everywhere, wipeFailed},
+		{"node-silent", Warning, "A node stopped reporting in the last day.", everywhere, nodeSilent},
+		{"node-degraded", Warning, "A running node lacks a mount or an interface, or has a failed unit.", everywhere,
+			nodes(nodestate.Degraded, fixDegraded)},
+		{"disk-fallback", Warning, "A node runs in RAM, although its root mode is disk.", everywhere,
+			nodes(nodestate.DiskFallback, fixFallback)},
+		{"bmc-failed", Warning, "A node cannot configure its BMC.", everywhere, nodes(nodestate.BMCFailed, fixBMC)},
+		{"node-drifted", Warning, "Files of overlays were changed on a node.", everywhere, nodeDrifted},
+		{"files-stale", Warning, "A running node cannot apply its new files.", everywhere,
+			nodes(nodestate.StaleFiles, fixStale)},
+		{"agent-outdated", Warning, "The agent of a running node is too old for its settings.", everywhere,
+			nodes(nodestate.OldAgent, fixAgent)},
+		{"wrong-mac", Warning, "An unknown machine asks to boot while a node was never seen.", everywhere, wrongMAC},
+		{"new-machine", Warning, "An unknown machine asks to boot from the switch port of a node.", everywhere,
+			nodes(nodestate.NewMachine, fixNewMachine)},
+		{"dhcp-conflict", Warning, "Another DHCP server answers a node wrongly, or not at all.", everywhere,
+			nodes(nodestate.WrongAnswer, fixDHCP)},
+		{"user-ports", Warning, "Users of a node could obtain its certificate.", everywhere,
+			nodes(nodestate.UserPorts, fixUserPorts)},
+		{"swarm-blocked", Warning, "A node got its image from controllers alone.", everywhere,
+			nodes(nodestate.SwarmBlocked, fixSwarm)},
+		{"peer-banned", Warning, "A peer sent corrupt pieces of an image.", everywhere, peerBanned},
+	}
+}
+
+// ParseCode returns the code of a kind of problem. The error wraps fleet.ErrInvalid.
+func ParseCode(text string) (Code, error) {
+	var codes []string
+	for _, k := range Kinds() {
+		codes = append(codes, string(k.Code))
+	}
+	if slices.Contains(codes, text) {
+		return Code(text), nil
+	}
+	advice := "samara problem list shows the code of each problem"
+	if near := spelling.Nearest(text, codes); near != "" {
+		advice = "did you mean " + near + "?"
+	}
+	return "", fmt.Errorf("%w problem code %.40q; %s", fleet.ErrInvalid, text, advice)
+}

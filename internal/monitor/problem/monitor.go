@@ -1,0 +1,214 @@
+package problem
+
+import (
+	"cmp"
+	"iter"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// A Monitor knows since when problems exist, and makes the events of problems and nodes that come and go. The log of
+// events is its memory, so that both outlast a restart and a change of the leader. The zero value is ready. Its methods
+// are safe for concurrent use.
+type Monitor struct {
+	mu    sync.Mutex
+	found map[key]time.Time // when this process first found each present problem
+	begun map[key]time.Time // problems whose last event is their beginning, with its time
+	nodes map[string]nodestate.Presence
+
+	previous map[key]bool // the problems of the last call of Events
+}
+
+// Learn takes note of an event, of any controller. self is the id of this one.
+func (m *Monitor) Learn(e events.Event, self string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.begun == nil {
+		m.begun, m.nodes = map[key]time.Time{}, map[string]nodestate.Presence{}
+	}
+	switch {
+	case e.Kind == events.KindNode:
+		for _, name := range e.Nodes.Names() {
+			m.nodes[name] = nodestate.Presence{State: e.Code, Since: e.Time}
+		}
+	case e.Kind == events.KindProblem && (e.Controller == self || scopes()[Code(e.Code)] != onSelf):
+		for _, f := range (finding{key: key{code: Code(e.Code), subject: e.Subject}}).of(e.Nodes.Names()) {
+			if e.Outcome == events.Ended {
+				delete(m.begun, f.key)
+			} else if _, has := m.begun[f.key]; !has {
+				m.begun[f.key] = e.Time
+			}
+		}
+	}
+}
+
+// scopes returns the scope of each kind.
+func scopes() map[Code]scope {
+	all := map[Code]scope{}
+	for _, k := range Kinds() {
+		all[k.Code] = k.scope
+	}
+	return all
+}
+
+// hides reports whether facts cannot show that a problem of this scope has begun or ended.
+func (s scope) hides(k key, facts Facts) bool {
+	if s == byProbe {
+		return !facts.isProbed(k)
+	}
+	if s != byAnswer {
+		// Without its key, a controller renders no files.
+		return s == bySurvey && (!facts.Survey.Current || facts.Self.Authority != nil)
+	}
+	return slices.ContainsFunc(facts.Controllers, func(c Controller) bool {
+		ownBlobs := k.code == "blobs-missing" && c.ID == facts.Self.ID && c.BlobsMissing > 0 // see anyBlobsMissing
+		return c.ID == k.subject && (!c.Alive || ownBlobs)
+	})
+}
+
+// Check runs all checks on the facts of all nodes, and gives each problem the time at which it began.
+func (m *Monitor) Check(facts Facts) Result {
+	r := Check(facts)
+	found, scope := make(map[key]time.Time, len(r.findings)), scopes()
+	m.mu.Lock()
+	for k, at := range m.found {
+		if scope[k.code].hides(k, facts) {
+			found[k] = at
+		}
+	}
+	for _, f := range r.findings {
+		found[f.key] = cmp.Or(m.found[f.key], facts.Now)
+	}
+	m.found = found
+	m.mu.Unlock()
+	return m.Date(r, facts.Now)
+}
+
+// Date gives the problems of a result the time at which they began, and now to those that m does not know.
+func (m *Monitor) Date(r Result, now time.Time) Result {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for i, f := range r.findings {
+		r.findings[i].since = cmp.Or(f.since, m.begun[f.key], m.found[f.key], now)
+	}
+	return r
+}
+
+// Events returns the events that are due. It is to be called at intervals: a problem begins or ends once two calls
+// agree on it. One controller has the events of the whole cluster, and each has those that only it can find.
+func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence]) []events.Event {
+	r, mine, forAll := m.Check(facts), records(facts), recordsForAll(facts)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	present := make(map[key]bool, len(r.findings))
+	var began, ended []finding
+	for _, f := range r.findings {
+		present[f.key] = true
+		if _, has := m.begun[f.key]; !has && m.previous[f.key] && mine(f.key) {
+			f.since, f.secret = m.found[f.key], ""
+			began = append(began, f)
+		}
+	}
+	for k := range m.begun {
+		if !present[k] && m.previous != nil && !m.previous[k] && mine(k) {
+			ended = append(ended, finding{key: k, since: facts.Now})
+		}
+	}
+	slices.SortFunc(ended, func(a, b finding) int {
+		return cmp.Or(cmp.Compare(a.code, b.code), cmp.Compare(a.subject, b.subject))
+	})
+	m.previous = present
+	due := slices.Concat(problemEvents(ended, events.Ended), problemEvents(began, events.Began))
+	if forAll {
+		due = append(due, m.nodeEvents(facts, nodes)...)
+	}
+	return slices.DeleteFunc(due, func(e events.Event) bool {
+		return !receivesAll(facts) && e.Kind == events.KindNode && e.Code == nodestate.StateSilent
+	})
+}
+
+// records returns a function that reports whether this controller decides that a problem has begun or ended.
+func records(f Facts) func(key) bool {
+	scope, forAll := scopes(), recordsForAll(f)
+	return func(k key) bool {
+		s, known := scope[k.code] // a later release may have more kinds
+		return known && (s == onSelf || forAll && !s.hides(k, f) && (receivesAll(f) || k.node == ""))
+	}
+}
+
+// receivesAll reports whether this controller has the reports of all nodes. Without a leader it may be the one that is
+// cut off, and nodes report to the others.
+func receivesAll(f Facts) bool { return f.Self.Leader != "" }
+
+// recordsForAll reports whether this controller records the events of the whole cluster: the leader does, and without
+// a quorum the first controller that is alive. While it sees a quorum, others may have a leader that it cannot reach.
+func recordsForAll(f Facts) bool {
+	if f.Self.Leader != "" {
+		return f.Self.Leader == f.Self.ID
+	}
+	var q Quorum
+	first := f.Self.ID
+	for _, c := range f.Controllers {
+		if q.Add(c.Voter, c.Alive, c.Suspended != ""); c.Alive {
+			first = min(first, c.ID)
+		}
+	}
+	return q.Tolerates() < 0 && first == f.Self.ID
+}
+
+// problemEvents returns an event for each group of findings. Findings without a node get one of their own, since Learn
+// takes an event with nodes for those of its nodes alone.
+func problemEvents(findings []finding, outcome events.Outcome) (all []events.Event) {
+	hasNode := func(f finding) bool { return f.node != "" }
+	without := slices.DeleteFunc(slices.Clone(findings), hasNode)
+	with := slices.DeleteFunc(findings, func(f finding) bool { return !hasNode(f) })
+	for _, p := range slices.Concat(describe(without), describe(with)) {
+		text := string(p.Code) + " " + string(outcome)
+		if detail := cmp.Or(p.What, p.Subject); detail != "" {
+			text += ": " + detail
+		}
+		all = append(all, events.Event{
+			Time:    p.Since,
+			Kind:    events.KindProblem,
+			Nodes:   events.Fold(p.Nodes),
+			Text:    text,
+			Code:    string(p.Code),
+			Subject: p.Subject,
+			Outcome: outcome,
+		})
+	}
+	return all
+}
+
+// nodeEvents returns an event for all nodes that have come into the same state. The caller holds m.mu.
+func (m *Monitor) nodeEvents(facts Facts, nodes iter.Seq2[string, nodestate.Presence]) (all []events.Event) {
+	changed := map[nodestate.Presence][]string{}
+	for name, is := range nodes {
+		was := m.nodes[name]
+		bootedAgain := is.State == nodestate.StateReady && is.Since.Sub(was.Since) > fleet.MaxClockSkew
+		if is.State != was.State || bootedAgain {
+			is.Since = time.Time{}
+			changed[is] = append(changed[is], name)
+		}
+	}
+	maps.DeleteFunc(m.nodes, func(name string, _ nodestate.Presence) bool {
+		_, exists := facts.State.Node(name)
+		return !exists
+	})
+	for is, names := range changed {
+		text := is.State
+		if !is.Image.IsZero() {
+			text += " with " + is.Image.String()
+		}
+		e := events.Event{Time: facts.Now, Kind: events.KindNode, Nodes: events.Fold(names), Text: text, Code: is.State}
+		all = append(all, e)
+	}
+	slices.SortFunc(all, func(a, b events.Event) int { return cmp.Compare(a.Text, b.Text) })
+	return all
+}

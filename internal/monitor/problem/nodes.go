@@ -1,0 +1,162 @@
+package problem
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// The fixes of conditions of nodes. Most reasons name the remedy for their own cause, which these complete.
+const (
+	fixImage       = "choose an image and a kernel that samara image list shows, or import the image"
+	fixFailing     = "remove the cause; the node retries by itself"
+	fixRefused     = "boot it again, on the node itself or with: samara power cycle {nodes}"
+	fixStuck       = "remove the cause, then reset the machine: samara power cycle {nodes}"
+	fixQuarantined = "repair the node, or correct what it must pass"
+	fixSilent      = "see the console, and the link to the controllers; to boot it again: samara power cycle {nodes}" +
+		silentLasts
+	fixOff      = "to boot it again: samara power on {nodes}" + silentLasts
+	silentLasts = "; after a day without a report, a node counts as powered off on purpose"
+	fixDegraded = "repair it on the node, which notices that by itself; or boot it again: samara reboot {nodes}"
+	fixFallback = "samara node disks {nodes} shows the disks; repair the cause, then: samara reboot {nodes}"
+	fixBMC      = "remove the cause; the node retries for ten minutes or more, or: samara reboot {nodes}; " +
+		"to leave the BMC as it is: samara node set {nodes} --ipmiwrite=false"
+	fixStale     = "correct the overlay; the node then fetches its files by itself"
+	fixAgent     = "samara reboot {nodes}"
+	fixMAC       = "correct the node's MAC address; samara node unknown lists the machines that ask"
+	fixDHCP      = "correct the other server, then boot the node again; the problem ends 30 min after its last occurrence"
+	fixUserPorts = "correct the image, then: samara reboot {nodes}"
+	fixWipe      = "repair the disk, order another wipe and reboot: samara node wipe {nodes}" + orCancelWipe
+	fixPostponed = "once the controllers have a quorum: samara reboot {nodes}; " +
+		"if that does not help, confirm the disks again: samara node wipe {nodes}" + orCancelWipe
+	orCancelWipe = "; to keep the data: samara node wipe {nodes} --cancel"
+	fixSwarm     = "open the port in the firewalls; the problem ends with the next boot: samara reboot {nodes}"
+)
+
+const fixNewMachine = "confirm the machine with that command, or switch it off; " +
+	"samara node unknown lists all such machines"
+
+const (
+	fixNotAdmitted = "remove the cause; the machine retries by itself, and samara node attest {nodes} has the details"
+	fixNotAttested = "remove the cause, and boot it again: samara reboot {nodes}"
+	fixFirmware    = "if you have updated the firmware or changed a card: samara node attest {nodes} --accept-firmware"
+	fixSecureBoot  = "switch Secure Boot on in the firmware's setup; if it is on there, run mokutil --enable-validation " +
+		"on the node; then boot it again"
+)
+
+// nodes returns the check for conditions of one cause.
+func nodes(cause nodestate.Cause, fix string) func(Facts) []finding {
+	return func(f Facts) []finding { return ofConditions(f.Nodes.Conditions[cause], fix) }
+}
+
+func nodeFailing(f Facts) []finding {
+	return append(nodes(nodestate.Failing, fixFailing)(f), nodes(nodestate.Refused, fixRefused)(f)...)
+}
+
+func attestationFailed(f Facts) []finding {
+	return append(nodes(nodestate.NotAdmitted, fixNotAdmitted)(f), nodes(nodestate.NotAttested, fixNotAttested)(f)...)
+}
+
+func wipeFailed(f Facts) []finding {
+	return append(nodes(nodestate.WipeFailed, fixWipe)(f), nodes(nodestate.WipeSkipped, fixPostponed)(f)...)
+}
+
+func nodeSilent(f Facts) []finding {
+	return append(nodes(nodestate.Lost, fixSilent)(f), nodes(nodestate.PoweredOff, fixOff)(f)...)
+}
+
+// ofConditions returns the findings of conditions. Each reason begins with its nodes.
+func ofConditions(conditions []nodestate.Condition, fix string) []finding {
+	all := make([]finding, len(conditions))
+	for i, c := range conditions {
+		if !strings.HasPrefix(c.Pattern, "node "+nodestate.Names) && !strings.HasPrefix(c.Pattern, nodestate.Names+" ") {
+			c.Text, c.Pattern = c.Node+": "+c.Text, nodestate.Names+": "+c.Pattern
+		}
+		all[i] = finding{key: key{node: c.Node}, what: c.Reason, fix: fix, since: c.Since}
+	}
+	return all
+}
+
+// MissingImageWarnings returns the warnings of a change after which nodes lack what they are to boot. missing has the
+// reason of each node.
+func MissingImageWarnings(missing map[string]string) (warnings []string) {
+	var conditions []nodestate.Condition
+	for _, name := range slices.Sorted(maps.Keys(missing)) {
+		reason := nodestate.QuotedReason(fleet.Node{Name: name}, missing[name])
+		conditions = append(conditions, nodestate.Condition{Node: name, Reason: reason})
+	}
+	problems := describe(ofConditions(conditions, ""))
+	for _, p := range problems[:min(len(problems), maxOfKind)] {
+		warnings = append(warnings, p.What)
+	}
+	if more := len(problems) - maxOfKind; more > 0 {
+		warnings = append(warnings, fmt.Sprintf("more nodes cannot boot, for %d other reasons", more))
+	}
+	return warnings
+}
+
+// nodeDrifted makes one problem of all nodes. It names files only if they are the same everywhere.
+func nodeDrifted(f Facts) []finding {
+	conditions := f.Nodes.Conditions[nodestate.Drifted]
+	if len(conditions) == 0 {
+		return nil
+	}
+	what, files := "files of overlays have changed on "+nodestate.Names, conditions[0].Text
+	if !slices.ContainsFunc(conditions, func(c nodestate.Condition) bool { return c.Text != files }) {
+		what += ": " + files
+	}
+	names := make([]string, len(conditions))
+	for i, c := range conditions {
+		names[i] = c.Node
+	}
+	return report("", what, "samara node diff {nodes} shows how; samara node refresh {nodes} repairs them").of(names)
+}
+
+func wrongMAC(f Facts) []finding {
+	all := ofConditions(f.Nodes.Conditions[nodestate.WrongMAC], fixMAC)
+	if f.Nodes.Unclear > 0 {
+		what := fmt.Sprintf("%d machines ask to boot whose MAC addresses belong to no node", f.Nodes.Unclear)
+		if f.Nodes.Unclear == 1 {
+			what = "a machine asks to boot whose MAC address belongs to no node"
+		}
+		what += ", while nodes on the same network were never seen: is an address mistyped?"
+		const fix = "samara node unknown lists them; if one is a node: samara node set NAME --mac MAC"
+		all = append(all, report("", what, fix))
+	}
+	return all
+}
+
+// A BannedPeer is a peer that sent corrupt data. The nodes that received it do not talk to the peer any more.
+type BannedPeer struct {
+	Node     string     `json:"node,omitempty"` // "" if no node has the address
+	Address  netip.Addr `json:"address"`
+	BannedBy int        `json:"banned_by"` // nodes that banned it within the last hour
+}
+
+func peerBanned(f Facts) (all []finding) {
+	const lasts = "; the problem ends an hour after the last ban"
+	for _, p := range f.BannedPeers {
+		name, fix := "peer "+p.Address.String(), "find the machine that has this address, and test its memory"
+		if p.Node != "" {
+			name, fix = fmt.Sprintf("node %s (%s)", p.Node, p.Address), "power {nodes} off, and test its memory"
+		}
+		for _, c := range f.Controllers {
+			if c.Address.Addr() == p.Address {
+				name, fix = fmt.Sprintf("controller %s (%s)", c.ID, p.Address), "test the disk and the memory of "+c.ID
+			}
+		}
+		by := fmt.Sprintf("%d nodes", p.BannedBy)
+		if p.BannedBy == 1 {
+			by = "1 node"
+		}
+		one := report(p.Address.String(), name+" sent corrupt data to its peers; banned by "+by, fix+lasts)
+		one.node = p.Node
+		all = append(all, one)
+	}
+	return all
+}

@@ -1,0 +1,56 @@
+package problem
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/monitor/probe"
+)
+
+func failing(p probe.Protocol, host, controller string) probe.Report {
+	t := probe.Target{Server: probe.Server{Protocol: p, Host: host}, Nodes: []string{"n1", "n2"}, Controller: controller}
+	t.Address = netip.MustParseAddr(host)
+	return probe.Report{Failing: []probe.Failure{{Target: t, Reason: "does not answer"}}}
+}
+
+func TestAFailingServerHasTheFixOfItsOwner(t *testing.T) {
+	for want, c := range map[string]struct {
+		report probe.Report
+		serve  bool
+	}{
+		"name server 10.1.0.1 (controller head1) of nodes n[1-2] does not answer: samara cluster set --dns on": {
+			report: failing(probe.DNS, "10.1.0.1", "head1"),
+		},
+		"samara status on head1":                        {failing(probe.DNS, "10.1.0.1", "head1"), true},
+		"samara network set boot --remove-dns 10.1.0.8": {report: failing(probe.DNS, "10.1.0.8", "")},
+		"DNS1, that has it: samara node show n1":        {report: failing(probe.DNS, "10.1.0.9", "")},
+		"samara controller chrony --write":              {report: failing(probe.NTP, "10.1.0.1", "head1")},
+		"ntp_servers: samara node show n1":              {report: failing(probe.NTP, "10.1.0.9", "")},
+	} {
+		f := healthy(t, 0)
+		boot, _ := f.State.Network("boot")
+		boot.DNS = []netip.Addr{netip.MustParseAddr("10.1.0.8")}
+		f.apply(t, fleet.Put(boot))
+		f.apply(t, fleet.Put(fleet.ClusterSettings{Services: fleet.Services{DNS: fleet.DNS{Serve: &c.serve}}}))
+		f.Self.Servers = c.report
+		if got := Check(f).Problems(Query{}); len(got) != 1 || !strings.Contains(got[0].What+": "+got[0].Fix, want) {
+			t.Errorf("got %+v, want %q", got, want)
+		}
+	}
+}
+
+func TestAFailingServerOutlastsARestartUntilItIsProbed(t *testing.T) {
+	w := newWatch(t)
+	w.facts.Self.Servers = failing(probe.NTP, "10.1.0.9", "")
+	if got := outline(Check(w.facts).Problems(Query{})); got != "time-server-failing[n1 n2]" {
+		t.Fatal(got)
+	}
+	w.monitor.Learn(events.Event{
+		Kind: events.KindProblem, Code: string(timeServerFailing), Subject: "10.1.0.9", Outcome: events.Began,
+	}, "head1")
+	w.facts.Self.Servers = probe.Report{}
+	w.expect(10)
+}

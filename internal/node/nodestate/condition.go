@@ -1,0 +1,301 @@
+package nodestate
+
+import (
+	"fmt"
+	"iter"
+	"strings"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disk/wipe"
+)
+
+// A Cause is a kind of Condition.
+type Cause int
+
+// The causes.
+const (
+	Failing       Cause = iota + 1 // the state StateFailing
+	Refused                        // the same, since controllers refuse the reports of its running machine
+	Stuck                          // the state StateStuck
+	Quarantined                    // the state StateQuarantined
+	Lost                           // the state StateSilent, for less than a day
+	PoweredOff                     // the same, since a controller switched it off
+	Degraded                       // a fleet.Fault
+	Drifted                        // files of overlays have changed; the reason is their paths
+	NoImage                        // what it is to boot does not exist
+	WrongMAC                       // it was never seen, and an unknown machine asks in its place
+	WrongAnswer                    // another DHCP server answers it, or fails to
+	UserPorts                      // users may use the ports that identify its agent
+	StaleFiles                     // new files of overlays cannot be applied
+	SwarmBlocked                   // it received nothing from the swarm
+	OldAgent                       // its agent does not know some of its settings
+	DiskFallback                   // it runs in RAM, although its root mode is disk
+	WipeFailed                     // a disk could not be erased
+	WipeSkipped                    // it has booted without erasing its disks
+	BMCFailed                      // it cannot configure its BMC
+	NewMachine                     // an unknown machine asks to boot from its switch port
+	NotAdmitted                    // a machine fails the attestation that the node requires
+	NotAttested                    // it runs, and has not passed an attestation
+	NewFirmware                    // its TPM has measured other firmware than was accepted
+	SecureBootOff                  // it runs without Secure Boot, although it has the setting
+)
+
+// A Condition is one thing that is wrong with one node.
+type Condition struct {
+	Node  string
+	Cause Cause
+	Since time.Time // zero if the observations do not show it
+	Reason
+}
+
+// Names stands for the names of nodes in a Reason's pattern.
+const Names = "{nodes}"
+
+// A Reason describes a condition. The zero value is none.
+type Reason struct {
+	Text    string // about its node
+	Pattern string // the same for all nodes with that reason, with Names in place of the name
+}
+
+// ownReason returns the reason of a node that follows from a pattern.
+func ownReason(node, pattern string) Reason {
+	return Reason{strings.ReplaceAll(pattern, Names, node), pattern}
+}
+
+// QuotedReason returns a text that was written elsewhere, such as by an agent, as a reason of a node. Such texts have
+// the name and the addresses of their node in them, which the pattern leaves out.
+func QuotedReason(n fleet.Node, text string) Reason {
+	if text == "" {
+		return Reason{}
+	}
+	pattern := replaceWord(text, n.Name, Names)
+	for _, i := range n.Interfaces {
+		pattern = replaceWord(replaceWord(pattern, i.MAC.String(), "MAC"), i.IP.String(), "ADDRESS")
+	}
+	return Reason{text, pattern}
+}
+
+// warningsOf returns what is wrong with a node that boots or runs all the same: with its address, with the swarm, or
+// with the other server that boots it.
+func (f nodeObservation) warningsOf(now time.Time) (all []Condition) {
+	add := func(cause Cause, since time.Time, r Reason) {
+		all = append(all, Condition{f.node.Name, cause, since, r})
+	}
+	own := func(cause Cause, pattern string) { add(cause, time.Time{}, ownReason(f.node.Name, pattern)) }
+	obstacle, _ := f.blockingWarning(now)
+	for _, w := range f.warnings {
+		matters := w.Phase == fleet.PhaseNetwork && w != obstacle
+		if f.external && !f.reportedLately(now) {
+			matters = w.Phase == fleet.PhaseDHCP
+		}
+		if matters && now.Sub(w.At) <= warningFor {
+			add(WrongAnswer, w.First, QuotedReason(f.node, w.Reason))
+		}
+	}
+	if port := f.boot.UserPorts; port > 0 {
+		own(UserPorts, fmt.Sprintf("any user of the node may use ports from %d on, and so get the node's certificate; "+
+			"set net.ipv4.ip_unprivileged_port_start = %d in the image (sysctl.d)", port, fleet.FirstUserPort))
+	}
+	if reason := f.boot.Files.Failure; reason != "" && f.reportedLately(now) {
+		text := fmt.Sprintf("it keeps the files that it has, since new ones fail: %s; see samara overlay check", reason)
+		add(StaleFiles, time.Time{}, QuotedReason(f.node, text))
+	}
+	if reason := f.boot.Disks.Fallback; reason != "" && f.reportedLately(now) {
+		add(DiskFallback, time.Time{}, QuotedReason(f.node, "it runs in RAM, and not from its disk: "+reason))
+	}
+	if s := f.boot.Swarm; s.FromHTTPS > 0 && s.FromOrigin+s.FromPeers == 0 {
+		own(SwarmBlocked, f.placeholders.fill(swarmClosed, f.node, f.boot.MAC))
+	}
+	if f.reportedLately(now) && f.ignoresHealthPolicy() {
+		own(OldAgent, "its agent is of an earlier release, and does not apply on_fault and check_interval")
+	}
+	switch r := f.boot.BMC; {
+	case !f.reportedLately(now):
+	case r.State == fleet.BMCFailed && f.writesBMC():
+		add(BMCFailed, time.Time{}, QuotedReason(f.node, "it cannot configure its BMC: "+r.Failure))
+	case r.State == "" && f.boot.Reached(fleet.PhaseReady) && f.writesBMC():
+		own(OldAgent, "its agent is of an earlier release, and does not apply bmc.write")
+	}
+	return append(all, f.trustConditions(now)...)
+}
+
+// writesBMC reports whether the node is to configure its BMC.
+func (f nodeObservation) writesBMC() bool {
+	state := f.placeholders.state
+	n, _ := state.Node(f.node.Name)
+	return state.NodeWritesBMC(n)
+}
+
+// ignoresHealthPolicy reports whether a node has settings for its health that its agent does not know.
+func (f nodeObservation) ignoresHealthPolicy() bool {
+	if f.boot.Health.Compared || !f.boot.Reached(fleet.PhaseReady) {
+		return false
+	}
+	state := f.placeholders.state
+	n, _ := state.Node(f.node.Name)
+	return state.HealthPolicyOf(n) != fleet.HealthPolicy{}
+}
+
+// faults returns what a running node lacks.
+func (f nodeObservation) faults(now time.Time) []fleet.Fault {
+	if !f.reportedLately(now) {
+		return nil
+	}
+	return f.boot.Faults
+}
+
+// conditions returns all that is wrong with a node that has the diagnosis d.
+func (o Observations) conditions(f nodeObservation, d diagnosis) (all []Condition) {
+	name := f.node.Name
+	add := func(cause Cause, since time.Time, r Reason) { all = append(all, Condition{name, cause, since, r}) }
+	missing := o.missing[name]
+	if missing != "" {
+		add(NoImage, time.Time{}, QuotedReason(f.node, missing))
+	}
+	if w, ok := f.placeholders.state.Wipe(name); ok {
+		switch s := wipe.StatusOf(w, f.boot); s.State {
+		case wipe.Failed:
+			add(WipeFailed, s.Result.At, QuotedReason(f.node, "wipe failed: "+s.Reason))
+		case wipe.Postponed:
+			add(WipeSkipped, time.Time{}, QuotedReason(f.node, "wipe postponed: "+s.Reason))
+		}
+	}
+	if m, ok := o.newMachines[name]; ok {
+		add(NewMachine, m.First, Reason{m.Note, m.Note})
+	}
+	obstacle, _ := f.blockingWarning(o.now)
+	switch m, mistaken := o.wrongMACs[name]; {
+	case d.state == StateSilent && f.isOffOnPurpose(o.now):
+		return all
+	case d.state == StateSilent && !f.boot.PoweredOff.IsZero():
+		at := f.boot.PoweredOff.UTC().Format(time.DateTime)
+		add(PoweredOff, d.since, ownReason(name, fmt.Sprintf("powered off by %s at %s UTC", f.boot.PoweredOffBy, at)))
+		return all
+	case d.state == StateSilent:
+		add(Lost, d.since, ownReason(name, Names+" stopped reporting: powered off, crashed or disconnected"))
+		return all
+	case d.state == StateFailing && obstacle.Phase == fleet.PhasePower:
+		add(Refused, d.since, d.reason)
+	case d.state == StateFailing && obstacle.Attestation.Result != "":
+		add(NotAdmitted, d.since, d.reason)
+	case d.state == StateUnseen && mistaken:
+		add(WrongMAC, m.machine.First, QuotedReason(f.node, m.reason(name)))
+	case d.state == StateFailing && d.reason.Text != missing:
+		add(Failing, d.since, d.reason)
+	case d.state == StateStuck:
+		add(Stuck, d.since, d.reason)
+	case d.state == StateQuarantined:
+		add(Quarantined, d.since, d.reason)
+	}
+	for _, fault := range f.faults(o.now) {
+		add(Degraded, fault.Since, QuotedReason(f.node, "degraded: "+fault.String()))
+	}
+	if files := o.drift(name); files != "" {
+		add(Drifted, time.Time{}, Reason{files, files})
+	}
+	return append(all, f.warningsOf(o.now)...)
+}
+
+// A Summary is what a status has about nodes.
+type Summary struct {
+	States     map[string]int // how many are in each state
+	Silent     []string
+	Degraded   []string // those that run and have a fault
+	Outdated   []string // those that must boot to get their new image version or new files
+	Conditions map[Cause][]Condition
+	Unclear    int // machines that may be nodes with a wrong MAC address
+
+	SecureBoot map[fleet.ImageRef][]string // those with that setting, by the image version that they boot next
+}
+
+// Sum summarizes nodes.
+func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
+	s := Summary{
+		States:     map[string]int{},
+		Silent:     []string{},
+		Degraded:   []string{},
+		Outdated:   []string{},
+		Conditions: map[Cause][]Condition{},
+		Unclear:    o.unclear,
+		SecureBoot: map[fleet.ImageRef][]string{},
+	}
+	for n := range nodes {
+		f := o.ofNode(n)
+		d := f.diagnose(o.now)
+		s.States[d.state]++
+		if d.state == StateSilent {
+			s.Silent = append(s.Silent, n.Name)
+		}
+		if len(f.faults(o.now)) > 0 {
+			s.Degraded = append(s.Degraded, n.Name)
+		}
+		if o.outdated(n.Name) {
+			s.Outdated = append(s.Outdated, n.Name)
+		}
+		if next, boots := o.next[n.Name]; boots && o.state.UsesSecureBoot(n) {
+			s.SecureBoot[next] = append(s.SecureBoot[next], n.Name)
+		}
+		for _, c := range o.conditions(f, d) {
+			s.Conditions[c.Cause] = append(s.Conditions[c.Cause], c)
+		}
+	}
+	return s
+}
+
+// replaceWord replaces word in text where it is no part of a longer name or address.
+func replaceWord(text, word, by string) string {
+	if word == "" {
+		return text
+	}
+	inName := func(s string, at int) bool {
+		return at >= 0 && at < len(s) &&
+			(s[at] == '-' || s[at] == '_' || '0' <= s[at] && s[at] <= '9' || 'a' <= s[at]|0x20 && s[at]|0x20 <= 'z')
+	}
+	var b strings.Builder
+	for from := 0; ; {
+		at := strings.Index(text[from:], word)
+		if at < 0 {
+			b.WriteString(text[from:])
+			return b.String()
+		}
+		at += from
+		end := at + len(word)
+		b.WriteString(text[from:at])
+		if inName(text, at-1) || inName(text, end) {
+			b.WriteString(word)
+		} else {
+			b.WriteString(by)
+		}
+		from = end
+	}
+}
+
+// A Presence is whether a node is up, for the events of nodes that come and go.
+type Presence struct {
+	State string // StateReady, StateSilent or "booting"
+	Since time.Time
+	Image fleet.ImageRef // of a node that is ready
+}
+
+// Presences yields the presence of nodes by name. It leaves out those in other states: they were never seen, or have
+// a Condition that describes them better.
+func (o Observations) Presences(nodes iter.Seq[fleet.Node]) iter.Seq2[string, Presence] {
+	return func(yield func(string, Presence) bool) {
+		for n := range nodes {
+			d := o.ofNode(n).diagnose(o.now)
+			p := Presence{State: d.state, Since: d.since}
+			switch {
+			case d.state == StateReady:
+				p.Image = o.latest[n.Name].Image
+			case fleet.Phase(d.state).Order() >= 0:
+				p.State = "booting"
+			case d.state != StateSilent:
+				continue
+			}
+			if !yield(n.Name, p) {
+				return
+			}
+		}
+	}
+}

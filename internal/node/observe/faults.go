@@ -1,0 +1,100 @@
+package observe
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/faults"
+)
+
+// faultsReturnWithin is how long after the start of a boot a fault of the boot before it counts as the same one. A unit
+// may fail some minutes after the system is up.
+const faultsReturnWithin = 30 * time.Minute
+
+// recordFaults sets the faults of b to those of a report. The caller holds j.mu.
+func (j *Journal) recordFaults(b *boot, r fleet.Report, now time.Time) {
+	if !r.Health.Compared && len(r.Faults) == 0 {
+		return // an agent that was restarted has not compared yet
+	}
+	list := boundFaults(r.Faults)
+	for i := range list {
+		list[i].Since = now
+	}
+	backdate(list, b.Faults)
+	if !b.Health.Compared || now.Sub(firstRequest(b.Boot)) < faultsReturnWithin {
+		boots := j.boots[b.Node]
+		backdate(list, lastFaults(boots[:max(slices.Index(boots, b), 0)]))
+	}
+	b.Faults = list
+}
+
+// mergeFaults merges the faults of another controller's record of b. A controller of an earlier release sends none.
+func mergeFaults(b *boot, remote fleet.Boot, newer bool) {
+	list := boundFaults(remote.Faults)
+	if (newer || !b.Health.Compared) && (remote.Health.Compared || len(list) > 0) {
+		b.Faults, list = list, b.Faults
+	}
+	backdate(b.Faults, list)
+}
+
+// lastFaults returns the faults of the newest of the boots whose faults are known.
+func lastFaults(boots []*boot) []fleet.Fault {
+	for i, b := range slices.Backward(boots) {
+		if b.Health.Compared {
+			return b.Faults
+		}
+		if units := failedUnits(b.Boot); len(units) > 0 {
+			backdate(units, lastFaults(boots[:i]))
+			return units
+		}
+		if b.Reached(fleet.PhaseReady) {
+			break
+		}
+	}
+	return nil
+}
+
+// failedUnits returns the units that an agent of an earlier release names in the detail of fleet.PhaseBooted:
+// "degraded: a.service b.mount".
+func failedUnits(b fleet.Boot) (all []fleet.Fault) {
+	for _, e := range b.Phases {
+		if units, ok := strings.CutPrefix(e.Detail, "degraded: "); ok && e.Phase == fleet.PhaseBooted {
+			for unit := range strings.FieldsSeq(strings.TrimSuffix(units, " and more")) {
+				f := fleet.Fault{Kind: fleet.FaultUnit, Name: unit, Reason: "failed at boot", Since: e.At}
+				if !faults.IsHarmless(unit) {
+					all = append(all, f)
+				}
+			}
+		}
+	}
+	return boundFaults(all)
+}
+
+// backdate gives each fault of a list the time of the same fault among the known ones, if that is earlier.
+func backdate(list, known []fleet.Fault) {
+	for i := range list {
+		for _, k := range known {
+			if k.Since.Before(list[i].Since) && faults.Same(k, list[i]) {
+				list[i].Since = k.Since
+			}
+		}
+	}
+}
+
+func indexOfFault(list []fleet.Fault, f fleet.Fault) int {
+	return slices.IndexFunc(list, func(have fleet.Fault) bool { return have.Kind == f.Kind && have.Name == f.Name })
+}
+
+// boundFaults returns a copy of faults from a node that has each one once, in valid UTF-8 and within the limits.
+func boundFaults(list []fleet.Fault) (bounded []fleet.Fault) {
+	text := func(s string) string { return strings.ToValidUTF8(s[:min(len(s), fleet.MaxFaultText)], "") }
+	for _, f := range list {
+		f.Kind, f.Name, f.Reason = fleet.FaultKind(text(string(f.Kind))), text(f.Name), text(f.Reason)
+		if len(bounded) < fleet.MaxFaults && indexOfFault(bounded, f) < 0 {
+			bounded = append(bounded, f)
+		}
+	}
+	return bounded
+}

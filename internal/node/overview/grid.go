@@ -1,0 +1,106 @@
+// Package overview reduces a cluster to what fits on one screen: a cell for each node, in the order of racks. It finds
+// the cells that have changed, so that a stream sends only those. It does no I/O.
+package overview
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// A Rack has the names of its nodes, in natural order: n2 before n10.
+type Rack struct {
+	Name  string   `json:"name"` // "" for the nodes without a rack
+	Nodes []string `json:"nodes"`
+}
+
+// Racks returns the racks of resolved nodes in natural order, and the nodes without one last. It is never nil.
+func Racks(nodes []fleet.Node) []Rack {
+	members := map[string][]string{}
+	for i := range nodes {
+		members[nodes[i].Rack] = append(members[nodes[i].Rack], nodes[i].Name)
+	}
+	names := slices.SortedFunc(maps.Keys(members), hostlist.Compare)
+	if at := slices.Index(names, ""); at >= 0 {
+		names = append(slices.Delete(names, at, at+1), "")
+	}
+	racks := make([]Rack, len(names))
+	for i, name := range names {
+		slices.SortFunc(members[name], hostlist.Compare)
+		racks[i] = Rack{name, members[name]}
+	}
+	return racks
+}
+
+// A Cell is how one node is shown.
+type Cell struct {
+	nodestate.Brief
+	Pending  bool `json:"pending,omitempty"`  // a rollout that has not ended is still to move it
+	Excluded bool `json:"excluded,omitempty"` // it is not in the selection
+}
+
+// A Grid has the cell of each node, by name.
+type Grid map[string]Cell
+
+// NewGrid returns the grid of a state's nodes. latest has their present boots.
+func NewGrid(
+	state fleet.State, nodes []fleet.Node, observed nodestate.Observations, latest map[string]fleet.Boot,
+) Grid {
+	pending := map[string]bool{}
+	for r := range state.Rollouts() {
+		if r.State.Ended() {
+			continue
+		}
+		for i, wave := range r.Waves {
+			for _, node := range wave {
+				pending[node] = pending[node] || !state.Updated(r, i, latest[node])
+			}
+		}
+	}
+	g := make(Grid, len(nodes))
+	for i := range nodes {
+		g[nodes[i].Name] = Cell{Brief: observed.Brief(nodes[i]), Pending: pending[nodes[i].Name]}
+	}
+	return g
+}
+
+// Only returns a copy of g in which all but the selected nodes are excluded.
+func (g Grid) Only(selected []string) Grid {
+	only := make(Grid, len(g))
+	for name, c := range g {
+		c.Excluded = true
+		only[name] = c
+	}
+	for _, name := range selected {
+		if c, ok := g[name]; ok {
+			only[name] = c
+		}
+	}
+	return only
+}
+
+// A Group is nodes with equal cells.
+type Group struct {
+	Cell
+	Nodes []string `json:"nodes"` // in no order
+}
+
+// Since returns the nodes whose cells differ from those of an earlier grid, or that it lacks.
+func (g Grid) Since(earlier Grid) []Group {
+	var groups []Group
+	index := map[Cell]int{}
+	for name, c := range g {
+		if was, ok := earlier[name]; ok && was == c {
+			continue
+		}
+		at, known := index[c]
+		if !known {
+			at, index[c], groups = len(groups), len(groups), append(groups, Group{Cell: c})
+		}
+		groups[at].Nodes = append(groups[at].Nodes, name)
+	}
+	return groups
+}

@@ -1,0 +1,396 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/seeder"
+)
+
+const (
+	peersInterval     = 2 * time.Second  // between updates of a download's peers: it forgets those that refused
+	reconnectAfter    = 10 * time.Second // without a verified byte, a download closes its connections and dials again
+	fetchStallTimeout = 2 * time.Minute  // without a verified byte, a fetch has failed
+	pinReplicated     = time.Hour        // for the state to name blobs that were fetched for an import
+)
+
+var errStalled = errors.New("nothing has arrived for two minutes")
+
+// Pull fetches those blobs of r that this controller does not hold whole, and pins them all for an hour. A root is seeded
+// afterwards. After an error, what was fetched is removed.
+func (m *Manager) Pull(ctx context.Context, r api.PullRequest, progress func(api.Progress)) error {
+	if err := checkPull(r); err != nil {
+		return err
+	}
+	all := make([]fleet.Blob, len(r.Blobs))
+	for i, b := range r.Blobs {
+		all[i] = b.Blob
+	}
+	release := m.pins.hold(all...)
+	defer release()
+	meter := newPullMeter(all, progress)
+	var fetched []fleet.Blob
+	for rest := r.Blobs; len(rest) > 0; {
+		some := rest[:together(rest)]
+		rest = rest[len(some):]
+		added, err := m.pullTogether(ctx, r.From, some, meter.set)
+		fetched = append(fetched, added...)
+		if err == nil && some[0].IsRoot() {
+			err = m.origin.seed(some[0].Digest, some[0].Torrent)
+		}
+		if err != nil {
+			release()
+			m.discard(fetched...)
+			return err
+		}
+		for _, b := range some {
+			meter.done(b.Blob)
+		}
+	}
+	m.pins.holdUntil(time.Now().Add(pinReplicated), all...)
+	return nil
+}
+
+// together returns how many of the first blobs are fetched at once: all files of overlays, or one blob of an image.
+func together(blobs []api.ImageBlob) int {
+	if i := slices.IndexFunc(blobs, func(b api.ImageBlob) bool { return b.IsRoot() || !b.Image.IsZero() }); i >= 0 {
+		return max(i, 1)
+	}
+	return len(blobs)
+}
+
+// pullTogether makes sure that this controller holds blobs whole, and returns those that had to be fetched.
+func (m *Manager) pullTogether(
+	ctx context.Context, from string, blobs []api.ImageBlob, have func(int64),
+) (fetched []fleet.Blob, err error) {
+	isNew := make([]bool, len(blobs))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(parallelBlobs)
+	for i, b := range blobs {
+		g.Go(func() (err error) {
+			isNew[i], err = m.pull(ctx, from, b, have)
+			return err
+		})
+	}
+	err = g.Wait()
+	for i, b := range blobs {
+		if isNew[i] {
+			fetched = append(fetched, b.Blob)
+		}
+	}
+	if len(fetched) > 0 {
+		m.written(fetched...)
+	}
+	return fetched, err
+}
+
+// checkPull rejects requests that nobody can serve.
+func checkPull(r api.PullRequest) error {
+	if len(r.Blobs) == 0 {
+		return fmt.Errorf("%w request: it names no blob", fleet.ErrInvalid)
+	}
+	for _, b := range r.Blobs {
+		if b.Size <= 0 {
+			return fmt.Errorf("%w blob %s: %d bytes", fleet.ErrInvalid, b.Digest.Short(), b.Size)
+		}
+		if b.Torrent.Size > seeder.MaxInfo {
+			return fmt.Errorf("%w request: root %s with a torrent of %d bytes", fleet.ErrInvalid, b.Digest.Short(), b.Torrent.Size)
+		}
+	}
+	return nil
+}
+
+// pull makes sure that this controller holds b whole, and reports whether it had to be fetched.
+func (m *Manager) pull(ctx context.Context, from string, b api.ImageBlob, have func(int64)) (fetched bool, err error) {
+	release, err := m.lockFetch(ctx, b.Digest)
+	if err != nil {
+		return false, err
+	}
+	defer release()
+	switch err := m.Blobs.Verify(ctx, b.Digest); {
+	case err == nil:
+		return false, nil
+	case ctx.Err() != nil:
+		return false, ctx.Err()
+	case !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, blob.ErrCorrupt):
+		return false, err
+	}
+	if err := m.fetch(ctx, b, func() []Peer { return preferPeer(m.Peers(), from) }, have); err != nil {
+		return false, err
+	}
+	return true, nil
+}
+
+// preferPeer returns the peers to fetch from: the one that asked for the fetch first, then the others that are alive.
+func preferPeer(all []Peer, id string) []Peer {
+	var first, rest []Peer
+	for _, p := range all {
+		switch {
+		case p.ID == id:
+			first = append(first, p)
+		case p.Alive:
+			rest = append(rest, p)
+		}
+	}
+	return append(first, rest...)
+}
+
+// alivePeers returns the peers that answer.
+func alivePeers(all []Peer) []Peer {
+	return slices.DeleteFunc(slices.Clone(all), func(p Peer) bool { return !p.Alive })
+}
+
+// lockFetch waits until nobody fetches a blob. Nobody else fetches it before unlock is called.
+func (m *Manager) lockFetch(ctx context.Context, d fleet.Digest) (unlock func(), err error) {
+	for {
+		unlock, busy := m.tryLockFetch(d)
+		if busy == nil {
+			return unlock, nil
+		}
+		select {
+		case <-busy:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// tryLockFetch is lockFetch without waiting: if somebody fetches the blob, it returns a channel that is closed afterwards.
+func (m *Manager) tryLockFetch(d fleet.Digest) (unlock func(), busy <-chan struct{}) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if other, ok := m.fetching[d]; ok {
+		return nil, other
+	}
+	done := make(chan struct{})
+	m.fetching[d] = done
+	return func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		delete(m.fetching, d)
+		close(done)
+	}, nil
+}
+
+// fetch fetches a blob: a root from the swarm, any other from the first peer that has it. It compares every blob with
+// its digest, or a root with its piece sums. It calls have with the number of verified bytes of a root. The caller has
+// locked the fetch.
+func (m *Manager) fetch(ctx context.Context, b api.ImageBlob, peers func() []Peer, have func(int64)) error {
+	if b.IsRoot() {
+		return m.fetchRoot(ctx, b, peers, have)
+	}
+	from := peers()
+	if len(from) == 0 {
+		return fmt.Errorf("fetch blob %s: no other controller answers", b.Digest.Short())
+	}
+	var failed []error
+	for _, p := range from {
+		err := m.copyFrom(ctx, p, b.Blob)
+		if err == nil || ctx.Err() != nil || isFull(err) {
+			return err
+		}
+		failed = append(failed, fmt.Errorf("from controller %s: %w", p.ID, err))
+	}
+	return fmt.Errorf("fetch blob %s: %w", b.Digest.Short(), joinErrors(failed))
+}
+
+// isFull reports whether err means that this controller's disk is full.
+func isFull(err error) bool { return errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) }
+
+// joinErrors is errors.Join on one line.
+func joinErrors(errs []error) error {
+	var all error
+	for _, err := range errs {
+		if all == nil {
+			all = err
+		} else {
+			all = fmt.Errorf("%w; %w", all, err)
+		}
+	}
+	return all
+}
+
+// copyFrom copies a blob from a peer over TLS. It fails if nothing arrives for stallTimeout.
+func (m *Manager) copyFrom(ctx context.Context, p Peer, b fleet.Blob) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stall := time.AfterFunc(m.stallTimeout, func() { cancel(errStalled) })
+	defer stall.Stop()
+	r, size, err := p.Client.Blob(ctx, p.address(), b.Digest)
+	if err != nil {
+		return causeOr(ctx, err)
+	}
+	defer r.Close()
+	if size != b.Size {
+		return fmt.Errorf("%w: %d bytes instead of %d", blob.ErrMismatch, size, b.Size)
+	}
+	w, err := m.Blobs.Create()
+	if err != nil {
+		return err
+	}
+	defer w.Abort()
+	in := readerFunc(func(buf []byte) (int, error) {
+		if err := ctx.Err(); err != nil {
+			return 0, err
+		}
+		stall.Reset(m.stallTimeout)
+		return r.Read(buf)
+	})
+	if _, err := io.Copy(w, io.LimitReader(in, b.Size+1)); err != nil {
+		return causeOr(ctx, err)
+	}
+	return w.CommitAs(b)
+}
+
+// causeOr returns why ctx has ended, or err if it has not.
+func causeOr(ctx context.Context, err error) error {
+	if cause := context.Cause(ctx); cause != nil {
+		return cause
+	}
+	return err
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
+
+// fetchRoot fetches a root from the swarm: from peers and from nodes that hold it. This controller must hold its torrent.
+func (m *Manager) fetchRoot(ctx context.Context, root api.ImageBlob, peers func() []Peer, have func(int64)) error {
+	info, err := m.Blobs.ReadSmall(root.Torrent)
+	if err != nil {
+		return fmt.Errorf("fetch blob %s: torrent: %w", root.Digest.Short(), err)
+	}
+	tmp, err := m.Blobs.TempDir()
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tmp.Remove() }() // what cannot be removed now is removed at the next start
+	f, err := m.create(tmp, "root", root.Size)
+	if err != nil {
+		return fmt.Errorf("fetch blob %s: %w", root.Digest.Short(), err)
+	}
+	defer f.Close()
+	var options seeder.FetchOptions
+	sums, hasSums := m.fetchSums(ctx, root.Blob, info, peers())
+	if hasSums {
+		options.Sums = sums.Encode()
+	}
+	d, err := m.Swarm.FetchWith(info, root.Blob, f, options)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = m.Swarm.Drop(d.Hash()) }() // it fails only in a client that is closing
+	addresses := func() []netip.AddrPort {
+		var addrs []netip.AddrPort
+		for _, p := range peers() {
+			addrs = append(addrs, swarmAddress(p.Controller))
+		}
+		return append(addrs, m.Nodes(root.Digest)...)
+	}
+	if err := m.waitForDownload(ctx, d, addresses, have); err != nil {
+		return err
+	}
+	// The download goes on seeding the file while it is adopted.
+	if !hasSums {
+		return m.Blobs.AdoptAs(ctx, f.Name(), root.Blob)
+	}
+	if err := m.Blobs.AdoptPieces(ctx, f.Name(), sums); err != nil {
+		return err
+	}
+	m.sumsTried.Delete(root.Digest)
+	return nil
+}
+
+// swarmAddress returns where a controller seeds.
+func swarmAddress(c fleet.Controller) netip.AddrPort {
+	return netip.AddrPortFrom(c.Address, c.Ports.Swarm)
+}
+
+// waitForDownload waits until a download is complete. Meanwhile it refreshes the download's peers.
+func (m *Manager) waitForDownload(
+	ctx context.Context, d *seeder.Download, peers func() []netip.AddrPort, have func(int64),
+) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var refreshing sync.WaitGroup
+	refreshing.Go(func() { m.refreshPeers(ctx, d, peers, have, cancel) })
+	err := d.Wait(ctx)
+	cancel(nil)
+	refreshing.Wait()
+	return err
+}
+
+// refreshPeers updates the peers of a download until ctx ends. It cancels ctx if the download stalls.
+func (m *Manager) refreshPeers(
+	ctx context.Context, d *seeder.Download, peers func() []netip.AddrPort, have func(int64),
+	cancel context.CancelCauseFunc,
+) {
+	tick := time.NewTicker(peersInterval / 4)
+	defer tick.Stop()
+	var verified int64
+	progress, updated, reconnected := time.Now(), time.Time{}, time.Now()
+	for {
+		now := time.Now()
+		if n := d.Progress().Have; n > verified {
+			verified, progress = n, now
+			have(verified)
+		}
+		switch stalled := now.Sub(progress); {
+		case stalled >= m.stallTimeout:
+			cancel(fmt.Errorf("%w from these peers: %v", errStalled, peers()))
+			return
+		case stalled >= reconnectAfter && now.Sub(reconnected) >= reconnectAfter:
+			d.DisconnectAll()
+			reconnected, updated = now, time.Time{}
+		}
+		if now.Sub(updated) >= peersInterval {
+			d.AddPeers(peers())
+			updated = now
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// A pullMeter reports how much of all blobs of a request has arrived.
+type pullMeter struct {
+	report          func(api.Progress)
+	total, complete int64 // bytes of all blobs, and of those that are complete
+}
+
+func newPullMeter(all []fleet.Blob, report func(api.Progress)) *pullMeter {
+	m := &pullMeter{report: report}
+	for _, b := range all {
+		m.total += b.Size
+	}
+	return m
+}
+
+// set reports the verified bytes of the blob that is being fetched.
+func (m *pullMeter) set(have int64) {
+	m.report(api.Progress{Step: stepReplicate, Done: m.complete + have, Total: m.total})
+}
+
+// done reports that a blob is complete.
+func (m *pullMeter) done(b fleet.Blob) {
+	m.complete += b.Size
+	m.set(0)
+}
+
+// stepReplicate is the step of an import in which other controllers fetch its blobs.
+const stepReplicate = "replicate"
