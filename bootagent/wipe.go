@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/disk/erase"
-	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 )
 
 // wipeReportInterval is the time between reports of the progress of a wipe.
@@ -74,7 +74,7 @@ func (a *agent) wipeDisks(ctx context.Context, found fleet.DiskInventory) (chang
 	case order.Failure != "":
 		return false, wipeFailure(order.Failure)
 	}
-	plan := wipe.NewPlan(*order, found)
+	plan := wipeorder.NewPlan(*order, found)
 	a.wiping.begin(order.ID, plan.Postponed)
 	if plan.Postponed != "" {
 		return false, errors.New("wipe postponed: " + plan.Postponed)
@@ -114,7 +114,7 @@ func checkMarkers(order *fleet.WipeOrder, found fleet.DiskInventory, plan diskpl
 		whole = slices.Concat(whole, r.Members, r.Add)
 	}
 	for _, d := range found.Disks {
-		if (wipe.Drive{d}).IsErased(order.ID) && slices.Contains(whole, "/dev/"+d.Name) {
+		if (wipeorder.Drive{d}).IsErased(order.ID) && slices.Contains(whole, "/dev/"+d.Name) {
 			return fmt.Errorf("the layout would overwrite the only proof that disk %s was wiped, and the controller "+
 				"was not sure that the order is current; reboot the node once the wipe is recorded", d.Serial)
 		}
@@ -125,10 +125,10 @@ func checkMarkers(order *fleet.WipeOrder, found fleet.DiskInventory, plan diskpl
 func wipeFailure(reason string) error { return errors.New("wipe failed: " + reason) }
 
 // eraseDrive erases a drive for an order. note gets the progress.
-func (a *agent) eraseDrive(ctx context.Context, order string, d wipe.Drive, note func(string)) fleet.ErasedDisk {
+func (a *agent) eraseDrive(ctx context.Context, order string, d wipeorder.Drive, note func(string)) fleet.ErasedDisk {
 	var devices []erase.Device
 	for _, device := range d {
-		devices = append(devices, erase.Device{Path: "/dev/" + device.Name, GUID: wipe.Marker(order, device)})
+		devices = append(devices, erase.Device{Path: "/dev/" + device.Name, GUID: wipeorder.Marker(order, device)})
 	}
 	a.log.Info("erasing disk", "disk", d.Names(), "serial", d.Serial())
 	began := time.Now()

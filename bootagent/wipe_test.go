@@ -12,7 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/disk/erase"
-	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 )
 
 func TestWipeErasesDisksTogetherAndFailsIfOneDoes(t *testing.T) {
@@ -60,7 +60,7 @@ func TestNodeDoesNotUseItsDisksUnlessItsWipeSucceeds(t *testing.T) {
 
 func TestMarkerIsOverwrittenOnlyIfTheControllerIsSure(t *testing.T) {
 	d := fleet.FoundDisk{Name: "sda", Serial: "A", Kind: fleet.DiskSSD, Size: 1 << 30, SectorSize: 512}
-	d.Content = fleet.DiskContent{Type: fleet.ContentGPT, UUID: wipe.Marker("w1", d)}
+	d.Content = fleet.DiskContent{Type: fleet.ContentGPT, UUID: wipeorder.Marker("w1", d)}
 	found := fleet.DiskInventory{Disks: []fleet.FoundDisk{d}}
 	for name, s := range map[string]fleet.Settings{
 		"partitions":   {Scratch: "ssd", Disks: []fleet.Disk{{Device: "ssd", WipeTable: new(true)}}},

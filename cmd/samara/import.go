@@ -14,8 +14,8 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/image/oci"
-	"github.com/samara-hpc/samara/internal/importer/inventory"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/importer/nodetable"
 )
 
 // An importer makes what was read from files part of the cluster.
@@ -30,7 +30,7 @@ type importer struct {
 	secrets   []importedSecret // to be stored before the edit
 	stored    api.Change       // what storing them kept and warned of
 	findings  []migrate.Finding
-	columns   []inventory.Column         // of a table
+	columns   []nodetable.Column         // of a table
 	images    []migrate.Image            // to be imported before the edit
 	missing   []string                   // images that objects of the edit use, and that there will not be
 	positions map[string]config.Position // of nodes
@@ -149,7 +149,7 @@ func (i *importer) report(ch api.Change) result {
 	}
 	b.WriteString(formatChange(brief))
 	return result{text: b.String(), data: struct {
-		Columns  []inventory.Column `json:"columns,omitempty"`
+		Columns  []nodetable.Column `json:"columns,omitempty"`
 		Findings []migrate.Finding  `json:"findings,omitempty"`
 		Images   []migrate.Image    `json:"images,omitempty"`
 		Overlays []importedOverlay  `json:"overlays,omitempty"`

@@ -13,13 +13,13 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
-	"github.com/samara-hpc/samara/internal/importer/inventory"
+	"github.com/samara-hpc/samara/internal/importer/nodetable"
 )
 
 func newImportHosts(a *app) *cobra.Command {
 	i := importer{app: a}
 	var only string
-	var o inventory.HostsOptions
+	var o nodetable.HostsOptions
 	cmd := &cobra.Command{
 		Use:   "hosts FILE",
 		Short: "Import nodes and their addresses from a hosts file",
@@ -57,7 +57,7 @@ use the profile "default", if it exists.`,
 			if err != nil {
 				return err
 			}
-			read, err := interruptible(cmd.Context(), func() (inventory.Inventory, error) { return inventory.ParseHosts(f, o) })
+			read, err := interruptible(cmd.Context(), func() (nodetable.Inventory, error) { return nodetable.ParseHosts(f, o) })
 			if err := printWarnings(cmd, mapSlice(read.Warnings, config.ParseError.String)...); err != nil {
 				return err
 			}
@@ -76,7 +76,7 @@ use the profile "default", if it exists.`,
 
 func newImportCSV(a *app) *cobra.Command {
 	i := importer{app: a}
-	var o inventory.TableOptions
+	var o nodetable.TableOptions
 	cmd := &cobra.Command{
 		Use:   "csv FILE",
 		Short: "Import nodes from a CSV file or an Excel workbook",
@@ -93,12 +93,12 @@ New nodes use the profile "default", if it exists and there is no column profile
   samara node list --fields rack,interfaces.default.mac -o csv`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			read, err := interruptible(cmd.Context(), func() (inventory.Inventory, error) {
-				f, err := readInput(cmd, args[0], inventory.MaxTableSize)
+			read, err := interruptible(cmd.Context(), func() (nodetable.Inventory, error) {
+				f, err := readInput(cmd, args[0], nodetable.MaxTableSize)
 				if err != nil {
-					return inventory.Inventory{}, err
+					return nodetable.Inventory{}, err
 				}
-				return inventory.ParseTable(f, o)
+				return nodetable.ParseTable(f, o)
 			})
 			if err := printWarnings(cmd, mapSlice(read.Warnings, config.ParseError.String)...); err != nil {
 				return err
@@ -126,7 +126,7 @@ New nodes use the profile "default", if it exists and there is no column profile
 }
 
 // formatColumns returns a table of how the columns of a file were understood; "" if there are none.
-func formatColumns(columns []inventory.Column) string {
+func formatColumns(columns []nodetable.Column) string {
 	if len(columns) == 0 {
 		return ""
 	}
@@ -138,7 +138,7 @@ func formatColumns(columns []inventory.Column) string {
 }
 
 // mergeNodes computes the edit that adds new nodes, and sets on existing nodes only what a file has of them.
-func (i *importer) mergeNodes(ctx context.Context, now api.Configuration, nodes []inventory.Node) error {
+func (i *importer) mergeNodes(ctx context.Context, now api.Configuration, nodes []nodetable.Node) error {
 	i.options.If = append(i.options.If, fleet.Condition{Revision: now.Revision})
 	existing := make(map[string]fleet.Node, len(now.Nodes))
 	for _, n := range now.Nodes {

@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
-	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -159,9 +159,9 @@ func formatCanceledWipe(ch api.WipeChange, selection string) string {
 
 // showWipes prints the last wipes of nodes, and fails if one of them needs attention.
 func (a *app) showWipes(cmd *cobra.Command, selection string) error {
-	var all []wipe.Status
+	var all []wipeorder.Status
 	err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		all, err = orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]wipe.Status, error) {
+		all, err = orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]wipeorder.Status, error) {
 			return c.Wipes(ctx, selection)
 		})
 		return err
@@ -176,7 +176,7 @@ func (a *app) showWipes(cmd *cobra.Command, selection string) error {
 	for _, s := range all {
 		switch {
 		case s.Reason == "":
-		case s.State == wipe.Wiped:
+		case s.State == wipeorder.Wiped:
 			partial = append(partial, s.Node)
 		default:
 			failed = append(failed, s.Node)
@@ -192,7 +192,7 @@ func (a *app) showWipes(cmd *cobra.Command, selection string) error {
 }
 
 // formatWipes returns a row for each disk, and below them what does not fit into a row.
-func formatWipes(all []wipe.Status) string {
+func formatWipes(all []wipeorder.Status) string {
 	t := table{head: []string{"NODE", "SERIAL", "STATE", "METHOD", "TOOK", "TIME", "ORDERED BY"}}
 	var notes strings.Builder
 	for _, s := range all {
@@ -201,11 +201,11 @@ func formatWipes(all []wipe.Status) string {
 			state, at, method, took := s.State, s.Ordered, "", ""
 			if s.Result != nil {
 				erased := s.Result.Disks[i]
-				state, at, method, skipped = wipe.Failed, s.Result.At, erased.Method, s.Result.Skipped
+				state, at, method, skipped = wipeorder.Failed, s.Result.At, erased.Method, s.Result.Skipped
 				if erased.Failure == "" {
-					state, took = wipe.Wiped, span(time.Duration(erased.Seconds)*time.Second)
+					state, took = wipeorder.Wiped, span(time.Duration(erased.Seconds)*time.Second)
 				}
-				if s.State == wipe.Unrecorded {
+				if s.State == wipeorder.Unrecorded {
 					state = s.State
 				}
 			}
@@ -215,10 +215,10 @@ func formatWipes(all []wipe.Status) string {
 		if s.Reason != "" {
 			fmt.Fprintf(&notes, "%s: %s: %s\n", s.Node, s.State, s.Reason)
 		}
-		if s.State == wipe.Unrecorded {
+		if s.State == wipeorder.Unrecorded {
 			fmt.Fprintf(&notes, "%s: the cluster has not recorded the result; do not hand the node over yet\n", s.Node)
 		}
-		if s.State == wipe.Canceled {
+		if s.State == wipeorder.Canceled {
 			fmt.Fprintf(&notes, "%s: canceled by %s\n", s.Node, s.CanceledBy)
 		}
 		for _, disk := range skipped {

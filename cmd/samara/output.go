@@ -16,7 +16,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/importer/inventory"
+	"github.com/samara-hpc/samara/internal/importer/nodetable"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -130,7 +130,7 @@ func (t table) writeCSV(w io.Writer) error {
 		cells := make([]string, max(len(t.head), len(row)))
 		for i, cell := range row {
 			if cell != "-" {
-				cells[i] = inventory.EscapeFormula(printableLines(cell))
+				cells[i] = nodetable.EscapeFormula(printableLines(cell))
 			}
 		}
 		rows = append(rows, cells)

@@ -12,11 +12,11 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rules"
-	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 )
 
 var (
-	listWipes = Endpoint[None, []wipe.Status]{method: http.MethodGet, pattern: "/v1/wipes", allow: viewers,
+	listWipes = Endpoint[None, []wipeorder.Status]{method: http.MethodGet, pattern: "/v1/wipes", allow: viewers,
 		doc: "The last wipe of each node that has one, by node.", reads: consistentRead, query: []string{selectParam}}
 	orderWipe = Endpoint[WipeRequest, WipeChange]{method: http.MethodPost, pattern: "/v1/wipes", allow: admins,
 		doc:     "Have nodes erase the disks with some serial numbers at their next boot. A dry run lists the disks.",
@@ -44,12 +44,12 @@ type WipeChange struct {
 
 // A WipeNode is a node of a WipeChange. Only an order has its disks.
 type WipeNode struct {
-	Name  string            `json:"name"`
-	Disks []wipe.DiskChoice `json:"disks,omitempty"`
-	Seen  time.Time         `json:"seen,omitzero"` // when it last found them so
+	Name  string                 `json:"name"`
+	Disks []wipeorder.DiskChoice `json:"disks,omitempty"`
+	Seen  time.Time              `json:"seen,omitzero"` // when it last found them so
 }
 
-func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipe.Status, err error) {
+func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipeorder.Status, err error) {
 	var names []string
 	if query := r.URL.Query(); query.Has(selectParam) {
 		names, err = s.selectNodes(r, query.Get(selectParam))
@@ -58,11 +58,11 @@ func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipe.St
 			names = append(names, w.Node)
 		}
 	}
-	all = []wipe.Status{}
+	all = []wipeorder.Status{}
 	var without []string
 	for _, name := range names {
 		if w, ok := r.State.Wipe(name); ok {
-			all = append(all, wipe.StatusOf(w, s.Journal.Present(name)))
+			all = append(all, wipeorder.StatusOf(w, s.Journal.Present(name)))
 		} else {
 			without = append(without, name)
 		}
@@ -85,7 +85,7 @@ func (s *Server) orderWipe(ctx context.Context, r *Request, q WipeRequest) (Wipe
 	order := fleet.OrderWipe{ID: rand.Text()}
 	var diskless, partial []string
 	for _, n := range nodes {
-		one := fleet.NodeWipe{Node: n.Name, Skipped: wipe.Skipped(n.Disks)}
+		one := fleet.NodeWipe{Node: n.Name, Skipped: wipeorder.Skipped(n.Disks)}
 		for _, d := range n.Disks {
 			if d.LeftOut == "" {
 				one.Disks = append(one.Disks, d.WipeDisk)
@@ -125,15 +125,15 @@ func (s *Server) orderWipe(ctx context.Context, r *Request, q WipeRequest) (Wipe
 // wipe that has begun. Disks that have failed may be dropped, with a warning: they may have left the machine.
 func (s *Server) checkReplacedWipe(r *Request, next fleet.NodeWipe) error {
 	w, _ := r.State.Wipe(next.Node)
-	last := wipe.StatusOf(w, s.Journal.Present(next.Node))
+	last := wipeorder.StatusOf(w, s.Journal.Present(next.Node))
 	found, _, _ := s.Journal.Inventory(next.Node)
 	dropped := strings.Join(last.Dropped(next.Disks, found), ",")
 	switch {
-	case last.State == wipe.Erasing, last.State == wipe.Unrecorded:
+	case last.State == wipeorder.Erasing, last.State == wipeorder.Unrecorded:
 		return fmt.Errorf("node %s: %w by a wipe that has begun; wait for its result, which is shown by "+
 			"samara node wipe %[1]s --status", next.Node, fleet.ErrInUse)
 	case dropped == "":
-	case last.State == wipe.Failed:
+	case last.State == wipeorder.Failed:
 		r.warnings = append(r.warnings,
 			fmt.Sprintf("node %s: the last wipe failed to erase %s, which this one leaves out", next.Node, dropped))
 	default:
@@ -167,7 +167,7 @@ func (s *Server) disksToWipe(r *Request, q WipeRequest) (nodes []WipeNode, err e
 		if !ok {
 			unknown = append(unknown, name)
 		}
-		n := WipeNode{name, wipe.Choose(found, confirmed), seen}
+		n := WipeNode{name, wipeorder.Choose(found, confirmed), seen}
 		for _, d := range n.Disks {
 			chosen[d.Serial], leftOut[d.Serial] = chosen[d.Serial] || d.LeftOut == "", d.LeftOut
 		}
@@ -204,15 +204,15 @@ func (s *Server) cancelWipe(ctx context.Context, r *Request, q WipeRequest) (Wip
 	nodes := []WipeNode{}
 	for _, name := range names {
 		w, ok := r.State.Wipe(name)
-		status := wipe.StatusOf(w, s.Journal.Present(name))
+		status := wipeorder.StatusOf(w, s.Journal.Present(name))
 		if !ok || !status.IsOpen() {
 			continue
 		}
 		open, nodes = append(open, name), append(nodes, WipeNode{Name: name})
 		switch status.State {
-		case wipe.Erasing:
+		case wipeorder.Erasing:
 			erasing = append(erasing, name)
-		case wipe.Failed, wipe.Postponed:
+		case wipeorder.Failed, wipeorder.Postponed:
 			held = append(held, name)
 		}
 	}
@@ -265,7 +265,7 @@ func checkOpenWipes(c rules.Change, renamed func() map[string]bool) error {
 }
 
 // Wipes returns the last wipe of each selected node that has one.
-func (c *Client) Wipes(ctx context.Context, selection string) ([]wipe.Status, error) {
+func (c *Client) Wipes(ctx context.Context, selection string) ([]wipeorder.Status, error) {
 	return read(ctx, c, listWipes, url.Values{selectParam: {selection}})
 }
 

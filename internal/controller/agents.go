@@ -12,8 +12,8 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/attestation"
 	"github.com/samara-hpc/samara/internal/change/rollout"
-	"github.com/samara-hpc/samara/internal/config/links"
-	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/config/netif"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/observe"
@@ -76,7 +76,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	r.Files.Failure, r.Files.Needs = cmp.Or(files.failure, r.Files.Failure), files.needs(r.Files)
 	r.Files.Held = files.heldWith(r.Files)
 	ordered, _ := state.Wipe(node)
-	r.Wipe = wipe.Accept(ordered, r.Wipe)
+	r.Wipe = wipeorder.Accept(ordered, r.Wipe)
 	boot := a.journal.RecordReport(node, iface.MAC, r)
 	a.tracker.Report(node, state.RackOf(n), netip.AddrPortFrom(iface.IP, cluster.SwarmPort()), r, now)
 	choice, interval := a.tracker.Respond(node, r, now)
@@ -129,7 +129,7 @@ func newChecks(state fleet.State, node string, h fleet.HealthReport) *fleet.Heal
 // declaredInterfaces returns the interfaces that must work on a node.
 func declaredInterfaces(state fleet.State, node string) []fleet.DeclaredInterface {
 	n, _ := state.Resolve(node) // a node that does not exist has none
-	return links.Parse(state, n.Settings).Declared()
+	return netif.Parse(state, n.Settings).Declared()
 }
 
 // undeclared returns the interfaces among the faults of a node that it need not have.

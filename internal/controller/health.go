@@ -18,8 +18,8 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/lib/identity"
-	"github.com/samara-hpc/samara/internal/monitor/probe"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
@@ -44,7 +44,7 @@ type health struct {
 	live        func() []fleet.Controller
 	dnsFailures func() map[netip.Addr]error // see nameserver.Server.Failures
 	reach       *addressTable
-	servers     func() probe.Report
+	servers     func() serverprobe.Report
 	dashboard   string // its URL; "" if there is none
 }
 

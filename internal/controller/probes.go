@@ -8,7 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
-	"github.com/samara-hpc/samara/internal/monitor/probe"
+	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 )
 
 // How often the servers of nodes are listed again after a change. That looks at all nodes, so it grows with them.
@@ -18,8 +18,8 @@ const (
 )
 
 // runProbes adds the components that probe the name servers and time servers of nodes, and returns their results.
-func (s *services) runProbes() func() probe.Report {
-	p := &probe.Prober{
+func (s *services) runProbes() func() serverprobe.Report {
+	p := &serverprobe.Prober{
 		Dial:   new(net.Dialer).DialContext,
 		Lookup: net.DefaultResolver.LookupNetIP,
 		IsAlive: func(id string) bool {
@@ -29,14 +29,14 @@ func (s *services) runProbes() func() probe.Report {
 	if s.me.Address.IsLoopback() { // no node reaches this controller, and it is to reach nothing but this machine
 		return p.Report
 	}
-	lists := make(chan []probe.Target)
+	lists := make(chan []serverprobe.Target)
 	s.run("probes", func(ctx context.Context) error { p.Run(ctx, lists); return nil })
 	s.run("servers of nodes", func(ctx context.Context) error { s.listTargets(ctx, lists); return nil })
 	return p.Report
 }
 
 // listTargets sends the servers of nodes after each change of the state or of controllers' addresses, until ctx ends.
-func (s *services) listTargets(ctx context.Context, lists chan<- []probe.Target) {
+func (s *services) listTargets(ctx context.Context, lists chan<- []serverprobe.Target) {
 	var listed fleet.Revision
 	addresses := s.addresses.every()
 	for pause := minTargetsInterval; retry.Sleep(ctx, pause) == nil; {
@@ -47,7 +47,7 @@ func (s *services) listTargets(ctx context.Context, lists chan<- []probe.Target)
 		listed, addresses = state.LastChange(), now
 		pause += time.Duration(state.CountNodes()) * targetsIntervalPerNode
 		select {
-		case lists <- probe.Targets(state, s.addresses.to):
+		case lists <- serverprobe.Targets(state, s.addresses.to):
 		case <-ctx.Done():
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
@@ -50,7 +50,7 @@ func (x *wipes) order(state fleet.State, node string) *fleet.WipeOrder {
 	}
 	c := x.confirmed.Load()
 	current := c != nil && state.Revision() >= c.revision && x.now().Sub(c.at) < wipeCurrentFor
-	return wipe.Order(w, x.present(node), current)
+	return wipeorder.Order(w, x.present(node), current)
 }
 
 // keepConfirmed calls confirm at intervals and after each change, until ctx ends.
@@ -109,7 +109,7 @@ func (x *wipes) finish(ctx context.Context) error {
 		if w.Result != nil {
 			continue
 		}
-		if w = wipe.Observed(w, x.present(w.Node)); w.Result != nil {
+		if w = wipeorder.Observed(w, x.present(w.Node)); w.Result != nil {
 			failed := w.Result.Failure() != ""
 			byFailure[failed] = append(byFailure[failed], w)
 		}

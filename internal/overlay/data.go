@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/links"
 	"github.com/samara-hpc/samara/internal/config/mounts"
+	"github.com/samara-hpc/samara/internal/config/netif"
 )
 
 // The names in this file are those of Warewulf's templates, so that templates of its users work unchanged.
@@ -41,7 +41,7 @@ type Node struct {
 	Rack           string
 
 	interfaces fleet.Settings // what links.Parse reads
-	parsed     *links.Config  // nil until a template needs it
+	parsed     *netif.Config  // nil until a template needs it
 
 	id       string
 	resolved fleet.Node // that it was made of, with the filesystems of mounts.FilesystemsOf
@@ -227,7 +227,7 @@ func newNode(s fleet.State, n fleet.Node) *Node {
 		out.Ipmi.Tags = cloneWith(out.Ipmi.Tags, "vlan", number(n.BMC.VLAN))
 	}
 	primary, _ := s.Primary(n.Settings)
-	routed := links.DefaultGatewayOwner(s, n.Settings)
+	routed := netif.DefaultGatewayOwner(s, n.Settings)
 	for _, i := range n.Interfaces {
 		out.NetDevs[i.Name] = newNetDev(s, i, i.Name == primary.Name, i.Name == routed)
 	}

@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
-	"github.com/samara-hpc/samara/internal/config/links"
+	"github.com/samara-hpc/samara/internal/config/netif"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // A Link is a network interface of a node with what the tags of a Warewulf site say about it, in the form that configuration files
@@ -141,18 +141,18 @@ func (d *root) Resolver() (Resolver, error) {
 
 // checkedLinks returns the node's interfaces, which are parsed once for all templates. The error is the first fault
 // that keeps the overlay from writing its files.
-func (d *root) checkedLinks() (*links.Config, error) {
+func (d *root) checkedLinks() (*netif.Config, error) {
 	d.reads(inCluster)
 	n := d.reads(inNetDevs)
 	if d.reads(inHostsFile); n.parsed == nil {
 		servers := func(on fleet.Network) []netip.Addr { return d.site.nameServers(n, on) }
-		n.parsed = links.ParseWithServers(d.site.State, n.interfaces, servers)
+		n.parsed = netif.ParseWithServers(d.site.State, n.interfaces, servers)
 	}
 	for _, f := range n.parsed.Faults(d.overlay) {
 		switch {
-		case f.Severity == links.Fatal && d.site.State.OverlayVersion() > 1:
-			return nil, field.Fault{Field: f.Field, Reason: f.Reason}
-		case f.Severity == links.Warning && d.warnsOfLinks():
+		case f.Severity == netif.Fatal && d.site.State.OverlayVersion() > 1:
+			return nil, tagvalue.Fault{Field: f.Field, Reason: f.Reason}
+		case f.Severity == netif.Warning && d.warnsOfLinks():
 			d.warn(f.String())
 		}
 	}
@@ -169,7 +169,7 @@ func (d *root) warnsOfLinks() bool {
 
 // newLinks returns parsed interfaces as text. Each template gets its own copy, since some functions of Sprig change
 // their arguments.
-func newLinks(c *links.Config) []*Link {
+func newLinks(c *netif.Config) []*Link {
 	all := make([]*Link, len(c.Links))
 	for i, l := range c.Links {
 		all[i] = newLink(l)
@@ -185,7 +185,7 @@ func newLinks(c *links.Config) []*Link {
 	return all
 }
 
-func newLink(l *links.Link) *Link {
+func newLink(l *netif.Link) *Link {
 	out := &Link{
 		Name:        l.Name,
 		Device:      l.Device,
@@ -211,7 +211,7 @@ func newLink(l *links.Link) *Link {
 		}
 		out.Routes = append(out.Routes, route)
 	}
-	if l.Kind == links.Bond {
+	if l.Kind == netif.Bond {
 		for name, value := range l.Bond.All() {
 			out.Options = append(out.Options, Option{name, value})
 		}

@@ -4,8 +4,8 @@ import (
 	"iter"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
 	"github.com/samara-hpc/samara/internal/config/slurm"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // This file gives templates the files of Slurm, which package slurm writes.
@@ -57,7 +57,7 @@ func (d *root) SlurmConf() (string, error) {
 	return slurm.Build(settings, nodes, controller, d.site.slurmVersion()), nil
 }
 
-func (d *root) slurmSettings() (slurm.Settings, field.Faults) {
+func (d *root) slurmSettings() (slurm.Settings, tagvalue.Faults) {
 	settings, faults := slurm.ParseSettings(d.reads(inSlurm).resolved.Resources["slurm"], fleet.OverlayVersion)
 	for _, text := range settings.Warnings {
 		d.warn(text)

@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // Limits on one template for one node. A worker enforces limits on memory and time that hold even if a single function exceeds them.
@@ -193,7 +193,7 @@ func cpuTime() time.Duration {
 // execute renders the template for a node and returns the files that it makes. They have no owner and mode yet.
 func (c *compiled) execute(of *root, f fleet.OverlayFile) ([]fleet.NodeFile, error) {
 	err := c.run(of, f)
-	var fault field.Fault
+	var fault tagvalue.Fault
 	switch {
 	case c.context.aborted:
 		return nil, nil

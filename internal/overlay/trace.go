@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // A Read is something of the Warewulf server that a template reads.
@@ -81,7 +81,7 @@ func (d *root) trace(kind ReadKind, path string) ([]byte, bool) {
 }
 
 // A Fault is a setting with a wrong or missing value.
-type Fault = field.Fault
+type Fault = tagvalue.Fault
 
 // linkOverlays can have faults only in interfaces. Their files differ for each node, so parsing the interfaces is much
 // faster than rendering them.

@@ -6,9 +6,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/accounts"
 	"github.com/samara-hpc/samara/internal/config/clock"
-	"github.com/samara-hpc/samara/internal/config/field"
 	"github.com/samara-hpc/samara/internal/config/mig"
 	"github.com/samara-hpc/samara/internal/config/mounts"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // This file gives templates the settings that have types: mounts, users, time and MIG. The packages that parse
@@ -18,7 +18,7 @@ import (
 func (d *root) overlayVersion() int { return d.site.State.OverlayVersion() }
 
 // failAfterVersion1 returns the first fault, but not at overlay version 1, where a node keeps the files that it has.
-func (d *root) failAfterVersion1(faults field.Faults) error {
+func (d *root) failAfterVersion1(faults tagvalue.Faults) error {
 	if d.overlayVersion() == 1 {
 		return nil
 	}

@@ -17,7 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/bootline"
 	"github.com/samara-hpc/samara/internal/boot/ipxe"
 	"github.com/samara-hpc/samara/internal/boot/tftp"
-	"github.com/samara-hpc/samara/internal/config/links"
+	"github.com/samara-hpc/samara/internal/config/netif"
 )
 
 // resolve finds the files that TFTP and /loader serve: the loaders, and the script that newer builds of iPXE fetch from where
@@ -143,7 +143,7 @@ func (s *Server) bootOf(state fleet.State, plan fleet.BootPlan, servers bootServ
 		Now:              time.Now(),
 		DiskDrivers:      state.DiskLayoutOf(plan.Node).UsesDisks() || hasWipe && wipe.IsOpen(),
 		TPMDrivers:       state.AttestationOf(plan.Node) != fleet.AttestationOff,
-		PortNames:        links.BootPortNames(state, plan),
+		PortNames:        netif.BootPortNames(state, plan),
 	}
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // loopbackNames are the names that the hosts files of distributions give to loopback and multicast addresses.
@@ -16,11 +16,11 @@ var loopbackNames = [...]string{
 
 // hostNamesRule is that each name in the hosts file stands for one machine. A node has its own name there, and
 // NODE-INTERFACE for each further interface with an address. All names are in lower case: see fleet.CheckName.
-var hostNamesRule = rule{faults: func(s fleet.State, n fleet.Node) (faults field.Faults) {
+var hostNamesRule = rule{faults: func(s fleet.State, n fleet.Node) (faults tagvalue.Faults) {
 	check := func(path, host, fix string) {
 		if owner := ownerOf(s, host, n.Name); owner != "" {
 			reason := fmt.Sprintf("the host name %q is also that of %s; %s", host, owner, fix)
-			faults = append(faults, field.Fault{Field: path, Reason: reason})
+			faults = append(faults, tagvalue.Fault{Field: path, Reason: reason})
 		}
 	}
 	check("name", n.Name, "give the node another name")

@@ -7,18 +7,18 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/spelling"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // overlayNamesRule wants the overlays in a node's lists to exist. A node boots without those that do not.
 var overlayNamesRule = rule{
-	faults: func(s fleet.State, n fleet.Node) (faults field.Faults) {
+	faults: func(s fleet.State, n fleet.Node) (faults tagvalue.Faults) {
 		for _, list := range overlayLists(n.Settings) {
 			for _, name := range list.names {
 				if !strings.HasPrefix(name, "~") && !isOverlay(s, name) && withoutEffect[name] == "" {
-					faults = append(faults, field.Fault{Field: list.field, Reason: noOverlay(s, name)})
+					faults = append(faults, tagvalue.Fault{Field: list.field, Reason: noOverlay(s, name)})
 				}
 			}
 		}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/grub"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/spelling"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -28,7 +28,7 @@ type rule struct {
 	key func(fleet.Node) string
 	// faults returns what is wrong. Equal reasons mean equal values, so a reason does not name the node. A
 	// spelling.Hint comes last.
-	faults func(fleet.State, fleet.Node) field.Faults
+	faults func(fleet.State, fleet.Node) tagvalue.Faults
 }
 
 var all = [...]rule{
@@ -49,12 +49,12 @@ var all = [...]rule{
 var withNames = append(all[:], hostNamesRule, grubRule)
 
 // grubRule refuses kernel arguments that would not reach the kernel of a node with secure_boot unchanged.
-var grubRule = rule{faults: func(s fleet.State, n fleet.Node) field.Faults {
+var grubRule = rule{faults: func(s fleet.State, n fleet.Node) tagvalue.Faults {
 	if !s.UsesSecureBoot(n) {
 		return nil
 	}
 	if _, err := grub.Arguments(n.KernelArgs); err != nil {
-		return field.Faults{{Field: "kernel_args", Reason: err.Error()}}
+		return tagvalue.Faults{{Field: "kernel_args", Reason: err.Error()}}
 	}
 	return nil
 }}
@@ -70,8 +70,8 @@ type Violation struct {
 func (v Violation) String() string { return fmt.Sprintf("%s: %s: %s", v.Object, v.Field, v.Reason) }
 
 // value returns what identifies the wrong value, whichever object has it and whatever it may have meant.
-func (v Violation) value() field.Fault {
-	return field.Fault{Field: v.Field, Reason: spelling.WithoutHint(v.Reason)}
+func (v Violation) value() tagvalue.Fault {
+	return tagvalue.Fault{Field: v.Field, Reason: spelling.WithoutHint(v.Reason)}
 }
 
 func (v Violation) refusal() error {
@@ -129,7 +129,7 @@ func eachViolation(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule, do f
 		rule int
 		key  string
 	}
-	known := map[ruleKey]field.Faults{}
+	known := map[ruleKey]tagvalue.Faults{}
 	reading := shippedTemplatesInUse(s)
 	for n := range nodes {
 		names := overlay.Names(n)
@@ -138,7 +138,7 @@ func eachViolation(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule, do f
 			if r.overlays != nil && !slices.ContainsFunc(r.overlays, reads) {
 				continue
 			}
-			var faults field.Faults
+			var faults tagvalue.Faults
 			if r.key == nil {
 				faults = r.faults(s, n)
 			} else {
@@ -170,7 +170,7 @@ func shippedTemplatesInUse(s fleet.State) map[string]bool {
 
 // sourceOf returns the node or profile that has the last word on a fault's field. If none sets the field, it is the one
 // that sets another field of the same interface, disk or the like.
-func sourceOf(s fleet.State, n fleet.Node, f field.Fault) fleet.Ref {
+func sourceOf(s fleet.State, n fleet.Node, f tagvalue.Fault) fleet.Ref {
 	own, _ := s.Node(n.Name)
 	objects := []fleet.Object{{Node: &own}}
 	for _, name := range slices.Backward(s.ProfileOrder(n.Profiles)) {
@@ -210,8 +210,8 @@ func hasQuotedWord(reason, list string) bool {
 // should know. A value that some node has already is accepted for any node, so that it stops no other change, copy or
 // renaming.
 func Check(c Change) (warnings []string, err error) {
-	stored := sync.OnceValue(func() map[field.Fault]bool {
-		values := map[field.Fault]bool{}
+	stored := sync.OnceValue(func() map[tagvalue.Fault]bool {
+		values := map[tagvalue.Fault]bool{}
 		for _, v := range Violations(c.Before) {
 			values[v.value()] = true
 		}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/config/field"
 	"github.com/samara-hpc/samara/internal/config/slurm"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -18,7 +18,7 @@ var (
 	slurmSettingsRule = rule{
 		overlays: []string{"slurm"},
 		key:      func(n fleet.Node) string { return string(n.Resources["slurm"]) },
-		faults: func(s fleet.State, n fleet.Node) field.Faults {
+		faults: func(s fleet.State, n fleet.Node) tagvalue.Faults {
 			if !writesSlurmConf(s, n) {
 				return nil
 			}
@@ -40,7 +40,7 @@ var (
 	}
 )
 
-func slurmTagFaults(s fleet.State, n fleet.Node) field.Faults {
+func slurmTagFaults(s fleet.State, n fleet.Node) tagvalue.Faults {
 	_, _, found := slurm.InputOf(n.Settings, s.OverlayVersion()).Parse(s.OverlayVersion())
 	if n.Tags["slurm"] != "" {
 		found = append(found, slurm.CheckName(n.Name)...)

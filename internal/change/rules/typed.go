@@ -6,9 +6,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/accounts"
 	"github.com/samara-hpc/samara/internal/config/clock"
-	"github.com/samara-hpc/samara/internal/config/field"
 	"github.com/samara-hpc/samara/internal/config/mig"
 	"github.com/samara-hpc/samara/internal/config/mounts"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // The rules for mounts, users, time and MIG run the parsers that the templates use.
@@ -22,35 +22,35 @@ var (
 	rootPasswordRule = rule{
 		overlays: []string{"syncuser"},
 		key:      tagsKey("PasswordlessRoot"),
-		faults:   func(_ fleet.State, n fleet.Node) field.Faults { return faultsOf(accounts.PasswordlessRoot(n.Tags)) },
+		faults:   func(_ fleet.State, n fleet.Node) tagvalue.Faults { return faultsOf(accounts.PasswordlessRoot(n.Tags)) },
 	}
 	timeZoneRule = rule{
 		overlays: []string{"localtime"},
 		key:      tagsKey("localtime"),
-		faults:   func(_ fleet.State, n fleet.Node) field.Faults { return faultsOf(clock.Zone(n.Tags)) },
+		faults:   func(_ fleet.State, n fleet.Node) tagvalue.Faults { return faultsOf(clock.Zone(n.Tags)) },
 	}
 	timeServersRule = rule{
 		overlays: []string{"chrony", "systemd.timesyncd"},
 		key:      tagsKey("ntp_server", "ntp_servers"),
-		faults:   func(_ fleet.State, n fleet.Node) field.Faults { return faultsOf(clock.Servers(n.Tags)) },
+		faults:   func(_ fleet.State, n fleet.Node) tagvalue.Faults { return faultsOf(clock.Servers(n.Tags)) },
 	}
 	migRule = rule{
 		overlays: []string{"mig"},
 		key:      tagsKey("gpuMigProfiles"),
-		faults: func(s fleet.State, n fleet.Node) field.Faults {
+		faults: func(s fleet.State, n fleet.Node) tagvalue.Faults {
 			return faultsOf(mig.Profiles(n.Tags, s.OverlayVersion()))
 		},
 	}
 )
 
 // faultsOf takes the results of a parser.
-func faultsOf[T any](_ T, faults field.Faults) field.Faults { return faults }
+func faultsOf[T any](_ T, faults tagvalue.Faults) tagvalue.Faults { return faults }
 
-func resourceRule[T any](name string, parse func(fleet.Resource, int) (T, field.Faults), overlay string) rule {
+func resourceRule[T any](name string, parse func(fleet.Resource, int) (T, tagvalue.Faults), overlay string) rule {
 	return rule{
 		overlays: []string{overlay},
 		key:      func(n fleet.Node) string { return string(n.Resources[name]) },
-		faults: func(s fleet.State, n fleet.Node) field.Faults {
+		faults: func(s fleet.State, n fleet.Node) tagvalue.Faults {
 			return faultsOf(parse(n.Resources[name], s.OverlayVersion()))
 		},
 	}
@@ -58,7 +58,7 @@ func resourceRule[T any](name string, parse func(fleet.Resource, int) (T, field.
 
 // formsRule wants a resource to be a list in all profiles of a node, or a map in all. One form replaces the other.
 func formsRule(name, overlay string) rule {
-	return rule{overlays: []string{overlay}, faults: func(s fleet.State, n fleet.Node) field.Faults {
+	return rule{overlays: []string{overlay}, faults: func(s fleet.State, n fleet.Node) tagvalue.Faults {
 		if n.Resources[name] == "" {
 			return nil
 		}
@@ -68,7 +68,7 @@ func formsRule(name, overlay string) rule {
 			if own := p.Resources[name]; len(own) > 2 && own[0] != n.Resources[name][0] {
 				if lost, last := forms[own[0]], forms[n.Resources[name][0]]; lost != "" && last != "" {
 					const reason = "this %s replaces the %s of profile %s, whose items are lost; write both in the same form"
-					return field.Faults{{Field: "resources." + name, Reason: fmt.Sprintf(reason, last, lost, profile)}}
+					return tagvalue.Faults{{Field: "resources." + name, Reason: fmt.Sprintf(reason, last, lost, profile)}}
 				}
 			}
 		}
@@ -79,7 +79,7 @@ func formsRule(name, overlay string) rule {
 func unitsRule(overlay string, swap bool) rule {
 	return rule{
 		overlays: []string{overlay},
-		faults: func(s fleet.State, n fleet.Node) field.Faults {
+		faults: func(s fleet.State, n fleet.Node) tagvalue.Faults {
 			return faultsOf(mounts.Units(mounts.FilesystemsOf(s, n), swap, s.OverlayVersion()))
 		},
 	}

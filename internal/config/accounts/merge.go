@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // Files are the contents of /etc/passwd, group, shadow and gshadow. One that is missing is empty.
@@ -214,7 +214,7 @@ func (m *merger) mergeGroups(s Sources, users []*entry) {
 			m.list(e.name(), "nodes lack members that these groups have in "+e.source+": %s; "+
 				"add them to the group's first entry, or let overlays join the members: samara overlay upgrade")
 		}
-		for _, member := range field.Words(e.fields[membersField]) {
+		for _, member := range tagvalue.Words(e.fields[membersField]) {
 			if e.source != fromImage && m.passwd.byName[member] == nil {
 				m.list(member, "these members of groups in "+e.source+" are no users: %s; "+
 					"add or remove them, unless a directory service has them")

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // A User is an item of the resource localusers. The texts other than Name may be empty.
@@ -32,12 +32,12 @@ type Group struct {
 const maxID = math.MaxUint32 - 1
 
 var (
-	userKeys = field.Keys{
+	userKeys = tagvalue.Keys{
 		Required: []string{"uid"},
 		Optional: []string{"name", "gid", "gecos", "home", "shell"},
 		Synonyms: map[string]string{"login": "name", "user": "name", "username": "name", "homedir": "home"},
 	}
-	groupKeys = field.Keys{
+	groupKeys = tagvalue.Keys{
 		Required: []string{"gid"},
 		Optional: []string{"name", "members"},
 		Synonyms: map[string]string{"group": "name", "groupname": "name", "users": "members"},
@@ -47,8 +47,8 @@ var (
 )
 
 // ParseUsers reads the resource localusers for the overlays of a version.
-func ParseUsers(resource fleet.Resource, version int) ([]User, field.Faults) {
-	r := field.Reader{Field: "resources.localusers", Version: version}
+func ParseUsers(resource fleet.Resource, version int) ([]User, tagvalue.Faults) {
+	r := tagvalue.Reader{Field: "resources.localusers", Version: version}
 	var all []User
 	for _, item := range r.Records(resource, "user", `{"name": "ada", "uid": 2001}`) {
 		if !item.Check(userKeys) {
@@ -83,8 +83,8 @@ func FirstOfEachName(users []User) []User {
 }
 
 // ParseGroups reads the resource localgroups for the overlays of a version.
-func ParseGroups(resource fleet.Resource, version int) ([]Group, field.Faults) {
-	r := field.Reader{Field: "resources.localgroups", Version: version}
+func ParseGroups(resource fleet.Resource, version int) ([]Group, tagvalue.Faults) {
+	r := tagvalue.Reader{Field: "resources.localgroups", Version: version}
 	var all []Group
 	for _, item := range r.Records(resource, "group", `{"name": "lab", "gid": 3000, "members": ["ada"]}`) {
 		if !item.Check(groupKeys) {
@@ -92,7 +92,7 @@ func ParseGroups(resource fleet.Resource, version int) ([]Group, field.Faults) {
 		}
 		g := Group{Name: nameOf(item), GID: item.Number("gid", maxID), Members: item.List("members")}
 		if text, ok := item.Value("members").(string); ok && g.Members != nil {
-			g.Members = field.Words(text)
+			g.Members = tagvalue.Words(text)
 			if strings.Contains(text, " ") {
 				item.FailAtVersion1(`has blanks in "members"; write a list`)
 			}
@@ -108,7 +108,7 @@ func ParseGroups(resource fleet.Resource, version int) ([]Group, field.Faults) {
 }
 
 // nameOf returns the name of a user or group. In a map, the key stands for it.
-func nameOf(item field.Record) string {
+func nameOf(item tagvalue.Record) string {
 	name := cmp.Or(item.Text("name"), item.Key)
 	switch {
 	case name == "" && item.Has("name"): // Text has said why
@@ -123,7 +123,7 @@ func nameOf(item field.Record) string {
 	return name
 }
 
-func textOf(item field.Record, key string) string {
+func textOf(item tagvalue.Record, key string) string {
 	text := item.Text(key)
 	if strings.Contains(text, ":") {
 		item.Fail("has a colon in %q, which would end the field in /etc/passwd; leave it out", key)
@@ -131,7 +131,7 @@ func textOf(item field.Record, key string) string {
 	return text
 }
 
-func pathOf(item field.Record, key string) string {
+func pathOf(item tagvalue.Record, key string) string {
 	text := textOf(item, key)
 	if text != "" && !path.IsAbs(text) {
 		item.Fail("has %.80q as %q; want an absolute path", text, key)
@@ -140,8 +140,8 @@ func pathOf(item field.Record, key string) string {
 }
 
 // PasswordlessRoot reads the tag of that name. Only "true" opens root's account, so a word like "yes" is a fault.
-func PasswordlessRoot(tags map[string]string) (bool, field.Faults) {
-	r := field.Reader{Field: "tags.PasswordlessRoot"}
+func PasswordlessRoot(tags map[string]string) (bool, tagvalue.Faults) {
+	r := tagvalue.Reader{Field: "tags.PasswordlessRoot"}
 	value := strings.ToLower(tags["PasswordlessRoot"])
 	switch value {
 	case "", "true", "false", "no", "off", "0":

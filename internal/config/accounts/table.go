@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // A format is that of passwd(5), group(5), shadow(5) or gshadow(5): lines of fields between colons.
@@ -43,12 +43,12 @@ func (e *entry) id() string   { return e.fields[idField] }
 
 // addMembers adds the members of a list that a group lacks, and returns them.
 func (e *entry) addMembers(list string) (added []string) {
-	members := field.Words(e.fields[membersField])
+	members := tagvalue.Words(e.fields[membersField])
 	has := make(map[string]bool, len(members))
 	for _, name := range members {
 		has[name] = true
 	}
-	for _, name := range field.Words(list) {
+	for _, name := range tagvalue.Words(list) {
 		if !has[name] {
 			added, has[name] = append(added, name), true
 		}
@@ -60,7 +60,7 @@ func (e *entry) addMembers(list string) (added []string) {
 // parse returns the fields of a line, with numbers in their shortest form; nil if it is no entry.
 func (f format) parse(line string) []string {
 	fields := strings.Split(line, ":")
-	if len(fields) < f.least || len(fields) > f.fields || fields[0] == "" || field.HasControl(line) {
+	if len(fields) < f.least || len(fields) > f.fields || fields[0] == "" || tagvalue.HasControl(line) {
 		return nil
 	}
 	for _, at := range f.numbers {

@@ -11,7 +11,7 @@ import (
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/spelling"
 )
 
@@ -29,7 +29,7 @@ var zones = sync.OnceValue(func() []string {
 })
 
 // Zone returns the time zone of the tag localtime, or "".
-func Zone(tags map[string]string) (string, field.Faults) {
+func Zone(tags map[string]string) (string, tagvalue.Faults) {
 	zone := tags["localtime"]
 	// These two directories have all zones again, without and with leap seconds.
 	name := strings.TrimPrefix(zone, "posix/")
@@ -44,7 +44,7 @@ func Zone(tags map[string]string) (string, field.Faults) {
 	if i := slices.IndexFunc(zones(), func(z string) bool { return strings.EqualFold(path.Base(z), city) }); i >= 0 {
 		hint = "; did you mean " + zones()[i] + "?"
 	}
-	r := field.Reader{Field: "tags.localtime"}
+	r := tagvalue.Reader{Field: "tags.localtime"}
 	r.Fail("%.80q is no time zone; want a name that timedatectl list-timezones prints%s", zone, hint)
 	return "", r.Faults
 }
@@ -56,10 +56,10 @@ var hostName = regexp.MustCompile(`^(\w[\w-]*\.)*(\d[\w-]*)?[A-Za-z][\w-]*\.?$`)
 var chronyWords = []string{"burst", "iburst", "maxpoll", "minpoll", "nts", "pool", "prefer", "trust"}
 
 // Servers returns the names and addresses in the tags ntp_server and ntp_servers, each once.
-func Servers(tags map[string]string) (servers []string, faults field.Faults) {
+func Servers(tags map[string]string) (servers []string, faults tagvalue.Faults) {
 	for _, tag := range []string{"ntp_server", "ntp_servers"} {
-		r := field.Reader{Field: "tags." + tag}
-		words := field.Words(tags[tag])
+		r := tagvalue.Reader{Field: "tags." + tag}
+		words := tagvalue.Words(tags[tag])
 		for _, s := range words {
 			switch {
 			case len(words) > 1 && slices.Contains(chronyWords, s):
@@ -93,7 +93,7 @@ func HasOwnServers(tags map[string]string) bool {
 func ServersOf(
 	s fleet.State, tags map[string]string, on fleet.Network,
 	reach func(fleet.Controller, fleet.Network) (fleet.Controller, bool),
-) ([]string, field.Faults) {
+) ([]string, tagvalue.Faults) {
 	if !s.ControllerTime() || HasOwnServers(tags) {
 		return Servers(tags)
 	}

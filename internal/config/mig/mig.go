@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // profile matches what nvidia-smi mig -lgip lists: the number of a profile, or a name such as 1g.10gb+me.
@@ -13,15 +13,15 @@ var profile = regexp.MustCompile(`^(\d+|(\d+c\.)?\d+g\.\d+gb([+-][a-z.]+)*)$`)
 
 // Profiles returns the argument of nvidia-smi mig -cgi for each GPU, or a single one for all GPUs. It is "" for a GPU
 // that gets no instances. version is that of the overlays.
-func Profiles(tags map[string]string, version int) ([]string, field.Faults) {
+func Profiles(tags map[string]string, version int) ([]string, tagvalue.Faults) {
 	tag := tags["gpuMigProfiles"]
 	if tag == "" {
 		return nil, nil
 	}
-	r := field.Reader{Field: "tags.gpuMigProfiles", Version: version}
+	r := tagvalue.Reader{Field: "tags.gpuMigProfiles", Version: version}
 	var gpus []string
 	for gpu := range strings.SplitSeq(tag, ":") {
-		names := field.Words(gpu)
+		names := tagvalue.Words(gpu)
 		for _, name := range names {
 			if !profile.MatchString(name) {
 				r.Fail("%.80q is no MIG profile; want numbers or names such as 9,9 or 3g.20gb:1g.5gb,1g.5gb", name)

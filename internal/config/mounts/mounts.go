@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // A Mount is a line of fstab, without escapes.
@@ -20,7 +20,7 @@ type Mount struct {
 	Freq, Pass                    uint32
 }
 
-var keys = field.Keys{
+var keys = tagvalue.Keys{
 	Required: []string{"spec", "file"},
 	Optional: []string{"vfstype", "mntops", "freq", "passno"},
 	Synonyms: map[string]string{
@@ -41,8 +41,8 @@ var (
 )
 
 // Parse reads the resource fstab for the overlays of a version.
-func Parse(resource fleet.Resource, version int) ([]Mount, field.Faults) {
-	r := field.Reader{Field: "resources.fstab", Version: version}
+func Parse(resource fleet.Resource, version int) ([]Mount, tagvalue.Faults) {
+	r := tagvalue.Reader{Field: "resources.fstab", Version: version}
 	var all []Mount
 	for _, item := range r.Records(resource, "mount", `{"spec": "nfs1:/home", "file": "/home"}`) {
 		if !item.Check(keys) {
@@ -69,7 +69,7 @@ func Parse(resource fleet.Resource, version int) ([]Mount, field.Faults) {
 }
 
 // unescape takes \040 for a blank, as people copy it from an fstab. Any other backslash stands for itself.
-func unescape(item field.Record, s string) string {
+func unescape(item tagvalue.Record, s string) string {
 	s = strings.ReplaceAll(s, `\040`, " ")
 	if escape := octalEscape.FindString(s); escape != "" {
 		item.FailAtVersion1("has %s, which mount would take for one character; remove it", escape)

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // A Unit is a mount or swap unit of systemd. All values but Path are escaped for its file.
@@ -15,8 +15,8 @@ type Unit struct {
 
 // Units returns the swap units of filesystems if swap is set, and otherwise their mount units. version is that of the
 // overlays. fleet has already refused blanks, quotes and backslashes, which leaves the % of systemd's specifiers.
-func Units(filesystems []fleet.Filesystem, swap bool, version int) ([]Unit, field.Faults) {
-	r := field.Reader{Field: "filesystems", Version: version}
+func Units(filesystems []fleet.Filesystem, swap bool, version int) ([]Unit, tagvalue.Faults) {
+	r := tagvalue.Reader{Field: "filesystems", Version: version}
 	escape := func(value string) string {
 		if strings.Contains(value, "%") {
 			r.FailAtVersion1("%q has a %%, which systemd would expand; use the overlay fstab", value)

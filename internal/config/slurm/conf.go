@@ -11,7 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/spelling"
 )
 
@@ -158,7 +158,7 @@ func Build(s Settings, nodes Nodes, controller string, version int) string {
 	cluster := slices.Clone(s.cluster)
 	for i, p := range cluster {
 		if p.is("GresTypes") && version >= HardwareVersion { // Slurm silently drops a resource that this lacks
-			cluster[i].value = strings.Join(appendNew(field.Words(strings.Trim(p.value, `"`)), nodes.GresTypes...), ",")
+			cluster[i].value = strings.Join(appendNew(tagvalue.Words(strings.Trim(p.value, `"`)), nodes.GresTypes...), ",")
 		}
 	}
 	for _, p := range defaults() {

@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/config/field"
 	"github.com/samara-hpc/samara/internal/config/hardware"
 	"github.com/samara-hpc/samara/internal/config/mig"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/spelling"
 )
 
@@ -36,8 +36,8 @@ var gresSyntax = regexp.MustCompile(
 var gresPlugins = [...]string{"gpu", "mps", "nic", "shard"}
 
 // parseGres reads the value of the parameter Gres.
-func parseGres(r *field.Reader, value string) (all []gres) {
-	for _, text := range field.Words(value) {
+func parseGres(r *tagvalue.Reader, value string) (all []gres) {
+	for _, text := range tagvalue.Words(value) {
 		m := gresSyntax.FindStringSubmatch(text)
 		if m == nil || m[3] == "" && m[2] != "" && m[2][0] <= '9' {
 			r.Fail("Gres has %.80q; want NAME:COUNT or NAME:TYPE:COUNT, such as gpu:4 or gpu:a100:4", text)
@@ -65,7 +65,7 @@ type gpuSource struct {
 	files    hardware.Files // NVIDIA's, unless the settings have others
 }
 
-func readGPUSource(r *field.Reader, in Input) gpuSource {
+func readGPUSource(r *tagvalue.Reader, in Input) gpuSource {
 	s := gpuSource{count: in.Hardware.GPUs, files: hardware.NVIDIAFiles(hardware.MaxGPUs)}
 	if r.Field = "hardware.gpus"; s.count > hardware.MaxGPUs {
 		r.Fail("%d are more GPUs than Slurm takes; want at most %d", s.count, hardware.MaxGPUs)
@@ -99,16 +99,16 @@ func readGPUSource(r *field.Reader, in Input) gpuSource {
 func countInstances(tag string, gpus int) (n int) {
 	profiles, _ := mig.Profiles(map[string]string{migTag: tag}, HardwareVersion)
 	if len(profiles) == 1 {
-		return gpus * len(field.Words(profiles[0]))
+		return gpus * len(tagvalue.Words(profiles[0]))
 	}
 	for _, instances := range profiles[:min(gpus, len(profiles))] {
-		n += len(field.Words(instances))
+		n += len(tagvalue.Words(instances))
 	}
 	return n
 }
 
 // completeGres adds the GPUs of the hardware to Gres, unless that has some, and sets GresConf.
-func (n *Node) completeGres(r *field.Reader, in Input) {
+func (n *Node) completeGres(r *tagvalue.Reader, in Input) {
 	value := n.parameters.value("Gres")
 	all := parseGres(r, value)
 	source := readGPUSource(r, in)
@@ -139,7 +139,7 @@ func (n *Node) completeGres(r *field.Reader, in Input) {
 
 // buildGresConf returns gres.conf for a list with GPUs. These get the device files in the order of the list. Slurm
 // takes all other resources from slurm.conf, and spreads shares without a type evenly over the GPUs.
-func buildGresConf(r *field.Reader, all []gres, source gpuSource) string {
+func buildGresConf(r *tagvalue.Reader, all []gres, source gpuSource) string {
 	if source.detector != "" {
 		return "AutoDetect=" + source.detector + "\n"
 	}

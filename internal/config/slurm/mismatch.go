@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // mismatches returns a sentence for each value of a completed node that does not fit its hardware settings or its other
@@ -78,7 +78,7 @@ func (all parameters) megabytes(name string) int64 {
 }
 
 func gpuMismatch(tag parameters, in Input) string {
-	var r field.Reader // Parse has reported the faults
+	var r tagvalue.Reader // Parse has reported the faults
 	gpus, source := in.Hardware.GPUs, readGPUSource(&r, in)
 	listed, total := false, 0
 	for _, g := range parseGres(&r, tag.value("Gres")) {

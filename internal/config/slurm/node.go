@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
 	"github.com/samara-hpc/samara/internal/config/hardware"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // HardwareVersion is the first overlay version that completes the tag slurm from the settings hardware.
@@ -61,12 +61,12 @@ type Node struct {
 var partitionName = regexp.MustCompile(`^\w[\w.+:@/-]*$`)
 
 // Parse reads the input for the overlays of a version. The warnings are about values that do not fit each other.
-func (in Input) Parse(version int) (n Node, warnings []string, faults field.Faults) {
+func (in Input) Parse(version int) (n Node, warnings []string, faults tagvalue.Faults) {
 	if in.Line == "" {
 		return Node{}, nil, nil
 	}
-	r := field.Reader{Field: "tags.slurm", Version: version}
-	n.partitions = field.Words(in.Partitions)
+	r := tagvalue.Reader{Field: "tags.slurm", Version: version}
+	n.partitions = tagvalue.Words(in.Partitions)
 	switch {
 	case !strings.EqualFold(in.Line, Auto):
 		n.parameters = parseLine(&r, in.Line)
@@ -87,7 +87,7 @@ func (in Input) Parse(version int) (n Node, warnings []string, faults field.Faul
 			warnings = n.mismatches(tag, in)
 		}
 	}
-	for _, gres := range field.Words(n.parameters.value("Gres")) {
+	for _, gres := range tagvalue.Words(n.parameters.value("Gres")) {
 		name, _, _ := strings.Cut(gres, ":")
 		n.Gres = append(n.Gres, name)
 	}
@@ -107,8 +107,8 @@ func (in Input) Parse(version int) (n Node, warnings []string, faults field.Faul
 }
 
 // CheckName returns a fault if Slurm takes the name of a node for a keyword.
-func CheckName(name string) field.Faults {
-	r := field.Reader{Field: "tags.slurm"}
+func CheckName(name string) tagvalue.Faults {
+	r := tagvalue.Reader{Field: "tags.slurm"}
 	if name == "all" || name == "default" {
 		r.Fail("%q is a keyword in slurm.conf; rename the node, or remove the tag", name)
 	}
@@ -124,7 +124,7 @@ func (n Node) LacksMemory(s Settings) bool {
 const maxCPUs = 65533
 
 // complete adds the processors, the memory and the GPUs that the tag leaves out.
-func (n *Node) complete(r *field.Reader, in Input) {
+func (n *Node) complete(r *tagvalue.Reader, in Input) {
 	added := processors(n.parameters, in.Hardware)
 	if gib := in.Hardware.MemoryGiB; gib > 0 && !n.parameters.has("RealMemory") {
 		added = append(added, numeric("RealMemory", realMemory(gib)))

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/spelling"
 )
 
@@ -64,8 +64,8 @@ var (
 )
 
 // parseLine reads text in Slurm's own syntax, such as "CPUs=64 Gres=gpu:4".
-func parseLine(r *field.Reader, text string) parameters {
-	if field.HasControl(text) || strings.ContainsAny(text, `#\`) {
+func parseLine(r *tagvalue.Reader, text string) parameters {
+	if tagvalue.HasControl(text) || strings.ContainsAny(text, `#\`) {
 		r.Fail("%.200q has a newline, a # or a backslash; want NAME=VALUE, separated by blanks", text)
 		return nil
 	}
@@ -82,13 +82,13 @@ func parseLine(r *field.Reader, text string) parameters {
 }
 
 // escape returns a text as the value of a parameter.
-func escape(r *field.Reader, name, text string) string {
+func escape(r *tagvalue.Reader, name, text string) string {
 	value := escaper.Replace(text)
 	if !plainValue.MatchString(value) {
 		value = `"` + value + `"`
 	}
 	switch {
-	case field.HasControl(text) || !plainValue.MatchString(value):
+	case tagvalue.HasControl(text) || !plainValue.MatchString(value):
 		r.Fail("%s is %.200q; slurm.conf can have neither a newline in a value, nor quotes with blanks", name, text)
 	case value != text:
 		r.FailAtVersion1("%s is %.200q; put a value with blanks in double quotes, and leave out # and backslashes",
@@ -143,7 +143,7 @@ var (
 
 // check reports a misspelt name, and a value that must be a number and is none. For any other name that it does not
 // know, which a later Slurm may have, it returns a sentence.
-func (v vocabulary) check(r *field.Reader, p parameter) (unknown string) {
+func (v vocabulary) check(r *tagvalue.Reader, p parameter) (unknown string) {
 	kind, known := v.kinds[strings.ToLower(p.name)]
 	if known {
 		if kind == "number" && !number.MatchString(p.value) {

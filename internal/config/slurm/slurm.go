@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/field"
+	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
 // Settings are the parameters of the resource slurm.
@@ -21,8 +21,8 @@ type Settings struct {
 }
 
 // ParseSettings reads the resource slurm for the overlays of a version.
-func ParseSettings(resource fleet.Resource, version int) (Settings, field.Faults) {
-	p := settingsParser{Reader: field.Reader{Field: "resources.slurm", Version: version}}
+func ParseSettings(resource fleet.Resource, version int) (Settings, tagvalue.Faults) {
+	p := settingsParser{Reader: tagvalue.Reader{Field: "resources.slurm", Version: version}}
 	p.partitions = map[string]parameters{}
 	values := p.object(resource.Value(), `{"ClusterName": "blue", "partitions": {"main": "Default=YES MaxTime=60"}}`)
 	for _, name := range slices.Sorted(maps.Keys(values)) {
@@ -36,14 +36,14 @@ func ParseSettings(resource fleet.Resource, version int) (Settings, field.Faults
 }
 
 type settingsParser struct {
-	field.Reader
+	tagvalue.Reader
 	Settings
 }
 
 func (p *settingsParser) object(v any, example string) map[string]any {
 	values, ok := v.(map[string]any)
 	if !ok && v != nil {
-		p.Fail("%s is no map; want one such as %s", field.Quote(v), example)
+		p.Fail("%s is no map; want one such as %s", tagvalue.Quote(v), example)
 	}
 	return values
 }
@@ -59,10 +59,10 @@ func (p *settingsParser) texts(name string, v any) (all []string) {
 		items = []any{v}
 	}
 	for _, item := range items {
-		if text := field.Scalar(item); text != "" {
+		if text := tagvalue.Scalar(item); text != "" {
 			all = append(all, text)
 		} else if item != nil && item != "" {
-			p.Fail("%s is %s; want a text, a number, or a list of them", name, field.Quote(v))
+			p.Fail("%s is %s; want a text, a number, or a list of them", name, tagvalue.Quote(v))
 			return nil
 		}
 	}
@@ -86,7 +86,7 @@ func (p *settingsParser) readCluster(name string, v any) {
 	switch _, isList := v.([]any); {
 	case len(p.Faults) > faults:
 	case isList, texts == nil && !hasDefault:
-		p.FailAtVersion1("%s is %s; write one text", name, field.Quote(v))
+		p.FailAtVersion1("%s is %s; write one text", name, tagvalue.Quote(v))
 	case hasDefault && v == int64(0):
 		p.FailAtVersion1(`%s is the number 0; write "0"`, name)
 	}
@@ -117,7 +117,7 @@ func (p *settingsParser) readPartitions(v any) {
 		if text, isText := partitions[partition].(string); isText {
 			line = parseLine(&p.Reader, text)
 		} else if values := p.object(partitions[partition], `{"MaxTime": 60}`); len(values) > 0 {
-			p.FailAtVersion1(`the partition %s is %s; write one text such as "MaxTime=60"`, partition, field.Quote(values))
+			p.FailAtVersion1(`the partition %s is %s; write one text such as "MaxTime=60"`, partition, tagvalue.Quote(values))
 			for _, name := range slices.Sorted(maps.Keys(values)) {
 				if texts := p.texts(name, values[name]); texts != nil {
 					line = append(line, parameter{name, escape(&p.Reader, name, strings.Join(texts, ","))})

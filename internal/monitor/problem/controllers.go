@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/monitor/probe"
+	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -33,7 +33,7 @@ type Self struct {
 	Neighbours     int // addresses of nodes on its own networks
 	NeighbourLimit int // of its kernel; 0 if that is not known
 
-	Servers probe.Report // the name servers and time servers of nodes, as it finds them
+	Servers serverprobe.Report // the name servers and time servers of nodes, as it finds them
 }
 
 // An ImageFault is why a controller cannot serve one blob of an image version.

@@ -8,7 +8,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/spelling"
-	"github.com/samara-hpc/samara/internal/monitor/probe"
+	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -66,9 +66,9 @@ func Kinds() []Kind {
 		{"network-unreachable", Critical, "Nodes on a network reach no controller.", everywhere, networkUnreachable},
 
 		{nameServerFailing, Warning, "A name server of nodes does not answer, or refuses.", byProbe,
-			servers(probe.DNS, "name server", fixNameServer)},
+			servers(serverprobe.DNS, "name server", fixNameServer)},
 		{timeServerFailing, Warning, "A time server of nodes does not answer, or is not synchronised.", byProbe,
-			servers(probe.NTP, "time server", fixTimeServer)},
+			servers(serverprobe.NTP, "time server", fixTimeServer)},
 		{"webhook-failing", Warning, "Notifications do not reach a webhook.", everywhere, webhookFailing},
 		{"keys-rotating", Warning, "A rotation of the cluster's keys is not finished.", everywhere, keysRotating},
 		{"keys-old", Warning, "The cluster's keys are older than five years.", everywhere, keysOld},

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/monitor/probe"
+	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 )
 
 // The kinds whose subject is a server that controllers probe.
@@ -18,15 +18,15 @@ const (
 
 // isProbed reports whether the probes can tell that a problem of one of those kinds exists.
 func (f Facts) isProbed(k key) bool {
-	s := probe.Server{Protocol: probe.DNS, Host: k.subject}
+	s := serverprobe.Server{Protocol: serverprobe.DNS, Host: k.subject}
 	if k.code == timeServerFailing {
-		s.Protocol = probe.NTP
+		s.Protocol = serverprobe.NTP
 	}
 	return f.Self.Servers.Knows(s)
 }
 
 // servers returns the check of one kind of server.
-func servers(protocol probe.Protocol, noun string, fix func(Facts, probe.Target) string) func(Facts) []finding {
+func servers(protocol serverprobe.Protocol, noun string, fix func(Facts, serverprobe.Target) string) func(Facts) []finding {
 	return func(f Facts) (all []finding) {
 		for _, s := range f.Self.Servers.Failing {
 			if s.Protocol != protocol {
@@ -43,7 +43,7 @@ func servers(protocol probe.Protocol, noun string, fix func(Facts, probe.Target)
 	}
 }
 
-func fixNameServer(f Facts, t probe.Target) string {
+func fixNameServer(f Facts, t serverprobe.Target) string {
 	switch {
 	case t.Controller != "" && !f.State.ServesDNS():
 		return "samara cluster set --dns on"
@@ -66,7 +66,7 @@ func fixNameServer(f Facts, t probe.Target) string {
 	return repair + "correct the tag, such as DNS1, that has it: samara node show " + t.Nodes[0]
 }
 
-func fixTimeServer(_ Facts, t probe.Target) string {
+func fixTimeServer(_ Facts, t serverprobe.Target) string {
 	if t.Controller != "" {
 		return "on " + t.Controller + ", install chrony, open UDP port 123, and run: " +
 			"samara controller chrony --write && systemctl restart chronyd"

@@ -7,28 +7,28 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor/events"
-	"github.com/samara-hpc/samara/internal/monitor/probe"
+	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 )
 
-func failing(p probe.Protocol, host, controller string) probe.Report {
-	t := probe.Target{Server: probe.Server{Protocol: p, Host: host}, Nodes: []string{"n1", "n2"}, Controller: controller}
+func failing(p serverprobe.Protocol, host, controller string) serverprobe.Report {
+	t := serverprobe.Target{Server: serverprobe.Server{Protocol: p, Host: host}, Nodes: []string{"n1", "n2"}, Controller: controller}
 	t.Address = netip.MustParseAddr(host)
-	return probe.Report{Failing: []probe.Failure{{Target: t, Reason: "does not answer"}}}
+	return serverprobe.Report{Failing: []serverprobe.Failure{{Target: t, Reason: "does not answer"}}}
 }
 
 func TestAFailingServerHasTheFixOfItsOwner(t *testing.T) {
 	for want, c := range map[string]struct {
-		report probe.Report
+		report serverprobe.Report
 		serve  bool
 	}{
 		"name server 10.1.0.1 (controller head1) of nodes n[1-2] does not answer: samara cluster set --dns on": {
-			report: failing(probe.DNS, "10.1.0.1", "head1"),
+			report: failing(serverprobe.DNS, "10.1.0.1", "head1"),
 		},
-		"samara status on head1":                        {failing(probe.DNS, "10.1.0.1", "head1"), true},
-		"samara network set boot --remove-dns 10.1.0.8": {report: failing(probe.DNS, "10.1.0.8", "")},
-		"DNS1, that has it: samara node show n1":        {report: failing(probe.DNS, "10.1.0.9", "")},
-		"samara controller chrony --write":              {report: failing(probe.NTP, "10.1.0.1", "head1")},
-		"ntp_servers: samara node show n1":              {report: failing(probe.NTP, "10.1.0.9", "")},
+		"samara status on head1":                        {failing(serverprobe.DNS, "10.1.0.1", "head1"), true},
+		"samara network set boot --remove-dns 10.1.0.8": {report: failing(serverprobe.DNS, "10.1.0.8", "")},
+		"DNS1, that has it: samara node show n1":        {report: failing(serverprobe.DNS, "10.1.0.9", "")},
+		"samara controller chrony --write":              {report: failing(serverprobe.NTP, "10.1.0.1", "head1")},
+		"ntp_servers: samara node show n1":              {report: failing(serverprobe.NTP, "10.1.0.9", "")},
 	} {
 		f := healthy(t, 0)
 		boot, _ := f.State.Network("boot")
@@ -44,13 +44,13 @@ func TestAFailingServerHasTheFixOfItsOwner(t *testing.T) {
 
 func TestAFailingServerOutlastsARestartUntilItIsProbed(t *testing.T) {
 	w := newWatch(t)
-	w.facts.Self.Servers = failing(probe.NTP, "10.1.0.9", "")
+	w.facts.Self.Servers = failing(serverprobe.NTP, "10.1.0.9", "")
 	if got := outline(Check(w.facts).Problems(Query{})); got != "time-server-failing[n1 n2]" {
 		t.Fatal(got)
 	}
 	w.monitor.Learn(events.Event{
 		Kind: events.KindProblem, Code: string(timeServerFailing), Subject: "10.1.0.9", Outcome: events.Began,
 	}, "head1")
-	w.facts.Self.Servers = probe.Report{}
+	w.facts.Self.Servers = serverprobe.Report{}
 	w.expect(10)
 }

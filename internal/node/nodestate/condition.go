@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/disk/wipe"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 )
 
 // A Cause is a kind of Condition.
@@ -154,10 +154,10 @@ func (o Observations) conditions(f nodeObservation, d diagnosis) (all []Conditio
 		add(NoImage, time.Time{}, QuotedReason(f.node, missing))
 	}
 	if w, ok := f.placeholders.state.Wipe(name); ok {
-		switch s := wipe.StatusOf(w, f.boot); s.State {
-		case wipe.Failed:
+		switch s := wipeorder.StatusOf(w, f.boot); s.State {
+		case wipeorder.Failed:
 			add(WipeFailed, s.Result.At, QuotedReason(f.node, "wipe failed: "+s.Reason))
-		case wipe.Postponed:
+		case wipeorder.Postponed:
 			add(WipeSkipped, time.Time{}, QuotedReason(f.node, "wipe postponed: "+s.Reason))
 		}
 	}

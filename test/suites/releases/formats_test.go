@@ -17,7 +17,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/bootline"
 	"github.com/samara-hpc/samara/internal/boot/dhcp"
-	"github.com/samara-hpc/samara/internal/config/links"
+	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -195,7 +195,7 @@ func boot(t *testing.T, state fleet.State, mac fleet.MAC) map[string]any {
 	must(t, err)
 	all := cluster.Controllers
 	script := bootline.Boot{Plan: plan, FileServers: all, AgentControllers: all, Pin: pin}
-	script.PortNames = links.BootPortNames(state, plan)
+	script.PortNames = netif.BootPortNames(state, plan)
 	line, err := script.CommandLine()
 	must(t, err)
 	isTime := func(argument string) bool { return strings.HasPrefix(argument, "samara.time=") }

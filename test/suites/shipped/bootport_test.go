@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/links"
+	"github.com/samara-hpc/samara/internal/config/netif"
 )
 
 // bootPortName returns the name that the first stage gives to the boot port of n1, which the kernel calls eth0.
@@ -20,7 +20,7 @@ func bootPortName(t *testing.T, c cluster, version int) string {
 	}
 	n := c.nodes[0]
 	i, _ := n.Interface(fleet.MAC{0x52, 0x54, 0, 0, 0, 1})
-	return append(links.BootPortNames(state, fleet.BootPlan{Node: n, Interface: i}), "eth0")[0]
+	return append(netif.BootPortNames(state, fleet.BootPlan{Node: n, Interface: i}), "eth0")[0]
 }
 
 // startNetworkManager starts NetworkManager, and waits until it answers.

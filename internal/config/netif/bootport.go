@@ -1,0 +1,57 @@
+package netif
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// maxPortNames limits Link.PortNames, which are part of the kernel's command line.
+const maxPortNames = 8
+
+// BootPortNames returns the Link.PortNames of the interface that a machine boots from.
+func BootPortNames(s fleet.State, plan fleet.BootPlan) []string {
+	for _, l := range Parse(s, plan.Node.Settings).Links {
+		if l.from.Name == plan.Interface.Name {
+			return l.PortNames
+		}
+	}
+	return nil
+}
+
+// nameBootPorts sets PortNames. Before overlay version 3 the boot port keeps the name that the kernel gave it.
+func (p *parser) nameBootPorts() {
+	if p.state.OverlayVersion() < 3 {
+		return
+	}
+	for _, l := range p.Links {
+		if l.MAC == nil || !l.from.IP.IsValid() {
+			continue
+		}
+		for _, port := range l.ports() {
+			mayHaveMAC := port.MAC == nil || bytes.Equal(port.MAC, l.MAC)
+			if mayHaveMAC && port.Device != "" && len(l.PortNames) < maxPortNames {
+				l.PortNames = append(l.PortNames, port.Device)
+			}
+		}
+	}
+}
+
+// ports returns the Ethernet ports that carry the packets of l, the primary one of a bond first.
+func (l *Link) ports() (ports []*Link) {
+	switch {
+	case l.Kind == Ethernet:
+		return []*Link{l}
+	case l.Parent != nil:
+		return l.Parent.ports()
+	}
+	for _, member := range l.Members {
+		at := len(ports)
+		if member == l.Bond.Primary {
+			at = 0
+		}
+		ports = slices.Insert(ports, at, member.ports()...)
+	}
+	return ports
+}

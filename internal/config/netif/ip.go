@@ -1,0 +1,335 @@
+package netif
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+// A Route is a static route.
+type Route struct {
+	To     netip.Prefix
+	Via    netip.Addr // unspecified if the destination is on the link itself
+	Metric *uint32    // nil for the default of the network service
+}
+
+// A role is what a tag with a number in its name means.
+type role int
+
+const (
+	freeText role = iota
+	serverTag
+	searchTag
+	routeTag
+)
+
+// roleOf returns the role of a tag. DNS1 and route1 always have theirs. Tags such as dns_a and route_nfs have it only
+// if the value has its form, so that dns_zone and router remain free text.
+func roleOf(name, value string) role {
+	numbered := func(rest string) bool { return strings.Trim(rest, "0123456789") == "" }
+	if rest, ok := strings.CutPrefix(name, "route"); ok {
+		if numbered(rest) || strings.Contains(value, ",") {
+			return routeTag
+		}
+		return freeText
+	}
+	rest, ok := strings.CutPrefix(strings.ToUpper(name), "DNS")
+	if !ok {
+		return freeText
+	}
+	if strings.HasPrefix(rest, "SEARCH") {
+		return searchTag
+	}
+	if _, err := netip.ParseAddr(value); err == nil || numbered(rest) {
+		return serverTag
+	}
+	return freeText
+}
+
+// parseIP sets addresses, gateways, routes and name servers.
+func (p *parser) parseIP(of fleet.Settings) {
+	routed := DefaultGatewayOwner(p.state, of)
+	for _, l := range p.Links {
+		p.parseAddresses(l, l.Name == routed)
+		if len(l.from.Tags) == 0 {
+			continue
+		}
+		for _, name := range slices.Sorted(maps.Keys(l.from.Tags)) {
+			if value := l.tag(name); value != "" {
+				p.parseTag(l, name, value)
+			}
+		}
+	}
+	for _, l := range p.Links {
+		l.Rerouted = l.Boot && !l.routesAll() && slices.ContainsFunc(p.Links, (*Link).routesAll)
+	}
+	p.collectDNS()
+}
+
+// routesAll reports whether a link has a default route for IPv4.
+func (l *Link) routesAll() bool {
+	return l.Up && slices.ContainsFunc(l.Gateways, netip.Addr.Is4) || hasDefaultRoute(l.from)
+}
+
+func (p *parser) parseAddresses(l *Link, routed bool) {
+	i := l.from
+	if l.Master != nil && (i.IP6.IsValid() || i.IP.IsValid() && (!l.Boot || l == p.primary)) {
+		const reason = "%q would not be configured, since the interface is a port of %s; give the address to that"
+		if i.IP6.IsValid() {
+			p.doubt(l, "ip6", reason, i.IP6, l.Master.Name)
+		} else {
+			p.doubt(l, "ip", reason, i.IP, l.Master.Name)
+		}
+	}
+	if network, ok := p.state.NetworkOf(i.IP); ok {
+		l.Addresses = append(l.Addresses, netip.PrefixFrom(i.IP, network.Subnet.Bits()))
+		if routed {
+			i.Gateway = cmp.Or(i.Gateway, network.Gateway)
+		}
+		if i.Gateway.IsValid() {
+			l.Gateways = append(l.Gateways, i.Gateway)
+		}
+	}
+	if !i.IP6.IsValid() {
+		if i.Gateway6.IsValid() && i.IP.IsValid() {
+			p.warn(l, "gateway6", "%q has no effect until the interface has an IPv6 address", i.Gateway6)
+		}
+		return
+	}
+	l.Addresses = append(l.Addresses, netip.PrefixFrom(i.IP6, cmp.Or(i.Prefix6, 64)))
+	if i.Gateway6.IsValid() {
+		l.Gateways = append(l.Gateways, i.Gateway6)
+	}
+	if l.MTU != 0 && l.MTU < 1280 { // RFC 8200, 5
+		p.doubt(l, "mtu", "%d is too small for the IPv6 address; want at least 1280", l.MTU)
+	}
+}
+
+func (p *parser) parseTag(l *Link, name, value string) {
+	field := tagField(name)
+	words := func() []string {
+		return strings.FieldsFunc(value, func(r rune) bool { return r == ' ' || r == ',' || r == ';' })
+	}
+	switch roleOf(name, value) {
+	case routeTag:
+		p.addRoute(l, field, value)
+	case serverTag:
+		for _, word := range words() {
+			a, err := netip.ParseAddr(word)
+			if err != nil || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() || a.Is4In6() {
+				p.fail(l, field, "%.80q is no address of a name server; want one such as 10.1.0.2", word)
+				return
+			}
+			l.DNS = append(l.DNS, a)
+		}
+		if w := words(); len(w) == 0 {
+			p.fail(l, field, "%.80q is no address of a name server; want one such as 10.1.0.2", value)
+		} else if w[0] != value && p.state.OverlayVersion() == 1 {
+			p.doubt(l, field, "%.80q is not one address, which overlay version 1 needs; use the tags DNS1 and DNS2", value)
+		}
+	case searchTag:
+		for _, word := range words() {
+			if !isDomain(word) {
+				p.fail(l, field, "%.80q is no domain; want names such as example.org, separated by blanks", word)
+				return
+			}
+			l.Domains = append(l.Domains, word)
+		}
+	case freeText:
+		if p.state.OverlayVersion() == 1 && strings.HasPrefix(strings.ToUpper(name), "DNS") {
+			p.doubt(l, field, "overlay version 1 takes %.80q for a name server; give the tag a name without DNS", value)
+		}
+	}
+}
+
+// isDomain reports whether s is a domain name (RFC 1035, 2.3.4). It may have underscores, and end with a dot.
+func isDomain(s string) bool {
+	for label := range strings.SplitSeq(strings.TrimSuffix(s, "."), ".") {
+		if label == "" || len(label) > 63 || label[0] == '-' || !isWord(label, "-_") {
+			return false
+		}
+	}
+	return len(s) <= 253
+}
+
+// parseRoute reads "DESTINATION,GATEWAY" or "DESTINATION,GATEWAY,METRIC".
+func parseRoute(text string) (r Route, err error) {
+	parts := strings.Split(text, ",")
+	for i := range parts {
+		parts[i] = strings.Trim(parts[i], " ")
+	}
+	if len(parts) < 2 || len(parts) > 3 {
+		return r, errors.New("want DESTINATION,GATEWAY or DESTINATION,GATEWAY,METRIC, such as 10.9.0.0/16,10.1.0.253")
+	}
+	if r.Via, err = netip.ParseAddr(parts[1]); err != nil || r.Via.Zone() != "" || r.Via.Is4In6() ||
+		r.Via.IsMulticast() || r.Via.IsLoopback() {
+		return r, errors.New("want the address of a router after the comma")
+	}
+	if host, err := netip.ParseAddr(parts[0]); err == nil && host.Zone() == "" {
+		r.To = netip.PrefixFrom(host, host.BitLen())
+	} else if parts[0] == "default" {
+		r.To = netip.PrefixFrom(r.Via, 0).Masked()
+	} else if r.To, err = netip.ParsePrefix(parts[0]); err != nil {
+		return r, errors.New("want a destination such as 10.9.0.0/16 before the comma")
+	}
+	if r.To.Addr().Is4() != r.Via.Is4() || r.To.Addr().Is4In6() {
+		return r, errors.New("want a destination and a gateway of the same version of IP")
+	}
+	if r.To != r.To.Masked() {
+		return r, fmt.Errorf("the destination has host bits; did you mean %s?", r.To.Masked())
+	}
+	if len(parts) == 3 {
+		metric, err := strconv.ParseUint(parts[2], 10, 31)
+		if err != nil {
+			return r, errors.New("want a number as its metric")
+		}
+		r.Metric = new(uint32(metric))
+	}
+	return r, nil
+}
+
+// address returns the address of a link that has the version of IP of another one.
+func (l *Link) address(like netip.Addr) (netip.Prefix, bool) {
+	for _, a := range l.Addresses {
+		if a.Addr().Is4() == like.Is4() {
+			return a, true
+		}
+	}
+	return netip.Prefix{}, false
+}
+
+func (p *parser) addRoute(l *Link, field, text string) {
+	r, err := parseRoute(text)
+	if err != nil {
+		p.fail(l, field, "%.80q is no route: %v", text, err)
+		return
+	}
+	if strings.HasPrefix(strings.TrimSpace(text), "default") {
+		p.derived(l, field, strings.Replace(text, "default", r.To.String(), 1))
+	}
+	if r.Metric != nil && p.state.OverlayVersion() == 1 {
+		p.warn(l, field, "overlay version 1 ignores the metric of %q", text)
+	}
+	switch own, ok := l.address(r.Via); {
+	case l.Master != nil:
+		p.doubt(l, field, "%q has no effect on a port; give the route to %s", text, l.Master.Name)
+	case !ok && len(l.Addresses) > 0:
+		p.doubt(l, field, "%q needs an address of the same version of IP on the interface", text)
+	case !ok: // a profile has the route, and the node has no address yet
+	default:
+		if r.Via == own.Addr() || !own.Contains(r.Via) && !r.Via.IsUnspecified() && !r.Via.IsLinkLocalUnicast() {
+			p.doubt(l, field, "the gateway of %q is not reachable; want another machine in %s", text, own.Masked())
+		}
+		l.Routes = append(l.Routes, r)
+	}
+}
+
+// collectDNS orders name servers and search domains: those of the primary interface's tags, those of other tags, and
+// then those of the node's network, unless the tags of its interface there replace them.
+func (p *parser) collectDNS() {
+	if p.primary == nil {
+		return
+	}
+	ordered := p.Links
+	if len(ordered) > 1 {
+		others := slices.DeleteFunc(slices.Clone(ordered), func(l *Link) bool { return l == p.primary })
+		ordered = append([]*Link{p.primary}, others...)
+	}
+	for _, l := range ordered {
+		p.Servers, p.Domains = appendNew(p.Servers, l.DNS...), appendNew(p.Domains, l.Domains...)
+	}
+	servers, domain := len(p.primary.DNS) > 0, len(p.primary.Domains) > 0
+	for _, l := range ordered {
+		if l != p.primary && !l.Boot {
+			continue
+		}
+		network, _ := p.state.NetworkOf(l.from.IP)
+		if given := p.servers(network); !servers && len(l.DNS) == 0 && len(given) > 0 {
+			l.DNS, p.Servers, servers = slices.Clone(given), appendNew(p.Servers, given...), true
+		}
+		if !domain && len(l.Domains) == 0 && network.Domain != "" {
+			l.Domains, p.Domains, domain = []string{network.Domain}, appendNew(p.Domains, network.Domain), true
+		}
+	}
+	for _, l := range ordered {
+		moveDNS(l, ordered)
+	}
+}
+
+// moveDNS gives the name servers and domains that a link cannot have to the first link that can. Network services take
+// none for a port, and NetworkManager takes none without an address of the same version of IP.
+func moveDNS(l *Link, all []*Link) {
+	taker := func(can func(*Link) bool) *Link {
+		takes := func(o *Link) bool { return o.Master == nil && can(o) }
+		if at := slices.IndexFunc(all, takes); at >= 0 && !takes(l) {
+			return all[at]
+		}
+		return l
+	}
+	servers, domains := l.DNS, l.Domains
+	l.DNS, l.Domains = nil, nil
+	for _, a := range servers {
+		to := taker(func(o *Link) bool { _, ok := o.address(a); return ok })
+		to.DNS = appendNew(to.DNS, a)
+	}
+	to := taker(func(o *Link) bool { return len(o.Addresses) > 0 })
+	to.Domains = appendNew(to.Domains, domains...)
+}
+
+// appendNew appends the values that a list does not have.
+func appendNew[T comparable](list []T, values ...T) []T {
+	for _, v := range values {
+		if !slices.Contains(list, v) {
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
+// DefaultGatewayOwner returns the name of the interface that takes the gateway of its network; "" if none does.
+//
+// At overlay version 1 that is the primary interface. From version 2 on, none does if the node's settings have a
+// default route, and an interface that the node boots from does if the primary one's network has no gateway.
+func DefaultGatewayOwner(s fleet.State, of fleet.Settings) string {
+	primary, _ := s.Primary(of)
+	if s.OverlayVersion() == 1 {
+		return primary.Name
+	}
+	if slices.ContainsFunc(of.Interfaces, hasDefaultRoute) {
+		return ""
+	}
+	routed := func(i fleet.Interface) bool {
+		network, _ := s.NetworkOf(i.IP)
+		return network.Gateway.IsValid()
+	}
+	if len(of.Interfaces) > 1 && !routed(primary) {
+		boot := s.BootInterfaces(of)
+		if at := slices.IndexFunc(boot, routed); at >= 0 {
+			return boot[at].Name
+		}
+	}
+	return primary.Name
+}
+
+// hasDefaultRoute reports whether the settings of an interface give the node a default route for IPv4. One with a
+// metric does not count: it is meant to stand beside another.
+func hasDefaultRoute(i fleet.Interface) bool {
+	if !i.IP.IsValid() || !isUp(i) {
+		return false
+	}
+	for name, value := range i.Tags {
+		if roleOf(name, value) == routeTag {
+			if r, err := parseRoute(value); err == nil && r.Via.Is4() && r.To.Bits() == 0 && r.Metric == nil {
+				return true
+			}
+		}
+	}
+	return i.Gateway.IsValid()
+}
