@@ -24,7 +24,7 @@ contents:
   - {dst: /usr/share/samara/clustershell, type: dir}
   - {src: packaging/prometheus-alerts.yml, dst: /usr/share/samara/prometheus-alerts.yml, file_info: {mode: 0644}}
   - {src: packaging/grafana-dashboard.json, dst: /usr/share/samara/grafana-dashboard.json, file_info: {mode: 0644}}
-  - {src: internal/config/chrony/controller.conf, dst: /usr/share/samara/chrony.conf, file_info: {mode: 0644}}
+  - {src: internal/config/nodetime/controller.conf, dst: /usr/share/samara/chrony.conf, file_info: {mode: 0644}}
   - {src: packaging/ansible/inventory, dst: /usr/share/samara/ansible/inventory, file_info: {mode: 0755}}
   - {src: packaging/clustershell/samara.conf, dst: /usr/share/samara/clustershell/samara.conf, file_info: {mode: 0644}}
   - {src: "${BUILD}/man", dst: /usr/share/man/man1, type: tree, expand: true}

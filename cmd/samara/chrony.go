@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/config/chrony"
+	"github.com/samara-hpc/samara/internal/config/nodetime"
 )
 
 // A chronyConfig is what samara controller chrony prints.
@@ -46,7 +46,7 @@ Nodes use the controllers after "samara cluster set --controller-time on".`,
 			return result{}, err
 		}
 		networks, err := c.Networks(ctx)
-		out := chronyConfig{Config: chrony.Config(cluster.Controllers, networks)}
+		out := chronyConfig{Config: nodetime.ChronyConfig(cluster.Controllers, networks)}
 		if err != nil || !write {
 			return result{data: out, text: out.Config}, err
 		}
@@ -60,14 +60,14 @@ Nodes use the controllers after "samara cluster set --controller-time on".`,
 
 // writeChronyConfig makes the chronyd of a root directory read a configuration, and returns the files that it wrote.
 func writeChronyConfig(root, config string) (written []string, err error) {
-	for _, main := range chrony.Files {
+	for _, main := range nodetime.ChronyFiles {
 		text, err := os.ReadFile(filepath.Join(root, main))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		} else if err != nil {
 			return nil, err
 		}
-		file, include := chrony.DropIn(main, string(text))
+		file, include := nodetime.ChronyDropIn(main, string(text))
 		if err := os.MkdirAll(filepath.Join(root, filepath.Dir(file)), 0o755); err != nil {
 			return nil, err
 		}
@@ -87,5 +87,5 @@ func writeChronyConfig(root, config string) (written []string, err error) {
 		return []string{file, main}, errors.Join(err, f.Close())
 	}
 	return nil, fmt.Errorf("this machine has neither %s nor %s; install the package chrony first",
-		chrony.Files[0], chrony.Files[1])
+		nodetime.ChronyFiles[0], nodetime.ChronyFiles[1])
 }

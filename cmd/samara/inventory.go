@@ -11,8 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
-	"github.com/samara-hpc/samara/internal/node/hostgroups"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 func newInventory(a *app) *cobra.Command {
@@ -76,8 +75,8 @@ files that connect both tools: see ansible.md in its documents.`,
 	})
 }
 
-func hostVariables(inv hostgroups.HostGroups, node string) (result, error) {
-	i := slices.IndexFunc(inv.Hosts, func(h hostgroups.InventoryHost) bool { return h.Name == node })
+func hostVariables(inv nodestate.HostGroups, node string) (result, error) {
+	i := slices.IndexFunc(inv.Hosts, func(h nodestate.InventoryHost) bool { return h.Name == node })
 	if i < 0 {
 		return result{}, fmt.Errorf("node %q: %w; samara node list shows all", node, fleet.ErrNotFound)
 	}
@@ -85,17 +84,17 @@ func hostVariables(inv hostgroups.HostGroups, node string) (result, error) {
 }
 
 // nodesOfGroup refuses an unknown group: as an empty one, it would exclude no node from a command.
-func nodesOfGroup(inv hostgroups.HostGroups, group string) (result, error) {
+func nodesOfGroup(inv nodestate.HostGroups, group string) (result, error) {
 	nodes, ok := inv.Groups[group]
 	if !ok {
 		return result{}, fmt.Errorf("group %q: %w; samara inventory --groups lists the groups%s",
-			group, fleet.ErrNotFound, spelling.Hint(group, inv.GroupNames()))
+			group, fleet.ErrNotFound, phrase.Hint(group, inv.GroupNames()))
 	}
 	return result{data: nodes, text: hostlist.Fold(nodes) + "\n"}, nil
 }
 
 // groupTable returns a row for each group that has nodes.
-func groupTable(inv hostgroups.HostGroups) table {
+func groupTable(inv nodestate.HostGroups) table {
 	t := table{head: []string{"GROUP", "COUNT", "NODES"}}
 	for _, name := range inv.GroupNames() {
 		if nodes := inv.Groups[name]; len(nodes) > 0 {

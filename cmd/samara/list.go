@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A listItem is a node or a profile in a list.
@@ -95,7 +95,7 @@ func fieldColumns(fields []string) (columns, error) {
 			path = p
 		}
 		if _, ok := fleet.FieldByPath(path); !ok && !slices.Contains(observedFields, path) && !slices.Contains(fieldPaths(), path) {
-			if near := spelling.Nearest(path, fieldPaths()); near != "" {
+			if near := phrase.Nearest(path, fieldPaths()); near != "" {
 				return columns{}, usagef("--fields: unknown field %q; did you mean %s?", path, near)
 			}
 			return columns{}, usagef("--fields: unknown field %q; press Tab to list all fields", path)

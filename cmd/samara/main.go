@@ -29,7 +29,7 @@ import (
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/image/chroot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -283,7 +283,7 @@ func flagError(cmd *cobra.Command, err error) error {
 	}
 	var names []string
 	cmd.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
-	if near := spelling.Nearest(unknown.GetSpecifiedName(), names); near != "" {
+	if near := phrase.Nearest(unknown.GetSpecifiedName(), names); near != "" {
 		return usagef("%w; did you mean --%s?", err, near)
 	}
 	return usagef("%w; see %s --help", err, cmd.CommandPath())

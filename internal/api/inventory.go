@@ -3,11 +3,9 @@ package api
 import (
 	"context"
 	"net/http"
-
-	"github.com/samara-hpc/samara/internal/node/hostgroups"
 )
 
-var getInventory = Endpoint[None, hostgroups.HostGroups]{
+var getInventory = Endpoint[None, nodestate.HostGroups]{
 	method:  http.MethodGet,
 	pattern: "/v1/inventory",
 	allow:   viewers,
@@ -15,11 +13,11 @@ var getInventory = Endpoint[None, hostgroups.HostGroups]{
 	doc:     "All nodes and their groups by profile, rack, group, image and state, for Ansible and ClusterShell.",
 }
 
-func (s *Server) inventory(_ context.Context, r *Request, _ None) (hostgroups.HostGroups, error) {
-	return hostgroups.New(r.State, s.viewAllNodes(r.State)), nil
+func (s *Server) inventory(_ context.Context, r *Request, _ None) (nodestate.HostGroups, error) {
+	return nodestate.NewHostGroups(r.State, s.viewAllNodes(r.State)), nil
 }
 
 // Inventory returns all nodes and their groups.
-func (c *Client) Inventory(ctx context.Context) (hostgroups.HostGroups, error) {
+func (c *Client) Inventory(ctx context.Context) (nodestate.HostGroups, error) {
 	return read(ctx, c, getInventory, nil)
 }

@@ -9,8 +9,6 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
-	"github.com/samara-hpc/samara/internal/node/overview"
 )
 
 var getOverview = Endpoint[None, OverviewLine]{method: http.MethodGet, pattern: "/v1/overview", allow: viewers,
@@ -22,8 +20,8 @@ type OverviewLine struct {
 	Time  time.Time    `json:"time"`            // by the controller's clock
 	Error *fleet.Error `json:"error,omitempty"` // why this is the last line
 
-	Racks []overview.Rack  `json:"racks,omitzero"` // a node that they lack does not exist any more
-	Cells []overview.Group `json:"cells,omitzero"` // only those that have changed
+	Racks []nodestate.Rack  `json:"racks,omitzero"` // a node that they lack does not exist any more
+	Cells []nodestate.Group `json:"cells,omitzero"` // only those that have changed
 
 	Summary     *OverviewSummary      `json:"summary,omitzero"`
 	Selection   *OverviewSelection    `json:"selection,omitzero"` // if the request has one
@@ -101,7 +99,7 @@ func (s *Server) overview(w http.ResponseWriter, r *Request) error {
 // A picture is all that one client of the overview knows. Its Cells are in grid.
 type picture struct {
 	OverviewLine
-	grid overview.Grid
+	grid nodestate.Grid
 }
 
 // since returns the line that leads from an earlier picture to p.

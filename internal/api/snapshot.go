@@ -13,8 +13,6 @@ import (
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
-	"github.com/samara-hpc/samara/internal/node/overview"
 )
 
 const (
@@ -62,7 +60,7 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 	state := s.Store.State()
 	if next.Summary == nil || next.Summary.Revision != state.Revision() {
 		next.cluster.Nodes = slices.AppendSeq(make([]fleet.Node, 0, state.CountNodes()), state.ResolveAll())
-		next.cluster.Profiles, next.Racks = slices.Collect(state.Profiles()), overview.Racks(next.cluster.Nodes)
+		next.cluster.Profiles, next.Racks = slices.Collect(state.Profiles()), nodestate.Racks(next.cluster.Nodes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, snapshotWait)
 	defer cancel()
@@ -71,7 +69,7 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 	source, nodes := s.source(), slices.Values(next.cluster.Nodes)
 	observed := nodestate.New(state, nodes, source)
 	next.Time, next.cluster.Observed = source.Now.UTC(), observed.Observed
-	next.grid = overview.NewGrid(state, next.cluster.Nodes, observed, source.Latest)
+	next.grid = nodestate.NewGrid(state, next.cluster.Nodes, observed, source.Latest)
 
 	facts := s.facts(state, observed.Sum(nodes))
 	facts.Survey = survey

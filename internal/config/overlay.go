@@ -8,7 +8,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // OverlayAttributes are the part of an overlay that a directory in git cannot hold:
@@ -121,7 +121,7 @@ func (p *parser) readKeys(n *yaml.Node, readers []keyReader) {
 	for key, value := range p.pairs(n, normalKey) {
 		at := slices.Index(keys, normalKey(key.Value))
 		if at < 0 {
-			p.addError(key, "unknown key "+describe(key), spelling.Nearest(key.Value, keys))
+			p.addError(key, "unknown key "+describe(key), phrase.Nearest(key.Value, keys))
 			continue
 		}
 		if isNull(value) {

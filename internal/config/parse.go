@@ -11,7 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // The bounds of one Parse, beside MaxSize and those of ParseYAML. A range counts for each of its nodes.
@@ -129,7 +129,7 @@ func (p *parser) readSection(key, value *yaml.Node) {
 		for i, s := range all {
 			names[i] = s.name
 		}
-		suggestion := spelling.Nearest(key.Value, names)
+		suggestion := phrase.Nearest(key.Value, names)
 		if suggestion == "" {
 			suggestion = p.schema.suggest("", &mappingSchema{}, key.Value)
 		}

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A schema is the keys that may stand in each section. It is made from the tags of fleet's structs: see fleet.Field.
@@ -163,10 +163,10 @@ func (s schema) suggest(in string, m *mappingSchema, key string) string {
 	for _, k := range m.keys {
 		names = append(names, k.name)
 	}
-	if near := spelling.Nearest(key, names); near != "" {
+	if near := phrase.Nearest(key, names); near != "" {
 		return near
 	}
-	if k, ok := m.byKey[spelling.Nearest(normalKey(key), slices.Sorted(maps.Keys(m.byKey)))]; ok {
+	if k, ok := m.byKey[phrase.Nearest(normalKey(key), slices.Sorted(maps.Keys(m.byKey)))]; ok {
 		return k.name
 	}
 	if name, known := formerNames()[normalKey(key)]; known {

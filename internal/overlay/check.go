@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A Failure is something wrong with the files of a node.
@@ -250,7 +250,7 @@ func (r *Renderer) checkOwners(of *root, all map[string]fleet.NodeFile) (found [
 			}
 			if !slices.Contains(names, owner) {
 				reason := fmt.Sprintf("%s: %s of %s has no %s %s; add it there, or give the file another owner%s",
-					name, kind.file, source, kind.word, owner, spelling.Hint(owner, names))
+					name, kind.file, source, kind.word, owner, phrase.Hint(owner, names))
 				found = append(found, Failure{Overlay: f.Overlay, Path: name, Reason: reason})
 			}
 		}

@@ -18,7 +18,7 @@ import (
 	"github.com/Masterminds/sprig/v3"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // functions returns what templates can call: the functions of Sprig and of Warewulf, and our own.
@@ -146,7 +146,7 @@ func (c *renderContext) includeFrom(image, name string) (string, error) {
 		for i := range c.site.State.Images() {
 			names = append(names, i.Name)
 		}
-		return nothing(fmt.Sprintf("there is no image %q%s", image, spelling.Hint(image, names)))
+		return nothing(fmt.Sprintf("there is no image %q%s", image, phrase.Hint(image, names)))
 	}
 	ref, err := fleet.ParseImageRef(image)
 	if err != nil || ref.IsZero() {

@@ -9,7 +9,7 @@ import (
 	"text/template/parse"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // What text/template writes for a value that does not exist. Warewulf's templates test for such values, so reading one
@@ -95,7 +95,7 @@ func (c *renderContext) hint(action string) string {
 				names = sortedKeys((&importedRoot{c.root, c.release}).NetDevs())
 			}
 		}
-		if hint := spelling.Hint(words[i], names); hint != "" && !slices.Contains(names, words[i]) {
+		if hint := phrase.Hint(words[i], names); hint != "" && !slices.Contains(names, words[i]) {
 			return hint
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // checkChunk is how many nodes a worker checks between two calls of progress.
@@ -195,7 +195,7 @@ func examplesOf(p Proof, overlays []string) (nodes []string) {
 
 // identity returns f for another node, without the hint.
 func (f Failure) identity(node string) Failure {
-	f.Node, f.Reason = node, spelling.WithoutHint(f.Reason)
+	f.Node, f.Reason = node, phrase.WithoutHint(f.Reason)
 	return f
 }
 

@@ -10,8 +10,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/chrony"
-	"github.com/samara-hpc/samara/internal/config/clock"
+	"github.com/samara-hpc/samara/internal/config/nodetime"
 )
 
 // NotApplied is the Level of a node whose files keep a setting of the cluster from taking effect. The status lists it,
@@ -27,7 +26,7 @@ func (d *root) TimeServers() ([]string, error) {
 	if d.site.State.ControllerTime() { // otherwise nodes with the same tags share the result
 		on = d.network()
 	}
-	servers, faults := clock.ServersOf(d.site.State, tags, on, d.site.reach)
+	servers, faults := nodetime.ServersOf(d.site.State, tags, on, d.site.reach)
 	return servers, faults.Err()
 }
 
@@ -42,8 +41,8 @@ const timesyncdConfig = "/etc/systemd/timesyncd.conf.d/samara.conf"
 
 // timeServices has chrony first, which stops systemd-timesyncd if an image has both.
 var timeServices = [...]timeService{
-	{"chrony", chrony.Files[0], chrony.Files[0]},
-	{"chrony", chrony.Files[1], chrony.Files[1]},
+	{"chrony", nodetime.ChronyFiles[0], nodetime.ChronyFiles[0]},
+	{"chrony", nodetime.ChronyFiles[1], nodetime.ChronyFiles[1]},
 	{"systemd.timesyncd", "/usr/lib/systemd/system/systemd-timesyncd.service", timesyncdConfig},
 	{"systemd.timesyncd", "/lib/systemd/system/systemd-timesyncd.service", timesyncdConfig},
 }
@@ -51,7 +50,7 @@ var timeServices = [...]timeService{
 // checkControllerTime returns why a node does not take its time from the controllers although the cluster has
 // controller_time and the node no servers of its own. Its templates render. The error is a *MissingFile.
 func (r *Renderer) checkControllerTime(n fleet.Node, of *root, uses []overlayUse) ([]*Failure, error) {
-	if !r.site.State.ControllerTime() || clock.HasOwnServers(n.Tags) || of.image.IsZero() {
+	if !r.site.State.ControllerTime() || nodetime.HasOwnServers(n.Tags) || of.image.IsZero() {
 		return nil, nil
 	}
 	f := &Failure{Node: n.Name, Overlay: timeServices[0].overlay, Level: NotApplied}

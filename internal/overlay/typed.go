@@ -5,9 +5,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/accounts"
-	"github.com/samara-hpc/samara/internal/config/clock"
-	"github.com/samara-hpc/samara/internal/config/mig"
 	"github.com/samara-hpc/samara/internal/config/mounts"
+	"github.com/samara-hpc/samara/internal/config/nodetime"
+	"github.com/samara-hpc/samara/internal/config/slurm"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
@@ -51,17 +51,17 @@ func (d *root) units(swap bool) ([]mounts.Unit, error) {
 
 // TimeZone returns the zone of the tag localtime, or "". It notes if the node's image lacks the zone.
 func (d *root) TimeZone() (string, error) {
-	zone, faults := clock.Zone(d.reads(inTags).Tags)
+	zone, faults := nodetime.Zone(d.reads(inTags).Tags)
 	if zone == "" {
 		return "", d.failAfterVersion1(faults)
 	}
-	if content, err := d.imageFile(clock.ZoneDir + zone); err != nil || len(content) > 0 || d.image.IsZero() {
+	if content, err := d.imageFile(nodetime.ZoneDir + zone); err != nil || len(content) > 0 || d.image.IsZero() {
 		return zone, err
 	}
 	if zone == "UTC" || zone == "Etc/UTC" { // which is what a node without the file has
 		return zone, nil
 	}
-	table, err := d.imageFile(clock.ZoneDir + "zone.tab")
+	table, err := d.imageFile(nodetime.ZoneDir + "zone.tab")
 	lacks := fmt.Sprintf("tags.localtime: the image %s lacks the time zone %s, so nodes have UTC", d.image.Name, zone)
 	if len(table) == 0 {
 		d.warn(lacks + "; install tzdata in the image")
@@ -73,7 +73,7 @@ func (d *root) TimeZone() (string, error) {
 
 // MigProfiles returns the MIG profiles of each GPU, or one list for all GPUs.
 func (d *root) MigProfiles() ([]string, error) {
-	profiles, faults := mig.Profiles(d.reads(inTags).Tags, fleet.OverlayVersion)
+	profiles, faults := slurm.MIGProfiles(d.reads(inTags).Tags, fleet.OverlayVersion)
 	return profiles, faults.Err()
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -61,7 +61,7 @@ func noOverlay(s fleet.State, name string) string {
 	}
 	slices.Sort(names)
 	const reason = "there is no overlay %q: import it, or take it off the list%s"
-	return fmt.Sprintf(reason, name, spelling.Hint(name, names))
+	return fmt.Sprintf(reason, name, phrase.Hint(name, names))
 }
 
 // checkOverlayNames refuses an edit that deletes an overlay which nodes have, or that adds a name without an overlay to

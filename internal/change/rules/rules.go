@@ -14,7 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/grub"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -71,7 +71,7 @@ func (v Violation) String() string { return fmt.Sprintf("%s: %s: %s", v.Object, 
 
 // value returns what identifies the wrong value, whichever object has it and whatever it may have meant.
 func (v Violation) value() tagvalue.Fault {
-	return tagvalue.Fault{Field: v.Field, Reason: spelling.WithoutHint(v.Reason)}
+	return tagvalue.Fault{Field: v.Field, Reason: phrase.WithoutHint(v.Reason)}
 }
 
 func (v Violation) refusal() error {

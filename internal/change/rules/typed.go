@@ -5,9 +5,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/accounts"
-	"github.com/samara-hpc/samara/internal/config/clock"
-	"github.com/samara-hpc/samara/internal/config/mig"
 	"github.com/samara-hpc/samara/internal/config/mounts"
+	"github.com/samara-hpc/samara/internal/config/nodetime"
+	"github.com/samara-hpc/samara/internal/config/slurm"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
@@ -27,18 +27,18 @@ var (
 	timeZoneRule = rule{
 		overlays: []string{"localtime"},
 		key:      tagsKey("localtime"),
-		faults:   func(_ fleet.State, n fleet.Node) tagvalue.Faults { return faultsOf(clock.Zone(n.Tags)) },
+		faults:   func(_ fleet.State, n fleet.Node) tagvalue.Faults { return faultsOf(nodetime.Zone(n.Tags)) },
 	}
 	timeServersRule = rule{
 		overlays: []string{"chrony", "systemd.timesyncd"},
 		key:      tagsKey("ntp_server", "ntp_servers"),
-		faults:   func(_ fleet.State, n fleet.Node) tagvalue.Faults { return faultsOf(clock.Servers(n.Tags)) },
+		faults:   func(_ fleet.State, n fleet.Node) tagvalue.Faults { return faultsOf(nodetime.Servers(n.Tags)) },
 	}
 	migRule = rule{
 		overlays: []string{"mig"},
 		key:      tagsKey("gpuMigProfiles"),
 		faults: func(s fleet.State, n fleet.Node) tagvalue.Faults {
-			return faultsOf(mig.Profiles(n.Tags, s.OverlayVersion()))
+			return faultsOf(slurm.MIGProfiles(n.Tags, s.OverlayVersion()))
 		},
 	}
 )

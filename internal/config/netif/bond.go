@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // BondOptions are the options of a bond. Values and limits are those of drivers/net/bonding/bond_options.c in Linux.
@@ -97,7 +97,7 @@ func (p *parser) word(l *Link, tag string, words []string) string {
 	if ok || text == "" {
 		return word
 	}
-	hint := spelling.Hint(text, words)
+	hint := phrase.Hint(text, words)
 	if strings.EqualFold(text, "lacp") && tag == "mode" {
 		hint = "; did you mean 802.3ad?"
 	}
@@ -128,7 +128,7 @@ func (p *parser) primaryPort(l *Link, mode, name string) *Link {
 	case (port == nil || port.Master != l) && len(l.Members) < 2 && (port != nil || isDevice(name)):
 		p.warn(l, field, "%q has no effect until it is a port of the bond", name)
 	case port == nil || port.Master != l:
-		hint := spelling.Hint(name, namesOf(l.Members, func(*Link) bool { return true }))
+		hint := phrase.Hint(name, namesOf(l.Members, func(*Link) bool { return true }))
 		p.fail(l, field, "%.80q is no port of the bond; want an interface that has it as its master%s", name, hint)
 	case port.Device == "":
 		p.fail(l, field, "%q has no device, by which the kernel knows the primary port; set one", name)

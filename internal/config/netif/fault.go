@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A Severity says what follows from a Fault.
@@ -125,7 +125,7 @@ func (p *parser) checkTagNames(l *Link) {
 			continue
 		}
 		stem := strings.TrimRight(name, "0123456789")
-		near := spelling.Nearest(stem, knownTags)
+		near := phrase.Nearest(stem, knownTags)
 		if name == "vlan" {
 			near = "vlan_id"
 		}
@@ -159,7 +159,7 @@ func (p *parser) couldBe(l *Link, tag, value string) bool {
 		return err == nil
 	case "mode":
 		_, ok := choose(value, bondModes)
-		return l.Kind == Bond && (ok || spelling.Nearest(value, bondModes) != "")
+		return l.Kind == Bond && (ok || phrase.Nearest(value, bondModes) != "")
 	}
 	return l.Kind == Bond
 }

@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A Kind is the kind of a network device.
@@ -189,7 +189,7 @@ func (p *parser) parseKind(l *Link) {
 	if name != "" && types[name]+portTypes[name]+typeAliases[name] == "" {
 		const reason = "%.80q is no type; want ethernet, infiniband, bond, bridge or vlan%s"
 		known := slices.Concat(slices.Sorted(maps.Keys(types)), slices.Sorted(maps.Keys(portTypes)))
-		if hint := spelling.Hint(name, known); hint != "" {
+		if hint := phrase.Hint(name, known); hint != "" {
 			p.fail(l, field, reason, name, hint)
 		} else if field == "type" { // a site may have a tag of that name for another purpose
 			p.doubt(l, field, reason, name, "")

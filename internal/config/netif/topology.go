@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // connect puts VLANs on their parents, and ports into their bonds and bridges.
@@ -122,7 +122,7 @@ func (p *parser) parseVLAN(l *Link) {
 func misspeltAs(l *Link, missing string) string {
 	var names []string
 	for name := range l.from.Tags {
-		if name != missing && (strings.HasPrefix(missing, name+"_") || spelling.Nearest(name, []string{missing}) != "") {
+		if name != missing && (strings.HasPrefix(missing, name+"_") || phrase.Nearest(name, []string{missing}) != "") {
 			names = append(names, name)
 		}
 	}
@@ -136,7 +136,7 @@ func (p *parser) setParent(l *Link, name string) {
 	const field = "tags.parent_device"
 	parent := p.find(name)
 	if parent == nil && !isDevice(name) {
-		hint := spelling.Hint(name, namesOf(p.Links, func(o *Link) bool { return o != l }))
+		hint := phrase.Hint(name, namesOf(p.Links, func(o *Link) bool { return o != l }))
 		p.fail(l, field, "%.80q is no interface of the node, and no name of a network device%s", name, hint)
 		return
 	}
@@ -166,7 +166,7 @@ var portName = regexp.MustCompile(`^(eth\d|em\d|p\d+p\d|en[abcdiopsvPX]\d|enx[0-
 // boots from, if its device is not known: two files for one device would hide each other.
 func (p *parser) kernelDevice(vlan *Link, name string) *Link {
 	const field = "tags.parent_device"
-	hint := spelling.Hint(name, namesOf(p.Links, func(o *Link) bool { return o != vlan }))
+	hint := phrase.Hint(name, namesOf(p.Links, func(o *Link) bool { return o != vlan }))
 	if hint != "" && !portName.MatchString(name) {
 		p.doubt(vlan, field, "%q is no interface of the node; if the device exists, add an interface for it%s", name, hint)
 	}
@@ -207,7 +207,7 @@ func (p *parser) parseMaster(l *Link) {
 	switch {
 	case master == nil:
 		const reason = "%.80q is no interface of the node; add the bond or bridge before its ports%s"
-		if hint := spelling.Hint(name, namesOf(p.Links, joins)); hint != "" || !isDevice(name) {
+		if hint := phrase.Hint(name, namesOf(p.Links, joins)); hint != "" || !isDevice(name) {
 			p.fail(l, field, reason, name, hint)
 		} else { // the image or an overlay of the site may make that bond
 			p.doubt(l, field, reason, name, "")

@@ -12,7 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Nodes are the part of slurm.conf that comes from the settings of all nodes.
@@ -203,7 +203,7 @@ func EmptyPartitions(s Settings, nodes Nodes) (warnings []string) {
 	for _, name := range slices.Sorted(maps.Keys(s.partitions)) {
 		if name != "DEFAULT" && s.partitions[name].value("Nodes") == "" && !slices.Contains(used, name) {
 			const text = "resources.slurm: slurm.conf lacks the partition %q, since no tag slurm_partitions names it%s"
-			warnings = append(warnings, fmt.Sprintf(text, name, spelling.Hint(name, used)))
+			warnings = append(warnings, fmt.Sprintf(text, name, phrase.Hint(name, used)))
 		}
 	}
 	return warnings

@@ -9,9 +9,8 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/internal/config/hardware"
-	"github.com/samara-hpc/samara/internal/config/mig"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 const migTag = "gpuMigProfiles"
@@ -79,7 +78,7 @@ func readGPUSource(r *tagvalue.Reader, in Input) gpuSource {
 		s.detector = "nvml"
 	case choice != "" && choice != "off":
 		r.Fail("%.80q is no value of AutoDetect; want off or one of %s%s",
-			in.AutoDetect, strings.Join(detectors[:], ", "), spelling.Hint(choice, detectors[:]))
+			in.AutoDetect, strings.Join(detectors[:], ", "), phrase.Hint(choice, detectors[:]))
 	}
 	if r.Field = "hardware.gpu_files"; in.Hardware.GPUFiles != "" {
 		files, err := hardware.ParseFiles(in.Hardware.GPUFiles)
@@ -97,7 +96,7 @@ func readGPUSource(r *tagvalue.Reader, in Input) gpuSource {
 
 // countInstances returns how many MIG instances a tag makes of a number of GPUs. Its faults are left to its own rule.
 func countInstances(tag string, gpus int) (n int) {
-	profiles, _ := mig.Profiles(map[string]string{migTag: tag}, HardwareVersion)
+	profiles, _ := MIGProfiles(map[string]string{migTag: tag}, HardwareVersion)
 	if len(profiles) == 1 {
 		return gpus * len(tagvalue.Words(profiles[0]))
 	}

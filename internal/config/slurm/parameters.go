@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A parameter is NAME=VALUE, with the value as it stands in slurm.conf. Slurm ignores the case of names.
@@ -152,8 +152,8 @@ func (v vocabulary) check(r *tagvalue.Reader, p parameter) (unknown string) {
 		return ""
 	}
 	unknown = fmt.Sprintf("%.80q is no known parameter of %s, and slurmctld does not start with an unknown one%s",
-		p.name, v.of, spelling.Hint(p.name, v.names))
-	if near := spelling.Nearest(p.name, v.names); near != "" && max(len(near)-len(p.name), len(p.name)-len(near)) < 2 {
+		p.name, v.of, phrase.Hint(p.name, v.names))
+	if near := phrase.Nearest(p.name, v.names); near != "" && max(len(near)-len(p.name), len(p.name)-len(near)) < 2 {
 		r.Fail("%s", unknown)
 		return ""
 	}

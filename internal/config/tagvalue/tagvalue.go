@@ -12,7 +12,7 @@ import (
 	"unicode"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A Fault is a wrong or missing value.
@@ -125,7 +125,7 @@ func (r Record) Check(keys Keys) bool {
 	for _, key := range others {
 		meant := keys.Synonyms[key]
 		if meant == "" {
-			meant = spelling.Nearest(key, absent)
+			meant = phrase.Nearest(key, absent)
 		}
 		// "id" and "sid" are as near to "gid" as any misspelling.
 		near := len(key) > 3 || strings.EqualFold(key, meant) || slices.Contains(keys.Required, meant)

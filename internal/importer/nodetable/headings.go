@@ -11,7 +11,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // bmcWords are what vendors and sites call a BMC.
@@ -169,5 +169,5 @@ func suggestField(heading string) string {
 	case fleet.CheckLabel("tag", key) != nil:
 		key = "extra"
 	}
-	return cmp.Or(spelling.Nearest(strings.ToLower(heading), fieldNames().all), "tags."+key)
+	return cmp.Or(phrase.Nearest(strings.ToLower(heading), fieldNames().all), "tags."+key)
 }

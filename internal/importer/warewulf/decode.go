@@ -14,7 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/lib/textfile"
 )
 
@@ -222,7 +222,7 @@ func (d *decoder) readStruct(n *yaml.Node, to reflect.Value, path string) {
 			d.read(&yaml.Node{Kind: yaml.MappingNode, Line: e.line, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: name, Line: e.line}, e.value}}, to, join(path, section))
 			continue
 		}
-		d.note(e.line, join(path, key), "Warewulf has no such key"+spelling.Hint(key, known))
+		d.note(e.line, join(path, key), "Warewulf has no such key"+phrase.Hint(key, known))
 	}
 }
 

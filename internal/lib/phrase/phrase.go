@@ -1,4 +1,5 @@
-// Package phrase formats numbers and commands for texts that both the command line and the API show.
+// Package phrase formats numbers and commands for texts that both the command line and the API show, and finds what a
+// misspelt name probably means.
 package phrase
 
 import (

@@ -7,9 +7,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // Facts are what the checks look at, as one controller knows them.
@@ -130,7 +129,7 @@ func ParseCode(text string) (Code, error) {
 		return Code(text), nil
 	}
 	advice := "samara problem list shows the code of each problem"
-	if near := spelling.Nearest(text, codes); near != "" {
+	if near := phrase.Nearest(text, codes); near != "" {
 		advice = "did you mean " + near + "?"
 	}
 	return "", fmt.Errorf("%w problem code %.40q; %s", fleet.ErrInvalid, text, advice)

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/clock"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
 	"github.com/samara-hpc/samara/internal/config/netif"
+	"github.com/samara-hpc/samara/internal/config/nodetime"
 )
 
 // A Target is a server that nodes are given, or to which controllers forward their queries.
@@ -55,7 +55,7 @@ func Targets(state fleet.State, reach Reach) []Target {
 		if state.ServesDNS() && slices.ContainsFunc(from.nameServers, c.isController) {
 			c.addUpstreams(network, from)
 		}
-		timeServers, _ := clock.ServersOf(state, n.Tags, network, reach) // wrong tags are a problem of their own
+		timeServers, _ := nodetime.ServersOf(state, n.Tags, network, reach) // wrong tags are a problem of their own
 		for _, host := range timeServers {
 			c.add(Server{NTP, host}, from)
 		}

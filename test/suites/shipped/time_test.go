@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/config/chrony"
+	"github.com/samara-hpc/samara/internal/config/nodetime"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -39,7 +39,7 @@ func TestControllersAgreeOnOneTimeWithoutASource(t *testing.T) {
 	for number := 1; number <= 3; number++ {
 		controllers = append(controllers, fleet.Controller{Address: lab.HostAddress(number)})
 	}
-	config := chrony.Config(controllers, []fleet.Network{{Subnet: netip.MustParsePrefix("10.77.0.0/29")}})
+	config := nodetime.ChronyConfig(controllers, []fleet.Network{{Subnet: netip.MustParsePrefix("10.77.0.0/29")}})
 	var hosts []*lab.Host
 	for number := 1; number <= 3; number++ {
 		h, err := network.AddHost(number)
@@ -61,7 +61,7 @@ func TestControllersAgreeOnOneTimeWithoutASource(t *testing.T) {
 
 func TestChronyServesOnlyTheNetworksOfTheCluster(t *testing.T) {
 	t.Parallel()
-	config := chrony.Config(nil, []fleet.Network{{Subnet: netip.MustParsePrefix("10.1.0.0/16")}})
+	config := nodetime.ChronyConfig(nil, []fleet.Network{{Subnet: netip.MustParsePrefix("10.1.0.0/16")}})
 	m := machineOf(t, node()).with("/etc/chrony/conf.d/samara.conf", config)
 	m.prints(`chronyd -x 2>/dev/null; chronyc accheck 10.1.9.9; chronyc accheck 10.2.0.1 || true`,
 		"208 Access allowed\n209 Access denied")

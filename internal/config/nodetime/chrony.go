@@ -1,5 +1,4 @@
-// Package chrony has the configuration with which chronyd on controllers serves time to nodes.
-package chrony
+package nodetime
 
 import (
 	_ "embed"
@@ -16,9 +15,9 @@ import (
 //go:embed controller.conf
 var base string
 
-// Config returns the configuration with which chrony on a controller serves the cluster. All controllers have the
+// ChronyConfig returns the configuration with which chrony on a controller serves the cluster. All controllers have the
 // same: chronyd ignores the server that is itself.
-func Config(controllers []fleet.Controller, networks []fleet.Network) string {
+func ChronyConfig(controllers []fleet.Controller, networks []fleet.Network) string {
 	lines := []string{base}
 	for _, n := range networks {
 		lines = append(lines, "allow "+n.Subnet.String())
@@ -36,15 +35,15 @@ func Config(controllers []fleet.Controller, networks []fleet.Network) string {
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// Files are where chronyd has its configuration: in Debian and Ubuntu, and in Enterprise Linux and SUSE.
-var Files = [...]string{"/etc/chrony/chrony.conf", "/etc/chrony.conf"}
+// ChronyFiles are where chronyd has its configuration: in Debian and Ubuntu, and in Enterprise Linux and SUSE.
+var ChronyFiles = [...]string{"/etc/chrony/chrony.conf", "/etc/chrony.conf"}
 
-// DropIn returns where a controller's configuration belongs, given the path and the text of chronyd's own. If
+// ChronyDropIn returns where a controller's configuration belongs, given the path and the text of chronyd's own. If
 // that does not read the file yet, include is the line to add to it.
 //
 // Debian and Ubuntu have "confdir /etc/chrony/conf.d", SUSE has "include /etc/chrony.d/*.conf", and Enterprise Linux
 // has neither. The file must be below /etc, since AppArmor and SELinux confine chronyd.
-func DropIn(mainFile, text string) (file, include string) {
+func ChronyDropIn(mainFile, text string) (file, include string) {
 	file = path.Join(path.Dir(mainFile), "chrony-samara.conf")
 	var dirs []string
 	for line := range strings.Lines(text) {

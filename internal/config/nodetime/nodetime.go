@@ -1,5 +1,6 @@
-// Package clock finds the time zone and the time servers of a node.
-package clock
+// Package nodetime finds the time zone and the time servers of a node. It also has the configuration with which
+// chronyd on controllers serves time to nodes.
+package nodetime
 
 import (
 	_ "embed"
@@ -12,7 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
-	"github.com/samara-hpc/samara/internal/lib/spelling"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // ZoneDir is where images have the time zone database.
@@ -39,7 +40,7 @@ func Zone(tags map[string]string) (string, tagvalue.Faults) {
 	if zone == "" || slices.Contains(zones(), name) {
 		return zone, nil
 	}
-	hint := spelling.Hint(name, zones())
+	hint := phrase.Hint(name, zones())
 	city := strings.ReplaceAll(path.Base(name), " ", "_")
 	if i := slices.IndexFunc(zones(), func(z string) bool { return strings.EqualFold(path.Base(z), city) }); i >= 0 {
 		hint = "; did you mean " + zones()[i] + "?"

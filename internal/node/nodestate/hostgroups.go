@@ -1,5 +1,4 @@
-// Package hostgroups sorts nodes into named groups, as an inventory for Ansible and ClusterShell.
-package hostgroups
+package nodestate
 
 import (
 	"cmp"
@@ -11,11 +10,10 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-// All is the group of all nodes. Every other group has an underscore in its name, which no node has.
-const All = "all"
+// AllGroup is the group of all nodes. Every other group has an underscore in its name, which no node has.
+const AllGroup = "all"
 
 // HostGroups are all nodes, and their groups.
 type HostGroups struct {
@@ -36,12 +34,12 @@ type InventoryHost struct {
 	Tags     map[string]string `json:"tags,omitempty"`
 }
 
-// New returns the inventory of resolved nodes, sorted as by hostlist.Compare.
+// NewHostGroups returns the inventory of resolved nodes, sorted as by hostlist.Compare.
 //
 // Each profile, image and state has a group even if it is empty. Tools can then tell "all but the failing nodes"
 // from a misspelt group.
-func New(state fleet.State, nodes []nodestate.NodeView) HostGroups {
-	inv := HostGroups{Hosts: make([]InventoryHost, len(nodes)), Groups: map[string][]string{All: {}}}
+func NewHostGroups(state fleet.State, nodes []NodeView) HostGroups {
+	inv := HostGroups{Hosts: make([]InventoryHost, len(nodes)), Groups: map[string][]string{AllGroup: {}}}
 	for i, n := range nodes {
 		primary, _ := state.Primary(n.Settings)
 		inv.Hosts[i] = InventoryHost{
@@ -65,7 +63,7 @@ func New(state fleet.State, nodes []nodestate.NodeView) HostGroups {
 	for image := range state.Images() {
 		inv.Groups[groupName("image", image.Name)] = []string{}
 	}
-	for _, s := range nodestate.States() {
+	for _, s := range States() {
 		inv.Groups[groupName("state", s)] = []string{}
 	}
 	for _, h := range inv.Hosts {
@@ -87,7 +85,7 @@ func New(state fleet.State, nodes []nodestate.NodeView) HostGroups {
 
 // groups returns the names of the groups of h.
 func (h InventoryHost) groups() []string {
-	names := []string{All}
+	names := []string{AllGroup}
 	add := func(kind string, values ...string) {
 		for _, value := range values {
 			if value != "" {

@@ -1,4 +1,4 @@
-package hostgroups
+package nodestate
 
 import (
 	"fmt"
@@ -44,7 +44,7 @@ func (h InventoryHost) AnsibleVariables() AnsibleVariables {
 // reservedByAnsible reports whether a node must not be a host. Ansible would give the variables of the hosts all and
 // ungrouped to its groups of these names.
 func reservedByAnsible(node string) bool {
-	return node == All || node == "ungrouped"
+	return node == AllGroup || node == "ungrouped"
 }
 
 // Ansible returns what an inventory script answers to --list, and a warning for each node that it leaves out.

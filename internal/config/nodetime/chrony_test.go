@@ -1,4 +1,4 @@
-package chrony
+package nodetime
 
 import (
 	"net/netip"
@@ -15,7 +15,7 @@ func TestChronyServesTheNetworksAndPollsTheControllers(t *testing.T) {
 		1: "\nallow 10.1.0.0/16\n",
 		2: "\nallow 10.1.0.0/16\nallow 192.0.2.2\nserver 10.1.0.1 iburst\nserver 192.0.2.2 iburst\n",
 	} {
-		if got := strings.TrimPrefix(Config(heads[:count], networks), base); got != want {
+		if got := strings.TrimPrefix(ChronyConfig(heads[:count], networks), base); got != want {
 			t.Errorf("%d controllers: got %q, want %q", count, got, want)
 		}
 	}

@@ -1,6 +1,4 @@
-// Package overview reduces a cluster to what fits on one screen: a cell for each node, in the order of racks. It finds
-// the cells that have changed, so that a stream sends only those. It does no I/O.
-package overview
+package nodestate
 
 import (
 	"maps"
@@ -8,7 +6,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A Rack has the names of its nodes, in natural order: n2 before n10.
@@ -37,7 +34,7 @@ func Racks(nodes []fleet.Node) []Rack {
 
 // A Cell is how one node is shown.
 type Cell struct {
-	nodestate.Brief
+	Brief
 	Pending  bool `json:"pending,omitempty"`  // a rollout that has not ended is still to move it
 	Excluded bool `json:"excluded,omitempty"` // it is not in the selection
 }
@@ -47,7 +44,7 @@ type Grid map[string]Cell
 
 // NewGrid returns the grid of a state's nodes. latest has their present boots.
 func NewGrid(
-	state fleet.State, nodes []fleet.Node, observed nodestate.Observations, latest map[string]fleet.Boot,
+	state fleet.State, nodes []fleet.Node, observed Observations, latest map[string]fleet.Boot,
 ) Grid {
 	pending := map[string]bool{}
 	for r := range state.Rollouts() {

@@ -1,5 +1,4 @@
-// Package spelling finds what a misspelt name probably means.
-package spelling
+package phrase
 
 import "strings"
 

@@ -1,5 +1,4 @@
-// Package mig reads the tag gpuMigProfiles, which splits NVIDIA GPUs into instances.
-package mig
+package slurm
 
 import (
 	"regexp"
@@ -8,12 +7,12 @@ import (
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
 )
 
-// profile matches what nvidia-smi mig -lgip lists: the number of a profile, or a name such as 1g.10gb+me.
-var profile = regexp.MustCompile(`^(\d+|(\d+c\.)?\d+g\.\d+gb([+-][a-z.]+)*)$`)
+// migProfile matches what nvidia-smi mig -lgip lists: the number of a profile, or a name such as 1g.10gb+me.
+var migProfile = regexp.MustCompile(`^(\d+|(\d+c\.)?\d+g\.\d+gb([+-][a-z.]+)*)$`)
 
-// Profiles returns the argument of nvidia-smi mig -cgi for each GPU, or a single one for all GPUs. It is "" for a GPU
+// MIGProfiles returns the argument of nvidia-smi mig -cgi for each GPU, or a single one for all GPUs. It is "" for a GPU
 // that gets no instances. version is that of the overlays.
-func Profiles(tags map[string]string, version int) ([]string, tagvalue.Faults) {
+func MIGProfiles(tags map[string]string, version int) ([]string, tagvalue.Faults) {
 	tag := tags["gpuMigProfiles"]
 	if tag == "" {
 		return nil, nil
@@ -23,7 +22,7 @@ func Profiles(tags map[string]string, version int) ([]string, tagvalue.Faults) {
 	for gpu := range strings.SplitSeq(tag, ":") {
 		names := tagvalue.Words(gpu)
 		for _, name := range names {
-			if !profile.MatchString(name) {
+			if !migProfile.MatchString(name) {
 				r.Fail("%.80q is no MIG profile; want numbers or names such as 9,9 or 3g.20gb:1g.5gb,1g.5gb", name)
 			}
 		}
