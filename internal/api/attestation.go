@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/attestation"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 

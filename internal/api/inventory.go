@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"net/http"
+
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 var getInventory = Endpoint[None, nodestate.HostGroups]{

@@ -8,6 +8,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A NodeView is a node without secrets, and its state.

@@ -9,6 +9,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 var getOverview = Endpoint[None, OverviewLine]{method: http.MethodGet, pattern: "/v1/overview", allow: viewers,

@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 const (

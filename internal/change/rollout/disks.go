@@ -4,6 +4,7 @@ import (
 	"reflect"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // NeedDiskSetup returns the running nodes among some that take a real reboot in place of a soft one: they have an open

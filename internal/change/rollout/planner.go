@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A RolloutRequest describes a rollout. Without an image and a revision, the nodes only reboot.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A PrefetchState is how far nodes are with an image that they are to hold beside their own.

@@ -23,6 +23,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A site is three controllers in virtual time, with real monitors and logs, and receivers at the ends of pipes.

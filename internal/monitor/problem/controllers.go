@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // Self is what only the controller that checks knows about itself.

@@ -9,6 +9,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // Facts are what the checks look at, as one controller knows them.

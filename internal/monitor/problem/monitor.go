@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A Monitor knows since when problems exist, and makes the events of problems and nodes that come and go. The log of

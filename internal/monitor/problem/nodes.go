@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // The fixes of conditions of nodes. Most reasons name the remedy for their own cause, which these complete.
