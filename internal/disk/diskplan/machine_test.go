@@ -194,7 +194,7 @@ func (m *machine) format(v Volume, array string) {
 	switch {
 	case f.Format == formatNone:
 		stages = stages[:1]
-	case len(v.Marks) == 0 || namesContent(f): // docs/how-to/disks.md states this limit
+	case len(v.Marks) == 0 || namesContent(f): // docs/reference/disk-rules.md states this limit
 		stages = stages[2:]
 	}
 	for _, c := range stages {

@@ -1,6 +1,6 @@
 // Command bench-disk measures what the root mode disk saves an emulated machine: the image's way over the network, its
 // place in RAM, and its share of a rollout's outage. The baselines are the mode overlay, and a rollout without
-// pre-staging. docs/how-to/disks.md has the method.
+// pre-staging. docs/benchmarks.md has the method.
 //
 // It needs root's rights, for the network that the machine boots from, and what test/prepare installs.
 //

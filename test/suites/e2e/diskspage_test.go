@@ -26,7 +26,7 @@ func TestCommandsOfTheDisksPage(t *testing.T) {
 	s.applyExample(t, "how-to/disks.md")
 	s.mustRun(t, "disks", "disable", "--yes")
 	s.runPage(t, "how-to/disks.md#Scratch and swap")
-	s.runPage(t, "how-to/disks.md#`disk`")
+	s.runPage(t, "how-to/disks.md#Keep the image on a disk")
 
 	if b := s.mustReboot(t, g); b.Disks.Root != fleet.RootOverlay {
 		t.Errorf("with disks off: got %+v", b.Disks)
@@ -35,7 +35,7 @@ func TestCommandsOfTheDisksPage(t *testing.T) {
 	s.waitDisks(t, g, "S62")
 	s.softRebootTo(t, g, 2, fleet.RootOverlay)
 
-	s.runPage(t, "how-to/disks.md#Switch disks on after an upgrade")
+	s.runPage(t, "how-to/upgrading.md#Switch disks on after an upgrade")
 	s.runPage(t, "how-to/disks.md#See what will happen")
 	s.mustReboot(t, g)
 	const state = `systemctl is-system-running --wait; findmnt -no FSTYPE /scratch; grep -c scratch.*noatime /proc/mounts

@@ -23,8 +23,9 @@ import (
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
-// rolloutOutlivesTheLeader runs the commands of docs/how-to/rollouts.md for two machines, and kills the leader in the first wave. Each machine reboots
-// once into the new version, the second one without its firmware.
+// rolloutOutlivesTheLeader runs the commands of docs/tutorial/first-rollout.md and docs/how-to/rollouts.md for two
+// machines, and kills the leader in the first wave. Each machine reboots once into the new version, the second one
+// without its firmware.
 func (s *scene) rolloutOutlivesTheLeader(t *testing.T) {
 	s.sources[debian] = s.sources[small] // the page calls its image so
 	s.importImage(t, debian)
@@ -49,7 +50,7 @@ func (s *scene) rolloutOutlivesTheLeader(t *testing.T) {
 
 	done := make(chan error, 1)
 	go func() {
-		_, err := s.controller.RunPage("how-to/rollouts.md#Rollouts", t.Logf)
+		_, err := s.controller.RunPage("tutorial/first-rollout.md", t.Logf)
 		done <- err
 	}()
 	ctx, cancel := s.cluster.WhileBooting(t.Context(), vms[0])
@@ -81,7 +82,7 @@ func (s *scene) rolloutOutlivesTheLeader(t *testing.T) {
 			t.Errorf("%s was reset %d times", g.Name, starts-1)
 		}
 	}
-	s.runPage(t, "how-to/rollouts.md#Which version a node boots")
+	s.runPage(t, "how-to/rollouts.md#Finish a rollout")
 	s.runPage(t, "how-to/rollouts.md#Methods")
 	s.movesToARevision(t, vms)
 	s.returnsFromBadFiles(t, vms)
@@ -98,7 +99,7 @@ func (s *scene) runPage(t *testing.T, name string) {
 
 // movesToARevision rolls a kernel argument out.
 func (s *scene) movesToARevision(t *testing.T, vms []*lab.VM) {
-	s.runPage(t, "how-to/rollouts.md#A new configuration")
+	s.runPage(t, "how-to/rollouts.md#Roll out a new configuration")
 	for _, vm := range vms {
 		if shown(t, vm, " nosmt") == 0 {
 			t.Errorf("%s has not booted with the new kernel argument", vm.Name)

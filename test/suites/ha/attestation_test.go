@@ -306,7 +306,7 @@ func (c *custody) standing(t *testing.T) {
 	}
 	c.report(t, soft)
 	c.shows(t, "a soft reboot has kept them firmware changed: the board's firmware", "node", "attest", "n1")
-	_, err = c.at.RunPage("how-to/trusted-boot.md#A firmware update", t.Logf)
+	_, err = c.at.RunPage("how-to/trusted-boot.md#Accept a firmware update", t.Logf)
 	must(t, err)
 	c.shows(t, "firmware unchanged", "node", "attest", "n1")
 
@@ -327,7 +327,7 @@ func (c *custody) newBoard(t *testing.T) {
 	if _, err := c.boot(t, attempt{}); !errors.Is(err, fleet.ErrForbidden) {
 		t.Fatalf("the new board: got %v, want a refusal", err)
 	}
-	_, err := c.at.RunPage("how-to/trusted-boot.md#A replaced board", t.Logf)
+	_, err := c.at.RunPage("how-to/trusted-boot.md#Accept a replaced board", t.Logf)
 	must(t, err)
 	if _, err := c.boot(t, attempt{chip: old}); !errors.Is(err, fleet.ErrForbidden) {
 		t.Errorf("the old board: got %v, want a refusal", err)
