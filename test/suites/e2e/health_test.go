@@ -79,7 +79,7 @@ func TestHealthIsWhatTheNodeHas(t *testing.T) {
 	s.wantFaults(t, g, "/home", "eth0.42", "broken.service")
 	s.in(t, g, "test -e /run/samara/healthy")
 
-	s.runPage(t, "how-to/operations.md#Keep jobs away from a node that breaks")
+	s.runPage(t, "how-to/health-checks.md#Keep jobs away from a node that breaks")
 	b = s.waitHealth(t, g, "a quarantine", func(b fleet.Boot) bool { return b.Health.Failure != "" })
 	s.wantCommands(t, g, "undrain drain")
 	release, err := suggested.Command(b.Health.Failure, "samara node set n1 --on-fault report")

@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -22,8 +21,8 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// TestPagesWork runs the commands of the quick start, the two pages on overlays and docs/how-to/operations.md, and no others,
-// on a clean Debian. A virtual machine is switched on when the quick start says so.
+// TestPagesWork runs the commands of the quick start and of the pages that continue it, and no others, on a clean
+// Debian. A virtual machine is switched on when the quick start says so.
 func TestPagesWork(t *testing.T) {
 	t.Parallel()
 	oldDeb, _ := build(t, "0.9.0")
@@ -44,14 +43,23 @@ func TestPagesWork(t *testing.T) {
 		}
 		h.mustRun(t, b)
 	}
-	for _, b := range slices.Concat(commands(t, "how-to/overlays.md"), commands(t, "reference/shipped-overlays.md")) {
-		h.mustRun(t, b)
-	}
-	for _, b := range commands(t, "how-to/operations.md") {
-		if b.section == "Upgrade" {
-			download(newDeb)
+	for _, page := range []string{
+		"how-to/overlays.md",
+		"reference/templates.md",
+		"reference/shipped-overlays.md",
+		"how-to/images.md#Change an image",
+		"how-to/health-checks.md",
+		"how-to/configuration.md#Replace a machine",
+		"how-to/configuration.md#Add a network",
+		"how-to/upgrading.md#Upgrade",
+		"how-to/backup.md",
+	} {
+		for _, b := range commands(t, page) {
+			if b.section == "Upgrade" {
+				download(newDeb)
+			}
+			h.mustRun(t, b)
 		}
-		h.mustRun(t, b)
 	}
 	if _, err := os.Stat(filepath.Join(h.root, "var/lib/samara")); err == nil {
 		t.Error("the cluster's state is still there after the last section, Uninstall")
@@ -61,9 +69,10 @@ func TestPagesWork(t *testing.T) {
 // A block is a piece of a page that readers copy into their shell, and the heading above it.
 type block struct{ section, commands string }
 
-// commands returns the indented code blocks of a page.
-func commands(t *testing.T, page string) (blocks []block) {
+// commands returns the indented code blocks of a page. name may end with # and the heading of a section.
+func commands(t *testing.T, name string) (blocks []block) {
 	t.Helper()
+	page, heading, one := strings.Cut(name, "#")
 	text, err := os.ReadFile(lab.RepositoryPath("docs/" + page))
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +84,12 @@ func commands(t *testing.T, page string) (blocks []block) {
 			section = m[1]
 			continue
 		}
-		blocks = append(blocks, block{section, regexp.MustCompile(`(?m)^    `).ReplaceAllString(m[2], "")})
+		if !one || section == heading {
+			blocks = append(blocks, block{section, regexp.MustCompile(`(?m)^    `).ReplaceAllString(m[2], "")})
+		}
+	}
+	if len(blocks) == 0 {
+		t.Fatalf("docs/%s has no commands", name)
 	}
 	return blocks
 }
