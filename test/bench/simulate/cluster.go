@@ -57,7 +57,7 @@ func (a answer) derive(from, to int) float64 { return a.whole[from] + a.reduced[
 // off returns the relative error of derive, where to nodes were simulated in full, too.
 func (a answer) off(from, to int) float64 { return a.derive(from, to)/a.whole[to] - 1 }
 
-// write answers the question in both pages.
+// write answers the question in two sections of the page.
 func (q question) write(ctx context.Context, docs string, m measured) error {
 	answers, err := q.simulate(ctx, m.costs)
 	if err != nil {
@@ -121,7 +121,7 @@ func (q question) table(answers []answer, costs simulate.Costs) string {
 	}
 	fmt.Fprintf(&b, `
 The rows of %s nodes simulate every piece. Those of %s add the difference between two runs with fewer pieces;
-from %s to %s nodes, [that method](swarm-simulated.md#reduced-runs) is off by up to %.1f %%.
+from %s to %s nodes, [that method](#reduced-runs) is off by up to %.1f %%.
 
 **Assumed:** every machine has %d cores like those measured below, and the same link, with %.1f %% for headers
 (MTU 1500). There are %d controllers, with the image in memory. A rack has %d nodes and an uplink as fast as %d of them.

@@ -66,11 +66,11 @@ func simulateLarge(ctx context.Context, costs simulate.Costs) ([]largeRun, error
 // table returns a table of large runs.
 func table(runs []largeRun) string {
 	var b strings.Builder
-	b.WriteString("An image of 1 GiB on 10 GbE, in [that cluster](swarm.md#how-long-a-cluster-needs) and with its " +
+	b.WriteString("An image of 1 GiB on 10 GbE, in [that cluster](#how-long-a-cluster-needs) and with its " +
 		"costs. Pieces have\n4 MiB, four times their real length, which makes the times a little too long. " +
 		"HTTP is computed for three servers.\nPercentiles count from each node's own start.\n\n")
 	b.WriteString("| nodes | | last, s | limit, s | HTTP, s | p50, s | p99, s " +
-		"| first byte p50, s | images sent | shown again | across racks |\n" +
+		"| first byte p50, s | images sent | pieces advertised again | across racks |\n" +
 		"|--:|:--|--:|--:|--:|--:|--:|--:|--:|--:|--:|\n")
 	for _, f := range runs {
 		r := f.result

@@ -1,5 +1,5 @@
 // Bench-simulate compares the simulator with runs of test/suites/swarmlab, and simulates larger swarms with the CPU
-// costs that bench-rate measured. It writes tables between markers in two pages of Markdown, and a drawing.
+// costs that bench-rate measured. It writes tables between markers in benchmarks.md, and a drawing.
 package main
 
 import (
@@ -28,7 +28,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.lab, "lab", "out/bench-swarm.json", "`file` of bench-swarm; its rows of Samara are compared")
 	flag.StringVar(&o.rate, "rate", "out/bench-rate.json", "`file` of bench-rate, with the CPU costs")
-	flag.StringVar(&o.docs, "docs", "docs", "`directory` of swarm.md and swarm-simulated.md")
+	flag.StringVar(&o.docs, "docs", "docs", "`directory` of benchmarks.md and pictures")
 	flag.StringVar(&o.parts, "parts", allParts, "`list` of the tables to write; the others stay as they are")
 	flag.IntVar(&o.cores, "cores", 16, "`number` of cores that every machine is assumed to have")
 	flag.Parse()
@@ -84,19 +84,22 @@ func runLogged(ctx context.Context, s simulate.Scenario) (simulate.Result, error
 	return r, nil
 }
 
-// A section is the generated text between two comments of a page.
-type section struct{ page, name string }
+// pageName is the page of the manual that has the tables.
+const pageName = "benchmarks.md"
+
+// A section is the generated text between two comments of the page.
+type section struct{ name string }
 
 var (
-	clusterTable   = section{"explanation/swarm.md", "cluster"}
-	labTable       = section{"swarm-simulated.md", "lab"}
-	reductionTable = section{"swarm-simulated.md", "reduction"}
-	largeTable     = section{"swarm-simulated.md", "large"}
+	clusterTable   = section{"cluster"}
+	labTable       = section{"lab"}
+	reductionTable = section{"reduction"}
+	largeTable     = section{"large"}
 )
 
 // load returns the page up to the section and after it, both with their marker.
 func (s section) load(docs string) (before, after string, err error) {
-	path := filepath.Join(docs, s.page)
+	path := filepath.Join(docs, pageName)
 	page, err := os.ReadFile(path)
 	if err != nil {
 		return "", "", err
@@ -117,7 +120,7 @@ func (s section) write(docs, text string) error {
 		return err
 	}
 	fmt.Println(text)
-	return os.WriteFile(filepath.Join(docs, s.page), []byte(before+"\n"+text+"\n"+after), 0o644)
+	return os.WriteFile(filepath.Join(docs, pageName), []byte(before+"\n"+text+"\n"+after), 0o644)
 }
 
 // writeLab writes a table of measured and simulated runs.

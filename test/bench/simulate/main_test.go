@@ -23,14 +23,11 @@ const rates = `{"processor": {"name": "Test CPU"},
 {"purpose": "timed", "scenario": "server", "nodes": 1, "tmpfs": "default",
 	"cpu_s_per_gb": {"http_server": 0.2, "http_client": 1.5}}]}`
 
-// workspace returns options with a file of rates and copies of the real pages.
+// workspace returns options with a file of rates and a copy of the real page.
 func workspace(t *testing.T, rates string) options {
 	t.Helper()
 	dir := t.TempDir()
-	files := map[string]string{"rate.json": rates}
-	for _, page := range []string{clusterTable.page, labTable.page} {
-		files[page] = read(t, "../../../docs", page)
-	}
+	files := map[string]string{"rate.json": rates, pageName: read(t, "../../../docs", pageName)}
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
@@ -67,34 +64,39 @@ func TestNothingIsWrittenWithoutMeasurements(t *testing.T) {
 	} {
 		o := workspace(t, c.rates)
 		o.parts = c.parts
-		before := read(t, o.docs, clusterTable.page)
+		before := read(t, o.docs, pageName)
 		if err := run(t.Context(), o); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %q", what, err, c.want)
 		}
-		if read(t, o.docs, clusterTable.page) != before {
+		if read(t, o.docs, pageName) != before {
 			t.Errorf("%s: the page has changed", what)
 		}
 	}
 }
 
-func TestAnswerReplacesOnlyItsSection(t *testing.T) {
+func TestAnswerReplacesOnlyItsSections(t *testing.T) {
 	o := workspace(t, rates)
 	m, err := loadMeasured(o.rate, o.cores)
 	if err != nil {
 		t.Fatal(err)
 	}
-	before, after, err := clusterTable.load(o.docs)
+	before, rest, err := clusterTable.load(o.docs)
 	if err != nil {
 		t.Fatal(err)
 	}
+	_, after, err := reductionTable.load(o.docs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	between, _, _ := strings.Cut(rest, "<!-- make bench-simulate: reduction -->")
 	q := question{few: 2, full: 6, many: 12, sizes: []int64{1e9}, links: []float64{1}}
 	for range 2 {
 		if err := q.write(t.Context(), o.docs, m); err != nil {
 			t.Fatal(err)
 		}
 	}
-	page := read(t, o.docs, clusterTable.page)
-	if !strings.HasPrefix(page, before) || !strings.HasSuffix(page, after) {
+	page := read(t, o.docs, pageName)
+	if !strings.HasPrefix(page, before) || !strings.Contains(page, between) || !strings.HasSuffix(page, after) {
 		t.Error("text outside the markers has changed")
 	}
 	for _, want := range []string{
