@@ -191,7 +191,7 @@ func TestReferenceOfProblemCodes(t *testing.T) {
 	for _, k := range kinds {
 		table += record.Row("`"+string(k.Code)+"`", string(k.Severity), k.Meaning)
 	}
-	record.CheckSection(t, "how-to/troubleshooting.md", table)
+	record.CheckSection(t, "reference/problems.md", table)
 }
 
 func TestCommandsInReasonsQuoteTheirNodes(t *testing.T) {

@@ -65,7 +65,7 @@ func (d *disaster) backUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := others[0].Host.Output(t.Context(), "sh", "-euc", `cd "$1"; tar xf "$2"; sha256sum --quiet --strict -c SHA256SUMS`, "sh", into, d.backup); err != nil {
-		t.Errorf("as docs/explanation/ha.md unpacks it: %v", err)
+		t.Errorf("as docs/how-to/backup.md unpacks it: %v", err)
 	}
 	others[0].refused(t, 2, []string{"not a regular file"}, "backup", into)
 }

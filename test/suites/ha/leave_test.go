@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/test/lab"
 )
 
 // turnover tests a cluster of three whose controllers are removed and replaced.
@@ -23,7 +24,7 @@ func TestControllersLeave(t *testing.T) {
 	t.Parallel()
 	o := &turnover{site: newSite(t, "samara-ha-leave")}
 	run(t, []stage{
-		{"three controllers form", func(t *testing.T) { o.heads = o.form(t, 3) }},
+		{"three controllers form as in the tutorial", o.tutorial},
 		{"leadership is handed over", o.transfer},
 		{"a user is let in, and taken away", o.users},
 		{"one directory is for one process", o.oneDirectory},
@@ -33,6 +34,37 @@ func TestControllersLeave(t *testing.T) {
 		{"the leader is removed", o.removeLeader},
 		{"removal is refused that would cost the quorum, and forced", o.force},
 	})
+}
+
+// tutorial joins two controllers with the commands of the tutorial. The lab has its own addresses and directories, and
+// starts a controller in place of systemd.
+func (o *turnover) tutorial(t *testing.T) {
+	blocks, err := lab.PageCommands("tutorial/three-controllers.md")
+	if err != nil || len(blocks) != 4 {
+		t.Fatalf("the tutorial has %d blocks of commands, want 4: %v", len(blocks), err)
+	}
+	args := func(line string) []string { return strings.Fields(strings.ReplaceAll(line, "10.1.0.", "10.77.0."))[1:] }
+	o.heads = []*head{o.head(t, 1), o.head(t, 2), o.head(t, 3)}
+	first := o.heads[0]
+	first.init(t, "hall")
+	first.serve(t)
+	for i, h := range o.heads[1:] {
+		line, start, _ := strings.Cut(blocks[1+i], "\n")
+		if want := "systemctl enable --now samara"; strings.TrimSpace(start) != want {
+			t.Fatalf("the tutorial starts %s with %q, want %q", h.Host.ID, start, want)
+		}
+		join := h.Command(append(args(line), "--dir", h.Dir)...)
+		join.Stdin = strings.NewReader(first.samara(t, args(blocks[0])...))
+		if out, err := join.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", line, err, out)
+		}
+		h.serve(t)
+	}
+	whole(t, o.heads...)
+	list := first.samara(t, args(blocks[3])...)
+	if strings.Count(list, " leader ") != 1 || strings.Count(list, " voter ") != 2 {
+		t.Errorf("want one leader and two voters:\n%s", list)
+	}
 }
 
 func (o *turnover) transfer(t *testing.T) {

@@ -1,4 +1,4 @@
-// Package monitoring tests the alert rules, the Grafana dashboard and the configurations in docs/reference/metrics.md.
+// Package monitoring tests the alert rules, the Grafana dashboard and the manual's Prometheus configurations.
 package monitoring
 
 import (
@@ -18,6 +18,7 @@ const (
 	rulesFile     = checkout + "packaging/prometheus-alerts.yml"
 	dashboardFile = checkout + "packaging/grafana-dashboard.json"
 	pageFile      = checkout + "docs/reference/metrics.md"
+	howToFile     = checkout + "docs/how-to/monitoring.md"
 	ruleTestsFile = "testdata/alerts.yml"
 )
 

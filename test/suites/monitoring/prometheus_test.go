@@ -200,11 +200,11 @@ func bootSlowly(t *testing.T, c *lab.Controller, h *lab.Host) {
 	check(t, agent.Call(ctx, request, new(fleet.ReportResponse)))
 }
 
-// TestPrometheusWatchesACluster runs both configurations of docs/reference/metrics.md against three controllers. The alerts are
-// only pending here; promtool tests when they fire.
+// TestPrometheusWatchesACluster runs both configurations of docs/how-to/monitoring.md against three controllers. The
+// alerts are only pending here; promtool tests when they fire.
 func TestPrometheusWatchesACluster(t *testing.T) {
 	cluster := newCluster(t)
-	head, page := cluster.Controllers[0], read(t, pageFile)
+	head, page := cluster.Controllers[0], read(t, howToFile)
 	nodes, err := crowd.Open(t.Context(), cluster, crowd.Config{Nodes: 8, Image: "lab",
 		Health: func(_ int, image fleet.ImageRef) string { return map[int]string{2: "7 GPUs of 8"}[image.Version] }})
 	check(t, err)
@@ -251,7 +251,7 @@ func TestPrometheusWatchesACluster(t *testing.T) {
 	for _, line := range matches(t, `"samara ([^"]+)"`, fmt.Sprint(alertRules(t))) {
 		samara(t, head, commands.Replace(line))
 	}
-	for _, expr := range matches(t, "(?m)^\\| `([^`]+) > [0-9.]+` \\|", page) {
+	for _, expr := range matches(t, "(?m)^\\| `([^`]+) > [0-9.]+` \\|", read(t, pageFile)) {
 		await(expr)
 	}
 
