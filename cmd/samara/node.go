@@ -22,8 +22,8 @@ exists.
 
 For a range of nodes, --ip and --ipmiaddr are the addresses of the first node.
 The other addresses count up from there and skip the network address, the
-broadcast address and the gateway. Addresses of BMCs that pass .255 need
---ipminetmask. If you do not know a machine's MAC address, let it boot: "samara
+broadcast address and the gateway. Addresses of BMCs without a netmask also skip
+.255 and .0. If you do not know a machine's MAC address, let it boot: "samara
 node unknown" then lists it.`,
 		Example: `  samara node add n1 --mac 52:54:00:12:34:56 --ip 10.1.0.11 --image debian
   samara node add 'n[001-100]' --ip 10.1.0.11 --profile default,gpu --rack r1

@@ -88,9 +88,9 @@ func (e *editor) addressesFrom(v FieldValue) ([]netip.Addr, error) {
 		return all, err
 	}
 	if edges := slices.DeleteFunc(skipped(all), func(a netip.Addr) bool { return a == gateway }); len(edges) > 0 {
-		return nil, fmt.Errorf("%w address %s: %d addresses from there on pass %s, and only the netmask decides "+
-			"whether a BMC can have that one; give the nodes one bmc.netmask, such as --ipminetmask 255.255.0.0",
-			fleet.ErrInvalid, first, len(all), edges[0])
+		e.warnf("%s skips %s and all other addresses that end in .255 or .0, because the nodes have no common "+
+			"netmask; if the BMCs have these addresses, set the series again with one, such as --ipminetmask 255.255.0.0",
+			v.Field, edges[0])
 	}
 	return all, nil
 }
