@@ -175,7 +175,14 @@ func (a *app) onNodes(cmd *cobra.Command, args []string, do nodesFunc) error {
 	return a.readNodes(cmd, args, nil, do)
 }
 
-// readNodes is onNodes for a command that only reads. If args select no node, it prints none, unless that is nil.
+// failEmptyFlag adds --fail-empty to a command for which a selection without nodes is otherwise an empty list.
+func (a *app) failEmptyFlag(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&a.failEmpty, "fail-empty", a.failEmpty,
+		"exit with status 1 if the selection has no nodes, or SAMARA_FAIL_EMPTY=1")
+}
+
+// readNodes is onNodes for a command that only reads. If args select no node, it prints none. That is an error instead
+// if none is nil, and with --fail-empty.
 func (a *app) readNodes(cmd *cobra.Command, args []string, none any, do nodesFunc) error {
 	withNames := func(ctx context.Context, c *api.Client, nodes []api.NodeView, bar *progressBar) error {
 		return do(ctx, c, namesOfNodes(nodes), bar)
@@ -193,7 +200,8 @@ func (a *app) readViews(
 	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		limited, cancel := context.WithTimeout(ctx, a.timeout)
 		defer cancel()
-		nodes, err := nodesToActOn(limited, cmd, c, api.NodeQuery{Select: joinArgs(args), AllowEmpty: none != nil})
+		query := api.NodeQuery{Select: joinArgs(args), AllowEmpty: none != nil && !a.failEmpty}
+		nodes, err := nodesToActOn(limited, cmd, c, query)
 		if err != nil {
 			return err
 		}

@@ -55,7 +55,7 @@ selected nodes must have the same. Settings such as "samara profile set gpu
 		}
 		var nodes []api.NodeView
 		err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			nodes, err = c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), AllowEmpty: profile == ""})
+			nodes, err = c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), AllowEmpty: profile == "" && !a.failEmpty})
 			return err
 		})
 		switch {
@@ -71,6 +71,7 @@ selected nodes must have the same. Settings such as "samara profile set gpu
 	}
 	cmd.Flags().BoolVar(&fill, "fill", false, "make it what each of the nodes must have")
 	cmd.Flags().StringVar(&profile, "save", "", "make it what the nodes of this `profile` must have")
+	a.failEmptyFlag(cmd)
 	warnOfEmpty(cmd, "save")
 	a.completeFlagNames(cmd, "save", profileNames)
 	changeFlags(cmd, &o)

@@ -67,6 +67,7 @@ type environment struct {
 	socket     string // default of --socket
 	hasSocket  bool   // SAMARA_SOCKET is set
 	context    string // SAMARA_CONTEXT
+	failEmpty  bool   // SAMARA_FAIL_EMPTY, and then --fail-empty
 	contexts   string // path of the file of contexts; "" for none
 	joinToken  string // default of samara controller join --token
 	notify     string // at which systemd waits for samara serve to start
@@ -91,6 +92,7 @@ func hostEnvironment() environment {
 		socket:    cmp.Or(os.Getenv("SAMARA_SOCKET"), "/run/samara/samara.sock"),
 		hasSocket: os.Getenv("SAMARA_SOCKET") != "",
 		context:   os.Getenv("SAMARA_CONTEXT"),
+		failEmpty: !slices.Contains([]string{"", "0", "false"}, os.Getenv("SAMARA_FAIL_EMPTY")),
 		contexts:  contextsPath(),
 		joinToken: os.Getenv("SAMARA_JOIN_TOKEN"),
 		notify:    os.Getenv("NOTIFY_SOCKET"),

@@ -46,6 +46,7 @@ files is not shown. The exit status is 1 if a node could not be checked.`,
 		}
 		return a.readNodes(cmd, args, api.NodeDiffs{Differences: []drift.Shared{}}, read)
 	}
+	a.failEmptyFlag(cmd)
 	return cmd
 }
 

@@ -64,7 +64,7 @@ failed unit. The table truncates the reason. "samara node show", "samara status"
 		if err != nil {
 			return result{}, err
 		}
-		nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), AllowEmpty: true})
+		nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), AllowEmpty: !a.failEmpty})
 		if err != nil {
 			return result{}, err
 		}
@@ -83,6 +83,7 @@ failed unit. The table truncates the reason. "samara node show", "samara status"
 		return a.listResult(fleet.ObjectNode, items, shown, o.fields), nil
 	})
 	o.add(cmd)
+	a.failEmptyFlag(cmd)
 	cmd.Flags().BoolVarP(&long, "long", "l", false, "show addresses, and when the state changed")
 	cmd.Flags().BoolVar(&secureBoot, "secure-boot", false, "show which nodes run under Secure Boot, and their attestation")
 	cmd.MarkFlagsMutuallyExclusive("fields", "all", "net", "ipmi", "long", "secure-boot")

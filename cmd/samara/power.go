@@ -45,11 +45,12 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 		Use: string(action) + " NODES", Short: short, Args: cobra.MinimumNArgs(1), ValidArgsFunction: a.completeNodes,
 		Example: fmt.Sprintf("  samara power %s 'n[001-100]'\n  samara power %s @rack3", action, action),
 	}
+	var none any
+	if action == power.Status {
+		none = []power.Result{}
+		a.failEmptyFlag(cmd)
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		var none any
-		if action == power.Status {
-			none = []power.Result{}
-		}
 		act := func(ctx context.Context, c *api.Client, nodes []api.NodeView, bar *progressBar) error {
 			var losses []string
 			if powerplan.Boots(action) {

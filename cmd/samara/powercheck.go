@@ -36,6 +36,7 @@ shown together. The exit status is 1 if a node has a problem.`,
 		}
 		return a.readNodes(cmd, args, []power.Check{}, read)
 	}
+	a.failEmptyFlag(cmd)
 	return cmd
 }
 

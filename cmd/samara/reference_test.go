@@ -18,7 +18,9 @@ import (
 
 // allCommands returns the root and all commands below it, as they are on a machine without environment variables.
 func allCommands(t *testing.T) []*cobra.Command {
-	for _, name := range []string{"SAMARA_SOCKET", "SAMARA_CONTEXT", "SAMARA_JOIN_TOKEN", "VISUAL", "EDITOR"} {
+	for _, name := range []string{
+		"SAMARA_SOCKET", "SAMARA_CONTEXT", "SAMARA_JOIN_TOKEN", "SAMARA_FAIL_EMPTY", "VISUAL", "EDITOR",
+	} {
 		t.Setenv(name, "")
 	}
 	all := []*cobra.Command{newRoot(hostEnvironment())}

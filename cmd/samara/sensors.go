@@ -49,6 +49,7 @@ each has one line, followed by the sensors that are not ok.`,
 		}
 		return a.readNodes(cmd, args, []power.Sensors{}, read)
 	}
+	a.failEmptyFlag(cmd)
 	return cmd
 }
 
