@@ -3,16 +3,15 @@ package controller
 import (
 	"cmp"
 	"context"
-	"crypto/subtle"
 	"errors"
 	"fmt"
 	"net/netip"
-	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/attestation"
+	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
@@ -90,7 +89,7 @@ type authorizer func(fleet.Node, fleet.Interface, fleet.Network) error
 
 func (a *agents) byAddress(from *api.Request) authorizer {
 	return func(n fleet.Node, i fleet.Interface, network fleet.Network) error {
-		return a.checkMachine(from.Remote(), n, i, network)
+		return netboot.CheckMachine(from.Remote(), n, i, network, a.requestedAddress)
 	}
 }
 
@@ -109,7 +108,7 @@ func (a *agents) issue(
 		err = authorize(node, iface, network)
 	}
 	if err == nil {
-		err = checkAsset(node, r.Asset)
+		err = netboot.CheckAsset(node, r.Asset)
 	}
 	if err != nil {
 		return fleet.EnrollResponse{}, err
@@ -138,32 +137,6 @@ func (a *agents) issue(
 	boot.Enrolled = a.enrolled.Enroll(node.Name, r.BootID, now)
 	cert, err := authority.IssueNode(node.Name, boot, key, now)
 	return fleet.EnrollResponse{Certificate: cert, Manifest: manifest}, err
-}
-
-// checkMachine returns an error unless the superuser of the machine that has a node's address sends a request: it comes from a privileged port
-// and from the address that the machine with the node's MAC address has just asked a DHCP server for.
-func (a *agents) checkMachine(from netip.AddrPort, n fleet.Node, i fleet.Interface, network fleet.Network) error {
-	switch {
-	case from.Port() >= fleet.FirstUserPort:
-		return fmt.Errorf("%w: node %s enrolls from a port below %d, not from %s", fleet.ErrForbidden, n.Name, fleet.FirstUserPort, from)
-	case network.DHCP == fleet.DHCPFull && from.Addr() != i.IP:
-		return fmt.Errorf("%w: node %s has the address %s, and this machine has %s", fleet.ErrNoLease, n.Name, i.IP, from.Addr())
-	case !a.requestedAddress(i.MAC, from.Addr()):
-		return fmt.Errorf("%w: this controller received no DHCP request of %s for %s lately; if it is on another link, relay agents must forward DHCP to it", fleet.ErrNoLease, i.MAC, from.Addr())
-	}
-	return nil
-}
-
-// checkAsset compares the asset tag of a machine's chassis with a node's asset key. The error does not hold the key.
-func checkAsset(n fleet.Node, tag string) error {
-	key := strings.TrimSpace(n.AssetKey)
-	switch tag = strings.TrimSpace(tag); {
-	case key == "" || subtle.ConstantTimeCompare([]byte(tag), []byte(key)) == 1:
-		return nil
-	case tag == "":
-		return fmt.Errorf("%w: node %s wants an asset key, and this machine has no asset tag; write one with its firmware's setup, or samara node unset %s --asset", fleet.ErrForbidden, n.Name, n.Name)
-	}
-	return fmt.Errorf("%w: node %s wants another asset key than %.64q, the asset tag of this machine; if it is %s all the same: samara node unset %s --asset", fleet.ErrForbidden, n.Name, tag, n.Name, n.Name)
 }
 
 // manifest returns what a machine boots. The image is that of its boot script, even if the node's image has changed since.

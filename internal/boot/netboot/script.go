@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -99,39 +98,6 @@ func imageOf(p fleet.BootPlan) fleet.ImageRef {
 	return fleet.ImageRef{Name: p.Image, Version: p.Version.Number}
 }
 
-// planBoot returns what a machine is to boot now. The error is a queuedError, one of fleet.State.Plan, or another
-// reason why the node cannot boot.
-func (s *Server) planBoot(
-	ctx context.Context, state fleet.State, mac fleet.MAC, from netip.Addr, arch string, servers bootServers,
-) (bootline.Boot, error) {
-	plan, err := state.PlanFor(mac, arch)
-	if err != nil {
-		return bootline.Boot{}, err
-	}
-	if blob, err := s.missingBlob(plan.Version); err != nil {
-		err = fmt.Errorf("node %s: image %s: blob %s: %w", plan.Node.Name, imageOf(plan), blob.Short(), err)
-		if len(servers.agent) == 1 {
-			return bootline.Boot{}, err
-		}
-		servers.files = append(slices.DeleteFunc(servers.files, s.isSelf), servers.agent[0]) // the others may have it
-		s.logCannotBoot(err.Error(), err)
-	}
-	var peers []netip.AddrPort
-	if s.machines.bootsAt(mac, from) { // any user can ask for a script, and must not take slots
-		if err := s.awaitTurn(ctx, plan, servers); err != nil {
-			return bootline.Boot{}, err
-		}
-		if s.cfg.AgentPeers != nil {
-			peers = s.cfg.AgentPeers(plan, from)
-		}
-	}
-	// Its agent did not start. It may need another driver than its network card suggests, or have found nobody who sends the agent.
-	everything := s.cfg.AgentFailed != nil && s.cfg.AgentFailed(plan.Node.Name)
-	boot := s.bootOf(state, plan, servers)
-	boot.WholeInitramfs, boot.Peers = everything, peers
-	return boot, nil
-}
-
 // bootOf returns what a boot script and the command line of a kexec are made of.
 func (s *Server) bootOf(state fleet.State, plan fleet.BootPlan, servers bootServers) bootline.Boot {
 	wipe, hasWipe := state.Wipe(plan.Node.Name)
@@ -207,23 +173,6 @@ func (s *Server) scriptForUnknown(mac fleet.MAC, from netip.Addr, state fleet.St
 		return ipxe.Discovered(mac, cluster.Name, servers.scripts)
 	}
 	return ipxe.Unknown(mac, cluster.Name, servers.scripts)
-}
-
-// recordRefusal logs and reports why a node cannot boot.
-func (s *Server) recordRefusal(mac fleet.MAC, reason error) {
-	s.logCannotBoot(mac.String(), reason)
-	w := fleet.Warning{MAC: mac, Phase: fleet.PhaseScript, Reason: reason.Error()}
-	if errors.Is(reason, fleet.ErrNotFound) { // a change of the node may be the cure
-		w.Revision = s.cfg.State().Revision()
-	}
-	s.cfg.Observer.RecordWarning(w)
-}
-
-// logCannotBoot logs a reason, at most once a minute for each key.
-func (s *Server) logCannotBoot(key string, reason error) {
-	if s.logLimit.allow(key) {
-		s.cfg.Logger.Warn("this controller cannot boot a node", "err", reason)
-	}
 }
 
 // warnNotServed reports that the machine at ip cannot reach a phase. reason continues a sentence that starts with the name of

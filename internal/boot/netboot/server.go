@@ -1,6 +1,6 @@
 // Package netboot answers machines that boot from the network: DHCP on ports 67 and 4011, TFTP, and plain HTTP. It holds the
-// sockets. Its sub-packages dhcp, tftp, ipxe and grub decide what is answered, from the local replica of the state
-// alone: nothing here waits for another controller.
+// sockets. The packages dhcp, tftp, ipxe and grub decide what is answered, from the local replica of the state
+// alone: nothing here waits for another controller. refusal.go lists the reasons why a boot is refused.
 //
 // Every controller receives every request. Each machine has its own order of them (fleet.RendezvousOrder): the first replies at once, the
 // others after a delay, unless the machine has gone on by then. Which controllers are alive is a hint that saves the delay.
