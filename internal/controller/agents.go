@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/attestation"
+	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/disk/wipeorder"
@@ -28,7 +29,7 @@ type agents struct {
 	journal   *observe.Journal
 	tracker   *tracker.Tracker
 	allowlist *tracker.Allowlist
-	reach     *addressTable
+	reach     *netboot.AddressTable
 	wipes     *wipes
 
 	origins          func(root fleet.Digest) []fleet.Controller // returns the live controllers that seed it
@@ -95,7 +96,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 	if order, sooner := a.prefetchOrder(state, n, iface, boot); order != nil {
 		answer.Prefetch, answer.Interval = order, min(interval, sooner)
 	}
-	if list := a.allowlist.List(a.reach.every()); list.ID != r.Swarm.Allowlist {
+	if list := a.allowlist.List(a.reach.Every()); list.ID != r.Swarm.Allowlist {
 		answer.Allowlist = &list
 	}
 	if authority, err := a.authority(cluster); err == nil { // status reports the error
@@ -108,7 +109,7 @@ func (a *agents) report(_ context.Context, from *api.Request, r fleet.Report) (f
 // spreads the load.
 func (a *agents) originsFor(state fleet.State, iface fleet.Interface, root fleet.Digest) (origins []netip.AddrPort) {
 	network, _ := state.NetworkOf(iface.IP)
-	for _, c := range fleet.RendezvousOrder(iface.MAC, a.reach.reachable(a.origins(root), network)) {
+	for _, c := range fleet.RendezvousOrder(iface.MAC, a.reach.Reachable(a.origins(root), network)) {
 		origins = append(origins, netip.AddrPortFrom(c.Address, c.Ports.Swarm))
 	}
 	return origins

@@ -14,25 +14,15 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/seeder/peerselect"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
-
-// changed returns state after commands.
-func changed(t testing.TB, state fleet.State, commands ...fleet.Command) fleet.State {
-	t.Helper()
-	for _, c := range commands {
-		var err error
-		if state, err = state.Apply(fleet.Entry{Command: c, At: time.Now()}, state.Revision()+1); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return state
-}
 
 func ofRack(name, rack, ip string) fleet.Node {
 	at := netip.MustParseAddr(ip)
@@ -79,7 +69,7 @@ func newAgents(t *testing.T) (*agents, fleet.State, fleet.Digest) {
 	t.Helper()
 	d, state, blobs := initialised(t)
 	limit := fleet.Rate(1 << 20)
-	state = changed(t, state, fleet.Put(ofRack("n2", "r7", "10.0.0.10")),
+	state = statetest.Apply(t, state, fleet.Put(ofRack("n2", "r7", "10.0.0.10")),
 		fleet.Put(fleet.ClusterSettings{Seeding: fleet.Seeding{NodeUpload: limit}}))
 	_, v, err := state.ImageVersion(fleet.ImageRef{Name: "debian"})
 	must(t, err)
@@ -99,7 +89,7 @@ func newAgents(t *testing.T) (*agents, fleet.State, fleet.Digest) {
 		tracker:          tracker.New(oneDomain),
 		allowlist:        tracker.NewAllowlist(get, now),
 		now:              now,
-		reach:            newAddressTable(fleet.Controller{}, get, noAddresses, nil, nil, nil),
+		reach:            netboot.NewAddressTable(fleet.Controller{}, get, noAddresses, nil, nil, nil),
 		journal:          observe.New(nodeOf, now),
 		origins: func(d fleet.Digest) []fleet.Controller {
 			if d != v.Root.Digest {
@@ -153,7 +143,7 @@ func TestAReportIsAnsweredWithTheHealthPolicy(t *testing.T) {
 	n, _ := state.Node("n2")
 	n.CheckInterval, n.Drain = "10m", "drain"
 	n.Interfaces = append(slices.Clone(n.Interfaces), fleet.Interface{Name: "ib0", IP6: netip.MustParseAddr("fd00::1")})
-	state = changed(t, state, fleet.Put(n))
+	state = statetest.Apply(t, state, fleet.Put(n))
 	a.state = func() fleet.State { return state }
 	r := report(root, 0, true)
 	r.Faults = []fleet.Fault{{Kind: fleet.FaultInterface, Name: "ib0"}, {Kind: fleet.FaultInterface, Name: "ib1"}}
@@ -193,7 +183,7 @@ func TestControllersTakeTurnsInNodesAnswers(t *testing.T) {
 	first := map[netip.AddrPort]int{}
 	for i := range 64 {
 		n := ofRack(fmt.Sprint("m", i), "", fmt.Sprint("10.0.0.", 100+i))
-		state = changed(t, state, fleet.Put(n))
+		state = statetest.Apply(t, state, fleet.Put(n))
 		a.state = func() fleet.State { return state }
 		got, err := a.report(t.Context(), requestOf(n.Name, netip.AddrPortFrom(n.Interfaces[0].IP, 4000)), report(root, 0, false))
 		must(t, err)
@@ -239,7 +229,7 @@ func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
 	t.Parallel()
 	a, state, root := newAgents(t)
 	mac, at := fleet.MAC{2, 0, 0, 0, 0, 0x50}, netip.MustParseAddr("10.0.0.50")
-	state = changed(t, state, &fleet.Edit{Puts: []fleet.Object{
+	state = statetest.Apply(t, state, &fleet.Edit{Puts: []fleet.Object{
 		{Profile: &fleet.Profile{Name: "fast", Settings: fleet.Settings{Image: fleet.ImageRef{Name: "debian"}, Rack: "r9", UploadLimit: 3 << 20, Init: "/opt/first", SeedAfterBoot: "90m"}}},
 		{Node: &fleet.Node{Name: "n5", Profiles: []string{"fast"}, Settings: fleet.Settings{Interfaces: []fleet.Interface{{Name: "default", MAC: mac, IP: at}}}}},
 	}})
@@ -346,7 +336,7 @@ func TestOnlyTheChassisWithTheAssetKeyBoots(t *testing.T) {
 	a, state, _ := newAgents(t)
 	n, _ := state.Node("n2")
 	n.AssetKey = "CZ 12&7"
-	state = changed(t, state, fleet.Put(n))
+	state = statetest.Apply(t, state, fleet.Put(n))
 	a.state = func() fleet.State { return state }
 	var booted []string
 	for _, tag := range []string{"", "CZ 12", " CZ 12&7 ", "CX 12&7"} {

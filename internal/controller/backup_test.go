@@ -16,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
@@ -150,7 +151,7 @@ func reopened(t *testing.T, d dir, changes ...fleet.Command) (state fleet.State)
 	}
 	keys := []string{"ssh-ed25519 AAAA test"}
 	for _, c := range append(changes, fleet.Put(fleet.ClusterSettings{AuthorizedKeys: keys})) {
-		if _, err := store.Propose(ctx, fleet.Entry{Command: c, ID: newRequestID(), At: time.Now()}); err != nil {
+		if _, err := store.Propose(ctx, fleet.Entry{Command: c, ID: identity.NewRequestID(), At: time.Now()}); err != nil {
 			t.Fatal(err)
 		}
 	}

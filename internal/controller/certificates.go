@@ -120,9 +120,6 @@ func newSecret() fleet.Secret {
 	return b
 }
 
-// newRequestID returns an id for an entry of the log.
-func newRequestID() string { return identity.NewID() + identity.NewID() }
-
 // renewInterval is the time between two checks of a controller's certificates. They are renewed after two thirds of their life, and when
 // the cluster's CAs change.
 const (

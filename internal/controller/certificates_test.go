@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/raftstore"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 // lonelyStream is the stream of a controller that nobody speaks to.
@@ -148,7 +149,7 @@ func TestNodesAndControllersFollowTheCA(t *testing.T) {
 	next, err := keys.next(cluster)
 	must(t, err)
 	before := state
-	state = changed(t, state, next)
+	state = statetest.Apply(t, state, next)
 	follows("after the start of the rotation")
 
 	// A controller that starts without a leader may have the state from before.
@@ -166,6 +167,6 @@ func TestNodesAndControllersFollowTheCA(t *testing.T) {
 	}
 	r.state = a.state
 
-	state = changed(t, state, fleet.RemoveOldKeys{})
+	state = statetest.Apply(t, state, fleet.RemoveOldKeys{})
 	follows("after its end")
 }

@@ -19,7 +19,7 @@ const resolvConf = "/etc/resolv.conf"
 // openDNS creates the name server. It opens its ports by itself, while the cluster has DNS switched on.
 func (s *services) openDNS(fleet.Cluster) error {
 	s.dns = nameserver.New(nameserver.Config{
-		Addresses:  s.addresses.addresses,
+		Addresses:  s.addresses.Addresses,
 		Listen:     func(state fleet.State) []netip.AddrPort { return dnsPorts(state, s.me, machineAddresses()) },
 		ResolvConf: resolvConf,
 		Logger:     s.Logger,

@@ -49,7 +49,9 @@ func (a *agents) attest(ctx context.Context, from *api.Request, r tpm.AttestedRe
 		v := attestation.Verifier{State: state, Now: a.now(), Enroll: func(c fleet.EnrollTPM) error {
 			ctx, cancel := context.WithTimeout(ctx, enrollTimeout)
 			defer cancel()
-			_, err := a.propose(ctx, fleet.Entry{Command: c, ID: newRequestID(), At: a.now().UTC(), Author: "node/" + n.Name})
+			_, err := a.propose(ctx, fleet.Entry{
+				Command: c, ID: identity.NewRequestID(), At: a.now().UTC(), Author: "node/" + n.Name,
+			})
 			return err
 		}}
 		result, err := v.Verify(n, r, nonce)
@@ -154,12 +156,12 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 		Revision: state.Revision(), Cluster: cluster.Name, ClusterID: cluster.ID,
 		Node: node.Name, BootID: r.BootID, MAC: iface.MAC, Rack: node.Rack,
 		Address: netip.PrefixFrom(iface.IP, network.Subnet.Bits()), Gateway: cmp.Or(iface.Gateway, network.Gateway),
-		DNS: hostnames.Servers(state, node, network, a.reach.to), Domain: network.Domain,
+		DNS: hostnames.Servers(state, node, network, a.reach.To), Domain: network.Domain,
 		MachineID: cluster.MachineID(node.Name), AuthorizedKeys: cluster.AuthorizedKeys,
 		Image: img.Name, Version: version.Number, Root: version.Root, Init: node.Init, Torrent: info,
-		Controllers: a.reach.reachable(cluster.Controllers, network), SwarmPort: cluster.SwarmPort(),
+		Controllers: a.reach.Reachable(cluster.Controllers, network), SwarmPort: cluster.SwarmPort(),
 		MaxRequest: a.maxRequest(),
-		Allowlist:  a.allowlist.List(a.reach.every()),
+		Allowlist:  a.allowlist.List(a.reach.Every()),
 		Seeding:    state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
 		Undrain: node.Undrain, Time: a.now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
 		Health: state.HealthPolicyOf(node), Disks: state.DiskLayoutOf(node),
@@ -188,5 +190,5 @@ func (a *agents) renew(_ context.Context, from *api.Request, r fleet.RenewReques
 	}
 	cert, err := authority.IssueNode(cmp.Or(from.FormerName, n.Name), from.Boot, key, a.now())
 	network, _ := state.NetworkOf(interfaceAt(state, n, from.Remote().Addr()).IP)
-	return fleet.RenewResponse{Certificate: cert, Controllers: a.reach.reachable(cluster.Controllers, network)}, err
+	return fleet.RenewResponse{Certificate: cert, Controllers: a.reach.Reachable(cluster.Controllers, network)}, err
 }

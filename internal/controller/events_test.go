@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 func openTestEvents(t *testing.T) *events.Log {
@@ -39,7 +40,7 @@ func eventLines(t *testing.T, log *events.Log) []string {
 func TestActionsThatSwitchAreRecordedWithoutPasswords(t *testing.T) {
 	_, state, _ := initialised(t)
 	bmc := fleet.Settings{BMC: fleet.BMC{Password: fleet.Secret("hunter2")}}
-	state = changed(t, state, fleet.Put(fleet.Node{Name: "p1"}), fleet.Put(fleet.Node{Name: "p2", Settings: bmc}))
+	state = statetest.Apply(t, state, fleet.Put(fleet.Node{Name: "p1"}), fleet.Put(fleet.Node{Name: "p2", Settings: bmc}))
 	r := &recorder{log: openTestEvents(t), state: func() fleet.State { return state }}
 	results := []power.Result{{Node: "p1"}, {Node: "p2", Error: "pdu -P hunter2: refused"}}
 	act := func() ([]power.Result, error) { return results, nil }
@@ -100,7 +101,7 @@ type watched struct {
 }
 
 func newWatched(t *testing.T, state fleet.State) *watched {
-	w := &watched{t: t, state: changed(t, state, fleet.Put(fleet.Node{Name: "p1"})), log: openTestEvents(t)}
+	w := &watched{t: t, state: statetest.Apply(t, state, fleet.Put(fleet.Node{Name: "p1"})), log: openTestEvents(t)}
 	w.start()
 	w.report()
 	return w

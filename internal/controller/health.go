@@ -43,7 +43,7 @@ type health struct {
 	controllers func() ([]api.ControllerView, []problem.Controller) // see membership.inspect
 	live        func() []fleet.Controller
 	dnsFailures func() map[netip.Addr]error // see nameserver.Server.Failures
-	reach       *addressTable
+	reach       *netboot.AddressTable
 	servers     func() serverprobe.Report
 	dashboard   string // its URL; "" if there is none
 }
@@ -103,7 +103,8 @@ func (h *health) Facts() (problem.Self, []problem.Controller) {
 	if self.NeighbourLimit > 0 {
 		self.Neighbours = countNeighbours(state, ownNetworks())
 	}
-	h.reach.addFacts(&self, h.live())
+	self.Unreachable = h.reach.Unreachable(h.live())
+	self.Addresses, self.Ports = h.reach.Own()
 	return self, all
 }
 
@@ -130,7 +131,7 @@ func (h *health) heartbeat() api.Heartbeat {
 		ID: h.self.ID, Cluster: cluster.ID, Version: h.version, Format: fleet.Format, Raft: raft,
 		Revision: state.Revision(), Disk: h.disk(),
 		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: h.now().UTC(),
-		Seeds: h.manager.Seeds(), Addresses: h.reach.addresses(h.self.ID), CA: ca, Dashboard: h.dashboard,
+		Seeds: h.manager.Seeds(), Addresses: h.reach.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboard,
 	}
 }
 

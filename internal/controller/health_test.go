@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 func TestMetricsPort(t *testing.T) {
@@ -45,7 +46,8 @@ func TestMetricsPort(t *testing.T) {
 func TestNeighboursAreThoseOnOwnNetworks(t *testing.T) {
 	t.Parallel()
 	_, state, _ := initialised(t)
-	state = changed(t, state, fleet.Put(ofRack("n2", "", "10.0.0.10"), ofRack("n3", "", "10.0.0.20"), fleet.Node{Name: "bare"}))
+	state = statetest.Apply(t, state,
+		fleet.Put(ofRack("n2", "", "10.0.0.10"), ofRack("n3", "", "10.0.0.20"), fleet.Node{Name: "bare"}))
 	for own, want := range map[string]int{"10.0.0.0/24": 3, "10.0.0.0/28": 2, "192.168.0.0/16": 0} {
 		if got := countNeighbours(state, []netip.Prefix{netip.MustParsePrefix(own)}); got != want {
 			t.Errorf("%d nodes are in %s, want %d", got, own, want)

@@ -191,7 +191,8 @@ func (m *membership) join(ctx context.Context, from *api.Request, r api.JoinRequ
 	fresh := fleet.Controller{ID: r.ID, Address: r.Address, Ports: r.Ports, Key: key}
 	err = m.proposeJoin(ctx, r.ID, fleet.Entry{
 		Command: &fleet.JoinController{Token: token.ID, Proof: token.SecretHash(), Controller: fresh},
-		ID:      newRequestID(), At: now.UTC(), Author: "token/" + token.ID, Message: fmt.Sprintf("controller %s joins from %s", r.ID, from.Remote().Addr()),
+		ID:      identity.NewRequestID(), At: now.UTC(), Author: "token/" + token.ID,
+		Message: fmt.Sprintf("controller %s joins from %s", r.ID, from.Remote().Addr()),
 	})
 	if err != nil {
 		return api.JoinAnswer{}, err

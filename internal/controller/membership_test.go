@@ -97,7 +97,8 @@ func TestJoinsThatAreRefusedChangeNothing(t *testing.T) {
 	}
 	spent, free := token(time.Hour), token(time.Hour)
 	node := fleet.Node{Name: "n1", Settings: fleet.Settings{Interfaces: []fleet.Interface{{Name: "default", IP: netip.MustParseAddr("10.0.0.9")}}}}
-	if _, err := m.store.Propose(t.Context(), fleet.Entry{Command: fleet.Put(node), ID: newRequestID(), At: time.Now()}); err != nil {
+	entry := fleet.Entry{Command: fleet.Put(node), ID: identity.NewRequestID(), At: time.Now()}
+	if _, err := m.store.Propose(t.Context(), entry); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := m.join(t.Context(), joinedFrom, asking(t, "head2", "127.0.0.2", spent)); err != nil {
@@ -253,7 +254,8 @@ func TestWhoOnlyHasTheNameOfAControllerIsRefused(t *testing.T) {
 		return tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}, VerifiedChains: [][]*x509.Certificate{{leaf}}}
 	}
 	change := func(c fleet.Command) {
-		if _, err := m.store.Propose(t.Context(), fleet.Entry{Command: c, ID: newRequestID(), At: time.Now()}); err != nil {
+		entry := fleet.Entry{Command: c, ID: identity.NewRequestID(), At: time.Now()}
+		if _, err := m.store.Propose(t.Context(), entry); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -307,7 +309,7 @@ func TestAControllerIsDisownedByAllWhoAnswer(t *testing.T) {
 
 // tokenRequest returns an administrator's request.
 func tokenRequest() *api.Request {
-	r := &api.Request{Request: &http.Request{URL: &url.URL{}}, ID: newRequestID()}
+	r := &api.Request{Request: &http.Request{URL: &url.URL{}}, ID: identity.NewRequestID()}
 	r.Author = "test"
 	return r
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -30,7 +31,7 @@ type overlays struct {
 
 	worker  *overlay.Worker
 	sealKey func() ([]byte, error)
-	reach   *addressTable
+	reach   *netboot.AddressTable
 	latest  func() map[string]fleet.Boot // the present boot of each node
 	server  *api.Server                  // makes changes
 	wakeUp  chan struct{}
@@ -86,7 +87,7 @@ func (o *overlays) siteOf(state fleet.State) (*overlay.Site, error) {
 		}
 	}
 	for _, c := range cluster.Controllers {
-		if a := o.reach.addresses(c.ID); len(a) > 0 {
+		if a := o.reach.Addresses(c.ID); len(a) > 0 {
 			s.Addresses[c.ID] = a
 		}
 	}
@@ -125,7 +126,9 @@ func (o *overlays) siteFor(state fleet.State, node string) *overlay.Site {
 // sameAddresses reports whether controllers have the addresses that o.site has.
 func (o *overlays) sameAddresses(state fleet.State) bool {
 	cluster, _ := state.Cluster()
-	return !slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool { return !maps.Equal(o.reach.addresses(c.ID), o.site.Addresses[c.ID]) })
+	return !slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool {
+		return !maps.Equal(o.reach.Addresses(c.ID), o.site.Addresses[c.ID])
+	})
 }
 
 // content returns the content of a file of an overlay.

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 // TestPowerOn has a node on a network where another server answers DHCP: its BMC is told what to boot, and its timeline begins with power-on.
@@ -27,8 +28,8 @@ func TestPowerOn(t *testing.T) {
 	at := l.Addr().(*net.TCPAddr).AddrPort()
 	mac, err := fleet.ParseMAC(redfish.MAC)
 	must(t, err)
-	_, state, _ := initialised(t)
-	state = changed(t, state, fleet.Put(fleet.Network{Name: "lab", Subnet: netip.MustParsePrefix("10.9.0.0/24"), DHCP: fleet.DHCPOff}),
+	state := statetest.Cluster(t,
+		fleet.Put(fleet.Network{Name: "lab", Subnet: netip.MustParsePrefix("10.9.0.0/24"), DHCP: fleet.DHCPOff}),
 		fleet.Put(fleet.Node{Name: "p1", Settings: fleet.Settings{
 			Image:      fleet.ImageRef{Name: "debian"},
 			Interfaces: []fleet.Interface{{Name: "ib0", MAC: fleet.MAC{2, 9}, Type: "infiniband"}, {Name: "eth0", MAC: mac, IP: netip.MustParseAddr("10.9.0.11")}},

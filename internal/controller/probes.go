@@ -38,16 +38,16 @@ func (s *services) runProbes() func() serverprobe.Report {
 // listTargets sends the servers of nodes after each change of the state or of controllers' addresses, until ctx ends.
 func (s *services) listTargets(ctx context.Context, lists chan<- []serverprobe.Target) {
 	var listed fleet.Revision
-	addresses := s.addresses.every()
+	addresses := s.addresses.Every()
 	for pause := minTargetsInterval; retry.Sleep(ctx, pause) == nil; {
-		state, now := s.state(), s.addresses.every()
+		state, now := s.state(), s.addresses.Every()
 		if pause = minTargetsInterval; state.LastChange() == listed && slices.Equal(now, addresses) {
 			continue
 		}
 		listed, addresses = state.LastChange(), now
 		pause += time.Duration(state.CountNodes()) * targetsIntervalPerNode
 		select {
-		case lists <- serverprobe.Targets(state, s.addresses.to):
+		case lists <- serverprobe.Targets(state, s.addresses.To):
 		case <-ctx.Done():
 		}
 	}

@@ -12,10 +12,14 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
-const rolloutInterval = time.Second // between looks at the nodes of a wave
+const (
+	rolloutInterval = time.Second // between looks at the nodes of a wave
+	proposeTimeout  = 10 * time.Second
+)
 
 // rollouts carries out what package rollout decides, while this controller leads.
 type rollouts struct {
@@ -121,9 +125,12 @@ func (r *rollouts) endWave(name string) {
 
 // propose reports whether a command was committed. If not, it is computed again.
 func (r *rollouts) propose(ctx context.Context, c fleet.Command, message string, conditions ...fleet.Condition) bool {
-	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
-	_, err := r.log.Propose(ctx, fleet.Entry{Command: c, If: conditions, ID: newRequestID(), At: r.now().UTC(), Author: "controller/" + r.self, Message: message})
+	_, err := r.log.Propose(ctx, fleet.Entry{
+		Command: c, If: conditions, ID: identity.NewRequestID(), At: r.now().UTC(),
+		Author: "controller/" + r.self, Message: message,
+	})
 	if err != nil {
 		r.logger.Warn("cannot go on with a rollout, retrying", "entry", message, "err", err)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
+	"github.com/samara-hpc/samara/internal/node/discovery"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -49,7 +50,7 @@ type services struct {
 	overlays  *overlays
 	events    *events.Log
 	record    *recorder
-	addresses *addressTable
+	addresses *netboot.AddressTable
 	chains    *secureboot.Cache
 	boot      *netboot.Server
 	dns       *nameserver.Server
@@ -196,13 +197,13 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 
 // openBoot opens DHCP, TFTP and the HTTP server for boot files, at all addresses that nodes boot from.
 func (s *services) openBoot(fleet.Cluster) (err error) {
-	s.addresses = newAddressTable(s.me, s.state, s.peers.addresses, s.Interfaces, s.listenAt, s.Logger)
-	discovery := newDiscovery(s.store.Propose, s.state, s.journal, s.me.ID, s.Logger)
+	s.addresses = netboot.NewAddressTable(s.me, s.state, s.peers.addresses, s.Interfaces, s.listenAt, s.Logger)
+	claimer := discovery.New(s.store.Propose, s.state, s.journal, s.me.ID, s.Logger)
 	s.chains = &secureboot.Cache{Blobs: s.blobStore, Dir: s.SecureBootDir}
 	s.boot, err = netboot.Open(netboot.Config{
 		State: s.state, Self: s.me, Pin: s.pin, Observer: s.journal,
-		Live: s.peers.live, Ahead: s.peers.ahead, Reach: s.addresses.to, Claim: discovery.claim,
-		ClaimPort: discovery.claimPort, LeaseBMC: discovery.leaseBMC,
+		Live: s.peers.live, Ahead: s.peers.ahead, Reach: s.addresses.To, Claim: claimer.Claim,
+		ClaimPort: claimer.ClaimPort, LeaseBMC: claimer.LeaseBMC,
 		Blob:        func(d fleet.Digest) (netboot.Blob, error) { return s.blobStore.Open(d) },
 		AgentFailed: s.journal.AgentFailed, Seeds: s.tracker.Seeds, AgentPeers: s.tracker.AgentPeers,
 		MaxBooting: s.MaxBooting, Chain: s.chains.Chain,
@@ -257,11 +258,11 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		now:              time.Now,
 	}
 	s.run("overlays", s.overlays.run)
-	s.run("discovery", discovery.run)
-	s.run("addresses", s.addresses.run)
+	s.run("discovery", claimer.Run)
+	s.run("addresses", s.addresses.Run)
 	s.run("boot services", func(ctx context.Context) error {
 		select {
-		case <-s.addresses.ready: // boot scripts must name addresses that nodes reach
+		case <-s.addresses.Ready(): // boot scripts must name addresses that nodes reach
 		case <-ctx.Done():
 		}
 		return s.boot.Run(ctx)

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/disk/wipeorder"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
@@ -125,13 +126,13 @@ func (x *wipes) finish(ctx context.Context) error {
 }
 
 func (x *wipes) commit(ctx context.Context, finished []fleet.Wipe) error {
-	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
+	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	var c fleet.FinishWipe
 	for _, w := range finished {
 		c.Results = append(c.Results, fleet.NodeWipeResult{Node: w.Node, ID: w.ID, Result: *w.Result})
 	}
-	entry := fleet.Entry{Command: c, ID: newRequestID(), At: x.now().UTC(), Author: "controller/" + x.self}
+	entry := fleet.Entry{Command: c, ID: identity.NewRequestID(), At: x.now().UTC(), Author: "controller/" + x.self}
 	if _, err := x.store.Propose(ctx, entry); err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ func newWipeRig(t *testing.T) *wipeRig {
 	a, state, _ := newAgents(t)
 	r := &wipeRig{agents: a, t: t}
 	nodes := []fleet.NodeWipe{{Node: "n2", Disks: []fleet.WipeDisk{{Serial: "A"}}}}
-	r.Reset(changed(t, state, fleet.OrderWipe{ID: "w1", Nodes: nodes}))
+	r.Reset(statetest.Apply(t, state, fleet.OrderWipe{ID: "w1", Nodes: nodes}))
 	record := func(e events.Event) { r.events = append(r.events, e) }
 	a.state, a.wipes = r.State, &wipes{store: r, present: a.journal.Present, record: record, now: a.now}
 	return r
@@ -88,7 +88,7 @@ func TestOrderIsCurrentOnlyAfterTheLeaderConfirmedTheState(t *testing.T) {
 	r.wipes.confirm(t.Context(), r.State())
 	r.wantManifest("without a quorum", unsure)
 	cluster, _ := r.State().Cluster()
-	r.Reset(changed(t, r.State(), fleet.ReplaceControllers{Controllers: cluster.Controllers}))
+	r.Reset(statetest.Apply(t, r.State(), fleet.ReplaceControllers{Controllers: cluster.Controllers}))
 	r.noQuorum = false
 	r.wipes.confirm(t.Context(), r.State())
 	r.wantManifest("after a restore", unsure)
@@ -124,6 +124,6 @@ func TestFailedWipeIsInEachManifestUntilItIsCanceled(t *testing.T) {
 	must(t, r.wipes.finish(t.Context()))
 	r.wipes.present = func(string) fleet.Boot { return fleet.Boot{} }
 	r.wantManifest("once it is committed", failed)
-	r.Reset(changed(t, r.State(), fleet.CancelWipe{Nodes: []string{"n2"}}))
+	r.Reset(statetest.Apply(t, r.State(), fleet.CancelWipe{Nodes: []string{"n2"}}))
 	r.wantManifest("once it is canceled", "none")
 }

@@ -18,6 +18,9 @@ func NewID() string {
 	return hex.EncodeToString(b[:])
 }
 
+// NewRequestID returns an id for an entry of the log.
+func NewRequestID() string { return NewID() + NewID() }
+
 // IsID reports whether text has the form of NewID.
 func IsID(text string) bool {
 	return len(text) == 16 && strings.Trim(text, "0123456789abcdef") == ""

@@ -3,8 +3,11 @@ package statetest
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 	"sync"
+	"testing"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -115,4 +118,32 @@ func (s *Store) Reset(to fleet.State) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.states = append(slices.DeleteFunc(s.states, func(state fleet.State) bool { return state.Revision() >= to.Revision() }), to)
+}
+
+// Apply returns a state after commands.
+func Apply(t testing.TB, state fleet.State, commands ...fleet.Command) fleet.State {
+	t.Helper()
+	for _, c := range commands {
+		var err error
+		if state, err = state.Apply(fleet.Entry{Command: c, At: time.Now()}, state.Revision()+1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return state
+}
+
+// Cluster returns a cluster with the controller head1, the network boot (10.0.0.0/24) and the image debian, after
+// commands. Its keys and blobs are made up.
+func Cluster(t testing.TB, commands ...fleet.Command) fleet.State {
+	t.Helper()
+	key, blob := make(fleet.Secret, 32), fleet.Blob{Digest: fleet.Digest{1}, Size: 1}
+	head := fleet.Controller{ID: "head1", Address: netip.MustParseAddr("127.0.0.1"), Ports: fleet.DefaultPorts}
+	cluster := fleet.Cluster{Name: "c1", ID: "id", Format: fleet.Format, Controllers: []fleet.Controller{head},
+		CA: key, CAKey: key, MeshKey: key, IDKey: key}
+	boot := fleet.Network{Name: "boot", Subnet: netip.MustParsePrefix("10.0.0.0/24"), DHCP: fleet.DHCPFull}
+	version := fleet.ImageVersion{Root: blob, Torrent: blob, Kernel: blob, Initramfs: blob,
+		Arch: "amd64", KernelRelease: "6.1", Imported: time.Now()}
+	state := Apply(t, fleet.State{}, fleet.InitCluster{Cluster: cluster, Networks: []fleet.Network{boot}},
+		&fleet.AddImageVersion{Image: "debian", Holders: []string{head.ID}, Version: version})
+	return Apply(t, state, commands...)
 }

@@ -1,4 +1,4 @@
-package controller
+package netboot
 
 import (
 	"context"
@@ -11,12 +11,13 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 // TestNodesAreSentToTheAddressThatTheyReach has a controller at 10.0.0.1 that sends to each network from one of its addresses.
 func TestNodesAreSentToTheAddressThatTheyReach(t *testing.T) {
 	t.Parallel()
-	_, begin, _ := initialised(t)
+	begin := statetest.Cluster(t)
 	for name, c := range map[string]struct {
 		gateway string // of network gpu, 10.2.0.0/24
 		dhcp    fleet.DHCPMode
@@ -43,9 +44,11 @@ func TestNodesAreSentToTheAddressThatTheyReach(t *testing.T) {
 			if c.gateway != "" {
 				gpu.Gateway = netip.MustParseAddr(c.gateway)
 			}
-			state := changed(t, begin, &fleet.ReplaceControllers{Controllers: []fleet.Controller{self, other}}, fleet.Put(gpu),
+			state := statetest.Apply(t, begin, &fleet.ReplaceControllers{Controllers: []fleet.Controller{self, other}},
+				fleet.Put(gpu),
 				fleet.Put(fleet.Network{Name: "rack3", Subnet: netip.MustParsePrefix("10.3.0.0/24"), DHCP: fleet.DHCPOff}))
-			r := newAddressTable(self, func() fleet.State { return state }, nil, nil, serveNothing, slog.New(slog.DiscardHandler))
+			r := NewAddressTable(self, func() fleet.State { return state }, nil, nil, serveNothing,
+				slog.New(slog.DiscardHandler))
 			r.source = func(to netip.Addr) netip.Addr {
 				if !gpu.Subnet.Contains(to) || c.source == "" {
 					return netip.Addr{}
@@ -57,7 +60,7 @@ func TestNodesAreSentToTheAddressThatTheyReach(t *testing.T) {
 			defer serving.Wait()
 			defer end()
 			r.update(ctx, &serving)
-			got, ok := r.to(self, gpu)
+			got, ok := r.To(self, gpu)
 			if !ok && c.want == "" {
 				return
 			}
@@ -75,23 +78,25 @@ func serveNothing(netip.Addr) (func(context.Context) error, error) {
 // TestAddressesComeAndGo follows an interface, and a port that another program holds at first.
 func TestAddressesComeAndGo(t *testing.T) {
 	t.Parallel()
-	_, state, _ := initialised(t)
 	gpu := fleet.Network{Name: "gpu", Subnet: netip.MustParsePrefix("10.2.0.0/24"), DHCP: fleet.DHCPFull}
-	state = changed(t, state, fleet.Put(gpu), fleet.Put(ofRack("g1", "", "10.2.0.1")))
+	g1 := fleet.Node{Name: "g1", Settings: fleet.Settings{Image: fleet.ImageRef{Name: "debian"},
+		Interfaces: []fleet.Interface{{Name: "default", MAC: fleet.MAC{2, 1}, IP: netip.MustParseAddr("10.2.0.1")}}}}
+	state := statetest.Cluster(t, fleet.Put(gpu), fleet.Put(g1))
 	cluster, _ := state.Cluster()
 	self := cluster.Controllers[0]
 	self.Address = netip.MustParseAddr("10.0.0.1")
 	var busy error
 	var at netip.Addr
 	served := make(chan string, 9)
-	r := newAddressTable(self, func() fleet.State { return state }, nil, nil, func(a netip.Addr) (func(context.Context) error, error) {
+	listen := func(a netip.Addr) (func(context.Context) error, error) {
 		return func(ctx context.Context) error {
 			served <- "begin " + a.String()
 			<-ctx.Done()
 			served <- "end " + a.String()
 			return nil
 		}, busy
-	}, slog.New(slog.DiscardHandler))
+	}
+	r := NewAddressTable(self, func() fleet.State { return state }, nil, nil, listen, slog.New(slog.DiscardHandler))
 	r.source = func(netip.Addr) netip.Addr { return at }
 	ctx, end := context.WithCancel(t.Context())
 	var serving sync.WaitGroup
@@ -100,12 +105,13 @@ func TestAddressesComeAndGo(t *testing.T) {
 	step := func(what string, reaches bool, problems ...string) {
 		t.Helper()
 		r.update(ctx, &serving)
-		if _, ok := r.to(self, gpu); ok != reaches {
+		if _, ok := r.To(self, gpu); ok != reaches {
 			t.Errorf("%s: nodes reach the controller: %t, want %t", what, ok, reaches)
 		}
 		var got []string
 		facts := problem.Facts{State: r.state(), Self: problem.Self{ID: self.ID, Leader: self.ID}}
-		r.addFacts(&facts.Self, []fleet.Controller{self})
+		facts.Self.Unreachable = r.Unreachable([]fleet.Controller{self})
+		facts.Self.Addresses, facts.Self.Ports = r.Own()
 		for _, p := range problem.Check(facts).Problems(problem.Query{}) {
 			got = append(got, p.What)
 		}

@@ -1,4 +1,4 @@
-package controller
+package discovery
 
 import (
 	"context"
@@ -23,7 +23,7 @@ func TestClaimsAreMadeOneByOne(t *testing.T) {
 		defer cancel()
 		made := map[fleet.MAC]int{}
 		under := 0
-		c := newDiscovery(func(_ context.Context, e fleet.Entry) (fleet.Revision, error) {
+		c := New(func(_ context.Context, e fleet.Entry) (fleet.Revision, error) {
 			if under++; under > 1 {
 				t.Error("two claims at once")
 			}
@@ -36,10 +36,10 @@ func TestClaimsAreMadeOneByOne(t *testing.T) {
 			return 0, fmt.Errorf("MAC %s %w", claim.MAC, fleet.ErrExists)
 		}, func() fleet.State { return fleet.State{} }, observe.New(nil, time.Now), "head1",
 			slog.New(slog.DiscardHandler))
-		go func() { _ = c.run(ctx) }()
+		go func() { _ = c.Run(ctx) }()
 		for range 3 { // machines ask again until they are answered
 			for i := range 2 * maxClaims {
-				c.claim(fleet.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)}, "boot")
+				c.Claim(fleet.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)}, "boot")
 			}
 			synctest.Wait()
 		}
@@ -53,7 +53,7 @@ func TestClaimsAreMadeOneByOne(t *testing.T) {
 				t.Errorf("%d claims for %s, want 1", n, mac)
 			}
 		}
-		c.claim(fleet.MAC{2, 0, 0, 0, 0, 1}, "boot") // it asks to boot again an hour later
+		c.Claim(fleet.MAC{2, 0, 0, 0, 0, 1}, "boot") // it asks to boot again an hour later
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if made[fleet.MAC{2, 0, 0, 0, 0, 1}] != 2 {
@@ -62,9 +62,9 @@ func TestClaimsAreMadeOneByOne(t *testing.T) {
 	})
 }
 
-// A portScene is a discovery on a state in which n1 has the port sw1:7, and n2 waits for any machine.
+// A portScene is a Claimer on a state in which n1 has the port sw1:7, and n2 waits for any machine.
 type portScene struct {
-	*discovery
+	*Claimer
 	t       *testing.T
 	current fleet.State
 	writes  int
@@ -82,7 +82,7 @@ func newPortScene(t *testing.T) *portScene {
 		return n.Name, ok
 	}, time.Now)
 	state := func() fleet.State { return x.current }
-	x.discovery = newDiscovery(x.write, state, journal, "c1", slog.New(slog.DiscardHandler))
+	x.Claimer = New(x.write, state, journal, "c1", slog.New(slog.DiscardHandler))
 	x.answers = func(context.Context, netip.AddrPort) bool { return false }
 	node := func(name, port string, i fleet.Interface) fleet.Node {
 		i.Name = "default"
@@ -222,14 +222,14 @@ func TestProbesOfARackWaitTogetherAndDelayNoBMC(t *testing.T) {
 			<-ctx.Done()
 			return true
 		}
-		go func() { _ = x.run(t.Context()) }()
+		go func() { _ = x.Run(t.Context()) }()
 		for i := range byte(rack) {
 			m := boardAtPort
 			m.MAC[5] = i
-			x.claimPort(m)
+			x.ClaimPort(m)
 		}
 		synctest.Wait()
-		x.leaseBMC(fleet.LeaseBMC{MAC: fleet.MAC{2, 7}, Network: "boot"})
+		x.LeaseBMC(fleet.LeaseBMC{MAC: fleet.MAC{2, 7}, Network: "boot"})
 		synctest.Wait()
 		if leases := slices.Collect(x.current.BMCLeases()); probes.Load() != rack || len(leases) != 1 {
 			t.Errorf("got %d probes and the leases %v, want %d and one", probes.Load(), leases, rack)

@@ -1,4 +1,6 @@
-package controller
+// Package discovery decides when an unknown machine becomes a node, and when a BMC gets an address of a pool. It joins
+// the rules of switchport with the observations of observe, and makes the changes that DHCP must not wait for.
+package discovery
 
 import (
 	"context"
@@ -14,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/switchport"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
@@ -24,9 +27,9 @@ const (
 	probeTimeout = 2 * time.Second // for a machine to answer at a node's address; firmware retries after 4 s
 )
 
-// A discovery assigns nodes and addresses of BMC pools to unknown machines. Each claim is an entry of the log, so that
+// A Claimer assigns nodes and addresses of BMC pools to unknown machines. Each claim is an entry of the log, so that
 // two machines never get the same, whichever controllers they ask.
-type discovery struct {
+type Claimer struct {
 	propose func(context.Context, fleet.Entry) (fleet.Revision, error)
 	state   func() fleet.State
 	journal *observe.Journal
@@ -45,34 +48,35 @@ type claim struct {
 	make func(context.Context)
 }
 
-func newDiscovery(
+// New returns a Claimer that proposes changes in the name of the controller self.
+func New(
 	propose func(context.Context, fleet.Entry) (fleet.Revision, error), state func() fleet.State,
 	journal *observe.Journal, self string, logger *slog.Logger,
-) *discovery {
-	return &discovery{
+) *Claimer {
+	return &Claimer{
 		propose: propose, state: state, journal: journal, answers: machineAnswers, self: self, logger: logger,
 		queue: make(chan claim, maxClaims), ports: make(chan claim, maxClaims), waiting: map[fleet.MAC]bool{},
 	}
 }
 
-// claim queues a claim for the machine with that MAC, on that network. It does not block: the machine gets its node when it asks to boot
-// again.
-func (c *discovery) claim(mac fleet.MAC, network string) {
+// Claim queues a claim for the machine with that MAC, on that network. It does not block: the machine gets its node
+// when it asks to boot again.
+func (c *Claimer) Claim(mac fleet.MAC, network string) {
 	c.enqueue(c.queue, mac, func(ctx context.Context) { c.claimNode(ctx, mac, network) })
 }
 
-// claimPort is claim for the node at a machine's switch port.
-func (c *discovery) claimPort(m fleet.UnknownMachine) {
+// ClaimPort is Claim for the node at a machine's switch port.
+func (c *Claimer) ClaimPort(m fleet.UnknownMachine) {
 	c.enqueue(c.ports, m.MAC, func(ctx context.Context) { c.claimNodeAtPort(ctx, m) })
 }
 
-// leaseBMC is claim for an address of a BMC pool.
-func (c *discovery) leaseBMC(l fleet.LeaseBMC) {
+// LeaseBMC is Claim for an address of a BMC pool.
+func (c *Claimer) LeaseBMC(l fleet.LeaseBMC) {
 	c.enqueue(c.queue, l.MAC, func(ctx context.Context) { c.claimAddress(ctx, l) })
 }
 
 // enqueue queues a claim, unless the machine has one in a queue.
-func (c *discovery) enqueue(queue chan<- claim, mac fleet.MAC, do func(context.Context)) {
+func (c *Claimer) enqueue(queue chan<- claim, mac fleet.MAC, do func(context.Context)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.waiting[mac] {
@@ -85,8 +89,8 @@ func (c *discovery) enqueue(queue chan<- claim, mac fleet.MAC, do func(context.C
 	}
 }
 
-// run processes claims until ctx ends.
-func (c *discovery) run(ctx context.Context) error {
+// Run processes claims until ctx ends.
+func (c *Claimer) Run(ctx context.Context) error {
 	var workers sync.WaitGroup
 	for range portWorkers {
 		workers.Go(func() { c.process(ctx, c.ports) })
@@ -97,7 +101,7 @@ func (c *discovery) run(ctx context.Context) error {
 }
 
 // process makes claims of a queue, one at a time, until ctx ends.
-func (c *discovery) process(ctx context.Context, queue <-chan claim) {
+func (c *Claimer) process(ctx context.Context, queue <-chan claim) {
 	for {
 		select {
 		case now := <-queue:
@@ -114,16 +118,16 @@ func (c *discovery) process(ctx context.Context, queue <-chan claim) {
 }
 
 // commit proposes a command in the name of this controller.
-func (c *discovery) commit(ctx context.Context, command fleet.Command, message string, when ...fleet.Condition) error {
+func (c *Claimer) commit(ctx context.Context, command fleet.Command, message string, when ...fleet.Condition) error {
 	_, err := c.propose(ctx, fleet.Entry{
-		Command: command, ID: newRequestID(), If: when, At: time.Now().UTC(),
+		Command: command, ID: identity.NewRequestID(), If: when, At: time.Now().UTC(),
 		Author: "controller/" + c.self, Message: message,
 	})
 	return err
 }
 
 // claimNode gives a machine the next discoverable node, unless their switch ports say that they do not belong together.
-func (c *discovery) claimNode(ctx context.Context, mac fleet.MAC, network string) {
+func (c *Claimer) claimNode(ctx context.Context, mac fleet.MAC, network string) {
 	var when []fleet.Condition
 	state := c.state()
 	// The port comes from the journal, since a request for a boot script names none.
@@ -151,7 +155,7 @@ func (c *discovery) claimNode(ctx context.Context, mac fleet.MAC, network string
 
 // claimNodeAtPort gives a machine the node at its port, if that needs no confirmation. The change is an ordinary edit,
 // on the condition that the node and the cluster's settings are still those that it was checked with.
-func (c *discovery) claimNodeAtPort(ctx context.Context, m fleet.UnknownMachine) {
+func (c *Claimer) claimNodeAtPort(ctx context.Context, m fleet.UnknownMachine) {
 	state, now := c.state(), time.Now()
 	match := switchport.Check(state, m, switchport.Observed{
 		Runs:     c.journal.Runs,
@@ -193,7 +197,7 @@ func machineAnswers(ctx context.Context, at netip.AddrPort) bool {
 
 // claimAddress gives a BMC a lease, or extends it. It writes nothing if the pool is full, which the list of unknown
 // machines reports.
-func (c *discovery) claimAddress(ctx context.Context, l fleet.LeaseBMC) {
+func (c *Claimer) claimAddress(ctx context.Context, l fleet.LeaseBMC) {
 	state, now := c.state(), time.Now()
 	network, _ := state.Network(l.Network)
 	lease, has := state.BMCLease(l.MAC, network)

@@ -1,4 +1,4 @@
-package controller
+package netboot
 
 import (
 	"context"
@@ -11,15 +11,14 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
 // addressInterval is the time between two checks for changes of this machine's addresses and of the networks.
 const addressInterval = time.Second
 
-// An addressTable holds the addresses at which the nodes of each network reach each controller, and serves nodes at those of this machine.
-// Its methods are safe for concurrent use.
-type addressTable struct {
+// An AddressTable holds the addresses at which the nodes of each network reach each controller, and serves nodes at
+// those of this machine. Its methods are safe for concurrent use.
+type AddressTable struct {
 	self   fleet.Controller
 	state  func() fleet.State
 	others func(id string) fleet.Addresses                       // as reported by another controller
@@ -27,7 +26,7 @@ type addressTable struct {
 	source func(netip.Addr) netip.Addr                           // sourceOn, except in tests
 	logger *slog.Logger
 
-	ready chan struct{} // closed once nodes are served at all addresses
+	ready chan struct{}
 
 	mu     sync.Mutex
 	own    fleet.Addresses
@@ -35,23 +34,27 @@ type addressTable struct {
 	failed map[netip.Addr]error // addresses whose ports cannot be opened
 }
 
-func newAddressTable(self fleet.Controller, state func() fleet.State, others func(string) fleet.Addresses, interfaces []string,
-	listen func(netip.Addr) (func(context.Context) error, error), logger *slog.Logger) *addressTable {
-	return &addressTable{self: self, state: state, others: others, listen: listen, source: sourceOn(interfaces), logger: logger,
-		ready: make(chan struct{}), served: map[netip.Addr]context.CancelFunc{}, failed: map[netip.Addr]error{}}
+// NewAddressTable returns the table of the controller self, which answers DHCP on interfaces; none means all.
+func NewAddressTable(
+	self fleet.Controller, state func() fleet.State, others func(string) fleet.Addresses, interfaces []string,
+	listen func(netip.Addr) (func(context.Context) error, error), logger *slog.Logger,
+) *AddressTable {
+	return &AddressTable{self: self, state: state, others: others, listen: listen, source: sourceOn(interfaces),
+		logger: logger, ready: make(chan struct{}),
+		served: map[netip.Addr]context.CancelFunc{}, failed: map[netip.Addr]error{}}
 }
 
-// to returns c with the address at which nodes on n reach it, or false if there is none.
-func (r *addressTable) to(c fleet.Controller, n fleet.Network) (fleet.Controller, bool) {
-	return r.addresses(c.ID).Reach(c, n)
+// To returns c with the address at which nodes on n reach it, or false if there is none.
+func (r *AddressTable) To(c fleet.Controller, n fleet.Network) (fleet.Controller, bool) {
+	return r.Addresses(c.ID).Reach(c, n)
 }
 
-// reachable returns the controllers that nodes on n can reach, with the addresses to use. If there is none it returns all unchanged: a node that
-// asks reaches at least one.
-func (r *addressTable) reachable(controllers []fleet.Controller, n fleet.Network) []fleet.Controller {
+// Reachable returns the controllers that nodes on n can reach, with the addresses to use. If there is none it
+// returns all unchanged: a node that asks reaches at least one.
+func (r *AddressTable) Reachable(controllers []fleet.Controller, n fleet.Network) []fleet.Controller {
 	var some []fleet.Controller
 	for _, c := range controllers {
-		if c, ok := r.to(c, n); ok {
+		if c, ok := r.To(c, n); ok {
 			some = append(some, c)
 		}
 	}
@@ -61,8 +64,8 @@ func (r *addressTable) reachable(controllers []fleet.Controller, n fleet.Network
 	return some
 }
 
-// addresses returns the addresses of a controller in addition to that in the state. The caller must not modify them.
-func (r *addressTable) addresses(id string) fleet.Addresses {
+// Addresses returns the addresses of a controller in addition to that in the state. The caller must not modify them.
+func (r *AddressTable) Addresses(id string) fleet.Addresses {
 	if id != r.self.ID {
 		return r.others(id)
 	}
@@ -71,19 +74,19 @@ func (r *addressTable) addresses(id string) fleet.Addresses {
 	return r.own
 }
 
-// every returns the additional addresses of all controllers, without duplicates, in order.
-func (r *addressTable) every() []netip.Addr {
+// Every returns the additional addresses of all controllers, without duplicates, in order.
+func (r *AddressTable) Every() []netip.Addr {
 	cluster, _ := r.state().Cluster()
 	var all []netip.Addr
 	for _, c := range cluster.Controllers {
-		all = slices.AppendSeq(all, maps.Values(r.addresses(c.ID)))
+		all = slices.AppendSeq(all, maps.Values(r.Addresses(c.ID)))
 	}
 	slices.SortFunc(all, netip.Addr.Compare)
 	return slices.Compact(all)
 }
 
-// run follows changes of this machine's addresses and of the networks, and serves nodes there, until ctx ends.
-func (r *addressTable) run(ctx context.Context) error {
+// Run follows changes of this machine's addresses and of the networks, and serves nodes there, until ctx ends.
+func (r *AddressTable) Run(ctx context.Context) error {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	tick := time.NewTicker(addressInterval)
@@ -100,8 +103,11 @@ func (r *addressTable) run(ctx context.Context) error {
 	}
 }
 
+// Ready is closed once nodes are served at all addresses.
+func (r *AddressTable) Ready() <-chan struct{} { return r.ready }
+
 // update starts to serve nodes at new addresses, and stops at removed ones.
-func (r *addressTable) update(ctx context.Context, serving *sync.WaitGroup) {
+func (r *AddressTable) update(ctx context.Context, serving *sync.WaitGroup) {
 	own := r.find()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -124,7 +130,7 @@ func (r *addressTable) update(ctx context.Context, serving *sync.WaitGroup) {
 }
 
 // open serves nodes at an address until ctx ends or the address is removed. The caller holds r.mu.
-func (r *addressTable) open(ctx context.Context, a netip.Addr, serving *sync.WaitGroup) {
+func (r *AddressTable) open(ctx context.Context, a netip.Addr, serving *sync.WaitGroup) {
 	serve, err := r.listen(a)
 	if err != nil {
 		if r.failed[a] == nil {
@@ -151,7 +157,7 @@ func (r *addressTable) open(ctx context.Context, a netip.Addr, serving *sync.Wai
 
 // find returns the additional address of this machine for each network: the source address of packets to that network. An interface that
 // only routes there counts if it is in one of the cluster's networks too, so that no services appear on an uplink with the default route.
-func (r *addressTable) find() fleet.Addresses {
+func (r *AddressTable) find() fleet.Addresses {
 	found := fleet.Addresses{}
 	if r.self.Address.IsLoopback() { // for tests on one machine
 		return found
@@ -172,19 +178,18 @@ func (r *addressTable) find() fleet.Addresses {
 	return found
 }
 
-// addFacts adds what prevents nodes from reaching a controller, given the live controllers.
-func (r *addressTable) addFacts(self *problem.Self, live []fleet.Controller) {
-	self.Unreachable = r.unreachable(r.state(), live)
+// Own returns the additional addresses of this controller, in order, and those whose ports cannot be opened.
+func (r *AddressTable) Own() (served []netip.Addr, failed map[netip.Addr]error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	self.Ports = maps.Clone(r.failed)
-	self.Addresses = slices.Compact(slices.SortedFunc(maps.Values(r.own), netip.Addr.Compare))
+	return slices.Compact(slices.SortedFunc(maps.Values(r.own), netip.Addr.Compare)), maps.Clone(r.failed)
 }
 
-// unreachable returns the nodes that reach none of the given controllers from any of their networks, by network.
-func (r *addressTable) unreachable(state fleet.State, controllers []fleet.Controller) map[string][]string {
+// Unreachable returns the nodes that reach none of the given controllers from any of their networks, by network.
+func (r *AddressTable) Unreachable(controllers []fleet.Controller) map[string][]string {
+	state := r.state()
 	reaches := func(n fleet.Network) bool {
-		return slices.ContainsFunc(controllers, func(c fleet.Controller) bool { _, ok := r.to(c, n); return ok })
+		return slices.ContainsFunc(controllers, func(c fleet.Controller) bool { _, ok := r.To(c, n); return ok })
 	}
 	without := map[string]fleet.Network{}
 	for n := range state.Networks() {
