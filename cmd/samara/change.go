@@ -184,7 +184,7 @@ func formatChange(ch api.Change) string {
 			fmt.Fprintf(&b, "the present content of %s would be kept\n", printable(path))
 		} else {
 			fmt.Fprintf(&b, "the previous content is kept; to get it back: samara secret restore %s\n",
-				printable(phrase.ShellWord(path)))
+				phrase.ShellWord(path))
 		}
 	}
 	for _, warning := range ch.Warnings {

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
@@ -86,7 +87,8 @@ func checkExportFile(file, dir string) error {
 		return usagef("export -o %s: -o names the output file, the format is always YAML; "+
 			"use ./%s for a file with this name", file, file)
 	case file != "-" && err == nil && info.IsDir():
-		return usagef("export: %s exists and is not a regular file; for a directory: samara export --dir %s", file, file)
+		return usagef("export: %s exists and is not a regular file; for a directory: samara export --dir %s",
+			file, phrase.ShellWord(file))
 	}
 	return nil
 }

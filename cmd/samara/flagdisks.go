@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // filesystemDevice returns the device of a filesystem. As in wwctl, a plain name is the label of its partition.
@@ -24,6 +25,6 @@ func checkSelectorList(flag, selector string) error {
 	if _, err := fleet.ParseDiskSelector(selector); err == nil || list == "" {
 		return nil
 	}
-	return usagef("--%s: invalid disk selector %q: commas separate terms; for either value, write '%s'",
-		flag, selector, strings.ReplaceAll(list, ",", "|"))
+	return usagef("--%s: invalid disk selector %q: commas separate terms; for either value, write %s",
+		flag, selector, phrase.ShellWord(strings.ReplaceAll(list, ",", "|")))
 }

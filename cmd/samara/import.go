@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/internal/image/oci"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 	"github.com/samara-hpc/samara/internal/importer/nodetable"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // An importer makes what was read from files part of the cluster.
@@ -256,7 +257,7 @@ func (i *importer) addImages(images []migrate.Image, now importTarget, withImage
 				Outcome: migrate.NotTaken,
 				Field:   "image " + image.Name,
 				Text: fmt.Sprintf("nodes that use it get no image; samara image import %s %s, and import again",
-					cmp.Or(image.Path, "SOURCE"), image.Name),
+					phrase.ShellPath(cmp.Or(image.Path, "SOURCE")), phrase.ShellWord(image.Name)),
 			})
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 	"github.com/samara-hpc/samara/internal/importer/warewulf"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
@@ -187,7 +188,8 @@ func (i *importer) readIncluded(ctx context.Context, c *api.Client, site *warewu
 			i.secrets = append(i.secrets, importedSecret{f.Path, from})
 		case site.IsPartial() || !errors.Is(err, fs.ErrNotExist): // else the template gets an empty text there, too
 			i.note(migrate.NotTaken, f.template, f.Line,
-				fmt.Sprintf("it includes %s: %v; with a copy: samara secret set %s FILE", f.Path, err, f.Path))
+				fmt.Sprintf("it includes %s: %v; with a copy: samara secret set %s FILE",
+					f.Path, err, phrase.ShellPath(f.Path)))
 		}
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/controller"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // hostFlags describe the controller that init, join and restore create on this machine.
@@ -164,7 +165,7 @@ func startHint(dir string) string {
 	if dir == defaultDir {
 		return "Start the controller: systemctl enable --now samara\n"
 	}
-	return "Start the controller: samara serve --dir " + dir + "\n"
+	return "Start the controller: samara serve --dir " + phrase.ShellWord(dir) + "\n"
 }
 
 // askForFlags asks for the flags of init that are not given.

@@ -9,13 +9,13 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 const day = 24 * time.Hour
@@ -103,7 +103,8 @@ func (a *app) addUser(cmd *cobra.Command, r api.UserRequest, dir, message string
 		}
 		if err := a.print(cmd, result{
 			data: map[string]any{"name": r.Name, "role": r.Role, "serial": issued.Serial, "expires": issued.Expires, "revision": issued.Revision, "dir": dir},
-			text: fmt.Sprintf("added user %s with role %s, expires %s; use it with --identity %s\n", r.Name, r.Role, issued.Expires.Local().Format(time.DateTime), dir),
+			text: fmt.Sprintf("added user %s with role %s, expires %s; use it with --identity %s\n",
+				r.Name, r.Role, issued.Expires.Local().Format(time.DateTime), phrase.ShellWord(dir)),
 		}); err != nil || a.output != "table" {
 			return err
 		}
@@ -126,15 +127,7 @@ func (a *app) contextCommand(cluster api.ClusterView, dir string) string {
 	if name == localContext {
 		name += "-cluster"
 	}
-	if strings.ContainsFunc(dir, needsQuotes) {
-		dir = "'" + strings.ReplaceAll(dir, "'", `'\''`) + "'"
-	}
-	return fmt.Sprintf("samara context set %s --server %s --identity %s --use", name, strings.Join(t.Servers, ","), dir)
-}
-
-// needsQuotes reports whether a shell may give r a special meaning.
-func needsQuotes(r rune) bool {
-	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("/._-", r)
+	return phrase.Command("context", "set", name, "--server", strings.Join(t.Servers, ","), "--identity", dir, "--use")
 }
 
 func newUserList(a *app) *cobra.Command {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A dir is a controller's directory. What it holds:
@@ -94,7 +95,8 @@ func (d dir) lock() (unlock func(), err error) {
 	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		_ = f.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, fmt.Errorf("%s is in use by another samara process; see systemctl status samara, or fuser %s", d, d.path("lock"))
+			return nil, fmt.Errorf("%s is in use by another samara process; see systemctl status samara, or fuser %s",
+				d, phrase.ShellPath(d.path("lock")))
 		}
 		return nil, fmt.Errorf("lock %s: %w", d, err)
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/importer/prerelease"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
@@ -158,7 +159,7 @@ func (d dir) refusePrerelease(me self) error {
 	return fmt.Errorf("%s was written by a version from before the first release (cf7c2ef), and is unchanged. "+
 		"Start that version again, and run with it: samara backup full.backup --blobs; then stop all controllers, "+
 		"move the directory away, and run with this version: samara restore full.backup --dir %s --id %s --address %s%s",
-		d, d, me.ID, me.Address, ports)
+		d, phrase.ShellWord(string(d)), me.ID, me.Address, ports)
 }
 
 // A backupContents is the content of a backup that was checked.

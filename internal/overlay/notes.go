@@ -42,7 +42,7 @@ func (d *root) secret(path string) ([]byte, bool) {
 // noSecret describes a secret file that does not exist.
 func (d *root) noSecret(path string) string {
 	return fmt.Sprintf("there is no secret file %s; set it with samara secret set %s FILE%s",
-		path, path, phrase.Hint(path, sortedKeys(d.site.Secrets)))
+		path, phrase.ShellPath(path), phrase.Hint(path, sortedKeys(d.site.Secrets)))
 }
 
 // imageFile returns a file of the node's image: nil if the image lacks it, or the node has no image. Callers must

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A system is a resource ComputerSystem: a host, or something else with processors, such as a board of GPUs.
@@ -172,7 +173,7 @@ func (r *redfishBMC) checkNamedSystem(ctx context.Context) error {
 	}
 	return errorf("--ipmisystem names the system %s of %s, but the system %s has the node's MAC address; "+
 		"correct --hwaddr of the node, or: samara node set %s --ipmisystem %s",
-		r.system.id(), m.itsBMC(), found.id(), m.name(), found.id())
+		r.system.id(), m.itsBMC(), found.id(), m.name(), phrase.ShellWord(found.id()))
 }
 
 // checkMachine returns an error if another host is the node, or if the system lists its Ethernet interfaces and has no
@@ -208,7 +209,8 @@ func (r *redfishBMC) checkInterfaces(ctx context.Context) error {
 	return errorf("%s belongs to another machine: it has %s, and none of the node; "+
 		"correct --ipmiaddr or --hwaddr of the node, or, if the BMC does not know the node's card: "+
 		"samara node set %s --ipmisystem %s",
-		m.itsBMC(), specific{"the MAC address " + other.String(), "a MAC address"}, m.name(), r.system.id())
+		m.itsBMC(), specific{"the MAC address " + other.String(), "a MAC address"},
+		m.name(), phrase.ShellWord(r.system.id()))
 }
 
 // addresses are the MAC addresses that an Ethernet interface, a port or a function of an adapter may have.

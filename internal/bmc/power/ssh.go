@@ -21,6 +21,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A commandLine is how to get from the command line of a BMC to the serial console. The zero value is an SSH session
@@ -295,7 +296,7 @@ func checkHostKey(path string) ssh.HostKeyCallback {
 			return os.WriteFile(path, shown, 0o600)
 		case err == nil && !bytes.Equal(known, shown):
 			return fmt.Errorf("its host key is another than before, %s; if the BMC was replaced, on this controller: rm %s",
-				ssh.FingerprintSHA256(key), path)
+				ssh.FingerprintSHA256(key), phrase.ShellPath(path))
 		}
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // RunningWarnings returns what follows for running nodes if a change of some objects renames or deletes them. runs
@@ -62,11 +63,7 @@ func (c *Comparer) recordOf(refs []fleet.Ref) (record fleet.Record) {
 // selection returns the names of nodes as one word for a shell.
 func selection(nodes []string) string {
 	slices.SortFunc(nodes, hostlist.Compare)
-	folded := hostlist.Fold(nodes)
-	if strings.Contains(folded, "[") {
-		return "'" + folded + "'"
-	}
-	return folded
+	return phrase.ShellWord(hostlist.Fold(nodes))
 }
 
 // BootWarnings names the nodes that controllers could boot before a change, and cannot afterwards.

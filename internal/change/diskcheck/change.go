@@ -126,7 +126,7 @@ func (f *forecaster) storedLayouts() map[string]bool {
 // refusal returns the error for the first of some notes.
 func refusal(notes []Note) error {
 	first := notes[0]
-	text := strings.ReplaceAll(first.Text, " "+diskplan.AnyNode+" ", " "+first.Nodes[0]+" ")
+	text := strings.ReplaceAll(first.Text, " wipe "+diskplan.AnyNode+" --", " wipe "+first.Nodes[0]+" --")
 	if len(first.Nodes) > 1 {
 		text += "; likewise on " + fleet.NodeRange(first.Nodes[1:])
 	}

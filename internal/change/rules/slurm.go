@@ -5,12 +5,12 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/config/slurm"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -202,12 +202,8 @@ const maxArgument = 200
 
 // NodesArgument returns nodes as one word of a shell command.
 func NodesArgument(nodes []string) string {
-	switch list := hostlist.Fold(nodes); {
-	case len(list) > maxArgument:
-		return "NODES"
-	case strings.Contains(list, "["):
-		return "'" + list + "'"
-	default:
-		return list
+	if list := hostlist.Fold(nodes); len(list) <= maxArgument {
+		return phrase.ShellWord(list)
 	}
+	return "NODES"
 }

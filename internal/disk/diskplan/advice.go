@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // AnyNode stands for the name of the node in the commands that a refusal suggests.
@@ -28,13 +29,12 @@ func orderWipe(disks ...fleet.FoundDisk) string {
 		if d.Serial == "" {
 			return "overwrite the disk with zeros"
 		}
+		if strings.ContainsAny(d.Serial, ",\"\n") { // the flag takes a record of CSV
+			d.Serial = `"` + strings.ReplaceAll(d.Serial, `"`, `""`) + `"`
+		}
 		serials = append(serials, d.Serial)
 	}
-	list := strings.Join(sortedSet(serials), ",")
-	if strings.Contains(list, " ") {
-		list = "'" + list + "'"
-	}
-	return "run samara node wipe NODE --serial " + list
+	return "run " + phrase.Command("node", "wipe", AnyNode, "--serial", strings.Join(sortedSet(serials), ","))
 }
 
 // howToWipe returns the ways to erase v, one of which is a setting.
@@ -68,5 +68,12 @@ func (d *disk) howToKeep() string {
 	if !d.oneOfSeveral || d.Serial == "" {
 		return ""
 	}
-	return "to keep it, add serial!=" + d.Serial + " to the selector; "
+	// The pattern goes into a text that may have quotes already, so a wildcard replaces what needs quotes or is syntax.
+	pattern := strings.Map(func(r rune) rune {
+		if r == ',' || phrase.ShellWord(string(r)) != string(r) {
+			return '?'
+		}
+		return r
+	}, d.Serial)
+	return "to keep it, add serial!=" + pattern + " to the selector; "
 }

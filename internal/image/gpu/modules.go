@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/kmod"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A kernel is a directory of modules.
@@ -183,7 +184,11 @@ func (c *checker) checkModule(k kernel, d driver, name, packages string) (m modu
 			c.warn(fix, "kernel %s: /%s was built for %s", k.release, file, cmp.Or(m.Release(), "an unknown kernel"))
 		}
 	case unlisted >= 0 && c.exists(k.files[unlisted]):
-		c.warn("run depmod "+k.release, "kernel %s: modprobe does not find /%s, which is not in modules.dep",
+		release := phrase.ShellWord(k.release)
+		if strings.HasPrefix(k.release, "-") {
+			release = "-- " + release
+		}
+		c.warn("run depmod "+release, "kernel %s: modprobe does not find /%s, which is not in modules.dep",
 			k.release, k.files[unlisted])
 	default:
 		c.warn(fix, "kernel %s lacks the module %s of %s%s", k.release, name, d.name, c.whyMissing(k, d, file))
@@ -233,7 +238,7 @@ func (c *checker) checkNVIDIAModules(k kernel, mainName string, names []string) 
 		case !ok:
 			return main, at > 0
 		case m.Version != "" && m.Version != c.version: // older releases of nvidia-uvm have none
-			c.warn(fmt.Sprintf("%s, and run dkms autoinstall -k %s", c.install(c.packages.modules), k.release),
+			c.warn(c.install(c.packages.modules)+", and run dkms autoinstall -k "+phrase.ShellWord(k.release),
 				"kernel %s: the module %s has version %s, but the rest of the NVIDIA driver has %s",
 				k.release, name, m.Version, c.version)
 			return main, at > 0

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Options describe how to read an image.
@@ -122,7 +123,9 @@ func (o Options) choose(entries []v1.Descriptor) (v1.Descriptor, error) {
 	case len(found) == 0 && len(platforms) == 0:
 		return v1.Descriptor{}, errors.New("its index is empty")
 	case len(found) == 0:
-		return v1.Descriptor{}, fmt.Errorf("there is no image for %s: choose another platform, such as --platform %s (there are %s)", o.platform(), platforms[0], strings.Join(platforms, ", "))
+		return v1.Descriptor{}, fmt.Errorf(
+			"there is no image for %s: choose another platform, such as --platform %s (there are %s)",
+			o.platform(), phrase.ShellWord(platforms[0]), strings.Join(platforms, ", "))
 	case len(names) > 1:
 		return v1.Descriptor{}, severalImages(names)
 	}

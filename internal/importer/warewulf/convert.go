@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/config"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A setting is the path of a field of fleet, with "*" for names, and its value in the Warewulf files.
@@ -275,7 +276,7 @@ func (s *Site) chooseNamesOf(kind string, names iter.Seq[string], check func(str
 		case fleet.ObjectNode:
 			of, line = fleet.Ref{Kind: kind, Name: name}, s.conf.Nodes[oldName].Line
 			if name == label {
-				text = "the name has no domain here; samara network set boot --domain " + domain
+				text = "the name has no domain here; samara network set boot --domain " + phrase.ShellWord(domain)
 			}
 		case fleet.ObjectProfile:
 			line = s.conf.Profiles[oldName].Line

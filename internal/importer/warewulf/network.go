@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // addNetworks adds the networks that nodes have addresses in and the cluster does not have: that of the Warewulf server, and those
@@ -86,7 +87,7 @@ func (e *editor) noteRange() {
 	if first.text+last.text == "" || usable && n.Discovery == pool {
 		return
 	}
-	reason, remedy := "the network stays as it is", first.text+"-"+last.text
+	reason, remedy := "the network stays as it is", phrase.ShellWord(first.text+"-"+last.text)
 	switch {
 	case !usable:
 		reason, remedy = "nodes have some of them, or they are no range", "FIRST-LAST"

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A network is one of the site.
@@ -191,7 +192,7 @@ func (e *editor) noteDifferences(from network, n, present fleet.Network) {
 	var flags string
 	for _, name := range []string{"gateway", "dns", "domain", "discovery"} {
 		if want[name] != "" && want[name] != has[name] {
-			flags += " --" + name + " " + strings.ReplaceAll(want[name], " ", ",")
+			flags += " --" + name + " " + phrase.ShellWord(strings.ReplaceAll(want[name], " ", ","))
 		}
 	}
 	if flags != "" {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // convertSettings converts what nodes and groups have alike.
@@ -147,7 +148,7 @@ func (e *editor) noteSite() {
 	if forwarders := e.take(e.site.settings, "forwarders"); forwarders.text != "" {
 		if want := splitList(forwarders.text); !slices.Equal(want, e.State.Services().DNS.Forward) {
 			e.Note(migrate.NotTaken, forwarders.at, fleet.Ref{}, "forwarders", "controllers use their own name servers; "+
-				"for those of xCAT: samara cluster set --dns-forward "+strings.Join(want, ","))
+				"for those of xCAT: samara cluster set --dns-forward "+phrase.ShellWord(strings.Join(want, ",")))
 		}
 	}
 	e.noteRestAsOne(e.site.settings, "site", "settings of the management node")

@@ -2,10 +2,7 @@
 // misspelt name probably means.
 package phrase
 
-import (
-	"fmt"
-	"strings"
-)
+import "fmt"
 
 // Count returns "1 node" or "3 nodes".
 func Count(n int, noun string) string {
@@ -30,23 +27,4 @@ func Size(n int64) string {
 		return fmt.Sprintf("%.1f %s", v, units[unit])
 	}
 	return fmt.Sprintf("%.0f %s", v, units[unit])
-}
-
-// ShellWord returns s as one word for a POSIX shell, quoted if necessary.
-func ShellWord(s string) string {
-	const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789/._-+@:,="
-	if s != "" && strings.Trim(s, plain) == "" {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
-}
-
-// Command returns the line for a shell that runs samara with args.
-func Command(args ...string) string {
-	var line strings.Builder
-	line.WriteString("samara")
-	for _, arg := range args {
-		line.WriteString(" " + ShellWord(arg))
-	}
-	return line.String()
 }

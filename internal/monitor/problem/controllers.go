@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -266,7 +267,7 @@ func imageUnavailable(f Facts) (all []finding) {
 		if source == "" || strings.Contains(source, " ") { // such as "standard input", which cannot be read again
 			source = "SOURCE"
 		}
-		fix := fmt.Sprintf("samara image import --stage %s %s", source, image.Name)
+		fix := fmt.Sprintf("samara image import --stage %s %s", phrase.ShellPath(source), image.Name)
 		if len(f.Controllers) > 1 {
 			fix = "nothing to do at first: it is fetched from other controllers; if none of them has it: " + fix
 		}

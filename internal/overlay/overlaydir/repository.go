@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // The names in a directory of configuration:
@@ -213,7 +214,8 @@ func Load(all []*Declared, present map[string]fleet.Overlay) (warnings []string,
 			}
 			if brought += int64(len(f.Content)); brought > MaxContents {
 				return nil, invalidf("%s: with it one change brings more than %d MiB of new files; "+
-					"first: samara overlay import %s %s", e.name, MaxContents>>20, d.Dir, d.Name)
+					"first: samara overlay import %s %s", e.name, MaxContents>>20,
+					phrase.ShellPath(d.Dir), phrase.ShellWord(d.Name))
 			}
 			if d.opens(f.OverlayFile, present[d.Name]) {
 				n.add(noteDeclared, f.Path)
