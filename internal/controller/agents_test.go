@@ -15,9 +15,11 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/netboot"
+	"github.com/samara-hpc/samara/internal/controller/agents"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/seeder/peerselect"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -43,17 +45,17 @@ func report(d fleet.Digest, have int64, complete bool) fleet.Report {
 func oneDomain(netip.Addr) string { return "" }
 
 // memberOf returns the only node that the tracker has in a swarm.
-func memberOf(t *testing.T, a *agents, d fleet.Digest) peerselect.Member {
+func memberOf(t *testing.T, a *testAgents, d fleet.Digest) peerselect.Member {
 	t.Helper()
-	members := a.tracker.Members(d, a.now())
+	members := a.swarm.Tracker.Members(d, a.Now())
 	if len(members) != 1 {
 		t.Fatalf("the swarm has the members %+v, want one", members)
 	}
 	return members[0]
 }
 
-func swarmsOf(a *agents, now func() time.Time) *tracker.Swarms {
-	return &tracker.Swarms{State: a.state, Blobs: a.blobs, Tracker: a.tracker, Allowlist: a.allowlist, Now: now,
+func swarmsOf(a *testAgents, now func() time.Time) *tracker.Swarms {
+	return &tracker.Swarms{State: a.State, Blobs: a.Blobs, Tracker: a.swarm.Tracker, Allowlist: a.Allowlist, Now: now,
 		Observed: func() nodestate.Source { return nodestate.Source{Now: now()} },
 		Origins:  func(fleet.Digest) []api.SwarmController { return nil }}
 }
@@ -63,9 +65,15 @@ func lastSeenAt(table *tracker.Tracker, d fleet.Digest, at time.Time) bool {
 	return table.IsRunning(d, at.Add(tracker.FetchTimeout-1)) && !table.IsRunning(d, at.Add(tracker.FetchTimeout))
 }
 
+// testAgents answers agents with the controller's pipeline of reports.
+type testAgents struct {
+	*agents.Service
+	swarm *agents.Swarm
+}
+
 // newAgents returns what answers the agents of n1 and n2 (10.0.0.10 in rack r7), and the root of their image, which head1
 // and head2 seed.
-func newAgents(t *testing.T) (*agents, fleet.State, fleet.Digest) {
+func newAgents(t *testing.T) (*testAgents, fleet.State, fleet.Digest) {
 	t.Helper()
 	d, state, blobs := initialised(t)
 	limit := fleet.Rate(1 << 20)
@@ -77,21 +85,20 @@ func newAgents(t *testing.T) (*agents, fleet.State, fleet.Digest) {
 	get := func() fleet.State { return state }
 	noAddresses := func(string) fleet.Addresses { return nil }
 	nodeOf := func(m fleet.MAC) (string, bool) { n, ok := get().NodeByMAC(m); return n.Name, ok }
-	return &agents{
-		state:            get,
-		ahead:            new(peers).ahead,
-		maxRequest:       func() int64 { return 0 },
-		files:            func(string, fleet.ImageRef) wantedFiles { return wantedFiles{} },
-		requestedAddress: func(fleet.MAC, netip.Addr) bool { return true },
-		enrolled:         new(observe.Enrollments),
-		authority:        (&keyring{dir: d}).authority,
-		blobs:            blobs,
-		tracker:          tracker.New(oneDomain),
-		allowlist:        tracker.NewAllowlist(get, now),
-		now:              now,
-		reach:            netboot.NewAddressTable(fleet.Controller{}, get, noAddresses, nil, nil, nil),
-		journal:          observe.New(nodeOf, now),
-		origins: func(d fleet.Digest) []fleet.Controller {
+	s := &services{
+		journal:   observe.New(nodeOf, now),
+		keys:      &keyring{dir: d},
+		peers:     new(peers),
+		overlays:  new(overlays),
+		inspector: &inspector{broker: new(drift.Broker)},
+	}
+	swarm := &agents.Swarm{
+		Blobs:     blobs,
+		Tracker:   tracker.New(oneDomain),
+		Allowlist: tracker.NewAllowlist(get, now),
+		Reach:     netboot.NewAddressTable(fleet.Controller{}, get, noAddresses, nil, nil, nil),
+		Now:       now,
+		Origins: func(d fleet.Digest) []fleet.Controller {
 			if d != v.Root.Digest {
 				return nil
 			}
@@ -99,7 +106,22 @@ func newAgents(t *testing.T) (*agents, fleet.State, fleet.Digest) {
 				{ID: "head1", Address: netip.MustParseAddr("10.0.0.1"), Ports: fleet.DefaultPorts},
 				{ID: "head2", Address: netip.MustParseAddr("10.0.0.2"), Ports: fleet.DefaultPorts},
 			}
-		}}, state, v.Root.Digest
+		},
+	}
+	return &testAgents{swarm: swarm, Service: agents.New(agents.Config{
+		State:            get,
+		Blobs:            blobs,
+		Journal:          s.journal,
+		Enrolled:         new(observe.Enrollments),
+		Allowlist:        swarm.Allowlist,
+		Reach:            swarm.Reach,
+		Reports:          s.reportPipeline(swarm),
+		Authority:        s.keys.authority,
+		RequestedAddress: func(fleet.MAC, netip.Addr) bool { return true },
+		WipeOrder:        new(wipes).order,
+		MaxRequest:       s.peers.maxRequest,
+		Now:              now,
+	})}, state, v.Root.Digest
 }
 
 func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
@@ -107,7 +129,7 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	a, state, root := newAgents(t)
 	from := netip.MustParseAddrPort("[::ffff:10.0.0.10]:4000")
 	first := report(root, 0, false)
-	got, err := a.report(t.Context(), requestOf("n2", from), first)
+	got, err := a.Report(t.Context(), requestOf("n2", from), first)
 	must(t, err)
 	if len(got.Origin) != 2 || len(got.Peers) != 0 || got.Interval != tracker.ReportInterval(0, 1) ||
 		got.Seeding.NodeUpload != 1<<20 {
@@ -118,18 +140,19 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	}
 	known := first
 	known.Swarm.Allowlist = got.Allowlist.ID
-	got, err = a.report(t.Context(), requestOf("n2", from), known)
+	got, err = a.Report(t.Context(), requestOf("n2", from), known)
 	if err != nil || got.Allowlist != nil || got.Interval != tracker.ReportInterval(1, 1) {
 		t.Errorf("one with the roster is told %v, to ask again after %s, %v", got.Allowlist, got.Interval, err)
 	}
-	if got, err = a.report(t.Context(), requestOf("n1", netip.MustParseAddrPort("10.0.0.9:4000")), first); err != nil || fmt.Sprint(got.Peers) != "[10.0.0.10:7602]" {
+	got, err = a.Report(t.Context(), requestOf("n1", netip.MustParseAddrPort("10.0.0.9:4000")), first)
+	if err != nil || fmt.Sprint(got.Peers) != "[10.0.0.10:7602]" {
 		t.Errorf("the second gets %v, %v, want the first", got.Peers, err)
 	}
 	other := report(otherImage, 0, false)
-	if got, err = a.report(t.Context(), requestOf("n2", from), other); err != nil || len(got.Origin) != 0 {
+	if got, err = a.Report(t.Context(), requestOf("n2", from), other); err != nil || len(got.Origin) != 0 {
 		t.Errorf("of an image that no controller seeds it may ask %v, %v", got.Origin, err)
 	}
-	if _, err = a.report(t.Context(), requestOf("n9", from), first); !errors.Is(err, fleet.ErrNotFound) {
+	if _, err = a.Report(t.Context(), requestOf("n9", from), first); !errors.Is(err, fleet.ErrNotFound) {
 		t.Errorf("a node that is not there: got %v", err)
 	}
 	if n, _ := state.Node("n2"); memberOf(t, a, otherImage).Rack != n.Rack {
@@ -144,10 +167,10 @@ func TestAReportIsAnsweredWithTheHealthPolicy(t *testing.T) {
 	n.CheckInterval, n.Drain = "10m", "drain"
 	n.Interfaces = append(slices.Clone(n.Interfaces), fleet.Interface{Name: "ib0", IP6: netip.MustParseAddr("fd00::1")})
 	state = statetest.Apply(t, state, fleet.Put(n))
-	a.state = func() fleet.State { return state }
+	a.State = func() fleet.State { return state }
 	r := report(root, 0, true)
 	r.Faults = []fleet.Fault{{Kind: fleet.FaultInterface, Name: "ib0"}, {Kind: fleet.FaultInterface, Name: "ib1"}}
-	got, err := a.report(t.Context(), requestOf("n2", netip.MustParseAddrPort("10.0.0.10:4000")), r)
+	got, err := a.Report(t.Context(), requestOf("n2", netip.MustParseAddrPort("10.0.0.10:4000")), r)
 	must(t, err)
 	want := fleet.HealthPolicy{Interval: 10 * time.Minute, Drain: "drain"}
 	if got.Health != want || !slices.Equal(got.Undeclared, []string{"ib1"}) {
@@ -158,7 +181,7 @@ func TestAReportIsAnsweredWithTheHealthPolicy(t *testing.T) {
 func TestAReportFromAnotherAddressIsOfTheNodes(t *testing.T) {
 	t.Parallel()
 	a, _, root := newAgents(t)
-	_, err := a.report(t.Context(), requestOf("n2", netip.MustParseAddrPort("192.168.7.7:4000")), report(root, 0, false))
+	_, err := a.Report(t.Context(), requestOf("n2", netip.MustParseAddrPort("192.168.7.7:4000")), report(root, 0, false))
 	must(t, err)
 	if got := memberOf(t, a, root).Addr; got.String() != "10.0.0.10:7602" {
 		t.Errorf("others are told of it at %s, want the address that they let in", got)
@@ -170,9 +193,9 @@ func TestReportedBansAreBounded(t *testing.T) {
 	a, _, root := newAgents(t)
 	r := report(root, 0, false)
 	r.Swarm.BannedPeers = make([]netip.Addr, 10*fleet.MaxBannedPeers)
-	_, err := a.report(t.Context(), requestOf("n2", netip.MustParseAddrPort("10.0.0.10:4000")), r)
+	_, err := a.Report(t.Context(), requestOf("n2", netip.MustParseAddrPort("10.0.0.10:4000")), r)
 	must(t, err)
-	if n := len(a.journal.Boots("n2")[0].Swarm.BannedPeers); n > fleet.MaxBannedPeers {
+	if n := len(a.Journal.Boots("n2")[0].Swarm.BannedPeers); n > fleet.MaxBannedPeers {
 		t.Errorf("%d banned peers are kept and passed on, want at most %d", n, fleet.MaxBannedPeers)
 	}
 }
@@ -184,8 +207,9 @@ func TestControllersTakeTurnsInNodesAnswers(t *testing.T) {
 	for i := range 64 {
 		n := ofRack(fmt.Sprint("m", i), "", fmt.Sprint("10.0.0.", 100+i))
 		state = statetest.Apply(t, state, fleet.Put(n))
-		a.state = func() fleet.State { return state }
-		got, err := a.report(t.Context(), requestOf(n.Name, netip.AddrPortFrom(n.Interfaces[0].IP, 4000)), report(root, 0, false))
+		a.State = func() fleet.State { return state }
+		from := requestOf(n.Name, netip.AddrPortFrom(n.Interfaces[0].IP, 4000))
+		got, err := a.Report(t.Context(), from, report(root, 0, false))
 		must(t, err)
 		if len(got.Origin) != 2 {
 			t.Fatalf("%s gets %v", n.Name, got.Origin)
@@ -214,12 +238,12 @@ func TestAnotherControllersClockDoesNotMakeItsNodesLookDead(t *testing.T) {
 	t.Parallel()
 	a, state, root := newAgents(t)
 	n, _ := state.Node("n2")
-	l := &observationMerger{state: a.state, journal: a.journal, enrolled: new(observe.Enrollments), tracker: a.tracker, now: a.now}
-	theirs := a.now().Add(-time.Minute)
+	l := &observationMerger{state: a.State, journal: a.Journal, enrolled: a.Enrolled, tracker: a.swarm.Tracker, now: a.Now}
+	theirs := a.Now().Add(-time.Minute)
 	told := fleet.Boot{ID: "b1", Node: "n2", MAC: n.Interfaces[0].MAC, Swarm: report(root, 1, false).Swarm, LastSeen: theirs.Add(-time.Second)}
 	l.merge(api.Observations{Boots: []fleet.Boot{told}, Time: theirs})
 	m := memberOf(t, a, root)
-	if !m.Alive || m.Rack != "r7" || !lastSeenAt(a.tracker, root, a.now().Add(-time.Second)) {
+	if !m.Alive || m.Rack != "r7" || !lastSeenAt(a.swarm.Tracker, root, a.Now().Add(-time.Second)) {
 		t.Errorf("got %+v, want it alive a second ago", m)
 	}
 }
@@ -233,8 +257,9 @@ func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
 		{Profile: &fleet.Profile{Name: "fast", Settings: fleet.Settings{Image: fleet.ImageRef{Name: "debian"}, Rack: "r9", UploadLimit: 3 << 20, Init: "/opt/first", SeedAfterBoot: "90m"}}},
 		{Node: &fleet.Node{Name: "n5", Profiles: []string{"fast"}, Settings: fleet.Settings{Interfaces: []fleet.Interface{{Name: "default", MAC: mac, IP: at}}}}},
 	}})
-	a.state = func() fleet.State { return state }
-	a.allowlist = tracker.NewAllowlist(a.state, a.now)
+	a.State = func() fleet.State { return state }
+	a.Allowlist = tracker.NewAllowlist(a.State, a.Now)
+	a.swarm.Allowlist = a.Allowlist
 	plan, err := state.Plan(mac)
 	must(t, err)
 	if plan.Image != "debian" {
@@ -244,7 +269,7 @@ func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
 	if m.Rack != "r9" || m.Seeding.NodeUpload != 3<<20 || m.Init != "/opt/first" || m.SeedAfterBoot != "90m" {
 		t.Errorf("its manifest says rack %q, init %q, seeding %+v, seed_after_boot %q", m.Rack, m.Init, m.Seeding, m.SeedAfterBoot)
 	}
-	answer, err := a.report(t.Context(), requestOf("n5", netip.AddrPortFrom(at, 4000)), report(root, 0, false))
+	answer, err := a.Report(t.Context(), requestOf("n5", netip.AddrPortFrom(at, 4000)), report(root, 0, false))
 	must(t, err)
 	rack := memberOf(t, a, root).Rack
 	if answer.Seeding.NodeUpload != 3<<20 || answer.SeedAfterBoot != "90m" || rack != "r9" {
@@ -258,10 +283,10 @@ func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
 	if m.Rack == "r9" {
 		settings.Observe(t, node, "profiles", "fast")
 	}
-	if rack := a.allowlist.RackOf(at); rack != "r9" {
+	if rack := a.Allowlist.RackOf(at); rack != "r9" {
 		t.Errorf("it is in rack %q", rack)
 	}
-	swarms := swarmsOf(a, a.now)
+	swarms := swarmsOf(a, a.Now)
 	swarms.Tracker = tracker.New(oneDomain) // which has no report of the node
 	view, err := swarms.Swarm(fleet.ImageRef{Name: "debian"})
 	must(t, err)
@@ -278,9 +303,9 @@ func requestOf(node string, from netip.AddrPort) *api.Request {
 }
 
 // enrolled returns the answer to the machine that has a node's interface.
-func enrolled(t *testing.T, a *agents, i fleet.Interface) fleet.EnrollResponse {
+func enrolled(t *testing.T, a *testAgents, i fleet.Interface) fleet.EnrollResponse {
 	t.Helper()
-	answer, err := a.enroll(t.Context(), requestOf("", netip.AddrPortFrom(i.IP, 700)), enrollRequest(t, i.MAC))
+	answer, err := a.Enroll(t.Context(), requestOf("", netip.AddrPortFrom(i.IP, 700)), enrollRequest(t, i.MAC))
 	must(t, err)
 	return answer
 }
@@ -301,7 +326,7 @@ func TestOnlyTheNodesMachineEnrolls(t *testing.T) {
 	n, _ := state.Node("n2")
 	mac := n.Interfaces[0].MAC
 	asked := true
-	a.requestedAddress = func(m fleet.MAC, at netip.Addr) bool { return asked && m == mac && at.String() == "10.0.0.10" }
+	a.RequestedAddress = func(m fleet.MAC, at netip.Addr) bool { return asked && m == mac && at.String() == "10.0.0.10" }
 	for what, c := range map[string]struct {
 		from   string
 		change func(*fleet.EnrollRequest)
@@ -320,13 +345,14 @@ func TestOnlyTheNodesMachineEnrolls(t *testing.T) {
 		if c.change != nil {
 			c.change(&r)
 		}
-		_, err := a.enroll(t.Context(), requestOf("", netip.MustParseAddrPort(c.from)), r)
+		_, err := a.Enroll(t.Context(), requestOf("", netip.MustParseAddrPort(c.from)), r)
 		if !errors.Is(err, c.want) || err != nil && (!strings.Contains(err.Error(), c.text) || len(err.Error()) > 400) {
 			t.Errorf("%s: got %v, want %v with %q", what, err, c.want, c.text)
 		}
 	}
 	asked = false
-	if _, err := a.enroll(t.Context(), requestOf("", netip.MustParseAddrPort("10.0.0.10:700")), enrollRequest(t, mac)); !errors.Is(err, fleet.ErrNoLease) || !strings.Contains(err.Error(), "received no DHCP request") {
+	_, err := a.Enroll(t.Context(), requestOf("", netip.MustParseAddrPort("10.0.0.10:700")), enrollRequest(t, mac))
+	if !errors.Is(err, fleet.ErrNoLease) || !strings.Contains(err.Error(), "received no DHCP request") {
 		t.Errorf("a machine that sent no DHCP request: got %v, want ErrNoLease", err)
 	}
 }
@@ -337,12 +363,12 @@ func TestOnlyTheChassisWithTheAssetKeyBoots(t *testing.T) {
 	n, _ := state.Node("n2")
 	n.AssetKey = "CZ 12&7"
 	state = statetest.Apply(t, state, fleet.Put(n))
-	a.state = func() fleet.State { return state }
+	a.State = func() fleet.State { return state }
 	var booted []string
 	for _, tag := range []string{"", "CZ 12", " CZ 12&7 ", "CX 12&7"} {
 		r := enrollRequest(t, n.Interfaces[0].MAC)
 		r.Asset = tag
-		switch _, err := a.enroll(t.Context(), requestOf("", netip.MustParseAddrPort("10.0.0.10:700")), r); {
+		switch _, err := a.Enroll(t.Context(), requestOf("", netip.MustParseAddrPort("10.0.0.10:700")), r); {
 		case err == nil:
 			booted = append(booted, strings.TrimSpace(tag))
 		case !errors.Is(err, fleet.ErrForbidden) || strings.Contains(err.Error(), n.AssetKey):
@@ -356,9 +382,10 @@ func TestANodeReenrollsAsItselfOnly(t *testing.T) {
 	t.Parallel()
 	a, state, _ := newAgents(t)
 	n, _ := state.Node("n2")
-	a.requestedAddress = func(fleet.MAC, netip.Addr) bool { return false }
+	a.RequestedAddress = func(fleet.MAC, netip.Addr) bool { return false }
 	for sender, want := range map[string]error{"n2": nil, "n1": fleet.ErrForbidden} {
-		_, err := a.reenroll(t.Context(), requestOf(sender, netip.AddrPortFrom(n.Interfaces[0].IP, 700)), enrollRequest(t, n.Interfaces[0].MAC))
+		from := requestOf(sender, netip.AddrPortFrom(n.Interfaces[0].IP, 700))
+		_, err := a.Reenroll(t.Context(), from, enrollRequest(t, n.Interfaces[0].MAC))
 		if !errors.Is(err, want) {
 			t.Errorf("%s as n2: got %v, want %v", sender, err, want)
 		}

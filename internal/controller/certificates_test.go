@@ -86,12 +86,13 @@ func TestTheAuthoritysKeyIsSealed(t *testing.T) {
 func TestNodesAndControllersFollowTheCA(t *testing.T) {
 	t.Parallel()
 	a, state, root := newAgents(t)
-	a.now = time.Now
-	a.state = func() fleet.State { return state }
-	keys := &keyring{dir: dir(filepath.Dir(a.blobs.Dir()))}
+	a.Now = time.Now
+	a.State = func() fleet.State { return state }
+	keys := &keyring{dir: dir(filepath.Dir(a.Blobs.Dir()))}
 	me, err := keys.dir.load()
 	must(t, err)
-	r := &renewal{dir: keys.dir, self: me, state: a.state, authority: keys.authority, logger: slog.New(slog.DiscardHandler), now: time.Now}
+	r := &renewal{dir: keys.dir, self: me, state: a.State, authority: keys.authority,
+		logger: slog.New(slog.DiscardHandler), now: time.Now}
 
 	n, _ := state.Node("n2")
 	from := requestOf("n2", netip.AddrPortFrom(n.Interfaces[0].IP, 700))
@@ -115,15 +116,15 @@ func TestNodesAndControllersFollowTheCA(t *testing.T) {
 	// follows checks that both are asked to renew, and that they have the cluster's CAs afterwards.
 	follows := func(what string) {
 		t.Helper()
-		answer, err := a.report(t.Context(), from, report(root, 0, false))
+		answer, err := a.Report(t.Context(), from, report(root, 0, false))
 		must(t, err)
 		if !answer.Renew {
 			t.Errorf("%s, the node is not told to renew its certificate", what)
 		}
-		renewed, err := a.renew(t.Context(), from, fleet.RenewRequest{CSR: csr})
+		renewed, err := a.Renew(t.Context(), from, fleet.RenewRequest{CSR: csr})
 		must(t, err)
 		show(renewed.Certificate)
-		if answer, err = a.report(t.Context(), from, report(root, 0, false)); err != nil || answer.Renew {
+		if answer, err = a.Report(t.Context(), from, report(root, 0, false)); err != nil || answer.Renew {
 			t.Errorf("%s, the node is told to renew a new certificate; error %v", what, err)
 		}
 		if !r.renewDue() {
@@ -136,7 +137,8 @@ func TestNodesAndControllersFollowTheCA(t *testing.T) {
 		must(t, err)
 		stored, err := keys.dir.read("admin", "ca.crt")
 		must(t, err)
-		if got := a.journal.Latest()["n2"].CA; got != ca || identity.IssuerID(own.Leaf) != ca || !bytes.Equal(stored, cluster.CAs()) {
+		got := a.Journal.Latest()["n2"].CA
+		if got != ca || identity.IssuerID(own.Leaf) != ca || !bytes.Equal(stored, cluster.CAs()) {
 			t.Errorf("%s, the node has a certificate of CA %s and the controller one of %s, want %s", what, got, identity.IssuerID(own.Leaf), ca)
 		}
 	}
@@ -165,7 +167,7 @@ func TestNodesAndControllersFollowTheCA(t *testing.T) {
 	if !restarted.IsCurrent(from.TLS.PeerCertificates) {
 		t.Error("with the state from before the rotation, the controller issues certificates of the old CA")
 	}
-	r.state = a.state
+	r.state = a.State
 
 	state = statetest.Apply(t, state, fleet.RemoveOldKeys{})
 	follows("after its end")

@@ -7,7 +7,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
@@ -27,7 +26,8 @@ func newClockJump(t *testing.T) *clockJump {
 	n, _ := state.Node("n2")
 	c := &clockJump{now: time.Now(), mac: n.Interfaces[0].MAC}
 	now := func() time.Time { return c.now }
-	c.observationMerger = &observationMerger{state: a.state, journal: a.journal, enrolled: new(observe.Enrollments), tracker: a.tracker, now: now}
+	c.observationMerger = &observationMerger{state: a.State, journal: a.Journal, enrolled: a.Enrolled,
+		tracker: a.swarm.Tracker, now: now}
 	c.Swarms = swarmsOf(a, now)
 	return c
 }

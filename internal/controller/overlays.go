@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
@@ -237,4 +239,11 @@ func (o *overlays) hostFiles(_ context.Context, r *api.Request, _ api.None) (fil
 		return err
 	})
 	return files, err
+}
+
+// CompareFiles adds to a report what the node needs to get its files, and answers with the id of its runtime files.
+func (o *overlays) CompareFiles(x *agentreport.Exchange) {
+	files, has := o.wanted(x.Node.Name, x.Report.Image), &x.Report.Files
+	has.Failure, has.Needs, has.Held = cmp.Or(files.failure, has.Failure), files.needs(*has), files.heldWith(*has)
+	x.Answer.Files = files.runtime
 }

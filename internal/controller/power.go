@@ -12,7 +12,9 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
@@ -112,7 +114,7 @@ func (m *powerService) machineOf(state fleet.State, node string) power.Machine {
 	if err != nil {
 		return machine
 	}
-	boot := bootOrder(state, n)
+	boot := netif.BootOrder(state, n)
 	primary, _ := state.Primary(n.Settings)
 	for _, i := range append(boot, primary) {
 		if network, ok := state.NetworkOf(i.IP); ok {
@@ -130,21 +132,11 @@ func (m *powerService) machineOf(state fleet.State, node string) power.Machine {
 	return machine
 }
 
-// bootOrder returns the interfaces that a resolved node may boot from, the primary one first.
-func bootOrder(state fleet.State, n fleet.Node) []fleet.Interface {
-	boot := state.BootInterfaces(n.Settings)
-	primary, _ := state.Primary(n.Settings)
-	if at := slices.IndexFunc(boot, func(i fleet.Interface) bool { return i.Name == primary.Name }); at > 0 {
-		return slices.Insert(slices.Delete(boot, at, at+1), 0, primary)
-	}
-	return boot
-}
-
 // machineWithBMC returns a node with what is needed to reach its BMC. A node that was deleted has none.
 func machineWithBMC(state fleet.State, node string) power.Machine {
 	n, _ := state.Resolve(node)
 	machine := power.Machine{Node: node, BMC: n.BMC}
-	for _, i := range slices.Concat(bootOrder(state, n), n.Interfaces) { // the one that it boots from first
+	for _, i := range slices.Concat(netif.BootOrder(state, n), n.Interfaces) { // the one that it boots from first
 		if i.MAC != (fleet.MAC{}) && !slices.Contains(machine.MACs, i.MAC) {
 			machine.MACs = append(machine.MACs, i.MAC)
 		}
@@ -164,7 +156,7 @@ func (m *powerService) wake(state fleet.State, nodes []string) {
 	defer conn.Close()
 	latest := m.latest()
 	for _, node := range nodes {
-		wakeAgent(conn, state, latest[node], fleet.WakeUpReport)
+		agentreport.Wake(conn, state, latest[node], fleet.WakeUpReport)
 	}
 }
 
@@ -208,7 +200,7 @@ func (m *powerService) reboot(ctx context.Context, state fleet.State, nodes []st
 				delete(waiting, name)
 				progressed = time.Now()
 			} else if round%8 == 0 {
-				wakeAgent(conn, state, now, fleet.WakeUpReboot)
+				agentreport.Wake(conn, state, now, fleet.WakeUpReboot)
 			}
 		}
 		progress(api.Progress{Step: "reboot", Note: fmt.Sprintf("%d of %d running nodes", asked-len(waiting), asked)})

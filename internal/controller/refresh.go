@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
@@ -42,6 +42,11 @@ func (i *inspector) register(s *api.Server, record *recorder) {
 	api.Handle(s, api.AgentInspection, func(_ context.Context, from *api.Request, r drift.Result) (api.None, error) {
 		return api.None{}, i.broker.Deliver(from.Name, r)
 	})
+}
+
+// AnswerInspections answers a report with the node's drift mode, and with the inspections that wait for it.
+func (i *inspector) AnswerInspections(x *agentreport.Exchange) {
+	x.Answer.Drift, x.Answer.Inspections = x.State.DriftOf(x.Node), i.broker.Pending(x.Node.Name)
 }
 
 // An inspectedNode is a node that an inspection waits for.
@@ -184,7 +189,7 @@ func (i *inspector) run(ctx context.Context, job *inspection, nodes []string, pr
 				delete(waiting, node)
 			} else if time.Since(n.woken) >= wakeInterval {
 				n.woken = time.Now()
-				wakeAgent(conn, i.state(), n.boot, fleet.WakeUpReport)
+				agentreport.Wake(conn, i.state(), n.boot, fleet.WakeUpReport)
 			}
 		}
 		if len(waiting) < left {
@@ -231,20 +236,4 @@ func (i *inspector) collect(ctx context.Context, job *inspection, waiting map[st
 		}
 	}
 	return arrived
-}
-
-// wakeAgent asks the agent of a boot for a report or a reboot. The datagram may be lost.
-func wakeAgent(conn *net.UDPConn, state fleet.State, b fleet.Boot, w fleet.WakeUp) {
-	cluster, _ := state.Cluster()
-	n, _ := state.Node(b.Node)
-	i, ok := n.Interface(b.MAC)
-	if !ok || !i.IP.IsValid() {
-		n, _ = state.Resolve(b.Node)
-		i, _ = state.Primary(n.Settings)
-	}
-	if i.IP.IsValid() {
-		key := cluster.WakeKey(cmp.Or(b.EnrolledAs, b.Node), b.ID)
-		to := netip.AddrPortFrom(i.IP, cluster.SwarmPort())
-		_, _ = conn.WriteToUDPAddrPort(fleet.NewWakeUp(key, w, time.Now()), to)
-	}
 }

@@ -167,3 +167,24 @@ func (r *rollouts) reboot(w *wave, of fleet.Rollout, nodes []string, latest map[
 		w.Rebooted(one.Node, one.Error, r.now())
 	}
 }
+
+// prefetchInterval is the time between looks for nodes that have booted what they prefetched.
+const prefetchInterval = 10 * time.Second
+
+// followPrefetches ends the prefetches of nodes that run their versions. After a change it asks the nodes for a report
+// whose orders have changed, so that they begin together, and free their memory at once.
+func (r *rollouts) followPrefetches(leading context.Context) {
+	state, now := r.log.State(), r.now()
+	changed := state.Revision() != r.prefetchRevision
+	if !state.CanPrefetch() || !changed && (!state.HasPrefetches() || now.Sub(r.prefetchLooked) < prefetchInterval) {
+		return
+	}
+	r.prefetchRevision, r.prefetchLooked = state.Revision(), now
+	latest := r.machines.confirmed()
+	if nodes := rollout.OutdatedPrefetches(state, latest, now); changed && len(nodes) > 0 {
+		r.machines.wake(state, nodes)
+	}
+	for _, end := range rollout.BootedPrefetches(state, latest) {
+		r.propose(leading, end, "nodes run "+end.Image.String())
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/boot/netboot"
+	"github.com/samara-hpc/samara/internal/controller/agents"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -22,6 +23,7 @@ import (
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/mesh"
@@ -54,7 +56,8 @@ type services struct {
 	chains    *secureboot.Cache
 	boot      *netboot.Server
 	dns       *nameserver.Server
-	agents    *agents
+	inspector *inspector
+	agents    *agents.Service
 	dashboard dashboardPort
 	api       *api.Server
 
@@ -238,25 +241,37 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 	}
 	s.run("orders of wipes", wipes.keepConfirmed)
 	s.run("results of wipes", func(ctx context.Context) error { return wipes.run(ctx, s.store.Leading) })
-	s.agents = &agents{
-		state:            s.state,
-		blobs:            s.blobStore,
-		journal:          s.journal,
-		tracker:          s.tracker,
-		allowlist:        s.allowlist,
-		reach:            s.addresses,
-		wipes:            wipes,
-		origins:          s.blobs.Seeders,
-		authority:        s.keys.authority,
-		requestedAddress: s.boot.RequestedAddress,
-		files:            s.overlays.wanted,
-		enrolled:         s.enrolled,
-		nextBoot:         s.boot.NextBoot,
-		ahead:            s.peers.ahead,
-		maxRequest:       s.peers.maxRequest,
-		propose:          s.store.Propose,
-		now:              time.Now,
+	s.inspector = &inspector{
+		state:  s.state,
+		latest: s.journal.Latest,
+		wanted: s.overlays.wanted,
+		broker: new(drift.Broker),
+		peers:  s.peers,
 	}
+	swarm := &agents.Swarm{
+		Blobs:     s.blobStore,
+		Tracker:   s.tracker,
+		Allowlist: s.allowlist,
+		Reach:     s.addresses,
+		Origins:   s.blobs.Seeders,
+		Now:       time.Now,
+	}
+	s.agents = agents.New(agents.Config{
+		State:            s.state,
+		Blobs:            s.blobStore,
+		Journal:          s.journal,
+		Enrolled:         s.enrolled,
+		Allowlist:        s.allowlist,
+		Reach:            s.addresses,
+		Reports:          s.reportPipeline(swarm),
+		Authority:        s.keys.authority,
+		RequestedAddress: s.boot.RequestedAddress,
+		NextBoot:         s.boot.NextBoot,
+		WipeOrder:        wipes.order,
+		MaxRequest:       s.peers.maxRequest,
+		Propose:          s.store.Propose,
+		Now:              time.Now,
+	})
 	s.run("overlays", s.overlays.run)
 	s.run("discovery", claimer.Run)
 	s.run("addresses", s.addresses.Run)
@@ -338,14 +353,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 	} else {
 		api.HandleProgress(s.api, api.CheckOverlays, checkNoOverlays)
 	}
-	inspector := &inspector{
-		state:  s.state,
-		latest: s.journal.Latest,
-		wanted: s.overlays.wanted,
-		broker: &s.agents.inspections,
-		peers:  s.peers,
-	}
-	inspector.register(s.api, s.record)
+	s.inspector.register(s.api, s.record)
 	machines := newPowerService(s.state, s.journal, s.boot.LoaderURL)
 	api.HandleProgress(s.api, api.PowerNodes, s.record.power(machines.power))
 	api.HandleProgress(s.api, api.CheckPower, machines.check)
@@ -356,12 +364,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 	s.run("rollouts", rollouts.run)
 	consoles.register(s.api, s.record)
 	s.run("consoles", consoles.run)
-	api.Handle(s.api, api.AgentEnroll, s.agents.enroll)
-	api.Handle(s.api, api.AgentAttest, s.agents.attest)
-	api.Handle(s.api, api.AgentReenroll, s.agents.reenroll)
-	api.Handle(s.api, api.AgentRenew, s.agents.renew)
-	api.Handle(s.api, api.AgentNext, s.agents.next)
-	api.Handle(s.api, api.AgentReport, s.agents.report)
+	s.agents.Register(s.api)
 	api.Handle(s.api, api.AddToken, members.addToken)
 	api.Handle(s.api, api.JoinController, members.join)
 	api.Handle(s.api, api.TransferLeadership, members.transfer)

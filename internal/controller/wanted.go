@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -77,7 +78,7 @@ func (o *overlays) agentFiles(ctx context.Context, from *api.Request, r fleet.Fi
 		asked:   time.Now(),
 	}
 	o.mu.Unlock()
-	all.Interfaces = declaredInterfaces(s.State, from.Name)
+	all.Interfaces = netif.DeclaredOf(s.State, from.Name)
 	if r.Restores {
 		return withShadowed(all, o.content)
 	}

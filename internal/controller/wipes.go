@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
 )
 
 const (
@@ -52,6 +53,12 @@ func (x *wipes) order(state fleet.State, node string) *fleet.WipeOrder {
 	c := x.confirmed.Load()
 	current := c != nil && state.Revision() >= c.revision && x.now().Sub(c.at) < wipeCurrentFor
 	return wipeorder.Order(w, x.present(node), current)
+}
+
+// AcceptWipe removes from a report what is not about the node's wipe order.
+func AcceptWipe(x *agentreport.Exchange) {
+	ordered, _ := x.State.Wipe(x.Node.Name)
+	x.Report.Wipe = wipeorder.Accept(ordered, x.Report.Wipe)
 }
 
 // keepConfirmed calls confirm at intervals and after each change, until ctx ends.

@@ -15,7 +15,8 @@ import (
 // A wipeRig is a controller whose node n2 has the order w1 for its disk A.
 type wipeRig struct {
 	statetest.Store
-	*agents
+	agents   *testAgents
+	wipes    *wipes
 	t        *testing.T
 	noQuorum bool
 	ahead    fleet.Revision // of the leader
@@ -28,7 +29,8 @@ func newWipeRig(t *testing.T) *wipeRig {
 	nodes := []fleet.NodeWipe{{Node: "n2", Disks: []fleet.WipeDisk{{Serial: "A"}}}}
 	r.Reset(statetest.Apply(t, state, fleet.OrderWipe{ID: "w1", Nodes: nodes}))
 	record := func(e events.Event) { r.events = append(r.events, e) }
-	a.state, a.wipes = r.State, &wipes{store: r, present: a.journal.Present, record: record, now: a.now}
+	r.wipes = &wipes{store: r, present: a.Journal.Present, record: record, now: a.Now}
+	a.State, a.WipeOrder = r.State, r.wipes.order
 	return r
 }
 
@@ -68,7 +70,7 @@ func (r *wipeRig) reports(boot string, disks ...fleet.ErasedDisk) {
 	}
 	from := requestOf("n2", netip.MustParseAddrPort("10.0.0.10:700"))
 	from.Boot.ID = boot
-	_, err := r.report(r.t.Context(), from, report)
+	_, err := r.agents.Report(r.t.Context(), from, report)
 	must(r.t, err)
 }
 
@@ -79,7 +81,7 @@ func TestOrderIsCurrentOnlyAfterTheLeaderConfirmedTheState(t *testing.T) {
 	r.wantManifest("after a start", unsure)
 	r.wipes.confirm(t.Context(), r.State())
 	r.wantManifest("with a leader", sure)
-	r.wipes.now = func() time.Time { return r.now().Add(wipeCurrentFor) }
+	r.wipes.now = func() time.Time { return r.agents.Now().Add(wipeCurrentFor) }
 	r.wantManifest("while a read hangs", unsure)
 	r.ahead = 1
 	r.wipes.confirm(t.Context(), r.State())

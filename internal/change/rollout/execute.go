@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
 )
 
 const (
@@ -301,4 +302,12 @@ func DisableKexec(state fleet.State, latest map[string]fleet.Boot, unfit []fleet
 		}
 	}
 	return fleet.Put(nodes...)
+}
+
+// AnswerReport gives a node its drain command, and the method of the reboot that it has reported.
+func AnswerReport(x *agentreport.Exchange) {
+	x.Answer.Drain = x.State.DrainOf(x.Node, x.Boot)
+	if x.Report.Rebooting {
+		x.Answer.Method = x.State.MethodOf(x.Node, x.Boot)
+	}
 }

@@ -55,3 +55,13 @@ func (l *Link) ports() (ports []*Link) {
 	}
 	return ports
 }
+
+// BootOrder returns the interfaces that a resolved node may boot from, the primary one first.
+func BootOrder(state fleet.State, n fleet.Node) []fleet.Interface {
+	boot := state.BootInterfaces(n.Settings)
+	primary, _ := state.Primary(n.Settings)
+	if at := slices.IndexFunc(boot, func(i fleet.Interface) bool { return i.Name == primary.Name }); at > 0 {
+		return slices.Insert(slices.Delete(boot, at, at+1), 0, primary)
+	}
+	return boot
+}

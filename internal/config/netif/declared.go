@@ -57,3 +57,9 @@ func (l *Link) label() string {
 	}
 	return cmp.Or(l.Device, l.Name)
 }
+
+// DeclaredOf returns the interfaces that must work on a node.
+func DeclaredOf(state fleet.State, node string) []fleet.DeclaredInterface {
+	n, _ := state.Resolve(node) // a node that does not exist has none
+	return Parse(state, n.Settings).Declared()
+}

@@ -1,4 +1,4 @@
-package controller
+package agents
 
 import (
 	"cmp"
@@ -21,8 +21,8 @@ import (
 // errEvidenceWanted means that a machine is to enroll again, with evidence from its TPM.
 var errEvidenceWanted = errors.New("evidence wanted")
 
-// enroll gives the machine that has a node's address the node's certificate and manifest. The machine can ask again.
-func (a *agents) enroll(_ context.Context, from *api.Request, r fleet.EnrollRequest) (fleet.EnrollResponse, error) {
+// Enroll gives the machine that has a node's address the node's certificate and manifest. The machine can ask again.
+func (a *Service) Enroll(_ context.Context, from *api.Request, r fleet.EnrollRequest) (fleet.EnrollResponse, error) {
 	response, err := a.issue(r, a.byAddress(from), func(state fleet.State, n fleet.Node) (fleet.Attestation, error) {
 		if r.Attests {
 			return fleet.Attestation{}, errEvidenceWanted
@@ -39,18 +39,18 @@ func (a *agents) enroll(_ context.Context, from *api.Request, r fleet.EnrollRequ
 // enrollTimeout bounds the wait for a quorum at the first enrollment of a TPM. It outlasts an election.
 const enrollTimeout = 8 * time.Second
 
-// attest is enroll for a machine with evidence from its TPM.
-func (a *agents) attest(ctx context.Context, from *api.Request, r tpm.AttestedRequest) (fleet.EnrollResponse, error) {
+// attest is Enroll for a machine with evidence from its TPM.
+func (a *Service) attest(ctx context.Context, from *api.Request, r tpm.AttestedRequest) (fleet.EnrollResponse, error) {
 	return a.issue(r.EnrollRequest, a.byAddress(from), func(state fleet.State, n fleet.Node) (fleet.Attestation, error) {
 		nonce, err := tpm.Nonce(from.TLS)
 		if err != nil {
 			return fleet.Attestation{}, err
 		}
-		v := attestation.Verifier{State: state, Now: a.now(), Enroll: func(c fleet.EnrollTPM) error {
+		v := attestation.Verifier{State: state, Now: a.Now(), Enroll: func(c fleet.EnrollTPM) error {
 			ctx, cancel := context.WithTimeout(ctx, enrollTimeout)
 			defer cancel()
-			_, err := a.propose(ctx, fleet.Entry{
-				Command: c, ID: identity.NewRequestID(), At: a.now().UTC(), Author: "node/" + n.Name,
+			_, err := a.Propose(ctx, fleet.Entry{
+				Command: c, ID: identity.NewRequestID(), At: a.Now().UTC(), Author: "node/" + n.Name,
 			})
 			return err
 		}}
@@ -63,19 +63,20 @@ func (a *agents) attest(ctx context.Context, from *api.Request, r tpm.AttestedRe
 }
 
 // enforce returns and reports the failure of an attestation, if the node requires one.
-func (a *agents) enforce(
+func (a *Service) enforce(
 	state fleet.State, n fleet.Node, mac fleet.MAC, result fleet.Attestation, failure error,
 ) error {
 	if failure == nil || state.AttestationOf(n) != fleet.AttestationRequire {
 		return nil
 	}
 	reason := "gets no certificate: " + result.Reason
-	a.journal.RecordWarning(fleet.Warning{MAC: mac, Phase: fleet.PhaseAgent, Reason: reason, Attestation: result})
+	a.Journal.RecordWarning(fleet.Warning{MAC: mac, Phase: fleet.PhaseAgent, Reason: reason, Attestation: result})
 	return failure
 }
 
-// reenroll starts another boot of a node that runs. The certificate of its present boot is the proof, and is void afterwards.
-func (a *agents) reenroll(_ context.Context, from *api.Request, r fleet.EnrollRequest) (fleet.EnrollResponse, error) {
+// Reenroll starts another boot of a node that runs. The certificate of its present boot is the proof, and is void
+// afterwards.
+func (a *Service) Reenroll(_ context.Context, from *api.Request, r fleet.EnrollRequest) (fleet.EnrollResponse, error) {
 	return a.issue(r, func(n fleet.Node, _ fleet.Interface, _ fleet.Network) error {
 		if n.Name != from.Name {
 			return fmt.Errorf("%w: %s is no MAC address of node %s", fleet.ErrForbidden, r.MAC, from.Name)
@@ -89,18 +90,18 @@ func (a *agents) reenroll(_ context.Context, from *api.Request, r fleet.EnrollRe
 // An authorizer returns an error unless the sender of a request is the machine of a node.
 type authorizer func(fleet.Node, fleet.Interface, fleet.Network) error
 
-func (a *agents) byAddress(from *api.Request) authorizer {
+func (a *Service) byAddress(from *api.Request) authorizer {
 	return func(n fleet.Node, i fleet.Interface, network fleet.Network) error {
-		return netboot.CheckMachine(from.Remote(), n, i, network, a.requestedAddress)
+		return netboot.CheckMachine(from.Remote(), n, i, network, a.RequestedAddress)
 	}
 }
 
 // issue returns the certificate and the manifest of a new boot, if authorize accepts the sender as the node with r.MAC.
 // So must attest, unless the node's attestation is off.
-func (a *agents) issue(
+func (a *Service) issue(
 	r fleet.EnrollRequest, authorize authorizer, attest func(fleet.State, fleet.Node) (fleet.Attestation, error),
 ) (fleet.EnrollResponse, error) {
-	state, now := a.state(), a.now()
+	state, now := a.State(), a.Now()
 	cluster, ok := state.Cluster()
 	if !ok {
 		return fleet.EnrollResponse{}, fmt.Errorf("enroll: cluster: %w", fleet.ErrNotFound)
@@ -132,22 +133,25 @@ func (a *agents) issue(
 	if err != nil {
 		return fleet.EnrollResponse{}, err
 	}
-	authority, err := a.authority(cluster)
+	authority, err := a.Authority(cluster)
 	if err != nil {
 		return fleet.EnrollResponse{}, err
 	}
-	boot.Enrolled = a.enrolled.Enroll(node.Name, r.BootID, now)
+	boot.Enrolled = a.Enrolled.Enroll(node.Name, r.BootID, now)
 	cert, err := authority.IssueNode(node.Name, boot, key, now)
 	return fleet.EnrollResponse{Certificate: cert, Manifest: manifest}, err
 }
 
 // manifest returns what a machine boots. The image is that of its boot script, even if the node's image has changed since.
-func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.Node, iface fleet.Interface, network fleet.Network, r fleet.EnrollRequest) (fleet.Manifest, error) {
+func (a *Service) manifest(
+	state fleet.State, cluster fleet.Cluster, node fleet.Node, iface fleet.Interface, network fleet.Network,
+	r fleet.EnrollRequest,
+) (fleet.Manifest, error) {
 	img, version, err := state.ImageVersion(r.Image)
 	if err != nil {
 		return fleet.Manifest{}, fmt.Errorf("%w: node %s: %w; boot the machine again", fleet.ErrStaleBoot, node.Name, err)
 	}
-	info, err := a.blobs.ReadSmall(version.Torrent)
+	info, err := a.Blobs.ReadSmall(version.Torrent)
 	if err != nil {
 		return fleet.Manifest{}, fmt.Errorf("image %s: torrent: %w", r.Image, err)
 	}
@@ -156,22 +160,22 @@ func (a *agents) manifest(state fleet.State, cluster fleet.Cluster, node fleet.N
 		Revision: state.Revision(), Cluster: cluster.Name, ClusterID: cluster.ID,
 		Node: node.Name, BootID: r.BootID, MAC: iface.MAC, Rack: node.Rack,
 		Address: netip.PrefixFrom(iface.IP, network.Subnet.Bits()), Gateway: cmp.Or(iface.Gateway, network.Gateway),
-		DNS: hostnames.Servers(state, node, network, a.reach.To), Domain: network.Domain,
+		DNS: hostnames.Servers(state, node, network, a.Reach.To), Domain: network.Domain,
 		MachineID: cluster.MachineID(node.Name), AuthorizedKeys: cluster.AuthorizedKeys,
 		Image: img.Name, Version: version.Number, Root: version.Root, Init: node.Init, Torrent: info,
-		Controllers: a.reach.Reachable(cluster.Controllers, network), SwarmPort: cluster.SwarmPort(),
-		MaxRequest: a.maxRequest(),
-		Allowlist:  a.allowlist.List(a.reach.Every()),
+		Controllers: a.Reach.Reachable(cluster.Controllers, network), SwarmPort: cluster.SwarmPort(),
+		MaxRequest: a.MaxRequest(),
+		Allowlist:  a.Allowlist.List(a.Reach.Every()),
 		Seeding:    state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
-		Undrain: node.Undrain, Time: a.now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
+		Undrain: node.Undrain, Time: a.Now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
 		Health: state.HealthPolicyOf(node), Disks: state.DiskLayoutOf(node),
-		Wipe: a.wipes.order(state, node.Name), BMC: bmc,
+		Wipe: a.WipeOrder(state, node.Name), BMC: bmc,
 	}, nil
 }
 
-// renew issues a fresh certificate for the key, the name and the boot of the present one.
-func (a *agents) renew(_ context.Context, from *api.Request, r fleet.RenewRequest) (fleet.RenewResponse, error) {
-	state := a.state()
+// Renew issues a fresh certificate for the key, the name and the boot of the present one.
+func (a *Service) Renew(_ context.Context, from *api.Request, r fleet.RenewRequest) (fleet.RenewResponse, error) {
+	state := a.State()
 	cluster, ok := state.Cluster()
 	n, exists := state.Node(from.Name)
 	if !exists || !ok {
@@ -184,11 +188,11 @@ func (a *agents) renew(_ context.Context, from *api.Request, r fleet.RenewReques
 	if err != nil {
 		return fleet.RenewResponse{}, fmt.Errorf("%w certificate request of %s: %w", fleet.ErrInvalid, n.Name, err)
 	}
-	authority, err := a.authority(cluster)
+	authority, err := a.Authority(cluster)
 	if err != nil {
 		return fleet.RenewResponse{}, err
 	}
-	cert, err := authority.IssueNode(cmp.Or(from.FormerName, n.Name), from.Boot, key, a.now())
+	cert, err := authority.IssueNode(cmp.Or(from.FormerName, n.Name), from.Boot, key, a.Now())
 	network, _ := state.NetworkOf(interfaceAt(state, n, from.Remote().Addr()).IP)
-	return fleet.RenewResponse{Certificate: cert, Controllers: a.reach.Reachable(cluster.Controllers, network)}, err
+	return fleet.RenewResponse{Certificate: cert, Controllers: a.Reach.Reachable(cluster.Controllers, network)}, err
 }

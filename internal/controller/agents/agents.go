@@ -1,0 +1,113 @@
+// Package agents enrolls the agents of nodes and answers their reports, from the local replica: a boot waits for no
+// leader. The checks that can refuse an enrollment are listed in internal/boot/netboot/refusal.go.
+package agents
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/boot/attestation"
+	"github.com/samara-hpc/samara/internal/boot/netboot"
+	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/config/netif"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
+	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
+)
+
+// Config is what a Service answers from.
+type Config struct {
+	State     func() fleet.State
+	Blobs     *blob.Store
+	Journal   *observe.Journal
+	Enrolled  *observe.Enrollments
+	Allowlist *tracker.Allowlist
+	Reach     *netboot.AddressTable
+	Reports   agentreport.Pipeline
+
+	Authority        func(fleet.Cluster) (*identity.Authority, error)
+	RequestedAddress func(fleet.MAC, netip.Addr) bool                            // see netboot.Server.RequestedAddress
+	NextBoot         func(fleet.MAC, netip.Addr, string) (fleet.NextBoot, error) // see netboot.Server.NextBoot
+	WipeOrder        func(state fleet.State, node string) *fleet.WipeOrder       // returns fleet.Manifest.Wipe
+	MaxRequest       func() int64                                                // returns fleet.Manifest.MaxRequest
+	Propose          func(context.Context, fleet.Entry) (fleet.Revision, error)  // only for the first TPM of a node
+	Now              func() time.Time
+}
+
+// A Service answers agents. It only answers requests, so there is nothing to run.
+type Service struct{ Config }
+
+// New returns a Service.
+func New(c Config) *Service { return &Service{c} }
+
+// Register answers the endpoints of agents.
+func (a *Service) Register(s *api.Server) {
+	api.Handle(s, api.AgentEnroll, a.Enroll)
+	api.Handle(s, api.AgentAttest, a.attest)
+	api.Handle(s, api.AgentReenroll, a.Reenroll)
+	api.Handle(s, api.AgentRenew, a.Renew)
+	api.Handle(s, api.AgentNext, a.next)
+	api.Handle(s, api.AgentReport, a.Report)
+}
+
+// next returns what a node boots next.
+func (a *Service) next(_ context.Context, from *api.Request, r fleet.NextBootRequest) (fleet.NextBoot, error) {
+	state := a.State()
+	n, err := state.Resolve(from.Name)
+	if err != nil {
+		return fleet.NextBoot{}, err
+	}
+	n = state.WithArchOf(n, r.Image)
+	address := from.Remote().Addr()
+	next, err := a.NextBoot(interfaceAt(state, n, address).MAC, address, n.Arch)
+	next.Kexec, next.SameKernel = r.Method.UsesKexec(n), rollout.SameKernel(state, n, r.Image)
+	return attestation.PassOn(state, n, from.Boot.Attestation, next, a.Now()), err
+}
+
+// Report adds to a report what the certificate says of its sender, and passes it to the pipeline.
+func (a *Service) Report(_ context.Context, from *api.Request, r fleet.Report) (fleet.ReportResponse, error) {
+	state, now := a.State(), a.Now()
+	n, ok := state.Node(from.Name)
+	if !ok {
+		return fleet.ReportResponse{}, fmt.Errorf("node %s: %w", from.Name, fleet.ErrNotFound)
+	}
+	r.BootID, r.CA = from.Boot.ID, identity.IssuerID(from.TLS.PeerCertificates[0])
+	r.EnrolledAs, r.Attestation = cmp.Or(from.FormerName, from.Name), from.Boot.Attestation
+	return a.Reports.Answer(&agentreport.Exchange{
+		State:        state,
+		Now:          now,
+		Node:         n,
+		Interface:    interfaceAt(state, n, from.Remote().Addr()),
+		Certificates: from.TLS.PeerCertificates,
+		Report:       r,
+	}), nil
+}
+
+// interfaceAt returns the interface that a node calls from, or else one that it boots from, or its first with an
+// address: other nodes accept only addresses in the state.
+// For a node without interfaces it returns the caller's address.
+func interfaceAt(state fleet.State, n fleet.Node, from netip.Addr) fleet.Interface {
+	for _, i := range n.Interfaces {
+		if i.IP == from {
+			return i
+		}
+	}
+	resolved, _ := state.Resolve(n.Name)
+	for _, i := range slices.Concat(netif.BootOrder(state, resolved), n.Interfaces) {
+		if i.IP.IsValid() {
+			return i
+		}
+	}
+	if len(n.Interfaces) == 0 {
+		return fleet.Interface{IP: from}
+	}
+	return fleet.Interface{MAC: n.Interfaces[0].MAC, IP: from}
+}

@@ -1,0 +1,44 @@
+package controller
+
+import (
+	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/controller/agents"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
+)
+
+// reportPipeline lists the features that read an agent's report or add to its answer, in the order in which they run.
+func (s *services) reportPipeline(swarm *agents.Swarm) agentreport.Pipeline {
+	return agentreport.Pipeline{
+		Journal: s.journal,
+		Before: []agentreport.Handler{
+			agents.LimitBans,
+			s.overlays.CompareFiles,
+			AcceptWipe,
+		},
+		After: []agentreport.Handler{
+			swarm.AnswerPeers,
+			agentreport.Health,
+			rollout.AnswerReport,
+			s.inspector.AnswerInspections,
+			agentreport.Inventory(s.journal),
+			s.peers.answerStale,
+			swarm.AnswerOrigin,
+			swarm.AnswerPrefetch,
+			swarm.AnswerAllowlist,
+			s.keys.answerRenew,
+		},
+	}
+}
+
+// answerStale tells an agent that another controller has a newer state.
+func (p *peers) answerStale(x *agentreport.Exchange) {
+	x.Answer.Stale = len(p.ahead(x.State.Revision())) > 0
+}
+
+// answerRenew tells an agent to renew a certificate of an earlier CA.
+func (k *keyring) answerRenew(x *agentreport.Exchange) {
+	cluster, _ := x.State.Cluster()
+	if authority, err := k.authority(cluster); err == nil { // status reports the error
+		x.Answer.Renew = !authority.IsCurrent(x.Certificates)
+	}
+}
