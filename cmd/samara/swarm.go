@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 func newImageSwarm(a *app) *cobra.Command {
@@ -96,7 +97,7 @@ func swarmSummary(v api.SwarmView) string {
 func nodeProgress(v api.SwarmView, rate string) string {
 	n, incomplete := v.Nodes, v.Incomplete
 	if incomplete == nil { // a controller of an earlier release
-		incomplete = map[string]int{api.SwarmFetching: n.Fetching, api.StateSilent: n.Silent}
+		incomplete = map[string]int{tracker.SwarmFetching: n.Fetching, api.StateSilent: n.Silent}
 	}
 	text := fmt.Sprintf("%d/%d complete", n.Complete, n.Total)
 	add := func(nodes int, what string) {
@@ -104,12 +105,12 @@ func nodeProgress(v api.SwarmView, rate string) string {
 			text += fmt.Sprintf(", %d %s", nodes, what)
 		}
 	}
-	add(incomplete[api.SwarmFetching], api.SwarmFetching+rate)
+	add(incomplete[tracker.SwarmFetching], tracker.SwarmFetching+rate)
 	for _, state := range slices.Sorted(maps.Keys(incomplete)) {
 		switch {
 		case fleet.Phase(state).Order() >= 0: // the swarm misses reports sooner than a node is silent
 			add(incomplete[state], state+" (report overdue)")
-		case state != api.SwarmFetching:
+		case state != tracker.SwarmFetching:
 			add(incomplete[state], state)
 		}
 	}

@@ -35,35 +35,6 @@ type Heartbeat struct {
 	Dashboard    string          `json:"dashboard,omitempty"` // URL of its dashboard, if it serves one
 }
 
-// A SeededRoot is a root that a controller gives to peers, and what it gave.
-type SeededRoot struct {
-	Root   fleet.Digest `json:"root"`
-	Peers  int          `json:"peers"`  // connected now
-	Sent   int64        `json:"sent"`   // bytes of payload to nodes since the controller started
-	Copied int64        `json:"copied"` // bytes of payload to other controllers
-	Rate   int64        `json:"rate"`   // bytes per second now, of both
-	Unsent int          `json:"unsent"` // pieces that it has not sent whole since it last opened the root
-}
-
-// MaxSeededRoots bounds the roots in one Heartbeat. Controllers that seed more show all pieces of the others to anybody.
-const MaxSeededRoots = 256
-
-// A PullRequest asks a controller to fetch blobs.
-type PullRequest struct {
-	From  string      `json:"from"`  // the id of a controller that holds them
-	Blobs []ImageBlob `json:"blobs"` // fetched in this order
-}
-
-// An ImageBlob is a blob of an image version.
-type ImageBlob struct {
-	fleet.Blob
-	Torrent fleet.Blob     `json:"torrent,omitzero"` // of a root, which is fetched from the swarm; zero for other blobs
-	Image   fleet.ImageRef `json:"image,omitzero"`   // for messages
-}
-
-// IsRoot reports whether b is a root filesystem.
-func (b ImageBlob) IsRoot() bool { return !b.Torrent.IsZero() }
-
 // Observations are what one controller saw of machines that boot.
 type Observations struct {
 	Boots    []fleet.Boot           `json:"boots,omitempty"`

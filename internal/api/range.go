@@ -15,14 +15,11 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
 // A BlobReader is an open blob.
-type BlobReader interface {
-	io.ReaderAt
-	io.Closer
-	Size() int64
-}
+type BlobReader = replication.BlobReader
 
 // Bounds on ranges of roots. A node that needs one is the exception: a swarm that works sends each byte once, and a
 // controller that sent every node its image would be what the swarm is there to spare.

@@ -63,14 +63,6 @@ type DiskUsage struct {
 	Size int64 `json:"size"`
 }
 
-// Seeding is what this controller does as an origin of swarms.
-type Seeding struct {
-	Torrents    int   `json:"torrents"`     // blobs seeded
-	Peers       int   `json:"peers"`        // connected now
-	OriginBytes int64 `json:"origin_bytes"` // payload sent to nodes since the controller started
-	CopiedBytes int64 `json:"copied_bytes"` // payload sent to other controllers
-}
-
 // BootServices counts what machines that boot asked of this controller since it started.
 type BootServices struct {
 	Requests  uint64 `json:"requests"`  // DHCP datagrams

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
 const (
@@ -79,14 +80,8 @@ type ProgressLine[Res any] struct {
 	Error    *fleet.Error `json:"error,omitempty"`
 }
 
-// Progress is how far an import has come, or a warning.
-type Progress struct {
-	Step    string `json:"step,omitempty"`    // such as "read" or "squashfs"
-	Done    int64  `json:"done,omitempty"`    // bytes
-	Total   int64  `json:"total,omitempty"`   // bytes; 0 if not known
-	Note    string `json:"note,omitempty"`    // such as "2 of 3 controllers"; without a step, a remark of its own
-	Warning string `json:"warning,omitempty"` // about the image; the other fields are then 0
-}
+// Progress is how far a long request has come, or a warning.
+type Progress = replication.Progress
 
 // serveProgress answers r with a line for each progress of h, and its result. Errors before the first line are answered as
 // everywhere.

@@ -20,7 +20,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/image/piecesum"
 	"github.com/samara-hpc/samara/seeder"
@@ -84,7 +83,7 @@ type Peer struct {
 	fleet.Controller
 	Client PeerClient
 	Alive  bool
-	Seeds  []api.SeededRoot // as in its last heartbeat
+	Seeds  []SeededRoot // as in its last heartbeat
 }
 
 // address returns the address of the peer's control port.
@@ -93,7 +92,7 @@ func (p Peer) address() string { return netip.AddrPortFrom(p.Address, p.Ports.Co
 // A PeerClient calls other controllers, by the addresses of their control ports.
 type PeerClient interface {
 	// Pull has the other controller fetch blobs. It returns once that one has verified and pinned them all.
-	Pull(ctx context.Context, address string, r api.PullRequest, progress func(api.Progress)) error
+	Pull(ctx context.Context, address string, r PullRequest, progress func(Progress)) error
 	// Blob opens a blob of the other controller and returns its size.
 	Blob(ctx context.Context, address string, d fleet.Digest) (io.ReadCloser, int64, error)
 	// PieceSums returns the piece sums that the other controller has of a root.
@@ -188,18 +187,18 @@ func EachImageChange(ctx context.Context, log Store, do func(fleet.State)) error
 }
 
 // BlobsOf returns the blobs of an image version, each once, the layers last: they need their torrents.
-func BlobsOf(image fleet.ImageRef, v fleet.ImageVersion) []api.ImageBlob {
-	var small, layers []api.ImageBlob
+func BlobsOf(image fleet.ImageRef, v fleet.ImageVersion) []ImageBlob {
+	var small, layers []ImageBlob
 	seen := map[fleet.Digest]bool{{}: true}
 	for _, l := range v.Layers() {
 		if !seen[l.Blob.Digest] {
-			layers = append(layers, api.ImageBlob{Blob: l.Blob, Torrent: l.Torrent, Image: image})
+			layers = append(layers, ImageBlob{Blob: l.Blob, Torrent: l.Torrent, Image: image})
 		}
 		seen[l.Blob.Digest] = true
 	}
 	for _, b := range v.Blobs() {
 		if !seen[b.Digest] {
-			small = append(small, api.ImageBlob{Blob: b, Image: image})
+			small = append(small, ImageBlob{Blob: b, Image: image})
 		}
 		seen[b.Digest] = true
 	}
@@ -207,8 +206,8 @@ func BlobsOf(image fleet.ImageRef, v fleet.ImageVersion) []api.ImageBlob {
 }
 
 // blobsIn returns the blobs that a state names, each once, all roots last.
-func blobsIn(state fleet.State) []api.ImageBlob {
-	var small, roots []api.ImageBlob
+func blobsIn(state fleet.State) []ImageBlob {
+	var small, roots []ImageBlob
 	seen := map[fleet.Digest]bool{}
 	for img := range state.Images() {
 		for _, v := range img.Versions {
@@ -227,7 +226,7 @@ func blobsIn(state fleet.State) []api.ImageBlob {
 	for b := range state.OverlayContents() {
 		if !seen[b.Digest] {
 			seen[b.Digest] = true
-			small = append(small, api.ImageBlob{Blob: b})
+			small = append(small, ImageBlob{Blob: b})
 		}
 	}
 	return append(small, roots...)
@@ -251,11 +250,11 @@ func (m *Manager) OpenBlob(d fleet.Digest) (io.ReadCloser, int64, error) {
 
 // OpenRoot opens the root of an image for a node that gets nothing from its peers. Reads are verified by the root's
 // piece sums, or by the SHA-256 of each MiB while it has none.
-func (m *Manager) OpenRoot(d fleet.Digest) (api.BlobReader, error) {
+func (m *Manager) OpenRoot(d fleet.Digest) (BlobReader, error) {
 	if !isRoot(m.Store.State(), d) && !m.Running(d) { // other blobs may hold secrets
 		return nil, fmt.Errorf("root %s: %w", d.Short(), fleet.ErrNotFound)
 	}
-	var b api.BlobReader
+	var b BlobReader
 	var err error
 	if sums := m.origin.ownSums(d); sums != nil {
 		b, err = m.Blobs.OpenPieces(sums)

@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/image/piecesum"
 	"github.com/samara-hpc/samara/seeder"
@@ -68,8 +67,8 @@ type head struct {
 
 	mu    sync.Mutex
 	dead  bool                     // to the others
-	said  []api.SeededRoot         // to the others, of what it seeds
-	pulls []api.PullRequest        // that others made
+	said  []SeededRoot             // to the others, of what it seeds
+	pulls []PullRequest            // that others made
 	nodes []netip.AddrPort         // that hold every root
 	runs  map[fleet.Digest]bool    // roots that nodes run
 	fault func(fleet.Digest) error // of its Blob, if not nil
@@ -101,7 +100,7 @@ func (s *syncBuffer) String() string {
 var errDead = errors.New("connection refused")
 
 // Pull implements PeerClient.
-func (h *head) Pull(ctx context.Context, _ string, r api.PullRequest, progress func(api.Progress)) error {
+func (h *head) Pull(ctx context.Context, _ string, r PullRequest, progress func(Progress)) error {
 	h.mu.Lock()
 	h.pulls = append(h.pulls, r)
 	dead := h.dead
@@ -311,12 +310,12 @@ func (h *head) version(t *testing.T, seed byte, size int) fleet.ImageVersion {
 }
 
 // publish makes v a version of image "i", as an import does once it has written the blobs.
-func (h *head) publish(t *testing.T, v fleet.ImageVersion, progress func(api.Progress)) error {
+func (h *head) publish(t *testing.T, v fleet.ImageVersion, progress func(Progress)) error {
 	t.Helper()
 	return h.publishUntil(t.Context(), v, progress)
 }
 
-func (h *head) publishUntil(ctx context.Context, v fleet.ImageVersion, progress func(api.Progress)) error {
+func (h *head) publishUntil(ctx context.Context, v fleet.ImageVersion, progress func(Progress)) error {
 	blobs := BlobsOf(fleet.ImageRef{Name: "i"}, v)
 	return h.Publish(ctx, blobs, h.pins.hold(v.Blobs()...), progress, func(holders []string) error {
 		add := &fleet.AddImageVersion{Image: "i", Version: v, Holders: holders}
@@ -325,7 +324,7 @@ func (h *head) publishUntil(ctx context.Context, v fleet.ImageVersion, progress 
 	})
 }
 
-func ignore(api.Progress) {}
+func ignore(Progress) {}
 
 // add makes v a version of image "i", whoever holds it.
 func (s *scene) add(t *testing.T, v fleet.ImageVersion) {

@@ -15,7 +15,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/seeder"
 )
@@ -31,7 +30,7 @@ var errStalled = errors.New("nothing has arrived for two minutes")
 
 // Pull fetches those blobs of r that this controller does not hold whole, and pins them all for an hour. A root is seeded
 // afterwards. After an error, what was fetched is removed.
-func (m *Manager) Pull(ctx context.Context, r api.PullRequest, progress func(api.Progress)) error {
+func (m *Manager) Pull(ctx context.Context, r PullRequest, progress func(Progress)) error {
 	if err := checkPull(r); err != nil {
 		return err
 	}
@@ -65,8 +64,8 @@ func (m *Manager) Pull(ctx context.Context, r api.PullRequest, progress func(api
 }
 
 // together returns how many of the first blobs are fetched at once: all files of overlays, or one blob of an image.
-func together(blobs []api.ImageBlob) int {
-	if i := slices.IndexFunc(blobs, func(b api.ImageBlob) bool { return b.IsRoot() || !b.Image.IsZero() }); i >= 0 {
+func together(blobs []ImageBlob) int {
+	if i := slices.IndexFunc(blobs, func(b ImageBlob) bool { return b.IsRoot() || !b.Image.IsZero() }); i >= 0 {
 		return max(i, 1)
 	}
 	return len(blobs)
@@ -74,7 +73,7 @@ func together(blobs []api.ImageBlob) int {
 
 // pullTogether makes sure that this controller holds blobs whole, and returns those that had to be fetched.
 func (m *Manager) pullTogether(
-	ctx context.Context, from string, blobs []api.ImageBlob, have func(int64),
+	ctx context.Context, from string, blobs []ImageBlob, have func(int64),
 ) (fetched []fleet.Blob, err error) {
 	isNew := make([]bool, len(blobs))
 	g, ctx := errgroup.WithContext(ctx)
@@ -98,7 +97,7 @@ func (m *Manager) pullTogether(
 }
 
 // checkPull rejects requests that nobody can serve.
-func checkPull(r api.PullRequest) error {
+func checkPull(r PullRequest) error {
 	if len(r.Blobs) == 0 {
 		return fmt.Errorf("%w request: it names no blob", fleet.ErrInvalid)
 	}
@@ -114,7 +113,7 @@ func checkPull(r api.PullRequest) error {
 }
 
 // pull makes sure that this controller holds b whole, and reports whether it had to be fetched.
-func (m *Manager) pull(ctx context.Context, from string, b api.ImageBlob, have func(int64)) (fetched bool, err error) {
+func (m *Manager) pull(ctx context.Context, from string, b ImageBlob, have func(int64)) (fetched bool, err error) {
 	release, err := m.lockFetch(ctx, b.Digest)
 	if err != nil {
 		return false, err
@@ -188,7 +187,7 @@ func (m *Manager) tryLockFetch(d fleet.Digest) (unlock func(), busy <-chan struc
 // fetch fetches a blob: a root from the swarm, any other from the first peer that has it. It compares every blob with
 // its digest, or a root with its piece sums. It calls have with the number of verified bytes of a root. The caller has
 // locked the fetch.
-func (m *Manager) fetch(ctx context.Context, b api.ImageBlob, peers func() []Peer, have func(int64)) error {
+func (m *Manager) fetch(ctx context.Context, b ImageBlob, peers func() []Peer, have func(int64)) error {
 	if b.IsRoot() {
 		return m.fetchRoot(ctx, b, peers, have)
 	}
@@ -268,7 +267,7 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // fetchRoot fetches a root from the swarm: from peers and from nodes that hold it. This controller must hold its torrent.
-func (m *Manager) fetchRoot(ctx context.Context, root api.ImageBlob, peers func() []Peer, have func(int64)) error {
+func (m *Manager) fetchRoot(ctx context.Context, root ImageBlob, peers func() []Peer, have func(int64)) error {
 	info, err := m.Blobs.ReadSmall(root.Torrent)
 	if err != nil {
 		return fmt.Errorf("fetch blob %s: torrent: %w", root.Digest.Short(), err)
@@ -369,11 +368,11 @@ func (m *Manager) refreshPeers(
 
 // A pullMeter reports how much of all blobs of a request has arrived.
 type pullMeter struct {
-	report          func(api.Progress)
+	report          func(Progress)
 	total, complete int64 // bytes of all blobs, and of those that are complete
 }
 
-func newPullMeter(all []fleet.Blob, report func(api.Progress)) *pullMeter {
+func newPullMeter(all []fleet.Blob, report func(Progress)) *pullMeter {
 	m := &pullMeter{report: report}
 	for _, b := range all {
 		m.total += b.Size
@@ -383,7 +382,7 @@ func newPullMeter(all []fleet.Blob, report func(api.Progress)) *pullMeter {
 
 // set reports the verified bytes of the blob that is being fetched.
 func (m *pullMeter) set(have int64) {
-	m.report(api.Progress{Step: stepReplicate, Done: m.complete + have, Total: m.total})
+	m.report(Progress{Step: stepReplicate, Done: m.complete + have, Total: m.total})
 }
 
 // done reports that a blob is complete.

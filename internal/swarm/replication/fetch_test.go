@@ -15,13 +15,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
 )
 
 // asked is a request of a for everything that v needs.
-func asked(v fleet.ImageVersion) api.PullRequest {
-	return api.PullRequest{From: "a", Blobs: BlobsOf(fleet.ImageRef{Name: "i"}, v)}
+func asked(v fleet.ImageVersion) PullRequest {
+	return PullRequest{From: "a", Blobs: BlobsOf(fleet.ImageRef{Name: "i"}, v)}
 }
 
 func TestAPullFetchesOnlyWhatIsNotThereWhole(t *testing.T) {
@@ -53,12 +52,12 @@ func TestAPullFetchesOnlyWhatIsNotThereWhole(t *testing.T) {
 func TestAPullIsRefusedThatNobodyCanServe(t *testing.T) {
 	s := newScene(t, 1, nil)
 	v := s.heads[0].version(t, 1, 1<<20)
-	for name, blobs := range map[string][]api.ImageBlob{
+	for name, blobs := range map[string][]ImageBlob{
 		"nothing":           {},
 		"no size":           {{Blob: fleet.Blob{Digest: v.Kernel.Digest}}},
 		"torrent too large": {{Blob: v.Root, Torrent: fleet.Blob{Digest: v.Torrent.Digest, Size: 1 << 30}}},
 	} {
-		err := s.heads[0].Manager.Pull(t.Context(), api.PullRequest{From: "a", Blobs: blobs}, ignore)
+		err := s.heads[0].Manager.Pull(t.Context(), PullRequest{From: "a", Blobs: blobs}, ignore)
 		if !errors.Is(err, fleet.ErrInvalid) {
 			t.Errorf("%s: got %v, want %v", name, err, fleet.ErrInvalid)
 		}
@@ -121,7 +120,7 @@ func TestAPullEndsWithItsRequest(t *testing.T) {
 	a.server.SetUploadLimit(2 << 20)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	err := b.Manager.Pull(ctx, asked(v), func(p api.Progress) {
+	err := b.Manager.Pull(ctx, asked(v), func(p Progress) {
 		if p.Done > p.Total/4 { // of the root, the rest being smaller
 			a.kill()
 			cancel()
@@ -143,7 +142,7 @@ func TestAPullGoesOnFromOthersIfItsFirstSourceDies(t *testing.T) {
 	a.server.SetUploadLimit(2 << 20)
 	c.server.SetUploadLimit(2 << 20)
 	var once sync.Once
-	must(t, b.Manager.Pull(t.Context(), asked(v), func(p api.Progress) {
+	must(t, b.Manager.Pull(t.Context(), asked(v), func(p Progress) {
 		if p.Done > p.Total/4 {
 			once.Do(func() {
 				a.kill()

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/seeder"
 )
@@ -226,15 +225,15 @@ func shardIndex(self string, root fleet.Digest, peers []Peer) (index, of int) {
 
 // seeds reports whether a peer is alive and seeds a root.
 func (p Peer) seeds(root fleet.Digest) bool {
-	return p.Alive && slices.ContainsFunc(p.Seeds, func(f api.SeededRoot) bool { return f.Root == root })
+	return p.Alive && slices.ContainsFunc(p.Seeds, func(f SeededRoot) bool { return f.Root == root })
 }
 
 // Seeding sums up the seeded roots and the uploads.
-func (m *Manager) Seeding() api.Seeding {
+func (m *Manager) Seeding() Seeding {
 	o := m.origin
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	s, all := api.Seeding{Torrents: len(o.seeded)}, o.withdrawn
+	s, all := Seeding{Torrents: len(o.seeded)}, o.withdrawn
 	for _, u := range o.past {
 		all = all.add(u)
 	}
@@ -254,19 +253,19 @@ func (o *origin) failures() map[fleet.Digest]error {
 	return maps.Clone(o.failed)
 }
 
-// Seeds returns the seeded roots for heartbeats, ordered, at most api.MaxSeededRoots.
-func (m *Manager) Seeds() []api.SeededRoot {
+// Seeds returns the seeded roots for heartbeats, ordered, at most MaxSeededRoots.
+func (m *Manager) Seeds() []SeededRoot {
 	o := m.origin
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	var list []api.SeededRoot
+	var list []SeededRoot
 	for root, s := range o.seeded {
 		now, _ := o.server.Stats(s.hash)
 		all := o.past[root].add(uploadedIn(now))
-		list = append(list, api.SeededRoot{Root: root, Peers: now.Peers, Sent: all.nodes, Copied: all.controllers, Rate: now.Rate, Unsent: now.Unsent})
+		list = append(list, SeededRoot{Root: root, Peers: now.Peers, Sent: all.nodes, Copied: all.controllers, Rate: now.Rate, Unsent: now.Unsent})
 	}
-	slices.SortFunc(list, func(a, b api.SeededRoot) int { return slices.Compare(a.Root[:], b.Root[:]) })
-	return list[:min(len(list), api.MaxSeededRoots)]
+	slices.SortFunc(list, func(a, b SeededRoot) int { return slices.Compare(a.Root[:], b.Root[:]) })
+	return list[:min(len(list), MaxSeededRoots)]
 }
 
 // Seeders returns the live controllers that seed a root, this one first, or all live ones if none does: a controller
@@ -294,12 +293,12 @@ func (m *Manager) Seeders(root fleet.Digest) []fleet.Controller {
 }
 
 // Origins returns the uploads of a root by every controller, by id.
-func (m *Manager) Origins(root fleet.Digest) []api.SwarmController {
+func (m *Manager) Origins(root fleet.Digest) []SwarmController {
 	o := m.origin
 	all := append(o.peers(), Peer{Controller: o.self, Alive: true, Seeds: m.Seeds()})
-	list := make([]api.SwarmController, len(all))
+	list := make([]SwarmController, len(all))
 	for i, c := range all {
-		list[i] = api.SwarmController{ID: c.ID, Alive: c.Alive}
+		list[i] = SwarmController{ID: c.ID, Alive: c.Alive}
 		for _, f := range c.Seeds {
 			if f.Root == root {
 				list[i].Seeds = c.Alive
@@ -310,6 +309,6 @@ func (m *Manager) Origins(root fleet.Digest) []api.SwarmController {
 			list[i].Peers, list[i].Rate = 0, 0
 		}
 	}
-	slices.SortFunc(list, func(a, b api.SwarmController) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(list, func(a, b SwarmController) int { return cmp.Compare(a.ID, b.ID) })
 	return list
 }

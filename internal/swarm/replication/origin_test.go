@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -18,7 +17,7 @@ func TestPlacesAmongThoseThatSeedARoot(t *testing.T) {
 	other := func(id string, alive bool, roots ...fleet.Digest) Peer {
 		c := Peer{Controller: fleet.Controller{ID: id}, Alive: alive}
 		for _, r := range roots {
-			c.Seeds = append(c.Seeds, api.SeededRoot{Root: r})
+			c.Seeds = append(c.Seeds, SeededRoot{Root: r})
 		}
 		return c
 	}

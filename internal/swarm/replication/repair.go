@@ -13,7 +13,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
@@ -109,7 +108,7 @@ func (m *Manager) Counts() Counts {
 
 // findFaults compares the blobs on disk with those that the state names, without reading them, and records missing ones. It
 // returns the blobs that the state names.
-func (m *Manager) findFaults() []api.ImageBlob {
+func (m *Manager) findFaults() []ImageBlob {
 	state := m.Store.State()
 	all := blobsIn(state)
 	found := make(map[fleet.Digest]error, len(all))
@@ -197,7 +196,7 @@ func (m *Manager) nextAttempt(d fleet.Digest) (time.Time, bool) {
 }
 
 // repairBlob tries once to repair a blob.
-func (m *Manager) repairBlob(ctx context.Context, b api.ImageBlob) {
+func (m *Manager) repairBlob(ctx context.Context, b ImageBlob) {
 	unlock, busy := m.tryLockFetch(b.Digest)
 	if busy != nil {
 		m.repairFailed(b, nil) // an import or a pull fetches it
@@ -236,7 +235,7 @@ func (m *Manager) repairBlob(ctx context.Context, b api.ImageBlob) {
 
 // verifyAgain reads a corrupt blob once more, and reports whether it is intact: it may have been written again while somebody
 // still read the old file.
-func (m *Manager) verifyAgain(ctx context.Context, b api.ImageBlob) bool {
+func (m *Manager) verifyAgain(ctx context.Context, b ImageBlob) bool {
 	if m.Blobs.Verify(ctx, b.Digest) == nil {
 		m.repaired(b)
 		return true
@@ -250,7 +249,7 @@ func (m *Manager) verifyAgain(ctx context.Context, b api.ImageBlob) bool {
 }
 
 // repaired records that a blob is intact, and seeds the roots that waited for it.
-func (m *Manager) repaired(b api.ImageBlob) {
+func (m *Manager) repaired(b ImageBlob) {
 	if b.Image.IsZero() && !b.IsRoot() { // a file of an overlay, of which there may be thousands: the next pass counts
 		m.mu.Lock()
 		delete(m.faults, b.Digest)
@@ -264,7 +263,7 @@ func (m *Manager) repaired(b api.ImageBlob) {
 }
 
 // repairFailed schedules the next attempt. A nil error means that there was no attempt.
-func (m *Manager) repairFailed(b api.ImageBlob, err error) {
+func (m *Manager) repairFailed(b ImageBlob, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	f := m.faults[b.Digest]

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -61,7 +60,7 @@ func (r *replications) start(f func()) {
 type replication struct {
 	cluster fleet.Cluster
 	self    string
-	request api.PullRequest
+	request PullRequest
 	size    int64 // of all blobs
 
 	mu     sync.Mutex
@@ -101,7 +100,7 @@ func (m *Manager) CheckMajority(what string) error {
 // Publish replicates blobs that Add has pinned, calls commit with the controllers that then hold them, and calls
 // release. After an error it removes the blobs, unless the error is fleet.ErrUncertain.
 func (m *Manager) Publish(
-	ctx context.Context, blobs []api.ImageBlob, release func(), progress func(api.Progress),
+	ctx context.Context, blobs []ImageBlob, release func(), progress func(Progress),
 	commit func(holders []string) error,
 ) (err error) {
 	all := make([]fleet.Blob, len(blobs))
@@ -138,10 +137,10 @@ func (m *Manager) Publish(
 // all, this one included. It returns soon after a majority holds them; the others continue in the background. A caller that does
 // not publish the blobs must call stop.
 func (m *Manager) replicate(
-	ctx context.Context, blobs []api.ImageBlob, progress func(api.Progress),
+	ctx context.Context, blobs []ImageBlob, progress func(Progress),
 ) (holders []string, stop func(), err error) {
 	cluster, _ := m.Store.State().Cluster()
-	r := &replication{cluster: cluster, self: m.Self.ID, copies: map[string]*replica{}, request: api.PullRequest{From: m.Self.ID, Blobs: blobs}}
+	r := &replication{cluster: cluster, self: m.Self.ID, copies: map[string]*replica{}, request: PullRequest{From: m.Self.ID, Blobs: blobs}}
 	for _, b := range blobs {
 		r.size += b.Size
 	}
@@ -180,7 +179,7 @@ func (r *replication) pull(ctx context.Context, p Peer) {
 	var err error
 	var done int64 // bytes of the requests before
 	for some := range slices.Chunk(r.request.Blobs, maxPullBlobs) {
-		err = pullWithRetry(ctx, p, api.PullRequest{From: r.request.From, Blobs: some}, func(now api.Progress) {
+		err = pullWithRetry(ctx, p, PullRequest{From: r.request.From, Blobs: some}, func(now Progress) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			c.have = done + now.Done
@@ -198,7 +197,7 @@ func (r *replication) pull(ctx context.Context, p Peer) {
 }
 
 // pullWithRetry sends one request, several times if necessary.
-func pullWithRetry(ctx context.Context, p Peer, r api.PullRequest, progress func(api.Progress)) error {
+func pullWithRetry(ctx context.Context, p Peer, r PullRequest, progress func(Progress)) error {
 	for try := 1; ; try++ {
 		err := p.Client.Pull(ctx, p.address(), r, progress)
 		final := err == nil || ctx.Err() != nil || fleet.IsRefusal(err) || try == replicateTries
@@ -209,7 +208,7 @@ func pullWithRetry(ctx context.Context, p Peer, r api.PullRequest, progress func
 }
 
 // wait returns once a majority holds the blobs and the others have ended or had their grace, or once no majority can hold them.
-func (r *replication) wait(ctx, background context.Context, ended <-chan struct{}, progress func(api.Progress)) ([]string, error) {
+func (r *replication) wait(ctx, background context.Context, ended <-chan struct{}, progress func(Progress)) ([]string, error) {
 	tick := time.NewTicker(progressInterval)
 	defer tick.Stop()
 	need := majority(len(r.cluster.Controllers))
@@ -246,10 +245,10 @@ func (r *replication) wait(ctx, background context.Context, ended <-chan struct{
 }
 
 // progress returns the controllers that hold the blobs and how many still fetch them.
-func (r *replication) progress() (holders []string, fetching int, p api.Progress) {
+func (r *replication) progress() (holders []string, fetching int, p Progress) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p = api.Progress{Step: stepReplicate, Total: r.size * int64(len(r.copies))}
+	p = Progress{Step: stepReplicate, Total: r.size * int64(len(r.copies))}
 	for _, c := range r.cluster.Controllers {
 		copied := r.copies[c.ID]
 		switch {

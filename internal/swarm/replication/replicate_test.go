@@ -10,15 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 )
 
 func TestAVersionIsOnAllControllersWhenItIsPublished(t *testing.T) {
 	s := newScene(t, 3, nil)
 	a := s.heads[0]
 	v := a.version(t, 1, 9<<20)
-	var last api.Progress
-	must(t, a.publish(t, v, func(p api.Progress) {
+	var last Progress
+	must(t, a.publish(t, v, func(p Progress) {
 		if p.Step == stepReplicate {
 			last = p
 		}
@@ -30,7 +29,7 @@ func TestAVersionIsOnAllControllersWhenItIsPublished(t *testing.T) {
 		}
 	}
 	total := 2 * (v.Root.Size + v.Torrent.Size + v.Kernel.Size + v.Initramfs.Size)
-	if want := (api.Progress{Step: stepReplicate, Done: total, Total: total, Note: "3 of 3 controllers hold it"}); last != want {
+	if want := (Progress{Step: stepReplicate, Done: total, Total: total, Note: "3 of 3 controllers hold it"}); last != want {
 		t.Errorf("last progress: got %+v, want %+v", last, want)
 	}
 	if _, _, err := s.State().ImageVersion(fleet.ImageRef{Name: "i", Version: 1}); err != nil {
@@ -140,8 +139,8 @@ func TestTheRestGoesOnAfterAMajority(t *testing.T) {
 	a, b, c := s.heads[0], s.heads[1], s.heads[2]
 	c.gate = make(chan struct{})
 	v := a.version(t, 1, 1<<20)
-	var last api.Progress
-	must(t, a.publish(t, v, func(p api.Progress) {
+	var last Progress
+	must(t, a.publish(t, v, func(p Progress) {
 		if p.Note != "" {
 			last = p
 		}

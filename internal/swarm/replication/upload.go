@@ -8,7 +8,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 )
 
 // parallelBlobs is how many small blobs are written at once. Each waits for the disk three times, and a file system
@@ -37,10 +36,10 @@ func (u *Upload) Store(ctx context.Context) ([]string, error) {
 	if u.holders != nil {
 		return u.holders, nil
 	}
-	var pulled []api.ImageBlob
+	var pulled []ImageBlob
 	for d, content := range u.contents {
 		b := fleet.Blob{Digest: d, Size: int64(len(content))}
-		u.blobs, pulled = append(u.blobs, b), append(pulled, api.ImageBlob{Blob: b})
+		u.blobs, pulled = append(u.blobs, b), append(pulled, ImageBlob{Blob: b})
 	}
 	unlock, err := u.manager.pins.lockWriting(ctx) // a collection under way may have found them unneeded
 	if err != nil {
@@ -51,7 +50,7 @@ func (u *Upload) Store(ctx context.Context) ([]string, error) {
 	if err := u.writeAll(ctx); err != nil {
 		return nil, fmt.Errorf("contents of overlays: %w", err)
 	}
-	holders, stop, err := u.manager.replicate(ctx, pulled, func(api.Progress) {})
+	holders, stop, err := u.manager.replicate(ctx, pulled, func(Progress) {})
 	if err != nil {
 		return nil, fmt.Errorf("contents of overlays: %w", err)
 	}

@@ -10,9 +10,10 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -22,7 +23,7 @@ type Swarms struct {
 	Blobs     *blob.Store
 	Tracker   *Tracker
 	Allowlist *Allowlist
-	Origins   func(fleet.Digest) []api.SwarmController // every controller as an origin of a root, by id; Ratio left out
+	Origins   func(fleet.Digest) []replication.SwarmController // every controller as an origin of a root, by id; Ratio left out
 	Ran       fleet.LastImages
 	Observed  func() nodestate.Source
 	Bans      func() map[netip.Addr]int // of all images; unlike those of Tracker, they outlast a restart
@@ -51,15 +52,15 @@ func (s nodeProgress) share(size int64) float64 {
 }
 
 // Swarm returns how an image version spreads.
-func (s *Swarms) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
+func (s *Swarms) Swarm(ref fleet.ImageRef) (SwarmView, error) {
 	state, now := s.State(), s.Now()
 	img, version, err := state.ImageVersion(ref)
 	if err != nil {
-		return api.SwarmView{}, err
+		return SwarmView{}, err
 	}
 	layer := version.Layers()[0] // the one that nodes report
 	root := layer.Blob
-	v := api.SwarmView{Image: fleet.ImageRef{Name: img.Name, Version: version.Number}, Size: root.Size,
+	v := SwarmView{Image: fleet.ImageRef{Name: img.Name, Version: version.Number}, Size: root.Size,
 		Pieces: s.pieces(layer.Torrent)}
 	nodes := s.Tracker.progress(root.Digest, assignedRacks(state, v.Image, s.Ran), now)
 	nodes = slices.DeleteFunc(nodes, func(n nodeProgress) bool {
@@ -83,15 +84,15 @@ func (s *Swarms) Swarm(ref fleet.ImageRef) (api.SwarmView, error) {
 }
 
 // BannedPeers returns the peers that nodes banned.
-func (s *Swarms) BannedPeers() []api.BannedPeer { return s.named(s.Bans()) }
+func (s *Swarms) BannedPeers() []problem.BannedPeer { return s.named(s.Bans()) }
 
 // named returns the peers that some numbers of nodes have banned, by node and address.
-func (s *Swarms) named(bans map[netip.Addr]int) []api.BannedPeer {
-	var list []api.BannedPeer
+func (s *Swarms) named(bans map[netip.Addr]int) []problem.BannedPeer {
+	var list []problem.BannedPeer
 	for address, nodes := range bans {
-		list = append(list, api.BannedPeer{Node: s.Allowlist.nodeOf(address), Address: address, BannedBy: nodes})
+		list = append(list, problem.BannedPeer{Node: s.Allowlist.nodeOf(address), Address: address, BannedBy: nodes})
 	}
-	slices.SortFunc(list, func(a, b api.BannedPeer) int {
+	slices.SortFunc(list, func(a, b problem.BannedPeer) int {
 		return cmp.Or(cmp.Compare(a.Node, b.Node), a.Address.Compare(b.Address))
 	})
 	return list
@@ -136,7 +137,7 @@ func (s *Swarms) addActivities(state fleet.State, nodes []nodeProgress, now time
 			continue
 		}
 		v := observed().View(fleet.Node{Name: n.node})
-		if n.activity = n.activityIn(v.State, now); n.activity != api.SwarmFetching {
+		if n.activity = n.activityIn(v.State, now); n.activity != SwarmFetching {
 			n.rate = 0
 		}
 		if n.activity == nodestate.StateFailing {
@@ -154,17 +155,17 @@ func (s nodeProgress) activityIn(state string, now time.Time) string {
 	case s.otherImage:
 		return ""
 	case s.alive && now.Sub(s.lastProgress) > starvingAfter:
-		return api.SwarmStalled
+		return SwarmStalled
 	case s.alive:
-		return api.SwarmFetching
+		return SwarmFetching
 	case phase >= 0 && phase < fleet.PhaseFirstByte.Order():
-		return api.SwarmBooting
+		return SwarmBooting
 	}
 	return state
 }
 
 // countNodes sets the numbers of nodes in each state, their total rate, and the time that is left.
-func countNodes(v *api.SwarmView, nodes []nodeProgress) {
+func countNodes(v *SwarmView, nodes []nodeProgress) {
 	v.Nodes.Total = len(nodes)
 	var lacking int64
 	var rate float64
@@ -175,7 +176,7 @@ func countNodes(v *api.SwarmView, nodes []nodeProgress) {
 		if n.activity != "" {
 			v.Incomplete[n.activity]++
 		}
-		if n.activity == api.SwarmFetching {
+		if n.activity == SwarmFetching {
 			lacking += max(0, v.Size-n.swarm.Have)
 			rate += n.rate
 		}
@@ -202,12 +203,12 @@ func countNodes(v *api.SwarmView, nodes []nodeProgress) {
 }
 
 // rackProgress sums up nodes by rack.
-func rackProgress(nodes []nodeProgress, size int64) []api.SwarmRack {
-	byName := map[string]*api.SwarmRack{}
+func rackProgress(nodes []nodeProgress, size int64) []SwarmRack {
+	byName := map[string]*SwarmRack{}
 	for _, n := range nodes {
 		r := byName[n.rack]
 		if r == nil {
-			r = &api.SwarmRack{Name: n.rack}
+			r = &SwarmRack{Name: n.rack}
 			byName[n.rack] = r
 		}
 		r.Nodes++
@@ -218,7 +219,7 @@ func rackProgress(nodes []nodeProgress, size int64) []api.SwarmRack {
 			r.Have += n.share(size)
 		}
 	}
-	var out []api.SwarmRack
+	var out []SwarmRack
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		r := byName[name]
 		r.Have /= float64(r.Nodes)
@@ -235,18 +236,18 @@ const (
 )
 
 // findStragglers returns the nodes that are slower than the others, and why. Those that hold the least come first.
-func findStragglers(nodes []nodeProgress, size int64, now time.Time) []api.Straggler {
+func findStragglers(nodes []nodeProgress, size int64, now time.Time) []Straggler {
 	median := medianRate(nodes)
-	out := []api.Straggler{}
+	out := []Straggler{}
 	for _, n := range nodes {
 		if !n.known || n.complete {
 			continue
 		}
 		if why := stragglerReason(n, median, now); why != "" {
-			out = append(out, api.Straggler{Node: n.node, Rack: n.rack, Have: n.share(size), Rate: int64(n.rate), Reason: why})
+			out = append(out, Straggler{Node: n.node, Rack: n.rack, Have: n.share(size), Rate: int64(n.rate), Reason: why})
 		}
 	}
-	slices.SortStableFunc(out, func(a, b api.Straggler) int { return cmp.Compare(a.Have, b.Have) })
+	slices.SortStableFunc(out, func(a, b Straggler) int { return cmp.Compare(a.Have, b.Have) })
 	return out[:min(len(out), maxStragglers)]
 }
 

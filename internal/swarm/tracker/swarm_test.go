@@ -8,9 +8,10 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
 func must(t *testing.T, err error) {
@@ -43,8 +44,8 @@ func newShow(t *testing.T) *show {
 	s.Swarms = &Swarms{State: addresses.state, Blobs: blobs, Tracker: New(oneDomain), Allowlist: addresses,
 		Now:      addresses.now,
 		Observed: func() nodestate.Source { return nodestate.Source{Now: s.now, Latest: s.boots} },
-		Origins: func(d fleet.Digest) []api.SwarmController {
-			return []api.SwarmController{{ID: "head1", Alive: true, Seeds: d == s.root, Sent: 3, Copied: 4}, {ID: "head2", Sent: 3, Copied: 1}}
+		Origins: func(d fleet.Digest) []replication.SwarmController {
+			return []replication.SwarmController{{ID: "head1", Alive: true, Seeds: d == s.root, Sent: 3, Copied: 4}, {ID: "head2", Sent: 3, Copied: 1}}
 		}}
 	return s
 }
@@ -60,7 +61,7 @@ func (s *show) tell(i int, have int64, adjust ...func(*fleet.SwarmReport)) {
 	s.Tracker.Report(fmt.Sprint("n", i), fmt.Sprint("r", i%2), addr, r, s.now)
 }
 
-func (s *show) view(t *testing.T) api.SwarmView {
+func (s *show) view(t *testing.T) SwarmView {
 	t.Helper()
 	v, err := s.Swarm(fleet.ImageRef{Name: "debian"})
 	must(t, err)
@@ -71,7 +72,7 @@ func TestTheViewOfASwarmCountsNodes(t *testing.T) {
 	t.Parallel()
 	s := newShow(t)
 	v := s.view(t)
-	if v.Image.Version != 1 || v.Size != 4 || v.Nodes != (api.SwarmNodes{Total: 9, Silent: 9}) || v.Sent != 6 || v.Copied != 5 || v.Ratio != 1.5 || v.ETA != 0 {
+	if v.Image.Version != 1 || v.Size != 4 || v.Nodes != (SwarmNodes{Total: 9, Silent: 9}) || v.Sent != 6 || v.Copied != 5 || v.Ratio != 1.5 || v.ETA != 0 {
 		t.Errorf("before anybody reported: %+v", v)
 	}
 	for i := 2; i <= 4; i++ {
@@ -85,13 +86,13 @@ func TestTheViewOfASwarmCountsNodes(t *testing.T) {
 	s.tell(6, 4, func(r *fleet.SwarmReport) { r.Paused, r.Ended = "seed_after_boot is never", true })
 	s.tell(99, 4) // the name of a node that was renamed or deleted
 	v = s.view(t)
-	if want := (api.SwarmNodes{Total: 9, Complete: 2, Fetching: 2, Silent: 4, Paused: 1, Ended: 1}); v.Nodes != want {
+	if want := (SwarmNodes{Total: 9, Complete: 2, Fetching: 2, Silent: 4, Paused: 1, Ended: 1}); v.Nodes != want {
 		t.Errorf("got %+v, want %+v", v.Nodes, want)
 	}
 	if v.Rate != 2 || v.ETA != 2*time.Second {
 		t.Errorf("two nodes that lack 2 bytes of 4 each and gain one per second: rate %d, %s left", v.Rate, v.ETA)
 	}
-	want := []api.SwarmRack{{Name: "", Nodes: 1}, {Name: "r0", Nodes: 4, Complete: 2, Have: 2.5 / 4},
+	want := []SwarmRack{{Name: "", Nodes: 1}, {Name: "r0", Nodes: 4, Complete: 2, Have: 2.5 / 4},
 		{Name: "r1", Nodes: 4, Have: 0.5 / 4}}
 	if fmt.Sprint(v.Racks) != fmt.Sprint(want) {
 		t.Errorf("got racks %+v, want %+v", v.Racks, want)
@@ -170,7 +171,7 @@ func TestAViewOfASwarmNamesBannedPeers(t *testing.T) {
 	n4, stranger := netip.MustParseAddr("10.0.0.12"), netip.MustParseAddr("10.9.9.9")
 	s.tell(2, 1, func(r *fleet.SwarmReport) { r.BannedPeers = []netip.Addr{n4, stranger} })
 	s.tell(3, 1, func(r *fleet.SwarmReport) { r.Blob, r.BannedPeers = otherImage, []netip.Addr{n4} })
-	want := []api.BannedPeer{{Address: stranger, BannedBy: 1}, {Node: "n4", Address: n4, BannedBy: 1}}
+	want := []problem.BannedPeer{{Address: stranger, BannedBy: 1}, {Node: "n4", Address: n4, BannedBy: 1}}
 	if got := s.view(t).BannedPeers; !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
