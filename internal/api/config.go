@@ -17,6 +17,19 @@ import (
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
+var (
+	getConfig = Endpoint[None, Configuration]{method: http.MethodGet, pattern: "/v1/config", allow: viewers, reads: consistentRead,
+		doc: "The configuration without secrets: the present one, or that of an earlier revision.", query: []string{revisionParam}}
+	patchConfig = Endpoint[Patch, Change]{method: http.MethodPatch, pattern: "/v1/config", allow: operators, changes: true,
+		doc: "Create, change, rename or delete the objects of one kind that a selection names, all or none."}
+	editConfig = Endpoint[fleet.Edit, Change]{method: http.MethodPost, pattern: "/v1/config", allow: operators, changes: true, limit: MaxEdit,
+		doc: "Put and delete whole objects, all or none. A password that is not set in the request is kept; an empty one is removed.", query: []string{pruneParam}}
+	rollbackConfig = Endpoint[RollbackRequest, Change]{method: http.MethodPost, pattern: "/v1/config/rollback", allow: operators, changes: true,
+		doc: "Restore the configuration of a revision."}
+	discoverNodes = Endpoint[fleet.SetDiscoverable, Change]{method: http.MethodPost, pattern: "/v1/nodes/discover", allow: operators, changes: true,
+		doc: "Let unknown machines claim nodes until a time."}
+)
+
 // The query parameters of every request that changes something.
 const (
 	dryRunParam = "dry_run" // "1": return what would change

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"sync"
 	"time"
@@ -10,6 +11,22 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
+)
+
+var (
+	listControllers = Endpoint[None, []ControllerView]{method: http.MethodGet, pattern: "/v1/controllers", allow: viewers,
+		doc: "All controllers, as seen by the one that answers."}
+	AddToken = Endpoint[TokenRequest, JoinToken]{method: http.MethodPost, pattern: "/v1/controllers/tokens", allow: admins,
+		doc: "Create a token with which one machine can join as a controller.", query: []string{whyParam}}
+	JoinController = Endpoint[JoinRequest, JoinAnswer]{method: http.MethodPost, pattern: "/v1/controllers/join", allow: anyone, limit: fleet.MaxAgentRequest,
+		doc: "Join the cluster as a controller, with a token."}
+	TransferLeadership = Endpoint[TransferRequest, None]{method: http.MethodPost, pattern: "/v1/controllers/transfer", allow: admins,
+		doc: "Transfer the leadership to another controller."}
+	removeController = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/controllers/{controller}", allow: admins,
+		changes: true,
+		doc:     "Remove a controller from the cluster.", query: []string{forceParam}}
+	GetBackup = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/backup", allow: admins,
+		doc: "A backup of the state, with checksums.", query: []string{BlobsParam}}
 )
 
 // Roles of a controller in a ControllerView.

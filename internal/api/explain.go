@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"net/url"
 	"path"
@@ -19,6 +20,9 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
+
+var explainNode = Endpoint[None, Explanation]{method: http.MethodGet, pattern: "/v1/nodes/{node}/explain", allow: viewers, reads: consistentRead,
+	doc: "How a node would boot now, and what prevents it."}
 
 // An Explanation describes how a node would boot now. It follows from the state and from what was observed; nothing is tried.
 type Explanation struct {

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -11,6 +12,13 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
+)
+
+var (
+	listHistory = Endpoint[None, []HistoryEntry]{method: http.MethodGet, pattern: "/v1/config/history", allow: viewers, reads: consistentRead,
+		doc: "Changes, the latest first.", query: []string{limitParam, beforeParam, objectParam}}
+	compareRevisions = Endpoint[None, Comparison]{method: http.MethodGet, pattern: "/v1/config/diff", allow: viewers, reads: consistentRead,
+		doc: "Differences between the configurations of two revisions.", query: []string{fromParam, toParam}}
 )
 
 // recalls names requests that compute earlier states.

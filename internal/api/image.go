@@ -16,6 +16,26 @@ import (
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
+var (
+	listImages = Endpoint[None, []ImageView]{method: http.MethodGet, pattern: "/v1/images", allow: viewers, reads: consistentRead,
+		doc: "All images, by name, with the nodes that run them or boot them next."}
+	getImage = Endpoint[None, ImageView]{method: http.MethodGet, pattern: "/v1/images/{image}", allow: viewers, reads: consistentRead,
+		doc: "One image with all its versions, or with the one that NAME:VERSION names."}
+	getRoot = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/images/{image}/root", allow: operators, reads: consistentRead,
+		doc: "The root filesystem of an image version, a squashfs."}
+	ImportImage = Endpoint[ImportRequest, ProgressLine[fleet.ImageVersion]]{method: http.MethodPost, pattern: "/v1/images/{image}/import", allow: operators, limit: unlimited,
+		doc: "Make a new version of an image from a tar stream. " +
+			"The answer is lines of JSON; the last has the version or an error.",
+		query: []string{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, whyParam}}
+	promoteImage = Endpoint[None, Change]{method: http.MethodPost, pattern: "/v1/images/{image}/promote", allow: operators, changes: true,
+		doc: "Make the version that NAME:VERSION names the current one: nodes without a fixed version boot it next."}
+	copyImage = Endpoint[CopyRequest, Change]{method: http.MethodPost, pattern: "/v1/images/{image}/copy",
+		allow: operators, changes: true,
+		doc: "Add the version that NAME:VERSION names, or the current one of each architecture, to another image."}
+	deleteImage = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/images/{image}", allow: operators, changes: true,
+		doc: "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next.", query: []string{forceParam}}
+)
+
 // An ImportRequest asks for a new version of an image. Its body is a tar.
 type ImportRequest struct {
 	Name     string    // of the image

@@ -24,6 +24,9 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
+var getMetrics = Endpoint[None, metricsText]{method: http.MethodGet, pattern: MetricsPath, allow: viewers,
+	doc: "Metrics for Prometheus."}
+
 // MetricsPath serves the metrics in Prometheus' text format (version 0.0.4): on the control port and the local socket to viewers,
 // and without authentication where ServeMetrics listens.
 const MetricsPath = "/metrics"

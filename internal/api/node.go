@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -13,6 +14,28 @@ import (
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+var (
+	listNodes = Endpoint[None, []NodeView]{method: http.MethodGet, pattern: "/v1/nodes", allow: viewers, reads: consistentRead,
+		doc:   "All nodes, or the selected ones, by name.",
+		query: []string{selectParam, emptyParam, resolvedParam, limitParam, AfterParam}}
+	getNode = Endpoint[None, NodeView]{method: http.MethodGet, pattern: "/v1/nodes/{node}", allow: viewers, reads: consistentRead,
+		doc: "One node.", query: []string{resolvedParam}}
+	listBoots = Endpoint[None, []fleet.Boot]{method: http.MethodGet, pattern: "/v1/nodes/{node}/boots", allow: viewers,
+		doc: "The latest boots of a node, newest first."}
+	nodeProvenance = Endpoint[None, []fleet.Provenance]{method: http.MethodGet, pattern: "/v1/nodes/{node}/why", allow: viewers, reads: consistentRead,
+		doc: "The fields of a node, each with the profile or object that sets it."}
+	listProvenance = Endpoint[None, []NodeProvenance]{method: http.MethodGet, pattern: "/v1/why", allow: viewers, reads: consistentRead,
+		doc: "The fields of all nodes, each with the profile or object that sets it; one page.", query: []string{limitParam, AfterParam}}
+	listProfiles = Endpoint[None, []ProfileView]{method: http.MethodGet, pattern: "/v1/profiles", allow: viewers, reads: consistentRead,
+		doc: "All profiles, by name."}
+	getProfile = Endpoint[None, ProfileView]{method: http.MethodGet, pattern: "/v1/profiles/{profile}", allow: viewers, reads: consistentRead,
+		doc: "One profile."}
+	listNetworks = Endpoint[None, []fleet.Network]{method: http.MethodGet, pattern: "/v1/networks", allow: viewers, reads: consistentRead,
+		doc: "All networks, by name."}
+	getNetwork = Endpoint[None, fleet.Network]{method: http.MethodGet, pattern: "/v1/networks/{network}", allow: viewers, reads: consistentRead,
+		doc: "One network."}
 )
 
 // The query parameters of lists of nodes, beside AfterParam.

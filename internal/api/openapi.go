@@ -14,6 +14,9 @@ import (
 	"github.com/samara-hpc/samara/internal/client"
 )
 
+var getOpenAPI = Endpoint[None, document]{method: http.MethodGet, pattern: "/v1/openapi.json", allow: viewers,
+	doc: "This description, in OpenAPI 3.1."}
+
 // A document describes the routes in OpenAPI 3.1. It is generated from the table of routes and the types of their bodies.
 type document struct {
 	OpenAPI    string                          `json:"openapi"`

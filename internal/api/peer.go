@@ -7,12 +7,33 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
 	"net/url"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/node/observe"
+)
+
+var (
+	PeerHeartbeat = Endpoint[None, Heartbeat]{method: http.MethodGet, pattern: "/v1/peer/heartbeat", allow: controllers,
+		doc: "Heartbeat: status of a controller."}
+	PeerPropose = Endpoint[Bytes, Committed]{method: http.MethodPost, pattern: "/v1/peer/propose", allow: controllers,
+		limit: fleet.MaxCompressed,
+		doc:   "Commit an encoded entry, as the leader."}
+	PeerReadIndex = Endpoint[ReadRequest, Committed]{method: http.MethodPost, pattern: "/v1/peer/read", allow: controllers, limit: fleet.MaxAgentRequest,
+		doc: "The read index: the revision that a replica must have applied."}
+	PeerTransfer = Endpoint[TransferRequest, None]{method: http.MethodPost, pattern: "/v1/peer/transfer", allow: controllers, limit: fleet.MaxAgentRequest,
+		doc: "Transfer the leadership from this controller to another."}
+	PeerObserved = Endpoint[None, Observations]{method: http.MethodGet, pattern: "/v1/peer/observed", allow: controllers,
+		doc: "Observations of machines that boot; waits for new ones.", query: []string{AfterParam}}
+	PeerRemembered = Endpoint[None, Remembered]{method: http.MethodGet, pattern: "/v1/peer/remembered",
+		allow: controllers, doc: "All that a controller knows of boots; one page.", query: []string{AfterParam}}
+	PeerPull = Endpoint[PullRequest, ProgressLine[None]]{method: http.MethodPost, pattern: "/v1/peer/pull", allow: controllers, limit: fleet.MaxAgentRequest,
+		doc: "Fetch blobs from another controller. The answer is lines of JSON."}
+	PeerBlob = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/blob/{digest}", allow: controllers,
+		doc: "One blob."}
 )
 
 // A Heartbeat is a controller's answer to a heartbeat.

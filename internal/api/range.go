@@ -18,6 +18,9 @@ import (
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
+var agentBlob = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentBlobPath + "{digest}", allow: nodes,
+	doc: "A range of an image's root."}
+
 // A BlobReader is an open blob.
 type BlobReader = replication.BlobReader
 

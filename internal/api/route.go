@@ -78,147 +78,8 @@ const unlimited = -1
 // maxBody bounds the body of a request: twice the largest log entry, whose encoding is shorter.
 const maxBody = 2 * fleet.MaxEntry
 
-// maxReport bounds a report, which may have the inventory of some hundred disks.
-const maxReport = 8 * fleet.MaxAgentRequest
-
 // maxNodeList bounds a request that names nodes one by one: rules.MaxNodes names of 63 characters fit.
 const maxNodeList = 4 << 20
-
-// Most endpoints. Those of some subjects, such as overlays, power and rollouts, are declared in their subjects' files.
-// Server.routes lists all of them.
-var (
-	getStatus = Endpoint[None, Status]{method: http.MethodGet, pattern: "/v1/status", allow: viewers,
-		doc: "Status of the controller that answers, and of the cluster as it sees it."}
-	getCluster = Endpoint[None, ClusterView]{method: http.MethodGet, pattern: "/v1/cluster", allow: viewers, reads: consistentRead,
-		doc: "The settings of the cluster."}
-	rotateKeys = Endpoint[KeyRequest, Keys]{method: http.MethodPost, pattern: "/v1/cluster/keys", allow: admins, reads: consistentRead,
-		doc: "Replace the CA and the gossip key while the old ones stay valid, or end that.", query: []string{whyParam}}
-
-	listNodes = Endpoint[None, []NodeView]{method: http.MethodGet, pattern: "/v1/nodes", allow: viewers, reads: consistentRead,
-		doc:   "All nodes, or the selected ones, by name.",
-		query: []string{selectParam, emptyParam, resolvedParam, limitParam, AfterParam}}
-	getNode = Endpoint[None, NodeView]{method: http.MethodGet, pattern: "/v1/nodes/{node}", allow: viewers, reads: consistentRead,
-		doc: "One node.", query: []string{resolvedParam}}
-	listBoots = Endpoint[None, []fleet.Boot]{method: http.MethodGet, pattern: "/v1/nodes/{node}/boots", allow: viewers,
-		doc: "The latest boots of a node, newest first."}
-	nodeProvenance = Endpoint[None, []fleet.Provenance]{method: http.MethodGet, pattern: "/v1/nodes/{node}/why", allow: viewers, reads: consistentRead,
-		doc: "The fields of a node, each with the profile or object that sets it."}
-	listProvenance = Endpoint[None, []NodeProvenance]{method: http.MethodGet, pattern: "/v1/why", allow: viewers, reads: consistentRead,
-		doc: "The fields of all nodes, each with the profile or object that sets it; one page.", query: []string{limitParam, AfterParam}}
-	explainNode = Endpoint[None, Explanation]{method: http.MethodGet, pattern: "/v1/nodes/{node}/explain", allow: viewers, reads: consistentRead,
-		doc: "How a node would boot now, and what prevents it."}
-	discoverNodes = Endpoint[fleet.SetDiscoverable, Change]{method: http.MethodPost, pattern: "/v1/nodes/discover", allow: operators, changes: true,
-		doc: "Let unknown machines claim nodes until a time."}
-	listUnknown = Endpoint[None, []fleet.UnknownMachine]{method: http.MethodGet, pattern: "/v1/unknown", allow: viewers,
-		doc: "Machines that tried to boot and are no node, newest first."}
-
-	listProfiles = Endpoint[None, []ProfileView]{method: http.MethodGet, pattern: "/v1/profiles", allow: viewers, reads: consistentRead,
-		doc: "All profiles, by name."}
-	getProfile = Endpoint[None, ProfileView]{method: http.MethodGet, pattern: "/v1/profiles/{profile}", allow: viewers, reads: consistentRead,
-		doc: "One profile."}
-
-	listImages = Endpoint[None, []ImageView]{method: http.MethodGet, pattern: "/v1/images", allow: viewers, reads: consistentRead,
-		doc: "All images, by name, with the nodes that run them or boot them next."}
-	getImage = Endpoint[None, ImageView]{method: http.MethodGet, pattern: "/v1/images/{image}", allow: viewers, reads: consistentRead,
-		doc: "One image with all its versions, or with the one that NAME:VERSION names."}
-	getSwarm = Endpoint[None, SwarmView]{method: http.MethodGet, pattern: "/v1/images/{image}/swarm", allow: viewers, reads: consistentRead,
-		doc: "The swarm of an image version."}
-	getRoot = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/images/{image}/root", allow: operators, reads: consistentRead,
-		doc: "The root filesystem of an image version, a squashfs."}
-	ImportImage = Endpoint[ImportRequest, ProgressLine[fleet.ImageVersion]]{method: http.MethodPost, pattern: "/v1/images/{image}/import", allow: operators, limit: unlimited,
-		doc: "Make a new version of an image from a tar stream. " +
-			"The answer is lines of JSON; the last has the version or an error.",
-		query: []string{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, whyParam}}
-	promoteImage = Endpoint[None, Change]{method: http.MethodPost, pattern: "/v1/images/{image}/promote", allow: operators, changes: true,
-		doc: "Make the version that NAME:VERSION names the current one: nodes without a fixed version boot it next."}
-	copyImage = Endpoint[CopyRequest, Change]{method: http.MethodPost, pattern: "/v1/images/{image}/copy",
-		allow: operators, changes: true,
-		doc: "Add the version that NAME:VERSION names, or the current one of each architecture, to another image."}
-	deleteImage = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/images/{image}", allow: operators, changes: true,
-		doc: "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next.", query: []string{forceParam}}
-
-	listNetworks = Endpoint[None, []fleet.Network]{method: http.MethodGet, pattern: "/v1/networks", allow: viewers, reads: consistentRead,
-		doc: "All networks, by name."}
-	getNetwork = Endpoint[None, fleet.Network]{method: http.MethodGet, pattern: "/v1/networks/{network}", allow: viewers, reads: consistentRead,
-		doc: "One network."}
-
-	getConfig = Endpoint[None, Configuration]{method: http.MethodGet, pattern: "/v1/config", allow: viewers, reads: consistentRead,
-		doc: "The configuration without secrets: the present one, or that of an earlier revision.", query: []string{revisionParam}}
-	patchConfig = Endpoint[Patch, Change]{method: http.MethodPatch, pattern: "/v1/config", allow: operators, changes: true,
-		doc: "Create, change, rename or delete the objects of one kind that a selection names, all or none."}
-	editConfig = Endpoint[fleet.Edit, Change]{method: http.MethodPost, pattern: "/v1/config", allow: operators, changes: true, limit: MaxEdit,
-		doc: "Put and delete whole objects, all or none. A password that is not set in the request is kept; an empty one is removed.", query: []string{pruneParam}}
-	rollbackConfig = Endpoint[RollbackRequest, Change]{method: http.MethodPost, pattern: "/v1/config/rollback", allow: operators, changes: true,
-		doc: "Restore the configuration of a revision."}
-	listHistory = Endpoint[None, []HistoryEntry]{method: http.MethodGet, pattern: "/v1/config/history", allow: viewers, reads: consistentRead,
-		doc: "Changes, the latest first.", query: []string{limitParam, beforeParam, objectParam}}
-	compareRevisions = Endpoint[None, Comparison]{method: http.MethodGet, pattern: "/v1/config/diff", allow: viewers, reads: consistentRead,
-		doc: "Differences between the configurations of two revisions.", query: []string{fromParam, toParam}}
-
-	getWatch = Endpoint[None, WatchLine]{method: http.MethodGet, pattern: "/v1/watch", allow: viewers,
-		doc: "Watch changes: lines of JSON, or server-sent events if Accept names them.", query: []string{AfterParam}}
-	getMetrics = Endpoint[None, metricsText]{method: http.MethodGet, pattern: MetricsPath, allow: viewers,
-		doc: "Metrics for Prometheus."}
-	GetBackup = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/backup", allow: admins,
-		doc: "A backup of the state, with checksums.", query: []string{BlobsParam}}
-
-	getOpenAPI = Endpoint[None, document]{method: http.MethodGet, pattern: "/v1/openapi.json", allow: viewers,
-		doc: "This description, in OpenAPI 3.1."}
-
-	listControllers = Endpoint[None, []ControllerView]{method: http.MethodGet, pattern: "/v1/controllers", allow: viewers,
-		doc: "All controllers, as seen by the one that answers."}
-	AddToken = Endpoint[TokenRequest, JoinToken]{method: http.MethodPost, pattern: "/v1/controllers/tokens", allow: admins,
-		doc: "Create a token with which one machine can join as a controller.", query: []string{whyParam}}
-	JoinController = Endpoint[JoinRequest, JoinAnswer]{method: http.MethodPost, pattern: "/v1/controllers/join", allow: anyone, limit: fleet.MaxAgentRequest,
-		doc: "Join the cluster as a controller, with a token."}
-	TransferLeadership = Endpoint[TransferRequest, None]{method: http.MethodPost, pattern: "/v1/controllers/transfer", allow: admins,
-		doc: "Transfer the leadership to another controller."}
-	removeController = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/controllers/{controller}", allow: admins,
-		changes: true,
-		doc:     "Remove a controller from the cluster.", query: []string{forceParam}}
-
-	listUsers = Endpoint[None, []fleet.User]{method: http.MethodGet, pattern: "/v1/users", allow: viewers, reads: consistentRead,
-		doc: "Remote users with valid certificates, by name."}
-	addUser = Endpoint[UserRequest, UserCertificate]{method: http.MethodPost, pattern: "/v1/users", allow: admins, limit: fleet.MaxAgentRequest,
-		doc: "Issue a certificate for a user, from a certificate request.", query: []string{whyParam}}
-	deleteUser = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/users/{user}", allow: admins, changes: true,
-		doc: "Revoke all certificates of a user."}
-
-	PeerHeartbeat = Endpoint[None, Heartbeat]{method: http.MethodGet, pattern: "/v1/peer/heartbeat", allow: controllers,
-		doc: "Heartbeat: status of a controller."}
-	PeerPropose = Endpoint[Bytes, Committed]{method: http.MethodPost, pattern: "/v1/peer/propose", allow: controllers,
-		limit: fleet.MaxCompressed,
-		doc:   "Commit an encoded entry, as the leader."}
-	PeerReadIndex = Endpoint[ReadRequest, Committed]{method: http.MethodPost, pattern: "/v1/peer/read", allow: controllers, limit: fleet.MaxAgentRequest,
-		doc: "The read index: the revision that a replica must have applied."}
-	PeerTransfer = Endpoint[TransferRequest, None]{method: http.MethodPost, pattern: "/v1/peer/transfer", allow: controllers, limit: fleet.MaxAgentRequest,
-		doc: "Transfer the leadership from this controller to another."}
-	PeerObserved = Endpoint[None, Observations]{method: http.MethodGet, pattern: "/v1/peer/observed", allow: controllers,
-		doc: "Observations of machines that boot; waits for new ones.", query: []string{AfterParam}}
-	PeerRemembered = Endpoint[None, Remembered]{method: http.MethodGet, pattern: "/v1/peer/remembered",
-		allow: controllers, doc: "All that a controller knows of boots; one page.", query: []string{AfterParam}}
-	PeerPull = Endpoint[PullRequest, ProgressLine[None]]{method: http.MethodPost, pattern: "/v1/peer/pull", allow: controllers, limit: fleet.MaxAgentRequest,
-		doc: "Fetch blobs from another controller. The answer is lines of JSON."}
-	PeerBlob = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/blob/{digest}", allow: controllers,
-		doc: "One blob."}
-	peerSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/sums/{digest}", allow: controllers,
-		doc: "The sums of the pieces of a root.", query: []string{preferParam}}
-
-	AgentEnroll = Endpoint[fleet.EnrollRequest, fleet.EnrollResponse]{method: http.MethodPost, pattern: fleet.AgentEnrollPath, allow: anyone, limit: fleet.MaxAgentRequest,
-		doc: "Issue a node's certificate and manifest to the machine that has the node's address."}
-	AgentReenroll = Endpoint[fleet.EnrollRequest, fleet.EnrollResponse]{method: http.MethodPost, pattern: fleet.AgentReenrollPath, allow: nodes, limit: fleet.MaxAgentRequest,
-		doc: "Issue the certificate and manifest of a running node's next boot, for a soft reboot."}
-	AgentNext = Endpoint[fleet.NextBootRequest, fleet.NextBoot]{method: http.MethodPost, pattern: fleet.AgentNextPath, allow: nodes, limit: fleet.MaxAgentRequest,
-		doc: "What the node boots next, to start it without its firmware."}
-	AgentRenew = Endpoint[fleet.RenewRequest, fleet.RenewResponse]{method: http.MethodPost, pattern: fleet.AgentRenewPath, allow: nodes, limit: fleet.MaxAgentRequest,
-		doc: "Renew a node's certificate, also one that has expired."}
-	agentBlob = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentBlobPath + "{digest}", allow: nodes,
-		doc: "A range of an image's root."}
-	agentSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentSumsPath + "{digest}", allow: nodes,
-		doc: "The sums of the pieces of an image's root; 404 until they are ready.", query: []string{preferParam}}
-	AgentReport = Endpoint[fleet.Report, fleet.ReportResponse]{method: http.MethodPost, pattern: fleet.AgentReportPath,
-		allow: nodes, limit: maxReport, doc: "Report the progress of a boot, and get peers."}
-)
 
 // A Stream is an answer of bytes that are not held in memory.
 type Stream struct{}
@@ -251,7 +112,7 @@ func (on route) needs(dry bool) permission {
 	return on.allow
 }
 
-// routes returns the table of routes.
+// routes returns the table of routes. Each endpoint is declared in the file of its subject.
 func (s *Server) routes() []route {
 	return []route{
 		on(getStatus, s.status),

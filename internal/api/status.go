@@ -3,11 +3,19 @@ package api
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+)
+
+var (
+	getStatus = Endpoint[None, Status]{method: http.MethodGet, pattern: "/v1/status", allow: viewers,
+		doc: "Status of the controller that answers, and of the cluster as it sees it."}
+	getCluster = Endpoint[None, ClusterView]{method: http.MethodGet, pattern: "/v1/cluster", allow: viewers, reads: consistentRead,
+		doc: "The settings of the cluster."}
 )
 
 // A Status is how a controller and its cluster are.

@@ -11,6 +11,13 @@ import (
 	"github.com/samara-hpc/samara/internal/image/piecesum"
 )
 
+var (
+	peerSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/sums/{digest}", allow: controllers,
+		doc: "The sums of the pieces of a root.", query: []string{preferParam}}
+	agentSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentSumsPath + "{digest}", allow: nodes,
+		doc: "The sums of the pieces of an image's root; 404 until they are ready.", query: []string{preferParam}}
+)
+
 // preferParam is the query parameter with the piecesum.Algorithm that is fastest for the caller.
 const preferParam = "prefer"
 

@@ -2,12 +2,16 @@ package api
 
 import (
 	"context"
+	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
+
+var getSwarm = Endpoint[None, SwarmView]{method: http.MethodGet, pattern: "/v1/images/{image}/swarm", allow: viewers, reads: consistentRead,
+	doc: "The swarm of an image version."}
 
 // The messages about swarms.
 type (

@@ -3,11 +3,15 @@ package api
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/switchport"
 )
+
+var listUnknown = Endpoint[None, []fleet.UnknownMachine]{method: http.MethodGet, pattern: "/v1/unknown", allow: viewers,
+	doc: "Machines that tried to boot and are no node, newest first."}
 
 // unknownMachines returns the machines that asked and that no node has, with what a state knows of them: their address
 // of a BMC pool, and the node at their switch port.

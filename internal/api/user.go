@@ -3,10 +3,20 @@ package api
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+)
+
+var (
+	listUsers = Endpoint[None, []fleet.User]{method: http.MethodGet, pattern: "/v1/users", allow: viewers, reads: consistentRead,
+		doc: "Remote users with valid certificates, by name."}
+	addUser = Endpoint[UserRequest, UserCertificate]{method: http.MethodPost, pattern: "/v1/users", allow: admins, limit: fleet.MaxAgentRequest,
+		doc: "Issue a certificate for a user, from a certificate request.", query: []string{whyParam}}
+	deleteUser = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/users/{user}", allow: admins, changes: true,
+		doc: "Revoke all certificates of a user."}
 )
 
 // A UserRequest requests a certificate for a remote user. An existing user with the same role gets another certificate.

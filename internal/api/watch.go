@@ -18,6 +18,9 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
+var getWatch = Endpoint[None, WatchLine]{method: http.MethodGet, pattern: "/v1/watch", allow: viewers,
+	doc: "Watch changes: lines of JSON, or server-sent events if Accept names them.", query: []string{AfterParam}}
+
 // AfterParam is the query parameter with the revision or the mark after which to tell.
 const AfterParam = "after"
 
