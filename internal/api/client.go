@@ -60,7 +60,8 @@ func read[Res any](ctx context.Context, c *Client, e Endpoint[None, Res], query 
 		}
 		query.Set(consistencyParam, string(c.Consistency))
 	}
-	return answer, c.Call(ctx, newRequest(e, None{}, query, values...), &answer)
+	err = c.Call(ctx, newRequest(e, None{}, query, values...), &answer)
+	return answer, err
 }
 
 // ChangeOptions are the options of a change. The zero value makes it without a message.
@@ -111,7 +112,8 @@ func change[Req, Res any](ctx context.Context, c *Client, e Endpoint[Req, Res], 
 	if r.ID = o.RequestID; r.ID == "" {
 		r.ID = rand.Text()
 	}
-	return answer, c.Call(ctx, r, &answer)
+	err = c.Call(ctx, r, &answer)
+	return answer, err
 }
 
 // Status returns how the controller that answers and its cluster are.

@@ -118,7 +118,8 @@ func (c *PeerClient) Close() {
 // callPeer sends one request to the controller at address, without a retry.
 func callPeer[Res any](ctx context.Context, over *client.Client, address string, r client.Request) (answer Res, err error) {
 	r.To, r.MaxAnswer = address, maxPeerAnswer
-	return answer, over.Call(ctx, r, &answer)
+	err = over.Call(ctx, r, &answer)
+	return answer, err
 }
 
 // Heartbeat returns how another controller is, within a second.

@@ -121,5 +121,6 @@ func (c *Client) DeleteWebhook(ctx context.Context, name string, o ChangeOptions
 
 // TestWebhook has one controller send a test message. That the message is not delivered is no error.
 func (c *Client) TestWebhook(ctx context.Context, name string) (test WebhookTest, err error) {
-	return test, c.Call(ctx, newRequest(testWebhook, None{}, nil, name), &test)
+	err = c.Call(ctx, newRequest(testWebhook, None{}, nil, name), &test)
+	return test, err
 }

@@ -97,7 +97,8 @@ func (n *Notifier) Unseal(w fleet.Webhook) (d Destination, err error) {
 	if err != nil {
 		return d, err
 	}
-	return d, json.Unmarshal(content, &d)
+	err = json.Unmarshal(content, &d)
+	return d, err
 }
 
 // A failure is why an attempt did not deliver a message. Viewers read it, so it has nothing of the Destination, and
