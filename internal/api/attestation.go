@@ -12,7 +12,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/attestation"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
-	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -207,20 +206,6 @@ func rollbackTPMWarnings(state fleet.State, rev fleet.Revision) (warnings []stri
 		}
 	}
 	return warnings
-}
-
-// lostTPMWarnings names the nodes with attestation that a rollback brings back without a TPM.
-func lostTPMWarnings(c rules.Change) []string {
-	lost := slices.DeleteFunc(slices.Clone(c.Nodes), func(name string) bool {
-		_, existed := c.Before.Node(name)
-		_, enrolled := c.After.TPM(name)
-		n, _ := c.After.Node(name)
-		return existed || enrolled || c.After.AttestationOf(n) == fleet.AttestationOff
-	})
-	if len(lost) == 0 {
-		return nil
-	}
-	return []string{"no TPM is restored for " + fleet.NodeRange(lost) + ": the next boot is a first enrollment"}
 }
 
 // Attestations returns the trust in the selected nodes, or in all for "".

@@ -127,20 +127,20 @@ func (c *comparer) notRunning(changed []Difference, effects []Effect) []string {
 }
 
 // describeChange returns what a command changed between two states, as the author of r may see it.
-func (s *Server) describeChange(r *Request, command fleet.Command, before, after fleet.State) Change {
+func (s *Server) describeChange(r *Request, o EditOptions, command fleet.Command, before, after fleet.State) Change {
 	by := comparer{before: before, after: after, maskSecrets: !r.may(operators), running: s.running}
 	by.ran = s.Journal.LastImage
 	done := by.change(command)
-	s.compareContents(r, done.Changed, before, after)
+	s.compareContents(r, o, done.Changed, before, after)
 	done.Kept = keptSecrets(done.Changed, after)
 	return done
 }
 
 // compareContents sets the Files of the overlays among the differences between two states.
-func (s *Server) compareContents(r *Request, changed []Difference, before, after fleet.State) {
+func (s *Server) compareContents(r *Request, o EditOptions, changed []Difference, before, after fleet.State) {
 	c := overlaydiff.Comparer{Before: before, After: after, Present: r.State, Viewer: !r.may(operators)}
 	c.Content = func(d fleet.Digest) ([]byte, error) {
-		if content, ok := r.Contents[d]; ok {
+		if content, ok := o.Contents[d]; ok {
 			return content, nil
 		}
 		if s.OverlayContent == nil {

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -13,7 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/patch"
-	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -127,10 +126,10 @@ func revisionOf(query url.Values, name string) (fleet.Revision, error) {
 
 // patchConfig changes the objects of one kind that a selection names.
 func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, error) {
-	r.choosesPrimary = p.Touches("primary_network")
+	o := EditOptions{Options: precheck.Options{ChoosesPrimary: p.Touches("primary_network")}}
 	r.checkSelection(p.Select)
 	var result patch.Result
-	done, err := s.ChangeConfig(ctx, r, func(state fleet.State) (_ fleet.Edit, _ []fleet.Condition, err error) {
+	done, err := s.ChangeConfig(ctx, r, o, func(state fleet.State) (_ fleet.Edit, _ []fleet.Condition, err error) {
 		result, err = p.Apply(state, s.observer(state))
 		return r.maskPasswords(result.Edit), state.Unchanged(result.Edit, fleet.MaxConditions/2), err
 	})
@@ -159,34 +158,10 @@ func (s *Server) editConfig(w http.ResponseWriter, r *Request) error {
 			s.readNewest(ctx, r) // an edit that a lagging replica refuses would reach the leader unchecked
 			return s.Change(ctx, r, edit)
 		}
-		return s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-			return pruning(edit, state), []fleet.Condition{{Revision: state.Revision()}}, nil
+		return s.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+			return patch.Prune(edit, state), []fleet.Condition{{Revision: state.Revision()}}, nil
 		})
 	})
-}
-
-// pruning returns an edit that also deletes the objects of a state that it does not have, of the kinds that it has.
-func pruning(e fleet.Edit, state fleet.State) fleet.Edit {
-	has, kinds := map[fleet.Ref]bool{}, map[string]bool{}
-	for _, o := range e.Puts {
-		has[o.Ref()], kinds[o.Ref().Kind] = true, true
-	}
-	e.Deletes = slices.Clone(e.Deletes)
-	remove := func(o fleet.Object) {
-		if ref := o.Ref(); kinds[ref.Kind] && !has[ref] {
-			e.Deletes = append(e.Deletes, ref)
-		}
-	}
-	for n := range state.Networks() {
-		remove(fleet.Object{Network: &n})
-	}
-	for p := range state.Profiles() {
-		remove(fleet.Object{Profile: &p})
-	}
-	for n := range state.Nodes() {
-		remove(fleet.Object{Node: &n})
-	}
-	return e
 }
 
 // rollback restores the configuration of a revision. It warns of images that had another current version then: it does not change
@@ -197,8 +172,8 @@ func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest)
 		return Change{}, err
 	}
 	defer release()
-	r.restores = true
-	done, err := s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+	o := EditOptions{Options: precheck.Options{Restores: true}}
+	done, err := s.ChangeConfig(ctx, r, o, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		edit, err := state.Rollback(body.Revision)
 		edit.Secrets, _ = rollbackSecrets(state, body)
 		return edit, []fleet.Condition{{Revision: state.Revision()}}, err
@@ -230,119 +205,4 @@ func (r *Request) maskPasswords(e fleet.Edit) fleet.Edit {
 		}
 	}
 	return e
-}
-
-// maxAttempts bounds how often a change is computed, because others change the same objects.
-const maxAttempts = 8
-
-// ChangeConfig makes the edit that compute returns for the newest state. If its conditions fail because another change was
-// faster, it is computed again.
-func (s *Server) ChangeConfig(ctx context.Context, r *Request, compute func(fleet.State) (fleet.Edit, []fleet.Condition, error)) (Change, error) {
-	id := r.ID
-	for attempt := 1; ; attempt++ {
-		s.readNewest(ctx, r)
-		// Each attempt has an id, so that a client which repeats its request gets the outcome of the first one.
-		r.ID = fmt.Sprintf("%s-%d", id, attempt)
-		if outcome, known := r.State.Outcome(r.ID); known && outcome.Err() == nil && !r.DryRun {
-			return s.committed(r, fleet.Edit{}, outcome.Revision), nil
-		}
-		edit, conditions, err := compute(r.State)
-		if err != nil {
-			return Change{}, err
-		}
-		if len(edit.Puts)+len(edit.Deletes)+len(edit.Secrets) == 0 {
-			return Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}, nil
-		}
-		done, err := s.Change(ctx, r, edit, conditions...)
-		if !errors.Is(err, fleet.ErrConflict) || r.URL.Query().Has(ifParam) || attempt == maxAttempts {
-			return done, err
-		}
-		var cancel func()
-		ctx, cancel = r.renewed()
-		defer cancel()
-	}
-}
-
-// readNewest gives r the leader's state, and reports whether it could. Without a leader a dry run uses the local state,
-// and a change is rejected with a better error than that of a read.
-func (s *Server) readNewest(ctx context.Context, r *Request) bool {
-	newest, err := s.Store.Read(ctx, fleet.Default)
-	if err == nil && newest.Revision() >= r.State.Revision() {
-		r.State, r.Revision = newest, newest.Revision()
-	}
-	return err == nil
-}
-
-// Change proposes a command on the conditions of the client and on others, or applies it to a copy of the state if r is a
-// dry run.
-func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, conditions ...fleet.Condition) (Change, error) {
-	query := r.URL.Query()
-	for _, text := range query[ifParam] {
-		condition, err := fleet.ParseCondition(text)
-		if err != nil {
-			return Change{}, err
-		}
-		conditions = append(conditions, condition)
-	}
-	if edit, ok := c.(fleet.Edit); ok && !r.restores {
-		if err := rules.CheckSize(r.State, edit); err != nil {
-			return Change{}, err
-		}
-	}
-	c, kept, err := r.keepPrimary(c)
-	if err != nil {
-		return Change{}, err
-	}
-	entry := fleet.Entry{Command: c, ID: r.ID, If: conditions, At: s.Now().UTC(), Author: r.Author, Message: query.Get(whyParam)}
-	warnings, err := s.precheck(ctx, r, entry)
-	if err != nil {
-		return Change{}, err
-	}
-	warnings = append(kept, warnings...)
-	if !r.DryRun {
-		if entry, err = r.withStoredContents(entry); err != nil {
-			return Change{}, err
-		}
-		ctx, cancel := r.renewed()
-		defer cancel()
-		rev, err := s.Store.Propose(ctx, entry)
-		if err != nil {
-			return Change{}, err
-		}
-		done := s.committed(r, c, rev)
-		done.Warnings = append(done.Warnings, warnings...)
-		return done, nil
-	}
-	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
-		return Change{}, err
-	}
-	entry.ID = "" // the outcome of a dry run is not remembered
-	after, err := r.State.Apply(entry, r.State.Revision()+1)
-	if err != nil {
-		return Change{}, err
-	}
-	done := s.describeChange(r, c, r.State, after)
-	done.Revision, done.DryRun, done.Warnings = r.State.Revision(), true, append(done.Warnings, warnings...)
-	return done, nil
-}
-
-// keepPrimary returns a command that moves the name of no node to another address, unless the request asks for that.
-func (r *Request) keepPrimary(c fleet.Command) (_ fleet.Command, warnings []string, err error) {
-	edit, ok := c.(fleet.Edit)
-	if !ok || r.restores || r.choosesPrimary {
-		return c, nil, nil
-	}
-	return rules.KeepPrimary(r.State, edit)
-}
-
-// committed describes what a command changed at a revision. If that is no longer remembered, it lists no differences.
-func (s *Server) committed(r *Request, c fleet.Command, rev fleet.Revision) Change {
-	r.Revision = max(rev, s.Store.State().Revision())
-	done := Change{Changed: []Difference{}}
-	before, known := s.Store.StateAt(rev - 1)
-	if after, ok := s.Store.StateAt(rev); ok && known {
-		done = s.describeChange(r, c, before, after)
-	}
-	done.Revision = rev
-	return done
 }

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -11,8 +10,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
-	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -91,7 +90,7 @@ func (s *Server) listDisks(ctx context.Context, r *Request, _ None) (d NodeDisks
 	}
 	d.Enabled = r.State.DisksEnabled()
 	if only, err := flagOf(r.Request, lossesParam); only || err != nil {
-		d.Nodes, d.Losses = []diskcheck.Forecast{}, s.bootLosses(ctx, r.State, names)
+		d.Nodes, d.Losses = []diskcheck.Forecast{}, s.diskSource().Losses(ctx, r.State, names)
 		return d, err
 	}
 	d.Nodes, err = s.forecasts(r, names)
@@ -120,40 +119,12 @@ func (s *Server) switchDisks(_ context.Context, r *Request, q DiskSwitchRequest)
 	done.Notes = append(done.Notes, diskcheck.Summarize(all, q.Enabled)...)
 	ctx, cancel := r.renewed()
 	defer cancel()
-	r.restores = true // nodes have lived with their settings
+	o := EditOptions{Options: precheck.Options{Restores: true}} // nodes have lived with their settings
 	unchanged := fleet.Condition{Revision: r.State.Revision()}
-	done.Change, err = s.Change(ctx, r, fleet.EnableDisks{Enabled: q.Enabled}, unchanged)
+	done.Change, err = s.propose(ctx, r, o, fleet.EnableDisks{Enabled: q.Enabled}, unchanged)
 	field := Field{Name: "disks_enabled", Was: fmt.Sprint(done.Was), Is: fmt.Sprint(q.Enabled)}
 	done.Changed = []Difference{{Kind: fleet.ObjectCluster, Action: "set", Fields: []Field{field}}}
 	return done, err
-}
-
-// checkDisks returns why the disks of a node would not work after a change, or else warnings.
-func (s *Server) checkDisks(r *Request, c diskcheck.Change) (warnings []string, err error) {
-	if len(c.Nodes) == 0 {
-		return nil, nil
-	}
-	var refusal error
-	err = r.WithProgress("check disks", func(ctx context.Context, _ func(done, total int)) error {
-		warnings, refusal = s.diskSource().Check(ctx, c)
-		return ctx.Err()
-	})
-	return warnings, cmp.Or(err, refusal)
-}
-
-func diskChange(c rules.Change, lenient bool) diskcheck.Change {
-	return diskcheck.Change{Before: c.Before, After: c.After, Nodes: c.Nodes, Lenient: lenient}
-}
-
-// imageDiskChange returns a change that can give any node another image.
-func imageDiskChange(before, after fleet.State) diskcheck.Change {
-	return diskcheck.Change{Before: before, After: after, Nodes: overlay.NodeNames(after), Lenient: true}
-}
-
-// ImageWarnings returns what is wrong for nodes that boot another image version after a change.
-func (s *Server) ImageWarnings(ctx context.Context, before, after fleet.State) []string {
-	warnings, _ := s.diskSource().Check(ctx, imageDiskChange(before, after)) // a lenient check refuses nothing
-	return append(warnings, s.secureBootWarnings(ctx, before, after, overlay.NodeNames(after))...)
 }
 
 // explainDisks notes what the next boot of a node destroys or refuses.
@@ -187,4 +158,13 @@ func rollbackDisksWarning(state fleet.State, rev fleet.Revision) []string {
 		return []string{fmt.Sprintf("disks stay on: at revision %d they were off; samara disks disable", rev)}
 	}
 	return []string{fmt.Sprintf("disks stay off: at revision %d they were on; samara disks enable", rev)}
+}
+
+// lossesParam asks for NodeDisks.Losses alone.
+const lossesParam = "losses"
+
+// BootLosses returns warnings about the data that the next real boots of the selected nodes destroy.
+func (c *Client) BootLosses(ctx context.Context, selection string) ([]string, error) {
+	d, err := read(ctx, c, listDisks, url.Values{selectParam: {selection}, lossesParam: {"1"}})
+	return d.Losses, err
 }

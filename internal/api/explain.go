@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/grub"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
@@ -118,7 +119,7 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 	observed := s.observationsOf(r.State, n)
 	e.addObserved(observed.View(n))
 	if !r.State.UsesSecureBoot(n) && s.Journal.Present(n.Name).SecureBoot == fleet.SecureBootOn {
-		e.Notes = append(e.Notes, "it "+refusesIPXE)
+		e.Notes = append(e.Notes, "it "+precheck.RefusesIPXE)
 	}
 	alone := slices.Values([]fleet.Node{n})
 	facts := s.facts(r.State, observed.Sum(alone))

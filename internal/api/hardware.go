@@ -30,7 +30,7 @@ func (c *Client) FillHardware(ctx context.Context, selection string, o ChangeOpt
 func (s *Server) fillHardware(ctx context.Context, r *Request, body HardwareRequest) (Change, error) {
 	r.checkSelection(body.Select)
 	var warnings []string
-	done, err := s.ChangeConfig(ctx, r, func(state fleet.State) (edit fleet.Edit, _ []fleet.Condition, err error) {
+	fill := func(state fleet.State) (edit fleet.Edit, _ []fleet.Condition, err error) {
 		names, err := patch.SelectNodes(state, s.observer(state), body.Select)
 		if err != nil {
 			return edit, nil, err
@@ -42,7 +42,8 @@ func (s *Server) fillHardware(ctx context.Context, r *Request, body HardwareRequ
 		}
 		edit, warnings, err = hardware.Fill(state, reports, state.Format())
 		return edit, state.Unchanged(edit, fleet.MaxConditions/2), err
-	})
+	}
+	done, err := s.ChangeConfig(ctx, r, EditOptions{}, fill)
 	done.Warnings = append(warnings, done.Warnings...)
 	return done, err
 }

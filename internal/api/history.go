@@ -163,7 +163,7 @@ func (s *Server) compare(_ context.Context, r *Request, _ None) (Comparison, err
 	}
 	c := difference.Comparer{Before: before, After: after}
 	changed := append(c.Differences(c.Changed()), secretDifferences(r.State, from, to)...)
-	s.compareContents(r, changed, before, after)
+	s.compareContents(r, EditOptions{}, changed, before, after)
 	return Comparison{From: from, To: to, Changed: changed, Effects: c.Effects(changed)}, nil
 }
 

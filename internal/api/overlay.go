@@ -7,6 +7,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
@@ -42,7 +43,7 @@ type OverlaysChange struct {
 
 // Pruned returns c.Edit with the deletions that c.Prune makes in a state.
 func (c OverlaysChange) Pruned(state fleet.State) fleet.Edit {
-	edit := pruning(c.Edit, state)
+	edit := patch.Prune(c.Edit, state)
 	for o := range state.Overlays() {
 		if _, stays := c.Overlays[o.Name]; !stays && len(c.Overlays) > 0 {
 			edit.Deletes = append(edit.Deletes, fleet.Ref{Kind: fleet.ObjectOverlay, Name: o.Name})
@@ -66,29 +67,6 @@ type OverlayContent struct {
 
 // MaxOverlayChange bounds an OverlayChange in a request, in bytes.
 const MaxOverlayChange = 64 << 20
-
-// withStoredContents calls r.StoreContents, unless the state refuses the entry. It returns the entry with the
-// controllers that hold the contents.
-func (r *Request) withStoredContents(entry fleet.Entry) (fleet.Entry, error) {
-	edit, isEdit := entry.Command.(fleet.Edit)
-	if !isEdit || r.StoreContents == nil {
-		return entry, nil
-	}
-	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
-		return entry, err
-	}
-	trial := entry
-	trial.ID = ""
-	_, err := r.State.Apply(trial, r.State.Revision()+1)
-	if err == nil {
-		err = r.WithProgress("store the files", func(ctx context.Context, _ func(done, total int)) (err error) {
-			edit.Holders, err = r.StoreContents(ctx)
-			return err
-		})
-	}
-	entry.Command = edit
-	return entry, err
-}
 
 // A FileContent is the content of one file.
 type FileContent struct {

@@ -73,7 +73,7 @@ func (s *Server) planPower(ctx context.Context, r *Request, q PowerPlanRequest) 
 	}
 	var losses []string
 	if powerplan.Boots(q.Action) {
-		losses = s.bootLosses(ctx, r.State, names)
+		losses = s.diskSource().Losses(ctx, r.State, names)
 	}
 	return powerplan.New(q.Action, q.Select, nodes, losses), nil
 }

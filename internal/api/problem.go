@@ -242,3 +242,26 @@ func (c *Client) Unsilence(ctx context.Context, r SilenceRequest, o ChangeOption
 	o.nodes, o.subject = r.Select, r.Subject
 	return change(ctx, c, endSilence, None{}, o, r.Code)
 }
+
+// loadersWait bounds how long a check of the cluster waits for the disk to find loaders.
+const loadersWait = 2 * time.Second
+
+// missingLoaders returns why this controller has no loaders for some of the images that nodes boot with secure_boot.
+func (s *Server) missingLoaders(state fleet.State, images map[fleet.ImageRef][]string) map[fleet.ImageRef]error {
+	if s.Chains == nil || len(images) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), loadersWait)
+	defer cancel()
+	missing := map[fleet.ImageRef]error{}
+	for image := range images {
+		_, v, err := state.ImageVersion(image)
+		if err != nil {
+			continue // that is a problem of its own
+		}
+		if err := s.Chains.Lacks(ctx, image.Name, v); err != nil {
+			missing[image] = err
+		}
+	}
+	return missing
+}

@@ -3,11 +3,9 @@ package api
 import (
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
-	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
@@ -33,29 +31,6 @@ func (s *Server) isOtherMachine(r *Request, state fleet.State, n fleet.Node) boo
 	mac, known := s.Journal.MACOfBoot(n.Name, r.Boot.ID)
 	owner, owned := state.NodeByMAC(mac)
 	return known && owned && owner.Name != n.Name
-}
-
-// checkRenames refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name,
-// and what checkOpenWipes refuses.
-func checkRenames(c rules.Change) error {
-	renamed := sync.OnceValue(func() map[string]bool {
-		return (&difference.Comparer{Before: c.Before, After: c.After}).Renamed(c.Edit.Refs())
-	})
-	if err := checkOpenWipes(c, renamed); err != nil {
-		return err
-	}
-	for r := range c.Before.Rollouts() {
-		if r.State.Ended() {
-			continue
-		}
-		for _, node := range slices.Concat(r.Waves...) {
-			if renamed()[node] {
-				return fmt.Errorf("node %s: %w by rollout %s; rename it when that is done, "+
-					"or after samara rollout abort %[3]s", node, fleet.ErrInUse, r.Name)
-			}
-		}
-	}
-	return nil
 }
 
 // isLatestBoot reports whether c's certificate belongs to the latest boot of its node. For a renamed node, only boots

@@ -45,19 +45,8 @@ type Request struct {
 	ID       string         // of a change
 	next     string         // set by a handler: the path of the next page, if any
 	warnings []string       // set by a handler, for client.WarningHeader
-	restores bool           // set by a handler: the change brings back what was stored, so stricter rules do not apply
 
 	out http.ResponseWriter // for interim answers
-
-	choosesPrimary bool // set by a handler: the request sets or unsets primary_network itself
-
-	// Contents are the files of overlays that the request brings, by digest. A handler sets them, since a dry run must
-	// render files that are not stored.
-	Contents map[fleet.Digest][]byte
-
-	// StoreContents, if a handler sets it, stores Contents and returns the controllers that hold them. It is called
-	// once an edit has passed all checks, so that a refused edit and a dry run store nothing.
-	StoreContents func(context.Context) (holders []string, err error)
 }
 
 // Flag returns whether a query parameter is "1". The error is fleet.ErrInvalid if it is neither that nor absent.

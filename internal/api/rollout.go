@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
@@ -69,7 +70,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	}
 	var warnings []string
 	if err == nil {
-		warnings, err = s.proveImage(r, plan)
+		warnings, err = s.checker(r, precheck.Options{}).CheckRollout(r.Context(), r.State, plan)
 	}
 	if err == nil {
 		ctx, cancel := r.renewed()
@@ -83,7 +84,8 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 		plan, _ = s.Store.State().Rollout(plan.Name)
 	}
 	view := cluster.View(plan)
-	view.Warnings = slices.Concat(view.Warnings, s.rolloutLosses(r.Context(), cluster, plan), warnings)
+	losses := precheck.RolloutLosses(r.Context(), s.diskSource(), cluster, plan)
+	view.Warnings = slices.Concat(view.Warnings, losses, warnings)
 	view.Peak = rollout.PeakLoad(plan, r.State)
 	view = described(view)
 	if r.DryRun {

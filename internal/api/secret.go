@@ -143,7 +143,7 @@ func previousSecret(state fleet.State, path string) (fleet.PreviousSecret, error
 }
 
 func (s *Server) restoreSecret(ctx context.Context, r *Request, _ None) (Change, error) {
-	return s.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+	return s.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		p, err := previousSecret(state, r.PathParam())
 		return restoring(p), nil, err
 	})

@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/image/piecesum"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
@@ -74,7 +75,7 @@ type Config struct {
 	DNSQueries func() nameserver.Queries
 
 	// Files checks the files of nodes; nil checks nothing.
-	Files FileChecker
+	Files precheck.FileChecker
 
 	// OverlayContent returns the content of a site's file of an overlay; nil has none.
 	OverlayContent func(fleet.Digest) ([]byte, error)

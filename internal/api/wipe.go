@@ -6,12 +6,10 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 )
 
@@ -232,36 +230,6 @@ func (s *Server) cancelWipe(ctx context.Context, r *Request, q WipeRequest) (Wip
 func (s *Server) changeWipes(ctx context.Context, r *Request, c fleet.Command, nodes []WipeNode) (WipeChange, error) {
 	done, err := s.Change(ctx, r, c)
 	return WipeChange{done.Revision, done.DryRun, nodes, done.Warnings}, err
-}
-
-// checkOpenWipes refuses to part a machine from a wipe that is pending or has failed. A wipe stays with the name of its
-// node, and only an admin may end it.
-func checkOpenWipes(c rules.Change, renamed func() map[string]bool) error {
-	for w := range c.Before.Wipes() {
-		if !w.IsOpen() {
-			continue
-		}
-		was, _ := c.Before.Node(w.Node)
-		_, stays := c.After.Node(w.Node)
-		losesMAC := func(i fleet.Interface) bool {
-			owner, _ := c.After.NodeByMAC(i.MAC)
-			return i.MAC != fleet.MAC{} && owner.Name != w.Node
-		}
-		var action string
-		switch {
-		case renamed()[w.Node]:
-			action = "rename it"
-		case !stays:
-			action = "delete it"
-		case slices.ContainsFunc(was.Interfaces, losesMAC):
-			action = "change its MAC address"
-		default:
-			continue
-		}
-		return fmt.Errorf("node %s: %w by a wipe; %s when that is done, or after samara node wipe %[1]s --cancel",
-			w.Node, fleet.ErrInUse, action)
-	}
-	return nil
 }
 
 // Wipes returns the last wipe of each selected node that has one.

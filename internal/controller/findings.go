@@ -7,7 +7,7 @@ import (
 	"fmt"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/precheck"
 )
 
 // findingWarnings returns the warnings that an import prints for its findings.
@@ -43,7 +43,7 @@ func proposeVersion(
 	if notKept != nil {
 		warn(fmt.Sprintf("the findings of the GPU checks are not kept: %v", notKept))
 	}
-	for _, w := range api.FormatWarnings(before, e) {
+	for _, w := range precheck.FormatWarnings(before, e) {
 		warn(w)
 	}
 	return rev, nil

@@ -13,7 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
-// overlayChecker finds what is wrong with the files of nodes: now, and after a change. It implements api.FileChecker.
+// overlayChecker finds what is wrong with the files of nodes: now, and after a change. It is a precheck.FileChecker.
 type overlayChecker struct {
 	*overlays
 	checker *overlay.Checker
@@ -78,7 +78,7 @@ func (c *overlayChecker) run(ctx context.Context) error {
 	}
 }
 
-// Findings implements api.FileChecker. A cluster whose status nobody asks for is not surveyed.
+// Findings implements precheck.FileChecker. A cluster whose status nobody asks for is not surveyed.
 func (c *overlayChecker) Findings(ctx context.Context) (findings []overlay.Finding, current bool) {
 	site, err := c.current()
 	if err != nil {
@@ -150,7 +150,7 @@ func (c *overlayChecker) checkAll(ctx context.Context, _ api.None, progress func
 	return append([]*overlay.Failure{}, slices.DeleteFunc(failures, isWarning)...), nil
 }
 
-// CheckNode implements api.FileChecker.
+// CheckNode implements precheck.FileChecker.
 func (c *overlayChecker) CheckNode(ctx context.Context, node string) ([]*overlay.Failure, error) {
 	s, err := c.current()
 	if err != nil {
@@ -160,7 +160,7 @@ func (c *overlayChecker) CheckNode(ctx context.Context, node string) ([]*overlay
 	return rules.Join(failures, rules.Failures(s.State, []string{node})), err
 }
 
-// Prove implements api.FileChecker.
+// Prove implements precheck.FileChecker.
 func (c *overlayChecker) Prove(ctx context.Context, change rules.Change, contents map[fleet.Digest][]byte,
 	progress func(done, total int),
 ) ([]*overlay.Failure, error) {
@@ -179,7 +179,7 @@ func (c *overlayChecker) Prove(ctx context.Context, change rules.Change, content
 	return c.checker.Prove(ctx, proof, progress)
 }
 
-// Compare implements api.FileChecker.
+// Compare implements precheck.FileChecker.
 func (c *overlayChecker) Compare(ctx context.Context, change rules.Change, progress func(done, total int)) (
 	[]overlay.FileChange, error,
 ) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
@@ -93,32 +94,34 @@ type fileContents = map[fleet.Digest][]byte
 // changeAll changes several overlays, and other objects with them. A majority of the controllers holds the contents of
 // files before the state names them. A dry run and a change that is refused store nothing.
 func (o *overlays) changeAll(ctx context.Context, r *api.Request, all api.OverlaysChange) (api.Change, error) {
-	files, err := hashContents(r, all)
+	files, contents, err := hashContents(r.State, all)
 	if err != nil {
 		return api.Change{}, err
 	}
-	upload := o.manager.NewUpload(r.Contents)
-	if len(r.Contents) > 0 {
-		r.StoreContents = upload.Store
+	upload := o.manager.NewUpload(contents)
+	options := api.EditOptions{Options: precheck.Options{Contents: contents}}
+	if len(contents) > 0 {
+		options.StoreContents = upload.Store
 	}
-	done, err := o.server.ChangeConfig(ctx, r, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-		return overlaysEdit(state, all, files, r.Contents)
-	})
+	edit := func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+		return overlaysEdit(state, all, files, contents)
+	}
+	done, err := o.server.ChangeConfig(ctx, r, options, edit)
 	upload.End(err)
 	return done, err
 }
 
-// hashContents sets r.Contents, and returns the files of each overlay with their digests. It checks their limits first.
-func hashContents(r *api.Request, all api.OverlaysChange) (map[string][]fleet.OverlayFile, error) {
+// hashContents returns the files of each overlay with their digests, and their contents. It checks their limits first.
+func hashContents(state fleet.State, all api.OverlaysChange) (map[string][]fleet.OverlayFile, fileContents, error) {
 	files := map[string][]fleet.OverlayFile{}
-	r.Contents = fileContents{}
+	contents := fileContents{}
 	for name, c := range all.Overlays {
 		if err := overlaydir.CheckTotal(len(c.Files), 0); err != nil {
-			return nil, overlaydir.Refusal(name, "", err)
+			return nil, nil, overlaydir.Refusal(name, "", err)
 		}
 		for _, f := range c.Files {
 			if len(f.Content) == 0 && !f.Digest.IsZero() { // a file that comes with Samara gets another mode or owner
-				shipped, err := overlay.ShippedContent(r.State.OverlayVersion(), name, f.Path)
+				shipped, err := overlay.ShippedContent(state.OverlayVersion(), name, f.Path)
 				if err == nil && sha256.Sum256(shipped) == f.Digest {
 					f.Content = shipped
 				}
@@ -126,15 +129,15 @@ func hashContents(r *api.Request, all api.OverlaysChange) (map[string][]fleet.Ov
 			if len(f.Content) > 0 {
 				f.Size = int64(len(f.Content))
 				if err := overlaydir.CheckSize(f.OverlayFile); err != nil {
-					return nil, overlaydir.Refusal(name, f.Path, err)
+					return nil, nil, overlaydir.Refusal(name, f.Path, err)
 				}
 				f.Digest = sha256.Sum256(f.Content)
-				r.Contents[f.Digest] = f.Content
+				contents[f.Digest] = f.Content
 			}
 			files[name] = append(files[name], f.OverlayFile)
 		}
 	}
-	return files, nil
+	return files, contents, nil
 }
 
 // overlaysEdit returns the edit that makes a change in a state. files are those of the change, with their digests.

@@ -2,7 +2,9 @@ package diskcheck
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -169,4 +171,33 @@ func (f Forecast) Likeness(texts ...string) string {
 	lines := strings.Split(key, "\n")
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
+}
+
+// Losses returns warnings about the pending wipes of nodes, and about their layouts that destroy data.
+func (s Source) Losses(ctx context.Context, state fleet.State, nodes []string) (warnings []string) {
+	s.Contents = nil // which may take minutes
+	all := s.Forecasts(ctx, state, nodes)
+	wiped := map[int][]string{} // by the number of disks
+	for _, f := range all {
+		if len(f.Wiped) > 0 {
+			wiped[len(f.Wiped)] = append(wiped[len(f.Wiped)], f.Name)
+		}
+	}
+	for _, count := range slices.Sorted(maps.Keys(wiped)) {
+		disks := fmt.Sprint(count, " disks")
+		if count == 1 {
+			disks = "1 disk"
+		}
+		warnings = append(warnings, fleet.NodeRange(wiped[count])+": the next boot ERASES "+disks+", by a pending wipe")
+	}
+	if !state.DisksEnabled() {
+		return warnings
+	}
+	const most = 5
+	for _, note := range Shorten(Summarize(all, true), most) {
+		if note.Kind == Destroys {
+			warnings = append(warnings, note.String())
+		}
+	}
+	return warnings
 }

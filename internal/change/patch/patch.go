@@ -261,3 +261,27 @@ func rename(s fleet.State, r fleet.Ref, name string) (fleet.Edit, error) {
 	}
 	return edit, nil
 }
+
+// Prune returns an edit that also deletes the objects of a state that it does not have, of the kinds that it has.
+func Prune(e fleet.Edit, state fleet.State) fleet.Edit {
+	has, kinds := map[fleet.Ref]bool{}, map[string]bool{}
+	for _, o := range e.Puts {
+		has[o.Ref()], kinds[o.Ref().Kind] = true, true
+	}
+	e.Deletes = slices.Clone(e.Deletes)
+	remove := func(o fleet.Object) {
+		if ref := o.Ref(); kinds[ref.Kind] && !has[ref] {
+			e.Deletes = append(e.Deletes, ref)
+		}
+	}
+	for n := range state.Networks() {
+		remove(fleet.Object{Network: &n})
+	}
+	for p := range state.Profiles() {
+		remove(fleet.Object{Profile: &p})
+	}
+	for n := range state.Nodes() {
+		remove(fleet.Object{Node: &n})
+	}
+	return e
+}

@@ -1,0 +1,169 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/precheck"
+)
+
+// EditOptions describe a change further than its command does. The zero value is an ordinary change.
+type EditOptions struct {
+	precheck.Options
+
+	// StoreContents, if it is set, stores Contents and returns the controllers that hold them. It is called once an
+	// edit has passed all checks, so that a refused edit and a dry run store nothing.
+	StoreContents func(context.Context) (holders []string, err error)
+}
+
+// checker returns the checks of a change that the author of r makes.
+func (s *Server) checker(r *Request, o precheck.Options) precheck.Checker {
+	return precheck.Checker{
+		Disks:        s.diskSource(),
+		Files:        s.Files,
+		Chains:       s.Chains,
+		Present:      s.Journal.Present,
+		Running:      s.running,
+		CheckFormat:  s.CheckFormat,
+		Slow:         r.WithProgress,
+		ReadsSecrets: r.may(operators),
+		Options:      o,
+	}
+}
+
+// ImageWarnings returns what is wrong for nodes that boot another image version after a change.
+func (s *Server) ImageWarnings(ctx context.Context, before, after fleet.State) []string {
+	c := precheck.Checker{Disks: s.diskSource(), Chains: s.Chains, Present: s.Journal.Present}
+	return c.ImageWarnings(ctx, before, after)
+}
+
+// maxAttempts bounds how often a change is computed, because others change the same objects.
+const maxAttempts = 8
+
+// ChangeConfig makes the edit that compute returns for the newest state. If its conditions fail because another change was
+// faster, it is computed again.
+func (s *Server) ChangeConfig(
+	ctx context.Context, r *Request, o EditOptions, compute func(fleet.State) (fleet.Edit, []fleet.Condition, error),
+) (Change, error) {
+	id := r.ID
+	for attempt := 1; ; attempt++ {
+		s.readNewest(ctx, r)
+		// Each attempt has an id, so that a client which repeats its request gets the outcome of the first one.
+		r.ID = fmt.Sprintf("%s-%d", id, attempt)
+		if outcome, known := r.State.Outcome(r.ID); known && outcome.Err() == nil && !r.DryRun {
+			return s.committed(r, o, fleet.Edit{}, outcome.Revision), nil
+		}
+		edit, conditions, err := compute(r.State)
+		if err != nil {
+			return Change{}, err
+		}
+		if len(edit.Puts)+len(edit.Deletes)+len(edit.Secrets) == 0 {
+			return Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}, nil
+		}
+		done, err := s.propose(ctx, r, o, edit, conditions...)
+		if !errors.Is(err, fleet.ErrConflict) || r.URL.Query().Has(ifParam) || attempt == maxAttempts {
+			return done, err
+		}
+		var cancel func()
+		ctx, cancel = r.renewed()
+		defer cancel()
+	}
+}
+
+// readNewest gives r the leader's state, and reports whether it could. Without a leader a dry run uses the local state,
+// and a change is rejected with a better error than that of a read.
+func (s *Server) readNewest(ctx context.Context, r *Request) bool {
+	newest, err := s.Store.Read(ctx, fleet.Default)
+	if err == nil && newest.Revision() >= r.State.Revision() {
+		r.State, r.Revision = newest, newest.Revision()
+	}
+	return err == nil
+}
+
+// Change proposes a command on the conditions of the client and on others, or applies it to a copy of the state if r is a
+// dry run.
+func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, conditions ...fleet.Condition) (Change, error) {
+	return s.propose(ctx, r, EditOptions{}, c, conditions...)
+}
+
+// propose is Change with options.
+func (s *Server) propose(
+	ctx context.Context, r *Request, o EditOptions, c fleet.Command, conditions ...fleet.Condition,
+) (Change, error) {
+	query := r.URL.Query()
+	for _, text := range query[ifParam] {
+		condition, err := fleet.ParseCondition(text)
+		if err != nil {
+			return Change{}, err
+		}
+		conditions = append(conditions, condition)
+	}
+	entry := fleet.Entry{Command: c, ID: r.ID, If: conditions, At: s.Now().UTC(), Author: r.Author, Message: query.Get(whyParam)}
+	entry, warnings, err := s.checker(r, o.Options).Check(ctx, r.State, entry)
+	if err != nil {
+		return Change{}, err
+	}
+	c = entry.Command
+	if !r.DryRun {
+		if entry, err = r.withStoredContents(entry, o); err != nil {
+			return Change{}, err
+		}
+		ctx, cancel := r.renewed()
+		defer cancel()
+		rev, err := s.Store.Propose(ctx, entry)
+		if err != nil {
+			return Change{}, err
+		}
+		done := s.committed(r, o, c, rev)
+		done.Warnings = append(done.Warnings, warnings...)
+		return done, nil
+	}
+	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
+		return Change{}, err
+	}
+	entry.ID = "" // the outcome of a dry run is not remembered
+	after, err := r.State.Apply(entry, r.State.Revision()+1)
+	if err != nil {
+		return Change{}, err
+	}
+	done := s.describeChange(r, o, c, r.State, after)
+	done.Revision, done.DryRun, done.Warnings = r.State.Revision(), true, append(done.Warnings, warnings...)
+	return done, nil
+}
+
+// withStoredContents calls o.StoreContents, unless the state refuses the entry. It returns the entry with the
+// controllers that hold the contents.
+func (r *Request) withStoredContents(entry fleet.Entry, o EditOptions) (fleet.Entry, error) {
+	edit, isEdit := entry.Command.(fleet.Edit)
+	if !isEdit || o.StoreContents == nil {
+		return entry, nil
+	}
+	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
+		return entry, err
+	}
+	trial := entry
+	trial.ID = ""
+	_, err := r.State.Apply(trial, r.State.Revision()+1)
+	if err == nil {
+		err = r.WithProgress("store the files", func(ctx context.Context, _ func(done, total int)) (err error) {
+			edit.Holders, err = o.StoreContents(ctx)
+			return err
+		})
+	}
+	entry.Command = edit
+	return entry, err
+}
+
+// committed describes what a command changed at a revision. If that is no longer remembered, it lists no differences.
+func (s *Server) committed(r *Request, o EditOptions, c fleet.Command, rev fleet.Revision) Change {
+	r.Revision = max(rev, s.Store.State().Revision())
+	done := Change{Changed: []Difference{}}
+	before, known := s.Store.StateAt(rev - 1)
+	if after, ok := s.Store.StateAt(rev); ok && known {
+		done = s.describeChange(r, o, c, before, after)
+	}
+	done.Revision = rev
+	return done
+}

@@ -1,0 +1,66 @@
+package precheck
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/overlay"
+)
+
+// A FileChecker renders the files of nodes to find what is wrong with them.
+type FileChecker interface {
+	// Prove returns what is wrong after a change and was not before it. contents are those of Options.
+	Prove(ctx context.Context, c rules.Change, contents map[fleet.Digest][]byte, progress func(done, total int)) (
+		[]*overlay.Failure, error)
+	// Compare returns the files that differ after a change which adds and deletes no node.
+	Compare(ctx context.Context, c rules.Change, progress func(done, total int)) ([]overlay.FileChange, error)
+	// CheckNode returns what is wrong for one node now.
+	CheckNode(ctx context.Context, node string) ([]*overlay.Failure, error)
+	// Findings returns what is wrong for all nodes now. If that takes more than a few seconds, it returns what the
+	// last check found, current is false, and the check goes on.
+	Findings(ctx context.Context) (findings []overlay.Finding, current bool)
+}
+
+// notRendered is the warning of a viewer's dry run.
+const notRendered = "overlays were not rendered, since templates can read secrets; " +
+	"the dry run of an operator shows whether one fails"
+
+// maxFileWarnings bounds the warnings about files in the answer to a change.
+const maxFileWarnings = 20
+
+const checkCommand = "samara overlay check"
+
+// proveFiles returns why a node would not have the right files after a change, or else warnings. It takes as long as it
+// needs. It renders nothing for a viewer: whether a template fails can depend on a secret, and on any field of an edit.
+func (c Checker) proveFiles(_ context.Context, change rules.Change) (warnings []string, err error) {
+	if c.Files == nil || len(change.Nodes) == 0 && !change.ChangesNodes() {
+		return nil, nil
+	}
+	if !c.ReadsSecrets {
+		return []string{notRendered}, nil
+	}
+	var failures []*overlay.Failure
+	err = c.Slow("check files", func(ctx context.Context, progress func(done, total int)) error {
+		failures, err = c.Files.Prove(ctx, change, c.Contents, progress)
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: nothing was changed, since the files of nodes could not be checked: %w",
+			fleet.ErrUnavailable, err)
+	}
+	for _, f := range overlay.Findings(failures) {
+		// Nodes may get an overlay before its secret is set, as they do from an export. A rollback and an import bring
+		// what a site has lived with. The status lists both afterwards.
+		wrong := f.Level == overlay.Wrong || f.Level == overlay.Waiting && !change.ChangesNodes()
+		if f.Level == overlay.Fatal || wrong && !c.Restores && !change.Edit.Import {
+			return nil, f.Refusal()
+		}
+		warnings = append(warnings, f.String())
+	}
+	if more := len(warnings) - maxFileWarnings; more > 0 {
+		warnings = append(warnings[:maxFileWarnings], fmt.Sprintf("%d more about files; %s", more, checkCommand))
+	}
+	return warnings, nil
+}

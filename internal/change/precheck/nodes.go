@@ -1,0 +1,105 @@
+package precheck
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/rules"
+)
+
+// checkRules applies the stricter rules to new values. What a rollback restores is only checked for lost TPMs.
+func (c Checker) checkRules(_ context.Context, change rules.Change) ([]string, error) {
+	if c.Restores {
+		return lostTPMWarnings(change), nil
+	}
+	return rules.Check(change)
+}
+
+func (c Checker) checkBMCs(_ context.Context, change rules.Change) ([]string, error) {
+	return rules.BMCWarnings(change, c.ReadsSecrets), nil
+}
+
+func checkMachines(now time.Time) check {
+	return func(_ context.Context, change rules.Change) ([]string, error) {
+		return rules.MachineWarnings(change, now), nil
+	}
+}
+
+// checkRunning warns of running nodes that a change deletes. Once the change is made, nothing is known of them.
+func (c Checker) checkRunning(_ context.Context, change rules.Change) ([]string, error) {
+	running, by := sync.OnceValue(c.Running), difference.Comparer{Before: change.Before, After: change.After}
+	runs := func(node string) bool { return !running()(node).IsZero() }
+	return by.RunningWarnings(change.Edit.Refs(), runs), nil
+}
+
+// checkNamesInUse refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name,
+// and what checkOpenWipes refuses.
+func checkNamesInUse(_ context.Context, c rules.Change) ([]string, error) {
+	renamed := sync.OnceValue(func() map[string]bool {
+		return (&difference.Comparer{Before: c.Before, After: c.After}).Renamed(c.Edit.Refs())
+	})
+	if err := checkOpenWipes(c, renamed); err != nil {
+		return nil, err
+	}
+	for r := range c.Before.Rollouts() {
+		if r.State.Ended() {
+			continue
+		}
+		for _, node := range slices.Concat(r.Waves...) {
+			if renamed()[node] {
+				return nil, fmt.Errorf("node %s: %w by rollout %s; rename it when that is done, "+
+					"or after samara rollout abort %[3]s", node, fleet.ErrInUse, r.Name)
+			}
+		}
+	}
+	return nil, nil
+}
+
+// checkOpenWipes refuses to part a machine from a wipe that is pending or has failed. A wipe stays with the name of its
+// node, and only an admin may end it.
+func checkOpenWipes(c rules.Change, renamed func() map[string]bool) error {
+	for w := range c.Before.Wipes() {
+		if !w.IsOpen() {
+			continue
+		}
+		was, _ := c.Before.Node(w.Node)
+		_, stays := c.After.Node(w.Node)
+		losesMAC := func(i fleet.Interface) bool {
+			owner, _ := c.After.NodeByMAC(i.MAC)
+			return i.MAC != fleet.MAC{} && owner.Name != w.Node
+		}
+		var action string
+		switch {
+		case renamed()[w.Node]:
+			action = "rename it"
+		case !stays:
+			action = "delete it"
+		case slices.ContainsFunc(was.Interfaces, losesMAC):
+			action = "change its MAC address"
+		default:
+			continue
+		}
+		return fmt.Errorf("node %s: %w by a wipe; %s when that is done, or after samara node wipe %[1]s --cancel",
+			w.Node, fleet.ErrInUse, action)
+	}
+	return nil
+}
+
+// lostTPMWarnings names the nodes with attestation that a rollback brings back without a TPM.
+func lostTPMWarnings(c rules.Change) []string {
+	lost := slices.DeleteFunc(slices.Clone(c.Nodes), func(name string) bool {
+		_, existed := c.Before.Node(name)
+		_, enrolled := c.After.TPM(name)
+		n, _ := c.After.Node(name)
+		return existed || enrolled || c.After.AttestationOf(n) == fleet.AttestationOff
+	})
+	if len(lost) == 0 {
+		return nil
+	}
+	return []string{"no TPM is restored for " + fleet.NodeRange(lost) + ": the next boot is a first enrollment"}
+}

@@ -1,0 +1,184 @@
+// Package precheck decides whether a change is proposed to the log, and what its author should know first. The checks
+// here may change from one release to the next, which those of fleet.State.Apply may not.
+package precheck
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/diskcheck"
+	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/overlay"
+)
+
+// A Checker has what the checks need to know besides the state.
+type Checker struct {
+	Disks  diskcheck.Source
+	Files  FileChecker       // nil checks no files
+	Chains *secureboot.Cache // nil checks no image for signed loaders
+
+	// Present returns the present boot of a node.
+	Present func(node string) fleet.Boot
+	// Running returns a function that tells which image version a node runs. It looks at all nodes once.
+	Running func() func(node string) fleet.ImageRef
+	// CheckFormat returns why the cluster's format cannot rise to that of an entry.
+	CheckFormat func(context.Context, fleet.Entry) error
+	// Slow runs a step that may outlast the deadline of the request, and shows its progress to the author.
+	Slow func(step string, do func(ctx context.Context, progress func(done, total int)) error) error
+
+	// ReadsSecrets is whether the author may read secrets. For anybody else no result depends on one.
+	ReadsSecrets bool
+
+	Options
+}
+
+// Options describe a change further than its command does. The zero value is an ordinary change.
+type Options struct {
+	// Restores is set if the change brings back what was stored. The stricter rules then do not apply.
+	Restores bool
+	// ChoosesPrimary is set if the author sets or unsets primary_network explicitly.
+	ChoosesPrimary bool
+	// Contents are the new files of overlays, by digest. They are not stored yet, and a dry run never stores them.
+	Contents map[fleet.Digest][]byte
+}
+
+// A check returns why a change is refused, or else warnings.
+type check func(context.Context, rules.Change) (warnings []string, err error)
+
+// checks returns the checks of a command, in the order in which they run.
+func (c Checker) checks(e fleet.Entry) []check {
+	configuration := []check{
+		checkNamesInUse,
+		c.checkRules,
+		c.checkBMCs,
+		ifNodesChange(checkMachines(e.At)),
+		ifNodesChange(c.checkSecureBoot),
+		ifNodesChange(c.checkDisks),
+		c.checkRunning,
+		c.proveFiles,
+	}
+	switch command := e.Command.(type) {
+	case fleet.Edit, fleet.SetSecretFile, fleet.DeleteSecretFile, fleet.SetOverlayVersion:
+		return configuration
+	case fleet.EnableDisks:
+		if command.Enabled { // nothing may stop somebody from switching disks off
+			return configuration
+		}
+	case fleet.PromoteImage, fleet.CopyImage:
+		return []check{onAllNodes(c.checkSecureBoot), onAllNodes(c.warnOfDisks)}
+	}
+	return nil
+}
+
+// Check returns the entry to propose with warnings for its author, or the reason why it is refused.
+func (c Checker) Check(ctx context.Context, state fleet.State, e fleet.Entry) (fleet.Entry, []string, error) {
+	e, warnings, err := c.prepare(state, e)
+	if err != nil {
+		return e, nil, err
+	}
+	if raises := FormatWarnings(state, e); raises != nil {
+		if err := c.CheckFormat(ctx, e); err != nil {
+			return e, nil, err
+		}
+		warnings = append(warnings, raises...)
+	}
+	checks := c.checks(e)
+	if len(checks) == 0 {
+		return e, warnings, nil
+	}
+	change, err := rules.NewChange(state, e)
+	if err != nil {
+		return e, warnings, nil // the change itself is rejected, with the same reason
+	}
+	more, err := run(ctx, change, checks...)
+	return e, append(warnings, more...), err
+}
+
+// prepare bounds the size of an edit, and completes it so that the name of no node moves to another address.
+func (c Checker) prepare(state fleet.State, e fleet.Entry) (_ fleet.Entry, warnings []string, err error) {
+	edit, ok := e.Command.(fleet.Edit)
+	if !ok || c.Restores {
+		return e, nil, nil
+	}
+	if err := rules.CheckSize(state, edit); err != nil || c.ChoosesPrimary {
+		return e, nil, err
+	}
+	e.Command, warnings, err = rules.KeepPrimary(state, edit)
+	return e, warnings, err
+}
+
+// CheckRollout returns why a node of a rollout could not have its files or loaders with the rollout's image, or else
+// warnings.
+func (c Checker) CheckRollout(ctx context.Context, state fleet.State, plan fleet.Rollout) ([]string, error) {
+	if plan.Image.IsZero() {
+		return nil, nil
+	}
+	var nodes []fleet.Node
+	for _, name := range slices.Concat(plan.Waves...) {
+		n, _ := state.Node(name)
+		n.Image = plan.Image
+		nodes = append(nodes, n)
+	}
+	change, err := rules.NewChange(state, fleet.Entry{Command: fleet.Put(nodes...)})
+	if err != nil {
+		return nil, nil // the rollout itself is refused
+	}
+	if _, err = c.proveFiles(ctx, change); err != nil {
+		return nil, err
+	}
+	return run(ctx, change, c.proveLoaders, c.warnOfDisks)
+}
+
+// ImageWarnings returns what is wrong for nodes that boot another image version after a change.
+func (c Checker) ImageWarnings(ctx context.Context, before, after fleet.State) []string {
+	change := rules.Change{Before: before, After: after, Nodes: overlay.NodeNames(after)}
+	disks, _ := c.Disks.Check(ctx, diskChange(change, true)) // a lenient check refuses nothing
+	loaders, _ := c.checkSecureBoot(ctx, change)             // it only warns
+	return append(disks, loaders...)
+}
+
+// run returns the warnings of some checks, or the first refusal.
+func run(ctx context.Context, change rules.Change, checks ...check) (warnings []string, err error) {
+	for _, check := range checks {
+		more, err := check(ctx, change)
+		if err != nil {
+			return nil, err
+		}
+		warnings = append(warnings, more...)
+	}
+	return warnings, nil
+}
+
+// ifNodesChange runs a check only if a node or a profile differs after the change.
+func ifNodesChange(next check) check {
+	return func(ctx context.Context, change rules.Change) ([]string, error) {
+		if !change.ChangesNodes() {
+			return nil, nil
+		}
+		return next(ctx, change)
+	}
+}
+
+// onAllNodes runs a check for every node, since a change of an image can give any of them another version.
+func onAllNodes(next check) check {
+	return func(ctx context.Context, change rules.Change) ([]string, error) {
+		change.Nodes = overlay.NodeNames(change.After)
+		return next(ctx, change)
+	}
+}
+
+// FormatWarnings returns a warning if an entry raises the format of a state.
+func FormatWarnings(state fleet.State, entry fleet.Entry) []string {
+	if state.Format() >= fleet.Format {
+		return nil
+	}
+	format, feature := entry.Format()
+	if format <= state.Format() {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s raises the cluster's format from %d to %d: releases that read only up to format %d "+
+		"can then no longer be installed on a controller", feature, state.Format(), format, format-1)}
+}
