@@ -127,20 +127,6 @@ func (s *Server) switchDisks(_ context.Context, r *Request, q DiskSwitchRequest)
 	return done, err
 }
 
-// explainDisks notes what the next boot of a node destroys or refuses.
-func (s *Server) explainDisks(ctx context.Context, r *Request, e *Explanation) {
-	if !r.State.DisksEnabled() {
-		return
-	}
-	source := s.diskSource()
-	source.Contents = nil // which may take minutes
-	for _, note := range diskcheck.Summarize(source.Forecasts(ctx, r.State, []string{e.Node}), true) {
-		if note.Kind != diskcheck.Root {
-			e.Notes = append(e.Notes, note.Text)
-		}
-	}
-}
-
 // warnOfDisksOff adds a warning to the answer if the disk layout of one of some resolved nodes is not applied.
 func (r *Request) warnOfDisksOff(nodes iter.Seq[fleet.Node]) {
 	if names := problem.AwaitingDisks(r.State, nodes); len(names) > 0 {

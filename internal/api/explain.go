@@ -1,23 +1,14 @@
 package api
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"net/http"
-	"net/netip"
 	"net/url"
-	"path"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/boot/grub"
-	"github.com/samara-hpc/samara/internal/change/difference"
-	"github.com/samara-hpc/samara/internal/change/precheck"
-	"github.com/samara-hpc/samara/internal/config/hostnames"
-	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/monitor/explain"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -25,101 +16,34 @@ import (
 var explainNode = Endpoint[None, Explanation]{method: http.MethodGet, pattern: "/v1/nodes/{node}/explain", allow: viewers, reads: consistentRead,
 	doc: "How a node would boot now, and what prevents it."}
 
-// An Explanation describes how a node would boot now. It follows from the state and from what was observed; nothing is tried.
-type Explanation struct {
-	Node      string         `json:"node"`
-	Revision  fleet.Revision `json:"revision"`
-	Boots     bool           `json:"boots"`     // from at least one interface
-	Obstacles []string       `json:"obstacles"` // what prevents it, and what to do; of one interface, if it boots from another
-	Notes     []string       `json:"notes"`     // what may be unexpected
-
-	Interfaces   []BootInterface    `json:"interfaces"`             // in the order of the node
-	Image        *BootImage         `json:"image,omitempty"`        // nil if the node has none
-	Arguments    []string           `json:"arguments"`              // of the kernel, without those that Samara adds before them
-	Settings     []fleet.Provenance `json:"settings"`               // the fields that decide it, each with the profile or object that sets it
-	Discoverable string             `json:"discoverable,omitempty"` // which machine may claim the node, and until when; "" is none
-
-	Loaders []string `json:"loaders,omitempty"` // with secure_boot: the paths of shim and GRUB, and who signed them
-
-	Problems []Problem `json:"problems"` // those of the status that the node has, also silenced ones
-
-	unreachable []fleet.Network // of its interfaces, from which no controller is reachable
-}
-
-// A BootInterface describes the answers to a machine that boots from one interface of a node.
-type BootInterface struct {
-	Name    string     `json:"name"`
-	MAC     fleet.MAC  `json:"mac,omitzero"`
-	IP      netip.Addr `json:"ip,omitzero"`
-	Network string     `json:"network,omitempty"`
-	Answer  string     `json:"answer,omitempty"`  // to its DHCP request, for users
-	Scripts []string   `json:"scripts,omitempty"` // URLs of its boot script, one for each controller; the one that answers DHCP comes first
-	Boots   bool       `json:"boots"`
-}
-
-// A BootImage is the image version that a node boots.
-type BootImage struct {
-	Name          string       `json:"name"`
-	Version       int          `json:"version"`
-	Current       bool         `json:"current"` // the node has no fixed version and boots the current one
-	KernelRelease string       `json:"kernel_release"`
-	Arch          string       `json:"arch"`
-	Kernel        fleet.Digest `json:"kernel"`
-	Initramfs     fleet.Digest `json:"initramfs"`
-	Root          fleet.Blob   `json:"root"`
-}
+// The messages of package explain.
+type (
+	Explanation   = explain.Explanation
+	BootInterface = explain.BootInterface
+	BootImage     = explain.BootImage
+)
 
 func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, error) {
 	n, err := r.Node()
 	if err != nil {
 		return Explanation{}, err
 	}
-	if n, err = r.State.Resolve(n.Name); err != nil {
+	if n, err = explain.Resolve(r.State, n.Name); err != nil {
 		return Explanation{}, err
 	}
-	why, err := r.State.Provenance(n.Name)
+	failures, observed := s.fileFailures(ctx, n.Name), s.observationsOf(r.State, n)
+	e, err := explain.Node(ctx, r.State, n, explain.Facts{
+		Now:          s.Now(),
+		Addresses:    s.addresses(),
+		Disks:        s.diskSource(),
+		Chains:       s.Chains,
+		Files:        failures,
+		View:         observed.View(n),
+		Boot:         s.Journal.Present(n.Name),
+		ReadsSecrets: r.may(operators),
+	})
 	if err != nil {
-		return Explanation{}, err
-	}
-	if held, err := r.State.For(n.Name).Resolve(n.Name); err == nil {
-		n.KernelArgs, n.Init = held.KernelArgs, held.Init
-	}
-	e := Explanation{Node: n.Name, Revision: r.Revision, Obstacles: []string{}, Notes: []string{}, Interfaces: []BootInterface{},
-		Arguments: append([]string{}, n.KernelArgs...), Settings: bootSettings(why)}
-	addresses := s.addresses()
-	boot := r.State.BootInterfaces(n.Settings)
-	for _, i := range n.Interfaces {
-		e.addInterface(r.State, n, i, slices.ContainsFunc(boot, func(b fleet.Interface) bool { return b.Name == i.Name }), addresses)
-	}
-	for _, network := range e.unreachable {
-		if !e.Boots { // else it boots by another interface
-			e.Obstacles = append(e.Obstacles, fmt.Sprintf("no controller can be reached from network %s; %s", network.Name,
-				problem.ReachFix(network)))
-		}
-	}
-	if !e.Boots && len(e.Obstacles) == 0 {
-		e.Obstacles = append(e.Obstacles, fmt.Sprintf("node %s has no interface with a MAC and an address; samara node set %s --mac MAC --ip ADDRESS", n.Name, n.Name))
-	}
-	if s.Now().Before(n.Discover) {
-		e.Discoverable = fmt.Sprintf("an unknown machine that asks from the network of one of its addresses becomes it, until %s", n.Discover.UTC().Format("2006-01-02 15:04:05 UTC"))
-	}
-	if image, v, err := r.State.BootVersion(r.State.WithArchOf(n, s.Journal.LastImage(n.Name))); err != nil {
-		e.Obstacles = append(e.Obstacles, err.Error())
-	} else {
-		e.Image = &BootImage{Name: image, Version: v.Number, KernelRelease: v.KernelRelease, Arch: v.Arch,
-			Kernel: v.Kernel.Digest, Initramfs: v.Initramfs.Digest, Root: v.Root}
-		e.Image.Current = n.Image.Version != v.Number // a fixed version may be for the other architecture
-		if s.Chains != nil && r.State.UsesSecureBoot(n) {
-			e.addChain(s.Chains.Chain(ctx, image, v))
-		}
-	}
-	s.explainDisks(ctx, r, &e)
-	failures := s.explainFiles(ctx, r, &e)
-	e.addNotes(r.State, n)
-	observed := s.observationsOf(r.State, n)
-	e.addObserved(observed.View(n))
-	if !r.State.UsesSecureBoot(n) && s.Journal.Present(n.Name).SecureBoot == fleet.SecureBootOn {
-		e.Notes = append(e.Notes, "it "+precheck.RefusesIPXE)
+		return e, err
 	}
 	alone := slices.Values([]fleet.Node{n})
 	facts := s.facts(r.State, observed.Sum(alone))
@@ -128,159 +52,19 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 	e.Problems = found.Problems(q)
 	q.Silenced = true
 	e.Problems = append(e.Problems, found.Problems(q)...)
-	slices.Sort(e.Obstacles)
-	e.Obstacles = slices.Compact(e.Obstacles)
 	return e, nil
 }
 
-// addInterface adds the answers to a machine with the MAC of i, if it is to boot from there. addresses are those of the
-// controllers, by id.
-func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Interface, boots bool, addresses map[string]fleet.Addresses) {
-	iface := BootInterface{Name: i.Name, MAC: i.MAC, IP: i.IP}
-	defer func() { e.Interfaces = append(e.Interfaces, iface) }()
-	addObstacle := func(format string, args ...any) { e.Obstacles = append(e.Obstacles, fmt.Sprintf(format, args...)) }
-	if network, ok := state.NetworkOf(i.IP); ok {
-		iface.Network = network.Name
+// fileFailures returns what is wrong with the files of a node.
+func (s *Server) fileFailures(ctx context.Context, node string) []*overlay.Failure {
+	if s.Files == nil {
+		return nil
 	}
-	if !boots {
-		iface.Answer = "none: the node does not boot from this interface"
-		return
-	}
-	if i.MAC == (fleet.MAC{}) {
-		if i.IP.IsValid() { // without an address it is not meant to boot
-			addObstacle("interface %s has no MAC, so that no machine is known to be the node; %s, or samara node discover %s", i.Name, n.SetCommand(i, "--mac MAC"), n.Name)
-		}
-		return
-	}
-	_, _, network, err := state.Reservation(i.MAC)
+	failures, err := s.Files.CheckNode(ctx, node)
 	if err != nil {
-		addObstacle("%s", err)
-		return
+		return []*overlay.Failure{{Node: node, Reason: "its files cannot be checked: " + err.Error()}}
 	}
-	reach := func(c fleet.Controller, on fleet.Network) (fleet.Controller, bool) {
-		return addresses[c.ID].Reach(c, on)
-	}
-	iface.Answer = answerWords(network, i, hostnames.Servers(state, n, network, reach))
-	switch {
-	case network.DHCP == fleet.DHCPOff && n.BMC.Driver == fleet.BMCRedfish:
-		iface.Answer = fmt.Sprintf("none: DHCP is off on network %s; when its BMC switches it on, it tells the firmware what to load", network.Name)
-	case network.DHCP == fleet.DHCPOff:
-		iface.Answer = fmt.Sprintf("none: DHCP is off on network %s", network.Name)
-		addObstacle("%s; samara network set %s --dhcp full, or proxy beside another server", strings.TrimPrefix(iface.Answer, "none: "), network.Name)
-		return
-	}
-	if !n.Netboots(network) {
-		iface.Answer = "none"
-	}
-	cluster, _ := state.Cluster()
-	for _, c := range fleet.RendezvousOrder(i.MAC, cluster.Controllers) {
-		if c, ok := addresses[c.ID].Reach(c, network); ok {
-			iface.Scripts = append(iface.Scripts, fmt.Sprintf("http://%s/boot/%s", netip.AddrPortFrom(c.Address, c.Ports.Boot), i.MAC))
-		}
-	}
-	if len(iface.Scripts) == 0 {
-		e.unreachable = append(e.unreachable, network)
-	}
-	if _, err := state.Plan(i.MAC); err != nil {
-		addObstacle("%s", err)
-		return
-	}
-	iface.Boots = len(iface.Scripts) > 0
-	e.Boots = e.Boots || iface.Boots
-}
-
-// addChain adds the signed programs of a node with secure_boot, or why there are none. Its scripts are GRUB's.
-func (e *Explanation) addChain(chain secureboot.Chain, err error) {
-	for at, i := range e.Interfaces {
-		e.Interfaces[at].Boots = i.Boots && err == nil
-		for k, script := range i.Scripts {
-			server, _, _ := strings.Cut(script, "/boot/")
-			i.Scripts[k] = server + path.Join("/", path.Dir(grub.ShimPath(i.MAC, e.Image.Arch)), grub.ScriptFile)
-		}
-	}
-	if err != nil {
-		e.Boots, e.Obstacles = false, append(e.Obstacles, "secure_boot: "+err.Error())
-		return
-	}
-	for _, p := range []secureboot.Program{chain.Shim, chain.GRUB} {
-		e.Loaders = append(e.Loaders, p.Path+", "+p.String())
-	}
-	if doubt := chain.Doubt(); doubt != "" {
-		e.Notes = append(e.Notes, "Secure Boot may refuse its image: "+doubt)
-	}
-}
-
-// answerWords describes the answer to a DHCP request from i.
-func answerWords(network fleet.Network, i fleet.Interface, nameServers []netip.Addr) string {
-	if network.DHCP == fleet.DHCPProxy {
-		return fmt.Sprintf("what to boot: the loader for its firmware, then the script; another server on network %s gives the address, which must be %s", network.Name, i.IP)
-	}
-	words := fmt.Sprintf("address %s/%d", i.IP, network.Subnet.Bits())
-	if gateway := cmp.Or(i.Gateway, network.Gateway); gateway.IsValid() {
-		words += ", router " + gateway.String()
-	}
-	if i.MTU > 0 {
-		words += fmt.Sprintf(", MTU %d", i.MTU)
-	}
-	for at, dns := range nameServers {
-		words += []string{", DNS ", " and "}[min(at, 1)] + dns.String()
-	}
-	if network.Domain != "" {
-		words += ", domain " + network.Domain
-	}
-	return words + ", and what to boot: the loader for its firmware, then the script"
-}
-
-// addNotes adds what may be unexpected in the configuration.
-func (e *Explanation) addNotes(state fleet.State, n fleet.Node) {
-	note := func(format string, args ...any) { e.Notes = append(e.Notes, fmt.Sprintf(format, args...)) }
-	e.Notes = append(e.Notes, difference.DescribeStored(difference.StoredParts(state, n.Settings, n.Values()))...)
-	if init := initArgument(n.KernelArgs); n.Init != "" && init != "" && init != n.Init {
-		note("init is %s, and the kernel argument init=%s says otherwise: the argument counts", n.Init, init)
-	}
-	if n.AssetKey != "" {
-		note("a machine that asks for the script must show the asset key as the asset tag of its chassis; samara node unset %s --asset lets any with the MAC boot", n.Name)
-	}
-}
-
-// initArgument returns the value of the last init= in kernel arguments, "" if there is none.
-func initArgument(args []string) (init string) {
-	for _, a := range args {
-		if path, ok := strings.CutPrefix(a, "init="); ok {
-			init = path
-		}
-	}
-	return init
-}
-
-// addObserved adds what controllers observed of the node, which the configuration does not show.
-func (e *Explanation) addObserved(v NodeView) {
-	switch {
-	case v.Failure == "", slices.Contains(e.Obstacles, v.Failure):
-	case v.State == StateUnseen:
-		e.Notes = append(e.Notes, v.Failure)
-	default:
-		e.Notes = append(e.Notes, "its last boot is "+v.State+": "+v.Failure)
-	}
-	for _, warning := range v.Warnings {
-		if !slices.Contains(e.Obstacles, warning) {
-			e.Notes = append(e.Notes, warning)
-		}
-	}
-}
-
-// bootSettings returns the fields that a boot depends on.
-func bootSettings(why []fleet.Provenance) []fleet.Provenance {
-	heads := []string{"profiles", "image", "kernel_version", "kernel_args", "init", "root", "system_overlays", "runtime_overlays", "primary_network", "asset_key", "discover"}
-	heads = append(heads, "secure_boot", "attestation")
-	out := []fleet.Provenance{}
-	for _, p := range why {
-		head, _, _ := strings.Cut(p.Field, ".")
-		if slices.Contains(heads, head) || head == "interfaces" || difference.IsOfDisks(head) {
-			out = append(out, p)
-		}
-	}
-	return out
+	return failures
 }
 
 // Explain returns how a node would boot, and what prevents it.

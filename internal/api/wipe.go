@@ -2,14 +2,12 @@ package api
 
 import (
 	"context"
-	"crypto/rand"
 	"fmt"
 	"net/http"
 	"net/url"
-	"strings"
-	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 )
 
@@ -40,12 +38,8 @@ type WipeChange struct {
 	Warnings []string       `json:"warnings,omitempty"`
 }
 
-// A WipeNode is a node of a WipeChange. Only an order has its disks.
-type WipeNode struct {
-	Name  string                 `json:"name"`
-	Disks []wipeorder.DiskChoice `json:"disks,omitempty"`
-	Seen  time.Time              `json:"seen,omitzero"` // when it last found them so
-}
+// A WipeNode is a node of a WipeChange.
+type WipeNode = diskcheck.WipeNode
 
 func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipeorder.Status, err error) {
 	var names []string
@@ -76,117 +70,15 @@ func (s *Server) orderWipe(ctx context.Context, r *Request, q WipeRequest) (Wipe
 		return WipeChange{}, fmt.Errorf("%w wipe: it confirms no serial number; a dry run lists them", fleet.ErrInvalid)
 	}
 	s.readNewest(ctx, r)
-	nodes, err := s.disksToWipe(r, q)
+	names, err := s.selectNodes(r, q.Select)
 	if err != nil {
 		return WipeChange{}, err
 	}
-	order := fleet.OrderWipe{ID: rand.Text()}
-	var diskless, partial []string
-	for _, n := range nodes {
-		one := fleet.NodeWipe{Node: n.Name, Skipped: wipeorder.Skipped(n.Disks)}
-		for _, d := range n.Disks {
-			if d.LeftOut == "" {
-				one.Disks = append(one.Disks, d.WipeDisk)
-			}
-		}
-		switch {
-		case len(one.Disks) > 0:
-			if err := s.checkReplacedWipe(r, one); err != nil {
-				return WipeChange{}, err
-			}
-			order.Nodes = append(order.Nodes, one)
-		case len(one.Skipped) > 0:
-			return WipeChange{}, fmt.Errorf("%w wipe of node %s: none of its disks would be erased (%s); "+
-				"leave the node out", fleet.ErrInvalid, n.Name, strings.Join(one.Skipped, "; "))
-		default:
-			diskless = append(diskless, n.Name)
-		}
-		if len(one.Skipped) > 0 {
-			partial = append(partial, n.Name)
-		}
-	}
-	if len(order.Nodes) == 0 {
-		return WipeChange{}, fmt.Errorf("%w wipe of %s: there is no local disk to erase",
-			fleet.ErrInvalid, fleet.NodeRange(diskless))
-	}
-	done, err := s.changeWipes(ctx, r, order, nodes)
-	if len(partial) > 0 {
-		done.Warnings = append(done.Warnings, fleet.NodeRange(partial)+": local disks are left out and keep their data")
-	}
-	if len(diskless) > 0 {
-		done.Warnings = append(done.Warnings, fleet.NodeRange(diskless)+": there is no local disk to erase")
-	}
-	return done, err
-}
-
-// checkReplacedWipe refuses an order that would drop disks from the pending wipe of its node, or lose the result of a
-// wipe that has begun. Disks that have failed may be dropped, with a warning: they may have left the machine.
-func (s *Server) checkReplacedWipe(r *Request, next fleet.NodeWipe) error {
-	w, _ := r.State.Wipe(next.Node)
-	last := wipeorder.StatusOf(w, s.Journal.Present(next.Node))
-	found, _, _ := s.Journal.Inventory(next.Node)
-	dropped := strings.Join(last.Dropped(next.Disks, found), ",")
-	switch {
-	case last.State == wipeorder.Erasing, last.State == wipeorder.Unrecorded:
-		return fmt.Errorf("node %s: %w by a wipe that has begun; wait for its result, which is shown by "+
-			"samara node wipe %[1]s --status", next.Node, fleet.ErrInUse)
-	case dropped == "":
-	case last.State == wipeorder.Failed:
-		r.warnings = append(r.warnings,
-			fmt.Sprintf("node %s: the last wipe failed to erase %s, which this one leaves out", next.Node, dropped))
-	default:
-		return fmt.Errorf("node %s: %w by a pending wipe of %s, which this one would drop; name all disks with "+
-			"--serial, or first run samara node wipe %[1]s --cancel", next.Node, fleet.ErrInUse, dropped)
-	}
-	return nil
-}
-
-// disksToWipe returns the disks of the nodes of a request. Each of its serial numbers must name a disk that is erased.
-func (s *Server) disksToWipe(r *Request, q WipeRequest) (nodes []WipeNode, err error) {
-	names, err := s.selectNodes(r, q.Select)
+	plan, err := s.wipes(r).Order(names, q.Serials)
 	if err != nil {
-		return nil, err
+		return WipeChange{}, err
 	}
-	var confirmed map[string]bool
-	if len(q.Serials) > 0 {
-		confirmed = map[string]bool{}
-	}
-	for _, serial := range q.Serials {
-		confirmed[serial] = true
-	}
-	var unknown []string
-	chosen, leftOut := map[string]bool{}, map[string]string{}
-	for _, name := range names {
-		found, seen, ok := s.Journal.Inventory(name)
-		if !ok && !seen.IsZero() {
-			return nil, fmt.Errorf("%w wipe of node %s: it has more disks and partitions than a controller keeps; "+
-				"erase them on the node itself", fleet.ErrInvalid, name)
-		}
-		if !ok {
-			unknown = append(unknown, name)
-		}
-		n := WipeNode{name, wipeorder.Choose(found, confirmed), seen}
-		for _, d := range n.Disks {
-			chosen[d.Serial], leftOut[d.Serial] = chosen[d.Serial] || d.LeftOut == "", d.LeftOut
-		}
-		nodes = append(nodes, n)
-	}
-	if len(unknown) > 0 {
-		return nil, fmt.Errorf("disks of %s: %w; a node reports them when it boots with the agent of this release, "+
-			"so boot it first", fleet.NodeRange(unknown), fleet.ErrNotFound)
-	}
-	for _, serial := range q.Serials {
-		switch {
-		case chosen[serial]:
-		case leftOut[serial] != "":
-			return nil, fmt.Errorf("%w serial number %.80q: that disk is never erased: %s",
-				fleet.ErrInvalid, serial, leftOut[serial])
-		default:
-			return nil, fmt.Errorf("%w serial number %.80q: it is of no disk of %s; --dry-run without it lists them",
-				fleet.ErrInvalid, serial, fleet.NodeRange(names))
-		}
-	}
-	return nodes, nil
+	return s.changeWipes(ctx, r, plan)
 }
 
 func (s *Server) cancelWipe(ctx context.Context, r *Request, q WipeRequest) (WipeChange, error) {
@@ -198,38 +90,20 @@ func (s *Server) cancelWipe(ctx context.Context, r *Request, q WipeRequest) (Wip
 	if err != nil {
 		return WipeChange{}, err
 	}
-	var open, erasing, held []string
-	nodes := []WipeNode{}
-	for _, name := range names {
-		w, ok := r.State.Wipe(name)
-		status := wipeorder.StatusOf(w, s.Journal.Present(name))
-		if !ok || !status.IsOpen() {
-			continue
-		}
-		open, nodes = append(open, name), append(nodes, WipeNode{Name: name})
-		switch status.State {
-		case wipeorder.Erasing:
-			erasing = append(erasing, name)
-		case wipeorder.Failed, wipeorder.Postponed:
-			held = append(held, name)
-		}
-	}
-	if len(open) == 0 {
-		return WipeChange{Revision: r.State.Revision(), DryRun: r.DryRun, Nodes: nodes}, nil
-	}
-	done, err := s.changeWipes(ctx, r, fleet.CancelWipe{Nodes: open}, nodes)
-	if len(erasing) > 0 {
-		done.Warnings = append(done.Warnings, fleet.NodeRange(erasing)+": erasing has begun, and is not stopped")
-	}
-	if len(held) > 0 {
-		done.Warnings = append(done.Warnings, fleet.NodeRange(held)+": the next boot uses disks that were not erased")
-	}
-	return done, err
+	return s.changeWipes(ctx, r, s.wipes(r).Cancel(names))
 }
 
-func (s *Server) changeWipes(ctx context.Context, r *Request, c fleet.Command, nodes []WipeNode) (WipeChange, error) {
-	done, err := s.Change(ctx, r, c)
-	return WipeChange{done.Revision, done.DryRun, nodes, done.Warnings}, err
+func (s *Server) wipes(r *Request) diskcheck.Wipes {
+	return diskcheck.Wipes{State: r.State, Inventory: s.Journal.Inventory, Present: s.Journal.Present}
+}
+
+func (s *Server) changeWipes(ctx context.Context, r *Request, plan diskcheck.WipePlan) (WipeChange, error) {
+	if plan.Command == nil {
+		return WipeChange{Revision: r.State.Revision(), DryRun: r.DryRun, Nodes: plan.Nodes}, nil
+	}
+	r.warnings = append(r.warnings, plan.Dropped...)
+	done, err := s.Change(ctx, r, plan.Command)
+	return WipeChange{done.Revision, done.DryRun, plan.Nodes, append(done.Warnings, plan.Warnings...)}, err
 }
 
 // Wipes returns the last wipe of each selected node that has one.

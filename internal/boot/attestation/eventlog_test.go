@@ -117,7 +117,8 @@ func parseEvents(text string) (events []swtpm.Event) {
 // anyTicket opens a ticket of another cluster.
 func anyTicket(sealed string) (t Ticket, err error) {
 	b, _ := base64.RawURLEncoding.DecodeString(sealed)
-	return t, json.Unmarshal(b[min(sha256.Size, len(b)):], &t)
+	err = json.Unmarshal(b[min(sha256.Size, len(b)):], &t)
+	return t, err
 }
 
 // This also fails if the text of the boot script changes, which controllers of other releases must recognize.

@@ -10,31 +10,6 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
-// explainFiles adds what is wrong with the files of a node. Warnings can depend on secrets, so viewers get none.
-// It returns the failures as they are.
-func (s *Server) explainFiles(ctx context.Context, r *Request, e *Explanation) []*overlay.Failure {
-	if s.Files == nil {
-		return nil
-	}
-	failures, err := s.Files.CheckNode(ctx, e.Node)
-	if err != nil {
-		failures = []*overlay.Failure{{Node: e.Node, Reason: "its files cannot be checked: " + err.Error()}}
-	}
-	for _, one := range failures {
-		f := *one
-		if !r.may(operators) {
-			f = f.Public()
-		}
-		switch {
-		case f.Level == overlay.Fatal:
-			e.Boots, e.Obstacles = false, append(e.Obstacles, f.What())
-		case f.Level != overlay.Warning || r.may(operators):
-			e.Notes = append(e.Notes, f.What())
-		}
-	}
-	return failures
-}
-
 // An OverlayUpgrade is the result of a change of the overlay version.
 type OverlayUpgrade struct {
 	Change
