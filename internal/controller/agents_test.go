@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/controller/agents"
+	"github.com/samara-hpc/samara/internal/controller/machines"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
@@ -118,7 +119,7 @@ func newAgents(t *testing.T) (*testAgents, fleet.State, fleet.Digest) {
 		Reports:          s.reportPipeline(swarm),
 		Authority:        s.keys.authority,
 		RequestedAddress: func(fleet.MAC, netip.Addr) bool { return true },
-		WipeOrder:        new(wipes).order,
+		WipeOrder:        machines.NewWipes(nil, s.journal, nil, "", nil).Order,
 		MaxRequest:       s.peers.maxRequest,
 		Now:              now,
 	})}, state, v.Root.Digest
@@ -230,6 +231,26 @@ func TestAManifestSaysWhoMayTakePartAndHow(t *testing.T) {
 	m := enrolled(t, a, n.Interfaces[0]).Manifest
 	if !m.Allowlist.Contains(netip.MustParseAddr("10.0.0.9")) || m.Allowlist.Contains(netip.MustParseAddr("10.0.0.11")) || m.Seeding.NodeUpload != 1<<20 {
 		t.Errorf("got roster %v and seeding %+v", m.Allowlist, m.Seeding)
+	}
+}
+
+func TestAWipeIsInTheManifestAndOnlyItsReportIsKept(t *testing.T) {
+	t.Parallel()
+	a, state, _ := newAgents(t)
+	nodes := []fleet.NodeWipe{{Node: "n2", Disks: []fleet.WipeDisk{{Serial: "A"}}}}
+	state = statetest.Apply(t, state, fleet.OrderWipe{ID: "w1", Nodes: nodes})
+	a.State = func() fleet.State { return state }
+	n, _ := state.Node("n2")
+	if got := enrolled(t, a, n.Interfaces[0]).Manifest.Wipe; got == nil || got.ID != "w1" {
+		t.Errorf("got the order %+v, want w1", got)
+	}
+	from := requestOf("n2", netip.MustParseAddrPort("10.0.0.10:700"))
+	for _, order := range []string{"w0", "w1"} {
+		_, err := a.Report(t.Context(), from, fleet.Report{Wipe: &fleet.WipeReport{Order: order}})
+		must(t, err)
+		if got := a.Journal.Boots("n2")[0].Wipe; (got != nil) != (order == "w1") {
+			t.Errorf("after a report about %s the journal has %+v", order, got)
+		}
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -234,6 +236,16 @@ func (p *peers) live() []fleet.Controller {
 		live = append(live, c.Controller)
 	}
 	return live
+}
+
+// lost returns all addresses of the peers that do not answer.
+func (p *peers) lost() (addresses []netip.Addr) {
+	for _, c := range p.all() {
+		if !c.Alive {
+			addresses = slices.AppendSeq(append(addresses, c.Address), maps.Values(c.Heartbeat.Addresses))
+		}
+	}
+	return addresses
 }
 
 // ahead returns the peers that are alive and had a newer state than a revision one heartbeat ago. Every follower lags for a moment after a change.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
@@ -30,11 +31,12 @@ type inspector struct {
 	wanted func(node string, image fleet.ImageRef) wantedFiles // see overlays.wanted
 	broker *drift.Broker
 	peers  *peers
+	events *events.Log
 }
 
 // register answers the endpoints of inspections.
-func (i *inspector) register(s *api.Server, record *recorder) {
-	api.HandleProgress(s, api.RefreshNodes, record.refresh(i.refresh))
+func (i *inspector) register(s *api.Server) {
+	api.HandleProgress(s, api.RefreshNodes, i.recordRefresh)
 	api.HandleProgress(s, api.DiffNodes, i.diff)
 	api.Handle(s, api.PeerInspect, func(_ context.Context, _ *api.Request, p drift.Poll) (map[string]drift.Result, error) {
 		return i.broker.Poll(p), nil
@@ -79,6 +81,23 @@ type inspection struct {
 
 	found    drift.Fold
 	failures []api.RefreshFailure
+}
+
+// recordRefresh is refresh, with a record of it in the event log.
+func (i *inspector) recordRefresh(
+	ctx context.Context, r api.RefreshRequest, progress func(api.Progress),
+) (done api.Refreshed, err error) {
+	e := api.EventOf(ctx, events.KindRefresh)
+	e.Text, e.Nodes = "refresh", events.ExistingNodes(i.state(), r.Nodes)
+	i.events.Act(ctx, e, func() (map[string]string, error) {
+		done, err = i.refresh(ctx, r, progress)
+		failures := map[string]string{}
+		for _, f := range done.Failures {
+			failures[f.Node] = f.Reason
+		}
+		return failures, err
+	})
+	return done, err
 }
 
 // refresh has running nodes fetch new files of runtime overlays and repair their files, and waits until they have.

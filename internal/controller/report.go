@@ -3,6 +3,7 @@ package controller
 import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/controller/agents"
+	"github.com/samara-hpc/samara/internal/controller/machines"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 )
 
@@ -13,7 +14,7 @@ func (s *services) reportPipeline(swarm *agents.Swarm) agentreport.Pipeline {
 		Before: []agentreport.Handler{
 			agents.LimitBans,
 			s.overlays.CompareFiles,
-			AcceptWipe,
+			machines.AcceptWipe,
 		},
 		After: []agentreport.Handler{
 			swarm.AnswerPeers,

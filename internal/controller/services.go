@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/controller/agents"
+	"github.com/samara-hpc/samara/internal/controller/machines"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -51,7 +52,6 @@ type services struct {
 	images    *images
 	overlays  *overlays
 	events    *events.Log
-	record    *recorder
 	addresses *netboot.AddressTable
 	chains    *secureboot.Cache
 	boot      *netboot.Server
@@ -231,22 +231,16 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 	if s.Program != "" {
 		s.overlays.worker = overlay.NewWorker(s.Program)
 	}
-	wipes := &wipes{
-		store:   s.store,
-		present: s.journal.Present,
-		record:  s.events.Record,
-		self:    s.me.ID,
-		logger:  s.Logger,
-		now:     time.Now,
-	}
-	s.run("orders of wipes", wipes.keepConfirmed)
-	s.run("results of wipes", func(ctx context.Context) error { return wipes.run(ctx, s.store.Leading) })
+	wipes := machines.NewWipes(s.store, s.journal, s.events, s.me.ID, s.Logger)
+	s.run("orders of wipes", wipes.KeepConfirmed)
+	s.run("results of wipes", wipes.Run)
 	s.inspector = &inspector{
 		state:  s.state,
 		latest: s.journal.Latest,
 		wanted: s.overlays.wanted,
 		broker: new(drift.Broker),
 		peers:  s.peers,
+		events: s.events,
 	}
 	swarm := &agents.Swarm{
 		Blobs:     s.blobStore,
@@ -267,7 +261,7 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		Authority:        s.keys.authority,
 		RequestedAddress: s.boot.RequestedAddress,
 		NextBoot:         s.boot.NextBoot,
-		WipeOrder:        wipes.order,
+		WipeOrder:        wipes.Order,
 		MaxRequest:       s.peers.maxRequest,
 		Propose:          s.store.Propose,
 		Now:              time.Now,
@@ -310,7 +304,16 @@ func (s *services) openAPI(fleet.Cluster) error {
 	}
 	backups := &backups{dir: s.dir, state: s.state, blobs: s.blobStore, version: s.Version, now: time.Now}
 	others := &peerServer{store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled, epoch: identity.NewID(), heartbeat: health.heartbeat}
-	consoles := newConsoles(s.dir.path("consoles"), s.me, s.state, s.peers, s.Logger)
+	consoles := machines.NewConsoles(machines.ConsolesConfig{
+		Dir:    s.dir.path("consoles"),
+		Self:   s.me,
+		State:  s.state,
+		Live:   s.peers.live,
+		Lost:   s.peers.lost,
+		Client: s.peer.PeerClient,
+		Events: s.events,
+		Logger: s.Logger,
+	})
 	notifier := notify.New(notify.Config{
 		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboard.url, Logger: s.Logger,
 	})
@@ -333,7 +336,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		OpenRoot:     s.blobs.OpenRoot,
 		PieceSums:    s.blobs.PieceSums,
 		CheckFormat:  s.store.CheckFormat,
-		ConsoleLines: consoles.lastLines,
+		ConsoleLines: consoles.LastLines,
 		DNSQueries:   s.dns.Queries,
 		Logger:       s.Logger,
 
@@ -353,24 +356,20 @@ func (s *services) openAPI(fleet.Cluster) error {
 	} else {
 		api.HandleProgress(s.api, api.CheckOverlays, checkNoOverlays)
 	}
-	s.inspector.register(s.api, s.record)
-	machines := newPowerService(s.state, s.journal, s.boot.LoaderURL)
-	api.HandleProgress(s.api, api.PowerNodes, s.record.power(machines.power))
-	api.HandleProgress(s.api, api.CheckPower, machines.check)
-	api.HandleProgress(s.api, api.ReadSensors, machines.sensors)
-	s.run("firmware", func(ctx context.Context) error { return machines.followFirmware(ctx, s.journal) })
-	rollouts := &rollouts{log: s.store, machines: machines, self: s.me.ID, logger: s.Logger, now: time.Now}
-	rollouts.record = s.record
-	s.run("rollouts", rollouts.run)
-	consoles.register(s.api, s.record)
-	s.run("consoles", consoles.run)
+	s.inspector.register(s.api)
+	power := machines.NewPower(s.state, s.journal, s.events, s.boot.LoaderURL)
+	power.Register(s.api)
+	s.run("firmware", power.Run)
+	s.run("rollouts", machines.NewRollouts(s.store, power, s.me.ID, s.Logger).Run)
+	consoles.Register(s.api)
+	s.run("consoles", consoles.Run)
 	s.agents.Register(s.api)
 	api.Handle(s.api, api.AddToken, members.addToken)
 	api.Handle(s.api, api.JoinController, members.join)
 	api.Handle(s.api, api.TransferLeadership, members.transfer)
 	s.images.nodeWarnings = s.api.ImageWarnings
 	api.HandleProgress(s.api, api.ImportImage, s.images.Import)
-	api.HandleStream(s.api, api.GetBackup, s.record.backup(backups.send))
+	api.HandleStream(s.api, api.GetBackup, recordBackup(s.events, backups.send))
 	others.register(s.api)
 	s.run("problems", func(ctx context.Context) error { return s.api.Monitor(ctx, s.events) })
 	s.run("control API", func(ctx context.Context) error { return s.api.Serve(ctx, s.mux.listener(protoHTTP)) })

@@ -245,3 +245,11 @@ func (c *Console) Input(ctx context.Context, w Writer, input []byte, steal bool)
 	_, err := conn.Write(input)
 	return err
 }
+
+// Owner returns the controller that holds the console of a node: the first of the live ones in the order of its
+// machine.
+func Owner(state fleet.State, live []fleet.Controller, node string) fleet.Controller {
+	n, _ := state.Node(node)
+	i, _ := n.Primary() // any MAC would do, but controllers of all releases must take the same one
+	return fleet.RendezvousOrder(i.MAC, live)[0]
+}

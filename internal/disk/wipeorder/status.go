@@ -3,6 +3,7 @@ package wipeorder
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -38,6 +39,20 @@ func Order(w fleet.Wipe, b fleet.Boot, current bool) *fleet.WipeOrder {
 		return &fleet.WipeOrder{ID: w.ID, Failure: w.Result.Failure()}
 	}
 	return &fleet.WipeOrder{ID: w.ID, Disks: w.Disks, Current: current && !w.Restored}
+}
+
+// CurrentFor is how long a Confirmation holds.
+const CurrentFor = 5 * time.Second
+
+// A Confirmation is the revision that the leader had at a time.
+type Confirmation struct {
+	Revision fleet.Revision
+	At       time.Time
+}
+
+// Covers reports whether the orders of a state are current. A nil Confirmation covers none.
+func (c *Confirmation) Covers(state fleet.State, now time.Time) bool {
+	return c != nil && state.Revision() >= c.Revision && now.Sub(c.At) < CurrentFor
 }
 
 // A State is how far the wipe of a node has come.

@@ -93,6 +93,14 @@ func Fold(names []string) Nodes {
 	return Nodes(hostlist.Fold(slices.DeleteFunc(slices.Clone(names), invalid)))
 }
 
+// ExistingNodes returns those names of a request that are nodes.
+func ExistingNodes(state fleet.State, names []string) Nodes {
+	return Fold(slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		_, exists := state.Node(name)
+		return !exists
+	}))
+}
+
 // Names returns the names of the nodes, and none if n is no list.
 func (n Nodes) Names() []string {
 	names, _ := hostlist.Expand(string(n))

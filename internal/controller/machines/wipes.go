@@ -1,4 +1,4 @@
-package controller
+package machines
 
 import (
 	"cmp"
@@ -10,48 +10,45 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
+	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
 const (
 	wipeInterval   = time.Second     // between reads from the leader, while a wipe is pending
-	wipeCurrentFor = 5 * time.Second // after such a read
 	finishInterval = 5 * time.Second // between entries with results, so that one has those of many nodes
 	maxFinished    = 100             // nodes in one entry
 )
 
-// wipes gives nodes their orders to erase disks, and commits the results. A boot never waits for the leader, so the
+// Wipes gives nodes their orders to erase disks, and commits the results. A boot never waits for the leader, so the
 // controller finds out in the background whether its state is current.
-type wipes struct {
-	store   api.Store
+type Wipes struct {
+	store   Store
 	present func(node string) fleet.Boot // see observe.Journal.Present
 	record  func(events.Event)
 	self    string
 	logger  *slog.Logger
 	now     func() time.Time
 
-	confirmed atomic.Pointer[confirmation] // nil unless the last read from the leader has succeeded
+	confirmed atomic.Pointer[wipeorder.Confirmation] // nil unless the last read from the leader has succeeded
 }
 
-// A confirmation is the revision that the leader had at a time.
-type confirmation struct {
-	revision fleet.Revision
-	at       time.Time
+// NewWipes returns the Wipes of the controller self.
+func NewWipes(store Store, journal *observe.Journal, log *events.Log, self string, logger *slog.Logger) *Wipes {
+	return &Wipes{store: store, present: journal.Present, record: log.Record, self: self, logger: logger, now: time.Now}
 }
 
-// order returns fleet.Manifest.Wipe of a node.
-func (x *wipes) order(state fleet.State, node string) *fleet.WipeOrder {
+// Order returns fleet.Manifest.Wipe of a node.
+func (x *Wipes) Order(state fleet.State, node string) *fleet.WipeOrder {
 	w, ok := state.Wipe(node)
 	if !ok {
 		return nil
 	}
-	c := x.confirmed.Load()
-	current := c != nil && state.Revision() >= c.revision && x.now().Sub(c.at) < wipeCurrentFor
+	current := x.confirmed.Load().Covers(state, x.now())
 	return wipeorder.Order(w, x.present(node), current)
 }
 
@@ -61,8 +58,8 @@ func AcceptWipe(x *agentreport.Exchange) {
 	x.Report.Wipe = wipeorder.Accept(ordered, x.Report.Wipe)
 }
 
-// keepConfirmed calls confirm at intervals and after each change, until ctx ends.
-func (x *wipes) keepConfirmed(ctx context.Context) error {
+// KeepConfirmed calls confirm at intervals and after each change, until ctx ends.
+func (x *Wipes) KeepConfirmed(ctx context.Context) error {
 	for ctx.Err() == nil {
 		state := x.store.State()
 		x.confirm(ctx, state)
@@ -76,15 +73,15 @@ func (x *wipes) keepConfirmed(ctx context.Context) error {
 }
 
 // confirm asks the leader for its revision, if a state has a pending wipe.
-func (x *wipes) confirm(ctx context.Context, state fleet.State) {
-	ctx, cancel := context.WithTimeout(ctx, wipeCurrentFor)
+func (x *Wipes) confirm(ctx context.Context, state fleet.State) {
+	ctx, cancel := context.WithTimeout(ctx, wipeorder.CurrentFor)
 	defer cancel()
-	var c *confirmation
+	var c *wipeorder.Confirmation
 	for w := range state.Wipes() {
 		if w.IsOpen() && w.Result == nil {
 			at := x.now()
 			if newest, err := x.store.Read(ctx, fleet.Default); err == nil {
-				c = &confirmation{newest.Revision(), at}
+				c = &wipeorder.Confirmation{Revision: newest.Revision(), At: at}
 			}
 			break
 		}
@@ -92,10 +89,10 @@ func (x *wipes) confirm(ctx context.Context, state fleet.State) {
 	x.confirmed.Store(c)
 }
 
-// run commits results while this controller leads, until ctx ends.
-func (x *wipes) run(ctx context.Context, leading func(context.Context) (context.Context, error)) error {
+// Run commits results while this controller leads, until ctx ends.
+func (x *Wipes) Run(ctx context.Context) error {
 	for {
-		term, err := leading(ctx)
+		term, err := x.store.Leading(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -111,7 +108,7 @@ func (x *wipes) run(ctx context.Context, leading func(context.Context) (context.
 }
 
 // finish commits the results that were observed. Failures get entries of their own, so that the history names them.
-func (x *wipes) finish(ctx context.Context) error {
+func (x *Wipes) finish(ctx context.Context) error {
 	byFailure := map[bool][]fleet.Wipe{}
 	for w := range x.store.State().Wipes() {
 		if w.Result != nil {
@@ -132,7 +129,7 @@ func (x *wipes) finish(ctx context.Context) error {
 	return nil
 }
 
-func (x *wipes) commit(ctx context.Context, finished []fleet.Wipe) error {
+func (x *Wipes) commit(ctx context.Context, finished []fleet.Wipe) error {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	var c fleet.FinishWipe

@@ -1,4 +1,4 @@
-package controller
+package machines
 
 import (
 	"cmp"
@@ -21,11 +21,17 @@ const (
 	proposeTimeout  = 10 * time.Second
 )
 
-// rollouts carries out what package rollout decides, while this controller leads.
-type rollouts struct {
-	log      stateStore
-	machines *powerService
-	record   *recorder
+// A Store is the replicated state: a *raftstore.Store.
+type Store interface {
+	api.Store
+	// Leading waits until this controller leads, and returns a context that ends with its leadership.
+	Leading(ctx context.Context) (context.Context, error)
+}
+
+// Rollouts carries out what package rollout decides, while this controller leads.
+type Rollouts struct {
+	log      Store
+	machines *Power
 	self     string
 	logger   *slog.Logger
 	now      func() time.Time
@@ -46,7 +52,13 @@ type wave struct {
 	cancel   context.CancelFunc
 }
 
-func (r *rollouts) run(ctx context.Context) error {
+// NewRollouts returns the Rollouts of the controller self.
+func NewRollouts(store Store, machines *Power, self string, logger *slog.Logger) *Rollouts {
+	return &Rollouts{log: store, machines: machines, self: self, logger: logger, now: time.Now}
+}
+
+// Run carries out rollouts whenever this controller leads, until ctx ends.
+func (r *Rollouts) Run(ctx context.Context) error {
 	for {
 		leading, err := r.log.Leading(ctx)
 		if ctx.Err() != nil {
@@ -60,7 +72,7 @@ func (r *rollouts) run(ctx context.Context) error {
 }
 
 // lead makes the steps that are due until this controller leads no more.
-func (r *rollouts) lead(leading context.Context) {
+func (r *Rollouts) lead(leading context.Context) {
 	var rebooting sync.WaitGroup
 	defer rebooting.Wait()
 	r.elected, r.waves, r.unfit = r.now(), map[string]*wave{}, nil
@@ -93,7 +105,7 @@ func (r *rollouts) lead(leading context.Context) {
 }
 
 // step commits a step. No node is rebooted before the step that begins its wave.
-func (r *rollouts) step(leading context.Context, step fleet.StepRollout, before map[string]fleet.Boot) {
+func (r *Rollouts) step(leading context.Context, step fleet.StepRollout, before map[string]fleet.Boot) {
 	// The history keeps the reason of a pause, which a resume removes from the rollout.
 	if !r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name))) {
 		return
@@ -103,12 +115,12 @@ func (r *rollouts) step(leading context.Context, step fleet.StepRollout, before 
 	}
 	if one, _ := r.log.State().Rollout(step.Name); step.Begin > 0 && step.Begin == one.Wave() {
 		r.takeWave(leading, one, true)
-		r.record.wave(one, rollout.ByThemselves(one, r.log.State(), before, r.now()))
+		r.machines.record.wave(one, rollout.ByThemselves(one, r.log.State(), before, r.now()))
 	}
 }
 
 // takeWave replaces the present wave of a rollout. own is as for rollout.NewWave.
-func (r *rollouts) takeWave(leading context.Context, one fleet.Rollout, own bool) {
+func (r *Rollouts) takeWave(leading context.Context, one fleet.Rollout, own bool) {
 	r.endWave(one.Name)
 	w := &wave{Wave: rollout.NewWave(own, r.now()), revision: one.Revision}
 	w.Elected = r.elected
@@ -116,7 +128,7 @@ func (r *rollouts) takeWave(leading context.Context, one fleet.Rollout, own bool
 	r.waves[one.Name] = w
 }
 
-func (r *rollouts) endWave(name string) {
+func (r *Rollouts) endWave(name string) {
 	if w := r.waves[name]; w != nil {
 		w.cancel()
 		delete(r.waves, name)
@@ -124,7 +136,7 @@ func (r *rollouts) endWave(name string) {
 }
 
 // propose reports whether a command was committed. If not, it is computed again.
-func (r *rollouts) propose(ctx context.Context, c fleet.Command, message string, conditions ...fleet.Condition) bool {
+func (r *Rollouts) propose(ctx context.Context, c fleet.Command, message string, conditions ...fleet.Condition) bool {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
 	_, err := r.log.Propose(ctx, fleet.Entry{
@@ -138,7 +150,7 @@ func (r *rollouts) propose(ctx context.Context, c fleet.Command, message string,
 }
 
 // disableKexec has all nodes with unfit hardware boot by their firmware.
-func (r *rollouts) disableKexec(ctx context.Context) {
+func (r *Rollouts) disableKexec(ctx context.Context) {
 	if len(r.unfit) == 0 {
 		return
 	}
@@ -150,8 +162,8 @@ func (r *rollouts) disableKexec(ctx context.Context) {
 }
 
 // reboot ends the boots that nodes of a wave have in latest, unless the rollout is paused meanwhile.
-func (r *rollouts) reboot(w *wave, of fleet.Rollout, nodes []string, latest map[string]fleet.Boot) {
-	results, err := r.record.rollout(w.ctx, of, nodes, func() ([]power.Result, error) {
+func (r *Rollouts) reboot(w *wave, of fleet.Rollout, nodes []string, latest map[string]fleet.Boot) {
+	results, err := r.machines.record.rollout(w.ctx, of, nodes, func() ([]power.Result, error) {
 		if of.Method == fleet.MethodPower {
 			return r.machines.act(w.ctx, r.log.State(), nodes, power.Cycle, func(api.Progress) {}), nil
 		}
@@ -173,7 +185,7 @@ const prefetchInterval = 10 * time.Second
 
 // followPrefetches ends the prefetches of nodes that run their versions. After a change it asks the nodes for a report
 // whose orders have changed, so that they begin together, and free their memory at once.
-func (r *rollouts) followPrefetches(leading context.Context) {
+func (r *Rollouts) followPrefetches(leading context.Context) {
 	state, now := r.log.State(), r.now()
 	changed := state.Revision() != r.prefetchRevision
 	if !state.CanPrefetch() || !changed && (!state.HasPrefetches() || now.Sub(r.prefetchLooked) < prefetchInterval) {

@@ -1,4 +1,4 @@
-package controller
+package machines
 
 import (
 	"context"
@@ -10,7 +10,7 @@ import (
 )
 
 // check asks the BMCs of nodes what they offer.
-func (m *powerService) check(
+func (m *Power) check(
 	ctx context.Context, r api.PowerCheckRequest, progress func(api.Progress),
 ) ([]power.Check, error) {
 	machines := m.machinesOf(m.state(), r.Nodes)
@@ -18,7 +18,7 @@ func (m *powerService) check(
 }
 
 // sensors reads the sensors and event logs of nodes.
-func (m *powerService) sensors(
+func (m *Power) sensors(
 	ctx context.Context, r api.SensorsRequest, progress func(api.Progress),
 ) ([]power.Sensors, error) {
 	if r.Events < 0 || r.Events > power.MaxEvents {

@@ -1,4 +1,4 @@
-package controller
+package machines
 
 import (
 	"context"
@@ -18,6 +18,13 @@ import (
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestPowerOn has a node on a network where another server answers DHCP: its BMC is told what to boot, and its timeline begins with power-on.
 func TestPowerOn(t *testing.T) {
 	t.Parallel()
@@ -36,14 +43,14 @@ func TestPowerOn(t *testing.T) {
 			BMC:        fleet.BMC{Address: netip.MustParseAddr("10.9.0.111"), Port: int(at.Port()), Driver: fleet.BMCRedfish, User: "admin", Password: fleet.Secret("secret"), Certificate: bmc.Fingerprint()},
 		}}))
 	journal := observe.New(func(m fleet.MAC) (string, bool) { n, ok := state.NodeByMAC(m); return n.Name, ok }, time.Now)
-	m := newPowerService(func() fleet.State { return state }, journal, func(p fleet.BootPlan) string {
+	m := NewPower(func() fleet.State { return state }, journal, nil, func(p fleet.BootPlan) string {
 		return "http://10.0.0.1/" + p.Version.Arch + "/" + p.Network.Name
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- m.followFirmware(ctx, journal) }()
+	go func() { ended <- m.Run(ctx) }()
 
-	machine := m.machineOf(state, "p1")
+	machine := m.machinesOf(state, []string{"p1"})[0]
 	machine.BMC.Address = at.Addr() // which no node may have
 	if got := m.switches.Do(ctx, []power.Machine{machine}, power.On, func(int) {}); got[0] != (power.Result{Node: "p1", State: power.StateOn}) {
 		t.Errorf("got %+v, want that p1 is on", got)
@@ -61,7 +68,7 @@ func TestPowerOn(t *testing.T) {
 
 func TestARestartedControllerWaitsForFreshReports(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &powerService{started: time.Now()}
+		m := &Power{started: time.Now()}
 		m.latest = func() map[string]fleet.Boot {
 			return map[string]fleet.Boot{"stale": {LastSeen: m.started.Add(-time.Hour)}, "fresh": {LastSeen: time.Now()}}
 		}
@@ -72,4 +79,16 @@ func TestARestartedControllerWaitsForFreshReports(t *testing.T) {
 			time.Sleep(fleet.ReportsWithin)
 		}
 	})
+}
+
+func TestAMachineIsSwitchedOnInTheModeOfItsLastBoot(t *testing.T) {
+	journal := observe.New(func(fleet.MAC) (string, bool) { return "n1", true }, time.Now)
+	journal.RecordPhase(fleet.MAC{2}, fleet.PhaseDHCP, "BIOS")
+	m := NewPower(nil, journal, nil, nil)
+	state := statetest.Cluster(t, fleet.Put(fleet.Node{Name: "n1"}))
+	for node, want := range map[string]fleet.BootMode{"n1": fleet.BootLegacy, "n2": ""} {
+		if got := m.machinesOf(state, []string{node})[0].BootMode; got != want {
+			t.Errorf("%s: got %q, want %q", node, got, want)
+		}
+	}
 }

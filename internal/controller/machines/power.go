@@ -1,4 +1,6 @@
-package controller
+// Package machines acts on the machines of nodes: it switches and reboots them, holds their consoles, carries out
+// rollouts, and hands out wipe orders. The rules are in bmc, change/rollout and disk/wipeorder.
+package machines
 
 import (
 	"context"
@@ -12,8 +14,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
-	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
@@ -21,24 +23,32 @@ import (
 // powerPrograms has the site's programs for machines that no protocol can switch.
 const powerPrograms = "/etc/samara/power"
 
-// A powerService switches the machines of nodes on and off, and reboots nodes.
-type powerService struct {
+// Power switches the machines of nodes on and off, and reboots nodes.
+type Power struct {
 	state      func() fleet.State
+	journal    *observe.Journal
 	latest     func() map[string]fleet.Boot // the present boot of each node
-	bootMode   func(node string) fleet.BootMode
-	ran        fleet.LastImages
+	record     *recorder
 	switches   *power.Switch
 	started    time.Time // when this controller did
 	loaderURL  func(fleet.BootPlan) string
-	switchedOn chan power.Machine // for followFirmware
+	switchedOn chan power.Machine // for Run
 }
 
-func newPowerService(
-	state func() fleet.State, journal *observe.Journal, loaderURL func(fleet.BootPlan) string,
-) *powerService {
-	m := &powerService{state: state, latest: journal.Latest, switches: power.NewSwitch(powerPrograms), started: time.Now(), loaderURL: loaderURL, switchedOn: make(chan power.Machine, 1024)}
-	m.bootMode = journal.BootMode
-	m.ran = journal.LastImage
+// NewPower returns a Power that records its actions in log. loaderURL is netboot.Server.LoaderURL.
+func NewPower(
+	state func() fleet.State, journal *observe.Journal, log *events.Log, loaderURL func(fleet.BootPlan) string,
+) *Power {
+	m := &Power{
+		state:      state,
+		journal:    journal,
+		latest:     journal.Latest,
+		record:     &recorder{log: log, state: state},
+		switches:   power.NewSwitch(powerPrograms),
+		started:    time.Now(),
+		loaderURL:  loaderURL,
+		switchedOn: make(chan power.Machine, 1024),
+	}
 	m.switches.Started = func(machine power.Machine) {
 		select {
 		case m.switchedOn <- machine:
@@ -48,8 +58,16 @@ func newPowerService(
 	return m
 }
 
-// followFirmware records in the timelines of nodes that their machines were switched on, and what their firmware does, until ctx ends.
-func (m *powerService) followFirmware(ctx context.Context, journal *observe.Journal) error {
+// Register answers the endpoints of power and BMCs.
+func (m *Power) Register(s *api.Server) {
+	api.HandleProgress(s, api.PowerNodes, m.record.power(m.power))
+	api.HandleProgress(s, api.CheckPower, m.check)
+	api.HandleProgress(s, api.ReadSensors, m.sensors)
+}
+
+// Run records in the timelines of nodes that their machines were switched on, and what their firmware does, until ctx
+// ends.
+func (m *Power) Run(ctx context.Context) error {
 	var following sync.WaitGroup
 	defer following.Wait()
 	for {
@@ -61,7 +79,7 @@ func (m *powerService) followFirmware(ctx context.Context, journal *observe.Jour
 			at := time.Now()
 			following.Go(func() {
 				m.switches.FollowFirmware(ctx, machine, func(progress string) bool {
-					return journal.RecordPower(machine.MACs[0], at, progress)
+					return m.journal.RecordPower(machine.MACs[0], at, progress)
 				})
 			})
 		case <-ctx.Done():
@@ -72,7 +90,7 @@ func (m *powerService) followFirmware(ctx context.Context, journal *observe.Jour
 
 // confirmed returns the present boots that a decision may rest on. Until all nodes have reported to a controller that has just started, it
 // omits records from before: they come from controllers that the node may have left long ago.
-func (m *powerService) confirmed() map[string]fleet.Boot {
+func (m *Power) confirmed() map[string]fleet.Boot {
 	latest := m.latest()
 	if time.Since(m.started) < fleet.ReportsWithin {
 		maps.DeleteFunc(latest, func(_ string, b fleet.Boot) bool { return b.LastSeen.Before(m.started) })
@@ -81,7 +99,7 @@ func (m *powerService) confirmed() map[string]fleet.Boot {
 }
 
 // power performs an action on the machines of nodes.
-func (m *powerService) power(ctx context.Context, r api.PowerRequest, progress func(api.Progress)) ([]power.Result, error) {
+func (m *Power) power(ctx context.Context, r api.PowerRequest, progress func(api.Progress)) ([]power.Result, error) {
 	state := m.state()
 	if r.Action == api.PowerReboot {
 		if err := m.waitForReports(ctx, r.Nodes, progress); err != nil {
@@ -95,60 +113,25 @@ func (m *powerService) power(ctx context.Context, r api.PowerRequest, progress f
 	return m.act(ctx, state, r.Nodes, r.Action, progress), ctx.Err()
 }
 
-func (m *powerService) act(ctx context.Context, state fleet.State, nodes []string, a power.Action, progress func(api.Progress)) []power.Result {
+func (m *Power) act(
+	ctx context.Context, state fleet.State, nodes []string, a power.Action, progress func(api.Progress),
+) []power.Result {
 	return m.switches.Do(ctx, m.machinesOf(state, nodes), a, countMachines(string(a), len(nodes), progress))
 }
 
-func (m *powerService) machinesOf(state fleet.State, nodes []string) []power.Machine {
+func (m *Power) machinesOf(state fleet.State, nodes []string) []power.Machine {
 	var all []power.Machine
 	for _, name := range nodes {
-		all = append(all, m.machineOf(state, name))
+		all = append(all, power.MachineToBoot(state, name, m.journal.BootMode(name), m.journal.LastImage, m.loaderURL))
 	}
 	return all
-}
-
-func (m *powerService) machineOf(state fleet.State, node string) power.Machine {
-	machine := machineWithBMC(state, node)
-	machine.BootMode = m.bootMode(node)
-	n, err := state.Resolve(node)
-	if err != nil {
-		return machine
-	}
-	boot := netif.BootOrder(state, n)
-	primary, _ := state.Primary(n.Settings)
-	for _, i := range append(boot, primary) {
-		if network, ok := state.NetworkOf(i.IP); ok {
-			machine.Broadcast = network.Broadcast()
-			break
-		}
-	}
-	if len(boot) > 0 { // all of them or none are on networks where controllers do not answer DHCP
-		network, ok := state.NetworkOf(boot[0].IP)
-		n = state.WithArchOf(n, m.ran.Of(node))
-		if _, version, err := state.BootVersion(n); ok && err == nil && network.DHCP == fleet.DHCPOff && n.Netboots(network) {
-			machine.BootURL = m.loaderURL(fleet.BootPlan{Node: n, Interface: boot[0], Network: network, Version: version})
-		}
-	}
-	return machine
-}
-
-// machineWithBMC returns a node with what is needed to reach its BMC. A node that was deleted has none.
-func machineWithBMC(state fleet.State, node string) power.Machine {
-	n, _ := state.Resolve(node)
-	machine := power.Machine{Node: node, BMC: n.BMC}
-	for _, i := range slices.Concat(netif.BootOrder(state, n), n.Interfaces) { // the one that it boots from first
-		if i.MAC != (fleet.MAC{}) && !slices.Contains(machine.MACs, i.MAC) {
-			machine.MACs = append(machine.MACs, i.MAC)
-		}
-	}
-	return machine
 }
 
 // rebootTimeout is how long a running node has to say that it reboots, after the last other one did. Then its BMC does it.
 const rebootTimeout = 20 * time.Second
 
 // wake makes nodes report now, if the datagrams reach them.
-func (m *powerService) wake(state fleet.State, nodes []string) {
+func (m *Power) wake(state fleet.State, nodes []string) {
 	conn, err := net.ListenUDP("udp4", nil)
 	if err != nil {
 		return // they report within half a minute
@@ -161,7 +144,7 @@ func (m *powerService) wake(state fleet.State, nodes []string) {
 }
 
 // waitForReports waits until nodes have reported to a controller that has just started, or had the time to.
-func (m *powerService) waitForReports(ctx context.Context, nodes []string, progress func(api.Progress)) error {
+func (m *Power) waitForReports(ctx context.Context, nodes []string, progress func(api.Progress)) error {
 	for time.Since(m.started) < fleet.ReportsWithin {
 		latest := m.confirmed()
 		if !slices.ContainsFunc(nodes, func(node string) bool { return latest[node].Node == "" }) {
@@ -176,7 +159,9 @@ func (m *powerService) waitForReports(ctx context.Context, nodes []string, progr
 }
 
 // reboot ends the boots that nodes have in before. It asks those that run, and the BMCs of the others.
-func (m *powerService) reboot(ctx context.Context, state fleet.State, nodes []string, before map[string]fleet.Boot, progress func(api.Progress)) ([]power.Result, error) {
+func (m *Power) reboot(
+	ctx context.Context, state fleet.State, nodes []string, before map[string]fleet.Boot, progress func(api.Progress),
+) ([]power.Result, error) {
 	conn, err := net.ListenUDP("udp4", nil)
 	if err != nil {
 		return nil, fmt.Errorf("reach nodes: %w", err)

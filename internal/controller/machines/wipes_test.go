@@ -1,22 +1,26 @@
-package controller
+package machines
 
 import (
 	"context"
 	"fmt"
-	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
+	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
+
+var wipeTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // A wipeRig is a controller whose node n2 has the order w1 for its disk A.
 type wipeRig struct {
 	statetest.Store
-	agents   *testAgents
-	wipes    *wipes
+	journal  *observe.Journal
+	wipes    *Wipes
 	t        *testing.T
 	noQuorum bool
 	ahead    fleet.Revision // of the leader
@@ -24,15 +28,15 @@ type wipeRig struct {
 }
 
 func newWipeRig(t *testing.T) *wipeRig {
-	a, state, _ := newAgents(t)
-	r := &wipeRig{agents: a, t: t}
+	r := &wipeRig{t: t, journal: observe.New(func(fleet.MAC) (string, bool) { return "n2", true }, time.Now)}
 	nodes := []fleet.NodeWipe{{Node: "n2", Disks: []fleet.WipeDisk{{Serial: "A"}}}}
-	r.Reset(statetest.Apply(t, state, fleet.OrderWipe{ID: "w1", Nodes: nodes}))
+	r.Reset(statetest.Cluster(t, fleet.Put(fleet.Node{Name: "n2"}), fleet.OrderWipe{ID: "w1", Nodes: nodes}))
 	record := func(e events.Event) { r.events = append(r.events, e) }
-	r.wipes = &wipes{store: r, present: a.Journal.Present, record: record, now: a.Now}
-	a.State, a.WipeOrder = r.State, r.wipes.order
+	r.wipes = &Wipes{store: r, present: r.journal.Present, record: record, now: func() time.Time { return wipeTime }}
 	return r
 }
+
+func (r *wipeRig) Leading(ctx context.Context) (context.Context, error) { return ctx, nil }
 
 func (r *wipeRig) Read(context.Context, fleet.Consistency) (fleet.State, error) {
 	if r.noQuorum {
@@ -48,12 +52,11 @@ func (r *wipeRig) Propose(ctx context.Context, e fleet.Entry) (fleet.Revision, e
 	return r.Store.Propose(ctx, e)
 }
 
-// wantManifest enrolls n2, and compares the order that it gets.
+// wantManifest compares the order that n2 gets in its manifest.
 func (r *wipeRig) wantManifest(when, want string) {
 	r.t.Helper()
-	n, _ := r.State().Node("n2")
 	got := "none"
-	if o := enrolled(r.t, r.agents, n.Interfaces[0]).Manifest.Wipe; o != nil {
+	if o := r.wipes.Order(r.State(), "n2"); o != nil {
 		got = fmt.Sprintf("%d disks, current %t, %q", len(o.Disks), o.Current, o.Failure)
 	}
 	if got != want {
@@ -64,14 +67,13 @@ func (r *wipeRig) wantManifest(when, want string) {
 // reports sends the report of a boot of n2, with the results of some disks.
 func (r *wipeRig) reports(boot string, disks ...fleet.ErasedDisk) {
 	r.t.Helper()
-	report := fleet.Report{Phases: []fleet.PhaseReport{{Phase: fleet.PhaseAgent}}}
+	report := fleet.Report{BootID: boot, Phases: []fleet.PhaseReport{{Phase: fleet.PhaseAgent}}}
 	if len(disks) > 0 {
 		report.Wipe = &fleet.WipeReport{Order: "w1", Result: &fleet.WipeResult{Disks: disks}}
 	}
-	from := requestOf("n2", netip.MustParseAddrPort("10.0.0.10:700"))
-	from.Boot.ID = boot
-	_, err := r.agents.Report(r.t.Context(), from, report)
-	must(r.t, err)
+	n, _ := r.State().Node("n2")
+	pipeline := agentreport.Pipeline{Journal: r.journal, Before: []agentreport.Handler{AcceptWipe}}
+	pipeline.Answer(&agentreport.Exchange{State: r.State(), Node: n, Report: report})
 }
 
 func TestOrderIsCurrentOnlyAfterTheLeaderConfirmedTheState(t *testing.T) {
@@ -81,7 +83,7 @@ func TestOrderIsCurrentOnlyAfterTheLeaderConfirmedTheState(t *testing.T) {
 	r.wantManifest("after a start", unsure)
 	r.wipes.confirm(t.Context(), r.State())
 	r.wantManifest("with a leader", sure)
-	r.wipes.now = func() time.Time { return r.agents.Now().Add(wipeCurrentFor) }
+	r.wipes.now = func() time.Time { return wipeTime.Add(wipeorder.CurrentFor) }
 	r.wantManifest("while a read hangs", unsure)
 	r.ahead = 1
 	r.wipes.confirm(t.Context(), r.State())

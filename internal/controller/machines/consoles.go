@@ -1,4 +1,4 @@
-package controller
+package machines
 
 import (
 	"bytes"
@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -22,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc/console"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 const (
@@ -31,20 +31,27 @@ const (
 	tailTimeout      = 2 * time.Second // for another controller to send the last lines that it has
 )
 
-// consoles are the serial consoles of nodes. Each has one owner, the first live controller in the order of its machine, which logs it. The
-// others ask that one. Its methods are safe for concurrent use.
-type consoles struct {
-	dir    string // has a log for each node, and the SSH host keys of BMCs
-	self   fleet.Controller
-	state  func() fleet.State
-	peers  *peers
-	client *api.PeerClient
-	logger *slog.Logger
-	slots  *semaphore.Weighted
-	start  time.Time
+// ConsolesConfig configures Consoles.
+type ConsolesConfig struct {
+	Dir    string // has a log for each node, and the SSH host keys of BMCs
+	Self   fleet.Controller
+	State  func() fleet.State
+	Live   func() []fleet.Controller // returns the controllers that are alive, this one first
+	Lost   func() []netip.Addr       // returns all addresses of the controllers that are not
+	Client *api.PeerClient
+	Events *events.Log
+	Logger *slog.Logger
+}
+
+// Consoles are the serial consoles of nodes. Each has one owner (see console.Owner), which logs it. The other
+// controllers ask that one. Its methods are safe for concurrent use.
+type Consoles struct {
+	ConsolesConfig
+	slots *semaphore.Weighted
+	start time.Time
 
 	mu   sync.Mutex
-	ctx  context.Context // of run; nil before and after it
+	ctx  context.Context // of Run; nil before and after it
 	held map[string]*heldConsole
 	logs map[string]*console.Log // that were opened
 	runs sync.WaitGroup
@@ -59,18 +66,21 @@ type heldConsole struct {
 	readers int
 }
 
-func newConsoles(dir string, self fleet.Controller, state func() fleet.State, p *peers, logger *slog.Logger) *consoles {
-	return &consoles{dir: dir, self: self, state: state, peers: p, client: p.client, logger: logger, slots: semaphore.NewWeighted(maxConsoleLogins), start: time.Now(), held: map[string]*heldConsole{}, logs: map[string]*console.Log{}}
+// NewConsoles returns Consoles that hold none until they run.
+func NewConsoles(c ConsolesConfig) *Consoles {
+	return &Consoles{ConsolesConfig: c, slots: semaphore.NewWeighted(maxConsoleLogins), start: time.Now(),
+		held: map[string]*heldConsole{}, logs: map[string]*console.Log{}}
 }
 
-// register answers the endpoints of consoles.
-func (c *consoles) register(s *api.Server, record *recorder) {
+// Register answers the endpoints of consoles.
+func (c *Consoles) Register(s *api.Server) {
+	record := &recorder{log: c.Events, state: c.State}
 	api.HandleConsole(s, record.consoleOutput(c.read))
 	api.Handle(s, api.WriteConsole, record.consoleInput(c.write))
 }
 
-// run holds the consoles that this controller owns until ctx ends.
-func (c *consoles) run(ctx context.Context) error {
+// Run holds the consoles that this controller owns until ctx ends.
+func (c *Consoles) Run(ctx context.Context) error {
 	c.mu.Lock()
 	c.ctx = ctx
 	c.mu.Unlock()
@@ -80,10 +90,10 @@ func (c *consoles) run(ctx context.Context) error {
 		c.mu.Unlock()
 		c.runs.Wait()
 	}()
-	before := c.state()
+	before := c.State()
 	var live []fleet.Controller // that update was called with
 	for retry.Sleep(ctx, consoleInterval) == nil {
-		state, now := c.state(), c.peers.live()
+		state, now := c.State(), c.Live()
 		if !c.settled() || state.LastChange() == before.LastChange() && slices.Equal(now, live) {
 			continue
 		}
@@ -95,28 +105,29 @@ func (c *consoles) run(ctx context.Context) error {
 }
 
 // settled reports whether it is known which of the other controllers live.
-func (c *consoles) settled() bool {
-	return time.Since(c.start) > peersTimeout || !slices.ContainsFunc(c.peers.all(), func(p peerStatus) bool { return !p.Alive })
+func (c *Consoles) settled() bool {
+	return time.Since(c.start) > peersTimeout || len(c.Lost()) == 0
 }
 
 // update starts and ends consoles, after a change of the configuration or of the controllers that live.
-func (c *consoles) update(state fleet.State, live []fleet.Controller) {
+func (c *Consoles) update(state fleet.State, live []fleet.Controller) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, h := range c.held {
-		if _, exists := state.Node(name); !exists || ownerOf(state, live, name).ID != c.self.ID {
+		if _, exists := state.Node(name); !exists || console.Owner(state, live, name).ID != c.Self.ID {
 			c.end(name, h)
 		} else {
-			h.SetMachine(machineWithBMC(state, name))
+			h.SetMachine(power.MachineOf(state, name))
 			h.always = false
 		}
 	}
 	for n := range state.ResolveAll() {
-		if n.BMC.Console == nil || !*n.BMC.Console || ownerOf(state, live, n.Name).ID != c.self.ID || power.CheckConsole(power.Machine{BMC: n.BMC}) != nil {
+		if n.BMC.Console == nil || !*n.BMC.Console || console.Owner(state, live, n.Name).ID != c.Self.ID ||
+			power.CheckConsole(power.Machine{BMC: n.BMC}) != nil {
 			continue
 		}
 		if h, err := c.hold(state, n.Name); err != nil {
-			c.logger.Error("cannot log the console", "node", n.Name, "err", err)
+			c.Logger.Error("cannot log the console", "node", n.Name, "err", err)
 		} else {
 			h.always = true
 		}
@@ -128,10 +139,10 @@ func (c *consoles) update(state fleet.State, live []fleet.Controller) {
 
 // removeLogs removes the logs of nodes that were deleted between two states. A replica that starts may not have all nodes yet: their logs
 // stay.
-func (c *consoles) removeLogs(before, after fleet.State) {
+func (c *Consoles) removeLogs(before, after fleet.State) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	entries, _ := os.ReadDir(filepath.Join(c.dir, "log")) // there is none before the first console
+	entries, _ := os.ReadDir(filepath.Join(c.Dir, "log")) // there is none before the first console
 	for _, e := range entries {
 		_, existed := before.Node(e.Name())
 		if _, exists := after.Node(e.Name()); existed && !exists {
@@ -141,17 +152,14 @@ func (c *consoles) removeLogs(before, after fleet.State) {
 	}
 }
 
-// ownerOf returns the controller that holds the console of a node.
-func ownerOf(state fleet.State, live []fleet.Controller, node string) fleet.Controller {
-	n, _ := state.Node(node)
-	i, _ := n.Primary() // any MAC would do, but controllers of all releases must take the same one
-	return fleet.RendezvousOrder(i.MAC, live)[0]
+func controlAddress(c fleet.Controller) string {
+	return netip.AddrPortFrom(c.Address, c.Ports.Control).String()
 }
 
-func (c *consoles) logDir(node string) string { return filepath.Join(c.dir, "log", node) }
+func (c *Consoles) logDir(node string) string { return filepath.Join(c.Dir, "log", node) }
 
 // hold returns the console of a node, which it starts if need be. The caller holds c.mu.
-func (c *consoles) hold(state fleet.State, node string) (*heldConsole, error) {
+func (c *Consoles) hold(state fleet.State, node string) (*heldConsole, error) {
 	if h := c.held[node]; h != nil {
 		return h, nil
 	}
@@ -159,31 +167,31 @@ func (c *consoles) hold(state fleet.State, node string) (*heldConsole, error) {
 	if err != nil {
 		return nil, err
 	}
-	h := &heldConsole{Console: console.New(console.Config{Controller: c.self.ID, Machine: machineWithBMC(state, node), Log: log, Slots: c.slots,
-		Options: power.ConsoleOptions{TakeOver: c.isStale, HostKeys: filepath.Join(c.dir, "hostkeys")}})}
+	h := &heldConsole{Console: console.New(console.Config{
+		Controller: c.Self.ID, Machine: power.MachineOf(state, node), Log: log, Slots: c.slots,
+		Options: power.ConsoleOptions{TakeOver: c.isStale, HostKeys: filepath.Join(c.Dir, "hostkeys")},
+	})}
 	h.ctx, h.cancel = context.WithCancel(c.ctx)
 	c.held[node] = h
 	c.runs.Go(func() { h.Run(h.ctx) })
 	return h, nil
 }
 
-func (c *consoles) end(node string, h *heldConsole) {
+func (c *Consoles) end(node string, h *heldConsole) {
 	h.cancel()
 	delete(c.held, node)
 }
 
-func (c *consoles) endUnused(node string, h *heldConsole) {
+func (c *Consoles) endUnused(node string, h *heldConsole) {
 	if !h.always && h.readers == 0 {
 		c.end(node, h)
 	}
 }
 
 // isStale reports whether a session with a BMC is left from a controller that died.
-func (c *consoles) isStale(holder netip.AddrPort) bool {
-	for _, p := range c.peers.all() {
-		if !p.Alive && (!holder.IsValid() || p.Address == holder.Addr() || slices.Contains(slices.Collect(maps.Values(p.Heartbeat.Addresses)), holder.Addr())) {
-			return true
-		}
+func (c *Consoles) isStale(holder netip.AddrPort) bool {
+	if lost := c.Lost(); len(lost) > 0 && (!holder.IsValid() || slices.Contains(lost, holder.Addr())) {
+		return true
 	}
 	if !holder.IsValid() {
 		return false
@@ -198,17 +206,17 @@ func (c *consoles) isStale(holder netip.AddrPort) bool {
 }
 
 // read sends output of a console.
-func (c *consoles) read(ctx context.Context, node string, q api.ConsoleQuery, send func(api.ConsoleOutput)) error {
+func (c *Consoles) read(ctx context.Context, node string, q api.ConsoleQuery, send func(api.ConsoleOutput)) error {
 	if q.Own {
 		return c.readOwn(ctx, node, q, send)
 	}
-	state := c.state()
+	state := c.State()
 	if q.Follow {
-		if err := power.CheckConsole(machineWithBMC(state, node)); err != nil {
+		if err := power.CheckConsole(power.MachineOf(state, node)); err != nil {
 			return fmt.Errorf("%w console of node %s: %w", fleet.ErrInvalid, node, err)
 		}
 	}
-	owner := ownerOf(state, c.peers.live(), node)
+	owner := console.Owner(state, c.Live(), node)
 	if q.After == (api.ConsoleCursor{}) {
 		text, next := c.tail(ctx, node, owner, q.Lines)
 		if q.Follow && next == (api.ConsoleCursor{}) {
@@ -224,10 +232,11 @@ func (c *consoles) read(ctx context.Context, node string, q api.ConsoleQuery, se
 		return nil
 	}
 	q.Own = true
-	if owner.ID == c.self.ID {
+	if owner.ID == c.Self.ID {
 		return c.readOwn(ctx, node, q, send)
 	}
-	err := c.client.ReadConsole(ctx, controlAddress(owner.Address, owner.Ports), node, q, func(o api.ConsoleOutput) error { send(o); return nil })
+	err := c.Client.ReadConsole(ctx, controlAddress(owner), node, q,
+		func(o api.ConsoleOutput) error { send(o); return nil })
 	return lostOwner(owner, node, err)
 }
 
@@ -240,8 +249,8 @@ func lostOwner(owner fleet.Controller, node string, err error) error {
 }
 
 // readOwn sends what this controller itself has logged, and follows the console if it owns that.
-func (c *consoles) readOwn(ctx context.Context, node string, q api.ConsoleQuery, send func(api.ConsoleOutput)) error {
-	cursor := func(at int64) api.ConsoleCursor { return api.ConsoleCursor{Controller: c.self.ID, Position: at} }
+func (c *Consoles) readOwn(ctx context.Context, node string, q api.ConsoleQuery, send func(api.ConsoleOutput)) error {
+	cursor := func(at int64) api.ConsoleCursor { return api.ConsoleCursor{Controller: c.Self.ID, Position: at} }
 	if !q.Follow {
 		c.mu.Lock()
 		log, err := c.logOf(node)
@@ -261,7 +270,7 @@ func (c *consoles) readOwn(ctx context.Context, node string, q api.ConsoleQuery,
 	}
 	defer c.release(node, h)
 	from, gap := q.After.Position, false
-	if q.After.Controller != c.self.ID || from > h.Log.End() {
+	if q.After.Controller != c.Self.ID || from > h.Log.End() {
 		from, gap = h.Begin, true // the controller that had the console is lost
 	}
 	defer h.Attach(q.Session)()
@@ -275,13 +284,14 @@ func (c *consoles) readOwn(ctx context.Context, node string, q api.ConsoleQuery,
 		return nil
 	})
 	if h.ctx.Err() != nil {
-		return fmt.Errorf("%w: controller %s does not have the console of %s any more", fleet.ErrUnavailable, c.self.ID, node)
+		return fmt.Errorf("%w: controller %s does not have the console of %s any more",
+			fleet.ErrUnavailable, c.Self.ID, node)
 	}
 	return err
 }
 
 // logOf returns the log that this controller has of a console. The caller holds c.mu.
-func (c *consoles) logOf(node string) (*console.Log, error) {
+func (c *Consoles) logOf(node string) (*console.Log, error) {
 	if log := c.logs[node]; log != nil {
 		return log, nil
 	}
@@ -293,12 +303,13 @@ func (c *consoles) logOf(node string) (*console.Log, error) {
 }
 
 // acquire returns the console of a node for a reader.
-func (c *consoles) acquire(node string) (*heldConsole, error) {
-	state := c.state()
+func (c *Consoles) acquire(node string) (*heldConsole, error) {
+	state := c.State()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if owner := ownerOf(state, c.peers.live(), node); c.ctx == nil || !c.settled() || owner.ID != c.self.ID {
-		return nil, fmt.Errorf("%w: controller %s does not have the console of %s now", fleet.ErrUnavailable, c.self.ID, node)
+	if owner := console.Owner(state, c.Live(), node); c.ctx == nil || !c.settled() || owner.ID != c.Self.ID {
+		return nil, fmt.Errorf("%w: controller %s does not have the console of %s now",
+			fleet.ErrUnavailable, c.Self.ID, node)
 	}
 	h, err := c.hold(state, node)
 	if err == nil {
@@ -307,7 +318,7 @@ func (c *consoles) acquire(node string) (*heldConsole, error) {
 	return h, err
 }
 
-func (c *consoles) release(node string, h *heldConsole) {
+func (c *Consoles) release(node string, h *heldConsole) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if h.readers--; c.held[node] == h {
@@ -316,7 +327,9 @@ func (c *consoles) release(node string, h *heldConsole) {
 }
 
 // tail returns the last lines of a console, of those that all live controllers have, and the position after those of its owner.
-func (c *consoles) tail(ctx context.Context, node string, owner fleet.Controller, lines int) (text []byte, next api.ConsoleCursor) {
+func (c *Consoles) tail(
+	ctx context.Context, node string, owner fleet.Controller, lines int,
+) (text []byte, next api.ConsoleCursor) {
 	ctx, cancel := context.WithTimeout(ctx, tailTimeout)
 	defer cancel()
 	var mu sync.Mutex
@@ -333,13 +346,14 @@ func (c *consoles) tail(ctx context.Context, node string, owner fleet.Controller
 	}
 	q := api.ConsoleQuery{Lines: lines, Own: true}
 	var asking sync.WaitGroup
-	for _, p := range c.peers.alive() {
+	for _, p := range c.Live()[1:] {
 		asking.Go(func() {
-			_ = c.client.ReadConsole(ctx, p.address(), node, q, func(o api.ConsoleOutput) error { add(o); return nil }) // the others have most
+			_ = c.Client.ReadConsole(ctx, controlAddress(p), node, q,
+				func(o api.ConsoleOutput) error { add(o); return nil }) // the others have most
 		})
 	}
 	if err := c.readOwn(ctx, node, q, add); err != nil {
-		c.logger.Error("cannot read the log of a console", "node", node, "err", err)
+		c.Logger.Error("cannot read the log of a console", "node", node, "err", err)
 	}
 	asking.Wait()
 	slices.SortStableFunc(all, func(a, b []byte) int {
@@ -348,18 +362,18 @@ func (c *consoles) tail(ctx context.Context, node string, owner fleet.Controller
 	return bytes.Join(all[max(0, len(all)-lines):], nil), next
 }
 
-// lastLines returns the last lines of a console that are not blank, for api.Config.
-func (c *consoles) lastLines(ctx context.Context, node string, lines int) []string {
-	state := c.state()
-	text, _ := c.tail(ctx, node, ownerOf(state, c.peers.live(), node), 4*lines)
+// LastLines returns the last lines of a console that are not blank, for api.Config.
+func (c *Consoles) LastLines(ctx context.Context, node string, lines int) []string {
+	state := c.State()
+	text, _ := c.tail(ctx, node, console.Owner(state, c.Live(), node), 4*lines)
 	all := slices.DeleteFunc(api.ConsoleLines(text), func(line string) bool { return len(line) <= len(console.TimeLayout) })
 	return all[max(0, len(all)-lines):]
 }
 
 // write sends input to a console.
-func (c *consoles) write(ctx context.Context, r *api.Request, in api.ConsoleInput) (api.None, error) {
+func (c *Consoles) write(ctx context.Context, r *api.Request, in api.ConsoleInput) (api.None, error) {
 	node := r.PathValue("node")
-	state := c.state()
+	state := c.State()
 	if _, ok := state.Node(node); !ok {
 		return api.None{}, fmt.Errorf("node %q: %w", node, fleet.ErrNotFound)
 	}
@@ -367,8 +381,8 @@ func (c *consoles) write(ctx context.Context, r *api.Request, in api.ConsoleInpu
 	if !passedOn {
 		in.From = r.Author
 	}
-	if owner := ownerOf(state, c.peers.live(), node); !passedOn && owner.ID != c.self.ID {
-		return api.None{}, lostOwner(owner, node, c.client.WriteConsole(ctx, controlAddress(owner.Address, owner.Ports), node, in))
+	if owner := console.Owner(state, c.Live(), node); !passedOn && owner.ID != c.Self.ID {
+		return api.None{}, lostOwner(owner, node, c.Client.WriteConsole(ctx, controlAddress(owner), node, in))
 	}
 	h, err := c.acquire(node)
 	if err != nil {
