@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/change/rules"
 )
 
 // newWipeRig adds nodes to a rig: n1 and n2 have disks to erase, n3 has none, and n4 has only one without a serial
@@ -83,17 +82,14 @@ func TestNoEditPartsAMachineFromItsOpenWipe(t *testing.T) {
 	n6, _ := rig.State().Node("n6")
 	n6.Interfaces = withMAC("n6", 2).Interfaces
 	for what, c := range map[string]struct {
-		edit fleet.Command
+		edit fleet.Edit
 		want error
 	}{
 		"it is deleted":      {fleet.Delete(fleet.ObjectNode, "n6"), fleet.ErrInUse},
 		"its MAC changes":    {fleet.Put(n6), fleet.ErrInUse},
 		"another is deleted": {fleet.Delete(fleet.ObjectNode, "n2"), nil},
 	} {
-		change, err := rules.NewChange(rig.State(), fleet.Entry{Command: c.edit})
-		if err == nil {
-			err = checkRenames(change)
-		}
+		_, err := admin(t, rig).Edit(t.Context(), c.edit, ChangeOptions{DryRun: true})
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", what, err, c.want)
 		}
