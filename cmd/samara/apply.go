@@ -154,7 +154,7 @@ func (in *applyInput) apply(ctx context.Context, c *api.Client, o api.ChangeOpti
 // declaredChange returns the change that makes an overlay what a directory declares.
 func declaredChange(d *overlaydir.Declared) api.OverlayChange {
 	return api.OverlayChange{
-		Replace: true, Files: overlayContents(d.Files), Comment: &d.Comment, OnChange: &d.OnChange, Warewulf: d.Warewulf,
+		Replace: true, Files: api.OverlayContents(d.Files), Comment: &d.Comment, OnChange: &d.OnChange, Warewulf: d.Warewulf,
 	}
 }
 

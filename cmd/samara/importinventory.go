@@ -139,7 +139,7 @@ func formatColumns(columns []nodetable.Column) string {
 
 // mergeNodes computes the edit that adds new nodes, and sets on existing nodes only what a file has of them.
 func (i *importer) mergeNodes(ctx context.Context, now api.Configuration, nodes []nodetable.Node) error {
-	i.options.If = append(i.options.If, fleet.Condition{Revision: now.Revision})
+	i.If = append(i.If, fleet.Condition{Revision: now.Revision})
 	existing := make(map[string]fleet.Node, len(now.Nodes))
 	for _, n := range now.Nodes {
 		existing[n.Name] = n
@@ -163,7 +163,7 @@ func (i *importer) mergeNodes(ctx context.Context, now api.Configuration, nodes 
 				return fmt.Errorf("%s: node %s: %w", read.Position, n.Name, err)
 			}
 		}
-		i.edit.Puts = append(i.edit.Puts, fleet.Object{Node: &n})
+		i.Edit.Puts = append(i.Edit.Puts, fleet.Object{Node: &n})
 	}
 	return nil
 }

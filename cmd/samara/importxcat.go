@@ -42,13 +42,13 @@ Nothing is deleted here.`,
 				return err
 			}
 			return i.run(cmd, func(ctx context.Context, c *api.Client) error {
-				now, err := i.readCluster(ctx, c, overwrite)
+				now, err := i.ReadCluster(ctx, c, overwrite)
 				if err != nil {
 					return err
 				}
 				var images []migrate.Image
-				i.edit, images, i.findings = site.Edit(now.state, now.edited)
-				i.addImages(images, now, !noImages)
+				i.Edit, images, i.Findings = site.Edit(now.State, now.Edited)
+				i.AddImages(images, now, !noImages)
 				return nil
 			})
 		},

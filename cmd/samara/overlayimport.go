@@ -90,7 +90,7 @@ func (a *app) importDirectory(
 			return api.OverlayChange{}, nil, usagef("%s is empty", overlaydir.Root(dir))
 		}
 		files = overlaydir.KeepAbsent(present.Overlay, files)
-		return api.OverlayChange{Replace: true, Files: overlayContents(files)}, warnings, nil
+		return api.OverlayChange{Replace: true, Files: api.OverlayContents(files)}, warnings, nil
 	})
 }
 
@@ -153,7 +153,7 @@ func (a *app) changeFile(
 			return api.OverlayChange{}, nil, usagef("overlay %s: %s is a directory; name a file in it", overlay, at)
 		}
 		files, warnings := tree.Import(present.Overlay, take)
-		change := api.OverlayChange{Files: overlayContents(files)}
+		change := api.OverlayChange{Files: api.OverlayContents(files)}
 		if twin, _ := present.File(overlaydir.Twin(at)); isOwn(present, twin.Path) && twin.Type != fleet.TypeDirectory {
 			change.Delete = []string{twin.Path}
 		}
@@ -211,8 +211,4 @@ func lateModuleOptions(files []api.OverlayContent) (warnings []string) {
 func isOwn(o api.OverlayView, at string) bool {
 	_, found := slices.BinarySearch(o.Own, at)
 	return found
-}
-
-func overlayContents(files []overlaydir.File) []api.OverlayContent {
-	return mapSlice(files, func(f overlaydir.File) api.OverlayContent { return api.OverlayContent(f) })
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
+	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
 // An OverlayView is an overlay as nodes get it: the files that come with Samara, with those of the site in their place.
@@ -63,6 +64,15 @@ func (c *OverlaysChange) validate(r *Request) error {
 type OverlayContent struct {
 	fleet.OverlayFile
 	Content []byte `json:"content,omitempty"`
+}
+
+// OverlayContents returns files that were read from a directory as an OverlayChange has them.
+func OverlayContents(files []overlaydir.File) []OverlayContent {
+	all := make([]OverlayContent, len(files))
+	for i, f := range files {
+		all[i] = OverlayContent(f)
+	}
+	return all
 }
 
 // MaxOverlayChange bounds an OverlayChange in a request, in bytes.

@@ -1,4 +1,4 @@
-package main
+package importplan
 
 import (
 	"errors"
@@ -41,12 +41,12 @@ func templateFindings(t *testing.T, template string) []migrate.Finding {
 	edit, _ := site.Edit(state, nil)
 	state, err = applyToDraft(state, edit)
 	check(err)
-	o, _, err := new(importer).readSiteOverlay(site.Overlays[0])
+	o, _, err := new(Plan).readSiteOverlay(site.Overlays[0])
 	check(err)
-	o.change.Warewulf = new(site.Release())
-	var i importer
-	i.traceTemplates(site, state, []importedOverlay{o})
-	return i.findings
+	o.Change.Warewulf = new(site.Release())
+	var p Plan
+	p.traceTemplates(site, state, []Overlay{o})
+	return p.Findings
 }
 
 func TestImportNamesTemplatesThatRenderDifferently(t *testing.T) {

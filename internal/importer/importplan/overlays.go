@@ -1,4 +1,4 @@
-package main
+package importplan
 
 import (
 	"context"
@@ -18,58 +18,58 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
-// An importedOverlay is an overlay that an import creates or replaces.
-type importedOverlay struct {
+// An Overlay is an overlay that an import creates or replaces.
+type Overlay struct {
 	Name  string `json:"name"`
 	Path  string `json:"path"`  // its directory on this machine
 	Files int    `json:"files"` // without directories
 
-	change api.OverlayChange
+	Change api.OverlayChange `json:"-"`
 }
 
 // readOverlays adds the overlays that the people of the site have made or changed. It returns all that it could read,
 // also those that the import leaves as they are.
-func (i *importer) readOverlays(ctx context.Context, c *api.Client, site *warewulf.Site, edited migrate.Edited,
+func (p *Plan) readOverlays(ctx context.Context, c *api.Client, site *warewulf.Site, edited migrate.Edited,
 	overwrite bool,
-) (all []importedOverlay, err error) {
+) (all []Overlay, err error) {
 	var present []api.OverlayView
 	if len(site.Overlays) > 0 {
 		if present, err = c.Overlays(ctx); err != nil {
 			return nil, err
 		}
 		if os.Geteuid() != 0 {
-			i.note(migrate.NotTaken, "", 0, "owners of files in overlays: only root can import them")
+			p.note(migrate.NotTaken, "", 0, "owners of files in overlays: only root can import them")
 		}
 	}
 	left := overlaydir.MaxContents
 	for _, o := range site.Overlays {
-		read, size, err := i.readSiteOverlay(o)
+		read, size, err := p.readSiteOverlay(o)
 		if err != nil {
-			i.note(migrate.NotTaken, o.Path, 0, err.Error())
+			p.note(migrate.NotTaken, o.Path, 0, err.Error())
 			continue
 		}
-		read.change.Warewulf = new(site.Release())
-		at := slices.IndexFunc(present, func(p api.OverlayView) bool { return p.Name == o.Name && p.Site })
+		read.Change.Warewulf = new(site.Release())
+		at := slices.IndexFunc(present, func(v api.OverlayView) bool { return v.Name == o.Name && v.Site })
 		fields := edited[fleet.Ref{Kind: fleet.ObjectOverlay, Name: o.Name}]
 		changed, known := fields[overlayFiles]
-		same := at >= 0 && hasFiles(present[at], read.change.Files)
+		same := at >= 0 && hasFiles(present[at], read.Change.Files)
 		switch {
-		case len(read.change.Files) == 0:
-			i.note(migrate.NotTaken, o.Path, 0, "the overlay has no file for nodes")
+		case len(read.Change.Files) == 0:
+			p.note(migrate.NotTaken, o.Path, 0, "the overlay has no file for nodes")
 			continue
 		case same && (present[at].Warewulf == site.Release() || fields["warewulf"]):
 		case at >= 0 && !same && !overwrite && (changed || !known):
-			i.note(migrate.Kept, o.Path, 0, "overlay "+o.Name)
+			p.note(migrate.Kept, o.Path, 0, "overlay "+o.Name)
 		case fields[""]:
-			i.note(migrate.Kept, o.Path, 0, fmt.Sprintf("overlay %s was deleted", o.Name))
+			p.note(migrate.Kept, o.Path, 0, fmt.Sprintf("overlay %s was deleted", o.Name))
 			continue
 		case size > left:
-			i.note(migrate.NotTaken, o.Path, 0, fmt.Sprintf("the overlays of the site have more than %d MiB; import again",
+			p.note(migrate.NotTaken, o.Path, 0, fmt.Sprintf("the overlays of the site have more than %d MiB; import again",
 				overlaydir.MaxContents>>20))
 			continue
 		default:
 			left -= size
-			i.overlays = append(i.overlays, read)
+			p.Overlays = append(p.Overlays, read)
 		}
 		all = append(all, read)
 	}
@@ -77,9 +77,9 @@ func (i *importer) readOverlays(ctx context.Context, c *api.Client, site *warewu
 }
 
 // stored returns o as a cluster stores it, and adds the contents of its files to contents.
-func (o importedOverlay) stored(contents map[fleet.Digest][]byte) fleet.Overlay {
-	stored := fleet.Overlay{Name: o.Name, Warewulf: *o.change.Warewulf}
-	for _, f := range o.change.Files {
+func (o Overlay) stored(contents map[fleet.Digest][]byte) fleet.Overlay {
+	stored := fleet.Overlay{Name: o.Name, Warewulf: *o.Change.Warewulf}
+	for _, f := range o.Change.Files {
 		if len(f.Content) > 0 {
 			f.Digest, f.Size = sha256.Sum256(f.Content), int64(len(f.Content))
 			contents[f.Digest] = f.Content
@@ -90,11 +90,11 @@ func (o importedOverlay) stored(contents map[fleet.Digest][]byte) fleet.Overlay 
 }
 
 // readSiteOverlay returns an overlay of the site and the size of its contents.
-func (i *importer) readSiteOverlay(o warewulf.Overlay) (read importedOverlay, size int, err error) {
-	read = importedOverlay{Name: o.Name, Path: o.Path}
+func (p *Plan) readSiteOverlay(o warewulf.Overlay) (read Overlay, size int, err error) {
+	read = Overlay{Name: o.Name, Path: o.Path}
 	tree, err := overlaydir.Scan(overlaydir.Root(o.Path), overlaydir.Filter{
 		Takes:   o.Imports,
-		Refused: func(name string, why error) { i.note(migrate.NotTaken, name, 0, why.Error()) },
+		Refused: func(name string, why error) { p.note(migrate.NotTaken, name, 0, why.Error()) },
 	})
 	if err == nil {
 		err = tree.Read()
@@ -104,12 +104,12 @@ func (i *importer) readSiteOverlay(o warewulf.Overlay) (read importedOverlay, si
 	}
 	// Warewulf gives nodes the modes and the numbers of owners that are on its disk.
 	files, notes := tree.Import(fleet.Overlay{Name: o.Name}, overlaydir.Options{Modes: true, Owners: os.Geteuid() == 0})
-	read.change = api.OverlayChange{Replace: true, Files: overlayContents(files)}
+	read.Change = api.OverlayChange{Replace: true, Files: api.OverlayContents(files)}
 	for _, text := range notes {
-		i.note(migrate.Changed, o.Path, 0, text)
+		p.note(migrate.Changed, o.Path, 0, text)
 	}
 	var started []string // by Warewulf
-	for _, f := range read.change.Files {
+	for _, f := range read.Change.Files {
 		if f.Type == fleet.TypeDirectory {
 			continue
 		}
@@ -120,22 +120,24 @@ func (i *importer) readSiteOverlay(o warewulf.Overlay) (read importedOverlay, si
 		}
 	}
 	if len(started) > 0 {
-		i.note(migrate.NotApplied, o.Path, 0, "scripts that Warewulf runs when a node boots, and Samara does not: "+
+		p.note(migrate.NotApplied, o.Path, 0, "scripts that Warewulf runs when a node boots, and Samara does not: "+
 			strings.Join(started, " ")+"; a systemd unit can run them")
 	}
-	if len(read.change.Files) == 0 || !o.Replaces() {
+	if len(read.Change.Files) == 0 || !o.Replaces() {
 		return read, size, nil
 	}
 	var replaced []string
 	for _, f := range overlay.Shipped(fleet.OverlayVersion)[o.Name].Files {
 		made := strings.TrimSuffix(f.Path, fleet.TemplateSuffix)
-		if !slices.ContainsFunc(read.change.Files, func(own api.OverlayContent) bool { return strings.TrimSuffix(own.Path, fleet.TemplateSuffix) == made }) {
-			read.change.Files = append(read.change.Files, api.OverlayContent{OverlayFile: fleet.OverlayFile{Path: made + fleet.TemplateSuffix, Type: fleet.TypeAbsent}})
+		makes := func(own api.OverlayContent) bool { return strings.TrimSuffix(own.Path, fleet.TemplateSuffix) == made }
+		if !slices.ContainsFunc(read.Change.Files, makes) {
+			absent := fleet.OverlayFile{Path: made + fleet.TemplateSuffix, Type: fleet.TypeAbsent}
+			read.Change.Files = append(read.Change.Files, api.OverlayContent{OverlayFile: absent})
 			replaced = append(replaced, made)
 		}
 	}
 	if len(replaced) > 0 {
-		i.note(migrate.Changed, o.Path, 0, fmt.Sprintf(
+		p.note(migrate.Changed, o.Path, 0, fmt.Sprintf(
 			"overlay %s replaces the one that comes with Samara, which also has %s; samara overlay delete %s restores that",
 			o.Name, strings.Join(replaced, " "), o.Name))
 	}
@@ -153,38 +155,38 @@ func hasFiles(present api.OverlayView, files []api.OverlayContent) bool {
 	})
 }
 
-// leaveOut removes the file or the overlay from the import that the cluster rejects, such as a template that fails for a node. It returns
-// false if err is about something else.
-func (i *importer) leaveOut(err error) bool {
+// LeaveOut removes the file or the overlay from the import that the cluster rejects, such as a template that fails for
+// a node. It returns false if err is about something else.
+func (p *Plan) LeaveOut(err error) bool {
 	var r *fleet.Refusal
 	if !errors.As(err, &r) || r.Object.Kind != fleet.ObjectOverlay {
 		return false
 	}
-	at := slices.IndexFunc(i.overlays, func(o importedOverlay) bool { return o.Name == r.Object.Name })
+	at := slices.IndexFunc(p.Overlays, func(o Overlay) bool { return o.Name == r.Object.Name })
 	if at < 0 {
 		return false
 	}
-	o := &i.overlays[at]
-	file := slices.IndexFunc(o.change.Files, func(f api.OverlayContent) bool {
+	o := &p.Overlays[at]
+	file := slices.IndexFunc(o.Change.Files, func(f api.OverlayContent) bool {
 		field := overlaydir.FieldOf(f.Path)
 		return r.Field == field || strings.HasPrefix(r.Field, field+".")
 	})
 	if file < 0 {
-		i.note(migrate.NotTaken, o.Path, 0, r.Err.Error())
-		i.overlays = slices.Delete(i.overlays, at, at+1)
+		p.note(migrate.NotTaken, o.Path, 0, r.Err.Error())
+		p.Overlays = slices.Delete(p.Overlays, at, at+1)
 		return true
 	}
-	i.note(migrate.NotTaken, overlaydir.Root(o.Path)+o.change.Files[file].Path, 0, r.Err.Error())
-	if o.change.Files[file].Type != fleet.TypeDirectory {
+	p.note(migrate.NotTaken, overlaydir.Root(o.Path)+o.Change.Files[file].Path, 0, r.Err.Error())
+	if o.Change.Files[file].Type != fleet.TypeDirectory {
 		o.Files--
 	}
-	o.change.Files = slices.Delete(o.change.Files, file, file+1)
-	if !slices.ContainsFunc(o.change.Files, func(f api.OverlayContent) bool { return f.Type != fleet.TypeAbsent }) {
-		i.overlays = slices.Delete(i.overlays, at, at+1)
+	o.Change.Files = slices.Delete(o.Change.Files, file, file+1)
+	if !slices.ContainsFunc(o.Change.Files, func(f api.OverlayContent) bool { return f.Type != fleet.TypeAbsent }) {
+		p.Overlays = slices.Delete(p.Overlays, at, at+1)
 	}
 	return true
 }
 
-func (i *importer) note(outcome migrate.Outcome, file string, line int, text string) {
-	i.findings = append(i.findings, migrate.Finding{Outcome: outcome, File: file, Line: line, Text: text})
+func (p *Plan) note(outcome migrate.Outcome, file string, line int, text string) {
+	p.Findings = append(p.Findings, migrate.Finding{Outcome: outcome, File: file, Line: line, Text: text})
 }

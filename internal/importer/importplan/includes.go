@@ -1,4 +1,4 @@
-package main
+package importplan
 
 import (
 	"bytes"
@@ -21,8 +21,8 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
-// An importedSecret is a file that templates of the site include.
-type importedSecret struct {
+// A Secret is a file that templates of the site include.
+type Secret struct {
 	Path string `json:"path"`
 	File string `json:"file"` // on this machine
 }
@@ -35,14 +35,14 @@ type include struct {
 
 // traceTemplates renders the templates of the site for its nodes in a state. It returns the files that they include,
 // and the targets of the links that they read.
-func (i *importer) traceTemplates(site *warewulf.Site, state fleet.State, overlays []importedOverlay) (
+func (p *Plan) traceTemplates(site *warewulf.Site, state fleet.State, overlays []Overlay) (
 	includes []include, links map[string]string,
 ) {
 	links = map[string]string{}
 	for _, o := range overlays {
 		root, contents := overlaydir.Root(o.Path), map[fleet.Digest][]byte{}
 		computes := map[string]int{} // the templates that compute a name, and the line
-		for _, f := range o.change.Files {
+		for _, f := range o.Change.Files {
 			if !f.IsTemplate() {
 				continue
 			}
@@ -55,11 +55,11 @@ func (i *importer) traceTemplates(site *warewulf.Site, state fleet.State, overla
 			}
 			for _, changed := range changedValues {
 				if at := changed.use.FindIndex(f.Content); at != nil {
-					i.note(migrate.Changed, root+f.Path, 1+bytes.Count(f.Content[:at[0]], []byte("\n")), changed.text)
+					p.note(migrate.Changed, root+f.Path, 1+bytes.Count(f.Content[:at[0]], []byte("\n")), changed.text)
 				}
 			}
 			if f.Path != "/etc/hosts.ww" && usesBuildHost.Match(f.Content) {
-				i.note(migrate.Changed, root+f.Path, 0, ".BuildHost is the name of a controller; "+
+				p.note(migrate.Changed, root+f.Path, 0, ".BuildHost is the name of a controller; "+
 					"where the old server is meant, write its name")
 			}
 		}
@@ -78,11 +78,11 @@ func (i *importer) traceTemplates(site *warewulf.Site, state fleet.State, overla
 				}
 				return []byte(target), ok
 			}
-			i.note(migrate.Changed, root+r.Template, 0, changedReads[r.Kind])
+			p.note(migrate.Changed, root+r.Template, 0, changedReads[r.Kind])
 			return nil, false
 		})
 		for _, name := range slices.Sorted(maps.Keys(computes)) {
-			i.note(migrate.Changed, root+name, computes[name], "it computes the names of files to include; "+
+			p.note(migrate.Changed, root+name, computes[name], "it computes the names of files to include; "+
 				"only those that it includes for today's nodes become secrets")
 		}
 	}
@@ -122,8 +122,8 @@ const nodePart = `\.(AllNodes|ThisNode|NetDevs(\.\w+)?|Ipmi|Kernel|Disks|FileSys
 var usesBuildHost = regexp.MustCompile(`(?m)^(?:[^#;<\n].*)?{{-? *\$?\.BuildHost`)
 
 // shippedIncludes returns the files that Samara's overlays read in the place of Warewulf's.
-func (i *importer) shippedIncludes(site *warewulf.Site) (all []include) {
-	for _, name := range i.shippedOverlays(site) {
+func (p *Plan) shippedIncludes(site *warewulf.Site) (all []include) {
+	for _, name := range p.shippedOverlays(site) {
 		for _, f := range overlay.Shipped(1)[name].Files { // the templates of version 1 name the secrets that they read
 			content, err := overlay.ShippedContent(1, name, f.Path)
 			if err != nil || !f.IsTemplate() || f.Path == "/etc/shadow.ww" { // Warewulf does not copy passwords
@@ -141,9 +141,9 @@ func (i *importer) shippedIncludes(site *warewulf.Site) (all []include) {
 
 // shippedOverlays returns the overlays in the lists of imported nodes and profiles that come with Samara, and that the
 // site does not replace.
-func (i *importer) shippedOverlays(site *warewulf.Site) []string {
+func (p *Plan) shippedOverlays(site *warewulf.Site) []string {
 	names := map[string]bool{}
-	for _, o := range i.edit.Puts {
+	for _, o := range p.Edit.Puts {
 		for field, list := range o.Values() {
 			if field == "system_overlays" || field == "runtime_overlays" {
 				for name := range strings.FieldsSeq(list) {
@@ -161,7 +161,7 @@ func (i *importer) shippedOverlays(site *warewulf.Site) []string {
 }
 
 // readIncluded adds the files that templates include to the secrets that the cluster does not have.
-func (i *importer) readIncluded(ctx context.Context, c *api.Client, site *warewulf.Site, all []include,
+func (p *Plan) readIncluded(ctx context.Context, c *api.Client, site *warewulf.Site, all []include,
 	edited migrate.Edited, overwrite bool,
 ) error {
 	if len(all) == 0 {
@@ -183,11 +183,11 @@ func (i *importer) readIncluded(ctx context.Context, c *api.Client, site *warewu
 		from := site.IncludedFile(f.Path)
 		switch _, err := readSecretFile(from); {
 		case edited[fleet.Ref{Kind: fleet.ObjectSecret, Name: f.Path}][""]:
-			i.note(migrate.Kept, f.template, f.Line, "secret "+f.Path+" was deleted")
+			p.note(migrate.Kept, f.template, f.Line, "secret "+f.Path+" was deleted")
 		case err == nil:
-			i.secrets = append(i.secrets, importedSecret{f.Path, from})
+			p.Secrets = append(p.Secrets, Secret{f.Path, from})
 		case site.IsPartial() || !errors.Is(err, fs.ErrNotExist): // else the template gets an empty text there, too
-			i.note(migrate.NotTaken, f.template, f.Line,
+			p.note(migrate.NotTaken, f.template, f.Line,
 				fmt.Sprintf("it includes %s: %v; with a copy: samara secret set %s FILE",
 					f.Path, err, phrase.ShellPath(f.Path)))
 		}
@@ -210,21 +210,4 @@ func readSecretFile(name string) ([]byte, error) {
 		return nil, fmt.Errorf("it has %d KiB, at most %d in a secret", info.Size()>>10, fleet.MaxSecretFile>>10)
 	}
 	return os.ReadFile(name)
-}
-
-// storeSecrets stores the files that templates include.
-func (i *importer) storeSecrets(ctx context.Context, c *api.Client) error {
-	for _, s := range i.secrets {
-		content, err := os.ReadFile(s.File)
-		var done api.Change
-		if err == nil {
-			done, err = c.SetSecret(ctx, s.Path, content, api.ChangeOptions{Message: i.options.Message})
-		}
-		if err != nil {
-			return fmt.Errorf("secret %s: %w; nodes and profiles were not changed", s.Path, err)
-		}
-		i.stored.Kept = append(i.stored.Kept, done.Kept...)
-		i.stored.Warnings = append(i.stored.Warnings, done.Warnings...)
-	}
-	return nil
 }

@@ -1,0 +1,185 @@
+package importplan
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/importer/warewulf"
+	"github.com/samara-hpc/samara/internal/overlay"
+)
+
+// ReadWarewulf computes the edit that adds all objects of a site, and updates those that exist. It returns the cluster as
+// it is before.
+func (p *Plan) ReadWarewulf(ctx context.Context, c *api.Client, site *warewulf.Site, withImages, overwrite bool) (
+	Target, error,
+) {
+	now, err := p.ReadCluster(ctx, c, overwrite)
+	if err != nil {
+		return now, err
+	}
+	p.AddImages(site.Images, now, withImages)
+	overlays, err := p.readOverlays(ctx, c, site, now.Edited, overwrite)
+	if err != nil {
+		return now, err
+	}
+	var findings []migrate.Finding
+	var includes []include
+	p.Edit, findings = site.Edit(now.State, now.Edited)
+	if slices.ContainsFunc(site.Overlays, warewulf.Overlay.HasTemplates) {
+		state, err := p.draft(now, nil)
+		if err != nil {
+			return now, err
+		}
+		var links map[string]string
+		if includes, links = p.traceTemplates(site, state, overlays); len(links) > 0 {
+			p.Edit, findings = site.WithLinks(links).Edit(now.State, now.Edited)
+		}
+	}
+	p.Findings = slices.Insert(p.Findings, len(p.Missing), findings...) // after those of images
+	return now, p.readIncluded(ctx, c, site, append(includes, p.shippedIncludes(site)...), now.Edited, overwrite)
+}
+
+// draft returns the configuration after the import, with some overlays, for rendering files in this process. An image
+// that is still to be imported has a version that only names its kernel.
+func (p *Plan) draft(now Target, overlays []fleet.Overlay) (state fleet.State, err error) {
+	cluster, _ := now.State.Cluster()
+	var holders []string
+	for _, c := range cluster.Controllers {
+		holders = append(holders, c.ID)
+	}
+	var commands []fleet.Command
+	add := func(name string, v fleet.ImageVersion) {
+		if _, ok := now.State.Image(name); !ok {
+			commands = append(commands, fleet.AddImageVersion{Image: name, Version: v, Holders: holders})
+		}
+	}
+	for _, image := range now.images {
+		if v := image.CurrentVersion(); v.Number > 0 {
+			add(image.Name, v)
+		}
+	}
+	for _, image := range p.Images {
+		blob := fleet.Blob{Digest: fleet.Digest{1}, Size: 1}
+		add(image.Name, fleet.ImageVersion{
+			Root: blob, Torrent: blob, Kernel: blob, Initramfs: blob, Agent: blob.Digest,
+			KernelRelease: warewulf.KernelRelease(image), Arch: runtime.GOARCH, Source: "draft", Imported: time.Now(),
+		})
+	}
+	edit := WithoutImages(p.Edit, p.Missing)
+	for at, o := range edit.Puts { // the draft has one version of each image
+		if name, _, isPinned := strings.Cut(maps.Collect(o.Values())["image"], ":"); isPinned {
+			edit.Puts[at] = o.Renamed(o.Ref().Name)
+			_ = edit.Puts[at].Set("image", name) // it has the field
+		}
+	}
+	edit.Puts, edit.Holders = append(edit.Puts, fleet.Put(overlays...).Puts...), holders
+	if len(edit.Puts) > 0 {
+		commands = append(commands, edit)
+	}
+	return applyToDraft(now.State, commands...)
+}
+
+func applyToDraft(state fleet.State, commands ...fleet.Command) (_ fleet.State, err error) {
+	for _, c := range commands {
+		if state, err = state.Apply(fleet.Entry{Command: c}, state.Revision()+1); err != nil {
+			break
+		}
+	}
+	return state, err
+}
+
+// SiteAfter returns what templates would read after the import. Files of images are those on the Warewulf server.
+func (p *Plan) SiteAfter(ctx context.Context, c *api.Client, site *warewulf.Site, now Target) (
+	*overlay.Site, error,
+) {
+	overlays, contents, err := p.overlaysAfter(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	s := &overlay.Site{
+		HostKeySeed: []byte(rand.Text()), // the keys differ from Warewulf's with any seed
+		Content:     func(d fleet.Digest) ([]byte, error) { return contents[d], nil },
+		ImageFile: func(ref fleet.ImageRef, name string) ([]byte, error) {
+			for _, image := range site.Images {
+				if image.Name == ref.Name && image.Path != "" {
+					return os.ReadFile(warewulf.ImageFile(image, name))
+				}
+			}
+			return nil, fs.ErrNotExist
+		},
+	}
+	if s.State, err = p.draft(now, overlays); err != nil {
+		return nil, err
+	}
+	s.Secrets, err = p.secretsAfter(ctx, c, site)
+	return s, err
+}
+
+// overlaysAfter returns the overlays that the cluster has after the import, and the contents of their files.
+func (p *Plan) overlaysAfter(ctx context.Context, c *api.Client) ([]fleet.Overlay, map[fleet.Digest][]byte, error) {
+	present, err := c.Configuration(ctx, 0)
+	if err != nil {
+		return nil, nil, err
+	}
+	all, contents := map[string]fleet.Overlay{}, map[fleet.Digest][]byte{}
+	for _, o := range p.Overlays {
+		all[o.Name] = o.stored(contents)
+	}
+	for _, o := range present.Overlays {
+		if _, replaced := all[o.Name]; replaced {
+			continue
+		}
+		all[o.Name] = o
+		for _, f := range o.Files {
+			if f.Size == 0 || contents[f.Digest] != nil {
+				continue
+			}
+			if contents[f.Digest], err = c.OverlayContent(ctx, o.Name, f); err != nil {
+				return nil, nil, fmt.Errorf("overlay %s: %s: %w", o.Name, f.Path, err)
+			}
+		}
+	}
+	return slices.Collect(maps.Values(all)), contents, nil
+}
+
+// secretsAfter returns the secret files that the cluster has after the import. No controller hands one out, but a dry
+// run tells whether it is the file on the Warewulf server. Any other gets a content that makes its readers differ.
+func (p *Plan) secretsAfter(ctx context.Context, c *api.Client, site *warewulf.Site) (map[string][]byte, error) {
+	present, err := c.Secrets(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all := map[string][]byte{}
+	for _, s := range present {
+		all[s.Path] = []byte("# a secret of the cluster\n")
+		content, err := readSecretFile(site.IncludedFile(s.Path))
+		if err != nil {
+			continue
+		}
+		plan, err := c.SetSecret(ctx, s.Path, content, api.ChangeOptions{DryRun: true})
+		if err != nil && !errors.Is(err, fleet.ErrInvalid) { // a content that the cluster refuses is not the present one
+			return nil, fmt.Errorf("secret %s: %w", s.Path, err)
+		}
+		if err == nil && len(plan.Changed) == 0 {
+			all[s.Path] = content
+		}
+	}
+	for _, s := range p.Secrets {
+		if all[s.Path], err = readSecretFile(s.File); err != nil {
+			return nil, fmt.Errorf("secret %s: %w", s.Path, err)
+		}
+	}
+	return all, nil
+}
