@@ -28,7 +28,9 @@ func (s State) checkNodeAddresses(n Node) error {
 			}
 			network, ok := s.NetworkOf(i.IP)
 			if !ok {
-				return in("ip", fmt.Errorf("%w address %s: in no network; samara network list shows them", ErrInvalid, i.IP))
+				return in("ip", fmt.Errorf("%w address %s: in no network; samara network list shows them; "+
+					"to add one that nodes do not boot on: samara network add NAME --subnet SUBNET --dhcp off",
+					ErrInvalid, i.IP))
 			}
 			if err := cmp.Or(s.checkHostAddress(network, i.IP), network.checkOutsideBMCPool(i.IP)); err != nil {
 				return in("ip", err)

@@ -65,7 +65,9 @@ func (s State) BootVersion(n Node) (string, ImageVersion, error) {
 	}
 	with, err := v.WithKernel(n.KernelVersion)
 	if err != nil {
-		return "", ImageVersion{}, fmt.Errorf("node %s cannot boot: image %s:%d: %w; samara node set %s --kernelversion RELEASE", n.Name, img.Name, v.Number, err, n.Name)
+		return "", ImageVersion{}, fmt.Errorf(
+			"node %s cannot boot: image %s:%d: %w; samara node set %s --kernel-version RELEASE",
+			n.Name, img.Name, v.Number, err, n.Name)
 	}
 	return img.Name, with, nil
 }

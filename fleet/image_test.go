@@ -65,7 +65,10 @@ func TestNodesBootTheKernelThatTheyAskFor(t *testing.T) {
 	}
 	s = mustApply(t, s, edit(t, `{"profile":{"name":"old","kernel_version":"6.1"}}`))
 	_, err = s.Plan(mac(1))
-	for _, part := range []string{"node n1 cannot boot: image debian:2: kernel 6.1: not found", "it has 5.14.0-570.12.1.el9_6.x86_64, ", "samara node set n1 --kernelversion RELEASE"} {
+	for _, part := range []string{
+		"node n1 cannot boot: image debian:2: kernel 6.1: not found", "it has 5.14.0-570.12.1.el9_6.x86_64, ",
+		"samara node set n1 --kernel-version RELEASE",
+	} {
 		if err == nil || !strings.Contains(err.Error(), part) {
 			t.Errorf("got %v, want %q", err, part)
 		}

@@ -80,8 +80,8 @@ func (n Node) BootMACs(on Network) []MAC {
 
 // SetCommand returns the command that sets flags, such as "--ip ADDRESS", of the node's interface i.
 func (n Node) SetCommand(i Interface, flags string) string {
-	if i.Name != "default" { // the default of --netname
-		flags = "--netname " + i.Name + " " + flags
+	if i.Name != "default" { // the default of --interface
+		flags = "--interface " + i.Name + " " + flags
 	}
 	return "samara node set " + n.Name + " " + flags
 }

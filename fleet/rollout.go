@@ -297,7 +297,8 @@ func (s State) checkWaves(r Rollout) error {
 				return fmt.Errorf("%w rollout %s: another server boots node %s; samara explain %s", ErrInvalid, r.Name, name, name)
 			}
 			if r.Method == MethodPower && !n.BMC.Address.IsValid() && n.BMC.Template == "" {
-				return fmt.Errorf("%w method power: node %s has no BMC; samara node set %s --ipmiaddr ADDRESS", ErrInvalid, name, name)
+				return fmt.Errorf("%w method power: node %s has no BMC; samara node set %s --bmc-address ADDRESS",
+					ErrInvalid, name, name)
 			}
 			if !r.Image.IsZero() {
 				n.Image = r.Image

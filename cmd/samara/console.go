@@ -24,16 +24,16 @@ func newConsole(a *app) *cobra.Command {
 		Use:   "console NODE",
 		Short: "Attach to the serial console of a node, or print its log",
 		Long: `Attach to the serial console of a node by its BMC. "~." at the start of a line
-ends it; --ipmiescapechar of the node sets another character than ~. Many may
+ends it; --bmc-escape-char of the node sets another character than ~. Many may
 read a console, and one of them writes. With a file or a pipe for input, the
 command ends after it.
 
 A controller logs the console while somebody reads it, and all the time if
---ipmiconsole is set for the node. If that controller fails, another one
+--bmc-console is set for the node. If that controller fails, another one
 continues, and the log shows where output may be missing.`,
 		Example: `  samara console n1
   samara console n1 --log --lines 200
-  samara profile set default --ipmiconsole`,
+  samara profile set default --bmc-console`,
 		Args:              oneName(fleet.ObjectNode),
 		ValidArgsFunction: a.completeArgs(1, nodeNames),
 	}

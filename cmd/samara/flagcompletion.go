@@ -77,8 +77,8 @@ func (a *app) completeFields(cmd *cobra.Command, kind string) {
 	items := itemFlagsOfSettings(kind)
 	for _, f := range fieldsOf(kind) {
 		flags := []string{f.name}
-		if f.alias != "" {
-			flags = append(flags, f.alias)
+		if f.splitting != "" {
+			flags = append(flags, f.splitting)
 		}
 		if at := slices.IndexFunc(items, func(list itemFlag) bool { return list.path == f.Path }); at >= 0 {
 			flags = append(flags, "add-"+items[at].name, "remove-"+items[at].name)
@@ -95,12 +95,11 @@ func (a *app) completeFields(cmd *cobra.Command, kind string) {
 
 // completeParts completes the flags of partFlags.
 func (a *app) completeParts(cmd *cobra.Command) {
-	a.completeFlagNames(cmd, "netname", usedNames("interfaces.*", ""))
 	a.completeFlagNames(cmd, "interface", usedNames("interfaces.*", ""))
-	a.completeFlagNames(cmd, "diskname", usedNames("disks.*", ""))
-	a.completeFlagNames(cmd, "partname", usedNames("disks.*.partitions.*", ""))
-	a.completeFlagNames(cmd, "fsname", usedNames("filesystems.*", ""))
-	a.completeFlagNames(cmd, "raidname", usedNames("raid.*", ""))
+	a.completeFlagNames(cmd, "disk", usedNames("disks.*", ""))
+	a.completeFlagNames(cmd, "partition", usedNames("disks.*.partitions.*", ""))
+	a.completeFlagNames(cmd, "filesystem", usedNames("filesystems.*", ""))
+	a.completeFlagNames(cmd, "raid", usedNames("raid.*", ""))
 }
 
 // completeRemovals completes the flags of removeFlags.
@@ -111,9 +110,11 @@ func (a *app) completeRemovals(cmd *cobra.Command) {
 }
 
 // completeUnset completes the flags of unsetFlags.
-func (a *app) completeUnset(cmd *cobra.Command) {
-	for path, flag := range keyFlags() {
-		a.completeFlagNames(cmd, flag, usedNames(path, ""))
+func (a *app) completeUnset(cmd *cobra.Command, fields []fieldFlag) {
+	for _, f := range fields {
+		if f.hasKeys() {
+			a.completeFlagNames(cmd, f.name, usedNames(f.Path, ""))
+		}
 	}
 	a.completeParts(cmd)
 }

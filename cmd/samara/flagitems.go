@@ -19,10 +19,10 @@ func itemFlagsOfSettings(kind string) []itemFlag {
 		{"kernel_args", "kernel-arg", "kernel `argument`"},
 		{"system_overlays", "system-overlay", "system `overlay`"},
 		{"runtime_overlays", "runtime-overlay", "runtime `overlay`"},
-		{"filesystems.*.options", "fsoption", "`option` for mkfs, of the filesystem of --fsname,"},
+		{"filesystems.*.options", "filesystem-option", "`option` for mkfs, of the filesystem of --filesystem,"},
 	}
 	if kind == fleet.ObjectNode {
-		lists = append(lists, itemFlag{"interfaces.*.aliases", "alias", "host `name` of the interface of --netname"})
+		lists = append(lists, itemFlag{"interfaces.*.aliases", "alias", "host `name` of the interface of --interface"})
 	}
 	return lists
 }

@@ -81,7 +81,7 @@ func repeatedFlags(cmd *cobra.Command, args []string) (warnings []string) {
 		case pflag.SliceValue:
 			return nil
 		case *namedValue:
-			if target = v.fieldValue; v.isList() {
+			if v.isList() {
 				return nil
 			}
 		default:

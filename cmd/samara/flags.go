@@ -3,6 +3,7 @@ package main
 // This file has the flags that set fields of nodes and profiles.
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -12,100 +13,53 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 )
 
-// A flagName is the name of a field's flag.
-type flagName struct {
-	name, short string
-	alias       string // of a list, it takes one item as it is
-}
-
-// flagNames returns the flags that are not named like their fields, by the fields' paths. Warewulf's wwctl has these names.
-func flagNames() map[string]flagName {
-	return map[string]flagName{
-		"profiles":                       {"profile", "P", ""},
-		"cluster":                        {"cluster", "c", ""},
-		"kernel_version":                 {"kernelversion", "", ""},
-		"kernel_args":                    {"kernelargs", "A", "kernel-arg"},
-		"init":                           {"init", "i", ""},
-		"system_overlays":                {"system-overlays", "O", ""},
-		"runtime_overlays":               {"runtime-overlays", "R", ""},
-		"primary_network":                {"primarynet", "p", ""},
-		"asset_key":                      {"asset", "", ""},
-		"tags.*":                         {"tagadd", "", "tag"},
-		"resources.*":                    {"resource", "", ""},
-		"checks.*":                       {"check", "", ""},
-		"interfaces.*.type":              {"type", "T", ""},
-		"interfaces.*.device":            {"netdev", "N", ""},
-		"interfaces.*.mac":               {"hwaddr", "H", "mac"},
-		"interfaces.*.ip":                {"ipaddr", "I", "ip"},
-		"interfaces.*.netmask":           {"netmask", "M", ""},
-		"interfaces.*.gateway":           {"gateway", "G", ""},
-		"interfaces.*.ip6":               {"ipaddr6", "", ""},
-		"interfaces.*.prefix6":           {"prefixlen6", "", ""},
-		"interfaces.*.gateway6":          {"gateway6", "", ""},
-		"interfaces.*.mtu":               {"mtu", "", ""},
-		"interfaces.*.onboot":            {"onboot", "", ""},
-		"interfaces.*.aliases":           {"aliases", "", ""},
-		"interfaces.*.tags.*":            {"nettagadd", "", "nettag"},
-		"bmc.address":                    {"ipmiaddr", "", ""},
-		"bmc.netmask":                    {"ipminetmask", "", ""},
-		"bmc.gateway":                    {"ipmigateway", "", ""},
-		"bmc.user":                       {"ipmiuser", "", ""},
-		"bmc.password":                   {"ipmipass", "", ""},
-		"bmc.port":                       {"ipmiport", "", ""},
-		"bmc.driver":                     {"ipmiinterface", "", ""},
-		"bmc.certificate":                {"ipmicert", "", ""},
-		"bmc.system":                     {"ipmisystem", "", ""},
-		"bmc.vlan":                       {"ipmivlan", "", ""},
-		"bmc.escape_char":                {"ipmiescapechar", "", ""},
-		"bmc.console":                    {"ipmiconsole", "", ""},
-		"bmc.write":                      {"ipmiwrite", "", ""},
-		"bmc.template":                   {"ipmitemplate", "", ""},
-		"bmc.tags.*":                     {"ipmitagadd", "", "ipmitag"},
-		"disks.*.wipe_table":             {"diskwipe", "", ""},
-		"disks.*.partitions.*.number":    {"partnumber", "", ""},
-		"disks.*.partitions.*.size_mib":  {"partsize", "", ""},
-		"disks.*.partitions.*.start_mib": {"partstart", "", ""},
-		"disks.*.partitions.*.type_guid": {"parttype", "", ""},
-		"disks.*.partitions.*.guid":      {"partguid", "", ""},
-		"disks.*.partitions.*.wipe_partition_entry": {"partwipe", "", ""},
-		"disks.*.partitions.*.should_exist":         {"partcreate", "", ""},
-		"disks.*.partitions.*.resize":               {"partresize", "", ""},
-		"filesystems.*.format":                      {"fsformat", "", ""},
-		"filesystems.*.path":                        {"fspath", "", ""},
-		"filesystems.*.wipe":                        {"fswipe", "", ""},
-		"filesystems.*.label":                       {"fslabel", "", ""},
-		"filesystems.*.uuid":                        {"fsuuid", "", ""},
-		"filesystems.*.options":                     {"fsoptions", "", ""},
-		"filesystems.*.mount_options":               {"fsmountoptions", "", ""},
-		"raid.*.level":                              {"raidlevel", "", ""},
-		"raid.*.disks":                              {"raiddisks", "", ""},
-		"raid.*.devices":                            {"raiddevices", "", ""},
-		"raid.*.wipe":                               {"raidwipe", "", ""},
-	}
-}
-
 // A fieldFlag is a field and the name of its flag.
 type fieldFlag struct {
 	fleet.Field
-	flagName
+	name, short string
+	splitting   string // a hidden flag that takes several items at once; the other flag then takes one item as it is
 }
 
-// fieldsOf returns the fields that users set on nodes or profiles.
+// fieldsOf returns the fields that users set on nodes or profiles. A flag is named like its field.
 func fieldsOf(kind string) []fieldFlag {
-	names := flagNames()
+	special := map[string]fieldFlag{
+		"profiles":             {name: "profile", short: "P"},
+		"cluster":              {short: "c"},
+		"kernel_args":          {name: "kernel-arg", short: "A", splitting: "kernelargs"},
+		"init":                 {short: "i"},
+		"system_overlays":      {short: "O"},
+		"runtime_overlays":     {short: "R"},
+		"primary_network":      {short: "p"},
+		"tags.*":               {name: "tag", splitting: "tagadd"},
+		"resources.*":          {name: "resource"},
+		"checks.*":             {name: "check"},
+		"interfaces.*.type":    {short: "T"},
+		"interfaces.*.device":  {short: "N"},
+		"interfaces.*.mac":     {short: "H"},
+		"interfaces.*.ip":      {short: "I"},
+		"interfaces.*.netmask": {short: "M"},
+		"interfaces.*.gateway": {short: "G"},
+		"interfaces.*.tags.*":  {name: "interface-tag", splitting: "nettagadd"},
+		"bmc.tags.*":           {name: "bmc-tag", splitting: "ipmitagadd"},
+
+		"disks.*.partitions.*.wipe_partition_entry": {name: "partition-wipe"},
+	}
+	spell := strings.NewReplacer("interfaces.*.", "", "disks.*.partitions.*.", "partition-", "disks.*.", "disk-",
+		"filesystems.*.", "filesystem-", "raid.*.", "raid-", "_", "-", ".", "-")
 	var out []fieldFlag
 	for _, f := range fleet.Fields() {
 		if f.Kind == fleet.KindTime || f.NodeOnly && kind != fleet.ObjectNode {
 			continue
 		}
-		name, ok := names[f.Path]
-		if !ok {
-			name.name = strings.NewReplacer("_", "-", ".", "-").Replace(f.Path)
-		}
-		out = append(out, fieldFlag{f, name})
+		flag := special[f.Path]
+		flag.Field, flag.name = f, cmp.Or(flag.name, spell.Replace(f.Path))
+		out = append(out, flag)
 	}
 	return out
 }
+
+// hasKeys reports whether users choose the last part of the field's path.
+func (f fieldFlag) hasKeys() bool { return strings.HasSuffix(f.Path, ".*") }
 
 // A fieldChange is the value that a flag gives to a field.
 type fieldChange struct {
@@ -119,12 +73,11 @@ type partFlags struct{ net, disk, part, fs, raid string }
 
 func (p *partFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&p.net, "netname", "default", "`name` of the network interface to change, or of its kernel device")
-	f.StringVar(&p.net, "interface", "default", "alias for --netname: a `name`")
-	f.StringVar(&p.disk, "diskname", "", "`path` of the disk to change, or a selector such as nvme")
-	f.StringVar(&p.raid, "raidname", "", "`name` of the RAID array to change")
-	f.StringVar(&p.part, "partname", "", "`label` of the partition to change, on the disk of --diskname")
-	f.StringVar(&p.fs, "fsname", "", "block device `path` of the filesystem to change, or the label of its partition")
+	f.StringVar(&p.net, "interface", "default", "`name` of the network interface to change, or of its kernel device")
+	f.StringVar(&p.disk, "disk", "", "`path` of the disk to change, or a selector such as nvme")
+	f.StringVar(&p.raid, "raid", "", "`name` of the RAID array to change")
+	f.StringVar(&p.part, "partition", "", "`label` of the partition to change, on the disk of --disk")
+	f.StringVar(&p.fs, "filesystem", "", "device `path` of the filesystem to change, or the label of its partition")
 }
 
 // change returns the change of a field in the selected parts. keys fill in what is left of its path.
@@ -136,13 +89,13 @@ func (p *partFlags) change(flag, path, value string, keys ...string) (fieldChang
 			continue
 		}
 		of := map[string]struct{ flag, name string }{
-			"interfaces": {"netname", p.net}, "disks": {"diskname", p.disk}, "partitions": {"partname", p.part},
-			"filesystems": {"fsname", filesystemDevice(p.fs)}, "raid": {"raidname", p.raid},
+			"interfaces": {"interface", p.net}, "disks": {"disk", p.disk}, "partitions": {"partition", p.part},
+			"filesystems": {"filesystem", filesystemDevice(p.fs)}, "raid": {"raid", p.raid},
 		}[parts[i-1]]
 		if of.name == "" {
 			return fieldChange{}, usagef("--%s: --%s is missing", flag, of.flag)
 		}
-		if err := checkSelectorList(of.flag, of.name); of.flag == "diskname" && value != "" && err != nil {
+		if err := checkSelectorList(of.flag, of.name); of.flag == "disk" && value != "" && err != nil {
 			return fieldChange{}, err
 		}
 		names = append(names, of.name)
@@ -168,19 +121,14 @@ func (o *fieldFlags) add(a *app, cmd *cobra.Command, kind string) {
 	for _, field := range fieldsOf(kind) {
 		v := &fieldValue{fieldFlag: field}
 		o.values = append(o.values, v)
+		if field.splitting != "" {
+			f.Var(&namedValue{v, field.name, false}, field.name, v.usage())
+			f.VarPF(&namedValue{v, field.splitting, true}, field.splitting, field.short, "").Hidden = true
+			continue
+		}
 		flag := f.VarPF(&namedValue{v, field.name, true}, field.name, field.short, v.usage())
 		if field.Kind == fleet.KindBool {
 			flag.NoOptDefVal = "true"
-		}
-		switch {
-		case field.alias == "":
-		case v.hasKeys():
-			usage := "one tag of --" + field.name + ", which may contain commas, quotes and line breaks (repeatable)"
-			f.Var(&namedValue{v, field.alias, false}, field.alias, usage)
-		case field.Kind == fleet.KindList:
-			f.Var(&namedValue{v, field.alias, false}, field.alias, "one word of --"+field.name+", which may contain commas (repeatable)")
-		default:
-			f.Var(&namedValue{v, field.alias, false}, field.alias, "alias for --"+field.name)
 		}
 	}
 	o.items.add(cmd, itemFlagsOfSettings(kind)...)

@@ -1,23 +1,15 @@
 package main
 
 import (
-	"maps"
-	"slices"
+	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// TestEveryFieldHasAFlag checks the names of flags against the table of fields, and the commands against both.
+// TestEveryFieldHasAFlag checks the commands against the table of fields.
 func TestEveryFieldHasAFlag(t *testing.T) {
-	for _, names := range [][]string{slices.Collect(maps.Keys(flagNames())), slices.Collect(maps.Keys(keyFlags()))} {
-		for _, path := range names {
-			if !slices.Contains(fieldPaths(), path) {
-				t.Errorf("a flag sets %s, which is no field", path)
-			}
-		}
-	}
 	root := newRoot(hostEnvironment())
 	for _, kind := range []string{fleet.ObjectNode, fleet.ObjectProfile} {
 		fields := fieldsOf(kind)
@@ -30,12 +22,8 @@ func TestEveryFieldHasAFlag(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, f := range fields {
-				name := f.name
-				if key := keyFlags()[f.Path]; verb == "unset" && key != "" {
-					name = key
-				}
-				if cmd.Flags().Lookup(name) == nil {
-					t.Errorf("samara %s %s has no --%s for %s", kind, verb, name, f.Path)
+				if flag := cmd.Flags().Lookup(f.name); flag == nil || flag.Hidden {
+					t.Errorf("samara %s %s shows no --%s for %s", kind, verb, f.name, f.Path)
 				}
 			}
 			if hasMAC := cmd.Flags().Lookup("hwaddr") != nil; hasMAC != (kind == fleet.ObjectNode) {
@@ -61,8 +49,29 @@ func TestFlagsOfWarewulf(t *testing.T) {
 	}
 	for short, name := range map[string]string{"P": "profile", "c": "cluster", "R": "runtime-overlays", "O": "system-overlays", "i": "init", "p": "primarynet",
 		"A": "kernelargs", "T": "type", "N": "netdev", "H": "hwaddr", "I": "ipaddr", "M": "netmask", "G": "gateway"} {
-		if f := c.Flags().ShorthandLookup(short); f == nil || f.Name != name {
+		if f := c.Flags().ShorthandLookup(short); f == nil || f != c.Flags().Lookup(name) {
 			t.Errorf("-%s is %v, want --%s", short, f, name)
 		}
 	}
+}
+
+// TestProductShowsOneSpelling looks for the earlier names of flags in all help texts and messages.
+func TestProductShowsOneSpelling(t *testing.T) {
+	old := oldSpellings()
+	for _, f := range fieldsOf(fleet.ObjectNode) {
+		old[f.splitting] = f.name
+	}
+	flag := regexp.MustCompile(`--([a-z][a-z0-9-]*)`)
+	readFiles(t, "../..", func(name string, text []byte) {
+		if strings.Contains(name, "/test/") || !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") {
+			return
+		}
+		for line := range strings.Lines(string(text)) {
+			for _, m := range flag.FindAllStringSubmatch(line, -1) {
+				if old[m[1]] != "" && !strings.HasPrefix(strings.TrimSpace(line), "//") {
+					t.Errorf("%s names %s, want --%s", name, m[0], old[m[1]])
+				}
+			}
+		}
+	})
 }

@@ -9,11 +9,6 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// keyFlags returns the flags of unset for fields with keys, by the fields' paths.
-func keyFlags() map[string]string {
-	return map[string]string{"checks.*": "check", "tags.*": "tag", "bmc.tags.*": "ipmitag", "interfaces.*.tags.*": "nettag", "resources.*": "resource"}
-}
-
 // removeFlags are the flags of set that remove parts and keys.
 type removeFlags struct {
 	names         map[string]*[]string // by path
@@ -25,9 +20,10 @@ func (o *removeFlags) add(cmd *cobra.Command) {
 	for _, f := range o.table() {
 		o.names[f.path] = cmd.Flags().StringSlice(f.flag, nil, f.usage)
 	}
-	disks := cmd.Flags().Lookup("diskdel")
+	disks := cmd.Flags().Lookup("remove-disk")
 	disks.Value, disks.DefValue = selectorsValue{disks.Value.(sliceValue)}, ""
-	cmd.Flags().BoolVar(&o.dropInterface, "drop-interface", false, "remove the interface that --netname selects")
+	cmd.Flags().BoolVar(&o.dropInterface, "drop-interface", false, "remove the interface that --interface selects")
+	cmd.Flags().Lookup("drop-interface").Hidden = true // --remove-interface does the same
 }
 
 // A selectorsValue splits paths at commas. It takes any other text for one disk selector, whose terms have commas
@@ -43,14 +39,14 @@ func (v selectorsValue) Set(s string) error {
 
 func (*removeFlags) table() []struct{ flag, path, usage string } {
 	return []struct{ flag, path, usage string }{
-		{"tagdel", "tags.*", "remove tags with these `keys`"},
-		{"nettagdel", "interfaces.*.tags.*", "remove the interface's tags with these `keys`"},
-		{"ipmitagdel", "bmc.tags.*", "remove the BMC's tags with these `keys`"},
-		{"netdel", "interfaces.*", "remove interfaces with these `names`"},
-		{"diskdel", "disks.*", "remove disks with these `paths`, or with one selector (repeatable)"},
-		{"partdel", "disks.*.partitions.*", "remove partitions with these `labels`, on the disk of --diskname"},
-		{"fsdel", "filesystems.*", "remove filesystems with these block device `paths`"},
-		{"raiddel", "raid.*", "remove RAID arrays with these `names`"},
+		{"remove-tag", "tags.*", "remove tags with these `keys`"},
+		{"remove-interface-tag", "interfaces.*.tags.*", "remove the interface's tags with these `keys`"},
+		{"remove-bmc-tag", "bmc.tags.*", "remove the BMC's tags with these `keys`"},
+		{"remove-interface", "interfaces.*", "remove interfaces with these `names`"},
+		{"remove-disk", "disks.*", "remove disks with these `paths`, or with one selector (repeatable)"},
+		{"remove-partition", "disks.*.partitions.*", "remove partitions with these `labels`, on the disk of --disk"},
+		{"remove-filesystem", "filesystems.*", "remove filesystems with these block device `paths`"},
+		{"remove-raid", "raid.*", "remove RAID arrays with these `names`"},
 	}
 }
 
@@ -59,7 +55,7 @@ func (o *removeFlags) changes(parts *partFlags) ([]fieldChange, error) {
 	var out []fieldChange
 	for _, f := range o.table() {
 		for _, name := range *o.names[f.path] {
-			if f.flag == "fsdel" {
+			if f.flag == "remove-filesystem" {
 				name = filesystemDevice(name)
 			}
 			c, err := parts.change(f.flag, f.path, "", name)
@@ -90,13 +86,15 @@ func (o *unsetFlags) add(cmd *cobra.Command, kind string) {
 	f := cmd.Flags()
 	f.SortFlags = false
 	for _, field := range o.fields {
-		if name, ok := keyFlags()[field.Path]; ok {
-			f.StringSlice(name, nil, field.Doc+": `keys`")
-			continue
-		}
-		f.BoolP(field.name, field.short, false, field.Doc)
-		if field.alias != "" {
-			f.Bool(field.alias, false, "alias for --"+field.name)
+		switch {
+		case field.hasKeys():
+			f.StringSlice(field.name, nil, field.Doc+": `keys`")
+		case field.splitting != "":
+			f.Bool(field.name, false, field.Doc)
+			f.BoolP(field.splitting, field.short, false, field.Doc)
+			f.Lookup(field.splitting).Hidden = true
+		default:
+			f.BoolP(field.name, field.short, false, field.Doc)
 		}
 	}
 	o.partFlags.add(cmd)
@@ -112,7 +110,7 @@ func (o *unsetFlags) changes(cmd *cobra.Command) ([]fieldChange, error) {
 		return err
 	}
 	for _, field := range o.fields {
-		if name, ok := keyFlags()[field.Path]; ok {
+		if name := field.name; field.hasKeys() {
 			if f := cmd.Flag(name); isEmptyFlag(f) {
 				empty = emptyFlagError(f)
 			}
@@ -126,7 +124,7 @@ func (o *unsetFlags) changes(cmd *cobra.Command) ([]fieldChange, error) {
 			continue
 		}
 		given := func(name string) bool { return name != "" && cmd.Flags().Lookup(name).Value.String() == "true" }
-		if given(field.name) || given(field.alias) {
+		if given(field.name) || given(field.splitting) {
 			if err := add(field.name, field.Path); err != nil {
 				return nil, err
 			}
@@ -135,27 +133,27 @@ func (o *unsetFlags) changes(cmd *cobra.Command) ([]fieldChange, error) {
 	if len(out) > 0 {
 		return out, nil
 	}
-	if f := cmd.Flag("partname"); isEmptyFlag(f) {
+	if f := cmd.Flag("partition"); isEmptyFlag(f) {
 		empty = emptyFlagError(f)
 	}
 	if empty != nil {
 		return nil, empty
 	}
 	var err error
-	if cmd.Flags().Changed("netname") || cmd.Flags().Changed("interface") {
-		err = add("netname", "interfaces.*")
+	if cmd.Flags().Changed("interface") {
+		err = add("interface", "interfaces.*")
 	}
 	switch {
 	case o.part != "":
-		err = errors.Join(err, add("partname", "disks.*.partitions.*"))
+		err = errors.Join(err, add("partition", "disks.*.partitions.*"))
 	case o.disk != "":
-		err = errors.Join(err, add("diskname", "disks.*"))
+		err = errors.Join(err, add("disk", "disks.*"))
 	}
 	if o.fs != "" {
-		err = errors.Join(err, add("fsname", "filesystems.*"))
+		err = errors.Join(err, add("filesystem", "filesystems.*"))
 	}
 	if o.raid != "" {
-		err = errors.Join(err, add("raidname", "raid.*"))
+		err = errors.Join(err, add("raid", "raid.*"))
 	}
 	return out, err
 }

@@ -20,9 +20,6 @@ type fieldValue struct {
 	warnings []string // about values that can be read in two ways
 }
 
-// hasKeys reports whether users choose the last part of the field's path.
-func (v *fieldValue) hasKeys() bool { return strings.HasSuffix(v.Path, ".*") }
-
 // isCommand reports whether the values are commands, which may contain commas.
 func (v *fieldValue) isCommand() bool { return v.Path == "checks.*" }
 
@@ -36,8 +33,8 @@ func (v *fieldValue) usage() string {
 	switch {
 	case v.Kind == fleet.KindValue || v.isCommand():
 		return v.Doc + " (repeatable)"
-	case v.hasKeys():
-		return v.Doc + " (repeatable, or comma-separated)"
+	case v.splitting != "":
+		return v.Doc + " (repeatable; each value is one item, and may contain commas)"
 	case v.Kind == fleet.KindList:
 		return v.Doc + " (repeatable, or separated by commas or spaces)"
 	case v.NodeOnly && v.Kind == fleet.KindAddress:
@@ -143,7 +140,7 @@ func (v *namedValue) splitWords(s string) ([]string, error) {
 	}
 	if strings.Count(s, `"`)%2 != 0 {
 		if v.hasKeys() {
-			return nil, fmt.Errorf("a double quote is not closed; --%s takes one KEY=VALUE as it is", v.alias)
+			return nil, fmt.Errorf("a double quote is not closed; --%s takes one KEY=VALUE as it is", v.fieldFlag.name)
 		}
 		return nil, errors.New("a double quote is not closed")
 	}
@@ -166,14 +163,14 @@ func (v *namedValue) splitWords(s string) ([]string, error) {
 		}
 		if parts = mapSlice(parts, unquoteCSV); !v.hasKeys() {
 			if v.Path == "filesystems.*.options" && splitsOptionValue(parts) {
-				v.warnf("%q is split at its commas; to keep them, give each word with --add-fsoption", line)
+				v.warnf("%q is split at its commas; to keep them, give each word with --add-filesystem-option", line)
 			}
 			words = append(words, strings.Fields(strings.Join(parts, " "))...)
 			continue
 		}
 		if len(words) > 0 && !strings.Contains(parts[0], "=") {
 			return nil, fmt.Errorf("%q: want KEY=VALUE on each line; --%s takes one value with several lines",
-				line, v.alias)
+				line, v.fieldFlag.name)
 		}
 		words = append(words, v.joinPairs(parts)...)
 	}
@@ -206,7 +203,7 @@ func (v *namedValue) joinPairs(parts []string) []string {
 		}
 		if open && part != "" {
 			v.warnf("%s and %s are two tags; if they are one, use --%s, which does not split",
-				pairs[last], part, v.alias)
+				pairs[last], part, v.fieldFlag.name)
 		}
 		pairs, open = append(pairs, part), strings.Count(part, "=") > 1 && !strings.Contains(part, ",")
 	}

@@ -44,8 +44,8 @@ func (o *listFlags) add(cmd *cobra.Command) {
 	f.StringSliceVar(&o.fields, "fields", nil, "show these `fields`, such as image,rack,interfaces.*.ip")
 	f.BoolVarP(&o.all, "all", "a", false, "show all fields, with the source of each value")
 	f.BoolVarP(&o.net, "net", "n", false, "show network interfaces")
-	f.BoolVarP(&o.ipmi, "ipmi", "i", false, "show baseboard management controllers (BMCs)")
-	cmd.MarkFlagsMutuallyExclusive("fields", "all", "net", "ipmi")
+	f.BoolVarP(&o.ipmi, "bmc", "i", false, "show baseboard management controllers (BMCs)")
+	cmd.MarkFlagsMutuallyExclusive("fields", "all", "net", "bmc")
 	completeFlag(cmd, "fields", func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		return append(fieldPaths(), observedFields...), cobra.ShellCompDirectiveNoFileComp
 	})
@@ -85,7 +85,12 @@ func fieldColumns(fields []string) (columns, error) {
 		byName[f.Warewulf], byName[f.Alias] = f.Path, f.Path
 	}
 	for _, f := range fieldsOf(fleet.ObjectNode) {
-		byName[f.name], byName[f.alias] = f.Path, f.Path
+		byName[f.name], byName[f.splitting] = f.Path, f.Path
+	}
+	for old, name := range oldSpellings() {
+		if path, ok := byName[name]; ok {
+			byName[old] = path
+		}
 	}
 	delete(byName, "")
 	paths := make([]string, len(fields))

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"net"
 	"net/netip"
@@ -284,9 +285,18 @@ func flagError(cmd *cobra.Command, err error) error {
 		return usageError{err}
 	}
 	var names []string
-	cmd.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			names = append(names, f.Name)
+		}
+	})
+	for _, old := range slices.Sorted(maps.Keys(oldSpellings())) {
+		if cmd.Flags().Lookup(old) != nil {
+			names = append(names, old)
+		}
+	}
 	if near := phrase.Nearest(unknown.GetSpecifiedName(), names); near != "" {
-		return usagef("%w; did you mean --%s?", err, near)
+		return usagef("%w; did you mean --%s?", err, cmd.Flags().Lookup(near).Name)
 	}
 	return usagef("%w; see %s --help", err, cmd.CommandPath())
 }

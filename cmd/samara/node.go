@@ -20,8 +20,8 @@ func newNodeAdd(a *app) *cobra.Command {
 		Long: `Add nodes, all or none. Without --profile they use the profile "default", if it
 exists.
 
-For a range of nodes, --ip and --ipmiaddr are the addresses of the first node.
-The other addresses count up from there and skip the network address, the
+For a range of nodes, --ip and --bmc-address are the addresses of the first
+node. The other addresses count up from there and skip the network address, the
 broadcast address and the gateway. Addresses of BMCs without a netmask also skip
 .255 and .0. If you do not know a machine's MAC address, let it boot: "samara
 node unknown" then lists it.`,
@@ -36,11 +36,12 @@ func newNodeSet(a *app) *cobra.Command {
 		Short: "Change nodes",
 		Long: `Change fields of nodes, on all selected nodes or none. Fields without a flag
 keep their values. The value '' or UNSET unsets a field, so that the node
-inherits it from its profiles again. For several nodes, --ip and --ipmiaddr are
-the addresses of the first node, from which the others count up.
+inherits it from its profiles again. For several nodes, --ip and --bmc-address
+are the addresses of the first node, from which the others count up.
 
-A flag for a list replaces the node's own list. The flags --add-... and
---remove-... change one item of it, which they do not split at commas.
+A flag for a list, such as --kernel-arg, replaces the node's own list. Flags
+such as --add-kernel-arg and --remove-kernel-arg change one item of it, which
+they do not split at commas.
 
 The command prints what changed, and which running nodes need a refresh of their
 overlays or a reboot for it. It reboots nothing and does not ask for
@@ -48,11 +49,11 @@ confirmation: preview a change with --dry-run, and undo it with "samara
 rollback".`,
 		Example: `  samara node set 'n[001-100]' --image debian
   samara node set '@rack3,!n7' --profile default,gpu --dry-run
-  samara node set '&profile=gpu' --kernelargs quiet,nouveau.modeset=0 -m 'use the new driver'
+  samara node set '&profile=gpu' --kernel-arg quiet --kernel-arg nouveau.modeset=0 -m 'use the new driver'
   samara node set @all --add-kernel-arg console=ttyS0,115200 --remove-kernel-arg quiet
-  samara node set 'n[001-100]' --ipmiaddr 10.2.0.1 --ipmiuser root --ipmipass secret
-  samara node set n1 --netname ib0 --type infiniband --netdev ib0 --ip 10.3.0.1
-  samara node set n1 --netdel ib0`,
+  samara node set 'n[001-100]' --bmc-address 10.2.0.1 --bmc-user root --bmc-password secret
+  samara node set n1 --interface ib0 --type infiniband --device ib0 --ip 10.3.0.1
+  samara node set n1 --remove-interface ib0`,
 	})
 }
 
@@ -60,12 +61,12 @@ func newNodeUnset(a *app) *cobra.Command {
 	return a.newUnset(fleet.ObjectNode, &cobra.Command{
 		Short: "Unset fields of nodes",
 		Long: `Unset fields of nodes, so that the nodes inherit them from their profiles again.
---netname, --diskname, --partname, --fsname and --raidname select the part that
+--interface, --disk, --partition, --filesystem and --raid select the part that
 the other flags are about; without other flags, the whole part is removed.`,
-		Example: `  samara node unset n1 --image --kernelargs
+		Example: `  samara node unset n1 --image --kernel-arg
   samara node unset '@rack3' --tag role
-  samara node unset n1 --netname ib0 --mtu
-  samara node unset n1 --netname ib0`,
+  samara node unset n1 --interface ib0 --mtu
+  samara node unset n1 --interface ib0`,
 	})
 }
 

@@ -86,7 +86,7 @@ failed unit. The table truncates the reason. "samara node show", "samara status"
 	a.failEmptyFlag(cmd)
 	cmd.Flags().BoolVarP(&long, "long", "l", false, "show addresses, and when the state changed")
 	cmd.Flags().BoolVar(&secureBoot, "secure-boot", false, "show which nodes run under Secure Boot, and their attestation")
-	cmd.MarkFlagsMutuallyExclusive("fields", "all", "net", "ipmi", "long", "secure-boot")
+	cmd.MarkFlagsMutuallyExclusive("fields", "all", "net", "bmc", "long", "secure-boot")
 	return cmd
 }
 

@@ -27,7 +27,7 @@ has it as --switch-port takes it. If a node has that port, a line below the list
 has the command that makes the machine that node.
 
 A BMC on a network with --bmc-pool is listed with its address, until a node has
-that address as --ipmiaddr.`,
+that address as --bmc-address.`,
 		Example: `  samara node unknown
   samara node add n1 --mac 52:54:00:12:34:56 --ip 10.1.0.11`,
 		Args: cobra.NoArgs,
@@ -71,7 +71,7 @@ func unknownNotes(machines []fleet.UnknownMachine) string {
 	for _, m := range machines {
 		note := m.Note
 		if note == "" && m.Address.IsValid() {
-			note = "to make a BMC that of a node: samara node set NODE --ipmiaddr ADDRESS"
+			note = "to make a BMC that of a node: samara node set NODE --bmc-address ADDRESS"
 		}
 		if note != "" && !slices.Contains(notes, note) {
 			notes = append(notes, note)

@@ -19,8 +19,8 @@ func newProfileAdd(a *app) *cobra.Command {
 inherits the settings of the profiles in its --profile list: later profiles
 override earlier ones, and the node's own settings override all profiles.
 Profiles can inherit from other profiles in the same way.`,
-		Example: `  samara profile add default --image debian --kernelargs quiet
-  samara profile add gpu --profile default --tagadd role=compute --comment 'nodes with GPUs'`,
+		Example: `  samara profile add default --image debian --kernel-arg quiet
+  samara profile add gpu --profile default --tag role=compute --comment 'nodes with GPUs'`,
 	})
 }
 
@@ -30,8 +30,8 @@ func newProfileSet(a *app) *cobra.Command {
 		Long: `Change fields of profiles, on all selected profiles or none. Fields without a
 flag keep their values. The value '' or UNSET unsets a field. The command prints
 what changed, also on the nodes that use the profiles.`,
-		Example: `  samara profile set default --image debian --kernelargs quiet
-  samara profile set gpu --profile default --tagadd role=compute --dry-run
+		Example: `  samara profile set default --image debian --kernel-arg quiet
+  samara profile set gpu --profile default --tag role=compute --dry-run
   samara profile set default --netmask 255.255.0.0 --gateway 10.1.0.254`,
 	})
 }
@@ -39,11 +39,11 @@ what changed, also on the nodes that use the profiles.`,
 func newProfileUnset(a *app) *cobra.Command {
 	return a.newUnset(fleet.ObjectProfile, &cobra.Command{
 		Short: "Unset fields of profiles",
-		Long: `Unset fields of profiles. --netname, --diskname, --partname, --fsname and
---raidname select the part that the other flags are about; without other flags,
-the whole part is removed.`,
-		Example: `  samara profile unset default --kernelargs
-  samara profile unset default,gpu --netname ib0 --dry-run`,
+		Long: `Unset fields of profiles. --interface, --disk, --partition, --filesystem and
+--raid select the part that the other flags are about; without other flags, the
+whole part is removed.`,
+		Example: `  samara profile unset default --kernel-arg
+  samara profile unset default,gpu --interface ib0 --dry-run`,
 	})
 }
 

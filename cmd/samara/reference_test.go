@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -31,6 +32,10 @@ func allCommands(t *testing.T) []*cobra.Command {
 }
 
 func TestRecordHasCommands(t *testing.T) {
+	earlier := map[string]string{}
+	for old, name := range oldSpellings() {
+		earlier[name] = old
+	}
 	names := record.Names{}
 	for _, c := range allCommands(t) {
 		names[c.CommandPath()] = "command"
@@ -43,8 +48,13 @@ func TestRecordHasCommands(t *testing.T) {
 				kind += ", also of subcommands"
 			}
 			names[c.CommandPath()+" --"+f.Name] = kind
+			first := f.Name // the name under which the flag was released first
+			if old := earlier[f.Name]; old != "" && c.Flags().Lookup(old) == f {
+				names[c.CommandPath()+" --"+old] = kind
+				first = old
+			}
 			if f.Shorthand != "" {
-				names[c.CommandPath()+" -"+f.Shorthand] = "short for --" + f.Name
+				names[c.CommandPath()+" -"+f.Shorthand] = "short for --" + first
 			}
 		})
 	}
@@ -103,9 +113,9 @@ func writeCommand(b *strings.Builder, c *cobra.Command) {
 	}
 	// The flags of fields are the same in six commands, so settings.md has them once.
 	ofFields := map[string]bool{}
-	if c.Flags().Lookup("netname") != nil && c.Flags().Lookup("kernelargs") != nil {
+	if c.Flags().Lookup("kernel-arg") != nil {
 		for _, f := range fieldsOf(c.Parent().Name()) {
-			ofFields[f.name], ofFields[f.alias] = true, true
+			ofFields[f.name] = true
 		}
 		b.WriteString("\nIt has a flag for [each field](settings.md#nodes-and-profiles), and these:\n")
 	}
@@ -137,6 +147,42 @@ func flagText(name, short string) string {
 		return "`--" + name + "`"
 	}
 	return "`--" + name + "`, `-" + short + "`"
+}
+
+const warewulfIntroduction = `# Warewulf's flags
+
+The flags of ` + "`samara node` and `samara profile`" + ` are named like [their fields](settings.md). The same commands
+also accept the spellings of Warewulf's wwctl and of earlier releases of Samara, so your scripts keep working. The
+help and the messages show only Samara's spelling.
+
+## Flags that take other values
+
+The first four flags take a list that is separated by commas, and an empty value removes all items. Samara's flags
+take one item, which may contain commas, and you repeat them for several items.
+`
+
+func TestReferenceOfWarewulfFlags(t *testing.T) {
+	var b strings.Builder
+	b.WriteString(warewulfIntroduction + record.Head("also accepted", "Samara's spelling"))
+	for _, f := range fieldsOf(fleet.ObjectNode) {
+		a, z := "a=1", "b=2"
+		if !f.hasKeys() {
+			a, z = "quiet", "nosmt"
+		}
+		if f.splitting != "" {
+			old := fmt.Sprintf("`--%s %s,%s`", f.splitting, a, z)
+			if f.short != "" {
+				old += fmt.Sprintf(", `-%s %s,%s`", f.short, a, z)
+			}
+			b.WriteString(record.Row(old, fmt.Sprintf("`--%s %s --%[1]s %[3]s`", f.name, a, z)))
+		}
+	}
+	b.WriteString(record.Row("`--netname ib0 --drop-interface`", "`--remove-interface ib0`"))
+	b.WriteString("\n## Flags that differ only in their names\n" + record.Head("also accepted", "Samara's spelling"))
+	for _, old := range slices.Sorted(maps.Keys(oldSpellings())) {
+		b.WriteString(record.Row(flagText(old, ""), flagText(oldSpellings()[old], "")))
+	}
+	record.CheckPage(t, "warewulf-flags.md", b.String())
 }
 
 const settingsIntroduction = `# Settings
@@ -172,9 +218,13 @@ const clusterIntroduction = `
 
 func TestReferenceOfSettings(t *testing.T) {
 	root := allCommands(t)[0]
-	flags := map[string]flagName{}
+	set, _, err := root.Find([]string{"node", "set"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	flags := map[string]string{}
 	for _, f := range fieldsOf(fleet.ObjectNode) {
-		flags[f.Path] = f.flagName
+		flags[f.Path] = flagText(f.name, set.Flag(f.name).Shorthand)
 	}
 	var b strings.Builder
 	b.WriteString(settingsIntroduction)
@@ -185,13 +235,7 @@ func TestReferenceOfSettings(t *testing.T) {
 	}
 	for i, f := range fleet.Fields() {
 		checkKey(t, "nodes: *: "+nodes[i].key)
-		flag, doc := "", f.Doc
-		if name, ok := flags[f.Path]; ok {
-			flag = flagText(name.name, name.short)
-			if name.alias != "" {
-				flag += ", " + flagText(name.alias, "")
-			}
-		}
+		flag, doc := flags[f.Path], f.Doc
 		if f.NodeOnly {
 			doc += "; nodes only"
 		}

@@ -88,7 +88,7 @@ func (a *app) newUnset(kind string, cmd *cobra.Command) *cobra.Command {
 		return a.patch(cmd, api.Patch{Kind: kind, Select: selected(args), Remove: fieldValues(fields)}, nil, o)
 	}
 	flags.add(cmd, kind)
-	a.completeUnset(cmd)
+	a.completeUnset(cmd, flags.fields)
 	changeFlags(cmd, &o)
 	ignoredYesFlag(cmd)
 	return cmd

@@ -143,7 +143,7 @@ func TestChangesWarnOfKernelsThatAreNotThere(t *testing.T) {
 		return fleet.Node{Name: name, Settings: fleet.Settings{Image: fleet.ImageRef{Name: "two"}, KernelVersion: kernel}}
 	}
 	want := []string{"node n[2-3] cannot boot: image two:1: kernel 5: not found; it has 6.12, 6.1; " +
-		"samara node set 'n[2-3]' --kernelversion RELEASE"}
+		"samara node set 'n[2-3]' --kernel-version RELEASE"}
 	for _, dry := range []bool{true, false} {
 		got, err := c.Edit(t.Context(), putNodes(asks("n2", "5"), asks("n3", "5"), asks("n4", "6.1"), asks("n5", "")), ChangeOptions{DryRun: dry})
 		if err != nil || !slices.Equal(got.Warnings, want) {

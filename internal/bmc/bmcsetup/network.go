@@ -137,7 +137,7 @@ func (b *bmc) setNetwork(ctx context.Context, o fleet.BMCOrder) error {
 			}
 		}
 		if len(bytes.Trim(netmask, "\x00")) == 0 {
-			return errors.New("the BMC has no netmask for its address; set bmc.netmask (--ipminetmask)")
+			return errors.New("the BMC has no netmask for its address; set bmc.netmask (--bmc-netmask)")
 		}
 		settings = append(settings,
 			b.lanSetting("address source", lanSource, []byte{sourceStatic}, sourceText),

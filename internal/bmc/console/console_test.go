@@ -137,7 +137,7 @@ func rejectedPasswordIsNotRepeated(t *testing.T, p personality.Name) {
 	b := newBMC(t, p)
 	defer b.Close()
 	c := run(t, b, "wrong")
-	got := waitFor(t, c.Log, "samara node set n1 --ipmiuser USER --ipmipass PASSWORD")
+	got := waitFor(t, c.Log, "samara node set n1 --bmc-user USER --bmc-password PASSWORD")
 	if strings.Contains(got, "wrong") {
 		t.Errorf("the log has the password: %q", got)
 	}

@@ -78,7 +78,7 @@ func switchByIPMI(t *testing.T, start func(*testing.T, netip.AddrPort)) {
 		}
 	}
 	m.BMC.Password = fleet.Secret("wrong")
-	if got := do(t, m, Status); !strings.Contains(got.Error, "--ipmipass") {
+	if got := do(t, m, Status); !strings.Contains(got.Error, "--bmc-password") {
 		t.Errorf("with a wrong password: %+v", got)
 	}
 }
@@ -106,7 +106,7 @@ case $1 in status) read -r state <"$f"; echo "$state";; *) echo "$1" >"$f";; esa
 	}
 	settings.Observe(t, fleet.Node{Name: "n1", Settings: fleet.Settings{BMC: m.BMC}}, "bmc.template", "pdu")
 	m.BMC.Template = "missing"
-	if got := s.Do(t.Context(), []Machine{m}, Status, func(int) {})[0]; !strings.Contains(got.Error, "--ipmitemplate") {
+	if got := s.Do(t.Context(), []Machine{m}, Status, func(int) {})[0]; !strings.Contains(got.Error, "--bmc-template") {
 		t.Errorf("without the program: %+v", got)
 	}
 }

@@ -20,10 +20,11 @@ func TestCausesLackWhatDiffersBetweenMachines(t *testing.T) {
 		Op: "read", Addr: net.TCPAddrFromAddrPort(redfishAddress(m)), Err: syscall.ECONNRESET,
 	}}
 	for want, err := range map[string]error{
-		"no answer from its BMC within 20s":                               errTimeout(m, 20*time.Second, nil),
-		"it has no BMC address; samara node set NODES --ipmiaddr ADDRESS": errNoAddress(m),
-		"its BMC: read it: connection reset by peer":                      explain(m, fmt.Errorf("read it: %w", reset)),
-		"its BMC has another certificate than the trusted one; if":        explain(m, certificateError{"17ab"}),
+		"no answer from its BMC within 20s":                                  errTimeout(m, 20*time.Second, nil),
+		"it has no BMC address; samara node set NODES --bmc-address ADDRESS": errNoAddress(m),
+
+		"its BMC: read it: connection reset by peer":               explain(m, fmt.Errorf("read it: %w", reset)),
+		"its BMC has another certificate than the trusted one; if": explain(m, certificateError{"17ab"}),
 	} {
 		text, cause := describe(err)
 		if !strings.HasPrefix(cause, want) || strings.Contains(cause, "17") || !strings.Contains(text, "17") {

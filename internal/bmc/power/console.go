@@ -30,7 +30,7 @@ func CheckConsole(m Machine) error {
 	case !m.BMC.Address.IsValid():
 		return errNoAddress(m)
 	case m.BMC.Driver == fleet.BMCWakeOnLAN, m.BMC.Driver == fleet.BMCLAN:
-		return fmt.Errorf("%s has no serial console; samara node set %s --ipmiinterface lanplus", m.BMC.Driver, m.Node)
+		return fmt.Errorf("%s has no serial console; samara node set %s --bmc-driver lanplus", m.BMC.Driver, m.Node)
 	case m.BMC.User == "":
 		return errRejected(m)
 	}

@@ -103,10 +103,12 @@ func consoleErrorsSayWhatToDo(t *testing.T, _ *ipmi.Server, good Machine) {
 		change func(*Machine)
 		want   string
 	}{
-		"a wrong password": {func(m *Machine) { m.BMC.Password = fleet.Secret("wrong") }, "samara node set n1 --ipmiuser"},
-		"no user":          {func(m *Machine) { m.BMC.User = "" }, "samara node set n1 --ipmiuser"},
-		"no address":       {func(m *Machine) { m.BMC.Address = netip.Addr{} }, "samara node set n1 --ipmiaddr"},
-		"IPMI 1.5":         {func(m *Machine) { m.BMC.Driver = fleet.BMCLAN }, "samara node set n1 --ipmiinterface lanplus"},
+		"a wrong password": {func(m *Machine) { m.BMC.Password = fleet.Secret("wrong") },
+			"samara node set n1 --bmc-user"},
+		"no user":    {func(m *Machine) { m.BMC.User = "" }, "samara node set n1 --bmc-user"},
+		"no address": {func(m *Machine) { m.BMC.Address = netip.Addr{} }, "samara node set n1 --bmc-address"},
+		"IPMI 1.5": {func(m *Machine) { m.BMC.Driver = fleet.BMCLAN },
+			"samara node set n1 --bmc-driver lanplus"},
 	} {
 		m := good
 		c.change(&m)

@@ -204,7 +204,7 @@ func TestIPMITriesAWrongPasswordOnce(t *testing.T) {
 		password.BMC.Password, user.BMC.User = []byte("wrong"), "nobody"
 		for what, m := range map[string]Machine{"password": password, "user": user} {
 			before := b.Logins()
-			if got := do(t, m, Status); !strings.Contains(got.Error, "--ipmipass") || b.Logins() > before+1 {
+			if got := do(t, m, Status); !strings.Contains(got.Error, "--bmc-password") || b.Logins() > before+1 {
 				t.Errorf("a wrong %s: %+v after %d logins, want it rejected at the first", what, got, b.Logins()-before)
 			}
 		}
@@ -229,11 +229,11 @@ func TestIPMIErrorsDoNotBlameThePassword(t *testing.T) {
 		"IPMI switched off": {func(b *ipmi.Server, _ *Machine) { b.Close() }, "that IPMI over LAN is enabled"},
 		"no IPMI 2.0": {func(b *ipmi.Server, _ *Machine) {
 			b.SetFaults(ipmi.Faults{Only15: true})
-		}, "has no IPMI 2.0; samara node set n1 --ipmiinterface lan"},
+		}, "has no IPMI 2.0; samara node set n1 --bmc-driver lan"},
 		"no IPMI 1.5": {func(b *ipmi.Server, m *Machine) {
 			reference.WithV15Disabled()(b.BMC)
 			m.BMC.Driver = fleet.BMCLAN
-		}, "samara node set n1 --ipmiinterface lanplus"},
+		}, "samara node set n1 --bmc-driver lanplus"},
 	} {
 		t.Run(what, func(t *testing.T) {
 			eachIPMI(t, func(t *testing.T, b *ipmi.Server, m Machine) {

@@ -110,7 +110,7 @@ func hasOnly(texts []string, words string) bool {
 func TestCheckByIPMI15NamesNoConsole(t *testing.T) {
 	eachDriver(t, func(t *testing.T, _ *ipmi.Server, m Machine) {
 		got := checkByIPMI(t, m)
-		if got.Console != "" || len(got.Problems) > 0 || !hasOnly(got.Warnings, "--ipmiinterface lanplus") ||
+		if got.Console != "" || len(got.Problems) > 0 || !hasOnly(got.Warnings, "--bmc-driver lanplus") ||
 			got.Boot != "PXE once, UEFI (no boot seen yet)" {
 			t.Errorf("got %+v", got)
 		}

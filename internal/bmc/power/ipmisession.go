@@ -158,9 +158,9 @@ func (i *ipmiBMC) checkVersion(ctx context.Context) error {
 	only20 := has.SupportIPMIv20 && !has.SupportIPMIv15 && has.ChooseAuthType() == types.AuthTypeNone
 	switch lan := m.BMC.Driver == fleet.BMCLAN; {
 	case lan && only20 && !has.AuthTypeNoneSupported:
-		return errorf("%s has no IPMI 1.5; samara node set %s --ipmiinterface lanplus", m.itsBMC(), m.name())
+		return errorf("%s has no IPMI 1.5; samara node set %s --bmc-driver lanplus", m.itsBMC(), m.name())
 	case !lan && !has.IPMIv20ExtendedAvailable:
-		return errorf("%s has no IPMI 2.0; samara node set %s --ipmiinterface lan", m.itsBMC(), m.name())
+		return errorf("%s has no IPMI 2.0; samara node set %s --bmc-driver lan", m.itsBMC(), m.name())
 	}
 	return nil
 }

@@ -357,7 +357,7 @@ func (s *Switch) connect(ctx context.Context, m Machine, a Action) (bmc, error) 
 }
 
 func errNoAddress(m Machine) error {
-	return errorf("it has no BMC address; samara node set %s --ipmiaddr ADDRESS", m.name())
+	return errorf("it has no BMC address; samara node set %s --bmc-address ADDRESS", m.name())
 }
 
 // warewulfTemplate is what Warewulf calls IPMI.

@@ -26,7 +26,7 @@ func openProgram(dir string, m Machine) (program, error) {
 	info, err := os.Stat(p.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, errorf("there is no program %s on this controller, which its BMC's template names; "+
-			"create it, or samara node unset %s --ipmitemplate", p.path, m.name())
+			"create it, or samara node unset %s --bmc-template", p.path, m.name())
 	}
 	if err == nil && (!info.Mode().IsRegular() || info.Mode()&0o111 == 0) {
 		err = fmt.Errorf("%s is not an executable file; chmod +x it", p.path)

@@ -251,14 +251,14 @@ func explain(m Machine, err error) error {
 			m.itsBMC(), condition, m.name())
 	case errors.As(err, &changed):
 		return errorf("%s has another certificate than the trusted one%s; if that is its new one, "+
-			"forget the old one: samara node unset %s --ipmicert",
+			"forget the old one: samara node unset %s --bmc-certificate",
 			m.itsBMC(), specific{", with the SHA-256 fingerprint " + changed.fingerprint, ""}, m.name())
 	case isAlert(err) && m.BMC.Certificate == "":
 		return errorf("%s refuses the TLS handshake; older cipher suites are offered once its "+
 			"certificate is trusted: samara power trust %s", m.itsBMC(), m.name())
 	case isAlert(err):
 		return errorf("%s refuses the TLS handshake (%w); it needs TLS 1.2 with AES, and ECDHE or RSA "+
-			"key exchange; update its firmware, or use IPMI: samara node set %s --ipmiinterface lanplus",
+			"key exchange; update its firmware, or use IPMI: samara node set %s --bmc-driver lanplus",
 			m.itsBMC(), err, m.name())
 	}
 	if status := statusOf(err); status == http.StatusUnauthorized || status == http.StatusForbidden {
@@ -269,14 +269,14 @@ func explain(m Machine, err error) error {
 
 // errNoService means that no Redfish service is reached at the BMC's address and port.
 func errNoService(m Machine, reason string) error {
-	return errorf("no answer by Redfish from %s, port %d (%s); check --ipmiaddr and --ipmiport, and "+
-		"that HTTPS is enabled in the BMC, or use IPMI: samara node set %s --ipmiinterface lanplus",
+	return errorf("no answer by Redfish from %s, port %d (%s); check --bmc-address and --bmc-port, and "+
+		"that HTTPS is enabled in the BMC, or use IPMI: samara node set %s --bmc-driver lanplus",
 		m.itsBMC(), redfishAddress(m).Port(), reason, m.name())
 }
 
 // errRejected means that the BMC does not accept the user and password, or that there are none.
 func errRejected(m Machine) error {
-	return errorf("%s %w, or has none here; samara node set %s --ipmiuser USER --ipmipass PASSWORD",
+	return errorf("%s %w, or has none here; samara node set %s --bmc-user USER --bmc-password PASSWORD",
 		m.itsBMC(), ErrRejected, m.name())
 }
 

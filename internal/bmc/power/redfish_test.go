@@ -139,7 +139,7 @@ func testRedfishErrorsSayWhatToDo(t *testing.T, p personality.Name) {
 	}{
 		"a wrong password": {
 			func(m *Machine) { m.BMC.Password = fleet.Secret("wrong") },
-			Status, "samara node set n1 --ipmiuser",
+			Status, "samara node set n1 --bmc-user",
 		},
 		"an unknown certificate": {
 			func(m *Machine) { m.BMC.Certificate = "" },
@@ -147,7 +147,7 @@ func testRedfishErrorsSayWhatToDo(t *testing.T, p personality.Name) {
 		},
 		"another certificate": {
 			func(m *Machine) { m.BMC.Certificate = strings.Repeat("0", 64) },
-			Status, "samara node unset n1 --ipmicert",
+			Status, "samara node unset n1 --bmc-certificate",
 		},
 		"a certificate to trust that is not the former one": {
 			func(m *Machine) { m.BMC.Certificate = strings.Repeat("0", 64) },
@@ -159,7 +159,7 @@ func testRedfishErrorsSayWhatToDo(t *testing.T, p personality.Name) {
 		},
 		"no address": {
 			func(m *Machine) { m.BMC.Address = netip.Addr{} },
-			Status, "--ipmiaddr",
+			Status, "--bmc-address",
 		},
 		"the BMC of another node": {
 			func(m *Machine) { m.MACs = []fleet.MAC{{2}} },
@@ -184,7 +184,7 @@ func TestPortWithoutRedfishSaysWhatToDo(t *testing.T) {
 	m.BMC.Port = plain.Listener.Addr().(*net.TCPAddr).Port
 	failsWith := func(reason string) {
 		t.Helper()
-		want := fmt.Sprintf("its BMC at 127.0.0.1, port %d (%s); check --ipmiaddr and --ipmiport", m.BMC.Port, reason)
+		want := fmt.Sprintf("its BMC at 127.0.0.1, port %d (%s); check --bmc-address and --bmc-port", m.BMC.Port, reason)
 		for _, got := range append(checkOf(t, m).Problems, do(t, m, Status).Error, do(t, m, Certificate).Error) {
 			if !strings.Contains(got, want) {
 				t.Errorf("got %q, want %q", got, want)

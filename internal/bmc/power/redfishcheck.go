@@ -29,7 +29,7 @@ func (r *redfishBMC) check(ctx context.Context, c *Check) error {
 	if err := r.checkInterfaces(ctx); err != nil {
 		return err
 	}
-	c.Warnings = append(c.Warnings, "its BMC shows no MAC address of the node, so a wrong --ipmiaddr is not noticed")
+	c.Warnings = append(c.Warnings, "its BMC shows no MAC address of the node, so a wrong --bmc-address is not noticed")
 	return ctx.Err()
 }
 
@@ -51,7 +51,7 @@ func (r *redfishBMC) checkActions(ctx context.Context, c *Check) {
 		resetType, ok := allowed.choose(a)
 		if !ok {
 			c.Problems = append(c.Problems, fmt.Sprintf("its BMC does not allow %s, which %q needs; update its firmware, "+
-				"or use IPMI: samara node set %s --ipmiinterface lanplus", resetType, a, r.machine.Node))
+				"or use IPMI: samara node set %s --bmc-driver lanplus", resetType, a, r.machine.Node))
 			continue
 		}
 		c.Actions[a] = strings.Replace(resetType, offThenOn, "ForceOff, then "+on, 1)

@@ -82,7 +82,7 @@ func (r *redfishBMC) needsOffAndOn(ctx context.Context, a Action) bool {
 
 func (r *redfishBMC) errNoReset() error {
 	return errorf("%s has no action to switch the system %s; let its user control power, or use IPMI: "+
-		"samara node set %s --ipmiinterface lanplus", r.machine.itsBMC(), r.system.id(), r.machine.name())
+		"samara node set %s --bmc-driver lanplus", r.machine.itsBMC(), r.system.id(), r.machine.name())
 }
 
 func (r *redfishBMC) act(ctx context.Context, a Action, netboot bool) error {

@@ -88,7 +88,7 @@ func TestTwoHostsAreToldApart(t *testing.T) {
 			t.Helper()
 			for _, a := range []Action{Status, On, Off} {
 				got := do(t, m, a).Error
-				if !strings.Contains(got, want) || !strings.Contains(got, "samara node set n1 --ipmisystem ID") {
+				if !strings.Contains(got, want) || !strings.Contains(got, "samara node set n1 --bmc-system ID") {
 					t.Errorf("%s: %s: got the error %q, want one with %q and the cure", what, a, got, want)
 				}
 			}
@@ -124,7 +124,7 @@ func TestNeighbourIsNotSwitchedOffByItsID(t *testing.T) {
 				redfish.Object{"MACAddress": redfish.MAC})
 			m, id := machineOf(t, r), path.Base(r.System)
 			m.BMC.System = path.Base(addHost(r, mac))
-			cure := "samara node set n1 --ipmisystem " + id
+			cure := "samara node set n1 --bmc-system " + id
 			for _, a := range []Action{Off, Soft, Cycle, Reset} {
 				if got := do(t, m, a); !strings.HasSuffix(got.Error, cure) {
 					t.Errorf("%s: got %+v, want the cure %q", a, got, cure)
@@ -172,7 +172,7 @@ func TestCardThatTheBMCDoesNotKnow(t *testing.T) {
 		listInterfaces(r)
 		m := machineOf(t, r)
 		m.MACs = []fleet.MAC{{2}}
-		cure := "samara node set n1 --ipmisystem " + path.Base(r.System)
+		cure := "samara node set n1 --bmc-system " + path.Base(r.System)
 		if got := do(t, m, Off); !strings.HasSuffix(got.Error, cure) || !r.On {
 			t.Errorf("got %+v, want the cure %q", got, cure)
 		}

@@ -57,11 +57,11 @@ func (r *redfishBMC) findSystem(ctx context.Context) error {
 	switch {
 	case m.BMC.System != "":
 		if !slices.ContainsFunc(links, func(l link) bool { return l.id() == m.BMC.System }) {
-			return errorf("%s has no system %q, but %s; samara node set %s --ipmisystem ID",
+			return errorf("%s has no system %q, but %s; samara node set %s --bmc-system ID",
 				m.itsBMC(), m.BMC.System, listIDs(links), m.name())
 		}
 		if i := slices.IndexFunc(read, func(s *system) bool { return s.id() == m.BMC.System }); i >= 0 {
-			r.system, r.reason = read[i], "--ipmisystem names it"
+			r.system, r.reason = read[i], "--bmc-system names it"
 		}
 	case len(r.hosts) == 1 && failed == nil:
 		r.system, r.reason = r.hosts[0], "the only host"
@@ -81,14 +81,14 @@ func (r *redfishBMC) findSystem(ctx context.Context) error {
 		return explain(m, failed)
 	case failed != nil:
 		return errorf("%s has the systems %s, of which one cannot be read (%w) and may be this node; "+
-			"name the right one: samara node set %s --ipmisystem ID", m.itsBMC(), listIDs(links), failed, m.name())
+			"name the right one: samara node set %s --bmc-system ID", m.itsBMC(), listIDs(links), failed, m.name())
 	}
 	var hosts []link
 	for _, s := range r.hosts {
 		hosts = append(hosts, s.link)
 	}
 	return errorf("%s has the hosts %s, and the node's MAC addresses do not tell which one it is; "+
-		"name it: samara node set %s --ipmisystem ID", m.itsBMC(), listIDs(hosts), m.name())
+		"name it: samara node set %s --bmc-system ID", m.itsBMC(), listIDs(hosts), m.name())
 }
 
 // gpuBoard matches the IDs of NVIDIA's GPU baseboards. Another controller answers for them, which may be slow or down.
@@ -171,8 +171,8 @@ func (r *redfishBMC) checkNamedSystem(ctx context.Context) error {
 	if found == nil || found == r.system {
 		return ctx.Err()
 	}
-	return errorf("--ipmisystem names the system %s of %s, but the system %s has the node's MAC address; "+
-		"correct --hwaddr of the node, or: samara node set %s --ipmisystem %s",
+	return errorf("--bmc-system names the system %s of %s, but the system %s has the node's MAC address; "+
+		"correct --mac of the node, or: samara node set %s --bmc-system %s",
 		r.system.id(), m.itsBMC(), found.id(), m.name(), phrase.ShellWord(found.id()))
 }
 
@@ -207,8 +207,8 @@ func (r *redfishBMC) checkInterfaces(ctx context.Context) error {
 	const local = 2 // the bit that the address of a BMC's virtual USB port has
 	other := narrow(listed, func(mac fleet.MAC) bool { return mac[0]&local == 0 })[0]
 	return errorf("%s belongs to another machine: it has %s, and none of the node; "+
-		"correct --ipmiaddr or --hwaddr of the node, or, if the BMC does not know the node's card: "+
-		"samara node set %s --ipmisystem %s",
+		"correct --bmc-address or --mac of the node, or, if the BMC does not know the node's card: "+
+		"samara node set %s --bmc-system %s",
 		m.itsBMC(), specific{"the MAC address " + other.String(), "a MAC address"},
 		m.name(), phrase.ShellWord(r.system.id()))
 }

@@ -104,8 +104,9 @@ func CheckAsset(n fleet.Node, tag string) error {
 		return nil
 	case tag == "":
 		return fmt.Errorf("%w: node %s wants an asset key, and this machine has no asset tag; "+
-			"write one with its firmware's setup, or samara node unset %s --asset", fleet.ErrForbidden, n.Name, n.Name)
+			"write one with its firmware's setup, or samara node unset %s --asset-key",
+			fleet.ErrForbidden, n.Name, n.Name)
 	}
 	return fmt.Errorf("%w: node %s wants another asset key than %.64q, the asset tag of this machine; "+
-		"if it is %s all the same: samara node unset %s --asset", fleet.ErrForbidden, n.Name, tag, n.Name, n.Name)
+		"if it is %s all the same: samara node unset %s --asset-key", fleet.ErrForbidden, n.Name, tag, n.Name, n.Name)
 }

@@ -102,7 +102,7 @@ func (f Match) configurationDoubt(state fleet.State, m fleet.UnknownMachine) str
 	case f.Interface.MAC == fleet.MAC{}: // no machine loses the node
 		return ""
 	case f.Node.AssetKey != "":
-		return "the node has an asset key, which a new board may lack (--asset)"
+		return "the node has an asset key, which a new board may lack (--asset-key)"
 	case state.HeldAt(f.Node.Name) != 0:
 		return "the node is held, which a new MAC address ends"
 	}
@@ -188,7 +188,7 @@ func Describe(state fleet.State, m fleet.UnknownMachine, seen Observed) fleet.Un
 	case n.Name == "":
 		m.Note = whyNotDiscovered(state, m)
 	case !m.Boots():
-		m.Node, m.Command = n.Name, fmt.Sprintf("samara node set %s --ipmiaddr %s", n.Name, m.Address)
+		m.Node, m.Command = n.Name, fmt.Sprintf("samara node set %s --bmc-address %s", n.Name, m.Address)
 		m.Note = fmt.Sprintf("%s is at the switch port of node %s; if it is its BMC: %s", m.MAC, n.Name, m.Command)
 	default:
 		m.Node, m.Command = n.Name, n.SetCommand(match.Interface, "--mac "+m.MAC.String())

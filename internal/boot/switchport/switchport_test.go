@@ -189,7 +189,8 @@ func TestWhatDoesNotBootIsAtMostTheBMC(t *testing.T) {
 		t.Errorf("without an address of a pool: got %+v", got)
 	}
 	x.machine.Address = netip.MustParseAddr("10.1.0.200")
-	if got, want := Describe(state, x.machine, seen).Command, "samara node set n1 --ipmiaddr 10.1.0.200"; got != want {
+	const want = "samara node set n1 --bmc-address 10.1.0.200"
+	if got := Describe(state, x.machine, seen).Command; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -55,7 +55,7 @@ func WhyStored(part string) (reason, remedy string) {
 			"to switch it on: samara cluster set --bmc-write on"
 	case part == partBMCVLAN:
 		return "stored, not applied while the node does not write its BMC",
-			"to switch it on: samara node set NODES --ipmiwrite, and samara cluster set --bmc-write on"
+			"to switch it on: samara node set NODES --bmc-write, and samara cluster set --bmc-write on"
 	case part == partSwitchPort:
 		return "stored, not applied while the cluster's switch_ports is off",
 			"to switch it on: samara cluster set --switch-ports confirm"

@@ -89,7 +89,8 @@ func (e *editor) addressesFrom(v FieldValue) ([]netip.Addr, error) {
 	}
 	if edges := slices.DeleteFunc(skipped(all), func(a netip.Addr) bool { return a == gateway }); len(edges) > 0 {
 		e.warnf("%s skips %s and all other addresses that end in .255 or .0, because the nodes have no common "+
-			"netmask; if the BMCs have these addresses, set the series again with one, such as --ipminetmask 255.255.0.0",
+			"netmask; if the BMCs have these addresses, set the series again with one, "+
+			"such as --bmc-netmask 255.255.0.0",
 			v.Field, edges[0])
 	}
 	return all, nil

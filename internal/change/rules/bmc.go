@@ -21,35 +21,35 @@ type BMCOmission struct {
 
 // Fix returns what to do. nodes is the argument for commands.
 func (o BMCOmission) Fix(nodes string) string {
-	return strings.ReplaceAll(o.fix+"; or configure the BMC in another way: samara node set NODES --ipmiwrite=false",
+	return strings.ReplaceAll(o.fix+"; or configure the BMC in another way: samara node set NODES --bmc-write=false",
 		"NODES", nodes)
 }
 
 var (
 	sharedPassword = BMCOmission{
 		"the password is not written to the BMC: another node has the same one, which root on this node must not learn",
-		"give each node a password of its own: samara node set NAME --ipmipass -"}
+		"give each node a password of its own: samara node set NAME --bmc-password -"}
 	longPassword = BMCOmission{
 		fmt.Sprintf("the password is not written to the BMC: IPMI takes at most %d bytes", fleet.MaxBMCPassword),
-		"choose a shorter one: samara node set NAME --ipmipass -"}
+		"choose a shorter one: samara node set NAME --bmc-password -"}
 	noUser = BMCOmission{
 		"the password is not written to the BMC: bmc.user is not set",
-		"name the user: samara node set NODES --ipmiuser USER"}
+		"name the user: samara node set NODES --bmc-user USER"}
 	longUser = BMCOmission{
 		fmt.Sprintf("user and password are not written to the BMC: IPMI takes names of at most %d bytes", fleet.MaxBMCUser),
-		"choose a shorter name: samara node set NODES --ipmiuser USER"}
+		"choose a shorter name: samara node set NODES --bmc-user USER"}
 	ipv6Address = BMCOmission{
 		"the address is not written to the BMC: nodes write only IPv4",
-		"give it an IPv4 address: samara node set NODES --ipmiaddr ADDRESS"}
+		"give it an IPv4 address: samara node set NODES --bmc-address ADDRESS"}
 	ipv6Gateway = BMCOmission{
 		"the gateway is not written to the BMC: nodes write only IPv4",
-		"give it an IPv4 gateway: samara node set NODES --ipmigateway ADDRESS"}
+		"give it an IPv4 gateway: samara node set NODES --bmc-gateway ADDRESS"}
 	farGateway = BMCOmission{
 		"the gateway is not written to the BMC: it is outside the BMC's subnet",
-		"correct the netmask, or the gateway: samara node set NODES --ipmigateway ADDRESS"}
+		"correct the netmask, or the gateway: samara node set NODES --bmc-gateway ADDRESS"}
 	longLANPassword = BMCOmission{
 		fmt.Sprintf("the password is not written to the BMC: the driver lan sends at most %d bytes", maxLANPassword),
-		"choose a shorter one: samara node set NAME --ipmipass -"}
+		"choose a shorter one: samara node set NAME --bmc-password -"}
 )
 
 // maxLANPassword is the length of a password in IPMI 1.5.
@@ -150,7 +150,7 @@ func BMCWarnings(c Change, secrets bool) (warnings []string) {
 		nodes = withOtherBMCOrder(c)
 	} else if nodes = NodesWithBMCWrite(c.After.ResolveAll()); nodes != nil {
 		warnings = append(warnings, fmt.Sprintf("%s will write address, VLAN and user into the BMC at each boot from "+
-			"now on; to see the values: samara node list %s --ipmi", fleet.NodeRange(nodes), NodesArgument(nodes)))
+			"now on; to see the values: samara node list %s --bmc", fleet.NodeRange(nodes), NodesArgument(nodes)))
 	}
 	if !secrets {
 		return warnings

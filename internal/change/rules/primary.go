@@ -50,13 +50,14 @@ func KeepPrimary(s fleet.State, edit fleet.Edit) (fleet.Edit, []string, error) {
 	if len(moved) > 0 {
 		name := slices.Min(slices.Collect(maps.Keys(moved)))
 		return edit, nil, &fleet.Refusal{Field: "primary_network", Err: fmt.Errorf(
-			"%w change: it would move the own address of %s away from interface %s; first set --primarynet there",
+			"%w change: it would move the own address of %s away from interface %s; first set --primary-network there",
 			fleet.ErrInvalid, fleet.NodeRange(moved[name]), name)}
 	}
 	var warnings []string
 	for _, name := range slices.Sorted(maps.Keys(kept)) {
 		warnings = append(warnings, fmt.Sprintf(
-			"%s: primary_network is set to %s, so that the name keeps its address; --primarynet chooses another interface",
+			"%s: primary_network is set to %s, so that the name keeps its address; "+
+				"--primary-network chooses another interface",
 			fleet.NodeRange(kept[name]), name))
 	}
 	return edit, warnings, nil

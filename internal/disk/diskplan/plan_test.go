@@ -444,7 +444,7 @@ func TestProgramsAndModules(t *testing.T) {
 func TestSelectorsThatCannotMatch(t *testing.T) {
 	for selector, want := range map[string]string{
 		"/dev/nvme0n1,/dev/nvme1n1": "serial=S1|S2",
-		"/scratch":                  "--fspath",
+		"/scratch":                  "--filesystem-path",
 		"/dev/nvme0n1p1":            "whole disk",
 		"/dev/disk/by-label/data":   "whole disk",
 		"nvme,hdd":                  "write all",

@@ -20,7 +20,7 @@ func checkSelector(text string) error {
 		return checkTerms(text)
 	case !strings.HasPrefix(text, "/dev/"):
 		return fmt.Errorf("%s is no disk; this setting takes disks, such as nvme, "+
-			"and a mount point is the path of a filesystem (--fspath)", text)
+			"and a mount point is the path of a filesystem (--filesystem-path)", text)
 	case strings.ContainsAny(text, ",| "):
 		return fmt.Errorf("%s matches no disk, since a path names only one; "+
 			"choose several with a selector, such as nvme or serial=S1|S2", text)

@@ -282,7 +282,8 @@ func (e *Explanation) addNotes(state fleet.State, n fleet.Node) {
 		note("init is %s, and the kernel argument init=%s says otherwise: the argument counts", n.Init, init)
 	}
 	if n.AssetKey != "" {
-		note("a machine that asks for the script must show the asset key as the asset tag of its chassis; samara node unset %s --asset lets any with the MAC boot", n.Name)
+		note("a machine that asks for the script must show the asset key as the asset tag of its chassis; "+
+			"samara node unset %s --asset-key lets any with the MAC boot", n.Name)
 	}
 }
 

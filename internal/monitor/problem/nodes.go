@@ -25,7 +25,7 @@ const (
 	fixDegraded = "repair it on the node, which notices that by itself; or boot it again: samara reboot {nodes}"
 	fixFallback = "samara node disks {nodes} shows the disks; repair the cause, then: samara reboot {nodes}"
 	fixBMC      = "remove the cause; the node retries for ten minutes or more, or: samara reboot {nodes}; " +
-		"to leave the BMC as it is: samara node set {nodes} --ipmiwrite=false"
+		"to leave the BMC as it is: samara node set {nodes} --bmc-write=false"
 	fixStale     = "correct the overlay; the node then fetches its files by itself"
 	fixAgent     = "samara reboot {nodes}"
 	fixMAC       = "correct the node's MAC address; samara node unknown lists the machines that ask"

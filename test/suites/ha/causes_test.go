@@ -235,7 +235,8 @@ var causes = map[problem.Code]cause{
 			x.samara(t, "node", "set", "sharing", "--ipmiwrite")
 		},
 		fix: func(t *testing.T, x *trial) {
-			set := x.voters[0].Command(x.fourth.suggested(t, x.said, "samara node set NAME --ipmipass -", "NAME=sharing")...)
+			fix := x.fourth.suggested(t, x.said, "samara node set NAME --bmc-password -", "NAME=sharing")
+			set := x.voters[0].Command(fix...)
 			set.Stdin = strings.NewReader("its-own\n")
 			if out, err := set.CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)

@@ -40,7 +40,7 @@ func (h *head) oldIPMI(t *testing.T) {
 		"--ipmiuser", "admin", "--ipmipass", "secret")
 	defer h.samara(t, "node", "delete", "old1", "--yes")
 	out, _ := run(h.Command("power", "status", "old1")) // which fails
-	h.try(t, out, "samara node set old1 --ipmiinterface lan")
+	h.try(t, out, "samara node set old1 --bmc-driver lan")
 	h.prints(t, "off", "power", "status", "old1")
 }
 
@@ -53,8 +53,8 @@ func (h *head) console(t *testing.T) {
 	h.samara(t, "node", "add", "n1", "--mac", "52:54:00:00:00:01", "--ipmiinterface", "lan")
 	defer h.samara(t, "profile", "delete", "default", "--yes")
 	defer h.samara(t, "node", "delete", "n1", "--yes")
-	h.try(t, h.fails(t, "console", "n1"), "samara node set n1 --ipmiaddr ADDRESS", "ADDRESS="+lab.OwnAddress.String())
-	h.try(t, h.fails(t, "console", "n1"), "samara node set n1 --ipmiinterface lanplus")
+	h.try(t, h.fails(t, "console", "n1"), "samara node set n1 --bmc-address ADDRESS", "ADDRESS="+lab.OwnAddress.String())
+	h.try(t, h.fails(t, "console", "n1"), "samara node set n1 --bmc-driver lanplus")
 
 	if blocks, err := h.RunPage("how-to/console.md", t.Logf); err != nil || blocks != 3 {
 		t.Fatalf("docs/how-to/console.md has %d blocks of commands, want 3: %v", blocks, err)

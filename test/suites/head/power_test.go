@@ -46,10 +46,10 @@ func (h *head) power(t *testing.T) {
 		}
 		h.try(t, string(out), command, values...)
 	}
-	fixes("samara node set p1 --ipmiaddr ADDRESS", "ADDRESS="+address)
-	fixes("samara node unset p1 --ipmitemplate")
-	fixes("samara node set p1 --ipmiuser USER --ipmipass PASSWORD", "USER=admin", "PASSWORD=secret")
-	fixes("samara node unset p1 --ipmicert")
+	fixes("samara node set p1 --bmc-address ADDRESS", "ADDRESS="+address)
+	fixes("samara node unset p1 --bmc-template")
+	fixes("samara node set p1 --bmc-user USER --bmc-password PASSWORD", "USER=admin", "PASSWORD=secret")
+	fixes("samara node unset p1 --bmc-certificate")
 	fixes("samara power trust p1", "--yes")
 	if got := h.samara(t, "power", "status", "p1"); got != "p1  off\n" {
 		t.Errorf("samara power status p1: %q", got)
@@ -63,9 +63,9 @@ func (h *head) power(t *testing.T) {
 
 	h.samara(t, "node", "set", "p1", "--mac", "52:54:00:00:00:77") // a card that the BMC does not know
 	out, _ = h.Command("power", "off", "p1", "--yes").CombinedOutput()
-	h.try(t, string(out), "samara node set p1 --ipmisystem DGX")
+	h.try(t, string(out), "samara node set p1 --bmc-system DGX")
 	h.samara(t, "node", "set", "p1", "--ipmisystem", "mistyped")
-	fixes("samara node set p1 --ipmisystem ID", "ID=DGX")
+	fixes("samara node set p1 --bmc-system ID", "ID=DGX")
 	bmc.Allow("ForceOff")
 	out, _ = h.Command("power", "cycle", "p1", "--yes").CombinedOutput()
 	bmc.Allow("On", "ForceOff", "GracefulShutdown", "PowerCycle")
