@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/retry"
-	"github.com/samara-hpc/samara/internal/node/faults"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
@@ -190,7 +190,7 @@ func mountPoints() (map[string]bool, error) {
 // parseMountPoints returns the mount points in proc_pid_mountinfo(5).
 func parseMountPoints(mountinfo string) map[string]bool {
 	all := map[string]bool{}
-	for point := range faults.ParseMountInfo(mountinfo) {
+	for point := range mounttable.ParseMountInfo(mountinfo) {
 		all[point] = true
 	}
 	return all

@@ -17,6 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 	"github.com/samara-hpc/samara/internal/node/faults"
 )
 
@@ -52,8 +54,8 @@ func (m *machine) compare(ctx context.Context, interfaces []fleet.DeclaredInterf
 		if err != nil {
 			found, want.Mounts = append(found, faults.Unread(fleet.FaultMount, err)), nil
 		}
-		has.Mounted = faults.ParseMountInfo(string(mountinfo))
-		has.Swaps = faults.ParseSwaps(readText(m.root, "proc/swaps"))
+		has.Mounted = mounttable.ParseMountInfo(string(mountinfo))
+		has.Swaps = mounttable.ParseSwaps(readText(m.root, "proc/swaps"))
 		has.Resolve = func(name string) string { return resolveUnmounted(m.root, name, has.Mounted) }
 	}
 	if len(want.Interfaces) > 0 {
@@ -66,8 +68,8 @@ func (m *machine) compare(ctx context.Context, interfaces []fleet.DeclaredInterf
 }
 
 // declaredMounts returns the mounts of the node's own files, whether they are from an overlay or from the image.
-func (m *machine) declaredMounts() []faults.Mount {
-	all := faults.ParseFstab(readText(m.root, "etc/fstab"))
+func (m *machine) declaredMounts() []mounttable.Mount {
+	all := mounttable.ParseFstab(readText(m.root, "etc/fstab"))
 	if !m.hasSystemd() {
 		return all
 	}
@@ -76,7 +78,7 @@ func (m *machine) declaredMounts() []faults.Mount {
 	} {
 		files, _ := filepath.Glob(path.Join(m.root, "etc/systemd/system", pattern))
 		for _, file := range files {
-			if mount, ok := faults.ParseUnit(readText(file)); ok {
+			if mount, ok := mounttable.ParseUnit(readText(file)); ok {
 				all = append(all, mount)
 			}
 		}
@@ -86,26 +88,14 @@ func (m *machine) declaredMounts() []faults.Mount {
 
 // resolveUnmounted follows the symbolic links in a path, up to the first mount point that is not in RAM.
 func resolveUnmounted(root, name string, mounted map[string]string) string {
-	const maxLinks = 40 // path_resolution(7)
-	at, rest := "/", strings.Split(name, "/")
-	for links := 0; len(rest) > 0 && links < maxLinks; {
-		next := path.Join(at, rest[0])
-		rest = rest[1:]
-		if kind := mounted[next]; next != "/" && kind != "" && kind != "tmpfs" && kind != "devtmpfs" {
-			at = next
-			break
+	resolved, _ := rootpath.Follow(name, func(at string) (string, error) {
+		if kind := mounted[at]; kind != "" && kind != "tmpfs" && kind != "devtmpfs" {
+			return "", rootpath.MountedError(at)
 		}
-		target, err := os.Readlink(path.Join(root, next))
-		if err != nil {
-			at = next
-			continue
-		}
-		if links++; path.IsAbs(target) {
-			at = "/"
-		}
-		rest = append(strings.Split(target, "/"), rest...)
-	}
-	return path.Join(at, path.Join(rest...))
+		target, _ := os.Readlink(path.Join(root, at))
+		return target, nil
+	})
+	return resolved
 }
 
 func (m *machine) hasSystemd() bool {

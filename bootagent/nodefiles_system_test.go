@@ -12,6 +12,7 @@ import (
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
@@ -114,7 +115,7 @@ func TestNodeFilesInHostileImages(t *testing.T) {
 			if found, err := os.ReadDir(outside); err != nil || len(found) > 0 {
 				t.Fatalf("written outside the root: %v %v", found, err)
 			}
-			hosts, err := reconcile.Resolve(root, "/etc/hosts")
+			hosts, err := rootpath.Resolve(root, "/etc/hosts")
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -3,14 +3,12 @@ package bootagent
 import (
 	"net/netip"
 	"os"
-	"path"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
 func testManifest() fleet.Manifest {
@@ -47,23 +45,6 @@ func tree(t *testing.T, files map[string]string) string {
 		}
 	}
 	return root
-}
-
-func TestResolveIn(t *testing.T) {
-	root := tree(t, map[string]string{"usr/sbin/": "", "sbin": "->usr/sbin", "usr/sbin/init": "->/lib/systemd/systemd", "lib": "->usr/lib", "usr/lib/systemd/systemd": "x"})
-	for name, want := range map[string]string{
-		"/sbin/init":       "usr/lib/systemd/systemd",
-		"/":                ".",
-		"..":               ".",
-		"/../../sbin/x/y":  "usr/sbin/x/y",
-		"/sbin/../lib//.":  "usr/lib",
-		"usr/./sbin":       "usr/sbin",
-		"/missing/../sbin": "usr/sbin",
-	} {
-		if got, err := reconcile.Resolve(root, name); err != nil || got != path.Join("/", want) {
-			t.Errorf("Resolve(%q) = %q, %v, want %q", name, got, err, want)
-		}
-	}
 }
 
 func TestNodeFilesWithoutDomain(t *testing.T) {

@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
 	"github.com/samara-hpc/samara/internal/image/selinux"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
@@ -123,7 +124,7 @@ func loadPolicy(ctx context.Context, root, loader string) (err error) {
 	if err := unix.Mount("selinuxfs", selinuxDir, "selinuxfs", flags, ""); err != nil && !errors.Is(err, unix.EBUSY) {
 		return fmt.Errorf("mount %s: %w", selinuxDir, err)
 	}
-	sys, err := reconcile.Resolve(root, "/sys")
+	sys, err := rootpath.Resolve(root, "/sys")
 	if err != nil {
 		return err
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 	"github.com/samara-hpc/samara/internal/node/faults"
-	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
 // switchStep returns the step that starts the image's init. A file of an overlay may be why that fails, so a retry
@@ -91,7 +91,7 @@ func findInit(root string, inits []string) (string, error) {
 		return "", fmt.Errorf("new root: %w", err)
 	}
 	for _, init := range inits {
-		inside, err := reconcile.Resolve(root, init)
+		inside, err := rootpath.Resolve(root, init)
 		if err != nil {
 			continue
 		}

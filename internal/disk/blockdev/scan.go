@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/node/faults"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
 )
 
 const (
@@ -196,7 +196,7 @@ func (s Scanner) readUsers() (users, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, m := range faults.ParseMountTable(string(mounts)) {
+	for _, m := range mounttable.ParseMountTable(string(mounts)) {
 		if add(m.Number, m.Point); strings.HasPrefix(m.Source, "/dev/") { // btrfs has a number of its own
 			add(m.Source, m.Point)
 		}
@@ -205,7 +205,7 @@ func (s Scanner) readUsers() (users, error) {
 	if err != nil && !errors.Is(err, os.ErrNotExist) { // a kernel without swap has no such file
 		return nil, err
 	}
-	for _, device := range faults.ParseSwaps(string(swaps)) {
+	for _, device := range mounttable.ParseSwaps(string(swaps)) {
 		add(device, "swap")
 	}
 	for _, dir := range glob(s.sys("block", "loop*")) {

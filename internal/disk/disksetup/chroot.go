@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
-	"github.com/samara-hpc/samara/internal/overlay/reconcile"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // ErrNoProgram means that an image lacks a program.
@@ -64,7 +64,7 @@ func LoadModules(ctx context.Context, root string, names ...string) {
 // findProgram returns the path that a program has within root.
 func findProgram(root, name string) (string, bool) {
 	for _, dir := range diskplan.ProgramDirs() {
-		inside, err := reconcile.Resolve(root, path.Join(dir, name))
+		inside, err := rootpath.Resolve(root, path.Join(dir, name))
 		if err != nil {
 			continue
 		}
@@ -91,7 +91,7 @@ func checkPrograms(root string, programs []diskplan.Program) error {
 
 // makeDir makes a directory of the image at root, and returns its path outside. Links do not lead out of the image.
 func makeDir(root, dir string) (string, error) {
-	inside, err := reconcile.Resolve(root, dir)
+	inside, err := rootpath.Resolve(root, dir)
 	if err != nil {
 		return "", err
 	}

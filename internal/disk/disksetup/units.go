@@ -8,8 +8,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
-	"github.com/samara-hpc/samara/internal/node/faults"
-	"github.com/samara-hpc/samara/internal/overlay/reconcile"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // MaskDir is where Mask masks the units of a machine. Unlike /run/systemd/system, it comes before /etc in the load path
@@ -20,15 +20,15 @@ const MaskDir = "/run/systemd/system.control"
 // active. It masks their units in dir.
 func Mask(filesystems []fleet.Filesystem, root, dir string) (err error) {
 	for _, f := range filesystems {
-		m := faults.Mount{Path: f.Path}
+		m := mounttable.Mount{Path: f.Path}
 		if f.Format == "swap" {
-			m = faults.Mount{Path: f.Device, Swap: true}
+			m = mounttable.Mount{Path: f.Device, Swap: true}
 		}
 		if _, active := findActive(root, f.Device, f); active || m.Path == "" {
 			continue
 		}
 		m.Path = path.Clean(m.Path)
-		resolved, _ := reconcile.Resolve(root, m.Path) // systemd cannot resolve it either
+		resolved, _ := rootpath.Resolve(root, m.Path) // systemd cannot resolve it either
 		for _, unit := range m.Units(cmp.Or(resolved, m.Path)) {
 			err = errors.Join(err, replaceLink(path.Join(dir, unit), "/dev/null"))
 		}
@@ -43,7 +43,7 @@ func AwaitDevices(volumes []diskplan.Volume, root, dir string) (err error) {
 	const dropIn = "[Unit]\nJobRunningTimeoutSec=5min\n"
 	for _, v := range volumes {
 		if _, active := findActive(root, v.Path, v.Filesystem); active {
-			unit := path.Join(dir, faults.DeviceUnit(v.Filesystem.Device)+".d")
+			unit := path.Join(dir, mounttable.DeviceUnit(v.Filesystem.Device)+".d")
 			err = errors.Join(err, os.MkdirAll(unit, 0o755),
 				os.WriteFile(path.Join(unit, "90-samara.conf"), []byte(dropIn), 0o644))
 		}

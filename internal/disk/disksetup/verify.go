@@ -12,8 +12,8 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
-	"github.com/samara-hpc/samara/internal/node/faults"
-	"github.com/samara-hpc/samara/internal/overlay/reconcile"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // verifyTimeout limits Verify, which waits in the kernel if a filesystem hangs.
@@ -110,7 +110,7 @@ func arrayFault(array string) string {
 
 // findActive reports whether a device is used as swap, or is what is mounted at the path of f below root, and returns
 // that mount. It compares device numbers, since a device has many paths.
-func findActive(root, device string, f fleet.Filesystem) (mount faults.MountEntry, active bool) {
+func findActive(root, device string, f fleet.Filesystem) (mount mounttable.MountEntry, active bool) {
 	number, err := deviceNumber(device)
 	if err != nil {
 		return mount, false
@@ -120,13 +120,13 @@ func findActive(root, device string, f fleet.Filesystem) (mount faults.MountEntr
 		return err == nil && other == number
 	}
 	if f.Format == "swap" {
-		return mount, slices.ContainsFunc(faults.ParseSwaps(readText("/proc/swaps")), isDevice)
+		return mount, slices.ContainsFunc(mounttable.ParseSwaps(readText("/proc/swaps")), isDevice)
 	}
-	inside, err := reconcile.Resolve(root, f.Path)
+	inside, err := rootpath.Resolve(root, f.Path)
 	if err != nil || f.Path == "" {
 		return mount, false
 	}
-	for _, m := range slices.Backward(faults.ParseMountTable(readText("/proc/self/mountinfo"))) {
+	for _, m := range slices.Backward(mounttable.ParseMountTable(readText("/proc/self/mountinfo"))) {
 		if m.Point == path.Join(root, inside) {
 			// btrfs has numbers of its own, and a file or a directory has none.
 			return m, m.Number == majorMinor(number) || isDevice(m.Source) || number == 0

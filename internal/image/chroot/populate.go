@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // inert are the flags of a file system without programs and devices.
@@ -192,27 +194,14 @@ func (s *Session) replace(name, text string, mode fs.FileMode) error {
 	return s.root.WriteFile(name, []byte(text), mode)
 }
 
-// maxLinks is Linux's limit of symlinks in a path (path_resolution(7)).
-const maxLinks = 40
-
 // resolve follows the symlinks in a name as a command would, for which an absolute one begins at the image's root.
 // The name need not exist. One with a loop keeps a link, and so cannot be opened.
 func (s *Session) resolve(name string) string {
-	at, rest := "/", strings.Split(name, "/")
-	for links := 0; len(rest) > 0; {
-		next := path.Join(at, rest[0])
-		rest = rest[1:]
-		target, err := s.root.Readlink("." + next)
-		if err != nil || links == maxLinks {
-			at = next
-			continue
-		}
-		if links++; path.IsAbs(target) {
-			at = "/"
-		}
-		rest = append(strings.Split(target, "/"), rest...)
-	}
-	return path.Clean("." + at)
+	resolved, _ := rootpath.Follow(name, func(at string) (string, error) {
+		target, _ := s.root.Readlink("." + at)
+		return target, nil
+	})
+	return path.Clean("." + resolved)
 }
 
 // mount mounts a file system on a name in the root of commands. A symlink in the image cannot lead it elsewhere.

@@ -10,6 +10,8 @@ import (
 	"path"
 	"regexp"
 	"slices"
+
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // files reads an image. A file that cannot be read looks empty, and err keeps the first reason but its absence.
@@ -70,10 +72,10 @@ func follow(dir, target string) string {
 	return path.Clean("." + path.Join("/", dir, target))
 }
 
-// resolve follows a name for as long as it is a symbolic link. The result need not exist.
+// resolve follows a name for as long as it is a symbolic link. The result need not exist. Unlike rootpath.Follow,
+// it leaves the links in directories, so that messages have the paths that modules.dep has.
 func (f *files) resolve(name string) string {
-	const maxLinks = 40 // as in Linux
-	for range maxLinks {
+	for range rootpath.MaxLinks {
 		target, err := fs.ReadLink(f.fsys, name)
 		if err != nil {
 			break

@@ -8,11 +8,12 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
 )
 
 // Declared is what a node should have.
 type Declared struct {
-	Mounts     []Mount
+	Mounts     []mounttable.Mount
 	Interfaces []fleet.DeclaredInterface
 }
 
@@ -106,4 +107,41 @@ func ParseFailedUnits(list string) (units []string) {
 	}
 	slices.Sort(units)
 	return units
+}
+
+// compareMounts returns the mounts that are missing, and the names of the units of all of them.
+func compareMounts(want []mounttable.Mount, has Machine) (found []Finding, units []string) {
+	want = slices.SortedFunc(slices.Values(want), func(a, b mounttable.Mount) int {
+		return strings.Compare(a.Path, b.Path)
+	})
+	for _, m := range want {
+		resolved := has.Resolve(m.Path)
+		own := m.Units(resolved)
+		units = append(units, own...)
+		failed := slices.IndexFunc(own, func(unit string) bool { return slices.Contains(has.FailedUnits, unit) })
+		kind := has.Mounted[resolved]
+		reason, present := "not mounted", kind != "" && (kind != "autofs" || failed < 0)
+		if m.Swap {
+			reason, present = "not used as swap", slices.Contains(has.Swaps, resolved)
+		}
+		above := func(f Finding) bool { return strings.HasPrefix(m.Path+"/", f.Name+"/") }
+		if present || slices.ContainsFunc(found, above) {
+			continue
+		}
+		if failed >= 0 {
+			reason += ", " + own[failed] + " failed"
+		}
+		found = append(found, finding(fleet.FaultMount, m.Path, reason, failed >= 0))
+	}
+	return found, units
+}
+
+// isUnitOf reports whether one fault is the failed unit of the mount that the other one lacks.
+func isUnitOf(unit, mount fleet.Fault) bool {
+	if unit.Kind != fleet.FaultUnit || mount.Kind != fleet.FaultMount {
+		return false
+	}
+	kind, named := strings.CutPrefix(unit.Name, mounttable.EscapePath(mount.Name)+".")
+	return named && (kind == "mount" || kind == "automount" || kind == "swap") ||
+		strings.HasSuffix(mount.Reason, ", "+unit.Name+" failed") // of a path with symbolic links
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
 )
 
 func texts(found []Finding) (all []string) {
@@ -65,27 +66,14 @@ func TestMountsAndUnitsAreCompared(t *testing.T) {
 			point, kind, _ := strings.Cut(mount, "=")
 			mountinfo += "36 35 98:0 / " + point + " rw master:1 - " + kind + " source rw\n"
 		}
-		got := texts(Compare(Declared{Mounts: ParseFstab(c.fstab)}, Machine{
-			Mounted:     ParseMountInfo(mountinfo),
-			Swaps:       ParseSwaps("Filename\tType\n/dev/sda2  partition\t1\t0\t-2\n"),
+		got := texts(Compare(Declared{Mounts: mounttable.ParseFstab(c.fstab)}, Machine{
+			Mounted:     mounttable.ParseMountInfo(mountinfo),
+			Swaps:       mounttable.ParseSwaps("Filename\tType\n/dev/sda2  partition\t1\t0\t-2\n"),
 			FailedUnits: strings.Fields(c.failed),
 			Resolve:     func(name string) string { return cmp.Or(links[name], name) },
 		}))
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
-		}
-	}
-}
-
-func TestUnitsDeclareMounts(t *testing.T) {
-	for unit, want := range map[string]Mount{
-		"[Mount]\nWhat=/dev/sda\nWhere=/100%%\n":                  {Path: "/100%"},
-		"[Swap]\nWhat=/dev/sdb\n":                                 {Path: "/dev/sdb", Swap: true},
-		"[Unit]\nConditionPathExists=/x\n[Mount]\nWhere=/maybe\n": {},
-		"": {},
-	} {
-		if got, ok := ParseUnit(unit); got != want || ok != (want != Mount{}) {
-			t.Errorf("%q: got %+v, %t, want %+v", unit, got, ok, want)
 		}
 	}
 }
@@ -146,12 +134,5 @@ func TestInterfacesAreCompared(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
-	}
-}
-
-func TestSwapFromBeforeASoftRebootIsInDev(t *testing.T) {
-	got := ParseSwaps("Filename\tType\n/nvme0n1p2 partition 1 0 -2\n/swapfile file 1 0 -3\n/dev/sda partition 1 0 -4\n")
-	if want := "/dev/nvme0n1p2 /swapfile /dev/sda"; strings.Join(got, " ") != want {
-		t.Errorf("got %q, want %s", got, want)
 	}
 }

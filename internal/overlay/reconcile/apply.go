@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // apply takes the root from its entries to those of files. It returns the overlays whose files have changed, and the
@@ -135,7 +136,7 @@ func (r *Root) put(e *entry, f file, content []byte) (err error) {
 			err = fileError(e.NodeFile, err)
 		}
 	}()
-	resolved, err := locate(r.live, e.NodeFile, limits{trusted: r.trusted})
+	resolved, err := locate(r.live, e.NodeFile, rootpath.Limits{Trusted: r.trusted})
 	if err != nil {
 		return err
 	}

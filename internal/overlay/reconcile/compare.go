@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 	"github.com/samara-hpc/samara/internal/lib/textdiff"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
@@ -20,8 +21,8 @@ import (
 // has not changed since the last time.
 func (r *Root) Check() ([]drift.Difference, error) {
 	var all []drift.Difference
-	err := r.each(func(e *entry, l limits) {
-		if e.uncomparable(l.mounts) != nil {
+	err := r.each(func(e *entry, l rootpath.Limits) {
+		if e.uncomparable(l.Mounts) != nil {
 			return
 		}
 		var s unix.Stat_t
@@ -42,7 +43,7 @@ func (r *Root) Check() ([]drift.Difference, error) {
 func (r *Root) Diff() ([]drift.Difference, error) {
 	var all []drift.Difference
 	texts := 0
-	err := r.each(func(e *entry, l limits) {
+	err := r.each(func(e *entry, l rootpath.Limits) {
 		if d := r.compare(e, l, texts < drift.MaxResult); len(d.What) > 0 {
 			all = append(all, d)
 			texts += len(d.Diff)
@@ -53,7 +54,7 @@ func (r *Root) Diff() ([]drift.Difference, error) {
 
 // Repair reads all files of overlays, and writes those again that have drifted. It returns them, and the first error.
 func (r *Root) Repair() (repaired []drift.Difference, first error) {
-	err := r.each(func(e *entry, l limits) {
+	err := r.each(func(e *entry, l rootpath.Limits) {
 		d := r.compare(e, l, false)
 		if d.Kind != drift.Drifted {
 			return
@@ -74,7 +75,7 @@ func (r *Root) Repair() (repaired []drift.Difference, first error) {
 // Accept takes what the root has at some paths for what it should have, until their overlays change them. A file that
 // is missing stays drift.
 func (r *Root) Accept(paths ...string) error {
-	return r.each(func(e *entry, l limits) {
+	return r.each(func(e *entry, l rootpath.Limits) {
 		if !slices.Contains(paths, e.Path) || !e.written || r.compare(e, l, false).Kind != drift.Drifted {
 			return
 		}
@@ -97,13 +98,13 @@ func (r *Root) Len() int {
 }
 
 // each calls do for the entries that are compared. An absent directory in which another overlay has files is not.
-func (r *Root) each(do func(*entry, limits)) (err error) {
+func (r *Root) each(do func(*entry, rootpath.Limits)) (err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	defer r.labels.forget()
-	l := limits{trusted: r.trusted}
+	l := rootpath.Limits{Trusted: r.trusted}
 	if r.mounts != nil {
-		if l.mounts, err = r.mounts(); err != nil {
+		if l.Mounts, err = r.mounts(); err != nil {
 			return fmt.Errorf("list mount points: %w", err)
 		}
 	}
@@ -121,11 +122,11 @@ var errTemporary = errors.New("the system deletes temporary files")
 // uncomparable returns why e is not compared, or nil. It makes no system call.
 func (e *entry) uncomparable(mounts map[string]bool) error {
 	if mounts[e.resolved] {
-		return mountedError(e.resolved)
+		return rootpath.MountedError(e.resolved)
 	}
 	for dir := range above(e.resolved) {
 		if mounts[dir] {
-			return mountedError(dir)
+			return rootpath.MountedError(dir)
 		}
 		if dir == "/tmp" || dir == "/var/tmp" {
 			return errTemporary
@@ -134,7 +135,7 @@ func (e *entry) uncomparable(mounts map[string]bool) error {
 	if e.Type == fleet.TypeAbsent { // a repair would delete the files of that file system
 		for dir := range mounts {
 			if isBelow(dir, e.resolved) {
-				return mountedError(dir)
+				return rootpath.MountedError(dir)
 			}
 		}
 	}
@@ -159,16 +160,16 @@ const clockTick = 50 * time.Millisecond
 
 // compare compares an entry with the disk, and remembers the result for Check. It returns the zero value if they agree.
 // A file that cannot be read has drifted: an error does not show that it is right.
-func (r *Root) compare(e *entry, l limits, withText bool) drift.Difference {
+func (r *Root) compare(e *entry, l rootpath.Limits, withText bool) drift.Difference {
 	began := time.Now()
 	e.checked, e.found = false, nil
-	if err := e.uncomparable(l.mounts); err != nil {
+	if err := e.uncomparable(l.Mounts); err != nil {
 		return e.difference(drift.Unchecked, "not compared: "+err.Error())
 	}
 	d := e.difference(drift.Drifted)
 	present, err := r.read(e, l, &d, withText)
 	switch {
-	case errors.As(err, new(mountedError)):
+	case errors.As(err, new(rootpath.MountedError)):
 		return e.difference(drift.Unchecked, "not compared: "+err.Error())
 	case err != nil:
 		d.What = append(d.What, "cannot be read: "+err.Error())
@@ -185,7 +186,7 @@ func (r *Root) compare(e *entry, l limits, withText bool) drift.Difference {
 const maxText = 4 << 20
 
 // read returns the file that the root has for an entry, and adds to d how it differs.
-func (r *Root) read(e *entry, l limits, d *drift.Difference, withText bool) (file, error) {
+func (r *Root) read(e *entry, l rootpath.Limits, d *drift.Difference, withText bool) (file, error) {
 	if !e.written {
 		d.What = []string{"could not be written"}
 		return file{}, nil

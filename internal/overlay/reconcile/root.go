@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // A Config names the directories of a root.
@@ -181,7 +182,7 @@ func Same(a, b fleet.NodeFile) bool {
 func (r *Root) plan(files []fleet.NodeFile) (map[string]*entry, error) {
 	entries := make(map[string]*entry, len(files))
 	for _, f := range files {
-		key, err := locate(r.image, f, limits{})
+		key, err := locate(r.image, f, rootpath.Limits{})
 		if err != nil {
 			return nil, fileError(f, err)
 		}
@@ -222,14 +223,14 @@ func (r *Root) plan(files []fleet.NodeFile) (map[string]*entry, error) {
 
 // locate returns the resolved path of a file. A link in the place of a directory is followed, as /lib is; a link in the
 // place of anything else is the file itself.
-func locate(t tree, f fleet.NodeFile, l limits) (string, error) {
+func locate(t tree, f fleet.NodeFile, l rootpath.Limits) (string, error) {
 	if f.Type == fleet.TypeDirectory {
-		return t.resolve(f.Path, l)
+		return rootpath.ResolveAt(t.fd, f.Path, l)
 	}
-	dir, err := t.resolve(path.Dir(f.Path), l)
+	dir, err := rootpath.ResolveAt(t.fd, path.Dir(f.Path), l)
 	resolved := path.Join(dir, path.Base(f.Path))
-	if err == nil && l.mounts[resolved] {
-		err = mountedError(resolved)
+	if err == nil && l.Mounts[resolved] {
+		err = rootpath.MountedError(resolved)
 	}
 	return resolved, err
 }
@@ -247,7 +248,7 @@ func (r *Root) trusted(link, target string, uid uint32) bool {
 // Preview returns the content that a file has when files, of which the later ones win, are written over the image.
 func (r *Root) Preview(files []fleet.NodeFile, name string) ([]byte, error) {
 	all := byPath(files)
-	for range maxLinks {
+	for range rootpath.MaxLinks {
 		switch f, ok := all[name]; {
 		case !ok:
 			content, err := r.image.read(name)

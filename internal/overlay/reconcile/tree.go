@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // A tree is a directory that stands for "/". It is held open, so it stays usable when its mount is moved or detached.
@@ -35,71 +37,6 @@ func (t *tree) close() {
 func (t tree) stat(resolved string) (s unix.Stat_t, err error) {
 	err = unix.Fstatat(t.fd, "."+resolved, &s, unix.AT_SYMLINK_NOFOLLOW)
 	return s, err
-}
-
-// maxLinks limits the symbolic links in a path, as path_resolution(7) does.
-const maxLinks = 40
-
-// A mountedError is the mount point at which the resolution of a path stopped.
-type mountedError string
-
-func (m mountedError) Error() string { return "another file system is mounted on " + string(m) }
-
-// limits restrict the resolution of a path. The zero value has none.
-type limits struct {
-	mounts  map[string]bool                            // that are not entered
-	trusted func(link, target string, uid uint32) bool // whether a link is followed
-}
-
-// resolve resolves the symbolic links of a path as a process with that root directory would: an absolute link starts at
-// the root, and ".." ends there. A path that does not exist is no error. openat2(RESOLVE_IN_ROOT) would do the same,
-// but not on kernels before 5.6.
-func (t tree) resolve(name string, l limits) (string, error) {
-	done, deadEnd := "/", ""
-	todo := strings.Split(name, "/")
-	for links := 0; len(todo) > 0; {
-		done, todo = path.Join(done, todo[0]), todo[1:]
-		if done == "/" || deadEnd != "" && isBelow(done, deadEnd) {
-			continue
-		}
-		if l.mounts[done] {
-			return "", mountedError(done)
-		}
-		var s unix.Stat_t
-		if err := unix.Fstatat(t.fd, done[1:], &s, unix.AT_SYMLINK_NOFOLLOW); err != nil && !isMissing(err) {
-			return "", fmt.Errorf("%s: %w", done, err)
-		}
-		if s.Mode&unix.S_IFMT == unix.S_IFLNK {
-			target, err := os.Readlink(inDir(t.fd, done[1:]))
-			if err != nil {
-				return "", fmt.Errorf("%s: %w", done, cause(err))
-			}
-			if l.trusted == nil || l.trusted(done, target, s.Uid) {
-				if links++; links > maxLinks {
-					return "", fmt.Errorf("%s: more than %d symbolic links", name, maxLinks)
-				}
-				if done = path.Dir(done); path.IsAbs(target) {
-					done = "/"
-				}
-				todo = append(strings.Split(target, "/"), todo...)
-				continue
-			}
-		}
-		if s.Mode&unix.S_IFMT != unix.S_IFDIR {
-			deadEnd = done
-		}
-	}
-	return done, nil
-}
-
-// Resolve returns the path that a process with dir as its root directory would reach by name.
-func Resolve(dir, name string) (string, error) {
-	t, err := openTree(dir)
-	if err != nil {
-		return "", err
-	}
-	resolved, err := t.resolve(name, limits{})
-	return resolved, errors.Join(err, unix.Close(t.fd))
 }
 
 // A place is a name in an open directory. Whatever a user does to the directories above it, it stays the same place.
@@ -184,7 +121,7 @@ const maxRead = 16 << 20
 
 // read returns the content of a regular file, and follows links.
 func (t tree) read(name string) ([]byte, error) {
-	resolved, err := t.resolve(name, limits{})
+	resolved, err := rootpath.ResolveAt(t.fd, name, rootpath.Limits{})
 	if err != nil {
 		return nil, err
 	}

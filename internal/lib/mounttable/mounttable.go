@@ -1,12 +1,10 @@
-package faults
+// Package mounttable parses the tables of mounts and swap areas, and names their units in systemd. It does no I/O.
+package mounttable
 
 import (
 	"fmt"
 	"path"
-	"slices"
 	"strings"
-
-	"github.com/samara-hpc/samara/fleet"
 )
 
 // A Mount is a filesystem or a swap area that a node activates at boot.
@@ -96,7 +94,7 @@ func ParseMountTable(mountinfo string) (all []MountEntry) {
 	return all
 }
 
-// ParseMountInfo returns Machine.Mounted from proc_pid_mountinfo(5).
+// ParseMountInfo returns the type of the filesystem on top, by mount point, from proc_pid_mountinfo(5).
 func ParseMountInfo(mountinfo string) map[string]string {
 	all := map[string]string{}
 	for _, m := range ParseMountTable(mountinfo) {
@@ -105,7 +103,7 @@ func ParseMountInfo(mountinfo string) map[string]string {
 	return all
 }
 
-// ParseSwaps returns Machine.Swaps from proc_swaps(5).
+// ParseSwaps returns the devices and files in proc_swaps(5).
 func ParseSwaps(swaps string) (all []string) {
 	for line := range strings.Lines(swaps) {
 		fields := strings.Fields(line)
@@ -121,59 +119,24 @@ func ParseSwaps(swaps string) (all []string) {
 	return all
 }
 
-// compareMounts returns the mounts that are missing, and the names of the units of all of them.
-func compareMounts(want []Mount, has Machine) (found []Finding, units []string) {
-	want = slices.SortedFunc(slices.Values(want), func(a, b Mount) int { return strings.Compare(a.Path, b.Path) })
-	for _, m := range want {
-		resolved := has.Resolve(m.Path)
-		own := m.Units(resolved)
-		units = append(units, own...)
-		failed := slices.IndexFunc(own, func(unit string) bool { return slices.Contains(has.FailedUnits, unit) })
-		kind := has.Mounted[resolved]
-		reason, present := "not mounted", kind != "" && (kind != "autofs" || failed < 0)
-		if m.Swap {
-			reason, present = "not used as swap", slices.Contains(has.Swaps, resolved)
-		}
-		above := func(f Finding) bool { return strings.HasPrefix(m.Path+"/", f.Name+"/") }
-		if present || slices.ContainsFunc(found, above) {
-			continue
-		}
-		if failed >= 0 {
-			reason += ", " + own[failed] + " failed"
-		}
-		found = append(found, finding(fleet.FaultMount, m.Path, reason, failed >= 0))
-	}
-	return found, units
-}
-
-// isUnitOf reports whether one fault is the failed unit of the mount that the other one lacks.
-func isUnitOf(unit, mount fleet.Fault) bool {
-	if unit.Kind != fleet.FaultUnit || mount.Kind != fleet.FaultMount {
-		return false
-	}
-	kind, named := strings.CutPrefix(unit.Name, escapePath(mount.Name)+".")
-	return named && (kind == "mount" || kind == "automount" || kind == "swap") ||
-		strings.HasSuffix(mount.Reason, ", "+unit.Name+" failed") // of a path with symbolic links
-}
-
 // Units returns the names of the units that systemd may have for m, whose path leads to resolved.
 func (m Mount) Units(resolved string) []string {
-	return []string{m.unit(m.Path), m.unit(resolved), escapePath(resolved) + ".automount"}
+	return []string{m.unit(m.Path), m.unit(resolved), EscapePath(resolved) + ".automount"}
 }
 
 // unit returns the name of the unit for one of the mount's paths.
 func (m Mount) unit(name string) string {
 	if m.Swap {
-		return escapePath(name) + ".swap"
+		return EscapePath(name) + ".swap"
 	}
-	return escapePath(name) + ".mount"
+	return EscapePath(name) + ".mount"
 }
 
 // DeviceUnit returns the name of systemd's unit for the device at a path.
-func DeviceUnit(device string) string { return escapePath(device) + ".device" }
+func DeviceUnit(device string) string { return EscapePath(device) + ".device" }
 
-// escapePath does what systemd-escape --path does.
-func escapePath(name string) string {
+// EscapePath does what systemd-escape --path does.
+func EscapePath(name string) string {
 	if name == "/" {
 		return "-"
 	}
