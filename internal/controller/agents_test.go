@@ -17,10 +17,10 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/controller/agents"
 	"github.com/samara-hpc/samara/internal/controller/machines"
+	"github.com/samara-hpc/samara/internal/controller/overlays"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
-	"github.com/samara-hpc/samara/internal/overlay/drift"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/seeder/peerselect"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -87,11 +87,10 @@ func newAgents(t *testing.T) (*testAgents, fleet.State, fleet.Digest) {
 	noAddresses := func(string) fleet.Addresses { return nil }
 	nodeOf := func(m fleet.MAC) (string, bool) { n, ok := get().NodeByMAC(m); return n.Name, ok }
 	s := &services{
-		journal:   observe.New(nodeOf, now),
-		keys:      &keyring{dir: d},
-		peers:     new(peers),
-		overlays:  new(overlays),
-		inspector: &inspector{broker: new(drift.Broker)},
+		journal:  observe.New(nodeOf, now),
+		keys:     &keyring{dir: d},
+		peers:    new(peers),
+		overlays: overlays.New(overlays.Config{}),
 	}
 	swarm := &agents.Swarm{
 		Blobs:     blobs,

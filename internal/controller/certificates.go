@@ -19,13 +19,6 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
-// The purposes for which secrets of the state are sealed (see identity.Seal).
-const (
-	aboutCAKey      = "ca-key"
-	aboutHostKeys   = "host-key-seed"
-	aboutSecretFile = "secret " // and the path
-)
-
 // sealKey returns the key that opens sealed secrets of the state.
 func (d dir) sealKey() ([]byte, error) {
 	key, err := os.ReadFile(d.path("keys", "seal.key"))
@@ -79,7 +72,7 @@ func (k *keyring) authority(c fleet.Cluster) (*identity.Authority, error) {
 			return nil, err
 		}
 	}
-	plain, err := identity.Unseal(key, sealed, aboutCAKey)
+	plain, err := identity.Unseal(key, sealed, identity.AboutCAKey)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +102,7 @@ func (k *keyring) next(c fleet.Cluster) (next fleet.RotateKeys, err error) {
 	if next.OldCA, err = old.CrossSign(ca); err != nil {
 		return next, err
 	}
-	next.CAKey, err = identity.Seal(sealKey, caKey, aboutCAKey)
+	next.CAKey, err = identity.Seal(sealKey, caKey, identity.AboutCAKey)
 	return next, err
 }
 

@@ -96,11 +96,11 @@ func newCluster(o InitOptions, sealKey []byte, own keyPair, now time.Time) (flee
 	if err != nil {
 		return fleet.Cluster{}, nil, err
 	}
-	sealed, err := identity.Seal(sealKey, caKey, aboutCAKey)
+	sealed, err := identity.Seal(sealKey, caKey, identity.AboutCAKey)
 	if err != nil {
 		return fleet.Cluster{}, nil, err
 	}
-	hostKeys, err := identity.Seal(sealKey, newSecret(), aboutHostKeys)
+	hostKeys, err := identity.Seal(sealKey, newSecret(), identity.AboutHostKeys)
 	if err != nil {
 		return fleet.Cluster{}, nil, err
 	}

@@ -20,7 +20,7 @@ func (s *services) reportPipeline(swarm *agents.Swarm) agentreport.Pipeline {
 			swarm.AnswerPeers,
 			agentreport.Health,
 			rollout.AnswerReport,
-			s.inspector.AnswerInspections,
+			s.overlays.AnswerInspections,
 			agentreport.Inventory(s.journal),
 			s.peers.answerStale,
 			swarm.AnswerOrigin,

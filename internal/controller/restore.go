@@ -123,7 +123,7 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 		return plan, err
 	}
 	cluster, _ := state.Cluster()
-	plain, err := identity.Unseal(b.seal, cluster.CAKey, aboutCAKey)
+	plain, err := identity.Unseal(b.seal, cluster.CAKey, identity.AboutCAKey)
 	if err != nil {
 		return plan, err
 	}

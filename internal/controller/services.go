@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/controller/agents"
 	"github.com/samara-hpc/samara/internal/controller/machines"
+	"github.com/samara-hpc/samara/internal/controller/overlays"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -23,8 +24,6 @@ import (
 	"github.com/samara-hpc/samara/internal/node/discovery"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
-	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/overlay/drift"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/mesh"
@@ -50,13 +49,12 @@ type services struct {
 	peers     *peers
 	blobs     *replication.Manager
 	images    *images
-	overlays  *overlays
+	overlays  *overlays.Service
 	events    *events.Log
 	addresses *netboot.AddressTable
 	chains    *secureboot.Cache
 	boot      *netboot.Server
 	dns       *nameserver.Server
-	inspector *inspector
 	agents    *agents.Service
 	dashboard dashboardPort
 	api       *api.Server
@@ -215,33 +213,22 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 	if err != nil {
 		return err
 	}
-	s.overlays = &overlays{
-		state:   s.state,
-		blobs:   s.blobStore,
-		manager: s.blobs,
-		logger:  s.Logger,
-		sealKey: s.dir.sealKey,
-		reach:   s.addresses,
-		latest:  s.journal.Latest,
-		boots:   s.journal.Boots,
-		ran:     s.journal.LastImage,
-		wakeUp:  make(chan struct{}, 1),
-		nodes:   map[string]wantedFiles{},
-	}
-	if s.Program != "" {
-		s.overlays.worker = overlay.NewWorker(s.Program)
-	}
+	s.overlays = overlays.New(overlays.Config{
+		State:     s.state,
+		Blobs:     s.blobStore,
+		Manager:   s.blobs,
+		Journal:   s.journal,
+		Events:    s.events,
+		SealKey:   s.dir.sealKey,
+		Addresses: s.addresses.Addresses,
+		Live:      s.peers.live,
+		Client:    s.peer.PeerClient,
+		Program:   s.Program,
+		Logger:    s.Logger,
+	})
 	wipes := machines.NewWipes(s.store, s.journal, s.events, s.me.ID, s.Logger)
 	s.run("orders of wipes", wipes.KeepConfirmed)
 	s.run("results of wipes", wipes.Run)
-	s.inspector = &inspector{
-		state:  s.state,
-		latest: s.journal.Latest,
-		wanted: s.overlays.wanted,
-		broker: new(drift.Broker),
-		peers:  s.peers,
-		events: s.events,
-	}
 	swarm := &agents.Swarm{
 		Blobs:     s.blobStore,
 		Tracker:   s.tracker,
@@ -266,7 +253,7 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		Propose:          s.store.Propose,
 		Now:              time.Now,
 	})
-	s.run("overlays", s.overlays.run)
+	s.run("overlays", s.overlays.Run)
 	s.run("discovery", claimer.Run)
 	s.run("addresses", s.addresses.Run)
 	s.run("boot services", func(ctx context.Context) error {
@@ -340,23 +327,15 @@ func (s *services) openAPI(fleet.Cluster) error {
 		DNSQueries:   s.dns.Queries,
 		Logger:       s.Logger,
 
-		OverlayContent: s.overlays.content,
-		ImageContents:  s.overlays.imageContents,
+		Files:          s.overlays.Checker(),
+		OverlayContent: s.overlays.Content,
+		ImageContents:  s.overlays.ImageContents,
 		Chains:         s.chains,
 
 		Sessions:             s.dashboard.sessions,
 		DashboardFingerprint: s.dashboardFingerprint,
 	})
-	s.overlays.register(s.api)
-	if s.Program != "" {
-		checker := newOverlayChecker(s.overlays, s.Program)
-		s.api.Files = checker
-		checker.register(s.api)
-		s.run("overlay checks", checker.run)
-	} else {
-		api.HandleProgress(s.api, api.CheckOverlays, checkNoOverlays)
-	}
-	s.inspector.register(s.api)
+	s.overlays.Register(s.api)
 	power := machines.NewPower(s.state, s.journal, s.events, s.boot.LoaderURL)
 	power.Register(s.api)
 	s.run("firmware", power.Run)

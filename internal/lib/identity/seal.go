@@ -25,6 +25,13 @@ func NewSealKey() []byte {
 	return key
 }
 
+// The purposes for which secrets of the state are sealed.
+const (
+	AboutCAKey      = "ca-key"
+	AboutHostKeys   = "host-key-seed"
+	AboutSecretFile = "secret " // and the path
+)
+
 // Seal encrypts a secret for the replicated state. Each controller has the key in a file, so that the state alone, such as a
 // stolen backup, does not reveal the secret. Unseal needs the same purpose, such as "ca-key".
 func Seal(key, secret []byte, purpose string) ([]byte, error) {

@@ -1,6 +1,7 @@
-package controller
+package nodefiles
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,58 +10,68 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
-// wantedFiles are the files that a node is to have.
-type wantedFiles struct {
-	image           fleet.ImageRef // that it runs
-	system, runtime string         // fleet.NodeFiles.SystemID and RuntimeID; "" if not known yet
-	failure         string         // why there are none
-	site            *overlay.Site  // that they are of
-	held            fleet.Revision // at which the node is held
-	asOf            time.Time      // when site was last known to be the newest one
-	stale           bool           // site is not the newest one; only in what wanted returns
-	retry           time.Time      // when to render them again, since an image or a content was missing; zero if none was
-	asked           time.Time      // when the node or somebody for it asked last
+// Wanted are the files that a node is to have.
+type Wanted struct {
+	System, Runtime string         // fleet.NodeFiles.SystemID and RuntimeID; "" if not known yet
+	Failure         string         // why there are none
+	Held            fleet.Revision // at which the node is held
+	AsOf            time.Time      // when site was last known to be the newest one
+
+	image fleet.ImageRef // that it runs
+	site  *overlay.Site  // that they are of
+	stale bool           // site is not the newest one; only in what Cache.Wanted returns
+	retry time.Time      // when to render them again, since an image or a content was missing; zero if none was
+	asked time.Time      // when the node or somebody for it asked last
 }
 
-// needs returns what gives a node the files, if it has those of s. While that is not known, it needs nothing.
-func (n wantedFiles) needs(s fleet.OverlayStatus) fleet.Needs {
+// Compare adds to the status that a node reports what it needs to get these files, and why there are none.
+func (n Wanted) Compare(s fleet.OverlayStatus) fleet.OverlayStatus {
+	s.Failure, s.Needs, s.Held = cmp.Or(n.Failure, s.Failure), n.needs(s), n.heldWith(s)
+	return s
+}
+
+// needs reports whether a node with the files of s needs a refresh or a reboot to get these. While that is not known,
+// it needs nothing.
+func (n Wanted) needs(s fleet.OverlayStatus) fleet.Needs {
 	switch {
-	case n.system == "" || s.System.ID == "":
+	case n.System == "" || s.System.ID == "":
 		return fleet.NeedsNothing
 	case n.stale && s.Runtime.Revision > n.site.State.Revision(): // the node has newer ones
 		return fleet.NeedsNothing
-	case n.system != s.System.ID:
+	case n.System != s.System.ID:
 		return fleet.NeedsReboot
-	case n.runtime != s.Runtime.ID:
+	case n.Runtime != s.Runtime.ID:
 		return fleet.NeedsRefresh
 	}
 	return fleet.NeedsNothing
 }
 
 // heldWith returns fleet.OverlayStatus.Held of a node that has the files of s.
-func (n wantedFiles) heldWith(s fleet.OverlayStatus) fleet.Revision {
-	if n.runtime == "" || n.runtime != s.Runtime.ID {
+func (n Wanted) heldWith(s fleet.OverlayStatus) fleet.Revision {
+	if n.Runtime == "" || n.Runtime != s.Runtime.ID {
 		return 0
 	}
-	return n.held
+	return n.Held
 }
 
-// agentFiles returns the files of the node that asks.
-func (o *overlays) agentFiles(ctx context.Context, from *api.Request, r fleet.FilesRequest) (fleet.NodeFiles, error) {
+// ForAgent returns the files that the agent of a node asks for. running reports whether its boot has switched to the
+// image.
+func (o *Cache) ForAgent(
+	ctx context.Context, node string, r fleet.FilesRequest, running func() bool,
+) (fleet.NodeFiles, error) {
 	began := time.Now()
-	if _, err := o.current(); err != nil {
+	if _, err := o.Current(); err != nil {
 		return fleet.NodeFiles{}, err
 	}
 	o.mu.Lock()
-	state := o.state()
-	s := o.siteFor(state, from.Name)
+	state := o.State()
+	s := o.siteFor(state, node)
 	o.mu.Unlock()
-	all, err := o.files(ctx, s, from.Name, r.Image)
+	all, err := o.files(ctx, s, node, r.Image)
 	if f := (*overlay.Failure)(nil); errors.As(err, &f) && f.Secret { // viewers see what a node reports
 		err = fmt.Errorf("%w files: %w", fleet.ErrInvalid, new(f.Public()))
 	}
@@ -68,24 +79,21 @@ func (o *overlays) agentFiles(ctx context.Context, from *api.Request, r fleet.Fi
 		return fleet.NodeFiles{}, err
 	}
 	o.mu.Lock()
-	o.nodes[from.Name] = wantedFiles{
+	o.nodes[node] = Wanted{
 		image:   r.Image,
-		system:  all.SystemID,
-		runtime: all.RuntimeID,
+		System:  all.SystemID,
+		Runtime: all.RuntimeID,
 		site:    s,
-		held:    state.HeldAt(from.Name),
-		asOf:    began,
+		Held:    state.HeldAt(node),
+		AsOf:    began,
 		asked:   time.Now(),
 	}
 	o.mu.Unlock()
-	all.Interfaces = netif.DeclaredOf(s.State, from.Name)
+	all.Interfaces = netif.DeclaredOf(s.State, node)
 	if r.Restores {
-		return withShadowed(all, o.content)
+		return withShadowed(all, o.Content)
 	}
-	running := slices.ContainsFunc(o.boots(from.Name), func(b fleet.Boot) bool {
-		return b.ID == from.Boot.ID && b.Reached(fleet.PhaseSwitched)
-	})
-	return forDeletingAgent(all, running), nil
+	return forDeletingAgent(all, running()), nil
 }
 
 // withShadowed gives the shadowed files their contents. It leaves out those that do not fit the answer, so that the
@@ -127,33 +135,41 @@ func forDeletingAgent(all fleet.NodeFiles, running bool) fleet.NodeFiles {
 	return all
 }
 
-// wanted returns the files that a node is to have. After a change they are those of the state before, until they have
+// Wanted returns the files that a node is to have. After a change they are those of the state before, until they have
 // been rendered again: most changes leave them as they are, and frequent ones must not keep them unknown.
-func (o *overlays) wanted(node string, image fleet.ImageRef) wantedFiles {
-	if o.worker == nil {
-		return wantedFiles{}
+func (o *Cache) Wanted(node string, image fleet.ImageRef) Wanted {
+	if o.Worker == nil {
+		return Wanted{}
 	}
 	now := time.Now()
-	if _, err := o.current(); err != nil {
-		return wantedFiles{failure: err.Error(), asOf: now}
+	if _, err := o.Current(); err != nil {
+		return Wanted{Failure: err.Error(), AsOf: now}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	state, n := o.state(), o.nodes[node]
-	if held := state.HeldAt(node); n.image != image || n.held != held {
-		n = wantedFiles{image: image, held: held}
+	state, n := o.State(), o.nodes[node]
+	if held := state.HeldAt(node); n.image != image || n.Held != held {
+		n = Wanted{image: image, Held: held}
 	}
 	stale := n.site != o.siteFor(state, node)
 	if n.asked = now; stale {
-		wake(o.wakeUp)
+		o.wake()
 	} else {
-		n.asOf = now
+		n.AsOf = now
 	}
 	o.nodes[node] = n
 	if n.stale = stale; stale {
-		n.failure = "" // the change may be its cure
+		n.Failure = "" // the change may be its cure
 	}
 	return n
+}
+
+// wake makes Run look for stale files.
+func (o *Cache) wake() {
+	select {
+	case o.wakeUp <- struct{}{}:
+	default:
+	}
 }
 
 // chunk is the number of nodes that are rendered together in the background. Nodes that ask wait for one chunk at most.
@@ -168,13 +184,13 @@ type renderPass struct {
 	state fleet.State
 }
 
-// run renders the files of all nodes that report, after each change, until ctx ends.
-func (o *overlays) run(ctx context.Context) error {
-	if o.worker == nil {
+// Run renders the files of all nodes that report, after each change, until ctx ends.
+func (o *Cache) Run(ctx context.Context) error {
+	if o.Worker == nil {
 		<-ctx.Done()
 		return nil
 	}
-	defer o.worker.Close()
+	defer o.Worker.Close()
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -184,13 +200,13 @@ func (o *overlays) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		}
-		pass := renderPass{time.Now(), o.state()}
-		if _, err := o.current(); err != nil {
+		pass := renderPass{time.Now(), o.State()}
+		if _, err := o.Current(); err != nil {
 			continue // status has it
 		}
 		if s, stale := o.stale(pass.state); len(stale) > 0 {
 			if o.renderIDs(ctx, s, stale, pass) {
-				wake(o.wakeUp)
+				o.wake()
 			}
 		}
 	}
@@ -198,7 +214,7 @@ func (o *overlays) run(ctx context.Context) error {
 
 // stale returns a site, and some nodes whose files of it are not known. The newest site goes first: changing sites is
 // slow for the worker.
-func (o *overlays) stale(state fleet.State) (newest *overlay.Site, some []overlay.NodeImage) {
+func (o *Cache) stale(state fleet.State) (newest *overlay.Site, some []overlay.NodeImage) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	type candidate struct {
@@ -211,8 +227,8 @@ func (o *overlays) stale(state fleet.State) (newest *overlay.Site, some []overla
 			delete(o.nodes, name) // it is gone, or reports to another controller
 			continue
 		}
-		if held := state.HeldAt(name); n.held != held {
-			n = wantedFiles{image: n.image, held: held, asked: n.asked}
+		if held := state.HeldAt(name); n.Held != held {
+			n = Wanted{image: n.image, Held: held, asked: n.asked}
 			o.nodes[name] = n
 		}
 		s := o.siteFor(state, name)
@@ -223,7 +239,7 @@ func (o *overlays) stale(state fleet.State) (newest *overlay.Site, some []overla
 			newest, all = s, nil
 		}
 		if s == newest {
-			all = append(all, candidate{overlay.NodeImage{Node: name, Image: n.image}, n.asOf})
+			all = append(all, candidate{overlay.NodeImage{Node: name, Image: n.image}, n.AsOf})
 		}
 	}
 	// Those that have waited longest are next, or the same few might get their turn after each change.
@@ -236,12 +252,12 @@ func (o *overlays) stale(state fleet.State) (newest *overlay.Site, some []overla
 
 // renderIDs renders the files of nodes and keeps their ids. It reports whether it should be called for the next ones at
 // once.
-func (o *overlays) renderIDs(ctx context.Context, s *overlay.Site, nodes []overlay.NodeImage, pass renderPass) bool {
+func (o *Cache) renderIDs(ctx context.Context, s *overlay.Site, nodes []overlay.NodeImage, pass renderPass) bool {
 	rendered := map[string]fleet.NodeFiles{}
 	keep := func(node string, files fleet.NodeFiles) { rendered[node] = files }
-	failures, err := o.worker.Render(ctx, s, nodes, true, keep)
+	failures, err := o.Worker.Render(ctx, s, nodes, true, keep)
 	if err != nil {
-		o.logger.Error("cannot render overlays, retrying", "err", err)
+		o.Logger.Error("cannot render overlays, retrying", "err", err)
 		return false
 	}
 	reasons, retries := map[string]string{}, map[string]time.Time{}
@@ -255,9 +271,9 @@ func (o *overlays) renderIDs(ctx context.Context, s *overlay.Site, nodes []overl
 	for _, n := range nodes {
 		// The node may have fetched newer files meanwhile, or have got another image or hold.
 		now, ok := o.nodes[n.Node]
-		if ok && now.image == n.Image && now.held == pass.state.HeldAt(n.Node) && !now.asOf.After(pass.began) {
-			now.system, now.runtime = rendered[n.Node].SystemID, rendered[n.Node].RuntimeID
-			now.failure, now.retry, now.site, now.asOf = reasons[n.Node], retries[n.Node], s, pass.began
+		if ok && now.image == n.Image && now.Held == pass.state.HeldAt(n.Node) && !now.AsOf.After(pass.began) {
+			now.System, now.Runtime = rendered[n.Node].SystemID, rendered[n.Node].RuntimeID
+			now.Failure, now.retry, now.site, now.AsOf = reasons[n.Node], retries[n.Node], s, pass.began
 			o.nodes[n.Node] = now
 		}
 	}

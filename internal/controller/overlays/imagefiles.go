@@ -1,4 +1,4 @@
-package controller
+package overlays
 
 import (
 	"context"
@@ -21,6 +21,7 @@ import (
 // imageFiles reads the files of images that templates and checks need, and keeps them: an image is verified as a whole
 // before it is read. Its methods are safe for concurrent use.
 type imageFiles struct {
+	blobs *blob.Store
 	reads singleflight.Group
 
 	mu       sync.Mutex
@@ -48,7 +49,7 @@ const (
 )
 
 // read returns a file of an image. The error is fs.ErrNotExist only if the image was read and has no such file.
-func (c *imageFiles) read(blobs *blob.Store, state fleet.State, ref fleet.ImageRef, path string) ([]byte, error) {
+func (c *imageFiles) read(state fleet.State, ref fleet.ImageRef, path string) ([]byte, error) {
 	_, v, err := state.ImageVersion(ref)
 	if err != nil {
 		return nil, err
@@ -58,7 +59,7 @@ func (c *imageFiles) read(blobs *blob.Store, state fleet.State, ref fleet.ImageR
 	content, known := c.files[name]
 	c.mu.Unlock()
 	if !known {
-		if content, err = c.load(blobs, name); errors.Is(err, fs.ErrNotExist) {
+		if content, err = c.load(name); errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("this controller lacks image %s; if no other one has it, import it again", ref)
 		} else if err != nil {
 			return nil, fmt.Errorf("image %s: %w", ref, err)
@@ -71,16 +72,16 @@ func (c *imageFiles) read(blobs *blob.Store, state fleet.State, ref fleet.ImageR
 }
 
 // load reads a file into c.files. The error is fs.ErrNotExist if the store lacks the image.
-func (c *imageFiles) load(blobs *blob.Store, name imagePath) ([]byte, error) {
+func (c *imageFiles) load(name imagePath) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), imageFileTimeout)
 	defer cancel()
-	file, err, _ := c.reads.Do(name.root.String(), func() (any, error) { return c.verify(ctx, blobs, name.root) })
+	file, err, _ := c.reads.Do(name.root.String(), func() (any, error) { return c.verify(ctx, name.root) })
 	if err != nil {
 		return nil, err
 	}
 	content, err := image.ReadFile(ctx, file.(string), name.path, maxImageFile)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) && blobs.Has(name.root):
+	case errors.Is(err, fs.ErrNotExist) && c.blobs.Has(name.root):
 		content = nil
 	case err != nil:
 		return nil, err
@@ -96,10 +97,10 @@ func (c *imageFiles) load(blobs *blob.Store, name imagePath) ([]byte, error) {
 	return content, nil
 }
 
-// imageContents returns the programs and modules of an image version. It waits until ctx ends at most, while the
+// ImageContents returns the programs and modules of an image version. It waits until ctx ends at most, while the
 // reading goes on: no caller can make it start again.
-func (o *overlays) imageContents(ctx context.Context, v fleet.ImageVersion) (diskcheck.Contents, error) {
-	c, name := &o.images, imagePath{v.Root.Digest, v.KernelRelease}
+func (o *Service) ImageContents(ctx context.Context, v fleet.ImageVersion) (diskcheck.Contents, error) {
+	c, name := o.images, imagePath{v.Root.Digest, v.KernelRelease}
 	c.mu.Lock()
 	contents, known := c.contents[name]
 	c.mu.Unlock()
@@ -107,7 +108,7 @@ func (o *overlays) imageContents(ctx context.Context, v fleet.ImageVersion) (dis
 		return contents, nil
 	}
 	select {
-	case r := <-c.reads.DoChan(name.root.String()+name.path+"/", func() (any, error) { return c.list(o.blobs, name) }):
+	case r := <-c.reads.DoChan(name.root.String()+name.path+"/", func() (any, error) { return c.list(name) }):
 		if errors.Is(r.Err, fs.ErrNotExist) {
 			r.Err = errors.New("this controller lacks it")
 		}
@@ -118,10 +119,10 @@ func (o *overlays) imageContents(ctx context.Context, v fleet.ImageVersion) (dis
 }
 
 // list reads the contents of an image for a kernel release into c.contents.
-func (c *imageFiles) list(blobs *blob.Store, name imagePath) (contents diskcheck.Contents, err error) {
+func (c *imageFiles) list(name imagePath) (contents diskcheck.Contents, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), imageFileTimeout)
 	defer cancel()
-	file, err, _ := c.reads.Do(name.root.String(), func() (any, error) { return c.verify(ctx, blobs, name.root) })
+	file, err, _ := c.reads.Do(name.root.String(), func() (any, error) { return c.verify(ctx, name.root) })
 	if err != nil {
 		return contents, err
 	}
@@ -143,15 +144,15 @@ func (c *imageFiles) list(blobs *blob.Store, name imagePath) (contents diskcheck
 }
 
 // verify returns the path of an image's root, which it verifies unless it has just done so.
-func (c *imageFiles) verify(ctx context.Context, blobs *blob.Store, root fleet.Digest) (string, error) {
+func (c *imageFiles) verify(ctx context.Context, root fleet.Digest) (string, error) {
 	c.mu.Lock()
 	maps.DeleteFunc(c.verified, func(_ fleet.Digest, v verifiedImage) bool { return time.Since(v.at) > verifiedFor })
 	v, recent := c.verified[root]
 	c.mu.Unlock()
-	if recent && blobs.Has(root) {
+	if recent && c.blobs.Has(root) {
 		return v.path, nil
 	}
-	path, err := blobs.Path(ctx, root)
+	path, err := c.blobs.Path(ctx, root)
 	if err != nil {
 		return "", err
 	}

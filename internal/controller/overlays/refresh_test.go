@@ -1,16 +1,15 @@
-package controller
+package overlays
 
 import (
 	"reflect"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
-	"github.com/samara-hpc/samara/mesh"
+	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 )
 
 // inspectorOf returns an inspector of nodes that report all the time, and have the wanted files. Those with a result
@@ -20,8 +19,10 @@ func inspectorOf(running []string, results map[string]drift.Result) *inspector {
 	i := &inspector{
 		state:  state,
 		broker: new(drift.Broker),
-		peers:  &peers{state: state, gossip: func() []mesh.Member { return nil }},
-		wanted: func(string, fleet.ImageRef) wantedFiles { return wantedFiles{runtime: "r", asOf: time.Now()} },
+		live:   func() []fleet.Controller { return []fleet.Controller{{ID: "head1"}} },
+		wanted: func(string, fleet.ImageRef) nodefiles.Wanted {
+			return nodefiles.Wanted{Runtime: "r", AsOf: time.Now()}
+		},
 	}
 	i.latest = func() map[string]fleet.Boot {
 		boots := map[string]fleet.Boot{}
@@ -73,27 +74,5 @@ func TestOnlyANodeThatWasComparedIsClean(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(done.Repaired, want) || !slices.Equal(done.Unchecked, []string{"old"}) ||
 		!slices.Equal(failedNodes(done.Failures), []string{"failed", "off"}) {
 		t.Errorf("refresh: got %+v, %v", done, err)
-	}
-}
-
-func TestAnAgentThatDeletesKeepsItsAccounts(t *testing.T) {
-	for running, want := range map[bool]string{
-		false: "/etc/group:live /etc/hosts:live",
-		true:  "/etc/group:live /etc/gshadow: /etc/hosts:live /etc/passwd: /etc/shadow:",
-	} {
-		files := fleet.NodeFiles{Files: []fleet.NodeFile{
-			{Path: "/etc/group", Overlay: "live", Runtime: true},
-			{Path: "/etc/hosts", Overlay: "live", Runtime: true},
-		}}
-		var got []string
-		for _, f := range forDeletingAgent(files, running).Files {
-			got = append(got, f.Path+":"+f.Overlay)
-			if f.Overlay == "" && f.Runtime {
-				t.Errorf("the agent would write an empty %s", f.Path)
-			}
-		}
-		if strings.Join(got, " ") != want {
-			t.Errorf("running %t: got %q, want %s", running, got, want)
-		}
 	}
 }

@@ -1,4 +1,4 @@
-package controller
+package overlays
 
 import (
 	"context"
@@ -11,11 +11,12 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 )
 
 // overlayChecker finds what is wrong with the files of nodes: now, and after a change. It is a precheck.FileChecker.
 type overlayChecker struct {
-	*overlays
+	*nodefiles.Cache
 	checker *overlay.Checker
 	due     chan struct{} // asks run for a survey
 
@@ -38,13 +39,8 @@ const (
 	surveyRetry = 2 * time.Second // after which a survey is repeated that could not read something
 )
 
-func newOverlayChecker(o *overlays, program string) *overlayChecker {
-	return &overlayChecker{overlays: o, checker: overlay.NewChecker(program), due: make(chan struct{}, 1)}
-}
-
-// register answers the endpoints that check files.
-func (c *overlayChecker) register(s *api.Server) {
-	api.HandleProgress(s, api.CheckOverlays, c.checkAll)
+func newOverlayChecker(files *nodefiles.Cache, program string) *overlayChecker {
+	return &overlayChecker{Cache: files, checker: overlay.NewChecker(program), due: make(chan struct{}, 1)}
 }
 
 // checkNoOverlays answers a check of overlays at a controller that renders none, since it has no Config.Program.
@@ -53,17 +49,17 @@ func checkNoOverlays(context.Context, api.None, func(api.Progress)) ([]*overlay.
 }
 
 // run makes the surveys that Findings asks for, until ctx ends.
-func (c *overlayChecker) run(ctx context.Context) error {
+func (c *overlayChecker) run(ctx context.Context) {
 	defer c.checker.Close()
 	for {
 		select {
 		case <-c.due:
 		case <-ctx.Done():
-			return nil
+			return
 		}
 		result := survey{absent: c.absentContents()}
 		var failures []*overlay.Failure
-		site, err := c.current()
+		site, err := c.Current()
 		if err == nil {
 			failures, err = c.checker.CheckAll(ctx, site, func(int, int) {})
 		}
@@ -80,7 +76,7 @@ func (c *overlayChecker) run(ctx context.Context) error {
 
 // Findings implements precheck.FileChecker. A cluster whose status nobody asks for is not surveyed.
 func (c *overlayChecker) Findings(ctx context.Context) (findings []overlay.Finding, current bool) {
-	site, err := c.current()
+	site, err := c.Current()
 	if err != nil {
 		return nil, true // there is no cluster yet, or no key: the status has that
 	}
@@ -96,7 +92,10 @@ func (c *overlayChecker) Findings(ctx context.Context) (findings []overlay.Findi
 		}
 		if c.ended == nil {
 			c.ended, c.waitTo = make(chan struct{}), asked.Add(surveyWait)
-			wake(c.due)
+			select {
+			case c.due <- struct{}{}:
+			default:
+			}
 		}
 		ended, waitTo := c.ended, c.waitTo
 		c.mu.Unlock()
@@ -115,9 +114,9 @@ func (c *overlayChecker) Findings(ctx context.Context) (findings []overlay.Findi
 
 // absentContents counts the contents of overlays that this controller lacks.
 func (c *overlayChecker) absentContents() (n int) {
-	for o := range c.state().Overlays() {
+	for o := range c.State().Overlays() {
 		for _, f := range o.Files {
-			if f.Size > 0 && !c.blobs.Has(f.Digest) {
+			if f.Size > 0 && !c.Blobs.Has(f.Digest) {
 				n++
 			}
 		}
@@ -129,7 +128,7 @@ func (c *overlayChecker) absentContents() (n int) {
 func (c *overlayChecker) checkAll(ctx context.Context, _ api.None, progress func(api.Progress)) (
 	[]*overlay.Failure, error,
 ) {
-	s, err := c.current()
+	s, err := c.Current()
 	if err != nil {
 		return nil, err
 	}
@@ -152,11 +151,11 @@ func (c *overlayChecker) checkAll(ctx context.Context, _ api.None, progress func
 
 // CheckNode implements precheck.FileChecker.
 func (c *overlayChecker) CheckNode(ctx context.Context, node string) ([]*overlay.Failure, error) {
-	s, err := c.current()
+	s, err := c.Current()
 	if err != nil {
 		return nil, err
 	}
-	failures, err := c.worker.Check(ctx, s, []string{node}, func(int) {})
+	failures, err := c.Worker.Check(ctx, s, []string{node}, func(int) {})
 	return rules.Join(failures, rules.Failures(s.State, []string{node})), err
 }
 
@@ -168,12 +167,12 @@ func (c *overlayChecker) Prove(ctx context.Context, change rules.Change, content
 	if err != nil {
 		return nil, err
 	}
-	after.Holds = func(d fleet.Digest) bool { return contents[d] != nil || c.blobs.Has(d) }
+	after.Holds = func(d fleet.Digest) bool { return contents[d] != nil || c.Blobs.Has(d) }
 	after.Content = func(d fleet.Digest) ([]byte, error) {
 		if content, ok := contents[d]; ok {
 			return content, nil
 		}
-		return c.content(d)
+		return c.Content(d)
 	}
 	proof := overlay.Proof{Before: before, After: after, Nodes: change.Nodes, ChangesNodes: change.ChangesNodes()}
 	return c.checker.Prove(ctx, proof, progress)
@@ -191,9 +190,9 @@ func (c *overlayChecker) Compare(ctx context.Context, change rules.Change, progr
 }
 
 func (c *overlayChecker) sites(change rules.Change) (before, after *overlay.Site, err error) {
-	if before, err = c.siteOf(change.Before); err != nil {
+	if before, err = c.SiteOf(change.Before); err != nil {
 		return nil, nil, err
 	}
-	after, err = c.siteOf(change.After)
+	after, err = c.SiteOf(change.After)
 	return before, after, err
 }

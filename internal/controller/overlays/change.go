@@ -1,4 +1,4 @@
-package controller
+package overlays
 
 import (
 	"context"
@@ -16,7 +16,7 @@ import (
 )
 
 // list returns all overlays.
-func (o *overlays) list(_ context.Context, r *api.Request, _ api.None) ([]api.OverlayView, error) {
+func (o *Service) list(_ context.Context, r *api.Request, _ api.None) ([]api.OverlayView, error) {
 	names := map[string]bool{}
 	for own := range r.State.Overlays() {
 		names[own.Name] = true
@@ -45,7 +45,7 @@ func (o *overlays) list(_ context.Context, r *api.Request, _ api.None) ([]api.Ov
 }
 
 // file returns the content of a file of an overlay.
-func (o *overlays) file(_ context.Context, r *api.Request, _ api.None) (api.FileContent, error) {
+func (o *Service) file(_ context.Context, r *api.Request, _ api.None) (api.FileContent, error) {
 	if d, err := r.DigestParam(); err != nil {
 		return api.FileContent{}, err
 	} else if !d.IsZero() {
@@ -68,15 +68,15 @@ func (o *overlays) file(_ context.Context, r *api.Request, _ api.None) (api.File
 		b, err := overlay.ShippedContent(r.State.OverlayVersion(), name, path)
 		return api.FileContent{Content: b}, err
 	}
-	b, err := o.content(f.Digest)
+	b, err := o.Content(f.Digest)
 	return api.FileContent{Content: b}, err
 }
 
 // fileByDigest returns a content that an overlay has, or had at a revision of the history.
-func (o *overlays) fileByDigest(state fleet.State, d fleet.Digest) (api.FileContent, error) {
+func (o *Service) fileByDigest(state fleet.State, d fleet.Digest) (api.FileContent, error) {
 	for b := range state.OverlayContents() {
 		if b.Digest == d {
-			content, err := o.content(d)
+			content, err := o.Content(d)
 			return api.FileContent{Content: content}, err
 		}
 	}
@@ -84,7 +84,7 @@ func (o *overlays) fileByDigest(state fleet.State, d fleet.Digest) (api.FileCont
 }
 
 // change adds, replaces and deletes files of an overlay.
-func (o *overlays) change(ctx context.Context, r *api.Request, c api.OverlayChange) (api.Change, error) {
+func (o editor) change(ctx context.Context, r *api.Request, c api.OverlayChange) (api.Change, error) {
 	return o.changeAll(ctx, r, api.OverlaysChange{Overlays: map[string]api.OverlayChange{r.PathValue("overlay"): c}})
 }
 
@@ -93,12 +93,12 @@ type fileContents = map[fleet.Digest][]byte
 
 // changeAll changes several overlays, and other objects with them. A majority of the controllers holds the contents of
 // files before the state names them. A dry run and a change that is refused store nothing.
-func (o *overlays) changeAll(ctx context.Context, r *api.Request, all api.OverlaysChange) (api.Change, error) {
+func (o editor) changeAll(ctx context.Context, r *api.Request, all api.OverlaysChange) (api.Change, error) {
 	files, contents, err := hashContents(r.State, all)
 	if err != nil {
 		return api.Change{}, err
 	}
-	upload := o.manager.NewUpload(contents)
+	upload := o.Manager.NewUpload(contents)
 	options := api.EditOptions{Options: precheck.Options{Contents: contents}}
 	if len(contents) > 0 {
 		options.StoreContents = upload.Store

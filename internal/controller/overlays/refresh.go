@@ -1,4 +1,4 @@
-package controller
+package overlays
 
 import (
 	"cmp"
@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
+	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 )
 
 const (
@@ -28,9 +30,10 @@ const (
 type inspector struct {
 	state  func() fleet.State
 	latest func() map[string]fleet.Boot
-	wanted func(node string, image fleet.ImageRef) wantedFiles // see overlays.wanted
+	wanted func(node string, image fleet.ImageRef) nodefiles.Wanted // see nodefiles.Cache.Wanted
 	broker *drift.Broker
-	peers  *peers
+	live   func() []fleet.Controller // see Config.Live
+	client *api.PeerClient
 	events *events.Log
 }
 
@@ -44,11 +47,6 @@ func (i *inspector) register(s *api.Server) {
 	api.Handle(s, api.AgentInspection, func(_ context.Context, from *api.Request, r drift.Result) (api.None, error) {
 		return api.None{}, i.broker.Deliver(from.Name, r)
 	})
-}
-
-// AnswerInspections answers a report with the node's drift mode, and with the inspections that wait for it.
-func (i *inspector) AnswerInspections(x *agentreport.Exchange) {
-	x.Answer.Drift, x.Answer.Inspections = x.State.DriftOf(x.Node), i.broker.Pending(x.Node.Name)
 }
 
 // An inspectedNode is a node that an inspection waits for.
@@ -115,14 +113,14 @@ func (i *inspector) refresh(
 	job.judge = func(n *inspectedNode) (bool, string) {
 		wanted, has := i.wanted(n.name, n.boot.Image), n.boot.Files
 		// Files that were rendered after the request are new enough, however many writes follow.
-		known := !wanted.asOf.Before(began)
-		newest := wanted.runtime != "" && wanted.runtime == has.Runtime.ID ||
-			wanted.held == 0 && has.Runtime.Revision > state.LastChange()
+		known := !wanted.AsOf.Before(began)
+		newest := wanted.Runtime != "" && wanted.Runtime == has.Runtime.ID ||
+			wanted.Held == 0 && has.Runtime.Revision > state.LastChange()
 		switch {
 		case !known || !n.answered():
 			return false, ""
-		case wanted.failure != "" || has.Failure != "":
-			return true, cmp.Or(wanted.failure, has.Failure)
+		case wanted.Failure != "" || has.Failure != "":
+			return true, cmp.Or(wanted.Failure, has.Failure)
 		case !newest:
 			return false, ""
 		case n.result != nil && n.result.Failure != "":
@@ -130,7 +128,7 @@ func (i *inspector) refresh(
 		case n.result == nil:
 			done.Unchecked = append(done.Unchecked, n.name)
 		}
-		if wanted.system != has.System.ID {
+		if wanted.System != has.System.ID {
 			done.Reboot = append(done.Reboot, n.name)
 		}
 		return true, ""
@@ -234,12 +232,13 @@ func (i *inspector) collect(ctx context.Context, job *inspection, waiting map[st
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	others := i.peers.alive()
+	others := i.live()[1:]
 	answers := make([]map[string]drift.Result, len(others))
 	var polls sync.WaitGroup
 	for k, p := range others {
+		address := netip.AddrPortFrom(p.Address, p.Ports.Control).String()
 		// The next round asks again. The nodes of a controller that never answers time out.
-		polls.Go(func() { answers[k], _ = i.peers.client.Inspect(ctx, p.address(), poll) })
+		polls.Go(func() { answers[k], _ = i.client.Inspect(ctx, address, poll) })
 	}
 	polls.Wait()
 	for _, results := range append(answers, i.broker.Poll(poll)) {

@@ -1,0 +1,186 @@
+// Package overlays answers the endpoints of overlays and secret files, checks the files of nodes, and has running nodes
+// compare and refresh them. Which files a node is to have is decided in overlay/nodefiles.
+package overlays
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/precheck"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
+	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
+	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
+)
+
+// Config configures a Service.
+type Config struct {
+	State     func() fleet.State
+	Blobs     *blob.Store
+	Manager   *replication.Manager
+	Journal   *observe.Journal
+	Events    *events.Log
+	SealKey   func() ([]byte, error)
+	Addresses func(controller string) fleet.Addresses // see netboot.AddressTable.Addresses
+	Live      func() []fleet.Controller               // returns the controllers that are alive, this one first
+	Client    *api.PeerClient
+	Program   string // path of the program that renders overlays; if it is empty, nodes get no files
+	Logger    *slog.Logger
+}
+
+// A Service serves the overlays of one controller. Its methods are safe for concurrent use.
+type Service struct {
+	Config
+	images    *imageFiles
+	files     *nodefiles.Cache
+	checker   *overlayChecker // nil without a Program
+	inspector *inspector
+}
+
+// New returns a Service.
+func New(c Config) *Service {
+	images := &imageFiles{blobs: c.Blobs}
+	var worker *overlay.Worker
+	if c.Program != "" {
+		worker = overlay.NewWorker(c.Program)
+	}
+	files := nodefiles.New(nodefiles.Config{
+		State:     c.State,
+		Blobs:     c.Blobs,
+		SealKey:   c.SealKey,
+		Addresses: c.Addresses,
+		ImageFile: images.read,
+		Worker:    worker,
+		Logger:    c.Logger,
+	})
+	o := &Service{Config: c, images: images, files: files, inspector: &inspector{
+		state:  c.State,
+		latest: c.Journal.Latest,
+		wanted: files.Wanted,
+		broker: new(drift.Broker),
+		live:   c.Live,
+		client: c.Client,
+		events: c.Events,
+	}}
+	if worker != nil {
+		o.checker = newOverlayChecker(files, c.Program)
+	}
+	return o
+}
+
+// An editor makes changes through the server that it is registered with.
+type editor struct {
+	*Service
+	server *api.Server
+}
+
+// Register answers the endpoints of overlays.
+func (o *Service) Register(s *api.Server) {
+	edit := editor{o, s}
+	api.Handle(s, api.ListOverlays, o.list)
+	api.Handle(s, api.GetOverlayFile, o.file)
+	api.Handle(s, api.ChangeOverlay, edit.change)
+	api.Handle(s, api.ChangeOverlays, edit.changeAll)
+	api.Handle(s, api.GetNodeFiles, o.filesOfNextBoot)
+	api.Handle(s, api.GetAppliedFiles, o.appliedFiles)
+	api.Handle(s, api.GetHostFiles, o.hostFiles)
+	api.Handle(s, api.ListSecrets, o.secrets)
+	api.Handle(s, api.SetSecret, edit.setSecret)
+	api.Handle(s, api.DeleteSecret, edit.deleteSecret)
+	api.Handle(s, api.AgentFiles, o.agentFiles)
+	if o.checker != nil {
+		api.HandleProgress(s, api.CheckOverlays, o.checker.checkAll)
+	} else {
+		api.HandleProgress(s, api.CheckOverlays, checkNoOverlays)
+	}
+	o.inspector.register(s)
+}
+
+// Run renders and checks files in the background until ctx ends.
+func (o *Service) Run(ctx context.Context) error {
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	if o.checker != nil {
+		checking.Go(func() { o.checker.run(ctx) })
+	}
+	return o.files.Run(ctx)
+}
+
+// Checker returns api.Config.Files, which is nil without a Program.
+func (o *Service) Checker() precheck.FileChecker {
+	if o.checker == nil {
+		return nil
+	}
+	return o.checker
+}
+
+// Content returns the content of a file of an overlay.
+func (o *Service) Content(d fleet.Digest) ([]byte, error) { return o.files.Content(d) }
+
+// CompareFiles adds to a report what the node needs to get its files, and answers with the id of its runtime files.
+func (o *Service) CompareFiles(x *agentreport.Exchange) {
+	wanted := o.files.Wanted(x.Node.Name, x.Report.Image)
+	x.Report.Files, x.Answer.Files = wanted.Compare(x.Report.Files), wanted.Runtime
+}
+
+// AnswerInspections answers a report with the node's drift mode, and with the inspections that wait for it.
+func (o *Service) AnswerInspections(x *agentreport.Exchange) {
+	x.Answer.Drift, x.Answer.Inspections = x.State.DriftOf(x.Node), o.inspector.broker.Pending(x.Node.Name)
+}
+
+func (o *Service) agentFiles(ctx context.Context, from *api.Request, r fleet.FilesRequest) (fleet.NodeFiles, error) {
+	return o.files.ForAgent(ctx, from.Name, r, func() bool {
+		return slices.ContainsFunc(o.Journal.Boots(from.Name), func(b fleet.Boot) bool {
+			return b.ID == from.Boot.ID && b.Reached(fleet.PhaseSwitched)
+		})
+	})
+}
+
+func (o *Service) filesOfNextBoot(ctx context.Context, r *api.Request, _ api.None) (fleet.NodeFiles, error) {
+	return o.files.OfNextBoot(ctx, r.PathValue("node"), o.Journal.LastImage)
+}
+
+func (o *Service) appliedFiles(ctx context.Context, r *api.Request, _ api.None) (fleet.NodeFiles, error) {
+	n, err := r.Node()
+	if err != nil {
+		return fleet.NodeFiles{}, err
+	}
+	return o.files.Applied(ctx, r.State, n.Name, o.Journal.Latest()[n.Name])
+}
+
+// hostFiles returns the names of all nodes, and the host keys of those that the request asks for.
+func (o *Service) hostFiles(_ context.Context, r *api.Request, _ api.None) (files api.HostFiles, err error) {
+	s, err := o.files.SiteOf(r.State)
+	if err != nil {
+		return files, err
+	}
+	var keysOf []string
+	if query := r.URL.Query(); !query.Has(api.KeysOfParam) {
+		keysOf = overlay.NodeNames(r.State)
+	} else if list := query.Get(api.KeysOfParam); list != "" {
+		if keysOf, err = hostlist.Expand(list); err != nil {
+			return files, fmt.Errorf("%w %s: %w", fleet.ErrInvalid, api.KeysOfParam, err)
+		}
+	}
+	formerNames := map[string]string{}
+	for node, b := range o.Journal.Latest() {
+		if b.EnrolledAs != "" && b.EnrolledAs != node {
+			formerNames[node] = b.EnrolledAs
+		}
+	}
+	err = r.WithProgress("derive host keys", func(ctx context.Context, progress func(done, total int)) (err error) {
+		files.Hosts, files.KnownHosts, err = overlay.HostFiles(ctx, s, keysOf, formerNames, progress)
+		return err
+	})
+	return files, err
+}

@@ -1,0 +1,196 @@
+// Package nodefiles knows which files of overlays each node is to have, and whether it needs a refresh or a reboot to
+// get them.
+package nodefiles
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/overlay"
+)
+
+// Config is what a Cache renders from.
+type Config struct {
+	State     func() fleet.State
+	Blobs     *blob.Store
+	SealKey   func() ([]byte, error)
+	Addresses func(controller string) fleet.Addresses // see netboot.AddressTable.Addresses
+	ImageFile func(state fleet.State, image fleet.ImageRef, path string) ([]byte, error)
+	Worker    *overlay.Worker // which Run closes; with nil, nodes get no files
+	Logger    *slog.Logger
+}
+
+// A Cache renders the files of nodes, and keeps their ids up to date for the nodes that report to this controller. Its
+// methods are safe for concurrent use.
+type Cache struct {
+	Config
+	wakeUp chan struct{}
+
+	mu    sync.Mutex
+	site  *overlay.Site // of the newest state that was rendered
+	since fleet.Revision
+	held  map[fleet.Revision]*overlay.Site // site, with the configurations at which nodes are held
+	nodes map[string]Wanted                // of the nodes that report to this controller
+}
+
+// New returns an empty Cache.
+func New(c Config) *Cache {
+	return &Cache{Config: c, wakeUp: make(chan struct{}, 1), nodes: map[string]Wanted{}}
+}
+
+// SiteOf returns what templates can read of a state.
+func (o *Cache) SiteOf(state fleet.State) (*overlay.Site, error) {
+	cluster, ok := state.Cluster()
+	if !ok {
+		return nil, fmt.Errorf("cluster: %w", fleet.ErrNotFound)
+	}
+	key, err := o.SealKey()
+	if err != nil {
+		return nil, err
+	}
+	s := &overlay.Site{State: state, Addresses: map[string]fleet.Addresses{}, Secrets: map[string][]byte{},
+		Content: o.Content,
+		ImageFile: func(ref fleet.ImageRef, name string) ([]byte, error) {
+			return o.ImageFile(state, ref, name)
+		}}
+	s.Holds = o.Blobs.Has
+	if s.HostKeySeed, err = identity.Unseal(key, cluster.HostKeySeed, identity.AboutHostKeys); err != nil {
+		return nil, err
+	}
+	for f := range state.SecretFiles() {
+		if s.Secrets[f.Path], err = identity.Unseal(key, f.Sealed, identity.AboutSecretFile+f.Path); err != nil {
+			return nil, err
+		}
+	}
+	for _, c := range cluster.Controllers {
+		if a := o.Addresses(c.ID); len(a) > 0 {
+			s.Addresses[c.ID] = a
+		}
+	}
+	return s, nil
+}
+
+// Current returns the site of the present state: the same one until something changes that templates can read.
+func (o *Cache) Current() (*overlay.Site, error) {
+	state := o.State()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.site != nil && o.since == state.LastChange() && o.sameAddresses(state) {
+		return o.site, nil
+	}
+	s, err := o.SiteOf(state)
+	if err == nil {
+		o.site, o.since, o.held = s, state.LastChange(), map[fleet.Revision]*overlay.Site{}
+	}
+	return s, err
+}
+
+// siteFor returns the site that a node's files are rendered from. The caller has called Current, and holds o.mu.
+func (o *Cache) siteFor(state fleet.State, node string) *overlay.Site {
+	rev := state.HeldAt(node)
+	if rev == 0 {
+		return o.site
+	}
+	if o.held[rev] == nil {
+		s := *o.site
+		s.State = state.For(node)
+		o.held[rev] = &s
+	}
+	return o.held[rev]
+}
+
+// sameAddresses reports whether controllers have the addresses that o.site has.
+func (o *Cache) sameAddresses(state fleet.State) bool {
+	cluster, _ := state.Cluster()
+	return !slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool {
+		return !maps.Equal(o.Addresses(c.ID), o.site.Addresses[c.ID])
+	})
+}
+
+// Content returns the content of a file of an overlay.
+func (o *Cache) Content(d fleet.Digest) ([]byte, error) {
+	r, err := o.Blobs.Open(d)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("content %s: %w: this controller does not hold it yet", d.Short(), fleet.ErrUnavailable)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close()
+	return io.ReadAll(io.NewSectionReader(r, 0, min(r.Size(), fleet.MaxOverlayContent)))
+}
+
+// files renders the files of a node, with their contents.
+func (o *Cache) files(
+	ctx context.Context, s *overlay.Site, node string, image fleet.ImageRef,
+) (all fleet.NodeFiles, err error) {
+	failures, err := o.Worker.Render(ctx, s, []overlay.NodeImage{{Node: node, Image: image}}, false,
+		func(_ string, files fleet.NodeFiles) { all = files })
+	if err == nil && len(failures) > 0 && failures[0].Unavailable {
+		err = fmt.Errorf("files are %w: %w", fleet.ErrUnavailable, failures[0])
+	} else if err == nil && len(failures) > 0 {
+		err = fmt.Errorf("%w files: %w; all such errors: samara overlay check", fleet.ErrInvalid, failures[0])
+	}
+	for i, f := range all.Files {
+		if err == nil && len(f.Content) == 0 && !f.Digest.IsZero() {
+			all.Files[i].Content, err = o.Content(f.Digest)
+		}
+	}
+	return all, err
+}
+
+// OfNextBoot returns the files that a node gets at its next boot.
+func (o *Cache) OfNextBoot(ctx context.Context, node string, ran fleet.LastImages) (fleet.NodeFiles, error) {
+	s, err := o.Current() // which is not older than the caller's state, and which the worker may have already
+	if err != nil {
+		return fleet.NodeFiles{}, err
+	}
+	n, _ := s.State.Resolve(node) // files reports a node that does not exist
+	img, v, _ := s.State.VersionFor(n.Image, s.State.WithArchOf(n, ran.Of(node)).Arch)
+	all, err := o.files(ctx, s, node, fleet.ImageRef{Name: img.Name, Version: v.Number})
+	all.Shadowed, all.SystemOnChange = nil, nil // they are for the agent
+	return all, err
+}
+
+// Applied returns the files that a running node has: those of the revisions that its boot reports.
+func (o *Cache) Applied(ctx context.Context, state fleet.State, node string, boot fleet.Boot) (fleet.NodeFiles, error) {
+	if boot.Files.System.ID == "" {
+		return fleet.NodeFiles{}, fmt.Errorf("node %s: %w: it has not reported files of overlays; samara node show %s says what it does", node, fleet.ErrUnavailable, node)
+	}
+	out := fleet.NodeFiles{SystemID: boot.Files.System.ID, RuntimeID: boot.Files.Runtime.ID, Revision: boot.Files.Runtime.Revision}
+	for _, runtime := range []bool{false, true} {
+		version := boot.Files.System
+		if runtime {
+			version = boot.Files.Runtime
+		}
+		then, err := state.At(version.Revision)
+		if err != nil {
+			return fleet.NodeFiles{}, fmt.Errorf("files of node %s: %w", node, err)
+		}
+		s, err := o.SiteOf(then)
+		if err != nil {
+			return fleet.NodeFiles{}, err
+		}
+		all, err := o.files(ctx, s, node, boot.Image)
+		if err != nil {
+			return fleet.NodeFiles{}, err
+		}
+		if id := map[bool]string{false: all.SystemID, true: all.RuntimeID}[runtime]; id != version.ID {
+			return fleet.NodeFiles{}, fmt.Errorf("files of node %s: %w: those of revision %d cannot be made again, since another version of samara rendered them, or a controller has other addresses now", node, fleet.ErrUnavailable, version.Revision)
+		}
+		out.Files = append(out.Files, slices.DeleteFunc(all.Files, func(f fleet.NodeFile) bool { return f.Runtime != runtime })...)
+	}
+	slices.SortFunc(out.Files, func(a, b fleet.NodeFile) int { return strings.Compare(a.Path, b.Path) })
+	return out, nil
+}
