@@ -7,7 +7,7 @@ import (
 
 // OverlayVersion is the newest version of the overlays that come with Samara, and of the rules by which a node's files
 // are put together. A new cluster starts with it. An existing one keeps its version until a SetOverlayVersion, so that
-// an upgrade alone changes no file of a node. docs/how-to/overlays.md lists the differences.
+// an upgrade alone changes no file of a node. docs/how-to/upgrading.md lists the differences.
 const OverlayVersion = 3
 
 // kindOverlayVersion is the Operation.Kind of a SetOverlayVersion.

@@ -2,8 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -133,7 +131,7 @@ func ByThemselves(one fleet.Rollout, state fleet.State, latest map[string]fleet.
 	for _, node := range one.Waves[one.Wave()-1] {
 		n, _ := resolve(node)
 		b := latest[node]
-		if reports(b, now) && (one.Method == fleet.MethodRefresh || n.Drain != "" && mayHaveJobs(b)) {
+		if isAlive(b, now) && (one.Method == fleet.MethodRefresh || n.Drain != "" && mayHaveJobs(b)) {
 			nodes = append(nodes, node)
 		}
 	}
@@ -162,52 +160,6 @@ func (w *Wave) Rebooted(node, failure string, now time.Time) {
 	w.asked[node], w.stuck[node] = now, failure
 }
 
-// A nodeCount is what the gate of a wave decides by.
-type nodeCount struct {
-	updated, waiting, failedInWave int // of the present wave
-
-	failed map[string]string // in any wave, and not in the state yet
-	busy   int               // in any wave, whose jobs have outlasted it
-}
-
-// countEarlierWaves counts the nodes before the present wave. Those that were busy or off boot later, and may fail then.
-func countEarlierWaves(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) nodeCount {
-	count := nodeCount{failed: map[string]string{}}
-	for i, wave := range one.Waves[:one.Wave()-1] {
-		for _, node := range wave {
-			switch b := latest[node]; {
-			case one.Failed[node] != "" || b.IsSilent(now):
-			case b.Draining:
-				count.busy++
-			case !state.Updated(one, i, b):
-			case harm(b, one.WavesBegun[i]) != "":
-				count.failed[node] = harm(b, one.WavesBegun[i])
-			}
-		}
-	}
-	return count
-}
-
-// nextStep returns the step that is due if a node has proved the target, or nil while the wave goes on. Busy nodes hold
-// up the end of the rollout.
-func (c nodeCount) nextStep(one fleet.Rollout) *fleet.StepRollout {
-	step := &fleet.StepRollout{Name: one.Name, Failed: c.failed}
-	failures := len(one.Failed) + len(c.failed) - one.Forgiven
-	allFailed, rollback := c.failedInWave > 0 && c.updated+c.waiting == 0, len(one.Undoes) > 0
-	switch {
-	case failures > one.MaxFailures || allFailed && !rollback:
-		names := fleet.FoldNames(slices.Sorted(maps.Keys(c.failed)))
-		step.State, step.Reason = fleet.RolloutPaused, fmt.Sprintf("%d of its nodes failed, %s in wave %d", failures, names, one.Wave())
-	case c.waiting > 0, c.busy > 0 && one.Wave() == len(one.Waves):
-		return nil
-	case one.Wave() == len(one.Waves):
-		step.State = fleet.RolloutDone
-	default:
-		step.Begin = one.Wave() + 1
-	}
-	return step
-}
-
 // isOff reports whether a node was off when its wave began. It boots the new image when somebody switches it on.
 func (w *Wave) isOff(node string, b fleet.Boot, one fleet.Rollout, now time.Time) bool {
 	if _, asked := w.asked[node]; asked {
@@ -227,36 +179,6 @@ func (w *Wave) isOff(node string, b fleet.Boot, one fleet.Rollout, now time.Time
 // the image.
 func (w *Wave) isLate(node string, one fleet.Rollout, now time.Time) bool {
 	return now.Sub(one.Begun) > one.Timeout && now.Sub(w.prefetched[node]) > one.Timeout
-}
-
-// failure returns why a node failed, or "". has is whether this boot is what the rollout wants.
-func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, now time.Time) string {
-	harmed := harm(b, one.WavesBegun[one.Wave()-1])
-	switch {
-	case b.Node == "" && w.isNew(now):
-		return ""
-	case b.Draining && now.Sub(b.LastSeen) > one.Timeout:
-		return "it waited for its jobs, and stopped reporting"
-	case b.Draining && w.isLate(node, one, now):
-		return b.Failure // of its drain command, as when the scheduler does not answer
-	case has && one.Method == fleet.MethodRefresh && b.Files.Failure != "":
-		return b.Files.Failure
-	case has && harmed != "":
-		return harmed
-	case has && b.Reached(fleet.PhaseReady) && b.IsSilent(now):
-		return "it was ready, and stopped reporting"
-	case has && b.Reached(fleet.PhaseReady):
-		return ""
-	case w.stuck[node] != "" && !has: // it may have rebooted late
-		return "it does not reboot: " + w.stuck[node]
-	case !w.isLate(node, one, now) || now.Sub(w.busy[node]) <= one.Timeout:
-		return ""
-	case w.Elected.Sub(one.Begun) > one.Timeout && now.Sub(w.Elected) <= one.Timeout:
-		return "" // the time ran out without a leader, when nodes were not rebooted and may have been unable to boot
-	case b.LastFailure() != "" || b.Files.Failure != "":
-		return fmt.Sprintf("not ready within %s: %s", one.Timeout, cmp.Or(b.LastFailure(), b.Files.Failure))
-	}
-	return fmt.Sprintf("not ready within %s", one.Timeout)
 }
 
 // mustReboot reports whether a node that is not updated is to be rebooted now.

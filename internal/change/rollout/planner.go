@@ -301,7 +301,7 @@ func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
 
 // isHealthy reports whether a node is ready, and neither quarantined nor degraded.
 func (p *planner) isHealthy(node string) bool {
-	return p.runs(node) && isSound(p.Latest[node], p.Now)
+	return p.runs(node) && isHealthy(p.Latest[node], p.Now)
 }
 
 // failureBudget returns how many of some nodes "3" or "2.5%" are, rounded down.

@@ -45,7 +45,7 @@ func (c Cluster) Report(r fleet.Rollout, boots func(node string) []fleet.Boot) R
 	for i, began := range view.WavesBegun {
 		for _, node := range view.Waves[i] {
 			all := boots(node)
-			if reports(c.Latest[node], c.Now) && wasOff(r, i, all) {
+			if isAlive(c.Latest[node], c.Now) && wasOff(r, i, all) {
 				report.WereOff = append(report.WereOff, node)
 			}
 			for _, b := range slices.Backward(all) { // the oldest first
@@ -65,7 +65,7 @@ func (c Cluster) Report(r fleet.Rollout, boots func(node string) []fleet.Boot) R
 func wasOff(r fleet.Rollout, wave int, boots []fleet.Boot) bool {
 	began, ended := r.WavesBegun[wave], r.Ended
 	if i := slices.IndexFunc(boots, func(b fleet.Boot) bool { return !b.After(began) }); i >= 0 {
-		return !reports(boots[i], began)
+		return !isAlive(boots[i], began)
 	}
 	if wave+1 < r.Wave() {
 		ended = r.WavesBegun[wave+1]

@@ -41,10 +41,10 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 	for i, wave := range r.Waves {
 		for _, node := range wave {
 			b := c.Latest[node]
-			switch on := reports(b, c.Now); {
+			switch on := isAlive(b, c.Now); {
 			case r.Failed[node] != "":
 			case on && c.State.Updated(r, i, b) && b.Reached(fleet.PhaseReady):
-				if r.State.Ended() || i >= r.Wave() || harm(b, r.WavesBegun[i]) == "" {
+				if r.State.Ended() || i >= r.Wave() || gateFailure(b, r.WavesBegun[i]) == "" {
 					view.Ready[i]++
 				}
 			case on && b.Draining:

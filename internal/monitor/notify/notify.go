@@ -1,6 +1,6 @@
 // Package notify sends messages to webhooks when problems begin and end.
 //
-// Each webhook has an outbox, of which the log of events is the memory. So every controller has it, without Raft and
+// Each webhook has a queue, which is stored in the event log. So every controller has it, without Raft and
 // after a restart. The controller that decides on a problem queues a message, with its id and all its content. One
 // controller sends the messages in order, and records each delivery. If it makes no progress, the others try too.
 package notify
@@ -9,7 +9,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"log/slog"
 	"maps"
 	"net"
@@ -18,16 +17,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
-)
-
-const (
-	sendInterval  = time.Second // between two requests to a webhook: Slack takes one a second
-	maxBackoff    = time.Minute
-	takeoverAfter = time.Minute                 // without a delivery, the other controllers try too
-	takeoverStep  = postTimeout + 5*time.Second // between two of them, so that the second learns of a delivery
 )
 
 // Config is what a Notifier needs.
@@ -177,69 +168,6 @@ func (n *Notifier) plan(r problem.Round) (due []record) {
 	return due
 }
 
-// next returns the first message that waits for a webhook, or nil, and how long this controller leaves it to others.
-// The one that delivered last goes first, since it reaches the receiver.
-func (n *Notifier) next(w fleet.Webhook) (m *Message, wait time.Duration) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	o := n.outbox(idOf(w))
-	switch {
-	case len(o.queue) == 0:
-		return nil, 0
-	case o.deliveredBy == n.Log.Controller, n.round.ForAll && !n.round.IsAlive(o.deliveredBy):
-		return o.queue[0].Queued, 0
-	}
-	return o.queue[0].Queued, takeoverAfter + time.Duration(n.round.Rank)*takeoverStep
-}
-
-// attempts are those of one controller with one message.
-type attempts struct {
-	id       string
-	since    time.Time // it has been the first in the queue
-	retryAt  time.Time
-	failures int
-	reason   string // of the last failure
-}
-
-// send delivers the messages of a webhook until ctx ends. It gives up on none.
-func (n *Notifier) send(ctx context.Context, w fleet.Webhook) {
-	backoff := retry.Backoff{Base: 2 * sendInterval, Max: maxBackoff}
-	for a := (attempts{}); retry.Sleep(ctx, sendInterval) == nil; {
-		m, wait := n.next(w)
-		if m == nil {
-			continue
-		}
-		if m.ID != a.id {
-			a = attempts{id: m.ID, since: time.Now()}
-		}
-		if time.Since(a.since) < wait || time.Now().Before(a.retryAt) {
-			continue
-		}
-		err := n.post(ctx, w, *m)
-		if err == nil {
-			n.commit(record{Webhook: idOf(w), ID: m.ID})
-			continue
-		}
-		f := &failure{reason: err.Error()}
-		errors.As(err, &f)
-		a.retryAt = time.Now().Add(max(backoff.Delay(a.failures), f.retryAfter))
-		if a.failures++; f.reason != a.reason && ctx.Err() == nil {
-			a.reason = f.reason
-			n.Logger.Warn("cannot deliver a notification, retrying", "webhook", w.Name, "err", err)
-			n.commit(record{Webhook: idOf(w), ID: m.ID, Failure: f.reason, Refused: f.refused})
-		}
-	}
-}
-
-// post makes one attempt to deliver a message.
-func (n *Notifier) post(ctx context.Context, w fleet.Webhook, m Message) error {
-	to, err := n.Unseal(w)
-	if err != nil {
-		return err
-	}
-	return to.post(ctx, m.withText(n.Dashboard), n.dial)
-}
-
 // Test sends a message without problems to a webhook, once and past its queue. The error has no secret.
 func (n *Notifier) Test(ctx context.Context, w fleet.Webhook) error {
 	m := newMessage(n.State(), []Notice{})
@@ -254,7 +182,7 @@ func (n *Notifier) Delivery(w fleet.Webhook) Delivery {
 	return n.outbox(idOf(w)).delivery(time.Now())
 }
 
-// Failing returns problem.Facts.Webhooks.
+// Failing returns the webhooks whose deliveries keep failing.
 func (n *Notifier) Failing(state fleet.State) (all []problem.FailingWebhook) {
 	for w := range state.Webhooks() {
 		if d := n.Delivery(w); d.Failing {

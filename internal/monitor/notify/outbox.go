@@ -237,7 +237,7 @@ func (o *outbox) nextSeq() int {
 	return o.queue[len(o.queue)-1].Seq + 1
 }
 
-// A Delivery is how far the messages for a webhook are.
+// Delivery is the queue length and the last result of a webhook.
 type Delivery struct {
 	Queued    int       `json:"queued"`             // messages that wait
 	Delivered time.Time `json:"delivered,omitzero"` // the last one

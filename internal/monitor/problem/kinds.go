@@ -29,7 +29,7 @@ type Facts struct {
 type Kind struct {
 	Code     Code
 	Severity Severity
-	Meaning  string // for docs/how-to/troubleshooting.md
+	Meaning  string // for docs/reference/problems.md
 
 	scope scope
 	check func(Facts) []finding

@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -10,20 +11,96 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// reports is whether a node has reported lately. Otherwise it is off, as far as controllers know.
-func reports(b fleet.Boot, now time.Time) bool { return !b.IsSilent(now) }
+// A nodeCount is what the gate of a wave decides by.
+type nodeCount struct {
+	updated, waiting, failedInWave int // of the present wave
+
+	failed map[string]string // in any wave, and not in the state yet
+	busy   int               // in any wave, whose jobs have outlasted it
+}
+
+// countEarlierWaves counts the nodes before the present wave. Those that were busy or off boot later, and may fail then.
+func countEarlierWaves(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) nodeCount {
+	count := nodeCount{failed: map[string]string{}}
+	for i, wave := range one.Waves[:one.Wave()-1] {
+		for _, node := range wave {
+			switch b := latest[node]; {
+			case one.Failed[node] != "" || b.IsSilent(now):
+			case b.Draining:
+				count.busy++
+			case !state.Updated(one, i, b):
+			case gateFailure(b, one.WavesBegun[i]) != "":
+				count.failed[node] = gateFailure(b, one.WavesBegun[i])
+			}
+		}
+	}
+	return count
+}
+
+// nextStep returns the step that is due if a node has proved the target, or nil while the wave goes on. Busy nodes hold
+// up the end of the rollout.
+func (c nodeCount) nextStep(one fleet.Rollout) *fleet.StepRollout {
+	step := &fleet.StepRollout{Name: one.Name, Failed: c.failed}
+	failures := len(one.Failed) + len(c.failed) - one.Forgiven
+	allFailed, rollback := c.failedInWave > 0 && c.updated+c.waiting == 0, len(one.Undoes) > 0
+	switch {
+	case failures > one.MaxFailures || allFailed && !rollback:
+		names := fleet.FoldNames(slices.Sorted(maps.Keys(c.failed)))
+		step.State, step.Reason = fleet.RolloutPaused, fmt.Sprintf("%d of its nodes failed, %s in wave %d", failures, names, one.Wave())
+	case c.waiting > 0, c.busy > 0 && one.Wave() == len(one.Waves):
+		return nil
+	case one.Wave() == len(one.Waves):
+		step.State = fleet.RolloutDone
+	default:
+		step.Begin = one.Wave() + 1
+	}
+	return step
+}
+
+// failure returns why a node failed, or "". has is whether this boot is what the rollout wants.
+func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, now time.Time) string {
+	harmed := gateFailure(b, one.WavesBegun[one.Wave()-1])
+	switch {
+	case b.Node == "" && w.isNew(now):
+		return ""
+	case b.Draining && now.Sub(b.LastSeen) > one.Timeout:
+		return "it waited for its jobs, and stopped reporting"
+	case b.Draining && w.isLate(node, one, now):
+		return b.Failure // of its drain command, as when the scheduler does not answer
+	case has && one.Method == fleet.MethodRefresh && b.Files.Failure != "":
+		return b.Files.Failure
+	case has && harmed != "":
+		return harmed
+	case has && b.Reached(fleet.PhaseReady) && b.IsSilent(now):
+		return "it was ready, and stopped reporting"
+	case has && b.Reached(fleet.PhaseReady):
+		return ""
+	case w.stuck[node] != "" && !has: // it may have rebooted late
+		return "it does not reboot: " + w.stuck[node]
+	case !w.isLate(node, one, now) || now.Sub(w.busy[node]) <= one.Timeout:
+		return ""
+	case w.Elected.Sub(one.Begun) > one.Timeout && now.Sub(w.Elected) <= one.Timeout:
+		return "" // the time ran out without a leader, when nodes were not rebooted and may have been unable to boot
+	case b.LastFailure() != "" || b.Files.Failure != "":
+		return fmt.Sprintf("not ready within %s: %s", one.Timeout, cmp.Or(b.LastFailure(), b.Files.Failure))
+	}
+	return fmt.Sprintf("not ready within %s", one.Timeout)
+}
+
+// isAlive reports whether a node has reported lately. Otherwise it is off, as far as controllers know.
+func isAlive(b fleet.Boot, now time.Time) bool { return !b.IsSilent(now) }
 
 // isOn reports whether a node of a wave, from 0, reports, or is silent only since the present wave rebooted it.
 func isOn(r fleet.Rollout, wave int, b fleet.Boot, now time.Time) bool {
 	if wave == r.Wave()-1 && r.State == fleet.RolloutRunning {
 		now = r.WavesBegun[wave]
 	}
-	return reports(b, now)
+	return isAlive(b, now)
 }
 
-// harm returns why a boot with the target fails its gate, or "": it fails a health check, or it has faults that
+// gateFailure returns why a boot with the target fails its gate, or "": it fails a health check, or it has faults that
 // appeared after its wave began.
-func harm(b fleet.Boot, began time.Time) string {
+func gateFailure(b fleet.Boot, began time.Time) string {
 	if b.Health.Failure != "" || !b.Reached(fleet.PhaseReady) {
 		return b.Health.Failure
 	}
@@ -49,9 +126,9 @@ func proved(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, no
 	for i, began := range r.WavesBegun {
 		for _, node := range r.Waves[i] {
 			b := latest[node]
-			up := reports(b, now) && b.Reached(fleet.PhaseReady) && !b.Rebooting
+			up := isAlive(b, now) && b.Reached(fleet.PhaseReady) && !b.Rebooting
 			applied := r.Method != fleet.MethodRefresh || b.Files.Failure == ""
-			if up && applied && state.Updated(r, i, b) && harm(b, began) == "" && !stillBroken(state, b) {
+			if up && applied && state.Updated(r, i, b) && gateFailure(b, began) == "" && !stillBroken(state, b) {
 				return true
 			}
 		}
@@ -76,20 +153,20 @@ func brokenBy(r fleet.Rollout, b fleet.Boot) bool {
 	})
 }
 
-// isSound reports whether a node runs, is ready, and is neither quarantined nor degraded.
-func isSound(b fleet.Boot, now time.Time) bool {
-	return reports(b, now) && b.Reached(fleet.PhaseReady) && b.Health.Failure == "" && len(b.Faults) == 0
+// isHealthy reports whether a node runs, is ready, and is neither quarantined nor degraded.
+func isHealthy(b fleet.Boot, now time.Time) bool {
+	return isAlive(b, now) && b.Reached(fleet.PhaseReady) && b.Health.Failure == "" && len(b.Faults) == 0
 }
 
-// provedElsewhere reports whether a sound node outside of a rollout runs its image. That counts only if all nodes of
+// provedElsewhere reports whether a healthy node outside of a rollout runs its image. That counts only if all nodes of
 // the rollout have been off since it started, so that none is rebooted on this evidence.
 func provedElsewhere(r fleet.Rollout, latest map[string]fleet.Boot, now time.Time) bool {
-	wasOn := func(node string) bool { return reports(latest[node], cmp.Or(r.Started, now)) }
+	wasOn := func(node string) bool { return isAlive(latest[node], cmp.Or(r.Started, now)) }
 	if r.Image.IsZero() || slices.ContainsFunc(slices.Concat(r.Waves...), wasOn) {
 		return false
 	}
 	for _, b := range latest {
-		if b.Image == r.Image && isSound(b, now) {
+		if b.Image == r.Image && isHealthy(b, now) {
 			return true
 		}
 	}
@@ -101,7 +178,7 @@ func canaryWarnings(r fleet.Rollout, latest map[string]fleet.Boot, now time.Time
 	var degraded, old []string
 	for _, node := range r.Waves[0] {
 		b := latest[node]
-		if !reports(b, now) {
+		if !isAlive(b, now) {
 			continue
 		}
 		if len(b.Faults) > 0 {

@@ -13,32 +13,32 @@ import (
 // A Cause is a kind of Condition.
 type Cause int
 
-// The causes.
+// The causes, each with the code of the problem that it raises. Package problem has the severities and the fixes.
 const (
-	Failing       Cause = iota + 1 // the state StateFailing
-	Refused                        // the same, since controllers refuse the reports of its running machine
-	Stuck                          // the state StateStuck
-	Quarantined                    // the state StateQuarantined
-	Lost                           // the state StateSilent, for less than a day
-	PoweredOff                     // the same, since a controller switched it off
-	Degraded                       // a fleet.Fault
-	Drifted                        // files of overlays have changed; the reason is their paths
-	NoImage                        // what it is to boot does not exist
-	WrongMAC                       // it was never seen, and an unknown machine asks in its place
-	WrongAnswer                    // another DHCP server answers it, or fails to
-	UserPorts                      // users may use the ports that identify its agent
-	StaleFiles                     // new files of overlays cannot be applied
-	SwarmBlocked                   // it received nothing from the swarm
-	OldAgent                       // its agent does not know some of its settings
-	DiskFallback                   // it runs in RAM, although its root mode is disk
-	WipeFailed                     // a disk could not be erased
-	WipeSkipped                    // it has booted without erasing its disks
-	BMCFailed                      // it cannot configure its BMC
-	NewMachine                     // an unknown machine asks to boot from its switch port
-	NotAdmitted                    // a machine fails the attestation that the node requires
-	NotAttested                    // it runs, and has not passed an attestation
-	NewFirmware                    // its TPM has measured other firmware than was accepted
-	SecureBootOff                  // it runs without Secure Boot, although it has the setting
+	Failing       Cause = iota + 1 // node-failing: the state StateFailing
+	Refused                        // node-failing: controllers refuse the reports of its running machine
+	Stuck                          // node-stuck: the state StateStuck
+	Quarantined                    // node-quarantined: the state StateQuarantined
+	Lost                           // node-silent: the state StateSilent, for less than a day
+	PoweredOff                     // node-silent: the same, since a controller switched it off
+	Degraded                       // node-degraded: a fleet.Fault
+	Drifted                        // node-drifted: files of overlays have changed; the reason is their paths
+	NoImage                        // image-missing: what it is to boot does not exist
+	WrongMAC                       // wrong-mac: it was never seen, and an unknown machine asks in its place
+	WrongAnswer                    // dhcp-conflict: another DHCP server answers it, or fails to
+	UserPorts                      // user-ports: users may use the ports that identify its agent
+	StaleFiles                     // files-stale: new files of overlays cannot be applied
+	SwarmBlocked                   // swarm-blocked: it received nothing from the swarm
+	OldAgent                       // agent-outdated: its agent does not know some of its settings
+	DiskFallback                   // disk-fallback: it runs in RAM, although its root mode is disk
+	WipeFailed                     // wipe-failed: a disk could not be erased
+	WipeSkipped                    // wipe-failed: it has booted without erasing its disks
+	BMCFailed                      // bmc-failed: it cannot configure its BMC
+	NewMachine                     // new-machine: an unknown machine asks to boot from its switch port
+	NotAdmitted                    // attestation-failed: a machine fails the attestation that the node requires
+	NotAttested                    // attestation-failed: it runs, and has not passed an attestation
+	NewFirmware                    // firmware-changed: its TPM has measured other firmware than was accepted
+	SecureBootOff                  // secure-boot-off: it runs without Secure Boot, although it has the setting
 )
 
 // A Condition is one thing that is wrong with one node.
