@@ -1,6 +1,3 @@
-// Package api is the HTTP and JSON interface of a controller. One table of routes defines the types, roles and descriptions from
-// which the server, the typed client and the OpenAPI document derive. The package answers what needs only the replicated state;
-// the controller registers handlers for the rest (see Handle and Server.CheckRoutes).
 package api
 
 import (

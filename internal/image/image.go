@@ -1,7 +1,3 @@
-// Package image packs root filesystems: it makes a squashfs blob of a tar stream, and stores the kernels that it contains.
-//
-// The stream is read once. Its entries are checked and filtered, and mksquashfs (4.3 or newer) compresses the files.
-// Equal entries in equal order give equal blobs.
 package image
 
 import (

@@ -1,0 +1,6 @@
+// Package change has what happens to a change of the cluster before and after it is in the log.
+//
+// patch turns a command line's selection and values into an edit. precheck lists the checks that run before an edit is
+// proposed, with rules and diskcheck behind it. difference describes what has changed. rollout brings a change to
+// running nodes in waves, and powerplan previews a power action.
+package change

@@ -1,0 +1,6 @@
+// Package node has what is known about running nodes. None of it is in the replicated log.
+//
+// faults runs on a node, and compares its mounts, interfaces and units with what it should have. observe stores what
+// controllers saw and what agents reported. nodestate computes the state of each node from that, for lists, the
+// dashboard and inventories. What an administrator must be told about it is decided in monitor.
+package node
