@@ -1,10 +1,11 @@
-// Package layers holds the product's import table against its code.
+// Package layers checks which of the product's packages import which.
 package layers
 
 import (
 	"encoding/json"
 	"errors"
 	"io"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -13,182 +14,30 @@ import (
 
 const module = "github.com/samara-hpc/samara/"
 
-// table says which packages of ours a package may import. Imports only go down: a part that needs one that it
-// may not import declares an interface, which internal/controller fills.
-var table = map[string][]string{
-	"fleet":                {"fleet/hostlist"},
-	"fleet/hostlist":       {},
-	"fleet/selection":      {"fleet", "fleet/hostlist"},
-	"raftstore":            {"fleet", "internal/retry"},
-	"mesh":                 {"fleet"},
-	"seeder":               {"fleet", "seeder/origin", "seeder/peerselect", "internal/piecesum", "internal/retry"},
-	"seeder/origin":        {},
-	"seeder/peerselect":    {},
-	"initramfs":            {"fleet", "internal/kmod"},
-	"internal/blob":        {"fleet", "internal/piecesum", "internal/retry"},
-	"internal/identity":    {"fleet"},
-	"internal/observe":     {"fleet", "internal/faults"},
-	"internal/retry":       {},
-	"internal/drift":       {"fleet"},
-	"internal/reconcile":   {"fleet", "internal/drift", "internal/selinux", "internal/textdiff"},
-	"internal/selinux":     {},
-	"internal/textdiff":    {},
-	"internal/overlaydiff": {"fleet", "internal/overlay", "internal/textdiff"},
-	"internal/difference":  {"fleet", "fleet/hostlist", "internal/nodestate", "internal/overlaydiff"},
-	"internal/spelling":    {},
-	"internal/prerelease":  {"fleet", "internal/identity", "internal/rules"},
-	"internal/config":      {"fleet", "fleet/hostlist", "internal/spelling", "internal/textfile"},
-	"internal/warewulf": {"fleet", "fleet/hostlist", "internal/config", "internal/difference", "internal/spelling",
-		"internal/migrate", "internal/overlay", "internal/textfile"},
-	"internal/diskcheck":    {"fleet", "internal/diskplan", "internal/kmod"},
-	"internal/inventory":    {"fleet", "internal/config", "internal/spelling", "fleet/hostlist"},
-	"internal/netboot/dhcp": {"fleet", "internal/hostnames", "internal/switchport"},
-	"internal/netboot/tftp": {"fleet"},
-	"internal/loop":         {},
-	"internal/rootfs":       {},
-	"internal/chroot":       {"internal/loop", "internal/rootfs", "internal/squashfs"},
-	"internal/links":        {"fleet", "internal/spelling"},
-	"internal/overlay": withTyped("fleet", "internal/spelling", "internal/textdiff",
-		"internal/chrony", "internal/hostnames"),
-	"internal/overlaydir": {"fleet", "internal/config", "internal/rootfs", "internal/textfile"},
-	"internal/rollout":    {"fleet", "fleet/hostlist", "internal/difference", "internal/nodestate", "internal/phrase"},
-	"internal/power":      {"fleet", "internal/retry"},
-	"internal/console":    {"fleet", "internal/power", "internal/retry"},
-	"internal/oci":        {"internal/retry", "internal/rootfs"},
-	"internal/image": {"fleet", "internal/blob", "internal/gpu", "internal/rootfs", "internal/selinux",
-		"internal/secureboot", "internal/squashfs"},
-	"internal/squashfs":  {"internal/rootfs"},
-	"internal/pkgdb":     {},
-	"internal/prune":     {"fleet"},
-	"internal/imagediff": {"internal/pkgdb", "internal/rootfs", "internal/squashfs"},
-	"internal/netboot": {"fleet", "initramfs", "internal/netboot/dhcp", "internal/netboot/ipxe", "internal/netboot/tftp",
-		"internal/attestation", "internal/netboot/bootline", "internal/netboot/grub", "internal/secureboot",
-		"internal/links", "internal/retry", "internal/switchport"},
-	"internal/client": {"fleet", "internal/identity", "internal/piecesum", "internal/retry"},
-	"internal/rules": withTyped("fleet", "fleet/hostlist", "internal/overlay", "internal/spelling",
-		"internal/hostnames", "internal/netboot/grub"),
-	"internal/api": {"fleet", "fleet/hostlist", "fleet/selection", "internal/client", "internal/identity",
-		"internal/prune", "internal/overview", "internal/phrase", "internal/powerplan", "internal/session",
-		"internal/hostgroups",
-		"internal/diskcheck", "internal/hardware", "internal/nodestate", "internal/patch", "internal/squashfs",
-		"internal/difference", "internal/overlaydiff", "internal/drift", "internal/events", "internal/piecesum",
-		"internal/observe", "internal/overlay", "internal/power", "internal/retry", "internal/rollout", "internal/rules",
-		"internal/notify", "internal/problem", "internal/wipe",
-		"internal/attestation", "internal/netboot/grub", "internal/secureboot", "internal/tpm",
-		"internal/hostnames", "internal/nameserver", "internal/switchport"},
-	"bootagent/bootnet": {"fleet"},
-	"bootagent/cmdline": {"fleet"},
-	"bootagent/kmsg":    {},
-	"bootagent/step":    {"fleet", "internal/retry"},
-	"bootagent/stage1":  {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/step", "internal/retry"},
-	"bootagent": {"fleet", "bootagent/bootnet", "bootagent/cmdline", "bootagent/kmsg", "bootagent/stage1",
-		"internal/blockdev", "internal/diskplan", "internal/disksetup",
-		"internal/download", "internal/faults", "internal/hardware",
-		"bootagent/step", "seeder", "internal/client", "internal/drift", "internal/identity", "internal/loop",
-		"internal/erase", "internal/imagecache", "internal/wipe",
-		"internal/reconcile", "internal/retry", "internal/selinux", "internal/bmcsetup", "internal/tpm"},
-	"internal/controller": {"fleet", "fleet/hostlist",
-		"raftstore", "mesh", "seeder", "initramfs", "internal/blob", "internal/identity",
-		"internal/overlaydir", "internal/drift", "internal/events", "internal/links", "seeder/origin",
-		"internal/prerelease", "internal/replication", "internal/rules", "internal/tracker",
-		"internal/diskcheck", "internal/squashfs", "internal/dashboard", "internal/session",
-		"internal/observe", "internal/overlay", "internal/power", "internal/console", "internal/image",
-		"internal/netboot", "internal/api", "internal/retry", "internal/rollout",
-		"internal/nodestate", "internal/notify", "internal/problem", "internal/wipe",
-		"internal/attestation", "internal/secureboot", "internal/tpm",
-		"internal/hostnames", "internal/nameserver", "internal/probe", "internal/switchport"},
-	"cmd/samara": {"fleet", "fleet/hostlist", "initramfs", "internal/api", "internal/chroot", "internal/config",
-		"internal/imagediff", "internal/pkgdb", "internal/diskplan",
-		"internal/dashboard", "internal/phrase", "internal/powerplan", "internal/rollout", "internal/session",
-		"internal/hostgroups",
-		"internal/hardware", "internal/kmod", "internal/squashfs",
-		"internal/overlaydir", "internal/drift", "internal/difference", "internal/diskcheck", "internal/nodestate",
-		"internal/client", "internal/events", "internal/spelling", "internal/textdiff",
-		"internal/controller", "internal/identity", "internal/inventory", "internal/oci", "internal/overlay",
-		"internal/power", "internal/retry", "internal/rootfs", "internal/warewulf",
-		"internal/problem", "internal/wipe",
-		"internal/chrony", "internal/migrate", "internal/publickeys", "internal/textfile",
-		"internal/attestation", "internal/warewulfdiff", "internal/xcat"},
-	"cmd/samara-agent": {"bootagent", "bootagent/kmsg", "bootagent/stage1"},
-	"cmd/samara-init":  {"bootagent/kmsg", "bootagent/stage1"},
-	"docs/examples":    {},
-
-	"internal/netboot/bootline": {"fleet"},
-	"internal/netboot/ipxe":     {"fleet", "internal/netboot/bootline"},
-	"internal/netboot/grub":     {"fleet"},
-	"internal/secureboot":       {"fleet", "internal/blob", "internal/kmod", "internal/squashfs"},
-	"internal/tpm":              {"fleet"},
-	"internal/attestation":      {"fleet", "internal/netboot/grub", "internal/tpm"},
-
-	"internal/piecesum": {"fleet"},
-	"internal/patch":    {"fleet", "fleet/selection", "internal/difference"},
-
-	"internal/nodestate": {"fleet", "internal/wipe"},
-	"internal/problem": {"fleet", "fleet/hostlist", "internal/events", "internal/identity", "internal/nodestate",
-		"internal/overlay", "internal/rollout", "internal/rules", "internal/spelling", "internal/probe"},
-
-	"internal/replication": {"fleet", "seeder", "internal/api", "internal/blob", "internal/piecesum", "internal/retry",
-		"internal/problem"},
-	"internal/tracker": {"fleet", "seeder", "seeder/peerselect", "internal/api", "internal/blob", "internal/nodestate"},
-
-	"internal/download": {"fleet", "seeder", "internal/piecesum", "internal/retry"},
-
-	"internal/imagecache": {"fleet", "internal/loop"},
-
-	"internal/notify": {"fleet", "internal/events", "internal/identity", "internal/problem", "internal/retry"},
-	"internal/events": {"fleet", "fleet/hostlist", "internal/overlay"},
-
-	"internal/faults": {"fleet"},
-
-	"internal/dashboard":  {},
-	"internal/overview":   {"fleet", "fleet/hostlist", "internal/nodestate"},
-	"internal/phrase":     {},
-	"internal/powerplan":  {"fleet", "internal/nodestate", "internal/phrase", "internal/power"},
-	"internal/session":    {"fleet", "internal/events"},
-	"internal/hostgroups": {"fleet", "fleet/hostlist", "internal/nodestate"},
-
-	"internal/erase": {"internal/gpt"},
-	"internal/wipe":  {"fleet"},
-
-	"internal/blockdev": {"fleet", "internal/faults", "internal/gpt"},
-
-	"internal/gpt":      {"fleet"},
-	"internal/diskplan": {"fleet", "internal/gpt"},
-	"internal/disksetup": {"fleet", "internal/blockdev", "internal/diskplan", "internal/gpt",
-		"internal/faults", "internal/reconcile", "internal/retry"},
-
-	"internal/kmod": {},
-	"internal/gpu":  {"fleet", "internal/kmod"},
-
-	"internal/field":    {"fleet", "internal/spelling"},
-	"internal/accounts": {"fleet", "internal/field"},
-	"internal/clock":    {"internal/field", "internal/spelling", "fleet"},
-	"internal/mig":      {"internal/field"},
-	"internal/mounts":   {"fleet", "internal/field"},
-	"internal/hardware": {"fleet", "fleet/hostlist"},
-	"internal/slurm": {"fleet", "fleet/hostlist", "internal/field", "internal/hardware", "internal/mig",
-		"internal/spelling"},
-
-	"internal/bmcsetup":   {"fleet", "internal/retry"},
-	"internal/chrony":     {"fleet"},
-	"internal/hostnames":  {"fleet"},
-	"internal/nameserver": {"fleet", "internal/hostnames", "internal/retry"},
-	"internal/probe": {"fleet", "internal/clock", "internal/hostnames", "internal/links",
-		"internal/retry"},
-	"internal/switchport": {"fleet"},
-	"internal/migrate":    {"fleet", "fleet/hostlist", "internal/difference", "internal/hostnames", "internal/overlay"},
-	"internal/xcat":       {"fleet", "fleet/hostlist", "internal/migrate", "internal/textfile"},
-	"internal/warewulfdiff": {"fleet", "fleet/hostlist", "internal/overlay", "internal/phrase",
-		"internal/textdiff", "internal/warewulf"},
-	"internal/textfile":   {},
-	"internal/publickeys": {},
+// order lists the folders of the product. A package imports only packages of its own folder and of earlier ones. One
+// that needs something from a later folder declares an interface or a function, which internal/controller supplies.
+var order = []string{
+	"docs/examples", "fleet", "internal/lib", "internal/config", "internal/image",
+	"initramfs", "mesh", "raftstore", "seeder",
+	"internal/client", "internal/disk", "internal/overlay", "internal/boot", "internal/bmc", "internal/node",
+	"internal/change", "internal/monitor", "internal/swarm", "bootagent",
+	"internal/api", "internal/importer", "internal/controller", "cmd",
 }
 
-// withTyped adds the packages that parse the settings of shipped overlays.
-func withTyped(packages ...string) []string {
-	return append(packages,
-		"internal/accounts", "internal/clock", "internal/field", "internal/mig", "internal/mounts", "internal/slurm",
-		"internal/links")
+// onlyFor names the folders that may import a path, where the order would allow more.
+var onlyFor = map[string][]string{
+	module + "bootagent":     {"bootagent", "cmd"},
+	module + "raftstore":     {"internal/controller"},
+	module + "mesh":          {"internal/controller"},
+	"github.com/spf13/cobra": {"cmd"},
+}
+
+// agentPackages are the packages of internal that the agent links. Each one costs every node RAM and time to boot.
+var agentPackages = []string{
+	"bmc/bmcsetup", "boot/tpm", "client", "config/hardware", "disk/blockdev", "disk/diskplan", "disk/disksetup",
+	"disk/erase", "disk/gpt", "disk/imagecache", "disk/wipeorder", "image/piecesum", "image/selinux", "lib/identity",
+	"lib/loop", "lib/phrase", "lib/retry", "lib/textdiff", "node/faults", "overlay/drift", "overlay/reconcile",
+	"swarm/download",
 }
 
 // agentMustNotHold are import paths that have no place in a node's RAM.
@@ -224,29 +73,45 @@ func list(t *testing.T, args ...string) []pkg {
 	}
 }
 
-func TestImportsGoDown(t *testing.T) {
-	seen := map[string]bool{}
+func isBelow(path, folder string) bool { return path == folder || strings.HasPrefix(path, folder+"/") }
+
+// position returns the index in order of the folder of an import path, or -1.
+func position(path string) int {
+	return slices.IndexFunc(order, func(folder string) bool { return isBelow(path, module+folder) })
+}
+
+func TestFoldersImportOnlyEarlierFolders(t *testing.T) {
 	for _, p := range list(t, "./...") {
-		name := strings.TrimPrefix(p.ImportPath, module)
-		if strings.HasPrefix(name, "test/") {
-			continue // tests may import anything, and nothing imports them: see below
+		if isBelow(p.ImportPath, module+"test") {
+			continue // tests may import anything
 		}
-		seen[name] = true
-		allowed, known := table[name]
-		if !known {
-			t.Errorf("package %s is not in the table", name)
+		own := position(p.ImportPath)
+		if own < 0 {
+			t.Errorf("%s is in no subject folder; the doc.go of each says what belongs there", p.ImportPath)
 			continue
 		}
-		for _, i := range p.Imports {
-			ours, is := strings.CutPrefix(i, module)
-			if is && !slices.Contains(allowed, ours) {
-				t.Errorf("%s imports %s, which the table does not allow", name, ours)
+		for _, path := range p.Imports {
+			if position(path) > own || isBelow(path, module+"test") {
+				t.Errorf("%s imports %s, which is in a later folder", p.ImportPath, path)
+			}
+			for restricted, folders := range onlyFor {
+				if isBelow(path, restricted) && !slices.Contains(folders, order[own]) {
+					t.Errorf("%s imports %s, which only %s may", p.ImportPath, path, folders)
+				}
 			}
 		}
 	}
-	for name := range table {
-		if !seen[name] {
-			t.Errorf("the table names package %s, which does not exist", name)
+}
+
+func TestInternalHasFewFoldersAndEachSaysWhatBelongsThere(t *testing.T) {
+	const internal, most = "../../../internal/", 16
+	folders, err := os.ReadDir(internal)
+	if err != nil || len(folders) > most {
+		t.Errorf("internal has %d names, want at most %d: %v", len(folders), most, err)
+	}
+	for _, folder := range folders {
+		if _, err := os.Stat(internal + folder.Name() + "/doc.go"); err != nil {
+			t.Error(err)
 		}
 	}
 }
@@ -254,8 +119,11 @@ func TestImportsGoDown(t *testing.T) {
 func TestTheAgentIsSmall(t *testing.T) {
 	for _, p := range list(t, "./cmd/samara-agent") {
 		for _, dep := range p.Deps {
+			if name, ok := strings.CutPrefix(dep, module+"internal/"); ok && !slices.Contains(agentPackages, name) {
+				t.Errorf("the agent links %s, which is not among agentPackages", dep)
+			}
 			for _, not := range agentMustNotHold {
-				if dep == not || strings.HasPrefix(dep, not+"/") {
+				if isBelow(dep, not) {
 					t.Errorf("the agent's dependency tree holds %s", dep)
 				}
 			}
