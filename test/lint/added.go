@@ -18,7 +18,8 @@ type line struct {
 	number int
 }
 
-// additions is what a working tree has and a commit had not. Moved lines and renamed files are not part of it.
+// additions is what a working tree has and a commit had not. Moved lines and renamed files are not part of it,
+// nor are lines in which only an import or the name of a package has changed.
 type additions struct {
 	lines   map[line]bool // of Go files
 	scripts []string
@@ -66,19 +67,25 @@ func (r repository) run(args ...string) (string, error) {
 
 // How the lines of the diff in addedLines begin. Git marks moved lines by their colour only.
 const (
-	fileMark  = "\x1b[1m+++ " // bold
-	hunkMark  = "\x1b[34m@@ " // blue
-	addedMark = "\x1b[32m+"   // green
-	movedMark = "\x1b[36m+"   // cyan
+	fileMark    = "\x1b[1m+++ " // bold
+	hunkMark    = "\x1b[34m@@ " // blue
+	addedMark   = "\x1b[32m+"   // green
+	movedMark   = "\x1b[36m+"   // cyan
+	removedMark = "\x1b[31m-"   // red
 )
 
 // addedLines returns the new lines of Go files. For git, a block is moved if it was removed elsewhere, apart from white
 // space, and has at least 20 letters and digits.
 func (r repository) addedLines(base string) (map[line]bool, error) {
 	diff, err := r.run("-c", "color.diff.meta=bold", "-c", "color.diff.frag=blue", "-c", "color.diff.new=green",
-		"-c", "color.diff.newMoved=cyan", "diff", "--color=always", "--color-moved=blocks",
-		"--color-moved-ws=ignore-all-space", "--ignore-space-change", "--find-renames", "--unified=0",
+		"-c", "color.diff.newMoved=cyan", "-c", "color.diff.old=red", "-c", "color.diff.oldMoved=magenta",
+		"diff", "--color=always", "--color-moved=blocks",
+		"--color-moved-ws=ignore-all-space", "--ignore-space-change", "--find-renames", "-l0", "--unified=0",
 		"--inter-hunk-context=0", "--no-prefix", "--no-ext-diff", "--no-textconv", base, "--", "*.go")
+	if err != nil {
+		return nil, err
+	}
+	renamed, err := r.findRenamed(base, diff)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +103,9 @@ func (r repository) addedLines(base string) (map[line]bool, error) {
 				return nil, fmt.Errorf("git diff of %s: hunk header %q: %w", next.file, text, err)
 			}
 		case strings.HasPrefix(text, addedMark):
-			added[next] = true
+			if !renamed(code(text)) {
+				added[next] = true
+			}
 			next.number++
 		case strings.HasPrefix(text, movedMark):
 			next.number++
@@ -105,11 +114,57 @@ func (r repository) addedLines(base string) (map[line]bool, error) {
 	return added, nil
 }
 
+var (
+	colour    = regexp.MustCompile("\x1b\\[[0-9;]*m")
+	qualifier = regexp.MustCompile(`\b[a-z][a-z0-9]*\.[A-Z]`)
+	// declaration matches a package clause, and the import of one of our packages.
+	declaration = regexp.MustCompile(`^(package \w+|(import )?"github.com/samara-hpc/samara/[\w/]+")$`)
+)
+
+// code returns a line of a diff without its colours and its sign, and with single spaces.
+func code(diffLine string) string {
+	return strings.Join(strings.Fields(colour.ReplaceAllString(diffLine, "")[1:]), " ")
+}
+
+// findRenamed returns a function that reports whether an added line differs only in the names of our packages from a
+// line that the diff removes.
+func (r repository) findRenamed(base, diff string) (func(added string) bool, error) {
+	files, err := r.run("ls-files", "--with-tree="+base, "--", "*.go")
+	if err != nil {
+		return nil, err
+	}
+	packages := map[string]bool{}
+	for name := range strings.Lines(files) {
+		packages[filepath.Base(filepath.Dir(name))] = true
+	}
+	withoutPackages := func(text string) string {
+		if declaration.MatchString(text) {
+			return "package"
+		}
+		return qualifier.ReplaceAllStringFunc(text, func(selector string) string {
+			if name, rest, _ := strings.Cut(selector, "."); packages[name] {
+				return rest
+			}
+			return selector
+		})
+	}
+	removed := map[string]string{}
+	for text := range strings.Lines(diff) {
+		if strings.HasPrefix(text, removedMark) {
+			removed[withoutPackages(code(text))] = code(text)
+		}
+	}
+	return func(added string) bool {
+		old, ok := removed[withoutPackages(added)]
+		return ok && old != added
+	}, nil
+}
+
 var shebang = regexp.MustCompile(`\A#!.*\b(ba|da|k)?sh\b`)
 
 // addedScripts returns the new files that are shell scripts by their name or their first line, except test data.
 func (r repository) addedScripts(base string) (scripts []string, err error) {
-	names, err := r.run("diff", "--name-only", "-z", "--find-renames", "--diff-filter=A", base, "--",
+	names, err := r.run("diff", "--name-only", "-z", "--find-renames", "-l0", "--diff-filter=A", base, "--",
 		":(exclude,glob)**/testdata/**")
 	if err != nil {
 		return nil, err

@@ -4,6 +4,8 @@ package main
 
 import (
 	"errors"
+	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -73,7 +75,7 @@ func TestWhatIsNew(t *testing.T) {
 	}{
 		"nothing":               {},
 		"an added line":         {change: files{"a.go": first + fresh + second}, lines: []line{{"a.go", 4}}},
-		"a changed line":        {change: files{"b.go": "package c\n"}, lines: []line{{"b.go", 1}}},
+		"a changed line":        {change: files{"b.go": fresh}, lines: []line{{"b.go", 1}}},
 		"a new file":            {change: files{"d/c.go": fresh}, lines: []line{{"d/c.go", 1}}},
 		"unusual names":         {change: files{"a b.go": fresh, "ä.go": fresh}, lines: []line{{"a b.go", 1}, {"ä.go", 1}}},
 		"an ignored file":       {change: files{"out/c.go": fresh, "out/c.sh": "true\n"}},
@@ -137,5 +139,18 @@ func TestShellcheckFailsOnAFinding(t *testing.T) {
 	err := shellcheck([]string{filepath.Join(dir, "bad")}, &out)
 	if err == nil || !strings.Contains(out.String(), "SC2086") {
 		t.Errorf("an unquoted variable: %v, %q; want an error and SC2086", err, &out)
+	}
+}
+
+func TestANewNameOfAPackageIsNoNewCode(t *testing.T) {
+	const user = "package %s\n\nimport \"github.com/samara-hpc/samara/%s\"\n\nvar a = %s.Value\nvar b = %s.Field\n"
+	dir, _ := newRepository(t)
+	write(t, dir, files{"old/o.go": first, "u.go": fmt.Sprintf(user, "one", "old", "old", "variable")})
+	base := commit(t, dir)
+	write(t, dir, files{"old/o.go": "", "sub/new/o.go": first})
+	write(t, dir, files{"u.go": fmt.Sprintf(user, "two", "sub/new", "new", "other")})
+	got, err := addedSince(dir, base)
+	if want := (map[line]bool{{"u.go", 6}: true}); err != nil || !maps.Equal(got.lines, want) {
+		t.Errorf("got %v, %v; want only the line with another variable: %v", got.lines, err, want)
 	}
 }
