@@ -159,9 +159,9 @@ func formatCanceledWipe(ch api.WipeChange, selection string) string {
 
 // showWipes prints the last wipes of nodes, and fails if one of them needs attention.
 func (a *app) showWipes(cmd *cobra.Command, selection string) error {
-	var all []wipeorder.Status
+	var all []wipeorder.WipeStatus
 	err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		all, err = orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]wipeorder.Status, error) {
+		all, err = orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]wipeorder.WipeStatus, error) {
 			return c.Wipes(ctx, selection)
 		})
 		return err
@@ -192,7 +192,7 @@ func (a *app) showWipes(cmd *cobra.Command, selection string) error {
 }
 
 // formatWipes returns a row for each disk, and below them what does not fit into a row.
-func formatWipes(all []wipeorder.Status) string {
+func formatWipes(all []wipeorder.WipeStatus) string {
 	t := table{head: []string{"NODE", "SERIAL", "STATE", "METHOD", "TOOK", "TIME", "ORDERED BY"}}
 	var notes strings.Builder
 	for _, s := range all {

@@ -13,7 +13,8 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
-var explainNode = Endpoint[None, Explanation]{method: http.MethodGet, pattern: "/v1/nodes/{node}/explain", allow: viewers, reads: consistentRead,
+var explainNode = Endpoint[None, Explanation]{method: http.MethodGet, pattern: "/v1/nodes/{node}/explain",
+	allow: viewers, reads: consistentRead,
 	doc: "How a node would boot now, and what prevents it."}
 
 // The messages of package explain.

@@ -11,7 +11,8 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
-var rotateKeys = Endpoint[KeyRequest, Keys]{method: http.MethodPost, pattern: "/v1/cluster/keys", allow: admins, reads: consistentRead,
+var rotateKeys = Endpoint[KeyRequest, Keys]{method: http.MethodPost, pattern: "/v1/cluster/keys",
+	allow: admins, reads: consistentRead,
 	doc: "Replace the CA and the gossip key while the old ones stay valid, or end that.", query: []string{whyParam}}
 
 // Keys are how old the cluster's CA and gossip key are, and how far their rotation is.

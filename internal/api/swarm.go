@@ -10,7 +10,8 @@ import (
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
-var getSwarm = Endpoint[None, SwarmView]{method: http.MethodGet, pattern: "/v1/images/{image}/swarm", allow: viewers, reads: consistentRead,
+var getSwarm = Endpoint[None, SwarmView]{method: http.MethodGet, pattern: "/v1/images/{image}/swarm",
+	allow: viewers, reads: consistentRead,
 	doc: "The swarm of an image version."}
 
 // The messages about swarms.

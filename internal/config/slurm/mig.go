@@ -10,8 +10,8 @@ import (
 // migProfile matches what nvidia-smi mig -lgip lists: the number of a profile, or a name such as 1g.10gb+me.
 var migProfile = regexp.MustCompile(`^(\d+|(\d+c\.)?\d+g\.\d+gb([+-][a-z.]+)*)$`)
 
-// MIGProfiles returns the argument of nvidia-smi mig -cgi for each GPU, or a single one for all GPUs. It is "" for a GPU
-// that gets no instances. version is that of the overlays.
+// MIGProfiles returns the argument of nvidia-smi mig -cgi for each GPU, or a single one for all GPUs. It is "" for a
+// GPU that gets no instances. version is that of the overlays.
 func MIGProfiles(tags map[string]string, version int) ([]string, tagvalue.Faults) {
 	tag := tags["gpuMigProfiles"]
 	if tag == "" {

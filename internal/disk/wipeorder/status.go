@@ -69,43 +69,43 @@ const (
 	Canceled   State = "canceled"
 )
 
-// A Status is the last wipe of a node, with what controllers have observed of it.
-type Status struct {
+// A WipeStatus is the last wipe of a node, with what controllers have observed of it.
+type WipeStatus struct {
 	fleet.Wipe
 	State  State  `json:"state"`
 	Reason string `json:"reason,omitempty"` // why it has failed or is postponed, or why data is left after it
 }
 
 // StatusOf returns the status of a wipe. b is the present boot of its node.
-func StatusOf(w fleet.Wipe, b fleet.Boot) Status {
+func StatusOf(w fleet.Wipe, b fleet.Boot) WipeStatus {
 	committed := w.Result != nil
 	w = Observed(w, b)
 	reported := b.Wipe != nil && b.Wipe.Order == w.ID
 	erased := w.Result != nil && w.Result.Failure() == ""
 	switch {
 	case erased && !committed:
-		return Status{Wipe: w, State: Unrecorded}
+		return WipeStatus{Wipe: w, State: Unrecorded}
 	case erased && len(w.Result.Skipped) > len(w.Skipped):
-		return Status{w, Wiped, "the node has local disks that were not listed with the order, and keep their data"}
+		return WipeStatus{w, Wiped, "the node has local disks that were not listed with the order, and keep their data"}
 	case erased:
-		return Status{Wipe: w, State: Wiped}
+		return WipeStatus{Wipe: w, State: Wiped}
 	case !w.Canceled.IsZero():
-		return Status{Wipe: w, State: Canceled}
+		return WipeStatus{Wipe: w, State: Canceled}
 	case w.Result != nil:
-		return Status{w, Failed, w.Result.Failure()}
+		return WipeStatus{w, Failed, w.Result.Failure()}
 	case reported && b.Wipe.Postponed != "":
-		return Status{w, Postponed, b.Wipe.Postponed}
+		return WipeStatus{w, Postponed, b.Wipe.Postponed}
 	case reported:
-		return Status{Wipe: w, State: Erasing}
+		return WipeStatus{Wipe: w, State: Erasing}
 	case b.Reached(fleet.PhaseVerified) && enrolledAfter(b, w):
-		return Status{w, Postponed, "the node has booted without it: " +
+		return WipeStatus{w, Postponed, "the node has booted without it: " +
 			"its agent is of an earlier release, or its controller lacked the order"}
 	}
-	return Status{Wipe: w, State: Pending}
+	return WipeStatus{Wipe: w, State: Pending}
 }
 
 // Dropped returns the serial numbers of the disks that an open wipe has yet to erase, and that another order lacks.
-func (s Status) Dropped(order []fleet.WipeDisk, found fleet.DiskInventory) (serials []string) {
+func (s WipeStatus) Dropped(order []fleet.WipeDisk, found fleet.DiskInventory) (serials []string) {
 	if s.ID == "" || !s.IsOpen() {
 		return nil
 	}

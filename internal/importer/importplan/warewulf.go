@@ -20,8 +20,8 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
-// ReadWarewulf computes the edit that adds all objects of a site, and updates those that exist. It returns the cluster as
-// it is before.
+// ReadWarewulf computes the edit that adds all objects of a site, and updates those that exist. It returns the cluster
+// as it is before.
 func (p *Plan) ReadWarewulf(ctx context.Context, c *api.Client, site *warewulf.Site, withImages, overwrite bool) (
 	Target, error,
 ) {

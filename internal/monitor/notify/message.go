@@ -13,8 +13,9 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
-// A Message is the body of a request to a webhook. Its fields are a promise to receivers: see docs/how-to/notifications.md.
-// None may be called type, channel, username or priority, which have a meaning to Mattermost.
+// A Message is the body of a request to a webhook. Its fields are a promise to receivers: see
+// docs/how-to/notifications.md. None may be called type, channel, username or priority, which have a meaning to
+// Mattermost.
 type Message struct {
 	ID       string    `json:"id"` // the same in each attempt, by any controller
 	Cluster  string    `json:"cluster"`

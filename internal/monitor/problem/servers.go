@@ -26,7 +26,9 @@ func (f Facts) isProbed(k key) bool {
 }
 
 // servers returns the check of one kind of server.
-func servers(protocol serverprobe.Protocol, noun string, fix func(Facts, serverprobe.Target) string) func(Facts) []finding {
+func servers(
+	protocol serverprobe.Protocol, noun string, fix func(Facts, serverprobe.Target) string,
+) func(Facts) []finding {
 	return func(f Facts) (all []finding) {
 		for _, s := range f.Self.Servers.Failing {
 			if s.Protocol != protocol {

@@ -11,7 +11,8 @@ import (
 )
 
 func failing(p serverprobe.Protocol, host, controller string) serverprobe.Report {
-	t := serverprobe.Target{Server: serverprobe.Server{Protocol: p, Host: host}, Nodes: []string{"n1", "n2"}, Controller: controller}
+	server := serverprobe.Server{Protocol: p, Host: host}
+	t := serverprobe.Target{Server: server, Nodes: []string{"n1", "n2"}, Controller: controller}
 	t.Address = netip.MustParseAddr(host)
 	return serverprobe.Report{Failing: []serverprobe.Failure{{Target: t, Reason: "does not answer"}}}
 }

@@ -1,5 +1,5 @@
-// Package serverprobe checks that the name servers and time servers of nodes answer. Each controller asks them by itself, in
-// the background: no request of a node or a user waits for a probe.
+// Package serverprobe checks that the name servers and time servers of nodes answer. Each controller asks them by
+// itself, in the background: no request of a node or a user waits for a probe.
 package serverprobe
 
 import (

@@ -23,11 +23,12 @@ type Swarms struct {
 	Blobs     *blob.Store
 	Tracker   *Tracker
 	Allowlist *Allowlist
-	Origins   func(fleet.Digest) []replication.SwarmController // every controller as an origin of a root, by id; Ratio left out
-	Ran       fleet.LastImages
-	Observed  func() nodestate.Source
-	Bans      func() map[netip.Addr]int // of all images; unlike those of Tracker, they outlast a restart
-	Now       func() time.Time
+	// Origins returns every controller as an origin of a root, by id. It leaves Ratio out.
+	Origins  func(fleet.Digest) []replication.SwarmController
+	Ran      fleet.LastImages
+	Observed func() nodestate.Source
+	Bans     func() map[netip.Addr]int // of all images; unlike those of Tracker, they outlast a restart
+	Now      func() time.Time
 }
 
 // A nodeProgress is how far one node is with an image.

@@ -20,8 +20,8 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// openTunnel runs the ssh command of docs/how-to/dashboard.md beside the browser. The server on the controller's host only
-// forwards ports: installing sshd would start it on a developer's machine.
+// openTunnel runs the ssh command of docs/how-to/dashboard.md beside the browser. The server on the controller's host
+// only forwards ports: installing sshd would start it on a developer's machine.
 func (s *scene) openTunnel(t *testing.T) {
 	t.Helper()
 	host := s.Controllers[0].Host

@@ -12,8 +12,8 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// TestCommandsOfTheDisksPage runs docs/how-to/disks.md for a node with systemd, and moves it to new images by soft reboots.
-// The commands of image prefetch are run by suites/swarmlab.
+// TestCommandsOfTheDisksPage runs docs/how-to/disks.md for a node with systemd, and moves it to new images by soft
+// reboots. The commands of image prefetch are run by suites/swarmlab.
 func TestCommandsOfTheDisksPage(t *testing.T) {
 	t.Parallel()
 	s := newScene(t, "page", 1)

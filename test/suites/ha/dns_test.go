@@ -103,7 +103,8 @@ func TestControllersAnswerDNS(t *testing.T) {
 			heads[0].Kill()
 			heads[1].Kill()
 			client.digs(t, heads[2], "+short n1", `^10\.77\.0\.11$`)
-			must(t, heads[2].Process().Terminate(lab.StallTimeout)) // a kill may hide the change just made: docs/explanation/ha.md
+			// A kill may hide the change that was just made: see docs/explanation/ha.md.
+			must(t, heads[2].Process().Terminate(lab.StallTimeout))
 			heads[2].start(t)
 			for query, want := range map[string]string{
 				"+short n1.hall.example":             `^10\.77\.0\.11$`,

@@ -1,8 +1,8 @@
 //go:build system
 
 // Package ha tests several controllers through their command line: the real samara, each on a host of its own in a
-// network of the test's. It goes through what docs/explanation/ha.md promises and refuses. It needs root, and the packages that
-// test/prepare installs; SAMARA_BINARY names another samara than bin/samara.
+// network of the test's. It goes through what docs/explanation/ha.md promises and refuses. It needs root, and the
+// packages that test/prepare installs; SAMARA_BINARY names another samara than bin/samara.
 package ha
 
 import (

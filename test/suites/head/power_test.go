@@ -31,7 +31,8 @@ func (h *head) startRedfish(t *testing.T) *redfish.Server {
 	return bmc
 }
 
-// power makes the usual mistakes with a BMC, takes the advice in each error, and then runs the commands of docs/how-to/power.md.
+// power makes the usual mistakes with a BMC, takes the advice in each error, and then runs the commands of
+// docs/how-to/power.md.
 func (h *head) power(t *testing.T) {
 	bmc := h.startRedfish(t)
 	address := lab.OwnAddress.String()
@@ -88,7 +89,8 @@ func (h *head) power(t *testing.T) {
 	}
 	if got := strings.Join(bmc.Resets, " "); blocks != 6 || got != "On PowerCycle ForceOff On" ||
 		bmc.Booted.Target != "Pxe" {
-		t.Errorf("after the %d commands of docs/how-to/power.md, the BMC got the resets %q and booted from %+v", blocks, got, bmc.Booted)
+		t.Errorf("after the %d commands of docs/how-to/power.md, the BMC got the resets %q and booted from %+v",
+			blocks, got, bmc.Booted)
 	}
 	h.samara(t, "node", "delete", "n1", "--yes")
 	h.samara(t, "profile", "delete", "default", "--yes")

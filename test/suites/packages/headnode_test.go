@@ -13,8 +13,8 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// TestHeadNodePageWorks follows the quick start up to the first boot, and then docs/how-to/head-node.md. A virtual machine
-// gets its time, a user and her home directory from the head node.
+// TestHeadNodePageWorks follows the quick start up to the first boot, and then docs/how-to/head-node.md. A virtual
+// machine gets its time, a user and her home directory from the head node.
 //
 // It does not run beside TestPagesWork: their head nodes have the same network name and control group.
 func TestHeadNodePageWorks(t *testing.T) {
