@@ -106,6 +106,10 @@ unit: ## run the tests that need neither root nor any program but Go
 test: ## run the unit tests, the suites in network namespaces and the main boots in QEMU; needs root or sudo
 	./test/run units system
 
+.PHONY: test-changed
+test-changed: ## run the part of make test that your changes can affect; BASE=COMMIT, by default the upstream branch
+	./test/run changed
+
 .PHONY: test-all
 test-all: ## make test, static checks, the build for arm64, fuzzing, the race detector and the long tests
 	./test/run units system lint cross fuzz race long
@@ -214,7 +218,7 @@ bench-idle: build ## watch agents that have nothing to do, for five minutes each
 	$(SUDO) bin/bench-idle -samara bin/samara -out $(OUT)
 
 .PHONY: bench-simulate
-bench-simulate: ## simulate up to 10,000 nodes with the costs of bench-rate, into docs/swarm*; PARTS=cluster for one table
+bench-simulate: ## simulate up to 10,000 nodes with the costs of bench-rate, into docs/benchmarks.md; PARTS=cluster for one table
 	go run ./test/bench/simulate -lab $(OUT)/bench-swarm.json -rate $(OUT)/bench-rate.json -docs docs \
 		$(if $(PARTS),-parts $(PARTS))
 
