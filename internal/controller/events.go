@@ -28,7 +28,6 @@ func (s *services) openEvents(fleet.Cluster) error {
 			})
 		},
 	})
-	s.peers.events = s.events
 	s.run("events", s.events.Run)
 	s.run("events of changes", func(ctx context.Context) error {
 		return eachState(ctx, s.store.Wait, func(state fleet.State) error {
@@ -90,14 +89,14 @@ func observeEvents(journal *observe.Journal, news []events.Event) {
 
 // fetchEvents copies the events that a peer has, until ctx ends. It begins with all of them, which restores what this
 // controller has lost. Each request acknowledges the events before it.
-func (p *peers) fetchEvents(ctx context.Context, c *peer) {
+func (p *peers) fetchEvents(ctx context.Context, c *peer, log *events.Log) {
 	for cursor := ""; ctx.Err() == nil; {
 		page, err := p.client.Events(ctx, c.address(), cursor)
 		if err != nil { // the peer is down, or its release has no events
 			_ = retry.Sleep(ctx, heartbeatInterval)
 			continue
 		}
-		p.events.Merge(ctx, page.Events)
+		log.Merge(ctx, page.Events)
 		cursor = page.Cursor
 	}
 }

@@ -51,10 +51,9 @@ type peers struct {
 	client *api.PeerClient
 	merge  func(api.Observations) // called with what another controller observed
 	gossip func() []mesh.Member
-	events *events.Log // gets the events of the others; nil fetches none
 	logger *slog.Logger
 
-	mergePage func(page api.Remembered, took time.Duration) // gets what another controller remembers; set before run
+	mergePage func(page api.Remembered, took time.Duration) // gets what another controller remembers
 
 	mu   sync.Mutex
 	byID map[string]*peer
@@ -70,12 +69,17 @@ type peer struct {
 	previousRevision fleet.Revision // in the answer before the last one; in the first answer until there is a second
 }
 
-func newPeers(me self, state func() fleet.State, client *api.PeerClient, merge func(api.Observations), gossip func() []mesh.Member, logger *slog.Logger) *peers {
-	return &peers{self: me, state: state, client: client, merge: merge, gossip: gossip, logger: logger, byID: map[string]*peer{}}
+func newPeers(
+	me self, state func() fleet.State, client *api.PeerClient,
+	merge func(api.Observations), mergePage func(api.Remembered, time.Duration),
+	gossip func() []mesh.Member, logger *slog.Logger,
+) *peers {
+	return &peers{self: me, state: state, client: client, merge: merge, mergePage: mergePage, gossip: gossip,
+		logger: logger, byID: map[string]*peer{}}
 }
 
-// run watches the controllers that the state names until ctx ends.
-func (p *peers) run(ctx context.Context, wait waitFunc) error {
+// run watches the controllers that the state names until ctx ends. It copies their events to log, unless that is nil.
+func (p *peers) run(ctx context.Context, wait waitFunc, log *events.Log) error {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer p.set(nil, nil)
@@ -86,8 +90,8 @@ func (p *peers) run(ctx context.Context, wait waitFunc) error {
 			c.cancel = cancel
 			watching.Go(func() { p.sendHeartbeats(watch, c) })
 			watching.Go(func() { p.fetchObservations(watch, c) })
-			if p.events != nil {
-				watching.Go(func() { p.fetchEvents(watch, c) })
+			if log != nil {
+				watching.Go(func() { p.fetchEvents(watch, c, log) })
 			}
 			watching.Go(func() { p.fetchRemembered(watch, c, wait) })
 		})

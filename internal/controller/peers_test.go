@@ -127,12 +127,12 @@ func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 	told := make(chan api.Observations, 16)
 	show := certificate("head2")
 	n := newPeers(self{ID: "head2", Address: two[1].Address, Ports: two[1].Ports}, func() fleet.State { return state },
-		api.NewPeerClient(identity.Pinned(pin), show, nil), func(o api.Observations) { told <- o },
+		api.NewPeerClient(identity.Pinned(pin), show, nil), func(o api.Observations) { told <- o }, nil,
 		func() []mesh.Member { return []mesh.Member{{ID: "head1", Alive: true, Leads: true}} }, slog.New(slog.DiscardHandler))
 	watching, end := context.WithCancel(t.Context())
 	defer end()
 	var watched sync.WaitGroup
-	watched.Go(func() { _ = n.run(watching, fixedStore{state}.Wait) })
+	watched.Go(func() { _ = n.run(watching, fixedStore{state}.Wait, nil) })
 	defer watched.Wait()
 	defer end()
 

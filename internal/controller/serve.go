@@ -1,4 +1,3 @@
-// Package controller puts one controller together and runs it. It is the only place where the components meet.
 package controller
 
 import (

@@ -31,7 +31,7 @@ import (
 )
 
 // services are what a controller runs once its replica has the cluster's state. The fields are in the order in which they are
-// opened: each service uses earlier ones.
+// opened: each service uses earlier ones, and a later one only in a function that is called after all are open.
 type services struct {
 	*core
 	state func() fleet.State
@@ -48,18 +48,23 @@ type services struct {
 	tracker   *tracker.Tracker
 	peers     *peers
 	blobs     *replication.Manager
-	images    *images
-	overlays  *overlays.Service
+	swarms    *tracker.Swarms
 	events    *events.Log
 	addresses *netboot.AddressTable
 	chains    *secureboot.Cache
 	boot      *netboot.Server
 	dns       *nameserver.Server
-	agents    *agents.Service
 	dashboard dashboardPort
+	overlays  *overlays.Service
+	consoles  *machines.Consoles
+	wipes     *machines.Wipes
+	members   *membership
+	health    *health
+	notifier  *notify.Notifier
 	api       *api.Server
 
 	components []component
+	endpoints  []func(*api.Server) // register with the API server once it exists
 }
 
 // open opens all services and returns what they run. What it opened before an error is closed with the process.
@@ -80,6 +85,11 @@ func (k *core) open(cluster fleet.Cluster) ([]component, error) {
 		s.openBoot,
 		s.openDNS,
 		s.openDashboard,
+		s.openOverlays,
+		s.openMachines,
+		s.openAgents,
+		s.openCluster,
+		s.openMonitor,
 		s.openAPI,
 		s.openSocket,
 		s.openMetrics,
@@ -99,6 +109,9 @@ func (k *core) open(cluster fleet.Cluster) ([]component, error) {
 func (s *services) run(name string, run func(context.Context) error) {
 	s.components = append(s.components, component{name, run})
 }
+
+// handle adds the endpoints that register answers.
+func (s *services) handle(register func(*api.Server)) { s.endpoints = append(s.endpoints, register) }
 
 // openJournal loads the observations that this controller has saved.
 func (s *services) openJournal(cluster fleet.Cluster) error {
@@ -163,8 +176,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 	s.seeder.ForwardTo(s.fetcher)
 	s.tracker = tracker.New(s.allowlist.DomainOf)
 	merger := &observationMerger{state: s.state, journal: s.journal, enrolled: s.enrolled, tracker: s.tracker, now: time.Now}
-	s.peers = newPeers(s.self, s.state, s.peer.PeerClient, merger.merge, s.gossip.Members, s.Logger)
-	s.peers.mergePage = merger.mergePage
+	s.peers = newPeers(s.self, s.state, s.peer.PeerClient, merger.merge, merger.mergePage, s.gossip.Members, s.Logger)
 	s.blobs = replication.New(replication.Config{
 		Self:          s.me,
 		Blobs:         s.blobStore,
@@ -178,7 +190,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		ReportTimeout: tracker.SeedTimeout,
 		CollectAfter:  s.CollectAfter,
 	})
-	s.images = &images{
+	images := &images{
 		self:    s.me.ID,
 		store:   s.store,
 		blobs:   s.blobStore,
@@ -187,11 +199,29 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		ready:   s.store.Ready,
 		agent:   s.Agent,
 		ran:     s.journal.LastImage,
+		nodeWarnings: func(ctx context.Context, before, after fleet.State) []string {
+			return s.api.ImageWarnings(ctx, before, after)
+		},
+	}
+	s.handle(func(server *api.Server) { api.HandleProgress(server, api.ImportImage, images.Import) })
+	s.swarms = &tracker.Swarms{
+		State:     s.state,
+		Blobs:     s.blobStore,
+		Tracker:   s.tracker,
+		Allowlist: s.allowlist,
+		Origins:   s.blobs.Origins,
+		Ran:       s.journal.LastImage,
+		Bans:      s.journal.Bans,
+		Now:       time.Now,
+		Observed: func() nodestate.Source {
+			j := s.journal
+			return nodestate.Source{Now: time.Now(), Latest: j.Latest(), Warnings: j.Warnings(), Ran: j.LastImage}
+		},
 	}
 	s.run("seeder", s.seeder.Run)
 	s.run("fetcher", s.fetcher.Run)
-	s.run("other controllers", func(ctx context.Context) error { return s.peers.run(ctx, s.store.Wait) })
-	s.run("initramfs", s.images.refresh)
+	s.run("other controllers", func(ctx context.Context) error { return s.peers.run(ctx, s.store.Wait, s.events) })
+	s.run("initramfs", images.refresh)
 	s.run("blob replication", s.blobs.Run)
 	return nil
 }
@@ -213,6 +243,20 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 	if err != nil {
 		return err
 	}
+	s.run("discovery", claimer.Run)
+	s.run("addresses", s.addresses.Run)
+	s.run("boot services", func(ctx context.Context) error {
+		select {
+		case <-s.addresses.Ready(): // boot scripts must name addresses that nodes reach
+		case <-ctx.Done():
+		}
+		return s.boot.Run(ctx)
+	})
+	return nil
+}
+
+// openOverlays creates what renders, changes and checks the files of nodes.
+func (s *services) openOverlays(fleet.Cluster) error {
 	s.overlays = overlays.New(overlays.Config{
 		State:     s.state,
 		Blobs:     s.blobStore,
@@ -226,9 +270,37 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		Program:   s.Program,
 		Logger:    s.Logger,
 	})
-	wipes := machines.NewWipes(s.store, s.journal, s.events, s.me.ID, s.Logger)
-	s.run("orders of wipes", wipes.KeepConfirmed)
-	s.run("results of wipes", wipes.Run)
+	s.handle(s.overlays.Register)
+	s.run("overlays", s.overlays.Run)
+	return nil
+}
+
+// openMachines creates what acts on the machines of nodes.
+func (s *services) openMachines(fleet.Cluster) error {
+	power := machines.NewPower(s.state, s.journal, s.events, s.boot.LoaderURL)
+	s.handle(power.Register)
+	s.run("firmware", power.Run)
+	s.run("rollouts", machines.NewRollouts(s.store, power, s.me.ID, s.Logger).Run)
+	s.consoles = machines.NewConsoles(machines.ConsolesConfig{
+		Dir:    s.dir.path("consoles"),
+		Self:   s.me,
+		State:  s.state,
+		Live:   s.peers.live,
+		Lost:   s.peers.lost,
+		Client: s.peer.PeerClient,
+		Events: s.events,
+		Logger: s.Logger,
+	})
+	s.handle(s.consoles.Register)
+	s.run("consoles", s.consoles.Run)
+	s.wipes = machines.NewWipes(s.store, s.journal, s.events, s.me.ID, s.Logger)
+	s.run("orders of wipes", s.wipes.KeepConfirmed)
+	s.run("results of wipes", s.wipes.Run)
+	return nil
+}
+
+// openAgents creates what answers the agents of nodes.
+func (s *services) openAgents(fleet.Cluster) error {
 	swarm := &agents.Swarm{
 		Blobs:     s.blobStore,
 		Tracker:   s.tracker,
@@ -237,7 +309,7 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		Origins:   s.blobs.Seeders,
 		Now:       time.Now,
 	}
-	s.agents = agents.New(agents.Config{
+	s.handle(agents.New(agents.Config{
 		State:            s.state,
 		Blobs:            s.blobStore,
 		Journal:          s.journal,
@@ -248,73 +320,64 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 		Authority:        s.keys.authority,
 		RequestedAddress: s.boot.RequestedAddress,
 		NextBoot:         s.boot.NextBoot,
-		WipeOrder:        wipes.Order,
+		WipeOrder:        s.wipes.Order,
 		MaxRequest:       s.peers.maxRequest,
 		Propose:          s.store.Propose,
 		Now:              time.Now,
-	})
-	s.run("overlays", s.overlays.Run)
-	s.run("discovery", claimer.Run)
-	s.run("addresses", s.addresses.Run)
-	s.run("boot services", func(ctx context.Context) error {
-		select {
-		case <-s.addresses.Ready(): // boot scripts must name addresses that nodes reach
-		case <-ctx.Done():
-		}
-		return s.boot.Run(ctx)
+	}).Register)
+	return nil
+}
+
+// openCluster creates what answers other controllers, changes the list of controllers, and makes backups.
+func (s *services) openCluster(fleet.Cluster) error {
+	heartbeat := func() api.Heartbeat { return s.health.heartbeat() } // health needs the members in turn
+	s.members = &membership{
+		dir: s.dir, self: s.self, version: s.Version, pin: s.pin, store: s.store, peers: s.peers, peer: s.peer,
+		heartbeat: heartbeat, authority: s.keys.authority, logger: s.Logger, now: time.Now,
+	}
+	others := &peerServer{
+		store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled,
+		epoch: identity.NewID(), heartbeat: heartbeat,
+	}
+	backups := &backups{dir: s.dir, state: s.state, blobs: s.blobStore, version: s.Version, now: time.Now}
+	s.handle(others.register)
+	s.handle(func(server *api.Server) {
+		api.Handle(server, api.AddToken, s.members.addToken)
+		api.Handle(server, api.JoinController, s.members.join)
+		api.Handle(server, api.TransferLeadership, s.members.transfer)
+		api.HandleStream(server, api.GetBackup, recordBackup(s.events, backups.send))
 	})
 	return nil
 }
 
-// openAPI creates the API server and registers the endpoints that this package handles.
-func (s *services) openAPI(fleet.Cluster) error {
-	health := &health{self: s.self, version: s.Version, store: s.store, certificate: s.certificate, blobs: s.blobStore, manager: s.blobs, gossip: s.gossip.Members, authority: s.keys.authority,
-		boot: s.boot.Counters, live: s.peers.live, reach: s.addresses, started: time.Now(), now: time.Now}
-	members := &membership{dir: s.dir, self: s.self, version: s.Version, pin: s.pin, store: s.store, peers: s.peers, peer: s.peer,
-		heartbeat: health.heartbeat, authority: s.keys.authority, logger: s.Logger, now: time.Now}
-	health.dnsFailures = s.dns.Failures
-	health.controllers, health.dashboard = members.inspect, s.dashboard.url
-	health.servers = s.runProbes()
-	swarms := &tracker.Swarms{
-		State:     s.state,
-		Blobs:     s.blobStore,
-		Tracker:   s.tracker,
-		Allowlist: s.allowlist,
-		Origins:   s.blobs.Origins,
-		Ran:       s.journal.LastImage,
-		Bans:      s.journal.Bans,
-		Now:       time.Now,
-		Observed: func() nodestate.Source {
-			j := s.journal
-			return nodestate.Source{Now: time.Now(), Latest: j.Latest(), Warnings: j.Warnings(), Ran: j.LastImage}
-		},
+// openMonitor creates what reports the status of this controller, finds problems and sends notifications.
+func (s *services) openMonitor(fleet.Cluster) error {
+	s.health = &health{
+		self: s.self, version: s.Version, store: s.store, blobs: s.blobStore, manager: s.blobs,
+		gossip: s.gossip.Members, authority: s.keys.authority, certificate: s.certificate, boot: s.boot.Counters,
+		controllers: s.members.inspect, live: s.peers.live, dnsFailures: s.dns.Failures, reach: s.addresses,
+		servers: s.runProbes(), dashboard: s.dashboard.url, started: time.Now(), now: time.Now,
 	}
-	backups := &backups{dir: s.dir, state: s.state, blobs: s.blobStore, version: s.Version, now: time.Now}
-	others := &peerServer{store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled, epoch: identity.NewID(), heartbeat: health.heartbeat}
-	consoles := machines.NewConsoles(machines.ConsolesConfig{
-		Dir:    s.dir.path("consoles"),
-		Self:   s.me,
-		State:  s.state,
-		Live:   s.peers.live,
-		Lost:   s.peers.lost,
-		Client: s.peer.PeerClient,
-		Events: s.events,
-		Logger: s.Logger,
-	})
-	notifier := notify.New(notify.Config{
+	s.notifier = notify.New(notify.Config{
 		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboard.url, Logger: s.Logger,
 	})
-	s.run("notifications", notifier.Run)
+	s.run("notifications", s.notifier.Run)
+	s.run("problems", func(ctx context.Context) error { return s.api.Monitor(ctx, s.events) })
+	return nil
+}
+
+// openAPI creates the API server, with the endpoints of the other services.
+func (s *services) openAPI(fleet.Cluster) error {
 	s.api = api.New(api.Config{
 		Store:        s.store,
 		Journal:      s.journal,
 		Events:       s.events,
-		Notifier:     notifier,
-		Status:       health.Status,
-		Controllers:  members.List,
-		Facts:        health.Facts,
-		Swarm:        swarms.Swarm,
-		BannedPeers:  swarms.BannedPeers,
+		Notifier:     s.notifier,
+		Status:       s.health.Status,
+		Controllers:  s.members.List,
+		Facts:        s.health.Facts,
+		Swarm:        s.swarms.Swarm,
+		BannedPeers:  s.swarms.BannedPeers,
 		IsCurrent:    s.enrolled.Accept,
 		LastEnrolled: s.enrolled.Last,
 		Runs:         s.journal.Runs,
@@ -323,7 +386,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		OpenRoot:     s.blobs.OpenRoot,
 		PieceSums:    s.blobs.PieceSums,
 		CheckFormat:  s.store.CheckFormat,
-		ConsoleLines: consoles.LastLines,
+		ConsoleLines: s.consoles.LastLines,
 		DNSQueries:   s.dns.Queries,
 		Logger:       s.Logger,
 
@@ -335,22 +398,9 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Sessions:             s.dashboard.sessions,
 		DashboardFingerprint: s.dashboardFingerprint,
 	})
-	s.overlays.Register(s.api)
-	power := machines.NewPower(s.state, s.journal, s.events, s.boot.LoaderURL)
-	power.Register(s.api)
-	s.run("firmware", power.Run)
-	s.run("rollouts", machines.NewRollouts(s.store, power, s.me.ID, s.Logger).Run)
-	consoles.Register(s.api)
-	s.run("consoles", consoles.Run)
-	s.agents.Register(s.api)
-	api.Handle(s.api, api.AddToken, members.addToken)
-	api.Handle(s.api, api.JoinController, members.join)
-	api.Handle(s.api, api.TransferLeadership, members.transfer)
-	s.images.nodeWarnings = s.api.ImageWarnings
-	api.HandleProgress(s.api, api.ImportImage, s.images.Import)
-	api.HandleStream(s.api, api.GetBackup, recordBackup(s.events, backups.send))
-	others.register(s.api)
-	s.run("problems", func(ctx context.Context) error { return s.api.Monitor(ctx, s.events) })
+	for _, register := range s.endpoints {
+		register(s.api)
+	}
 	s.run("control API", func(ctx context.Context) error { return s.api.Serve(ctx, s.mux.listener(protoHTTP)) })
 	return s.api.CheckRoutes()
 }

@@ -19,7 +19,8 @@ import (
 //     Its verdict is dhcp.Refused if the node has no address, is on the wrong network, has firmware that no loader
 //     fits, or takes its address from another server.
 //  2. The boot script: planBoot refuses a node whose image or kernel does not exist (fleet.State.PlanFor), or whose
-//     files no controller has. With Secure Boot, the image must also have signed loaders (secureboot.go).
+//     files this controller lacks, if no other one could send them. With Secure Boot, the image must also have signed
+//     loaders (secureboot.go).
 //  3. Enrollment: the agent gets no certificate unless it passes CheckMachine and CheckAsset, and the image of its boot
 //     script still exists. A node that requires attestation must also pass attestation.Verifier.
 //
@@ -51,7 +52,8 @@ func (s *Server) planBoot(
 			peers = s.cfg.AgentPeers(plan, from)
 		}
 	}
-	// Its agent did not start. It may need another driver than its network card suggests, or have found nobody who sends the agent.
+	// Its agent did not start. It may need another driver than its network card suggests, or have found nobody who
+	// sends the agent.
 	everything := s.cfg.AgentFailed != nil && s.cfg.AgentFailed(plan.Node.Name)
 	boot := s.bootOf(state, plan, servers)
 	boot.WholeInitramfs, boot.Peers = everything, peers

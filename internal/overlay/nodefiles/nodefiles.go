@@ -166,9 +166,12 @@ func (o *Cache) OfNextBoot(ctx context.Context, node string, ran fleet.LastImage
 // Applied returns the files that a running node has: those of the revisions that its boot reports.
 func (o *Cache) Applied(ctx context.Context, state fleet.State, node string, boot fleet.Boot) (fleet.NodeFiles, error) {
 	if boot.Files.System.ID == "" {
-		return fleet.NodeFiles{}, fmt.Errorf("node %s: %w: it has not reported files of overlays; samara node show %s says what it does", node, fleet.ErrUnavailable, node)
+		return fleet.NodeFiles{}, fmt.Errorf("node %s: %w: it has not reported files of overlays; "+
+			"samara node show %s says what it does", node, fleet.ErrUnavailable, node)
 	}
-	out := fleet.NodeFiles{SystemID: boot.Files.System.ID, RuntimeID: boot.Files.Runtime.ID, Revision: boot.Files.Runtime.Revision}
+	out := fleet.NodeFiles{
+		SystemID: boot.Files.System.ID, RuntimeID: boot.Files.Runtime.ID, Revision: boot.Files.Runtime.Revision,
+	}
 	for _, runtime := range []bool{false, true} {
 		version := boot.Files.System
 		if runtime {
@@ -187,9 +190,12 @@ func (o *Cache) Applied(ctx context.Context, state fleet.State, node string, boo
 			return fleet.NodeFiles{}, err
 		}
 		if id := map[bool]string{false: all.SystemID, true: all.RuntimeID}[runtime]; id != version.ID {
-			return fleet.NodeFiles{}, fmt.Errorf("files of node %s: %w: those of revision %d cannot be made again, since another version of samara rendered them, or a controller has other addresses now", node, fleet.ErrUnavailable, version.Revision)
+			return fleet.NodeFiles{}, fmt.Errorf("files of node %s: %w: those of revision %d cannot be made again, "+
+				"since another version of samara rendered them, or a controller has other addresses now",
+				node, fleet.ErrUnavailable, version.Revision)
 		}
-		out.Files = append(out.Files, slices.DeleteFunc(all.Files, func(f fleet.NodeFile) bool { return f.Runtime != runtime })...)
+		other := func(f fleet.NodeFile) bool { return f.Runtime != runtime }
+		out.Files = append(out.Files, slices.DeleteFunc(all.Files, other)...)
 	}
 	slices.SortFunc(out.Files, func(a, b fleet.NodeFile) int { return strings.Compare(a.Path, b.Path) })
 	return out, nil
