@@ -34,12 +34,18 @@ const head = "head1"
 // A fixture is a folder of testdata.
 type fixture string
 
-// eachFormat runs a test for the fixture of each format.
+// eachFormat runs a test for the fixture of each format, and for those of releases that came later than their format.
 func eachFormat(t *testing.T, test func(*testing.T, fixture)) {
+	var folders []string
 	for format := 1; format <= fleet.Format; format++ {
-		name := fmt.Sprint("format", format)
-		t.Run(name, func(t *testing.T) {
-			f := fixture(filepath.Join("testdata", name))
+		folder := fmt.Sprint("testdata/format", format)
+		releases, err := filepath.Glob(folder + "-*")
+		must(t, err)
+		folders = append(append(folders, folder), releases...)
+	}
+	for _, folder := range folders {
+		t.Run(filepath.Base(folder), func(t *testing.T) {
+			f := fixture(folder)
 			commit, err := os.ReadFile(f.path("commit"))
 			if err != nil {
 				t.Fatalf("%v; to record this format, commit it and run as root: test/suites/releases/record HEAD", err)
