@@ -15,10 +15,10 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// TestReleaseFollowsALargeChange makes one change that is larger than the release could write, while two of three
-// controllers run the release.
+// TestReleaseFollowsALargeChange makes one change that is larger than the first release could write, while two of
+// three controllers run that release.
 func TestReleaseFollowsALargeChange(t *testing.T) {
-	current, released := lab.Binary(t), build(t, release, "make build VERSION="+release)
+	current, released := lab.Binary(t), releases[0].binary(t)
 	r := &rolling{scene: newScene(t, "large", 3, released)}
 	order := r.followersFirst(t)
 	upgraded := order[0]

@@ -18,9 +18,6 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// release is the commit of the first release.
-const release = "29ba863"
-
 // A rolling is a cluster whose controllers are replaced one by one, and what must stay as it is meanwhile.
 type rolling struct {
 	*scene
@@ -29,8 +26,10 @@ type rolling struct {
 	boots  map[string]string          // the id of each running node's boot
 }
 
-func TestRollingUpgradeAndBack(t *testing.T) {
-	current, released := lab.Binary(t), build(t, release, "make build VERSION="+release)
+func TestRollingUpgradeAndBack(t *testing.T) { eachRelease(t, upgradeAndBack) }
+
+func upgradeAndBack(t *testing.T, from release) {
+	current, released := lab.Binary(t), from.binary(t)
 	r := &rolling{scene: newScene(t, "upgrade", 3, released), boots: map[string]string{}}
 	first := r.Controllers[0]
 	running, middle, late := r.addNode(t, 1), r.addNode(t, 2), r.addNode(t, 3)
@@ -42,7 +41,9 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 	order := r.followersFirst(t)
 	r.replace(t, order[0], current)
 	r.check(t)
-	r.needsAllUpgraded(t, order[0])
+	if from.format == 1 { // clusters of later releases have the formats that these changes need
+		r.needsAllUpgraded(t, order[0])
+	}
 	booting := r.switchOn(t, load(t, order[0], middle))
 	r.replace(t, order[1], current)
 	r.up(t, booting)
@@ -52,7 +53,7 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 	r.check(t)
 
 	t.Log("the command line and the agents of the release work with new controllers")
-	r.useCommandLine(t, released)
+	r.useCommandLine(t, from)
 	r.check(t)
 
 	t.Log("no change has needed a new format, so the release can be installed again")
@@ -80,6 +81,7 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 	var status api.Status
 	must(t, first.Ask(t.Context(), &status, "status"))
 	needed, _ := fleet.Entry{Command: fleet.SetOverlayVersion{Version: fleet.OverlayVersion}}.Format()
+	needed = max(needed, from.format)
 	if status.Format != needed || status.OverlayVersion != fleet.OverlayVersion {
 		t.Errorf("format %d and overlay version %d, want the newest version and its format %d",
 			status.Format, status.OverlayVersion, needed)
@@ -232,9 +234,10 @@ func (r *rolling) changeFiles(t *testing.T, binary, word string) {
 	}
 }
 
-// useCommandLine reads and changes the cluster with another samara.
-func (r *rolling) useCommandLine(t *testing.T, binary string) {
+// useCommandLine reads and changes the cluster with the samara of the release that has created it.
+func (r *rolling) useCommandLine(t *testing.T, old release) {
 	t.Helper()
+	binary := old.binary(t)
 	c := with(r.Controllers[0], binary)
 	for command, want := range map[string]string{
 		"node list n1":     "ready",
@@ -254,8 +257,9 @@ func (r *rolling) useCommandLine(t *testing.T, binary string) {
 	}
 	var status api.Status
 	must(t, c.Ask(t.Context(), &status, "status"))
-	if status.Format != 1 || strings.Contains(status.Version, release) {
-		t.Errorf("status: got format %d and version %s, want format 1 and a new version", status.Format, status.Version)
+	if status.Format != old.format || status.Version == old.commit {
+		t.Errorf("status: got format %d and version %s, want format %d and a new version",
+			status.Format, status.Version, old.format)
 	}
 	r.changeFiles(t, binary, "second")
 }

@@ -1,6 +1,5 @@
 //go:build system && long
 
-// Package upgrade builds earlier versions of samara from the git history, and moves running clusters to this one.
 package upgrade
 
 import (
@@ -20,10 +19,18 @@ import (
 // image is what all nodes boot.
 const image = "small"
 
-func must(t *testing.T, err error) {
+// binary returns the release's samara, with the agent for amd64. All tests share this one build.
+func (r release) binary(t *testing.T) string {
 	t.Helper()
-	if err != nil {
-		t.Fatal(err)
+	// The release's Makefile sets its own build tags, which those in GOFLAGS would replace.
+	const command = "GOFLAGS= make build AGENTS=cmd/samara/agent/samara-agent-amd64.gz VERSION="
+	return build(t, r.commit, command+r.commit)
+}
+
+// eachRelease runs a test for each release.
+func eachRelease(t *testing.T, test func(*testing.T, release)) {
+	for _, r := range releases {
+		t.Run(r.commit, func(t *testing.T) { test(t, r) })
 	}
 }
 
@@ -66,7 +73,7 @@ type scene struct {
 func newScene(t *testing.T, name string, controllers int, binary string) *scene {
 	t.Helper()
 	must(t, lab.Need())
-	ctx, prefix := t.Context(), "samara-"+name
+	ctx := t.Context()
 	tar, err := lab.Rootfs(ctx, lab.CacheDir(), t.Logf)
 	must(t, err)
 	root, err := lab.SmallRootfs(ctx, tar)
@@ -74,24 +81,32 @@ func newScene(t *testing.T, name string, controllers int, binary string) *scene 
 	s := &scene{}
 	s.accel, err = lab.ProbeAccelerator(ctx, root.Kernel, t.Logf)
 	must(t, err)
-	s.dir, err = os.MkdirTemp("", prefix+"-")
-	must(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("the logs are in %s: head*.log of controllers, *.console of machines", s.dir)
-			return
-		}
-		must(t, os.RemoveAll(s.dir))
-	})
-	must(t, lab.Sweep(prefix))
-	s.network, err = lab.NewNetwork(lab.TestNetworkName(prefix), false)
-	must(t, err)
-	t.Cleanup(func() { must(t, s.network.Close()) })
+	s.network, s.dir = newNetwork(t, name)
 	s.Cluster, err = s.network.AddCluster(controllers, binary, s.dir)
 	must(t, err)
 	must(t, s.Form(ctx, name, ""))
 	run(t, s.Controllers[0], "image", "import", root.Dir, image)
 	return s
+}
+
+// newNetwork returns a network, and a directory for the files of its hosts, which stays if the test fails.
+func newNetwork(t *testing.T, name string) (*lab.Network, string) {
+	t.Helper()
+	prefix := "samara-" + name
+	dir, err := os.MkdirTemp("", prefix+"-")
+	must(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the logs are in %s: head*.log of controllers, *.console of machines", dir)
+			return
+		}
+		must(t, os.RemoveAll(dir))
+	})
+	must(t, lab.Sweep(prefix))
+	network, err := lab.NewNetwork(lab.TestNetworkName(prefix), false)
+	must(t, err)
+	t.Cleanup(func() { must(t, network.Close()) })
+	return network, dir
 }
 
 // run runs a controller's own samara against it, and returns its output.

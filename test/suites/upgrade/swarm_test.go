@@ -18,17 +18,8 @@ import (
 	"github.com/samara-hpc/samara/test/suites/swarmlab/peer"
 )
 
-const (
-	buildRelease = "go build -trimpath -tags=hashicorpmetrics,noboltdb,nosqlite -o bin/samara "
-
-	// buildController builds the release without the programs for nodes, which take minutes. No machine boots them.
-	buildController = `for name in init agent; do
-		echo "stand-in for $name" | gzip -n >cmd/samara/agent/samara-$name-amd64.gz
-	done && ` + buildRelease + "-ldflags '-X main.version=" + release + "' ./cmd/samara"
-
-	// buildPeer builds the release's swarm benchmark, which runs its bootagent.RunPeer when it is started as a peer.
-	buildPeer = buildRelease + "./test/swarmlab/bench"
-)
+// buildPeer builds the first release's swarm benchmark, which runs its bootagent.RunPeer when it is started as a peer.
+const buildPeer = "go build -trimpath -tags=hashicorpmetrics,noboltdb,nosqlite -o bin/samara ./test/swarmlab/bench"
 
 // Parts of the detail of the phase "verified".
 const (
@@ -50,7 +41,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// TestOldAndNewAgentsShareOneSwarm downloads an image that the release has imported, before and after an upgrade.
+// TestOldAndNewAgentsShareOneSwarm downloads an image that the first release has imported, before and after an
+// upgrade.
 func TestOldAndNewAgentsShareOneSwarm(t *testing.T) {
 	current, ctx := lab.Binary(t), t.Context()
 	s := newSwarm(t, 10)
@@ -119,8 +111,8 @@ type agent struct {
 func newSwarm(t *testing.T, nodes int) *swarm {
 	t.Helper()
 	must(t, lab.Need())
-	released := buildAs(t, "controller", release, buildController)
-	oldPeer := buildAs(t, "peer", release, buildPeer)
+	released := releases[0].binary(t)
+	oldPeer := buildAs(t, "peer", releases[0].commit, buildPeer)
 	newPeer, err := os.Executable()
 	must(t, err)
 	// The links are limited so that the downloads overlap.
