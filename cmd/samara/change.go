@@ -46,8 +46,16 @@ func ignoredYesFlag(cmd *cobra.Command) {
 func (a *app) change(cmd *cobra.Command, do func(context.Context, *api.Client) (api.Change, error)) error {
 	return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 		ch, err := do(ctx, c)
-		return result{data: ch, text: formatChange(ch)}, err
+		return result{data: ch, text: a.changeText(cmd, ch)}, err
 	})
+}
+
+// changeText returns what a change did, or its plan, which may be folded.
+func (a *app) changeText(cmd *cobra.Command, ch api.Change) string {
+	if !ch.DryRun {
+		return formatChange(ch)
+	}
+	return a.foldPlan(cmd, formatChange(ch), func() string { return foldChange(ch) })
 }
 
 // printNoChange prints an empty change for programs, and nothing for people.
@@ -152,14 +160,16 @@ func fieldValues(fields []fieldChange) []api.FieldValue {
 
 // formatChange returns what a change did. For a dry run it is the plan: what the change would do, to how many objects.
 func formatChange(ch api.Change) string {
+	return formatDifferences(ch.Changed, ch.Effects, !ch.DryRun) + formatOutcome(ch)
+}
+
+// formatOutcome returns the lines that follow the differences of a change: their number, reboots and warnings.
+func formatOutcome(ch api.Change) string {
 	var b strings.Builder
 	if len(ch.Changed)+len(ch.Effects) == 0 {
 		b.WriteString("nothing to change\n")
-	} else {
-		b.WriteString(formatDifferences(ch.Changed, ch.Effects, !ch.DryRun))
-		if ch.DryRun {
-			fmt.Fprintf(&b, "\nplan at revision %d: %s\n", ch.Revision, countChanges(ch.Changed))
-		}
+	} else if ch.DryRun {
+		fmt.Fprintf(&b, "\nplan at revision %d: %s\n", ch.Revision, countChanges(ch.Changed))
 	}
 	b.WriteString(formatSeries(ch.Series))
 	if len(ch.OverlayNodes) > 0 {
@@ -310,6 +320,10 @@ func nodeNeeds(ch api.Change) map[string][]string {
 // formatDifferences returns the objects that differ, with their fields. Objects that changed alike are shown together. done
 // selects the past tense, and leaves out the fields of new objects and the contents of new and deleted overlays.
 func formatDifferences(changed []api.Difference, effects []api.Effect, done bool) string {
+	return formatObjects(changed, done) + formatEffects(changed, effects)
+}
+
+func formatObjects(changed []api.Difference, done bool) string {
 	visible := slices.Clone(changed)
 	for i, d := range visible {
 		visible[i].Fields = fieldsBesideContents(d)
@@ -329,9 +343,15 @@ func formatDifferences(changed []api.Difference, effects []api.Effect, done bool
 		writeFields(&b, strings.TrimSpace(action+" "+g.kind+" "+foldNames(g.kind, g.names)), g.fields, g.action == "set")
 		writeContents(&b, g.files)
 	}
+	return b.String()
+}
+
+// formatEffects returns the changes that nodes inherit from their profiles.
+func formatEffects(changed []api.Difference, effects []api.Effect) string {
 	if len(effects) == 0 {
-		return b.String()
+		return ""
 	}
+	var b strings.Builder
 	shown := map[string]bool{} // fields of nodes
 	for _, d := range changed {
 		for _, f := range d.Fields {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
@@ -64,6 +65,31 @@ func clusterTable(c api.ClusterView, pin string) table {
 		t.add("ssh key", key)
 	}
 	return t
+}
+
+func newClusterSwitches(a *app) *cobra.Command {
+	return a.readCommand(&cobra.Command{
+		Use:   "switches",
+		Short: "List the features that are still off, such as after an upgrade",
+		Long: `List the features that the cluster has switched off, each with the effect of
+turning it on and the command for that. An upgrade leaves every feature off that
+would change a node. Upgrade all controllers before you turn one on, and preview
+its command with --dry-run. You do not have to turn on what you do not need.`,
+		Example: `  samara cluster switches`,
+		Args:    cobra.NoArgs,
+	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
+		cluster, err := c.Cluster(ctx)
+		if err != nil {
+			return result{}, err
+		}
+		status, err := c.Status(ctx)
+		off := difference.SwitchesOff(status.OverlayVersion, cluster.DisksEnabled, cluster.Services)
+		text := strings.Join(mapSlice(off, func(s difference.Switch) string {
+			effect := strings.ReplaceAll(s.Effect, ". ", ".\n                ")
+			return fmt.Sprintf("%s\n  if turned on: %s\n  to turn on:   %s\n", s.Name, effect, s.Command)
+		}), "\n")
+		return result{data: off, text: cmp.Or(text, "all switches are on\n")}, err
+	})
 }
 
 func newClusterSet(a *app) *cobra.Command {

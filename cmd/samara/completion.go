@@ -55,6 +55,7 @@ func newMan() *cobra.Command {
 			date := time.Unix(0, 0).UTC() // the same in every build, so that builds are reproducible
 			root := cmd.Root()
 			root.DisableAutoGenTag = true
+			prepareManual(root)
 			if err := doc.GenManTree(root, &doc.GenManHeader{Section: "1", Source: "Samara", Manual: "Samara", Date: &date}, args[0]); err != nil {
 				return fmt.Errorf("man: %w", err)
 			}

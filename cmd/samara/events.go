@@ -33,7 +33,7 @@ func newEvents(a *app) *cobra.Command {
 	var o eventOptions
 	cmd := &cobra.Command{
 		Use:   "events [NODES]",
-		Short: "List who did what, and when nodes and problems came and went",
+		Short: "List past events: boots, power actions, problems, and who did what",
 		Long: `List events, the latest last: who switched or rebooted nodes, attached to a
 console, took a backup or changed the configuration, and when nodes and problems
 came and went. NODES may also name nodes that were deleted.

@@ -91,7 +91,7 @@ func formats(ts *testscript.TestScript, _ bool, _ []string) {
 			continue
 		}
 		name := strings.TrimPrefix(cmd.CommandPath(), "samara ")
-		if slices.Contains(withoutJSON, name) {
+		if slices.Contains(withoutJSON, strings.TrimPrefix(documentedAs(cmd), "samara ")) {
 			continue
 		}
 		line := os.Expand(commandLine(name, cmd), ts.Getenv)

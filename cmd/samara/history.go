@@ -21,7 +21,7 @@ func newHistory(a *app) *cobra.Command {
 	cmd := a.readCommand(&cobra.Command{
 		Use:     "history [KIND/NAME]",
 		Aliases: []string{"log"},
-		Short:   "List changes",
+		Short:   "List past changes of the configuration, with their revisions",
 		Long: `List the latest changes, newest first: revision, time, author, what was changed,
 and the message given with -m. With an object, such as node/n1, profile/gpu,
 image/debian, controller/head2, user/mia or cluster, list only its changes. The
@@ -167,7 +167,7 @@ func newWatch(a *app) *cobra.Command {
 	var after uint64
 	cmd := &cobra.Command{
 		Use:   "watch",
-		Short: "Print changes as they happen",
+		Short: "Print changes of the configuration as they happen",
 		Long: `Print changes of the configuration as they happen, each with its revision.
 Changes in quick succession are combined. With --after, start with the changes
 since that revision; controllers remember the last few thousand. If a controller

@@ -34,7 +34,7 @@ func newImageDiff(a *app) *cobra.Command {
 	var scope diffScope
 	cmd := &cobra.Command{
 		Use:   "diff IMAGE[:VERSION] IMAGE[:VERSION] [PATH...]",
-		Short: "Show the packages and files in which two images differ",
+		Short: "Compare the packages and files of two image versions",
 		Long: `Show how the second image differs from the first: a summary, the packages of
 dpkg, rpm or apk, and the files. A file has changed if its type, content, mode,
 owner, link target or extended attributes differ; its time does not count.

@@ -27,6 +27,7 @@ type importer struct {
 	importplan.Plan
 	stored    api.Change                 // what storing the secrets kept and warned of
 	columns   []nodetable.Column         // of a table
+	warnings  []string                   // about a table or a hosts file, which were printed before the plan
 	positions map[string]config.Position // of nodes
 }
 
@@ -67,10 +68,10 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 		return !slices.ContainsFunc(plan.Changed, func(d api.Difference) bool { return d.Kind == fleet.ObjectOverlay && d.Name == o.Name })
 	})
 	if i.options.DryRun || len(plan.Changed)+len(plan.Effects)+len(i.Images) == 0 {
-		return i.print(cmd, i.report(plan))
+		return i.print(cmd, i.report(cmd, plan))
 	}
 	if i.output == "table" {
-		if err := i.print(cmd, i.report(plan)); err != nil {
+		if err := i.print(cmd, i.report(cmd, plan)); err != nil {
 			return err
 		}
 	}
@@ -93,7 +94,7 @@ func (i *importer) run(cmd *cobra.Command, prepare func(context.Context, *api.Cl
 	return i.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 		ch, err := i.change(ctx, c, i.Missing, i.options, where)
 		ch.Kept, ch.Warnings = i.stored.Kept, append(i.stored.Warnings, ch.Warnings...)
-		r := i.report(ch)
+		r := i.report(cmd, ch)
 		isShown := func(warning string) bool { return slices.Contains(plan.Warnings, warning) }
 		ch.Warnings = slices.DeleteFunc(slices.Clone(ch.Warnings), isShown)
 		r.text = formatChange(ch)
@@ -117,10 +118,9 @@ func (i *importer) change(ctx context.Context, c *api.Client, missing []string, 
 }
 
 // report returns what the import found, and a change.
-func (i *importer) report(ch api.Change) result {
-	var b strings.Builder
-	b.WriteString(formatColumns(i.columns))
-	_ = migrate.WriteReport(&b, i.Findings) // a Builder never fails
+func (i *importer) report(cmd *cobra.Command, ch api.Change) result {
+	var findings, b strings.Builder
+	_ = migrate.WriteReport(&findings, i.Findings) // a Builder never fails
 	for _, image := range i.Images {
 		fmt.Fprintf(&b, "image %s: to be imported from %s\n", image.Name, image.Path)
 	}
@@ -130,9 +130,6 @@ func (i *importer) report(ch api.Change) result {
 	for _, s := range i.Secrets {
 		fmt.Fprintf(&b, "secret %s: to be stored from %s\n", s.Path, s.File)
 	}
-	if b.Len() > 0 {
-		b.WriteByte('\n')
-	}
 	brief := ch
 	brief.Changed = slices.Clone(ch.Changed)
 	for at, d := range brief.Changed {
@@ -140,8 +137,17 @@ func (i *importer) report(ch api.Change) result {
 			brief.Changed[at].Fields, brief.Changed[at].Files = nil, nil // several lines for each file
 		}
 	}
-	b.WriteString(formatChange(brief))
-	return result{text: b.String(), data: struct {
+	columns := formatColumns(i.columns)
+	text := withBlankLine(columns+findings.String()+b.String()) + formatChange(brief)
+	// A log need not repeat the new nodes of a table, because the table has all their values.
+	onlyAdds := !slices.ContainsFunc(ch.Changed, func(d api.Difference) bool { return d.Action != "add" })
+	if out := cmd.OutOrStdout(); i.isTerminal(out) || i.columns != nil && onlyAdds && isRegularFile(out) {
+		text = foldIfLong(cmd, text, func() string {
+			return withBlankLine(columns+b.String()) + foldDifferences(brief) + findings.String() +
+				formatOutcome(brief) + firstLines(warningLines(i.warnings))
+		})
+	}
+	return result{text: text, data: struct {
 		Columns  []nodetable.Column   `json:"columns,omitempty"`
 		Findings []migrate.Finding    `json:"findings,omitempty"`
 		Images   []migrate.Image      `json:"images,omitempty"`
@@ -149,6 +155,23 @@ func (i *importer) report(ch api.Change) result {
 		Secrets  []importplan.Secret  `json:"secrets,omitempty"`
 		Change   api.Change           `json:"change"`
 	}{i.columns, i.Findings, i.Images, i.Overlays, i.Secrets, ch}}
+}
+
+// withBlankLine returns text and an empty line, or "" if text is empty.
+func withBlankLine(text string) string {
+	if text == "" {
+		return ""
+	}
+	return text + "\n"
+}
+
+func isRegularFile(stream any) bool {
+	f, ok := stream.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	return err == nil && info.Mode().IsRegular()
 }
 
 // storeSecrets stores the files that templates include.

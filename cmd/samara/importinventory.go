@@ -58,7 +58,8 @@ use the profile "default", if it exists.`,
 				return err
 			}
 			read, err := interruptible(cmd.Context(), func() (nodetable.Inventory, error) { return nodetable.ParseHosts(f, o) })
-			if err := printWarnings(cmd, mapSlice(read.Warnings, config.ParseError.String)...); err != nil {
+			i.warnings = mapSlice(read.Warnings, config.ParseError.String)
+			if err := printWarnings(cmd, i.warnings...); err != nil {
 				return err
 			}
 			if err != nil {
@@ -100,7 +101,8 @@ New nodes use the profile "default", if it exists and there is no column profile
 				}
 				return nodetable.ParseTable(f, o)
 			})
-			if err := printWarnings(cmd, mapSlice(read.Warnings, config.ParseError.String)...); err != nil {
+			i.warnings = mapSlice(read.Warnings, config.ParseError.String)
+			if err := printWarnings(cmd, i.warnings...); err != nil {
 				return err
 			}
 			if err != nil {

@@ -209,7 +209,10 @@ func newRoot(e environment) *cobra.Command {
 		newDashboard(a), newProblem(a), newWebhook(a),
 		group("node", "Manage nodes", newNodeAdd(a), newNodeSet(a), newNodeUnset(a), newNodeEdit(a), newNodeList(a), newNodeShow(a),
 			newNodeDiff(a), newNodeSensors(a), newNodeDisks(a), newNodeWipe(a), newNodeAttest(a),
-			newNodeCopy(a), newNodeRename(a), newNodeDelete(a), newNodeUnknown(a), newNodeDiscover(a), newNodeTimeline(a), newNodeRefresh(a), newNodeHold(a, true), newNodeHold(a, false), newNodeHardware(a)),
+			newNodeCopy(a), newNodeRename(a), newNodeDelete(a), newNodeUnknown(a),
+			newNodeDiscover(a), newNodeTimeline(a), newNodeRefresh(a), newNodeHold(a, true),
+			newNodeHold(a, false), newNodeHardware(a),
+			newPower(a), newReboot(a), newConsole(a), newSSH(a), newExplain(a)),
 		group("profile", "Manage profiles, the settings that nodes share", newProfileAdd(a), newProfileSet(a), newProfileUnset(a), newProfileEdit(a), newProfileList(a),
 			newProfileShow(a), newProfileCopy(a), newProfileRename(a), newProfileDelete(a)),
 		group("disks", "Switch disk settings and root modes on or off", newDisksEnable(a), newDisksDisable(a)),
@@ -227,12 +230,13 @@ func newRoot(e environment) *cobra.Command {
 		group("secret", "Manage secret files that templates include", newSecretSet(a), newSecretList(a),
 			newSecretDelete(a), newSecretRestore(a), newSecretForget(a)),
 		newPower(a), newReboot(a), newRollout(a), newConsole(a), newHosts(a), newSSH(a), newInventory(a),
-		group("network", "Manage networks that nodes boot on", newNetworkAdd(a), newNetworkSet(a), newNetworkList(a), newNetworkShow(a), newNetworkDelete(a),
+		group("network", "Manage the networks on which nodes boot or have addresses",
+			newNetworkAdd(a), newNetworkSet(a), newNetworkList(a), newNetworkShow(a), newNetworkDelete(a),
 			newNetworkExclusions(a)),
 		group("controller", "Manage controllers", newControllerList(a), newControllerToken(a), newControllerJoin(a), newControllerRemove(a),
 			newControllerTransfer(a), newControllerRecover(a), newControllerChrony(a)),
 		group("cluster", "Manage cluster-wide settings", newClusterShow(a), newClusterSet(a), newClusterRotateKeys(a),
-			newClusterTPMCAs(a)),
+			newClusterTPMCAs(a), newClusterSwitches(a)),
 		newWatch(a), newEvents(a), newBackup(a), newRestore(a),
 		newContext(a), newVersion(a),
 		a.withoutFormats(newCompletion(), "it is a script"),
@@ -269,6 +273,7 @@ for any other error.`
 	f.DurationVar(&a.timeout, "timeout", defaultTimeout,
 		"how long to wait for the controller to answer; work in progress, such as a refresh, may take longer")
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return a.checkOutput(cmd) }
+	root.SetUsageFunc(printUsage)
 	root.SetFlagErrorFunc(flagError)
 	completeFlag(root, "output", cobra.FixedCompletions([]string{"table", "json", "yaml", "name", "csv"}, cobra.ShellCompDirectiveNoFileComp))
 	nameArgumentErrors(root)

@@ -68,7 +68,7 @@ func TestEveryCommandIsDescribed(t *testing.T) {
 		c := todo[0]
 		todo = append(todo[1:], c.Commands()...)
 		seen++
-		if c.Short == "" || !c.HasSubCommands() && !strings.Contains(c.Example, c.CommandPath()) {
+		if c.Short == "" || !c.HasSubCommands() && !strings.Contains(c.Example, documentedAs(c)) {
 			t.Errorf("%s: Short %q, Example %q", c.CommandPath(), c.Short, c.Example)
 		}
 	}

@@ -20,8 +20,13 @@ func newNetworkAdd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "add NETWORK",
 		Short: "Add a network",
+		Long: `Add a network. Every IPv4 address of a node's interface must be in a network of
+the cluster. Controllers answer DHCP on it, so that nodes can boot there. For a
+network that nodes only have addresses on, such as InfiniBand or a storage
+network, use --dhcp off.`,
 		Example: `  samara network add boot --subnet 10.1.0.0/16 --gateway 10.1.0.254 --dns 192.0.2.53
-  samara network add lab --subnet 192.168.7.0/24 --dhcp proxy`,
+  samara network add lab --subnet 192.168.7.0/24 --dhcp proxy
+  samara network add ib --subnet 10.3.0.0/16 --dhcp off`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {

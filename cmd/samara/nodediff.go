@@ -17,7 +17,7 @@ func newNodeDiff(a *app) *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "diff NODES",
-		Short: "Show how the files on running nodes differ from their overlays",
+		Short: "Show overlay files that were changed locally on running nodes",
 		Long: `Have running nodes compare their disks with the files of their overlays now, and
 show the differences: content, type, mode, owner, extended attributes and SELinux
 label. Nodes with the same difference are shown together. The content of secret

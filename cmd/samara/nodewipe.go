@@ -86,7 +86,7 @@ func (a *app) orderWipe(cmd *cobra.Command, q api.WipeRequest, yes bool, o api.C
 		_, q.Serials = wipedDisks(done)
 	}
 	if asks {
-		if err := printAside(cmd, formatWipeDisks(done)); err != nil {
+		if err := printAside(cmd, a.formatWipeDisks(cmd, done)); err != nil {
 			return err
 		}
 		if err := a.confirm(cmd, false, "erase "+describeWipe(done)+" at the next boot"); err != nil {
@@ -103,7 +103,7 @@ func (a *app) orderWipe(cmd *cobra.Command, q api.WipeRequest, yes bool, o api.C
 			describeWipe(done), phrase.ShellWord(hostlist.Fold(nodes)))
 	}
 	if !asks {
-		text = formatWipeDisks(done) + text
+		text = a.formatWipeDisks(cmd, done) + text
 	}
 	return a.print(cmd, result{data: done, text: text})
 }
@@ -126,7 +126,8 @@ func describeWipe(ch api.WipeChange) string {
 	return count(len(serials), "disk") + " of " + fleet.NodeRange(nodes)
 }
 
-func formatWipeDisks(ch api.WipeChange) string {
+// formatWipeDisks returns the disks of a wipe. A folded plan still has every disk; an order is never folded.
+func (a *app) formatWipeDisks(cmd *cobra.Command, ch api.WipeChange) string {
 	t := table{head: []string{"NODE", "DISK", "SERIAL", "MODEL", "SIZE", "CONTENT", "ACTION"}}
 	for _, n := range ch.Nodes {
 		for _, d := range n.Disks {
@@ -138,11 +139,15 @@ func formatWipeDisks(ch api.WipeChange) string {
 			t.add(orDashes(n.Name, d.Name, d.Serial, d.Model, diskplan.FormatSize(d.Size), holds, action)...)
 		}
 	}
-	return t.String() + formatWipeWarnings(ch)
+	text := t.String() + warningLines(ch.Warnings)
+	if !ch.DryRun {
+		return text
+	}
+	return a.foldPlan(cmd, text, func() string { return t.foldNodes(2).String() + warningLines(ch.Warnings) })
 }
 
-func formatWipeWarnings(ch api.WipeChange) string {
-	return strings.Join(mapSlice(ch.Warnings, func(w string) string { return "warning: " + w + "\n" }), "")
+func warningLines(warnings []string) string {
+	return strings.Join(mapSlice(warnings, func(w string) string { return "warning: " + w + "\n" }), "")
 }
 
 func formatCanceledWipe(ch api.WipeChange, selection string) string {
@@ -154,7 +159,7 @@ func formatCanceledWipe(ch api.WipeChange, selection string) string {
 	if ch.DryRun {
 		text += " (dry run)"
 	}
-	return text + "\n" + formatWipeWarnings(ch)
+	return text + "\n" + warningLines(ch.Warnings)
 }
 
 // showWipes prints the last wipes of nodes, and fails if one of them needs attention.

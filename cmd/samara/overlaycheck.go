@@ -93,10 +93,17 @@ first node that it concerns, and then asks. --to goes back to an earlier version
 			if err != nil {
 				return err
 			}
+			text := a.foldPlan(cmd, formatFileChanges(plan)+formatChange(plan.Change), func() string {
+				var files strings.Builder
+				for _, f := range plan.Files {
+					fmt.Fprintf(&files, "%s changes on %s\n", printable(f.Path), fleet.NodeRange(f.Nodes))
+				}
+				return firstLines(files.String()) + foldChange(plan.Change)
+			})
 			if o.DryRun || plan.Was == version {
-				return a.print(cmd, result{data: plan, text: formatFileChanges(plan) + formatChange(plan.Change)})
+				return a.print(cmd, result{data: plan, text: text})
 			}
-			if err := printAside(cmd, formatFileChanges(plan)+formatChange(plan.Change)); err != nil {
+			if err := printAside(cmd, text); err != nil {
 				return err
 			}
 			if err := a.confirm(cmd, yes, fmt.Sprintf("switch to overlay version %d", version)); err != nil {

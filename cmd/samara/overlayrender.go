@@ -52,7 +52,7 @@ one of them. Of a held node these are the files of the latest configuration.`,
 func newOverlayDiff(a *app) *cobra.Command {
 	return a.readCommand(&cobra.Command{
 		Use:   "diff NODE",
-		Short: "Show how the overlay files of a running node differ from the newest ones",
+		Short: "Show the overlay changes that a running node has not received yet",
 		Long: `Show how the files that a running node has from overlays differ from the newest
 ones. Those of runtime overlays change within half a minute, those of system
 overlays when the node boots. Files that were changed on the node follow, as

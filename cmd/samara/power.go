@@ -58,10 +58,13 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 			}
 			plan := powerplan.New(action, joinArgs(args), nodes, losses)
 			if dryRun {
-				return a.print(cmd, planPower(plan))
+				return a.print(cmd, a.planPower(cmd, plan))
 			}
 			if err := printWarnings(cmd, append(powerplan.Consequences(action, nodes), losses...)...); err != nil {
 				return err
+			}
+			if action != api.PowerReboot {
+				plan.Question = "power " + plan.Question
 			}
 			if err := a.confirm(cmd, yes || !plan.Confirm, plan.Question); err != nil {
 				return err
@@ -118,7 +121,8 @@ and not stored.`,
 			return err
 		}
 		found, failed := groupResults(results, func(r power.Result) string { return cmp.Or(r.Certificate, "its certificate is trusted") })
-		if _, err := fmt.Fprint(cmd.ErrOrStderr(), found); err != nil {
+		text := a.foldPlan(cmd, found.String(), func() string { return foldCertificates(results) })
+		if _, err := fmt.Fprint(cmd.ErrOrStderr(), text); err != nil {
 			return err
 		}
 		fresh := slices.DeleteFunc(results, func(r power.Result) bool { return r.Certificate == "" })
@@ -139,6 +143,17 @@ and not stored.`,
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
 	return cmd
+}
+
+// foldCertificates returns what samara power trust has found, without the fingerprints.
+func foldCertificates(results []power.Result) string {
+	t, _ := groupResults(results, func(r power.Result) string { // the caller has the error
+		if r.Certificate == "" {
+			return "its certificate is trusted"
+		}
+		return "its certificate is not trusted yet"
+	})
+	return t.String()
 }
 
 // printPower prints the states of machines.
@@ -162,7 +177,7 @@ func groupResults(results []power.Result, describe func(power.Result) string) (t
 		groups.add(r.Node, what, what)
 	}
 	if failed > 0 {
-		err = fmt.Errorf("%s of %d without success", count(failed, "machine"), len(results))
+		err = fmt.Errorf("%d of %s failed", failed, count(len(results), "machine"))
 	}
 	return groups.table(), err
 }

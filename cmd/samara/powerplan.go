@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 
+	"github.com/spf13/cobra"
+
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
@@ -21,7 +23,7 @@ type powerDryRun struct {
 }
 
 // planPower returns the result of a dry run.
-func planPower(plan powerplan.PowerPlan) result {
+func (a *app) planPower(cmd *cobra.Command, plan powerplan.PowerPlan) result {
 	t := table{head: []string{"NODE", "STATE", "RUNNING", "BMC"}}
 	for _, n := range plan.Nodes {
 		bmc := addressText(n.BMC)
@@ -30,10 +32,11 @@ func planPower(plan powerplan.PowerPlan) result {
 		}
 		t.add(orDashes(n.Node, n.State, n.Running.String(), bmc)...)
 	}
-	text := t.String() + "\nplan: " + plan.Question + "; nothing was sent\n"
+	text := "\nplan: " + plan.Question + "; nothing was sent\n"
 	for _, warning := range plan.Warnings {
 		text += "warning: " + printable(warning) + "\n"
 	}
+	text = a.foldPlan(cmd, t.String()+text, func() string { return firstLines(t.foldNodes(3).String()) + text })
 	return result{data: powerDryRun{plan.Action, true, plan.Nodes, plan.Warnings}, text: text}
 }
 

@@ -62,16 +62,13 @@ func TestRecordHasCommands(t *testing.T) {
 }
 
 func TestReferenceOfCommands(t *testing.T) {
-	commands := slices.DeleteFunc(allCommands(t), func(c *cobra.Command) bool { return c.Hidden })
+	commands := slices.DeleteFunc(allCommands(t), func(c *cobra.Command) bool {
+		return c.Hidden || documentedAs(c) != c.CommandPath()
+	})
 	root := commands[0]
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Commands\n\n```text\n%s\n```\n", root.Long)
-	b.WriteString(record.Head("command", "description"))
-	for _, c := range commands {
-		if c.Parent() == root {
-			b.WriteString(record.Row(commandLink(c), record.Plain(c.Short)))
-		}
-	}
+	b.WriteString(commandTables(root))
 	b.WriteString("\n## Flags of all commands\n" + flagTable(root, nil))
 	for _, c := range commands[1:] {
 		writeCommand(&b, c)
@@ -80,7 +77,21 @@ func TestReferenceOfCommands(t *testing.T) {
 }
 
 func commandLink(c *cobra.Command) string {
-	return "[" + c.CommandPath() + "](#" + strings.ReplaceAll(c.CommandPath(), " ", "-") + ")"
+	return "[" + c.CommandPath() + "](#" + strings.ReplaceAll(documentedAs(c), " ", "-") + ")"
+}
+
+// commandTables returns the subcommands of a command under their headings, or "" if it has none.
+func commandTables(c *cobra.Command) (text string) {
+	for _, s := range commandSections(c) {
+		if commandHeadings(c) != nil {
+			text += "\n**" + s.title + "**\n"
+		}
+		text += record.Head("command", "description")
+		for _, sub := range s.items {
+			text += record.Row(commandLink(sub), record.Plain(sub.Short))
+		}
+	}
+	return text
 }
 
 func writeCommand(b *strings.Builder, c *cobra.Command) {
@@ -103,14 +114,7 @@ func writeCommand(b *strings.Builder, c *cobra.Command) {
 		fmt.Fprintf(b, "\n\n```text\n%s\n```", strings.Join(help, "\n\n"))
 	}
 	b.WriteString("\n")
-	if c.HasSubCommands() {
-		b.WriteString(record.Head("command", "description"))
-	}
-	for _, sub := range c.Commands() {
-		if !sub.Hidden {
-			b.WriteString(record.Row(commandLink(sub), record.Plain(sub.Short)))
-		}
-	}
+	b.WriteString(commandTables(c))
 	// The flags of fields are the same in six commands, so settings.md has them once.
 	ofFields := map[string]bool{}
 	if c.Flags().Lookup("kernel-arg") != nil {
@@ -122,24 +126,27 @@ func writeCommand(b *strings.Builder, c *cobra.Command) {
 	b.WriteString(flagTable(c, ofFields))
 }
 
-// flagTable returns a table of the flags that a command itself defines, or "" if it has none.
-func flagTable(c *cobra.Command, omit map[string]bool) string {
-	rows := ""
-	c.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if f.Hidden || omit[f.Name] {
-			return
+// flagTable returns the flags that a command itself defines under their headings, or "" if it has none.
+func flagTable(c *cobra.Command, omit map[string]bool) (text string) {
+	for _, s := range flagSections(c) {
+		flags := slices.DeleteFunc(s.items, func(f *pflag.Flag) bool { return omit[f.Name] })
+		if len(flags) == 0 {
+			continue
 		}
-		value, usage := pflag.UnquoteUsage(f)
-		standard := ""
-		if !slices.Contains([]string{"", "false", "0", "0s", "[]"}, f.DefValue) {
-			standard = "`" + f.DefValue + "`"
+		if flagHeadings(c) != nil {
+			text += "\n**" + s.title + "**\n"
 		}
-		rows += record.Row(flagText(f.Name, f.Shorthand), value, standard, record.Plain(usage))
-	})
-	if rows == "" {
-		return ""
+		text += record.Head("flag", "value", "default", "description")
+		for _, f := range flags {
+			value, usage := pflag.UnquoteUsage(f)
+			standard := ""
+			if !slices.Contains([]string{"", "false", "0", "0s", "[]"}, f.DefValue) {
+				standard = "`" + f.DefValue + "`"
+			}
+			text += record.Row(flagText(f.Name, f.Shorthand), value, standard, record.Plain(usage))
+		}
 	}
-	return record.Head("flag", "value", "default", "description") + rows
+	return text
 }
 
 func flagText(name, short string) string {
@@ -222,13 +229,13 @@ func TestReferenceOfSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	flags := map[string]string{}
+	flags, names := map[string]string{}, map[string]string{"discover": "mac"} // that field has no flag
 	for _, f := range fieldsOf(fleet.ObjectNode) {
-		flags[f.Path] = flagText(f.name, set.Flag(f.name).Shorthand)
+		flags[f.Path], names[f.Path] = flagText(f.name, set.Flag(f.name).Shorthand), f.name
 	}
 	var b strings.Builder
 	b.WriteString(settingsIntroduction)
-	b.WriteString(record.Head("field", "type", "flag", "key in YAML", "needs", "description"))
+	rows := map[string]string{} // by the names of the flags
 	nodes := settingsIn(reflect.TypeFor[fleet.Node](), "", "")
 	if got, want := len(nodes), len(fleet.Fields()); got != want {
 		t.Fatalf("found %d fields in the tags of fleet.Node, want the %d of fleet.Fields", got, want)
@@ -240,7 +247,17 @@ func TestReferenceOfSettings(t *testing.T) {
 			doc += "; nodes only"
 		}
 		needs := strings.TrimPrefix(f.Needs.String(), fleet.NeedsNothing.String())
-		b.WriteString(record.Row("`"+f.Path+"`", string(f.Kind), flag, "`"+nodes[i].key+"`", needs, record.Plain(doc)))
+		if names[f.Path] == "" {
+			t.Errorf("the field %s has no flag, and so no heading", f.Path)
+		}
+		key := "`" + nodes[i].key + "`"
+		rows[names[f.Path]] += record.Row("`"+f.Path+"`", string(f.Kind), flag, key, needs, record.Plain(doc))
+	}
+	for _, s := range flagSections(set) {
+		if text := strings.Join(mapSlice(s.items, func(f *pflag.Flag) string { return rows[f.Name] }), ""); text != "" {
+			b.WriteString("\n### " + s.title + "\n")
+			b.WriteString(record.Head("field", "type", "flag", "key in YAML", "needs", "description") + text)
+		}
 	}
 	b.WriteString(networksIntroduction)
 	b.WriteString(settingsTable(t, root, "network", "networks: *: ", reflect.TypeFor[fleet.Network]()))

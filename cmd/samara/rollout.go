@@ -80,7 +80,7 @@ since "samara node hold". With --reboot they only reboot.`,
 						return result{data: plan, text: formatRollout(plan)}, nil
 					})
 				}
-				if err := printAside(cmd, formatRollout(plan)+"\n"); err != nil {
+				if err := printAside(cmd, a.rolloutPlan(cmd, plan)+"\n"); err != nil {
 					return err
 				}
 				if err := a.confirm(cmd, false, rollout.Describe(plan).Question); err != nil {
@@ -90,6 +90,9 @@ since "samara node hold". With --reboot they only reboot.`,
 			}
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 				v, err := c.StartRollout(ctx, q, o)
+				if o.DryRun {
+					return result{data: v, text: a.rolloutPlan(cmd, v)}, err
+				}
 				return result{data: v, text: formatRollout(v)}, err
 			})
 		},

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/rollout"
@@ -16,7 +18,16 @@ import (
 // rolloutSummary returns "debian-5: running, wave 2 of 4, 3 of 40 nodes ready, 1 failed, about 12 min left".
 func rolloutSummary(v api.RolloutView) string { return v.Name + ": " + v.Summary() }
 
-func formatRollout(v api.RolloutView) string {
+func formatRollout(v api.RolloutView) string { return formatRolloutWith(v, table.String) }
+
+// rolloutPlan returns the plan of a rollout, in which a long table of waves may be cut.
+func (a *app) rolloutPlan(cmd *cobra.Command, v api.RolloutView) string {
+	return a.foldPlan(cmd, formatRollout(v), func() string {
+		return formatRolloutWith(v, func(waves table) string { return firstLines(waves.String()) })
+	})
+}
+
+func formatRolloutWith(v api.RolloutView, formatWaves func(table) string) string {
 	if len(v.Waves) == 0 {
 		return v.Summary() + "\n"
 	}
@@ -29,7 +40,7 @@ func formatRollout(v api.RolloutView) string {
 	for _, w := range d.Waves {
 		t.add(fmt.Sprint(w.Number), w.Nodes, fmt.Sprintf("%d/%d", w.Ready, w.Count), fmt.Sprint(w.Failed), w.State)
 	}
-	text += "\n" + t.String()
+	text += "\n" + formatWaves(t)
 	if len(v.Prefetching) > 0 {
 		text += "\n" + prefetchTable(v.Prefetching)
 	}

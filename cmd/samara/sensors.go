@@ -91,7 +91,7 @@ func (a *app) printSensors(cmd *cobra.Command, found []power.Sensors, all bool) 
 	paragraphs := append(mapSlice(shown, table.String), warnings.lines("warning: ")+problems.lines("problem: "))
 	err := a.print(cmd, result{data: found, text: joinParagraphs(paragraphs...)})
 	if err == nil && failed > 0 {
-		err = fmt.Errorf("%s of %d without success", count(failed, "machine"), len(found))
+		err = fmt.Errorf("%d of %s failed", failed, count(len(found), "machine"))
 	}
 	return err
 }

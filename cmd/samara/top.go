@@ -24,7 +24,7 @@ type overview struct {
 func newTop(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use:   "top",
-		Short: "Watch nodes boot, rollouts and downloads",
+		Short: "Show a live view of boots, rollouts and downloads",
 		Long: `Watch what the cluster does: how many nodes are in each phase of their boot,
 rollouts, downloads of images with their rates, slow nodes, and problems. The display
 is updated every two seconds until it is interrupted. Where the terminal is too

@@ -13,7 +13,7 @@ import (
 const DisksOff = "stored, not applied while disks are off"
 
 // HowToEnableDisks follows DisksOff.
-const HowToEnableDisks = "to see what they would do and switch them on: samara disks enable"
+const HowToEnableDisks = "to see what they would do and switch them on: " + switchOnDisks
 
 // OtherDHCP is how messages describe the settings of an interface that another DHCP server sends.
 const OtherDHCP = "stored, not applied since another DHCP server decides"
@@ -52,13 +52,13 @@ func WhyStored(part string) (reason, remedy string) {
 		return DisksOff, HowToEnableDisks
 	case part == partBMCWrite:
 		return "stored, not applied while the cluster's bmc_write is off",
-			"to switch it on: samara cluster set --bmc-write on"
+			"to switch it on: " + switchOnBMCWrite
 	case part == partBMCVLAN:
 		return "stored, not applied while the node does not write its BMC",
-			"to switch it on: samara node set NODES --bmc-write, and samara cluster set --bmc-write on"
+			"to switch it on: samara node set NODES --bmc-write, and " + switchOnBMCWrite
 	case part == partSwitchPort:
 		return "stored, not applied while the cluster's switch_ports is off",
-			"to switch it on: samara cluster set --switch-ports confirm"
+			"to switch it on: " + switchOnSwitchPorts
 	case strings.HasPrefix(part, "interfaces."):
 		return OtherDHCP, "set the values in that server"
 	}

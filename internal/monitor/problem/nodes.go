@@ -14,17 +14,17 @@ import (
 // The fixes of conditions of nodes. Most reasons name the remedy for their own cause, which these complete.
 const (
 	fixImage       = "choose an image and a kernel that samara image list shows, or import the image"
-	fixFailing     = "remove the cause; the node retries by itself"
+	fixFailing     = "fix the reported error; the node retries by itself"
 	fixRefused     = "boot it again, on the node itself or with: samara power cycle {nodes}"
-	fixStuck       = "remove the cause, then reset the machine: samara power cycle {nodes}"
+	fixStuck       = "fix the reported error, then reset the machine: samara power cycle {nodes}"
 	fixQuarantined = "repair the node, or correct what it must pass"
 	fixSilent      = "see the console, and the link to the controllers; to boot it again: samara power cycle {nodes}" +
 		silentLasts
 	fixOff      = "to boot it again: samara power on {nodes}" + silentLasts
-	silentLasts = "; after a day without a report, a node counts as powered off on purpose"
+	silentLasts = "; after a day without a report, the node is no longer listed as a problem"
 	fixDegraded = "repair it on the node, which notices that by itself; or boot it again: samara reboot {nodes}"
 	fixFallback = "samara node disks {nodes} shows the disks; repair the cause, then: samara reboot {nodes}"
-	fixBMC      = "remove the cause; the node retries for ten minutes or more, or: samara reboot {nodes}; " +
+	fixBMC      = "fix the reported error; the node retries for ten minutes or more, or: samara reboot {nodes}; " +
 		"to leave the BMC as it is: samara node set {nodes} --bmc-write=false"
 	fixStale     = "correct the overlay; the node then fetches its files by itself"
 	fixAgent     = "samara reboot {nodes}"
@@ -42,8 +42,9 @@ const fixNewMachine = "confirm the machine with that command, or switch it off; 
 	"samara node unknown lists all such machines"
 
 const (
-	fixNotAdmitted = "remove the cause; the machine retries by itself, and samara node attest {nodes} has the details"
-	fixNotAttested = "remove the cause, and boot it again: samara reboot {nodes}"
+	fixNotAdmitted = "fix the reported error; the machine retries by itself, " +
+		"and samara node attest {nodes} has the details"
+	fixNotAttested = "fix the reported error, and boot it again: samara reboot {nodes}"
 	fixFirmware    = "if you have updated the firmware or changed a card: samara node attest {nodes} --accept-firmware"
 	fixSecureBoot  = "switch Secure Boot on in the firmware's setup; if it is on there, run mokutil --enable-validation " +
 		"on the node; then boot it again"

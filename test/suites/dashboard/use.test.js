@@ -63,7 +63,7 @@ test("an administrator finds the failing node and reads its reason, all as text"
   await card(page, "Selected nodes").getByRole("link", { name: "c0002" }).click();
 
   await page.locator(".problem").getByText(`mount /scratch: ${markup}`).waitFor();
-  await page.locator(".problem").getByText("Fix: remove the cause").waitFor();
+  await page.locator(".problem").getByText("Fix: fix the reported error").waitFor();
   await card(page, "Node").getByText(markup, { exact: true }).waitFor();
   await card(page, "Console").getByText(`Z [FAILED] ${markup}`).waitFor();
   await card(page, "Events").getByText(markup, { exact: true }).waitFor();

@@ -1,0 +1,133 @@
+package main
+
+// This file folds long plans for a terminal, so that the warnings and the question at their end are seen.
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/api"
+)
+
+const (
+	maxPlanLines = 50 // a longer plan is folded
+	keptLines    = 30 // of a part of a folded plan that is still too long
+)
+
+// foldPlan returns a plan, or its folded form if standard output is a terminal. A pipe always gets the whole plan.
+func (a *app) foldPlan(cmd *cobra.Command, plan string, fold func() string) string {
+	if !a.isTerminal(cmd.OutOrStdout()) {
+		return plan
+	}
+	return foldIfLong(cmd, plan, fold)
+}
+
+// foldIfLong returns a short plan as it is, and otherwise what fold returns, below a line that says how to see it all.
+func foldIfLong(cmd *cobra.Command, plan string, fold func() string) string {
+	lines := strings.Count(plan, "\n")
+	if lines <= maxPlanLines {
+		return plan
+	}
+	folded := fold()
+	if strings.Count(folded, "\n") >= lines {
+		return plan
+	}
+	how := "| less"
+	if f := cmd.Flags().Lookup("dry-run"); f != nil && !f.Changed {
+		how = "--dry-run " + how
+	}
+	return fmt.Sprintf("This plan is folded. To see all %d lines, run it with: %s\n\n%s", lines, how, folded)
+}
+
+// firstLines returns the first lines of a text, and the number of the others.
+func firstLines(text string) string {
+	lines := slices.Collect(strings.Lines(text))
+	if len(lines) <= keptLines+1 {
+		return text
+	}
+	return fmt.Sprintf("%s… and %d more lines\n", strings.Join(lines[:keptLines], ""), len(lines)-keptLines)
+}
+
+// foldValues returns one text for the values that several nodes have: "SN1 … SN9 (600 values)".
+func foldValues(values []string) string {
+	seen := map[string]bool{}
+	distinct := slices.DeleteFunc(slices.Clone(values), func(v string) (again bool) {
+		again, seen[v] = seen[v], true
+		return again
+	})
+	if len(distinct) == 1 {
+		return distinct[0]
+	}
+	return fmt.Sprintf("%s … %s (%d values)", distinct[0], distinct[len(distinct)-1], len(distinct))
+}
+
+// groupBy returns the items that have the same key together, in the order of their first items.
+func groupBy[T any](items []T, key func(T) string) (groups [][]T) {
+	index := map[string]int{}
+	for _, item := range items {
+		k := key(item)
+		if _, known := index[k]; !known {
+			index[k], groups = len(groups), append(groups, nil)
+		}
+		groups[index[k]] = append(groups[index[k]], item)
+	}
+	return groups
+}
+
+// foldNodes merges the rows that differ only in the node, which is the first column, and in the value of one more.
+func (t table) foldNodes(column int) table {
+	folded := table{head: t.head}
+	for _, rows := range groupBy(t.rows, func(row []string) string {
+		return fmt.Sprintf("%q %t %q", row[1:column], row[column] == "-", row[column+1:])
+	}) {
+		row := slices.Clone(rows[0])
+		row[0] = hostlist.Fold(mapSlice(rows, func(r []string) string { return r[0] }))
+		row[column] = foldValues(mapSlice(rows, func(r []string) string { return r[column] }))
+		folded.add(row...)
+	}
+	return folded
+}
+
+// foldChange returns the folded plan of a change.
+func foldChange(ch api.Change) string { return foldDifferences(ch) + formatOutcome(ch) }
+
+// foldDifferences shows nodes together if the same fields of them change. It ends with every object that is deleted.
+func foldDifferences(ch api.Change) string {
+	var alike []api.Difference
+	var deleted []fleet.Ref
+	for _, group := range groupBy(ch.Changed, differenceShape) {
+		fields := slices.Clone(group[0].Fields)
+		for i := range fields {
+			fields[i].Was = foldValues(mapSlice(group, func(d api.Difference) string { return d.Fields[i].Was }))
+			fields[i].Is = foldValues(mapSlice(group, func(d api.Difference) string { return d.Fields[i].Is }))
+		}
+		for _, d := range group {
+			d.Fields = fields
+			if d.Action == "delete" {
+				deleted = append(deleted, fleet.Ref{Kind: d.Kind, Name: d.Name})
+			} else {
+				alike = append(alike, d)
+			}
+		}
+	}
+	text := firstLines(formatObjects(alike, false) + formatEffects(ch.Changed, ch.Effects))
+	if len(deleted) > 0 {
+		text += printable("delete "+foldRefs(deleted)) + "\n"
+	}
+	return text
+}
+
+// differenceShape is the same for nodes of which the same fields are set, changed or unset.
+func differenceShape(d api.Difference) string {
+	if d.Kind != fleet.ObjectNode {
+		return d.Kind + "/" + d.Name
+	}
+	return fmt.Sprint(d.Action, mapSlice(d.Fields, func(f api.Field) string {
+		return fmt.Sprintf("%q %t %t", f.Name, f.Was == "", f.Is == "")
+	}))
+}

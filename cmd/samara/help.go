@@ -1,0 +1,236 @@
+package main
+
+// This file sorts commands and flags under headings by task, for the help and the manual pages.
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// A heading is a title, and the names below it: patterns of path.Match, separated by spaces.
+type heading struct{ title, names string }
+
+// commandHeadings returns the headings for the subcommands of cmd; nil if it has only a few.
+func commandHeadings(cmd *cobra.Command) []heading {
+	return map[string][]heading{
+		"samara": {
+			{"Set up a cluster", "init serve controller network cluster disks import"},
+			{"Define what nodes boot", "node profile image overlay secret"},
+			{"Operate nodes", "power reboot rollout console ssh"},
+			{"Monitor and troubleshoot", "status top dashboard explain problem events webhook"},
+			{"Manage the configuration", "export plan apply history diff watch rollback backup restore"},
+			{"Connect users and other tools", "user context hosts inventory"},
+			{"About this program", "help version completion"},
+		},
+		"samara node": {
+			{"Add and remove nodes", "add copy discover unknown rename delete"},
+			{"Change settings", "set unset edit hold unhold"},
+			{"Inspect nodes", "list show hardware disks sensors"},
+			{"Operate nodes", "power reboot console ssh refresh wipe"},
+			{"Troubleshoot", "explain timeline diff attest"},
+		},
+		"samara image": {
+			{"Create and change images", "import shell exec copy"},
+			{"Inspect images", "list show diff export"},
+			{"Distribute images", "promote prefetch swarm"},
+			{"Free disk space", "delete prune"},
+		},
+		"samara overlay": {
+			{"Create and change overlays", "create import edit chmod chown set delete upgrade"},
+			{"Inspect overlays", "list show"},
+			{"Check the files of nodes", "render check diff"},
+		},
+	}[cmd.CommandPath()]
+}
+
+// flagHeadings returns the headings for the flags of cmd; nil if it has only a few.
+func flagHeadings(cmd *cobra.Command) []heading {
+	var headings []heading
+	switch cmd.CommandPath() {
+	case "samara init":
+		headings = []heading{
+			{"Cluster", "name ssh-key"},
+			{"This controller", "address id dir port-*"},
+			{"Boot network", "network subnet gateway dns domain dhcp discovery bmc-pool migrate-from"},
+		}
+	case "samara serve":
+		headings = []heading{
+			{"Storage", "dir keep-blobs"},
+			{"Booting", "interface max-booting loader-dir secure-boot-dir"},
+			{"Dashboard", "dashboard*"},
+			{"Metrics and logging", "metrics log-*"},
+		}
+	case "samara network add", "samara network set":
+		headings = []heading{
+			{"Addresses and names", "subnet gateway domain dns *-dns"},
+			{"Booting and discovery", "dhcp discovery bmc-pool migrate-from"},
+		}
+	case "samara cluster set":
+		headings = []heading{
+			{"Root's SSH keys", "ssh-key remove-ssh-key"},
+			{"Image distribution", "*-upload pause-* image-hash"},
+			{"DNS and time", "dns* remove-dns-record controller-time"},
+			{"New machines and BMCs", "switch-ports bmc-write"},
+		}
+	case "samara rollout start":
+		headings = []heading{
+			{"What to roll out", "revision reboot method no-prefetch name"},
+			{"Waves", "canaries wave group-by"},
+			{"Failures", "timeout max-failures rollback"},
+		}
+	default:
+		if cmd.Flags().Lookup("kernel-arg") == nil {
+			return nil
+		}
+		headings = fieldHeadings()
+	}
+	return append(headings, heading{"General", "all dry-run yes message if help"})
+}
+
+// fieldHeadings returns the headings for the flags of nodes and profiles.
+func fieldHeadings() []heading {
+	return []heading{
+		{"Profiles and labels", "profile *-profile rack group cluster comment"},
+		{"Image and kernel", "image arch kernel-* *-kernel-arg init root netboot kexec"},
+		{"Overlays and templates", "*-overlays *-overlay tag remove-tag resource hosts-file drift"},
+		{"Network interfaces", "interface mac ip netmask gateway ip6 prefix6 gateway6 device type mtu onboot " +
+			"aliases *-alias interface-tag remove-interface* primary-network switch-port"},
+		{"BMC and power control", "bmc-* remove-bmc-tag"},
+		{"Scratch space, swap and image cache", "scratch* swap cache*"},
+		{"Disks and partitions", "disk disk-* remove-disk partition partition-* remove-partition"},
+		{"RAID arrays", "raid raid-* remove-raid"},
+		{"Filesystems", "filesystem filesystem-* *-filesystem-option remove-filesystem"},
+		{"Health checks and draining", "check* on-fault drain undrain"},
+		{"Expected hardware", "hardware-*"},
+		{"Image distribution", "seed-after-boot upload-limit prefetch-ram"},
+		{"Trusted boot", "secure-boot attestation asset-key"},
+	}
+}
+
+// A helpSection is the commands or flags below a title.
+type helpSection[T any] struct {
+	title string
+	items []T
+}
+
+// sortUnder returns items in the order of the headings. Those that no heading names come last, below the title rest.
+// No section is empty.
+func sortUnder[T any](headings []heading, rest string, items []T, name func(T) string) (sections []helpSection[T]) {
+	for _, h := range append(headings, heading{rest, "*"}) {
+		s := helpSection[T]{title: h.title}
+		for pattern := range strings.FieldsSeq(h.names) {
+			items = slices.DeleteFunc(items, func(item T) bool {
+				matches, _ := path.Match(pattern, name(item)) // the patterns are valid
+				if matches {
+					s.items = append(s.items, item)
+				}
+				return matches
+			})
+		}
+		if len(s.items) > 0 {
+			sections = append(sections, s)
+		}
+	}
+	return sections
+}
+
+func commandSections(cmd *cobra.Command) []helpSection[*cobra.Command] {
+	shown := slices.DeleteFunc(slices.Clone(cmd.Commands()), func(c *cobra.Command) bool { return c.Hidden })
+	return sortUnder(commandHeadings(cmd), "Available Commands", shown, (*cobra.Command).Name)
+}
+
+func flagSections(cmd *cobra.Command) []helpSection[*pflag.Flag] {
+	var shown []*pflag.Flag
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if !f.Hidden {
+			shown = append(shown, f)
+		}
+	})
+	return sortUnder(flagHeadings(cmd), "Flags", shown, func(f *pflag.Flag) string { return f.Name })
+}
+
+// printUsage prints the part of the help that follows the description.
+func printUsage(cmd *cobra.Command) error {
+	text := "Usage:\n  " + cmd.UseLine() + "\n"
+	if cmd.HasAvailableSubCommands() {
+		text += "  " + cmd.CommandPath() + " [command]\n"
+	}
+	if len(cmd.Aliases) > 0 {
+		text += "\nAliases:\n  " + cmd.NameAndAliases() + "\n"
+	}
+	if cmd.HasExample() {
+		text += "\nExamples:\n" + cmd.Example + "\n"
+	}
+	for _, s := range commandSections(cmd) {
+		text += "\n" + s.title + ":\n"
+		for _, sub := range s.items {
+			text += fmt.Sprintf("  %-*s %s\n", sub.NamePadding(), sub.Name(), sub.Short)
+		}
+	}
+	for _, s := range flagSections(cmd) {
+		var flags pflag.FlagSet // which keeps their order
+		for _, f := range s.items {
+			flags.AddFlag(f)
+		}
+		text += "\n" + s.title + ":\n" + flags.FlagUsages()
+	}
+	if cmd.HasAvailableInheritedFlags() {
+		text += "\nGlobal Flags:\n" + cmd.InheritedFlags().FlagUsages()
+	}
+	if cmd.HasAvailableSubCommands() {
+		text += "\nUse \"" + cmd.CommandPath() + " [command] --help\" for more information about a command.\n"
+	}
+	_, err := fmt.Fprint(cmd.OutOrStderr(), text)
+	return err
+}
+
+// documentedAs returns the path under which the manual describes cmd. That of "samara node reboot" is "samara reboot".
+func documentedAs(cmd *cobra.Command) string {
+	words := strings.Fields(cmd.CommandPath())
+	if len(words) > 2 && words[1] == "node" &&
+		slices.Contains([]string{"power", "reboot", "console", "ssh", "explain"}, words[2]) {
+		words = slices.Delete(words, 1, 2)
+	}
+	return strings.Join(words, " ")
+}
+
+// prepareManual moves the sections of cmd and of all commands below it into their descriptions, as Markdown, because
+// cobra's manual pages have no headings. It hides what cobra would print a second time.
+func prepareManual(cmd *cobra.Command) {
+	cmd.Long = cmp.Or(cmd.Long, cmd.Short)
+	if commandHeadings(cmd) != nil {
+		cmd.Long += "\n\n# COMMANDS"
+		for _, s := range commandSections(cmd) {
+			cmd.Long += "\n\n### " + s.title
+			for _, sub := range s.items {
+				if sub.IsAvailableCommand() { // help has no page
+					cmd.Long += fmt.Sprintf("\n\n**%s**\n\t%s", sub.CommandPath(), sub.Short)
+				}
+			}
+		}
+	}
+	if flagHeadings(cmd) != nil {
+		cmd.InitDefaultHelpFlag()
+		cmd.Long += "\n\n# OPTIONS"
+		for _, s := range flagSections(cmd) {
+			cmd.Long += "\n\n### " + s.title
+			for _, f := range s.items {
+				var one pflag.FlagSet
+				one.AddFlag(f)
+				name, usage, _ := strings.Cut(strings.TrimSpace(one.FlagUsages()), "  ")
+				cmd.Long += fmt.Sprintf("\n\n**%s**\n\t%s", name, strings.TrimSpace(usage))
+				f.Hidden = true
+			}
+		}
+	}
+	cmd.Hidden = cmd.Hidden || documentedAs(cmd) != cmd.CommandPath()
+	for _, sub := range cmd.Commands() {
+		prepareManual(sub)
+	}
+}
