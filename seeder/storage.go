@@ -3,7 +3,6 @@ package seeder
 import (
 	"context"
 	"fmt"
-	"io"
 	"time"
 
 	"github.com/anacrolix/torrent/metainfo"
@@ -96,43 +95,6 @@ func (d *Download) write(b []byte, off int64) error {
 	return err
 }
 
-// check is inspect for a piece that peers have sent. If the file is at fault it fails the download, and returns an
-// error: the library then bans nobody.
-func (p filePiece) check() (intact bool, err error) {
-	intact, err = p.inspect()
-	if f, ok := p.d.file.(Flusher); ok && !intact && err == nil {
-		err = f.Flush()
-	}
-	if err != nil {
-		p.d.fail(err)
-	}
-	return intact, err
-}
-
-// inspect verifies the piece as it is in the file, and records it if it is intact. No block is written between the two.
-func (p filePiece) inspect() (intact bool, err error) {
-	d := p.d
-	d.fileLock.RLock()
-	defer d.fileLock.RUnlock()
-	if d.closed {
-		return false, ErrDropped
-	}
-	d.pieceLocks[p.index].Lock()
-	defer d.pieceLocks[p.index].Unlock()
-	if d.verified(p.index) {
-		return true, nil
-	}
-	_, length := d.info.Bounds(p.index)
-	err = d.data.inspect(p.start, length, func(b []byte) error {
-		intact = d.verify(p.index, b) == nil
-		return nil
-	})
-	if intact {
-		d.markVerified(p.index)
-	}
-	return intact, err
-}
-
 // markVerified records a piece that was not verified before. The caller holds the piece's lock for writing.
 func (d *Download) markVerified(piece int) {
 	_, length := d.info.Bounds(piece)
@@ -151,24 +113,6 @@ func (d *Download) markVerified(piece int) {
 	d.changed = make(chan struct{})
 }
 
-// WriteTo gives the library the piece to hash, or nothing if the piece is corrupt. The library knows only SHA-1, and
-// would accept a collision.
-func (p filePiece) WriteTo(w io.Writer) (int64, error) {
-	if intact, err := p.check(); !intact {
-		return 0, err
-	}
-	_, length := p.d.info.Bounds(p.index)
-	return io.Copy(w, io.NewSectionReader(p, 0, length))
-}
-
-// MarkComplete fails unless the piece is verified. The library's verdict alone never makes it so.
-func (p filePiece) MarkComplete() error {
-	if !p.d.verified(p.index) {
-		return fmt.Errorf("%w: piece %d is not verified", ErrPiece, p.index)
-	}
-	return nil
-}
-
 // MarkNotComplete records that the piece is corrupt. A verified piece stays verified.
 func (p filePiece) MarkNotComplete() error {
 	p.d.mu.Lock()
@@ -185,18 +129,4 @@ func (p filePiece) Completion() storage.Completion {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
 	return storage.Completion{Ok: true, Complete: p.d.have[p.index]}
-}
-
-// A hashingPiece hashes itself.
-type hashingPiece struct{ filePiece }
-
-// SelfHash verifies the piece. It returns the SHA-1 that the library expects if the piece is intact, and another one if
-// not.
-func (p hashingPiece) SelfHash() (metainfo.Hash, error) {
-	sum := p.d.info.Sum(p.index)
-	intact, err := p.check()
-	if !intact {
-		sum[0] = ^sum[0]
-	}
-	return sum, err
 }

@@ -1,10 +1,14 @@
 package seeder
 
+// This file verifies each piece that a Download receives, before anybody can read it. A Server checks what it sends in
+// sendcheck.go.
+
 import (
 	"crypto/sha1"
 	"fmt"
 	"io"
-	"sync/atomic"
+
+	"github.com/anacrolix/torrent/metainfo"
 
 	"github.com/samara-hpc/samara/internal/image/piecesum"
 )
@@ -36,92 +40,71 @@ func (i Info) verifySHA1(piece int, data []byte) error {
 	return nil
 }
 
-// A verifiedBlob verifies every piece of a blob before a Server sends it, and again for every further copy: a file can
-// be damaged at any time. Its methods are safe for concurrent use.
-type verifiedBlob struct {
-	info          Info
-	data          *blobData
-	reportCorrupt func(off int64) error // nil if the blob has no such method
-	verifier      atomic.Pointer[pieceVerifier]
-	hashers       chan struct{}   // has a value for each piece that the server is hashing
-	credit        []atomic.Int64  // by piece: bytes that may be sent before its next verification
-	pieceLocks    []chan struct{} // by piece, modulo the length
-	resets        atomic.Uint32
+// check is inspect for a piece that peers have sent. If the file is at fault it fails the download, and returns an
+// error: the library then bans nobody.
+func (p filePiece) check() (intact bool, err error) {
+	intact, err = p.inspect()
+	if f, ok := p.d.file.(Flusher); ok && !intact && err == nil {
+		err = f.Flush()
+	}
+	if err != nil {
+		p.d.fail(err)
+	}
+	return intact, err
 }
 
-func newVerifiedBlob(i Info, blob io.ReaderAt, hashers chan struct{}) *verifiedBlob {
-	s := &verifiedBlob{
-		info:       i,
-		data:       newBlobData(blob),
-		hashers:    hashers,
-		credit:     make([]atomic.Int64, i.Pieces()),
-		pieceLocks: make([]chan struct{}, min(i.Pieces(), 256)),
+// inspect verifies the piece as it is in the file, and records it if it is intact. No block is written between the two.
+func (p filePiece) inspect() (intact bool, err error) {
+	d := p.d
+	d.fileLock.RLock()
+	defer d.fileLock.RUnlock()
+	if d.closed {
+		return false, ErrDropped
 	}
-	s.verifier.Store(new(pieceVerifier(i.verifySHA1)))
-	if m, ok := blob.(interface{ ReportCorrupt(off int64) error }); ok {
-		s.reportCorrupt = m.ReportCorrupt
-	}
-	for n := range s.pieceLocks {
-		s.pieceLocks[n] = make(chan struct{}, 1)
-	}
-	return s
-}
-
-// verified reports whether a piece was verified, and not sent completely since.
-func (s *verifiedBlob) verified(piece int) bool { return s.credit[piece].Load() > 0 }
-
-// countSent records that bytes of a piece were sent.
-func (s *verifiedBlob) countSent(piece int, bytes int64) { s.credit[piece].Add(-bytes) }
-
-// verify compares a piece with its sum, unless it is verified. It returns false without an error if gone is closed
-// first.
-func (s *verifiedBlob) verify(piece int, gone <-chan struct{}) (bool, error) {
-	if s.verified(piece) {
+	d.pieceLocks[p.index].Lock()
+	defer d.pieceLocks[p.index].Unlock()
+	if d.verified(p.index) {
 		return true, nil
 	}
-	// one goroutine hashes a piece, others wait for it
-	turn := s.pieceLocks[piece%len(s.pieceLocks)]
-	select {
-	case turn <- struct{}{}:
-		defer func() { <-turn }()
-	case <-gone:
-		return false, nil
+	_, length := d.info.Bounds(p.index)
+	err = d.data.inspect(p.start, length, func(b []byte) error {
+		intact = d.verify(p.index, b) == nil
+		return nil
+	})
+	if intact {
+		d.markVerified(p.index)
 	}
-	for !s.verified(piece) {
-		select {
-		case s.hashers <- struct{}{}:
-			err := s.hashPiece(piece)
-			<-s.hashers
-			if err != nil {
-				return false, err
-			}
-		case <-gone:
-			return false, nil
-		}
-	}
-	return true, nil
+	return intact, err
 }
 
-func (s *verifiedBlob) hashPiece(piece int) error {
-	resets, verify := s.resets.Load(), *s.verifier.Load()
-	start, length := s.info.Bounds(piece)
-	if err := s.data.inspect(start, length, func(b []byte) error { return verify(piece, b) }); err != nil {
-		if s.reportCorrupt != nil {
-			err = fmt.Errorf("%w: %w", err, s.reportCorrupt(start))
-		}
-		return err
+// WriteTo gives the library the piece to hash, or nothing if the piece is corrupt. The library knows only SHA-1, and
+// would accept a collision.
+func (p filePiece) WriteTo(w io.Writer) (int64, error) {
+	if intact, err := p.check(); !intact {
+		return 0, err
 	}
-	s.credit[piece].Store(length)
-	if s.resets.Load() != resets {
-		s.credit[piece].Store(0) // reset was called meanwhile
+	_, length := p.d.info.Bounds(p.index)
+	return io.Copy(w, io.NewSectionReader(p, 0, length))
+}
+
+// MarkComplete fails unless the piece is verified. The library's verdict alone never makes it so.
+func (p filePiece) MarkComplete() error {
+	if !p.d.verified(p.index) {
+		return fmt.Errorf("%w: piece %d is not verified", ErrPiece, p.index)
 	}
 	return nil
 }
 
-// reset makes verify compare every piece again.
-func (s *verifiedBlob) reset() {
-	s.resets.Add(1)
-	for n := range s.credit {
-		s.credit[n].Store(0)
+// A hashingPiece hashes itself.
+type hashingPiece struct{ filePiece }
+
+// SelfHash verifies the piece. It returns the SHA-1 that the library expects if the piece is intact, and another one if
+// not.
+func (p hashingPiece) SelfHash() (metainfo.Hash, error) {
+	sum := p.d.info.Sum(p.index)
+	intact, err := p.check()
+	if !intact {
+		sum[0] = ^sum[0]
 	}
+	return sum, err
 }

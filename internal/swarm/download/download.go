@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/netip"
 	"slices"
@@ -134,36 +133,6 @@ type attempt struct {
 	port    uint16 // of the swarm
 	began   time.Time
 	flusher seeder.Flusher // the file, or nil
-}
-
-// watchAndHash is watch for a download without piece sums: it computes the SHA-256 of the whole blob meanwhile. It
-// returns how long that took after the last piece.
-func (a attempt) watchAndHash(ctx context.Context) (lag time.Duration, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	verified := make(chan error, 1)
-	r := a.torrent.Reader(ctx)
-	go func() {
-		defer r.Close()
-		verified <- verify(r, a.config.Blob)
-	}()
-	if err := a.watch(ctx); err != nil {
-		cancel()
-		<-verified
-		return 0, err
-	}
-	began := time.Now()
-	err = <-verified
-	a.forged = a.forged || err != nil && ctx.Err() == nil
-	return time.Since(began), err
-}
-
-// verify reads an image and compares it with want.
-func verify(r io.Reader, want fleet.Blob) error {
-	if err := want.Verify(r); err != nil {
-		return fmt.Errorf("verify the image: %w; the controllers' copy may be corrupt: samara status", err)
-	}
-	return nil
 }
 
 // watch returns when the last piece has arrived. While the swarm makes no progress it reconnects peers, and fetches
@@ -304,7 +273,8 @@ func (d *Download) setTorrent(t *seeder.Download) {
 	d.torrent = t
 }
 
-// formatBytes formats a number of bytes for people.
+// formatBytes formats the bytes of a download. Unlike phrase.BinarySize it has KiB, for slow links, and shows progress
+// in whole MiB up to 10 GiB.
 func formatBytes(n int64) string {
 	switch {
 	case n >= 10<<30:

@@ -1,10 +1,15 @@
 package download
 
+// This file decides how a node verifies its image. With a list of piece sums from a controller, each piece is compared
+// with its sum as it arrives (seeder/verify.go). Without the list, pieces are compared with the torrent's SHA-1, and
+// the whole image with the SHA-256 of the manifest.
+
 import (
 	"context"
 	"crypto/sha1"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -62,4 +67,34 @@ func (s sumsChecker) Put(off int64, b []byte) error {
 		s.fail(err)
 	}
 	return err
+}
+
+// watchAndHash is watch for a download without piece sums: it computes the SHA-256 of the whole blob meanwhile. It
+// returns how long that took after the last piece.
+func (a attempt) watchAndHash(ctx context.Context) (lag time.Duration, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	verified := make(chan error, 1)
+	r := a.torrent.Reader(ctx)
+	go func() {
+		defer r.Close()
+		verified <- verify(r, a.config.Blob)
+	}()
+	if err := a.watch(ctx); err != nil {
+		cancel()
+		<-verified
+		return 0, err
+	}
+	began := time.Now()
+	err = <-verified
+	a.forged = a.forged || err != nil && ctx.Err() == nil
+	return time.Since(began), err
+}
+
+// verify reads an image and compares it with want.
+func verify(r io.Reader, want fleet.Blob) error {
+	if err := want.Verify(r); err != nil {
+		return fmt.Errorf("verify the image: %w; the controllers' copy may be corrupt: samara status", err)
+	}
+	return nil
 }
