@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // A Route is a static route.
@@ -243,7 +244,7 @@ func (p *parser) collectDNS() {
 		ordered = append([]*Link{p.primary}, others...)
 	}
 	for _, l := range ordered {
-		p.Servers, p.Domains = appendNew(p.Servers, l.DNS...), appendNew(p.Domains, l.Domains...)
+		p.Servers, p.Domains = orderedset.Add(p.Servers, l.DNS...), orderedset.Add(p.Domains, l.Domains...)
 	}
 	servers, domain := len(p.primary.DNS) > 0, len(p.primary.Domains) > 0
 	for _, l := range ordered {
@@ -252,10 +253,10 @@ func (p *parser) collectDNS() {
 		}
 		network, _ := p.state.NetworkOf(l.from.IP)
 		if given := p.servers(network); !servers && len(l.DNS) == 0 && len(given) > 0 {
-			l.DNS, p.Servers, servers = slices.Clone(given), appendNew(p.Servers, given...), true
+			l.DNS, p.Servers, servers = slices.Clone(given), orderedset.Add(p.Servers, given...), true
 		}
 		if !domain && len(l.Domains) == 0 && network.Domain != "" {
-			l.Domains, p.Domains, domain = []string{network.Domain}, appendNew(p.Domains, network.Domain), true
+			l.Domains, p.Domains, domain = []string{network.Domain}, orderedset.Add(p.Domains, network.Domain), true
 		}
 	}
 	for _, l := range ordered {
@@ -277,20 +278,10 @@ func moveDNS(l *Link, all []*Link) {
 	l.DNS, l.Domains = nil, nil
 	for _, a := range servers {
 		to := taker(func(o *Link) bool { _, ok := o.address(a); return ok })
-		to.DNS = appendNew(to.DNS, a)
+		to.DNS = orderedset.Add(to.DNS, a)
 	}
 	to := taker(func(o *Link) bool { return len(o.Addresses) > 0 })
-	to.Domains = appendNew(to.Domains, domains...)
-}
-
-// appendNew appends the values that a list does not have.
-func appendNew[T comparable](list []T, values ...T) []T {
-	for _, v := range values {
-		if !slices.Contains(list, v) {
-			list = append(list, v)
-		}
-	}
-	return list
+	to.Domains = orderedset.Add(to.Domains, domains...)
 }
 
 // DefaultGatewayOwner returns the name of the interface that takes the gateway of its network; "" if none does.

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -51,7 +52,7 @@ func BuildNodes(all iter.Seq2[string, Input], s Settings, version int) (nodes No
 			line.input = in
 		}
 		equal.add(line, names...)
-		nodes.GresTypes = appendNew(nodes.GresTypes, n.Gres...)
+		nodes.GresTypes = orderedset.Add(nodes.GresTypes, n.Gres...)
 		if n.undefined && n.LacksMemory(s) {
 			// slurmd can start, and gets no job that would be killed for lack of memory.
 			waiting, names = append(waiting, names...), nil
@@ -110,15 +111,6 @@ func isPerNode(p parameter) bool {
 	return p.is("NodeAddr") || p.is("NodeHostname") || p.is("BcastAddr")
 }
 
-func appendNew(list []string, items ...string) []string {
-	for _, item := range items {
-		if !slices.Contains(list, item) {
-			list = append(list, item)
-		}
-	}
-	return list
-}
-
 // fold returns a list of nodes with ranges only at the ends of names, which is what every release of Slurm reads.
 func fold(names []string) string {
 	byPrefix := map[string][]string{}
@@ -158,7 +150,8 @@ func Build(s Settings, nodes Nodes, controller string, version int) string {
 	cluster := slices.Clone(s.cluster)
 	for i, p := range cluster {
 		if p.is("GresTypes") && version >= HardwareVersion { // Slurm silently drops a resource that this lacks
-			cluster[i].value = strings.Join(appendNew(tagvalue.Words(strings.Trim(p.value, `"`)), nodes.GresTypes...), ",")
+			types := tagvalue.Words(strings.Trim(p.value, `"`))
+			cluster[i].value = strings.Join(orderedset.Add(types, nodes.GresTypes...), ",")
 		}
 	}
 	for _, p := range defaults() {
@@ -225,7 +218,7 @@ func BuildNodesOfVersion1(all iter.Seq2[string, Input]) Nodes {
 		}
 		lines.WriteString("NodeName=" + name + " " + tags.Line + "\n")
 		for _, m := range gresOfVersion1.FindAllStringSubmatch(tags.Line, -1) {
-			nodes.GresTypes = appendNew(nodes.GresTypes, m[1])
+			nodes.GresTypes = orderedset.Add(nodes.GresTypes, m[1])
 		}
 		for _, partition := range separatorOfVersion1.Split(cmp.Or(tags.Partitions, "main"), -1) {
 			members[partition] = append(members[partition], name)

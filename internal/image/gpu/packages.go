@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/image/rootfs"
 )
 
 // packages has the names of the packages that findings suggest, in the image's distribution or in NVIDIA's
@@ -112,12 +114,7 @@ func (c *checker) hasUbuntuServerDriver(branch string) bool {
 
 // distribution returns a function that reports whether ID or ID_LIKE of os-release(5) has one of some words.
 func (c *checker) distribution() func(ids ...string) bool {
-	var has []string
-	for line := range strings.Lines(cmp.Or(c.text("etc/os-release"), c.text("usr/lib/os-release"))) {
-		if key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key == "ID" || key == "ID_LIKE" {
-			has = append(has, strings.Fields(strings.Trim(value, `"'`))...)
-		}
-	}
+	has := rootfs.DistributionIDs(cmp.Or(c.text("etc/os-release"), c.text("usr/lib/os-release")))
 	return func(ids ...string) bool {
 		return slices.ContainsFunc(ids, func(id string) bool { return slices.Contains(has, id) })
 	}

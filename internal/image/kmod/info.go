@@ -83,19 +83,6 @@ func (i Info) Release() string {
 	return release
 }
 
-// ReadInfo reads the Info of a module, which may be compressed.
-func ReadInfo(fsys fs.FS, name string) (Info, error) {
-	module, err := ReadFile(fsys, name)
-	if err != nil {
-		return Info{}, err
-	}
-	info, err := ParseInfo(module)
-	if err != nil {
-		return Info{}, fmt.Errorf("%s: %w", name, err)
-	}
-	return info, nil
-}
-
 // ParseInfo returns the Info of an uncompressed module: the entries of its section .modinfo (include/linux/module.h).
 func ParseInfo(module []byte) (Info, error) {
 	f, err := elf.NewFile(bytes.NewReader(module))

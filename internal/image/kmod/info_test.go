@@ -23,12 +23,19 @@ func TestInfoOfCompressedModules(t *testing.T) {
 		file := modules.File(t, name, "version=24.10-1.1.4", "srcversion=AB", "vermagic="+want.Vermagic+" ",
 			"depends=mlx_compat,pci-hyperv-intf", "firmware=a.bin", "firmware=b.bin", "alias=pci:v000015B3d*",
 			"softdep=pre: tls")
-		got, err := ReadInfo(fstest.MapFS{name: {Data: file}}, name)
+		module, err := ReadFile(fstest.MapFS{name: {Data: file}}, name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := ParseInfo(module)
 		if diff := cmp.Diff(want, got); err != nil || diff != "" || got.Release() != "5.14.0-427.el9.x86_64" {
 			t.Errorf("%s: %v, release %q\n%s", name, err, got.Release(), diff)
 		}
-		_, err = ReadInfo(fstest.MapFS{name: {Data: file[:len(file)/2]}}, name)
-		if err == nil || !strings.Contains(err.Error(), name) {
+		if _, err := ParseInfo(module[:len(module)/2]); err == nil {
+			t.Errorf("half of the content of %s: got no error", name)
+		}
+		_, err = ReadFile(fstest.MapFS{name: {Data: file[:len(file)/2]}}, name)
+		if name != "m.ko" && (err == nil || !strings.Contains(err.Error(), name)) {
 			t.Errorf("half of %s: got %v, want an error that names it", name, err)
 		}
 	}

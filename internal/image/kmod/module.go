@@ -10,6 +10,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // A Module is a module whose file and dependencies are there.
@@ -129,7 +131,7 @@ func (k *Kernel) load(name, from string) (*Module, error) {
 			return nil, fmt.Errorf("%s needs %w", name, err)
 		}
 		m.Err = cmp.Or(m.Err, dep.Err)
-		m.Deps = appendNew(appendNew(m.Deps, dep.Deps...), depName)
+		m.Deps = orderedset.Add(orderedset.Add(m.Deps, dep.Deps...), depName)
 	}
 	if d, ok := k.Config.first("softdep", name); ok {
 		softdeps = append([]string{d.Rest}, softdeps...)
@@ -146,18 +148,9 @@ func (k *Kernel) load(name, from string) (*Module, error) {
 
 func (k *Kernel) resolveAll(names []string) (modules []string) {
 	for _, name := range names {
-		modules = appendNew(modules, k.Resolve(name)...)
+		modules = orderedset.Add(modules, k.Resolve(name)...)
 	}
 	return modules
-}
-
-func appendNew(list []string, names ...string) []string {
-	for _, name := range names {
-		if !slices.Contains(list, name) {
-			list = append(list, name)
-		}
-	}
-	return list
 }
 
 // A file is the file of a module.

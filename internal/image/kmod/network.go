@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // Required returns the modules without which no node can use its image.
@@ -86,7 +88,7 @@ func (k *Kernel) NetworkDrivers() []string {
 		file := k.found[name][0]
 		added := !isOwn(file) && slices.ContainsFunc(k.aliases[name], isPCI)
 		if (added || aliased[name]) && k.isEthernetDriver(name, file) {
-			names = appendNew(names, name)
+			names = orderedset.Add(names, name)
 		}
 	}
 	return names

@@ -150,6 +150,16 @@ func (t *Tree) checkRoot() error {
 	return nil
 }
 
+// DistributionIDs returns the words of ID and ID_LIKE in the text of os-release(5).
+func DistributionIDs(osRelease string) (ids []string) {
+	for line := range strings.Lines(osRelease) {
+		if key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key == "ID" || key == "ID_LIKE" {
+			ids = append(ids, strings.Fields(strings.Trim(value, `"'`))...)
+		}
+	}
+	return ids
+}
+
 // distribution returns the zero value if it is unknown.
 func (t *Tree) distribution(read func(name string) ([]byte, error)) distribution {
 	var ids []string
@@ -159,11 +169,7 @@ func (t *Tree) distribution(read func(name string) ([]byte, error)) distribution
 			continue
 		}
 		text, _ := read(name) // without it, the message names no packages
-		for line := range strings.Lines(string(text)) {
-			if key, value, _ := strings.Cut(strings.TrimSpace(line), "="); key == "ID" || key == "ID_LIKE" {
-				ids = append(ids, strings.Fields(strings.Trim(value, `"'`))...)
-			}
-		}
+		ids = DistributionIDs(string(text))
 		break
 	}
 	for _, d := range distributions() {
