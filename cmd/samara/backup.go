@@ -13,6 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/controller"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 )
 
 func newBackup(a *app) *cobra.Command {
@@ -47,7 +48,7 @@ any of its machines. The file is only readable by its owner. Keep it that way.`,
 				return err
 			}
 			var n int64
-			if err := replaceFile(name, 0o600, func(w io.Writer) (err error) {
+			if err := atomicfile.Replace(name, 0o600, func(w io.Writer) (err error) {
 				n, err = a.writeBackup(cmd, w, blobs)
 				return err
 			}); err != nil {

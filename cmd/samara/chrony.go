@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config/nodetime"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 )
 
 // A chronyConfig is what samara controller chrony prints.
@@ -71,7 +72,7 @@ func writeChronyConfig(root, config string) (written []string, err error) {
 		if err := os.MkdirAll(filepath.Join(root, filepath.Dir(file)), 0o755); err != nil {
 			return nil, err
 		}
-		err = replaceFile(filepath.Join(root, file), 0o644, func(w io.Writer) error {
+		err = atomicfile.Replace(filepath.Join(root, file), 0o644, func(w io.Writer) error {
 			_, err := io.WriteString(w, config)
 			return err
 		})

@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 )
 
 // localContext is the built-in context that connects to this machine's controller over its socket.
@@ -102,7 +103,7 @@ func updateContexts(path string, change func(*savedContexts) error) (err error) 
 	if err := change(&s); err != nil {
 		return err
 	}
-	return replaceFile(path, 0o600, func(w io.Writer) error {
+	return atomicfile.Replace(path, 0o600, func(w io.Writer) error {
 		text, err := yaml.Dump(s)
 		if err == nil {
 			_, err = w.Write(text)

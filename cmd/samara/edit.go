@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 	"github.com/samara-hpc/samara/internal/lib/textfile"
 )
 
@@ -224,7 +225,7 @@ func (e *editSession) editText() ([]byte, error) {
 		}
 	}
 	fmt.Fprintf(&text, "# Edit the %ss below, then save and exit. Exit without a change to abort.\n%s", e.kind, e.text)
-	dir, remove, err := scratchDir()
+	dir, remove, err := atomicfile.ScratchDir()
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
@@ -100,7 +101,7 @@ func exportFile(cmd *cobra.Command, file string, yaml []byte, overlays int) erro
 		if err := write(cmd.OutOrStdout()); err != nil {
 			return err
 		}
-	} else if err := replaceFile(file, 0o644, write); err != nil {
+	} else if err := atomicfile.Replace(file, 0o644, write); err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
 	if overlays == 0 {

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 )
 
 // Files of a head node that samara hosts --write changes.
@@ -90,7 +91,7 @@ func writeBlock(file, lines string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return err
 	}
-	return replaceFile(file, mode, func(w io.Writer) error {
+	return atomicfile.Replace(file, mode, func(w io.Writer) error {
 		_, err := w.Write(after)
 		return err
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 )
 
 func newImageExport(a *app) *cobra.Command {
@@ -71,7 +72,7 @@ func (a *app) exportImage(cmd *cobra.Command, arg, name string) error {
 		}
 		return printAside(cmd, fmt.Sprintf("exported image %s: %s\n", v.ref, size(n)))
 	}
-	if err := replaceFile(name, 0o600, write); err != nil {
+	if err := atomicfile.Replace(name, 0o600, write); err != nil {
 		return fmt.Errorf("image export %s: %w", v.ref, err)
 	}
 	return a.print(cmd, result{

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
 
@@ -82,7 +83,7 @@ func (a *app) overlayText(cmd *cobra.Command, overlay, at string) (text []byte, 
 
 // editText runs the text editor on the text of the file at a path.
 func (a *app) editText(cmd *cobra.Command, at string, text []byte) (*overlaydir.Tree, error) {
-	dir, remove, err := scratchDir()
+	dir, remove, err := atomicfile.ScratchDir()
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
@@ -97,7 +98,7 @@ func (a *app) addUser(cmd *cobra.Command, r api.UserRequest, dir, message string
 		if err != nil {
 			return err
 		}
-		err = errors.Join(identity.WriteDirectory(dir, issued.CA, issued.Certificate, keyPEM), syncDir(dir))
+		err = errors.Join(identity.WriteDirectory(dir, issued.CA, issued.Certificate, keyPEM), atomicfile.SyncDir(dir))
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
@@ -74,7 +75,8 @@ func (f *journalFile) run(ctx context.Context) error {
 func (f *journalFile) save() (took time.Duration) {
 	encode, write, room := f.journal.SaveChanges, appendFile, f.room
 	if f.room <= 0 {
-		encode, write = f.journal.SaveAll, func(path string, data []byte) error { return writeFile(path, data, 0o600) }
+		encode = f.journal.SaveAll
+		write = func(path string, data []byte) error { return atomicfile.WriteFile(path, data, 0o600) }
 	}
 	var data bytes.Buffer
 	began := time.Now()

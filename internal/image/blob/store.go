@@ -27,6 +27,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 )
 
 // A Store is a directory of blobs. Its methods are safe for concurrent use. It needs no Close.
@@ -230,12 +231,7 @@ func (s *Store) openFile(d fleet.Digest) (*os.File, error) {
 
 // sync makes renames and removals durable.
 func (s *Store) sync() error {
-	f, err := os.Open(s.dir)
-	if err != nil {
-		return fmt.Errorf("sync blob store: %w", err)
-	}
-	defer f.Close()
-	if err := f.Sync(); err != nil {
+	if err := atomicfile.SyncDir(s.dir); err != nil {
 		return fmt.Errorf("sync blob store: %w", err)
 	}
 	return nil

@@ -7,10 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/samara-hpc/samara/internal/lib/atomicfile"
 )
 
 // fileName has the version of the format, so that a release never overwrites a file that it cannot read. In version 1
@@ -100,8 +103,15 @@ func (f *file) write(all []*entry) error {
 }
 
 func (f *file) append(entries []*entry) error {
-	n, err := writeLines(f.path, os.O_APPEND, entries)
+	out, err := os.OpenFile(f.path, os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
+		return err
+	}
+	n, err := writeLines(out, entries)
+	if err == nil {
+		err = out.Sync()
+	}
+	if err = errors.Join(err, out.Close()); err != nil {
 		_ = os.Truncate(f.path, int64(f.size)) // otherwise the next write replaces the file
 		return err
 	}
@@ -113,29 +123,19 @@ func (f *file) replace(entries []*entry) error {
 	if err := os.MkdirAll(filepath.Dir(f.path), 0o700); err != nil {
 		return err
 	}
-	temporary := f.path + ".new"
-	n, err := writeLines(temporary, os.O_CREATE|os.O_TRUNC, entries)
+	var n int
+	err := atomicfile.Write(f.path, 0o600, func(out io.Writer) (err error) {
+		n, err = writeLines(out, entries)
+		return err
+	})
 	if err == nil {
-		err = os.Rename(temporary, f.path)
+		f.size = n
 	}
-	if err != nil {
-		_ = os.Remove(temporary)
-		return err
-	}
-	f.size = n
-	dir, err := os.Open(filepath.Dir(f.path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return err
 }
 
-// writeLines writes entries to a file, syncs it, and returns the number of bytes.
-func writeLines(path string, flag int, entries []*entry) (n int, err error) {
-	out, err := os.OpenFile(path, os.O_WRONLY|flag, 0o600)
-	if err != nil {
-		return 0, err
-	}
+// writeLines writes entries, and returns the number of bytes.
+func writeLines(out io.Writer, entries []*entry) (n int, err error) {
 	w := bufio.NewWriterSize(out, 64<<10)
 	for _, e := range entries {
 		written, err := w.Write(encode(e.Event))
@@ -143,8 +143,5 @@ func writeLines(path string, flag int, entries []*entry) (n int, err error) {
 			break // Flush returns it
 		}
 	}
-	if err = w.Flush(); err == nil {
-		err = out.Sync()
-	}
-	return n, errors.Join(err, out.Close())
+	return n, w.Flush()
 }

@@ -1,4 +1,4 @@
-package main
+package atomicfile
 
 import (
 	"crypto/rand"
@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/samara-hpc/samara/fleet"
 )
 
 // Temporary files may hold keys and passwords, so a command that is killed must not leave them behind. They have no
@@ -20,18 +22,27 @@ const (
 	scratchPrefix    = "samara-tempfiles-"  // of a directory with files for another program
 )
 
-// replaceFile creates or replaces a regular file. It appears under its name once all of it is on disk; after an
-// error the old file is still there.
-func replaceFile(name string, mode os.FileMode, write func(io.Writer) error) error {
-	return replaceFileWith(openUnnamed, name, mode, write)
+// Replace is Write for a file that a user has named: its directory may have other writers, and the umask does not
+// apply. If name is something else than a regular file, the error is fleet.ErrInvalid.
+func Replace(name string, mode os.FileMode, write func(io.Writer) error) error {
+	return replaceWith(openUnnamed, name, mode, write)
 }
 
-// replaceFileWith is replaceFile with the function that tries to open a file without a name.
-func replaceFileWith(
+// A notRegularError is the name of something that Replace leaves alone, such as a device.
+type notRegularError string
+
+func (e notRegularError) Error() string {
+	return string(e) + " exists and is not a regular file; choose another name"
+}
+
+func (notRegularError) Unwrap() error { return fleet.ErrInvalid }
+
+// replaceWith is Replace with the function that tries to open a file without a name.
+func replaceWith(
 	unnamed func(dir string) *os.File, name string, mode os.FileMode, write func(io.Writer) error,
 ) (err error) {
 	if info, err := os.Lstat(name); err == nil && !info.Mode().IsRegular() {
-		return usagef("%s exists and is not a regular file; choose another name", name)
+		return notRegularError(name)
 	}
 	dir := filepath.Dir(name)
 	removeAbandoned(dir, incompletePrefix)
@@ -62,7 +73,7 @@ func replaceFileWith(
 	if err := os.Rename(temporary, name); err != nil {
 		return err
 	}
-	return syncDir(dir)
+	return SyncDir(dir)
 }
 
 // openUnnamed returns a file in a directory that gets a name only if it is linked; see O_TMPFILE in open(2). It returns
@@ -81,17 +92,8 @@ func openUnnamed(dir string) *os.File {
 
 func procPath(f *os.File) string { return fmt.Sprintf("/proc/self/fd/%d", f.Fd()) }
 
-// syncDir makes a rename in dir survive a loss of power.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
-}
-
-// scratchDir creates a private directory for files that another program must open, and returns how to remove it.
-func scratchDir() (dir string, remove func(), err error) {
+// ScratchDir creates a private directory for files that another program must open, and returns how to remove it.
+func ScratchDir() (dir string, remove func(), err error) {
 	removeAbandoned(os.TempDir(), scratchPrefix)
 	if dir, err = os.MkdirTemp("", scratchPrefix); err != nil {
 		return "", nil, err

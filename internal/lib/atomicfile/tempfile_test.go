@@ -1,4 +1,4 @@
-package main
+package atomicfile
 
 import (
 	"errors"
@@ -15,7 +15,11 @@ func filesIn(t *testing.T, dir string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return mapSlice(entries, os.DirEntry.Name)
+	var names []string
+	for _, e := range entries {
+		names = append(names, e.Name())
+	}
+	return names
 }
 
 func TestIncompleteFileHasNoName(t *testing.T) {
@@ -23,7 +27,7 @@ func TestIncompleteFileHasNoName(t *testing.T) {
 	name := filepath.Join(dir, "backup")
 	for _, content := range []string{"first", "second"} {
 		before := filesIn(t, dir)
-		err := replaceFile(name, 0o600, func(w io.Writer) error {
+		err := Replace(name, 0o600, func(w io.Writer) error {
 			if got := filesIn(t, dir); !slices.Equal(got, before) {
 				t.Errorf("a kill would leave %q, want %q", got, before)
 			}
@@ -42,7 +46,7 @@ func TestNamedIncompleteFilesAreRemoved(t *testing.T) {
 		t.Fatal(err)
 	}
 	replace := func(name string, write func(io.Writer) error) error {
-		return replaceFileWith(func(string) *os.File { return nil }, filepath.Join(dir, name), 0o600, write)
+		return replaceWith(func(string) *os.File { return nil }, filepath.Join(dir, name), 0o600, write)
 	}
 	err := replace("outer", func(io.Writer) error { // the others must leave this file alone
 		if replace("failed", func(io.Writer) error { return io.ErrUnexpectedEOF }) == nil {
@@ -63,7 +67,7 @@ func TestAbandonedScratchDirectoriesAreRemoved(t *testing.T) {
 	}
 	var want []string
 	for range 2 {
-		scratch, remove, err := scratchDir()
+		scratch, remove, err := ScratchDir()
 		if err != nil {
 			t.Fatal(err)
 		}
