@@ -211,11 +211,7 @@ func formatSeries(all []api.Series) string {
 		fmt.Fprintf(&b, "%s counts up from %s (%s) to %s (%s)",
 			printable(s.Field), s.First, s.FirstNode, s.Last, s.LastNode)
 		if len(s.Skipped) > 0 {
-			shown := s.Skipped[:min(len(s.Skipped), maxSkipped)]
-			b.WriteString(", without " + strings.Join(mapSlice(shown, addressText), ", "))
-		}
-		if more := len(s.Skipped) - maxSkipped; more > 0 {
-			fmt.Fprintf(&b, " and %d more", more)
+			b.WriteString(", without " + phrase.List(mapSlice(s.Skipped, addressText), maxSkipped))
 		}
 		b.WriteString("\n")
 	}

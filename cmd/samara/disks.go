@@ -14,7 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
-	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 func newNodeDisks(a *app) *cobra.Command {
@@ -104,7 +104,7 @@ func foundDisks(f diskcheck.Forecast) (t table) {
 		if d.Failure != "" {
 			content = "failed: " + d.Failure
 		}
-		capacity := diskplan.FormatSize(d.Size)
+		capacity := phrase.BinarySize(d.Size)
 		t.add(orDashes("  "+d.Name, string(d.Kind), capacity, d.Model, d.Serial, d.BusPath, content)...)
 		for _, p := range d.Partitions {
 			if d.IsOurs() && p.Label == fleet.CacheLabel && p.Content.Type == fleet.ContentUnknown {
@@ -114,11 +114,11 @@ func foundDisks(f diskcheck.Forecast) (t table) {
 			if p.Label != "" {
 				content = p.Label + ": " + content
 			}
-			t.add("    "+d.PartitionName(p.Number), "part", diskplan.FormatSize(p.Size), "", "", "", content)
+			t.add("    "+d.PartitionName(p.Number), "part", phrase.BinarySize(p.Size), "", "", "", content)
 		}
 	}
 	for _, a := range f.Found.Arrays {
-		t.add("  "+a.Name, "raid", diskplan.FormatSize(a.Size), "", "", "", describeContent(a.Content))
+		t.add("  "+a.Name, "raid", phrase.BinarySize(a.Size), "", "", "", describeContent(a.Content))
 	}
 	return t
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
@@ -136,7 +135,7 @@ func (a *app) formatWipeDisks(cmd *cobra.Command, ch api.WipeChange) string {
 				action = "leave out: " + d.LeftOut
 			}
 			holds := strings.Join(slices.Compact(mapSlice(d.Holds, describeContent)), "; ")
-			t.add(orDashes(n.Name, d.Name, d.Serial, d.Model, diskplan.FormatSize(d.Size), holds, action)...)
+			t.add(orDashes(n.Name, d.Name, d.Serial, d.Model, phrase.BinarySize(d.Size), holds, action)...)
 		}
 	}
 	text := t.String() + warningLines(ch.Warnings)

@@ -10,27 +10,17 @@ import (
 
 	"golang.org/x/term"
 	"golang.org/x/text/width"
+
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // printable replaces control characters: machines that boot choose some of the text, and it must not control a
 // terminal.
-func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsGraphic(r) {
-			return r
-		}
-		return unicode.ReplacementChar
-	}, s)
-}
+func printable(s string) string { return phrase.Graphic(s, "") }
 
 // printableLines is printable for a text that keeps its lines and tabs.
 func printableLines(s string) string {
-	return strings.Map(func(r rune) rune {
-		if isText(r) {
-			return r
-		}
-		return unicode.ReplacementChar
-	}, strings.ReplaceAll(s, "\r\n", "\n"))
+	return phrase.Graphic(strings.ReplaceAll(s, "\r\n", "\n"), "\n\t")
 }
 
 // isText reports whether r is harmless on a terminal. C0 and C1 controls and bidirectional overrides are not.

@@ -13,10 +13,10 @@ import (
 	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -288,15 +288,7 @@ var terminalCodes = regexp.MustCompile(`\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(
 func ConsoleLines(text []byte) []string {
 	var lines []string
 	for line := range bytes.Lines(terminalCodes.ReplaceAll(text, nil)) {
-		lines = append(lines, strings.Map(func(r rune) rune {
-			switch {
-			case r == '\t':
-				return ' '
-			case !unicode.IsPrint(r):
-				return -1
-			}
-			return r
-		}, string(line)))
+		lines = append(lines, phrase.Printable(strings.ReplaceAll(string(line), "\t", " "), -1))
 	}
 	return lines
 }

@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v4"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A codec reads and writes the values of one type.
@@ -85,8 +86,8 @@ func describe(n *yaml.Node) string {
 
 // shorten returns text, or its beginning if it is too long for a message.
 func shorten(text string) string {
-	if len(text) > 80 {
-		return strings.ToValidUTF8(text[:80], "") + "…"
+	if short := phrase.Cut(text, 80); short != text {
+		return short + "…"
 	}
 	return text
 }

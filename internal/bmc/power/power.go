@@ -17,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/netif"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -218,12 +219,8 @@ const maxText = 500
 
 // printable returns a text of a BMC as one line of limited length that cannot control a terminal.
 func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return unicode.ReplacementChar
-	}, fmt.Sprintf("%.*s", maxText, strings.Join(strings.Fields(text), " ")))
+	line := strings.Join(strings.Fields(text), " ")
+	return phrase.Printable(phrase.Abbreviate(line, maxText, ""), unicode.ReplacementChar)
 }
 
 func (s *Switch) lockOf(bmc netip.Addr) *semaphore.Weighted {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // The next steps at the end of reasons. nodeName stands for the node's name.
@@ -44,7 +45,7 @@ func (v Verifier) Verify(n fleet.Node, r tpm.AttestedRequest, nonce []byte) (fle
 	m, e := machine{v.State, v.Now, n, r.Image}, r.Evidence
 	if e.Failure != "" {
 		return fail(n, fleet.Attestation{}, fmt.Errorf("the machine reports: %.330s; to do without: "+
-			"samara node set %s --attestation off", printable(e.Failure), n.Name))
+			"samara node set %s --attestation off", phrase.ASCII(e.Failure, '?'), n.Name))
 	}
 	if err := checkQuote(v.State, e, nonce); err != nil {
 		return fail(n, fleet.Attestation{}, err)
@@ -174,14 +175,4 @@ func PassOn(
 		next.CommandLine = tpm.VoucherArgument + voucher(state, present, now) + " " + next.CommandLine
 	}
 	return next
-}
-
-// printable returns text from a machine as one line of ASCII.
-func printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if r < ' ' || r > '~' {
-			return '?'
-		}
-		return r
-	}, text)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/grub"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Registers by their use (TCG PC Client Platform Firmware Profile, 3.3.4; GRUB's manual, "Measured Boot").
@@ -87,7 +88,7 @@ const (
 func replay(e tpm.Evidence) (eventLog, error) {
 	const cure = "; if the next boot fails too, leave only the SHA-256 PCR bank on, or update the firmware"
 	unreadable := func(reason string) (eventLog, error) {
-		return nil, fmt.Errorf("its event log cannot be read (%.150s)%s", printable(reason), cure)
+		return nil, fmt.Errorf("its event log cannot be read (%.150s)%s", phrase.ASCII(reason, '?'), cure)
 	}
 	switch size := len(e.EventLog); {
 	case e.LogFailure != "":

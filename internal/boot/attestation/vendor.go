@@ -16,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // checkVendor returns the name of the CA among cas that has certified an endorsement key.
@@ -25,7 +26,7 @@ func checkVendor(cas [][]byte, k tpm.PublicKeys, now time.Time) (string, error) 
 	}
 	c, err := ParseCertificate(k.Certificate)
 	if err != nil {
-		return "", fmt.Errorf("the certificate of its TPM cannot be read (%.150s)", printable(err.Error()))
+		return "", fmt.Errorf("the certificate of its TPM cannot be read (%.150s)", phrase.ASCII(err.Error(), '?'))
 	}
 	if key, err := x509.MarshalPKIXPublicKey(c.PublicKey); err != nil || !bytes.Equal(key, k.EK) {
 		return "", errors.New("the certificate of its TPM is for another key")
@@ -39,7 +40,7 @@ func checkVendor(cas [][]byte, k tpm.PublicKeys, now time.Time) (string, error) 
 		}
 	}
 	c.UnhandledCriticalExtensions = nil // the model of the TPM is a critical alternative name, of a kind that Go skips
-	issuer := fmt.Sprintf("%.100s", printable(cmp.Or(c.Issuer.CommonName, c.Issuer.String())))
+	issuer := fmt.Sprintf("%.100s", phrase.ASCII(cmp.Or(c.Issuer.CommonName, c.Issuer.String()), '?'))
 	switch _, err := c.Verify(o); {
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return "", fmt.Errorf("its TPM is certified by %q, which is not among the cluster's CAs for TPMs", issuer)

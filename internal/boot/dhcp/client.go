@@ -16,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/switchport"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A Client is the machine that sent a request.
@@ -257,19 +258,8 @@ func uuidOf(option []byte) string {
 	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
 }
 
-// printable returns at most 128 bytes of s with every byte that is not printable ASCII replaced, so that it is safe
-// in a table, a log and a page.
-func printable(s string) string {
-	if len(s) > 128 {
-		s = s[:128]
-	}
-	return strings.Map(func(r rune) rune {
-		if r < ' ' || r > '~' {
-			return '?'
-		}
-		return r
-	}, s)
-}
+// printable returns the beginning of a client's text, so that it is safe in a table, a log and a page.
+func printable(s string) string { return phrase.ASCII(phrase.Cut(s, 128), '?') }
 
 // A relay is what the relay agents on the way added to a request.
 type relay struct {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A Reply is a packet and how to deliver it.
@@ -158,7 +159,7 @@ func (x exchange) bootControl() []byte {
 // nak returns a DHCPNAK, after which the client starts over (RFC 2131, 4.3.2).
 func (x exchange) nak(reason string) Reply {
 	p := x.reply(dhcpv4.MessageTypeNak)
-	p.Options[dhcpv4.OptionMessage.Code()] = []byte(reason[:min(len(reason), 200)])
+	p.Options[dhcpv4.OptionMessage.Code()] = []byte(phrase.Cut(reason, 200))
 	r := x.deliver(p)
 	if x.relay.agent.IsValid() {
 		p.SetBroadcast() // the relay agent must not send it to an address that the client may not have

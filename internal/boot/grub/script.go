@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Names of files. A machine's files are in the directory secure/MAC/CPU, since shim asks for GRUB beside itself.
@@ -169,11 +170,4 @@ func quote(words ...string) string {
 }
 
 // message returns a text as one short line for the machine's screen.
-func message(text string) string {
-	return "Samara: " + strings.Map(func(r rune) rune {
-		if isUnprintable(r) {
-			return ' '
-		}
-		return r
-	}, text[:min(len(text), 300)])
-}
+func message(text string) string { return "Samara: " + phrase.ASCII(phrase.Cut(text, 300), ' ') }

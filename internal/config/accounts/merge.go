@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Files are the contents of /etc/passwd, group, shadow and gshadow. One that is missing is empty.
@@ -109,12 +110,7 @@ func (m *merger) list(name, format string) {
 }
 
 func listOf(names []string) string {
-	const most = 50
-	names = slices.Compact(slices.Sorted(slices.Values(names)))
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
+	return phrase.List(slices.Compact(slices.Sorted(slices.Values(names))), 50)
 }
 
 // read returns the entries of the image's file and of the secret file.

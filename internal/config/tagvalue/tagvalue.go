@@ -236,10 +236,7 @@ func HasControl(s string) bool { return strings.ContainsFunc(s, unicode.IsContro
 func Quote(v any) string {
 	const most = 200
 	r, _ := fleet.NewResource(v) // it came from JSON
-	if runes := []rune(r); len(runes) > most {
-		return string(runes[:most]) + "…"
-	}
-	return string(r)
+	return phrase.Abbreviate(string(r), most, "…")
 }
 
 // Words returns the items of a tag that commas or blanks separate.

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Checksums of superblocks are not verified: a damaged filesystem still holds somebody's data.
@@ -23,12 +23,7 @@ func (e edges) signature() fleet.DiskContent {
 // text returns a field that ends at its first NUL, without blanks around it and without what a terminal cannot show.
 func text(field []byte) string {
 	field, _, _ = bytes.Cut(field, []byte{0})
-	return strings.TrimSpace(strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return -1
-	}, string(field)))
+	return strings.TrimSpace(phrase.Printable(string(field), -1))
 }
 
 // uuid formats 16 bytes. Zeros mean that there is none.

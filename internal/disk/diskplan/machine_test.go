@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 const gib = 1 << 30
@@ -220,7 +221,7 @@ func (m *machine) String() string {
 	for _, d := range m.disks {
 		var all []string
 		for _, p := range d.Partitions {
-			text := fmt.Sprintf("%d %s %s %s", p.Number, p.Label, FormatSize(p.Size), holds(p.Content))
+			text := fmt.Sprintf("%d %s %s %s", p.Number, p.Label, phrase.BinarySize(p.Size), holds(p.Content))
 			all = append(all, strings.TrimSpace(text)+map[uint64]string{Unfinished: " unfinished"}[p.Attributes])
 		}
 		disks = append(disks, d.Serial+": "+cmp.Or(strings.Join(all, ", "), holds(d.Content), "blank"))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/gpt"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Partition types, from the Discoverable Partitions Specification and sfdisk --list-types.
@@ -161,7 +162,7 @@ func (w want) defaultType() string {
 func (a *arrangement) noRoom(w want) error {
 	what := "the partition " + w.Label
 	if w.SizeMiB != 0 {
-		what += " of " + FormatSize(w.SizeMiB*mib)
+		what += " of " + phrase.BinarySize(w.SizeMiB*mib)
 	}
 	if w.StartMiB != 0 {
 		what += fmt.Sprintf(" at %d MiB", w.StartMiB)
@@ -181,14 +182,8 @@ func (a *arrangement) noRoom(w want) error {
 	if len(others) > 0 {
 		what += " beside " + list(others)
 	}
-	return fmt.Errorf("%s of %s has %w for %s; %s", a.disk, FormatSize(a.disk.Size), errNoRoom, what, advice)
+	return fmt.Errorf("%s of %s has %w for %s; %s", a.disk, phrase.BinarySize(a.disk.Size), errNoRoom, what, advice)
 }
 
 // list joins the first few items.
-func list(items []string) string {
-	const most = 4
-	if len(items) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(items[:most], ", "), len(items)-most)
-	}
-	return strings.Join(items, ", ")
-}
+func list(items []string) string { return phrase.List(items, 4) }

@@ -12,9 +12,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Options are what a plan depends on besides layout and disks.
@@ -269,7 +269,7 @@ var errTooSmall = errors.New("too small")
 
 func (p *planner) cacheTooSmall(d *disk, size int64, advice string) error {
 	return fmt.Errorf("a cache of %s on %s is %w for the image of %s; %s",
-		FormatSize(size), d, errTooSmall, FormatSize(p.options.ImageSize), advice)
+		phrase.BinarySize(size), d, errTooSmall, phrase.BinarySize(p.options.ImageSize), advice)
 }
 
 func (p *planner) step(v *device, action Action, destroys bool, format string, args ...any) {
@@ -284,14 +284,5 @@ func (p *planner) step(v *device, action Action, destroys bool, format string, a
 }
 
 const mib = 1 << 20
-
-// FormatSize returns a size in the units of the steps of a plan.
-func FormatSize(bytes int64) string {
-	size, units := float64(bytes)/mib, []string{"MiB", "GiB", "TiB", "PiB"}
-	for size >= 1024 && len(units) > 1 {
-		size, units = size/1024, units[1:]
-	}
-	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + " " + units[0]
-}
 
 func isSet(flag *bool) bool { return flag != nil && *flag }

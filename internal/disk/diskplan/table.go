@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // planTables plans the partition table of each disk, and lists the devices that exist afterwards.
@@ -112,7 +113,7 @@ func (p *planner) addPartition(d *disk, t *Table, e entry) {
 		t.New = append(t.New, e.Number)
 		p.step(v, Create, false, "create %s", describeEntry(v.entry))
 	case e.Size != e.oldSize:
-		p.step(v, Resize, false, "resize %s from %s", describeEntry(v.entry), FormatSize(e.oldSize))
+		p.step(v, Resize, false, "resize %s from %s", describeEntry(v.entry), phrase.BinarySize(e.oldSize))
 	default:
 		p.step(v, Keep, false, "keep %s", describeEntry(v.entry))
 	}
@@ -122,7 +123,7 @@ func (p *planner) addPartition(d *disk, t *Table, e entry) {
 }
 
 func describeEntry(p fleet.FoundPartition) string {
-	return fmt.Sprintf("partition %s (%s)", cmp.Or(p.Label, fmt.Sprint(p.Number)), FormatSize(p.Size))
+	return fmt.Sprintf("partition %s (%s)", cmp.Or(p.Label, fmt.Sprint(p.Number)), phrase.BinarySize(p.Size))
 }
 
 // owns reports whether Samara wrote a partition or its table. Others may use the bit of Unfinished differently.

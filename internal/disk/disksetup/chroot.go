@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
@@ -48,7 +49,7 @@ func Run(ctx context.Context, root, name string, args ...string) (err error) {
 	if out, err := c.CombinedOutput(); err != nil {
 		const most = 400 // bytes; the reason comes first, and a usage text may follow
 		out = bytes.Join(bytes.Fields(out), []byte(" "))
-		return fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, out[:min(len(out), most)])
+		return fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, phrase.Cut(string(out), most))
 	}
 	return nil
 }

@@ -10,10 +10,10 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/kmod"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Check returns the findings for the kernels of an image, of which the first is the default one. fsys must follow
@@ -213,14 +213,5 @@ func bounded(findings []fleet.Finding) []fleet.Finding {
 }
 
 func boundedText(text string) string {
-	text = strings.Map(func(r rune) rune {
-		if r > unicode.MaxASCII || !unicode.IsPrint(r) {
-			return '?'
-		}
-		return r
-	}, text)
-	if len(text) > fleet.MaxFindingText {
-		return text[:fleet.MaxFindingText-len("...")] + "..."
-	}
-	return text
+	return phrase.Shorten(phrase.ASCII(text, '?'), fleet.MaxFindingText, "...")
 }

@@ -1,8 +1,11 @@
-// Package phrase formats numbers and commands for texts that both the command line and the API show, and finds what a
-// misspelt name probably means.
+// Package phrase has the parts of messages: numbers and sizes, words for a shell, filters for untrusted text, shortened
+// texts and lists, and what a misspelt name probably means. The agent links it, so it imports little.
 package phrase
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // Count returns "1 node" or "3 nodes".
 func Count(n int, noun string) string {
@@ -27,4 +30,13 @@ func Size(n int64) string {
 		return fmt.Sprintf("%.1f %s", v, units[unit])
 	}
 	return fmt.Sprintf("%.0f %s", v, units[unit])
+}
+
+// BinarySize formats bytes in powers of 1024 from MiB on, as partitions are measured.
+func BinarySize(n int64) string {
+	size, units := float64(n)/(1<<20), []string{"MiB", "GiB", "TiB", "PiB"}
+	for size >= 1024 && len(units) > 1 {
+		size, units = size/1024, units[1:]
+	}
+	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + " " + units[0]
 }

@@ -2,16 +2,21 @@ package phrase
 
 // Nodes, BMCs, DHCP clients and images choose some of the text that terminals, logs and pages show. These filters
 // leave nothing in it that could control a terminal, start another line or reverse the direction of writing.
+// The first stage has kmsg.Clip instead, which keeps it small, and fleet has checks whose verdicts must never change.
 
 import (
 	"strings"
 	"unicode"
 )
 
-// Printable replaces each character that unicode.IsPrint rejects, and each byte that is not UTF-8. A negative
-// replacement drops them.
-func Printable(s string, replacement rune) string {
-	return replace(s, replacement, func(r rune) bool { return unicode.IsPrint(r) && r != unicode.ReplacementChar })
+// Printable replaces each character that unicode.IsPrint rejects. A negative replacement drops them. Each byte that is
+// not UTF-8 becomes U+FFFD, which has three.
+func Printable(s string, replacement rune) string { return replace(s, replacement, unicode.IsPrint) }
+
+// Graphic is Printable for a text that people may have written: it keeps wide spaces, and the characters of also.
+func Graphic(s, also string) string {
+	keep := func(r rune) bool { return unicode.IsGraphic(r) || strings.ContainsRune(also, r) }
+	return replace(s, unicode.ReplacementChar, keep)
 }
 
 // ASCII is Printable for protocols and screens that have only ASCII.

@@ -108,6 +108,7 @@ func ReadBytes(r io.Reader, limit int64) ([]byte, error) {
 	return data, err
 }
 
+// size formats a limit exactly. Rounded, it could look larger than a file that exceeds it.
 func size(n int64) string {
 	switch {
 	case n%(1<<20) == 0:

@@ -14,10 +14,10 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // An Event is one thing that happened. It holds no secrets: viewers read it.
@@ -113,15 +113,7 @@ const maxText = 1024
 // cleaned returns e with texts that are bounded and cannot control a terminal. They may come from nodes and BMCs.
 func (e Event) cleaned() Event {
 	for _, text := range []*string{&e.User, &e.Login, &e.Controller, &e.Text, &e.Code, &e.Subject, &e.Message} {
-		*text = strings.Map(func(r rune) rune {
-			if unicode.IsPrint(r) {
-				return r
-			}
-			return ' '
-		}, *text)
-		if len(*text) > maxText {
-			*text = strings.ToValidUTF8((*text)[:maxText-len("...")], "") + "..."
-		}
+		*text = phrase.Shorten(phrase.Printable(*text, ' '), maxText, "...")
 	}
 	e.Time = e.Time.UTC()
 	return e

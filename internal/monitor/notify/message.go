@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
@@ -144,17 +145,9 @@ var mention = regexp.MustCompile(`\B@\b`)
 // plain returns a text that may come from a node as one line, in which Slack and Mattermost find no mention and no link
 // with another label.
 func plain(text string) string {
-	text = shorten(strings.Join(strings.Fields(text), " "), maxTextPart)
+	text = phrase.Abbreviate(strings.Join(strings.Fields(text), " "), maxTextPart, "...")
 	text = mention.ReplaceAllString(text, "@\u200b")
 	return strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "](", "] (").Replace(text)
-}
-
-// shorten cuts a text after some characters.
-func shorten(text string, characters int) string {
-	if runes := []rune(text); len(runes) > characters {
-		return string(runes[:characters]) + "..."
-	}
-	return text
 }
 
 // compareNotices orders critical problems first, and then the oldest.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
@@ -194,7 +195,7 @@ func (o *outbox) takeBeginnings() (all []Notice) {
 			Controller: controllers[p.Code],
 			Nodes:      events.Fold(p.Nodes),
 			NodeCount:  len(p.Nodes),
-			Reason:     shorten(p.What, maxReason),
+			Reason:     phrase.Abbreviate(p.What, maxReason, "..."),
 			Fix:        p.Fix,
 			Began:      p.Since,
 		}

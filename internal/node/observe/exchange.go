@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Updates are what one controller observed, for the others. They hold only what that controller saw itself: observations do not
@@ -194,7 +195,7 @@ func (j *Journal) mergeBoot(remote fleet.Boot) {
 		addPhase(b, e)
 	}
 	if remote.Crash != "" {
-		b.Crash = remote.Crash[:min(len(remote.Crash), fleet.MaxCrashText)]
+		b.Crash = phrase.Cut(remote.Crash, fleet.MaxCrashText)
 	}
 	if remote.LastProgress.After(b.LastProgress) {
 		b.LastProgress = remote.LastProgress

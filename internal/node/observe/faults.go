@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/faults"
 )
 
@@ -89,7 +90,7 @@ func indexOfFault(list []fleet.Fault, f fleet.Fault) int {
 
 // boundFaults returns a copy of faults from a node that has each one once, in valid UTF-8 and within the limits.
 func boundFaults(list []fleet.Fault) (bounded []fleet.Fault) {
-	text := func(s string) string { return strings.ToValidUTF8(s[:min(len(s), fleet.MaxFaultText)], "") }
+	text := func(s string) string { return strings.ToValidUTF8(phrase.Cut(s, fleet.MaxFaultText), "") }
 	for _, f := range list {
 		f.Kind, f.Name, f.Reason = fleet.FaultKind(text(string(f.Kind))), text(f.Name), text(f.Reason)
 		if len(bounded) < fleet.MaxFaults && indexOfFault(bounded, f) < 0 {

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Bounds on inventories, in bytes.
@@ -142,12 +142,7 @@ func cleanDiskStatus(s fleet.DiskStatus) fleet.DiskStatus {
 
 // printable returns a short text from a node without what a terminal would interpret.
 func printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if r == unicode.ReplacementChar || !unicode.IsPrint(r) {
-			return '?'
-		}
-		return r
-	}, s[:min(len(s), maxInventoryText)])
+	return strings.ReplaceAll(phrase.Printable(phrase.Cut(s, maxInventoryText), '?'), "\ufffd", "?")
 }
 
 // A cleaner copies an inventory from a node, so that it is safe to print and to plan with.

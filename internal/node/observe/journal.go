@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Bounds of a Journal's memory.
@@ -354,7 +355,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 	b.Attestation = r.Attestation
 	boundReported(&b.Boot)
 	if r.Crash != "" { // an agent that was restarted does not know it any more
-		b.Crash = r.Crash[:min(len(r.Crash), fleet.MaxCrashText)]
+		b.Crash = phrase.Cut(r.Crash, fleet.MaxCrashText)
 	}
 	for _, e := range remote.Phases {
 		addPhase(b, e)
@@ -393,7 +394,7 @@ func cleanPrefetch(p fleet.PrefetchReport) fleet.PrefetchReport {
 // truncate shortens text from a node to fleet.MaxReportText.
 func truncate(s string) string {
 	if len(s) > fleet.MaxReportText {
-		s = strings.Clone(s[:fleet.MaxReportText]) // so that the rest is freed
+		s = strings.Clone(phrase.Cut(s, fleet.MaxReportText)) // so that the rest is freed
 	}
 	return s
 }

@@ -5,10 +5,10 @@ package drift
 import (
 	"cmp"
 	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
+
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // AgentPath is the route to which an agent posts a Result.
@@ -72,15 +72,11 @@ func encode(v any) []byte {
 
 // Summary names the first few paths, for a line in a status.
 func Summary(all []Difference) string {
-	const shown = 3
 	var paths []string
-	for _, d := range all[:min(len(all), shown)] {
+	for _, d := range all {
 		paths = append(paths, d.Path)
 	}
-	if len(all) > shown {
-		return fmt.Sprintf("%s and %d more", strings.Join(paths, ", "), len(all)-shown)
-	}
-	return strings.Join(paths, ", ")
+	return phrase.List(paths, 3)
 }
 
 // A Shared is a difference, and all nodes that have it.

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/lib/textfile"
 )
 
@@ -320,13 +321,7 @@ func (n notes) texts(overlay string) (all []string) {
 }
 
 // someOf returns the first names of a list, and how many follow.
-func someOf(names []string) string {
-	const shown = 5
-	if len(names) <= shown {
-		return strings.Join(names, ", ")
-	}
-	return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)
-}
+func someOf(names []string) string { return phrase.List(names, 5) }
 
 // parents returns the directories above a path, the nearest first, without "/".
 func parents(at string) (all []string) {
