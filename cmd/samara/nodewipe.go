@@ -12,7 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/disk/wipeorder"
+	"github.com/samara-hpc/samara/internal/disk/wipestatus"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -163,9 +163,9 @@ func formatCanceledWipe(ch api.WipeChange, selection string) string {
 
 // showWipes prints the last wipes of nodes, and fails if one of them needs attention.
 func (a *app) showWipes(cmd *cobra.Command, selection string) error {
-	var all []wipeorder.WipeStatus
+	var all []wipestatus.WipeStatus
 	err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		all, err = orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]wipeorder.WipeStatus, error) {
+		all, err = orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]wipestatus.WipeStatus, error) {
 			return c.Wipes(ctx, selection)
 		})
 		return err
@@ -180,7 +180,7 @@ func (a *app) showWipes(cmd *cobra.Command, selection string) error {
 	for _, s := range all {
 		switch {
 		case s.Reason == "":
-		case s.State == wipeorder.Wiped:
+		case s.State == wipestatus.Wiped:
 			partial = append(partial, s.Node)
 		default:
 			failed = append(failed, s.Node)
@@ -196,7 +196,7 @@ func (a *app) showWipes(cmd *cobra.Command, selection string) error {
 }
 
 // formatWipes returns a row for each disk, and below them what does not fit into a row.
-func formatWipes(all []wipeorder.WipeStatus) string {
+func formatWipes(all []wipestatus.WipeStatus) string {
 	t := table{head: []string{"NODE", "SERIAL", "STATE", "METHOD", "TOOK", "TIME", "ORDERED BY"}}
 	var notes strings.Builder
 	for _, s := range all {
@@ -205,11 +205,11 @@ func formatWipes(all []wipeorder.WipeStatus) string {
 			state, at, method, took := s.State, s.Ordered, "", ""
 			if s.Result != nil {
 				erased := s.Result.Disks[i]
-				state, at, method, skipped = wipeorder.Failed, s.Result.At, erased.Method, s.Result.Skipped
+				state, at, method, skipped = wipestatus.Failed, s.Result.At, erased.Method, s.Result.Skipped
 				if erased.Failure == "" {
-					state, took = wipeorder.Wiped, span(time.Duration(erased.Seconds)*time.Second)
+					state, took = wipestatus.Wiped, span(time.Duration(erased.Seconds)*time.Second)
 				}
-				if s.State == wipeorder.Unrecorded {
+				if s.State == wipestatus.Unrecorded {
 					state = s.State
 				}
 			}
@@ -219,10 +219,10 @@ func formatWipes(all []wipeorder.WipeStatus) string {
 		if s.Reason != "" {
 			fmt.Fprintf(&notes, "%s: %s: %s\n", s.Node, s.State, s.Reason)
 		}
-		if s.State == wipeorder.Unrecorded {
+		if s.State == wipestatus.Unrecorded {
 			fmt.Fprintf(&notes, "%s: the cluster has not recorded the result; do not hand the node over yet\n", s.Node)
 		}
-		if s.State == wipeorder.Canceled {
+		if s.State == wipestatus.Canceled {
 			fmt.Fprintf(&notes, "%s: canceled by %s\n", s.Node, s.CanceledBy)
 		}
 		for _, disk := range skipped {

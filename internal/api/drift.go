@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/samara-hpc/samara/internal/overlay/drift"
+	"github.com/samara-hpc/samara/internal/overlay/driftpoll"
 )
 
 // A DiffRequest names nodes whose disks are to be compared with their overlays.
@@ -27,7 +28,7 @@ var (
 		method: http.MethodPost, pattern: "/v1/drift", allow: operators, limit: maxNodeList,
 		doc: "Compare the disks of running nodes with the files of their overlays now. The answer is lines of JSON.",
 	}
-	PeerInspect = Endpoint[drift.Poll, map[string]drift.Result]{
+	PeerInspect = Endpoint[driftpoll.Poll, map[string]drift.Result]{
 		method: http.MethodPost, pattern: "/v1/peer/inspect", allow: controllers,
 		doc: "Pass an inspection on to the nodes that report to this controller, and return their results so far.",
 	}
@@ -46,7 +47,7 @@ func (c *Client) DiffNodes(ctx context.Context, r DiffRequest, progress func(Pro
 	return readProgress[NodeDiffs](resp, progress)
 }
 
-// Inspect polls the drift.Broker of another controller.
-func (c *PeerClient) Inspect(ctx context.Context, address string, p drift.Poll) (map[string]drift.Result, error) {
+// Inspect polls the driftpoll.Broker of another controller.
+func (c *PeerClient) Inspect(ctx context.Context, address string, p driftpoll.Poll) (map[string]drift.Result, error) {
 	return callPeer[map[string]drift.Result](ctx, c.calls, address, newRequest(PeerInspect, p, nil))
 }

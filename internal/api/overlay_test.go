@@ -7,6 +7,7 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
+	"github.com/samara-hpc/samara/internal/overlay/driftpoll"
 )
 
 // registerOverlays answers the endpoints of overlays as a controller would, without rendering any.
@@ -38,7 +39,7 @@ func registerOverlays(s *Server) {
 	HandleProgress(s, DiffNodes, func(context.Context, DiffRequest, func(Progress)) (NodeDiffs, error) {
 		return NodeDiffs{Differences: []drift.Shared{{Nodes: []string{"n1"}, Difference: missing}}}, nil
 	})
-	Handle(s, PeerInspect, func(context.Context, *Request, drift.Poll) (map[string]drift.Result, error) {
+	Handle(s, PeerInspect, func(context.Context, *Request, driftpoll.Poll) (map[string]drift.Result, error) {
 		return map[string]drift.Result{"n1": {ID: "i", Serial: 1, Differences: []drift.Difference{missing}}}, nil
 	})
 	Handle(s, AgentInspection, func(context.Context, *Request, drift.Result) (None, error) { return None{}, nil })

@@ -8,11 +8,11 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
-	"github.com/samara-hpc/samara/internal/disk/wipeorder"
+	"github.com/samara-hpc/samara/internal/disk/wipestatus"
 )
 
 var (
-	listWipes = Endpoint[None, []wipeorder.WipeStatus]{method: http.MethodGet, pattern: "/v1/wipes", allow: viewers,
+	listWipes = Endpoint[None, []wipestatus.WipeStatus]{method: http.MethodGet, pattern: "/v1/wipes", allow: viewers,
 		doc: "The last wipe of each node that has one, by node.", reads: consistentRead, query: []string{selectParam}}
 	orderWipe = Endpoint[WipeRequest, WipeChange]{method: http.MethodPost, pattern: "/v1/wipes", allow: admins,
 		doc:     "Have nodes erase the disks with some serial numbers at their next boot. A dry run lists the disks.",
@@ -41,7 +41,7 @@ type WipeChange struct {
 // A WipeNode is a node of a WipeChange.
 type WipeNode = diskcheck.WipeNode
 
-func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipeorder.WipeStatus, err error) {
+func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipestatus.WipeStatus, err error) {
 	var names []string
 	if query := r.URL.Query(); query.Has(selectParam) {
 		names, err = s.selectNodes(r, query.Get(selectParam))
@@ -50,11 +50,11 @@ func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipeord
 			names = append(names, w.Node)
 		}
 	}
-	all = []wipeorder.WipeStatus{}
+	all = []wipestatus.WipeStatus{}
 	var without []string
 	for _, name := range names {
 		if w, ok := r.State.Wipe(name); ok {
-			all = append(all, wipeorder.StatusOf(w, s.Journal.Present(name)))
+			all = append(all, wipestatus.StatusOf(w, s.Journal.Present(name)))
 		} else {
 			without = append(without, name)
 		}
@@ -107,7 +107,7 @@ func (s *Server) changeWipes(ctx context.Context, r *Request, plan diskcheck.Wip
 }
 
 // Wipes returns the last wipe of each selected node that has one.
-func (c *Client) Wipes(ctx context.Context, selection string) ([]wipeorder.WipeStatus, error) {
+func (c *Client) Wipes(ctx context.Context, selection string) ([]wipestatus.WipeStatus, error) {
 	return read(ctx, c, listWipes, url.Values{selectParam: {selection}})
 }
 

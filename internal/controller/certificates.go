@@ -17,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 )
 
 // sealKey returns the key that opens sealed secrets of the state.
@@ -72,7 +73,7 @@ func (k *keyring) authority(c fleet.Cluster) (*identity.Authority, error) {
 			return nil, err
 		}
 	}
-	plain, err := identity.Unseal(key, sealed, identity.AboutCAKey)
+	plain, err := sealing.Unseal(key, sealed, sealing.AboutCAKey)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +103,7 @@ func (k *keyring) next(c fleet.Cluster) (next fleet.RotateKeys, err error) {
 	if next.OldCA, err = old.CrossSign(ca); err != nil {
 		return next, err
 	}
-	next.CAKey, err = identity.Seal(sealKey, caKey, identity.AboutCAKey)
+	next.CAKey, err = sealing.Seal(sealKey, caKey, sealing.AboutCAKey)
 	return next, err
 }
 

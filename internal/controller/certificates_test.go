@@ -16,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/raftstore"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -74,11 +75,11 @@ func TestTheAuthoritysKeyIsSealed(t *testing.T) {
 	if _, err := (&keyring{dir: d}).authority(cluster); err != nil {
 		t.Error(err)
 	}
-	if err := os.WriteFile(d.path("keys", "seal.key"), identity.NewSealKey(), 0o600); err != nil {
+	if err := os.WriteFile(d.path("keys", "seal.key"), sealing.NewSealKey(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := (&keyring{dir: d}).authority(cluster); !errors.Is(err, identity.ErrSealed) {
-		t.Errorf("with another seal key: got %v, want %v", err, identity.ErrSealed)
+	if _, err := (&keyring{dir: d}).authority(cluster); !errors.Is(err, sealing.ErrSealed) {
+		t.Errorf("with another seal key: got %v, want %v", err, sealing.ErrSealed)
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
@@ -42,7 +43,7 @@ const initTimeout = time.Minute
 // It needs no running controller. Invalid options change nothing on disk; an interrupted Init can be repeated. The error wraps
 // fleet.ErrExists if o.Dir holds a controller already.
 func Init(ctx context.Context, o InitOptions) error {
-	sealKey := identity.NewSealKey()
+	sealKey := sealing.NewSealKey()
 	key, err := newKeyPair()
 	if err != nil {
 		return err
@@ -96,11 +97,11 @@ func newCluster(o InitOptions, sealKey []byte, own keyPair, now time.Time) (flee
 	if err != nil {
 		return fleet.Cluster{}, nil, err
 	}
-	sealed, err := identity.Seal(sealKey, caKey, identity.AboutCAKey)
+	sealed, err := sealing.Seal(sealKey, caKey, sealing.AboutCAKey)
 	if err != nil {
 		return fleet.Cluster{}, nil, err
 	}
-	hostKeys, err := identity.Seal(sealKey, newSecret(), identity.AboutHostKeys)
+	hostKeys, err := sealing.Seal(sealKey, newSecret(), sealing.AboutHostKeys)
 	if err != nil {
 		return fleet.Cluster{}, nil, err
 	}

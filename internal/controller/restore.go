@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/importer/prerelease"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
@@ -123,7 +124,7 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 		return plan, err
 	}
 	cluster, _ := state.Cluster()
-	plain, err := identity.Unseal(b.seal, cluster.CAKey, identity.AboutCAKey)
+	plain, err := sealing.Unseal(b.seal, cluster.CAKey, sealing.AboutCAKey)
 	if err != nil {
 		return plan, err
 	}

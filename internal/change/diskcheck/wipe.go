@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/wipeorder"
+	"github.com/samara-hpc/samara/internal/disk/wipestatus"
 )
 
 // Wipes plans the orders that erase the disks of nodes, from what the nodes last reported.
@@ -81,15 +82,15 @@ func (w Wipes) Order(names, serials []string) (p WipePlan, err error) {
 // wipe that has begun. Disks that have failed may be dropped, with a warning: they may have left the machine.
 func (w Wipes) checkReplacedWipe(p *WipePlan, next fleet.NodeWipe) error {
 	old, _ := w.State.Wipe(next.Node)
-	last := wipeorder.StatusOf(old, w.Present(next.Node))
+	last := wipestatus.StatusOf(old, w.Present(next.Node))
 	found, _, _ := w.Inventory(next.Node)
 	dropped := strings.Join(last.Dropped(next.Disks, found), ",")
 	switch {
-	case last.State == wipeorder.Erasing, last.State == wipeorder.Unrecorded:
+	case last.State == wipestatus.Erasing, last.State == wipestatus.Unrecorded:
 		return fmt.Errorf("node %s: %w by a wipe that has begun; wait for its result, which is shown by "+
 			"samara node wipe %[1]s --status", next.Node, fleet.ErrInUse)
 	case dropped == "":
-	case last.State == wipeorder.Failed:
+	case last.State == wipestatus.Failed:
 		p.Dropped = append(p.Dropped,
 			fmt.Sprintf("node %s: the last wipe failed to erase %s, which this one leaves out", next.Node, dropped))
 	default:
@@ -149,15 +150,15 @@ func (w Wipes) Cancel(names []string) WipePlan {
 	nodes := []WipeNode{}
 	for _, name := range names {
 		last, ok := w.State.Wipe(name)
-		status := wipeorder.StatusOf(last, w.Present(name))
+		status := wipestatus.StatusOf(last, w.Present(name))
 		if !ok || !status.IsOpen() {
 			continue
 		}
 		open, nodes = append(open, name), append(nodes, WipeNode{Name: name})
 		switch status.State {
-		case wipeorder.Erasing:
+		case wipestatus.Erasing:
 			erasing = append(erasing, name)
-		case wipeorder.Failed, wipeorder.Postponed:
+		case wipestatus.Failed, wipestatus.Postponed:
 			held = append(held, name)
 		}
 	}

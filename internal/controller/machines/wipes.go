@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/disk/wipeorder"
+	"github.com/samara-hpc/samara/internal/disk/wipestatus"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
@@ -34,7 +34,7 @@ type Wipes struct {
 	logger  *slog.Logger
 	now     func() time.Time
 
-	confirmed atomic.Pointer[wipeorder.Confirmation] // nil unless the last read from the leader has succeeded
+	confirmed atomic.Pointer[wipestatus.Confirmation] // nil unless the last read from the leader has succeeded
 }
 
 // NewWipes returns the Wipes of the controller self.
@@ -49,13 +49,13 @@ func (x *Wipes) Order(state fleet.State, node string) *fleet.WipeOrder {
 		return nil
 	}
 	current := x.confirmed.Load().Covers(state, x.now())
-	return wipeorder.Order(w, x.present(node), current)
+	return wipestatus.Order(w, x.present(node), current)
 }
 
 // AcceptWipe removes from a report what is not about the node's wipe order.
 func AcceptWipe(x *agentreport.Exchange) {
 	ordered, _ := x.State.Wipe(x.Node.Name)
-	x.Report.Wipe = wipeorder.Accept(ordered, x.Report.Wipe)
+	x.Report.Wipe = wipestatus.Accept(ordered, x.Report.Wipe)
 }
 
 // KeepConfirmed calls confirm at intervals and after each change, until ctx ends.
@@ -74,14 +74,14 @@ func (x *Wipes) KeepConfirmed(ctx context.Context) error {
 
 // confirm asks the leader for its revision, if a state has a pending wipe.
 func (x *Wipes) confirm(ctx context.Context, state fleet.State) {
-	ctx, cancel := context.WithTimeout(ctx, wipeorder.CurrentFor)
+	ctx, cancel := context.WithTimeout(ctx, wipestatus.CurrentFor)
 	defer cancel()
-	var c *wipeorder.Confirmation
+	var c *wipestatus.Confirmation
 	for w := range state.Wipes() {
 		if w.IsOpen() && w.Result == nil {
 			at := x.now()
 			if newest, err := x.store.Read(ctx, fleet.Default); err == nil {
-				c = &wipeorder.Confirmation{Revision: newest.Revision(), At: at}
+				c = &wipestatus.Confirmation{Revision: newest.Revision(), At: at}
 			}
 			break
 		}
@@ -114,7 +114,7 @@ func (x *Wipes) finish(ctx context.Context) error {
 		if w.Result != nil {
 			continue
 		}
-		if w = wipeorder.Observed(w, x.present(w.Node)); w.Result != nil {
+		if w = wipestatus.Observed(w, x.present(w.Node)); w.Result != nil {
 			failed := w.Result.Failure() != ""
 			byFailure[failed] = append(byFailure[failed], w)
 		}

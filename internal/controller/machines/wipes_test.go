@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/disk/wipeorder"
+	"github.com/samara-hpc/samara/internal/disk/wipestatus"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/node/observe"
@@ -83,7 +83,7 @@ func TestOrderIsCurrentOnlyAfterTheLeaderConfirmedTheState(t *testing.T) {
 	r.wantManifest("after a start", unsure)
 	r.wipes.confirm(t.Context(), r.State())
 	r.wantManifest("with a leader", sure)
-	r.wipes.now = func() time.Time { return wipeTime.Add(wipeorder.CurrentFor) }
+	r.wipes.now = func() time.Time { return wipeTime.Add(wipestatus.CurrentFor) }
 	r.wantManifest("while a read hangs", unsure)
 	r.ahead = 1
 	r.wipes.confirm(t.Context(), r.State())

@@ -12,7 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/precheck"
-	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
 )
@@ -231,12 +231,12 @@ func (o editor) setSecret(ctx context.Context, r *api.Request, c api.SecretConte
 	if err != nil {
 		return api.Change{}, err
 	}
-	sealed, err := identity.Seal(key, c.Content, identity.AboutSecretFile+c.Path)
+	sealed, err := sealing.Seal(key, c.Content, sealing.AboutSecretFile+c.Path)
 	if err != nil {
 		return api.Change{}, err
 	}
 	equal := func(stored fleet.SecretFile) bool {
-		content, err := identity.Unseal(key, stored.Sealed, identity.AboutSecretFile+c.Path)
+		content, err := sealing.Unseal(key, stored.Sealed, sealing.AboutSecretFile+c.Path)
 		return err == nil && subtle.ConstantTimeCompare(content, c.Content) == 1
 	}
 	return o.server.SetSecretFile(ctx, r, fleet.SecretFile{Path: c.Path, Sealed: sealed, Size: len(c.Content)}, equal)

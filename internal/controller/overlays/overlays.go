@@ -18,7 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/overlay/drift"
+	"github.com/samara-hpc/samara/internal/overlay/driftpoll"
 	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
@@ -67,7 +67,7 @@ func New(c Config) *Service {
 		state:  c.State,
 		latest: c.Journal.Latest,
 		wanted: files.Wanted,
-		broker: new(drift.Broker),
+		broker: new(driftpoll.Broker),
 		live:   c.Live,
 		client: c.Client,
 		events: c.Events,

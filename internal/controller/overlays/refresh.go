@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
+	"github.com/samara-hpc/samara/internal/overlay/driftpoll"
 	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 )
 
@@ -31,7 +32,7 @@ type inspector struct {
 	state  func() fleet.State
 	latest func() map[string]fleet.Boot
 	wanted func(node string, image fleet.ImageRef) nodefiles.Wanted // see nodefiles.Cache.Wanted
-	broker *drift.Broker
+	broker *driftpoll.Broker
 	live   func() []fleet.Controller // see Config.Live
 	client *api.PeerClient
 	events *events.Log
@@ -41,7 +42,9 @@ type inspector struct {
 func (i *inspector) register(s *api.Server) {
 	api.HandleProgress(s, api.RefreshNodes, i.recordRefresh)
 	api.HandleProgress(s, api.DiffNodes, i.diff)
-	api.Handle(s, api.PeerInspect, func(_ context.Context, _ *api.Request, p drift.Poll) (map[string]drift.Result, error) {
+	api.Handle(s, api.PeerInspect, func(
+		_ context.Context, _ *api.Request, p driftpoll.Poll,
+	) (map[string]drift.Result, error) {
 		return i.broker.Poll(p), nil
 	})
 	api.Handle(s, api.AgentInspection, func(_ context.Context, from *api.Request, r drift.Result) (api.None, error) {
@@ -77,7 +80,7 @@ type inspection struct {
 	// judge reports whether the wait for a node is over, and why it has failed.
 	judge func(*inspectedNode) (over bool, failure string)
 
-	found    drift.Fold
+	found    driftpoll.Fold
 	failures []api.RefreshFailure
 }
 
@@ -224,7 +227,7 @@ func (i *inspector) run(ctx context.Context, job *inspection, nodes []string, pr
 
 // collect polls all controllers for the results that are missing, and reports whether any has arrived.
 func (i *inspector) collect(ctx context.Context, job *inspection, waiting map[string]*inspectedNode) (arrived bool) {
-	poll := drift.Poll{Inspection: job.Inspection}
+	poll := driftpoll.Poll{Inspection: job.Inspection}
 	for _, n := range waiting {
 		if n.result == nil {
 			poll.Nodes = append(poll.Nodes, n.name)

@@ -1,5 +1,5 @@
-// Package wipeorder has the rules for erasing the disks of nodes between tenants: which disks an order may name, what a
-// manifest has of it, and what an agent does with that. It does no I/O; package erase does.
+// Package wipeorder has the rules for erasing the disks of nodes between tenants: which disks an order may name, and
+// what an agent does with it. Package wipestatus follows the order. Neither does I/O; package erase does.
 //
 // A disk is erased at most once for an order, although nodes boot without a quorum and from stale controllers. An
 // erased disk gets a partition table whose GUID names the order, and is not erased again while it has that. If the

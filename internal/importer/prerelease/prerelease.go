@@ -13,6 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 )
 
 // A head is the first line of a snapshot.
@@ -144,7 +145,7 @@ func convertKeys(sealKey []byte) conversion {
 		if err := errors.Join(cluster.decode("ca", &ca), cluster.decode("ca_key", &sealed)); err != nil {
 			return err
 		}
-		key, err := identity.Unseal(sealKey, sealed, aboutCAKey)
+		key, err := sealing.Unseal(sealKey, sealed, aboutCAKey)
 		if err != nil {
 			return err
 		}
@@ -153,7 +154,7 @@ func convertKeys(sealKey []byte) conversion {
 		}
 		seed := make([]byte, 32)
 		_, _ = rand.Read(seed) // never fails since Go 1.24
-		if seed, err = identity.Seal(sealKey, seed, aboutHostKeys); err != nil {
+		if seed, err = sealing.Seal(sealKey, seed, aboutHostKeys); err != nil {
 			return err
 		}
 		return steps(set("ca", ca), set("host_key_seed", seed))(cluster)

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 )
 
 const (
@@ -84,7 +84,7 @@ func (n *Notifier) Seal(name string, d Destination) (fleet.Secret, error) {
 		return nil, err
 	}
 	content, _ := json.Marshal(d) // strings always encode
-	return identity.Seal(key, content, "webhook "+name)
+	return sealing.Seal(key, content, "webhook "+name)
 }
 
 // Unseal returns the destination of a webhook.
@@ -93,7 +93,7 @@ func (n *Notifier) Unseal(w fleet.Webhook) (d Destination, err error) {
 	if err != nil {
 		return d, err
 	}
-	content, err := identity.Unseal(key, w.Sealed, "webhook "+w.Name)
+	content, err := sealing.Unseal(key, w.Sealed, "webhook "+w.Name)
 	if err != nil {
 		return d, err
 	}

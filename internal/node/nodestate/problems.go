@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/disk/wipeorder"
+	"github.com/samara-hpc/samara/internal/disk/wipestatus"
 )
 
 // A Cause is a kind of Condition.
@@ -154,10 +154,10 @@ func (o Observations) conditions(f nodeObservation, d diagnosis) (all []Conditio
 		add(NoImage, time.Time{}, QuotedReason(f.node, missing))
 	}
 	if w, ok := f.placeholders.state.Wipe(name); ok {
-		switch s := wipeorder.StatusOf(w, f.boot); s.State {
-		case wipeorder.Failed:
+		switch s := wipestatus.StatusOf(w, f.boot); s.State {
+		case wipestatus.Failed:
 			add(WipeFailed, s.Result.At, QuotedReason(f.node, "wipe failed: "+s.Reason))
-		case wipeorder.Postponed:
+		case wipestatus.Postponed:
 			add(WipeSkipped, time.Time{}, QuotedReason(f.node, "wipe postponed: "+s.Reason))
 		}
 	}

@@ -1,12 +1,9 @@
-// Package drift has what agents find when they compare the disks of their nodes with the overlays, and takes it to the
-// person who asked. Package reconcile makes the comparison.
+// Package drift has what agents find when they compare the disks of their nodes with the overlays. Package reconcile
+// makes the comparison, and package driftpoll takes it to the person who asked.
 package drift
 
 import (
-	"cmp"
 	"encoding/json"
-	"maps"
-	"slices"
 
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
@@ -83,48 +80,4 @@ func Summary(all []Difference) string {
 type Shared struct {
 	Nodes []string `json:"nodes"`
 	Difference
-}
-
-// maxFolded bounds the differences in a Fold, in bytes of JSON.
-const maxFolded = 16 << 20
-
-// A Fold collects the differences of many nodes, and keeps each one once. The zero value is empty.
-type Fold struct {
-	shared map[string]*Shared
-	size   int
-}
-
-// Add adds the differences of a node. It returns false if some were left out for lack of room.
-func (f *Fold) Add(node string, all []Difference) (complete bool) {
-	if f.shared == nil {
-		f.shared = map[string]*Shared{}
-	}
-	complete = true
-	for _, d := range all {
-		key := string(encode(d))
-		s, size := f.shared[key], len(node)+len(`"",`)
-		if s == nil {
-			s, size = &Shared{Difference: d}, size+len(key)
-		}
-		if f.size+size > maxFolded {
-			complete = false
-			continue
-		}
-		s.Nodes = append(s.Nodes, node)
-		f.shared[key], f.size = s, f.size+size
-	}
-	return complete
-}
-
-// All returns the differences by path, each with its nodes by name.
-func (f *Fold) All() []Shared {
-	all := []Shared{}
-	for s := range maps.Values(f.shared) {
-		slices.Sort(s.Nodes)
-		all = append(all, *s)
-	}
-	slices.SortFunc(all, func(a, b Shared) int {
-		return cmp.Or(cmp.Compare(a.Path, b.Path), slices.Compare(a.Nodes, b.Nodes), cmp.Compare(a.Kind, b.Kind))
-	})
-	return all
 }

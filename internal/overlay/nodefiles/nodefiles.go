@@ -16,7 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
-	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -65,11 +65,11 @@ func (o *Cache) SiteOf(state fleet.State) (*overlay.Site, error) {
 			return o.ImageFile(state, ref, name)
 		}}
 	s.Holds = o.Blobs.Has
-	if s.HostKeySeed, err = identity.Unseal(key, cluster.HostKeySeed, identity.AboutHostKeys); err != nil {
+	if s.HostKeySeed, err = sealing.Unseal(key, cluster.HostKeySeed, sealing.AboutHostKeys); err != nil {
 		return nil, err
 	}
 	for f := range state.SecretFiles() {
-		if s.Secrets[f.Path], err = identity.Unseal(key, f.Sealed, identity.AboutSecretFile+f.Path); err != nil {
+		if s.Secrets[f.Path], err = sealing.Unseal(key, f.Sealed, sealing.AboutSecretFile+f.Path); err != nil {
 			return nil, err
 		}
 	}

@@ -31,6 +31,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/test/bench/harness"
 	"github.com/samara-hpc/samara/test/lab"
 )
@@ -231,7 +232,7 @@ func (b *bench) agents(ctx context.Context) ([]*client.Client, error) {
 		return nil, err
 	}
 	cluster, _ := state.Cluster()
-	key, err := identity.Unseal(parts["seal.key"], cluster.CAKey, "ca-key")
+	key, err := sealing.Unseal(parts["seal.key"], cluster.CAKey, "ca-key")
 	if err != nil {
 		return nil, err
 	}

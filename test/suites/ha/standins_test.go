@@ -32,6 +32,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
@@ -200,7 +201,7 @@ func (h *head) backdateKeys(t *testing.T, made time.Time) {
 	cluster, _ := state.Cluster()
 	ca, key, err := identity.NewAuthority(cluster.Name, made)
 	must(t, err)
-	sealed, err := identity.Seal(read("seal.key"), key, "ca-key")
+	sealed, err := sealing.Seal(read("seal.key"), key, "ca-key")
 	must(t, err)
 	encode := base64.StdEncoding.EncodeToString
 	older := strings.NewReplacer(encode(cluster.CA), encode(ca), encode(cluster.CAKey), encode(sealed))

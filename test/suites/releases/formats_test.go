@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -149,7 +150,7 @@ func (f fixture) site(t *testing.T, dir string, state fleet.State) overlay.Site 
 	key, err := os.ReadFile(filepath.Join(dir, "keys/seal.key"))
 	must(t, err)
 	unseal := func(sealed []byte, purpose string) []byte {
-		plain, err := identity.Unseal(key, sealed, purpose)
+		plain, err := sealing.Unseal(key, sealed, purpose)
 		must(t, err)
 		return plain
 	}

@@ -23,6 +23,7 @@ import (
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/importer/prerelease"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sealing"
 )
 
 // cf7c2ef is the last version before the first release.
@@ -191,7 +192,7 @@ func TestPrereleaseCanRotateItsKeys(t *testing.T) {
 	backup := cf7c2ef.unpack(t, "state.backup")
 	then := cf7c2ef.made(t, "state.backup")
 	cluster, _ := convertPrerelease(t).Cluster()
-	key, err := identity.Unseal(backup["seal.key"], cluster.CAKey, "ca-key")
+	key, err := sealing.Unseal(backup["seal.key"], cluster.CAKey, "ca-key")
 	must(t, err)
 	old, err := identity.ParseAuthority(cluster.CA, key)
 	must(t, err)

@@ -1,4 +1,6 @@
-package wipeorder
+// Package wipestatus has a controller's side of package wipeorder: what a manifest has of an order, and how far the
+// order has come. It does no I/O, and the agent does not need it.
+package wipestatus
 
 import (
 	"fmt"
@@ -6,6 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/disk/wipeorder"
 )
 
 // Accept returns what a controller keeps of a node's report about a wipe, within bounds. It is nil unless the report
@@ -109,9 +112,9 @@ func (s WipeStatus) Dropped(order []fleet.WipeDisk, found fleet.DiskInventory) (
 	if s.ID == "" || !s.IsOpen() {
 		return nil
 	}
-	drives := Drives(found)
+	drives := wipeorder.Drives(found)
 	for i, d := range s.Disks {
-		at := indexOf(drives, d.Serial)
+		at := slices.IndexFunc(drives, func(o wipeorder.Drive) bool { return o.Serial() == d.Serial })
 		erased := s.Result != nil && s.Result.Disks[i].Failure == "" || at >= 0 && drives[at].IsErased(s.ID)
 		if !erased && !slices.ContainsFunc(order, func(o fleet.WipeDisk) bool { return o.Serial == d.Serial }) {
 			serials = append(serials, d.Serial)

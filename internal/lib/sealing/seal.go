@@ -1,4 +1,5 @@
-package identity
+// Package sealing encrypts the secrets of the replicated state. Only controllers have the key, or need this code.
+package sealing
 
 import (
 	"bytes"

@@ -1,7 +1,10 @@
-package drift
+// Package driftpoll asks the agents of many nodes for their drift, through any controller, and folds the results.
+// It is apart from package drift, since the agent does not need it.
+package driftpoll
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -9,6 +12,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
 // A Poll asks a controller to pass an inspection on to those of the nodes that report to it, and for their results.
@@ -40,12 +44,12 @@ type inspection struct {
 }
 
 type heldResult struct {
-	Result
+	drift.Result
 	size int
 }
 
 // Poll opens or renews an inspection, and returns the results that have arrived, by node.
-func (b *Broker) Poll(p Poll) map[string]Result {
+func (b *Broker) Poll(p Poll) map[string]drift.Result {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.open == nil {
@@ -57,7 +61,7 @@ func (b *Broker) Poll(p Poll) map[string]Result {
 		results:    map[string]heldResult{},
 		polled:     time.Now(),
 	}
-	last, results := cmp.Or(b.open[p.ID], next), map[string]Result{}
+	last, results := cmp.Or(b.open[p.ID], next), map[string]drift.Result{}
 	for _, node := range p.Nodes {
 		next.nodes[node] = true
 		if r, ok := last.results[node]; ok {
@@ -85,7 +89,7 @@ func (b *Broker) Pending(node string) []fleet.Inspection {
 }
 
 // Deliver keeps a node's result for the next poll. After fleet.ErrBusy the node may send it again.
-func (b *Broker) Deliver(node string, r Result) error {
+func (b *Broker) Deliver(node string, r drift.Result) error {
 	size := len(encode(r))
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -99,4 +103,53 @@ func (b *Broker) Deliver(node string, r Result) error {
 	}
 	i.results[node], i.size = heldResult{r, size}, total
 	return nil
+}
+
+// maxFolded bounds the differences in a Fold, in bytes of JSON.
+const maxFolded = 16 << 20
+
+// A Fold collects the differences of many nodes, and keeps each one once. The zero value is empty.
+type Fold struct {
+	shared map[string]*drift.Shared
+	size   int
+}
+
+// Add adds the differences of a node. It returns false if some were left out for lack of room.
+func (f *Fold) Add(node string, all []drift.Difference) (complete bool) {
+	if f.shared == nil {
+		f.shared = map[string]*drift.Shared{}
+	}
+	complete = true
+	for _, d := range all {
+		key := string(encode(d))
+		s, size := f.shared[key], len(node)+len(`"",`)
+		if s == nil {
+			s, size = &drift.Shared{Difference: d}, size+len(key)
+		}
+		if f.size+size > maxFolded {
+			complete = false
+			continue
+		}
+		s.Nodes = append(s.Nodes, node)
+		f.shared[key], f.size = s, f.size+size
+	}
+	return complete
+}
+
+// All returns the differences by path, each with its nodes by name.
+func (f *Fold) All() []drift.Shared {
+	all := []drift.Shared{}
+	for s := range maps.Values(f.shared) {
+		slices.Sort(s.Nodes)
+		all = append(all, *s)
+	}
+	slices.SortFunc(all, func(a, b drift.Shared) int {
+		return cmp.Or(cmp.Compare(a.Path, b.Path), slices.Compare(a.Nodes, b.Nodes), cmp.Compare(a.Kind, b.Kind))
+	})
+	return all
+}
+
+func encode(v any) []byte {
+	b, _ := json.Marshal(v) // strings and numbers always encode
+	return b
 }
