@@ -20,7 +20,7 @@ func newRollout(a *app) *cobra.Command {
 	return group("rollout", "Move nodes to an image version or a configuration in waves",
 		newRolloutStart(a), newRolloutStatus(a), newRolloutWatch(a), newRolloutList(a), newRolloutReport(a),
 		a.newRolloutChange("pause", "Begin no further wave of a rollout", fleet.RolloutPaused),
-		a.newRolloutChange("resume", "Go on with a paused rollout; as many nodes may fail again", fleet.RolloutRunning),
+		a.newRolloutChange("resume", "Continue a paused rollout, and count failures from zero", fleet.RolloutRunning),
 		a.newRolloutChange("abort", "End a rollout, and return nodes that never ran its target", fleet.RolloutAborted))
 }
 
