@@ -108,7 +108,7 @@ func newAgents(t *testing.T) (*testAgents, fleet.State, fleet.Digest) {
 			}
 		},
 	}
-	return &testAgents{swarm: swarm, Service: agents.New(agents.Config{
+	return &testAgents{swarm: swarm, Service: &agents.Service{
 		State:            get,
 		Blobs:            blobs,
 		Journal:          s.journal,
@@ -121,7 +121,7 @@ func newAgents(t *testing.T) (*testAgents, fleet.State, fleet.Digest) {
 		WipeOrder:        machines.NewWipes(nil, s.journal, nil, "", nil).Order,
 		MaxRequest:       s.peers.maxRequest,
 		Now:              now,
-	})}, state, v.Root.Digest
+	}}, state, v.Root.Digest
 }
 
 func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {

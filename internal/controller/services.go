@@ -309,7 +309,7 @@ func (s *services) openAgents(fleet.Cluster) error {
 		Origins:   s.blobs.Seeders,
 		Now:       time.Now,
 	}
-	s.handle(agents.New(agents.Config{
+	service := &agents.Service{
 		State:            s.state,
 		Blobs:            s.blobStore,
 		Journal:          s.journal,
@@ -324,7 +324,8 @@ func (s *services) openAgents(fleet.Cluster) error {
 		MaxRequest:       s.peers.maxRequest,
 		Propose:          s.store.Propose,
 		Now:              time.Now,
-	}).Register)
+	}
+	s.handle(service.Register)
 	return nil
 }
 

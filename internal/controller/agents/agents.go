@@ -23,8 +23,8 @@ import (
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
-// Config is what a Service answers from.
-type Config struct {
+// A Service answers agents. It only answers requests, so there is nothing to run.
+type Service struct {
 	State     func() fleet.State
 	Blobs     *blob.Store
 	Journal   *observe.Journal
@@ -41,12 +41,6 @@ type Config struct {
 	Propose          func(context.Context, fleet.Entry) (fleet.Revision, error)  // only for the first TPM of a node
 	Now              func() time.Time
 }
-
-// A Service answers agents. It only answers requests, so there is nothing to run.
-type Service struct{ Config }
-
-// New returns a Service.
-func New(c Config) *Service { return &Service{c} }
 
 // Register answers the endpoints of agents.
 func (a *Service) Register(s *api.Server) {

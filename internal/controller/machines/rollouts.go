@@ -28,6 +28,20 @@ type Store interface {
 	Leading(ctx context.Context) (context.Context, error)
 }
 
+// whileLeading calls lead for each term in which this controller leads, until ctx ends.
+func whileLeading(ctx context.Context, store Store, lead func(term context.Context)) error {
+	for {
+		term, err := store.Leading(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		lead(term)
+	}
+}
+
 // Rollouts carries out what package rollout decides, while this controller leads.
 type Rollouts struct {
 	log      Store
@@ -58,18 +72,7 @@ func NewRollouts(store Store, machines *Power, self string, logger *slog.Logger)
 }
 
 // Run carries out rollouts whenever this controller leads, until ctx ends.
-func (r *Rollouts) Run(ctx context.Context) error {
-	for {
-		leading, err := r.log.Leading(ctx)
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		r.lead(leading)
-	}
-}
+func (r *Rollouts) Run(ctx context.Context) error { return whileLeading(ctx, r.log, r.lead) }
 
 // lead makes the steps that are due until this controller leads no more.
 func (r *Rollouts) lead(leading context.Context) {

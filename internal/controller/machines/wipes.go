@@ -91,20 +91,13 @@ func (x *Wipes) confirm(ctx context.Context, state fleet.State) {
 
 // Run commits results while this controller leads, until ctx ends.
 func (x *Wipes) Run(ctx context.Context) error {
-	for {
-		term, err := x.store.Leading(ctx)
-		if ctx.Err() != nil {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
+	return whileLeading(ctx, x.store, func(term context.Context) {
 		for retry.Sleep(term, finishInterval) == nil {
 			if err := x.finish(term); err != nil {
 				x.logger.Warn("cannot record the results of wipes, retrying", "err", err)
 			}
 		}
-	}
+	})
 }
 
 // finish commits the results that were observed. Failures get entries of their own, so that the history names them.
