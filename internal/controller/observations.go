@@ -34,7 +34,7 @@ func (p *peers) fetchObservations(ctx context.Context, c *peer) {
 			p.merge(o)
 			pause = min(pause, max(minObservationPause, time.Duration(p.state().CountNodes())*observationPausePerNode))
 		} else {
-			wake(c.missed)
+			retry.Wake(c.missed)
 		}
 		if retry.Sleep(ctx, pause) != nil {
 			return

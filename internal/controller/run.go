@@ -61,14 +61,6 @@ func (p component) runUntil(ctx context.Context) error {
 	return nil
 }
 
-// wake sends to a channel with a buffer of one, unless it is full.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // A stateStore is the replicated state: a *raftstore.Store.
 type stateStore interface {
 	State() fleet.State

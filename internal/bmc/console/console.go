@@ -85,10 +85,7 @@ func (c *Console) reconnect() {
 	if conn := c.conn; conn != nil {
 		go func() { _ = conn.Close() }() // a BMC may take seconds
 	}
-	select {
-	case c.wakeUp <- struct{}{}:
-	default:
-	}
+	retry.Wake(c.wakeUp)
 }
 
 // Run holds the console until ctx ends. It marks in the log when the console is connected, and when it is lost.

@@ -114,10 +114,7 @@ func New(c Config) *Server {
 // SetState gives the server a newer state. It does not block.
 func (s *Server) SetState(state fleet.State) {
 	s.state.Store(&state)
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
+	retry.Wake(s.changed)
 }
 
 // Queries are the numbers of queries so far, by their outcome.

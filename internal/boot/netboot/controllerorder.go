@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/dhcp"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // live returns the controllers that are alive, this one among them.
@@ -133,10 +134,7 @@ func (t *machineTable) delay(r *delayedReply) bool {
 	heap.Push(&t.delayed, r)
 	m.delayed = append(m.delayed, r)
 	if r.index == 0 {
-		select {
-		case t.wake <- struct{}{}:
-		default:
-		}
+		retry.Wake(t.wake)
 	}
 	return true
 }

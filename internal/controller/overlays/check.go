@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 )
@@ -92,10 +93,7 @@ func (c *overlayChecker) Findings(ctx context.Context) (findings []overlay.Findi
 		}
 		if c.ended == nil {
 			c.ended, c.waitTo = make(chan struct{}), asked.Add(surveyWait)
-			select {
-			case c.due <- struct{}{}:
-			default:
-			}
+			retry.Wake(c.due)
 		}
 		ended, waitTo := c.ended, c.waitTo
 		c.mu.Unlock()

@@ -1,4 +1,5 @@
-// Package retry provides exponential backoff with jitter, and sleeps that end with a context. A retry loop reads:
+// Package retry provides exponential backoff with jitter, sleeps that end with a context, and a signal that wakes a
+// background loop. A retry loop reads:
 //
 //	backoff := retry.Backoff{Base: time.Second, Max: 30 * time.Second}
 //	for failures := 0; ; failures++ {
@@ -52,4 +53,13 @@ func Sleep(ctx context.Context, d time.Duration) error {
 	case <-t.C:
 	}
 	return context.Cause(ctx)
+}
+
+// Wake makes the loop that receives from c run once more. It never blocks: c has a buffer of one, so calls that come
+// before the loop has received count as one.
+func Wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }

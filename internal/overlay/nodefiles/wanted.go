@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/netif"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -153,7 +154,7 @@ func (o *Cache) Wanted(node string, image fleet.ImageRef) Wanted {
 	}
 	stale := n.site != o.siteFor(state, node)
 	if n.asked = now; stale {
-		o.wake()
+		retry.Wake(o.wakeUp)
 	} else {
 		n.AsOf = now
 	}
@@ -162,14 +163,6 @@ func (o *Cache) Wanted(node string, image fleet.ImageRef) Wanted {
 		n.Failure = "" // the change may be its cure
 	}
 	return n
-}
-
-// wake makes Run look for stale files.
-func (o *Cache) wake() {
-	select {
-	case o.wakeUp <- struct{}{}:
-	default:
-	}
 }
 
 // chunk is the number of nodes that are rendered together in the background. Nodes that ask wait for one chunk at most.
@@ -206,7 +199,7 @@ func (o *Cache) Run(ctx context.Context) error {
 		}
 		if s, stale := o.stale(pass.state); len(stale) > 0 {
 			if o.renderIDs(ctx, s, stale, pass) {
-				o.wake()
+				retry.Wake(o.wakeUp)
 			}
 		}
 	}

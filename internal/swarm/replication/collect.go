@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -20,7 +21,7 @@ func (m *Manager) collectUnneeded(ctx context.Context) error {
 	defer cancel()
 	failed := make(chan error, 1)
 	go func() {
-		failed <- EachImageChange(ctx, m.Store, func(fleet.State) { wake(m.wakeCollect) })
+		failed <- EachImageChange(ctx, m.Store, func(fleet.State) { retry.Wake(m.wakeCollect) })
 		cancel()
 	}()
 	tick := time.NewTicker(min(collectInterval, m.CollectAfter))
@@ -39,14 +40,6 @@ func (m *Manager) collectUnneeded(ctx context.Context) error {
 	}
 }
 
-// wake sends to a channel with a buffer of one, unless it is full.
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
-
 // discard removes the blobs of a change that has failed, except those that something needs or needed before. It does so at
 // once, or as soon as nobody writes blobs.
 func (m *Manager) discard(blobs ...fleet.Blob) {
@@ -62,7 +55,7 @@ func (m *Manager) discard(blobs ...fleet.Blob) {
 		m.collect()
 		<-m.pins.writing
 	default:
-		wake(m.wakeCollect)
+		retry.Wake(m.wakeCollect)
 	}
 }
 

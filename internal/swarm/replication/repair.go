@@ -58,7 +58,7 @@ func (m *Manager) repair(ctx context.Context) error {
 
 func (m *Manager) wakeRepairs() {
 	for _, c := range m.wakeRepair {
-		wake(c)
+		retry.Wake(c)
 	}
 }
 
@@ -254,7 +254,7 @@ func (m *Manager) repaired(b ImageBlob) {
 		m.mu.Lock()
 		delete(m.faults, b.Digest)
 		m.mu.Unlock()
-		wake(m.wakeRepair[false])
+		retry.Wake(m.wakeRepair[false])
 		return
 	}
 	m.written(b.Blob)

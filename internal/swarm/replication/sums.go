@@ -9,6 +9,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/image/piecesum"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -47,7 +48,7 @@ func (o *origin) applySums(root fleet.Digest) {
 		sums = nil
 	}
 	if sums == nil && !s.sumsFailed {
-		wake(o.lacksSums)
+		retry.Wake(o.lacksSums)
 	}
 	if sums == s.sums {
 		return
