@@ -24,6 +24,8 @@ type importer struct {
 	options api.ChangeOptions
 	yes     bool
 
+	noImages, overwrite bool // see siteFlags
+
 	importplan.Plan
 	stored    api.Change                 // what storing the secrets kept and warned of
 	columns   []nodetable.Column         // of a table
@@ -34,6 +36,15 @@ type importer struct {
 func (i *importer) flags(cmd *cobra.Command) {
 	yesFlag(cmd, &i.yes)
 	changeFlags(cmd, &i.options)
+}
+
+// siteFlags is flags for the import of a whole site.
+func (i *importer) siteFlags(cmd *cobra.Command) {
+	i.flags(cmd)
+	f := cmd.Flags()
+	f.BoolVar(&i.noImages, "no-images", false,
+		"do not import images; nodes whose image the cluster does not have get none")
+	f.BoolVar(&i.overwrite, "overwrite", false, "also undo what was changed or deleted here since the last import")
 }
 
 // run previews the import, asks for confirmation, and makes it. prepare sets i.Edit for the current configuration.

@@ -16,18 +16,18 @@ import (
 
 // compareSite shows how the files that nodes would get after an import differ from those that Warewulf has built.
 // It renders them in this process, since the cluster has neither the images nor the secrets yet.
-func (i *importer) compareSite(cmd *cobra.Command, site *warewulf.Site, withImages, overwrite bool) error {
+func (i *importer) compareSite(cmd *cobra.Command, site *warewulf.Site) error {
 	if _, err := site.Built(); err != nil {
 		return err
 	}
 	var imported *overlay.Site
 	err := i.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		now, err := i.ReadWarewulf(ctx, c, site, withImages, overwrite)
+		err := i.ReadWarewulf(ctx, c, site, !i.noImages, i.overwrite)
 		if err == nil {
 			err = i.leaveOutRejected(ctx, c)
 		}
 		if err == nil {
-			imported, err = i.SiteAfter(ctx, c, site, now)
+			imported, err = i.SiteAfter(ctx, c, site)
 		}
 		return err
 	})

@@ -11,7 +11,7 @@ import (
 
 func newImportWarewulf(a *app) *cobra.Command {
 	i := importer{app: a}
-	var noImages, overwrite, compare bool
+	var compare bool
 	var release string
 	cmd := &cobra.Command{
 		Use:   "warewulf DIR",
@@ -50,17 +50,14 @@ does not add again what was deleted here. The report lists both. With
 				return err
 			}
 			if compare {
-				return i.compareSite(cmd, site, !noImages, overwrite)
+				return i.compareSite(cmd, site)
 			}
 			return i.run(cmd, func(ctx context.Context, c *api.Client) error {
-				_, err := i.ReadWarewulf(ctx, c, site, !noImages, overwrite)
-				return err
+				return i.ReadWarewulf(ctx, c, site, !i.noImages, i.overwrite)
 			})
 		},
 	}
-	i.flags(cmd)
-	cmd.Flags().BoolVar(&noImages, "no-images", false, "do not import images; nodes whose image the cluster does not have get none")
-	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "also undo what was changed or deleted here since the last import")
+	i.siteFlags(cmd)
 	cmd.Flags().BoolVar(&compare, "compare", false, "change nothing, and compare the nodes' files with Warewulf's")
 	cmd.Flags().StringVar(&release, "release", "", "`release` of Warewulf, such as 4.4; default: as its files show")
 	completeFlag(cmd, "release", cobra.FixedCompletions(warewulf.Releases[:], cobra.ShellCompDirectiveNoFileComp))

@@ -12,7 +12,6 @@ import (
 
 func newImportXCAT(a *app) *cobra.Command {
 	i := importer{app: a}
-	var noImages, overwrite bool
 	cmd := &cobra.Command{
 		Use:   "xcat PATH...",
 		Short: "Import nodes, groups, networks and images from xCAT",
@@ -42,20 +41,16 @@ Nothing is deleted here.`,
 				return err
 			}
 			return i.run(cmd, func(ctx context.Context, c *api.Client) error {
-				now, err := i.ReadCluster(ctx, c, overwrite)
-				if err != nil {
+				if err := i.ReadCluster(ctx, c, i.overwrite); err != nil {
 					return err
 				}
 				var images []migrate.Image
-				i.Edit, images, i.Findings = site.Edit(now.State, now.Edited)
-				i.AddImages(images, now, !noImages)
+				i.Edit, images, i.Findings = site.Edit(i.Target.State, i.Target.Edited)
+				i.AddImages(images, !i.noImages)
 				return nil
 			})
 		},
 	}
-	i.flags(cmd)
-	cmd.Flags().BoolVar(&noImages, "no-images", false,
-		"do not import images; nodes whose image the cluster does not have get none")
-	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "also undo what was changed or deleted here since the last import")
+	i.siteFlags(cmd)
 	return cmd
 }

@@ -46,8 +46,7 @@ func WithoutImages(e fleet.Edit, images []string) fleet.Edit {
 	for at, o := range e.Puts {
 		for field, name := range o.Values() {
 			if name, _, _ = strings.Cut(name, ":"); field == "image" && slices.Contains(images, name) {
-				e.Puts[at] = o.Renamed(o.Ref().Name)
-				_ = e.Puts[at].Set("image", "") // it has the field
+				e.Puts[at] = migrate.WithoutImage(o)
 			}
 		}
 	}
@@ -62,20 +61,20 @@ type Target struct {
 	images  []api.ImageView
 }
 
-// ReadCluster returns the cluster as it is now, and makes the import depend on that revision. With overwrite, nothing
-// counts as edited.
-func (p *Plan) ReadCluster(ctx context.Context, c *api.Client, overwrite bool) (Target, error) {
+// ReadCluster sets p.Target to the cluster as it is now, and makes the import depend on that revision. With overwrite,
+// nothing counts as edited.
+func (p *Plan) ReadCluster(ctx context.Context, c *api.Client, overwrite bool) error {
 	cluster, err := c.Cluster(ctx)
 	if err != nil {
-		return Target{}, err
+		return err
 	}
 	all, err := c.Configuration(ctx, 0)
 	if err != nil {
-		return Target{}, err
+		return err
 	}
 	present, err := c.Images(ctx)
 	if err != nil {
-		return Target{}, err
+		return err
 	}
 	documents := config.Documents{Nodes: all.Nodes, Profiles: all.Profiles, Networks: all.Networks, Cluster: &all.Cluster}
 	edit := documents.Edit()
@@ -85,29 +84,25 @@ func (p *Plan) ReadCluster(ctx context.Context, c *api.Client, overwrite bool) (
 	}
 	now, err := fleet.Draft(cluster.Controllers, WithoutImages(edit, images))
 	if err != nil {
-		return Target{}, err
-	}
-	now, err = now.Apply(fleet.Entry{Command: fleet.EnableDisks{Enabled: cluster.DisksEnabled}}, now.Revision()+1)
-	if err != nil {
-		return Target{}, err
+		return err
 	}
 	status, err := c.Status(ctx)
 	if err != nil {
-		return Target{}, err
+		return err
 	}
 	version := fleet.SetOverlayVersion{Version: min(max(status.OverlayVersion, 1), fleet.OverlayVersion)}
-	if now, err = applyToDraft(now, version); err != nil {
-		return Target{}, err
+	if now, err = applyToDraft(now, fleet.EnableDisks{Enabled: cluster.DisksEnabled}, version); err != nil {
+		return err
 	}
 	var edited migrate.Edited
 	if !overwrite {
 		if edited, err = editedSinceImport(ctx, c, all); err != nil {
-			return Target{}, err
+			return err
 		}
 	}
 	p.If = append(p.If, fleet.Condition{Revision: all.Revision})
 	p.Target = Target{now, edit.Puts, edited, present}
-	return p.Target, nil
+	return nil
 }
 
 // KeepImages gives objects of the edit the images that they have in the cluster, which the importers do not see: those
@@ -129,10 +124,10 @@ func (p *Plan) KeepImages() {
 }
 
 // AddImages plans to import the images of a site that the cluster lacks. Nodes get none that cannot be imported.
-func (p *Plan) AddImages(images []migrate.Image, now Target, withImages bool) {
+func (p *Plan) AddImages(images []migrate.Image, withImages bool) {
 	for _, image := range images {
 		switch {
-		case slices.ContainsFunc(now.images, func(v api.ImageView) bool { return v.Name == image.Name }):
+		case slices.ContainsFunc(p.Target.images, func(v api.ImageView) bool { return v.Name == image.Name }):
 		case withImages && image.Path != "":
 			p.Images = append(p.Images, image)
 		default:

@@ -20,27 +20,24 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
-// ReadWarewulf computes the edit that adds all objects of a site, and updates those that exist. It returns the cluster
-// as it is before.
-func (p *Plan) ReadWarewulf(ctx context.Context, c *api.Client, site *warewulf.Site, withImages, overwrite bool) (
-	Target, error,
-) {
-	now, err := p.ReadCluster(ctx, c, overwrite)
-	if err != nil {
-		return now, err
+// ReadWarewulf computes the edit that adds all objects of a site, and updates those that exist.
+func (p *Plan) ReadWarewulf(ctx context.Context, c *api.Client, site *warewulf.Site, withImages, overwrite bool) error {
+	if err := p.ReadCluster(ctx, c, overwrite); err != nil {
+		return err
 	}
-	p.AddImages(site.Images, now, withImages)
+	now := p.Target
+	p.AddImages(site.Images, withImages)
 	overlays, err := p.readOverlays(ctx, c, site, now.Edited, overwrite)
 	if err != nil {
-		return now, err
+		return err
 	}
 	var findings []migrate.Finding
 	var includes []include
 	p.Edit, findings = site.Edit(now.State, now.Edited)
 	if slices.ContainsFunc(site.Overlays, warewulf.Overlay.HasTemplates) {
-		state, err := p.draft(now, nil)
+		state, err := p.draft(nil)
 		if err != nil {
-			return now, err
+			return err
 		}
 		var links map[string]string
 		if includes, links = p.traceTemplates(site, state, overlays); len(links) > 0 {
@@ -48,12 +45,13 @@ func (p *Plan) ReadWarewulf(ctx context.Context, c *api.Client, site *warewulf.S
 		}
 	}
 	p.Findings = slices.Insert(p.Findings, len(p.Missing), findings...) // after those of images
-	return now, p.readIncluded(ctx, c, site, append(includes, p.shippedIncludes(site)...), now.Edited, overwrite)
+	return p.readIncluded(ctx, c, site, append(includes, p.shippedIncludes(site)...), now.Edited, overwrite)
 }
 
 // draft returns the configuration after the import, with some overlays, for rendering files in this process. An image
 // that is still to be imported has a version that only names its kernel.
-func (p *Plan) draft(now Target, overlays []fleet.Overlay) (state fleet.State, err error) {
+func (p *Plan) draft(overlays []fleet.Overlay) (state fleet.State, err error) {
+	now := p.Target
 	cluster, _ := now.State.Cluster()
 	var holders []string
 	for _, c := range cluster.Controllers {
@@ -101,9 +99,7 @@ func applyToDraft(state fleet.State, commands ...fleet.Command) (_ fleet.State, 
 }
 
 // SiteAfter returns what templates would read after the import. Files of images are those on the Warewulf server.
-func (p *Plan) SiteAfter(ctx context.Context, c *api.Client, site *warewulf.Site, now Target) (
-	*overlay.Site, error,
-) {
+func (p *Plan) SiteAfter(ctx context.Context, c *api.Client, site *warewulf.Site) (*overlay.Site, error) {
 	overlays, contents, err := p.overlaysAfter(ctx, c)
 	if err != nil {
 		return nil, err
@@ -120,7 +116,7 @@ func (p *Plan) SiteAfter(ctx context.Context, c *api.Client, site *warewulf.Site
 			return nil, fs.ErrNotExist
 		},
 	}
-	if s.State, err = p.draft(now, overlays); err != nil {
+	if s.State, err = p.draft(overlays); err != nil {
 		return nil, err
 	}
 	s.Secrets, err = p.secretsAfter(ctx, c, site)

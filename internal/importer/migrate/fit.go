@@ -53,7 +53,7 @@ func (e *Editor) accepted(edit fleet.Edit) fleet.Edit {
 	for len(edit.Puts) > 0 {
 		var all fleet.Edit
 		for _, o := range edit.Puts {
-			all.Puts = append(all.Puts, withoutImage(o))
+			all.Puts = append(all.Puts, WithoutImage(o))
 		}
 		_, err := e.before.Apply(fleet.Entry{Command: all}, e.before.Revision()+1)
 		if err == nil {
@@ -72,8 +72,8 @@ func (e *Editor) accepted(edit fleet.Edit) fleet.Edit {
 	return edit
 }
 
-// withoutImage returns a copy of o without its image, which may not be there yet.
-func withoutImage(o fleet.Object) fleet.Object {
+// WithoutImage returns a copy of o without its image, which may not be there yet.
+func WithoutImage(o fleet.Object) fleet.Object {
 	if o.Node != nil || o.Profile != nil {
 		o = o.Renamed(o.Ref().Name)
 		_ = o.Set("image", "") // the field exists
@@ -124,7 +124,7 @@ func (e *Editor) Apply(c fleet.Edit) error {
 
 // try puts an object into the state, without its image. It returns nil if the state accepts it.
 func (e *Editor) try(o fleet.Object) *fleet.Refusal {
-	err := e.Apply(fleet.Edit{Puts: []fleet.Object{withoutImage(o)}})
+	err := e.Apply(fleet.Edit{Puts: []fleet.Object{WithoutImage(o)}})
 	var r *fleet.Refusal
 	if err != nil && !errors.As(err, &r) {
 		r = &fleet.Refusal{Err: err}
@@ -244,4 +244,12 @@ func PlainName(name string) string {
 	}, strings.ToLower(name))
 	name = strings.Trim(name[:min(len(name), 50)], "-")
 	return cmp.Or(name, "unnamed")
+}
+
+// CheckProfileName returns an error unless an imported profile can have a name.
+func CheckProfileName(name string) error {
+	if name == fleet.SourceNode {
+		return fleet.ErrInvalid
+	}
+	return fleet.CheckLabel(fleet.ObjectProfile, name)
 }

@@ -132,12 +132,6 @@ func convertReason(outcome object) error {
 	return nil
 }
 
-// The purposes with which format 1 seals the keys of a cluster.
-const (
-	aboutCAKey    = "ca-key"
-	aboutHostKeys = "host-key-seed"
-)
-
 // convertKeys gives a cluster the secret for SSH host keys, and a CA certificate that can sign its successor.
 func convertKeys(sealKey []byte) conversion {
 	return func(cluster object) error {
@@ -145,7 +139,7 @@ func convertKeys(sealKey []byte) conversion {
 		if err := errors.Join(cluster.decode("ca", &ca), cluster.decode("ca_key", &sealed)); err != nil {
 			return err
 		}
-		key, err := sealing.Unseal(sealKey, sealed, aboutCAKey)
+		key, err := sealing.Unseal(sealKey, sealed, sealing.AboutCAKey)
 		if err != nil {
 			return err
 		}
@@ -154,7 +148,7 @@ func convertKeys(sealKey []byte) conversion {
 		}
 		seed := make([]byte, 32)
 		_, _ = rand.Read(seed) // never fails since Go 1.24
-		if seed, err = sealing.Seal(sealKey, seed, aboutHostKeys); err != nil {
+		if seed, err = sealing.Seal(sealKey, seed, sealing.AboutHostKeys); err != nil {
 			return err
 		}
 		return steps(set("ca", ca), set("host_key_seed", seed))(cluster)

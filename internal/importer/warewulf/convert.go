@@ -233,16 +233,10 @@ func (s *Site) chooseNames() map[string]map[string]string {
 			overlays[strings.TrimPrefix(name.text, "~")] = true
 		}
 	}
-	label := func(name string) error {
-		if name == fleet.SourceNode {
-			return fleet.ErrInvalid
-		}
-		return fleet.CheckLabel("profile", name)
-	}
 	name := func(name string) error { return fleet.CheckName("", name) }
 	return map[string]map[string]string{
 		fleet.ObjectNode:    s.chooseNamesOf(fleet.ObjectNode, maps.Keys(s.conf.Nodes), name),
-		fleet.ObjectProfile: s.chooseNamesOf(fleet.ObjectProfile, maps.Keys(s.conf.Profiles), label),
+		fleet.ObjectProfile: s.chooseNamesOf(fleet.ObjectProfile, maps.Keys(s.conf.Profiles), migrate.CheckProfileName),
 		"interface":         s.chooseNamesOf("interface", maps.Keys(devices), name),
 		"image":             s.chooseNamesOf("image", maps.Keys(images), name),
 		fleet.ObjectOverlay: s.chooseNamesOf(fleet.ObjectOverlay, maps.Keys(overlays), func(name string) error { return fleet.CheckLabel(fleet.ObjectOverlay, name) }),

@@ -22,9 +22,9 @@ import (
 
 // A Site is the configuration of a Warewulf server. Its methods do not modify it.
 type Site struct {
-	Server   netip.Addr // of the Warewulf server; invalid if warewulf.conf does not have it
-	Images   []Image    // that nodes or profiles use, by name
-	Overlays []Overlay  // by name
+	Server   netip.Addr      // of the Warewulf server; invalid if warewulf.conf does not have it
+	Images   []migrate.Image // that nodes or profiles use, by name
+	Overlays []Overlay       // by name
 
 	release                             int // 42 to 45; 46 stands for all since
 	conf                                nodesConf
@@ -42,9 +42,6 @@ type Site struct {
 	leftOut        []Overlay         // the files in packaged overlays that the site may have changed
 	links          map[string]string // of the server that templates read, with their targets
 }
-
-// An Image is an image of the site.
-type Image = migrate.Image
 
 // Read reads the site below a directory: the root of a server's disk, the prefix of an installation such as /usr/local, or the
 // directory with nodes.conf. The error says what is missing, or where the syntax of a file is wrong.
@@ -143,20 +140,20 @@ func (c warewulfConf) subnet() (netip.Prefix, bool) {
 func (s *Site) findImages() {
 	chroots := s.chrootDir()
 	for oldName, name := range s.newNames["image"] {
-		image := Image{Name: name}
+		image := migrate.Image{Name: name}
 		if rootfs := path.Join(chroots, oldName, "rootfs"); chroots != "" && s.root.has(rootfs) {
 			image.Path = s.root.path(rootfs)
 		}
 		s.Images = append(s.Images, image)
 	}
-	slices.SortFunc(s.Images, func(a, b Image) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(s.Images, func(a, b migrate.Image) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // ImageFile returns where a file of an image is on this machine. Links are followed as on a node.
-func ImageFile(i Image, name string) string { return rootDir(i.Path).path(name) }
+func ImageFile(i migrate.Image, name string) string { return rootDir(i.Path).path(name) }
 
 // KernelRelease returns the release of the newest kernel for which an image has modules, or "unknown".
-func KernelRelease(i Image) string {
+func KernelRelease(i migrate.Image) string {
 	releases := slices.DeleteFunc(rootDir(i.Path).list("/lib/modules"), func(name string) bool {
 		return !kernelRelease.MatchString(name)
 	})

@@ -206,12 +206,7 @@ func (e *editor) addProfiles(nodes []*view) {
 			}
 		}
 	}
-	names := newNamer(func(name string) error {
-		if name == fleet.SourceNode {
-			return fleet.ErrInvalid
-		}
-		return fleet.CheckLabel(fleet.ObjectProfile, name)
-	})
+	names := newNamer(migrate.CheckProfileName)
 	for name := range groups {
 		names.reserve(name)
 	}
