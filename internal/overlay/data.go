@@ -40,7 +40,7 @@ type Node struct {
 	FileSystems    map[string]*FileSystem
 	Rack           string
 
-	interfaces fleet.Settings // what links.Parse reads
+	interfaces fleet.Settings // what netif.Parse reads
 	parsed     *netif.Config  // nil until a template needs it
 
 	id       string

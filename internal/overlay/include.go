@@ -46,39 +46,41 @@ func Includes(content string) []Include {
 
 // eachPipe calls do for all pipelines below a node.
 func eachPipe(n parse.Node, do func(*parse.PipeNode)) {
-	branch := func(b *parse.BranchNode) {
-		eachPipe(b.Pipe, do)
-		eachPipe(b.List, do)
-		eachPipe(b.ElseList, do)
+	eachNode(n, func(n parse.Node) {
+		if pipe, ok := n.(*parse.PipeNode); ok {
+			do(pipe)
+		}
+	})
+}
+
+// eachNode calls do for n and all nodes below it. It visits the children of a node as do has left them.
+func eachNode(n parse.Node, do func(parse.Node)) {
+	if n == (*parse.ListNode)(nil) || n == (*parse.PipeNode)(nil) { // no else, or a template without an argument
+		return
 	}
+	do(n)
+	var children []parse.Node
 	switch n := n.(type) {
 	case *parse.ListNode:
-		if n != nil {
-			for _, child := range n.Nodes {
-				eachPipe(child, do)
-			}
-		}
+		children = n.Nodes
 	case *parse.IfNode:
-		branch(&n.BranchNode)
+		children = []parse.Node{n.Pipe, n.List, n.ElseList}
 	case *parse.WithNode:
-		branch(&n.BranchNode)
+		children = []parse.Node{n.Pipe, n.List, n.ElseList}
 	case *parse.RangeNode:
-		branch(&n.BranchNode)
+		children = []parse.Node{n.Pipe, n.List, n.ElseList}
 	case *parse.ActionNode:
-		eachPipe(n.Pipe, do)
+		children = []parse.Node{n.Pipe}
 	case *parse.TemplateNode:
-		eachPipe(n.Pipe, do)
+		children = []parse.Node{n.Pipe}
 	case *parse.ChainNode:
-		eachPipe(n.Node, do)
+		children = []parse.Node{n.Node}
 	case *parse.PipeNode:
-		if n == nil {
-			return
-		}
-		do(n)
 		for _, c := range n.Cmds {
-			for _, argument := range c.Args {
-				eachPipe(argument, do)
-			}
+			children = append(children, c.Args...)
 		}
+	}
+	for _, child := range children {
+		eachNode(child, do)
 	}
 }

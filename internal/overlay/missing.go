@@ -29,11 +29,10 @@ func hasMissingValue(f fleet.NodeFile) bool {
 // traceValues passes the value of each action that writes to valueFunction, with its place and its text.
 func (c *compiled) traceValues() {
 	for _, t := range c.tmpl.Templates() {
-		var actions []*parse.ActionNode
-		eachAction(t.Root, func(a *parse.ActionNode) { actions = append(actions, a) })
-		for _, a := range actions {
-			if len(a.Pipe.Decl) > 0 || a.Pipe.String() == checkFunction {
-				continue
+		eachNode(t.Root, func(n parse.Node) {
+			a, ok := n.(*parse.ActionNode)
+			if !ok || len(a.Pipe.Decl) > 0 || a.Pipe.String() == checkFunction {
+				return
 			}
 			place, _ := t.ErrorContext(a)
 			call := &parse.CommandNode{NodeType: parse.NodeCommand, Args: []parse.Node{parse.NewIdentifier(valueFunction)}}
@@ -42,28 +41,7 @@ func (c *compiled) traceValues() {
 				call.Args = append(call.Args, argument)
 			}
 			a.Pipe.Cmds = append(a.Pipe.Cmds, call)
-		}
-	}
-}
-
-func eachAction(list *parse.ListNode, do func(*parse.ActionNode)) {
-	if list == nil {
-		return
-	}
-	for _, n := range list.Nodes {
-		var branch parse.BranchNode
-		switch n := n.(type) {
-		case *parse.ActionNode:
-			do(n)
-		case *parse.IfNode:
-			branch = n.BranchNode
-		case *parse.WithNode:
-			branch = n.BranchNode
-		case *parse.RangeNode:
-			branch = n.BranchNode
-		}
-		eachAction(branch.List, do)
-		eachAction(branch.ElseList, do)
+		})
 	}
 }
 

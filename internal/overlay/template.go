@@ -85,23 +85,11 @@ const checkFunction = "_check"
 
 // addChecks puts check into the body of every loop.
 func addChecks(list *parse.ListNode, check *parse.ActionNode) {
-	if list == nil {
-		return
-	}
-	for _, n := range list.Nodes {
-		var branch parse.BranchNode
-		switch n := n.(type) {
-		case *parse.IfNode:
-			branch = n.BranchNode
-		case *parse.WithNode:
-			branch = n.BranchNode
-		case *parse.RangeNode:
-			branch = n.BranchNode
-			n.List.Nodes = slices.Insert(n.List.Nodes, 0, parse.Node(checkAt(check, n.Position())))
+	eachNode(list, func(n parse.Node) {
+		if loop, ok := n.(*parse.RangeNode); ok {
+			loop.List.Nodes = slices.Insert(loop.List.Nodes, 0, parse.Node(checkAt(check, loop.Position())))
 		}
-		addChecks(branch.List, check)
-		addChecks(branch.ElseList, check)
-	}
+	})
 }
 
 // dropGetters removes the methods with which templates for Warewulf 4.5 and older read values, so that most of them
