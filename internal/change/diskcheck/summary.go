@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A Kind is one kind of Note.
@@ -184,10 +185,7 @@ func (s Source) Losses(ctx context.Context, state fleet.State, nodes []string) (
 		}
 	}
 	for _, count := range slices.Sorted(maps.Keys(wiped)) {
-		disks := fmt.Sprint(count, " disks")
-		if count == 1 {
-			disks = "1 disk"
-		}
+		disks := phrase.Count(count, "disk")
 		warnings = append(warnings, fleet.NodeRange(wiped[count])+": the next boot ERASES "+disks+", by a pending wipe")
 	}
 	if !state.DisksEnabled() {

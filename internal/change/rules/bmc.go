@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A BMCOmission is a setting that a node with bmc.write does not write, and what to do about it.
@@ -155,7 +156,7 @@ func BMCWarnings(c Change, secrets bool) (warnings []string) {
 	if !secrets {
 		return warnings
 	}
-	for o, names := range BMCOmissions(c.After, resolved(c.After, nodes)) {
+	for o, names := range BMCOmissions(c.After, nodestate.Resolve(c.After, nodes)) {
 		warnings = append(warnings, fleet.NodeRange(names)+": "+o.What+"; "+o.Fix(NodesArgument(names)))
 	}
 	return warnings
@@ -174,7 +175,7 @@ func withOtherBMCOrder(c Change) (names []string) {
 		}
 	}
 	holders := map[string]string{} // a node that had a password before, by password
-	for is := range resolved(c.After, c.Nodes) {
+	for is := range nodestate.Resolve(c.After, c.Nodes) {
 		consider(is)
 		password := is.BMC.Password
 		if _, known := holders[string(password)]; !known {
@@ -184,7 +185,7 @@ func withOtherBMCOrder(c Change) (names []string) {
 			}
 		}
 	}
-	for is := range resolved(c.After, slices.Collect(maps.Values(holders))) {
+	for is := range nodestate.Resolve(c.After, slices.Collect(maps.Values(holders))) {
 		consider(is)
 	}
 	slices.Sort(names)

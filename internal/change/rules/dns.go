@@ -10,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // clusterViolation returns a violation in a setting of the cluster.
@@ -102,7 +103,7 @@ func nameConflicts(s fleet.State, nodes []string) (found []Violation) {
 		}
 	}
 	if len(aliased) > 0 {
-		for n := range resolved(s, nodes) {
+		for n := range nodestate.Resolve(s, nodes) {
 			for _, h := range hostnames.OfNode(s, n) {
 				if other := aliased[h.Name]; other != "" && other != n.Name && !concerns(other) {
 					report(n.Name, "name", h.Name, "node "+other, "remove that alias, or choose another name")

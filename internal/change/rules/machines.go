@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // MachineWarnings returns where a change gives one switch port or one address to two machines.
@@ -24,7 +25,7 @@ func sharedPorts(c Change) (warnings []string) {
 	}
 	type place struct{ port, network string }
 	before, checked := c.Before.Resolver(), map[place]bool{}
-	for n := range resolved(c.After, c.Nodes) {
+	for n := range nodestate.Resolve(c.After, c.Nodes) {
 		if n.SwitchPort == "" {
 			continue
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -72,7 +73,7 @@ func checkOverlayNames(c Change) (warnings []string, err error) {
 			continue
 		}
 		var nodes []string
-		for n := range resolved(c.After, c.Nodes) {
+		for n := range nodestate.Resolve(c.After, c.Nodes) {
 			if slices.Contains(overlay.Names(n), ref.Name) {
 				nodes = append(nodes, n.Name)
 			}

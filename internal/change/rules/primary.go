@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // KeepPrimary returns an edit that leaves each node its own address, and what the edit's author should know.
@@ -31,7 +32,7 @@ func KeepPrimary(s fleet.State, edit fleet.Edit) (fleet.Edit, []string, error) {
 	edit.Puts = slices.Clone(edit.Puts)
 	kept, moved := map[string][]string{}, map[string][]string{} // nodes by interface
 	before := s.Resolver()
-	for n := range resolved(c.After, c.Nodes) {
+	for n := range nodestate.Resolve(c.After, c.Nodes) {
 		was, _ := before(n.Name)
 		at, put := puts[n.Name]
 		name := displacedPrimary(c, was, n, put)

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/boot/grub"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -27,7 +28,7 @@ type rule struct {
 	// rule with a key is also tried on profiles that no node has.
 	key func(fleet.Node) string
 	// faults returns what is wrong. Equal reasons mean equal values, so a reason does not name the node. A
-	// spelling.Hint comes last.
+	// phrase.Hint comes last.
 	faults func(fleet.State, fleet.Node) tagvalue.Faults
 }
 
@@ -100,7 +101,7 @@ func violations(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule) (found 
 // Failures returns the values of some nodes that break a rule, as failures of their files.
 func Failures(s fleet.State, nodes []string) (failures []*overlay.Failure) {
 	listed := map[overlay.Failure]bool{}
-	eachViolation(s, resolved(s, nodes), all[:], func(node string, v Violation) {
+	eachViolation(s, nodestate.Resolve(s, nodes), all[:], func(node string, v Violation) {
 		f := overlay.Failure{Node: node, Reason: v.Field + ": " + v.Reason, Level: overlay.Wrong}
 		if v.Object.Kind == fleet.ObjectProfile {
 			f.Reason = v.String()
@@ -225,7 +226,7 @@ func Check(c Change) (warnings []string, err error) {
 		return nil, err
 	}
 	warnings = append(warnings, names...)
-	for _, v := range violations(c.After, resolved(c.After, c.Nodes), withNames) {
+	for _, v := range violations(c.After, nodestate.Resolve(c.After, c.Nodes), withNames) {
 		switch {
 		case stored()[v.value()]:
 		case c.Edit.Import: // a site moves in as it is, and the status lists what is left to do
@@ -235,18 +236,6 @@ func Check(c Change) (warnings []string, err error) {
 		}
 	}
 	return slices.Concat(warnings, unusedProfileWarnings(c), slurmMemoryWarnings(c), slurmMismatchWarnings(c)), nil
-}
-
-// resolved yields the nodes with these names, with the settings of their profiles.
-func resolved(s fleet.State, names []string) iter.Seq[fleet.Node] {
-	return func(yield func(fleet.Node) bool) {
-		resolve := s.Resolver()
-		for _, name := range names {
-			if n, ok := resolve(name); ok && !yield(n) {
-				return
-			}
-		}
-	}
 }
 
 // unusedProfileWarnings tries the changed profiles that no node has. They are not refused: a node's other profiles may

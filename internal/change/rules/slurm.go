@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/internal/config/slurm"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -133,9 +134,9 @@ func WithoutSlurmMemory(s fleet.State, nodes iter.Seq[fleet.Node]) []string {
 // slurmMemoryWarnings returns a warning if a change leaves nodes with 1 MB in Slurm that did not have that before, or
 // whose tag or overlay version it changes.
 func slurmMemoryWarnings(c Change) []string {
-	nodes := withoutSlurmMemory(c.After, resolved(c.After, c.Nodes))
+	nodes := withoutSlurmMemory(c.After, nodestate.Resolve(c.After, c.Nodes))
 	if nodes != nil && c.Before.OverlayVersion() == c.After.OverlayVersion() {
-		known := withoutSlurmMemory(c.Before, resolved(c.Before, nodes)) // sorted, as c.Nodes are
+		known := withoutSlurmMemory(c.Before, nodestate.Resolve(c.Before, nodes)) // sorted, as c.Nodes are
 		before, after := c.Before.Resolver(), c.After.Resolver()
 		nodes = slices.DeleteFunc(nodes, func(name string) bool {
 			_, lacked := slices.BinarySearch(known, name)
@@ -158,7 +159,7 @@ func slurmMemoryWarnings(c Change) []string {
 func slurmMismatches(s fleet.State, names []string) map[string][]string {
 	version, byInput, nodes := s.OverlayVersion(), map[slurm.Input][]string{}, map[string][]string{}
 	var example fleet.Node
-	for n := range resolved(s, names) {
+	for n := range nodestate.Resolve(s, names) {
 		in := slurm.InputOf(n.Settings, version)
 		warnings, known := byInput[in]
 		if !known {
