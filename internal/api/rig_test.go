@@ -462,7 +462,8 @@ func (r *rig) remoteWith(t testing.TB, pair *tls.Certificate) *Client {
 // note makes a person's certificate one of the state.
 func (r *rig) note(t testing.TB, who identity.Subject, pair *tls.Certificate) {
 	t.Helper()
-	if who.Role.IsUser() && who != identity.ClusterAdmin() {
+	users := []identity.Role{identity.RoleAdmin, identity.RoleOperator, identity.RoleViewer}
+	if slices.Contains(users, who.Role) && who != identity.ClusterAdmin() {
 		propose(t, r.memory, fleet.AddCertificate{Name: who.Name, Role: fleet.UserRole(who.Role), Serial: identity.Serial(pair.Leaf), Expires: pair.Leaf.NotAfter})
 	}
 }

@@ -40,9 +40,6 @@ const (
 	RoleViewer     Role = Role(fleet.UserViewer)   // read everything but secrets
 )
 
-// IsUser reports whether r is a role of users.
-func (r Role) IsUser() bool { return r == RoleAdmin || r == RoleOperator || r == RoleViewer }
-
 // A Subject is the holder of a certificate.
 type Subject struct {
 	Role Role

@@ -162,14 +162,6 @@ func TestANodesCertificateNamesItsBoot(t *testing.T) {
 	}
 }
 
-func TestUserRoles(t *testing.T) {
-	for role, want := range map[Role]bool{RoleAdmin: true, RoleOperator: true, RoleViewer: true, RoleController: false, RoleNode: false, "": false, "king": false} {
-		if got := role.IsUser(); got != want {
-			t.Errorf("role %q is a user's: %t, want %t", role, got, want)
-		}
-	}
-}
-
 func TestRequestsAreChecked(t *testing.T) {
 	key, _, err := NewKey()
 	if err != nil {
