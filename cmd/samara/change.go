@@ -220,14 +220,6 @@ func formatSeries(all []api.Series) string {
 
 // formatBoots returns a line for each image version that nodes boot next: "12 nodes boot debian:4 next; they run debian:3".
 func formatBoots(boots []api.NextBoot) string {
-	var order []fleet.ImageRef
-	groups := map[fleet.ImageRef][]api.NextBoot{}
-	for _, b := range boots {
-		if groups[b.Image] == nil {
-			order = append(order, b.Image)
-		}
-		groups[b.Image] = append(groups[b.Image], b)
-	}
 	verb := func(n int, one, many string) string {
 		if n == 1 {
 			return one
@@ -235,14 +227,14 @@ func formatBoots(boots []api.NextBoot) string {
 		return many
 	}
 	var text strings.Builder
-	for _, image := range order {
-		total := 0
+	for _, group := range groupBy(boots, func(b api.NextBoot) fleet.ImageRef { return b.Image }) {
+		image, total := group[0].Image, 0
 		var running []string
-		for _, b := range groups[image] {
+		for _, b := range group {
 			n := len(b.Nodes)
 			total += n
 			who := fmt.Sprint(n)
-			if len(groups[image]) == 1 {
+			if len(group) == 1 {
 				who = verb(n, "it", "they")
 			}
 			switch b.Running {
@@ -261,17 +253,10 @@ func formatBoots(boots []api.NextBoot) string {
 
 // countChanges returns "add 3 nodes, set 1 profile".
 func countChanges(changed []api.Difference) string {
-	type key struct{ action, kind string }
-	var order []key
-	n := map[key]int{}
-	for _, d := range changed {
-		k := key{d.Action, d.Kind}
-		if n[k] == 0 {
-			order = append(order, k)
-		}
-		n[k]++
-	}
-	return strings.Join(mapSlice(order, func(k key) string { return k.action + " " + count(n[k], k.kind) }), ", ")
+	groups := groupBy(changed, func(d api.Difference) string { return d.Action + " " + d.Kind })
+	return strings.Join(mapSlice(groups, func(alike []api.Difference) string {
+		return alike[0].Action + " " + count(len(alike), alike[0].Kind)
+	}), ", ")
 }
 
 // needsBoot is the need of a node that does not run.
@@ -424,25 +409,18 @@ func groupDifferences(changed []api.Difference) []differenceGroup {
 		}
 		return key
 	}
-	shapes := mapSlice(changed, func(d api.Difference) string { return shape(d, false) })
 	alike := map[string]int{}
-	for _, key := range shapes {
-		alike[key]++
+	for _, d := range changed {
+		alike[shape(d, false)]++
 	}
-	var order []string
-	members := map[string][]api.Difference{}
-	for i, d := range changed {
-		key := shapes[i]
+	groups := groupBy(changed, func(d api.Difference) string {
+		key := shape(d, false)
 		if d.Action == "set" && alike[key] <= maxSeparate {
-			key = shape(d, true)
+			return shape(d, true)
 		}
-		if members[key] == nil {
-			order = append(order, key)
-		}
-		members[key] = append(members[key], d)
-	}
-	return mapSlice(order, func(key string) differenceGroup {
-		all := members[key]
+		return key
+	})
+	return mapSlice(groups, func(all []api.Difference) differenceGroup {
 		byName := func(a, b api.Difference) int { return hostlist.Compare(a.Name, b.Name) }
 		first, last := slices.MinFunc(all, byName), slices.MaxFunc(all, byName)
 		g := differenceGroup{kind: first.Kind, action: first.Action, fields: slices.Clone(first.Fields), files: first.Files}

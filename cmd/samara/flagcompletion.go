@@ -45,7 +45,7 @@ func fixedWords(words ...string) completion {
 // values that nodes and profiles have.
 func (a *app) completeField(f fleet.Field) completion {
 	list, known := map[string]lister{
-		"image":            imagesAndVersions,
+		"image":            imageRefs,
 		"kernel_version":   kernelReleases,
 		"primary_network":  usedNames("interfaces.*", ""),
 		"profiles":         profileNames,
@@ -211,15 +211,6 @@ func pathPattern(path, end string) func() *regexp.Regexp {
 func groupKeys(ctx context.Context, c *api.Client) ([]string, error) {
 	tags, err := usedNames("tags.*", "")(ctx, c)
 	return append(tags, "rack"), err
-}
-
-func imagesAndVersions(ctx context.Context, c *api.Client) ([]string, error) {
-	names, err := imageNames(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-	versions, err := imageVersions(ctx, c)
-	return append(names, versions...), err
 }
 
 func kernelReleases(ctx context.Context, c *api.Client) ([]string, error) {

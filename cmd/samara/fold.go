@@ -67,8 +67,8 @@ func foldValues(values []string) string {
 }
 
 // groupBy returns the items that have the same key together, in the order of their first items.
-func groupBy[T any](items []T, key func(T) string) (groups [][]T) {
-	index := map[string]int{}
+func groupBy[T any, K comparable](items []T, key func(T) K) (groups [][]T) {
+	index := map[K]int{}
 	for _, item := range items {
 		k := key(item)
 		if _, known := index[k]; !known {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
@@ -39,9 +39,7 @@ that kind with its fix, also those that the status only counts.`,
 		now := time.Now()
 		r := result{data: problems, names: []string{}, table: a.problemTable(problems, now)}
 		for _, p := range problems {
-			if !slices.Contains(r.names, string(p.Code)) {
-				r.names = append(r.names, string(p.Code))
-			}
+			r.names = orderedset.Add(r.names, string(p.Code))
 		}
 		if len(args) > 0 {
 			r.text = strings.Join(mapSlice(problems, func(p api.Problem) string { return formatProblem(p, now) }), "")
