@@ -103,6 +103,25 @@ func (a *app) confirmedChange(cmd *cobra.Command, yes bool, what string, o api.C
 	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return do(ctx, c, o) })
 }
 
+// removalCommand completes a command that removes what its one argument names. The question is what, followed by the
+// argument.
+func (a *app) removalCommand(
+	cmd *cobra.Command, what string,
+	remove func(*api.Client, context.Context, string, api.ChangeOptions) (api.Change, error),
+) *cobra.Command {
+	var o api.ChangeOptions
+	var yes bool
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		do := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
+			return remove(c, ctx, args[0], o)
+		}
+		return a.confirmedChange(cmd, yes, what+args[0], o, do)
+	}
+	yesFlag(cmd, &yes)
+	changeFlags(cmd, &o)
+	return cmd
+}
+
 // changeThatMayDelete makes a change, after confirmation if it deletes objects. The question is what, followed by the
 // objects. The change fails if the configuration is no longer the one that the question was about.
 func (a *app) changeThatMayDelete(cmd *cobra.Command, yes bool, what string, o api.ChangeOptions, do changeFunc) error {

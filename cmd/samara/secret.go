@@ -146,9 +146,7 @@ first.`,
 }
 
 func newSecretForget(a *app) *cobra.Command {
-	var o api.ChangeOptions
-	var yes bool
-	cmd := &cobra.Command{
+	return a.removalCommand(&cobra.Command{
 		Use:   "forget PATH",
 		Short: "Remove the previous content of a secret file",
 		Long: `Remove the content that a secret file had before it was last replaced or deleted,
@@ -158,34 +156,15 @@ encrypted.`,
 		Example:           `  samara secret forget /etc/munge/munge.key`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, previousSecrets),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			forget := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-				return c.ForgetSecret(ctx, args[0], o)
-			}
-			return a.confirmedChange(cmd, yes, "forget the previous content of secret "+args[0], o, forget)
-		},
-	}
-	yesFlag(cmd, &yes)
-	changeFlags(cmd, &o)
-	return cmd
+	}, "forget the previous content of secret ", (*api.Client).ForgetSecret)
 }
 
 func newSecretDelete(a *app) *cobra.Command {
-	var o api.ChangeOptions
-	var yes bool
-	cmd := &cobra.Command{
+	return a.removalCommand(&cobra.Command{
 		Use:     "delete PATH",
 		Aliases: []string{"rm"},
 		Short:   "Delete a file that is stored for templates",
 		Example: `  samara secret delete /etc/munge/munge.key`,
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.confirmedChange(cmd, yes, "delete secret "+args[0], o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-				return c.DeleteSecret(ctx, args[0], o)
-			})
-		},
-	}
-	yesFlag(cmd, &yes)
-	changeFlags(cmd, &o)
-	return cmd
+	}, "delete secret ", (*api.Client).DeleteSecret)
 }

@@ -164,9 +164,7 @@ the receiver. Any controller may have to send notifications, so run it on each.`
 }
 
 func newWebhookDelete(a *app) *cobra.Command {
-	var o api.ChangeOptions
-	var yes bool
-	cmd := &cobra.Command{
+	return a.removalCommand(&cobra.Command{
 		Use:     "delete NAME",
 		Aliases: []string{"rm"},
 		Short:   "Delete a webhook",
@@ -175,14 +173,5 @@ when the present problems end. No rollback restores it.`,
 		Example:           `  samara webhook delete chat`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, webhookNames),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			remove := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-				return c.DeleteWebhook(ctx, args[0], o)
-			}
-			return a.confirmedChange(cmd, yes, "delete webhook "+args[0], o, remove)
-		},
-	}
-	yesFlag(cmd, &yes)
-	changeFlags(cmd, &o)
-	return cmd
+	}, "delete webhook ", (*api.Client).DeleteWebhook)
 }
