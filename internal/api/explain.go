@@ -17,12 +17,8 @@ var explainNode = Endpoint[None, Explanation]{method: http.MethodGet, pattern: "
 	allow: viewers, reads: consistentRead,
 	doc: "How a node would boot now, and what prevents it."}
 
-// The messages of package explain.
-type (
-	Explanation   = explain.Explanation
-	BootInterface = explain.BootInterface
-	BootImage     = explain.BootImage
-)
+// An Explanation describes how a node would boot now.
+type Explanation = explain.Explanation
 
 func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, error) {
 	n, err := r.Node()
