@@ -41,3 +41,12 @@ func TestSleepEndsWithItsContext(t *testing.T) {
 		}
 	})
 }
+
+func TestWakeNeverBlocksAndCountsOnce(t *testing.T) {
+	c := make(chan struct{}, 1)
+	Wake(c)
+	Wake(c)
+	if len(c) != 1 {
+		t.Errorf("got %d signals after two calls, want 1", len(c))
+	}
+}
