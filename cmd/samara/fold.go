@@ -16,7 +16,8 @@ import (
 
 const (
 	maxPlanLines = 50 // a longer plan is folded
-	keptLines    = 30 // of a part of a folded plan that is still too long
+	keptLines    = 30 // a part of a folded plan that is still too long is cut to this
+	fewValues    = 4  // up to this many different values are each shown with their nodes
 )
 
 // foldPlan returns a plan, or its folded form if standard output is a terminal. A pipe always gets the whole plan.
@@ -37,11 +38,11 @@ func foldIfLong(cmd *cobra.Command, plan string, fold func() string) string {
 	if strings.Count(folded, "\n") >= lines {
 		return plan
 	}
-	how := "| less"
+	how := "pipe the command into less"
 	if f := cmd.Flags().Lookup("dry-run"); f != nil && !f.Changed {
-		how = "--dry-run " + how
+		how = "add --dry-run and " + how
 	}
-	return fmt.Sprintf("This plan is folded. To see all %d lines, run it with: %s\n\n%s", lines, how, folded)
+	return fmt.Sprintf("This plan is folded. To see all %d lines, %s.\n\n%s", lines, how, folded)
 }
 
 // firstLines returns the first lines of a text, and the number of the others.
@@ -50,20 +51,11 @@ func firstLines(text string) string {
 	if len(lines) <= keptLines+1 {
 		return text
 	}
-	return fmt.Sprintf("%s… and %d more lines\n", strings.Join(lines[:keptLines], ""), len(lines)-keptLines)
-}
-
-// foldValues returns one text for the values that several nodes have: "SN1 … SN9 (600 values)".
-func foldValues(values []string) string {
-	seen := map[string]bool{}
-	distinct := slices.DeleteFunc(slices.Clone(values), func(v string) (again bool) {
-		again, seen[v] = seen[v], true
-		return again
-	})
-	if len(distinct) == 1 {
-		return distinct[0]
+	kept := keptLines
+	for kept > keptLines/2 && strings.HasPrefix(lines[kept], " ") { // an object keeps its indented fields
+		kept--
 	}
-	return fmt.Sprintf("%s … %s (%d values)", distinct[0], distinct[len(distinct)-1], len(distinct))
+	return fmt.Sprintf("%s… and %d more lines\n", strings.Join(lines[:kept], ""), len(lines)-kept)
 }
 
 // groupBy returns the items that have the same key together, in the order of their first items.
@@ -79,6 +71,21 @@ func groupBy[T any, K comparable](items []T, key func(T) K) (groups [][]T) {
 	return groups
 }
 
+// foldValues returns one text for the values that some nodes have: "SN1 … SN9 (600 values)". If there are few values,
+// the rare ones may be mistakes, so their nodes are named: "false; true on n150".
+func foldValues[T any](items []T, node, value func(T) string) string {
+	groups := groupBy(items, value)
+	if len(groups) > fewValues {
+		return fmt.Sprintf("%s … %s (%d values)", value(groups[0][0]), value(groups[len(groups)-1][0]), len(groups))
+	}
+	slices.SortStableFunc(groups, func(a, b []T) int { return len(b) - len(a) })
+	text := value(groups[0][0])
+	for _, rare := range groups[1:] {
+		text += fmt.Sprintf("; %s on %s", value(rare[0]), fleet.FoldNames(mapSlice(rare, node)))
+	}
+	return text
+}
+
 // foldNodes merges the rows that differ only in the node, which is the first column, and in the value of one more.
 func (t table) foldNodes(column int) table {
 	folded := table{head: t.head}
@@ -86,8 +93,9 @@ func (t table) foldNodes(column int) table {
 		return fmt.Sprintf("%q %t %q", row[1:column], row[column] == "-", row[column+1:])
 	}) {
 		row := slices.Clone(rows[0])
-		row[0] = hostlist.Fold(mapSlice(rows, func(r []string) string { return r[0] }))
-		row[column] = foldValues(mapSlice(rows, func(r []string) string { return r[column] }))
+		node := func(r []string) string { return r[0] }
+		row[0] = hostlist.Fold(mapSlice(rows, node))
+		row[column] = foldValues(rows, node, func(r []string) string { return r[column] })
 		folded.add(row...)
 	}
 	return folded
@@ -96,15 +104,17 @@ func (t table) foldNodes(column int) table {
 // foldChange returns the folded plan of a change.
 func foldChange(ch api.Change) string { return foldDifferences(ch) + formatOutcome(ch) }
 
-// foldDifferences shows nodes together if the same fields of them change. It ends with every object that is deleted.
+// foldDifferences shows nodes together if the same fields of them change. It ends with what must not be cut off:
+// the settings that erase disks, and every object that is deleted.
 func foldDifferences(ch api.Change) string {
 	var alike []api.Difference
 	var deleted []fleet.Ref
+	name := func(d api.Difference) string { return d.Name }
 	for _, group := range groupBy(ch.Changed, differenceShape) {
 		fields := slices.Clone(group[0].Fields)
 		for i := range fields {
-			fields[i].Was = foldValues(mapSlice(group, func(d api.Difference) string { return d.Fields[i].Was }))
-			fields[i].Is = foldValues(mapSlice(group, func(d api.Difference) string { return d.Fields[i].Is }))
+			fields[i].Was = foldValues(group, name, func(d api.Difference) string { return d.Fields[i].Was })
+			fields[i].Is = foldValues(group, name, func(d api.Difference) string { return d.Fields[i].Is })
 		}
 		for _, d := range group {
 			d.Fields = fields
@@ -115,11 +125,28 @@ func foldDifferences(ch api.Change) string {
 			}
 		}
 	}
-	text := firstLines(formatObjects(alike, false) + formatEffects(ch.Changed, ch.Effects))
+	whole := formatObjects(alike, false) + formatEffects(ch.Changed, ch.Effects)
+	text := firstLines(whole)
+	if text != whole {
+		text += formatObjects(wipeSettings(ch.Changed), false)
+	}
 	if len(deleted) > 0 {
 		text += printable("delete "+foldRefs(deleted)) + "\n"
 	}
 	return text
+}
+
+// wipeSettings returns the differences that set a field such as scratch_wipe, with only those fields.
+func wipeSettings(changed []api.Difference) (wipes []api.Difference) {
+	for _, d := range changed {
+		d.Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f api.Field) bool {
+			return !strings.Contains(f.Name, "wipe") || f.Is != "true"
+		})
+		if len(d.Fields) > 0 {
+			wipes = append(wipes, d)
+		}
+	}
+	return wipes
 }
 
 // differenceShape is the same for nodes of which the same fields are set, changed or unset.

@@ -37,7 +37,7 @@ func TestLongPlansAreFoldedOnATerminal(t *testing.T) {
 	check := func(line string, want ...string) {
 		t.Helper()
 		whole, folded := runLine(t, e, line).out, runLine(t, onTerminal(e), line).out
-		hint := fmt.Sprintf("To see all %d lines, run it with: | less\n", strings.Count(whole, "\n"))
+		hint := fmt.Sprintf("To see all %d lines, pipe the command into less.\n", strings.Count(whole, "\n"))
 		if strings.Count(folded, "\n") > maxPlanLines || !strings.Contains(whole, "n300") {
 			t.Errorf("samara %s: got\n%s\nwant a short plan, and all of it in a pipe", line, folded)
 		}
@@ -73,7 +73,7 @@ func TestShortPlansAreNotFolded(t *testing.T) {
 func TestFoldedQuestionNamesTheDryRun(t *testing.T) {
 	m, e := fakeCluster(t)
 	got := runIn(t, onTerminal(e), "y\n", "import", "csv", deliveryTable(t, 600))
-	if !strings.Contains(got.out, "run it with: --dry-run | less\n") || m.State().CountNodes() != 600 {
+	if !strings.Contains(got.out, "add --dry-run and pipe the command") || m.State().CountNodes() != 600 {
 		t.Errorf("got %+v and %d nodes, want a folded plan and 600 nodes", got, m.State().CountNodes())
 	}
 }
@@ -102,7 +102,7 @@ func TestFileGetsAFoldedPlanOnlyOfTheNewNodesOfATable(t *testing.T) {
 	}
 }
 
-func TestFoldedPlanEndsWithDeletionsRebootsAndWarnings(t *testing.T) {
+func TestFoldedPlanEndsWithWipesDeletionsRebootsAndWarnings(t *testing.T) {
 	ch := api.Change{DryRun: true, Revision: 7, Warnings: []string{"n1 erases its disk"}, Changed: []api.Difference{
 		{Kind: fleet.ObjectNode, Name: "old", Action: "delete"},
 	}}
@@ -112,7 +112,9 @@ func TestFoldedPlanEndsWithDeletionsRebootsAndWarnings(t *testing.T) {
 			Fields: []api.Field{{Name: fmt.Sprint("tags.t", i), Is: "x", Needs: "reboot"}},
 		})
 	}
-	const want = `… and 70 more lines
+	ch.Changed[91].Fields = append(ch.Changed[91].Fields, api.Field{Name: "scratch_wipe", Is: "true"})
+	const want = `… and 72 more lines
+set node n90: scratch_wipe true
 delete node old
 
 plan at revision 7: delete 1 node, set 100 nodes
@@ -124,12 +126,25 @@ warning: n1 erases its disk
 	}
 }
 
+func TestFoldedPlanNamesTheNodesWithARareValue(t *testing.T) {
+	var ch api.Change
+	for i := range 100 {
+		ch.Changed = append(ch.Changed, api.Difference{
+			Kind: fleet.ObjectNode, Name: fmt.Sprint("n", i), Action: "set",
+			Fields: []api.Field{{Name: "rack", Is: fmt.Sprint("r", i)}, {Name: "scratch_wipe", Is: fmt.Sprint(i == 0)}},
+		})
+	}
+	if got, want := foldDifferences(ch), "false; true on n0\n"; !strings.HasSuffix(got, want) {
+		t.Errorf("got\n%s\nwant it to end with %q", got, want)
+	}
+}
+
 func TestFoldedTableKeepsRowsThatDiffer(t *testing.T) {
 	disks := table{rows: [][]string{
 		{"n1", "sda", "A", "erase"}, {"n1", "sdb", "B", "leave out"},
 		{"n2", "sda", "C", "erase"}, {"n2", "sdb", "D", "erase"}, {"n3", "sda", "-", "erase"},
 	}}
-	const want = "[[n[1-2] sda A … C (2 values) erase] [n1 sdb B leave out] [n2 sdb D erase] [n3 sda - erase]]"
+	const want = "[[n[1-2] sda A; C on n2 erase] [n1 sdb B leave out] [n2 sdb D erase] [n3 sda - erase]]"
 	if got := fmt.Sprint(disks.foldNodes(2).rows); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

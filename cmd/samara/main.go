@@ -300,7 +300,11 @@ func flagError(cmd *cobra.Command, err error) error {
 			names = append(names, old)
 		}
 	}
-	if near := phrase.Nearest(unknown.GetSpecifiedName(), names); near != "" {
+	given := unknown.GetSpecifiedName()
+	if old := strings.Replace(given, "bmc-", "ipmi", 1); slices.Contains(names, old) { // --bmc-pass for --ipmipass
+		given = old
+	}
+	if near := phrase.Nearest(given, names); near != "" {
 		return usagef("%w; did you mean --%s?", err, cmd.Flags().Lookup(near).Name)
 	}
 	return usagef("%w; see %s --help", err, cmd.CommandPath())
