@@ -61,8 +61,8 @@ bin/samara-linux-%: $(SOURCES) $(AGENTS)
 
 # Equal sources make equal initramfs: the first stage has no build id, and the agent's is the first stage's SHA-256, so that one digest stands for both.
 # Every node fetches them at each boot, so they are small:
-# without HTTP/2 and go-cmp, which anacrolix/torrent imports and no node uses (see cmd/samara-agent/stubs), and without inlining,
-# except where the time goes.
+# without HTTP/2, go-cmp and go-spew, which anacrolix/torrent imports and no node uses (see cmd/samara-agent/stubs), and
+# without inlining, except where the time goes.
 AGENT_GCFLAGS := -gcflags=all=-l -gcflags=runtime= -gcflags=crypto/...=
 cmd/samara/agent/samara-init-%.gz cmd/samara/agent/samara-agent-%.gz: $(AGENT_SOURCES)
 	mkdir -p bin

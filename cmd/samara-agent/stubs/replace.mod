@@ -1,2 +1,3 @@
 
 replace github.com/google/go-cmp => ./cmd/samara-agent/stubs/gocmp
+replace github.com/davecgh/go-spew => ./cmd/samara-agent/stubs/gospew
