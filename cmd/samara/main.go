@@ -301,7 +301,8 @@ func flagError(cmd *cobra.Command, err error) error {
 		}
 	}
 	given := unknown.GetSpecifiedName()
-	if old := strings.Replace(given, "bmc-", "ipmi", 1); slices.Contains(names, old) { // --bmc-pass for --ipmipass
+	// People translate --ipmipass word by word, to --bmc-pass.
+	if old := strings.Replace(given, "bmc-", "ipmi", 1); slices.Contains(names, old) {
 		given = old
 	}
 	if near := phrase.Nearest(given, names); near != "" {
