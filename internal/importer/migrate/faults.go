@@ -35,7 +35,7 @@ func FinishWithoutFaults(build func() *Editor, replaced []string) (fleet.Edit, [
 func (e *Editor) leaveOutFaults(faults map[string][]overlay.Fault) {
 	excluded := map[FieldRef][]string{}
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
-		o, removed := fleet.Object{Node: e.Nodes[name]}, map[string]bool{}
+		o, tries := fleet.Object{Node: e.Nodes[name]}, map[string]int{}
 		for _, f := range faults[name] {
 			from := FieldRef{Ref: o.Ref(), Path: f.Field}
 			isOwn := HasField(o, f.Field)
@@ -43,8 +43,12 @@ func (e *Editor) leaveOutFaults(faults map[string][]overlay.Fault) {
 				from.Ref = fleet.Ref{Kind: fleet.ObjectProfile, Name: profile}
 			}
 			isSingle := strings.HasPrefix(f.Field, "tags.") || strings.HasPrefix(f.Field, "interfaces.")
+			_, exists := e.before.Node(name)
 			switch {
-			case removed[f.Field] || !isSingle || !isOwn && from.Ref == o.Ref():
+			case tries[f.Field] == 1 && isSingle && from.Ref != o.Ref() && exists:
+				// The node stays in the cluster even if the import leaves it out, and would inherit the wrong value.
+				_ = e.Profiles[from.Name].Set(f.Field, "") // it has the field
+			case tries[f.Field] > 0 || !isSingle || !isOwn && from.Ref == o.Ref():
 				f.Reason = "the node is not imported: " + f.Reason
 				delete(e.Nodes, name)
 			case isOwn:
@@ -52,7 +56,7 @@ func (e *Editor) leaveOutFaults(faults map[string][]overlay.Fault) {
 			default:
 				excluded[from] = append(excluded[from], name)
 			}
-			removed[f.Field] = true
+			tries[f.Field]++
 			e.Note(NotTaken, e.PositionOf(from.Ref, f.Field), o.Ref(), f.Field, f.Reason)
 		}
 	}
