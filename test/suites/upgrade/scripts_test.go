@@ -18,6 +18,8 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 	"go.yaml.in/yaml/v3"
 
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/lab/jsondiff"
 	"github.com/samara-hpc/samara/test/suites/swarmlab"
@@ -36,6 +38,8 @@ func TestScriptsGetWhatAReleaseGave(t *testing.T) {
 		before := newShell(t, "before", origin.Dir, released, released, files)
 		after := newShell(t, "after", origin.Dir, current, current, files)
 		mixed := newShell(t, "mixed", origin.Dir, current, released, files)
+		// A controller refuses some commands until all nodes have had time to report. This one has started last.
+		must(t, mixed.controller.WaitStatus(t.Context(), func(s api.Status) bool { return s.Uptime > fleet.ReportsWithin }))
 		for _, c := range commands {
 			var want, got, gotMixed outcome
 			var running sync.WaitGroup
