@@ -88,7 +88,7 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, condit
 	return s.propose(ctx, r, EditOptions{}, c, conditions...)
 }
 
-// propose is Change with options.
+// propose runs the checks of package precheck with the options o, and then does what Change describes.
 func (s *Server) propose(
 	ctx context.Context, r *Request, o EditOptions, c fleet.Command, conditions ...fleet.Condition,
 ) (Change, error) {

@@ -31,7 +31,8 @@ func FinishWithoutFaults(build func() *Editor, replaced []string) (fleet.Edit, [
 }
 
 // leaveOutFaults removes wrong values of tags and interfaces from nodes. It removes the node if that has not helped, or
-// if the fault is in another field: a resource has all mounts or all users.
+// if the fault is in another field: a resource has all mounts or all users. If the cluster has the node already, a
+// value that the node cannot be kept from inheriting is first removed from the profile.
 func (e *Editor) leaveOutFaults(faults map[string][]overlay.Fault) {
 	excluded := map[FieldRef][]string{}
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
