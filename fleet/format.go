@@ -18,7 +18,7 @@ import (
 //   - A new word for an older field, or for the items of a list, is in that field's tag: since:"disk=2,nfs=3".
 //   - Any other new value, such as a wider range, is reported by the type that holds it: see formatted.
 //
-// docs/reference/formats.md has the rules for a new format.
+// CONTRIBUTING.md has the rules for a new format.
 const Format = 9
 
 // A formatted value reports the format that it needs for a reason that tags cannot express.
