@@ -2,7 +2,6 @@ package image
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,8 +23,6 @@ const (
 // twice the processor time, and 221 MB at level 9 for almost four times.
 const DefaultLevel = 6
 
-func (o Options) level() int { return cmp.Or(o.Level, DefaultLevel) }
-
 // compressions returns those that the options allow, the preferred one first.
 func (o Options) compressions() []string {
 	if o.Compression != "" {
@@ -35,16 +32,10 @@ func (o Options) compressions() []string {
 }
 
 func (o Options) check() error {
-	if err := squashfs.CheckCompression(o.Compression); o.Compression != "" && err != nil {
-		return err
+	if o.Compression == "" {
+		return nil
 	}
-	switch {
-	case o.Level != 0 && o.compressions()[0] != Zstd:
-		return fmt.Errorf("compression %s has no level here", o.Compression)
-	case o.Level < 0 || o.Level > 22:
-		return fmt.Errorf("zstd level %d: want 1 to 22", o.Level)
-	}
-	return nil
+	return squashfs.CheckCompression(o.Compression)
 }
 
 // kernelOption returns the option with which a kernel reads a squashfs of a compression (fs/squashfs/Kconfig).

@@ -20,7 +20,6 @@ type Options struct {
 	Size int64 // of all files in the tar, in bytes; 0 if unknown
 
 	Compression string // if empty, the first of Zstd, XZ and Gzip that the image's kernels and mksquashfs have
-	Level       int    // of zstd, 1 to 22; 0 is DefaultLevel
 	Processors  int    // 0 means all
 
 	// Progress may be nil. It is called from the goroutine of Import.
@@ -32,8 +31,6 @@ type Result struct {
 	Root     fleet.Blob     // the squashfs
 	Kernels  []fleet.Kernel // without initramfs; the default one first
 	Arch     string         // as in GOARCH: amd64 or arm64
-	Files    int            // number of entries
-	Bytes    int64          // total size of the files
 	Warnings []string       // for the administrator
 	Notes    []string       // what the import has done that is no fault
 
@@ -102,7 +99,7 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 	if err != nil {
 		return Result{}, err
 	}
-	res.Arch, res.Files, res.Bytes = kernels[0].arch, p.files, p.bytes
+	res.Arch = kernels[0].arch
 	res.Warnings = append(res.Warnings, warnings...)
 	for _, k := range kernels {
 		res.Kernels = append(res.Kernels, fleet.Kernel{Name: k.release, Variant: specialWords(k.release) > 0})

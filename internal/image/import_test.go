@@ -96,9 +96,7 @@ func TestOptionsThatAreRefused(t *testing.T) {
 		options Options
 		want    string
 	}{
-		"level too high":     {Options{Level: 23}, "want 1 to 22"},
-		"unknown":            {Options{Compression: "brotli"}, "want zstd, xz or gzip"},
-		"a level without it": {Options{Compression: XZ, Level: 5}, "has no level"},
+		"unknown": {Options{Compression: "brotli"}, "want zstd, xz or gzip"},
 	} {
 		store := openStore(t)
 		_, err := Import(t.Context(), store, bytes.NewReader(ordered(t, bootable())), c.options)

@@ -81,17 +81,17 @@ func TestEverythingSurvivesTheRoundTrip(t *testing.T) {
 	store := openStore(t)
 	tree, err := rootfs.ReadDirectory(t.Context(), root)
 	must(t, err)
-	fromDir, err := Import(t.Context(), store, treeTar(t, tree), Options{Level: 1})
+	fromDir, err := Import(t.Context(), store, treeTar(t, tree), Options{})
 	must(t, err)
 
 	gnuTar := exec.Command("tar", "--create", "--format=posix", "--xattrs", "--xattrs-include=*", "--sparse", "-C", root, ".")
 	stream, err := gnuTar.StdoutPipe()
 	must(t, err)
 	must(t, gnuTar.Start())
-	fromTar, err := Import(t.Context(), store, treeTar(t, readTar(t, stream)), Options{Level: 1, Processors: 1})
+	fromTar, err := Import(t.Context(), store, treeTar(t, readTar(t, stream)), Options{Processors: 1})
 	must(t, err)
 	must(t, gnuTar.Wait())
-	if fromDir.Root != fromTar.Root || !slices.Equal(fromDir.Kernels, fromTar.Kernels) || fromDir.Files != fromTar.Files || fromDir.Bytes != fromTar.Bytes {
+	if fromDir.Root != fromTar.Root || !slices.Equal(fromDir.Kernels, fromTar.Kernels) {
 		t.Errorf("the same tree made other bytes:\nas a directory %+v\nas a tar       %+v", fromDir, fromTar)
 	}
 	if fromDir.Kernels[0].Name != testRelease || fromDir.Arch != "amd64" {
@@ -126,7 +126,7 @@ func TestAnExportMakesTheSameImage(t *testing.T) {
 	must(t, os.Truncate(filepath.Join(root, "sparse"), 1<<20))
 	tree, err := rootfs.ReadDirectory(t.Context(), root)
 	must(t, err)
-	first, err := Import(t.Context(), store, treeTar(t, tree), Options{Level: 1})
+	first, err := Import(t.Context(), store, treeTar(t, tree), Options{})
 	must(t, err)
 	file, err := store.Path(t.Context(), first.Root.Digest)
 	must(t, err)
@@ -135,7 +135,7 @@ func TestAnExportMakesTheSameImage(t *testing.T) {
 	defer packed.Close()
 	tree, err = packed.Tree()
 	must(t, err)
-	again, err := Import(t.Context(), store, treeTar(t, readTar(t, treeTar(t, tree))), Options{Level: 1})
+	again, err := Import(t.Context(), store, treeTar(t, readTar(t, treeTar(t, tree))), Options{})
 	if err != nil || again.Root != first.Root {
 		t.Errorf("got %v, %v; want the root %v", again.Root, err, first.Root)
 	}

@@ -27,7 +27,6 @@ type packer struct {
 	file        string           // the squashfs
 	compression string           // of file
 	files       int
-	bytes       int64
 }
 
 // squashArgs returns the arguments with which mksquashfs packs its standard input. Version 4.3 has all of them.
@@ -42,7 +41,7 @@ func (p *packer) squashArgs(file, compression string) []string {
 		args = append(args, "-processors", strconv.Itoa(p.options.Processors))
 	}
 	if compression == Zstd {
-		args = append(args, "-Xcompression-level", strconv.Itoa(p.options.level()))
+		args = append(args, "-Xcompression-level", strconv.Itoa(DefaultLevel))
 	}
 	return args
 }
@@ -184,7 +183,6 @@ func (p *packer) add(e rootfs.Entry, meter *progressMeter) (err error) {
 	}
 	p.files++
 	if f := e.File; f != nil && f.Type == tar.TypeReg {
-		p.bytes += f.Size
 		f.Content, err = p.layout.Add(meter.count(e.Body), f.Size)
 	}
 	return err

@@ -79,13 +79,13 @@ func (f *FS) Compression() string { return f.decompressor.name }
 // maxLinks is Linux's limit of symlinks in a path (path_resolution(7)).
 const maxLinks = 40
 
-// lookup returns the inode of a name, and its name without symlinks. It follows a symlink at the end only with follow.
-func (f *FS) lookup(op, name string, follow bool) (*Inode, string, error) {
-	fail := func(err error) (*Inode, string, error) { return nil, "", &fs.PathError{Op: op, Path: name, Err: err} }
+// lookup returns the inode of a name. It follows a symlink at the end only with follow.
+func (f *FS) lookup(op, name string, follow bool) (*Inode, error) {
+	fail := func(err error) (*Inode, error) { return nil, &fs.PathError{Op: op, Path: name, Err: err} }
 	if !fs.ValidPath(strings.ToValidUTF8(name, "?")) {
 		return fail(fs.ErrInvalid)
 	}
-	inodes, names := []*Inode{f.root}, []string{"."}
+	inodes := []*Inode{f.root}
 	rest := strings.Split(name, "/")
 	for links := 0; len(rest) > 0; {
 		part, at := rest[0], inodes[len(inodes)-1]
@@ -94,7 +94,7 @@ func (f *FS) lookup(op, name string, follow bool) (*Inode, string, error) {
 		case !at.Mode.IsDir():
 			return fail(fs.ErrNotExist)
 		case part == ".." && len(inodes) > 1:
-			inodes, names = inodes[:len(inodes)-1], names[:len(names)-1]
+			inodes = inodes[:len(inodes)-1]
 			continue
 		case part == "" || part == "." || part == "..":
 			continue
@@ -104,24 +104,18 @@ func (f *FS) lookup(op, name string, follow bool) (*Inode, string, error) {
 			return fail(err)
 		}
 		if n.Mode.Type() != fs.ModeSymlink || !follow && len(rest) == 0 {
-			inodes, names = append(inodes, n), append(names, part)
+			inodes = append(inodes, n)
 			continue
 		}
 		if links++; links > maxLinks {
 			return fail(fmt.Errorf("too many levels of symbolic links: %w", fs.ErrNotExist))
 		}
 		if path.IsAbs(n.Link) {
-			inodes, names = inodes[:1], names[:1]
+			inodes = inodes[:1]
 		}
 		rest = append(strings.Split(n.Link, "/"), rest...)
 	}
-	return inodes[len(inodes)-1], path.Join(names...), nil
-}
-
-// Resolve returns the name without symlinks of the file that a name leads to.
-func (f *FS) Resolve(name string) (string, error) {
-	_, resolved, err := f.lookup("resolve", name, true)
-	return resolved, err
+	return inodes[len(inodes)-1], nil
 }
 
 // Stat implements fs.StatFS.
@@ -131,7 +125,7 @@ func (f *FS) Stat(name string) (fs.FileInfo, error) { return f.stat("stat", name
 func (f *FS) Lstat(name string) (fs.FileInfo, error) { return f.stat("lstat", name, false) }
 
 func (f *FS) stat(op, name string, follow bool) (fs.FileInfo, error) {
-	n, _, err := f.lookup(op, name, follow)
+	n, err := f.lookup(op, name, follow)
 	if err != nil {
 		return nil, err
 	}
@@ -140,7 +134,7 @@ func (f *FS) stat(op, name string, follow bool) (fs.FileInfo, error) {
 
 // ReadLink implements fs.ReadLinkFS.
 func (f *FS) ReadLink(name string) (string, error) {
-	n, _, err := f.lookup("readlink", name, false)
+	n, err := f.lookup("readlink", name, false)
 	if err != nil {
 		return "", err
 	}
@@ -152,7 +146,7 @@ func (f *FS) ReadLink(name string) (string, error) {
 
 // Xattrs returns the extended attributes of a file. It does not follow a symlink at the end of the name.
 func (f *FS) Xattrs(name string) (map[string]string, error) {
-	n, _, err := f.lookup("getxattr", name, false)
+	n, err := f.lookup("getxattr", name, false)
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +155,7 @@ func (f *FS) Xattrs(name string) (map[string]string, error) {
 
 // ReadDir implements fs.ReadDirFS.
 func (f *FS) ReadDir(name string) ([]fs.DirEntry, error) {
-	n, _, err := f.lookup("readdir", name, true)
+	n, err := f.lookup("readdir", name, true)
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +175,7 @@ func (f *FS) ReadDir(name string) ([]fs.DirEntry, error) {
 
 // Open implements fs.FS. A regular file is also an io.ReaderAt and an io.Seeker. Devices and pipes cannot be read.
 func (f *FS) Open(name string) (fs.File, error) {
-	n, _, err := f.lookup("open", name, true)
+	n, err := f.lookup("open", name, true)
 	if err != nil {
 		return nil, err
 	}

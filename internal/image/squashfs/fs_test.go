@@ -83,8 +83,12 @@ func TestLinksLeadToFilesInside(t *testing.T) {
 	for name, want := range map[string]string{
 		".": ".", "lib/text": "usr/lib/text", "links/absolute": "usr/lib/text", "links/up": "usr/small",
 	} {
-		if got, err := f.Resolve(name); err != nil || got != want {
-			t.Errorf("%s: got %q, %v; want %q", name, got, err, want)
+		target, err := f.lookup("lstat", want, false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := f.lookup("stat", name, true); err != nil || *got != *target {
+			t.Errorf("%s: got %+v, %v; want the inode of %q", name, got, err, want)
 		}
 	}
 	for _, name := range []string{"links/dangling", "links/loop", "usr/small/below", "missing"} {

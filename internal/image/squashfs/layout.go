@@ -170,7 +170,7 @@ func (l *Layout) Attach(file string) error {
 		return err
 	}
 	stream := contents{f: f}
-	if stream.inode, _, err = f.lookup("open", StreamName, false); err == nil {
+	if stream.inode, err = f.lookup("open", StreamName, false); err == nil {
 		stream.blocks, err = f.blocks(stream.inode)
 	}
 	// If mksquashfs cannot read the stream, it packs an empty file and succeeds.
