@@ -58,7 +58,7 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 	if err := o.check(); err != nil {
 		return Result{}, err
 	}
-	squash, err := findTool(ctx, "mksquashfs")
+	squash, err := findTool(ctx)
 	if err != nil {
 		return Result{}, err
 	}
@@ -201,19 +201,15 @@ func newMeter(tell func(Progress), s Stage) *progressMeter {
 	return &progressMeter{callback: tell, progress: Progress{Stage: s}}
 }
 
-func (m *progressMeter) add(n int64) {
-	m.progress.Done += n
-	if m.callback != nil && time.Since(m.last) >= reportEvery {
-		m.report()
-	}
-}
-
 // count returns a reader that adds what is read from in.
 func (m *progressMeter) count(in io.Reader) io.Reader { return io.TeeReader(in, m) }
 
 // Write adds the length of p.
 func (m *progressMeter) Write(p []byte) (int, error) {
-	m.add(int64(len(p)))
+	m.progress.Done += int64(len(p))
+	if m.callback != nil && time.Since(m.last) >= reportEvery {
+		m.report()
+	}
 	return len(p), nil
 }
 

@@ -96,7 +96,7 @@ func (p *packer) compress(ctx context.Context, compression string, fill func(io.
 		return err
 	}
 	if err = fill(streamWriter{process.stdin}); err != nil {
-		process.stop()
+		process.kill()
 	}
 	// why writing to mksquashfs failed
 	if failure := process.wait(); failure != nil && (err == nil || errors.Is(err, errWrite)) {

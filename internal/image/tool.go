@@ -15,20 +15,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A tool is a program of squashfs-tools.
-type tool struct {
-	name string
-	path string
-}
+// A tool is the mksquashfs of this machine.
+type tool struct{ path string }
 
-// findTool finds a program in PATH and checks its version.
-func findTool(ctx context.Context, name string) (tool, error) {
-	path, err := exec.LookPath(name)
+// findTool finds mksquashfs in PATH and checks its version.
+func findTool(ctx context.Context) (tool, error) {
+	path, err := exec.LookPath("mksquashfs")
 	if err != nil {
-		return tool{}, fmt.Errorf("%s is not installed: apt-get install squashfs-tools "+
-			"(dnf install squashfs-tools, zypper install squashfs): %w", name, err)
+		return tool{}, fmt.Errorf("mksquashfs is not installed: apt-get install squashfs-tools "+
+			"(dnf install squashfs-tools, zypper install squashfs): %w", err)
 	}
-	t := tool{name, path}
+	t := tool{path}
 	var out bytes.Buffer
 	err = t.run(ctx, &out, "-version")
 	_, rest, found := strings.Cut(out.String(), " version ")
@@ -45,7 +42,6 @@ func findTool(ctx context.Context, name string) (tool, error) {
 
 // A process is a running tool.
 type process struct {
-	tool   tool
 	stdin  io.WriteCloser // may be nil
 	cmd    *exec.Cmd
 	output tailBuffer // standard error, and standard output unless the caller reads it
@@ -83,7 +79,7 @@ func (t tool) run(ctx context.Context, out io.Writer, args ...string) error {
 // spawn starts the tool in its own process group, which is killed when ctx or this process ends.
 func (t tool) spawn(ctx context.Context, in *os.File, out io.Writer, args []string) (*process, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	c := &process{tool: t, done: make(chan error, 1), kill: cancel}
+	c := &process{done: make(chan error, 1), kill: cancel}
 	c.cmd = exec.CommandContext(ctx, t.path, args...)
 	// SOURCE_DATE_EPOCH would conflict with the options; wait parses the messages.
 	c.cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C"}
@@ -109,12 +105,10 @@ func (t tool) spawn(ctx context.Context, in *os.File, out io.Writer, args []stri
 	}()
 	if err := <-started; err != nil {
 		cancel()
-		return nil, fmt.Errorf("start %s: %w", t.name, err)
+		return nil, fmt.Errorf("start mksquashfs: %w", err)
 	}
 	return c, nil
 }
-
-func (c *process) stop() { c.kill() }
 
 // wait waits until the tool exits. Its error contains the last line of output.
 func (c *process) wait() error {
@@ -127,13 +121,14 @@ func (c *process) wait() error {
 		return nil
 	}
 	if strings.Contains(c.output.String(), "No space left on device") {
-		return fmt.Errorf("%s: %w: delete files on the file system of the blob store, or an image: samara image delete IMAGE:VERSION", c.tool.name, unix.ENOSPC)
+		return fmt.Errorf("mksquashfs: %w: delete files on the file system of the blob store, "+
+			"or an image: samara image delete IMAGE:VERSION", unix.ENOSPC)
 	}
 	lines := strings.FieldsFunc(c.output.String(), func(r rune) bool { return r == '\n' || r == '\r' })
 	if len(lines) == 0 {
-		return fmt.Errorf("%s: %w", c.tool.name, err)
+		return fmt.Errorf("mksquashfs: %w", err)
 	}
-	return fmt.Errorf("%s: %s (%w)", c.tool.name, strings.TrimSpace(lines[len(lines)-1]), err)
+	return fmt.Errorf("mksquashfs: %s (%w)", strings.TrimSpace(lines[len(lines)-1]), err)
 }
 
 // A tailBuffer keeps the last tailBytes written to it.

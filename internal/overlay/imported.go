@@ -88,7 +88,7 @@ func (d *importedRoot) AllNodes() []*Node {
 	d.reads(inNodes)
 	from := d.origin()
 	if from.nodes == nil {
-		for _, n := range d.site.nodes() {
+		for _, n := range d.site.allNodes() {
 			from.nodes = append(from.nodes, from.node(n))
 		}
 		slices.SortFunc(from.nodes, func(a, b *Node) int {

@@ -208,7 +208,7 @@ func (d *root) readsNode() {
 // AllNodes returns all nodes by name.
 func (d *root) AllNodes() []*Node {
 	d.reads(inNodes)
-	return d.site.nodes()
+	return d.site.allNodes()
 }
 
 // Controllers returns all controllers.

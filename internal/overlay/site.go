@@ -68,8 +68,6 @@ func memoize[K comparable, V any](f func(K) V) func(K) V {
 	}
 }
 
-func (s *Site) nodes() []*Node { return s.allNodes() }
-
 // digest returns the digest of an input that is the same for all nodes.
 func (s *Site) digest(i input) fleet.Digest {
 	if !s.digests[i].IsZero() {
@@ -98,7 +96,7 @@ func (s *Site) digest(i input) fleet.Digest {
 	return s.digests[i]
 }
 
-// digestOfNodes returns a digest of all that nodes returns. It hashes a profile once, not with each of its nodes.
+// digestOfNodes returns a digest of all that allNodes returns. It hashes a profile once, not with each of its nodes.
 func (s *Site) digestOfNodes() fleet.Digest {
 	h := sha256.New()
 	enc := json.NewEncoder(h) // into a hash, and of what came from JSON: it cannot fail
