@@ -18,6 +18,7 @@ import (
 	"github.com/Masterminds/sprig/v3"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -50,8 +51,8 @@ func (c *renderContext) functions() template.FuncMap {
 		"abort":             c.abort,
 		"nobackup":          func() string { return "" }, // there are no backup files
 		"UniqueField":       uniqueField,
-		"SystemdEscape":     func(s string) string { return systemdEscape(s, false) },
-		"SystemdEscapePath": func(s string) string { return systemdEscape(s, true) },
+		"SystemdEscape":     systemdEscape,
+		"SystemdEscapePath": func(s string) string { return mounttable.EscapePath(path.Clean("/" + s)) },
 		"IgnitionJson":      c.ignitionJSON,
 
 		// Ours.
@@ -196,24 +197,11 @@ func uniqueField(separator string, index int, text string) string {
 }
 
 // systemdEscape returns a name for systemd units, as systemd-escape(1) does.
-func systemdEscape(s string, isPath bool) string {
-	if isPath {
-		if s = strings.Trim(path.Clean("/"+s), "/"); s == "" {
-			return "-"
-		}
+func systemdEscape(s string) string {
+	if s == "" {
+		return ""
 	}
-	var b strings.Builder
-	for i, c := range []byte(s) {
-		switch {
-		case c == '/':
-			b.WriteByte('-')
-		case c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z', c >= '0' && c <= '9', c == ':', c == '_', c == '.' && i > 0:
-			b.WriteByte(c)
-		default:
-			fmt.Fprintf(&b, `\x%02x`, c)
-		}
-	}
-	return b.String()
+	return mounttable.EscapePath("/" + s) // which drops only this slash
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

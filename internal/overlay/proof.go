@@ -84,7 +84,7 @@ type Proof struct {
 func (w *Worker) prove(ctx context.Context, p Proof, readers []string, progress func(int, int)) ([]*Failure, error) {
 	var others []string
 	if p.ChangesNodes && len(readers) > 0 {
-		others = slices.DeleteFunc(nodesWith(p.After.State, readers), func(name string) bool {
+		others = slices.DeleteFunc(NodesUsing(p.After.State, readers), func(name string) bool {
 			_, touched := slices.BinarySearch(p.Nodes, name)
 			return touched
 		})
@@ -120,28 +120,21 @@ var namesOfAllNodes = [...]string{".AllNodes", ".HostNames"}
 // come with Samara fail only for the node that has the wrong value.
 func readersOfAllNodes(s *Site) (names []string) {
 	for o := range s.State.Overlays() {
-		if slices.ContainsFunc(o.Files, func(f fleet.OverlayFile) bool {
-			if !f.IsTemplate() || f.Size == 0 {
-				return false
-			}
-			content, _ := s.Content(f.Digest) // if it is missing, the nodes that have it fail whatever the others are
-			reads := func(name string) bool { return bytes.Contains(content, []byte(name)) }
-			return slices.ContainsFunc(namesOfAllNodes[:], reads)
-		}) {
+		if slices.ContainsFunc(o.Files, func(f fleet.OverlayFile) bool { return s.mentions(f, namesOfAllNodes[:]) }) {
 			names = append(names, o.Name)
 		}
 	}
 	return names
 }
 
-// nodesWith returns the nodes that have one of some overlays, sorted.
-func nodesWith(s fleet.State, overlays []string) (nodes []string) {
-	for n := range s.ResolveAll() {
-		if slices.ContainsFunc(Names(n), func(name string) bool { return slices.Contains(overlays, name) }) {
-			nodes = append(nodes, n.Name)
-		}
+// mentions reports whether f is a template that contains one of some words. A template whose content is missing
+// contains none: it fails before it reads anything.
+func (s *Site) mentions(f fleet.OverlayFile, words []string) bool {
+	if !f.IsTemplate() || f.Size == 0 {
+		return false
 	}
-	return nodes
+	content, _ := s.Content(f.Digest)
+	return slices.ContainsFunc(words, func(word string) bool { return bytes.Contains(content, []byte(word)) })
 }
 
 // withoutKnown returns the failures that nodes did not have before a change, since the others do not speak against it.
@@ -183,7 +176,7 @@ func examplesOf(p Proof, overlays []string) (nodes []string) {
 		return nil
 	}
 	seen := map[string]bool{}
-	for _, name := range nodesWith(p.Before.State, overlays) {
+	for _, name := range NodesUsing(p.Before.State, overlays) {
 		n, _ := p.Before.State.Node(name)
 		kind := strings.Join(slices.Concat(n.Profiles, n.SystemOverlays, n.RuntimeOverlays), " ")
 		if _, stays := p.After.State.Node(name); !stays || !seen[kind] {

@@ -22,7 +22,7 @@ func Names(n fleet.Node) []string {
 	return slices.Compact(names)
 }
 
-// NodesUsing returns the nodes that have any of some overlays.
+// NodesUsing returns the nodes that have any of some overlays, sorted.
 func NodesUsing(state fleet.State, overlays []string) (nodes []string) {
 	if len(overlays) == 0 {
 		return nil

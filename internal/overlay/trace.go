@@ -1,7 +1,6 @@
 package overlay
 
 import (
-	"bytes"
 	"errors"
 	"io/fs"
 	"slices"
@@ -56,15 +55,11 @@ func TraceReads(s *Site, o fleet.Overlay, read func(Read) (content []byte, ok bo
 		traced.ImageFile = func(fleet.ImageRef, string) ([]byte, error) { return nil, fs.ErrNotExist }
 	}
 	templates := slices.DeleteFunc(slices.Clone(o.Files), func(f fleet.OverlayFile) bool {
-		if !f.IsTemplate() || f.Size == 0 {
-			return true
-		}
-		content, _ := s.Content(f.Digest) // without it the template fails
-		return !slices.ContainsFunc(readWords[:], func(word string) bool { return bytes.Contains(content, []byte(word)) })
+		return !s.mentions(f, readWords[:])
 	})
 	r := NewRenderer()
 	r.SetSite(&traced)
-	for _, node := range nodesWith(s.State, []string{o.Name}) {
+	for _, node := range NodesUsing(s.State, []string{o.Name}) {
 		_, of, _ := r.root(node, fleet.ImageRef{}) // the node exists
 		for _, f := range templates {
 			r.template(layers{Overlay: o}, f, of)

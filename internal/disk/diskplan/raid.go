@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 func nameOf(r fleet.RAID) string {
@@ -193,15 +194,8 @@ func (p *planner) createArray(r fleet.RAID, array *device, members []*device) er
 			array.size = min(cmp.Or(array.size, v.bytes()), v.bytes())
 		}
 	}
-	p.step(array, Create, false, "create a %s array of %s", levelOf(r), countMembers(len(members)))
+	p.step(array, Create, false, "create a %s array of %s", levelOf(r), phrase.Count(len(members), "member"))
 	return nil
-}
-
-func countMembers(n int) string {
-	if n == 1 {
-		return "1 member"
-	}
-	return fmt.Sprintf("%d members", n)
 }
 
 // eraseMember frees a device for an array.
@@ -230,7 +224,7 @@ func (p *planner) keepArray(r fleet.RAID, array *device, have, others []*device)
 	found := have[0].entryContent()
 	missing := max(found.Members-len(have), 0)
 	if missing == 0 {
-		p.step(array, Keep, false, "assemble the %s array of %s", found.Level, countMembers(len(have)))
+		p.step(array, Keep, false, "assemble the %s array of %s", found.Level, phrase.Count(len(have), "member"))
 	} else {
 		p.step(array, Keep, false, "assemble the mirror with %d of its %d members; "+
 			"the node is not ready until it is complete", len(have), found.Members)

@@ -194,8 +194,5 @@ func (d diskFile) Open(size int64) (io.ReadCloser, error) {
 		_ = f.Close()
 		return nil, err
 	}
-	return struct {
-		io.Reader
-		io.Closer
-	}{io.LimitReader(f, size), f}, nil
+	return readCloser{io.LimitReader(f, size), f}, nil
 }

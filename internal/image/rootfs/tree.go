@@ -14,6 +14,8 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // A File is an inode: all of a file but its names, which are in the directories.
@@ -89,9 +91,6 @@ func (t *Tree) Lookup(name string) *File {
 	return f
 }
 
-// maxLinks is Linux's limit of symlinks in a path (path_resolution(7)).
-const maxLinks = 40
-
 // Resolve follows all symlinks in a path. It returns the name of the file that they lead to, and nil if there is none.
 func (t *Tree) Resolve(name string) (string, *File) { return t.resolve(name, false) }
 
@@ -122,7 +121,7 @@ func (t *Tree) resolve(name string, create bool) (string, *File) {
 			at = next
 			continue
 		}
-		if links++; links > maxLinks {
+		if links++; links > rootpath.MaxLinks {
 			return "", nil
 		}
 		if strings.HasPrefix(f.Link, "/") {

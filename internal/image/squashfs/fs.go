@@ -9,6 +9,8 @@ import (
 	"path"
 	"strings"
 	"time"
+
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // An FS is a squashfs as a root filesystem: symlinks, also absolute ones, lead to files inside it, as after chroot(2).
@@ -76,9 +78,6 @@ func (f *FS) Close() error {
 // Compression returns Zstd, XZ or Gzip.
 func (f *FS) Compression() string { return f.decompressor.name }
 
-// maxLinks is Linux's limit of symlinks in a path (path_resolution(7)).
-const maxLinks = 40
-
 // lookup returns the inode of a name. It follows a symlink at the end only with follow.
 func (f *FS) lookup(op, name string, follow bool) (*Inode, error) {
 	fail := func(err error) (*Inode, error) { return nil, &fs.PathError{Op: op, Path: name, Err: err} }
@@ -107,7 +106,7 @@ func (f *FS) lookup(op, name string, follow bool) (*Inode, error) {
 			inodes = append(inodes, n)
 			continue
 		}
-		if links++; links > maxLinks {
+		if links++; links > rootpath.MaxLinks {
 			return fail(fmt.Errorf("too many levels of symbolic links: %w", fs.ErrNotExist))
 		}
 		if path.IsAbs(n.Link) {

@@ -22,11 +22,7 @@ type labels struct {
 
 // ReadFile returns the content of a regular file in the root, and follows links.
 func (r *Root) ReadFile(name string) ([]byte, error) {
-	content, err := r.live.read(name)
-	if isMissing(err) {
-		err = fs.ErrNotExist
-	}
-	return content, err
+	return r.live.read(name)
 }
 
 // ImageHasLabels reports whether the image has SELinux labels. It is for a kernel without a policy, or with one that

@@ -251,11 +251,7 @@ func (r *Root) Preview(files []fleet.NodeFile, name string) ([]byte, error) {
 	for range rootpath.MaxLinks {
 		switch f, ok := all[name]; {
 		case !ok:
-			content, err := r.image.read(name)
-			if isMissing(err) {
-				err = fs.ErrNotExist
-			}
-			return content, err
+			return r.image.read(name)
 		case f.Type == "":
 			return f.Content, nil
 		case f.Type != fleet.TypeLink:
@@ -306,12 +302,7 @@ func (r *Root) numbers(files []fleet.NodeFile, database string) func(name string
 }
 
 func sorted(entries map[string]*entry) []*entry {
-	all := make([]*entry, 0, len(entries))
-	for _, e := range entries {
-		all = append(all, e)
-	}
-	slices.SortFunc(all, func(a, b *entry) int { return strings.Compare(a.key, b.key) })
-	return all
+	return slices.SortedFunc(maps.Values(entries), func(a, b *entry) int { return strings.Compare(a.key, b.key) })
 }
 
 // fileError says which file an error is about.

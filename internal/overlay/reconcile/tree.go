@@ -119,13 +119,16 @@ func (p place) open() (*os.File, error) {
 // maxRead bounds a file that is read into memory, in bytes.
 const maxRead = 16 << 20
 
-// read returns the content of a regular file, and follows links.
-func (t tree) read(name string) ([]byte, error) {
+// read returns the content of a regular file, and follows links. The error for a missing one is fs.ErrNotExist.
+func (t tree) read(name string) (content []byte, err error) {
 	resolved, err := rootpath.ResolveAt(t.fd, name, rootpath.Limits{})
-	if err != nil {
-		return nil, err
+	if err == nil {
+		content, err = readAll(t.open(resolved))
 	}
-	return readAll(t.open(resolved))
+	if isMissing(err) {
+		err = fs.ErrNotExist
+	}
+	return content, err
 }
 
 // readAll reads and closes a file that was opened, unless err says otherwise.
