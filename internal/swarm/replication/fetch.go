@@ -34,18 +34,16 @@ func (m *Manager) Pull(ctx context.Context, r PullRequest, progress func(Progres
 	if err := checkPull(r); err != nil {
 		return err
 	}
-	all := make([]fleet.Blob, len(r.Blobs))
-	for i, b := range r.Blobs {
-		all[i] = b.Blob
-	}
+	all := plainBlobs(r.Blobs)
 	release := m.pins.hold(all...)
 	defer release()
-	meter := newPullMeter(all, progress)
+	total, complete := sizeOf(r.Blobs), int64(0) // bytes of all blobs, and of those that are complete
+	have := func(n int64) { progress(Progress{Step: stepReplicate, Done: complete + n, Total: total}) }
 	var fetched []fleet.Blob
 	for rest := r.Blobs; len(rest) > 0; {
 		some := rest[:together(rest)]
 		rest = rest[len(some):]
-		added, err := m.pullTogether(ctx, r.From, some, meter.set)
+		added, err := m.pullTogether(ctx, r.From, some, have)
 		fetched = append(fetched, added...)
 		if err == nil && some[0].IsRoot() {
 			err = m.origin.seed(some[0].Digest, some[0].Torrent)
@@ -56,7 +54,8 @@ func (m *Manager) Pull(ctx context.Context, r PullRequest, progress func(Progres
 			return err
 		}
 		for _, b := range some {
-			meter.done(b.Blob)
+			complete += b.Size
+			have(0)
 		}
 	}
 	m.pins.holdUntil(time.Now().Add(pinReplicated), all...)
@@ -75,25 +74,36 @@ func together(blobs []ImageBlob) int {
 func (m *Manager) pullTogether(
 	ctx context.Context, from string, blobs []ImageBlob, have func(int64),
 ) (fetched []fleet.Blob, err error) {
+	fetched, err = writeEach(ctx, blobs, func(ctx context.Context, b ImageBlob) (bool, error) {
+		return m.pull(ctx, from, b, have)
+	})
+	if len(fetched) > 0 {
+		m.written(fetched...)
+	}
+	return fetched, err
+}
+
+// writeEach calls write for each blob, for parallelBlobs at once. It returns those that write reports as new, also
+// after an error.
+func writeEach(
+	ctx context.Context, blobs []ImageBlob, write func(context.Context, ImageBlob) (isNew bool, err error),
+) (added []fleet.Blob, err error) {
 	isNew := make([]bool, len(blobs))
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(parallelBlobs)
 	for i, b := range blobs {
 		g.Go(func() (err error) {
-			isNew[i], err = m.pull(ctx, from, b, have)
+			isNew[i], err = write(ctx, b)
 			return err
 		})
 	}
 	err = g.Wait()
 	for i, b := range blobs {
 		if isNew[i] {
-			fetched = append(fetched, b.Blob)
+			added = append(added, b.Blob)
 		}
 	}
-	if len(fetched) > 0 {
-		m.written(fetched...)
-	}
-	return fetched, err
+	return added, err
 }
 
 // checkPull rejects requests that nobody can serve.
@@ -364,31 +374,6 @@ func (m *Manager) refreshPeers(
 			return
 		}
 	}
-}
-
-// A pullMeter reports how much of all blobs of a request has arrived.
-type pullMeter struct {
-	report          func(Progress)
-	total, complete int64 // bytes of all blobs, and of those that are complete
-}
-
-func newPullMeter(all []fleet.Blob, report func(Progress)) *pullMeter {
-	m := &pullMeter{report: report}
-	for _, b := range all {
-		m.total += b.Size
-	}
-	return m
-}
-
-// set reports the verified bytes of the blob that is being fetched.
-func (m *pullMeter) set(have int64) {
-	m.report(Progress{Step: stepReplicate, Done: m.complete + have, Total: m.total})
-}
-
-// done reports that a blob is complete.
-func (m *pullMeter) done(b fleet.Blob) {
-	m.complete += b.Size
-	m.set(0)
 }
 
 // stepReplicate is the step of an import in which other controllers fetch its blobs.

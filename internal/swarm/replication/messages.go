@@ -22,6 +22,23 @@ type ImageBlob struct {
 // IsRoot reports whether b is a root filesystem.
 func (b ImageBlob) IsRoot() bool { return !b.Torrent.IsZero() }
 
+// plainBlobs returns blobs without their torrents and images.
+func plainBlobs(blobs []ImageBlob) []fleet.Blob {
+	all := make([]fleet.Blob, len(blobs))
+	for i, b := range blobs {
+		all[i] = b.Blob
+	}
+	return all
+}
+
+// sizeOf returns the bytes of all blobs.
+func sizeOf(blobs []ImageBlob) (size int64) {
+	for _, b := range blobs {
+		size += b.Size
+	}
+	return size
+}
+
 // Progress is how far an import has come, or a warning.
 type Progress struct {
 	Step    string `json:"step,omitempty"`    // such as "read" or "squashfs"

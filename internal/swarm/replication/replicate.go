@@ -61,7 +61,6 @@ type replication struct {
 	cluster fleet.Cluster
 	self    string
 	request PullRequest
-	size    int64 // of all blobs
 
 	mu     sync.Mutex
 	copies map[string]*replica // by the controller's id
@@ -103,10 +102,7 @@ func (m *Manager) Publish(
 	ctx context.Context, blobs []ImageBlob, release func(), progress func(Progress),
 	commit func(holders []string) error,
 ) (err error) {
-	all := make([]fleet.Blob, len(blobs))
-	for i, b := range blobs {
-		all[i] = b.Blob
-	}
+	all := plainBlobs(blobs)
 	defer func() {
 		if errors.Is(err, fleet.ErrUncertain) { // the entry may still be committed
 			m.pins.holdUntil(time.Now().Add(pinReplicated), all...)
@@ -141,9 +137,6 @@ func (m *Manager) replicate(
 ) (holders []string, stop func(), err error) {
 	cluster, _ := m.Store.State().Cluster()
 	r := &replication{cluster: cluster, self: m.Self.ID, copies: map[string]*replica{}, request: PullRequest{From: m.Self.ID, Blobs: blobs}}
-	for _, b := range blobs {
-		r.size += b.Size
-	}
 	var peers []Peer
 	for _, p := range alivePeers(m.Peers()) {
 		if _, member := cluster.Controller(p.ID); member {
@@ -187,9 +180,7 @@ func (r *replication) pull(ctx context.Context, p Peer) {
 		if err != nil {
 			break
 		}
-		for _, b := range some {
-			done += b.Size
-		}
+		done += sizeOf(some)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -248,7 +239,8 @@ func (r *replication) wait(ctx, background context.Context, ended <-chan struct{
 func (r *replication) progress() (holders []string, fetching int, p Progress) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p = Progress{Step: stepReplicate, Total: r.size * int64(len(r.copies))}
+	size := sizeOf(r.request.Blobs)
+	p = Progress{Step: stepReplicate, Total: size * int64(len(r.copies))}
 	for _, c := range r.cluster.Controllers {
 		copied := r.copies[c.ID]
 		switch {
@@ -260,7 +252,7 @@ func (r *replication) progress() (holders []string, fetching int, p Progress) {
 			p.Done += copied.have
 		case copied.err == nil:
 			holders = append(holders, c.ID)
-			p.Done += r.size
+			p.Done += size
 		}
 	}
 	p.Note = fmt.Sprintf("%d of %d controllers hold it", len(holders), len(r.cluster.Controllers))

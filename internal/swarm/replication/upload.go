@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/samara-hpc/samara/fleet"
 )
 
@@ -21,7 +19,6 @@ type Upload struct {
 	contents map[fleet.Digest][]byte
 
 	holders  []string     // once all contents are replicated
-	blobs    []fleet.Blob // once Store was called
 	added    []fleet.Blob // those that this controller had to write
 	cleanups []func()
 }
@@ -38,16 +35,15 @@ func (u *Upload) Store(ctx context.Context) ([]string, error) {
 	}
 	var pulled []ImageBlob
 	for d, content := range u.contents {
-		b := fleet.Blob{Digest: d, Size: int64(len(content))}
-		u.blobs, pulled = append(u.blobs, b), append(pulled, ImageBlob{Blob: b})
+		pulled = append(pulled, ImageBlob{Blob: fleet.Blob{Digest: d, Size: int64(len(content))}})
 	}
 	unlock, err := u.manager.pins.lockWriting(ctx) // a collection under way may have found them unneeded
 	if err != nil {
 		return nil, err
 	}
-	u.cleanups = append(u.cleanups, u.manager.pins.hold(u.blobs...))
+	u.cleanups = append(u.cleanups, u.manager.pins.hold(plainBlobs(pulled)...))
 	unlock()
-	if err := u.writeAll(ctx); err != nil {
+	if err := u.writeAll(ctx, pulled); err != nil {
 		return nil, fmt.Errorf("contents of overlays: %w", err)
 	}
 	holders, stop, err := u.manager.replicate(ctx, pulled, func(Progress) {})
@@ -59,25 +55,14 @@ func (u *Upload) Store(ctx context.Context) ([]string, error) {
 }
 
 // writeAll writes the blobs that this controller does not hold whole.
-func (u *Upload) writeAll(ctx context.Context) error {
-	isNew := make([]bool, len(u.blobs))
-	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(parallelBlobs)
-	for i, b := range u.blobs {
-		g.Go(func() error {
-			if u.manager.Blobs.Verify(ctx, b.Digest) == nil || ctx.Err() != nil {
-				return ctx.Err()
-			}
-			isNew[i] = true
-			return u.write(b)
-		})
-	}
-	err := g.Wait()
-	for i, b := range u.blobs {
-		if isNew[i] {
-			u.added = append(u.added, b)
+func (u *Upload) writeAll(ctx context.Context, blobs []ImageBlob) error {
+	added, err := writeEach(ctx, blobs, func(ctx context.Context, b ImageBlob) (bool, error) {
+		if u.manager.Blobs.Verify(ctx, b.Digest) == nil || ctx.Err() != nil {
+			return false, ctx.Err()
 		}
-	}
+		return true, u.write(b.Blob)
+	})
+	u.added = append(u.added, added...)
 	if err == nil {
 		u.manager.written(u.added...)
 	}
