@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"maps"
 	"net/netip"
 	"slices"
@@ -24,13 +23,7 @@ const shardInterval = 500 * time.Millisecond
 // An origin seeds roots from the blob store, without copying them: those that the state names, that it is about to name, or that
 // nodes still run. It seeds a root until the root is withdrawn. Its methods are safe for concurrent use.
 type origin struct {
-	blobs  *blob.Store
-	server *seeder.Server
-	client *seeder.Client // fetches missing roots
-	self   fleet.Controller
-	peers  func() []Peer
-	state  func() fleet.State
-	logger *slog.Logger
+	Config
 	hashes sync.Map // fleet.Digest to seeder.Hash, of seeded roots; read without mu
 
 	lacksSums chan struct{} // receives when the piece sums of a seeded root must be built
@@ -64,8 +57,7 @@ type seededRoot struct {
 }
 
 func newOrigin(c Config) *origin {
-	return &origin{blobs: c.Blobs, server: c.Server, client: c.Swarm, self: c.Self, peers: c.Peers, logger: c.Logger,
-		state: c.Store.State, lacksSums: make(chan struct{}, 1),
+	return &origin{Config: c, lacksSums: make(chan struct{}, 1),
 		past: map[fleet.Digest]uploadedBytes{}, torrents: map[fleet.Digest]fleet.Blob{}, seeded: map[fleet.Digest]*seededRoot{}, failed: map[fleet.Digest]error{}}
 }
 
@@ -76,8 +68,8 @@ func (o *origin) applyState(state fleet.State) {
 		for i, c := range cluster.Controllers {
 			addrs[i] = c.Address
 		}
-		o.client.SetOrigins(addrs)
-		o.server.SetUploadLimit(int64(cluster.Seeding.OriginUpload))
+		o.Swarm.SetOrigins(addrs)
+		o.Server.SetUploadLimit(int64(cluster.Seeding.OriginUpload))
 	}
 	for _, b := range blobsIn(state) {
 		if b.IsRoot() {
@@ -109,7 +101,7 @@ func (o *origin) resume(root fleet.Digest) error {
 	}
 	// Missing blobs are fetched, and reported by the blob manager.
 	if o.failed[root] == nil && !errors.Is(err, fs.ErrNotExist) {
-		o.logger.Error("cannot seed image", "blob", root.Short(), "err", err)
+		o.Logger.Error("cannot seed image", "blob", root.Short(), "err", err)
 	}
 	o.failed[root] = err
 	return err
@@ -117,7 +109,7 @@ func (o *origin) resume(root fleet.Digest) error {
 
 // open starts to seed a root. The caller holds o.mu.
 func (o *origin) open(root fleet.Digest) error {
-	info, err := o.blobs.ReadSmall(o.torrents[root])
+	info, err := o.Blobs.ReadSmall(o.torrents[root])
 	if err != nil {
 		return fmt.Errorf("torrent: %w", err)
 	}
@@ -125,11 +117,11 @@ func (o *origin) open(root fleet.Digest) error {
 	if err != nil {
 		return fmt.Errorf("torrent: %w", err)
 	}
-	r, err := o.blobs.Open(root)
+	r, err := o.Blobs.Open(root)
 	if err != nil {
 		return err
 	}
-	if err := o.server.Seed(info, r); err != nil {
+	if err := o.Server.Seed(info, r); err != nil {
 		_ = r.Close()
 		return err
 	}
@@ -166,7 +158,7 @@ func (o *origin) close(root fleet.Digest) {
 		return
 	}
 	o.hashes.Delete(root)
-	last, _ := o.server.Withdraw(s.hash) // and no longer reads the blob
+	last, _ := o.Server.Withdraw(s.hash) // and no longer reads the blob
 	o.past[root] = o.past[root].add(uploadedIn(last))
 	_ = s.blob.Close()
 	delete(o.seeded, root)
@@ -175,7 +167,7 @@ func (o *origin) close(root fleet.Digest) {
 // recheck verifies all pieces of a root again, which was found corrupt, before they are uploaded. It does not block.
 func (o *origin) recheck(root fleet.Digest) {
 	if h, ok := o.hashes.Load(root); ok {
-		o.server.Reverify(h.(seeder.Hash))
+		o.Server.Reverify(h.(seeder.Hash))
 	}
 }
 
@@ -202,10 +194,10 @@ func (o *origin) run(ctx context.Context) error {
 // assignShard divides the pieces of a root among the live controllers that seed it: each advertises different ones first. Their ids
 // decide who advertises which. The caller holds o.mu.
 func (o *origin) assignShard(root fleet.Digest) {
-	index, of := shardIndex(o.self.ID, root, o.peers())
+	index, of := shardIndex(o.Self.ID, root, o.Peers())
 	if s := o.seeded[root]; s.index != index || s.of != of {
 		s.index, s.of = index, of
-		o.server.Share(s.hash, index, of)
+		o.Server.Share(s.hash, index, of)
 	}
 }
 
@@ -238,7 +230,7 @@ func (m *Manager) Seeding() Seeding {
 		all = all.add(u)
 	}
 	for _, root := range o.seeded {
-		now, _ := o.server.Stats(root.hash)
+		now, _ := o.Server.Stats(root.hash)
 		s.Peers += now.Peers
 		all = all.add(uploadedIn(now))
 	}
@@ -260,7 +252,7 @@ func (m *Manager) Seeds() []SeededRoot {
 	defer o.mu.Unlock()
 	var list []SeededRoot
 	for root, s := range o.seeded {
-		now, _ := o.server.Stats(s.hash)
+		now, _ := o.Server.Stats(s.hash)
 		all := o.past[root].add(uploadedIn(now))
 		list = append(list, SeededRoot{Root: root, Peers: now.Peers, Sent: all.nodes, Copied: all.controllers, Rate: now.Rate, Unsent: now.Unsent})
 	}
@@ -275,12 +267,12 @@ func (m *Manager) Seeders(root fleet.Digest) []fleet.Controller {
 	o.mu.Lock()
 	own := o.seeded[root] != nil
 	o.mu.Unlock()
-	live := []fleet.Controller{o.self}
+	live := []fleet.Controller{o.Self}
 	var seeding []fleet.Controller
 	if own {
-		seeding = append(seeding, o.self)
+		seeding = append(seeding, o.Self)
 	}
-	for _, c := range alivePeers(o.peers()) {
+	for _, c := range alivePeers(o.Peers()) {
 		live = append(live, c.Controller)
 		if c.seeds(root) {
 			seeding = append(seeding, c.Controller)
@@ -295,7 +287,7 @@ func (m *Manager) Seeders(root fleet.Digest) []fleet.Controller {
 // Origins returns the uploads of a root by every controller, by id.
 func (m *Manager) Origins(root fleet.Digest) []SwarmController {
 	o := m.origin
-	all := append(o.peers(), Peer{Controller: o.self, Alive: true, Seeds: m.Seeds()})
+	all := append(o.Peers(), Peer{Controller: o.Self, Alive: true, Seeds: m.Seeds()})
 	list := make([]SwarmController, len(all))
 	for i, c := range all {
 		list[i] = SwarmController{ID: c.ID, Alive: c.Alive}

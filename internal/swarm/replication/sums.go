@@ -38,7 +38,7 @@ func (m *Manager) PieceSums(root fleet.Digest, prefer piecesum.Algorithm) []byte
 
 // ownSums returns the piece sums by which this controller verifies a root, or nil if it has none.
 func (o *origin) ownSums(root fleet.Digest) *blob.PieceSums {
-	return o.blobs.PieceSums(root, allowedAlgorithm(o.state(), piecesum.Fastest()))
+	return o.Blobs.PieceSums(root, allowedAlgorithm(o.Store.State(), piecesum.Fastest()))
 }
 
 // applySums gives the seeder the present piece sums of a root, and has missing ones built. The caller holds o.mu.
@@ -58,11 +58,11 @@ func (o *origin) applySums(root fleet.Digest) {
 	if sums != nil {
 		encoded = sums.Encoded
 	}
-	if err := o.server.SetSums(s.hash, encoded); err != nil {
-		o.logger.Error("cannot verify an image by its piece sums", "blob", root.Short(), "err", err)
+	if err := o.Server.SetSums(s.hash, encoded); err != nil {
+		o.Logger.Error("cannot verify an image by its piece sums", "blob", root.Short(), "err", err)
 	}
 	if sums == nil { // the store removed them, so what they accepted proves nothing
-		o.server.Reverify(s.hash)
+		o.Server.Reverify(s.hash)
 	}
 }
 
