@@ -318,10 +318,7 @@ func (x exchange) decideFull(d Decision) (Reply, Decision) {
 		}
 		d.SelectedServer, x.onBehalfOf = server, server
 	}
-	wanted := addrOf(x.req.RequestedIPAddress())
-	if !wanted.IsValid() {
-		wanted = ciaddr
-	}
+	wanted := RequestedAddress(x.req)
 	switch {
 	case !wanted.IsValid():
 		d.Reason = "requests no address"

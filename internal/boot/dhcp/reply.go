@@ -3,6 +3,7 @@ package dhcp
 import (
 	"cmp"
 	"encoding/binary"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -56,10 +57,7 @@ func (x exchange) inform(boot string) Reply {
 // configure adds options 1, 3, 6, 12, 15, 26 and 28 (RFC 2132, 3 and 5). The MTU is for the agent and for operating systems,
 // which request it; firmware that does not would get larger packets than it has buffers for.
 func (x exchange) configure(p *dhcpv4.DHCPv4) {
-	bits := x.network.Subnet.Bits()
-	mask := make([]byte, 4)
-	binary.BigEndian.PutUint32(mask, ^uint32(0)<<(32-bits))
-	p.Options[dhcpv4.OptionSubnetMask.Code()] = mask
+	p.Options[dhcpv4.OptionSubnetMask.Code()] = net.CIDRMask(x.network.Subnet.Bits(), 32)
 	p.Options[dhcpv4.OptionBroadcastAddress.Code()] = ipOf(x.network.Broadcast())
 	if x.node.Name != "" { // a BMC keeps its own
 		p.Options[dhcpv4.OptionHostName.Code()] = []byte(x.node.Name)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -151,10 +152,7 @@ func peerBanned(f Facts) (all []finding) {
 				name, fix = fmt.Sprintf("controller %s (%s)", c.ID, p.Address), "test the disk and the memory of "+c.ID
 			}
 		}
-		by := fmt.Sprintf("%d nodes", p.BannedBy)
-		if p.BannedBy == 1 {
-			by = "1 node"
-		}
+		by := phrase.Count(p.BannedBy, "node")
 		one := report(p.Address.String(), name+" sent corrupt data to its peers; banned by "+by, fix+lasts)
 		one.node = p.Node
 		all = append(all, one)

@@ -157,10 +157,7 @@ func (f *httpFallback) release(undo func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	undo()
-	select {
-	case f.freed <- struct{}{}:
-	default:
-	}
+	retry.Wake(f.freed)
 }
 
 // chooseController returns a random controller that is neither sending nor backing off, so that nodes spread over them,

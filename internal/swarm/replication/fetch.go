@@ -1,6 +1,7 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -240,7 +241,7 @@ func (m *Manager) copyFrom(ctx context.Context, p Peer, b fleet.Blob) error {
 	defer stall.Stop()
 	r, size, err := p.Client.Blob(ctx, p.address(), b.Digest)
 	if err != nil {
-		return causeOr(ctx, err)
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	defer r.Close()
 	if size != b.Size {
@@ -259,17 +260,9 @@ func (m *Manager) copyFrom(ctx context.Context, p Peer, b fleet.Blob) error {
 		return r.Read(buf)
 	})
 	if _, err := io.Copy(w, io.LimitReader(in, b.Size+1)); err != nil {
-		return causeOr(ctx, err)
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	return w.CommitAs(b)
-}
-
-// causeOr returns why ctx has ended, or err if it has not.
-func causeOr(ctx context.Context, err error) error {
-	if cause := context.Cause(ctx); cause != nil {
-		return cause
-	}
-	return err
 }
 
 type readerFunc func([]byte) (int, error)
