@@ -42,10 +42,8 @@ func (b Boot) Script() ([]byte, error) {
 		return nil, fmt.Errorf("node %s: %w", b.Plan.Node.Name, err)
 	}
 	v, controllers := b.Plan.Version, bootline.Limit(b.FileServers)
-	var s script
-	s.line("#!ipxe")
-	s.line("echo")
-	s.line("echo %s", escapeText(fmt.Sprintf("Samara: node %s, image %s:%d, kernel %s", b.Plan.Node.Name, b.Plan.Image, v.Number, v.KernelRelease)))
+	s := announce(fmt.Sprintf("Samara: node %s, image %s:%d, kernel %s",
+		b.Plan.Node.Name, b.Plan.Image, v.Number, v.KernelRelease))
 	s.line("imgfree ||")
 	s.checkProcessor(v.Arch, b.Plan.Interface.MAC, controllers)
 	s.fetch("kernel", "vmlinuz", v.Kernel.Digest.String(), controllers)
@@ -79,10 +77,7 @@ func (b Boot) query(p bootline.Parts) string {
 
 // Unknown returns the script for a machine that no node has: it shows the MAC address and how to add a node, and retries.
 func Unknown(mac fleet.MAC, cluster string, controllers []fleet.Controller) []byte {
-	var s script
-	s.line("#!ipxe")
-	s.line("echo")
-	s.line("echo %s", escapeText(fmt.Sprintf("Samara: %s is the MAC address of no node of cluster %s.", mac, cluster)))
+	s := announce(fmt.Sprintf("Samara: %s is the MAC address of no node of cluster %s.", mac, cluster))
 	s.line("echo %s", escapeText("To make it one, on a controller: samara node add NAME --mac "+mac.String()+" --ip ADDRESS --image IMAGE"))
 	s.retry(mac, bootline.Limit(controllers), 30)
 	return s.Bytes()
@@ -90,20 +85,14 @@ func Unknown(mac fleet.MAC, cluster string, controllers []fleet.Controller) []by
 
 // Discovered returns the script for a machine that is about to become a node: it retries soon.
 func Discovered(mac fleet.MAC, cluster string, controllers []fleet.Controller) []byte {
-	var s script
-	s.line("#!ipxe")
-	s.line("echo")
-	s.line("echo %s", escapeText(fmt.Sprintf("Samara: %s is new to cluster %s; a node is being chosen for it", mac, cluster)))
+	s := announce(fmt.Sprintf("Samara: %s is new to cluster %s; a node is being chosen for it", mac, cluster))
 	s.retry(mac, bootline.Limit(controllers), 2)
 	return s.Bytes()
 }
 
 // Refusal returns the script for a machine that cannot boot now: it shows the reason, and retries.
 func Refusal(mac fleet.MAC, reason string, controllers []fleet.Controller) []byte {
-	var s script
-	s.line("#!ipxe")
-	s.line("echo")
-	s.line("echo %s", escapeText("Samara: "+reason))
+	s := announce("Samara: " + reason)
 	s.retry(mac, bootline.Limit(controllers), 10)
 	return s.Bytes()
 }
@@ -132,10 +121,7 @@ func Forward(mac fleet.MAC, controllers []fleet.Controller, fallback []byte) []b
 // Restart returns the script for a machine that another server boots: it shows the reason, and restarts, so that the machine asks
 // for a server again.
 func Restart(reason string) []byte {
-	var s script
-	s.line("#!ipxe")
-	s.line("echo")
-	s.line("echo %s", escapeText("Samara: "+reason))
+	s := announce("Samara: " + reason)
 	s.line("sleep 10 ||")
 	s.line("reboot")
 	return s.Bytes()
@@ -177,6 +163,15 @@ func Autoexec(controllers []fleet.Controller) []byte {
 
 // A script is a buffer for a script. Its methods write whole lines.
 type script struct{ bytes.Buffer }
+
+// announce begins a script that shows a text after an empty line.
+func announce(text string) *script {
+	s := new(script)
+	s.line("#!ipxe")
+	s.line("echo")
+	s.line("echo %s", escapeText(text))
+	return s
+}
 
 func (s *script) line(format string, args ...any) {
 	fmt.Fprintf(s, format, args...)
