@@ -251,7 +251,7 @@ func TestUsersAndStrangersTakeNoSlots(t *testing.T) {
 }
 
 func TestFirstStagesGetConnectionsThatUsersCannotTake(t *testing.T) {
-	l := open(t, testConfig(t, newRecorder())).httpListener.(*limitedListener)
+	l := open(t, testConfig(t, newRecorder())).httpListener
 	for from, want := range map[string]bool{"10.1.0.11:1023": true, "10.1.0.11:1024": false, "10.1.0.99:700": false} {
 		if got := l.boots(netip.MustParseAddrPort(from)); got != want {
 			t.Errorf("%s counts as a machine that boots: %t, want %t", from, got, want)

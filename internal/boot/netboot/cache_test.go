@@ -322,7 +322,7 @@ func TestClientsBeyondTheConnectionLimitWait(t *testing.T) {
 	}
 	s := open(t, c)
 	s.cache.available = func() int64 { return 0 }
-	s.httpListener = limitConnections(s.httpListener.(*limitedListener).Listener, connections, 2)
+	s.httpListener = limitConnections(s.httpListener.Listener, connections, 2)
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- s.serveHTTP(ctx, s.httpListener) }()

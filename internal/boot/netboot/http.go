@@ -90,7 +90,7 @@ func (s *Server) serveBlob(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	if l, ok := s.httpListener.(*limitedListener); ok && l.nearlyFull() {
+	if s.httpListener.nearlyFull() {
 		w.Header().Set("Connection", "close") // others wait for a connection
 	}
 	v := parseVariant(r.PathValue("variant"))

@@ -101,7 +101,7 @@ type Server struct {
 	proxyListener *listener
 	tftpConn      *net.UDPConn
 	tftp          *tftp.Server
-	httpListener  net.Listener
+	httpListener  *limitedListener
 	interfaces    *interfaces
 	frames        *frameSender
 	advertiser    *advertiser // nil where IPv6 is not available
@@ -174,12 +174,11 @@ func (s *Server) bind() (err error) {
 		return err
 	}
 	s.cfg.Self.Ports.Boot = netip.MustParseAddrPort(tcp.Addr().String()).Port()
-	limited := limitConnections(tcp, maxConnections, maxConnectionsPerClient)
-	limited.boots = func(client netip.AddrPort) bool {
+	s.httpListener = limitConnections(tcp, maxConnections, maxConnectionsPerClient)
+	s.httpListener.boots = func(client netip.AddrPort) bool {
 		mac, known := s.machines.machineAt(s.cfg.State(), client.Addr())
 		return known && (isPrivileged(client) || s.machines.bootsAt(mac, client.Addr()))
 	}
-	s.httpListener = limited
 	if s.advertiser, err = listenSolicitations(); err != nil {
 		s.logNoAdvertisements("", err)
 	}
@@ -197,9 +196,7 @@ func (s *Server) Listen(a netip.Addr) (run func(ctx context.Context) error, err 
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	if l, ok := s.httpListener.(*limitedListener); ok {
-		web = l.connectionLimits.listener(web)
-	}
+	web = s.httpListener.connectionLimits.listener(web)
 	return func(ctx context.Context) error {
 		g, ctx := errgroup.WithContext(ctx)
 		g.Go(func() error { return s.tftp.Run(ctx, conn) })

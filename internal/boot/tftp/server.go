@@ -78,7 +78,7 @@ type File struct {
 	Done    func(Transfer) // is called when the transfer has ended; may be nil
 }
 
-// New returns a server of the files that resolve returns. isNode reports whether a node has an address. It calls done, unless nil,
+// New returns a server of the files that resolve returns. isNode reports whether a node has an address. It calls done
 // after each request, from many goroutines.
 func New(resolve Resolver, isNode func(netip.Addr) bool, done func(Transfer)) *Server {
 	return &Server{resolve: resolve, isNode: isNode, done: done, clients: map[netip.Addr][]*slot{}}
@@ -120,21 +120,15 @@ func (s *Server) Run(ctx context.Context, conn *net.UDPConn) error {
 		if p == nil {
 			drop(nil)
 			t.Err = ErrBusy
-			s.report(t)
+			s.done(t)
 			continue
 		}
 		transfers.Go(func() {
 			defer drop(nil)
 			defer s.release(p)
 			t.Err = s.serve(ctx, &t, r, conn.LocalAddr().(*net.UDPAddr).IP, p)
-			s.report(t)
+			s.done(t)
 		})
-	}
-}
-
-func (s *Server) report(t Transfer) {
-	if s.done != nil {
-		s.done(t)
 	}
 }
 
