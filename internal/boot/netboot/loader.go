@@ -69,22 +69,20 @@ type loaders struct {
 	byPlatform dhcp.Loaders // the name of the one that DHCP offers to each platform
 }
 
-// loadLoaders reads the loaders in dir, or where distributions put them if dir is empty. Those for x86 must be there,
-// efi (snponly.efi or ipxe.efi) among them. Without one for arm64, offer.ARM64 is empty.
-// An empty efi means snponly.efi, or ipxe.efi if there is only that, as in Ubuntu 22.04.
-func loadLoaders(dir, efi string) (loaders, error) {
-	if efi == "" {
-		l, err := loadLoaders(dir, snpLoader)
-		if errors.Is(err, fs.ErrNotExist) {
-			if full, err := loadLoaders(dir, fullLoader); err == nil {
-				return full, nil
-			}
+// loadLoaders reads the loaders in dir, or where distributions put them if dir is empty. For UEFI it takes snponly.efi,
+// or ipxe.efi if there is only that, as in Ubuntu 22.04.
+func loadLoaders(dir string) (loaders, error) {
+	l, err := loadLoadersWith(dir, snpLoader)
+	if errors.Is(err, fs.ErrNotExist) {
+		if full, err := loadLoadersWith(dir, fullLoader); err == nil {
+			return full, nil
 		}
-		return l, err
 	}
-	if efi != snpLoader && efi != fullLoader {
-		return loaders{}, fmt.Errorf("UEFI loader %q: want %s or %s", efi, snpLoader, fullLoader)
-	}
+	return l, err
+}
+
+// loadLoadersWith needs the loaders for x86, with efi for UEFI. Without one for arm64, byPlatform.ARM64 is empty.
+func loadLoadersWith(dir, efi string) (loaders, error) {
 	dirs := []string{dir}
 	if dir == "" {
 		dirs = []string{debianLoaders, fedoraLoaders}

@@ -81,7 +81,6 @@ type Config struct {
 
 	MaxBooting int          // machines that fetch boot files or the agent at once; 0 means any number
 	LoaderDir  string       // directory of iPXE; "" means where distributions install it
-	EFILoader  string       // snponly.efi, or ipxe.efi for firmware whose own network driver is broken; "" means the former
 	Interfaces []string     // on which DHCP is answered; none means all
 	Logger     *slog.Logger // nil discards
 	Ports      *Ports       // nil means DefaultPorts
@@ -137,7 +136,7 @@ func Open(c Config) (*Server, error) {
 			return nil, fmt.Errorf("network interface %q: %w; ip link shows those of this machine", name, err)
 		}
 	}
-	programs, err := loadLoaders(c.LoaderDir, c.EFILoader)
+	programs, err := loadLoaders(c.LoaderDir)
 	if err != nil {
 		return nil, err
 	}
