@@ -26,21 +26,14 @@ const maxOmitted = 20
 
 // writeContents writes the text differences of an overlay's files, and then the files that have none, with the reason.
 func writeContents(b *strings.Builder, files []api.FileDifference) {
-	var reasons []string
-	omitted := map[string][]api.FileDifference{}
 	for _, f := range files {
 		for line := range strings.Lines(f.Diff) {
 			b.WriteString("    " + line)
 		}
-		if f.Omitted != "" {
-			if omitted[f.Omitted] == nil {
-				reasons = append(reasons, f.Omitted)
-			}
-			omitted[f.Omitted] = append(omitted[f.Omitted], f)
-		}
 	}
-	for _, reason := range reasons {
-		all := omitted[reason]
+	omitted := slices.DeleteFunc(slices.Clone(files), func(f api.FileDifference) bool { return f.Omitted == "" })
+	for _, all := range groupBy(omitted, func(f api.FileDifference) string { return f.Omitted }) {
+		reason := all[0].Omitted
 		for _, f := range all[:min(len(all), maxOmitted)] {
 			fmt.Fprintf(b, "    %s\n", printable(f.Action+" "+f.Path+": "+reason))
 		}

@@ -47,32 +47,22 @@ once, with the disks of the first one.`,
 
 // formatNodeDisks returns a section for each kind of node, or for each node.
 func formatNodeDisks(d api.NodeDisks, each bool, now time.Time) string {
-	type section struct {
-		first diskcheck.Forecast
-		names []string
-	}
-	var sections []*section
-	alike := map[string]*section{}
-	for _, f := range d.Nodes {
-		key := f.Name
-		if !each {
-			rows := slices.Concat(foundDisks(f).rows, nextBoot(f, d.Enabled).rows)
-			lines := mapSlice(rows, func(row []string) string { return strings.Join(row, " ") })
-			key = fmt.Sprint(f.Found == nil, f.Likeness(lines...))
+	sections := groupBy(d.Nodes, func(f diskcheck.Forecast) string {
+		if each {
+			return f.Name
 		}
-		if alike[key] == nil {
-			alike[key] = &section{first: f}
-			sections = append(sections, alike[key])
-		}
-		alike[key].names = append(alike[key].names, f.Name)
-	}
-	texts := mapSlice(sections, func(s *section) string {
-		f, head := s.first, hostlist.Fold(s.names)+": "
+		rows := slices.Concat(foundDisks(f).rows, nextBoot(f, d.Enabled).rows)
+		lines := mapSlice(rows, func(row []string) string { return strings.Join(row, " ") })
+		return fmt.Sprint(f.Found == nil, f.Likeness(lines...))
+	})
+	texts := mapSlice(sections, func(alike []diskcheck.Forecast) string {
+		names := mapSlice(alike, func(f diskcheck.Forecast) string { return f.Name })
+		f, head := alike[0], hostlist.Fold(names)+": "
 		if f.Found == nil {
 			return head + "disks unknown: never booted, or only with an agent of an earlier release\n" +
 				nextBoot(f, d.Enabled).String()
 		}
-		if head += count(len(f.Found.Disks), "disk"); len(s.names) > 1 {
+		if head += count(len(f.Found.Disks), "disk"); len(names) > 1 {
 			head += " each, as on " + f.Name
 		}
 		return fmt.Sprintf("%s, found %s\n%s%s", head, ago(f.Seen, now), foundDisks(f), nextBoot(f, d.Enabled))

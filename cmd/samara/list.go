@@ -192,30 +192,22 @@ func (a *app) listResult(kind string, items []listItem, c columns, fields []stri
 // foldedTable has one row, or block of rows, for all items that show the same.
 func foldedTable(kind string, items []listItem, c columns) table {
 	t := table{head: append([]string{"NAME"}, c.head...), fit: true}
-	var order []string
-	names := map[string][]string{}
-	rows := map[string][][]string{}
-	for i := range items {
-		shown := c.rows(&items[i])
-		if len(shown) == 0 {
-			shown = [][]string{make([]string, len(c.head))}
+	rowsOf := func(n listItem) [][]string {
+		if rows := c.rows(&n); len(rows) > 0 {
+			return rows
 		}
-		key := fmt.Sprintf("%q", shown)
-		if names[key] == nil {
-			order = append(order, key)
-			rows[key] = shown
-		}
-		names[key] = append(names[key], items[i].name)
+		return [][]string{make([]string, len(c.head))}
 	}
-	for _, key := range order {
-		lines := foldLines(kind, names[key])
-		for i := range max(len(lines), len(rows[key])) {
+	for _, alike := range groupBy(items, func(n listItem) string { return fmt.Sprintf("%q", rowsOf(n)) }) {
+		lines := foldLines(kind, mapSlice(alike, func(n listItem) string { return n.name }))
+		rows := rowsOf(alike[0])
+		for i := range max(len(lines), len(rows)) {
 			row := []string{""}
 			if i < len(lines) {
 				row[0] = lines[i]
 			}
-			if i < len(rows[key]) {
-				row = append(row, orDashes(rows[key][i]...)...)
+			if i < len(rows) {
+				row = append(row, orDashes(rows[i]...)...)
 			}
 			t.add(row...)
 		}

@@ -84,22 +84,18 @@ func (a *app) showTrust(cmd *cobra.Command, selection string) error {
 
 // trustsTable has a row for the nodes with the same result.
 func trustsTable(all []api.Trust) table {
-	var rows [][4]string
-	names := map[[4]string][]string{}
-	for _, t := range all {
+	cells := func(t api.Trust) [4]string {
 		note := cmp.Or(t.Refused.Reason, t.Boot.Reason)
 		if note == "" && t.FirmwareChange != "" {
 			note = "changed: " + t.FirmwareChange
 		}
-		row := [4]string{string(t.Mode), string(t.SecureBoot), t.State, note}
-		if names[row] == nil {
-			rows = append(rows, row)
-		}
-		names[row] = append(names[row], t.Node)
+		return [4]string{string(t.Mode), string(t.SecureBoot), t.State, note}
 	}
 	t := table{head: []string{"NODE", "MODE", "SECURE BOOT", "RESULT", "NOTE"}}
-	for _, row := range rows {
-		t.add(orDashes(append([]string{hostlist.Fold(names[row])}, row[:]...)...)...)
+	for _, alike := range groupBy(all, cells) {
+		nodes := hostlist.Fold(mapSlice(alike, func(t api.Trust) string { return t.Node }))
+		row := cells(alike[0])
+		t.add(orDashes(append([]string{nodes}, row[:]...)...)...)
 	}
 	return t
 }

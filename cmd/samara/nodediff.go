@@ -138,29 +138,23 @@ func failuresText(failures []api.RefreshFailure, prefix string) string {
 // differencesText returns differences under the names of the nodes that have them. They come from nodes, so nothing in
 // them may act on a terminal.
 func differencesText(all []drift.Shared) string {
-	var order []string
-	sections := map[string][]string{}
-	for _, d := range all {
-		nodes := hostlist.Fold(d.Nodes)
-		if sections[nodes] == nil {
-			order = append(order, nodes)
-		}
-		line := d.Path
-		if d.Overlay != "" {
-			line += " (overlay " + d.Overlay + ")"
-		}
-		if d.Kind == drift.Repaired {
-			line = "repaired " + line
-		}
-		sections[nodes] = append(sections[nodes], "  "+printable(line+": "+strings.Join(d.What, "; ")))
-		for line := range strings.Lines(d.Diff) {
-			columns := mapSlice(strings.Split(strings.TrimSuffix(line, "\n"), "\t"), printable)
-			sections[nodes] = append(sections[nodes], "    "+strings.Join(columns, "\t"))
-		}
-	}
 	var b strings.Builder
-	for _, nodes := range order {
-		fmt.Fprintf(&b, "%s:\n%s\n", nodes, strings.Join(sections[nodes], "\n"))
+	for _, section := range groupBy(all, func(d drift.Shared) string { return hostlist.Fold(d.Nodes) }) {
+		b.WriteString(hostlist.Fold(section[0].Nodes) + ":\n")
+		for _, d := range section {
+			line := d.Path
+			if d.Overlay != "" {
+				line += " (overlay " + d.Overlay + ")"
+			}
+			if d.Kind == drift.Repaired {
+				line = "repaired " + line
+			}
+			b.WriteString("  " + printable(line+": "+strings.Join(d.What, "; ")) + "\n")
+			for line := range strings.Lines(d.Diff) {
+				columns := mapSlice(strings.Split(strings.TrimSuffix(line, "\n"), "\t"), printable)
+				b.WriteString("    " + strings.Join(columns, "\t") + "\n")
+			}
+		}
 	}
 	return b.String()
 }
