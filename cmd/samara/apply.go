@@ -93,10 +93,7 @@ func (a *app) apply(cmd *cobra.Command, f applyFlags, o api.ChangeOptions, yes b
 		return err
 	}
 	o.Prune = f.prune
-	apply := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-		return in.apply(ctx, c, o)
-	}
-	return a.changeThatMayDelete(cmd, yes || !f.prune, "delete ", o, apply)
+	return a.changeThatMayDelete(cmd, yes || !f.prune, "delete ", o, in.apply)
 }
 
 func printWarnings(cmd *cobra.Command, warnings ...string) error {

@@ -336,12 +336,12 @@ func formatObjects(changed []api.Difference, done bool) string {
 	}
 	var b strings.Builder
 	for _, g := range groupDifferences(visible) {
-		action := g.action
+		action := g.Action
 		if done {
 			action = map[string]string{"add": "added", "set": "set", "delete": "deleted"}[action]
 		}
-		writeFields(&b, strings.TrimSpace(action+" "+g.kind+" "+foldNames(g.kind, g.names)), g.fields, g.action == "set")
-		writeContents(&b, g.files)
+		writeFields(&b, strings.TrimSpace(action+" "+g.Kind+" "+g.Name), g.Fields, g.Action == "set")
+		writeContents(&b, g.Files)
 	}
 	return b.String()
 }
@@ -396,18 +396,12 @@ func writeFields(b *strings.Builder, head string, fields []api.Field, needs bool
 	}
 }
 
-// A differenceGroup is objects that changed alike.
-type differenceGroup struct {
-	kind, action string
-	names        []string
-	fields       []api.Field // those of which each node has its own, such as addresses, hold the first and the last value
-	files        []api.FileDifference
-}
-
 // maxSeparate is how many changed nodes that differ only in their own fields are shown one by one.
 const maxSeparate = 4
 
-func groupDifferences(changed []api.Difference) []differenceGroup {
+// groupDifferences returns one difference for the objects that changed alike, with their folded names. Fields of which
+// each node has its own, such as addresses, hold the first and the last value.
+func groupDifferences(changed []api.Difference) []api.Difference {
 	own := map[string]bool{} // fields of which each node has its own
 	shape := func(d api.Difference, exact bool) string {
 		key := d.Kind + "\x00" + d.Action
@@ -439,19 +433,17 @@ func groupDifferences(changed []api.Difference) []differenceGroup {
 		}
 		return key
 	})
-	return mapSlice(groups, func(all []api.Difference) differenceGroup {
+	return mapSlice(groups, func(all []api.Difference) api.Difference {
 		byName := func(a, b api.Difference) int { return hostlist.Compare(a.Name, b.Name) }
-		first, last := slices.MinFunc(all, byName), slices.MaxFunc(all, byName)
-		g := differenceGroup{kind: first.Kind, action: first.Action, fields: slices.Clone(first.Fields), files: first.Files}
-		for _, d := range all {
-			g.names = append(g.names, d.Name)
-		}
+		g, last := slices.MinFunc(all, byName), slices.MaxFunc(all, byName)
+		g.Name = foldNames(g.Kind, mapSlice(all, func(d api.Difference) string { return d.Name }))
+		g.Fields = slices.Clone(g.Fields)
 		for i, f := range last.Fields {
-			if f.Was != g.fields[i].Was {
-				g.fields[i].Was += " … " + f.Was
+			if f.Was != g.Fields[i].Was {
+				g.Fields[i].Was += " … " + f.Was
 			}
-			if f.Is != g.fields[i].Is {
-				g.fields[i].Is += " … " + f.Is
+			if f.Is != g.Fields[i].Is {
+				g.Fields[i].Is += " … " + f.Is
 			}
 		}
 		return g
