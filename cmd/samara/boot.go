@@ -114,10 +114,7 @@ func formatTimeline(n api.NodeView, boots []fleet.Boot) string {
 	if n.Failure != "" {
 		fmt.Fprintf(&b, "\n%s: %s\n", n.State, printable(n.Failure))
 	}
-	for _, warning := range n.Warnings {
-		fmt.Fprintf(&b, "\nwarning: %s\n", printable(warning))
-	}
-	return b.String()
+	return b.String() + paragraphs("warning: ", n.Warnings)
 }
 
 // formatBoot shows a boot that has at least one phase.

@@ -216,10 +216,7 @@ func formatOutcome(ch api.Change) string {
 				phrase.ShellWord(path))
 		}
 	}
-	for _, warning := range ch.Warnings {
-		fmt.Fprintf(&b, "warning: %s\n", printable(warning))
-	}
-	return b.String()
+	return b.String() + warningLines(mapSlice(ch.Warnings, printable))
 }
 
 // formatSeries returns a line for each series of addresses, with its first and its last one.

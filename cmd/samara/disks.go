@@ -256,10 +256,7 @@ func formatDiskNotes(d api.DiskSwitch) string {
 	for _, note := range diskcheck.Shorten(d.Notes, maxDiskNotes) {
 		b.WriteString(printable(note.String()) + "\n")
 	}
-	for _, warning := range d.Warnings {
-		b.WriteString("warning: " + printable(warning) + "\n")
-	}
-	return b.String()
+	return b.String() + warningLines(mapSlice(d.Warnings, printable))
 }
 
 func formatDiskSwitch(d api.DiskSwitch) string {

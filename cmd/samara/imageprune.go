@@ -108,8 +108,5 @@ func pruneSummary(p api.Pruned) string {
 		text = fmt.Sprintf("plan at revision %d: delete %s, free %s on each controller\n",
 			p.Revision, versions, size(p.Freed))
 	}
-	for _, warning := range p.Warnings {
-		text += "warning: " + printable(warning) + "\n"
-	}
-	return text
+	return text + warningLines(mapSlice(p.Warnings, printable))
 }

@@ -77,8 +77,5 @@ func unknownNotes(machines []fleet.UnknownMachine) string {
 			notes = append(notes, note)
 		}
 	}
-	if len(notes) == 0 {
-		return ""
-	}
-	return "\n" + strings.Join(notes, "\n") + "\n"
+	return paragraph(notes)
 }

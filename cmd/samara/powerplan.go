@@ -32,10 +32,7 @@ func (a *app) planPower(cmd *cobra.Command, plan powerplan.PowerPlan) result {
 		}
 		t.add(orDashes(n.Node, n.State, n.Running.String(), bmc)...)
 	}
-	text := "\nplan: " + plan.Question + "; nothing was sent\n"
-	for _, warning := range plan.Warnings {
-		text += "warning: " + printable(warning) + "\n"
-	}
+	text := "\nplan: " + plan.Question + "; nothing was sent\n" + warningLines(mapSlice(plan.Warnings, printable))
 	text = a.foldPlan(cmd, t.String()+text, func() string { return firstLines(t.foldNodes(3).String()) + text })
 	return result{data: powerDryRun{plan.Action, true, plan.Nodes, plan.Warnings}, text: text}
 }

@@ -160,10 +160,7 @@ func silenceResult(done api.SilenceChange, action string) result {
 	if done.DryRun {
 		text += " (dry run)"
 	}
-	for _, w := range done.Warnings {
-		text += "\nwarning: " + printable(w)
-	}
-	return result{data: done, text: text + "\n"}
+	return result{data: done, text: text + "\n" + warningLines(mapSlice(done.Warnings, printable))}
 }
 
 func newProblemSilences(a *app) *cobra.Command {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,26 +35,16 @@ func (p *prompt) line(ctx context.Context, question string) (string, error) {
 	if _, err := fmt.Fprintf(p.out, "%s ", question); err != nil {
 		return "", err
 	}
-	read := make(chan error, 1)
-	go func() {
-		var err error
+	answer, err := interruptible(ctx, func() (string, error) {
 		if !p.in.Scan() {
-			if err = p.in.Err(); err == nil {
-				err = errors.New("end of input")
-			}
-		}
-		read <- err
-	}()
-	select {
-	case err := <-read:
-		if err != nil {
-			return "", fmt.Errorf("no answer: %w", err)
+			return "", fmt.Errorf("no answer: %w", cmp.Or(p.in.Err(), errors.New("end of input")))
 		}
 		return strings.TrimSpace(p.in.Text()), nil
-	case <-ctx.Done():
+	})
+	if err != nil && errors.Is(err, ctx.Err()) {
 		_, _ = fmt.Fprintln(p.out)
-		return "", ctx.Err()
 	}
+	return answer, err
 }
 
 // ask repeats a question until accept returns nil. An empty answer stands for def.

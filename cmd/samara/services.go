@@ -69,12 +69,7 @@ func (s *serviceFlags) change(cmd *cobra.Command, p *api.Patch) (fields []fieldC
 
 // addServices adds the rows of samara cluster show for s.
 func addServices(t *table, s fleet.Services) {
-	onOff := func(on *bool) string {
-		if on != nil && *on {
-			return "on"
-		}
-		return "off"
-	}
+	onOff := func(on *bool) string { return onOrOff(on != nil && *on) }
 	t.add("dns", onOff(s.DNS.Serve))
 	if len(s.DNS.Forward) > 0 {
 		t.add("dns forward", strings.Join(s.DNS.Forward, ", "))
