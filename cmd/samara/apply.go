@@ -117,11 +117,10 @@ func (in *applyInput) loadOverlays(ctx context.Context, a *app) error {
 	if len(in.overlays) == 0 {
 		return nil
 	}
-	var views []api.OverlayView
-	if err := a.call(ctx, func(ctx context.Context, c *api.Client) (err error) {
-		views, err = c.Overlays(ctx)
-		return err
-	}); err != nil {
+	views, err := fetch(ctx, a, func(ctx context.Context, c *api.Client) ([]api.OverlayView, error) {
+		return c.Overlays(ctx)
+	})
+	if err != nil {
 		return err
 	}
 	present := map[string]fleet.Overlay{}

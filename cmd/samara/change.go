@@ -67,13 +67,11 @@ func (a *app) printNoChange(cmd *cobra.Command) error {
 type changeFunc func(context.Context, *api.Client, api.ChangeOptions) (api.Change, error)
 
 // preview returns the dry run of a change.
-func (a *app) preview(cmd *cobra.Command, o api.ChangeOptions, do changeFunc) (plan api.Change, err error) {
+func (a *app) preview(cmd *cobra.Command, o api.ChangeOptions, do changeFunc) (api.Change, error) {
 	o.DryRun = true
-	err = a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		plan, err = do(ctx, c, o)
-		return err
+	return fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.Change, error) {
+		return do(ctx, c, o)
 	})
-	return plan, err
 }
 
 // confirmPlan shows what follows from a change, and asks whether to make it.

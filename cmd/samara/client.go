@@ -151,6 +151,15 @@ func (a *app) call(ctx context.Context, do func(context.Context, *api.Client) er
 	return a.callWithoutTimeout(ctx, do)
 }
 
+// fetch is call for a request that returns a value.
+func fetch[T any](ctx context.Context, a *app, get func(context.Context, *api.Client) (T, error)) (v T, err error) {
+	err = a.call(ctx, func(ctx context.Context, c *api.Client) (err error) {
+		v, err = get(ctx, c)
+		return err
+	})
+	return v, err
+}
+
 func (a *app) callWithoutTimeout(ctx context.Context, do func(context.Context, *api.Client) error) error {
 	c, err := a.connect()
 	if err != nil {

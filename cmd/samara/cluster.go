@@ -197,11 +197,11 @@ keys, and nodes that run do not accept a cluster restored from it.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if r.Finish && !yes || dryRun {
-				var cluster api.ClusterView
-				if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-					cluster, err = c.Cluster(ctx)
-					return err
-				}); err != nil {
+				read := func(ctx context.Context, c *api.Client) (api.ClusterView, error) {
+					return c.Cluster(ctx)
+				}
+				cluster, err := fetch(cmd.Context(), a, read)
+				if err != nil {
 					return err
 				}
 				if dryRun {

@@ -81,12 +81,11 @@ func (a *app) completeArgs(n int, list lister) completion {
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 		defer cancel()
-		var found []string
-		if err := a.call(ctx, func(ctx context.Context, c *api.Client) (err error) {
+		found, err := fetch(ctx, a, func(ctx context.Context, c *api.Client) ([]string, error) {
 			c.Consistency = fleet.Stale
-			found, err = list(ctx, c)
-			return err
-		}); err != nil {
+			return list(ctx, c)
+		})
+		if err != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		typed := word[:strings.LastIndexByte(word, ',')+1]

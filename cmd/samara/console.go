@@ -80,11 +80,10 @@ var errDetached = errors.New("detached")
 
 func (s *consoleSession) attach(cmd *cobra.Command, node string) error {
 	s.stderr = cmd.ErrOrStderr()
-	var n api.NodeView
-	if err := s.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		n, err = c.Node(ctx, node)
-		return err
-	}); err != nil {
+	n, err := fetch(cmd.Context(), s.app, func(ctx context.Context, c *api.Client) (api.NodeView, error) {
+		return c.Node(ctx, node)
+	})
+	if err != nil {
 		return err
 	}
 	escape := byte('~')
@@ -102,7 +101,7 @@ func (s *consoleSession) attach(cmd *cobra.Command, node string) error {
 	ctx, cancel := context.WithCancelCause(cmd.Context())
 	defer cancel(nil)
 	out := timeStripper{out: cmd.OutOrStdout()}
-	err := s.callWithoutTimeout(ctx, func(ctx context.Context, c *api.Client) error {
+	err = s.callWithoutTimeout(ctx, func(ctx context.Context, c *api.Client) error {
 		begin := sync.OnceFunc(func() {
 			if !s.readOnly {
 				go func() { cancel(s.write(ctx, c, node, &escapeReader{in: cmd.InOrStdin(), escape: escape})) }() // a read of the terminal cannot be ended

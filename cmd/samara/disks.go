@@ -229,11 +229,9 @@ func (a *app) disksSwitch(enable bool, cmd *cobra.Command) *cobra.Command {
 func (a *app) confirmDiskSwitch(
 	cmd *cobra.Command, q api.DiskSwitchRequest, o api.ChangeOptions,
 ) (fleet.Revision, error) {
-	var plan api.DiskSwitch
 	o.DryRun = true
-	err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		plan, err = c.SwitchDisks(ctx, q, o)
-		return err
+	plan, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.DiskSwitch, error) {
+		return c.SwitchDisks(ctx, q, o)
 	})
 	if err != nil || plan.Was == plan.Enabled {
 		return plan.Revision, err

@@ -139,10 +139,8 @@ func parseMoment(flag, text string, now time.Time) (time.Time, error) {
 
 // events prints the events of a query.
 func (a *app) events(cmd *cobra.Command, q api.EventQuery, o eventOptions) error {
-	var latest api.EventPage
-	err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		latest, err = latestEvents(ctx, c, q, o.limit)
-		return err
+	latest, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.EventPage, error) {
+		return latestEvents(ctx, c, q, o.limit)
 	})
 	if errors.Is(err, fleet.ErrNoRoute) {
 		return fmt.Errorf("%w: that controller's release records no events; upgrade it, or ask another", err)

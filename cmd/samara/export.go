@@ -49,11 +49,10 @@ longer has. Other files in the directory stay.`,
 			if err != nil {
 				return err
 			}
-			var all api.Configuration
-			if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-				all, err = c.Configuration(ctx, rev)
-				return err
-			}); err != nil {
+			all, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.Configuration, error) {
+				return c.Configuration(ctx, rev)
+			})
+			if err != nil {
 				return err
 			}
 			yaml, err := interruptible(cmd.Context(), func() ([]byte, error) {

@@ -53,10 +53,8 @@ selected nodes must have the same. Settings such as "samara profile set gpu
 				return c.FillHardware(ctx, joinArgs(args), o)
 			})
 		}
-		var nodes []api.NodeView
-		err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			nodes, err = c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), AllowEmpty: profile == "" && !a.failEmpty})
-			return err
+		nodes, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) ([]api.NodeView, error) {
+			return c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), AllowEmpty: profile == "" && !a.failEmpty})
 		})
 		switch {
 		case err != nil:
@@ -80,10 +78,8 @@ selected nodes must have the same. Settings such as "samara profile set gpu
 
 // saveHardware sets the hardware of a profile to what nodes found.
 func (a *app) saveHardware(cmd *cobra.Command, nodes []api.NodeView, profile string, o api.ChangeOptions) error {
-	var status api.Status
-	err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		status, err = c.Status(ctx)
-		return err
+	status, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.Status, error) {
+		return c.Status(ctx)
 	})
 	if err != nil {
 		return err

@@ -163,12 +163,10 @@ func formatCanceledWipe(ch api.WipeChange, selection string) string {
 
 // showWipes prints the last wipes of nodes, and fails if one of them needs attention.
 func (a *app) showWipes(cmd *cobra.Command, selection string) error {
-	var all []wipestatus.WipeStatus
-	err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-		all, err = orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]wipestatus.WipeStatus, error) {
+	all, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) ([]wipestatus.WipeStatus, error) {
+		return orStale(ctx, cmd, c, func(ctx context.Context, c *api.Client) ([]wipestatus.WipeStatus, error) {
 			return c.Wipes(ctx, selection)
 		})
-		return err
 	})
 	if err != nil {
 		return err

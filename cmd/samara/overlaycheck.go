@@ -80,12 +80,10 @@ first node that it concerns, and then asks. --to goes back to an earlier version
   samara overlay upgrade --yes`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var plan api.OverlayUpgrade
 			try := o
 			try.DryRun = true
-			err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-				plan, err = c.SetOverlayVersion(ctx, version, try)
-				return err
+			plan, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.OverlayUpgrade, error) {
+				return c.SetOverlayVersion(ctx, version, try)
 			})
 			if errors.As(err, new(*fleet.Refusal)) {
 				return fmt.Errorf("%w; for all that must be corrected first: samara overlay check", err)

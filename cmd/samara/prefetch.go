@@ -41,11 +41,11 @@ that were asked have the version. A rollout prefetches by itself.`,
 				return err
 			}
 			q.Select = joinArgs(args[1:])
-			var groups []api.PrefetchGroup
-			if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				groups, err = c.PrefetchImage(ctx, q, o)
-				return err
-			}); err != nil {
+			request := func(ctx context.Context, c *api.Client) ([]api.PrefetchGroup, error) {
+				return c.PrefetchImage(ctx, q, o)
+			}
+			groups, err := fetch(cmd.Context(), a, request)
+			if err != nil {
 				return err
 			}
 			if wait {

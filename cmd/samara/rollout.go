@@ -68,11 +68,10 @@ since "samara node hold". With --reboot they only reboot.`,
 			}
 			q.Select = joinArgs(args)
 			if !yes && !o.DryRun {
-				var plan api.RolloutView
-				if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-					plan, err = c.StartRollout(ctx, q, api.ChangeOptions{DryRun: true})
-					return err
-				}); err != nil {
+				plan, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.RolloutView, error) {
+					return c.StartRollout(ctx, q, api.ChangeOptions{DryRun: true})
+				})
+				if err != nil {
 					return err
 				}
 				if len(plan.Waves) == 0 {
