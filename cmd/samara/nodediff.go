@@ -36,7 +36,7 @@ files is not shown. The exit status is 1 if a node could not be checked.`,
 				return err
 			}
 			bar.close()
-			if err := a.print(cmd, result{data: found, text: diffsText(found), table: diffsTable(found)}); err != nil {
+			if err := a.print(cmd, result{data: found, text: diffsText(found)}); err != nil {
 				return err
 			}
 			if len(found.Unchecked) > 0 {
@@ -97,18 +97,6 @@ func diffsText(found api.NodeDiffs) string {
 		text += fleet.FoldNames(found.Clean) + ": no drift\n"
 	}
 	return text + failuresText(found.Unchecked, "not checked: ")
-}
-
-// diffsTable returns the differences for --output csv.
-func diffsTable(found api.NodeDiffs) table {
-	t := table{head: []string{"NODES", "PATH", "OVERLAY", "KIND", "WHAT"}}
-	for _, d := range found.Differences {
-		t.add(hostlist.Fold(d.Nodes), d.Path, d.Overlay, string(d.Kind), strings.Join(d.What, "; "))
-	}
-	for _, f := range found.Unchecked {
-		t.add(f.Node, "", "", string(drift.Unchecked), f.Reason)
-	}
-	return t
 }
 
 func refreshedText(nodes int, done api.Refreshed) string {
