@@ -46,17 +46,17 @@ func report(d fleet.Digest, have int64, complete bool) fleet.Report {
 func oneDomain(netip.Addr) string { return "" }
 
 // memberOf returns the only node that the tracker has in a swarm.
-func memberOf(t *testing.T, a *testAgents, d fleet.Digest) peerselect.Member {
+func memberOf(t *testing.T, a *agents.Service, d fleet.Digest) peerselect.Member {
 	t.Helper()
-	members := a.swarm.Tracker.Members(d, a.Now())
+	members := a.Tracker.Members(d, a.Now())
 	if len(members) != 1 {
 		t.Fatalf("the swarm has the members %+v, want one", members)
 	}
 	return members[0]
 }
 
-func swarmsOf(a *testAgents, now func() time.Time) *tracker.Swarms {
-	return &tracker.Swarms{State: a.State, Blobs: a.Blobs, Tracker: a.swarm.Tracker, Allowlist: a.Allowlist, Now: now,
+func swarmsOf(a *agents.Service, now func() time.Time) *tracker.Swarms {
+	return &tracker.Swarms{State: a.State, Blobs: a.Blobs, Tracker: a.Tracker, Allowlist: a.Allowlist, Now: now,
 		Observed: func() nodestate.Source { return nodestate.Source{Now: now()} },
 		Origins:  func(fleet.Digest) []api.SwarmController { return nil }}
 }
@@ -66,15 +66,9 @@ func lastSeenAt(table *tracker.Tracker, d fleet.Digest, at time.Time) bool {
 	return table.IsRunning(d, at.Add(tracker.FetchTimeout-1)) && !table.IsRunning(d, at.Add(tracker.FetchTimeout))
 }
 
-// testAgents answers agents with the controller's pipeline of reports.
-type testAgents struct {
-	*agents.Service
-	swarm *agents.Swarm
-}
-
 // newAgents returns what answers the agents of n1 and n2 (10.0.0.10 in rack r7), and the root of their image, which head1
 // and head2 seed.
-func newAgents(t *testing.T) (*testAgents, fleet.State, fleet.Digest) {
+func newAgents(t *testing.T) (*agents.Service, fleet.State, fleet.Digest) {
 	t.Helper()
 	d, state, blobs := initialised(t)
 	limit := fleet.Rate(1 << 20)
@@ -92,12 +86,19 @@ func newAgents(t *testing.T) (*testAgents, fleet.State, fleet.Digest) {
 		peers:    new(peers),
 		overlays: overlays.New(overlays.Config{}),
 	}
-	swarm := &agents.Swarm{
-		Blobs:     blobs,
-		Tracker:   tracker.New(oneDomain),
-		Allowlist: tracker.NewAllowlist(get, now),
-		Reach:     netboot.NewAddressTable(fleet.Controller{}, get, noAddresses, nil, nil, nil),
-		Now:       now,
+	a := &agents.Service{
+		State:            get,
+		Blobs:            blobs,
+		Journal:          s.journal,
+		Enrolled:         new(observe.Enrollments),
+		Tracker:          tracker.New(oneDomain),
+		Allowlist:        tracker.NewAllowlist(get, now),
+		Reach:            netboot.NewAddressTable(fleet.Controller{}, get, noAddresses, nil, nil, nil),
+		Authority:        s.keys.authority,
+		RequestedAddress: func(fleet.MAC, netip.Addr) bool { return true },
+		WipeOrder:        machines.NewWipes(nil, s.journal, nil, "", nil).Order,
+		MaxRequest:       s.peers.maxRequest,
+		Now:              now,
 		Origins: func(d fleet.Digest) []fleet.Controller {
 			if d != v.Root.Digest {
 				return nil
@@ -108,20 +109,8 @@ func newAgents(t *testing.T) (*testAgents, fleet.State, fleet.Digest) {
 			}
 		},
 	}
-	return &testAgents{swarm: swarm, Service: &agents.Service{
-		State:            get,
-		Blobs:            blobs,
-		Journal:          s.journal,
-		Enrolled:         new(observe.Enrollments),
-		Allowlist:        swarm.Allowlist,
-		Reach:            swarm.Reach,
-		Reports:          s.reportPipeline(swarm),
-		Authority:        s.keys.authority,
-		RequestedAddress: func(fleet.MAC, netip.Addr) bool { return true },
-		WipeOrder:        machines.NewWipes(nil, s.journal, nil, "", nil).Order,
-		MaxRequest:       s.peers.maxRequest,
-		Now:              now,
-	}}, state, v.Root.Digest
+	a.Reports = s.reportPipeline(a)
+	return a, state, v.Root.Digest
 }
 
 func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
@@ -258,12 +247,12 @@ func TestAnotherControllersClockDoesNotMakeItsNodesLookDead(t *testing.T) {
 	t.Parallel()
 	a, state, root := newAgents(t)
 	n, _ := state.Node("n2")
-	l := &observationMerger{state: a.State, journal: a.Journal, enrolled: a.Enrolled, tracker: a.swarm.Tracker, now: a.Now}
+	l := &observationMerger{state: a.State, journal: a.Journal, enrolled: a.Enrolled, tracker: a.Tracker, now: a.Now}
 	theirs := a.Now().Add(-time.Minute)
 	told := fleet.Boot{ID: "b1", Node: "n2", MAC: n.Interfaces[0].MAC, Swarm: report(root, 1, false).Swarm, LastSeen: theirs.Add(-time.Second)}
 	l.merge(api.Observations{Boots: []fleet.Boot{told}, Time: theirs})
 	m := memberOf(t, a, root)
-	if !m.Alive || m.Rack != "r7" || !lastSeenAt(a.swarm.Tracker, root, a.Now().Add(-time.Second)) {
+	if !m.Alive || m.Rack != "r7" || !lastSeenAt(a.Tracker, root, a.Now().Add(-time.Second)) {
 		t.Errorf("got %+v, want it alive a second ago", m)
 	}
 }
@@ -279,7 +268,6 @@ func TestAgentsAreToldWhatProfilesSay(t *testing.T) {
 	}})
 	a.State = func() fleet.State { return state }
 	a.Allowlist = tracker.NewAllowlist(a.State, a.Now)
-	a.swarm.Allowlist = a.Allowlist
 	plan, err := state.Plan(mac)
 	must(t, err)
 	if plan.Image != "debian" {
@@ -323,7 +311,7 @@ func requestOf(node string, from netip.AddrPort) *api.Request {
 }
 
 // enrolled returns the answer to the machine that has a node's interface.
-func enrolled(t *testing.T, a *testAgents, i fleet.Interface) fleet.EnrollResponse {
+func enrolled(t *testing.T, a *agents.Service, i fleet.Interface) fleet.EnrollResponse {
 	t.Helper()
 	answer, err := a.Enroll(t.Context(), requestOf("", netip.AddrPortFrom(i.IP, 700)), enrollRequest(t, i.MAC))
 	must(t, err)

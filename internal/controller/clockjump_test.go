@@ -27,7 +27,7 @@ func newClockJump(t *testing.T) *clockJump {
 	c := &clockJump{now: time.Now(), mac: n.Interfaces[0].MAC}
 	now := func() time.Time { return c.now }
 	c.observationMerger = &observationMerger{state: a.State, journal: a.Journal, enrolled: a.Enrolled,
-		tracker: a.swarm.Tracker, now: now}
+		tracker: a.Tracker, now: now}
 	c.Swarms = swarmsOf(a, now)
 	return c
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // reportPipeline lists the features that read an agent's report or add to its answer, in the order in which they run.
-func (s *services) reportPipeline(swarm *agents.Swarm) agentreport.Pipeline {
+func (s *services) reportPipeline(a *agents.Service) agentreport.Pipeline {
 	return agentreport.Pipeline{
 		Journal: s.journal,
 		Before: []agentreport.Handler{
@@ -17,15 +17,15 @@ func (s *services) reportPipeline(swarm *agents.Swarm) agentreport.Pipeline {
 			machines.AcceptWipe,
 		},
 		After: []agentreport.Handler{
-			swarm.AnswerPeers,
+			a.AnswerPeers,
 			agentreport.Health,
 			rollout.AnswerReport,
 			s.overlays.AnswerInspections,
 			agentreport.Inventory(s.journal),
 			s.peers.answerStale,
-			swarm.AnswerOrigin,
-			swarm.AnswerPrefetch,
-			swarm.AnswerAllowlist,
+			a.AnswerOrigin,
+			a.AnswerPrefetch,
+			a.AnswerAllowlist,
 			s.keys.answerRenew,
 		},
 	}

@@ -301,30 +301,24 @@ func (s *services) openMachines(fleet.Cluster) error {
 
 // openAgents creates what answers the agents of nodes.
 func (s *services) openAgents(fleet.Cluster) error {
-	swarm := &agents.Swarm{
-		Blobs:     s.blobStore,
-		Tracker:   s.tracker,
-		Allowlist: s.allowlist,
-		Reach:     s.addresses,
-		Origins:   s.blobs.Seeders,
-		Now:       time.Now,
-	}
 	service := &agents.Service{
 		State:            s.state,
 		Blobs:            s.blobStore,
 		Journal:          s.journal,
 		Enrolled:         s.enrolled,
+		Tracker:          s.tracker,
 		Allowlist:        s.allowlist,
 		Reach:            s.addresses,
-		Reports:          s.reportPipeline(swarm),
 		Authority:        s.keys.authority,
 		RequestedAddress: s.boot.RequestedAddress,
 		NextBoot:         s.boot.NextBoot,
 		WipeOrder:        s.wipes.Order,
 		MaxRequest:       s.peers.maxRequest,
+		Origins:          s.blobs.Seeders,
 		Propose:          s.store.Propose,
 		Now:              time.Now,
 	}
+	service.Reports = s.reportPipeline(service)
 	s.handle(service.Register)
 	return nil
 }

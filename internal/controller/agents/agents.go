@@ -29,6 +29,7 @@ type Service struct {
 	Blobs     *blob.Store
 	Journal   *observe.Journal
 	Enrolled  *observe.Enrollments
+	Tracker   *tracker.Tracker
 	Allowlist *tracker.Allowlist
 	Reach     *netboot.AddressTable
 	Reports   agentreport.Pipeline
@@ -38,6 +39,7 @@ type Service struct {
 	NextBoot         func(fleet.MAC, netip.Addr, string) (fleet.NextBoot, error) // see netboot.Server.NextBoot
 	WipeOrder        func(state fleet.State, node string) *fleet.WipeOrder       // returns fleet.Manifest.Wipe
 	MaxRequest       func() int64                                                // returns fleet.Manifest.MaxRequest
+	Origins          func(root fleet.Digest) []fleet.Controller                  // returns its live seeders
 	Propose          func(context.Context, fleet.Entry) (fleet.Revision, error)  // only for the first TPM of a node
 	Now              func() time.Time
 }
