@@ -84,7 +84,7 @@ func newAgents(t *testing.T) (*agents.Service, fleet.State, fleet.Digest) {
 		journal:  observe.New(nodeOf, now),
 		keys:     &keyring{dir: d},
 		peers:    new(peers),
-		overlays: overlays.New(overlays.Config{}),
+		overlays: overlays.New(overlays.Config{State: get, Blobs: blobs, SealKey: d.sealKey, Addresses: noAddresses}),
 	}
 	a := &agents.Service{
 		State:            get,

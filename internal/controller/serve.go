@@ -30,7 +30,7 @@ type Config struct {
 	LoaderDir  string                                        // with iPXE's binaries; empty means that of the distribution's package
 	MaxBooting int                                           // see netboot.Config
 	Agent      func(arch string) (initramfs.Programs, error) // returns the agent and its first stage for nodes of an architecture
-	Program    string                                        // path of this program, which also renders overlays; empty: nodes get no files of overlays
+	Program    string                                        // path of this program, which also renders overlays
 	Version    string                                        // of this program
 	Logger     *slog.Logger
 	Started    func() // is called once there is a leader, or after startTimeout; perhaps twice

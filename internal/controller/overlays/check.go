@@ -40,15 +40,6 @@ const (
 	surveyRetry = 2 * time.Second // after which a survey is repeated that could not read something
 )
 
-func newOverlayChecker(files *nodefiles.Cache, program string) *overlayChecker {
-	return &overlayChecker{Cache: files, checker: overlay.NewChecker(program), due: make(chan struct{}, 1)}
-}
-
-// checkNoOverlays answers a check of overlays at a controller that renders none, since it has no Config.Program.
-func checkNoOverlays(context.Context, api.None, func(api.Progress)) ([]*overlay.Failure, error) {
-	return nil, fmt.Errorf("%w: this controller renders no overlays; ask another with --server", fleet.ErrUnavailable)
-}
-
 // run makes the surveys that Findings asks for, until ctx ends.
 func (c *overlayChecker) run(ctx context.Context) {
 	defer c.checker.Close()

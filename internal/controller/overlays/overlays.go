@@ -18,7 +18,6 @@ import (
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/overlay"
-	"github.com/samara-hpc/samara/internal/overlay/driftpoll"
 	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
@@ -34,7 +33,7 @@ type Config struct {
 	Addresses func(controller string) fleet.Addresses // see netboot.AddressTable.Addresses
 	Live      func() []fleet.Controller               // returns the controllers that are alive, this one first
 	Client    *api.PeerClient
-	Program   string // path of the program that renders overlays; if it is empty, nodes get no files
+	Program   string // path of the program that renders overlays
 	Logger    *slog.Logger
 }
 
@@ -43,39 +42,29 @@ type Service struct {
 	Config
 	images    *imageFiles
 	files     *nodefiles.Cache
-	checker   *overlayChecker // nil without a Program
+	checker   *overlayChecker
 	inspector *inspector
 }
 
 // New returns a Service.
 func New(c Config) *Service {
 	images := &imageFiles{blobs: c.Blobs}
-	var worker *overlay.Worker
-	if c.Program != "" {
-		worker = overlay.NewWorker(c.Program)
-	}
 	files := nodefiles.New(nodefiles.Config{
 		State:     c.State,
 		Blobs:     c.Blobs,
 		SealKey:   c.SealKey,
 		Addresses: c.Addresses,
 		ImageFile: images.read,
-		Worker:    worker,
+		Worker:    overlay.NewWorker(c.Program),
 		Logger:    c.Logger,
 	})
-	o := &Service{Config: c, images: images, files: files, inspector: &inspector{
-		state:  c.State,
-		latest: c.Journal.Latest,
-		wanted: files.Wanted,
-		broker: new(driftpoll.Broker),
-		live:   c.Live,
-		client: c.Client,
-		events: c.Events,
-	}}
-	if worker != nil {
-		o.checker = newOverlayChecker(files, c.Program)
+	return &Service{
+		Config:    c,
+		images:    images,
+		files:     files,
+		checker:   &overlayChecker{Cache: files, checker: overlay.NewChecker(c.Program), due: make(chan struct{}, 1)},
+		inspector: &inspector{Config: c, latest: c.Journal.Latest, wanted: files.Wanted},
 	}
-	return o
 }
 
 // An editor makes changes through the server that it is registered with.
@@ -98,11 +87,7 @@ func (o *Service) Register(s *api.Server) {
 	api.Handle(s, api.SetSecret, edit.setSecret)
 	api.Handle(s, api.DeleteSecret, edit.deleteSecret)
 	api.Handle(s, api.AgentFiles, o.agentFiles)
-	if o.checker != nil {
-		api.HandleProgress(s, api.CheckOverlays, o.checker.checkAll)
-	} else {
-		api.HandleProgress(s, api.CheckOverlays, checkNoOverlays)
-	}
+	api.HandleProgress(s, api.CheckOverlays, o.checker.checkAll)
 	o.inspector.register(s)
 }
 
@@ -110,19 +95,12 @@ func (o *Service) Register(s *api.Server) {
 func (o *Service) Run(ctx context.Context) error {
 	var checking sync.WaitGroup
 	defer checking.Wait()
-	if o.checker != nil {
-		checking.Go(func() { o.checker.run(ctx) })
-	}
+	checking.Go(func() { o.checker.run(ctx) })
 	return o.files.Run(ctx)
 }
 
-// Checker returns api.Config.Files, which is nil without a Program.
-func (o *Service) Checker() precheck.FileChecker {
-	if o.checker == nil {
-		return nil
-	}
-	return o.checker
-}
+// Checker returns api.Config.Files.
+func (o *Service) Checker() precheck.FileChecker { return o.checker }
 
 // Content returns the content of a file of an overlay.
 func (o *Service) Content(d fleet.Digest) ([]byte, error) { return o.files.Content(d) }

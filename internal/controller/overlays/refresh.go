@@ -29,13 +29,10 @@ const (
 
 // An inspector has running nodes compare and refresh their files, whichever controllers they report to.
 type inspector struct {
-	state  func() fleet.State
+	Config
 	latest func() map[string]fleet.Boot
 	wanted func(node string, image fleet.ImageRef) nodefiles.Wanted // see nodefiles.Cache.Wanted
-	broker *driftpoll.Broker
-	live   func() []fleet.Controller // see Config.Live
-	client *api.PeerClient
-	events *events.Log
+	broker driftpoll.Broker
 }
 
 // register answers the endpoints of inspections.
@@ -89,8 +86,8 @@ func (i *inspector) recordRefresh(
 	ctx context.Context, r api.RefreshRequest, progress func(api.Progress),
 ) (done api.Refreshed, err error) {
 	e := api.EventOf(ctx, events.KindRefresh)
-	e.Text, e.Nodes = "refresh", events.ExistingNodes(i.state(), r.Nodes)
-	i.events.Act(ctx, e, func() (map[string]string, error) {
+	e.Text, e.Nodes = "refresh", events.ExistingNodes(i.State(), r.Nodes)
+	i.Events.Act(ctx, e, func() (map[string]string, error) {
 		done, err = i.refresh(ctx, r, progress)
 		failures := map[string]string{}
 		for _, f := range done.Failures {
@@ -106,7 +103,7 @@ func (i *inspector) refresh(
 	ctx context.Context, r api.RefreshRequest, progress func(api.Progress),
 ) (api.Refreshed, error) {
 	var done api.Refreshed
-	state, began := i.state(), time.Now()
+	state, began := i.State(), time.Now()
 	job := &inspection{
 		Inspection: fleet.Inspection{Repair: true},
 		step:       "refresh",
@@ -209,7 +206,7 @@ func (i *inspector) run(ctx context.Context, job *inspection, nodes []string, pr
 				delete(waiting, node)
 			} else if time.Since(n.woken) >= wakeInterval {
 				n.woken = time.Now()
-				agentreport.Wake(conn, i.state(), n.boot, fleet.WakeUpReport)
+				agentreport.Wake(conn, i.State(), n.boot, fleet.WakeUpReport)
 			}
 		}
 		if len(waiting) < left {
@@ -235,13 +232,13 @@ func (i *inspector) collect(ctx context.Context, job *inspection, waiting map[st
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	others := i.live()[1:]
+	others := i.Live()[1:]
 	answers := make([]map[string]drift.Result, len(others))
 	var polls sync.WaitGroup
 	for k, p := range others {
 		address := netip.AddrPortFrom(p.Address, p.Ports.Control).String()
 		// The next round asks again. The nodes of a controller that never answers time out.
-		polls.Go(func() { answers[k], _ = i.client.Inspect(ctx, address, poll) })
+		polls.Go(func() { answers[k], _ = i.Client.Inspect(ctx, address, poll) })
 	}
 	polls.Wait()
 	for _, results := range append(answers, i.broker.Poll(poll)) {

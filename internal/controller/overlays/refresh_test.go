@@ -9,7 +9,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
-	"github.com/samara-hpc/samara/internal/overlay/driftpoll"
 	"github.com/samara-hpc/samara/internal/overlay/nodefiles"
 )
 
@@ -18,9 +17,7 @@ import (
 func inspectorOf(running []string, results map[string]drift.Result) *inspector {
 	state := func() fleet.State { return fleet.State{} }
 	i := &inspector{
-		state:  state,
-		broker: new(driftpoll.Broker),
-		live:   func() []fleet.Controller { return []fleet.Controller{{ID: "head1"}} },
+		Config: Config{State: state, Live: func() []fleet.Controller { return []fleet.Controller{{ID: "head1"}} }},
 		wanted: func(string, fleet.ImageRef) nodefiles.Wanted {
 			return nodefiles.Wanted{Runtime: "r", AsOf: time.Now()}
 		},
