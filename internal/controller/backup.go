@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 // A backup is a tar archive: about.json, the state, the seal key, optionally blobs, and at the end SHA256SUMS over all of them, for
@@ -44,17 +45,23 @@ type backups struct {
 	dir     dir
 	state   func() fleet.State
 	blobs   *blob.Store
+	events  *events.Log
 	version string
 	now     func() time.Time
 }
 
-// send answers a request for a backup.
-func (b *backups) send(ctx context.Context, r *api.Request, w *api.StreamWriter) error {
-	blobs, err := r.Flag(api.BlobsParam)
-	if err != nil {
-		return err
-	}
-	return b.Write(ctx, w, blobs)
+// send answers a request for a backup, and records it in the event log.
+func (b *backups) send(ctx context.Context, r *api.Request, w *api.StreamWriter) (err error) {
+	e := api.EventOf(ctx, events.KindBackup)
+	e.Text = "backup"
+	b.events.Act(ctx, e, func() (map[string]string, error) {
+		var blobs bool
+		if blobs, err = r.Flag(api.BlobsParam); err == nil {
+			err = b.Write(ctx, w, blobs)
+		}
+		return nil, err
+	})
+	return err
 }
 
 // Write writes a backup with the contents of overlays; with blobs, it has those of the images as well.

@@ -27,17 +27,11 @@ type DashboardConfig struct {
 	Key         string // file with its private key
 }
 
-// A dashboardPort is what other services need of the dashboard.
-type dashboardPort struct {
-	url      string // "" if it is not served
-	sessions *session.Issuer
-}
-
 // openDashboard opens the dashboard's port. It is not the control port, where browsers would ask their users for a
 // client certificate.
 func (s *services) openDashboard(fleet.Cluster) error {
 	c := s.Dashboard
-	s.dashboard.sessions = session.NewIssuer(s.me.ID, s.sessionKey)
+	s.sessions = session.NewIssuer(s.me.ID, s.sessionKey)
 	s.followSessions()
 	if c.Off {
 		return nil
@@ -47,7 +41,7 @@ func (s *services) openDashboard(fleet.Cluster) error {
 	if at.Addr().IsUnspecified() {
 		named = netip.AddrPortFrom(s.me.Address, at.Port())
 	}
-	url, certificate := cmp.Or(c.URL, "https://"+named.String()), s.certificate
+	url, certificate := cmp.Or(c.URL, "https://"+named.String()), s.dir.certificate
 	if c.Certificate != "" {
 		site, err := dashboard.LoadCertificate(c.Certificate, c.Key, url, s.Logger)
 		if err != nil {
@@ -64,7 +58,7 @@ func (s *services) openDashboard(fleet.Cluster) error {
 		s.Logger.Error("serving no dashboard", "err", err) // a port that nobody asked for must not stop boots
 		return nil
 	}
-	s.dashboard.url = url
+	s.dashboardURL = url
 	l = tls.NewListener(anonymousListener{l, newAnonymousConns("dashboard", s.Logger)}, &tls.Config{
 		MinVersion:     tls.VersionTLS13,
 		NextProtos:     []string{"h2", protoHTTP}, // over HTTP/1.1, browsers open no more than six streams to a host
@@ -94,7 +88,7 @@ func (s *services) followSessions() {
 	learn := func(ctx context.Context) (some bool) {
 		var news []events.Event
 		news, cursor = s.events.After(ctx, cursor)
-		s.dashboard.sessions.Learn(news)
+		s.sessions.Learn(news)
 		return len(news) > 0
 	}
 	atOnce, cancel := context.WithCancel(context.Background())
@@ -122,7 +116,7 @@ func (s *services) otherDashboards() (urls []string) {
 
 // dashboardFingerprint implements api.Config.DashboardFingerprint.
 func (s *services) dashboardFingerprint() string {
-	own, err := s.certificate()
+	own, err := s.dir.certificate()
 	if err != nil || s.Dashboard.Certificate != "" {
 		return ""
 	}

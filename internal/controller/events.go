@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
@@ -98,20 +97,5 @@ func (p *peers) fetchEvents(ctx context.Context, c *peer, log *events.Log) {
 		}
 		log.Merge(ctx, page.Events)
 		cursor = page.Cursor
-	}
-}
-
-// recordBackup records the requests to a handler of api.GetBackup.
-func recordBackup(
-	log *events.Log, do func(context.Context, *api.Request, *api.StreamWriter) error,
-) func(context.Context, *api.Request, *api.StreamWriter) error {
-	return func(ctx context.Context, q *api.Request, w *api.StreamWriter) (err error) {
-		e := api.EventOf(ctx, events.KindBackup)
-		e.Text = "backup"
-		log.Act(ctx, e, func() (map[string]string, error) {
-			err = do(ctx, q, w)
-			return nil, err
-		})
-		return err
 	}
 }

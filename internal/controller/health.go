@@ -1,7 +1,6 @@
 package controller
 
 import (
-	"crypto/tls"
 	"encoding/json"
 	"net"
 	"net/netip"
@@ -16,54 +15,36 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/netboot"
-	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
-	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
 // health reports the status of this controller.
 type health struct {
-	self    self
-	version string
-	store   *raftstore.Store
-	blobs   *blob.Store
-	manager *replication.Manager
-	gossip  func() []mesh.Member
-
-	authority   func(fleet.Cluster) (*identity.Authority, error)
-	certificate func() (*tls.Certificate, error) // of this controller
-	boot        func() netboot.Counters          // counts requests of nodes that boot
-	started     time.Time
-	now         func() time.Time
-
-	controllers func() ([]api.ControllerView, []problem.Controller) // see membership.inspect
-	live        func() []fleet.Controller
-	dnsFailures func() map[netip.Addr]error // see nameserver.Server.Failures
-	reach       *netboot.AddressTable
-	servers     func() serverprobe.Report
-	dashboard   string // its URL; "" if there is none
+	*services
+	started time.Time
+	servers func() serverprobe.Report
 }
 
 // Status returns the status of this controller.
 func (h *health) Status() api.Status {
-	views, _ := h.controllers()
+	views, _ := h.members.inspect()
 	s := api.Status{
 		ID:      h.self.ID,
-		Version: h.version,
+		Version: h.Version,
 		Role:    h.store.Status().Role,
 		Leader:  h.leader(views),
 		Uptime:  time.Since(h.started),
-		Members: countAlive(h.gossip()),
-		Boot:    bootServices(h.boot()),
-		Seeding: h.manager.Seeding(),
+		Members: countAlive(h.gossip.Members()),
+		Boot:    bootServices(h.boot.Counters()),
+		Seeding: h.blobs.Seeding(),
 		Disk:    h.disk(),
 	}
 	s.Quorum = s.Leader != ""
-	if list, err := h.blobs.List(); err == nil {
+	if list, err := h.blobStore.List(); err == nil {
 		for _, b := range list {
 			s.Blobs.Count++
 			s.Blobs.Bytes += b.Size
@@ -85,33 +66,33 @@ func (h *health) leader(all []api.ControllerView) string {
 
 // Facts returns what the checks of problems need to know about this controller and the others.
 func (h *health) Facts() (problem.Self, []problem.Controller) {
-	views, all := h.controllers()
+	views, all := h.members.inspect()
 	state := h.store.State()
 	self := problem.Self{
 		ID:             h.self.ID,
 		Leader:         h.leader(views),
-		BlobDir:        h.blobs.Dir(),
-		NoImports:      h.blobs.CheckSpace(),
-		Images:         h.manager.Faults(),
-		DNSPorts:       h.dnsFailures(),
+		BlobDir:        h.blobStore.Dir(),
+		NoImports:      h.blobStore.CheckSpace(),
+		Images:         h.blobs.Faults(),
+		DNSPorts:       h.dns.Failures(),
 		NeighbourLimit: neighbourLimit(),
 		Servers:        h.servers(),
 	}
 	if cluster, ok := state.Cluster(); ok {
-		_, self.Authority = h.authority(cluster)
+		_, self.Authority = h.keys.authority(cluster)
 	}
 	if self.NeighbourLimit > 0 {
 		self.Neighbours = countNeighbours(state, ownNetworks())
 	}
-	self.Unreachable = h.reach.Unreachable(h.live())
-	self.Addresses, self.Ports = h.reach.Own()
+	self.Unreachable = h.addresses.Unreachable(h.peers.live())
+	self.Addresses, self.Ports = h.addresses.Own()
 	return self, all
 }
 
 // disk returns the usage of the file system with the controller's directory.
 func (h *health) disk() api.DiskUsage {
 	var fs unix.Statfs_t
-	if err := unix.Statfs(h.blobs.Dir(), &fs); err != nil {
+	if err := unix.Statfs(h.blobStore.Dir(), &fs); err != nil {
 		return api.DiskUsage{}
 	}
 	return api.DiskUsage{Free: int64(fs.Bavail) * fs.Bsize, Size: int64(fs.Blocks) * fs.Bsize}
@@ -121,17 +102,17 @@ func (h *health) disk() api.DiskUsage {
 func (h *health) heartbeat() api.Heartbeat {
 	state := h.store.State()
 	cluster, _ := state.Cluster()
-	blobs := h.manager.Counts()
+	blobs := h.blobs.Counts()
 	raft, _ := json.Marshal(h.store.Status()) // plain numbers and strings always encode
 	ca := ""
-	if own, err := h.certificate(); err == nil { // if not, no other controller can connect
+	if own, err := h.dir.certificate(); err == nil { // if not, no other controller can connect
 		ca = identity.IssuerID(own.Leaf)
 	}
 	return api.Heartbeat{
-		ID: h.self.ID, Cluster: cluster.ID, Version: h.version, Format: fleet.Format, Raft: raft,
+		ID: h.self.ID, Cluster: cluster.ID, Version: h.Version, Format: fleet.Format, Raft: raft,
 		Revision: state.Revision(), Disk: h.disk(),
-		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: h.now().UTC(),
-		Seeds: h.manager.Seeds(), Addresses: h.reach.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboard,
+		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: time.Now().UTC(),
+		Seeds: h.blobs.Seeds(), Addresses: h.addresses.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboardURL,
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"slices"
 	"sync/atomic"
@@ -27,16 +26,10 @@ const maxJoinSkew = 5 * time.Minute
 
 // membership lists, adds and removes controllers.
 type membership struct {
-	dir       dir
-	self      self
-	version   string
-	pin       func() string // of the CA that issues certificates
-	store     *raftstore.Store
+	*core
 	peers     *peers
-	peer      *raftPeer
 	heartbeat func() api.Heartbeat // how this controller is
 	authority func(fleet.Cluster) (*identity.Authority, error)
-	logger    *slog.Logger
 	now       func() time.Time
 }
 
@@ -167,7 +160,7 @@ func (m *membership) join(ctx context.Context, from *api.Request, r api.JoinRequ
 		return api.JoinAnswer{}, fmt.Errorf("%w: the clock of %s says %s, that of controller %s %s; set it (chronyc makestep, timedatectl) and join again with the same token",
 			fleet.ErrClockSkew, r.ID, r.Time.UTC().Format(time.RFC3339), m.self.ID, now.UTC().Format(time.RFC3339))
 	case r.Format < state.Format():
-		return api.JoinAnswer{}, fmt.Errorf("%w: samara %s on %s is older than what this cluster's log needs; install samara %s there", fleet.ErrFormat, r.Version, r.ID, m.version)
+		return api.JoinAnswer{}, fmt.Errorf("%w: samara %s on %s is older than what this cluster's log needs; install samara %s there", fleet.ErrFormat, r.Version, r.ID, m.Version)
 	}
 	if err := m.checkLeaving(cluster, r.ID); err != nil {
 		return api.JoinAnswer{}, err
@@ -201,7 +194,7 @@ func (m *membership) join(ctx context.Context, from *api.Request, r api.JoinRequ
 	if err != nil {
 		return api.JoinAnswer{}, err
 	}
-	m.logger.Info("controller joined", "controller", r.ID, "address", r.Address, "version", r.Version)
+	m.Logger.Info("controller joined", "controller", r.ID, "address", r.Address, "version", r.Version)
 	state = m.store.State()
 	cluster, _ = state.Cluster()
 	return api.JoinAnswer{Cluster: cluster.Name, ClusterID: cluster.ID, CA: cluster.CAs(), Certificate: cert, SealKey: sealKey,
@@ -310,7 +303,7 @@ func verifyPeer(replica *atomic.Pointer[raftstore.Store]) func(address string, c
 
 // raftTLS returns the TLS settings for Raft connections to other controllers.
 func (k *core) raftTLS() *tls.Config {
-	config := identity.ClientConfig(k.pins, k.certificate, nil, time.Now)
+	config := identity.ClientConfig(k.pins, k.dir.certificate, nil, time.Now)
 	trusted := config.VerifyConnection
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		if err := trusted(s); err != nil {

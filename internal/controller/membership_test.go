@@ -59,12 +59,9 @@ func serving(t *testing.T) *membership {
 	if !ok {
 		t.Fatal("the store holds no cluster")
 	}
-	pin, err := identity.Pin(cluster.CA)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &membership{dir: d, self: me, version: "1.0", pin: func() string { return pin }, store: store, authority: (&keyring{dir: d}).authority,
-		logger: slog.New(slog.DiscardHandler), now: time.Now}
+	config := Config{Version: "1.0", Logger: slog.New(slog.DiscardHandler)}
+	k := &core{Config: config, dir: d, self: me, store: store, cas: cluster.CAs}
+	return &membership{core: k, authority: (&keyring{dir: d}).authority, now: time.Now}
 }
 
 // asking returns a request of a fresh machine, with a fresh key.

@@ -69,15 +69,6 @@ type peer struct {
 	previousRevision fleet.Revision // in the answer before the last one; in the first answer until there is a second
 }
 
-func newPeers(
-	me self, state func() fleet.State, client *api.PeerClient,
-	merge func(api.Observations), mergePage func(api.Remembered, time.Duration),
-	gossip func() []mesh.Member, logger *slog.Logger,
-) *peers {
-	return &peers{self: me, state: state, client: client, merge: merge, mergePage: mergePage, gossip: gossip,
-		logger: logger, byID: map[string]*peer{}}
-}
-
 // run watches the controllers that the state names until ctx ends. It copies their events to log, unless that is nil.
 func (p *peers) run(ctx context.Context, wait waitFunc, log *events.Log) error {
 	var watching sync.WaitGroup

@@ -126,9 +126,15 @@ func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 	// head2 watches.
 	told := make(chan api.Observations, 16)
 	show := certificate("head2")
-	n := newPeers(self{ID: "head2", Address: two[1].Address, Ports: two[1].Ports}, func() fleet.State { return state },
-		api.NewPeerClient(identity.Pinned(pin), show, nil), func(o api.Observations) { told <- o }, nil,
-		func() []mesh.Member { return []mesh.Member{{ID: "head1", Alive: true, Leads: true}} }, slog.New(slog.DiscardHandler))
+	n := &peers{
+		self:   self{ID: "head2", Address: two[1].Address, Ports: two[1].Ports},
+		state:  func() fleet.State { return state },
+		client: api.NewPeerClient(identity.Pinned(pin), show, nil),
+		merge:  func(o api.Observations) { told <- o },
+		gossip: func() []mesh.Member { return []mesh.Member{{ID: "head1", Alive: true, Leads: true}} },
+		logger: slog.New(slog.DiscardHandler),
+		byID:   map[string]*peer{},
+	}
 	watching, end := context.WithCancel(t.Context())
 	defer end()
 	var watched sync.WaitGroup

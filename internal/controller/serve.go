@@ -72,16 +72,15 @@ func Serve(ctx context.Context, c Config) (err error) {
 // A core is the part of a controller that works before the replica has the cluster's state.
 type core struct {
 	Config
-	dir         dir
-	self        self
-	blobStore   *blob.Store
-	mux         *portMux
-	store       *raftstore.Store
-	peer        *raftPeer
-	verify      func(address string, c *x509.Certificate) error // see verifyPeer
-	cas         func() []byte                                   // see dir.acceptedCAs
-	key         fleet.Digest                                    // of this controller; see fleet.Controller
-	certificate func() (*tls.Certificate, error)
+	dir       dir
+	self      self
+	blobStore *blob.Store
+	mux       *portMux
+	store     *raftstore.Store
+	peer      *raftPeer
+	verify    func(address string, c *x509.Certificate) error // see verifyPeer
+	cas       func() []byte                                   // see dir.acceptedCAs
+	key       fleet.Digest                                    // of this controller; see fleet.Controller
 }
 
 // blobReserve is the disk space, in bytes, that blobs leave free for the log and its snapshots: an import must not stop changes.
@@ -91,7 +90,7 @@ const blobReserve = 256 << 20
 const protoHTTP = "http/1.1"
 
 func openCore(d dir, me self, c Config) (*core, error) {
-	k := &core{Config: c, dir: d, self: me, certificate: d.certificate}
+	k := &core{Config: c, dir: d, self: me}
 	var err error
 	if k.blobStore, err = blob.Open(d.path("blobs")); err != nil {
 		return nil, err

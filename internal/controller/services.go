@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/controller/agents"
@@ -54,7 +55,7 @@ type services struct {
 	chains    *secureboot.Cache
 	boot      *netboot.Server
 	dns       *nameserver.Server
-	dashboard dashboardPort
+	sessions  *session.Issuer
 	overlays  *overlays.Service
 	consoles  *machines.Consoles
 	wipes     *machines.Wipes
@@ -62,6 +63,8 @@ type services struct {
 	health    *health
 	notifier  *notify.Notifier
 	api       *api.Server
+
+	dashboardURL string // "" if it is not served
 
 	components []component
 	endpoints  []func(*api.Server) // register with the API server once it exists
@@ -176,7 +179,10 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 	s.seeder.ForwardTo(s.fetcher)
 	s.tracker = tracker.New(s.allowlist.DomainOf)
 	merger := &observationMerger{state: s.state, journal: s.journal, enrolled: s.enrolled, tracker: s.tracker, now: time.Now}
-	s.peers = newPeers(s.self, s.state, s.peer.PeerClient, merger.merge, merger.mergePage, s.gossip.Members, s.Logger)
+	s.peers = &peers{
+		self: s.self, state: s.state, client: s.peer.PeerClient, gossip: s.gossip.Members, logger: s.Logger,
+		merge: merger.merge, mergePage: merger.mergePage, byID: map[string]*peer{},
+	}
 	s.blobs = replication.New(replication.Config{
 		Self:          s.me,
 		Blobs:         s.blobStore,
@@ -326,35 +332,29 @@ func (s *services) openAgents(fleet.Cluster) error {
 // openCluster creates what answers other controllers, changes the list of controllers, and makes backups.
 func (s *services) openCluster(fleet.Cluster) error {
 	heartbeat := func() api.Heartbeat { return s.health.heartbeat() } // health needs the members in turn
-	s.members = &membership{
-		dir: s.dir, self: s.self, version: s.Version, pin: s.pin, store: s.store, peers: s.peers, peer: s.peer,
-		heartbeat: heartbeat, authority: s.keys.authority, logger: s.Logger, now: time.Now,
-	}
+	s.members = &membership{core: s.core, peers: s.peers, heartbeat: heartbeat, authority: s.keys.authority, now: time.Now}
 	others := &peerServer{
 		store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled,
 		epoch: identity.NewID(), heartbeat: heartbeat,
 	}
-	backups := &backups{dir: s.dir, state: s.state, blobs: s.blobStore, version: s.Version, now: time.Now}
+	backups := &backups{
+		dir: s.dir, state: s.state, blobs: s.blobStore, events: s.events, version: s.Version, now: time.Now,
+	}
 	s.handle(others.register)
 	s.handle(func(server *api.Server) {
 		api.Handle(server, api.AddToken, s.members.addToken)
 		api.Handle(server, api.JoinController, s.members.join)
 		api.Handle(server, api.TransferLeadership, s.members.transfer)
-		api.HandleStream(server, api.GetBackup, recordBackup(s.events, backups.send))
+		api.HandleStream(server, api.GetBackup, backups.send)
 	})
 	return nil
 }
 
 // openMonitor creates what reports the status of this controller, finds problems and sends notifications.
 func (s *services) openMonitor(fleet.Cluster) error {
-	s.health = &health{
-		self: s.self, version: s.Version, store: s.store, blobs: s.blobStore, manager: s.blobs,
-		gossip: s.gossip.Members, authority: s.keys.authority, certificate: s.certificate, boot: s.boot.Counters,
-		controllers: s.members.inspect, live: s.peers.live, dnsFailures: s.dns.Failures, reach: s.addresses,
-		servers: s.runProbes(), dashboard: s.dashboard.url, started: time.Now(), now: time.Now,
-	}
+	s.health = &health{services: s, started: time.Now(), servers: s.runProbes()}
 	s.notifier = notify.New(notify.Config{
-		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboard.url, Logger: s.Logger,
+		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboardURL, Logger: s.Logger,
 	})
 	s.run("notifications", s.notifier.Run)
 	s.run("problems", func(ctx context.Context) error { return s.api.Monitor(ctx, s.events) })
@@ -390,7 +390,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		ImageContents:  s.overlays.ImageContents,
 		Chains:         s.chains,
 
-		Sessions:             s.dashboard.sessions,
+		Sessions:             s.sessions,
 		DashboardFingerprint: s.dashboardFingerprint,
 	})
 	for _, register := range s.endpoints {
