@@ -152,7 +152,7 @@ func (s *Server) editConfig(w http.ResponseWriter, r *Request) error {
 			return nil, err
 		}
 		edit = r.maskPasswords(edit)
-		if prune, err := flagOf(r.Request, pruneParam); err != nil {
+		if prune, err := r.Flag(pruneParam); err != nil {
 			return nil, err
 		} else if !prune {
 			s.readNewest(ctx, r) // an edit that a lagging replica refuses would reach the leader unchecked

@@ -129,7 +129,7 @@ func (s *Server) listControllers(context.Context, *Request, None) ([]ControllerV
 
 func (s *Server) removeController(ctx context.Context, r *Request, _ None) (Change, error) {
 	id := r.PathValue("controller")
-	force, err := flagOf(r.Request, forceParam)
+	force, err := r.Flag(forceParam)
 	if err != nil {
 		return Change{}, err
 	}

@@ -89,7 +89,7 @@ func (s *Server) listDisks(ctx context.Context, r *Request, _ None) (d NodeDisks
 		}
 	}
 	d.Enabled = r.State.DisksEnabled()
-	if only, err := flagOf(r.Request, lossesParam); only || err != nil {
+	if only, err := r.Flag(lossesParam); only || err != nil {
 		d.Nodes, d.Losses = []diskcheck.Forecast{}, s.diskSource().Losses(ctx, r.State, names)
 		return d, err
 	}

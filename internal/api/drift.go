@@ -40,11 +40,7 @@ var (
 
 // DiffNodes has running nodes compare their disks with their overlays. It calls progress meanwhile.
 func (c *Client) DiffNodes(ctx context.Context, r DiffRequest, progress func(Progress)) (NodeDiffs, error) {
-	resp, err := c.Do(ctx, newRequest(DiffNodes, r, nil))
-	if err != nil {
-		return NodeDiffs{}, err
-	}
-	return readProgress[NodeDiffs](resp, progress)
+	return callWithProgress(ctx, c, DiffNodes, r, progress)
 }
 
 // Inspect polls the driftpoll.Broker of another controller.

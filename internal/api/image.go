@@ -67,10 +67,10 @@ func (i *ImportRequest) decode(r *Request) (err error) {
 	}
 	query := r.URL.Query()
 	*i = ImportRequest{Name: r.PathValue("image"), Tar: r.Body, Source: query.Get(sourceParam), Author: r.Author, Message: query.Get(whyParam)}
-	if i.Firmware, err = flagOf(r.Request, firmwareParam); err != nil {
+	if i.Firmware, err = r.Flag(firmwareParam); err != nil {
 		return err
 	}
-	if i.Stage, err = flagOf(r.Request, stageParam); err != nil {
+	if i.Stage, err = r.Flag(stageParam); err != nil {
 		return err
 	}
 	if i.Compression = query.Get(compressionParam); i.Compression != "" {
@@ -113,7 +113,7 @@ func (s *Server) deleteImage(ctx context.Context, r *Request, _ None) (Change, e
 	if err != nil {
 		return Change{}, err
 	}
-	force, err := flagOf(r.Request, forceParam)
+	force, err := r.Flag(forceParam)
 	if err != nil {
 		return Change{}, err
 	}

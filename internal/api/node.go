@@ -78,7 +78,7 @@ func (s *Server) viewAllNodes(state fleet.State) []NodeView {
 }
 
 func (s *Server) listNodes(_ context.Context, r *Request, _ None) ([]NodeView, error) {
-	resolved, err := flagOf(r.Request, resolvedParam)
+	resolved, err := r.Flag(resolvedParam)
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (s *Server) listNodes(_ context.Context, r *Request, _ None) ([]NodeView, e
 
 // selectedNodes returns views of the nodes in a selection, in its order.
 func (s *Server) selectedNodes(r *Request, text string, resolved bool) ([]NodeView, error) {
-	mayBeEmpty, err := flagOf(r.Request, emptyParam)
+	mayBeEmpty, err := r.Flag(emptyParam)
 	if err != nil {
 		return nil, err
 	}
@@ -182,7 +182,7 @@ func limitOf(query url.Values, fallback int) (int, error) {
 }
 
 func (s *Server) node(ctx context.Context, r *Request, _ None) (NodeView, error) {
-	resolved, err := flagOf(r.Request, resolvedParam)
+	resolved, err := r.Flag(resolvedParam)
 	if err != nil {
 		return NodeView{}, err
 	}

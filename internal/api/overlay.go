@@ -202,11 +202,7 @@ func (c *Client) AppliedFiles(ctx context.Context, node string) (fleet.NodeFiles
 
 // RefreshNodes gives running nodes the newest files of their runtime overlays, and waits until they have them. It calls progress meanwhile.
 func (c *Client) RefreshNodes(ctx context.Context, nodes []string, progress func(Progress)) (Refreshed, error) {
-	resp, err := c.Do(ctx, newRequest(RefreshNodes, RefreshRequest{nodes}, nil))
-	if err != nil {
-		return Refreshed{}, err
-	}
-	return readProgress[Refreshed](resp, progress)
+	return callWithProgress(ctx, c, RefreshNodes, RefreshRequest{nodes}, progress)
 }
 
 // HostFiles returns the names and SSH host keys of all nodes.
@@ -242,9 +238,5 @@ func (c *Client) DeleteSecret(ctx context.Context, path string, o ChangeOptions)
 
 // CheckOverlays renders the overlays of all nodes and returns what fails. It calls progress meanwhile.
 func (c *Client) CheckOverlays(ctx context.Context, progress func(Progress)) ([]*overlay.Failure, error) {
-	resp, err := c.Do(ctx, newRequest(CheckOverlays, None{}, nil))
-	if err != nil {
-		return nil, err
-	}
-	return readProgress[[]*overlay.Failure](resp, progress)
+	return callWithProgress(ctx, c, CheckOverlays, None{}, progress)
 }

@@ -95,11 +95,7 @@ var CheckPower = Endpoint[PowerCheckRequest, ProgressLine[[]power.Check]]{
 
 // CheckPower checks the BMCs of nodes, and returns the results in their order. It calls progress meanwhile.
 func (c *Client) CheckPower(ctx context.Context, r PowerCheckRequest, progress func(Progress)) ([]power.Check, error) {
-	resp, err := c.Do(ctx, newRequest(CheckPower, r, nil))
-	if err != nil {
-		return nil, err
-	}
-	return readProgress[[]power.Check](resp, progress)
+	return callWithProgress(ctx, c, CheckPower, r, progress)
 }
 
 // A SensorsRequest asks for the sensors of nodes, and the last entries of their event logs.
@@ -122,9 +118,5 @@ var ReadSensors = Endpoint[SensorsRequest, ProgressLine[[]power.Sensors]]{
 
 // ReadSensors reads the sensors of nodes, and returns the results in their order. It calls progress meanwhile.
 func (c *Client) ReadSensors(ctx context.Context, r SensorsRequest, progress func(Progress)) ([]power.Sensors, error) {
-	resp, err := c.Do(ctx, newRequest(ReadSensors, r, nil))
-	if err != nil {
-		return nil, err
-	}
-	return readProgress[[]power.Sensors](resp, progress)
+	return callWithProgress(ctx, c, ReadSensors, r, progress)
 }

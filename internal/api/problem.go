@@ -112,7 +112,7 @@ func (c *storedCache) has(state fleet.State) bool {
 }
 
 func (s *Server) listProblems(ctx context.Context, r *Request, _ None) ([]Problem, error) {
-	silenced, err := flagOf(r.Request, silencedParam)
+	silenced, err := r.Flag(silencedParam)
 	q := problem.Query{Silenced: silenced, Secrets: r.may(operators)}
 	if query := r.URL.Query(); err == nil && query.Has(codeParam) {
 		q.Code, err = problem.ParseCode(query.Get(codeParam))

@@ -50,7 +50,16 @@ type Request struct {
 }
 
 // Flag returns whether a query parameter is "1". The error is fleet.ErrInvalid if it is neither that nor absent.
-func (r *Request) Flag(name string) (bool, error) { return flagOf(r.Request, name) }
+func (r *Request) Flag(name string) (bool, error) {
+	switch v := r.URL.Query().Get(name); v {
+	case "1":
+		return true, nil
+	case "":
+		return false, nil
+	default:
+		return false, fmt.Errorf("%w %s=%q: want 1", fleet.ErrInvalid, name, v)
+	}
+}
 
 // Message returns the message for the audit record.
 func (r *Request) Message() string { return r.URL.Query().Get(whyParam) }
@@ -103,7 +112,7 @@ func (s *Server) prepare(r *Request, on route) (err error) {
 		return err
 	}
 	var flagErr error
-	r.DryRun, flagErr = flagOf(r.Request, dryRunParam)
+	r.DryRun, flagErr = r.Flag(dryRunParam)
 	switch err := s.authorize(r, on); {
 	case err != nil:
 		return err
@@ -281,18 +290,6 @@ func writeAnswer(w http.ResponseWriter, answer any) error {
 	w.WriteHeader(http.StatusOK)
 	_, _ = w.Write(body) // the client may have disconnected
 	return nil
-}
-
-// flagOf returns whether a query parameter is set. The error is fleet.ErrInvalid if it is neither "1" nor absent.
-func flagOf(r *http.Request, name string) (bool, error) {
-	switch v := r.URL.Query().Get(name); v {
-	case "1":
-		return true, nil
-	case "":
-		return false, nil
-	default:
-		return false, fmt.Errorf("%w %s=%q: want 1", fleet.ErrInvalid, name, v)
-	}
 }
 
 // Remote returns where r came from; the zero AddrPort if that is not an address.

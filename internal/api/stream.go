@@ -280,6 +280,17 @@ func (s *Server) serveStream(w http.ResponseWriter, r *Request, h func(context.C
 	return out.c.SetWriteDeadline(time.Unix(1, 0)) // the end of the body cannot be written any more
 }
 
+// callWithProgress sends a request whose answer is lines of progress, and returns the result.
+func callWithProgress[Req, Res any](
+	ctx context.Context, c *Client, e Endpoint[Req, ProgressLine[Res]], body Req, progress func(Progress),
+) (result Res, err error) {
+	resp, err := c.Do(ctx, newRequest(e, body, nil))
+	if err != nil {
+		return result, err
+	}
+	return readProgress[Res](resp, progress)
+}
+
 // readProgress calls progress for each line of an answer and returns the result.
 func readProgress[Res any](resp *http.Response, progress func(Progress)) (result Res, err error) {
 	return result, client.Lines(resp, 6*heartbeatInterval, func(line ProgressLine[Res]) error {
