@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -77,7 +78,7 @@ func (a *app) completeImageAndNodes(
 	return a.completeNodes(cmd, args, word)
 }
 
-func isUnable(g api.PrefetchGroup) bool { return g.State == api.PrefetchUnable }
+func isUnable(g api.PrefetchGroup) bool { return g.State == rollout.PrefetchUnable }
 
 // nodesIn returns the nodes of the groups that keep accepts.
 func nodesIn(groups []api.PrefetchGroup, keep func(api.PrefetchGroup) bool) (nodes []string) {
@@ -116,10 +117,10 @@ func (a *app) waitForPrefetch(
 	})
 	for i, g := range asked {
 		switch g.State {
-		case api.PrefetchPlanned:
-			asked[i].State = api.PrefetchCanceled
-		case api.PrefetchUnable:
-			asked[i].State = api.PrefetchFailed
+		case rollout.PrefetchPlanned:
+			asked[i].State = rollout.PrefetchCanceled
+		case rollout.PrefetchUnable:
+			asked[i].State = rollout.PrefetchFailed
 		default:
 		}
 	}
@@ -131,9 +132,9 @@ func prefetchProgress(groups []api.PrefetchGroup) (p api.Progress) {
 	var complete, all int
 	for _, g := range groups {
 		switch g.State {
-		case api.PrefetchFetching:
+		case rollout.PrefetchFetching:
 			p.Step = "prefetch"
-		case api.PrefetchComplete:
+		case rollout.PrefetchComplete:
 			complete += len(g.Nodes)
 		default:
 			continue
@@ -150,7 +151,7 @@ func checkPrefetch(image fleet.ImageRef, groups []api.PrefetchGroup, waited bool
 		return fmt.Errorf("none of these nodes can prefetch %s; they download it when they boot it", image)
 	}
 	lacking := nodesIn(groups, func(g api.PrefetchGroup) bool {
-		return !isUnable(g) && g.State != api.PrefetchRunning && g.State != api.PrefetchComplete
+		return !isUnable(g) && g.State != rollout.PrefetchRunning && g.State != rollout.PrefetchComplete
 	})
 	if waited && len(lacking) > 0 {
 		return fmt.Errorf("%s: the prefetch of %s is not complete; repeat the command to wait again",

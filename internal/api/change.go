@@ -44,17 +44,10 @@ type (
 // DescribeStored returns a line for each reason why the settings in Change.Stored are not applied.
 func DescribeStored(parts []string) []string { return difference.DescribeStored(parts) }
 
-// A comparer describes the change between two states.
-type comparer struct {
-	before, after fleet.State
-	maskSecrets   bool                                    // see difference.Comparer
-	running       func() func(node string) fleet.ImageRef // what nodes run
-	ran           fleet.LastImages
-}
-
-// change returns what a command changed. The zero Edit stands for one that is not known.
-func (c *comparer) change(command fleet.Command) Change {
-	by := difference.Comparer{Before: c.before, After: c.after, MaskSecrets: c.maskSecrets}
+// describeChange returns what a command changed between two states, as the author of r may see it. The zero Edit stands
+// for a command that is not known.
+func (s *Server) describeChange(r *Request, o EditOptions, command fleet.Command, before, after fleet.State) Change {
+	by := difference.Comparer{Before: before, After: after, MaskSecrets: !r.may(operators)}
 	var refs []fleet.Ref
 	switch command := command.(type) {
 	case fleet.DeleteUser:
@@ -78,15 +71,15 @@ func (c *comparer) change(command fleet.Command) Change {
 	changed := by.Differences(refs)
 	effects := by.Effects(changed)
 	done := Change{Changed: changed, Effects: effects, Stored: by.Stored()}
-	if names := c.affectedNodes(command, changed, effects); len(names) > 0 {
+	if names := affectedNodes(before, after, command, changed, effects); len(names) > 0 {
 		_, edit := command.(fleet.Edit)
-		done.Boots, done.Warnings = c.boots(names, edit)
+		done.Boots, done.Warnings = s.changedBoots(before, after, names, edit)
 	}
 	done.Warnings = append(done.Warnings, by.BootWarnings(changed, effects)...)
 	done.Warnings = append(done.Warnings, by.ExclusionWarnings(changed, effects)...)
 	done.Warnings = append(done.Warnings, by.HoldWarnings(changed)...)
-	_, had := c.before.Profile(patch.DefaultProfile)
-	if _, has := c.after.Profile(patch.DefaultProfile); had && !has {
+	_, had := before.Profile(patch.DefaultProfile)
+	if _, has := after.Profile(patch.DefaultProfile); had && !has {
 		done.Warnings = append(done.Warnings, "without the profile "+patch.DefaultProfile+
 			", nodes that are added get no profile unless --profile names one")
 	}
@@ -96,16 +89,18 @@ func (c *comparer) change(command fleet.Command) Change {
 			overlays = append(overlays, d.Name)
 		}
 	}
-	done.OverlayNodes = overlay.NodesUsing(c.after, overlays)
-	done.NotRunning = c.notRunning(changed, effects)
+	done.OverlayNodes = overlay.NodesUsing(after, overlays)
+	done.NotRunning = s.notRunning(changed, effects)
 	if done.Held = by.HeldNodes(changed, effects); len(done.Held) > 0 {
 		done.Warnings = append(done.Warnings, problem.HeldWarning(done.Held))
 	}
+	s.compareContents(r, o, changed, before, after)
+	done.Kept = keptSecrets(changed, after)
 	return done
 }
 
 // notRunning returns the nodes that would need a reboot or a refresh if they ran.
-func (c *comparer) notRunning(changed []Difference, effects []Effect) []string {
+func (s *Server) notRunning(changed []Difference, effects []Effect) []string {
 	needsAction := func(f Field) bool { return f.Needs != "" }
 	var names []string
 	for _, d := range changed {
@@ -121,19 +116,9 @@ func (c *comparer) notRunning(changed []Difference, effects []Effect) []string {
 	if len(names) == 0 {
 		return nil
 	}
-	running := c.running()
+	running := s.running()
 	slices.Sort(names)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return !running(name).IsZero() })
-}
-
-// describeChange returns what a command changed between two states, as the author of r may see it.
-func (s *Server) describeChange(r *Request, o EditOptions, command fleet.Command, before, after fleet.State) Change {
-	by := comparer{before: before, after: after, maskSecrets: !r.may(operators), running: s.running}
-	by.ran = s.Journal.LastImage
-	done := by.change(command)
-	s.compareContents(r, o, done.Changed, before, after)
-	done.Kept = keptSecrets(done.Changed, after)
-	return done
 }
 
 // compareContents sets the Files of the overlays among the differences between two states.

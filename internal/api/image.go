@@ -165,16 +165,16 @@ func groupBoots(names []string, running, next func(node string) fleet.ImageRef) 
 	return all
 }
 
-// boots returns what becomes of the next boots of some nodes by a change: those that get another image version, and why others cannot
-// boot. Of an edit, those that do not run are left out: its differences say it all.
-func (c *comparer) boots(names []string, edit bool) ([]NextBoot, []string) {
+// changedBoots returns what becomes of the next boots of some nodes by a change: those that get another image version,
+// and why others cannot boot. Of an edit, those that do not run are left out: its differences say it all.
+func (s *Server) changedBoots(before, after fleet.State, names []string, edit bool) ([]NextBoot, []string) {
 	slices.Sort(names)
 	names = slices.Compact(names)
-	previous, _ := nodestate.NextImages(c.before, nodestate.Resolve(c.before, names), c.ran)
-	next, missing := nodestate.NextImages(c.after, nodestate.Resolve(c.after, names), c.ran)
-	running := c.running()
+	previous, _ := nodestate.NextImages(before, nodestate.Resolve(before, names), s.Journal.LastImage)
+	next, missing := nodestate.NextImages(after, nodestate.Resolve(after, names), s.Journal.LastImage)
+	running := s.running()
 	names = slices.DeleteFunc(names, func(name string) bool {
-		_, existed := c.before.Node(name)
+		_, existed := before.Node(name)
 		return !existed || next[name].IsZero() || next[name] == previous[name] || edit && running(name).IsZero()
 	})
 	boots := groupBoots(names, running, func(name string) fleet.ImageRef { return next[name] })
@@ -182,15 +182,15 @@ func (c *comparer) boots(names []string, edit bool) ([]NextBoot, []string) {
 }
 
 // affectedNodes returns the nodes whose image or kernel may differ by a command.
-func (c *comparer) affectedNodes(command fleet.Command, changed []Difference, effects []Effect) []string {
+func affectedNodes(before, after fleet.State, command fleet.Command, changed []Difference, effects []Effect) []string {
 	var names []string
 	switch command := command.(type) {
 	case fleet.DeleteImage:
-		names = c.before.NodesBooting(fleet.ImageRef{Name: command.Image, Version: command.Version})
+		names = before.NodesBooting(fleet.ImageRef{Name: command.Image, Version: command.Version})
 	case fleet.CopyImage:
-		names = c.after.NodesBooting(fleet.ImageRef{Name: command.To})
+		names = after.NodesBooting(fleet.ImageRef{Name: command.To})
 	case fleet.PromoteImage:
-		names = c.after.NodesBooting(fleet.ImageRef{Name: command.Image, Version: command.Version})
+		names = after.NodesBooting(fleet.ImageRef{Name: command.Image, Version: command.Version})
 	}
 	decides := func(f Field) bool { return f.Name == "image" || f.Name == "kernel_version" || f.Name == "arch" }
 	for _, d := range changed {

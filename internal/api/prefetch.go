@@ -25,18 +25,6 @@ type PrefetchRequest struct {
 // A PrefetchGroup is nodes that are equally far with a prefetch.
 type PrefetchGroup = rollout.PrefetchGroup
 
-// The states of a PrefetchGroup.
-const (
-	PrefetchRunning  = rollout.PrefetchRunning
-	PrefetchComplete = rollout.PrefetchComplete
-	PrefetchFetching = rollout.PrefetchFetching
-	PrefetchPlanned  = rollout.PrefetchPlanned
-	PrefetchStalled  = rollout.PrefetchStalled
-	PrefetchFailed   = rollout.PrefetchFailed
-	PrefetchUnable   = rollout.PrefetchUnable
-	PrefetchCanceled = rollout.PrefetchCanceled
-)
-
 func (s *Server) prefetchImage(ctx context.Context, r *Request, q PrefetchRequest) ([]PrefetchGroup, error) {
 	s.readNewest(ctx, r)
 	nodes, err := s.prefetchNodes(r, q)

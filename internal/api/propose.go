@@ -82,13 +82,13 @@ func (s *Server) readNewest(ctx context.Context, r *Request) bool {
 	return err == nil
 }
 
-// Change proposes a command on the conditions of the client and on others, or applies it to a copy of the state if r is a
-// dry run.
-func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command, conditions ...fleet.Condition) (Change, error) {
-	return s.propose(ctx, r, EditOptions{}, c, conditions...)
+// Change proposes a command on the conditions of the client, or applies it to a copy of the state if r is a dry run.
+func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command) (Change, error) {
+	return s.propose(ctx, r, EditOptions{}, c)
 }
 
-// propose runs the checks of package precheck with the options o, and then does what Change describes.
+// propose runs the checks of package precheck with the options o, and then does what Change describes, on further
+// conditions.
 func (s *Server) propose(
 	ctx context.Context, r *Request, o EditOptions, c fleet.Command, conditions ...fleet.Condition,
 ) (Change, error) {

@@ -58,7 +58,7 @@ type Config struct {
 	// OpenRoot opens the root of an image. The error wraps fleet.ErrNotFound if this controller does not hold it.
 	OpenRoot func(fleet.Digest) (BlobReader, error)
 	// PieceSums returns the encoded piecesum.List of a root, of the preferred algorithm if the cluster allows it. It
-	// returns nil at once if this controller has none yet. A nil function has none.
+	// returns nil at once if this controller has none yet.
 	PieceSums func(root fleet.Digest, prefer piecesum.Algorithm) []byte
 
 	// CheckFormat returns why the cluster's format cannot rise to that of an entry; see raftstore.Store.CheckFormat.

@@ -36,10 +36,7 @@ func (s *Server) sendSums(w http.ResponseWriter, r *Request) error {
 	if !r.FromController() && !isRoot(r.State, digest) {
 		return fmt.Errorf("root %s: %w: no image version has it", digest.Short(), fleet.ErrNotFound)
 	}
-	var sums []byte
-	if s.PieceSums != nil {
-		sums = s.PieceSums(digest, prefer)
-	}
+	sums := s.PieceSums(digest, prefer)
 	if sums == nil {
 		return fmt.Errorf("piece sums of root %s: %w: this controller has none yet; verify the root by its SHA-256",
 			digest.Short(), fleet.ErrNotFound)
