@@ -47,20 +47,11 @@ type Documents struct {
 
 // Edit returns the change that puts all objects of d.
 func (d Documents) Edit() fleet.Edit {
-	var e fleet.Edit
-	for i := range d.Profiles {
-		e.Puts = append(e.Puts, fleet.Object{Profile: &d.Profiles[i]})
-	}
-	for i := range d.Networks {
-		e.Puts = append(e.Puts, fleet.Object{Network: &d.Networks[i]})
-	}
+	puts := slices.Concat(fleet.Put(d.Profiles...).Puts, fleet.Put(d.Networks...).Puts)
 	if d.Cluster != nil {
-		e.Puts = append(e.Puts, fleet.Object{Cluster: d.Cluster})
+		puts = append(puts, fleet.Object{Cluster: d.Cluster})
 	}
-	for i := range d.Nodes {
-		e.Puts = append(e.Puts, fleet.Object{Node: &d.Nodes[i]})
-	}
-	return e
+	return fleet.Edit{Puts: append(puts, fleet.Put(d.Nodes...).Puts...)}
 }
 
 func (d *Documents) sort() {

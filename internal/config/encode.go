@@ -26,12 +26,20 @@ func Encode(w io.Writer, d Documents) error {
 	d.Nodes, d.Profiles, d.Networks = slices.Clone(d.Nodes), slices.Clone(d.Profiles), slices.Clone(d.Networks)
 	d.sort()
 	e := &encoder{}
-	e.section("nodeprofiles", len(d.Profiles), func(i int) {
-		e.object(d.Profiles[i].Name, s.profile, reflect.ValueOf(&d.Profiles[i]).Elem())
+	e.below("nodeprofiles:", func() {
+		for i := range d.Profiles {
+			e.object(d.Profiles[i].Name, s.profile, reflect.ValueOf(&d.Profiles[i]).Elem())
+		}
 	})
-	e.section("nodes", len(d.Nodes), func(i int) { e.object(d.Nodes[i].Name, s.node, reflect.ValueOf(&d.Nodes[i]).Elem()) })
-	e.section("networks", len(d.Networks), func(i int) {
-		e.object(d.Networks[i].Name, s.network, reflect.ValueOf(&d.Networks[i]).Elem())
+	e.below("nodes:", func() {
+		for i := range d.Nodes {
+			e.object(d.Nodes[i].Name, s.node, reflect.ValueOf(&d.Nodes[i]).Elem())
+		}
+	})
+	e.below("networks:", func() {
+		for i := range d.Networks {
+			e.object(d.Networks[i].Name, s.network, reflect.ValueOf(&d.Networks[i]).Elem())
+		}
 	})
 	if d.Cluster != nil {
 		e.object("cluster", s.cluster, reflect.ValueOf(d.Cluster).Elem())
@@ -55,19 +63,6 @@ func (e *encoder) line(text string) {
 	}
 	e.WriteString(text)
 	e.WriteByte('\n')
-}
-
-// section writes objects below a key, if there are any.
-func (e *encoder) section(name string, n int, object func(i int)) {
-	if n == 0 {
-		return
-	}
-	e.line(name + ":")
-	e.depth++
-	for i := range n {
-		object(i)
-	}
-	e.depth--
 }
 
 // object writes an object, be it empty, with its name as the key.

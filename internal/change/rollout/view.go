@@ -92,13 +92,10 @@ func (c Cluster) Views() []RolloutView {
 // Outcomes returns how many nodes are ready, failed, busy, unseen and silent. The others are pending.
 func (v RolloutView) Outcomes() map[string]int {
 	counts := map[string]int{
-		"ready": 0, "failed": len(v.Failed), "busy": len(v.Busy), "unseen": len(v.Unseen), "silent": len(v.Silent),
+		"ready": v.CountReady(), "failed": len(v.Failed), "busy": len(v.Busy),
+		"unseen": len(v.Unseen), "silent": len(v.Silent),
 	}
-	pending := 0
-	for i, wave := range v.Waves {
-		counts["ready"] += v.Ready[i]
-		pending += len(wave)
-	}
+	pending := v.CountNodes()
 	for _, n := range counts {
 		pending -= n
 	}

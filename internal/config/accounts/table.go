@@ -1,11 +1,11 @@
 package accounts
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // A format is that of passwd(5), group(5), shadow(5) or gshadow(5): lines of fields between colons.
@@ -97,9 +97,7 @@ func (t *table) read(content, source string) (entries []*entry, malformed []int)
 		}
 		switch fields := t.parse(line); {
 		case line[0] == '+' || line[0] == '-' || fields == nil && source == fromImage:
-			if !slices.Contains(t.last, line) {
-				t.last = append(t.last, line)
-			}
+			t.last = orderedset.Add(t.last, line)
 		case fields == nil:
 			malformed = append(malformed, i+1)
 		default:

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // A Host is an address and its names.
@@ -38,11 +39,7 @@ func qualify(name, domain string) string {
 func (h Host) Line() string {
 	var names []string
 	for _, name := range append([]string{h.Name}, h.Aliases...) {
-		for _, form := range [...]string{qualify(name, h.Domain), name} {
-			if !slices.Contains(names, form) {
-				names = append(names, form)
-			}
-		}
+		names = orderedset.Add(names, qualify(name, h.Domain), name)
 	}
 	return h.Address.String() + "\t" + strings.Join(names, " ")
 }
@@ -156,11 +153,7 @@ func Servers(
 		}
 	}
 	if n.HostsFile != fleet.HostsOwn || len(servers) == 0 {
-		for _, a := range on.DNS {
-			if !slices.Contains(servers, a) {
-				servers = append(servers, a)
-			}
-		}
+		servers = orderedset.Add(servers, on.DNS...)
 	}
 	return servers[:min(len(servers), fleet.MaxDNS)]
 }

@@ -52,7 +52,7 @@ func (p *Plan) readOverlays(ctx context.Context, c *api.Client, site *warewulf.S
 		at := slices.IndexFunc(present, func(v api.OverlayView) bool { return v.Name == o.Name && v.Site })
 		fields := edited[fleet.Ref{Kind: fleet.ObjectOverlay, Name: o.Name}]
 		changed, known := fields[overlayFiles]
-		same := at >= 0 && hasFiles(present[at], read.Change.Files)
+		same := at >= 0 && hasFiles(present[at], read.stored(map[fleet.Digest][]byte{}).Files)
 		switch {
 		case len(read.Change.Files) == 0:
 			p.note(migrate.NotTaken, o.Path, 0, "the overlay has no file for nodes")
@@ -145,13 +145,10 @@ func (p *Plan) readSiteOverlay(o warewulf.Overlay) (read Overlay, size int, err 
 }
 
 // hasFiles reports whether the site's files of an overlay are these.
-func hasFiles(present api.OverlayView, files []api.OverlayContent) bool {
-	return len(present.Own) == len(files) && !slices.ContainsFunc(files, func(f api.OverlayContent) bool {
-		if len(f.Content) > 0 {
-			f.Digest, f.Size = sha256.Sum256(f.Content), int64(len(f.Content))
-		}
+func hasFiles(present api.OverlayView, files []fleet.OverlayFile) bool {
+	return len(present.Own) == len(files) && !slices.ContainsFunc(files, func(f fleet.OverlayFile) bool {
 		own, ok := present.File(f.Path)
-		return !ok || own != f.OverlayFile
+		return !ok || own != f
 	})
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // PutProfiles puts all profiles into the state: first their names, since they refer to each other.
@@ -157,11 +158,7 @@ func HasField(o fleet.Object, path string) bool {
 func (e *Editor) removeRejected(o fleet.Object, r *fleet.Refusal) error {
 	var items []string
 	if f, _ := fleet.FieldByPath(r.Field); f.Kind == fleet.KindList && o.Network == nil {
-		for field, value := range o.Values() {
-			if field == r.Field {
-				items = fleet.SplitList(value)
-			}
-		}
+		items = fleet.SplitList(maps.Collect(o.Values())[r.Field])
 	}
 	at, kept := e.PositionOf(o.Ref(), r.Field), ""
 	for _, item := range items {
@@ -202,16 +199,8 @@ func (e *Editor) Exclude(field FieldRef, nodes []string) {
 	}
 	part := e.Split(field)
 	for _, name := range nodes {
-		e.Nodes[name].Profiles = addName(e.Nodes[name].Profiles, "~"+part)
+		e.Nodes[name].Profiles = orderedset.Add(slices.Clip(e.Nodes[name].Profiles), "~"+part)
 	}
-}
-
-// addName returns names with one more, unless it is there from an earlier import.
-func addName(names []string, name string) []string {
-	if slices.Contains(names, name) {
-		return names
-	}
-	return append(slices.Clip(names), name)
 }
 
 // Split moves a field of a profile to a profile of its own that the former uses, and returns its name.
@@ -226,7 +215,7 @@ func (e *Editor) Split(field FieldRef) string {
 		}
 	}
 	_ = from.Set(field.Path, "")
-	from.Profiles = addName(from.Profiles, to.Name)
+	from.Profiles = orderedset.Add(slices.Clip(from.Profiles), to.Name) // an earlier import may have added it
 	e.Profiles[to.Name] = to
 	at := e.PositionOf(field.Ref, field.Path)
 	e.Locate(at, fleet.Ref{Kind: fleet.ObjectProfile, Name: to.Name}, "")

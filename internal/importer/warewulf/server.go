@@ -136,10 +136,8 @@ func (e *editor) addServerNames() {
 // ownerOf returns what has a host name in the cluster, or "", and whether the name stands for the address there.
 func (e *editor) ownerOf(name, kind string, address netip.Addr) (owner string, isSame bool) {
 	cluster, _ := e.State.Cluster()
-	for _, c := range cluster.Controllers {
-		if c.ID == name {
-			return "controller " + name, c.Address == address
-		}
+	if c, ok := cluster.Controller(name); ok {
+		return "controller " + name, c.Address == address
 	}
 	n, isNode := e.State.Node(name)
 	if imported := e.Nodes[name]; imported != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/importer/migrate"
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // A Site is the configuration of a Warewulf server. Its methods do not modify it.
@@ -174,9 +175,7 @@ func (s *Site) dataDirs(key, name string) []string {
 		s.confDir, s.prefix + "/var/warewulf", "/var/lib/warewulf", "/var/local/warewulf", "/srv/warewulf",
 		s.prefix + "/var/lib/warewulf", s.prefix + "/srv/warewulf",
 	} {
-		if dir = path.Join("/", dir, name); !slices.Contains(dirs, dir) {
-			dirs = append(dirs, dir)
-		}
+		dirs = orderedset.Add(dirs, path.Join("/", dir, name))
 	}
 	return dirs
 }
