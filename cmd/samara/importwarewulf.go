@@ -44,7 +44,7 @@ does not add again what was deleted here. The report lists both. With
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			site, err := interruptible(cmd.Context(), func() (*warewulf.Site, error) {
-				return warewulf.ReadRelease(args[0], release)
+				return warewulf.Read(args[0], release)
 			})
 			if err != nil {
 				return err

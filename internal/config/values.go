@@ -200,9 +200,6 @@ func readBool(n *yaml.Node, v reflect.Value) error {
 	default:
 		return mismatch(n, "true or false")
 	}
-	if n.Kind != yaml.ScalarNode {
-		return mismatch(n, "true or false")
-	}
 	v.Set(reflect.ValueOf(&is))
 	return nil
 }

@@ -71,10 +71,7 @@ type planner struct {
 // Plan returns the rollout that a request asks for. It leaves out the nodes that have the target. If all have it, it is
 // done and has no waves. selectNodes returns the names that a selection stands for.
 func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, error)) (fleet.Rollout, error) {
-	return (&planner{Cluster: c, selectNodes: selectNodes}).plan(q)
-}
-
-func (p *planner) plan(q RolloutRequest) (fleet.Rollout, error) {
+	p := &planner{Cluster: c, selectNodes: selectNodes}
 	name, err := p.setTarget(q)
 	if err != nil {
 		return fleet.Rollout{}, err

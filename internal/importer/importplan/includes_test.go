@@ -33,7 +33,7 @@ func templateFindings(t *testing.T, template string) []migrate.Finding {
 		name = filepath.Join(dir, name)
 		check(errors.Join(os.MkdirAll(filepath.Dir(name), 0o755), os.WriteFile(name, []byte(text), 0o644)))
 	}
-	site, err := warewulf.Read(dir)
+	site, err := warewulf.Read(dir, "")
 	check(err)
 	head := fleet.Controller{ID: "head", Address: netip.MustParseAddr("10.1.0.1"), Ports: fleet.DefaultPorts}
 	state, err := fleet.Draft([]fleet.Controller{head}, fleet.Edit{})

@@ -94,7 +94,7 @@ unknown: 1
 func TestNoKeyIsDroppedInSilence(t *testing.T) {
 	dir := t.TempDir()
 	outcome := func() string {
-		site, err := ReadRelease(dir, "4.4")
+		site, err := Read(dir, "4.4")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -164,7 +164,7 @@ func readFiles(t *testing.T, files map[string]string) *Site {
 	for name, text := range files {
 		writeFile(t, filepath.Join(dir, name), text)
 	}
-	site, err := Read(dir)
+	site, err := Read(dir, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -266,7 +266,7 @@ func TestAnOverlayOfMountPointsIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	site, err := Read(dir)
+	site, err := Read(dir, "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,7 +2,6 @@ package warewulf
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -68,12 +67,9 @@ func (d *decoder) readFile(to any) error {
 // decode reads a file of one document. The error says where its syntax is wrong.
 func (d *decoder) decode(data []byte, to any) error {
 	docs, err := config.ParseYAML(data)
-	var syntax *config.SyntaxError
 	switch {
-	case errors.As(err, &syntax):
-		return fmt.Errorf("%s:%w", d.file, syntax)
 	case err != nil:
-		return fmt.Errorf("%s: %w", d.file, err)
+		return fmt.Errorf("%s:%w", d.file, err) // a config.SyntaxError begins with its line
 	case len(docs) == 0:
 		return nil
 	}

@@ -12,7 +12,7 @@ import (
 func TestReportShowsWhetherDisksArePartitioned(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "nodes.conf"), "nodes: {n1: {disks: {/dev/sda: {wipe_table: true}}}}\n")
-	site, err := Read(dir)
+	site, err := Read(dir, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +29,7 @@ func TestResourcesThatSetUpDisksAreReported(t *testing.T) {
 	dir := t.TempDir()
 	const conf = "nodes: {n1: {resources: {ignition: {a: b}, sfdisk: {a: b}, mkfs: [a], mkswap: [a], own: [a]}}}\n"
 	writeFile(t, filepath.Join(dir, "nodes.conf"), conf)
-	site, err := Read(dir)
+	site, err := Read(dir, "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -48,7 +48,7 @@ func TestReadFindsFilesAndImages(t *testing.T) {
 				}
 			}
 			for _, dir := range c.dirs {
-				site, err := Read(filepath.Join(disk, dir))
+				site, err := Read(filepath.Join(disk, dir), "")
 				if err != nil {
 					t.Errorf("%q: %v", dir, err)
 				} else if want := filepath.Join(disk, c.image); len(site.Images) != 1 || site.Images[0].Path != want {
@@ -74,7 +74,7 @@ func TestReadErrors(t *testing.T) {
 		for name, text := range c.files {
 			writeFile(t, filepath.Join(disk, name), text)
 		}
-		if _, err := Read(disk); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := Read(disk, ""); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: got %v, want %s", about, err, c.want)
 		}
 	}

@@ -46,10 +46,8 @@ type Site struct {
 
 // Read reads the site below a directory: the root of a server's disk, the prefix of an installation such as /usr/local, or the
 // directory with nodes.conf. The error says what is missing, or where the syntax of a file is wrong.
-func Read(dir string) (*Site, error) { return ReadRelease(dir, "") }
-
-// ReadRelease is Read for a server of one of Releases. With "", it detects the release.
-func ReadRelease(dir, release string) (*Site, error) {
+// release is one of Releases, or "" to detect it.
+func Read(dir, release string) (*Site, error) {
 	if release != "" && !slices.Contains(Releases[:], release) {
 		return nil, fmt.Errorf("%w release %.20q: want one of %s", fleet.ErrInvalid, release,
 			strings.Join(Releases[:], ", "))

@@ -51,7 +51,7 @@ func TestSites(t *testing.T) {
 					writeFile(t, filepath.Join(dir, f.Name), string(f.Data))
 				}
 			}
-			site, err := Read(dir)
+			site, err := Read(dir, "")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -135,7 +135,7 @@ func TestEditsAreKept(t *testing.T) {
 				writeFile(t, filepath.Join(dir, f.Name), strings.NewReplacer("n0000.cluster", "n1", "node01", "n1", "node02", "n2").Replace(string(f.Data)))
 			}
 		}
-		site, err := Read(dir)
+		site, err := Read(dir, "")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -231,7 +231,7 @@ func objects(t testing.TB, s fleet.State) string {
 func TestPasswordsAreNotShown(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "nodes.conf"), "nodes:\n  n1: {ipmi: {password: canary}}\n  n2: {ipmi: {password: \"canary\\n\"}}\n  n3: {ipmi: {passwort: canary}}\n")
-	site, err := Read(dir)
+	site, err := Read(dir, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -265,7 +265,7 @@ func FuzzSite(f *testing.F) {
 		dir := t.TempDir()
 		writeFile(t, filepath.Join(dir, "nodes.conf"), string(nodes))
 		writeFile(t, filepath.Join(dir, "warewulf.conf"), string(server))
-		site, err := Read(dir)
+		site, err := Read(dir, "")
 		if err != nil {
 			return
 		}

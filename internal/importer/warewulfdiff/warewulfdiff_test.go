@@ -65,7 +65,7 @@ func compare(t *testing.T, files map[string]string, built func(node string) []cp
 		}
 	}
 	write("etc/warewulf/nodes.conf", []byte(conf))
-	old, err := warewulf.Read(dir)
+	old, err := warewulf.Read(dir, "")
 	must(t, err)
 	head := fleet.Controller{ID: "head", Address: netip.MustParseAddr("10.0.0.250"), Ports: fleet.DefaultPorts}
 	state, err := fleet.Draft([]fleet.Controller{head}, fleet.Edit{})
