@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -37,25 +36,21 @@ func Wrote(snapshot []byte) bool {
 // Convert returns the state in a snapshot of cf7c2ef, and a line for each thing that differs afterwards or that an
 // administrator must do. sealKey is that of the same backup. A record or a field that it does not know is an error.
 func Convert(snapshot, sealKey []byte) (fleet.State, []string, error) {
-	converted, err := convertSnapshot(snapshot, sealKey)
-	if err != nil {
-		return fleet.State{}, nil, fmt.Errorf("convert the state of cf7c2ef: %w", err)
-	}
-	state, err := fleet.ReadState(converted)
+	state, err := convertSnapshot(snapshot, sealKey)
 	if err != nil {
 		return fleet.State{}, nil, fmt.Errorf("convert the state of cf7c2ef: %w", err)
 	}
 	return state, notes(state), nil
 }
 
-func convertSnapshot(snapshot, sealKey []byte) (io.Reader, error) {
+func convertSnapshot(snapshot, sealKey []byte) (fleet.State, error) {
 	in := json.NewDecoder(bytes.NewReader(snapshot))
 	var h head
 	if err := in.Decode(&h); err != nil {
-		return nil, err
+		return fleet.State{}, err
 	}
 	if h != (head{oldMagic, oldFormat}) {
-		return nil, fmt.Errorf("it has format %d of a version before the first release, want %d; "+
+		return fleet.State{}, fmt.Errorf("it has format %d of a version before the first release, want %d; "+
 			"run cf7c2ef on all controllers, and back up again", h.Format, oldFormat)
 	}
 	out := bytes.NewBufferString(`{"samara":"snapshot","format":1}` + "\n")
@@ -67,11 +62,11 @@ func convertSnapshot(snapshot, sealKey []byte) (io.Reader, error) {
 			record, err = convert.apply(record)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("record %d: %w", number, err)
+			return fleet.State{}, fmt.Errorf("record %d: %w", number, err)
 		}
 		out.Write(append(record, '\n'))
 	}
-	return out, nil
+	return fleet.ReadState(out)
 }
 
 // recordConversion returns all differences between a record of cf7c2ef and one of format 1.
