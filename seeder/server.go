@@ -180,7 +180,6 @@ func (s *Server) Seed(info []byte, blob io.ReaderAt) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h := InfoHash(info)
-	err = nil
 	select {
 	case <-s.closed:
 		err = ErrClosed
@@ -306,11 +305,7 @@ func (s *Server) accept(l net.Listener, running *sync.WaitGroup) {
 			}
 			continue
 		}
-		tcp, ok := conn.(*net.TCPConn)
-		if !ok {
-			_ = conn.Close() // cannot happen with a TCP listener
-			continue
-		}
+		tcp := conn.(*net.TCPConn) // l is from openPort
 		addr := tcp.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap()
 		p := s.limiter.admit(addr, time.Now())
 		if p == nil {

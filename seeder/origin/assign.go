@@ -350,8 +350,7 @@ func (o *Origin) Tick(now time.Duration) {
 
 // starvationTime returns R of the package comment.
 func (o *Origin) starvationTime() time.Duration {
-	m, _ := o.spreads.median()
-	return min(max(o.conf.Starvation, slowFactor*m), max(o.conf.Starvation, maxStarvationTime))
+	return min(max(o.conf.Starvation, slowFactor*o.spreads.median()), max(o.conf.Starvation, maxStarvationTime))
 }
 
 // reviewAssignments abandons the pieces that p has not requested for timeout, and allows others to get those that it downloads too
@@ -377,8 +376,7 @@ func (o *Origin) reviewAssignments(p *peer, timeout time.Duration, waiting int) 
 // requests and sent this peer less than a quarter of its share. While somebody starves, four times as long is too slow
 // in any case.
 func (o *Origin) isSlow(r *assignment, timeout time.Duration) bool {
-	m, _ := o.finishes.median()
-	slow := max(timeout, slowFactor*m)
+	slow := max(timeout, slowFactor*o.finishes.median())
 	took := o.now - r.begun
 	behind := o.sent >= r.quota && r.sent*slowFactor*int64(r.waitingPeers) < o.sent-r.sentBefore
 	return took >= slow && behind || took >= slowFactor*slow && o.starving > 0

@@ -248,15 +248,12 @@ func (d *durations) add(t time.Duration) {
 	d.at = (d.at + 1) % durationsKept
 }
 
-// median returns the upper median, and false without values.
-func (d *durations) median() (time.Duration, bool) {
-	if len(d.ring) == 0 {
-		return 0, false
-	}
+// median returns the upper median, or 0 without values.
+func (d *durations) median() time.Duration {
 	if d.stale {
 		sorted := slices.Clone(d.ring)
 		slices.Sort(sorted)
 		d.middle, d.stale = sorted[len(sorted)/2], false
 	}
-	return d.middle, true
+	return d.middle
 }

@@ -420,15 +420,12 @@ func (b *bits) set(i int) bool {
 	return true
 }
 
-// unset removes i, and reports whether it was present.
-func (b *bits) unset(i int) bool {
-	w, m := i/64, uint64(1)<<(i%64)
-	if b.words[w]&m == 0 {
-		return false
+// unset removes i.
+func (b *bits) unset(i int) {
+	if b.has(i) {
+		b.words[i/64] &^= 1 << (i % 64)
+		b.n--
 	}
-	b.words[w] &^= m
-	b.n--
-	return true
 }
 
 // reset removes all elements.
