@@ -3,6 +3,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,33 +57,18 @@ type Config struct {
 }
 
 func (c Config) withDefaults() Config {
-	for _, d := range []struct {
-		field *time.Duration
-		value time.Duration
-	}{
-		{&c.HeartbeatTimeout, 500 * time.Millisecond},
-		{&c.ElectionTimeout, 500 * time.Millisecond},
-		{&c.LeaseTimeout, 350 * time.Millisecond},
-		{&c.WriteTimeout, 10 * time.Second},
-		{&c.SnapshotInterval, 30 * time.Second},
-		{&c.ReconcileInterval, 500 * time.Millisecond},
-		{&c.StableAfter, 10 * time.Second},
-		{&c.DeadAfter, 30 * time.Second},
-		{&c.StuckAfter, 5 * time.Second},
-	} {
-		if *d.field == 0 {
-			*d.field = d.value
-		}
-	}
-	if c.Format == 0 {
-		c.Format = fleet.Format
-	}
-	if c.SnapshotThreshold == 0 {
-		c.SnapshotThreshold = 8192
-	}
-	if c.TrailingLogs == 0 {
-		c.TrailingLogs = 10240
-	}
+	c.Format = cmp.Or(c.Format, fleet.Format)
+	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, 500*time.Millisecond)
+	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, 500*time.Millisecond)
+	c.LeaseTimeout = cmp.Or(c.LeaseTimeout, 350*time.Millisecond)
+	c.WriteTimeout = cmp.Or(c.WriteTimeout, 10*time.Second)
+	c.SnapshotInterval = cmp.Or(c.SnapshotInterval, 30*time.Second)
+	c.SnapshotThreshold = cmp.Or(c.SnapshotThreshold, 8192)
+	c.TrailingLogs = cmp.Or(c.TrailingLogs, 10240)
+	c.ReconcileInterval = cmp.Or(c.ReconcileInterval, 500*time.Millisecond)
+	c.StableAfter = cmp.Or(c.StableAfter, 10*time.Second)
+	c.DeadAfter = cmp.Or(c.DeadAfter, 30*time.Second)
+	c.StuckAfter = cmp.Or(c.StuckAfter, 5*time.Second)
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -3,6 +3,8 @@ package seeder
 import (
 	"cmp"
 	"time"
+
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // The lengths of requests. Every request costs time under the library's lock, so fast links need long ones. On a slow
@@ -96,6 +98,6 @@ func (d *Download) extendWanted() {
 func (d *Download) notePiece(piece int) {
 	if piece+wantedAhead > d.wanted && d.wanted < len(d.have) {
 		d.wanted = min(piece+2*wantedAhead, len(d.have))
-		signal(d.wantMore)
+		retry.Wake(d.wantMore)
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	peerproto "github.com/anacrolix/torrent/peer_protocol"
 
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/seeder/origin"
 )
 
@@ -71,7 +72,7 @@ func (u *uploader) sendBytes(messages []byte) {
 	if tooMany {
 		u.close()
 	}
-	signal(u.wake)
+	retry.Wake(u.wake)
 }
 
 func (u *uploader) sendMessage(m peerproto.Message) { u.sendBytes(m.MustMarshalBinary()) }
@@ -90,7 +91,7 @@ func (u *uploader) queueBlock(b origin.Block) {
 	u.mu.Lock()
 	u.blocks = append(u.blocks, b)
 	u.mu.Unlock()
-	signal(u.wake)
+	retry.Wake(u.wake)
 }
 
 // queuedBlocks returns the length of the queue.

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // quantum is the most that a peer is sent before another one's turn, in bytes, unless one block is longer.
@@ -49,7 +51,7 @@ func newUploadScheduler(bytesPerSecond int64) *uploadScheduler {
 // setLimit changes the limit in bytes per second; 0 means none.
 func (t *uploadScheduler) setLimit(bytesPerSecond int64) {
 	t.limiter.SetLimit(limitOf(bytesPerSecond))
-	signal(t.limited)
+	retry.Wake(t.limited)
 }
 
 // limit returns the limit in bytes per second; 0 means none.
@@ -72,7 +74,7 @@ func (t *uploadScheduler) request(l *blobQueue, length int, gone <-chan struct{}
 		t.blobs = append(t.blobs, l)
 	}
 	t.mu.Unlock()
-	signal(t.queued)
+	retry.Wake(t.queued)
 	return r.granted
 }
 
@@ -142,14 +144,6 @@ func (t *uploadScheduler) waitTokens(ctx context.Context, bytes int) bool {
 	}
 	r.Cancel()
 	return false
-}
-
-// signal sends to a channel of capacity 1 unless it is full.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // meterSpan is the number of seconds that a rateMeter averages.

@@ -150,11 +150,11 @@ func (o *Origin) assignTo(p *peer) {
 // peer gets nothing while it is unresponsive, and no abandoned piece, unless all peers are penalized.
 func (o *Origin) nextPiece(p *peer) int {
 	alone := o.penalized == len(o.order)-o.seeds
-	if p.penalties > 0 && !alone && o.unresponsive(p, o.starvationTime()) {
-		return -1
-	}
 	not := &p.have
 	if p.penalties > 0 && !alone {
+		if o.unresponsive(p, o.starvationTime()) {
+			return -1
+		}
 		not = &o.abandoned
 	}
 	if i := o.lowestPiece(p, &o.fresh, not); i >= 0 {
@@ -282,18 +282,15 @@ func (o *Origin) penalize(p *peer) {
 
 // reducePenalty removes one penalty after p has downloaded a piece in time.
 func (o *Origin) reducePenalty(p *peer) {
-	switch p.penalties {
-	case 0:
+	if p.penalties <= 1 {
+		o.clearPenalties(p)
 		return
-	case 1:
-		o.dequeue(p)
-		o.penalized--
 	}
 	p.penalties--
 	o.updateQueue(p)
 }
 
-// clearPenalties removes all penalties of a peer that is complete or leaves.
+// clearPenalties removes all penalties of p.
 func (o *Origin) clearPenalties(p *peer) {
 	if p.penalties == 0 {
 		return

@@ -231,6 +231,18 @@ func (q *heapOf[T]) Pop() any {
 	return t
 }
 
+// place inserts or moves t if it belongs in the heap, and removes it otherwise. at is its index, or -1.
+func (q *heapOf[T]) place(t T, at int, belongs bool) {
+	switch {
+	case belongs && at < 0:
+		heap.Push(q, t)
+	case belongs:
+		heap.Fix(q, at)
+	case at >= 0:
+		heap.Remove(q, at)
+	}
+}
+
 // A rack is a group of peers that are near each other.
 type rack struct {
 	name       string
@@ -311,27 +323,13 @@ func (l *peerQueue) update(p *peer, room bool) {
 	if p.penalties == 0 {
 		q = &p.rack.ready
 	}
-	switch {
-	case room && p.slot < 0:
-		heap.Push(q, p)
-	case room:
-		heap.Fix(q, p.slot)
-	case p.slot >= 0:
-		heap.Remove(q, p.slot)
-	}
+	q.place(p, p.slot, room)
 	l.updateRack(p.rack)
 }
 
 // updateRack inserts, moves or removes r.
 func (l *peerQueue) updateRack(r *rack) {
-	switch ready := r.ready.Len() > 0; {
-	case ready && r.slot < 0:
-		heap.Push(&l.racks, r)
-	case ready:
-		heap.Fix(&l.racks, r.slot)
-	case r.slot >= 0:
-		heap.Remove(&l.racks, r.slot)
-	}
+	l.racks.place(r, r.slot, r.ready.Len() > 0)
 }
 
 // first returns the next peer, or nil.
