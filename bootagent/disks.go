@@ -389,7 +389,7 @@ func (a *agent) verifyDisks(ctx context.Context, patience time.Duration) {
 	}
 	d.mu.Unlock()
 	if d.status().Failure != before {
-		a.health.wakeUp()
+		retry.Wake(a.health.wake)
 		a.timeline.notify()
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 const (
@@ -71,7 +72,7 @@ func (h *health) setFaults(faults []fleet.Fault) bool {
 		return false
 	}
 	h.status.Compared, h.faults = true, faults
-	h.wakeUp()
+	retry.Wake(h.wake)
 	return true
 }
 
@@ -80,7 +81,7 @@ func (h *health) setPolicy(p fleet.HealthPolicy) {
 	defer h.mu.Unlock()
 	if h.policy != p {
 		h.policy = p
-		h.wakeUp()
+		retry.Wake(h.wake)
 	}
 }
 
@@ -88,13 +89,6 @@ func (h *health) currentPolicy() fleet.HealthPolicy {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.policy
-}
-
-func (h *health) wakeUp() {
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
 }
 
 // updateHealth changes the status, and triggers a report if it differs.

@@ -75,10 +75,7 @@ func (p *prefetch) order(o *fleet.PrefetchOrder) {
 	p.locked(func() {
 		if wanted != p.wanted {
 			p.wanted = wanted
-			select {
-			case p.changed <- struct{}{}:
-			default:
-			}
+			retry.Wake(p.changed)
 		}
 		if j := p.job; j != nil && j.nextImage == wanted {
 			if d = j.download; j.torrent == nil {

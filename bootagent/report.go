@@ -80,19 +80,13 @@ func (t *timeline) setFailure(reason string) bool {
 
 // notify triggers a report.
 func (t *timeline) notify() {
-	select {
-	case t.changed <- struct{}{}:
-	default:
-	}
+	retry.Wake(t.changed)
 }
 
 // notifyNow triggers a report that does not wait for more changes.
 func (t *timeline) notifyNow() {
 	t.notify()
-	select {
-	case t.urgent <- struct{}{}:
-	default:
-	}
+	retry.Wake(t.urgent)
 }
 
 // gather waits reportDelay for more changes, unless a report is urgent or ctx ends.
@@ -259,10 +253,7 @@ func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
 	}
 	a.health.setPolicy(r.Health)
 	if r.Renew {
-		select {
-		case a.renewNow <- struct{}{}:
-		default:
-		}
+		retry.Wake(a.renewNow)
 	}
 	if a.timeline.hasReached(fleet.PhaseSwitched) {
 		a.files.order(r)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // seeding holds the cluster's settings for seeding and applies them to a booted node: the upload limit, the file and the
@@ -49,10 +50,7 @@ func (s *seeding) set(limits fleet.Seeding, afterBoot fleet.SeedAfterBoot) {
 	defer s.mu.Unlock()
 	if to := (seedingSettings{limits, afterBoot}); to != s.settings {
 		s.settings = to
-		select {
-		case s.changed <- struct{}{}:
-		default:
-		}
+		retry.Wake(s.changed)
 	}
 }
 
