@@ -1,6 +1,7 @@
 package bootagent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -160,14 +161,7 @@ func (s *seeding) checkPause(ctx context.Context, client swarmClient, checks pau
 	byFile, fileErr := checkPauseFile(ctx, checks, c.PauseFile)
 	byCommand, commandErr := checkPauseCommand(ctx, checks, c.PauseCommand)
 	for ctx.Err() == nil {
-		reason, err := byFile, fileErr
-		if reason == "" {
-			reason = byCommand
-		}
-		if err == nil {
-			err = commandErr
-		}
-		s.apply(client, pauseState{reason: reason}, err)
+		s.apply(client, pauseState{reason: cmp.Or(byFile, byCommand)}, cmp.Or(fileErr, commandErr))
 		select {
 		case <-ctx.Done():
 		case <-s.changed:

@@ -192,7 +192,7 @@ func isPattern(alias string) bool {
 func (s *selection) aliasList() string {
 	var text strings.Builder
 	for _, name := range s.order {
-		for _, pattern := range slices.Compact(slices.Sorted(slices.Values(s.modules[name].Aliases))) {
+		for _, pattern := range sortedSet(s.modules[name].Aliases) {
 			if isPattern(pattern) {
 				text.WriteString(pattern + " " + name + "\n")
 			}

@@ -193,8 +193,7 @@ func (s *selection) split() []modulePart {
 				for _, driver := range group {
 					p.cards = append(p.cards, cards[driver]...)
 				}
-				slices.Sort(p.cards)
-				p.cards = slices.Compact(p.cards)
+				p.cards = sortedSet(p.cards)
 			}
 			parts = append(parts, p)
 		}
