@@ -316,8 +316,7 @@ func (a *agent) runResident(ctx context.Context, lowPriority bool) {
 	}
 	a.goroutines.Go(func() { a.keepPrefetch(ctx) })
 	client, _ := a.image.current()
-	_ = a.seeding.run(ctx, client, &nodeChecks{})
-	<-ctx.Done()
+	a.seeding.run(ctx, client, &nodeChecks{})
 }
 
 // Limits on a resident agent.

@@ -111,7 +111,7 @@ type pauseChecker interface {
 
 // run applies the settings to a client until ctx ends. It begins when the node has booted, and wakes up only for what the
 // settings require.
-func (s *seeding) run(ctx context.Context, client swarmClient, checks pauseChecker) error {
+func (s *seeding) run(ctx context.Context, client swarmClient, checks pauseChecker) {
 	booted := time.Now()
 	for ctx.Err() == nil {
 		s.mu.Lock()
@@ -129,7 +129,6 @@ func (s *seeding) run(ctx context.Context, client swarmClient, checks pauseCheck
 		case <-s.changed:
 		}
 	}
-	return nil
 }
 
 // seedingEnd returns why a node no longer seeds after that uptime, or else how long it still does; 0 means forever.

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -45,10 +46,10 @@ func (n *fakeNode) commandSucceeds(context.Context, string) (bool, error) {
 func runSeeding(n *fakeNode) (s *seeding, stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s = newSeeding(quietLog(), newTimeline())
-	done := make(chan error, 1)
-	go func() { done <- s.run(ctx, n, n) }()
+	var running sync.WaitGroup
+	running.Go(func() { s.run(ctx, n, n) })
 	synctest.Wait()
-	return s, func() { cancel(); <-done }
+	return s, func() { cancel(); running.Wait() }
 }
 
 func TestUploadLimitFollowsThePolicy(t *testing.T) {
