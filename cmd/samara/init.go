@@ -213,7 +213,10 @@ func askForFlags(cmd *cobra.Command, local []netip.Prefix) error {
 			if err := q.check(s); err != nil {
 				return err
 			}
-			return cmd.Flags().Set(q.flag, strings.TrimPrefix(s, "none"))
+			if q.flag == "gateway" && s == "none" {
+				s = ""
+			}
+			return cmd.Flags().Set(q.flag, s)
 		}); err != nil {
 			return err
 		}

@@ -221,6 +221,10 @@ func TestInitAsksOnATerminal(t *testing.T) {
 			t.Errorf("the dialog lacks %q:\n%s", part, said.String())
 		}
 	}
+	status := run(t.Context(), p, []string{"init"}, strings.NewReader("nonet\n\n\nnone\n\n"), io.Discard, &said)
+	if status != 0 || got.Cluster != "nonet" || got.Networks[0].Gateway.IsValid() {
+		t.Errorf("status %d with %+v; want the cluster nonet without a gateway", status, got)
+	}
 	if status := run(t.Context(), p, []string{"init"}, strings.NewReader("hall3\n"), io.Discard, &said); status != 1 || !strings.Contains(said.String(), "end of input") {
 		t.Errorf("init whose input ends: status %d, %s", status, said.String())
 	}
