@@ -122,10 +122,11 @@ func fieldColumns(fields []string) (columns, error) {
 				case p == path:
 					cells[i] = value
 				case p == pattern:
+					item := value
 					if name := wildcards(p, path); name != "default" || !strings.HasPrefix(p, "interfaces.") {
-						value = name + "=" + value
+						item = name + "=" + value
 					}
-					cells[i] = strings.TrimPrefix(cells[i]+" "+value, " ")
+					cells[i] = strings.TrimPrefix(cells[i]+" "+item, " ")
 				}
 			}
 		}
