@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,6 +19,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
@@ -199,6 +202,14 @@ func TestBadRequests(t *testing.T) {
 	}
 	if rig.State().Revision() != 3 {
 		t.Errorf("bad requests made revision %d", rig.State().Revision())
+	}
+}
+
+// A request whose answer is lines of progress has the limit of its route, like any other.
+func TestPowerTakesTheNamesOfAllNodes(t *testing.T) {
+	r := PowerRequest{Nodes: slices.Repeat([]string{strings.Repeat("n", 63)}, rules.MaxNodes), Action: power.On}
+	if _, err := newRig(t).local(t).Power(t.Context(), r, func(Progress) {}); err != nil {
+		t.Errorf("%d long names: %v", len(r.Nodes), err)
 	}
 }
 

@@ -95,8 +95,6 @@ func serveProgress[Req, Res any](s *Server, w http.ResponseWriter, r *Request, h
 	upload := isUpload(r)
 	if upload {
 		r.Body = &uploadReader{r.Body, ctx, c}
-	} else {
-		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 	}
 	var body Req
 	if err := decode(r, &body); err != nil {
