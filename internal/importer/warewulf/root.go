@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/lib/rootpath"
 )
 
 // A rootDir is the root directory of a server: "/", or where its disk is mounted. Symbolic links are followed as on the server.
@@ -45,22 +47,11 @@ func (d rootDir) isRoot() bool {
 
 // path returns where a path of the server is on this machine.
 func (d rootDir) path(name string) string {
-	done, rest := "/", strings.Split(name, "/")
-	for links := 0; len(rest) > 0; {
-		next := path.Join(done, rest[0])
-		rest = rest[1:]
-		target, err := os.Readlink(filepath.Join(string(d), next))
-		if err != nil || links == 40 { // no link, or a loop, as Linux counts
-			done = next
-			continue
-		}
-		links++
-		if path.IsAbs(target) {
-			done = "/"
-		}
-		rest = append(strings.Split(target, "/"), rest...)
-	}
-	return filepath.Join(string(d), done)
+	resolved, _ := rootpath.Follow(name, func(at string) (string, error) { // whoever opens a loop gets the error
+		target, _ := os.Readlink(filepath.Join(string(d), at)) // most are no links
+		return target, nil
+	})
+	return filepath.Join(string(d), resolved)
 }
 
 func (d rootDir) has(name string) bool {

@@ -59,6 +59,25 @@ func TestReadFindsFilesAndImages(t *testing.T) {
 	}
 }
 
+func TestReadTakesALinkToTheDisk(t *testing.T) {
+	dir := t.TempDir()
+	writeFile(t, filepath.Join(dir, "disk/usr/bin/sh"), "")
+	writeFile(t, filepath.Join(dir, "disk/etc/warewulf/nodes.conf"), "nodes: {n1: {image name: rocky}}")
+	writeFile(t, filepath.Join(dir, "disk/var/lib/warewulf/chroots/rocky/rootfs/x"), "")
+	link := filepath.Join(dir, "link")
+	if err := os.Symlink("disk", link); err != nil {
+		t.Fatal(err)
+	}
+	site, err := Read(link, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := filepath.Join(link, "var/lib/warewulf/chroots/rocky/rootfs")
+	if len(site.Images) != 1 || site.Images[0].Path != want {
+		t.Errorf("images %v, want one at %s", site.Images, want)
+	}
+}
+
 func TestReadErrors(t *testing.T) {
 	for about, c := range map[string]struct {
 		files map[string]string
