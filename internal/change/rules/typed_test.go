@@ -177,6 +177,7 @@ func TestFilesystemsMustFitUnits(t *testing.T) {
 	for want, filesystems := range map[string][]fleet.Filesystem{
 		"the same path": {{Device: "/dev/sda", Path: "/a"}, {Device: "/dev/sdb", Path: "/a"}},
 		"too long":      {{Device: "/dev/sda", Path: "/" + strings.Repeat("a-", 51)}},
+		"is too long":   {{Device: "/dev/sda", Path: "/." + strings.Repeat("a", 248)}}, // a leading dot is escaped
 	} {
 		n := fleet.Node{Name: "n1"}
 		n.SystemOverlays, n.Filesystems = []string{"systemd.mount"}, filesystems

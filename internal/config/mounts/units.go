@@ -5,6 +5,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
+	"github.com/samara-hpc/samara/internal/lib/mounttable"
 )
 
 // A Unit is a mount or swap unit of systemd. All values but Path are escaped for its file.
@@ -37,7 +38,7 @@ func Units(filesystems []fleet.Filesystem, swap bool, version int) ([]Unit, tagv
 			r.Fail("%q and %q have the same path %s; give each its own", other, f.Device, name)
 		}
 		devices[name] = f.Device
-		if unitNameLength(name) > maxUnitName {
+		if len(mounttable.EscapePath(name)+".mount") > maxUnitName {
 			r.Fail("%q is too long for the name of a unit; choose a shorter path", name)
 		}
 		units = append(units, Unit{name, escape(f.Device), escape(f.Path), f.Format, escape(f.MountOptions)})
@@ -47,15 +48,3 @@ func Units(filesystems []fleet.Filesystem, swap bool, version int) ([]Unit, tagv
 
 // maxUnitName is the limit of systemd.unit(5).
 const maxUnitName = 255
-
-// unitNameLength returns the length of the name of a path's mount unit, in which an escape such as \x2d has four bytes.
-func unitNameLength(path string) int {
-	n := len(".mount")
-	for _, c := range strings.TrimPrefix(path, "/") {
-		n++
-		if (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && !strings.ContainsRune("/:_.", c) {
-			n += 3
-		}
-	}
-	return n
-}
