@@ -139,9 +139,6 @@ func forDeletingAgent(all fleet.NodeFiles, running bool) fleet.NodeFiles {
 // Wanted returns the files that a node is to have. After a change they are those of the state before, until they have
 // been rendered again: most changes leave them as they are, and frequent ones must not keep them unknown.
 func (o *Cache) Wanted(node string, image fleet.ImageRef) Wanted {
-	if o.Worker == nil {
-		return Wanted{}
-	}
 	now := time.Now()
 	if _, err := o.Current(); err != nil {
 		return Wanted{Failure: err.Error(), AsOf: now}
@@ -179,10 +176,6 @@ type renderPass struct {
 
 // Run renders the files of all nodes that report, after each change, until ctx ends.
 func (o *Cache) Run(ctx context.Context) error {
-	if o.Worker == nil {
-		<-ctx.Done()
-		return nil
-	}
 	defer o.Worker.Close()
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
