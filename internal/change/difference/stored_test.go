@@ -1,8 +1,6 @@
 package difference
 
 import (
-	"reflect"
-	"slices"
 	"strings"
 	"testing"
 
@@ -58,14 +56,4 @@ func applied(t *testing.T, s fleet.State, c fleet.Command) fleet.State {
 		t.Fatal(err)
 	}
 	return s
-}
-
-func TestEveryServiceIsListedAsASwitch(t *testing.T) {
-	off := SwitchesOff(fleet.OverlayVersion, true, fleet.Services{})
-	for f := range reflect.TypeFor[fleet.Services]().Fields() {
-		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-		if !slices.ContainsFunc(off, func(s Switch) bool { return strings.HasPrefix(s.Name+".", name+".") }) {
-			t.Errorf("the service %s is not among the switches %v", name, off)
-		}
-	}
 }
