@@ -291,7 +291,7 @@ func callWithProgress[Req, Res any](
 
 // readProgress calls progress for each line of an answer and returns the result.
 func readProgress[Res any](resp *http.Response, progress func(Progress)) (result Res, err error) {
-	return result, client.Lines(resp, 6*heartbeatInterval, func(line ProgressLine[Res]) error {
+	err = client.Lines(resp, 6*heartbeatInterval, func(line ProgressLine[Res]) error {
 		switch {
 		case line.Error != nil:
 			return line.Error
@@ -303,4 +303,5 @@ func readProgress[Res any](resp *http.Response, progress func(Progress)) (result
 		}
 		return nil
 	})
+	return result, err
 }

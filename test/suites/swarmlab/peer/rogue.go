@@ -102,11 +102,14 @@ func (r *rogue) have() int64 {
 // report sends a report with that many bytes.
 func (r *rogue) report(ctx context.Context, have int64) (fleet.ReportResponse, error) {
 	var answer fleet.ReportResponse
-	return answer, r.controllers.Call(ctx, client.Request{Method: http.MethodPost, Path: fleet.AgentReportPath, Idempotent: true, Body: fleet.Report{
+	request := client.Request{Method: http.MethodPost, Path: fleet.AgentReportPath, Idempotent: true}
+	request.Body = fleet.Report{
 		BootID: r.boot.BootID,
 		Phases: []fleet.PhaseReport{{Phase: fleet.PhaseAgent}, {Phase: fleet.PhaseManifest}},
 		Swarm:  fleet.SwarmReport{Blob: r.boot.Root.Digest, Have: have, Complete: r.whole, Peers: 1, Allowlist: r.boot.Allowlist.ID},
-	}}, &answer)
+	}
+	err := r.controllers.Call(ctx, request, &answer)
+	return answer, err
 }
 
 // call connects to peers to which it is not connected.
