@@ -103,8 +103,8 @@ unit: ## run the tests that need neither root nor any program but Go
 	$(GO) test ./...
 
 .PHONY: test
-test: ## run the unit tests, the suites in network namespaces and the main boots in QEMU; needs root or sudo
-	./test/run units system
+test: ## run the suites in network namespaces, the main boots in QEMU and the unit tests; needs root or sudo
+	./test/run system units
 
 .PHONY: test-changed
 test-changed: ## run the part of make test that your changes can affect; BASE=COMMIT, by default the upstream branch
@@ -112,7 +112,7 @@ test-changed: ## run the part of make test that your changes can affect; BASE=CO
 
 .PHONY: test-all
 test-all: ## make test, static checks, the build for arm64, fuzzing, the race detector and the long tests
-	./test/run units system lint cross fuzz race long
+	./test/run system units lint cross fuzz race long
 
 # Lines and scripts that this commit has are exempt from the stricter linters.
 LINT_BASE := 29ba863
