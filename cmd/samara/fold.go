@@ -128,7 +128,7 @@ func foldDifferences(ch api.Change) string {
 	whole := formatObjects(alike, false) + formatEffects(ch.Changed, ch.Effects)
 	text := firstLines(whole)
 	if text != whole {
-		text += formatObjects(wipeSettings(ch.Changed), false)
+		text += formatWipeSettings(ch)
 	}
 	if len(deleted) > 0 {
 		text += printable("delete "+foldRefs(deleted)) + "\n"
@@ -136,17 +136,24 @@ func foldDifferences(ch api.Change) string {
 	return text
 }
 
-// wipeSettings returns the differences that set a field such as scratch_wipe, with only those fields.
-func wipeSettings(changed []api.Difference) (wipes []api.Difference) {
-	for _, d := range changed {
-		d.Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f api.Field) bool {
+// formatWipeSettings returns where a change sets a field such as scratch_wipe, and which nodes inherit one.
+func formatWipeSettings(ch api.Change) string {
+	onlyWipes := func(fields []api.Field) []api.Field {
+		return slices.DeleteFunc(slices.Clone(fields), func(f api.Field) bool {
 			return !strings.Contains(f.Name, "wipe") || f.Is != "true"
 		})
+	}
+	var own []api.Difference
+	for _, d := range ch.Changed {
+		d.Fields = onlyWipes(d.Fields)
 		if len(d.Fields) > 0 {
-			wipes = append(wipes, d)
+			own = append(own, d)
 		}
 	}
-	return wipes
+	inherited := mapSlice(ch.Effects, func(e api.Effect) api.Effect {
+		return api.Effect{Nodes: e.Nodes, Fields: onlyWipes(e.Fields)}
+	})
+	return formatObjects(own, false) + formatEffects(own, inherited)
 }
 
 // differenceShape is the same for nodes of which the same fields are set, changed or unset.

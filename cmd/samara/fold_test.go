@@ -113,8 +113,12 @@ func TestFoldedPlanEndsWithWipesDeletionsRebootsAndWarnings(t *testing.T) {
 		})
 	}
 	ch.Changed[91].Fields = append(ch.Changed[91].Fields, api.Field{Name: "scratch_wipe", Is: "true"})
-	const want = `… and 72 more lines
+	ch.Effects = []api.Effect{{
+		Nodes: []string{"n73"}, Fields: []api.Field{{Name: "rack", Is: "r1"}, {Name: "cache_wipe", Is: "true"}},
+	}}
+	const want = `… and 75 more lines
 set node n90: scratch_wipe true
+via profiles, node n73: cache_wipe true
 delete node old
 
 plan at revision 7: delete 1 node, set 100 nodes
