@@ -160,7 +160,8 @@ func (m *membership) join(ctx context.Context, from *api.Request, r api.JoinRequ
 		return api.JoinAnswer{}, fmt.Errorf("%w: the clock of %s says %s, that of controller %s %s; set it (chronyc makestep, timedatectl) and join again with the same token",
 			fleet.ErrClockSkew, r.ID, r.Time.UTC().Format(time.RFC3339), m.self.ID, now.UTC().Format(time.RFC3339))
 	case r.Format < state.Format():
-		return api.JoinAnswer{}, fmt.Errorf("%w: samara %s on %s is older than what this cluster's log needs; install samara %s there", fleet.ErrFormat, r.Version, r.ID, m.Version)
+		return api.JoinAnswer{}, fmt.Errorf("%w: samara %s on %s is older than what this cluster's log needs; "+
+			"install samara %s there", fleet.ErrFormat, r.Version, r.ID, m.Version)
 	}
 	if err := m.checkLeaving(cluster, r.ID); err != nil {
 		return api.JoinAnswer{}, err

@@ -149,7 +149,7 @@ func (d *Disk) Id() string { return d.id }
 func (d *Disk) PartitionList() []*Partition {
 	all := sortedBy(d.Partitions, func(p *Partition) string { return p.id })
 	slices.SortStableFunc(all, func(a, b *Partition) int {
-		return cmp.Compare(integer(a.Number), integer(b.Number)) // of those without one, 0
+		return cmp.Compare(integer(a.Number), integer(b.Number)) // a missing number counts as 0
 	})
 	return all
 }

@@ -201,7 +201,7 @@ func systemdEscape(s string) string {
 	if s == "" {
 		return ""
 	}
-	return mounttable.EscapePath("/" + s) // which drops only this slash
+	return mounttable.EscapePath("/" + s) // EscapePath drops only the first slash
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

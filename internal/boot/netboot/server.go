@@ -195,7 +195,7 @@ func (s *Server) Listen(a netip.Addr) (run func(ctx context.Context) error, err 
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	web = s.httpListener.connectionLimits.listener(web)
+	web = s.httpListener.listener(web)
 	return func(ctx context.Context) error {
 		g, ctx := errgroup.WithContext(ctx)
 		g.Go(func() error { return s.tftp.Run(ctx, conn) })

@@ -47,7 +47,7 @@ func (d rootDir) isRoot() bool {
 
 // path returns where a path of the server is on this machine.
 func (d rootDir) path(name string) string {
-	resolved, _ := rootpath.Follow(name, func(at string) (string, error) { // whoever opens a loop gets the error
+	resolved, _ := rootpath.Follow(name, func(at string) (string, error) { // a loop fails when the path is opened
 		target, _ := os.Readlink(filepath.Join(string(d), at)) // most are no links
 		return target, nil
 	})

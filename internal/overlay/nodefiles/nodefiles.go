@@ -27,7 +27,7 @@ type Config struct {
 	SealKey   func() ([]byte, error)
 	Addresses func(controller string) fleet.Addresses // see netboot.AddressTable.Addresses
 	ImageFile func(state fleet.State, image fleet.ImageRef, path string) ([]byte, error)
-	Worker    *overlay.Worker // which Run closes
+	Worker    *overlay.Worker // Run closes it
 	Logger    *slog.Logger
 }
 
