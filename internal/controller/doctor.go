@@ -61,6 +61,12 @@ func Doctor(ctx context.Context, o DoctorOptions) (doctor.Report, error) {
 		asking, cancel := context.WithTimeout(ctx, o.Timeout)
 		defer cancel()
 		h.ClusterError = askController(asking, o.Socket, &h)
+		if h.ClusterError != nil && asking.Err() != nil {
+			h.ClusterError = doctor.ErrNoAnswer
+			if me, err := dir(h.Dir).load(); err == nil { // otherwise the checks say that they lack its address
+				h.Self = me.controller()
+			}
+		}
 	} else {
 		h.ClusterError = readController(dir(h.Dir), &h)
 	}
@@ -156,6 +162,9 @@ func readController(d dir, h *doctor.Head) error {
 	h.Self = me.controller()
 	stored, err := raftstore.Inspect(d.path("raft"), me.ID)
 	if _, missing := os.Stat(d.path("raft")); errors.Is(missing, fs.ErrNotExist) {
+		if d.hadLog(me) {
+			return doctor.ErrLostLog
+		}
 		return errors.New("this controller has joined, and gets the configuration when it is started")
 	} else if err != nil {
 		return err
@@ -204,7 +213,7 @@ func describeCluster(
 	isOn := func(b *bool) bool { return b != nil && *b }
 	d := &doctor.Cluster{
 		Name:        c.Name,
-		Controllers: len(c.Controllers),
+		Controllers: c.Controllers,
 		Format:      c.Format,
 		Networks:    networks,
 		ServesDNS:   isOn(c.DNS.Serve),

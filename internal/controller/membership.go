@@ -343,7 +343,7 @@ func (k *core) cluster(ctx context.Context) (fleet.Cluster, error) {
 			alone = time.Now()
 		}
 		switch now := time.Now(); {
-		case now.Sub(alone) >= lostLogTimeout && status.Last == 0 && k.hadLog():
+		case now.Sub(alone) >= lostLogTimeout && status.Last == 0 && k.dir.hadLog(k.self):
 			return cluster, k.errLostLog()
 		case ok && cluster.ID != k.self.ClusterID:
 			return cluster, fmt.Errorf("%s holds the data of another cluster, %s, than controller.json says (%s); move raft/ away and join this controller again", k.Dir, cluster.Name, k.self.Cluster)
@@ -370,10 +370,10 @@ func (k *core) cluster(ctx context.Context) (fleet.Cluster, error) {
 	}
 }
 
-// hadLog reports whether this controller must have had the cluster's state: it has created the cluster, or has served.
-func (k *core) hadLog() bool {
-	_, err := os.Stat(k.dir.path("events"))
-	return k.self.Joined == 0 || err == nil
+// hadLog reports whether a controller must have had the cluster's state: it has created the cluster, or has served.
+func (d dir) hadLog(me self) bool {
+	_, err := os.Stat(d.path("events"))
+	return me.Joined == 0 || err == nil
 }
 
 func (k *core) errLostLog() error {

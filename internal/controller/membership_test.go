@@ -342,11 +342,11 @@ func TestAControllerThatHasLostItsLogNamesTheFile(t *testing.T) {
 		t.Errorf("got %v, want an error that names %s and the backup", err, file)
 	}
 	k.self.Joined = 7
-	if k.hadLog() {
+	if k.dir.hadLog(k.self) {
 		t.Error("a controller that has just joined is said to have had a log")
 	}
 	must(t, os.Mkdir(d.path("events"), 0o700))
-	if !k.hadLog() {
+	if !k.dir.hadLog(k.self) {
 		t.Error("a controller that has joined and served is said to have had no log")
 	}
 }

@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -15,7 +16,7 @@ func checkDHCP(ctx context.Context, h Head, links []link) (findings []Finding) {
 	if len(links) == 0 {
 		return []Finding{needsAddress(h)}
 	}
-	if c := h.Cluster; c != nil && c.Controllers > 1 && c.Format < dhcp.ProbeFormat {
+	if c := h.Cluster; c != nil && len(c.Controllers) > 1 && c.Format < dhcp.ProbeFormat {
 		return []Finding{{
 			Result: Unchecked,
 			What:   "no request was sent, since a controller of an older release could take it for that of a new machine",
@@ -29,6 +30,14 @@ func checkDHCP(ctx context.Context, h Head, links []link) (findings []Finding) {
 				Result: Unchecked,
 				What:   fmt.Sprintf("network %s is behind a router, which does not pass the request on", l.network.Name),
 				Fix:    "run this command on a machine in that network",
+			})
+			continue
+		}
+		if l.device.Flags&net.FlagRunning == 0 {
+			findings = append(findings, Finding{
+				Result: Unchecked,
+				What:   "no DHCP request can be sent on " + l.device.Name + ", which has no link",
+				Fix:    "see the check of the address",
 			})
 			continue
 		}

@@ -37,11 +37,17 @@ type Head struct {
 	ProbeDHCP bool // look for other DHCP servers
 }
 
+// The values of Head.ClusterError that keep nodes from booting.
+var (
+	ErrNoAnswer = errors.New("the controller does not answer")
+	ErrLostLog  = errors.New("the controller has lost its log")
+)
+
 // A Cluster is what the checks need of a cluster's configuration.
 type Cluster struct {
 	Name          string
 	Created       time.Time // of its certificate authority
-	Controllers   int
+	Controllers   []fleet.Controller
 	Format        int // of the log, that all controllers are known to understand
 	Networks      []fleet.Network
 	NodeAddresses []netip.Addr
@@ -119,6 +125,23 @@ func Check(ctx context.Context, h Head) Report {
 
 func checkController(h Head) Finding {
 	switch {
+	case errors.Is(h.ClusterError, ErrNoAnswer):
+		f := Finding{
+			Result: Problem,
+			What:   fmt.Sprintf("the controller (process %d) does not answer within --timeout", h.PID),
+			Fix:    "read its log with journalctl -u samara, and restart it",
+		}
+		if strings.Contains(readProcess(h.PID, "status"), "\nState:\tT") {
+			f.Fix, f.Command = "a signal has stopped it; let it continue", fmt.Sprint("kill -CONT ", h.PID)
+		}
+		return f
+	case errors.Is(h.ClusterError, ErrLostLog):
+		return Finding{
+			Result: Problem,
+			What:   fmt.Sprintf("%s has lost the cluster's state: %s/raft is missing", h.Self.ID, h.Dir),
+			Fix: "if other controllers have the state, start them and then this one; otherwise move " + h.Dir +
+				" away, and restore a backup",
+		}
 	case h.ClusterError != nil:
 		return unchecked("the cluster's configuration cannot be read, so the defaults are checked", h.ClusterError)
 	case h.Cluster == nil:

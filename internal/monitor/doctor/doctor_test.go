@@ -57,7 +57,7 @@ func TestOffersAreJudgedByTheModeOfTheNetwork(t *testing.T) {
 }
 
 func TestNoProbeIsSentToOlderControllers(t *testing.T) {
-	h := Head{Cluster: &Cluster{Controllers: 3, Format: dhcp.ProbeFormat - 1}}
+	h := Head{Cluster: &Cluster{Controllers: make([]fleet.Controller, 3), Format: dhcp.ProbeFormat - 1}}
 	got := checkDHCP(t.Context(), h, []link{{}})
 	if len(got) != 1 || got[0].Result != Unchecked || got[0].Fix != "upgrade and start all controllers" {
 		t.Errorf("got %+v, want that it waits for the upgrade", got)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/netip"
 	"os"
 	"regexp"
 	"slices"
@@ -27,7 +26,7 @@ type ruleset struct {
 	load  []string // the command that reads text
 }
 
-// checkFirewall finds the ports that nodes do not reach, and the ruleset that keeps them out.
+// checkFirewall finds the ports that nodes or other controllers do not reach, and the ruleset that keeps them out.
 func checkFirewall(ctx context.Context, h Head, links []link) (findings []Finding) {
 	rules, err := readRulesets(ctx)
 	switch {
@@ -38,19 +37,34 @@ func checkFirewall(ctx context.Context, h Head, links []link) (findings []Findin
 	case len(links) == 0:
 		return []Finding{needsAddress(h)}
 	}
-	ports := slices.DeleteFunc(portsOf(h), func(p port) bool { return !p.filtered })
-	if h.Cluster != nil && h.Cluster.ServesTime {
-		ports = append(ports, port{"udp", 123, "NTP", Warning, netip.Addr{}, true})
+	peers, err := peerLinks(h)
+	if err != nil {
+		return []Finding{unchecked("the addresses of this machine cannot be listed", err)}
 	}
-	for _, l := range links {
+	for _, l := range slices.Concat(links, peers) {
+		ports := neededPorts(h, l)
 		found, err := checkRules(ctx, rules, l, ports)
 		if err != nil {
-			found = []Finding{unchecked("the firewall's rules cannot be tried for "+l.device.Name, err)}
+			found = []Finding{unchecked("the firewall's rules cannot be tried for "+l.origin(), err)}
 		}
-		findings = append(findings, orPassed(found, "nodes in %s reach the %d ports that they need, on %s",
-			l.network.Subnet, len(ports), l.device.Name)...)
+		findings = append(findings, orPassed(found, "%d ports are open to %s", len(ports), l.origin())...)
+		if l.peer.Address.IsValid() && found != nil {
+			break // the fix opens the ports to the other controllers too
+		}
 	}
 	return findings
+}
+
+// neededPorts returns the ports that the machines at the far end of a link use.
+func neededPorts(h Head, l link) []port {
+	ports, kind := portsOf(h), nodes
+	if l.peer.Address.IsValid() {
+		kind = controllers
+	}
+	if h.Cluster != nil && h.Cluster.ServesTime {
+		ports = append(ports, port{protocol: "udp", number: 123, purpose: "NTP", lacking: Warning, clients: nodes})
+	}
+	return slices.DeleteFunc(ports, func(p port) bool { return p.clients&kind == 0 })
 }
 
 // checkRules returns a finding for each ruleset that blocks ports on a link.
@@ -62,8 +76,9 @@ func checkRules(ctx context.Context, rules []ruleset, l link, ports []port) (fin
 	finding := func(firewall string, ports []port) Finding {
 		return Finding{
 			Result: worstOf(ports),
-			What:   fmt.Sprintf("%s blocks %s from %s on %s", firewall, listPorts(ports), l.network.Subnet, l.device.Name),
-			Fix:    "change its rules, so that they accept these ports and the replies; DHCP requests come from 0.0.0.0",
+			What:   fmt.Sprintf("%s blocks %s from %s", firewall, listPorts(ports), l.origin()),
+			Fix: "change its rules, so that they accept these ports and the replies; DHCP requests come from 0.0.0.0, " +
+				"and a TFTP transfer goes on from a random port of this machine",
 		}
 	}
 	for _, r := range rules {
@@ -119,11 +134,17 @@ var inputChain = regexp.MustCompile(`chain (\S+) \{\s+(?:comment .*\s+)?type fil
 
 // fix returns how to open ports in r. The command is "" if none is known to work.
 func (r ruleset) fix(ctx context.Context, l link, ports []port) (fix, command string) {
-	if r.name() == firewalld {
-		return "open them in the zone of the boot network", firewalldCommand(ctx, l, ports)
-	}
-	device := phrase.ShellWord(l.device.Name)
 	var commands []string
+	switch name := r.name(); {
+	case name != firewalld && name != ufw:
+		if slices.ContainsFunc(ports, port.isTFTP) {
+			commands = r.accept(l, "-m conntrack --ctstate ESTABLISHED", "ct state established")
+		}
+	case slices.ContainsFunc(ports, func(p port) bool { return p.lacksReplies }):
+		return "", ""
+	case name == firewalld:
+		return "open them in the zone of that interface", firewalldCommand(ctx, l, ports)
+	}
 	for _, protocol := range []string{"udp", "tcp"} {
 		var numbers []string
 		for _, p := range ports {
@@ -135,15 +156,10 @@ func (r ruleset) fix(ctx context.Context, l link, ports []port) (fix, command st
 		case list == "":
 		case r.name() == ufw:
 			commands = append(commands, fmt.Sprintf("ufw prepend allow in on %s to 0.0.0.0/0 port %s proto %s",
-				device, list, protocol))
-		case r.table == "":
-			commands = append(commands, fmt.Sprintf("%s -I INPUT -i %s -p %s -m multiport --dports %s -j ACCEPT",
-				r.iptables(), device, protocol, list))
+				phrase.ShellWord(l.device.Name), list, protocol))
 		default:
-			for _, chain := range inputChain.FindAllStringSubmatch(r.text, -1) {
-				commands = append(commands, shellLine("nft", fmt.Sprintf(
-					"insert rule %s %s iifname %q %s dport { %s } accept", r.table, chain[1], l.device.Name, protocol, list)))
-			}
+			commands = append(commands, r.accept(l, fmt.Sprintf("-p %s -m multiport --dports %s", protocol, list),
+				fmt.Sprintf("%s dport { %s }", protocol, list))...)
 		}
 	}
 	command = strings.Join(commands, " && ")
@@ -154,6 +170,19 @@ func (r ruleset) fix(ctx context.Context, l link, ports []port) (fix, command st
 		return "", ""
 	}
 	return "accept them now, and add the same rules to those that this machine loads when it starts", command
+}
+
+// accept returns the commands that let some packets in from a link. Their match is given for iptables and for nft.
+func (r ruleset) accept(l link, iptables, nft string) (commands []string) {
+	if r.table == "" {
+		device := phrase.ShellWord(l.device.Name)
+		return []string{fmt.Sprintf("%s -I INPUT -i %s %s -j ACCEPT", r.iptables(), device, iptables)}
+	}
+	for _, chain := range inputChain.FindAllStringSubmatch(r.text, -1) {
+		commands = append(commands, shellLine("nft",
+			fmt.Sprintf("insert rule %s %s iifname %q %s accept", r.table, chain[1], l.device.Name, nft)))
+	}
+	return commands
 }
 
 // firewalldCommand returns the command that opens ports for a link, or "" if firewalld does not answer. DHCP requests

@@ -19,6 +19,49 @@ type link struct {
 	device  net.Interface
 	address netip.Addr // of this machine, as nodes use it
 	routed  bool       // the network is behind a router
+
+	peer fleet.Controller // set if the link leads from another controller, and not from nodes
+}
+
+// client returns the address of a machine at the far end: that of the peer, or else the last one of the network that
+// is not this machine's.
+func (l link) client() netip.Addr {
+	if l.peer.Address.IsValid() {
+		return l.peer.Address
+	}
+	last := l.network.Broadcast().Prev()
+	if last == l.address {
+		return last.Prev()
+	}
+	return last
+}
+
+// origin describes the far end, and the interface at which its packets arrive.
+func (l link) origin() string {
+	if l.peer.Address.IsValid() {
+		return fmt.Sprintf("controller %s (%s) on %s", l.peer.ID, l.peer.Address, l.device.Name)
+	}
+	return fmt.Sprintf("%s on %s", l.network.Subnet, l.device.Name)
+}
+
+// routeTo returns the index of the link through which this machine reaches an address, or -1.
+func routeTo(a netip.Addr, own []link) int {
+	routes, _ := netlink.RouteGet(a.AsSlice()) // its error means that there is no route
+	return slices.IndexFunc(own, func(l link) bool { return len(routes) > 0 && l.device.Index == routes[0].LinkIndex })
+}
+
+// peerLinks returns the links from the other controllers to which this machine has a route.
+func peerLinks(h Head) (links []link, _ error) {
+	own, err := ownLinks()
+	if err != nil || h.Cluster == nil {
+		return nil, err
+	}
+	for _, c := range h.Cluster.Controllers {
+		if at := routeTo(c.Address, own); at >= 0 && c.ID != h.Self.ID {
+			links = append(links, link{network: own[at].network, device: own[at].device, address: h.Self.Address, peer: c})
+		}
+	}
+	return links, nil
 }
 
 // needsAddress is the finding of a check that must know the boot network.
@@ -105,8 +148,7 @@ func linksOfNetworks(networks []fleet.Network, own []link) (links []link, findin
 			links = append(links, link{network: n, device: own[at].device, address: own[at].address})
 			continue
 		}
-		routes, _ := netlink.RouteGet(n.Broadcast().Prev().AsSlice()) // its error means that there is no route
-		at := slices.IndexFunc(own, func(l link) bool { return len(routes) > 0 && l.device.Index == routes[0].LinkIndex })
+		at := routeTo(n.Broadcast().Prev(), own)
 		if at < 0 || !n.Routed() {
 			what := fmt.Sprintf("nodes on network %s (%s) do not reach this machine", n.Name, n.Subnet)
 			findings = append(findings, Finding{Result: Warning, What: what, Fix: problem.ReachFix(n)})

@@ -29,31 +29,52 @@ type port struct {
 	purpose  string
 	lacking  Result     // what it means if the port cannot be used
 	address  netip.Addr // invalid for the controller's addresses
-	filtered bool       // the firewall must let it in from the boot network
+	clients  clients    // that the firewall must let in
+
+	lacksReplies bool // the firewall lets requests in, and blocks what follows them
 }
 
-func (p port) String() string { return fmt.Sprintf("%d/%s (%s)", p.number, p.protocol, p.purpose) }
+// clients is a set of kinds of machines.
+type clients int
+
+const (
+	nodes clients = 1 << iota
+	controllers
+)
+
+func (p port) String() string {
+	text := fmt.Sprintf("%d/%s (%s)", p.number, p.protocol, p.purpose)
+	if p.lacksReplies {
+		return "what follows a request to " + text
+	}
+	return text
+}
+
+func (p port) isDHCP() bool { return p.protocol == "udp" && p.number == netboot.DefaultPorts().DHCP }
+func (p port) isTFTP() bool { return p.protocol == "udp" && p.number == netboot.DefaultPorts().TFTP }
 
 // portsOf returns the ports of a controller. Before init, those are the ports of a new cluster.
 func portsOf(h Head) []port {
 	boot, own, all, none := netboot.DefaultPorts(), h.Self.Ports, netip.IPv4Unspecified(), netip.Addr{}
-	hasPeers := h.Cluster != nil && h.Cluster.Controllers > 1
+	newPort := func(protocol string, number uint16, purpose string, lacking Result, at netip.Addr, c clients) port {
+		return port{protocol: protocol, number: number, purpose: purpose, lacking: lacking, address: at, clients: c}
+	}
 	ports := []port{
-		{"udp", boot.DHCP, "DHCP", Problem, all, true},
-		{"udp", boot.TFTP, "TFTP", Problem, none, true},
-		{"udp", boot.ProxyDHCP, "proxyDHCP", Problem, all, true},
-		{"tcp", own.Control, "API", Problem, none, true},
-		{"tcp", own.Boot, "boot files", Problem, none, true},
-		{"tcp", own.Swarm, "BitTorrent", Problem, none, true},
-		{"tcp", own.Gossip, "gossip", Problem, h.Self.Address, hasPeers},
-		{"udp", own.Gossip, "gossip", Problem, h.Self.Address, hasPeers},
-		{"tcp", h.Dashboard.Port(), "dashboard", Warning, cmp.Or(h.Dashboard.Addr(), h.Self.Address), false},
-		{"tcp", h.Metrics.Port(), "metrics", Problem, h.Metrics.Addr(), false},
+		newPort("udp", boot.DHCP, "DHCP", Problem, all, nodes),
+		newPort("udp", boot.TFTP, "TFTP", Problem, none, nodes),
+		newPort("udp", boot.ProxyDHCP, "proxyDHCP", Problem, all, nodes),
+		newPort("tcp", own.Control, "API", Problem, none, nodes|controllers),
+		newPort("tcp", own.Boot, "boot files", Problem, none, nodes),
+		newPort("tcp", own.Swarm, "BitTorrent", Problem, none, nodes|controllers),
+		newPort("tcp", own.Gossip, "gossip", Problem, h.Self.Address, controllers),
+		newPort("udp", own.Gossip, "gossip", Problem, h.Self.Address, controllers),
+		newPort("tcp", h.Dashboard.Port(), "dashboard", Warning, cmp.Or(h.Dashboard.Addr(), h.Self.Address), 0),
+		newPort("tcp", h.Metrics.Port(), "metrics", Problem, h.Metrics.Addr(), 0),
 	}
 	if h.Cluster == nil || h.Cluster.ServesDNS {
 		ports = append(ports,
-			port{"udp", nameserver.Port, "DNS", Warning, none, true},
-			port{"tcp", nameserver.Port, "DNS", Warning, none, true})
+			newPort("udp", nameserver.Port, "DNS", Warning, none, nodes),
+			newPort("tcp", nameserver.Port, "DNS", Warning, none, nodes))
 	}
 	return slices.DeleteFunc(ports, func(p port) bool { return p.number == 0 })
 }
@@ -73,6 +94,8 @@ func checkPorts(ctx context.Context, h Head, links []link) (findings []Finding) 
 		for _, s := range sockets {
 			if s.blocks(p, h.Self.Address, links) {
 				pids = orderedset.Add(pids, owners[s.inode])
+			} else if s.has(p) && !s.at.Addr().IsLoopback() && !h.Self.Address.IsValid() && len(links) == 0 {
+				findings = orderedset.Add(findings, needsAddress(h))
 			}
 		}
 		if h.PID != 0 && slices.Contains(pids, h.PID) {
@@ -88,11 +111,14 @@ func checkPorts(ctx context.Context, h Head, links []link) (findings []Finding) 
 	return orPassed(findings, "no other program holds any of the controller's %d ports", len(ports))
 }
 
+// libvirtNetwork matches the arguments with which libvirt starts dnsmasq. Its group is the name of the network.
+var libvirtNetwork = regexp.MustCompile(`/libvirt/dnsmasq/([\w.-]+)\.conf`)
+
 // portsInUse returns the finding about the process that holds some ports.
 func portsInUse(ctx context.Context, h Head, pid int, ports []port) Finding {
 	list, name := listPorts(ports), readProcess(pid, "comm")
 	f := Finding{Result: worstOf(ports), What: fmt.Sprintf("%s (process %d) holds %s", name, pid, list)}
-	switch {
+	switch virtual := libvirtNetwork.FindStringSubmatch(readProcess(pid, "cmdline")); {
 	case pid == 0 && os.Geteuid() != 0:
 		return unchecked("a program, perhaps the controller, holds "+list+", and cannot be named", fs.ErrPermission)
 	case pid == 0:
@@ -103,6 +129,9 @@ func portsInUse(ctx context.Context, h Head, pid int, ports []port) Finding {
 		f.Fix = "if that is this machine's controller, name its socket with --socket; otherwise stop it"
 	case pid == 1 && name == "systemd":
 		f.Fix = "disable the socket unit that systemctl list-sockets shows for that port"
+	case virtual != nil:
+		f.Fix = fmt.Sprintf("libvirt runs it for its network %[1]s; stop that network, and keep it from starting again: "+
+			"virsh net-destroy %[1]s; virsh net-autostart %[1]s --disable", virtual[1])
 	default:
 		f.Fix, f.Command = "stop it, and keep it from starting again", fmt.Sprint("kill ", pid)
 		if unit := serviceOf(ctx, pid); unit != "" {
@@ -160,11 +189,13 @@ type socket struct {
 	inode    string
 }
 
+func (s socket) has(p port) bool { return s.protocol == p.protocol && s.at.Port() == p.number }
+
 // blocks reports whether s keeps a controller with the address self from opening a port.
 func (s socket) blocks(p port, self netip.Addr, links []link) bool {
 	a := s.at.Addr()
 	switch {
-	case s.protocol != p.protocol || s.at.Port() != p.number:
+	case !s.has(p):
 		return false
 	case a == netip.IPv6Unspecified():
 		return isTakenForIPv4(p) // the table does not show IPV6_V6ONLY
@@ -174,8 +205,6 @@ func (s socket) blocks(p port, self netip.Addr, links []link) bool {
 		return true
 	case p.address.IsValid():
 		return a == p.address
-	case !self.IsValid() && len(links) == 0: // the controller may get any address of this machine
-		return !a.IsLoopback()
 	}
 	return a == self || slices.ContainsFunc(links, func(l link) bool { return l.address == a })
 }

@@ -29,8 +29,8 @@ const (
 	nodeDevice     = "samara-node"
 )
 
-// blockedPorts returns the ports that a node on a link does not reach through some rules. change is a shell command
-// that is applied to the copy of the rules first, or "".
+// blockedPorts returns the ports that the far end of a link does not reach through some rules. change is a shell
+// command that is applied to the copy of the rules first, or "".
 func blockedPorts(
 	ctx context.Context, rules []ruleset, change string, l link, ports []port,
 ) (blocked []port, err error) {
@@ -58,15 +58,6 @@ func (s *sandbox) close() {
 	for _, c := range s.opened {
 		_ = c.Close() // nothing in a sandbox is kept
 	}
-}
-
-// nodeAddress returns the last address of the network that is not this machine's.
-func (s *sandbox) nodeAddress() netip.Addr {
-	a := s.network.Broadcast().Prev()
-	if a == s.address {
-		return a.Prev()
-	}
-	return a
 }
 
 // newNamespace moves the thread into a new network namespace, and returns that.
@@ -101,7 +92,7 @@ func (s *sandbox) open(ctx context.Context, rules []ruleset, change string) erro
 	if err := enter(s.head); err != nil {
 		return err
 	}
-	if err := configure(s.device.Name, s.address, s.nodeAddress()); err != nil {
+	if err := configure(s.device.Name, s.address, s.client()); err != nil {
 		return err
 	}
 	for i, d := range devices { // nft refuses some rules about interfaces that do not exist
@@ -152,11 +143,24 @@ func configure(name string, own, peer netip.Addr) error {
 	return errors.Join(netlink.AddrAdd(device, address), netlink.LinkSetUp(device))
 }
 
-// try opens the ports, sends a packet from the node to each, and returns those at which none arrives.
+// An outcome is how far an exchange with a port has come.
+type outcome int
+
+const (
+	requestLost outcome = iota
+	replyLost
+	completed
+)
+
+// try opens the ports, sends a packet from the node to each, and returns those with which no exchange is completed.
 func (s *sandbox) try(ports []port) (blocked []port, _ error) {
-	var waits []func() bool
+	var waits []func() outcome
 	for _, p := range ports {
-		wait, err := s.listen(p)
+		listen := s.listenTCP
+		if p.protocol == "udp" {
+			listen = s.listenUDP
+		}
+		wait, err := listen(p)
 		if err != nil {
 			return nil, err
 		}
@@ -168,44 +172,91 @@ func (s *sandbox) try(ports []port) (blocked []port, _ error) {
 	if err := s.sendAll(ports); err != nil {
 		return nil, fmt.Errorf("send a packet: %w", err)
 	}
-	arrived := make([]bool, len(ports))
+	outcomes := make([]outcome, len(ports))
 	var waiting sync.WaitGroup
 	for i, wait := range waits {
-		waiting.Go(func() { arrived[i] = wait() })
+		waiting.Go(func() { outcomes[i] = wait() })
 	}
 	waiting.Wait()
 	for i, p := range ports {
-		if !arrived[i] {
+		if outcomes[i] != completed {
+			p.lacksReplies = outcomes[i] == replyLost
 			blocked = append(blocked, p)
 		}
 	}
 	return blocked, nil
 }
 
-// listen opens a port, and returns a function that waits for a datagram or a connection.
-func (s *sandbox) listen(p port) (wait func() bool, _ error) {
-	if p.protocol == "udp" {
-		conn, err := net.ListenUDP("udp4", &net.UDPAddr{Port: int(p.number)})
-		if err != nil {
-			return nil, err
-		}
-		s.opened = append(s.opened, conn)
-		return func() bool {
-			_ = conn.SetDeadline(time.Now().Add(arrivalTimeout)) // if it fails, so does Read
-			_, err := conn.Read(make([]byte, 1))
-			return err == nil
-		}, nil
-	}
+// listenTCP opens a port, and returns a function that waits for a connection.
+func (s *sandbox) listenTCP(p port) (wait func() outcome, _ error) {
 	l, err := net.ListenTCP("tcp4", &net.TCPAddr{Port: int(p.number)})
 	if err != nil {
 		return nil, err
 	}
 	s.opened = append(s.opened, l)
-	return func() bool {
+	return func() outcome {
 		_ = l.SetDeadline(time.Now().Add(arrivalTimeout)) // if it fails, so does Accept
-		conn, err := l.Accept()
-		return err == nil && conn.Close() == nil
+		if conn, err := l.Accept(); err != nil || conn.Close() != nil {
+			return requestLost
+		}
+		return completed
 	}, nil
+}
+
+// listenUDP opens a port, and returns a function that waits for a datagram, replies, and waits for the node's echo of
+// that. TFTP replies from another port (RFC 1350, 4). DHCP gets no reply, since a controller sends those as raw frames.
+func (s *sandbox) listenUDP(p port) (wait func() outcome, _ error) {
+	conn, err := net.ListenUDP("udp4", &net.UDPAddr{Port: int(p.number)})
+	if err != nil {
+		return nil, err
+	}
+	s.opened = append(s.opened, conn)
+	replying := conn
+	if p.isTFTP() {
+		if replying, err = net.ListenUDP("udp4", nil); err != nil {
+			return nil, err
+		}
+		s.opened = append(s.opened, replying)
+	}
+	return func() outcome {
+		node := receive(conn)
+		switch {
+		case node == nil:
+			return requestLost
+		case p.isDHCP():
+			return completed
+		}
+		if _, err := replying.WriteTo([]byte{0}, node); err != nil || receive(replying) == nil {
+			return replyLost
+		}
+		return completed
+	}, nil
+}
+
+// receive returns the sender of the next datagram, or nil if none arrives.
+func receive(conn net.PacketConn) net.Addr {
+	_ = conn.SetReadDeadline(time.Now().Add(arrivalTimeout)) // if it fails, so does ReadFrom
+	_, from, err := conn.ReadFrom(make([]byte, 1))
+	if err != nil {
+		return nil
+	}
+	return from
+}
+
+// echo returns the first datagram that arrives at a socket to its sender, in the background.
+func (s *sandbox) echo(socket *os.File) error {
+	conn, err := net.FilePacketConn(socket)
+	if err != nil {
+		return err
+	}
+	s.opened = append(s.opened, conn)
+	go func() {
+		datagram := make([]byte, 1)
+		if _, from, err := conn.ReadFrom(datagram); err == nil {
+			_, _ = conn.WriteTo(datagram, from) // the head notices if it is missing
+		}
+	}()
+	return nil
 }
 
 // sendAll sends as a node does: the DHCP request is a broadcast from 0.0.0.0, unless a relay agent forwards it.
@@ -217,16 +268,15 @@ func (s *sandbox) sendAll(ports []port) error {
 	if err := errors.Join(netlink.LinkSetUp(device), s.waitForCarrier()); err != nil {
 		return err
 	}
-	isDHCP := func(p port) bool { return p.protocol == "udp" && p.number == dhcp.ServerPort }
-	if at := slices.IndexFunc(ports, isDHCP); at >= 0 && !s.routed {
+	if at := slices.IndexFunc(ports, port.isDHCP); at >= 0 && !s.routed {
 		if err := s.send(ports[at], dhcp.ClientPort, [4]byte{255, 255, 255, 255}); err != nil {
 			return err
 		}
 	}
-	err = configure(nodeDevice, s.nodeAddress(), s.address)
+	err = configure(nodeDevice, s.client(), s.address)
 	for _, p := range ports {
 		switch {
-		case !isDHCP(p):
+		case !p.isDHCP():
 			err = errors.Join(err, s.send(p, 0, s.address.As4()))
 		case s.routed:
 			err = errors.Join(err, s.send(p, dhcp.ServerPort, s.address.As4()))
@@ -242,14 +292,15 @@ func (s *sandbox) send(p port, from uint16, to [4]byte) error {
 	if err != nil {
 		return err
 	}
-	s.opened = append(s.opened, os.NewFile(uintptr(fd), "socket"))
+	socket := os.NewFile(uintptr(fd), "socket")
+	s.opened = append(s.opened, socket)
 	err = errors.Join(unix.BindToDevice(fd, nodeDevice), unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BROADCAST, 1),
 		unix.Bind(fd, &unix.SockaddrInet4{Port: int(from)}))
 	target := &unix.SockaddrInet4{Addr: to, Port: int(p.number)}
 	switch {
 	case err != nil:
 	case p.protocol == "udp":
-		err = unix.Sendto(fd, []byte{0}, 0, target)
+		err = errors.Join(unix.Sendto(fd, []byte{0}, 0, target), s.echo(socket))
 	default:
 		if err = unix.Connect(fd, target); errors.Is(err, unix.EINPROGRESS) {
 			return nil

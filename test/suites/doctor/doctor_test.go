@@ -164,10 +164,30 @@ func TestHealthyHeadHasNoFindingAndStaysUnchanged(t *testing.T) {
 	h.finds("clock", doctor.Warning, "its time server does not answer")
 }
 
+func TestAControllerThatCannotWorkIsAProblem(t *testing.T) {
+	h := newHead(t)
+	must(t, h.Init(t.Context(), "hall", ""))
+	must(t, h.Serve(t.Context()))
+	must(t, h.Process().Stop())
+	h.shell(h.finds("controller", doctor.Problem, "does not answer", "--timeout", "1s").Command)
+	h.finds("controller", doctor.OK, "is running")
+	h.Kill()
+	must(t, os.RemoveAll(filepath.Join(h.Dir, "raft")))
+	h.finds("controller", doctor.Problem, "has lost the cluster's state")
+}
+
 func TestFaultsAreFoundAndTheirFixesWork(t *testing.T) {
 	h := newHead(t)
 	dnsmasq, _ := h.startDnsmasq(h.Host, "--dhcp-range=10.77.0.100,10.77.0.110")
 	h.shell(h.finds("ports", doctor.Problem, "holds 67/udp (DHCP), 53/udp (DNS), 53/tcp (DNS)").Command)
+	<-dnsmasq.Done()
+	virtual := filepath.Join(t.TempDir(), "libvirt/dnsmasq/default.conf")
+	h.shell("install -D /dev/null " + virtual)
+	dnsmasq, _ = h.startDnsmasq(h.Host, "--conf-file="+virtual)
+	if fix := h.finds("ports", doctor.Warning, "dnsmasq").Fix; !strings.Contains(fix, "virsh net-destroy default;") {
+		t.Errorf("the fix for libvirt's dnsmasq is %q", fix)
+	}
+	dnsmasq.Kill()
 	<-dnsmasq.Done()
 	stub, err := h.Host.Listen(netip.MustParseAddrPort("127.0.0.53:53"))
 	must(t, err)
@@ -175,8 +195,13 @@ func TestFaultsAreFoundAndTheirFixesWork(t *testing.T) {
 	h.finds("ports", doctor.OK, "")
 
 	h.shell("ip link set eth0 down")
+	h.finds("dhcp", doctor.Unchecked, "has no link", "--dhcp")
 	h.shell(h.finds("address", doctor.Problem, "is down").Command)
 	h.shell("until ip link show eth0 | grep -q 'state UP'; do sleep 0.05; done; ip address add 192.0.2.1/24 dev eth0")
+	elsewhere, err := h.Host.Listen(netip.MustParseAddrPort("192.0.2.1:7601"))
+	must(t, err)
+	defer func() { must(t, elsewhere.Close()) }()
+	h.finds("ports", doctor.Unchecked, "which interface")
 	fix := h.finds("address", doctor.Unchecked, "which interface").Fix
 	h.isHealthy(h.report(h.suggested(fix, "samara doctor --address ADDRESS", "ADDRESS=10.77.0.1", "--dir", h.Dir)...), "")
 	h.finds("address", doctor.Problem, "10.77.0.9", "--address", "10.77.0.9")

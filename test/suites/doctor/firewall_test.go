@@ -3,11 +3,15 @@
 package doctor
 
 import (
+	"fmt"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 
+	"github.com/samara-hpc/samara/internal/monitor/doctor"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -41,10 +45,43 @@ findings() { samara doctor -o json 2>/dev/null | jq -r '.findings[] | select(.ch
 rules() { nft -s list ruleset 2>/dev/null; iptables-legacy -S; }
 `
 
-func TestFirewallsAreJudgedAndTheirFixesWork(t *testing.T) {
+// firewallRoot returns a Debian root with the programs of all firewalls.
+func firewallRoot(t *testing.T) string {
+	t.Helper()
 	root, err := lab.ProgramRoot(t.Context(), lab.CacheDir(),
 		[]string{"dbus", "firewalld", "iproute2", "iptables", "jq", "nftables", "ufw"}, t.Logf)
 	must(t, err)
+	return root
+}
+
+func TestControllersAreJudgedByTheirOwnAddresses(t *testing.T) {
+	programs := t.TempDir()
+	nft := fmt.Sprintf("#!/bin/sh\nexec chroot %s nft \"$@\"\n", firewallRoot(t))
+	must(t, os.WriteFile(filepath.Join(programs, "nft"), []byte(nft), 0o755))
+	t.Setenv("PATH", programs+":"+os.Getenv("PATH"))
+	h := newHead(t)
+	host, err := h.Host.Network.AddHost(2)
+	must(t, err)
+	cluster := lab.Cluster{Controllers: []*lab.Controller{h.Controller, lab.NewController(host, h.Binary, h.dir)}}
+	must(t, cluster.Form(t.Context(), "hall", ""))
+
+	h.shell(`nft 'table inet site { chain in { type filter hook input priority 0; }; }'
+		nft add rule inet site in ip saddr != 10.77.0.2 th dport 7603 drop`)
+	h.finds("firewall", doctor.OK, "open to 10.77.0.0/24")
+	h.finds("firewall", doctor.OK, "open to controller head2")
+	h.shell("nft add rule inet site in ip saddr 10.77.0.2 udp dport 7603 drop")
+	h.shell(h.finds("firewall", doctor.Problem, "blocks 7603/udp (gossip) from controller head2").Command)
+	h.finds("firewall", doctor.OK, "open to controller head2")
+
+	h.shell(`nft 'add chain inet site out { type filter hook output priority 0; }'
+		nft add rule inet site out meta l4proto udp ct state new ip daddr != 10.77.0.2 drop`)
+	if f := h.finds("firewall", doctor.Problem, "blocks what follows a request to 69/udp"); f.Command != "" {
+		t.Errorf("%q does not let replies out", f.Command)
+	}
+}
+
+func TestFirewallsAreJudgedAndTheirFixesWork(t *testing.T) {
+	root := firewallRoot(t)
 	const (
 		all = " blocks 67/udp (DHCP), 69/udp (TFTP), 4011/udp (proxyDHCP), 7600/tcp (API), 7601/tcp (boot files), " +
 			"7602/tcp (BitTorrent), 53/udp (DNS), 53/tcp (DNS) from 10.1.0.0/24 on eth1"
@@ -68,6 +105,11 @@ func TestFirewallsAreJudgedAndTheirFixesWork(t *testing.T) {
 		"legacy iptables beside open nftables": {
 			`iptables-legacy -P INPUT DROP; nft 'table inet open { chain input { type filter hook input priority 0; }; }'`,
 			"blocked", "iptables-legacy" + all,
+		},
+		"iptables that keeps no state": {
+			`iptables -P INPUT DROP; iptables -A INPUT -p tcp -j ACCEPT
+			iptables -A INPUT -p udp -m multiport --dports 53,67,69,4011 -j ACCEPT`,
+			"reached", "iptables-nft blocks what follows a request to 69/udp (TFTP) from 10.1.0.0/24 on eth1",
 		},
 		"ufw":       {`sed -i 's/^IPT_SYSCTL=.*//' /etc/default/ufw; ufw --force enable`, "blocked", "ufw" + all},
 		"firewalld": {firewalld + `firewall-cmd --zone=work --add-interface=eth1`, "blocked", "firewalld" + all},
