@@ -333,7 +333,8 @@ func (b backupContents) plan(o RestoreOptions) RestorePlan {
 		p.Steps = append(p.Steps, "leave out what the backup does not hold: "+strings.Join(p.MissingBlobs, ", ")+" must be imported again before a node can boot from it")
 	}
 	p.Stale = staleSettings(b.state, o.ID, o.Address)
-	p.Steps = slices.Concat(p.Steps, staleSteps(p.Stale), b.notes)
+	taken := takenSettings(b.state, o.ID, o.Address)
+	p.Steps = slices.Concat(p.Steps, settingSteps(staleStep, p.Stale), settingSteps(takenStep, taken), b.notes)
 	return p
 }
 

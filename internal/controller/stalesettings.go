@@ -20,13 +20,30 @@ type StaleSetting struct {
 }
 
 // staleSettings returns the settings that refer to the controllers of a state by another name or address than these.
-func staleSettings(s fleet.State, id string, address netip.Addr) (stale []StaleSetting) {
+func staleSettings(s fleet.State, id string, address netip.Addr) []StaleSetting {
+	return settingsWith(s, without(controllerWords(s), id, address.String()))
+}
+
+// takenSettings returns the settings that have a name or an address which no controller of the state has had.
+func takenSettings(s fleet.State, id string, address netip.Addr) []StaleSetting {
+	return settingsWith(s, without([]string{address.String(), id}, controllerWords(s)...))
+}
+
+// controllerWords returns the addresses and the names of all controllers.
+func controllerWords(s fleet.State) (words []string) {
 	cluster, _ := s.Cluster()
-	var gone []string
 	for _, c := range cluster.Controllers {
-		gone = append(gone, c.Address.String(), c.ID)
+		words = append(words, c.Address.String(), c.ID)
 	}
-	gone = slices.DeleteFunc(gone, func(word string) bool { return word == id || word == address.String() })
+	return words
+}
+
+func without(words []string, others ...string) []string {
+	return slices.DeleteFunc(words, func(word string) bool { return slices.Contains(others, word) })
+}
+
+// settingsWith returns the settings that have some addresses or host names.
+func settingsWith(s fleet.State, words []string) (stale []StaleSetting) {
 	refs := []fleet.Ref{{Kind: fleet.ObjectCluster}}
 	for n := range s.Networks() {
 		refs = append(refs, fleet.Ref{Kind: fleet.ObjectNetwork, Name: n.Name})
@@ -37,13 +54,12 @@ func staleSettings(s fleet.State, id string, address netip.Addr) (stale []StaleS
 	for n := range s.Nodes() {
 		refs = append(refs, fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name})
 	}
-	for _, word := range gone {
-		// A domain may follow a name. The @ excludes the comments of SSH keys, such as root@head1.
-		pattern := regexp.MustCompile(`(?i)(^|[^\w.@-])` + regexp.QuoteMeta(word) + `($|[^\w-])`)
+	for _, word := range words {
+		pattern := regexp.MustCompile(`(?i)(^|[^\w.-])` + regexp.QuoteMeta(word) + `($|[^\w-])`) // a domain may follow
 		for _, ref := range refs {
 			object, _ := s.Object(ref)
 			for field, value := range object.WithoutSecrets().Values() {
-				if pattern.MatchString(value) {
+				if pattern.MatchString(value) && field != "authorized_keys" { // root@head1 there is a comment
 					stale = addStale(stale, word, ref, field)
 				}
 			}
@@ -65,8 +81,16 @@ func addStale(all []StaleSetting, word string, ref fleet.Ref, field string) []St
 	return all
 }
 
-// staleSteps returns a step of a restore for each address or name that settings still have.
-func staleSteps(stale []StaleSetting) (steps []string) {
+// The steps of a restore that concern settings. Each takes an address or a name, and the settings that have it.
+const (
+	staleStep = "keep %s, which is no longer a controller, in these settings: %s; " +
+		"change them unless that machine returns, and look for it in your overlays and images too"
+	takenStep = "give %s to the controller, although these settings have it: %s; " +
+		"if they mean another machine, choose another --address or --id"
+)
+
+// settingSteps returns a step of a restore for each address or name that settings have.
+func settingSteps(step string, stale []StaleSetting) (steps []string) {
 	var fields []string
 	for i, s := range stale {
 		owner := "the cluster"
@@ -75,9 +99,7 @@ func staleSteps(stale []StaleSetting) (steps []string) {
 		}
 		fields = append(fields, s.Field+" of "+owner)
 		if i+1 == len(stale) || stale[i+1].Has != s.Has {
-			steps = append(steps, fmt.Sprintf("keep %s, which is no longer a controller, in these settings: %s; "+
-				"change them unless that machine returns, and look for it in your overlays and images too",
-				s.Has, strings.Join(fields, ", ")))
+			steps = append(steps, fmt.Sprintf(step, s.Has, strings.Join(fields, ", ")))
 			fields = nil
 		}
 	}
