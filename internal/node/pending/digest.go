@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/hostnames"
 )
 
 // digests have a short hash for each reason whose settings are set. A fleet.SettingsDigest is their encoded form.
@@ -122,6 +123,9 @@ func (t Target) digests(n fleet.Node) digests {
 	primary, _ := t.Config.Primary(n.Settings)
 	if on, ok := t.Config.NetworkOf(primary.IP); ok {
 		texts[network] = fmt.Sprint(on.Subnet, cmp.Or(primary.Gateway, on.Gateway), on.DNS, on.Domain)
+	}
+	if full := hostnames.Hostname(t.Config, n); full != n.Name {
+		texts["full_hostname"] = full // an alias needs no reboot otherwise
 	}
 	if t.Config.ServesDNS() {
 		texts[dnsServe] = "true"

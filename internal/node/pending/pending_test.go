@@ -220,6 +220,17 @@ func TestChangesBesideTheNodesOwnSettings(t *testing.T) {
 	}
 }
 
+func TestAnAliasThatIsTheHostNameNeedsAReboot(t *testing.T) {
+	inBothLabs(t, "alias", func(_ *testing.T, l *lab) {
+		l.set("full_hostname=true", "interfaces.default.aliases=n1.old.example")
+		l.reboot()
+		l.set("interfaces.default.aliases=n1.old.example login")
+		l.want("with a further alias", "")
+		l.set("interfaces.default.aliases=n1.new.example")
+		l.want("with another domain", "full_hostname")
+	})
+}
+
 func TestAHeldNodeWaitsOnlyForWhatItsNextBootApplies(t *testing.T) {
 	inBothLabs(t, "held", func(_ *testing.T, l *lab) {
 		l.apply(fleet.HoldNodes{Names: []string{l.name}, Hold: true})
