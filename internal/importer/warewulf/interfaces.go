@@ -95,10 +95,15 @@ func (e *editor) keepFullName(oldName string, n *fleet.Node, primary string) {
 	line := e.conf.Nodes[oldName].Line
 	e.hasFullNames = true
 	e.set(fleet.Object{Node: n}, setting{fullHostnameField, value{"true", line}})
-	if network, known := e.State.NetworkOf(e.interfaces(n)[primary].IP); known && network.Domain == "" {
-		e.Add(migrate.NotTaken, e.nodesFile, line, fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name}, "", fmt.Sprintf(
+	i, ref := e.interfaces(n)[primary], fleet.Ref{Kind: fleet.ObjectNode, Name: n.Name}
+	domain := strings.TrimPrefix(full, n.Name+".")
+	if !i.IP.IsValid() && !i.IP6.IsValid() {
+		e.Add(migrate.NotTaken, e.nodesFile, line, ref, "", fmt.Sprintf("without an address, the domain %s is lost; "+
+			"give them an address in a network with that domain, or an alias with it", domain))
+	} else if network, known := e.State.NetworkOf(i.IP); known && network.Domain == "" {
+		e.Add(migrate.NotTaken, e.nodesFile, line, ref, "", fmt.Sprintf(
 			"their network has no domain; to make theirs the search domain: samara network set %s --domain %s",
-			network.Name, strings.TrimPrefix(full, n.Name+".")))
+			network.Name, domain))
 	}
 }
 
