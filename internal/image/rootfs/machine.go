@@ -3,6 +3,7 @@ package rootfs
 import (
 	"fmt"
 	"net/netip"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,7 +15,8 @@ import (
 // and that harms nodes. They are not removed, since an administrator may have made them on purpose. The files of the
 // tree must be readable.
 func (t *Tree) MachineSettings() []string {
-	return slices.Concat(t.machineDisks(), t.machineAddresses(), t.machineIdentity(), t.machineFirewall())
+	return slices.Concat(t.machineDisks(), t.machineMountUnits(), t.machineAddresses(), t.machineIdentity(),
+		t.machineFirewall())
 }
 
 // text returns a small file without its comment lines, and "" if it cannot be read.
@@ -64,6 +66,21 @@ func (t *Tree) machineDisks() (warnings []string) {
 	if t.text("etc/lvm/devices/system.devices") != "" {
 		warnings = append(warnings, "/etc/lvm/devices/system.devices limits LVM to the disks of one machine: "+
 			"remove it and import again")
+	}
+	return warnings
+}
+
+// unitSource matches the device of a unit of systemd.mount(5) or systemd.swap(5).
+var unitSource = regexp.MustCompile(`(?m)^[ \t]*What[ \t]*=[ \t]*(\S+)`)
+
+// machineMountUnits warns of each enabled unit that needs a disk.
+func (t *Tree) machineMountUnits() (warnings []string) {
+	for _, name := range append(t.Glob("etc/systemd/system/*.mount"), t.Glob("etc/systemd/system/*.swap")...) {
+		unit, what := path.Base(name), unitSource.FindStringSubmatch(t.text(name))
+		if what != nil && localDisk.MatchString(what[1]) && !notADisk.MatchString(what[1]) && t.isEnabled(unit) {
+			warnings = append(warnings, fmt.Sprintf("/%s names a disk of one machine (%.80q), for which nodes would wait: "+
+				"disable the unit and import again", name, what[1]))
+		}
 	}
 	return warnings
 }

@@ -34,6 +34,20 @@ func TestSettingsOfAnInstalledMachineAreNamed(t *testing.T) {
 	}
 }
 
+func TestEnabledUnitsThatNeedADiskAreNamed(t *testing.T) {
+	const units, disk = "etc/systemd/system/", "[Mount]\nWhat=/dev/disk/by-uuid/0a\n"
+	got := treeWith(t, map[string]string{
+		units + `my\x2ddata.mount`:                          disk,
+		units + `local-fs.target.requires/my\x2ddata.mount`: `-> ../my\x2ddata.mount`,
+		units + "disabled.mount":                            disk,
+		units + "home.mount":                                "[Mount]\nWhat=nfs1:/home\n",
+		units + "remote-fs.target.wants/home.mount":         "-> ../home.mount",
+	}).MachineSettings()
+	if len(got) != 1 || !strings.Contains(got[0], `my\x2ddata.mount names a disk of one machine ("/dev/disk/by-uuid/0a")`) {
+		t.Errorf("got %q, want one warning about the enabled unit with a disk", got)
+	}
+}
+
 func TestSettingsThatFitAllNodesAreNotNamed(t *testing.T) {
 	tree := treeWith(t, map[string]string{
 		"etc/fstab": "# UUID=1 / ext4\n\ntmpfs /tmp tmpfs\n10.1.0.1:/home /home nfs defaults\n/dev/root / auto defaults\n" +

@@ -52,7 +52,8 @@ func (t *Tree) startsNetworkService() bool {
 func (t *Tree) isEnabled(unit string) bool {
 	wanted := slices.ContainsFunc(unitDirs(), func(dir string) bool {
 		dir, _ = t.Resolve(dir)
-		return len(t.Glob(path.Join(dir, "*.target.wants", unit))) > 0
+		return slices.ContainsFunc(append(t.Glob(dir+"/*.target.wants"), t.Glob(dir+"/*.target.requires")...),
+			func(links string) bool { return t.Lookup(path.Join(links, unit)) != nil })
 	})
 	return wanted && t.hasUnitFile(unit) && !t.isMasked(unit)
 }
