@@ -54,7 +54,8 @@ that Samara does not recognize, so read the archive before you publish it.`,
   samara support-bundle n017 --bmc --file n017.tar.gz`,
 		ValidArgsFunction: a.completeNodes,
 	}
-	cmd.Flags().StringVar(&file, "file", "", "`path` of the archive; default: samara-support-DATE-TIME.tar.gz")
+	cmd.Flags().StringVar(&file, "file", "",
+		"`path` of the archive, which is replaced, or - for standard output; default: samara-support-DATE-TIME.tar.gz")
 	cmd.Flags().BoolVar(&b.withBMCs, "bmc", false, "log in to the BMCs of NODES, and add what they answer")
 	refuseEmpty(cmd, "file")
 	cmd.Args = func(_ *cobra.Command, args []string) error {
@@ -64,6 +65,9 @@ that Samara does not recognize, so read the archive before you publish it.`,
 		return nil
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if file == "-" && a.isTerminal(cmd.OutOrStdout()) {
+			return usagef("support-bundle: standard output is a terminal; name a file, or use a pipe")
+		}
 		now := time.Now()
 		folder := "samara-support-" + now.Format("20060102-150405")
 		file = cmp.Or(file, folder+".tar.gz")
@@ -74,16 +78,23 @@ that Samara does not recognize, so read the archive before you publish it.`,
 			return fmt.Errorf("support-bundle: %w", err)
 		}
 		write := func(w io.Writer) error { return writeArchive(w, folder, now, files) }
-		if err := atomicfile.Replace(file, 0o600, write); err != nil {
-			return fmt.Errorf("support-bundle: %w", err)
-		}
 		if err := printWarnings(cmd, b.missing...); err != nil {
 			return err
 		}
+		const advice = "Secrets were removed. Read the files before you publish them.\n"
+		if file == "-" {
+			a.ignoreFormat(cmd, "it is the archive")
+			if err := write(cmd.OutOrStdout()); err != nil {
+				return fmt.Errorf("support-bundle: %w; the output is incomplete, discard it", err)
+			}
+			return printAside(cmd, advice)
+		}
+		if err := atomicfile.Replace(file, 0o600, write); err != nil {
+			return fmt.Errorf("support-bundle: %w", err)
+		}
 		return a.print(cmd, result{
 			data: map[string]any{"file": file, "files": len(files), "missing": append([]string{}, b.missing...)},
-			text: fmt.Sprintf("wrote %s with %s\nSecrets were removed. Read the files before you publish them.\n",
-				file, count(len(files), "file")),
+			text: fmt.Sprintf("wrote %s with %s\n%s", file, count(len(files), "file"), advice),
 		})
 	}
 	return cmd

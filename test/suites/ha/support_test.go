@@ -50,7 +50,12 @@ func (h *head) bundle(t *testing.T, args ...string) map[string]string {
 	h.samara(t, append([]string{"support-bundle", "--file", name}, args...)...)
 	compressed, err := os.ReadFile(name)
 	must(t, err)
-	plain, err := gzip.NewReader(strings.NewReader(string(compressed)))
+	return bundleFiles(t, string(compressed))
+}
+
+func bundleFiles(t *testing.T, archive string) map[string]string {
+	t.Helper()
+	plain, err := gzip.NewReader(strings.NewReader(archive))
 	must(t, err)
 	files := map[string]string{}
 	for name, content := range untar(t, plain) {
@@ -201,6 +206,9 @@ func TestSupportBundleHasWhatAReportNeedsAndNoSecret(t *testing.T) {
 
 	first.samara(t, "node", "set", "b1", "--bmc-driver", "lanplus", "--bmc-port", "623")
 	wantFiles(t, first.bundle(t, "b1", "--bmc"), map[string]string{"nodes/b1/bmc.json": "Get Device ID"})
+
+	piped := first.samara(t, "support-bundle", "--file", "-")
+	wantFiles(t, bundleFiles(t, piped), map[string]string{"status.json": first.Host.ID})
 
 	operator := filepath.Join(s.dir, "otto")
 	first.samara(t, "user", "add", "otto", "--role", "operator", "--dir", operator)
