@@ -19,6 +19,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/internal/image/secureboot"
 )
 
 type kernel struct {
@@ -217,7 +218,7 @@ func identify(b []byte) (release, arch string, err error) {
 		return "", "arm64", nil
 	case bytes.HasPrefix(b, []byte{0x1f, 0x8b}):
 		return identifyGzip(b)
-	case sectionsOfPE(bytes.NewReader(b)) != nil:
+	case secureboot.Sections(bytes.NewReader(b)) != nil:
 		return "", "", errors.New("it is an EFI program without a kernel in its section .linux: install a kernel in it")
 	}
 	return "", "", errors.New("it is no Linux kernel for amd64 or arm64: install one in it")

@@ -2,11 +2,11 @@ package image
 
 import (
 	"bytes"
-	"debug/pe"
-	"encoding/binary"
 	"errors"
 	"io"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/image/secureboot"
 )
 
 // A kernelFile is the kernel that a file of an image holds.
@@ -27,10 +27,11 @@ func (c packedImage) readKernelFile(name string) (k kernelFile, err error) {
 	defer func() { _ = f.Close() }() // it is only read
 	var sections map[string]*io.SectionReader
 	if r, ok := f.(io.ReaderAt); ok {
-		sections = sectionsOfPE(r)
+		sections = secureboot.Sections(r)
 	}
 	linux := sections[".linux"]
-	if k.unified = linux != nil; !k.unified {
+	k.unified = linux != nil
+	if !k.unified {
 		k.bytes, err = readKernel(f, nil)
 	} else if k.bytes, err = readKernel(linux, nil); err == nil && int64(len(k.bytes)) < linux.Size() {
 		err = errors.New("this EFI program ends within its section .linux: install or build it again")
@@ -48,37 +49,4 @@ func (c packedImage) readKernelFile(name string) (k kernelFile, err error) {
 		k.bytes, err = unxz(k.bytes)
 	}
 	return k, err
-}
-
-// sectionsOfPE returns the first section of each name in an EFI program, and none for any other file. It reads only
-// the headers, since pe.NewFile refuses some of these programs.
-func sectionsOfPE(r io.ReaderAt) map[string]*io.SectionReader {
-	decode := func(at int64, v any) bool {
-		return binary.Read(io.NewSectionReader(r, at, int64(binary.Size(v))), binary.LittleEndian, v) == nil
-	}
-	var dos struct {
-		Magic [2]byte
-		_     [0x3a]byte
-		At    uint32
-	}
-	var header struct {
-		Magic [4]byte
-		pe.FileHeader
-	}
-	if !decode(0, &dos) || string(dos.Magic[:]) != "MZ" ||
-		!decode(int64(dos.At), &header) || string(header.Magic[:]) != "PE\x00\x00" {
-		return nil
-	}
-	table := make([]pe.SectionHeader32, header.NumberOfSections)
-	if !decode(int64(dos.At)+int64(binary.Size(header))+int64(header.SizeOfOptionalHeader), table) {
-		return nil
-	}
-	sections := map[string]*io.SectionReader{}
-	for _, s := range table {
-		// The file pads a section to its alignment, and memory may pad it further.
-		if name := string(bytes.TrimRight(s.Name[:], "\x00")); sections[name] == nil {
-			sections[name] = io.NewSectionReader(r, int64(s.PointerToRawData), int64(min(s.VirtualSize, s.SizeOfRawData)))
-		}
-	}
-	return sections
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/x509"
 	"encoding/pem"
-	"fmt"
 	"io/fs"
 	"os"
 	"path"
@@ -13,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/internal/image/kmod"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 const (
@@ -104,12 +104,7 @@ func (m moduleSignatures) untrusted(shim Program, enrolled []keyID) []moduleGrou
 }
 
 // someNames returns the first few names for a message.
-func someNames(names []string) string {
-	if len(names) > maxNames {
-		return fmt.Sprintf("%s, and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
-	}
-	return strings.Join(names, ", ")
-}
+func someNames(names []string) string { return phrase.List(names, maxNames) }
 
 // bootRisk returns what happens to the network of a machine that refuses the modules, as the end of a sentence.
 func (g moduleGroup) bootRisk() string {

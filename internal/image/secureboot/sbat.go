@@ -2,7 +2,6 @@ package secureboot
 
 import (
 	"bytes"
-	"debug/pe"
 	"encoding/binary"
 	"fmt"
 	"strconv"
@@ -34,9 +33,10 @@ type sbat struct {
 // readSBAT reads the sections .sbat and .sbatlevel of a program. The latter has a version and the offsets of two
 // levels. shim applies the first, unless somebody asks for the second with mokutil.
 func readSBAT(program []byte) sbat {
-	s := sbat{components: parseComponents(cString(section(program, ".sbat")))}
+	sections := Sections(bytes.NewReader(program))
+	s := sbat{components: parseComponents(cString(readSection(sections[".sbat"])))}
 	const versionSize = 4
-	levels := section(program, ".sbatlevel")
+	levels := readSection(sections[".sbatlevel"])
 	if len(levels) < 3*versionSize || binary.LittleEndian.Uint32(levels) != 0 {
 		return s
 	}
@@ -63,35 +63,6 @@ func parseComponents(text string) (all []component) {
 func cString(b []byte) string {
 	text, _, _ := bytes.Cut(b, []byte{0})
 	return string(text)
-}
-
-// section returns the content of a section of an EFI program, or nil.
-func section(program []byte, name string) []byte {
-	header, at, err := readHeader(program)
-	if err != nil {
-		return nil
-	}
-	from := func(offset int) []byte { return program[min(max(offset, 0), len(program)):] }
-	file := header.File
-	table := from(at + len(header.Magic) + binary.Size(file) + int(file.SizeOfOptionalHeader))
-	longNames := int(file.PointerToSymbolTable) + int(file.NumberOfSymbols)*pe.COFFSymbolSize
-	for range file.NumberOfSections {
-		var s pe.SectionHeader32
-		size, err := binary.Decode(table, binary.LittleEndian, &s)
-		if err != nil {
-			return nil
-		}
-		table = table[size:]
-		matches := cString(s.Name[:]) == name
-		// In place of a name with more than eight characters, the header has a slash and the name's offset.
-		if offset, err := strconv.Atoi(cString(s.Name[1:])); s.Name[0] == '/' && err == nil {
-			matches = bytes.HasPrefix(from(longNames+offset), []byte(name+"\x00"))
-		}
-		if content := from(int(s.PointerToRawData)); matches {
-			return content[:min(int(s.SizeOfRawData), len(content))]
-		}
-	}
-	return nil
 }
 
 // revokes returns the program of a chain that the level revokes, with the reason; or "".

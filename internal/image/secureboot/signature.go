@@ -94,32 +94,20 @@ var (
 	errDamaged   = errors.New("cut off, or its signature cannot be read")
 )
 
-// A peHeader is the header of a 64-bit EFI program. Programs are read by hand, since pe.NewFile refuses some kernels
-// and shims.
-type peHeader struct {
-	Magic    [4]byte
-	File     pe.FileHeader
-	Optional pe.OptionalHeader64
-}
-
-// readHeader returns the header of a program, and its offset.
-func readHeader(b []byte) (header peHeader, at int, err error) {
-	if len(b) < 0x40 || string(b[:2]) != "MZ" {
-		return header, 0, errNoProgram
-	}
-	at = min(int(binary.LittleEndian.Uint32(b[0x3c:])), len(b))
-	if _, err := binary.Decode(b[at:], binary.LittleEndian, &header); err != nil || string(header.Magic[:2]) != "PE" {
-		return header, 0, errNoProgram
-	}
-	return header, at, nil
-}
-
-// inspectProgram returns the architecture and the signature of an EFI program (Microsoft's PE format, "The Attribute
-// Certificate Table").
+// inspectProgram returns the architecture and the signature of a 64-bit EFI program (Microsoft's PE format, "The
+// Attribute Certificate Table"). It reads only the headers, since pe.NewFile refuses some kernels and shims.
 func inspectProgram(b []byte) (arch string, s Signature, err error) {
-	header, _, err := readHeader(b)
-	if err != nil {
-		return "", s, err
+	var header struct {
+		Magic    [4]byte
+		File     pe.FileHeader
+		Optional pe.OptionalHeader64
+	}
+	if len(b) < 0x40 || string(b[:2]) != "MZ" {
+		return "", s, errNoProgram
+	}
+	at := min(int(binary.LittleEndian.Uint32(b[0x3c:])), len(b))
+	if _, err := binary.Decode(b[at:], binary.LittleEndian, &header); err != nil || string(header.Magic[:2]) != "PE" {
+		return "", s, errNoProgram
 	}
 	arch = map[uint16]string{
 		pe.IMAGE_FILE_MACHINE_AMD64: "amd64", pe.IMAGE_FILE_MACHINE_ARM64: "arm64",
