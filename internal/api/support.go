@@ -1,7 +1,7 @@
 package api
 
 // This file has the endpoints that exist for support bundles. Only admins may use them: logs and the answers of BMCs
-// can hold secrets, and whoever has a text redacted learns whether it is a secret.
+// can hold secrets, and the redaction of a text shows whether it is a secret.
 
 import (
 	"context"

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	lastChannel = 0x0b // of those that may be a LAN (6.1)
+	lastChannel = 0x0b // the highest channel that can be a LAN (6.1)
 	mediumLAN   = 0x04 // 802.3 (6.5)
 )
 
@@ -22,7 +22,7 @@ const (
 type lanChannel struct {
 	number  byte
 	address netip.Addr
-	bits    int // of its netmask; 0 if that is not known
+	bits    int // the length of its netmask, or 0 if that is not known
 }
 
 // lanChannels returns the LAN channels, the lowest first. There is at least one.

@@ -22,7 +22,8 @@ const maxKey = 700
 // NewChallenge returns the challenge for the keys of a TPM. The error wraps fleet.ErrInvalid.
 func NewChallenge(state fleet.State, k tpm.PublicKeys) (c tpm.Challenge, err error) {
 	invalid := func(reason any) error { return fmt.Errorf("%w keys of a TPM: %.150v", fleet.ErrInvalid, reason) }
-	if c.ForAlternative = usesAlternative(state, k); c.ForAlternative {
+	c.ForAlternative = usesAlternative(state, k)
+	if c.ForAlternative {
 		k.EndorsementKey = k.Alternative
 	}
 	if len(k.EK) > maxKey || len(k.AK) > maxKey {

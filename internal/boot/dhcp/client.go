@@ -220,7 +220,7 @@ func isIPXE(option []byte) bool {
 	return false
 }
 
-// The tags within option 175 by which iPXE says what it was built with (iPXE, ipxe/features.h).
+// The tags within option 175 that list the features of an iPXE build (iPXE, ipxe/features.h).
 const (
 	featureHTTP    = 0x13
 	featureBzImage = 0x18 // builds for UEFI lack it: they start a kernel as an EFI program

@@ -35,7 +35,7 @@ func IsProbe(req *dhcpv4.DHCPv4) bool {
 // An Offer is a server's answer to a probe.
 type Offer struct {
 	Server   netip.Addr       // its identifier
-	MAC      net.HardwareAddr // that sent the frame: the server's, or its relay agent's
+	MAC      net.HardwareAddr // the sender of the frame: the server, or its relay agent
 	Address  netip.Addr       // invalid in the offer of a proxyDHCP server
 	Boots    bool             // firmware would boot from this server
 	BootFile string           // printable; it may be "" although Boots is true

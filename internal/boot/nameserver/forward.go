@@ -50,7 +50,7 @@ func searchDomains(path string) (domains []string) {
 		return nil
 	}
 	for _, domain := range config.Search {
-		if domain != "." { // which systemd-resolved writes for an empty list
+		if domain != "." { // systemd-resolved writes a dot for an empty list
 			domains = append(domains, dns.CanonicalName(domain))
 		}
 	}

@@ -80,7 +80,7 @@ func (k keyKind) policy(command tpmutil.Command, arguments ...[]byte) []byte {
 	return k.hash(append(start, slices.Concat(arguments...)...))
 }
 
-// policyA admits whoever has the password of the endorsement hierarchy.
+// policyA is satisfied by the password of the endorsement hierarchy.
 func (k keyKind) policyA() []byte {
 	return k.hash(k.policy(tpm2.CmdPolicySecret, binary.BigEndian.AppendUint32(nil, uint32(tpm2.HandleEndorsement))))
 }
@@ -93,7 +93,7 @@ func (k keyKind) policyC() []byte {
 	return k.policy(policyAuthorizeNV, []byte{0, byte(tpm2.AlgSHA384)}, k.hash(index))
 }
 
-// PublicArea returns the TPMT_PUBLIC of an endorsement key, which says how a challenge for it is encrypted.
+// PublicArea returns the TPMT_PUBLIC of an endorsement key, which determines how a challenge for it is encrypted.
 func PublicArea(key crypto.PublicKey) ([]byte, error) {
 	switch key := key.(type) {
 	case *rsa.PublicKey:

@@ -10,7 +10,7 @@ import (
 	"os"
 )
 
-// Warning says what Relax has done.
+// Warning describes what Relax has done.
 const Warning = "GODEBUG=fips140=only forbids SHA-1, which BitTorrent and IPMI need; " +
 	"running with fips140=on instead. Set GODEBUG=fips140=on to avoid this warning"
 

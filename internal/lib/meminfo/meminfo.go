@@ -1,4 +1,4 @@
-// Package meminfo reads how much RAM this machine has, and says what to do if that is too little.
+// Package meminfo reads how much RAM this machine has, and describes the remedy if that is too little.
 package meminfo
 
 import (

@@ -211,8 +211,8 @@ func firewalldCommand(ctx context.Context, l link, ports []port) string {
 	return strings.TrimPrefix(command, " && ")
 }
 
-// readRulesets returns all rules of this machine that IPv4 packets for itself pass. The kernel says which exist, so
-// that a missing program is an error and not an open firewall.
+// readRulesets returns all rules of this machine that IPv4 packets for itself pass. The kernel lists them, so that
+// a missing program is an error and not an open firewall.
 func readRulesets(ctx context.Context) (rules []ruleset, _ error) {
 	tables, err := nftablesTables()
 	if err != nil {
