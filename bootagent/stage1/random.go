@@ -3,11 +3,13 @@ package stage1
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"os"
 	"sync"
 	"time"
 	"unsafe"
 
+	dhcprand "github.com/u-root/uio/rand"
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/bootagent/step"
@@ -17,15 +19,26 @@ import (
 // seeds its generator from the processor's timing jitter, but only while a program blocks in getrandom(2). The agent
 // needs the generator for its key. DHCP does not, so a machine that still waits can tell a controller why.
 
-// urandomVariable makes the DHCP library read /dev/urandom, which never blocks. Otherwise it polls getrandom(2) without
-// blocking, which makes the kernel gather nothing (github.com/u-root/uio/rand).
-const urandomVariable = "UROOT_NOHWRNG"
+// transactionIDs gives the DHCP library its random numbers, which need not be secret. Its own reader fails while the
+// generator is not seeded, and its fallback leaves /dev/urandom open in all programs that the agent starts.
+type transactionIDs struct{}
+
+func (transactionIDs) Read(b []byte) (int, error) {
+	for i := range b {
+		b[i] = byte(rand.Uint32())
+	}
+	return len(b), nil
+}
+
+func (t transactionIDs) ReadContext(_ context.Context, b []byte) (int, error) { return t.Read(b) }
 
 // randomTimeout is how long the kernel has to seed its generator before that is reported. It usually takes a second.
 const randomTimeout = 30 * time.Second
 
-// randomStep makes the kernel seed its generator in the background, and returns the step that waits for it.
+// randomStep makes the kernel seed its generator in the background, and returns the step that waits for it. DHCP
+// works before that step.
 func randomStep() step.Step {
+	dhcprand.Reader = transactionIDs{}
 	seeded := make(chan struct{})
 	seed := sync.OnceValue(func() error {
 		defer close(seeded)

@@ -7,7 +7,6 @@ package stage1
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -76,8 +75,10 @@ type child struct {
 func Run(ctx context.Context, log *slog.Logger, previousExit string) error {
 	args, argsErr := cmdline.Read()
 	c := &child{Handoff: Handoff{PreviousExit: previousExit, Started: time.Now()}, log: log, args: args}
-	if err := c.setEnvironment(); err != nil {
+	if relaxed, err := fips.Relax(); err != nil { // the environment comes from the kernel's command line
 		return err
+	} else if relaxed {
+		log.Warn(fips.Warning)
 	}
 	runner := step.Runner{Log: log, OnFailure: func(reason string) { ReportFailure(ctx, args, reason) }}
 	if err := runner.OnMachine(args.Rescue).Run(ctx,
@@ -95,15 +96,6 @@ func Run(ctx context.Context, log *slog.Logger, previousExit string) error {
 		err = syscall.Exec(agentFile, []string{ChildName}, append(os.Environ(), handoffVariable+"="+string(handoff)))
 	}
 	return fmt.Errorf("execute %s: %w", agentFile, err)
-}
-
-// setEnvironment prepares the environment of this process and of the agent. It comes from the kernel's command line.
-func (c *child) setEnvironment() error {
-	relaxed, err := fips.Relax()
-	if relaxed {
-		c.log.Warn(fips.Warning)
-	}
-	return errors.Join(err, os.Setenv(urandomVariable, "1"))
 }
 
 func (c *child) checkArgs(err error) (string, error) {
