@@ -26,9 +26,11 @@ const (
 
 const boltLockTimeout = time.Second // for the log file's own lock, which only programs other than samara can hold
 
+// ErrNoState means that a directory is missing, or has no log.
+var ErrNoState = errors.New("it holds no cluster state")
+
 var (
 	errCorrupt  = errors.New("corrupt")
-	errNoState  = errors.New("it holds no cluster state")
 	errHasState = errors.New("it already holds cluster state")
 	errLocked   = errors.New("another process uses it")
 )
@@ -52,7 +54,7 @@ type files struct {
 }
 
 // openFiles opens the files in c.Dir and appends the states after all committed entries to states, which may hold earlier
-// ones. fail ends ctx when a write fails. If readOnly, nothing is changed, and the error is errNoState if there is no log.
+// ones. fail ends ctx when a write fails. If readOnly, nothing is changed, and the error is ErrNoState if there is no log.
 func openFiles(ctx context.Context, fail context.CancelCauseFunc, c Config, states *states, readOnly bool) (_ *files, err error) {
 	f := &files{}
 	defer func() {
@@ -70,7 +72,7 @@ func openFiles(ctx context.Context, fail context.CancelCauseFunc, c Config, stat
 	case err != nil:
 		return nil, err
 	case !exists && readOnly:
-		return nil, fmt.Errorf("%s: %w", c.Dir, errNoState)
+		return nil, fmt.Errorf("%s: %w", c.Dir, ErrNoState)
 	case !exists && known > 0:
 		return nil, fmt.Errorf("%s is gone; is its disk mounted?", path)
 	case !exists:
@@ -331,7 +333,7 @@ func Inspect(dir, id string) (Summary, error) {
 // inspect reads the files in c.Dir without changing them, and returns Raft's latest configuration.
 func inspect(c Config, states *states) (servers []raft.Server, sum Summary, err error) {
 	if _, err := os.Stat(c.Dir); errors.Is(err, os.ErrNotExist) {
-		return nil, sum, fmt.Errorf("%s: %w", c.Dir, errNoState)
+		return nil, sum, fmt.Errorf("%s: %w", c.Dir, ErrNoState)
 	}
 	ctx, cancel := context.WithCancelCause(context.Background())
 	defer cancel(nil)
@@ -346,7 +348,7 @@ func inspect(c Config, states *states) (servers []raft.Server, sum Summary, err 
 	}
 	sum.Term, sum.Last = f.log.term(), max(last, f.snapshot.Index)
 	if sum.Last == 0 {
-		return nil, sum, fmt.Errorf("%s: %w", c.Dir, errNoState)
+		return nil, sum, fmt.Errorf("%s: %w", c.Dir, ErrNoState)
 	}
 	return f.servers, sum, nil
 }

@@ -399,7 +399,7 @@ func clusterCommand(format int, addresses map[string]string) fleet.Command {
 // hasState reports whether dir holds the state of a cluster.
 func hasState(dir string) (bool, error) {
 	_, err := Inspect(dir, "c1")
-	if errors.Is(err, errNoState) {
+	if errors.Is(err, ErrNoState) {
 		return false, nil
 	}
 	return err == nil, err

@@ -227,10 +227,10 @@ func TestOfflineToolsSayWhyNot(t *testing.T) {
 		return err
 	}
 	for phrase, c := range map[string]struct{ got, want error }{
-		"inspect a directory that is not there": {inspecting(gone), errNoState},
-		"inspect an empty directory":            {inspecting(t.TempDir()), errNoState},
+		"inspect a directory that is not there": {inspecting(gone), ErrNoState},
+		"inspect an empty directory":            {inspecting(t.TempDir()), ErrNoState},
 		"inspect an open store":                 {inspecting(open.config.Dir), errLocked},
-		"recover a directory that is not there": {recovering(gone, "c1"), errNoState},
+		"recover a directory that is not there": {recovering(gone, "c1"), ErrNoState},
 		"recover an open store":                 {recovering(open.config.Dir, "c1"), errLocked},
 		"recover as another":                    {recovering(held, "c2"), fleet.ErrNotFound},
 		"seed a store":                          {Seed(held, state, "c1", "127.0.0.1:7600"), errHasState},

@@ -109,7 +109,7 @@ func Open(c Config) (*Store, error) {
 		}
 	}
 	servers, _, inspectErr := inspect(s.config, s.states)
-	if inspectErr != nil && !errors.Is(inspectErr, errNoState) {
+	if inspectErr != nil && !errors.Is(inspectErr, ErrNoState) {
 		return nil, fmt.Errorf("open controller state: %w", err)
 	}
 	s.servers = servers

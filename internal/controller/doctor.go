@@ -161,7 +161,7 @@ func readController(d dir, h *doctor.Head) error {
 	}
 	h.Self = me.controller()
 	stored, err := raftstore.Inspect(d.path("raft"), me.ID)
-	if _, missing := os.Stat(d.path("raft")); errors.Is(missing, fs.ErrNotExist) {
+	if errors.Is(err, raftstore.ErrNoState) {
 		if d.hadLog(me) {
 			return doctor.ErrLostLog
 		}
@@ -204,6 +204,7 @@ func askController(ctx context.Context, socket string, h *doctor.Head) error {
 	}
 	h.Self, _ = cluster.Controller(status.ID)
 	h.Cluster = describeCluster(cluster, networks, nodes, images)
+	h.Cluster.LacksQuorum = !status.Quorum
 	return nil
 }
 

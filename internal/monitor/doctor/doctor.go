@@ -52,6 +52,7 @@ type Cluster struct {
 	Networks      []fleet.Network
 	NodeAddresses []netip.Addr
 	Versions      []fleet.ImageVersion // of all images
+	LacksQuorum   bool                 // it is known only of a controller that runs
 	ServesDNS     bool
 	ServesTime    bool
 }
@@ -138,7 +139,7 @@ func checkController(h Head) Finding {
 	case errors.Is(h.ClusterError, ErrLostLog):
 		return Finding{
 			Result: Problem,
-			What:   fmt.Sprintf("%s has lost the cluster's state: %s/raft is missing", h.Self.ID, h.Dir),
+			What:   fmt.Sprintf("%s has lost the cluster's state: %s/raft is missing or empty", h.Self.ID, h.Dir),
 			Fix: "if other controllers have the state, start them and then this one; otherwise move " + h.Dir +
 				" away, and restore a backup",
 		}
@@ -148,6 +149,12 @@ func checkController(h Head) Finding {
 		return passed("%s has no cluster yet, so the defaults are checked", h.Dir)
 	case h.PID == 0:
 		return passed("%s of cluster %s is not running", h.Self.ID, h.Cluster.Name)
+	case h.Cluster.LacksQuorum:
+		return Finding{
+			Result: Warning,
+			What:   fmt.Sprintf("%s is running, but without a quorum, so nothing in the cluster can be changed", h.Self.ID),
+			Fix:    "start the other controllers, and check that they reach this one",
+		}
 	}
 	return passed("%s of cluster %s is running", h.Self.ID, h.Cluster.Name)
 }

@@ -47,7 +47,7 @@ func checkFirewall(ctx context.Context, h Head, links []link) (findings []Findin
 		if err != nil {
 			found = []Finding{unchecked("the firewall's rules cannot be tried for "+l.origin(), err)}
 		}
-		findings = append(findings, orPassed(found, "%d ports are open to %s", len(ports), l.origin())...)
+		findings = append(findings, orPassed(found, "the ports that are needed are open to %s", l.origin())...)
 		if l.peer.Address.IsValid() && found != nil {
 			break // the fix opens the ports to the other controllers too
 		}
@@ -64,7 +64,26 @@ func neededPorts(h Head, l link) []port {
 	if h.Cluster != nil && h.Cluster.ServesTime {
 		ports = append(ports, port{protocol: "udp", number: 123, purpose: "NTP", lacking: Warning, clients: nodes})
 	}
+	for _, p := range portsOf(Head{Self: l.peer}) {
+		if kind == controllers && p.protocol == "tcp" {
+			p.isRemote = true
+			ports = append(ports, p)
+		}
+	}
 	return slices.DeleteFunc(ports, func(p port) bool { return p.clients&kind == 0 })
+}
+
+// describeBlocked returns some ports of a link as the object of a sentence.
+func describeBlocked(l link, ports []port) string {
+	own := slices.DeleteFunc(slices.Clone(ports), func(p port) bool { return p.isRemote })
+	remote := slices.DeleteFunc(slices.Clone(ports), func(p port) bool { return !p.isRemote })
+	switch {
+	case len(remote) == 0:
+		return listPorts(own) + " from " + l.origin()
+	case len(own) == 0:
+		return "connections to " + listPorts(remote) + " of " + l.origin()
+	}
+	return listPorts(own) + " from " + l.origin() + ", and connections to its " + listPorts(remote)
 }
 
 // checkRules returns a finding for each ruleset that blocks ports on a link.
@@ -74,12 +93,15 @@ func checkRules(ctx context.Context, rules []ruleset, l link, ports []port) (fin
 		return nil, err
 	}
 	finding := func(firewall string, ports []port) Finding {
-		return Finding{
+		f := Finding{
 			Result: worstOf(ports),
-			What:   fmt.Sprintf("%s blocks %s from %s", firewall, listPorts(ports), l.origin()),
-			Fix: "change its rules, so that they accept these ports and the replies; DHCP requests come from 0.0.0.0, " +
-				"and a TFTP transfer goes on from a random port of this machine",
+			What:   firewall + " blocks " + describeBlocked(l, ports),
+			Fix:    "change its rules, so that they accept these ports and the replies",
 		}
+		if !l.peer.Address.IsValid() {
+			f.Fix += "; DHCP requests come from 0.0.0.0, and a TFTP transfer goes on from a random port of this machine"
+		}
+		return f
 	}
 	for _, r := range rules {
 		own := blocked
@@ -137,10 +159,10 @@ func (r ruleset) fix(ctx context.Context, l link, ports []port) (fix, command st
 	var commands []string
 	switch name := r.name(); {
 	case name != firewalld && name != ufw:
-		if slices.ContainsFunc(ports, port.isTFTP) {
+		if slices.ContainsFunc(ports, func(p port) bool { return p.isTFTP() || p.isRemote }) {
 			commands = r.accept(l, "-m conntrack --ctstate ESTABLISHED", "ct state established")
 		}
-	case slices.ContainsFunc(ports, func(p port) bool { return p.lacksReplies }):
+	case slices.ContainsFunc(ports, func(p port) bool { return p.lacksReplies || p.isRemote }):
 		return "", ""
 	case name == firewalld:
 		return "open them in the zone of that interface", firewalldCommand(ctx, l, ports)
@@ -148,7 +170,7 @@ func (r ruleset) fix(ctx context.Context, l link, ports []port) (fix, command st
 	for _, protocol := range []string{"udp", "tcp"} {
 		var numbers []string
 		for _, p := range ports {
-			if p.protocol == protocol {
+			if p.protocol == protocol && !p.isRemote {
 				numbers = append(numbers, fmt.Sprint(p.number))
 			}
 		}

@@ -31,6 +31,7 @@ type port struct {
 	address  netip.Addr // invalid for the controller's addresses
 	clients  clients    // that the firewall must let in
 
+	isRemote     bool // it is that of another controller, to which this one connects
 	lacksReplies bool // the firewall lets requests in, and blocks what follows them
 }
 

@@ -152,10 +152,22 @@ const (
 	completed
 )
 
-// try opens the ports, sends a packet from the node to each, and returns those with which no exchange is completed.
+// ends returns the namespace that has a port, and the one that connects to it.
+func (s *sandbox) ends(p port) (server, client *os.File) {
+	if p.isRemote {
+		return s.node, s.head
+	}
+	return s.head, s.node
+}
+
+// try opens the ports, sends a packet to each, and returns those with which no exchange is completed.
 func (s *sandbox) try(ports []port) (blocked []port, _ error) {
 	var waits []func() outcome
 	for _, p := range ports {
+		server, _ := s.ends(p)
+		if err := enter(server); err != nil {
+			return nil, err
+		}
 		listen := s.listenTCP
 		if p.protocol == "udp" {
 			listen = s.listenUDP
@@ -276,6 +288,10 @@ func (s *sandbox) sendAll(ports []port) error {
 	err = configure(nodeDevice, s.client(), s.address)
 	for _, p := range ports {
 		switch {
+		case p.isRemote:
+			err = errors.Join(err, s.send(p, 0, s.client().As4()))
+		case p.protocol == "udp" && p.clients == controllers: // gossip comes from the other controller's port
+			err = errors.Join(err, s.send(p, s.peer.Ports.Gossip, s.address.As4()))
 		case !p.isDHCP():
 			err = errors.Join(err, s.send(p, 0, s.address.As4()))
 		case s.routed:
@@ -287,6 +303,14 @@ func (s *sandbox) sendAll(ports []port) error {
 
 // send sends a datagram or begins a connection, and does not wait. from is the source port, or 0 for any.
 func (s *sandbox) send(p port, from uint16, to [4]byte) error {
+	_, client := s.ends(p)
+	if err := enter(client); err != nil {
+		return err
+	}
+	device := nodeDevice
+	if p.isRemote {
+		device = s.device.Name
+	}
 	kind := map[string]int{"udp": unix.SOCK_DGRAM, "tcp": unix.SOCK_STREAM}[p.protocol]
 	fd, err := unix.Socket(unix.AF_INET, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -294,7 +318,7 @@ func (s *sandbox) send(p port, from uint16, to [4]byte) error {
 	}
 	socket := os.NewFile(uintptr(fd), "socket")
 	s.opened = append(s.opened, socket)
-	err = errors.Join(unix.BindToDevice(fd, nodeDevice), unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BROADCAST, 1),
+	err = errors.Join(unix.BindToDevice(fd, device), unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BROADCAST, 1),
 		unix.Bind(fd, &unix.SockaddrInet4{Port: int(from)}))
 	target := &unix.SockaddrInet4{Addr: to, Port: int(p.number)}
 	switch {
@@ -302,7 +326,8 @@ func (s *sandbox) send(p port, from uint16, to [4]byte) error {
 	case p.protocol == "udp":
 		err = errors.Join(unix.Sendto(fd, []byte{0}, 0, target), s.echo(socket))
 	default:
-		if err = unix.Connect(fd, target); errors.Is(err, unix.EINPROGRESS) {
+		err = unix.Connect(fd, target)
+		if errors.Is(err, unix.EINPROGRESS) || p.isRemote { // a rule of this machine may refuse it at once
 			return nil
 		}
 	}

@@ -174,6 +174,8 @@ func TestAControllerThatCannotWorkIsAProblem(t *testing.T) {
 	h.Kill()
 	must(t, os.RemoveAll(filepath.Join(h.Dir, "raft")))
 	h.finds("controller", doctor.Problem, "has lost the cluster's state")
+	must(t, os.Mkdir(filepath.Join(h.Dir, "raft"), 0o700))
+	h.finds("controller", doctor.Problem, "has lost the cluster's state")
 }
 
 func TestFaultsAreFoundAndTheirFixesWork(t *testing.T) {

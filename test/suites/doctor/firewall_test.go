@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/monitor/doctor"
 	"github.com/samara-hpc/samara/test/lab"
 )
@@ -73,11 +74,22 @@ func TestControllersAreJudgedByTheirOwnAddresses(t *testing.T) {
 	h.shell(h.finds("firewall", doctor.Problem, "blocks 7603/udp (gossip) from controller head2").Command)
 	h.finds("firewall", doctor.OK, "open to controller head2")
 
+	h.shell("nft flush chain inet site in; nft add rule inet site in ip saddr 10.77.0.2 reject")
+	h.shell(h.finds("firewall", doctor.Problem, "and connections to its 7600/tcp (API)").Command)
+	h.finds("firewall", doctor.OK, "open to controller head2")
+	h.shell("timeout 60 bash -c ': </dev/tcp/10.77.0.2/7600'")
+
 	h.shell(`nft 'add chain inet site out { type filter hook output priority 0; }'
 		nft add rule inet site out meta l4proto udp ct state new ip daddr != 10.77.0.2 drop`)
 	if f := h.finds("firewall", doctor.Problem, "blocks what follows a request to 69/udp"); f.Command != "" {
 		t.Errorf("%q does not let replies out", f.Command)
 	}
+	h.shell("nft add rule inet site out tcp dport 7602 reject")
+	h.finds("firewall", doctor.Problem, "blocks connections to 7602/tcp (BitTorrent) of controller head2")
+
+	cluster.Controllers[1].Kill()
+	must(t, h.WaitStatus(t.Context(), func(s api.Status) bool { return !s.Quorum }))
+	h.finds("controller", doctor.Warning, "without a quorum")
 }
 
 func TestFirewallsAreJudgedAndTheirFixesWork(t *testing.T) {
