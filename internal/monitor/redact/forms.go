@@ -11,6 +11,7 @@ import (
 
 const (
 	secretName = `pass(?:word|wd|phrase)|secret|token|authtok`
+	colours    = `(?:\x1b\[[\d;]*m)*` // a console may have these between a name and its value
 	argument   = `("[^"\n]*"|'[^'\n]*'|[^\s"',;&]+)`
 )
 
@@ -19,11 +20,14 @@ var forms = []*regexp.Regexp{
 	regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----(.*?)(?:-----END |$)`),
 	regexp.MustCompile(`(\$(?:1|2[abxy]?|5|6|7|g?y)\$[\w./$=]{8,})`), // a password's hash, see crypt(5)
 	regexp.MustCompile(`(?:://|iscsi:)([^/\s]+)@`),                   // a user and a password, also in dracut's netroot
-	regexp.MustCompile(`(?i)(?:` + secretName + `|pass|pw|otp|key|sig|signature|credential)=` + argument),
-	regexp.MustCompile(`(?i)(?:` + secretName + `)["']?: *` + argument),
+	regexp.MustCompile(`(?i)(?:` + secretName + `|pass|pw|otp|key|sig|signature|credential)` + colours + `=` + argument),
+	regexp.MustCompile(`(?i)(?:` + secretName + `|"auth)` + colours + `["']?: *` + argument),
 	regexp.MustCompile(`(?i)(?:` + secretName + `) += +(.+)`), // in such files, a value may have spaces
-	regexp.MustCompile(`(?i)(?:--[\w-]*(?:` + secretName + `|pass)|\bbearer|authorization: *basic) +` + argument),
-	regexp.MustCompile(`ipmitool .*?-P *` + argument),
+	regexp.MustCompile(`(?i)(?:--[\w-]*(?:` + secretName + `|pass|creds)|\bbearer|\bbindpw|authorization: *basic) +` +
+		argument),
+	regexp.MustCompile(`(?:ipmitool .*?-P *|sshpass -p *|mysql\w* (?:.*? )?-p|curl (?:.*? )?(?:-u|--user) +)` + argument),
+	regexp.MustCompile(`echo +(\S+:.*?) *\| *chpasswd`),
+	regexp.MustCompile(`\b(eyJ[\w-]+\.[\w-]+\.[\w-]*)`),      // a JSON Web Token (RFC 7519)
 	regexp.MustCompile(`user(?:name)?=[^\s,%]+%` + argument), // see mount.cifs(8)
 	regexp.MustCompile(`systemd\.(?:setenv=\w+=|set_credential\w*=)("[^"\n]*"|\S+)`),
 }

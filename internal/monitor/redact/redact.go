@@ -118,7 +118,8 @@ func (f *finder) addStored(secret []byte) {
 	}
 	quoted := strconv.Quote(text)
 	for _, form := range []string{
-		text, quoted[1 : len(quoted)-1], url.QueryEscape(text), hex.EncodeToString(secret),
+		text, quoted[1 : len(quoted)-1], hex.EncodeToString(secret),
+		url.QueryEscape(text), url.PathEscape(text), strings.ReplaceAll(url.QueryEscape(text), "+", "%20"),
 		base64.StdEncoding.EncodeToString(secret), base64.StdEncoding.EncodeToString([]byte(text)),
 	} {
 		f.secrets[form] = true

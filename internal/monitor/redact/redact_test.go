@@ -79,7 +79,14 @@ func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
 				"ldap_default_authtok = fweep and golmac\nnext",
 			gone: "aimfiz bozbar cleesh Zm9v dispel espnis fweep golmac", stays: "10.1.0.9 ,ro LICENSE power next",
 		},
-		"one line of a key": {log: "b3BlbnNzaC1rZXktdjEAAAAABG5vbmUAAAAEbm9uZQAAAAAAAAAB", gone: "b3Blbn"},
+		"passwords in commands and files": {
+			log: "curl -s -u bob:girgol x\nsshpass -p gaspar ssh\nmysql -h db -pguncho\nskopeo copy --creds bob:izyuk\n" +
+				"echo root:jindak | chpasswd\nbindpw krebf\n{\"auth\": \"kulcad\"} SLURM_JWT=eyJa.eyJb.lesoch\n" +
+				"\x1b[1mtoken\x1b[0m=liskon",
+			gone: "girgol gaspar guncho izyuk jindak krebf kulcad lesoch liskon", stays: "ssh db chpasswd SLURM_JWT",
+		},
+		"a stored password in a URL": {stored: []string{"melbor a/b@c"}, log: "melbor%20a%2Fb%40c", gone: "melbor"},
+		"one line of a key":          {log: "b3BlbnNzaC1rZXktdjEAAAAABG5vbmUAAAAEbm9uZQAAAAAAAAAB", gone: "b3Blbn"},
 		"digests and long paths": {
 			config: `{"root": {"digest": "` + digest + `"}, "overlays": [{"files": [{"digest": "abc123"}]}]}`,
 			log:    "/redfish/v1/Systems/System0/BootSourceOverrideTargetAllowableValues",
