@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/hostnames"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/pending"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydiff"
@@ -385,6 +386,9 @@ func (c *Comparer) needsOf(f Field, before, after any) string {
 			field.Needs = fleet.NeedsReboot
 		}
 	}
+	if field.Path == "interfaces.*.aliases" && c.changesHostname(after) {
+		field.Needs = fleet.NeedsReboot
+	}
 	leaves := f.Name == "netboot" && f.Is == "false" // controllers cannot boot it again
 	if part != "" || leaves || field.Needs == fleet.NeedsNothing || f.Name == "image" && c.sameVersion(after) {
 		return ""
@@ -403,6 +407,17 @@ func (c *Comparer) sameVersion(of any) bool {
 	was, old, err := c.Before.BootVersion(before)
 	is, next, failed := c.After.BootVersion(after)
 	return err == nil && failed == nil && was == is && old.Number == next.Number
+}
+
+// changesHostname reports whether a node has another host name than before. With full_hostname that can be an alias.
+func (c *Comparer) changesHostname(of any) bool {
+	o, _ := of.(fleet.Object)
+	if o.Node == nil {
+		return false
+	}
+	before, existed := c.resolveBefore(o.Node.Name)
+	after, _ := c.resolveAfter(o.Node.Name)
+	return existed && hostnames.Hostname(c.Before, before) != hostnames.Hostname(c.After, after)
 }
 
 // SettingsOf returns the settings of a profile, or those of a node with what it inherits.
