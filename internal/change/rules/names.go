@@ -101,6 +101,11 @@ func CheckControllerName(s fleet.State, id string) error {
 			owner = "node " + a.node
 		}
 	}
+	if node, isOfBMC := strings.CutSuffix(id, "-bmc"); isOfBMC {
+		if n, _ := s.Resolve(node); n.BMC.Address.IsValid() {
+			owner = "the BMC of node " + node
+		}
+	}
 	if owner != "" {
 		return fmt.Errorf("controller %s: the host name %w, as that of %s; choose another --id",
 			id, fleet.ErrExists, owner)

@@ -3,6 +3,7 @@ package rules
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -46,7 +47,12 @@ func TestHostNamesBelongToOneMachine(t *testing.T) {
 	if got := Failures(before, []string{"localhost4"}); len(got) > 0 {
 		t.Errorf("the files of a node fail for its name: %v", got)
 	}
-	for id, want := range map[string]error{"b1": fleet.ErrExists, "b1-ib0": fleet.ErrExists, "b3": nil} {
+	withBMC := withPorts("b4", 70)
+	withBMC.BMC.Address = netip.MustParseAddr("10.1.0.200")
+	before = applyAll(t, before, fleet.Put(withBMC))
+	for id, want := range map[string]error{
+		"b1": fleet.ErrExists, "b1-ib0": fleet.ErrExists, "b4-bmc": fleet.ErrExists, "b1-bmc": nil, "b3": nil,
+	} {
 		if err := CheckControllerName(before, id); !errors.Is(err, want) {
 			t.Errorf("controller %s: %v, want %v", id, err, want)
 		}
