@@ -110,6 +110,20 @@ func TestSignaturesOfKernelAndModulesAreDescribed(t *testing.T) {
 	}
 }
 
+func TestAVendorsModuleAmongTheKernelsOwnCountsAsAdded(t *testing.T) {
+	const dir = "lib/modules/6.1/"
+	image := fstest.MapFS{
+		dir + "modules.dep":     {Data: []byte("kernel/r8125.ko:\nkernel/loop.ko:\n")},
+		dir + "modules.order":   {Data: []byte("kernel/loop.ko\n")},
+		dir + "kernel/loop.ko":  {Data: signed.Module(t, "Build")},
+		dir + "kernel/r8125.ko": {Data: signed.Module(t, "Other")},
+	}
+	const want = `its modules are signed by "Build"; added modules are signed by "Other" (r8125); under Secure Boot`
+	if got := DescribeKernel(t.Context(), image, "amd64", "6.1", nil); !strings.Contains(got, want) {
+		t.Errorf("got %s\nwant %s", got, want)
+	}
+}
+
 func FuzzSignatures(f *testing.F) {
 	f.Add(signed.Program(f, "amd64", "Vendor", "body"))
 	f.Add(signed.Module(f, "Vendor"))

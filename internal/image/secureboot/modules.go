@@ -37,11 +37,10 @@ type moduleSignatures struct{ own, added []moduleGroup }
 func inspectModules(ctx context.Context, image fs.FS, release string) (m moduleSignatures) {
 	dir := kmod.Dir(image, release)
 	list, _ := fs.ReadFile(image, path.Join(dir, "modules.dep")) // an import refuses a kernel without it
-	sampled := 0
+	isBuiltWithKernel, sampled := builtWithKernel(image, dir), 0
 	for line := range strings.Lines(string(list)) {
 		file, _, _ := strings.Cut(line, ":")
-		// NVIDIA's installer puts its modules among the kernel's own.
-		isOwn := strings.HasPrefix(file, "kernel/") && !strings.HasPrefix(file, "kernel/drivers/video/nvidia")
+		isOwn := isBuiltWithKernel(file)
 		if isOwn && sampled == sampleSize || ctx.Err() != nil {
 			continue
 		}
@@ -58,6 +57,21 @@ func inspectModules(ctx context.Context, image fs.FS, release string) (m moduleS
 		m.findDrivers(image, dir, release)
 	}
 	return m
+}
+
+// builtWithKernel returns a function that reports whether a file of modules.dep is a module of the kernel itself. The
+// installers of some vendors put theirs below kernel/ too, but modules.order lists only those of the kernel's build.
+func builtWithKernel(image fs.FS, dir string) func(file string) bool {
+	order, _ := fs.ReadFile(image, path.Join(dir, "modules.order")) // an image may lack it
+	listed := map[string]bool{}
+	for line := range strings.Lines(string(order)) {
+		listed[kmod.Name(strings.TrimSpace(line))] = true
+	}
+	return func(file string) bool {
+		name := kmod.Name(file)
+		return strings.HasPrefix(file, "kernel/") &&
+			(listed[name] || len(listed) == 0 && !strings.HasPrefix(file, "kernel/drivers/video/nvidia"))
+	}
 }
 
 func addModule(groups []moduleGroup, name string, module []byte) []moduleGroup {
