@@ -39,7 +39,9 @@ func (t *Tree) KernelFiles() []KernelFile {
 			releases = append(releases, path.Join(lib, release))
 		}
 	}
-	for _, kind := range [...]string{"vmlinuz", "Image", "Image.gz", "vmlinuz.efi", "bzImage", "kernel", "vmlinux"} {
+	for _, kind := range [...]string{
+		"vmlinuz", "Image", "Image.gz", "vmlinuz.efi", "bzImage", "kernel", "kernel.efi", "vmlinux",
+	} {
 		for _, base := range boot {
 			if rest, ok := strings.CutPrefix(base, kind); ok && (rest == "" || rest[0] == '-') {
 				add("boot", base, packedSuffix.ReplaceAllString(strings.TrimPrefix(rest, "-"), ""))
@@ -72,14 +74,14 @@ func (t *Tree) KernelFiles() []KernelFile {
 var packedSuffix = regexp.MustCompile(`\.(gz|xz|zst|efi|efi\.signed)$`)
 
 // bootEntries returns the kernels that kernel-install(8) has put where the Boot Loader Specification wants them: plain
-// ones in TOKEN/RELEASE/linux, and unified kernel images in EFI/Linux.
+// ones in TOKEN/RELEASE/linux, and unified kernel images in EFI/Linux. Ubuntu calls the latter kernel.efi.
 func (t *Tree) bootEntries() (names []string) {
-	for _, pattern := range [...]string{"*/*/linux", "EFI/Linux/*.efi"} {
+	for _, pattern := range [...]string{"*/*/linux", "EFI/Linux/*.efi", "EFI/*/kernel.efi*"} {
 		for _, partition := range [...]string{"boot", "boot/efi", "efi"} {
 			names = append(names, t.Glob(path.Join(partition, pattern))...)
 		}
 	}
-	return names
+	return append(names, t.Glob("usr/lib/linux/efi/kernel.efi*")...)
 }
 
 // releaseIn returns the longest release of some module directories that is part of a name, or "".

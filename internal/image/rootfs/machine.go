@@ -15,8 +15,8 @@ import (
 // and that harms nodes. They are not removed, since an administrator may have made them on purpose. The files of the
 // tree must be readable.
 func (t *Tree) MachineSettings() []string {
-	return slices.Concat(t.machineDisks(), t.machineMountUnits(), t.machineAddresses(), t.machineIdentity(),
-		t.machineFirewall())
+	return slices.Concat(t.machineDisks(), t.machineMountUnits(), t.machineAddresses(), t.machineHardware(),
+		t.machineIdentity(), t.machineFirewall())
 }
 
 // text returns a small file without its comment lines, and "" if it cannot be read.
@@ -75,11 +75,16 @@ var unitSource = regexp.MustCompile(`(?m)^[ \t]*What[ \t]*=[ \t]*(\S+)`)
 
 // machineMountUnits warns of each enabled unit that needs a disk.
 func (t *Tree) machineMountUnits() (warnings []string) {
-	for _, name := range append(t.Glob("etc/systemd/system/*.mount"), t.Glob("etc/systemd/system/*.swap")...) {
-		unit, what := path.Base(name), unitSource.FindStringSubmatch(t.text(name))
-		if what != nil && localDisk.MatchString(what[1]) && !notADisk.MatchString(what[1]) && t.isEnabled(unit) {
-			warnings = append(warnings, fmt.Sprintf("/%s names a disk of one machine (%.80q), for which nodes would wait: "+
-				"disable the unit and import again", name, what[1]))
+	seen := map[string]bool{} // the first directory that has a unit counts
+	for _, dir := range unitDirs() {
+		for _, name := range append(t.Glob(dir+"/*.mount"), t.Glob(dir+"/*.swap")...) {
+			unit, what := path.Base(name), unitSource.FindStringSubmatch(t.text(name))
+			if !seen[unit] && what != nil && localDisk.MatchString(what[1]) && !notADisk.MatchString(what[1]) &&
+				t.isEnabled(unit) {
+				warnings = append(warnings, fmt.Sprintf("/%s names a disk of one machine (%.80q), for which nodes would "+
+					"wait: disable the unit and import again", name, what[1]))
+			}
+			seen[unit] = true
 		}
 	}
 	return warnings
@@ -97,6 +102,8 @@ var addressSettings = []struct {
 		addressAfter(`IP(?:V6)?ADDR\w*=`),
 	},
 	{[]string{"etc/network/interfaces", "etc/network/interfaces.d/*"}, addressAfter(`address\s`)},
+	{[]string{"etc/dhcpcd.conf"}, addressAfter(`static\s+ip6?_address\s*=`)},
+	{[]string{"etc/nmstate/*.yml"}, addressAfter(`(?:- *)?ip:`)},
 	{[]string{"etc/wicked/ifconfig/*.xml"}, addressAfter(`.*<local>`)},
 	// The addresses of name servers have the same key, but no prefix length.
 	{[]string{"etc/netplan/*.yaml"}, regexp.MustCompile(`addresses"?:\s*[-\[]\s*["']?([[:xdigit:]:.]+)/`)},
@@ -129,6 +136,33 @@ func firstAddress(setting *regexp.Regexp, text string) netip.Addr {
 		}
 	}
 	return netip.Addr{}
+}
+
+// hardwareSettings has an expression for each file that can name the hardware or the place of one machine.
+var hardwareSettings = []struct {
+	files   string
+	setting *regexp.Regexp
+	what    string
+}{
+	{"etc/udev/rules.d/*.rules", regexp.MustCompile(`ATTR\{address\}=="[[:xdigit:]:]{17}".*NAME=`), "a network port"},
+	{"etc/mdadm.conf", mdadmArray, "an array"},
+	{"etc/mdadm/mdadm.conf", mdadmArray, "an array"},
+	{"etc/sysconfig/network", regexp.MustCompile(`(?m)^GATEWAY=["']?\d`), "the gateway"},
+}
+
+var mdadmArray = regexp.MustCompile(`(?m)^ARRAY\s.*UUID=`)
+
+// machineHardware warns of each file that has one of hardwareSettings.
+func (t *Tree) machineHardware() (warnings []string) {
+	for _, s := range hardwareSettings {
+		for _, name := range t.Glob(s.files) {
+			if s.setting.MatchString(t.text(name)) {
+				warnings = append(warnings, fmt.Sprintf("/%s names %s of one machine: remove that line and import again, "+
+					"unless it is right for all nodes", name, s.what))
+			}
+		}
+	}
+	return warnings
 }
 
 const iscsiName = "etc/iscsi/initiatorname.iscsi"

@@ -13,6 +13,11 @@ func TestSettingsOfAnInstalledMachineAreNamed(t *testing.T) {
 			"UUID=0a / ext4 defaults 0 1\n/dev/mapper/rl-home /home xfs\n/swap.img none swap sw 0 0\n",
 			` names the disks of one machine ("UUID=0a" for "/", "/dev/mapper/rl-home" for "/home", "/swap.img" for "swap")`,
 		},
+		"etc/udev/rules.d/70-persistent-net.rules":  {`ATTR{address}=="52:54:00:00:00:01", NAME="eth0"`, " names a network"},
+		"etc/mdadm/mdadm.conf":                      {"MAILADDR root\nARRAY /dev/md0 UUID=0a:1b\n", " names an array"},
+		"etc/sysconfig/network":                     {"NETWORKING=yes\nGATEWAY=10.1.0.254\n", " names the gateway"},
+		"etc/dhcpcd.conf":                           {"interface eth0\nstatic ip_address=10.1.0.99/24\n", fixed},
+		"etc/nmstate/eth0.yml":                      {"address:\n  - ip: 10.1.0.99\n", fixed},
 		"etc/crypttab":                              {"luks-1 UUID=1 none discard\n", ` names the encrypted disks`},
 		"etc/lvm/devices/system.devices":            {"VERSION=1.1.2\n", " limits LVM"},
 		"etc/systemd/network/05-wired.network":      {"[Network]\nAddress=127.0.0.2/8\nAddress = 10.1.0.99/24\n", fixed},
@@ -39,12 +44,16 @@ func TestEnabledUnitsThatNeedADiskAreNamed(t *testing.T) {
 	got := treeWith(t, map[string]string{
 		units + `my\x2ddata.mount`:                          disk,
 		units + `local-fs.target.requires/my\x2ddata.mount`: `-> ../my\x2ddata.mount`,
+		"usr/lib/systemd/system/home.mount":                 disk, // which that in /etc replaces
+		"usr/lib/systemd/system/disk.swap":                  disk,
+		units + "swap.target.wants/disk.swap":               "-> /usr/lib/systemd/system/disk.swap",
 		units + "disabled.mount":                            disk,
 		units + "home.mount":                                "[Mount]\nWhat=nfs1:/home\n",
 		units + "remote-fs.target.wants/home.mount":         "-> ../home.mount",
 	}).MachineSettings()
-	if len(got) != 1 || !strings.Contains(got[0], `my\x2ddata.mount names a disk of one machine ("/dev/disk/by-uuid/0a")`) {
-		t.Errorf("got %q, want one warning about the enabled unit with a disk", got)
+	const names = ` names a disk of one machine ("/dev/disk/by-uuid/0a")`
+	if len(got) != 2 || !strings.Contains(got[0], `my\x2ddata.mount`+names) || !strings.Contains(got[1], "disk.swap") {
+		t.Errorf("got %q, want a warning about each enabled unit with a disk", got)
 	}
 }
 
