@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"slices"
 
@@ -25,13 +26,13 @@ func (s *Site) hostNames(turn int) []string {
 	return hostnames.Lines(s.State, s.State.ResolveAll(), turn)
 }
 
-// hostsTurn returns the value of inHostsTurn. Nodes with consecutive addresses get consecutive turns.
-func (d *root) hostsTurn() (turn int) {
+// hostsTurn returns the value of inHostsTurn. It spreads addresses evenly, whatever step they have (Fibonacci hashing).
+func (d *root) hostsTurn() int {
+	const goldenRatio = 0x9e3779b9 // of 2^32
 	primary, _ := d.site.State.Primary(d.node.resolved.Settings)
-	for _, octet := range primary.IP.AsSlice() {
-		turn += int(octet)
-	}
-	return turn % d.site.hostsTurns()
+	address := primary.IP.As16()
+	fraction := binary.BigEndian.Uint32(address[12:]) * goldenRatio
+	return int(uint64(fraction) * uint64(d.site.hostsTurns()) >> 32)
 }
 
 // ownHosts returns the value of inHostsFile. It is the same for all nodes whose hosts file lists every node.

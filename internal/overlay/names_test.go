@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -129,20 +130,35 @@ func TestNodesGetControllersOnceTheyServeDNS(t *testing.T) {
 	}
 }
 
-func TestEachAddressOfANameIsFirstOnSomeNode(t *testing.T) {
-	r := NewRenderer()
-	r.SetSite(withDNS(t, newSite(t, nil), fleet.DNS{Records: []string{
-		"store A 10.1.0.21", "nfs A 10.1.0.9", "store A 10.1.0.22", "store A 10.1.0.23",
-	}}))
-	for node, want := range map[string]string{"n1": "22 9 23 21", "n2": "23 9 21 22", "n3": "21 9 22 23"} {
-		var got []string
-		for line := range strings.Lines(string(contentOf(t, r, node, "/etc/hosts"))) {
-			if strings.HasSuffix(line, " store\n") || strings.HasSuffix(line, " nfs\n") {
-				got = append(got, strings.TrimPrefix(strings.Fields(line)[0], "10.1.0."))
-			}
+func TestEachAddressOfANameIsFirstOnItsShareOfNodes(t *testing.T) {
+	const nodes = 30
+	for _, stores := range [][]string{{"21", "22"}, {"21", "22", "23"}} {
+		records := []string{"store.cluster.example. A 10.1.0." + stores[0], "nfs A 10.1.0.9"}
+		for _, store := range stores[1:] {
+			records = append(records, "store A 10.1.0."+store)
 		}
-		if strings.Join(got, " ") != want {
-			t.Errorf("%s has the addresses %v, want %s", node, got, want)
+		r, s := NewRenderer(), withDNS(t, newSite(t, nil), fleet.DNS{Records: records})
+		for step := 1; step <= 4; step++ {
+			first := map[string]int{}
+			for i := range nodes {
+				r.SetSite(withNode(t, s, "n1", func(n *fleet.Node) {
+					n.Interfaces = []fleet.Interface{{Name: "default", IP: netip.AddrFrom4([4]byte{10, 1, 0, byte(40 + i*step)})}}
+				}))
+				var got []string
+				for line := range strings.Lines(string(contentOf(t, r, "n1", "/etc/hosts"))) {
+					if strings.Contains(line, "\tstore") {
+						got = append(got, strings.TrimPrefix(strings.Fields(line)[0], "10.1.0."))
+					}
+				}
+				if first[got[0]]++; !slices.Equal(slices.Sorted(slices.Values(got)), stores) {
+					t.Fatalf("the name has the addresses %v, want %v", got, stores)
+				}
+			}
+			for _, store := range stores {
+				if share := nodes / len(stores); first[store] < share-3 || first[store] > share+3 {
+					t.Errorf("with a step of %d, nodes have these first: %v; want about %d each", step, first, share)
+				}
+			}
 		}
 	}
 }

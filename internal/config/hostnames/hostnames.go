@@ -170,7 +170,7 @@ func recordHosts(s fleet.State) (hosts []Host, pools map[pool][]int) {
 	pools = map[pool][]int{}
 	for _, r := range Records(s) {
 		if h, ok := r.Host(s); ok {
-			key := pool{h.Name, h.Address.Is6()}
+			key := pool{qualify(h.Name, h.Domain), h.Address.Is6()}
 			pools[key], hosts = append(pools[key], len(hosts)), append(hosts, h)
 		}
 	}
