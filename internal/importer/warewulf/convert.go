@@ -277,6 +277,8 @@ func (s *Site) chooseNamesOf(kind string, names iter.Seq[string], check func(str
 			of, line = fleet.Ref{Kind: kind, Name: name}, s.conf.Nodes[oldName].Line
 			if _, isFull := migrate.FullName(oldName, name); isFull {
 				text = "the name has no domain here; the setting full_hostname keeps the domain in /etc/hostname"
+			} else if domain != "" {
+				text += ", also in its /etc/hostname"
 			}
 		case fleet.ObjectProfile:
 			line = s.conf.Profiles[oldName].Line

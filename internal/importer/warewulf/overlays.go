@@ -215,7 +215,7 @@ func (s *Site) addOverlay(dir, name string, isPackaged bool) {
 	if isWwinitCopy(name, files) {
 		s.wwinitCopies = append(s.wwinitCopies, name)
 	}
-	if err == nil && (s.isBundle(name) || len(changed) == 0) { // any other overlay replaces Samara's whole
+	if err == nil && (s.isBundle(name) || isPackaged || len(changed) == 0) { // any other overlay replaces Samara's whole
 		s.findSwitchedOff(dir, name, files)
 	}
 	switch {

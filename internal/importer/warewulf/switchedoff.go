@@ -41,8 +41,8 @@ var stockParts = map[string]stockPart{
 	"wicked":              {43, []string{"/etc/wicked/ifconfig/*"}},
 }
 
-// aborts matches a template whose first action is abort, so that it writes no file for any node.
-var aborts = regexp.MustCompile(`^[^{]*{{-?\s*abort\s*-?}}`)
+// aborts matches a template whose first action, apart from comments, is abort. It writes no file for any node.
+var aborts = regexp.MustCompile(`^(?s:[^{]|{{-?\s*/\*(?:[^*]|\*[^/])*\*/\s*-?}})*{{-?\s*abort\s*-?}}`)
 
 // writes reports whether one of the files of an overlay in a directory writes a path that matches a pattern.
 func writes(dir string, files []string, pattern string) bool {
