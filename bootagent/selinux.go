@@ -51,6 +51,9 @@ func (a *agent) startSELinux(ctx context.Context) error {
 	default:
 		err = a.activate(ctx, p)
 	}
+	if n := a.files.root.RefusedLabels(); n > 0 {
+		a.log.Warn(fmt.Sprintf("the policy refuses the SELinux labels of %d files; restorecon -nRv / lists them", n))
+	}
 	if err != nil && !p.enforces { // such a root may well boot
 		a.log.Warn("cannot start SELinux", "err", err)
 		return nil

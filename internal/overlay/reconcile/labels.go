@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
 	"path"
@@ -18,6 +19,7 @@ import (
 type labels struct {
 	config   selinux.Config
 	contexts *selinux.Contexts // read for each batch of writes: overlays and administrators add rules
+	refused  int               // see RefusedLabels
 }
 
 // ReadFile returns the content of a regular file in the root, and follows links.
@@ -30,6 +32,16 @@ func (r *Root) ReadFile(name string) ([]byte, error) {
 func (r *Root) ImageHasLabels() bool {
 	f, err := r.image.inspect("/etc")
 	return err == nil && f.label != ""
+}
+
+// RefusedLabels returns to how many volumes and files of an unpacked image Label could not give their labels.
+func (r *Root) RefusedLabels() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.labels == nil {
+		return 0
+	}
+	return r.labels.refused
 }
 
 // Label gives all that lies over the image the labels of a policy, unless its overlay gives it one. Files that are
@@ -49,7 +61,10 @@ func (r *Root) Label(c selinux.Config, volumes ...string) error {
 	err := r.labelUpper("/", written, volumes)
 	for _, point := range volumes {
 		if f, err := r.live.inspect(point); err == nil && (f.label == "" || strings.Contains(f.label, ":unlabeled_t")) {
-			_, _ = r.relabel(point, nil) // the filesystem may be read-only, or have no labels
+			_, err := r.relabel(point, nil)
+			if err != nil && !errors.Is(err, unix.EROFS) && !errors.Is(err, unix.ENOTSUP) { // these cannot store a label
+				r.labels.refused++
+			}
 		}
 	}
 	if r.unpacked != nil {
@@ -103,7 +118,9 @@ func (r *Root) relabel(resolved string, e *entry) (kind uint32, err error) {
 	}
 	if e == nil && r.unpacked != nil {
 		if inImage, err := r.image.inspect(resolved); err == nil && inImage.kind == f.kind && inImage.label != "" {
-			_ = unix.Lsetxattr(p.path(), labelAttribute, []byte(inImage.label), 0) // as far as the policy allows it
+			if unix.Lsetxattr(p.path(), labelAttribute, []byte(inImage.label), 0) != nil {
+				r.labels.refused++
+			}
 			return f.kind, nil
 		}
 	}
