@@ -11,8 +11,10 @@ import (
 
 const (
 	secretName = `pass(?:word|wd|phrase)|secret|token|authtok`
-	colours    = `(?:\x1b\[[\d;]*m)*` // a console may have these between a name and its value
-	argument   = `("[^"\n]*"|'[^'\n]*'|[^\s"',;&]+)`
+	argument   = colours + `("[^"\n]*"|'[^'\n]*'|[^\s"',;&]+)`
+
+	// colours matches the codes that may stand between a name and its value. Logs have a space or ^[ for their escape.
+	colours = `(?:(?:\x1b|\^\[| )?\[[\d;]*m)*`
 )
 
 // forms match secrets. The only group of each is the secret.

@@ -82,8 +82,9 @@ func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
 		"passwords in commands and files": {
 			log: "curl -s -u bob:girgol x\nsshpass -p gaspar ssh\nmysql -h db -pguncho\nskopeo copy --creds bob:izyuk\n" +
 				"echo root:jindak | chpasswd\nbindpw krebf\n{\"auth\": \"kulcad\"} SLURM_JWT=eyJa.eyJb.lesoch\n" +
-				"\x1b[1mtoken\x1b[0m=liskon",
-			gone: "girgol gaspar guncho izyuk jindak krebf kulcad lesoch liskon", stays: "ssh db chpasswd SLURM_JWT",
+				"\x1b[1mtoken\x1b[0m=liskon token=^[[0;1;39mmortin token= [1;31mnikto [0m",
+			gone:  "girgol gaspar guncho izyuk jindak krebf kulcad lesoch liskon mortin nikto",
+			stays: "ssh db chpasswd SLURM_JWT",
 		},
 		"a stored password in a URL": {stored: []string{"melbor a/b@c"}, log: "melbor%20a%2Fb%40c", gone: "melbor"},
 		"one line of a key":          {log: "b3BlbnNzaC1rZXktdjEAAAAABG5vbmUAAAAEbm9uZQAAAAAAAAAB", gone: "b3Blbn"},
