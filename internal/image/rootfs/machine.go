@@ -150,7 +150,7 @@ var hardwareSettings = []struct {
 	{"etc/sysconfig/network", regexp.MustCompile(`(?m)^GATEWAY=["']?\d`), "the gateway"},
 }
 
-var mdadmArray = regexp.MustCompile(`(?m)^ARRAY\s.*UUID=`)
+var mdadmArray = regexp.MustCompile(`(?m)^ARRAY\s+[^<\s]`)
 
 // machineHardware warns of each file that has one of hardwareSettings.
 func (t *Tree) machineHardware() (warnings []string) {
