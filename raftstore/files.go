@@ -54,7 +54,8 @@ type files struct {
 }
 
 // openFiles opens the files in c.Dir and appends the states after all committed entries to states, which may hold earlier
-// ones. fail ends ctx when a write fails. If readOnly, nothing is changed, and the error is ErrNoState if there is no log.
+// ones. fail ends ctx when a write fails. If readOnly, nothing is changed, and the error is ErrNoState if there
+// is no log.
 func openFiles(ctx context.Context, fail context.CancelCauseFunc, c Config, states *states, readOnly bool) (_ *files, err error) {
 	f := &files{}
 	defer func() {

@@ -15,8 +15,9 @@ func TestStaleSettingsAreThoseWithAnOldAddressOrName(t *testing.T) {
 	tagged := func(name, value string) fleet.Node {
 		return fleet.Node{Name: name, Settings: fleet.Settings{Tags: map[string]string{"server": value}}}
 	}
-	edit := fleet.Put(tagged("n1", "10.1.0.1:/home"), tagged("n2", "netconsole=@/,514@10.1.0.1/"), tagged("n3", "10.1.0.11 110.1.0.1"),
-		tagged("n4", "ldap://Head1.example"), tagged("n5", "head10 head1-bmc"))
+	edit := fleet.Put(tagged("n1", "10.1.0.1:/home"), tagged("n2", "netconsole=@/,514@10.1.0.1/"),
+		tagged("n3", "10.1.0.11 110.1.0.1"), tagged("n4", "ldap://Head1.example"),
+		tagged("n5", "head10 head1-bmc"))
 	boot := fleet.Network{Name: "boot", Subnet: netip.MustParsePrefix("10.1.0.0/24"), DHCP: fleet.DHCPFull, Gateway: old}
 	services := fleet.Services{DNS: fleet.DNS{Records: []string{"a TXT x", "nfs A 10.1.0.1"}}}
 	const key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA root@head1"
