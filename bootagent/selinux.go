@@ -174,7 +174,13 @@ func labelOf(process string) string {
 // asInitScript runs its arguments in the domain of scripts that the init starts; $0 is the label of the init. Policies
 // have no direct way there from kernel_t. But a process with one thread may enter the init's domain, and a shell that
 // is executed from that is such a script.
-const asInitScript = `printf %s "$0" 2>/dev/null >/proc/self/attr/current; exec /bin/sh -c 'exec "$@"' sh "$@"`
+const asInitScript = `printf %s "$0" 2>/dev/null >/proc/self/attr/current
+exec /bin/sh -c '` + inOwnDomain + `' sh "$@"`
+
+// inOwnDomain runs its arguments without a change of the domain. A program that has a domain of its own, such as
+// journalctl, may not use the agent's pipes there.
+const inOwnDomain = `read -r own </proc/self/attr/current; printf %s "$own" 2>/dev/null >/proc/self/attr/exec
+exec "$@"`
 
 // imageCommand is exec.CommandContext for a program of the running image. Under SELinux it does not stay in kernel_t,
 // to which Debian's policy denies even systemctl is-system-running.

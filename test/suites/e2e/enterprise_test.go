@@ -65,6 +65,10 @@ func TestBootsLikeEnterpriseLinux(t *testing.T) {
 			t.Errorf("%s: %q, want %q", command, got, want)
 		}
 	}
+	s.in(t, g, "logger -p user.warning a warning under SELinux")
+	eventually(t, "the controller has the journal's warning", func(context.Context) (bool, string) {
+		return strings.Contains(s.mustRun(t, "node", "logs", g.Name), "a warning under SELinux"), ""
+	})
 	s.labelsWhileEnforcing(t, g)
 	s.isEnforcing(t, g, stock)
 
