@@ -119,7 +119,10 @@ func TestReplicasAgree(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if edit, ok := c.(Edit); ok { // whose format decides whether a node may be a gateway
+			if pointer, ok := c.(*Edit); ok {
+				c = *pointer
+			}
+			if edit, ok := c.(Edit); ok { // its format decides whether a node may be a gateway
 				edit.oldFormat = logged.Format()
 				entry.Command = edit
 			}
