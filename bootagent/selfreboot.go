@@ -63,7 +63,7 @@ func watchRenames(dir string) (*os.File, error) {
 
 // isRebooting reports whether systemd shuts the machine down to start it again. Any goroutine may call it.
 func (m *machine) isRebooting(ctx context.Context) bool {
-	jobs, _ := m.systemctl(ctx, "list-jobs", "--full", "--no-legend", "--no-pager") // no answer shows no reboot
+	jobs, _ := m.systemctl(ctx, listJobs()...) // no answer shows no reboot
 	units := strings.Fields(jobs)
 	return slices.Contains(units, "reboot.target") || slices.Contains(units, "kexec.target")
 }

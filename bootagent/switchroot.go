@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"time"
 
@@ -106,7 +107,8 @@ const (
 	systemctlTimeout = 15 * time.Second
 	systemdSocketDir = "/run/systemd/system" // exists while systemd runs (sd_booted(3))
 	noSystemdAfter   = 2 * time.Minute       // an image with systemctl whose init is not systemd counts as up then
-	maxFailedUnits   = 8                     // named in a report
+	slowBootAfter    = 2 * time.Minute       // the log then names the units that systemd waits for
+	maxNamedUnits    = 8                     // in a report or a line of the log
 )
 
 // waitBooted waits until systemd reports that the system is up, also if units failed, and returns its state. An image with
@@ -115,7 +117,7 @@ func (a *agent) waitBooted(ctx context.Context) (string, error) {
 	if _, err := os.Stat(systemctlProgram()); err != nil {
 		return "no systemd in the image", nil
 	}
-	began, warned := time.Now(), false
+	began, warned, named := time.Now(), false, ""
 	for n := 0; ; n++ {
 		state, failure := systemctl(ctx, "is-system-running") // fails until systemd listens, and unless it is "running"
 		switch state {
@@ -131,6 +133,13 @@ func (a *agent) waitBooted(ctx context.Context) (string, error) {
 			a.log.Warn("systemctl is-system-running does not answer, so the node cannot become ready", "err", failure)
 			warned = true
 		}
+		if state != "" && time.Since(began) > slowBootAfter {
+			jobs, _ := systemctl(ctx, listJobs()...) // no answer names no unit
+			if units := nameUnits(parseRunningJobs(jobs)); units != "" && units != named {
+				a.log.Warn("the system is not up yet, since systemd still waits for " + units)
+				named = units
+			}
+		}
 		if err := systemctlBackoff.Sleep(ctx, n); err != nil {
 			return "", err
 		}
@@ -140,14 +149,32 @@ func (a *agent) waitBooted(ctx context.Context) (string, error) {
 // failedUnits returns ": " and the names of the units that failed, "" if there are none.
 func failedUnits(ctx context.Context) string {
 	list, _ := systemctl(ctx, listFailed()...)
-	units := faults.ParseFailedUnits(list)
-	switch {
-	case len(units) == 0:
-		return ""
-	case len(units) > maxFailedUnits:
-		return ": " + strings.Join(units[:maxFailedUnits], " ") + " and more"
+	if units := faults.ParseFailedUnits(list); len(units) > 0 {
+		return ": " + nameUnits(units)
 	}
-	return ": " + strings.Join(units, " ")
+	return ""
+}
+
+// nameUnits returns the names of the first maxNamedUnits units as one text.
+func nameUnits(units []string) string {
+	if len(units) > maxNamedUnits {
+		return strings.Join(units[:maxNamedUnits], " ") + " and more"
+	}
+	return strings.Join(units, " ")
+}
+
+// listJobs returns the arguments of systemctl that list each job with its number, unit, type and state.
+func listJobs() []string { return []string{"list-jobs", "--full", "--no-legend", "--no-pager"} }
+
+// parseRunningJobs returns the units of the jobs that run, sorted. All other jobs only wait for these.
+func parseRunningJobs(list string) (units []string) {
+	for line := range strings.Lines(list) {
+		if f := strings.Fields(line); len(f) == 4 && f[3] == "running" {
+			units = append(units, f[1])
+		}
+	}
+	slices.Sort(units)
+	return units
 }
 
 // listFailed returns the arguments of systemctl for faults.ParseFailedUnits.

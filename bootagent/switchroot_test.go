@@ -50,3 +50,19 @@ func TestConfiguredInitHasNoFallback(t *testing.T) {
 		t.Errorf("an image without any: %v", err)
 	}
 }
+
+func TestASlowBootNamesOnlyTheJobsThatRun(t *testing.T) {
+	tooMany := strings.Repeat("7 a.mount start running\n", maxNamedUnits+1)
+	for list, want := range map[string]string{
+		"":                 "",
+		"No jobs running.": "",
+		"  1 multi-user.target start waiting\n" +
+			" 97 slurmd.service    start running\n" +
+			"112 home.mount        start running\n": "home.mount slurmd.service",
+		tooMany: strings.Repeat("a.mount ", maxNamedUnits) + "and more",
+	} {
+		if got := nameUnits(parseRunningJobs(list)); got != want {
+			t.Errorf("the jobs %q: got %q, want %q", list, got, want)
+		}
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/exec"
 	"regexp"
@@ -92,11 +93,19 @@ func (d *demo) waitUntilReady(ctx context.Context, vm *lab.VM) error {
 	return nil
 }
 
+// slowUnitsLine matches the line in which the agent names the units that hold up a boot.
+var slowUnitsLine = regexp.MustCompile(`systemd still waits for .*`)
+
 // explainFailure prints the evidence of a failed boot, and returns an error that names its cause.
 func (d *demo) explainFailure(ctx context.Context, vm *lab.VM, cause error) error {
 	d.step("The boot has failed")
 	d.print("The last lines of the console:\n%s\n", vm.Console.Tail(30))
 	d.print("%s", d.transcript(ctx, "node timeline "+vm.Name, "node logs --lines 20 "+vm.Name, "status"))
+	waits := slowUnitsLine.FindAllString(vm.Console.Tail(math.MaxInt), -1)
+	if len(waits) > 0 && errors.Is(cause, lab.ErrStalled) {
+		cause = fmt.Errorf("%s. If a unit needs your site's servers or hardware, a real node may boot nevertheless; "+
+			"to try the rest here, disable the unit in a copy of the image", waits[len(waits)-1])
+	}
 	var node nodestate.NodeView
 	if d.controller.Ask(ctx, &node, "node", "show", vm.Name) == nil && node.Failure != "" {
 		cause = fmt.Errorf("%w; the controller says: %s", cause, node.Failure)

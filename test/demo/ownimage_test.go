@@ -31,9 +31,10 @@ func TestDemoBootsAnImageOrSaysWhyNot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	const copySmall, unpackDebian = `cp -a "$0"/. .; `, `tar -xf "$1"; `
 	variant := func(script string) string {
 		dir := t.TempDir()
-		c := exec.Command("sh", "-ec", `cp -a "$0"/. .; `+script, small.Dir)
+		c := exec.Command("sh", "-ec", script, small.Dir, debian)
 		c.Dir = dir
 		if out, err := c.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v: %s", script, err, out)
@@ -56,10 +57,16 @@ func TestDemoBootsAnImageOrSaysWhyNot(t *testing.T) {
 		source string
 		want   []string
 	}{
-		{variant("rm -r boot"), []string{"there is no kernel", "demo: the image cannot be imported"}},
+		{variant(copySmall + "rm -r boot"), []string{"there is no kernel", "demo: the image cannot be imported"}},
 		{
-			variant(`rm sbin/init; printf '#!/bin/sh\nexit 7\n' >sbin/init; chmod +x sbin/init`),
+			variant(copySmall + `rm sbin/init; printf '#!/bin/sh\nexit 7\n' >sbin/init; chmod +x sbin/init`),
 			[]string{"demo: the image does not boot", "Attempted to kill init", "support-bundle"},
+		},
+		{
+			variant(unpackDebian + `cd etc/systemd/system
+				printf '[Service]\nType=oneshot\nExecStart=/bin/sleep infinity\n' >hangs.service
+				ln -s ../hangs.service multi-user.target.wants/`),
+			[]string{"demo: the image does not boot: systemd still waits for hangs.service."},
 		},
 		{small.Dir, []string{"n1 is ready", "$ samara node timeline n1", "Try next"}},
 	} {
