@@ -41,11 +41,12 @@ type Renderer struct {
 	site      *Site
 	overlays  map[string]layers
 	templates map[templateID]*renderedTemplate
-	round     int                       // counts sites
-	executing atomic.Pointer[execution] // nil between templates
-	rejected  map[string]string         // why templates are not tried with this site, by overlay and path
-	shapes    map[string][]Failure      // what checkFiles has found with this site; see shapeOf
-	cached    int                       // bytes of the contents of all results
+	round     int                        // counts sites
+	executing atomic.Pointer[execution]  // nil between templates
+	announce  func(overlay, path string) // is told of each execution, and of its end by empty names
+	rejected  map[string]string          // why templates are not tried with this site, by overlay and path
+	shapes    map[string][]Failure       // what checkFiles has found with this site; see shapeOf
+	cached    int                        // bytes of the contents of all results
 }
 
 // maxCached bounds Renderer.cached. A template that reads both its node's name and all nodes has a large result for
@@ -97,7 +98,9 @@ type templateResult struct {
 }
 
 // NewRenderer returns a Renderer without a site.
-func NewRenderer() *Renderer { return &Renderer{templates: map[templateID]*renderedTemplate{}} }
+func NewRenderer() *Renderer {
+	return &Renderer{templates: map[templateID]*renderedTemplate{}, announce: func(string, string) {}}
+}
 
 // SetSite sets what the next nodes are rendered from. It removes results that were of no use with the last two sites.
 func (r *Renderer) SetSite(s *Site) {
@@ -326,7 +329,9 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 	of.shipped, of.digests[inChanged] = o.shipped[f.Path], fleet.Digest{}
 	of.public = withOwner(fleet.NodeFile{}, f).Mode&0o004 != 0
 	r.executing.Store(&execution{of.node.id, o.Name, f.Path, cpuTime(), r.site.scaled(maxFunction)})
+	r.announce(o.Name, f.Path)
 	files, err := t.execute(of, f)
+	r.announce("", "")
 	r.executing.Store(nil)
 	result := &templateResult{files: files, notes: of.notes, err: err, round: r.round}
 	result.secret = of.read&(1<<inSecrets|1<<inIpmi) != 0

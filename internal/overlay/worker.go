@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"os/exec"
 	"sync"
 	"time"
@@ -36,6 +37,8 @@ type connection struct {
 	errors bytes.Buffer
 	site   *Site                 // that it has
 	sent   map[fleet.Digest]bool // contents that it has
+
+	nameplate nameplate
 }
 
 // NewWorker returns a Worker that starts a program, which must call RunWorker if its first argument is WorkerArgument.
@@ -127,6 +130,7 @@ func (w *Worker) close() {
 		_ = w.running.stdin.Close()
 		_ = w.running.cmd.Process.Kill()
 		_ = w.running.cmd.Wait() // killed
+		_ = w.running.nameplate.file.Close()
 		w.running = nil
 	}
 }
@@ -148,7 +152,12 @@ func (w *Worker) connect() (*connection, error) {
 	if err != nil {
 		return nil, err
 	}
+	if c.nameplate, err = newNameplate(); err != nil {
+		return nil, err
+	}
+	c.cmd.ExtraFiles = []*os.File{c.nameplate.file} // the first becomes nameplateFD
 	if err := c.cmd.Start(); err != nil {
+		_ = c.nameplate.file.Close()
 		return nil, fmt.Errorf("start the process that renders overlays: %w", err)
 	}
 	c.stdin, c.in, c.out = stdin, gob.NewEncoder(stdin), gob.NewDecoder(stdout)
@@ -170,7 +179,12 @@ func (c *connection) render(s *Site, r request, do func(string, fleet.NodeFiles)
 	for i, n := range r.Nodes {
 		var got response
 		if err := c.out.Decode(&got); err != nil {
-			return a, c.failed(err)
+			err = c.failed(err)
+			refused := c.refusedTemplate(n.Node)
+			if refused == nil {
+				return a, err
+			}
+			got = response{Failures: []*Failure{refused}, Exit: true}
 		}
 		a.failures = append(a.failures, got.Failures...)
 		switch {

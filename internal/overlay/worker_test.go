@@ -85,8 +85,8 @@ func addImage(t *testing.T, s *Site) {
 }
 
 func TestWorkerEndsWithATemplateThatTakesTooMuchMemory(t *testing.T) {
-	// join allocates 4 GB before it writes to them. Filling 1 GiB step by step would exceed the time limit first on a
-	// slow machine.
+	// join allocates 4 GB before it writes to them, which the kernel refuses. Filling 1 GiB step by step would exceed
+	// the time limit first on a slow machine.
 	wantWorkerToEnd(t, `{{$x := repeat 400000 "0123456789"}}{{len (join $x (until 1000))}}`, "MiB of memory")
 }
 

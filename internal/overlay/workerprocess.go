@@ -111,6 +111,7 @@ func RunWorker(in io.Reader, out io.Writer) error {
 		return err
 	}
 	w := workerProcess{Renderer: NewRenderer(), out: gob.NewEncoder(out), files: map[MissingFile]supplied{}}
+	w.announce = nameplate{os.NewFile(nameplateFD, "template")}.write
 	go w.watch()
 	for requests := gob.NewDecoder(in); ; {
 		var r request
@@ -137,7 +138,7 @@ type workerProcess struct {
 	out *gob.Encoder
 }
 
-func (w *workerProcess) serve(r request) error {
+func (w *workerProcess) serve(r request) (err error) {
 	if len(r.Parse) > 0 {
 		return w.send(w.parse(r.Parse))
 	}
@@ -159,6 +160,11 @@ func (w *workerProcess) serve(r request) error {
 		debug.SetMemoryLimit(int64(w.heap.Load()) + maxHeap*3/4) // garbage must not count against a template
 	}
 	w.rejected = r.Rejected
+	lift, err := limitGrowth()
+	if err != nil {
+		return fmt.Errorf("limit the memory of templates: %w", err)
+	}
+	defer func() { err = errors.Join(err, lift()) }() // the next site may be much larger
 	for _, n := range r.Nodes {
 		if err := w.send(w.answer(r, n)); err != nil {
 			return err
@@ -229,10 +235,10 @@ func (w *workerProcess) watch() {
 		}
 		reason := ""
 		switch {
+		case heapSize() > w.heap.Load()+maxHeap: // first, since filling it also takes time
+			reason = tooMuchMemory
 		case cpuTime()-now.started > now.limit:
 			reason = fmt.Sprintf("it takes more than %s of processor time", now.limit)
-		case heapSize() > w.heap.Load()+maxHeap:
-			reason = fmt.Sprintf("it takes more than %d MiB of memory", maxHeap>>20)
 		default:
 			continue
 		}
