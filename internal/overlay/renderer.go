@@ -43,7 +43,7 @@ type Renderer struct {
 	templates map[templateID]*renderedTemplate
 	round     int                        // counts sites
 	executing atomic.Pointer[execution]  // nil between templates
-	announce  func(overlay, path string) // is told of each execution, and of its end by empty names
+	announce  func(overlay, path string) // called before each template, and with empty names after it
 	rejected  map[string]string          // why templates are not tried with this site, by overlay and path
 	shapes    map[string][]Failure       // what checkFiles has found with this site; see shapeOf
 	cached    int                        // bytes of the contents of all results
