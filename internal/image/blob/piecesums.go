@@ -7,9 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -142,21 +140,6 @@ func (s *Store) dropPieceSums(d fleet.Digest) error {
 		}
 	}
 	s.pieceSums.lists.Delete(d)
-	return nil
-}
-
-// removeOrphanedPieceSums removes lists without a blob. A release that does not know the lists leaves them behind.
-func (s *Store) removeOrphanedPieceSums() error {
-	entries, err := os.ReadDir(s.dir)
-	if err != nil {
-		return err
-	}
-	for _, e := range entries {
-		name, _, isList := strings.Cut(e.Name(), pieceSumsInfix)
-		if d, err := fleet.ParseDigest(name); isList && err == nil && !s.Has(d) {
-			_ = os.Remove(filepath.Join(s.dir, e.Name())) // a file that stays does no harm
-		}
-	}
 	return nil
 }
 

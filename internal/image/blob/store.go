@@ -6,6 +6,7 @@
 //	DIR/HEX                    a blob, mode 0444
 //	DIR/HEX.sums               the SHA-256 of each MiB; rebuilt if it is missing or damaged
 //	DIR/HEX.pieces-ALGORITHM   the piece sums of a root, an encoded piecesum.List; a cache as well
+//	DIR/HEX.blocks             the blocks of a root, an encoded blockindex.Index; a cache as well
 //	DIR/tmp/                   files being written; Open removes those of dead processes
 //
 // Several processes may use one store.
@@ -20,6 +21,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -55,7 +57,7 @@ func Open(dir string) (*Store, error) {
 		err = s.removeAllStale()
 	}
 	if err == nil {
-		err = s.removeOrphanedPieceSums()
+		err = s.removeOrphanedCaches()
 	}
 	if err != nil && !readOnly(err) {
 		return nil, fmt.Errorf("open blob store: %w", err)
@@ -115,7 +117,26 @@ func (s *Store) Remove(d fleet.Digest) error {
 		return s.notFound(d, err)
 	}
 	_ = s.dropPieceSums(d) // the next Open removes what is left
+	s.dropBlockIndex(d)
 	return s.sync()
+}
+
+// removeOrphanedCaches removes piece sums and block indexes without a blob. A release that does not know them leaves
+// them behind.
+func (s *Store) removeOrphanedCaches() error {
+	entries, err := os.ReadDir(s.dir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		name, _, _ := strings.Cut(e.Name(), ".")
+		suffix := e.Name()[len(name):]
+		isCache := suffix == blockIndexSuffix || strings.HasPrefix(suffix, pieceSumsInfix)
+		if d, err := fleet.ParseDigest(name); isCache && err == nil && !s.Has(d) {
+			_ = os.Remove(filepath.Join(s.dir, e.Name())) // a file that stays does no harm
+		}
+	}
+	return nil
 }
 
 // Verify reads d and compares it with its digest. The error is a *CorruptError if they differ. It also removes

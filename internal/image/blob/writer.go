@@ -203,6 +203,7 @@ func (s *Store) commit(f *os.File, of checksums) (fleet.Blob, error) {
 		return fail(err)
 	}
 	_ = s.dropPieceSums(of.blob.Digest) // they may be those of a corrupt file; a list that stays is not loaded again
+	s.dropBlockIndex(of.blob.Digest)
 	// In this order a crash leaves at most a blob without checksums, which are rebuilt.
 	if err := os.Rename(f.Name(), s.path(of.blob.Digest)); err != nil {
 		_ = os.Remove(name)
@@ -252,6 +253,40 @@ func (s *Store) TempDir() (*Temp, error) {
 // Create creates a file of size bytes, and allocates them on the disk, so that a full disk is noticed now. The caller
 // closes the file.
 func (t *Temp) Create(name string, size int64) (*os.File, error) {
+	return t.create(name, size, func(f *os.File) (err error) {
+		for again := true; again; again = errors.Is(err, unix.EINTR) {
+			err = unix.Fallocate(int(f.Fd()), 0, 0, size)
+		}
+		if errors.Is(err, unix.EOPNOTSUPP) {
+			return f.Truncate(size) // the file system cannot allocate
+		}
+		return err
+	})
+}
+
+// CreateSparse creates a file of size bytes that is one hole, for CopyRange to fill. The caller expects the file to
+// share all but newBytes with a blob. The disk must have room for newBytes, or for the whole file if the file system
+// has no reflinks. Nothing is allocated, so the caller should write with a context from WithReserve. It closes the
+// file.
+func (t *Temp) CreateSparse(name string, size, newBytes int64) (*os.File, error) {
+	if !t.hasReflinks() {
+		newBytes = size
+	}
+	return t.create(name, newBytes, func(f *os.File) error { return f.Truncate(size) })
+}
+
+// hasReflinks reports whether files in the directory can share blocks. It clones an empty file to find out.
+func (t *Temp) hasReflinks() bool {
+	f, err := os.CreateTemp(t.path, "probe-")
+	if err != nil {
+		return false
+	}
+	defer func() { _, _ = f.Close(), os.Remove(f.Name()) }() // Remove removes what is left
+	return unix.IoctlFileClone(int(f.Fd()), int(f.Fd())) == nil
+}
+
+// create creates a file that will take size bytes of the disk, and calls resize to give it its length.
+func (t *Temp) create(name string, size int64, resize func(*os.File) error) (*os.File, error) {
 	if err := t.store.checkReserve(size); err != nil {
 		return nil, fmt.Errorf("take %d bytes for a temporary file: %w", size, t.store.addSpaceHint(err))
 	}
@@ -259,13 +294,7 @@ func (t *Temp) Create(name string, size int64) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make temporary file: %w", t.store.addSpaceHint(err))
 	}
-	for again := true; again; again = errors.Is(err, unix.EINTR) {
-		err = unix.Fallocate(int(f.Fd()), 0, 0, size)
-	}
-	if errors.Is(err, unix.EOPNOTSUPP) {
-		err = f.Truncate(size) // the file system cannot allocate
-	}
-	if err != nil {
+	if err := resize(f); err != nil {
 		_ = os.Remove(f.Name())
 		_ = f.Close()
 		return nil, fmt.Errorf("take %d bytes for a temporary file: %w", size, t.store.addSpaceHint(err))
