@@ -67,23 +67,24 @@ type Download struct {
 	running                            sync.WaitGroup // of the goroutines that start has started
 	wantMore                           chan struct{}  // signalled when wanted has grown
 
-	mu        sync.Mutex
-	have      []bool // verified pieces
-	corrupt   []bool // pieces that failed verification at least once
-	requested []int  // by piece: pending requests
-	wanted    int    // number of leading pieces that the library is to download: see extendWanted
-	missing   int    // number of pieces that are not verified
-	bytes     int64  // verified
-	first     time.Time
-	failure   error
-	changed   chan struct{} // closed and replaced whenever a piece is verified
+	mu          sync.Mutex
+	have        []bool      // verified pieces
+	corrupt     []bool      // pieces that failed verification at least once
+	requested   []int       // by piece: pending requests
+	lastRequest []time.Time // by piece: when a block of it was last requested
+	wanted      int         // number of leading pieces that the library is to download: see extendWanted
+	missing     int         // number of pieces that are not verified
+	bytes       int64       // verified
+	first       time.Time
+	failure     error
+	changed     chan struct{} // closed and replaced whenever a piece is verified
 
-	peers         map[*torrent.PeerConn]*peerState
-	blocks        int       // received from peers, duplicates included
-	lastBlock     time.Time // when the latest of them arrived
-	lastRerequest time.Time // when rerequest last did something
-	ignored       map[netip.Addr]ignoredPeer
-	disputed      map[int]struct{} // verified pieces that the library considers corrupt
+	peers     map[*torrent.PeerConn]*peerState
+	blocks    int           // received from peers, duplicates included
+	lastBlock time.Time     // when the latest of them arrived
+	latency   time.Duration // from a request to its block, on average
+	ignored   map[netip.Addr]ignoredPeer
+	disputed  map[int]struct{} // verified pieces that the library considers corrupt
 
 	// pieceLocks keep verified bytes unchanged. That of a piece is held for reading while a block is written, and for
 	// writing from the start of the piece's verification until the result is recorded.
@@ -95,26 +96,27 @@ type Download struct {
 
 func newDownload(c *Client, i Info, h Hash, file File) *Download {
 	return &Download{
-		client:     c,
-		info:       i,
-		hash:       h,
-		file:       file,
-		data:       newBlobData(file),
-		pieceLocks: make([]sync.RWMutex, i.Pieces()),
-		complete:   make(chan struct{}),
-		failed:     make(chan struct{}),
-		have:       make([]bool, i.Pieces()),
-		corrupt:    make([]bool, i.Pieces()),
-		requested:  make([]int, i.Pieces()),
-		missing:    i.Pieces(),
-		changed:    make(chan struct{}),
-		offset:     rand.IntN(i.Pieces()),
-		peers:      make(map[*torrent.PeerConn]*peerState),
-		lastBlock:  time.Now(),
-		ignored:    make(map[netip.Addr]ignoredPeer),
-		disputed:   make(map[int]struct{}),
-		wanted:     min(2*wantedAhead, i.Pieces()),
-		wantMore:   make(chan struct{}, 1),
+		client:      c,
+		info:        i,
+		hash:        h,
+		file:        file,
+		data:        newBlobData(file),
+		pieceLocks:  make([]sync.RWMutex, i.Pieces()),
+		complete:    make(chan struct{}),
+		failed:      make(chan struct{}),
+		have:        make([]bool, i.Pieces()),
+		corrupt:     make([]bool, i.Pieces()),
+		requested:   make([]int, i.Pieces()),
+		lastRequest: make([]time.Time, i.Pieces()),
+		missing:     i.Pieces(),
+		changed:     make(chan struct{}),
+		offset:      rand.IntN(i.Pieces()),
+		peers:       make(map[*torrent.PeerConn]*peerState),
+		lastBlock:   time.Now(),
+		ignored:     make(map[netip.Addr]ignoredPeer),
+		disputed:    make(map[int]struct{}),
+		wanted:      min(2*wantedAhead, i.Pieces()),
+		wantMore:    make(chan struct{}, 1),
 	}
 }
 

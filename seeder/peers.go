@@ -168,6 +168,7 @@ func (d *Download) countMessage(p *torrent.PeerConn, m *peerproto.Message) strin
 		case peerproto.Piece:
 			d.blocks++
 			d.lastBlock = now
+			d.measureLatency(c, now)
 			c.lastProgress, c.blocksThen = now, d.blocks
 			c.lastSent, c.rejected = now, 0
 			c.pace.add(now, 1)
@@ -209,6 +210,9 @@ func (d *Download) countRequests(p *torrent.PeerConn, piece, n int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.requested[piece] += n
+	if n > 0 {
+		d.lastRequest[piece] = time.Now()
+	}
 	c := d.peers[p]
 	if c == nil {
 		return

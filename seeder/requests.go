@@ -43,16 +43,25 @@ func (c *peerState) queueLimit() int {
 	return min(max(minQueue, c.pace.recent()), cmp.Or(max(c.accepted, 0), defaultQueue))
 }
 
+// lateFactor is how many times as long as usual a request may take before it is late.
+const lateFactor = 4
+
 // stealGrace returns how long a request stays with its peer before the library may move it to an idle one. A block that
-// is already on its way then arrives twice. So requests stay while the origin still releases new pieces, which give
-// idle peers other work.
+// is already on its way then arrives twice, so only late requests move.
 func (d *Download) stealGrace() time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.wanted == len(d.have) {
-		return 0
+	if d.blocks == 0 {
+		return minStallTimeout
 	}
-	return minStallTimeout
+	return min(max(lateFactor*d.latency, monitorInterval), minStallTimeout)
+}
+
+// measureLatency updates d.latency when a peer has sent a block: all its pending requests have waited since its last
+// progress. The result is the mean of the first 32 blocks, and then a moving average. The caller holds d.mu.
+func (d *Download) measureLatency(c *peerState, now time.Time) {
+	waited := now.Sub(c.lastProgress) * time.Duration(c.pending)
+	d.latency += (waited - d.latency) / time.Duration(min(d.blocks, 32))
 }
 
 // A pace counts blocks or bytes over the latest queueTime. Its zero value is ready for use.

@@ -1,6 +1,7 @@
 package seeder
 
 import (
+	"net/netip"
 	"testing"
 	"time"
 )
@@ -39,15 +40,35 @@ func TestQueueFollowsThePeersSpeed(t *testing.T) {
 	}
 }
 
-func TestRequestsMoveAtOnceWhenTheSwarmHasTheLastPieces(t *testing.T) {
-	d := &Download{have: make([]bool, 1000)}
-	for _, step := range []struct {
-		announced int
-		want      time.Duration
-	}{{500, minStallTimeout}, {999, 0}, {501, 0}} {
-		if d.notePiece(step.announced); d.stealGrace() != step.want {
-			t.Errorf("after piece %d: got %s, want %s", step.announced, d.stealGrace(), step.want)
+func TestOnlyLateRequestsMove(t *testing.T) {
+	for every, want := range map[time.Duration]time.Duration{
+		time.Microsecond:      monitorInterval,
+		10 * time.Millisecond: lateFactor * 100 * time.Millisecond,
+		time.Second:           minStallTimeout,
+	} {
+		c := newCrew(t, 1, false) // whose peer has ten pending requests
+		c.blocks++
+		c.measureLatency(c.peers[c.conns[0]], c.at.Add(every))
+		if got := c.stealGrace(); got != want {
+			t.Errorf("a block every %s: got %s, want %s", every, got, want)
 		}
+	}
+}
+
+func TestTheLastRequestsLeaveASlowPeer(t *testing.T) {
+	blob := testBlob(2 << 20)
+	info, ref := testInfo(t, blob)
+	slow, fast, n := holder(t, 3, info, blob), holder(t, 4, info, blob), fetch(t, 2, info, ref)
+	n.SetOrigins([]netip.Addr{slow.Addr().Addr()}) // which takes long to stall
+	slow.SetUploadLimit(1)
+	feed(t, n.Download, slow.Addr())
+	eventually(t, slow.scheduler.waited, func() string { return "no block waits for the limit" })
+	feed(t, n.Download, fast.Addr())
+	n.mustComplete(t, blob)
+	n.Download.mu.Lock()
+	defer n.Download.mu.Unlock()
+	if len(n.ignored) > 0 {
+		t.Error("the requests moved only after their peer had stalled")
 	}
 }
 

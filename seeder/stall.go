@@ -2,6 +2,7 @@ package seeder
 
 import (
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/anacrolix/torrent"
@@ -9,7 +10,7 @@ import (
 
 // When a peer has stalled. The library itself waits for an answer forever.
 const (
-	monitorInterval = 500 * time.Millisecond
+	monitorInterval = 100 * time.Millisecond
 	// minStallTimeout is the least time a peer has for a block. A node that uploads 2 MB/s to 24 peers sends each a
 	// block of 64 KiB every 0.8 s. Longer blocks are requested only where no such limit is known.
 	minStallTimeout = 5 * time.Second
@@ -20,8 +21,6 @@ const (
 	maxRejected = 4
 	// stalledAfterBlocks is how many blocks the other peers must send on average while a stalled peer sends none.
 	stalledAfterBlocks = 8
-	// idleAfter is how long a peer with missing pieces may have no request.
-	idleAfter = time.Second
 	// maxRerequested limits the pieces of one rerequest.
 	maxRerequested = 64
 	// ignoreTime is how long a stalled peer is ignored, multiplied by how often it stalled.
@@ -163,48 +162,52 @@ func (d *Download) ignoreNobody() {
 	}
 }
 
-// rerequest makes the library request pieces from idle peers again. After a rejected request it sends a peer no more
-// requests until the peer sends something, and may miss that if two messages arrive together.
+// rerequest makes the library offer late pieces to idle peers. By itself it chooses a peer's requests only when the
+// peer sends something, and not even then if that arrives together with a rejection.
 func (d *Download) rerequest(now time.Time) {
-	for _, p := range d.idle(now) {
-		held := p.PeerPieces()
-		for _, piece := range d.unrequested(held.ContainsInt) {
-			d.torrent.CancelPieces(piece, piece+1)
-			d.torrent.DownloadPieces(piece, piece+1)
-		}
+	since := now.Add(-d.stealGrace())
+	idle := d.idle(now.Add(-monitorInterval))
+	for _, piece := range heldBy(idle, d.late(since)) {
+		d.torrent.CancelPieces(piece, piece+1) // which leaves its pending requests as they are
+		d.torrent.DownloadPieces(piece, piece+1)
 	}
 }
 
-// idle returns the peers without requests for idleAfter.
-func (d *Download) idle(now time.Time) []*torrent.PeerConn {
+// idle returns the peers that would send blocks, and have had no request since a time.
+func (d *Download) idle(since time.Time) (idle []*torrent.PeerConn) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.missing == 0 || now.Sub(d.lastRerequest) < idleAfter {
-		return nil
-	}
-	var idle []*torrent.PeerConn
 	for p, c := range d.peers {
-		if c.pending == 0 && !c.choking && now.Sub(c.lastProgress) >= idleAfter {
+		if c.pending == 0 && !c.choking && c.lastProgress.Before(since) {
 			idle = append(idle, p)
 		}
 	}
-	d.lastRerequest = now
 	return idle
 }
 
-// unrequested returns the first missing pieces without pending requests, of those that held returns true for.
-func (d *Download) unrequested(held func(int) bool) []int {
+// late returns the wanted pieces that are missing, and of which nothing was requested since a time.
+func (d *Download) late(since time.Time) (pieces []int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	var pieces []int
-	for piece, have := range d.have {
-		if !have && d.requested[piece] == 0 && held(piece) {
-			if pieces = append(pieces, piece); len(pieces) == maxRerequested {
-				break
-			}
+	for piece, have := range d.have[:d.wanted] {
+		if !have && d.lastRequest[piece].Before(since) {
+			pieces = append(pieces, piece)
 		}
 	}
 	return pieces
+}
+
+// heldBy returns the first maxRerequested of some pieces that any of the peers has.
+func heldBy(peers []*torrent.PeerConn, pieces []int) (held []int) {
+	for _, p := range peers {
+		has := p.PeerPieces()
+		for _, piece := range pieces {
+			if len(held) < maxRerequested && has.ContainsInt(piece) && !slices.Contains(held, piece) {
+				held = append(held, piece)
+			}
+		}
+	}
+	return held
 }
 
 // recheckDisputed makes the library check again the pieces that it considers corrupt although they are verified. It
