@@ -102,6 +102,15 @@ func MakeInfo(r io.Reader, size int64) ([]byte, error) {
 	return i.encode(), nil
 }
 
+// Encode returns what MakeInfo does, for a caller that has hashed the blob itself. Its errors are those of ParseInfo.
+func (i Info) Encode() ([]byte, error) {
+	info := i.encode()
+	if _, err := ParseInfo(info); err != nil {
+		return nil, err
+	}
+	return info, nil
+}
+
 // encode returns the only form that ParseInfo accepts.
 func (i Info) encode() []byte {
 	private := true

@@ -5,10 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
+	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -16,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/seeder"
 )
@@ -76,9 +78,13 @@ func (i *images) Import(ctx context.Context, r api.ImportRequest, progress func(
 func (i *images) build(
 	ctx context.Context, r api.ImportRequest, progress func(api.Progress),
 ) (v fleet.ImageVersion, err error) {
+	previous, others := similarRoots(i.store.State(), r.Name)
 	made, err := image.Import(ctx, i.blobs, r.Tar, image.Options{
 		Size:        r.Size,
 		Compression: r.Compression,
+		Previous:    previous,
+		Others:      others,
+		PieceLength: seeder.PieceLength,
 		Progress: func(p image.Progress) {
 			progress(api.Progress{Step: string(p.Stage), Done: p.Done, Total: p.Total})
 		},
@@ -93,20 +99,28 @@ func (i *images) build(
 	for _, w := range append(made.Warnings, findingWarnings(made.Findings)...) {
 		warn(w)
 	}
-	for _, note := range append(made.Notes, made.Signatures...) {
+	for _, note := range slices.Concat(made.Notes, made.Signatures, reuseNotes(made)) {
 		progress(api.Progress{Note: note})
 	}
 	v = fleet.ImageVersion{Root: made.Root, Kernel: made.Kernels[0].Kernel, KernelRelease: made.Kernels[0].Name, Arch: made.Arch, Firmware: r.Firmware, Source: r.Source, Imported: time.Now().UTC()}
 	v.Kernels, v.Findings = made.Kernels[1:], made.Findings
-	progress(api.Progress{Step: "torrent", Total: made.Root.Size})
-	if v.Torrent, err = i.writeTorrent(ctx, made.Root); err != nil {
+	if v.Torrent, err = i.writeTorrent(made); err != nil {
 		return v, err
 	}
 	progress(api.Progress{Step: "initramfs"})
-	if v.Initramfs, v.Agent, err = i.writeInitramfs(ctx, v, warn); err != nil {
+	stored, err := i.blobs.Open(v.Root.Digest)
+	if err != nil {
 		return v, err
 	}
-	kernels, err := i.otherKernels(ctx, v, warn)
+	defer func() { _ = stored.Close() }()    // it is only read
+	root, err := squashfs.New(stored.File()) // the import has just hashed the file
+	if err != nil {
+		return v, err
+	}
+	if v.Initramfs, v.Agent, err = i.writeInitramfs(root, v, warn); err != nil {
+		return v, err
+	}
+	kernels, err := i.otherKernels(ctx, root, v, warn)
 	if err != nil {
 		return v, err
 	}
@@ -114,16 +128,63 @@ func (i *images) build(
 	return v, nil
 }
 
+// maxOtherRoots limits the roots that an import searches besides the previous version. Each takes about 0.5 % of its
+// size in memory.
+const maxOtherRoots = 6
+
+// similarRoots returns the roots with which a new version of an image may have blocks in common: that of its latest
+// version, if it has one, and then its current versions and those of other images, the most recently imported first.
+func similarRoots(state fleet.State, name string) (previous fleet.Digest, others []fleet.Digest) {
+	var own, foreign []fleet.ImageVersion
+	for img := range state.Images() {
+		for n, v := range img.Versions {
+			latest := n == len(img.Versions)-1
+			switch {
+			case img.Name == name && latest:
+				previous = v.Root.Digest
+			case img.Name == name && img.IsCurrent(v.Number):
+				own = append(own, v)
+			case img.IsCurrent(v.Number) || latest:
+				foreign = append(foreign, v)
+			}
+		}
+	}
+	slices.SortStableFunc(foreign, func(a, b fleet.ImageVersion) int { return b.Imported.Compare(a.Imported) })
+	for _, v := range append(own, foreign...) {
+		if d := v.Root.Digest; d != previous && !slices.Contains(others, d) && len(others) < maxOtherRoots {
+			others = append(others, d)
+		}
+	}
+	return previous, others
+}
+
+// reuseNotes says how much of a root the import did not have to compress, if that is at least a percent.
+func reuseNotes(made image.Result) []string {
+	reused, shared := 100*made.Reused/made.Root.Size, 100*made.Shared/made.Root.Size
+	if reused == 0 {
+		return nil
+	}
+	note := fmt.Sprintf("%d%% of the image was reused from stored versions", reused)
+	if shared > 0 {
+		note += fmt.Sprintf("; %d%% shares their space on this controller's disk", shared)
+	}
+	return []string{note}
+}
+
 // otherKernels builds an initramfs for each further kernel of v, and returns these kernels. It warns of a kernel for which that fails, and
 // leaves it out.
-func (i *images) otherKernels(ctx context.Context, v fleet.ImageVersion, warn func(string)) ([]fleet.Kernel, error) {
+func (i *images) otherKernels(
+	ctx context.Context, root fs.FS, v fleet.ImageVersion, warn func(string),
+) ([]fleet.Kernel, error) {
 	var kernels []fleet.Kernel
 	for at, other := range v.ByKernel()[1:] {
 		k := &v.Kernels[at] // in v, so that the caller removes the blobs if the import fails
 		var err error
-		k.Initramfs, k.Agent, err = i.writeInitramfs(ctx, other, warn)
+		k.Initramfs, k.Agent, err = i.writeInitramfs(root, other, warn)
 		switch {
-		case ctx.Err() != nil, errors.Is(err, unix.ENOSPC):
+		case ctx.Err() != nil:
+			return nil, ctx.Err()
+		case errors.Is(err, unix.ENOSPC):
 			return nil, err
 		case err != nil:
 			warn(fmt.Sprintf("nodes cannot boot one of the kernels: %v", err))
@@ -167,46 +228,18 @@ func (i *images) published(ctx context.Context, name string, v fleet.ImageVersio
 	return fleet.ImageVersion{}, fmt.Errorf("image %s: %w: it was deleted right after the import", name, fleet.ErrNotFound)
 }
 
-// writeTorrent stores the info dictionary of a root's torrent. Meanwhile other cores build the root's piece sums.
-func (i *images) writeTorrent(ctx context.Context, root fleet.Blob) (fleet.Blob, error) {
-	r, err := i.blobs.Open(root.Digest)
+// writeTorrent stores the info dictionary of a root's torrent.
+func (i *images) writeTorrent(made image.Result) (fleet.Blob, error) {
+	size := made.Root.Size
+	info := seeder.Info{Digest: made.Root.Digest, Size: size, PieceLength: seeder.PieceLength(size), Sums: made.TorrentSums}
+	encoded, err := info.Encode()
 	if err != nil {
 		return fleet.Blob{}, err
 	}
-	defer r.Close()
-	var info []byte
-	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return i.blobs.BuildPieceSums(ctx, root.Digest, seeder.PieceLength(root.Size)) })
-	g.Go(func() (err error) {
-		// MakeInfo computes the digest of what it reads, so it can read the file without the store's verification.
-		info, err = seeder.MakeInfo(&contextReader{ctx, io.NewSectionReader(r.File(), 0, r.Size())}, root.Size)
-		return err
-	})
-	if err := g.Wait(); err != nil {
-		return fleet.Blob{}, err
-	}
-	if made, err := seeder.ParseInfo(info); err != nil {
-		return fleet.Blob{}, err
-	} else if made.Digest != root.Digest {
-		return fleet.Blob{}, r.ReportCorrupt(0)
-	}
 	return i.write(func(w io.Writer) error {
-		_, err := w.Write(info)
+		_, err := w.Write(encoded)
 		return err
 	})
-}
-
-// A contextReader stops reading when its context ends.
-type contextReader struct {
-	ctx context.Context
-	r   io.Reader
-}
-
-func (c *contextReader) Read(p []byte) (int, error) {
-	if err := c.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return c.r.Read(p)
 }
 
 // write stores a blob.

@@ -4,6 +4,7 @@ package controller
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/binary"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
+	"github.com/samara-hpc/samara/seeder"
 )
 
 // writeRoot writes the least root filesystem that boots with kernels of these releases. Their drivers are built in, but for those
@@ -43,6 +45,38 @@ func writeRoot(t *testing.T, releases ...string) string {
 		write("lib/modules/"+r+"/"+list, drivers)
 	}
 	return root
+}
+
+func TestAnImportReusesTheBlocksOfEveryImage(t *testing.T) {
+	s := newScene(t, 1)
+	a := s.heads[0]
+	a.agent = func(string) (initramfs.Programs, error) { return programsWith("agent"), nil }
+	dir, large := writeRoot(t, "6.1.0"), make([]byte, 1<<20)
+	_, _ = rand.Read(large) // it never fails
+	must(t, os.WriteFile(filepath.Join(dir, "large"), large, 0o644))
+	for _, c := range []struct{ name, want string }{{"i", ""}, {"i", "99%"}, {"another", "99%"}} {
+		root, err := rootfs.ReadDirectory(t.Context(), dir)
+		must(t, err)
+		var tar bytes.Buffer
+		must(t, root.WriteTar(&tar))
+		reused := ""
+		v, err := a.Import(t.Context(), api.ImportRequest{Name: c.name, Tar: &tar}, func(p api.Progress) {
+			if share, _, ok := strings.Cut(p.Note, " of the image was reused"); ok {
+				reused = share
+			}
+		})
+		must(t, err)
+		if reused != c.want {
+			t.Errorf("%s:%d: got %q reused, want %q", c.name, v.Number, reused, c.want)
+		}
+		content, err := a.blobs.ReadSmall(v.Root)
+		must(t, err)
+		want, err := seeder.MakeInfo(bytes.NewReader(content), v.Root.Size)
+		must(t, err)
+		if got, err := a.blobs.ReadSmall(v.Torrent); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s:%d: its torrent is not that of its root: %v", c.name, v.Number, err)
+		}
+	}
 }
 
 func TestAnImportTakesEveryKernel(t *testing.T) {

@@ -26,17 +26,12 @@ import (
 // writeInitramfs builds and stores the initramfs of a version: this controller's agent and the image's own modules.
 // It calls warn for what is left out.
 func (i *images) writeInitramfs(
-	ctx context.Context, v fleet.ImageVersion, warn func(string),
+	root fs.FS, v fleet.ImageVersion, warn func(string),
 ) (fleet.Blob, fleet.Digest, error) {
 	programs, err := i.agent(v.Arch)
 	if err != nil {
 		return fleet.Blob{}, fleet.Digest{}, err
 	}
-	root, err := image.Open(ctx, i.blobs, v.Root.Digest)
-	if err != nil {
-		return fleet.Blob{}, fleet.Digest{}, fmt.Errorf("read modules of %s: %w", v.KernelRelease, err)
-	}
-	defer func() { _ = root.Close() }() // it is only read
 	config, err := image.KernelConfig(root, v.KernelRelease)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fleet.Blob{}, fleet.Digest{}, err
@@ -231,8 +226,13 @@ func (i *images) refreshInitramfs(ctx context.Context, name, kernel string, v fl
 	}
 	c := &fleet.SetInitramfs{Image: name, Version: v.Number, Kernel: kernel}
 	release, err := i.manager.Add(ctx, func() (_ []fleet.Blob, err error) {
+		root, err := image.Open(ctx, i.blobs, v.Root.Digest)
+		if err != nil {
+			return nil, fmt.Errorf("read modules of %s: %w", v.KernelRelease, err)
+		}
+		defer func() { _ = root.Close() }() // it is only read
 		warn := func(text string) { i.logger.Warn(text, "root", v.Root.Digest) }
-		c.Initramfs, c.Agent, err = i.writeInitramfs(ctx, v, warn)
+		c.Initramfs, c.Agent, err = i.writeInitramfs(root, v, warn)
 		return []fleet.Blob{c.Initramfs}, err
 	})
 	if err != nil {

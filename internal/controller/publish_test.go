@@ -187,9 +187,10 @@ func (h *head) version(t *testing.T, seed int) fleet.ImageVersion {
 	put := func(what string) fleet.Blob { return h.put(t, fmt.Append(nil, what, seed)) }
 	v := fleet.ImageVersion{Root: put("root"), Kernel: put("kernel"), Initramfs: put("initramfs"), KernelRelease: "6",
 		Arch: "amd64", Imported: time.Now().UTC()}
-	var err error
-	v.Torrent, err = h.writeTorrent(t.Context(), v.Root)
+	info, err := seeder.MakeInfo(bytes.NewReader(fmt.Append(nil, "root", seed)), v.Root.Size)
 	must(t, err)
+	v.Torrent = h.put(t, info)
+	must(t, h.blobs.BuildPieceSums(t.Context(), v.Root.Digest, seeder.PieceLength(v.Root.Size)))
 	return v
 }
 

@@ -12,7 +12,6 @@ import (
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/image/gpu"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
-	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
 // Options describe how to import.
@@ -21,6 +20,15 @@ type Options struct {
 
 	Compression string // if empty, the first of Zstd, XZ and Gzip that the image's kernels and mksquashfs have
 	Processors  int    // 0 means all
+
+	// Previous and Others are stored roots whose compressed blocks the import copies where it has the same contents.
+	// They change how long it takes, and not its result. Previous is the one that most likely has them, or zero: it is
+	// indexed if necessary. Others are used in their order, if the import of each has left its index here.
+	Previous fleet.Digest
+	Others   []fleet.Digest
+
+	// PieceLength returns the length of the pieces in the torrent of a root, a power of two. nil means 1 MiB.
+	PieceLength func(rootSize int64) int64
 
 	// Progress may be nil. It is called from the goroutine of Import.
 	Progress func(Progress)
@@ -33,6 +41,10 @@ type Result struct {
 	Arch     string         // as in GOARCH: amd64 or arm64
 	Warnings []string       // for the administrator
 	Notes    []string       // what the import has done that is no fault
+
+	TorrentSums []byte // the SHA-1 of each piece of Root
+	Reused      int64  // bytes of Root that were copied from other roots
+	Shared      int64  // those of them that take no further space on the disk
 
 	Findings   []fleet.Finding // of its GPU and InfiniBand drivers
 	Signatures []string        // who signed its loaders, kernels and modules
@@ -68,12 +80,13 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 	}
 	defer func() { err = errors.Join(err, tmp.Remove()) }()
 
-	p := &packer{mksquashfs: squash, options: o, dir: tmp.Path()}
-	defer func() { err = errors.Join(err, p.close()) }()
+	p := &packer{mksquashfs: squash, options: o, dir: tmp.Path(), pool: newPool()}
+	defer func() { err = errors.Join(err, p.pool.close()) }()
 	offered, err := p.compressions(ctx)
 	if err != nil {
 		return Result{}, err
 	}
+	p.pool.earlier = openEarlier(ctx, store, o)
 	// What the kernels can read is known only at the end of the stream.
 	if err := p.pack(ctx, tar, offered[0]); err != nil {
 		return Result{}, err
@@ -88,14 +101,10 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 	notes, labelWarnings := labelTree(p.tree)
 	res.Notes, res.Warnings = notes, append(res.Warnings, labelWarnings...)
 
-	if err := p.finish(); err != nil {
-		return Result{}, err
-	}
-	fsys, err := squashfs.Open(p.file)
+	fsys, err := p.layout.Preview(p.tree, p.pool.latest().fsys)
 	if err != nil {
 		return Result{}, err
 	}
-	defer func() { _ = fsys.Close() }() // it is only read
 	c := packedImage{fsys: fsys, tree: p.tree}
 	kernels, compression, warnings, err := c.findKernels(ctx, offered)
 	if err != nil {
@@ -124,21 +133,34 @@ func importImage(ctx context.Context, store *blob.Store, tar io.Reader, o Option
 	if o.Compression == "" && compression != Zstd {
 		res.Notes = append(res.Notes, c.explainCompression(compression, offered, kernels))
 	}
-	if compression != p.compression {
-		if err := p.recompress(ctx, compression); err != nil {
-			return Result{}, err
-		}
+	if err := p.settle(ctx, compression); err != nil {
+		return Result{}, err
 	}
 	newMeter(o.Progress, StageStore).report()
-	res.Root, res.Kernels, err = storeBlobs(ctx, store, p.file, kernels)
+	root, err := p.assemble(ctx, store)
+	if err != nil {
+		return Result{}, err
+	}
+	res.Reused, res.Shared = root.reused, root.shared
+	res.Kernels, err = storeKernels(store, kernels, func() (err error) {
+		res.Root, res.TorrentSums, err = root.adopt(ctx, store, o.pieceLength(root.size))
+		return err
+	})
 	return res, err
 }
 
-// storeBlobs stores the squashfs and the kernels, or nothing.
-func storeBlobs(ctx context.Context, store *blob.Store, file string, kernels []kernel) (root fleet.Blob, kept []fleet.Kernel, err error) {
+func (o Options) pieceLength(rootSize int64) int64 {
+	if o.PieceLength == nil {
+		return 1 << 20
+	}
+	return o.PieceLength(rootSize)
+}
+
+// storeKernels stores the kernels, and then calls storeRoot. After an error it removes those that were new.
+func storeKernels(store *blob.Store, kernels []kernel, storeRoot func() error) (kept []fleet.Kernel, err error) {
 	before, err := store.List()
 	if err != nil {
-		return root, nil, err
+		return nil, err
 	}
 	var stored []fleet.Blob
 	defer func() {
@@ -154,13 +176,12 @@ func storeBlobs(ctx context.Context, store *blob.Store, file string, kernels []k
 	for _, k := range kernels {
 		b, err := storeBytes(store, k.bytes)
 		if err != nil {
-			return root, nil, err
+			return nil, err
 		}
 		stored = append(stored, b)
 		kept = append(kept, fleet.Kernel{Name: k.release, Variant: specialWords(k.release) > 0, Kernel: b})
 	}
-	root, err = store.Adopt(ctx, file)
-	return root, kept, err
+	return kept, storeRoot()
 }
 
 func storeBytes(store *blob.Store, b []byte) (fleet.Blob, error) {
@@ -180,10 +201,11 @@ type Stage string
 
 // The stages in order.
 const (
+	StageIndex      Stage = "index"      // only if the previous version was not imported here
 	StagePack       Stage = "pack"       // read and compress the files; takes most of the time
 	StageCheck      Stage = "check"      // find the kernels and their drivers
-	StageRecompress Stage = "recompress" // only if the kernels cannot read what was packed
-	StageStore      Stage = "store"      // hash and store the result
+	StageRecompress Stage = "recompress" // only for blocks that are not compressed as the image needs
+	StageStore      Stage = "store"      // write, hash and store the result
 )
 
 // Progress describes how far an import is.
@@ -211,11 +233,15 @@ func (m *progressMeter) count(in io.Reader) io.Reader { return io.TeeReader(in, 
 
 // Write adds the length of p.
 func (m *progressMeter) Write(p []byte) (int, error) {
-	m.progress.Done += int64(len(p))
+	m.add(len(p))
+	return len(p), nil
+}
+
+func (m *progressMeter) add(bytes int) {
+	m.progress.Done += int64(bytes)
 	if m.callback != nil && time.Since(m.last) >= reportEvery {
 		m.report()
 	}
-	return len(p), nil
 }
 
 func (m *progressMeter) report() {

@@ -12,22 +12,30 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/samara-hpc/samara/internal/image/blockindex"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/internal/image/squashfs"
 )
 
-// A packer makes a squashfs of a tar, in the steps of a squashfs.Layout.
+// A packer makes a squashfs of a tar, in the steps of a squashfs.Layout, with any mksquashfs since 4.3 and without
+// privileges.
+//
+// Before 4.5, mksquashfs reads files only from a directory, where no ordinary user can create devices, capabilities or
+// SELinux labels. So it is only given blocks to compress, as one stream that it packs as the only file of a squashfs.
+// No file of an image is ever created on this machine.
 type packer struct {
 	mksquashfs tool
 	options    Options
 	dir        string // for its files; the caller removes it
+	pool       *pool
 
-	layout      *squashfs.Layout // nil until pack
-	tree        *rootfs.Tree     // its files can be read after pack
-	file        string           // the squashfs
-	compression string           // of file
-	files       int
+	layout *squashfs.Layout // nil until pack
+	tree   *rootfs.Tree     // its files can be read after pack
+	files  int
 }
+
+// streamName is the name under which mksquashfs packs its standard input.
+const streamName = "stream"
 
 // squashArgs returns the arguments with which mksquashfs packs its standard input. Version 4.3 has all of them.
 func (p *packer) squashArgs(file, compression string) []string {
@@ -35,7 +43,7 @@ func (p *packer) squashArgs(file, compression string) []string {
 		p.emptyDir(), file, "-comp", compression, "-b", strconv.Itoa(squashfs.BlockSize), "-noappend", "-no-progress",
 		"-no-fragments", "-no-duplicates", "-no-xattrs",
 		"-mem", "128M", // more makes it no faster
-		"-p", squashfs.StreamName + " f 400 0 0 command -p cat",
+		"-p", streamName + " f 400 0 0 command -p cat",
 	}
 	if p.options.Processors > 0 {
 		args = append(args, "-processors", strconv.Itoa(p.options.Processors))
@@ -88,14 +96,15 @@ func (w streamWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// compress has mksquashfs pack the stream that fill writes, and attaches the result to the layout.
-func (p *packer) compress(ctx context.Context, compression string, fill func(io.Writer) error) error {
-	file := filepath.Join(p.dir, compression+".squashfs")
+// compress has mksquashfs compress the blocks that fill sends to the pool.
+func (p *packer) compress(ctx context.Context, compression string, fill func() error) error {
+	file := filepath.Join(p.dir, fmt.Sprintf("blocks-%d", len(p.pool.scratch)))
 	process, err := p.mksquashfs.start(ctx, p.squashArgs(file, compression))
 	if err != nil {
 		return err
 	}
-	if err = fill(streamWriter{process.stdin}); err != nil {
+	p.pool.stream = streamWriter{process.stdin}
+	if err = fill(); err != nil {
 		process.kill()
 	}
 	// why writing to mksquashfs failed
@@ -105,21 +114,19 @@ func (p *packer) compress(ctx context.Context, compression string, fill func(io.
 	if err != nil {
 		return err
 	}
-	if err := p.layout.Attach(file); err != nil {
+	if err := p.pool.attach(file); err != nil {
 		return fmt.Errorf("mksquashfs left no whole squashfs (%w): try again with another squashfs-tools", err)
 	}
-	p.file, p.compression = file, compression
 	return nil
 }
 
 // pack packs the contents of a tar, and reads its entries into p.tree. An entry of the root directory is used only if
 // it comes first.
 func (p *packer) pack(ctx context.Context, in io.Reader, compression string) error {
-	p.tree = rootfs.NewTree()
+	p.tree, p.layout = rootfs.NewTree(), squashfs.NewLayout(p.pool)
 	meter := newMeter(p.options.Progress, StagePack)
 	meter.progress.Total = p.options.Size
-	return p.compress(ctx, compression, func(stream io.Writer) error {
-		p.layout = squashfs.NewLayout(stream, p.dir)
+	return p.compress(ctx, compression, func() error {
 		if err := rootfs.ReadTar(&contextReader{ctx, in}, func(e rootfs.Entry) error { return p.add(e, meter) }); err != nil {
 			return err
 		}
@@ -131,28 +138,78 @@ func (p *packer) pack(ctx context.Context, in io.Reader, compression string) err
 	})
 }
 
-// finish makes p.file the squashfs of p.tree.
-func (p *packer) finish() error { return p.layout.WriteTables(p.tree) }
-
-// recompress gives a finished squashfs another compression. The result is the same as if pack had got that one.
-func (p *packer) recompress(ctx context.Context, compression string) error {
-	meter, stream := newMeter(p.options.Progress, StageRecompress), p.layout.Stream()
-	meter.progress.Total = stream.Size()
-	meter.report()
-	if err := p.compress(ctx, compression, func(w io.Writer) error {
-		_, err := io.CopyBuffer(w, &contextReader{ctx, meter.count(stream)}, make([]byte, squashfs.BlockSize))
-		return err
-	}); err != nil {
+// settle gives every block the bytes that pack would have made with a compression and without earlier roots.
+//
+// An earlier root may come from another version of the compression library, or have another level. Its blocks would be
+// valid, but the digest of the image would depend on them. So a sample of them is compressed again, and if one block
+// differs, all blocks of that root are.
+func (p *packer) settle(ctx context.Context, compression string) error {
+	other := p.pool.find(func(l location) bool { return l.source.fsys.Compression() != compression })
+	if err := p.recompress(ctx, compression, other, p.options.Progress); err != nil {
 		return err
 	}
-	return p.finish()
+	sample := p.pool.find(newSampler())
+	copied := make([]location, len(sample))
+	for i, sum := range sample {
+		copied[i] = p.pool.blocks[sum]
+	}
+	if err := p.recompress(ctx, compression, sample, nil); err != nil {
+		return err
+	}
+	differs := map[*source]bool{}
+	for i, sum := range sample {
+		stored, err := p.pool.blocks[sum].read(nil)
+		if err != nil {
+			return err
+		}
+		if blockindex.SumOf(stored) == copied[i].Sum {
+			p.pool.blocks[sum] = copied[i]
+		} else {
+			differs[copied[i].source] = true
+		}
+	}
+	rest := p.pool.find(func(l location) bool { return differs[l.source] })
+	return p.recompress(ctx, compression, rest, p.options.Progress)
 }
 
-func (p *packer) close() error {
-	if p.layout == nil {
+// newSampler returns a function that selects the first eight blocks of each earlier root, and then one in a hundred. It
+// counts plain blocks separately, since they say little about the compressor.
+func newSampler() func(location) bool {
+	type group struct {
+		source *source
+		plain  bool
+	}
+	seen := map[group]int{}
+	return func(l location) bool {
+		g := group{l.source, l.Plain}
+		seen[g]++
+		return l.source.isEarlier() && (seen[g] <= 8 || seen[g]%100 == 0)
+	}
+}
+
+// recompress unpacks blocks of the pool, and compresses them again. progress may be nil.
+func (p *packer) recompress(
+	ctx context.Context, compression string, sums []blockindex.Sum, progress func(Progress),
+) error {
+	if len(sums) == 0 {
 		return nil
 	}
-	return p.layout.Close()
+	meter := newMeter(progress, StageRecompress)
+	meter.progress.Total = int64(len(sums)) * squashfs.BlockSize
+	meter.report()
+	return p.compress(ctx, compression, func() error {
+		for _, sum := range sums {
+			block, err := p.pool.Unpack(sum)
+			if err == nil {
+				err = p.pool.send(sum, block)
+			}
+			if err != nil {
+				return err
+			}
+			meter.add(len(block))
+		}
+		return nil
+	})
 }
 
 // A contextReader stops reading when its context ends.

@@ -258,8 +258,8 @@ func (s *Store) sync() error {
 	return nil
 }
 
-// addSpaceHint adds what to do to an error about a full disk.
-func (s *Store) addSpaceHint(err error) error {
+// AddSpaceHint adds what to do to an error about a full disk.
+func (s *Store) AddSpaceHint(err error) error {
 	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
 		return fmt.Errorf("%w: delete files on the file system of %s, or an image: samara image delete IMAGE:VERSION", err, s.dir)
 	}
@@ -316,7 +316,7 @@ const reserveInterval = 100 * time.Millisecond
 func (s *Store) SetReserve(bytes int64) { s.reserve = bytes }
 
 // CheckSpace returns an error with a fix if the disk is too full to store anything.
-func (s *Store) CheckSpace() error { return s.addSpaceHint(s.checkReserve(0)) }
+func (s *Store) CheckSpace() error { return s.AddSpaceHint(s.checkReserve(0)) }
 
 // checkReserve returns an error that wraps unix.ENOSPC if size more bytes would use the reserve, or no inode is free.
 func (s *Store) checkReserve(size int64) error {
@@ -346,7 +346,7 @@ func (s *Store) WithReserve(ctx context.Context) (context.Context, context.Cance
 			select {
 			case <-tick.C:
 				if err := s.checkReserve(0); err != nil {
-					cancel(s.addSpaceHint(err))
+					cancel(s.AddSpaceHint(err))
 				}
 			case <-ctx.Done():
 				return

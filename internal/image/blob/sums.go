@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"slices"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
@@ -191,6 +192,49 @@ func hashChunks(ctx context.Context, f *os.File, size int64) ([]fleet.Digest, er
 		})
 	}
 	return chunks, g.Wait()
+}
+
+// writeToAll reads r in steps of some bytes, and writes each step to all writers at once.
+func writeToAll(ctx context.Context, writers []io.Writer, r *io.SectionReader, step int64) error {
+	buf := make([]byte, min(step, r.Size()))
+	for left := r.Size(); left > 0; left -= step {
+		data := buf[:min(step, left)]
+		if _, err := io.ReadFull(r, data); err != nil {
+			return err
+		}
+		var g errgroup.Group
+		for _, w := range writers {
+			g.Go(func() error {
+				_, err := w.Write(data)
+				return err
+			})
+		}
+		if err := errors.Join(g.Wait(), ctx.Err()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A Summer is a writer for AdoptRoot that computes a checksum of each unit of a blob. Every write but the last must
+// consist of whole units.
+type Summer[T any] struct {
+	Sums []T
+
+	unit int
+	sum  func([]byte) T
+}
+
+// NewSummer returns a Summer for units whose length is a power of two.
+func NewSummer[T any](unit int64, sum func([]byte) T) *Summer[T] {
+	return &Summer[T]{unit: int(unit), sum: sum}
+}
+
+func (s *Summer[T]) Write(p []byte) (int, error) {
+	for unit := range slices.Chunk(p, s.unit) {
+		s.Sums = append(s.Sums, s.sum(unit))
+	}
+	return len(p), nil
 }
 
 type hasher struct {

@@ -2,8 +2,10 @@ package blob
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -38,7 +40,7 @@ func (s *Store) Create() (*Writer, error) {
 		f, err = s.createTemp()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("create blob: %w", s.addSpaceHint(err))
+		return nil, fmt.Errorf("create blob: %w", s.AddSpaceHint(err))
 	}
 	return &Writer{store: s, file: f, hash: newHasher()}, nil
 }
@@ -60,7 +62,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 	}
 	w.hash.Write(p[:n])
 	if err != nil {
-		w.err = fmt.Errorf("write blob: %w", w.store.addSpaceHint(err))
+		w.err = fmt.Errorf("write blob: %w", w.store.AddSpaceHint(err))
 	}
 	return n, w.err
 }
@@ -117,6 +119,37 @@ func (s *Store) Adopt(ctx context.Context, path string) (fleet.Blob, error) {
 func (s *Store) AdoptAs(ctx context.Context, path string, want fleet.Blob) error {
 	_, err := s.adopt(ctx, path, &want)
 	return err
+}
+
+// AdoptRoot is Adopt for the root of an image, which also gets its piece sums. It reads the file once, and computes all
+// checksums side by side. It writes the data to also, in whole pieces, and stops if one of them fails.
+func (s *Store) AdoptRoot(ctx context.Context, path string, pieceLength int64, also ...io.Writer) (fleet.Blob, error) {
+	f, size, err := s.openTemp(path)
+	if err != nil {
+		return fleet.Blob{}, err
+	}
+	defer func() { _ = f.Close() }() // commit syncs it
+	whole := sha256.New()
+	chunks := NewSummer(chunkSize, func(b []byte) fleet.Digest { return sha256.Sum256(b) })
+	writers := append([]io.Writer{whole, chunks}, also...)
+	var pieces []*Summer[piecesum.Sum]
+	for i, a := range algorithms {
+		pieces = append(pieces, NewSummer(pieceLength, a.Sum))
+		writers = append(writers, pieces[i])
+	}
+	if err := writeToAll(ctx, writers, io.NewSectionReader(f, 0, size), max(pieceLength, 4*chunkSize)); err != nil {
+		return fleet.Blob{}, fmt.Errorf("adopt blob: %w", err)
+	}
+	b := fleet.Blob{Digest: fleet.Digest(whole.Sum(nil)), Size: size}
+	if _, err := s.commit(f, checksums{b, chunks.Sums}); err != nil {
+		return fleet.Blob{}, err
+	}
+	var lists []piecesum.List
+	for i, a := range algorithms {
+		lists = append(lists, piecesum.List{Algorithm: a, Blob: b, PieceLength: pieceLength, Sums: pieces[i].Sums})
+	}
+	s.keepPieceSums(b.Digest, lists)
+	return b, nil
 }
 
 // AdoptPieces is AdoptAs for the blob that want describes, which must have come from a controller over TLS. It compares
@@ -190,7 +223,7 @@ func (s *Store) adopt(ctx context.Context, path string, want *fleet.Blob) (fleet
 // commit renames f, whose checksums are of, to its name in the store.
 func (s *Store) commit(f *os.File, of checksums) (fleet.Blob, error) {
 	fail := func(err error) (fleet.Blob, error) {
-		return fleet.Blob{}, fmt.Errorf("commit blob: %w", s.addSpaceHint(err))
+		return fleet.Blob{}, fmt.Errorf("commit blob: %w", s.AddSpaceHint(err))
 	}
 	if err := f.Chmod(0o444); err != nil {
 		return fail(err)
@@ -231,11 +264,11 @@ func (s *Store) TempDir() (*Temp, error) {
 		err = os.MkdirAll(s.tmp(), 0o755) // Open could not create it if the disk was full
 	}
 	if err != nil {
-		return nil, fmt.Errorf("make temporary directory: %w", s.addSpaceHint(err))
+		return nil, fmt.Errorf("make temporary directory: %w", s.AddSpaceHint(err))
 	}
 	path, err := os.MkdirTemp(s.tmp(), "dir-")
 	if err != nil {
-		return nil, fmt.Errorf("make temporary directory: %w", s.addSpaceHint(err))
+		return nil, fmt.Errorf("make temporary directory: %w", s.AddSpaceHint(err))
 	}
 	f, err := os.Open(path)
 	if err != nil {
@@ -288,16 +321,16 @@ func (t *Temp) hasReflinks() bool {
 // create creates a file that will take size bytes of the disk, and calls resize to give it its length.
 func (t *Temp) create(name string, size int64, resize func(*os.File) error) (*os.File, error) {
 	if err := t.store.checkReserve(size); err != nil {
-		return nil, fmt.Errorf("take %d bytes for a temporary file: %w", size, t.store.addSpaceHint(err))
+		return nil, fmt.Errorf("take %d bytes for a temporary file: %w", size, t.store.AddSpaceHint(err))
 	}
 	f, err := os.OpenFile(filepath.Join(t.path, name), os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("make temporary file: %w", t.store.addSpaceHint(err))
+		return nil, fmt.Errorf("make temporary file: %w", t.store.AddSpaceHint(err))
 	}
 	if err := resize(f); err != nil {
 		_ = os.Remove(f.Name())
 		_ = f.Close()
-		return nil, fmt.Errorf("take %d bytes for a temporary file: %w", size, t.store.addSpaceHint(err))
+		return nil, fmt.Errorf("take %d bytes for a temporary file: %w", size, t.store.AddSpaceHint(err))
 	}
 	return f, nil
 }

@@ -20,6 +20,38 @@ func (b block) public() Block {
 	return Block{Offset: int64(b.at), Length: int64(b.length &^ plainData), Plain: b.length&plainData != 0}
 }
 
+// lengthField returns the length as inodes and fragments have it.
+func (b Block) lengthField() uint32 {
+	if b.Plain {
+		return uint32(b.Length) | plainData
+	}
+	return uint32(b.Length)
+}
+
+// Unpack returns the contents of a block with these stored bytes. They may be the same slice.
+func (f *FS) Unpack(b Block, stored []byte) ([]byte, error) {
+	switch {
+	case b.Length == 0:
+		return f.zeros, nil
+	case b.Plain:
+		return stored, nil
+	}
+	contents, err := f.decompressor.unpack(stored, f.BlockSize())
+	if err != nil {
+		return nil, damaged("the block at %d: %v", b.Offset, err)
+	}
+	return contents, nil
+}
+
+// FileBlocks returns the data blocks of a regular file in order. That of a hole has no bytes.
+func (f *FS) FileBlocks(name string) ([]Block, error) {
+	n, err := f.lookup("open", name, false)
+	if err != nil {
+		return nil, err
+	}
+	return f.appendBlocks(nil, n)
+}
+
 // TablesOffset returns where the tables begin. All blocks come before them.
 func (f *FS) TablesOffset() int64 { return int64(f.super.InodeTable) }
 

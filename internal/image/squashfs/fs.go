@@ -1,6 +1,7 @@
 package squashfs
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -43,19 +44,23 @@ func Open(file string) (*FS, error) {
 }
 
 // New reads a squashfs from in, which Close closes if it is an io.Closer.
-func New(in io.ReaderAt) (f *FS, err error) {
-	f = &FS{in: in}
-	f.tableBlocks.limit, f.dataBlocks.limit, f.directories.limit, f.ids.limit = 512, 32, 1024, 1024
-	s := &f.super
-	if err := decode(strictReader{io.NewSectionReader(in, 0, 4096)}, s); err != nil {
+func New(in io.ReaderAt) (*FS, error) {
+	var super superblock
+	if err := decode(strictReader{io.NewSectionReader(in, 0, 4096)}, &super); err != nil {
 		return nil, err
 	}
+	return newFS(in, super)
+}
+
+func newFS(in io.ReaderAt, s superblock) (f *FS, err error) {
+	f = &FS{in: in, super: s}
+	f.tableBlocks.limit, f.dataBlocks.limit, f.directories.limit, f.ids.limit = 512, 32, 1024, 1024
 	if s.Magic != magic || s.Major != 4 || s.BlockLog < 12 || s.BlockLog > 20 || s.BlockSize != 1<<s.BlockLog ||
 		int64(s.BytesUsed) < 0 {
 		return nil, damaged("it has no superblock of version 4")
 	}
 	f.zeros = make([]byte, s.BlockSize)
-	if f.decompressor, err = newDecompressor(*s); err != nil {
+	if f.decompressor, err = newDecompressor(s); err != nil {
 		return nil, err
 	}
 	if f.root, err = f.inode(s.Root); err != nil {
@@ -77,6 +82,24 @@ func (f *FS) Close() error {
 
 // Compression returns Zstd, XZ or Gzip.
 func (f *FS) Compression() string { return f.decompressor.name }
+
+// BlockSize returns how many bytes an unpacked block has at most.
+func (f *FS) BlockSize() int { return int(f.super.BlockSize) }
+
+// compressorOptions returns the bytes between the superblock and the data: nothing, or one block as tables have them.
+func (f *FS) compressorOptions() ([]byte, error) {
+	if f.super.Flags&compressionOptions == 0 {
+		return nil, nil
+	}
+	r := f.section(uint64(binary.Size(f.super)))
+	var head uint16
+	if err := decode(r, &head); err != nil {
+		return nil, err
+	}
+	options := make([]byte, head&^plainTable)
+	err := decode(r, options)
+	return encode(nil, head, options), err
+}
 
 // lookup returns the inode of a name. It follows a symlink at the end only with follow.
 func (f *FS) lookup(op, name string, follow bool) (*Inode, error) {

@@ -1,199 +1,223 @@
 package squashfs
 
 import (
-	"bytes"
 	"crypto/sha256"
-	"errors"
-	"fmt"
+	"hash/crc32"
 	"io"
-	"os"
 
+	"github.com/samara-hpc/samara/internal/image/piecesum"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
 )
 
 // BlockSize is the size of the data blocks that a Layout makes.
 const BlockSize = 128 << 10
 
-// StreamName is the name under which mksquashfs must pack the stream of a Layout.
-const StreamName = "stream"
+// Alignment is the multiple of bytes at which a segment starts. It is the unit in which XFS and btrfs share data.
+const Alignment = 4 << 10
 
-// A Layout makes a squashfs with any mksquashfs since 4.3, and without privileges.
-//
-// Before 4.5, mksquashfs reads files only from a directory, where no ordinary user can create devices, capabilities or
-// SELinux labels. So it is only given contents to compress, and no file of an image is ever created on this machine:
-//
-//  1. Add and Flush write the contents of all files as one stream of whole blocks.
-//  2. mksquashfs packs that stream as the only file of a squashfs, with BlockSize and without fragments.
-//  3. Attach opens that squashfs, and WriteTables replaces its tables with those of the real files.
-//
-// The same contents in the same order give the same bytes, which mksquashfs 4.3 does not do for a directory.
-type Layout struct {
-	out       io.Writer
-	spoolDir  string
-	blocks    int64   // how many were written
-	fragments []int64 // which of them hold the tails of files
-	tails     []byte  // for the next fragment
-	buf       []byte
-	sizes     map[int64]bool
-	known     map[[sha256.Size]byte]*extent
+// segmentSize is the average number of bytes of small files in a segment. A change moves the rest of its segment, and
+// each segment costs a partly filled fragment and 2 KiB of padding.
+const segmentSize = 2 << 20
 
-	file   string
-	packed *FS
-	stream contents
+// A Pool keeps the blocks of a Layout, which all have BlockSize bytes.
+type Pool interface {
+	// Put adds a block and returns its checksum. It must not keep the slice.
+	Put(block []byte) (piecesum.Sum, error)
+	// Unpack returns the block with a checksum.
+	Unpack(sum piecesum.Sum) ([]byte, error)
 }
 
-// NewLayout returns a Layout that writes its stream to out. It may create temporary files in dir.
-func NewLayout(out io.Writer, dir string) *Layout {
-	return &Layout{
-		out:      out,
-		spoolDir: dir,
+// A Layout arranges the contents of files in the blocks of a squashfs. It compresses and writes nothing:
+//
+//  1. Add and Flush cut the contents into blocks, and put those into a Pool.
+//  2. Preview shows the files as a squashfs, for which the blocks need not have their final compression.
+//  3. Plan takes the lengths of the compressed blocks, and returns their offsets and all other bytes of the squashfs.
+//
+// The same contents in the same order give the same bytes, which mksquashfs 4.3 does not do for a directory.
+//
+// The files form segments, whose first files are chosen by their contents alone. A segment starts a new fragment, at an
+// aligned offset. So a changed file alters only its own segment: all others keep their bytes, and move by a multiple of
+// Alignment, which lets two versions of an image share them on the disk.
+type Layout struct {
+	pool      Pool
+	blocks    []piecesum.Sum // in the order of the squashfs
+	segments  map[int]bool   // which of them start a segment
+	fragments []int          // which of them hold the tails of files
+	tails     []byte         // for the next fragment
+	buf       []byte
+	known     map[[sha256.Size]byte]*extent // by the sums of a file's blocks and tail
+	unpacked  cache[int64, []byte]
+}
+
+// NewLayout returns an empty Layout.
+func NewLayout(pool Pool) *Layout {
+	l := &Layout{
+		pool:     pool,
+		segments: map[int]bool{},
 		buf:      make([]byte, BlockSize),
-		sizes:    map[int64]bool{},
 		known:    map[[sha256.Size]byte]*extent{},
 	}
+	l.unpacked.limit = 8
+	return l
 }
 
 // An extent is where the contents of a file are: whole blocks from first on, and the rest at offset in a fragment.
 type extent struct {
 	layout           *Layout
-	first            int64
+	first            int
 	fragment, offset uint32
 }
 
-// Open implements rootfs.Content. It works after Attach.
+// Open implements rootfs.Content. It works once the pool can unpack the blocks.
 func (e *extent) Open(size int64) (io.ReadCloser, error) {
-	l := e.layout
-	if l.packed == nil {
-		return nil, errors.New("the contents are not packed yet")
-	}
-	parts := []io.Reader{io.NewSectionReader(l.stream, e.first*BlockSize, size-size%BlockSize)}
+	blocks := unpackedBlocks{layout: e.layout}
+	parts := []io.Reader{io.NewSectionReader(blocks, int64(e.first)*BlockSize, size-size%BlockSize)}
 	if e.fragment != none {
-		at := l.fragments[e.fragment]*BlockSize + int64(e.offset)
-		parts = append(parts, io.NewSectionReader(l.stream, at, size%BlockSize))
+		at := int64(e.layout.fragments[e.fragment])*BlockSize + int64(e.offset)
+		parts = append(parts, io.NewSectionReader(blocks, at, size%BlockSize))
 	}
 	return io.NopCloser(io.MultiReader(parts...)), nil
 }
 
-// Add reads the size bytes of a file, and returns its Content for WriteTables. Equal files share their blocks.
-func (l *Layout) Add(in io.Reader, size int64) (_ rootfs.Content, err error) {
-	hash := sha256.New()
-	hashed := io.TeeReader(in, hash)
-	sum := func() [sha256.Size]byte { return [sha256.Size]byte(hash.Sum(nil)) }
-	if !l.sizes[size] { // it cannot equal an earlier file
-		l.sizes[size] = true
-		e, err := l.write(hashed, size)
-		l.known[sum()] = e
-		return e, err
-	}
-	spool, err := l.spool(hashed, size)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, spool.Close()) }()
-	if l.known[sum()] == nil {
-		l.known[sum()], err = l.write(spool, size)
-	}
-	return l.known[sum()], err
-}
-
-// spool returns a copy of size bytes, in a temporary file if they are many.
-func (l *Layout) spool(in io.Reader, size int64) (io.ReadCloser, error) {
-	if size <= 16<<20 {
-		b := make([]byte, size)
-		_, err := io.ReadFull(in, b)
-		return io.NopCloser(bytes.NewReader(b)), err
-	}
-	f, err := os.CreateTemp(l.spoolDir, "spool")
-	if err != nil {
-		return nil, err
-	}
-	if err = os.Remove(f.Name()); err == nil {
-		_, err = io.CopyN(f, in, size)
-	}
-	if err == nil {
-		_, err = f.Seek(0, io.SeekStart)
-	}
-	if err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
-}
-
-func (l *Layout) write(in io.Reader, size int64) (*extent, error) {
-	e := &extent{layout: l, first: l.blocks, fragment: none}
-	for range size / BlockSize {
-		if _, err := io.ReadFull(in, l.buf); err != nil {
+// Add reads the size bytes of a file, and returns its Content for Preview and Plan. Equal files share their blocks.
+func (l *Layout) Add(in io.Reader, size int64) (rootfs.Content, error) {
+	var blocks []piecesum.Sum
+	var tail []byte
+	identity := sha256.New()
+	for at := int64(0); at < size; at += BlockSize {
+		data := l.buf[:min(BlockSize, size-at)]
+		_, err := io.ReadFull(in, data)
+		if err == nil && at == 0 && startsSegment(data, size) {
+			err = l.Flush()
+			l.segments[len(l.blocks)] = true
+		}
+		if err != nil {
 			return nil, err
 		}
-		if err := l.writeBlock(l.buf); err != nil {
-			return nil, err
+		var sum piecesum.Sum
+		if len(data) < BlockSize {
+			tail, sum = data, piecesum.SHA256.Sum(data)
+		} else {
+			if sum, err = l.pool.Put(data); err != nil {
+				return nil, err
+			}
+			blocks = append(blocks, sum)
 		}
+		identity.Write(sum[:])
 	}
-	tail := l.buf[:size%BlockSize]
-	if len(tail) == 0 {
+	key := [sha256.Size]byte(identity.Sum(nil))
+	if e := l.known[key]; e != nil {
 		return e, nil
 	}
-	if _, err := io.ReadFull(in, tail); err != nil {
-		return nil, err
+	e := &extent{layout: l, first: len(l.blocks), fragment: none}
+	l.known[key], l.blocks = e, append(l.blocks, blocks...)
+	return e, l.addTail(e, tail)
+}
+
+// startsSegment reports whether a file that begins with head starts a segment. The chance is proportional to its size,
+// and a file of segmentSize always does.
+func startsSegment(head []byte, size int64) bool {
+	return int64(crc32.ChecksumIEEE(head)%segmentSize) < size
+}
+
+// addTail puts what follows the whole blocks of a file into a fragment.
+func (l *Layout) addTail(e *extent, tail []byte) error {
+	if len(tail) == 0 {
+		return nil
 	}
 	if len(l.tails)+len(tail) >= BlockSize {
 		if err := l.Flush(); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	e.fragment, e.offset = uint32(len(l.fragments)), uint32(len(l.tails))
 	l.tails = append(l.tails, tail...)
-	return e, nil
+	return nil
 }
 
-func (l *Layout) writeBlock(b []byte) error {
-	l.blocks++
-	_, err := l.out.Write(b)
-	return err
-}
-
-// Flush writes the tails that wait for their fragment to fill up.
+// Flush ends the fragment with the tails that wait for it to fill up.
 func (l *Layout) Flush() error {
 	if len(l.tails) == 0 {
 		return nil
 	}
 	fragment := append(l.tails, make([]byte, BlockSize-len(l.tails))...)
 	fragment[BlockSize-1] = 1 // mksquashfs makes a hole of a block of zeros, and a fragment cannot be one
-	l.fragments, l.tails = append(l.fragments, l.blocks), fragment[:0]
-	return l.writeBlock(fragment)
-}
-
-// Attach opens the squashfs that mksquashfs has made of the stream, in place of an earlier one.
-func (l *Layout) Attach(file string) error {
-	f, err := Open(file)
-	if err != nil {
-		return err
-	}
-	stream := contents{f: f}
-	if stream.inode, err = f.lookup("open", StreamName, false); err == nil {
-		stream.blocks, err = f.blocks(stream.inode)
-	}
-	// If mksquashfs cannot read the stream, it packs an empty file and succeeds.
-	if err == nil && (stream.inode.Size != l.blocks*BlockSize || int64(len(stream.blocks)) != l.blocks) {
-		err = fmt.Errorf("it has %d bytes of %d", stream.inode.Size, l.blocks*BlockSize)
-	}
-	if err != nil {
-		return errors.Join(err, f.Close())
-	}
-	err = l.Close()
-	l.file, l.packed, l.stream = file, f, stream
+	sum, err := l.pool.Put(fragment)
+	l.fragments, l.tails = append(l.fragments, len(l.blocks)), fragment[:0]
+	l.blocks = append(l.blocks, sum)
 	return err
 }
 
-// Stream returns the stream again, so that it can be packed with another compression. It works after Attach.
-func (l *Layout) Stream() *io.SectionReader {
-	return io.NewSectionReader(l.stream, 0, l.blocks*BlockSize)
+// Sums returns the checksums of the blocks, in the order of the squashfs. The caller must not change them.
+func (l *Layout) Sums() []piecesum.Sum { return l.blocks }
+
+// A Plan describes a squashfs. The bytes that it does not describe are zeros.
+type Plan struct {
+	Head         []byte  // the superblock and the options of the compressor, at offset 0
+	Blocks       []Block // one for each of Layout.Sums; that of a hole has no bytes
+	Tables       []byte  // the rest of the file
+	TablesOffset int64
 }
 
-// Close closes what Attach has opened.
-func (l *Layout) Close() error {
-	if l.packed == nil {
-		return nil
+// Plan returns the squashfs of a tree, whose regular files have their Content from Add. stored returns the Length of a
+// compressed block, and whether it is Plain. All blocks must be compressed like those of model.
+func (l *Layout) Plan(tree *rootfs.Tree, model *FS, stored func(piecesum.Sum) Block) (Plan, error) {
+	options, err := model.compressorOptions()
+	if err != nil {
+		return Plan{}, err
 	}
-	return l.packed.Close()
+	p := Plan{Blocks: make([]Block, len(l.blocks))}
+	at := int64(len(encode(nil, model.super, options)))
+	for i, sum := range l.blocks {
+		if l.segments[i] {
+			at += -at & (Alignment - 1)
+		}
+		p.Blocks[i] = stored(sum)
+		p.Blocks[i].Offset = at
+		at = p.Blocks[i].End()
+	}
+	super := model.super
+	p.TablesOffset, super.InodeTable = at, uint64(at)
+	p.Tables, err = l.tables(tree, p.Blocks, &super)
+	p.Head = encode(nil, super, options)
+	return p, err
+}
+
+// Preview returns the files of the squashfs that Plan would describe. It reads their contents from the pool.
+func (l *Layout) Preview(tree *rootfs.Tree, model *FS) (*FS, error) {
+	blocks := make([]Block, len(l.blocks))
+	for i := range blocks {
+		blocks[i] = Block{Offset: int64(i) * BlockSize, Length: BlockSize, Plain: true}
+	}
+	super := model.super
+	super.InodeTable = uint64(len(blocks)) * BlockSize
+	tables, err := l.tables(tree, blocks, &super)
+	if err != nil {
+		return nil, err
+	}
+	return newFS(unpackedBlocks{l, tables}, super)
+}
+
+// unpackedBlocks reads the unpacked blocks of a layout, followed by tables.
+type unpackedBlocks struct {
+	layout *Layout
+	tables []byte
+}
+
+func (u unpackedBlocks) ReadAt(p []byte, off int64) (n int, err error) {
+	l := u.layout
+	for ; n < len(p) && off < int64(len(l.blocks))*BlockSize; off += BlockSize - off%BlockSize {
+		b, err := l.unpacked.get(off/BlockSize, func() ([]byte, error) { return l.pool.Unpack(l.blocks[off/BlockSize]) })
+		if err != nil {
+			return n, err
+		}
+		n += copy(p[n:], b[off%BlockSize:])
+	}
+	if n < len(p) {
+		n += copy(p[n:], u.tables[min(off-int64(len(l.blocks))*BlockSize, int64(len(u.tables))):])
+	}
+	if n < len(p) {
+		return n, io.EOF
+	}
+	return n, nil
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -25,39 +24,29 @@ const (
 	compressionOptions = 1 << 10
 )
 
-// WriteTables makes the attached file the squashfs of a tree, whose regular files have their Content from Add. The root
-// directory belongs to root. The tables are not compressed, which costs 0.3 % of an image.
-func (l *Layout) WriteTables(tree *rootfs.Tree) error {
-	t := &tables{layout: l, inodes: map[*rootfs.File]*place{}, ids: map[uint32]uint16{}, sets: map[string]uint32{}}
+// tables returns the tables for a tree whose contents are in blocks, and completes the superblock, which says where
+// they begin. The root directory belongs to root. The tables are not compressed, which costs 0.3 % of an image.
+func (l *Layout) tables(tree *rootfs.Tree, blocks []Block, super *superblock) ([]byte, error) {
+	t := &tables{blocks: blocks, inodes: map[*rootfs.File]*place{}, ids: map[uint32]uint16{}, sets: map[string]uint32{}}
 	root := *tree.Lookup("")
 	root.Uid, root.Gid = 0, 0
 	t.number(&root)
 	t.exports = make([]uint64, len(t.inodes))
 	if err := t.add("/", &root, uint32(len(t.inodes))+1); err != nil {
-		return err
+		return nil, err
 	}
-	super := l.packed.super
 	super.Time, super.Inodes, super.Root = 0, uint32(len(t.inodes)), t.inodes[&root].ref
 	super.Fragments, super.IDs = uint32(len(l.fragments)), uint16(len(t.ids))
 	super.Flags = super.Flags&compressionOptions |
 		plainInodes | alwaysFragments | sharedDuplicates | exportable | plainXattrs
-	b := t.join(&super)
-
-	f, err := os.OpenFile(l.file, os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
+	b := t.join(super, l.fragments)
 	const sector = 4 << 10 // a loop device drops a partial one
-	b = append(b, make([]byte, -super.BytesUsed%sector)...)
-	if _, err = f.WriteAt(b, int64(super.InodeTable)); err == nil {
-		_, err = f.WriteAt(encode(nil, super), 0)
-	}
-	return errors.Join(err, f.Truncate(int64(super.InodeTable)+int64(len(b))), f.Close())
+	return append(b, make([]byte, -super.BytesUsed%sector)...), nil
 }
 
 // tables are the contents of the tables of a squashfs, before they are cut into blocks.
 type tables struct {
-	layout *Layout
+	blocks []Block
 	inodes map[*rootfs.File]*place
 	ids    map[uint32]uint16 // indexes into idTable
 	sets   map[string]uint32 // indexes into setTable, by encoded attributes
@@ -209,15 +198,15 @@ func (t *tables) xattrSet(xattrs map[string]string) (uint32, error) {
 
 // file returns the body of the inode of a regular file, and whether it has the extended form.
 func (t *tables) file(e *extent, n extendedFileInode) (body []byte, long bool) {
-	blocks := t.layout.stream.blocks[e.first:][:n.Size/BlockSize]
+	blocks := t.blocks[e.first:][:n.Size/BlockSize]
 	lengths := make([]uint32, len(blocks))
 	for i, b := range blocks {
-		if lengths[i] = b.length; b.length == 0 {
+		if lengths[i] = b.lengthField(); b.Length == 0 {
 			n.Sparse += BlockSize
 		}
 	}
 	if len(blocks) > 0 {
-		n.Start = blocks[0].at
+		n.Start = uint64(blocks[0].Offset)
 	}
 	if n.Sparse == n.Size && n.Size > 0 {
 		n.Sparse-- // as mksquashfs does: programs take a file without blocks for empty
@@ -264,9 +253,8 @@ func (t *tables) directory(dir *rootfs.File, n extendedDirInode) (body []byte, l
 	return encode(nil, dirInode{n.Block, n.Links, uint16(n.Size), n.Offset, n.Parent}), false
 }
 
-// join returns all tables in the order that Linux and unsquashfs insist on, and enters them in the superblock. They
-// begin where those of mksquashfs did.
-func (t *tables) join(super *superblock) (b []byte) {
+// join returns all tables in the order that Linux and unsquashfs insist on, and enters them in the superblock.
+func (t *tables) join(super *superblock, fragmentBlocks []int) (b []byte) {
 	here := func() uint64 { return super.InodeTable + uint64(len(b)) }
 	blocks := func(table []byte) (starts []uint64) {
 		for contents := range slices.Chunk(table, metadataSize) {
@@ -282,9 +270,9 @@ func (t *tables) join(super *superblock) (b []byte) {
 		return index
 	}
 	var fragments []byte
-	for _, i := range t.layout.fragments {
-		block := t.layout.stream.blocks[i]
-		fragments = encode(fragments, fragmentRecord{Start: block.at, Length: block.length})
+	for _, i := range fragmentBlocks {
+		block := t.blocks[i]
+		fragments = encode(fragments, fragmentRecord{Start: uint64(block.Offset), Length: block.lengthField()})
 	}
 	blocks(t.inodeTable)
 	super.DirectoryTable = here()

@@ -3,6 +3,7 @@
 package head
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -12,7 +13,10 @@ import (
 func TestChosenCompressionSurvivesImageExec(t *testing.T) {
 	h := newHead(t)
 	h.samara(t, "image", "import", smallRoot(t), "debian", "--compression", "gzip")
-	h.changed(t, "echo changed >/etc/motd")
+	out := h.changed(t, "echo changed >/etc/motd")
+	if !regexp.MustCompile(`note: 9\d% of the image was reused`).MatchString(out) {
+		t.Errorf("got %q, want a note that nearly all blocks were reused", out)
+	}
 	v := h.image(t)
 	fsys, err := squashfs.Open(h.BlobPath(v.Root))
 	if err != nil {

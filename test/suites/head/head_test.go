@@ -210,8 +210,8 @@ func (h *head) imports(t *testing.T) {
 	if !strings.Contains(string(out), "added image debian:1") {
 		t.Errorf("import says %q", out)
 	}
-	if files := h.blobs(t); len(files) != 10 {
-		t.Errorf("%d files in the blob store, want four blobs, their sums and two lists: %v", len(files), files)
+	if files := h.blobs(t); len(files) != 11 {
+		t.Errorf("%d files in the blob store, want four blobs, their sums, two lists and an index: %v", len(files), files)
 	}
 }
 
