@@ -92,10 +92,7 @@ func (d *blobData) inspect(off, length int64, use func([]byte) error) (err error
 	if d.inspectMapped(off, length, func(b []byte) { err = use(b) }) {
 		return err
 	}
-	buf, _ := d.buffers.Get().(*[]byte)
-	if buf == nil || int64(len(*buf)) < length {
-		buf = new(make([]byte, length))
-	}
+	buf := d.buffer(length)
 	defer d.buffers.Put(buf)
 	from := d.ReaderAt
 	if d.file != nil { // which is what sendfile sends; the blob may have a cache
@@ -105,6 +102,15 @@ func (d *blobData) inspect(off, length int64, use func([]byte) error) (err error
 		return fmt.Errorf("reading %d bytes at %d: %w", length, off, err)
 	}
 	return use((*buf)[:length])
+}
+
+// buffer returns at least length bytes, which the caller puts back into d.buffers.
+func (d *blobData) buffer(length int64) *[]byte {
+	buf, _ := d.buffers.Get().(*[]byte)
+	if buf == nil || int64(len(*buf)) < length {
+		buf = new(make([]byte, length))
+	}
+	return buf
 }
 
 // inspectMapped calls use with bytes of the mapping. It returns false if there is none, or if they cannot be read.

@@ -295,6 +295,9 @@ type FetchOptions struct {
 	LinkSpeed int64
 	// MaxRequest is the longest request that all controllers serve, in bytes. 0 means 128 KiB, which every release does.
 	MaxRequest int64
+	// DoubtSums is for a client that lives long, since its bans last. A piece that differs from Sums although it has
+	// the torrent's SHA-1 then ends the download with ErrSums. Otherwise its sender is banned as a forger.
+	DoubtSums bool
 }
 
 // FetchWith is Fetch with options. The error is also ErrInfo if the sums are those of another blob.
@@ -316,6 +319,7 @@ func (c *Client) fetch(info []byte, blob fleet.Blob, file File, o FetchOptions,
 	}
 	d := newDownload(c, i, InfoHash(info), file)
 	d.verify, d.blockLength = verify, o.blockLength(i.PieceLength)
+	d.doubtSums = o.DoubtSums
 	d.data.mapForWriting(i.Size)
 	if err = prepare(d); err == nil {
 		err = c.add(info, d)

@@ -40,6 +40,7 @@ type Progress struct {
 	FromPeers  int64     // received from other nodes
 	FromHTTPS  int64     // written by Put
 	FromFile   int64     // found intact by Resume
+	FromBase   int64     // taken from Local.Base
 	Uploaded   int64
 	Peers      int // connected now
 }
@@ -59,9 +60,10 @@ type Download struct {
 	blockLength int64 // of requests
 	fromFile    int64 // see Progress
 	offset      int   // the first piece that Missing returns
+	doubtSums   bool  // see FetchOptions
 
 	fromOrigin, fromPeers, fromControl atomic.Int64
-	uploaded                           atomic.Int64
+	fromBase, uploaded                 atomic.Int64
 	complete                           chan struct{}  // closed when all pieces are verified
 	failed                             chan struct{}  // closed once failure is set
 	running                            sync.WaitGroup // of the goroutines that start has started
@@ -185,6 +187,7 @@ func (d *Download) Progress() Progress {
 		FromPeers:  d.fromPeers.Load(),
 		FromHTTPS:  d.fromControl.Load(),
 		FromFile:   d.fromFile,
+		FromBase:   d.fromBase.Load(),
 		Uploaded:   d.uploaded.Load(),
 		Peers:      len(d.peers),
 	}
@@ -278,7 +281,7 @@ func (d *Download) writePiece(off int64, b []byte) error {
 	if err := d.verify(piece, b); err != nil {
 		return fmt.Errorf("%w: %w", ErrPiece, err)
 	}
-	fresh, err := d.storePiece(piece, b)
+	fresh, err := d.storePiece(piece, b, &d.fromControl)
 	if err != nil {
 		return err
 	}
@@ -288,8 +291,8 @@ func (d *Download) writePiece(off int64, b []byte) error {
 	return nil
 }
 
-// storePiece writes a verified piece unless the file has it already.
-func (d *Download) storePiece(piece int, b []byte) (fresh bool, err error) {
+// storePiece writes a verified piece unless the file has it already, and adds its length to the bytes of its source.
+func (d *Download) storePiece(piece int, b []byte, source *atomic.Int64) (fresh bool, err error) {
 	d.fileLock.RLock()
 	defer d.fileLock.RUnlock()
 	if d.closed {
@@ -304,7 +307,7 @@ func (d *Download) storePiece(piece int, b []byte) (fresh bool, err error) {
 	if err := d.write(b, start); err != nil {
 		return false, err
 	}
-	d.fromControl.Add(int64(len(b))) // first, or Progress would count the piece as one from the swarm
+	source.Add(int64(len(b))) // first, or Progress would count the piece as one from the swarm
 	d.markVerified(piece)
 	return true, nil
 }

@@ -25,11 +25,30 @@ const maxUnreadable = 8
 func (c *Client) Resume(ctx context.Context, info []byte, blob fleet.Blob, file File, o FetchOptions,
 	onChecked func(length int64),
 ) (*Download, error) {
-	return c.fetch(info, blob, file, o, func(d *Download) error { return d.checkAll(ctx, onChecked) })
+	return c.FetchMissing(ctx, info, blob, file, o, Local{InFile: true, OnChecked: onChecked})
 }
 
-// checkAll records the pieces that are intact in the file. It takes them in order, which spares a hard disk long seeks.
-func (d *Download) checkAll(ctx context.Context, onChecked func(length int64)) error {
+// Local describes what this machine may have of a blob already. Its functions are called from several goroutines.
+type Local struct {
+	// InFile means that the file of the download may hold some pieces.
+	InFile bool
+	// Base fills b with the piece at off from another source, such as an earlier version of the blob, and reports
+	// whether it could. It is asked only for pieces that the file lacks. It may be nil.
+	Base func(b []byte, off int64) bool
+	// OnChecked is called with the length of each piece that was looked for.
+	OnChecked func(length int64)
+}
+
+// FetchMissing is Resume for all that this machine may have. A piece of Local.Base that is wrong is downloaded too.
+func (c *Client) FetchMissing(ctx context.Context, info []byte, blob fleet.Blob, file File, o FetchOptions,
+	local Local,
+) (*Download, error) {
+	return c.fetch(info, blob, file, o, func(d *Download) error { return d.findLocal(ctx, local) })
+}
+
+// findLocal records the pieces that are intact in the file, and adds those of the base. It takes them in order, which
+// spares a hard disk long seeks.
+func (d *Download) findLocal(ctx context.Context, local Local) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var next, unreadable atomic.Int64
@@ -42,16 +61,36 @@ func (d *Download) checkAll(ctx context.Context, onChecked func(length int64)) e
 					return
 				}
 				start, length := d.info.Bounds(piece)
-				_, err := filePiece{d, piece, start}.inspect()
-				isShort := errors.Is(err, io.ErrUnexpectedEOF)
-				if err != nil && !isShort && unreadable.Add(1) > maxUnreadable {
-					cancel(err)
+				if local.InFile {
+					_, err := filePiece{d, piece, start}.inspect()
+					isShort := errors.Is(err, io.ErrUnexpectedEOF)
+					if err != nil && !isShort && unreadable.Add(1) > maxUnreadable {
+						cancel(err)
+					}
 				}
-				onChecked(length)
+				if local.Base != nil && !d.verified(piece) {
+					if err := d.takeFromBase(piece, local.Base); err != nil {
+						cancel(err)
+					}
+				}
+				local.OnChecked(length)
 			}
 		})
 	}
 	checkers.Wait()
-	d.fromFile = d.bytes
+	d.fromFile = d.bytes - d.fromBase.Load()
 	return context.Cause(ctx)
+}
+
+// takeFromBase writes a piece to the file if the base has it intact. The error is that of the file.
+func (d *Download) takeFromBase(piece int, base func(b []byte, off int64) bool) error {
+	start, length := d.info.Bounds(piece)
+	buf := d.data.buffer(length)
+	defer d.data.buffers.Put(buf)
+	b := (*buf)[:length]
+	if !base(b, start) || d.verify(piece, b) != nil {
+		return nil
+	}
+	_, err := d.storePiece(piece, b, &d.fromBase)
+	return err
 }

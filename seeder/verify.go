@@ -5,6 +5,7 @@ package seeder
 
 import (
 	"crypto/sha1"
+	"errors"
 	"fmt"
 	"io"
 
@@ -40,12 +41,24 @@ func (i Info) verifySHA1(piece int, data []byte) error {
 	return nil
 }
 
-// check is inspect for a piece that peers have sent. If the file is at fault it fails the download, and returns an
-// error: the library then bans nobody.
+// ErrSums means that a piece has the SHA-1 that the torrent states, but not the sum that FetchOptions.Sums does.
+var ErrSums = errors.New("the controllers' list contradicts the torrent")
+
+// check is inspect for a piece that peers have sent. If the file or the list of sums is at fault it fails the download,
+// and returns an error: the library then bans nobody.
 func (p filePiece) check() (intact bool, err error) {
 	intact, err = p.inspect()
 	if f, ok := p.d.file.(Flusher); ok && !intact && err == nil {
 		err = f.Flush()
+	}
+	if p.d.doubtSums && !intact && err == nil {
+		_, length := p.d.info.Bounds(p.index)
+		err = p.d.data.inspect(p.start, length, func(b []byte) error {
+			if p.d.info.verifySHA1(p.index, b) == nil {
+				return fmt.Errorf("sum of piece %d: %w", p.index, ErrSums)
+			}
+			return nil
+		})
 	}
 	if err != nil {
 		p.d.fail(err)
