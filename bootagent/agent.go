@@ -307,9 +307,7 @@ func (a *agent) close() {
 		c.Close()
 	}
 	a.handOverPrefetch()
-	if a.image.file != nil {
-		_ = a.image.file.Close() // verified, or useless
-	}
+	a.closeImage()
 	if cache := a.image.disk.cache; cache != nil && a.successor == nil {
 		_ = cache.Close() // flushed, or useless
 	}

@@ -31,6 +31,9 @@ type image struct {
 
 	prefetched bool // file is from the boot before, and has no name
 
+	previous     *os.File   // in a soft reboot, the image in RAM that still runs; nil once this one is verified
+	previousBlob fleet.Blob // of previous
+
 	disk   rootDisk
 	placed bool              // placeImage has run
 	cache  *imagecache.Cache // nil unless the node runs in the root mode disk
@@ -61,7 +64,9 @@ func (a *agent) fetchImage(ctx context.Context) (string, error) {
 		a.leaveDisk(fmt.Errorf("the image cache fails: %w; check the disk", cmp.Or(slot.Err(), err)))
 		detail, err = a.downloadImage(ctx)
 	}
-	a.image.verified = err == nil
+	if a.image.verified = err == nil; a.image.verified {
+		a.image.dropPrevious()
+	}
 	return detail, err
 }
 
@@ -96,6 +101,7 @@ func (a *agent) newDownload() *download.Download {
 		MaxRequest:   a.manifest.MaxRequest,
 		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(a.iface.Name), a.manifest.Seeding),
 		Resume:       a.image.resume,
+		Base:         a.image.base(a.manifest.Root),
 		Logger:       a.log,
 		OnNeedPeers:  a.timeline.notifyNow, // the answer to a report names peers
 		OnFirstPiece: func(at time.Time) { a.timeline.reachAt(fleet.PhaseFirstByte, at, "") },
@@ -105,6 +111,42 @@ func (a *agent) newDownload() *download.Download {
 		},
 		OnStall: func(reason string) { a.timeline.setFailure(reason) },
 	})
+}
+
+// base returns the image on this node from which the download of blob can take pieces.
+func (i *image) base(blob fleet.Blob) download.Base {
+	if i.cache != nil {
+		if other, slot := i.cache.Beside(blob); slot != nil {
+			return download.Base{Blob: other, Data: slot}
+		}
+	}
+	if i.previous != nil {
+		return download.Base{Blob: i.previousBlob, Data: i.previous}
+	}
+	return download.Base{}
+}
+
+// dropPrevious lets go of the image of the boot before, whose RAM is free once its root has ended.
+func (i *image) dropPrevious() {
+	if i.previous != nil {
+		_ = i.previous.Close() // only read
+		i.previous = nil
+	}
+}
+
+// keepsImage reports whether the node has the image that it runs, in RAM or in its cache, for as long as it runs.
+func (a *agent) keepsImage() bool { return a.manifest.Disks.Root != fleet.RootTmpfs }
+
+// closeImage closes the image's file, or gives it to the agent of a soft reboot. The swarm must be closed.
+func (a *agent) closeImage() {
+	a.image.dropPrevious()
+	switch f := a.image.file; {
+	case f == nil:
+	case a.successor != nil && a.keepsImage():
+		a.successor.image.previous, a.successor.image.previousBlob = f, a.manifest.Root
+	default:
+		_ = f.Close() // verified, or useless
+	}
 }
 
 // openImage opens the swarm's port, and returns the image's slot or its file.

@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/piecesum"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/swarm/delta"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -26,6 +27,7 @@ type fakeController struct {
 	manifest fleet.Manifest
 	content  string
 	sums     atomic.Pointer[piecesum.List] // nil for none
+	reuse    atomic.Pointer[delta.Map]     // nil for none
 	answer   atomic.Pointer[fleet.ReportResponse]
 	reports  chan fleet.Report
 }
@@ -67,6 +69,8 @@ func (b *fakeController) serve(w http.ResponseWriter, r *http.Request) {
 		_ = json.NewEncoder(w).Encode(b.answer.Load())
 	case strings.HasPrefix(r.URL.Path, fleet.AgentSumsPath) && b.sums.Load() != nil:
 		_, _ = w.Write(b.sums.Load().Encode())
+	case strings.HasPrefix(r.URL.Path, fleet.AgentMapPath) && b.reuse.Load() != nil:
+		_, _ = w.Write(b.reuse.Load().Encode())
 	case strings.HasPrefix(r.URL.Path, fleet.AgentBlobPath):
 		http.ServeContent(w, r, "", time.Time{}, strings.NewReader(b.content))
 	default:

@@ -2,7 +2,6 @@ package bootagent
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -20,8 +19,6 @@ import (
 const (
 	prefetchInterval = time.Second     // between checks of the pause and of the free memory
 	prefetchRetry    = 5 * time.Minute // after a failure
-
-	minMemoryMargin = 128 << 20 // see checkRoom
 )
 
 // A prefetch is the image that a node downloads and seeds beside the one that it runs. Its methods may be called from
@@ -32,6 +29,7 @@ type prefetch struct {
 
 	mu     sync.Mutex
 	store  fleet.PrefetchStore // "" until the node is ready
+	keeps  bool                // see fleet.PrefetchReport.KeepsImage
 	wanted nextImage           // as a controller last ordered it; zero for none
 	job    *prefetchJob        // nil if there is none; it may be for the order before
 	file   *os.File            // in RAM, with a part of blob or all of it; nil if there is none
@@ -92,7 +90,7 @@ func (p *prefetch) order(o *fleet.PrefetchOrder) {
 func (p *prefetch) report(pause pauseState, now time.Time) fleet.PrefetchReport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r, j := fleet.PrefetchReport{Store: p.store}, p.job
+	r, j := fleet.PrefetchReport{Store: p.store, KeepsImage: p.keeps}, p.job
 	if r.Store != "" && pause.ended && (j == nil || !j.complete) {
 		r.Failure = "it has stopped seeding: " + pause.reason
 	}
@@ -143,6 +141,7 @@ func (p *prefetch) takeFile() (*os.File, fleet.Blob) {
 func (a *agent) offerPrefetch() {
 	p := &a.prefetch
 	p.locked(func() {
+		p.keeps = a.keepsImage()
 		if p.store = fleet.PrefetchToRAM; a.image.cache != nil {
 			p.store = fleet.PrefetchToCache
 		}
@@ -195,10 +194,10 @@ func (a *agent) runPrefetch(ctx context.Context, j *prefetchJob) {
 // holdImage downloads the image of a job while seeding is not paused, and then seeds it. It returns why it gives up.
 func (a *agent) holdImage(ctx context.Context, j *prefetchJob) error {
 	p := &a.prefetch
-	if j.root == a.manifest.Root && a.manifest.Disks.Root != fleet.RootTmpfs {
+	if j.root == a.manifest.Root && a.keepsImage() {
 		return a.holdOwnImage(ctx, j)
 	}
-	file, resume, err := a.openPrefetch(j.root)
+	place, err := a.openPrefetch(ctx, j.root)
 	if err != nil {
 		return err
 	}
@@ -216,17 +215,17 @@ func (a *agent) holdImage(ctx context.Context, j *prefetchJob) error {
 			swarm.stop()
 			inSwarm = false
 		case !inSwarm && !paused && torrent != nil:
-			d := a.newPrefetchDownload(j, torrent, resume)
+			d := a.newPrefetchDownload(j, torrent, place)
 			swarm.replace(ctx, func(ctx context.Context) {
-				if err := a.joinSwarm(ctx, j, d, file); ctx.Err() == nil {
+				if err := a.joinSwarm(ctx, j, d, place.file); ctx.Err() == nil {
 					fail(err)
 				}
 			})
-			inSwarm, resume = true, true
+			inSwarm, place.resume = true, true
 		}
-		if inRAM, ok := file.(*os.File); ok {
+		if place.inRAM != nil {
 			// Half of the margin, so that a node which has just enough does not give up at once.
-			if err := p.checkRoom(j.root.Size, allocated(inRAM), 2); err != nil {
+			if err := p.checkRoom(place.needs, allocated(place.inRAM), 2); err != nil {
 				return err
 			}
 		} else if complete { // a disk needs no watching
@@ -253,60 +252,15 @@ func (a *agent) holdOwnImage(ctx context.Context, j *prefetchJob) error {
 	return ctx.Err()
 }
 
-// openPrefetch returns the place for the next image, and whether that may have a part of it.
-func (a *agent) openPrefetch(blob fleet.Blob) (_ seeder.File, resume bool, err error) {
-	if cache := a.image.cache; cache != nil {
-		slot, err := cache.Place(blob, a.manifest.Root.Digest)
-		if err != nil {
-			return nil, false, err
-		}
-		return slot, !slot.Replaces(), nil
-	}
-	if err := a.prefetch.checkRoom(blob.Size, 0, 1); err != nil {
-		return nil, false, err
-	}
-	// A file without a name needs no mount, and its memory is free once it is closed, also if the agent dies.
-	fd, err := unix.MemfdCreate("samara-next-image", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nil, false, fmt.Errorf("create a file in RAM: %w", err)
-	}
-	f := os.NewFile(uintptr(fd), "the next image")
-	if err := download.InterleaveFile(f, blob.Size); err != nil {
-		a.log.Warn("cannot spread the next image over the NUMA nodes", "err", err)
-	}
-	a.prefetch.setFile(f, blob)
-	return f, false, nil
-}
-
-// checkRoom returns an error unless the rest of an image, of which RAM holds some bytes, leaves a margin free: a tenth
-// of the RAM and at least minMemoryMargin, divided by a number.
-func (p *prefetch) checkRoom(size, held, divisor int64) error {
-	total, available, err := p.memory()
-	if err != nil {
-		return err
-	}
-	if margin := max(total/10, minMemoryMargin); available-max(size-held, 0) < margin/divisor {
-		// Without the available bytes, which differ: machines that are alike report the same failure.
-		return fmt.Errorf("too little RAM is free for %d MiB and a margin of %d MiB", size>>20, margin>>20)
-	}
-	return nil
-}
-
-// allocated returns the bytes of RAM that a file takes, or 0 if that is not known.
-func allocated(f *os.File) int64 {
-	var stat unix.Stat_t
-	_ = unix.Fstat(int(f.Fd()), &stat)
-	return stat.Blocks * 512
-}
-
-func (a *agent) newPrefetchDownload(j *prefetchJob, torrent []byte, resume bool) *download.Download {
+func (a *agent) newPrefetchDownload(j *prefetchJob, torrent []byte, place prefetchPlace) *download.Download {
 	return download.New(download.Config{
 		Blob:         j.root,
 		Torrent:      torrent,
 		Controllers:  a.client,
 		MaxRequest:   a.manifest.MaxRequest,
 		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(a.iface.Name), a.manifest.Seeding),
-		Resume:       resume,
+		Resume:       place.resume,
+		Base:         place.base,
 		Logger:       slog.New(slog.DiscardHandler), // its lines are for the console of a boot
 		OnNeedPeers:  a.timeline.notifyNow,
 		OnFirstPiece: func(time.Time) {},
@@ -330,36 +284,4 @@ func (a *agent) joinSwarm(ctx context.Context, j *prefetchJob, d *download.Downl
 	a.timeline.notifyNow() // its drain may be due
 	<-ctx.Done()
 	return ctx.Err()
-}
-
-// handOverPrefetch gives the file in RAM to the agent of a soft reboot, or else frees it. The swarm must be closed.
-func (a *agent) handOverPrefetch() {
-	if a.successor != nil {
-		a.successor.prefetch.setFile(a.prefetch.takeFile())
-	}
-	a.prefetch.setFile(nil, fleet.Blob{})
-}
-
-// adoptPrefetch makes the file that the boot before has prefetched the image's, if it is of that image, and frees it
-// otherwise. It returns the bytes of RAM that the image has by that.
-func (a *agent) adoptPrefetch() int64 {
-	f, blob := a.prefetch.takeFile()
-	if f == nil {
-		return 0
-	}
-	if blob != a.manifest.Root || a.image.slot != nil {
-		_ = f.Close() // nobody reads it again
-		return 0
-	}
-	a.image.file, a.image.resume, a.image.prefetched = f, true, true
-	return min(allocated(f), blob.Size)
-}
-
-// linkPrefetch gives an adopted file the name by which it is mounted.
-func (a *agent) linkPrefetch() error {
-	err := os.Symlink(fmt.Sprintf("/proc/self/fd/%d", a.image.file.Fd()), a.imageFile())
-	if err != nil && !errors.Is(err, os.ErrExist) { // from an earlier attempt
-		return fmt.Errorf("name the prefetched image: %w", err)
-	}
-	return nil
 }

@@ -33,8 +33,13 @@ type prefetchLab struct {
 // newPrefetchLab returns once the peer takes orders. prepare may change the lab before the peer starts.
 func newPrefetchLab(t *testing.T, prepare func(*prefetchLab)) *prefetchLab {
 	t.Helper()
-	const running = "the image that runs"
-	l := &prefetchLab{t: t, content: strings.Repeat("the next one ", 100_000)}
+	return newPrefetchLabOf(t, "the image that runs", strings.Repeat("the next one ", 100_000), prepare)
+}
+
+// newPrefetchLabOf is newPrefetchLab for the contents of the two images.
+func newPrefetchLabOf(t *testing.T, running, next string, prepare func(*prefetchLab)) *prefetchLab {
+	t.Helper()
+	l := &prefetchLab{t: t, content: next}
 	l.controller, l.address = newFakeController(t, running)
 	l.controller.manifest.SwarmPort = 17602
 	l.next = manifestFor(t, l.content)
@@ -105,6 +110,8 @@ func (l *prefetchLab) softReboot(image fleet.Manifest) (*agent, seeder.Progress)
 	l.stop()
 	next, address := newFakeController(l.t, l.content)
 	next.manifest.Root, next.manifest.Torrent, next.manifest.SwarmPort = image.Root, image.Torrent, 17602
+	next.manifest.Disks, s.image.disk = l.controller.manifest.Disks, l.agent.rootDiskForSuccessor()
+	next.reuse.Store(l.controller.reuse.Load())
 	l.controller, l.address = next, address
 	l.answer(nil, fleet.Seeding{})
 	l.run(s)

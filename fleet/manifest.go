@@ -29,6 +29,10 @@ const AgentBlobPath = "/v1/agent/blob/"
 // names the algorithm that is fastest on the node. Without the sums an agent verifies the image's SHA-256 as a whole.
 const AgentSumsPath = "/v1/agent/sums/"
 
+// AgentMapPath returns which bytes of an image are also in another one, and where: GET with the digest of the first
+// appended, and that of the other in the query parameter "from". Without a map an agent downloads the whole image.
+const AgentMapPath = "/v1/agent/map/"
+
 // AgentProgramPath is where the first stage of a boot fetches the agent: GET over plain HTTP, with the agent's digest appended,
 // from the boot port of a controller, or from the swarm port of a node, which answers only ports below FirstUserPort.
 // A controller compresses it for a request that accepts gzip, and may answer such a request with the status 503,

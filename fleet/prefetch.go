@@ -49,6 +49,10 @@ type PrefetchReport struct {
 	Image ImageRef      `json:"image,omitzero"`  // of the order
 	Swarm SwarmReport   `json:"swarm,omitzero"`  // its Blob is zero while the node is not in that swarm
 
+	// KeepsImage means that the agent still has the image that the node runs, and can make the next one of it. It is
+	// reported also without an order.
+	KeepsImage bool `json:"keeps_image,omitempty"`
+
 	WantTorrent bool `json:"want_torrent,omitempty"`
 	Stalled     bool `json:"stalled,omitempty"` // there was no progress for PrefetchPatience
 
@@ -56,12 +60,12 @@ type PrefetchReport struct {
 	Failure string `json:"failure,omitempty"`
 }
 
-// Of returns what p reports about an image version: nothing but the store if it is about another one.
+// Of returns what p reports about an image version: nothing but what the node can do if it is about another one.
 func (p PrefetchReport) Of(image ImageRef) PrefetchReport {
 	if p.Image.IsZero() || p.Image == image {
 		return p
 	}
-	return PrefetchReport{Store: p.Store}
+	return PrefetchReport{Store: p.Store, KeepsImage: p.KeepsImage}
 }
 
 // CanPrefetch reports whether the cluster's format has Rollout.Prefetch. Otherwise no node could prefetch either.

@@ -324,6 +324,8 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"GET /v1/peer/remembered":             {"/v1/peer/remembered", ""},
 		"GET /v1/peer/observed":               {"/v1/peer/observed", ""},
 		"POST /v1/peer/pull":                  {"/v1/peer/pull", `{"from":"head2","blobs":[]}`},
+		"GET /v1/peer/checksums/{digest}":     {"/v1/peer/checksums/" + fleet.Digest{1}.String(), ""},
+		"GET /v1/peer/map/{digest}":           {"/v1/peer/map/" + mapQuery, ""},
 		"GET /v1/peer/sums/{digest}":          {"/v1/peer/sums/" + fleet.Digest{1}.String(), ""},
 		"GET /v1/peer/blob/{digest}":          {"/v1/peer/blob/" + fleet.Digest{1}.String(), ""},
 		"POST " + fleet.AgentEnrollPath:       {fleet.AgentEnrollPath, `{"boot_id":"b"}`},
@@ -337,6 +339,7 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"GET /v1/cluster/tpm-cas":             {"/v1/cluster/tpm-cas", ""},
 		"POST /v1/cluster/tpm-cas":            {"/v1/cluster/tpm-cas", `{}`},
 		"POST " + fleet.AgentReportPath:       {fleet.AgentReportPath, `{"boot_id":"b"}`},
+		"GET /v1/agent/map/{digest}":          {fleet.AgentMapPath + mapQuery, ""},
 		"GET /v1/agent/sums/{digest}":         {fleet.AgentSumsPath + fleet.Digest{1}.String(), ""},
 		"GET /v1/agent/blob/{digest}":         {"", ""},
 	}

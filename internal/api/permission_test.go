@@ -139,6 +139,8 @@ var whoMay = map[string]string{
 	"GET /v1/peer/remembered":             "controllers",
 	"GET /v1/peer/observed":               "controllers",
 	"POST /v1/peer/pull":                  "controllers",
+	"GET /v1/peer/checksums/{digest}":     "controllers",
+	"GET /v1/peer/map/{digest}":           "controllers",
 	"GET /v1/peer/sums/{digest}":          "controllers",
 	"GET /v1/peer/blob/{digest}":          "controllers",
 	"POST " + fleet.AgentEnrollPath:       "anyone",
@@ -152,6 +154,7 @@ var whoMay = map[string]string{
 	"POST " + fleet.AgentReenrollPath:     "nodes",
 	"POST " + fleet.AgentNextPath:         "nodes",
 	"POST " + fleet.AgentReportPath:       "nodes",
+	"GET /v1/agent/map/{digest}":          "nodes",
 	"GET /v1/agent/sums/{digest}":         "nodes",
 	"GET /v1/agent/blob/{digest}":         "nodes",
 	"DELETE /v1/cluster":                  "viewers", // not in the table: refused like a route for viewers
@@ -367,6 +370,8 @@ func TestNoAnswerHoldsASecret(t *testing.T) {
 			continue // only for a bearer token
 		case compareRevisions.pattern:
 			path += "?from=1"
+		case peerMap.pattern:
+			path += "?from=" + fleet.Digest{2}.String()
 		}
 		body := firstLine(t, c, path)
 		for _, secret := range [][]byte{[]byte(canary), bytes.Trim(encoded, `"`), []byte("PRIVATE KEY"), []byte(fleet.Digest([]byte(canary)).String())} {

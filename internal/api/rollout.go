@@ -71,7 +71,7 @@ func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
 
 func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest) (RolloutView, error) {
 	cluster := s.rolloutCluster(r.State)
-	cluster.SoftRebootObstacle = s.SoftRebootObstacle
+	cluster.SoftRebootObstacle, cluster.Difference = s.SoftRebootObstacle, s.difference
 	var plan fleet.Rollout
 	err := r.WithProgress("plan the rollout", func(context.Context, func(done, total int)) (err error) {
 		plan, err = cluster.Plan(q, func(text string) ([]string, error) { return s.selectNodes(r, text) })
@@ -101,7 +101,8 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	view := cluster.View(plan)
 	losses := precheck.RolloutLosses(r.Context(), s.diskSource(), cluster, plan)
 	view.Warnings = slices.Concat(view.Warnings, losses, warnings)
-	view.Peak = rollout.PeakLoad(plan, r.State)
+	view.Downloads = cluster.Downloads(plan)
+	view.Peak = rollout.PeakLoad(plan, r.State, view.Downloads...)
 	view = described(view)
 	if r.DryRun {
 		view.Description.Command = q.Command(r.URL.Query().Get(whyParam))

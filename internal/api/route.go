@@ -237,6 +237,8 @@ func (s *Server) routes() []route {
 		registered(s, PeerPull),
 		registered(s, PeerBlob),
 		handle(peerSums, s.sendSums),
+		handle(peerRootSums, s.sendRootSums),
+		handle(peerMap, s.sendMap),
 		registered(s, AgentEnroll),
 		on(agentChallenge, s.challenge),
 		registered(s, AgentAttest),
@@ -247,6 +249,7 @@ func (s *Server) routes() []route {
 		registered(s, AgentFiles),
 		handle(agentBlob, s.sendRange),
 		handle(agentSums, s.sendSums),
+		handle(agentMap, s.sendMap),
 	}
 }
 

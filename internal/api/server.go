@@ -27,6 +27,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/node/pending"
+	"github.com/samara-hpc/samara/internal/swarm/delta"
 )
 
 // Config is what a Server answers from.
@@ -61,6 +62,10 @@ type Config struct {
 	// PieceSums returns the encoded piecesum.List of a root, of the preferred algorithm if the cluster allows it. It
 	// returns nil at once if this controller has none yet.
 	PieceSums func(root fleet.Digest, prefer piecesum.Algorithm) []byte
+	// RootSums returns the encoded blob.RootSums of a root, and ImageMap the map from one root to another. Both return
+	// nil if this controller has none.
+	RootSums func(root fleet.Digest) []byte
+	ImageMap func(old, next fleet.Digest) *delta.Map
 
 	// CheckFormat returns why the cluster's format cannot rise to that of an entry; see raftstore.Store.CheckFormat.
 	// nil checks nothing.

@@ -8,6 +8,7 @@ import (
 	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/image/piecesum"
 )
 
@@ -16,6 +17,12 @@ var (
 		doc: "The sums of the pieces of a root.", query: []string{preferParam}}
 	agentSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentSumsPath + "{digest}", allow: nodes,
 		doc: "The sums of the pieces of an image's root; 404 until they are ready.", query: []string{preferParam}}
+	peerRootSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/checksums/{digest}",
+		allow: controllers, doc: "All checksums that the controller keeps beside a root."}
+	peerMap = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/map/{digest}", allow: controllers,
+		doc: "Which bytes of a root are also in another one.", query: []string{fromParam}}
+	agentMap = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentMapPath + "{digest}", allow: nodes,
+		doc: "Which bytes of an image's root are also in another one; 404 if unknown.", query: []string{fromParam}}
 )
 
 // preferParam is the query parameter with the piecesum.Algorithm that is fastest for the caller.
@@ -41,28 +48,81 @@ func (s *Server) sendSums(w http.ResponseWriter, r *Request) error {
 		return fmt.Errorf("piece sums of root %s: %w: this controller has none yet; verify the root by its SHA-256",
 			digest.Short(), fleet.ErrNotFound)
 	}
+	return s.sendBytes(w, r, sums)
+}
+
+// sendRootSums sends all checksums of a root to a controller that is about to fetch it.
+func (s *Server) sendRootSums(w http.ResponseWriter, r *Request) error {
+	digest, err := fleet.ParseDigest(r.PathValue("digest"))
+	if err != nil {
+		return err
+	}
+	sums := s.RootSums(digest)
+	if sums == nil {
+		return fmt.Errorf("checksums of root %s: %w: this controller has none yet", digest.Short(), fleet.ErrNotFound)
+	}
+	return s.sendBytes(w, r, sums)
+}
+
+// sendMap sends the map from one root to another to a node or a controller. Like sums, a map may be not found.
+func (s *Server) sendMap(w http.ResponseWriter, r *Request) error {
+	next, err := fleet.ParseDigest(r.PathValue("digest"))
+	if err != nil {
+		return err
+	}
+	old, err := fleet.ParseDigest(r.URL.Query().Get(fromParam))
+	if err != nil {
+		return err
+	}
+	if !r.FromController() && !isRoot(r.State, next) {
+		return fmt.Errorf("root %s: %w: no image version has it", next.Short(), fleet.ErrNotFound)
+	}
+	m := s.ImageMap(old, next)
+	if m == nil {
+		return fmt.Errorf("map from root %s to %s: %w: this controller lacks one of them, or has not indexed it yet; "+
+			"download the whole root", old.Short(), next.Short(), fleet.ErrNotFound)
+	}
+	return s.sendBytes(w, r, m.Encode())
+}
+
+// difference implements rollout.Cluster.Difference.
+func (s *Server) difference(old, next fleet.Blob) int64 {
+	if m := s.ImageMap(old.Digest, next.Digest); m != nil {
+		return m.Missing()
+	}
+	return next.Size
+}
+
+func (s *Server) sendBytes(w http.ResponseWriter, r *Request, b []byte) error {
 	return s.serveStream(w, r, func(_ context.Context, _ *Request, w *StreamWriter) error {
-		w.SetSize(int64(len(sums)))
-		_, err := w.Write(sums)
+		w.SetSize(int64(len(b)))
+		_, err := w.Write(b)
 		return err
 	})
 }
 
-// PieceSums returns the piece sums that another controller has of a root. Their algorithm may differ from the preferred
-// one. A controller of an earlier release answers with an error.
-func (c *PeerClient) PieceSums(
-	ctx context.Context, address string, root fleet.Digest, prefer piecesum.Algorithm,
-) (piecesum.List, error) {
-	r := newRequest(peerSums, None{}, url.Values{preferParam: {prefer.String()}}, root.String())
+// maxRootSums bounds the checksums of a root, in bytes. They take about a thousandth of its files.
+const maxRootSums = 512 << 20
+
+// RootSums returns the encoded blob.RootSums that another controller has of a root. A controller of an earlier release
+// answers with an error.
+func (c *PeerClient) RootSums(ctx context.Context, address string, root fleet.Digest) ([]byte, error) {
+	return c.readAll(ctx, address, newRequest(peerRootSums, None{}, nil, root.String()), maxRootSums)
+}
+
+// ImageMap is RootSums for the encoded delta.Map from one root to another.
+func (c *PeerClient) ImageMap(ctx context.Context, address string, old, next fleet.Digest) ([]byte, error) {
+	r := newRequest(peerMap, None{}, url.Values{fromParam: {old.String()}}, next.String())
+	return c.readAll(ctx, address, r, fleet.MaxAgentResponse)
+}
+
+// readAll returns at most limit bytes of a controller's answer.
+func (c *PeerClient) readAll(ctx context.Context, address string, r client.Request, limit int64) ([]byte, error) {
 	r.To = address
 	resp, err := c.blobs.Do(ctx, r)
 	if err != nil {
-		return piecesum.List{}, err
+		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	encoded, err := io.ReadAll(io.LimitReader(resp.Body, piecesum.MaxEncoded))
-	if err != nil {
-		return piecesum.List{}, fmt.Errorf("piece sums of root %s: %w", root.Short(), err)
-	}
-	return piecesum.Parse(encoded)
+	return io.ReadAll(io.LimitReader(resp.Body, limit))
 }

@@ -84,8 +84,17 @@ func (c *Client) ReadRange(ctx context.Context, address string, blob fleet.Diges
 // PieceSums returns the encoded piecesum.List of a blob, from the first controller that has one. The cluster's settings
 // may overrule the preferred algorithm.
 func (c *Client) PieceSums(ctx context.Context, blob fleet.Digest, prefer piecesum.Algorithm) ([]byte, error) {
-	path := fleet.AgentSumsPath + blob.String() + "?prefer=" + prefer.String()
-	resp, err := c.send(ctx, Request{Path: path, AskAll: true, MaxAnswer: piecesum.MaxEncoded})
+	return c.fromAny(ctx, fleet.AgentSumsPath+blob.String()+"?prefer="+prefer.String(), piecesum.MaxEncoded)
+}
+
+// ImageMap returns the encoded delta.Map from one root to another, from the first controller that has one.
+func (c *Client) ImageMap(ctx context.Context, old, next fleet.Digest) ([]byte, error) {
+	return c.fromAny(ctx, fleet.AgentMapPath+next.String()+"?from="+old.String(), fleet.MaxAgentResponse)
+}
+
+// fromAny returns the first answer that is no error. It may have limit bytes.
+func (c *Client) fromAny(ctx context.Context, path string, limit int64) ([]byte, error) {
+	resp, err := c.send(ctx, Request{Path: path, AskAll: true, MaxAnswer: limit})
 	if err != nil {
 		return nil, err
 	}

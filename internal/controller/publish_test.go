@@ -98,9 +98,17 @@ func (h *head) Blob(_ context.Context, _ string, d fleet.Digest) (io.ReadCloser,
 	return h.manager.OpenBlob(d)
 }
 
-// PieceSums implements replication.PeerClient.
-func (h *head) PieceSums(_ context.Context, _ string, d fleet.Digest, a piecesum.Algorithm) (piecesum.List, error) {
-	return piecesum.Parse(h.manager.PieceSums(d, a))
+// RootSums implements replication.PeerClient.
+func (h *head) RootSums(_ context.Context, _ string, d fleet.Digest) ([]byte, error) {
+	return h.blobs.EncodedRootSums(d), nil
+}
+
+// ImageMap implements replication.PeerClient.
+func (h *head) ImageMap(_ context.Context, _ string, old, next fleet.Digest) ([]byte, error) {
+	if m := h.manager.Map(old, next); m != nil {
+		return m.Encode(), nil
+	}
+	return nil, fleet.ErrNotFound
 }
 
 // A scene is the controllers of one cluster, of which the first leads.
@@ -140,6 +148,8 @@ func newScene(t *testing.T, n int) *scene {
 			Peers:   func() []replication.Peer { return s.others(h) },
 			Running: func(fleet.Digest) bool { return false },
 			Nodes:   func(fleet.Digest) []netip.AddrPort { return nil },
+
+			MaxRequest: func() int64 { return 0 },
 		})
 		s.heads, cluster.Controllers = append(s.heads, h), append(cluster.Controllers, self)
 	}

@@ -200,6 +200,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		Running:       func(d fleet.Digest) bool { return s.tracker.IsRunning(d, time.Now()) },
 		Nodes:         func(d fleet.Digest) []netip.AddrPort { return s.tracker.Sources(d, time.Now()) },
 		Logger:        s.Logger,
+		MaxRequest:    s.peers.maxRequest,
 		ReportTimeout: tracker.SeedTimeout,
 		CollectAfter:  s.CollectAfter,
 	})
@@ -420,6 +421,8 @@ func (s *services) openAPI(fleet.Cluster) error {
 		NewKeys:      s.keys.next,
 		OpenRoot:     s.blobs.OpenRoot,
 		PieceSums:    s.blobs.PieceSums,
+		RootSums:     s.blobStore.EncodedRootSums,
+		ImageMap:     s.blobs.Map,
 		CheckFormat:  s.store.CheckFormat,
 		ConsoleLines: s.consoles.LastLines,
 		DNSQueries:   s.dns.Queries,

@@ -213,6 +213,13 @@ func (v RolloutView) facts() []RolloutFact {
 	if v.Promote {
 		facts = append(facts, RolloutFact{"finish", "promote " + v.Image.String() + ", and remove the pins"})
 	}
+	var downloads []string
+	for _, d := range v.Downloads {
+		downloads = append(downloads, d.String())
+	}
+	for _, text := range v.cut(downloads) {
+		facts = append(facts, RolloutFact{"fetch", text})
+	}
 	if p := v.Peak; p.Egress > 0 {
 		facts = append(facts, RolloutFact{"egress", "up to " + phrase.Size(p.Egress) + " from controllers in one wave"})
 	}

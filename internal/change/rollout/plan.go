@@ -113,8 +113,8 @@ type Load struct {
 	RackWatts int    `json:"rack_watts"`     // the sum of their tags "watts"
 }
 
-// PeakLoad returns the load of a rollout.
-func PeakLoad(r fleet.Rollout, state fleet.State) (peak Load) {
+// PeakLoad returns the load of a rollout, whose nodes make these downloads. Without any they fetch whole images.
+func PeakLoad(r fleet.Rollout, state fleet.State, downloads ...Download) (peak Load) {
 	if r.Method == fleet.MethodRefresh {
 		return peak
 	}
@@ -129,7 +129,7 @@ func PeakLoad(r fleet.Rollout, state fleet.State) (peak Load) {
 			}
 			_, v, _ := state.BootVersion(n) // a node that cannot boot fetches nothing
 			if !seeded[v.Root] {
-				egress, seeded[v.Root] = egress+v.Root.Size, true
+				egress, seeded[v.Root] = egress+sentOf(v.Root, downloads), true
 			}
 			if r.Method != fleet.MethodSoftReboot {
 				egress += v.Kernel.Size + v.Initramfs.Size
@@ -144,6 +144,17 @@ func PeakLoad(r fleet.Rollout, state fleet.State) (peak Load) {
 		peak.Egress = max(peak.Egress, egress)
 	}
 	return peak
+}
+
+// sentOf returns the most that controllers send of a root. They send each piece once, however many nodes need it.
+func sentOf(root fleet.Blob, downloads []Download) (bytes int64) {
+	if len(downloads) == 0 {
+		return root.Size
+	}
+	for _, d := range downloads {
+		bytes += d.Bytes
+	}
+	return min(bytes, root.Size)
 }
 
 // Remaining returns how long a rollout takes from now, if each wave takes as long as the slowest of its nodes did

@@ -60,6 +60,8 @@ type Cluster struct {
 
 	// SoftRebootObstacle returns why a soft reboot cannot start an image, or "". It may be nil.
 	SoftRebootObstacle func(root fleet.Digest) string
+	// Difference returns how many bytes of the root next a node fetches that has the root old. It may be nil.
+	Difference func(old, next fleet.Blob) int64
 }
 
 // A planner makes a rollout of one request.
@@ -222,8 +224,7 @@ func (p *planner) method(nodes []string) fleet.Method {
 	for n := range nodestate.Resolve(p.State, nodes) {
 		if b := p.Latest[n.Name]; soft && p.runs(n.Name) {
 			n.Image = p.target.Image
-			soft = b.Health.SoftReboot && SameKernel(p.State, n, b.Image) != "" &&
-				softreboot.CheckSetting(n.Init) == nil
+			soft = canSoftReboot(p.State, n, b)
 		}
 		if n.Kexec != nil && *n.Kexec {
 			kexec++
@@ -238,6 +239,11 @@ func (p *planner) method(nodes []string) fleet.Method {
 		return fleet.MethodReboot
 	}
 	return ""
+}
+
+// canSoftReboot reports whether a soft reboot takes a resolved node from its present boot to its next one.
+func canSoftReboot(state fleet.State, n fleet.Node, b fleet.Boot) bool {
+	return b.Health.SoftReboot && SameKernel(state, n, b.Image) != "" && softreboot.CheckSetting(n.Init) == nil
 }
 
 // targetHasOtherInit reports whether the target image is known to have an init that a soft reboot cannot start.

@@ -36,6 +36,7 @@ type RolloutView struct {
 
 	Remaining time.Duration `json:"remaining_ns,omitempty"` // see Remaining
 	Peak      Load          `json:"peak,omitzero"`          // only in the answer to its start
+	Downloads []Download    `json:"downloads,omitempty"`    // likewise
 
 	Description Description `json:"description,omitzero"` // only in answers of the API
 }

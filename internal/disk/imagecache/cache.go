@@ -153,6 +153,18 @@ func (c *Cache) Place(blob fleet.Blob, keep ...fleet.Digest) (*Slot, error) {
 	return s, nil
 }
 
+// Beside returns the image that the cache holds beside blob, or a part of it. The slot is nil if there is none.
+func (c *Cache) Beside(blob fleet.Blob) (fleet.Blob, *Slot) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for side, other := range c.header.Images {
+		if other.Size > 0 && c.header.Images[1-side] == blob {
+			return other, &Slot{device: c.device, offset: c.header.offset(side, other.Size), size: other.Size}
+		}
+	}
+	return fleet.Blob{}, nil
+}
+
 func (c *Cache) noRoom(blob fleet.Blob, beside string) error {
 	return fmt.Errorf("%w: %s has %d MiB, too little for an image of %d MiB%s: "+
 		"raise cache_size, or use a smaller image", ErrNoRoom, c.device.Name(), c.header.End>>20, mebibytes(blob.Size),

@@ -6,7 +6,6 @@ import (
 	"io"
 	"math"
 	"os"
-	"path/filepath"
 	"slices"
 	"testing"
 
@@ -165,64 +164,6 @@ func TestPathOfABlobWithPieceSumsIsVerified(t *testing.T) {
 		if _, err := s.Path(t.Context(), b.Digest); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
-	}
-}
-
-// adoptPieces adopts a file of that content into a new store.
-func adoptPieces(t *testing.T, content []byte, want piecesum.List) (*Store, error) {
-	t.Helper()
-	s := openStore(t, t.TempDir())
-	tmp, err := s.TempDir()
-	must(t, err)
-	defer func() { must(t, tmp.Remove()) }()
-	path := filepath.Join(tmp.Path(), "root")
-	must(t, os.WriteFile(path, content, 0o600))
-	return s, s.AdoptPieces(t.Context(), path, want)
-}
-
-func TestAdoptPiecesStoresWhatAdoptAsWould(t *testing.T) {
-	first, content, b := putRoot(t)
-	want, err := first.loadSums(b.Digest)
-	must(t, err)
-	for _, a := range algorithms {
-		s, err := adoptPieces(t, content, listOf(t, content, b, a))
-		must(t, err)
-		if got, err := s.loadSums(b.Digest); err != nil || !bytes.Equal(got.encode(), want.encode()) {
-			t.Errorf("%s: the checksums differ, or %v", a, err)
-		}
-		must(t, s.Verify(t.Context(), b.Digest))
-		mustHavePieceSums(t, openStore(t, s.Dir()), content, b)
-	}
-}
-
-func TestAdoptPiecesRejectsOtherData(t *testing.T) {
-	_, content, b := putRoot(t)
-	for name, other := range map[string][]byte{
-		"another last byte": append(slices.Clone(content[:rootSize-1]), ^content[rootSize-1]),
-		"shorter":           content[:rootSize-1],
-		"longer":            append(slices.Clone(content), 0),
-	} {
-		s, err := adoptPieces(t, other, listOf(t, content, b, piecesum.BLAKE3))
-		if !errors.Is(err, ErrMismatch) || s.Has(b.Digest) {
-			t.Errorf("%s: got %v, want ErrMismatch and no blob", name, err)
-		}
-	}
-}
-
-func TestVerifyExposesABlobThatWasAdoptedByAWrongList(t *testing.T) {
-	_, _, b := putRoot(t)
-	other := noise(2, rootSize)
-	s, err := adoptPieces(t, other, listOf(t, other, b, piecesum.BLAKE3))
-	must(t, err)
-	if err := s.Verify(t.Context(), b.Digest); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("Verify: got %v, want ErrCorrupt", err)
-	}
-	mustLackPieceSums(t, s, b)
-	if err := s.BuildPieceSums(t.Context(), b.Digest, testPiece); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("BuildPieceSums: got %v, want ErrCorrupt", err)
-	}
-	if _, err := readAll(s, b.Digest); !errors.Is(err, ErrCorrupt) {
-		t.Errorf("read: got %v, want ErrCorrupt", err)
 	}
 }
 

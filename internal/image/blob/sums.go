@@ -10,9 +10,7 @@ import (
 	"hash"
 	"io"
 	"os"
-	"runtime"
 	"slices"
-	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
 
@@ -170,28 +168,6 @@ func (s *Store) writeTemp(content []byte) (string, error) {
 		return "", err
 	}
 	return f.Name(), nil
-}
-
-// hashChunks returns the SHA-256 of each chunk of the first size bytes of f. It hashes on several cores.
-func hashChunks(ctx context.Context, f *os.File, size int64) ([]fleet.Digest, error) {
-	const maxWorkers = 32 // each holds a chunk
-	chunks := make([]fleet.Digest, chunkCount(size))
-	var taken atomic.Int64
-	g, ctx := errgroup.WithContext(ctx)
-	for range min(runtime.GOMAXPROCS(0), maxWorkers) {
-		g.Go(func() error {
-			buf := make([]byte, chunkSize)
-			for i := taken.Add(1) - 1; i < int64(len(chunks)) && ctx.Err() == nil; i = taken.Add(1) - 1 {
-				data := buf[:min(chunkSize, size-i*chunkSize)]
-				if _, err := f.ReadAt(data, i*chunkSize); err != nil {
-					return err
-				}
-				chunks[i] = sha256.Sum256(data)
-			}
-			return ctx.Err()
-		})
-	}
-	return chunks, g.Wait()
 }
 
 // writeToAll reads r in steps of some bytes, and writes each step to all writers at once.

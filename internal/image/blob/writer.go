@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -150,38 +149,6 @@ func (s *Store) AdoptRoot(ctx context.Context, path string, pieceLength int64, a
 	}
 	s.keepPieceSums(b.Digest, lists)
 	return b, nil
-}
-
-// AdoptPieces is AdoptAs for the blob that want describes, which must have come from a controller over TLS. It compares
-// the file with want on all cores, and leaves the comparison with the digest to Verify. The blob has its piece sums
-// afterwards.
-func (s *Store) AdoptPieces(ctx context.Context, path string, want piecesum.List) error {
-	f, size, err := s.openTemp(path)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }() // commit syncs it
-	b := want.Blob
-	if size != b.Size {
-		return fmt.Errorf("blob %s of %d bytes: %w: %d bytes", b.Digest.Short(), b.Size, ErrMismatch, size)
-	}
-	// The checksums come first, so that the comparison notices a file that has changed since they were computed.
-	chunks, err := hashChunks(ctx, f, size)
-	if err != nil {
-		return fmt.Errorf("adopt blob: %w", err)
-	}
-	lists, err := piecesum.Build(ctx, f, b, want.PieceLength, algorithms...)
-	if err != nil {
-		return fmt.Errorf("adopt blob: %w", err)
-	}
-	if !slices.ContainsFunc(lists, func(l piecesum.List) bool { return slices.Equal(l.Sums, want.Sums) }) {
-		return fmt.Errorf("blob %s: %w: its %s piece sums differ", b.Digest.Short(), ErrMismatch, want.Algorithm)
-	}
-	if _, err := s.commit(f, checksums{b, chunks}); err != nil {
-		return err
-	}
-	s.keepPieceSums(b.Digest, lists)
-	return nil
 }
 
 // openTemp opens a file in a Temp for adoption, and returns its size.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/piecesum"
+	"github.com/samara-hpc/samara/internal/swarm/delta"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -24,20 +25,27 @@ import (
 type Controllers interface {
 	rangeSource
 	PieceSums(ctx context.Context, blob fleet.Digest, prefer piecesum.Algorithm) ([]byte, error)
+	ImageMap(ctx context.Context, old, next fleet.Digest) ([]byte, error)
 }
 
-// A Config describes the download of one blob. Only LinkSpeed, MaxRequest and Resume may be left out.
+// A Config describes the download of one blob. It needs Blob, Torrent, Logger and the functions.
 type Config struct {
 	Blob        fleet.Blob
-	Torrent     []byte // the blob's info dictionary
-	Controllers Controllers
-	LinkSpeed   int64 // in bytes per second, 0 if unknown; see ExpectedSpeed
-	MaxRequest  int64 // see fleet.Manifest
+	Torrent     []byte      // the blob's info dictionary
+	Controllers Controllers // nil on a controller, which has neither a fallback nor a Base
+	Sums        []byte      // the encoded piece sums, if there are no Controllers to ask
+	LinkSpeed   int64       // in bytes per second, 0 if unknown; see ExpectedSpeed
+	MaxRequest  int64       // see fleet.Manifest
 	Logger      *slog.Logger
 
 	// Resume means that the file may hold a part of the blob. Run then verifies it before it asks any peer, and
 	// downloads only the pieces that are missing or damaged.
 	Resume bool
+
+	// Base is another image on this machine. Run takes from it the pieces that the controllers' map finds there.
+	Base Base
+
+	DoubtSums bool // see seeder.FetchOptions
 
 	// Run calls these from its own goroutine. They must not block.
 	OnNeedPeers  func()              // at the start and in a stall: ask a controller for peers, and call SetPeers
@@ -95,6 +103,7 @@ func (d *Download) Run(ctx context.Context, swarm *seeder.Client, file seeder.Fi
 	}()
 	d.config.OnNeedPeers()
 	a := attempt{Download: d, torrent: t, info: info, port: swarm.Addr().Port(), began: began, flusher: flusher}
+	_, a.overBase = file.(*delta.File)
 	digest, size := d.config.Blob.Digest.Short(), formatBytes(d.config.Blob.Size)
 	if noSums != nil {
 		lag, err := a.watchAndHash(ctx)
@@ -119,10 +128,15 @@ func (d *Download) join(ctx context.Context, swarm *seeder.Client, file seeder.F
 ) (*seeder.Download, error) {
 	c := d.config
 	options := seeder.FetchOptions{Sums: sums, LinkSpeed: c.LinkSpeed, MaxRequest: c.MaxRequest}
-	if !c.Resume || d.forged {
+	options.DoubtSums = c.DoubtSums
+	local := seeder.Local{InFile: c.Resume, OnChecked: func(length int64) { d.checked.Add(length) }}
+	if c.Base.Data != nil {
+		local.Base = d.readBase(ctx)
+	}
+	if d.forged || !local.InFile && local.Base == nil {
 		return swarm.FetchWith(c.Torrent, c.Blob, file, options)
 	}
-	return swarm.Resume(ctx, c.Torrent, c.Blob, file, options, func(length int64) { d.checked.Add(length) })
+	return swarm.FetchMissing(ctx, c.Torrent, c.Blob, file, options, local)
 }
 
 // An attempt is one Run of a download, from the moment at which the swarm has the torrent.
@@ -133,6 +147,8 @@ type attempt struct {
 	port    uint16 // of the swarm
 	began   time.Time
 	flusher seeder.Flusher // the file, or nil
+
+	overBase bool // the file is a delta.File, so what it has is of the image before
 }
 
 // watch returns when the last piece has arrived. While the swarm makes no progress it reconnects peers, and fetches
@@ -142,7 +158,9 @@ func (a attempt) watch(ctx context.Context) error {
 	defer cancel(nil)
 	fallback := newHTTPFallback(a.config.Logger, a.config.Controllers, a.config.Blob.Digest, a.info.PieceLength)
 	var goroutines sync.WaitGroup
-	goroutines.Go(func() { fallback.run(ctx, sumsChecker{a.torrent, a.info, cancel}) })
+	if a.config.Controllers != nil {
+		goroutines.Go(func() { fallback.run(ctx, sumsChecker{a.torrent, a.info, cancel}) })
+	}
 	var err error
 	goroutines.Go(func() {
 		err = a.torrent.Wait(ctx)
@@ -151,7 +169,8 @@ func (a attempt) watch(ctx context.Context) error {
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	policy := a.newPolicy(time.Now())
-	policy.logged = a.torrent.Progress().FromFile // which is no part of the rate
+	local := a.torrent.Progress()
+	policy.logged = local.FromFile + local.FromBase // which are no part of the rate
 	for ctx.Err() == nil {
 		select {
 		case <-ctx.Done():
@@ -173,6 +192,12 @@ func (a attempt) watch(ctx context.Context) error {
 		time.Since(a.began).Round(100*time.Millisecond), formatBytes(p.FromOrigin), formatBytes(p.FromPeers))
 	if p.FromHTTPS > 0 {
 		detail += fmt.Sprintf(", %s from controllers over HTTPS", formatBytes(p.FromHTTPS))
+	}
+	if a.overBase {
+		p.FromFile, p.FromBase = 0, p.FromFile
+	}
+	if p.FromBase > 0 {
+		detail += fmt.Sprintf(", %s from the previous image", formatBytes(p.FromBase))
 	}
 	if p.FromFile > 0 {
 		detail += fmt.Sprintf(", %s from the cache", formatBytes(p.FromFile))
@@ -240,7 +265,7 @@ func (d *Download) SetPeers(peers, origins []netip.AddrPort) {
 }
 
 // Progress returns the progress, and false if the swarm does not have the blob: before Run, while it verifies
-// the file for Config.Resume, and after it has failed.
+// the file or the base, and after it has failed.
 func (d *Download) Progress() (seeder.Progress, bool) {
 	t := d.current()
 	if t == nil {
@@ -251,7 +276,7 @@ func (d *Download) Progress() (seeder.Progress, bool) {
 	return p, true
 }
 
-// Checked returns how many bytes of the file were read for Config.Resume, intact or not.
+// Checked returns how many bytes of the blob were looked for in the file or the base, found or not.
 func (d *Download) Checked() int64 { return d.checked.Load() }
 
 // Leave ends the seeding of a blob after Run, so that its file can be closed. Progress stays as it is.

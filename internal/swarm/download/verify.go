@@ -19,8 +19,9 @@ import (
 
 // ErrSums means that a piece from a controller matches the torrent, but not the list of piece sums. The next Run does
 // without the list and verifies the SHA-256 of the whole blob, which is safe whichever of the two is wrong. It should
-// get a new seeder.Client: the old one has banned the peers that sent that piece.
-var ErrSums = errors.New("the controllers' list contradicts the torrent")
+// get a new seeder.Client: the old one has banned the peers that sent that piece, unless
+// Config.DoubtSums is set.
+var ErrSums = seeder.ErrSums
 
 // sumsTimeout is how long a download waits for its piece sums before it starts without them.
 const sumsTimeout = 5 * time.Second
@@ -33,7 +34,11 @@ func (d *Download) fetchSums(ctx context.Context, info seeder.Info) ([]byte, pie
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, sumsTimeout, fmt.Errorf("timeout after %s", sumsTimeout))
 	defer cancel()
-	sums, err := d.config.Controllers.PieceSums(ctx, d.config.Blob.Digest, piecesum.Fastest())
+	sums := d.config.Sums
+	var err error
+	if d.config.Controllers != nil {
+		sums, err = d.config.Controllers.PieceSums(ctx, d.config.Blob.Digest, piecesum.Fastest())
+	}
 	if errors.Is(err, fleet.ErrForbidden) { // which is how earlier releases refuse a node an unknown route
 		return nil, 0, errors.New("the controllers run a release without them")
 	}

@@ -21,19 +21,20 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
-	"github.com/samara-hpc/samara/internal/image/piecesum"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/seeder"
 )
 
 // A Manager owns the blobs of this controller. It fetches those that the state names and this controller lacks
 // (fetch.go), verifies and repairs them (repair.go), replicates new ones to other controllers (replicate.go), seeds
-// roots (origin.go), builds their piece sums (sums.go) and removes what nothing needs any more (collect.go). Its
-// methods are safe for concurrent use.
+// roots (origin.go), builds their piece sums (sums.go) and the maps between them (maps.go), and removes what nothing
+// needs any more (collect.go). Its methods are safe for concurrent use.
 type Manager struct {
 	Config
 	pins         *pins
 	origin       *origin
 	replications *replications
+	maps         mapCache
 
 	stallTimeout time.Duration // without a verified byte, a fetch has failed
 	create       func(t *blob.Temp, name string, size int64) (*os.File, error)
@@ -41,6 +42,7 @@ type Manager struct {
 	now          func() time.Time
 	wakeRepair   map[bool]chan struct{} // receive when roots (true) or other blobs may need repair
 	wakeCollect  chan struct{}
+	wakeIndex    chan struct{}
 	sumsAsked    sync.Map // by root: its piece sums were asked for before they were built
 	sumsTried    sync.Map // by root: its last fetch used piece sums, and has not succeeded
 
@@ -66,6 +68,8 @@ type Config struct {
 	Running func(root fleet.Digest) bool             // whether a live node runs or fetches a root
 	Nodes   func(root fleet.Digest) []netip.AddrPort // the swarm addresses of nodes that hold a root whole
 	Logger  *slog.Logger
+
+	MaxRequest func() int64 // returns fleet.Manifest.MaxRequest
 
 	ReportTimeout time.Duration // within which every live node reports, so that Running is complete
 	CollectAfter  time.Duration // how long an unneeded blob stays; 0 means ten minutes
@@ -95,8 +99,10 @@ type PeerClient interface {
 	Pull(ctx context.Context, address string, r PullRequest, progress func(Progress)) error
 	// Blob opens a blob of the other controller and returns its size.
 	Blob(ctx context.Context, address string, d fleet.Digest) (io.ReadCloser, int64, error)
-	// PieceSums returns the piece sums that the other controller has of a root.
-	PieceSums(ctx context.Context, address string, root fleet.Digest, prefer piecesum.Algorithm) (piecesum.List, error)
+	// RootSums returns the encoded blob.RootSums that the other controller has of a root.
+	RootSums(ctx context.Context, address string, root fleet.Digest) ([]byte, error)
+	// ImageMap returns the other controller's encoded delta.Map from one root to another.
+	ImageMap(ctx context.Context, address string, old, next fleet.Digest) ([]byte, error)
 }
 
 // New returns a Manager, whose work in the background begins with Run.
@@ -112,6 +118,7 @@ func New(c Config) *Manager {
 		stallTimeout: fetchStallTimeout, create: (*blob.Temp).Create, retryDelay: repairBackoff.Base, now: time.Now,
 		wakeRepair:  map[bool]chan struct{}{false: make(chan struct{}, 1), true: make(chan struct{}, 1)},
 		wakeCollect: make(chan struct{}, 1),
+		wakeIndex:   make(chan struct{}, 1),
 		fetching:    map[fleet.Digest]chan struct{}{}, faults: map[fleet.Digest]*blobFault{},
 		unneeded: map[fleet.Digest]time.Time{}, torrentRoots: map[fleet.Digest]fleet.Digest{},
 	}
@@ -125,7 +132,9 @@ func (m *Manager) Run(ctx context.Context) error {
 	g.Go(func() error { return EachImageChange(ctx, m.Store, m.origin.applyState) })
 	g.Go(func() error { return m.origin.run(ctx) })
 	g.Go(func() error { return m.replications.run(ctx) })
+	g.Go(func() error { return EachImageChange(ctx, m.Store, func(fleet.State) { retry.Wake(m.wakeIndex) }) })
 	g.Go(func() error { return m.buildSums(ctx) })
+	g.Go(func() error { return m.buildIndexes(ctx) })
 	g.Go(func() error { return m.repair(ctx) })
 	g.Go(func() error { return m.collectUnneeded(ctx) })
 	return g.Wait()

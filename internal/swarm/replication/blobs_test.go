@@ -17,7 +17,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
-	"github.com/samara-hpc/samara/internal/image/piecesum"
 	"github.com/samara-hpc/samara/seeder"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -143,21 +142,30 @@ func (h *head) Blob(ctx context.Context, _ string, d fleet.Digest) (io.ReadClose
 	return r, size, err
 }
 
-// PieceSums implements PeerClient.
-func (h *head) PieceSums(_ context.Context, _ string, d fleet.Digest, a piecesum.Algorithm) (piecesum.List, error) {
-	encoded := h.Manager.PieceSums(d, a)
+// RootSums implements PeerClient.
+func (h *head) RootSums(_ context.Context, _ string, d fleet.Digest) ([]byte, error) {
+	encoded := h.blobs.EncodedRootSums(d)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch {
 	case h.dead:
-		return piecesum.List{}, errDead
+		return nil, errDead
 	case h.old:
-		return piecesum.List{}, fleet.ErrForbidden
+		return nil, fleet.ErrForbidden
 	case encoded == nil:
-		return piecesum.List{}, fleet.ErrNotFound
+		return nil, fleet.ErrNotFound
 	}
 	h.given++
-	return piecesum.Parse(encoded)
+	return encoded, nil
+}
+
+// ImageMap implements PeerClient.
+func (h *head) ImageMap(_ context.Context, _ string, old, next fleet.Digest) ([]byte, error) {
+	m := h.Map(old, next)
+	if m == nil {
+		return nil, fleet.ErrNotFound
+	}
+	return m.Encode(), nil
 }
 
 // A stalled reader sends nothing before a channel is closed or its request ends.
@@ -220,6 +228,7 @@ func newScene(t *testing.T, n int, tune func(*Config)) *scene {
 			Running: func(d fleet.Digest) bool { h.mu.Lock(); defer h.mu.Unlock(); return h.runs[d] },
 			Nodes:   func(fleet.Digest) []netip.AddrPort { h.mu.Lock(); defer h.mu.Unlock(); return slices.Clone(h.nodes) },
 			Logger:  slog.New(slog.NewTextHandler(h.logs, nil)), ScrubAfter: time.Hour, ReportTimeout: 90 * time.Second}
+		c.MaxRequest = func() int64 { return 0 }
 		if tune != nil {
 			tune(&c)
 		}

@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -21,10 +19,8 @@ import (
 )
 
 const (
-	peersInterval     = 2 * time.Second  // between updates of a download's peers: it forgets those that refused
-	reconnectAfter    = 10 * time.Second // without a verified byte, a download closes its connections and dials again
-	fetchStallTimeout = 2 * time.Minute  // without a verified byte, a fetch has failed
-	pinReplicated     = time.Hour        // for the state to name blobs that were fetched for an import
+	fetchStallTimeout = 2 * time.Minute // without a verified byte, a fetch has failed
+	pinReplicated     = time.Hour       // for the state to name blobs that were fetched for an import
 )
 
 var errStalled = errors.New("nothing has arrived for two minutes")
@@ -268,106 +264,6 @@ func (m *Manager) copyFrom(ctx context.Context, p Peer, b fleet.Blob) error {
 type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
-
-// fetchRoot fetches a root from the swarm: from peers and from nodes that hold it. This controller must hold its torrent.
-func (m *Manager) fetchRoot(ctx context.Context, root ImageBlob, peers func() []Peer, have func(int64)) error {
-	info, err := m.Blobs.ReadSmall(root.Torrent)
-	if err != nil {
-		return fmt.Errorf("fetch blob %s: torrent: %w", root.Digest.Short(), err)
-	}
-	tmp, err := m.Blobs.TempDir()
-	if err != nil {
-		return err
-	}
-	defer func() { _ = tmp.Remove() }() // what cannot be removed now is removed at the next start
-	f, err := m.create(tmp, "root", root.Size)
-	if err != nil {
-		return fmt.Errorf("fetch blob %s: %w", root.Digest.Short(), err)
-	}
-	defer f.Close()
-	var options seeder.FetchOptions
-	sums, hasSums := m.fetchSums(ctx, root.Blob, info, peers())
-	if hasSums {
-		options.Sums = sums.Encode()
-	}
-	d, err := m.Swarm.FetchWith(info, root.Blob, f, options)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = m.Swarm.Drop(d.Hash()) }() // it fails only in a client that is closing
-	addresses := func() []netip.AddrPort {
-		var addrs []netip.AddrPort
-		for _, p := range peers() {
-			addrs = append(addrs, swarmAddress(p.Controller))
-		}
-		return append(addrs, m.Nodes(root.Digest)...)
-	}
-	if err := m.waitForDownload(ctx, d, addresses, have); err != nil {
-		return err
-	}
-	// The download goes on seeding the file while it is adopted.
-	if !hasSums {
-		return m.Blobs.AdoptAs(ctx, f.Name(), root.Blob)
-	}
-	if err := m.Blobs.AdoptPieces(ctx, f.Name(), sums); err != nil {
-		return err
-	}
-	m.sumsTried.Delete(root.Digest)
-	return nil
-}
-
-// swarmAddress returns where a controller seeds.
-func swarmAddress(c fleet.Controller) netip.AddrPort {
-	return netip.AddrPortFrom(c.Address, c.Ports.Swarm)
-}
-
-// waitForDownload waits until a download is complete. Meanwhile it refreshes the download's peers.
-func (m *Manager) waitForDownload(
-	ctx context.Context, d *seeder.Download, peers func() []netip.AddrPort, have func(int64),
-) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	var refreshing sync.WaitGroup
-	refreshing.Go(func() { m.refreshPeers(ctx, d, peers, have, cancel) })
-	err := d.Wait(ctx)
-	cancel(nil)
-	refreshing.Wait()
-	return err
-}
-
-// refreshPeers updates the peers of a download until ctx ends. It cancels ctx if the download stalls.
-func (m *Manager) refreshPeers(
-	ctx context.Context, d *seeder.Download, peers func() []netip.AddrPort, have func(int64),
-	cancel context.CancelCauseFunc,
-) {
-	tick := time.NewTicker(peersInterval / 4)
-	defer tick.Stop()
-	var verified int64
-	progress, updated, reconnected := time.Now(), time.Time{}, time.Now()
-	for {
-		now := time.Now()
-		if n := d.Progress().Have; n > verified {
-			verified, progress = n, now
-			have(verified)
-		}
-		switch stalled := now.Sub(progress); {
-		case stalled >= m.stallTimeout:
-			cancel(fmt.Errorf("%w from these peers: %v", errStalled, peers()))
-			return
-		case stalled >= reconnectAfter && now.Sub(reconnected) >= reconnectAfter:
-			d.DisconnectAll()
-			reconnected, updated = now, time.Time{}
-		}
-		if now.Sub(updated) >= peersInterval {
-			d.AddPeers(peers())
-			updated = now
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
 
 // stepReplicate is the step of an import in which other controllers fetch its blobs.
 const stepReplicate = "replicate"

@@ -212,7 +212,7 @@ func (m *Manager) repairBlob(ctx context.Context, b ImageBlob) {
 		return
 	}
 	f.cancel = cancel
-	verify, fault := f.corrupt && !f.verified, f.err
+	corrupt, verify, fault := f.corrupt, f.corrupt && !f.verified, f.err
 	m.mu.Unlock()
 	if verify && m.verifyAgain(attempt, b) {
 		return
@@ -227,6 +227,9 @@ func (m *Manager) repairBlob(ctx context.Context, b ImageBlob) {
 	case ctx.Err() != nil:
 	case err != nil:
 		m.repairFailed(b, err) // which does nothing if an import has written the blob meanwhile
+	case !corrupt: // as on a controller that has joined, or that was down during an import
+		m.Logger.Info("blob fetched from other controllers or nodes", "image", b.Image, "blob", b.Digest.Short())
+		m.repaired(b)
 	default:
 		m.Logger.Info("blob repaired from other controllers or nodes", "image", b.Image, "blob", b.Digest.Short(), "fault", fault)
 		m.repaired(b)
@@ -259,6 +262,7 @@ func (m *Manager) repaired(b ImageBlob) {
 	}
 	m.written(b.Blob)
 	m.origin.applyState(m.Store.State())
+	retry.Wake(m.wakeIndex)
 	m.wakeRepairs() // a root may have waited for its torrent
 }
 

@@ -43,8 +43,8 @@ func TestAControllerFetchesWhatItLacksBeforeItSeedsIt(t *testing.T) {
 	eventually(t, "the blobs on b", b.is(4, 0, 0))
 	b.mustHold(t, v)
 	eventually(t, "the root seeded", func() bool { return b.Seeding().Torrents == 1 })
-	if !strings.Contains(b.logs.String(), "blob repaired") {
-		t.Errorf("b logged %q", b.logs)
+	if log := b.logs.String(); !strings.Contains(log, "blob fetched") || strings.Contains(log, "repaired") {
+		t.Errorf("b logged %q, want that it fetched blobs and repaired none", log)
 	}
 }
 

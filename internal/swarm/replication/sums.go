@@ -13,8 +13,8 @@ import (
 	"github.com/samara-hpc/samara/seeder"
 )
 
-// peerSumsTimeout is how long another controller may take to send the piece sums of a root.
-const peerSumsTimeout = 5 * time.Second
+// peerTimeout is how long another controller may take to send the checksums of a root, or a map.
+const peerTimeout = 15 * time.Second
 
 // allowedAlgorithm returns the preferred algorithm, unless the cluster requires SHA-256.
 func allowedAlgorithm(state fleet.State, prefer piecesum.Algorithm) piecesum.Algorithm {
@@ -138,25 +138,27 @@ func (m *Manager) sumsPriority(root fleet.Digest) int {
 	return 0
 }
 
-// fetchSums returns the piece sums by which to fetch a root, from the first peer that has them.
+// fetchSums returns the checksums by which to fetch a root, from the first peer that has them.
 //
-// It returns false if the root must be compared with its digest instead: if no peer has the sums, if the root replaces
+// It returns nil if the root must be compared with its digest instead: if no peer has the sums, if the root replaces
 // a corrupt file, or if the last fetch with sums failed. Wrong sums may be the cause of the last two, and they would
 // cause the same again.
-func (m *Manager) fetchSums(ctx context.Context, root fleet.Blob, info []byte, peers []Peer) (piecesum.List, bool) {
+func (m *Manager) fetchSums(ctx context.Context, root fleet.Blob, info []byte, peers []Peer) *blob.RootSums {
 	torrent, err := seeder.ParseInfo(info)
 	if _, failed := m.sumsTried.LoadAndDelete(root.Digest); err != nil || failed || m.Blobs.Has(root.Digest) {
-		return piecesum.List{}, false
+		return nil
 	}
-	algorithm := allowedAlgorithm(m.Store.State(), piecesum.Fastest())
 	for _, p := range peers {
-		asking, cancel := context.WithTimeout(ctx, peerSumsTimeout)
-		l, err := p.Client.PieceSums(asking, p.address(), root.Digest, algorithm)
+		asking, cancel := context.WithTimeout(ctx, peerTimeout)
+		encoded, err := p.Client.RootSums(asking, p.address(), root.Digest)
 		cancel()
-		if err == nil && l.Blob == root && l.PieceLength == torrent.PieceLength {
+		if err != nil {
+			continue
+		}
+		if sums, err := blob.ParseRootSums(encoded, root, torrent.PieceLength); err == nil {
 			m.sumsTried.Store(root.Digest, true)
-			return l, true
+			return sums
 		}
 	}
-	return piecesum.List{}, false
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -67,12 +68,8 @@ func (h *head) writeSums(t *testing.T, root fleet.Blob, content func(piecesum.Al
 // adoptWrong gives h other bytes under the name of a root, with lists that accept them.
 func (h *head) adoptWrong(t *testing.T, root fleet.Blob) {
 	t.Helper()
-	tmp, err := h.blobs.TempDir()
-	must(t, err)
-	path := filepath.Join(tmp.Path(), "root")
-	must(t, os.WriteFile(path, noise(9, int(root.Size)), 0o600))
-	must(t, h.blobs.AdoptPieces(t.Context(), path, listOf(t, 9, root, piecesum.SHA256)))
-	must(t, tmp.Remove())
+	must(t, os.WriteFile(filepath.Join(h.blobs.Dir(), root.Digest.String()), noise(9, int(root.Size)), 0o444))
+	h.writeSums(t, root, func(a piecesum.Algorithm) []byte { return listOf(t, 9, root, a).Encode() })
 }
 
 func TestRootsGetTheirPieceSumsInTheBackground(t *testing.T) {
@@ -257,5 +254,21 @@ func TestRangesOfARootAreVerifiedByItsPieceSums(t *testing.T) {
 	a.findFaults()
 	if !a.is(3, 0, 1)() {
 		t.Error("the damage is not reported")
+	}
+}
+
+func TestWrongPieceSumsOfAPeerBanNoNode(t *testing.T) {
+	s := newScene(t, 2, nil)
+	a, b := s.heads[0], s.heads[1]
+	v := a.version(t, 1, sumsRootSize)
+	a.writeSums(t, v.Root, func(a piecesum.Algorithm) []byte { return listOf(t, 9, v.Root, a).Encode() })
+	node := newScene(t, 3, nil).heads[2] // any server with the root, at an address that no controller has
+	node.version(t, 1, sumsRootSize)
+	must(t, node.origin.seed(v.Root.Digest, v.Torrent))
+	b.nodes = append(b.nodes, node.server.Addr())
+	must(t, b.Manager.Pull(t.Context(), asked(v), ignore))
+	b.mustHold(t, v)
+	if banned := b.swarm.BannedPeers(); len(banned) > 0 || !strings.Contains(b.logs.String(), "wrong piece sums") {
+		t.Errorf("%v are banned, and the log has %q; want no ban and a warning", banned, b.logs)
 	}
 }

@@ -7,6 +7,13 @@ declare namespace Api {
     target?: Target;
     untried?: string[];
   }
+  interface ApiDownload {
+    controller_rate: number;
+    eta_ns?: number;
+    image: string;
+    nodes: SwarmNodes;
+    rate: number;
+  }
   interface Attestation {
     chain?: string;
     firmware?: Firmware;
@@ -181,11 +188,9 @@ declare namespace Api {
     size: number;
   }
   interface Download {
-    controller_rate: number;
-    eta_ns?: number;
-    image: string;
-    nodes: SwarmNodes;
-    rate: number;
+    bytes: number;
+    from?: string;
+    nodes: string[] | null;
   }
   interface Effect {
     fields: Field[] | null;
@@ -527,7 +532,7 @@ declare namespace Api {
   interface OverviewLine {
     cells?: Group[];
     controllers?: ControllerView[];
-    downloads?: Download[];
+    downloads?: ApiDownload[];
     error?: Error;
     phases?: PhaseTime[];
     problems?: OverviewProblem[];
@@ -623,6 +628,7 @@ declare namespace Api {
   interface PrefetchReport {
     failure?: string;
     image?: string;
+    keeps_image?: boolean;
     stalled?: boolean;
     store?: string;
     swarm?: SwarmReport;
@@ -707,6 +713,7 @@ declare namespace Api {
     busy: string[] | null;
     config?: number;
     description?: Description;
+    downloads?: Download[];
     ended?: string;
     failed?: Record<string, string>;
     forgiven?: number;

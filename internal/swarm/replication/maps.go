@@ -1,0 +1,139 @@
+package replication
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"slices"
+	"sync"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/image/blockindex"
+	"github.com/samara-hpc/samara/internal/swarm/delta"
+)
+
+// maxCachedMaps bounds the pairs of roots whose maps stay in memory. A rollout needs one for each version that its
+// nodes run.
+const maxCachedMaps = 32
+
+// A mapCache computes the map of each pair of roots once, however many nodes ask for it at the same time.
+type mapCache struct {
+	mu     sync.Mutex
+	byPair map[[2]fleet.Digest]func() *delta.Map
+}
+
+// Map returns which bytes of the root next are also in the root old. It returns nil if this controller lacks the block
+// index of either. The result is shared, and must not be changed.
+func (m *Manager) Map(old, next fleet.Digest) *delta.Map {
+	c, pair := &m.maps, [2]fleet.Digest{old, next}
+	c.mu.Lock()
+	compute := c.byPair[pair]
+	if compute == nil {
+		if c.byPair == nil || len(c.byPair) >= maxCachedMaps {
+			c.byPair = map[[2]fleet.Digest]func() *delta.Map{}
+		}
+		compute = sync.OnceValue(func() *delta.Map { return m.computeMap(old, next) })
+		c.byPair[pair] = compute
+	}
+	c.mu.Unlock()
+	found := compute()
+	if found == nil { // the indexes may be there next time
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		delete(c.byPair, pair)
+	}
+	return found
+}
+
+func (m *Manager) computeMap(old, next fleet.Digest) *delta.Map {
+	if from := m.Blobs.BlockIndex(old); from != nil {
+		if to := m.Blobs.BlockIndex(next); to != nil {
+			return new(mapBlocks(from, to))
+		}
+	}
+	return nil
+}
+
+// mapBlocks returns the map of all blocks of next that old has too, and of the zeros between blocks.
+func mapBlocks(old, next *blockindex.Index) delta.Map {
+	first := make(map[blockindex.Sum]int, len(old.Blocks))
+	for i, b := range slices.Backward(old.Blocks) {
+		first[b.Sum] = i
+	}
+	m := delta.Map{Old: old.Blob, New: next.Blob}
+	expected := 0 // the block of old after the last one that was used. Preferring it keeps runs long.
+	for i, b := range next.Blocks {
+		at, found := expected, true
+		if at == len(old.Blocks) || old.Blocks[at].Sum != b.Sum {
+			at, found = first[b.Sum]
+		}
+		padding := delta.Run{To: b.End(), From: delta.Zeros, Length: paddingAfter(next, i)}
+		if found {
+			m.Append(delta.Run{To: b.Offset, From: old.Blocks[at].Offset, Length: b.Length})
+			if expected = at + 1; paddingAfter(old, at) >= padding.Length {
+				padding.From = old.Blocks[at].End()
+			}
+		}
+		if padding.Length > 0 {
+			m.Append(padding)
+		}
+	}
+	return m
+}
+
+// paddingAfter returns the number of zeros between a block and the next one.
+func paddingAfter(x *blockindex.Index, block int) int64 {
+	if block+1 == len(x.Blocks) {
+		return 0
+	}
+	return x.Blocks[block+1].Offset - x.Blocks[block].End()
+}
+
+// buildIndexes builds the block indexes of roots that have none, such as those of earlier releases, until ctx ends.
+func (m *Manager) buildIndexes(ctx context.Context) error {
+	failed := map[fleet.Digest]bool{}
+	for {
+		select {
+		case <-m.wakeIndex:
+		case <-ctx.Done():
+			return nil
+		}
+		for _, root := range newestRoots(m.Store.State(), "") {
+			if failed[root.Digest] {
+				continue
+			}
+			_, err := m.Blobs.BuildBlockIndex(ctx, root.Digest)
+			if ctx.Err() != nil {
+				return nil
+			}
+			// Corrupt and missing blobs are fetched, and then they are tried again.
+			if err != nil && !errors.Is(err, blob.ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) {
+				failed[root.Digest] = true
+				m.Logger.Warn("cannot index an image, so nodes download all of it and of its successors",
+					"blob", root.Digest.Short(), "err", err)
+			}
+		}
+	}
+}
+
+// newestRoots returns the roots of all image versions, each once: first those of one image, and the newest first.
+func newestRoots(state fleet.State, image string) (roots []fleet.Blob) {
+	var own, others []fleet.ImageVersion
+	for img := range state.Images() {
+		if img.Name == image {
+			own = append(own, img.Versions...)
+		} else {
+			others = append(others, img.Versions...)
+		}
+	}
+	for _, versions := range [][]fleet.ImageVersion{own, others} {
+		slices.SortFunc(versions, func(a, b fleet.ImageVersion) int { return b.Imported.Compare(a.Imported) })
+		for _, v := range versions {
+			if !slices.Contains(roots, v.Root) {
+				roots = append(roots, v.Root)
+			}
+		}
+	}
+	return roots
+}
