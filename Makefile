@@ -221,6 +221,12 @@ bench-rate: build ## download an image over links without a limit, beside plain 
 	go build $(AGENT_GCFLAGS) -o bin/bench-rate ./test/bench/rate
 	$(SUDO) bin/bench-rate -samara bin/samara -out $(OUT)
 
+.PHONY: bench-delta
+bench-delta: build ## update a Debian root of 4 GB with and without the reuse of its old version, into out/bench-delta.json
+	./test/prepare test
+	go build $(AGENT_GCFLAGS) -o bin/bench-delta ./test/bench/delta
+	$(SUDO) bin/bench-delta -samara bin/samara -out $(OUT)
+
 .PHONY: bench-idle
 bench-idle: build ## watch agents that have nothing to do, for five minutes each way, into out/bench-idle.json
 	./test/prepare test

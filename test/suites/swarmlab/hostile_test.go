@@ -106,7 +106,7 @@ func (s *swarmOfAll) checkBans() {
 		client := c.Client()
 		defer client.Close()
 		s.must(lab.Poll(s.ctx, func(ctx context.Context) (bool, string) {
-			v, err := client.Swarm(ctx, fleet.ImageRef{Name: imageName})
+			v, err := client.Swarm(ctx, fleet.ImageRef{Name: ImageName})
 			if err != nil {
 				return false, err.Error()
 			}

@@ -40,7 +40,7 @@ func TestPrefetch(t *testing.T) {
 		t.Errorf("the origin sent %s to a node that boots what others have prefetched, want none", share(sent))
 	}
 
-	_, err := at.Run(h.ctx, "image", "prefetch", imageName, "--cancel")
+	_, err := at.Run(h.ctx, "image", "prefetch", ImageName, "--cancel")
 	h.must(err)
 	_, err = at.WaitBoot(h.ctx, h.Nodes[0].ID, func(b fleet.Boot) bool { return b.Prefetch.Image.IsZero() })
 	h.must(err)
@@ -61,7 +61,7 @@ func imageIsPrefetched(h *fixture, m *Samara) {
 	_, err := at.Run(h.ctx, "node", "set", "n[001-005]", "--prefetch-ram")
 	h.must(err)
 	var groups []api.PrefetchGroup
-	h.must(at.Ask(h.ctx, &groups, "image", "prefetch", imageName, "--wait"))
+	h.must(at.Ask(h.ctx, &groups, "image", "prefetch", ImageName, "--wait"))
 	size := m.Image.Root.Size
 	if len(groups) != 2 || groups[0].Have != 5*size || !strings.Contains(groups[1].Reason, "prefetch_ram") {
 		t.Fatalf("got %+v, want five nodes with the image, and one that may not hold it", groups)

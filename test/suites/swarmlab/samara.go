@@ -21,7 +21,8 @@ import (
 	"github.com/samara-hpc/samara/test/suites/swarmlab/peer"
 )
 
-const imageName = "lab"
+// ImageName is that of the image that all nodes boot.
+const ImageName = "lab"
 
 // requestTimeout limits one request to a controller.
 const requestTimeout = 10 * time.Second
@@ -64,7 +65,7 @@ func OpenSamara(ctx context.Context, s *Site, binary, dir string, size int64) (*
 	complete := filepath.Join(dir, "complete")
 	if _, err := os.Stat(complete); err == nil {
 		if err = c.Serve(ctx); err == nil {
-			m.Image, err = c.Image(ctx, imageName)
+			m.Image, err = c.Image(ctx, ImageName)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%w; to start with a new cluster, remove %s", err, dir)
@@ -107,10 +108,10 @@ func (m *Samara) Import(ctx context.Context, size int64, seed uint64) error {
 	}
 	defer os.Remove(tar)
 	first := m.Controllers[0]
-	if _, err := first.Run(ctx, "image", "import", tar, imageName); err != nil {
+	if _, err := first.Run(ctx, "image", "import", tar, ImageName); err != nil {
 		return err
 	}
-	image, err := first.Image(ctx, imageName)
+	image, err := first.Image(ctx, ImageName)
 	if err != nil {
 		return err
 	}
@@ -150,7 +151,7 @@ func (m *Samara) AddNodes(ctx context.Context, nodes ...int) error {
 			continue
 		}
 		_, err := m.Controllers[0].Run(ctx, "node", "add", strings.Join(names, ","), "--mac", strings.Join(macs, ","),
-			"--ip", first.String(), "--image", imageName, "--rack", r.ID)
+			"--ip", first.String(), "--image", ImageName, "--rack", r.ID)
 		if err != nil {
 			return err
 		}
