@@ -81,15 +81,13 @@ func (d *blobData) unmap() {
 // writeMapped writes b at off through the mapping. It returns false if there is none, or if the tmpfs is full: then a
 // write to the file reports the reason.
 func (d *blobData) writeMapped(b []byte, off int64) bool {
-	d.mu.RLock()
-	defer d.mu.RUnlock()
-	return d.mem != nil && withoutFault(func() { copy(d.mem[off:], b) })
+	return d.withMapped(off, int64(len(b)), func(mem []byte) { copy(mem, b) })
 }
 
 // inspect calls use with length bytes from off, and returns its error or that of reading. use must not keep the bytes
 // or pass them to another goroutine.
 func (d *blobData) inspect(off, length int64, use func([]byte) error) (err error) {
-	if d.inspectMapped(off, length, func(b []byte) { err = use(b) }) {
+	if d.withMapped(off, length, func(b []byte) { err = use(b) }) {
 		return err
 	}
 	buf := d.buffer(length)
@@ -113,8 +111,8 @@ func (d *blobData) buffer(length int64) *[]byte {
 	return buf
 }
 
-// inspectMapped calls use with bytes of the mapping. It returns false if there is none, or if they cannot be read.
-func (d *blobData) inspectMapped(off, length int64, use func([]byte)) bool {
+// withMapped calls use with bytes of the mapping. It returns false if there is none, or after a memory fault.
+func (d *blobData) withMapped(off, length int64, use func([]byte)) bool {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	return d.mem != nil && withoutFault(func() { use(d.mem[off : off+length]) })

@@ -14,7 +14,6 @@
 package seeder
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -84,7 +83,8 @@ type Client struct {
 
 	mu        sync.Mutex // not held during calls into the library, which calls back under its own lock
 	downloads map[Hash]*Download
-	conns     map[*peerConn]struct{}   // that have an uploader
+	conns     map[uint64]*peerConn     // that have an uploader, by id
+	lastConn  uint64                   // the highest id
 	banned    map[netip.Addr]time.Time // by the time of the ban
 }
 
@@ -109,7 +109,7 @@ func Open(c Config) (*Client, error) {
 		files:     c.Files,
 		scheduler: newUploadScheduler(c.UploadLimit),
 		buffers:   newBlockBuffers(),
-		conns:     make(map[*peerConn]struct{}),
+		conns:     make(map[uint64]*peerConn),
 		closed:    make(chan struct{}),
 		downloads: make(map[Hash]*Download),
 		banned:    make(map[netip.Addr]time.Time),
@@ -235,39 +235,6 @@ func (c *Client) SetOrigins(addrs []netip.Addr) {
 
 func (c *Client) isOrigin(a netip.Addr) bool { return slices.Contains(*c.origins.Load(), a) }
 
-// banReported is how long BannedPeers reports a ban. The ban itself lasts until the client is closed.
-const banReported = time.Hour
-
-// BannedPeers returns the peers that were banned within the last hour because they sent corrupt data, the latest first, at
-// most fleet.MaxBannedPeers.
-func (c *Client) BannedPeers() []netip.Addr {
-	c.noteBans()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	var peers []netip.Addr
-	for a, at := range c.banned {
-		if time.Since(at) < banReported {
-			peers = append(peers, a)
-		}
-	}
-	slices.SortFunc(peers, func(a, b netip.Addr) int { return cmp.Or(c.banned[b].Compare(c.banned[a]), a.Compare(b)) })
-	return peers[:min(len(peers), fleet.MaxBannedPeers)]
-}
-
-// noteBans logs and remembers new bans of the library.
-func (c *Client) noteBans() {
-	all := c.client.BadPeerIPs()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, text := range all {
-		a, err := netip.ParseAddr(text)
-		if _, known := c.banned[a.Unmap()]; err == nil && !known {
-			c.banned[a.Unmap()] = time.Now()
-			c.logger.Warn("banned a peer that sent corrupt data", "peer", a.Unmap())
-		}
-	}
-}
-
 // disconnectAll closes all connections of a torrent.
 func (c *Client) disconnectAll(t *torrent.Torrent) {
 	c.disconnecting.Lock()
@@ -352,6 +319,13 @@ func (c *Client) add(info []byte, d *Download) error {
 		Storage:   d,
 		ChunkSize: peerproto.Integer(d.blockLength),
 	}})
+	if err == nil {
+		t.SetOnWriteChunkError(func(error) { // by default the download would also end for a block that broke off
+			if d.failureReason() != nil {
+				t.DisallowDataDownload()
+			}
+		})
+	}
 	c.mu.Lock()
 	paused := c.paused.Load()
 	if c.isClosed() { // a concurrent Close did not see the torrent
@@ -410,7 +384,7 @@ func (c *Client) download(h Hash) *Download {
 func (c *Client) allConns() []*peerConn {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return slices.Collect(maps.Keys(c.conns))
+	return slices.Collect(maps.Values(c.conns))
 }
 
 func (c *Client) allDownloads() []*Download {
@@ -419,10 +393,10 @@ func (c *Client) allDownloads() []*Download {
 	return slices.Collect(maps.Values(c.downloads))
 }
 
-// ignores reports whether a download ignores an address after it stalled.
+// ignores reports whether an address is banned, or a download ignores it after it stalled.
 func (c *Client) ignores(addr netip.Addr) bool {
 	now := time.Now()
-	return slices.ContainsFunc(c.allDownloads(), func(d *Download) bool { return d.ignores(addr, now) })
+	return c.isBanned(addr) || slices.ContainsFunc(c.allDownloads(), func(d *Download) bool { return d.ignores(addr, now) })
 }
 
 func (c *Client) hashes() []Hash {

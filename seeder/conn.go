@@ -115,12 +115,12 @@ func newDialer(from netip.Addr, c *Client) dialer {
 
 // Dial connects to an allowed peer.
 func (d dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	to, err := netip.ParseAddrPort(addr)
+	to, err := parsePeerAddr(addr)
 	if err != nil {
 		return nil, fmt.Errorf("connecting to peer: %w", err)
 	}
 	if a := to.Addr().Unmap(); !d.client.allow(a) || d.client.ignores(a) {
-		return nil, fmt.Errorf("connecting to peer %s: address is not allowed, or ignored after a stall", to)
+		return nil, fmt.Errorf("connecting to peer %s: address is not allowed, banned, or ignored after a stall", to)
 	}
 	conn, err := d.DialContext(ctx, d.DialerNetwork(), addr)
 	if err != nil {

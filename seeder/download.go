@@ -71,7 +71,6 @@ type Download struct {
 
 	mu          sync.Mutex
 	have        []bool      // verified pieces
-	corrupt     []bool      // pieces that failed verification at least once
 	requested   []int       // by piece: pending requests
 	lastRequest []time.Time // by piece: when a block of it was last requested
 	wanted      int         // number of leading pieces that the library is to download: see extendWanted
@@ -82,11 +81,13 @@ type Download struct {
 	changed     chan struct{} // closed and replaced whenever a piece is verified
 
 	peers     map[*torrent.PeerConn]*peerState
-	blocks    int           // received from peers, duplicates included
+	blocks    int           // received from peers
 	lastBlock time.Time     // when the latest of them arrived
 	latency   time.Duration // from a request to its block, on average
 	ignored   map[netip.Addr]ignoredPeer
-	disputed  map[int]struct{} // verified pieces that the library considers corrupt
+	disputed  map[int]struct{}             // verified pieces that the library considers corrupt
+	senders   map[int]map[int64]netip.Addr // of the blocks in the file, by piece that is not verified and by offset
+	suspects  map[int][]suspect            // by piece that was corrupt
 
 	// pieceLocks keep verified bytes unchanged. That of a piece is held for reading while a block is written, and for
 	// writing from the start of the piece's verification until the result is recorded.
@@ -107,7 +108,6 @@ func newDownload(c *Client, i Info, h Hash, file File) *Download {
 		complete:    make(chan struct{}),
 		failed:      make(chan struct{}),
 		have:        make([]bool, i.Pieces()),
-		corrupt:     make([]bool, i.Pieces()),
 		requested:   make([]int, i.Pieces()),
 		lastRequest: make([]time.Time, i.Pieces()),
 		missing:     i.Pieces(),
@@ -117,6 +117,8 @@ func newDownload(c *Client, i Info, h Hash, file File) *Download {
 		lastBlock:   time.Now(),
 		ignored:     make(map[netip.Addr]ignoredPeer),
 		disputed:    make(map[int]struct{}),
+		senders:     make(map[int]map[int64]netip.Addr),
+		suspects:    make(map[int][]suspect),
 		wanted:      min(2*wantedAhead, i.Pieces()),
 		wantMore:    make(chan struct{}, 1),
 	}
@@ -144,7 +146,7 @@ func (d *Download) AddPeers(peers []netip.AddrPort) {
 		}
 		// The library bans an untrusted peer for one corrupt piece. A controller is trusted, since the network may have
 		// damaged the piece, and a node without controllers cannot boot.
-		info := torrent.PeerInfo{Addr: p, Source: torrent.PeerSourceDirect, Trusted: d.client.isOrigin(p.Addr())}
+		info := torrent.PeerInfo{Addr: peerAddr{p}, Source: torrent.PeerSourceDirect, Trusted: d.client.isOrigin(p.Addr())}
 		if d.ignores(p.Addr(), time.Now()) {
 			last = append(last, info)
 		} else {
@@ -308,6 +310,7 @@ func (d *Download) storePiece(piece int, b []byte, source *atomic.Int64) (fresh 
 		return false, err
 	}
 	source.Add(int64(len(b))) // first, or Progress would count the piece as one from the swarm
+	d.banSuspects(piece, b)
 	d.markVerified(piece)
 	return true, nil
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/anacrolix/torrent"
@@ -86,6 +87,9 @@ func (q quietHandler) Enabled(ctx context.Context, l slog.Level) bool {
 }
 
 func (q quietHandler) Handle(ctx context.Context, r slog.Record) error {
+	if strings.Contains(r.Message, "writing received chunk") { // a block broke off, or Wait reports the error
+		return nil
+	}
 	r.Level = lowerLevel(r.Level)
 	return q.Handler.Handle(ctx, r)
 }

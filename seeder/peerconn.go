@@ -9,8 +9,10 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	peerproto "github.com/anacrolix/torrent/peer_protocol"
@@ -18,49 +20,61 @@ import (
 	"github.com/samara-hpc/samara/seeder/origin"
 )
 
-// A peerConn is a TCP connection between a client and a peer, as the library sees it. The library downloads over it,
-// and announces pieces. It never sees a request: Read takes them out of the stream, and an uploader sends their blocks
-// between the library's messages.
+// A peerConn is a TCP connection between a client and a peer, as the library sees it. The library requests blocks over
+// it, and announces pieces. It never sees a request: Read takes them out of the stream, and an uploader sends their
+// blocks between the library's messages. Nor does it see the data of a block: see receive.go.
 type peerConn struct {
 	net.Conn
-	tcp    *net.TCPConn // the same connection
+	tcp    *net.TCPConn   // the same connection
+	addr   netip.AddrPort // of the peer
 	client *Client
 	slot   *connSlot // nil if the client dialed
 	once   sync.Once
 
 	// For the one goroutine that reads.
-	in       *bufio.Reader
-	passing  int       // bytes of messages that Read returns next
-	payload  int       // bytes of a block that follow them
-	download *Download // nil until the peer's handshake was read
-	fast     bool      // the peer understands REJECT (BEP 6)
+	in      *bufio.Reader
+	passing int // bytes of messages that Read returns next
+	arrival
 
-	uploader    atomic.Pointer[uploader] // nil until the peer's handshake was read
+	// Set once the peer's handshake was read.
+	id       uint64 // in Client.conns
+	raw      syscall.RawConn
+	download *Download
+	fast     bool // the peer understands REJECT (BEP 6)
+	uploader atomic.Pointer[uploader]
+
 	lastRequest atomic.Pointer[time.Time]
 }
 
 // newPeerConn wraps a connection, of which begun was read already.
 func newPeerConn(c *Client, conn *net.TCPConn, begun []byte, slot *connSlot) *peerConn {
-	// The buffer is small, so that nearly all of a block is read directly into the library's memory.
+	// The buffer is small, so that nearly all of a block is read directly to its place.
 	in := bufio.NewReaderSize(io.MultiReader(bytes.NewReader(begun), conn), 2<<10)
-	return &peerConn{Conn: conn, tcp: conn, client: c, slot: slot, in: in}
+	remote := conn.RemoteAddr().(*net.TCPAddr).AddrPort()
+	addr := netip.AddrPortFrom(remote.Addr().Unmap(), remote.Port())
+	return &peerConn{Conn: conn, tcp: conn, addr: addr, client: c, slot: slot, in: in}
 }
 
-// Read returns the peer's handshake, and then its messages except requests and cancellations. A block is returned
-// apart from its header and in one piece, so the library's reader skips its buffer for blocks of 128 KiB and more.
+// RemoteAddr returns the peer's address for the library.
+func (c *peerConn) RemoteAddr() net.Addr { return peerAddr{c.addr} }
+
+// Read returns the peer's handshake, and then its messages except requests and cancellations, with a ticket in place of
+// each block.
 func (c *peerConn) Read(b []byte) (n int, err error) {
 	if c.download == nil {
 		if err := c.readHandshake(); err != nil {
 			return 0, err
 		}
 	}
-	if c.passing == 0 && c.payload > 0 {
-		n, err = io.ReadFull(c.in, b[:min(len(b), c.payload)])
-		c.payload -= n
-		return n, err
+	if len(c.ticket) == 0 {
+		if err := c.scan(); err != nil {
+			return 0, err
+		}
 	}
-	if err := c.scan(); err != nil {
-		return 0, err
+	if len(c.ticket) > 0 {
+		n = copy(b, c.ticket)
+		c.ticket = c.ticket[n:]
+		return n, nil
 	}
 	n, err = c.in.Read(b[:min(len(b), c.passing)])
 	c.passing -= n
@@ -101,24 +115,29 @@ func (c *peerConn) readHandshake() error {
 	if err != nil {
 		return err
 	}
-	c.download, c.fast, c.passing = d, hello.SupportsFast(), handshakeLength
+	c.raw, c.download, c.fast, c.passing = out.raw, d, hello.SupportsFast(), handshakeLength
 	return c.client.startUploader(c, newUploader(out, d, c.client.scheduler, &d.queue))
 }
 
 // scan finds the bytes that Read returns next, and serves the requests before them. It takes all whole messages that
 // have arrived, which the library then handles under one lock.
 func (c *peerConn) scan() error {
-	for c.payload == 0 && (c.passing == 0 || c.passing+requestLength <= c.in.Buffered()) {
+	if _, err := c.in.Discard(c.unread); err != nil { // a block that was not needed, or was given up
+		return err
+	}
+	c.unread = 0
+	for c.passing == 0 || c.passing+requestLength <= c.in.Buffered() {
 		kind, length, err := c.peekMessage()
+		isRequest := (kind == peerproto.Request || kind == peerproto.Cancel) && length == requestLength
 		switch {
 		case err != nil:
 			return err
-		case kind == peerproto.Piece && length > pieceHeader:
-			c.passing, c.payload = c.passing+pieceHeader, length-pieceHeader
-		case kind != peerproto.Request && kind != peerproto.Cancel || length != requestLength:
+		case kind != peerproto.Piece && !isRequest:
 			c.passing += length // the library rejects what is malformed or too long
 		case c.passing > 0:
 			return nil
+		case kind == peerproto.Piece:
+			return c.readBlockHeader(length)
 		default:
 			if err := c.readRequest(kind); err != nil {
 				return err
@@ -213,12 +232,14 @@ func (c *Client) startUploader(conn *peerConn, u *uploader) error {
 		return ErrClosed
 	}
 	conn.uploader.Store(u)
-	c.conns[conn] = struct{}{}
+	c.lastConn++
+	conn.id = c.lastConn
+	c.conns[conn.id] = conn
 	c.uploading.Go(func() {
 		u.run()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		delete(c.conns, conn)
+		delete(c.conns, conn.id)
 	})
 	return nil
 }

@@ -110,12 +110,18 @@ func TestNodeSendsNothingThatItHasNotVerified(t *testing.T) {
 }
 
 // withoutRequests returns the whole messages at the start of a stream, except requests and cancellations, and the
-// blocks that stay requested. It stops at a request that is invalid.
+// blocks that stay requested. The data of a block becomes the ticket 0. It stops at a request or block that is invalid.
 func withoutRequests(d *Download, stream []byte) (rest []byte, requested []origin.Block) {
 	for len(stream) >= 4 && int(binary.BigEndian.Uint32(stream)) <= len(stream)-4 {
 		m := stream[:4+binary.BigEndian.Uint32(stream)]
 		stream = stream[len(m):]
 		switch {
+		case len(m) > 4 && m[4] == byte(peerproto.Piece):
+			if len(m) <= pieceHeader || len(m) > pieceHeader+shortBlock {
+				return rest, requested
+			}
+			index, begin := binary.BigEndian.Uint32(m[5:]), binary.BigEndian.Uint32(m[9:])
+			rest = append(rest, encodeMessage(make([]byte, ticketLength), m[4], index, begin)...)
 		case len(m) != requestLength || m[4] != byte(peerproto.Request) && m[4] != byte(peerproto.Cancel):
 			rest = append(rest, m...)
 		case m[4] == byte(peerproto.Cancel):
@@ -136,19 +142,21 @@ type noDeadline struct{ net.Conn }
 
 func (noDeadline) SetReadDeadline(time.Time) error { return nil }
 
-// FuzzPeerStream checks that the library reads a peer's messages unchanged, and no request, however they arrive.
+// FuzzPeerStream checks that the library reads a peer's messages, but no request and no data, however they arrive.
 func FuzzPeerStream(f *testing.F) {
 	stream := slices.Concat(
 		encode(peerproto.Have, 1), []byte{0, 0, 0, 0}, encode(peerproto.Request, 0, 0, 9), encode(peerproto.Unchoke),
 		encodeMessage(bytes.Repeat(encode(peerproto.Request, 0, 1, 1), 200), byte(peerproto.Piece), 0, 0),
-		encode(peerproto.Request, 0, 9, 9), encode(peerproto.Cancel, 0, 0, 9), encode(peerproto.Piece, 0, 0),
+		encode(peerproto.Request, 0, 9, 9), encode(peerproto.Cancel, 0, 0, 9),
 		encodeMessage(make([]byte, 3000), byte(peerproto.Bitfield)), encode(peerproto.Request, 1, 0, 9),
 	)
 	f.Add(stream, true)
 	f.Add(stream, false)
+	f.Add(slices.Concat(encode(peerproto.Piece, 0, 0), stream), false)
 	i := Info{Size: 2 * MinPieceLength, PieceLength: MinPieceLength, Sums: make([]byte, 2*len(Hash{}))}
 	f.Fuzz(func(t *testing.T, stream []byte, slowly bool) {
 		d := newDownload(new(Client), i, Hash{}, nil)
+		d.blockLength = shortBlock
 		d.markVerified(0)
 		var in io.Reader = bytes.NewReader(stream)
 		if slowly {

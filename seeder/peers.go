@@ -1,6 +1,7 @@
 package seeder
 
 import (
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -48,7 +49,6 @@ func (c *Client) setCallbacks(l *torrent.ClientConfig) {
 	l.Callbacks.ReadMessage = c.messageRead
 	l.Callbacks.SentRequest = []func(torrent.PeerRequestEvent){func(e torrent.PeerRequestEvent) { c.requestChanged(e, 1) }}
 	l.Callbacks.DeletedRequest = []func(torrent.PeerRequestEvent){func(e torrent.PeerRequestEvent) { c.requestChanged(e, -1) }}
-	l.Callbacks.ReceivedUsefulData = []func(torrent.ReceivedUsefulDataEvent){c.dataReceived}
 	l.Callbacks.PeerConnClosed = c.peerDisconnected
 }
 
@@ -77,6 +77,9 @@ func (c *Client) extendedHandshake(p *torrent.PeerConn, m *peerproto.ExtendedHan
 }
 
 func (c *Client) messageRead(p *torrent.PeerConn, m *peerproto.Message) {
+	if m.Type == peerproto.Piece {
+		c.resizeTicket(p, m)
+	}
 	d := c.downloadOf(&p.Peer)
 	if d == nil {
 		return
@@ -95,12 +98,6 @@ func (c *Client) requestChanged(e torrent.PeerRequestEvent, n int) {
 	}
 }
 
-func (c *Client) dataReceived(e torrent.ReceivedUsefulDataEvent) {
-	if d := c.downloadOf(e.Peer); d != nil {
-		d.countBytes(addrOf(e.Peer).Addr(), int64(len(e.Message.Piece)))
-	}
-}
-
 func (c *Client) peerDisconnected(p *torrent.PeerConn) {
 	if d := c.downloadOf(&p.Peer); d != nil {
 		d.removePeer(p)
@@ -113,15 +110,22 @@ func (c *Client) disconnect(p *torrent.PeerConn, reason string) {
 	go func() { _ = p.Close() }() // it always returns nil
 }
 
+// A peerAddr is the address of a peer as the library gets it. The library hashes every block that comes from an address
+// which netip can parse, for bans that ban.go decides without that cost. So the IP address is written in brackets,
+// which only package net accepts for IPv4.
+type peerAddr struct{ netip.AddrPort }
+
+func (a peerAddr) Network() string { return "tcp" }
+func (a peerAddr) String() string  { return fmt.Sprintf("[%s]:%d", a.Addr(), a.Port()) }
+
+// parsePeerAddr is the inverse of peerAddr.String.
+func parsePeerAddr(text string) (netip.AddrPort, error) {
+	return netip.ParseAddrPort(strings.Replace(strings.TrimPrefix(text, "["), "]", "", 1))
+}
+
 func addrOf(p *torrent.Peer) netip.AddrPort {
-	if p.RemoteAddr == nil {
-		return netip.AddrPort{}
-	}
-	a, err := netip.ParseAddrPort(p.RemoteAddr.String())
-	if err != nil {
-		return netip.AddrPort{}
-	}
-	return netip.AddrPortFrom(a.Addr().Unmap(), a.Port())
+	a, _ := p.RemoteAddr.(peerAddr)
+	return a.AddrPort
 }
 
 // addPeer adds a connection. It reports whether its address has few enough.
@@ -166,11 +170,6 @@ func (d *Download) countMessage(p *torrent.PeerConn, m *peerproto.Message) strin
 	if !m.Keepalive {
 		switch m.Type {
 		case peerproto.Piece:
-			d.blocks++
-			d.lastBlock = now
-			d.measureLatency(c, now)
-			c.lastProgress, c.blocksThen = now, d.blocks
-			c.lastSent, c.rejected = now, 0
 			c.pace.add(now, 1)
 			p.PeerMaxRequests = c.queueLimit()
 			return ""
@@ -203,6 +202,19 @@ func (d *Download) countMessage(p *torrent.PeerConn, m *peerproto.Message) strin
 		return "too many messages"
 	}
 	return ""
+}
+
+// countBlock records that a whole block has arrived from a peer.
+func (d *Download) countBlock(p *torrent.PeerConn, now time.Time) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.blocks++
+	d.lastBlock = now
+	if c := d.peers[p]; c != nil {
+		d.measureLatency(c, now)
+		c.lastProgress, c.blocksThen = now, d.blocks
+		c.lastSent, c.rejected = now, 0
+	}
 }
 
 // countRequests adds n pending requests for blocks of a piece, or removes them if n is negative.

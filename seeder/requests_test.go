@@ -47,8 +47,7 @@ func TestOnlyLateRequestsMove(t *testing.T) {
 		time.Second:           minStallTimeout,
 	} {
 		c := newCrew(t, 1, false) // whose peer has ten pending requests
-		c.blocks++
-		c.measureLatency(c.peers[c.conns[0]], c.at.Add(every))
+		c.countBlock(c.conns[0], c.at.Add(every))
 		if got := c.stealGrace(); got != want {
 			t.Errorf("a block every %s: got %s, want %s", every, got, want)
 		}

@@ -49,9 +49,7 @@ func newCrew(t *testing.T, n int, origin bool) *crew {
 // deliver has some peers send a block each.
 func (c *crew) deliver(peers ...int) {
 	for _, k := range peers {
-		c.countMessage(c.conns[k], &peerproto.Message{Type: peerproto.Piece})
-		c.peers[c.conns[k]].lastProgress, c.peers[c.conns[k]].lastSent = c.at, c.at
-		c.lastBlock = c.at
+		c.countBlock(c.conns[k], c.at)
 	}
 }
 

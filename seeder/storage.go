@@ -12,7 +12,10 @@ import (
 // OpenTorrent makes d the storage of its torrent.
 func (d *Download) OpenTorrent(context.Context, *metainfo.Info, metainfo.Hash) (storage.TorrentImpl, error) {
 	return storage.TorrentImpl{
-		Piece: func(p metainfo.Piece) storage.PieceImpl { return d.piece(p.Index()) },
+		Piece: func(p metainfo.Piece) storage.PieceImpl {
+			start, _ := d.info.Bounds(p.Index())
+			return filePiece{d, p.Index(), start}
+		},
 		Close: func() error {
 			d.fileLock.Lock()
 			defer d.fileLock.Unlock()
@@ -22,19 +25,7 @@ func (d *Download) OpenTorrent(context.Context, *metainfo.Info, metainfo.Hash) (
 	}, nil
 }
 
-// piece returns the library's storage of a piece. A piece normally hashes itself. Once it was corrupt the library reads
-// it too, to find out which peer sent the wrong block.
-func (d *Download) piece(index int) storage.PieceImpl {
-	start, _ := d.info.Bounds(index)
-	p := filePiece{d, index, start}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.corrupt[index] {
-		return p
-	}
-	return hashingPiece{p}
-}
-
+// A filePiece is the library's storage of a piece.
 type filePiece struct {
 	d     *Download
 	index int
@@ -64,22 +55,33 @@ func (d *Download) verified(piece int) bool {
 	return d.have[piece]
 }
 
-// WriteAt writes a block, unless the piece is verified: verified bytes are mounted or being sent, and must not change.
-func (p filePiece) WriteAt(b []byte, off int64) (int, error) {
+// unlessVerified calls write unless the piece is verified: verified bytes are mounted or being sent, and must not
+// change. write must not wait for a peer.
+func (p filePiece) unlessVerified(write func() error) error {
 	p.d.fileLock.RLock()
 	defer p.d.fileLock.RUnlock()
 	if p.d.closed {
-		return 0, ErrDropped
+		return ErrDropped
 	}
 	p.d.pieceLocks[p.index].RLock()
 	defer p.d.pieceLocks[p.index].RUnlock()
 	if p.d.verified(p.index) {
-		return len(b), nil
+		return nil
 	}
-	if err := p.d.write(b, p.start+off); err != nil {
-		return 0, err
-	}
-	return len(b), nil
+	return write()
+}
+
+// store writes b at an offset of the piece, unless that is verified.
+func (p filePiece) store(b []byte, begin int64) error {
+	return p.unlessVerified(func() error { return p.d.write(b, p.start+begin) })
+}
+
+// withMapped lets write fill a part of the piece in place, if the file is mapped and the piece is not verified.
+func (p filePiece) withMapped(begin, length int64, write func([]byte)) {
+	_ = p.unlessVerified(func() error { // store reports the error
+		p.d.data.withMapped(p.start+begin, length, write)
+		return nil
+	})
 }
 
 // write writes to the file, and fails the download if it cannot. The caller holds d.fileLock and the piece's lock.
@@ -101,6 +103,7 @@ func (d *Download) markVerified(piece int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.have[piece] = true
+	delete(d.senders, piece)
 	d.notePiece(piece)
 	d.bytes += length
 	if d.missing == len(d.have) {
@@ -117,7 +120,6 @@ func (d *Download) markVerified(piece int) {
 func (p filePiece) MarkNotComplete() error {
 	p.d.mu.Lock()
 	defer p.d.mu.Unlock()
-	p.d.corrupt[p.index] = true
 	if p.d.have[p.index] {
 		p.d.disputed[p.index] = struct{}{}
 	}

@@ -7,7 +7,6 @@ import (
 	"crypto/sha1"
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/anacrolix/torrent/metainfo"
 
@@ -82,22 +81,17 @@ func (p filePiece) inspect() (intact bool, err error) {
 	_, length := d.info.Bounds(p.index)
 	err = d.data.inspect(p.start, length, func(b []byte) error {
 		intact = d.verify(p.index, b) == nil
+		if intact {
+			d.banSuspects(p.index, b)
+		} else {
+			d.noteSuspects(p.index, b)
+		}
 		return nil
 	})
 	if intact {
 		d.markVerified(p.index)
 	}
 	return intact, err
-}
-
-// WriteTo gives the library the piece to hash, or nothing if the piece is corrupt. The library knows only SHA-1, and
-// would accept a collision.
-func (p filePiece) WriteTo(w io.Writer) (int64, error) {
-	if intact, err := p.check(); !intact {
-		return 0, err
-	}
-	_, length := p.d.info.Bounds(p.index)
-	return io.Copy(w, io.NewSectionReader(p, 0, length))
 }
 
 // MarkComplete fails unless the piece is verified. The library's verdict alone never makes it so.
@@ -108,12 +102,9 @@ func (p filePiece) MarkComplete() error {
 	return nil
 }
 
-// A hashingPiece hashes itself.
-type hashingPiece struct{ filePiece }
-
 // SelfHash verifies the piece. It returns the SHA-1 that the library expects if the piece is intact, and another one if
 // not.
-func (p hashingPiece) SelfHash() (metainfo.Hash, error) {
+func (p filePiece) SelfHash() (metainfo.Hash, error) {
 	sum := p.d.info.Sum(p.index)
 	intact, err := p.check()
 	if !intact {

@@ -94,7 +94,7 @@ func TestRightSHA1WithWrongContentIsRejected(t *testing.T) {
 			if err := n.Put(length, forged[length:2*length]); !errors.Is(err, ErrPiece) {
 				t.Errorf("Put of the forged piece: got %v, want %v", err, ErrPiece)
 			}
-			// The second forger meets a piece that has failed before, which the library hashes by SHA-1.
+			// The second forger meets a piece that has failed before.
 			for host := byte(3); host <= 4; host++ {
 				forger := holder(t, host, info, forged)
 				feed(t, n.Download, forger.Addr())
@@ -172,7 +172,7 @@ func TestNoBlockChangesAPieceOnceItsCheckBegins(t *testing.T) {
 	info, ref := testInfo(t, blob)
 	n := fetchFast(t, 2, info, ref, nil)
 	piece, want := filePiece{d: n.Download}, blob[:n.info.PieceLength]
-	if _, err := piece.WriteAt(want, 0); err != nil {
+	if err := piece.store(want, 0); err != nil {
 		t.Fatal(err)
 	}
 	written := make(chan error, 1)
@@ -182,8 +182,8 @@ func TestNoBlockChangesAPieceOnceItsCheckBegins(t *testing.T) {
 			n.pieceLocks[index].RUnlock()
 		}
 		go func() {
-			_, err := piece.WriteAt([]byte("late"), 0)
-			written <- err
+			piece.withMapped(0, 4, func(mem []byte) { copy(mem, "late") })
+			written <- piece.store([]byte("late"), 0)
 		}()
 		return n.info.verifySHA1(index, data)
 	}
