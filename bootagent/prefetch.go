@@ -54,6 +54,8 @@ type prefetchJob struct {
 
 	work     int64     // bytes that download had received or checked at the last report
 	workedAt time.Time // when they last grew
+
+	maxRequest int64 // of the order that had the torrent
 }
 
 // locked calls f with the lock held.
@@ -77,7 +79,7 @@ func (p *prefetch) order(o *fleet.PrefetchOrder) {
 		}
 		if j := p.job; j != nil && j.nextImage == wanted {
 			if d = j.download; j.torrent == nil {
-				j.torrent = o.Torrent
+				j.torrent, j.maxRequest = o.Torrent, o.MaxRequest
 			}
 		}
 	})
@@ -257,7 +259,7 @@ func (a *agent) newPrefetchDownload(j *prefetchJob, torrent []byte, place prefet
 		Blob:         j.root,
 		Torrent:      torrent,
 		Controllers:  a.client,
-		MaxRequest:   a.manifest.MaxRequest,
+		MaxRequest:   j.maxRequest,
 		LinkSpeed:    download.ExpectedSpeed(download.LinkSpeed(a.iface.Name), a.manifest.Seeding),
 		Resume:       place.resume,
 		Base:         place.base,

@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/seeder"
+	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 // A timeline records the phases that this boot has reached, and why the current step fails. Its methods may be called from
@@ -215,7 +216,7 @@ func (a *agent) report() fleet.Report {
 	if seederClient, _ := a.image.current(); seederClient != nil {
 		swarm.BannedPeers = seederClient.BannedPeers()
 	}
-	swarm.Processed = a.image.processed()
+	swarm.Processed, swarm.MaxRequest = a.image.processed(), origin.MaxLongBlock
 	paused := a.seeding.paused()
 	swarm.Allowlist, swarm.Paused, swarm.Ended = a.allowlist.Load().ID, paused.reason, paused.ended
 	if a.seeding.canSendAgent() && !a.rebooting.Load() {

@@ -122,7 +122,7 @@ type Manifest struct {
 	Torrent        []byte        `json:"torrent"`        // the bencoded info dictionary, whose only file is Root
 	Controllers    []Controller  `json:"controllers"`
 	SwarmPort      uint16        `json:"swarm_port"`            // the BitTorrent port of nodes
-	MaxRequest     int64         `json:"max_request,omitempty"` // bytes that every controller serves at once; 0: 128 KiB
+	MaxRequest     int64         `json:"max_request,omitempty"` // bytes that every peer serves at once; 0: 128 KiB
 	Allowlist      Allowlist     `json:"allowlist,omitzero"`
 	Seeding        Seeding       `json:"seeding,omitzero"`
 	SeedAfterBoot  SeedAfterBoot `json:"seed_after_boot,omitempty"`
@@ -240,6 +240,8 @@ type SwarmReport struct {
 
 	// Processed is the bytes that it has read from its cache, or unpacked. The boot makes progress while that grows.
 	Processed int64 `json:"processed,omitempty"`
+	// MaxRequest is the bytes that its agent serves at once; 0 means 256 KiB.
+	MaxRequest int64 `json:"max_request,omitempty"`
 }
 
 // MaxBannedPeers bounds SwarmReport.BannedPeers.

@@ -40,6 +40,8 @@ type PrefetchOrder struct {
 	Torrent []byte           `json:"torrent,omitempty"` // of Root; only after PrefetchReport.WantTorrent
 	Peers   []netip.AddrPort `json:"peers,omitempty"`   // see ReportResponse
 	Origin  []netip.AddrPort `json:"origin,omitempty"`  // see ReportResponse
+
+	MaxRequest int64 `json:"max_request,omitempty"` // as in a Manifest, which may be older than some peers
 }
 
 // A PrefetchReport is how far a node is with a PrefetchOrder. Agents of earlier releases, and those of nodes that are

@@ -21,7 +21,7 @@ const writeTimeout = 10 * time.Second
 type blockWriter struct {
 	conn    *net.TCPConn
 	raw     syscall.RawConn
-	buffers *sync.Pool // *[]byte with room for a header and maxRequest bytes
+	buffers *sync.Pool // *[]byte with room for a header and longBlock bytes
 	timeout time.Duration
 	pace    pace // of bytes
 	unsent  int  // the socket's TCP_NOTSENT_LOWAT
@@ -38,7 +38,7 @@ func newBlockWriter(conn *net.TCPConn, buffers *sync.Pool) (*blockWriter, error)
 // newBlockBuffers returns the buffers of blockWriters.
 func newBlockBuffers() *sync.Pool {
 	return &sync.Pool{New: func() any {
-		b := make([]byte, pieceHeader+maxRequest)
+		b := make([]byte, pieceHeader+longBlock)
 		return &b
 	}}
 }
@@ -54,9 +54,8 @@ func (o *blockWriter) write(b []byte) error {
 // errUnreadable marks errors of the blob, as opposed to those of the connection.
 var errUnreadable = errors.New("reading the blob")
 
-// writeBlock writes head, at most pieceHeader bytes, and then length bytes of the blob from off, at most maxRequest. It
-// uses sendfile if the blob is a file, and copies the rest if that fails. The error is errUnreadable if the blob cannot
-// be read.
+// writeBlock writes head, at most pieceHeader bytes, and then length bytes of the blob from off. It uses sendfile if
+// the blob is a file, and copies the rest if that fails. The error is errUnreadable if the blob cannot be read.
 func (o *blockWriter) writeBlock(head []byte, blob *blobData, off int64, length int) error {
 	o.adaptUnsent(time.Now(), length)
 	if blob.file == nil {
@@ -88,11 +87,18 @@ func (o *blockWriter) adaptUnsent(now time.Time, length int) {
 func (o *blockWriter) copyBlock(head []byte, blob io.ReaderAt, off int64, length int) error {
 	buf := o.buffers.Get().(*[]byte)
 	defer o.buffers.Put(buf)
-	all := (*buf)[:len(head)+length]
-	if err := readFull(blob, all[copy(all, head):], off); err != nil {
-		return fmt.Errorf("%w: %w", errUnreadable, err)
+	for length > 0 {
+		n := min(length, longBlock)
+		part := (*buf)[:len(head)+n]
+		if err := readFull(blob, part[copy(part, head):], off); err != nil {
+			return fmt.Errorf("%w: %w", errUnreadable, err)
+		}
+		if err := o.write(part); err != nil {
+			return err
+		}
+		head, off, length = nil, off+int64(n), length-n
 	}
-	return o.write(all)
+	return nil
 }
 
 // sendfile writes head and a part of a file, and returns how many bytes of both were written.

@@ -260,7 +260,8 @@ type FetchOptions struct {
 	// LinkSpeed is that of the network interface in bytes per second, or the upload limit of peers if that is lower;
 	// 0 if unknown. It decides the length of requests.
 	LinkSpeed int64
-	// MaxRequest is the longest request that all controllers serve, in bytes. 0 means 128 KiB, which every release does.
+	// MaxRequest is the longest request that all controllers and nodes serve, in bytes. 0 means 128 KiB, which every
+	// release does.
 	MaxRequest int64
 	// DoubtSums is for a client that lives long, since its bans last. A piece that differs from Sums although it has
 	// the torrent's SHA-1 then ends the download with ErrSums. Otherwise its sender is banned as a forger.

@@ -33,7 +33,7 @@ func TestNodeServesRequestsInTheirOrder(t *testing.T) {
 	n := holder(t, 3, info, blob)
 	g := visitNode(t, n, 2, info)
 	blocks := []origin.Block{
-		{Piece: 9, Length: maxRequest}, {Piece: 2, Begin: 77, Length: 1}, {Piece: 5, Length: 16 << 10},
+		{Piece: 9, Length: longBlock}, {Piece: 2, Begin: 77, Length: 1}, {Piece: 5, Length: 16 << 10},
 	}
 	var total int64
 	for _, b := range blocks {
@@ -57,13 +57,13 @@ func TestNodeServesRequestsInTheirOrder(t *testing.T) {
 func TestNodeRejectsWhatItWillNotSend(t *testing.T) {
 	blob := testBlob(4 << 20)
 	info, _ := testInfo(t, blob)
-	request := func(piece uint32) []byte { return encode(peerproto.Request, piece, 0, maxRequest) }
+	request := func(piece uint32) []byte { return encode(peerproto.Request, piece, 0, longBlock) }
 	for name, c := range map[string]struct {
 		paused bool
 		say    []byte
 	}{
 		"a cancelled request": {say: slices.Concat(request(0), request(1), request(2), request(7),
-			encode(peerproto.Cancel, 7, 0, maxRequest))},
+			encode(peerproto.Cancel, 7, 0, longBlock))},
 		"too many requests": {say: bytes.Repeat(request(7), maxQueuedRequests+4)},
 		"during a pause":    {paused: true, say: request(7)},
 	} {
@@ -73,7 +73,7 @@ func TestNodeRejectsWhatItWillNotSend(t *testing.T) {
 			g := visitNode(t, n, 2, info)
 			n.SetPaused(c.paused)
 			g.send(t, c.say)
-			want := encode(peerproto.Reject, 7, 0, maxRequest)[4:]
+			want := encode(peerproto.Reject, 7, 0, longBlock)[4:]
 			if got := g.until(t, peerproto.Reject); !bytes.Equal(got, want) {
 				t.Errorf("got %v, want %v", got, want)
 			}

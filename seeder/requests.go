@@ -5,24 +5,31 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 // The lengths of requests. Every request costs time under the library's lock, so fast links need long ones. On a slow
 // link they delay messages, and make a working peer look stalled.
 const (
-	shortBlock = 64 << 10
-	longBlock  = 128 << 10 // the most that controllers of every release serve
-	maxRequest = 256 << 10 // the most that nodes of every release serve
-	fastLink   = 5e9 / 8   // bytes per second
+	shortBlock  = 64 << 10
+	mediumBlock = 128 << 10       // the most that controllers of every release serve
+	longBlock   = origin.MaxBlock // the most that nodes of every release serve
+	maxRequest  = origin.MaxLongBlock
 )
 
-// blockLength returns the length of requests. A long piece has at least four blocks, so that several peers can share
-// the last pieces. A link of unknown speed is most often a virtual one, which is fast.
+// The speeds of links, in bytes per second, from which requests are longer than shortBlock and than longBlock.
+const fastLink, fastestLink = 5e9 / 8, 10e9 / 8
+
+// blockLength returns the length of requests. A piece has at least four blocks, so that several peers can share the
+// last pieces, unless the link carries a piece in a few milliseconds. A link of unknown speed is most often a virtual
+// one, which is fast. Small images have short pieces, and are not worth long requests.
 func (o FetchOptions) blockLength(pieceLength int64) int64 {
 	switch {
-	case 0 < o.LinkSpeed && o.LinkSpeed < fastLink || pieceLength < 4*longBlock:
+	case 0 < o.LinkSpeed && o.LinkSpeed < fastLink || pieceLength < 4*mediumBlock:
 		return shortBlock
-	case o.MaxRequest < maxRequest || pieceLength < 4*maxRequest:
+	case o.MaxRequest < longBlock || pieceLength < 4*longBlock:
+		return mediumBlock
+	case o.MaxRequest < maxRequest || o.LinkSpeed < fastestLink:
 		return longBlock
 	}
 	return maxRequest
@@ -33,7 +40,8 @@ const (
 	// queueTime is how long a peer may need for them. The library would queue up to 963 requests, and a piece that
 	// is requested from a slow peer is not requested from a fast one.
 	queueTime = 50 * time.Millisecond
-	minQueue  = 16
+	// minQueue keeps a slow peer busy. With more, a node works on many pieces at once, and passes each on later.
+	minQueue = 4
 	// defaultQueue is what a peer accepts that announces no limit (BEP 10).
 	defaultQueue = 250
 )

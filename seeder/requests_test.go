@@ -1,7 +1,10 @@
 package seeder
 
 import (
+	"bytes"
+	"crypto/sha1"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 )
@@ -14,13 +17,40 @@ func TestBlocksAreLongOnFastLinksOnly(t *testing.T) {
 	}{
 		"1 GbE":             {FetchOptions{LinkSpeed: gbit, MaxRequest: maxRequest}, 4 << 20, shortBlock},
 		"10 GbE":            {FetchOptions{LinkSpeed: 10 * gbit, MaxRequest: maxRequest}, 1 << 20, maxRequest},
-		"an unknown link":   {FetchOptions{MaxRequest: 1 << 30}, 4 << 20, maxRequest},
-		"an old controller": {FetchOptions{LinkSpeed: 25 * gbit}, 4 << 20, longBlock},
+		"an unknown link":   {FetchOptions{MaxRequest: 1 << 30}, 4 << 20, longBlock},
+		"5 GbE":             {FetchOptions{LinkSpeed: 5 * gbit, MaxRequest: maxRequest}, 4 << 20, longBlock},
+		"an old agent":      {FetchOptions{LinkSpeed: 25 * gbit, MaxRequest: longBlock}, 4 << 20, longBlock},
+		"an old controller": {FetchOptions{LinkSpeed: 25 * gbit}, 4 << 20, mediumBlock},
 		"a small image":     {FetchOptions{LinkSpeed: 25 * gbit, MaxRequest: maxRequest}, 256 << 10, shortBlock},
 	} {
 		if got := c.options.blockLength(c.piece); got != c.want {
 			t.Errorf("%s: got %d bytes, want %d", name, got, c.want)
 		}
+	}
+}
+
+func TestTheLongestRequestsAreServed(t *testing.T) {
+	blob := testBlob(5<<20 + 3)
+	_, ref := testInfo(t, blob)
+	i := Info{Digest: ref.Digest, Size: ref.Size, PieceLength: 2 * maxRequest}
+	for piece := range slices.Chunk(blob, int(i.PieceLength)) {
+		sum := sha1.Sum(piece)
+		i.Sums = append(i.Sums, sum[:]...)
+	}
+	// The controller copies its blocks and has a limit; the first node sends them from its file.
+	from := seeding(t, 1, i.encode(), bytes.NewReader(blob), ServerConfig{UploadLimit: 64 << 20}).Addr()
+	for host := byte(2); host <= 3; host++ {
+		c, f := openClient(t, host, nil), ramFile(t)
+		d, err := c.FetchWith(i.encode(), ref, f, FetchOptions{LinkSpeed: fastestLink, MaxRequest: maxRequest})
+		if err != nil {
+			t.Fatal(err)
+		}
+		feed(t, d, from)
+		node{c, d, f}.mustComplete(t, blob)
+		if stats := d.torrent.Stats(); stats.ChunksReadUseful.Int64() != 6 {
+			t.Errorf("from %s came %d blocks, want five of 1 MiB and the rest", from, stats.ChunksReadUseful.Int64())
+		}
+		from = c.Addr()
 	}
 }
 

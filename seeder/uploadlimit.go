@@ -15,7 +15,7 @@ import (
 const quantum = 128 << 10
 
 // uploadBurst is the burst of the upload limit, in bytes.
-const uploadBurst = maxRequest
+const uploadBurst = 2 * quantum
 
 // An uploadScheduler shares a limited upload by round-robin: first between blobs, then between the peers of each,
 // however many there are. Without a limit nobody waits. Its methods are safe for concurrent use.
@@ -118,12 +118,13 @@ func (t *uploadScheduler) run(ctx context.Context) {
 				return
 			}
 		}
-		for !t.waitTokens(ctx, quantum-credit) {
-			if ctx.Err() != nil {
+		for credit < quantum { // which takes several bursts after a long block
+			if bytes := min(quantum-credit, uploadBurst); t.waitTokens(ctx, bytes) {
+				credit += bytes
+			} else if ctx.Err() != nil {
 				return
 			}
 		}
-		credit = quantum
 		if now := t.next(); now != nil {
 			credit -= now.length
 			close(now.granted)

@@ -55,6 +55,8 @@ type Heartbeat struct {
 	Addresses    fleet.Addresses `json:"addresses,omitempty"` // where nodes reach it, beside its address in the state
 	CA           string          `json:"ca"`                  // identity.IssuerID of its certificate
 	Dashboard    string          `json:"dashboard,omitempty"` // URL of its dashboard, if it serves one
+
+	MaxRequest int64 `json:"max_request,omitempty"` // bytes that its swarm port serves at once; 0: see Format
 }
 
 // HearsParam has the ids of the asking controller and of those whose observations it receives. Controllers up to format

@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/serverprobe"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
+	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 // health reports the status of this controller.
@@ -122,6 +123,7 @@ func (h *health) heartbeat() api.Heartbeat {
 		Revision: state.Revision(), Disk: h.disk(),
 		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: time.Now().UTC(),
 		Seeds: h.blobs.Seeds(), Addresses: h.addresses.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboardURL,
+		MaxRequest: origin.MaxLongBlock,
 	}
 }
 

@@ -207,16 +207,18 @@ func (p *peers) all() []peerStatus {
 // longRequestsFormat is the format of the first release whose swarm server accepts origin.MaxBlock.
 const longRequestsFormat = 4
 
-// maxRequest returns fleet.Manifest.MaxRequest, which is 0 while a peer may run an earlier release.
+// maxRequest returns the longest request that all controllers serve, or 0 while one may run the first release.
 func (p *peers) maxRequest() int64 {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	longest := int64(origin.MaxLongBlock)
 	for _, c := range p.byID {
 		if c.Heartbeat.Format < longRequestsFormat {
 			return 0
 		}
+		longest = min(longest, max(c.Heartbeat.MaxRequest, origin.MaxBlock))
 	}
-	return origin.MaxBlock
+	return longest
 }
 
 // replicas returns all peers for the replication of blobs.

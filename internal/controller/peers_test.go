@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/mesh"
 	"github.com/samara-hpc/samara/raftstore"
+	"github.com/samara-hpc/samara/seeder/origin"
 )
 
 // A fixedStore is a store whose state does not change.
@@ -185,6 +186,18 @@ func TestAPeerThatIsLongSilentIsNoLongerHeard(t *testing.T) {
 		p.record(other, time.Now(), api.Heartbeat{}, fleet.ErrNoAnswer)
 		if got := slices.Contains(p.heard(), "head2"); got != want {
 			t.Errorf("after %s without an answer, it is heard: %t, want %t", silent, got, want)
+		}
+	}
+}
+
+func TestRequestsAreAsLongAsEveryControllerServes(t *testing.T) {
+	for announced, want := range map[int64]int64{0: origin.MaxBlock, origin.MaxLongBlock: origin.MaxLongBlock} {
+		current, other := new(peer), new(peer)
+		current.Heartbeat = api.Heartbeat{Format: fleet.Format, MaxRequest: origin.MaxLongBlock}
+		other.Heartbeat = api.Heartbeat{Format: fleet.Format, MaxRequest: announced}
+		p := &peers{byID: map[string]*peer{"head2": current, "head3": other}}
+		if got := p.maxRequest(); got != want {
+			t.Errorf("a controller announces %d: got %d bytes, want %d", announced, got, want)
 		}
 	}
 }

@@ -185,6 +185,9 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 	}
 	s.seeder.ForwardTo(s.fetcher)
 	s.tracker = tracker.New(s.allowlist.DomainOf)
+	for _, b := range s.journal.Latest() {
+		s.tracker.NoteAgent(b.Swarm, time.Now())
+	}
 	merger := &observationMerger{state: s.state, journal: s.journal, enrolled: s.enrolled, tracker: s.tracker, now: time.Now}
 	s.peers = &peers{
 		self: s.self, state: s.state, client: s.peer.PeerClient, gossip: s.gossip.Members, logger: s.Logger,
@@ -342,6 +345,11 @@ func (s *services) openMachines(fleet.Cluster) error {
 	return nil
 }
 
+// maxRequest returns fleet.Manifest.MaxRequest.
+func (s *services) maxRequest() int64 {
+	return min(s.peers.maxRequest(), s.tracker.MaxRequest(time.Now()))
+}
+
 // openAgents creates what answers the agents of nodes.
 func (s *services) openAgents(fleet.Cluster) error {
 	service := &agents.Service{
@@ -356,7 +364,7 @@ func (s *services) openAgents(fleet.Cluster) error {
 		RequestedAddress: s.boot.RequestedAddress,
 		NextBoot:         s.boot.NextBoot,
 		WipeOrder:        s.wipes.Order,
-		MaxRequest:       s.peers.maxRequest,
+		MaxRequest:       s.maxRequest,
 		Origins:          s.blobs.Seeders,
 		Propose:          s.store.Propose,
 		Now:              time.Now,

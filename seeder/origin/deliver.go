@@ -98,8 +98,8 @@ const (
 )
 
 // Request records a request for a block. It is served, at most twice, if the piece is assigned to the peer, and
-// rejected otherwise. The error is a block outside its piece or longer than MaxBlock, more than MaxQueued pending
-// requests, or too many rejected requests in a row.
+// rejected otherwise. The error is a block outside its piece or longer than MaxLongBlock, more than MaxQueued
+// pending requests, or too many rejected requests in a row.
 func (o *Origin) Request(now time.Duration, p Peer, r Block) error {
 	q := o.activePeer(now, p)
 	if q == nil {
@@ -109,7 +109,7 @@ func (o *Origin) Request(now time.Duration, p Peer, r Block) error {
 		return fmt.Errorf("a request of piece %d of %d", r.Piece, o.conf.Pieces)
 	}
 	size := o.size(r.Piece)
-	if r.Length < 1 || r.Length > MaxBlock || r.Begin < 0 || r.Begin > size-r.Length {
+	if r.Length < 1 || r.Length > MaxLongBlock || r.Begin < 0 || r.Begin > size-r.Length {
 		return fmt.Errorf("a request of %d bytes at %d of piece %d, which has %d", r.Length, r.Begin, r.Piece, size)
 	}
 	if len(q.queue) >= MaxQueued {

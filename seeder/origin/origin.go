@@ -86,7 +86,7 @@ type Peer uint32
 type Block struct {
 	Piece  int
 	Begin  int64 // bytes into the piece
-	Length int64 // bytes, at most MaxBlock
+	Length int64 // bytes, at most MaxLongBlock
 }
 
 type Kind uint8
@@ -124,9 +124,10 @@ type Action struct {
 
 // Limits for peers.
 const (
-	MaxBlock  = 256 << 10 // bytes; nodes request 64 to 256 KiB at a time, other clients 16
-	MaxQueued = 512       // pending requests of one peer; announced as "reqq" (BEP 10)
-	MaxPieces = 1 << 20   // of a blob; each takes two bits for every peer
+	MaxBlock     = 256 << 10 // bytes of a request that every node serves; nodes request 64 KiB or more, other clients 16
+	MaxLongBlock = 1 << 20   // bytes of a request that this release serves
+	MaxQueued    = 512       // pending requests of one peer; announced as "reqq" (BEP 10)
+	MaxPieces    = 1 << 20   // of a blob; each takes two bits for every peer
 )
 
 // A Config describes the blob of an Origin.

@@ -147,7 +147,6 @@ func TestNonsenseIsAViolation(t *testing.T) {
 		"end beyond shorter": func(o *Origin) error { return o.Request(0, 1, Block{8, 0, 2}) },
 		"empty":              func(o *Origin) error { return o.Request(0, 1, Block{0, 0, 0}) },
 		"negative length":    func(o *Origin) error { return o.Request(0, 1, Block{0, 0, -1}) },
-		"too long":           func(o *Origin) error { return o.Request(0, 1, Block{0, 0, MaxBlock + 1}) },
 		"too many at once":   func(o *Origin) error { return flood(o, 0) },
 		"never shown":        func(o *Origin) error { return flood(o, 5) },
 	} {
@@ -190,4 +189,15 @@ func TestStrangersAreIgnored(t *testing.T) {
 		t.Fatalf("wants %v", got)
 	}
 	audit(t, o)
+}
+
+func TestRequestsEndAtMaxLongBlock(t *testing.T) {
+	o := open(t, even(2, 2*MaxLongBlock))
+	join(o, 0, 1)
+	o.Do(nil)
+	for length, valid := range map[int64]bool{MaxLongBlock: true, MaxLongBlock + 1: false} {
+		if err := o.Request(0, 1, Block{0, 0, length}); (err == nil) != valid {
+			t.Errorf("a request of %d bytes: got the error %v", length, err)
+		}
+	}
 }

@@ -41,7 +41,7 @@ func (a *Service) AnswerPrefetch(x *agentreport.Exchange) {
 	if err != nil { // it was deleted by force during a rollout
 		return
 	}
-	order := &fleet.PrefetchOrder{Image: image, Root: v.Root}
+	order := &fleet.PrefetchOrder{Image: image, Root: v.Root, MaxRequest: a.MaxRequest()}
 	if x.Boot.Prefetch.WantTorrent {
 		order.Torrent, _ = a.Blobs.ReadSmall(v.Torrent) // status reports a missing blob, and the node asks again
 	}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/seeder/origin"
 	"github.com/samara-hpc/samara/seeder/peerselect"
 )
 
@@ -77,6 +78,7 @@ type Tracker struct {
 	swept     time.Time                            // when sweep last ran
 	snapshots map[fleet.Digest]*swarmSnapshot
 	agents    map[netip.AddrPort]agentSource
+	oldAgent  time.Time // when an agent that serves no long requests last ran; see MaxRequest
 }
 
 // A swarmSnapshot is a cached list of a swarm's members.
@@ -126,6 +128,7 @@ func (t *Tracker) Merge(b fleet.Boot, rack string, addr netip.AddrPort, now time
 
 // update replaces the records of a node, unless they are newer than p. next is the swarm of its prefetch, or zero.
 func (t *Tracker) update(node string, p trackedNode, next fleet.SwarmReport, now time.Time) {
+	t.NoteAgent(p.swarm, p.lastSeen)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if p.lastSeen.Before(t.nodes[node].lastSeen) {
@@ -145,6 +148,27 @@ func (t *Tracker) update(node string, p trackedNode, next fleet.SwarmReport, now
 	if now.Sub(t.swept) > sweepInterval {
 		t.sweep(now)
 	}
+}
+
+// NoteAgent records that the agent which made a report ran at some time. Report and Merge call it; a controller that
+// starts calls it for the nodes that it remembers, since it answers others before these have reported again.
+func (t *Tracker) NoteAgent(r fleet.SwarmReport, at time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !r.Blob.IsZero() && r.MaxRequest < origin.MaxLongBlock && at.After(t.oldAgent) {
+		t.oldAgent = at
+	}
+}
+
+// MaxRequest returns the longest request that all live agents serve, in bytes. Any of them may become a peer: it may
+// prefetch an image, or run an earlier version that has the same root.
+func (t *Tracker) MaxRequest(now time.Time) int64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now.Sub(t.oldAgent) < SeedTimeout {
+		return origin.MaxBlock
+	}
+	return origin.MaxLongBlock
 }
 
 // record replaces the record of a node in t.nodes or t.next. The caller holds t.mu.

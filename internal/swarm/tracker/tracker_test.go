@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/seeder/origin"
 	"github.com/samara-hpc/samara/seeder/peerselect"
 )
 
@@ -446,4 +447,24 @@ func TestANodeThatPrefetchesIsInTwoSwarms(t *testing.T) {
 	if old, next := members(theImage), members(otherImage); old != "[gets]" || next != "[boots has]" {
 		t.Errorf("after a reboot and a cancellation the swarms have %s and %s", old, next)
 	}
+}
+
+func TestRequestsAreLongOnlyWhileAllAgentsServeThem(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	table := New(oneDomain)
+	check := func(when string, after time.Duration, want int64) {
+		t.Helper()
+		if got := table.MaxRequest(now.Add(after)); got != want {
+			t.Errorf("%s: got %d bytes, want %d", when, got, want)
+		}
+	}
+	current := report(theImage, 0, false)
+	current.Swarm.MaxRequest = origin.MaxLongBlock
+	table.Report("current", "r1", swarmPort(1), current, now)
+	check("with a current agent", 0, origin.MaxLongBlock)
+	old := fleet.Boot{Node: "old", LastSeen: now, Swarm: report(otherImage, 100, true).Swarm}
+	table.Merge(old, "r1", swarmPort(2), now)
+	table.Report("current", "r1", swarmPort(1), current, now.Add(time.Second))
+	check("while an old agent runs another image", SeedTimeout-1, origin.MaxBlock)
+	check("after it has fallen silent", SeedTimeout, origin.MaxLongBlock)
 }
