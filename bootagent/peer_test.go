@@ -235,3 +235,30 @@ func TestPeerEndsWhenItIsRejected(t *testing.T) {
 		t.Errorf("without a command line: %v", err)
 	}
 }
+
+// Controllers send the image again to a wave that starts before they know of the wave before it.
+func TestACompleteDownloadIsReportedWithoutDelay(t *testing.T) {
+	const content = "samara"
+	a := peerAt("127.0.0.64", t.TempDir())
+	b, at := newFakeController(t, content)
+	noError(t, a.actAs(PeerConfig{CommandLine: b.l.commandLine(at)}))
+	defer a.client.Close()
+	a.manifest = b.manifest
+	swarm, err := seeder.Open(seeder.Config{Listen: netip.MustParseAddrPort("127.0.0.64:0")})
+	noError(t, err)
+	defer swarm.Close()
+	file, err := os.Create(a.imageFile())
+	noError(t, err)
+	defer func() { noError(t, file.Close()) }()
+	d, done := a.newDownload(), make(chan error, 1)
+	go func() {
+		_, err := d.Run(t.Context(), swarm, file)
+		done <- err
+	}()
+	receive(t, a.timeline.urgent) // it asks for peers
+	d.SetPeers(nil, []netip.AddrPort{offering(t, b.manifest, content).Addr()})
+	noError(t, receive(t, done))
+	if len(a.timeline.urgent) == 0 {
+		t.Error("the report of the last piece waits for more changes")
+	}
+}

@@ -468,3 +468,27 @@ func TestRequestsAreLongOnlyWhileAllAgentsServeThem(t *testing.T) {
 	check("while an old agent runs another image", SeedTimeout-1, origin.MaxBlock)
 	check("after it has fallen silent", SeedTimeout, origin.MaxLongBlock)
 }
+
+// TestAWaveIsFedByTheWaveBeforeAsSoonAsThatReports has all reports arrive within the lifetime of one graph.
+func TestAWaveIsFedByTheWaveBeforeAsSoonAsThatReports(t *testing.T) {
+	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	table := New(oneDomain)
+	ask := func(host byte, complete bool) peerselect.Response {
+		name, r := fmt.Sprint("n", host), report(theImage, 0, complete)
+		table.Report(name, "r1", swarmPort(host), r, now)
+		answer, _ := table.Respond(name, r, now)
+		return answer
+	}
+	first := byte(1)
+	for wave, size := range []byte{1, 3, 12, 32} {
+		for host := first; host < first+size; host++ {
+			if got := ask(host, false).Origin; got != (wave == 0) {
+				t.Errorf("node %d of wave %d gets the origin: %t", host, wave, got)
+			}
+		}
+		for host := first; host < first+size; host++ {
+			ask(host, true)
+		}
+		first += size
+	}
+}
