@@ -110,6 +110,9 @@ func (o *originTorrent) addConn(l *uploadConn) bool {
 		o.conns[l.peer] = l
 		o.serving.Add(1)
 		o.origin.Join(now, l.peer, o.server.rackOf(l.addr))
+		if o.server.isThrottled != nil && o.server.isThrottled(l.addr) {
+			o.origin.Throttled(l.peer)
+		}
 		joined = true
 	})
 	return joined

@@ -36,6 +36,9 @@ type ServerConfig struct {
 	Domain func(netip.Addr) string
 	// Copies reports whether an address is another controller, whose bytes count as copied; nil means none is.
 	IsController func(netip.Addr) bool
+	// IsThrottled reports whether an address uploads very little once it is complete; nil means none does. The server
+	// then sends pieces again that only such peers have.
+	IsThrottled func(netip.Addr) bool
 	// UploadLimit is in bytes per second, 0 for no limit. SetUploadLimit replaces it.
 	UploadLimit int64
 	// MaxPeers limits the connections for each blob; 0 means 512.
@@ -52,6 +55,7 @@ type Server struct {
 	rackOf           func(netip.Addr) string
 	domain           func(netip.Addr) string
 	copies           func(netip.Addr) bool
+	isThrottled      func(netip.Addr) bool // may be nil
 	maxPeers         int
 	id               torrent.PeerID
 	began            time.Time
@@ -99,6 +103,7 @@ func OpenServer(c ServerConfig) (*Server, error) {
 	}
 	s := &Server{logger: c.Logger, listener: l, rackOf: c.Rack, domain: c.Domain, copies: c.IsController, maxPeers: c.MaxPeers, began: time.Now(),
 		scheduler: newUploadScheduler(c.UploadLimit), buffers: newBlockBuffers(), handshakeTimeout: handshakeTimeout, closed: make(chan struct{}), torrents: map[Hash]*originTorrent{}, handshaking: map[net.Conn]struct{}{}}
+	s.isThrottled = c.IsThrottled
 	s.limiter = newConnLimiter(c.Allow, s.logger)
 	_, _ = rand.Read(s.id[copy(s.id[:], serverID):]) // it never fails
 	s.hashers = make(chan struct{}, min(runtime.GOMAXPROCS(0), maxHashers))

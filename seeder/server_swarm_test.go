@@ -244,3 +244,23 @@ func TestPartsOfTheNetworkAreFedEach(t *testing.T) {
 		t.Error("the blob was not seeded")
 	}
 }
+
+// TestAThrottledSeedHoldsNobodyUp has an origin that never helps who starves, and is connected to a complete node.
+func TestAThrottledSeedHoldsNobodyUp(t *testing.T) {
+	t.Parallel()
+	blob := testBlob(4 << 20)
+	info, ref := testInfo(t, blob)
+	s := openServer(t, 1, ServerConfig{IsThrottled: func(netip.Addr) bool { return true }})
+	s.starving = 2 * time.Minute // it looks at its peers every 6 s
+	if err := s.Seed(info, onDisk(t, blob)); err != nil {
+		t.Fatal(err)
+	}
+	enter(t, s, 30, info, encode(peerproto.HaveAll)...)
+	seed := holder(t, 3, info, blob)
+	seed.SetUploadLimit(quantum / 2)
+	n := fetch(t, 2, info, ref)
+	feed(t, n.Download, s.Addr(), seed.Addr())
+	if p := n.mustComplete(t, blob); p.FromOrigin == 0 {
+		t.Errorf("got %+v, want pieces from the origin", p)
+	}
+}

@@ -149,6 +149,24 @@ func TestAReportIsAnsweredWithWhatTheNodeLacks(t *testing.T) {
 	}
 }
 
+func TestControllersHelpANodeWhoseSeedsAreThrottled(t *testing.T) {
+	t.Parallel()
+	for limit, want := range map[fleet.Rate]int{0: 0, 2e6: 2, 125e6: 0} {
+		a, state, root := newAgents(t)
+		state = statetest.Apply(t, state, fleet.Put(fleet.ClusterSettings{Seeding: fleet.Seeding{NodeUpload: limit}}))
+		a.State = func() fleet.State { return state }
+		a.Allowlist = tracker.NewAllowlist(a.State, a.Now)
+		seed, booting := netip.MustParseAddrPort("10.0.0.10:700"), netip.MustParseAddrPort("10.0.0.9:700")
+		_, err := a.Report(t.Context(), requestOf("n2", seed), report(root, 100, true))
+		must(t, err)
+		got, err := a.Report(t.Context(), requestOf("n1", booting), report(root, 0, false))
+		if err != nil || len(got.Peers) != 1 || len(got.Origin) != want {
+			t.Errorf("a limit of %d: got %v and %v (error %v), want the seed and %d controllers",
+				limit, got.Peers, got.Origin, err, want)
+		}
+	}
+}
+
 func TestAReportIsAnsweredWithTheHealthPolicy(t *testing.T) {
 	t.Parallel()
 	a, state, root := newAgents(t)

@@ -171,6 +171,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		Rack:         s.allowlist.RackOf,
 		Domain:       s.allowlist.DomainOf,
 		IsController: s.allowlist.IsController,
+		IsThrottled:  func(a netip.Addr) bool { return s.allowlist.AreThrottled(a) },
 		MaxPeers:     maxOriginPeers,
 		Logger:       s.Logger,
 	})

@@ -449,19 +449,20 @@ func (o *Origin) allowRepeats(timeout time.Duration) {
 
 // disconnectSeeds disconnects complete peers while others are not complete, the oldest first.
 func (o *Origin) disconnectSeeds() {
-	if o.seeds <= keptSeeds {
-		return
-	}
-	var staying []*peer
+	var staying, leaving []*peer
 	for _, p := range o.order {
-		if p.complete != never && !p.closing {
+		switch {
+		case p.complete == never || p.closing:
+		case p.throttled:
+			leaving = append(leaving, p)
+		default:
 			staying = append(staying, p)
 		}
 	}
 	slices.SortFunc(staying, func(a, b *peer) int {
 		return cmp.Or(cmp.Compare(a.complete, b.complete), cmp.Compare(a.id, b.id))
 	})
-	for _, p := range staying[:max(0, len(staying)-keptSeeds)] {
+	for _, p := range append(leaving, staying[:max(0, len(staying)-keptSeeds)]...) {
 		if o.now-p.complete >= seedLinger {
 			p.closing = true
 			o.out = append(o.out, Action{Kind: Close, Peer: p.id, Why: "complete"})

@@ -63,7 +63,7 @@
 // # Complete peers
 //
 // Complete peers are disconnected after 5 s while others need the connections. Eight stay: without any, the origin would not
-// know that the blob has spread, and upload it again.
+// know that the blob has spread, and upload it again. Throttled peers never stay, for just that reason.
 //
 // # Cost
 //

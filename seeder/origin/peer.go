@@ -36,6 +36,7 @@ type peer struct {
 	known      bool // it has told what it has, or had the time to
 	starving   bool // it gets nothing, and there is something for it
 	isolated   bool // it has got nothing from other peers for long
+	throttled  bool // see Origin.Throttled
 	closing    bool
 	dirty      bool   // in Origin.dirty
 	lastServed uint64 // Origin.serial when it joined or was last assigned a piece
@@ -70,6 +71,14 @@ func (o *Origin) Join(now time.Duration, p Peer, inRack string) {
 	o.order = append(o.order, q)
 	o.lastJoin = o.now
 	o.updateWindow()
+}
+
+// Throttled records that a peer will upload very little once it is complete. It is then not kept as a proof that the
+// blob has spread, so that others do not depend on it.
+func (o *Origin) Throttled(p Peer) {
+	if q := o.peers[p]; q != nil {
+		q.throttled = true
+	}
 }
 
 // Leave removes a peer.

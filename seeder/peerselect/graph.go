@@ -176,6 +176,17 @@ type Response struct {
 	Origin bool             // the node may also use controllers as peers
 }
 
+// Seeds returns the addresses of the complete members among the peers of a response.
+func (g *Graph) Seeds(r Response) (seeds []netip.Addr) {
+	for _, p := range r.Peers {
+		at, found := slices.BinarySearchFunc(g.members, p, func(n node, p netip.AddrPort) int { return n.addr.Compare(p) })
+		if found && g.members[at].complete {
+			seeds = append(seeds, p.Addr())
+		}
+	}
+	return seeds
+}
+
 // PeersFor returns the peers of one node: its neighbours on the rings of its rack and on those over all racks, and a few
 // complete members. Two members usually get each other, so that either can connect. The origin is for some members of a
 // cold swarm, for starving nodes, and for nodes without peers. A complete node needs no peers.

@@ -19,7 +19,10 @@ func (a *Service) AnswerPeers(x *agentreport.Exchange) {
 	at := netip.AddrPortFrom(x.Interface.IP, cluster.SwarmPort())
 	a.Tracker.Report(x.Node.Name, x.State.RackOf(x.Node), at, x.Report, x.Now)
 	choice, interval := a.Tracker.Respond(x.Node.Name, x.Report, x.Now)
-	x.Answer.Peers, x.Answer.Interval, x.NeedsOrigin = choice.Peers, interval, choice.Origin
+	x.Answer.Peers, x.Answer.Interval = choice.Peers, interval
+	// An upload limit protects the jobs of seeds, and must not hold up a boot. A prefetch has time.
+	seeds := a.Tracker.SeedsAmong(choice, x.Report.Swarm.Blob, x.Interface.IP, x.Now)
+	x.NeedsOrigin = choice.Origin || a.Allowlist.AreThrottled(seeds...)
 	x.Answer.Seeding, x.Answer.SeedAfterBoot = x.State.SeedingOf(x.Node), x.State.SeedAfterBootOf(x.Node)
 }
 

@@ -46,6 +46,23 @@ func (r *Allowlist) RackOf(a netip.Addr) string {
 	return state.RackOf(n)
 }
 
+// minSupply is the rate, in bytes per second, below which seeds do not suffice for a node that boots: about 1 GbE.
+const minSupply = 100e6
+
+// AreThrottled reports whether the nodes at some addresses may together upload less than minSupply once they have
+// booted. It is false without any.
+func (r *Allowlist) AreThrottled(addrs ...netip.Addr) bool {
+	state, supply := r.state(), fleet.Rate(0)
+	for _, a := range addrs {
+		n, known := state.NodeByIP(a.Unmap())
+		limit := state.SeedingOf(n).NodeUpload
+		if supply += min(limit, minSupply); !known || limit == 0 || supply >= minSupply {
+			return false
+		}
+	}
+	return supply > 0
+}
+
 // Allows reports whether an address is a node's or a controller's.
 func (r *Allowlist) Allows(a netip.Addr) bool {
 	_, node := r.nodeAt(a)

@@ -433,6 +433,14 @@ func (t *Tracker) respond(
 	return answer, interval
 }
 
+// SeedsAmong returns the addresses of the peers in a response to the node at an address that hold all of a blob.
+func (t *Tracker) SeedsAmong(r peerselect.Response, d fleet.Digest, at netip.Addr, now time.Time) []netip.Addr {
+	if len(r.Peers) == 0 {
+		return nil
+	}
+	return t.graph(d, t.domain(at), now).Seeds(r)
+}
+
 // progress returns how far nodes are with a blob: those that should boot it, given with their racks, and all others that hold or fetch it.
 func (t *Tracker) progress(d fleet.Digest, racks map[string]string, now time.Time) []nodeProgress {
 	byName := make(map[string]nodeProgress, len(racks))
