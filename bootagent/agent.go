@@ -91,6 +91,7 @@ type agent struct {
 
 	healthyFile string                          // exists once the node has passed its health checks
 	allowlist   atomic.Pointer[fleet.Allowlist] // who may take part in the swarm, as a controller last sent it; never nil
+	refusals    refusals
 	seeding     *seeding
 	rebooting   atomic.Bool // a controller has asked for it
 

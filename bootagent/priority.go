@@ -60,6 +60,8 @@ func (a *agent) allowPeer(peer netip.Addr) bool {
 	allowed := a.allowlist.Load().Contains(peer)
 	if allowed {
 		retry.Wake(a.peerConnected)
+	} else if a.refusals.callsForUpdate(a.allowlist.Load().ID, time.Now()) {
+		a.timeline.notifyNow() // the answer to a report has the present allowlist
 	}
 	return allowed
 }

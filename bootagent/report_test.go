@@ -180,3 +180,25 @@ func TestTheAgentFollowsANewCA(t *testing.T) {
 		t.Errorf("a controller of the CA before: %v, want fleet.ErrNotTrusted", err)
 	}
 }
+
+func TestARefusedPeerMakesTheNodeAskForTheAllowlist(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, added := newAgent(quietLog(), t.TempDir()), netip.MustParseAddr("10.0.0.7")
+		check := func(when string, peer netip.Addr, wantAllowed, wantReport bool) {
+			t.Helper()
+			allowed, reported := a.allowPeer(peer), len(a.timeline.urgent) > 0
+			if allowed != wantAllowed || reported != wantReport {
+				t.Errorf("%s: allowed %t and reported %t, want %t and %t", when, allowed, reported, wantAllowed, wantReport)
+			}
+			a.timeline.gather(t.Context())
+		}
+		check("a new node calls", added, false, true)
+		check("it calls again", added, false, false)
+		a.applyResponse(t.Context(), fleet.ReportResponse{Allowlist: new(fleet.NewAllowlist([]netip.Addr{added}))})
+		check("it calls after the answer", added, true, false)
+		check("a stranger calls", added.Next(), false, true)
+		check("another stranger calls", added.Prev(), false, false)
+		time.Sleep(maxReportInterval)
+		check("it calls much later", added.Prev(), false, true)
+	})
+}

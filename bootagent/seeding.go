@@ -91,6 +91,26 @@ func (s *seeding) canSendAgent() bool {
 	return s.pause.reason == "" && (s.settings.NodeUpload == 0 || s.settings.NodeUpload >= minAgentUpload)
 }
 
+// refusals decides when a refused peer makes the node ask for a new allowlist, since the peer may be a node that was
+// just added. Its zero value is ready for use, from any goroutine.
+type refusals struct {
+	mu        sync.Mutex
+	asked     time.Time
+	allowlist string // the ID of the list that the node had then
+}
+
+// callsForUpdate reports whether the node should ask now, after an allowlist has refused a peer. While the list stays
+// the same it asks only once in maxReportInterval, so that strangers cannot flood the controllers through the nodes.
+func (r *refusals) callsForUpdate(allowlist string, now time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if allowlist == r.allowlist && now.Sub(r.asked) < maxReportInterval {
+		return false
+	}
+	r.asked, r.allowlist = now, allowlist
+	return true
+}
+
 // How often the conditions for a pause are checked.
 const (
 	pauseFileInterval    = 5 * time.Second
