@@ -80,6 +80,7 @@ func (d *demo) printTable() {
 	row("image", func(f lab.Figures) string { return megabytes(f.Image) })
 	row("from the origin", func(f lab.Figures) string { return megabytes(f.Origin) })
 	row("from peers", func(f lab.Figures) string { return megabytes(f.Peers) })
+	row("by HTTPS, in a stall", func(f lab.Figures) string { return megabytes(f.HTTPS) })
 	row("RAM for the image", func(f lab.Figures) string { return megabytes(f.RAMImage) })
 	_ = t.Flush() // into memory
 	d.print("%s", strings.TrimRight(b.String(), "\n"))

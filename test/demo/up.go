@@ -359,8 +359,9 @@ func (d *demo) bootFromPeers(ctx context.Context, g guest) error {
 	if err := d.boot(ctx, g, nil); err != nil {
 		return err
 	}
-	if f := d.figures[len(d.figures)-1]; f.Origin != 0 || f.Peers < f.Image {
-		return fmt.Errorf("%s got %d bytes of its image from controllers and %d of %d from its peers; want none and all", g.Name, f.Origin, f.Peers, f.Image)
+	if f := d.figures[len(d.figures)-1]; f.Origin+f.HTTPS != 0 || f.Peers < f.Image {
+		return fmt.Errorf("%s got %d bytes of its image from controllers and %d of %d from its peers; want none and all",
+			g.Name, f.Origin+f.HTTPS, f.Peers, f.Image)
 	}
 	d.print("  not one byte of its image came from a controller")
 	var errs []error

@@ -22,6 +22,7 @@ type Figures struct {
 	Phases   map[string]float64 `json:"phases"`          // seconds that each phase took, from the one before it or from power-on
 	Origin   int64              `json:"origin_bytes"`    // of the image, from controllers
 	Peers    int64              `json:"peer_bytes"`      // of the image, from other nodes
+	HTTPS    int64              `json:"https_bytes"`     // of the image, from controllers while the swarm stalled
 	Image    int64              `json:"image_bytes"`     // size of the image as it is distributed
 	RAMImage int64              `json:"ram_image_bytes"` // used of the file system in RAM that holds it
 }
@@ -64,13 +65,14 @@ func Timeline(vm *VM, b fleet.Boot) string {
 	for _, e := range b.Phases {
 		text += fmt.Sprintf(" %s %.1f s,", e.Phase, e.At.Sub(vm.On).Seconds())
 	}
-	return text + fmt.Sprintf(" image: %d bytes from controllers, %d from peers", b.Swarm.FromOrigin, b.Swarm.FromPeers)
+	return text + fmt.Sprintf(" image: %d bytes from controllers, %d from peers, %d by HTTPS",
+		b.Swarm.FromOrigin, b.Swarm.FromPeers, b.Swarm.FromHTTPS)
 }
 
 // Measure returns the figures of a machine that has come up after login, given its boot and its image.
 func Measure(ctx context.Context, s *SSH, vm *VM, ip netip.Addr, login time.Duration, b fleet.Boot, image fleet.ImageVersion) (Figures, error) {
 	f := Figures{Name: vm.Name, Firmware: vm.Firmware, Booted: Ready(b), Login: login.Seconds(), Phases: PhaseSeconds(b, vm.On),
-		Origin: b.Swarm.FromOrigin, Peers: b.Swarm.FromPeers, Image: image.Root.Size}
+		Origin: b.Swarm.FromOrigin, Peers: b.Swarm.FromPeers, HTTPS: b.Swarm.FromHTTPS, Image: image.Root.Size}
 	used, err := UsedBytes(ctx, s, ip, ImageDir)
 	f.RAMImage = used
 	return f, err

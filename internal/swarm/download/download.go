@@ -229,7 +229,7 @@ func (a attempt) handleStall(fallback *httpFallback, policy *stallPolicy) {
 	line, stalled := policy.logLine(p, now)
 	switch {
 	case stalled:
-		reason := stallReason(p, fallback.lastError(), a.port)
+		reason := policy.reason(p, fallback.lastError(), a.port)
 		line += ": " + reason
 		a.config.OnStall("download stalled: " + reason)
 	case policy.verified > before:

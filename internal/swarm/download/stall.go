@@ -2,6 +2,8 @@ package download
 
 import (
 	"fmt"
+	"os"
+	"runtime"
 	"time"
 
 	"github.com/samara-hpc/samara/seeder"
@@ -34,6 +36,8 @@ type stallPolicy struct {
 
 	loggedAt time.Time
 	logged   int64 // value of verified
+
+	load loadMeter
 }
 
 func newStallPolicy(now time.Time) stallPolicy {
@@ -80,6 +84,9 @@ func (s *stallPolicy) logLine(p seeder.Progress, now time.Time) (line string, st
 	s.logged, s.loggedAt = p.Have, now
 	line = fmt.Sprintf("image: %d %% of %s, from controllers %s, from nodes %s", p.Have*100/max(p.Total, 1), formatBytes(p.Total),
 		formatBytes(p.FromOrigin), formatBytes(p.FromPeers))
+	if p.FromHTTPS > 0 {
+		line += ", over HTTPS " + formatBytes(p.FromHTTPS)
+	}
 	if rate > 0 {
 		left := time.Duration(float64(p.Total-p.Have) / rate * float64(time.Second))
 		return fmt.Sprintf("%s, %s/s, %s left", line, formatBytes(int64(rate)), left.Round(time.Second)), false
@@ -90,8 +97,9 @@ func (s *stallPolicy) logLine(p seeder.Progress, now time.Time) (line string, st
 	return line, false
 }
 
-// stallReason returns why a download makes no progress, and what to check.
-func stallReason(p seeder.Progress, fallbackError string, port uint16) string {
+// stallReason returns why a download makes no progress, and what to check. It asks about the port only if nothing has
+// shown that the port is open.
+func stallReason(p seeder.Progress, fallbackError string, port uint16, starved bool) string {
 	text := "cannot connect to any peer"
 	if p.Peers > 0 {
 		text = fmt.Sprintf("none of %d peers sends the missing pieces", p.Peers)
@@ -99,5 +107,33 @@ func stallReason(p seeder.Progress, fallbackError string, port uint16) string {
 	if fallbackError != "" {
 		text += "; HTTPS fallback: " + fallbackError
 	}
-	return fmt.Sprintf("%s; is TCP %d open between this node, other nodes and controllers?", text, port)
+	if starved {
+		text += "; this node has no processor time to spare: check what else runs on it, or on its hypervisor"
+	}
+	switch {
+	case p.Peers == 0 && p.FromOrigin+p.FromPeers == 0:
+		text += fmt.Sprintf("; is TCP %d open between this node, other nodes and controllers?", port)
+	case !starved:
+		text += "; check its peers and the controllers with: samara status"
+	}
+	return text
+}
+
+// A loadMeter finds out whether a machine lacks processor time. Its zero value is ready for use.
+type loadMeter struct{ up, idle float64 } // seconds, at the last call
+
+// starved reports whether the processors were idle for less than a tenth of the time since the last call, or since the
+// boot. uptime is the text of proc_uptime(5); time that a hypervisor has taken does not count as idle there.
+func (m *loadMeter) starved(uptime string, processors int) bool {
+	before := *m
+	if _, err := fmt.Sscan(uptime, &m.up, &m.idle); err != nil {
+		return false
+	}
+	return m.idle-before.idle < (m.up-before.up)*float64(processors)/10
+}
+
+// reason is stallReason for this machine.
+func (s *stallPolicy) reason(p seeder.Progress, fallbackError string, port uint16) string {
+	uptime, _ := os.ReadFile("/proc/uptime") // without it, the node counts as idle
+	return stallReason(p, fallbackError, port, s.load.starved(string(uptime), runtime.NumCPU()))
 }

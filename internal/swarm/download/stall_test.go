@@ -117,3 +117,32 @@ func TestProgressLines(t *testing.T) {
 		}
 	}
 }
+
+func TestAStallIsBlamedOnThePortOnlyIfThatMayBeClosed(t *testing.T) {
+	const port, processors, status = "is TCP 7602 open", "no processor time", "samara status"
+	for name, c := range map[string]struct {
+		progress seeder.Progress
+		uptime   string // of two processors
+		want     []string
+	}{
+		"no peer ever answered":       {seeder.Progress{FromHTTPS: 1}, "100.00 150.00\n", []string{port}},
+		"the same on a busy node":     {seeder.Progress{}, "100.00 5.00\n", []string{port, processors}},
+		"peers are connected":         {seeder.Progress{Peers: 2}, "100.00 150.00\n", []string{status}},
+		"a starved node lost them":    {seeder.Progress{FromPeers: 1}, "100.00 19.00\n", []string{processors}},
+		"the load cannot be measured": {seeder.Progress{FromOrigin: 1}, "", []string{status}},
+	} {
+		got := stallReason(c.progress, "", 7602, new(loadMeter).starved(c.uptime, 2))
+		for _, advice := range []string{port, processors, status} {
+			if strings.Contains(got, advice) != slices.Contains(c.want, advice) {
+				t.Errorf("%s: got %q, want the advice %q", name, got, c.want)
+			}
+		}
+	}
+}
+
+func TestLoadIsThatSinceTheLastMeasurement(t *testing.T) {
+	var m loadMeter
+	if idle, busy := m.starved("1000 1900", 2), m.starved("1003 1900.1", 2); idle || !busy {
+		t.Errorf("starved while idle: %t, and after three busy seconds: %t", idle, busy)
+	}
+}
