@@ -152,7 +152,7 @@ func TestSocketHoldsMoreWhileItSendsFast(t *testing.T) {
 	}{{100 * time.Microsecond, 4 << 20}, {time.Second, maxUnsent}} {
 		for range 1000 {
 			now = now.Add(step.every)
-			out.adaptUnsent(now, longBlock)
+			out.adaptUnsent(now, mediumBlock)
 		}
 		var got int
 		var failed error
