@@ -826,6 +826,7 @@ declare namespace Api {
     from_origin: number;
     from_peers: number;
     have: number;
+    max_request?: number;
     paused?: string;
     peers?: number;
     processed?: number;
