@@ -114,7 +114,16 @@ func TestOfTwoSendersOnlyTheWrongOneIsBanned(t *testing.T) {
 		if _, err := newDialer(n.Addr().Addr(), n.Client).Dial(t.Context(), peerAddr{wrong.Addr()}.String()); err == nil {
 			t.Error("the node connects to a banned peer")
 		}
-		visit(t, n.Client, 4, nil).mustBeClosed(t)
+		from := net.Dialer{LocalAddr: &net.TCPAddr{IP: wrong.Addr().Addr().AsSlice()}}
+		conn, err := from.DialContext(t.Context(), "tcp4", n.Addr().String())
+		if err == nil { // the reset may also come at once
+			defer closeAtEnd(t, conn)()
+			_, _ = conn.Write(hello(info, 4))
+			_, err = conn.Read(make([]byte, 1))
+		}
+		if err == nil {
+			t.Error("the node answers a banned peer")
+		}
 	})
 }
 

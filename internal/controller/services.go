@@ -204,7 +204,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		Running:       func(d fleet.Digest) bool { return s.tracker.IsRunning(d, time.Now()) },
 		Nodes:         func(d fleet.Digest) []netip.AddrPort { return s.tracker.Sources(d, time.Now()) },
 		Logger:        s.Logger,
-		MaxRequest:    s.peers.maxRequest,
+		MaxRequest:    s.maxRequest,
 		ReportTimeout: tracker.SeedTimeout,
 		CollectAfter:  s.CollectAfter,
 	})
