@@ -1,6 +1,7 @@
 // Command bench-image measures the import of a container image from a registry on this machine: the whole of samara image import,
 // beside the least that any import has to do. That is skopeo copy to an archive, which downloads and decompresses the layers, and
-// mksquashfs of the same files with the compression of samara.
+// mksquashfs of the same files with the compression of samara. Each import goes to a new controller, which has neither
+// blocks nor an initramfs to reuse.
 //
 // It needs root's rights, for the network namespace that the controller serves in.
 //
@@ -18,7 +19,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -38,6 +38,9 @@ type result struct {
 	Squashfs float64 `json:"mksquashfs_s"`
 	Ratio    float64 `json:"import_ratio"` // of the import to the other two together
 	Memory   float64 `json:"memory_mib"`   // the most that the command, the controller and its mksquashfs had together
+
+	ImportCPU   float64 `json:"import_cpu_s"`   // of the same three programs
+	BaselineCPU float64 `json:"baseline_cpu_s"` // of skopeo and mksquashfs
 }
 
 type options struct {
@@ -52,14 +55,21 @@ func main() {
 	flag.StringVar(&o.out, "out", "out", "`directory` for bench-image.json, and for all files while it runs: 6 GB")
 	flag.IntVar(&o.rounds, "rounds", 3, "`number` of times that each figure is taken")
 	flag.Parse()
-	harness.Main("bench-image", func(ctx context.Context) error {
-		return harness.WithController(ctx, o.samara, o.out, func(cluster *lab.Cluster, dir string) error {
-			return run(ctx, o, cluster.Controllers[0], dir)
-		})
-	})
+	harness.Main("bench-image", func(ctx context.Context) error { return run(ctx, o) })
 }
 
-func run(ctx context.Context, o options, controller *lab.Controller, dir string) (err error) {
+func run(ctx context.Context, o options) (err error) {
+	if err := os.MkdirAll(o.out, 0o755); err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp(o.out, "bench-")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if dir, err = filepath.Abs(dir); err != nil {
+		return err
+	}
 	blobs := filepath.Join(dir, "registry")
 	if err := os.Mkdir(blobs, 0o755); err != nil {
 		return err
@@ -67,10 +77,9 @@ func run(ctx context.Context, o options, controller *lab.Controller, dir string)
 	server := httptest.NewServer(registry.New(registry.Logger(log.New(io.Discard, "", 0)), registry.WithBlobHandler(registry.NewDiskBlobHandler(blobs))))
 	defer server.Close()
 	b := bench{
-		options:    o,
-		dir:        dir,
-		image:      "docker://" + strings.TrimPrefix(server.URL, "http://") + "/bench:1",
-		controller: controller,
+		options: o,
+		dir:     dir,
+		image:   "docker://" + strings.TrimPrefix(server.URL, "http://") + "/bench:1",
 	}
 	r := result{}
 	if r.Files, err = b.push(ctx); err != nil {
@@ -84,19 +93,30 @@ func run(ctx context.Context, o options, controller *lab.Controller, dir string)
 	return err
 }
 
-// A bench is a registry with an image, and a controller.
+// A bench is a registry with an image.
 type bench struct {
 	options
-	dir        string
-	image      string
-	controller *lab.Controller
+	dir   string
+	image string
 }
 
 func (b *bench) path(name string) string { return filepath.Join(b.dir, name) }
 
+// A cost is what a program took, in seconds.
+type cost struct{ wall, cpu float64 }
+
+// least returns the shortest times of all rounds.
+func least(rounds []cost) cost {
+	c := rounds[0]
+	for _, r := range rounds {
+		c = cost{min(c.wall, r.wall), min(c.cpu, r.cpu)}
+	}
+	return c
+}
+
 // measure takes all figures in every round.
 func (b *bench) measure(ctx context.Context, r *result) (err error) {
-	var imports, copies, squashes []float64
+	var imports, copies, squashes []cost
 	for range b.rounds {
 		took, err := b.run(ctx, "skopeo", "--insecure-policy", "copy", "-q", "--src-tls-verify=false", b.image, "docker-archive:"+b.path("copy")+":bench:1")
 		if err != nil {
@@ -108,25 +128,35 @@ func (b *bench) measure(ctx context.Context, r *result) (err error) {
 			return err
 		}
 		squashes = append(squashes, took)
-		if took, err = b.importImage(ctx, r); err != nil {
-			return err
-		}
-		imports = append(imports, took)
 		if err := errors.Join(os.Remove(b.path("copy")), os.Remove(b.path("squashfs"))); err != nil {
 			return err
 		}
+		if err := harness.WithController(ctx, b.samara, b.dir, func(cluster *lab.Cluster, _ string) (err error) {
+			took, err = b.importImage(ctx, cluster.Controllers[0], r)
+			return err
+		}); err != nil {
+			return err
+		}
+		imports = append(imports, took)
 	}
-	r.Import, r.Copy, r.Squashfs = slices.Min(imports), slices.Min(copies), slices.Min(squashes)
+	imported, copied, squashed := least(imports), least(copies), least(squashes)
+	r.Import, r.Copy, r.Squashfs = imported.wall, copied.wall, squashed.wall
 	r.Ratio = r.Import / (r.Copy + r.Squashfs)
+	r.ImportCPU, r.BaselineCPU = imported.cpu, copied.cpu+squashed.cpu
 	return nil
 }
 
-// run returns how many seconds a command takes.
-func (b *bench) run(ctx context.Context, args ...string) (float64, error) {
+// run returns what a command takes.
+func (b *bench) run(ctx context.Context, args ...string) (cost, error) {
 	began := time.Now()
-	out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput()
-	if err != nil {
-		return 0, fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return cost{}, fmt.Errorf("%s: %w: %s", strings.Join(args, " "), err, out)
 	}
-	return time.Since(began).Seconds(), nil
+	return cost{time.Since(began).Seconds(), processorSeconds(cmd)}, nil
+}
+
+// processorSeconds returns the processor time of a command that has ended.
+func processorSeconds(cmd *exec.Cmd) float64 {
+	return (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds()
 }

@@ -13,21 +13,22 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// importImage imports the image as the first time, and returns how many seconds that takes. It keeps the most memory that was seen.
-func (b *bench) importImage(ctx context.Context, r *result) (float64, error) {
-	serve, err := b.controller.Process().PID()
+// importImage imports the image with an empty cache of layers. It keeps the most memory that was seen.
+func (b *bench) importImage(ctx context.Context, controller *lab.Controller, r *result) (cost, error) {
+	serve, err := controller.Process().PID()
 	if err != nil {
-		return 0, err
+		return cost{}, err
 	}
+	before := familySeconds(serve.Number)
 	cache := b.path("cache")
 	defer os.RemoveAll(cache)
-	cmd := exec.CommandContext(ctx, b.samara, "image", "import", b.image, "bench", "--plain-http", "--socket", b.controller.Socket)
+	cmd := exec.CommandContext(ctx, b.samara, "image", "import", b.image, "bench", "--plain-http", "--socket", controller.Socket)
 	cmd.Env = append(os.Environ(), "XDG_CACHE_HOME="+cache)
 	var said strings.Builder
 	cmd.Stdout, cmd.Stderr = &said, &said
 	began := time.Now()
 	if err := cmd.Start(); err != nil {
-		return 0, err
+		return cost{}, err
 	}
 	watched, stop := context.WithCancel(ctx)
 	done := make(chan struct{})
@@ -47,10 +48,23 @@ func (b *bench) importImage(ctx context.Context, r *result) (float64, error) {
 	stop()
 	<-done
 	if err != nil {
-		return 0, fmt.Errorf("samara image import: %w: %s", err, said.String())
+		return cost{}, fmt.Errorf("samara image import: %w: %s", err, said.String())
 	}
 	fmt.Print(said.String())
-	return took, nil
+	return cost{took, processorSeconds(cmd) + familySeconds(serve.Number) - before}, nil
+}
+
+// familySeconds returns the processor time of a process and of its children that have ended (proc_pid_stat(5)).
+func familySeconds(pid int) (seconds float64) {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	_, rest, _ := strings.Cut(string(text), ") ")
+	const utime, cstime = 11, 14 // after the name
+	for i, field := range strings.Fields(rest) {
+		if ticks, err := strconv.ParseFloat(field, 64); err == nil && utime <= i && i <= cstime {
+			seconds += ticks / 100
+		}
+	}
+	return seconds
 }
 
 // children returns the processes that one has started.
