@@ -116,21 +116,13 @@ type Summary struct {
 // Build writes the initramfs for a kernel. Its bytes depend on the contents of the options and the files that they name
 // only, not on times, the order of directories or this machine.
 func Build(w io.Writer, o Options) (Summary, error) {
-	var parts []*part
-	var compressor io.WriteCloser // for all parts: each new one would take tens of MiB
-	sum, err := build(o, func(cards []string, compression string) (_ io.WriteCloser, err error) {
-		p := &part{cards: cards}
-		parts = append(parts, p)
-		if z, ok := compressor.(interface{ Reset(io.Writer) }); ok {
-			z.Reset(p)
-		} else {
-			compressor, err = compress(p, compression)
+	sum, err := build(o, func(archives []archive, compression string) error {
+		parts, err := compressAll(archives, compression)
+		if err != nil {
+			return err
 		}
-		return compressor, err
+		return writeParts(w, parts)
 	})
-	if err == nil {
-		err = writeParts(w, parts)
-	}
 	if err != nil {
 		return Summary{}, fmt.Errorf("build initramfs for %s: %w", o.Release, err)
 	}
@@ -140,22 +132,35 @@ func Build(w io.Writer, o Options) (Summary, error) {
 // Equal reports whether an initramfs is what Build would write. It is much faster than Build, which takes seconds to compress.
 func Equal(initramfs []byte, o Options) (bool, error) {
 	_, parts := splitParts(initramfs)
-	_, err := build(o, func(cards []string, compression string) (io.WriteCloser, error) {
-		if len(parts) == 0 || !slices.Equal(parts[0].cards, cards) {
-			return nil, errDiffers
+	_, err := build(o, func(archives []archive, compression string) (err error) {
+		if !slices.EqualFunc(parts, archives, func(p part, a archive) bool { return slices.Equal(p.cards, a.cards) }) {
+			return errDiffers
 		}
-		plain, err := decompress(bytes.NewReader(parts[0].data), compression)
-		parts = parts[1:]
-		return &comparer{want: plain}, err
+		var plain io.Reader
+		for i, a := range archives {
+			if plain, err = decompress(plain, bytes.NewReader(parts[i].data), compression); err != nil {
+				return err
+			}
+			if err := a.writeTo(&comparer{want: plain}); err != nil {
+				return err
+			}
+		}
+		return nil
 	})
 	if errors.Is(err, errDiffers) {
 		return false, nil
 	}
-	return err == nil && len(parts) == 0, err
+	return err == nil, err
 }
 
-// build writes each part to what out returns for its cards and a compression.
-func build(o Options, out func(cards []string, compression string) (io.WriteCloser, error)) (Summary, error) {
+// An archive is a part before its compression. Different archives can be written concurrently.
+type archive struct {
+	cards   []string
+	writeTo func(io.WriteCloser) error // it closes the writer
+}
+
+// build selects the files of each part, and calls use with the parts and the compression that the kernel reads.
+func build(o Options, use func(archives []archive, compression string) error) (Summary, error) {
 	switch {
 	case len(o.Init) == 0 || len(o.Agent) == 0:
 		return Summary{}, errors.New("there is no agent")
@@ -187,43 +192,37 @@ func build(o Options, out func(cards []string, compression string) (io.WriteClos
 		Firmware:        firmware.found,
 		MissingFirmware: firmware.missing,
 	}
-	write := func(cards []string, fill func(*builder) error) error {
-		z, err := out(cards, sum.Compression)
-		if err != nil {
-			return err
-		}
-		b := &builder{
-			Options: o, selected: selected, firmware: firmware, out: cpio.Newc.Writer(z), dirs: map[string]bool{".": true},
-		}
-		return errors.Join(fill(b), cpio.WriteTrailer(b.out), z.Close())
+	var archives []archive
+	add := func(cards []string, fill func(*builder) error) {
+		archives = append(archives, archive{cards, func(z io.WriteCloser) error {
+			b := &builder{
+				Options: o, selected: selected, firmware: firmware, out: cpio.Newc.Writer(z), dirs: map[string]bool{".": true},
+			}
+			return errors.Join(fill(b), cpio.WriteTrailer(b.out), z.Close())
+		}})
 	}
-	modules := selected.split()
-	err = write(nil, func(b *builder) error {
+	modules, disks := selected.split(), selectDiskModules(kernel)
+	add(nil, func(b *builder) error {
 		return errors.Join(b.writeBase(), b.writeLists("lib/samara", rules), b.writeModules(modules[0].modules),
 			b.writeFirmware(firmware.of("")))
 	})
-	if err == nil {
-		err = write([]string{agentPart}, func(b *builder) error { return b.writeFile(agentFile, b.Agent, 0o755) })
-	}
+	add([]string{agentPart}, func(b *builder) error { return b.writeFile(agentFile, b.Agent, 0o755) })
 	for _, m := range modules[1:] {
-		if err == nil {
-			err = write(m.cards, func(b *builder) error { return b.writeModules(m.modules) })
+		add(m.cards, func(b *builder) error { return b.writeModules(m.modules) })
+	}
+	diskRules := disks.ruleList()
+	add([]string{disksPart}, func(b *builder) error {
+		b.selected = disks
+		err := b.writeLists("lib/samara/disks", diskRules)
+		if warnings := strings.Join(disks.warnings, "\n"); warnings != "" {
+			err = errors.Join(err, b.writeFile("lib/samara/disks/warnings", []byte(warnings+"\n"), 0o644))
 		}
+		return errors.Join(err, b.writeModules(disks.order))
+	})
+	if o.Shell != nil {
+		add([]string{noCard}, (*builder).writeShell)
 	}
-	if err == nil {
-		err = write([]string{disksPart}, func(b *builder) error {
-			b.selected = selectDiskModules(kernel)
-			err := b.writeLists("lib/samara/disks", b.selected.ruleList())
-			if warnings := strings.Join(b.selected.warnings, "\n"); warnings != "" {
-				err = errors.Join(err, b.writeFile("lib/samara/disks/warnings", []byte(warnings+"\n"), 0o644))
-			}
-			return errors.Join(err, b.writeModules(b.selected.order))
-		})
-	}
-	if err == nil && o.Shell != nil {
-		err = write([]string{noCard}, (*builder).writeShell)
-	}
-	if err != nil {
+	if err := use(archives, sum.Compression); err != nil {
 		return Summary{}, err
 	}
 	return sum, nil

@@ -163,7 +163,7 @@ func unpackParts(t *testing.T, compression string, sent [][]byte) map[string]cpi
 	for i, p := range append([]part{{data: first}}, parts...) {
 		in := io.Reader(bytes.NewReader(p.data))
 		if i > 0 {
-			plain, err := decompress(in, compression)
+			plain, err := decompress(nil, in, compression)
 			must(t, err)
 			in = plain
 		}

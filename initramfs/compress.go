@@ -2,9 +2,11 @@ package initramfs
 
 import (
 	"bytes"
+	"cmp"
 	"io"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
@@ -40,15 +42,46 @@ func compress(w io.Writer, name string) (io.WriteCloser, error) {
 	case "zstd":
 		// The kernel allows windows of up to 128 MiB (lib/decompress_unzstd.c) and allocates as much. 8 MiB suffices for what
 		// modules have in common.
-		return zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(8<<20))
+		return zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithEncoderConcurrency(1),
+			zstd.WithWindowSize(8<<20), zstd.WithLowerEncoderMem(true))
 	case "gzip":
 		return gzip.NewWriterLevel(w, gzip.BestCompression)
 	}
 	return nopCloser{w}, nil
 }
 
-// decompress returns errDiffers if r begins with no such compression.
-func decompress(r io.Reader, name string) (io.Reader, error) {
+// compressors is how many parts are compressed at once. Each compressor takes 45 MiB.
+const compressors = 2
+
+// compressAll returns the parts for some archives, in their order. Each compressor has a fixed share of them, so that
+// the bytes cannot depend on which one is faster.
+func compressAll(archives []archive, compression string) ([]*part, error) {
+	parts, errs := make([]*part, len(archives)), make([]error, len(archives))
+	var running sync.WaitGroup
+	for first := range compressors {
+		running.Go(func() {
+			var z io.WriteCloser
+			for i := first; i < len(archives); i += compressors {
+				parts[i] = &part{cards: archives[i].cards}
+				if used, ok := z.(interface{ Reset(io.Writer) }); ok {
+					used.Reset(parts[i])
+				} else if z, errs[i] = compress(parts[i], compression); errs[i] != nil {
+					return
+				}
+				errs[i] = archives[i].writeTo(z)
+			}
+		})
+	}
+	running.Wait()
+	return parts, cmp.Or(errs...)
+}
+
+// decompress returns errDiffers if r begins with no such compression. used is nil, or an earlier result whose memory it
+// can take over.
+func decompress(used, r io.Reader, name string) (io.Reader, error) {
+	if z, ok := used.(*zstd.Decoder); ok {
+		return z, z.Reset(r)
+	}
 	switch name {
 	case "zstd":
 		z, err := zstd.NewReader(r, zstd.WithDecoderConcurrency(1))

@@ -143,7 +143,7 @@ func ExtractAgent(initramfs []byte) ([]byte, error) {
 	if i < 0 {
 		return nil, errors.New("the initramfs has no part with the agent")
 	}
-	plain, err := decompress(bytes.NewReader(parts[i].data), compressionOf(parts[i].data))
+	plain, err := decompress(nil, bytes.NewReader(parts[i].data), compressionOf(parts[i].data))
 	if err != nil {
 		return nil, err
 	}

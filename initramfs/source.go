@@ -11,7 +11,7 @@ import (
 
 // An Image is a whole root filesystem, in which links may lead from one kernel's modules to another's.
 type Image struct {
-	FS          fs.FS  // follows symbolic links within the image, absolute ones too
+	FS          fs.FS  // follows symbolic links within the image, absolute ones too; safe for concurrent use
 	Config      []byte // the kernel's configuration; nil: assume the defaults of its release
 	AllFirmware bool   // also add firmware that cards can do without
 }
