@@ -64,7 +64,7 @@ func Fastest() Algorithm { return currentFeatures().fastest() }
 // fastest prefers BLAKE3, unless SHA instructions compete with vectors of 128 bits. Rates of one core, in GB/s:
 //
 //	processor         BLAKE3  SHA256      source
-//	AVX-512 and SHA   5.5     up to 2.1   README of lukechampine.com/blake3 (Sapphire Rapids, Zen 4); the next row
+//	AVX-512 and SHA   5.6     3.5         measured on a Sapphire Rapids Xeon
 //	AVX2 and SHA      4.5     2.1         github.com/BLAKE3-team/BLAKE3/issues/140 (other implementations)
 //	arm64 with SHA2   1.7     1.9         github.com/BLAKE3-team/BLAKE3/issues/315 (Apple; other implementations)
 //	AVX-512 alone     2.5     1 to 1.7    measured on a Skylake Xeon of 2 GHz
@@ -79,8 +79,9 @@ func (f features) fastest() Algorithm {
 	return BLAKE3
 }
 
-// useLanes reports whether the slices of SHA256 are hashed in vector lanes and not by crypto/sha256.
-func (f features) useLanes() bool { return f.avx512 && !f.sha && !f.fips }
+// useLanes reports whether the slices of SHA256 are hashed in vector lanes and not by crypto/sha256. Lanes are
+// also faster than SHA instructions: 3.5 against 1.5 GB/s on a Sapphire Rapids Xeon.
+func (f features) useLanes() bool { return f.avx512 && !f.fips }
 
 // Sum hashes a piece. It reads the piece in the calling goroutine only, so debug.SetPanicOnFault covers a piece of a
 // mapped file. It reads nothing beyond len(piece).

@@ -143,7 +143,7 @@ func TestProcessorDecidesAlgorithmAndKernel(t *testing.T) {
 		want     Algorithm
 		useLanes bool
 	}{
-		"AVX-512 and SHA":     {features{sha: true, avx2: true, avx512: true}, BLAKE3, false},
+		"AVX-512 and SHA":     {features{sha: true, avx2: true, avx512: true}, BLAKE3, true},
 		"AVX-512 alone":       {features{avx2: true, avx512: true}, BLAKE3, true},
 		"AVX2 and SHA":        {features{sha: true, avx2: true}, BLAKE3, false},
 		"AVX2 alone":          {features{avx2: true}, BLAKE3, false},
