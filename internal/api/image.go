@@ -1,6 +1,7 @@
 package api
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -324,6 +325,17 @@ type ImageSource struct {
 	Compression string // as in ImportRequest
 }
 
+// uploadChunk is how many bytes of a tar are sent at once. Without a buffer, each header of the tar would cost a system
+// call and a context switch on both sides.
+const uploadChunk = 512 << 10
+
+// An uploadBody makes net/http send chunks of uploadChunk, where its own buffer has 32 KiB.
+type uploadBody struct{ *io.PipeReader }
+
+func (b uploadBody) WriteTo(w io.Writer) (int64, error) {
+	return io.CopyBuffer(w, b.PipeReader, make([]byte, uploadChunk))
+}
+
 // ImportImage makes a new version of an image and returns it. It calls progress for each line of the answer. When ctx ends,
 // the controller cancels the import.
 func (c *Client) ImportImage(ctx context.Context, image string, from ImageSource, message string, progress func(Progress)) (made fleet.ImageVersion, err error) {
@@ -354,13 +366,17 @@ func (c *Client) ImportImage(ctx context.Context, image string, from ImageSource
 	body, w := io.Pipe()
 	defer context.AfterFunc(ctx, func() { _ = body.CloseWithError(context.Cause(ctx)) })()
 	go func() {
-		err := from.WriteTar(w)
+		buffered := bufio.NewWriterSize(w, uploadChunk)
+		err := from.WriteTar(buffered)
+		if err == nil {
+			err = buffered.Flush()
+		}
 		if err != nil && !errors.Is(err, io.ErrClosedPipe) { // else the controller reads no more, and says why
 			cancel(err)
 		}
 		_ = w.CloseWithError(err)
 	}()
-	r.Body = body
+	r.Body = uploadBody{body}
 	resp, err := c.Do(ctx, r)
 	if err == nil {
 		made, err = readProgress[fleet.ImageVersion](resp, progress)

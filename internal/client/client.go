@@ -97,7 +97,11 @@ func (c *Client) newHTTP(certificate func() (*tls.Certificate, error)) *http.Cli
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		Transport: &http.Transport{
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return c.config.Dial(ctx, "unix", c.config.Socket)
+				conn, err := c.config.Dial(ctx, "unix", c.config.Socket)
+				if socket, ok := conn.(*net.UnixConn); ok {
+					_ = socket.SetWriteBuffer(2 << 20) // saves context switches in an import; the default works, too
+				}
+				return conn, err
 			},
 			DialTLSContext:         dialTLS,
 			MaxConnsPerHost:        c.config.MaxConns,
