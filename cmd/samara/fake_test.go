@@ -389,7 +389,8 @@ func (m *fakeController) server() *api.Server {
 	s := api.New(api.Config{Store: m, Journal: m, Status: m.Status, Controllers: m.List,
 		Facts: m.Facts,
 		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
-		Authority: authorityOf, NewKeys: newKeys, OpenRoot: m.OpenRoot,
+		SharedBytes: func([]fleet.Blob) int64 { return 0 },
+		Authority:   authorityOf, NewKeys: newKeys, OpenRoot: m.OpenRoot,
 		ImageContents: func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
 			return diskcheck.Contents{
 				Programs: map[string]bool{"mkfs.ext4": true, "mkfs.xfs": true, "mkswap": true, "mount": true},

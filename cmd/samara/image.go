@@ -20,7 +20,8 @@ func newImageList(a *app) *cobra.Command {
 		Short:   "List images and their versions",
 		Long: `List images and their versions, with the number of nodes that run each, and that
 boot it next. Nodes without a fixed version boot the current one (*) of their
-architecture.`,
+architecture. SIZE is that of the whole image, as a node holds it. On XFS and
+btrfs, versions share their unchanged blocks, and take less of the disk.`,
 		Example: `  samara image list
   samara image list -o name`,
 		Args: cobra.NoArgs,

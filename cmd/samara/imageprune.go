@@ -100,13 +100,16 @@ func pruneTable(p api.Pruned, now time.Time) string {
 
 func pruneSummary(p api.Pruned) string {
 	versions := count(len(p.Deleted()), "version")
-	text := fmt.Sprintf("deleted %s: each controller frees %s shortly\n", versions, size(p.Freed))
+	space := "up to " + size(p.Freed) + " on each controller"
+	if p.Shared > 0 {
+		space = "up to " + size(p.Freed-p.Shared) + " on this controller, where versions share their blocks"
+	}
+	text := fmt.Sprintf("deleted %s: that shortly frees %s\n", versions, space)
 	switch {
 	case len(p.Deleted()) == 0:
 		text = "nothing to delete\n"
 	case p.DryRun:
-		text = fmt.Sprintf("plan at revision %d: delete %s, free %s on each controller\n",
-			p.Revision, versions, size(p.Freed))
+		text = fmt.Sprintf("plan at revision %d: delete %s, free %s\n", p.Revision, versions, space)
 	}
 	return text + warningLines(mapSlice(p.Warnings, printable))
 }

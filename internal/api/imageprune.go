@@ -49,6 +49,7 @@ func (s *Server) pruneImages(ctx context.Context, r *Request, body PruneRequest)
 	if err != nil {
 		return Pruned{}, err
 	}
+	plan.CountShared(s.SharedBytes)
 	command := fleet.PruneImages{Versions: plan.Deleted(), Planned: r.State.Revision()}
 	if body.Planned != 0 {
 		if !slices.Equal(command.Versions, body.Confirmed) {

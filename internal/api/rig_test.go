@@ -296,6 +296,7 @@ func newRig(t testing.TB, edit ...func(*Config)) *rig {
 		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: func(fleet.Cluster) (*identity.Authority, error) { return authority, nil }, OpenRoot: (&rootStore{digest: blob(1).Digest, bytes: []byte("{}")}).OpenRoot, Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())}
 	c.PieceSums, c.RootSums, c.ImageMap = sumsOfAll, func(d fleet.Digest) []byte { return d[:] }, mapOfAll
+	c.SharedBytes = func([]fleet.Blob) int64 { return 0 }
 	c.Sessions = session.NewIssuer("head", func() ([]byte, error) { return secret, nil })
 	c.DashboardFingerprint = func() string { return "" }
 	c.Events = events.Open(events.Config{Dir: t.TempDir(), Controller: "head", Logger: c.Logger})

@@ -59,6 +59,8 @@ type Config struct {
 	NewKeys func(fleet.Cluster) (fleet.RotateKeys, error)
 	// OpenRoot opens the root of an image. The error wraps fleet.ErrNotFound if this controller does not hold it.
 	OpenRoot func(fleet.Digest) (BlobReader, error)
+	// SharedBytes returns by how much the sizes of some blobs exceed their space on this controller's disk.
+	SharedBytes func([]fleet.Blob) int64
 	// PieceSums returns the encoded piecesum.List of a root, of the preferred algorithm if the cluster allows it. It
 	// returns nil at once if this controller has none yet.
 	PieceSums func(root fleet.Digest, prefer piecesum.Algorithm) []byte

@@ -429,6 +429,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Authority:    s.keys.authority,
 		NewKeys:      s.keys.next,
 		OpenRoot:     s.blobs.OpenRoot,
+		SharedBytes:  s.blobStore.SharedBytes,
 		PieceSums:    s.blobs.PieceSums,
 		RootSums:     s.blobStore.EncodedRootSums,
 		ImageMap:     s.blobs.Map,

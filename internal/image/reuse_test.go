@@ -288,6 +288,9 @@ func TestVersionsShareTheirSpace(t *testing.T) {
 			if grown > size/5 || second.Shared < size*4/5 {
 				t.Errorf("a root of %d bytes shares %d, and takes %d of the disk", size, second.Shared, grown)
 			}
+			if got := store.SharedBytes([]fleet.Blob{first.Root, second.Root}); got != second.Shared {
+				t.Errorf("the file system has %d shared bytes, and the import says %d", got, second.Shared)
+			}
 			must(t, store.Remove(first.Root.Digest))
 			must(t, store.Verify(t.Context(), second.Root.Digest))
 		})

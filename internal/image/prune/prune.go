@@ -3,6 +3,7 @@ package prune
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -22,6 +23,11 @@ type Plan struct {
 
 	// Freed is the bytes of the blobs that only deleted versions have, on each controller.
 	Freed int64 `json:"freed"`
+	// Shared is the part of Freed that the answering controller does not get back, because on its file system the
+	// deleted versions share blocks with each other or with those that stay.
+	Shared int64 `json:"shared,omitempty"`
+
+	kept, freed []fleet.Blob
 }
 
 // A Version is an image version in a Plan.
@@ -76,9 +82,19 @@ func New(state fleet.State, policy Policy, boots func(node string) []fleet.Boot,
 	for b := range deleted {
 		if !kept[b] {
 			plan.Freed += b.Size
+			plan.freed = append(plan.freed, b)
 		}
 	}
+	plan.kept = slices.Collect(maps.Keys(kept))
 	return plan, nil
+}
+
+// CountShared sets Shared. sharedBytes returns by how much the sizes of some blobs exceed their space on the disk.
+func (p *Plan) CountShared(sharedBytes func([]fleet.Blob) int64) {
+	if len(p.freed) > 0 {
+		// The last block of a file counts in full on the disk, so the difference can exceed the sizes.
+		p.Shared = min(max(sharedBytes(slices.Concat(p.kept, p.freed))-sharedBytes(p.kept), 0), p.Freed)
+	}
 }
 
 func (p Policy) check(state fleet.State) error {

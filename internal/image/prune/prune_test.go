@@ -114,6 +114,14 @@ func TestWhatStays(t *testing.T) {
 	}
 }
 
+func TestSharedBlocksAreNotFreed(t *testing.T) {
+	plan, err := New(site(t), Policy{Keep: new(4)}, func(string) []fleet.Boot { return nil }, day(10))
+	plan.CountShared(func(blobs []fleet.Blob) int64 { return 10 * int64(len(blobs)-1) }) // all have the same 10 bytes
+	if want := 10 * int64(len(plan.freed)); err != nil || want == 0 || plan.Shared != want || plan.Freed != 200 {
+		t.Errorf("got %d of %d bytes shared and %v, want %d of 200", plan.Shared, plan.Freed, err, want)
+	}
+}
+
 func TestBadPolicies(t *testing.T) {
 	for name, c := range map[string]struct {
 		policy Policy
