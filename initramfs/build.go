@@ -196,7 +196,11 @@ func build(o Options, use func(archives []archive, compression string) error) (S
 	add := func(cards []string, fill func(*builder) error) {
 		archives = append(archives, archive{cards, func(z io.WriteCloser) error {
 			b := &builder{
-				Options: o, selected: selected, firmware: firmware, out: cpio.Newc.Writer(z), dirs: map[string]bool{".": true},
+				Options:  o,
+				selected: selected,
+				firmware: firmware,
+				out:      cpio.Newc.Writer(z),
+				dirs:     map[string]bool{".": true},
 			}
 			return errors.Join(fill(b), cpio.WriteTrailer(b.out), z.Close())
 		}})

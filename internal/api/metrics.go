@@ -215,7 +215,7 @@ func (s collector) collectController(out metricWriter, state fleet.State, st Sta
 		float64(len(st.Degraded)))
 	out.gauge("samara_gossip_members", "Controllers that gossip sees alive.", float64(st.Members))
 	out.gauge("samara_blobs", "Blobs in this controller's store.", float64(st.Blobs.Count))
-	out.gauge("samara_blob_bytes", "Bytes of those. Blocks that several of them share count once for each.", float64(st.Blobs.Bytes))
+	out.gauge("samara_blob_bytes", "Bytes of those, also if they share space on the disk.", float64(st.Blobs.Bytes))
 	out.gauge("samara_disk_free_bytes", "Free bytes of the store's file system.", float64(st.Disk.Free))
 	out.gauge("samara_disk_size_bytes", "Size of the store's file system.", float64(st.Disk.Size))
 	out.gauge("samara_origin_blobs", "Blobs that this controller seeds to swarms.", float64(st.Seeding.Torrents))

@@ -158,7 +158,7 @@ func similarRoots(state fleet.State, name string) (previous fleet.Digest, others
 	return previous, others
 }
 
-// reuseNotes says how much of a root the import did not have to compress, if that is at least a percent.
+// reuseNotes reports how much of a root the import did not have to compress, if that is at least a percent.
 func reuseNotes(made image.Result) []string {
 	reused, shared := 100*made.Reused/made.Root.Size, 100*made.Shared/made.Root.Size
 	if reused == 0 {
@@ -230,9 +230,12 @@ func (i *images) published(ctx context.Context, name string, v fleet.ImageVersio
 
 // writeTorrent stores the info dictionary of a root's torrent.
 func (i *images) writeTorrent(made image.Result) (fleet.Blob, error) {
-	size := made.Root.Size
-	info := seeder.Info{Digest: made.Root.Digest, Size: size, PieceLength: seeder.PieceLength(size), Sums: made.TorrentSums}
-	encoded, err := info.Encode()
+	encoded, err := seeder.Info{
+		Digest:      made.Root.Digest,
+		Size:        made.Root.Size,
+		PieceLength: seeder.PieceLength(made.Root.Size),
+		Sums:        made.TorrentSums,
+	}.Encode()
 	if err != nil {
 		return fleet.Blob{}, err
 	}

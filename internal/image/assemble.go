@@ -145,7 +145,7 @@ func (a *assembledRoot) adopt(ctx context.Context, store *blob.Store, pieceLengt
 // in the root that it was copied from.
 type blockHasher struct {
 	blocks  []blockindex.Block // those that have not ended yet
-	offset  int64              // of the next write
+	offset  int64              // where the next write begins
 	partial []byte             // the start of blocks[0], if it was in an earlier write
 }
 
@@ -163,7 +163,8 @@ func (h *blockHasher) Write(p []byte) (int, error) {
 		}
 		sum := blockindex.SumOf(stored)
 		if b.Sum != (blockindex.Sum{}) && b.Sum != sum {
-			return 0, fmt.Errorf("the block at %d changed while it was copied: check the disk, and import again", b.Offset)
+			return 0, fmt.Errorf("the block at %d changed while it was copied: check the disk, and import again",
+				b.Offset)
 		}
 		b.Sum, h.partial = sum, h.partial[:0]
 	}

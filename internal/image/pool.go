@@ -18,9 +18,9 @@ type pool struct {
 	scratch []*source // what mksquashfs has made in this import
 
 	blocks map[blockindex.Sum]location // by the sum of the unpacked bytes; the zero location until attach
-	order  []blockindex.Sum            // of their first use
+	order  []blockindex.Sum            // the keys of blocks, in the order of their first use
 
-	stream io.Writer        // of the running mksquashfs
+	stream io.Writer        // the input of the running mksquashfs
 	sent   []blockindex.Sum // the blocks in stream
 	buf    []byte
 }

@@ -69,7 +69,7 @@ func wrapMksquashfs(t *testing.T, script string) {
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
 }
 
-// countCompressed returns a function that says how many bytes mksquashfs has got since it was last called.
+// countCompressed returns a function that counts the bytes which mksquashfs has read since it was last called.
 func countCompressed(t *testing.T) func() int64 {
 	t.Helper()
 	log := filepath.Join(t.TempDir(), "input")
@@ -159,7 +159,8 @@ func TestDigestDoesNotDependOnEarlierRoots(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			store := openStore(t)
 			got := importTar(t, store, after, c.prepare(t, store))
-			if percent := 100 * got.Reused / got.Root.Size; got.Root != want.Root || percent < c.least || percent > c.most {
+			percent := 100 * got.Reused / got.Root.Size
+			if got.Root != want.Root || percent < c.least || percent > c.most {
 				t.Errorf("got %v with %d%% reused, want %v with %d to %d", got.Root, percent, want.Root, c.least, c.most)
 			}
 		})
@@ -225,11 +226,12 @@ func TestDamageDuringTheImportFailsIt(t *testing.T) {
 	first := importTar(t, store, before, Options{}).Root
 	had, err := store.List()
 	must(t, err)
-	_, err = Import(t.Context(), store, bytes.NewReader(after), Options{Previous: first.Digest, Progress: func(p Progress) {
+	damage := func(p Progress) {
 		if p.Stage == StageStore {
 			damageAt(t, store, first, 200)
 		}
-	}})
+	}
+	_, err = Import(t.Context(), store, bytes.NewReader(after), Options{Previous: first.Digest, Progress: damage})
 	wantOneLine(t, err, "changed while it was copied")
 	if has, err := store.List(); err != nil || !slices.Equal(has, had) {
 		t.Errorf("got the blobs %v and %v, want %v", has, err, had)
@@ -238,7 +240,8 @@ func TestDamageDuringTheImportFailsIt(t *testing.T) {
 
 func TestImportLeavesAllSumsOfItsRoot(t *testing.T) {
 	const pieceLength = 256 << 10
-	files := append(bootable(), tarFile{name: "a", text: noise(2*maxRun + 12345)}, tarFile{name: "b", text: noise(1 << 20)})
+	files := append(bootable(), tarFile{name: "a", text: noise(2*maxRun + 12345)},
+		tarFile{name: "b", text: noise(1 << 20)})
 	store := openStore(t)
 	r, err := Import(t.Context(), store, bytes.NewReader(ordered(t, files)), Options{
 		PieceLength: func(int64) int64 { return pieceLength },

@@ -22,7 +22,8 @@ func (b *bench) importImage(ctx context.Context, controller *lab.Controller, r *
 	before := familySeconds(serve.Number)
 	cache := b.path("cache")
 	defer os.RemoveAll(cache)
-	cmd := exec.CommandContext(ctx, b.samara, "image", "import", b.image, "bench", "--plain-http", "--socket", controller.Socket)
+	cmd := exec.CommandContext(ctx, b.samara, "image", "import", b.image, "bench", "--plain-http",
+		"--socket", controller.Socket)
 	cmd.Env = append(os.Environ(), "XDG_CACHE_HOME="+cache)
 	var said strings.Builder
 	cmd.Stdout, cmd.Stderr = &said, &said

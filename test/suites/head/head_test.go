@@ -211,7 +211,8 @@ func (h *head) imports(t *testing.T) {
 		t.Errorf("import says %q", out)
 	}
 	if files := h.blobs(t); len(files) != 11 {
-		t.Errorf("%d files in the blob store, want four blobs, their sums, two lists and an index: %v", len(files), files)
+		t.Errorf("%d files in the blob store, want four blobs, their sums, two lists and an index: %v",
+			len(files), files)
 	}
 }
 
