@@ -69,6 +69,10 @@ func (p filePiece) WriteAt(ticket []byte, begin int64) (int, error) {
 	}
 	p.d.countRequests(c.peer, p.index, 1) // the library counts the request as answered, but the peer can still stall
 	defer p.d.countRequests(c.peer, p.index, -1)
+	if begin == 0 && int64(c.length) < p.d.info.PieceLength {
+		// Only whole pieces are passed on, and the library would turn to any new piece before it finishes this one.
+		p.d.torrent.Piece(p.index).SetPriority(torrent.PiecePriorityHigh)
+	}
 	if err := c.receive(p, begin, ticket); err != nil {
 		return 0, err
 	}

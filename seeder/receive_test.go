@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"testing"
+
+	"github.com/anacrolix/torrent"
 )
 
 // eachFile runs a test with a node whose file is mapped, and with one whose file is not.
@@ -139,4 +141,25 @@ func TestTheLibraryFindsTheHostOfAnAddressThatNetipRefuses(t *testing.T) {
 	if got, err := parsePeerAddr(text); got != want {
 		t.Errorf("%s: got %s (error %v), want %s", text, got, err, want)
 	}
+}
+
+func TestAPieceThatHasBegunIsFinishedFirst(t *testing.T) {
+	eachFile(t, func(t *testing.T, n node, info, blob []byte, _ *tally) {
+		slow, begun := openRogue(t, 78, info, blob), make(chan int, 1)
+		var once sync.Once
+		slow.serve(play{request: func(p *part, index, begin, length uint32) bool {
+			once.Do(func() {
+				p.sendWith(p.block(index, begin, length), 7, index, begin)
+				begun <- int(index)
+			})
+			return true
+		}})
+		n.AddPeers([]netip.AddrPort{slow.addr()})
+		first := <-begun
+		eventually(t, func() bool { return n.Progress().FromPeers > 0 }, func() string { return "no block arrives" })
+		priority := func(piece int) torrent.PiecePriority { return n.Download.torrent.PieceState(piece).Priority }
+		if got, other := priority(first), priority((first+1)%n.info.Pieces()); got <= other {
+			t.Errorf("the piece has the priority %v, and another one %v", got, other)
+		}
+	})
 }
