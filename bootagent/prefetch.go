@@ -55,7 +55,7 @@ type prefetchJob struct {
 	work     int64     // bytes that download had received or checked at the last report
 	workedAt time.Time // when they last grew
 
-	maxRequest int64 // of the order that had the torrent
+	maxRequest int64 // is taken from the order that had the torrent
 }
 
 // locked calls f with the lock held.

@@ -163,3 +163,15 @@ func TestAPieceThatHasBegunIsFinishedFirst(t *testing.T) {
 		}
 	})
 }
+
+// A mapping faults beyond the end of its file as it does on a full tmpfs, but here a plain write succeeds.
+func TestABlockIsWrittenWhereTheMappingFaults(t *testing.T) {
+	blob := testBlob(1 << 20)
+	info, ref := testInfo(t, blob)
+	n := fetchFast(t, 2, info, ref, nil)
+	if err := n.file.Truncate(4096); err != nil { // so that the first block breaks off in the middle
+		t.Fatal(err)
+	}
+	feed(t, n.Download, holder(t, 3, info, blob).Addr())
+	n.mustComplete(t, blob)
+}
