@@ -1,6 +1,7 @@
 // Command bench-config measures the configuration of a large cluster on this machine: a controller with its log on a disk,
 // and the command line that asks it, as people use it. What the figures are held against is the reading of the same
 // configuration with a decoder of YAML that checks nothing: what a program whose state is a YAML file does at every start.
+// It also measures how the processor time of each command grows from 10,000 to 50,000 nodes.
 //
 // It needs root's rights, for the network namespace that the controller serves in.
 //
@@ -34,6 +35,14 @@ type result struct {
 	Status     float64 `json:"status_ms"`           // samara status of 10,000 booted nodes, of which 1,000 have a problem
 	BootedList float64 `json:"booted_node_list_ms"` // samara node list of the same nodes
 
+	// Each ratio is the time for 10,000 nodes, divided by Decode.
+	PlanRatio  float64 `json:"plan_ratio"`
+	ApplyRatio float64 `json:"apply_ratio"`
+	ListRatio  float64 `json:"list_ratio"`
+
+	Growth      []growth `json:"growth,omitempty"`
+	GrowthRatio float64  `json:"growth_ratio,omitempty"` // the highest of Growth
+
 	decode map[string]float64 // of the same configuration as YAML, by the number of nodes
 }
 
@@ -42,6 +51,8 @@ type options struct {
 	samara string
 	out    string
 	rounds int
+
+	growthRounds int
 }
 
 func main() {
@@ -49,6 +60,7 @@ func main() {
 	flag.StringVar(&o.samara, "samara", "bin/samara", "`file` to measure")
 	flag.StringVar(&o.out, "out", "out", "`directory` for bench-config.json, and for the controller's files while it runs: on the disk that is measured")
 	flag.IntVar(&o.rounds, "rounds", 5, "`number` of times that each figure is taken")
+	flag.IntVar(&o.growthRounds, "growth-rounds", 3, "`number` of runs with 10,000 and 50,000 nodes; 0 leaves them out")
 	flag.Parse()
 	harness.Main("bench-config", func(ctx context.Context) error { return run(ctx, o) })
 }
@@ -60,8 +72,18 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	r.Decode = r.decode[strconv.Itoa(many)]
+	r.PlanRatio, r.ApplyRatio = r.Plan/r.Decode, r.Apply/r.Decode
+	r.ListRatio = r.NodeList[strconv.Itoa(many)] / r.Decode
 	if err := r.print(os.Stdout); err != nil {
 		return err
+	}
+	if o.growthRounds > 0 {
+		if err := r.measureGrowth(ctx, o); err != nil {
+			return err
+		}
+		if err := r.printGrowth(os.Stdout); err != nil {
+			return err
+		}
 	}
 	_, err := harness.WriteJSON(filepath.Join(o.out, "bench-config.json"), r)
 	return err
@@ -98,6 +120,10 @@ func median(rounds int, do func(round int) error) (float64, error) {
 		}
 		took = append(took, float64(time.Since(began))/float64(time.Millisecond))
 	}
-	slices.Sort(took)
-	return took[len(took)/2], nil
+	return middle(took), nil
+}
+
+// middle returns the median of some figures.
+func middle(figures []float64) float64 {
+	return slices.Sorted(slices.Values(figures))[len(figures)/2]
 }

@@ -82,13 +82,11 @@ func (b bench) measure(ctx context.Context, r *result) error {
 		if err := b.write("site.yaml", site(n, "first")); err != nil {
 			return err
 		}
-		if _, err := b.samara(ctx, "apply", "-f", b.path("site.yaml")); err != nil {
+		if _, err := b.says(ctx, "added node n", "apply", "-f", b.path("site.yaml")); err != nil {
 			return err
 		}
 		var err error
-		if r.NodeList[strconv.Itoa(n)], err = median(b.rounds, func(int) error {
-			return b.says(ctx, fmt.Sprintf("n%05d", n-1), "node", "list")
-		}); err != nil {
+		if r.NodeList[strconv.Itoa(n)], err = b.timeOf(ctx, fmt.Sprintf("n%05d", n-1), "node", "list"); err != nil {
 			return err
 		}
 	}
@@ -113,34 +111,36 @@ func (b bench) changes(ctx context.Context, r *result) error {
 	}
 	var err error
 	if r.Apply, err = median(b.rounds, func(round int) error {
-		return b.says(ctx, "set node n", "apply", "-f", b.path(files[round%len(files)]))
+		_, err := b.says(ctx, "set node n", "apply", "-f", b.path(files[round%len(files)]))
+		return err
 	}); err != nil {
 		return err
 	}
-	r.Plan, err = median(b.rounds, func(int) error {
-		return b.says(ctx, "applied at the next boot: n[00000-09999]", "plan", "-f", b.path("profile.yaml"))
+	r.Plan, err = b.timeOf(ctx, "applied at the next boot: n[00000-09999]", "plan", "-f", b.path("profile.yaml"))
+	return err
+}
+
+// timeOf returns the median of the milliseconds that a command takes, which must print a phrase.
+func (b bench) timeOf(ctx context.Context, phrase string, args ...string) (float64, error) {
+	return median(b.rounds, func(int) error {
+		_, err := b.says(ctx, phrase, args...)
+		return err
 	})
-	return err
 }
 
-// says runs samara, which must say a phrase.
-func (b bench) says(ctx context.Context, phrase string, args ...string) error {
-	out, err := b.samara(ctx, args...)
-	if err == nil && !strings.Contains(out, phrase) {
-		err = fmt.Errorf("samara %s: %.200q, want %q", strings.Join(args, " "), out, phrase)
-	}
-	return err
-}
-
-// samara runs a command against the controller, over its socket, and returns what it prints.
-func (b bench) samara(ctx context.Context, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, b.options.samara, append(args, "--socket", b.controller.Socket, "--timeout", "5m")...)
+// says runs a command against the controller, over its socket and with the default timeout. The command must print a
+// phrase. says returns the processor time that it used.
+func (b bench) says(ctx context.Context, phrase string, args ...string) (time.Duration, error) {
+	cmd := exec.CommandContext(ctx, b.samara, append(args, "--socket", b.controller.Socket)...)
 	var out, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &stderr
 	if err := cmd.Run(); err != nil {
-		return "", fmt.Errorf("samara %s: %w: %.500s", strings.Join(args, " "), err, stderr.String())
+		return 0, fmt.Errorf("samara %s: %w: %.500s", strings.Join(args, " "), err, stderr.String())
 	}
-	return out.String(), nil
+	if !bytes.Contains(out.Bytes(), []byte(phrase)) {
+		return 0, fmt.Errorf("samara %s: %.200q, want %q", strings.Join(args, " "), out.Bytes(), phrase)
+	}
+	return cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), nil
 }
 
 func (b bench) path(name string) string { return filepath.Join(b.dir, name) }

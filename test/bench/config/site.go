@@ -11,10 +11,11 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
-// What is measured: clusters of few and of many nodes, with this many profiles.
+// What is measured: clusters of few, of many and of most nodes, with this many profiles.
 const (
 	few      = 1000
 	many     = 10_000
+	most     = 50_000
 	profiles = 30
 )
 

@@ -33,10 +33,10 @@ func (b bench) status(ctx context.Context, r *result) (err error) {
 	}); err != nil || nodes != troubled {
 		return errors.Join(err, fmt.Errorf("%d nodes have a problem, want %d", nodes, troubled))
 	}
-	if r.Status, err = median(b.rounds, func(int) error { return b.says(ctx, "node-degraded", "status") }); err != nil {
+	if r.Status, err = b.timeOf(ctx, "node-degraded", "status"); err != nil {
 		return err
 	}
-	r.BootedList, err = median(b.rounds, func(int) error { return b.says(ctx, "degraded", "node", "list") })
+	r.BootedList, err = b.timeOf(ctx, "degraded", "node", "list")
 	return err
 }
 

@@ -11,6 +11,8 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -94,4 +96,48 @@ func WithCluster(
 		return err
 	}
 	return measure(cluster, dir)
+}
+
+// SmallRoot returns the directory of a root filesystem that is imported in a moment.
+func SmallRoot(ctx context.Context) (string, error) {
+	tar, err := lab.Rootfs(ctx, lab.CacheDir(), Logf)
+	if err != nil {
+		return "", err
+	}
+	small, err := lab.SmallRootfs(ctx, tar)
+	return small.Dir, err
+}
+
+// ProcessorTime returns the processor time of a controller and of the processes that it started, also of those that
+// have ended.
+func ProcessorTime(c *lab.Controller) (time.Duration, error) {
+	process, err := c.Process().PID()
+	if err != nil {
+		return 0, err
+	}
+	pids := []string{strconv.Itoa(process.Number)}
+	for at := 0; at < len(pids); at++ {
+		children, _ := filepath.Glob("/proc/" + pids[at] + "/task/*/children")
+		for _, c := range children {
+			text, _ := os.ReadFile(c) // the thread may have ended
+			pids = append(pids, strings.Fields(string(text))...)
+		}
+	}
+	var ticks int64
+	for _, pid := range pids {
+		text, err := os.ReadFile("/proc/" + pid + "/stat")
+		if err != nil {
+			return 0, err
+		}
+		_, rest, _ := strings.Cut(string(text), ") ") // the name may have blanks
+		fields := strings.Fields(rest)
+		for _, f := range fields[11:15] { // utime, stime, cutime and cstime (proc_pid_stat(5)), in units of 10 ms
+			n, err := strconv.ParseInt(f, 10, 64)
+			if err != nil {
+				return 0, err
+			}
+			ticks += n
+		}
+	}
+	return time.Duration(ticks) * 10 * time.Millisecond, nil
 }

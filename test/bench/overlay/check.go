@@ -14,7 +14,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config"
-	"github.com/samara-hpc/samara/test/lab"
+	"github.com/samara-hpc/samara/test/bench/harness"
 )
 
 // checkResult is the processor time of controller and workers, in seconds, for a site with hosts, users, mounts, munge
@@ -75,24 +75,20 @@ func (b *bench) coldCheck(ctx context.Context) (float64, error) {
 
 // cpuOf returns the seconds of processor time that a command costs the controller and its workers.
 func (b *bench) cpuOf(ctx context.Context, args ...string) (float64, error) {
-	before, err := b.cpu()
+	before, err := harness.ProcessorTime(b.Controller)
 	if err != nil {
 		return 0, err
 	}
 	if _, err := b.Run(ctx, args...); err != nil {
 		return 0, err
 	}
-	after, err := b.cpu()
+	after, err := harness.ProcessorTime(b.Controller)
 	return (after - before).Seconds(), err
 }
 
 // prepareSite imports an image, and sets the key of munge.
 func (b *bench) prepareSite(ctx context.Context) error {
-	tar, err := lab.Rootfs(ctx, lab.CacheDir(), func(format string, args ...any) { fmt.Printf(format+"\n", args...) })
-	if err != nil {
-		return err
-	}
-	small, err := lab.SmallRootfs(ctx, tar)
+	root, err := harness.SmallRoot(ctx)
 	if err != nil {
 		return err
 	}
@@ -100,7 +96,7 @@ func (b *bench) prepareSite(ctx context.Context) error {
 	if err := os.WriteFile(key, bytes.Repeat([]byte{7}, 1024), 0o600); err != nil {
 		return err
 	}
-	if _, err := b.Run(ctx, "image", "import", small.Dir, "os"); err != nil {
+	if _, err := b.Run(ctx, "image", "import", root, "os"); err != nil {
 		return err
 	}
 	_, err = b.Run(ctx, "secret", "set", "/etc/munge/munge.key", key)

@@ -22,7 +22,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -135,7 +134,7 @@ func (b *bench) measure(ctx context.Context) (r result, err error) {
 	if _, _, err := ask(ctx, agents); err != nil { // as nodes did when they booted
 		return r, err
 	}
-	before, err := b.cpu()
+	before, err := harness.ProcessorTime(b.Controller)
 	if err != nil {
 		return r, err
 	}
@@ -146,7 +145,7 @@ func (b *bench) measure(ctx context.Context) (r result, err error) {
 	if err != nil {
 		return r, err
 	}
-	after, err := b.cpu()
+	after, err := harness.ProcessorTime(b.Controller)
 	if err != nil {
 		return r, err
 	}
@@ -277,37 +276,4 @@ func (b *bench) agents(ctx context.Context) ([]*client.Client, error) {
 			}, Certificate: func() (*tls.Certificate, error) { return &certificate, nil }}))
 	}
 	return all, nil
-}
-
-// cpu returns the processor time of the controller and of the processes that it started.
-func (b *bench) cpu() (time.Duration, error) {
-	process, err := b.Process().PID()
-	if err != nil {
-		return 0, err
-	}
-	pids := []string{strconv.Itoa(process.Number)}
-	for at := 0; at < len(pids); at++ {
-		children, _ := filepath.Glob("/proc/" + pids[at] + "/task/*/children")
-		for _, c := range children {
-			text, _ := os.ReadFile(c) // the thread may have ended
-			pids = append(pids, strings.Fields(string(text))...)
-		}
-	}
-	var ticks int64
-	for _, pid := range pids {
-		text, err := os.ReadFile("/proc/" + pid + "/stat")
-		if err != nil {
-			return 0, err
-		}
-		_, rest, _ := strings.Cut(string(text), ") ") // the name may have blanks
-		fields := strings.Fields(rest)
-		for _, f := range fields[11:13] { // utime and stime (proc_pid_stat(5)), in hundredths of a second
-			n, err := strconv.ParseInt(f, 10, 64)
-			if err != nil {
-				return 0, err
-			}
-			ticks += n
-		}
-	}
-	return time.Duration(ticks) * 10 * time.Millisecond, nil
 }
