@@ -19,12 +19,12 @@ const (
 
 // AttestationOf returns the mode of a node that need not be resolved. It is never "".
 func (s State) AttestationOf(n Node) AttestationMode {
-	return cmp.Or(lastValue(s, n, func(of *Settings) AttestationMode { return of.Attestation }), AttestationOff)
+	return cmp.Or(lastValue(s, n, func(of Settings) AttestationMode { return of.Attestation }), AttestationOff)
 }
 
 // UsesSecureBoot reports whether a node, which need not be resolved, boots by shim and GRUB.
 func (s State) UsesSecureBoot(n Node) bool {
-	return isOn(lastValue(s, n, func(of *Settings) *bool { return of.SecureBoot }))
+	return isOn(lastValue(s, n, func(of Settings) *bool { return of.SecureBoot }))
 }
 
 // The loaders of a node with secure_boot. The detail of PhaseLoader begins with the last one that it has received.
@@ -110,6 +110,9 @@ func (s State) dropTPM(node string) State {
 // moveTPMs gives a changed node the TPM of the node that had one of its MAC addresses before the edit. So a rename
 // does not open a node to the next machine that asks.
 func (e *editor) moveTPMs() {
+	if e.before.tpms.len() == 0 {
+		return
+	}
 	for _, name := range e.changedNodes {
 		n, _ := e.Node(name)
 		var owners []string

@@ -53,7 +53,7 @@ func (s State) WritesBMC(n Settings) bool { return isOn(n.BMC.Write) && s.Writes
 
 // NodeWritesBMC is WritesBMC for a node that need not be resolved.
 func (s State) NodeWritesBMC(n Node) bool {
-	return s.WritesBMCs() && isOn(lastValue(s, n, func(of *Settings) *bool { return of.BMC.Write }))
+	return s.WritesBMCs() && isOn(lastValue(s, n, func(of Settings) *bool { return of.BMC.Write }))
 }
 
 // NodesWithBMCPassword yields the names of the nodes that have a password, in their own settings or in one of their

@@ -93,9 +93,11 @@ func (s Settings) DiskLayout() DiskLayout {
 		l.RAID = mergeNamed([]RAID{array}, s.RAID, func(r *RAID) string { return r.Name }, (*RAID).merge)
 		made = append(made, Filesystem{Device: array.Device(), Format: "xfs", Path: ScratchPath, Wipe: s.ScratchWipe})
 	}
-	if size, err := ParseSize(s.Swap); err == nil {
-		l.Swap = DiskShare{cmp.Or(scratch, cache), size}
-		made = append(made, Filesystem{Device: ByPartLabel + SwapLabel, Format: "swap"})
+	if s.Swap != "" { // to format the error of ParseSize would take longer than all the rest
+		if size, err := ParseSize(s.Swap); err == nil {
+			l.Swap = DiskShare{cmp.Or(scratch, cache), size}
+			made = append(made, Filesystem{Device: ByPartLabel + SwapLabel, Format: "swap"})
+		}
 	}
 	l.Filesystems = mergeNamed(made, s.Filesystems, func(f *Filesystem) string { return f.Device }, (*Filesystem).merge)
 	if s.Root == RootDisk && !s.declaresPartition(CacheLabel) {

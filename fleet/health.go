@@ -129,12 +129,12 @@ type HealthPolicy struct {
 // HealthPolicyOf returns the policy of a node of s.
 func (s State) HealthPolicyOf(n Node) HealthPolicy {
 	p := HealthPolicy{
-		Quarantine: lastValue(s, n, func(s *Settings) FaultMode { return s.OnFault }) == FaultsQuarantine,
-		Interval:   checkInterval(lastValue(s, n, func(s *Settings) string { return s.CheckInterval })),
+		Quarantine: lastValue(s, n, func(s Settings) FaultMode { return s.OnFault }) == FaultsQuarantine,
+		Interval:   checkInterval(lastValue(s, n, func(s Settings) string { return s.CheckInterval })),
 	}
 	if p != (HealthPolicy{}) {
-		p.Drain = lastValue(s, n, func(s *Settings) string { return s.Drain })
-		p.Undrain = lastValue(s, n, func(s *Settings) string { return s.Undrain })
+		p.Drain = lastValue(s, n, func(s Settings) string { return s.Drain })
+		p.Undrain = lastValue(s, n, func(s Settings) string { return s.Undrain })
 	}
 	return p
 }

@@ -88,7 +88,7 @@ func (s State) HasPrefetchStore(n Node, b Boot) bool {
 	if b.Prefetch.Store != PrefetchToRAM {
 		return b.Prefetch.Store == PrefetchToCache
 	}
-	allowed := lastValue(s, n, func(s *Settings) *bool { return s.PrefetchRAM })
+	allowed := lastValue(s, n, func(s Settings) *bool { return s.PrefetchRAM })
 	return allowed != nil && *allowed
 }
 

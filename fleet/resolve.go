@@ -50,12 +50,12 @@ func (s State) Resolver() func(name string) (Node, bool) {
 
 // RackOf returns the rack of a node of s, as Resolve does, at less cost.
 func (s State) RackOf(n Node) string {
-	return lastValue(s, n, func(s *Settings) string { return s.Rack })
+	return lastValue(s, n, func(s Settings) string { return s.Rack })
 }
 
 // SeedAfterBootOf returns how long a node of s seeds after boot now.
 func (s State) SeedAfterBootOf(n Node) SeedAfterBoot {
-	value := lastValue(s, n, func(s *Settings) SeedAfterBoot { return s.SeedAfterBoot })
+	value := lastValue(s, n, func(s Settings) SeedAfterBoot { return s.SeedAfterBoot })
 	if value != SeedUntilRollout {
 		return value
 	}
@@ -69,14 +69,14 @@ func (s State) SeedAfterBootOf(n Node) SeedAfterBoot {
 
 // DriftOf returns what a node of s does about files of overlays that have changed on it.
 func (s State) DriftOf(n Node) DriftMode {
-	return lastValue(s, n, func(s *Settings) DriftMode { return s.Drift })
+	return lastValue(s, n, func(s Settings) DriftMode { return s.Drift })
 }
 
 // SeedingOf returns how a node of s seeds: as the cluster's settings say, but with the upload limit of the node or its
 // profiles, if they set one, be it none.
 func (s State) SeedingOf(n Node) Seeding {
 	all := s.settings().Seeding
-	own := lastValue(s, n, func(s *Settings) (limit *Rate) {
+	own := lastValue(s, n, func(s Settings) (limit *Rate) {
 		if s.UploadLimit != 0 || slices.Contains(s.Zeros, "upload_limit") {
 			limit = new(s.UploadLimit)
 		}
@@ -88,15 +88,23 @@ func (s State) SeedingOf(n Node) Seeding {
 	return all
 }
 
-// lastValue returns the value of one field of a resolved node.
-func lastValue[V comparable](s State, n Node, field func(*Settings) V) V {
+// lastValue returns the value of one field of a resolved node. field takes a copy, because a pointer would move each
+// node to the heap.
+func lastValue[V comparable](s State, n Node, field func(Settings) V) V {
 	var unset V
-	if v := field(&n.Settings); v != unset {
+	if v := field(n.Settings); v != unset {
 		return v
 	}
+	maySet := func(name string) bool {
+		p, ok := s.profiles.get([]byte(name))
+		return ok && (len(p.Profiles) > 0 || field(p.Settings) != unset)
+	}
+	if !slices.ContainsFunc(n.Profiles, maySet) { // the usual case, in which their order does not matter
+		return unset
+	}
 	for _, name := range slices.Backward(s.ProfileOrder(n.Profiles)) {
-		if p, _ := s.Profile(name); field(&p.Settings) != unset {
-			return field(&p.Settings)
+		if p, ok := s.profiles.get([]byte(name)); ok && field(p.Settings) != unset {
+			return field(p.Settings)
 		}
 	}
 	return unset
@@ -132,8 +140,8 @@ func (s State) resolver() func(*Node) *Node {
 
 // ProfileOrder returns the names of the profiles that a list stands for, in the order in which they are merged.
 func (s State) ProfileOrder(list []string) []string {
-	seen := make(map[string]bool, 2*len(list))
-	var order []string
+	seen := map[string]bool{}
+	order := slices.Grow([]string(nil), len(list))
 	var add func(list []string)
 	add = func(list []string) {
 		for _, name := range list {
@@ -142,8 +150,9 @@ func (s State) ProfileOrder(list []string) []string {
 				order = append(order, name)
 			case !seen[name]:
 				seen[name] = true
-				p, _ := s.Profile(name)
-				add(p.Profiles)
+				if p, ok := s.profiles.get([]byte(name)); ok {
+					add(p.Profiles)
+				}
 				order = append(order, name)
 			}
 		}

@@ -157,7 +157,7 @@ func (s State) rebootingRollout(n Node, b Boot) (latest Rollout, wave int, found
 
 // DrainOf returns the command after which a node is to reboot for a rollout; "" if it is not to, or has no such command. b is its present boot.
 func (s State) DrainOf(n Node, b Boot) string {
-	command := lastValue(s, n, func(s *Settings) string { return s.Drain })
+	command := lastValue(s, n, func(s Settings) string { return s.Drain })
 	if command != "" {
 		if r, _, found := s.rebootingRollout(n, b); found && !s.AwaitsPrefetch(r, n, b) {
 			return command

@@ -138,9 +138,12 @@ func (s State) Networks() iter.Seq[Network] { return values(s.networks) }
 
 // NetworkOf returns the network whose subnet contains a. Subnets never overlap.
 func (s State) NetworkOf(a netip.Addr) (Network, bool) {
-	for n := range s.Networks() {
+	if !a.IsValid() {
+		return Network{}, false
+	}
+	for n := range s.networks.all() {
 		if n.Subnet.Contains(a) {
-			return n, true
+			return *n, true
 		}
 	}
 	return Network{}, false
@@ -230,4 +233,40 @@ func (s State) WithNodes(names []string) State {
 		}
 	}
 	return some
+}
+
+// ChangedNodes returns the names of the nodes that were added, deleted or stored again between another state and s.
+// Unlike revisions, it also tells apart the states that dry runs have made of one state.
+func (s State) ChangedNodes(other State) (names []string) {
+	kept := 0
+	for n := range s.nodes.all() {
+		was, existed := other.nodes.get([]byte(n.Name))
+		if existed {
+			kept++
+		}
+		if was != n {
+			names = append(names, n.Name)
+		}
+	}
+	if kept == other.nodes.len() {
+		return names
+	}
+	for n := range other.nodes.all() {
+		if _, exists := s.nodes.get([]byte(n.Name)); !exists {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// WithUnchangedNodes undoes s.WithNodes(changed), where changed are the ChangedNodes since another state: it takes all
+// other nodes from that state. Like the result of WithNodes, its result is only for rendering.
+func (s State) WithUnchangedNodes(other State, changed []string) State {
+	all := s.WithNodes(nil)
+	all.nodes = other.nodes
+	for _, name := range changed {
+		n, _ := s.nodes.get([]byte(name))
+		all.nodes = replaced(all.nodes, []byte(name), n)
+	}
+	return all
 }

@@ -22,7 +22,7 @@ func (s State) NodesAtPort(port string) []string {
 		}
 		for _, name := range s.NodesUsing(p.Name) {
 			n, _ := s.Node(name)
-			if strings.EqualFold(lastValue(s, n, func(s *Settings) string { return s.SwitchPort }), port) {
+			if strings.EqualFold(lastValue(s, n, func(s Settings) string { return s.SwitchPort }), port) {
 				names = append(names, name)
 			}
 		}

@@ -202,7 +202,7 @@ func (c *Cache) follow(state fleet.State) {
 // onlyNodesChanged reports whether the history shows that nothing but nodes has changed since the change at a revision.
 func onlyNodesChanged(state fleet.State, since fleet.Revision) bool {
 	isShared := func(c fleet.Change) bool { return c.Kind != fleet.ObjectNode }
-	for r := range state.History() {
+	for r := range state.Records() {
 		if r.Revision <= since {
 			return r.Revision == since
 		}
