@@ -117,16 +117,16 @@ func (r *Renderer) check(n fleet.Node, of *root, only []string) (_ []*Failure, e
 		shape = strconv.AppendBool(append(shape, use.name...), use.named)
 		for _, f := range o.templates {
 			result := r.template(o, f, of)
-			if errors.As(result.err, new(*MissingFile)) {
-				return nil, result.err
-			}
 			if result.err != nil {
+				if errors.As(result.err, new(*MissingFile)) {
+					return nil, result.err
+				}
 				add(result.failure(node, o, f))
 			}
 			for _, n := range result.notes {
 				add(&Failure{Node: node, Overlay: o.Name, Path: f.Path, Reason: n.text, Level: n.level})
 			}
-			shape = append(shape, result.shape[:]...)
+			shape = append(shape, result.shape[:keyDigest]...)
 		}
 	}
 	if only != nil || slices.ContainsFunc(failures, func(f *Failure) bool { return f.Level == Fatal }) {

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"text/template"
@@ -73,6 +74,9 @@ func (c *renderContext) functions() template.FuncMap {
 		"uuidv4":       func() string { return c.random().uuid() },
 		"shuffle":      func(s string) string { return c.random().shuffled(s) },
 
+		// Sprig's, without compiling the expression for each node.
+		"regexMatch": newRegexMatch(),
+
 		// Sprig's with bounds, so that an error names the line.
 		"repeat":    repeat,
 		"until":     func(n int) ([]int, error) { return steps(0, n, 1) },
@@ -82,6 +86,17 @@ func (c *renderContext) functions() template.FuncMap {
 		c.useOldFunctions(all)
 	}
 	return all
+}
+
+// newRegexMatch returns Sprig's regexMatch, which remembers the last expression. An invalid one matches nothing.
+func newRegexMatch() func(expression, text string) bool {
+	var last *regexp.Regexp
+	return func(expression, text string) bool {
+		if last == nil || last.String() != expression {
+			last, _ = regexp.Compile(expression)
+		}
+		return last != nil && last.MatchString(text)
+	}
 }
 
 // unavailable are the functions of Sprig that read a controller's environment, or whose results are random by nature.

@@ -117,7 +117,7 @@ func (d *root) Links() ([]*Link, error) {
 func (d *root) ManagedLinks() ([]*Link, error) {
 	all, err := d.Links()
 	all = slices.DeleteFunc(all, (*Link).idle)
-	n := d.reads(inSettings)
+	n := d.reads(inOverlays)
 	named := slices.Contains(n.SystemOverlay, d.overlay) || slices.Contains(n.RuntimeOverlay, d.overlay)
 	if len(all) == 1 && !named {
 		if l := all[0]; l.Boot && l.Kind == "ethernet" && len(l.Addresses) < 2 && len(l.Routes) == 0 {
@@ -163,7 +163,7 @@ func (d *root) checkedLinks() (*netif.Config, error) {
 // so NetworkManager speaks for all unless it is switched off.
 func (d *root) warnsOfLinks() bool {
 	const first = "NetworkManager"
-	n := d.reads(inSettings)
+	n := d.reads(inOverlays)
 	return d.overlay == first || slices.Contains(slices.Concat(n.SystemOverlay, n.RuntimeOverlay), "~"+first)
 }
 

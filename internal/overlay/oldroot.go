@@ -34,8 +34,8 @@ func (d *oldRoot) Discoverable() string               { return d.text(inSettings
 func (d *oldRoot) Init() string                       { return d.text(inSettings).Init }
 func (d *oldRoot) Ipxe() string                       { return d.text(inSettings).Ipxe }
 func (d *oldRoot) Root() string                       { return d.text(inSettings).Root }
-func (d *oldRoot) SystemOverlay() any                 { return d.overlays(d.text(inSettings).SystemOverlay) }
-func (d *oldRoot) RuntimeOverlay() any                { return d.overlays(d.text(inSettings).RuntimeOverlay) }
+func (d *oldRoot) SystemOverlay() any                 { return d.overlays(d.text(inOverlays).SystemOverlay) }
+func (d *oldRoot) RuntimeOverlay() any                { return d.overlays(d.text(inOverlays).RuntimeOverlay) }
 func (d *oldRoot) Kernel() *oldKernel[string]         { return d.text(inKernel).Kernel }
 func (d *oldRoot) Ipmi() *oldIpmi[string]             { return d.text(inIpmi).Ipmi }
 func (d *oldRoot) Tags() map[string]string            { return d.text(inTags).Tags }

@@ -48,23 +48,26 @@ func nextBoots(nodes []string) []NodeImage {
 // absentContents returns a Failure for each node and overlay that has a plain file whose content this controller lacks.
 // Rendering does not read those.
 func absentContents(s *Site, nodes []string) (failures []*Failure) {
-	if s.Holds == nil {
+	if s.Holds == nil || len(nodes) == 0 {
 		return nil
 	}
-	absent := memoize(func(name string) string {
-		o, _ := s.State.Overlay(name)
+	absent := map[string]string{} // a path by overlay
+	for o := range s.State.Overlays() {
 		for _, f := range o.Files {
 			if f.Size > 0 && !f.IsTemplate() && !s.Holds(f.Digest) {
-				return f.Path
+				absent[o.Name] = f.Path
+				break
 			}
 		}
-		return ""
-	})
+	}
+	if len(absent) == 0 {
+		return nil
+	}
 	resolve := s.State.Resolver()
 	for _, node := range nodes {
 		n, _ := resolve(node)
 		for _, name := range Names(n) {
-			if path := absent(name); path != "" {
+			if path := absent[name]; path != "" {
 				reason := path + ": this controller lacks its content; if no other one has it, import the overlay again"
 				failures = append(failures, &Failure{Node: node, Overlay: name, Path: path, Reason: reason, Unavailable: true})
 			}

@@ -3,6 +3,7 @@ package overlay
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -41,12 +42,12 @@ type Renderer struct {
 	site      *Site
 	overlays  map[string]layers
 	templates map[templateID]*renderedTemplate
-	round     int                        // counts sites
-	executing atomic.Pointer[execution]  // nil between templates
-	announce  func(overlay, path string) // called before each template, and with empty names after it
-	rejected  map[string]string          // why templates are not tried with this site, by overlay and path
-	shapes    map[string][]Failure       // what checkFiles has found with this site; see shapeOf
-	cached    int                        // bytes of the contents of all results
+	round     int                              // counts sites
+	executing atomic.Pointer[execution]        // nil between templates
+	announce  func(node, overlay, path string) // called before each template, and with empty names after it
+	rejected  map[string]string                // why templates are not tried with this site, by overlay and path
+	shapes    map[string][]Failure             // what checkFiles has found with this site; see shapeOf
+	cached    int                              // bytes of the contents of all results
 }
 
 // maxCached bounds Renderer.cached. A template that reads both its node's name and all nodes has a large result for
@@ -80,10 +81,10 @@ type templateID struct {
 // A renderedTemplate is a template and its results so far.
 type renderedTemplate struct {
 	*compiled
-	err     error      // it cannot be parsed
-	read    []inputSet // the inputs that executions have read
-	results map[fleet.Digest]*templateResult
-	round   int // in which it was last used
+	err     error                      // it cannot be parsed
+	read    []inputSet                 // the inputs that executions have read
+	results map[string]*templateResult // by root.appendKey
+	round   int                        // in which it was last used
 }
 
 // A templateResult is what a template made of certain values of the inputs that it read.
@@ -99,7 +100,7 @@ type templateResult struct {
 
 // NewRenderer returns a Renderer without a site.
 func NewRenderer() *Renderer {
-	return &Renderer{templates: map[templateID]*renderedTemplate{}, announce: func(string, string) {}}
+	return &Renderer{templates: map[templateID]*renderedTemplate{}, announce: func(_, _, _ string) {}}
 }
 
 // SetSite sets what the next nodes are rendered from. It removes results that were of no use with the last two sites.
@@ -309,7 +310,7 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 		if err != nil {
 			return &templateResult{err: fmt.Errorf("%s: %w", f.Path, err)} // another time it may be there
 		}
-		t = &renderedTemplate{results: map[fleet.Digest]*templateResult{}}
+		t = &renderedTemplate{results: map[string]*templateResult{}}
 		t.compiled, t.err = compile(path.Base(f.Path), string(content), id.release)
 		r.templates[id] = t
 	}
@@ -319,8 +320,9 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 	if reason := r.rejected[o.Name+f.Path]; reason != "" {
 		return &templateResult{err: errors.New(reason)}
 	}
+	key := make([]byte, 0, maxKey)
 	for _, read := range t.read {
-		if result := t.results[of.key(read)]; result != nil {
+		if result := t.results[string(of.appendKey(key, read))]; result != nil {
 			result.round = r.round
 			return result
 		}
@@ -328,10 +330,11 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 	of.read, of.notes, of.overlay, of.source, of.changed = 0, nil, o.Name, f.Path, o.Changed
 	of.shipped, of.digests[inChanged] = o.shipped[f.Path], fleet.Digest{}
 	of.public = withOwner(fleet.NodeFile{}, f).Mode&0o004 != 0
-	r.executing.Store(&execution{of.node.id, o.Name, f.Path, cpuTime(), r.site.scaled(maxFunction)})
-	r.announce(o.Name, f.Path)
+	of.started = cpuTime()
+	r.executing.Store(&execution{of.node.id, o.Name, f.Path, of.started, r.site.scaled(maxFunction)})
+	r.announce(of.node.id, o.Name, f.Path)
 	files, err := t.execute(of, f)
-	r.announce("", "")
+	r.announce("", "", "")
 	r.executing.Store(nil)
 	result := &templateResult{files: files, notes: of.notes, err: err, round: r.round}
 	result.secret = of.read&(1<<inSecrets|1<<inIpmi) != 0
@@ -351,20 +354,25 @@ func (r *Renderer) template(o layers, f fleet.OverlayFile, of *root) *templateRe
 		t.read = append(t.read, of.read)
 	}
 	if r.cached+result.size <= maxCached || of.read&(1<<inName) == 0 && r.cached <= 2*maxCached {
-		t.results[of.key(of.read)] = result
+		t.results[string(of.appendKey(key, of.read))] = result
 		r.cached += result.size
 	}
 	return result
 }
 
-// key returns a digest of the values of some inputs for the node.
-func (d *root) key(read inputSet) fleet.Digest {
-	b := append(make([]byte, 0, 3+numInputs*sha256.Size), byte(read), byte(read>>8), byte(read>>16))
+const (
+	keyDigest = 16 // bytes of each input's digest in a key
+	maxKey    = 4 + numInputs*keyDigest
+)
+
+// appendKey appends what identifies the values of some inputs for the node.
+func (d *root) appendKey(key []byte, read inputSet) []byte {
+	key = binary.LittleEndian.AppendUint32(key, uint32(read))
 	for i := range numInputs {
 		if read&(1<<i) != 0 {
 			digest := d.digest(i)
-			b = append(b, digest[:]...)
+			key = append(key, digest[:keyDigest]...)
 		}
 	}
-	return sha256.Sum256(b)
+	return key
 }

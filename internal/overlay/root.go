@@ -24,6 +24,7 @@ const (
 	inDisks                   // and filesystems
 	inKernel                  //
 	inIpmi                    //
+	inOverlays                // its lists of overlays
 	inSettings                // all other settings of the node
 	inServer                  // the controller that the node uses
 	inCluster                 // networks, controllers and cluster settings
@@ -74,8 +75,11 @@ func (d *root) values(i input) any {
 		return n.Kernel
 	case inIpmi:
 		return n.Ipmi
+	case inOverlays:
+		return [...][]string{n.SystemOverlay, n.RuntimeOverlay}
 	case inSettings:
-		return []any{n.Discoverable, n.AssetKey, n.Comment, n.ClusterName, n.ImageName, n.Ipxe, n.Profiles, n.SystemOverlay, n.RuntimeOverlay, n.Init, n.Root, n.Rack}
+		return []any{n.Discoverable, n.AssetKey, n.Comment, n.ClusterName, n.ImageName, n.Ipxe, n.Profiles,
+			n.Init, n.Root, n.Rack}
 	case inHostsFile:
 		return d.ownHosts()
 	case inHostsTurn:
@@ -125,6 +129,7 @@ type root struct {
 	shipped bool   // the template comes with Samara
 	public  bool   // all users of the node may read its files
 	changed time.Time
+	started time.Duration // cpuTime at the start of the template
 
 	namesOldServer bool  // of the template; see the function
 	importedNode   *Node // nil until importedRoot needs it
@@ -176,8 +181,8 @@ func (d *root) ContainerName() string               { return d.reads(inSettings)
 func (d *root) Container() string                   { return d.reads(inSettings).ImageName }
 func (d *root) Ipxe() string                        { return d.reads(inSettings).Ipxe }
 func (d *root) Profiles() []string                  { return d.reads(inSettings).Profiles }
-func (d *root) SystemOverlay() []string             { return d.reads(inSettings).SystemOverlay }
-func (d *root) RuntimeOverlay() []string            { return d.reads(inSettings).RuntimeOverlay }
+func (d *root) SystemOverlay() []string             { return d.reads(inOverlays).SystemOverlay }
+func (d *root) RuntimeOverlay() []string            { return d.reads(inOverlays).RuntimeOverlay }
 func (d *root) Init() string                        { return d.reads(inSettings).Init }
 func (d *root) Root() string                        { return d.reads(inSettings).Root }
 func (d *root) Rack() string                        { return d.reads(inSettings).Rack }

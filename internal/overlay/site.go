@@ -178,7 +178,7 @@ func overlaysOf(n fleet.Node, version int) []overlayUse {
 	if version == 1 {
 		return all
 	}
-	var defaults, named []overlayUse
+	defaults, named := all[:0], []overlayUse(nil)
 	for _, use := range all {
 		if !use.named {
 			defaults = append(defaults, use)
@@ -198,9 +198,10 @@ func listOf(n fleet.Node, runtime bool) []string {
 	if runtime {
 		defaults, list = fleet.DefaultRuntimeOverlays[:], n.RuntimeOverlays
 	}
-	var names []string
+	names := make([]string, 0, len(defaults)+len(list))
 	for _, name := range defaults {
-		if !slices.Contains(n.SystemOverlays, "~"+name) && !slices.Contains(n.RuntimeOverlays, "~"+name) {
+		negates := func(item string) bool { return strings.HasPrefix(item, "~") && item[1:] == name }
+		if !slices.ContainsFunc(n.SystemOverlays, negates) && !slices.ContainsFunc(n.RuntimeOverlays, negates) {
 			names = append(names, name)
 		}
 	}

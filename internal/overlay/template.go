@@ -40,7 +40,6 @@ type renderContext struct {
 	*root
 	release release
 	out     bytes.Buffer
-	started time.Duration // cpuTime at the start
 	loops   int
 	aborted bool
 	random  func() *random
@@ -201,6 +200,7 @@ func (c *compiled) execute(of *root, f fleet.OverlayFile) ([]fleet.NodeFile, err
 	}
 	files, err := split(strings.TrimSuffix(f.Path, fleet.TemplateSuffix), out)
 	if slices.ContainsFunc(files, hasMissingValue) {
+		of.started = cpuTime()
 		_ = c.traced().run(of, f) // only its notes count
 	}
 	return files, err
@@ -208,7 +208,7 @@ func (c *compiled) execute(of *root, f fleet.OverlayFile) ([]fleet.NodeFile, err
 
 // run executes the template into c.context.
 func (c *compiled) run(of *root, f fleet.OverlayFile) error {
-	*c.context = renderContext{root: of, release: c.context.release, started: cpuTime(), loops: 1}
+	*c.context = renderContext{root: of, release: c.context.release, loops: 1}
 	of.namesOldServer = c.namesOldServer
 	c.context.random = sync.OnceValue(func() *random { return newRandom(of.overlay, f, of.reads(inName).id) })
 	return c.tmpl.Execute(c.context, of.dot(c.context.release))

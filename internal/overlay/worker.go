@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"time"
 
@@ -176,16 +177,22 @@ func (c *connection) render(s *Site, r request, do func(string, fleet.NodeFiles)
 	written := make(chan error, 1) // in the background: the worker answers before it has read everything
 	go func() { written <- c.in.Encode(r) }()
 	a.missing = map[MissingFile]bool{}
-	for i, n := range r.Nodes {
+	for i := 0; i < len(r.Nodes); i++ {
 		var got response
 		if err := c.out.Decode(&got); err != nil {
 			err = c.failed(err)
-			refused := c.refusedTemplate(n.Node)
+			refused := c.refusedTemplate()
 			if refused == nil {
 				return a, err
 			}
-			got = response{Failures: []*Failure{refused}, Exit: true}
+			got = response{Node: refused.Node, Failures: []*Failure{refused}, Exit: true}
 		}
+		passed := slices.IndexFunc(r.Nodes[i:], func(n NodeImage) bool { return n.Node == got.Node })
+		if passed < 0 {
+			return a, c.failed(fmt.Errorf("it has answered for node %q, which was not asked for", got.Node))
+		}
+		i += passed
+		n := r.Nodes[i]
 		a.failures = append(a.failures, got.Failures...)
 		switch {
 		case got.Exit:
@@ -233,11 +240,17 @@ func (c *connection) failed(err error) error {
 func (c *connection) message(s *Site) (*siteMessage, error) {
 	m := &siteMessage{Addresses: s.Addresses, Secrets: s.Secrets, Seed: s.HostKeySeed, Contents: map[fleet.Digest][]byte{}}
 	m.Partial = s.partial
-	var state bytes.Buffer
-	if _, err := s.State.WithoutHistory().WriteTo(&state); err != nil {
+	state := s.State.WithoutHistory()
+	if c.site != nil {
+		if changed := state.ChangedNodes(c.site.State); len(changed) < state.CountNodes()/2 {
+			state, m.Changed, m.KeepsNodes = state.WithNodes(changed), changed, true
+		}
+	}
+	var snapshot bytes.Buffer
+	if _, err := state.WriteTo(&snapshot); err != nil {
 		return nil, err
 	}
-	m.State = state.Bytes()
+	m.State = snapshot.Bytes()
 	for o := range s.State.Overlays() {
 		for _, f := range o.Files {
 			if !f.IsTemplate() || f.Size == 0 || c.sent[f.Digest] {

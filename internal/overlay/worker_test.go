@@ -3,6 +3,7 @@ package overlay
 import (
 	"context"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -146,5 +147,79 @@ func TestWorkerServesOthersWhileAnImageIsRead(t *testing.T) {
 	cancel()
 	if err := <-ended; err != context.Canceled {
 		t.Errorf("the caller that waited for the image: %v; want the error of its context", err)
+	}
+}
+
+// edited returns a site after an edit.
+func edited(t *testing.T, s *Site, edit fleet.Edit) *Site {
+	t.Helper()
+	state, err := s.State.Apply(fleet.Entry{Command: edit}, s.State.Revision()+1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	next := *s
+	next.State = state
+	return &next
+}
+
+// The sites come from one state, as those of dry runs do, so that their nodes differ and have the same revision.
+func TestWorkerFollowsChangesOfFewNodes(t *testing.T) {
+	base := newSite(t, map[string]string{"/x.ww": `{{range .AllNodes}}{{.Id}}{{.Rack}} {{end}}`})
+	node := func(name, rack string) fleet.Node {
+		return fleet.Node{Name: name, Settings: fleet.Settings{Rack: rack}}
+	}
+	base = edited(t, base, fleet.Put(node("n4", ""), node("n5", ""), node("n6", ""), node("n7", "")))
+	w := newWorker(t)
+	for _, step := range []struct {
+		site *Site
+		want string
+	}{
+		{base, "n1 n2 n3 n4 n5 n6 n7 "},
+		{edited(t, base, fleet.Put(node("n4", "a"))), "n1 n2 n3 n4a n5 n6 n7 "},
+		{edited(t, base, fleet.Put(node("n4", "b"))), "n1 n2 n3 n4b n5 n6 n7 "},
+		{edited(t, base, fleet.Delete(fleet.ObjectNode, "n5")), "n1 n2 n3 n4 n6 n7 "},
+		{edited(t, base, fleet.Put(node("n8", ""))), "n1 n2 n3 n4 n5 n6 n7 n8 "},
+		{base, "n1 n2 n3 n4 n5 n6 n7 "},
+	} {
+		if got, failures := renderAll(t, w, step.site); got["n1"] != step.want || len(failures) != 0 {
+			t.Errorf("got %q and the failures %v, want %q", got["n1"], failures, step.want)
+		}
+	}
+}
+
+func TestCheckBlamesNoNodeBeforeTheOneThatFails(t *testing.T) {
+	for template, want := range map[string][]string{
+		`{{fail "no"}}`: {"n2"},
+		`{{len (join (repeat 400000 "0123456789") (until 1000))}}`: {"n2", "n3"}, // which ends the process
+	} {
+		site := newSite(t, map[string]string{"/x.ww": `{{if eq .Id "n2"}}` + template + `{{end}}`})
+		failures, err := newWorker(t).Check(t.Context(), site, []string{"n1", "n2", "n3"}, func(int) {})
+		var got []string
+		for _, f := range failures {
+			if f.Path == "/x.ww" {
+				got = append(got, f.Node)
+			}
+		}
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: got failures of %q and %v, want those of %q", template, got, err, want)
+		}
+	}
+}
+
+func TestNodesWithOtherOverlaysShareNoResultThatReadsThem(t *testing.T) {
+	site, w := newSite(t, map[string]string{"/x.ww": `{{.RuntimeOverlay}}`}), newWorker(t)
+	n, _ := site.State.Node("n2")
+	n.RuntimeOverlays = []string{"issue"}
+	got, failures := renderAll(t, w, edited(t, site, fleet.Put(n)))
+	if got["n1"] != "[]" || got["n2"] != "[issue]" || len(failures) != 0 {
+		t.Errorf("got %q and the failures %v, want the overlay issue for n2 alone", got, failures)
+	}
+}
+
+func TestRegexMatchFollowsItsExpression(t *testing.T) {
+	match := newRegexMatch()
+	got := []bool{match("^a", "ab"), match("^a", "ba"), match("^b", "ba"), match("(", "("), match("", "")}
+	if want := []bool{true, false, true, false, true}; !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

@@ -40,30 +40,39 @@ func limitGrowth() (lift func() error, err error) {
 // memory cannot answer any more, so its parent reads the name here.
 type nameplate struct{ file *os.File }
 
-// nameplateFD is the descriptor under which a worker inherits its nameplate.
-const nameplateFD = 3
+const (
+	nameplateFD   = 3 // the descriptor under which a worker inherits its nameplate
+	nameplateSize = 2 * unix.PathMax
+)
 
 func newNameplate() (nameplate, error) {
 	fd, err := unix.MemfdCreate("template", unix.MFD_CLOEXEC)
-	if err != nil {
-		return nameplate{}, fmt.Errorf("make a file in memory for the process that renders overlays: %w", err)
+	if err == nil {
+		if err = unix.Ftruncate(fd, nameplateSize); err == nil {
+			return nameplate{os.NewFile(uintptr(fd), "template")}, nil
+		}
+		_ = unix.Close(fd)
 	}
-	return nameplate{os.NewFile(uintptr(fd), "template")}, nil
+	return nameplate{}, fmt.Errorf("make a file in memory for the process that renders overlays: %w", err)
 }
 
-// write names a template, or none if both names are empty.
-func (p nameplate) write(overlay, path string) {
-	// Without the name, the parent reports the end of the process and blames no template.
-	_, _ = p.file.WriteAt([]byte(overlay+"\x00"+path+"\x00"), 0)
+// writeNameplate names a node and its template in a mapped nameplate, or none if the names are empty. A system call
+// would take longer than many templates.
+func writeNameplate(plate []byte, node, overlay, path string) {
+	for _, name := range [...]string{node, overlay, path} {
+		plate = plate[copy(plate, name):]
+		plate = plate[copy(plate, "\x00"):]
+	}
 }
 
 // read returns what was written last.
-func (p nameplate) read() (overlay, path string) {
-	text := make([]byte, 2*unix.PathMax)
-	_, _ = p.file.ReadAt(text, 0) // the file is shorter
-	overlay, rest, _ := strings.Cut(string(text), "\x00")
+func (p nameplate) read() (node, overlay, path string) {
+	text := make([]byte, nameplateSize)
+	_, _ = p.file.ReadAt(text, 0) // without the names, the end of the process is blamed on no template
+	node, rest, _ := strings.Cut(string(text), "\x00")
+	overlay, rest, _ = strings.Cut(rest, "\x00")
 	path, _, _ = strings.Cut(rest, "\x00")
-	return overlay, path
+	return node, overlay, path
 }
 
 // refusal matches what Go's runtime prints when it is refused memory. The last words are those with the race detector.
@@ -71,8 +80,8 @@ var refusal = regexp.MustCompile(`fatal error: .*(out of memory|cannot allocate 
 
 // refusedTemplate returns the failure of the template for which the process was refused memory, or nil if it has ended
 // for another reason. The process must have been waited for.
-func (c *connection) refusedTemplate(node string) *Failure {
-	overlay, path := c.nameplate.read()
+func (c *connection) refusedTemplate() *Failure {
+	node, overlay, path := c.nameplate.read()
 	if path == "" || !refusal.Match(c.errors.Bytes()) {
 		return nil
 	}

@@ -89,6 +89,9 @@ type siteMessage struct {
 	Seed      []byte
 	Partial   bool
 	Contents  map[fleet.Digest][]byte // of templates that the worker does not have
+
+	KeepsNodes bool     // State has only the nodes in Changed, and the others are those of the present site
+	Changed    []string // see fleet.State.ChangedNodes
 }
 
 // A NodeImage is a node and the image version that it runs, or none if it is to boot.
@@ -97,8 +100,10 @@ type NodeImage struct {
 	Image fleet.ImageRef
 }
 
-// A response has the files of one node, or why there are none.
+// A response has the files of one node, or why there are none. A check leaves out the responses without a failure,
+// except for its last node.
 type response struct {
+	Node     string
 	Files    fleet.NodeFiles
 	Failures []*Failure
 	Missing  *MissingFile
@@ -111,7 +116,11 @@ func RunWorker(in io.Reader, out io.Writer) error {
 		return err
 	}
 	w := workerProcess{Renderer: NewRenderer(), out: gob.NewEncoder(out), files: map[MissingFile]supplied{}}
-	w.announce = nameplate{os.NewFile(nameplateFD, "template")}.write
+	plate, err := unix.Mmap(nameplateFD, 0, nameplateSize, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	if err != nil {
+		return fmt.Errorf("map the file for the name of the template: %w", err)
+	}
+	w.announce = func(node, overlay, path string) { writeNameplate(plate, node, overlay, path) }
 	go w.watch()
 	for requests := gob.NewDecoder(in); ; {
 		var r request
@@ -149,6 +158,9 @@ func (w *workerProcess) serve(r request) (err error) {
 		if err != nil {
 			return err
 		}
+		if m.KeepsNodes {
+			state = state.WithUnchangedNodes(w.site.State, m.Changed)
+		}
 		for d, content := range m.Contents {
 			w.files[MissingFile{Digest: d}] = supplied{Content: content}
 		}
@@ -165,8 +177,12 @@ func (w *workerProcess) serve(r request) (err error) {
 		return fmt.Errorf("limit the memory of templates: %w", err)
 	}
 	defer func() { err = errors.Join(err, lift()) }() // the next site may be much larger
-	for _, n := range r.Nodes {
-		if err := w.send(w.answer(r, n)); err != nil {
+	for i, n := range r.Nodes {
+		answer := w.answer(r, n)
+		if r.Wants == wantsCheck && len(answer.Failures) == 0 && answer.Missing == nil && i < len(r.Nodes)-1 {
+			continue
+		}
+		if err := w.send(answer); err != nil {
 			return err
 		}
 	}
@@ -175,6 +191,7 @@ func (w *workerProcess) serve(r request) (err error) {
 
 func (w *workerProcess) answer(r request, n NodeImage) (answer response) {
 	var err error
+	answer.Node = n.Node
 	if r.Wants == wantsCheck {
 		answer.Failures, err = w.Check(n.Node, r.Only)
 	} else {
@@ -243,7 +260,7 @@ func (w *workerProcess) watch() {
 			continue
 		}
 		failure := &Failure{Node: now.node, Overlay: now.overlay, Path: now.path, Reason: now.path + ": " + reason}
-		_ = w.send(response{Failures: []*Failure{failure}, Exit: true})
+		_ = w.send(response{Node: now.node, Failures: []*Failure{failure}, Exit: true})
 		os.Exit(1)
 	}
 }
