@@ -26,7 +26,7 @@ func Message(state fleet.State, by, why string) string {
 
 // inferManaged adds the managed fields that the state has not recorded, among those that the documents would change.
 func inferManaged(state fleet.State, pairs []pair) {
-	if len(pairs) == 0 {
+	if len(pairs) == 0 || len(imageRollouts(state)) == 0 && !historyHasManagers(state) {
 		return
 	}
 	open := map[fleet.Ref]map[string]string{} // by object: the values whose last change has not been found yet
@@ -34,11 +34,13 @@ func inferManaged(state fleet.State, pairs []pair) {
 	for _, p := range pairs {
 		paths := map[string]string{}
 		for path, value := range p.present.WithoutSecrets().Values() {
-			if _, recorded := p.managed[path]; !recorded && value != p.values[path] {
+			if _, recorded := p.managed[path]; !recorded && value != p.values()[path] {
 				paths[path] = value
 			}
 		}
-		open[p.present.Ref()], managed[p.present.Ref()] = paths, p.managed
+		if len(paths) > 0 {
+			open[p.present.Ref()], managed[p.present.Ref()] = paths, p.managed
+		}
 	}
 	for record := range state.History() {
 		for _, r := range difference.NewNames(record.Changed) { // the earlier records have the old name
@@ -60,6 +62,12 @@ func inferManaged(state fleet.State, pairs []pair) {
 					managed[c.Ref()][path] = fleet.ManagedField{Manager: m, Value: value, Replaced: []string{was[path]}}
 				}
 			}
+			if len(open[c.Ref()]) == 0 {
+				delete(open, c.Ref())
+			}
+		}
+		if len(open) == 0 {
+			break
 		}
 	}
 	for _, r := range imageRollouts(state) { // the history may have lost their waves
@@ -73,10 +81,24 @@ func inferManaged(state fleet.State, pairs []pair) {
 	}
 }
 
+// historyHasManagers reports whether managerOf may name somebody for any field of any record.
+func historyHasManagers(state fleet.State) bool {
+	hasSettings := func(c fleet.Change) bool { return c.Kind == fleet.ObjectNode || c.Kind == fleet.ObjectProfile }
+	for record := range state.Records() {
+		mayBeManaged := isByController(record) || managerOf(state, record, "").By != ""
+		if mayBeManaged && slices.ContainsFunc(record.Changed, hasSettings) {
+			return true
+		}
+	}
+	return false
+}
+
+func isByController(record fleet.Record) bool { return strings.HasPrefix(record.Author, "controller/") }
+
 // managerOf returns who wrote a field with a change of the history. It is zero for a person.
 func managerOf(state fleet.State, record fleet.Record, path string) fleet.Manager {
 	field, _ := fleet.FieldByPath(path)
-	byController := strings.HasPrefix(record.Author, "controller/")
+	byController := isByController(record)
 	by, _, _ := strings.Cut(record.Message, ": ")
 	switch {
 	case record.Kind == fleet.StepRollout{}.Kind() && record.Operation == nil: // a wave, and not a promotion

@@ -140,7 +140,7 @@ type merger struct {
 type pair struct {
 	put, present fleet.Object
 	at           int                           // of put in the edit
-	values       map[string]string             // of put
+	values       func() map[string]string      // of put; most pairs do not need them
 	managed      map[string]fleet.ManagedField // of present, with those that were inferred
 }
 
@@ -161,7 +161,8 @@ func (m *merger) pair(edit fleet.Edit) (pairs []pair) {
 			}
 		}
 		if exists && (put.Ref() != present.Ref() || !reflect.DeepEqual(settings, settingsOf(present))) {
-			p := pair{put, present, at, maps.Collect(put.Values()), map[string]fleet.ManagedField{}}
+			values := sync.OnceValue(func() map[string]string { return maps.Collect(put.Values()) })
+			p := pair{put, present, at, values, map[string]fleet.ManagedField{}}
 			maps.Copy(p.managed, present.Managed())
 			pairs = append(pairs, p)
 		}
@@ -184,7 +185,7 @@ func (m *merger) merge(p pair) (fleet.Object, error) {
 	}
 	for _, path := range slices.Sorted(maps.Keys(p.managed)) {
 		f := p.managed[path]
-		value, mentioned := p.values[path]
+		value, mentioned := p.values()[path]
 		_, seen := p.put.Managed()[path] // a program has read the object, and changes the field on purpose
 		switch {
 		case seen || m.overwrite.has(path):

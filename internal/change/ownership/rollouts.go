@@ -23,7 +23,8 @@ func imageRollouts(state fleet.State) []fleet.Rollout {
 func checkRollouts(state fleet.State, edit fleet.Edit, pairs []pair, allowed bool) (warnings []string, err error) {
 	rollouts := imageRollouts(state)
 	concernsNodes := func(o fleet.Object) bool { return o.Node != nil || o.Profile != nil }
-	if len(rollouts)+len(pairs) == 0 || !slices.ContainsFunc(edit.Puts, concernsNodes) {
+	isPinned := func(p pair) bool { return p.managed[imageField].By == fleet.ByRollout }
+	if len(rollouts) == 0 && !slices.ContainsFunc(pairs, isPinned) || !slices.ContainsFunc(edit.Puts, concernsNodes) {
 		return nil, nil
 	}
 	change, err := rules.NewChange(state, fleet.Entry{Command: edit})

@@ -16,9 +16,11 @@ type Change struct {
 	Nodes         []string   // of After, whose settings, overlays, secrets or network it changes; sorted
 }
 
-// NewChange applies an entry to a copy of a state. The error is the reason why the log would refuse it.
+// NewChange applies an entry to a copy of a state, without its ID and conditions. The error is the reason why the log
+// would refuse it.
 func NewChange(s fleet.State, e fleet.Entry) (Change, error) {
-	after, err := s.Apply(fleet.Entry{Command: e.Command, At: e.At}, s.Revision()+1)
+	e.ID, e.If = "", nil
+	after, err := s.Apply(e, s.Revision()+1)
 	if err != nil {
 		return Change{}, err
 	}

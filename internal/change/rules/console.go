@@ -5,6 +5,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
@@ -38,6 +39,9 @@ func consoleConflict(args []string) string {
 	type console struct{ arg, port string }
 	first := map[string]console{} // by type
 	for _, arg := range args {
+		if !strings.HasPrefix(arg, "console=") { // much faster than the expression
+			continue
+		}
 		match := serialConsole.FindStringSubmatch(arg)
 		if match == nil {
 			continue

@@ -13,6 +13,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/grub"
+	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -30,6 +31,8 @@ type rule struct {
 	// faults returns what is wrong. Equal reasons mean equal values, so a reason does not name the node. A
 	// phrase.Hint comes last.
 	faults func(fleet.State, fleet.Node) tagvalue.Faults
+	// linkFaults takes the place of faults in the rules about interfaces, which are parsed once for all of them.
+	linkFaults func(*netif.Config) tagvalue.Faults
 }
 
 var all = [...]rule{
@@ -134,15 +137,22 @@ func eachViolation(s fleet.State, nodes iter.Seq[fleet.Node], rules []rule, do f
 	reading := shippedTemplatesInUse(s)
 	for n := range nodes {
 		names := overlay.Names(n)
-		reads := func(name string) bool { return reading[name] && slices.Contains(names, name) }
+		reads := func(name string) bool { return slices.Contains(names, name) && reading[name] }
+		var links *netif.Config
 		for i, r := range rules {
 			if r.overlays != nil && !slices.ContainsFunc(r.overlays, reads) {
 				continue
 			}
 			var faults tagvalue.Faults
-			if r.key == nil {
+			switch {
+			case r.linkFaults != nil:
+				if links == nil {
+					links = netif.Parse(s, n.Settings)
+				}
+				faults = r.linkFaults(links)
+			case r.key == nil:
 				faults = r.faults(s, n)
-			} else {
+			default:
 				key, checked := ruleKey{i, r.key(n)}, false
 				if faults, checked = known[key]; !checked {
 					faults = r.faults(s, n)

@@ -100,8 +100,8 @@ func tagsKey(names ...string) func(fleet.Node) string {
 func linksRule(overlays ...string) rule {
 	return rule{
 		overlays: overlays,
-		faults: func(s fleet.State, n fleet.Node) (faults tagvalue.Faults) {
-			for _, f := range netif.Parse(s, n.Settings).Faults(overlays[0]) {
+		linkFaults: func(links *netif.Config) (faults tagvalue.Faults) {
+			for _, f := range links.Faults(overlays[0]) {
 				if f.Severity > netif.Warning {
 					faults = append(faults, tagvalue.Fault{Field: f.Field, Reason: f.Reason})
 				}
