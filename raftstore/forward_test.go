@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -203,4 +204,21 @@ func TestWithoutALeaderProposalsSayWhatToDo(t *testing.T) {
 	if _, err := alone.propose(ctx, addNode("b")); !errors.Is(err, context.Canceled) {
 		t.Errorf("propose with a context that has ended: %v", err)
 	}
+}
+
+func TestARequestToTheLeaderLastsWhileEntriesAreApplied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := leader{ctx: t.Context()}.requestContext(t.Context())
+		defer cancel()
+		var m stateMachine
+		defer m.reportProgress(ctx)()
+		m.applying.Store(true)
+		if time.Sleep(10 * leaderTimeout); ctx.Err() != nil {
+			t.Errorf("while entries are applied: %v, want no error", ctx.Err())
+		}
+		m.applying.Store(false)
+		if time.Sleep(2 * leaderTimeout); !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			t.Errorf("afterwards: %v, want %v", ctx.Err(), context.DeadlineExceeded)
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 )
 
 // A stateMachine applies committed log entries to the state. Raft calls all methods but Persist from one goroutine.
@@ -22,6 +23,7 @@ type stateMachine struct {
 	fail   context.CancelCauseFunc // ends ctx, and the instance with it
 
 	configurationIndex atomic.Uint64  // of Raft's latest configuration that was applied
+	applying           atomic.Bool    // whether ApplyBatch is running
 	replayed           fleet.Revision // entries up to there were applied when the files were opened; Raft delivers them again
 	delivered          fleet.Revision // of the last entry that Raft delivered
 
@@ -39,6 +41,8 @@ func (m *stateMachine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{
 // An entry that cannot be decoded ends the instance: to skip it would fork this replica. From then on nothing is applied and
 // no snapshot taken, so that the entry stays in the log for a release that can read it.
 func (m *stateMachine) ApplyBatch(logs []*raft.Log) []any {
+	m.applying.Store(true)
+	defer m.applying.Store(false)
 	responses := make([]any, len(logs))
 	state := m.states.State()
 	applied := make([]fleet.State, 0, len(logs))
@@ -67,6 +71,17 @@ func (m *stateMachine) ApplyBatch(logs []*raft.Log) []any {
 	}
 	m.states.add(applied...)
 	return responses
+}
+
+// reportProgress reports progress to ctx whenever entries are being applied, until done is called. It is for a wait that
+// those entries bring nearer to its end.
+func (m *stateMachine) reportProgress(ctx context.Context) (done func()) {
+	return patience.Work(ctx, func() string {
+		if m.applying.Load() {
+			return "apply changes"
+		}
+		return ""
+	})
 }
 
 // apply does what applyLog does. The leader does not decode its own proposals again: Raft delivers the very bytes that were

@@ -10,11 +10,12 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 const (
-	leaderTimeout = 10 * time.Second // for one request to the leader
+	leaderTimeout = 10 * time.Second // for one request to the leader, or between its notes of progress
 
 	// quorumLostElections is how many election timeouts without a leader make the quorum count as lost. Controllers that
 	// reach each other elect a leader within two or three.
@@ -130,7 +131,7 @@ func (i *instance) waitForLeader(ctx context.Context) (leader, error) {
 
 // requestContext returns a context for one request to l. It ends when l no longer leads: the next leader is to be asked then.
 func (l leader) requestContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	ctx, cancel := patience.WithTimeout(ctx, leaderTimeout, nil)
 	stop := context.AfterFunc(l.ctx, cancel)
 	return ctx, func() {
 		stop()

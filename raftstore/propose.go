@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 )
 
 // A Peer sends requests to the stores of other controllers, at the addresses in Raft's configuration. An error that wraps
@@ -46,7 +47,7 @@ func (i *instance) propose(ctx context.Context, e fleet.Entry) (fleet.Revision, 
 	if err := i.raiseFormatFor(ctx, e); err != nil {
 		return 0, err
 	}
-	data, err := fleet.EncodeEntry(e, i.State().Format())
+	data, err := encodeEntry(ctx, e, i.State().Format())
 	if err != nil {
 		return 0, err
 	}
@@ -57,8 +58,15 @@ func (i *instance) propose(ctx context.Context, e fleet.Entry) (fleet.Revision, 
 	if err != nil {
 		return rev, p.finalError(err)
 	}
+	defer i.fsm.reportProgress(ctx)()
 	_, _ = i.wait(ctx, rev-1) // if ctx ends, this state lags; the entry is committed all the same
 	return rev, nil
+}
+
+// encodeEntry is fleet.EncodeEntry with notes of progress: an entry may have all nodes of a cluster.
+func encodeEntry(ctx context.Context, e fleet.Entry, format int) ([]byte, error) {
+	defer patience.Step(ctx, "encode the change")()
+	return fleet.EncodeEntry(e, format)
 }
 
 // attempt sends p to the leader once.
@@ -134,10 +142,13 @@ func (i *instance) proposeEncoded(ctx context.Context, data []byte) (fleet.Revis
 
 // commit has Raft commit an encoded entry, and returns the revision of its outcome.
 func (i *instance) commit(ctx context.Context, data []byte) (fleet.Revision, error) {
+	decoded := patience.Step(ctx, "decode the change")
 	e, err := decodeEntry(data, i.config.Format) // an entry that replicas cannot decode would stop them all
+	decoded()
 	if err != nil {
 		return 0, fmt.Errorf("propose: %w", err)
 	}
+	defer i.fsm.reportProgress(ctx)()
 	if i.proposals.Acquire(ctx, 1) != nil {
 		if i.ctx.Err() != nil {
 			return 0, i.notLeaderError()

@@ -25,6 +25,7 @@ func (i *instance) read(ctx context.Context, c fleet.Consistency) (fleet.State, 
 	if rev == 0 {
 		return i.State(), nil
 	}
+	defer i.fsm.reportProgress(ctx)()
 	return i.wait(ctx, rev-1)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -319,6 +320,7 @@ func (s *Store) withInstance(ctx context.Context, do func(*instance) error) erro
 //
 // If e needs a newer format than the cluster has, Propose raises the format first, or refuses e as CheckFormat does.
 func (s *Store) Propose(ctx context.Context, e fleet.Entry) (fleet.Revision, error) {
+	defer patience.Wait(ctx)()
 	i, suspended := s.writable()
 	if suspended == nil {
 		rev, err := i.propose(ctx, e)
@@ -340,7 +342,7 @@ func (s *Store) Propose(ctx context.Context, e fleet.Entry) (fleet.Revision, err
 		return 0, fmt.Errorf("%s raises the cluster's format, so make this change on another controller: %w",
 			feature, suspended)
 	}
-	data, err := fleet.EncodeEntry(e, s.State().Format())
+	data, err := encodeEntry(ctx, e, s.State().Format())
 	if err != nil {
 		return 0, err
 	}
@@ -370,6 +372,7 @@ func (s *Store) Read(ctx context.Context, c fleet.Consistency) (fleet.State, err
 	if c == fleet.Stale {
 		return s.State(), nil
 	}
+	defer patience.Wait(ctx)()
 	i, suspended := s.active()
 	if suspended == nil {
 		return i.read(ctx, c)

@@ -20,6 +20,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 )
 
 const (
@@ -146,7 +147,7 @@ func withPort(what, server string) (string, error) {
 // call runs do with a client, for at most --timeout. While a controller reports progress, call shows it and goes on.
 func (a *app) call(ctx context.Context, do func(context.Context, *api.Client) error) error {
 	notes := &progressNotes{bar: a.newProgressBar(a.root)}
-	ctx, cancel := client.WithPatience(ctx, a.timeout, notes.show)
+	ctx, cancel := patience.WithTimeout(ctx, a.timeout, notes.show)
 	defer cancel()
 	return a.callWithoutTimeout(ctx, do)
 }

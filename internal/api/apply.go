@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/change/precheck"
 )
 
 const (
@@ -32,9 +33,10 @@ func (r *Request) mergeManaged(edit fleet.Edit) (ownership.Result, error) {
 // onlyChanges returns the entry of an edit without the nodes and profiles that it leaves as they are, so that others
 // may change those in the meantime. It adds the conditions that those which it replaces stay as they are in a state.
 // A stale state does not show what the edit leaves alone, so then all objects stay.
-func onlyChanges(state fleet.State, entry fleet.Entry, stale bool) fleet.Entry {
+func onlyChanges(state fleet.State, checked precheck.Result, stale bool) fleet.Entry {
+	entry := checked.Entry
 	edit, _ := entry.Command.(fleet.Edit)
-	after, err := state.Apply(fleet.Entry{Command: edit, At: entry.At}, state.Revision()+1)
+	after, err := checked.Trial()
 	var puts, replaced []fleet.Object
 	for _, o := range edit.Puts {
 		if was, exists := state.Object(o.Ref()); exists && (o.Node != nil || o.Profile != nil) {

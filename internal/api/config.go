@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/precheck"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -80,7 +81,8 @@ const (
 	pruneParam    = "prune"    // "1": see ChangeOptions.Prune
 )
 
-func (s *Server) configuration(_ context.Context, r *Request, _ None) (Configuration, error) {
+func (s *Server) configuration(ctx context.Context, r *Request, _ None) (Configuration, error) {
+	defer patience.Step(ctx, "read the configuration")()
 	state := r.State
 	if r.URL.Query().Has(revisionParam) {
 		rev, err := revisionOf(r.URL.Query(), revisionParam)

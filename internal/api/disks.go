@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -68,12 +69,10 @@ func (s *Server) diskSource() diskcheck.Source {
 }
 
 // forecasts takes as long as it needs: an image is verified before it is read for the first time.
-func (s *Server) forecasts(r *Request, nodes []string) (all []diskcheck.Forecast, err error) {
-	err = r.WithProgress("check disks", func(ctx context.Context, _ func(done, total int)) error {
-		all = s.diskSource().Forecasts(ctx, r.State, nodes)
-		return ctx.Err()
-	})
-	return all, err
+func (s *Server) forecasts(ctx context.Context, r *Request, nodes []string) ([]diskcheck.Forecast, error) {
+	defer patience.Step(ctx, "check disks")()
+	all := s.diskSource().Forecasts(ctx, r.State, nodes)
+	return all, ctx.Err()
 }
 
 func (s *Server) listDisks(ctx context.Context, r *Request, _ None) (d NodeDisks, err error) {
@@ -93,7 +92,7 @@ func (s *Server) listDisks(ctx context.Context, r *Request, _ None) (d NodeDisks
 		d.Nodes, d.Losses = []diskcheck.Forecast{}, s.diskSource().Losses(ctx, r.State, names)
 		return d, err
 	}
-	d.Nodes, err = s.forecasts(r, names)
+	d.Nodes, err = s.forecasts(ctx, r, names)
 	for i, f := range d.Nodes {
 		if b := s.Journal.Present(f.Name); !b.IsSilent(s.Now()) {
 			d.Nodes[i].Running = b.Disks
@@ -102,7 +101,7 @@ func (s *Server) listDisks(ctx context.Context, r *Request, _ None) (d NodeDisks
 	return d, err
 }
 
-func (s *Server) switchDisks(_ context.Context, r *Request, q DiskSwitchRequest) (DiskSwitch, error) {
+func (s *Server) switchDisks(ctx context.Context, r *Request, q DiskSwitchRequest) (DiskSwitch, error) {
 	done := DiskSwitch{Enabled: q.Enabled, Was: r.State.DisksEnabled(), Notes: []diskcheck.Note{}}
 	if done.Was == q.Enabled { // which must not raise the format
 		done.Change = Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}
@@ -112,13 +111,11 @@ func (s *Server) switchDisks(_ context.Context, r *Request, q DiskSwitchRequest)
 		const text = "cluster %w: revision %d changed it after revision %d; look at it again"
 		return done, fmt.Errorf(text, fleet.ErrConflict, last, q.Shown)
 	}
-	all, err := s.forecasts(r, overlay.NodeNames(r.State))
+	all, err := s.forecasts(ctx, r, overlay.NodeNames(r.State))
 	if err != nil {
 		return done, err
 	}
 	done.Notes = append(done.Notes, diskcheck.Summarize(all, q.Enabled)...)
-	ctx, cancel := r.renewed()
-	defer cancel()
 	o := EditOptions{Options: precheck.Options{Restores: true}} // nodes have lived with their settings
 	unchanged := fleet.Condition{Revision: r.State.Revision()}
 	done.Change, err = s.propose(ctx, r, o, fleet.EnableDisks{Enabled: q.Enabled}, unchanged)

@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -105,7 +106,7 @@ func TestAProofTakesAsLongAsItNeeds(t *testing.T) {
 			})}
 			defer api.Close()
 			notes := make(chan string, 3*nodes)
-			ctx, cancel := client.WithPatience(t.Context(), 10*time.Second, func(note string) { notes <- note })
+			ctx, cancel := patience.WithTimeout(t.Context(), 10*time.Second, func(note string) { notes <- note })
 			defer cancel()
 
 			_, err := api.Edit(ctx, putNodes(fleet.Node{Name: "n2"}), ChangeOptions{})

@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
@@ -184,10 +185,9 @@ func (s *Server) setOverlayVersion(ctx context.Context, r *Request, c fleet.SetO
 	if err != nil {
 		return done, err
 	}
-	err = r.WithProgress("compare files", func(ctx context.Context, progress func(done, total int)) error {
-		done.Files, err = s.Files.Compare(ctx, change, progress)
-		return err
-	})
+	progress, compared := patience.Count(ctx, "compare files", "nodes")
+	defer compared()
+	done.Files, err = s.Files.Compare(ctx, change, progress)
 	return done, err
 }
 

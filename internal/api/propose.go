@@ -9,6 +9,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/precheck"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 )
 
 // EditOptions describe a change further than its command does. The zero value is an ordinary change.
@@ -41,7 +42,6 @@ func (s *Server) checker(r *Request, o precheck.Options) precheck.Checker {
 		Boots:        s.Journal.Boots,
 		Running:      s.running,
 		CheckFormat:  s.CheckFormat,
-		Slow:         r.WithProgress,
 		ReadsSecrets: r.may(operators),
 		Options:      o,
 	}
@@ -67,6 +67,7 @@ var errStale = fmt.Errorf("%w: %s, and nothing was changed; repeat the command w
 func (s *Server) ChangeConfig(
 	ctx context.Context, r *Request, o EditOptions, compute func(fleet.State) (fleet.Edit, []fleet.Condition, error),
 ) (Change, error) {
+	defer patience.Step(ctx, "compute the change")()
 	id := r.ID
 	for attempt := 1; ; attempt++ {
 		var warnings []string
@@ -110,9 +111,6 @@ func (s *Server) ChangeConfig(
 		if !errors.Is(err, fleet.ErrConflict) || r.URL.Query().Has(ifParam) || attempt == maxAttempts {
 			return done, err
 		}
-		var cancel func()
-		ctx, cancel = r.renewed()
-		defer cancel()
 	}
 }
 
@@ -136,6 +134,7 @@ func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command) (Chang
 func (s *Server) propose(
 	ctx context.Context, r *Request, o EditOptions, c fleet.Command, conditions ...fleet.Condition,
 ) (Change, error) {
+	defer patience.Step(ctx, "check the change")()
 	query, unguarded := r.URL.Query(), o.Applies && len(conditions) == 0
 	for _, text := range query[ifParam] {
 		condition, err := fleet.ParseCondition(text)
@@ -149,44 +148,46 @@ func (s *Server) propose(
 		entry.Command = r.State.Manage(edit, fleet.Manager{By: o.Manager})
 		entry.Message = ownership.Message(r.State, o.Manager, entry.Message)
 	}
-	entry, warnings, err := s.checker(r, o.Options).Check(ctx, r.State, entry)
+	checked, err := s.checker(r, o.Options).Check(ctx, r.State, entry)
 	if err != nil {
 		return Change{}, err
 	}
-	c = entry.Command
+	entry, c = checked.Entry, checked.Entry.Command
 	if !r.DryRun {
 		if unguarded {
-			entry = onlyChanges(r.State, entry, o.stale)
+			entry = onlyChanges(r.State, checked, o.stale)
 		}
-		if entry, err = r.withStoredContents(entry, o); err != nil {
+		if entry, err = r.withStoredContents(ctx, entry, o); err != nil {
 			return Change{}, err
 		}
-		ctx, cancel := r.renewed()
-		defer cancel()
 		rev, err := s.Store.Propose(ctx, entry)
 		if err != nil {
 			return Change{}, err
 		}
+		defer patience.Step(ctx, "describe the change")()
 		done := s.committed(r, o, c, rev)
-		done.Warnings = append(done.Warnings, warnings...)
+		done.Warnings = append(done.Warnings, checked.Warnings...)
 		return done, nil
 	}
 	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
 		return Change{}, err
 	}
-	entry.ID = "" // the outcome of a dry run is not remembered
-	after, err := r.State.Apply(entry, r.State.Revision()+1)
+	after, err := checked.Trial()
+	if len(entry.If) > 0 {
+		entry.ID = "" // the outcome of a dry run is not remembered
+		after, err = r.State.Apply(entry, r.State.Revision()+1)
+	}
 	if err != nil {
 		return Change{}, err
 	}
 	done := s.describeChange(r, o, c, r.State, after)
-	done.Revision, done.DryRun, done.Warnings = r.State.Revision(), true, append(done.Warnings, warnings...)
+	done.Revision, done.DryRun, done.Warnings = r.State.Revision(), true, append(done.Warnings, checked.Warnings...)
 	return done, nil
 }
 
 // withStoredContents calls o.StoreContents, unless the state refuses the entry. It returns the entry with the
 // controllers that hold the contents.
-func (r *Request) withStoredContents(entry fleet.Entry, o EditOptions) (fleet.Entry, error) {
+func (r *Request) withStoredContents(ctx context.Context, entry fleet.Entry, o EditOptions) (fleet.Entry, error) {
 	edit, isEdit := entry.Command.(fleet.Edit)
 	if !isEdit || o.StoreContents == nil {
 		return entry, nil
@@ -198,10 +199,8 @@ func (r *Request) withStoredContents(entry fleet.Entry, o EditOptions) (fleet.En
 	trial.ID = ""
 	_, err := r.State.Apply(trial, r.State.Revision()+1)
 	if err == nil {
-		err = r.WithProgress("store the files", func(ctx context.Context, _ func(done, total int)) (err error) {
-			edit.Holders, err = o.StoreContents(ctx)
-			return err
-		})
+		defer patience.Step(ctx, "store the files")()
+		edit.Holders, err = o.StoreContents(ctx)
 	}
 	entry.Command = edit
 	return entry, err

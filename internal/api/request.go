@@ -31,7 +31,7 @@ const (
 	forceParam = "force" // remove a controller or an image although it is in use
 )
 
-// requestTimeout bounds a request that is no stream, from its header to the last byte of the answer.
+// requestTimeout is how long a request that is no stream may go without progress: see package patience.
 const requestTimeout = 30 * time.Second
 
 // A Request is an authorized request.
@@ -150,7 +150,7 @@ func (s *Server) readState(r *Request) error {
 	if err != nil || c == fleet.Stale {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+	ctx, cancel := r.withTimeout()
 	defer cancel()
 	state, err := s.Store.Read(ctx, c)
 	if err != nil {

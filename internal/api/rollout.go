@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 )
 
 var (
@@ -72,21 +73,16 @@ func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
 func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest) (RolloutView, error) {
 	cluster := s.rolloutCluster(r.State)
 	cluster.SoftRebootObstacle, cluster.Difference = s.SoftRebootObstacle, s.difference
-	var plan fleet.Rollout
-	err := r.WithProgress("plan the rollout", func(context.Context, func(done, total int)) (err error) {
-		plan, err = cluster.Plan(q, func(text string) ([]string, error) { return s.selectNodes(r, text) })
-		return err
-	})
+	defer patience.Step(ctx, "plan the rollout")()
+	plan, err := cluster.Plan(q, func(text string) ([]string, error) { return s.selectNodes(r, text) })
 	if err == nil && len(plan.Waves) == 0 {
 		return described(RolloutView{Rollout: plan}), nil
 	}
 	var warnings []string
 	if err == nil {
-		warnings, err = s.checker(r, precheck.Options{}).CheckRollout(r.Context(), r.State, plan)
+		warnings, err = s.checker(r, precheck.Options{}).CheckRollout(ctx, r.State, plan)
 	}
 	if err == nil {
-		ctx, cancel := r.renewed()
-		defer cancel()
 		var started Change
 		if started, err = s.Change(ctx, r, fleet.StartRollout{Rollout: plan}); plan.Promote {
 			warnings = slices.Concat(warnings, rollout.PromotionWarnings(r.State, plan), started.Warnings)
@@ -99,7 +95,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 		plan, _ = s.Store.State().Rollout(plan.Name)
 	}
 	view := cluster.View(plan)
-	losses := precheck.RolloutLosses(r.Context(), s.diskSource(), cluster, plan)
+	losses := precheck.RolloutLosses(ctx, s.diskSource(), cluster, plan)
 	view.Warnings = slices.Concat(view.Warnings, losses, warnings)
 	view.Downloads = cluster.Downloads(plan)
 	view.Peak = rollout.PeakLoad(plan, r.State, view.Downloads...)
@@ -145,7 +141,7 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 	abort, commands := cluster.Abort(one)
 	view.Abort = &abort
 	if !r.DryRun {
-		if err := s.returnNodes(r, set.Name, cluster.State.Revision(), commands); err != nil {
+		if err := s.returnNodes(ctx, r, set.Name, cluster.State.Revision(), commands); err != nil {
 			return view, fmt.Errorf("rollout %s is aborted, but nodes that never ran %s still get it: %w; "+
 				"repeat samara rollout abort %[1]s", set.Name, abort.Target.Describe(), err)
 		}
@@ -154,9 +150,9 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 }
 
 // returnNodes commits the commands that follow an abort, unless the configuration has changed since a revision.
-func (s *Server) returnNodes(r *Request, name string, since fleet.Revision, commands []fleet.Command) error {
-	ctx, cancel := r.renewed()
-	defer cancel()
+func (s *Server) returnNodes(
+	ctx context.Context, r *Request, name string, since fleet.Revision, commands []fleet.Command,
+) error {
 	for _, c := range commands {
 		entry := fleet.Entry{Command: c, At: s.Now().UTC(), Author: r.Author, Message: "abort of rollout " + name}
 		_, isStep := c.(fleet.StepRollout)

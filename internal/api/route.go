@@ -297,16 +297,17 @@ func on[Req, Res any](e Endpoint[Req, Res], h func(context.Context, *Request, Re
 	})
 }
 
-// within answers r with what h returns, in requestTimeout.
+// within answers r with what h returns. The context of h ends after requestTimeout without progress.
 func within(w http.ResponseWriter, r *Request, h func(context.Context) (any, error)) error {
 	now := time.Now()
 	c := http.NewResponseController(w)
 	if err := errors.Join(c.SetReadDeadline(now.Add(requestTimeout)), c.SetWriteDeadline(now.Add(2*requestTimeout))); err != nil {
 		return fmt.Errorf("set deadlines: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
-	defer cancel()
+	ctx, release := r.withTimeout()
+	defer release() // if h panics
 	answer, err := h(ctx)
+	release()
 	if err != nil {
 		return err
 	}

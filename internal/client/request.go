@@ -18,11 +18,17 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // RequestIDHeader holds the id of a change. A change that is sent several times with one id is made once.
 const RequestIDHeader = "Samara-Request"
+
+// ProgressHeader in a request asks for interim answers (status 102) while the request takes long. In each of these it
+// holds a note for people on how far the request has come. The client passes the notes to patience.Report, and "" when
+// such a request ends.
+const ProgressHeader = "Samara-Progress"
 
 const (
 	answerTimeout = 15 * time.Second // for one of several controllers to begin its answer
@@ -99,9 +105,13 @@ func (c *Client) send(ctx context.Context, r Request) (*http.Response, error) {
 	end := time.Now().Add(retryTimeout)
 	uncertain := false
 	for rounds := 0; ; rounds++ {
-		resp, failures := c.round(ctx, r)
+		var working atomic.Bool
+		resp, failures := c.round(ctx, r, &working)
 		if resp != nil {
 			return resp, nil
+		}
+		if working.Load() && !uncertain { // the work may have used up the time to learn its outcome
+			end = time.Now().Add(retryTimeout)
 		}
 		err := joinFailures(failures, r.AskAll)
 		if failures[len(failures)-1].outcome == refused || r.To != "" && r.repeatable() {
@@ -140,8 +150,9 @@ func uncertainError(ctx context.Context, err error) error {
 	return fmt.Errorf("%w%s", fleet.ErrUncertain, text)
 }
 
-// round asks each controller once at most: the next one when one fails, or is slow while r may be repeated.
-func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failure) {
+// round asks each controller once at most: the next one when one fails, or is slow while r may be repeated. It
+// sets working when a controller reports progress: that one is not slow, and the others would do the same work.
+func (c *Client) round(ctx context.Context, r Request, working *atomic.Bool) (*http.Response, []failure) {
 	addresses := c.Addresses()
 	if r.To != "" {
 		addresses = []string{r.To}
@@ -156,7 +167,6 @@ func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failur
 	results := make(chan result, len(addresses))
 	cancels := map[string]context.CancelCauseFunc{}
 	asked := 0
-	var working atomic.Bool // a controller has reported progress: it is not slow, and the others would do the same work
 	ask := func() {
 		if asked == len(addresses) {
 			return
@@ -176,7 +186,7 @@ func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failur
 				Got1xxResponse: func(_ int, h textproto.MIMEHeader) error {
 					working.Store(true)
 					silent.Reset(answerTimeout)
-					reportProgress(ctx, h.Get(ProgressHeader))
+					patience.Report(ctx, h.Get(ProgressHeader))
 					return nil
 				},
 			})
@@ -189,7 +199,7 @@ func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failur
 			cancel(nil)
 		}
 		if working.Load() {
-			reportProgress(ctx, "")
+			patience.Report(ctx, "")
 		}
 	}()
 	ask()
@@ -227,10 +237,14 @@ func (c *Client) round(ctx context.Context, r Request) (*http.Response, []failur
 
 // stagger returns how long to wait for an answer while so many controllers, the slow one included, are left to be asked.
 func (c *Client) stagger(ctx context.Context, left int) time.Duration {
-	if limit, ok := timeLeft(ctx); ok {
-		return min(c.config.Stagger, limit/time.Duration(max(left, 1)))
+	wait, shares := c.config.Stagger, time.Duration(max(left, 1))
+	if limit, ok := patience.Limit(ctx); ok {
+		wait = min(wait, limit/shares)
 	}
-	return c.config.Stagger
+	if end, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(end)/shares)
+	}
+	return wait
 }
 
 // joinFailures returns one error for what several controllers answered. With refusals, a refusal counts before silence.
@@ -326,6 +340,8 @@ func (c *Client) newRequest(ctx context.Context, address string, r Request) (*ht
 	}
 	if r.ID != "" {
 		req.Header.Set(RequestIDHeader, r.ID)
+	}
+	if _, patient := patience.Limit(ctx); patient || r.ID != "" {
 		req.Header.Set(ProgressHeader, "1")
 	}
 	for key, values := range r.Header {

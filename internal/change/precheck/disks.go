@@ -9,30 +9,28 @@ import (
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // checkDisks returns why the disks of a node would not work after a change, or else warnings. A rollback and an import
 // bring what a site has lived with, so they get warnings only.
-func (c Checker) checkDisks(_ context.Context, change rules.Change) ([]string, error) {
-	return c.forecastDisks(diskChange(change, c.Restores || change.Edit.Import))
+func (c Checker) checkDisks(ctx context.Context, change rules.Change) ([]string, error) {
+	return c.forecastDisks(ctx, diskChange(change, c.Restores || change.Edit.Import))
 }
 
 // warnOfDisks is checkDisks for a change of images, which is never refused because of disks.
-func (c Checker) warnOfDisks(_ context.Context, change rules.Change) ([]string, error) {
-	return c.forecastDisks(diskChange(change, true))
+func (c Checker) warnOfDisks(ctx context.Context, change rules.Change) ([]string, error) {
+	return c.forecastDisks(ctx, diskChange(change, true))
 }
 
-func (c Checker) forecastDisks(change diskcheck.Change) (warnings []string, err error) {
+func (c Checker) forecastDisks(ctx context.Context, change diskcheck.Change) ([]string, error) {
 	if len(change.Nodes) == 0 {
 		return nil, nil
 	}
-	var refusal error
-	err = c.Slow("check disks", func(ctx context.Context, _ func(done, total int)) error {
-		warnings, refusal = c.Disks.Check(ctx, change)
-		return ctx.Err()
-	})
-	return warnings, cmp.Or(err, refusal)
+	defer patience.Step(ctx, "check disks")()
+	warnings, refusal := c.Disks.Check(ctx, change)
+	return warnings, cmp.Or(ctx.Err(), refusal)
 }
 
 func diskChange(c rules.Change, lenient bool) diskcheck.Change {

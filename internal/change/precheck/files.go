@@ -6,6 +6,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -51,11 +52,9 @@ func (c Checker) proveFiles(ctx context.Context, change rules.Change) (warnings 
 	if !c.ReadsSecrets {
 		return []string{notRendered}, nil
 	}
-	var failures []*overlay.Failure
-	err = c.Slow("check files", func(ctx context.Context, progress func(done, total int)) error {
-		failures, err = c.Files.Prove(ctx, change, c.Contents, progress)
-		return err
-	})
+	progress, checked := patience.Count(ctx, "check files", "nodes")
+	defer checked()
+	failures, err := c.Files.Prove(ctx, change, c.Contents, progress)
 	if err != nil {
 		return nil, fmt.Errorf("%w: nothing was changed, since the files of nodes could not be checked: %w",
 			fleet.ErrUnavailable, err)

@@ -3,9 +3,11 @@
 package precheck
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
@@ -31,8 +33,6 @@ type Checker struct {
 	Running func() func(node string) fleet.ImageRef
 	// CheckFormat returns why the cluster's format cannot rise to that of an entry.
 	CheckFormat func(context.Context, fleet.Entry) error
-	// Slow runs a step that may outlast the deadline of the request, and shows its progress to the author.
-	Slow func(step string, do func(ctx context.Context, progress func(done, total int)) error) error
 
 	// ReadsSecrets is whether the author may read secrets. For anybody else no result depends on one.
 	ReadsSecrets bool
@@ -86,28 +86,44 @@ func (c Checker) checks(e fleet.Entry) []check {
 	return nil
 }
 
-// Check returns the entry to propose with warnings for its author, or the reason why it is refused.
-func (c Checker) Check(ctx context.Context, state fleet.State, e fleet.Entry) (fleet.Entry, []string, error) {
+// A Result is a change that has passed the checks.
+type Result struct {
+	Entry    fleet.Entry // to propose
+	Warnings []string    // for its author
+
+	// Trial returns the state after the entry without its ID and conditions, or why the log would refuse that. The
+	// checks may have computed it already.
+	Trial func() (fleet.State, error)
+}
+
+// Check returns the entry to propose, or the reason why it is refused.
+func (c Checker) Check(ctx context.Context, state fleet.State, e fleet.Entry) (Result, error) {
 	e, warnings, err := c.prepare(state, e)
 	if err != nil {
-		return e, nil, err
+		return Result{}, err
 	}
 	if raises := FormatWarnings(state, e); raises != nil {
 		if err := c.CheckFormat(ctx, e); err != nil {
-			return e, nil, err
+			return Result{}, err
 		}
 		warnings = append(warnings, raises...)
 	}
+	try := sync.OnceValues(func() (rules.Change, error) { return rules.NewChange(state, e) })
+	result := Result{Entry: e, Warnings: warnings, Trial: func() (fleet.State, error) {
+		change, err := try()
+		return change.After, err
+	}}
 	checks := c.checks(e)
 	if len(checks) == 0 {
-		return e, warnings, nil
+		return result, nil
 	}
-	change, err := rules.NewChange(state, e)
+	change, err := try()
 	if err != nil {
-		return e, warnings, nil // the change itself is rejected, with the same reason
+		return result, nil // the change itself is rejected, with the same reason
 	}
-	more, err := run(ctx, change, checks...)
-	return e, append(warnings, more...), err
+	more, err := runTogether(ctx, change, checks...)
+	result.Warnings = append(warnings, more...)
+	return result, err
 }
 
 // prepare bounds the size of an edit, and completes it so that the name of no node moves to another address. It
@@ -181,6 +197,26 @@ func run(ctx context.Context, change rules.Change, checks ...check) (warnings []
 		warnings = append(warnings, more...)
 	}
 	return warnings, nil
+}
+
+// runTogether is run with the last check beside the others. For an edit that is the check of files, for which the
+// controller mostly waits for another process.
+func runTogether(ctx context.Context, change rules.Change, checks ...check) ([]string, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var lastWarnings []string
+	var lastErr error
+	var last sync.WaitGroup
+	last.Go(func() { lastWarnings, lastErr = checks[len(checks)-1](ctx, change) })
+	warnings, err := run(ctx, change, checks[:len(checks)-1]...)
+	if err != nil {
+		cancel()
+	}
+	last.Wait()
+	if err = cmp.Or(err, lastErr); err != nil {
+		return nil, err
+	}
+	return append(warnings, lastWarnings...), nil
 }
 
 // ifNodesChange runs a check only if a node or a profile differs after the change.

@@ -8,6 +8,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 )
 
 // secureBootMoves returns the nodes of a change that boot something new under Secure Boot.
@@ -50,17 +51,9 @@ func (c Checker) warnOfModules(ctx context.Context, change rules.Change) (warnin
 	if len(moves) == 0 {
 		return nil, nil
 	}
-	find := func(ctx context.Context, _ func(done, total int)) error {
-		untrusted, unchecked := c.Chains.UntrustedModules(ctx, moves)
-		warnings = sentences(untrusted)
-		return unchecked
-	}
-	var err error
-	if c.Slow == nil {
-		err = find(ctx, nil)
-	} else {
-		err = c.Slow("check the signatures of modules", find)
-	}
+	defer patience.Step(ctx, "check the signatures of modules")()
+	untrusted, err := c.Chains.UntrustedModules(ctx, moves)
+	warnings = sentences(untrusted)
 	if err != nil {
 		warnings = append(warnings, err.Error())
 	}

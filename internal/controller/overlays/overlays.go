@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/node/observe"
@@ -137,7 +138,7 @@ func (o *Service) appliedFiles(ctx context.Context, r *api.Request, _ api.None) 
 }
 
 // hostFiles returns the names of all nodes, and the host keys of those that the request asks for.
-func (o *Service) hostFiles(_ context.Context, r *api.Request, _ api.None) (files api.HostFiles, err error) {
+func (o *Service) hostFiles(ctx context.Context, r *api.Request, _ api.None) (files api.HostFiles, err error) {
 	s, err := o.files.SiteOf(r.State)
 	if err != nil {
 		return files, err
@@ -156,9 +157,8 @@ func (o *Service) hostFiles(_ context.Context, r *api.Request, _ api.None) (file
 			formerNames[node] = b.EnrolledAs
 		}
 	}
-	err = r.WithProgress("derive host keys", func(ctx context.Context, progress func(done, total int)) (err error) {
-		files.Hosts, files.KnownHosts, err = overlay.HostFiles(ctx, s, keysOf, formerNames, progress)
-		return err
-	})
+	progress, derived := patience.Count(ctx, "derive host keys", "nodes")
+	defer derived()
+	files.Hosts, files.KnownHosts, err = overlay.HostFiles(ctx, s, keysOf, formerNames, progress)
 	return files, err
 }
