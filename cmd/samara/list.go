@@ -61,6 +61,9 @@ func fieldPaths() []string {
 	return mapSlice(fleet.Fields(), func(f fleet.Field) string { return f.Path })
 }
 
+// choosesColumns reports whether a flag replaces the default columns.
+func (o *listFlags) choosesColumns() bool { return o.all || o.net || o.ipmi || len(o.fields) > 0 }
+
 // columns returns what the flags select, or def.
 func (o *listFlags) columns(def columns) (columns, error) {
 	switch {

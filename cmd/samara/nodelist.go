@@ -78,13 +78,15 @@ with --fields.`,
 		if err != nil {
 			return result{}, err
 		}
-		nodes, err := c.ListNodes(ctx, api.NodeQuery{Select: joinArgs(args), AllowEmpty: !a.failEmpty})
+		query := api.NodeQuery{Select: joinArgs(args), AllowEmpty: !a.failEmpty}
+		query.Brief = a.output != "json" && a.output != "yaml" && !long && !o.choosesColumns()
+		nodes, err := c.ListNodePointers(ctx, query)
 		if err != nil {
 			return result{}, err
 		}
 		items := make([]listItem, len(nodes))
 		for i := range nodes {
-			items[i] = nodeItem(&nodes[i], now, a.output != "table")
+			items[i] = nodeItem(nodes[i], now, a.output != "table")
 		}
 		if len(args) == 0 {
 			slices.SortFunc(items, func(a, b listItem) int { return hostlist.Compare(a.name, b.name) })

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strconv"
@@ -13,13 +14,14 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 var (
 	listNodes = Endpoint[None, []NodeView]{method: http.MethodGet, pattern: "/v1/nodes", allow: viewers, reads: consistentRead,
 		doc:   "All nodes, or the selected ones, by name.",
-		query: []string{selectParam, emptyParam, resolvedParam, limitParam, AfterParam}}
+		query: []string{selectParam, emptyParam, resolvedParam, briefParam, limitParam, AfterParam}}
 	getNode = Endpoint[None, NodeView]{method: http.MethodGet, pattern: "/v1/nodes/{node}", allow: viewers, reads: consistentRead,
 		doc: "One node.", query: []string{resolvedParam}}
 	listBoots = Endpoint[None, []fleet.Boot]{method: http.MethodGet, pattern: "/v1/nodes/{node}/boots", allow: viewers,
@@ -43,6 +45,7 @@ const (
 	selectParam   = "select"   // see package selection
 	limitParam    = "limit"    // of the page; the answer's Link header names the next one
 	resolvedParam = "resolved" // "1": with the fields of their profiles
+	briefParam    = "brief"    // "1": see NodeQuery.Brief
 
 	emptyParam = "allow_empty" // "1": a selection without nodes is an empty list, not an error
 )
@@ -77,7 +80,23 @@ func (s *Server) viewAllNodes(state fleet.State) []NodeView {
 	return views
 }
 
-func (s *Server) listNodes(_ context.Context, r *Request, _ None) ([]NodeView, error) {
+func (s *Server) listNodes(ctx context.Context, r *Request, _ None) ([]NodeView, error) {
+	defer patience.Step(ctx, "list nodes")()
+	brief, err := r.Flag(briefParam)
+	if err != nil {
+		return nil, err
+	}
+	views, err := s.queriedNodes(r)
+	for i := 0; brief && i < len(views); i++ {
+		v := &views[i]
+		v.Interfaces, v.BMC, v.KernelArgs, v.Tags, v.Resources = nil, fleet.BMC{}, nil, nil, nil
+		v.Found, v.OwnAddress, v.Revision, v.Created = fleet.Hardware{}, netip.Addr{}, 0, 0
+	}
+	return views, err
+}
+
+// queriedNodes returns views of the nodes that the query of r asks for.
+func (s *Server) queriedNodes(r *Request) ([]NodeView, error) {
 	resolved, err := r.Flag(resolvedParam)
 	if err != nil {
 		return nil, err
@@ -338,6 +357,10 @@ type NodeQuery struct {
 	After      string // only those whose names come after that one
 	Limit      int    // at most so many, up to 10,000: fewer are the last ones. 0 is no limit
 	AllowEmpty bool   // Select may leave no node. Only for what reads: nothing must be done to an empty selection
+
+	// Brief leaves out what takes most of the room: addresses, interfaces, the BMC, kernel arguments, tags, resources,
+	// found hardware and revisions. Older controllers send them all the same.
+	Brief bool
 }
 
 func (q NodeQuery) values() url.Values {
@@ -350,6 +373,9 @@ func (q NodeQuery) values() url.Values {
 	}
 	if q.AllowEmpty {
 		v.Set(emptyParam, "1")
+	}
+	if q.Brief {
+		v.Set(briefParam, "1")
 	}
 	if q.After != "" {
 		v.Set(AfterParam, q.After)
@@ -365,18 +391,22 @@ func (c *Client) Nodes(ctx context.Context) ([]NodeView, error) {
 	return c.ListNodes(ctx, NodeQuery{})
 }
 
+// ListNodePointers is ListNodes without a copy of each view. A slice of thousands of views would even be copied five
+// times over while it is decoded.
+func (c *Client) ListNodePointers(ctx context.Context, q NodeQuery) ([]*NodeView, error) {
+	pointers, err := read(ctx, c, Endpoint[None, []*NodeView](listNodes), q.values())
+	return slices.DeleteFunc(pointers, func(v *NodeView) bool { return v == nil }), err
+}
+
 // ListNodes returns the nodes that a query selects, by name.
 func (c *Client) ListNodes(ctx context.Context, q NodeQuery) ([]NodeView, error) {
-	// As pointers: a slice of thousands of views would be copied five times over while it grows.
-	pointers, err := read(ctx, c, Endpoint[None, []*NodeView](listNodes), q.values())
+	pointers, err := c.ListNodePointers(ctx, q)
 	if err != nil {
 		return nil, err
 	}
 	views := make([]NodeView, 0, len(pointers))
 	for _, p := range pointers {
-		if p != nil {
-			views = append(views, *p)
-		}
+		views = append(views, *p)
 	}
 	return views, nil
 }

@@ -216,6 +216,7 @@ func queryParameter(name string) parameter {
 		resolvedParam: flag("include the settings that come from profiles"),
 		selectParam:   text("only these nodes, such as n[1-9],@rack3,&profile=gpu,!n7"),
 		emptyParam:    flag("a selection without nodes gives an empty list, not the error not_found"),
+		briefParam:    flag("without the fields that take most room, such as interfaces, bmc, tags and resources"),
 		revisionParam: number("the revision to read; default: the present one"),
 		toParam:       number("the later revision; default: the present one"),
 		sizeParam:     number("bytes of all files in the stream, for progress"),

@@ -13,6 +13,7 @@ const largestSite = `networks:
   big: {subnet: 10.64.0.0/15, dhcp: 'off'}
 nodes:
   n[00000-49999]:
+    image: debian
     ipmi: {ipaddr: 10.70.0.1, netmask: 255.255.0.0}
     network devices:
       default: {ipaddr: 10.64.0.1, device: eno1}
@@ -23,6 +24,7 @@ nodes:
 func TestAFollowerTakesChangesOfTheLargestCluster(t *testing.T) {
 	s := newSite(t, "large")
 	heads := s.form(t, 3)
+	heads[0].samara(t, "image", "import", s.smallDebian(t), "debian")
 	file := filepath.Join(s.dir, "site.yaml")
 	must(t, os.WriteFile(file, []byte(largestSite), 0o600))
 	for _, step := range []struct{ command, want string }{
