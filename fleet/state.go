@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 	"net/netip"
+	"reflect"
 )
 
 // A Revision is the Raft index of the entry that made a state. 0 is the empty state.
@@ -235,7 +236,7 @@ func (s State) WithNodes(names []string) State {
 	return some
 }
 
-// ChangedNodes returns the names of the nodes that were added, deleted or stored again between another state and s.
+// ChangedNodes returns the names of the nodes that were added, deleted or changed between another state and s.
 // Unlike revisions, it also tells apart the states that dry runs have made of one state.
 func (s State) ChangedNodes(other State) (names []string) {
 	kept := 0
@@ -244,7 +245,7 @@ func (s State) ChangedNodes(other State) (names []string) {
 		if existed {
 			kept++
 		}
-		if was != n {
+		if was != n && (!existed || was.Revision != n.Revision || !reflect.DeepEqual(was, n)) {
 			names = append(names, n.Name)
 		}
 	}

@@ -2,6 +2,7 @@ package overlay
 
 import (
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/json"
 	"net"
 	"strconv"
@@ -52,8 +53,6 @@ func (d *root) values(i input) any {
 		return []string{n.id, n.hostname}
 	case inNetDevs:
 		return []any{n.PrimaryNetDev, n.NetDevs}
-	case inTags:
-		return n.Tags
 	case inResources:
 		digests := map[string]fleet.Digest{}
 		for name, r := range n.resolved.Resources {
@@ -102,11 +101,24 @@ func (d *root) digest(i input) fleet.Digest {
 		switch i {
 		case inCluster, inNodes, inSecrets:
 			d.digests[i] = d.site.digest(i)
+		case inTags:
+			d.digests[i] = digestOfTags(d.node.Tags)
 		default:
 			d.digests[i] = digestOf(d.values(i))
 		}
 	}
 	return d.digests[i]
+}
+
+// digestOfTags is several times as fast as digestOf.
+func digestOfTags(tags map[string]string) fleet.Digest {
+	b := make([]byte, 0, 512)
+	for _, key := range sortedKeys(tags) {
+		for _, text := range [...]string{key, tags[key]} {
+			b = append(binary.AppendUvarint(b, uint64(len(text))), text...)
+		}
+	}
+	return sha256.Sum256(b)
 }
 
 func digestOf(v any) fleet.Digest {

@@ -453,8 +453,11 @@ func (c *Comparer) Effects(changed []Difference) []Effect {
 	groups := map[string]int{} // index in out by what changes
 	before, after := c.Before.Resolver(), c.After.Resolver()
 	var old, next fleet.Node // on the heap, once
-	var fields []Field
-	var last *[2]fleet.Settings // that fields are of
+	type comparison struct {
+		of     [2]fleet.Settings
+		fields []Field
+	}
+	last := map[string]*comparison{} // by the list of profiles
 	for _, name := range slices.Compact(affected) {
 		var existed, exists bool
 		old, existed = before(name)
@@ -468,14 +471,21 @@ func (c *Comparer) Effects(changed []Difference) []Effect {
 		if reflect.DeepEqual(old.BMC, next.BMC) {
 			old.BMC, next.BMC = fleet.BMC{}, fleet.BMC{}
 		}
-		// Neighbours mostly have the same settings, and a list of users takes long to compare as text.
-		pair := [...]fleet.Settings{old.Settings, next.Settings}
-		if len(own[name]) > 0 || last == nil || !reflect.DeepEqual(pair, *last) {
-			fields, last = c.fields(fleet.Object{Node: &old}, fleet.Object{Node: &next}, !c.MaskSecrets), &pair
+		if old.Rack == next.Rack {
+			old.Rack, next.Rack = "", ""
 		}
-		if len(own[name]) > 0 {
-			last = nil
+		// Nodes with the same profiles mostly have the same settings, which take long to compare as text.
+		kind := strings.Join(next.Profiles, ",")
+		known := last[kind]
+		if len(own[name]) > 0 || known == nil ||
+			!reflect.DeepEqual(&old.Settings, &known.of[0]) || !reflect.DeepEqual(&next.Settings, &known.of[1]) {
+			known = &comparison{of: [...]fleet.Settings{old.Settings, next.Settings}}
+			known.fields = c.fields(fleet.Object{Node: &old}, fleet.Object{Node: &next}, !c.MaskSecrets)
+			if len(own[name]) == 0 {
+				last[kind] = known
+			}
 		}
+		fields := known.fields
 		if len(fields) == 0 || slices.Equal(fields, own[name]) {
 			continue
 		}
@@ -483,8 +493,8 @@ func (c *Comparer) Effects(changed []Difference) []Effect {
 		for _, f := range fields {
 			key.WriteString(f.Name + "\x00" + f.Was + "\x00" + f.Is + "\x00")
 		}
-		i, known := groups[key.String()]
-		if !known {
+		i, listed := groups[key.String()]
+		if !listed {
 			i = len(out)
 			groups[key.String()] = i
 			out = append(out, Effect{Fields: fields})
