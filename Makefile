@@ -152,7 +152,7 @@ bench-control: ## time three controllers beside a bare Raft loop, into out/bench
 	go run ./test/bench/control -out $(OUT)/bench-control.json
 
 .PHONY: bench-config
-bench-config: build ## time the configuration of 1,000 and 10,000 nodes beside a YAML decoder, into out/bench-config.json
+bench-config: build ## time commands with up to 50,000 nodes beside a YAML decoder, into out/bench-config.json
 	go build -o bin/bench-config ./test/bench/config
 	$(SUDO) bin/bench-config -samara bin/samara -out $(OUT)
 
