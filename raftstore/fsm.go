@@ -73,8 +73,8 @@ func (m *stateMachine) ApplyBatch(logs []*raft.Log) []any {
 	return responses
 }
 
-// reportProgress reports progress to ctx whenever entries are being applied, until done is called. It is for a wait that
-// those entries bring nearer to its end.
+// reportProgress reports progress to ctx whenever entries are being applied, until done is called. It is for a wait
+// that those entries bring nearer to its end.
 func (m *stateMachine) reportProgress(ctx context.Context) (done func()) {
 	return patience.Work(ctx, func() string {
 		if m.applying.Load() {

@@ -19,7 +19,8 @@ func (r *Request) withTimeout() (_ context.Context, release func()) {
 // in an interim answer.
 func (r *Request) sendNote(note string) {
 	c := http.NewResponseController(r.out)
-	if note != "" && r.Header.Get(client.ProgressHeader) != "" && c.SetWriteDeadline(time.Now().Add(lineTimeout)) == nil {
+	wanted := note != "" && r.Header.Get(client.ProgressHeader) != ""
+	if wanted && c.SetWriteDeadline(time.Now().Add(lineTimeout)) == nil {
 		r.out.Header().Set(client.ProgressHeader, note)
 		r.out.WriteHeader(http.StatusProcessing)
 		r.out.Header().Del(client.ProgressHeader)

@@ -91,7 +91,7 @@ func TestAForwardedChangeTakesAsLongAsTheLeaderMakesProgress(t *testing.T) {
 				t.Errorf("%s: %v, the node was added: %t; want %v", name, err, added, c.want)
 			}
 			if shown := slices.Contains(notes, step); shown != c.shown || !shown && len(notes) > 0 {
-				t.Errorf("%s: got %d notes, the leader's among them: %t; want that: %t", name, len(notes), shown, c.shown)
+				t.Errorf("%s: got %d notes, the leader's among them: %t, want %t", name, len(notes), shown, c.shown)
 			}
 		})
 	}
@@ -102,7 +102,8 @@ func TestABriefListHasTheStatesOfNodesWithoutTheirInterfaces(t *testing.T) {
 	defer c.Close()
 	for _, brief := range []bool{false, true} {
 		got, err := c.ListNodes(t.Context(), NodeQuery{Brief: brief})
-		if err != nil || len(got) != 1 || got[0].Name != "n1" || got[0].State == "" || (got[0].Interfaces == nil) != brief {
+		if err != nil || len(got) != 1 || got[0].Name != "n1" || got[0].State == "" ||
+			(got[0].Interfaces == nil) != brief {
 			t.Errorf("brief %t: got %+v, %v", brief, got, err)
 		}
 	}

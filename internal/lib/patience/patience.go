@@ -132,7 +132,9 @@ func Step(ctx context.Context, note string) (done func()) {
 func Count(ctx context.Context, step, items string) (progress func(finished, total int), done func()) {
 	var note atomic.Pointer[string]
 	note.Store(&step)
-	progress = func(finished, total int) { note.Store(new(fmt.Sprintf("%s  %d of %d %s", step, finished, total, items))) }
+	progress = func(finished, total int) {
+		note.Store(new(fmt.Sprintf("%s  %d of %d %s", step, finished, total, items)))
+	}
 	return progress, Work(ctx, func() string { return *note.Load() })
 }
 
