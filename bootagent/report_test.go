@@ -188,7 +188,8 @@ func TestARefusedPeerMakesTheNodeAskForTheAllowlist(t *testing.T) {
 			t.Helper()
 			allowed, reported := a.allowPeer(peer), len(a.timeline.urgent) > 0
 			if allowed != wantAllowed || reported != wantReport {
-				t.Errorf("%s: allowed %t and reported %t, want %t and %t", when, allowed, reported, wantAllowed, wantReport)
+				t.Errorf("%s: allowed %t and reported %t, want %t and %t",
+					when, allowed, reported, wantAllowed, wantReport)
 			}
 			a.timeline.gather(t.Context())
 		}

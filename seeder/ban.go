@@ -108,8 +108,8 @@ func (c *Client) noteBans() {
 // banReported is how long BannedPeers reports a ban. The ban itself lasts until the client is closed.
 const banReported = time.Hour
 
-// BannedPeers returns the peers that were banned within the last hour because they sent corrupt data, the latest first, at
-// most fleet.MaxBannedPeers.
+// BannedPeers returns the peers that were banned within the last hour because they sent corrupt data, the latest
+// first, at most fleet.MaxBannedPeers.
 func (c *Client) BannedPeers() []netip.Addr {
 	c.noteBans()
 	c.mu.Lock()

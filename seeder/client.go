@@ -397,7 +397,8 @@ func (c *Client) allDownloads() []*Download {
 // ignores reports whether an address is banned, or a download ignores it after it stalled.
 func (c *Client) ignores(addr netip.Addr) bool {
 	now := time.Now()
-	return c.isBanned(addr) || slices.ContainsFunc(c.allDownloads(), func(d *Download) bool { return d.ignores(addr, now) })
+	return c.isBanned(addr) ||
+		slices.ContainsFunc(c.allDownloads(), func(d *Download) bool { return d.ignores(addr, now) })
 }
 
 func (c *Client) hashes() []Hash {

@@ -146,7 +146,8 @@ func (d *Download) AddPeers(peers []netip.AddrPort) {
 		}
 		// The library bans an untrusted peer for one corrupt piece. A controller is trusted, since the network may have
 		// damaged the piece, and a node without controllers cannot boot.
-		info := torrent.PeerInfo{Addr: peerAddr{p}, Source: torrent.PeerSourceDirect, Trusted: d.client.isOrigin(p.Addr())}
+		trusted := d.client.isOrigin(p.Addr())
+		info := torrent.PeerInfo{Addr: peerAddr{p}, Source: torrent.PeerSourceDirect, Trusted: trusted}
 		if d.ignores(p.Addr(), time.Now()) {
 			last = append(last, info)
 		} else {

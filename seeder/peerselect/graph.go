@@ -178,8 +178,9 @@ type Response struct {
 
 // Seeds returns the addresses of the complete members among the peers of a response.
 func (g *Graph) Seeds(r Response) (seeds []netip.Addr) {
+	byAddr := func(n node, p netip.AddrPort) int { return n.addr.Compare(p) }
 	for _, p := range r.Peers {
-		at, found := slices.BinarySearchFunc(g.members, p, func(n node, p netip.AddrPort) int { return n.addr.Compare(p) })
+		at, found := slices.BinarySearchFunc(g.members, p, byAddr)
 		if found && g.members[at].complete {
 			seeds = append(seeds, p.Addr())
 		}
