@@ -155,24 +155,24 @@ func (c *cluster) importRoot(ctx context.Context, dir string, flags ...string) (
 		return fleet.ImageVersion{}, err
 	}
 	v := image.Versions[len(image.Versions)-1]
-	return v, c.waitForBlob(ctx, v.Root, controllers)
+	return v, c.waitForBlob(ctx, v.Root, c.Controllers, true)
 }
 
-// waitForBlob waits until that many controllers hold a blob.
-func (c *cluster) waitForBlob(ctx context.Context, b fleet.Blob, holders int) error {
+// waitForBlob waits until some controllers all hold a blob, or none of them does.
+func (c *cluster) waitForBlob(ctx context.Context, b fleet.Blob, heads []*lab.Controller, held bool) error {
 	return lab.PollProgress(ctx, 100*time.Millisecond, func(context.Context) (bool, int, string) {
 		count := 0
-		for _, head := range c.Controllers {
-			if _, err := os.Stat(head.BlobPath(b)); err == nil {
+		for _, head := range heads {
+			if _, err := os.Stat(head.BlobPath(b)); (err == nil) != held {
 				count++
 			}
 		}
 		used, _ := c.used() // it only shows progress
-		return count == holders, int(used >> 20), fmt.Sprintf("%d controllers hold the root", count)
+		return count == 0, int(used >> 20), fmt.Sprintf("waiting for %d controllers", count)
 	})
 }
 
-// update imports a root and has the nodes prefetch it. Afterwards the cluster is as it was before.
+// update imports a root and has the nodes prefetch it. Afterwards it deletes that version.
 func (c *cluster) update(ctx context.Context, root string) (took cost, err error) {
 	head := c.Controllers[0]
 	before, err := c.readMeters(ctx)
@@ -218,5 +218,6 @@ func (c *cluster) update(ctx context.Context, root string) (took cost, err error
 	if err := c.waitForNodes(ctx, func(p fleet.PrefetchReport) bool { return p.Image.IsZero() }); err != nil {
 		return took, err
 	}
-	return took, c.waitForBlob(ctx, v.Root, 0)
+	// The others keep what they have replicated for an hour, so their disks do not shrink during the next change.
+	return took, c.waitForBlob(ctx, v.Root, c.Controllers[:1], false)
 }
