@@ -134,12 +134,13 @@ func TestAFileHoldsOnlyWhatWasWritten(t *testing.T) {
 	if _, err := f.ReadAt(got[:unit], 64*unit); !errors.Is(err, io.EOF) {
 		t.Errorf("bytes that are nowhere yet: got %v, want EOF", err)
 	}
-	for off, b := range map[int64][]byte{1: inserted, unit: end, 66 * unit: inserted, -unit: inserted} {
+	for off, b := range map[int64][]byte{66 * unit: inserted, -unit: inserted} {
 		if _, err := f.WriteAt(b, off); err == nil {
 			t.Errorf("%d bytes at %d: got no error", len(b), off)
 		}
 	}
-	for off, b := range map[int64][]byte{63 * unit: inserted, 66 * unit: end} { // the first replaces mapped bytes
+	// A block arrives in parts if its sender is slow. This one replaces mapped bytes.
+	for off, b := range map[int64][]byte{63 * unit: inserted[:9], 63*unit + 9: inserted[9:], 66 * unit: end} {
 		if _, err := f.WriteAt(b, off); err != nil {
 			t.Fatal(err)
 		}

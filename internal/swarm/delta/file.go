@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 )
 
-// unit is the granularity of writes to a File, in bytes. It is the shortest block of BitTorrent.
+// unit is the granularity at which a File tells written bytes from others. Every piece consists of whole units.
 const unit = 16 << 10
 
 // A File is a new blob that takes only the room of its difference from an old one. What was written to it is in a
@@ -31,14 +31,14 @@ func (f *File) isWritten(off int64) bool {
 	return f.written[i/64].Load()&(1<<(i%64)) != 0
 }
 
-// WriteAt implements io.WriterAt, for whole units of 16 KiB and for the end of the blob.
+// WriteAt implements io.WriterAt. From then on, the old blob supplies nothing of the units that b touches. The caller
+// writes the rest of them too, as a download does for a piece.
 func (f *File) WriteAt(b []byte, off int64) (int, error) {
-	end := off + int64(len(b))
-	if off < 0 || off%unit != 0 || end > f.m.New.Size || end%unit != 0 && end != f.m.New.Size {
-		return 0, fmt.Errorf("%d bytes at %d are no whole blocks of the image", len(b), off)
+	if off < 0 || off+int64(len(b)) > f.m.New.Size {
+		return 0, fmt.Errorf("write beyond an image of %d bytes", f.m.New.Size)
 	}
 	n, err := f.sparse.WriteAt(b, off)
-	for i := off / unit; err == nil && i*unit < end; i++ {
+	for i := off / unit; n > 0 && i*unit < off+int64(n); i++ {
 		f.written[i/64].Or(1 << (i % 64))
 	}
 	return n, err
