@@ -74,10 +74,12 @@ func TestAControllerFetchesOnlyWhatItsOtherRootsLack(t *testing.T) {
 		given  func(t *testing.T, a, b *head, old fleet.Blob)
 		pieces int64
 	}{
-		"all is well":                {func(*testing.T, *head, *head, fleet.Blob) {}, 1},
-		"the old root is damaged":    {func(t *testing.T, _, b *head, old fleet.Blob) { b.damage(t, old) }, 2},
-		"the old root is cut off":    {func(t *testing.T, _, b *head, old fleet.Blob) { b.cut(t, old) }, 5},
-		"the peer lacks the old one": {func(t *testing.T, a, _ *head, old fleet.Blob) { must(t, a.blobs.Remove(old.Digest)) }, 5},
+		"all is well":             {func(*testing.T, *head, *head, fleet.Blob) {}, 1},
+		"the old root is damaged": {func(t *testing.T, _, b *head, old fleet.Blob) { b.damage(t, old) }, 2},
+		"the old root is cut off": {func(t *testing.T, _, b *head, old fleet.Blob) { b.cut(t, old) }, 5},
+		"the peer lacks the old one": {func(t *testing.T, a, _ *head, old fleet.Blob) {
+			must(t, a.blobs.Remove(old.Digest))
+		}, 5},
 		"the peer's index is wrong": {func(_ *testing.T, a, _ *head, old fleet.Blob) {
 			_, index := layOut("bacdefghi", testPiece/2)
 			index.Blob = old

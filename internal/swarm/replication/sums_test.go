@@ -32,8 +32,8 @@ func (h *head) sends(t *testing.T, root fleet.Blob) func() bool {
 	t.Helper()
 	sha256, blake3 := listOf(t, 1, root, piecesum.SHA256).Encode(), listOf(t, 1, root, piecesum.BLAKE3).Encode()
 	return func() bool {
-		return bytes.Equal(h.Manager.PieceSums(root.Digest, piecesum.SHA256), sha256) &&
-			bytes.Equal(h.Manager.PieceSums(root.Digest, piecesum.BLAKE3), blake3)
+		return bytes.Equal(h.PieceSums(root.Digest, piecesum.SHA256), sha256) &&
+			bytes.Equal(h.PieceSums(root.Digest, piecesum.BLAKE3), blake3)
 	}
 }
 
@@ -108,7 +108,7 @@ func TestPieceSumsThatAreNeededAreBuiltFirst(t *testing.T) {
 	unused, asked, running, current := roots[0], roots[1], roots[2], roots[3]
 	a.runs[running] = true
 	a.origin.applyState(s.State())
-	if got := a.Manager.PieceSums(asked, piecesum.SHA256); got != nil {
+	if got := a.PieceSums(asked, piecesum.SHA256); got != nil {
 		t.Fatalf("got %x before anything was built", got)
 	}
 	built := 0
@@ -134,7 +134,7 @@ func TestADamagedRootGetsPieceSumsOnlyAfterItsRepair(t *testing.T) {
 	s.run(t, a)
 	eventually(t, "the damage to be found", a.is(3, 0, 1))
 	eventually(t, "the build to be given up", func() bool { return len(a.origin.withoutSums()) == 0 })
-	if got := a.Manager.PieceSums(v.Root.Digest, piecesum.SHA256); got != nil {
+	if got := a.PieceSums(v.Root.Digest, piecesum.SHA256); got != nil {
 		t.Errorf("got a list of a damaged root")
 	}
 	a.written(a.version(t, 1, sumsRootSize).Root)
@@ -156,7 +156,7 @@ func TestTheClusterCanRequireSHA256(t *testing.T) {
 	} {
 		_, err := s.Propose(t.Context(), fleet.Entry{Command: fleet.Put(fleet.ClusterSettings{ImageHash: c.setting})})
 		must(t, err)
-		got := a.Manager.PieceSums(v.Root.Digest, piecesum.BLAKE3)
+		got := a.PieceSums(v.Root.Digest, piecesum.BLAKE3)
 		if !bytes.Equal(got, listOf(t, 1, v.Root, c.sent).Encode()) {
 			t.Errorf("setting %q: a node that prefers blake3 does not get the %s list", c.setting, c.sent)
 		}

@@ -25,7 +25,7 @@ func TestPatchedImages(t *testing.T) {
 	t.Parallel()
 	s := &patchScene{scene: newScene(t, "patch", 3), g: newGuest("n1", 31, lab.BIOS, storage), version: 1}
 	s.importStorage(t, storage)
-	s.g.Drives = s.newDrives(t, 1024, "CACHE")
+	s.g.Drives = s.newDrives(t, 2048, "CACHE")
 	s.add(t, s.g, "--add-kernel-arg", "systemd.mask=systemd-binfmt.service") // no such module
 	s.mustReboot(t, s.g)
 	runStages(t,
