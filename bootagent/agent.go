@@ -103,6 +103,8 @@ type agent struct {
 	successor *agent         // that takes over for a soft reboot; set before stop is called
 
 	runningLayout fleet.DiskLayout // in a soft reboot: that of the boot before
+	usesPivot     bool             // this boot is a soft reboot from a systemd older than 254
+	guard         initGuard        // watches the init of such a boot
 
 	stop       context.CancelFunc // ends this boot's agent
 	goroutines sync.WaitGroup     // that close waits for

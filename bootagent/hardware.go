@@ -60,7 +60,9 @@ func readHardware(root string) hardware {
 // countHardware returns the machine's hardware, and puts it into the node's reports.
 func (a *agent) countHardware() hardware {
 	found := readHardware(a.faults.machine.root)
-	a.updateHealth(func(s *fleet.HealthReport) { s.Hardware, s.SoftReboot = found.summary(), hasSoftReboot("/") })
+	a.updateHealth(func(s *fleet.HealthReport) {
+		s.Hardware, s.SoftReboot, s.LegacySystemd = found.summary(), hasSoftReboot("/"), a.hasLegacySystemd()
+	})
 	return found
 }
 

@@ -27,7 +27,8 @@ func (a *agent) rebootNode(ctx context.Context, method fleet.Method) {
 	command, kind := "systemctl reboot", unix.LINUX_REBOOT_CMD_RESTART
 	if a.timeline.hasReached(fleet.PhaseSwitched) || a.root == nextRoot {
 		var next fleet.NextBoot
-		err := call(ctx, a.client, fleet.AgentNextPath, fleet.NextBootRequest{Image: a.cmdline.Image, Method: method}, &next)
+		request := fleet.NextBootRequest{Image: a.cmdline.Image, Method: method, LegacySystemd: a.hasLegacySystemd()}
+		err := call(ctx, a.client, fleet.AgentNextPath, request, &next)
 		if err == nil && next.NeedsFirmware != "" {
 			err = errors.New(next.NeedsFirmware)
 		}
@@ -50,10 +51,24 @@ func (a *agent) rebootNode(ctx context.Context, method fleet.Method) {
 		}
 		a.shutDown(ctx, command)
 	}
-	unix.Sync()
-	if err := unix.Reboot(kind); err != nil {
-		a.log.Error("cannot reboot", "err", err)
+	a.log.Error("cannot reboot", "err", endKernel(kind))
+}
+
+// syncTimeout limits the last sync, which a file server that is gone would block for ever.
+const syncTimeout = time.Minute
+
+// endKernel writes dirty pages out, and carries out a command of reboot(2). It returns only on failure.
+func endKernel(command int) error {
+	synced := make(chan struct{})
+	go func() {
+		unix.Sync()
+		close(synced)
+	}()
+	select {
+	case <-synced:
+	case <-time.After(syncTimeout):
 	}
+	return os.NewSyscallError("reboot", unix.Reboot(command))
 }
 
 // shutDown has the image's init end the boot by a command. It returns only if that has not happened in time.
@@ -61,7 +76,8 @@ func (a *agent) shutDown(ctx context.Context, command string) {
 	if err := unmountAll(nextRoot); err != nil {
 		a.log.Warn("cannot unmount the next root, so systemd may make a soft reboot", "err", err)
 	}
-	if err := runCommand(ctx, command, shutdownTimeout); err != nil {
+	// The command also fails late in a shutdown that somebody else has begun, which may be a poweroff.
+	if err := runCommand(ctx, command, shutdownTimeout); err != nil && !a.faults.machine.isStopping(ctx) {
 		a.log.Warn(command+" failed, rebooting without a shutdown", "err", err)
 	} else if retry.Sleep(ctx, shutdownTimeout) == nil {
 		a.log.Warn(fmt.Sprintf("the shutdown has not ended after %s, rebooting at once", shutdownTimeout))

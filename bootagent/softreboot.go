@@ -23,6 +23,7 @@ import (
 
 // A soft reboot is a boot without firmware, kernel and initramfs: another agent in this process enrolls, downloads and mounts the next image while the
 // present one runs, and systemd restarts user space in it (systemd-soft-reboot.service(8)). systemd spares this process, for its stage1.ChildName.
+// For a systemd older than 254, pivot.go has that last step.
 
 // nextRoot is where systemd looks for the root to restart in.
 const nextRoot = "/run/nextroot"
@@ -32,6 +33,9 @@ func hasSoftReboot(dir string) bool {
 	_, err := os.Lstat(path.Join(dir, softreboot.Target))
 	return err == nil
 }
+
+// hasLegacySystemd reports whether the running init is a systemd without soft reboots of its own.
+func (a *agent) hasLegacySystemd() bool { return a.faults.machine.hasSystemd() && !hasSoftReboot("/") }
 
 // checkSoftReboot returns why the kernel that runs, with its release and command line, cannot serve the next boot.
 func checkSoftReboot(release, line string, next fleet.NextBoot) error {
@@ -54,8 +58,16 @@ func nodeArgs(line string) []string {
 
 // newSuccessor returns the agent for a soft reboot, or why the node needs another kind.
 func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
-	if !hasSoftReboot("/") || !a.faults.machine.hasSystemd() {
-		return nil, errors.New("the running init is not systemd 254 or later")
+	legacy := a.hasLegacySystemd()
+	switch {
+	case !a.faults.machine.hasSystemd():
+		return nil, errors.New("the running init is not systemd")
+	case legacy && !next.LegacySoftReboot:
+		return nil, errors.New("the running init is not systemd 254 or later, and legacy_soft_reboot is not set")
+	case legacy:
+		if err := checkPivotDir(pivotDir); err != nil {
+			return nil, err
+		}
 	}
 	if err := checkSoftReboot(readText("/proc/sys/kernel/osrelease"), readText("/proc/cmdline"), next); err != nil {
 		return nil, err
@@ -66,7 +78,7 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 	}
 	s := newAgent(a.log, a.dir)
 	s.ownsMachine, s.root, s.cmdline, s.iface, s.program = true, nextRoot, line, a.iface, a.program
-	s.policy = a.policy
+	s.policy, s.usesPivot = a.policy, legacy
 	s.runningLayout, s.image.disk = a.manifest.Disks, a.rootDiskForSuccessor()
 	if err := s.disks.inherit(&a.disks); err != nil {
 		return nil, err
@@ -93,6 +105,9 @@ func (a *agent) softReboot(ctx context.Context) error {
 			a.rebootNode(ctx, "")
 			return fmt.Errorf("%s: %w", s.Name, err)
 		}
+	}
+	if a.usesPivot {
+		a.goroutines.Go(func() { a.guardInit(ctx) })
 	}
 	return nil
 }
@@ -122,7 +137,8 @@ func (a *agent) detachDir() error {
 // checkNextRoot returns why a soft reboot cannot start the root that the agent has mounted.
 func (a *agent) checkNextRoot() error {
 	next := rootpath.FS(a.root)
-	if err := softreboot.CheckInit(next); err != nil { // an overlay may have replaced what the controller has checked
+	// An overlay may have replaced what the controller has checked.
+	if err := softreboot.CheckInit(next, a.usesPivot); err != nil {
 		return err
 	}
 	loaded, err := loadedModules()
@@ -145,6 +161,9 @@ func (a *agent) restartUserSpace(ctx context.Context) (string, error) {
 	next, err := root.Stat()
 	if err = errors.Join(err, a.detachDir()); err != nil {
 		return "", err
+	}
+	if a.usesPivot {
+		return string(fleet.MethodSoftReboot), a.restartByPivot(ctx, root)
 	}
 	err = runCommand(ctx, "systemctl --no-block soft-reboot", shutdownTimeout)
 	for ; err == nil; err = retry.Sleep(ctx, time.Second/4) {

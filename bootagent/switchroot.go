@@ -126,7 +126,8 @@ func (a *agent) waitBooted(ctx context.Context) (string, error) {
 		case "degraded":
 			return state + failedUnits(ctx), nil
 		}
-		if _, err := os.Stat(systemdSocketDir); err != nil && time.Since(began) > noSystemdAfter {
+		// A pivot starts no other init, so a systemd that is stuck must not pass for one.
+		if _, err := os.Stat(systemdSocketDir); err != nil && time.Since(began) > noSystemdAfter && !a.usesPivot {
 			return "the image's init is not systemd", nil
 		}
 		if state == "" && !warned && time.Since(began) > noSystemdAfter {

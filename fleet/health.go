@@ -189,6 +189,8 @@ type HealthReport struct {
 	Checks   string   `json:"checks,omitempty"`  // HealthChecks.ID of those that it is about
 
 	SoftReboot bool `json:"soft_reboot,omitempty"` // its systemd can restart user space alone
+	// LegacySystemd means that its systemd cannot, but that its agent can with the setting legacy_soft_reboot.
+	LegacySystemd bool `json:"legacy_systemd,omitempty"`
 
 	// Compared means that the agent has compared the machine with its configuration in this boot, and reports each
 	// Fault. Without it, nothing is known about faults.

@@ -305,6 +305,8 @@ type Inspection struct {
 type NextBootRequest struct {
 	Image  ImageRef `json:"image"`            // the version that it runs
 	Method Method   `json:"method,omitempty"` // from the response to its last report
+
+	LegacySystemd bool `json:"legacy_systemd,omitempty"` // as in its HealthReport
 }
 
 // A NextBoot is what a node boots next.
@@ -322,6 +324,8 @@ type NextBoot struct {
 	NeedsFirmware string `json:"needs_firmware,omitempty"`
 	// NoSoftReboot is why a soft reboot cannot start its image. It is "" if it can, or if the controller does not know.
 	NoSoftReboot string `json:"no_soft_reboot,omitempty"`
+	// LegacySoftReboot allows a soft reboot although the node's systemd is older than 254.
+	LegacySoftReboot bool `json:"legacy_soft_reboot,omitempty"`
 }
 
 // A FilesRequest asks for the files that overlays put into a node's root.

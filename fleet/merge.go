@@ -31,6 +31,7 @@ func (s *Settings) merge(over *Settings) {
 	override(&s.UploadLimit, over.UploadLimit)
 	override(&s.Group, over.Group)
 	override(&s.Kexec, over.Kexec)
+	override(&s.LegacySoftReboot, over.LegacySoftReboot)
 	override(&s.Drain, over.Drain)
 	override(&s.Undrain, over.Undrain)
 	s.Hardware.merge(&over.Hardware)

@@ -73,6 +73,11 @@ func Methods() []Method {
 	return []Method{MethodRefresh, MethodSoftReboot, MethodKexec, MethodReboot, MethodPower}
 }
 
+// AllowsLegacySoftReboot reports whether the settings allow a soft reboot with a systemd older than 254.
+func (s Settings) AllowsLegacySoftReboot() bool {
+	return s.LegacySoftReboot != nil && *s.LegacySoftReboot
+}
+
 // UsesKexec reports whether a resolved node that needs a new kernel starts it without its firmware.
 func (m Method) UsesKexec(n Node) bool {
 	if n.Kexec == nil {

@@ -69,6 +69,8 @@ type Settings struct {
 
 	FullHostname *bool `json:"full_hostname,omitempty" since:"11" needs:"reboot" applied:"TestHostNameHasItsDomainBySetting" doc:"whether the host name has a domain: that of an alias such as n1.example.org, or of the node's network; default: false"` //nolint:lll // a tag cannot be folded
 
+	LegacySoftReboot *bool `json:"legacy_soft_reboot,omitempty" since:"12" applied:"TestLegacySoftReboot" doc:"whether rollouts may use a soft reboot although the node's systemd is older than 254; default: false"` //nolint:lll // a tag cannot be folded
+
 	// Zeros are the sorted paths of the numbers that are set to 0, and so override the values of profiles. Any other
 	// number that is 0 is not set. Node.Set keeps the list up to date.
 	Zeros []string `json:"zeros,omitempty" since:"10"`
@@ -246,7 +248,7 @@ func (s Secret) MarshalJSON() ([]byte, error) { return json.Marshal([]byte(s)) }
 // clone returns a copy of s that shares no memory with it.
 func (s Settings) clone() Settings {
 	s.Netboot, s.Kexec, s.SecureBoot = clonePointer(s.Netboot), clonePointer(s.Kexec), clonePointer(s.SecureBoot)
-	s.FullHostname = clonePointer(s.FullHostname)
+	s.FullHostname, s.LegacySoftReboot = clonePointer(s.FullHostname), clonePointer(s.LegacySoftReboot)
 	s.Interfaces = slices.Clone(s.Interfaces)
 	for at := range s.Interfaces {
 		i := &s.Interfaces[at]

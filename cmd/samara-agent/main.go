@@ -14,6 +14,11 @@ import (
 )
 
 func main() {
+	if os.Getpid() == 1 && os.Args[0] == bootagent.ShutdownName {
+		log := kmsg.NewLog()
+		log.Error("cannot finish the shutdown", "err", bootagent.FinishShutdown(log, os.Args[1:]))
+		os.Exit(1)
+	}
 	handoff, err := stage1.ReadHandoff()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "samara-agent:", err)

@@ -97,7 +97,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 func fieldHeadings() []heading {
 	return []heading{
 		{"Profiles and labels", "profile *-profile rack group groups *-group cluster comment"},
-		{"Image and kernel", "image arch kernel-* *-kernel-arg init root netboot kexec"},
+		{"Image and kernel", "image arch kernel-* *-kernel-arg init root netboot kexec legacy-soft-reboot"},
 		{"Overlays and templates",
 			"*-overlays *-overlay tag remove-tag resource *-resource-item hosts-file full-hostname drift"},
 		{"Network interfaces", "interface mac ip netmask gateway ip6 prefix6 gateway6 device type mtu onboot " +

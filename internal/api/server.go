@@ -89,7 +89,7 @@ type Config struct {
 	ImageContents func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error)
 
 	// SoftRebootObstacle returns why a soft reboot cannot start an image, or ""; nil checks no image for that.
-	SoftRebootObstacle func(root fleet.Digest) string
+	SoftRebootObstacle func(root fleet.Digest, legacy bool) string
 
 	// Chains has the signed programs of images; nil checks no image for them.
 	Chains *secureboot.Cache

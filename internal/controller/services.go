@@ -443,7 +443,9 @@ func (s *services) openAPI(fleet.Cluster) error {
 		ImageContents:  s.overlays.ImageContents,
 		Chains:         s.chains,
 
-		SoftRebootObstacle: func(root fleet.Digest) string { return image.SoftRebootObstacle(s.blobStore, root) },
+		SoftRebootObstacle: func(root fleet.Digest, legacy bool) string {
+			return image.SoftRebootObstacle(s.blobStore, root, legacy)
+		},
 
 		Sessions:             s.sessions,
 		DashboardFingerprint: s.dashboardFingerprint,

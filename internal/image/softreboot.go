@@ -11,7 +11,8 @@ import (
 
 // SoftRebootObstacle returns why a soft reboot cannot start the init of an image in the store. It reads only a few
 // blocks. It returns "" also if it cannot read them, since a node checks the image again when it has mounted it.
-func SoftRebootObstacle(store *blob.Store, root fleet.Digest) string {
+// softreboot.CheckInit explains legacy.
+func SoftRebootObstacle(store *blob.Store, root fleet.Digest, legacy bool) string {
 	file, err := store.Open(root)
 	if err != nil {
 		return ""
@@ -19,7 +20,7 @@ func SoftRebootObstacle(store *blob.Store, root fleet.Digest) string {
 	defer func() { _ = file.Close() }() // it was only read
 	fsys, err := squashfs.New(file)
 	if err == nil {
-		err = softreboot.CheckInit(fsys)
+		err = softreboot.CheckInit(fsys, legacy)
 	}
 	if errors.Is(err, softreboot.ErrOtherInit) {
 		return err.Error()

@@ -23,7 +23,7 @@ func TestAnImageThatASoftRebootCannotStartIsRecognized(t *testing.T) {
 		store := openStore(t)
 		r, err := Import(t.Context(), store, bytes.NewReader(ordered(t, c.files)), Options{})
 		must(t, err)
-		if got := SoftRebootObstacle(store, r.Root.Digest); (got != "") != c.refused {
+		if got := SoftRebootObstacle(store, r.Root.Digest, false); (got != "") != c.refused {
 			t.Errorf("%s: got the obstacle %q", name, got)
 		}
 	}

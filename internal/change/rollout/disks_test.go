@@ -55,8 +55,39 @@ func TestNoSoftRebootIsPlannedIntoAnotherInit(t *testing.T) {
 		}
 		l.report("n0000", func(b *fleet.Boot) { b.LastSeen, b.Health.SoftReboot = l.now, true })
 		cluster := l.cluster()
-		cluster.SoftRebootObstacle = func(fleet.Digest) string { return c.obstacle }
+		cluster.SoftRebootObstacle = func(fleet.Digest, bool) string { return c.obstacle }
 		plan, err := cluster.Plan(RolloutRequest{Image: l.image, Select: "n0000"}, hostlist.Expand)
+		if err != nil || (plan.Method == fleet.MethodSoftReboot) != c.soft {
+			t.Errorf("%s: got the method %q, %v", name, plan.Method, err)
+		}
+	}
+}
+
+func TestALegacySoftRebootIsPlannedOnlyWithItsSetting(t *testing.T) {
+	older, newer := fleet.HealthReport{LegacySystemd: true}, fleet.HealthReport{SoftReboot: true}
+	for name, c := range map[string]struct {
+		setting     *bool
+		health      [2]fleet.HealthReport
+		olderTarget bool
+		soft        bool
+	}{
+		"no setting":                      {nil, [2]fleet.HealthReport{older, older}, true, false},
+		"the setting is false":            {new(false), [2]fleet.HealthReport{older, older}, true, false},
+		"the setting":                     {new(true), [2]fleet.HealthReport{older, older}, true, true},
+		"an agent of an earlier release":  {new(true), [2]fleet.HealthReport{older, {}}, true, false},
+		"both kinds, to a newer systemd":  {new(true), [2]fleet.HealthReport{older, newer}, false, true},
+		"both kinds, to an older systemd": {new(true), [2]fleet.HealthReport{newer, older}, true, false},
+	} {
+		l := newRolloutLab(t, 2)
+		l.set(func(n *fleet.Node) { n.LegacySoftReboot = c.setting })
+		for i, node := range []string{"n0000", "n0001"} {
+			l.report(node, func(b *fleet.Boot) { b.LastSeen, b.Health = l.now, c.health[i] })
+		}
+		cluster := l.cluster()
+		cluster.SoftRebootObstacle = func(_ fleet.Digest, legacy bool) string {
+			return map[bool]string{true: "systemd 252"}[c.olderTarget && !legacy]
+		}
+		plan, err := cluster.Plan(RolloutRequest{Image: l.image, Select: "n[0000-0001]"}, hostlist.Expand)
 		if err != nil || (plan.Method == fleet.MethodSoftReboot) != c.soft {
 			t.Errorf("%s: got the method %q, %v", name, plan.Method, err)
 		}

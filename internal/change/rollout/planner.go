@@ -59,7 +59,7 @@ type Cluster struct {
 	Now    time.Time
 
 	// SoftRebootObstacle returns why a soft reboot cannot start an image, or "". It may be nil.
-	SoftRebootObstacle func(root fleet.Digest) string
+	SoftRebootObstacle func(root fleet.Digest, legacy bool) string
 	// Difference returns how many bytes of the root next a node fetches that has the root old. It may be nil.
 	Difference func(old, next fleet.Blob) int64
 }
@@ -220,18 +220,19 @@ func (p *planner) method(nodes []string) fleet.Method {
 		return fleet.MethodRefresh
 	}
 	soft, kexec := !p.target.Image.IsZero() && slices.ContainsFunc(nodes, p.runs), 0
-	soft = soft && len(p.NeedDiskSetup(nodes)) == 0 && !p.targetHasOtherInit()
+	soft = soft && len(p.NeedDiskSetup(nodes)) == 0
+	allLegacy := true // all nodes that run have a systemd older than 254
 	for n := range nodestate.Resolve(p.State, nodes) {
 		if b := p.Latest[n.Name]; soft && p.runs(n.Name) {
 			n.Image = p.target.Image
-			soft = canSoftReboot(p.State, n, b)
+			soft, allLegacy = canSoftReboot(p.State, n, b), allLegacy && b.Health.LegacySystemd
 		}
 		if n.Kexec != nil && *n.Kexec {
 			kexec++
 		}
 	}
 	switch {
-	case soft:
+	case soft && !p.targetHasOtherInit(allLegacy):
 		return fleet.MethodSoftReboot
 	case kexec == len(nodes):
 		return fleet.MethodKexec
@@ -243,13 +244,14 @@ func (p *planner) method(nodes []string) fleet.Method {
 
 // canSoftReboot reports whether a soft reboot takes a resolved node from its present boot to its next one.
 func canSoftReboot(state fleet.State, n fleet.Node, b fleet.Boot) bool {
-	return b.Health.SoftReboot && SameKernel(state, n, b.Image) != "" && softreboot.CheckSetting(n.Init) == nil
+	able := b.Health.SoftReboot || b.Health.LegacySystemd && n.AllowsLegacySoftReboot()
+	return able && SameKernel(state, n, b.Image) != "" && softreboot.CheckSetting(n.Init) == nil
 }
 
 // targetHasOtherInit reports whether the target image is known to have an init that a soft reboot cannot start.
-func (p *planner) targetHasOtherInit() bool {
+func (p *planner) targetHasOtherInit(legacy bool) bool {
 	_, v, err := p.State.ImageVersion(p.target.Image)
-	return err == nil && p.SoftRebootObstacle != nil && p.SoftRebootObstacle(v.Root.Digest) != ""
+	return err == nil && p.SoftRebootObstacle != nil && p.SoftRebootObstacle(v.Root.Digest, legacy) != ""
 }
 
 func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {

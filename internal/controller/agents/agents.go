@@ -66,8 +66,9 @@ func (a *Service) next(_ context.Context, from *api.Request, r fleet.NextBootReq
 	address := from.Remote().Addr()
 	next, err := a.NextBoot(interfaceAt(state, n, address).MAC, address, n.Arch)
 	next.Kexec, next.SameKernel = r.Method.UsesKexec(n), rollout.SameKernel(state, n, r.Image)
+	next.LegacySoftReboot = r.LegacySystemd && n.AllowsLegacySoftReboot()
 	if _, v, unknown := state.BootVersion(n); unknown == nil && r.Method == fleet.MethodSoftReboot {
-		if obstacle := image.SoftRebootObstacle(a.Blobs, v.Root.Digest); obstacle != "" {
+		if obstacle := image.SoftRebootObstacle(a.Blobs, v.Root.Digest, next.LegacySoftReboot); obstacle != "" {
 			next.NoSoftReboot, next.SameKernel = obstacle, "" // agents of earlier releases know only the second
 		}
 	}

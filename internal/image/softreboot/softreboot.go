@@ -22,33 +22,38 @@ import (
 // Target is the unit that systemd has from version 254 on.
 const Target = "usr/lib/systemd/system/soft-reboot.target"
 
-const defaultInit = "/sbin/init"
+// Init is the program that a soft reboot starts. It must be a link to systemd.
+const Init = "/sbin/init"
 
 // ErrOtherInit means that a boot would start another init than a soft reboot does, which is always systemd.
-var ErrOtherInit = errors.New("the next init is not systemd 254 or later")
+var ErrOtherInit = errors.New("a soft reboot cannot start the next init")
 
 // CheckSetting returns ErrOtherInit if a node's setting init rules out a soft reboot.
 func CheckSetting(init string) error {
-	if init != "" && init != defaultInit {
+	if init != "" && init != Init {
 		return fmt.Errorf("%w: the node's setting init is %s", ErrOtherInit, init)
 	}
 	return nil
 }
 
 // CheckInit returns ErrOtherInit if the init of a root rules out a soft reboot into it, and another error if the root
-// cannot be read.
-func CheckInit(root fs.FS) error {
-	if _, err := fs.Stat(root, Target); errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: the image has no /%s", ErrOtherInit, Target)
+// cannot be read. A legacy soft reboot, which leaves a systemd older than 254, can start any version of systemd.
+func CheckInit(root fs.FS, legacy bool) error {
+	needed := Target
+	if legacy {
+		needed = Init[1:]
+	}
+	if _, err := fs.Stat(root, needed); errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w: the image has no /%s", ErrOtherInit, needed)
 	} else if err != nil {
 		return err
 	}
-	program, err := rootpath.Follow(defaultInit, func(at string) (string, error) {
+	program, err := rootpath.Follow(Init, func(at string) (string, error) {
 		target, _ := fs.ReadLink(root, at[1:]) // it fails for all but links
 		return target, nil
 	})
 	if err != nil || path.Base(program) != "systemd" {
-		return fmt.Errorf("%w: the image's %s is no link to systemd", ErrOtherInit, defaultInit)
+		return fmt.Errorf("%w: the image's %s is no link to systemd", ErrOtherInit, Init)
 	}
 	return nil
 }

@@ -45,13 +45,30 @@ func TestOnlySystemdIsTheInitOfASoftReboot(t *testing.T) {
 
 		"a script, although systemd is installed": {tree{Target: "", "sbin/init": "#!/bin/sh"}, ErrOtherInit},
 	} {
-		if got := CheckInit(c.files.write(t)); !errors.Is(got, c.want) {
+		if got := CheckInit(c.files.write(t), false); !errors.Is(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 	for init, want := range map[string]error{"": nil, "/sbin/init": nil, "/bin/sh": ErrOtherInit} {
 		if got := CheckSetting(init); !errors.Is(got, want) {
 			t.Errorf("the setting %q: got %v, want %v", init, got, want)
+		}
+	}
+}
+
+func TestALegacySoftRebootStartsAnySystemd(t *testing.T) {
+	const link, systemd = "-> /lib/systemd/systemd", "lib/systemd/systemd"
+	for name, c := range map[string]struct {
+		files tree
+		want  error
+	}{
+		"systemd 252":       {tree{"sbin/init": link, systemd: ""}, nil},
+		"systemd 254":       {tree{"sbin/init": link, systemd: "", Target: ""}, nil},
+		"a link to nothing": {tree{"sbin/init": link}, ErrOtherInit},
+		"busybox":           {tree{"sbin/init": "-> /bin/busybox", "bin/busybox": ""}, ErrOtherInit},
+	} {
+		if got := CheckInit(c.files.write(t), true); !errors.Is(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
 }

@@ -324,6 +324,7 @@ declare namespace Api {
     compared?: boolean;
     failure?: string;
     hardware?: Hardware;
+    legacy_systemd?: boolean;
     soft_reboot?: boolean;
   }
   interface HistoryEntry {
@@ -463,6 +464,7 @@ declare namespace Api {
     kernel_args?: string[];
     kernel_version?: string;
     kexec?: boolean;
+    legacy_soft_reboot?: boolean;
     managed?: Record<string, ManagedField>;
     name: string;
     netboot?: boolean;
