@@ -121,12 +121,14 @@ func TestImageIsDeletedWhileItSpreads(t *testing.T) {
 	h.begin(peers...)
 	h.anyWhole(peers)
 	at := m.Controllers[0]
-	if _, err := at.Run(h.ctx, "image", "delete", ImageName, "--yes"); err == nil || !strings.Contains(err.Error(), "in use by") {
+	_, err := at.Run(h.ctx, "image", "delete", ImageName, "--yes")
+	if err == nil || !strings.Contains(err.Error(), "in use by") {
 		t.Errorf("an image that nodes boot is deleted: %v, want to be told who uses it", err)
 	}
-	_, err := at.Run(h.ctx, "node", "set", "n[001-008]", "--image", "")
+	_, err = at.Run(h.ctx, "node", "set", "n[001-008]", "--image", "")
 	h.must(err)
-	if _, err := at.Run(h.ctx, "image", "delete", ImageName, "--yes"); err == nil || !strings.Contains(err.Error(), "which run it now") {
+	_, err = at.Run(h.ctx, "image", "delete", ImageName, "--yes")
+	if err == nil || !strings.Contains(err.Error(), "which run it now") {
 		t.Errorf("an image that nodes run is deleted: %v, want to be told who runs it", err)
 	}
 	_, err = at.Run(h.ctx, "image", "delete", ImageName, "--yes", "--force")
