@@ -32,7 +32,7 @@ type image struct {
 	prefetched bool // file is from the boot before, and has no name
 
 	previous     *os.File   // in a soft reboot, the image in RAM that still runs; nil once this one is verified
-	previousBlob fleet.Blob // of previous
+	previousBlob fleet.Blob // names previous
 
 	disk   rootDisk
 	placed bool              // placeImage has run
@@ -64,7 +64,8 @@ func (a *agent) fetchImage(ctx context.Context) (string, error) {
 		a.leaveDisk(fmt.Errorf("the image cache fails: %w; check the disk", cmp.Or(slot.Err(), err)))
 		detail, err = a.downloadImage(ctx)
 	}
-	if a.image.verified = err == nil; a.image.verified {
+	a.image.verified = err == nil
+	if a.image.verified {
 		a.image.dropPrevious()
 	}
 	return detail, err
@@ -126,7 +127,7 @@ func (i *image) base(blob fleet.Blob) download.Base {
 	return download.Base{}
 }
 
-// dropPrevious lets go of the image of the boot before, whose RAM is free once its root has ended.
+// dropPrevious closes the image of the boot before, whose RAM is free once its root has ended.
 func (i *image) dropPrevious() {
 	if i.previous != nil {
 		_ = i.previous.Close() // only read

@@ -22,7 +22,7 @@ const minMemoryMargin = 128 << 20 // see checkRoom
 type prefetchPlace struct {
 	file   seeder.File
 	resume bool          // file may have a part of the image
-	base   download.Base // of a slot in the cache
+	base   download.Base // is set only for a slot in the cache
 
 	inRAM *os.File // has what was written to file; nil for a slot
 	needs int64    // the bytes of RAM that it will have in the end

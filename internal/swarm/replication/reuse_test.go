@@ -13,8 +13,8 @@ import (
 	"github.com/samara-hpc/samara/seeder"
 )
 
-// layOut returns a root with a block of noise for each letter of a text, and its index. A dot stands for padding.
-func layOut(text string, blockLength int) (root []byte, index *blockindex.Index) {
+// rootOf returns a root with a block of noise for each letter of a text, and its index. A dot stands for padding.
+func rootOf(text string, blockLength int) (root []byte, index *blockindex.Index) {
 	index = &blockindex.Index{}
 	for _, letter := range []byte(text) {
 		if letter == '.' {
@@ -44,8 +44,8 @@ func TestAMapHasTheBlocksThatBothRootsHave(t *testing.T) {
 		"less padding":    {"a..b", "a.b", []delta.Run{run(0, 0, 11), run(11, 12, 10)}},
 		"more padding":    {"a.b", "a..b", []delta.Run{run(0, 0, 10), run(10, delta.Zeros, 2), run(12, 11, 10)}},
 	} {
-		_, old := layOut(c.old, 10)
-		_, next := layOut(c.next, 10)
+		_, old := rootOf(c.old, 10)
+		_, next := rootOf(c.next, 10)
 		if got := mapBlocks(old, next).Runs; !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
@@ -57,7 +57,7 @@ const testPiece = 256 << 10
 // indexed writes and seeds a version whose root has the blocks of a text, as an import does. Two blocks fill a piece.
 func (h *head) indexed(t *testing.T, text string) fleet.ImageVersion {
 	t.Helper()
-	root, index := layOut(text, testPiece/2)
+	root, index := rootOf(text, testPiece/2)
 	info, err := seeder.MakeInfo(bytes.NewReader(root), int64(len(root)))
 	must(t, err)
 	v := h.version(t, 1, 1)
@@ -81,7 +81,7 @@ func TestAControllerFetchesOnlyWhatItsOtherRootsLack(t *testing.T) {
 			must(t, a.blobs.Remove(old.Digest))
 		}, 5},
 		"the peer's index is wrong": {func(_ *testing.T, a, _ *head, old fleet.Blob) {
-			_, index := layOut("bacdefghi", testPiece/2)
+			_, index := rootOf("bacdefghi", testPiece/2)
 			index.Blob = old
 			a.blobs.KeepBlockIndex(index)
 		}, 2},

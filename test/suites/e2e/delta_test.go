@@ -88,7 +88,7 @@ func (s *patchScene) movesByTheDifference(t *testing.T) {
 	}
 	s.wantOutput(t, s.g, fmt.Sprintf("wc -c </usr/bin/patch%d; ls /sys/block/loop*/loop/backing_file | wc -l", s.version),
 		"1048576 1")
-	// The agent has let go of the image before, which would otherwise stay in RAM.
+	// The agent has closed the image before, which would otherwise stay in RAM.
 	s.wantOutput(t, s.g, "ls -l /proc/$(pgrep -f ^@samara-agent)/fd | grep -c 'squashfs\\|samara-next-image' | "+
 		"awk '{print $1 <= 1}'", "1")
 }
