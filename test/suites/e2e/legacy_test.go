@@ -82,7 +82,8 @@ func (n *legacyNode) movesSoftly(t *testing.T) {
 	const unchanged = `systemctl is-system-running --wait; cat /proc/sys/kernel/random/boot_id
 		cat /proc/sys/kernel/core_pattern /proc/sys/kernel/printk
 		systemctl show -p DefaultLimitNOFILE,DefaultLimitNOFILESoft,DefaultLimitMEMLOCK,DefaultLimitCORESoft
-		ls /sys/block/loop*/loop/backing_file | wc -l; findmnt -rno TARGET,FSTYPE | grep -v ^/run/user | sort
+		ls /sys/block/loop*/loop/backing_file | wc -l
+		findmnt -rno TARGET,FSTYPE | grep -Ev '^/run/(user|samara)' | sort # every soft reboot detaches the layers
 		nmcli -g GENERAL.CONNECTION device show eno1`
 	want := n.in(t, n.guest, unchanged)
 	n.in(t, n.guest, `touch /old /run/old /dev/shm/old
