@@ -219,7 +219,8 @@ func TestLegacySoftRebootFallsBack(t *testing.T) {
 		},
 		"the agent hangs": {beforePivot("kill -STOP $agent"), []string{"the agent has not answered"}},
 		"a process and a mount survive": {
-			beforePivot("mount -t tmpfs tmpfs /mnt; sleep 1d &"),
+			// The script waits for the process to start, since the pivot would take its libraries away.
+			beforePivot("mount -t tmpfs tmpfs /mnt; sleep 1d & until grep -q '(sleep) S' /proc/$!/stat; do :; done"),
 			[]string{"(sleep) still runs", "/mnt is still mounted"},
 		},
 		"the old image stays in use": {
