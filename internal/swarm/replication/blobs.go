@@ -21,7 +21,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
-	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/seeder"
 )
 
@@ -132,7 +131,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	g.Go(func() error { return EachImageChange(ctx, m.Store, m.origin.applyState) })
 	g.Go(func() error { return m.origin.run(ctx) })
 	g.Go(func() error { return m.replications.run(ctx) })
-	g.Go(func() error { return EachImageChange(ctx, m.Store, func(fleet.State) { retry.Wake(m.wakeIndex) }) })
+	g.Go(func() error { return m.watchRoots(ctx) })
 	g.Go(func() error { return m.buildSums(ctx) })
 	g.Go(func() error { return m.buildIndexes(ctx) })
 	g.Go(func() error { return m.repair(ctx) })

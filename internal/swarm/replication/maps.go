@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/image/blockindex"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/swarm/delta"
 )
 
@@ -88,6 +89,18 @@ func paddingAfter(x *blockindex.Index, block int) int64 {
 		return 0
 	}
 	return x.Blocks[block+1].Offset - x.Blocks[block].End()
+}
+
+// watchRoots wakes buildIndexes whenever the state names other roots, until ctx ends. Other changes do not wake it,
+// since each pass reads the indexes of all roots.
+func (m *Manager) watchRoots(ctx context.Context) error {
+	var last []fleet.Blob
+	return EachImageChange(ctx, m.Store, func(state fleet.State) {
+		if roots := newestRoots(state, ""); !slices.Equal(roots, last) {
+			last = roots
+			retry.Wake(m.wakeIndex)
+		}
+	})
 }
 
 // buildIndexes builds the block indexes of roots that have none, such as those of earlier releases, until ctx ends.
