@@ -364,7 +364,9 @@ func (k *core) cluster(ctx context.Context) (fleet.Cluster, error) {
 		switch {
 		case err == nil:
 			seen = state.Revision()
-		case !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil:
+		case ctx.Err() != nil:
+			return fleet.Cluster{}, ctx.Err()
+		case !errors.Is(err, context.DeadlineExceeded):
 			return fleet.Cluster{}, err
 		}
 	}
