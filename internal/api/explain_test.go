@@ -130,7 +130,10 @@ func TestStatusNamesWhyNodesDoNotRun(t *testing.T) {
 	}
 	node("ipxe", bootTo(fleet.PhaseLoader, time.Hour), "ipxe: script not fetched for 60 s: is TCP 7601 open between ipxe and 10.1.0.1?")
 	node("enroll", bootTo(fleet.PhaseNetwork, time.Minute*3), "enroll: not enrolled for 2 min: is TCP 7600 open between enroll and 10.1.0.1?")
-	node("image", reporting(fleet.PhaseFirstByte, ""), "image: no more of its image for 2 min: is TCP 7602 open between image, the other nodes and 10.1.0.1?")
+	node("swarm", reporting(fleet.PhaseManifest, ""),
+		"swarm: nothing of its image for 60 s: is TCP 7602 open between swarm and 10.1.0.1?")
+	node("image", reporting(fleet.PhaseFirstByte, ""),
+		"image: no more of its image for 2 min: it may have lost its link; see the console of image")
 	node("ram", reporting(fleet.PhaseManifest, "the image takes 9 GiB of RAM"), "ram: the image takes 9 GiB of RAM")
 	node("lost", bootTo(fleet.PhaseReady, time.Hour), "lost stopped reporting: powered off, crashed or disconnected")
 	node("off", bootTo(fleet.PhaseReady, 25*time.Hour), "")
