@@ -96,7 +96,7 @@ func adopt(s *Store, content []byte) (fleet.Blob, error) {
 	if err := os.WriteFile(path, content, 0o600); err != nil {
 		return fleet.Blob{}, err
 	}
-	return s.Adopt(context.Background(), path)
+	return s.AdoptRoot(context.Background(), path, chunkSize)
 }
 
 func TestKilledWriterLeavesNoTornBlob(t *testing.T) {

@@ -224,7 +224,7 @@ func TestAdoptMovesAFileIntoTheStore(t *testing.T) {
 	if err := os.WriteFile(path, content, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	b, err := s.Adopt(t.Context(), path)
+	b, err := s.AdoptRoot(t.Context(), path, chunkSize)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -257,7 +257,7 @@ func TestAdoptRefusesWhatIsNotItsOwn(t *testing.T) {
 	for name, path := range map[string]string{
 		"a file elsewhere": outside, "a link": link, "a directory": tmp.Path(), "nothing": filepath.Join(tmp.Path(), "none"),
 	} {
-		if _, err := s.Adopt(t.Context(), path); err == nil {
+		if _, err := s.AdoptRoot(t.Context(), path, chunkSize); err == nil {
 			t.Errorf("%s: got no error", name)
 		}
 	}
@@ -267,7 +267,7 @@ func TestAdoptRefusesWhatIsNotItsOwn(t *testing.T) {
 	if err := os.WriteFile(path, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Adopt(ctx, path); !errors.Is(err, context.Canceled) {
+	if _, err := s.AdoptRoot(ctx, path, chunkSize); !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled: got %v", err)
 	}
 }

@@ -108,20 +108,27 @@ func (w *Writer) Abort() {
 	w.file = nil
 }
 
-// Adopt turns a file that another program wrote to a Temp of this store into a blob without copying it. After an error
-// the file is unchanged.
-func (s *Store) Adopt(ctx context.Context, path string) (fleet.Blob, error) {
-	return s.adopt(ctx, path, nil)
-}
-
-// AdoptAs is Adopt for a known blob. The error is ErrMismatch if the file holds other data.
+// AdoptAs turns a file that another program wrote to a Temp of this store into a known blob, without copying it. The
+// error is ErrMismatch if the file holds other data. After an error the file is unchanged.
 func (s *Store) AdoptAs(ctx context.Context, path string, want fleet.Blob) error {
-	_, err := s.adopt(ctx, path, &want)
+	f, _, err := s.openTemp(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // commit syncs it
+	of, err := hashFile(f, func(*os.File, int64, int) error { return ctx.Err() })
+	if err != nil {
+		return fmt.Errorf("adopt blob: %w", err)
+	}
+	if err := of.compare(&want); err != nil {
+		return err
+	}
+	_, err = s.commit(f, of)
 	return err
 }
 
-// AdoptRoot is Adopt for the root of an image, which also gets its piece sums. It reads the file once, and computes all
-// checksums side by side. It writes the data to also, in whole pieces, and stops if one of them fails.
+// AdoptRoot is AdoptAs for the new root of an image, which also gets its piece sums. It reads the file once, and
+// computes all checksums side by side. It writes the data to also, in whole pieces, and stops if one of them fails.
 func (s *Store) AdoptRoot(ctx context.Context, path string, pieceLength int64, also ...io.Writer) (fleet.Blob, error) {
 	f, size, err := s.openTemp(path)
 	if err != nil {
@@ -169,22 +176,6 @@ func (s *Store) openTemp(path string) (*os.File, int64, error) {
 		return nil, 0, fmt.Errorf("adopt blob: %w", err)
 	}
 	return f, info.Size(), nil
-}
-
-func (s *Store) adopt(ctx context.Context, path string, want *fleet.Blob) (fleet.Blob, error) {
-	f, _, err := s.openTemp(path)
-	if err != nil {
-		return fleet.Blob{}, err
-	}
-	defer f.Close()
-	of, err := hashFile(f, func(*os.File, int64, int) error { return ctx.Err() })
-	if err != nil {
-		return fleet.Blob{}, fmt.Errorf("adopt blob: %w", err)
-	}
-	if err := of.compare(want); err != nil {
-		return fleet.Blob{}, err
-	}
-	return s.commit(f, of)
 }
 
 // commit renames f, whose checksums are of, to its name in the store.

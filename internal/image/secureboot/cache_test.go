@@ -33,7 +33,7 @@ func bareImage(t *testing.T) (*Cache, fleet.ImageVersion) {
 	if out, err := exec.CommandContext(t.Context(), "mksquashfs", t.TempDir(), file).CombinedOutput(); err != nil {
 		t.Fatalf("mksquashfs: %v: %s", err, out)
 	}
-	b, err := store.Adopt(t.Context(), file)
+	b, err := store.AdoptRoot(t.Context(), file, 1<<20)
 	must(t, err)
 	v := fleet.ImageVersion{Root: b, Torrent: b, Kernel: b, Initramfs: b, Arch: "amd64"}
 	return &Cache{Blobs: store, Dir: t.TempDir()}, v

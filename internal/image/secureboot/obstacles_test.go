@@ -37,7 +37,7 @@ func newSite(t *testing.T, versions ...fstest.MapFS) *site {
 	}})
 	file := filepath.Join(store.Dir(), "tmp", "file")
 	must(t, os.WriteFile(file, signed.Program(t, "amd64", signed.Vendor, "kernel"), 0o600))
-	kernel, err := store.Adopt(t.Context(), file)
+	kernel, err := store.AdoptRoot(t.Context(), file, 1<<20)
 	must(t, err)
 	for _, files := range versions {
 		dir := t.TempDir()
@@ -45,7 +45,7 @@ func newSite(t *testing.T, versions ...fstest.MapFS) *site {
 		if out, err := exec.CommandContext(t.Context(), "mksquashfs", dir, file).CombinedOutput(); err != nil {
 			t.Fatalf("mksquashfs: %v: %s", err, out)
 		}
-		root, err := store.Adopt(t.Context(), file)
+		root, err := store.AdoptRoot(t.Context(), file, 1<<20)
 		must(t, err)
 		s.state = apply(t, s.state, fleet.AddImageVersion{Image: "os", Holders: []string{"c1"}, Version: fleet.ImageVersion{
 			Root: root, Torrent: root, Kernel: kernel, Initramfs: root, Arch: "amd64", KernelRelease: "6.1",
