@@ -52,22 +52,35 @@ func (s *patchScene) startPatch(t *testing.T, flags ...string) (planned int64) {
 	s.version++
 	s.mustRun(t, "image", "exec", from.String(), "--stage", "--", "sh", "-c",
 		fmt.Sprintf("head -c 1M /dev/urandom >/usr/bin/patch%d", s.version))
+	return s.startSoftRollout(t, s.g, s.version, flags...)
+}
+
+// startSoftRollout starts a rollout whose plan must have a soft reboot. It returns the size of the node's download.
+func (s *scene) startSoftRollout(t *testing.T, g guest, version int, flags ...string) (planned int64) {
+	t.Helper()
 	var plan api.RolloutView
-	args := []string{"rollout", "start", fmt.Sprint(s.g.image, ":", s.version), s.g.Name, "--yes"}
+	args := []string{"rollout", "start", fmt.Sprint(g.image, ":", version), g.Name, "--yes"}
 	if err := s.controller.Ask(t.Context(), &plan, append(args, flags...)...); err != nil {
 		t.Fatal(err)
 	}
-	size := s.images[s.g.image].Root.Size
-	if d := plan.Downloads; plan.Method != fleet.MethodSoftReboot || len(d) != 1 || d[0].Bytes > size/10 {
-		t.Fatalf("got the method %s and %+v, want a soft reboot and a small part of %d bytes", plan.Method, d, size)
+	if plan.Method != fleet.MethodSoftReboot || len(plan.Downloads) != 1 {
+		t.Fatalf("got the method %s and %+v, want a soft reboot and one download", plan.Method, plan.Downloads)
 	}
 	return plan.Downloads[0].Bytes
 }
 
-// linkBytes returns the id of the kernel's boot, and what the node has received since then.
-func (s *patchScene) linkBytes(t *testing.T) (bootID string, received int64) {
+// wantSmall checks that a planned download is a small part of the node's image.
+func (s *scene) wantSmall(t *testing.T, g guest, planned int64) {
 	t.Helper()
-	out := s.in(t, s.g, "cat /proc/sys/kernel/random/boot_id /sys/class/net/e*/statistics/rx_bytes")
+	if size := s.images[g.image].Root.Size; planned > size/10 {
+		t.Fatalf("the plan has a download of %d bytes, want a small part of %d", planned, size)
+	}
+}
+
+// linkBytes returns the id of the kernel's boot, and what the node has received since then.
+func (s *scene) linkBytes(t *testing.T, g guest) (bootID string, received int64) {
+	t.Helper()
+	out := s.in(t, g, "cat /proc/sys/kernel/random/boot_id /sys/class/net/e*/statistics/rx_bytes")
 	bootID, count, _ := strings.Cut(out, "\n")
 	received, err := strconv.ParseInt(count, 10, 64)
 	if err != nil {
@@ -76,16 +89,27 @@ func (s *patchScene) linkBytes(t *testing.T) (bootID string, received int64) {
 	return bootID, received
 }
 
-func (s *patchScene) movesByTheDifference(t *testing.T) {
+// movesWithinThePlan calls start, which begins a rollout, and waits until the node runs its version. The node must keep
+// its kernel, and its link must carry about the planned bytes.
+func (s *scene) movesWithinThePlan(t *testing.T, g guest, start func() (version int, planned int64)) {
+	t.Helper()
 	const otherTraffic = 1 << 20 // the manifest, the node's files, reports and SSH
-	kernel, before := s.linkBytes(t)
-	planned := s.startPatch(t)
-	s.awaitVersion(t, s.g, s.vms[s.g.Name], s.version)
-	sameKernel, after := s.linkBytes(t)
-	t.Logf("the link carried %d bytes; the plan said %d of %d", after-before, planned, s.images[s.g.image].Root.Size)
+	kernel, before := s.linkBytes(t, g)
+	version, planned := start()
+	s.wantSmall(t, g, planned)
+	s.awaitVersion(t, g, s.vms[g.Name], version)
+	sameKernel, after := s.linkBytes(t, g)
+	t.Logf("the link carried %d bytes; the plan said %d of %d", after-before, planned, s.images[g.image].Root.Size)
 	if got := after - before; sameKernel != kernel || got < planned || got > planned*11/10+otherTraffic {
 		t.Errorf("got %d bytes, and the boot %s after %s; want about %d in one boot", got, sameKernel, kernel, planned)
 	}
+}
+
+func (s *patchScene) movesByTheDifference(t *testing.T) {
+	s.movesWithinThePlan(t, s.g, func() (int, int64) {
+		planned := s.startPatch(t)
+		return s.version, planned
+	})
 	s.wantOutput(t, s.g, fmt.Sprintf("wc -c </usr/bin/patch%d; ls /sys/block/loop*/loop/backing_file | wc -l", s.version),
 		"1048576 1")
 	// The agent has closed the image before, which would otherwise stay in RAM.
@@ -119,6 +143,7 @@ func (s *patchScene) survivesItsAgent(t *testing.T) {
 func (s *patchScene) survivesPowerCuts(t *testing.T) {
 	for _, phase := range []fleet.Phase{fleet.PhaseManifest, fleet.PhaseFirstByte, fleet.PhaseMounted} {
 		planned := s.untilSoftRebootHas(t, phase)
+		s.wantSmall(t, s.g, planned)
 		b := s.mustReboot(t, s.g)
 		t.Logf("after the phase %s: %d of %d bytes", phase, lab.Fetched(b), planned)
 		if b.Image.Version != s.version || b.Disks.Root != fleet.RootDisk || lab.Fetched(b) > planned {

@@ -59,21 +59,24 @@ func (n *legacyNode) boot(t *testing.T) {
 	n.vm = n.vms[n.guest.Name]
 }
 
-// startRollout starts a rollout to the version that the node does not run, and returns that version.
-func (n *legacyNode) startRollout(t *testing.T) int {
+// startRollout starts a rollout to the version that the node does not run. It returns that version, and the bytes that
+// the plan says the node will fetch.
+func (n *legacyNode) startRollout(t *testing.T) (version int, planned int64) {
 	t.Helper()
 	b, _, err := n.controller.Boot(t.Context(), n.guest.Name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	version := 3 - b.Image.Version
+	version = 3 - b.Image.Version
 	n.rollouts++
-	out := n.mustRun(t, "rollout", "start", fleet.ImageRef{Name: legacy, Version: version}.String(), n.guest.Name,
-		"--name", fmt.Sprint("r", n.rollouts), "--yes")
-	if !strings.Contains(out, string(fleet.MethodSoftReboot)) {
-		t.Fatalf("the rollout has another method than a soft reboot:\n%s", out)
-	}
-	return version
+	return version, n.startSoftRollout(t, n.guest, version, "--name", fmt.Sprint("r", n.rollouts))
+}
+
+// moves rolls the other version out, and waits until the node runs it.
+func (n *legacyNode) moves(t *testing.T) {
+	t.Helper()
+	version, _ := n.startRollout(t)
+	n.awaitVersion(t, n.guest, n.vm, version)
 }
 
 // movesSoftly rolls the other version out, and checks that the node has kept its kernel and nothing of the old root.
@@ -89,7 +92,7 @@ func (n *legacyNode) movesSoftly(t *testing.T) {
 	n.in(t, n.guest, `touch /old /run/old /dev/shm/old
 		for dir in /sys/fs/cgroup /sys/fs/cgroup/memory; do if test -e $dir/cgroup.procs; then mkdir $dir/old; fi; done`)
 	starts := firmwareStarts(t, n.vm)
-	n.awaitVersion(t, n.guest, n.vm, n.startRollout(t))
+	n.movesWithinThePlan(t, n.guest, func() (int, int64) { return n.startRollout(t) })
 	if got := n.in(t, n.guest, unchanged); got != want || firmwareStarts(t, n.vm) != starts {
 		t.Errorf("after a soft reboot the node has\n%s\nwant\n%s\n%s", got, want, n.vm.Console.Tail(40))
 	}
@@ -179,7 +182,7 @@ func TestLegacySoftRebootKeepsDisks(t *testing.T) {
 		"--kernelargs", likeEL8+fewUnits)
 	n.guest.Memory = 2048
 	n.boot(t)
-	n.awaitVersion(t, n.guest, n.vm, n.startRollout(t))
+	n.moves(t)
 	if n.wantOutput(t, n.guest, "findmnt -no FSTYPE /", "tmpfs"); firmwareStarts(t, n.vm) != 1 {
 		t.Errorf("in the root mode tmpfs, the node has rebooted by its firmware:\n%s", n.vm.Console.Tail(40))
 	}
@@ -251,7 +254,7 @@ func (n *legacyNode) fallsBack(t *testing.T, command string, want []string) {
 		before[text] = shown(t, n.vm, text)
 	}
 	starts := firmwareStarts(t, n.vm)
-	n.awaitVersion(t, n.guest, n.vm, n.startRollout(t))
+	n.moves(t)
 	for text, count := range before {
 		if shown(t, n.vm, text) == count {
 			t.Errorf("the console does not show %q", text)
