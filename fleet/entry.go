@@ -279,20 +279,23 @@ func compress(kind string, b []byte) ([]byte, error) {
 		return nil, fmt.Errorf("%w %s: %d bytes in one change, at most %d; change fewer objects at a time", ErrInvalid, kind, len(b), MaxUncompressed)
 	}
 	var out bytes.Buffer
-	out.WriteByte(compressedByte)
-	w, err := flate.NewWriter(&out, flate.BestCompression)
-	if err != nil {
-		return nil, fmt.Errorf("encode %s: %w", kind, err)
+	for _, level := range [...]int{flate.DefaultCompression, flate.BestCompression} { // the second is much slower
+		out.Reset()
+		out.WriteByte(compressedByte)
+		w, err := flate.NewWriter(&out, level)
+		if err != nil {
+			return nil, fmt.Errorf("encode %s: %w", kind, err)
+		}
+		_, err = w.Write(b)
+		if err := errors.Join(err, w.Close()); err != nil {
+			return nil, fmt.Errorf("encode %s: %w", kind, err)
+		}
+		if out.Len() <= MaxCompressed {
+			return out.Bytes(), nil
+		}
 	}
-	_, err = w.Write(b)
-	if err := errors.Join(err, w.Close()); err != nil {
-		return nil, fmt.Errorf("encode %s: %w", kind, err)
-	}
-	if out.Len() > MaxCompressed {
-		return nil, fmt.Errorf("%w %s: %d bytes in one change, %d compressed, at most %d; "+
-			"change fewer objects at a time", ErrInvalid, kind, len(b), out.Len(), MaxCompressed)
-	}
-	return out.Bytes(), nil
+	return nil, fmt.Errorf("%w %s: %d bytes in one change, %d compressed, at most %d; "+
+		"change fewer objects at a time", ErrInvalid, kind, len(b), out.Len(), MaxCompressed)
 }
 
 // uncompress undoes compress, if that was done.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -290,6 +291,9 @@ func withPosition(err error, where func(kind, name, path string) (config.Positio
 	return err
 }
 
+// parseGCPercent makes garbage collections rare while files are parsed, since most of that memory stays in use.
+const parseGCPercent = 400
+
 // read parses the files as one configuration. The error is config.ParseErrors if their contents are invalid.
 func (f *applyFlags) read(cmd *cobra.Command) (*applyInput, error) {
 	if len(f.files) == 0 {
@@ -317,6 +321,7 @@ func (f *applyFlags) read(cmd *cobra.Command) (*applyInput, error) {
 			files = append(files, file)
 		}
 	}
+	defer debug.SetGCPercent(debug.SetGCPercent(parseGCPercent))
 	documents, err := config.Parse(files...)
 	in.documents, in.warnings = documents, append(in.warnings, mapSlice(documents.Warnings, config.ParseError.String)...)
 	return in, err

@@ -71,6 +71,7 @@ func Parse(files ...File) (Documents, error) {
 		p.readFile(f)
 	}
 	if p.checkBounds() {
+		p.docs.Nodes = slices.Grow(p.docs.Nodes, len(p.objects[fleet.ObjectNode])) // a node is large to move
 		for _, sec := range sections() {
 			for _, o := range p.objects[sec.kind] {
 				p.readObjects(sec, o)

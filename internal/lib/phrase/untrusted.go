@@ -16,7 +16,7 @@ func Printable(s string, replacement rune) string { return replace(s, replacemen
 // Graphic is Printable for a text that people may have written: it keeps what IsText accepts, and the characters of
 // also.
 func Graphic(s, also string) string {
-	keep := func(r rune) bool { return IsText(r) || strings.ContainsRune(also, r) }
+	keep := func(r rune) bool { return isASCII(r) || IsText(r) || strings.ContainsRune(also, r) }
 	return replace(s, unicode.ReplacementChar, keep)
 }
 

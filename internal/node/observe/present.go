@@ -183,7 +183,10 @@ func explainSilence(b *fleet.Boot, order Sighting, now time.Time) {
 func (j *Journal) Present(node string) fleet.Boot {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.present(j.recordOf(node), j.now())
+	if r := j.records[node]; r != nil {
+		return j.present(r, j.now())
+	}
+	return fleet.Boot{}
 }
 
 // Latest returns what Present returns, for each node that has a boot.
