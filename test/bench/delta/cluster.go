@@ -205,6 +205,13 @@ func (c *cluster) update(ctx context.Context, root string) (took cost, err error
 		Prefetch:    prefetched.at.Sub(imported.at).Seconds(),
 		Origin:      prefetched.origin - imported.origin,
 	}
+	for _, other := range c.Controllers[1:] {
+		writing, err := writingTime(other.BlobPath(v.Root))
+		if err != nil {
+			return took, err
+		}
+		took.Replicating = max(took.Replicating, writing.Seconds())
+	}
 	for _, p := range c.peers {
 		held, err := prefetchRAM(p.PID())
 		if err != nil {

@@ -97,6 +97,15 @@ func received(hosts []*lab.Host) (bytes int64, err error) {
 	return bytes, nil
 }
 
+// writingTime returns the time from the creation of a blob's file until it got its final name.
+func writingTime(file string) (time.Duration, error) {
+	var s unix.Statx_t
+	if err := unix.Statx(unix.AT_FDCWD, file, 0, unix.STATX_BTIME|unix.STATX_CTIME, &s); err != nil {
+		return 0, fmt.Errorf("read the times of %s: %w", file, err)
+	}
+	return time.Unix(s.Ctime.Sec, int64(s.Ctime.Nsec)).Sub(time.Unix(s.Btime.Sec, int64(s.Btime.Nsec))), nil
+}
+
 // prefetchRAM returns the RAM that the next image takes in an agent.
 func prefetchRAM(pid int) (int64, error) {
 	files, err := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -142,10 +143,11 @@ func fetchSums(ctx context.Context, c *client.Client, path string) (piecesum.Lis
 
 // runSamara has r.Nodes nodes download from a new controller. After a single node, a second one downloads from it.
 func (b *bench) runSamara(ctx context.Context, r run, hash string) (err error) {
-	r.System, r.Hash, r.Tmpfs, r.Scenario = swarmlab.Ours, hash, peer.AgentTmpfs, swarm
-	if r.Nodes == 1 {
-		r.Scenario = fromController
+	r.System, r.Hash, r.Tmpfs = swarmlab.Ours, hash, peer.AgentTmpfs
+	if r.Nodes > 1 {
+		r.Scenario = swarm
 	}
+	r.Scenario = cmp.Or(r.Scenario, fromController)
 	t := transfer{group: swarmlab.NewPeerGroup(b.site, b.program), scrub: time.Now().Add(scrubAfter)}
 	defer t.group.Close()
 	if t.server, r.Algorithm, err = b.startController(ctx, hash); err != nil {
@@ -165,7 +167,7 @@ func (b *bench) runSamara(ctx context.Context, r run, hash string) (err error) {
 	if err := b.record(ctx, r, t); err != nil {
 		return err
 	}
-	if r.Nodes > 1 || !slices.Contains(b.scenarios, fromNode) {
+	if r.Scenario != fromController || !slices.Contains(b.scenarios, fromNode) {
 		return nil
 	}
 	r.Scenario, t.uploader = fromNode, t.nodes[0]
@@ -177,6 +179,16 @@ func (b *bench) runSamara(ctx context.Context, r run, hash string) (err error) {
 		return err
 	}
 	return b.record(ctx, r, t)
+}
+
+// runFallback has one node download from a controller that it cannot reach by the port of the swarm.
+func (b *bench) runFallback(ctx context.Context, round int) error {
+	head := b.controller.Host
+	if err := head.Cut(fleet.DefaultPorts.Swarm); err != nil {
+		return err
+	}
+	err := b.runSamara(ctx, run{Purpose: timed, Round: round, Nodes: 1, Scenario: overHTTPS}, b.hashes[0])
+	return errors.Join(err, head.Heal())
 }
 
 // startNodes starts the agents of count nodes, from the index first on. They wait for Begin.

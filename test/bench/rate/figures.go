@@ -13,6 +13,7 @@ import (
 const (
 	fromController = "controller" // one node
 	fromNode       = "node"       // one node, from another that has the image
+	overHTTPS      = "https"      // one node, from a controller whose port for the swarm is closed
 	swarm          = "swarm"      // several nodes at once
 	fromServer     = "server"     // HTTP clients
 )
@@ -100,11 +101,12 @@ func (r run) String() string {
 const sameTmpfs = "_same_tmpfs"
 
 // figures returns the results by their names in the JSON file. Those for which nothing ran are missing.
+// rss_mib is that of the swarm: the fallback to HTTPS adds its buffers.
 func figures(runs []run) map[string]float64 {
 	all := medians(runs)
 	maps.Copy(all, stageRates(runs))
 	for _, r := range runs {
-		if r.System == swarmlab.Ours && r.Purpose != profiled {
+		if r.System == swarmlab.Ours && r.Purpose != profiled && r.Scenario != overHTTPS {
 			all["rss_mib"] = max(all["rss_mib"], r.RSS)
 		}
 	}
@@ -124,7 +126,7 @@ func medians(runs []run) map[string]float64 {
 		if r.Scenario == fromNode {
 			add(prefix+"node_upload_cpu_s_per_gb", r.CPU[uploadingNode])
 		}
-		prefix += map[string]string{fromNode: "node_", swarm: "swarm_"}[r.Scenario]
+		prefix += map[string]string{fromNode: "node_", overHTTPS: "https_", swarm: "swarm_"}[r.Scenario]
 		for _, base := range runs {
 			if base.System != swarmlab.HTTP || base.Round != r.Round || base.Nodes != r.Nodes {
 				continue

@@ -55,7 +55,7 @@ func parseOptions(args []string) (o options, err error) {
 	f.Int64Var(&o.large, "large", 10<<10, "size of the image of one more run for rss_mib, in `MiB`; 0 skips it")
 	f.IntVar(&o.rounds, "rounds", 5, "`number` of rounds")
 	f.BoolVar(&o.profile, "profile", true, "add a round with CPU profiles of the nodes, for serial_gb_per_s")
-	scenarios := listFlag(f, "scenarios", &o.scenarios, fromController, fromNode, swarm)
+	scenarios := listFlag(f, "scenarios", &o.scenarios, fromController, fromNode, overHTTPS, swarm)
 	hashes := listFlag(f, "hashes", &o.hashes, autoHash, sha256Hash)
 	_ = f.Parse(args) // it exits by itself
 	if f.NArg() > 0 || o.image < 1 || o.large < 0 || o.rounds < 0 {
@@ -119,6 +119,11 @@ func (b *bench) rounds(ctx context.Context) error {
 				if err := b.runHTTP(ctx, r, peer.DefaultTmpfs, peer.AgentTmpfs); err != nil {
 					return err
 				}
+			}
+		}
+		if slices.Contains(b.scenarios, overHTTPS) {
+			if err := b.runFallback(ctx, round); err != nil {
+				return err
 			}
 		}
 	}

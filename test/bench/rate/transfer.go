@@ -196,6 +196,9 @@ func (t transfer) setTimes(r *run) {
 	}
 	end := slices.MaxFunc(whole, time.Time.Compare)
 	r.Seconds = end.Sub(slices.MinFunc(started, time.Time.Compare)).Seconds()
+	if r.Scenario == overHTTPS { // until its first piece, the node waits for the swarm
+		r.Seconds -= r.FirstPiece
+	}
 	r.SinceBegin = end.Sub(slices.MinFunc(began, time.Time.Compare)).Seconds()
 	r.Rate = float64(r.Image) / 1e6 / r.Seconds
 	r.Scrubbed = !t.scrub.IsZero() && end.After(t.scrub)
