@@ -272,7 +272,8 @@ func (m *Manager) OpenRoot(d fleet.Digest) (BlobReader, error) {
 	var damaged *blob.CorruptError
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("root %s: %w on this controller", d.Short(), fleet.ErrNotFound)
+		return nil, fmt.Errorf("root %s: %w on this controller, which may still be fetching it; "+
+			"try again later, or with another controller", d.Short(), fleet.ErrNotFound)
 	case errors.As(err, &damaged): // it is being repaired
 		return nil, fmt.Errorf("%w: %w", fleet.ErrUnavailable, err)
 	case err != nil:

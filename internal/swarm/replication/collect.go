@@ -21,7 +21,10 @@ func (m *Manager) collectUnneeded(ctx context.Context) error {
 	defer cancel()
 	failed := make(chan error, 1)
 	go func() {
-		failed <- EachImageChange(ctx, m.Store, func(fleet.State) { retry.Wake(m.wakeCollect) })
+		failed <- EachImageChange(ctx, m.Store, func(state fleet.State) {
+			m.pins.endPublished(state)
+			retry.Wake(m.wakeCollect)
+		})
 		cancel()
 	}()
 	tick := time.NewTicker(min(collectInterval, m.CollectAfter))

@@ -102,17 +102,31 @@ func TestWhatNothingNeedsIsRemovedAfterAWhile(t *testing.T) {
 			g.after(time.Hour)
 		}, []string{"kernel"}},
 		"pinned": {func(_ *testing.T, g *gc) {
-			g.pins.holdUntil(g.now.Add(2*time.Hour), g.v.Kernel)
+			g.pins.holdUntil(g.now.Add(2*time.Hour), 0, g.v.Kernel)
 			g.after(time.Hour)
 		}, []string{"kernel"}},
 		"pinned no more": {func(_ *testing.T, g *gc) {
-			g.pins.holdUntil(g.now.Add(time.Hour), g.v.Kernel)
+			g.pins.holdUntil(g.now.Add(time.Hour), 0, g.v.Kernel)
 			g.after(2 * time.Hour)
 		}, nil},
 		"pinned again, for shorter": {func(_ *testing.T, g *gc) {
-			g.pins.holdUntil(g.now.Add(2*time.Hour), g.v.Kernel)
-			g.pins.holdUntil(g.now, g.v.Kernel)
+			g.pins.holdUntil(g.now.Add(2*time.Hour), 0, g.v.Kernel)
+			g.pins.holdUntil(g.now, 0, g.v.Kernel)
 			g.after(time.Hour)
+		}, []string{"kernel"}},
+		"pinned, published and deleted": {func(t *testing.T, g *gc) {
+			g.pins.holdUntil(g.now.Add(time.Hour), g.State().Revision(), g.v.Blobs()...)
+			g.add(t, g.v)
+			g.pins.endPublished(g.State())
+			g.delete(t)
+			g.after(10 * time.Minute)
+		}, nil},
+		"pinned for the next version, and deleted": {func(t *testing.T, g *gc) {
+			g.add(t, g.v)
+			g.pins.holdUntil(g.now.Add(time.Hour), g.State().Revision(), g.v.Kernel)
+			g.pins.endPublished(g.State())
+			g.delete(t)
+			g.after(10 * time.Minute)
 		}, []string{"kernel"}},
 		"a node runs it": {func(_ *testing.T, g *gc) { g.runs[g.v.Root.Digest] = true; g.after(time.Hour) }, []string{"root", "torrent"}},
 		"a node ran it": {func(_ *testing.T, g *gc) {

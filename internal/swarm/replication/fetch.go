@@ -25,13 +25,13 @@ const (
 
 var errStalled = errors.New("nothing has arrived for two minutes")
 
-// Pull fetches those blobs of r that this controller does not hold whole, and pins them all for an hour. A root is seeded
-// afterwards. After an error, what was fetched is removed.
+// Pull fetches those blobs of r that this controller does not hold whole, and pins them all until they are published,
+// for at most an hour. A root is seeded afterwards. After an error, what was fetched is removed.
 func (m *Manager) Pull(ctx context.Context, r PullRequest, progress func(Progress)) error {
 	if err := checkPull(r); err != nil {
 		return err
 	}
-	all := plainBlobs(r.Blobs)
+	all, before := plainBlobs(r.Blobs), m.Store.State().Revision()
 	release := m.pins.hold(all...)
 	defer release()
 	total, complete := sizeOf(r.Blobs), int64(0) // bytes of all blobs, and of those that are complete
@@ -55,7 +55,8 @@ func (m *Manager) Pull(ctx context.Context, r PullRequest, progress func(Progres
 			have(0)
 		}
 	}
-	m.pins.holdUntil(time.Now().Add(pinReplicated), all...)
+	m.pins.holdUntil(time.Now().Add(pinReplicated), before, all...)
+	m.pins.endPublished(m.Store.State()) // a slow controller finishes after the import
 	return nil
 }
 

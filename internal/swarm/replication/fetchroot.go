@@ -37,6 +37,7 @@ func (m *Manager) fetchRoot(ctx context.Context, root ImageBlob, peers func() []
 		return err
 	}
 	defer func() { _ = tmp.Remove() }() // what cannot be removed now is removed at the next start
+	replacesCorrupt := m.Blobs.Has(root.Digest)
 	sums := m.fetchSums(ctx, root.Blob, info, peers())
 	var reuse delta.Map
 	if sums != nil { // without them, only SHA-1 would tell the pieces that must be fetched
@@ -74,14 +75,15 @@ func (m *Manager) fetchRoot(ctx context.Context, root ImageBlob, peers func() []
 		return err
 	}
 	defer d.Leave(m.Swarm) // it goes on seeding the file while that is adopted
-	if sums == nil {
-		return m.Blobs.AdoptAs(ctx, f.Name(), root.Blob)
+	if sums == nil || replacesCorrupt { // wrong sums may be why that file was accepted
+		err = m.Blobs.AdoptAs(ctx, f.Name(), root.Blob)
+	} else {
+		err = m.Blobs.AdoptVerified(f.Name(), sums)
 	}
-	if err := m.Blobs.AdoptVerified(f.Name(), sums); err != nil {
-		return err
+	if err == nil {
+		m.sumsTried.Delete(root.Digest)
 	}
-	m.sumsTried.Delete(root.Digest)
-	return nil
+	return err
 }
 
 // A downloadWatch gives the download of a root its peers, and reports its progress.

@@ -16,11 +16,17 @@ type pins struct {
 
 	mu    sync.Mutex
 	held  map[fleet.Digest]int
-	until map[fleet.Digest]time.Time
+	timed map[fleet.Digest]timedPin
+}
+
+// A timedPin keeps a blob for an import that another request will publish.
+type timedPin struct {
+	until time.Time
+	since fleet.Revision // of the state before that import
 }
 
 func newPins() *pins {
-	return &pins{writing: make(chan struct{}, 1), held: map[fleet.Digest]int{}, until: map[fleet.Digest]time.Time{}}
+	return &pins{writing: make(chan struct{}, 1), held: map[fleet.Digest]int{}, timed: map[fleet.Digest]timedPin{}}
 }
 
 // lockWriting keeps all blobs until the function that it returns is called, which may be called again. It waits for others
@@ -52,15 +58,32 @@ func (p *pins) hold(blobs ...fleet.Blob) (release func()) {
 	})
 }
 
-// holdUntil keeps blobs until a time, or longer if they are pinned for longer already.
-func (p *pins) holdUntil(until time.Time, blobs ...fleet.Blob) {
+// holdUntil keeps blobs until a time, or longer if they are pinned for longer already. The pin ends earlier once they
+// are published after the revision since.
+func (p *pins) holdUntil(until time.Time, since fleet.Revision, blobs ...fleet.Blob) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	maps.DeleteFunc(p.until, func(_ fleet.Digest, until time.Time) bool { return until.Before(now) })
+	maps.DeleteFunc(p.timed, func(_ fleet.Digest, pin timedPin) bool { return pin.until.Before(now) })
 	for _, b := range blobs {
-		if until.After(p.until[b.Digest]) {
-			p.until[b.Digest] = until
+		if until.After(p.timed[b.Digest].until) {
+			p.timed[b.Digest] = timedPin{until, since}
+		}
+	}
+}
+
+// endPublished ends the timed pins of the blobs of images that have changed since they were pinned. From then on the
+// state keeps these blobs, and a deletion must free their space.
+func (p *pins) endPublished(state fleet.State) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for img := range state.Images() {
+		for _, v := range img.Versions {
+			for _, b := range v.Blobs() {
+				if img.Revision > p.timed[b.Digest].since {
+					delete(p.timed, b.Digest)
+				}
+			}
 		}
 	}
 }
@@ -69,7 +92,7 @@ func (p *pins) holdUntil(until time.Time, blobs ...fleet.Blob) {
 func (p *pins) unlessPinned(d fleet.Digest, now time.Time, remove func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.held[d] > 0 || now.Before(p.until[d]) {
+	if p.held[d] > 0 || now.Before(p.timed[d].until) {
 		return false
 	}
 	remove()

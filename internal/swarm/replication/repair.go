@@ -158,7 +158,7 @@ func (m *Manager) repairBlobs(ctx context.Context, roots bool) error {
 	for {
 		next := time.Now().Add(repairInterval)
 		for _, b := range m.findFaults() {
-			if b.IsRoot() != roots {
+			if b.IsRoot() != roots || roots && m.stat(b.Torrent) != nil { // the torrent's repair wakes this one
 				continue
 			}
 			if at, faulty := m.nextAttempt(b.Digest); faulty && !time.Now().Before(at) {
@@ -313,8 +313,7 @@ func (m *Manager) faultOf(d fleet.Digest, unseeded error) (pending bool, err err
 	case f == nil:
 		return false, unseeded
 	case f.fetchErr != nil:
-		awaitsTorrent := !f.corrupt && errors.Is(f.fetchErr, fs.ErrNotExist)
-		return awaitsTorrent, fmt.Errorf("%w; it could not be fetched: %w", f.err, f.fetchErr)
+		return false, fmt.Errorf("%w; it could not be fetched: %w", f.err, f.fetchErr)
 	}
 	return !f.corrupt, f.err
 }

@@ -43,8 +43,9 @@ func TestAControllerFetchesWhatItLacksBeforeItSeedsIt(t *testing.T) {
 	eventually(t, "the blobs on b", b.is(4, 0, 0))
 	b.mustHold(t, v)
 	eventually(t, "the root seeded", func() bool { return b.Seeding().Torrents == 1 })
-	if log := b.logs.String(); !strings.Contains(log, "blob fetched") || strings.Contains(log, "repaired") {
-		t.Errorf("b logged %q, want that it fetched blobs and repaired none", log)
+	if log := b.logs.String(); !strings.Contains(log, "blob fetched") || strings.Contains(log, "repaired") ||
+		strings.Contains(log, "torrent:") {
+		t.Errorf("b logged %q, want that it fetched blobs, repaired none, and waited for the torrent", log)
 	}
 }
 

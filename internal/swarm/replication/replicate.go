@@ -102,10 +102,10 @@ func (m *Manager) Publish(
 	ctx context.Context, blobs []ImageBlob, release func(), progress func(Progress),
 	commit func(holders []string) error,
 ) (err error) {
-	all := plainBlobs(blobs)
+	all, before := plainBlobs(blobs), m.Store.State().Revision()
 	defer func() {
 		if errors.Is(err, fleet.ErrUncertain) { // the entry may still be committed
-			m.pins.holdUntil(time.Now().Add(pinReplicated), all...)
+			m.pins.holdUntil(time.Now().Add(pinReplicated), before, all...)
 		}
 		release()
 		if err != nil {

@@ -18,13 +18,16 @@ import (
 // for another architecture, or a version that was rolled back.
 const maxBases = 4
 
-// bestMap returns the map to a root that leaves the least to fetch. It is empty if no peer has a useful one.
+// bestMap returns the map to a root that leaves the least to fetch. It is empty if no peer has a useful one. A damaged
+// file of the root itself is the best base, since most of its pieces are intact.
 func (m *Manager) bestMap(ctx context.Context, root ImageBlob, peers []Peer) (best delta.Map) {
+	if m.stat(root.Blob) == nil {
+		return delta.Map{Old: root.Blob, New: root.Blob, Runs: []delta.Run{{Length: root.Size}}}
+	}
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
-	bases := slices.DeleteFunc(newestRoots(m.Store.State(), root.Image.Name), func(b fleet.Blob) bool {
-		return b == root.Blob || m.stat(b) != nil
-	})
+	isMissing := func(b fleet.Blob) bool { return m.stat(b) != nil }
+	bases := slices.DeleteFunc(newestRoots(m.Store.State(), root.Image.Name), isMissing)
 	least := root.Size
 	for _, base := range bases[:min(len(bases), maxBases)] {
 		for _, p := range peers {

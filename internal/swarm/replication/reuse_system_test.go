@@ -36,6 +36,13 @@ func TestAReplicaSharesTheBlocksOfItsVersions(t *testing.T) {
 			if got, newBytes := loopfs.Used(t, dir)-before, next.Root.Size/8; got > newBytes*3/2 {
 				t.Errorf("the file system has grown by %d bytes for %d new ones", got, newBytes)
 			}
+			before = loopfs.Used(t, dir)
+			b.damage(t, next.Root)
+			must(t, b.Manager.Pull(t.Context(), asked(next), ignore))
+			b.mustHold(t, next)
+			if got := loopfs.Used(t, dir) - before; got > next.Root.Size/8 {
+				t.Errorf("a repair has taken %d more bytes, want the versions to go on sharing", got)
+			}
 		})
 	}
 }

@@ -109,6 +109,20 @@ func TestAControllerFetchesOnlyWhatItsOtherRootsLack(t *testing.T) {
 	}
 }
 
+func TestARepairFetchesOnlyTheDamagedPiece(t *testing.T) {
+	s := newScene(t, 2, nil)
+	a, b := s.heads[0], s.heads[1]
+	v := a.indexed(t, "abcdefghi")
+	b.indexed(t, "abcdefghi")
+	b.damage(t, v.Root)
+	must(t, b.Manager.Pull(t.Context(), asked(v), ignore))
+	b.mustHold(t, v)
+	eventually(t, "the peer to count what it sent", func() bool { return a.Seeding().CopiedBytes >= testPiece })
+	if got := a.Seeding().CopiedBytes; got != testPiece {
+		t.Errorf("the peer sent %d bytes, want one piece", got)
+	}
+}
+
 func TestAReplicaServesMapsAtOnce(t *testing.T) {
 	s := newScene(t, 2, nil)
 	a, b := s.heads[0], s.heads[1]

@@ -140,12 +140,11 @@ func (m *Manager) sumsPriority(root fleet.Digest) int {
 
 // fetchSums returns the checksums by which to fetch a root, from the first peer that has them.
 //
-// It returns nil if the root must be compared with its digest instead: if no peer has the sums, if the root replaces
-// a corrupt file, or if the last fetch with sums failed. Wrong sums may be the cause of the last two, and they would
-// cause the same again.
+// It returns nil if no peer has the sums, or if the last fetch with sums failed. Wrong sums may have been the cause,
+// and they would cause the same again.
 func (m *Manager) fetchSums(ctx context.Context, root fleet.Blob, info []byte, peers []Peer) *blob.RootSums {
 	torrent, err := seeder.ParseInfo(info)
-	if _, failed := m.sumsTried.LoadAndDelete(root.Digest); err != nil || failed || m.Blobs.Has(root.Digest) {
+	if _, failed := m.sumsTried.LoadAndDelete(root.Digest); err != nil || failed {
 		return nil
 	}
 	for _, p := range peers {

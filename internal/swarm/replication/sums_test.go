@@ -230,11 +230,6 @@ func TestARootThatWrongPieceSumsAcceptedIsRepairedByItsDigest(t *testing.T) {
 	s.run(t, b)
 	eventually(t, "the right lists", b.sends(t, v.Root))
 	b.mustHold(t, v)
-	a.set(func() {
-		if a.given != 0 {
-			t.Error("the repair relied on a peer's list")
-		}
-	})
 }
 
 func TestRangesOfARootAreVerifiedByItsPieceSums(t *testing.T) {
