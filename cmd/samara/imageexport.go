@@ -170,6 +170,9 @@ func (a *app) downloadRoot(cmd *cobra.Command, v imageVersion) (*os.File, error)
 	switch got := fleet.Digest(sum.Sum(nil)); {
 	case errors.Is(err, unix.ENOSPC):
 		err = fmt.Errorf("%w in %s", unix.ENOSPC, dir)
+	case errors.Is(err, fleet.ErrNoAnswer) && w.n > 0:
+		err = fmt.Errorf("%w; the controller has stopped, or has found its copy damaged and repairs it: "+
+			"try again, or with another controller", err)
 	case err == nil && got != v.Root.Digest:
 		err = fmt.Errorf("its download has SHA-256 %s, want %s: try again, or with another controller",
 			got.Short(), v.Root.Digest.Short())

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 	"time"
@@ -15,17 +16,21 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 )
 
-// publish adds a version whose root is a file: publish IMAGE FILE. With "!" the controller serves it damaged.
+// publish adds a version whose root is a file: publish IMAGE FILE. With "!" the controller serves it damaged, and
+// with a third word "halfway" it can read only the first half.
 func publish(ts *testscript.TestScript, damaged bool, args []string) {
-	if len(args) != 2 {
-		ts.Fatalf("usage: [!] publish IMAGE FILE")
+	if len(args) != 2 && (len(args) != 3 || args[2] != "halfway") {
+		ts.Fatalf("usage: [!] publish IMAGE FILE [halfway]")
 	}
 	m, data := ts.Value(controllerKey{}).(*fakeController), []byte(ts.ReadFile(args[1]))
 	root := fleet.Blob{Digest: sha256.Sum256(data), Size: int64(len(data))}
 	if damaged {
 		data[len(data)-1]++
 	}
-	m.roots.Store(root.Digest, data)
+	if len(args) == 3 {
+		data = data[:len(data)/2]
+	}
+	m.roots.Store(root.Digest, memoryBlob{io.NewSectionReader(bytes.NewReader(data), 0, root.Size)})
 	v := fleet.ImageVersion{Root: root, Torrent: root, Kernel: root, Initramfs: root, Arch: "amd64"}
 	v.Imported = time.Now()
 	add := fleet.AddImageVersion{Image: args[0], Version: v, Holders: []string{"head"}}
@@ -33,17 +38,17 @@ func publish(ts *testscript.TestScript, damaged bool, args []string) {
 	ts.Check(err)
 }
 
-type memoryBlob struct{ *bytes.Reader }
+type memoryBlob struct{ *io.SectionReader }
 
 func (memoryBlob) Close() error { return nil }
 
 // OpenRoot opens a root that publish has added.
 func (m *fakeController) OpenRoot(d fleet.Digest) (api.BlobReader, error) {
-	data, ok := m.roots.Load(d)
+	root, ok := m.roots.Load(d)
 	if !ok {
 		return nil, fmt.Errorf("blob %s: %w", d.Short(), fleet.ErrNotFound)
 	}
-	return memoryBlob{bytes.NewReader(data.([]byte))}, nil
+	return root.(memoryBlob), nil
 }
 
 func TestNoImageIsExportedToATerminal(t *testing.T) {

@@ -304,7 +304,8 @@ func (e *CorruptError) Error() string {
 	if e.Offset >= 0 {
 		where = fmt.Sprintf("differs from its SHA-256 in the MiB at byte %d", e.Offset)
 	}
-	return fmt.Sprintf("%v: %s %s: delete the file and import the image again", ErrCorrupt, e.Path, where)
+	return fmt.Sprintf("%v: %s %s: if no other controller or node can repair it, "+
+		"delete the file and import the image again", ErrCorrupt, e.Path, where)
 }
 
 func (e *CorruptError) Is(target error) bool { return target == ErrCorrupt }

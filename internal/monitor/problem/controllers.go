@@ -154,7 +154,8 @@ func clockSkew(c Controller, self string) (what, fix string) {
 }
 
 func blobsMissing(c Controller, _ string) (what, fix string) {
-	fix = "nothing to do: it fetches them from the others; samara controller list shows how far it is"
+	fix = "it fetches them from the others, and samara controller list shows how far it is; " +
+		"if that stands still, its log has the reason"
 	switch {
 	case !c.Alive:
 	case c.BlobsCorrupt > 0:
