@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/lab"
 )
@@ -60,7 +61,7 @@ func (d *demo) bootOwnImage(ctx context.Context) error {
 func (d *demo) importOwnImage(ctx context.Context) (err error) {
 	d.step("Your image")
 	args := append([]string{"image", "import", d.source, ownImageName}, d.importFlags...)
-	d.print("$ samara %s", strings.Join(args, " "))
+	d.print("$ %s", phrase.Command(args...))
 	c := exec.Command(d.binary, append([]string{"--socket", d.controller.Socket}, args...)...)
 	c.Stdin, c.Stdout, c.Stderr = os.Stdin, d.w, d.w
 	if err := runCommand(ctx, c); err != nil {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -380,7 +381,7 @@ func (d *demo) rollOut(ctx context.Context) error {
 		{"rollout", "watch"},
 		{"rollout", "report"},
 	} {
-		d.print("$ samara %s", strings.Join(args, " "))
+		d.print("$ %s", phrase.Command(args...))
 		c := d.controller.Command(args...)
 		c.Stdout, c.Stderr = d.w, d.w
 		if err := runCommand(ctx, c); err != nil {
