@@ -64,12 +64,21 @@ function rollout(r) {
   return card(`Rollout ${r.name}`, [rolloutBadge(r), h("div.buttons", {}, buttons)], plan({ description: r }));
 }
 
+/**
+ * Returns the texts of facts by their names. A name can have several, such as one for each group of nodes.
+ * @param {Api.RolloutFact[]} all
+ */
+function byName(all) {
+  return Object.fromEntries(all.map(({ name }) =>
+    [capitalized(name), all.filter((fact) => fact.name === name).map(({ text }) => h("div", {}, text))]));
+}
+
 /** @param {{description?: Api.Description}} view */
 function plan({ description: r }) {
   return r && h("div.stack", {},
     h("p", {}, r.summary),
     warnings(r.warnings),
-    facts(Object.fromEntries(r.facts?.map(({ name, text }) => [capitalized(name), text]) ?? [])),
+    facts(byName(r.facts ?? [])),
     table("Waves", r.waves, {
       "#Wave": (w) => w.number,
       Nodes: (w) => w.nodes,
