@@ -43,7 +43,7 @@ func checkSoftReboot(release, line string, next fleet.NextBoot) error {
 	case next.NoSoftReboot != "":
 		return errors.New(next.NoSoftReboot)
 	case next.SameKernel != release:
-		return errors.New("the next boot has another kernel")
+		return errors.New("the next boot has another kernel, or the version that runs is deleted")
 	case !slices.Equal(nodeArgs(line), nodeArgs(next.CommandLine)):
 		return errors.New("the next boot has other kernel arguments")
 	}

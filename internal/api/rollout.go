@@ -98,6 +98,9 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	losses := precheck.RolloutLosses(ctx, s.diskSource(), cluster, plan)
 	view.Warnings = slices.Concat(view.Warnings, losses, warnings)
 	view.Downloads = cluster.Downloads(plan)
+	if q.Method == "" || q.Method == fleet.MethodSoftReboot {
+		view.Obstacles = cluster.Obstacles(plan.Image, slices.Concat(plan.Waves...))
+	}
 	view.Peak = rollout.PeakLoad(plan, r.State, view.Downloads...)
 	view = described(view)
 	if r.DryRun {

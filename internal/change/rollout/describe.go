@@ -44,7 +44,7 @@ type Description struct {
 
 // A RolloutFact is the method, the gate or a peak load of a rollout.
 type RolloutFact struct {
-	Name string `json:"name"` // method, gate, finish, egress or power
+	Name string `json:"name"` // method, note, gate, finish, fetch, egress or power
 	Text string `json:"text"`
 }
 
@@ -206,10 +206,12 @@ func (v RolloutView) facts() []RolloutFact {
 	if v.Rollback != (fleet.Target{}) {
 		then = "return to " + v.Rollback.Describe()
 	}
-	facts := []RolloutFact{
-		{"method", cmp.Or(string(v.Method), "kexec where it is set, else reboot")},
-		{"gate", fmt.Sprintf("ready within %s; %s if more than %d fail", v.Timeout, then, v.MaxFailures)},
+	facts := []RolloutFact{{"method", cmp.Or(string(v.Method), "kexec where it is set, else reboot")}}
+	for _, o := range v.Obstacles[:min(len(v.Obstacles), maxGroups)] {
+		facts = append(facts, RolloutFact{"note", o.String()})
 	}
+	gate := fmt.Sprintf("ready within %s; %s if more than %d fail", v.Timeout, then, v.MaxFailures)
+	facts = append(facts, RolloutFact{"gate", gate})
 	if v.Promote {
 		facts = append(facts, RolloutFact{"finish", "promote " + v.Image.String() + ", and remove the pins"})
 	}

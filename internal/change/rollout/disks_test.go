@@ -1,7 +1,9 @@
 package rollout
 
 import (
+	"fmt"
 	"testing"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
@@ -60,6 +62,20 @@ func TestNoSoftRebootIsPlannedIntoAnotherInit(t *testing.T) {
 		if err != nil || (plan.Method == fleet.MethodSoftReboot) != c.soft {
 			t.Errorf("%s: got the method %q, %v", name, plan.Method, err)
 		}
+	}
+}
+
+func TestAPlanSaysWhichNodesRuleOutASoftReboot(t *testing.T) {
+	l := newRolloutLab(t, 4) // the last one is off
+	l.report("n0000", func(b *fleet.Boot) { b.LastSeen, b.Health.SoftReboot = l.now, true })
+	l.report("n0001", func(b *fleet.Boot) { b.LastSeen, b.Health.LegacySystemd = l.now, true })
+	l.report("n0002", func(b *fleet.Boot) { b.LastSeen, b.Health.SoftReboot, b.Image.Version = l.now, true, 99 })
+	l.report("n0003", func(b *fleet.Boot) { b.LastSeen = l.now.Add(-time.Hour) })
+	got := fmt.Sprint(l.cluster().Obstacles(l.image, []string{"n0000", "n0001", "n0002", "n0003"}))
+	want := "[no soft reboot for n0001: systemd is older than 254, and the setting legacy_soft_reboot is off " +
+		"no soft reboot for n0002: " + l.image.Name + ":99 is deleted, so its kernel is not known]"
+	if got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/image/softreboot"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -210,8 +209,8 @@ func (p *planner) has(node string) (t fleet.Target) {
 	return t
 }
 
-func (p *planner) runs(node string) bool {
-	return !nodestate.Running(p.Latest[node], p.Now).IsZero()
+func (c Cluster) runs(node string) bool {
+	return !nodestate.Running(c.Latest[node], c.Now).IsZero()
 }
 
 // method returns the fastest method that gives all nodes the target.
@@ -219,39 +218,22 @@ func (p *planner) method(nodes []string) fleet.Method {
 	if p.target.Config != 0 && !slices.ContainsFunc(nodes, p.needsReboot) {
 		return fleet.MethodRefresh
 	}
-	soft, kexec := !p.target.Image.IsZero() && slices.ContainsFunc(nodes, p.runs), 0
-	soft = soft && len(p.NeedDiskSetup(nodes)) == 0
-	allLegacy := true // all nodes that run have a systemd older than 254
+	if !p.target.Image.IsZero() && slices.ContainsFunc(nodes, p.runs) && len(p.Obstacles(p.target.Image, nodes)) == 0 {
+		return fleet.MethodSoftReboot
+	}
+	kexec := 0
 	for n := range nodestate.Resolve(p.State, nodes) {
-		if b := p.Latest[n.Name]; soft && p.runs(n.Name) {
-			n.Image = p.target.Image
-			soft, allLegacy = canSoftReboot(p.State, n, b), allLegacy && b.Health.LegacySystemd
-		}
 		if n.Kexec != nil && *n.Kexec {
 			kexec++
 		}
 	}
-	switch {
-	case soft && !p.targetHasOtherInit(allLegacy):
-		return fleet.MethodSoftReboot
-	case kexec == len(nodes):
+	switch kexec {
+	case len(nodes):
 		return fleet.MethodKexec
-	case kexec == 0:
+	case 0:
 		return fleet.MethodReboot
 	}
 	return ""
-}
-
-// canSoftReboot reports whether a soft reboot takes a resolved node from its present boot to its next one.
-func canSoftReboot(state fleet.State, n fleet.Node, b fleet.Boot) bool {
-	able := b.Health.SoftReboot || b.Health.LegacySystemd && n.AllowsLegacySoftReboot()
-	return able && SameKernel(state, n, b.Image) != "" && softreboot.CheckSetting(n.Init) == nil
-}
-
-// targetHasOtherInit reports whether the target image is known to have an init that a soft reboot cannot start.
-func (p *planner) targetHasOtherInit(legacy bool) bool {
-	_, v, err := p.State.ImageVersion(p.target.Image)
-	return err == nil && p.SoftRebootObstacle != nil && p.SoftRebootObstacle(v.Root.Digest, legacy) != ""
 }
 
 func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {

@@ -34,9 +34,10 @@ type RolloutView struct {
 	// Superseded is set if the rollout is done, and a later version of its image is the current one.
 	Superseded bool `json:"superseded,omitempty"`
 
-	Remaining time.Duration `json:"remaining_ns,omitempty"` // see Remaining
-	Peak      Load          `json:"peak,omitzero"`          // only in the answer to its start
-	Downloads []Download    `json:"downloads,omitempty"`    // likewise
+	Remaining time.Duration `json:"remaining_ns,omitempty"`          // see Remaining
+	Peak      Load          `json:"peak,omitzero"`                   // only in the answer to its start
+	Downloads []Download    `json:"downloads,omitempty"`             // likewise
+	Obstacles []Obstacle    `json:"soft_reboot_obstacles,omitempty"` // likewise
 
 	Description Description `json:"description,omitzero"` // only in answers of the API
 }

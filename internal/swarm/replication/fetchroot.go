@@ -75,6 +75,7 @@ func (m *Manager) fetchRoot(ctx context.Context, root ImageBlob, peers func() []
 		return err
 	}
 	defer d.Leave(m.Swarm) // it goes on seeding the file while that is adopted
+
 	if sums == nil || replacesCorrupt { // wrong sums may be why that file was accepted
 		err = m.Blobs.AdoptAs(ctx, f.Name(), root.Blob)
 	} else {

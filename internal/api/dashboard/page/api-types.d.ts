@@ -505,6 +505,10 @@ declare namespace Api {
     warnings?: string[];
     zeros?: string[];
   }
+  interface Obstacle {
+    nodes: string[] | null;
+    reason: string;
+  }
   interface Operation {
     action: string;
     expires?: string;
@@ -736,6 +740,7 @@ declare namespace Api {
     revision?: number;
     rollback?: Target;
     silent?: string[];
+    soft_reboot_obstacles?: Obstacle[];
     started?: string;
     state?: string;
     superseded?: boolean;
