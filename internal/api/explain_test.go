@@ -133,7 +133,7 @@ func TestStatusNamesWhyNodesDoNotRun(t *testing.T) {
 	node("swarm", reporting(fleet.PhaseManifest, ""),
 		"swarm: nothing of its image for 60 s: is TCP 7602 open between swarm and 10.1.0.1?")
 	node("image", reporting(fleet.PhaseFirstByte, ""),
-		"image: no more of its image for 2 min: it may have lost its link; see the console of image")
+		"image: no more of its image for 2 min: is its link up? See the console of image")
 	node("ram", reporting(fleet.PhaseManifest, "the image takes 9 GiB of RAM"), "ram: the image takes 9 GiB of RAM")
 	node("lost", bootTo(fleet.PhaseReady, time.Hour), "lost stopped reporting: powered off, crashed or disconnected")
 	node("off", bootTo(fleet.PhaseReady, 25*time.Hour), "")

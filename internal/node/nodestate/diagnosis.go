@@ -35,7 +35,7 @@ var stalls = map[fleet.Phase]stall{
 	fleet.PhaseAgent:     {2 * time.Minute, "no address for 2 min: see the console of NODE"},
 	fleet.PhaseNetwork:   {2 * time.Minute, "not enrolled for 2 min: is TCP CONTROL open between NODE and CONTROLLERS?"},
 	fleet.PhaseManifest:  {time.Minute, "nothing of its image for 60 s: is TCP SWARM open between NODE and CONTROLLERS?"},
-	fleet.PhaseFirstByte: {2 * time.Minute, "no more of its image for 2 min: it may have lost its link; see the console of NODE"},
+	fleet.PhaseFirstByte: {2 * time.Minute, "no more of its image for 2 min: is its link up? See the console of NODE"},
 	fleet.PhaseImage:     {5 * time.Minute, "image not verified for 5 min: see the console of NODE"},
 	fleet.PhaseVerified:  {2 * time.Minute, "image not mounted for 2 min: see the console of NODE"},
 	fleet.PhaseMounted:   {2 * time.Minute, "init of the image not started for 2 min: see the console of NODE"},
