@@ -117,8 +117,9 @@ func TestLegacySoftReboot(t *testing.T) {
 	t.Parallel()
 	n := newLegacyNode(t, "legacy", nil, "--kernelargs", legacyArgs+"security=selinux "+auditArgs)
 	g := n.guest
-	if out := n.mustRun(t, "rollout", "start", legacy+":2", g.Name, "--dry-run"); strings.Contains(out, "soft-reboot") {
-		t.Errorf("without the setting, the plan has a soft reboot:\n%s", out)
+	plan := n.mustRun(t, "rollout", "start", legacy+":2", g.Name, "--dry-run")
+	if strings.Contains(plan, "soft-reboot") || !strings.Contains(plan, "legacy_soft_reboot is off") {
+		t.Errorf("without the setting, want a plan that names it and has no soft reboot:\n%s", plan)
 	}
 	n.runPage(t, "how-to/rollouts.md#Soft reboots before systemd 254")
 	n.in(t, g, "systemctl daemon-reload; modprobe softdog; "+startWatchdog)
