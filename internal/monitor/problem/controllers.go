@@ -159,9 +159,9 @@ func blobsMissing(c Controller, _ string) (what, fix string) {
 	switch {
 	case !c.Alive:
 	case c.BlobsCorrupt > 0:
-		return fmt.Sprintf("has %d corrupt blobs", c.BlobsCorrupt), fix
+		return "has " + phrase.Count(c.BlobsCorrupt, "corrupt blob"), fix
 	case c.BlobsMissing > 0:
-		return fmt.Sprintf("lacks %d blobs, and fetches them", c.BlobsMissing), fix
+		return "lacks " + phrase.Count(c.BlobsMissing, "blob") + ", which it fetches", fix
 	}
 	return "", ""
 }
