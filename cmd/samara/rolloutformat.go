@@ -33,7 +33,7 @@ func formatRolloutWith(v api.RolloutView, formatWaves func(table) string) string
 	}
 	d := rollout.Describe(v)
 	text := rolloutSummary(v) + "\n\n"
-	for _, f := range d.Facts {
+	for _, f := range slices.Concat(d.Facts, d.Forecast) {
 		text += fmt.Sprintf("%-7s %s\n", f.Name, f.Text)
 	}
 	t := table{head: []string{"WAVE", "NODES", "READY", "FAILED", "STATE"}}

@@ -30,6 +30,7 @@ type Description struct {
 	Failed int `json:"failed"`
 
 	Facts    []RolloutFact   `json:"facts"`
+	Forecast []RolloutFact   `json:"forecast,omitempty"` // what nodes will fetch, and what rules out a soft reboot
 	Waves    []WaveRow       `json:"waves"`
 	Notes    []string        `json:"notes"`    // what nodes wait for, which are off, and what an abort did
 	Warnings []string        `json:"warnings"` // why it is blocked or paused, and why nodes failed
@@ -44,7 +45,7 @@ type Description struct {
 
 // A RolloutFact is the method, the gate or a peak load of a rollout.
 type RolloutFact struct {
-	Name string `json:"name"` // method, note, gate, finish, fetch, egress or power
+	Name string `json:"name"` // method, gate, finish, egress or power; in a forecast, fetch or note
 	Text string `json:"text"`
 }
 
@@ -81,6 +82,7 @@ func Describe(v RolloutView) Description {
 		Ready:    v.CountReady(),
 		Failed:   len(v.Failed),
 		Facts:    v.facts(),
+		Forecast: v.forecast(),
 		Waves:    v.waveRows(),
 		Notes:    append([]string{}, v.notes()...),
 		Warnings: append([]string{}, v.warnings()...),
@@ -206,21 +208,12 @@ func (v RolloutView) facts() []RolloutFact {
 	if v.Rollback != (fleet.Target{}) {
 		then = "return to " + v.Rollback.Describe()
 	}
-	facts := []RolloutFact{{"method", cmp.Or(string(v.Method), "kexec where it is set, else reboot")}}
-	for _, o := range v.Obstacles[:min(len(v.Obstacles), maxGroups)] {
-		facts = append(facts, RolloutFact{"note", o.String()})
+	facts := []RolloutFact{
+		{"method", cmp.Or(string(v.Method), "kexec where it is set, else reboot")},
+		{"gate", fmt.Sprintf("ready within %s; %s if more than %d fail", v.Timeout, then, v.MaxFailures)},
 	}
-	gate := fmt.Sprintf("ready within %s; %s if more than %d fail", v.Timeout, then, v.MaxFailures)
-	facts = append(facts, RolloutFact{"gate", gate})
 	if v.Promote {
 		facts = append(facts, RolloutFact{"finish", "promote " + v.Image.String() + ", and remove the pins"})
-	}
-	var downloads []string
-	for _, d := range v.Downloads {
-		downloads = append(downloads, d.String())
-	}
-	for _, text := range v.cut(downloads) {
-		facts = append(facts, RolloutFact{"fetch", text})
 	}
 	if p := v.Peak; p.Egress > 0 {
 		facts = append(facts, RolloutFact{"egress", "up to " + phrase.Size(p.Egress) + " from controllers in one wave"})
@@ -231,6 +224,20 @@ func (v RolloutView) facts() []RolloutFact {
 			text += fmt.Sprintf(", %.1f kW", float64(p.RackWatts)/1000)
 		}
 		facts = append(facts, RolloutFact{"power", text})
+	}
+	return facts
+}
+
+func (v RolloutView) forecast() (facts []RolloutFact) {
+	var downloads []string
+	for _, d := range v.Downloads {
+		downloads = append(downloads, d.String())
+	}
+	for _, text := range v.cut(downloads) {
+		facts = append(facts, RolloutFact{"fetch", text})
+	}
+	for _, o := range v.Obstacles[:min(len(v.Obstacles), maxGroups)] {
+		facts = append(facts, RolloutFact{"note", o.String()})
 	}
 	return facts
 }

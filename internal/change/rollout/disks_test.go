@@ -1,7 +1,7 @@
 package rollout
 
 import (
-	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -71,11 +71,15 @@ func TestAPlanSaysWhichNodesRuleOutASoftReboot(t *testing.T) {
 	l.report("n0001", func(b *fleet.Boot) { b.LastSeen, b.Health.LegacySystemd = l.now, true })
 	l.report("n0002", func(b *fleet.Boot) { b.LastSeen, b.Health.SoftReboot, b.Image.Version = l.now, true, 99 })
 	l.report("n0003", func(b *fleet.Boot) { b.LastSeen = l.now.Add(-time.Hour) })
-	got := fmt.Sprint(l.cluster().Obstacles(l.image, []string{"n0000", "n0001", "n0002", "n0003"}))
-	want := "[no soft reboot for n0001: systemd is older than 254, and the setting legacy_soft_reboot is off " +
-		"no soft reboot for n0002: " + l.image.Name + ":99 is deleted, so its kernel is not known]"
-	if got != want {
-		t.Errorf("got %s, want %s", got, want)
+	obstacles := l.cluster().Obstacles(l.image, []string{"n0000", "n0001", "n0002", "n0003"})
+	got := Describe(RolloutView{Obstacles: obstacles, Downloads: []Download{{Nodes: []string{"n0000"}}}}).Forecast
+	want := []RolloutFact{
+		{"fetch", "nothing for n0000: the image is there already"},
+		{"note", "no soft reboot for n0001: systemd is older than 254, and the setting legacy_soft_reboot is off"},
+		{"note", "no soft reboot for n0002: " + l.image.Name + ":99 is deleted, so its kernel is not known"},
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 

@@ -152,6 +152,7 @@ declare namespace Api {
     command?: string;
     facts: RolloutFact[] | null;
     failed: number;
+    forecast?: RolloutFact[];
     name: string;
     nodes: number;
     notes: string[] | null;

@@ -78,7 +78,7 @@ function plan({ description: r }) {
   return r && h("div.stack", {},
     h("p", {}, r.summary),
     warnings(r.warnings),
-    facts(byName(r.facts ?? [])),
+    facts(byName([...r.facts ?? [], ...r.forecast ?? []])),
     table("Waves", r.waves, {
       "#Wave": (w) => w.number,
       Nodes: (w) => w.nodes,
