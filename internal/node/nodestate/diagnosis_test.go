@@ -40,6 +40,7 @@ func TestDiagnosis(t *testing.T) {
 	}
 	hanging := bootTo(fleet.PhasePower, 20*time.Minute)
 	hanging.Phases[0].Detail = "MemoryInitializationStarted 8s"
+	stalled := heard(bootTo(fleet.PhaseFirstByte, time.Hour), time.Second)
 	for what, c := range map[string]struct {
 		boot     fleet.Boot
 		warnings []fleet.Warning
@@ -62,7 +63,7 @@ func TestDiagnosis(t *testing.T) {
 		"switched off in its boot, long ago": {boot: bootTo(fleet.PhaseInitramfs, 25*time.Hour), state: "silent"},
 		"its agent cannot go on":             {boot: failing(bootTo(fleet.PhaseManifest, time.Second), "the image takes 9 GiB"), state: "failing", reason: "the image takes 9 GiB"},
 		"the image grows slowly":             {boot: moved(heard(bootTo(fleet.PhaseFirstByte, time.Hour), time.Second), time.Second), state: "first-byte"},
-		"the image does not grow":            {boot: heard(bootTo(fleet.PhaseFirstByte, time.Hour), time.Second), state: "stuck", reason: "is TCP 7602 open between n3, the other nodes and 10.1.0.1?"},
+		"the image does not grow":            {boot: stalled, state: "stuck", reason: "is its link up?"},
 		"up":                                 {boot: heard(bootTo(fleet.PhaseReady, time.Hour), time.Second), state: "ready"},
 		"silent, whatever it did":            {boot: failing(bootTo(fleet.PhaseManifest, fleet.SilentAfter+1), "no peer"), state: "silent", reason: "no peer"},
 		"refused, and never seen":            {warnings: warned(fleet.PhaseDHCP, time.Hour), state: "failing", reason: "warned of dhcp"},
