@@ -4,12 +4,14 @@ package ha
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -59,11 +61,7 @@ func (m *machine) switchOn(t *testing.T, from *head, f fault) {
 	if m.off != nil {
 		m.off()
 	}
-	var conn *net.UDPConn
-	must(t, m.Do(func() (err error) {
-		conn, err = net.ListenUDP("udp4", &net.UDPAddr{Port: int(fleet.DefaultPorts.Swarm)})
-		return err
-	}))
+	conn := m.openPort(t)
 	m.wakeUps, m.changed, m.fault = make(chan []byte, 16), make(chan struct{}, 1), f
 	var running sync.WaitGroup
 	ctx, cancel := context.WithCancel(t.Context())
@@ -78,6 +76,24 @@ func (m *machine) switchOn(t *testing.T, from *head, f fault) {
 			}
 		}
 	})
+}
+
+// openPort opens the port for probes and wake-ups. The socket of the last boot may still exist: a process that another
+// test is starting has a copy of it until its exec. SO_REUSEADDR allows both, and the newer one gets the datagrams.
+func (m *machine) openPort(t *testing.T) *net.UDPConn {
+	t.Helper()
+	reusing := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+		var err error
+		set := func(fd uintptr) { err = syscall.SetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1) }
+		failed := c.Control(set)
+		return errors.Join(failed, err)
+	}}
+	var conn net.PacketConn
+	must(t, m.Do(func() (err error) {
+		conn, err = reusing.ListenPacket(t.Context(), "udp4", fmt.Sprint(":", fleet.DefaultPorts.Swarm))
+		return err
+	}))
+	return conn.(*net.UDPConn)
 }
 
 // listen answers probes and queues wake-ups, until the socket is closed.
