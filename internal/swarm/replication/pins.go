@@ -22,7 +22,7 @@ type pins struct {
 // A timedPin keeps a blob for an import that another request will publish.
 type timedPin struct {
 	until time.Time
-	since fleet.Revision // of the state before that import
+	since fleet.Revision // is the revision before that import began
 }
 
 func newPins() *pins {

@@ -27,7 +27,7 @@ type cost struct {
 	ImportCPU   float64    `json:"import_cpu_s"`      // of the command, the importing controller and its mksquashfs
 	Import      float64    `json:"import_s"`          // until all controllers have the version
 	Replication int64      `json:"replication_bytes"` // that the link of each other controller has carried to it
-	Replicating float64    `json:"replication_s"`     // that the slower of them has needed for the root
+	Replicating float64    `json:"replication_s"`     // is how long the slower of them fetched the root
 	Storage     int64      `json:"storage_bytes"`     // that each controller's disk has grown by, on average
 	NodeBytes   int64      `json:"node_bytes"`        // that each node's link has carried to it, on average
 	PrefetchRAM int64      `json:"prefetch_ram"`      // bytes, of the node that needs the most
