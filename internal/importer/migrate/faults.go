@@ -1,7 +1,6 @@
 package migrate
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -61,13 +60,5 @@ func (e *Editor) leaveOutFaults(faults map[string][]overlay.Fault) {
 			e.Note(NotTaken, e.PositionOf(from.Ref, f.Field), o.Ref(), f.Field, f.Reason)
 		}
 	}
-	byName := func(a, b FieldRef) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Path, b.Path))
-	}
-	for _, from := range slices.SortedFunc(maps.Keys(excluded), byName) {
-		nodes := slices.DeleteFunc(excluded[from], func(name string) bool { return e.Nodes[name] == nil })
-		if len(nodes) > 0 {
-			e.Exclude(from, nodes)
-		}
-	}
+	e.Exclude(excluded)
 }

@@ -109,9 +109,7 @@ func (e *Editor) applyAll() {
 		if len(rejected) == 0 {
 			return
 		}
-		for field, nodes := range rejected {
-			e.Exclude(field, nodes)
-		}
+		e.Exclude(rejected)
 	}
 }
 
@@ -189,9 +187,21 @@ func (e *Editor) ProfileWith(n *fleet.Node, field string) string {
 	return ""
 }
 
-// Exclude keeps a field of a profile from nodes. If others have it, it moves to a profile of its own, which
-// these nodes exclude.
-func (e *Editor) Exclude(field FieldRef, nodes []string) {
+// Exclude keeps fields of profiles from nodes. If other nodes have such a field, it moves to a profile of its own,
+// which these nodes exclude. Fields and nodes that were left out of the import meanwhile are skipped.
+func (e *Editor) Exclude(nodesByField map[FieldRef][]string) {
+	byName := func(a, b FieldRef) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Path, b.Path))
+	}
+	for _, field := range slices.SortedFunc(maps.Keys(nodesByField), byName) {
+		nodes := slices.DeleteFunc(nodesByField[field], func(name string) bool { return e.Nodes[name] == nil })
+		if p := e.Profiles[field.Name]; len(nodes) > 0 && p != nil && HasField(fleet.Object{Profile: p}, field.Path) {
+			e.exclude(field, nodes)
+		}
+	}
+}
+
+func (e *Editor) exclude(field FieldRef, nodes []string) {
 	if !slices.ContainsFunc(e.NodeNames(), func(name string) bool {
 		return !slices.Contains(nodes, name) && e.ProfileWith(e.Nodes[name], field.Path) == field.Name
 	}) {

@@ -2,6 +2,7 @@ package warewulf
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -275,5 +276,28 @@ func TestAnOverlayOfMountPointsIsFound(t *testing.T) {
 	}
 	if report := fmt.Sprint(site.report.Findings()); !strings.Contains(report, "/empty: the overlay is empty") {
 		t.Errorf("got the report %s, want a line about the empty overlay", report)
+	}
+}
+
+func TestSeveralNodesSwitchOffTheVLANOfTheirProfile(t *testing.T) {
+	dir := t.TempDir()
+	writeFile(t, filepath.Join(dir, "nodes.conf"), `nodeprofiles:
+  tagged: {ipmi: {tags: {vlan: "7"}}}
+nodes:
+  n1: {profiles: [tagged], ipmi: {tags: {vlan: "off"}}}
+  n2: {profiles: [tagged], ipmi: {tags: {vlan: "off"}}}
+  n3: {profiles: [tagged]}
+`)
+	site, err := Read(dir, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	state, _ := importSite(t, newCluster(t), site, nil)
+	got := map[string]string{}
+	for n := range state.ResolveAll() {
+		got[n.Name] = maps.Collect(n.Values())["bmc.vlan"]
+	}
+	if want := map[string]string{"n1": "", "n2": "", "n3": "7"}; !maps.Equal(got, want) {
+		t.Errorf("the VLANs of the BMCs are %q, want %q", got, want)
 	}
 }

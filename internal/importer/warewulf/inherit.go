@@ -23,14 +23,17 @@ func (e *editor) inheritNodeOnly(n *fleet.Node) {
 
 // excludeUnset excludes fields of profiles from nodes that the Warewulf files set to nothing there.
 func (e *editor) excludeUnset() {
+	excluded := map[migrate.FieldRef][]string{}
 	for _, field := range e.unset {
 		if n := e.Nodes[field.Name]; field.Kind == fleet.ObjectNode {
 			if profile := e.ProfileWith(n, field.Path); profile != "" {
 				of := fleet.Ref{Kind: fleet.ObjectProfile, Name: profile}
-				e.Exclude(migrate.FieldRef{Ref: of, Path: field.Path}, []string{n.Name})
+				from := migrate.FieldRef{Ref: of, Path: field.Path}
+				excluded[from] = append(excluded[from], n.Name)
 			}
 		}
 	}
+	e.Exclude(excluded)
 }
 
 // replaceLists keeps lists as they are in releases in which they do not add up: up to 4.5 a later list of kernel arguments replaces
