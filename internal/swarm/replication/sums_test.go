@@ -232,6 +232,26 @@ func TestARootThatWrongPieceSumsAcceptedIsRepairedByItsDigest(t *testing.T) {
 	b.mustHold(t, v)
 }
 
+func TestARepairDoesNotTrustThePeerThatSentTheWrongPieceSums(t *testing.T) {
+	s := newScene(t, 2, nil)
+	a, b := s.heads[0], s.heads[1]
+	v := a.version(t, 1, sumsRootSize)
+	must(t, a.origin.seed(v.Root.Digest, v.Torrent))
+	a.writeSums(t, v.Root, func(by piecesum.Algorithm) []byte { return listOf(t, 9, v.Root, by).Encode() })
+	b.version(t, 1, sumsRootSize)
+	b.adoptWrong(t, v.Root)
+	b.ScrubAfter = time.Millisecond
+	s.add(t, v)
+	s.run(t, b)
+	eventually(t, "the right lists", b.sends(t, v.Root))
+	b.mustHold(t, v)
+	a.set(func() {
+		if a.given != 1 {
+			t.Errorf("the wrong list was fetched %d times, want once", a.given)
+		}
+	})
+}
+
 func TestRangesOfARootAreVerifiedByItsPieceSums(t *testing.T) {
 	s := newScene(t, 1, nil)
 	a := s.heads[0]
