@@ -84,7 +84,7 @@ func protocolOf(m Machine) string {
 
 // inspect connects to the BMC of a machine, and lets read ask it until the deadline.
 func (s *Switch) inspect(ctx context.Context, m Machine, read func(context.Context, bmc) error) error {
-	release, err := s.acquire(ctx, m)
+	_, release, err := s.acquire(ctx, m, Status)
 	if err != nil {
 		return err
 	}

@@ -36,6 +36,9 @@ const (
 	Certificate Action = "certificate" // read the certificate of the BMC
 )
 
+// switches reports whether an action changes the power of a machine, and so waits for its new state.
+func (a Action) switches() bool { return slices.Contains([]Action{On, Off, Soft, Cycle, Reset}, a) }
+
 // Actions returns all actions.
 func Actions() []Action { return []Action{Status, On, Off, Soft, Cycle, Reset, Certificate} }
 
@@ -79,8 +82,9 @@ const (
 	statusTimeout = 20 * time.Second
 	actionTimeout = 2 * time.Minute
 	pollInterval  = 2 * time.Second
-	maxRequests   = 64 // BMCs at a time
-	maxStarts     = 3  // tries to switch on a machine that has just gone off, and whose BMC may not be ready
+	maxRequests   = 64   // BMCs at a time that have not accepted their request yet
+	maxSwitching  = 1024 // machines at a time that have not reached their state yet; each keeps a session open
+	maxStarts     = 3    // tries to switch on a machine that has just gone off, and whose BMC may not be ready
 )
 
 // A bmc is a connection to one BMC.
@@ -113,10 +117,11 @@ type Switch struct {
 	poll     time.Duration // between two requests for the state of a machine that was switched
 	progress time.Duration // between two requests for the progress of a machine's firmware
 
-	slots *semaphore.Weighted // for requests that somebody waits for
-	polls *semaphore.Weighted // for those of FollowFirmware
-	mu    sync.Mutex
-	locks map[netip.Addr]*semaphore.Weighted // by the address of the BMC
+	slots     *semaphore.Weighted // for requests that somebody waits for
+	switching *semaphore.Weighted // for machines that are being switched
+	polls     *semaphore.Weighted // for those of FollowFirmware
+	mu        sync.Mutex
+	locks     map[netip.Addr]*semaphore.Weighted // by the address of the BMC
 
 	failedOverrides map[netip.Addr]string // see rememberOverride
 }
@@ -124,21 +129,23 @@ type Switch struct {
 // NewSwitch returns a Switch that runs the site's programs in a directory.
 func NewSwitch(programs string) *Switch {
 	return &Switch{
-		programs: programs,
-		status:   statusTimeout,
-		action:   actionTimeout,
-		poll:     pollInterval,
-		progress: progressInterval,
-		slots:    semaphore.NewWeighted(maxRequests),
-		polls:    semaphore.NewWeighted(maxPolls),
-		locks:    map[netip.Addr]*semaphore.Weighted{},
+		programs:  programs,
+		status:    statusTimeout,
+		action:    actionTimeout,
+		poll:      pollInterval,
+		progress:  progressInterval,
+		slots:     semaphore.NewWeighted(maxRequests),
+		switching: semaphore.NewWeighted(maxSwitching),
+		polls:     semaphore.NewWeighted(maxPolls),
+		locks:     map[netip.Addr]*semaphore.Weighted{},
 
 		failedOverrides: map[netip.Addr]string{},
 	}
 }
 
-// Do performs an action on machines, and returns the results in their order. It takes one deadline at most, and another one for each
-// maxRequests BMCs that do not answer. It calls progress with the number of machines that are done.
+// Do performs an action on machines, and returns the results in their order. It takes one deadline at most, and
+// another one for each maxRequests BMCs that do not answer, and for each maxSwitching machines that do not reach their
+// state. It calls progress with the number of machines that are done.
 func (s *Switch) Do(ctx context.Context, machines []Machine, a Action, progress func(done int)) []Result {
 	return forEach(machines, progress, func(m Machine) Result { return s.one(ctx, m, a) })
 }
@@ -162,24 +169,30 @@ func forEach[T any](machines []Machine, progress func(done int), do func(Machine
 	return results
 }
 
-// acquire waits until a machine's BMC may be asked. The caller calls release when it is done.
-func (s *Switch) acquire(ctx context.Context, m Machine) (release func(), err error) {
-	lock := s.lockOf(m.BMC.Address)
-	if err := lock.Acquire(ctx, 1); err != nil {
-		return nil, err
+// acquire waits until a machine's BMC may be asked for an action. All queues are here, before the action's deadline
+// starts. The caller calls release when it is done. If it calls yield earlier, the next BMC is asked meanwhile.
+func (s *Switch) acquire(ctx context.Context, m Machine, a Action) (yield, release func(), err error) {
+	queues := []*semaphore.Weighted{s.lockOf(m.BMC.Address)}
+	if a.switches() {
+		queues = append(queues, s.switching)
 	}
-	if err := s.slots.Acquire(ctx, 1); err != nil {
-		lock.Release(1)
-		return nil, err
+	releaseAll := func(held []*semaphore.Weighted) {
+		for _, q := range held {
+			q.Release(1)
+		}
 	}
-	return func() {
-		s.slots.Release(1)
-		lock.Release(1)
-	}, nil
+	for i, q := range append(queues, s.slots) {
+		if err := q.Acquire(ctx, 1); err != nil {
+			releaseAll(queues[:i])
+			return nil, nil, err
+		}
+	}
+	yield = sync.OnceFunc(func() { s.slots.Release(1) })
+	return yield, func() { yield(); releaseAll(queues) }, nil
 }
 
 func (s *Switch) one(ctx context.Context, m Machine, a Action) Result {
-	release, err := s.acquire(ctx, m)
+	yield, release, err := s.acquire(ctx, m, a)
 	if err != nil {
 		return Result{Node: m.Node, Error: err.Error(), Cause: err.Error()}
 	}
@@ -194,7 +207,7 @@ func (s *Switch) one(ctx context.Context, m Machine, a Action) Result {
 	if a == Certificate {
 		r.Certificate, err = untrustedCertificate(limited, m)
 	} else {
-		r.State, r.Warning, err = s.connectAndPerform(limited, m, a)
+		r.State, r.Warning, err = s.connectAndPerform(limited, m, a, yield)
 	}
 	switch {
 	case err == nil:
@@ -250,19 +263,24 @@ func (s *Switch) lockOf(bmc netip.Addr) *semaphore.Weighted {
 }
 
 // connectAndPerform performs an action, and returns the last state that was read, and Result.Warning.
-func (s *Switch) connectAndPerform(ctx context.Context, m Machine, a Action) (_ State, warning string, _ error) {
+func (s *Switch) connectAndPerform(
+	ctx context.Context, m Machine, a Action, yield func(),
+) (_ State, warning string, _ error) {
 	c, err := retryWhileBusy(ctx, func() (bmc, error) { return s.connect(ctx, m, a) })
 	if err != nil {
 		return "", "", err
 	}
 	defer c.close()
-	state, err := s.perform(ctx, m, c, a)
+	if _, ok := c.(program); ok {
+		yield = func() {} // each poll starts a process, and a controller may lack the memory for maxSwitching of them
+	}
+	state, err := s.perform(ctx, m, c, a, yield)
 	failed := optionalStepsOf(c)
 	return state, warningOf(m, failed.overrideErr, failed.identityErr), err
 }
 
-// perform performs an action, and returns the last state that was read.
-func (s *Switch) perform(ctx context.Context, m Machine, c bmc, a Action) (State, error) {
+// perform performs an action, and returns the last state that was read. It calls yield before it waits.
+func (s *Switch) perform(ctx context.Context, m Machine, c bmc, a Action, yield func()) (State, error) {
 	state, err := retryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
 	if err != nil || a == Status {
 		return state, err
@@ -278,16 +296,17 @@ func (s *Switch) perform(ctx context.Context, m Machine, c bmc, a Action) (State
 		a = On
 	}
 	if c, ok := c.(stepwise); ok && c.needsOffAndOn(ctx, a) {
-		return s.offAndOn(ctx, m, c)
+		return s.offAndOn(ctx, m, c, yield)
 	}
 	if err := s.request(ctx, m, c, a); errors.Is(err, errNoCycle) {
-		return s.offAndOn(ctx, m, c)
+		return s.offAndOn(ctx, m, c, yield)
 	} else if err != nil {
 		return state, err
 	}
 	if wanted == StateOff && s.Stopping != nil {
 		s.Stopping(ctx, m)
 	}
+	yield()
 	return s.await(ctx, c, state, wanted)
 }
 
@@ -301,7 +320,7 @@ var errLeftOff = errors.New("it was switched off, but not on again")
 
 // offAndOn switches a machine off, waits until it is, and switches it on. Only the deadline of ctx ends it: a caller
 // who leaves in between must not leave the machine off.
-func (s *Switch) offAndOn(ctx context.Context, m Machine, c bmc) (State, error) {
+func (s *Switch) offAndOn(ctx context.Context, m Machine, c bmc, yield func()) (State, error) {
 	if err := ctx.Err(); err != nil {
 		return StateOn, err
 	}
@@ -311,6 +330,7 @@ func (s *Switch) offAndOn(ctx context.Context, m Machine, c bmc) (State, error) 
 	if err := s.request(steps, m, c, Off); err != nil {
 		return StateOn, err
 	}
+	yield()
 	if state, err := s.await(steps, c, StateOn, StateOff); err != nil {
 		return state, err
 	}

@@ -1,6 +1,7 @@
 package power
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -11,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/test/fakes/personality"
@@ -269,10 +272,7 @@ func TestSlowBMCsHoldUpNobody(t *testing.T) {
 func TestMoreBMCsHangThanAreAskedAtATime(t *testing.T) {
 	r := newRedfishServer(t, personality.DGX)
 	r.Hangs = true
-	machines := slices.Repeat([]Machine{machineOf(t, r)}, 2*maxRequests+1)
-	for i := range machines {
-		machines[i].BMC.Address = netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + i)})
-	}
+	machines := behind(t, r, 2*maxRequests+1)
 	s := NewSwitch("")
 	s.status = 2 * time.Second
 	start := time.Now()
@@ -283,5 +283,53 @@ func TestMoreBMCsHangThanAreAskedAtATime(t *testing.T) {
 	}
 	if took := time.Since(start); took >= 10*s.status { // three are needed; one after the other they would take 129
 		t.Errorf("%s for %d BMCs that hang, with a deadline of %s", took, len(machines), s.status)
+	}
+}
+
+// behind returns n machines that share a server, each at an address of its own.
+func behind(t *testing.T, r *redfish.Server, n int) []Machine {
+	t.Helper()
+	machines := slices.Repeat([]Machine{machineOf(t, r)}, n)
+	for i := range machines {
+		machines[i].BMC.Address = netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + i)})
+	}
+	return machines
+}
+
+func TestMachinesThatShutDownDoNotHoldUpOthers(t *testing.T) {
+	r := newRedfishServer(t, personality.IDRAC)
+	machines := behind(t, r, maxRequests+1)
+	r.Lies = true
+	r.Before = func(string) { r.On = len(r.Resets) < len(machines) } // none goes off until all were asked to
+	for _, got := range NewSwitch("").Do(t.Context(), machines, Soft, func(int) {}) {
+		if got != (Result{Node: "n1", State: StateOff}) {
+			t.Fatalf("got %+v, want off", got)
+		}
+	}
+}
+
+func TestOnlySwitchingWaitsForMachinesThatAreSwitching(t *testing.T) {
+	r := newRedfishServer(t, personality.IDRAC)
+	r.On, r.Lies = true, true
+	machines := behind(t, r, 2)
+	s := NewSwitch("")
+	s.slots, s.switching = semaphore.NewWeighted(1), semaphore.NewWeighted(1)
+	asked, ended := make(chan struct{}, 2), make(chan struct{})
+	s.Stopping = func(context.Context, Machine) { asked <- struct{}{} }
+	first, cancel := context.WithCancel(t.Context())
+	go func() { defer close(ended); s.Do(first, machines[:1], Soft, func(int) {}) }()
+	<-asked
+	if got := s.Do(t.Context(), machines[1:], Status, func(int) {})[0]; got.State != StateOn {
+		t.Errorf("status beside a machine that shuts down: got %+v, want on", got)
+	}
+	second, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer stop()
+	if got := s.Do(second, machines[1:], Soft, func(int) {})[0]; got.Error == "" || len(asked) > 0 {
+		t.Errorf("a shutdown beyond the limit was sent: %+v", got)
+	}
+	cancel()
+	<-ended
+	if got := s.Do(t.Context(), machines[1:], On, func(int) {})[0]; got.Error != "" {
+		t.Errorf("after both were canceled: %+v", got)
 	}
 }
