@@ -32,7 +32,7 @@ func commandHeadings(cmd *cobra.Command) []heading {
 			{"Add and remove nodes", "add copy discover unknown rename delete"},
 			{"Change settings", "set unset edit hold unhold"},
 			{"Inspect nodes", "list show hardware disks sensors"},
-			{"Operate nodes", "power reboot console ssh refresh wipe"},
+			{"Operate nodes", "power reboot console ssh refresh identify wipe"},
 			{"Troubleshoot", "explain timeline logs diff attest"},
 		},
 		"samara image": {

@@ -90,6 +90,37 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 	return cmd
 }
 
+func newNodeIdentify(a *app) *cobra.Command {
+	var off bool
+	cmd := &cobra.Command{
+		Use:   "identify NODES",
+		Short: "Switch the identification lamp of machines on or off",
+		Long: `Switch the identification lamp of machines on by their BMCs, so that you can find
+them in the rack. It stays on until you switch it off with --off.`,
+		Example:           "  samara node identify n1\n  samara node identify @rack3 --off",
+		Args:              cobra.MinimumNArgs(1),
+		ValidArgsFunction: a.completeNodes,
+	}
+	cmd.Flags().BoolVar(&off, "off", false, "switch the lamp off")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		action := power.Identify
+		if off {
+			action = power.IdentifyOff
+		}
+		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
+			results, err := c.Power(ctx, api.PowerRequest{Nodes: names, Action: action}, bar.update)
+			if errors.Is(err, fleet.ErrUncertain) { // without the hint for changes of the configuration
+				return fmt.Errorf("%s; run the command again", err.Error())
+			} else if err != nil {
+				return err
+			}
+			bar.close()
+			return a.printPower(cmd, results)
+		})
+	}
+	return cmd
+}
+
 // uncertainPowerError returns the error of an action whose answer was lost. It does not wrap err, which would get the
 // hint for changes of the configuration.
 func uncertainPowerError(err error, nodes []string) error {

@@ -27,7 +27,8 @@ const StateRebooting power.State = "rebooting"
 // PowerNodes is the endpoint for power.
 var PowerNodes = Endpoint[PowerRequest, ProgressLine[[]power.Result]]{
 	method: http.MethodPost, pattern: "/v1/power", allow: operators, limit: maxNodeList,
-	doc: "Switch machines on or off by their BMCs, read whether they are on, or reboot nodes. The answer is lines of JSON."}
+	doc: "Switch machines or their lamps on or off by their BMCs, read whether they are on, or reboot nodes. " +
+		"The answer is lines of JSON."}
 
 // Power performs an action on the machines of nodes, and returns the results in their order. It calls progress meanwhile.
 // If the answer to an action that switches breaks off, the error wraps fleet.ErrUncertain.

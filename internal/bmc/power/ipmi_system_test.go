@@ -146,3 +146,22 @@ func TestConsoleOfOpenIPMI(t *testing.T) {
 	_ = second.Close()
 	mustOpenSOL(t, m, ConsoleOptions{})
 }
+
+func TestLampOfOpenIPMIIsSwitchedAsByIPMITool(t *testing.T) {
+	at := freeUDP(t)
+	b, err := ipmisim.Start(t.TempDir(), at, at, exec.Command) // nobody reads its console
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = b.Close() })
+	m := Machine{BMC: fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: []byte("secret")}}
+	if got := do(t, m, Identify); got != (Result{State: StateLampOn}) || b.Lamp() != "255 1" {
+		t.Errorf("on: got %+v, and the lamp is %q, want 255 1", got, b.Lamp())
+	}
+	got, ours := do(t, m, IdentifyOff), b.Lamp()
+	do(t, m, Identify)
+	ipmitool(t, m, 3, "chassis identify 0")
+	if got != (Result{State: StateLampOff}) || ours != b.Lamp() {
+		t.Errorf("off: got %+v, and the lamp is %q, but %q after ipmitool", got, ours, b.Lamp())
+	}
+}

@@ -34,21 +34,29 @@ const (
 	Reset  Action = "reset" // without a loss of power; on if it is off
 
 	Certificate Action = "certificate" // read the certificate of the BMC
+
+	Identify    Action = "identify"     // switch the identification lamp on
+	IdentifyOff Action = "identify-off" // switch it off
 )
 
 // switches reports whether an action changes the power of a machine, and so waits for its new state.
 func (a Action) switches() bool { return slices.Contains([]Action{On, Off, Soft, Cycle, Reset}, a) }
 
 // Actions returns all actions.
-func Actions() []Action { return []Action{Status, On, Off, Soft, Cycle, Reset, Certificate} }
+func Actions() []Action {
+	return []Action{Status, On, Off, Soft, Cycle, Reset, Certificate, Identify, IdentifyOff}
+}
 
-// A State is whether a machine has power. "" is unknown.
+// A State is whether a machine has power, or after Identify and IdentifyOff whether its lamp is on. "" is unknown.
 type State string
 
 // The states.
 const (
 	StateOn  State = "on"
 	StateOff State = "off"
+
+	StateLampOn  State = "lamp-on"
+	StateLampOff State = "lamp-off"
 )
 
 // A Machine is a node with what is needed to reach its BMC.
@@ -276,11 +284,14 @@ func (s *Switch) connectAndPerform(
 	}
 	state, err := s.perform(ctx, m, c, a, yield)
 	failed := optionalStepsOf(c)
-	return state, warningOf(m, failed.overrideErr, failed.identityErr), err
+	return state, warningOf(m, failed.overrideErr, failed.identityErr, failed.lampErr), err
 }
 
 // perform performs an action, and returns the last state that was read. It calls yield before it waits.
 func (s *Switch) perform(ctx context.Context, m Machine, c bmc, a Action, yield func()) (State, error) {
+	if a == Identify || a == IdentifyOff {
+		return identify(ctx, m, c, a == Identify)
+	}
 	state, err := retryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
 	if err != nil || a == Status {
 		return state, err

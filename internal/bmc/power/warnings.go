@@ -9,6 +9,7 @@ import (
 type optionalSteps struct {
 	overrideErr error // why the last start lacks the boot override that it should have
 	identityErr error // why the machine's MAC addresses could not be compared with those of the node
+	lampErr     error // why the lamp does not stay on
 }
 
 func (o *optionalSteps) failedSteps() optionalSteps { return *o }

@@ -36,6 +36,10 @@ func (r *recorder) power(do answering[api.PowerRequest, []power.Result]) answeri
 		switch q.Action {
 		case power.On, power.Off, power.Soft, power.Cycle, power.Reset:
 			e.Text = "power " + string(q.Action)
+		case power.Identify:
+			e.Text = "lamp on"
+		case power.IdentifyOff:
+			e.Text = "lamp off"
 		case api.PowerReboot:
 			e.Kind, e.Text = events.KindReboot, "reboot"
 		default:

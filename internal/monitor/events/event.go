@@ -55,7 +55,7 @@ type Kind string
 
 // The kinds of events.
 const (
-	KindPower   Kind = "power"   // machines were switched
+	KindPower   Kind = "power"   // machines or their lamps were switched
 	KindReboot  Kind = "reboot"  // nodes were rebooted, by a user or a rollout
 	KindRefresh Kind = "refresh" // the files of running nodes were refreshed
 	KindConsole Kind = "console" // a user attached to a serial console

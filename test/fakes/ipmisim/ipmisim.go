@@ -31,6 +31,7 @@ type BMC struct {
 	mu   sync.Mutex
 	on   bool
 	next string // from where the machine boots next
+	lamp string // see Lamp
 }
 
 // config is ipmi_lan(5).
@@ -81,7 +82,7 @@ func setup() string {
 // script passes on what ipmi_sim asks of the chassis: "get power boot", "set power 1".
 const script = `#!/bin/sh
 IFS=/
-exec curl -sf --unix-socket %s "http://chassis/$*"
+exec curl -sf --unix-socket %s "http://chassis/$(echo "$*" | tr ' ' /)"
 `
 
 // Start starts a BMC at a UDP address, with its files in an empty directory of a short path. Its machine's serial port is at the TCP address serial.
@@ -166,6 +167,10 @@ func (b *BMC) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		return
 	}
+	if len(words) > 2 && words[1] == "identify" {
+		b.lamp = strings.Join(words[2:], " ")
+		return
+	}
 	for i := 1; i+1 < len(words); i += 2 {
 		switch name, value := words[i], words[i+1]; name {
 		case "boot":
@@ -178,6 +183,13 @@ func (b *BMC) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			b.power(false)
 		}
 	}
+}
+
+// Lamp returns the interval and the flag "force" of the last Chassis Identify, such as "255 1".
+func (b *BMC) Lamp() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.lamp
 }
 
 func (b *BMC) power(on bool) {

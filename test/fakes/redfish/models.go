@@ -28,6 +28,8 @@ type model struct {
 	forgetsMode        bool // an override without a mode is Legacy
 	progress           bool // it has BootProgress
 
+	lamp lampModel
+
 	macIn string // where the node's card is: EthernetInterfaces, NetworkAdapters or BootOptions
 
 	systemSSH      Object   // of the system's SerialConsole
@@ -46,6 +48,8 @@ func modelOf(p personality.Name) model {
 	withCycle := append([]string{"PowerCycle"}, basic...)
 	pxe, web := []string{"None", "Pxe", "Hdd"}, []string{"None", "Pxe", "Hdd", "UefiHttp"}
 	uefi := Object{"BootSourceOverrideMode": "UEFI"}
+	const led, active = "IndicatorLED", "LocationIndicatorActive"
+	blinking, lit, off := []any{"Blinking"}, []any{"Lit"}, []any{"Off"}
 	return map[personality.Name]model{
 		personality.IDRAC: {
 			vendor: "Dell", oem: "Dell", product: "15G Monolithic", firmware: "7.00",
@@ -56,6 +60,7 @@ func modelOf(p personality.Name) model {
 			ipmi:  true, shell: shell{prompt: "racadm>>", enter: "console com2", leave: "\x1c"},
 			sensors: (*Server).addThermalAndPower,
 			log:     "Managers/iDRAC.Embedded.1/LogServices/Sel", pageSize: 50, newestFirst: true,
+			lamp: lampModel{inChassis: true, mirrored: true, property: led, on: blinking, off: lit},
 		},
 		personality.ILO: {
 			vendor: "HPE", oem: "Hpe", product: "iLO 5", firmware: "iLO 5 v2.00",
@@ -67,6 +72,7 @@ func modelOf(p personality.Name) model {
 			shell:          shell{prompt: "</>hpiLO-> ", enter: "vsp", release: "stop /system1/oemhp_vsp1", leave: "\x1b("},
 			sensors:        (*Server).addThermalAndPower,
 			log:            "Systems/1/LogServices/IML", pageSize: 30,
+			lamp: lampModel{property: led, on: lit, off: off},
 		},
 		personality.XCC: {
 			vendor: "Lenovo", product: "Lenovo XClarity Controller", firmware: "2.00",
@@ -78,6 +84,7 @@ func modelOf(p personality.Name) model {
 			shell:          shell{prompt: "system> ", enter: "console 1", release: "console kill 1", leave: "\x1b("},
 			sensors:        (*Server).addThermalAndPower,
 			log:            "Systems/1/LogServices/PlatformLog", pageSize: 4096,
+			lamp: lampModel{inChassis: true, property: led, on: blinking, off: off},
 		},
 		personality.Supermicro: {
 			oem: "Supermicro", product: "ASPEED", firmware: "1.00",
@@ -89,6 +96,7 @@ func modelOf(p personality.Name) model {
 			ipmi:      true, shell: shell{prompt: "-> ", directory: "system1/sol1", enter: "start", leave: "\r\x1bT"},
 			sensors: (*Server).addThermalAndPower,
 			log:     "Systems/1/LogServices/Log1", pageSize: 512,
+			lamp: lampModel{inChassis: true, mirrored: true, property: led, on: blinking, off: off},
 		},
 		personality.OpenBMC: { // as on a GB200
 			vendor: "NVIDIA", product: "OpenBmc", firmware: "24.00",
@@ -99,6 +107,7 @@ func modelOf(p personality.Name) model {
 			systemSSH: Object{"Port": 2200}, managerConsole: []string{"IPMI", "SSH"}, ipmi: true,
 			sensors: (*Server).addSensorsInManyChassis,
 			log:     "Systems/System_0/LogServices/EventLog", pageSize: 1000,
+			lamp: lampModel{property: active, on: []any{true}, off: []any{false}},
 		},
 		personality.DGX: {
 			vendor: "AMI", oem: "Ami", product: "1000", firmware: "23.00",
@@ -110,6 +119,7 @@ func modelOf(p personality.Name) model {
 			managerConsole: []string{"IPMI"}, ipmi: true,
 			sensors: (*Server).addThermalAndSensors,
 			log:     "Managers/BMC/LogServices/SEL", pageSize: 50,
+			lamp: lampModel{inChassis: true, property: active, on: []any{true}, off: []any{false}},
 		},
 	}[p]
 }

@@ -2,6 +2,7 @@
 package redfish
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"crypto/tls"
 	"encoding/json"
@@ -26,7 +27,7 @@ type Server struct {
 	*httptest.Server
 	Hangs      bool     // it never answers
 	HangsLater bool     // it never answers who has logged in
-	Lies       bool     // it accepts a reset and does nothing
+	Lies       bool     // it accepts a reset or a change of the lamp, and does nothing
 	Busy       int      // resets to reject before the next one
 	Firmware   []string // what BootProgress says after a start, one after the other
 
@@ -52,6 +53,7 @@ type Server struct {
 
 	mu       sync.Mutex
 	On       bool
+	Lamp     bool // the identification lamp is on
 	Next     Boot // from where the machine boots next
 	Booted   Boot // from where it has booted last
 	Sessions int  // open ones
@@ -155,6 +157,7 @@ func (r *Server) serve(w http.ResponseWriter, q *http.Request, path string) {
 	match := q.Header.Get("If-Match")
 	settings := r.model.settings != "" && path == r.System+"/"+r.model.settings
 	get := q.Method == http.MethodGet
+	body, _ := io.ReadAll(q.Body)
 	switch {
 	case q.Method == http.MethodDelete && path == root+"/SessionService/Sessions/1":
 		r.Sessions--
@@ -162,22 +165,27 @@ func (r *Server) serve(w http.ResponseWriter, q *http.Request, path string) {
 	case match != "" && match != etag && match != "*":
 		refuse(w, http.StatusPreconditionFailed, "The ETag is not the present one.")
 	case q.Method == http.MethodPost && path == r.System+resetAction:
-		r.serveReset(w, q)
+		r.serveReset(w, body)
 	case get && path == r.Log:
 		r.serveLog(w, q)
 	case get && (path == r.System || settings):
 		w.Header().Set("ETag", etag)
-		answer(w, r.withState(path))
+		answer(w, r.withLamp(path, r.withState(path)))
+	case get && path == r.Chassis && r.Resources[path] != nil:
+		w.Header().Set("ETag", etag)
+		answer(w, r.withLamp(path, r.Resources[path]))
 	case get && r.Resources[path] != nil:
 		answer(w, r.expanded(path, q.URL.Query().Has("$expand") && !r.NoQueries))
-	case q.Method != http.MethodPatch || path != r.System && !settings:
+	case q.Method != http.MethodPatch || path != r.System && path != r.Chassis && !settings:
 		refuse(w, http.StatusNotFound, "There is no such resource.")
 	case match == "" && r.model.needsETag:
 		refuse(w, http.StatusPreconditionRequired, "An ETag is required.")
+	case !bytes.Contains(body, []byte(`"Boot"`)):
+		r.serveLamp(w, path, body)
 	case settings != r.model.overrideInSettings:
 		refuse(w, http.StatusBadRequest, "The boot override is not set here.")
 	default:
-		r.serveOverride(w, q)
+		r.serveOverride(w, body)
 	}
 }
 
@@ -220,9 +228,9 @@ func (r *Server) withState(path string) Object {
 	return o
 }
 
-func (r *Server) serveOverride(w http.ResponseWriter, q *http.Request) {
+func (r *Server) serveOverride(w http.ResponseWriter, body []byte) {
 	var patch struct{ Boot Boot }
-	_ = json.NewDecoder(q.Body).Decode(&patch)
+	_ = json.Unmarshal(body, &patch)
 	b := patch.Boot
 	boot, _ := r.Resources[r.System]["Boot"].(Object)
 	_, hasMode := boot["BootSourceOverrideMode"]
@@ -247,9 +255,9 @@ func (r *Server) serveOverride(w http.ResponseWriter, q *http.Request) {
 	answer(w, Object{})
 }
 
-func (r *Server) serveReset(w http.ResponseWriter, q *http.Request) {
+func (r *Server) serveReset(w http.ResponseWriter, body []byte) {
 	var reset struct{ ResetType string }
-	_ = json.NewDecoder(q.Body).Decode(&reset)
+	_ = json.Unmarshal(body, &reset)
 	switch kind := reset.ResetType; {
 	case r.Busy > 0:
 		r.Busy--

@@ -79,6 +79,12 @@ func (h *head) power(t *testing.T) {
 	if out := h.samara(t, "problem", "list", "node-silent"); strings.Contains(out, "p1") {
 		t.Errorf("a node that was switched off is a problem:\n%s", out)
 	}
+	if got := h.samara(t, "node", "identify", "p1"); got != "p1  lamp-on\n" || !bmc.Lamp {
+		t.Errorf("samara node identify p1: %q, and the lamp is on: %t", got, bmc.Lamp)
+	}
+	if got := h.samara(t, "events", "p1", "--kind", "power"); !strings.Contains(got, "lamp on done") {
+		t.Errorf("the events lack the lamp:\n%s", got)
+	}
 	bmc.Resets = nil
 	h.samara(t, "node", "delete", "p1", "--yes")
 
@@ -89,8 +95,8 @@ func (h *head) power(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := strings.Join(bmc.Resets, " "); blocks != 6 || got != "On PowerCycle ForceOff On" ||
-		bmc.Booted.Target != "Pxe" {
+	if got := strings.Join(bmc.Resets, " "); blocks != 7 || got != "On PowerCycle ForceOff On" ||
+		bmc.Booted.Target != "Pxe" || bmc.Lamp {
 		t.Errorf("after the %d commands of docs/how-to/power.md, the BMC got the resets %q and booted from %+v",
 			blocks, got, bmc.Booted)
 	}
