@@ -325,6 +325,8 @@ func (m *fakeController) Latest() map[string]fleet.Boot {
 	})
 }
 
+func (m *fakeController) Crashes() map[string]time.Time { return nil }
+
 func (m *fakeController) LastImage(node string) fleet.ImageRef { return m.Latest()[node].Image }
 
 // Inventory returns the disks of n2: two blank NVMe drives, and a disk with a filesystem.

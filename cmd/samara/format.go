@@ -21,7 +21,7 @@ func (a *app) checkOutput(cmd *cobra.Command) error {
 }
 
 func isList(cmd *cobra.Command) bool {
-	return slices.Contains([]string{"list", "history", "events", "unknown", "silences"}, cmd.Name())
+	return slices.Contains([]string{"list", "history", "events", "unknown", "silences", "offenders"}, cmd.Name())
 }
 
 // checkStreamFormat rejects the output formats that what cannot print line by line.

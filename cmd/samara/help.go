@@ -33,7 +33,7 @@ func commandHeadings(cmd *cobra.Command) []heading {
 			{"Change settings", "set unset edit hold unhold"},
 			{"Inspect nodes", "list show hardware disks sensors"},
 			{"Operate nodes", "power reboot console ssh refresh identify wipe"},
-			{"Troubleshoot", "explain timeline logs diff attest"},
+			{"Troubleshoot", "explain timeline logs diff attest offenders"},
 		},
 		"samara image": {
 			{"Create and change images", "import shell exec copy"},

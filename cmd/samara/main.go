@@ -237,7 +237,7 @@ func newRoot(e environment) *cobra.Command {
 			newNodeDiff(a), newNodeSensors(a), newNodeDisks(a), newNodeWipe(a), newNodeAttest(a),
 			newNodeCopy(a), newNodeRename(a), newNodeDelete(a), newNodeUnknown(a),
 			newNodeDiscover(a), newNodeTimeline(a), newNodeRefresh(a), newNodeHold(a, true),
-			newNodeHold(a, false), newNodeHardware(a), newNodeLogs(a), newNodeIdentify(a),
+			newNodeHold(a, false), newNodeHardware(a), newNodeLogs(a), newNodeIdentify(a), newNodeOffenders(a),
 			newPower(a), newReboot(a), newConsole(a), newSSH(a), newExplain(a)),
 		group("profile", "Manage profiles, the settings that nodes share", newProfileAdd(a), newProfileSet(a), newProfileUnset(a), newProfileEdit(a), newProfileList(a),
 			newProfileShow(a), newProfileCopy(a), newProfileRename(a), newProfileDelete(a)),

@@ -305,6 +305,7 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"GET /v1/networks":                    {"/v1/networks", ""},
 		"GET /v1/networks/{network}":          {"/v1/networks/boot", ""},
 		"GET /v1/events":                      {"/v1/events", ""},
+		"GET /v1/offenders":                   {"/v1/offenders", ""},
 		"GET /v1/peer/events":                 {"/v1/peer/events", ""},
 		"GET /v1/watch":                       {"/v1/watch?after=0", ""},
 		"GET /v1/backup":                      {"/v1/backup", ""},

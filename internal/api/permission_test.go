@@ -27,6 +27,7 @@ var whoMay = map[string]string{
 	"GET /metrics/nodes":                  "viewers",
 	"GET /v1/prometheus/targets":          "viewers",
 	"GET /v1/events":                      "viewers",
+	"GET /v1/offenders":                   "viewers",
 	"GET /v1/peer/events":                 "controllers",
 	"GET /v1/problems":                    "viewers",
 	"GET /v1/silences":                    "viewers",

@@ -230,7 +230,7 @@ func (m *Monitoring) Step(ctx context.Context) {
 	}
 	observed := s.observations(state, state.ResolveAll())
 	f := s.facts(state, observed.Sum(state.Nodes()))
-	f.Survey = survey
+	f.Survey, f.Crashes = survey, s.Journal.Crashes()
 	for _, e := range s.monitor.Events(f, observed.Presences(state.Nodes())) {
 		m.log.Record(e)
 	}

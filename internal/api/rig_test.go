@@ -106,6 +106,8 @@ func (m *memory) Boots(node string) []fleet.Boot {
 
 func (m *memory) Latest() map[string]fleet.Boot { return m.latest }
 
+func (m *memory) Crashes() map[string]time.Time { return nil }
+
 func (m *memory) LastImage(node string) fleet.ImageRef { return m.latest[node].Image }
 
 func (m *memory) Inventory(node string) (fleet.DiskInventory, time.Time, bool) {

@@ -208,6 +208,7 @@ func (s *Server) routes() []route {
 		handle(getWatch, s.watch),
 		on(listEvents, s.listEvents),
 		on(peerEvents, s.sendEvents),
+		on(listOffenders, s.listOffenders),
 		on(getMetrics, s.metrics),
 		on(getNodeMetrics, viewerRoute(s.nodeMetrics)),
 		on(listTargets, viewerRoute(s.targets)),

@@ -256,6 +256,8 @@ type Journal interface {
 	// Present and WarningsOf return what Latest and Warnings have of one node.
 	Present(node string) fleet.Boot
 	WarningsOf(node string) []fleet.Warning
+	// Crashes returns when nodes have lately booted after a crash.
+	Crashes() map[string]time.Time
 	// LastImage returns the image version that a node has last reported, also in an earlier boot.
 	LastImage(node string) fleet.ImageRef
 	// Warnings returns what is wrong with nodes' boots, by the node's name.

@@ -1,7 +1,7 @@
 // Package monitor has what tells an administrator about the cluster.
 //
 // problem turns facts into problems, each with a code and a fix. explain describes the next boot of one node. events
-// records what happened, and notify sends problems to webhooks. serverprobe asks name servers and time servers whether
-// they answer. doctor checks the machine of a controller, and redact removes secrets from a support bundle. Code that
-// gathers facts about nodes belongs in node.
+// records what happened, offenders ranks machines by those events, and notify sends problems to webhooks. serverprobe
+// asks name servers and time servers whether they answer. doctor checks the machine of a controller, and redact removes
+// secrets from a support bundle. Code that gathers facts about nodes belongs in node.
 package monitor

@@ -56,7 +56,7 @@ type Kind string
 // The kinds of events.
 const (
 	KindPower   Kind = "power"   // machines or their lamps were switched
-	KindReboot  Kind = "reboot"  // nodes were rebooted, by a user or a rollout
+	KindReboot  Kind = "reboot"  // nodes were rebooted, by a user or a rollout, or have booted after a crash
 	KindRefresh Kind = "refresh" // the files of running nodes were refreshed
 	KindConsole Kind = "console" // a user attached to a serial console
 	KindBackup  Kind = "backup"  // a user took a backup
@@ -64,6 +64,7 @@ const (
 	KindSSH     Kind = "ssh"     // a user connected to nodes with samara ssh
 	KindDenied  Kind = "denied"  // a request was denied for lack of a right
 	KindWipe    Kind = "wipe"    // a node has erased its disks, or has failed to
+	KindRepair  Kind = "repair"  // a repair of nodes has begun; each has exactly one such event
 	KindChange  Kind = "change"  // the replicated state changed
 	KindNode    Kind = "node"    // nodes changed their state
 	KindProblem Kind = "problem" // a problem came or went
@@ -71,11 +72,14 @@ const (
 	KindNotification Kind = "notification" // a message for a webhook was queued or delivered, or was not
 )
 
+// CodeCrash is the code of an event of KindReboot for nodes that have booted after a crash.
+const CodeCrash = "crash"
+
 // Kinds returns all kinds.
 func Kinds() []Kind {
 	return []Kind{
 		KindPower, KindReboot, KindRefresh, KindConsole, KindBackup, KindChange, KindNode, KindProblem, KindWipe,
-		KindNotification, KindSession, KindSSH, KindDenied,
+		KindNotification, KindSession, KindSSH, KindDenied, KindRepair,
 	}
 }
 

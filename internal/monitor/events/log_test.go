@@ -305,3 +305,21 @@ func FuzzParse(f *testing.F) {
 		decode([]byte(text))
 	})
 }
+
+func TestOfKindsKnowsSinceWhenTheLogIsComplete(t *testing.T) {
+	l, start := open(t.TempDir(), 16<<10), time.Now().Add(-time.Hour)
+	l.Record(Event{Time: start, Kind: KindProblem})
+	l.Record(Event{Time: start.Add(time.Second), Kind: KindNode})
+	if got, reach := l.OfKinds([]Kind{KindNode}); len(got) != 1 || !reach.Equal(start) {
+		t.Errorf("with room: got %d events since %s, want 1 since %s", len(got), reach, start)
+	}
+	for i := range 1000 {
+		l.Record(Event{Time: start.Add(time.Duration(2+i) * time.Second), Kind: KindNode})
+	}
+	if got, reach := l.OfKinds([]Kind{KindNode}); len(got) > 500 || !reach.Equal(got[0].Time) {
+		t.Errorf("after a flood: got %d events since %s, want the last ones since %s", len(got), reach, got[0].Time)
+	}
+	if got, reach := l.OfKinds([]Kind{KindProblem}); len(got) != 1 || !reach.Equal(start) {
+		t.Errorf("after a flood of another kind: got %d events since %s, want 1 since %s", len(got), reach, start)
+	}
+}

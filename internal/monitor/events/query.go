@@ -86,6 +86,38 @@ func (l *Log) List(ctx context.Context, f Filter, before Position, limit int) (P
 	return page, nil
 }
 
+// OfKinds returns all events of some kinds, the earliest first, and the time since which the log is complete for
+// them: that of its first event, or a later one if it is full and drops events of these kinds.
+func (l *Log) OfKinds(kinds []Kind) (events []Event, reach time.Time) {
+	all, _ := l.entries()
+	slices.SortFunc(all, byTime)
+	reach = l.opened
+	for _, e := range all {
+		if e.ID.Origin != changesOrigin && e.Time.Before(reach) { // the history may be older than the log
+			reach = e.Time
+		}
+		if slices.Contains(kinds, e.Kind) {
+			events = append(events, e.Event)
+		}
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	largest := 0
+	for _, s := range l.shares {
+		largest = max(largest, s.bytes)
+	}
+	// Drops are not stored. But a log that has dropped events is still full, and so are the shares that lost them.
+	isNear := func(bytes, limit int) bool { return bytes >= limit*9/10 }
+	for key, s := range l.shares {
+		oldest := s.entries[0].position().time
+		hasDropped := isNear(l.bytes, l.Budget) && isNear(s.bytes, largest)
+		if hasDropped && slices.Contains(kinds, key.kind) && oldest.After(reach) {
+			reach = oldest
+		}
+	}
+	return events, reach
+}
+
 // After returns one page of the events after a cursor, the earliest first, and the cursor after them. If there are
 // none, it waits for some until ctx ends.
 func (l *Log) After(ctx context.Context, after Cursor) ([]Event, Cursor) {

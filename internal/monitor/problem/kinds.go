@@ -24,6 +24,8 @@ type Facts struct {
 	Unknown     []fleet.UnknownMachine
 	Webhooks    []FailingWebhook
 	Survey      Survey
+
+	Crashes map[string]time.Time // see observe.Journal.Crashes; only Monitor.Events reads it
 }
 
 // A Kind is one kind of problem, with the check that finds it.
@@ -48,12 +50,13 @@ const (
 	byNode                  // every controller; it cannot end while the node is dead or out of sight
 )
 
-// The codes for which a Monitor has rules of their own.
+// The codes for which a Monitor or the ranking of offenders has rules of their own.
 const (
-	codeNoLeader     Code = "no-leader"
-	codeNodeSilent   Code = "node-silent"
-	codeNodePanicked Code = "node-panicked"
-	codeNodesDown    Code = "nodes-down"
+	codeNoLeader        Code = "no-leader"
+	CodeNodeSilent      Code = "node-silent"
+	CodeNodePanicked    Code = "node-panicked"
+	CodeNodesDown       Code = "nodes-down"
+	CodeNodeQuarantined Code = "node-quarantined"
 )
 
 // Kinds returns all kinds of problems, in the order in which they are shown. A released code never changes its meaning.
@@ -98,7 +101,7 @@ func Kinds() []Kind {
 		{"files-broken", Critical, "The overlays of nodes cannot be rendered.", bySurvey, filesBroken},
 		{"files-wrong", Warning, "Nodes get a wrong file, or files cannot be checked.", bySurvey, filesWrong},
 
-		{codeNodesDown, Critical, "Many nodes stopped at the same time, in the last day.", byNode,
+		{CodeNodesDown, Critical, "Many nodes stopped at the same time, in the last day.", byNode,
 			nodes(nodestate.LostTogether, fixTogether)},
 		{"image-missing", Critical, "The image or kernel that nodes are to boot does not exist.", everywhere,
 			nodes(nodestate.NoImage, fixImage)},
@@ -110,12 +113,12 @@ func Kinds() []Kind {
 		{"secure-boot-off", Warning, "A node with secure_boot runs with Secure Boot off.", byNode,
 			nodes(nodestate.SecureBootOff, fixSecureBoot)},
 		{"node-stuck", Warning, "A boot makes no progress.", byNode, nodes(nodestate.Stuck, fixStuck)},
-		{"node-quarantined", Warning, "A node fails a health check, and gets no jobs.", byNode,
+		{CodeNodeQuarantined, Warning, "A node fails a health check, and gets no jobs.", byNode,
 			nodes(nodestate.Quarantined, fixQuarantined)},
 		{"wipe-failed", Warning, "A node cannot erase a disk, or has booted without its wipe.", everywhere, wipeFailed},
-		{codeNodePanicked, Warning, "The logged console of a node shows a kernel panic.", byNode,
+		{CodeNodePanicked, Warning, "The logged console of a node shows a kernel panic.", byNode,
 			nodes(nodestate.Panicked, fixPanicked)},
-		{codeNodeSilent, Warning, "A node stopped in the last day, and was not switched off on purpose.", byNode,
+		{CodeNodeSilent, Warning, "A node stopped in the last day, and was not switched off on purpose.", byNode,
 			nodes(nodestate.Lost, fixSilent)},
 		{"node-flapping", Warning, "A node rebooted three times in an hour without an order.", byNode,
 			nodes(nodestate.Flapping, fixFlapping)},

@@ -22,6 +22,8 @@ type Monitor struct {
 	begun map[key]beginning // problems with a beginning that no event has ended
 	nodes map[string]nodestate.Presence
 
+	crashes map[string]time.Time // by node, the time of its last event with events.CodeCrash
+
 	previous map[key]bool // the problems of the last call of Events
 	alarmed  bool         // this controller has recorded no-leader since it was last cut off
 }
@@ -38,11 +40,16 @@ func (m *Monitor) Learn(e events.Event, self string) {
 	defer m.mu.Unlock()
 	if m.begun == nil {
 		m.begun, m.nodes = map[key]beginning{}, map[string]nodestate.Presence{}
+		m.crashes = map[string]time.Time{}
 	}
 	switch {
 	case e.Kind == events.KindNode:
 		for _, name := range e.Nodes.Names() {
 			m.nodes[name] = nodestate.Presence{State: e.Code, Since: e.Time}
+		}
+	case e.Kind == events.KindReboot && e.Code == events.CodeCrash:
+		for _, name := range e.Nodes.Names() {
+			m.crashes[name] = e.Time
 		}
 	case e.Kind == events.KindProblem && (e.Controller == self || scopes()[Code(e.Code)] != onSelf):
 		isEnded := endedBy(e)
@@ -114,7 +121,7 @@ func (m *Monitor) Check(facts Facts) Result {
 func (m *Monitor) HasDiedWithOthers(node string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	_, found := m.found[key{code: codeNodesDown, node: node}]
+	_, found := m.found[key{code: CodeNodesDown, node: node}]
 	return found
 }
 
@@ -174,7 +181,7 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 	}
 	due = append(due, problemEvents(began, events.Began)...)
 	if forAll {
-		due = append(due, m.nodeEvents(facts, nodes)...)
+		due = slices.Concat(due, m.crashEvents(facts), m.nodeEvents(facts, nodes))
 	}
 	return slices.DeleteFunc(due, func(e events.Event) bool {
 		return !receivesAll(facts) && e.Kind == events.KindNode && e.Code == nodestate.StateSilent
@@ -185,7 +192,7 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 // own problem now.
 func isLeftBehind(k key, present map[key]bool) bool {
 	has := func(code Code) bool { return present[key{code: code, node: k.node}] }
-	return k.code == codeNodesDown && (has(codeNodeSilent) || has(codeNodePanicked))
+	return k.code == CodeNodesDown && (has(CodeNodeSilent) || has(CodeNodePanicked))
 }
 
 // deathSpread is the longest time between finding the first and the last of nodes that have died at the same moment.
@@ -195,9 +202,9 @@ const deathSpread = 15 * time.Second
 // share. Those of nodes-down begin together. The caller holds m.mu.
 func (m *Monitor) withoutRecentDeaths(began []finding, facts Facts) []finding {
 	isRecent := func(f finding) bool { return facts.Now.Sub(m.found[f.key]) < deathSpread }
-	complete := slices.ContainsFunc(began, func(f finding) bool { return f.code == codeNodesDown && !isRecent(f) })
+	complete := slices.ContainsFunc(began, func(f finding) bool { return f.code == CodeNodesDown && !isRecent(f) })
 	return slices.DeleteFunc(began, func(f finding) bool {
-		return f.code == codeNodesDown && !complete || f.code == codeNodeSilent && facts.Nodes.Overdue > 0 && isRecent(f)
+		return f.code == CodeNodesDown && !complete || f.code == CodeNodeSilent && facts.Nodes.Overdue > 0 && isRecent(f)
 	})
 }
 
@@ -258,6 +265,32 @@ func problemEvents(findings []finding, outcome events.Outcome) (all []events.Eve
 		})
 	}
 	return all
+}
+
+// crashEvents returns an event for the nodes that have booted again after a crash, which may have been too quick for a
+// problem. A node gets none once it is recorded as ready, since that would read as a second crash. The caller holds
+// m.mu.
+func (m *Monitor) crashEvents(facts Facts) []events.Event {
+	var names []string
+	for name, booted := range facts.Crashes {
+		was, isKnown := m.nodes[name] // not if it was renamed, and has the event under its old name
+		isBack := was.State == nodestate.StateReady && was.Since.After(booted)
+		recorded := m.crashes[name] // it is in the future if a clock was ahead
+		isRecorded := booted.Sub(recorded) <= fleet.MaxClockSkew && recorded.Sub(facts.Now) <= fleet.MaxClockSkew
+		if isKnown && !isBack && !isRecorded {
+			names = append(names, name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []events.Event{{
+		Time:  facts.Now,
+		Kind:  events.KindReboot,
+		Nodes: events.Fold(names),
+		Text:  "booted after a crash, a reset or a loss of power",
+		Code:  events.CodeCrash,
+	}}
 }
 
 // nodeEvents returns an event for all nodes that have come into the same state. The caller holds m.mu.

@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 // A watch is the monitor of one controller, with the log that all controllers share.
@@ -211,4 +212,22 @@ func TestAProblemDoesNotBeginInTheFuture(t *testing.T) {
 	if got := w.monitor.Check(w.facts).Problems(Query{}); len(got) != 1 || !got[0].Since.Equal(now) {
 		t.Errorf("with the right clock: got %v, want it since %s", got, now)
 	}
+}
+
+func TestABootAfterACrashIsRecordedOnceAndBeforeTheNodeIsReady(t *testing.T) {
+	w := newWatch(t)
+	w.facts.State = statetest.Cluster(t, fleet.Put(fleet.Node{Name: "n1"}, fleet.Node{Name: "n2"}))
+	w.nodes["n1"] = nodestate.Presence{State: "booting"}
+	w.expect(1, "booting n1")
+	w.facts.Crashes = map[string]time.Time{"n1": now, "renamed": now}
+	w.expect(3, "crash n1")
+	w.start("head2")
+	w.expect(5)
+	booted := w.facts.Now
+	w.facts.Crashes["n1"] = booted
+	w.nodes["n1"] = nodestate.Presence{State: nodestate.StateReady, Since: booted}
+	w.nodes["n2"] = w.nodes["n1"]
+	w.expect(3, "crash n1", "ready n[1-2]")
+	w.facts.Crashes["n2"] = booted // as after a leader of an earlier release
+	w.expect(3)
 }

@@ -28,6 +28,7 @@ type conclusion struct {
 	order     Sighting    // the last request to its BMC that may have ended that boot; zero if there is none
 	panic     Sighting    // the last one in that boot, if only reports that may have been under way came after it
 	unordered []time.Time // when it booted without an order
+	crashed   time.Time   // when its last run began, if the one before it ended in a crash
 
 	heard  time.Time  // of its last report, or of a later answer to a probe
 	misses []Sighting // of the controllers whose probes have failed since then, the first one first
@@ -51,6 +52,7 @@ func (f *facts) conclude(node string) (c conclusion) {
 	b.Health.Hardware = cmp.Or(b.Health.Hardware, f.lastHardware())
 	b.Wipe = lastWipe(b.Wipe, f.runs)
 	c.heard, c.unordered = b.LastSeen, f.unorderedReboots()
+	c.crashed = f.bootAfterCrash(c.unordered)
 	for i := range f.sightings {
 		s := &f.sightings[i].Sighting
 		if s.isOrder() && s.Stamp > max(present.first, present.last.Add(-orderWindow)) && present.reported {
@@ -135,6 +137,20 @@ func (f *facts) unorderedReboots() (times []time.Time) {
 	return times
 }
 
+// bootAfterCrash returns when the last run began, if the one before it has crashed: its kernel has left a record of
+// that, or it has ended without an order, a shutdown, or a failure after which an agent reboots.
+func (f *facts) bootAfterCrash(unordered []time.Time) time.Time {
+	if len(f.runs) < 2 {
+		return time.Time{}
+	}
+	before, last, started := &f.runs[len(f.runs)-2].Boot, &f.runs[len(f.runs)-1].Boot, f.newest(kindStarted)
+	isUnexplained := slices.ContainsFunc(unordered, started.At.Equal) && !before.Rebooting && before.Failure == ""
+	if started.Subject != last.ID || last.Crash == "" && !isUnexplained {
+		return time.Time{}
+	}
+	return started.At
+}
+
 // present returns the present boot of a node with all that controllers compute of it. The caller holds j.mu.
 func (j *Journal) present(r *record, now time.Time) fleet.Boot {
 	c := r.conclusion()
@@ -201,6 +217,19 @@ func (j *Journal) Latest() map[string]fleet.Boot {
 		}
 	}
 	return latest
+}
+
+// Crashes returns when nodes began their last boot, for those that did so in the last hour and after a crash.
+func (j *Journal) Crashes() map[string]time.Time {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	crashes, now := map[string]time.Time{}, j.now()
+	for node, r := range j.records {
+		if at := r.conclusion().crashed; now.Sub(at) < flapWindow && at.Sub(now) <= fleet.MaxClockSkew {
+			crashes[node] = at
+		}
+	}
+	return crashes
 }
 
 // Boots returns the recorded boots of a node, newest first.

@@ -205,3 +205,35 @@ func TestARequestWithAWrongAgeStaysInItsBoot(t *testing.T) {
 		t.Errorf("got %+v, want one boot", boots)
 	}
 }
+
+func TestOnlyABootThatEndsUnannouncedOrWithAPanicHasCrashed(t *testing.T) {
+	for name, c := range map[string]struct {
+		end  func(j *Journal, last, next *fleet.Report)
+		want int
+	}{
+		"a reset":           {func(*Journal, *fleet.Report, *fleet.Report) {}, 1},
+		"a power cycle":     {func(j *Journal, _, _ *fleet.Report) { j.RecordPower(testMAC, j.now(), "") }, 0},
+		"an ordered reboot": {func(_ *Journal, last, _ *fleet.Report) { last.Rebooting = true }, 0},
+		"a typed reboot":    {func(_ *Journal, last, _ *fleet.Report) { last.RebootsItself = true }, 0},
+		"a failed boot":     {func(_ *Journal, last, _ *fleet.Report) { last.Failure = "no memory" }, 0},
+		"a panic in a shutdown": {func(_ *Journal, last, next *fleet.Report) {
+			last.Rebooting, next.Crash = true, "Kernel panic"
+		}, 1},
+	} {
+		j, now := newJournal()
+		j.RecordReport("n1", testMAC, running("b1", time.Hour))
+		*now = now.Add(time.Minute)
+		last, next := running("b1", time.Hour+time.Minute), running("b2", time.Second)
+		c.end(j, &last, &next)
+		j.RecordReport("n1", testMAC, last)
+		*now = now.Add(time.Minute)
+		j.RecordReport("n1", testMAC, next)
+		if got := j.Crashes(); len(got) != c.want {
+			t.Errorf("%s: got the crashes %v, want %d", name, got, c.want)
+		}
+		*now = now.Add(flapWindow)
+		if got := j.Crashes(); len(got) != 0 {
+			t.Errorf("%s: got the crashes %v an hour later, want none", name, got)
+		}
+	}
+}

@@ -1,0 +1,51 @@
+package main
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/monitor/offenders"
+)
+
+func newNodeOffenders(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "offenders [NODES]",
+		Short: "Rank machines by their crashes, quarantines and repairs",
+		Long: `Rank machines by their crashes, quarantines and repairs of the last 30 days.
+
+A machine has crashed if it panicked, stopped, or booted again without a shutdown
+or an order. A crash or a quarantine counts once until the node is ready again. It
+does not count if eight machines, or half of the cluster, had one within minutes.
+
+A renamed node keeps its incidents, and a node with a new MAC address starts with
+none, as long as "samara history" has that change.`,
+		Example:           "  samara node offenders\n  samara node offenders @rack3 -o json",
+		Args:              cobra.ArbitraryArgs,
+		ValidArgsFunction: a.completeNodes,
+	}
+	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, args []string) (result, error) {
+		ranking, err := c.Offenders(ctx, joinArgs(args))
+		if err == nil && !ranking.Complete {
+			err = printWarnings(cmd, "incidents count only since "+ranking.Since.Local().Format(time.DateTime)+
+				", because the event log does not reach back 30 days")
+		}
+		return a.offendersResult(ranking, time.Now()), err
+	})
+}
+
+func (a *app) offendersResult(ranking offenders.Ranking, now time.Time) result {
+	t := table{head: []string{"NODE", "CRASHES", "QUARANTINES", "REPAIRS", "LAST"}}
+	for _, o := range ranking.Offenders {
+		last := ago(o.Last, now)
+		if a.output == "csv" {
+			last = o.Last.Format(time.RFC3339)
+		}
+		t.add(o.Node, strconv.Itoa(o.Crashes), strconv.Itoa(o.Quarantines), strconv.Itoa(o.Repairs), last)
+	}
+	names := mapSlice(ranking.Offenders, func(o offenders.Offender) string { return o.Node })
+	return result{data: ranking, names: names, table: t}
+}
