@@ -31,13 +31,13 @@ const (
 // A Ranking lists the machines that have had incidents.
 type Ranking struct {
 	Since     time.Time  `json:"since"`     // from when incidents count
-	Complete  bool       `json:"complete"`  // that is 30 days ago; otherwise the event log begins there
+	Complete  bool       `json:"complete"`  // whether Since is 30 days ago, and not the start of the event log
 	Offenders []Offender `json:"offenders"` // the most incidents first, and then the latest; never nil
 }
 
 // An Offender is a machine with the numbers of its incidents.
 type Offender struct {
-	Node        string    `json:"node"` // that the machine is now
+	Node        string    `json:"node"` // the machine's present name
 	Crashes     int       `json:"crashes"`
 	Quarantines int       `json:"quarantines"`
 	Repairs     int       `json:"repairs"`
@@ -96,7 +96,7 @@ type incident struct {
 	kind  kind
 	of    machine
 	at    time.Time
-	cause *incident // of a repair; nil if it is unknown
+	cause *incident // the reason for a repair; nil if it is unknown
 
 	isShared    bool // many machines had it at once
 	hasEnded    bool // the machine's boot is known to have ended; crashes only

@@ -273,7 +273,7 @@ func problemEvents(findings []finding, outcome events.Outcome) (all []events.Eve
 func (m *Monitor) crashEvents(facts Facts) []events.Event {
 	var names []string
 	for name, booted := range facts.Crashes {
-		was, isKnown := m.nodes[name] // not if it was renamed, and has the event under its old name
+		was, isKnown := m.nodes[name] // a node that was just renamed is unknown, and has its event already
 		isBack := was.State == nodestate.StateReady && was.Since.After(booted)
 		recorded := m.crashes[name] // it is in the future if a clock was ahead
 		isRecorded := booted.Sub(recorded) <= fleet.MaxClockSkew && recorded.Sub(facts.Now) <= fleet.MaxClockSkew
