@@ -299,6 +299,11 @@ func (b Boot) IsSilent(at time.Time) bool {
 	return at.Sub(b.LastSeen) > SilentAfter && !b.Unconfirmed || passed(b.PoweredOff) || passed(b.Lost)
 }
 
+// IsReady reports whether, at a time, the node is up, passes its health checks, and is not about to reboot.
+func (b Boot) IsReady(at time.Time) bool {
+	return b.Reached(PhaseReady) && b.Health.Failure == "" && !b.Rebooting && !b.IsSilent(at)
+}
+
 // ReportsWithin is how long a controller that has just started may not know which nodes run: their agents retry after up to half a minute.
 const ReportsWithin = 45 * time.Second
 

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"path"
@@ -36,6 +37,7 @@ type Cluster struct {
 	DisksEnabled bool `json:"disks_enabled,omitempty" since:"6"` // see State.DisksEnabled
 
 	Services
+	Limits
 
 	// While the keys are rotated, the old ones are accepted as well.
 	OldCA      []byte `json:"old_ca,omitempty"` // PEM: the CA signed by the one before, and that one
@@ -75,7 +77,7 @@ func (c Cluster) check() error {
 	if err := c.ImageHash.check(); err != nil {
 		return err
 	}
-	if err := c.Services.check(); err != nil {
+	if err := cmp.Or(c.Services.check(), c.Limits.check()); err != nil {
 		return err
 	}
 	return checkAuthorizedKeys(c.AuthorizedKeys)
@@ -145,17 +147,18 @@ type ClusterSettings struct {
 	ImageHash ImageHash `json:"image_hash,omitempty" since:"4" doc:"hash of images' pieces: sha256, or auto (default)"`
 
 	Services
+	Limits
 }
 
 // Settings returns what people chose for the whole cluster.
 func (c Cluster) Settings() ClusterSettings {
 	return ClusterSettings{AuthorizedKeys: c.AuthorizedKeys, Seeding: c.Seeding, ImageHash: c.ImageHash,
-		Services: c.Services}
+		Services: c.Services, Limits: c.Limits}
 }
 
 func (c ClusterSettings) same(other ClusterSettings) bool {
 	return slices.Equal(c.AuthorizedKeys, other.AuthorizedKeys) && c.Seeding == other.Seeding &&
-		c.ImageHash == other.ImageHash && c.Services.same(other.Services)
+		c.ImageHash == other.ImageHash && c.Services.same(other.Services) && c.Limits == other.Limits
 }
 
 // editCluster returns s with c in the place of what was chosen.
@@ -172,7 +175,7 @@ func (s State) editCluster(c ClusterSettings, rev Revision) (State, error) {
 	if err := c.ImageHash.check(); err != nil {
 		return s, inField("image_hash", err)
 	}
-	if err := c.check(); err != nil {
+	if err := cmp.Or(c.Services.check(), c.Limits.check()); err != nil {
 		return s, err
 	}
 	c.Services = c.over(s.cluster.Services)
@@ -181,7 +184,7 @@ func (s State) editCluster(c ClusterSettings, rev Revision) (State, error) {
 	}
 	cluster := *s.cluster
 	cluster.AuthorizedKeys, cluster.Seeding, cluster.Revision = slices.Clone(c.AuthorizedKeys), c.Seeding, rev
-	cluster.ImageHash, cluster.Services = c.ImageHash, c.Services
+	cluster.ImageHash, cluster.Services, cluster.Limits = c.ImageHash, c.Services, c.Limits
 	s.cluster = &cluster
 	return s, nil
 }

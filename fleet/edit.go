@@ -101,6 +101,9 @@ func (c Edit) apply(s State, a entryContext) (State, error) {
 	if err := e.checkNodes(); err != nil {
 		return s, err
 	}
+	if err := e.checkOrder(); err != nil {
+		return s, err
+	}
 	e.moveTPMs()
 	if err := e.followRenames(c.Renames); err != nil {
 		return s, err
@@ -145,6 +148,7 @@ type editor struct {
 	oldFormat int // see Edit
 
 	networksChanged bool
+	orderChanged    bool // see checkOrder
 	changedProfiles []string
 	changedNodes    []string
 }
@@ -158,7 +162,7 @@ func (e *editor) delete(r Ref) error {
 		n, _ := e.Node(r.Name)
 		e.State = e.deleteNode(n)
 	case ObjectProfile:
-		e.State = e.deleteProfile(r.Name)
+		e.State, e.orderChanged = e.deleteProfile(r.Name), true
 	case ObjectNetwork:
 		e.State = e.deleteNetwork(r.Name)
 		e.networksChanged = true
@@ -214,6 +218,7 @@ func (e *editor) putProfiles(puts []Object) error {
 		}
 		e.State = e.storeProfile(p, e.rev)
 		e.changedProfiles = append(e.changedProfiles, p.Name)
+		e.orderChanged = e.orderChanged || !slices.Equal(p.After, old.After) || !slices.Equal(p.Profiles, old.Profiles)
 	}
 	if n := e.profiles.len(); n > MaxProfiles {
 		return fmt.Errorf("%w change: %d profiles, at most %d", ErrInvalid, n, MaxProfiles)
@@ -272,6 +277,7 @@ func (e *editor) putNodes(puts []Object) error {
 		if !slices.Equal(old.BMC.Password, n.BMC.Password) {
 			e.State = e.unindexPassword(*old).indexPassword(n)
 		}
+		e.orderChanged = e.orderChanged || e.mayAwaitOthers(&n, old)
 		changed = append(changed, &n)
 	}
 	for _, n := range changed {
@@ -397,5 +403,5 @@ func (s State) storeNode(n *Node, rev Revision) State {
 func (s State) deleteNode(n Node) State {
 	s = s.recordBefore(Ref{ObjectNode, n.Name}).unindexDiscoverable(n).unindexAddresses(n).unindexProfiles(n)
 	s.wipes, s.prefetches = s.wipes.drop([]byte(n.Name)), s.prefetches.drop([]byte(n.Name))
-	return s.unindexPassword(n).dropTPM(n.Name).withNode(n.Name, nil)
+	return s.unindexPassword(n).dropTPM(n.Name).dropMaintenance(n.Name).withNode(n.Name, nil)
 }

@@ -96,6 +96,7 @@ var kinds = map[string]commandKind{
 	"tpm.accept":         {9, AcceptTPMs{}},
 	"tpm.cas":            {9, SetTPMCAs{}},
 	"rollout.promote":    {10, PromoteRollout{}},
+	"burnin.record":      {13, RecordBurnIns{}},
 }
 
 // Limits on an entry.

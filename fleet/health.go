@@ -167,16 +167,21 @@ func (s Settings) checkCommands() error {
 	if !slices.Contains([]FaultMode{"", FaultsReport, FaultsQuarantine}, s.OnFault) {
 		return inField("on_fault", fmt.Errorf("%w value %.40q: want report or quarantine", ErrInvalid, s.OnFault))
 	}
-	if len(s.Checks) > MaxChecks {
-		return inField("checks", fmt.Errorf("%w health checks: %d, at most %d", ErrInvalid, len(s.Checks), MaxChecks))
+	return checkNamedCommands("checks", s.Checks)
+}
+
+// checkNamedCommands validates a field with health checks.
+func checkNamedCommands(field string, commands map[string]string) error {
+	if len(commands) > MaxChecks {
+		return inField(field, fmt.Errorf("%w health checks: %d, at most %d", ErrInvalid, len(commands), MaxChecks))
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.Checks)) {
+	for _, name := range slices.Sorted(maps.Keys(commands)) {
 		err := CheckName("health check", name)
 		if err == nil {
-			err = checkText("command", strings.ReplaceAll(s.Checks[name], "\n", " "), MaxTag)
+			err = checkText("command", strings.ReplaceAll(commands[name], "\n", " "), MaxTag)
 		}
 		if err != nil {
-			return inField("checks."+pathKey(name), err)
+			return inField(field+"."+pathKey(name), err)
 		}
 	}
 	return nil
@@ -195,6 +200,9 @@ type HealthReport struct {
 	// Compared means that the agent has compared the machine with its configuration in this boot, and reports each
 	// Fault. Without it, nothing is known about faults.
 	Compared bool `json:"compared,omitempty"`
+
+	Withdrawal WithdrawalState `json:"withdrawal,omitempty"`
+	BurnIn     BurnInReport    `json:"burn_in,omitzero"`
 }
 
 // A Fault is something that a running node should have and lacks. A node with a fault is degraded. Kind and Name

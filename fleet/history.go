@@ -45,6 +45,7 @@ type Operation struct {
 	// An image also has the actions prefetch and "end prefetch", with a name such as "debian:5 on n[1-4]".
 	// A problem is a kind, too, with the actions silence and unsilence.
 	// So is a webhook, with add, set and delete.
+	// So is an operation other than a rollout, with start, pause, resume and abort.
 	// A node also has the actions "order wipe of", "cancel wipe of", "finish wipe of" and "fail wipe of".
 
 	// Of secret files, which also have the actions restore and forget: the version that each had before.
@@ -396,7 +397,7 @@ func (s State) replace(r Ref, o Object) State {
 	case ObjectCluster:
 		cluster := *s.cluster
 		cluster.AuthorizedKeys, cluster.Seeding = o.Cluster.AuthorizedKeys, o.Cluster.Seeding
-		cluster.ImageHash, cluster.Services = o.Cluster.ImageHash, o.Cluster.Services
+		cluster.ImageHash, cluster.Services, cluster.Limits = o.Cluster.ImageHash, o.Cluster.Services, o.Cluster.Limits
 		s.cluster = &cluster
 	}
 	return s

@@ -122,16 +122,18 @@ func (s State) settleHolds(before State) (State, error) {
 // heldHistory is the factor by which the history may exceed its bounds to go back to a hold.
 const heldHistory = 4
 
-// indexHolds returns s with the heldStates that holds and unfinished rollouts need, and with prefetching.
+// indexHolds returns s with the heldStates that holds and unfinished rollouts need, with unfinished and prefetching.
 // The error is that of At.
 func (s State) indexHolds() (State, error) {
 	needed := map[Revision]*State{}
 	for h := range s.holds.all() {
 		needed[h.Revision] = nil
 	}
-	for r := range s.Rollouts() {
+	s.unfinished = nil
+	for r := range s.rollouts.all() {
 		if !r.State.Ended() {
 			needed[r.Config], needed[r.Rollback.Config] = nil, nil
+			s.unfinished = append(s.unfinished, r)
 		}
 	}
 	delete(needed, 0)

@@ -53,7 +53,7 @@ func TestAFieldIsManagedUntilSomebodyChangesIt(t *testing.T) {
 		"the node is put as it is": {Put(whole), "image by rollout r1"},
 		"the field gets a value":   {changed("image", "debian:3"), ""},
 		"the field is unset":       {changed("image", ""), ""},
-		"the rollout is aborted":   {SetRollout{"r1", RolloutAborted}, "image by rollout r1"},
+		"the rollout is aborted":   {SetRollout{Name: "r1", State: RolloutAborted}, "image by rollout r1"},
 	} {
 		if got := managersOf(mustApply(t, s, c.command), "n1"); got != c.want {
 			t.Errorf("%s: got %q, want %q", what, got, c.want)

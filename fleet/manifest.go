@@ -138,6 +138,9 @@ type Manifest struct {
 	BMC *BMCOrder `json:"bmc,omitempty"` // nil if the node leaves its BMC as it is
 
 	ContainerStorage ContainerStorage `json:"container_storage,omitempty"`
+
+	Withdrawal *Withdrawal  `json:"withdrawal,omitempty"` // nil if the node may take jobs
+	BurnIn     *BurnInOrder `json:"burn_in,omitempty"`    // nil if none is due
 }
 
 // A Report is the state of a boot. Each report is complete, so that a controller that restarted needs no earlier ones.
@@ -269,6 +272,9 @@ type ReportResponse struct {
 
 	// Drain is a command after which the node is to reboot; "" if it is not to.
 	Drain string `json:"drain,omitempty"`
+
+	// Withdrawal is as in Manifest.
+	Withdrawal *Withdrawal `json:"withdrawal,omitempty"`
 
 	// Prefetch is the image that the node is to hold beside its own; nil if there is none.
 	Prefetch *PrefetchOrder `json:"prefetch,omitempty"`

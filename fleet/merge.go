@@ -54,6 +54,13 @@ func (s *Settings) merge(over *Settings) {
 	s.Groups = mergeLists(s.Groups, over.Groups)
 	override(&s.ContainerStorage, over.ContainerStorage)
 	override(&s.FullHostname, over.FullHostname)
+	override(&s.Scheduler, over.Scheduler)
+	s.After = mergeLists(s.After, over.After)
+	override(&s.MaxDown, over.MaxDown)
+	override(&s.RackMaxStarting, over.RackMaxStarting)
+	override(&s.Repair, over.Repair)
+	s.BurnIn = mergeMaps(s.BurnIn, over.BurnIn, func(_, over string) string { return over })
+	override(&s.BurnInTimeout, over.BurnInTimeout)
 	s.normalizeZeros()
 }
 
@@ -183,7 +190,7 @@ func (s *Settings) removeNegated() {
 	if len(s.Groups) > 0 && slices.Contains(s.Groups, "~"+s.Group) {
 		s.Group = ""
 	}
-	s.Groups = withoutNegated(s.Groups, nil)
+	s.Groups, s.After = withoutNegated(s.Groups, nil), withoutNegated(s.After, nil)
 	s.SystemOverlays = withoutNegated(s.SystemOverlays, isDefaultOverlay)
 	s.RuntimeOverlays = withoutNegated(s.RuntimeOverlays, isDefaultOverlay)
 }

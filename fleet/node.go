@@ -28,6 +28,10 @@ func (n Node) check() error {
 		return err
 	}
 	err := n.Settings.check()
+	if err == nil && n.MaxDown != "" {
+		err = inField("max_down", fmt.Errorf("%w field of a node: a budget is for the nodes of a profile; "+
+			"set it with samara profile set", ErrInvalid))
+	}
 	if err == nil {
 		err = inField("asset_key", checkText("asset key", n.AssetKey, 128))
 	}
@@ -42,12 +46,16 @@ func checkCommentAndProfiles(comment string, profiles []string) error {
 	if err := checkText("comment", comment, 1024); err != nil {
 		return inField("comment", err)
 	}
+	return inField("profiles", checkProfileNames(profiles))
+}
+
+func checkProfileNames(profiles []string) error {
 	if len(profiles) > maxProfileNames {
-		return inField("profiles", fmt.Errorf("%w list: %d, at most %d", ErrInvalid, len(profiles), maxProfileNames))
+		return fmt.Errorf("%w list: %d, at most %d", ErrInvalid, len(profiles), maxProfileNames)
 	}
 	for _, p := range profiles {
 		if err := CheckLabel("profile", strings.TrimPrefix(p, "~")); err != nil {
-			return inField("profiles", err)
+			return err
 		}
 	}
 	return nil

@@ -11,8 +11,8 @@ type Rename struct {
 	To   string `json:"to"`   // a node that exists after it
 }
 
-// followRenames moves the holds and silences of nodes to their new names. The hold of a node in a rollout is not
-// moved: the rollout knows the node by its old name, and would never end the hold.
+// followRenames moves the holds, maintenances and silences of nodes to their new names. The hold of a node in a rollout
+// is not moved: the rollout knows the node by its old name, and would never end the hold.
 func (e *editor) followRenames(renames []Rename) error {
 	if len(renames) == 0 {
 		return nil
@@ -26,13 +26,17 @@ func (e *editor) followRenames(renames []Rename) error {
 				ErrInvalid, r.From, r.To)
 		}
 		newNames[r.From], taken[r.To] = r.To, true
-		e.State = e.unhold(r.From)
+		e.State = e.unhold(r.From).dropMaintenance(r.From)
 	}
 	inRollout := e.rolloutsByNode()
 	for _, r := range renames {
 		if h, held := e.before.holds.get([]byte(r.From)); held && inRollout[r.From] == "" {
 			h.Node, h.Former = r.To, append(slices.Clip(h.Former), formerName{r.From, e.rev})
 			e.holds = e.holds.put([]byte(r.To), h)
+		}
+		if m, ok := e.before.Maintenance(r.From); ok {
+			m.Node, m.Stage = r.To, "" // its operation would never drain it under the new name
+			e.State = e.putMaintenance(m)
 		}
 	}
 	e.silences = slices.Clone(e.silences)

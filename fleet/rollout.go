@@ -10,7 +10,7 @@ import (
 )
 
 // A Rollout moves nodes to a target in waves. The nodes of a wave get the target when the wave begins: from then on they boot it,
-// however they reboot. Before, they keep what they have.
+// however they reboot. Before, they keep what they have. With a Purpose, it is another kind of operation.
 type Rollout struct {
 	Name string `json:"name"`
 	Target
@@ -28,6 +28,19 @@ type Rollout struct {
 	// Replaces is the version that was current at the start. If another one is at the end, nothing is promoted.
 	Replaces int `json:"replaces,omitempty" since:"10"`
 
+	// Only other operations have these fields.
+	Purpose  Purpose   `json:"purpose,omitempty" since:"13"`
+	Stages   []Stage   `json:"stages,omitempty" since:"13"`   // see Program
+	Why      string    `json:"why,omitempty" since:"13"`      // the reason of a maintenance, or the cause of a repair
+	Until    time.Time `json:"until,omitzero" since:"13"`     // see Maintenance
+	BurnIn   bool      `json:"burn_in,omitempty" since:"13"`  // the boots that it begins have a burn-in
+	Ran      []string  `json:"ran,omitempty" since:"13"`      // the nodes to start after a stop of the cluster
+	Evidence string    `json:"evidence,omitempty" since:"13"` // lines that show the node before its repair
+
+	// Epoch is that of the controllers when the cluster's stop or start was started or resumed. They get another one
+	// only when all of them were off.
+	Epoch string `json:"epoch,omitempty" since:"13"`
+
 	Author   string       `json:"author,omitempty"`
 	Started  time.Time    `json:"started,omitzero"`
 	Revision Revision     `json:"revision,omitempty"` // of the last step
@@ -40,6 +53,12 @@ type Rollout struct {
 	Undoes     []time.Time       `json:"undoes,omitempty"`   // of a rollback: when the waves began that it undoes. Nodes that have been silent since were off
 	Failed     map[string]string `json:"failed,omitempty"`   // nodes that did not get ready with the image, and why
 	Forgiven   int               `json:"forgiven,omitempty"` // how many had failed when somebody resumed it: they no longer count
+
+	// Progress has the stages of the nodes whose wave has begun. A wave of a rollout has none if nothing limits it: then
+	// all its nodes reboot when it begins.
+	Progress map[string]NodeStage `json:"progress,omitempty" since:"13"`
+	// Obstacle is why a running operation waits, if only the leader can know that.
+	Obstacle string `json:"obstacle,omitempty" since:"13"`
 }
 
 // A Target is an image version or a revision of the configuration. With neither, nodes only reboot.
@@ -118,41 +137,59 @@ func (s State) Updated(r Rollout, wave int, b Boot) bool {
 	case !r.State.Ended() && r.Config != 0 && b.Config != r.Config && (b.Config != 0 || s.HeldAt(b.Node) != 0):
 		return false // its kernel was loaded before the wave, or from a controller that did not know of it
 	}
-	return b.Reached(PhaseAgent) && b.After(r.WavesBegun[wave])
+	return b.Reached(PhaseAgent) && b.After(r.Began(b.Node, wave))
 }
 
 // Limits on rollouts.
 const (
 	MaxRolloutTimeout = 24 * time.Hour
-	maxRollouts       = 20 // that are kept; of more, the oldest ended ones are forgotten
+	maxRollouts       = 20 // that are kept of each Purpose; of more, the oldest ended ones are forgotten
 
 	rollbackSuffix = "-rollback" // of the name of a rollout that undoes another one
 )
 
-// Rollouts yields all rollouts, by name.
-func (s State) Rollouts() iter.Seq[Rollout] { return values(s.rollouts) }
+// Rollouts yields all rollouts, by name, and no other operations.
+func (s State) Rollouts() iter.Seq[Rollout] {
+	return func(yield func(Rollout) bool) {
+		for r := range s.rollouts.all() {
+			if r.Purpose == "" && !yield(*r) {
+				return
+			}
+		}
+	}
+}
 
-// Rollout returns the rollout with that name.
+// Rollout returns the rollout or other operation with that name.
 func (s State) Rollout(name string) (Rollout, bool) { return found(s.rollouts, name) }
 
 // storeRollout stores r. Maps that it shares with other states are not modified.
 func (s State) storeRollout(r Rollout, rev Revision, action string) State {
 	r.Revision = rev
 	s.rollouts = s.rollouts.put([]byte(r.Name), &r)
-	if action != "" {
-		s.operation = &Operation{Kind: ObjectRollout, Name: r.Name, Action: action}
+	// Power saving switches nodes on all day, which would push the configuration out of the history. Events have that.
+	routine := r.Purpose != "" && action == "finish" || r.Purpose == PurposePowerOn && action == "start"
+	if action != "" && !routine {
+		s.operation = &Operation{Kind: r.Noun(), Name: r.Name, Action: action}
 	}
 	return s
 }
 
 // rebootingRollout returns the latest rollout for which a node is still to reboot, and the node's wave, from 0. b is its present boot.
 func (s State) rebootingRollout(n Node, b Boot) (latest Rollout, wave int, found bool) {
+	if r := s.holderOf(n.Name); r != nil {
+		if wave = r.waveOf(n.Name); r.Progress[n.Name].Stage == StageReboot && !s.Updated(*r, wave, b) {
+			return *r, wave, true
+		}
+		return Rollout{}, 0, false
+	}
 	for r := range s.Rollouts() {
-		active := (r.State == RolloutRunning || r.State == RolloutDone) && r.Failed[n.Name] == ""
+		_, staged := r.Progress[n.Name]
+		active := (r.State == RolloutRunning || r.State == RolloutDone) && r.Failed[n.Name] == "" &&
+			!staged && !s.InMaintenance(n.Name)
 		if !active || r.Wave() == 0 || r.Method == MethodRefresh || !r.Image.IsZero() && n.Image != r.Image || s.Updated(r, r.Wave()-1, b) {
 			continue
 		}
-		i := slices.IndexFunc(r.Waves[:r.Wave()], func(wave []string) bool { return slices.Contains(wave, n.Name) })
+		i := r.waveOf(n.Name)
 		if i >= 0 && !s.Updated(r, i, b) && r.Revision > latest.Revision {
 			latest, wave, found = r, i, true
 		}
@@ -174,13 +211,14 @@ func (s State) DrainOf(n Node, b Boot) string {
 // MethodOf returns how a node that ends its boot b starts the next one: by the method of its rollout, if it has one.
 func (s State) MethodOf(n Node, b Boot) Method {
 	r, wave, _ := s.rebootingRollout(n, b)
-	if r.Method == MethodPower && (r.State != RolloutRunning || wave != r.Wave()-1) {
+	if _, staged := r.Progress[n.Name]; r.Method == MethodPower && !staged && (r.State != RolloutRunning || wave != r.Wave()-1) {
 		return MethodReboot // its jobs have outlasted its wave, and the leader switches only the machines of the present one
 	}
 	return r.Method
 }
 
-// StartRollout adds a rollout, in place of an ended one of the same name. Its fields from Author on are ignored.
+// StartRollout adds a rollout or another operation, in place of an ended one of the same name. Its fields from Author
+// on are ignored. Another operation needs no name: see Purpose.NameAt.
 type StartRollout struct {
 	Rollout Rollout `json:"rollout"`
 }
@@ -190,6 +228,9 @@ func (StartRollout) Kind() string { return "rollout.start" }
 
 func (c StartRollout) apply(s State, a entryContext) (State, error) {
 	r := c.Rollout
+	if r.Purpose != "" && r.Name == "" {
+		r.Name = r.Purpose.NameAt(a.rev)
+	}
 	name := r.Name
 	if r.Rollback != (Target{}) {
 		name += rollbackSuffix
@@ -198,7 +239,7 @@ func (c StartRollout) apply(s State, a entryContext) (State, error) {
 		return s, err
 	}
 	if old, exists := s.Rollout(r.Name); exists && !old.State.Ended() {
-		return s, fmt.Errorf("rollout %s %w and is %s; samara rollout status %s", r.Name, ErrExists, old.State, r.Name)
+		return s, fmt.Errorf("%s %s %w and is %s; samara %[1]s status %[2]s", old.Noun(), r.Name, ErrExists, old.State)
 	}
 	for _, t := range []Target{r.Target, r.Rollback} {
 		if err := s.checkTarget(t, slices.Concat(r.Waves...)); err != nil {
@@ -217,7 +258,10 @@ func (c StartRollout) apply(s State, a entryContext) (State, error) {
 	case r.MaxFailures < 0:
 		return s, fmt.Errorf("%w rollout %s: %d failures, want 0 or more", ErrInvalid, r.Name, r.MaxFailures)
 	case r.Timeout < time.Minute || r.Timeout > MaxRolloutTimeout:
-		return s, fmt.Errorf("%w rollout %s: timeout %s, want 1m to %s", ErrInvalid, r.Name, r.Timeout, MaxRolloutTimeout)
+		return s, fmt.Errorf("%w %s %s: timeout %s, want 1m to %s",
+			ErrInvalid, r.Noun(), r.Name, r.Timeout, MaxRolloutTimeout)
+	case r.Purpose != "":
+		return s.startOperation(r, a)
 	}
 	if err := s.checkWaves(r); err != nil {
 		return s, err
@@ -274,11 +318,13 @@ func errInRollout(node, rollout string) error {
 func (s State) startRollout(r Rollout, a entryContext) State {
 	r = Rollout{Name: r.Name, Target: r.Target, Method: r.Method, Rollback: r.Rollback, Waves: r.Waves, Undoes: r.Undoes,
 		Prefetch: r.Prefetch, Promote: r.Promote,
+		Purpose: r.Purpose, Stages: r.Stages, Why: r.Why, Until: r.Until.UTC(), BurnIn: r.BurnIn, Ran: r.Ran,
+		Evidence: r.Evidence, Epoch: r.Epoch,
 		MaxFailures: r.MaxFailures, Timeout: r.Timeout, Author: a.author, Started: a.at.UTC(), State: RolloutRunning}
 	if r.Promote {
 		r.Replaces = s.currentBeside(r.Image)
 	}
-	return s.forgetRollouts().storeRollout(r, a.rev, "start")
+	return s.forgetRollouts(r.Purpose, a.at).storeRollout(r, a.rev, "start")
 }
 
 // rollBack ends a rollout, and starts one that returns the nodes of its waves to what they had, the latest wave first.
@@ -337,14 +383,19 @@ func (s State) checkWaves(r Rollout) error {
 	return nil
 }
 
-// forgetRollouts makes room for one more rollout.
-func (s State) forgetRollouts() State {
-	if s.rollouts.len() < maxRollouts {
+// forgetRollouts makes room for one more operation of a purpose. The repairs of the last day stay, since their number
+// is limited for each node.
+func (s State) forgetRollouts(purpose Purpose, now time.Time) State {
+	alike := slices.DeleteFunc(slices.Collect(s.Operations()), func(r Rollout) bool { return r.Purpose != purpose })
+	excess := len(alike) - maxRollouts + 1
+	if excess <= 0 {
 		return s
 	}
-	ended := slices.DeleteFunc(slices.Collect(s.Rollouts()), func(r Rollout) bool { return !r.State.Ended() })
+	ended := slices.DeleteFunc(alike, func(r Rollout) bool {
+		return !r.State.Ended() || purpose == PurposeRepair && now.Sub(r.Started).Abs() < 24*time.Hour
+	})
 	slices.SortFunc(ended, func(a, b Rollout) int { return cmp.Compare(a.Revision, b.Revision) })
-	for _, r := range ended[:min(len(ended), s.rollouts.len()-maxRollouts+1)] {
+	for _, r := range ended[:min(len(ended), excess)] {
 		s.rollouts = s.rollouts.drop([]byte(r.Name))
 	}
 	return s
@@ -358,6 +409,13 @@ type StepRollout struct {
 	Failed map[string]string `json:"failed,omitempty"` // nodes of the wave before that failed
 	State  RolloutState      `json:"state,omitempty"`  // RolloutPaused or RolloutDone in place of a wave
 	Reason string            `json:"reason,omitempty"`
+
+	// Staged gives the nodes of the wave that begins StageWaiting.
+	Staged bool `json:"staged,omitempty" since:"13"`
+	// Stages are new stages of nodes. A step with After may have only these, and then also fits a paused operation.
+	Stages   map[string]Stage `json:"stages,omitempty" since:"13"`
+	After    Revision         `json:"after,omitempty" since:"13"`    // State.LastStep when the leader chose them
+	Obstacle string           `json:"obstacle,omitempty" since:"13"` // replaces that of the operation
 }
 
 // Kind implements Command.
@@ -365,9 +423,11 @@ func (StepRollout) Kind() string { return "rollout.step" }
 
 func (c StepRollout) apply(s State, a entryContext) (State, error) {
 	r, ok := s.Rollout(c.Name)
+	onlyStages := c.After != 0 && c.Begin == 0 && c.State == ""
 	switch {
 	case !ok:
 		return s, fmt.Errorf("rollout %s: %w", c.Name, ErrNotFound)
+	case onlyStages && !r.State.Ended():
 	case r.State != RolloutRunning:
 		return s, fmt.Errorf("rollout %s: %w: it is %s", r.Name, ErrConflict, r.State)
 	case c.State == "" && (c.Begin != r.Wave()+1 || c.Begin > len(r.Waves)):
@@ -375,12 +435,19 @@ func (c StepRollout) apply(s State, a entryContext) (State, error) {
 	case c.State != "" && c.State != RolloutPaused && c.State != RolloutDone:
 		return s, fmt.Errorf("%w state %.20q of a rollout", ErrInvalid, string(c.State))
 	}
+	if err := s.checkStages(r, c); err != nil {
+		return s, err
+	}
 	if len(c.Failed) > 0 {
 		r.Failed = maps.Clone(r.Failed)
 		if r.Failed == nil {
 			r.Failed = map[string]string{}
 		}
 		maps.Copy(r.Failed, c.Failed)
+	}
+	s, r.Obstacle = s.setStages(&r, c.Stages, a), c.Obstacle
+	if onlyStages {
+		return s.storeRollout(r, a.rev, ""), nil
 	}
 	if c.State != "" {
 		r.State, r.Reason = c.State, c.Reason
@@ -397,12 +464,27 @@ func (c StepRollout) apply(s State, a entryContext) (State, error) {
 		case r.Rollback != (Target{}):
 			return s.rollBack(r, a), nil
 		}
+		s = s.halt(&r, RolloutPaused, c.Reason, a)
 		return s.storeRollout(r, a.rev, "pause"), nil
 	}
+	return s.beginWave(r, c.Staged, a)
+}
+
+// beginWave begins the next wave of r. Its nodes get the target, unless they are in maintenance.
+func (s State) beginWave(r Rollout, staged bool, a entryContext) (State, error) {
 	r.Begun = a.at.UTC()
 	r.WavesBegun = append(slices.Clip(r.WavesBegun), r.Begun)
+	nodes := r.Waves[r.Wave()-1]
+	if staged {
+		waiting := map[string]Stage{}
+		for _, node := range nodes {
+			waiting[node] = StageWaiting
+		}
+		s = s.setStages(&r, waiting, a)
+	}
+	nodes = slices.DeleteFunc(slices.Clone(nodes), s.InMaintenance)
 	if r.Config != 0 {
-		s = s.holdAt(r.Waves[r.Wave()-1], r.Config)
+		s = s.holdAt(nodes, r.Config)
 	}
 	if r.Image.IsZero() {
 		return s.storeRollout(r, a.rev, ""), nil
@@ -410,7 +492,7 @@ func (c StepRollout) apply(s State, a entryContext) (State, error) {
 	if _, _, err := s.ImageVersion(r.Image); err != nil {
 		return s, err
 	}
-	for _, name := range r.Waves[r.Wave()-1] {
+	for _, name := range nodes {
 		if n, ok := s.Node(name); ok && n.Image != r.Image { // it may be deleted meanwhile
 			n.Image = r.Image
 			s = s.storeNode(s.manageNode(n, Manager{By: ByRollout, Rollout: r.Name}), a.rev)
@@ -419,10 +501,12 @@ func (c StepRollout) apply(s State, a entryContext) (State, error) {
 	return s.storeRollout(r, a.rev, ""), nil
 }
 
-// SetRollout pauses, resumes or aborts a rollout.
+// SetRollout pauses, resumes or aborts a rollout or another operation.
 type SetRollout struct {
 	Name  string       `json:"name"`
 	State RolloutState `json:"state"`
+
+	Epoch string `json:"epoch,omitempty" since:"13"` // for a resume: see Rollout
 }
 
 // Kind implements Command.
@@ -438,18 +522,19 @@ func (c SetRollout) apply(s State, a entryContext) (State, error) {
 		return s, fmt.Errorf("%w state %.20q of a rollout: want running, paused or aborted", ErrInvalid, string(c.State))
 	case r.State == c.State:
 		return s, nil
+	case r.State.Ended() && r.Purpose != "":
+		return s, fmt.Errorf("operation %s: %w: it is %s; start another one", r.Name, ErrConflict, r.State)
 	case r.State.Ended():
 		return s, fmt.Errorf("rollout %s: %w: it is %s; start another one, which leaves out the nodes that have the image", r.Name, ErrConflict, r.State)
 	}
-	r.State, r.Reason = c.State, ""
-	if c.State == RolloutPaused {
-		r.Reason = "paused by " + a.author
-	}
-	if c.State == RolloutRunning {
+	switch c.State {
+	case RolloutRunning:
+		r.State, r.Reason, r.Epoch = c.State, "", c.Epoch
 		r.Forgiven, r.Begun = len(r.Failed), a.at.UTC()
-	}
-	if c.State.Ended() {
-		r.Ended = a.at.UTC()
+	case RolloutPaused:
+		s = s.halt(&r, c.State, "paused by "+a.author, a)
+	default:
+		s = s.halt(&r, c.State, "", a)
 	}
 	return s.storeRollout(r, a.rev, action), nil
 }

@@ -32,7 +32,7 @@ func TestAWaveGivesItsNodesTheImage(t *testing.T) {
 		t.Errorf("in the second wave: %q, %+v", images(last), r)
 	}
 
-	aborted := mustApply(t, first, SetRollout{"r1", RolloutAborted})
+	aborted := mustApply(t, first, SetRollout{Name: "r1", State: RolloutAborted})
 	for what, c := range map[string]struct {
 		state   State
 		command Command
@@ -41,7 +41,7 @@ func TestAWaveGivesItsNodesTheImage(t *testing.T) {
 		"a wave twice":                {first, StepRollout{Name: "r1", Begin: 1}, ErrConflict},
 		"a wave too many":             {last, StepRollout{Name: "r1", Begin: 3}, ErrConflict},
 		"a wave after the end":        {aborted, StepRollout{Name: "r1", Begin: 2}, ErrConflict},
-		"it resumes after the end":    {aborted, SetRollout{"r1", RolloutRunning}, ErrConflict},
+		"it resumes after the end":    {aborted, SetRollout{Name: "r1", State: RolloutRunning}, ErrConflict},
 		"its image goes":              {s, DeleteImage{Image: "debian", Version: 2}, ErrInUse},
 		"another one with its nodes":  {s, StartRollout{Rollout{Name: "r2", Target: Target{Image: ImageRef{"debian", 1}}, Waves: [][]string{{"n3"}}, Timeout: time.Hour}}, ErrInUse},
 		"the same name":               {s, StartRollout{plan}, ErrExists},
@@ -65,7 +65,7 @@ func TestAWaveGivesItsNodesTheImage(t *testing.T) {
 	}
 	for i := range 2 * maxRollouts {
 		plan.Name = "again-" + string(rune('a'+i%26)) + string(rune('a'+i/26))
-		aborted = mustApply(t, aborted, StartRollout{plan}, SetRollout{plan.Name, RolloutAborted})
+		aborted = mustApply(t, aborted, StartRollout{plan}, SetRollout{Name: plan.Name, State: RolloutAborted})
 	}
 	if n := aborted.rollouts.len(); n > maxRollouts {
 		t.Errorf("%d rollouts are kept", n)

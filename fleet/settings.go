@@ -71,6 +71,20 @@ type Settings struct {
 
 	LegacySoftReboot *bool `json:"legacy_soft_reboot,omitempty" since:"12" applied:"TestLegacySoftReboot" doc:"whether rollouts may use a soft reboot although the node's systemd is older than 254; default: false"` //nolint:lll // a tag cannot be folded
 
+	Scheduler Scheduler `json:"scheduler,omitempty" since:"13" applied:"TestMaintenanceWaitsForJobs" doc:"slurm, if controllers are to drain the node there and return it; default: none"` //nolint:lll // a tag cannot be folded
+
+	After []string `json:"after,omitempty" since:"13" field:"negatable" applied:"TestClusterStopsAndStartsInOrder" doc:"profiles whose nodes must be ready before an operation starts the node, and that stop after it"` //nolint:lll // a tag cannot be folded
+
+	MaxDown string `json:"max_down,omitempty" since:"13" applied:"TestOperationsShareABudget" doc:"of a profile only: how many of its nodes operations may leave down at once, such as 1 or 10%; default: all"` //nolint:lll // a tag cannot be folded
+
+	RackMaxStarting int `json:"rack_max_starting,omitempty" since:"13" applied:"TestClusterStopsAndStartsInOrder" doc:"machines of the node's rack that operations start at a time; the lowest value in a rack applies; default: all"` //nolint:lll // a tag cannot be folded
+
+	Repair *bool `json:"repair,omitempty" since:"13" applied:"TestDeadNodeIsRepaired" doc:"whether controllers restart the node when it is dead, stuck or quarantined; default: false"` //nolint:lll // a tag cannot be folded
+
+	BurnIn map[string]string `json:"burn_in,omitempty" since:"13" applied:"TestBurnInPrecedesJobs" doc:"long checks that a new, replaced or repaired machine must pass before it takes jobs"` //nolint:lll // a tag cannot be folded
+
+	BurnInTimeout string `json:"burn_in_timeout,omitempty" since:"13" applied:"TestBurnInPrecedesJobs" doc:"time that each of these checks has; default: 24h"` //nolint:lll // a tag cannot be folded
+
 	// Zeros are the sorted paths of the numbers that are set to 0, and so override the values of profiles. Any other
 	// number that is 0 is not set. Node.Set keeps the list up to date.
 	Zeros []string `json:"zeros,omitempty" since:"10"`
@@ -262,6 +276,7 @@ func (s Settings) clone() Settings {
 	s.Tags = maps.Clone(s.Tags)
 	s.Resources = maps.Clone(s.Resources)
 	s.Checks = maps.Clone(s.Checks)
+	s.After, s.Repair, s.BurnIn = slices.Clone(s.After), clonePointer(s.Repair), maps.Clone(s.BurnIn)
 	s.Disks = slices.Clone(s.Disks)
 	for at := range s.Disks {
 		d := &s.Disks[at]

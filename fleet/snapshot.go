@@ -50,6 +50,8 @@ type snapshotRecord struct {
 	Webhook        *Webhook        `json:"webhook,omitempty" since:"7"`
 	BMCLease       *BMCLease       `json:"bmc_lease,omitempty" since:"8"`
 	TPM            *EnrolledTPM    `json:"tpm,omitempty" since:"9"`
+	Maintenance    *Maintenance    `json:"maintenance,omitempty" since:"13"`
+	Machine        *Machine        `json:"machine,omitempty" since:"13"`
 }
 
 type historyHead struct {
@@ -128,6 +130,12 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	}
 	for t := range s.tpms.all() {
 		put(snapshotRecord{TPM: t})
+	}
+	for m := range s.maintenance.all() {
+		put(snapshotRecord{Maintenance: m})
+	}
+	for m := range s.machines.all() {
+		put(snapshotRecord{Machine: m})
 	}
 	for o := range s.outcomes.all() {
 		put(snapshotRecord{Outcome: o})
@@ -262,6 +270,10 @@ func (s State) load(rec snapshotRecord) (State, error) {
 		s = s.putLease(*rec.BMCLease)
 	case rec.TPM != nil:
 		s = s.putTPM(*rec.TPM)
+	case rec.Maintenance != nil:
+		s = s.putMaintenance(*rec.Maintenance)
+	case rec.Machine != nil:
+		s = s.putMachine(*rec.Machine)
 	case rec.Outcome != nil:
 		if err := rec.Outcome.check(); err != nil {
 			return s, err

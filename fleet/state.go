@@ -54,6 +54,10 @@ type State struct {
 
 	tpms     tree[*EnrolledTPM] // by node
 	tpmNodes tree[string]       // key and node name to node name
+
+	unfinished  []*Rollout         // the operations that have not ended; never modified
+	maintenance tree[*Maintenance] // by node
+	machines    tree[*Machine]     // by MAC
 }
 
 // Draft returns a state with controllers and a configuration alone, to try edits on where there is no replica.
@@ -197,7 +201,8 @@ func (s State) LastChange() Revision { return s.history.last() }
 func (s State) LastEdit() Revision { return s.history.lastEdit() }
 
 // WithoutHistory returns s without its history, the holds and rollouts that refer to it, outcomes, tokens,
-// silences, wipes, prefetches, webhooks, leases of BMCs, TPMs and the previous contents of secret files.
+// silences, wipes, prefetches, webhooks, leases of BMCs, TPMs, maintenances, burn-ins and the previous contents of
+// secret files.
 func (s State) WithoutHistory() State {
 	s.history, s.outcomes, s.tokens = history{}, outcomes{}, tree[JoinToken]{}
 	s.holds, s.heldStates, s.rollouts = tree[hold]{}, nil, tree[*Rollout]{}
@@ -205,6 +210,7 @@ func (s State) WithoutHistory() State {
 	s.oldSecrets, s.silences, s.wipes, s.webhooks = tree[PreviousSecret]{}, nil, tree[*Wipe]{}, tree[*Webhook]{}
 	s.bmcLeases, s.bmcLeasesByMAC = tree[BMCLease]{}, tree[BMCLease]{}
 	s.tpms, s.tpmNodes = tree[*EnrolledTPM]{}, tree[string]{}
+	s.unfinished, s.maintenance, s.machines = nil, tree[*Maintenance]{}, tree[*Machine]{}
 	return s
 }
 

@@ -97,6 +97,9 @@ func (s Settings) checkWith(checkResource func(Resource) error) error {
 	if err := s.checkDiskShortcuts(); err != nil {
 		return err
 	}
+	if err := s.checkOperations(); err != nil {
+		return err
+	}
 	return s.checkCommands()
 }
 

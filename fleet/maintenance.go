@@ -1,0 +1,117 @@
+package fleet
+
+import (
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A Maintenance keeps a node out of jobs, alarms, rollouts and repairs, until a person ends it.
+type Maintenance struct {
+	Node   string    `json:"node"`
+	Reason string    `json:"reason"`
+	Author string    `json:"author,omitempty"`
+	Since  time.Time `json:"since"`
+	Until  time.Time `json:"until,omitzero"` // when it is meant to end; after that it is a problem
+
+	// Stage is StageWaiting or StageDrain while jobs may still run on the node, and "" after that.
+	Stage Stage `json:"stage,omitempty"`
+	// Operation is the one that has started it, or the later one that is to end it.
+	Operation string `json:"operation"`
+	// Unrepaired means that a repair has given up on the node, and that no person has taken it over yet.
+	Unrepaired bool `json:"unrepaired,omitempty"`
+}
+
+// Maintenance returns the maintenance of a node; false if it is in none.
+func (s State) Maintenance(node string) (Maintenance, bool) { return found(s.maintenance, node) }
+
+// InMaintenance reports whether a node is in maintenance.
+func (s State) InMaintenance(node string) bool {
+	_, ok := s.maintenance.get([]byte(node))
+	return ok
+}
+
+// Maintenances yields the maintenance of each node that is in one, sorted by node.
+func (s State) Maintenances() iter.Seq[Maintenance] { return values(s.maintenance) }
+
+func (s State) putMaintenance(m Maintenance) State {
+	s.maintenance = s.maintenance.put([]byte(m.Node), &m)
+	return s
+}
+
+func (s State) dropMaintenance(node string) State {
+	s.maintenance = s.maintenance.drop([]byte(node))
+	return s
+}
+
+// startMaintenance puts the nodes of r into maintenance. Those that are in one get its reason, author and end.
+func (s State) startMaintenance(r Rollout, nodes []string, a entryContext) (State, error) {
+	if strings.TrimSpace(r.Why) == "" {
+		return s, fmt.Errorf("%w maintenance: it needs a reason, such as -m 'replace a fan'", ErrInvalid)
+	}
+	if !r.Until.IsZero() && !r.Until.After(a.at) {
+		return s, fmt.Errorf("%w maintenance: its end is in the past", ErrInvalid)
+	}
+	for _, node := range nodes {
+		m := Maintenance{
+			Node: node, Reason: r.Why, Author: a.author, Since: a.at.UTC(), Until: r.Until.UTC(),
+			Stage: StageWaiting, Operation: r.Name,
+		}
+		if was, ok := s.Maintenance(node); ok {
+			m.Since, m.Stage = was.Since, was.Stage
+		}
+		s = s.putMaintenance(m)
+	}
+	return s, nil
+}
+
+// endMaintenance gives the maintenance of nodes to the operation that ends it. It ends at once for a node that was
+// never drained: nobody has worked on that, and jobs may run there.
+func (s State) endMaintenance(r Rollout, nodes []string) (State, error) {
+	if others := slices.DeleteFunc(slices.Clone(nodes), s.InMaintenance); len(others) > 0 {
+		return s, fmt.Errorf("maintenance of %s: %w; samara maintenance list shows all", NodeRange(others), ErrNotFound)
+	}
+	for _, node := range nodes {
+		m, _ := s.Maintenance(node)
+		if m.Stage != "" {
+			s = s.dropMaintenance(node)
+			continue
+		}
+		m.Operation = r.Name
+		s = s.putMaintenance(m)
+	}
+	return s, nil
+}
+
+// cancelMaintenance ends the maintenance of the nodes that an aborted operation has not drained.
+func (s State) cancelMaintenance(r Rollout) State {
+	for m := range s.Maintenances() {
+		if m.Operation == r.Name && m.Stage != "" {
+			s = s.dropMaintenance(m.Node)
+		}
+	}
+	return s
+}
+
+// followStage changes the maintenance of a node that enters a stage of r.
+func (s State) followStage(r Rollout, node string, stage Stage, a entryContext) State {
+	m, exists := s.Maintenance(node)
+	_, isNode := s.Node(node)
+	switch {
+	case r.Purpose == PurposeRepair && stage == StageFailed && !exists && isNode:
+		return s.putMaintenance(Maintenance{
+			Node: node, Reason: "repair failed", Author: a.author, Since: a.at.UTC(), Operation: r.Name, Unrepaired: true,
+		})
+	case m.Operation != r.Name:
+	case r.Purpose == PurposeMaintenanceStart && m.Stage != "":
+		if m.Stage = ""; stage == StageWaiting || stage == StageDrain {
+			m.Stage = stage
+		}
+		return s.putMaintenance(m)
+	case r.Purpose == PurposeMaintenanceEnd && (stage == StageReturn || stage == StageDone):
+		return s.dropMaintenance(node)
+	}
+	return s
+}
