@@ -26,6 +26,44 @@ type drain struct {
 
 	command string             // the last one that a controller sent; only applyResponse uses it
 	cancel  context.CancelFunc // ends it
+
+	withdrawn  atomic.Bool      // an operation keeps the node from jobs; see fleet.Withdrawal
+	withdrawal fleet.Withdrawal // the one that is carried out; only applyResponse uses it and the next field
+	withdraw   background
+}
+
+// followWithdrawal runs the drain command of a withdrawal, once the node has booted. With nil, the node takes jobs again.
+func (a *agent) followWithdrawal(ctx context.Context, order *fleet.Withdrawal) {
+	d := &a.drain
+	var want fleet.Withdrawal
+	if order != nil && a.timeline.hasReached(fleet.PhaseBooted) {
+		want = *order
+	}
+	was := d.withdrawn.Swap(order != nil)
+	if was == (order != nil) && want == d.withdrawal {
+		return
+	}
+	publish := func(state fleet.WithdrawalState) {
+		a.updateHealth(func(s *fleet.HealthReport) { s.Withdrawal = state })
+	}
+	d.withdraw.stop()
+	if d.withdrawal.Drain != "" {
+		a.timeline.setFailure("")
+	}
+	d.withdrawal = want
+	publish("")
+	switch {
+	case want.Drain != "":
+		a.log.Info("waiting until no job runs on this node, as a controller has asked")
+		publish(fleet.WithdrawalDraining)
+		d.withdraw.replace(ctx, func(ctx context.Context) {
+			if a.runDrain(ctx, want.Drain) {
+				publish(fleet.WithdrawalDrained)
+			}
+		})
+	case order == nil && a.timeline.hasReached(fleet.PhaseReady):
+		d.withdraw.replace(ctx, a.undrainNode)
+	}
 }
 
 // drainNode runs a command in place of the one that runs, and then reboots the node. "" ends the one that runs: the node takes jobs again.
@@ -89,7 +127,8 @@ func (a *agent) undrainStep() step.Step {
 		var command string
 		err := a.resets.retry(ctx, func() error {
 			command = *cmp.Or(a.drain.undrain.Load(), &a.manifest.Undrain)
-			if command == "" || a.drain.running.Load() || a.drain.quarantined.Load() || a.rebooting.Load() {
+			d := &a.drain
+			if command == "" || d.running.Load() || d.quarantined.Load() || d.withdrawn.Load() || a.rebooting.Load() {
 				command = ""
 				return nil
 			}

@@ -145,6 +145,7 @@ func (a *agent) applyEnrollment(key crypto.Signer, response fleet.EnrollResponse
 		return err
 	}
 	a.key, a.manifest = key, m
+	a.drain.withdrawn.Store(m.Withdrawal != nil)
 	a.setControllers(m.Controllers)
 	a.allowlist.Store(&m.Allowlist)
 	a.seeding.set(m.Seeding, m.SeedAfterBoot)

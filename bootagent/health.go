@@ -39,6 +39,8 @@ type health struct {
 	lackedDisks  bool      // they have not run, since the disks were not as declared
 	missingSince time.Time // when hardware was first missing; zero if none is
 
+	burnInFailure string // as checkFailure
+
 	devices string // deviceStamp at the last count; belongs to keepFiles
 
 	mu     sync.Mutex
@@ -119,6 +121,10 @@ func (a *agent) checkHealth(ctx context.Context) (string, error) {
 		if !healthy {
 			waits := !h.missingSince.IsZero() || h.currentPolicy().Quarantine && !compared
 			if a.publishVerdict(a.verdict()) != "" || waits {
+				continue
+			}
+			h.burnInFailure = a.burnIn(ctx)
+			if a.publishVerdict(a.verdict()) != "" || ctx.Err() != nil {
 				continue
 			}
 			if err := a.writeHealthyFile(); err != nil {
@@ -223,7 +229,8 @@ func (a *agent) check(ctx context.Context) {
 
 // verdict returns why the node must be quarantined, or "".
 func (a *agent) verdict() string {
-	failure, faults := cmp.Or(a.diskVerdict(), a.health.checkFailure), a.health.faultList()
+	failure := cmp.Or(a.diskVerdict(), a.health.checkFailure, a.health.burnInFailure)
+	faults := a.health.faultList()
 	if failure != "" || len(faults) == 0 || !a.health.currentPolicy().Quarantine {
 		return failure
 	}

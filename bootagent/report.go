@@ -1,6 +1,7 @@
 package bootagent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -230,6 +231,7 @@ func (a *agent) report() fleet.Report {
 	report.Files, report.Draining, report.Rebooting = a.files.report(), a.drain.running.Load(), a.rebooting.Load()
 	report.Prefetch = a.prefetch.report(a.seeding.pausedBySettings(), time.Now())
 	report.Health, report.Faults = a.health.snapshot() // last, so that they are not older than the phases and files
+	report.Health.Withdrawal = cmp.Or(report.Health.Withdrawal, fleet.WithdrawalPossible)
 	report.Wipe, report.BMC = a.wiping.report(), a.bmc.report()
 	report.Crash, report.Config, report.Disks = a.crash.text, a.cmdline.Config, a.disks.status()
 	if a.ownsMachine {
@@ -264,6 +266,9 @@ func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
 	if a.timeline.hasReached(fleet.PhaseSwitched) {
 		a.files.order(r)
 		a.drainNode(ctx, r.Drain)
+	}
+	if r.Withdrawal != nil || !r.Stale { // a controller that lags may not know of it
+		a.followWithdrawal(ctx, r.Withdrawal)
 	}
 	if r.Prefetch != nil || !r.Stale { // a controller that lags may not know of the order
 		a.prefetch.order(r.Prefetch)

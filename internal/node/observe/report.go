@@ -132,6 +132,7 @@ func boundReported(b *fleet.Boot) {
 		&b.Image.Name, &b.Failure, &b.Swarm.Paused, &b.Swarm.Allowlist, &b.Prefetch.Image.Name,
 		&b.Files.System.ID, &b.Files.Runtime.ID, &b.Files.Failure, &b.Files.Drift,
 		&b.Health.Failure, &b.Health.Checks, &b.Health.Hardware.GPUFiles,
+		(*string)(&b.Health.Withdrawal), &b.Health.BurnIn.Running, &b.Health.BurnIn.Passed, &b.Health.BurnIn.Failure,
 		(*string)(&b.BMC.State), &b.BMC.Changed, &b.BMC.Failure, (*string)(&b.Settings),
 	} {
 		*text = truncate(*text)
