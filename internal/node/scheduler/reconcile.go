@@ -1,0 +1,152 @@
+package scheduler
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+const (
+	busyInterval = 5 * time.Second  // between rounds while an operation is unfinished
+	idleInterval = 30 * time.Second // between other rounds
+
+	// registeredAfter is how long a node must be ready before it is returned although its daemon seems to be the one
+	// of an earlier boot. A new leader may have seen the daemon before it knew of the boot.
+	registeredAfter = 2 * time.Minute
+)
+
+// A View is what the schedulers said in one round.
+type View struct {
+	At      time.Time       // when the round began, by this controller's clock
+	Nodes   map[string]Node // it lacks the nodes whose scheduler did not answer
+	Unknown map[string]bool // the nodes whose scheduler has none of that name
+	Failure string          // why a scheduler did not answer, or did not do what it was asked
+}
+
+// A Reconciler runs on the leader. It drains the nodes that the state withholds from jobs, and returns the others once
+// they are ready. It compares instead of remembering, so it also finishes what an earlier leader or an aborted
+// operation has left. Only View may be called while another method runs.
+type Reconciler struct {
+	Schedulers map[fleet.Scheduler]Scheduler
+	State      func() fleet.State
+	Present    func(node string) fleet.Boot
+	Now        func() time.Time
+
+	view    atomic.Pointer[View]
+	step    fleet.Revision // State.LastStep in the last round
+	next    time.Time      // of the next round, if no operation changes
+	rest    time.Time      // until when a scheduler is left in peace in any case
+	daemons map[string]daemon
+}
+
+// A daemon is Node.Daemon, and the boot in which it was first seen.
+type daemon struct{ id, boot string }
+
+// View returns the result of the last round.
+func (r *Reconciler) View() View {
+	if v := r.view.Load(); v != nil {
+		return *v
+	}
+	return View{}
+}
+
+// Step makes a round if one is due. Call it about once a second. The error is also in the View.
+func (r *Reconciler) Step(ctx context.Context) error {
+	// The time comes before the state: whoever has changed that before View.At knows that the round respected it.
+	view := View{At: r.Now(), Nodes: map[string]Node{}, Unknown: map[string]bool{}}
+	state := r.State()
+	if view.At.Before(r.rest) || view.At.Before(r.next) && state.LastStep() == r.step {
+		return nil
+	}
+	nodes := map[fleet.Scheduler][]string{}
+	for n := range state.Nodes() {
+		if name := state.SchedulerOf(n); name != "" {
+			nodes[name] = append(nodes[name], n.Name)
+		}
+	}
+	interval := idleInterval
+	for one := range state.Operations() {
+		if !one.State.Ended() {
+			interval = busyInterval
+		}
+	}
+	var failed error
+	for _, name := range slices.Sorted(maps.Keys(nodes)) {
+		changed, err := r.reconcile(ctx, r.Schedulers[name], state, nodes[name], &view)
+		if changed && err == nil {
+			interval = time.Second // to see the result
+		}
+		failed = errors.Join(failed, err)
+	}
+	if failed != nil {
+		view.Failure = failed.Error()
+	}
+	r.view.Store(&view)
+	now := r.Now()
+	r.step, r.next, r.rest = state.LastStep(), now.Add(interval), now.Add(min(2*now.Sub(view.At), busyInterval))
+	return failed
+}
+
+// reconcile adds the nodes of one scheduler to a view, and reports whether it has drained or returned any.
+func (r *Reconciler) reconcile(
+	ctx context.Context, s Scheduler, state fleet.State, nodes []string, view *View,
+) (changed bool, err error) {
+	seen, err := s.Nodes(ctx)
+	if err != nil {
+		return false, err
+	}
+	drains := map[string][]string{} // by reason
+	var returns []string
+	for _, name := range nodes {
+		n, known := seen[name]
+		if !known {
+			view.Unknown[name] = true
+			continue
+		}
+		view.Nodes[name] = n
+		inService := r.isInService(name, n)
+		switch reason := state.Withholds(name); {
+		case reason != "" && (!n.Drained || n.Own && n.Reason != reason):
+			drains[reason] = append(drains[reason], name)
+		case reason == "" && n.Own && (inService || sleptThroughStop(state, n)):
+			returns = append(returns, name)
+		}
+	}
+	for _, reason := range slices.Sorted(maps.Keys(drains)) {
+		err = errors.Join(err, s.Drain(ctx, drains[reason], reason))
+	}
+	if len(returns) > 0 {
+		err = errors.Join(err, s.Return(ctx, returns))
+	}
+	return len(drains)+len(returns) > 0, err
+}
+
+// isInService reports whether a node is ready, and its scheduler has registered the daemon of its present boot. Slurm
+// takes a node that is returned before that for one that has rebooted unexpectedly, and ends its new jobs.
+func (r *Reconciler) isInService(name string, n Node) bool {
+	b, now := r.Present(name), r.Now()
+	if r.daemons == nil {
+		r.daemons = map[string]daemon{}
+	}
+	if d, known := r.daemons[name]; !known || d.id != n.Daemon {
+		r.daemons[name] = daemon{n.Daemon, b.ID}
+	}
+	isOfBoot := r.daemons[name].boot == b.ID || now.Sub(b.Progress().At) > registeredAfter
+	return b.IsReady(now) && !n.Lost && n.Daemon != "" && isOfBoot
+}
+
+// sleptThroughStop reports whether a stop of the cluster has drained a node that power saving had switched off, and
+// the cluster has been started since. That start leaves the node off, so it would never get ready.
+func sleptThroughStop(state fleet.State, n Node) bool {
+	if !n.Asleep || !strings.HasPrefix(n.Reason, "operation "+string(fleet.PurposeClusterStop)) {
+		return false
+	}
+	last, _ := state.LastOperation(fleet.PurposeClusterStop, fleet.PurposeClusterStart)
+	return last.State.Ended() && (last.Purpose == fleet.PurposeClusterStart || last.State == fleet.RolloutAborted)
+}
