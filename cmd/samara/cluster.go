@@ -61,6 +61,7 @@ func clusterTable(c api.ClusterView, pin string) table {
 		t.add("pause seeding", "while this command succeeds: "+c.Seeding.PauseCommand)
 	}
 	addServices(&t, c.Services)
+	addLimits(&t, c.Limits)
 	for _, key := range c.AuthorizedKeys {
 		t.add("ssh key", key)
 	}

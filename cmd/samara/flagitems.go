@@ -25,6 +25,7 @@ func itemFlagsOfSettings(kind string) []itemFlag {
 		{"filesystems.*.options", "filesystem-option", "`option` for mkfs, of the filesystem of --filesystem,"},
 		{"raid.*.devices", "raid-device", "member `path` of the array of --raid"},
 		{"groups", "group", "`group`"},
+		{"after", "after", "`profile` to wait for"},
 	}
 	if kind == fleet.ObjectNode {
 		lists = append(lists, itemFlag{"interfaces.*.aliases", "alias", "host `name` of the interface of --interface"})

@@ -35,6 +35,7 @@ func fieldsOf(kind string) []fieldFlag {
 		"tags.*":               {name: "tag", splitting: "tagadd"},
 		"resources.*":          {name: "resource"},
 		"checks.*":             {name: "check"},
+		"burn_in.*":            {name: "burn-in"},
 		"interfaces.*.type":    {short: "T"},
 		"interfaces.*.device":  {short: "N"},
 		"interfaces.*.mac":     {short: "H"},

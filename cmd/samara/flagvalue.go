@@ -21,7 +21,7 @@ type fieldValue struct {
 }
 
 // isCommand reports whether the values are commands, which may contain commas.
-func (v *fieldValue) isCommand() bool { return v.Path == "checks.*" }
+func (v *fieldValue) isCommand() bool { return v.Path == "checks.*" || v.Path == "burn_in.*" }
 
 // isList reports whether the field has several words or keys.
 func (v *fieldValue) isList() bool { return v.hasKeys() || v.Kind == fleet.KindList }

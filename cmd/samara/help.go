@@ -22,7 +22,7 @@ func commandHeadings(cmd *cobra.Command) []heading {
 		"samara": {
 			{"Set up a cluster", "init doctor serve controller network cluster disks import"},
 			{"Define what nodes boot", "node profile image overlay secret"},
-			{"Operate nodes", "power reboot rollout console ssh"},
+			{"Operate nodes", "power reboot rollout maintenance burn-in operation console ssh"},
 			{"Monitor and troubleshoot", "status top dashboard explain problem events webhook support-bundle"},
 			{"Manage the configuration", "export plan apply history diff watch rollback backup restore"},
 			{"Connect users and other tools", "user context hosts inventory"},
@@ -77,6 +77,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 			{"Image distribution", "*-upload pause-* image-hash"},
 			{"DNS and time", "dns* *-dns-forward remove-dns-record controller-time"},
 			{"New machines and BMCs", "switch-ports bmc-write"},
+			{"Power and repairs", "max-starting repair-*"},
 		}
 	case "samara rollout start":
 		headings = []heading{
@@ -107,7 +108,8 @@ func fieldHeadings() []heading {
 		{"Disks and partitions", "disk disk-* remove-disk partition partition-* remove-partition"},
 		{"RAID arrays", "raid raid-* *-raid-device remove-raid"},
 		{"Filesystems", "filesystem filesystem-* *-filesystem-option remove-filesystem"},
-		{"Health checks and draining", "check* on-fault drain undrain"},
+		{"Health checks and draining", "check* on-fault scheduler drain undrain"},
+		{"Order, budgets, repair and burn-in", "after *-after max-down rack-max-starting repair burn-in*"},
 		{"Expected hardware", "hardware-*"},
 		{"Image distribution", "seed-after-boot upload-limit prefetch-ram"},
 		{"Trusted boot", "secure-boot attestation asset-key"},

@@ -174,6 +174,9 @@ func nodeTable(n api.NodeView, now time.Time) table {
 	if note := n.LivenessNote(); note != "" {
 		t.add("note", note)
 	}
+	if n.Maintenance != nil {
+		t.add("maintenance", describeMaintenance(*n.Maintenance))
+	}
 	if n.Failure != "" {
 		t.add("failure", n.Failure)
 	}

@@ -40,7 +40,8 @@ answer switch them off and on. "samara node list" shows how they boot.`
 
 // newPowerAction returns the command for an action. One that ends what runs on a machine asks for confirmation.
 func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
-	var yes, dryRun bool
+	var o operationFlags
+	var ordered bool
 	cmd := &cobra.Command{
 		Use: string(action) + " NODES", Short: short, Args: cobra.MinimumNArgs(1), ValidArgsFunction: a.completeNodes,
 		Example: fmt.Sprintf("  samara power %s 'n[001-100]'\n  samara power %s @rack3", action, action),
@@ -51,13 +52,22 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 		a.failEmptyFlag(cmd)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if ordered {
+			return a.runOperation(cmd, powerOperation(action, joinArgs(args)), o, action != power.On)
+		}
+		if o.detach || o.timeout != 0 {
+			return usagef("--detach and --stage-timeout need --%s", orderedFlag(action))
+		}
 		act := func(ctx context.Context, c *api.Client, nodes []api.NodeView, bar *progressBar) error {
 			var losses []string
 			if powerplan.Boots(action) {
 				losses = a.bootLosses(ctx, c, nodes)
 			}
+			if action != power.Status {
+				losses = append(losses, a.oversteps(ctx, c, action, nodes)...)
+			}
 			plan := powerplan.New(action, joinArgs(args), nodes, losses)
-			if dryRun {
+			if o.DryRun {
 				return a.print(cmd, a.planPower(cmd, plan))
 			}
 			if err := printWarnings(cmd, append(powerplan.Consequences(action, nodes), losses...)...); err != nil {
@@ -66,7 +76,7 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 			if action != api.PowerReboot {
 				plan.Question = "power " + plan.Question
 			}
-			if err := a.confirm(cmd, yes || !plan.Confirm, plan.Question); err != nil {
+			if err := a.confirm(cmd, o.yes || !plan.Confirm, plan.Question); err != nil {
 				return err
 			}
 			names := namesOfNodes(nodes)
@@ -82,12 +92,36 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 		return a.readViews(cmd, args, none, act)
 	}
 	if powerplan.Interrupts(action) {
-		yesFlag(cmd, &yes)
+		yesFlag(cmd, &o.yes)
 	}
 	if action != power.Status {
-		cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show the nodes, their states and their BMCs, and send nothing")
+		cmd.Flags().BoolVar(&o.DryRun, "dry-run", false, "show the nodes, their states and their BMCs, and send nothing")
+		cmd.Flags().BoolVar(&ordered, orderedFlag(action), false, map[string]string{
+			"wait":  "start the nodes in order and at the allowed pace, and wait until they are ready; needs a quorum",
+			"drain": "wait for the jobs of the nodes first, and respect budgets, order and pace; needs a quorum",
+		}[orderedFlag(action)])
+		o.addWaiting(cmd)
 	}
 	return cmd
+}
+
+// orderedFlag returns the name of the flag that makes an operation of a power action.
+func orderedFlag(action power.Action) string {
+	if action == power.On {
+		return "wait"
+	}
+	return "drain"
+}
+
+// powerOperation returns the request for that operation.
+func powerOperation(action power.Action, selection string) api.OperationRequest {
+	switch action {
+	case power.On:
+		return api.OperationRequest{Purpose: fleet.PurposePowerOn, Select: selection}
+	case power.Soft, power.Off:
+		return api.OperationRequest{Purpose: fleet.PurposePowerOff, Select: selection, Power: action}
+	}
+	return api.OperationRequest{Purpose: fleet.PurposeReboot, Select: selection, Power: action}
 }
 
 func newNodeIdentify(a *app) *cobra.Command {

@@ -42,6 +42,17 @@ func namesOfNodes(nodes []api.NodeView) []string {
 	return mapSlice(nodes, func(n api.NodeView) string { return n.Name })
 }
 
+// oversteps returns warnings about the budgets and the pace that an action exceeds. A failure stops no power action.
+func (a *app) oversteps(ctx context.Context, c *api.Client, action power.Action, nodes []api.NodeView) []string {
+	ctx, cancel := context.WithTimeout(ctx, a.timeout)
+	defer cancel()
+	plan, err := c.PlanPower(ctx, api.PowerPlanRequest{Select: hostlist.Fold(namesOfNodes(nodes)), Action: action})
+	if err != nil && !errors.Is(err, fleet.ErrNotFound) { // a controller of an earlier release has no budgets
+		return []string{"cannot check the budgets of profiles: " + err.Error()}
+	}
+	return plan.Oversteps
+}
+
 // bootLosses returns warnings about the data that the next boots of nodes destroy. A failure stops no power action.
 func (a *app) bootLosses(ctx context.Context, c *api.Client, nodes []api.NodeView) []string {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)

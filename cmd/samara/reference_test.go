@@ -278,6 +278,7 @@ func settingsTable(t *testing.T, root *cobra.Command, kind, section string, obje
 		name := strings.ReplaceAll(s.path[strings.LastIndex(s.path, ".")+1:], "_", "-")
 		name = cmp.Or(map[string]string{
 			"authorized_keys": "ssh-key", "dns.serve": "dns", "dns.forward": "dns-forward", "dns.records": "dns-record",
+			"repair.at_once": "repair-at-once", "repair.per_day": "repair-per-day", "repair.after": "repair-after",
 		}[s.path], name)
 		if set.Flags().Lookup(name) == nil {
 			t.Errorf("%s has no flag --%s for the field %s", set.CommandPath(), name, s.path)

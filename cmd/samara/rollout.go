@@ -3,26 +3,23 @@ package main
 import (
 	"context"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/change/rollout"
-	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 func newRollout(a *app) *cobra.Command {
+	k := rollouts()
 	return group("rollout", "Move nodes to an image version or a configuration in waves",
-		newRolloutStart(a), newRolloutStatus(a), newRolloutWatch(a), newRolloutList(a), newRolloutReport(a),
+		newRolloutStart(a), newRolloutStatus(a, k), newRolloutWatch(a, k), newRolloutList(a), newRolloutReport(a, k),
 		newRolloutPromote(a),
-		a.newRolloutChange("pause", "Begin no further wave of a rollout", fleet.RolloutPaused),
-		a.newRolloutChange("resume", "Continue a paused rollout, and count failures from zero", fleet.RolloutRunning),
-		a.newRolloutChange("abort", "End a rollout, and return nodes that never ran its target", fleet.RolloutAborted))
+		a.newRolloutChange(k, "pause", "Begin no further wave of a rollout", fleet.RolloutPaused),
+		a.newRolloutChange(k, "resume", "Continue a paused rollout, and count failures from zero", fleet.RolloutRunning),
+		a.newRolloutChange(k, "abort", "End a rollout, and return nodes that never ran its target", fleet.RolloutAborted))
 }
 
 func newRolloutStart(a *app) *cobra.Command {
@@ -32,15 +29,18 @@ func newRolloutStart(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "start [IMAGE[:VERSION]] NODES",
 		Short: "Move nodes to an image version or a configuration in waves",
-		Long: `Move nodes to an image version in waves. First a canary reboots. Once it is
-ready and has passed its health checks, the next wave begins, up to four times
-as large as all before it together. If more nodes fail than --max-failures
-allows, or all of a wave, the rollout is paused. With --rollback, all its nodes
-return to what they had.
+		Long: `Move nodes to an image version in waves. First the canaries reboot: one of each
+profile and kind of hardware. Once they are ready and have passed their health
+checks, the next wave begins, up to four times as large as all before it
+together. If more nodes fail than --max-failures allows, or all of a wave, or the
+last canary of a kind, the rollout is paused. With --rollback, all its nodes
+return to what they had. Within a wave, nodes wait for the settings after,
+max_down, rack_max_starting and max_starting.
 
-Nodes with the setting drain reboot when they have no jobs; on others, jobs end.
-Nodes that are off stay off, and prove nothing: without a canary that runs, the
-rollout stops at its first wave.
+Nodes with the setting scheduler or drain reboot when they have no jobs; on
+others, jobs end. Nodes in maintenance are left out. Nodes that are off stay off,
+and prove nothing: without a canary that runs, the rollout stops at its first
+wave.
 
 The nodes of a wave get the version when the wave begins, and boot it from then
 on. The others keep what they have, even if they reboot. Nodes that run the
@@ -101,7 +101,7 @@ since "samara node hold". With --reboot they only reboot.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&q.Name, "name", "", "`name` of the rollout; default: that of the image version")
-	f.StringVar(&q.Canaries, "canaries", "", "`nodes` of the first wave; default: the first healthy one")
+	f.StringVar(&q.Canaries, "canaries", "", "`nodes` of the first wave; default: a healthy one of each kind")
 	f.BoolVar(&reboot, "reboot", false, "reboot nodes without a new image")
 	f.StringVar(&q.Revision, "revision", "", "move nodes to this `revision` of the configuration, or to the latest")
 	f.StringVar((*string)(&q.Method), "method", "", "`method`: refresh, soft-reboot, kexec, reboot or power; default: the fastest that applies the change")
@@ -122,20 +122,6 @@ since "samara node hold". With --reboot they only reboot.`,
 	return cmd
 }
 
-func newRolloutStatus(a *app) *cobra.Command {
-	cmd := &cobra.Command{
-		Use:               "status [ROLLOUT]",
-		Short:             "Show how far a rollout is; default: the latest",
-		Example:           "  samara rollout status\n  samara rollout status debian-5",
-		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: a.completeArgs(1, rolloutNames),
-	}
-	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		v, err := findRollout(ctx, cmd, c, args)
-		return result{data: v, text: formatRollout(v)}, err
-	})
-}
-
 func newRolloutPromote(a *app) *cobra.Command {
 	var o api.ChangeOptions
 	var yes bool
@@ -148,10 +134,10 @@ the version, and follow later promotions. The default is the latest rollout.
 The command asks first if a later version is the current one.`,
 		Example:           "  samara rollout promote\n  samara rollout promote debian-5 --dry-run",
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: a.completeArgs(1, rolloutNames),
+		ValidArgsFunction: a.completeArgs(1, rollouts().names),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			v, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.RolloutView, error) {
-				return findRollout(ctx, cmd, c, args)
+				return rollouts().find(ctx, cmd, c, args)
 			})
 			if err == nil && v.Superseded {
 				err = a.confirm(cmd, yes || o.DryRun, "take the current version of the image back to "+v.Image.String())
@@ -167,23 +153,6 @@ The command asks first if a later version is the current one.`,
 	yesFlag(cmd, &yes)
 	changeFlags(cmd, &o)
 	return cmd
-}
-
-func newRolloutWatch(a *app) *cobra.Command {
-	return &cobra.Command{
-		Use:   "watch [ROLLOUT]",
-		Short: "Follow a rollout until it ends or pauses; default: the latest",
-		Long: `Print a line for each change of a rollout until it ends or pauses. The exit
-status is 0 only if it is done and no node has failed.`,
-		Example:           "  samara rollout watch\n  samara rollout watch debian-5",
-		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: a.completeArgs(1, rolloutNames),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				return a.waitForRollout(ctx, cmd, c, args)
-			})
-		},
-	}
 }
 
 // newNodeHold returns "node hold" or "node unhold".
@@ -216,96 +185,6 @@ MAC or IP address changes.`,
 	})
 }
 
-// findRollout returns the rollout that the arguments name, or else the latest, with a notice if others have not ended.
-func findRollout(ctx context.Context, cmd *cobra.Command, c *api.Client, args []string) (api.RolloutView, error) {
-	all, err := c.Rollouts(ctx)
-	if err != nil {
-		return api.RolloutView{}, err
-	}
-	for i, v := range all {
-		if len(args) > 0 && v.Name == args[0] {
-			return v, nil
-		}
-		if len(args) == 0 && !v.OnlyReturns() {
-			if others := unfinishedRollouts(all[i+1:]); len(others) > 0 {
-				cmd.PrintErrf("%s is the latest rollout; these have not ended: %s\n", v.Name, joinRollouts(others))
-			}
-			return v, nil
-		}
-	}
-	return api.RolloutView{}, fmt.Errorf("rollout: %w; samara rollout list shows all", fleet.ErrNotFound)
-}
-
-// rolloutToChange returns the name in the arguments, or else that of the only rollout that can get into a state.
-func rolloutToChange(ctx context.Context, c *api.Client, args []string, state fleet.RolloutState) (string, error) {
-	if len(args) > 0 {
-		return args[0], nil
-	}
-	all, err := c.Rollouts(ctx)
-	if err != nil {
-		return "", err
-	}
-	fit := unfinishedRollouts(all)
-	others := slices.DeleteFunc(slices.Clone(fit), func(v api.RolloutView) bool { return v.State == state })
-	if len(others) > 0 {
-		fit = others
-	}
-	switch len(fit) {
-	case 0:
-		return "", fmt.Errorf("running or paused rollout: %w; samara rollout list shows all", fleet.ErrNotFound)
-	case 1:
-		return fit[0].Name, nil
-	}
-	return "", usagef("name one of these rollouts: %s", joinRollouts(fit))
-}
-
-func unfinishedRollouts(all []api.RolloutView) []api.RolloutView {
-	return slices.DeleteFunc(slices.Clone(all), func(v api.RolloutView) bool { return v.State.Ended() })
-}
-
-// joinRollouts returns "debian-5 (running), reboot-9 (paused)".
-func joinRollouts(all []api.RolloutView) string {
-	names := mapSlice(all, func(v api.RolloutView) string { return fmt.Sprintf("%s (%s)", v.Name, v.State) })
-	return strings.Join(names, ", ")
-}
-
-const rolloutPoll = 2 * time.Second
-
-// waitForRollout prints a line for each change of a rollout until no further step follows by itself.
-func (a *app) waitForRollout(ctx context.Context, cmd *cobra.Command, c *api.Client, args []string) error {
-	if a.output != "json" {
-		a.ignoreFormat(cmd, "rollout watch prints a stream, as text or as json")
-	}
-	for last := ""; ; {
-		v, err := findRollout(ctx, cmd, c, args)
-		if err != nil && (last == "" || !isTemporary(err)) {
-			return err
-		}
-		if err == nil {
-			args = []string{v.Name}
-			if line := strings.TrimSuffix(rolloutSummary(v)+"; "+v.Blocked, "; "); line != last {
-				last = line
-				if err := a.printLine(cmd, v, line); err != nil {
-					return err
-				}
-			}
-			switch {
-			case v.State == fleet.RolloutDone && v.Promote && v.Reason != "":
-				return fmt.Errorf("rollout %s is done, but %s", v.Name, printable(v.Reason))
-			case v.State == fleet.RolloutDone && len(v.Failed) == 0:
-				return nil
-			case v.State == fleet.RolloutPaused && len(v.Failed) == 0:
-				return fmt.Errorf("rollout %s is paused: %s; samara rollout status %[1]s", v.Name, printable(v.Reason))
-			case v.State != fleet.RolloutRunning:
-				return fmt.Errorf("rollout %s is %s, and %s failed; samara rollout status %s", v.Name, v.State, count(len(v.Failed), "node"), v.Name)
-			}
-		}
-		if err := retry.Sleep(ctx, rolloutPoll); err != nil {
-			return err
-		}
-	}
-}
-
 func newRolloutList(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "list",
@@ -326,37 +205,6 @@ after the rollout has ended.`,
 					fmt.Sprintf("%d/%d", v.CountReady(), v.CountNodes()), fmt.Sprint(len(v.Failed)), ago(v.Started, time.Now()),
 					fmt.Sprintf("%d/%d", v.CountReached(), v.CountNodes()))
 			}
-			return result{data: all, table: t, names: mapSlice(all, func(v api.RolloutView) string { return v.Name })}, err
+			return result{data: all, table: t, names: namesOfRollouts(all)}, err
 		})
-}
-
-func (a *app) newRolloutChange(verb, short string, state fleet.RolloutState) *cobra.Command {
-	var o api.ChangeOptions
-	cmd := a.showCommand(&cobra.Command{
-		Use:               verb + " [ROLLOUT]",
-		Short:             short,
-		Long:              short + ".\nThe name is needed only if several rollouts fit.",
-		Example:           fmt.Sprintf("  samara rollout %s\n  samara rollout %[1]s debian-5 --dry-run", verb),
-		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: a.completeArgs(1, rolloutNames),
-	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		name, err := rolloutToChange(ctx, c, args, state)
-		if err != nil {
-			return result{}, err
-		}
-		v, err := c.SetRollout(ctx, name, state, o)
-		text := formatRollout(v) + paragraph(v.AbortLines(hostlist.Fold))
-		if o.DryRun {
-			text += "\ndry run: nothing was changed\n"
-		}
-		return result{data: v, text: text}, err
-	})
-	ignoredYesFlag(cmd)
-	changeFlags(cmd, &o)
-	return cmd
-}
-
-func rolloutNames(ctx context.Context, c *api.Client) ([]string, error) {
-	all, err := c.Rollouts(ctx)
-	return mapSlice(all, func(v api.RolloutView) string { return v.Name }), err
 }

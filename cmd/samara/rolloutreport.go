@@ -17,21 +17,21 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
-func newRolloutReport(a *app) *cobra.Command {
+func newRolloutReport(a *app, k operationKind) *cobra.Command {
 	var page string
 	cmd := &cobra.Command{
-		Use:   "report [ROLLOUT]",
-		Short: "Show how long the waves of a rollout took, and why; default: the latest",
-		Long: `Show how long the waves of a rollout took, in which part of their boot nodes spent
-the time, who sent them the image, which were off or failed, and each pause.
-Controllers remember the last four boots of each node: make the report soon after
-the rollout.`,
-		Example:           "  samara rollout report debian-5\n  samara rollout report debian-5 --html debian-5.html",
+		Use:   k.use("report"),
+		Short: "Show how long the waves of " + k.one + " took, and why; default: the latest",
+		Long: `Show how long the waves of ` + k.one + ` took, in which part of their boot
+nodes spent the time, who sent them the image, which were off or failed, and each
+pause. Controllers remember the last four boots of each node, so make the report
+soon.`,
+		Example:           k.examples("report NAME", "report NAME --html NAME.html"),
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: a.completeArgs(1, rolloutNames),
+		ValidArgsFunction: a.completeArgs(1, k.names),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-				v, err := findRollout(ctx, cmd, c, args)
+				v, err := k.find(ctx, cmd, c, args)
 				if err != nil {
 					return result{}, err
 				}
@@ -111,6 +111,12 @@ func (s reportSummary) String() string {
 	}
 	if s.Sources != "" {
 		text += "\n" + s.Sources + "\n"
+	}
+	if s.Why != "" {
+		text += "\nreason: " + printable(s.Why) + "\n"
+	}
+	if s.Evidence != "" {
+		text += "\nBefore the repair:\n" + s.Evidence
 	}
 	return text + paragraph(s.Absent) + paragraph(s.Paused) + formatReasons(s.RolloutView)
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -21,9 +22,12 @@ With --controller-time on, nodes take their time from the controllers.
 of a node: with confirm it becomes that node when you confirm it, and with auto
 by itself.
 
-With --bmc-write on, nodes that have bmc.write configure their BMCs at boot.`
+With --bmc-write on, nodes that have bmc.write configure their BMCs at boot.
 
-// serviceFlags are the flags of samara cluster set for fleet.Services.
+--max-starting limits how many machines operations start at a time. The flags
+--repair-* limit the repairs of nodes that have the setting repair.`
+
+// serviceFlags are the flags of samara cluster set for fleet.Services and fleet.Limits.
 type serviceFlags struct {
 	forward, records, removedRecords []string
 	items                            itemChanges
@@ -41,6 +45,10 @@ func (s *serviceFlags) add(cmd *cobra.Command) {
 	f.String("controller-time", "", "whether nodes take their time from the controllers: `on|off`")
 	f.String("switch-ports", "", "whether switch ports identify new machines: `off|confirm|auto`")
 	f.String("bmc-write", "", "whether nodes with bmc.write configure their BMCs: `on|off`")
+	f.String("max-starting", "", "`number` of machines that operations start at a time; 0 for no limit")
+	f.String("repair-at-once", "", "`number` of nodes that repairs restart at the same time; default: 2")
+	f.String("repair-per-day", "", "`number` of repairs of one node in 24 hours; default: 2")
+	f.String("repair-after", "", "`duration` for which a node must have been broken before its repair; default: 2m")
 	refuseEmpty(cmd, "dns", "dns-record", "remove-dns-record", "controller-time", "switch-ports", "bmc-write")
 }
 
@@ -51,6 +59,10 @@ func (s *serviceFlags) change(cmd *cobra.Command, p *api.Patch) (fields []fieldC
 		{"controller-time", "controller_time"},
 		{"switch-ports", "switch_ports"},
 		{"bmc-write", "bmc_write"},
+		{"max-starting", "max_starting"},
+		{"repair-at-once", "repair.at_once"},
+		{"repair-per-day", "repair.per_day"},
+		{"repair-after", "repair.after"},
 	} {
 		if cmd.Flags().Changed(f.flag) {
 			fields = append(fields, fieldChange{f.flag, f.field, cmd.Flag(f.flag).Value.String()})
@@ -83,4 +95,14 @@ func addServices(t *table, s fleet.Services) {
 	t.add("controller time", onOff(s.ControllerTime))
 	t.add("switch ports", string(cmp.Or(s.SwitchPorts, fleet.SwitchPortsOff)))
 	t.add("bmc write", onOff(s.BMCWrite))
+}
+
+// addLimits adds the rows of samara cluster show for s.
+func addLimits(t *table, s fleet.Limits) {
+	if s.MaxStarting > 0 {
+		t.add("max starting", count(s.MaxStarting, "machine"))
+	}
+	if r := s.Repair; r != (fleet.RepairLimits{}) {
+		t.add("repairs", fmt.Sprintf("%d at once, %d a day for each node, after %s", r.Concurrent(), r.Daily(), r.Delay()))
+	}
 }

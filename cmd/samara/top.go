@@ -54,7 +54,7 @@ func overviewSections(o api.Activity, now time.Time) []section {
 	head := fmt.Sprintf("%s  %s  revision %d  %s\n",
 		orDash(s.Cluster), formatQuorum(s.Controllers), s.Revision, now.Format(time.TimeOnly))
 	var rollouts, downloads, slow strings.Builder
-	for _, v := range o.Rollouts {
+	for _, v := range slices.Concat(o.Rollouts, o.Operations) {
 		fmt.Fprintf(&rollouts, "rollout %s\n", rolloutSummary(v))
 	}
 	for _, v := range o.Swarms {

@@ -14,12 +14,18 @@ type Activity struct {
 	Status   Status        `json:"status"`
 	Rollouts []RolloutView `json:"rollouts"` // that have not ended, the latest first
 	Swarms   []SwarmView   `json:"swarms"`   // of the image versions that most nodes download
+
+	Operations []RolloutView `json:"operations,omitempty"` // the others that have not ended, the latest first
 }
 
 func (s *Server) activity(ctx context.Context, r *Request, _ None) (Activity, error) {
 	a := Activity{Status: s.statusOf(ctx, r.State, r.may(operators)), Rollouts: []RolloutView{}}
-	for _, v := range s.rolloutCluster(r.State).UnfinishedViews() {
+	cluster := s.rolloutCluster(r.State)
+	for _, v := range cluster.UnfinishedViews() {
 		a.Rollouts = append(a.Rollouts, described(v))
+	}
+	for _, v := range cluster.OtherViews() {
+		a.Operations = append(a.Operations, described(v))
 	}
 	for _, v := range s.activeSwarms(s.source()) {
 		a.Swarms = append(a.Swarms, filledSwarm(v))

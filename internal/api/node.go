@@ -331,12 +331,13 @@ type ClusterView struct {
 	Keys           Keys               `json:"keys"`
 
 	fleet.Services
+	fleet.Limits
 }
 
 func viewCluster(c fleet.Cluster, keys Keys) ClusterView {
 	return ClusterView{Keys: keys, Name: c.Name, ID: c.ID, CA: string(c.CA), AuthorizedKeys: c.AuthorizedKeys, Controllers: c.Controllers,
 		Seeding: c.Seeding, ImageHash: c.ImageHash, Format: max(1, c.Format), Revision: c.Revision,
-		DisksEnabled: c.DisksEnabled, Services: c.Services}
+		DisksEnabled: c.DisksEnabled, Services: c.Services, Limits: c.Limits}
 }
 
 // A ProfileView is a profile without secrets.

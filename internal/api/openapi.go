@@ -214,6 +214,7 @@ func queryParameter(name string) parameter {
 		objectParam:   text("only changes of this object: KIND/NAME, such as node/n1 or image/debian, or cluster"),
 		KeysOfParam:   text("only the host keys of these nodes, such as n[1-9]; if it is empty, none"),
 		resolvedParam: flag("include the settings that come from profiles"),
+		nameParam:     text("only the operation with this name"),
 		selectParam:   text("only these nodes, such as n[1-9],@rack3,&profile=gpu,!n7"),
 		emptyParam:    flag("a selection without nodes gives an empty list, not the error not_found"),
 		briefParam:    flag("without the fields that take most room, such as interfaces, bmc, tags and resources"),

@@ -28,9 +28,10 @@ type OverviewLine struct {
 	Selection   *OverviewSelection    `json:"selection,omitzero"` // if the request has one
 	Problems    []OverviewProblem     `json:"problems,omitzero"`
 	Controllers []ControllerView      `json:"controllers,omitzero"`
-	Rollouts    []rollout.Description `json:"rollouts,omitzero"`  // that have not ended
-	Downloads   []Download            `json:"downloads,omitzero"` // of the image versions that nodes fetch now
-	Phases      []nodestate.PhaseTime `json:"phases,omitzero"`    // of the latest boots
+	Rollouts    []rollout.Description `json:"rollouts,omitzero"`   // that have not ended
+	Operations  []rollout.Description `json:"operations,omitzero"` // the others that have not ended
+	Downloads   []Download            `json:"downloads,omitzero"`  // of the image versions that nodes fetch now
+	Phases      []nodestate.PhaseTime `json:"phases,omitzero"`     // of the latest boots
 }
 
 // An OverviewSummary is the part of a Status that does not grow with the cluster.
@@ -114,6 +115,7 @@ func (p picture) since(earlier picture) OverviewLine {
 		Problems:    ifChanged(earlier.Problems, p.Problems),
 		Controllers: ifChanged(earlier.Controllers, p.Controllers),
 		Rollouts:    ifChanged(earlier.Rollouts, p.Rollouts),
+		Operations:  ifChanged(earlier.Operations, p.Operations),
 		Downloads:   ifChanged(earlier.Downloads, p.Downloads),
 		Phases:      ifChanged(earlier.Phases, p.Phases),
 	}

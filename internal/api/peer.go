@@ -57,6 +57,10 @@ type Heartbeat struct {
 	Dashboard    string          `json:"dashboard,omitempty"` // URL of its dashboard, if it serves one
 
 	MaxRequest int64 `json:"max_request,omitempty"` // bytes that its swarm port serves at once; 0: see Format
+
+	// The time in which at least one controller has always run, and its length. An earlier release sends neither.
+	Epoch    string        `json:"epoch,omitempty"`
+	EpochAge time.Duration `json:"epoch_age_ns,omitempty"`
 }
 
 // HearsParam has the ids of the asking controller and of those whose observations it receives. Controllers up to format

@@ -78,7 +78,18 @@ func (s *Server) planPower(ctx context.Context, r *Request, q PowerPlanRequest) 
 	if powerplan.Boots(q.Action) {
 		losses = s.diskSource().Losses(ctx, r.State, names)
 	}
-	return powerplan.New(q.Action, q.Select, nodes, losses), nil
+	oversteps := s.rolloutCluster(r.State).Oversteps(q.Action, names)
+	plan := powerplan.New(q.Action, q.Select, nodes, append(losses, oversteps...))
+	plan.Oversteps = oversteps
+	return plan, nil
+}
+
+// PlanPower returns the preview of a power action.
+func (c *Client) PlanPower(ctx context.Context, r PowerPlanRequest) (plan powerplan.PowerPlan, err error) {
+	request := newRequest(planPower, r, nil)
+	request.ReadOnly = true
+	err = c.Call(ctx, request, &plan)
+	return plan, err
 }
 
 // A PowerCheckRequest asks what the BMCs of nodes offer.

@@ -68,7 +68,7 @@ func (s *Server) facts(state fleet.State, nodes nodestate.Summary) problem.Facts
 		f.Webhooks = s.Notifier.Failing(state)
 	}
 	cluster := sync.OnceValue(func() rollout.Cluster { return s.rolloutCluster(state) })
-	for r := range state.Rollouts() {
+	for r := range state.Operations() {
 		if r.State == fleet.RolloutRunning {
 			f.Rollouts = append(f.Rollouts, cluster().View(r))
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/precheck"
+	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 )
@@ -19,7 +20,7 @@ var (
 	startRollout = Endpoint[RolloutRequest, RolloutView]{method: http.MethodPost, pattern: "/v1/rollouts", allow: operators, changes: true,
 		doc: "Move nodes to an image version or a revision in waves. A dry run returns the waves."}
 	setRollout = Endpoint[RolloutChange, RolloutView]{method: http.MethodPost, pattern: "/v1/rollouts/{rollout}", allow: operators, changes: true,
-		doc: "Pause, resume or abort a rollout. An abort returns the nodes that never ran its target."}
+		doc: "Pause, resume or abort a rollout or an operation. An abort returns the nodes that never ran its target."}
 	promoteRollout = Endpoint[None, Change]{
 		method:  http.MethodPost,
 		pattern: "/v1/rollouts/{rollout}/promote",
@@ -28,7 +29,7 @@ var (
 		doc:     "Make the image of a rollout that is done the current version, and remove the pins of its nodes.",
 	}
 	reportRollout = Endpoint[None, RolloutReport]{method: http.MethodGet, pattern: "/v1/rollouts/{rollout}/report", allow: viewers, reads: consistentRead,
-		doc: "A rollout, and the boots of its nodes."}
+		doc: "A rollout or an operation, and the boots of its nodes."}
 	holdNodes = Endpoint[HoldRequest, fleet.HoldNodes]{method: http.MethodPost, pattern: "/v1/nodes/hold", allow: operators, changes: true,
 		doc: "Hold nodes at the present configuration until a rollout moves them, or end that."}
 )
@@ -54,11 +55,17 @@ type (
 
 // rolloutCluster returns a state with the present observations.
 func (s *Server) rolloutCluster(state fleet.State) rollout.Cluster {
-	return rollout.Cluster{State: state, Latest: s.Journal.Latest(), Ran: s.Journal.LastImage, Now: s.Now()}
+	c := rollout.Cluster{State: state, Latest: s.Journal.Latest(), Ran: s.Journal.LastImage, Now: s.Now()}
+	if repair.IsUnfinished(state) {
+		c.Assessment = repair.Assess(state, s.observations(state, state.ResolveAll()).Sum(state.Nodes()))
+	}
+	return c
 }
 
+// described returns a view for an answer. Only a report has the stage of each node, and the evidence of a repair.
 func described(v RolloutView) RolloutView {
 	v.Description = rollout.Describe(v)
+	v.Progress, v.Evidence = nil, ""
 	return v
 }
 
@@ -96,7 +103,8 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	}
 	view := cluster.View(plan)
 	losses := precheck.RolloutLosses(ctx, s.diskSource(), cluster, plan)
-	view.Warnings = slices.Concat(view.Warnings, losses, warnings)
+	selected, _ := s.selectNodes(r, q.Select) // the plan has returned its error
+	view.Warnings = slices.Concat(view.Warnings, losses, warnings, cluster.LeftOut(selected), cluster.Forecast(plan))
 	view.Downloads = cluster.Downloads(plan)
 	if q.Method == "" || q.Method == fleet.MethodSoftReboot {
 		view.Obstacles = cluster.Obstacles(plan.Image, slices.Concat(plan.Waves...))
@@ -121,6 +129,9 @@ func (s *Server) holdNodes(ctx context.Context, r *Request, q HoldRequest) (flee
 
 func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (RolloutView, error) {
 	set := fleet.SetRollout{Name: r.PathValue("rollout"), State: c.State}
+	if one, _ := r.State.Rollout(set.Name); one.Purpose.IsClusterWide() && c.State == fleet.RolloutRunning {
+		set.Epoch = s.Epoch()
+	}
 	_, err := s.Change(ctx, r, set)
 	if err != nil {
 		return RolloutView{}, err
@@ -187,6 +198,10 @@ func (s *Server) reportRollout(_ context.Context, r *Request, _ None) (RolloutRe
 	}
 	report := s.rolloutCluster(r.State).Report(one, s.Journal.Boots)
 	report.RolloutView = described(report.RolloutView)
+	report.Progress = one.Progress
+	if r.may(operators) { // the evidence has lines of the node's log
+		report.Evidence = one.Evidence
+	}
 	return report, nil
 }
 

@@ -53,6 +53,8 @@ type Config struct {
 	LastEnrolled func(node string) time.Time
 	// Runs reports whether the machine of a node may be running or booting. nil means that none does.
 	Runs func(node string) bool
+	// Epoch returns the present epoch of the controllers: see fleet.Rollout.
+	Epoch func() string
 	// Authority signs certificates for users.
 	Authority func(fleet.Cluster) (*identity.Authority, error)
 	// NewKeys creates the successors of a cluster's keys.
@@ -134,6 +136,9 @@ type Server struct {
 func New(c Config) *Server {
 	if c.Now == nil {
 		c.Now = time.Now
+	}
+	if c.Epoch == nil {
+		c.Epoch = func() string { return "" }
 	}
 	if c.CheckFormat == nil {
 		c.CheckFormat = func(context.Context, fleet.Entry) error { return nil }

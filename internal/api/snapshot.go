@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/fleet/selection"
+	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -90,7 +91,8 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 		Silenced: len(found.Problems(problem.Query{Silenced: true})),
 	}
 	reported := rollout.Cluster{State: state, Latest: source.Latest, Ran: source.Ran, Now: source.Now}
-	next.Rollouts = unfinishedRollouts(reported)
+	reported.Assessment = repair.Assess(state, facts.Nodes)
+	next.Rollouts, next.Operations = descriptions(reported.UnfinishedViews()), descriptions(reported.OtherViews())
 	next.Downloads = s.downloads(source)
 	if time.Since(next.phasesAt) >= phasesInterval {
 		next.Phases, next.phasesAt = phaseTimes(state, source.Latest), time.Now()
@@ -111,9 +113,9 @@ func briefProblems(all []Problem) []OverviewProblem {
 	return brief
 }
 
-func unfinishedRollouts(c rollout.Cluster) []rollout.Description {
+func descriptions(views []RolloutView) []rollout.Description {
 	all := []rollout.Description{}
-	for _, v := range c.UnfinishedViews() {
+	for _, v := range views {
 		all = append(all, rollout.Describe(v))
 	}
 	return all

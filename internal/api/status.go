@@ -61,7 +61,7 @@ type Status struct {
 
 	RebootPending nodestate.PendingReboots `json:"reboot_pending,omitzero"` // they include the nodes of Outdated
 
-	// Labels counts the nodes by the word that tables show: off, rebooting, panic, dead, unknown, flapping, or a state.
+	// Labels counts the nodes by the word that tables show: one of nodestate.Labels, such as off or dead, or a state.
 	Labels   map[string]int `json:"labels,omitempty"`
 	Flapping []string       `json:"flapping,omitempty"` // nodes that keep rebooting without an order
 

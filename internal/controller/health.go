@@ -118,12 +118,13 @@ func (h *health) heartbeat() api.Heartbeat {
 	if own, err := h.dir.certificate(); err == nil { // if not, no other controller can connect
 		ca = identity.IssuerID(own.Leaf)
 	}
+	epoch, age := h.peers.epoch.Read()
 	return api.Heartbeat{
 		ID: h.self.ID, Cluster: cluster.ID, Version: h.Version, Format: fleet.Format, Raft: raft,
 		Revision: state.Revision(), Disk: h.disk(),
 		Blobs: blobs.Have, BlobsMissing: blobs.Missing, BlobsCorrupt: blobs.Corrupt, Time: time.Now().UTC(),
 		Seeds: h.blobs.Seeds(), Addresses: h.addresses.Addresses(h.self.ID), CA: ca, Dashboard: h.dashboardURL,
-		MaxRequest: origin.MaxLongBlock,
+		MaxRequest: origin.MaxLongBlock, Epoch: epoch, EpochAge: age,
 	}
 }
 

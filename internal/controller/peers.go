@@ -16,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/controller/machines"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
@@ -55,6 +56,7 @@ type peers struct {
 	client *api.PeerClient
 	merge  func(o api.Observations, from string) // called with what another controller observed
 	gossip func() []mesh.Member
+	epoch  *machines.Epoch
 	logger *slog.Logger
 
 	mergePage func(page api.Remembered, from string, took time.Duration) // gets what another controller remembers
@@ -128,6 +130,9 @@ func (p *peers) sendHeartbeats(ctx context.Context, c *peer) {
 		cancel()
 		if ctx.Err() != nil {
 			return
+		}
+		if answer.Epoch != "" {
+			p.epoch.Merge(answer.Epoch, answer.EpochAge)
 		}
 		p.record(c, sent, answer, err)
 		select {

@@ -29,6 +29,7 @@ import (
 	"github.com/samara-hpc/samara/internal/node/nodelog"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 	"github.com/samara-hpc/samara/internal/swarm/tracker"
 	"github.com/samara-hpc/samara/mesh"
@@ -193,6 +194,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 	s.peers = &peers{
 		self: s.self, state: s.state, client: s.peer.PeerClient, gossip: s.gossip.Members, logger: s.Logger,
 		merge: merger.merge, mergePage: merger.mergePage, byID: map[string]*peer{},
+		epoch: machines.NewEpoch(identity.NewID(), time.Now),
 	}
 	s.blobs = replication.New(replication.Config{
 		Self:          s.me,
@@ -313,9 +315,6 @@ func (s *services) openMachines(fleet.Cluster) error {
 	power := machines.NewPower(s.state, s.journal, s.events, s.boot.LoaderURL)
 	s.handle(power.Register)
 	s.run("firmware", power.Run)
-	rollouts := machines.NewRollouts(s.store, power, s.me.ID, s.Logger)
-	rollouts.MayHaveMissed = s.peers.mayHaveMissed
-	s.run("rollouts", rollouts.Run)
 	waves := &machines.WaveRecorder{Journal: s.journal}
 	s.run("observations of waves", func(ctx context.Context) error {
 		return eachState(ctx, s.store.Wait, func(state fleet.State) error {
@@ -340,6 +339,11 @@ func (s *services) openMachines(fleet.Cluster) error {
 	})
 	s.handle(s.consoles.Register)
 	s.run("consoles", s.consoles.Run)
+	rollouts := machines.NewRollouts(s.store, power, s.me.ID, s.Logger)
+	rollouts.MayHaveMissed, rollouts.Epoch = s.peers.mayHaveMissed, s.peers.epoch
+	rollouts.Evidence = machines.Evidence(power, s.consoles, s.logs)
+	rollouts.Schedulers = map[fleet.Scheduler]scheduler.Scheduler{fleet.SchedulerSlurm: &scheduler.Slurm{}}
+	s.run("rollouts", rollouts.Run)
 	s.wipes = machines.NewWipes(s.store, s.journal, s.events, s.me.ID, s.Logger)
 	s.run("orders of wipes", s.wipes.KeepConfirmed)
 	s.run("results of wipes", s.wipes.Run)
@@ -436,6 +440,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		CheckFormat:  s.store.CheckFormat,
 		ConsoleLines: s.consoles.LastLines,
 		DNSQueries:   s.dns.Queries,
+		Epoch:        s.peers.epoch.Name,
 		Logger:       s.Logger,
 
 		Files:          s.overlays.Checker(),

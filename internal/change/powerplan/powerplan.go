@@ -24,6 +24,8 @@ type PowerPlan struct {
 	Question string        `json:"question"` // such as "off n[1-3] (3 nodes)"
 	Confirm  bool          `json:"confirm"`  // a person must answer the question before the action
 	Command  string        `json:"command"`  // that performs the action, for a shell
+
+	Oversteps []string `json:"oversteps,omitempty"` // those of the warnings that are about budgets and the pace
 }
 
 // A PowerTarget is a node of a PowerPlan.

@@ -171,7 +171,7 @@ func imagesBefore(state fleet.State, r fleet.Rollout) (before map[string]fleet.I
 // isOperation reports whether a record is of an action on r, and not on an earlier rollout of the same name.
 func isOperation(record fleet.Record, r fleet.Rollout, action string) bool {
 	o := record.Operation
-	return o != nil && o.Kind == fleet.ObjectRollout && o.Name == r.Name && o.Action == action &&
+	return o != nil && o.Kind == r.Noun() && o.Name == r.Name && o.Action == action &&
 		!record.At.Before(r.Started)
 }
 

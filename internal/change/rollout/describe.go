@@ -21,6 +21,7 @@ type Description struct {
 	Name    string    `json:"name"`
 	State   string    `json:"state"` // a fleet.RolloutState, or "planned"
 	Target  string    `json:"target"`
+	Purpose string    `json:"purpose,omitempty"` // of an operation that is no rollout
 	Author  string    `json:"author"`
 	Started time.Time `json:"started,omitzero"`
 	Summary string    `json:"summary"` // one line, without the name
@@ -41,11 +42,13 @@ type Description struct {
 	Question string          `json:"question,omitempty"`
 	Command  string          `json:"command,omitempty"`
 	Request  *RolloutRequest `json:"request,omitempty"`
+
+	Operation *OperationRequest `json:"operation,omitempty"` // in place of Request, if it has a Purpose
 }
 
-// A RolloutFact is the method, the gate or a peak load of a rollout.
+// A RolloutFact is one property of an operation, such as its method, its gate or a peak load.
 type RolloutFact struct {
-	Name string `json:"name"` // method, gate, finish, egress or power; in a forecast, fetch or note
+	Name string `json:"name"` // such as method, gate, limit or stages; in a forecast, fetch or note
 	Text string `json:"text"`
 }
 
@@ -75,6 +78,7 @@ func Describe(v RolloutView) Description {
 		Name:     v.Name,
 		State:    v.stateText(),
 		Target:   v.Describe(),
+		Purpose:  string(v.Purpose),
 		Author:   v.Author,
 		Started:  v.Started,
 		Summary:  v.Summary(),
@@ -88,7 +92,9 @@ func Describe(v RolloutView) Description {
 		Warnings: append([]string{}, v.warnings()...),
 		Actions:  v.actions(),
 	}
-	if v.State == "" {
+	if v.State == "" && v.Purpose != "" {
+		d.Question = v.question()
+	} else if v.State == "" {
 		verb := "reboot"
 		if v.Method == fleet.MethodRefresh {
 			verb = "refresh"
@@ -130,6 +136,9 @@ func (q RolloutRequest) Command(why string) string {
 	return phrase.Command(args...)
 }
 
+// Nodes returns the nodes of all waves.
+func (v RolloutView) Nodes() []string { return slices.Concat(v.Waves...) }
+
 // CountNodes returns the number of nodes in all waves.
 func (v RolloutView) CountNodes() (n int) {
 	for _, wave := range v.Waves {
@@ -167,6 +176,9 @@ func (v RolloutView) intoTarget() string {
 
 // Summary returns "running, wave 2 of 4, 3 of 40 nodes ready, 1 failed, about 12 min left".
 func (v RolloutView) Summary() string {
+	if v.Purpose != "" {
+		return v.operationSummary()
+	}
 	if len(v.Waves) == 0 && v.Config != 0 {
 		return "nothing to do: none of these nodes is held at another revision, or needs a reboot for " + v.Describe() +
 			"; those that are off get it when they boot"
@@ -204,6 +216,9 @@ func (v RolloutView) facts() []RolloutFact {
 	if len(v.Waves) == 0 {
 		return []RolloutFact{}
 	}
+	if v.Purpose != "" {
+		return append(v.operationFacts(), v.limitFacts()...)
+	}
 	then := "pause"
 	if v.Rollback != (fleet.Target{}) {
 		then = "return to " + v.Rollback.Describe()
@@ -225,7 +240,7 @@ func (v RolloutView) facts() []RolloutFact {
 		}
 		facts = append(facts, RolloutFact{"power", text})
 	}
-	return facts
+	return append(facts, v.limitFacts()...)
 }
 
 func (v RolloutView) forecast() (facts []RolloutFact) {
@@ -272,7 +287,7 @@ func (v RolloutView) waveRows() []WaveRow {
 
 func (v RolloutView) actions() []RolloutAction {
 	action := func(verb string, state fleet.RolloutState) RolloutAction {
-		return RolloutAction{verb, state, phrase.Command("rollout", verb, v.Name)}
+		return RolloutAction{verb, state, phrase.Command(v.Noun(), verb, v.Name)}
 	}
 	switch v.State {
 	case fleet.RolloutRunning:
@@ -304,7 +319,8 @@ func (v RolloutView) cut(lines []string) []string {
 		return lines
 	}
 	more := phrase.Count(len(lines)-maxGroups, "more group")
-	return append(lines[:maxGroups], fmt.Sprintf("and %s of nodes; samara rollout status %s shows all", more, v.Name))
+	return append(lines[:maxGroups],
+		fmt.Sprintf("and %s of nodes; samara %s status %s shows all", more, v.Noun(), v.Name))
 }
 
 // Detail returns "in RAM, 40%": where a group of nodes keeps the image, how much it has, and why it has no more.
@@ -324,13 +340,19 @@ func (g PrefetchGroup) Detail() string {
 	return strings.Join(details, ", ")
 }
 
-// WaitLines returns which nodes wait for the image, and which for the end of their jobs.
+// WaitLines returns which nodes wait for the image, which for the end of their jobs, and which for something else.
 func (v RolloutView) WaitLines() (lines []string) {
 	if len(v.Awaited) > 0 {
 		lines = append(lines, fleet.FoldNames(v.Awaited)+": they keep taking jobs until they have the image")
 	}
 	if len(v.Busy) > 0 {
 		lines = append(lines, fleet.FoldNames(v.Busy)+": jobs run there; they reboot when the jobs have ended")
+	}
+	for _, w := range v.Waits {
+		lines = append(lines, "waiting for "+fleet.FoldNames(w.Nodes)+": "+w.Reason)
+	}
+	if len(v.Skipped) > 0 {
+		lines = append(lines, fleet.FoldNames(v.Skipped)+": skipped; "+v.whySkipped())
 	}
 	return lines
 }
@@ -386,10 +408,14 @@ func (v RolloutView) AbortLines(fold func([]string) string) (lines []string) {
 
 // WarningLines returns why a rollout is blocked, and its other warnings.
 func (v RolloutView) WarningLines() []string {
-	if v.Blocked == "" {
-		return v.Warnings
+	lines := slices.Clone(v.Warnings)
+	if v.Stalled != "" {
+		lines = slices.Insert(lines, 0, "it waits for a person, since "+v.Stalled)
 	}
-	return append([]string{v.Blocked}, v.Warnings...)
+	if v.Blocked != "" {
+		lines = slices.Insert(lines, 0, v.Blocked)
+	}
+	return lines
 }
 
 // ReasonLines returns why a rollout is paused or has ended early, if it has.

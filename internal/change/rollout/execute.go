@@ -1,247 +1,270 @@
 package rollout
 
 import (
-	"cmp"
-	"slices"
+	"maps"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/node/agentreport"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 const (
-	// firmwareTimeout is how long a machine that reboots may be silent, before it is rebooted again.
-	firmwareTimeout = 20 * time.Minute
-
-	// shutdownTimeout is how long a node that was asked to reboot may go on reporting, before it is asked again.
-	shutdownTimeout = 3 * time.Minute
-
 	wakeInterval = 3 * time.Second // between requests for a report
+
+	// epochPatience is how long a controller that has just started may not have heard from one that stayed on.
+	epochPatience = 10 * time.Second
 )
 
-// A Wave is what the leader did for the present wave of a rollout. A new leader starts with an empty one: all that it must know is in the state and
-// in the reports of nodes. Its methods are safe for concurrent use.
-type Wave struct {
-	// Elected is since when this controller leads, if that is earlier than the wave. Set it before the first Next.
-	Elected time.Time
+// A Run is what the leader has done for one operation. A new leader starts with an empty one: all that it must know is
+// in the state and in the reports of nodes. Its methods are safe for concurrent use.
+type Run struct {
+	elected time.Time // since when this controller leads
 
-	since time.Time // when this leader took it up
-	own   bool      // this leader began the wave: no other one has rebooted its nodes
-
-	mu    sync.Mutex
-	woken time.Time            // when nodes were last asked for reports
-	busy  map[string]time.Time // when nodes last waited for their jobs, by name
-	asked map[string]time.Time // when nodes were last made to reboot, by name; zero while they are
-	stuck map[string]string    // nodes that cannot be made to reboot, and why
-
-	prefetched map[string]time.Time // when nodes last waited for the image, by name
-	warnings   map[string]string    // of the last reboots of nodes, such as a boot override that failed
+	mu       sync.Mutex
+	since    time.Time // when this leader took up the present wave
+	own      bool      // this leader began that wave: no other one has rebooted its nodes
+	woken    time.Time // when nodes were last asked for reports
+	attempts map[string]*attempt
 }
 
-// NewWave returns a wave that this leader has just begun, if own, or else takes over.
-func NewWave(own bool, now time.Time) *Wave {
-	return &Wave{Elected: now, own: own, since: now, prefetched: map[string]time.Time{},
-		busy: map[string]time.Time{}, asked: map[string]time.Time{}, stuck: map[string]string{},
-		warnings: map[string]string{}}
+// An attempt is what the leader has done for one node in one stage.
+type attempt struct {
+	stage  fleet.Stage // StageReboot in a wave without stages
+	staged bool
+	since  time.Time // when this leader took it up
+	own    bool      // this leader began it
+
+	busy   time.Time // when the node last waited for its jobs
+	waited time.Time // when it last waited for the image, or ran its burn-in
+	hung   bool      // it did not run when it was first asked to shut down
+	drains bool      // it was left to reboot after its drain command
+
+	tries    int       // requests to its agent or BMC
+	failures int       // of those
+	asked    time.Time // when the last one ended; zero while it has not
+	stuck    string    // why that failed
+	warning  string    // of that, such as a boot override that failed; it may explain why the node does not come back
 }
 
-// Actions are what the leader is to do now.
-type Actions struct {
-	Wake   []string           // nodes to ask for a report, whose response has their drain command or names their new files
-	Reboot []string           // nodes to reboot; Rebooted must follow for each
-	Again  map[string]bool    // those of them that this leader has tried to reboot before
-	Step   *fleet.StepRollout // to propose; nil while the wave goes on
-}
+func (a *attempt) isAsking() bool { return a.tries > 0 && a.asked.IsZero() }
 
-// Next returns what is due for a running rollout. latest has the present boot of each node.
-func (w *Wave) Next(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) Actions {
-	if one.Wave() == 0 {
-		return Actions{Step: &fleet.StepRollout{Name: one.Name, Begin: 1}}
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	var due Actions
-	count := countEarlierWaves(one, state, latest, now)
-	resolve := state.Resolver()
-	for _, node := range one.Waves[one.Wave()-1] {
-		b := latest[node]
-		n, exists := resolve(node)
-		if !exists || one.Failed[node] != "" || w.isOff(node, b, one, now) {
-			continue
-		}
-		awaits := w.awaitsPrefetch(one, state, n, b, now)
-		if awaits || mayPrefetch(one, n) && !w.own && w.prefetched[node].IsZero() { // another leader may have waited
-			w.prefetched[node] = now
-		}
-		if awaits {
-			if count.waiting++; b.Prefetch.Image != one.Image {
-				due.Wake = append(due.Wake, node)
-			}
-			continue
-		}
-		if b.Draining || n.Drain != "" && !w.own && w.busy[node].IsZero() { // another leader may have seen it drain until now
-			w.busy[node] = now
-		}
-		has := state.Updated(one, one.Wave()-1, b) && !b.Rebooting
-		switch reason := w.failure(node, b, has, one, now); {
-		case reason != "":
-			count.failed[node] = reason
-			count.failedInWave++
-			continue
-		case has && b.Reached(fleet.PhaseReady):
-			count.updated++
-			continue
-		case b.Draining && w.isLate(node, one, now):
-			count.busy++
-			continue
-		case b.Draining, has:
-		case one.Method == fleet.MethodRefresh, n.Drain != "" && mayHaveJobs(b):
-			due.Wake = append(due.Wake, node)
-		case w.mustReboot(node, b, one.Method, now):
-			due.Reboot = append(due.Reboot, node)
-		case !w.own && b.Reached(fleet.PhaseManifest): // see mustReboot
-			due.Wake = append(due.Wake, node)
-		}
-		count.waiting++
-	}
-	step := count.nextStep(one)
-	if step != nil && step.State != fleet.RolloutPaused && len(one.Undoes) == 0 && !w.hasProof(one, state, latest, now) {
-		if step.Begin, step.State = 0, fleet.RolloutPaused; count.busy > 0 || w.awaitsProof(one, now) {
-			step = nil
-		} else {
-			step.Reason = cmp.Or(lackOfProof(one, state, latest, now), unproved(one))
-		}
-	}
-	if step != nil {
-		return Actions{Step: step}
-	}
-	due.Again = map[string]bool{}
-	for _, node := range due.Reboot {
-		_, due.Again[node] = w.asked[node]
-		w.asked[node] = time.Time{}
-	}
-	if now.Sub(w.woken) < wakeInterval {
-		due.Wake = nil
-	} else {
-		w.woken = now
-	}
-	return due
-}
+// NewRun returns the Run of a leader that was elected at a time. Call TakeWave next.
+func NewRun(elected time.Time) *Run { return &Run{elected: elected, attempts: map[string]*attempt{}} }
 
-// ByThemselves returns the running nodes of the present wave that nobody reboots: they refresh their files, or reboot
-// once their jobs have ended.
-func ByThemselves(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) (nodes []string) {
-	resolve := state.Resolver()
-	for _, node := range one.Waves[one.Wave()-1] {
-		n, _ := resolve(node)
-		b := latest[node]
-		if isAlive(b, now) && (one.Method == fleet.MethodRefresh || n.Drain != "" && mayHaveJobs(b)) {
-			nodes = append(nodes, node)
-		}
-	}
-	return nodes
+// TakeWave starts the timeout of the present wave, which this leader has just begun, if own, or else takes over. Nodes
+// with stages keep their own timeouts.
+func (r *Run) TakeWave(own bool, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.own, r.since = own, now
+	maps.DeleteFunc(r.attempts, func(_ string, a *attempt) bool { return !a.staged })
 }
 
 // isNew reports whether running nodes may not have reported to this leader yet.
-func (w *Wave) isNew(now time.Time) bool { return now.Sub(w.Elected) <= fleet.ReportsWithin }
+func (r *Run) isNew(now time.Time) bool { return now.Sub(r.elected) <= fleet.ReportsWithin }
 
-// hasProof reports whether a rollout may go on. A new leader cannot know yet that all of its nodes are off.
-func (w *Wave) hasProof(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) bool {
-	return proved(one, state, latest, now) || !w.isNew(now) && provedElsewhere(one, latest, now)
+// Actions are what the leader is to do now.
+type Actions struct {
+	Wake   []string                  // nodes to ask for a report, whose response has their orders
+	Switch map[power.Action][]string // nodes to reboot or switch; Switched must follow for each
+	Again  map[string]bool           // those of them that this leader has tried before
+	Step   *fleet.StepRollout        // to propose; nil if nothing changes
 }
 
-// awaitsProof reports whether a rollout waits for a node to prove its target, although none is on its way. It waits
-// until its timeout after a resume, since somebody may have just switched a node on, and if a pause would roll it back.
-func (w *Wave) awaitsProof(one fleet.Rollout, now time.Time) bool {
-	patient := !one.Begun.Equal(one.WavesBegun[one.Wave()-1]) || one.Rollback != (fleet.Target{})
-	return patient && now.Sub(w.since) <= one.Timeout || w.isNew(now)
-}
-
-// Rebooted records that a node was made to reboot, or why that failed.
-func (w *Wave) Rebooted(node, failure string, now time.Time) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.asked[node], w.stuck[node] = now, failure
-}
-
-// Warn records the warning of a node's reboot, or "". It may explain why the node does not come back.
-func (w *Wave) Warn(node, warning string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.warnings[node] = warning
-}
-
-// isOff reports whether a node was off when its wave began. It boots the new image when somebody switches it on.
-func (w *Wave) isOff(node string, b fleet.Boot, one fleet.Rollout, now time.Time) bool {
-	if _, asked := w.asked[node]; asked {
-		return false
+// Switched records the result of an action.
+func (r *Run) Switched(a power.Action, result power.Result, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	try := r.attempts[result.Node]
+	if try == nil || !try.isAsking() {
+		return
 	}
-	if b.Node == "" {
-		return !w.isNew(now)
+	try.asked, try.stuck, try.warning = now, result.Error, result.Warning
+	if stillShutsDown := a == power.Soft && result.State == power.StateOn; result.Error != "" && !stillShutsDown {
+		try.failures++
 	}
-	began := one.WavesBegun[one.Wave()-1]
-	if len(one.Undoes) > 0 {
-		began = one.Undoes[one.Wave()-1]
-	}
-	return b.IsSilent(b.OwnTime(began))
 }
 
-// isLate reports whether the timeout of a node has passed. It starts when this leader takes up the wave, or once the
-// node has stopped waiting for the image. So it runs on one monotonic clock, and not while there is no leader.
-func (w *Wave) isLate(node string, one fleet.Rollout, now time.Time) bool {
-	return now.Sub(w.since) > one.Timeout && now.Sub(w.prefetched[node]) > one.Timeout
+// A turn is one look at an operation.
+type turn struct {
+	*Run
+	Cluster
+	one fleet.Rollout
+
+	count    nodeCount
+	due      Actions
+	stages   map[string]fleet.Stage // that nodes enter
+	queue    []queued               // nodes whose next stage needs room in the limits
+	obstacle string                 // see fleet.Rollout.Obstacle
 }
 
-// mustReboot reports whether a node that is not updated is to be rebooted now.
-func (w *Wave) mustReboot(node string, b fleet.Boot, method fleet.Method, now time.Time) bool {
-	last, asked := w.asked[node]
+type queued struct {
+	node  string
+	stage fleet.Stage
+}
+
+// IsActive reports whether the leader has anything to do for an operation.
+func IsActive(one fleet.Rollout) bool {
+	return one.State == fleet.RolloutRunning || one.State == fleet.RolloutPaused && one.HasNodesUnderWay()
+}
+
+// Next returns what is due for an operation that IsActive.
+func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	t := &turn{
+		Run: r, Cluster: c, one: one,
+		count:  nodeCount{failed: map[string]string{}},
+		due:    Actions{Switch: map[power.Action][]string{}, Again: map[string]bool{}},
+		stages: map[string]fleet.Stage{},
+	}
 	switch {
-	case b.Node == "" || asked && last.IsZero():
-		return false
-	case b.Rebooting && method != fleet.MethodPower || !b.Reached(fleet.PhaseAgent): // it is on its way, or hangs there
-		return now.Sub(b.LastSeen) > firmwareTimeout
-	case asked:
-		return b.LastSeen.Sub(last) > shutdownTimeout || now.Sub(last) > firmwareTimeout
+	case one.Purpose.IsClusterWide() && one.Epoch != c.Epoch:
+		return Actions{Step: t.pauseAfterOutage()}
+	case one.Wave() == 0:
+		clear(r.attempts) // they may be of an earlier operation with this name
+		return Actions{Step: t.finish(&fleet.StepRollout{Name: one.Name, Begin: 1})}
 	}
-	// Another leader may have rebooted it: then only a report says that it still runs what it did.
-	return w.own || b.LastSeen.Sub(w.since) > fleet.MaxClockSkew || now.Sub(w.since) > firmwareTimeout
-}
-
-// mayHaveJobs reports whether jobs may run on a node, even if it is silent. The scheduler's daemon starts after the health checks.
-func mayHaveJobs(b fleet.Boot) bool {
-	healthy := b.Reached(fleet.PhaseReady) || b.Health.Checks != "" && b.Health.Failure == ""
-	return healthy && !b.Rebooting
-}
-
-// LostByKexec returns the hardware of the nodes among Actions.Reboot that have not been heard of since they started a kernel without their firmware.
-func LostByKexec(method fleet.Method, state fleet.State, latest map[string]fleet.Boot, reboot []string) (unfit []fleet.Hardware) {
-	for _, name := range reboot {
-		b := latest[name]
-		if n, err := state.Resolve(name); err == nil && method.UsesKexec(n) && b.Rebooting && b.Health.Hardware != (fleet.Hardware{}) {
-			unfit = append(unfit, b.Health.Hardware)
+	resolve := c.State.Resolver()
+	for i, wave := range one.Waves[:one.Wave()] {
+		for _, node := range wave {
+			if one.Failed[node] == "" {
+				t.count.add(node, t.follow(node, i, resolve), i == one.Wave()-1)
+			}
 		}
 	}
-	return unfit
+	if one.State == fleet.RolloutRunning {
+		if step := t.gate(); step != nil {
+			return Actions{Step: t.finish(step)}
+		}
+		t.admit()
+	}
+	t.noteRequests()
+	t.due.Step = t.finish(nil)
+	return t.due
 }
 
-// DisableKexec returns the edit after which all nodes with unfit hardware boot by their firmware.
-func DisableKexec(state fleet.State, latest map[string]fleet.Boot, unfit []fleet.Hardware) fleet.Edit {
-	var nodes []fleet.Node
-	for n := range state.ResolveAll() {
-		if fleet.MethodKexec.UsesKexec(n) && slices.Contains(unfit, latest[n.Name].Health.Hardware) {
-			own, _ := state.Node(n.Name)
-			own.Kexec = new(false)
-			nodes = append(nodes, own)
+// follow returns the outcome of a node for the gate, and notes its next stage.
+func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, bool)) outcome {
+	p, staged := t.one.Progress[node]
+	present := wave == t.one.Wave()-1 && t.one.State == fleet.RolloutRunning
+	if p.Stage.Ended() || !staged && !present {
+		delete(t.attempts, node)
+		return t.recheck(node, wave)
+	}
+	resolved, exists := resolve(node)
+	n := subject{resolved, t.attemptOf(node, p.Stage), wave, t.Latest[node]}
+	o := outcome{verdict: skipped}
+	switch {
+	case staged && exists:
+		o = t.followStage(n)
+	case exists && !t.State.InMaintenance(node):
+		o = t.followReboot(n)
+	}
+	if !staged {
+		return o
+	}
+	switch next := t.nextStage(n, o); {
+	case next == "":
+		return o
+	case next.Ended():
+		t.stages[node] = next
+		return o
+	case next == fleet.StageReturn:
+		t.stages[node] = next
+	default:
+		t.queue = append(t.queue, queued{node, next})
+	}
+	return outcome{}
+}
+
+// attemptOf returns the attempt for the present stage of a node, which is "" in a wave without stages.
+func (t *turn) attemptOf(node string, stage fleet.Stage) *attempt {
+	last := t.attempts[node]
+	switch {
+	case last != nil && (last.stage == stage || stage == ""):
+		return last
+	case stage == "":
+		t.attempts[node] = &attempt{stage: fleet.StageReboot, since: t.since, own: t.own}
+	default: // only a leader moves a node on, so this one has done it if it saw the stage before
+		t.attempts[node] = &attempt{stage: stage, staged: true, since: t.Now, own: last != nil}
+	}
+	return t.attempts[node]
+}
+
+// admit lets those of the queued nodes go on for which the limits have room, in the order of their waves.
+func (t *turn) admit() {
+	if len(t.queue) == 0 {
+		return
+	}
+	limits := t.limits()
+	for _, q := range t.queue {
+		if limits.admit(t.one, q.node, q.stage).rule == ruleNone {
+			t.stages[q.node] = q.stage
 		}
 	}
-	return state.Manage(fleet.Put(nodes...), fleet.Manager{By: fleet.ByKexecFallback})
 }
 
-// AnswerReport gives a node its drain command, and the method of the reboot that it has reported.
-func AnswerReport(x *agentreport.Exchange) {
-	x.Answer.Drain = x.State.DrainOf(x.Node, x.Boot)
-	if x.Report.Rebooting {
-		x.Answer.Method = x.State.MethodOf(x.Node, x.Boot)
+// finish adds the new stages and failures to the step of the gate, which may be nil. It returns nil if nothing changes.
+func (t *turn) finish(step *fleet.StepRollout) *fleet.StepRollout {
+	obstacle := phrase.Cut(strings.Join(strings.Fields(phrase.Printable(t.obstacle, ' ')), " "), fleet.MaxReportText)
+	if step == nil && len(t.stages) == 0 && obstacle == t.one.Obstacle {
+		return nil
+	}
+	if step == nil {
+		step = &fleet.StepRollout{Name: t.one.Name, After: t.State.LastStep()}
+		// Without a stage, a failure counts only at the gate: the node may still recover.
+		maps.DeleteFunc(t.count.failed, func(node, _ string) bool { return t.stages[node] == "" })
+	}
+	step.Failed, step.Obstacle = t.count.failed, obstacle
+	if len(t.stages) > 0 {
+		step.Stages, step.After = t.stages, t.State.LastStep()
+	}
+	if step.Begin > 0 && t.one.Method != fleet.MethodRefresh {
+		step.Staged = t.one.Purpose != "" || hasLimits(t.State, t.one)
+	}
+	return step
+}
+
+// pauseAfterOutage returns the step that keeps a stop or a start of the cluster from going on by itself after all
+// controllers were off. Days may have passed, and somebody may be working on the machines.
+func (t *turn) pauseAfterOutage() *fleet.StepRollout {
+	if t.Now.Sub(t.since) < epochPatience {
+		return nil
+	}
+	for node, p := range t.one.Progress {
+		if p.Stage.UnderWay() {
+			t.stages[node] = fleet.StageWaiting
+		}
+	}
+	if t.one.State != fleet.RolloutRunning {
+		return t.finish(nil)
+	}
+	const reason = "all controllers were off meanwhile, so a person must decide whether it is to go on"
+	return t.finish(&fleet.StepRollout{Name: t.one.Name, State: fleet.RolloutPaused, Reason: reason})
+}
+
+// ask adds an action for a node.
+func (t *turn) ask(n subject, a power.Action) { t.due.Switch[a] = append(t.due.Switch[a], n.Name) }
+
+// wake asks a node for a report.
+func (t *turn) wake(n subject) { t.due.Wake = append(t.due.Wake, n.Name) }
+
+// noteRequests records that the leader carries out the actions that are due.
+func (t *turn) noteRequests() {
+	for _, nodes := range t.due.Switch {
+		for _, node := range nodes {
+			a := t.attempts[node]
+			t.due.Again[node] = a.tries > 0
+			a.tries, a.asked = a.tries+1, time.Time{}
+		}
+	}
+	if t.Now.Sub(t.woken) < wakeInterval {
+		t.due.Wake = nil
+	} else if len(t.due.Wake) > 0 {
+		t.woken = t.Now
 	}
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/powerplan"
 )
 
 // A rolloutLab has nodes that reboot within some seconds, or are broken, and leaders that change.
@@ -27,7 +29,7 @@ type rolloutLab struct {
 	image   fleet.ImageRef           // of the rollout
 	before  fleet.ImageRef           // that it returns to
 	method  fleet.Method
-	wave    *Wave
+	wave    *Run
 	message string // of the next entries
 }
 
@@ -81,7 +83,8 @@ func (l *rolloutLab) set(change func(*fleet.Node), names ...string) {
 
 // elect gives the rollouts to a controller that knows nothing but the state and the reports.
 func (l *rolloutLab) elect() {
-	l.wave = NewWave(false, l.now)
+	l.wave = NewRun(l.now)
+	l.wave.TakeWave(false, l.now)
 }
 
 // second lets a second pass, and returns how many nodes are rebooting then.
@@ -117,15 +120,16 @@ func (l *rolloutLab) second(name string) int {
 	if r.State != fleet.RolloutRunning {
 		return len(l.back)
 	}
-	due := l.wave.Next(r, l.state, l.latest, l.now)
-	for _, node := range due.Reboot {
+	due := l.wave.Next(r, Cluster{State: l.state, Latest: l.latest, Now: l.now})
+	for _, node := range slices.Concat(due.Switch[powerplan.Reboot], due.Switch[power.Cycle]) {
 		l.reboots[node]++
 		l.back[node] = l.now.Add(time.Duration(60+rand.IntN(120)) * time.Second)
-		l.wave.Rebooted(node, "", l.now)
+		l.wave.Switched(powerplan.Reboot, power.Result{Node: node}, l.now)
 	}
 	if due.Step != nil {
 		l.apply(*due.Step)
-		l.wave = NewWave(due.Step.Begin > 0, l.now)
+		l.wave = NewRun(l.now)
+		l.wave.TakeWave(due.Step.Begin > 0, l.now)
 	}
 	return len(l.back)
 }

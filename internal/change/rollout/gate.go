@@ -19,32 +19,66 @@ type nodeCount struct {
 	busy   int               // in any wave, whose jobs have outlasted it
 }
 
-// countEarlierWaves counts the nodes before the present wave. Those that were busy or off boot later, and may fail then.
-func countEarlierWaves(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) nodeCount {
-	count := nodeCount{failed: map[string]string{}}
-	for i, wave := range one.Waves[:one.Wave()-1] {
-		for _, node := range wave {
-			switch b := latest[node]; {
-			case one.Failed[node] != "" || b.IsSilent(now):
-			case b.Draining:
-				count.busy++
-			case !state.Updated(one, i, b):
-			case gateFailure(b, one.WavesBegun[i]) != "":
-				count.failed[node] = gateFailure(b, one.WavesBegun[i])
-			}
+// add counts the outcome of a node of the present wave, or else of an earlier one.
+func (c *nodeCount) add(node string, o outcome, present bool) {
+	switch {
+	case o.verdict == failed:
+		if c.failed[node] = o.failure; present {
+			c.failedInWave++
 		}
+	case o.verdict == busy, o.verdict == unfinished && !present:
+		c.busy++
+	case o.verdict == unfinished:
+		c.waiting++
+	case o.verdict != skipped && present:
+		c.updated++
 	}
-	return count
+}
+
+// recheck returns the outcome of a node that a rollout no longer follows. One that was busy or off boots later, and may
+// fail then.
+func (t *turn) recheck(node string, wave int) outcome {
+	b, stage := t.Latest[node], t.one.Progress[node].Stage
+	switch {
+	case t.one.Purpose != "" || b.IsSilent(t.Now) || t.State.InMaintenance(node):
+	case b.Draining && stage == "":
+		return outcome{verdict: busy}
+	case t.State.Updated(t.one, wave, b) && gateFailure(b, t.one.WavesBegun[wave]) != "":
+		return outcome{failed, gateFailure(b, t.one.WavesBegun[wave])}
+	}
+	if stage == fleet.StageDone {
+		return outcome{verdict: complete}
+	}
+	return outcome{verdict: skipped}
+}
+
+// gate returns the step that pauses or ends a running operation, or begins its next wave; nil while the wave goes on.
+func (t *turn) gate() *fleet.StepRollout {
+	one := t.one
+	step := t.count.nextStep(one)
+	if kind := t.lostKind(); kind != "" && (step == nil || step.State != fleet.RolloutPaused) {
+		return &fleet.StepRollout{Name: one.Name, State: fleet.RolloutPaused, Reason: kind}
+	}
+	if step == nil || step.State == fleet.RolloutPaused || one.Purpose != "" || len(one.Undoes) > 0 || t.hasProof() {
+		return step
+	}
+	if t.count.busy > 0 || t.awaitsProof() {
+		return nil
+	}
+	step.Begin, step.State = 0, fleet.RolloutPaused
+	step.Reason = cmp.Or(lackOfProof(one, t.State, t.Latest, t.Now), unproved(one))
+	return step
 }
 
 // nextStep returns the step that is due if a node has proved the target, or nil while the wave goes on. Busy nodes hold
 // up the end of the rollout.
 func (c nodeCount) nextStep(one fleet.Rollout) *fleet.StepRollout {
-	step := &fleet.StepRollout{Name: one.Name, Failed: c.failed}
+	step := &fleet.StepRollout{Name: one.Name}
 	failures := len(one.Failed) + len(c.failed) - one.Forgiven
-	allFailed, rollback := c.failedInWave > 0 && c.updated+c.waiting == 0, len(one.Undoes) > 0
+	allFailed := c.failedInWave > 0 && c.updated+c.waiting == 0
+	gated := one.Purpose == "" && len(one.Undoes) == 0 || one.Wave() < len(one.Waves) && one.Purpose != ""
 	switch {
-	case failures > one.MaxFailures || allFailed && !rollback:
+	case failures > one.MaxFailures || allFailed && gated:
 		names := fleet.FoldNames(slices.Sorted(maps.Keys(c.failed)))
 		step.State, step.Reason = fleet.RolloutPaused, fmt.Sprintf("%d of its nodes failed, %s in wave %d", failures, names, one.Wave())
 	case c.waiting > 0, c.busy > 0 && one.Wave() == len(one.Waves):
@@ -57,38 +91,26 @@ func (c nodeCount) nextStep(one fleet.Rollout) *fleet.StepRollout {
 	return step
 }
 
-// failure returns why a node failed, or "". has is whether this boot is what the rollout wants.
-func (w *Wave) failure(node string, b fleet.Boot, has bool, one fleet.Rollout, now time.Time) string {
-	harmed := gateFailure(b, one.WavesBegun[one.Wave()-1])
-	switch {
-	case b.Node == "" && w.isNew(now):
-		return ""
-	case b.Draining && now.Sub(b.LastSeen) > one.Timeout:
-		return "it waited for its jobs, and stopped reporting"
-	case b.Draining && w.isLate(node, one, now):
-		return b.Failure // of its drain command, as when the scheduler does not answer
-	case has && one.Method == fleet.MethodRefresh && b.Files.Failure != "":
-		return b.Files.Failure
-	case has && harmed != "":
-		return harmed
-	case has && b.Reached(fleet.PhaseReady) && b.IsSilent(now):
-		return "it was ready, and stopped reporting"
-	case has && b.Reached(fleet.PhaseReady):
-		return ""
-	case w.stuck[node] != "" && !has: // it may have rebooted late
-		return "it does not reboot: " + w.stuck[node]
-	case !w.isLate(node, one, now) || now.Sub(w.busy[node]) <= one.Timeout:
-		return ""
-	case b.LastFailure() != "" || b.Files.Failure != "":
-		return fmt.Sprintf("not ready within %s: %s", one.Timeout, cmp.Or(b.LastFailure(), b.Files.Failure))
-	case w.warnings[node] != "" && !b.Reached(fleet.PhaseAgent):
-		return fmt.Sprintf("not ready within %s: %s", one.Timeout, w.warnings[node])
-	}
-	return fmt.Sprintf("not ready within %s", one.Timeout)
+// hasProof reports whether a rollout may go on. A new leader cannot know yet that all of its nodes are off.
+func (t *turn) hasProof() bool {
+	return proved(t.one, t.State, t.Latest, t.Now) || !t.isNew(t.Now) && provedElsewhere(t.one, t.Latest, t.Now)
+}
+
+// awaitsProof reports whether a rollout waits for a node to prove its target, although none is on its way. It waits
+// until its timeout after a resume, since somebody may have just switched a node on, and if a pause would roll it back.
+func (t *turn) awaitsProof() bool {
+	one := t.one
+	patient := !one.Begun.Equal(one.WavesBegun[one.Wave()-1]) || one.Rollback != (fleet.Target{})
+	return patient && t.Now.Sub(t.since) <= one.Timeout || t.isNew(t.Now)
 }
 
 // isAlive reports whether a node has reported lately. Otherwise it is off, as far as controllers know.
 func isAlive(b fleet.Boot, now time.Time) bool { return !b.IsSilent(now) }
+
+// isUp reports whether the operating system of a node runs, healthy or not.
+func isUp(b fleet.Boot, now time.Time) bool {
+	return isAlive(b, now) && b.Reached(fleet.PhaseBooted) && !b.Rebooting
+}
 
 // isOn reports whether a node of a wave, from 0, reports, or is silent only since the present wave rebooted it.
 func isOn(r fleet.Rollout, wave int, b fleet.Boot, now time.Time) bool {

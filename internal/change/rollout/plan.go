@@ -1,5 +1,6 @@
-// Package rollout plans the waves of a rollout, and decides which node is rebooted when. It is pure: the replicated state and the boots that
-// nodes report go in, and actions come out.
+// Package rollout is the engine of everything that takes nodes out of service or brings them back: rollouts,
+// maintenance, ordered power, repairs and burn-in. It plans their waves, and decides which node enters which stage
+// when. It is pure: the replicated state and the boots that nodes report go in, and actions come out.
 package rollout
 
 import (

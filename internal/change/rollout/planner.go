@@ -10,7 +10,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
 // A RolloutRequest describes a rollout. Without an image and a revision, the nodes only reboot.
@@ -20,7 +22,7 @@ type RolloutRequest struct {
 	Revision    string         `json:"revision,omitempty"`     // of the configuration: a number, or "latest"
 	Method      fleet.Method   `json:"method,omitempty"`       // default: the fastest one that applies what changes
 	Select      string         `json:"select"`                 // nodes, as in package selection
-	Canaries    string         `json:"canaries,omitempty"`     // the first wave; default: the first healthy node
+	Canaries    string         `json:"canaries,omitempty"`     // the first wave; default: one node of each kind
 	GroupBy     string         `json:"group_by,omitempty"`     // "rack" or a tag: nodes with the same value are in one wave, but for canaries
 	WaveSize    int            `json:"wave_size,omitempty"`    // the most nodes of any other wave, unless a group has more; default: a quarter of all
 	MaxFailures string         `json:"max_failures,omitempty"` // how many nodes may fail before it pauses: a number or a percentage; default: 1%
@@ -61,6 +63,16 @@ type Cluster struct {
 	SoftRebootObstacle func(root fleet.Digest, legacy bool) string
 	// Difference returns how many bytes of the root next a node fetches that has the root old. It may be nil.
 	Difference func(old, next fleet.Blob) int64
+
+	// Epoch is the present one of the controllers: see fleet.Rollout.
+	Epoch string
+	// Assessment is needed only while a repair is unfinished.
+	repair.Assessment
+
+	// Only the leader has the remaining fields.
+	Scheduled scheduler.View
+	// Settling means that an operation was aborted lately, and that nodes may still obey what it has asked of them.
+	Settling bool
 }
 
 // A planner makes a rollout of one request.
@@ -85,6 +97,11 @@ func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, erro
 	if err != nil {
 		return plan, err
 	}
+	if rest := slices.DeleteFunc(slices.Clone(nodes), p.State.InMaintenance); len(rest) > 0 {
+		nodes = rest
+	} else if len(nodes) > 0 {
+		return plan, errAllInMaintenance(nodes)
+	}
 	if len(nodes) == 0 {
 		plan.State = fleet.RolloutDone
 		return plan, p.checkPromoted(q)
@@ -105,7 +122,10 @@ func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, erro
 		}
 	}
 	plan.Prefetch = !p.target.Image.IsZero() && !q.NoPrefetch && p.State.CanPrefetch()
-	plan.Method = cmp.Or(q.Method, p.method(nodes))
+	plan.Method = q.Method
+	if plan.Method == "" {
+		plan.Method = p.method(nodes)
+	}
 	if plan.MaxFailures, err = failureBudget(cmp.Or(q.MaxFailures, DefaultMaxFailures), len(nodes)); err != nil {
 		return plan, err
 	}
@@ -118,6 +138,15 @@ func (c Cluster) Plan(q RolloutRequest, selectNodes func(string) ([]string, erro
 		return plan, err
 	}
 	return plan, p.checkName(plan)
+}
+
+// LeftOut returns a warning about the selected nodes that a rollout leaves out because of their maintenance.
+func (c Cluster) LeftOut(selected []string) []string {
+	nodes := slices.DeleteFunc(slices.Clone(selected), func(node string) bool { return !c.State.InMaintenance(node) })
+	if len(nodes) == 0 {
+		return nil
+	}
+	return []string{fleet.FoldNames(nodes) + ": left out; in maintenance"}
 }
 
 // checkName refuses to replace the ended rollout that broke a canary, since stillBroken needs it.
@@ -180,16 +209,10 @@ func (p *planner) setTarget(q RolloutRequest) (name string, err error) {
 
 // choose returns the nodes of a selection that lack the target, by name.
 func (p *planner) choose(text string) ([]string, error) {
-	names, err := p.selectNodes(text)
+	names, err := p.existing(p.selectNodes(text))
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range names {
-		if _, ok := p.State.Node(name); !ok {
-			return nil, fmt.Errorf("node %s: %w", name, fleet.ErrNotFound)
-		}
-	}
-	slices.SortFunc(names, hostlist.Compare)
 	next, _ := nodestate.NextImages(p.State, nodestate.Resolve(p.State, names), p.Ran)
 	return slices.DeleteFunc(names, func(name string) bool {
 		if p.target.Config != 0 {
@@ -197,6 +220,25 @@ func (p *planner) choose(text string) ([]string, error) {
 		}
 		return !p.target.Image.IsZero() && p.has(name) == p.target && next[name] == p.target.Image
 	}), nil
+}
+
+// existing returns the result of a selection sorted by name, or an error if one of its names is no node.
+func (c Cluster) existing(names []string, err error) ([]string, error) {
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		if _, ok := c.State.Node(name); !ok {
+			return nil, fmt.Errorf("node %s: %w", name, fleet.ErrNotFound)
+		}
+	}
+	slices.SortFunc(names, hostlist.Compare)
+	return names, nil
+}
+
+func errAllInMaintenance(nodes []string) error {
+	return fmt.Errorf("%w selection: all its nodes are in maintenance (%s); samara maintenance list shows why",
+		fleet.ErrInvalid, fleet.FoldNames(nodes))
 }
 
 // has returns what a node has in place of the target: the image version that it runs, or the revision that it gets.
@@ -255,10 +297,8 @@ func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
 	if slices.ContainsFunc(canaries, isOutside) {
 		return nil, fmt.Errorf("%w canaries %s: they must be among the nodes of the rollout", fleet.ErrInvalid, fleet.FoldNames(canaries))
 	}
-	for _, fit := range []func(string) bool{p.isHealthy, p.runs} { // one that is off proves nothing
-		if first := slices.IndexFunc(nodes, fit); first >= 0 && len(canaries) == 0 {
-			canaries = []string{nodes[first]}
-		}
+	if len(canaries) == 0 {
+		canaries = p.chooseCanaries(nodes)
 	}
 	// Nodes that are off come last: they neither prove nor seed the image, so waves must not grow by them.
 	var on, off [][]string
@@ -273,8 +313,8 @@ func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
 }
 
 // isHealthy reports whether a node is ready, and neither quarantined nor degraded.
-func (p *planner) isHealthy(node string) bool {
-	return p.runs(node) && isHealthy(p.Latest[node], p.Now)
+func (c Cluster) isHealthy(node string) bool {
+	return c.runs(node) && isHealthy(c.Latest[node], c.Now)
 }
 
 // failureBudget returns how many of some nodes "3" or "2.5%" are, rounded down.

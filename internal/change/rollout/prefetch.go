@@ -222,9 +222,9 @@ func (c Cluster) addPrefetch(view *RolloutView) {
 
 // awaitsPrefetch reports whether a node of the present wave stays as it is, because the image is on its way. The node
 // reports a stall itself. One that is silent gets as much time. The caller holds w.mu.
-func (w *Wave) awaitsPrefetch(one fleet.Rollout, state fleet.State, n fleet.Node, b fleet.Boot, now time.Time) bool {
-	_, asked := w.asked[n.Name]
-	return !asked && now.Sub(b.LastSeen) < fleet.PrefetchPatience && state.AwaitsPrefetch(one, n, b)
+func (t *turn) awaitsPrefetch(n subject) bool {
+	reports := t.Now.Sub(n.boot.LastSeen) < fleet.PrefetchPatience
+	return n.tries == 0 && reports && t.State.AwaitsPrefetch(t.one, n.Node, n.boot)
 }
 
 // mayPrefetch reports whether a rollout may have waited for the prefetch of a resolved node, in an earlier boot.

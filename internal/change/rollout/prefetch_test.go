@@ -174,7 +174,8 @@ func TestTheLeaderAndTheDrainEndTheWaitTogether(t *testing.T) {
 		for waited, want := range map[time.Duration]bool{limit - time.Second: true, limit: false} {
 			b := l.latest[n.Name]
 			b.Prefetch, b.LastSeen = report, r.Begun.Add(waited)
-			waits := NewWave(true, r.Begun).awaitsPrefetch(r, l.state, n, b, b.LastSeen)
+			look := turn{Cluster: Cluster{State: l.state, Now: b.LastSeen}, one: r}
+			waits := look.awaitsPrefetch(subject{Node: n, attempt: &attempt{}, boot: b})
 			if drain := l.state.DrainOf(n, b); waits != want || (drain == "") != want {
 				t.Errorf("after %s of %s: the leader waits: %t, the command is %q", waited, limit, waits, drain)
 			}

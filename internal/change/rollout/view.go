@@ -27,6 +27,12 @@ type RolloutView struct {
 	Prefetching []PrefetchGroup `json:"prefetching,omitempty"`
 	Awaited     []string        `json:"awaited,omitempty"` // nodes whose wave has begun, and that wait for the image
 
+	// Waits are the other nodes that a running operation waits for, and Skipped those that it has left alone.
+	Waits   []Wait   `json:"waits,omitempty"`
+	Skipped []string `json:"skipped,omitempty"`
+	Stalled string   `json:"stalled,omitempty"` // the reason of a wait that only a person can end
+	Limits  []string `json:"limits,omitempty"`  // the budgets, order and pace of its nodes, until it has ended
+
 	Warnings []string `json:"warnings,omitempty"` // about the canaries, before the first wave
 
 	// Pinned are the nodes of a rollout that is done whose own setting image still is its version.
@@ -45,6 +51,16 @@ type RolloutView struct {
 // View returns a rollout with what its nodes do.
 func (c Cluster) View(r fleet.Rollout) RolloutView {
 	view := RolloutView{Rollout: r, Ready: make([]int, len(r.Waves)), Busy: []string{}, Off: []string{}}
+	if r.Purpose == "" {
+		c.addRollout(&view)
+	}
+	c.addStages(&view)
+	return view
+}
+
+// addRollout sets what only the view of a rollout has.
+func (c Cluster) addRollout(view *RolloutView) {
+	r := view.Rollout
 	view.Remaining = Remaining(r, c.Latest, c.Now)
 	for i, wave := range r.Waves {
 		for _, node := range wave {
@@ -62,11 +78,11 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 			}
 		}
 	}
-	c.addPrefetch(&view)
+	c.addPrefetch(view)
 	view.Pinned, view.Superseded = pinnedNodes(c.State, r), isSuperseded(c.State, r)
 	goesOn := len(r.Waves) > 0 && !r.State.Ended() && r.State != fleet.RolloutPaused
 	if !goesOn || len(r.Undoes) > 0 {
-		return view
+		return
 	}
 	if !proved(r, c.State, c.Latest, c.Now) && !provedElsewhere(r, c.Latest, c.Now) {
 		view.Blocked = lackOfProof(r, c.State, c.Latest, c.Now)
@@ -74,7 +90,6 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 	if r.Wave() == 0 {
 		view.Warnings = canaryWarnings(r, c.Latest, c.Now)
 	}
-	return view
 }
 
 func (v *RolloutView) addOff(node string, b fleet.Boot, toOff bool) {
@@ -89,16 +104,24 @@ func (v *RolloutView) addOff(node string, b fleet.Boot, toOff bool) {
 }
 
 // Views returns the views of all rollouts, the latest first.
-func (c Cluster) Views() []RolloutView { return c.views(func(fleet.Rollout) bool { return true }) }
+func (c Cluster) Views() []RolloutView {
+	return c.ViewsOf(func(r fleet.Rollout) bool { return r.Purpose == "" })
+}
 
 // UnfinishedViews returns the views of the rollouts that have not ended, the latest first.
 func (c Cluster) UnfinishedViews() []RolloutView {
-	return c.views(func(r fleet.Rollout) bool { return !r.State.Ended() })
+	return c.ViewsOf(func(r fleet.Rollout) bool { return r.Purpose == "" && !r.State.Ended() })
 }
 
-func (c Cluster) views(include func(fleet.Rollout) bool) []RolloutView {
+// OtherViews returns the views of the other operations that have not ended, the latest first.
+func (c Cluster) OtherViews() []RolloutView {
+	return c.ViewsOf(func(r fleet.Rollout) bool { return r.Purpose != "" && !r.State.Ended() })
+}
+
+// ViewsOf returns the views of some of the rollouts and other operations, the latest first.
+func (c Cluster) ViewsOf(include func(fleet.Rollout) bool) []RolloutView {
 	views := []RolloutView{}
-	for one := range c.State.Rollouts() {
+	for one := range c.State.Operations() {
 		if include(one) {
 			views = append(views, c.View(one))
 		}

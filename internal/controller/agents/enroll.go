@@ -175,6 +175,8 @@ func (a *Service) manifest(
 		Health: state.HealthPolicyOf(node), Disks: state.DiskLayoutOf(node),
 		Wipe: a.WipeOrder(state, node.Name), BMC: bmc,
 		ContainerStorage: node.ContainerStorage,
+		Withdrawal:       state.WithdrawalOf(node, fleet.Boot{}),
+		BurnIn:           state.BurnInOf(node),
 	}, nil
 }
 

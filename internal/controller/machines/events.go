@@ -53,11 +53,19 @@ func (r *recorder) power(do answering[api.PowerRequest, []power.Result]) answeri
 	}
 }
 
-// rollout records that a rollout reboots nodes, which act does.
+// rollout records that an operation reboots or switches nodes, which act does.
 func (r *recorder) rollout(
-	ctx context.Context, one fleet.Rollout, nodes []string, act func() ([]power.Result, error),
+	ctx context.Context, one fleet.Rollout, a power.Action, nodes []string, act func() ([]power.Result, error),
 ) ([]power.Result, error) {
-	return r.switching(ctx, rolloutEvent(one, events.KindReboot, "reboot"), nodes, act)
+	e := rolloutEvent(one, events.KindReboot, "reboot")
+	if one.Purpose != "" && a != api.PowerReboot {
+		e = rolloutEvent(one, events.KindPower, "power "+string(a))
+		e.Code = string(a)
+	}
+	if a == power.Off || a == power.Soft {
+		e.Data = events.Observed
+	}
+	return r.switching(ctx, e, nodes, act)
 }
 
 // wave records that a wave has begun for nodes that act by themselves. What becomes of them is in the rollout.
@@ -76,8 +84,8 @@ func rolloutEvent(one fleet.Rollout, kind events.Kind, action string) events.Eve
 		Kind:    kind,
 		User:    one.Author,
 		Code:    string(one.Method),
-		Subject: fleet.ObjectRollout + "/" + one.Name,
-		Text:    action + " by rollout " + one.Name,
+		Subject: one.Noun() + "/" + one.Name,
+		Text:    action + " by " + one.Noun() + " " + one.Name,
 	}
 }
 

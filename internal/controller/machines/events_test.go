@@ -44,7 +44,7 @@ func TestActionsThatSwitchAreRecordedWithoutPasswords(t *testing.T) {
 			t.Errorf("%s: got %v, %v, want the results of the handler", action, got, err)
 		}
 	}
-	_, err := r.rollout(t.Context(), fleet.Rollout{Name: "r1"}, []string{"p1"}, act)
+	_, err := r.rollout(t.Context(), fleet.Rollout{Name: "r1"}, api.PowerReboot, []string{"p1"}, act)
 	must(t, err)
 	r.wave(fleet.Rollout{Name: "r2"}, []string{"p2"})
 	r.wave(fleet.Rollout{Name: "r3"}, nil)

@@ -128,6 +128,22 @@ func (l *Logs) read(ctx context.Context, r *api.Request, _ api.None) (nodelog.Lo
 	return log, nil
 }
 
+// lastLines returns the last lines that a node has logged in its last boot with an agent.
+func (l *Logs) lastLines(ctx context.Context, node string, count int) (texts []string) {
+	state, boots := l.State(), l.Boots(node)
+	n, _ := state.Node(node)
+	from, err := nodelog.Start(boots, "")
+	if err != nil || from.Boot == "" {
+		return nil
+	}
+	lines, _ := l.collect(ctx, state, n, from)
+	lines = nodelog.Merge(boots, from, lines).Lines
+	for _, line := range lines[max(0, len(lines)-count):] {
+		texts = append(texts, line.Text)
+	}
+	return texts
+}
+
 // collect returns the lines that all controllers have of a node, and a note for each controller that may lack some.
 func (l *Logs) collect(
 	ctx context.Context, state fleet.State, n fleet.Node, from nodelog.Cursor,

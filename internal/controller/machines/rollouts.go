@@ -5,20 +5,31 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
 const (
 	rolloutInterval = time.Second // between looks at the nodes of a wave
 	proposeTimeout  = 10 * time.Second
+
+	// maxTurns is how many steps of one operation may follow each other at once: a node is done, the next one takes its
+	// place, and is switched on.
+	maxTurns = 4
+
+	// settleTime is how long it may take until a reboot or a shutdown that a node was asked for shows.
+	settleTime = time.Minute
 )
 
 // A Store is the replicated state: a *raftstore.Store.
@@ -42,10 +53,15 @@ func whileLeading(ctx context.Context, store Store, lead func(term context.Conte
 	}
 }
 
-// Rollouts carries out what package rollout decides, while this controller leads.
+// Rollouts carries out what package rollout decides for rollouts and all other operations, while this controller leads.
+// Set its exported fields before it runs.
 type Rollouts struct {
 	// MayHaveMissed reports whether reports that nodes have sent to other controllers since a time may be missing here.
 	MayHaveMissed func(since time.Time) bool
+	// Evidence returns lines of text that show how a node is before its repair.
+	Evidence   func(ctx context.Context, node string) string
+	Epoch      *Epoch
+	Schedulers map[fleet.Scheduler]scheduler.Scheduler
 
 	log      Store
 	machines *Power
@@ -53,18 +69,29 @@ type Rollouts struct {
 	logger   *slog.Logger
 	now      func() time.Time
 
+	term
+}
+
+// A term is what the leader remembers until it leads no more.
+type term struct {
 	elected time.Time
-	waves   map[string]*wave // the present ones of running rollouts, by the rollout's name
+	runs    map[string]*run  // of the active operations, by name
 	unfit   []fleet.Hardware // hardware that did not come back from a kexec, until the state has it
+
+	aborted   fleet.Revision // of the last operation that was aborted with nodes under way
+	abortSeen time.Time
 
 	prefetchRevision fleet.Revision // of the state when followPrefetches last looked
 	prefetchLooked   time.Time
+
+	drains *scheduler.Reconciler
+	broken repair.Watcher // belongs to Upkeep
 }
 
-// A wave is the present wave of a rollout, with the context of its reboots.
-type wave struct {
-	*rollout.Wave
-	revision fleet.Revision // of the rollout
+// A run is an active operation, with the context of its actions.
+type run struct {
+	*rollout.Run
+	revision fleet.Revision // of the operation, as this leader has left or found it
 	ctx      context.Context
 	cancel   context.CancelFunc
 }
@@ -74,93 +101,151 @@ func NewRollouts(store Store, machines *Power, self string, logger *slog.Logger)
 	return &Rollouts{log: store, machines: machines, self: self, logger: logger, now: machines.env.Now}
 }
 
-// Run carries out rollouts whenever this controller leads, until ctx ends.
+// Run carries out operations whenever this controller leads, until ctx ends.
 func (r *Rollouts) Run(ctx context.Context) error { return whileLeading(ctx, r.log, r.lead) }
 
 // lead makes the steps that are due until this controller leads no more.
 func (r *Rollouts) lead(leading context.Context) {
-	var rebooting sync.WaitGroup
-	defer rebooting.Wait()
+	var working sync.WaitGroup
+	defer working.Wait()
 	r.BeginTerm()
-	for retry.Sleep(leading, rolloutInterval) == nil {
-		r.Step(leading, rebooting.Go)
+	every := func(interval time.Duration, do func(context.Context)) {
+		working.Go(func() {
+			for retry.Sleep(leading, interval) == nil {
+				do(leading)
+			}
+		})
 	}
+	every(rolloutInterval, func(ctx context.Context) { r.Step(ctx, working.Go) })
+	every(rolloutInterval, r.Reconcile)
+	every(upkeepInterval, r.Upkeep)
 }
 
 // BeginTerm forgets what this controller did in earlier terms. Call it when the controller becomes the leader.
-func (r *Rollouts) BeginTerm() { r.elected, r.waves, r.unfit = r.now(), map[string]*wave{}, nil }
+func (r *Rollouts) BeginTerm() {
+	r.term = term{elected: r.now(), runs: map[string]*run{}, drains: &scheduler.Reconciler{
+		Schedulers: r.Schedulers, State: r.log.State, Present: r.machines.journal.Present, Now: r.now,
+	}}
+}
 
-// Step does what is due for each rollout. leading ends with the term, and start runs a function in the background.
+// Reconcile has schedulers drain and return nodes. It may wait for them, so it runs beside Step.
+func (r *Rollouts) Reconcile(leading context.Context) {
+	before := r.drains.View().Failure
+	if err := r.drains.Step(leading); err != nil && err.Error() != before && leading.Err() == nil {
+		r.logger.Warn("cannot drain or return nodes, retrying", "err", err)
+	}
+}
+
+// Step does what is due for each operation. leading ends with the term, and start runs a function in the background.
 func (r *Rollouts) Step(leading context.Context, start func(func())) {
 	r.disableKexec(leading)
 	r.followPrefetches(leading)
-	state := r.log.State()
-	for one := range state.Rollouts() {
-		if one.State != fleet.RolloutRunning {
-			r.endWave(one.Name)
-			continue
+	// The oldest comes first, so that it is not starved of a budget.
+	byAge := func(a, b fleet.Rollout) int { return a.Started.Compare(b.Started) }
+	for _, one := range slices.SortedStableFunc(r.log.State().Operations(), byAge) {
+		for turns := 1; r.turn(leading, one.Name, start) && turns < maxTurns; {
+			turns++
 		}
-		if w := r.waves[one.Name]; w == nil || w.revision != one.Revision {
-			r.takeWave(leading, one, false)
-		}
-		w, latest := r.waves[one.Name], r.machines.confirmed()
-		due := w.Next(one, state, latest, r.now())
-		r.unfit = append(r.unfit, rollout.LostByKexec(one.Method, state, latest, due.Reboot)...)
-		if len(due.Wake) > 0 {
-			r.machines.wake(state, due.Wake)
-		}
-		if len(due.Reboot) > 0 {
-			start(func() { r.reboot(w, one, due, latest) })
-		}
-		if due.Step != nil {
-			r.commit(leading, *due.Step, latest)
+	}
+	for name := range r.runs {
+		if _, exists := r.log.State().Rollout(name); !exists {
+			r.endRun(name)
 		}
 	}
 }
 
-// commit commits a step. No node is rebooted before the step that begins its wave.
-func (r *Rollouts) commit(leading context.Context, step fleet.StepRollout, before map[string]fleet.Boot) {
+// turn does what is due for one operation, and reports whether it has committed a step. No action comes before the
+// step that allows it.
+func (r *Rollouts) turn(leading context.Context, name string, start func(func())) bool {
+	state := r.log.State()
+	one, _ := state.Rollout(name)
+	if !rollout.IsActive(one) {
+		r.endRun(name)
+		return false
+	}
+	w := r.runs[name]
+	if w == nil {
+		w = &run{Run: rollout.NewRun(r.elected)}
+		w.ctx, w.cancel = context.WithCancel(leading)
+		r.runs[name] = w
+	}
+	if w.revision != one.Revision {
+		w.TakeWave(false, r.now())
+		w.revision = one.Revision
+	}
+	c := r.cluster(state)
+	due := w.Next(one, c)
+	r.unfit = append(r.unfit, rollout.LostByKexec(one.Method, state, c.Latest, due.Switch[api.PowerReboot])...)
+	if len(due.Wake) > 0 {
+		r.machines.wake(state, due.Wake)
+	}
+	for _, action := range slices.Sorted(maps.Keys(due.Switch)) {
+		start(func() { r.act(w, one, action, due, c.Latest) })
+	}
+	return due.Step != nil && r.commit(leading, w, *due.Step, c.Latest)
+}
+
+// cluster returns a state with all that the leader knows now.
+func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
+	for one := range state.Operations() {
+		if one.State == fleet.RolloutAborted && one.Revision > r.aborted && one.HasNodesUnderWay() {
+			r.aborted, r.abortSeen = one.Revision, r.now()
+		}
+	}
+	c := rollout.Cluster{
+		State:     state,
+		Latest:    r.machines.confirmed(),
+		Now:       r.now(),
+		Epoch:     r.Epoch.Name(),
+		Scheduled: r.drains.View(),
+		Settling:  r.aborted != 0 && r.now().Sub(r.abortSeen) < settleTime,
+	}
+	if repair.IsUnfinished(state) {
+		c.Assessment = r.assess(state)
+	}
+	return c
+}
+
+// commit reports whether it has committed a step.
+func (r *Rollouts) commit(leading context.Context, w *run, step fleet.StepRollout, before map[string]fleet.Boot) bool {
 	// The history keeps the reason of a pause, which a resume removes from the rollout.
-	if !r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name))) {
-		return
+	revision, ok := r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name)))
+	if !ok {
+		return false
 	}
+	w.revision = revision
+	one, _ := r.log.State().Rollout(step.Name)
 	for node, reason := range step.Failed {
-		r.logger.Warn("a node of a rollout failed", "rollout", step.Name, "node", node, "err", reason)
+		r.logger.Warn("a node of a rollout failed", one.Noun(), step.Name, "node", node, "err", reason)
 	}
-	if one, _ := r.log.State().Rollout(step.Name); step.Begin > 0 && step.Begin == one.Wave() {
-		r.takeWave(leading, one, true)
+	if step.Begin > 0 && step.Begin == one.Wave() {
+		w.TakeWave(true, r.now())
 		r.machines.record.wave(one, rollout.ByThemselves(one, r.log.State(), before, r.now()))
 	}
+	return true
 }
 
-// takeWave replaces the present wave of a rollout. own is as for rollout.NewWave.
-func (r *Rollouts) takeWave(leading context.Context, one fleet.Rollout, own bool) {
-	r.endWave(one.Name)
-	w := &wave{Wave: rollout.NewWave(own, r.now()), revision: one.Revision}
-	w.Elected = r.elected
-	w.ctx, w.cancel = context.WithCancel(leading)
-	r.waves[one.Name] = w
-}
-
-func (r *Rollouts) endWave(name string) {
-	if w := r.waves[name]; w != nil {
+func (r *Rollouts) endRun(name string) {
+	if w := r.runs[name]; w != nil {
 		w.cancel()
-		delete(r.waves, name)
+		delete(r.runs, name)
 	}
 }
 
-// propose reports whether a command was committed. If not, it is computed again.
-func (r *Rollouts) propose(ctx context.Context, c fleet.Command, message string, conditions ...fleet.Condition) bool {
+// propose returns the revision of a command, and whether it was committed. If not, it is computed again.
+func (r *Rollouts) propose(
+	ctx context.Context, c fleet.Command, message string, conditions ...fleet.Condition,
+) (fleet.Revision, bool) {
 	ctx, cancel := context.WithTimeout(ctx, proposeTimeout)
 	defer cancel()
-	_, err := r.log.Propose(ctx, fleet.Entry{
+	revision, err := r.log.Propose(ctx, fleet.Entry{
 		Command: c, If: conditions, ID: identity.NewRequestID(), At: r.now().UTC(),
 		Author: "controller/" + r.self, Message: message,
 	})
 	if err != nil {
 		r.logger.Warn("cannot go on with a rollout, retrying", "entry", message, "err", err)
 	}
-	return err == nil
+	return revision, err == nil
 }
 
 // disableKexec has all nodes with unfit hardware boot by their firmware.
@@ -170,32 +255,45 @@ func (r *Rollouts) disableKexec(ctx context.Context) {
 	}
 	state := r.log.State()
 	edit := rollout.DisableKexec(state, r.machines.latest(), r.unfit)
-	if len(edit.Puts) == 0 || r.propose(ctx, edit, "a node with this hardware did not come back from a kexec", fleet.Condition{Revision: state.Revision()}) {
-		r.unfit = nil
+	if len(edit.Puts) > 0 {
+		const why = "a node with this hardware did not come back from a kexec"
+		if _, ok := r.propose(ctx, edit, why, fleet.Condition{Revision: state.Revision()}); !ok {
+			return
+		}
 	}
+	r.unfit = nil
 }
 
-// reboot ends the boots that nodes of a wave have in latest, unless the rollout is paused meanwhile.
-func (r *Rollouts) reboot(w *wave, of fleet.Rollout, due rollout.Actions, latest map[string]fleet.Boot) {
+// act reboots or switches nodes of an operation, unless that ends meanwhile. latest has the boots to end.
+func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Actions, latest map[string]fleet.Boot) {
+	ctx, nodes, began := w.ctx, due.Switch[a], r.now()
+	isRepair := of.Purpose == fleet.PurposeRepair
+	if a == power.Soft || a == power.Off {
+		ctx = api.WithAuthor(ctx, of.Author) // the machines are then off on purpose
+	}
 	// A node may have confirmed its reboot to a controller that is gone. A power cycle would then reboot it twice. If
-	// it has not, its next reports show that, and the wave asks again.
-	nodes, began := due.Reboot, r.now()
-	spare := func(node string) bool { return !due.Again[node] && r.MayHaveMissed(began) }
-	results, err := r.machines.record.rollout(w.ctx, of, nodes, func() ([]power.Result, error) {
-		if of.Method == fleet.MethodPower {
-			return r.machines.act(w.ctx, r.log.State(), nodes, power.Cycle, func(api.Progress) {}), nil
+	// it has not, its next reports show that, and the wave asks again. A repair has a stage of its own for the cycle.
+	spare := func(node string) bool { return isRepair || !due.Again[node] && r.MayHaveMissed(began) }
+	results, err := r.machines.record.rollout(ctx, of, a, nodes, func() ([]power.Result, error) {
+		if isRepair && (a != api.PowerReboot || latest[nodes[0]].IsSilent(began)) {
+			if refusal := r.machines.refuseIfOff(ctx, r.log.State(), nodes[0]); refusal != "" {
+				return []power.Result{{Node: nodes[0], Error: refusal}}, nil
+			}
 		}
-		return r.machines.reboot(w.ctx, r.log.State(), nodes, latest, spare, func(api.Progress) {})
+		if a != api.PowerReboot {
+			return r.machines.act(ctx, r.log.State(), nodes, a, func(api.Progress) {}), nil
+		}
+		return r.machines.reboot(ctx, r.log.State(), nodes, latest, spare, func(api.Progress) {})
 	})
 	if err != nil {
+		results = nil
 		for _, node := range nodes {
-			w.Rebooted(node, err.Error(), r.now())
+			results = append(results, power.Result{Node: node, Error: err.Error()})
 		}
-		return
 	}
-	for _, one := range results {
-		w.Warn(one.Node, one.Warning)
-		w.Rebooted(one.Node, one.Error, r.now())
+	for _, result := range results {
+		result.Error = withoutPassword(r.log.State(), result) // viewers read why a node failed
+		w.Switched(a, result, r.now())
 	}
 }
 

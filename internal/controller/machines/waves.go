@@ -15,7 +15,8 @@ const waveFactsFormat = 10
 type WaveRecorder struct {
 	Journal *observe.Journal
 
-	seen map[string]time.Time // the last wave of each rollout; nil before the first state
+	seen  map[string]time.Time // the last wave of each operation; nil before the first state
+	state fleet.State          // the last one
 }
 
 // Record records the waves that have begun with a state. Call it for each new state of the replica.
@@ -23,21 +24,38 @@ func (w *WaveRecorder) Record(state fleet.State) {
 	// A wave from before this start may be long under way, unrecorded by an earlier release. It keeps its logged time.
 	isOld := w.seen == nil && state.Format() < waveFactsFormat
 	seen := map[string]time.Time{}
-	for r := range state.Rollouts() {
+	for r := range state.Operations() {
 		if r.State.Ended() || r.Wave() == 0 {
 			continue
 		}
 		began := r.WavesBegun[r.Wave()-1]
 		seen[r.Name] = began
-		if isOld || began.Equal(w.seen[r.Name]) {
-			continue
-		}
-		for _, node := range r.Waves[r.Wave()-1] {
-			n, _ := state.Node(node)
-			if macs := macsOf(n); len(macs) > 0 {
-				w.Journal.RecordWave(macs[0], began)
+		if !isOld && !began.Equal(w.seen[r.Name]) {
+			for _, node := range r.Waves[r.Wave()-1] {
+				w.record(state, node, began)
 			}
 		}
+		w.recordStages(state, r)
 	}
-	w.seen = seen
+	w.seen, w.state = seen, state
+}
+
+// recordStages records the new stages that count as waves of their own: see fleet.Rollout.Began.
+func (w *WaveRecorder) recordStages(state fleet.State, r fleet.Rollout) {
+	before, _ := w.state.Rollout(r.Name)
+	if r.Purpose == "" || before.Revision == r.Revision {
+		return
+	}
+	for _, node := range r.Reached() {
+		if p := r.Progress[node]; p.Stage.Restarts() && !p.Since.Equal(before.Progress[node].Since) {
+			w.record(state, node, p.Since)
+		}
+	}
+}
+
+func (w *WaveRecorder) record(state fleet.State, node string, logged time.Time) {
+	n, _ := state.Node(node)
+	if macs := macsOf(n); len(macs) > 0 {
+		w.Journal.RecordWave(macs[0], logged)
+	}
 }

@@ -19,7 +19,7 @@ type Facts struct {
 	Self        Self
 	Controllers []Controller // all of them, also the one that checks
 	Nodes       nodestate.Summary
-	Rollouts    []rollout.RolloutView // those that are running
+	Rollouts    []rollout.RolloutView // the rollouts and other operations that are running
 	BannedPeers []BannedPeer
 	Unknown     []fleet.UnknownMachine
 	Webhooks    []FailingWebhook
@@ -93,6 +93,12 @@ func Kinds() []Kind {
 		{"rollout-paused", Warning, "A rollout waits for a decision.", everywhere, rolloutPaused},
 		{"rollout-blocked", Warning, "A rollout waits, and none of its canaries runs.", everywhere, rolloutBlocked},
 		{"rollout-rolled-back", Warning, "A rollout was rolled back in the last day.", everywhere, rolloutRolledBack},
+		{"operation-paused", Warning, "Another operation waits for a decision.", everywhere, operationPaused},
+		{"operation-blocked", Warning, "An operation waits for a budget, a profile or a scheduler, and only a person " +
+			"can help.", everywhere, operationBlocked},
+		{"repair-stopped", Warning, "Repairs have stopped, since many nodes failed together.", everywhere, repairStopped},
+		{"repair-failed", Warning, "A repair has given up on a node.", everywhere, repairFailed},
+		{"maintenance-overdue", Warning, "A maintenance has outlasted its planned end.", everywhere, maintenanceOverdue},
 		{"node-held", Warning, "Nodes are held at an earlier configuration.", everywhere, nodeHeld},
 		{"setting-invalid", Warning, "A stored value would be refused today.", bySurvey, settingInvalid},
 		{"slurm-memory", Warning, "Slurm gives nodes 1 MB of memory.", bySurvey, slurmMemory},

@@ -277,7 +277,7 @@ func (m *Monitor) crashEvents(facts Facts) []events.Event {
 		isBack := was.State == nodestate.StateReady && was.Since.After(booted)
 		recorded := m.crashes[name] // it is in the future if a clock was ahead
 		isRecorded := booted.Sub(recorded) <= fleet.MaxClockSkew && recorded.Sub(facts.Now) <= fleet.MaxClockSkew
-		if isKnown && !isBack && !isRecorded {
+		if isKnown && !isBack && !isRecorded && !facts.State.InMaintenance(name) {
 			names = append(names, name)
 		}
 	}

@@ -66,7 +66,7 @@ func (f nodeObservation) stallAt(phase fleet.Phase) (stall, bool) {
 		return wipeStalled, true
 	}
 	s, waits := stalls[phase]
-	return s, waits
+	return s, waits && f.boot.Health.BurnIn.Running == "" // its agent has the timeout of a burn-in
 }
 
 // swarmClosed is what is wrong with a node that received its image from controllers over TLS alone.
@@ -145,7 +145,7 @@ func (f nodeObservation) diagnose(now time.Time) diagnosis {
 		if at.Phase == fleet.PhasePower && at.Detail != "" {
 			reason += "; its BMC reports " + at.Detail
 		}
-		return diagnosis{StateStuck, at.At, ownReason(f.node.Name, reason)}
+		return diagnosis{StateStuck, at.At, OwnReason(f.node.Name, reason)}
 	default:
 		return diagnosis{state: string(last.Phase), since: last.At}
 	}

@@ -22,11 +22,14 @@ const (
 const (
 	LabelUnknown  = "unknown"
 	LabelFlapping = "flapping"
+
+	LabelMaintenance = "maintenance"
+	LabelBurnIn      = "burn-in"
 )
 
 // Labels returns the words that tables show in place of a state.
 func Labels() []string {
-	return []string{DownOff, DownRebooting, DownPanic, DownDead, LabelUnknown, LabelFlapping}
+	return []string{DownOff, DownRebooting, DownPanic, DownDead, LabelUnknown, LabelFlapping, LabelMaintenance, LabelBurnIn}
 }
 
 // flappingReboots is the number of reboots without an order, in one hour, from which a node is flapping.
@@ -41,6 +44,9 @@ type Liveness struct {
 	Flapping         bool `json:"flapping,omitempty"`          // those are three or more
 
 	ProbesBlocked bool `json:"probes_blocked,omitempty"` // so its death would be noticed only after five minutes
+
+	InMaintenance bool `json:"in_maintenance,omitempty"`
+	BurningIn     bool `json:"burning_in,omitempty"` // it runs its long checks, and is not ready yet
 }
 
 // Label returns the word that tables show in place of the state.
@@ -51,8 +57,12 @@ func (b Brief) Label() string { return b.label(b.State) }
 
 func (l Liveness) label(state string) string {
 	switch {
+	case l.InMaintenance:
+		return LabelMaintenance
 	case l.Down != "":
 		return l.Down
+	case l.BurningIn:
+		return LabelBurnIn
 	case l.Unconfirmed:
 		return LabelUnknown
 	case l.Flapping && state == StateReady:
@@ -72,6 +82,8 @@ func (f nodeObservation) liveness(d diagnosis, now time.Time) Liveness {
 		UnorderedReboots: b.UnorderedReboots,
 		Flapping:         b.UnorderedReboots >= flappingReboots,
 		ProbesBlocked:    b.ProbesBlocked && b.AnswersProbes && d.state != StateSilent,
+		InMaintenance:    f.placeholders.state.InMaintenance(f.node.Name),
+		BurningIn:        b.Health.BurnIn.Running != "" && d.state == string(fleet.PhaseBooted),
 	}
 	switch {
 	case b.PoweredOffBy != "" && d.state != StateFailing:
@@ -93,7 +105,7 @@ func (f nodeObservation) livenessConditions(d diagnosis, l Liveness) (all []Cond
 	add := func(cause Cause, since time.Time, r Reason) {
 		all = append(all, Condition{f.node.Name, cause, since, r})
 	}
-	own := func(pattern string) Reason { return ownReason(f.node.Name, pattern) }
+	own := func(pattern string) Reason { return OwnReason(f.node.Name, pattern) }
 	switch {
 	case l.Down == DownPanic:
 		r := QuotedReason(f.node, "kernel panic: "+b.Panic)

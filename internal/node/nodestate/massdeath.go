@@ -49,7 +49,7 @@ func (o Observations) findMassDeaths(lost []Condition) (alone, together []Condit
 			if pattern == "" {
 				alone = append(alone, c)
 			} else {
-				together = append(together, Condition{c.Node, LostTogether, c.Since, ownReason(c.Node, pattern)})
+				together = append(together, Condition{c.Node, LostTogether, c.Since, OwnReason(c.Node, pattern)})
 			}
 		}
 		lost, uncounted = lost[:first], append(uncounted, names...)

@@ -48,6 +48,7 @@ type NodeView struct {
 	SeedingEnded  bool      `json:"ended,omitempty"`   // it has stopped seeding, as seed_after_boot says
 
 	Liveness
+	Maintenance *fleet.Maintenance `json:"maintenance,omitempty"`
 
 	Running fleet.ImageRef `json:"running,omitzero"` // the image version that it runs or is booting; none if its agent does not report
 	Next    fleet.ImageRef `json:"next,omitzero"`    // the image version that it boots next; none if it cannot boot
@@ -188,7 +189,8 @@ func (o Observations) Observed(field, value string) (func(node string) bool, err
 			}
 			f := o.ofNode(n)
 			d := f.diagnose(o.now)
-			return d.state == value || f.liveness(d, o.now).label(d.state) == value
+			l := f.liveness(d, o.now)
+			return d.state == value || l.label(d.state) == value || l.Down == value
 		}, nil
 	}
 	ref, err := fleet.ParseImageRef(value)
@@ -248,6 +250,9 @@ func (o Observations) View(n fleet.Node) NodeView {
 	}
 	if m, ok := o.newMachines[n.Name]; ok {
 		view.Warnings = append(view.Warnings, m.Note)
+	}
+	if m, ok := o.state.Maintenance(n.Name); ok {
+		view.Maintenance = &m
 	}
 	trust := f.trust(o.now)
 	if view.RunningSecureBoot = trust.SecureBoot; trust.State != TrustOff {

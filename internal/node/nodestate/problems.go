@@ -63,8 +63,8 @@ type Reason struct {
 	Pattern string // the same for all nodes with that reason, with Names in place of the name
 }
 
-// ownReason returns the reason of a node that follows from a pattern.
-func ownReason(node, pattern string) Reason {
+// OwnReason returns the reason of a node that follows from a pattern.
+func OwnReason(node, pattern string) Reason {
 	return Reason{strings.ReplaceAll(pattern, Names, node), pattern}
 }
 
@@ -87,7 +87,7 @@ func (f nodeObservation) warningsOf(now time.Time) (all []Condition) {
 	add := func(cause Cause, since time.Time, r Reason) {
 		all = append(all, Condition{f.node.Name, cause, since, r})
 	}
-	own := func(cause Cause, pattern string) { add(cause, time.Time{}, ownReason(f.node.Name, pattern)) }
+	own := func(cause Cause, pattern string) { add(cause, time.Time{}, OwnReason(f.node.Name, pattern)) }
 	obstacle, _ := f.blockingWarning(now)
 	for _, w := range f.warnings {
 		matters := w.Phase == fleet.PhaseNetwork && w != obstacle
@@ -241,6 +241,9 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		l := f.liveness(d, o.now)
 		s.States[d.state]++
 		s.Labels[l.label(d.state)]++
+		if l.InMaintenance { // nothing about it needs attention
+			continue
+		}
 		if l.ProbesBlocked {
 			s.ProbesBlocked = append(s.ProbesBlocked, n.Name)
 		}

@@ -68,6 +68,7 @@ func (c *controller) start() {
 	p.power.SetEnvironment(machines.Environment{Now: c.clock.now, Sleep: p.sleep, Wake: p.wake, Switch: p.switchMachines})
 	p.rollouts = machines.NewRollouts(store, p.power, c.name, logger)
 	p.rollouts.MayHaveMissed = p.mayHaveMissed
+	p.rollouts.Epoch = machines.NewEpoch(fmt.Sprintf("%sr%d", c.name, c.runs), c.clock.now)
 	p.notifier = notify.New(notify.Config{State: store.State, Log: p.events, Logger: logger, Environment: p.webhook()})
 	server := &api.Server{Config: api.Config{
 		Store:       store,

@@ -107,6 +107,13 @@ declare namespace Api {
     network?: string;
     scripts?: string[];
   }
+  interface BurnInReport {
+    failure?: string;
+    ordered?: number;
+    passed?: string;
+    running?: string;
+    seconds?: number;
+  }
   interface ChangedNames {
     action: string;
     fields?: string[];
@@ -156,6 +163,8 @@ declare namespace Api {
     name: string;
     nodes: number;
     notes: string[] | null;
+    operation?: OperationRequest;
+    purpose?: string;
     question?: string;
     ready: number;
     request?: RolloutRequest;
@@ -294,10 +303,12 @@ declare namespace Api {
     programs?: number;
   }
   interface Group {
+    burning_in?: boolean;
     degraded?: boolean;
     down?: string;
     excluded?: boolean;
     flapping?: boolean;
+    in_maintenance?: boolean;
     label?: string;
     nodes: string[] | null;
     outdated?: boolean;
@@ -321,12 +332,14 @@ declare namespace Api {
     sockets?: number;
   }
   interface HealthReport {
+    burn_in?: BurnInReport;
     checks?: string;
     compared?: boolean;
     failure?: string;
     hardware?: Hardware;
     legacy_systemd?: boolean;
     soft_reboot?: boolean;
+    withdrawal?: string;
   }
   interface HistoryEntry {
     at: string;
@@ -402,6 +415,16 @@ declare namespace Api {
   interface Login {
     token: string;
   }
+  interface Maintenance {
+    author?: string;
+    node: string;
+    operation: string;
+    reason: string;
+    since: string;
+    stage?: string;
+    unrepaired?: boolean;
+    until?: string;
+  }
   interface ManagedField {
     by: string;
     replaced?: string[];
@@ -424,12 +447,20 @@ declare namespace Api {
     incomplete?: string[];
     unchecked?: RefreshFailure[];
   }
+  interface NodeStage {
+    since: string;
+    stage: string;
+  }
   interface NodeView {
+    after?: string[];
     arch?: string;
     asset_key?: string;
     attestation?: string;
     attested?: string;
     bmc?: BMC;
+    burn_in?: Record<string, string>;
+    burn_in_timeout?: string;
+    burning_in?: boolean;
     cache?: string;
     cache_size?: string;
     check_interval?: string;
@@ -460,13 +491,16 @@ declare namespace Api {
     held_at?: number;
     hosts_file?: string;
     image?: string;
+    in_maintenance?: boolean;
     init?: string;
     interfaces?: Interface[];
     kernel_args?: string[];
     kernel_version?: string;
     kexec?: boolean;
     legacy_soft_reboot?: boolean;
+    maintenance?: Maintenance;
     managed?: Record<string, ManagedField>;
+    max_down?: string;
     name: string;
     netboot?: boolean;
     next?: string;
@@ -478,8 +512,10 @@ declare namespace Api {
     probes_blocked?: boolean;
     profiles?: string[];
     rack?: string;
+    rack_max_starting?: number;
     raid?: RAID[];
     reboot_pending?: string[];
+    repair?: boolean;
     resources?: Record<string, unknown>;
     revision?: number;
     root?: string;
@@ -487,6 +523,7 @@ declare namespace Api {
     running_root?: string;
     running_secure_boot?: string;
     runtime_overlays?: string[];
+    scheduler?: string;
     scratch?: string;
     scratch_wipe?: boolean;
     secrets?: string[];
@@ -522,6 +559,17 @@ declare namespace Api {
     serial?: string;
     was?: number;
   }
+  interface OperationRequest {
+    burn_in?: boolean;
+    no_drain?: boolean;
+    power?: string;
+    purpose: string;
+    reason?: string;
+    select?: string;
+    timeout_ns?: number;
+    until?: string;
+    wave_size?: number;
+  }
   interface Outlier {
     node: string;
     took_ns: number;
@@ -541,6 +589,7 @@ declare namespace Api {
     controllers?: ControllerView[];
     downloads?: ApiDownload[];
     error?: Error;
+    operations?: Description[];
     phases?: PhaseTime[];
     problems?: OverviewProblem[];
     racks?: Rack[];
@@ -604,6 +653,7 @@ declare namespace Api {
     command: string;
     confirm: boolean;
     nodes: PowerTarget[] | null;
+    oversteps?: string[];
     question: string;
     warnings: string[] | null;
   }
@@ -717,23 +767,31 @@ declare namespace Api {
     awaited?: string[];
     begun?: string;
     blocked?: string;
+    burn_in?: boolean;
     busy: string[] | null;
     config?: number;
     description?: Description;
     downloads?: Download[];
     ended?: string;
+    epoch?: string;
+    evidence?: string;
     failed?: Record<string, string>;
     forgiven?: number;
     image?: string;
+    limits?: string[];
     max_failures: number;
     method?: string;
     name: string;
+    obstacle?: string;
     off: string[] | null;
     peak?: Load;
     pinned?: string[];
     prefetch?: boolean;
     prefetching?: PrefetchGroup[];
+    progress?: Record<string, NodeStage>;
     promote?: boolean;
+    purpose?: string;
+    ran?: string[];
     ready: number[] | null;
     reason?: string;
     remaining_ns?: number;
@@ -741,16 +799,22 @@ declare namespace Api {
     revision?: number;
     rollback?: Target;
     silent?: string[];
+    skipped?: string[];
     soft_reboot_obstacles?: Obstacle[];
+    stages?: string[];
+    stalled?: string;
     started?: string;
     state?: string;
     superseded?: boolean;
     timeout_ns: number;
     undoes?: string[];
     unseen?: string[];
+    until?: string;
+    waits?: Wait[];
     warnings?: string[];
     waves: string[][] | null;
     waves_begun?: string[];
+    why?: string;
   }
   interface SecretVersion {
     path: string;
@@ -861,6 +925,10 @@ declare namespace Api {
   interface Target {
     config?: number;
     image?: string;
+  }
+  interface Wait {
+    nodes: string[] | null;
+    reason: string;
   }
   interface WaveRow {
     count: number;

@@ -1,0 +1,149 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+)
+
+func newMaintenance(a *app) *cobra.Command {
+	return group("maintenance", "Take nodes out of service, and bring them back",
+		newMaintenanceStart(a), newMaintenanceEnd(a), newMaintenanceList(a))
+}
+
+func newMaintenanceStart(a *app) *cobra.Command {
+	q := api.OperationRequest{Purpose: fleet.PurposeMaintenanceStart}
+	var o operationFlags
+	var until string
+	cmd := &cobra.Command{
+		Use:   "start NODES -m REASON",
+		Short: "Drain nodes, and keep them out of alarms, rollouts and repairs",
+		Long: `Put nodes into maintenance. They are drained, and the command ends when their
+jobs have. They stay drained, also if they reboot, until "samara maintenance end".
+They raise no problems, and rollouts and repairs leave them out.
+
+A maintenance does not end by itself: after --until it is a problem. Repeat the
+command to change the reason or the end, or to switch the nodes off.`,
+		Example: `  samara maintenance start n17 -m 'replace a fan'
+  samara maintenance start @r12 -m 'new power strips' --power off --until 4h`,
+		Args:              cobra.MinimumNArgs(1),
+		ValidArgsFunction: a.completeNodes,
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if q.Select, q.Reason = joinArgs(args), o.Message; strings.TrimSpace(q.Reason) == "" {
+				return usagef("a maintenance needs a reason, such as -m 'replace a fan'")
+			}
+			if q.Power != "" && q.Power != power.Off {
+				return usagef("--power %q: want off", q.Power)
+			}
+			if q.Until, err = parseUntil(until, time.Now()); err != nil {
+				return err
+			}
+			return a.runOperation(cmd, q, o, q.Power != "")
+		},
+	}
+	cmd.Flags().StringVar((*string)(&q.Power), "power", "", "`off` shuts the nodes down once they have no jobs")
+	completeFlag(cmd, "power", cobra.FixedCompletions([]string{"off"}, cobra.ShellCompDirectiveNoFileComp))
+	cmd.Flags().StringVar(&until, "until", "", "`time` at which it is meant to end, such as 4h, 2d or '2026-01-31 14:30'")
+	refuseEmpty(cmd, "power", "until")
+	o.add(cmd)
+	cmd.Flags().Lookup("message").Usage = "`reason` of the maintenance, which the scheduler shows too"
+	return cmd
+}
+
+// parseUntil reads how long after now, or a time in the zone of now. "" is the zero time.
+func parseUntil(text string, now time.Time) (time.Time, error) {
+	if d, err := parseSpan(text); err == nil {
+		return now.Add(d).Truncate(time.Second), nil
+	}
+	t, err := parseMoment("--until", text, now)
+	if err != nil {
+		return t, usagef("--until %q: want a duration such as 4h or 2d, or a time such as '2026-01-31 14:30'", text)
+	}
+	return t, nil
+}
+
+func newMaintenanceEnd(a *app) *cobra.Command {
+	q := api.OperationRequest{Purpose: fleet.PurposeMaintenanceEnd}
+	var o operationFlags
+	cmd := &cobra.Command{
+		Use:   "end NODES",
+		Short: "Boot and check nodes, and return those that pass",
+		Long: `Reboot nodes that are in maintenance, or switch them on. Those that pass their
+health checks and are not degraded leave the maintenance, and return to their
+scheduler unless somebody else has drained them there. The others stay in it.
+
+A node that still waits for its jobs leaves the maintenance without a reboot.
+A node on which a repair has given up always gets a burn-in.`,
+		Example:           "  samara maintenance end n17\n  samara maintenance end @r12 --burn-in",
+		Args:              cobra.MinimumNArgs(1),
+		ValidArgsFunction: a.completeNodes,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			q.Select = joinArgs(args)
+			return a.runOperation(cmd, q, o, false)
+		},
+	}
+	cmd.Flags().BoolVar(&q.BurnIn, "burn-in", false, "run the checks of the setting burn_in too")
+	o.add(cmd)
+	return cmd
+}
+
+func newMaintenanceList(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List the nodes in maintenance",
+		Long: `List the nodes in maintenance. Jobs may still run on those whose state is waiting
+or draining.`,
+		Example: "  samara maintenance list",
+		Args:    cobra.NoArgs,
+	}
+	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
+		all, err := c.Maintenance(ctx)
+		var alike []fleet.Maintenance
+		nodes := map[fleet.Maintenance][]string{}
+		for _, m := range all {
+			node := m.Node
+			if m.Node = ""; nodes[m] == nil {
+				alike = append(alike, m)
+			}
+			nodes[m] = append(nodes[m], node)
+		}
+		t := table{head: []string{"NODES", "STATE", "SINCE", "UNTIL", "BY", "REASON"}}
+		for _, m := range alike {
+			t.add(fleet.FoldNames(nodes[m]), maintenanceState(m), ago(m.Since, time.Now()), minuteOrDash(m.Until),
+				m.Author, printable(m.Reason))
+		}
+		return result{data: all, table: t, names: mapSlice(all, func(m fleet.Maintenance) string { return m.Node })}, err
+	})
+}
+
+func maintenanceState(m fleet.Maintenance) string {
+	return cmp.Or(map[fleet.Stage]string{fleet.StageWaiting: "waiting", fleet.StageDrain: "draining"}[m.Stage], "out")
+}
+
+func minuteOrDash(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.Local().Format("2006-01-02 15:04")
+}
+
+// describeMaintenance returns the line of samara node show.
+func describeMaintenance(m fleet.Maintenance) string {
+	text := fmt.Sprintf("%s (by %s, since %s", printable(m.Reason), m.Author, minuteOrDash(m.Since))
+	if !m.Until.IsZero() {
+		text += ", until " + minuteOrDash(m.Until)
+	}
+	if m.Stage != "" {
+		text += "; jobs may still run"
+	}
+	return text + ")"
+}

@@ -1,0 +1,175 @@
+package main
+
+// This file starts the operations that are no rollouts. operationstatus.go has the commands that both share.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/rollout"
+)
+
+func newOperation(a *app) *cobra.Command {
+	k := operations()
+	cmd := group("operation", "Follow, pause or abort maintenance, ordered power, repairs and rollouts",
+		newOperationList(a), newRolloutStatus(a, k), newRolloutWatch(a, k), newRolloutReport(a, k),
+		a.newRolloutChange(k, "pause", "Let no further node of an operation begin", fleet.RolloutPaused),
+		a.newRolloutChange(k, "resume", "Continue a paused operation", fleet.RolloutRunning),
+		a.newRolloutChange(k, "abort", "End an operation, and leave its nodes as they are", fleet.RolloutAborted))
+	cmd.Long = `Whatever takes nodes out of service or brings them back is an operation: a
+rollout, the start or end of a maintenance, "power" and "reboot" with --drain or
+--wait, the stop or start of the cluster, a repair, or a burn-in. The controllers
+carry it out, also if the command that started it has ended or the leader fails.
+
+All operations together respect the settings after, max_down, rack_max_starting
+and max_starting. In a pause, nodes that wait for their jobs take new ones again,
+and those that are already rebooting or shutting down finish that.`
+	return cmd
+}
+
+func newOperationList(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:     "list",
+		Aliases: []string{"ls"},
+		Short:   "List operations, the latest first",
+		Example: "  samara operation list",
+		Args:    cobra.NoArgs,
+	}
+	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
+		all, err := c.Operations(ctx, "")
+		t := table{head: []string{"NAME", "STATE", "DONE", "FAILED", "STARTED", "NODES"}, fit: true}
+		for _, v := range all {
+			t.add(v.Name, string(v.State), fmt.Sprintf("%d/%d", v.CountReady(), v.CountNodes()), fmt.Sprint(len(v.Failed)),
+				ago(v.Started, time.Now()), fleet.FoldNames(v.Nodes()))
+		}
+		return result{data: all, table: t, names: namesOfRollouts(all)}, err
+	})
+}
+
+// operationFlags are those of every command that starts an operation.
+type operationFlags struct {
+	api.ChangeOptions
+	yes, detach bool
+	timeout     time.Duration
+}
+
+// add adds the flags to a command that always starts an operation.
+func (o *operationFlags) add(cmd *cobra.Command) {
+	o.addWaiting(cmd)
+	yesFlag(cmd, &o.yes)
+	changeFlags(cmd, &o.ChangeOptions)
+}
+
+func (o *operationFlags) addWaiting(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&o.detach, "detach", false, "return once the operation has started")
+	cmd.Flags().DurationVar(&o.timeout, "stage-timeout", 0, fmt.Sprintf(
+		"`duration` that a node has to get ready (default %.0fm), or to shut down (default %.0fm)",
+		rollout.DefaultTimeout.Minutes(), rollout.DefaultStopTimeout.Minutes()))
+}
+
+// runOperation starts an operation and follows it to its end. If asks is set, a person confirms its plan first.
+func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operationFlags, asks bool) error {
+	q.Timeout = o.timeout
+	start := func(options api.ChangeOptions) (api.RolloutView, error) {
+		return fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.RolloutView, error) {
+			v, err := c.StartOperation(ctx, q, options)
+			if errors.Is(err, fleet.ErrNoRoute) {
+				err = fmt.Errorf("%w: that controller's release has no operations; upgrade all controllers", err)
+			}
+			return v, err
+		})
+	}
+	confirms := asks && !o.yes && !o.DryRun
+	if confirms {
+		plan, err := start(api.ChangeOptions{DryRun: true})
+		if err != nil {
+			return err
+		}
+		if err := printAside(cmd, a.rolloutPlan(cmd, plan)+"\n"); err != nil {
+			return err
+		}
+		if err := a.confirm(cmd, false, rollout.Describe(plan).Question); err != nil {
+			return err
+		}
+		q = q.Confirmed(plan.Rollout)
+	}
+	v, err := start(o.ChangeOptions)
+	switch {
+	case err != nil:
+		return err
+	case o.DryRun:
+		return a.print(cmd, result{data: v, text: a.rolloutPlan(cmd, v) + "\ndry run: nothing was changed\n"})
+	case o.detach:
+		return a.print(cmd, result{data: v, text: formatRollout(v), names: []string{v.Name}})
+	case !confirms:
+		if err := printWarnings(cmd, v.Warnings...); err != nil {
+			return err
+		}
+	}
+	return a.followOperation(cmd, v.Name)
+}
+
+// followOperation shows the progress of an operation on stderr, and prints its status when it has ended or paused.
+func (a *app) followOperation(cmd *cobra.Command, name string) error {
+	cmd.PrintErrf("started %s; it goes on if you leave, and samara operation abort %[1]s ends it\n", name)
+	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
+		v, err := operations().follow(ctx, cmd, c, []string{name}, func(_ api.RolloutView, line string) error {
+			return printAside(cmd, printable(line)+"\n")
+		})
+		if err != nil {
+			return err
+		}
+		if err := a.print(cmd, result{data: v, text: formatRollout(v), names: []string{v.Name}}); err != nil {
+			return err
+		}
+		return errorOfEnd(v)
+	})
+}
+
+func newClusterStop(a *app) *cobra.Command {
+	q := api.OperationRequest{Purpose: fleet.PurposeClusterStop}
+	var o operationFlags
+	cmd := &cobra.Command{
+		Use:   "stop",
+		Short: "Drain all nodes and shut them down in order",
+		Long: `Drain all nodes, wait for their jobs, and shut them down by their BMCs. A profile
+stops after the nodes that name it in their setting after. A machine that is still
+on after --stage-timeout loses its power. Budgets do not apply.
+
+Other operations are paused. The controllers stay on, and remember for "samara
+cluster start" which nodes ran. If all controllers are off before the stop is
+done, it pauses until you resume it.`,
+		Example: "  samara cluster stop --dry-run\n  samara cluster stop -m 'work on the cooling'",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return a.runOperation(cmd, q, o, true) },
+	}
+	cmd.Flags().BoolVar(&q.NoDrain, "no-drain", false, "do not wait for jobs, and do not ask the scheduler")
+	o.add(cmd)
+	return cmd
+}
+
+func newClusterStart(a *app) *cobra.Command {
+	var o operationFlags
+	cmd := &cobra.Command{
+		Use:   "start",
+		Short: "Switch on in order the nodes that ran before the last stop",
+		Long: `Switch on the nodes that ran before the last "samara cluster stop", apart from
+those in maintenance, and return them to their scheduler. A node starts when the
+profiles in its setting after are ready, and when max_starting and
+rack_max_starting leave room. If all controllers are off before the start is
+done, it pauses until you resume it.`,
+		Example: "  samara cluster start --dry-run\n  samara cluster start",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return a.runOperation(cmd, api.OperationRequest{Purpose: fleet.PurposeClusterStart}, o, false)
+		},
+	}
+	o.add(cmd)
+	return cmd
+}

@@ -1,0 +1,135 @@
+package api
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/patience"
+)
+
+// Operations are paused, resumed, aborted and reported by the routes of rollouts.
+
+// nameParam selects one operation.
+const nameParam = "name"
+
+var (
+	listOperations = Endpoint[None, []RolloutView]{
+		method: http.MethodGet, pattern: "/v1/operations", allow: viewers, reads: consistentRead,
+		query: []string{nameParam},
+		doc:   "All rollouts and other operations, the latest first.",
+	}
+	startOperation = Endpoint[OperationRequest, RolloutView]{
+		method: http.MethodPost, pattern: "/v1/operations", allow: operators, changes: true, limit: maxNodeList,
+		doc: "Start a maintenance or its end, ordered power, or a burn-in. A dry run returns the plan.",
+	}
+	listMaintenance = Endpoint[None, []fleet.Maintenance]{
+		method: http.MethodGet, pattern: "/v1/maintenance", allow: viewers, reads: consistentRead,
+		doc: "The nodes in maintenance.",
+	}
+	listBurnIns = Endpoint[None, []rollout.BurnInView]{
+		method: http.MethodGet, pattern: "/v1/burn-ins", allow: viewers, reads: consistentRead,
+		query: []string{selectParam},
+		doc:   "The burn-ins of the machines of nodes.",
+	}
+)
+
+// An OperationRequest is a message of package rollout.
+type OperationRequest = rollout.OperationRequest
+
+func (s *Server) listOperations(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
+	name := r.URL.Query().Get(nameParam)
+	views := s.rolloutCluster(r.State).ViewsOf(func(one fleet.Rollout) bool { return name == "" || one.Name == name })
+	for i, v := range views {
+		views[i] = described(v)
+	}
+	return views, nil
+}
+
+func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequest) (RolloutView, error) {
+	s.readNewest(ctx, r)
+	defer patience.Step(ctx, "plan the operation")()
+	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun { // its plan would now be another one
+		return s.startedOperation(q.Purpose, outcome.Revision), outcome.Err()
+	}
+	cluster := s.rolloutCluster(r.State)
+	cluster.Epoch = s.Epoch()
+	plan, warnings, err := cluster.PlanOperation(q, func(text string) ([]string, error) { return s.selectNodes(r, text) })
+	if err != nil {
+		return RolloutView{}, err
+	}
+	started, err := s.Change(ctx, r, fleet.StartRollout{Rollout: plan})
+	if err != nil {
+		return RolloutView{}, err
+	}
+	warnings = append(warnings, cluster.Forecast(plan)...)
+	if slices.ContainsFunc(plan.Stages, fleet.Stage.Boots) {
+		warnings = append(warnings, s.diskSource().Losses(ctx, r.State, slices.Concat(plan.Waves...))...)
+	}
+	if !r.DryRun {
+		view := s.startedOperation(q.Purpose, started.Revision)
+		view.Warnings = warnings
+		return described(view), nil
+	}
+	plan.Name = string(plan.Purpose)
+	view := cluster.View(plan)
+	view.Warnings = warnings
+	view = described(view)
+	view.Description.Command, view.Description.Operation = q.Command(), new(q.Confirmed(plan))
+	return view, nil
+}
+
+// startedOperation returns the view of the operation that was started at a revision.
+func (s *Server) startedOperation(purpose fleet.Purpose, at fleet.Revision) RolloutView {
+	state := s.Store.State()
+	one, _ := state.Rollout(purpose.NameAt(at))
+	one.Name, one.Purpose = purpose.NameAt(at), purpose // a controller that cannot write lacks it
+	return described(s.rolloutCluster(state).View(one))
+}
+
+func (s *Server) listMaintenance(_ context.Context, r *Request, _ None) ([]fleet.Maintenance, error) {
+	return slices.AppendSeq([]fleet.Maintenance{}, r.State.Maintenances()), nil
+}
+
+func (s *Server) listBurnIns(_ context.Context, r *Request, _ None) (_ []rollout.BurnInView, err error) {
+	var nodes []string
+	if query := r.URL.Query(); query.Has(selectParam) {
+		nodes, err = s.selectNodes(r, query.Get(selectParam))
+	} else {
+		for n := range r.State.Nodes() {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	return rollout.BurnIns(r.State, nodes, s.Journal.Latest(), s.Now()), err
+}
+
+// Operations returns all rollouts and other operations, the latest first. With a name, it returns at most that one.
+func (c *Client) Operations(ctx context.Context, name string) ([]RolloutView, error) {
+	query := url.Values{}
+	if name != "" {
+		query.Set(nameParam, name)
+	}
+	return read(ctx, c, listOperations, query)
+}
+
+// StartOperation begins an operation that is no rollout. With o.DryRun it returns the plan alone.
+func (c *Client) StartOperation(ctx context.Context, r OperationRequest, o ChangeOptions) (RolloutView, error) {
+	return change(ctx, c, startOperation, r, o)
+}
+
+// Maintenance returns the nodes in maintenance.
+func (c *Client) Maintenance(ctx context.Context) ([]fleet.Maintenance, error) {
+	return read(ctx, c, listMaintenance, nil)
+}
+
+// BurnIns returns the burn-ins of the selected nodes, or with "" of all.
+func (c *Client) BurnIns(ctx context.Context, selection string) ([]rollout.BurnInView, error) {
+	query := url.Values{}
+	if selection != "" {
+		query.Set(selectParam, selection)
+	}
+	return read(ctx, c, listBurnIns, query)
+}

@@ -1,0 +1,55 @@
+package rollout
+
+import (
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// A burn-in is part of a boot, between the health checks and the first job. An operation only makes it due.
+
+// maxResults bounds the machines in one entry.
+const maxResults = 200
+
+// BurnInResults returns what the state lacks about the machines of nodes with the setting burn_in: the results that
+// they have reported, and which of them were in service before the setting. present returns the present boot of a node.
+func BurnInResults(state fleet.State, present func(node string) fleet.Boot) (results []fleet.MachineResult) {
+	for n := range state.Nodes() {
+		if !state.HasBurnIn(n) {
+			continue
+		}
+		b := present(n.Name)
+		m, known := state.MachineOf(n)
+		_, isItsMachine := n.Interface(b.MAC)
+		isOld := !known && b.Reached(fleet.PhaseReady)
+		if isItsMachine && (isOld || b.Health.BurnIn.Ended() && !m.HasBurnIn(b.ID)) && len(results) < maxResults {
+			results = append(results, fleet.MachineResult{MAC: b.MAC, Boot: b.ID, Report: b.Health.BurnIn})
+		}
+	}
+	return results
+}
+
+// A BurnInView is the burn-ins of the machine of one node.
+type BurnInView struct {
+	Node string `json:"node"`
+	fleet.Machine
+	Running string `json:"running,omitempty"` // the name of the check that runs now
+}
+
+// BurnIns returns the views of those among some nodes that have the setting burn_in, or results of an earlier one.
+func BurnIns(state fleet.State, nodes []string, latest map[string]fleet.Boot, now time.Time) []BurnInView {
+	views := []BurnInView{}
+	for n := range nodestate.Resolve(state, nodes) {
+		view := BurnInView{Node: n.Name}
+		view.Machine, _ = state.MachineOf(n)
+		view.Due = state.BurnInDue(n)
+		if b := latest[n.Name]; isAlive(b, now) {
+			view.Running = b.Health.BurnIn.Running
+		}
+		if len(n.BurnIn)+len(view.BurnIns) > 0 {
+			views = append(views, view)
+		}
+	}
+	return views
+}

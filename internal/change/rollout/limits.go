@@ -1,0 +1,449 @@
+package rollout
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+)
+
+// This file decides whether budgets, order and pace let a node enter a stage. It looks at all operations together, and
+// at what nodes do by themselves.
+
+// startPatience is how long a boot that no operation has begun counts against the pace without any progress.
+const startPatience = 15 * time.Minute
+
+// A standing is a set of things that are true of a node, and that limits count.
+type standing uint8
+
+const (
+	isDown      standing = 1 << iota // it is not ready, or is out of service
+	isStopped                        // it is down, and does not even run, or may stop at any moment
+	isMissing                        // it is not ready, and no maintenance explains that
+	isServing                        // it is ready, and no operation is about to end that
+	isExpected                       // an operation boots it, or is about to switch it on
+	isStarting                       // its machine is between power-on and the end of its init
+	isRepairing                      // a repair restarts it
+)
+
+// A member is a node that controllers boot.
+type member struct {
+	name     string
+	profiles []*group
+	awaits   []*group
+	rack     *group // nil if it has none
+	standing standing
+	holder   string // the operation in which it is under way
+	kexec    *bool  // its setting
+}
+
+// A group is the nodes of a profile, a rack or the cluster.
+type group struct {
+	name       string
+	members    []*member
+	limit      int // the budget of a profile, or the pace of a rack or the cluster; 0: none
+	counts     map[standing]int
+	dependents *group // of a profile: the nodes that wait for it; nil if none does
+}
+
+func (g *group) add(m *member) { g.members = append(g.members, m) }
+
+// count returns how many members have one standing.
+func (g *group) count(s standing) int {
+	n, known := g.counts[s]
+	if !known {
+		for _, m := range g.members {
+			if m.standing&s != 0 {
+				n++
+			}
+		}
+		g.counts[s] = n
+	}
+	return n
+}
+
+func newGroup(name string) *group { return &group{name: name, counts: map[standing]int{}} }
+
+// limits are the budgets, the order and the pace of a cluster, and what uses them now.
+type limits struct {
+	Cluster
+	nodes    map[string]*member
+	profiles map[string]*group
+	racks    map[string]*group
+	all      *group
+
+	running map[runningKey][]*member // see stillRunning
+}
+
+type runningKey struct {
+	operation  string
+	dependents *group
+}
+
+func (c Cluster) limits() *limits {
+	l := &limits{
+		Cluster: c, nodes: map[string]*member{}, profiles: map[string]*group{}, racks: map[string]*group{},
+		all: newGroup(""), running: map[runningKey][]*member{},
+	}
+	l.all.limit = c.State.Limits().MaxStarting
+	for p := range c.State.Profiles() {
+		l.profiles[p.Name] = newGroup(p.Name)
+	}
+	for n := range c.State.ResolveAll() {
+		if c.State.Netboots(n) { // nothing is known about the others
+			l.addNode(n)
+		}
+	}
+	for p := range c.State.Profiles() {
+		l.profiles[p.Name].limit, _ = p.Budget(len(l.profiles[p.Name].members))
+	}
+	for one := range c.State.Operations() {
+		if !one.State.Ended() {
+			l.addOperation(one)
+		}
+	}
+	return l
+}
+
+func (l *limits) addNode(n fleet.Node) {
+	m := &member{name: n.Name, standing: l.observed(n.Name), kexec: n.Kexec}
+	l.nodes[n.Name] = m
+	l.all.add(m)
+	for _, name := range l.State.ProfileOrder(n.Profiles) {
+		m.profiles = append(m.profiles, l.profiles[name])
+		l.profiles[name].add(m)
+	}
+	for _, name := range l.State.Awaits(n) {
+		p := l.profiles[name]
+		if p.dependents == nil {
+			p.dependents = newGroup(name)
+		}
+		m.awaits = append(m.awaits, p)
+		p.dependents.add(m)
+	}
+	if n.Rack == "" {
+		return
+	}
+	if l.racks[n.Rack] == nil {
+		l.racks[n.Rack] = newGroup(n.Rack)
+	}
+	m.rack = l.racks[n.Rack]
+	m.rack.add(m)
+	if pace := n.RackMaxStarting; pace > 0 && (m.rack.limit == 0 || pace < m.rack.limit) {
+		m.rack.limit = pace
+	}
+}
+
+// observed returns the standing of a node apart from the stages of operations.
+func (l *limits) observed(node string) (s standing) {
+	b := l.Latest[node]
+	switch {
+	case b.IsReady(l.Now) && !b.Draining:
+		s = isServing
+	case isUp(b, l.Now):
+		s = isDown | isMissing
+	case isAlive(b, l.Now) && b.LastFailure() == "" && (b.Rebooting || l.Now.Sub(b.Progress().At) < startPatience):
+		s = isDown | isMissing | isStopped | isStarting
+	default:
+		s = isDown | isMissing | isStopped
+	}
+	switch m, ok := l.State.Maintenance(node); {
+	case !ok || m.Stage == fleet.StageWaiting:
+	case m.Stage == fleet.StageDrain:
+		s |= isDown
+	default:
+		s = s&isStarting | isDown | isStopped
+	}
+	return s
+}
+
+func (l *limits) addOperation(one fleet.Rollout) {
+	starts := one.State == fleet.RolloutRunning && slices.Contains(one.Program(), fleet.StageStart)
+	for i, wave := range one.Waves {
+		for _, node := range wave {
+			m, b := l.nodes[node], l.Latest[node]
+			switch p, staged := one.Progress[node]; {
+			case m == nil:
+			case p.Stage.UnderWay():
+				l.hold(m, one, p.Stage, p.Stage == fleet.StageStart || l.State.Updated(one, i, b))
+			case starts && !p.Stage.Ended() && m.standing&isServing == 0:
+				m.standing |= isExpected
+			case !staged && i == one.Wave()-1 && l.rebootsUnstaged(one, node):
+				l.hold(m, one, fleet.StageReboot, false)
+			}
+		}
+	}
+}
+
+// rebootsUnstaged reports whether a node of the present wave of a rollout is still to reboot. The wave began before
+// there was anything to limit it.
+func (l *limits) rebootsUnstaged(one fleet.Rollout, node string) bool {
+	b := l.Latest[node]
+	return one.State == fleet.RolloutRunning && one.Method != fleet.MethodRefresh && one.Failed[node] == "" &&
+		isOn(one, one.Wave()-1, b, l.Now) && !l.State.Updated(one, one.Wave()-1, b) && !l.State.InMaintenance(node)
+}
+
+// hold counts a node as being in a stage of an operation. isNew is whether its present boot is the one that the stage
+// wants.
+func (l *limits) hold(m *member, one fleet.Rollout, stage fleet.Stage, isNew bool) {
+	b, was := l.Latest[m.name], m.standing
+	m.holder = one.Name
+	m.standing |= isDown
+	if (stage.Stops() || stage.Boots()) && !(isNew && stage.Boots() && b.IsReady(l.Now)) {
+		m.standing = m.standing&^isServing | isStopped | isMissing
+	}
+	if stage.Boots() && m.standing&isMissing != 0 {
+		m.standing |= isExpected
+	}
+	if m.usesFirmware(one, stage) && !(isNew && isUp(b, l.Now)) {
+		m.standing |= isStarting
+	}
+	if one.Purpose == fleet.PurposeRepair && stage.Restarts() {
+		m.standing |= isRepairing
+	}
+	l.recount(m, was)
+}
+
+// recount updates the counts of the groups of a node whose standing has changed.
+func (l *limits) recount(m *member, was standing) {
+	groups := append([]*group{l.all, m.rack}, m.profiles...)
+	for _, p := range m.awaits {
+		groups = append(groups, p.dependents)
+	}
+	for _, g := range groups {
+		if g == nil {
+			continue
+		}
+		for s := range g.counts {
+			if was&s != 0 {
+				g.counts[s]--
+			}
+			if m.standing&s != 0 {
+				g.counts[s]++
+			}
+		}
+	}
+}
+
+// usesFirmware reports whether a stage starts the node's machine, and not only its kernel or its user space.
+func (m *member) usesFirmware(one fleet.Rollout, stage fleet.Stage) bool {
+	if stage != fleet.StageReboot {
+		return stage.Boots()
+	}
+	n := fleet.Node{Settings: fleet.Settings{Kexec: m.kexec}}
+	return one.Method != fleet.MethodSoftReboot && !one.Method.UsesKexec(n)
+}
+
+// A rule is one of the reasons for which a node cannot enter a stage.
+type rule int
+
+const (
+	ruleNone       rule = iota
+	ruleHeld            // another operation has it
+	ruleSettling        // see Cluster.Settling
+	ruleBudget          // a profile has no more nodes to spare
+	ruleOrder           // a profile that it waits for is not ready
+	ruleDependents      // nodes that wait for its profile are starting
+	ruleStopOrder       // nodes that wait for its profile must stop first
+	rulePace            // too many machines are starting
+	ruleRepairs         // too many nodes are being repaired
+	ruleOutbreak        // see Cluster.Outbreak
+)
+
+// An obstacle keeps nodes out of a stage. It is comparable, and the zero value is none.
+type obstacle struct {
+	rule      rule
+	group     *group
+	standing  standing // of the members of the group that cause it
+	operation string   // that causes it; for ruleStopOrder, the node's own
+}
+
+// admit lets a node of an operation enter a stage, unless it returns an obstacle.
+func (l *limits) admit(one fleet.Rollout, node string, stage fleet.Stage) obstacle {
+	o := l.obstacle(one, node, stage)
+	if m := l.nodes[node]; o.rule == ruleNone && m != nil {
+		l.hold(m, one, stage, false)
+	}
+	return o
+}
+
+// obstacle returns what keeps a node of an operation from entering a stage.
+func (l *limits) obstacle(one fleet.Rollout, node string, stage fleet.Stage) obstacle {
+	m := l.nodes[node]
+	switch {
+	case m == nil:
+		return obstacle{}
+	case m.holder != "" && m.holder != one.Name:
+		return obstacle{rule: ruleHeld, operation: m.holder}
+	case one.Purpose == fleet.PurposeRepair && l.Outbreak != "":
+		return obstacle{rule: ruleOutbreak}
+	}
+	for _, find := range []func(fleet.Rollout, *member, fleet.Stage) obstacle{l.budget, l.order, l.pace} {
+		if o := find(one, m, stage); o.rule != ruleNone {
+			return o
+		}
+	}
+	return obstacle{}
+}
+
+// budget counts twice. A node in service may be taken out only while few enough nodes are down. A node that runs may
+// be stopped only while few enough do not run. So a rollout can also mend more quarantined nodes than the budget.
+func (l *limits) budget(one fleet.Rollout, m *member, stage fleet.Stage) obstacle {
+	if one.Purpose == fleet.PurposeClusterStop || stage == fleet.StageStart {
+		return obstacle{}
+	}
+	adds := isDown &^ m.standing
+	if stage != fleet.StageDrain {
+		adds |= isStopped &^ m.standing
+	}
+	for _, p := range m.profiles {
+		for _, s := range []standing{isDown, isStopped} {
+			switch {
+			case p.limit == 0 || adds&s == 0:
+			case p.count(s) >= p.limit:
+				return obstacle{rule: ruleBudget, group: p, standing: s}
+			case l.Settling:
+				return obstacle{rule: ruleSettling}
+			}
+		}
+	}
+	return obstacle{}
+}
+
+func (l *limits) order(one fleet.Rollout, m *member, stage fleet.Stage) obstacle {
+	// A node is not drained for a boot that could not begin.
+	boots := stage.Boots() || stage == fleet.StageDrain && one.Purpose != fleet.PurposeRepair &&
+		slices.ContainsFunc(one.Program(), fleet.Stage.Boots)
+	for _, p := range m.awaits {
+		switch {
+		case !boots || len(p.members) == 0:
+		case p.count(isExpected) > 0:
+			return obstacle{rule: ruleOrder, group: p, standing: isExpected}
+		case p.count(isMissing) > p.limit:
+			return obstacle{rule: ruleOrder, group: p, standing: isMissing}
+		case p.count(isServing) == 0:
+			return obstacle{rule: ruleOrder, group: p, standing: isDown}
+		case l.Settling:
+			return obstacle{rule: ruleSettling}
+		}
+	}
+	for _, p := range m.profiles {
+		switch d := p.dependents; {
+		case d == nil:
+		case stage.Stops() && len(l.stillRunning(one, d)) > 0:
+			return obstacle{rule: ruleStopOrder, group: d, operation: one.Name}
+		case (stage.Stops() || stage.Restarts()) && m.standing&isStopped == 0 && l.areBooted(d):
+			return obstacle{rule: ruleDependents, group: d, standing: isExpected}
+		}
+	}
+	return obstacle{}
+}
+
+// areBooted reports whether an operation has begun to boot one of some nodes, which is not ready yet.
+func (l *limits) areBooted(g *group) bool {
+	return g.count(isExpected) > 0 && slices.ContainsFunc(g.members, func(m *member) bool {
+		return m.holder != "" && m.standing&isExpected != 0 && l.Latest[m.name].Health.BurnIn.Running == ""
+	})
+}
+
+// stillRunning returns the nodes among some that an operation is to switch off, and that may still run.
+func (l *limits) stillRunning(one fleet.Rollout, dependents *group) []*member {
+	key := runningKey{one.Name, dependents}
+	if _, known := l.running[key]; !known {
+		l.running[key] = slices.DeleteFunc(slices.Clone(dependents.members), func(m *member) bool {
+			p, staged := one.Progress[m.name]
+			return !staged || p.Stage.Ended() && (p.Stage != fleet.StageFailed || !isAlive(l.Latest[m.name], l.Now))
+		})
+	}
+	return l.running[key]
+}
+
+func (l *limits) pace(one fleet.Rollout, m *member, stage fleet.Stage) obstacle {
+	isFull := func(g *group, s standing, limit int) bool {
+		others := g.count(s)
+		if m.standing&s != 0 {
+			others--
+		}
+		return limit > 0 && others >= limit
+	}
+	repairs := l.State.Limits().Repair.Concurrent()
+	if one.Purpose == fleet.PurposeRepair && stage.Restarts() && isFull(l.all, isRepairing, repairs) {
+		return obstacle{rule: ruleRepairs, group: l.all, standing: isRepairing}
+	}
+	for _, g := range []*group{l.all, m.rack} {
+		if g != nil && m.usesFirmware(one, stage) && isFull(g, isStarting, g.limit) {
+			return obstacle{rule: rulePace, group: g, standing: isStarting}
+		}
+	}
+	return obstacle{}
+}
+
+// describe returns why nodes wait at an obstacle, and whether only a person can remove it.
+func (l *limits) describe(o obstacle) (text string, lasts bool) {
+	var causes []*member
+	if o.rule == ruleStopOrder {
+		causes = l.running[runningKey{o.operation, o.group}]
+	} else if o.group != nil {
+		causes = slices.DeleteFunc(slices.Clone(o.group.members), func(m *member) bool { return m.standing&o.standing == 0 })
+	}
+	var names []string
+	lasts = true
+	for _, m := range causes {
+		names = append(names, m.name)
+		lasts = lasts && m.holder == "" && m.standing&(isExpected|isStarting) == 0
+	}
+	slices.SortFunc(names, hostlist.Compare)
+	nodes := fleet.FoldNames(names)
+	switch o.rule {
+	case ruleHeld:
+		return "operation " + o.operation + " comes first", false
+	case ruleSettling:
+		return "an operation was just aborted, and what it has begun may not show yet", false
+	case ruleBudget:
+		return fmt.Sprintf("profile %s may have %s down at once, and has %s down",
+			o.group.name, phrase.Count(o.group.limit, "node"), nodes), lasts
+	case ruleOrder:
+		return fmt.Sprintf("profile %s must be ready first, and lacks %s", o.group.name, nodes), lasts
+	case ruleDependents:
+		return fmt.Sprintf("profile %s is needed for the boot of %s", o.group.name, nodes), false
+	case ruleStopOrder:
+		one, _ := l.State.Rollout(o.operation)
+		allFailed := !slices.ContainsFunc(names, func(name string) bool { return one.Failed[name] == "" })
+		return nodes + " must be off first", allFailed
+	case rulePace:
+		if o.group == l.all {
+			return fmt.Sprintf("the cluster starts %s at a time", phrase.Count(o.group.limit, "machine")), false
+		}
+		return "the rack is starting as many machines as it may", false
+	case ruleRepairs:
+		return "the repair of " + nodes + " comes first", false
+	default:
+		return l.Outbreak, true
+	}
+}
+
+// hasLimits reports whether anything but its gates can hold up the nodes of a rollout. If not, its waves need no stages.
+func hasLimits(state fleet.State, one fleet.Rollout) bool {
+	limited := func(s fleet.Settings) bool {
+		return s.MaxDown != "" || len(s.After) > 0 || s.RackMaxStarting > 0 || s.Scheduler != ""
+	}
+	for other := range state.Operations() {
+		if other.Purpose != "" && !other.State.Ended() {
+			return true
+		}
+	}
+	for p := range state.Profiles() {
+		if limited(p.Settings) {
+			return true
+		}
+	}
+	for n := range state.Nodes() {
+		if limited(n.Settings) {
+			return true
+		}
+	}
+	return state.Limits().MaxStarting > 0 || len(one.Progress) > 0
+}

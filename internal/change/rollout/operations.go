@@ -1,0 +1,327 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/powerplan"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// This file plans the operations that a person starts, other than rollouts.
+
+// An OperationRequest describes such an operation.
+type OperationRequest struct {
+	Purpose fleet.Purpose `json:"purpose"`          // any but repair
+	Select  string        `json:"select,omitempty"` // nodes, as in package selection; none to stop or start the cluster
+
+	// Power is reboot, cycle or reset for a reboot, and soft or off for a power-off. The first is the default. With
+	// off, the start of a maintenance shuts its nodes down.
+	Power power.Action `json:"power,omitempty"`
+
+	Reason  string    `json:"reason,omitempty"`   // of a maintenance
+	Until   time.Time `json:"until,omitzero"`     // when a maintenance is meant to end
+	BurnIn  bool      `json:"burn_in,omitempty"`  // the end of a maintenance includes a burn-in
+	NoDrain bool      `json:"no_drain,omitempty"` // the stop of the cluster does not wait for jobs
+
+	WaveSize int           `json:"wave_size,omitempty"`  // of a burn-in; default: a quarter of its nodes
+	Timeout  time.Duration `json:"timeout_ns,omitempty"` // of each stage of a node, apart from its jobs and its burn-in
+}
+
+// DefaultStopTimeout is how long a machine has to shut down before its power is cut.
+const DefaultStopTimeout = 10 * time.Minute
+
+// stages returns the program of the operation.
+func (q OperationRequest) stages() ([]fleet.Stage, error) {
+	const drain, back = fleet.StageDrain, fleet.StageReturn
+	type variant struct {
+		purpose fleet.Purpose
+		power   power.Action
+	}
+	stages, ok := map[variant][]fleet.Stage{
+		{fleet.PurposeReboot, ""}:                  {drain, fleet.StageReboot, back},
+		{fleet.PurposeReboot, powerplan.Reboot}:    {drain, fleet.StageReboot, back},
+		{fleet.PurposeReboot, power.Cycle}:         {drain, fleet.StageCycle, back},
+		{fleet.PurposeReboot, power.Reset}:         {drain, fleet.StageReset, back},
+		{fleet.PurposePowerOn, ""}:                 {fleet.StageStart, back},
+		{fleet.PurposePowerOff, ""}:                {drain, fleet.StageShutdown},
+		{fleet.PurposePowerOff, power.Soft}:        {drain, fleet.StageShutdown},
+		{fleet.PurposePowerOff, power.Off}:         {drain, fleet.StageOff},
+		{fleet.PurposeMaintenanceStart, ""}:        {drain},
+		{fleet.PurposeMaintenanceStart, power.Off}: {drain, fleet.StageShutdown},
+		{fleet.PurposeMaintenanceEnd, ""}:          {drain, fleet.StageReboot, back},
+		{fleet.PurposeClusterStop, ""}:             {drain, fleet.StageShutdown},
+		{fleet.PurposeClusterStart, ""}:            {fleet.StageStart, back},
+		{fleet.PurposeBurnIn, ""}:                  {drain, fleet.StageReboot, back},
+	}[variant{q.Purpose, q.Power}]
+	if !ok {
+		return nil, fmt.Errorf("%w operation: there is none with the purpose %.40q and the power action %.20q",
+			fleet.ErrInvalid, string(q.Purpose), string(q.Power))
+	}
+	if q.NoDrain {
+		return stages[1:], nil
+	}
+	return stages, nil
+}
+
+// check refuses the fields that the purpose of q would ignore.
+func (q OperationRequest) check() error {
+	for _, f := range []struct {
+		name      string
+		set, fits bool
+	}{
+		{"select", q.Select != "", !q.Purpose.IsClusterWide()},
+		{"reason", q.Reason != "", q.Purpose == fleet.PurposeMaintenanceStart},
+		{"until", !q.Until.IsZero(), q.Purpose == fleet.PurposeMaintenanceStart},
+		{"burn_in", q.BurnIn, q.Purpose == fleet.PurposeMaintenanceEnd},
+		{"no_drain", q.NoDrain, q.Purpose == fleet.PurposeClusterStop},
+		{"wave_size", q.WaveSize != 0, q.Purpose == fleet.PurposeBurnIn && q.WaveSize > 0},
+	} {
+		if f.set && !f.fits {
+			return fmt.Errorf("%w %s of an operation with the purpose %s", fleet.ErrInvalid, f.name, q.Purpose)
+		}
+	}
+	return nil
+}
+
+// Confirmed returns q with the nodes of its plan. While a person reads that, a selection may come to stand for others.
+func (q OperationRequest) Confirmed(plan fleet.Rollout) OperationRequest {
+	if !q.Purpose.IsClusterWide() {
+		q.Select = hostlist.Fold(slices.Concat(plan.Waves...))
+	}
+	return q
+}
+
+// Command returns the command that makes this request, for a shell.
+func (q OperationRequest) Command() string {
+	args := map[fleet.Purpose][]string{
+		fleet.PurposeReboot:           {"power", string(q.Power), q.Select, "--drain"},
+		fleet.PurposePowerOn:          {"power", "on", q.Select, "--wait"},
+		fleet.PurposePowerOff:         {"power", string(cmp.Or(q.Power, power.Soft)), q.Select, "--drain"},
+		fleet.PurposeMaintenanceStart: {"maintenance", "start", q.Select, "-m", q.Reason},
+		fleet.PurposeMaintenanceEnd:   {"maintenance", "end", q.Select},
+		fleet.PurposeClusterStop:      {"cluster", "stop"},
+		fleet.PurposeClusterStart:     {"cluster", "start"},
+		fleet.PurposeBurnIn:           {"burn-in", "start", q.Select},
+	}[q.Purpose]
+	if q.Purpose == fleet.PurposeReboot && cmp.Or(q.Power, powerplan.Reboot) == powerplan.Reboot {
+		args = []string{"reboot", q.Select, "--drain"}
+	}
+	add := func(given bool, words ...string) {
+		if given {
+			args = append(args, words...)
+		}
+	}
+	add(q.Purpose == fleet.PurposeMaintenanceStart && q.Power != "", "--power", string(q.Power))
+	add(!q.Until.IsZero(), "--until", q.Until.Format(time.RFC3339))
+	add(q.BurnIn, "--burn-in")
+	add(q.NoDrain, "--no-drain")
+	add(q.WaveSize != 0, "--wave", strconv.Itoa(q.WaveSize))
+	add(q.Timeout != 0, "--stage-timeout", q.Timeout.String())
+	return phrase.Command(args...)
+}
+
+// PlanOperation returns the operation that a request asks for, without a name, and warnings about it. selectNodes
+// returns the names that a selection stands for.
+func (c Cluster) PlanOperation(
+	q OperationRequest, selectNodes func(string) ([]string, error),
+) (plan fleet.Rollout, warnings []string, err error) {
+	plan = fleet.Rollout{Purpose: q.Purpose, Why: q.Reason, Until: q.Until, Timeout: cmp.Or(q.Timeout, DefaultTimeout)}
+	if plan.Stages, err = q.stages(); err != nil {
+		return plan, nil, err
+	}
+	if err := q.check(); err != nil {
+		return plan, nil, err
+	}
+	stops := slices.ContainsFunc(plan.Stages, fleet.Stage.Stops)
+	if stops {
+		plan.Timeout = cmp.Or(q.Timeout, DefaultStopTimeout)
+	}
+	nodes, warnings, err := c.nodesOf(q, selectNodes)
+	if err != nil {
+		return plan, nil, err
+	}
+	plan.Waves, plan.MaxFailures = [][]string{c.byUrgency(nodes)}, len(nodes)
+	switch q.Purpose {
+	case fleet.PurposeClusterStop:
+		plan.Epoch, plan.Ran = c.Epoch, c.toStartAgain(nodes)
+	case fleet.PurposeClusterStart:
+		plan.Epoch = c.Epoch
+	case fleet.PurposeMaintenanceEnd:
+		plan.Method, plan.BurnIn = fleet.MethodReboot, q.BurnIn || slices.ContainsFunc(nodes, c.isUnrepaired)
+	case fleet.PurposeBurnIn:
+		plan.Method, plan.BurnIn = fleet.MethodReboot, true
+		plan.Waves = slices.Collect(slices.Chunk(nodes, cmp.Or(q.WaveSize, (len(nodes)+3)/4)))
+	}
+	if q.Purpose == fleet.PurposeMaintenanceStart || q.Purpose == fleet.PurposePowerOff {
+		err = c.checkBudgets(nodes)
+	}
+	return plan, append(warnings, c.operationWarnings(plan, nodes)...), err
+}
+
+func (c Cluster) isUnrepaired(node string) bool {
+	m, _ := c.State.Maintenance(node)
+	return m.Unrepaired
+}
+
+// nodesOf returns the nodes of a request, and warnings about those that it leaves out.
+func (c Cluster) nodesOf(
+	q OperationRequest, selectNodes func(string) ([]string, error),
+) (nodes, warnings []string, err error) {
+	switch q.Purpose {
+	case fleet.PurposeClusterStop:
+		for n := range c.State.Nodes() {
+			nodes = append(nodes, n.Name)
+		}
+	case fleet.PurposeClusterStart:
+		stop, stopped := c.State.LastOperation(fleet.PurposeClusterStop)
+		if !stopped {
+			return nil, nil, fmt.Errorf("stop of the cluster: %w, so nothing says which nodes ran; "+
+				"to start nodes in order: samara power on @all --wait", fleet.ErrNotFound)
+		}
+		nodes = slices.Clone(stop.Ran)
+	default:
+		if nodes, err = c.existing(selectNodes(q.Select)); err != nil {
+			return nil, nil, err
+		}
+	}
+	slices.SortFunc(nodes, hostlist.Compare)
+	resolve := c.State.Resolver()
+	leaveOut := func(applies bool, why string, is func(fleet.Node) bool) {
+		var left []string
+		nodes = slices.DeleteFunc(nodes, func(name string) bool {
+			n, _ := resolve(name)
+			if applies && is(n) {
+				left = append(left, name)
+			}
+			return applies && is(n)
+		})
+		if len(left) > 0 {
+			warnings = append(warnings, fleet.FoldNames(left)+": left out; "+why)
+		}
+	}
+	leaveOut(true, "deleted or renamed since the stop", func(n fleet.Node) bool { return n.Name == "" })
+	leaveOut(true, "another server boots them", func(n fleet.Node) bool { return !c.State.Netboots(n) })
+	leaveOut(avoidsMaintenance(q.Purpose), "in maintenance", func(n fleet.Node) bool {
+		return c.State.InMaintenance(n.Name)
+	})
+	leaveOut(q.Purpose == fleet.PurposeMaintenanceEnd, "not in maintenance", func(n fleet.Node) bool {
+		return !c.State.InMaintenance(n.Name)
+	})
+	leaveOut(q.Purpose == fleet.PurposeBurnIn, "without the setting burn_in", func(n fleet.Node) bool {
+		return len(n.BurnIn) == 0
+	})
+	leaveOut(q.Purpose == fleet.PurposeClusterStop, "not running, and without a BMC", func(n fleet.Node) bool {
+		return !hasBMC(n) && !isAlive(c.Latest[n.Name], c.Now)
+	})
+	if len(nodes) == 0 {
+		return nil, nil, fmt.Errorf("%w operation: it would have no nodes: %s",
+			fleet.ErrInvalid, cmp.Or(phrase.List(warnings, len(warnings)), "none ran, or there are none"))
+	}
+	return nodes, warnings, nil
+}
+
+func hasBMC(n fleet.Node) bool { return n.BMC.Address.IsValid() || n.BMC.Template != "" }
+
+// toStartAgain returns the nodes among some that run, or that the last stop has switched off and nobody has started
+// since. So a second stop, as after an aborted one, forgets none.
+func (c Cluster) toStartAgain(nodes []string) []string {
+	last, _ := c.State.LastOperation(fleet.PurposeClusterStop)
+	stopped := map[string]bool{}
+	if start, _ := c.State.LastOperation(fleet.PurposeClusterStart); last.Wave() > 0 {
+		for _, node := range last.Ran {
+			unfinished := start.Revision > last.Revision && start.State != fleet.RolloutDone
+			stopped[node] = unfinished || !c.Latest[node].After(last.WavesBegun[0])
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
+		b := c.Latest[node]
+		return !isAlive(b, c.Now) && !b.Restarting && !stopped[node]
+	})
+}
+
+// byUrgency returns nodes in the order in which they are to take free places. That order ends soonest if it begins with
+// the nodes that others wait for, and then with the racks that have the most rounds ahead of them.
+func (c Cluster) byUrgency(nodes []string) []string {
+	l := c.limits()
+	chains := map[*group]int{} // by profile: the longest chain of profiles that wait for it
+	var chainOf func(m *member) int
+	chainOf = func(m *member) (longest int) {
+		for _, p := range m.profiles {
+			if _, known := chains[p]; !known && p.dependents != nil {
+				chains[p] = 1
+				for _, dependent := range p.dependents.members {
+					chains[p] = max(chains[p], 1+chainOf(dependent))
+				}
+			}
+			longest = max(longest, chains[p])
+		}
+		return longest
+	}
+	type urgency struct {
+		chain  int
+		rounds float64
+	}
+	urgencies, behind := map[string]urgency{}, map[*group]int{}
+	for _, node := range slices.Backward(nodes) {
+		m := l.nodes[node]
+		u := urgency{chain: chainOf(m)}
+		if m.rack != nil && m.rack.limit > 0 {
+			behind[m.rack]++
+			u.rounds = float64(behind[m.rack]) / float64(m.rack.limit)
+		}
+		urgencies[node] = u
+	}
+	return slices.SortedStableFunc(slices.Values(nodes), func(a, b string) int {
+		x, y := urgencies[a], urgencies[b]
+		return cmp.Or(cmp.Compare(y.chain, x.chain), cmp.Compare(y.rounds, x.rounds))
+	})
+}
+
+// checkBudgets refuses to take more nodes of a profile out of service than its budget, since they would stay out and
+// the operation could never end.
+func (c Cluster) checkBudgets(nodes []string) error {
+	l := c.limits()
+	for _, p := range l.profilesOf(nodes) {
+		inService := slices.DeleteFunc(p.among(nodes), func(node string) bool { return l.nodes[node].standing&isDown != 0 })
+		if p.limit > 0 && len(inService) > p.limit {
+			return fmt.Errorf("%w selection: profile %s may have %s down at once, and %s would stay down; "+
+				"select fewer, or raise the budget: samara profile set %[2]s --max-down %[5]d", fleet.ErrInvalid,
+				p.name, phrase.Count(p.limit, "node"), fleet.FoldNames(inService), len(inService)+p.count(isDown))
+		}
+	}
+	return nil
+}
+
+// operationWarnings returns what a plan cannot do for some of its nodes.
+func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings []string) {
+	drains := slices.Contains(plan.Stages, fleet.StageDrain)
+	switches := slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool {
+		return s.Stops() || s.Boots() && s != fleet.StageReboot
+	})
+	var undrained, unreachable []string
+	for n := range nodestate.Resolve(c.State, nodes) {
+		runs := isUp(c.Latest[n.Name], c.Now)
+		if drains && runs && n.Drain == "" && n.Scheduler == "" && !c.State.InMaintenance(n.Name) {
+			undrained = append(undrained, n.Name)
+		}
+		if switches && !hasBMC(n) && (n.BMC.Driver != fleet.BMCWakeOnLAN || plan.Stages[0] != fleet.StageStart) {
+			unreachable = append(unreachable, n.Name)
+		}
+	}
+	if len(undrained) > 0 {
+		warnings = append(warnings, fleet.FoldNames(undrained)+": without the setting scheduler or drain, "+
+			"nothing waits for jobs there")
+	}
+	if len(unreachable) > 0 {
+		warnings = append(warnings, fleet.FoldNames(unreachable)+": no BMC address, so they cannot be switched")
+	}
+	return warnings
+}

@@ -1,0 +1,241 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/powerplan"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
+)
+
+// This file follows a node that is to end its boot and get ready with another one. Unlike switching a machine on or
+// off, that must not be repeated, and a new leader does not know whether the last one has asked for it.
+
+const (
+	// firmwareTimeout is how long a machine that reboots may be silent, before it is rebooted again.
+	firmwareTimeout = 20 * time.Minute
+
+	// shutdownTimeout is how long a node that was asked to reboot may go on reporting, before it is asked again.
+	shutdownTimeout = 3 * time.Minute
+)
+
+// followReboot returns the outcome of a node that is to reboot, and adds to the actions that are due.
+func (t *turn) followReboot(n subject) outcome {
+	b, one := n.boot, t.one
+	if one.Purpose == "" && t.isOff(n) {
+		return outcome{verdict: skipped}
+	}
+	if t.awaitsImage(n) || t.State.Updated(one, n.wave, b) && t.isBurningIn(n) {
+		return outcome{}
+	}
+	if b.Draining || n.Drain != "" && !n.own && n.busy.IsZero() { // another leader may have seen it drain until now
+		n.busy = t.Now
+	}
+	has := t.State.Updated(one, n.wave, b) && !b.Rebooting
+	switch reason := t.failure(n, has); {
+	case reason != "":
+		return outcome{failed, reason}
+	case has && b.Reached(fleet.PhaseReady):
+		return outcome{verdict: complete}
+	case b.Draining && t.isLate(n):
+		return outcome{verdict: busy}
+	case b.Draining, has:
+	case one.Method == fleet.MethodRefresh, t.drainsItself(n):
+		n.drains = true
+		t.wake(n)
+	case t.mustReboot(n):
+		return t.reboot(n)
+	case !n.own && b.Reached(fleet.PhaseManifest): // see mustReboot
+		t.wake(n)
+	}
+	return outcome{}
+}
+
+// drainsItself reports whether a node reboots by itself, once its drain command has ended.
+func (t *turn) drainsItself(n subject) bool {
+	stays := t.one.Purpose == "" || isAlive(n.boot, t.Now) // a rollout waits for a silent node that may have jobs
+	return n.stage == fleet.StageReboot && n.Drain != "" && mayHaveJobs(n.boot) && stays
+}
+
+// reboot asks for the restart of a node. A repair first makes sure again that it may.
+func (t *turn) reboot(n subject) outcome {
+	if t.one.Purpose == fleet.PurposeRepair {
+		if o := t.drained(n); o.verdict != complete {
+			return o
+		}
+		if t.Broken[n.Name] == "" || t.Outbreak != "" || t.one.State != fleet.RolloutRunning {
+			return outcome{}
+		}
+	}
+	switch {
+	case n.stage == fleet.StageReset:
+		t.ask(n, power.Reset)
+	case n.stage == fleet.StageCycle || t.one.Method == fleet.MethodPower:
+		t.ask(n, power.Cycle)
+	default:
+		t.ask(n, powerplan.Reboot)
+	}
+	return outcome{}
+}
+
+// awaitsImage reports whether a node keeps its jobs for now, since it prefetches the image of its rollout.
+func (t *turn) awaitsImage(n subject) bool {
+	awaits := t.awaitsPrefetch(n)
+	if awaits || mayPrefetch(t.one, n.Node) && !n.own && n.waited.IsZero() { // another leader may have waited
+		n.waited = t.Now
+	}
+	if awaits && n.boot.Prefetch.Image != t.one.Image {
+		t.wake(n)
+	}
+	return awaits
+}
+
+// isOff reports whether a node was off when its wave began. It boots the new image when somebody switches it on.
+func (t *turn) isOff(n subject) bool {
+	if n.tries > 0 {
+		return false
+	}
+	if n.boot.Node == "" {
+		return !t.isNew(t.Now)
+	}
+	began := t.one.WavesBegun[n.wave]
+	if len(t.one.Undoes) > 0 {
+		began = t.one.Undoes[n.wave]
+	}
+	return n.boot.IsSilent(n.boot.OwnTime(began))
+}
+
+// isLate reports whether the timeout of a node has passed. It starts when this leader takes up the node's stage, or
+// once the node has stopped waiting for the image or burning in. So it runs on one monotonic clock, and not while there
+// is no leader.
+func (t *turn) isLate(n subject) bool {
+	return t.Now.Sub(n.since) > t.one.Timeout && t.Now.Sub(n.waited) > t.one.Timeout
+}
+
+// mustReboot reports whether a node that is not updated is to be rebooted now.
+func (t *turn) mustReboot(n subject) bool {
+	b, now := n.boot, t.Now
+	byPower := t.one.Method == fleet.MethodPower || n.stage != fleet.StageReboot
+	switch {
+	case t.one.Purpose != "" && n.tries == 0 && (n.own && !n.drains || b.PoweredOffBy != ""): // it may hang, or be off
+		return true
+	case t.one.Purpose == fleet.PurposeRepair && n.tries > 0, n.isAsking():
+		return false
+	case b.Node == "":
+		return t.one.Purpose != "" && n.tries == 0 && !t.isNew(now)
+	case b.Rebooting && !byPower || !b.Reached(fleet.PhaseAgent): // it is on its way, or hangs there
+		return now.Sub(b.LastSeen) > firmwareTimeout && (n.tries == 0 || now.Sub(n.asked) > shutdownTimeout)
+	case n.tries > 0:
+		return b.LastSeen.Sub(n.asked) > shutdownTimeout || now.Sub(n.asked) > firmwareTimeout
+	}
+	// Another leader may have rebooted it: then only a report says that it still runs what it did.
+	return n.own || b.LastSeen.Sub(n.since) > fleet.MaxClockSkew || now.Sub(n.since) > firmwareTimeout
+}
+
+// failure returns why a node failed, or "". has is whether this boot is what the operation wants.
+func (t *turn) failure(n subject, has bool) string {
+	b, one := n.boot, t.one
+	harmed := gateFailure(b, one.WavesBegun[n.wave])
+	switch {
+	case b.Node == "" && t.isNew(t.Now):
+		return ""
+	case b.Draining && t.Now.Sub(b.LastSeen) > one.Timeout:
+		return "it waited for its jobs, and stopped reporting"
+	case b.Draining && t.isLate(n):
+		return b.Failure // of its drain command, as when the scheduler does not answer
+	case has && one.Method == fleet.MethodRefresh && b.Files.Failure != "":
+		return b.Files.Failure
+	case has && harmed != "":
+		return harmed
+	case has && b.Reached(fleet.PhaseReady) && b.IsSilent(t.Now):
+		return "it was ready, and stopped reporting"
+	case has && b.Reached(fleet.PhaseReady):
+		return lackOfChecks(one, n)
+	case n.stuck != "" && !has: // it may have rebooted late
+		return "it does not reboot: " + n.stuck
+	case !t.isLate(n) || t.Now.Sub(n.busy) <= one.Timeout:
+		return ""
+	}
+	return t.lateness(n)
+}
+
+// lackOfChecks returns why a node that is ready has not passed all that its operation is about, or "".
+func lackOfChecks(one fleet.Rollout, n subject) string {
+	switch b := n.boot; {
+	case one.BurnIn && len(n.BurnIn) > 0 && !b.Health.BurnIn.Ended():
+		return "it has booted without its burn-in, from a controller that lags; try again"
+	case one.Purpose == fleet.PurposeMaintenanceEnd && len(b.Faults) > 0: // also one that it had before
+		return "degraded: " + b.Faults[0].String()
+	}
+	return ""
+}
+
+// lateness returns the failure of a node whose timeout has passed.
+func (t *turn) lateness(n subject) string {
+	cause := cmp.Or(n.boot.LastFailure(), n.boot.Files.Failure)
+	if cause == "" && !n.boot.Reached(fleet.PhaseAgent) {
+		cause = n.warning
+	}
+	if cause == "" {
+		return fmt.Sprintf("not ready within %s", t.one.Timeout)
+	}
+	return fmt.Sprintf("not ready within %s: %s", t.one.Timeout, cause)
+}
+
+// ByThemselves returns the running nodes of the present wave that nobody reboots: they refresh their files, or reboot
+// once their jobs have ended.
+func ByThemselves(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) (nodes []string) {
+	resolve := state.Resolver()
+	for _, node := range one.Waves[one.Wave()-1] {
+		n, _ := resolve(node)
+		b := latest[node]
+		drains := n.Drain != "" && mayHaveJobs(b) && slices.Contains(one.Program(), fleet.StageReboot)
+		if isAlive(b, now) && !state.InMaintenance(node) && (one.Method == fleet.MethodRefresh || drains) {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+// mayHaveJobs reports whether jobs may run on a node, even if it is silent. The scheduler's daemon starts after the health checks.
+func mayHaveJobs(b fleet.Boot) bool {
+	healthy := b.Reached(fleet.PhaseReady) || b.Health.Checks != "" && b.Health.Failure == ""
+	return healthy && !b.Rebooting
+}
+
+// LostByKexec returns the hardware of the nodes that are to be rebooted, and that have not been heard of since they started a kernel without their firmware.
+func LostByKexec(method fleet.Method, state fleet.State, latest map[string]fleet.Boot, reboot []string) (unfit []fleet.Hardware) {
+	for _, name := range reboot {
+		b := latest[name]
+		if n, err := state.Resolve(name); err == nil && method.UsesKexec(n) && b.Rebooting && b.Health.Hardware != (fleet.Hardware{}) {
+			unfit = append(unfit, b.Health.Hardware)
+		}
+	}
+	return unfit
+}
+
+// DisableKexec returns the edit after which all nodes with unfit hardware boot by their firmware.
+func DisableKexec(state fleet.State, latest map[string]fleet.Boot, unfit []fleet.Hardware) fleet.Edit {
+	var nodes []fleet.Node
+	for n := range state.ResolveAll() {
+		if fleet.MethodKexec.UsesKexec(n) && slices.Contains(unfit, latest[n.Name].Health.Hardware) {
+			own, _ := state.Node(n.Name)
+			own.Kexec = new(false)
+			nodes = append(nodes, own)
+		}
+	}
+	return state.Manage(fleet.Put(nodes...), fleet.Manager{By: fleet.ByKexecFallback})
+}
+
+// AnswerReport gives a node its drain command or its withdrawal, and the method of the reboot that it has reported.
+func AnswerReport(x *agentreport.Exchange) {
+	x.Answer.Drain = x.State.DrainOf(x.Node, x.Boot)
+	x.Answer.Withdrawal = x.State.WithdrawalOf(x.Node, x.Boot)
+	if x.Report.Rebooting {
+		x.Answer.Method = x.State.MethodOf(x.Node, x.Boot)
+	}
+}

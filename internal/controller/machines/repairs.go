@@ -1,0 +1,114 @@
+package machines
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/repair"
+	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// This file has what the leader does without being asked: it starts repairs, and commits the results of burn-ins.
+
+// upkeepInterval is the time between two looks for either.
+const upkeepInterval = 5 * time.Second
+
+// Upkeep starts a repair that is due, and commits the results of burn-ins. It may wait for a BMC, so it runs beside
+// Step.
+func (r *Rollouts) Upkeep(leading context.Context) {
+	state := r.log.State()
+	if results := rollout.BurnInResults(state, r.machines.journal.Present); len(results) > 0 {
+		r.propose(leading, fleet.RecordBurnIns{Results: results}, "results of burn-ins")
+	}
+	if !repair.IsOn(state) {
+		r.broken = repair.Watcher{}
+		return
+	}
+	assessment, latest := r.assess(state), r.machines.latest()
+	due := r.broken.Due(state, assessment, latest, r.now())
+	if len(due) == 0 {
+		return
+	}
+	node, b := due[0], latest[due[0]]
+	reports := b.Reached(fleet.PhaseManifest) && !b.IsSilent(r.now())
+	plan := repair.Plan(state, node, assessment.Broken[node], r.Evidence(leading, node), reports)
+	if _, ok := r.propose(leading, fleet.StartRollout{Rollout: plan}, plan.Why); ok {
+		e := rolloutEvent(plan, events.KindRepair, "repair")
+		e.Nodes, e.Text = events.Fold([]string{node}), fmt.Sprintf("%s began: %s", plan.Name, plan.Why)
+		r.machines.record.log.Record(e)
+	}
+}
+
+func (r *Rollouts) assess(state fleet.State) repair.Assessment {
+	j := r.machines.journal
+	source := nodestate.Source{Now: r.now(), Latest: j.Latest(), Warnings: j.Warnings(), Ran: j.LastImage}
+	return repair.Assess(state, nodestate.New(state, state.ResolveAll(), source).Sum(state.Nodes()))
+}
+
+// refuseIfOff returns an error for a machine that a repair must not start. Somebody may have pressed its button, and
+// have their hands in it.
+func (m *Power) refuseIfOff(ctx context.Context, state fleet.State, node string) string {
+	result := m.env.Switch(ctx, m.machinesOf(state, []string{node}), power.Status, func(int) {})[0]
+	if result.State == power.StateOff {
+		return "its power is off, and a repair never switches a machine on"
+	}
+	return result.Error
+}
+
+// The parts of the evidence of a repair. With lines of evidenceWidth, they fit fleet.MaxEvidence.
+const (
+	evidenceLines  = 14 // of the console, and of the log
+	evidenceEvents = 8
+	evidenceWidth  = 200
+)
+
+// Evidence returns a function for Rollouts.Evidence. The sources keep more, but a reboot or two later that is gone or
+// hard to find.
+func Evidence(m *Power, consoles *Consoles, logs *Logs) func(context.Context, string) string {
+	return func(ctx context.Context, node string) string {
+		var text strings.Builder
+		add := func(title string, lines []string) {
+			if len(lines) > 0 {
+				text.WriteString(title + ":\n")
+			}
+			for _, line := range lines {
+				text.WriteString("  " + phrase.Cut(phrase.Printable(line, ' '), evidenceWidth) + "\n")
+			}
+		}
+		add("console", consoles.LastLines(ctx, node, evidenceLines))
+		add("log", logs.lastLines(ctx, node, evidenceLines))
+		add("BMC", m.bmcEvidence(ctx, node))
+		return text.String()
+	}
+}
+
+// bmcEvidence returns the sensors of a machine that its BMC finds wrong, and the last entries of its event log.
+func (m *Power) bmcEvidence(ctx context.Context, node string) (lines []string) {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	state := m.state()
+	s := m.switches.Sensors(ctx, m.machinesOf(state, []string{node}), evidenceEvents, func(int) {})[0]
+	if s.Error != "" {
+		lines = append(lines, withoutPassword(state, power.Result{Node: node, Error: s.Error}))
+	}
+	var wrong []string
+	for _, r := range s.Readings {
+		if r.Health == power.HealthWarning || r.Health == power.HealthCritical {
+			wrong = append(wrong, fmt.Sprintf("%s (%s)", r.Name, r.Health))
+		}
+	}
+	if len(wrong) > 0 {
+		lines = append(lines, "sensors: "+strings.Join(wrong, ", "))
+	}
+	for _, e := range s.Events {
+		lines = append(lines, e.Time.UTC().Format(time.DateTime)+" "+e.Message)
+	}
+	return lines
+}

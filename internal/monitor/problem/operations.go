@@ -1,0 +1,79 @@
+package problem
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/repair"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// This file has the checks of maintenance, repairs, and other operations than rollouts.
+
+func operationPaused(f Facts) (all []finding) {
+	for one := range f.State.Operations() {
+		if one.Purpose != "" && one.State == fleet.RolloutPaused {
+			what := fmt.Sprintf("operation %s is paused: %s", one.Name, one.Reason)
+			fix := fmt.Sprintf("samara operation resume %s, or samara operation abort %[1]s", one.Name)
+			all = append(all, report(one.Name, what, fix).of(slices.Collect(maps.Keys(one.Failed)))...)
+		}
+	}
+	return all
+}
+
+// operationBlocked includes rollouts. rolloutBlocked is only about their canaries.
+func operationBlocked(f Facts) (all []finding) {
+	for _, one := range f.Rollouts {
+		if one.Stalled != "" {
+			what := fmt.Sprintf("%s %s waits: %s", one.Noun(), one.Name, one.Stalled)
+			fix := "it goes on by itself once that is mended; or: samara operation abort " + one.Name
+			all = append(all, report(one.Name, what, fix))
+		}
+	}
+	return all
+}
+
+func repairStopped(f Facts) []finding {
+	outbreak := repair.Assess(f.State, f.Nodes).Outbreak
+	if outbreak == "" {
+		return nil
+	}
+	return []finding{report("", outbreak, "find the common cause; repairs go on once these nodes are ready, "+
+		"switched off, or taken over with: samara maintenance start NODES -m REASON")}
+}
+
+func repairFailed(f Facts) (all []finding) {
+	for m := range f.State.Maintenances() {
+		if !m.Unrepaired {
+			continue
+		}
+		what := "a repair has given up on {nodes}, which is in maintenance now"
+		if one, _ := f.State.Rollout(m.Operation); one.Failed[m.Node] != "" {
+			what += ": " + one.Failed[m.Node]
+		}
+		fix := "samara operation report " + m.Operation + " has the evidence; when the machine is mended: " +
+			"samara maintenance end {nodes}; to keep it out without this problem: " +
+			"samara maintenance start {nodes} -m REASON"
+		all = append(all, maintenanceFinding(m, what, fix, m.Since))
+	}
+	return all
+}
+
+func maintenanceOverdue(f Facts) (all []finding) {
+	for m := range f.State.Maintenances() {
+		if !m.Until.IsZero() && f.Now.After(m.Until) {
+			what := fmt.Sprintf("the maintenance of {nodes} (%s, by %s) was to end at %s UTC",
+				m.Reason, m.Author, m.Until.Format(time.DateTime))
+			const fix = "samara maintenance end {nodes}; or start it again with a later --until"
+			all = append(all, maintenanceFinding(m, what, fix, m.Until))
+		}
+	}
+	return all
+}
+
+func maintenanceFinding(m fleet.Maintenance, what, fix string, since time.Time) finding {
+	return finding{key: key{node: m.Node}, what: nodestate.OwnReason(m.Node, what), fix: fix, since: since}
+}
