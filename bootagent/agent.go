@@ -120,7 +120,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	t := newTimeline()
 	a := &agent{log: log, timeline: t, dir: dir, root: stage1.NewRoot, stop: func() {}, seeding: newSeeding(log, t), enrolled: make(chan struct{}), renewNow: make(chan struct{}, 1), health: health{changed: make(chan fleet.HealthChecks, 1)},
 		healthyFile: "/run/samara/healthy"}
-	a.health.wake = make(chan struct{}, 1)
+	a.health.wake, a.drain.busy = make(chan struct{}, 1), make(chan struct{}, 1)
 	a.logs, a.peerConnected = newNodeLogs(), make(chan struct{}, 1)
 	a.prefetch.changed, a.prefetch.memory = make(chan struct{}, 1), download.Memory
 	a.faults.machine = machine{root: "/", systemctl: systemctl}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // burnIn runs the long checks of the manifest, once in a boot. It returns why the node must be quarantined, or "".
@@ -35,9 +36,8 @@ func (a *agent) runBurnIn(ctx context.Context, order fleet.BurnInOrder) fleet.Bu
 		a.log.Info("running burn-in check " + name)
 		r.Running = name
 		publish()
-		var err error
-		atNormalPriority(func() { err = runCommand(ctx, order.Commands[name], order.Timeout) })
-		if ctx.Err() != nil { // a reboot is no result
+		err := a.runBurnInCheck(ctx, order.Commands[name], order.Timeout)
+		if ctx.Err() != nil {
 			return r
 		}
 		r.Seconds = int64(time.Since(began).Seconds())
@@ -47,10 +47,24 @@ func (a *agent) runBurnIn(ctx context.Context, order fleet.BurnInOrder) fleet.Bu
 		}
 		r.Passed = clip(strings.TrimSpace(r.Passed + " " + name))
 	}
-	if r.Failure != "" && a.isStopping(ctx) { // the shutdown has ended the check
-		return fleet.BurnInReport{Failure: "was interrupted by a shutdown"}
-	}
 	r.Running = ""
 	publish()
 	return r
+}
+
+// runBurnInCheck returns the result of a command, or an error if ctx ends. A command that ends during a shutdown has no
+// result: its failure is not the machine's, and it may exit with status 0 on SIGTERM. It runs again if the shutdown is
+// canceled.
+func (a *agent) runBurnInCheck(ctx context.Context, command string, timeout time.Duration) (err error) {
+	for {
+		atNormalPriority(func() { err = runCommand(ctx, command, timeout) })
+		if !a.isStopping(ctx) {
+			return err
+		}
+		for stopping := true; stopping; stopping = a.isStopping(ctx) {
+			if err := retry.Sleep(ctx, time.Minute); err != nil {
+				return err
+			}
+		}
+	}
 }

@@ -18,52 +18,76 @@ const (
 	drainRetry     = time.Minute // after the command failed
 )
 
-// A drain is the site's command that keeps new jobs away and ends when the node has none.
+// A drain is the state of the site's commands drain, which keeps new jobs away and ends when the node has none, and
+// undrain. A rollout, a quarantine and a withdrawal each keep the node drained.
 type drain struct {
 	running     atomic.Bool            // for a rollout
 	quarantined atomic.Bool            // the node was ready, and takes no jobs until it is healthy again
+	withdrawn   atomic.Bool            // an operation keeps the node from jobs; see fleet.Withdrawal
 	undrain     atomic.Pointer[string] // replaces the manifest's command once a controller has sent another
+	undrainDue  atomic.Bool            // the boot has come to its undrain step
 
-	command string             // the last one that a controller sent; only applyResponse uses it
-	cancel  context.CancelFunc // ends it
+	// busy has a value while either command runs. An undrain that ended after a drain would undo it.
+	busy chan struct{}
 
-	withdrawn  atomic.Bool      // an operation keeps the node from jobs; see fleet.Withdrawal
-	withdrawal fleet.Withdrawal // the one that is carried out; only applyResponse uses it and the next field
-	withdraw   background
+	// Only applyResponse uses these fields.
+	command           string             // the last one that a controller sent for a rollout
+	cancel            context.CancelFunc // ends it
+	withdrawalCommand string
+	cancelWithdrawal  context.CancelFunc
 }
 
-// followWithdrawal runs the drain command of a withdrawal, once the node has booted. With nil, the node takes jobs again.
+// exclusively calls f while no other drain or undrain command runs.
+func (d *drain) exclusively(ctx context.Context, f func() error) error {
+	select {
+	case d.busy <- struct{}{}:
+		defer func() { <-d.busy }()
+		return f()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// followWithdrawal runs the drain command of a withdrawal, once the node has booted. With nil, the node takes jobs
+// again. It waits for no command, since one that hangs must not stop the node's reports.
 func (a *agent) followWithdrawal(ctx context.Context, order *fleet.Withdrawal) {
-	d := &a.drain
-	var want fleet.Withdrawal
+	d, command := &a.drain, ""
 	if order != nil && a.timeline.hasReached(fleet.PhaseBooted) {
-		want = *order
+		command = order.Drain
 	}
 	was := d.withdrawn.Swap(order != nil)
-	if was == (order != nil) && want == d.withdrawal {
+	if was == (order != nil) && command == d.withdrawalCommand {
 		return
 	}
-	publish := func(state fleet.WithdrawalState) {
-		a.updateHealth(func(s *fleet.HealthReport) { s.Withdrawal = state })
+	if d.cancelWithdrawal != nil {
+		d.cancelWithdrawal()
 	}
-	d.withdraw.stop()
-	if d.withdrawal.Drain != "" {
+	if d.withdrawalCommand != "" {
 		a.timeline.setFailure("")
 	}
-	d.withdrawal = want
-	publish("")
-	switch {
-	case want.Drain != "":
-		a.log.Info("waiting until no job runs on this node, as a controller has asked")
-		publish(fleet.WithdrawalDraining)
-		d.withdraw.replace(ctx, func(ctx context.Context) {
-			if a.runDrain(ctx, want.Drain) {
-				publish(fleet.WithdrawalDrained)
+	if order == nil {
+		a.startUndrain(ctx)
+	}
+	ctx, d.cancelWithdrawal = context.WithCancel(ctx)
+	d.withdrawalCommand = command
+	publish := func(state fleet.WithdrawalState) {
+		a.updateHealth(func(s *fleet.HealthReport) {
+			if ctx.Err() == nil { // Otherwise the state belongs to a later order.
+				s.Withdrawal = state
 			}
 		})
-	case order == nil && a.timeline.hasReached(fleet.PhaseReady):
-		d.withdraw.replace(ctx, a.undrainNode)
 	}
+	if command == "" {
+		publish("")
+		return
+	}
+	a.log.Info("waiting until no job runs on this node, as a controller has asked")
+	publish(fleet.WithdrawalDraining)
+	a.goroutines.Go(func() {
+		if a.runDrain(ctx, command) {
+			publish(fleet.WithdrawalDrained)
+		}
+	})
 }
 
 // drainNode runs a command in place of the one that runs, and then reboots the node. "" ends the one that runs: the node takes jobs again.
@@ -80,16 +104,14 @@ func (a *agent) drainNode(ctx context.Context, command string) {
 	d.running.Store(command != "")
 	if command == "" {
 		a.timeline.setFailure("")
-		if a.timeline.hasReached(fleet.PhaseReady) {
-			a.goroutines.Go(func() { a.undrainNode(ctx) })
-		}
+		a.startUndrain(ctx)
 		return
 	}
 	a.log.Info("waiting until no job runs on this node, to reboot it")
 	a.goroutines.Go(func() {
 		if a.runDrain(ctx, command) {
+			a.rebooting.Store(true) // This comes first, so that undrain cannot run in between.
 			d.running.Store(false)
-			a.rebooting.Store(true)
 			a.timeline.notify()
 		}
 	})
@@ -99,7 +121,7 @@ func (a *agent) drainNode(ctx context.Context, command string) {
 func (a *agent) runDrain(ctx context.Context, command string) bool {
 	for command != "" {
 		recovered := time.AfterFunc(drainRetry, func() { a.timeline.setFailure("") }) // it waits for jobs again
-		err := runCommand(ctx, command, drainTimeout)
+		err := a.drain.exclusively(ctx, func() error { return runCommand(ctx, command, drainTimeout) })
 		recovered.Stop()
 		if ctx.Err() != nil {
 			return false
@@ -116,6 +138,13 @@ func (a *agent) runDrain(ctx context.Context, command string) bool {
 	return true
 }
 
+// startUndrain calls undrainNode in the background, unless the boot is still to undrain the node.
+func (a *agent) startUndrain(ctx context.Context) {
+	if a.drain.undrainDue.Load() || a.timeline.hasReached(fleet.PhaseReady) {
+		a.goroutines.Go(func() { a.undrainNode(ctx) })
+	}
+}
+
 // undrainNode returns a node that was ready to the scheduler.
 func (a *agent) undrainNode(ctx context.Context) {
 	_ = a.runner().Run(ctx, a.undrainStep()) // fails only if ctx ends
@@ -124,18 +153,31 @@ func (a *agent) undrainNode(ctx context.Context) {
 // undrainStep runs the site's command that returns the node to the scheduler, unless the node is drained again meanwhile.
 func (a *agent) undrainStep() step.Step {
 	return step.Step{Name: "undrain", Do: func(ctx context.Context) (string, error) {
+		d := &a.drain
+		d.undrainDue.Store(true)
 		var command string
-		err := a.resets.retry(ctx, func() error {
-			command = *cmp.Or(a.drain.undrain.Load(), &a.manifest.Undrain)
-			d := &a.drain
-			if command == "" || d.running.Load() || d.quarantined.Load() || d.withdrawn.Load() || a.rebooting.Load() {
-				command = ""
+		run := func() error {
+			if command = a.undrainCommand(ctx); command == "" { // A drain may have begun while this waited.
 				return nil
 			}
 			return runCommand(ctx, command, undrainTimeout)
-		})
+		}
+		if a.undrainCommand(ctx) == "" { // It must not wait for a drain, which can take days.
+			return "", nil
+		}
+		err := a.resets.retry(ctx, func() error { return d.exclusively(ctx, run) })
 		return command, err
 	}}
+}
+
+// undrainCommand returns the site's undrain command, or "" if the node is to stay drained.
+func (a *agent) undrainCommand(ctx context.Context) string {
+	d := &a.drain
+	command := *cmp.Or(d.undrain.Load(), &a.manifest.Undrain)
+	if command == "" || d.running.Load() || d.quarantined.Load() || d.withdrawn.Load() || a.isStopping(ctx) {
+		return ""
+	}
+	return command
 }
 
 // A background runs one function at a time beside its caller. Its zero value runs none.

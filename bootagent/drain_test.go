@@ -4,7 +4,10 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/test/suites/settings"
@@ -56,5 +59,136 @@ func TestARetryOfUndrainRunsTheCorrectedCommand(t *testing.T) {
 	a.applyResponse(t.Context(), fleet.ReportResponse{Undrain: &corrected})
 	if got, err := undrain.Do(t.Context()); got != corrected || err != nil {
 		t.Errorf("got %q, %v; want the corrected command", got, err)
+	}
+}
+
+// newDrainableNode returns a sound node whose drain and undrain commands log their names.
+func newDrainableNode(t *testing.T) (*watchedNode, fleet.ReportResponse) {
+	n := newWatchedNode(t)
+	n.mount()
+	n.manifest.Undrain = n.logs("undrain")
+	return n, fleet.ReportResponse{Withdrawal: &fleet.Withdrawal{Drain: n.logs("drain")}}
+}
+
+func (n *watchedNode) wantWithdrawal(want fleet.WithdrawalState) {
+	n.t.Helper()
+	if got := n.report().Health.Withdrawal; got != want {
+		n.t.Errorf("the state of the withdrawal is %q, want %q", got, want)
+	}
+}
+
+func TestAWithdrawalDrainsWithoutAReboot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, withdrawal := newDrainableNode(t)
+		n.boot()
+		n.applyResponse(n.ctx, withdrawal)
+		n.applyResponse(n.ctx, withdrawal)
+		n.want("in the withdrawal", "healthy ready undrain drain")
+		n.wantWithdrawal(fleet.WithdrawalDrained)
+		n.applyResponse(n.ctx, fleet.ReportResponse{Stale: true})
+		n.want("after the answer of a controller that lags", "healthy ready undrain drain")
+		n.applyResponse(n.ctx, fleet.ReportResponse{})
+		n.applyResponse(n.ctx, fleet.ReportResponse{})
+		n.want("after the withdrawal", "healthy ready undrain drain undrain")
+		n.wantWithdrawal(fleet.WithdrawalPossible)
+
+		n.applyResponse(n.ctx, withdrawal)
+		synctest.Wait()
+		n.write("state", "stopping")
+		n.applyResponse(n.ctx, fleet.ReportResponse{})
+		n.want("after it has ended in a shutdown", "healthy ready undrain drain undrain drain")
+	})
+}
+
+func TestAWithdrawnNodeBootsWithoutUndrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, withdrawal := newDrainableNode(t)
+		n.applyResponse(n.ctx, withdrawal)
+		n.want("before the image's init has run", "")
+		n.boot()
+		n.want("after the boot", "healthy ready")
+		n.applyResponse(n.ctx, withdrawal)
+		n.want("after the next report", "healthy ready drain")
+		n.applyResponse(n.ctx, fleet.ReportResponse{})
+		n.want("after the withdrawal", "healthy ready drain undrain")
+	})
+}
+
+func TestAWithdrawalThatEndsJustBeforeReadyRunsUndrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, withdrawal := newDrainableNode(t)
+		n.applyResponse(n.ctx, withdrawal)
+		n.applyResponse(n.ctx, fleet.ReportResponse{})
+		n.want("before the health checks", "")
+		n.applyResponse(n.ctx, withdrawal)
+		n.undrainNode(n.ctx) // This is the last step of the boot.
+		n.applyResponse(n.ctx, fleet.ReportResponse{})
+		n.want("after the last step", "undrain")
+	})
+}
+
+func TestADrainThatFailsIsReportedAndRetried(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, withdrawal := newDrainableNode(t)
+		n.boot()
+		withdrawal.Withdrawal.Drain = "test -e " + n.dir + "/scheduler"
+		n.applyResponse(n.ctx, withdrawal)
+		time.Sleep(drainRetry / 2)
+		n.wantWithdrawal(fleet.WithdrawalDraining)
+		during := n.report().Failure
+		n.write("scheduler", "")
+		time.Sleep(drainRetry)
+		n.wantWithdrawal(fleet.WithdrawalDrained)
+		if after := n.report().Failure; during == "" || after != "" {
+			t.Errorf("the node reports the failure %q, and %q after the retry", during, after)
+		}
+	})
+}
+
+func TestUndrainWaitsForEveryReasonToEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, withdrawal := newDrainableNode(t)
+		policy := fleet.HealthPolicy{Quarantine: true, Drain: n.logs("quarantine"), Undrain: n.logs("undrain")}
+		withdrawal.Health = policy
+		n.boot()
+		n.applyResponse(n.ctx, withdrawal)
+		n.unmount()
+		n.pass()
+		n.mount()
+		n.pass()
+		n.want("after a quarantine within a withdrawal", "healthy ready undrain drain quarantine")
+		n.unmount()
+		n.pass()
+		n.applyResponse(n.ctx, fleet.ReportResponse{Health: policy})
+		n.want("after a withdrawal, in a quarantine", "quarantined ready /home undrain drain quarantine quarantine")
+
+		n.write("ran", "")
+		n.applyResponse(n.ctx, withdrawal)
+		n.mount()
+		n.pass()
+		n.drainNode(n.ctx, "false")
+		n.applyResponse(n.ctx, fleet.ReportResponse{Health: policy})
+		n.want("after a withdrawal, in a rollout", "healthy ready rebooting drain")
+		n.drainNode(n.ctx, "")
+		n.want("after all three", "healthy ready drain undrain")
+	})
+}
+
+// Virtual time stands still while a command runs, so this test takes real time.
+func TestADrainFollowsTheUndrainThatRuns(t *testing.T) {
+	n, withdrawal := newDrainableNode(t)
+	proceed := filepath.Join(n.dir, "proceed")
+	noError(t, unix.Mkfifo(proceed, 0o600))
+	n.manifest.Undrain = "cat " + proceed + "; sleep 0.2; " + n.logs("undrain")
+	n.timeline.reach(fleet.PhaseBooted, "")
+	n.goroutines.Go(func() { n.undrainNode(n.ctx) })
+	pipe, err := os.OpenFile(proceed, os.O_WRONLY, 0) // This returns once undrain runs.
+	noError(t, err)
+	n.applyResponse(n.ctx, withdrawal)
+	noError(t, pipe.Close())
+	n.goroutines.Wait()
+	n.wantWithdrawal(fleet.WithdrawalDrained)
+	if got := readText(n.dir, "ran"); got != "undrain\ndrain" {
+		t.Errorf("the commands have ended in the order %q, want drain last", got)
 	}
 }

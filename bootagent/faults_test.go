@@ -68,8 +68,8 @@ func (n *watchedNode) configure(s fleet.Settings) fleet.Node {
 // boot starts the node's health checks, and afterwards what a running agent does for its health.
 func (n *watchedNode) boot() {
 	n.goroutines.Go(func() {
-		if _, err := n.checkHealth(n.ctx); err == nil {
-			n.timeline.reach(fleet.PhaseReady, "")
+		n.timeline.reach(fleet.PhaseBooted, "")
+		if n.runner().Run(n.ctx, n.readySteps()[1:]...) == nil {
 			n.keepHealth(n.ctx)
 		}
 	})

@@ -263,12 +263,16 @@ func (a *agent) applyResponse(ctx context.Context, r fleet.ReportResponse) {
 	if r.Renew {
 		retry.Wake(a.renewNow)
 	}
+	// A withdrawal begins before the drain of a rollout changes, and ends after it, so undrain cannot run in between.
+	if r.Withdrawal != nil {
+		a.followWithdrawal(ctx, r.Withdrawal)
+	}
 	if a.timeline.hasReached(fleet.PhaseSwitched) {
 		a.files.order(r)
 		a.drainNode(ctx, r.Drain)
 	}
-	if r.Withdrawal != nil || !r.Stale { // a controller that lags may not know of it
-		a.followWithdrawal(ctx, r.Withdrawal)
+	if r.Withdrawal == nil && !r.Stale { // A controller that lags may not know of it.
+		a.followWithdrawal(ctx, nil)
 	}
 	if r.Prefetch != nil || !r.Stale { // a controller that lags may not know of the order
 		a.prefetch.order(r.Prefetch)
