@@ -92,7 +92,8 @@ func (r *Run) Switched(a power.Action, result power.Result, now time.Time) {
 type turn struct {
 	*Run
 	Cluster
-	one fleet.Rollout
+	one   fleet.Rollout
+	usage func() *limits // computes them at its first call
 
 	count    nodeCount
 	due      Actions
@@ -117,6 +118,7 @@ func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
 	defer r.mu.Unlock()
 	t := &turn{
 		Run: r, Cluster: c, one: one,
+		usage:  sync.OnceValue(c.limits),
 		count:  nodeCount{failed: map[string]string{}},
 		due:    Actions{Switch: map[power.Action][]string{}, Again: map[string]bool{}},
 		stages: map[string]fleet.Stage{},
@@ -140,8 +142,8 @@ func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
 		if step := t.gate(); step != nil {
 			return Actions{Step: t.finish(step)}
 		}
-		t.admit()
 	}
+	t.admit()
 	t.noteRequests()
 	t.due.Step = t.finish(nil)
 	return t.due
@@ -173,7 +175,7 @@ func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, b
 	case next.Ended():
 		t.stages[node] = next
 		return o
-	case next == fleet.StageReturn:
+	case next == fleet.StageReturn || next == fleet.StageWaiting:
 		t.stages[node] = next
 	default:
 		t.queue = append(t.queue, queued{node, next})
@@ -197,12 +199,16 @@ func (t *turn) attemptOf(node string, stage fleet.Stage) *attempt {
 
 // admit lets those of the queued nodes go on for which the limits have room, in the order of their waves.
 func (t *turn) admit() {
-	if len(t.queue) == 0 {
-		return
-	}
-	limits := t.limits()
+	paused := t.one.State != fleet.RolloutRunning
 	for _, q := range t.queue {
-		if limits.admit(t.one, q.node, q.stage).rule == ruleNone {
+		rule := ruleNone
+		if !paused {
+			rule = t.usage().admit(t.one, q.node, q.stage).rule
+		}
+		switch mayLast := paused || rule == ruleOrder || rule == ruleOutbreak; {
+		case mayLast && t.one.Progress[q.node].Stage.Restarts():
+			t.stages[q.node] = fleet.StageWaiting // what a repair waits for may need its place in the limits
+		case !paused && rule == ruleNone:
 			t.stages[q.node] = q.stage
 		}
 	}

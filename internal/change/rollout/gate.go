@@ -107,6 +107,11 @@ func (t *turn) awaitsProof() bool {
 // isAlive reports whether a node has reported lately. Otherwise it is off, as far as controllers know.
 func isAlive(b fleet.Boot, now time.Time) bool { return !b.IsSilent(now) }
 
+// HasAgent reports whether a node has an agent that can be asked to reboot it. Otherwise only its BMC can do that.
+func HasAgent(b fleet.Boot, now time.Time) bool {
+	return isAlive(b, now) && b.Reached(fleet.PhaseManifest)
+}
+
 // isUp reports whether the operating system of a node runs, healthy or not.
 func isUp(b fleet.Boot, now time.Time) bool {
 	return isAlive(b, now) && b.Reached(fleet.PhaseBooted) && !b.Rebooting

@@ -1,13 +1,10 @@
 package rollout
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // This file decides whether budgets, order and pace let a node enter a stage. It looks at all operations together, and
@@ -25,6 +22,7 @@ const (
 	isMissing                        // it is not ready, and no maintenance explains that
 	isServing                        // it is ready, and no operation is about to end that
 	isExpected                       // an operation boots it, or is about to switch it on
+	isBooting                        // an operation boots it, and it has not come as far as its burn-in
 	isStarting                       // its machine is between power-on and the end of its init
 	isRepairing                      // a repair restarts it
 )
@@ -37,7 +35,9 @@ type member struct {
 	rack     *group // nil if it has none
 	standing standing
 	holder   string // the operation in which it is under way
+	starter  string // a running operation that is to switch it on, if it has no holder
 	kexec    *bool  // its setting
+	hasAgent bool   // that can be asked to reboot it
 }
 
 // A group is the nodes of a profile, a rack or the cluster.
@@ -74,6 +74,7 @@ type limits struct {
 	profiles map[string]*group
 	racks    map[string]*group
 	all      *group
+	resolve  func(string) (fleet.Node, bool)
 
 	running map[runningKey][]*member // see stillRunning
 }
@@ -86,7 +87,7 @@ type runningKey struct {
 func (c Cluster) limits() *limits {
 	l := &limits{
 		Cluster: c, nodes: map[string]*member{}, profiles: map[string]*group{}, racks: map[string]*group{},
-		all: newGroup(""), running: map[runningKey][]*member{},
+		all: newGroup(""), resolve: c.State.Resolver(), running: map[runningKey][]*member{},
 	}
 	l.all.limit = c.State.Limits().MaxStarting
 	for p := range c.State.Profiles() {
@@ -105,11 +106,17 @@ func (c Cluster) limits() *limits {
 			l.addOperation(one)
 		}
 	}
+	for _, m := range l.all.members {
+		if m.starter != "" && m.holder == "" { // its holder may wait for the nodes that would wait for it
+			m.standing |= isExpected
+		}
+	}
 	return l
 }
 
 func (l *limits) addNode(n fleet.Node) {
 	m := &member{name: n.Name, standing: l.observed(n.Name), kexec: n.Kexec}
+	m.hasAgent = HasAgent(l.Latest[n.Name], l.Now)
 	l.nodes[n.Name] = m
 	l.all.add(m)
 	for _, name := range l.State.ProfileOrder(n.Profiles) {
@@ -145,7 +152,7 @@ func (l *limits) observed(node string) (s standing) {
 		s = isServing
 	case isUp(b, l.Now):
 		s = isDown | isMissing
-	case isAlive(b, l.Now) && b.LastFailure() == "" && (b.Rebooting || l.Now.Sub(b.Progress().At) < startPatience):
+	case isOnItsWay(b, l.Now):
 		s = isDown | isMissing | isStopped | isStarting
 	default:
 		s = isDown | isMissing | isStopped
@@ -160,6 +167,17 @@ func (l *limits) observed(node string) (s standing) {
 	return s
 }
 
+// isOnItsWay reports whether a node that is not up reboots or boots. Its firmware may be silent for many minutes.
+func isOnItsWay(b fleet.Boot, now time.Time) bool {
+	switch {
+	case b.Restarting:
+		return true
+	case len(b.Phases) == 1 && b.Phases[0].Phase == fleet.PhasePower:
+		return b.PoweredOff.IsZero() && now.Sub(b.Phases[0].At) < startPatience
+	}
+	return isAlive(b, now) && b.LastFailure() == "" && (b.Rebooting || now.Sub(b.Progress().At) < startPatience)
+}
+
 func (l *limits) addOperation(one fleet.Rollout) {
 	starts := one.State == fleet.RolloutRunning && slices.Contains(one.Program(), fleet.StageStart)
 	for i, wave := range one.Waves {
@@ -170,7 +188,7 @@ func (l *limits) addOperation(one fleet.Rollout) {
 			case p.Stage.UnderWay():
 				l.hold(m, one, p.Stage, p.Stage == fleet.StageStart || l.State.Updated(one, i, b))
 			case starts && !p.Stage.Ended() && m.standing&isServing == 0:
-				m.standing |= isExpected
+				m.starter = one.Name
 			case !staged && i == one.Wave()-1 && l.rebootsUnstaged(one, node):
 				l.hold(m, one, fleet.StageReboot, false)
 			}
@@ -197,6 +215,9 @@ func (l *limits) hold(m *member, one fleet.Rollout, stage fleet.Stage, isNew boo
 	}
 	if stage.Boots() && m.standing&isMissing != 0 {
 		m.standing |= isExpected
+		if !isNew || b.Health.BurnIn.Running == "" {
+			m.standing |= isBooting
+		}
 	}
 	if m.usesFirmware(one, stage) && !(isNew && isUp(b, l.Now)) {
 		m.standing |= isStarting
@@ -230,7 +251,7 @@ func (l *limits) recount(m *member, was standing) {
 
 // usesFirmware reports whether a stage starts the node's machine, and not only its kernel or its user space.
 func (m *member) usesFirmware(one fleet.Rollout, stage fleet.Stage) bool {
-	if stage != fleet.StageReboot {
+	if stage != fleet.StageReboot || !m.hasAgent {
 		return stage.Boots()
 	}
 	n := fleet.Node{Settings: fleet.Settings{Kexec: m.kexec}}
@@ -335,18 +356,11 @@ func (l *limits) order(one fleet.Rollout, m *member, stage fleet.Stage) obstacle
 		case d == nil:
 		case stage.Stops() && len(l.stillRunning(one, d)) > 0:
 			return obstacle{rule: ruleStopOrder, group: d, operation: one.Name}
-		case (stage.Stops() || stage.Restarts()) && m.standing&isStopped == 0 && l.areBooted(d):
-			return obstacle{rule: ruleDependents, group: d, standing: isExpected}
+		case (stage.Stops() || stage.Restarts()) && m.standing&isStopped == 0 && d.count(isBooting) > 0:
+			return obstacle{rule: ruleDependents, group: d, standing: isBooting}
 		}
 	}
 	return obstacle{}
-}
-
-// areBooted reports whether an operation has begun to boot one of some nodes, which is not ready yet.
-func (l *limits) areBooted(g *group) bool {
-	return g.count(isExpected) > 0 && slices.ContainsFunc(g.members, func(m *member) bool {
-		return m.holder != "" && m.standing&isExpected != 0 && l.Latest[m.name].Health.BurnIn.Running == ""
-	})
 }
 
 // stillRunning returns the nodes among some that an operation is to switch off, and that may still run.
@@ -367,62 +381,22 @@ func (l *limits) pace(one fleet.Rollout, m *member, stage fleet.Stage) obstacle 
 		if m.standing&s != 0 {
 			others--
 		}
-		return limit > 0 && others >= limit
+		return others >= limit
 	}
 	repairs := l.State.Limits().Repair.Concurrent()
 	if one.Purpose == fleet.PurposeRepair && stage.Restarts() && isFull(l.all, isRepairing, repairs) {
 		return obstacle{rule: ruleRepairs, group: l.all, standing: isRepairing}
 	}
 	for _, g := range []*group{l.all, m.rack} {
-		if g != nil && m.usesFirmware(one, stage) && isFull(g, isStarting, g.limit) {
+		switch {
+		case g == nil || g.limit == 0 || !m.usesFirmware(one, stage):
+		case isFull(g, isStarting, g.limit):
 			return obstacle{rule: rulePace, group: g, standing: isStarting}
+		case l.Settling:
+			return obstacle{rule: ruleSettling}
 		}
 	}
 	return obstacle{}
-}
-
-// describe returns why nodes wait at an obstacle, and whether only a person can remove it.
-func (l *limits) describe(o obstacle) (text string, lasts bool) {
-	var causes []*member
-	if o.rule == ruleStopOrder {
-		causes = l.running[runningKey{o.operation, o.group}]
-	} else if o.group != nil {
-		causes = slices.DeleteFunc(slices.Clone(o.group.members), func(m *member) bool { return m.standing&o.standing == 0 })
-	}
-	var names []string
-	lasts = true
-	for _, m := range causes {
-		names = append(names, m.name)
-		lasts = lasts && m.holder == "" && m.standing&(isExpected|isStarting) == 0
-	}
-	slices.SortFunc(names, hostlist.Compare)
-	nodes := fleet.FoldNames(names)
-	switch o.rule {
-	case ruleHeld:
-		return "operation " + o.operation + " comes first", false
-	case ruleSettling:
-		return "an operation was just aborted, and what it has begun may not show yet", false
-	case ruleBudget:
-		return fmt.Sprintf("profile %s may have %s down at once, and has %s down",
-			o.group.name, phrase.Count(o.group.limit, "node"), nodes), lasts
-	case ruleOrder:
-		return fmt.Sprintf("profile %s must be ready first, and lacks %s", o.group.name, nodes), lasts
-	case ruleDependents:
-		return fmt.Sprintf("profile %s is needed for the boot of %s", o.group.name, nodes), false
-	case ruleStopOrder:
-		one, _ := l.State.Rollout(o.operation)
-		allFailed := !slices.ContainsFunc(names, func(name string) bool { return one.Failed[name] == "" })
-		return nodes + " must be off first", allFailed
-	case rulePace:
-		if o.group == l.all {
-			return fmt.Sprintf("the cluster starts %s at a time", phrase.Count(o.group.limit, "machine")), false
-		}
-		return "the rack is starting as many machines as it may", false
-	case ruleRepairs:
-		return "the repair of " + nodes + " comes first", false
-	default:
-		return l.Outbreak, true
-	}
 }
 
 // hasLimits reports whether anything but its gates can hold up the nodes of a rollout. If not, its waves need no stages.

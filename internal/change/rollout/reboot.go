@@ -64,10 +64,13 @@ func (t *turn) drainsItself(n subject) bool {
 // reboot asks for the restart of a node. A repair first makes sure again that it may.
 func (t *turn) reboot(n subject) outcome {
 	if t.one.Purpose == fleet.PurposeRepair {
-		if o := t.drained(n); o.verdict != complete {
+		hasAnswer := t.State.SchedulerOf(n.Node) != "" && t.hasView(n)
+		switch o := t.drained(n); {
+		case o.verdict == failed:
 			return o
-		}
-		if t.Broken[n.Name] == "" || t.Outbreak != "" || t.one.State != fleet.RolloutRunning {
+		case t.Outbreak != "" || t.one.State != fleet.RolloutRunning || o.verdict != complete && hasAnswer:
+			return outcome{verdict: postponed}
+		case o.verdict != complete || t.Broken[n.Name] == "":
 			return outcome{}
 		}
 	}

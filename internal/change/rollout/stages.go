@@ -32,6 +32,7 @@ const (
 	busy               // its jobs have outlasted the timeout, so the next wave does not wait for it
 	complete           // it may enter the next stage
 	arrived            // it is as the operation wants it, and needs no further stage but its return
+	postponed          // it must not go on now, so it gives up its place in the limits and begins again
 	skipped
 	failed
 )
@@ -129,6 +130,8 @@ func (t *turn) repairEndsEarly(n subject) (_ outcome, ends bool) {
 		return outcome{verdict: arrived}, true
 	case n.boot.PoweredOffBy != "" || wiped && wipe.IsOpen() || !t.State.RepairsNode(n.Node):
 		return outcome{verdict: skipped}, true
+	case n.stage == fleet.StageDrain && t.Outbreak != "": // a person must be able to take it
+		return outcome{verdict: postponed}, true
 	case n.stage.Restarts() || t.Broken[n.Name] != "":
 		return outcome{}, false
 	case t.isLate(n): // it boots by itself, or fails in a way that a restart does not mend
@@ -256,6 +259,10 @@ func (t *turn) followStart(n subject) outcome {
 	case t.isLate(n):
 		return fail("%s", t.lateness(n))
 	case n.tries == 0 || !n.isAsking() && n.stuck != "" && n.failures < maxTries && t.Now.Sub(n.asked) > retryPause:
+		// It has given up its place in the pace if it was up meanwhile, and has lost its power again.
+		if isFirst := n.own && n.tries == 0; !isFirst && t.usage().obstacle(t.one, n.Name, n.stage).rule == rulePace {
+			return outcome{verdict: postponed}
+		}
 		t.ask(n, power.On)
 	}
 	return outcome{}
@@ -292,6 +299,8 @@ func (t *turn) nextStage(n subject, o outcome) fleet.Stage {
 	switch {
 	case o.verdict == skipped:
 		return fleet.StageSkipped
+	case o.verdict == postponed:
+		return fleet.StageWaiting
 	case o.verdict == failed && n.stage.Restarts() && len(rest) > 0 && rest[0].Restarts() && t.Broken[n.Name] != "":
 		return rest[0] // a repair tries a stronger means
 	case o.verdict == failed:

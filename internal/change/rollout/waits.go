@@ -34,7 +34,7 @@ func (c Cluster) addStages(view *RolloutView) {
 	for _, node := range slices.Concat(view.Busy, view.Awaited, view.Off) {
 		explained[node] = true
 	}
-	reasons := explainer{Cluster: c, one: r, limits: l, resolve: c.State.Resolver(), texts: map[obstacle]string{}}
+	reasons := explainer{Cluster: c, one: r, limits: l, texts: map[obstacle]string{}}
 	waits := map[string][]string{}
 	for i, wave := range r.Waves[:r.Wave()] {
 		for _, node := range wave {
@@ -62,9 +62,8 @@ func (c Cluster) addStages(view *RolloutView) {
 // An explainer finds the reasons of the Waits of one operation.
 type explainer struct {
 	Cluster
-	one     fleet.Rollout
-	limits  func() *limits
-	resolve func(string) (fleet.Node, bool)
+	one    fleet.Rollout
+	limits func() *limits
 
 	texts   map[obstacle]string
 	lasting string // the first of them that only a person can remove
@@ -78,7 +77,7 @@ func (e *explainer) of(node string, wave int) string {
 	case stage == "" && (wave < e.one.Wave()-1 || isNew && b.Reached(fleet.PhaseReady) || e.State.InMaintenance(node)):
 		return ""
 	case stage == fleet.StageWaiting:
-		return cmp.Or(e.obstacleAfter(node, stage), "next in line")
+		return cmp.Or(e.obstacleAfter(node), "next in line")
 	case stage == fleet.StageDrain:
 		return e.whyDraining(node)
 	case stage.Stops():
@@ -104,21 +103,15 @@ func (e *explainer) whyDraining(node string) string {
 	if e.one.Purpose == fleet.PurposeRepair && !isUp(e.Latest[node], e.Now) {
 		text = "draining until the scheduler has lost the node too"
 	}
-	if next := e.obstacleAfter(node, fleet.StageDrain); next != "" {
+	if next := e.obstacleAfter(node); next != "" {
 		return text + "; after that, " + next
 	}
 	return text
 }
 
 // obstacleAfter returns what keeps a node from the stage after its present one, or "".
-func (e *explainer) obstacleAfter(node string, stage fleet.Stage) string {
-	n, _ := e.resolve(node)
-	program := e.one.Program()
-	next := e.firstNeeded(e.one, n, program[slices.Index(program, stage)+1:], false)
-	o := obstacle{}
-	if next.UnderWay() && next != fleet.StageReturn {
-		o = e.limits().obstacle(e.one, node, next)
-	}
+func (e *explainer) obstacleAfter(node string) string {
+	o := e.limits().obstacleAfter(e.one, node)
 	if _, known := e.texts[o]; !known && o.rule != ruleNone {
 		text, lasts := e.limits().describe(o)
 		if e.texts[o] = text; lasts {

@@ -1,0 +1,304 @@
+package rollout
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/repair"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
+)
+
+// A stageLab is a leader with the ready nodes s1 to s3 of the profile storage, and c1 to c3 of compute. Nodes change
+// only when a test says so. test/suites/simulation has machines that act.
+type stageLab struct {
+	Cluster
+	t     *testing.T
+	runs  map[string]*Run
+	asked []string // such as "cycle c1"
+	mute  bool     // the scheduler does not answer
+}
+
+func newStageLab(t *testing.T, storage, compute fleet.Settings, limits fleet.Limits) *stageLab {
+	l := &stageLab{t: t, runs: map[string]*Run{}}
+	l.Now, l.Latest, l.Broken = time.Now().UTC(), map[string]fleet.Boot{}, map[string]string{}
+	l.Scheduled.Nodes = map[string]scheduler.Node{}
+	var nodes []fleet.Node
+	for _, name := range []string{"s1", "s2", "s3", "c1", "c2", "c3"} {
+		n := fleet.Node{Name: name, Profiles: []string{map[byte]string{'s': "storage", 'c': "compute"}[name[0]]}}
+		n.Image, n.Repair, n.BMC.Template = fleet.ImageRef{Name: "debian"}, new(true), "bmc"
+		nodes = append(nodes, n)
+		l.reach(fleet.PhaseReady, name)
+	}
+	l.State = statetest.Cluster(t,
+		fleet.Put(fleet.Profile{Name: "storage", Settings: storage}, fleet.Profile{Name: "compute", Settings: compute}),
+		fleet.Put(nodes...), fleet.Put(fleet.ClusterSettings{Limits: limits}))
+	l.Now = l.Now.Add(time.Hour)
+	l.pass(time.Second)
+	return l
+}
+
+func afterStorage() fleet.Settings { return fleet.Settings{After: []string{"storage"}} }
+
+// reach gives nodes a new boot that has come as far as a phase.
+func (l *stageLab) reach(phase fleet.Phase, nodes ...string) {
+	for _, node := range nodes {
+		l.Latest[node] = fleet.Boot{Node: node, LastSeen: l.Now, Phases: []fleet.PhaseEvent{{Phase: phase, At: l.Now}}}
+	}
+}
+
+func (l *stageLab) kill(nodes ...string) {
+	for _, node := range nodes {
+		b := l.Latest[node]
+		b.Lost = l.Now
+		l.Latest[node], l.Broken[node] = b, "dead"
+	}
+}
+
+func (l *stageLab) apply(c fleet.Command) {
+	l.t.Helper()
+	var err error
+	if l.State, err = l.State.Apply(fleet.Entry{Command: c, At: l.Now}, l.State.Revision()+1); err != nil {
+		l.t.Fatalf("%+v: %v", c, err)
+	}
+}
+
+// start starts an operation, and lets it come as far as it can.
+func (l *stageLab) start(name string, q OperationRequest, nodes ...string) {
+	l.t.Helper()
+	plan, _, err := l.PlanOperation(q, func(string) ([]string, error) { return nodes, nil })
+	if err != nil {
+		l.t.Fatal(err)
+	}
+	l.run(name, plan)
+}
+
+func (l *stageLab) repair(name, node string) {
+	l.run(name, repair.Plan(l.State, node, "dead", "", false))
+}
+
+func (l *stageLab) run(name string, plan fleet.Rollout) {
+	plan.Name = name
+	l.apply(fleet.StartRollout{Rollout: plan})
+	l.pass(time.Minute)
+}
+
+// pass lets some time pass in ten turns. Agents report, and BMCs do what they are asked.
+func (l *stageLab) pass(d time.Duration) {
+	for range 10 {
+		l.Now = l.Now.Add(d / 10)
+		for node, b := range l.Latest {
+			if b.Lost.IsZero() && b.Reached(fleet.PhaseAgent) {
+				b.LastSeen = l.Now
+				l.Latest[node] = b
+			}
+		}
+		for one := range l.State.Operations() {
+			if IsActive(one) {
+				l.turn(one)
+			}
+		}
+	}
+}
+
+func (l *stageLab) turn(one fleet.Rollout) {
+	run := l.runs[one.Name]
+	if run == nil {
+		run = NewRun(l.Now.Add(-time.Hour))
+		run.TakeWave(false, l.Now)
+		l.runs[one.Name] = run
+	}
+	c := l.Cluster
+	if c.Scheduled.At = l.Now; l.mute {
+		c.Scheduled = scheduler.View{At: l.Now, Failure: "no answer"}
+	}
+	due := run.Next(one, c)
+	for _, a := range slices.Sorted(maps.Keys(due.Switch)) {
+		for _, node := range due.Switch[a] {
+			l.asked = append(l.asked, string(a)+" "+node)
+			run.Switched(a, power.Result{Node: node}, l.Now)
+		}
+	}
+	if due.Step != nil {
+		l.apply(*due.Step)
+	}
+}
+
+// expect checks what was asked of agents and BMCs since its last call.
+func (l *stageLab) expect(when string, want ...string) {
+	l.t.Helper()
+	if !slices.Equal(l.asked, want) {
+		l.t.Fatalf("%s: asked for %q, want %q", when, l.asked, want)
+	}
+	l.asked = nil
+}
+
+func (l *stageLab) view(name string) RolloutView {
+	one, _ := l.State.Rollout(name)
+	return l.View(one)
+}
+
+func cycle() OperationRequest {
+	return OperationRequest{Purpose: fleet.PurposeReboot, Power: power.Cycle}
+}
+
+func powerOn() OperationRequest { return OperationRequest{Purpose: fleet.PurposePowerOn} }
+
+func TestOperationsShareABudgetWithDeadNodes(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{MaxDown: "2"}, fleet.Settings{}, fleet.Limits{})
+	l.kill("s3")
+	l.start("a", cycle(), "s1")
+	l.start("b", cycle(), "s2")
+	l.expect("with s3 dead", "cycle s1")
+	l.reach(fleet.PhaseReady, "s1")
+	l.pass(time.Minute)
+	l.expect("when s1 is back", "cycle s2")
+}
+
+func TestClusterStopsAndStartsInOrderAndAtItsPace(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, afterStorage(), fleet.Limits{MaxStarting: 2})
+	l.start("stop", OperationRequest{Purpose: fleet.PurposeClusterStop})
+	l.expect("in the stop", "soft c1", "soft c2", "soft c3", "soft s1", "soft s2", "soft s3")
+	l.kill("s1", "s2", "s3", "c1", "c2", "c3")
+	l.start("start", OperationRequest{Purpose: fleet.PurposeClusterStart})
+	l.expect("at first", "on s1", "on s2")
+	l.reach(fleet.PhaseReady, "s1", "s2")
+	l.pass(time.Minute)
+	l.expect("while storage lacks a node", "on s3")
+	l.reach(fleet.PhaseReady, "s3")
+	l.pass(time.Minute)
+	l.expect("when storage is ready", "on c1", "on c2")
+}
+
+func TestClusterStartPausesInAnotherEpoch(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
+	l.start("stop", OperationRequest{Purpose: fleet.PurposeClusterStop})
+	l.kill("s1", "s2", "s3", "c1", "c2", "c3")
+	l.start("start", OperationRequest{Purpose: fleet.PurposeClusterStart})
+	l.asked, l.Epoch = nil, "next"
+	l.reach(fleet.PhaseReady, "c1")
+	l.pass(time.Minute)
+	if l.expect("after the outage"); l.view("start").State != fleet.RolloutPaused {
+		t.Errorf("the start is %s, want paused", l.view("start").State)
+	}
+}
+
+func TestPaceCountsAMachineInSlowFirmware(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
+	l.kill("c2")
+	l.reach(fleet.PhasePower, "c1")
+	l.pass(2 * fleet.SilentAfter)
+	l.start("a", powerOn(), "c2")
+	l.expect("while c1 is in its firmware")
+	l.pass(startPatience)
+	l.expect("when c1 is given up", "on c2")
+}
+
+func TestPaceCountsDeadNodesThatWereToUseKexec(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{Kexec: new(true)}, fleet.Limits{MaxStarting: 1})
+	l.kill("c1", "c2")
+	l.start("a", OperationRequest{Purpose: fleet.PurposeReboot}, "c1", "c2")
+	l.expect("with both dead", "reboot c1")
+}
+
+func TestPaceWaitsUntilAnAbortHasSettled(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
+	l.Settling = true
+	l.start("a", cycle(), "c1")
+	l.expect("right after an abort")
+}
+
+func TestNewLeaderKeepsThePaceForANodeThatLostItsPowerAgain(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
+	l.kill("c1", "c2")
+	l.start("a", powerOn(), "c1", "c2")
+	l.reach(fleet.PhaseBooted, "c1") // it runs its burn-in
+	l.pass(time.Minute)
+	l.expect("at first", "on c1", "on c2")
+	l.kill("c1")
+	l.reach(fleet.PhasePower, "c2")
+	clear(l.runs)
+	l.pass(time.Minute)
+	l.expect("under a new leader", "on c2")
+}
+
+func TestOperationsThatHoldEachOthersNodesDoNotDeadlock(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{MaxDown: "1", Scheduler: fleet.SchedulerSlurm},
+		fleet.Settings{After: []string{"storage"}, Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
+	l.start("reboot", cycle(), "c1")
+	l.kill("s1")
+	l.start("off", OperationRequest{Purpose: fleet.PurposePowerOff}, "s1", "c1")
+	l.start("on", powerOn(), "s1")
+	l.Scheduled.Nodes["c1"] = scheduler.Node{Drained: true, Own: true}
+	l.pass(time.Minute)
+	l.expect("when c1 is drained", "cycle c1")
+}
+
+func TestOperationIsStalledByNodesThatAStalledOneHolds(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{},
+		fleet.Settings{After: []string{"storage"}, MaxDown: "1", Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
+	l.start("a", cycle(), "c1")
+	l.start("b", OperationRequest{Purpose: fleet.PurposePowerOff}, "c2")
+	if got := l.view("b").Stalled; got != "" {
+		t.Errorf("while c1 waits for its jobs, b is stalled by %q", got)
+	}
+	l.kill("s1")
+	if got := l.view("b").Stalled; !strings.Contains(got, "has c1 down") {
+		t.Errorf("while c1 waits for dead storage, b is stalled by %q, want the budget", got)
+	}
+}
+
+func TestRepairCutsThePowerOnlyIfTheSchedulerAgrees(t *testing.T) {
+	for name, c := range map[string]struct {
+		seen scheduler.Node
+		mute bool
+		want []string
+	}{
+		"it has lost the node too":  {seen: scheduler.Node{Drained: true, Busy: true, Lost: true}, want: []string{"reset c1"}},
+		"it has no job there":       {seen: scheduler.Node{Drained: true}, want: []string{"reset c1"}},
+		"it reaches the node's job": {seen: scheduler.Node{Drained: true, Busy: true}},
+		"it does not answer":        {seen: scheduler.Node{Drained: true, Lost: true}, mute: true},
+	} {
+		l := newStageLab(t, fleet.Settings{}, fleet.Settings{Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
+		l.kill("c1")
+		l.Scheduled.Nodes["c1"], l.mute = c.seen, c.mute
+		l.repair("a", "c1")
+		l.pass(2 * lostPatience)
+		l.expect(name, c.want...)
+	}
+}
+
+func TestRepairLeavesANodeToAPersonAfterAPowerCycle(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{})
+	l.kill("c1")
+	l.repair("a", "c1")
+	l.pass(3 * time.Hour)
+	l.expect("in the repair", "reset c1", "cycle c1")
+	if m, _ := l.State.Maintenance("c1"); !m.Unrepaired {
+		t.Errorf("c1 has the maintenance %+v, want that of a failed repair", m)
+	}
+}
+
+func TestRepairThatWaitsForStorageLetsThatBeRepaired(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, afterStorage(), fleet.Limits{Repair: fleet.RepairLimits{AtOnce: 1}})
+	l.kill("c1")
+	l.repair("a", "c1")
+	l.kill("s1")
+	l.repair("b", "s1")
+	l.pass(40 * time.Minute)
+	l.expect("after the reset of c1 has failed", "reset c1", "reset s1")
+}
+
+func TestRepairGivesUpItsNodeInAnOutbreak(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
+	l.kill("c1")
+	l.repair("a", "c1")
+	l.Outbreak = "repairs have stopped"
+	l.start("b", powerOn(), "c1")
+	l.expect("when a person switches the node on", "on c1")
+}
