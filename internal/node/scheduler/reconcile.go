@@ -19,6 +19,10 @@ const (
 	// registeredAfter is how long a node must be ready before it is returned although its daemon seems to be the one
 	// of an earlier boot. A new leader may have seen the daemon before it knew of the boot.
 	registeredAfter = 2 * time.Minute
+
+	// releaseDelay is how long a node stays drained after an operation has let go of it without returning it, as in a
+	// pause or an abort. It may still obey a request to reboot.
+	releaseDelay = time.Minute
 )
 
 // A View is what the schedulers said in one round.
@@ -38,11 +42,12 @@ type Reconciler struct {
 	Present    func(node string) fleet.Boot
 	Now        func() time.Time
 
-	view    atomic.Pointer[View]
-	step    fleet.Revision // State.LastStep in the last round
-	next    time.Time      // of the next round, if no operation changes
-	rest    time.Time      // until when a scheduler is left in peace in any case
-	daemons map[string]daemon
+	view     atomic.Pointer[View]
+	step     fleet.Revision // State.LastStep in the last round
+	next     time.Time      // of the next round, if no operation changes
+	rest     time.Time      // until when a scheduler is left in peace in any case
+	daemons  map[string]daemon
+	released map[string]time.Time // since when nodes have been drained without a reason
 }
 
 // A daemon is Node.Daemon, and the boot in which it was first seen.
@@ -64,21 +69,28 @@ func (r *Reconciler) Step(ctx context.Context) error {
 	if view.At.Before(r.rest) || view.At.Before(r.next) && state.LastStep() == r.step {
 		return nil
 	}
+	if r.daemons == nil {
+		r.daemons, r.released = map[string]daemon{}, map[string]time.Time{}
+	}
 	nodes := map[fleet.Scheduler][]string{}
 	for n := range state.Nodes() {
 		if name := state.SchedulerOf(n); name != "" {
 			nodes[name] = append(nodes[name], n.Name)
 		}
 	}
-	interval := idleInterval
+	interval, returning := idleInterval, map[string]bool{}
 	for one := range state.Operations() {
-		if !one.State.Ended() {
-			interval = busyInterval
+		if one.State.Ended() {
+			continue
+		}
+		interval = busyInterval
+		for node, p := range one.Progress {
+			returning[node] = returning[node] || p.Stage == fleet.StageReturn
 		}
 	}
 	var failed error
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
-		changed, err := r.reconcile(ctx, r.Schedulers[name], state, nodes[name], &view)
+		changed, err := r.reconcile(ctx, r.Schedulers[name], state, nodes[name], returning, &view)
 		if changed && err == nil {
 			interval = time.Second // to see the result
 		}
@@ -94,8 +106,9 @@ func (r *Reconciler) Step(ctx context.Context) error {
 }
 
 // reconcile adds the nodes of one scheduler to a view, and reports whether it has drained or returned any.
+// returning has the nodes whose operations wait for their return.
 func (r *Reconciler) reconcile(
-	ctx context.Context, s Scheduler, state fleet.State, nodes []string, view *View,
+	ctx context.Context, s Scheduler, state fleet.State, nodes []string, returning map[string]bool, view *View,
 ) (changed bool, err error) {
 	seen, err := s.Nodes(ctx)
 	if err != nil {
@@ -110,11 +123,17 @@ func (r *Reconciler) reconcile(
 			continue
 		}
 		view.Nodes[name] = n
-		inService := r.isInService(name, n)
-		switch reason := state.Withholds(name); {
+		reason, inService := state.Withholds(name), r.isInService(name, n)
+		if reason != "" || !n.Own {
+			delete(r.released, name)
+		} else if r.released[name].IsZero() {
+			r.released[name] = view.At
+		}
+		switch {
 		case reason != "" && (!n.Drained || n.Own && n.Reason != reason):
 			drains[reason] = append(drains[reason], name)
-		case reason == "" && n.Own && (inService || sleptThroughStop(state, n)):
+		case reason != "" || !n.Own:
+		case inService && (returning[name] || view.At.Sub(r.released[name]) >= releaseDelay), sleptThroughStop(state, n):
 			returns = append(returns, name)
 		}
 	}
@@ -131,9 +150,6 @@ func (r *Reconciler) reconcile(
 // takes a node that is returned before that for one that has rebooted unexpectedly, and ends its new jobs.
 func (r *Reconciler) isInService(name string, n Node) bool {
 	b, now := r.Present(name), r.Now()
-	if r.daemons == nil {
-		r.daemons = map[string]daemon{}
-	}
 	if d, known := r.daemons[name]; !known || d.id != n.Daemon {
 		r.daemons[name] = daemon{n.Daemon, b.ID}
 	}
