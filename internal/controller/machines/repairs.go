@@ -3,6 +3,7 @@ package machines
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -31,19 +32,29 @@ func (r *Rollouts) Upkeep(leading context.Context) {
 		r.broken = repair.Watcher{}
 		return
 	}
-	assessment, latest := r.assess(state), r.machines.latest()
-	due := r.broken.Due(state, assessment, latest, r.now())
+	due, _ := r.dueRepairs(state)
 	if len(due) == 0 {
 		return
 	}
-	node, b := due[0], latest[due[0]]
-	reports := b.Reached(fleet.PhaseManifest) && !b.IsSilent(r.now())
-	plan := repair.Plan(state, node, assessment.Broken[node], r.Evidence(leading, node), reports)
+	node := due[0]
+	evidence := r.Evidence(leading, node)
+	state = r.log.State() // much may have changed while a BMC was slow to answer
+	due, causes := r.dueRepairs(state)
+	if !slices.Contains(due, node) {
+		return
+	}
+	plan := repair.Plan(state, node, causes[node], evidence, rollout.HasAgent(r.machines.journal.Present(node), r.now()))
 	if _, ok := r.propose(leading, fleet.StartRollout{Rollout: plan}, plan.Why); ok {
 		e := rolloutEvent(plan, events.KindRepair, "repair")
 		e.Nodes, e.Text = events.Fold([]string{node}), fmt.Sprintf("%s began: %s", plan.Name, plan.Why)
 		r.machines.record.log.Record(e)
 	}
+}
+
+// dueRepairs returns the nodes whose repair is to start now, and why nodes are broken.
+func (r *Rollouts) dueRepairs(state fleet.State) (nodes []string, causes map[string]string) {
+	a := r.assess(state)
+	return r.broken.Due(state, a, r.machines.latest(), r.now()), a.Broken
 }
 
 func (r *Rollouts) assess(state fleet.State) repair.Assessment {

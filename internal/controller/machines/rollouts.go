@@ -270,12 +270,14 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 	isRepair := of.Purpose == fleet.PurposeRepair
 	if a == power.Soft || a == power.Off {
 		ctx = api.WithAuthor(ctx, of.Author) // the machines are then off on purpose
+		// A machine that is slow to shut down must not hide that the others are off.
+		ctx = context.WithValue(ctx, whenOffKey{}, func(result power.Result) { w.Switched(a, result, r.now()) })
 	}
 	// A node may have confirmed its reboot to a controller that is gone. A power cycle would then reboot it twice. If
 	// it has not, its next reports show that, and the wave asks again. A repair has a stage of its own for the cycle.
 	spare := func(node string) bool { return isRepair || !due.Again[node] && r.MayHaveMissed(began) }
 	results, err := r.machines.record.rollout(ctx, of, a, nodes, func() ([]power.Result, error) {
-		if isRepair && (a != api.PowerReboot || latest[nodes[0]].IsSilent(began)) {
+		if isRepair && (a != api.PowerReboot || !rollout.HasAgent(latest[nodes[0]], began)) {
 			if refusal := r.machines.refuseIfOff(ctx, r.log.State(), nodes[0]); refusal != "" {
 				return []power.Result{{Node: nodes[0], Error: refusal}}, nil
 			}
