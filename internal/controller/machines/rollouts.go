@@ -84,6 +84,7 @@ type term struct {
 	prefetchRevision fleet.Revision // of the state when followPrefetches last looked
 	prefetchLooked   time.Time
 
+	waves  WaveRecorder // the one that every controller has may not have seen the newest state yet
 	drains *scheduler.Reconciler
 	broken repair.Watcher // belongs to Upkeep
 }
@@ -126,6 +127,7 @@ func (r *Rollouts) BeginTerm() {
 	r.term = term{elected: r.now(), runs: map[string]*run{}, drains: &scheduler.Reconciler{
 		Schedulers: r.Schedulers, State: r.log.State, Present: r.machines.journal.Present, Now: r.now,
 	}}
+	r.waves.Journal = r.machines.journal
 }
 
 // Reconcile has schedulers drain and return nodes. It may wait for them, so it runs beside Step.
@@ -173,6 +175,7 @@ func (r *Rollouts) turn(leading context.Context, name string, start func(func())
 		w.TakeWave(false, r.now())
 		w.revision = one.Revision
 	}
+	r.waves.Record(state)
 	c := r.cluster(state)
 	due := w.Next(one, c)
 	r.unfit = append(r.unfit, rollout.LostByKexec(one.Method, state, c.Latest, due.Switch[api.PowerReboot])...)

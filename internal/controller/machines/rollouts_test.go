@@ -79,6 +79,7 @@ func TestANodeThatMayHaveConfirmedItsRebootElsewhereIsNotPowerCycled(t *testing.
 			})
 			r := NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
 			r.MayHaveMissed = func(time.Time) bool { return c.missed }
+			r.Epoch = NewEpoch("e", time.Now)
 			go func() { _ = r.Run(t.Context()) }()
 			var got [2]int
 			for passed := time.Duration(0); passed < 5*time.Minute; passed += 10 * time.Second {
@@ -129,6 +130,7 @@ func TestARolloutNamesTheBootOverrideOfANodeThatDoesNotComeBack(t *testing.T) {
 		})
 		r := NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
 		r.MayHaveMissed = func(time.Time) bool { return false }
+		r.Epoch = NewEpoch("e", time.Now)
 		go func() { _ = m.Run(t.Context()) }()
 		go func() { _ = r.Run(t.Context()) }()
 		journal.RecordReport("n1", mac, oldBoot())
