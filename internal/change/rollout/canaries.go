@@ -36,9 +36,10 @@ func (c Cluster) chooseCanaries(nodes []string) []string {
 	}
 	maps.DeleteFunc(sizes, func(_ string, size int) bool { return size == 1 })
 	chosen := map[string]bool{}
-	for _, fit := range []func(string) bool{c.isHealthy, c.runs, func(string) bool { return true }} {
+	noneRuns := !slices.ContainsFunc(nodes, c.runs) // they may by the time that the rollout starts
+	for _, fit := range []func(string) bool{c.isHealthy, c.runs, func(string) bool { return noneRuns }} {
 		candidates := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return !fit(node) })
-		for len(candidates) > 0 && (len(chosen) == 0 || c.runs(candidates[0])) {
+		for len(candidates) > 0 {
 			best, most := candidates[0], 0
 			for _, node := range candidates {
 				if n := countIn(sizes, kinds[node]); n > most {

@@ -245,8 +245,7 @@ func (c Cluster) Oversteps(action power.Action, nodes []string) (warnings []stri
 
 // question returns what a person confirms before an operation that is no rollout starts.
 func (v RolloutView) question() string {
-	nodes := v.Nodes()
-	return fmt.Sprintf("%s %s (%s)", map[fleet.Purpose]string{
+	verb := map[fleet.Purpose]string{
 		fleet.PurposeReboot:           "drain and restart",
 		fleet.PurposePowerOn:          "switch on",
 		fleet.PurposePowerOff:         "drain and switch off",
@@ -255,12 +254,19 @@ func (v RolloutView) question() string {
 		fleet.PurposeClusterStop:      "stop the cluster:",
 		fleet.PurposeClusterStart:     "start the cluster:",
 		fleet.PurposeBurnIn:           "drain, reboot and burn in",
-	}[v.Purpose], fleet.FoldNames(nodes), phrase.Count(len(nodes), "node"))
+	}[v.Purpose]
+	if v.Purpose == fleet.PurposeMaintenanceStart && slices.ContainsFunc(v.Stages, fleet.Stage.Stops) {
+		verb = "drain and switch off for maintenance"
+	}
+	return fmt.Sprintf("%s %s (%s)", verb, fleet.FoldNames(v.Nodes()), phrase.Count(v.CountNodes(), "node"))
 }
 
 // operationSummary returns "running, 3 of 40 nodes done, 1 failed".
 func (v RolloutView) operationSummary() string {
-	text := v.stateText()
+	if v.State == "" {
+		return "planned for " + phrase.Count(v.CountNodes(), "node")
+	}
+	text := string(v.State)
 	if len(v.Waves) > 1 {
 		text += fmt.Sprintf(", wave %d of %d", v.Wave(), len(v.Waves))
 	}
@@ -293,6 +299,9 @@ func (v RolloutView) operationFacts() (facts []RolloutFact) {
 			text += fmt.Sprintf(" (ready within %s)", v.Timeout)
 		}
 		stages = append(stages, text)
+	}
+	if v.BurnIn { // it is part of the boot, but has a timeout of its own
+		stages = slices.Insert(stages, len(stages)-1, "burn-in (if the node has that setting)")
 	}
 	return append(facts, RolloutFact{"stages", strings.Join(stages, ", ")})
 }
