@@ -46,6 +46,7 @@ func newBurnInList(a *app) *cobra.Command {
 		Aliases:           []string{"ls"},
 		Short:             "List the burn-ins of machines: the last ten, and those that run or are due",
 		Example:           "  samara burn-in list\n  samara burn-in list n17",
+		Args:              cobra.ArbitraryArgs,
 		ValidArgsFunction: a.completeNodes,
 	}
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, args []string) (result, error) {

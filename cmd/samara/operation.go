@@ -106,7 +106,7 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 	case o.DryRun:
 		return a.print(cmd, result{data: v, text: a.rolloutPlan(cmd, v) + "\ndry run: nothing was changed\n"})
 	case o.detach:
-		return a.print(cmd, result{data: v, text: formatRollout(v), names: []string{v.Name}})
+		return a.print(cmd, result{data: v, text: formatRollout(v)})
 	case !confirms:
 		if err := printWarnings(cmd, v.Warnings...); err != nil {
 			return err
@@ -117,7 +117,7 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 
 // followOperation shows the progress of an operation on stderr, and prints its status when it has ended or paused.
 func (a *app) followOperation(cmd *cobra.Command, name string) error {
-	cmd.PrintErrf("started %s; it goes on if you leave, and samara operation abort %[1]s ends it\n", name)
+	cmd.PrintErrf("started %s, which goes on if you leave; to end it: samara operation abort %[1]s\n", name)
 	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		v, err := operations().follow(ctx, cmd, c, []string{name}, func(_ api.RolloutView, line string) error {
 			return printAside(cmd, printable(line)+"\n")
@@ -125,7 +125,7 @@ func (a *app) followOperation(cmd *cobra.Command, name string) error {
 		if err != nil {
 			return err
 		}
-		if err := a.print(cmd, result{data: v, text: formatRollout(v), names: []string{v.Name}}); err != nil {
+		if err := a.print(cmd, result{data: v, text: formatRollout(v)}); err != nil {
 			return err
 		}
 		return errorOfEnd(v)

@@ -54,9 +54,9 @@ func repairFailed(f Facts) (all []finding) {
 		if one, _ := f.State.Rollout(m.Operation); one.Failed[m.Node] != "" {
 			what += ": " + one.Failed[m.Node]
 		}
-		fix := "samara operation report " + m.Operation + " has the evidence; when the machine is mended: " +
-			"samara maintenance end {nodes}; to keep it out without this problem: " +
-			"samara maintenance start {nodes} -m REASON"
+		fix := fmt.Sprintf("samara operation report %s has the evidence; when the machine is mended: "+
+			"samara maintenance end {nodes}; to keep it out without this problem: "+
+			"samara maintenance start {nodes} -m REASON", m.Operation)
 		all = append(all, maintenanceFinding(m, what, fix, m.Since))
 	}
 	return all

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -221,6 +222,54 @@ var causes = map[problem.Code]cause{
 				"--name", x.subject, "--rollback", "--yes")
 		},
 		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara rollout abort blocked") }},
+	"operation-paused": {in: sickScene,
+		make: func(t *testing.T, x *trial) {
+			x.other("idle").boot(t, sound)
+			x.subject = x.startBlocked(t, "idle", "absent")
+			x.samara(t, "operation", "pause", x.subject)
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, fmt.Sprintf("samara operation resume %s", x.subject), "--dry-run")
+			x.fixes(t, fmt.Sprintf("samara operation abort %s", x.subject))
+		}},
+	"operation-blocked": {in: nodeScene,
+		make: func(t *testing.T, x *trial) {
+			x.other("waiting").boot(t, sound)
+			x.subject = x.startBlocked(t, "waiting", "missing")
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.suggests(t, "profile missing must be ready first, and lacks missing")
+			x.fixes(t, fmt.Sprintf("samara operation abort %s", x.subject))
+		}},
+	"repair-stopped": {in: sickScene,
+		make: func(t *testing.T, x *trial) {
+			for _, node := range []string{"sick1", "sick2"} {
+				x.other(node).boot(t, func(r *fleet.Report) { failsCheck(r, "disks") }, "--repair")
+			}
+		},
+		fix: func(t *testing.T, x *trial) {
+			x.fixes(t, "samara maintenance start NODES -m REASON", "NODES=sick[1-2]", "REASON=disks")
+		}},
+	// The node fails its checks again after its reboot, and has no BMC for a power cycle.
+	"repair-failed": {in: fullScene, node: "hopeless",
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "cluster", "set", "--repair-after", "30s")
+			x.boot(t, sound, "--repair", "--image", x.image(t, badImage))
+		},
+		fix: func(t *testing.T, x *trial) {
+			name := regexp.MustCompile(`repair-\d+`).FindString(x.said.out)
+			report := x.fourth.suggested(t, x.said, fmt.Sprintf("samara operation report %s", name))
+			x.shows(t, "reason: check gpus", report)
+			x.fixes(t, "samara maintenance start hopeless -m REASON", "REASON=gpus", "--dry-run")
+			x.samara(t, "node", "set", x.node, "--image", "good")
+			x.fixes(t, "samara maintenance end hopeless")
+		}},
+	"maintenance-overdue": {in: nodeScene, node: "forgotten",
+		make: func(t *testing.T, x *trial) {
+			x.boot(t, sound)
+			x.samara(t, "maintenance", "start", x.node, "-m", "fans", "--until", "10s")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara maintenance end forgotten") }},
 	"rollout-rolled-back": {in: nodeScene, subject: "undone", node: "canary2", silenced: true,
 		make: func(t *testing.T, x *trial) { x.rollOutBadImage(t, "--rollback") },
 		fix: func(t *testing.T, x *trial) {
@@ -609,6 +658,16 @@ func (x *trial) reset(t *testing.T, m *machine, f fault) {
 		b, _, err := x.voters[0].Boot(t.Context(), x.node)
 		return b.ID != "" && b.ID != before.ID && b.Reached(fleet.PhaseAgent), fmt.Sprint(b, err)
 	})
+}
+
+// startBlocked starts the reboot of a node that waits for a profile whose only node never boots, and returns the name
+// of that operation.
+func (s *scene) startBlocked(t *testing.T, node, profile string) string {
+	t.Helper()
+	s.samara(t, "profile", "add", profile)
+	s.samara(t, "node", "add", profile, "--profile", profile)
+	s.samara(t, "node", "set", node, "--after", profile)
+	return s.voters[0].detach(t, "reboot", node, "--drain")
 }
 
 func (x *trial) rollOutBadImage(t *testing.T, flags ...string) {

@@ -1,0 +1,47 @@
+package api
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/repair"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+)
+
+func TestOnlyOperatorsReadTheEvidenceOfARepair(t *testing.T) {
+	rig := newSite(t)
+	const line = "a line of the log"
+	plan := repair.Plan(rig.State(), "g4", "it stopped reporting", line, false)
+	propose(t, rig.memory, fleet.StartRollout{Rollout: plan})
+	viewer := rig.remote(t, identity.Subject{Role: identity.RoleViewer, Name: "val"})
+	for c, want := range map[*Client]bool{rig.local(t): true, viewer: false} {
+		report, err := c.RolloutReport(t.Context(), plan.Name)
+		if err != nil || (report.Evidence == line) != want {
+			t.Errorf("the report has the evidence %q (%v), want it: %t", report.Evidence, err, want)
+		}
+	}
+	list, err := viewer.Operations(t.Context(), "")
+	activity, _ := viewer.Activity(t.Context())
+	if text, _ := json.Marshal([]any{list, activity}); err != nil || len(list) != 1 || strings.Contains(string(text), line) {
+		t.Errorf("a viewer reads %s (%v), want one operation without its evidence", text, err)
+	}
+}
+
+func TestARepeatedRequestStartsOneOperation(t *testing.T) {
+	rig := newSite(t)
+	q := OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Select: "g4", Reason: "fan"}
+	var names []string
+	for range 2 {
+		v, err := rig.local(t).StartOperation(t.Context(), q, ChangeOptions{RequestID: "once"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		names = append(names, v.Name)
+	}
+	all, err := rig.local(t).Operations(t.Context(), "")
+	if err != nil || len(all) != 1 || names[0] != all[0].Name || names[1] != all[0].Name {
+		t.Errorf("the answers name %v, and the list has %d operations (%v)", names, len(all), err)
+	}
+}
