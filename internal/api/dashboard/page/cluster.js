@@ -6,7 +6,7 @@ import { bytes, count, nanoseconds, number, parseSelection } from "./format.js";
 import { grid } from "./grid.js";
 import { cluster } from "./live.js";
 import { labelOf, lookOf, looks, stages, symbol } from "./looks.js";
-import { rolloutBadge, rolloutBar } from "./rollouts.js";
+import { rolloutBadge, rolloutBar } from "./operations.js";
 import { href, selectionHref } from "./route.js";
 import { bar, card, imageLink, nodeLink, note, problem, rateChart, stateOf, table, warnings } from "./widgets.js";
 

@@ -10,7 +10,7 @@ import { historyView } from "./history.js";
 import { imagesView } from "./images.js";
 import { cluster, follow, forgetUnused, isLost, isStale, session, stream } from "./live.js";
 import { nodeView } from "./node.js";
-import { rolloutsView } from "./rollouts.js";
+import { rolloutsView } from "./operations.js";
 import { href, parseRoute } from "./route.js";
 import { badge, note, preformatted } from "./widgets.js";
 
