@@ -46,6 +46,9 @@ type Config struct {
 	// Health returns why the node with an index fails its health check with an image, or "". nil: none does.
 	Health func(node int, image fleet.ImageRef) string
 
+	// BurnIn returns how far the node with an index gets with a burn-in that is due. nil: nodes ignore burn-ins.
+	BurnIn func(node int) fleet.BurnInReport
+
 	// Pace is how long a typical boot takes. Nodes then report each phase in turn, their download and their hardware.
 	// 0: they boot as fast as the controllers answer, and report only the end.
 	Pace time.Duration

@@ -193,6 +193,13 @@ func (n *Node) report(ctx context.Context, e lab.Enrollment, image fleet.ImageRe
 	if check := n.crowd.config.Health; check != nil && check(n.index, image) != "" {
 		health.Failure, health.Checks, last = check(n.index, image), m.Checks.ID(), fleet.PhaseBooted
 	}
+	if burnIn := n.crowd.config.BurnIn; burnIn != nil && m.BurnIn != nil {
+		health.BurnIn = burnIn(n.index)
+		health.BurnIn.Ordered = m.BurnIn.Ordered
+		if health.BurnIn.Running != "" || health.BurnIn.Failure != "" {
+			last = fleet.PhaseBooted
+		}
+	}
 	plan := n.plan(started, image, last)
 	n.wakeKey.Store(&m.WakeKey)
 	defer n.wakeKey.Store(nil)
