@@ -17,5 +17,5 @@ func TestAnAdministratorUsesTheDashboard(t *testing.T) {
 	nodes := s.boot(t, crowd.Config{Nodes: 80, Pace: 2 * time.Second}, markup)
 	check(t, nodes.WaitUp(t.Context()))
 	s.openTunnel(t)
-	s.browse(t, []string{"MARKUP=" + markup}, "modules.test.js", "use.test.js", "failover.test.js")
+	s.browse(t, []string{"MARKUP=" + markup}, "modules.test.js", "use.test.js", "operations.test.js", "failover.test.js")
 }

@@ -58,6 +58,18 @@ export async function visit(page, hash) {
   await page.getByText("Loading…").first().waitFor({ state: "detached" });
 }
 
+export const button = (within, name) => within.getByRole("button", { name, exact: true });
+export const card = (page, name) => page.locator("section", { has: page.getByRole("heading", { name, exact: true }) });
+
+/** Returns the card of the operation that the page shows, if that has a purpose such as "repair". */
+export const operation = (page, purpose) => card(page, new RegExp(`^Operation ${purpose}-[0-9]+$`));
+
+/** Opens a menu, and clicks one of its actions. */
+export async function choose(page, menu, action) {
+  await page.locator("summary", { hasText: menu }).click();
+  await button(page.locator(".menu"), action).click();
+}
+
 /** Fails if axe finds something serious in the page. */
 export async function checkAccessibility(page) {
   await page.evaluate(axe.source);
@@ -73,6 +85,23 @@ export async function checkWidth(page) {
   assert.ok(over <= 0, `${page.url()} is ${over} pixels too wide for ${page.viewportSize().width}`);
 }
 
+/** Checks a view in both colour schemes and at two widths, and saves screenshots if the scene asks for them. */
+export async function inspect(page, name) {
+  for (const colorScheme of ["dark", "light"]) {
+    await page.emulateMedia({ colorScheme });
+    for (const width of [800, 1440]) {
+      await page.setViewportSize({ width, height: 900 });
+      await page.evaluate(() => new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve))));
+      await checkWidth(page);
+      if (process.env.SCREENSHOTS) {
+        const path = `${process.env.SCREENSHOTS}/${name}-${colorScheme}-${width}.png`;
+        await page.screenshot({ path, fullPage: true });
+      }
+    }
+    await checkAccessibility(page);
+  }
+}
+
 /** Returns the URLs of all views, by name. */
 export async function views() {
   const [{ revision }] = JSON.parse(await samara("history", "node/c0002", "-o", "json"));
@@ -81,7 +110,8 @@ export async function views() {
     selection: "#/?select=@r0",
     node: "#/nodes/c0002",
     images: "#/images",
-    rollouts: "#/rollouts",
+    operations: "#/operations",
+    report: "#/operations?show=report",
     controllers: "#/controllers",
     history: `#/history/${revision}`,
   };

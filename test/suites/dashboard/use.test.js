@@ -3,15 +3,14 @@ import assert from "node:assert/strict";
 import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { test } from "node:test";
-import { checkAccessibility, checkWidth, controllers, logIn, open, samara, views, visit } from "./scene.js";
+import {
+  button, card, checkAccessibility, checkWidth, choose, controllers, logIn, open, samara, views, visit,
+} from "./scene.js";
 
 const markup = process.env.MARKUP;
 
 /** Chromium logs every answer with such a status as an error. */
 const refused = /status of 40[13]/;
-
-const button = (within, name) => within.getByRole("button", { name, exact: true });
-const card = (page, name) => page.locator("section", { has: page.getByRole("heading", { name, exact: true }) });
 
 /** Sends a request with the page's token, and returns the status. */
 function send(page, method, path, body) {
@@ -79,12 +78,15 @@ test("the keyboard selects nodes and opens one", async (t) => {
   await page.getByRole("textbox").fill("@r9");
   await page.keyboard.press("Enter");
   await page.getByRole("alert").getByText("no node is in a rack or group of that name").waitFor();
-  assert.ok(await button(page, "Reboot").isDisabled());
+  assert.ok(await button(page, "Roll out").isDisabled());
   await page.getByRole("textbox").fill("'@r1' '!c0079'");
   await page.keyboard.press("Enter");
   await page.getByText("of 39 selected nodes").waitFor();
   await page.getByRole("textbox").fill("c0005"); // without Enter
+  await page.locator("summary", { hasText: "Power" }).press("Enter");
   await page.getByRole("button", { name: "Reboot", disabled: true }).waitFor();
+  await page.keyboard.press("Escape");
+  await button(page, "Reboot").waitFor({ state: "hidden" });
 
   while (await page.evaluate(() => document.activeElement.role) !== "application") await page.keyboard.press("Tab");
   await page.keyboard.press("PageDown");
@@ -97,7 +99,7 @@ test("the keyboard selects nodes and opens one", async (t) => {
 test("a power action has the preview and the question of the command line", async (t) => {
   const page = await logIn(t), dialog = page.getByRole("dialog");
   await visit(page, "#/?select=c[0002-0003]");
-  await button(page, "Power on").click();
+  await choose(page, "Power", "Power on");
   await dialog.getByText("samara power on 'c[0002-0003]'").waitFor();
   const printed = await samara("power", "on", "c[0002-0003]", "--dry-run");
   for (const [, text] of printed.matchAll(/^(?:plan|warning): (.*?)(?:; nothing was sent)?$/gm)) {
@@ -137,6 +139,9 @@ test("an operator starts a rollout, pauses it and resumes it", async (t) => {
     assert.equal(await state(), wanted);
   }
   await samara("rollout", "pause");
+  await visit(page, "#/rollouts/rocky-2"); // the address of earlier releases
+  await card(page, "Rollout rocky-2").getByRole("link", { name: "Report" }).click();
+  await page.getByRole("group", { name: "Pauses" }).getByText("paused by").first().waitFor();
   await visit(page, "#/");
   await page.locator(".legend").getByText("awaiting rollout").waitFor();
 });
@@ -151,6 +156,7 @@ test("a viewer can change nothing, and is logged out when the user is deleted", 
     await visit(page, hash);
     const buttons = await page.getByRole("button").allTextContents();
     assert.deepEqual(buttons.filter((name) => name !== "Select"), ["Log out"], hash);
+    assert.equal(await page.locator(".menu").count(), 0, hash);
   }
   assert.equal(await send(page, "POST", "/v1/rollouts/rocky-2", { state: "aborted" }), 403);
   assert.equal(await send(page, "POST", "/v1/power", { nodes: ["c0002"], action: "off" }), 403);

@@ -1,24 +1,8 @@
 // Every view in both colour schemes and at two widths, while nodes boot and during a rollout.
 import { test } from "node:test";
-import { checkAccessibility, checkWidth, logIn, samara, views, visit } from "./scene.js";
+import { choose, inspect, logIn, samara, views, visit } from "./scene.js";
 
 const nodes = Number(process.env.NODES);
-
-async function inspect(page, name) {
-  for (const colorScheme of ["dark", "light"]) {
-    await page.emulateMedia({ colorScheme });
-    for (const width of [800, 1440]) {
-      await page.setViewportSize({ width, height: 900 });
-      await page.evaluate(() => new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve))));
-      await checkWidth(page);
-      if (process.env.SCREENSHOTS) {
-        const path = `${process.env.SCREENSHOTS}/${nodes}-${name}-${colorScheme}-${width}.png`;
-        await page.screenshot({ path, fullPage: true });
-      }
-    }
-    await checkAccessibility(page);
-  }
-}
 
 /** Waits until the legend counts so many nodes with a label. It gives up only when the legend stands still. */
 async function waitForNodes(page, label, wanted) {
@@ -33,7 +17,7 @@ async function waitForNodes(page, label, wanted) {
 test("every view fits and is accessible", async (t) => {
   const page = await logIn(t);
   await waitForNodes(page, "ready", nodes * 0.35);
-  await inspect(page, "storm");
+  await inspect(page, `${nodes}-storm`);
   await waitForNodes(page, "ready", Math.floor(nodes * 0.98));
   await samara("rollout", "start", "rocky:2", "&state=ready", "--yes",
     ...nodes > 4 ? ["--canaries", "c[0003-0599],&state=ready", "--wave", "640"] : []);
@@ -41,10 +25,10 @@ test("every view fits and is accessible", async (t) => {
   await waitForNodes(page, "ready", nodes * 0.14);
   for (const [name, hash] of Object.entries(await views())) {
     await visit(page, hash);
-    await inspect(page, name);
+    await inspect(page, `${nodes}-${name}`);
   }
   await visit(page, "#/?select=@r0");
-  await page.getByRole("button", { name: "Power cycle" }).click();
+  await choose(page, "Power", "Power cycle");
   await page.getByRole("dialog").getByText("samara power cycle").waitFor();
-  await inspect(page, "dialog");
+  await inspect(page, `${nodes}-dialog`);
 });

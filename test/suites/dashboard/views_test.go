@@ -30,3 +30,19 @@ func TestEveryViewFitsAndIsAccessible(t *testing.T) {
 		})
 	}
 }
+
+// TestBurnInRepairAndClusterStop saves screenshots too.
+func TestBurnInRepairAndClusterStop(t *testing.T) {
+	burnIns := map[int]fleet.BurnInReport{
+		4: {Passed: "memory", Seconds: 5400},
+		5: {Running: "memory"},
+	}
+	s := newScene(t, 1)
+	burnIn := func(node int) fleet.BurnInReport { return burnIns[node] }
+	nodes := s.boot(t, crowd.Config{Nodes: 12, Pace: time.Second, BurnIn: burnIn}, "no such device")
+	check(t, nodes.WaitUp(t.Context()))
+	s.samara(t, "cluster", "set", "--repair-after", "30s")
+	s.samara(t, "node", "set", "c0007", "--repair")
+	nodes.Nodes[7].SwitchOff()
+	s.browse(t, []string{"SCREENSHOTS=" + os.Getenv("SAMARA_SCREENSHOTS")}, "service.test.js")
+}

@@ -1,10 +1,9 @@
 // The dialog of every action: it shows the controller's preview, question and command, and acts once that is confirmed.
 
-import { Refusal, call, explain, perform } from "./api.js";
+import { Refusal, explain } from "./api.js";
 import { h, redraw, render } from "./dom.js";
-import { count } from "./format.js";
 import { isStale, mayOperate } from "./live.js";
-import { note, preformatted, table, warnings } from "./widgets.js";
+import { note, preformatted } from "./widgets.js";
 
 /**
  * @import { Child } from "./dom.js"
@@ -12,6 +11,7 @@ import { note, preformatted, table, warnings } from "./widgets.js";
  * @property {Child} content
  * @property {string} [question] none if there is nothing to do
  * @property {string} [command]
+ * @property {boolean} [dangerous] it ends jobs, or cannot be undone
  * @property {() => Promise<Child>} act returns what to show afterwards; with nothing, the dialog closes
  */
 
@@ -19,108 +19,103 @@ const dialog = document.createElement("dialog");
 dialog.setAttribute("aria-labelledby", "dialog-title");
 document.body.append(dialog);
 
-/** Counts the actions, so that a late answer does not appear in the dialog of a later one. */
+/** Counts the previews, so that a late answer does not appear in place of a later one. */
 let latest = 0;
+
+/** A new preview is requested when a form has not changed for so many milliseconds. */
+const typingPause = 300;
 
 export function isActing() {
   return dialog.open;
 }
 
 /**
+ * Opens the dialog. Only a preview of what the fields show can be confirmed.
  * @param {string} title
- * @param {() => Promise<Preview>} plan changes nothing
+ * @param {(options: FormData) => Promise<Preview>} plan changes nothing
+ * @param {Child[]} fields for the options of the action
  */
-export async function confirm(title, plan) {
-  const id = ++latest;
-  /** @type {(content: Child, confirmation?: Child) => void} */
-  const show = (content, confirmation) => {
+export function confirm(title, plan, ...fields) {
+  const onsubmit = (/** @type {SubmitEvent} */ event) => event.preventDefault();
+  const form = h("form.fields", { key: latest, onsubmit, oninput: () => preview(typingPause) }, ...fields);
+  const failure = (/** @type {string} */ text) => h("p.notice.bad", {}, text);
+
+  /** @type {(id: number, content: Child, parts?: {options?: Child, confirmation?: Child}) => void} */
+  const show = (id, content, { options, confirmation } = {}) => {
     if (id !== latest) return;
     render(dialog, [
       h("h2", { id: "dialog-title" }, title),
+      options,
       h("div.stack", { "aria-live": "polite" }, content),
-      h("footer", {}, confirmation,
-        h("button", { autofocus: true, onclick: () => dialog.close() }, confirmation ? "Cancel" : "Close")),
+      h("footer", {}, confirmation, h("button", { onclick: () => dialog.close() }, options ? "Cancel" : "Close")),
     ]);
-    if (!confirmation) dialog.querySelector("button")?.focus();
+    if (!options) dialog.querySelector("button")?.focus();
   };
-  const failure = (/** @type {string} */ text) => h("p.notice.bad", {}, text);
 
-  show(note("Asking the controller what this would do…"));
-  dialog.showModal();
-  try {
-    const { content, question, command, act } = await plan();
-    const commandLine = command && preformatted("The same on the command line", command, "command");
-    const onclick = async () => {
-      show([commandLine, note("Working… Closing this dialog does not stop it.")]);
-      const outcome = await act().catch((error) => failure(explain(error) + (error instanceof Refusal ? "" :
-        " The action may have taken effect: the history shows whether it has.")));
-      if (outcome) show([commandLine, h("div.stack", {}, outcome)]);
-      else if (id === latest) dialog.close();
-      redraw();
-    };
-    show([h("div.stack", {}, content), commandLine, question && h("p.question", {}, `${question}?`)],
-      question && h("button.primary", { onclick }, title));
-  } catch (error) {
-    show(failure(explain(error)));
-  }
+  /** @type {(id: number, commandLine: Child, act: Preview["act"]) => Promise<void>} */
+  const carryOut = async (id, commandLine, act) => {
+    show(id, h("div.stack", {}, commandLine, note("Working… Closing this dialog does not stop it.")));
+    const outcome = await act().catch((error) => failure(explain(error) + (error instanceof Refusal ? "" :
+      " The action may have taken effect: the history shows whether it has.")));
+    if (outcome) show(id, h("div.stack", {}, commandLine, outcome));
+    else if (id === latest) dialog.close();
+    redraw();
+  };
+
+  /** @param {number} delay */
+  const preview = async (delay) => {
+    const id = ++latest;
+    show(id, note("Asking the controller what this would do…"), { options: form });
+    const options = /** @type {HTMLFormElement} */ (dialog.querySelector("form"));
+    if (!options.checkValidity()) return show(id, note("Fill in the form to see the preview."), { options: form });
+    await new Promise((resolve) => setTimeout(resolve, delay));
+    if (id !== latest) return;
+    try {
+      const { content, question, command, dangerous, act } = await plan(new FormData(options));
+      const commandLine = command && preformatted("The same on the command line", command, "command");
+      const onclick = () => carryOut(id, commandLine, act);
+      show(id, [h("div.stack", {}, content), commandLine, question && h("p.question", {}, `${question}?`)], {
+        options: form,
+        confirmation: question && h(dangerous ? "button.primary.danger" : "button.primary", { onclick }, title),
+      });
+    } catch (error) {
+      show(id, failure(explain(error)), { options: form });
+    }
+  };
+
+  preview(0);
+  dialog.showModal(); // the first field gets the focus, or else Cancel
 }
 
 /**
  * Returns a button that only operators get.
  * @param {string} label
  * @param {() => void} onclick
- * @param {boolean} [enabled]
+ * @param {{enabled?: boolean, dangerous?: boolean}} [kind]
  */
-export function actionButton(label, onclick, enabled = true) {
-  return mayOperate() && h("button", { onclick, disabled: !enabled || isStale() }, label);
-}
-
-const powerActions = { reboot: "Reboot", on: "Power on", soft: "Shut down", off: "Power off", cycle: "Power cycle",
-  reset: "Reset" };
-
-/** How many nodes a preview lists. */
-const maxRows = 200;
-
-/**
- * @param {string} select the nodes; with "", the buttons are disabled
- */
-export function powerButtons(select) {
-  return Object.entries(powerActions).map(([action, label]) =>
-    actionButton(label, () => confirm(label, () => planPower(select, action)), select !== ""));
+export function actionButton(label, onclick, { enabled = true, dangerous = false } = {}) {
+  return mayOperate() && h(dangerous ? "button.danger" : "button", { onclick, disabled: !enabled || isStale() }, label);
 }
 
 /**
- * @param {string} select
- * @param {string} action
- * @returns {Promise<Preview>}
+ * Returns a menu of action buttons.
+ * @param {string} label
+ * @param {Child[]} items
  */
-async function planPower(select, action) {
-  /** @type {Api.PowerPlan} */
-  const plan = await call("POST", "/v1/power/plan", { select, action });
-  const nodes = plan.nodes ?? [];
-  return {
-    content: [
-      table("Nodes", nodes.slice(0, maxRows),
-        { Node: (n) => n.node, State: (n) => n.down ?? n.state, Running: (n) => n.running,
-          BMC: (n) => n.bmc ?? n.driver }),
-      nodes.length > maxRows && note(`And ${count(nodes.length - maxRows, "more node")}.`),
-      warnings(plan.warnings),
-    ],
-    question: plan.question,
-    command: plan.command,
-    // The nodes of the preview, although the selection may stand for others by now.
-    act: async () => powerResults(await perform("/v1/power", { action, nodes: nodes.map((n) => n.node) })),
-  };
+export function menu(label, ...items) {
+  return mayOperate() && h("details.menu", {}, h("summary", {}, label), h("div", {}, ...items));
 }
 
-/** @param {Api.PowerResult[]} results */
-function powerResults(results) {
-  const groups = [...Map.groupBy(results, (r) => `${r.cause ?? r.error ?? r.state} ${r.warning}`).values()];
-  return table("Results", groups, {
-    Nodes: (group) => group.slice(0, 20).map((r) => r.node).join(", ") + (group.length > 20 ? ", …" : ""),
-    "#Count": (group) => group.length,
-    Result: ([first, second]) => first.error ?
-      h("span.bad", {}, "failed: ", (second && first.cause) ?? first.error) :
-      first.warning ? h("span.warn", {}, first.state ?? "sent", ", but ", first.warning) : first.state ?? "sent",
-  });
+/** @param {Event} event */
+function closeMenus(event) {
+  const { target } = event, escapes = event instanceof KeyboardEvent && event.key === "Escape";
+  const chooses = event.type === "click" && target instanceof HTMLButtonElement;
+  for (const open of document.querySelectorAll(".menu[open]")) {
+    const inside = target instanceof Node && open.contains(target);
+    if (inside && !chooses && !escapes) continue;
+    if (inside) open.querySelector("summary")?.focus(); // a dialog returns the focus to where it was
+    open.removeAttribute("open");
+  }
 }
+
+["click", "focusin", "keydown"].forEach((type) => addEventListener(type, closeMenus, { capture: true }));

@@ -107,12 +107,37 @@ declare namespace Api {
     network?: string;
     scripts?: string[];
   }
+  interface BootSummary {
+    node: string;
+    parts_ns: number[] | null;
+    took_ns: number;
+    wave: number;
+  }
+  interface BurnIn {
+    at: string;
+    boot: string;
+    failure?: string;
+    node: string;
+    ordered?: number;
+    passed?: string;
+    running?: string;
+    seconds?: number;
+    why: string;
+  }
   interface BurnInReport {
     failure?: string;
     ordered?: number;
     passed?: string;
     running?: string;
     seconds?: number;
+  }
+  interface BurnInView {
+    burn_ins?: BurnIn[];
+    due?: string;
+    mac: string;
+    node: string;
+    ordered?: number;
+    running?: string;
   }
   interface ChangedNames {
     action: string;
@@ -634,6 +659,13 @@ declare namespace Api {
     type_guid?: string;
     wipe_partition_entry?: boolean;
   }
+  interface Pause {
+    at: string;
+    reason: string;
+    resumed?: string;
+    resumed_by?: string;
+    wave: number;
+  }
   interface PhaseEvent {
     at: string;
     detail?: string;
@@ -742,9 +774,75 @@ declare namespace Api {
     state: string;
     verb: string;
   }
+  interface RolloutBoot {
+    from_controllers: number;
+    from_nodes: number;
+    node: string;
+    phases: PhaseEvent[] | null;
+    wave: number;
+  }
   interface RolloutFact {
     name: string;
     text: string;
+  }
+  interface RolloutReport {
+    abort?: Abort;
+    author?: string;
+    awaited?: string[];
+    begun?: string;
+    blocked?: string;
+    boots: RolloutBoot[] | null;
+    burn_in?: boolean;
+    busy: string[] | null;
+    config?: number;
+    description?: Description;
+    downloads?: Download[];
+    ended?: string;
+    epoch?: string;
+    evidence?: string;
+    failed?: Record<string, string>;
+    forgiven?: number;
+    image?: string;
+    limits?: string[];
+    max_failures: number;
+    method?: string;
+    name: string;
+    obstacle?: string;
+    off: string[] | null;
+    pauses?: Pause[];
+    peak?: Load;
+    pinned?: string[];
+    prefetch?: boolean;
+    prefetching?: PrefetchGroup[];
+    progress?: Record<string, NodeStage>;
+    promote?: boolean;
+    purpose?: string;
+    ran?: string[];
+    ready: number[] | null;
+    reason?: string;
+    remaining_ns?: number;
+    replaces?: number;
+    revision?: number;
+    rollback?: Target;
+    silent?: string[];
+    skipped?: string[];
+    soft_reboot_obstacles?: Obstacle[];
+    stages?: string[];
+    stalled?: string;
+    started?: string;
+    state?: string;
+    statistics?: Statistics;
+    superseded?: boolean;
+    timeout_ns: number;
+    undoes?: string[];
+    unseen?: string[];
+    until?: string;
+    waits?: Wait[];
+    warnings?: string[];
+    waves: string[][] | null;
+    waves_begun?: string[];
+    were_off?: string[];
+    why?: string;
   }
   interface RolloutRequest {
     canaries?: string;
@@ -855,6 +953,14 @@ declare namespace Api {
     subject?: string;
     until: string;
   }
+  interface Statistics {
+    from_controllers: number;
+    from_nodes: number;
+    parts: string[] | null;
+    ready_at: string[] | null;
+    slowest: BootSummary[] | null;
+    waves: WaveSummary[] | null;
+  }
   interface Straggler {
     have: number;
     node: string;
@@ -937,6 +1043,14 @@ declare namespace Api {
     number: number;
     ready: number;
     state: string;
+  }
+  interface WaveSummary {
+    began: string;
+    failed: number;
+    number: number;
+    parts_ns: number[] | null;
+    ready: number;
+    took_ns: number;
   }
   interface WipeReport {
     order: string;

@@ -1,14 +1,17 @@
 // The view of the whole cluster: problems, figures, and the grid of nodes with its selection.
 
-import { actionButton, powerButtons } from "./action.js";
+import { actionButton } from "./action.js";
 import { h, redraw } from "./dom.js";
 import { bytes, count, nanoseconds, number, parseSelection } from "./format.js";
 import { grid } from "./grid.js";
 import { cluster } from "./live.js";
 import { labelOf, lookOf, looks, stages, symbol } from "./looks.js";
-import { rolloutBadge, rolloutBar } from "./operations.js";
+import { nodeMenus } from "./menus.js";
+import { operationBadge, operationBar, operationTable, unfinishedOperations } from "./operations.js";
 import { href, selectionHref } from "./route.js";
-import { bar, card, imageLink, nodeLink, note, problem, rateChart, stateOf, table, warnings } from "./widgets.js";
+import {
+  bar, card, imageLink, nodeLink, note, operationLink, problem, rateChart, stateOf, table, warnings,
+} from "./widgets.js";
 
 /** @import { Child } from "./dom.js" */
 
@@ -19,13 +22,14 @@ const maxRows = 100;
 /** @param {import("./route.js").Route} route */
 export function clusterView({ query }) {
   const select = query.get("select") ?? "";
-  const counts = cluster.count(lookOf);
+  const counts = cluster.count(lookOf), operations = unfinishedOperations();
   return [
     h("h1.hidden", {}, "Cluster"),
     problems(),
-    h("div.tiles", {}, nodesTile(counts), bootsTile(), downloadTile(), rolloutTile()),
+    h("div.tiles", {}, nodesTile(counts), bootsTile(), downloadTile(), operationTile(operations)),
     h("section.card", { "aria-label": "Nodes" }, toolbar(select), legend(counts),
       cluster.cells.size > 0 ? grid() : note("There are no nodes yet. The command samara node add adds some.")),
+    operations.length > 1 && card("Unfinished operations", null, operationTable("Unfinished operations", operations)),
     (isSelected() || cluster.cells.size <= maxRows) && nodeList(),
   ];
 }
@@ -80,12 +84,12 @@ function downloadTile() {
   return tile("Swarm", `${bytes(rate.nodes)}/s`, detail, rateChart());
 }
 
-function rolloutTile() {
-  const [first, ...others] = cluster.parts.rollouts ?? [];
-  if (!first) return tile("Rollout", "None", "under way", bar(1));
-  return tile(others.length > 0 ? `Rollout (1 of ${others.length + 1})` : "Rollout",
-    h("a", { href: href("rollouts", first.name) }, first.name),
-    [rolloutBadge(first), ` ${number(first.ready)} of ${number(first.nodes)}`], rolloutBar(first.nodes, first));
+/** @param {Api.Description[]} all that are unfinished */
+function operationTile(all) {
+  const [first] = all;
+  if (!first) return tile("Operation", "None", "under way", bar(1));
+  return tile(all.length > 1 ? `Operation (1 of ${all.length})` : "Operation", operationLink(first.name),
+    [operationBadge(first), ` ${number(first.ready)} of ${number(first.nodes)}`], operationBar(first.nodes, first));
 }
 
 function isSelected() {
@@ -109,8 +113,8 @@ function toolbar(select) {
           autocomplete: "off", placeholder: "such as n[001-100], @rack3, &state=failing or @all" }),
         h("button", {}, "Select"),
         select && h("a", { href: href("") }, "Clear")),
-      h("div.buttons", {}, powerButtons(usable ? select : ""),
-        actionButton("Roll out", () => location.assign(href("rollouts", "", { select })), usable))),
+      h("div.buttons", {}, nodeMenus(usable ? select : ""),
+        actionButton("Roll out", () => location.assign(href("operations", "", { select })), { enabled: usable }))),
     selection?.error && h("p.notice.bad", { role: "alert" }, selection.error),
     warnings(selection?.warnings));
 }

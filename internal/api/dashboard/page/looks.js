@@ -17,6 +17,8 @@ const cross = "M2.2 0 5 2.8 7.8 0 10 2.2 7.2 5 10 7.8 7.8 10 5 7.2 2.2 10 0 7.8 
 const disc = "M0 5a5 5 0 0 0 10 0A5 5 0 0 0 0 5z";
 const hourglass = "M0 0h10L6.5 5 10 10H0l3.5-5z";
 const exclamation = "M4.1 1.3h1.8v4.6H4.1zM4.1 7h1.8v1.7H4.1z";
+const pause = "M.7 0H4v10H.7zM6 0h3.3v10H6z";
+const bolt = "M7.5 0 .5 6H4l-1.5 4 7-6H6z";
 const minus = "M1.5 4h7v2h-7z";
 
 /** In the order of the legend. @type {Record<string, Look>} */
@@ -28,6 +30,8 @@ export const looks = {
   firmware: { label: "in firmware", tone: "early", shape: disc + "M2.5 5a2.5 2.5 0 0 0 5 0 2.5 2.5 0 0 0-5 0z" },
   fetching: { label: "fetching", tone: "busy", shape: "M0 .5h10L5 10z" },
   starting: { label: "starting", tone: "late", shape: disc },
+  "burn-in": { label: "burn-in", tone: "service", shape: bolt, select: "&state=burn-in" },
+  maintenance: { label: "maintenance", tone: "service", shape: pause, select: "&state=maintenance" },
   degraded: { label: "degraded", tone: "warn", shape: "M0 0h4.5v5.5H10V10H0z", select: "&degraded=true" },
   quarantined: { label: "quarantined", tone: "apart", shape: diamond, select: "&state=quarantined", urgent: true },
   stuck: { label: "stuck", tone: "warn", shape: "M5 0l5 9.5H0z", select: "&state=stuck", urgent: true },
@@ -80,6 +84,7 @@ export function lookOf(cell) {
 export function describe(cell) {
   return [
     cell.label === "unknown" ? `unknown, last ${cell.state}` : labelOf(cell),
+    cell.label === "maintenance" && (cell.down ?? (cell.burning_in ? "burn-in" : cell.state)),
     cell.flapping && cell.label !== "flapping" && "flapping",
     cell.degraded && "degraded",
     cell.pending ? "awaiting rollout" : cell.reboot_pending && `reboot pending (${cell.reboot_pending})`,

@@ -10,7 +10,7 @@ import { historyView } from "./history.js";
 import { imagesView } from "./images.js";
 import { cluster, follow, forgetUnused, isLost, isStale, session, stream } from "./live.js";
 import { nodeView } from "./node.js";
-import { rolloutsView } from "./operations.js";
+import { operationsView } from "./operations.js";
 import { href, parseRoute } from "./route.js";
 import { badge, note, preformatted } from "./widgets.js";
 
@@ -19,7 +19,7 @@ const views = new Map([
   ["", { title: "Cluster", show: clusterView }],
   ["nodes", { title: "", show: nodeView }],
   ["images", { title: "Images", show: imagesView }],
-  ["rollouts", { title: "Rollouts", show: rolloutsView }],
+  ["operations", { title: "Operations", show: operationsView }],
   ["controllers", { title: "Controllers", show: controllersView }],
   ["history", { title: "History", show: historyView }],
 ]);

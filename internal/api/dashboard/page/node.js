@@ -1,14 +1,16 @@
 // The view of one node.
 
-import { actionButton, powerButtons } from "./action.js";
+import { actionButton } from "./action.js";
 import { explain, perform } from "./api.js";
 import { h, redraw } from "./dom.js";
 import { age, bytes, consoleText, duration, number } from "./format.js";
 import { cluster, load, session } from "./live.js";
 import { lookOf } from "./looks.js";
+import { nodeMenus } from "./menus.js";
 import { href, selectionHref } from "./route.js";
 import {
-  badge, card, eventTable, facts, imageLink, loaded, note, preformatted, problem, stateOf, table, timeOf, warnings,
+  badge, card, eventTable, facts, imageLink, loaded, note, operationLink, preformatted, problem, stateOf, table,
+  timeOf, warnings,
 } from "./widgets.js";
 
 /** @import { Loaded } from "./live.js" */
@@ -24,10 +26,11 @@ export function nodeView({ name, query }) {
   const explanation = load(`${path}/explain`, 2000);
   /** @type {Loaded<Api.EventPage>} */
   const events = load("/v1/events", 5000, { select: name, limit: 15 });
-  const since = node.value?.state === cell.state && node.value.since;
+  const since = node.value?.state === cell.state && !cell.in_maintenance && node.value.since;
   return [
     h("div.heading", {}, h("h1", {}, name), stateOf(cell), since && note(`for ${age(since, cluster.now)}`),
-      h("div.buttons", {}, powerButtons(name))),
+      h("div.buttons", {}, nodeMenus(name))),
+    maintenance(node.value?.maintenance),
     loaded(explanation, problems),
     h("div.split", {},
       h("div.stack", {},
@@ -36,7 +39,8 @@ export function nodeView({ name, query }) {
         card("Drift", actionButton("Compare now", () => ask(drifts, name, "/v1/drift")), loaded(node, drift))),
       h("div.stack", {},
         card("Settings", null, loaded(load(`${path}/why`, Infinity), settings)),
-        card("Hardware", null, loaded(node, hardware)),
+        card("Hardware", lampButtons(name), loaded(node, hardware), lamp(name)),
+        burnIns(load("/v1/burn-ins", 5000, { select: name })),
         card("Sensors", actionButton("Read now", () => ask(sensors, name, "/v1/power/sensors", { events: 10 })),
           readings(name)))),
     card("Console", h("code", {}, `samara console ${name}`), serialConsole(path, node.value?.crash)),
@@ -49,6 +53,17 @@ export function nodeView({ name, query }) {
 function problems({ problems, obstacles }) {
   const repeated = (/** @type {string} */ text) => problems?.some((p) => p.what.includes(text));
   return [h("ul.problems", {}, problems?.map(problem)), warnings(obstacles?.filter((text) => !repeated(text)))];
+}
+
+/** @param {Api.Maintenance | undefined} m */
+function maintenance(m) {
+  return m && card("Maintenance", m.stage && badge("warn", "jobs may still run"), facts({
+    Reason: m.reason,
+    By: m.author,
+    Since: timeOf(m.since),
+    Until: timeOf(m.until),
+    Operation: operationLink(m.operation),
+  }));
 }
 
 /** @param {Api.NodeView} n */
@@ -126,11 +141,27 @@ function hardware({ found = {}, hardware: required = {} }) {
     "It has not reported its hardware yet.");
 }
 
+/** @param {Loaded<Api.BurnInView[]>} answer is empty for a node that has no burn-in */
+function burnIns({ value }) {
+  const [machine] = value ?? [];
+  return machine && card("Burn-in", null,
+    facts({ "Running check": machine.running, "Due for": machine.due }),
+    table("Burn-ins", machine.burn_ins?.toReversed(), {
+      Ended: (b) => timeOf(b.at),
+      Result: (b) => b.failure ? badge("bad", "failed") : badge("good", "passed"),
+      "#Took": (b) => duration(1000 * (b.seconds ?? 0)),
+      For: (b) => b.why,
+      Checks: (b) => b.failure ?? b.passed,
+    }, "Its machine has no results yet."));
+}
+
 // The answers that only a click asks for, since they keep a BMC or a node busy. By node.
 /** @type {Map<string, Loaded<Api.Sensors[]> & {at?: string}>} */
 const sensors = new Map();
 /** @type {Map<string, Loaded<Api.NodeDiffs> & {at?: string}>} */
 const drifts = new Map();
+/** @type {Map<string, Loaded<Api.PowerResult[]> & {at?: string}>} */
+const lamps = new Map();
 
 /**
  * @template T
@@ -145,6 +176,22 @@ async function ask(answers, name, path, options) {
   answers.set(name, await perform(path, { nodes: [name], ...options })
     .then((value) => ({ value, at: cluster.parts.time }), (error) => ({ error: explain(error) })));
   redraw();
+}
+
+/** @param {string} name */
+function lampButtons(name) {
+  return Object.entries({ "Lamp on": "identify", "Lamp off": "identify-off" }).map(([label, action]) =>
+    actionButton(label, () => ask(lamps, name, "/v1/power", { action })));
+}
+
+/** @param {string} name */
+function lamp(name) {
+  const answer = lamps.get(name);
+  return answer && loaded(answer, ([{ state, warning, error }]) => [
+    warnings([error, warning].filter((text) => text !== undefined)),
+    state && note(`The lamp was switched ${state.replace("lamp-", "")} at `, timeOf(answer.at), " like ",
+      h("code", {}, `samara node identify ${name}${state === "lamp-off" ? " --off" : ""}`)),
+  ]);
 }
 
 /** @param {Api.NodeView} n */

@@ -1,47 +1,70 @@
-// The views of rollouts: their list with the form that starts one, and a single one.
+// The views of operations, of which rollouts are one kind: their list, the status and the report of one, and the forms
+// that start them.
 
 import { actionButton, confirm } from "./action.js";
 import { call } from "./api.js";
 import { h } from "./dom.js";
-import { number, parseSelection } from "./format.js";
+import { bytes, nanoseconds, number, parseSelection } from "./format.js";
 import { cluster, load, mayOperate } from "./live.js";
 import { href } from "./route.js";
-import { badge, bar, card, facts, loaded, note, table, timeOf, warnings } from "./widgets.js";
+import {
+  badge, bar, card, checkbox, facts, input, loaded, nodeLink, note, preformatted, table, timeOf, warnings,
+} from "./widgets.js";
 
 /** @param {import("./route.js").Route} route */
-export function rolloutsView({ name, query }) {
+export function operationsView({ name, query }) {
   /** @type {import("./live.js").Loaded<Api.RolloutView[]>} */
-  const answer = load("/v1/rollouts", 30_000);
-  const all = answer.value?.flatMap((view) =>
-    cluster.parts.rollouts?.find((live) => live.name === view.name) ?? view.description ?? []) ?? [];
-  const shown = name ? all.find((r) => r.name === name) : !query.has("select") && all[0];
+  const answer = load("/v1/operations", 30_000);
+  const live = unfinishedOperations();
+  const all = answer.value?.flatMap((view) => live.find((r) => r.name === view.name) ?? view.description ?? []) ?? [];
+  const shown = name ? all.find((r) => r.name === name) : !query.has("select") && (live[0] ?? all[0]);
   return [
-    h("h1.hidden", {}, "Rollouts"),
-    shown ? rollout(shown) : name && answer.value && note(`There is no rollout ${name}.`),
-    mayOperate() && card("Start a rollout", null, form(query.get("select") ?? "")),
-    card("Rollouts", null, loaded(answer, () => table("Rollouts", all, {
-      Name: (r) => h("a", { href: href("rollouts", r.name), "aria-current": r === shown && "true" }, r.name),
-      Target: (r) => r.target || "reboot",
-      State: rolloutBadge,
-      Progress: (r) => rolloutBar(r.nodes, r),
-      "#Ready": (r) => `${number(r.ready)} of ${number(r.nodes)}`,
-      "#Failed": (r) => r.failed,
-      Started: (r) => timeOf(r.started),
-      By: (r) => r.author,
-    }, "There has been no rollout yet.", (r) => r.name))),
+    h("h1.hidden", {}, "Operations"),
+    shown ? operation(shown, query.get("show") === "report") :
+      name && answer.value && note(`There is no operation ${name}.`),
+    mayOperate() && card("Start a rollout", null, rolloutForm(query.get("select") ?? "")),
+    mayOperate() && wholeCluster(),
+    card("Operations", null, loaded(answer, () => operationTable("Operations", all, shown ? shown.name : ""))),
   ];
 }
 
-/** @param {{state: string}} rolloutOrWave */
-export function rolloutBadge({ state }) {
-  return badge({ running: "busy", done: "good", paused: "warn", aborted: "bad" }[state] ?? "muted", state);
+/** Returns the rollouts and other operations that have not ended, the latest first. */
+export function unfinishedOperations() {
+  const { rollouts = [], operations = [] } = cluster.parts;
+  return [...rollouts, ...operations].sort((a, b) => Date.parse(b.started ?? "") - Date.parse(a.started ?? ""));
+}
+
+/**
+ * @param {string} label
+ * @param {Api.Description[]} all
+ * @param {string} [current] the name of the one that the view shows
+ */
+export function operationTable(label, all, current) {
+  return table(label, all, {
+    Name: ({ name }) =>
+      h("a.name", { href: href("operations", name), "aria-current": name === current && "true" }, name),
+    Target: (r) => !r.purpose && (r.target || "reboot"),
+    Nodes: (r) => h("span.clip", {}, r.waves?.map((w) => w.nodes).join(",")),
+    State: operationBadge,
+    Progress: (r) => operationBar(r.nodes, r),
+    "#Done": (r) => `${number(r.ready)} of ${number(r.nodes)}`,
+    "#Failed": (r) => r.failed,
+    Started: (r) => timeOf(r.started),
+    By: (r) => r.author,
+  }, "There has been no operation yet.", (r) => r.name);
+}
+
+/** @param {{state: string, failed: number}} operationOrWave */
+export function operationBadge({ state, failed }) {
+  const done = failed > 0 ? "warn" : "good";
+  return badge({ running: "busy", done, paused: "warn", aborted: "bad" }[state] ?? "muted", state);
 }
 
 /**
  * @param {number} nodes
- * @param {{ready: number, failed: number}} rolloutOrWave
+ * @param {{ready: number, failed: number}} operationOrWave
  */
-export function rolloutBar(nodes, { ready, failed }) {
+export function operationBar(nodes, { ready, failed }) {
   return bar(nodes, ["good", ready], ["bad", failed]);
 }
 
@@ -50,18 +73,28 @@ function capitalized(text) {
   return text[0].toUpperCase() + text.slice(1);
 }
 
-/** @param {Api.Description} r */
-function rollout(r) {
+/**
+ * @param {Api.Description} r
+ * @param {boolean} withReport in place of its status
+ */
+function operation(r, withReport) {
+  const noun = r.purpose ? "operation" : "rollout", path = `/v1/rollouts/${encodeURIComponent(r.name)}`;
   const buttons = r.actions?.map(({ verb, state, command }) => {
-    const path = `/v1/rollouts/${encodeURIComponent(r.name)}`;
+    const dangerous = state === "aborted";
     return actionButton(capitalized(verb), () => confirm(capitalized(verb), async () => ({
-      content: [note("Afterwards:"), plan(await call("POST", `${path}?dry_run=1`, { state }))],
-      question: `${verb} rollout ${r.name}`,
+      content: [note("Afterwards:"), status(await call("POST", `${path}?dry_run=1`, { state }))],
+      question: `${verb} ${noun} ${r.name}`,
       command,
+      dangerous,
       act: () => call("POST", path, { state }).then(() => undefined),
-    })));
+    })), { dangerous });
   });
-  return card(`Rollout ${r.name}`, [rolloutBadge(r), h("div.buttons", {}, buttons)], plan({ description: r }));
+  const tabs = h("nav.tabs", { "aria-label": `Views of the ${noun}` },
+    h("a", { href: href("operations", r.name), "aria-current": !withReport && "true" }, "Status"),
+    h("a", { href: href("operations", r.name, { show: "report" }), "aria-current": withReport && "true" }, "Report"));
+  return card(`${capitalized(noun)} ${r.name}`, [operationBadge(r), tabs, h("div.buttons", {}, buttons)],
+    withReport ? loaded(load(`${path}/report`, 10_000), report) : status({ description: r }),
+    withReport && preformatted("The same on the command line", `samara ${noun} report ${r.name}`, "command"));
 }
 
 /**
@@ -73,36 +106,107 @@ function byName(all) {
     [capitalized(name), all.filter((fact) => fact.name === name).map(({ text }) => h("div", {}, text))]));
 }
 
-/** @param {{description?: Api.Description}} view */
-function plan({ description: r }) {
+/**
+ * Shows the status or the plan of an operation.
+ * @param {{description?: Api.Description}} view
+ * @param {import("./dom.js").Child} [waves] in place of the table of their progress
+ */
+function status({ description: r }, waves) {
   return r && h("div.stack", {},
     h("p", {}, r.summary),
     warnings(r.warnings),
+    h("ul", {}, r.notes?.map((text) => h("li", {}, text))),
     facts(byName([...r.facts ?? [], ...r.forecast ?? []])),
-    table("Waves", r.waves, {
+    waves ?? table("Waves", r.waves, {
       "#Wave": (w) => w.number,
       Nodes: (w) => w.nodes,
-      State: rolloutBadge,
-      Progress: (w) => rolloutBar(w.count, w),
-      "#Ready": (w) => `${number(w.ready)} of ${number(w.count)}`,
+      State: operationBadge,
+      Progress: (w) => operationBar(w.count, w),
+      "#Done": (w) => `${number(w.ready)} of ${number(w.count)}`,
       "#Failed": (w) => w.failed,
+    }));
+}
+
+/** @param {Api.RolloutReport} r */
+function report(r) {
+  const { statistics: s, evidence } = r;
+  const span = (/** @type {number | undefined} */ ns) => ns ? nanoseconds(ns) : "";
+  const parts = Object.fromEntries(s?.parts?.map((name, i) =>
+    [`#${capitalized(name)}`, (/** @type {{parts_ns: number[] | null}} */ row) => span(row.parts_ns?.[i])]) ?? []);
+  return status(r, [
+    table("Waves", s?.waves, {
+      "#Wave": (w) => w.number,
+      Nodes: (w) => r.description?.waves?.[w.number - 1].nodes,
+      Began: (w) => timeOf(w.began),
+      "#Failed": (w) => w.failed,
+      "#Took": (w) => span(w.took_ns),
+      ...parts,
     }),
-    r.notes?.map((text) => note(text)));
+    table("Slowest boots", s?.slowest,
+      { Slowest: (b) => nodeLink(b.node), "#Wave": (b) => b.wave, "#Took": (b) => span(b.took_ns), ...parts }),
+    table("Pauses", r.pauses, {
+      Paused: (p) => timeOf(p.at),
+      "#Wave": (p) => p.wave,
+      Reason: (p) => p.reason,
+      Resumed: (p) => timeOf(p.resumed),
+      By: (p) => p.resumed_by,
+    }),
+    facts({
+      "Image from nodes": s?.from_nodes && bytes(s.from_nodes),
+      "Image from controllers": s?.from_controllers && bytes(s.from_controllers),
+      "Switched on after their wave began": r.were_off?.join(", "),
+    }),
+    evidence && [h("h3", {}, "Before the repair"), preformatted("Before the repair", evidence)],
+  ]);
+}
+
+/**
+ * Returns the preview of an operation that is no rollout.
+ * @param {Api.OperationRequest} request
+ */
+export function planOperation(request) {
+  return planStart("/v1/operations", request);
+}
+
+/**
+ * Returns the preview of the start of any operation. Once that is confirmed, the page shows its status.
+ * @param {string} path
+ * @param {Api.OperationRequest | Api.RolloutRequest} request
+ * @returns {Promise<import("./action.js").Preview>}
+ */
+async function planStart(path, request) {
+  /** @type {Api.RolloutView} */
+  const view = await call("POST", `${path}?dry_run=1`, request);
+  const { question, command, operation, request: rollout } = view.description ?? {};
+  const act = async () => {
+    /** @type {Api.RolloutView} */
+    const started = await call("POST", path, operation ?? rollout);
+    location.hash = href("operations", started.name);
+    return undefined;
+  };
+  return { content: status(view), question, command, dangerous: view.purpose === "cluster-stop", act };
+}
+
+function wholeCluster() {
+  const start = () => confirm("Start the cluster", () => planOperation({ purpose: "cluster-start" }));
+  const stop = () => confirm("Stop the cluster",
+    (options) => planOperation({ purpose: "cluster-stop", no_drain: options.has("now") }),
+    checkbox("Do not wait for jobs", "now"));
+  return card("The whole cluster",
+    h("div.buttons", {}, actionButton("Start the cluster", start),
+      actionButton("Stop the cluster", stop, { dangerous: true })),
+    note("A stop shuts all nodes down in order. A start brings back those that ran before it."));
 }
 
 /** @param {string} select */
-function form(select) {
+function rolloutForm(select) {
   /** @type {import("./live.js").Loaded<Api.ImageView[]>} */
   const images = load("/v1/images", Infinity);
   const versions = images.value?.flatMap((image) =>
     (image.versions ?? []).toReversed().map((version) => `${image.name}:${version.number}`)) ?? [];
-  /** @type {(label: string, name: string, props?: import("./dom.js").Props) => import("./dom.js").View} */
-  const input = (label, name, props) => h("label", {}, label, h("input", { name, autocomplete: "off", ...props }));
-  /** @type {(name: string, label: string) => import("./dom.js").View} */
-  const checkbox = (name, label) => h("label.check", {}, h("input", { name, type: "checkbox" }), label);
   /** @type {(value: string, text?: string) => import("./dom.js").View} */
   const option = (value, text = value) => h("option", { key: value, value }, text);
-  return h("form.fields", { onsubmit: start },
+  return h("form.fields", { onsubmit: startRollout },
     h("label", {}, "Target", h("select", { name: "target", required: true }, option("", "choose…"),
       option("latest", "the latest configuration"), option("reboot", "only a reboot"), versions.map((v) => option(v)))),
     input("Nodes", "select", { value: select, required: true, placeholder: "@all" }),
@@ -113,13 +217,13 @@ function form(select) {
     input("Keep together", "group", { placeholder: "rack, or a tag" }),
     h("label", {}, "Method", h("select", { name: "method" }, option("", "the fastest"),
       ["refresh", "soft-reboot", "kexec", "reboot", "power"].map((method) => option(method)))),
-    checkbox("rollback", "Roll back in place of a pause"),
-    checkbox("promote", "Promote the image when done"),
+    checkbox("Roll back in place of a pause", "rollback"),
+    checkbox("Promote the image when done", "promote"),
     h("div", {}, h("button.primary", {}, "Preview")));
 }
 
 /** @param {SubmitEvent} event */
-function start(event) {
+function startRollout(event) {
   event.preventDefault();
   const data = new FormData(/** @type {HTMLFormElement} */ (event.target));
   const field = (/** @type {string} */ name) => `${data.get(name) ?? ""}`.trim() || undefined;
@@ -138,15 +242,5 @@ function start(event) {
     rollback: data.has("rollback"),
     promote: data.has("promote") || undefined, // an older controller refuses the field
   };
-  confirm("Start rollout", async () => {
-    /** @type {Api.RolloutView} */
-    const view = await call("POST", "/v1/rollouts?dry_run=1", request);
-    const act = async () => {
-      /** @type {Api.RolloutView} */
-      const started = await call("POST", "/v1/rollouts", view.description?.request);
-      location.hash = href("rollouts", started.name);
-      return undefined;
-    };
-    return { content: plan(view), question: view.description?.question, command: view.description?.command, act };
-  });
+  confirm("Start rollout", () => planStart("/v1/rollouts", request));
 }

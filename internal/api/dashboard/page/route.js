@@ -13,7 +13,9 @@ export function parseRoute(hash) {
   // The cluster's view has one parameter, so that a URL typed by hand may have the & of a condition.
   const parameters = new URLSearchParams(view === "" ? query.replaceAll("&", "%26") : query);
   // This decodes as decodeURIComponent does, but does not throw at a malformed escape.
-  return { view, name: new URLSearchParams(`name=${name}`).get("name") ?? "", query: parameters };
+  const decoded = new URLSearchParams(`name=${name}`).get("name") ?? "";
+  // Links from earlier releases lead to #/rollouts.
+  return { view: view === "rollouts" ? "operations" : view, name: decoded, query: parameters };
 }
 
 /**

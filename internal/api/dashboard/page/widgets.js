@@ -92,9 +92,31 @@ export function preformatted(label, text, kind = "text") {
   return h(`pre.${kind}`, { tabindex: 0, role: "group", "aria-label": label }, h("code", {}, text));
 }
 
+/**
+ * @param {string} label
+ * @param {string} name
+ * @param {import("./dom.js").Props} [props]
+ */
+export function input(label, name, props) {
+  return h("label", {}, label, h("input", { name, autocomplete: "off", ...props }));
+}
+
+/**
+ * @param {string} label
+ * @param {string} name
+ */
+export function checkbox(label, name) {
+  return h("label.check", {}, h("input", { name, type: "checkbox" }), label);
+}
+
 /** @param {string} name */
 export function nodeLink(name) {
   return h("a", { href: href("nodes", name) }, name);
+}
+
+/** @param {string} name */
+export function operationLink(name) {
+  return h("a", { href: href("operations", name) }, name);
 }
 
 /** @param {string | undefined} ref such as "debian:3" */
@@ -144,7 +166,7 @@ export function eventTable(events) {
       h("a.name", { href: href("history", `${e.revision}`) }, `revision ${e.revision}`) : e.kind,
     User: (e) => [e.user, e.login && ` (${e.login})`],
     Nodes: (e) => e.nodes && h("a.clip", { href: selectionHref(e.nodes) }, e.nodes),
-    What: (e) => [e.text, e.kind !== "problem" && e.outcome && `: ${e.outcome}`,
+    What: (e) => [e.text, e.kind !== "problem" && e.outcome && !e.text?.endsWith(e.outcome) && `: ${e.outcome}`,
       e.message && h("div.muted", {}, e.message)],
   }, "No events.", (e) => e.id);
 }

@@ -1,0 +1,100 @@
+// The menus of the actions on a selection or on one node.
+
+import { actionButton, confirm, menu } from "./action.js";
+import { call, perform } from "./api.js";
+import { h } from "./dom.js";
+import { count } from "./format.js";
+import { planOperation } from "./operations.js";
+import { checkbox, input, note, table, warnings } from "./widgets.js";
+
+/** How many nodes a preview lists. */
+const maxRows = 200;
+
+/** @param {string} select the nodes; with "", the actions are disabled */
+export function nodeMenus(select) {
+  return [powerMenu(select), maintenanceMenu(select)];
+}
+
+/** @param {string} select */
+function powerMenu(select) {
+  const drain = checkbox("Drain first: wait until the jobs have ended", "ordered");
+  const wait = checkbox("Start in order, and wait until the nodes are ready", "ordered");
+  /** @type {(label: string, action: string, purpose: string, dangerous?: boolean) => import("./dom.js").Leaf} */
+  const item = (label, action, purpose, dangerous) => {
+    const power = action === "on" ? undefined : action;
+    const plan = (/** @type {FormData} */ options) =>
+      options.has("ordered") ? planOperation({ purpose, select, power }) : planPower(select, action);
+    return actionButton(label, () => confirm(label, plan, power ? drain : wait), { enabled: select !== "", dangerous });
+  };
+  return menu("Power",
+    item("Power on", "on", "power-on"),
+    item("Reboot", "reboot", "reboot"),
+    item("Shut down", "soft", "power-off"),
+    h("hr"),
+    item("Power off", "off", "power-off", true),
+    item("Power cycle", "cycle", "reboot", true),
+    item("Reset", "reset", "reboot", true));
+}
+
+/** @param {string} select */
+function maintenanceMenu(select) {
+  /**
+   * @param {string} label
+   * @param {(options: FormData) => Api.OperationRequest} request without the nodes
+   * @param {import("./dom.js").Child[]} fields
+   */
+  const item = (label, request, ...fields) => actionButton(label,
+    () => confirm(label, (options) => planOperation({ ...request(options), select }), ...fields),
+    { enabled: select !== "" });
+  return menu("Maintenance",
+    item("Start maintenance", (options) => ({
+      purpose: "maintenance-start",
+      reason: `${options.get("reason")}`,
+      until: options.get("until") ? new Date(`${options.get("until")}`).toISOString() : undefined,
+      power: options.has("off") ? "off" : undefined,
+    }),
+    input("Reason", "reason", { required: true, placeholder: "such as: replace a fan" }),
+    input("Planned end (optional)", "until", { type: "datetime-local" }),
+    checkbox("Shut down when drained", "off")),
+    item("End maintenance", (options) => ({ purpose: "maintenance-end", burn_in: options.has("burn-in") }),
+      checkbox("Run a burn-in too", "burn-in")),
+    item("Burn in", (options) => ({ purpose: "burn-in", wave_size: Number(options.get("wave")) }),
+      input("Largest wave", "wave", { type: "number", min: 1, placeholder: "a quarter of all" })));
+}
+
+/**
+ * @param {string} select
+ * @param {string} action
+ * @returns {Promise<import("./action.js").Preview>}
+ */
+async function planPower(select, action) {
+  /** @type {Api.PowerPlan} */
+  const plan = await call("POST", "/v1/power/plan", { select, action });
+  const nodes = plan.nodes ?? [];
+  return {
+    content: [
+      table("Nodes", nodes.slice(0, maxRows),
+        { Node: (n) => n.node, State: (n) => n.down ?? n.state, Running: (n) => n.running,
+          BMC: (n) => n.bmc ?? n.driver }),
+      nodes.length > maxRows && note(`And ${count(nodes.length - maxRows, "more node")}.`),
+      warnings(plan.warnings),
+    ],
+    question: plan.question,
+    command: plan.command,
+    dangerous: action !== "on",
+    // The nodes of the preview, although the selection may stand for others by now.
+    act: async () => powerResults(await perform("/v1/power", { action, nodes: nodes.map((n) => n.node) })),
+  };
+}
+
+/** @param {Api.PowerResult[]} results */
+function powerResults(results) {
+  const groups = [...Map.groupBy(results, (r) => `${r.cause ?? r.error ?? r.state} ${r.warning}`).values()];
+  return table("Results", groups, {
+    Nodes: (group) => group.slice(0, 20).map((r) => r.node).join(", ") + (group.length > 20 ? ", …" : ""),
+    "#Count": (group) => group.length,
+    Result: ([first, second]) => first.error ?
+      h("span.bad", {}, "failed: ", (second && first.cause) ?? first.error) :
+      first.warning ? h("span.warn", {}, first.state ?? "sent", ", but ", first.warning) : first.state ?? "sent",
+  });
+}
