@@ -33,7 +33,7 @@ type BurnIn struct {
 type BurnInOrder struct {
 	Ordered  Revision          `json:"ordered,omitempty"` // as in Machine
 	Commands map[string]string `json:"commands"`          // by name
-	Timeout  time.Duration     `json:"timeout_ns"`        // of each command
+	Timeout  time.Duration     `json:"timeout_ns"`        // the time that each command has
 }
 
 // A BurnInReport is how far a boot is with a BurnInOrder. It is zero if the boot has not begun one.
@@ -42,7 +42,7 @@ type BurnInReport struct {
 	Running string   `json:"running,omitempty"` // the name of the check that runs
 	Passed  string   `json:"passed,omitempty"`  // the names of those that have passed, separated by blanks
 	Failure string   `json:"failure,omitempty"` // the check that has failed, and how
-	Seconds int64    `json:"seconds,omitempty"` // that the finished checks took
+	Seconds int64    `json:"seconds,omitempty"` // how long the finished checks took
 }
 
 // Ended reports whether all checks have passed, or one has failed.

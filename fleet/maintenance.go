@@ -106,7 +106,8 @@ func (s State) followStage(r Rollout, node string, stage Stage, a entryContext) 
 		})
 	case m.Operation != r.Name:
 	case r.Purpose == PurposeMaintenanceStart && m.Stage != "":
-		if m.Stage = ""; stage == StageWaiting || stage == StageDrain {
+		m.Stage = ""
+		if stage == StageWaiting || stage == StageDrain {
 			m.Stage = stage
 		}
 		return s.putMaintenance(m)

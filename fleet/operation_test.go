@@ -169,12 +169,12 @@ func TestAStopOfTheClusterTakesTheNodesOfOtherOperations(t *testing.T) {
 	l := newOperationLab(t)
 	l.begin("burn", PurposeBurnIn, "x")
 	l.enter("burn", "x", StageReboot)
-	l.begin("mend", PurposeRepair, "y")
+	l.begin("fix", PurposeRepair, "y")
 	l.begin("stop", PurposeClusterStop, "x", "y")
 	burn, _ := l.Rollout("burn")
-	mend, _ := l.Rollout("mend")
-	if burn.State != RolloutPaused || burn.HasNodesUnderWay() || mend.State != RolloutAborted {
-		t.Errorf("the burn-in is %s with %v, and the repair %s", burn.State, burn.Progress, mend.State)
+	fix, _ := l.Rollout("fix")
+	if burn.State != RolloutPaused || burn.HasNodesUnderWay() || fix.State != RolloutAborted {
+		t.Errorf("the burn-in is %s with %v, and the repair %s", burn.State, burn.Progress, fix.State)
 	}
 	if err := l.try(operation("start", PurposeClusterStart, "x")); !errors.Is(err, ErrExists) {
 		t.Errorf("a start during the stop: %v, want it refused", err)
@@ -222,11 +222,11 @@ func TestAMachineHasABurnInUntilOnePasses(t *testing.T) {
 	want("after a failure", BurnInOfNew, 1)
 	record("b2", BurnInReport{Passed: "cpu"})
 	want("after a pass", "", 2)
-	l.begin("mend", PurposeRepair, "x")
-	l.enter("mend", "x", StageReboot)
+	l.begin("fix", PurposeRepair, "x")
+	l.enter("fix", "x", StageReboot)
 	ordered := l.Revision()
 	record("b3", BurnInReport{Passed: "cpu"})
-	want("after a pass from before its repair", "mend", 3)
+	want("after a pass from before its repair", "fix", 3)
 	for i := range maxBurnIns {
 		record(fmt.Sprint("c", i), BurnInReport{Ordered: ordered, Passed: "cpu"})
 	}
@@ -241,8 +241,8 @@ func TestAMachineHasABurnInUntilOnePasses(t *testing.T) {
 
 func TestAFailedRepairLeavesItsNodeInMaintenance(t *testing.T) {
 	l := newOperationLab(t)
-	l.begin("mend", PurposeRepair, "x")
-	l.enter("mend", "x", StageReboot, StageFailed)
+	l.begin("fix", PurposeRepair, "x")
+	l.enter("fix", "x", StageReboot, StageFailed)
 	if m, _ := l.Maintenance("x"); !m.Unrepaired || l.Withholds("x") == "" {
 		t.Errorf("got %+v, want it unrepaired and withheld", m)
 	}

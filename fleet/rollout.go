@@ -143,7 +143,7 @@ func (s State) Updated(r Rollout, wave int, b Boot) bool {
 // Limits on rollouts.
 const (
 	MaxRolloutTimeout = 24 * time.Hour
-	maxRollouts       = 20 // that are kept of each Purpose; of more, the oldest ended ones are forgotten
+	maxRollouts       = 20 // The state keeps so many of each Purpose, and forgets the oldest ended ones.
 
 	rollbackSuffix = "-rollback" // of the name of a rollout that undoes another one
 )

@@ -37,7 +37,8 @@ command to change the reason or the end, or to switch the nodes off.`,
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: a.completeNodes,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if q.Select, q.Reason = joinArgs(args), o.Message; strings.TrimSpace(q.Reason) == "" {
+			q.Select, q.Reason = joinArgs(args), o.Message
+			if strings.TrimSpace(q.Reason) == "" {
 				return usagef("a maintenance needs a reason, such as -m 'replace a fan'")
 			}
 			if q.Power != "" && q.Power != power.Off {
@@ -111,7 +112,8 @@ or draining.`,
 		nodes := map[fleet.Maintenance][]string{}
 		for _, m := range all {
 			node := m.Node
-			if m.Node = ""; nodes[m] == nil {
+			m.Node = ""
+			if nodes[m] == nil {
 				alike = append(alike, m)
 			}
 			nodes[m] = append(nodes[m], node)

@@ -21,7 +21,7 @@ import (
 type operationKind struct {
 	noun    string
 	one     string // the noun with its article
-	example string // of a name
+	example string // a name for the examples in the help
 
 	// list returns them, the latest first. With a name, it may leave out the others.
 	list func(c *api.Client, ctx context.Context, name string) ([]api.RolloutView, error)

@@ -29,7 +29,7 @@ func operationBlocked(f Facts) (all []finding) {
 	for _, one := range f.Rollouts {
 		if one.Stalled != "" {
 			what := fmt.Sprintf("%s %s waits: %s", one.Noun(), one.Name, one.Stalled)
-			fix := "it goes on by itself once that is mended; or: samara operation abort " + one.Name
+			fix := "it goes on by itself once that is fixed; or: samara operation abort " + one.Name
 			all = append(all, report(one.Name, what, fix))
 		}
 	}
@@ -54,7 +54,7 @@ func repairFailed(f Facts) (all []finding) {
 		if one, _ := f.State.Rollout(m.Operation); one.Failed[m.Node] != "" {
 			what += ": " + one.Failed[m.Node]
 		}
-		fix := fmt.Sprintf("samara operation report %s has the evidence; when the machine is mended: "+
+		fix := fmt.Sprintf("samara operation report %s has the evidence; when the machine is fixed: "+
 			"samara maintenance end {nodes}; to keep it out without this problem: "+
 			"samara maintenance start {nodes} -m REASON", m.Operation)
 		all = append(all, maintenanceFinding(m, what, fix, m.Since))
