@@ -82,7 +82,8 @@ func Assess(state fleet.State, nodes nodestate.Summary) Assessment {
 	case len(together) > 0:
 		a.Outbreak = "repairs have stopped, since " + fleet.FoldNames(together) + " failed at the same time"
 	case n >= max(manyBroken, len(enabled)/100) || n > 1 && 2*n >= len(enabled):
-		a.Outbreak = fmt.Sprintf("repairs have stopped, since %d nodes are broken at once: %s", n, fleet.FoldNames(failed))
+		a.Outbreak = fmt.Sprintf("repairs have stopped, since %d nodes are broken at once: %s",
+			n, fleet.FoldNames(failed))
 	}
 	return a
 }

@@ -92,8 +92,9 @@ func (r *Run) Switched(a power.Action, result power.Result, now time.Time) {
 type turn struct {
 	*Run
 	Cluster
-	one   fleet.Rollout
-	usage func() *limits // computes them at its first call
+	one    fleet.Rollout
+	usage  func() *limits // computes them at its first call
+	yields bool           // to a stop of the cluster
 
 	count    nodeCount
 	due      Actions
@@ -112,12 +113,20 @@ func IsActive(one fleet.Rollout) bool {
 	return one.State == fleet.RolloutRunning || one.State == fleet.RolloutPaused && one.HasNodesUnderWay()
 }
 
+// IsInterrupted reports whether an operation has let go of nodes that may still obey it: see Cluster.Settling. A stop
+// of the cluster does that when it pauses after an outage.
+func IsInterrupted(one fleet.Rollout) bool {
+	return one.State == fleet.RolloutAborted && one.HasNodesUnderWay() ||
+		one.State == fleet.RolloutPaused && one.Purpose == fleet.PurposeClusterStop
+}
+
 // Next returns what is due for an operation that IsActive.
 func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := &turn{
 		Run: r, Cluster: c, one: one,
+		yields: one.Purpose != fleet.PurposeClusterStop && runningStop(c.State) != "",
 		usage:  sync.OnceValue(c.limits),
 		count:  nodeCount{failed: map[string]string{}},
 		due:    Actions{Switch: map[power.Action][]string{}, Again: map[string]bool{}},
@@ -205,7 +214,7 @@ func (t *turn) admit() {
 		if !paused {
 			rule = t.usage().admit(t.one, q.node, q.stage).rule
 		}
-		switch mayLast := paused || rule == ruleOrder || rule == ruleOutbreak; {
+		switch mayLast := paused || rule == ruleOrder || rule == ruleOutbreak || rule == ruleHeld; {
 		case mayLast && t.one.Progress[q.node].Stage.Restarts():
 			t.stages[q.node] = fleet.StageWaiting // what a repair waits for may need its place in the limits
 		case !paused && rule == ruleNone:

@@ -14,7 +14,7 @@ import (
 const startPatience = 15 * time.Minute
 
 // A standing is a set of things that are true of a node, and that limits count.
-type standing uint8
+type standing uint16
 
 const (
 	isDown      standing = 1 << iota // it is not ready, or is out of service
@@ -24,6 +24,7 @@ const (
 	isExpected                       // an operation boots it, or is about to switch it on
 	isBooting                        // an operation boots it, and it has not come as far as its burn-in
 	isStarting                       // its machine is between power-on and the end of its init
+	isOverdue                        // it was up, but its report is late: it counts as down, and may still run
 	isRepairing                      // a repair restarts it
 )
 
@@ -74,6 +75,7 @@ type limits struct {
 	profiles map[string]*group
 	racks    map[string]*group
 	all      *group
+	stop     string // see runningStop
 	resolve  func(string) (fleet.Node, bool)
 
 	running map[runningKey][]*member // see stillRunning
@@ -89,7 +91,7 @@ func (c Cluster) limits() *limits {
 		Cluster: c, nodes: map[string]*member{}, profiles: map[string]*group{}, racks: map[string]*group{},
 		all: newGroup(""), resolve: c.State.Resolver(), running: map[runningKey][]*member{},
 	}
-	l.all.limit = c.State.Limits().MaxStarting
+	l.all.limit, l.stop = c.State.Limits().MaxStarting, runningStop(c.State)
 	for p := range c.State.Profiles() {
 		l.profiles[p.Name] = newGroup(p.Name)
 	}
@@ -148,6 +150,8 @@ func (l *limits) addNode(n fleet.Node) {
 func (l *limits) observed(node string) (s standing) {
 	b := l.Latest[node]
 	switch {
+	case isUp(b, l.Now) && l.Now.Sub(b.LastSeen) > fleet.ReportsWithin:
+		s = isDown | isMissing | isStopped | isOverdue
 	case b.IsReady(l.Now) && !b.Draining:
 		s = isServing
 	case isUp(b, l.Now):
@@ -263,8 +267,9 @@ type rule int
 
 const (
 	ruleNone       rule = iota
-	ruleHeld            // another operation has it
+	ruleHeld            // another operation has it, or the cluster is being stopped
 	ruleSettling        // see Cluster.Settling
+	ruleOverdue         // it is not known whether it would use a budget
 	ruleBudget          // a profile has no more nodes to spare
 	ruleOrder           // a profile that it waits for is not ready
 	ruleDependents      // nodes that wait for its profile are starting
@@ -299,6 +304,8 @@ func (l *limits) obstacle(one fleet.Rollout, node string, stage fleet.Stage) obs
 		return obstacle{}
 	case m.holder != "" && m.holder != one.Name:
 		return obstacle{rule: ruleHeld, operation: m.holder}
+	case l.stop != "" && l.stop != one.Name:
+		return obstacle{rule: ruleHeld, operation: l.stop}
 	case one.Purpose == fleet.PurposeRepair && l.Outbreak != "":
 		return obstacle{rule: ruleOutbreak}
 	}
@@ -308,6 +315,17 @@ func (l *limits) obstacle(one fleet.Rollout, node string, stage fleet.Stage) obs
 		}
 	}
 	return obstacle{}
+}
+
+// runningStop returns the name of the stop of the cluster that runs, or "". All other operations wait for it: a node
+// that one of them has drained could wait for a budget that the stop has used up, and the stop for that node.
+func runningStop(state fleet.State) string {
+	for one := range state.Operations() {
+		if one.Purpose == fleet.PurposeClusterStop && one.State == fleet.RolloutRunning {
+			return one.Name
+		}
+	}
+	return ""
 }
 
 // budget counts twice. A node in service may be taken out only while few enough nodes are down. A node that runs may
@@ -323,6 +341,8 @@ func (l *limits) budget(one fleet.Rollout, m *member, stage fleet.Stage) obstacl
 	for _, p := range m.profiles {
 		for _, s := range []standing{isDown, isStopped} {
 			switch {
+			case p.limit > 0 && m.standing&isOverdue != 0:
+				return obstacle{rule: ruleOverdue}
 			case p.limit == 0 || adds&s == 0:
 			case p.count(s) >= p.limit:
 				return obstacle{rule: ruleBudget, group: p, standing: s}
@@ -399,7 +419,7 @@ func (l *limits) pace(one fleet.Rollout, m *member, stage fleet.Stage) obstacle 
 	return obstacle{}
 }
 
-// hasLimits reports whether anything but its gates can hold up the nodes of a rollout. If not, its waves need no stages.
+// hasLimits reports whether anything but its gates can hold up the nodes of a rollout. If not, it needs no stages.
 func hasLimits(state fleet.State, one fleet.Rollout) bool {
 	limited := func(s fleet.Settings) bool {
 		return s.MaxDown != "" || len(s.After) > 0 || s.RackMaxStarting > 0 || s.Scheduler != ""

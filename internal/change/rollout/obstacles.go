@@ -24,7 +24,9 @@ func (l *limits) describe(o obstacle) (text string, lasts bool) {
 	case ruleHeld:
 		text = "operation " + o.operation + " comes first"
 	case ruleSettling:
-		text = "an operation was just aborted, and what it has begun may not show yet"
+		text = "an operation was just interrupted, and what it has begun may not show yet"
+	case ruleOverdue:
+		text = "their reports are late, so it is not known whether they are down"
 	case ruleBudget:
 		text = fmt.Sprintf("profile %s may have %s down at once, and has %s down",
 			o.group.name, phrase.Count(o.group.limit, "node"), nodes)
@@ -72,7 +74,7 @@ func (l *limits) mayClear(o obstacle, seen map[obstacle]bool) bool {
 		one, exists := l.State.Rollout(cmp.Or(m.holder, o.operation, m.starter))
 		switch stage := one.Progress[m.name].Stage; {
 		case !exists || stage.Ended():
-			return m.standing&isStarting != 0
+			return m.standing&(isStarting|isOverdue) != 0
 		case stage == fleet.StageWaiting || stage == fleet.StageDrain:
 			return l.mayClear(l.obstacleAfter(one, m.name), seen)
 		}

@@ -71,7 +71,7 @@ type Cluster struct {
 
 	// Only the leader has the remaining fields.
 	Scheduled scheduler.View
-	// Settling means that an operation was aborted lately, and that nodes may still obey what it has asked of them.
+	// Settling means that an operation was interrupted lately, and that nodes may still obey what it has asked of them.
 	Settling bool
 }
 

@@ -204,17 +204,22 @@ func ByThemselves(one fleet.Rollout, state fleet.State, latest map[string]fleet.
 	return nodes
 }
 
-// mayHaveJobs reports whether jobs may run on a node, even if it is silent. The scheduler's daemon starts after the health checks.
+// mayHaveJobs reports whether jobs may run on a node, even if it is silent. The scheduler's daemon starts after the
+// health checks.
 func mayHaveJobs(b fleet.Boot) bool {
 	healthy := b.Reached(fleet.PhaseReady) || b.Health.Checks != "" && b.Health.Failure == ""
 	return healthy && !b.Rebooting
 }
 
-// LostByKexec returns the hardware of the nodes that are to be rebooted, and that have not been heard of since they started a kernel without their firmware.
-func LostByKexec(method fleet.Method, state fleet.State, latest map[string]fleet.Boot, reboot []string) (unfit []fleet.Hardware) {
+// LostByKexec returns the hardware of the nodes that are to be rebooted, and that have not been heard of since they
+// started a kernel without their firmware.
+func LostByKexec(
+	method fleet.Method, state fleet.State, latest map[string]fleet.Boot, reboot []string,
+) (unfit []fleet.Hardware) {
 	for _, name := range reboot {
 		b := latest[name]
-		if n, err := state.Resolve(name); err == nil && method.UsesKexec(n) && b.Rebooting && b.Health.Hardware != (fleet.Hardware{}) {
+		n, err := state.Resolve(name)
+		if err == nil && method.UsesKexec(n) && b.Rebooting && b.Health.Hardware != (fleet.Hardware{}) {
 			unfit = append(unfit, b.Health.Hardware)
 		}
 	}

@@ -63,6 +63,8 @@ func (t *turn) followStage(n subject) outcome {
 	switch {
 	case n.stage == fleet.StageWaiting:
 		return t.followWaiting(n)
+	case n.stage == fleet.StageDrain && t.yields:
+		return outcome{verdict: postponed}
 	case n.stage == fleet.StageDrain:
 		return t.followDrain(n)
 	case n.stage.Stops():
@@ -179,7 +181,7 @@ func (t *turn) drained(n subject) outcome {
 	switch {
 	case n.Drain == "" || !mayHaveJobs(b):
 		return outcome{verdict: complete}
-	case !isAlive(b, t.Now) && t.one.Purpose != fleet.PurposeRepair: // a person has asked for it, who sees that it is dead
+	case !isAlive(b, t.Now) && t.one.Purpose != fleet.PurposeRepair: // a person has asked, who sees that it is dead
 		return outcome{verdict: complete}
 	case !isAlive(b, t.Now):
 		return fail("it does not report, so its drain command cannot show that it has no jobs; " +
@@ -203,13 +205,16 @@ func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
 	switch {
 	case !t.hasView(n):
 	case t.Scheduled.Unknown[n.Name]:
-		return fail("%s has no node of that name, so its jobs are not known; add it there, or set scheduler to none", name)
+		return fail("%s has no node of that name, so its jobs are not known; add it there, or set scheduler to none",
+			name)
 	case !answered || !seen.Drained:
 		t.obstacle = t.Scheduled.Failure
 	case seen.Lost && !runs:
 		return outcome{verdict: complete}
 	case seen.Busy:
-	case runs || t.one.Purpose != fleet.PurposeRepair || n.stage != fleet.StageDrain || t.Now.Sub(n.since) > lostPatience:
+	case !runs && t.one.Purpose == fleet.PurposeRepair && n.stage == fleet.StageDrain &&
+		t.Now.Sub(n.since) <= lostPatience:
+	default:
 		return outcome{verdict: complete}
 	}
 	return outcome{}

@@ -21,6 +21,7 @@ type stageLab struct {
 	t     *testing.T
 	runs  map[string]*Run
 	asked []string // such as "cycle c1"
+	late  string   // a node that does not report
 	mute  bool     // the scheduler does not answer
 }
 
@@ -93,7 +94,7 @@ func (l *stageLab) pass(d time.Duration) {
 	for range 10 {
 		l.Now = l.Now.Add(d / 10)
 		for node, b := range l.Latest {
-			if b.Lost.IsZero() && b.Reached(fleet.PhaseAgent) {
+			if b.Lost.IsZero() && b.Reached(fleet.PhaseAgent) && node != l.late {
 				b.LastSeen = l.Now
 				l.Latest[node] = b
 			}
@@ -158,6 +159,28 @@ func TestOperationsShareABudgetWithDeadNodes(t *testing.T) {
 	l.reach(fleet.PhaseReady, "s1")
 	l.pass(time.Minute)
 	l.expect("when s1 is back", "cycle s2")
+}
+
+func TestNodeWhoseReportIsLateUsesTheBudgetAndIsNotTaken(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{MaxDown: "1"}, fleet.Settings{}, fleet.Limits{})
+	l.late = "s1"
+	l.pass(time.Minute)
+	l.start("a", cycle(), "s1", "s2")
+	l.expect("while s1 may be down")
+	l.late = ""
+	l.pass(time.Minute)
+	l.expect("when s1 reports again", "cycle s1")
+}
+
+func TestOperationsGiveWayToAStopOfTheCluster(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
+	l.start("stop", OperationRequest{Purpose: fleet.PurposeClusterStop})
+	l.apply(fleet.SetRollout{Name: "stop", State: fleet.RolloutPaused})
+	l.start("a", cycle(), "c1")
+	l.apply(fleet.SetRollout{Name: "stop", State: fleet.RolloutRunning})
+	l.asked, l.Scheduled.Nodes["c1"] = nil, scheduler.Node{Drained: true, Own: true}
+	l.pass(time.Minute)
+	l.expect("when c1 is drained", "soft c1")
 }
 
 func TestClusterStopsAndStartsInOrderAndAtItsPace(t *testing.T) {
@@ -259,10 +282,10 @@ func TestRepairCutsThePowerOnlyIfTheSchedulerAgrees(t *testing.T) {
 		mute bool
 		want []string
 	}{
-		"it has lost the node too":  {seen: scheduler.Node{Drained: true, Busy: true, Lost: true}, want: []string{"reset c1"}},
-		"it has no job there":       {seen: scheduler.Node{Drained: true}, want: []string{"reset c1"}},
-		"it reaches the node's job": {seen: scheduler.Node{Drained: true, Busy: true}},
-		"it does not answer":        {seen: scheduler.Node{Drained: true, Lost: true}, mute: true},
+		"it has lost the node": {seen: scheduler.Node{Drained: true, Busy: true, Lost: true}, want: []string{"reset c1"}},
+		"it has no job":        {seen: scheduler.Node{Drained: true}, want: []string{"reset c1"}},
+		"it reaches a job":     {seen: scheduler.Node{Drained: true, Busy: true}},
+		"it does not answer":   {seen: scheduler.Node{Drained: true, Lost: true}, mute: true},
 	} {
 		l := newStageLab(t, fleet.Settings{}, fleet.Settings{Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
 		l.kill("c1")

@@ -78,8 +78,8 @@ type term struct {
 	runs    map[string]*run  // of the active operations, by name
 	unfit   []fleet.Hardware // hardware that did not come back from a kexec, until the state has it
 
-	aborted   fleet.Revision // of the last operation that was aborted with nodes under way
-	abortSeen time.Time
+	interrupted   fleet.Revision // of the last operation that was interrupted
+	interruptSeen time.Time
 
 	prefetchRevision fleet.Revision // of the state when followPrefetches last looked
 	prefetchLooked   time.Time
@@ -191,8 +191,8 @@ func (r *Rollouts) turn(leading context.Context, name string, start func(func())
 // cluster returns a state with all that the leader knows now.
 func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
 	for one := range state.Operations() {
-		if one.State == fleet.RolloutAborted && one.Revision > r.aborted && one.HasNodesUnderWay() {
-			r.aborted, r.abortSeen = one.Revision, r.now()
+		if one.Revision > r.interrupted && rollout.IsInterrupted(one) {
+			r.interrupted, r.interruptSeen = one.Revision, r.now()
 		}
 	}
 	c := rollout.Cluster{
@@ -201,7 +201,7 @@ func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
 		Now:       r.now(),
 		Epoch:     r.Epoch.Name(),
 		Scheduled: r.drains.View(),
-		Settling:  r.aborted != 0 && r.now().Sub(r.abortSeen) < settleTime,
+		Settling:  r.interrupted != 0 && r.now().Sub(r.interruptSeen) < settleTime,
 	}
 	if repair.IsUnfinished(state) {
 		c.Assessment = r.assess(state)
