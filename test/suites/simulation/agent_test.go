@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -17,8 +18,12 @@ type agent struct {
 
 	draining  bool
 	rebooting bool
-	leaves    bool          // a command on the machine reboots it
-	orderedBy fleet.Rollout // that wants the reboot
+	leaves    bool   // a command on the machine reboots it
+	orderedBy *order // that wants the reboot
+
+	withdrawn  bool // it must not run its undrain command
+	withdrawal fleet.WithdrawalState
+	burnIn     fleet.BurnInReport
 
 	changed bool // since the last report
 	changes signal
@@ -43,17 +48,35 @@ func (m *machine) runAgent(b *boot) {
 	reach(2*time.Second, fleet.PhaseNetwork)
 	state := m.request(b, func(*process) {})
 	cluster, _ := state.Cluster()
+	n, err := state.Resolve(m.name)
+	must(err)
 	b.wakeKey = cluster.WakeKey(m.name, b.id)
+	b.withdrawn = !m.oldAgent && state.WithdrawalOf(n, fleet.Boot{}) != nil
 	reach(0, fleet.PhaseManifest, fleet.PhaseFirstByte)
 	w.start(&m.tasks, func() { m.runReporter(b) })
 	reach(10*time.Second, fleet.PhaseImage, fleet.PhaseVerified, fleet.PhaseMounted, fleet.PhaseSwitched)
-	if m.isSick(b) {
-		reach(15*time.Second, fleet.PhaseBooted)
-	} else {
-		reach(15*time.Second, fleet.PhaseBooted, fleet.PhaseReady)
+	reach(15*time.Second, fleet.PhaseBooted)
+	b.booted = true
+	if due := state.BurnInOf(n); due != nil && !m.isSick(b) {
+		m.runBurnIn(b, *due)
+	}
+	if b.passed = !m.isSick(b); b.passed {
+		b.phases = append(b.phases, reachedPhase{fleet.PhaseReady, w.now})
+		m.undrain(b)
 	}
 	b.ready = w.now
+	b.notify()
 	w.logf("%s is up with %s", b.id, b.image)
+}
+
+func (m *machine) runBurnIn(b *boot, due fleet.BurnInOrder) {
+	b.burnIn = fleet.BurnInReport{Ordered: due.Ordered, Running: "stress"}
+	m.world.sleep(m.burnIn)
+	if b.burnIn.Running = ""; m.defective {
+		b.burnIn.Failure = sickness
+	} else {
+		b.burnIn.Passed = "stress"
+	}
 }
 
 // notify makes the agent report soon.
@@ -79,8 +102,9 @@ func (m *machine) runReporter(b *boot) {
 		case report.Rebooting && answer.Method != fleet.MethodPower:
 			m.shutDown(b, answer.Method)
 			return
-		case b.ready > 0:
+		default:
 			m.drain(b, answer)
+			m.withdraw(b, answer)
 		}
 		if failures = 0; !b.changed {
 			w.wait(&b.changes, m.reportInterval())
@@ -111,6 +135,9 @@ func (m *machine) report(b *boot) fleet.Report {
 		if m.isSick(b) {
 			r.Health.Failure = sickness
 		}
+	}
+	if !m.oldAgent {
+		r.Health.Withdrawal, r.Health.BurnIn = cmp.Or(b.withdrawal, fleet.WithdrawalPossible), b.burnIn
 	}
 	return r
 }
@@ -145,33 +172,88 @@ func (m *machine) post(b *boot, r fleet.Report) (answer, bool) {
 // drain begins or ends the wait for jobs, after which the node reboots.
 func (m *machine) drain(b *boot, a answer) {
 	w, wanted := m.world, a.Drain != ""
-	if b.rebooting || wanted == b.draining {
+	if b.rebooting || !b.booted || wanted == b.draining {
 		return
 	}
 	if b.draining = wanted; !wanted {
+		m.undrain(b)
 		return
 	}
-	b.orderedBy = rolloutOf(a.state, m.name)
+	b.orderedBy = m.orderIn(a.state)
 	w.start(&m.tasks, func() {
-		if w.sleep(m.jobs); b.draining {
-			b.draining, b.rebooting = false, true
-			b.notify()
+		if m.awaitJobs(func() bool { return b.draining }) {
+			b.draining = false
+			m.takeReboot(b, b.orderedBy)
 		}
 	})
 }
 
-// shutDown reboots the machine, as a rollout has asked.
+// withdraw begins or ends a withdrawal. A controller that knows that it lags cannot end one.
+func (m *machine) withdraw(b *boot, a answer) {
+	if m.oldAgent || a.Withdrawal == nil && a.Stale {
+		return
+	}
+	was := b.withdrawn
+	switch b.withdrawn = a.Withdrawal != nil; {
+	case was && !b.withdrawn:
+		b.withdrawal = ""
+		b.notify()
+		m.undrain(b)
+	case b.withdrawn && a.Withdrawal.Drain != "" && b.booted && b.withdrawal == "":
+		b.withdrawal = fleet.WithdrawalDraining
+		b.notify()
+		m.world.start(&m.tasks, func() {
+			if m.awaitJobs(func() bool { return b.withdrawal == fleet.WithdrawalDraining }) {
+				b.withdrawal = fleet.WithdrawalDrained
+				b.notify()
+			}
+		})
+	}
+}
+
+// awaitJobs is the drain command. It reports whether it has ended while it was still wanted.
+func (m *machine) awaitJobs(isWanted func() bool) bool {
+	w := m.world
+	for m.closed = m.closed || isWanted(); isWanted(); {
+		if w.sleep(w.between(time.Second, 5*time.Second)); m.up && !m.hasJob() {
+			break
+		}
+	}
+	return isWanted()
+}
+
+// undrain is the undrain command, which runs only while nothing else keeps jobs away.
+func (m *machine) undrain(b *boot) {
+	if b.passed && !b.draining && !b.withdrawn && !b.rebooting {
+		m.closed = false
+	}
+}
+
+// takeReboot makes the agent report that it reboots. It does so when it has the answer.
+func (m *machine) takeReboot(b *boot, o *order) {
+	if !m.wasOutOfTouch(m.maintained - knownWithin) {
+		m.world.checkMaintenanceKept(m, o, knownWithin)
+	}
+	b.rebooting, b.orderedBy = true, o
+	b.notify()
+}
+
+// shutDown reboots the machine, as an operation has asked.
 func (m *machine) shutDown(b *boot, method fleet.Method) {
 	w := m.world
 	var kexec fleet.ImageRef
 	if method == fleet.MethodKexec {
 		kexec = m.nextImage(m.request(b, func(*process) {}))
 	}
+	if b.stopping {
+		return
+	}
 	w.checkReboot(m, b.orderedBy, "a request to its agent")
+	m.stopFor(b.orderedBy)
 	w.sleep(w.between(0, 10*time.Second))
 	w.after(0, func() {
 		if !b.dead {
-			m.reset("rebooted by rollout "+b.orderedBy.Name, kexec).ordered = true
+			m.startFor(b.orderedBy, "rebooted by "+b.orderedBy.Name, kexec)
 		}
 	})
 }
@@ -214,8 +296,7 @@ func (m *machine) takeWakeUp(datagram []byte, state fleet.State) {
 	b.wakeUps = append(b.wakeUps, sent)
 	switch wants {
 	case fleet.WakeUpReboot:
-		b.rebooting, b.orderedBy = true, rolloutOf(state, m.name)
-		b.notify()
+		m.takeReboot(b, m.orderIn(state))
 	case fleet.WakeUpReport:
 		b.notify()
 	}

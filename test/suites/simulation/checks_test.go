@@ -27,10 +27,23 @@ const (
 	problemsWrong       check = "the problems are not the true ones"
 	problemNotNotified  check = "the webhook lacks a problem"
 	problemNeverEnds    check = "a problem never ends"
-	rolloutHangs        check = "a rollout hangs"
-	reasonUntrue        check = "a rollout gives an untrue reason"
+	operationHangs      check = "an operation hangs"
+	reasonUntrue        check = "an operation gives an untrue reason"
 	nodeSkipped         check = "a rollout goes on without a sound node"
 	rebootedTwice       check = "a node is rebooted twice for one step"
+	budgetExceeded      check = "an operation exceeds a budget"
+	orderBroken         check = "an operation breaks the order"
+	paceExceeded        check = "an operation exceeds the pace"
+	jobEnded            check = "an operation ends a job"
+	maintenanceIgnored  check = "a node in maintenance gets a job"
+	foreignDrainEnded   check = "the drain of an administrator is ended"
+	neverReturned       check = "a ready node stays drained"
+	outageMisjudged     check = "a stop or start of the cluster misjudges an outage"
+	healthyNodeCut      check = "a repair cuts the power of a healthy node"
+	schedulerIgnored    check = "a repair cuts the power without the scheduler"
+	repairTrespasses    check = "a repair touches a node that is off or in maintenance"
+	repairLimitExceeded check = "repairs exceed their limits"
+	outbreakIgnored     check = "a repair goes on although many nodes have failed"
 	panicked            check = "panic"
 )
 
@@ -56,11 +69,14 @@ func (all *violations) add(c check, format string, args ...any) bool {
 type history struct {
 	violations violations
 	recorded   []events.Event             // those of problems, in their true order
-	waves      map[string][]time.Duration // when the waves of each rollout truly began
+	waves      map[string][]time.Duration // when the waves of each operation truly began
+	approvals  map[string]proposal        // that has last started or resumed each stop or start of the cluster
+	lastStep   time.Duration              // when an operation last changed
+	happened   map[happening]int
 }
 
 func newHistory() history {
-	return history{waves: map[string][]time.Duration{}}
+	return history{waves: map[string][]time.Duration{}, approvals: map[string]proposal{}, happened: map[happening]int{}}
 }
 
 func (w *world) fail(c check, format string, args ...any) {
@@ -112,6 +128,7 @@ func (w *world) checkEvent(p *process, e events.Event) {
 
 // compare returns how the controllers differ from each other and from the truth. No machine may be booting.
 func (w *world) compare() (found violations) {
+	w.compareDrains(&found)
 	var first map[string]string
 	for i, p := range w.processes() {
 		shown, nodes := map[string]string{}, p.monitoring.Nodes()
@@ -171,7 +188,7 @@ func (m *machine) compareState(found *violations, p *process, view nodestate.Nod
 		found.add(stateWrong, "%s shows %s as off, which nobody has switched off", p.name, b.id)
 	case b.switchedOffBy.isRunning() && view.Down != nodestate.DownOff:
 		found.add(stateWrong, "%s shows %s as %s, which was switched off", p.name, b.id, got)
-	case b.switchedOffBy == nil && b.panicSeenBy.isRunning() && view.Down != nodestate.DownPanic:
+	case b.switchedOffBy == nil && !b.askedOff && b.panicSeenBy.isRunning() && view.Down != nodestate.DownPanic:
 		found.add(stateWrong, "%s shows %s as %s, which has panicked", p.name, b.id, got)
 	}
 }
@@ -241,9 +258,8 @@ func (w *world) compareProblems(found *violations, p *process, problems []string
 	for _, m := range w.machines {
 		isOwn := func(name string) bool { return strings.HasSuffix(name, " "+m.name) }
 		b := m.present()
-		// A node that dies in its reboot has as long as any firmware.
-		died := b.dead && b.ready > 0 && b.reported && b.switchedOffBy == nil && !b.rebooting && !b.leaves
-		if (died || m.isUp() && m.isSick(b)) && !slices.ContainsFunc(problems, isOwn) {
+		needsHelp := m.hasDied() && !b.askedOff || m.isUp() && m.isSick(b)
+		if needsHelp && m.maintained == 0 && !slices.ContainsFunc(problems, isOwn) {
 			found.add(problemsWrong, "%s shows no problem of %s", p.name, b.id)
 		}
 	}
@@ -253,6 +269,9 @@ func (w *world) compareProblems(found *violations, p *process, problems []string
 func (w *world) isTrue(name string) bool {
 	words := strings.Fields(name)
 	code, last := words[0], words[len(words)-1]
+	if strings.HasPrefix(code, "node") && w.machine(last).maintained > 0 {
+		return false
+	}
 	switch code {
 	case "node-silent", "nodes-down", "node-stuck", "node-panicked":
 		b := w.machine(last).present()
@@ -265,7 +284,13 @@ func (w *world) isTrue(name string) bool {
 		return m.isSick(m.present())
 	case "clock-skew":
 		return w.hasWrongClock()
-	case "rollout-paused":
+	case "operation-blocked":
+		return w.isTrulyBlocked(words[1])
+	case "repair-stopped":
+		return w.hasOutbreak()
+	case "repair-failed":
+		return w.machine(last).repairs > 0 && w.machine(last).maintained > 0
+	case "rollout-paused", "operation-paused":
 		r, _ := w.log.committed.State().Rollout(words[1])
 		return r.State == fleet.RolloutPaused
 	case "rollout-rolled-back": // it lasts a day

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	workload "github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
 // A controller is a head node: what outlasts the process on it.
@@ -38,7 +39,13 @@ type process struct {
 
 	leading context.Context // the last term in which it has led
 	endTerm func()          // nil before the first one
-	inTerm  bool            // the loop of the rollouts runs
+	loops   int             // of that term which still run
+
+	// lineage is when the oldest process started from which a chain of heartbeats leads to this one.
+	lineage time.Duration
+
+	askedSlurm    time.Duration // when the scheduler last listed its nodes for this process
+	slurmAnswered time.Duration // the same, if that answer has arrived
 
 	lostSight map[*controller]time.Duration // when each other one stopped answering; 0 while it answers
 
@@ -53,7 +60,7 @@ type process struct {
 func (c *controller) start() {
 	w, logger := c.world, slog.New(slog.DiscardHandler)
 	p := &process{controller: c, started: w.now, state: c.savedState, lostSight: map[*controller]time.Duration{}}
-	c.process, c.up = p, true
+	c.process, c.up, p.lineage = p, true, w.now
 	c.runs++
 	store := replica{process: p}
 	p.openJournal()
@@ -68,7 +75,12 @@ func (c *controller) start() {
 	p.power.SetEnvironment(machines.Environment{Now: c.clock.now, Sleep: p.sleep, Wake: p.wake, Switch: p.switchMachines})
 	p.rollouts = machines.NewRollouts(store, p.power, c.name, logger)
 	p.rollouts.MayHaveMissed = p.mayHaveMissed
-	p.rollouts.Epoch = machines.NewEpoch(fmt.Sprintf("%sr%d", c.name, c.runs), c.clock.now)
+	p.rollouts.Epoch = machines.NewEpoch(fmt.Sprintf("%08x", w.rand.Uint32()), c.clock.now)
+	p.rollouts.Schedulers = map[fleet.Scheduler]workload.Scheduler{fleet.SchedulerSlurm: slurmClient{p}}
+	p.rollouts.Evidence = func(context.Context, string) string {
+		w.sleep(w.between(0, 30*time.Second))
+		return "console:\n  Fatal exception\n"
+	}
 	p.notifier = notify.New(notify.Config{State: store.State, Log: p.events, Logger: logger, Environment: p.webhook()})
 	server := &api.Server{Config: api.Config{
 		Store:       store,
@@ -134,18 +146,48 @@ func (p *process) beginTerm() {
 	w := p.world
 	leading, end := context.WithCancel(context.Background())
 	p.leading, p.endTerm = leading, end
+	every := func(least, most time.Duration, do func(context.Context)) {
+		p.loops++
+		w.start(&p.tasks, func() {
+			defer func() { p.loops-- }()
+			for p.sleep(leading, w.between(least, most)) == nil {
+				do(leading)
+				p.followEvents()
+			}
+		})
+	}
 	w.start(&p.tasks, func() {
-		for p.inTerm { // the last step of the term before may still wait for its entry
+		for p.loops > 0 { // the last steps of the term before may still wait for an answer
 			w.sleep(100 * time.Millisecond)
 		}
-		p.inTerm = true
-		defer func() { p.inTerm = false }()
+		if leading.Err() != nil {
+			return
+		}
 		p.rollouts.BeginTerm()
-		for p.sleep(leading, w.between(time.Second, 5*time.Second)) == nil {
-			p.rollouts.Step(leading, func(f func()) { w.start(&p.tasks, f) })
-			p.followEvents()
+		every(time.Second, 5*time.Second, func(ctx context.Context) {
+			p.rollouts.Step(ctx, func(f func()) { w.start(&p.tasks, f) })
+		})
+		if w.scenario.operated {
+			every(time.Second, 3*time.Second, p.rollouts.Reconcile)
+			every(5*time.Second, 20*time.Second, p.rollouts.Upkeep)
 		}
 	})
+}
+
+// heartbeats is how many of them are simulated after a controller or a link has come or gone. Later ones have no news.
+const heartbeats = 4
+
+// exchangeEpochs is one heartbeat between all controllers that reach each other.
+func (w *world) exchangeEpochs() {
+	for _, p := range w.processes() {
+		for _, peer := range w.processes() {
+			if p != peer && p.reaches(&peer.host) {
+				name, age := peer.rollouts.Epoch.Read()
+				p.rollouts.Epoch.Merge(name, age-w.between(0, 5*time.Millisecond))
+				p.lineage = min(p.lineage, peer.lineage)
+			}
+		}
+	}
 }
 
 // monitor checks for problems. The real interval is 2 s, and 10 s for 10,000 nodes. Followers record next to nothing,

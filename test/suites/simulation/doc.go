@@ -4,9 +4,9 @@
 // # What is real
 //
 // Each of three or five controllers runs the product's code for observations, probes, node states, problems, events,
-// notifications, power actions and rollouts. The simulation calls the same steps as the loops of samara serve do. To
-// save time it mostly calls them less often, at intervals that the seed chooses. Entries of the log are encoded,
-// decoded and applied by package fleet.
+// notifications, power actions, rollouts and all other operations, repairs, and the drains of a scheduler. The
+// simulation calls the same steps as the loops of samara serve do. To save time it mostly calls them less often, at
+// intervals that the seed chooses. Entries of the log are encoded, decoded and applied by package fleet.
 //
 // # What is a model
 //
@@ -18,19 +18,56 @@
 //   - The requests by which controllers fetch each other's observations and events, and their heartbeats.
 //   - Disks: a killed controller loses up to a second of its observations and events.
 //   - At least 20 machines, with firmware, BMC and agent. They are the truth. Some agents are of the last release,
-//     and answer no probes.
+//     and know no probes, withdrawals or burn-ins.
+//   - Slurm: it starts jobs on nodes that are not drained, loses nodes that do not answer, and has outages and the
+//     drains of an administrator. Its power saving is left out.
 //   - An operator, and the receiver of a webhook.
 //
 // Controllers of earlier releases, images, overlays, certificates and the swarm are left out.
 //
 // # The story of a seed
 //
-// The operator switches the machines on and starts a rollout, while faults happen. Then the faults end, but dead
-// machines stay dead and wrong clocks stay wrong. Every rollout must end or pause, and all controllers must come to
-// agree with each other and with the truth. Then the operator repairs everything, and every problem must end, in the
-// events and at the webhook.
+// The operator switches the machines on, while faults happen. In three of ten seeds nothing limits operations, and one
+// rollout follows. The other seeds choose budgets, an order, a pace, a scheduler, burn-ins and repair. There the
+// operator runs several operations at once, and pauses, resumes and aborts some: a rollout, maintenances, reboots, a
+// burn-in, power off and on, and a stop and start of the cluster.
 //
-// Some checks hold at all times. A node that reports is not called silent, also by a controller that is cut off. While
-// nothing else is wrong, all controllers know of a death within 30 s, and of a power-off or a logged panic at once. A
-// rollout gives only true reasons, waits for every sound node, and reboots no node twice for one step.
+// Then the faults end, but dead machines stay dead and wrong clocks stay wrong. Every operation must end, pause, say
+// truly that only a person can help, or name one that says so. All controllers must come to agree with each other and
+// with the truth. Then the operator repairs everything, and every problem must end, in the events and at the webhook.
+// At both times, each ready node that nothing withholds must be back in the scheduler.
+//
+// # What holds at all times
+//
+// A node that reports is not called silent, also by a controller that is cut off. While nothing else is wrong, all
+// controllers know of a death within 30 s, and of a power-off or a logged panic at once. An operation gives only true
+// reasons and reboots no node twice for one step, and a rollout waits for every sound node.
+//
+// The checks below look at the machines, when a step is committed or a machine obeys it. A step is in the log before it
+// is carried out, so it answers only for what its leader had to know when it proposed it. That is all that operations
+// have done, and a fault after 30 s. For a hang, an old agent, or while anything else is wrong, it is a fault after
+// five and a half minutes. A node is out of touch if it has had a fault, or a partition has cut it or a controller off
+// from a controller, in the last 90 s.
+//
+//   - Budgets: no operation takes a ready node out of service, or stops a running one, beyond a budget. A stop of the
+//     cluster needs none. Neither does a node that looks down already, since it is out of touch or has just booted.
+//   - Order: a compute node starts only if some storage is ready, storage lacks no more nodes than its budget apart
+//     from those in maintenance, and the same operation has no storage left to start. Storage stops only when the
+//     compute nodes of its operation are off, unless one has failed and looks down, or somebody has started it again.
+//   - Pace: no operation starts a machine while as many as may are between power-on and the end of their init. A boot
+//     stops counting after 15 minutes, or once it is out of touch. One that no operation has ordered counts from the
+//     moment that a controller hears of it, while nothing else is wrong. A running node that is to use kexec is free.
+//   - Jobs: no operation that drains ends a job, unless the node is out of touch and Slurm had lost it in the minute
+//     before. Without a scheduler, it is enough that the node is out of touch, which does not excuse a repair, or that
+//     it got ready too lately to have reported that.
+//   - Maintenance: once it is drained, a node gets no job and raises no problem. Without a scheduler, that needs a new
+//     agent that is in touch.
+//   - The drain of an administrator stays, if Slurm has shown it. None is lifted while Samara relies on it.
+//   - Repair cuts the power of no node that has been ready and within the leader's reach for 90 s, and of none unless
+//     Slurm has answered its last request, within a minute. It switches no machine on, restarts none in maintenance,
+//     and keeps its limits; a clock that is off by hours voids that of a day. It restarts nothing while eight nodes or
+//     a whole rack are dead. A request to a BMC may be under way for 3 s, and one to an agent for 90 s.
+//   - A stop or start of the cluster takes no step after all controllers were off, until it is resumed. It does not
+//     pause while a chain of heartbeats links its leader to the controller that took the command, unless controllers
+//     came or went in the 4 s before that command, or an older one that was cut off has joined since.
 package simulation

@@ -47,16 +47,30 @@ const (
 	rackLosesPower  fault = "rack loses power"
 	bmcFails        fault = "BMC does not answer"
 	nodeSwitchedOff fault = "node switched off on purpose"
+
+	nodeAils      fault = "node fails a check until it reboots"
+	nodeBreaks    fault = "node crashes, and never boots again"
+	burnInFails   fault = "node fails its burn-in"
+	manyCrash     fault = "many nodes crash"
+	shutdownHangs fault = "node hangs in its shutdown"
+	nodeIsolated  fault = "partition: a node is cut off"
+	slurmIsolated fault = "partition: the scheduler is cut off"
+	slurmFails    fault = "scheduler does not answer"
+	stageAborted  fault = "operation aborted as a stage begins"
+	drainedByHand fault = "node drained by an administrator"
 )
 
 // faults is what has gone wrong in a world.
 type faults struct {
-	injected  map[fault]int
-	repairs   []*timer      // of faults that last for a time
-	calm      bool          // the faults have ended
-	disturbed time.Duration // when a controller or a link last came or went
-	lastDeath time.Duration // of a machine that was up
-	newDeath  signal
+	injected      map[fault]int
+	repairs       []*timer      // of faults that last for a time
+	calm          bool          // the faults have ended
+	disturbed     time.Duration // when a controller or a link last came or went
+	reconnected   time.Duration // the same, without changes of the weather
+	allOff        time.Duration // when no controller last ran
+	datesDiffered bool          // a clock has been off by hours
+	lastDeath     time.Duration // of a machine that was up
+	newDeath      signal
 }
 
 func (w *world) inject(f fault) {
@@ -104,6 +118,29 @@ func injectors() []injector {
 	}
 }
 
+// operationInjectors returns the faults that matter only with a scheduler, repairs or burn-ins.
+func operationInjectors() []injector {
+	return []injector{
+		{nodeBreaks, func(w *world) { pick(w, w.machines).breakDown() }},
+		{burnInFails, func(w *world) { pick(w, w.machines).defective = true }},
+		{manyCrash, (*world).crashMany},
+		{slurmIsolated, func(w *world) { w.cut([]*host{&w.slurm.host}, someOf(w, w.hosts())) }},
+		{slurmFails, func(w *world) { w.slurm.fail() }},
+		{drainedByHand, func(w *world) { pick(w, w.machines).drainByHand() }},
+	}
+}
+
+// repairInjectors returns the faults of which each seed with repairs has some.
+func repairInjectors() []injector {
+	return []injector{
+		{nodeCrashes, func(w *world) { pick(w, w.machines).crash() }},
+		{nodeCrashes, func(w *world) { pick(w, w.machines).crash() }},
+		{nodeCrashes, func(w *world) { pick(w, w.machines).crashAgain() }},
+		{nodeAils, func(w *world) { pick(w, w.machines).ail() }},
+		{nodeIsolated, (*world).isolateNode},
+	}
+}
+
 // beginFaults chooses the faults of a seed. Each seed has only some kinds, so that no kind hides the effects of another
 // in all seeds.
 func (w *world) beginFaults() {
@@ -116,15 +153,48 @@ func (w *world) beginFaults() {
 			w.setClock(c, w.wrongTime())
 		}
 	}
-	kinds := slices.DeleteFunc(injectors(), func(injector) bool { return w.chance(0.65) })
-	for range *harshness * w.rand.IntN(2*len(kinds)+1) {
-		kind := pick(w, kinds)
-		w.after(w.between(time.Second, w.scenario.faultsFor-2*time.Second), func() {
-			w.logf("fault: %s", kind.fault)
-			w.inject(kind.fault)
-			kind.cause(w)
-		})
+	kinds := injectors()
+	if w.scenario.operated {
+		kinds = append(kinds, operationInjectors()...)
 	}
+	kinds = slices.DeleteFunc(kinds, func(injector) bool { return w.chance(0.65) })
+	var chosen []injector
+	for range *harshness * w.rand.IntN(2*len(kinds)+1) {
+		chosen = append(chosen, pick(w, kinds))
+	}
+	if w.site.repairs {
+		chosen = append(chosen, someOf(w, repairInjectors())...)
+	}
+	for _, kind := range chosen {
+		w.after(w.between(time.Second, w.scenario.faultsFor-2*time.Second), func() { w.cause(kind) })
+	}
+}
+
+// provoke sometimes causes a fault right after a machine has entered a stage. Chance alone rarely hits that moment.
+func (w *world) provoke(m *machine, o *order) {
+	if w.calm || !w.chance(map[string]float64{storage: 0.08, compute: 0.01}[m.profile]) {
+		return
+	}
+	peer := w.machine(pick(w, w.machinesWith(func(other *machine) bool { return other.profile == m.profile })))
+	abort := func() { w.setRollout(o.Name, fleet.RolloutAborted) }
+	kind := pick(w, []injector{
+		{leaderKilled, func(w *world) { w.restart(w.log.leader) }},
+		{leaderDeposed, func(w *world) { w.log.depose() }},
+		{nodeCrashes, func(*world) { peer.crash() }},
+		{nodeCrashes, func(*world) { peer.crash() }},
+		{stageAborted, func(w *world) { w.start(&w.operator, abort) }},
+	})
+	w.after(w.between(0, 5*time.Second), func() {
+		if w.now < w.scenario.faultsFor-2*time.Second {
+			w.cause(kind)
+		}
+	})
+}
+
+func (w *world) cause(kind injector) {
+	w.logf("fault: %s", kind.fault)
+	w.inject(kind.fault)
+	kind.cause(w)
 }
 
 // endFaults repairs the network and the controllers. Dead machines stay dead, and wrong clocks stay wrong.
@@ -208,6 +278,7 @@ func (w *world) setClock(c *controller, offset time.Duration) {
 	if offset != c.clock.offset {
 		w.logf("the clock of %s is off by %s", c.name, offset.Round(time.Millisecond))
 		c.clock.offset = offset
+		w.datesDiffered = w.datesDiffered || offset.Abs() > 6*time.Hour
 	}
 }
 
@@ -226,6 +297,43 @@ func (m *machine) crash() {
 	if w.chance(0.3) {
 		w.forAWhile(func() { m.resetItself(b) })
 	}
+}
+
+// ail makes a health check fail for the rest of the boot.
+func (m *machine) ail() {
+	if b := m.present(); m.isReady() {
+		m.noteLoss(false, loss{sudden: true})
+		m.world.logf("%s fails a check", m.name)
+		b.ailing = true
+		b.notify()
+	}
+}
+
+// breakDown crashes the machine. Its repair takes an hour to give up, so few seeds let that happen.
+func (m *machine) breakDown() {
+	m.broken = m.broken || !m.world.site.repairs || m.world.chance(0.3)
+	m.crash()
+}
+
+// crashAgain crashes the machine whenever it is up, until the faults end.
+func (m *machine) crashAgain() {
+	if w := m.world; !w.calm {
+		if m.isUp() {
+			m.crash()
+		}
+		w.after(w.between(time.Second, time.Minute), m.crashAgain)
+	}
+}
+
+func (w *world) crashMany() {
+	for _, m := range someOf(w, w.machines) {
+		m.crash()
+	}
+}
+
+// isolateNode cuts a machine off from the controllers, and perhaps from the scheduler too.
+func (w *world) isolateNode() {
+	w.cut([]*host{&pick(w, w.machines).host}, pick(w, [][]*host{w.controllerHosts(), w.hosts()}))
 }
 
 // resetItself resets the machine, unless it is off or has begun another boot since b.
@@ -252,6 +360,7 @@ func (m *machine) hang() {
 	if !m.up {
 		return
 	}
+	m.noteLoss(true, loss{})
 	m.trouble("hangs")
 	m.up = false
 	m.world.forAWhile(func() {
@@ -282,7 +391,7 @@ func (m *machine) loseBMC() {
 func (w *world) cutPower() {
 	for _, m := range w.someRack() {
 		m.die("loses power")
-		m.powered = false
+		m.switchOff()
 	}
 }
 
@@ -306,11 +415,16 @@ func (w *world) controllerHosts() (all []*host) {
 }
 
 func (w *world) hosts() []*host {
-	return slices.Concat(w.controllerHosts(), hostsOf(w.machines), []*host{&w.receiver.host})
+	return slices.Concat(w.controllerHosts(), hostsOf(w.machines), []*host{&w.receiver.host, &w.slurm.host})
 }
 
 // someOf returns about half of a list, and at least one.
-func someOf[T comparable](w *world, all []T) []T {
-	one := pick(w, all)
-	return slices.DeleteFunc(slices.Clone(all), func(x T) bool { return x != one && w.chance(0.6) })
+func someOf[T any](w *world, all []T) (some []T) {
+	one := w.rand.IntN(len(all))
+	for i, x := range all {
+		if i == one || !w.chance(0.6) {
+			some = append(some, x)
+		}
+	}
+	return some
 }

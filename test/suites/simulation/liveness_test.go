@@ -15,8 +15,8 @@ func (p *process) isRunning() bool { return p != nil && p.process == p }
 // wasSwitchedOff reports whether somebody has switched the machine off since a boot of it last reported.
 func (m *machine) wasSwitchedOff() bool {
 	for _, b := range slices.Backward(m.boots) {
-		if b.switchedOffBy != nil || b.reported {
-			return b.switchedOffBy != nil
+		if off := b.switchedOffBy != nil || b.askedOff; off || b.reported {
+			return off
 		}
 	}
 	return false
@@ -36,7 +36,9 @@ func (p *process) view(m *machine) nodestate.NodeView {
 
 // expectDeath is called before a machine dies.
 func (w *world) expectDeath(m *machine) {
-	if b := m.present(); m.isUp() && !m.oldAgent && !b.rebooting && !b.leaves && b.ready < w.now-time.Second {
+	b := m.present()
+	if m.isUp() && !m.oldAgent && !b.rebooting && !b.leaves && !b.stopping && b.ready < w.now-time.Second {
+		m.noteLoss(true, loss{sudden: true})
 		w.lastDeath = w.now
 		w.newDeath.raise()
 		w.expectDown(m, deadWithin, "")
@@ -47,7 +49,7 @@ func (w *world) expectDeath(m *machine) {
 // with a cause unless that is "".
 func (w *world) expectDown(m *machine, within time.Duration, cause string) {
 	b, since := m.present(), w.now-fleet.ReportsWithin
-	if !m.isUp() || m.wasTroubled(since) {
+	if !m.isUp() || b.askedOff || m.wasTroubled(since) {
 		return
 	}
 	w.after(within, func() {
@@ -94,7 +96,8 @@ func (m *machine) unorderedReboots() (all, evident int) {
 		if i == 0 || b.ordered {
 			continue
 		}
-		if before := m.boots[i-1]; b.ready > 0 && before.ready > 0 && !before.rebooting && before.switchedOffBy == nil {
+		if before := m.boots[i-1]; b.ready > 0 && before.ready > 0 && !before.rebooting && before.switchedOffBy == nil &&
+			!before.askedOff {
 			evident++
 		}
 		all++

@@ -1,38 +1,42 @@
 package simulation
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/bmc/power"
-	"github.com/samara-hpc/samara/internal/monitor/events"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A machine is the truth about a node.
 type machine struct {
-	host     // up while its firmware or its kernel runs
-	world    *world
-	mac      fleet.MAC
-	address  netip.Addr
-	rack     string
-	firmware time.Duration // from power-on to its first request
-	jobs     time.Duration // that its drain command takes; 0 if it has none
-	oldAgent bool          // its agent is of the last release
-	unfit    bool          // it fails a health check with the new image
-	bmcDown  bool
+	host      // up while its firmware or its kernel runs
+	world     *world
+	mac       fleet.MAC
+	address   netip.Addr
+	rack      string
+	profile   string
+	firmware  time.Duration // from power-on to its first request
+	burnIn    time.Duration // that its long checks take; 0 if it has none
+	drains    bool          // it has a drain command
+	scheduled bool          // it has the setting scheduler
+	oldAgent  bool          // its agent is of the last release
+	unfit     bool          // it fails a health check with the new image
+	defective bool          // it fails its burn-in
+	broken    bool          // its firmware hangs
+	bmcDown   bool
 
-	powered  bool
-	boots    []*boot // the present one last
-	tasks    group
-	troubled time.Duration // when it last had a fault of its own; see trouble
+	powered          bool
+	switchedOff      time.Duration // when it last lost its power, or was found without
+	boots            []*boot       // the present one last
+	tasks            group
+	troubled         time.Duration // when it last had a fault of its own; see trouble
+	unready, stopped loss
 
-	rebootedBy map[string]time.Duration // when each rollout has last rebooted it
+	slurmNode
+	record
 }
 
 // A boot is the truth about one start of a machine.
@@ -43,9 +47,18 @@ type boot struct {
 	image      fleet.ImageRef // zero until it has its script
 	afterFault bool           // the boot before it has not ended in order
 	ordered    bool           // a controller has caused it
-	ready      time.Duration  // since when it is up, healthy or not; 0 before
-	dead       bool           // it has ended, or hangs for good
-	reported   bool           // a controller has had a report of it
+	byFirmware bool
+	heard      time.Duration // when a controller first knew of it
+	booted     bool          // its init has ended
+	passed     bool          // its health checks, so the scheduler's daemon runs
+	ailing     bool          // a health check has begun to fail since
+	askedOff   bool          // its BMC has asked it to shut down
+	stopping   bool          // its init is shutting it down
+	ready      time.Duration // since when it is up, healthy or not; 0 before
+	dead       bool          // it has ended, or hangs for good
+	reported   bool          // a controller has had a report of it
+
+	startedBy, endedBy *order // nil unless an operation did that
 
 	// How it has ended, if a process knows that.
 	switchedOffBy, panicSeenBy *process
@@ -65,8 +78,16 @@ func (m *machine) present() *boot {
 // isUp reports whether the machine has finished its boot, and runs.
 func (m *machine) isUp() bool { return m.up && m.present().ready > 0 }
 
-// isSick reports whether a boot of the machine fails its health check.
-func (m *machine) isSick(b *boot) bool { return m.unfit && b.image == newImage() }
+// runs reports whether the operating system of the machine runs, and is not shutting down.
+func (m *machine) runs() bool { return m.up && m.present().booted && !m.present().stopping }
+
+// isReady reports whether the machine runs, and is healthy.
+func (m *machine) isReady() bool { return m.runs() && m.isUp() && !m.isSick(m.present()) }
+
+// isSick reports whether a boot of the machine fails its health check or its burn-in.
+func (m *machine) isSick(b *boot) bool {
+	return m.unfit && b.image == newImage() || b.ailing || b.burnIn.Failure != ""
+}
 
 // trouble notes a fault of the machine itself, after which controllers may rightly give up on it.
 func (m *machine) trouble(what string) {
@@ -94,8 +115,26 @@ func (m *machine) wasDown(since time.Duration) bool {
 
 // halt ends the present boot.
 func (m *machine) halt() {
+	m.noteLoss(true, loss{})
 	m.tasks.stop()
 	m.up, m.present().dead = false, true
+}
+
+// stopFor is called when the machine begins to stop for an operation.
+func (m *machine) stopFor(o *order) {
+	if b := m.present(); !b.dead && !b.stopping {
+		m.world.checkStop(m, o)
+		m.world.checkJobEnd(m, o)
+		m.noteLoss(true, loss{ordered: true})
+		b.stopping, b.endedBy = true, o
+	}
+}
+
+// startFor begins a boot for an operation.
+func (m *machine) startFor(o *order, cause string, kexec fleet.ImageRef) {
+	m.world.checkStart(m, o, kexec.IsZero())
+	b := m.reset(cause, kexec)
+	b.ordered, b.startedBy = true, o
 }
 
 // die ends the present boot by a fault.
@@ -113,10 +152,16 @@ func (m *machine) reset(cause string, kexec fleet.ImageRef) *boot {
 	}
 	m.halt()
 	b := &boot{id: fmt.Sprintf("%s-boot%d", m.name, len(m.boots)+1), began: w.now, image: kexec}
+	b.byFirmware = kexec.IsZero()
 	b.afterFault = m.troubled > 0 && m.troubled == w.now
 	m.boots, m.powered, m.up = append(m.boots, b), true, true
 	w.logf("%s begins: %s", b.id, cause)
 	w.start(&m.tasks, func() {
+		if m.broken {
+			m.trouble("hangs in its firmware")
+			m.up, b.dead = false, true
+			return
+		}
 		if kexec.IsZero() {
 			m.runFirmware(b)
 		}
@@ -130,6 +175,7 @@ func (m *machine) runFirmware(b *boot) {
 	w := m.world
 	w.sleep(m.firmware)
 	m.broadcast(fleet.PhaseDHCP)
+	b.heard = cmp.Or(b.heard, w.now)
 	m.request(b, func(p *process) { p.observeRequest(m, fleet.PhaseLoader) })
 	w.sleep(w.between(0, 3*time.Second))
 	m.broadcast(fleet.PhaseLoader) // iPXE asks for an address again
@@ -189,52 +235,4 @@ func (m *machine) request(b *boot, serve func(*process)) fleet.State {
 func (m *machine) server(b *boot) *controller {
 	all := m.world.controllers
 	return all[(int(m.mac[5])+b.server)%len(all)]
-}
-
-// switchMachines implements machines.Environment.Switch. BMCs are on a network of their own, which stays whole.
-func (p *process) switchMachines(
-	ctx context.Context, machines []power.Machine, a power.Action, _ func(int),
-) (results []power.Result) {
-	w := p.world
-	for _, one := range machines {
-		m, result := w.machine(one.Node), power.Result{Node: one.Node, State: power.StateOn}
-		switch w.sleep(w.between(0, 100*time.Millisecond)); {
-		case ctx.Err() != nil:
-			result = power.Result{Node: m.name, Error: ctx.Err().Error()}
-		case m.bmcDown:
-			result = power.Result{Node: m.name, Error: bmcSilent}
-		case a == power.Off:
-			w.expectDown(m, offWithin, nodestate.DownOff)
-			m.trouble("is switched off through " + p.name)
-			m.halt()
-			m.powered, m.present().switchedOffBy, result.State = false, p, power.StateOff
-			p.power.Stopping(ctx, one)
-			p.power.Finished(ctx, one, a, power.StateOff)
-		case a == power.On && m.powered:
-		default:
-			if api.EventOf(ctx, events.KindPower).User == "" {
-				w.checkReboot(m, rolloutOf(p.state, m.name), "a power cycle by "+p.name)
-			}
-			m.reset(fmt.Sprintf("power %s through %s", a, p.name), fleet.ImageRef{}).ordered = true
-			p.power.Started(one, p.clock.now(), "")
-		}
-		p.wakePeers()
-		results = append(results, result)
-	}
-	if len(machines) > 0 {
-		w.sleep(w.between(0, 4*time.Second)) // until the BMCs show the new state
-	}
-	return results
-}
-
-const bmcSilent = "no answer from its BMC"
-
-// rolloutOf returns the rollout of a node that has changed last.
-func rolloutOf(state fleet.State, node string) (last fleet.Rollout) {
-	for r := range state.Rollouts() {
-		if r.Revision >= last.Revision && slices.Contains(slices.Concat(r.Waves...), node) {
-			last = r
-		}
-	}
-	return last
 }

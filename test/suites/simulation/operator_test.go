@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -13,7 +14,11 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
-const operatorName = "operator/mia"
+// The operator has two names, so that a BMC can tell plain commands from operations.
+const (
+	operatorName  = "operator/mia"
+	plainOperator = "operator/ben"
+)
 
 // command runs do in the process of any controller, as a request to its API does. It blocks, and repeats do elsewhere
 // until that succeeds.
@@ -32,7 +37,7 @@ func (w *world) command(do func(*process) error) {
 
 // switchNodes is samara power.
 func (w *world) switchNodes(a power.Action, machines []*machine) {
-	ctx := api.WithAuthor(context.Background(), operatorName)
+	ctx := api.WithAuthor(context.Background(), plainOperator)
 	w.command(func(p *process) error {
 		_, err := p.power.Do(ctx, api.PowerRequest{Nodes: namesOf(machines), Action: a}, func(api.Progress) {})
 		return err
@@ -65,16 +70,33 @@ func (w *world) change(build func(*process) (fleet.Command, error)) {
 	})
 }
 
-// operate is the work of a day: a cold start, and then a rollout.
+// operate is the work of a day: a cold start, and then a rollout, or several operations at once.
 func (w *world) operate() {
-	if w.chance(0.2) {
+	switch {
+	case w.chance(0.2):
 		for _, m := range w.machines {
 			m.reset("the power is back", fleet.ImageRef{})
 		}
-	} else {
+	case w.scenario.operated && w.chance(0.4):
+		w.startOperation(rollout.OperationRequest{Purpose: fleet.PurposePowerOn}, w.machines)
+	default:
 		w.switchNodes(power.On, w.machines)
 	}
 	w.sleep(w.between(20*time.Second, 2*time.Minute) + w.scenario.firmware)
+	if !w.scenario.operated {
+		w.rollOut()
+		return
+	}
+	chores := []func(){w.rollOut, w.maintain, w.maintain, w.powerDown, w.reboot, w.burnIn, w.stopCluster}
+	for _, chore := range someOf(w, chores) {
+		w.start(&w.operator, func() {
+			w.sleep(w.between(0, w.scenario.faultsFor/2))
+			chore()
+		})
+	}
+}
+
+func (w *world) rollOut() {
 	q := rollout.RolloutRequest{
 		Name:        "upgrade",
 		Image:       newImage(),
@@ -89,20 +111,114 @@ func (w *world) operate() {
 		q.Name, q.Image, q.Rollback = "reboot", fleet.ImageRef{}, false
 	}
 	w.change(func(p *process) (fleet.Command, error) {
-		cluster := rollout.Cluster{State: p.state, Latest: p.journal.Latest(), Ran: p.journal.LastImage, Now: p.clock.now()}
-		plan, err := cluster.Plan(q, func(string) ([]string, error) { return namesOf(w.machines), nil })
+		plan, err := p.cluster().Plan(q, func(string) ([]string, error) { return namesOf(w.machines), nil })
 		return fleet.StartRollout{Rollout: plan}, err
 	})
+	w.interfere(q.Name)
+}
+
+// interfere sometimes pauses and resumes an operation, or aborts it.
+func (w *world) interfere(name string) {
+	var states []fleet.RolloutState
 	if w.chance(0.2) {
-		for _, state := range []fleet.RolloutState{fleet.RolloutPaused, fleet.RolloutRunning} {
-			w.sleep(w.between(0, time.Minute))
-			w.setRollout(q.Name, state)
-		}
+		states = []fleet.RolloutState{fleet.RolloutPaused, fleet.RolloutRunning}
+	}
+	if w.scenario.operated && w.chance(0.15) {
+		states = append(states, fleet.RolloutAborted)
+	}
+	for _, state := range states {
+		w.sleep(w.between(0, time.Minute))
+		w.setRollout(name, state)
 	}
 }
 
 func (w *world) setRollout(name string, state fleet.RolloutState) {
-	w.change(func(*process) (fleet.Command, error) { return fleet.SetRollout{Name: name, State: state}, nil })
+	w.change(func(p *process) (fleet.Command, error) {
+		set := fleet.SetRollout{Name: name, State: state}
+		if r, _ := p.state.Rollout(name); r.Purpose.IsClusterWide() && state == fleet.RolloutRunning {
+			set.Epoch = p.rollouts.Epoch.Name()
+		}
+		return set, nil
+	})
+}
+
+// startOperation starts an operation on some machines, and returns its name.
+func (w *world) startOperation(q rollout.OperationRequest, machines []*machine) string {
+	w.operations++
+	name := fmt.Sprintf("%s-%d", q.Purpose, w.operations)
+	q.Timeout = w.scenario.firmware + w.between(3*time.Minute, 5*time.Minute)
+	w.change(func(p *process) (fleet.Command, error) {
+		plan, _, err := p.cluster().PlanOperation(q, func(string) ([]string, error) { return namesOf(machines), nil })
+		plan.Name = name
+		return fleet.StartRollout{Rollout: plan}, err
+	})
+	return name
+}
+
+// carryOut starts an operation, and mostly waits for some minutes until it has ended. It resumes one that has paused.
+func (w *world) carryOut(q rollout.OperationRequest, machines []*machine) {
+	name := w.startOperation(q, machines)
+	w.interfere(name)
+	for end := w.now + w.between(0, 10*time.Minute); w.now < end; w.sleep(w.between(0, 20*time.Second)) {
+		switch r, exists := w.log.committed.State().Rollout(name); {
+		case !exists || r.State.Ended():
+			return
+		case r.State == fleet.RolloutPaused && w.chance(0.2):
+			w.setRollout(name, fleet.RolloutRunning)
+		}
+	}
+}
+
+// someMachines returns a rack, one or two machines, the storage, or many.
+func (w *world) someMachines() []*machine {
+	two := slices.Compact([]*machine{pick(w, w.machines), pick(w, w.machines)})
+	servers := someOf(w, w.machines[:storageMachines])
+	return pick(w, [][]*machine{w.someRack(), two, two[:1], servers, someOf(w, w.machines)})
+}
+
+func (w *world) maintain() {
+	some := w.someMachines()
+	q := rollout.OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Reason: "new fans"}
+	q.Power = pick(w, []power.Action{"", power.Off})
+	if w.carryOut(q, some); w.chance(0.8) {
+		w.sleep(w.between(0, 2*time.Minute))
+		w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposeMaintenanceEnd, BurnIn: w.chance(0.3)}, some)
+	}
+}
+
+func (w *world) powerDown() {
+	some, how := w.someMachines(), pick(w, []power.Action{power.Soft, power.Off})
+	if w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposePowerOff, Power: how}, some); w.chance(0.8) {
+		w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposePowerOn}, some)
+	}
+}
+
+func (w *world) reboot() {
+	how := pick(w, []power.Action{"", power.Cycle, power.Reset})
+	w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposeReboot, Power: how}, w.someMachines())
+}
+
+func (w *world) burnIn() {
+	w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposeBurnIn, WaveSize: 4}, w.someMachines())
+}
+
+// stopCluster stops and starts the cluster, often with the controllers, and resumes what the stop has paused.
+func (w *world) stopCluster() {
+	if !w.calm && w.chance(0.3) {
+		w.after(w.between(0, 3*time.Minute), func() {
+			if w.now < w.scenario.faultsFor-2*time.Second {
+				w.inject(allKilled)
+				w.restart(w.processes()...)
+			}
+		})
+	}
+	w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposeClusterStop, NoDrain: w.chance(0.2)}, nil)
+	w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposeClusterStart}, nil)
+	for r := range w.log.committed.State().Operations() {
+		if strings.HasPrefix(r.Reason, "paused by operation") && w.chance(0.7) {
+			w.setRollout(r.Name, fleet.RolloutRunning)
+		}
+	}
 }
 
 // switchOffOnPurpose switches a machine off, and perhaps on again.
@@ -122,19 +238,20 @@ func (w *world) repair() {
 	for _, c := range w.controllers {
 		w.setClock(c, 0)
 	}
-	for r := range w.log.committed.State().Rollouts() {
+	for r := range w.log.committed.State().Operations() {
 		if !r.State.Ended() {
 			w.setRollout(r.Name, fleet.RolloutAborted)
 		}
 	}
-	isWell := func(m *machine) bool { return m.isUp() && !m.isSick(m.present()) }
-	broken := slices.DeleteFunc(slices.Clone(w.machines), isWell)
+	broken := slices.DeleteFunc(slices.Clone(w.machines), (*machine).isReady)
 	for _, m := range w.machines {
-
-		m.unfit, m.firmware = false, min(m.firmware, 30*time.Second)
+		m.unfit, m.defective, m.broken, m.firmware = false, false, false, min(m.firmware, 30*time.Second)
 	}
 	if len(broken) > 0 {
 		w.switchNodes(power.Cycle, broken)
+	}
+	if len(w.machinesWith(func(m *machine) bool { return m.maintained > 0 })) > 0 {
+		w.startOperation(rollout.OperationRequest{Purpose: fleet.PurposeMaintenanceEnd}, w.machines)
 	}
 }
 

@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -17,8 +18,16 @@ type replicatedLog struct {
 	committed statetest.Store
 	leader    *process      // of the newest term; nil during an election
 	electing  bool          // an election is due
-	tail      []fleet.Entry // that a leader without a quorum has taken; the next one may commit them
+	tail      []proposal    // that a leader without a quorum has taken; the next one may commit them
 	busyUntil time.Duration // when the last entry under way is committed
+}
+
+// A proposal is an entry, with the truth about the process that has proposed it.
+type proposal struct {
+	fleet.Entry
+	decision
+	lineage    time.Duration
+	acquainted bool // it has had the time to exchange heartbeats with those that it reaches
 }
 
 // proposeTimeout is how long a controller waits for the outcome of an entry.
@@ -100,10 +109,14 @@ func (l *replicatedLog) replicate() {
 }
 
 // commit appends an entry, and has the leader apply it.
-func (l *replicatedLog) commit(e fleet.Entry) (fleet.Revision, error) {
-	revision, err := l.committed.Propose(context.Background(), e)
-	l.logf("commit %s %+v: %v", e.Command.Kind(), e.Command, err)
-	l.noteWaves(l.committed.State())
+func (l *replicatedLog) commit(e proposal) (fleet.Revision, error) {
+	before := l.committed.State()
+	revision, err := l.committed.Propose(context.Background(), e.Entry)
+	if l.trace != nil {
+		command, _ := json.Marshal(e.Command) // the log has just encoded it
+		l.logf("commit %d %s %s: %v", revision, e.Command.Kind(), command, err)
+	}
+	l.noteCommit(e, before, l.committed.State())
 	l.leader.apply(l.committed.State())
 	l.replicate()
 	return revision, err
@@ -129,13 +142,14 @@ type replica struct {
 func (r replica) State() fleet.State { return r.process.state }
 
 // Propose blocks the running task as raftstore.Store.Propose does.
-func (r replica) Propose(_ context.Context, e fleet.Entry) (revision fleet.Revision, err error) {
+func (r replica) Propose(_ context.Context, entry fleet.Entry) (revision fleet.Revision, err error) {
 	p, l := r.process, r.process.world.log
 	leader := l.leaderOf(p)
 	if leader == nil {
 		l.sleep(time.Second)
 		return 0, fleet.ErrNotLeader
 	}
+	e := proposal{entry, l.decide(l.now), p.lineage, l.now > l.reconnected+heartbeats*time.Second}
 	if step, ok := e.Command.(fleet.StepRollout); ok {
 		l.checkStep(p, step)
 	}

@@ -12,15 +12,6 @@ import (
 // firmwareTimeout is how long a machine may be silent after a reboot, before a rollout rightly reboots it again.
 const firmwareTimeout = 20 * time.Minute
 
-// noteWaves records the true time of the waves that have begun with a state.
-func (w *world) noteWaves(state fleet.State) {
-	for r := range state.Rollouts() {
-		if len(w.waves[r.Name]) < r.Wave() {
-			w.waves[r.Name] = append(w.waves[r.Name], w.now)
-		}
-	}
-}
-
 // waveBegan returns when the wave of a node truly began, and false if it has not.
 func (w *world) waveBegan(r fleet.Rollout, node string) (time.Duration, bool) {
 	for i, at := range w.waves[r.Name] {
@@ -40,17 +31,16 @@ func (m *machine) hasTarget(r fleet.Rollout, b *boot) bool {
 	return ok && len(b.phases) > 0 && b.phases[0].at >= began // its kernel has started since
 }
 
-// checkReboot is called when a rollout ends the present boot of a machine. A second reboot is right only if the first
+// checkReboot is called when an operation ends a boot of a machine. A second reboot is right only if the first
 // did not help: the machine has had a fault since, stayed away for too long, or was served by a controller that was cut
 // off and did not know of the wave.
-func (w *world) checkReboot(m *machine, r fleet.Rollout, how string) {
-	first, again := m.rebootedBy[r.Name]
-	m.rebootedBy[r.Name] = w.now
-	b := m.present()
-	stale := !b.image.IsZero() && !r.Image.IsZero() && b.image != r.Image
+func (w *world) checkReboot(m *machine, o *order, how string) {
+	first, b := o.rebooted, m.present()
+	o.rebooted = w.now
+	stale := !b.image.IsZero() && !o.Image.IsZero() && b.image != o.Image
 	lost := !b.reported && w.now-first > firmwareTimeout
-	if again && b.began >= first && !m.wasTroubled(first) && !stale && !lost {
-		w.fail(rebootedTwice, "rollout %s ends %s by %s, %s after its first reboot", r.Name, b.id, how, w.now-first)
+	if first > 0 && b.began >= first && !m.wasTroubled(first) && !stale && !lost {
+		w.fail(rebootedTwice, "%s ends %s by %s, %s after its first reboot", o, b.id, how, w.now-first)
 	}
 }
 
@@ -65,9 +55,10 @@ func (w *world) checkStep(p *process, step fleet.StepRollout) {
 			w.fail(reasonUntrue, "%s fails %s in rollout %s: %s", p.name, m.present().id, r.Name, step.Failed[node])
 		}
 	}
+	endsWave := r.Purpose == "" && (step.Begin > 0 || step.State == fleet.RolloutDone)
 	for _, node := range r.Waves[r.Wave()-1] {
 		m := w.machine(node)
-		if step.State != fleet.RolloutPaused && step.Failed[node]+r.Failed[node] == "" && m.isAwaited(p, r) {
+		if endsWave && step.Failed[node]+r.Failed[node] == "" && m.isAwaited(p, r) {
 			w.fail(nodeSkipped, "%s ends wave %d of rollout %s without %s", p.name, r.Wave(), r.Name, m.present().id)
 		}
 	}
@@ -97,9 +88,22 @@ func (m *machine) wasHidden(p *process, since time.Duration) bool {
 func (m *machine) deserves(p *process, r fleet.Rollout, reason string) bool {
 	w := m.world
 	began, _ := w.waveBegan(r, m.name)
+	if r.Progress[m.name].Stage.UnderWay() {
+		began = m.staged
+	}
 	switch {
 	case reason == sickness:
 		return slices.ContainsFunc(m.boots, m.isSick)
+	case strings.HasPrefix(reason, "its agent is of an earlier release"):
+		return m.oldAgent
+	case strings.HasSuffix(reason, "a repair never switches a machine on"):
+		return m.switchedOff > 0
+	case strings.HasPrefix(reason, "it does not report"):
+		return m.wasHidden(p, began-knownWithin)
+	case strings.HasPrefix(reason, "it has booted without its burn-in"):
+		return !w.wasUndisturbed(began - knownWithin)
+	case strings.HasPrefix(reason, "its scheduler has not taken it back"):
+		return !m.isReady() || m.wasDown(began) || !w.wasUndisturbed(began) || w.slurm.outage > began
 	case strings.HasSuffix(reason, bmcSilent):
 		return m.wasTroubled(began)
 	case strings.HasSuffix(reason, "stopped reporting"):
@@ -107,7 +111,7 @@ func (m *machine) deserves(p *process, r fleet.Rollout, reason string) bool {
 	case strings.HasPrefix(reason, "not ready within"):
 		hadItsChance := w.now-began >= r.Timeout-maxLateness // a leader's time is that of its proposal
 		hindered := m.wasDown(began-knownWithin) || !w.wasUndisturbed(began-knownWithin)
-		return hadItsChance && hindered && !m.isKnownToBeDone(p, r)
+		return hadItsChance && hindered && (r.Purpose != "" || !m.isKnownToBeDone(p, r))
 	}
 	return false
 }
@@ -121,15 +125,6 @@ func (m *machine) isAwaited(p *process, r fleet.Rollout) bool {
 	}
 	wasDone := slices.ContainsFunc(m.boots, func(b *boot) bool { return b.ready > 0 && m.hasTarget(r, b) })
 	wasUp := slices.ContainsFunc(m.boots, func(b *boot) bool { return b.ready > 0 && b.ready < began-knownWithin })
-	return !wasDone && wasUp && !m.wasHidden(p, began-knownWithin) && !m.present().draining
-}
-
-// runningRollout returns a rollout that has neither ended nor paused.
-func (w *world) runningRollout() (fleet.Rollout, bool) {
-	for r := range w.log.committed.State().Rollouts() {
-		if r.State == fleet.RolloutRunning {
-			return r, true
-		}
-	}
-	return fleet.Rollout{}, false
+	isBusy := m.present().draining || r.Progress[m.name].Stage.UnderWay() && r.Wave() < len(r.Waves)
+	return !wasDone && wasUp && !isBusy && !m.wasHidden(p, began-knownWithin) && m.maintainedUntil(m.world.now) <= began
 }

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 var (
@@ -32,13 +33,16 @@ func (w *world) run() {
 	for _, c := range w.controllers {
 		c.start()
 	}
+	w.slurm.run()
 	w.start(&w.operator, w.operate)
 	w.pass(w.scenario.faultsFor)
 	w.endFaults()
-	if !w.settle() {
+	if !w.settle() || !w.eventually(w.compare) {
 		return
 	}
-	w.eventually(w.compare)
+	for _, r := range w.runningOperations() {
+		w.note(r, "blocked")
+	}
 	if m := pick(w, w.machines); m.isUp() && w.chance(0.3) {
 		m.die("loses power")
 		w.pass(deadWithin)
@@ -49,40 +53,71 @@ func (w *world) run() {
 	}
 }
 
-// settle lets time pass until the operator is idle, no rollout runs and no machine boots. It reports false if a rollout
-// hangs: its wave has had its timeout since the faults ended, and another one for a new leader.
-func (w *world) settle() bool {
-	isBusy := func(m *machine) bool { return m.up && (!m.isUp() || m.present().draining) }
-	for calm := w.now; ; {
-		w.pass(5 * time.Second)
-		r, running := w.runningRollout()
-		if !running && w.isIdle() && !slices.ContainsFunc(w.machines, isBusy) {
-			return true
-		}
-		since := slices.Max(append([]time.Duration{calm}, w.waves[r.Name]...))
-		if running && w.now-since > 2*r.Timeout+knownWithin || w.now-since > 2*time.Hour {
-			w.fail(rolloutHangs, "rollout %s is in wave %d after %s without faults", r.Name, r.Wave(), w.now-since)
+// isSettled reports whether the operator is idle, no machine boots or stops, and no operation can go on by itself.
+func (w *world) isSettled() bool {
+	isBusy := func(m *machine) bool {
+		b := m.present()
+		return m.up && (!m.isUp() || b.draining || b.rebooting || b.stopping)
+	}
+	running := w.runningOperations()
+	if !w.isIdle() || slices.ContainsFunc(w.machines, isBusy) || len(running) > 0 && w.now-w.lastStep < knownWithin {
+		return false
+	}
+	for r := range w.log.committed.State().Operations() {
+		if r.State == fleet.RolloutPaused && r.HasNodesUnderWay() {
 			return false
 		}
 	}
+	return w.waitForPerson(running)
+}
+
+// settle lets time pass until the cluster is settled. It reports false if an operation hangs: no step has been made for
+// the longest job and burn-in, a timeout, and another one for a new leader.
+func (w *world) settle() bool {
+	for calm := w.now; !w.isSettled(); w.pass(10 * time.Second) {
+		var names []string
+		patience := 2 * time.Hour
+		for i, r := range w.runningOperations() {
+			if i == 0 {
+				patience = 0
+			}
+			names, patience = append(names, r.Name), max(patience, 2*r.Timeout+knownWithin)
+		}
+		if w.scenario.operated { // a repair also waits for the scheduler, and a boot without an operation for the pace
+			patience += w.scenario.longestJob + slowestBoot
+		}
+		if quiet := w.now - max(calm, w.lastStep); quiet > patience {
+			w.fail(operationHangs, "%s after %s without faults and steps: %s", names, quiet, w.describeWaits())
+			return false
+		}
+	}
+	return true
+}
+
+func (w *world) describeWaits() (text string) {
+	for _, v := range w.log.leader.cluster().ViewsOf(rollout.IsActive) {
+		text += fmt.Sprintf("%s waits for %v, stalled by %q; ", v.Name, v.Waits, v.Stalled)
+	}
+	return text
 }
 
 // eventually lets time pass until compare finds nothing. A dead node with an old agent takes fleet.SilentAfter to be
-// noticed, and the message about it may wait for another controller to send it.
-func (w *world) eventually(compare func() violations) {
-	end := w.now + fleet.SilentAfter + 5*time.Minute
-	for pause := 10 * time.Second; ; pause = min(2*pause, time.Minute) {
-		w.pass(pause)
+// noticed, and the message about it may wait for another controller to send it. A repair may begin meanwhile.
+func (w *world) eventually(compare func() violations) bool {
+	for pause, since := 10*time.Second, w.now; ; pause = min(2*pause, time.Minute) {
+		if w.pass(pause); !w.settle() {
+			return false
+		}
 		found := compare()
 		if len(found) == 0 {
 			w.logf("all controllers agree with the truth")
-			return
+			return true
 		}
-		if w.now > end {
+		if w.now > max(since, w.lastStep)+fleet.SilentAfter+5*time.Minute {
 			for _, v := range found {
 				w.fail(v.check, "%s", v.detail)
 			}
-			return
+			return true
 		}
 	}
 }
@@ -91,6 +126,7 @@ func (w *world) eventually(compare func() violations) {
 type outcome struct {
 	violations  violations
 	injected    map[fault]int
+	happened    map[happening]int
 	controllers int
 	lasted      time.Duration
 }
@@ -104,7 +140,7 @@ func simulate(seed uint64, trace io.Writer) (o outcome) {
 		}
 		w.logf("the end, after %d timers; the next random number is %d", w.count, w.rand.Uint64())
 		w.stop()
-		o = outcome{w.violations, w.injected, len(w.controllers), w.now}
+		o = outcome{w.violations, w.injected, w.happened, len(w.controllers), w.now}
 	}()
 	w.run()
 	return o
@@ -137,7 +173,7 @@ func TestControllersEndWithTheTruth(t *testing.T) {
 	const shown = 3 // violations of each check
 	failed, injected, seedsWith := map[check][]uint64{}, map[fault]int{}, map[fault]int{}
 	var lasted time.Duration
-	bySize := map[int]int{}
+	bySize, happened := map[int]int{}, map[happening]int{}
 	for i, o := range all {
 		seed := from + uint64(i)
 		for _, v := range o.violations {
@@ -149,6 +185,9 @@ func TestControllersEndWithTheTruth(t *testing.T) {
 			injected[f] += n
 			seedsWith[f]++
 		}
+		for h, n := range o.happened {
+			happened[h] += n
+		}
 		lasted += o.lasted
 		bySize[o.controllers]++
 	}
@@ -159,10 +198,33 @@ func TestControllersEndWithTheTruth(t *testing.T) {
 	for _, f := range slices.Sorted(maps.Keys(injected)) {
 		fmt.Fprintf(&report, "%-40s %10d %8d\n", f, injected[f], seedsWith[f])
 	}
+	report.WriteString(tabulate(happened))
 	for _, c := range slices.Sorted(maps.Keys(failed)) {
 		fmt.Fprintf(&report, "FAILED in %d seeds: %s: %v\n", len(failed[c]), c, failed[c][:min(len(failed[c]), 20)])
 	}
 	t.Log(report.String())
+}
+
+// tabulate returns a table with a row for each kind of operation.
+func tabulate(happened map[happening]int) string {
+	columns := []string{
+		"started", "done", "paused", "resumed", "aborted", "blocked", "paused by an outage",
+		"nodes done", "nodes skipped", "nodes failed", "power cut",
+	}
+	kinds := map[string]bool{}
+	for h := range happened {
+		kinds[h.kind] = true
+	}
+	var table strings.Builder
+	fmt.Fprintf(&table, "%-18s  %s\n", "operation", strings.Join(columns, "  "))
+	for _, kind := range slices.Sorted(maps.Keys(kinds)) {
+		fmt.Fprintf(&table, "%-18s", kind)
+		for _, what := range columns {
+			fmt.Fprintf(&table, "  %*d", len(what), happened[happening{kind, what}])
+		}
+		table.WriteString("\n")
+	}
+	return table.String()
 }
 
 func TestASeedRepeatsExactly(t *testing.T) {

@@ -18,13 +18,16 @@ type world struct {
 	scheduler
 	rand     *rand.Rand // the only source of randomness
 	scenario scenario
+	site     site
 	trace    io.Writer // nil if nobody reads it
 
 	log         *replicatedLog
 	controllers []*controller
 	machines    []*machine
+	slurm       *slurm
 	receiver    receiver
 	operator    group
+	operations  int // that the operator has started
 	weather     weather
 	newTopology signal
 	expired     context.Context // for calls that must not wait
@@ -35,6 +38,8 @@ type world struct {
 
 // A scenario is what a seed chooses before the cluster starts.
 type scenario struct {
+	operated         bool // the site has limits, and the operator runs all kinds of operations
+	longestJob       time.Duration
 	firmware         time.Duration // of the slowest machine
 	faultsFor        time.Duration
 	probeInterval    time.Duration // between two steps of a prober
@@ -64,10 +69,21 @@ func newWorld(seed uint64, trace io.Writer) *world {
 		probeInterval:    pick(w, []time.Duration{liveness.StepInterval, 2 * time.Second, 5 * time.Second, 5 * time.Second}),
 		observationPause: w.between(20*time.Millisecond, 500*time.Millisecond),
 	}
-	if w.chance(0.08) {
+	w.scenario.operated, w.scenario.longestJob = w.chance(0.7), time.Minute
+	if w.scenario.operated {
+		w.site = w.chooseSite()
+		w.scenario.longestJob = pick(w, []time.Duration{20 * time.Second, time.Minute, time.Minute, 5 * time.Minute})
+	}
+	isPaced := w.site.rackPace+w.site.clusterPace > 0
+	if w.chance(0.08) && (!isPaced || w.chance(0.2)) { // slow firmware at a pace takes hours
 		w.scenario.firmware = min(w.between(2*time.Minute, 18*time.Minute), 15*time.Minute)
 	}
 	w.scenario.faultsFor = w.between(3*time.Minute, 8*time.Minute) + 2*w.scenario.firmware
+	if w.scenario.operated {
+		w.scenario.faultsFor += 5 * time.Minute
+	}
+	w.slurm = &slurm{host: newHost("slurm"), world: w, patience: w.between(20*time.Second, 100*time.Second)}
+	w.slurm.up = true
 	for i := range pick(w, []int{3, 3, 5}) {
 		name := fmt.Sprint("head", i+1)
 		clock := newClock(&w.scheduler, w.between(time.Hour, 1000*time.Hour))
@@ -75,14 +91,23 @@ func newWorld(seed uint64, trace io.Writer) *world {
 	}
 	oldAgents, drains := pick(w, []float64{0, 0, 0.2}), pick(w, []float64{0, 0.3})
 	unfit := pick(w, []float64{0, 0, 0, 0.2})
+	scheduled, burnsIn := 0.0, 0.0
+	if w.scenario.operated {
+		scheduled, burnsIn = pick(w, []float64{0, 0.7, 1, 1}), pick(w, []float64{0, 0.5})
+	}
 	for i := range 20 + w.rand.IntN(3) {
-		m := &machine{host: newHost(fmt.Sprintf("n%02d", i+1)), world: w, rebootedBy: map[string]time.Duration{}}
+		m := &machine{host: newHost(fmt.Sprintf("n%02d", i+1)), world: w, profile: compute}
 		m.mac, m.address = fleet.MAC{2, 0, 0, 0, 0, byte(i + 1)}, netip.AddrFrom4([4]byte{10, 0, 0, byte(101 + i)})
 		m.rack = fmt.Sprint("r", i%4+1)
 		m.firmware = pick(w, []time.Duration{w.scenario.firmware, w.between(0, w.scenario.firmware)})
 		m.oldAgent, m.unfit = w.injects(agentOld, oldAgents), w.injects(healthFails, unfit)
-		if w.chance(drains) {
-			m.jobs = w.between(time.Second, time.Minute)
+		m.drains, m.scheduled = w.chance(drains), w.chance(scheduled)
+		if i < storageMachines {
+			m.profile = storage
+		}
+		if !m.oldAgent && w.chance(burnsIn) {
+			longest := pick(w, []time.Duration{30 * time.Second, 30 * time.Second, 5 * time.Minute})
+			m.burnIn = w.between(time.Second, longest)
 		}
 		if m.firmware < time.Second {
 			w.inject(firmwareInstant)
@@ -92,7 +117,7 @@ func newWorld(seed uint64, trace io.Writer) *world {
 		w.machines = append(w.machines, m)
 	}
 	w.configure()
-	w.logf("%d controllers, %d machines, %+v", len(w.controllers), len(w.machines), w.scenario)
+	w.logf("%d controllers, %d machines, %+v, %+v", len(w.controllers), len(w.machines), w.scenario, w.site)
 	return w
 }
 
@@ -113,8 +138,15 @@ func (w *world) configure() {
 		n := fleet.Node{Name: m.name}
 		n.Image, n.Rack, n.BMC.Template = oldImage(), m.rack, "bmc"
 		n.Interfaces = []fleet.Interface{{Name: "eth0", MAC: m.mac, IP: m.address}}
-		if m.jobs > 0 {
+		n.Profiles = []string{everything, m.profile}
+		if m.drains {
 			n.Drain = "wait-for-jobs"
+		}
+		if m.scheduled {
+			n.Scheduler = fleet.SchedulerSlurm
+		}
+		if m.burnIn > 0 {
+			n.BurnIn = map[string]string{"stress": "stress-ng"}
 		}
 		nodes = append(nodes, n)
 	}
@@ -123,12 +155,16 @@ func (w *world) configure() {
 		v := fleet.ImageVersion{Root: blob, Torrent: blob, Kernel: blob, Initramfs: blob, Arch: "amd64", KernelRelease: "6.1"}
 		return fleet.AddImageVersion{Image: oldImage().Name, Version: v, Holders: holders}
 	}
+	var settings fleet.ClusterSettings
+	settings.Limits = fleet.Limits{MaxStarting: w.site.clusterPace, Repair: w.site.repair}
 	network := fleet.Network{Name: "boot", Subnet: netip.MustParsePrefix("10.0.0.0/24"), DHCP: fleet.DHCPFull}
 	for _, c := range []fleet.Command{
 		fleet.InitCluster{Cluster: cluster, Networks: []fleet.Network{network}},
 		image(1),
 		image(2),
+		fleet.Put(w.site.profiles()...),
 		fleet.Put(nodes...),
+		fleet.Put(settings),
 		fleet.SetWebhook{Name: webhookName, Severity: fleet.SeverityWarning, Sealed: key},
 	} {
 		_, err := w.log.committed.Propose(context.Background(), fleet.Entry{Command: c, At: epoch().Add(-time.Hour)})
@@ -155,7 +191,13 @@ func (w *world) topologyChanged() {
 	for _, p := range w.processes() {
 		p.watchPeers()
 	}
-	w.disturbed = w.now
+	if len(w.processes()) == 0 {
+		w.allOff = w.now
+	}
+	for beat := range heartbeats {
+		w.after(time.Duration(beat)*time.Second+w.between(0, time.Second), w.exchangeEpochs)
+	}
+	w.disturbed, w.reconnected = w.now, w.now
 	w.log.reconsider()
 	w.newTopology.raise()
 }

@@ -1,0 +1,157 @@
+package simulation
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+const (
+	bmcSilent = "no answer from its BMC"
+
+	// softTimeout is how long a request for a shutdown waits until the power is off.
+	softTimeout = time.Minute
+)
+
+// switchMachines implements machines.Environment.Switch. BMCs are on a network of their own, which stays whole.
+func (p *process) switchMachines(
+	ctx context.Context, machines []power.Machine, a power.Action, _ func(int),
+) (results []power.Result) {
+	w, state := p.world, p.state
+	for _, one := range machines {
+		m, result := w.machine(one.Node), power.Result{Node: one.Node}
+		switch w.sleep(w.between(0, 100*time.Millisecond)); {
+		case ctx.Err() != nil:
+			result.Error = ctx.Err().Error()
+		case m.bmcDown:
+			result.Error = bmcSilent
+		case api.EventOf(ctx, events.KindPower).User == plainOperator || a == power.Status:
+			result.State = p.switchMachine(ctx, one, a, nil)
+		default:
+			result.State = p.switchMachine(ctx, one, a, m.orderIn(state))
+		}
+		p.wakePeers()
+		results = append(results, result)
+	}
+	if a == power.Soft {
+		p.awaitShutdowns(ctx, machines, results)
+	} else if len(machines) > 0 && a != power.Status {
+		w.sleep(w.between(0, 4*time.Second)) // until the BMCs show the new state
+	}
+	return results
+}
+
+// switchMachine is what a BMC does, and what the process records of it. o is nil for a plain command.
+func (p *process) switchMachine(ctx context.Context, one power.Machine, a power.Action, o *order) power.State {
+	w := p.world
+	m, cause := w.machine(one.Node), fmt.Sprintf("power %s through %s", a, p.name)
+	switch {
+	case a == power.Status && !m.powered:
+		p.power.Finished(ctx, one, a, power.StateOff)
+	case a == power.Status, a == power.On && m.powered:
+	case a == power.Off, a == power.Soft && !m.powered:
+		w.logf("%s: %s", m.name, cause)
+		if o == nil {
+			w.expectDown(m, offWithin, nodestate.DownOff)
+			m.noteLoss(true, loss{sudden: true})
+			m.trouble("is switched off")
+		} else {
+			m.stopFor(o)
+		}
+		if m.powered {
+			p.power.Stopping(ctx, one)
+		}
+		m.switchOff()
+		m.present().switchedOffBy = p
+		p.power.Finished(ctx, one, a, power.StateOff)
+	case a == power.Soft:
+		w.logf("%s: %s", m.name, cause)
+		m.pressButton(o)
+		p.power.Stopping(ctx, one)
+	default:
+		if o == nil {
+			m.reset(cause, fleet.ImageRef{}).ordered = true
+		} else {
+			p.restartFor(m, o, a, cause)
+		}
+		m.present().heard = w.now
+		p.power.Started(one, p.clock.now(), "")
+	}
+	if m.powered {
+		return power.StateOn
+	}
+	return power.StateOff
+}
+
+// restartFor switches a machine on, resets it or cycles its power for an operation.
+func (p *process) restartFor(m *machine, o *order, a power.Action, cause string) {
+	w := p.world
+	if o.Purpose == fleet.PurposeRepair {
+		w.note(o.Rollout, "power cut")
+		w.checkRepair(p, m, o)
+	}
+	if a != power.On {
+		w.checkReboot(m, o, "a power cycle by "+p.name)
+	}
+	m.stopFor(o)
+	m.startFor(o, cause, fleet.ImageRef{})
+}
+
+func (m *machine) switchOff() {
+	m.halt()
+	m.powered, m.switchedOff = false, m.world.now
+}
+
+// pressButton has the operating system shut down, if that runs. The agent goes on reporting for some of that time.
+func (m *machine) pressButton(o *order) {
+	w, b := m.world, m.present()
+	b.askedOff = true
+	if !m.runs() {
+		return
+	}
+	m.stopFor(o)
+	hangs := !w.calm && w.injects(shutdownHangs, 0.005)
+	w.after(w.between(0, 20*time.Second), func() {
+		if b.dead {
+			return
+		}
+		if m.halt(); hangs {
+			m.trouble("hangs in its shutdown")
+			return
+		}
+		w.after(w.between(0, 10*time.Second), func() {
+			if m.present() == b {
+				w.logf("%s is off", m.name)
+				m.switchOff()
+			}
+		})
+	})
+}
+
+// awaitShutdowns asks BMCs until their machines are off, and completes the results.
+func (p *process) awaitShutdowns(ctx context.Context, machines []power.Machine, results []power.Result) {
+	w := p.world
+	isOn := func(r power.Result) bool { return r.State == power.StateOn }
+	for end := w.now + softTimeout; w.now < end && ctx.Err() == nil && slices.ContainsFunc(results, isOn); {
+		w.sleep(2 * time.Second)
+		for i, r := range results {
+			if m := w.machine(r.Node); isOn(r) && !m.powered && !m.bmcDown {
+				results[i].State, m.present().switchedOffBy = power.StateOff, p
+				p.power.Finished(ctx, machines[i], power.Soft, power.StateOff)
+				p.wakePeers()
+			}
+		}
+	}
+	for i, r := range results {
+		if isOn(r) {
+			results[i].Error = "it is still on after the request"
+		}
+	}
+}

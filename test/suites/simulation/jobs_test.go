@@ -1,0 +1,235 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	workload "github.com/samara-hpc/samara/internal/node/scheduler"
+)
+
+// A slurm is the host of the workload manager. It runs jobs on the machines that have the setting scheduler or drain.
+type slurm struct {
+	host
+	world    *world
+	patience time.Duration // after which a node that does not answer is lost; after three times that, its job is gone
+	outage   time.Duration // when it last came back from one
+}
+
+// A slurmNode is what slurm has of one machine.
+type slurmNode struct {
+	job *job // nil while it is idle
+
+	reason  string        // of a drain by Samara or by an administrator; "" if it has none
+	foreign time.Duration // since when that drain is an administrator's; 0 if it is not
+	closed  bool          // by its drain command
+
+	daemon   string // the boot whose daemon has registered; "" while none has
+	answered time.Duration
+	lost     bool
+	down     bool          // it was lost for so long that its return must be a resume
+	found    time.Duration // when it last stopped being lost
+}
+
+// A job runs in one boot. Slurm keeps it until it hears of its end, or gives up on the node.
+type job struct {
+	boot        *boot
+	began, ends time.Duration
+}
+
+// hasJob reports whether a job truly runs on the machine.
+func (m *machine) hasJob() bool {
+	j := m.job
+	return j != nil && m.up && j.boot == m.present() && !j.boot.stopping && m.world.now < j.ends
+}
+
+// run looks at all nodes every few seconds.
+func (s *slurm) run() {
+	for _, m := range s.world.machines {
+		if s.up && (m.scheduled || m.drains) {
+			s.poll(m)
+		}
+	}
+	s.world.after(s.world.between(2*time.Second, 8*time.Second), s.run)
+}
+
+// poll asks the daemon of a machine, which starts after the health checks, and gives it a job if it may.
+func (s *slurm) poll(m *machine) {
+	w, b := s.world, m.present()
+	if !s.reaches(&m.host) || !b.passed || b.stopping {
+		silent := w.now - max(m.answered, s.outage)
+		if m.lost = m.lost || silent > s.patience; silent > 3*s.patience {
+			m.job, m.daemon, m.down = nil, "", true
+		}
+		return
+	}
+	if m.lost {
+		m.found = w.now
+	}
+	m.daemon, m.answered, m.lost, m.down = b.id, w.now, false, m.down && m.reason != ""
+	if !m.hasJob() {
+		m.job = nil
+	}
+	if m.job == nil && m.reason == "" && !m.closed && w.chance(0.7) {
+		m.job = &job{b, w.now, w.now + w.between(time.Second, w.scenario.longestJob)}
+		w.checkJob(m)
+	}
+}
+
+// drainByHand drains a node as an administrator does, whose reason replaces any other. The drain may stay for good.
+// It does not end while Samara relies on it, which nothing could make safe.
+func (m *machine) drainByHand() {
+	w := m.world
+	w.logf("an administrator drains %s", m.name)
+	if m.reason, m.foreign = "bad cable", w.now; w.chance(0.5) {
+		w.after(w.between(0, 4*time.Minute), func() {
+			if m.foreign > 0 && w.log.committed.State().Withholds(m.name) == "" {
+				w.logf("the administrator returns %s", m.name)
+				m.reason, m.foreign = "", 0
+			}
+		})
+	}
+}
+
+func (s *slurm) fail() {
+	w := s.world
+	s.up = false
+	w.forAWhile(func() {
+		w.logf("the scheduler is back")
+		s.up, s.outage = true, w.now
+	})
+}
+
+// A slurmClient implements scheduler.Scheduler for one process.
+type slurmClient struct{ *process }
+
+var errSlurmSilent = errors.New("slurmctld does not answer")
+
+// do runs a command. Its connection is never late or repeated, but it may end before or after slurm has acted.
+func (c slurmClient) do(ctx context.Context, serve func()) error {
+	w := c.world
+	travel := func() bool {
+		w.sleep(w.between(time.Millisecond, 500*time.Millisecond))
+		return ctx.Err() == nil && c.reaches(&w.slurm.host) && !w.injects(messageLost, w.weather.lost)
+	}
+	if travel() {
+		if serve(); travel() {
+			return nil
+		}
+	}
+	if ctx.Err() == nil {
+		w.sleep(w.between(0, 20*time.Second))
+	}
+	return errSlurmSilent
+}
+
+func (c slurmClient) Nodes(ctx context.Context) (map[string]workload.Node, error) {
+	nodes := map[string]workload.Node{}
+	err := c.do(ctx, func() {
+		c.askedSlurm = c.world.now
+		for _, m := range c.world.machines {
+			nodes[m.name] = workload.Node{
+				Drained: m.reason != "",
+				Own:     m.reason != "" && m.foreign == 0,
+				Reason:  m.reason,
+				Busy:    m.job != nil,
+				Lost:    m.lost,
+				Daemon:  m.daemon,
+			}
+		}
+	})
+	if err != nil {
+		c.slurmAnswered = min(c.slurmAnswered, c.world.now-viewAge) // that ends the last answer
+		return nil, err
+	}
+	c.slurmAnswered = c.askedSlurm
+	return nodes, nil
+}
+
+func (c slurmClient) Drain(ctx context.Context, nodes []string, reason string) error {
+	return c.do(ctx, func() {
+		c.world.logf("%s drains %s: %s", c.name, nodes, reason)
+		for _, name := range nodes {
+			if m := c.world.machine(name); m.foreign == 0 {
+				m.reason = reason
+			}
+		}
+	})
+}
+
+func (c slurmClient) Return(ctx context.Context, nodes []string) error {
+	w := c.world
+	return c.do(ctx, func() {
+		w.logf("%s returns %s", c.name, nodes)
+		for _, name := range nodes {
+			switch m := w.machine(name); {
+			case m.foreign > 0 && m.foreign < c.askedSlurm:
+				w.fail(foreignDrainEnded, "%s returns %s, which an administrator drained at %s", c.name, name, m.foreign)
+			case m.foreign > 0:
+			case m.down: // it counts as lost until slurm next asks it
+				m.reason, m.down, m.lost = "", false, true
+			default:
+				m.reason = ""
+				w.slurm.poll(m)
+			}
+		}
+	})
+}
+
+// checkJob is called when a job starts on a machine.
+func (w *world) checkJob(m *machine) {
+	state := w.log.committed.State()
+	one, ok := state.Maintenance(m.name)
+	if !ok || one.Stage != "" {
+		return
+	}
+	if m.scheduled || !m.oldAgent && !m.wasOutOfTouch(m.maintained-knownWithin) {
+		w.fail(maintenanceIgnored, "%s gets a job in its maintenance of %s", m.present().id, one.Operation)
+	}
+}
+
+// wasOutOfTouch reports whether, since a time, a partition or a fault may have kept orders from the machine's agent,
+// or its reports from a controller.
+func (m *machine) wasOutOfTouch(since time.Duration) bool {
+	for _, p := range m.world.controllers {
+		for _, c := range m.world.controllers {
+			if m.wasCut(&c.host, since) || p.wasCut(&c.host, since) {
+				return true
+			}
+		}
+	}
+	return m.troubled > 0 && m.troubled >= since
+}
+
+// viewAge is how old the answer of the scheduler may be that a controller acts on.
+const viewAge = time.Minute
+
+// checkJobEnd is called when an operation ends a boot.
+func (w *world) checkJobEnd(m *machine, o *order) {
+	if !m.hasJob() || o.Program()[0] != fleet.StageDrain {
+		return
+	}
+	since := o.decided
+	if o.Purpose == fleet.PurposeRepair { // it asks again before it acts
+		since = w.now
+	}
+	switch {
+	case m.scheduled && (m.lost || m.found > since-viewAge) && m.wasOutOfTouch(since-knownWithin):
+	case !m.scheduled && o.Purpose != fleet.PurposeRepair && m.wasOutOfTouch(since-knownWithin):
+	case !m.scheduled && m.present().ready > since-knownWithin: // no report has shown yet that it can have jobs
+	default:
+		w.fail(jobEnded, "%s ends the job that %s began at %s", o, m.present().id, m.job.began)
+	}
+}
+
+// compareDrains checks that each ready machine takes jobs, unless somebody wants it not to.
+func (w *world) compareDrains(found *violations) {
+	state := w.log.committed.State()
+	for _, m := range w.machines {
+		isOut := m.reason != "" && m.foreign == 0 || m.closed
+		if isOut && m.isReady() && state.Withholds(m.name) == "" {
+			found.add(neverReturned, "%s is ready, and drained: %q", m.present().id, m.reason)
+		}
+	}
+}
