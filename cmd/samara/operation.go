@@ -82,6 +82,10 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 			if errors.Is(err, fleet.ErrNoRoute) {
 				err = fmt.Errorf("%w: that controller's release has no operations; upgrade all controllers", err)
 			}
+			if errors.Is(err, fleet.ErrNotLeader) && cmd.Flags().Lookup(orderedFlag(q.Power)) != nil {
+				err = fmt.Errorf("%w; without --%s the command needs no majority, but ignores order, pace and jobs",
+					err, orderedFlag(q.Power))
+			}
 			return v, err
 		})
 	}

@@ -117,7 +117,7 @@ func orderedFlag(action power.Action) string {
 func powerOperation(action power.Action, selection string) api.OperationRequest {
 	switch action {
 	case power.On:
-		return api.OperationRequest{Purpose: fleet.PurposePowerOn, Select: selection}
+		return api.OperationRequest{Purpose: fleet.PurposePowerOn, Select: selection, Power: action}
 	case power.Soft, power.Off:
 		return api.OperationRequest{Purpose: fleet.PurposePowerOff, Select: selection, Power: action}
 	}

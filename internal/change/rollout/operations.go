@@ -51,6 +51,7 @@ func (q OperationRequest) stages() ([]fleet.Stage, error) {
 		{fleet.PurposeReboot, power.Cycle}:         {drain, fleet.StageCycle, back},
 		{fleet.PurposeReboot, power.Reset}:         {drain, fleet.StageReset, back},
 		{fleet.PurposePowerOn, ""}:                 {fleet.StageStart, back},
+		{fleet.PurposePowerOn, power.On}:           {fleet.StageStart, back},
 		{fleet.PurposePowerOff, ""}:                {drain, fleet.StageShutdown},
 		{fleet.PurposePowerOff, power.Soft}:        {drain, fleet.StageShutdown},
 		{fleet.PurposePowerOff, power.Off}:         {drain, fleet.StageOff},
