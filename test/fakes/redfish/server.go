@@ -34,6 +34,9 @@ type Server struct {
 	// Switch switches the machine behind the BMC on, to boot from there, or off. nil if there is none.
 	Switch func(on bool, from Boot)
 
+	// ShutDown asks the machine to shut down, in place of Switch. It stays on until WentOff. nil: it is off at once.
+	ShutDown func()
+
 	System, Chassis, Manager, Log string // the paths of the machine's resources; Log is that of the entries
 
 	// Resources has the resources by their paths. The state of the machine is added to its system when that is read.
@@ -277,6 +280,10 @@ func (r *Server) reset(kind string) {
 	if r.Lies {
 		return
 	}
+	if kind == "GracefulShutdown" && r.On && r.ShutDown != nil {
+		r.ShutDown()
+		return
+	}
 	r.version++
 	r.On = kind != "ForceOff" && kind != "GracefulShutdown"
 	if r.goingOff = !r.On; r.On {
@@ -285,6 +292,14 @@ func (r *Server) reset(kind string) {
 	if r.Switch != nil {
 		r.Switch(r.On, r.Booted)
 	}
+}
+
+// WentOff tells the BMC that its machine has switched itself off. It may be called while requests are under way.
+func (r *Server) WentOff() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.On = false
+	r.version++
 }
 
 // serveLog answers with a page of the log.
