@@ -57,6 +57,9 @@ type Config struct {
 	// a later one. The reason is "" if the boot succeeds. It needs Pace. nil: all succeed.
 	Failure func(node int, image fleet.ImageRef) (after fleet.Phase, reason string)
 
+	// Configure changes the settings with which the node with an index is added to the cluster. It may be nil.
+	Configure func(node int, n *fleet.Node)
+
 	RackDelay time.Duration       // between the power-on of one rack of 40 nodes and that of the next
 	Off       func(node int) bool // reports whether Run leaves a node off; nil: it switches all on
 	Firmware  time.Duration       // from a power-on or a reboot to the first DHCP request
@@ -126,8 +129,15 @@ func (c *Crowd) addRouter(ctx context.Context, cluster *lab.Cluster) (err error)
 func (c *Crowd) addNodes(ctx context.Context, cluster *lab.Cluster) error {
 	edit := fleet.Put(fleet.Network{Name: "crowd", Subnet: subnet, Gateway: gateway, DHCP: fleet.DHCPFull})
 	for _, n := range c.Nodes {
-		edit.Puts = append(edit.Puts, fleet.Object{Node: &fleet.Node{Name: n.Name, Settings: fleet.Settings{Image: fleet.ImageRef{Name: c.config.Image},
-			Rack: fmt.Sprint("r", n.index/rackSize), Interfaces: []fleet.Interface{{Name: "default", MAC: n.mac, IP: n.address}}}}})
+		node := &fleet.Node{Name: n.Name, Settings: fleet.Settings{
+			Image:      fleet.ImageRef{Name: c.config.Image},
+			Rack:       fmt.Sprint("r", n.index/rackSize),
+			Interfaces: []fleet.Interface{{Name: "default", MAC: n.mac, IP: n.address}},
+		}}
+		if c.config.Configure != nil {
+			c.config.Configure(n.index, node)
+		}
+		edit.Puts = append(edit.Puts, fleet.Object{Node: node})
 	}
 	image, err := cluster.Controllers[0].Image(ctx, c.config.Image)
 	if err != nil {

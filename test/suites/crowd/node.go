@@ -56,6 +56,10 @@ type Status struct {
 	Up      bool           // a boot has got as far as it will
 	Lost    bool           // it has given up
 	Off     bool           // SwitchOff has cut its power
+
+	// When the init of the last boot is up, and when that boot is ready. They may be in the future, and are zero if the
+	// boot does not get so far. Booted needs Config.Pace.
+	Booted, Ready time.Time
 }
 
 // Status may be called from any goroutine.
@@ -201,6 +205,7 @@ func (n *Node) report(ctx context.Context, e lab.Enrollment, image fleet.ImageRe
 		}
 	}
 	plan := n.plan(started, image, last)
+	n.update(func(s *Status) { s.Booted, s.Ready = plan.timeOf(fleet.PhaseBooted), plan.timeOf(fleet.PhaseReady) })
 	n.wakeKey.Store(&m.WakeKey)
 	defer n.wakeKey.Store(nil)
 	r := fleet.Report{BootID: m.BootID, Image: image, AnswersProbes: true}

@@ -80,6 +80,16 @@ func (n *Node) plan(started time.Time, image fleet.ImageRef, last fleet.Phase) (
 	return t
 }
 
+// timeOf returns when the boot reaches a phase, or the zero time if it does not.
+func (t timeline) timeOf(p fleet.Phase) time.Time {
+	for _, e := range t.events {
+		if e.Phase == p {
+			return e.At
+		}
+	}
+	return time.Time{}
+}
+
 // fill sets the phases, the failure and the download in a report about an image of size bytes. It returns the time
 // until the next phase, or 0 if there is none.
 func (t timeline) fill(r *fleet.Report, size int64, now time.Time) (next time.Duration) {
