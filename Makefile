@@ -202,6 +202,12 @@ bench-truth: build ## let some of 2,000 simulated nodes die, and compare three c
 	go build -o bin/bench-truth ./test/bench/truth
 	$(SUDO) bin/bench-truth -samara bin/samara -out $(OUT) $(if $(NODES),-nodes $(NODES)) $(if $(ONLY_DEATHS),-only-deaths)
 
+.PHONY: bench-coldstart
+bench-coldstart: build ## stop and start 600 simulated nodes behind BMCs in order, into out/bench-coldstart.json
+	./test/prepare test
+	go build -o bin/bench-coldstart ./test/bench/coldstart
+	$(SUDO) bin/bench-coldstart -samara bin/samara -out $(OUT) $(if $(SCALE),-scale $(SCALE))
+
 .PHONY: bench-dashboard
 bench-dashboard: build node-modules ## open the dashboard of 5,000 simulated nodes, into out/bench-dashboard.json
 	./test/prepare test
