@@ -1,8 +1,6 @@
 package coldstart
 
-import (
-	"time"
-)
+import "time"
 
 // A Layout describes the machines of a site, and the order and pace of their start.
 type Layout struct {
@@ -25,8 +23,8 @@ type Kind struct {
 	Firmware, Shutdown time.Duration
 }
 
-// Large returns a cluster of 600 nodes in 20 racks. Its machines take about a tenth of the time of real ones, multiplied
-// by scale.
+// Large returns a cluster of 600 nodes in 20 racks. Its machines take about a tenth of the time of real ones,
+// multiplied by scale.
 func Large(scale float64) Layout {
 	seconds := func(s float64) time.Duration { return time.Duration(s * scale * float64(time.Second)) }
 	return Layout{MaxStarting: 120, Boot: seconds(8), Kinds: []Kind{

@@ -66,8 +66,8 @@ func (s *Site) WhileSwitching(ctx context.Context) (context.Context, context.Can
 	})
 }
 
-// Judge returns what the machines did in an operation that has just ended, and what was wrong with that. The machines in
-// off were off before the stop, and must get no command.
+// Judge returns what the machines did in an operation that has just ended, and what was wrong with that. The machines
+// in off were off before the stop, and must get no command.
 func (s *Site) Judge(o *Operation, off ...*Machine) (schedule Schedule, violations []string) {
 	for _, m := range s.Machines {
 		log := m.Log(o.Began)
