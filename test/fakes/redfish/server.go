@@ -280,8 +280,10 @@ func (r *Server) reset(kind string) {
 	if r.Lies {
 		return
 	}
-	if kind == "GracefulShutdown" && r.On && r.ShutDown != nil {
-		r.ShutDown()
+	if kind == "GracefulShutdown" && r.ShutDown != nil {
+		if r.On {
+			r.ShutDown()
+		}
 		return
 	}
 	r.version++

@@ -95,14 +95,14 @@ func (m *Machine) configure(n *fleet.Node) {
 }
 
 func (m *Machine) command(e Event) {
-	m.record(e)
+	m.record(e, time.Now())
 	m.commands <- e
 }
 
-func (m *Machine) record(e Event) {
+func (m *Machine) record(e Event, at time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.log = append(m.log, Entry{e, time.Now()})
+	m.log = append(m.log, Entry{e, at})
 }
 
 // Log returns the log of the BMC from a time on.
@@ -139,8 +139,9 @@ func (m *Machine) run(ctx context.Context) {
 				m.SwitchOn(ctx)
 			default:
 				m.SwitchOff()
-				m.record(WentOff)
+				at := time.Now()
 				m.bmc.WentOff()
+				m.record(WentOff, at) // after the last request to shut down that it got
 			}
 		case <-ctx.Done():
 			return
