@@ -41,6 +41,10 @@ const (
 	maxPages    = 20       // of one collection
 )
 
+// idleTimeout closes a connection before the BMC does, and also closes what a failed login leaves. It outlasts the
+// pause between two polls, each of which would otherwise cost a TLS handshake.
+const idleTimeout = pollInterval + time.Second
+
 func redfishAddress(m Machine) netip.AddrPort {
 	return netip.AddrPortFrom(m.BMC.Address, uint16(cmp.Or(m.BMC.Port, 443)))
 }
@@ -51,7 +55,7 @@ func redfishClient(m Machine) *http.Client {
 		TLSHandshakeTimeout: 10 * time.Second,
 		TLSClientConfig:     tlsConfig(m),
 		DisableCompression:  true,
-		IdleConnTimeout:     2 * time.Second, // before the BMC closes it; this also closes what a failed login leaves
+		IdleConnTimeout:     idleTimeout,
 	}}}}
 }
 
