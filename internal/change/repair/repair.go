@@ -49,7 +49,7 @@ func IsUnfinished(state fleet.State) bool {
 }
 
 // Assess returns the Assessment of a cluster. When many nodes fail together, the cause is a switch, a file server, a
-// power feed or an image. Restarts would not mend that, and might end the jobs of nodes that are only cut off.
+// power feed or an image. Restarts would not fix that, and might end the jobs of nodes that are only cut off.
 func Assess(state fleet.State, nodes nodestate.Summary) Assessment {
 	a := Assessment{Broken: map[string]string{}}
 	enabled := map[string]bool{}

@@ -43,7 +43,7 @@ type attempt struct {
 	drains bool      // it was left to reboot after its drain command
 
 	tries    int       // requests to its agent or BMC
-	failures int       // of those
+	failures int       // how many of them have failed
 	asked    time.Time // when the last one ended; zero while it has not
 	stuck    string    // why that failed
 	warning  string    // of that, such as a boot override that failed; it may explain why the node does not come back
@@ -113,7 +113,7 @@ func IsActive(one fleet.Rollout) bool {
 	return one.State == fleet.RolloutRunning || one.State == fleet.RolloutPaused && one.HasNodesUnderWay()
 }
 
-// IsInterrupted reports whether an operation has let go of nodes that may still obey it: see Cluster.Settling. A stop
+// IsInterrupted reports whether an operation has released nodes that may still obey it: see Cluster.Settling. A stop
 // of the cluster does that when it pauses after an outage.
 func IsInterrupted(one fleet.Rollout) bool {
 	return one.State == fleet.RolloutAborted && one.HasNodesUnderWay() ||

@@ -329,7 +329,7 @@ func runningStop(state fleet.State) string {
 }
 
 // budget counts twice. A node in service may be taken out only while few enough nodes are down. A node that runs may
-// be stopped only while few enough do not run. So a rollout can also mend more quarantined nodes than the budget.
+// be stopped only while few enough do not run. So a rollout can also fix more quarantined nodes than the budget.
 func (l *limits) budget(one fleet.Rollout, m *member, stage fleet.Stage) obstacle {
 	if one.Purpose == fleet.PurposeClusterStop || stage == fleet.StageStart {
 		return obstacle{}

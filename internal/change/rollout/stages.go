@@ -136,7 +136,7 @@ func (t *turn) repairEndsEarly(n subject) (_ outcome, ends bool) {
 		return outcome{verdict: postponed}, true
 	case n.stage.Restarts() || t.Broken[n.Name] != "":
 		return outcome{}, false
-	case t.isLate(n): // it boots by itself, or fails in a way that a restart does not mend
+	case t.isLate(n): // it boots by itself, or fails in a way that a restart does not fix
 		return outcome{verdict: skipped}, true
 	}
 	return outcome{}, true

@@ -161,6 +161,18 @@ func TestOperationsShareABudgetWithDeadNodes(t *testing.T) {
 	l.expect("when s1 is back", "cycle s2")
 }
 
+func TestDrainedNodeKeepsRunningIfAnotherHasDiedMeanwhile(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{MaxDown: "1", Scheduler: fleet.SchedulerSlurm}, fleet.Settings{}, fleet.Limits{})
+	l.start("a", cycle(), "s1")
+	l.kill("s2")
+	l.Scheduled.Nodes["s1"] = scheduler.Node{Drained: true, Own: true}
+	l.pass(time.Minute)
+	l.expect("while s2 is dead")
+	l.reach(fleet.PhaseReady, "s2")
+	l.pass(time.Minute)
+	l.expect("when s2 is back", "cycle s1")
+}
+
 func TestNodeWhoseReportIsLateUsesTheBudgetAndIsNotTaken(t *testing.T) {
 	l := newStageLab(t, fleet.Settings{MaxDown: "1"}, fleet.Settings{}, fleet.Limits{})
 	l.late = "s1"

@@ -20,7 +20,7 @@ const (
 	// of an earlier boot. A new leader may have seen the daemon before it knew of the boot.
 	registeredAfter = 2 * time.Minute
 
-	// releaseDelay is how long a node stays drained after an operation has let go of it without returning it, as in a
+	// releaseDelay is how long a node stays drained after an operation has released it without returning it, as in a
 	// pause or an abort. It may still obey a request to reboot.
 	releaseDelay = time.Minute
 )

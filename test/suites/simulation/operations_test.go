@@ -47,7 +47,7 @@ type record struct {
 	taken      fleet.Revision // at which an operation last took it out of service
 	released   time.Duration  // when an operation last had it
 	maintained time.Duration  // since when it is in maintenance; 0 if it is not
-	mended     time.Duration  // when its last maintenance ended
+	returned   time.Duration  // when its last maintenance ended
 	repairs    int
 }
 
@@ -56,7 +56,7 @@ func (r record) maintainedUntil(now time.Duration) time.Duration {
 	if r.maintained > 0 {
 		return now
 	}
-	return r.mended
+	return r.returned
 }
 
 // orderIn returns the last order to stop or boot the machine that a state knows of.
@@ -93,7 +93,7 @@ func (w *world) noteCommit(p proposal, before, after fleet.State) {
 		case is && m.maintained == 0:
 			m.maintained = w.now
 		case !is && m.maintained > 0:
-			m.maintained, m.mended = 0, w.now
+			m.maintained, m.returned = 0, w.now
 		}
 		if holderOf(before, m) != "" {
 			m.released = w.now
