@@ -337,3 +337,14 @@ func TestRepairGivesUpItsNodeInAnOutbreak(t *testing.T) {
 	l.start("b", powerOn(), "c1")
 	l.expect("when a person switches the node on", "on c1")
 }
+
+func TestRollbackSaysThatItsDeadNodesWaitForStorage(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, afterStorage(), fleet.Limits{})
+	died := l.Now
+	l.pass(time.Minute)
+	l.kill("s1", "c1")
+	l.run("back", fleet.Rollout{Waves: [][]string{{"c1"}}, Undoes: []time.Time{died}, Timeout: time.Hour})
+	if got := l.view("back").Stalled; !strings.Contains(got, "lacks s1") {
+		t.Errorf("the rollback is stalled by %q, want s1", got)
+	}
+}

@@ -38,7 +38,8 @@ func (c Cluster) addStages(view *RolloutView) {
 			case stage == fleet.StageSkipped && !explained[node]:
 				view.Skipped = append(view.Skipped, node)
 			case stage.Ended() || r.Failed[node] != "" || !IsActive(r):
-			case stage.UnderWay() || r.State == fleet.RolloutRunning && !explained[node]:
+			case stage.UnderWay(), r.State == fleet.RolloutRunning && !explained[node],
+				stage == fleet.StageWaiting && len(r.Undoes) > 0: // a rollback also waits for dead nodes
 				if reason := reasons.of(node, i); reason != "" {
 					waits[reason] = append(waits[reason], node)
 				}
