@@ -32,7 +32,10 @@ func (w *WaveRecorder) Record(state fleet.State) {
 		seen[r.Name] = began
 		if !isOld && !began.Equal(w.seen[r.Name]) {
 			for _, node := range r.Waves[r.Wave()-1] {
-				w.record(state, node, began)
+				// Later operations may have pushed its record out. A new one would hide the boot that it has had.
+				if !r.Progress[node].Stage.Ended() {
+					w.record(state, node, began)
+				}
 			}
 		}
 		w.recordStages(state, r)
