@@ -213,13 +213,18 @@ func (m Machine) bootArgs(vars string) ([]string, error) {
 func (v *VM) Monitor(ctx context.Context) (*Monitor, error) { return dialMonitor(ctx, v.monitor) }
 
 // Reset power-cycles a machine that hangs or is to boot again.
-func (v *VM) Reset(ctx context.Context) error {
+func (v *VM) Reset(ctx context.Context) error { return v.execute(ctx, "system_reset") }
+
+// PressPowerButton asks the machine's operating system to shut down. QEMU ends when it has.
+func (v *VM) PressPowerButton(ctx context.Context) error { return v.execute(ctx, "system_powerdown") }
+
+func (v *VM) execute(ctx context.Context, command string) error {
 	m, err := v.Monitor(ctx)
 	if err != nil {
 		return err
 	}
 	defer m.Close()
-	return m.Execute(ctx, "system_reset", nil, nil)
+	return m.Execute(ctx, command, nil, nil)
 }
 
 // Off switches the machine off, as by its plug, and unplugs it from the network, so that it can boot again.

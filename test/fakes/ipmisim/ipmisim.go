@@ -23,6 +23,11 @@ import (
 type BMC struct {
 	// Switch switches the machine behind the BMC on, to boot from "pxe" or whatever else was asked for, or off. nil if there is none.
 	Switch func(on bool, from string)
+	// Reset resets the machine. If it is nil, a reset switches the machine on.
+	Reset func()
+	// Shutdown presses the machine's power button, and returns a channel that is closed once the machine has shut down.
+	// If it is nil, the machine is switched off at once.
+	Shutdown func() <-chan struct{}
 
 	cmd     *exec.Cmd
 	stdin   io.Closer
@@ -178,11 +183,33 @@ func (b *BMC) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		case "power":
 			b.power(value == "1")
 		case "reset":
-			b.power(true)
+			b.reset()
 		case "shutdown":
-			b.power(false)
+			b.shutdown()
 		}
 	}
+}
+
+func (b *BMC) reset() {
+	if b.Reset == nil {
+		b.power(true)
+	} else if b.on {
+		b.Reset()
+	}
+}
+
+func (b *BMC) shutdown() {
+	if b.Shutdown == nil || !b.on {
+		b.power(false)
+		return
+	}
+	halted := b.Shutdown()
+	go func() {
+		<-halted
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.power(false)
+	}()
 }
 
 // Lamp returns the interval and the flag "force" of the last Chassis Identify, such as "255 1".
