@@ -183,15 +183,8 @@ func (s *scene) startSlurmctld(t *testing.T, root string) func(command ...string
 			t.Fatal(err)
 		}
 	}
-	const script = `mount -t proc proc /proc; hostname head1
-		install -d /run/munge; install -d -o slurm /var/spool/slurmctld
-		munged --force; slurmctld -D`
+	t.Cleanup(s.runSlurmctld(t, root).Kill)
 	head := s.controller.Host
-	p, err := lab.StartProcess("slurmctld", filepath.Join(s.dir, "slurmctld.log"), head.Command("unshare", "--uts", "--mount", "--pid", "--kill-child", "chroot", root, "sh", "-ec", script))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(p.Kill)
 	return func(command ...string) string {
 		out, err := head.Output(t.Context(), "chroot", slices.Concat([]string{root, "env", "-i", "PATH=/usr/bin"}, command)...)
 		if err != nil {
@@ -199,4 +192,19 @@ func (s *scene) startSlurmctld(t *testing.T, root string) func(command ...string
 		}
 		return strings.TrimSpace(out)
 	}
+}
+
+// runSlurmctld starts munged and slurmctld in a root directory that has their configuration.
+func (s *scene) runSlurmctld(t *testing.T, root string) *lab.Process {
+	t.Helper()
+	const script = `mount -t proc proc /proc; hostname head1
+		install -d /run/munge; install -d -o slurm /var/spool/slurmctld
+		munged --force; slurmctld -D`
+	c := s.controller.Host.Command("unshare", "--uts", "--mount", "--pid", "--kill-child",
+		"chroot", root, "sh", "-ec", script)
+	p, err := lab.StartProcess("slurmctld", filepath.Join(s.dir, "slurmctld.log"), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
 }
