@@ -33,9 +33,9 @@ type View struct {
 	Failure string          // why a scheduler did not answer, or did not do what it was asked
 }
 
-// A Reconciler runs on the leader. It drains the nodes that the state withholds from jobs, and returns the others once
-// they are ready. It compares instead of remembering, so it also finishes what an earlier leader or an aborted
-// operation has left. Only View may be called while another method runs.
+// A Reconciler runs on the leader. It drains the nodes that are quarantined or that the state withholds from jobs, and
+// returns the others once they are ready. It compares instead of remembering, so it also finishes what an earlier
+// leader or an aborted operation has left. Only View may be called while another method runs.
 type Reconciler struct {
 	Schedulers map[fleet.Scheduler]Scheduler
 	State      func() fleet.State
@@ -124,6 +124,9 @@ func (r *Reconciler) reconcile(
 		}
 		view.Nodes[name] = n
 		reason, inService := state.Withholds(name), r.isInService(name, n)
+		if b := r.Present(name); reason == "" && b.Reached(fleet.PhaseReady) && b.Health.Failure != "" {
+			reason = "quarantined" // before it is ready, its daemon has not even started
+		}
 		if reason != "" || !n.Own {
 			delete(r.released, name)
 		} else if r.released[name].IsZero() {

@@ -95,6 +95,16 @@ func TestNodeStaysDrainedWhileItMayObeyAnAbortedOperation(t *testing.T) {
 	l.expect("later", releaseDelay+idleInterval, "")
 }
 
+func TestNodeIsDrainedDuringItsQuarantine(t *testing.T) {
+	l := newReconcileLab(t, Node{Daemon: "old"})
+	l.enter(fleet.StageDone)
+	l.expect("while it is healthy", time.Minute, "")
+	l.boot.Health.Failure = "no GPU"
+	l.expect("in its quarantine", idleInterval, "quarantined")
+	l.boot.Health.Failure = ""
+	l.expect("after it", releaseDelay+2*idleInterval, "")
+}
+
 func TestDrainOfSomebodyElseStays(t *testing.T) {
 	l := newReconcileLab(t, Node{Daemon: "old", Drained: true, Reason: "bad cable"})
 	l.expect("in its reboot", time.Minute, "bad cable")
