@@ -20,14 +20,20 @@ func BurnInResults(state fleet.State, present func(node string) fleet.Boot) (res
 			continue
 		}
 		b := present(n.Name)
-		m, known := state.MachineOf(n)
+		_, known := state.MachineOf(n)
 		_, isItsMachine := n.Interface(b.MAC)
 		isOld := !known && b.Reached(fleet.PhaseReady)
-		if isItsMachine && (isOld || b.Health.BurnIn.Ended() && !m.HasBurnIn(b.ID)) && len(results) < maxResults {
+		if isItsMachine && (isOld || !isRecorded(state, n, b)) && len(results) < maxResults {
 			results = append(results, fleet.MachineResult{MAC: b.MAC, Boot: b.ID, Report: b.Health.BurnIn})
 		}
 	}
 	return results
+}
+
+// isRecorded reports whether the state has the result of the burn-in of a node's boot, if that has one.
+func isRecorded(state fleet.State, n fleet.Node, b fleet.Boot) bool {
+	m, _ := state.MachineOf(n)
+	return !b.Health.BurnIn.Ended() || m.HasBurnIn(b.ID)
 }
 
 // A BurnInView is the burn-ins of the machine of one node.

@@ -195,7 +195,7 @@ func TestNodesThatDrainOrRefreshActByThemselves(t *testing.T) {
 	one := fleet.Rollout{Waves: [][]string{{"n0000", "n0001", "n0002"}}, WavesBegun: []time.Time{l.now}}
 	for method, want := range map[fleet.Method]string{"": "n0000", fleet.MethodRefresh: "n0000 n0002"} {
 		one.Method = method
-		if got := strings.Join(ByThemselves(one, l.state, l.latest, l.now), " "); got != want {
+		if got := strings.Join(l.cluster().ByThemselves(one, fleet.StepRollout{Begin: 1}), " "); got != want {
 			t.Errorf("method %q: got %q, want %q", method, got, want)
 		}
 	}

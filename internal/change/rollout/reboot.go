@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -39,7 +40,7 @@ func (t *turn) followReboot(n subject) outcome {
 	switch reason := t.failure(n, has); {
 	case reason != "":
 		return outcome{failed, reason}
-	case has && b.Reached(fleet.PhaseReady):
+	case has && b.Reached(fleet.PhaseReady) && (isRecorded(t.State, n.Node, b) || t.isLate(n)):
 		return outcome{verdict: complete}
 	case b.Draining && t.isLate(n):
 		return outcome{verdict: busy}
@@ -189,15 +190,23 @@ func (t *turn) lateness(n subject) string {
 	return fmt.Sprintf("not ready within %s: %s", t.one.Timeout, cause)
 }
 
-// ByThemselves returns the running nodes of the present wave that nobody reboots: they refresh their files, or reboot
-// once their jobs have ended.
-func ByThemselves(one fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) (nodes []string) {
-	resolve := state.Resolver()
-	for _, node := range one.Waves[one.Wave()-1] {
+// ByThemselves returns the running nodes whose turn has come with a step, and that nobody reboots: they refresh their
+// files, or reboot once their jobs have ended.
+func (c Cluster) ByThemselves(one fleet.Rollout, step fleet.StepRollout) (nodes []string) {
+	var due []string
+	if step.Begin > 0 && !step.Staged {
+		due = slices.DeleteFunc(slices.Clone(one.Waves[step.Begin-1]), c.State.InMaintenance)
+	}
+	for _, node := range slices.Sorted(maps.Keys(step.Stages)) {
+		if step.Stages[node] == fleet.StageReboot {
+			due = append(due, node)
+		}
+	}
+	resolve := c.State.Resolver()
+	for _, node := range due {
 		n, _ := resolve(node)
-		b := latest[node]
-		drains := n.Drain != "" && mayHaveJobs(b) && slices.Contains(one.Program(), fleet.StageReboot)
-		if isAlive(b, now) && !state.InMaintenance(node) && (one.Method == fleet.MethodRefresh || drains) {
+		b := c.Latest[node]
+		if isAlive(b, c.Now) && (one.Method == fleet.MethodRefresh || n.Drain != "" && mayHaveJobs(b)) {
 			nodes = append(nodes, node)
 		}
 	}

@@ -43,9 +43,12 @@ func (c Cluster) Report(r fleet.Rollout, boots func(node string) []fleet.Boot) R
 	view := c.View(r)
 	report := RolloutReport{RolloutView: view, Boots: []RolloutBoot{}}
 	for i, began := range view.WavesBegun {
+		if !slices.ContainsFunc(r.Program(), fleet.Stage.Boots) {
+			break // any boot since is that of another operation
+		}
 		for _, node := range view.Waves[i] {
 			all := boots(node)
-			if isAlive(c.Latest[node], c.Now) && wasOff(r, i, all) {
+			if r.Purpose == "" && isAlive(c.Latest[node], c.Now) && wasOff(r, i, all) {
 				report.WereOff = append(report.WereOff, node)
 			}
 			for _, b := range slices.Backward(all) { // the oldest first

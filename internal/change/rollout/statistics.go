@@ -35,7 +35,7 @@ type Statistics struct {
 type WaveSummary struct {
 	Number int             `json:"number"`
 	Began  time.Time       `json:"began"`
-	Took   time.Duration   `json:"took_ns"` // until its last node was ready
+	Took   time.Duration   `json:"took_ns"` // until its last node was ready, or had its last stage
 	Ready  int             `json:"ready"`
 	Failed int             `json:"failed"`
 	Parts  []time.Duration `json:"parts_ns"` // of the median boot, as in Statistics.Parts
@@ -87,6 +87,9 @@ func (r RolloutReport) Summarize() *Statistics {
 		for _, node := range r.Waves[i] {
 			if r.Failed[node] != "" {
 				w.Failed++
+			}
+			if p := r.Progress[node]; r.Purpose != "" && p.Stage.Ended() && p.Since.After(last[i+1]) {
+				last[i+1] = p.Since
 			}
 		}
 		if end, ok := last[i+1]; ok {

@@ -119,7 +119,10 @@ func (m *Power) bmcEvidence(ctx context.Context, node string) (lines []string) {
 		lines = append(lines, "sensors: "+strings.Join(wrong, ", "))
 	}
 	for _, e := range s.Events {
-		lines = append(lines, e.Time.UTC().Format(time.DateTime)+" "+e.Message)
+		if !e.Time.IsZero() {
+			e.Message = e.Time.UTC().Format(time.DateTime) + " " + e.Message
+		}
+		lines = append(lines, e.Message)
 	}
 	return lines
 }

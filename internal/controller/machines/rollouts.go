@@ -185,7 +185,7 @@ func (r *Rollouts) turn(leading context.Context, name string, start func(func())
 	for _, action := range slices.Sorted(maps.Keys(due.Switch)) {
 		start(func() { r.act(w, one, action, due, c.Latest) })
 	}
-	return due.Step != nil && r.commit(leading, w, *due.Step, c.Latest)
+	return due.Step != nil && r.commit(leading, w, one, *due.Step, c)
 }
 
 // cluster returns a state with all that the leader knows now.
@@ -209,22 +209,23 @@ func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
 	return c
 }
 
-// commit reports whether it has committed a step.
-func (r *Rollouts) commit(leading context.Context, w *run, step fleet.StepRollout, before map[string]fleet.Boot) bool {
+// commit reports whether it has committed a step of an operation. c is the cluster before that.
+func (r *Rollouts) commit(
+	leading context.Context, w *run, of fleet.Rollout, step fleet.StepRollout, c rollout.Cluster,
+) bool {
 	// The history keeps the reason of a pause, which a resume removes from the rollout.
 	revision, ok := r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name)))
 	if !ok {
 		return false
 	}
 	w.revision = revision
-	one, _ := r.log.State().Rollout(step.Name)
 	for node, reason := range step.Failed {
-		r.logger.Warn("a node of a rollout failed", one.Noun(), step.Name, "node", node, "err", reason)
+		r.logger.Warn("a node of a rollout failed", of.Noun(), step.Name, "node", node, "err", reason)
 	}
-	if step.Begin > 0 && step.Begin == one.Wave() {
+	if step.Begin > 0 {
 		w.TakeWave(true, r.now())
-		r.machines.record.wave(one, rollout.ByThemselves(one, r.log.State(), before, r.now()))
 	}
+	r.machines.record.wave(of, c.ByThemselves(of, step))
 	return true
 }
 
