@@ -123,7 +123,10 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 func (a *app) followOperation(cmd *cobra.Command, name string) error {
 	cmd.PrintErrf("started %s, which goes on if you leave; to end it: samara operation abort %[1]s\n", name)
 	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		v, err := operations().follow(ctx, cmd, c, []string{name}, func(_ api.RolloutView, line string) error {
+		v, err := operations().follow(ctx, cmd, c, []string{name}, func(v api.RolloutView, line string) error {
+			if v.State != fleet.RolloutRunning { // the status follows
+				return nil
+			}
 			return printAside(cmd, printable(line)+"\n")
 		})
 		if err != nil {

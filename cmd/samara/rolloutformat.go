@@ -37,6 +37,9 @@ func formatRolloutWith(v api.RolloutView, formatWaves func(table) string) string
 		text += fmt.Sprintf("%-7s %s\n", f.Name, f.Text)
 	}
 	t := table{head: []string{"WAVE", "NODES", "READY", "FAILED", "STATE"}}
+	if v.Purpose != "" { // its nodes may be off when it is done with them
+		t.head[2] = "DONE"
+	}
 	for _, w := range d.Waves {
 		t.add(fmt.Sprint(w.Number), w.Nodes, fmt.Sprintf("%d/%d", w.Ready, w.Count), fmt.Sprint(w.Failed), w.State)
 	}
