@@ -141,7 +141,7 @@ func TestPlainCommandsWorkWithoutAQuorum(t *testing.T) {
 	succeeds(budget, "power", "off", both, "--yes")
 
 	out, err := runWithWarnings(c, "power", "on", both, "--wait")
-	if want := "a majority of the controllers is needed"; err == nil || !strings.Contains(out, want) {
+	if want := "without --wait the command needs no majority"; err == nil || !strings.Contains(out, want) {
 		t.Errorf("power on --wait: %v, want an error with %q:\n%s", err, want, out)
 	}
 	for _, m := range storage {

@@ -131,6 +131,7 @@ func (s *Site) runMachines(ctx context.Context) error {
 		Pace:      s.layout.Boot,
 		Configure: func(i int, n *fleet.Node) { s.Machines[i].configure(n) },
 		Off:       func(int) bool { return true }, // their machines switch them on
+		BurnIn:    func(int) fleet.BurnInReport { return fleet.BurnInReport{Passed: "cpu"} },
 	})
 	if err != nil {
 		return err
