@@ -142,7 +142,8 @@ func TestAMaintenanceFollowsItsOperations(t *testing.T) {
 func TestARolloutGivesItsImageToNoNodeInMaintenance(t *testing.T) {
 	l := newOperationLab(t)
 	image := ImageRef{Name: "debian", Version: 1}
-	l.must(StartRollout{Rollout{Name: "r", Target: Target{Image: image}, Waves: [][]string{{"x", "y"}}, Timeout: time.Hour}})
+	r := Rollout{Name: "r", Target: Target{Image: image}, Waves: [][]string{{"x", "y"}}, Timeout: time.Hour}
+	l.must(StartRollout{r})
 	l.begin("m", PurposeMaintenanceStart, "x")
 	l.must(StepRollout{Name: "r", Begin: 1})
 	for name, want := range map[string]bool{"x": false, "y": true} {

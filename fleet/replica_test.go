@@ -83,7 +83,9 @@ func commands() *rapid.Generator[Command] {
 			return rapid.SampledFrom([]Command{&RemoveController{head.Draw(t, "id")}, &SetFormat{1},
 				&HoldNodes{[]string{"n1"}, true}, &HoldNodes{[]string{"n1"}, false},
 				&StartRollout{Rollout{Name: "r1", Target: Target{Image: ImageRef{"debian", 1}}, Waves: [][]string{{"n1"}, {"n2"}}, Timeout: time.Hour}}, &StepRollout{Name: "r1", Begin: 1},
-				&StepRollout{Name: "r1", Begin: 2, Failed: map[string]string{"n1": "x"}}, &SetRollout{Name: "r1", State: RolloutPaused}, &SetRollout{Name: "r1", State: RolloutRunning}, &StepRollout{Name: "r1", State: RolloutDone},
+				&StepRollout{Name: "r1", Begin: 2, Failed: map[string]string{"n1": "x"}},
+				&SetRollout{Name: "r1", State: RolloutPaused}, &SetRollout{Name: "r1", State: RolloutRunning},
+				&StepRollout{Name: "r1", State: RolloutDone},
 				setSeeding(1<<20, "/run/job"), setSeeding(0, ""), setSeeding(1, "job"),
 				&ReplaceControllers{[]Controller{testController("head1", 1), testController("head2", 2)}}}).Draw(t, "other")
 		}

@@ -211,7 +211,8 @@ func (s State) DrainOf(n Node, b Boot) string {
 // MethodOf returns how a node that ends its boot b starts the next one: by the method of its rollout, if it has one.
 func (s State) MethodOf(n Node, b Boot) Method {
 	r, wave, _ := s.rebootingRollout(n, b)
-	if _, staged := r.Progress[n.Name]; r.Method == MethodPower && !staged && (r.State != RolloutRunning || wave != r.Wave()-1) {
+	_, staged := r.Progress[n.Name]
+	if r.Method == MethodPower && !staged && (r.State != RolloutRunning || wave != r.Wave()-1) {
 		return MethodReboot // its jobs have outlasted its wave, and the leader switches only the machines of the present one
 	}
 	return r.Method

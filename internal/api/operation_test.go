@@ -24,7 +24,8 @@ func TestOnlyOperatorsReadTheEvidenceOfARepair(t *testing.T) {
 	}
 	list, err := viewer.Operations(t.Context(), "")
 	activity, _ := viewer.Activity(t.Context())
-	if text, _ := json.Marshal([]any{list, activity}); err != nil || len(list) != 1 || strings.Contains(string(text), line) {
+	text, _ := json.Marshal([]any{list, activity})
+	if err != nil || len(list) != 1 || strings.Contains(string(text), line) {
 		t.Errorf("a viewer reads %s (%v), want one operation without its evidence", text, err)
 	}
 }

@@ -214,7 +214,8 @@ func (l *limits) hold(m *member, one fleet.Rollout, stage fleet.Stage, isNew boo
 	b, was := l.Latest[m.name], m.standing
 	m.holder = one.Name
 	m.standing |= isDown
-	if (stage.Stops() || stage.Boots()) && !(isNew && stage.Boots() && b.IsReady(l.Now)) {
+	hasBooted, isReady := isNew && isUp(b, l.Now), isNew && b.IsReady(l.Now)
+	if stage.Stops() || stage.Boots() && !isReady {
 		m.standing = m.standing&^isServing | isStopped | isMissing
 	}
 	if stage.Boots() && m.standing&isMissing != 0 {
@@ -223,7 +224,7 @@ func (l *limits) hold(m *member, one fleet.Rollout, stage fleet.Stage, isNew boo
 			m.standing |= isBooting
 		}
 	}
-	if m.usesFirmware(one, stage) && !(isNew && isUp(b, l.Now)) {
+	if m.usesFirmware(one, stage) && !hasBooted {
 		m.standing |= isStarting
 	}
 	if one.Purpose == fleet.PurposeRepair && stage.Restarts() {

@@ -165,8 +165,11 @@ func TestEachProfileAndKindOfHardwareGetsACanary(t *testing.T) {
 		}, "[n0000 n0003 n0006]"},
 		"a machine that is unlike all others": {func(l *rolloutLab) { l.report("n0003", gpus) }, "[n0000 n0006]"},
 		"a node that is off":                  {func(l *rolloutLab) { l.switchOff("n0006") }, "[n0000 n0007]"},
-		"a profile that is off":               {func(l *rolloutLab) { l.switchOff("n0006"); l.switchOff("n0007") }, "[n0000]"},
-		"a cluster that is off":               {func(l *rolloutLab) { clear(l.latest) }, "[n0000 n0006]"},
+		"a profile that is off": {func(l *rolloutLab) {
+			l.switchOff("n0006")
+			l.switchOff("n0007")
+		}, "[n0000]"},
+		"a cluster that is off": {func(l *rolloutLab) { clear(l.latest) }, "[n0000 n0006]"},
 		"a node in maintenance": {func(l *rolloutLab) {
 			l.begin(OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Select: "n0000", Reason: "fan"})
 		}, "[n0001 n0006]"},

@@ -29,7 +29,9 @@ const (
 
 // Labels returns the words that tables show in place of a state.
 func Labels() []string {
-	return []string{DownOff, DownRebooting, DownPanic, DownDead, LabelUnknown, LabelFlapping, LabelMaintenance, LabelBurnIn}
+	return []string{
+		DownOff, DownRebooting, DownPanic, DownDead, LabelUnknown, LabelFlapping, LabelMaintenance, LabelBurnIn,
+	}
 }
 
 // flappingReboots is the number of reboots without an order, in one hour, from which a node is flapping.

@@ -121,7 +121,7 @@ func (w *world) checkWithdrawal(m *machine, o *order, state fleet.State) {
 		return
 	}
 	w.checkBudgets(m, o, func(other *machine) bool {
-		return isOutOfService(state, other) && !(other.taken == m.taken && o.looksDown(other)) ||
+		return isOutOfService(state, other) && (other.taken != m.taken || !o.looksDown(other)) ||
 			!other.isReady() && other.unready.at <= o.decided && o.knows(other, other.unready) && other.taken != m.taken
 	})
 }
@@ -147,7 +147,7 @@ func (w *world) checkStop(m *machine, o *order) {
 			}
 			// A later decision that needed no budget is no fault of this one.
 			free := by != nil && (by.inMaintenance || by.looksDown(other) || by.Purpose == fleet.PurposeClusterStop)
-			return !other.runs() && o.knows(other, other.stopped) && !(free && other.stopped.at > o.decided)
+			return !other.runs() && o.knows(other, other.stopped) && (!free || other.stopped.at <= o.decided)
 		})
 	}
 	if !o.stage.Stops() || !w.site.ordered || m.profile != storage {
