@@ -163,6 +163,8 @@ func hasWord(v reflect.Value, word string) bool {
 // values, so that a mistake does not raise the cluster's format.
 func (s Settings) fieldFormat() formatUse {
 	switch {
+	case slices.Contains(s.Zeros, "rack_max_starting"):
+		return formatUse{operationsFormat, "rack_max_starting"}
 	case s.Root == RootDisk:
 		return formatUse{disksFormat, "root=disk"}
 	case s.hasDiskSelector():

@@ -16,7 +16,8 @@ type Maintenance struct {
 	Since  time.Time `json:"since"`
 	Until  time.Time `json:"until,omitzero"` // when it is meant to end; after that it is a problem
 
-	// Stage is StageWaiting or StageDrain while jobs may still run on the node, and "" after that.
+	// Stage is StageWaiting or StageDrain while jobs may still run on the node, and "" after that. It stays StageDrain if
+	// the drain fails.
 	Stage Stage `json:"stage,omitempty"`
 	// Operation is the one that has started it, or the later one that is to end it.
 	Operation string `json:"operation"`
@@ -104,11 +105,18 @@ func (s State) followStage(r Rollout, node string, stage Stage, a entryContext) 
 		return s.putMaintenance(Maintenance{
 			Node: node, Reason: "repair failed", Author: a.author, Since: a.at.UTC(), Operation: r.Name, Unrepaired: true,
 		})
+	case m.Stage != "" && stage.Stops(): // whichever operation switches it off, its jobs are over
+		m.Stage = ""
+		return s.putMaintenance(m)
 	case m.Operation != r.Name:
 	case r.Purpose == PurposeMaintenanceStart && m.Stage != "":
-		m.Stage = ""
-		if stage == StageWaiting || stage == StageDrain {
-			m.Stage = stage
+		switch stage {
+		case StageWaiting:
+			m.Stage = StageWaiting
+		case StageDrain, StageFailed, StageSkipped:
+			m.Stage = StageDrain
+		default:
+			m.Stage = ""
 		}
 		return s.putMaintenance(m)
 	case r.Purpose == PurposeMaintenanceEnd && (stage == StageReturn || stage == StageDone):

@@ -13,6 +13,9 @@ import (
 // stored as a Rollout, and one engine carries out all of them. This file has what they add to the waves of a rollout:
 // the stages that each node goes through.
 
+// operationsFormat brought operations and their limits.
+const operationsFormat = 13
+
 // A Purpose is what an operation is for. "" is a rollout in the narrow sense.
 type Purpose string
 

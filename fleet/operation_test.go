@@ -69,16 +69,36 @@ func (l *operationLab) describe() string {
 }
 
 func TestAMaintenanceFollowsItsOperations(t *testing.T) {
-	const none, out = `false "" ""`, `true "" "maintenance: fan"`
+	const none, draining, out = `false "" ""`, `true "drain" "maintenance: fan"`, `true "" "maintenance: fan"`
+	renamed := func(l *operationLab) {
+		for _, r := range []Rename{{"x", "z"}, {"z", "x"}} {
+			l.must(Edit{Puts: Put(node(r.To)).Puts, Deletes: []Ref{{ObjectNode, r.From}}, Renames: []Rename{r}})
+		}
+	}
 	drained := func(l *operationLab) { l.enter("m", "x", StageDrain, StageDone) }
 	for what, c := range map[string]struct {
 		do   func(*operationLab)
 		want string
 	}{
 		"it waits for a budget": {func(*operationLab) {}, `true "waiting" ""`},
-		"it waits for jobs": {func(l *operationLab) { l.enter("m", "x", StageDrain) },
-			`true "drain" "maintenance: fan"`},
-		"it is drained": {drained, out},
+		"it waits for jobs":     {func(l *operationLab) { l.enter("m", "x", StageDrain) }, draining},
+		"it is drained":         {drained, out},
+		"a drain that fails leaves jobs there": {func(l *operationLab) { l.enter("m", "x", StageDrain, StageFailed) },
+			draining},
+		"a shutdown that fails does not": {func(l *operationLab) {
+			l.enter("m", "x", StageDrain, StageShutdown, StageFailed)
+		}, out},
+		"a second start keeps it draining": {func(l *operationLab) {
+			l.enter("m", "x", StageDrain)
+			l.begin("again", PurposeMaintenanceStart, "x")
+		}, draining},
+		"a stop of the cluster takes it out, so that its end boots it": {func(l *operationLab) {
+			l.enter("m", "x", StageDrain)
+			l.begin("stop", PurposeClusterStop, "x")
+			l.enter("stop", "x", StageDrain, StageShutdown, StageDone)
+			l.begin("end", PurposeMaintenanceEnd, "x")
+		}, out},
+		"a rename does not end its jobs": {renamed, draining},
 		"a pause lets it take jobs again": {func(l *operationLab) {
 			l.enter("m", "x", StageDrain)
 			l.must(SetRollout{Name: "m", State: RolloutPaused})
@@ -126,9 +146,7 @@ func TestAMaintenanceFollowsItsOperations(t *testing.T) {
 		}, none},
 		"it follows a rename": {func(l *operationLab) {
 			drained(l)
-			for _, r := range []Rename{{"x", "z"}, {"z", "x"}} {
-				l.must(Edit{Puts: Put(node(r.To)).Puts, Deletes: []Ref{{ObjectNode, r.From}}, Renames: []Rename{r}})
-			}
+			renamed(l)
 		}, out},
 	} {
 		l := newOperationLab(t)
@@ -136,6 +154,14 @@ func TestAMaintenanceFollowsItsOperations(t *testing.T) {
 		if c.do(l); l.describe() != c.want {
 			t.Errorf("%s: got %s, want %s", what, l.describe(), c.want)
 		}
+	}
+}
+
+func TestAnEndThatNoSnapshotCouldHoldIsRefused(t *testing.T) {
+	c := operation("m", PurposeMaintenanceStart, "x")
+	c.Rollout.Until = time.Date(9999, 12, 31, 23, 59, 0, 0, time.FixedZone("west", -3600))
+	if err := newOperationLab(t).try(c); !errors.Is(err, ErrInvalid) {
+		t.Errorf("got %v, want it refused", err)
 	}
 }
 
@@ -263,6 +289,11 @@ func TestOperationsPushNoRolloutAndNoRepairOfTheDayOut(t *testing.T) {
 			l.must(operation(name, p, "x"), SetRollout{Name: name, State: RolloutAborted})
 		}
 	}
+	if _, ok := l.Rollout("power-on0"); !ok {
+		t.Error("an operation that has just ended is forgotten")
+	}
+	l.now = l.now.Add(resultsKept)
+	l.must(operation("last", PurposePowerOn, "x"))
 	counts := map[Purpose]int{}
 	for r := range l.Operations() {
 		counts[r.Purpose]++
@@ -305,6 +336,13 @@ func TestAnOrderThatCannotBeKeptIsRefused(t *testing.T) {
 		if (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got %v, want %q", what, err, c.want)
 		}
+	}
+}
+
+func TestAPaceOfZeroNeedsTheFormatOfOperations(t *testing.T) {
+	p := Profile{Name: "p", Settings: Settings{Zeros: []string{"rack_max_starting"}}}
+	if format, _ := (Entry{Command: Put(p)}).Format(); format != operationsFormat {
+		t.Errorf("got format %d, want %d", format, operationsFormat)
 	}
 }
 

@@ -35,7 +35,10 @@ func (e *editor) followRenames(renames []Rename) error {
 			e.holds = e.holds.put([]byte(r.To), h)
 		}
 		if m, ok := e.before.Maintenance(r.From); ok {
-			m.Node, m.Stage = r.To, "" // its operation would never drain it under the new name
+			m.Node = r.To
+			if m.Stage == StageWaiting { // its operation would never drain it under the new name
+				m.Stage = StageDrain
+			}
 			e.State = e.putMaintenance(m)
 		}
 	}

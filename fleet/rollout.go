@@ -261,6 +261,9 @@ func (c StartRollout) apply(s State, a entryContext) (State, error) {
 	case r.Timeout < time.Minute || r.Timeout > MaxRolloutTimeout:
 		return s, fmt.Errorf("%w %s %s: timeout %s, want 1m to %s",
 			ErrInvalid, r.Noun(), r.Name, r.Timeout, MaxRolloutTimeout)
+	case r.Until.UTC().Year() > 9999 || r.Until.UTC().Year() < 1: // a snapshot could not hold it
+		return s, fmt.Errorf("%w %s %s: its end is in the year %d, want an earlier time or none",
+			ErrInvalid, r.Noun(), r.Name, r.Until.UTC().Year())
 	case r.Purpose != "":
 		return s.startOperation(r, a)
 	}
@@ -384,6 +387,9 @@ func (s State) checkWaves(r Rollout) error {
 	return nil
 }
 
+// resultsKept is how long an ended operation stays at least, so that the command that waits for it learns its result.
+const resultsKept = 10 * time.Minute
+
 // forgetRollouts makes room for one more operation of a purpose. The repairs of the last day stay, since their number
 // is limited for each node.
 func (s State) forgetRollouts(purpose Purpose, now time.Time) State {
@@ -393,7 +399,8 @@ func (s State) forgetRollouts(purpose Purpose, now time.Time) State {
 		return s
 	}
 	ended := slices.DeleteFunc(alike, func(r Rollout) bool {
-		return !r.State.Ended() || purpose == PurposeRepair && now.Sub(r.Started).Abs() < 24*time.Hour
+		return !r.State.Ended() || purpose != "" && now.Sub(r.Ended).Abs() < resultsKept ||
+			purpose == PurposeRepair && now.Sub(r.Started).Abs() < 24*time.Hour
 	})
 	slices.SortFunc(ended, func(a, b Rollout) int { return cmp.Compare(a.Revision, b.Revision) })
 	for _, r := range ended[:min(len(ended), excess)] {
@@ -476,12 +483,13 @@ func (s State) beginWave(r Rollout, staged bool, a entryContext) (State, error) 
 	r.Begun = a.at.UTC()
 	r.WavesBegun = append(slices.Clip(r.WavesBegun), r.Begun)
 	nodes := r.Waves[r.Wave()-1]
-	if staged {
-		waiting := map[string]Stage{}
+	if staged { // not by setStages: a maintenance that is started again keeps its stage
+		progress := make(map[string]NodeStage, len(r.Progress)+len(nodes))
+		maps.Copy(progress, r.Progress)
 		for _, node := range nodes {
-			waiting[node] = StageWaiting
+			progress[node] = NodeStage{StageWaiting, r.Begun}
 		}
-		s = s.setStages(&r, waiting, a)
+		r.Progress = progress
 	}
 	nodes = slices.DeleteFunc(slices.Clone(nodes), s.InMaintenance)
 	if r.Config != 0 {
