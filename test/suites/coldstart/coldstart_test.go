@@ -5,7 +5,6 @@ package coldstart_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,20 +38,7 @@ func small() coldstart.Layout {
 
 // newSite returns three controllers with the machines of a layout, which are all ready.
 func newSite(t *testing.T, layout coldstart.Layout) *coldstart.Site {
-	const prefix = "samara-cold"
-	check(t, lab.Sweep(prefix))
-	dir, err := os.MkdirTemp("", prefix) // short enough for sockets
-	check(t, err)
-	network, err := lab.NewNetwork(lab.TestNetworkName(prefix), false)
-	check(t, err)
-	t.Cleanup(func() {
-		check(t, network.Close())
-		if t.Failed() {
-			t.Logf("the logs are in %s", dir)
-			return
-		}
-		check(t, os.RemoveAll(dir))
-	})
+	network, dir := lab.NetworkFor(t, "samara-cold")
 	cluster, err := network.AddCluster(3, lab.Binary(t), dir)
 	check(t, err)
 	check(t, cluster.Form(t.Context(), "lab", ""))

@@ -5,7 +5,6 @@ package crowd_test
 import (
 	"context"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -27,20 +26,7 @@ func check(t *testing.T, err error) {
 
 // newCluster starts controllers with flags of samara serve, and imports three versions of the image "lab", of which the first is current.
 func newCluster(t *testing.T, controllers int, flags ...string) *lab.Cluster {
-	const prefix = "samara-crowd"
-	check(t, lab.Sweep(prefix))
-	dir, err := os.MkdirTemp("", prefix) // short enough for sockets
-	check(t, err)
-	network, err := lab.NewNetwork(lab.TestNetworkName(prefix), false)
-	check(t, err)
-	t.Cleanup(func() {
-		check(t, network.Close())
-		if t.Failed() {
-			t.Logf("the logs are in %s", dir)
-			return
-		}
-		check(t, os.RemoveAll(dir))
-	})
+	network, dir := lab.NetworkFor(t, "samara-crowd")
 	cluster, err := network.AddCluster(controllers, lab.Binary(t), dir)
 	check(t, err)
 	for _, c := range cluster.Controllers {

@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -39,20 +38,7 @@ type scene struct {
 
 func newScene(t *testing.T, controllers int) *scene {
 	t.Helper()
-	const prefix = "samara-dashboard"
-	check(t, lab.Sweep(prefix))
-	dir, err := os.MkdirTemp("", prefix) // short enough for sockets
-	check(t, err)
-	network, err := lab.NewNetwork(lab.TestNetworkName(prefix), false)
-	check(t, err)
-	t.Cleanup(func() {
-		check(t, network.Close())
-		if t.Failed() {
-			t.Logf("the logs are in %s", dir)
-			return
-		}
-		check(t, os.RemoveAll(dir))
-	})
+	network, dir := lab.NetworkFor(t, "samara-dashboard")
 	cluster, err := network.AddCluster(controllers, lab.Binary(t), dir)
 	check(t, err)
 	check(t, cluster.Form(t.Context(), "lab", ""))

@@ -147,20 +147,7 @@ func (p prometheus) await(t *testing.T, expr string, want ...string) {
 
 // newCluster starts three controllers with --metrics, and imports two versions of the image "lab".
 func newCluster(t *testing.T) *lab.Cluster {
-	const prefix = "samara-monitoring"
-	check(t, lab.Sweep(prefix))
-	dir, err := os.MkdirTemp("", prefix) // short enough for sockets
-	check(t, err)
-	network, err := lab.NewNetwork(lab.TestNetworkName(prefix), false)
-	check(t, err)
-	t.Cleanup(func() {
-		check(t, network.Close())
-		if t.Failed() {
-			t.Logf("the logs are in %s", dir)
-			return
-		}
-		check(t, os.RemoveAll(dir))
-	})
+	network, dir := lab.NetworkFor(t, "samara-monitoring")
 	cluster, err := network.AddCluster(3, lab.Binary(t), dir)
 	check(t, err)
 	for _, c := range cluster.Controllers {
