@@ -53,7 +53,7 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 	s.readNewest(ctx, r)
 	defer patience.Step(ctx, "plan the operation")()
 	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun { // its plan would now be another one
-		return s.startedOperation(q.Purpose, outcome.Revision), outcome.Err()
+		return described(s.startedOperation(q.Purpose, outcome.Revision)), outcome.Err()
 	}
 	cluster := s.rolloutCluster(r.State)
 	cluster.Epoch = s.Epoch()
@@ -87,7 +87,7 @@ func (s *Server) startedOperation(purpose fleet.Purpose, at fleet.Revision) Roll
 	state := s.Store.State()
 	one, _ := state.Rollout(purpose.NameAt(at))
 	one.Name, one.Purpose = purpose.NameAt(at), purpose // a controller that cannot write lacks it
-	return described(s.rolloutCluster(state).View(one))
+	return s.rolloutCluster(state).View(one)
 }
 
 func (s *Server) listMaintenance(_ context.Context, r *Request, _ None) ([]fleet.Maintenance, error) {

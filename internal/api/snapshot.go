@@ -91,7 +91,9 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 		Silenced: len(found.Problems(problem.Query{Silenced: true})),
 	}
 	reported := rollout.Cluster{State: state, Latest: source.Latest, Ran: source.Ran, Now: source.Now}
-	reported.Assessment = repair.Assess(state, facts.Nodes)
+	if repair.IsUnfinished(state) {
+		reported.Assessment = repair.Assess(state, facts.Nodes)
+	}
 	next.Rollouts, next.Operations = descriptions(reported.UnfinishedViews()), descriptions(reported.OtherViews())
 	next.Downloads = s.downloads(source)
 	if time.Since(next.phasesAt) >= phasesInterval {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -145,7 +144,6 @@ func Plan(state fleet.State, node, cause, evidence string, reports bool) fleet.R
 	if reports {
 		first = fleet.StageReboot
 	}
-	cause = strings.Join(strings.Fields(phrase.Printable(cause, ' ')), " ")
 	return fleet.Rollout{
 		Name:        fleet.PurposeRepair.NameAt(state.LastStep() + 1),
 		Purpose:     fleet.PurposeRepair,
@@ -155,7 +153,7 @@ func Plan(state fleet.State, node, cause, evidence string, reports bool) fleet.R
 		MaxFailures: 1,
 		Timeout:     timeout,
 		BurnIn:      true,
-		Why:         phrase.Cut(cause, fleet.MaxWhy),
+		Why:         phrase.Cut(phrase.OneLine(cause), fleet.MaxWhy),
 		Evidence:    phrase.Cut(evidence, fleet.MaxEvidence),
 	}
 }

@@ -38,6 +38,11 @@ func (g *group) among(nodes []string) (names []string) {
 	return names
 }
 
+// inService returns the names of those members of g that are among some nodes, and that are not down.
+func (l *limits) inService(g *group, nodes []string) []string {
+	return slices.DeleteFunc(g.among(nodes), func(node string) bool { return l.nodes[node].standing&isDown != 0 })
+}
+
 // describeFor returns the limits that apply to an operation, in words.
 func (l *limits) describeFor(one fleet.Rollout) (lines []string) {
 	nodes, program := slices.Concat(one.Waves...), one.Program()
@@ -94,7 +99,7 @@ func (c Cluster) Oversteps(action power.Action, nodes []string) (warnings []stri
 	}
 	l := c.limits()
 	for _, p := range l.profilesOf(nodes) {
-		added := slices.DeleteFunc(p.among(nodes), func(node string) bool { return l.nodes[node].standing&isDown != 0 })
+		added := l.inService(p, nodes)
 		down := p.count(isDown) + len(added)
 		if powerplan.Interrupts(action) && p.limit > 0 && len(added) > 0 && down > p.limit {
 			warnings = append(warnings, fmt.Sprintf("profile %s may have %s down at once, and would have %d; "+

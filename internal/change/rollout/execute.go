@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"maps"
-	"strings"
 	"sync"
 	"time"
 
@@ -225,7 +224,7 @@ func (t *turn) admit() {
 
 // finish adds the new stages and failures to the step of the gate, which may be nil. It returns nil if nothing changes.
 func (t *turn) finish(step *fleet.StepRollout) *fleet.StepRollout {
-	obstacle := phrase.Cut(strings.Join(strings.Fields(phrase.Printable(t.obstacle, ' ')), " "), fleet.MaxReportText)
+	obstacle := phrase.Cut(phrase.OneLine(t.obstacle), fleet.MaxReportText)
 	if step == nil && len(t.stages) == 0 && obstacle == t.one.Obstacle {
 		return nil
 	}

@@ -291,7 +291,7 @@ func (c Cluster) byUrgency(nodes []string) []string {
 func (c Cluster) checkBudgets(nodes []string) error {
 	l := c.limits()
 	for _, p := range l.profilesOf(nodes) {
-		inService := slices.DeleteFunc(p.among(nodes), func(node string) bool { return l.nodes[node].standing&isDown != 0 })
+		inService := l.inService(p, nodes)
 		if p.limit > 0 && len(inService) > p.limit {
 			return fmt.Errorf("%w selection: profile %s may have %s down at once, and %s would stay down; "+
 				"select fewer, or raise the budget: samara profile set %[2]s --max-down %[5]d", fleet.ErrInvalid,

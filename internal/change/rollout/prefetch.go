@@ -221,7 +221,7 @@ func (c Cluster) addPrefetch(view *RolloutView) {
 }
 
 // awaitsPrefetch reports whether a node of the present wave stays as it is, because the image is on its way. The node
-// reports a stall itself. One that is silent gets as much time. The caller holds w.mu.
+// reports a stall itself. One that is silent gets as much time.
 func (t *turn) awaitsPrefetch(n subject) bool {
 	reports := t.Now.Sub(n.boot.LastSeen) < fleet.PrefetchPatience
 	return n.tries == 0 && reports && t.State.AwaitsPrefetch(t.one, n.Node, n.boot)

@@ -13,6 +13,9 @@ import (
 // not UTF-8 becomes U+FFFD, which has three.
 func Printable(s string, replacement rune) string { return replace(s, replacement, unicode.IsPrint) }
 
+// OneLine returns the printable words of s, with one blank between them.
+func OneLine(s string) string { return strings.Join(strings.Fields(Printable(s, ' ')), " ") }
+
 // Graphic is Printable for a text that people may have written: it keeps what IsText accepts, and the characters of
 // also.
 func Graphic(s, also string) string {
