@@ -36,6 +36,22 @@ func operationBlocked(f Facts) (all []finding) {
 	return all
 }
 
+// repairable is like nodes, for a cause that starts repairs. While one runs, a person need not restart its node.
+func repairable(cause nodestate.Cause, fix string) func(Facts) []finding {
+	return func(f Facts) []finding {
+		all := nodes(cause, fix)(f)
+		for one := range f.State.Operations() {
+			if one.Purpose != fleet.PurposeRepair || one.State != fleet.RolloutRunning {
+				continue
+			}
+			if i := slices.IndexFunc(all, func(c finding) bool { return c.node == one.Waves[0][0] }); i >= 0 {
+				all[i].fix = "wait for the repair that is under way; samara operation list shows it"
+			}
+		}
+		return all
+	}
+}
+
 func repairStopped(f Facts) []finding {
 	outbreak := repair.Assess(f.State, f.Nodes).Outbreak
 	if outbreak == "" {
@@ -51,15 +67,25 @@ func repairFailed(f Facts) (all []finding) {
 			continue
 		}
 		what := "a repair has given up on {nodes}, which is in maintenance now"
-		if one, _ := f.State.Rollout(m.Operation); one.Failed[m.Node] != "" {
+		fix := "when the machine is fixed: samara maintenance end {nodes}; " +
+			"to keep it out without this problem: samara maintenance start {nodes} -m REASON"
+		if one, found := lastFailedRepair(f.State, m.Node); found {
 			what += ": " + one.Failed[m.Node]
+			fix = "samara operation report " + one.Name + " has the evidence; " + fix
 		}
-		fix := fmt.Sprintf("samara operation report %s has the evidence; when the machine is fixed: "+
-			"samara maintenance end {nodes}; to keep it out without this problem: "+
-			"samara maintenance start {nodes} -m REASON", m.Operation)
 		all = append(all, maintenanceFinding(m, what, fix, m.Since))
 	}
 	return all
+}
+
+// lastFailedRepair does not use Maintenance.Operation, which changes with an attempt to end the maintenance.
+func lastFailedRepair(state fleet.State, node string) (last fleet.Rollout, found bool) {
+	for one := range state.Operations() {
+		if one.Purpose == fleet.PurposeRepair && one.Failed[node] != "" && one.Revision > last.Revision {
+			last, found = one, true
+		}
+	}
+	return last, found
 }
 
 func maintenanceOverdue(f Facts) (all []finding) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -240,5 +241,15 @@ func TestADamagedImageHasAllItsBlobsNamedAndNoOverlayBlamed(t *testing.T) {
 	got := found.Problems(Query{Code: "files-broken"})
 	if len(got) != 1 || !strings.HasPrefix(got[0].Fix, "import again") {
 		t.Errorf("got %v, want the advice to import again", got)
+	}
+}
+
+func TestANodeUnderRepairNeedsNoPowerCycleByHand(t *testing.T) {
+	f := healthy(t, 0)
+	f.fail(nodestate.Stuck, "no progress", "n1", "n2")
+	f.apply(t, fleet.StartRollout{Rollout: repair.Plan(f.State, "n1", "stuck", "", false)})
+	all := repairable(nodestate.Stuck, fixStuck)(f)
+	if len(all) != 2 || !strings.Contains(all[0].fix, "repair that is under way") || all[1].fix != fixStuck {
+		t.Errorf("the findings are %+v", all)
 	}
 }
