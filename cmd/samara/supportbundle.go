@@ -184,6 +184,8 @@ func (b *bundle) addCluster(ctx context.Context, c *api.Client) error {
 	gather(ctx, b, "history.json", func(ctx context.Context) (any, error) { return c.History(ctx, api.HistoryQuery{}) })
 	gather(ctx, b, "images.json", c.Images)
 	gather(ctx, b, "rollouts.json", c.Rollouts)
+	gather(ctx, b, "operations.json", func(ctx context.Context) (any, error) { return c.Operations(ctx, "") })
+	gather(ctx, b, "maintenance.json", c.Maintenance)
 	gather(ctx, b, "unknown-machines.json", c.Unknown)
 	gather(ctx, b, "webhooks.json", c.Webhooks)
 	gather(ctx, b, "events.json", func(ctx context.Context) (any, error) {

@@ -195,6 +195,8 @@ func TestSupportBundleHasWhatAReportNeedsAndNoSecret(t *testing.T) {
 		"status.json":            heads[2].Host.ID,
 		"configuration.json":     `"license": "[removed]"`,
 		"events.json":            "add image good",
+		"maintenance.json":       "[]",
+		"operations.json":        "[]",
 		"images.json":            `"good"`,
 		"nodes/n1/timeline.json": boot.Manifest.BootID,
 		"nodes/n1/explain.json":  "rd.iscsi.password=[removed]",
