@@ -34,6 +34,21 @@ func (s State) InMaintenance(node string) bool {
 	return ok
 }
 
+// LeavesOut reports whether a rollout leaves a node alone although its wave has begun. That holds while the node is in
+// maintenance, and also after it if the node was in it when the wave began, and so never got the target.
+func (s State) LeavesOut(r Rollout, n Node) bool {
+	switch held := s.HeldAt(n.Name); {
+	case s.InMaintenance(n.Name):
+		return true
+	case r.Config != 0:
+		return !r.State.Ended() && held != 0 && held != r.Config
+	case r.Image.IsZero() || n.Image == r.Image:
+		return false
+	}
+	image, version, _ := s.BootVersion(n)
+	return r.Image != ImageRef{Name: image, Version: version.Number}
+}
+
 // Maintenances yields the maintenance of each node that is in one, sorted by node.
 func (s State) Maintenances() iter.Seq[Maintenance] { return values(s.maintenance) }
 

@@ -185,7 +185,7 @@ func (s State) rebootingRollout(n Node, b Boot) (latest Rollout, wave int, found
 	for r := range s.Rollouts() {
 		_, staged := r.Progress[n.Name]
 		active := (r.State == RolloutRunning || r.State == RolloutDone) && r.Failed[n.Name] == "" &&
-			!staged && !s.InMaintenance(n.Name)
+			!staged && !s.LeavesOut(r, n)
 		if !active || r.Wave() == 0 || r.Method == MethodRefresh || !r.Image.IsZero() && n.Image != r.Image || s.Updated(r, r.Wave()-1, b) {
 			continue
 		}

@@ -82,7 +82,10 @@ health checks and are not degraded leave the maintenance, and return to their
 scheduler unless somebody else has drained them there. The others stay in it.
 
 A node that still waits for its jobs leaves the maintenance without a reboot.
-A node on which a repair has given up always gets a burn-in.`,
+A node on which a repair has given up always gets a burn-in.
+
+--no-reboot ends the maintenance of nodes as they are, even if they are degraded
+or off. Their scheduler gets them back after a minute, once they are ready.`,
 		Example:           "  samara maintenance end n17\n  samara maintenance end @r12 --burn-in",
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: a.completeNodes,
@@ -92,6 +95,7 @@ A node on which a repair has given up always gets a burn-in.`,
 		},
 	}
 	cmd.Flags().BoolVar(&q.BurnIn, "burn-in", false, "run the checks of the setting burn_in too")
+	cmd.Flags().BoolVar(&q.NoReboot, "no-reboot", false, "end it at once, and neither boot nor check the nodes")
 	o.add(cmd)
 	return cmd
 }

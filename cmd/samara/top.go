@@ -55,7 +55,7 @@ func overviewSections(o api.Activity, now time.Time) []section {
 		orDash(s.Cluster), formatQuorum(s.Controllers), s.Revision, now.Format(time.TimeOnly))
 	var rollouts, downloads, slow strings.Builder
 	for _, v := range slices.Concat(o.Rollouts, o.Operations) {
-		fmt.Fprintf(&rollouts, "rollout %s\n", rolloutSummary(v))
+		fmt.Fprintf(&rollouts, "%s %s\n", v.Noun(), rolloutSummary(v))
 	}
 	for _, v := range o.Swarms {
 		downloads.WriteString(swarmSummary(v) + "\n")

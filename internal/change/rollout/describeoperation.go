@@ -27,6 +27,9 @@ func (v RolloutView) question() string {
 	if v.Purpose == fleet.PurposeMaintenanceStart && slices.ContainsFunc(v.Stages, fleet.Stage.Stops) {
 		verb = "drain and switch off for maintenance"
 	}
+	if onlyReturns(v.Rollout) {
+		verb = "end without a reboot the maintenance of"
+	}
 	return fmt.Sprintf("%s %s (%s)", verb, fleet.FoldNames(v.Nodes()), phrase.Count(v.CountNodes(), "node"))
 }
 
@@ -85,7 +88,7 @@ func (v RolloutView) limitFacts() (facts []RolloutFact) {
 func (v RolloutView) whySkipped() string {
 	switch v.Purpose {
 	case fleet.PurposeMaintenanceStart, fleet.PurposeMaintenanceEnd:
-		return "a later command has changed their maintenance"
+		return "they were deleted, or a later command has changed their maintenance"
 	case fleet.PurposeRepair:
 		return "a person has taken over, or the node is no longer dead, stuck or quarantined"
 	}

@@ -31,7 +31,7 @@ type Run struct {
 
 // An attempt is what the leader has done for one node in one stage.
 type attempt struct {
-	stage  fleet.Stage // StageReboot in a wave without stages
+	stage  fleet.Stage // it is StageReboot in a wave without stages
 	staged bool
 	since  time.Time // when this leader took it up
 	own    bool      // this leader began it
@@ -45,7 +45,7 @@ type attempt struct {
 	failures int       // how many of them have failed
 	asked    time.Time // when the last one ended; zero while it has not
 	stuck    string    // why that failed
-	warning  string    // of that, such as a boot override that failed; it may explain why the node does not come back
+	warning  string    // that it gave, such as a failed boot override, which may explain a node that stays away
 }
 
 func (a *attempt) isAsking() bool { return a.tries > 0 && a.asked.IsZero() }
@@ -171,7 +171,7 @@ func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, b
 	switch {
 	case staged && exists:
 		o = t.followStage(n)
-	case exists && !t.State.InMaintenance(node):
+	case exists && !t.State.LeavesOut(t.one, resolved):
 		o = t.followReboot(n)
 	}
 	if !staged {

@@ -31,6 +31,8 @@ type OperationRequest struct {
 	BurnIn  bool      `json:"burn_in,omitempty"`  // the end of a maintenance includes a burn-in
 	NoDrain bool      `json:"no_drain,omitempty"` // the stop of the cluster does not wait for jobs
 
+	NoReboot bool `json:"no_reboot,omitempty"` // a maintenance ends at once, and its nodes are not checked
+
 	WaveSize int           `json:"wave_size,omitempty"`  // of a burn-in; default: a quarter of its nodes
 	Timeout  time.Duration `json:"timeout_ns,omitempty"` // of each stage of a node, apart from its jobs and its burn-in
 }
@@ -66,8 +68,11 @@ func (q OperationRequest) stages() ([]fleet.Stage, error) {
 		return nil, fmt.Errorf("%w operation: there is none with the purpose %.40q and the power action %.20q",
 			fleet.ErrInvalid, string(q.Purpose), string(q.Power))
 	}
-	if q.NoDrain {
+	switch {
+	case q.NoDrain:
 		return stages[1:], nil
+	case q.NoReboot:
+		return []fleet.Stage{back}, nil
 	}
 	return stages, nil
 }
@@ -82,12 +87,17 @@ func (q OperationRequest) check() error {
 		{"reason", q.Reason != "", q.Purpose == fleet.PurposeMaintenanceStart},
 		{"until", !q.Until.IsZero(), q.Purpose == fleet.PurposeMaintenanceStart},
 		{"burn_in", q.BurnIn, q.Purpose == fleet.PurposeMaintenanceEnd},
+		{"no_reboot", q.NoReboot, q.Purpose == fleet.PurposeMaintenanceEnd},
 		{"no_drain", q.NoDrain, q.Purpose == fleet.PurposeClusterStop},
 		{"wave_size", q.WaveSize != 0, q.Purpose == fleet.PurposeBurnIn && q.WaveSize > 0},
 	} {
 		if f.set && !f.fits {
 			return fmt.Errorf("%w %s of an operation with the purpose %s", fleet.ErrInvalid, f.name, q.Purpose)
 		}
+	}
+	if q.BurnIn && q.NoReboot {
+		return fmt.Errorf("%w end of a maintenance: a burn-in needs a reboot; leave out --burn-in or --no-reboot",
+			fleet.ErrInvalid)
 	}
 	return nil
 }
@@ -124,6 +134,7 @@ func (q OperationRequest) Command() string {
 	add(!q.Until.IsZero(), "--until", q.Until.Format(time.RFC3339))
 	add(q.BurnIn, "--burn-in")
 	add(q.NoDrain, "--no-drain")
+	add(q.NoReboot, "--no-reboot")
 	add(q.WaveSize != 0, "--wave", strconv.Itoa(q.WaveSize))
 	add(q.Timeout != 0, "--stage-timeout", q.Timeout.String())
 	return phrase.Command(args...)
@@ -156,7 +167,8 @@ func (c Cluster) PlanOperation(
 	case fleet.PurposeClusterStart:
 		plan.Epoch = c.Epoch
 	case fleet.PurposeMaintenanceEnd:
-		plan.Method, plan.BurnIn = fleet.MethodReboot, q.BurnIn || slices.ContainsFunc(nodes, c.isUnrepaired)
+		plan.Method = fleet.MethodReboot
+		plan.BurnIn = q.BurnIn || !q.NoReboot && slices.ContainsFunc(nodes, c.isUnrepaired)
 	case fleet.PurposeBurnIn:
 		plan.Method, plan.BurnIn = fleet.MethodReboot, true
 		plan.Waves = slices.Collect(slices.Chunk(nodes, cmp.Or(q.WaveSize, (len(nodes)+3)/4)))
@@ -184,7 +196,7 @@ func (c Cluster) nodesOf(
 	case fleet.PurposeClusterStart:
 		stop, stopped := c.State.LastOperation(fleet.PurposeClusterStop)
 		if !stopped {
-			return nil, nil, fmt.Errorf("stop of the cluster: %w, so nothing says which nodes ran; "+
+			return nil, nil, fmt.Errorf("stop of the cluster: %w, so it is not known which nodes ran; "+
 				"to start nodes in order: samara power on @all --wait", fleet.ErrNotFound)
 		}
 		nodes = slices.Clone(stop.Ran)
@@ -209,7 +221,7 @@ func (c Cluster) nodesOf(
 		}
 	}
 	leaveOut(true, "deleted or renamed since the stop", func(n fleet.Node) bool { return n.Name == "" })
-	leaveOut(true, "another server boots them", func(n fleet.Node) bool { return !c.State.Netboots(n) })
+	leaveOut(!q.NoReboot, "another server boots them", func(n fleet.Node) bool { return !c.State.Netboots(n) })
 	leaveOut(avoidsMaintenance(q.Purpose), "in maintenance", func(n fleet.Node) bool {
 		return c.State.InMaintenance(n.Name)
 	})

@@ -90,7 +90,7 @@ func (t *turn) endsEarly(n subject) (_ outcome, ends bool) {
 		if m.Operation != t.one.Name {
 			return outcome{verdict: skipped}, true
 		}
-	case inMaintenance && avoidsMaintenance(purpose):
+	case avoidsMaintenance(purpose) && t.State.LeavesOut(t.one, n.Node):
 		return outcome{verdict: skipped}, true
 	}
 	if b.Node == "" && t.isNew(t.Now) || b.Unconfirmed {
@@ -147,11 +147,18 @@ func (t *turn) followWaiting(n subject) outcome {
 	if t.awaitsImage(n) {
 		return outcome{}
 	}
+	if onlyReturns(t.one) {
+		return outcome{verdict: arrived}
+	}
 	if slices.Contains(t.one.Program(), fleet.StageStart) && n.boot.IsReady(t.Now) {
 		return t.confirm(n, arrived)
 	}
 	return outcome{verdict: complete}
 }
+
+// onlyReturns reports whether an operation ends a maintenance without a reboot. It does not wait for the return of its
+// nodes, which may be off: the scheduler.Reconciler returns each one when it is ready.
+func onlyReturns(one fleet.Rollout) bool { return one.Program()[0] == fleet.StageReturn }
 
 // confirm returns a verdict once the node has reported in its present stage. An earlier report may be from before its
 // power was cut, or from before it got new jobs.

@@ -348,3 +348,42 @@ func TestRollbackSaysThatItsDeadNodesWaitForStorage(t *testing.T) {
 		t.Errorf("the rollback is stalled by %q, want s1", got)
 	}
 }
+
+func TestMaintenanceOfADeadNodeEndsWithoutAReboot(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{MaxDown: "1"}, fleet.Settings{}, fleet.Limits{})
+	l.start("out", OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Reason: "fan"}, "s1")
+	l.kill("s1", "s2")
+	l.start("back", OperationRequest{Purpose: fleet.PurposeMaintenanceEnd, NoReboot: true}, "s1")
+	l.expect("after the end")
+	if v := l.view("back"); v.State != fleet.RolloutDone || v.CountReady() != 1 || l.State.InMaintenance("s1") {
+		t.Errorf("the end is %s, and s1 is in maintenance: %t", v.Summary(), l.State.InMaintenance("s1"))
+	}
+}
+
+func TestRolloutLeavesANodeAloneWhoseMaintenanceEndsDuringItsWave(t *testing.T) {
+	for _, what := range []string{"image", "revision"} {
+		for _, staged := range []bool{false, true} {
+			l := newRolloutLab(t, 2)
+			l.set(func(n *fleet.Node) { n.Drain = "wait-for-jobs" }, "n0001")
+			r := fleet.Rollout{Name: "r", Waves: [][]string{{"n0000", "n0001"}}, Timeout: time.Hour}
+			r.Image = l.image
+			if what == "revision" {
+				r.Target = fleet.Target{Config: l.state.LastEdit()}
+				l.set(func(n *fleet.Node) { n.Comment = "changed" })
+			}
+			l.apply(fleet.StartRollout{Rollout: r})
+			l.begin(OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Select: "n0001", Reason: "fan"})
+			l.apply(fleet.StepRollout{Name: "r", Begin: 1, Staged: staged})
+			l.begin(OperationRequest{Purpose: fleet.PurposeMaintenanceEnd, Select: "n0001"})
+
+			l.pass(10 * time.Second)
+			n, _ := l.state.Resolve("n0001")
+			if command := l.state.DrainOf(n, l.latest["n0001"]); command != "" {
+				t.Errorf("%s, staged %t: n0001 is to reboot after %q", what, staged, command)
+			}
+			if failure := l.pass(3 * time.Hour).Failed["n0001"]; failure != "" || l.reboots["n0001"] > 0 {
+				t.Errorf("%s, staged %t: n0001 has %d reboots and the failure %q", what, staged, l.reboots["n0001"], failure)
+			}
+		}
+	}
+}

@@ -28,7 +28,7 @@ func (c Cluster) addStages(view *RolloutView) {
 	for _, node := range slices.Concat(view.Busy, view.Awaited, view.Off) {
 		explained[node] = true
 	}
-	reasons := explainer{Cluster: c, one: r, limits: l, texts: map[obstacle]string{}}
+	reasons := explainer{Cluster: c, one: r, limits: l, resolve: c.State.Resolver(), texts: map[obstacle]string{}}
 	waits := map[string][]string{}
 	for i, wave := range r.Waves[:r.Wave()] {
 		for _, node := range wave {
@@ -57,8 +57,9 @@ func (c Cluster) addStages(view *RolloutView) {
 // An explainer finds the reasons of the Waits of one operation.
 type explainer struct {
 	Cluster
-	one    fleet.Rollout
-	limits func() *limits
+	one     fleet.Rollout
+	limits  func() *limits
+	resolve func(string) (fleet.Node, bool)
 
 	texts   map[obstacle]string
 	lasting string // the first of them that only a person can remove
@@ -69,7 +70,7 @@ func (e *explainer) of(node string, wave int) string {
 	b, stage := e.Latest[node], e.one.Progress[node].Stage
 	isNew := stage == fleet.StageStart || e.State.Updated(e.one, wave, b)
 	switch {
-	case stage == "" && (wave < e.one.Wave()-1 || isNew && b.Reached(fleet.PhaseReady) || e.State.InMaintenance(node)):
+	case stage == "" && (wave < e.one.Wave()-1 || isNew && b.Reached(fleet.PhaseReady) || e.leavesOut(node)):
 		return ""
 	case stage == fleet.StageWaiting:
 		return cmp.Or(e.obstacleAfter(node), "next in line")
@@ -91,6 +92,11 @@ func (e *explainer) of(node string, wave int) string {
 		return "about to reboot"
 	}
 	return "nothing heard of the new boot yet"
+}
+
+func (e *explainer) leavesOut(node string) bool {
+	n, _ := e.resolve(node)
+	return e.State.LeavesOut(e.one, n)
 }
 
 func (e *explainer) whyDraining(node string) string {

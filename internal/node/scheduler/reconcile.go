@@ -63,7 +63,7 @@ func (r *Reconciler) View() View {
 
 // Step makes a round if one is due. Call it about once a second. The error is also in the View.
 func (r *Reconciler) Step(ctx context.Context) error {
-	// The time comes before the state: whoever has changed that before View.At knows that the round respected it.
+	// The time is read before the state, so the round respects every change that was made before View.At.
 	view := View{At: r.Now(), Nodes: map[string]Node{}, Unknown: map[string]bool{}}
 	state := r.State()
 	if view.At.Before(r.rest) || view.At.Before(r.next) && state.LastStep() == r.step {

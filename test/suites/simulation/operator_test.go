@@ -182,7 +182,9 @@ func (w *world) maintain() {
 	q.Power = pick(w, []power.Action{"", power.Off})
 	if w.carryOut(q, some); w.chance(0.8) {
 		w.sleep(w.between(0, 2*time.Minute))
-		w.carryOut(rollout.OperationRequest{Purpose: fleet.PurposeMaintenanceEnd, BurnIn: w.chance(0.3)}, some)
+		end := rollout.OperationRequest{Purpose: fleet.PurposeMaintenanceEnd, BurnIn: w.chance(0.3)}
+		end.NoReboot = !end.BurnIn && w.chance(0.2)
+		w.carryOut(end, some)
 	}
 }
 

@@ -587,6 +587,7 @@ declare namespace Api {
   interface OperationRequest {
     burn_in?: boolean;
     no_drain?: boolean;
+    no_reboot?: boolean;
     power?: string;
     purpose: string;
     reason?: string;

@@ -56,8 +56,9 @@ function maintenanceMenu(select) {
     input("Reason", "reason", { required: true, placeholder: "such as: replace a fan" }),
     input("Planned end (optional)", "until", { type: "datetime-local" }),
     checkbox("Shut down when drained", "off")),
-    item("End maintenance", (options) => ({ purpose: "maintenance-end", burn_in: options.has("burn-in") }),
-      checkbox("Run a burn-in too", "burn-in")),
+    item("End maintenance",
+      (options) => ({ purpose: "maintenance-end", burn_in: options.has("burn-in"), no_reboot: options.has("as-is") }),
+      checkbox("Run a burn-in too", "burn-in"), checkbox("Do not reboot or check", "as-is")),
     item("Burn in", (options) => ({ purpose: "burn-in", wave_size: Number(options.get("wave")) }),
       input("Largest wave", "wave", { type: "number", min: 1, placeholder: "a quarter of all" })));
 }

@@ -210,7 +210,7 @@ function rolloutForm(select) {
     h("label", {}, "Target", h("select", { name: "target", required: true }, option("", "choose…"),
       option("latest", "the latest configuration"), option("reboot", "only a reboot"), versions.map((v) => option(v)))),
     input("Nodes", "select", { value: select, required: true, placeholder: "@all" }),
-    input("Canaries", "canaries", { placeholder: "the first healthy node" }),
+    input("Canaries", "canaries", { placeholder: "one of each kind" }),
     input("Largest wave", "wave", { type: "number", min: 1, placeholder: "a quarter of all" }),
     input("Failures before a pause", "failures", { placeholder: "1%" }),
     input("Minutes to get ready", "minutes", { type: "number", min: 1, placeholder: "30" }),
