@@ -21,7 +21,7 @@ type Description struct {
 	Name    string    `json:"name"`
 	State   string    `json:"state"` // a fleet.RolloutState, or "planned"
 	Target  string    `json:"target"`
-	Purpose string    `json:"purpose,omitempty"` // of an operation that is no rollout
+	Purpose string    `json:"purpose,omitempty"` // empty for a rollout
 	Author  string    `json:"author"`
 	Started time.Time `json:"started,omitzero"`
 	Summary string    `json:"summary"` // one line, without the name

@@ -45,7 +45,7 @@ type attempt struct {
 	failures int       // how many of them have failed
 	asked    time.Time // when the last one ended; zero while it has not
 	stuck    string    // why that failed
-	warning  string    // that it gave, such as a failed boot override, which may explain a node that stays away
+	warning  string    // the BMC's, such as a failed boot override, which may explain a node that stays away
 }
 
 func (a *attempt) isAsking() bool { return a.tries > 0 && a.asked.IsZero() }
@@ -97,7 +97,7 @@ type turn struct {
 
 	count    nodeCount
 	due      Actions
-	stages   map[string]fleet.Stage // that nodes enter
+	stages   map[string]fleet.Stage // the stages that nodes enter
 	queue    []queued               // nodes whose next stage needs room in the limits
 	obstacle string                 // see fleet.Rollout.Obstacle
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
-// A stageLab is a leader with the ready nodes s1 to s3 of the profile storage, and c1 to c3 of compute. Nodes change
-// only when a test says so. test/suites/simulation has machines that act.
+// A stageLab is a leader with the ready nodes s1 to s3 of the profile storage, and c1 to c3 of compute. Only the test
+// changes its nodes. test/suites/simulation has machines that act.
 type stageLab struct {
 	Cluster
 	t     *testing.T

@@ -32,10 +32,10 @@
 // operator runs several operations at once, and pauses, resumes and aborts some: a rollout, maintenances, reboots, a
 // burn-in, power off and on, and a stop and start of the cluster.
 //
-// Then the faults end, but dead machines stay dead and wrong clocks stay wrong. Every operation must end, pause, say
-// truly that only a person can help, or name one that says so. All controllers must come to agree with each other and
-// with the truth. Then the operator repairs everything, and every problem must end, in the events and at the webhook.
-// At both times, each ready node that nothing withholds must be back in the scheduler.
+// Then the faults end, but dead machines stay dead and wrong clocks stay wrong. Every operation must end, pause, or
+// report correctly that it waits for a person or for an operation that does. All controllers must come to agree with
+// each other and with the truth. Then the operator repairs everything, and every problem must end, in the events and at
+// the webhook. At both times, each ready node that nothing withholds must be back in the scheduler.
 //
 // # What holds at all times
 //
