@@ -20,6 +20,7 @@ func (s *services) reportPipeline(a *agents.Service) agentreport.Pipeline {
 			a.AnswerPeers,
 			agentreport.Health,
 			rollout.AnswerReport,
+			rollout.KeepWithdrawal(func() bool { return s.store.Status().Leader != "" }),
 			s.overlays.AnswerInspections,
 			agentreport.Inventory(s.journal),
 			s.peers.answerStale,

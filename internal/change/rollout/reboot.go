@@ -256,3 +256,16 @@ func AnswerReport(x *agentreport.Exchange) {
 		x.Answer.Method = x.State.MethodOf(x.Node, x.Boot)
 	}
 }
+
+// KeepWithdrawal returns a handler that follows AnswerReport. A controller without a leader may lack any part of the
+// log, as after a restart of all controllers, so it lets no node take jobs again that its drain command has withdrawn.
+func KeepWithdrawal(hasLeader func() bool) agentreport.Handler {
+	return func(x *agentreport.Exchange) {
+		reported := x.Report.Health.Withdrawal
+		isWithdrawn := reported == fleet.WithdrawalDraining || reported == fleet.WithdrawalDrained
+		if isWithdrawn && x.Answer.Withdrawal == nil && !hasLeader() {
+			n, _ := x.State.Resolve(x.Node.Name)
+			x.Answer.Withdrawal = &fleet.Withdrawal{Drain: n.Drain}
+		}
+	}
+}

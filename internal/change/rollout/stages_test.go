@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/repair"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -384,6 +385,20 @@ func TestRolloutLeavesANodeAloneWhoseMaintenanceEndsDuringItsWave(t *testing.T) 
 			if failure := l.pass(3 * time.Hour).Failed["n0001"]; failure != "" || l.reboots["n0001"] > 0 {
 				t.Errorf("%s, staged %t: n0001 has %d reboots and the failure %q", what, staged, l.reboots["n0001"], failure)
 			}
+		}
+	}
+}
+
+func TestControllerWithoutALeaderEndsNoWithdrawal(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{Drain: "wait-for-jobs"}, fleet.Settings{}, fleet.Limits{})
+	for _, hasLeader := range []bool{false, true} {
+		x := &agentreport.Exchange{State: l.State}
+		x.Node, _ = l.State.Node("s1")
+		x.Report.Health.Withdrawal = fleet.WithdrawalDrained
+		AnswerReport(x)
+		KeepWithdrawal(func() bool { return hasLeader })(x)
+		if got := x.Answer.Withdrawal; (got == nil) != hasLeader || got != nil && got.Drain != "wait-for-jobs" {
+			t.Errorf("has a leader: %t; the withdrawal is %+v", hasLeader, got)
 		}
 	}
 }

@@ -186,7 +186,7 @@ func (m *machine) compareState(found *violations, p *process, view nodestate.Nod
 	case view.State == nodestate.StateUnseen && !slices.ContainsFunc(m.boots, func(b *boot) bool { return b.reported }):
 	case b.switchedOffBy == nil && view.Down == nodestate.DownOff && !m.wasSwitchedOff():
 		found.add(stateWrong, "%s shows %s as off, which nobody has switched off", p.name, b.id)
-	case b.switchedOffBy.isRunning() && view.Down != nodestate.DownOff:
+	case b.isKnownOff() && view.Down != nodestate.DownOff:
 		found.add(stateWrong, "%s shows %s as %s, which was switched off", p.name, b.id, got)
 	case b.switchedOffBy == nil && !b.askedOff && b.panicSeenBy.isRunning() && view.Down != nodestate.DownPanic:
 		found.add(stateWrong, "%s shows %s as %s, which has panicked", p.name, b.id, got)
@@ -275,7 +275,7 @@ func (w *world) isTrue(name string) bool {
 	switch code {
 	case "node-silent", "nodes-down", "node-stuck", "node-panicked":
 		b := w.machine(last).present()
-		return b.dead && !b.switchedOffBy.isRunning()
+		return b.dead && !b.isKnownOff()
 	case "node-flapping": // it lasts an hour
 		all, _ := w.machine(last).unorderedReboots()
 		return all >= 3 || all > 0 && w.mayHaveLostFacts()

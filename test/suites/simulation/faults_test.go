@@ -288,7 +288,9 @@ func (m *machine) crash() {
 	if b.dead {
 		return
 	}
-	if p := pick(w, w.controllers).process; p != nil && m.up && b.reported && w.injects(panicLogged, 0.3) {
+	p := pick(w, w.controllers).process
+	isKnown := p != nil && p.journal.Present(m.name).Node != "" // a panic ends a boot, so it needs one
+	if isKnown && m.up && b.reported && w.injects(panicLogged, 0.3) {
 		w.expectDown(m, offWithin, nodestate.DownPanic)
 		b.panicSeenBy = p
 		p.observePanic(m)

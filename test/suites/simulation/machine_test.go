@@ -57,12 +57,16 @@ type boot struct {
 	ready      time.Duration // since when it is up, healthy or not; 0 before
 	dead       bool          // it has ended, or hangs for good
 	reported   bool          // a controller has had a report of it
+	askedLate  bool          // a request of its firmware has arrived after its power-off, and looks like another boot
 
 	startedBy, endedBy *order // nil unless an operation did that
 
 	// How it has ended, if a process knows that.
 	switchedOffBy, panicSeenBy *process
 }
+
+// isKnownOff reports whether controllers must know that somebody has switched the machine off in this boot.
+func (b *boot) isKnownOff() bool { return b.switchedOffBy.isRunning() && !b.askedLate }
 
 // requestTimeout is how long a client waits for one controller.
 const requestTimeout = 3 * time.Second

@@ -77,6 +77,9 @@ func (p *process) observePanic(m *machine) {
 
 // observeRequest records a request of firmware or of a loader.
 func (p *process) observeRequest(m *machine, phase fleet.Phase) {
+	if !m.powered && (phase == fleet.PhaseDHCP || phase == fleet.PhaseLoader) {
+		m.present().askedLate = true
+	}
 	p.journal.RecordPhase(m.mac, phase, "")
 	p.observed.raise()
 }
@@ -85,7 +88,11 @@ func (p *process) observeRequest(m *machine, phase fleet.Phase) {
 func (p *process) answerReport(m *machine, r fleet.Report) fleet.ReportResponse {
 	defer p.observed.raise()
 	n, _ := p.state.Node(m.name)
-	pipeline := agentreport.Pipeline{Journal: p.journal, After: []agentreport.Handler{rollout.AnswerReport}}
+	hasLeader := func() bool { return p.world.log.leaderOf(p) != nil }
+	pipeline := agentreport.Pipeline{
+		Journal: p.journal,
+		After:   []agentreport.Handler{rollout.AnswerReport, rollout.KeepWithdrawal(hasLeader)},
+	}
 	x := &agentreport.Exchange{State: p.state, Now: p.clock.now(), Node: n, Interface: n.Interfaces[0], Report: r}
 	x.Answer.Stale = p.isBehind()
 	return pipeline.Answer(x)

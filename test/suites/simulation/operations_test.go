@@ -270,6 +270,6 @@ func (w *world) isTrulyBlocked(name string) bool {
 func (w *world) hasOutbreak() bool {
 	return len(w.machinesWith(func(m *machine) bool {
 		one, _ := w.log.committed.State().Maintenance(m.name)
-		return one.Unrepaired || !m.isReady() && !m.present().switchedOffBy.isRunning()
+		return one.Unrepaired || !m.isReady() && !m.present().isKnownOff()
 	})) > 1
 }
