@@ -64,7 +64,9 @@ const manyDead = 8
 
 // deadTogether returns the machines that must keep a leader from any repair: many, or a whole rack at one moment.
 func (w *world) deadTogether(d decision) []string {
-	isDead := func(m *machine) bool { return m.hasDied() && m.maintained == 0 && d.knows(m, m.stopped) }
+	isDead := func(m *machine) bool { // a person has taken care of one that was asked to shut down
+		return m.hasDied() && m.maintained == 0 && !m.present().askedOff && d.knows(m, m.stopped)
+	}
 	if dead := w.machinesWith(isDead); len(dead) >= manyDead {
 		return dead
 	}
