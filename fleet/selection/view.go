@@ -38,6 +38,14 @@ func newView(c Cluster) *view {
 	return v
 }
 
+func (v *view) errNoPlace(name string) error {
+	err := fmt.Errorf("@%s: %w: no node is in a rack or group of that name", name, fleet.ErrNotFound)
+	if v.profiles[name] != nil {
+		return fmt.Errorf("%w; for the nodes of the profile, write '&profile=%s'", err, name)
+	}
+	return err
+}
+
 // union returns the nodes that sources stand for, each once.
 func (v *view) union(of []source) ([]string, error) {
 	var out []string
@@ -47,7 +55,7 @@ func (v *view) union(of []source) ([]string, error) {
 		if names == nil && !added[one.place] {
 			names, added[one.place] = v.places[one.place], true
 			if len(names) == 0 && one.place != all {
-				return nil, fmt.Errorf("@%s: %w: no node is in a rack or group of that name", one.place, fleet.ErrNotFound)
+				return nil, v.errNoPlace(one.place)
 			}
 		}
 		for _, name := range names {

@@ -27,7 +27,6 @@ func TestPageOnMaintenance(t *testing.T) {
 	for i, m := range s.Machines[:2] {
 		samara("node", "rename", m.Name, fmt.Sprint("n", i+1))
 	}
-	samara("profile", "set", "compute", "--group", "compute")
 	began := time.Now()
 	_, err := c.RunPage("how-to/maintenance.md", t.Logf)
 	check(t, err)
