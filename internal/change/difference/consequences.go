@@ -35,6 +35,27 @@ func (c *Comparer) RunningWarnings(refs []fleet.Ref, runs func(node string) bool
 		warnings = append(warnings, fleet.FoldNames(deleted)+": running; a deleted node keeps running with its jobs, "+
 			"but gets no more files, cannot be rebooted or switched off from here, and does not boot again")
 	}
+	return append(warnings, c.operationWarnings(record)...)
+}
+
+// operationWarnings names the nodes that a change renames or deletes before their operation is done with them.
+func (c *Comparer) operationWarnings(record fleet.Record) (warnings []string) {
+	isGone := map[string]bool{}
+	for _, n := range record.Changed {
+		isGone[n.Name] = n.After.Node == nil
+	}
+	for one := range c.Before.Operations() {
+		if one.Purpose == "" || one.State.Ended() {
+			continue
+		}
+		lost := slices.DeleteFunc(slices.Concat(one.Waves...), func(node string) bool {
+			return !isGone[node] || one.Progress[node].Stage.Ended()
+		})
+		if len(lost) > 0 {
+			warnings = append(warnings, fmt.Sprintf("%s: in operation %s, which skips a node that is renamed or deleted; "+
+				"after a rename, repeat its command with the new name", fleet.FoldNames(lost), one.Name))
+		}
+	}
 	return warnings
 }
 
