@@ -59,7 +59,7 @@ func (l *limits) describeFor(one fleet.Rollout) (lines []string) {
 		}
 		switch later := p.dependents.among(nodes); {
 		case len(later) > 0 && boots:
-			lines = append(lines, fmt.Sprintf("%s start when profile %s is ready", fleet.FoldNames(later), name))
+			lines = append(lines, fmt.Sprintf("profile %s must be ready before %s", name, fleet.FoldNames(later)))
 		case len(later) > 0 && slices.ContainsFunc(program, fleet.Stage.Stops) && len(p.among(nodes)) > 0:
 			lines = append(lines, fmt.Sprintf("profile %s stops when %s are off", name, fleet.FoldNames(later)))
 		}
@@ -86,7 +86,7 @@ func (l *limits) describePace(one fleet.Rollout, nodes []string) (lines []string
 	}
 	for _, limit := range slices.Sorted(maps.Keys(racks)) {
 		names := fleet.FoldNames(slices.Compact(slices.Sorted(slices.Values(racks[limit]))))
-		lines = append(lines, fmt.Sprintf("each rack of %s starts %s at a time", names, phrase.Count(limit, "machine")))
+		lines = append(lines, fmt.Sprintf("%s of a rack may start at a time, in %s", phrase.Count(limit, "machine"), names))
 	}
 	return lines
 }

@@ -59,6 +59,9 @@ func (t *turn) gate() *fleet.StepRollout {
 	if kind := t.lostKind(); kind != "" && (step == nil || step.State != fleet.RolloutPaused) {
 		return &fleet.StepRollout{Name: one.Name, State: fleet.RolloutPaused, Reason: kind}
 	}
+	if step != nil && step.State == fleet.RolloutDone && one.Purpose != "" {
+		step.Reason = t.foreignDrains()
+	}
 	if step == nil || step.State == fleet.RolloutPaused || one.Purpose != "" || len(one.Undoes) > 0 || t.hasProof() {
 		return step
 	}
@@ -68,6 +71,21 @@ func (t *turn) gate() *fleet.StepRollout {
 	step.Begin, step.State = 0, fleet.RolloutPaused
 	step.Reason = cmp.Or(lackOfProof(one, t.State, t.Latest, t.Now), unproved(one))
 	return step
+}
+
+// foreignDrains names the nodes that an operation would have returned, and that somebody else keeps drained.
+func (t *turn) foreignDrains() string {
+	if !slices.Contains(t.one.Program(), fleet.StageReturn) {
+		return ""
+	}
+	nodes := slices.DeleteFunc(t.one.Reached(), func(node string) bool {
+		seen := t.Scheduled.Nodes[node]
+		return !seen.Drained || seen.Own
+	})
+	if len(nodes) == 0 {
+		return ""
+	}
+	return "somebody else has drained " + fleet.FoldNames(nodes) + " in the scheduler, and that drain stays"
 }
 
 // nextStep returns the step that is due if a node has proved the target, or nil while the wave goes on. Busy nodes hold

@@ -193,7 +193,11 @@ func (p *planner) setTarget(q RolloutRequest) (name string, err error) {
 		p.target.Image = fleet.ImageRef{Name: img.Name, Version: v.Number}
 		return fmt.Sprintf("%s-%d", img.Name, v.Number), err
 	case q.Revision == "":
-		return fmt.Sprintf("reboot-%d", p.State.Revision()), nil
+		revision := p.State.Revision()
+		if _, taken := p.State.Rollout(fleet.PurposeReboot.NameAt(revision)); taken { // by reboot --drain, just now
+			revision++
+		}
+		return fleet.PurposeReboot.NameAt(revision), nil
 	}
 	p.config = p.State
 	if q.Revision != "latest" {

@@ -181,7 +181,12 @@ func lackOfChecks(one fleet.Rollout, n subject) string {
 // lateness returns the failure of a node whose timeout has passed.
 func (t *turn) lateness(n subject) string {
 	cause := cmp.Or(n.boot.LastFailure(), n.boot.Files.Failure)
-	if cause == "" && !n.boot.Reached(fleet.PhaseAgent) {
+	switch {
+	case n.isAsking():
+		cause = "its BMC or its agent has not answered the request to start it"
+	case n.stuck != "":
+		cause = n.stuck
+	case cause == "" && !n.boot.Reached(fleet.PhaseAgent):
 		cause = n.warning
 	}
 	if cause == "" {

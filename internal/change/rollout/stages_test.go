@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
@@ -24,6 +25,7 @@ type stageLab struct {
 	asked []string // such as "cycle c1"
 	late  string   // a node that does not report
 	mute  bool     // the scheduler does not answer
+	hangs bool     // BMCs do not answer
 }
 
 func newStageLab(t *testing.T, storage, compute fleet.Settings, limits fleet.Limits) *stageLab {
@@ -123,7 +125,9 @@ func (l *stageLab) turn(one fleet.Rollout) {
 	for _, a := range slices.Sorted(maps.Keys(due.Switch)) {
 		for _, node := range due.Switch[a] {
 			l.asked = append(l.asked, string(a)+" "+node)
-			run.Switched(a, power.Result{Node: node}, l.Now)
+			if !l.hangs {
+				run.Switched(a, power.Result{Node: node}, l.Now)
+			}
 		}
 	}
 	if due.Step != nil {
@@ -401,4 +405,42 @@ func TestControllerWithoutALeaderEndsNoWithdrawal(t *testing.T) {
 			t.Errorf("has a leader: %t; the withdrawal is %+v", hasLeader, got)
 		}
 	}
+}
+
+func TestOperationNamesTheDrainsOfOthersThatStay(t *testing.T) {
+	slurm := fleet.Settings{Scheduler: fleet.SchedulerSlurm}
+	l := newStageLab(t, slurm, fleet.Settings{}, fleet.Limits{})
+	l.Scheduled.Nodes = map[string]scheduler.Node{"s1": {Drained: true, Reason: "bad cable"}, "s2": {}}
+	l.kill("s1", "s2")
+	l.start("on", powerOn(), "s1", "s2")
+	l.reach(fleet.PhaseReady, "s1", "s2")
+	l.pass(time.Minute)
+	if v := l.view("on"); v.State != fleet.RolloutDone || !strings.Contains(v.Reason, "has drained s1 in") {
+		t.Errorf("the operation is %s: %q", v.State, v.Reason)
+	}
+}
+
+func TestOperationNamesABMCThatHasNotAnswered(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{})
+	l.kill("s1")
+	l.hangs = true
+	l.start("on", powerOn(), "s1")
+	if waits := l.view("on").Waits; len(waits) != 1 || !strings.Contains(waits[0].Reason, "BMC has not confirmed") {
+		t.Errorf("it waits for %v", waits)
+	}
+	l.pass(time.Hour)
+	if failure := l.view("on").Failed["s1"]; !strings.Contains(failure, "has not answered") {
+		t.Errorf("s1 has the failure %q", failure)
+	}
+}
+
+func TestRolloutGetsAnotherNameThanTheRebootBeforeIt(t *testing.T) {
+	l := newRolloutLab(t, 2)
+	reboot, _ := l.plan(OperationRequest{Purpose: fleet.PurposeReboot, Select: "n0000"})
+	l.apply(fleet.StartRollout{Rollout: reboot})
+	plan, err := l.cluster().Plan(RolloutRequest{Select: "n0001"}, hostlist.Expand)
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.apply(fleet.StartRollout{Rollout: plan}) // fails the test if the name is taken
 }

@@ -90,6 +90,8 @@ func (e *explainer) of(node string, wave int) string {
 		return "booting"
 	case isAlive(b, e.Now):
 		return "about to reboot"
+	case stage.Boots() && b.LastSeen.Before(e.one.Progress[node].Since):
+		return "the BMC has not confirmed the start yet"
 	}
 	return "nothing heard of the new boot yet"
 }

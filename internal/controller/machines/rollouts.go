@@ -220,7 +220,7 @@ func (r *Rollouts) commit(
 	}
 	w.revision = revision
 	for node, reason := range step.Failed {
-		r.logger.Warn("a node of a rollout failed", of.Noun(), step.Name, "node", node, "err", reason)
+		r.logger.Warn("a node of an operation failed", of.Noun(), step.Name, "node", node, "err", reason)
 	}
 	if step.Begin > 0 {
 		w.TakeWave(true, r.now())
@@ -247,7 +247,7 @@ func (r *Rollouts) propose(
 		Author: "controller/" + r.self, Message: message,
 	})
 	if err != nil {
-		r.logger.Warn("cannot go on with a rollout, retrying", "entry", message, "err", err)
+		r.logger.Warn("cannot go on with an operation, retrying", "entry", message, "err", err)
 	}
 	return revision, err == nil
 }
