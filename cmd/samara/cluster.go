@@ -135,6 +135,9 @@ that allow only FIPS-approved hashes. It applies from the next download on.
   samara cluster set --controller-time on`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := checkRepairLimits(cmd); err != nil {
+				return err
+			}
 			p := api.Patch{Kind: fleet.ObjectCluster}
 			fields := services.change(cmd, &p)
 			for _, f := range []struct{ flag, field string }{{"node-upload", "seeding.node_upload"}, {"origin-upload", "seeding.origin_upload"},

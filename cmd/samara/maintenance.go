@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -12,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 func newMaintenance(a *app) *cobra.Command {
@@ -106,33 +106,59 @@ func newMaintenanceList(a *app) *cobra.Command {
 		Aliases: []string{"ls"},
 		Short:   "List the nodes in maintenance",
 		Long: `List the nodes in maintenance. Jobs may still run on those whose state is waiting
-or draining.`,
+or draining. The others are drained, or off if they were switched off.`,
 		Example: "  samara maintenance list",
 		Args:    cobra.NoArgs,
 	}
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
 		all, err := c.Maintenance(ctx)
-		var alike []fleet.Maintenance
-		nodes := map[fleet.Maintenance][]string{}
-		for _, m := range all {
-			node := m.Node
-			m.Node = ""
-			if nodes[m] == nil {
-				alike = append(alike, m)
-			}
-			nodes[m] = append(nodes[m], node)
+		if err != nil {
+			return result{}, err
 		}
-		t := table{head: []string{"NODES", "STATE", "SINCE", "UNTIL", "BY", "REASON"}}
-		for _, m := range alike {
-			t.add(fleet.FoldNames(nodes[m]), maintenanceState(m), ago(m.Since, time.Now()), minuteOrDash(m.Until),
-				m.Author, printable(m.Reason))
-		}
-		return result{data: all, table: t, names: mapSlice(all, func(m fleet.Maintenance) string { return m.Node })}, err
+		views, err := c.ListNodes(ctx, api.NodeQuery{Select: "&state=maintenance", AllowEmpty: true, Brief: true})
+		names := mapSlice(all, func(m fleet.Maintenance) string { return m.Node })
+		return result{data: all, table: maintenanceTable(all, views), names: names}, err
 	})
 }
 
-func maintenanceState(m fleet.Maintenance) string {
-	return cmp.Or(map[fleet.Stage]string{fleet.StageWaiting: "waiting", fleet.StageDrain: "draining"}[m.Stage], "out")
+// maintenanceTable has one row for the nodes that have the same maintenance and the same state.
+func maintenanceTable(all []fleet.Maintenance, views []api.NodeView) table {
+	isOff := map[string]bool{}
+	for _, v := range views {
+		isOff[v.Name] = v.Down == nodestate.DownOff
+	}
+	type row struct {
+		fleet.Maintenance
+		state string
+	}
+	var rows []row
+	nodes := map[row][]string{}
+	for _, m := range all {
+		r := row{m, maintenanceState(m.Stage, isOff[m.Node])}
+		r.Node = ""
+		if nodes[r] == nil {
+			rows = append(rows, r)
+		}
+		nodes[r] = append(nodes[r], m.Node)
+	}
+	t := table{head: []string{"NODES", "STATE", "SINCE", "UNTIL", "BY", "REASON"}}
+	for _, r := range rows {
+		t.add(fleet.FoldNames(nodes[r]), r.state, ago(r.Since, time.Now()), minuteOrDash(r.Until), r.Author,
+			printable(r.Reason))
+	}
+	return t
+}
+
+func maintenanceState(stage fleet.Stage, isOff bool) string {
+	switch {
+	case stage == fleet.StageWaiting:
+		return "waiting"
+	case stage == fleet.StageDrain:
+		return "draining"
+	case isOff:
+		return "off"
+	}
+	return "drained"
 }
 
 func minuteOrDash(t time.Time) string {

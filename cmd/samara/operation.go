@@ -75,6 +75,9 @@ func (o *operationFlags) addWaiting(cmd *cobra.Command) {
 
 // runOperation starts an operation and follows it to its end. If asks is set, a person confirms its plan first.
 func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operationFlags, asks bool) error {
+	if o.timeout != 0 && (o.timeout < time.Minute || o.timeout > fleet.MaxRolloutTimeout) {
+		return usagef("--stage-timeout %s: want 1m to %.0fh", o.timeout, fleet.MaxRolloutTimeout.Hours())
+	}
 	q.Timeout = o.timeout
 	start := func(options api.ChangeOptions) (api.RolloutView, error) {
 		return fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.RolloutView, error) {
@@ -136,8 +139,8 @@ func (a *app) followOperation(cmd *cobra.Command, name string) error {
 			return err
 		}
 		if v.Purpose == fleet.PurposeMaintenanceEnd && len(v.Failed) > 0 {
-			return fmt.Errorf("%w; to end a maintenance without the checks: samara maintenance end NODES --no-reboot",
-				errorOfEnd(v))
+			return fmt.Errorf("%w; nodes that fail stay in maintenance: fix them and repeat the command, "+
+				"or end it without the checks: samara maintenance end NODES --no-reboot", errorOfEnd(v))
 		}
 		return errorOfEnd(v)
 	})

@@ -139,7 +139,8 @@ func (k operationKind) find(
 			return v, nil
 		}
 	}
-	return api.RolloutView{}, fmt.Errorf("%s: %w; samara %[1]s list shows all", k.noun, fleet.ErrNotFound)
+	wanted := strings.Join(append([]string{k.noun}, args...), " ")
+	return api.RolloutView{}, fmt.Errorf("%s: %w; samara %s list shows all", printable(wanted), fleet.ErrNotFound, k.noun)
 }
 
 // toChange returns the name in the arguments, or else that of the only one that can get into a state.

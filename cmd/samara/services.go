@@ -52,6 +52,17 @@ func (s *serviceFlags) add(cmd *cobra.Command) {
 	refuseEmpty(cmd, "dns", "dns-record", "remove-dns-record", "controller-time", "switch-ports", "bmc-write")
 }
 
+// checkRepairLimits refuses a 0, which looks as if it stopped repairs, but would be stored as "not set".
+func checkRepairLimits(cmd *cobra.Command) error {
+	for _, flag := range []string{"repair-at-once", "repair-per-day"} {
+		if cmd.Flag(flag).Value.String() == "0" {
+			return usagef("--%s 0: want 1 or more, or \"\" for the default; "+
+				"to switch repairs off: samara profile set PROFILE --repair=false", flag)
+		}
+	}
+	return nil
+}
+
 // change adds the changes of records and of single servers to p, and returns the fields that the other flags set.
 func (s *serviceFlags) change(cmd *cobra.Command, p *api.Patch) (fields []fieldChange) {
 	for _, f := range []struct{ flag, field string }{
