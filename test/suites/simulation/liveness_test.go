@@ -58,7 +58,9 @@ func (w *world) expectDown(m *machine, within time.Duration, cause string) {
 		}
 		w.inject(deathTimed)
 		for _, p := range w.processes() {
-			if view := p.view(m); view.State != nodestate.StateSilent || cause != "" && view.Down != cause {
+			view := p.view(m)
+			isOff := view.Down == nodestate.DownOff && (b.askedOff || b.switchedOffBy != nil) // since it went down
+			if view.State != nodestate.StateSilent || cause != "" && view.Down != cause && !isOff {
 				w.fail(deathUnnoticed, "after %s, %s shows %s as %s", within, p.name, b.id, view.Label())
 			}
 		}
@@ -97,7 +99,7 @@ func (m *machine) unorderedReboots() (all, evident int) {
 			continue
 		}
 		if before := m.boots[i-1]; b.ready > 0 && before.ready > 0 && !before.rebooting && before.switchedOffBy == nil &&
-			!before.askedOff {
+			!before.askedOff && !b.askedOff {
 			evident++
 		}
 		all++
