@@ -5,6 +5,7 @@ package scheduler
 import "context"
 
 // A Scheduler is a workload manager such as Slurm. An error means that nothing is known: it never stands for "no jobs".
+// Drain and Return may leave a node for a later call without an error, as while the scheduler switches it on or off.
 type Scheduler interface {
 	// Nodes returns what the scheduler sees of each node that it knows, by name. No job starts on a node between the
 	// moments at which Drained and Busy are read.

@@ -58,7 +58,7 @@ func (s *Slurm) Nodes(ctx context.Context) (map[string]Node, error) {
 
 // Drain implements Scheduler.
 func (s *Slurm) Drain(ctx context.Context, nodes []string, reason string) error {
-	return s.update(ctx, nodes, func(n slurmNode) (slurmUpdate, error) { return n.planDrain(reason) })
+	return s.update(ctx, nodes, func(n slurmNode) (slurmUpdate, error) { return n.planDrain(reason), nil })
 }
 
 // Return implements Scheduler.

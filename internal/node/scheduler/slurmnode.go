@@ -24,12 +24,10 @@ const (
 	returnedReason = "returned by samara"
 )
 
-// The reasons for which a node cannot be drained or returned now.
+// The reasons for which a node cannot be drained or returned until a person helps.
 var (
-	errUnknownNode  = errors.New("not known to Slurm; add the node to slurm.conf")
-	errPoweringUp   = errors.New("powering up for a job, which a drain would end; try again when the node is up")
-	errPoweringDown = errors.New("still powering down; try again after Slurm's SuspendTimeout")
-	errInvalid      = errors.New("invalid in Slurm; correct the tag slurm or the hardware, and restart slurmd")
+	errUnknownNode = errors.New("not known to Slurm; add the node to slurm.conf")
+	errInvalid     = errors.New("invalid in Slurm; correct the tag slurm or the hardware, and restart slurmd")
 )
 
 var (
@@ -210,17 +208,17 @@ func (n slurmNode) node(hasJob bool) Node {
 }
 
 // planDrain returns the update that drains the node.
-func (n slurmNode) planDrain(reason string) (slurmUpdate, error) {
+func (n slurmNode) planDrain(reason string) slurmUpdate {
 	switch current, _, _ := decodeReason(n.reason); {
 	case n.has("DRAIN", "FAIL") && (!n.own() || current == reason):
-		return slurmUpdate{}, nil
-	case n.busy() && n.has("POWERING_UP", "POWERED_DOWN", "POWER"):
-		return slurmUpdate{}, errPoweringUp
+		return slurmUpdate{}
+	case n.busy() && n.has("POWERING_UP", "POWERED_DOWN", "POWER"): // a drain would end the job that it is woken for
+		return slurmUpdate{}
 	case n.staysDown(), n.down() && !n.own() && !n.downBySlurm():
 		// With ReturnToService=2, DOWN alone ends when the node next answers. A drain needs a reason, so repeat theirs.
-		return slurmUpdate{"drain", cmp.Or(n.reason, "down before Samara drained it")}, nil
+		return slurmUpdate{"drain", cmp.Or(n.reason, "down before Samara drained it")}
 	}
-	return slurmUpdate{"drain", encodeReason(reason)}, nil
+	return slurmUpdate{"drain", encodeReason(reason)}
 }
 
 // planReturn returns the update that puts the node back into service. Only RESUME ends the state DOWN. But it also
@@ -234,7 +232,7 @@ func (n slurmNode) planReturn() (slurmUpdate, error) {
 	case !n.down():
 		return slurmUpdate{"undrain", returnedReason}, nil
 	case n.has("POWERING_DOWN"):
-		return slurmUpdate{}, errPoweringDown
+		return slurmUpdate{}, nil
 	}
 	return slurmUpdate{"resume", returnedReason}, nil
 }

@@ -82,9 +82,9 @@ func TestUpdatesThatDrainAndReturn(t *testing.T) {
 		{"IDLE+DRAIN+POWERING_DOWN", "", "samara: old", ours, undrain, nil},
 		{"DOWN+DRAIN", "", "samara: old : Not responding", ours, resume, nil},
 		{"DOWN+DRAIN+REBOOT_ISSUED", "", "samara: old : reboot issued", ours, undrain, nil},
-		{"DOWN+DRAIN+POWERING_DOWN", "", "samara: old", ours, none, errPoweringDown},
+		{"DOWN+DRAIN+POWERING_DOWN", "", "samara: old", ours, none, nil},
 		{"IDLE+DRAIN+INVALID_REG", "", "samara: old", ours, none, errInvalid},
-		{"ALLOCATED+POWERING_UP", "", "", none, none, errPoweringUp},
+		{"ALLOCATED+POWERING_UP", "", "", none, none, nil},
 		{"DOWN*", "", "Not responding", ours, none, nil},
 		{"DOWN", "", "left over : Not responding", ours, none, nil},
 		{"DOWN", "", "Node unexpectedly rebooted", ours, none, nil},
@@ -99,9 +99,8 @@ func TestUpdatesThatDrainAndReturn(t *testing.T) {
 		{"IDLE+FAIL", "", "fan", none, none, nil},
 	} {
 		n := parseOne(t, shown(c.state, c.next, c.reason))
-		drain, drainErr := n.planDrain("new")
-		ret, returnErr := n.planReturn()
-		if err := errors.Join(drainErr, returnErr); drain != c.drain || ret != c.ret || !errors.Is(err, c.err) {
+		drain := n.planDrain("new")
+		if ret, err := n.planReturn(); drain != c.drain || ret != c.ret || !errors.Is(err, c.err) {
 			t.Errorf("%s with %q: got %v, %v, %v; want %v, %v, %v",
 				c.state, c.reason, drain, ret, err, c.drain, c.ret, c.err)
 		}

@@ -284,7 +284,8 @@ func TestNodesThatSleepAreReturnedAndWoken(t *testing.T) {
 	job := c.submit("--no-requeue -w n[1-3]")
 	c.await("scontrol show node n[1-3] | grep -c POWERING_UP", "3")
 	c.check("n1", scheduler.Node{Busy: true})
-	c.fails(c.Drain(t.Context(), []string{"n1"}, "rack"), "n1: powering up for a job")
+	c.drain("rack", "n1") // it must wait until the node is up
+	c.check("n1", scheduler.Node{Busy: true})
 	c.run("touch /tmp/end; sleep 2; for n in n1 n2 n3; do slurmd -b -N $n; done")
 	c.awaitJob(job, "COMPLETED")
 }
