@@ -150,7 +150,7 @@ func (t *turn) followWaiting(n subject) outcome {
 	if onlyReturns(t.one) {
 		return outcome{verdict: arrived}
 	}
-	if slices.Contains(t.one.Program(), fleet.StageStart) && n.boot.IsReady(t.Now) {
+	if slices.Contains(t.one.Program(), fleet.StageStart) && staysReady(n.boot, t.Now) {
 		return t.confirm(n, arrived)
 	}
 	return outcome{verdict: complete}
@@ -257,20 +257,23 @@ func (t *turn) followStop(n subject) outcome {
 	return outcome{}
 }
 
+// staysReady reports whether a node is ready, and nobody has just asked it to shut down.
+func staysReady(b fleet.Boot, now time.Time) bool { return b.IsReady(now) && !b.ShuttingDown }
+
 // followStart switches a machine on. That does nothing to one that is on, so each leader asks again.
 func (t *turn) followStart(n subject) outcome {
 	b := n.boot
 	switch {
-	case b.IsReady(t.Now):
+	case staysReady(b, t.Now):
 		return t.confirm(n, complete)
-	case isUp(b, t.Now) && b.Health.Failure != "":
+	case isUp(b, t.Now) && b.Health.Failure != "" && !b.ShuttingDown:
 		return fail("%s", b.Health.Failure)
 	case n.failures >= maxTries && !isAlive(b, t.Now):
 		return fail("it cannot be switched on: %s", n.stuck)
 	case t.isBurningIn(n):
 	case t.isLate(n):
 		return fail("%s", t.lateness(n))
-	case n.tries == 0 || !n.isAsking() && n.stuck != "" && n.failures < maxTries && t.Now.Sub(n.asked) > retryPause:
+	case n.tries == 0 || t.mustStartAgain(n):
 		// It has given up its place in the pace if it was up meanwhile, and has lost its power again.
 		if isFirst := n.own && n.tries == 0; !isFirst && t.usage().obstacle(t.one, n.Name, n.stage).rule == rulePace {
 			return outcome{verdict: postponed}
@@ -278,6 +281,14 @@ func (t *turn) followStart(n subject) outcome {
 		t.ask(n, power.On)
 	}
 	return outcome{}
+}
+
+// mustStartAgain reports whether the last request to switch a machine on has had no effect, and another one is due. It
+// may have failed, or the machine was still shutting down. The pauses grow, since a shutdown may hang.
+func (t *turn) mustStartAgain(n subject) bool {
+	inVain := n.stuck != "" || n.boot.PoweredOffBy != ""
+	pause := max(retryPause, n.asked.Sub(n.since)/4)
+	return inVain && !n.isAsking() && n.failures < maxTries && t.Now.Sub(n.asked) > pause
 }
 
 // isBurningIn reports whether a node runs its long checks, whose time does not count against it.

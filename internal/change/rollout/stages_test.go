@@ -444,3 +444,22 @@ func TestRolloutGetsAnotherNameThanTheRebootBeforeIt(t *testing.T) {
 	}
 	l.apply(fleet.StartRollout{Rollout: plan}) // fails the test if the name is taken
 }
+
+func TestMachineThatStillShutsDownIsSwitchedOnAfterThat(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{})
+	b := l.Latest["c1"]
+	b.ShuttingDown = true
+	l.Latest["c1"] = b
+	l.start("on", powerOn(), "c1")
+	l.expect("while it still reports", "on c1")
+	b.ShuttingDown, b.Lost, b.PoweredOff, b.PoweredOffBy = false, l.Now, l.Now, "slurm"
+	l.Latest["c1"] = b
+	l.pass(10 * time.Second)
+	l.expect("once it is silent", "on c1")
+	l.reach(fleet.PhaseReady, "c1")
+	l.pass(time.Minute)
+	l.expect("once it is back")
+	if v := l.view("on"); v.State != fleet.RolloutDone || len(v.Failed) > 0 {
+		t.Errorf("the operation is %s", v.Summary())
+	}
+}

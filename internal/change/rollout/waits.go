@@ -76,7 +76,7 @@ func (e *explainer) of(node string, wave int) string {
 		return cmp.Or(e.obstacleAfter(node), "next in line")
 	case stage == fleet.StageDrain:
 		return e.whyDraining(node)
-	case stage.Stops():
+	case stage.Stops(), stage == fleet.StageStart && b.ShuttingDown:
 		return "shutting down"
 	case stage == fleet.StageReturn:
 		return "the scheduler has not taken them back yet"

@@ -20,6 +20,8 @@ func verdict(b fleet.Boot, now time.Time) string {
 		return "restarting"
 	case b.IsSilent(now):
 		return "dead"
+	case b.ShuttingDown:
+		return "shutting down"
 	}
 	return string(b.Progress().Phase)
 }
@@ -73,7 +75,8 @@ func TestControllersAgreeOnWhetherANodeLives(t *testing.T) {
 			[]step{{s, 0, reset}, {time.Minute, 1, off}, {20 * s, 2, request}, {time.Hour, 0, wait}}, "off by mia"},
 		"switched off, and on at the machine": {[]step{{s, 1, off}, {20 * s, 2, request}}, "kernel"},
 		"found off":                           {[]step{{s, 1, func(j *Journal) { j.RecordFoundOff("n1") }}}, "dead"},
-		"it ignores a shutdown":               {[]step{{s, 1, shutdown}, {20 * s, 0, report(false)}}, "ready"},
+		"it ignores a shutdown":               {[]step{{s, 1, shutdown}, {121 * s, 0, report(false)}}, "ready"},
+		"it reports in its shutdown":          {[]step{{s, 1, shutdown}, {20 * s, 0, report(false)}}, "shutting down"},
 		"it ignores a shutdown, and crashes later": {[]step{
 			{s, 1, shutdown}, {130 * s, 0, report(false)}, {24 * s, 0, miss}, {0, 1, miss}, {5 * s, 0, wait},
 		}, "dead"},
