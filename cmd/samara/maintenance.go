@@ -82,7 +82,7 @@ health checks and are not degraded leave the maintenance, and return to their
 scheduler unless somebody else has drained them there. The others stay in it.
 
 A node that still waits for its jobs leaves the maintenance without a reboot.
-A node on which a repair has given up always gets a burn-in.
+A node that a repair has restarted in vain still has its burn-in ahead of it.
 
 --no-reboot ends the maintenance of nodes as they are, even if they are degraded
 or off. Their scheduler gets them back after a minute, once they are ready.`,

@@ -19,7 +19,8 @@ func newNodeOffenders(a *app) *cobra.Command {
 
 A machine has crashed if it panicked, stopped, or booted again without a shutdown
 or an order. A crash or a quarantine counts once until the node is ready again. It
-does not count if eight machines, or half of the cluster, had one within minutes.
+does not count if eight machines, or half of the cluster, had one within minutes,
+and neither does the repair that follows it.
 
 A renamed node keeps its incidents, and a node with a new MAC address starts with
 none, as long as "samara history" has that change.`,

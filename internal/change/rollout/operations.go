@@ -167,8 +167,7 @@ func (c Cluster) PlanOperation(
 	case fleet.PurposeClusterStart:
 		plan.Epoch = c.Epoch
 	case fleet.PurposeMaintenanceEnd:
-		plan.Method = fleet.MethodReboot
-		plan.BurnIn = q.BurnIn || !q.NoReboot && slices.ContainsFunc(nodes, c.isUnrepaired)
+		plan.Method, plan.BurnIn = fleet.MethodReboot, q.BurnIn
 	case fleet.PurposeBurnIn:
 		plan.Method, plan.BurnIn = fleet.MethodReboot, true
 		plan.Waves = slices.Collect(slices.Chunk(nodes, cmp.Or(q.WaveSize, (len(nodes)+3)/4)))
@@ -177,11 +176,6 @@ func (c Cluster) PlanOperation(
 		err = c.checkBudgets(nodes)
 	}
 	return plan, append(warnings, c.operationWarnings(plan, nodes)...), err
-}
-
-func (c Cluster) isUnrepaired(node string) bool {
-	m, _ := c.State.Maintenance(node)
-	return m.Unrepaired
 }
 
 // nodesOf returns the nodes of a request, and warnings about those that it leaves out.

@@ -57,8 +57,8 @@ func repairStopped(f Facts) []finding {
 	if outbreak == "" {
 		return nil
 	}
-	return []finding{report("", outbreak, "find the common cause; repairs go on once these nodes are ready, "+
-		"switched off, or taken over with: samara maintenance start NODES -m REASON")}
+	return []finding{report("", outbreak, "find the common cause; as soon as few nodes are left broken, "+
+		"repairs restart those, unless you take them over with: samara maintenance start NODES -m REASON")}
 }
 
 func repairFailed(f Facts) (all []finding) {
