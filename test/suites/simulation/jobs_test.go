@@ -184,7 +184,8 @@ func (w *world) checkJob(m *machine) {
 	if !ok || one.Stage != "" {
 		return
 	}
-	if m.scheduled || !m.oldAgent && !m.wasOutOfTouch(m.maintained-knownWithin) {
+	since := m.maintained - knownWithin
+	if m.scheduled || !m.oldAgent && !m.wasOutOfTouch(since) && !m.wasDown(since) { // only a live node drains itself
 		w.fail(maintenanceIgnored, "%s gets a job in its maintenance of %s", m.present().id, one.Operation)
 	}
 }
