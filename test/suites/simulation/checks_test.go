@@ -234,9 +234,15 @@ func describeBoots(boots []fleet.Boot) string {
 
 // problems returns the names of the problems that the status of a process shows, sorted.
 func (p *process) problems() (names []string) {
-	for _, one := range p.monitoring.Problems(context.Background()).Problems(problem.Query{}) {
-		for _, node := range nodesOrNone(events.Fold(one.Nodes)) {
-			names = append(names, problemName(string(one.Code), one.Subject, node))
+	result, codes := p.monitoring.Problems(context.Background()), map[problem.Code]bool{}
+	for _, one := range result.Problems(problem.Query{}) { // it is cut short if a kind has many
+		codes[one.Code] = true
+	}
+	for code := range codes {
+		for _, one := range result.Problems(problem.Query{Code: code}) {
+			for _, node := range nodesOrNone(events.Fold(one.Nodes)) {
+				names = append(names, problemName(string(code), one.Subject, node))
+			}
 		}
 	}
 	slices.Sort(names)
