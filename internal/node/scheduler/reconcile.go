@@ -124,7 +124,8 @@ func (r *Reconciler) reconcile(
 		}
 		view.Nodes[name] = n
 		reason, inService := state.Withholds(name), r.isInService(name, n)
-		if b := r.Present(name); reason == "" && b.Reached(fleet.PhaseReady) && b.Health.Failure != "" {
+		b := r.Present(name)
+		if reason == "" && b.Reached(fleet.PhaseReady) && b.Health.Failure != "" {
 			reason = "quarantined" // before it is ready, its daemon has not even started
 		}
 		if reason != "" || !n.Own {
@@ -133,6 +134,9 @@ func (r *Reconciler) reconcile(
 			r.released[name] = view.At
 		}
 		switch {
+		case n.Waking && !b.IsSilent(r.Now()):
+			// It boots for a job, and is drained once that runs. If its machine is still off, the operation keeps it so.
+			// Then the job is better taken from it now than when the scheduler has waited for it in vain.
 		case reason != "" && (!n.Drained || n.Own && n.Reason != reason):
 			drains[reason] = append(drains[reason], name)
 		case reason != "" || !n.Own:

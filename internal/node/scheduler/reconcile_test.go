@@ -121,3 +121,10 @@ func TestViewHasNoNodesOfASchedulerThatDoesNotAnswer(t *testing.T) {
 		t.Errorf("the view is %+v, want only the failure", v)
 	}
 }
+
+func TestWakingNodeIsDrainedOnlyIfItsMachineIsStillOff(t *testing.T) {
+	l := newReconcileLab(t, Node{Busy: true, Waking: true})
+	l.expect("while it boots", time.Minute, "")
+	l.boot.PoweredOff = l.now
+	l.expect("while it is off", idleInterval, "operation fix")
+}

@@ -5,7 +5,6 @@ package scheduler
 import "context"
 
 // A Scheduler is a workload manager such as Slurm. An error means that nothing is known: it never stands for "no jobs".
-// Drain and Return may leave a node for a later call without an error, as while the scheduler switches it on or off.
 type Scheduler interface {
 	// Nodes returns what the scheduler sees of each node that it knows, by name. No job starts on a node between the
 	// moments at which Drained and Busy are read.
@@ -13,7 +12,8 @@ type Scheduler interface {
 	// Drain keeps new jobs away from nodes, also across their reboots. A node that somebody else has taken out of
 	// service keeps their reason, and so is never returned by Samara. Other nodes get this one.
 	Drain(ctx context.Context, nodes []string, reason string) error
-	// Return lets nodes take jobs again. It leaves alone those that Drain has not given its reason.
+	// Return lets nodes take jobs again. It leaves alone those that Drain has not given its reason. It may leave
+	// a node for a later call without an error, as while the scheduler is switching it off.
 	Return(ctx context.Context, nodes []string) error
 }
 
@@ -26,6 +26,7 @@ type Node struct {
 	Busy   bool // it has a job that runs, is suspended or has not finished ending
 	Lost   bool // its daemon does not answer the scheduler
 	Asleep bool // the scheduler has switched it off to save power, or is doing so
+	Waking bool // the scheduler is having it switched on for a job, which a drain takes away from it
 
 	// Daemon changes when the scheduler registers another start of the node's daemon. It has no other meaning.
 	Daemon string

@@ -199,6 +199,7 @@ func (n slurmNode) node(hasJob bool) Node {
 		Busy:    hasJob || n.busy(),
 		Lost:    n.has("NOT_RESPONDING") && !asleep && !n.has("POWERING_UP"),
 		Asleep:  asleep,
+		Waking:  n.busy() && n.has("POWERING_UP", "POWERED_DOWN", "POWER"),
 		Daemon:  n.started,
 	}
 	if n.has("DRAIN", "FAIL", "DOWN") { // a node in service may still have its last reason
@@ -211,8 +212,6 @@ func (n slurmNode) node(hasJob bool) Node {
 func (n slurmNode) planDrain(reason string) slurmUpdate {
 	switch current, _, _ := decodeReason(n.reason); {
 	case n.has("DRAIN", "FAIL") && (!n.own() || current == reason):
-		return slurmUpdate{}
-	case n.busy() && n.has("POWERING_UP", "POWERED_DOWN", "POWER"): // a drain would end the job that it is woken for
 		return slurmUpdate{}
 	case n.staysDown(), n.down() && !n.own() && !n.downBySlurm():
 		// With ReturnToService=2, DOWN alone ends when the node next answers. A drain needs a reason, so repeat theirs.

@@ -281,12 +281,13 @@ func TestNodesThatSleepAreReturnedAndWoken(t *testing.T) {
 		c.check(name, scheduler.Node{Asleep: true})
 	}
 
-	job := c.submit("--no-requeue -w n[1-3]")
+	job, other := c.submit("--no-requeue -w n[1-2]"), c.submit("-w n3")
 	c.await("scontrol show node n[1-3] | grep -c POWERING_UP", "3")
-	c.check("n1", scheduler.Node{Busy: true})
-	c.drain("rack", "n1") // it must wait until the node is up
-	c.check("n1", scheduler.Node{Busy: true})
-	c.run("touch /tmp/end; sleep 2; for n in n1 n2 n3; do slurmd -b -N $n; done")
+	c.check("n1", scheduler.Node{Busy: true, Waking: true})
+	c.drain("rack", "n3")
+	c.awaitJob(other, "PENDING")
+	c.check("n3", scheduler.Node{Drained: true, Own: true, Reason: "rack"})
+	c.run("touch /tmp/end; sleep 2; for n in n1 n2; do slurmd -b -N $n; done")
 	c.awaitJob(job, "COMPLETED")
 }
 
