@@ -24,7 +24,7 @@ func do(t *testing.T, m Machine, a Action) Result {
 	t.Helper()
 	s := NewSwitch(t.TempDir())
 	s.poll = 20 * time.Millisecond
-	return s.Do(t.Context(), []Machine{m}, a, func(int) {})[0]
+	return s.Do(t.Context(), []Machine{m}, a, nil)[0]
 }
 
 // freeUDP returns an address that nobody listens at.
@@ -100,13 +100,13 @@ case $1 in status) read -r state <"$f"; echo "$state";; *) echo "$1" >"$f";; esa
 	m := Machine{Node: "n1", BMC: fleet.BMC{Address: netip.MustParseAddr("10.2.0.1"), Template: "pdu", Password: fleet.Secret("secret")}}
 	s := NewSwitch(dir)
 	for _, a := range []Action{On, Off} {
-		if got := s.Do(t.Context(), []Machine{m}, a, func(int) {})[0]; string(got.State) != string(a) || got.Error != "" {
+		if got := s.Do(t.Context(), []Machine{m}, a, nil)[0]; string(got.State) != string(a) || got.Error != "" {
 			t.Errorf("%s: %+v", a, got)
 		}
 	}
 	settings.Observe(t, fleet.Node{Name: "n1", Settings: fleet.Settings{BMC: m.BMC}}, "bmc.template", "pdu")
 	m.BMC.Template = "missing"
-	if got := s.Do(t.Context(), []Machine{m}, Status, func(int) {})[0]; !strings.Contains(got.Error, "--bmc-template") {
+	if got := s.Do(t.Context(), []Machine{m}, Status, nil)[0]; !strings.Contains(got.Error, "--bmc-template") {
 		t.Errorf("without the program: %+v", got)
 	}
 }

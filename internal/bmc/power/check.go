@@ -38,8 +38,8 @@ type checker interface {
 }
 
 // Check asks the BMCs of machines what they offer, and changes nothing. Its results and progress are as those of Do.
-func (s *Switch) Check(ctx context.Context, machines []Machine, progress func(done int)) []Check {
-	return forEach(machines, progress, func(m Machine) Check {
+func (s *Switch) Check(ctx context.Context, machines []Machine, finished func(Check)) []Check {
+	return forEach(machines, finished, func(m Machine) Check {
 		c := Check{Node: m.Node, Protocol: protocolOf(m)}
 		err := s.inspect(ctx, m, func(ctx context.Context, b bmc) (err error) {
 			if c.State, err = retryWhileBusy(ctx, func() (State, error) { return b.state(ctx) }); err != nil {

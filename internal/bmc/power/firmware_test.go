@@ -23,7 +23,7 @@ func testFirmwareIsFollowed(t *testing.T, p personality.Name) {
 	s.Started = func(m Machine, _ time.Time, _ string) { started = append(started, m.Node) }
 	m := machineOf(t, r)
 	for _, a := range []Action{Status, On, On} {
-		s.Do(t.Context(), []Machine{m}, a, func(int) {})
+		s.Do(t.Context(), []Machine{m}, a, nil)
 	}
 	if !slices.Equal(started, []string{"n1"}) {
 		t.Errorf("Started was called for %q, want n1 once", started)

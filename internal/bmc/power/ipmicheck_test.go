@@ -15,7 +15,7 @@ import (
 )
 
 func checkByIPMI(t *testing.T, m Machine) Check {
-	return NewSwitch("").Check(t.Context(), []Machine{m}, func(int) {})[0]
+	return NewSwitch("").Check(t.Context(), []Machine{m}, nil)[0]
 }
 
 func TestCheckByIPMISaysWhatItWouldUse(t *testing.T) {

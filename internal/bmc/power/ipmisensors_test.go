@@ -14,7 +14,7 @@ import (
 )
 
 func sensorsByIPMI(t *testing.T, m Machine, events int) Sensors {
-	return NewSwitch("").Sensors(t.Context(), []Machine{m}, events, func(int) {})[0]
+	return NewSwitch("").Sensors(t.Context(), []Machine{m}, events, nil)[0]
 }
 
 // readingLines returns readings as sorted lines.

@@ -153,24 +153,24 @@ func NewSwitch(programs string) *Switch {
 
 // Do performs an action on machines, and returns the results in their order. It takes one deadline at most, and
 // another one for each maxRequests BMCs that do not answer, and for each maxSwitching machines that do not reach their
-// state. It calls progress with the number of machines that are done.
-func (s *Switch) Do(ctx context.Context, machines []Machine, a Action, progress func(done int)) []Result {
-	return forEach(machines, progress, func(m Machine) Result { return s.one(ctx, m, a) })
+// state. It calls finished, which may be nil, with each result as soon as it is known, and with one at a time.
+func (s *Switch) Do(ctx context.Context, machines []Machine, a Action, finished func(Result)) []Result {
+	return forEach(machines, finished, func(m Machine) Result { return s.one(ctx, m, a) })
 }
 
 // forEach calls do for all machines at once, and returns the results in their order.
-func forEach[T any](machines []Machine, progress func(done int), do func(Machine) T) []T {
+func forEach[T any](machines []Machine, finished func(T), do func(Machine) T) []T {
 	results := make([]T, len(machines))
 	var wait sync.WaitGroup
 	var mu sync.Mutex
-	done := 0
 	for i, m := range machines {
 		wait.Go(func() {
 			results[i] = do(m)
-			mu.Lock()
-			defer mu.Unlock()
-			done++
-			progress(done)
+			if finished != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				finished(results[i])
+			}
 		})
 	}
 	wait.Wait()

@@ -37,12 +37,12 @@ const (
 
 // Record checks the BMCs of machines and reads their sensors, and changes nothing. Its results and progress are as
 // those of Do.
-func (s *Switch) Record(ctx context.Context, machines []Machine, progress func(done int)) []Recording {
-	return forEach(machines, progress, func(m Machine) Recording {
+func (s *Switch) Record(ctx context.Context, machines []Machine, finished func(Recording)) []Recording {
+	return forEach(machines, finished, func(m Machine) Recording {
 		r := &recorder{}
 		ctx, one := context.WithValue(ctx, recorderKey{}, r), []Machine{m}
-		check := s.Check(ctx, one, func(int) {})[0]
-		sensors := s.Sensors(ctx, one, recordedEvents, func(int) {})[0]
+		check := s.Check(ctx, one, nil)[0]
+		sensors := s.Sensors(ctx, one, recordedEvents, nil)[0]
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		return Recording{Check: check, Sensors: sensors, Answers: append([]Answer{}, r.answers...), Omitted: r.omitted}

@@ -225,7 +225,7 @@ func testBMCThatDoesNothingIsNotBelieved(t *testing.T, p personality.Name) {
 	r.On, r.Lies = true, true
 	s := NewSwitch("")
 	s.action, s.poll = 5*time.Second, 200*time.Millisecond
-	got := s.Do(t.Context(), []Machine{machineOf(t, r)}, Off, func(int) {})[0]
+	got := s.Do(t.Context(), []Machine{machineOf(t, r)}, Off, nil)[0]
 	if got.State != StateOn || !strings.Contains(got.Error, "still on") {
 		t.Errorf("off: %+v, want that it is still on", got)
 	}
@@ -255,7 +255,7 @@ func TestSlowBMCsHoldUpNobody(t *testing.T) {
 	s := NewSwitch("")
 	s.status = 10 * time.Second
 	start := time.Now()
-	results := s.Do(t.Context(), machines, Status, func(int) {})
+	results := s.Do(t.Context(), machines, Status, nil)
 	took := time.Since(start)
 	for i, r := range results {
 		if i%20 == 0 && !strings.Contains(r.Error, "no answer") || i%20 != 0 && r.State != StateOn {
@@ -276,7 +276,7 @@ func TestMoreBMCsHangThanAreAskedAtATime(t *testing.T) {
 	s := NewSwitch("")
 	s.status = 2 * time.Second
 	start := time.Now()
-	for _, r := range s.Do(t.Context(), machines, Status, func(int) {}) {
+	for _, r := range s.Do(t.Context(), machines, Status, nil) {
 		if !strings.Contains(r.Error, "no answer") {
 			t.Errorf("got %+v, want no answer", r)
 		}
@@ -301,7 +301,7 @@ func TestMachinesThatShutDownDoNotHoldUpOthers(t *testing.T) {
 	machines := behind(t, r, maxRequests+1)
 	r.Lies = true
 	r.Before = func(string) { r.On = len(r.Resets) < len(machines) } // none goes off until all were asked to
-	for _, got := range NewSwitch("").Do(t.Context(), machines, Soft, func(int) {}) {
+	for _, got := range NewSwitch("").Do(t.Context(), machines, Soft, nil) {
 		if got != (Result{Node: "n1", State: StateOff}) {
 			t.Fatalf("got %+v, want off", got)
 		}
@@ -317,19 +317,19 @@ func TestOnlySwitchingWaitsForMachinesThatAreSwitching(t *testing.T) {
 	asked, ended := make(chan struct{}, 2), make(chan struct{})
 	s.Stopping = func(context.Context, Machine) { asked <- struct{}{} }
 	first, cancel := context.WithCancel(t.Context())
-	go func() { defer close(ended); s.Do(first, machines[:1], Soft, func(int) {}) }()
+	go func() { defer close(ended); s.Do(first, machines[:1], Soft, nil) }()
 	<-asked
-	if got := s.Do(t.Context(), machines[1:], Status, func(int) {})[0]; got.State != StateOn {
+	if got := s.Do(t.Context(), machines[1:], Status, nil)[0]; got.State != StateOn {
 		t.Errorf("status beside a machine that shuts down: got %+v, want on", got)
 	}
 	second, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer stop()
-	if got := s.Do(second, machines[1:], Soft, func(int) {})[0]; got.Error == "" || len(asked) > 0 {
+	if got := s.Do(second, machines[1:], Soft, nil)[0]; got.Error == "" || len(asked) > 0 {
 		t.Errorf("a shutdown beyond the limit was sent: %+v", got)
 	}
 	cancel()
 	<-ended
-	if got := s.Do(t.Context(), machines[1:], On, func(int) {})[0]; got.Error != "" {
+	if got := s.Do(t.Context(), machines[1:], On, nil)[0]; got.Error != "" {
 		t.Errorf("after both were canceled: %+v", got)
 	}
 }

@@ -52,7 +52,7 @@ func TestRejectedPasswordIsSentOnce(t *testing.T) {
 		c.change(r, &m)
 		s := NewSwitch("")
 		s.status = 3 * time.Second
-		got := s.Do(t.Context(), []Machine{m}, Status, func(int) {})[0].Error
+		got := s.Do(t.Context(), []Machine{m}, Status, nil)[0].Error
 		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") || r.Rejections != 1 {
 			t.Errorf("%s: got %q after %d rejections, want %q after one", what, got, r.Rejections, c.want)
 		}

@@ -18,7 +18,7 @@ import (
 
 func checkOf(t *testing.T, m Machine) Check {
 	t.Helper()
-	return NewSwitch("").Check(t.Context(), []Machine{m}, func(int) {})[0]
+	return NewSwitch("").Check(t.Context(), []Machine{m}, nil)[0]
 }
 
 // changes returns the requests that may have changed something other than a session.
@@ -221,7 +221,7 @@ func TestCycleDoesNotLeaveAMachineOff(t *testing.T) {
 		r.Switch = func(bool, redfish.Boot) { cancel() }
 		s := NewSwitch("")
 		s.poll = 20 * time.Millisecond
-		s.Do(ctx, []Machine{machineOf(t, r)}, Cycle, func(int) {})
+		s.Do(ctx, []Machine{machineOf(t, r)}, Cycle, nil)
 		if got := strings.Join(r.Resets, " "); got != "ForceOff On" {
 			t.Errorf("the caller has left after the first request, and the BMC got %q", got)
 		}

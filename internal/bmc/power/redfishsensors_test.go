@@ -14,7 +14,7 @@ import (
 func redfishSensors(t *testing.T, r *redfish.Server, events int) Sensors {
 	t.Helper()
 	r.Requests = nil
-	return NewSwitch("").Sensors(t.Context(), []Machine{machineOf(t, r)}, events, func(int) {})[0]
+	return NewSwitch("").Sensors(t.Context(), []Machine{machineOf(t, r)}, events, nil)[0]
 }
 
 func readingsText(s Sensors) string {

@@ -113,7 +113,7 @@ func TestReadingsThatAreTextAreNotTakenForZero(t *testing.T) {
 		}
 	}))
 	const want = "temperature Inlet 23.5 C; temperature Outside 0 C; fan Fan - RPM critical; power Total Power 450 W ok"
-	if got := readingsText(NewSwitch("").Sensors(t.Context(), []Machine{m}, 0, func(int) {})[0]); got != want {
+	if got := readingsText(NewSwitch("").Sensors(t.Context(), []Machine{m}, 0, nil)[0]); got != want {
 		t.Errorf("got %s,\nwant %s", got, want)
 	}
 }

@@ -68,8 +68,8 @@ type sensorReader interface {
 
 // Sensors reads the sensors of machines, and the last entries of their event logs, at most events of each. Its results
 // and progress are as those of Do.
-func (s *Switch) Sensors(ctx context.Context, machines []Machine, events int, progress func(done int)) []Sensors {
-	return forEach(machines, progress, func(m Machine) Sensors {
+func (s *Switch) Sensors(ctx context.Context, machines []Machine, events int, finished func(Sensors)) []Sensors {
+	return forEach(machines, finished, func(m Machine) Sensors {
 		found := Sensors{Node: m.Node}
 		err := s.inspect(ctx, m, func(ctx context.Context, b bmc) error {
 			if b, ok := b.(sensorReader); ok {

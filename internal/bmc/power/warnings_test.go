@@ -20,12 +20,12 @@ func wantOverrideWarning(t *testing.T, m Machine, words string) *Switch {
 	t.Helper()
 	s, started := NewSwitch(""), ""
 	s.poll, s.Started = time.Millisecond, func(_ Machine, _ time.Time, warning string) { started = warning }
-	got := s.Do(t.Context(), []Machine{m}, On, func(int) {})[0]
+	got := s.Do(t.Context(), []Machine{m}, On, nil)[0]
 	if got.State != StateOn || got.Error != "" || !strings.Contains(got.Warning, words) || started != got.Warning ||
 		strings.Contains(got.Warning, m.BMC.Address.String()) {
 		t.Errorf("got %+v and %q at the start, want on with a warning of %q", got, started, words)
 	}
-	check := s.Check(t.Context(), []Machine{m}, func(int) {})[0]
+	check := s.Check(t.Context(), []Machine{m}, nil)[0]
 	if !strings.Contains(strings.Join(check.Warnings, "\n"), words) || !strings.Contains(check.Boot, "warning") {
 		t.Errorf("the check gives %+v, want a warning of %q", check, words)
 	}
@@ -59,8 +59,8 @@ func TestFailedOverrideByRedfishIsAWarning(t *testing.T) {
 
 			clear(r.Fail)
 			r.DropsOverride, r.Before = false, nil
-			got := s.Do(t.Context(), []Machine{m}, Reset, func(int) {})[0]
-			if check := s.Check(t.Context(), []Machine{m}, func(int) {})[0]; got.Warning != "" || check.Warnings != nil {
+			got := s.Do(t.Context(), []Machine{m}, Reset, nil)[0]
+			if check := s.Check(t.Context(), []Machine{m}, nil)[0]; got.Warning != "" || check.Warnings != nil {
 				t.Errorf("once the override works: got %+v and the warnings %q", got, check.Warnings)
 			}
 		}

@@ -92,6 +92,9 @@ func (t *turn) endsEarly(n subject) (_ outcome, ends bool) {
 		}
 	case avoidsMaintenance(purpose) && t.State.LeavesOut(t.one, n.Node):
 		return outcome{verdict: skipped}, true
+	case inMaintenance && m.Since.After(t.one.Started) && slices.ContainsFunc(t.one.Program(), fleet.Stage.Boots):
+		// The command that named the node did not know of the maintenance, and somebody may be working on the machine.
+		return outcome{verdict: skipped}, true
 	}
 	if b.Node == "" && t.isNew(t.Now) || b.Unconfirmed {
 		return outcome{}, true // nothing is known about it yet
@@ -254,7 +257,15 @@ func (t *turn) followStop(n subject) outcome {
 	case n.failures == 0 || t.Now.Sub(n.asked) > retryPause:
 		t.ask(n, action)
 	}
+	t.noteRefusal(n, "off")
 	return outcome{}
+}
+
+// noteRefusal shows why the last request to switch a machine has failed, while there are tries left.
+func (t *turn) noteRefusal(n subject, wanted string) {
+	if n.failures > 0 && n.stuck != "" {
+		t.obstacle = cmp.Or(t.obstacle, fmt.Sprintf("%s cannot be switched %s so far: %s", n.Name, wanted, n.stuck))
+	}
 }
 
 // staysReady reports whether a node is ready, and nobody has just asked it to shut down.
@@ -279,6 +290,9 @@ func (t *turn) followStart(n subject) outcome {
 			return outcome{verdict: postponed}
 		}
 		t.ask(n, power.On)
+	}
+	if !isAlive(b, t.Now) {
+		t.noteRefusal(n, "on")
 	}
 	return outcome{}
 }

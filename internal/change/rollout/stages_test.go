@@ -463,3 +463,27 @@ func TestMachineThatStillShutsDownIsSwitchedOnAfterThat(t *testing.T) {
 		t.Errorf("the operation is %s", v.Summary())
 	}
 }
+
+func TestStopNamesAMachineThatCannotBeSwitchedOffBeforeItGivesUp(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, afterStorage(), fleet.Limits{})
+	l.hangs = true
+	l.start("stop", OperationRequest{Purpose: fleet.PurposeClusterStop})
+	l.runs["stop"].Switched(power.Soft, power.Result{Node: "c2", Error: "no answer"}, l.Now)
+	l.pass(time.Minute)
+	if got, want := l.view("stop").Stalled, "c2 cannot be switched off so far: no answer"; got != want {
+		t.Errorf("it is stalled by %q, want %q", got, want)
+	}
+}
+
+func TestMachineIsNotSwitchedOnIfItsMaintenanceHasBegunSinceTheCommand(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
+	l.kill("c1", "c2")
+	l.start("on", powerOn(), "c1", "c2")
+	l.expect("at first", "on c1")
+	l.start("fan", OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Reason: "fan"}, "c2")
+	l.reach(fleet.PhaseReady, "c1")
+	l.pass(time.Minute)
+	l.expect("when its turn has come")
+	l.start("again", powerOn(), "c2")
+	l.expect("after a later command", "on c2")
+}

@@ -45,10 +45,6 @@ func (m *Power) Stopping(ctx context.Context, machine power.Machine) {
 	}
 }
 
-// whenOffKey is the key of a func(power.Result) in the context of a shutdown. Finished calls it for each machine that
-// is off, while the action may go on for others.
-type whenOffKey struct{}
-
 // Finished implements power.Switch.Finished.
 func (m *Power) Finished(ctx context.Context, machine power.Machine, a power.Action, state power.State) {
 	switch {
@@ -57,9 +53,6 @@ func (m *Power) Finished(ctx context.Context, machine power.Machine, a power.Act
 		m.journal.RecordOff(machine.MACs[0], api.EventOf(ctx, events.KindPower).Who())
 	case a == power.Status && state == power.StateOff:
 		m.journal.RecordFoundOff(machine.Node)
-	}
-	if whenOff, ok := ctx.Value(whenOffKey{}).(func(power.Result)); ok {
-		whenOff(power.Result{Node: machine.Node, State: state})
 	}
 }
 

@@ -27,7 +27,7 @@ type Environment struct {
 	Now    func() time.Time
 	Sleep  func(context.Context, time.Duration) error
 	Wake   func(fleet.State, []fleet.Boot, fleet.WakeUp) error // as agentreport.Wake, for each boot
-	Switch func(ctx context.Context, machines []power.Machine, a power.Action, progress func(int)) []power.Result
+	Switch func(ctx context.Context, all []power.Machine, a power.Action, finished func(power.Result)) []power.Result
 }
 
 // wakeByUDP is the real Environment.Wake.
@@ -120,7 +120,7 @@ func (m *Power) power(ctx context.Context, r api.PowerRequest, progress func(api
 func (m *Power) act(
 	ctx context.Context, state fleet.State, nodes []string, a power.Action, progress func(api.Progress),
 ) []power.Result {
-	return m.env.Switch(ctx, m.machinesOf(state, nodes), a, countMachines(string(a), len(nodes), progress))
+	return m.env.Switch(ctx, m.machinesOf(state, nodes), a, countMachines[power.Result](string(a), len(nodes), progress))
 }
 
 func (m *Power) machinesOf(state fleet.State, nodes []string) []power.Machine {
@@ -229,7 +229,7 @@ func (m *Power) check(
 	ctx context.Context, r api.PowerCheckRequest, progress func(api.Progress),
 ) ([]power.Check, error) {
 	machines := m.machinesOf(m.state(), r.Nodes)
-	return m.switches.Check(ctx, machines, countMachines("check", len(machines), progress)), ctx.Err()
+	return m.switches.Check(ctx, machines, countMachines[power.Check]("check", len(machines), progress)), ctx.Err()
 }
 
 // recordAnswers returns what the BMCs of nodes answer.
@@ -241,7 +241,7 @@ func (m *Power) recordAnswers(
 			fleet.ErrInvalid, len(r.Nodes), api.MaxRecordedNodes)
 	}
 	machines := m.machinesOf(m.state(), r.Nodes)
-	return m.switches.Record(ctx, machines, countMachines("record", len(machines), progress)), ctx.Err()
+	return m.switches.Record(ctx, machines, countMachines[power.Recording]("record", len(machines), progress)), ctx.Err()
 }
 
 // sensors reads the sensors and event logs of nodes.
@@ -256,12 +256,15 @@ func (m *Power) sensors(
 			fleet.ErrInvalid, len(r.Nodes), api.MaxSensorNodes)
 	}
 	machines := m.machinesOf(m.state(), r.Nodes)
-	return m.switches.Sensors(ctx, machines, r.Events, countMachines("sensors", len(machines), progress)), ctx.Err()
+	count := countMachines[power.Sensors]("sensors", len(machines), progress)
+	return m.switches.Sensors(ctx, machines, r.Events, count), ctx.Err()
 }
 
 // countMachines returns a function that reports how many machines are done.
-func countMachines(step string, total int, progress func(api.Progress)) func(done int) {
-	return func(done int) {
+func countMachines[T any](step string, total int, progress func(api.Progress)) func(T) {
+	done := 0
+	return func(T) {
+		done++
 		progress(api.Progress{Step: step, Note: fmt.Sprintf("%d of %d machines", done, total)})
 	}
 }

@@ -52,7 +52,8 @@ func TestPowerOn(t *testing.T) {
 
 	machine := m.machinesOf(state, []string{"p1"})[0]
 	machine.BMC.Address = at.Addr() // which no node may have
-	if got := m.switches.Do(ctx, []power.Machine{machine}, power.On, func(int) {}); got[0] != (power.Result{Node: "p1", State: power.StateOn}) {
+	got := m.switches.Do(ctx, []power.Machine{machine}, power.On, nil)
+	if got[0] != (power.Result{Node: "p1", State: power.StateOn}) {
 		t.Errorf("got %+v, want that p1 is on", got)
 	}
 	if want := "http://10.0.0.1/amd64/lab"; bmc.Booted.URL != want {

@@ -66,7 +66,7 @@ func (r *Rollouts) assess(state fleet.State) repair.Assessment {
 // refuseIfOff returns an error for a machine that a repair must not start. Somebody may have pressed its button, and
 // have their hands in it.
 func (m *Power) refuseIfOff(ctx context.Context, state fleet.State, node string) string {
-	result := m.env.Switch(ctx, m.machinesOf(state, []string{node}), power.Status, func(int) {})[0]
+	result := m.env.Switch(ctx, m.machinesOf(state, []string{node}), power.Status, nil)[0]
 	if result.State == power.StateOff {
 		return "its power is off, and a repair never switches a machine on"
 	}
@@ -105,7 +105,7 @@ func (m *Power) bmcEvidence(ctx context.Context, node string) (lines []string) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	state := m.state()
-	s := m.switches.Sensors(ctx, m.machinesOf(state, []string{node}), evidenceEvents, func(int) {})[0]
+	s := m.switches.Sensors(ctx, m.machinesOf(state, []string{node}), evidenceEvents, nil)[0]
 	if s.Error != "" {
 		lines = append(lines, withoutPassword(state, power.Result{Node: node, Error: s.Error}))
 	}

@@ -274,8 +274,15 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 	isRepair := of.Purpose == fleet.PurposeRepair
 	if a == power.Soft || a == power.Off {
 		ctx = api.WithAuthor(ctx, of.Author) // the machines are then off on purpose
-		// A machine that is slow to shut down must not hide that the others are off.
-		ctx = context.WithValue(ctx, whenOffKey{}, func(result power.Result) { w.Switched(a, result, r.now()) })
+	}
+	// Each result counts as soon as it is known, so that a slow BMC holds up no other machine.
+	known := map[string]bool{}
+	finished := func(result power.Result) {
+		if !known[result.Node] {
+			known[result.Node] = true
+			result.Error = withoutPassword(r.log.State(), result) // viewers read why a node failed
+			w.Switched(a, result, r.now())
+		}
 	}
 	// A node may have confirmed its reboot to a controller that is gone. A power cycle would then reboot it twice. If
 	// it has not, its next reports show that, and the wave asks again. A repair has a stage of its own for the cycle.
@@ -287,7 +294,7 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 			}
 		}
 		if a != api.PowerReboot {
-			return r.machines.act(ctx, r.log.State(), nodes, a, func(api.Progress) {}), nil
+			return r.machines.env.Switch(ctx, r.machines.machinesOf(r.log.State(), nodes), a, finished), nil
 		}
 		return r.machines.reboot(ctx, r.log.State(), nodes, latest, spare, func(api.Progress) {})
 	})
@@ -298,8 +305,7 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 		}
 	}
 	for _, result := range results {
-		result.Error = withoutPassword(r.log.State(), result) // viewers read why a node failed
-		w.Switched(a, result, r.now())
+		finished(result)
 	}
 }
 

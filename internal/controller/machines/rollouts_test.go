@@ -66,7 +66,9 @@ func TestANodeThatMayHaveConfirmedItsRebootElsewhereIsNotPowerCycled(t *testing.
 					woken = time.Now()
 					return nil
 				},
-				Switch: func(_ context.Context, all []power.Machine, _ power.Action, _ func(int)) (done []power.Result) {
+				Switch: func(
+					_ context.Context, all []power.Machine, _ power.Action, _ func(power.Result),
+				) (done []power.Result) {
 					for _, one := range all {
 						if time.Since(woken) < confirmTimeout {
 							t.Errorf("%s: it is power cycled %s after it was asked", name, time.Since(woken))
@@ -123,7 +125,7 @@ func TestARolloutNamesTheBootOverrideOfANodeThatDoesNotComeBack(t *testing.T) {
 			Now:   time.Now,
 			Sleep: retry.Sleep,
 			Wake:  func(fleet.State, []fleet.Boot, fleet.WakeUp) error { return nil },
-			Switch: func(_ context.Context, all []power.Machine, _ power.Action, _ func(int)) []power.Result {
+			Switch: func(_ context.Context, all []power.Machine, _ power.Action, _ func(power.Result)) []power.Result {
 				m.Started(all[0], time.Now(), warning)
 				return []power.Result{{Node: "n1", State: power.StateOn, Warning: warning}}
 			},

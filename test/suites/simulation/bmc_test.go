@@ -22,9 +22,12 @@ const (
 
 // switchMachines implements machines.Environment.Switch. BMCs are on a network of their own, which stays whole.
 func (p *process) switchMachines(
-	ctx context.Context, machines []power.Machine, a power.Action, _ func(int),
+	ctx context.Context, machines []power.Machine, a power.Action, finished func(power.Result),
 ) (results []power.Result) {
 	w, state := p.world, p.state
+	if finished == nil {
+		finished = func(power.Result) {}
+	}
 	for _, one := range machines {
 		m, result := w.machine(one.Node), power.Result{Node: one.Node}
 		switch w.sleep(w.between(0, 100*time.Millisecond)); {
@@ -39,9 +42,12 @@ func (p *process) switchMachines(
 		}
 		p.wakePeers()
 		results = append(results, result)
+		if result.Error != "" || result.State == power.StateOff {
+			finished(result)
+		}
 	}
 	if a == power.Soft {
-		p.awaitShutdowns(ctx, machines, results)
+		p.awaitShutdowns(ctx, machines, results, finished)
 	} else if len(machines) > 0 && a != power.Status {
 		w.sleep(w.between(0, 4*time.Second)) // until the BMCs show the new state
 	}
@@ -136,7 +142,9 @@ func (m *machine) pressButton(o *order) {
 }
 
 // awaitShutdowns asks BMCs until their machines are off, and completes the results.
-func (p *process) awaitShutdowns(ctx context.Context, machines []power.Machine, results []power.Result) {
+func (p *process) awaitShutdowns(
+	ctx context.Context, machines []power.Machine, results []power.Result, finished func(power.Result),
+) {
 	w := p.world
 	isOn := func(r power.Result) bool { return r.State == power.StateOn }
 	for end := w.now + softTimeout; w.now < end && ctx.Err() == nil && slices.ContainsFunc(results, isOn); {
@@ -145,6 +153,7 @@ func (p *process) awaitShutdowns(ctx context.Context, machines []power.Machine, 
 			if m := w.machine(r.Node); isOn(r) && !m.powered && !m.bmcDown {
 				results[i].State, m.present().switchedOffBy = power.StateOff, p
 				p.power.Finished(ctx, machines[i], power.Soft, power.StateOff)
+				finished(results[i])
 				p.wakePeers()
 			}
 		}
