@@ -24,7 +24,7 @@ const (
 	isExpected                       // an operation boots it, or is about to switch it on
 	isBooting                        // an operation boots it, and it has not come as far as its burn-in
 	isStarting                       // its machine is between power-on and the end of its init
-	isOverdue                        // it was up, but its report is late: it counts as down, and may still run
+	isOverdue                        // its report is late, or it was told to stop: it counts as down, and may still run
 	isRepairing                      // a repair restarts it
 )
 
@@ -150,7 +150,7 @@ func (l *limits) addNode(n fleet.Node) {
 func (l *limits) observed(node string) (s standing) {
 	b := l.Latest[node]
 	switch {
-	case isUp(b, l.Now) && l.Now.Sub(b.LastSeen) > fleet.ReportsWithin:
+	case isUp(b, l.Now) && (l.Now.Sub(b.LastSeen) > fleet.ReportsWithin || b.ShuttingDown):
 		s = isDown | isMissing | isStopped | isOverdue
 	case b.IsReady(l.Now) && !b.Draining:
 		s = isServing
@@ -189,8 +189,10 @@ func (l *limits) addOperation(one fleet.Rollout) {
 			m, b := l.nodes[node], l.Latest[node]
 			switch p, staged := one.Progress[node]; {
 			case m == nil:
+			case p.Stage == fleet.StageStart: // an earlier report may be the last one before it lost its power
+				l.hold(m, one, p.Stage, b.LastSeen.After(p.Since) && !b.ShuttingDown)
 			case p.Stage.UnderWay():
-				l.hold(m, one, p.Stage, p.Stage == fleet.StageStart || l.State.Updated(one, i, b))
+				l.hold(m, one, p.Stage, l.State.Updated(one, i, b))
 			case starts && !p.Stage.Ended() && m.standing&isServing == 0:
 				m.starter = one.Name
 			case !staged && i == one.Wave()-1 && l.rebootsUnstaged(one, node):

@@ -26,7 +26,7 @@ func (l *limits) describe(o obstacle) (text string, lasts bool) {
 	case ruleSettling:
 		text = "an operation was just interrupted, and what it has begun may not show yet"
 	case ruleOverdue:
-		text = "their reports are late, so it is not known whether they are down"
+		text = "their reports are late or they are shutting down, so it is not known whether they are down"
 	case ruleBudget:
 		text = fmt.Sprintf("profile %s may have %s down at once, and has %s down",
 			o.group.name, phrase.Count(o.group.limit, "node"), nodes)

@@ -487,3 +487,21 @@ func TestMachineIsNotSwitchedOnIfItsMaintenanceHasBegunSinceTheCommand(t *testin
 	l.start("again", powerOn(), "c2")
 	l.expect("after a later command", "on c2")
 }
+
+func TestPaceCountsAMachineThatWasNotKnownToBeOff(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
+	l.reach(fleet.PhaseBooted, "c1")
+	l.late = "c1"
+	l.kill("c2")
+	l.start("on", powerOn(), "c1", "c2")
+	l.expect("while c1 has not reported", "on c1")
+}
+
+func TestNodeThatWasJustSwitchedOffUsesTheBudgetDespiteALateReport(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{MaxDown: "1"}, fleet.Settings{}, fleet.Limits{})
+	b := l.Latest["s1"]
+	b.ShuttingDown = true
+	l.Latest["s1"] = b
+	l.start("cycle", cycle(), "s2")
+	l.expect("while s1 may be down")
+}

@@ -187,7 +187,7 @@ func explainSilence(b *fleet.Boot, order Sighting, now time.Time) {
 	case b.PoweredOffBy != "":
 	case order.Kind != "" && order.Kind != kindPower && b.IsSilent(now):
 		b.PoweredOff, b.PoweredOffBy = cmp.Or(b.PoweredOff, b.Lost, b.LastSeen), order.Detail
-	case order.Kind == kindShutdown && now.Sub(order.At) < orderWindow && !b.Rebooting:
+	case order.Kind != "" && order.Kind != kindPower && now.Sub(order.At) < orderWindow && !b.Rebooting:
 		b.ShuttingDown = true
 	case !b.PoweredOff.IsZero() || !b.Panicked.IsZero() || now.Sub(b.LastSeen)-b.Unwatched >= restartGap:
 	case b.Rebooting || order.Kind == kindPower && b.IsSilent(now):

@@ -68,7 +68,8 @@ func TestControllersAgreeOnWhetherANodeLives(t *testing.T) {
 			[]step{{s, 0, probe(ProbeBlocked)}, {24 * s, 0, miss}, {0, 1, miss}, {time.Minute, 0, wait}}, "ready"},
 		"nothing for five minutes":                 {[]step{{fleet.SilentAfter + s, 0, wait}}, "dead"},
 		"switched off":                             {[]step{{s, 2, off}}, "off by mia"},
-		"switched off, and back":                   {[]step{{s, 1, off}, {s, 2, report(false)}}, "ready"},
+		"switched off, and back":                   {[]step{{s, 1, off}, {121 * s, 2, report(false)}}, "ready"},
+		"switched off, and a report is late":       {[]step{{s, 1, off}, {s, 2, report(false)}}, "shutting down"},
 		"switched off, and on":                     {[]step{{s, 1, off}, {s, 2, reset}}, "power"},
 		"switched off while a report is under way": {[]step{{s, 1, off}, {s / 10, 2, report(false)}}, "off by mia"},
 		"switched off while a request is under way": {
