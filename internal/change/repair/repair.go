@@ -101,32 +101,25 @@ func (w *Watcher) Due(state fleet.State, a Assessment, latest map[string]fleet.B
 		}
 	}
 	w.since = since
-	limits := state.Limits().Repair
+	delay, spent := state.Limits().Repair.Delay(), Spent(state, now)
 	for _, node := range slices.Sorted(maps.Keys(since)) {
 		wipe, wiped := state.Wipe(node)
 		forPerson := wiped && wipe.IsOpen() || latest[node].Health.BurnIn.Failure != ""
-		if now.Sub(since[node]) >= limits.Delay() && !forPerson && !isTaken(state, node, limits, now) {
+		if now.Sub(since[node]) >= delay && !forPerson && !spent[node] && !isTaken(state, node) {
 			nodes = append(nodes, node)
 		}
 	}
 	return nodes
 }
 
-// isTaken reports whether an operation explains a node's failure or will deal with it, or whether the node has had its
-// repairs for the day.
-func isTaken(state fleet.State, node string, limits fleet.RepairLimits, now time.Time) bool {
-	repairs := 0
+// isTaken reports whether an operation explains a node's failure or will deal with it.
+func isTaken(state fleet.State, node string) bool {
 	for one := range state.Operations() {
-		if one.Purpose == fleet.PurposeRepair && one.Waves[0][0] == node {
-			if now.Sub(one.Started).Abs() < 24*time.Hour {
-				repairs++
-			}
-			if !one.State.Ended() {
-				return true
-			}
-		}
 		if one.State.Ended() {
 			continue
+		}
+		if one.Purpose == fleet.PurposeRepair && one.Waves[0][0] == node {
+			return true
 		}
 		p, staged := one.Progress[node]
 		inWave := !staged && one.Wave() > 0 && slices.Contains(one.Waves[one.Wave()-1], node)
@@ -134,7 +127,20 @@ func isTaken(state fleet.State, node string, limits fleet.RepairLimits, now time
 			return true
 		}
 	}
-	return repairs >= limits.Daily()
+	return false
+}
+
+// Spent returns the nodes that have had all their repairs for the day.
+func Spent(state fleet.State, now time.Time) map[string]bool {
+	repairs, spent := map[string]int{}, map[string]bool{}
+	for one := range state.Operations() {
+		if one.Purpose == fleet.PurposeRepair && now.Sub(one.Started).Abs() < 24*time.Hour {
+			node := one.Waves[0][0]
+			repairs[node]++
+			spent[node] = repairs[node] >= state.Limits().Repair.Daily()
+		}
+	}
+	return spent
 }
 
 // Plan returns the repair of a node. If its agent reports, that is asked for a reboot first, and else its BMC for a

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // A nodeCount is what the gate of a wave decides by.
@@ -73,19 +74,22 @@ func (t *turn) gate() *fleet.StepRollout {
 	return step
 }
 
-// foreignDrains names the nodes that an operation would have returned, and that somebody else keeps drained.
+// foreignDrains names the nodes that an operation would have returned, and that are out of service in their
+// scheduler for a reason of somebody else, or of the scheduler itself.
 func (t *turn) foreignDrains() string {
 	if !slices.Contains(t.one.Program(), fleet.StageReturn) {
 		return ""
 	}
 	nodes := slices.DeleteFunc(t.one.Reached(), func(node string) bool {
 		seen := t.Scheduled.Nodes[node]
-		return !seen.Drained || seen.Own
+		return seen.Reason == "" || seen.Own
 	})
 	if len(nodes) == 0 {
 		return ""
 	}
-	return "somebody else has drained " + fleet.FoldNames(nodes) + " in the scheduler, and that drain stays"
+	reason := phrase.Cut(phrase.OneLine(t.Scheduled.Nodes[nodes[0]].Reason), fleet.MaxReportText)
+	return fmt.Sprintf("the scheduler keeps %s out of service for a reason that Samara has not set, such as %q",
+		fleet.FoldNames(nodes), reason)
 }
 
 // nextStep returns the step that is due if a node has proved the target, or nil while the wave goes on. Busy nodes hold

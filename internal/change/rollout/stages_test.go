@@ -415,7 +415,7 @@ func TestOperationNamesTheDrainsOfOthersThatStay(t *testing.T) {
 	l.start("on", powerOn(), "s1", "s2")
 	l.reach(fleet.PhaseReady, "s1", "s2")
 	l.pass(time.Minute)
-	if v := l.view("on"); v.State != fleet.RolloutDone || !strings.Contains(v.Reason, "has drained s1 in") {
+	if v := l.view("on"); v.State != fleet.RolloutDone || !strings.Contains(v.Reason, "keeps s1 out of service") {
 		t.Errorf("the operation is %s: %q", v.State, v.Reason)
 	}
 }

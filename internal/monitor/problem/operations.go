@@ -37,9 +37,15 @@ func operationBlocked(f Facts) (all []finding) {
 }
 
 // repairable is like nodes, for a cause that starts repairs. While one runs, a person need not restart its node.
+// After the last one of a day, a person must.
 func repairable(cause nodestate.Cause, fix string) func(Facts) []finding {
 	return func(f Facts) []finding {
-		all := nodes(cause, fix)(f)
+		all, spent := nodes(cause, fix)(f), repair.Spent(f.State, f.Now)
+		for i := range all {
+			if spent[all[i].node] {
+				all[i].fix = "it has had all the repairs that repair.per_day allows; " + fix
+			}
+		}
 		for one := range f.State.Operations() {
 			if one.Purpose != fleet.PurposeRepair || one.State != fleet.RolloutRunning {
 				continue

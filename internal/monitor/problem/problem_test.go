@@ -252,4 +252,9 @@ func TestANodeUnderRepairNeedsNoPowerCycleByHand(t *testing.T) {
 	if len(all) != 2 || !strings.Contains(all[0].fix, "repair that is under way") || all[1].fix != fixStuck {
 		t.Errorf("the findings are %+v", all)
 	}
+	f.apply(t, fleet.Put(fleet.ClusterSettings{Limits: fleet.Limits{Repair: fleet.RepairLimits{PerDay: 1}}}))
+	f.apply(t, fleet.SetRollout{Name: "repair-1", State: fleet.RolloutAborted})
+	if all := repairable(nodestate.Stuck, fixStuck)(f); !strings.HasPrefix(all[0].fix, "it has had all the repairs") {
+		t.Errorf("after the last repair of the day, the fix is %q", all[0].fix)
+	}
 }
