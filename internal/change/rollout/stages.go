@@ -285,8 +285,7 @@ func (t *turn) followStart(n subject) outcome {
 	case t.isLate(n):
 		return fail("%s", t.lateness(n))
 	case n.tries == 0 || t.mustStartAgain(n):
-		// It has given up its place in the pace if it was up meanwhile, and has lost its power again.
-		if isFirst := n.own && n.tries == 0; !isFirst && t.usage().obstacle(t.one, n.Name, n.stage).rule == rulePace {
+		if isFirst := n.own && n.tries == 0; !isFirst && t.hasLostItsTurn(n) {
 			return outcome{verdict: postponed}
 		}
 		t.ask(n, power.On)
@@ -295,6 +294,13 @@ func (t *turn) followStart(n subject) outcome {
 		t.noteRefusal(n, "on")
 	}
 	return outcome{}
+}
+
+// hasLostItsTurn reports whether order or pace no longer allow the start of a machine. It may have been up meanwhile,
+// and have lost its power again.
+func (t *turn) hasLostItsTurn(n subject) bool {
+	rule := t.usage().obstacle(t.one, n.Name, n.stage).rule
+	return rule == ruleOrder || rule == rulePace
 }
 
 // mustStartAgain reports whether the last request to switch a machine on has had no effect, and another one is due. It

@@ -505,3 +505,17 @@ func TestNodeThatWasJustSwitchedOffUsesTheBudgetDespiteALateReport(t *testing.T)
 	l.start("cycle", cycle(), "s2")
 	l.expect("while s1 may be down")
 }
+
+func TestNewLeaderKeepsTheOrderForANodeThatLostItsPowerAgain(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, afterStorage(), fleet.Limits{})
+	l.kill("c1")
+	l.start("on", powerOn(), "c1")
+	l.expect("at first", "on c1")
+	l.kill("s1")
+	clear(l.runs)
+	l.pass(time.Minute)
+	l.expect("without its storage")
+	l.reach(fleet.PhaseReady, "s1")
+	l.pass(time.Minute)
+	l.expect("with it", "on c1")
+}

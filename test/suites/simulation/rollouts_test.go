@@ -126,5 +126,6 @@ func (m *machine) isAwaited(p *process, r fleet.Rollout) bool {
 	wasDone := slices.ContainsFunc(m.boots, func(b *boot) bool { return b.ready > 0 && m.hasTarget(r, b) })
 	wasUp := slices.ContainsFunc(m.boots, func(b *boot) bool { return b.ready > 0 && b.ready < began-knownWithin })
 	isBusy := m.present().draining || r.Progress[m.name].Stage.UnderWay() && r.Wave() < len(r.Waves)
-	return !wasDone && wasUp && !isBusy && !m.wasHidden(p, began-knownWithin) && m.maintainedUntil(m.world.now) <= began
+	wasInService := m.maintained == 0 && m.returned <= began
+	return !wasDone && wasUp && !isBusy && wasInService && !m.wasHidden(p, began-knownWithin)
 }
