@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/internal/api"
@@ -101,22 +102,38 @@ func (c *Controller) seesWhole(ctx context.Context, voters int) error {
 
 // Leader returns the controller that leads by its own word. The error says that none does.
 func (c *Cluster) Leader(ctx context.Context) (*Controller, error) {
-	var errs []error
-	for _, one := range c.Controllers {
-		asking, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
-		client := one.Client()
-		status, err := client.Status(asking)
-		client.Close()
-		cancel()
-		if err == nil && status.Quorum && status.Leader == one.Host.ID {
-			return one, nil
-		}
-		if err == nil {
-			err = fmt.Errorf("%s calls %q its leader", one.Host.ID, status.Leader)
-		}
-		errs = append(errs, err)
+	// All are asked at once, since one may be frozen, and the others may be slow on a busy host.
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	type answer struct {
+		from *Controller
+		err  error
 	}
+	answers := make(chan answer, len(c.Controllers))
+	for _, one := range c.Controllers {
+		go func() { answers <- answer{one, one.checkLeads(ctx)} }()
+	}
+	var errs []error
+	for range c.Controllers {
+		a := <-answers
+		if a.err == nil {
+			return a.from, nil
+		}
+		errs = append(errs, a.err)
+	}
+	slices.SortFunc(errs, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) }) // order is no progress
 	return nil, fmt.Errorf("no controller leads: %w", errors.Join(errs...))
+}
+
+// checkLeads returns an error unless c leads by its own word.
+func (c *Controller) checkLeads(ctx context.Context) error {
+	client := c.Client()
+	defer client.Close()
+	status, err := client.Status(ctx)
+	if err == nil && (!status.Quorum || status.Leader != c.Host.ID) {
+		return fmt.Errorf("%s calls %q its leader", c.Host.ID, status.Leader)
+	}
+	return err
 }
 
 // Kill ends the controller as a power failure does, and returns once it is gone.

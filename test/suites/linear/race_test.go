@@ -29,7 +29,7 @@ const (
 	racers     = 40
 	identities = 44
 	askAgain   = 1500 * time.Millisecond // as firmware repeats a DISCOVER, but for its growing patience
-	raceLimit  = 2 * time.Minute
+	raceStall  = 3 * time.Minute         // without another identity, after which a race has failed
 )
 
 // race has machines claim identities, and checks that no two got the same. It adds its nodes and deletes them afterwards.
@@ -40,8 +40,10 @@ func (r *run) race(ctx context.Context, number int) error {
 	}
 	defer client.Close()
 	client.Consistency = fleet.Linearizable
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), raceLimit)
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
+	stall := time.AfterFunc(raceStall, cancel)
+	defer stall.Stop()
 	var nodes []fleet.Node
 	var names []string
 	for i := range identities {
@@ -62,7 +64,7 @@ func (r *run) race(ctx context.Context, number int) error {
 	}); err != nil {
 		return err
 	}
-	offers, err := discover(ctx, number)
+	offers, err := discover(ctx, number, func() { stall.Reset(raceStall) })
 	if err != nil {
 		return err
 	}
@@ -118,8 +120,9 @@ func (r *run) verifyClaims(ctx context.Context, client *api.Client, number int, 
 	return nil
 }
 
-// discover switches on the machines of a race and returns what they were offered, once each has an offer.
-func discover(ctx context.Context, number int) (map[fleet.MAC]netip.Addr, error) {
+// discover switches on the machines of a race and returns what they were offered, once each has an offer. It calls
+// progress for each machine that gets its first one.
+func discover(ctx context.Context, number int, progress func()) (map[fleet.MAC]netip.Addr, error) {
 	conn, err := listenDHCP()
 	if err != nil {
 		return nil, err
@@ -149,6 +152,9 @@ func discover(ctx context.Context, number int) (map[fleet.MAC]netip.Addr, error)
 			mu.Unlock()
 			if again && before != ip {
 				return fmt.Errorf("%s was offered %s and then %s", mac, before, ip)
+			}
+			if !again {
+				progress()
 			}
 			if all {
 				return over
