@@ -174,11 +174,24 @@ func (s State) Withholds(node string) string {
 	if m, ok := s.Maintenance(node); ok && m.Stage != StageWaiting {
 		return "maintenance: " + m.Reason
 	}
-	r := s.holderOf(node)
-	if r == nil || r.Progress[node].Stage == StageReturn || !slices.Contains(r.Program(), StageDrain) {
-		return ""
+	for _, r := range s.unfinished {
+		if r.withholds(node) {
+			return r.Noun() + " " + r.Name
+		}
 	}
-	return r.Noun() + " " + r.Name
+	return ""
+}
+
+// withholds reports whether an unfinished operation keeps jobs from a node. That includes a node which it has failed to
+// switch off, since a person is then to cut its power.
+func (r *Rollout) withholds(node string) bool {
+	switch stage := r.Progress[node].Stage; {
+	case stage == StageFailed:
+		return slices.Contains(r.Stages, StageDrain) && slices.ContainsFunc(r.Stages, Stage.Stops)
+	case stage.UnderWay() && stage != StageReturn:
+		return slices.Contains(r.Program(), StageDrain)
+	}
+	return false
 }
 
 // A Withdrawal keeps an agent from running its node's undrain command. That runs when the withdrawal ends.
@@ -202,7 +215,7 @@ func (s State) WithdrawalOf(n Node, b Boot) *Withdrawal {
 		return nil
 	}
 	r := s.holderOf(n.Name)
-	if _, inMaintenance := s.Maintenance(n.Name); !inMaintenance && r.Progress[n.Name].Stage.Restarts() &&
+	if r != nil && !s.InMaintenance(n.Name) && r.Progress[n.Name].Stage.Restarts() &&
 		s.Updated(*r, r.waveOf(n.Name), b) {
 		return nil // as in any boot, its undrain command must succeed before it is ready
 	}

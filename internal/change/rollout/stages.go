@@ -285,10 +285,13 @@ func (t *turn) followStart(n subject) outcome {
 	case t.isLate(n):
 		return fail("%s", t.lateness(n))
 	case n.tries == 0 || t.mustStartAgain(n):
-		if isFirst := n.own && n.tries == 0; !isFirst && t.hasLostItsTurn(n) {
+		switch t.obstacleToRepeat(n) {
+		case rulePace:
 			return outcome{verdict: postponed}
+		case ruleOrder: // it keeps its place in the pace, since it may be in its firmware
+		default:
+			t.ask(n, power.On)
 		}
-		t.ask(n, power.On)
 	}
 	if !isAlive(b, t.Now) {
 		t.noteRefusal(n, "on")
@@ -296,11 +299,13 @@ func (t *turn) followStart(n subject) outcome {
 	return outcome{}
 }
 
-// hasLostItsTurn reports whether order or pace no longer allow the start of a machine. It may have been up meanwhile,
-// and have lost its power again.
-func (t *turn) hasLostItsTurn(n subject) bool {
-	rule := t.usage().obstacle(t.one, n.Name, n.stage).rule
-	return rule == ruleOrder || rule == rulePace
+// obstacleToRepeat returns the rule that forbids asking for the start of a machine later than right after its
+// admission. The machine may have been up meanwhile, and have lost its power again.
+func (t *turn) obstacleToRepeat(n subject) rule {
+	if isFirst := n.own && n.tries == 0; isFirst {
+		return ruleNone
+	}
+	return t.usage().obstacle(t.one, n.Name, n.stage).rule
 }
 
 // mustStartAgain reports whether the last request to switch a machine on has had no effect, and another one is due. It

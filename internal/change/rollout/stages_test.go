@@ -519,3 +519,21 @@ func TestNewLeaderKeepsTheOrderForANodeThatLostItsPowerAgain(t *testing.T) {
 	l.pass(time.Minute)
 	l.expect("with it", "on c1")
 }
+
+func TestNodeThatAStopCannotSwitchOffGetsNoJobsUntilThatEnds(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, afterStorage(), fleet.Limits{})
+	l.hangs = true
+	l.start("stop", OperationRequest{Purpose: fleet.PurposeClusterStop})
+	for range maxTries {
+		l.runs["stop"].Switched(power.Soft, power.Result{Node: "c2", Error: "no answer"}, l.Now)
+		l.pass(time.Minute)
+	}
+	n, _ := l.State.Node("c2")
+	if failure := l.view("stop").Failed["c2"]; failure == "" || l.State.WithdrawalOf(n, l.Latest["c2"]) == nil {
+		t.Errorf("c2 has the failure %q, and is withheld by %q", failure, l.State.Withholds("c2"))
+	}
+	l.apply(fleet.SetRollout{Name: "stop", State: fleet.RolloutAborted})
+	if reason := l.State.Withholds("c2"); reason != "" {
+		t.Errorf("after the abort, c2 is withheld by %q", reason)
+	}
+}
