@@ -55,8 +55,9 @@
 //     from those in maintenance, and the same operation has no storage left to start. Storage stops only when the
 //     compute nodes of its operation are off, unless one has failed and looks down, or somebody has started it again.
 //   - Pace: no operation starts a machine while as many as may are between power-on and the end of their init. A boot
-//     stops counting after 15 minutes, or once it is out of touch. One that no operation has ordered counts from the
-//     moment that a controller hears of it, while nothing else is wrong. A running node that is to use kexec is free.
+//     stops counting after 15 minutes, once it is out of touch, or if its firmware has ignored a request to shut down.
+//     One that no operation has ordered counts from the moment that a controller hears of it, while nothing else is
+//     wrong. A running node that is to use kexec is free.
 //   - Jobs: no operation that drains ends a job, unless the node is out of touch and Slurm had lost it in the minute
 //     before. Without a scheduler, it is enough that the node is out of touch, which does not excuse a repair, or that
 //     it got ready too lately to have reported that.
