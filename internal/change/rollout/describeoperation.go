@@ -27,7 +27,7 @@ func (v RolloutView) question() string {
 	if v.Purpose == fleet.PurposeMaintenanceStart && slices.ContainsFunc(v.Stages, fleet.Stage.Stops) {
 		verb = "drain and switch off for maintenance"
 	}
-	if onlyReturns(v.Rollout) {
+	if skipsReboot(v.Rollout) {
 		verb = "end without a reboot the maintenance of"
 	}
 	return fmt.Sprintf("%s %s (%s)", verb, fleet.FoldNames(v.Nodes()), phrase.Count(v.CountNodes(), "node"))

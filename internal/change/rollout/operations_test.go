@@ -226,3 +226,11 @@ func TestResultsOfBurnInsAreRecordedOnce(t *testing.T) {
 		t.Errorf("got %v and then the results %v, want %v and none", got, again, want)
 	}
 }
+
+// A controller that cannot write its log answers with no more than the name and the purpose of a new operation.
+func TestAnOperationWithoutItsStagesCanBeDescribed(t *testing.T) {
+	view := newHall(t).cluster().View(fleet.Rollout{Name: "end", Purpose: fleet.PurposeMaintenanceEnd})
+	if got := Describe(view).Name; got != "end" {
+		t.Errorf("the description has the name %q", got)
+	}
+}

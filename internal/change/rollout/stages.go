@@ -150,7 +150,7 @@ func (t *turn) followWaiting(n subject) outcome {
 	if t.awaitsImage(n) {
 		return outcome{}
 	}
-	if onlyReturns(t.one) {
+	if skipsReboot(t.one) {
 		return outcome{verdict: arrived}
 	}
 	if slices.Contains(t.one.Program(), fleet.StageStart) && staysReady(n.boot, t.Now) {
@@ -159,9 +159,9 @@ func (t *turn) followWaiting(n subject) outcome {
 	return outcome{verdict: complete}
 }
 
-// onlyReturns reports whether an operation ends a maintenance without a reboot. It does not wait for the return of its
+// skipsReboot reports whether an operation ends a maintenance without a reboot. It does not wait for the return of its
 // nodes, which may be off: the scheduler.Reconciler returns each one when it is ready.
-func onlyReturns(one fleet.Rollout) bool { return one.Program()[0] == fleet.StageReturn }
+func skipsReboot(one fleet.Rollout) bool { return slices.Equal(one.Stages, []fleet.Stage{fleet.StageReturn}) }
 
 // confirm returns a verdict once the node has reported in its present stage. An earlier report may be from before its
 // power was cut, or from before it got new jobs.

@@ -26,7 +26,7 @@ type Node struct {
 	Busy   bool // it has a job that runs, is suspended or has not finished ending
 	Lost   bool // its daemon does not answer the scheduler
 	Asleep bool // the scheduler has switched it off to save power, or is doing so
-	Waking bool // the scheduler is having it switched on for a job, which a drain takes away from it
+	Waking bool // the scheduler has asked for its power-on, for a job that a drain would requeue
 
 	// Daemon changes when the scheduler registers another start of the node's daemon. It has no other meaning.
 	Daemon string
