@@ -261,9 +261,9 @@ var causes = map[problem.Code]cause{
 			report := x.fourth.suggested(t, x.said, fmt.Sprintf("samara operation report %s", name))
 			x.shows(t, "reason: check gpus", report)
 			x.fixes(t, "samara maintenance start hopeless -m REASON", "REASON=gpus", "--dry-run")
-			refusal := x.fourth.refused(t, 1, nil, "maintenance", "end", x.node)
+			failure := x.fourth.runPatiently(t, "maintenance", "end", x.node)
 			const anyway = "samara maintenance end NODES --no-reboot"
-			x.samara(t, x.fourth.suggested(t, refusal, anyway, "NODES=hopeless", "--dry-run")...)
+			x.samara(t, x.fourth.suggested(t, failure, anyway, "NODES=hopeless", "--dry-run")...)
 			x.samara(t, "node", "set", x.node, "--image", "good")
 			x.fixes(t, "samara maintenance end hopeless")
 		}},
