@@ -51,7 +51,7 @@ func repairable(cause nodestate.Cause, fix string) func(Facts) []finding {
 				continue
 			}
 			if i := slices.IndexFunc(all, func(c finding) bool { return c.node == one.Waves[0][0] }); i >= 0 {
-				all[i].fix = "wait for the repair that is under way; samara operation list shows it"
+				all[i].fix = "wait for the repair that is under way, which is the operation " + one.Name
 			}
 		}
 		return all

@@ -262,8 +262,8 @@ var causes = map[problem.Code]cause{
 			x.shows(t, "reason: check gpus", report)
 			x.fixes(t, "samara maintenance start hopeless -m REASON", "REASON=gpus", "--dry-run")
 			failure := x.fourth.runPatiently(t, "maintenance", "end", x.node)
-			const anyway = "samara maintenance end NODES --no-reboot"
-			x.samara(t, x.fourth.suggested(t, failure, anyway, "NODES=hopeless", "--dry-run")...)
+			anyway := x.fourth.suggested(t, failure, "samara maintenance end NODES --no-reboot", "NODES=hopeless")
+			x.samara(t, append(anyway, "--dry-run")...)
 			x.samara(t, "node", "set", x.node, "--image", "good")
 			x.fixes(t, "samara maintenance end hopeless")
 		}},
