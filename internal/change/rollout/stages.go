@@ -161,7 +161,9 @@ func (t *turn) followWaiting(n subject) outcome {
 
 // skipsReboot reports whether an operation ends a maintenance without a reboot. It does not wait for the return of its
 // nodes, which may be off: the scheduler.Reconciler returns each one when it is ready.
-func skipsReboot(one fleet.Rollout) bool { return slices.Equal(one.Stages, []fleet.Stage{fleet.StageReturn}) }
+func skipsReboot(one fleet.Rollout) bool {
+	return slices.Equal(one.Stages, []fleet.Stage{fleet.StageReturn})
+}
 
 // confirm returns a verdict once the node has reported in its present stage. An earlier report may be from before its
 // power was cut, or from before it got new jobs.
