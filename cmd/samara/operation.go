@@ -138,10 +138,6 @@ func (a *app) followOperation(cmd *cobra.Command, name string) error {
 		if err := a.print(cmd, result{data: v, text: formatRollout(v)}); err != nil {
 			return err
 		}
-		if v.Purpose == fleet.PurposeMaintenanceEnd && len(v.Failed) > 0 {
-			return fmt.Errorf("%w; nodes that fail stay in maintenance: fix them and repeat the command, "+
-				"or end it without the checks: samara maintenance end NODES --no-reboot", errorOfEnd(v))
-		}
 		return errorOfEnd(v)
 	})
 }

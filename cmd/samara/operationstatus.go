@@ -227,5 +227,10 @@ func errorOfEnd(v api.RolloutView) error {
 	case v.State == fleet.RolloutPaused && len(v.Failed) == 0:
 		return fmt.Errorf("%s is paused: %s; %s", name, printable(v.Reason), status)
 	}
-	return fmt.Errorf("%s is %s, and %s failed; %s", name, v.State, count(len(v.Failed), "node"), status)
+	err := fmt.Errorf("%s is %s, and %s failed; %s", name, v.State, count(len(v.Failed), "node"), status)
+	if v.Purpose == fleet.PurposeMaintenanceEnd && len(v.Failed) > 0 {
+		return fmt.Errorf("%w; nodes that fail stay in maintenance: fix them and repeat the command, "+
+			"or end it without the checks: samara maintenance end NODES --no-reboot", err)
+	}
+	return err
 }
