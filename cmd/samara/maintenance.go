@@ -112,10 +112,10 @@ or draining. The others are drained, or off if they were switched off.`,
 	}
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
 		all, err := c.Maintenance(ctx)
-		if err != nil {
-			return result{}, err
+		var views []api.NodeView
+		if err == nil && len(all) > 0 {
+			views, err = c.ListNodes(ctx, api.NodeQuery{Select: "&state=maintenance", AllowEmpty: true, Brief: true})
 		}
-		views, err := c.ListNodes(ctx, api.NodeQuery{Select: "&state=maintenance", AllowEmpty: true, Brief: true})
 		names := mapSlice(all, func(m fleet.Maintenance) string { return m.Node })
 		return result{data: all, table: maintenanceTable(all, views), names: names}, err
 	})
