@@ -205,10 +205,12 @@ func (l *limits) addOperation(one fleet.Rollout) {
 // rebootsUnstaged reports whether a node of the present wave of a rollout is still to reboot. The wave began before
 // there was anything to limit it.
 func (l *limits) rebootsUnstaged(one fleet.Rollout, node string) bool {
+	if one.State != fleet.RolloutRunning || one.Method == fleet.MethodRefresh || one.Failed[node] != "" {
+		return false
+	}
 	n, _ := l.resolve(node)
-	b := l.Latest[node]
-	return one.State == fleet.RolloutRunning && one.Method != fleet.MethodRefresh && one.Failed[node] == "" &&
-		isOn(one, one.Wave()-1, b, l.Now) && !l.State.Updated(one, one.Wave()-1, b) && !l.State.LeavesOut(one, n)
+	b, wave := l.Latest[node], one.Wave()-1
+	return isOn(one, wave, b, l.Now) && !l.State.Updated(one, wave, b) && !l.State.LeavesOut(one, n)
 }
 
 // hold counts a node as being in a stage of an operation. isNew is whether its present boot is the one that the stage

@@ -183,11 +183,12 @@ func (j *Journal) present(r *record, now time.Time) fleet.Boot {
 
 // explainSilence takes the silence of a boot for what a controller has ordered, if it has ordered anything.
 func explainSilence(b *fleet.Boot, order Sighting, now time.Time) {
+	orderedOff := order.Kind != "" && order.Kind != kindPower
 	switch {
 	case b.PoweredOffBy != "":
-	case order.Kind != "" && order.Kind != kindPower && b.IsSilent(now):
+	case orderedOff && b.IsSilent(now):
 		b.PoweredOff, b.PoweredOffBy = cmp.Or(b.PoweredOff, b.Lost, b.LastSeen), order.Detail
-	case order.Kind != "" && order.Kind != kindPower && now.Sub(order.At) < orderWindow && !b.Rebooting:
+	case orderedOff && now.Sub(order.At) < orderWindow && !b.Rebooting:
 		b.ShuttingDown = true
 	case !b.PoweredOff.IsZero() || !b.Panicked.IsZero() || now.Sub(b.LastSeen)-b.Unwatched >= restartGap:
 	case b.Rebooting || order.Kind == kindPower && b.IsSilent(now):
