@@ -526,7 +526,7 @@ func (c SetRollout) apply(s State, a entryContext) (State, error) {
 	action := map[RolloutState]string{RolloutRunning: "resume", RolloutPaused: "pause", RolloutAborted: "abort"}[c.State]
 	switch {
 	case !ok:
-		return s, fmt.Errorf("rollout %s: %w", c.Name, ErrNotFound)
+		return s, fmt.Errorf("rollout or operation %s: %w; samara operation list shows all", c.Name, ErrNotFound)
 	case action == "":
 		return s, fmt.Errorf("%w state %.20q of a rollout: want running, paused or aborted", ErrInvalid, string(c.State))
 	case r.State == c.State:

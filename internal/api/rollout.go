@@ -72,7 +72,7 @@ func described(v RolloutView) RolloutView {
 func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
 	r, ok := state.Rollout(name)
 	if !ok {
-		return r, fmt.Errorf("rollout %s: %w", name, fleet.ErrNotFound)
+		return r, fmt.Errorf("rollout or operation %s: %w; samara operation list shows all", name, fleet.ErrNotFound)
 	}
 	return r, nil
 }
