@@ -196,6 +196,7 @@ func (m *machine) compareState(found *violations, p *process, view nodestate.Nod
 // compareBoots checks that no boot has two records, and that the present one has its record. A record without an id
 // must be of a boot that no agent has reported, or else of a request that came late or twice. A boot that a partition
 // has held up for 20 minutes looks like two, since a machine that is silent for so long may have been switched on anew.
+// So can a boot whose request gets a late stamp from a controller that has just started with a clock that is ahead.
 func (m *machine) compareBoots(found *violations, p *process, records []fleet.Boot) {
 	count := map[string]int{}
 	for _, r := range records {
@@ -205,7 +206,7 @@ func (m *machine) compareBoots(found *violations, p *process, records []fleet.Bo
 	}
 	unreported := 0
 	for _, b := range m.boots {
-		if count[b.id] == 0 || b.ready-b.began >= 20*time.Minute {
+		if count[b.id] == 0 || b.ready-b.began >= 20*time.Minute || b.sawLeap {
 			unreported++
 		}
 	}

@@ -101,6 +101,11 @@ func (c *controller) start() {
 			w.start(&p.tasks, func() { p.fetchEvents(peer) })
 		}
 	}
+	for _, m := range w.machines {
+		if b := m.present(); c.clock.offset > 0 && b.image.IsZero() {
+			b.sawLeap = true
+		}
+	}
 	w.logf("%s starts", c.name)
 	w.topologyChanged()
 }

@@ -58,6 +58,7 @@ type boot struct {
 	dead       bool          // it has ended, or hangs for good
 	reported   bool          // a controller has had a report of it
 	askedLate  bool          // a request of its firmware has arrived after its power-off, and looks like another boot
+	sawLeap    bool          // a controller whose clock is ahead has started before it had its script
 
 	startedBy, endedBy *order // nil unless an operation did that
 
