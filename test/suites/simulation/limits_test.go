@@ -199,7 +199,7 @@ func (w *world) checkPace(m *machine, o *order, group string, pace int, belongs 
 		if other == m || !belongs(other) || b.dead || b.booted || !b.byFirmware {
 			return other == m
 		}
-		if w.now-b.began >= slowestBoot || b.askedOff && !b.reported { // silent firmware looks as if it had obeyed
+		if w.now-b.began >= slowestBoot || b.seemsOff() {
 			return false
 		}
 		if b.startedBy == nil { // only a request shows a boot that no controller has ordered

@@ -69,6 +69,10 @@ type boot struct {
 // isKnownOff reports whether controllers must know that somebody has switched the machine off in this boot.
 func (b *boot) isKnownOff() bool { return b.switchedOffBy.isRunning() && !b.askedLate }
 
+// seemsOff reports whether the boot was asked to shut down before its first report. Silent firmware looks as if it had
+// obeyed.
+func (b *boot) seemsOff() bool { return b.askedOff && !b.reported }
+
 // requestTimeout is how long a client waits for one controller.
 const requestTimeout = 3 * time.Second
 

@@ -127,6 +127,5 @@ func (m *machine) isAwaited(p *process, r fleet.Rollout) bool {
 	wasUp := slices.ContainsFunc(m.boots, func(b *boot) bool { return b.ready > 0 && b.ready < began-knownWithin })
 	isBusy := m.present().draining || r.Progress[m.name].Stage.UnderWay() && r.Wave() < len(r.Waves)
 	wasInService := m.maintained == 0 && m.returned <= began
-	seemsOff := m.present().askedOff && !m.present().reported // silent firmware looks as if it had obeyed
-	return !wasDone && wasUp && !isBusy && wasInService && !seemsOff && !m.wasHidden(p, began-knownWithin)
+	return !wasDone && wasUp && !isBusy && wasInService && !m.present().seemsOff() && !m.wasHidden(p, began-knownWithin)
 }
