@@ -87,6 +87,25 @@ func TestAgentLeavesALaggingController(t *testing.T) {
 	}
 }
 
+func TestAgentLeavesAControllerThatIsCutOff(t *testing.T) {
+	l := newLab(t)
+	serve := func(h http.HandlerFunc) netip.AddrPort {
+		return l.Controller(l.Issue(identity.RoleController, time.Now()), h)
+	}
+	cutOff := serve(clustertest.Answer(fleet.ReportResponse{CutOff: true, Files: "alone"}))
+	for later, other := range map[string]netip.AddrPort{
+		"majority": serve(clustertest.Answer(fleet.ReportResponse{Files: "majority"})),
+		"alone":    serve(refuseWith(http.StatusServiceUnavailable, "too many requests")),
+	} {
+		a := l.agent(cutOff, other)
+		for i, want := range []string{"alone", later, later} {
+			if got, err := a.postReport(t.Context(), fleet.Report{}); err != nil || got.Files != want {
+				t.Errorf("report %d: got the files %q, %v; want %q", i+1, got.Files, err, want)
+			}
+		}
+	}
+}
+
 func TestCertificatesAreVerifiedByTheClustersClock(t *testing.T) {
 	past := time.Now().Add(-48 * time.Hour) // the machine's clock was set two days ahead, as it were
 	l := &lab{clustertest.New(t, past)}

@@ -201,10 +201,16 @@ func (a *agent) postReport(ctx context.Context, report fleet.Report) (fleet.Repo
 	for attempt := 1; ; attempt++ {
 		var response fleet.ReportResponse
 		err := call(ctx, a.client, fleet.AgentReportPath, report, &response)
-		if err != nil || !response.Stale || attempt > len(a.client.Addresses())/2 { // a majority has each change
+		if err != nil {
 			return response, err
 		}
-		a.client.Rotate()
+		isFinal := !response.Stale || attempt > len(a.client.Addresses())/2 // a majority has each change
+		if !isFinal || response.CutOff {
+			a.client.Rotate()
+		}
+		if isFinal {
+			return response, nil
+		}
 	}
 }
 

@@ -269,6 +269,9 @@ type ReportResponse struct {
 
 	// Stale means that the controller lacks changes which another one has.
 	Stale bool `json:"stale,omitempty"`
+	// CutOff means that the controller sees no majority. The next report is to go to another one, since a majority that
+	// goes on without this controller would take the node for stuck or dead.
+	CutOff bool `json:"cut_off,omitempty"`
 
 	// Drain is a command after which the node is to reboot; "" if it is not to.
 	Drain string `json:"drain,omitempty"`

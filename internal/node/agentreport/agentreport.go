@@ -54,6 +54,7 @@ func (p Pipeline) Answer(x *Exchange) fleet.ReportResponse {
 	if x.Now.Sub(x.Boot.LastSeen) > fleet.MaxReportGap { // the report was late, so only another one shows a live node
 		x.Answer.Interval = time.Second
 	}
+	x.Answer.CutOff = p.Journal.IsCutOff()
 	return x.Answer
 }
 

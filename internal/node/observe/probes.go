@@ -47,6 +47,13 @@ func (j *Journal) SetView(self string, controllers int, cutOff bool) {
 	v.self, v.controllers, v.cutOff = self, controllers, cutOff
 }
 
+// IsCutOff reports whether this controller is cut off, as SetView was last told.
+func (j *Journal) IsCutOff() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return j.view.cutOff
+}
+
 // lacksReports reports whether this controller is cut off, or may not have caught up with the others since.
 func (v view) lacksReports(now time.Time) bool {
 	return v.cutOff || !v.cutOffUntil.IsZero() && now.Sub(v.cutOffUntil) < fleet.ReportsWithin

@@ -160,6 +160,9 @@ func (m *machine) post(b *boot, r fleet.Report) (answer, bool) {
 			return answer{c.process.answerReport(m, r), c.process.state}
 		})
 		if ok && (!a.Stale || stale >= len(w.controllers)/2) {
+			if a.CutOff && !m.oldAgent {
+				b.server++
+			}
 			return a, true
 		}
 		if b.server++; ok {
