@@ -55,9 +55,9 @@ func (j *Journal) RecordFoundOff(node string) {
 }
 
 // RecordPanic records that the console of a node shows a kernel panic. That ends its boot, unless it sends something
-// later.
+// later. Only the first panic of a boot counts, but a controller that is cut off may not know of the present boot.
 func (j *Journal) RecordPanic(node, reason string) {
-	if b := j.Present(node); b.Node != "" && b.Panicked.IsZero() {
+	if b := j.Present(node); b.Node != "" && (b.Panicked.IsZero() || j.IsCutOff()) {
 		j.recordNow(b.MAC, kindPanic, printable(reason))
 	}
 }

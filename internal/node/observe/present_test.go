@@ -148,6 +148,24 @@ func TestAControllerThatIsCutOffConcludesNothing(t *testing.T) {
 	}
 }
 
+func TestAControllerThatIsCutOffRecordsThePanicOfABootThatItHasMissed(t *testing.T) {
+	c := newTrio()
+	cut, other := c.journals[0], c.journals[1]
+	other.RecordReport("n1", testMAC, running("b1", time.Hour))
+	c.exchange()
+	c.now = c.now.Add(time.Second)
+	cut.RecordPanic("n1", "first")
+	cut.SetView("head1", 3, true)
+	c.now = c.now.Add(5 * time.Minute)
+	other.RecordReport("n1", testMAC, running("b2", time.Minute))
+	c.now = c.now.Add(time.Minute)
+	cut.RecordPanic("n1", "second")
+	c.exchange()
+	if got := verdict(other.Present("n1"), c.now); got != "panic: second" {
+		t.Errorf("got %q, want the second panic", got)
+	}
+}
+
 func TestRebootsWithoutAnOrderAreCounted(t *testing.T) {
 	const boots = 25
 	for name, c := range map[string]struct {
