@@ -41,6 +41,10 @@ type attempt struct {
 	hung   bool      // it did not run when it was first asked to shut down
 	drains bool      // it was left to reboot after its drain command
 
+	// willDrain is drains for its next stage. The node learns of that from any controller, so it may have rebooted
+	// before the leader looks at it again.
+	willDrain bool
+
 	tries    int       // requests to its agent or BMC
 	failures int       // how many of them have failed
 	asked    time.Time // when the last one ended; zero while it has not
@@ -187,6 +191,7 @@ func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, b
 		t.stages[node] = next
 	default:
 		t.queue = append(t.queue, queued{node, next})
+		n.willDrain = t.drainsItself(n, next)
 	}
 	return outcome{}
 }
@@ -200,7 +205,8 @@ func (t *turn) attemptOf(node string, stage fleet.Stage) *attempt {
 	case stage == "":
 		t.attempts[node] = &attempt{stage: fleet.StageReboot, since: t.since, own: t.own}
 	default: // only a leader moves a node on, so this one has done it if it saw the stage before
-		t.attempts[node] = &attempt{stage: stage, staged: true, since: t.Now, own: last != nil}
+		own := last != nil
+		t.attempts[node] = &attempt{stage: stage, staged: true, since: t.Now, own: own, drains: own && last.willDrain}
 	}
 	return t.attempts[node]
 }

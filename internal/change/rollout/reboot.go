@@ -45,7 +45,7 @@ func (t *turn) followReboot(n subject) outcome {
 	case b.Draining && t.isLate(n):
 		return outcome{verdict: busy}
 	case b.Draining, has:
-	case one.Method == fleet.MethodRefresh, t.drainsItself(n):
+	case one.Method == fleet.MethodRefresh, t.drainsItself(n, n.stage):
 		n.drains = true
 		t.wake(n)
 	case t.mustReboot(n):
@@ -56,10 +56,10 @@ func (t *turn) followReboot(n subject) outcome {
 	return outcome{}
 }
 
-// drainsItself reports whether a node reboots by itself, once its drain command has ended.
-func (t *turn) drainsItself(n subject) bool {
+// drainsItself reports whether a node reboots by itself in a stage, once its drain command has ended.
+func (t *turn) drainsItself(n subject, stage fleet.Stage) bool {
 	stays := t.one.Purpose == "" || isAlive(n.boot, t.Now) // a rollout waits for a silent node that may have jobs
-	return n.stage == fleet.StageReboot && n.Drain != "" && mayHaveJobs(n.boot) && stays
+	return stage == fleet.StageReboot && n.Drain != "" && mayHaveJobs(n.boot) && stays
 }
 
 // reboot asks for the restart of a node. A repair first makes sure again that it may.

@@ -393,6 +393,24 @@ func TestRolloutLeavesANodeAloneWhoseMaintenanceEndsDuringItsWave(t *testing.T) 
 	}
 }
 
+func TestNodeThatRebootsWhileTheLeaderStallsIsNotRebootedAgain(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{Drain: "wait-for-jobs"}, fleet.Settings{}, fleet.Limits{})
+	l.apply(fleet.StartRollout{Rollout: fleet.Rollout{
+		Name: "a", Purpose: fleet.PurposeReboot, Stages: []fleet.Stage{fleet.StageReboot},
+		Waves: [][]string{{"s1"}}, Timeout: time.Hour,
+	}})
+	for range 2 {
+		l.turn(l.view("a").Rollout)
+	}
+	if stage := l.view("a").Progress["s1"].Stage; stage != fleet.StageReboot {
+		t.Fatalf("s1 is in the stage %q", stage)
+	}
+	l.Now = l.Now.Add(15 * time.Second)
+	l.reach(fleet.PhaseKernel, "s1")
+	l.pass(time.Minute)
+	l.expect("while it boots")
+}
+
 func TestControllerWithoutALeaderEndsNoWithdrawal(t *testing.T) {
 	l := newStageLab(t, fleet.Settings{Drain: "wait-for-jobs"}, fleet.Settings{}, fleet.Limits{})
 	for _, hasLeader := range []bool{false, true} {
