@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -183,6 +184,10 @@ func (w *world) checkJob(m *machine) {
 	one, ok := state.Maintenance(m.name)
 	if !ok || one.Stage != "" {
 		return
+	}
+	if holder, _ := state.Rollout(holderOf(state, m)); holder.Progress[m.name].Stage.Stops() &&
+		!slices.Contains(holder.Program(), fleet.StageDrain) {
+		return // a person has chosen to switch it off whatever it runs
 	}
 	since := m.maintained - knownWithin
 	if m.scheduled || !m.oldAgent && !m.wasOutOfTouch(since) && !m.wasDown(since) { // only a live node drains itself

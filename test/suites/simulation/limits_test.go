@@ -136,15 +136,20 @@ func (w *world) checkBudgets(m *machine, o *order, isDown func(*machine) bool) {
 	}
 }
 
+// lastEndedBy returns the order that has last ended a boot of the machine, or nil if something else did that.
+func (m *machine) lastEndedBy() *order {
+	if b := m.present(); b.stopping || b.dead || len(m.boots) < 2 {
+		return b.endedBy
+	}
+	return m.boots[len(m.boots)-2].endedBy
+}
+
 // checkStop is called before an operation ends the boot of a machine.
 func (w *world) checkStop(m *machine, o *order) {
 	state := w.log.committed.State()
 	if m.runs() && !o.inMaintenance && !o.looksDown(m) && m.present().began < o.decided {
 		w.checkBudgets(m, o, func(other *machine) bool {
-			by := other.present().endedBy
-			if !other.present().stopping && !other.present().dead && len(other.boots) > 1 {
-				by = other.boots[len(other.boots)-2].endedBy
-			}
+			by := other.lastEndedBy()
 			// A later decision that needed no budget is no fault of this one.
 			free := by != nil && (by.inMaintenance || by.looksDown(other) || by.Purpose == fleet.PurposeClusterStop)
 			return !other.runs() && o.knows(other, other.stopped) && (!free || other.stopped.at <= o.decided)
@@ -179,7 +184,12 @@ func (w *world) checkStart(m *machine, o *order, byFirmware bool) {
 	if now.State.Ended() || !now.Progress[m.name].Stage.Boots() { // a person has interrupted it since
 		return
 	}
-	isLacking := func(s *machine) bool { return s.profile == storage && !s.isReady() && o.knows(s, s.unready) }
+	isLacking := func(s *machine) bool {
+		// A later decision does not spare a machine that it takes for dead, and this one could not know of that.
+		by := s.lastEndedBy()
+		restartedAsDead := by != nil && by.decided > o.decided && s.unready.at > o.decided && by.looksDown(s)
+		return s.profile == storage && !s.isReady() && o.knows(s, s.unready) && !restartedAsDead
+	}
 	lacking := w.machinesWith(isLacking)
 	missing := w.machinesWith(func(s *machine) bool { return isLacking(s) && s.maintainedUntil(w.now) < o.decided })
 	first := w.machinesWith(func(s *machine) bool {
