@@ -9,8 +9,9 @@ import (
 const epochSlack = 2 * time.Second
 
 // An Epoch names a time in which at least one controller has always run. Each process begins its own, and adopts an
-// older one from the heartbeats of others. So the name changes exactly when all controllers were off, for however
-// short a time, and no clocks are compared. Its methods are safe for concurrent use.
+// older one from the heartbeats of others. So the name changes whenever all controllers were off, for however short a
+// time, and no clocks are compared. It can change once more if one of them has been cut off since, and then meets the
+// others. That causes only a needless pause. Its methods are safe for concurrent use.
 type Epoch struct {
 	now func() time.Time
 

@@ -182,6 +182,9 @@ func (p *process) beginTerm() {
 // heartbeats is how many of them are simulated after a controller or a link has come or gone. Later ones have no news.
 const heartbeats = 4
 
+// equallyOld is how far apart two controllers may start, and either one still adopt the epoch of the other.
+const equallyOld = 2*time.Second + 5*time.Millisecond
+
 // exchangeEpochs is one heartbeat between all controllers that reach each other.
 func (w *world) exchangeEpochs() {
 	for _, p := range w.processes() {
@@ -189,6 +192,9 @@ func (w *world) exchangeEpochs() {
 			if p != peer && p.reaches(&peer.host) {
 				name, age := peer.rollouts.Epoch.Read()
 				p.rollouts.Epoch.Merge(name, age-w.between(0, 5*time.Millisecond))
+				if apart := (p.lineage - peer.lineage).Abs(); apart > 0 && apart <= equallyOld {
+					w.equalsMet = w.now
+				}
 				p.lineage = min(p.lineage, peer.lineage)
 			}
 		}

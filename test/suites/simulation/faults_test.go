@@ -68,6 +68,7 @@ type faults struct {
 	disturbed     time.Duration // when a controller or a link last came or went
 	reconnected   time.Duration // the same, without changes of the weather
 	allOff        time.Duration // when no controller last ran
+	equalsMet     time.Duration // when two equally old controllers last met for the first time
 	datesDiffered bool          // a clock has been off by hours
 	lastDeath     time.Duration // of a machine that was up
 	newDeath      signal

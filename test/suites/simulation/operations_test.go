@@ -133,7 +133,7 @@ func (w *world) noteState(p proposal, was, r fleet.Rollout) {
 	case goesOn && approval.decided < w.allOff && w.allOff < p.decided:
 		w.fail(outageMisjudged, "%s goes on although all controllers were off at %s", r.Name, w.allOff)
 	case !strings.HasPrefix(step.Reason, "all controllers were off"):
-	case p.lineage == approval.lineage && approval.acquainted:
+	case p.lineage == approval.lineage && approval.acquainted && w.equalsMet < approval.decided:
 		w.fail(outageMisjudged, "%s pauses, although some controller has run since %s", r.Name, p.lineage)
 	default:
 		w.note(r, "paused by an outage")
