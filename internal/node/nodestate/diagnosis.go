@@ -139,7 +139,7 @@ func (f nodeObservation) diagnose(now time.Time) diagnosis {
 		return diagnosis{StateFailing, last.At, QuotedReason(f.node, b.Failure)}
 	case b.LastFailure() != "":
 		return diagnosis{StateFailing, at.At, QuotedReason(f.node, "boots again after: "+b.LastFailure())}
-	case stalled(at):
+	case stalled(at) && !b.Unconfirmed: // the boot may have gone on through another controller
 		s, _ := f.stallAt(at.Phase)
 		reason := f.placeholders.fill(s.reason, f.node, b.MAC)
 		if at.Phase == fleet.PhasePower && at.Detail != "" {

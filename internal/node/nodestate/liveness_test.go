@@ -55,6 +55,10 @@ func TestLabelsAndTheirProblems(t *testing.T) {
 			"silent", "rebooting", nil},
 		"out of sight": {func(b *fleet.Boot) { b.LastSeen, b.Unconfirmed = before(48*time.Hour), true },
 			"ready", "unknown", nil},
+		"out of sight in its boot": {func(b *fleet.Boot) {
+			b.LastSeen, b.Unconfirmed = before(time.Hour), true
+			b.Phases = []fleet.PhaseEvent{{Phase: fleet.PhaseManifest, At: b.LastSeen}}
+		}, "manifest", "unknown", nil},
 		"two resets":   {func(b *fleet.Boot) { b.UnorderedReboots = 2 }, "ready", "ready", nil},
 		"three resets": {func(b *fleet.Boot) { b.UnorderedReboots = 3 }, "ready", "flapping", []Cause{Flapping}},
 	} {
