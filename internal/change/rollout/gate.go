@@ -88,8 +88,8 @@ func (t *turn) foreignDrains() string {
 		return ""
 	}
 	reason := phrase.Cut(phrase.OneLine(t.Scheduled.Nodes[nodes[0]].Reason), fleet.MaxReportText)
-	return fmt.Sprintf("the scheduler keeps %s out of service for a reason that Samara has not set, such as %q",
-		fleet.FoldNames(nodes), reason)
+	return fmt.Sprintf("the scheduler keeps %s out of service, which Samara has not asked for, "+
+		"with a reason such as %q", fleet.FoldNames(nodes), reason)
 }
 
 // nextStep returns the step that is due if a node has proved the target, or nil while the wave goes on. Busy nodes hold
