@@ -148,6 +148,18 @@ func TestAControllerThatIsCutOffConcludesNothing(t *testing.T) {
 	}
 }
 
+func TestAControllerThatIsCutOffSinceItsStartConcludesNothing(t *testing.T) {
+	j, now := newJournal()
+	j.RecordReport("n1", testMAC, running("b1", time.Hour))
+	*now = now.Add(time.Hour)
+	for _, cutOff := range []bool{true, false} {
+		j.SetView("head1", 3, cutOff)
+		if silent := j.Present("n1").IsSilent(*now); silent == cutOff {
+			t.Errorf("cut off %t: silent %t", cutOff, silent)
+		}
+	}
+}
+
 func TestAControllerThatIsCutOffRecordsThePanicOfABootThatItHasMissed(t *testing.T) {
 	c := newTrio()
 	cut, other := c.journals[0], c.journals[1]

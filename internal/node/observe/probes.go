@@ -27,6 +27,7 @@ type view struct {
 	self        string
 	controllers int
 	cutOff      bool
+	joined      bool // it has seen a majority since its start; else it may have been cut off long before that
 
 	// The last time in which it was cut off. cutOffUntil is meaningless while that lasts.
 	cutOffFrom, cutOffUntil time.Time
@@ -45,6 +46,7 @@ func (j *Journal) SetView(self string, controllers int, cutOff bool) {
 		v.cutOffUntil = now
 	}
 	v.self, v.controllers, v.cutOff = self, controllers, cutOff
+	v.joined = v.joined || !cutOff
 }
 
 // IsCutOff reports whether this controller is cut off, as SetView was last told.
@@ -61,7 +63,7 @@ func (v view) lacksReports(now time.Time) bool {
 
 // mayHaveMissed reports whether this controller may lack reports that were sent before a time.
 func (v view) mayHaveMissed(before, now time.Time) bool {
-	return v.lacksReports(now) && v.cutOffFrom.Before(before)
+	return v.lacksReports(now) && (v.cutOffFrom.Before(before) || !v.joined)
 }
 
 // missesNeeded returns how many controllers must miss a node before it is dead.
