@@ -50,10 +50,12 @@
 // from a controller, in the last 90 s.
 //
 //   - Budgets: no operation takes a ready node out of service, or stops a running one, beyond a budget. A stop of the
-//     cluster needs none. Neither does a node that looks down already, since it is out of touch or has just booted.
+//     cluster needs none. Neither does a node that looks down already, since it is out of touch or has just booted,
+//     nor the repair of a node that its first restart has not made ready.
 //   - Order: a compute node starts only if some storage is ready, storage lacks no more nodes than its budget apart
 //     from those in maintenance, and the same operation has no storage left to start. Storage stops only when the
 //     compute nodes of its operation are off, unless one has failed and looks down, or somebody has started it again.
+//     A start does not answer for storage that a later step has restarted while it looked down.
 //   - Pace: no operation starts a machine while as many as may are between power-on and the end of their init. A boot
 //     stops counting after 15 minutes, once it is out of touch, or if its firmware has ignored a request to shut down.
 //     One that no operation has ordered counts from the moment that a controller hears of it, while nothing else is
@@ -62,7 +64,7 @@
 //     before. Without a scheduler, it is enough that the node is out of touch, which does not excuse a repair, or that
 //     it got ready too lately to have reported that.
 //   - Maintenance: once it is drained, a node gets no job and raises no problem. Without a scheduler, that needs a new
-//     agent that is in touch.
+//     agent that is in touch. A stop without a drain does not wait for that, and ends whatever runs.
 //   - The drain of an administrator stays, if Slurm has shown it. None is lifted while Samara relies on it.
 //   - Repair cuts the power of no node that has been ready and within the leader's reach for 90 s, and of none unless
 //     Slurm has answered its last request, within a minute. It switches no machine on, restarts none in maintenance,
@@ -70,5 +72,6 @@
 //     a whole rack are dead. A request to a BMC may be under way for 3 s, and one to an agent for 90 s.
 //   - A stop or start of the cluster takes no step after all controllers were off, until it is resumed. It does not
 //     pause while a chain of heartbeats links its leader to the controller that took the command, unless controllers
-//     came or went in the 4 s before that command, or an older one that was cut off has joined since.
+//     came or went in the 4 s before that command, or one that was cut off, and is older or about as old, has joined
+//     since.
 package simulation
