@@ -71,15 +71,17 @@ func TestControllersAreReplaced(t *testing.T) {
 	}
 }
 
+// serve starts a controller with a valid certificate.
+func (l *lab) serve(h http.HandlerFunc) netip.AddrPort {
+	return l.Controller(l.Issue(identity.RoleController, time.Now()), h)
+}
+
 func TestAgentLeavesALaggingController(t *testing.T) {
 	l := newLab(t)
-	serve := func(h http.HandlerFunc) netip.AddrPort {
-		return l.Controller(l.Issue(identity.RoleController, time.Now()), h)
-	}
-	lagging := serve(clustertest.Answer(fleet.ReportResponse{Stale: true, Files: "old"}))
+	lagging := l.serve(clustertest.Answer(fleet.ReportResponse{Stale: true, Files: "old"}))
 	for want, other := range map[string]netip.AddrPort{
-		"new": serve(clustertest.Answer(fleet.ReportResponse{Files: "new"})),
-		"old": serve(refuseWith(http.StatusServiceUnavailable, "too many requests")),
+		"new": l.serve(clustertest.Answer(fleet.ReportResponse{Files: "new"})),
+		"old": l.serve(refuseWith(http.StatusServiceUnavailable, "too many requests")),
 	} {
 		if got, err := l.agent(lagging, other).postReport(t.Context(), fleet.Report{}); err != nil || got.Files != want {
 			t.Errorf("got the files %q, %v; want %q", got.Files, err, want)
@@ -89,13 +91,10 @@ func TestAgentLeavesALaggingController(t *testing.T) {
 
 func TestAgentLeavesAControllerThatIsCutOff(t *testing.T) {
 	l := newLab(t)
-	serve := func(h http.HandlerFunc) netip.AddrPort {
-		return l.Controller(l.Issue(identity.RoleController, time.Now()), h)
-	}
-	cutOff := serve(clustertest.Answer(fleet.ReportResponse{CutOff: true, Files: "alone"}))
+	cutOff := l.serve(clustertest.Answer(fleet.ReportResponse{CutOff: true, Files: "alone"}))
 	for later, other := range map[string]netip.AddrPort{
-		"majority": serve(clustertest.Answer(fleet.ReportResponse{Files: "majority"})),
-		"alone":    serve(refuseWith(http.StatusServiceUnavailable, "too many requests")),
+		"majority": l.serve(clustertest.Answer(fleet.ReportResponse{Files: "majority"})),
+		"alone":    l.serve(refuseWith(http.StatusServiceUnavailable, "too many requests")),
 	} {
 		a := l.agent(cutOff, other)
 		for i, want := range []string{"alone", later, later} {

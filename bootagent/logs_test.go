@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/nodelog"
 	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
@@ -123,17 +122,14 @@ func TestLinesWaitForAController(t *testing.T) {
 
 func TestLogsGoToAControllerThatStoresThem(t *testing.T) {
 	l := newLab(t)
-	serve := func(h http.HandlerFunc) netip.AddrPort {
-		return l.Controller(l.Issue(identity.RoleController, time.Now()), h)
-	}
 	refusing := func(status int, code string) netip.AddrPort {
-		return serve(func(w http.ResponseWriter, _ *http.Request) {
+		return l.serve(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(status)
 			_, _ = fmt.Fprintf(w, `{"code":%q,"error":"no"}`, code)
 		})
 	}
 	old, busy := refusing(http.StatusForbidden, "forbidden"), refusing(http.StatusServiceUnavailable, "busy")
-	full, sound := refusing(http.StatusServiceUnavailable, "unavailable"), serve(clustertest.Answer(struct{}{}))
+	full, sound := refusing(http.StatusServiceUnavailable, "unavailable"), l.serve(clustertest.Answer(struct{}{}))
 	for name, c := range map[string]struct {
 		controllers []netip.AddrPort
 		want        error

@@ -9,12 +9,10 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 const selinuxLabel = "security.selinux"
@@ -111,7 +109,7 @@ func TestARetryOfTheBootFetchesTheFilesAgain(t *testing.T) {
 	answers <- fleet.NodeFiles{SystemID: "bad", Files: []fleet.NodeFile{bad}}
 	answers <- fleet.NodeFiles{SystemID: "good", Files: []fleet.NodeFile{overlayFile("good", "x", false)}}
 	close(answers)
-	c := l.Controller(l.Issue(identity.RoleController, time.Now()), func(w http.ResponseWriter, _ *http.Request) {
+	c := l.serve(func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(<-answers)
 	})
 	root := t.TempDir()

@@ -226,7 +226,7 @@ func TestPeerWithSeedNeverDoesNotSeed(t *testing.T) {
 
 func TestPeerEndsWhenItIsRejected(t *testing.T) {
 	l := newLab(t)
-	at := l.Controller(l.Issue(identity.RoleController, time.Now()), refuseWith(http.StatusForbidden, "no such image"))
+	at := l.serve(refuseWith(http.StatusForbidden, "no such image"))
 	err := withoutRoot(peerAt("127.0.0.64", t.TempDir())).runPeer(t.Context(), PeerConfig{CommandLine: l.commandLine(at)})
 	if err == nil || !strings.Contains(err.Error(), "no such image") {
 		t.Errorf("got %v", err)

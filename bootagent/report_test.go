@@ -67,7 +67,7 @@ func reporting(a *agent) *agent {
 func TestReporterObeysTheIntervalOfResponses(t *testing.T) {
 	l := newLab(t)
 	reports := make(chan fleet.Report, 8)
-	c := l.Controller(l.Issue(identity.RoleController, time.Now()), func(w http.ResponseWriter, r *http.Request) {
+	c := l.serve(func(w http.ResponseWriter, r *http.Request) {
 		var got fleet.Report
 		_ = json.NewDecoder(r.Body).Decode(&got)
 		reports <- got
@@ -111,7 +111,7 @@ func TestReportsReachAnotherController(t *testing.T) {
 	reports := [2]chan fleet.Report{make(chan fleet.Report, 8), make(chan fleet.Report, 8)}
 	var hangs atomic.Bool // the first controller
 	controller := func(i int) netip.AddrPort {
-		return l.Controller(l.Issue(identity.RoleController, time.Now()), func(w http.ResponseWriter, r *http.Request) {
+		return l.serve(func(w http.ResponseWriter, r *http.Request) {
 			var got fleet.Report
 			_ = json.NewDecoder(r.Body).Decode(&got)
 			if i == 0 && hangs.Load() {
@@ -138,7 +138,7 @@ func TestReportsReachAnotherController(t *testing.T) {
 // TestTheAgentFollowsANewCA has a controller ask for the renewal of a certificate, which then comes with another CA.
 func TestTheAgentFollowsANewCA(t *testing.T) {
 	l, next := newLab(t), newLab(t)
-	c := l.Controller(l.Issue(identity.RoleController, time.Now()), func(w http.ResponseWriter, r *http.Request) {
+	c := l.serve(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == fleet.AgentReportPath {
 			_ = json.NewEncoder(w).Encode(fleet.ReportResponse{Renew: true})
 			return
