@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"encoding/binary"
 	"encoding/hex"
 	"fmt"
@@ -12,6 +13,33 @@ import (
 	"unicode"
 )
 
+// AddressOf returns the address that an interface has when its node boots from it, and by which controllers and other
+// nodes know it. That is IP6 if it is in a network, and IP is unset or only the IPv6 network has DHCP. Otherwise it is
+// IP, which may be unset.
+func (s State) AddressOf(i Interface) netip.Addr {
+	on6, known := s.NetworkOf(i.IP6)
+	if !known {
+		return i.IP
+	}
+	if on4, known := s.NetworkOf(i.IP); known && (on4.DHCP != DHCPOff || on6.DHCP == DHCPOff) {
+		return i.IP
+	}
+	return i.IP6
+}
+
+// NetworkOfInterface returns the network of the address that AddressOf returns.
+func (s State) NetworkOfInterface(i Interface) (Network, bool) { return s.NetworkOf(s.AddressOf(i)) }
+
+// Prefix6Of returns the IPv6 address of an interface with the length of its prefix: its own setting, that of its
+// network, or 64. It is not valid if the interface has no IPv6 address.
+func (s State) Prefix6Of(i Interface) netip.Prefix {
+	network, _ := s.NetworkOf(i.IP6)
+	return netip.PrefixFrom(i.IP6, cmp.Or(i.Prefix6, max(network.Subnet.Bits(), 0), 64))
+}
+
+// HasAddress reports whether a is the IPv4 or the IPv6 address of i.
+func (i Interface) HasAddress(a netip.Addr) bool { return a.IsValid() && (a == i.IP || a == i.IP6) }
+
 // checkNodeAddresses returns why n cannot have its addresses beside those of other nodes and of controllers, and in the
 // networks. The former addresses of n must have been removed from the indexes.
 func (e *editor) checkNodeAddresses(n Node) error {
@@ -22,7 +50,8 @@ func (e *editor) checkNodeAddresses(n Node) error {
 		}
 		if i.IP.IsValid() {
 			if !i.IP.Is4() {
-				return in("ip", fmt.Errorf("%w address %s: want IPv4", ErrInvalid, i.IP))
+				return in("ip", fmt.Errorf("%w address %s: want IPv4; an IPv6 address is the setting ip6 (--ip6)",
+					ErrInvalid, i.IP))
 			}
 			if err := e.checkFree(i.IP); err != nil {
 				return in("ip", err)
@@ -38,7 +67,7 @@ func (e *editor) checkNodeAddresses(n Node) error {
 			}
 		}
 		if i.IP6.IsValid() {
-			if err := e.checkFree(i.IP6); err != nil {
+			if err := cmp.Or(e.checkFree(i.IP6), e.checkIPv6Address(i.IP6)); err != nil {
 				return in("ip6", err)
 			}
 		}
@@ -80,9 +109,20 @@ func (s State) checkFree(a netip.Addr) error {
 	return nil
 }
 
+// checkIPv6Address is checkInterfaceAddress for an address that need not be in a network.
+func (e *editor) checkIPv6Address(a netip.Addr) error {
+	if network, ok := e.NetworkOf(a); ok {
+		return e.checkInterfaceAddress(network, a)
+	}
+	return nil
+}
+
 // checkSubnets returns which of the addresses that n has do not fit the networks.
 func (e *editor) checkSubnets(n Node) error {
 	for _, i := range n.Interfaces {
+		if err := e.checkIPv6Address(i.IP6); err != nil {
+			return inField("interfaces."+pathKey(i.Name)+".ip6", err)
+		}
 		if !i.IP.IsValid() {
 			continue
 		}
@@ -234,7 +274,7 @@ func ParseAddress(path, s string) (netip.Addr, error) {
 		want = fmt.Sprintf("%s alone, without a port", endpoint.Addr())
 	case err == nil:
 		want = fmt.Sprintf("%s alone, without a zone", a.WithZone(""))
-	case isIPv6, strings.HasPrefix(path, "bmc.") && strings.Count(s, ":") > 1:
+	case isIPv6, !strings.HasPrefix(path, "interfaces.") && strings.Count(s, ":") > 1:
 		want = "one such as fd00::11"
 	case slices.ContainsFunc(strings.Split(s, "."), func(n string) bool { return len(n) > 1 && n[0] == '0' }):
 		want += ", without leading zeros"

@@ -81,14 +81,28 @@ func (s State) Reservation(m MAC) (Node, Interface, Network, error) {
 	}
 	n = s.withHold(s.resolve(n))
 	i, _ := n.Interface(m)
-	if !i.IP.IsValid() {
-		return n, i, Network{}, fmt.Errorf("node %s: address of interface %s: %w; %s", n.Name, i.Name, ErrNotFound, n.SetCommand(i, "--ip ADDRESS"))
+	address := cmp.Or(s.AddressOf(i), i.IP6)
+	if !address.IsValid() {
+		return n, i, Network{}, fmt.Errorf("node %s: address of interface %s: %w; %s",
+			n.Name, i.Name, ErrNotFound, n.SetCommand(i, s.usualAddressFlag()+" ADDRESS"))
 	}
-	network, ok := s.NetworkOf(i.IP)
+	network, ok := s.NetworkOf(address)
 	if !ok {
-		return n, i, Network{}, fmt.Errorf("node %s: network of address %s: %w", n.Name, i.IP, ErrNotFound)
+		return n, i, Network{}, fmt.Errorf("node %s: network of address %s: %w; samara network add NAME --subnet SUBNET",
+			n.Name, address, ErrNotFound)
 	}
 	return n, i, network, nil
+}
+
+// usualAddressFlag returns the AddressFlag of the cluster's IPv4 networks, or of its IPv6 networks if it has no others.
+func (s State) usualAddressFlag() string {
+	var usual Network
+	for usual = range s.Networks() {
+		if !usual.IsIPv6() {
+			break
+		}
+	}
+	return usual.AddressFlag()
 }
 
 // BootInterfaces returns the interfaces that machines with these settings may boot from: those with a MAC address, or the primary
@@ -96,11 +110,11 @@ func (s State) Reservation(m MAC) (Node, Interface, Network, error) {
 // interface is on one where it is not.
 func (s State) BootInterfaces(of Settings) []Interface {
 	off := func(i Interface) bool {
-		network, _ := s.NetworkOf(i.IP)
+		network, _ := s.NetworkOfInterface(i)
 		return network.DHCP == DHCPOff
 	}
 	known := slices.DeleteFunc(slices.Clone(of.Interfaces), func(i Interface) bool { return i.MAC == (MAC{}) || i.isInfiniBand() })
-	if slices.ContainsFunc(known, func(i Interface) bool { return i.IP.IsValid() && !off(i) }) {
+	if slices.ContainsFunc(known, func(i Interface) bool { return s.AddressOf(i).IsValid() && !off(i) }) {
 		return slices.DeleteFunc(known, off)
 	}
 	i, ok := of.Primary() // Apply calls this function, so version 1 must keep the choice of its release
@@ -124,7 +138,7 @@ func (s State) Netboots(n Node) bool {
 	}
 	elsewhere := false
 	for _, i := range s.BootInterfaces(n.Settings) {
-		network, _ := s.NetworkOf(i.IP)
+		network, _ := s.NetworkOfInterface(i)
 		if n.Netboots(network) {
 			return true
 		}
@@ -379,10 +393,15 @@ type UnknownMachine struct {
 	Networks    []string   `json:"networks,omitempty"` // names of the networks that it may be on
 	VendorClass string     `json:"vendor_class"`       // DHCP option 60, as sent
 	Firmware    string     `json:"firmware"`           // such as "UEFI x86-64", from DHCP option 93
-	UUID        string     `json:"uuid,omitempty"`     // DHCP option 97, if sent
+	UUID        string     `json:"uuid,omitempty"`     // DHCP option 97, or a DUID that is a UUID, if sent
 
 	SwitchPort string `json:"switch_port,omitempty"` // from DHCP option 82, as the setting switch_port takes it
 	HostName   string `json:"host_name,omitempty"`   // DHCP option 12, where many BMCs send their serial number
+
+	// InfiniBand is the GUID of an InfiniBand port, which cannot boot. MAC is then made of that GUID.
+	InfiniBand string `json:"infiniband,omitempty"`
+	// MACUnknown means that its DHCPv6 requests do not show its MAC address. MAC is then made up from its DUID.
+	MACUnknown bool `json:"mac_unknown,omitempty"`
 
 	// A controller derives the remaining fields from its state when it lists machines.
 	Address netip.Addr `json:"address,omitzero"`  // that it has of a BMC pool

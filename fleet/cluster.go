@@ -89,8 +89,12 @@ func (c Cluster) checkControllers() error {
 		return fmt.Errorf("%w cluster %s: no controller", ErrInvalid, c.Name)
 	}
 	for _, ctl := range c.Controllers {
-		if err := ctl.check(); err != nil {
+		if err := cmp.Or(ctl.check(), ctl.checkFamily(c.Controllers[0])); err != nil {
 			return err
+		}
+		if ctl.Address.Is6() && c.Format < ipv6Format {
+			return fmt.Errorf("%w address %s of controller %s: IPv6 needs format %d",
+				ErrInvalid, ctl.Address, ctl.ID, ipv6Format)
 		}
 	}
 	if len(c.Controllers) > MaxControllers {

@@ -24,14 +24,14 @@ type Controller struct {
 // Controller.Address.
 type Addresses map[string]netip.Addr
 
-// Reach returns c with the address at which nodes on n reach it; false if they cannot, since c is not on n and n is not
-// routed. a are the addresses of c.
+// Reach returns c with the address at which nodes on n reach it; false if they cannot, since c is not on n, and n is not
+// routed or is of the other address family. a are the addresses of c.
 func (a Addresses) Reach(c Controller, n Network) (Controller, bool) {
 	if other, ok := a[n.Name]; ok {
 		c.Address = other
 		return c, true
 	}
-	return c, n.Subnet.Contains(c.Address) || n.Routed()
+	return c, n.Subnet.Contains(c.Address) || n.Routed() && (!n.Subnet.IsValid() || n.IsIPv6() == c.Address.Is6())
 }
 
 // Ports are the TCP ports of a controller that are not fixed by a protocol. Gossip uses UDP and TCP.
@@ -49,8 +49,9 @@ func (c Controller) check() error {
 	if err := CheckName("controller", c.ID); err != nil {
 		return err
 	}
-	if !c.Address.Is4() || c.Address.IsUnspecified() || c.Address.IsMulticast() {
-		return fmt.Errorf("%w address %s of controller %s: want the IPv4 address where nodes reach it", ErrInvalid, c.Address, c.ID)
+	if a := c.Address; !isGlobal6(a) && a != netip.IPv6Loopback() && (!a.Is4() || a.IsUnspecified() || a.IsMulticast()) {
+		return fmt.Errorf("%w address %s of controller %s: want the IPv4 address or the global IPv6 address "+
+			"where nodes reach it", ErrInvalid, c.Address, c.ID)
 	}
 	for _, p := range [...]struct {
 		what string
@@ -61,6 +62,24 @@ func (c Controller) check() error {
 		}
 	}
 	return nil
+}
+
+// fieldFormat implements formattedFields.
+func (c Controller) fieldFormat() formatUse {
+	if c.Address.Is6() {
+		return formatUse{ipv6Format, "address"}
+	}
+	return formatUse{}
+}
+
+// checkFamily refuses a controller that could not connect to another one.
+func (c Controller) checkFamily(other Controller) error {
+	if c.Address.Is4() == other.Address.Is4() {
+		return nil
+	}
+	return fmt.Errorf("%w address %s of controller %s: controller %s has %s, and all need addresses of one family; "+
+		"controllers serve networks of the other family at their further addresses",
+		ErrInvalid, c.Address, c.ID, other.ID, other.Address)
 }
 
 // RendezvousOrder returns the controllers in the order in which they serve the machine with that MAC: the first, then its
@@ -208,7 +227,7 @@ func (s State) checkJoined(token JoinToken, ctl Controller) error {
 
 // checkNewController reports why ctl cannot become a controller.
 func (s State) checkNewController(ctl Controller) error {
-	if err := ctl.check(); err != nil {
+	if err := cmp.Or(ctl.check(), ctl.checkFamily(s.cluster.Controllers[0])); err != nil {
 		return err
 	}
 	if ctl.Key.IsZero() {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet/hostlist"
@@ -40,7 +41,7 @@ func (c SetDiscoverable) apply(s State, a entryContext) (State, error) {
 		if !ok {
 			return s, fmt.Errorf("node %s: %w", name, ErrNotFound)
 		}
-		if !until.IsZero() && !n.claimable() {
+		if !until.IsZero() && !s.claimable(n) {
 			return s, fmt.Errorf("%w node %s: it has no interface with an address and without a MAC, which a machine could claim", ErrInvalid, name)
 		}
 		if n.Discover.Equal(until) {
@@ -90,7 +91,7 @@ func (c ClaimNode) apply(s State, a entryContext) (State, error) {
 	s = s.unindexDiscoverable(n)
 	n = n.clone()
 	for at, i := range n.Interfaces {
-		if i.claimable() && network.Subnet.Contains(i.IP) {
+		if i.MAC == (MAC{}) && network.Has(i) {
 			n.Interfaces[at].MAC = c.MAC
 			s.macs = s.macs.put(c.MAC[:], name)
 			break
@@ -107,13 +108,10 @@ func (s State) Discoverable(network string, at time.Time) bool {
 	return ok && at.Before(until)
 }
 
-// claimable reports whether a machine could claim i.
-func (i Interface) claimable() bool { return i.MAC == (MAC{}) && i.IP.IsValid() }
-
 // claimable reports whether a machine could claim an interface of n.
-func (n Node) claimable() bool {
+func (s State) claimable(n Node) bool {
 	for _, i := range n.Interfaces {
-		if i.claimable() {
+		if i.MAC == (MAC{}) && s.AddressOf(i).IsValid() {
 			return true
 		}
 	}
@@ -182,11 +180,10 @@ func (s State) discoverableKeys(n Node) [][]byte {
 	}
 	var keys [][]byte
 	for _, i := range n.Interfaces {
-		if !i.claimable() {
-			continue
-		}
-		if network, ok := s.NetworkOf(i.IP); ok {
-			keys = append(keys, discoverableKey(network.Name, n.Discover, n.Name))
+		for _, a := range [...]netip.Addr{i.IP, i.IP6} {
+			if network, ok := s.NetworkOf(a); ok && i.MAC == (MAC{}) {
+				keys = append(keys, discoverableKey(network.Name, n.Discover, n.Name))
+			}
 		}
 	}
 	return keys

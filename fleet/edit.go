@@ -178,7 +178,7 @@ func (e *editor) putNetworks(puts []Object) error {
 		if o.Network == nil {
 			continue
 		}
-		if err := o.Network.check(); err != nil {
+		if err := cmp.Or(e.checkOldFormat(o), o.Network.check()); err != nil {
 			return inObject(o.Ref(), err)
 		}
 		if old, ok := e.Network(o.Network.Name); ok && old.same(*o.Network) {
@@ -285,7 +285,7 @@ func (e *editor) putNodes(puts []Object) error {
 			if err := e.checkNodeAddresses(*n); err != nil {
 				return inObject(Ref{ObjectNode, n.Name}, err)
 			}
-			if !n.claimable() {
+			if !e.claimable(*n) {
 				n.Discover = time.Time{}
 			}
 			e.State = e.indexAddresses(*n).indexDiscoverable(*n)
@@ -325,8 +325,9 @@ func (e *editor) checkUnused(r Ref) error {
 		gone, _ := e.before.Network(r.Name)
 		users := e.nodesWhere(func(n Node) bool {
 			return slices.ContainsFunc(n.Interfaces, func(i Interface) bool {
-				_, other := e.NetworkOf(i.IP)
-				return i.IP.IsValid() && gone.Subnet.Contains(i.IP) && !other
+				_, other := e.NetworkOf(gone.AddressOf(i))
+				needed := !gone.IsIPv6() || e.before.AddressOf(i) == i.IP6 // a further IPv6 address needs no network
+				return gone.Subnet.Contains(gone.AddressOf(i)) && needed && !other
 			})
 		})
 		if len(users) > 0 {
@@ -357,7 +358,7 @@ func (e *editor) checkNodes() error {
 		}
 		return nil
 	}
-	if err := check(e.changedNodes); err != nil {
+	if err := cmp.Or(check(e.changedNodes), e.checkUUIDs(e.changedNodes)); err != nil {
 		return err
 	}
 	if e.networksChanged {

@@ -246,8 +246,8 @@ func (s State) UnappliedPart(n Settings, path string) string {
 	}
 	boot := s.BootInterfaces(n) // which the agent configures by DHCP; overlays configure the others
 	if at := slices.IndexFunc(boot, func(i Interface) bool { return pathKey(i.Name) == names[1] }); at >= 0 {
-		if network, _ := s.NetworkOf(boot[at].IP); network.DHCP == DHCPProxy { // another server sends these three
-			return path
+		if network, _ := s.NetworkOfInterface(boot[at]); network.DHCP == DHCPProxy && !network.IsIPv6() {
+			return path // another server sends these three
 		}
 	}
 	return ""

@@ -284,7 +284,7 @@ func TestParse(t *testing.T) {
 			t.Errorf("ParseImageRef(%q) = %v, want ErrInvalid", in, err)
 		}
 	}
-	for _, in := range []string{"10.0.0.9-10.0.0.1", "10.0.0.1", "a-b", "fe80::1-fe80::2"} {
+	for _, in := range []string{"10.0.0.9-10.0.0.1", "10.0.0.1", "a-b", "10.1.0.1-fd00::2"} {
 		if _, err := ParseRange(in); !errors.Is(err, ErrInvalid) {
 			t.Errorf("ParseRange(%q) = %v, want ErrInvalid", in, err)
 		}

@@ -21,7 +21,7 @@ import (
 //   - What is new only together with the state is reported by Entry.FormatIn.
 //
 // CONTRIBUTING.md has the rules for a new format.
-const Format = 13
+const Format = 14
 
 // A formatted value reports the format that it needs for a reason that tags cannot express.
 type formatted interface {
@@ -175,9 +175,11 @@ func (s Settings) fieldFormat() formatUse {
 	return formatUse{}
 }
 
-// widened returns the fieldFormat of a node or profile.
+// widened returns the fieldFormat of a node, profile or network.
 func (o Object) widened() formatUse {
 	switch {
+	case o.Network != nil:
+		return o.Network.fieldFormat()
 	case o.Node != nil:
 		return o.Node.fieldFormat()
 	case o.Profile != nil:

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 )
 
 // gatewayFormat is the first format in which a node may be the gateway of a network.
@@ -13,7 +14,11 @@ const gatewayFormat = 11
 // GatewayOf returns the gateway of an interface on n: its own setting, or else that of n. It returns none for the
 // interface that is itself the gateway.
 func (n Network) GatewayOf(i Interface) netip.Addr {
-	if gateway := cmp.Or(i.Gateway, n.Gateway); gateway != i.IP {
+	own := i.Gateway
+	if n.IsIPv6() {
+		own = i.Gateway6
+	}
+	if gateway := cmp.Or(own, n.Gateway); gateway != n.AddressOf(i) {
 		return gateway
 	}
 	return netip.Addr{}
@@ -32,13 +37,14 @@ func (e *editor) checkInterfaceAddress(n Network, a netip.Addr) error {
 // but the one that it boots from must work while the node is off.
 func (s State) checkGateway(n Node) error {
 	primary, _ := s.Primary(n.Settings)
-	network, known := s.NetworkOf(primary.IP)
-	if !known || primary.IP != network.Gateway {
+	network, known := s.NetworkOfInterface(primary)
+	if !known || !primary.HasAddress(network.Gateway) {
 		return nil
 	}
-	return inField("interfaces."+pathKey(primary.Name)+".ip", fmt.Errorf("%w address %s: the gateway of network %s; "+
+	field := "interfaces." + pathKey(primary.Name) + "." + strings.TrimPrefix(network.AddressFlag(), "--")
+	return inField(field, fmt.Errorf("%w address %s: the gateway of network %s; "+
 		"a node can be a gateway only on a further interface, not on the primary one that it boots from",
-		ErrInvalid, primary.IP, network.Name))
+		ErrInvalid, network.Gateway, network.Name))
 }
 
 // FormatIn is Entry.Format for an entry that is to be applied to s. It also knows what needs a newer format only

@@ -67,7 +67,9 @@ func (s State) canHold(node string, then State) bool {
 	now, exists := s.Node(node)
 	was, existed := then.Node(s.nameAt(node, then.rev))
 	moved := slices.ContainsFunc(was.Interfaces, func(old Interface) bool {
-		return old.IP.IsValid() && !slices.ContainsFunc(now.Interfaces, func(i Interface) bool { return i.MAC == old.MAC && i.IP == old.IP })
+		address := then.AddressOf(old)
+		stays := func(i Interface) bool { return i.MAC == old.MAC && i.HasAddress(address) }
+		return address.IsValid() && !slices.ContainsFunc(now.Interfaces, stays)
 	})
 	return exists && existed && !moved
 }

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -18,6 +19,8 @@ type Node struct {
 	Revision Revision  `json:"revision,omitempty"`                                                                                                                                                       // of the last change to this node
 	Created  Revision  `json:"created,omitempty"`                                                                                                                                                        // when it was added; another node of the same name has another one
 
+	UUID string `json:"uuid,omitempty" since:"14" field:"node-only" applied:"TestUUIDIdentifiesAMachine" doc:"SMBIOS UUID, by which DHCP finds the machine if it cannot by its MAC address"` //nolint:lll // a tag cannot be folded
+
 	// Managed are the fields that Samara itself wrote, by path. An Edit keeps those whose values it does not change.
 	Managed map[string]ManagedField `json:"managed,omitempty" since:"10" field:"-"`
 }
@@ -33,7 +36,7 @@ func (n Node) check() error {
 			"set it with samara profile set", ErrInvalid))
 	}
 	if err == nil {
-		err = inField("asset_key", checkText("asset key", n.AssetKey, 128))
+		err = cmp.Or(inField("asset_key", checkText("asset key", n.AssetKey, 128)), inField("uuid", checkUUID(n.UUID)))
 	}
 	if err == nil {
 		err = checkCommentAndProfiles(n.Comment, n.Profiles)
@@ -82,7 +85,7 @@ func (n Node) Netboots(on Network) bool {
 func (n Node) BootMACs(on Network) []MAC {
 	var all []MAC
 	for _, i := range n.Interfaces {
-		if i.MAC != (MAC{}) && on.Subnet.Contains(i.IP) && n.Netboots(on) {
+		if i.MAC != (MAC{}) && on.Has(i) && n.Netboots(on) {
 			all = append(all, i.MAC)
 		}
 	}

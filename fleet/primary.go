@@ -12,7 +12,8 @@ func (s State) Primary(of Settings) (Interface, bool) {
 		return of.Primary()
 	}
 	if s.OverlayVersion() == 1 {
-		return of.Interfaces[max(0, slices.IndexFunc(of.Interfaces, func(i Interface) bool { return i.IP.IsValid() }))], true
+		first := slices.IndexFunc(of.Interfaces, func(i Interface) bool { return s.AddressOf(i).IsValid() })
+		return of.Interfaces[max(0, first)], true
 	}
 	var best Interface
 	highest := -1
@@ -27,7 +28,7 @@ func (s State) Primary(of Settings) (Interface, bool) {
 // primaryRank returns how well an interface suits as the primary one. Each property outweighs all that follow it.
 func (s State) primaryRank(i Interface) (rank int) {
 	for _, has := range [...]bool{
-		i.IP.IsValid(),
+		s.AddressOf(i).IsValid(),
 		!i.isInfiniBand(),
 		s.hasDHCP(i),
 		i.OnBoot == nil || *i.OnBoot,
@@ -43,6 +44,6 @@ func (s State) primaryRank(i Interface) (rank int) {
 
 // hasDHCP reports whether an interface has an address in a network where controllers answer DHCP.
 func (s State) hasDHCP(i Interface) bool {
-	network, known := s.NetworkOf(i.IP)
+	network, known := s.NetworkOfInterface(i)
 	return known && network.DHCP != DHCPOff
 }

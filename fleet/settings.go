@@ -31,7 +31,7 @@ type Settings struct {
 	Disks           []Disk              `json:"disks,omitempty" warewulf:"disks"`
 	Filesystems     []Filesystem        `json:"filesystems,omitempty" warewulf:"filesystems"`
 	Rack            string              `json:"rack,omitempty" applied:"TestAgentsAreToldWhatProfilesSay" doc:"location; peers in the same rack exchange pieces first"`
-	SwitchPort      string              `json:"switch_port,omitempty" applied:"TestPortsIdentifyMachines" doc:"SWITCH:PORT in DHCP option 82, by which a new machine is found; samara node unknown shows it"` //nolint:lll // a tag cannot be folded
+	SwitchPort      string              `json:"switch_port,omitempty" applied:"TestPortsIdentifyMachines" doc:"SWITCH:PORT as a DHCP relay agent names it, by which a new machine is found; samara node unknown shows it"` //nolint:lll // a tag cannot be folded
 	SeedAfterBoot   SeedAfterBoot       `json:"seed_after_boot,omitempty" needs:"refresh" applied:"TestWarmImageNeedsNoOrigin" doc:"how long to seed the image after boot: always, never, until-rollout-done or a duration"`
 	UploadLimit     Rate                `json:"upload_limit,omitempty" needs:"refresh" applied:"TestAgentsAreToldWhatProfilesSay" doc:"upload limit after boot, such as 100MB or 1Gbit per second"`
 	Group           string              `json:"group,omitempty" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
@@ -120,8 +120,8 @@ type Interface struct {
 	Device   string            `json:"device,omitempty" warewulf:"device" needs:"reboot" applied:"nodeHasItsSettings" doc:"name of the kernel's network device"`
 	Netmask  Netmask           `json:"netmask,omitempty" warewulf:"netmask" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv4 netmask; default: that of the network"`
 	Gateway  netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv4 gateway"`
-	IP6      netip.Addr        `json:"ip6,omitzero" warewulf:"ipaddr6" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"IPv6 address"`
-	Prefix6  int               `json:"prefix6,omitempty" warewulf:"prefixlen6" needs:"reboot" applied:"nodeHasItsSettings" doc:"length of the IPv6 prefix; default: 64"`
+	IP6      netip.Addr        `json:"ip6,omitzero" warewulf:"ipaddr6" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"IPv6 address; the node can boot with one in a network of the cluster"`
+	Prefix6  int               `json:"prefix6,omitempty" warewulf:"prefixlen6" needs:"reboot" applied:"nodeHasItsSettings" doc:"length of the IPv6 prefix; default: that of the network, or 64"`
 	Gateway6 netip.Addr        `json:"gateway6,omitzero" warewulf:"gateway6" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv6 gateway"`
 	MTU      int               `json:"mtu,omitempty" warewulf:"mtu" needs:"reboot" applied:"nodeHasItsSettings" doc:"largest packet, in bytes; default: the driver's"`
 	OnBoot   *bool             `json:"onboot,omitempty" warewulf:"onboot" needs:"reboot" applied:"nodeHasItsSettings" doc:"whether to bring the interface up at boot; default: true"`

@@ -49,6 +49,7 @@ type State struct {
 	webhooks   tree[*Webhook]       // by name
 
 	ports          tree[string]   // portPrefix and node name to node name
+	uuids          tree[string]   // portPrefix of a node's UUID, and its name, to its name
 	bmcLeases      tree[BMCLease] // by address
 	bmcLeasesByMAC tree[BMCLease] // by MAC and address
 

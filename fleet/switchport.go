@@ -31,22 +31,28 @@ func (s State) NodesAtPort(port string) []string {
 	return slices.Compact(names)
 }
 
-// withNode returns s with n in the place of the node with a name, and keeps the index of switch ports. nil deletes the
-// node.
+// withNode returns s with n in the place of the node with a name, and keeps the indexes of switch ports and UUIDs. nil
+// deletes the node.
 func (s State) withNode(name string, n *Node) State {
-	var was, is string
+	var was, is struct{ port, uuid string }
 	if old, ok := s.nodes.get([]byte(name)); ok {
-		was = old.SwitchPort
+		was.port, was.uuid = old.SwitchPort, old.UUID
 	}
 	if n != nil {
-		is = n.SwitchPort
+		is.port, is.uuid = n.SwitchPort, n.UUID
 	}
-	if was != is && was != "" {
-		s.ports = s.ports.drop(append(portPrefix(was), name...))
-	}
-	if was != is && is != "" {
-		s.ports = s.ports.put(append(portPrefix(is), name...), name)
-	}
+	s.ports, s.uuids = reindex(s.ports, name, was.port, is.port), reindex(s.uuids, name, was.uuid, is.uuid)
 	s.nodes = replaced(s.nodes, []byte(name), n)
 	return s
+}
+
+// reindex moves a node from one value of an index to another. "" is no value.
+func reindex(index tree[string], node, was, is string) tree[string] {
+	if was != is && was != "" {
+		index = index.drop(append(portPrefix(was), node...))
+	}
+	if was != is && is != "" {
+		index = index.put(append(portPrefix(is), node...), node)
+	}
+	return index
 }

@@ -448,12 +448,12 @@ func (s State) checkResolved(n Node, checkResource func(Resource) error) error {
 
 // checkRouting reports why an interface could not reach its network or its gateway.
 func (s State) checkRouting(i Interface) error {
+	if network, ok := s.NetworkOf(i.IP6); ok && i.Prefix6 != 0 && i.Prefix6 != network.Subnet.Bits() {
+		return inField("prefix6", fmt.Errorf("%w prefix of %d bits: that of network %s (%s) has %d",
+			ErrInvalid, i.Prefix6, network.Name, network.Subnet, network.Subnet.Bits()))
+	}
 	if i.IP6.IsValid() && i.Gateway6.IsValid() && !i.Gateway6.IsLinkLocalUnicast() {
-		length := i.Prefix6
-		if length == 0 {
-			length = 64
-		}
-		prefix := netip.PrefixFrom(i.IP6, length).Masked()
+		prefix := s.Prefix6Of(i).Masked()
 		if !prefix.Contains(i.Gateway6) || i.Gateway6 == i.IP6 {
 			return inField("gateway6", fmt.Errorf("%w gateway %s: want another address of %s, or a link-local one", ErrInvalid, i.Gateway6, prefix))
 		}

@@ -319,6 +319,11 @@ func (f *structField) parseValue(v reflect.Value, text string) error {
 		*to, err = ParseResource([]byte(text))
 	case **bool:
 		*to, err = parseBool(text)
+	case *bool:
+		var is *bool
+		if is, err = parseBool(text); err == nil {
+			*to = *is
+		}
 	case *[]string:
 		if *to = SplitList(text); f.lines {
 			*to = strings.Split(text, "\n")
@@ -331,8 +336,8 @@ func (f *structField) parseValue(v reflect.Value, text string) error {
 			*to, err = append(*to, a), errors.Join(err, wrong)
 		}
 	case *netip.Prefix:
-		if *to, err = netip.ParsePrefix(text); err != nil || !to.Addr().Is4() {
-			err = fmt.Errorf("%w subnet %.60q: want an IPv4 prefix such as 10.1.0.0/16", ErrInvalid, text)
+		if *to, err = netip.ParsePrefix(text); err != nil {
+			err = fmt.Errorf("%w subnet %.60q: want a prefix such as 10.1.0.0/16 or fd00:1::/64", ErrInvalid, text)
 		}
 	case *Netmask:
 		*to, err = ParseNetmask(text)
@@ -406,7 +411,8 @@ func (n *Node) normalize() {
 // same reports whether two normalized nodes have the same values, whenever they were written and whether or not they are
 // discoverable.
 func (n *Node) same(other *Node) bool {
-	return n.Comment == other.Comment && slices.Equal(n.Profiles, other.Profiles) && n.AssetKey == other.AssetKey && reflect.DeepEqual(&n.Settings, &other.Settings)
+	return n.Comment == other.Comment && slices.Equal(n.Profiles, other.Profiles) && n.AssetKey == other.AssetKey &&
+		n.UUID == other.UUID && reflect.DeepEqual(&n.Settings, &other.Settings)
 }
 
 // normalize gives p the one form that all profiles with the same values have. Memory that p shares is modified.

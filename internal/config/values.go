@@ -51,6 +51,7 @@ func codecOf(path string, t reflect.Type) (codec, error) {
 		{reflect.TypeFor[fleet.Range](), typed("a range such as 10.1.9.1-10.1.9.99", fleet.ParseRange, fleet.Range.String)},
 		{reflect.TypeFor[time.Time](), typed("a time such as 2026-01-31T18:00:00Z", parseTime, formatTime)},
 		{reflect.TypeFor[*bool](), codec{read: readBool, text: func(v reflect.Value) string { return strconv.FormatBool(v.Elem().Bool()) }}},
+		{reflect.TypeFor[bool](), codec{read: readBool, text: func(v reflect.Value) string { return fmt.Sprint(v) }}},
 		{reflect.TypeFor[fleet.Secret](), secretCodec()},
 		{reflect.TypeFor[fleet.Resource](), codec{read: readResource}},
 		{reflect.TypeFor[[]string](), listOf("text", func(s string) (string, error) { return s, nil }, func(s string) string { return s })},
@@ -201,7 +202,11 @@ func readBool(n *yaml.Node, v reflect.Value) error {
 	default:
 		return mismatch(n, "true or false")
 	}
-	v.Set(reflect.ValueOf(&is))
+	if v.Kind() == reflect.Bool {
+		v.SetBool(is)
+	} else {
+		v.Set(reflect.ValueOf(&is))
+	}
 	return nil
 }
 
