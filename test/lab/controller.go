@@ -17,9 +17,6 @@ import (
 	"github.com/samara-hpc/samara/internal/api"
 )
 
-// discovery is the pool of the lab's network for unknown machines.
-const discovery = "10.77.0.200-10.77.0.220"
-
 // A Controller is a controller of the product, run and asked through its command line.
 type Controller struct {
 	Host   *Host
@@ -40,8 +37,13 @@ func NewController(h *Host, binary, dir string) *Controller {
 // Init makes the controller's directory, for a cluster and a network of that name and with an ssh key that every node
 // accepts for root; without one if publicKey is "".
 func (c *Controller) Init(ctx context.Context, name, publicKey string) error {
+	family := c.Host.Network.Family
+	discovery := fleet.Range{First: family.Address(200), Last: family.Address(220)}
 	args := []string{"init", "--dir", c.Dir, "--name", name, "--id", c.Host.ID, "--address", c.Host.Address.String(),
-		"--network", name, "--subnet", Subnet.String(), "--discovery", discovery}
+		"--network", name, "--subnet", family.Subnet().String(), "--discovery", discovery.String()}
+	if family == IPv6 {
+		args = append(args, "--no-router")
+	}
 	if publicKey != "" {
 		args = append(args, "--ssh-key", publicKey)
 	}
@@ -138,7 +140,9 @@ func (c *Controller) Ask(ctx context.Context, answer any, args ...string) error 
 
 // AddNode adds a node that boots image with its console on the serial line.
 func (c *Controller) AddNode(ctx context.Context, m Machine, ip netip.Addr, image string) error {
-	_, err := c.Run(ctx, "node", "add", m.Name, "--mac", m.MAC.String(), "--ip", ip.String(), "--image", image, "--kernel-arg", "console=ttyS0")
+	flag := fleet.Network{Subnet: netip.PrefixFrom(ip, 0)}.AddressFlag()
+	_, err := c.Run(ctx, "node", "add", m.Name, "--mac", m.MAC.String(), flag, ip.String(), "--image", image,
+		"--kernel-arg", "console=ttyS0")
 	return err
 }
 

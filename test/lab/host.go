@@ -14,8 +14,8 @@ const Port = "eth0"
 // hostMark separates a network's name from a host's in the name of the host's namespace.
 const hostMark = "."
 
-// HostAddress returns the address of a network's host of that number, from 1 to 9.
-func HostAddress(number int) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, 0, byte(number)}) }
+// HostAddress returns the IPv4 address of a network's host of that number, from 1 to 9.
+func HostAddress(number int) netip.Addr { return IPv4.Address(number) }
 
 // A Host is a head node, or a node of a rack: a network namespace with one interface, attached to a bridge. It receives
 // what is broadcast there.
@@ -31,8 +31,8 @@ type Host struct {
 // Host returns the host of that number, from 1 to 9, which may not exist yet.
 func (n *Network) Host(number int) *Host {
 	id := fmt.Sprintf("head%d", number)
-	h := &Host{Namespace: Namespace{n.Name + hostMark + id, n.lasting}, Network: n, ID: id, Address: HostAddress(number),
-		MAC: fmt.Sprintf("02:77:00:00:02:%02x", number)}
+	h := &Host{Namespace: Namespace{n.Name + hostMark + id, n.lasting}, Network: n, ID: id,
+		Address: n.Family.Address(number), MAC: fmt.Sprintf("02:77:00:00:02:%02x", number)}
 	h.Link = Link{end{h.Namespace, Port}, end{n.Namespace, id}}
 	return h
 }
@@ -61,14 +61,13 @@ func (h *Host) setUp(at Namespace) error {
 	h.Link = link
 	for _, args := range [][]string{
 		{"link", "set", "lo", "up"},
-		{"addr", "add", netip.PrefixFrom(h.Address, Subnet.Bits()).String(), "brd", "+", "dev", Port},
 		{"link", "set", Port, "up"},
 	} {
 		if err := h.ip(args...); err != nil {
 			return err
 		}
 	}
-	return nil
+	return h.AddAddress(Port, netip.PrefixFrom(h.Address, h.Network.Family.Subnet().Bits()))
 }
 
 // UseReno selects Reno for a host, which every namespace may choose and which resembles Cubic, Linux's

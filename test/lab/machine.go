@@ -59,6 +59,8 @@ type Machine struct {
 
 	Quirks
 
+	IPv6 bool // its UEFI boots over IPv6, and not over IPv4
+
 	BMC netip.AddrPort // where ipmi_sim waits for the machine's KCS interface; zero for none
 
 	SecureBoot   bool // its UEFI enforces that, with Microsoft's keys; it is always emulated
@@ -201,10 +203,12 @@ func (m Machine) bootArgs(vars string) ([]string, error) {
 		"-drive", "if=pflash,unit=0,format=raw,readonly=on,file=" + code,
 		"-drive", "if=pflash,unit=1,format=raw,file=" + vars,
 		"-device", nic + ",bootindex=1,romfile=", // no iPXE in the card: OVMF's own network stack is what is wanted
-		"-fw_cfg", "name=opt/org.tianocore/IPv6PXESupport,string=n",
 	}
-	if m.Firmware == UEFIHTTP {
+	if m.Firmware == UEFIHTTP || m.IPv6 {
 		args = append(args, "-fw_cfg", "name=opt/org.tianocore/IPv4PXESupport,string=n")
+	}
+	if m.Firmware == UEFIHTTP || !m.IPv6 {
+		args = append(args, "-fw_cfg", "name=opt/org.tianocore/IPv6PXESupport,string=n")
 	}
 	return args, nil
 }

@@ -26,19 +26,63 @@ var (
 	ControllerAddress = HostAddress(1) // the first controller's
 )
 
+// A Family is the version of IP of a network. The zero value is IPv4.
+type Family bool
+
+// The families. An IPv6 network has no IPv4 address, and no router.
+const (
+	IPv4 Family = false
+	IPv6 Family = true
+)
+
+func (f Family) String() string {
+	if f == IPv6 {
+		return "ipv6"
+	}
+	return "ipv4"
+}
+
+// Subnet returns the subnet of the family's networks.
+func (f Family) Subnet() netip.Prefix {
+	if f == IPv6 {
+		return netip.MustParsePrefix("fd77::/64")
+	}
+	return Subnet
+}
+
+// Address returns the address of the subnet that ends in a number: 10.77.0.21, or fd77::21.
+func (f Family) Address(number int) netip.Addr {
+	if f == IPv6 {
+		return netip.MustParseAddr(fmt.Sprintf("fd77::%d", number))
+	}
+	return netip.AddrFrom4([4]byte{10, 77, 0, byte(number)})
+}
+
+// AddAddress gives a device of a namespace an address that can be used at once.
+func (n Namespace) AddAddress(device string, a netip.Prefix) error {
+	if a.Addr().Is6() {
+		return n.ip("addr", "add", a.String(), "dev", device, "nodad")
+	}
+	return n.ip("addr", "add", a.String(), "brd", "+", "dev", device)
+}
+
 // A Network is a network namespace with a bridge. Machines are attached to it by taps, hosts by pairs of interfaces.
 type Network struct {
 	Namespace
+	Family Family
 }
 
 // NewNetwork makes a network. Programs that Command starts in it or in its hosts die with this process; those of a
 // lasting one do not. Close removes it.
-func NewNetwork(name string, lasting bool) (*Network, error) {
+func NewNetwork(name string, lasting bool) (*Network, error) { return IPv4.NewNetwork(name, lasting) }
+
+// NewNetwork is the function NewNetwork for a family.
+func (f Family) NewNetwork(name string, lasting bool) (*Network, error) {
 	space, err := newNamespace(name, lasting)
 	if err != nil {
 		return nil, fmt.Errorf("network %s: %w", name, err)
 	}
-	n := &Network{space}
+	n := &Network{space, f}
 	if err := n.setUp(); err != nil {
 		return nil, errors.Join(fmt.Errorf("network %s: %w", name, err), n.Close())
 	}
@@ -50,7 +94,7 @@ func OpenNetwork(name string) (*Network, error) {
 	if _, err := os.Stat(filepath.Join(netnsDir, name)); err != nil {
 		return nil, fmt.Errorf("network %s: %w", name, err)
 	}
-	return &Network{Namespace{name, true}}, nil
+	return &Network{Namespace: Namespace{name, true}}, nil
 }
 
 func (n *Network) setUp() error {
@@ -58,14 +102,13 @@ func (n *Network) setUp() error {
 		{"link", "set", "lo", "up"},
 		// With an address of its own the bridge does not change its address with every tap.
 		{"link", "add", Bridge, "address", "02:77:00:00:00:01", "type", "bridge", "stp_state", "0"},
-		{"addr", "add", netip.PrefixFrom(OwnAddress, Subnet.Bits()).String(), "brd", "+", "dev", Bridge},
 		{"link", "set", Bridge, "up"},
 	} {
 		if err := n.ip(args...); err != nil {
 			return err
 		}
 	}
-	return nil
+	return n.AddAddress(Bridge, netip.PrefixFrom(n.Family.Address(254), n.Family.Subnet().Bits()))
 }
 
 // AddTap makes a tap that is attached to the bridge, for one machine.
@@ -131,7 +174,7 @@ func Sweep(prefix string) error {
 			continue
 		}
 		if _, err := FindPID(owner); errors.Is(err, os.ErrProcessDone) {
-			errs = append(errs, (&Network{Namespace{Name: name}}).Close())
+			errs = append(errs, (&Network{Namespace: Namespace{Name: name}}).Close())
 		}
 	}
 	return errors.Join(errs...)

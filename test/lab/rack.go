@@ -47,16 +47,18 @@ func (n *Network) AddRack(number int) (*Rack, error) {
 }
 
 // NodeAddress returns the address of a network's node of that number, from 1 to MaxNodes. They follow each other.
-func NodeAddress(number int) netip.Addr {
-	return netip.AddrFrom4([4]byte{10, 77, 0, byte(20 + number)})
-}
+func NodeAddress(number int) netip.Addr { return IPv4.NodeAddress(number) }
+
+// NodeAddress is the function NodeAddress for a family.
+func (f Family) NodeAddress(number int) netip.Addr { return f.Address(20 + number) }
 
 // AddNode makes a host in the rack that stands for a node: number, from 1 to MaxNodes, is unique in the network. It goes
 // with its network.
 func (r *Rack) AddNode(number int) (*Host, error) {
 	n := r.Network
 	id := fmt.Sprintf("n%03d", number)
-	h := &Host{Namespace: Namespace{n.Name + hostMark + id, n.lasting}, Network: n, ID: id, Address: NodeAddress(number), MAC: NodeMAC(number)}
+	h := &Host{Namespace: Namespace{n.Name + hostMark + id, n.lasting}, Network: n, ID: id,
+		Address: n.Family.NodeAddress(number), MAC: NodeMAC(number)}
 	if err := h.setUp(r.Namespace); err != nil {
 		return nil, fmt.Errorf("node %s: %w", id, err)
 	}

@@ -9,6 +9,12 @@ import (
 // first removes what earlier runs with that prefix have left.
 func NetworkFor(t testing.TB, prefix string) (network *Network, dir string) {
 	t.Helper()
+	return IPv4.NetworkFor(t, prefix)
+}
+
+// NetworkFor is the function NetworkFor for a family.
+func (f Family) NetworkFor(t testing.TB, prefix string) (network *Network, dir string) {
+	t.Helper()
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -18,7 +24,7 @@ func NetworkFor(t testing.TB, prefix string) (network *Network, dir string) {
 	check(Sweep(prefix))
 	dir, err := os.MkdirTemp("", prefix) // short enough for sockets
 	check(err)
-	network, err = NewNetwork(TestNetworkName(prefix), false)
+	network, err = f.NewNetwork(TestNetworkName(prefix), false)
 	check(err)
 	t.Cleanup(func() {
 		check(network.Close())
