@@ -81,7 +81,7 @@ func newNetworkDelete(a *app) *cobra.Command {
 // networkFlags adds a flag for each field of a network.
 func networkFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.String("subnet", "", "`prefix`, such as 10.1.0.0/16")
+	f.String("subnet", "", "`prefix`, such as 10.1.0.0/16 or fd00:1::/64")
 	f.String("gateway", "", "`address` of the router; \"\" for none")
 	f.StringSlice("dns", nil, "up to 3 name server `addresses`, comma-separated")
 	f.String("domain", "", "DNS `domain` of the nodes")
@@ -89,13 +89,16 @@ func networkFlags(cmd *cobra.Command) {
 	f.String("bmc-pool", "", "address range `FIRST-LAST` for unknown BMCs; \"\" for none")
 	f.String("migrate-from", "", "`address` of another boot server, which keeps booting all nodes but those with --netboot; \"\" for none")
 	f.String("dhcp", string(fleet.DHCPFull), "DHCP `mode`: full, proxy (next to another DHCP server) or off")
+	f.Bool("no-router", false, "the IPv6 network has no router, so controllers advertise its subnet")
 	completeFlag(cmd, "dhcp", cobra.FixedCompletions([]string{string(fleet.DHCPFull), string(fleet.DHCPProxy), string(fleet.DHCPOff)}, cobra.ShellCompDirectiveNoFileComp))
 }
 
 // networkChanges returns what the given flags change.
 func networkChanges(cmd *cobra.Command) []fieldChange {
 	var out []fieldChange
-	for _, name := range []string{"subnet", "gateway", "dns", "domain", "discovery", "bmc-pool", "dhcp", "migrate-from"} {
+	for _, name := range []string{
+		"subnet", "gateway", "dns", "domain", "discovery", "bmc-pool", "dhcp", "migrate-from", "no-router",
+	} {
 		f := cmd.Flags().Lookup(name)
 		if !f.Changed {
 			continue

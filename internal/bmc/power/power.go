@@ -452,13 +452,13 @@ func MachineToBoot(
 	boot := netif.BootOrder(state, n)
 	primary, _ := state.Primary(n.Settings)
 	for _, i := range append(boot, primary) {
-		if network, ok := state.NetworkOf(i.IP); ok {
+		if network, ok := state.NetworkOfInterface(i); ok {
 			machine.Broadcast = network.Broadcast()
 			break
 		}
 	}
 	if len(boot) > 0 { // all of them or none are on networks where controllers do not answer DHCP
-		network, ok := state.NetworkOf(boot[0].IP)
+		network, ok := state.NetworkOfInterface(boot[0])
 		n = state.WithArchOf(n, ran.Of(node))
 		_, version, err := state.BootVersion(n)
 		if ok && err == nil && network.DHCP == fleet.DHCPOff && n.Netboots(network) {

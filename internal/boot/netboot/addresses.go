@@ -204,7 +204,7 @@ func (r *AddressTable) Unreachable(controllers []fleet.Controller) map[string][]
 	for node := range state.Nodes() {
 		var on []fleet.Network
 		for _, i := range node.Interfaces {
-			if n, ok := state.NetworkOf(i.IP); ok && i.MAC != (fleet.MAC{}) && n.DHCP != fleet.DHCPOff {
+			if n, ok := state.NetworkOfInterface(i); ok && i.MAC != (fleet.MAC{}) && n.DHCP != fleet.DHCPOff {
 				on = append(on, n)
 			}
 		}

@@ -41,7 +41,7 @@ func Owners(state fleet.State, n fleet.Node, port string) []string {
 	}
 	var machine fleet.UnknownMachine
 	for _, i := range n.Interfaces {
-		network, _ := state.NetworkOf(i.IP)
+		network, _ := state.NetworkOfInterface(i)
 		machine.Networks = append(machine.Networks, network.Name)
 	}
 	// A port without a switch may be on several switches, which their networks tell apart.

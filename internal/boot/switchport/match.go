@@ -71,7 +71,7 @@ func nodesAt(state fleet.State, ports []string) []string {
 
 // isNear reports whether an interface has an address in a network that a machine may be on.
 func isNear(state fleet.State, i fleet.Interface, m fleet.UnknownMachine) bool {
-	network, ok := state.NetworkOf(i.IP)
+	network, ok := state.NetworkOfInterface(i)
 	return ok && slices.Contains(m.Networks, network.Name)
 }
 
@@ -91,7 +91,7 @@ func bootInterface(state fleet.State, n fleet.Node, m fleet.UnknownMachine) flee
 }
 
 func (f Match) configurationDoubt(state fleet.State, m fleet.UnknownMachine) string {
-	network, _ := state.NetworkOf(f.Interface.IP)
+	network, _ := state.NetworkOfInterface(f.Interface)
 	switch {
 	case !isNear(state, f.Interface, m):
 		return "the node has no address on the machine's network"

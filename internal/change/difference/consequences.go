@@ -146,7 +146,7 @@ func bootObstacles(s fleet.State, n fleet.Node) (all []string) {
 		return append(all, "will no longer be booted by controllers, and will need another boot server")
 	}
 	if !slices.ContainsFunc(s.BootInterfaces(n.Settings), func(i fleet.Interface) bool {
-		network, known := s.NetworkOf(i.IP)
+		network, known := s.NetworkOfInterface(i)
 		return known && network.DHCP != fleet.DHCPOff
 	}) {
 		all = append(all, "will get no DHCP answer from controllers, and can boot only if another DHCP server or "+

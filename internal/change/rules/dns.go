@@ -152,7 +152,7 @@ func namesItsOwner(s fleet.State, r hostnames.Record, name, owner string) bool {
 	h, _ := r.Host(s)
 	if n, err := s.Resolve(name); err == nil {
 		primary, _ := s.Primary(n.Settings)
-		own, _ := s.NetworkOf(primary.IP)
+		own, _ := s.NetworkOfInterface(primary)
 		if other, _ := s.NetworkOf(h.Address); other.Domain != own.Domain && h.Name == name+"."+other.Domain {
 			return true
 		}

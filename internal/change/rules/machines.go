@@ -20,7 +20,7 @@ func MachineWarnings(c Change, now time.Time) []string {
 func sharedPorts(c Change) (warnings []string) {
 	networkOf := func(n fleet.Node) string {
 		primary, _ := c.After.Primary(n.Settings)
-		network, _ := c.After.NetworkOf(primary.IP)
+		network, _ := c.After.NetworkOfInterface(primary)
 		return network.Name
 	}
 	type place struct{ port, network string }

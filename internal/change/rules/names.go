@@ -34,7 +34,7 @@ var fullHostnameRule = rule{faults: func(s fleet.State, n fleet.Node) tagvalue.F
 	primary, _ := s.Primary(n.Settings)
 	var reason string
 	name := hostnames.Hostname(s, n)
-	switch network, known := s.NetworkOf(primary.IP); {
+	switch network, known := s.NetworkOfInterface(primary); {
 	case known && name == n.Name:
 		reason = fmt.Sprintf("network %[1]s has no domain; set one: samara network set %[1]s --domain DOMAIN", network.Name)
 	case len(name) > hostnames.MaxHostname:

@@ -66,7 +66,7 @@ func (a *Service) AnswerAllowlist(x *agentreport.Exchange) {
 // originsFor returns the controllers that seed a root to an interface. Each node has its own constant order, which
 // spreads the load.
 func (a *Service) originsFor(state fleet.State, iface fleet.Interface, root fleet.Digest) (origins []netip.AddrPort) {
-	network, _ := state.NetworkOf(iface.IP)
+	network, _ := state.NetworkOfInterface(iface)
 	for _, c := range fleet.RendezvousOrder(iface.MAC, a.Reach.Reachable(a.Origins(root), network)) {
 		origins = append(origins, netip.AddrPortFrom(c.Address, c.Ports.Swarm))
 	}

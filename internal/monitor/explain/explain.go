@@ -181,7 +181,7 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 	iface := BootInterface{Name: i.Name, MAC: i.MAC, IP: i.IP}
 	defer func() { e.Interfaces = append(e.Interfaces, iface) }()
 	addObstacle := func(format string, args ...any) { e.Obstacles = append(e.Obstacles, fmt.Sprintf(format, args...)) }
-	if network, ok := state.NetworkOf(i.IP); ok {
+	if network, ok := state.NetworkOfInterface(i); ok {
 		iface.Network = network.Name
 	}
 	if !boots {

@@ -47,7 +47,7 @@ func Targets(state fleet.State, reach Reach, machine []netip.Addr) []Target {
 	}
 	for n := range state.ResolveAll() {
 		primary, _ := state.Primary(n.Settings)
-		network, _ := state.NetworkOf(primary.IP)
+		network, _ := state.NetworkOfInterface(primary)
 		ofNetwork := func(on fleet.Network) []netip.Addr { return hostnames.Servers(state, n, on, reach) }
 		nameServers := netif.ParseWithServers(state, n.Settings, ofNetwork).Servers
 		from := user{n.Name, network.Domain, slices.DeleteFunc(nameServers, isLocal)}

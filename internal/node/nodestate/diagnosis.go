@@ -85,7 +85,7 @@ type nodeObservation struct {
 func outdated(state fleet.State, w fleet.Warning) bool {
 	n, _ := state.Node(w.Node)
 	i, _ := n.Interface(w.MAC)
-	network, _ := state.NetworkOf(i.IP)
+	network, _ := state.NetworkOfInterface(i)
 	return w.Revision > 0 && max(n.Revision, network.Revision) > w.Revision || isLifted(state, w)
 }
 
@@ -196,7 +196,7 @@ type placeholders struct {
 func (p placeholders) fill(reason string, node fleet.Node, mac fleet.MAC) string {
 	var network fleet.Network
 	if i, ok := node.Interface(mac); ok {
-		network, _ = p.state.NetworkOf(i.IP)
+		network, _ = p.state.NetworkOfInterface(i)
 	}
 	if n, err := p.state.Resolve(node.Name); err == nil && n.BMC.Console != nil && *n.BMC.Console {
 		reason = strings.Replace(reason, "see the console of NODE", "see samara console NODE --log", 1)

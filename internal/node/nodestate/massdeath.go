@@ -95,7 +95,7 @@ func (o Observations) count(c *census, names []string) {
 	for n := range Resolve(o.state, names) {
 		b := o.latest[n.Name]
 		i, _ := n.Interface(b.MAC)
-		network, _ := o.state.NetworkOf(i.IP)
+		network, _ := o.state.NetworkOfInterface(i)
 		c.nodes++
 		c.values[traitRack][n.Rack]++
 		c.values[traitSwitch][switchOf(n.SwitchPort)]++

@@ -121,7 +121,7 @@ func (t Target) digests(n fleet.Node) digests {
 		texts["filesystems"] += names(n.Filesystems, func(f fleet.Filesystem) string { return f.Device })
 	}
 	primary, _ := t.Config.Primary(n.Settings)
-	if on, ok := t.Config.NetworkOf(primary.IP); ok {
+	if on, ok := t.Config.NetworkOfInterface(primary); ok {
 		texts[network] = fmt.Sprint(on.Subnet, cmp.Or(primary.Gateway, on.Gateway), on.DNS, on.Domain)
 	}
 	if full := hostnames.Hostname(t.Config, n); full != n.Name {
