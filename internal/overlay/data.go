@@ -228,12 +228,14 @@ func newNode(s fleet.State, n fleet.Node) *Node {
 		out.Ipmi.Tags = cloneWith(out.Ipmi.Tags, "vlan", number(n.BMC.VLAN))
 	}
 	primary, _ := s.Primary(n.Settings)
-	routed := netif.DefaultGatewayOwner(s, n.Settings)
+	routed4, routed6 := netif.IPv4.GatewayOwner(s, n.Settings), netif.IPv6.GatewayOwner(s, n.Settings)
 	for _, i := range n.Interfaces {
-		out.NetDevs[i.Name] = newNetDev(s, i, i.Name == primary.Name, i.Name == routed)
+		i.Gateway = netif.IPv4.Gateway(s, i, i.Name == routed4)
+		i.Gateway6 = netif.IPv6.Gateway(s, i, i.Name == routed6)
+		out.NetDevs[i.Name] = newNetDev(s, i, i.Name == primary.Name)
 	}
 	for _, i := range s.BootInterfaces(n.Settings) {
-		out.NetDevs[i.Name].boot = i.IP.IsValid()
+		out.NetDevs[i.Name].boot = s.AddressOf(i).IsValid()
 	}
 	out.PrimaryNetDev = primary.Name
 	out.interfaces = fleet.Settings{Interfaces: n.Interfaces, PrimaryNetwork: n.PrimaryNetwork}
@@ -265,9 +267,8 @@ func (n *Node) decodeResources(decode func(fleet.Resource) any) *Node {
 	return n
 }
 
-// newNetDev returns an interface with the netmask and the gateway of its network, where it has none of its own.
-// Only the routed interface takes that gateway.
-func newNetDev(s fleet.State, i fleet.Interface, primary, routed bool) *NetDev {
+// newNetDev returns an interface with the prefix lengths of its networks, where it has none of its own.
+func newNetDev(s fleet.State, i fleet.Interface, primary bool) *NetDev {
 	d := &NetDev{Type: i.Type, OnBoot: newBool(i.OnBoot), Device: i.Device, Ipaddr: toIP(i.IP), Netmask: maskIP(i.Netmask), Gateway: toIP(i.Gateway),
 		Ipaddr6: toIP(i.IP6), Gateway6: toIP(i.Gateway6), MTU: number(i.MTU), Tags: orEmpty(i.Tags), primary: primary}
 	if i.MAC != (fleet.MAC{}) {
@@ -276,17 +277,10 @@ func newNetDev(s fleet.State, i fleet.Interface, primary, routed bool) *NetDev {
 		d.Hwaddr = i.Tags["hwaddr"] // the 20 bytes of an InfiniBand port are no MAC
 	}
 	if i.IP6.IsValid() {
-		d.PrefixLen6 = strconv.Itoa(cmp.Or(i.Prefix6, 64))
+		d.PrefixLen6 = strconv.Itoa(s.Prefix6Of(i).Bits())
 	}
-	network, known := s.NetworkOf(i.IP)
-	if !known || !i.IP.IsValid() {
-		return d
-	}
-	if i.Netmask == 0 {
+	if network, known := s.NetworkOf(i.IP); known && i.Netmask == 0 {
 		d.Netmask = maskIP(fleet.Netmask(network.Subnet.Bits()))
-	}
-	if !i.Gateway.IsValid() && routed {
-		d.Gateway = toIP(network.Gateway)
 	}
 	return d
 }

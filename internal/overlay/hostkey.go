@@ -11,9 +11,12 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"net"
 	"strings"
 
 	"golang.org/x/crypto/ssh"
+
+	"github.com/samara-hpc/samara/internal/lib/orderedset"
 )
 
 // hostKeyTypes are the types of SSH host keys that each node has, the preferred one first.
@@ -97,10 +100,14 @@ func HostFiles(
 		n := newNode(s.State, resolved)
 		who := []string{n.id}
 		for _, name := range sortedKeys(n.NetDevs) {
-			if d := n.NetDevs[name]; d.Ipaddr != nil {
-				who = append(who, d.Ipaddr.String())
-				if domain := s.networkOf(d.Ipaddr).Domain; domain != "" && d.primary {
-					who = append(who, n.id+"."+domain)
+			d := n.NetDevs[name]
+			for _, ip := range [...]net.IP{d.Ipaddr, d.Ipaddr6} {
+				network := s.networkOf(ip)
+				if network.Name != "" {
+					who = append(who, ip.String())
+				}
+				if network.Domain != "" && d.primary {
+					who = orderedset.Add(who, n.id+"."+network.Domain)
 				}
 			}
 		}

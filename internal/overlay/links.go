@@ -33,7 +33,7 @@ type Link struct {
 	VLAN      string   // ID
 	Options   []Option // of a bond, as the kernel names them
 	Up        bool     // whether to configure it at boot
-	Boot      bool     // whether the node may boot from it; then the agent has configured its IPv4 address
+	Boot      bool     // whether the node may boot from it; then the agent has configured its address
 
 	// From overlay version 2 on.
 	PrimaryPort bool `json:",omitempty"` // whether its bond prefers it
@@ -42,6 +42,10 @@ type Link struct {
 
 	// From overlay version 3 on: the names of which the port with this MAC address gets one if the node boots from it.
 	PortNames []string `json:",omitempty"`
+
+	// For a link with an address in an IPv6 network.
+	Boot6    bool `json:",omitempty"` // whether the address that the agent has configured is that one
+	AcceptRA Bool `json:",omitempty"` // whether its default route comes from router advertisements
 }
 
 // A Route is a static route.
@@ -113,14 +117,15 @@ func (d *root) Links() ([]*Link, error) {
 }
 
 // ManagedLinks returns the interfaces that an overlay for a network service configures. There are none if the agent has
-// configured all that the node has, which is one address, unless the node's settings name the overlay.
+// configured all that the node has, which is one IPv4 address, unless the node's settings name the overlay. An IPv6
+// address always needs files: the configuration of an image would ask for IPv4 by DHCP, and remove that address.
 func (d *root) ManagedLinks() ([]*Link, error) {
 	all, err := d.Links()
 	all = slices.DeleteFunc(all, (*Link).idle)
 	n := d.reads(inOverlays)
 	named := slices.Contains(n.SystemOverlay, d.overlay) || slices.Contains(n.RuntimeOverlay, d.overlay)
 	if len(all) == 1 && !named {
-		if l := all[0]; l.Boot && l.Kind == "ethernet" && len(l.Addresses) < 2 && len(l.Routes) == 0 {
+		if l := all[0]; l.Boot && !l.Boot6 && l.Kind == "ethernet" && len(l.Addresses) < 2 && len(l.Routes) == 0 {
 			return nil, err
 		}
 	}
@@ -199,6 +204,8 @@ func newLink(l *netif.Link) *Link {
 		VLAN:        number(l.VLAN),
 		Up:          l.Up,
 		Boot:        l.Boot,
+		Boot6:       l.Boot6,
+		AcceptRA:    newBool(l.AcceptRA),
 		PrimaryPort: l.Master != nil && l.Master.Bond.Primary == l,
 		Connected:   l.Connected(),
 		Rerouted:    l.Rerouted,

@@ -10,15 +10,18 @@ import (
 )
 
 // HostNames returns lines for /etc/hosts: one for each address of the nodes that the setting hosts_file selects, and
-// one for each of the site's address records.
-func (d *root) HostNames() []string {
-	d.reads(inCluster)
+// one for each of the site's address records. Before them come the addresses of controllers that Controllers lacks
+// because they are of the other address family.
+func (d *root) HostNames() (lines []string) {
+	for _, c := range d.Controllers() {
+		lines = append(lines, hostnames.OtherFamilyLines(c, d.site.Addresses[c.ID])...)
+	}
 	d.reads(inHostsTurn)
 	if n := d.reads(inHostsFile).resolved; n.HostsFile == fleet.HostsOwn {
-		return hostnames.Lines(d.site.State, slices.Values([]fleet.Node{n}), d.hostsTurn())
+		return append(lines, hostnames.Lines(d.site.State, slices.Values([]fleet.Node{n}), d.hostsTurn())...)
 	}
 	d.reads(inNodes)
-	return d.site.hostNames(d.hostsTurn())
+	return append(lines, d.site.hostNames(d.hostsTurn())...)
 }
 
 // hostNames returns the lines of /etc/hosts for all nodes and records.
@@ -30,7 +33,7 @@ func (s *Site) hostNames(turn int) []string {
 func (d *root) hostsTurn() int {
 	const goldenRatio = 0x9e3779b9 // of 2^32
 	primary, _ := d.site.State.Primary(d.node.resolved.Settings)
-	address := primary.IP.As16()
+	address := d.site.State.AddressOf(primary).As16()
 	fraction := binary.BigEndian.Uint32(address[12:]) * goldenRatio
 	return int(uint64(fraction) * uint64(d.site.hostsTurns()) >> 32)
 }

@@ -4,7 +4,9 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
+	"fmt"
 	"net"
+	"net/netip"
 	"strconv"
 	"time"
 
@@ -153,13 +155,34 @@ type root struct {
 	digests [numInputs]fleet.Digest
 }
 
-// A server is the controller that a node uses, and the network on which the node reaches it.
+// A server is the controller that a node uses, and the addresses at which the node reaches it.
 type server struct {
-	Name    string
-	Address net.IP
-	Netmask net.IP
-	Network net.IP
-	Ports   fleet.Ports
+	Name       string
+	IPv4, IPv6 serverAddress
+	Ports      fleet.Ports
+}
+
+// A serverAddress is an address and the subnet of its network. Both may be unset.
+type serverAddress struct {
+	Address netip.Addr
+	Subnet  netip.Prefix
+}
+
+func (a serverAddress) prefix() netip.Prefix {
+	if !a.Subnet.IsValid() {
+		return netip.Prefix{}
+	}
+	return netip.PrefixFrom(a.Address, a.Subnet.Bits())
+}
+
+// setAddress replaces the address of one family.
+func (s *server) setAddress(state fleet.State, a netip.Addr) {
+	network, _ := state.NetworkOf(a)
+	if a.Is6() {
+		s.IPv6 = serverAddress{a, network.Subnet}
+	} else {
+		s.IPv4 = serverAddress{a, network.Subnet}
+	}
 }
 
 func (d *root) reads(i input) *Node {
@@ -249,11 +272,9 @@ func (d *root) Domain() string { return d.network().Domain }
 // network returns the network of the node's own address.
 func (d *root) network() fleet.Network {
 	d.reads(inCluster)
-	n := d.reads(inNetDevs)
-	if dev := n.NetDevs[n.PrimaryNetDev]; dev != nil {
-		return d.site.networkOf(dev.Ipaddr)
-	}
-	return fleet.Network{}
+	primary, _ := d.site.State.Primary(d.reads(inNetDevs).interfaces)
+	network, _ := d.site.State.NetworkOfInterface(primary)
+	return network
 }
 
 // The controller that the node uses. In Warewulf there is only one server.
@@ -264,23 +285,29 @@ func (d *root) serverOf() server {
 }
 
 func (d *root) BuildHost() string { return d.serverOf().Name }
-func (d *root) Ipaddr() string    { return text(d.serverOf().Address) }
-func (d *root) Netmask() string   { return text(d.serverOf().Netmask) }
-func (d *root) Network() string   { return text(d.serverOf().Network) }
-func (d *root) IpCIDR() string {
-	s := d.serverOf()
-	return (&NetDev{Ipaddr: s.Address, Netmask: s.Netmask}).IpCIDR()
+func (d *root) Ipaddr() string    { return textOf(d.serverOf().IPv4.Address) }
+func (d *root) Netmask() string {
+	return text(maskIP(fleet.Netmask(max(0, d.serverOf().IPv4.Subnet.Bits()))))
 }
-func (d *root) NetworkCIDR() string {
-	s := d.serverOf()
-	return (&NetDev{Ipaddr: s.Network, Netmask: s.Netmask}).IpCIDR()
+func (d *root) Network() string     { return textOf(d.serverOf().IPv4.Subnet.Addr()) }
+func (d *root) IpCIDR() string      { return textOf(d.serverOf().IPv4.prefix()) }
+func (d *root) NetworkCIDR() string { return textOf(d.serverOf().IPv4.Subnet) }
+
+func (d *root) Ipaddr6() string      { return textOf(d.serverOf().IPv6.Address) }
+func (d *root) PrefixLen6() string   { return number(max(0, d.serverOf().IPv6.Subnet.Bits())) }
+func (d *root) Network6() string     { return textOf(d.serverOf().IPv6.Subnet.Addr()) }
+func (d *root) IpCIDR6() string      { return textOf(d.serverOf().IPv6.prefix()) }
+func (d *root) NetworkCIDR6() string { return textOf(d.serverOf().IPv6.Subnet) }
+func (d *root) Ipv6() bool           { return d.serverOf().IPv6.Address.IsValid() }
+
+// textOf returns "" for an unset address or prefix.
+func textOf[T netip.Addr | netip.Prefix](v T) string {
+	var unset T
+	if v == unset {
+		return ""
+	}
+	return fmt.Sprint(v)
 }
-func (d *root) Ipaddr6() string      { return "" } // controllers have IPv4 addresses only
-func (d *root) PrefixLen6() string   { return "" }
-func (d *root) IpCIDR6() string      { return "" }
-func (d *root) Network6() string     { return "" }
-func (d *root) NetworkCIDR6() string { return "" }
-func (d *root) Ipv6() bool           { return false }
 
 func text(ip net.IP) string {
 	if ip == nil {

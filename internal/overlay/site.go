@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
+	"github.com/samara-hpc/samara/internal/config/netif"
 )
 
 // A Site is everything that templates can read, at one revision.
@@ -127,21 +128,24 @@ func (s *Site) networkOf(ip net.IP) fleet.Network {
 // the node reaches, in an order that spreads nodes evenly.
 func (s *Site) serverOf(n fleet.Node) server {
 	i, _ := s.State.Primary(n.Settings)
-	network, _ := s.State.NetworkOf(i.IP)
+	network, _ := s.State.NetworkOfInterface(i)
 	controllers := fleet.RendezvousOrder(i.MAC, s.cluster.Controllers)
 	if len(controllers) == 0 {
 		return server{}
 	}
 	c := controllers[0]
 	for _, other := range controllers {
-		if reached, ok := s.reach(other, network); ok {
-			c = reached
+		if _, ok := s.reach(other, network); ok {
+			c = other
 			break
 		}
 	}
-	out := server{Name: c.ID, Address: toIP(c.Address), Ports: c.Ports}
-	if on, ok := s.State.NetworkOf(c.Address); ok {
-		out.Netmask, out.Network = maskIP(fleet.Netmask(on.Subnet.Bits())), toIP(on.Subnet.Addr())
+	out := server{Name: c.ID, Ports: c.Ports}
+	out.setAddress(s.State, c.Address)
+	for _, on := range netif.NetworksOf(s.State, i) {
+		if reached, ok := s.reach(c, on); ok {
+			out.setAddress(s.State, reached.Address)
+		}
 	}
 	return out
 }

@@ -81,24 +81,32 @@ func domainOf(s fleet.State, a netip.Addr, fallback string) string {
 // name, and the others NODE-INTERFACE.
 func OfNode(s fleet.State, n fleet.Node) (hosts []Host) {
 	primary, _ := s.Primary(n.Settings)
-	domain := domainOf(s, primary.IP, "")
+	domain := domainOf(s, s.AddressOf(primary), "")
 	interfaces := slices.Clone(n.Interfaces)
 	slices.SortFunc(interfaces, func(a, b fleet.Interface) int { return cmp.Compare(a.Name, b.Name) })
 	for _, i := range interfaces {
-		h := Host{Name: n.Name, Aliases: i.Aliases, Domain: domainOf(s, i.IP, domain)}
+		h := Host{Name: n.Name, Aliases: i.Aliases, Domain: domainOf(s, s.AddressOf(i), domain)}
 		if i.Name != primary.Name {
 			h.Name += "-" + i.Name
 		} else if full := Hostname(s, n); full != n.Name {
 			h.Hostname = full
 		}
-		if h.Address = i.IP; i.IP.IsValid() {
-			hosts = append(hosts, h)
+		if i.IP.IsValid() {
+			hosts = append(hosts, h.at(s, i.IP))
 		}
-		if h.Address, h.DNSOnly = i.IP6, i.IP.IsValid() || len(i.Aliases) == 0; i.IP6.IsValid() {
-			hosts = append(hosts, h)
+		if i.IP6.IsValid() {
+			_, inNetwork := s.NetworkOf(i.IP6)
+			h.DNSOnly = !inNetwork && (i.IP.IsValid() || len(i.Aliases) == 0)
+			hosts = append(hosts, h.at(s, i.IP6))
 		}
 	}
 	return hosts
+}
+
+// at returns h with an address, and with the domain of that address's network if it has one.
+func (h Host) at(s fleet.State, a netip.Addr) Host {
+	h.Address, h.Domain = a, cmp.Or(domainOf(s, a, ""), h.Domain)
+	return h
 }
 
 // MaxHostname is the length of the longest host name that Linux takes: HOST_NAME_MAX.
@@ -116,7 +124,7 @@ func Hostname(s fleet.State, n fleet.Node) string {
 			return alias
 		}
 	}
-	return qualify(n.Name, domainOf(s, primary.IP, ""))
+	return qualify(n.Name, domainOf(s, s.AddressOf(primary), ""))
 }
 
 // OfBMC returns the BMC of a resolved node, which is called NODE-bmc; false if it has no address.
@@ -125,7 +133,7 @@ func OfBMC(s fleet.State, n fleet.Node) (Host, bool) {
 		return Host{}, false
 	}
 	primary, _ := s.Primary(n.Settings)
-	domain := domainOf(s, n.BMC.Address, domainOf(s, primary.IP, ""))
+	domain := domainOf(s, n.BMC.Address, domainOf(s, s.AddressOf(primary), ""))
 	return Host{Address: n.BMC.Address, Name: n.Name + "-bmc", Domain: domain, DNSOnly: true}, true
 }
 
@@ -137,6 +145,17 @@ func OfController(s fleet.State, c fleet.Controller, further fleet.Addresses) []
 		hosts = append(hosts, Host{Address: a, Name: c.ID + "-" + network, Domain: domainOf(s, a, ""), DNSOnly: true})
 	}
 	return hosts
+}
+
+// OtherFamilyLines returns the lines of /etc/hosts that give a controller's name to its further addresses of the other
+// address family. Nodes that have only that family need them.
+func OtherFamilyLines(c fleet.Controller, further fleet.Addresses) (lines []string) {
+	for _, network := range slices.Sorted(maps.Keys(further)) {
+		if a := further[network]; a.Is6() != c.Address.Is6() {
+			lines = append(lines, Host{Address: a, Name: c.ID}.Line())
+		}
+	}
+	return lines
 }
 
 // Lines returns the lines of /etc/hosts for resolved nodes, and then those for the site's address records. The

@@ -82,6 +82,13 @@ func (p *parser) derived(l *Link, field, value string) {
 	}
 }
 
+// needsVersion3 refuses what the templates of earlier overlay versions do not configure.
+func (p *parser) needsVersion3(l *Link, field, what string) {
+	if version := p.state.OverlayVersion(); version < 3 {
+		p.doubt(l, field, "%s, which overlay version %d does not configure; run samara overlay upgrade", what, version)
+	}
+}
+
 // tagField returns the path of a tag below its interface.
 func tagField(name string) string {
 	if strings.Contains(name, ".") {

@@ -1,7 +1,6 @@
 package netif
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -56,9 +55,11 @@ func roleOf(name, value string) role {
 
 // parseIP sets addresses, gateways, routes and name servers.
 func (p *parser) parseIP(of fleet.Settings) {
-	routed := DefaultGatewayOwner(p.state, of)
+	routed4, routed6 := IPv4.GatewayOwner(p.state, of), IPv6.GatewayOwner(p.state, of)
 	for _, l := range p.Links {
-		p.parseAddresses(l, l.Name == routed)
+		p.checkPortAddress(l)
+		p.parseIPv4(l, l.Name == routed4)
+		p.parseIPv6(l, l.Name == routed6)
 		if len(l.from.Tags) == 0 {
 			continue
 		}
@@ -68,48 +69,51 @@ func (p *parser) parseIP(of fleet.Settings) {
 			}
 		}
 	}
-	for _, l := range p.Links {
-		l.Rerouted = l.Boot && !l.routesAll() && slices.ContainsFunc(p.Links, (*Link).routesAll)
-	}
+	p.chooseDefaultRoutes()
 	p.collectDNS()
 }
 
-// routesAll reports whether a link has a default route for IPv4.
-func (l *Link) routesAll() bool {
-	return l.Up && slices.ContainsFunc(l.Gateways, netip.Addr.Is4) || hasDefaultRoute(l.from)
+// checkPortAddress refuses an address on a port of a bond or bridge, unless the node needs it only to boot.
+func (p *parser) checkPortAddress(l *Link) {
+	const reason = "%q would not be configured, since the interface is a port of %s; give the address to that"
+	onlyToBoot := l.Boot && l != p.primary
+	switch i := l.from; {
+	case l.Master == nil:
+	case i.IP6.IsValid() && (!onlyToBoot || !l.Boot6):
+		p.doubt(l, "ip6", reason, i.IP6, l.Master.Name)
+	case i.IP.IsValid() && (!onlyToBoot || l.Boot6):
+		p.doubt(l, "ip", reason, i.IP, l.Master.Name)
+	}
 }
 
-func (p *parser) parseAddresses(l *Link, routed bool) {
+func (p *parser) parseIPv4(l *Link, routed bool) {
+	if network, ok := p.state.NetworkOf(l.from.IP); ok {
+		l.Addresses = append(l.Addresses, netip.PrefixFrom(l.from.IP, network.Subnet.Bits()))
+		l.addGateway(IPv4.Gateway(p.state, l.from, routed))
+	}
+}
+
+func (p *parser) parseIPv6(l *Link, routed bool) {
 	i := l.from
-	if l.Master != nil && (i.IP6.IsValid() || i.IP.IsValid() && (!l.Boot || l == p.primary)) {
-		const reason = "%q would not be configured, since the interface is a port of %s; give the address to that"
-		if i.IP6.IsValid() {
-			p.doubt(l, "ip6", reason, i.IP6, l.Master.Name)
-		} else {
-			p.doubt(l, "ip", reason, i.IP, l.Master.Name)
-		}
-	}
-	if network, ok := p.state.NetworkOf(i.IP); ok {
-		l.Addresses = append(l.Addresses, netip.PrefixFrom(i.IP, network.Subnet.Bits()))
-		if routed {
-			i.Gateway = cmp.Or(i.Gateway, network.Gateway)
-		}
-		if i.Gateway.IsValid() {
-			l.Gateways = append(l.Gateways, i.Gateway)
-		}
-	}
 	if !i.IP6.IsValid() {
 		if i.Gateway6.IsValid() && i.IP.IsValid() {
 			p.warn(l, "gateway6", "%q has no effect until the interface has an IPv6 address", i.Gateway6)
 		}
 		return
 	}
-	l.Addresses = append(l.Addresses, netip.PrefixFrom(i.IP6, cmp.Or(i.Prefix6, 64)))
-	if i.Gateway6.IsValid() {
-		l.Gateways = append(l.Gateways, i.Gateway6)
-	}
+	l.Addresses = append(l.Addresses, p.state.Prefix6Of(i))
+	l.addGateway(IPv6.Gateway(p.state, i, routed))
 	if l.MTU != 0 && l.MTU < 1280 { // RFC 8200, 5
 		p.doubt(l, "mtu", "%d is too small for the IPv6 address; want at least 1280", l.MTU)
+	}
+	if network, ok := p.state.NetworkOf(i.IP6); ok {
+		p.needsVersion3(l, "ip6", fmt.Sprintf("%q is in the IPv6 network %s", i.IP6, network.Name))
+	}
+}
+
+func (l *Link) addGateway(a netip.Addr) {
+	if a.IsValid() {
+		l.Gateways = append(l.Gateways, a)
 	}
 }
 
@@ -243,6 +247,20 @@ func (p *parser) addRoute(l *Link, field, text string) {
 	}
 }
 
+// NetworksOf returns the networks that an interface has an address in, that of fleet.State.AddressOf first.
+func NetworksOf(s fleet.State, i fleet.Interface) (networks []fleet.Network) {
+	addresses := [...]netip.Addr{i.IP, i.IP6}
+	if i.IP6.IsValid() && s.AddressOf(i) == i.IP6 {
+		slices.Reverse(addresses[:])
+	}
+	for _, a := range addresses {
+		if network, ok := s.NetworkOf(a); ok {
+			networks = append(networks, network)
+		}
+	}
+	return networks
+}
+
 // collectDNS orders name servers and search domains: those of the primary interface's tags, those of other tags, and
 // then those of the node's network, unless the tags of its interface there replace them.
 func (p *parser) collectDNS() {
@@ -262,12 +280,13 @@ func (p *parser) collectDNS() {
 		if l != p.primary && !l.Boot {
 			continue
 		}
-		network, _ := p.state.NetworkOf(l.from.IP)
-		if given := p.servers(network); !servers && len(l.DNS) == 0 && len(given) > 0 {
-			l.DNS, p.Servers, servers = slices.Clone(given), orderedset.Add(p.Servers, given...), true
-		}
-		if !domain && len(l.Domains) == 0 && network.Domain != "" {
-			l.Domains, p.Domains, domain = []string{network.Domain}, orderedset.Add(p.Domains, network.Domain), true
+		for _, network := range NetworksOf(p.state, l.from) {
+			if given := p.servers(network); !servers && len(l.DNS) == 0 && len(given) > 0 {
+				l.DNS, p.Servers, servers = slices.Clone(given), orderedset.Add(p.Servers, given...), true
+			}
+			if !domain && len(l.Domains) == 0 && network.Domain != "" {
+				l.Domains, p.Domains, domain = []string{network.Domain}, orderedset.Add(p.Domains, network.Domain), true
+			}
 		}
 	}
 	for _, l := range ordered {
@@ -293,45 +312,4 @@ func moveDNS(l *Link, all []*Link) {
 	}
 	to := taker(func(o *Link) bool { return len(o.Addresses) > 0 })
 	to.Domains = orderedset.Add(to.Domains, domains...)
-}
-
-// DefaultGatewayOwner returns the name of the interface that takes the gateway of its network; "" if none does.
-//
-// At overlay version 1 that is the primary interface. From version 2 on, none does if the node's settings have a
-// default route, and an interface that the node boots from does if the primary one's network has no gateway.
-func DefaultGatewayOwner(s fleet.State, of fleet.Settings) string {
-	primary, _ := s.Primary(of)
-	if s.OverlayVersion() == 1 {
-		return primary.Name
-	}
-	if slices.ContainsFunc(of.Interfaces, hasDefaultRoute) {
-		return ""
-	}
-	routed := func(i fleet.Interface) bool {
-		network, _ := s.NetworkOf(i.IP)
-		return network.Gateway.IsValid() && network.Gateway != i.IP
-	}
-	if len(of.Interfaces) > 1 && !routed(primary) {
-		boot := s.BootInterfaces(of)
-		if at := slices.IndexFunc(boot, routed); at >= 0 {
-			return boot[at].Name
-		}
-	}
-	return primary.Name
-}
-
-// hasDefaultRoute reports whether the settings of an interface give the node a default route for IPv4. One with a
-// metric does not count: it is meant to stand beside another.
-func hasDefaultRoute(i fleet.Interface) bool {
-	if !i.IP.IsValid() || !isUp(i) {
-		return false
-	}
-	for name, value := range i.Tags {
-		if roleOf(name, value) == routeTag {
-			if r, err := parseRoute(value); err == nil && r.Via.Is4() && r.To.Bits() == 0 && r.Metric == nil {
-				return true
-			}
-		}
-	}
-	return i.Gateway.IsValid()
 }

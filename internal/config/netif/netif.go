@@ -38,7 +38,8 @@ type Link struct {
 	MAC    net.HardwareAddr // of InfiniBand all 20 octets, or the last ones
 	MTU    int
 	Up     bool // whether to configure it at boot
-	Boot   bool // whether the node may boot from it; then the agent has configured its IPv4 address
+	Boot   bool // whether the node may boot from it; then the agent has configured its address
+	Boot6  bool // whether that address is its IPv6 address
 
 	// PortNames has the device of the port with the link's MAC address, which the first stage gives it if the node boots
 	// from it. It has several if the settings of a bond or bridge do not say which of its ports that is.
@@ -50,6 +51,10 @@ type Link struct {
 	Rerouted  bool // whether the default route that the agent has set gives way to that of another link
 	DNS       []netip.Addr
 	Domains   []string
+
+	// AcceptRA says whether the link takes its default route from router advertisements. It is nil unless the link has an
+	// address in an IPv6 network.
+	AcceptRA *bool
 
 	Master  *Link // the bond or bridge that it is part of
 	Members []*Link
@@ -109,8 +114,9 @@ func ParseWithServers(s fleet.State, of fleet.Settings, servers func(fleet.Netwo
 		p.parseMAC(l)
 		p.parseKind(l)
 		p.checkEthernetAddress(l)
-		l.Boot = i.IP.IsValid() && l.Kind != InfiniBand &&
+		l.Boot = s.AddressOf(i).IsValid() && l.Kind != InfiniBand &&
 			slices.ContainsFunc(boot, func(b fleet.Interface) bool { return b.Name == i.Name })
+		l.Boot6 = l.Boot && s.AddressOf(i).Is6()
 		p.parseDevice(l)
 		if p.Links = append(p.Links, l); i.Name == primary.Name {
 			p.primary = l
@@ -277,7 +283,7 @@ func (p *parser) parseDevice(l *Link) {
 	case l.physical() && identified:
 	case isDevice(l.Name):
 		l.Device = l.Name
-		if l.physical() && l.MAC != nil && l.from.IP.IsValid() {
+		if l.physical() && l.MAC != nil && p.state.AddressOf(l.from).IsValid() {
 			p.derived(l, "device", l.Name)
 		}
 	case !l.physical():
