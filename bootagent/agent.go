@@ -16,6 +16,7 @@ import (
 	"io"
 	"log/slog"
 	"math"
+	"net/netip"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -55,7 +56,8 @@ type agent struct {
 
 	supervisor *stage1.SupervisorClient              // of PID 1
 	network    func(context.Context) (string, error) // configureNetwork, or a test's
-	iface      bootnet.Interface
+	iface      bootnet.Interface                     // see setInterface
+	source     atomic.Pointer[netip.Addr]            // its Lease.Source, for other goroutines; never nil
 
 	key        crypto.Signer
 	clock      clock
@@ -131,6 +133,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	a.wiping.erase = erase.Drive
 	a.bmc.apply = writeLocalBMC
 	a.dialer = bootnet.DialPrivileged
+	a.setInterface(bootnet.Interface{})
 	return a
 }
 
@@ -164,7 +167,8 @@ func (a *agent) takeOver(h stage1.Handoff) (err error) {
 	if a.cmdline, err = cmdline.Read(); err != nil {
 		return err
 	}
-	a.ownsMachine, a.iface = true, h.Interface
+	a.ownsMachine = true
+	a.setInterface(h.Interface)
 	detail := ""
 	if h.PreviousExit != "" {
 		detail = "restarted: the previous agent " + h.PreviousExit
@@ -290,16 +294,22 @@ func (a *agent) enrollStep() step.Step {
 // configureNetwork asks a DHCP server for the machine's address, and configures the boot interface if the agent owns the machine.
 func (a *agent) configureNetwork(ctx context.Context) (_ string, err error) {
 	var iface bootnet.Interface
-	if a.ownsMachine {
-		iface, err = bootnet.Configure(ctx, a.cmdline.BootMAC)
+	if port := bootnet.PortOf(a.cmdline); a.ownsMachine {
+		iface, err = port.Configure(ctx)
 	} else {
-		iface, err = bootnet.RequestLease(ctx, a.iface.Name, a.cmdline.BootMAC)
+		iface, err = port.RequestLease(ctx, a.iface.Name)
 	}
 	if err != nil {
 		return "", err
 	}
-	a.iface = iface
+	a.setInterface(iface)
 	return iface.String(), nil
+}
+
+// setInterface sets the boot interface, and with it the address from which the agent connects.
+func (a *agent) setInterface(iface bootnet.Interface) {
+	a.iface = iface
+	a.source.Store(new(iface.Lease.Source()))
 }
 
 // close ends the agent's goroutines, and closes what the steps opened.

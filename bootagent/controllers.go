@@ -37,8 +37,13 @@ func (a *agent) clientConfig(addresses []string) client.Config {
 		Pins:      func() []string { return *a.pins.Load() },
 		Now:       a.clock.now,
 		Stagger:   hedgeAfter,
-		Dial:      a.dialer(netip.IPv4Unspecified()),
+		Dial:      a.dial,
 	}
+}
+
+// dial connects from the node's own address.
+func (a *agent) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return a.dialer(*a.source.Load())(ctx, network, address)
 }
 
 // call sends a request to the controllers until one of them grants it, and decodes the answer. A rejection by one is not

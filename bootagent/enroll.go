@@ -166,8 +166,8 @@ func checkManifest(m fleet.Manifest) error {
 		return errors.New("its torrent is of another blob than its image")
 	case m.BootID == "" || m.ClusterID == "":
 		return errors.New("no boot id or no cluster id")
-	case !m.Address.Addr().Is4():
-		return errors.New("no IPv4 address")
+	case !m.Address.Addr().IsValid():
+		return errors.New("no address")
 	case m.SwarmPort == 0:
 		return errors.New("no port for the swarm")
 	}

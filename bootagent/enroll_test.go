@@ -45,7 +45,7 @@ func TestCheckManifest(t *testing.T) {
 		"another size":          {func(m *fleet.Manifest) { m.Root.Size++ }, "another blob"},
 		"no torrent":            {func(m *fleet.Manifest) { m.Torrent = nil }, "info dictionary"},
 		"no boot id":            {func(m *fleet.Manifest) { m.BootID = "" }, "no boot id"},
-		"no address":            {func(m *fleet.Manifest) { m.Address = netip.Prefix{} }, "no IPv4 address"},
+		"no address":            {func(m *fleet.Manifest) { m.Address = netip.Prefix{} }, "no address"},
 		"no swarm port":         {func(m *fleet.Manifest) { m.SwarmPort = 0 }, "no port"},
 		"a name with a newline": {func(m *fleet.Manifest) { m.Node = "n1\nx" }, "name"},
 	} {

@@ -42,7 +42,8 @@ func (a *agent) rebootNode(ctx context.Context, method fleet.Method) {
 			a.log.Warn("a soft reboot does not suffice", "err", err)
 		}
 		if err == nil && next.Kexec {
-			err = loadKernel(ctx, next)
+			files := &http.Client{Transport: &http.Transport{DialContext: a.dial, DisableKeepAlives: true}}
+			err = loadKernel(ctx, files, next)
 		}
 		if err != nil {
 			a.log.Warn("cannot prepare the next boot, rebooting by the firmware", "err", err)
@@ -85,13 +86,13 @@ func (a *agent) shutDown(ctx context.Context, command string) {
 }
 
 // loadKernel loads the kernel that the node boots next, to start it without the firmware.
-func loadKernel(ctx context.Context, next fleet.NextBoot) error {
-	kernel, err := fetchBootFile(ctx, next.Servers, next.Kernel)
+func loadKernel(ctx context.Context, c *http.Client, next fleet.NextBoot) error {
+	kernel, err := fetchBootFile(ctx, c, next.Servers, next.Kernel)
 	if err != nil {
 		return fmt.Errorf("kernel: %w", err)
 	}
 	defer kernel.Close()
-	initramfs, err := fetchBootFile(ctx, next.Servers, next.Initramfs)
+	initramfs, err := fetchBootFile(ctx, c, next.Servers, next.Initramfs)
 	if err != nil {
 		return fmt.Errorf("initramfs: %w", err)
 	}
@@ -103,10 +104,10 @@ func loadKernel(ctx context.Context, next fleet.NextBoot) error {
 }
 
 // fetchBootFile downloads a blob over plain HTTP into a file in RAM, from the first server that sends what its digest says.
-func fetchBootFile(ctx context.Context, servers []string, b fleet.Blob) (*os.File, error) {
+func fetchBootFile(ctx context.Context, c *http.Client, servers []string, b fleet.Blob) (*os.File, error) {
 	failed := errors.New("no controller to fetch it from")
 	for _, server := range servers {
-		f, err := fetchBlob(ctx, server, b)
+		f, err := fetchBlob(ctx, c, server, b)
 		if err == nil {
 			return f, nil
 		}
@@ -115,14 +116,14 @@ func fetchBootFile(ctx context.Context, servers []string, b fleet.Blob) (*os.Fil
 	return nil, failed
 }
 
-func fetchBlob(ctx context.Context, server string, b fleet.Blob) (*os.File, error) {
+func fetchBlob(ctx context.Context, c *http.Client, server string, b fleet.Blob) (*os.File, error) {
 	ctx, cancel := context.WithTimeout(ctx, bootFileTimeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, server+"/blob/"+b.Digest.String(), nil)
 	if err != nil {
 		return nil, err
 	}
-	response, err := http.DefaultClient.Do(r)
+	response, err := c.Do(r)
 	if err != nil {
 		return nil, err
 	}

@@ -318,7 +318,7 @@ func (a *agent) reportBeforeEnrollment(ctx context.Context) bool {
 		case <-tick.C:
 		}
 		if failure := a.timeline.report("", fleet.SwarmReport{}).Failure; failure != "" {
-			stage1.ReportFailure(ctx, a.cmdline, failure)
+			stage1.ReportFailureFrom(ctx, *a.source.Load(), a.cmdline, failure)
 		}
 	}
 }

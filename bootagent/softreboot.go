@@ -76,8 +76,12 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 	if err != nil {
 		return nil, err
 	}
+	if line.Subnet.Addr().Is6() != a.cmdline.Subnet.Addr().Is6() {
+		return nil, errors.New("the next boot is over the other version of IP")
+	}
 	s := newAgent(a.log, a.dir)
-	s.ownsMachine, s.root, s.cmdline, s.iface, s.program = true, nextRoot, line, a.iface, a.program
+	s.ownsMachine, s.root, s.cmdline, s.program = true, nextRoot, line, a.program
+	s.setInterface(a.iface)
 	s.policy, s.usesPivot = a.policy, legacy
 	s.runningLayout, s.image.disk = a.manifest.Disks, a.rootDiskForSuccessor()
 	if err := s.disks.inherit(&a.disks); err != nil {

@@ -19,7 +19,7 @@ func (a *agent) listenForWakeUps(ctx context.Context) {
 		return
 	}
 	at := net.UDPAddrFromAddrPort(netip.AddrPortFrom(a.manifest.Address.Addr(), a.manifest.SwarmPort))
-	conn, err := net.ListenUDP("udp4", at)
+	conn, err := net.ListenUDP("udp", at)
 	if err != nil {
 		a.log.Warn("cannot listen for requests to report, reporting at intervals", "err", err)
 		return

@@ -17,6 +17,9 @@ func essential() []string { return append(kmod.Required(), "af_packet", "unix") 
 // alwaysLoaded returns the modules that are loaded without a device for them.
 func alwaysLoaded() []string { return append(essential(), "virtio_rng", "efi_pstore") }
 
+// ipv6 is the module that the first stage loads on an IPv6 network. Most kernels have it built in.
+const ipv6 = "ipv6"
+
 // tpmDrivers returns the drivers of TPMs, which most kernels have built in. NVIDIA's Grace has its TPM on an SPI bus.
 func tpmDrivers() []string { return []string{"tpm_crb", "tpm_tis", "tpm_tis_spi", "spi_tegra210_quad"} }
 
@@ -72,7 +75,7 @@ func selectModules(k *kmod.Kernel) (*selection, error) {
 			return nil, fmt.Errorf("module %s: %w. %s", name, err, k.Cure())
 		}
 	}
-	for _, name := range slices.Concat(alwaysLoaded(), k.NetworkDrivers(), tpmDrivers()) {
+	for _, name := range slices.Concat(alwaysLoaded(), []string{ipv6}, k.NetworkDrivers(), tpmDrivers()) {
 		s.add(name, map[string]bool{})
 	}
 	s.warnOfMissing()

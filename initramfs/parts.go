@@ -172,7 +172,7 @@ func (s *selection) split() []modulePart {
 		}
 	}
 	// A virtual machine of Xen boots by an emulated card, which Linux replaces.
-	for _, name := range append(alwaysLoaded(), "xen_netfront") {
+	for _, name := range append(alwaysLoaded(), ipv6, "xen_netfront") {
 		for _, module := range s.with(name) {
 			drivers[module] = nil
 		}

@@ -23,28 +23,38 @@ const (
 	dhcpPatience = ForwardDelay * 3 / 2
 )
 
-// RequestLease runs DHCP on one interface, and does not configure it.
+// RequestLease runs DHCPv4 on one interface, and does not configure it.
 func RequestLease(ctx context.Context, name string, mac fleet.MAC) (Interface, error) {
-	fail := func(err error) (Interface, error) {
-		return Interface{}, fmt.Errorf("%s (%s): %w", name, mac, err)
+	return Port{MAC: mac}.RequestLease(ctx, name)
+}
+
+// RequestLease runs DHCP for the port's family of addresses on an interface with its MAC, and does not configure it.
+func (p Port) RequestLease(ctx context.Context, name string) (Interface, error) {
+	request := requestLease4
+	if p.IsIPv6() {
+		request = p.requestLease6
 	}
+	l, err := request(ctx, name)
+	if err != nil {
+		return Interface{}, fmt.Errorf("%s (%s): %w", name, p.MAC, err)
+	}
+	return Interface{Name: name, MAC: p.MAC, Lease: l}, nil
+}
+
+func requestLease4(ctx context.Context, name string) (Lease, error) {
 	client, err := nclient4.New(name, dhcpOptions()...)
 	if err != nil {
-		return fail(fmt.Errorf("open a DHCP socket: %w", err))
+		return Lease{}, fmt.Errorf("open a DHCP socket: %w", err)
 	}
 	defer func() { _ = client.Close() }() // the lease is valid all the same
 	response, err := exchange(ctx, client)
 	if errors.Is(err, nclient4.ErrNoResponse) {
-		return fail(errors.New("no DHCP server answers"))
+		return Lease{}, errors.New("no DHCP server answers")
 	}
 	if err != nil {
-		return fail(fmt.Errorf("DHCP: %w", err))
+		return Lease{}, fmt.Errorf("DHCP: %w", err)
 	}
-	l, err := parseLease(response.ACK)
-	if err != nil {
-		return fail(err)
-	}
-	return Interface{Name: name, MAC: mac, Lease: l}, nil
+	return parseLease(response.ACK)
 }
 
 func dhcpOptions() []nclient4.ClientOpt {
@@ -74,6 +84,15 @@ type Lease struct {
 	Domain string
 	MTU    int // 0: unchanged
 	Server netip.Addr
+}
+
+// Source returns the address from which the node connects, or zero if the kernel may choose. Controllers know a node by
+// its address, and with IPv6 the kernel would prefer those that it makes from router advertisements.
+func (l Lease) Source() netip.Addr {
+	if a := l.Prefix.Addr(); a.Is6() {
+		return a
+	}
+	return netip.Addr{}
 }
 
 // A Route without a gateway is on-link.

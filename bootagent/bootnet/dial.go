@@ -16,6 +16,7 @@ import (
 const firstReservedPort = 512
 
 // DialPrivileged returns a function that connects from an address of this machine and a free port from which only root may send.
+// If from is zero, the kernel chooses the address.
 func DialPrivileged(from netip.Addr) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		const count = fleet.FirstUserPort - firstReservedPort

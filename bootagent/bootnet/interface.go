@@ -1,4 +1,4 @@
-// Package bootnet finds the network interface that a node boots over, and configures it by DHCP.
+// Package bootnet finds the network interface that a node boots over, and configures it by DHCP or DHCPv6.
 package bootnet
 
 import (
@@ -17,6 +17,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
 )
 
@@ -40,6 +41,7 @@ type Interface struct {
 	MTUFailure string // why it does not have the MTU of the lease, without which it works as well
 
 	NameFailure string `json:",omitempty"` // why it does not have the name that its Port gives it
+	Duplicate   string `json:",omitempty"` // the MAC address of another machine that has its IPv6 address
 }
 
 // String describes the interface for the console.
@@ -51,6 +53,9 @@ func (b Interface) String() string {
 	if b.NameFailure != "" {
 		text += "; " + b.NameFailure
 	}
+	if b.Duplicate != "" {
+		text += "; the machine " + b.Duplicate + " has this address too: give it another"
+	}
 	return text
 }
 
@@ -59,9 +64,21 @@ type Port struct {
 	MAC   fleet.MAC // zero: any
 	Names []string  // the interface with the MAC gets one of them before it is brought up; nil: it keeps its name
 
+	Subnet  netip.Prefix // of the boot network; zero for any IPv4 network
+	Gateway netip.Addr   // for IPv6; may be zero
+	MTU     int          // for IPv6; 0: unchanged
+
 	// Waiting is called from time to time while there is no address, with the state of all interfaces. It may be nil.
 	Waiting func(state string)
 }
+
+// PortOf returns the port that a kernel command line describes.
+func PortOf(a cmdline.Args) Port {
+	return Port{MAC: a.BootMAC, Names: a.BootNames, Subnet: a.Subnet, Gateway: a.Gateway, MTU: a.MTU}
+}
+
+// IsIPv6 reports whether the node boots over IPv6.
+func (p Port) IsIPv6() bool { return p.Subnet.Addr().Is6() }
 
 // Configure waits for a link on the interface with that MAC and configures it by DHCP. If mac is zero or no
 // interface has it, it takes the first interface on which a DHCP server answers.
@@ -85,7 +102,8 @@ func (p Port) Configure(ctx context.Context) (Interface, error) {
 	case err != nil:
 		b.MTUFailure = err.Error()
 	case changed: // many drivers reset the link for that: an answer to DHCP shows that it forwards again
-		if b, err = newInterfaceWatcher(Port{MAC: b.MAC, Waiting: p.Waiting}).run(ctx); err != nil {
+		p.MAC, p.Names = b.MAC, nil
+		if b, err = newInterfaceWatcher(p).run(ctx); err != nil {
 			return Interface{}, err
 		}
 	}
@@ -204,8 +222,10 @@ func (w *interfaceWatcher) handleLink(ctx context.Context, l netlink.Link) {
 		text += " has a carrier, waiting for a DHCP server to answer"
 		if !w.dhcpRunning[a.Index] {
 			w.dhcpRunning[a.Index] = true
+			port := w.port
+			port.MAC = mac
 			go func() {
-				b, err := RequestLease(ctx, a.Name, mac)
+				b, err := port.RequestLease(ctx, a.Name)
 				select {
 				case w.results <- dhcpResult{b, err}:
 				case <-ctx.Done():
@@ -276,27 +296,32 @@ func (b Interface) setMTU() (changed bool, err error) {
 	return true, netlink.LinkSetMTU(l, b.Lease.MTU)
 }
 
-// configure sets the interface's address and routes, and removes its other IPv4 addresses.
+// configure sets the interface's address and routes, and removes the address of an earlier lease.
 func (b *Interface) configure() error {
 	fail := func(what string, err error) error { return fmt.Errorf("%s: %s: %w", b.Name, what, err) }
 	l, err := netlink.LinkByName(b.Name)
 	if err != nil {
 		return fail("find the interface", err)
 	}
-	old, err := netlink.AddrList(l, netlink.FAMILY_V4)
+	want, family := &netlink.Addr{IPNet: ipNet(b.Lease.Prefix)}, netlink.FAMILY_V4
+	if a := b.Lease.Prefix.Addr(); a.Is6() {
+		want.Flags, family = unix.IFA_F_NODAD, netlink.FAMILY_V6
+		b.Duplicate = findDuplicate(l, a)
+	}
+	old, err := netlink.AddrList(l, family)
 	if err != nil {
 		return fail("list addresses", err)
 	}
-	want := ipNet(b.Lease.Prefix)
 	for _, a := range old {
-		if a.IPNet.String() != want.String() {
+		isKernels := family == netlink.FAMILY_V6 && (a.IP.IsLinkLocalUnicast() || a.Flags&unix.IFA_F_PERMANENT == 0)
+		if !isKernels && a.IPNet.String() != want.IPNet.String() {
 			if err := netlink.AddrDel(l, &a); err != nil {
 				return fail("remove "+a.IPNet.String(), err)
 			}
 		}
 	}
-	if err := netlink.AddrReplace(l, &netlink.Addr{IPNet: want}); err != nil {
-		return fail("add "+want.String(), err)
+	if err := netlink.AddrReplace(l, want); err != nil {
+		return fail("add "+want.IPNet.String(), err)
 	}
 	for _, r := range b.Lease.Routes {
 		if err := netlink.RouteReplace(kernelRoute(l.Attrs().Index, b.Lease.Prefix, r)); err != nil {
@@ -315,12 +340,12 @@ func kernelRoute(index int, own netip.Prefix, r Route) *netlink.Route {
 		return k
 	}
 	k.Gw = net.IP(r.Gateway.AsSlice())
-	if !own.Contains(r.Gateway) {
+	if linkLocal6 := r.Gateway.Is6() && r.Gateway.IsLinkLocalUnicast(); !linkLocal6 && !own.Contains(r.Gateway) {
 		k.Flags = int(netlink.FLAG_ONLINK)
 	}
 	return k
 }
 
 func ipNet(p netip.Prefix) *net.IPNet {
-	return &net.IPNet{IP: net.IP(p.Addr().AsSlice()), Mask: net.CIDRMask(p.Bits(), 32)}
+	return &net.IPNet{IP: net.IP(p.Addr().AsSlice()), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }

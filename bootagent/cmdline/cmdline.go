@@ -27,6 +27,9 @@ type Args struct {
 	Time        time.Time        // samara.time: when it wrote it, by its clock
 	BootMAC     fleet.MAC        // BOOTIF: the boot interface
 	BootNames   []string         // samara.ifname: the name to give it, or the names of a bond's ports
+	Subnet      netip.Prefix     // samara.subnet: of the boot network; without it, that is IPv4
+	Gateway     netip.Addr       // samara.gateway: of an IPv6 network, since DHCPv6 has none
+	MTU         int              // samara.mtu: likewise
 	Init        string           // init
 	Rescue      bool             // samara.rescue
 }
@@ -74,6 +77,12 @@ func Parse(text string) (Args, error) {
 			c.BootMAC, err = parseBootif(value)
 		case "samara.ifname":
 			c.BootNames = strings.FieldsFunc(value, func(r rune) bool { return r == ',' })
+		case "samara.subnet":
+			c.Subnet, err = netip.ParsePrefix(value)
+		case "samara.gateway":
+			c.Gateway, err = netip.ParseAddr(value)
+		case "samara.mtu":
+			c.MTU, err = strconv.Atoi(value)
 		case "init":
 			c.Init = value
 		case "samara.rescue":

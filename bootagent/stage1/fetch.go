@@ -117,7 +117,8 @@ func (c *child) fetchFromAny(ctx context.Context, peers []netip.AddrPort, file s
 		if i >= len(peers) {
 			source, timeout = "controller "+from.Addr().String(), controllerTimeout
 		}
-		if err = request(ctx, from, timeout, "GET "+path, "", func(body io.Reader) error { return writeVerified(file, body, c.Agent) }); err == nil {
+		write := func(body io.Reader) error { return writeVerified(file, body, c.Agent) }
+		if err = request(ctx, c.Interface.Lease.Source(), from, timeout, "GET "+path, "", write); err == nil {
 			c.Source = source
 			return true, nil
 		}
@@ -152,16 +153,25 @@ func writeVerified(file string, r io.Reader, want fleet.Blob) error {
 // ReportFailure tells the controller that wrote the boot script why a node without a certificate does not boot. It ignores errors: the console
 // shows the reason, too.
 func ReportFailure(ctx context.Context, args cmdline.Args, reason string) {
+	ReportFailureFrom(ctx, netip.Addr{}, args, reason)
+}
+
+// ReportFailureFrom is ReportFailure from an address of this machine, or from any if that is zero.
+func ReportFailureFrom(ctx context.Context, from netip.Addr, args cmdline.Args, reason string) {
 	if args.HTTP.IsValid() {
-		_ = request(ctx, args.HTTP, 5*time.Second, "POST /boot/"+args.BootMAC.String(), kmsg.Clip(reason, fleet.MaxReportText), func(io.Reader) error { return nil })
+		text, ignore := kmsg.Clip(reason, fleet.MaxReportText), func(io.Reader) error { return nil }
+		_ = request(ctx, from, args.HTTP, 5*time.Second, "POST /boot/"+args.BootMAC.String(), text, ignore)
 	}
 }
 
 // request sends a request of HTTP/1.0 (RFC 1945), and calls read with the body of a response that has the status 200. net/http would double the size
 // of this program.
-func request(ctx context.Context, to netip.AddrPort, timeout time.Duration, methodAndPath, body string, read func(io.Reader) error) error {
+func request(
+	ctx context.Context, from netip.Addr, to netip.AddrPort, timeout time.Duration,
+	methodAndPath, body string, read func(io.Reader) error,
+) error {
 	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
-	conn, err := bootnet.DialPrivileged(netip.IPv4Unspecified())(dialing, "tcp4", to.String())
+	conn, err := bootnet.DialPrivileged(from)(dialing, "tcp", to.String())
 	cancel()
 	if err != nil {
 		return err

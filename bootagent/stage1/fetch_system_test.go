@@ -83,7 +83,8 @@ func TestAQueuedMachineTakesTheAgentFromWhoeverHasItFirst(t *testing.T) {
 
 func TestANodeKeepsItsUploadLimitAndIsGivenUpIfSlow(t *testing.T) {
 	slow := startNode(t, "127.0.0.77", testAgent, seeder.Config{UploadLimit: 10_000})
-	err := request(t.Context(), slow.Addr(), time.Second, "GET "+fleet.AgentProgramPath+testBlob.Digest.String(), "", func(body io.Reader) error {
+	get := "GET " + fleet.AgentProgramPath + testBlob.Digest.String()
+	err := request(t.Context(), netip.Addr{}, slow.Addr(), time.Second, get, "", func(body io.Reader) error {
 		return writeVerified(t.TempDir()+"/agent", body, testBlob)
 	})
 	if err == nil || err.Error() != "timeout after 1s" {

@@ -80,7 +80,7 @@ func Run(ctx context.Context, log *slog.Logger, previousExit string) error {
 	} else if relaxed {
 		log.Warn(fips.Warning)
 	}
-	runner := step.Runner{Log: log, OnFailure: func(reason string) { ReportFailure(ctx, args, reason) }}
+	runner := step.Runner{Log: log, OnFailure: func(reason string) { c.reportFailure(ctx, reason) }}
 	if err := runner.OnMachine(args.Rescue).Run(ctx,
 		step.Step{Name: "read the command line", Do: func(context.Context) (string, error) { return c.checkArgs(argsErr) }},
 		step.Step{Name: "load kernel modules", Timeout: 2 * time.Minute, Do: c.loadModules},
@@ -96,6 +96,10 @@ func Run(ctx context.Context, log *slog.Logger, previousExit string) error {
 		err = syscall.Exec(agentFile, []string{ChildName}, append(os.Environ(), handoffVariable+"="+string(handoff)))
 	}
 	return fmt.Errorf("execute %s: %w", agentFile, err)
+}
+
+func (c *child) reportFailure(ctx context.Context, reason string) {
+	ReportFailureFrom(ctx, c.Interface.Lease.Source(), c.args, reason)
 }
 
 func (c *child) checkArgs(err error) (string, error) {
@@ -127,6 +131,9 @@ func (c *child) loadModules(ctx context.Context) (_ string, err error) {
 	if c.modules, err = openModules(moduleDir, c.args.BootMAC, c.log); err != nil {
 		return "", err
 	}
+	if bootnet.PortOf(c.args).IsIPv6() {
+		c.modules.load("ipv6")
+	}
 	if err := c.modules.loadAll(ctx, sysBus); err != nil {
 		return "", err
 	}
@@ -139,14 +146,14 @@ func (c *child) configureNetwork(ctx context.Context) (_ string, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watcher.Go(func() { c.modules.watch(ctx, sysBus) })
-	port := bootnet.Port{MAC: c.args.BootMAC, Names: c.args.BootNames}
+	port := bootnet.PortOf(c.args)
 	port.Waiting = func(state string) { c.log.Info("waiting for the network: " + state) }
 	if c.Interface, err = port.Configure(ctx); err != nil {
 		return "", err
 	}
 	c.Configured = time.Now()
 	if c.PreviousExit != "" { // the next agent may not get as far as its first report either
-		ReportFailure(ctx, c.args, "the agent "+c.PreviousExit)
+		c.reportFailure(ctx, "the agent "+c.PreviousExit)
 	}
 	return c.Interface.String(), nil
 }

@@ -42,6 +42,7 @@ const enablePstore = "efi_pstore.pstore_disable=0"
 type Boot struct {
 	Plan             fleet.BootPlan
 	FileServers      []fleet.Controller // for kernel and initramfs, in the order in which they are tried; at least one
+	AgentFileServers []fleet.Controller // those of the family that Linux boots with; nil for FileServers
 	AgentControllers []fleet.Controller // for samara.ctl=, in order; at least one, and as many as fit are named
 	Pin              string             // SHA-256 of the cluster's CA key, 64 hexadecimal digits
 	Now              time.Time          // for a machine whose clock is wrong
@@ -51,6 +52,15 @@ type Boot struct {
 	TPMDrivers       bool               // the node uses its TPM, whose drivers come with those of all network cards
 	PortNames        []string           // for samara.ifname=: the boot port gets one of them; nil leaves it its name
 	Reserved         int                // characters that are added to the command line later
+}
+
+// FileServersForLinux returns the controllers from which the first stage and the agent fetch files. The firmware of a
+// node with addresses of both families may boot over the other one.
+func (b Boot) FileServersForLinux() []fleet.Controller {
+	if b.AgentFileServers != nil {
+		return b.AgentFileServers
+	}
+	return b.FileServers
 }
 
 // Parts select what an initramfs has beside the first stage and the drivers of network cards.
@@ -67,8 +77,8 @@ func (b Boot) Load() (Parts, string, error) {
 	for _, p := range b.Peers {
 		peers = append(peers, p.String())
 	}
-	for _, c := range Limit(b.FileServers) {
-		fallback = append(fallback, fmt.Sprintf("%s:%d", c.Address, c.Ports.Boot))
+	for _, c := range Limit(b.FileServersForLinux()) {
+		fallback = append(fallback, netip.AddrPortFrom(c.Address, c.Ports.Boot).String())
 	}
 	line := "samara.peers=" + strings.Join(peers, ",") + " samara.fallback=" + strings.Join(fallback, ",") + " " + args
 	if len(peers) == 0 || b.Reserved+len(line) > MaxLength {
@@ -85,6 +95,10 @@ func (b Boot) CommandLine() (string, error) {
 	if len(b.Pin) != 64 || strings.Trim(b.Pin, "0123456789abcdef") != "" {
 		return "", fmt.Errorf("%w CA pin %q: want 64 lower-case hexadecimal digits", fleet.ErrInvalid, b.Pin)
 	}
+	if off := ipv6Off(b.Plan.Node.KernelArgs); off != "" && b.Plan.Network.IsIPv6() {
+		return "", fmt.Errorf("%w kernel argument %s: the node boots on the IPv6 network %s; remove the argument",
+			fleet.ErrInvalid, off, b.Plan.Network.Name)
+	}
 	line := ""
 	for named := Limit(b.AgentControllers); len(named) > 0; named = named[:len(named)-1] {
 		if line = b.arguments(named); b.Reserved+len(line) <= MaxLength {
@@ -99,14 +113,14 @@ func (b Boot) CommandLine() (string, error) {
 func (b Boot) arguments(named []fleet.Controller) string {
 	var control []string
 	for _, c := range named {
-		control = append(control, fmt.Sprintf("%s:%d", c.Address, c.Ports.Control))
+		control = append(control, netip.AddrPortFrom(c.Address, c.Ports.Control).String())
 	}
 	words := []string{
 		"initrd=" + InitrdName,
 		"samara.ctl=" + strings.Join(control, ","),
 		"samara.ca=" + b.Pin,
 		fmt.Sprintf("samara.image=%s:%d", b.Plan.Image, b.Plan.Version.Number),
-		fmt.Sprintf("samara.http=%s:%d", named[0].Address, named[0].Ports.Boot),
+		"samara.http=" + netip.AddrPortFrom(named[0].Address, named[0].Ports.Boot).String(),
 		fmt.Sprintf("samara.time=%d", b.Now.Unix()),
 	}
 	if b.Plan.Held != 0 {
@@ -115,6 +129,7 @@ func (b Boot) arguments(named []fleet.Controller) string {
 	if enterpriseKernel.MatchString(b.Plan.Version.KernelRelease) {
 		words = append(words, enablePstore)
 	}
+	words = append(words, b.networkArguments()...)
 	// As pxelinux writes it: the hardware type, 1 for Ethernet, then the address (RFC 826). Agents take what follows
 	// for the node's own.
 	words = append(words, "BOOTIF=01-"+strings.ReplaceAll(b.Plan.Interface.MAC.String(), ":", "-"))
@@ -122,4 +137,36 @@ func (b Boot) arguments(named []fleet.Controller) string {
 		words = append(words, "samara.ifname="+strings.Join(b.PortNames, ","))
 	}
 	return strings.Join(append(words, b.Plan.Node.KernelArgs...), " ")
+}
+
+// networkArguments returns what the first stage cannot learn by DHCP. DHCPv6 has no prefix length, gateway or MTU.
+func (b Boot) networkArguments() []string {
+	network, port := b.Plan.Network, b.Plan.Interface
+	if !network.IsIPv6() {
+		return nil
+	}
+	words := []string{"samara.subnet=" + network.Subnet.String()}
+	if gateway := network.GatewayOf(port); gateway.IsValid() {
+		words = append(words, "samara.gateway="+gateway.String())
+	}
+	if port.MTU != 0 {
+		words = append(words, fmt.Sprintf("samara.mtu=%d", port.MTU))
+	}
+	return words
+}
+
+// ipv6Off returns the argument that switches IPv6 off, or "". The kernel takes the last value of a parameter.
+func ipv6Off(args []string) string {
+	for _, parameter := range []string{"ipv6.disable=", "ipv6.disable_ipv6="} {
+		last := ""
+		for _, arg := range args {
+			if strings.HasPrefix(arg, parameter) {
+				last = arg
+			}
+		}
+		if last != "" && last != parameter+"0" {
+			return last
+		}
+	}
+	return ""
 }

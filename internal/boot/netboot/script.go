@@ -157,8 +157,8 @@ func (s *Server) NextBoot(mac fleet.MAC, at netip.Addr, arch string) (fleet.Next
 		return fleet.NextBoot{}, fmt.Errorf("node %s: %w", plan.Node.Name, err)
 	}
 	next := fleet.NextBoot{Kernel: plan.Version.Kernel, Initramfs: plan.Version.Initramfs, CommandLine: line}
-	for _, c := range servers.files {
-		next.Servers = append(next.Servers, fmt.Sprintf("http://%s:%d", c.Address, c.Ports.Boot))
+	for _, c := range boot.FileServersForLinux() {
+		next.Servers = append(next.Servers, "http://"+netip.AddrPortFrom(c.Address, c.Ports.Boot).String())
 	}
 	return next, nil
 }

@@ -26,7 +26,7 @@ func (p *parser) nameBootPorts() {
 		return
 	}
 	for _, l := range p.Links {
-		if l.MAC == nil || !l.from.IP.IsValid() {
+		if l.MAC == nil || !p.state.AddressOf(l.from).IsValid() {
 			continue
 		}
 		for _, port := range l.ports() {

@@ -122,7 +122,11 @@ func (t Target) digests(n fleet.Node) digests {
 	}
 	primary, _ := t.Config.Primary(n.Settings)
 	if on, ok := t.Config.NetworkOfInterface(primary); ok {
-		texts[network] = fmt.Sprint(on.Subnet, cmp.Or(primary.Gateway, on.Gateway), on.DNS, on.Domain)
+		own := primary.Gateway
+		if on.IsIPv6() {
+			own = primary.Gateway6
+		}
+		texts[network] = fmt.Sprint(on.Subnet, cmp.Or(own, on.Gateway), on.DNS, on.Domain)
 	}
 	if full := hostnames.Hostname(t.Config, n); full != n.Name {
 		texts["full_hostname"] = full // an alias needs no reboot otherwise
