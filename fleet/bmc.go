@@ -27,6 +27,10 @@ type BMCOrder struct {
 
 	IPMIOverLAN bool `json:"ipmi_over_lan,omitempty"` // controllers use it, so it must be switched on
 	Channel     int  `json:"channel,omitempty"`       // the LAN channel to set up; with 0 the agent chooses it
+
+	// A static IPv6 address takes the place of Address, Netmask and Gateway. Agents before format 14 ignore it.
+	Address6 netip.Prefix `json:"address6,omitzero"`
+	Gateway6 netip.Addr   `json:"gateway6,omitzero"`
 }
 
 // A BMCReport is what became of the BMCOrder of a boot.
@@ -35,6 +39,8 @@ type BMCReport struct {
 	Changed string   `json:"changed,omitempty"` // names of the settings that differed and were written
 	Failure string   `json:"failure,omitempty"` // why the last attempt failed
 	Channel int      `json:"channel,omitempty"` // the LAN channel that was set up
+
+	KnowsIPv6 bool `json:"knows_ipv6,omitempty"` // the agent applies BMCOrder.Address6; set after its first attempt
 }
 
 // A BMCState is how far a node is with its BMC. It is "" if the agent is of a release that configures no BMC.
