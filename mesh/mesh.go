@@ -22,6 +22,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 )
 
 // KeyLength is the length of a gossip key in bytes: AES-256.
@@ -84,7 +85,7 @@ func open(c Config, tune func(*memberlist.Config)) (*Mesh, error) {
 	if tune != nil {
 		tune(settings)
 	}
-	m.list, err = memberlist.Create(settings)
+	m.list, err = create(settings, c.Self.Address)
 	switch {
 	case err == nil:
 		return m, nil
@@ -93,6 +94,33 @@ func open(c Config, tune func(*memberlist.Config)) (*Mesh, error) {
 	default:
 		return nil, fmt.Errorf("open gossip port %s: %w", gossipAddress(c.Self), err)
 	}
+}
+
+// create is memberlist.Create for a member whose TCP connections come from its own address, as its datagrams do.
+func create(s *memberlist.Config, own netip.Addr) (*memberlist.Memberlist, error) {
+	source := hostaddr.Source(own)
+	if source == nil {
+		return memberlist.Create(s)
+	}
+	t, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
+		BindAddrs: []string{s.BindAddr}, BindPort: s.BindPort, Logger: s.Logger,
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.Transport = boundTransport{t, source}
+	return memberlist.Create(s)
+}
+
+// A boundTransport connects from one address.
+type boundTransport struct {
+	*memberlist.NetTransport
+	source net.Addr
+}
+
+// DialAddressTimeout implements memberlist.NodeAwareTransport.
+func (t boundTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
+	return (&net.Dialer{Timeout: timeout, LocalAddr: t.source}).Dial("tcp", a.Addr)
 }
 
 // settings returns memberlist's configuration. memberlist goes on to change it.

@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 )
 
 // ALPN is the protocol (RFC 7301) by which controllers select Raft on the control port.
@@ -99,7 +102,8 @@ func (s *Stream) Dial(address raft.ServerAddress, timeout time.Duration) (net.Co
 func (s *Stream) dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(s.ctx, timeout)
 	defer cancel()
-	d := tls.Dialer{Config: s.dialTLS}
+	own, _ := netip.ParseAddrPort(s.advertise.String())
+	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: hostaddr.Source(own.Addr())}, Config: s.dialTLS}
 	c, err := d.DialContext(ctx, "tcp", string(address))
 	if err != nil {
 		return nil, err

@@ -113,7 +113,7 @@ The whole backup is verified before anything is written. --dry-run stops there.`
 				}
 				return host.missingAddress(cmd, local)
 			}
-			address, err := parseIPv4("address", host.address)
+			address, err := parseAddress("address", host.address)
 			if err != nil {
 				return err
 			}

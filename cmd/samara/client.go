@@ -138,8 +138,11 @@ func withPort(what, server string) (string, error) {
 		}
 		return s, nil
 	}
+	if inside := strings.Trim(s, "[]"); s == "["+inside+"]" && strings.Contains(inside, ":") {
+		s = inside
+	}
 	if s == "" || net.ParseIP(s) == nil && fleet.CheckDomain(s) != nil {
-		return "", usagef("%s %q: want an address such as 10.1.0.1:7600", what, server)
+		return "", usagef("%s %q: want an address such as 10.1.0.1:7600 or [fd00:1::1]:7600", what, server)
 	}
 	return net.JoinHostPort(s, fmt.Sprint(fleet.DefaultPorts.Control)), nil
 }

@@ -39,7 +39,7 @@ if something could not be checked, otherwise 0. Warnings do not change it.`,
 				return usagef("doctor: it checks only this machine; run it on the controller, without --server and --context")
 			}
 			if address != "" {
-				if o.Address, err = parseIPv4("address", address); err != nil {
+				if o.Address, err = parseAddress("address", address); err != nil {
 					return err
 				}
 			}

@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -53,17 +54,17 @@ func (h *hostFlags) missingAddress(cmd *cobra.Command, local []netip.Prefix) err
 	return usagef("%s: --address is missing; want the IP address of this machine on the nodes' network; it has %s", cmd.Name(), joinPrefixes(local))
 }
 
-func parseIPv4(flag, s string) (netip.Addr, error) {
+func parseAddress(flag, s string) (netip.Addr, error) {
 	a, err := netip.ParseAddr(s)
-	if err != nil || !a.Is4() {
-		return netip.Addr{}, usagef("--%s %q: want an IPv4 address such as 10.1.0.11", flag, s)
+	if err != nil || a.Is4In6() || a.Zone() != "" {
+		return netip.Addr{}, usagef("--%s %q: want an IP address such as 10.1.0.11 or fd00:1::11", flag, s)
 	}
 	return a, nil
 }
 
 func joinPrefixes(local []netip.Prefix) string {
 	if len(local) == 0 {
-		return "no IPv4 address"
+		return "no IP address"
 	}
 	return strings.Join(mapSlice(local, netip.Prefix.String), ", ")
 }
@@ -81,10 +82,14 @@ command asks for missing settings. Then start the controller with "samara
 serve". A cluster needs three controllers to survive the loss of one: add two
 machines with "samara controller join".
 
-The controllers answer DNS for the nodes, unless port 53 is in use.`,
+The network is IPv4 or IPv6, as --subnet is. Machines boot over IPv6 only after
+a router advertisement: with --no-router the controllers send it, and otherwise
+your router must, with the managed flag. The controllers answer DNS for the
+nodes, unless port 53 is in use.`,
 		Example: `  samara init
   samara init --name hall3 --address 10.1.0.1 --subnet 10.1.0.0/16 --gateway 10.1.0.254 \
-      --domain hall3.internal --ssh-key /root/.ssh/id_ed25519.pub`,
+      --domain hall3.internal --ssh-key /root/.ssh/id_ed25519.pub
+  samara init --name hall3 --address fd00:1::1 --subnet fd00:1::/64 --no-router`,
 		Args:    cobra.NoArgs,
 		PreRunE: a.refuseContext,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -100,7 +105,7 @@ The controllers answer DNS for the nodes, unless port 53 is in use.`,
 				return fmt.Errorf("init: addresses of this machine: %w", err)
 			}
 			if a.isTerminal(cmd.InOrStdin()) {
-				if err := askForFlags(cmd, local); err != nil {
+				if err := a.askForFlags(cmd, local); err != nil {
 					return err
 				}
 			}
@@ -111,9 +116,9 @@ The controllers answer DNS for the nodes, unless port 53 is in use.`,
 			case host.address == "":
 				return host.missingAddress(cmd, local)
 			case subnet == "":
-				return usagef("init: --subnet is missing; want a prefix such as 10.1.0.0/16")
+				return usagef("init: --subnet is missing; want a prefix such as 10.1.0.0/16 or fd00:1::/64")
 			}
-			address, err := parseIPv4("address", host.address)
+			address, err := parseAddress("address", host.address)
 			if err != nil {
 				return err
 			}
@@ -138,7 +143,8 @@ The controllers answer DNS for the nodes, unless port 53 is in use.`,
 			}); err != nil {
 				return err
 			}
-			_, err = fmt.Fprint(cmd.ErrOrStderr(), dnsHint(noDNS), doctorHint(host.dir), startHint(host.dir),
+			_, err = fmt.Fprint(cmd.ErrOrStderr(), dnsHint(noDNS), a.routerHint(*n.Network, address),
+				doctorHint(host.dir), startHint(host.dir),
 				"For access from another machine, then create a user: samara user add USER --role admin\n")
 			return err
 		},
@@ -160,6 +166,16 @@ func dnsHint(reason error) string {
 	return fmt.Sprintf("DNS is off: %v. To switch it on later: samara cluster set --dns on\n", reason)
 }
 
+// routerHint tells what to do if a controller at own is on an IPv6 network that seems to have no router, although its
+// settings say so. It is "" otherwise.
+func (a *app) routerHint(n fleet.Network, own netip.Addr) string {
+	if !n.IsIPv6() || n.NoRouter || n.DHCP == fleet.DHCPOff || !n.Subnet.Contains(own) || a.seesRouter(own) {
+		return ""
+	}
+	return fmt.Sprintf("This machine sees no IPv6 router on %s, and machines cannot boot without router advertisements. "+
+		"If there is no router: samara network set %s --no-router\n", n.Subnet, n.Name)
+}
+
 // doctorHint tells how to check the machine of a new controller.
 func doctorHint(dir string) string {
 	if dir == defaultDir {
@@ -177,52 +193,41 @@ func startHint(dir string) string {
 }
 
 // askForFlags asks for the flags of init that are not given.
-func askForFlags(cmd *cobra.Command, local []netip.Prefix) error {
+func (a *app) askForFlags(cmd *cobra.Command, local []netip.Prefix) error {
 	p := newPrompt(cmd.InOrStdin(), cmd.ErrOrStderr())
 	if _, err := fmt.Fprintf(cmd.ErrOrStderr(), "This machine has %s.\n", joinPrefixes(local)); err != nil {
 		return err
 	}
-	address := ""
-	if len(local) == 1 { // of several, one may be on a network where a second DHCP server does harm
-		address = local[0].Addr().String()
-	}
-	isIPv4 := func(s string) error { _, err := parseIPv4("address", s); return err }
+	isAddress := func(s string) error { _, err := parseAddress("address", s); return err }
 	for _, q := range []struct {
-		flag, question, def string
-		check               func(string) error
+		flag, question string
+		check          func(string) error
 	}{
-		{"name", "Name of the cluster", "samara", func(s string) error { return fleet.CheckName("cluster", s) }},
-		{"address", "Address of this machine for nodes", address, isIPv4},
-		{"subnet", "Subnet that nodes boot on", "", func(s string) error { _, err := netip.ParsePrefix(s); return err }},
-		{"gateway", "Gateway of the nodes, or none", "none", func(s string) error {
+		{"name", "Name of the cluster", func(s string) error { return fleet.CheckName("cluster", s) }},
+		{"address", "Address of this machine for nodes", isAddress},
+		{"subnet", "Subnet that nodes boot on", func(s string) error { _, err := netip.ParsePrefix(s); return err }},
+		{"no-router", "Does a router send advertisements there, yes or no", oneOf("yes", "no")},
+		{"gateway", "Gateway of the nodes, or none", func(s string) error {
 			if s == "none" {
 				return nil
 			}
-			return isIPv4(s)
+			return isAddress(s)
 		}},
-		{"dhcp", "DHCP mode: full, proxy (next to another DHCP server) or off", string(fleet.DHCPFull), func(s string) error {
-			if !slices.Contains([]fleet.DHCPMode{fleet.DHCPFull, fleet.DHCPProxy, fleet.DHCPOff}, fleet.DHCPMode(s)) {
-				return usagef("%q: want full, proxy or off", s)
-			}
-			return nil
-		}},
+		{"dhcp", "DHCP mode: full, proxy (next to another DHCP server) or off", oneOf("full", "proxy", "off")},
 	} {
-		if cmd.Flags().Changed(q.flag) {
+		def, applies := a.defaultAnswer(cmd, q.flag, local)
+		if !applies || cmd.Flags().Changed(q.flag) {
 			continue
 		}
-		if q.flag == "subnet" {
-			if own, err := netip.ParseAddr(cmd.Flag("address").Value.String()); err == nil {
-				if at := slices.IndexFunc(local, func(p netip.Prefix) bool { return p.Contains(own) }); at >= 0 {
-					q.def = local[at].Masked().String()
-				}
-			}
-		}
-		if err := p.ask(cmd.Context(), q.question, q.def, func(s string) error {
+		if err := p.ask(cmd.Context(), q.question, def, func(s string) error {
 			if err := q.check(s); err != nil {
 				return err
 			}
-			if q.flag == "gateway" && s == "none" {
+			switch {
+			case q.flag == "gateway" && s == "none":
 				s = ""
+			case q.flag == "no-router":
+				s = strconv.FormatBool(s == "no")
 			}
 			return cmd.Flags().Set(q.flag, s)
 		}); err != nil {
@@ -230,6 +235,52 @@ func askForFlags(cmd *cobra.Command, local []netip.Prefix) error {
 		}
 	}
 	return nil
+}
+
+// oneOf returns a check that accepts only these answers.
+func oneOf(answers ...string) func(string) error {
+	return func(s string) error {
+		if last := len(answers) - 1; !slices.Contains(answers, s) {
+			return usagef("%q: want %s or %s", s, strings.Join(answers[:last], ", "), answers[last])
+		}
+		return nil
+	}
+}
+
+// defaultAnswer returns the answer that init proposes for a flag, given the flags so far. It returns false if the
+// question does not apply.
+func (a *app) defaultAnswer(cmd *cobra.Command, flag string, local []netip.Prefix) (answer string, applies bool) {
+	own, _ := netip.ParseAddr(cmd.Flag("address").Value.String())
+	subnet, _ := netip.ParsePrefix(cmd.Flag("subnet").Value.String())
+	switch flag {
+	case "name":
+		return "samara", true
+	case "address":
+		near := slices.DeleteFunc(slices.Clone(local), func(p netip.Prefix) bool { return !subnet.Contains(p.Addr()) })
+		if len(near) == 0 {
+			near = local
+		}
+		if len(near) == 1 { // of several, one may be on a network where a second DHCP server does harm
+			return near[0].Addr().String(), true
+		}
+	case "subnet":
+		if at := slices.IndexFunc(local, func(p netip.Prefix) bool { return p.Contains(own) && !p.IsSingleIP() }); at >= 0 {
+			return local[at].Masked().String(), true
+		}
+	case "no-router":
+		if !subnet.Addr().Is6() || cmd.Flag("gateway").Value.String() != "" {
+			return "", false
+		}
+		if !subnet.Contains(own) || a.seesRouter(own) {
+			return "yes", true
+		}
+		return "", true // a router may be silent for minutes, and only a person can tell that there is none
+	case "gateway":
+		return "none", cmd.Flag("no-router").Value.String() != "true"
+	case "dhcp":
+		return string(fleet.DHCPFull), true
+	}
+	return "", true
 }
 
 func newControllerJoin(a *app) *cobra.Command {
@@ -307,10 +358,11 @@ func (a *app) readJoinToken(cmd *cobra.Command, flag string) (string, error) {
 	return "", usagef("controller join: --token is missing; on a controller of the cluster: samara controller token")
 }
 
-// ownAddress returns --address, or this machine's only address in the network of another controller, or its only address.
+// ownAddress returns --address, or this machine's only address in the network of another controller, or its only
+// address of that family. A controller that is given by name counts as IPv4, unless this machine has only IPv6.
 func (h *hostFlags) ownAddress(a *app, cmd *cobra.Command, other string) (netip.Addr, error) {
 	if h.address != "" {
-		return parseIPv4("address", h.address)
+		return parseAddress("address", h.address)
 	}
 	local, err := a.addresses()
 	if err != nil {
@@ -320,6 +372,9 @@ func (h *hostFlags) ownAddress(a *app, cmd *cobra.Command, other string) (netip.
 	ip, _ := netip.ParseAddr(host) // the zero Addr, in no network, for a name
 	near := slices.DeleteFunc(slices.Clone(local), func(p netip.Prefix) bool { return !p.Contains(ip) })
 	if len(near) == 0 {
+		near = slices.DeleteFunc(slices.Clone(local), func(p netip.Prefix) bool { return p.Addr().Is6() != ip.Is6() })
+	}
+	if len(near) == 0 && !ip.IsValid() {
 		near = local
 	}
 	if len(near) != 1 {

@@ -73,8 +73,9 @@ func TestJoin(t *testing.T) {
 		"two addresses": {local: []string{"10.1.0.2/24", "10.2.0.2/24"}, args: []string{"10.3.0.1", "--token", "t"}, want: none, status: exitInvalid,
 			stderr: "samara: join: --address is missing; want the IP address of this machine on the nodes' network; it has 10.1.0.2/24, 10.2.0.2/24\n"},
 		"an address that is none": {args: []string{"10.1.0.1", "--token", "t", "--address", "head2"}, want: none, status: exitInvalid,
-			stderr: "samara: --address \"head2\": want an IPv4 address such as 10.1.0.11\n"},
-		"nobody's address": {args: []string{"no one", "--token", "t"}, want: none, status: exitInvalid, stderr: "samara: ADDRESS \"no one\": want an address such as 10.1.0.1:7600\n"},
+			stderr: "samara: --address \"head2\": want an IP address such as 10.1.0.11 or fd00:1::11\n"},
+		"nobody's address": {args: []string{"no one", "--token", "t"}, want: none, status: exitInvalid,
+			stderr: "samara: ADDRESS \"no one\": want an address such as 10.1.0.1:7600 or [fd00:1::1]:7600\n"},
 		"another server": {args: []string{"10.1.0.1", "--token", "t", "--server", "10.1.0.3"}, want: none, status: exitInvalid,
 			stderr: "samara: controller join: --server and --context have no effect; name the controller as ADDRESS\n"},
 		"nobody answers": {local: []string{"10.1.0.2/24"}, args: []string{"10.1.0.66", "--token", "lonely"}, want: none, status: exitFailed,
@@ -216,7 +217,9 @@ func TestInitAsksOnATerminal(t *testing.T) {
 	if diff := cmp.Diff(want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.Prefix) bool { return a == b })); diff != "" {
 		t.Errorf("init (-want +got):\n%s", diff)
 	}
-	for _, part := range []string{"This machine has 10.1.0.1/16.", "[10.1.0.1]:", `"elsewhere": want an IPv4 address`, "[10.1.0.0/16]:"} {
+	for _, part := range []string{
+		"This machine has 10.1.0.1/16.", "[10.1.0.1]:", `"elsewhere": want an IP address`, "[10.1.0.0/16]:",
+	} {
 		if !strings.Contains(said.String(), part) {
 			t.Errorf("the dialog lacks %q:\n%s", part, said.String())
 		}

@@ -9,7 +9,6 @@ import (
 	"io"
 	"maps"
 	"math"
-	"net"
 	"net/netip"
 	"os"
 	"os/signal"
@@ -30,6 +29,7 @@ import (
 	"github.com/samara-hpc/samara/internal/controller"
 	"github.com/samara-hpc/samara/internal/image/chroot"
 	"github.com/samara-hpc/samara/internal/lib/fips"
+	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -102,32 +102,34 @@ type environment struct {
 	hasAgents  bool                   // false after a plain go build
 	checkDNS   func(netip.Addr) error // returns why a controller at that address could not answer DNS
 	hostname   func() (string, error)
-	addresses  func() ([]netip.Prefix, error) // IPv4 addresses of this machine
+	addresses  func() ([]netip.Prefix, error) // see hostAddresses
+	seesRouter func(netip.Addr) bool          // see hostaddr.SeesRouter
 	isTerminal func(stream any) bool
 }
 
 // hostEnvironment returns the environment on a head node.
 func hostEnvironment() environment {
 	return environment{
-		version:   version,
-		socket:    cmp.Or(os.Getenv("SAMARA_SOCKET"), "/run/samara/samara.sock"),
-		hasSocket: os.Getenv("SAMARA_SOCKET") != "",
-		context:   os.Getenv("SAMARA_CONTEXT"),
-		failEmpty: !slices.Contains([]string{"", "0", "false"}, os.Getenv("SAMARA_FAIL_EMPTY")),
-		contexts:  contextsPath(),
-		joinToken: os.Getenv("SAMARA_JOIN_TOKEN"),
-		notify:    os.Getenv("NOTIFY_SOCKET"),
-		editor:    cmp.Or(os.Getenv("VISUAL"), os.Getenv("EDITOR"), "vi"),
-		init:      controller.Init,
-		join:      controller.Join,
-		restore:   controller.Restore,
-		recover:   controller.Recover,
-		serve:     controller.Serve,
-		agent:     func(arch string) (initramfs.Programs, error) { return readAgent(agents, arch) },
-		hasAgents: hasAgents(agents),
-		checkDNS:  controller.CheckDNSPort,
-		hostname:  os.Hostname,
-		addresses: hostAddresses,
+		version:    version,
+		socket:     cmp.Or(os.Getenv("SAMARA_SOCKET"), "/run/samara/samara.sock"),
+		hasSocket:  os.Getenv("SAMARA_SOCKET") != "",
+		context:    os.Getenv("SAMARA_CONTEXT"),
+		failEmpty:  !slices.Contains([]string{"", "0", "false"}, os.Getenv("SAMARA_FAIL_EMPTY")),
+		contexts:   contextsPath(),
+		joinToken:  os.Getenv("SAMARA_JOIN_TOKEN"),
+		notify:     os.Getenv("NOTIFY_SOCKET"),
+		editor:     cmp.Or(os.Getenv("VISUAL"), os.Getenv("EDITOR"), "vi"),
+		init:       controller.Init,
+		join:       controller.Join,
+		restore:    controller.Restore,
+		recover:    controller.Recover,
+		serve:      controller.Serve,
+		agent:      func(arch string) (initramfs.Programs, error) { return readAgent(agents, arch) },
+		hasAgents:  hasAgents(agents),
+		checkDNS:   controller.CheckDNSPort,
+		hostname:   os.Hostname,
+		addresses:  hostAddresses,
+		seesRouter: hostaddr.SeesRouter,
 		isTerminal: func(stream any) bool {
 			f, ok := stream.(*os.File)
 			return ok && term.IsTerminal(int(f.Fd()))
@@ -135,20 +137,10 @@ func hostEnvironment() environment {
 	}
 }
 
-// hostAddresses returns this machine's IPv4 addresses, except loopback and link-local ones.
+// hostAddresses returns the addresses of this machine that a controller can have.
 func hostAddresses() ([]netip.Prefix, error) {
-	addrs, err := net.InterfaceAddrs()
-	if err != nil {
-		return nil, err
-	}
-	var out []netip.Prefix
-	for _, a := range addrs {
-		p, err := netip.ParsePrefix(a.String())
-		if err == nil && p.Addr().Is4() && !p.Addr().IsLoopback() && !p.Addr().IsLinkLocalUnicast() {
-			out = append(out, p)
-		}
-	}
-	return out, nil
+	all, err := hostaddr.All()
+	return mapSlice(hostaddr.Stable(all), func(a hostaddr.Address) netip.Prefix { return a.Prefix }), err
 }
 
 // run executes a command line and returns the exit status.

@@ -306,7 +306,7 @@ func (s *Server) checkNode(r *Request, on route) error {
 // warnOfEarlierNode records that the sender of r, which has the certificate of an earlier node of n's name, must boot
 // again. Unless it has an address of n, it is another machine and nothing is wrong with n.
 func (s *Server) warnOfEarlierNode(r *Request, n fleet.Node) {
-	isSender := func(i fleet.Interface) bool { return i.IP.IsValid() && i.IP == r.Remote().Addr() }
+	isSender := func(i fleet.Interface) bool { return i.HasAddress(r.Remote().Addr()) }
 	at := slices.IndexFunc(n.Interfaces, func(i fleet.Interface) bool { return i.MAC != fleet.MAC{} })
 	if at >= 0 && slices.ContainsFunc(n.Interfaces, isSender) {
 		reason := "node " + n.Name + " was deleted and added again since its machine booted, so its reports are refused"

@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
@@ -113,8 +115,12 @@ const (
 
 // NewPeerClient returns a client for the other controllers. Their certificates must be of an authority that has one of the pins, and
 // pass verify, which may be nil. The client shows its own.
-func NewPeerClient(pins func() []string, certificate func() (*tls.Certificate, error), verify func(address string, c *x509.Certificate) error) *PeerClient {
-	config := client.Config{Pins: pins, Certificate: certificate, Verify: verify}
+// from is this controller's address, for which the others reserve places at their control port.
+func NewPeerClient(
+	from netip.Addr, pins func() []string, certificate func() (*tls.Certificate, error),
+	verify func(address string, c *x509.Certificate) error,
+) *PeerClient {
+	config := client.Config{From: hostaddr.Source(from), Pins: pins, Certificate: certificate, Verify: verify}
 	streams := client.New(config)
 	config.MaxConns = peerConns
 	return &PeerClient{calls: client.New(config), streams: streams, blobs: client.New(config)}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
@@ -72,7 +73,8 @@ func TestPeersGiveBackReasons(t *testing.T) {
 
 func TestAPeerMustBeWhoItIsTakenFor(t *testing.T) {
 	rig := newRig(t)
-	c := NewPeerClient(identity.Pinned(rig.pin), certificateOf(rig.issue(t, rig.authority, identity.Subject{Role: identity.RoleController, Name: "head"})),
+	c := NewPeerClient(netip.Addr{}, identity.Pinned(rig.pin),
+		certificateOf(rig.issue(t, rig.authority, identity.Subject{Role: identity.RoleController, Name: "head"})),
 		func(address string, c *x509.Certificate) error {
 			if who, err := identity.CertSubject(c); err != nil || who.Name != "head" || address != rig.address {
 				t.Errorf("verify the certificate of %s at %s, %v", who, address, err)

@@ -443,7 +443,7 @@ func TestAControllerThatWasRemovedIsNobody(t *testing.T) {
 		propose(t, rig.memory, fleet.AddJoinToken{Token: token}, fleet.JoinController{Token: id, Proof: token.Hash, Controller: ctl})
 	}
 	join("t1", key)
-	c := NewPeerClient(identity.Pinned(rig.pin), certificateOf(pair), nil)
+	c := NewPeerClient(netip.Addr{}, identity.Pinned(rig.pin), certificateOf(pair), nil)
 	t.Cleanup(c.Close)
 	if _, err := c.Heartbeat(t.Context(), rig.address); err != nil {
 		t.Fatalf("Heartbeat of a controller: %v", err)

@@ -25,7 +25,7 @@ func (s *Server) renamesOf(r *Request, state fleet.State) []difference.Rename {
 // isOtherMachine reports whether the sender of r is the machine of another node than n, although its certificate fits
 // n. That is so after a swap of names that renamesOf cannot follow.
 func (s *Server) isOtherMachine(r *Request, state fleet.State, n fleet.Node) bool {
-	if slices.ContainsFunc(n.Interfaces, func(i fleet.Interface) bool { return i.IP == r.Remote().Addr() }) {
+	if slices.ContainsFunc(n.Interfaces, func(i fleet.Interface) bool { return i.HasAddress(r.Remote().Addr()) }) {
 		return false
 	}
 	mac, known := s.Journal.MACOfBoot(n.Name, r.Boot.ID)

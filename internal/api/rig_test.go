@@ -474,7 +474,8 @@ func (r *rig) note(t testing.TB, who identity.Subject, pair *tls.Certificate) {
 // peer returns a client as another controller has it.
 func (r *rig) peer(t testing.TB) *PeerClient {
 	t.Helper()
-	c := NewPeerClient(identity.Pinned(r.pin), certificateOf(r.issue(t, r.authority, identity.Subject{Role: identity.RoleController, Name: "head"})), nil)
+	c := NewPeerClient(netip.Addr{}, identity.Pinned(r.pin),
+		certificateOf(r.issue(t, r.authority, identity.Subject{Role: identity.RoleController, Name: "head"})), nil)
 	t.Cleanup(c.Close)
 	return c
 }

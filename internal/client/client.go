@@ -27,6 +27,7 @@ type Config struct {
 	Pins      func() []string // of the CAs that are accepted now; see identity.Pin
 
 	Dial        func(ctx context.Context, network, address string) (net.Conn, error) // nil is net.Dialer
+	From        net.Addr                                                             // its LocalAddr, if Dial is nil
 	Certificate func() (*tls.Certificate, error)                                     // to show to controllers; nil shows none
 	Verify      func(address string, c *x509.Certificate) error                      // checks a controller's certificate further; may be nil
 	Now         func() time.Time                                                     // by which certificates are judged; nil is time.Now
@@ -54,7 +55,7 @@ func New(c Config) *Client {
 		c.Stagger = 5 * time.Second
 	}
 	if c.Dial == nil {
-		c.Dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second}).DialContext
+		c.Dial = (&net.Dialer{Timeout: dialTimeout, KeepAlive: 30 * time.Second, LocalAddr: c.From}).DialContext
 	}
 	if c.Socket != "" {
 		c.Addresses = []string{c.Socket}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/sealing"
 	"github.com/samara-hpc/samara/raftstore"
@@ -176,11 +177,8 @@ func (d dir) firstEntry(ctx context.Context, o InitOptions, first fleet.Entry) (
 	ctx, cancel := context.WithTimeout(ctx, initTimeout)
 	defer cancel()
 	// The group has no other members yet: the transport is not used.
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return err
-	}
 	advertised := net.TCPAddrFromAddrPort(netip.AddrPortFrom(o.Address, o.Ports.Control))
+	l := newMuxListener(advertised)
 	store, err := raftstore.Open(raftstore.Config{
 		Dir: d.path("raft"), ID: o.ID, Address: controlAddress(o.Address, o.Ports),
 		Stream: func() *raftstore.Stream {
@@ -280,11 +278,18 @@ func Join(ctx context.Context, o JoinOptions) (Joined, error) {
 	return Joined{Cluster: answer.Cluster, ID: o.ID, Address: o.OwnAddress}, nil
 }
 
-// ownAddress returns an error if a is not an address of this machine.
+// ownAddress returns an error if a is not an address of this machine, or one that will expire.
 func ownAddress(a netip.Addr) error {
-	l, err := net.Listen("tcp4", netip.AddrPortFrom(a, 0).String())
+	switch own, _ := hostaddr.Find(a); {
+	case own.IsTemporary():
+		return fmt.Errorf("%w address %s: it is temporary, and will expire; use a static one", fleet.ErrInvalid, a)
+	case own.IsTentative():
+		return nil
+	}
+	l, err := net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
 	if err != nil {
-		return fmt.Errorf("%w address %s: it is not one of this machine's (ip -4 address shows them): %w", fleet.ErrInvalid, a, err)
+		return fmt.Errorf("%w address %s: it is not one of this machine's (ip address shows them): %w",
+			fleet.ErrInvalid, a, err)
 	}
 	return l.Close()
 }
@@ -294,7 +299,7 @@ func controlPortOf(address string) string {
 	if _, _, err := net.SplitHostPort(address); err == nil {
 		return address
 	}
-	return net.JoinHostPort(address, fmt.Sprint(fleet.DefaultPorts.Control))
+	return net.JoinHostPort(strings.Trim(address, "[]"), fmt.Sprint(fleet.DefaultPorts.Control))
 }
 
 // errExists returns an error that names the controller in d.

@@ -131,7 +131,7 @@ func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 	n := &peers{
 		self:   self{ID: "head2", Address: two[1].Address, Ports: two[1].Ports},
 		state:  func() fleet.State { return state },
-		client: api.NewPeerClient(identity.Pinned(pin), show, nil),
+		client: api.NewPeerClient(netip.Addr{}, identity.Pinned(pin), show, nil),
 		merge:  func(o api.Observations, _ string) { told <- o },
 		gossip: func() []mesh.Member { return []mesh.Member{{ID: "head1", Alive: true, Leads: true}} },
 		logger: slog.New(slog.DiscardHandler),

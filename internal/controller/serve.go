@@ -18,7 +18,9 @@ import (
 	"github.com/samara-hpc/samara/initramfs"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/image/blob"
+	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/raftstore"
 )
 
@@ -57,6 +59,9 @@ func Serve(ctx context.Context, c Config) (err error) {
 	if err := d.refusePrerelease(me); err != nil {
 		return err
 	}
+	if waitForAddress(ctx, me.Address, c); ctx.Err() != nil {
+		return nil
+	}
 	k, err := openCore(d, me, c)
 	if err != nil {
 		return err
@@ -67,6 +72,22 @@ func Serve(ctx context.Context, c Config) (err error) {
 		{"state", k.store.Run}, // hands leadership over through the port
 		{"services", k.serve},
 	})
+}
+
+// waitForAddress waits while the controller's IPv6 address is tentative, or until ctx ends. On a link without a carrier
+// that has no end, so the service manager is not kept waiting.
+func waitForAddress(ctx context.Context, a netip.Addr, c Config) {
+	isTentative := func() bool { own, _ := hostaddr.Find(a); return own.IsTentative() }
+	if !isTentative() {
+		return
+	}
+	c.Logger.Info("waiting for duplicate address detection, which needs a link with a carrier", "address", a)
+	defer time.AfterFunc(startTimeout, c.Started).Stop()
+	for isTentative() {
+		if retry.Sleep(ctx, 100*time.Millisecond) != nil {
+			return
+		}
+	}
 }
 
 // A core is the part of a controller that works before the replica has the cluster's state.
@@ -128,7 +149,7 @@ func openCore(d dir, me self, c Config) (*core, error) {
 		return client.Port() < fleet.FirstUserPort || isController(replica.Load(), client.Addr())
 	}, c.Logger)
 	k.verify = verifyPeer(&replica)
-	k.peer = &raftPeer{api.NewPeerClient(k.pins, d.certificate, k.verify)}
+	k.peer = &raftPeer{api.NewPeerClient(me.Address, k.pins, d.certificate, k.verify)}
 	k.store, err = raftstore.Open(raftstore.Config{
 		Dir: d.path("raft"), ID: me.ID, Address: controlAddress(me.Address, me.Ports), Peer: k.peer, Logger: c.Logger,
 		Stream: func() *raftstore.Stream {
@@ -163,12 +184,17 @@ func isController(replica *raftstore.Store, a netip.Addr) bool {
 
 // listenControl opens the control port at an address.
 func listenControl(a netip.Addr, ports fleet.Ports) (net.Listener, error) {
-	l, err := net.Listen("tcp4", controlAddress(a, ports))
+	l, err := net.Listen("tcp", controlAddress(a, ports))
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return nil, fmt.Errorf("control port %d is in use: stop the program that holds it (ss -ltnp names it): %w", ports.Control, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return nil, fmt.Errorf("control port: %s is not an address of this machine (ip -4 address shows those it has): %w", a, err)
+		if own, _ := hostaddr.Find(a); own.IsDuplicate() {
+			return nil, fmt.Errorf("control port: another machine on the link has %s too (ip address shows dadfailed); "+
+				"remove it there, then add it here again: %w", a, err)
+		}
+		return nil, fmt.Errorf("control port: %s is not an address of this machine (ip address shows those it has): %w",
+			a, err)
 	case err != nil:
 		return nil, fmt.Errorf("control port: %w", err)
 	}

@@ -275,6 +275,15 @@ func (s *services) openBoot(fleet.Cluster) (err error) {
 	return nil
 }
 
+// addressFor is an agentreport.Source.
+func (s *services) addressFor(node netip.Addr) netip.Addr {
+	network, known := s.state().NetworkOf(node)
+	if me, ok := s.addresses.To(s.me, network); known && ok {
+		return me.Address
+	}
+	return netip.Addr{}
+}
+
 // openOverlays creates what renders, changes and checks the files of nodes.
 func (s *services) openOverlays(fleet.Cluster) error {
 	s.overlays = overlays.New(overlays.Config{
@@ -285,6 +294,7 @@ func (s *services) openOverlays(fleet.Cluster) error {
 		Events:    s.events,
 		SealKey:   s.dir.sealKey,
 		Addresses: s.addresses.Addresses,
+		Source:    s.addressFor,
 		Live:      s.peers.live,
 		Client:    s.peer.PeerClient,
 		Program:   s.Program,
@@ -313,6 +323,7 @@ func (s *services) openLogs(fleet.Cluster) error {
 // openMachines creates what acts on the machines of nodes.
 func (s *services) openMachines(fleet.Cluster) error {
 	power := machines.NewPower(s.state, s.journal, s.events, s.boot.LoaderURL)
+	power.Source = s.addressFor
 	s.handle(power.Register)
 	s.run("firmware", power.Run)
 	waves := &machines.WaveRecorder{Journal: s.journal}
@@ -409,7 +420,7 @@ func (s *services) openMonitor(fleet.Cluster) error {
 	s.run("notifications", s.notifier.Run)
 	prober := liveness.New(s.journal, time.Now, rand.Uint64())
 	s.run("probes of nodes", func(ctx context.Context) error {
-		return prober.Run(ctx, s.state, s.me.ID, s.health.isCutOff)
+		return prober.Run(ctx, s.state, s.me.ID, s.addressFor, s.health.isCutOff)
 	})
 	s.run("problems", func(ctx context.Context) error { return s.api.Monitor(ctx, s.events) })
 	return nil

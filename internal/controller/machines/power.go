@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"time"
 
@@ -31,8 +30,8 @@ type Environment struct {
 }
 
 // wakeByUDP is the real Environment.Wake.
-func wakeByUDP(state fleet.State, boots []fleet.Boot, w fleet.WakeUp) error {
-	conn, err := net.ListenUDP("udp4", nil)
+func (m *Power) wakeByUDP(state fleet.State, boots []fleet.Boot, w fleet.WakeUp) error {
+	conn, err := agentreport.OpenSocket(m.Source)
 	if err != nil {
 		return fmt.Errorf("reach nodes: %w", err)
 	}
@@ -45,6 +44,8 @@ func wakeByUDP(state fleet.State, boots []fleet.Boot, w fleet.WakeUp) error {
 
 // Power switches the machines of nodes on and off, and reboots nodes.
 type Power struct {
+	Source agentreport.Source // of wake-ups
+
 	env        Environment
 	state      func() fleet.State
 	journal    *observe.Journal
@@ -69,7 +70,7 @@ func NewPower(
 		loaderURL:  loaderURL,
 		switchedOn: make(chan switchedOn, 1024),
 	}
-	m.SetEnvironment(Environment{Now: time.Now, Sleep: retry.Sleep, Wake: wakeByUDP, Switch: m.switches.Do})
+	m.SetEnvironment(Environment{Now: time.Now, Sleep: retry.Sleep, Wake: m.wakeByUDP, Switch: m.switches.Do})
 	m.switches.Started, m.switches.Stopping, m.switches.Finished = m.Started, m.Stopping, m.Finished
 	return m
 }

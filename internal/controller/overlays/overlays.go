@@ -33,6 +33,7 @@ type Config struct {
 	SealKey   func() ([]byte, error)
 	Addresses func(controller string) fleet.Addresses // see netboot.AddressTable.Addresses
 	Live      func() []fleet.Controller               // returns the controllers that are alive, this one first
+	Source    agentreport.Source                      // of wake-ups
 	Client    *api.PeerClient
 	Program   string // path of the program that renders overlays
 	Logger    *slog.Logger

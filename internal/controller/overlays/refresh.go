@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"maps"
-	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -169,7 +168,7 @@ func (i *inspector) diff(ctx context.Context, r api.DiffRequest, progress func(a
 
 // run carries out an inspection. It makes nodes report at once, and the response to their report asks for it.
 func (i *inspector) run(ctx context.Context, job *inspection, nodes []string, progress func(api.Progress)) error {
-	conn, err := net.ListenUDP("udp4", nil)
+	conn, err := agentreport.OpenSocket(i.Source)
 	if err != nil {
 		return fmt.Errorf("wake up nodes: %w", err)
 	}

@@ -6,7 +6,6 @@ package agentreport
 import (
 	"cmp"
 	"crypto/x509"
-	"net"
 	"net/netip"
 	"slices"
 	"time"
@@ -113,9 +112,9 @@ func newUndrain(state fleet.State, b fleet.Boot) *string {
 }
 
 // Wake asks the agent of a boot for a report or a reboot. The datagram may be lost.
-func Wake(conn *net.UDPConn, state fleet.State, b fleet.Boot, w fleet.WakeUp) {
+func Wake(conn *Socket, state fleet.State, b fleet.Boot, w fleet.WakeUp) {
 	if to, datagram := WakeUp(state, b, w, time.Now()); to.IsValid() {
-		_, _ = conn.WriteToUDPAddrPort(datagram, to)
+		conn.Send(datagram, to)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/agentreport"
 )
 
 // probesPerSocket is how many probes of one step share a socket. A probe for a dead node stays in the socket's buffer
@@ -17,8 +18,10 @@ import (
 const probesPerSocket = 32
 
 // Run takes a step at every StepInterval and sends its probes, until ctx ends. isCutOff gives the argument of Step.
-func (p *Prober) Run(ctx context.Context, state func() fleet.State, self string, isCutOff func() bool) error {
-	var sockets []*net.UDPConn
+func (p *Prober) Run(
+	ctx context.Context, state func() fleet.State, self string, source agentreport.Source, isCutOff func() bool,
+) error {
+	var sockets []*agentreport.Socket
 	var receiving sync.WaitGroup
 	defer func() {
 		for _, conn := range sockets {
@@ -30,7 +33,7 @@ func (p *Prober) Run(ctx context.Context, state func() fleet.State, self string,
 		for i, probe := range p.Step(state(), self, isCutOff()) {
 			at := i / probesPerSocket
 			if at == len(sockets) {
-				if conn, err := net.ListenUDP("udp4", nil); err == nil {
+				if conn, err := agentreport.OpenSocket(source); err == nil {
 					sockets = append(sockets, conn)
 					receiving.Go(func() { p.receiveFrom(conn) })
 				}
@@ -40,14 +43,14 @@ func (p *Prober) Run(ctx context.Context, state func() fleet.State, self string,
 			}
 			conn := sockets[at%len(sockets)]
 			_ = conn.SetWriteDeadline(time.Now().Add(StepInterval))
-			_, _ = conn.WriteToUDPAddrPort(probe.Datagram, probe.To) // such as no route: a probe without an answer
+			conn.Send(probe.Datagram, probe.To) // without a route, it is a probe without an answer
 		}
 	}
 	return nil
 }
 
 // receiveFrom receives answers until the socket is closed.
-func (p *Prober) receiveFrom(conn *net.UDPConn) {
+func (p *Prober) receiveFrom(conn *agentreport.Socket) {
 	for buffer := make([]byte, 64); ; {
 		n, err := conn.Read(buffer)
 		if errors.Is(err, net.ErrClosed) {

@@ -114,7 +114,8 @@ func (g *growth) taken(t *testing.T) {
 			g.second.joining(g.first, token, "--id", "head1")...)
 		g.second.refused(t, 2, []string{"address 10.77.0.2", "already exists", "node n1 has it"}, g.second.joining(g.first, token)...)
 		g.second.refused(t, 2, []string{"10.77.0.99", "not one of this machine's"}, g.second.joining(g.first, token, "--address", "10.77.0.99")...)
-		g.second.refused(t, 2, []string{"--address", "want an IPv4 address"}, g.second.joining(g.first, token, "--address", "head2")...)
+		g.second.refused(t, 2, []string{"--address", "want an IP address"},
+			g.second.joining(g.first, token, "--address", "head2")...)
 		g.second.refused(t, 2, []string{"controller", "Head 2"}, g.second.joining(g.first, token, "--id", "Head 2")...)
 	})
 	sibling := g.first.replacement("sibling")
