@@ -4,9 +4,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/hex"
 	"net/netip"
-	"slices"
 	"time"
 )
 
@@ -420,44 +418,4 @@ func ReadWakeUp(key, b []byte, last *uint64) WakeUp {
 	}
 	*last = at
 	return w
-}
-
-// An Allowlist is the addresses that may join a cluster's swarms: those of its nodes and controllers.
-type Allowlist struct {
-	ID     string         `json:"id"`               // a hash of the ranges
-	Ranges []AddressRange `json:"ranges,omitempty"` // ascending, with gaps between them
-}
-
-// An AddressRange is the addresses from First to Last, both included.
-type AddressRange struct {
-	First netip.Addr `json:"first"`
-	Last  netip.Addr `json:"last"`
-}
-
-// NewAllowlist returns the allowlist of addresses in any order.
-func NewAllowlist(addresses []netip.Addr) Allowlist {
-	sorted := slices.Clone(addresses)
-	slices.SortFunc(sorted, netip.Addr.Compare)
-	var r Allowlist
-	for _, a := range sorted {
-		if n := len(r.Ranges); n > 0 && (a == r.Ranges[n-1].Last || a == r.Ranges[n-1].Last.Next()) {
-			r.Ranges[n-1].Last = a
-			continue
-		}
-		r.Ranges = append(r.Ranges, AddressRange{a, a})
-	}
-	sum := sha256.New()
-	for _, g := range r.Ranges {
-		sum.Write(g.First.AsSlice())
-		sum.Write(g.Last.AsSlice())
-	}
-	r.ID = hex.EncodeToString(sum.Sum(nil)[:8])
-	return r
-}
-
-// Contains reports whether a is allowed.
-func (r Allowlist) Contains(a netip.Addr) bool {
-	a = a.Unmap()
-	i, exact := slices.BinarySearchFunc(r.Ranges, a, func(g AddressRange, a netip.Addr) int { return g.First.Compare(a) })
-	return exact || i > 0 && a.Compare(r.Ranges[i-1].Last) <= 0
 }

@@ -42,8 +42,8 @@ var (
 
 // A Config configures a Client.
 type Config struct {
-	// Listen is the IPv4 address and TCP port for peers. Outgoing connections use this address too, unless it is
-	// 0.0.0.0. Port 0 takes any free port, which Client.Addr returns.
+	// Listen is the address and TCP port for peers, which must be of the same address family. Outgoing connections use
+	// this address too, unless it is 0.0.0.0 or ::. Port 0 takes any free port, which Client.Addr returns.
 	Listen netip.AddrPort
 	// Origins are the controllers' addresses. Progress counts their bytes apart. SetOrigins replaces them.
 	Origins []netip.Addr
@@ -66,7 +66,8 @@ type Config struct {
 // A Client downloads blobs from peers and seeds them. Its methods are safe for concurrent use.
 type Client struct {
 	logger        *slog.Logger
-	listener      *listener // nil if DialOnly
+	listener      *listener  // nil if DialOnly
+	own           netip.Addr // of Config.Listen
 	allow         func(netip.Addr) bool
 	files         map[string]*io.SectionReader
 	client        *torrent.Client
@@ -93,8 +94,8 @@ func Open(c Config) (*Client, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if !c.Listen.Addr().Is4() {
-		return nil, fmt.Errorf("swarm address %s: only IPv4 is supported: choose an IPv4 address, or 0.0.0.0 for all", c.Listen)
+	if err := checkListen(c.Listen); err != nil {
+		return nil, err
 	}
 	if c.MaxPeers <= 0 {
 		c.MaxPeers = defaultMaxPeers
@@ -104,6 +105,7 @@ func Open(c Config) (*Client, error) {
 	}
 	cl := &Client{
 		logger:    c.Logger,
+		own:       c.Listen.Addr(),
 		maxPeers:  c.MaxPeers,
 		allow:     c.Allow,
 		files:     c.Files,

@@ -122,18 +122,30 @@ func (d dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if a := to.Addr().Unmap(); !d.client.allow(a) || d.client.ignores(a) {
 		return nil, fmt.Errorf("connecting to peer %s: address is not allowed, banned, or ignored after a stall", to)
 	}
-	conn, err := d.DialContext(ctx, d.DialerNetwork(), addr)
+	conn, err := d.DialContext(ctx, d.DialerNetwork(), to.String())
 	if err != nil {
 		return nil, err
 	}
 	return newPeerConn(d.client, conn.(*net.TCPConn), nil, nil), nil
 }
 
-func (d dialer) DialerNetwork() string { return "tcp4" }
+func (d dialer) DialerNetwork() string { return "tcp" }
+
+// checkListen returns why an address cannot be that of a client or a server.
+func checkListen(addr netip.AddrPort) error {
+	if a := addr.Addr(); !a.IsValid() || a.Is4In6() || a.Zone() != "" {
+		return fmt.Errorf("swarm address %s: choose an IPv4 address, or an IPv6 address without a zone", addr)
+	}
+	return nil
+}
 
 func openPort(addr netip.AddrPort) (net.Listener, error) {
 	lc := net.ListenConfig{Control: socketOptions, KeepAlive: -1}
-	l, err := lc.Listen(context.Background(), "tcp4", addr.String())
+	network := "tcp4" // with "tcp", 0.0.0.0 and :: would each accept both families
+	if addr.Addr().Is6() {
+		network = "tcp6"
+	}
+	l, err := lc.Listen(context.Background(), network, addr.String())
 	switch {
 	case err == nil:
 		return l, nil

@@ -141,7 +141,8 @@ func (d *Download) AddPeers(peers []netip.AddrPort) {
 	var add, last []torrent.PeerInfo
 	for _, p := range peers[:min(len(peers), MaxPeersPerCall)] {
 		p = netip.AddrPortFrom(p.Addr().Unmap(), p.Port())
-		if !p.Addr().Is4() || p.Port() == 0 || p == self || connected[p] || !d.client.allow(p.Addr()) {
+		reachable := p.Addr().BitLen() == d.client.own.BitLen() && p.Port() != 0
+		if !reachable || p == self || connected[p] || !d.client.allow(p.Addr()) {
 			continue
 		}
 		// The library bans an untrusted peer for one corrupt piece. A controller is trusted, since the network may have

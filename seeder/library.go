@@ -40,7 +40,6 @@ func (c *Client) torrentConfig() *torrent.ClientConfig {
 	l.PeriodicallyAnnounceTorrentsToDht = false
 	l.DisablePEX = true
 	l.DisableUTP = true
-	l.DisableIPv6 = true
 	l.DisableWebtorrent = true
 	l.DisableWebseeds = true
 	l.NoDefaultPortForwarding = true

@@ -3,6 +3,7 @@ package seeder
 import (
 	"fmt"
 	"maps"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -111,16 +112,17 @@ func (c *Client) disconnect(p *torrent.PeerConn, reason string) {
 }
 
 // A peerAddr is the address of a peer as the library gets it. The library hashes every block that comes from an address
-// which netip can parse, for bans that ban.go decides without that cost. So the IP address is written in brackets,
-// which only package net accepts for IPv4.
+// which netip can parse, for bans that ban.go decides without that cost. So the port is written with a plus sign,
+// which netip refuses, and which the library accepts where it needs the address.
 type peerAddr struct{ netip.AddrPort }
 
 func (a peerAddr) Network() string { return "tcp" }
-func (a peerAddr) String() string  { return fmt.Sprintf("[%s]:%d", a.Addr(), a.Port()) }
+func (a peerAddr) String() string  { return fmt.Sprintf("[%s]:+%d", a.Addr(), a.Port()) }
 
 // parsePeerAddr is the inverse of peerAddr.String.
 func parsePeerAddr(text string) (netip.AddrPort, error) {
-	return netip.ParseAddrPort(strings.Replace(strings.TrimPrefix(text, "["), "]", "", 1))
+	host, port, _ := strings.Cut(strings.TrimPrefix(text, "["), "]:+")
+	return netip.ParseAddrPort(net.JoinHostPort(host, port))
 }
 
 func addrOf(p *torrent.Peer) netip.AddrPort {

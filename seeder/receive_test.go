@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strconv"
 	"sync"
 	"testing"
 
@@ -131,16 +132,19 @@ func TestOfTwoSendersOnlyTheWrongOneIsBanned(t *testing.T) {
 }
 
 func TestTheLibraryFindsTheHostOfAnAddressThatNetipRefuses(t *testing.T) {
-	want := netip.MustParseAddrPort("10.0.0.7:7602")
-	text := peerAddr{want}.String()
-	if _, err := netip.ParseAddrPort(text); err == nil {
-		t.Errorf("netip parses %s, so the library hashes every block", text)
-	}
-	if host, port, err := net.SplitHostPort(text); host != "10.0.0.7" || port != "7602" {
-		t.Errorf("package net splits %s into %q and %q (error %v)", text, host, port, err)
-	}
-	if got, err := parsePeerAddr(text); got != want {
-		t.Errorf("%s: got %s (error %v), want %s", text, got, err, want)
+	for _, address := range []string{"10.0.0.7", "fd00::7"} {
+		want := netip.AddrPortFrom(netip.MustParseAddr(address), 7602)
+		text := peerAddr{want}.String()
+		if _, err := netip.ParseAddrPort(text); err == nil {
+			t.Errorf("netip parses %s, so the library hashes every block", text)
+		}
+		host, port, err := net.SplitHostPort(text)
+		if number, _ := strconv.ParseInt(port, 10, 0); host != address || number != 7602 {
+			t.Errorf("package net splits %s into %q and %q (error %v)", text, host, port, err)
+		}
+		if got, err := parsePeerAddr(text); got != want {
+			t.Errorf("%s: got %s (error %v), want %s", text, got, err, want)
+		}
 	}
 }
 

@@ -25,7 +25,7 @@ const defaultServerPeers = 512
 
 // A ServerConfig configures a Server. Its functions are called for every connection and must not block.
 type ServerConfig struct {
-	// Listen is the IPv4 address and TCP port for peers. Port 0 takes any free port, which Server.Addr returns.
+	// Listen is the address and TCP port for peers. Port 0 takes any free port, which Server.Addr returns.
 	Listen netip.AddrPort
 	// Allow reports whether an address may download; nil allows all.
 	Allow func(netip.Addr) bool
@@ -82,8 +82,8 @@ func OpenServer(c ServerConfig) (*Server, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if !c.Listen.Addr().Is4() {
-		return nil, fmt.Errorf("swarm address %s: only IPv4 is supported: choose an IPv4 address, or 0.0.0.0 for all", c.Listen)
+	if err := checkListen(c.Listen); err != nil {
+		return nil, err
 	}
 	if c.MaxPeers <= 0 {
 		c.MaxPeers = defaultServerPeers
@@ -129,7 +129,7 @@ func (s *Server) Run(ctx context.Context) error {
 	return err
 }
 
-// Listen opens a port at another address. run serves it until ctx ends and all its connections are closed.
+// Listen opens a port at another address, of either family. run serves it until ctx ends and all its connections are closed.
 func (s *Server) Listen(at netip.AddrPort) (run func(ctx context.Context) error, err error) {
 	l, err := openPort(at)
 	if err != nil {

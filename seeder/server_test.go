@@ -441,7 +441,8 @@ func TestServerRefuses(t *testing.T) {
 		t.Errorf("a bad info: got %v, want %v", err, ErrInfo)
 	}
 	for listen, want := range map[string]string{
-		s.Addr().String(): "is in use", "192.0.2.1:7602": "not an address of this machine", "[::1]:7602": "only IPv4",
+		s.Addr().String(): "is in use", "192.0.2.1:7602": "not an address of this machine",
+		"[fe80::1%lo]:7602": "without a zone",
 	} {
 		if _, err := OpenServer(ServerConfig{Listen: netip.MustParseAddrPort(listen)}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", listen, err, want)

@@ -124,6 +124,29 @@ func (n node) mustComplete(t *testing.T, blob []byte) Progress {
 	return p
 }
 
+func TestASwarmWorksOverIPv6(t *testing.T) {
+	blob := testBlob(4 << 20)
+	info, ref := testInfo(t, blob)
+	at := netip.AddrPortFrom(netip.IPv6Loopback(), 0)
+	origin, err := OpenServer(ServerConfig{Listen: at})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() { _ = origin.Run(t.Context()) })
+	if err := origin.Seed(info, bytes.NewReader(blob)); err != nil {
+		t.Fatal(err)
+	}
+	first := fetchWith(t, Config{Listen: at}, info, ref)
+	feed(t, first.Download, origin.Addr())
+	first.mustComplete(t, blob)
+
+	second := fetchWith(t, Config{Listen: at}, info, ref)
+	feed(t, second.Download, first.Addr())
+	second.mustComplete(t, blob)
+}
+
 func TestSwarmOutlivesItsOrigin(t *testing.T) {
 	blob := testBlob(4 << 20)
 	info, ref := testInfo(t, blob)
@@ -278,7 +301,7 @@ func TestClientRefusesAndDrops(t *testing.T) {
 	if _, err := Open(Config{Listen: netip.MustParseAddrPort("192.0.2.1:7602")}); err == nil || !strings.Contains(err.Error(), "not an address of this machine") {
 		t.Errorf("a foreign address: got error %v", err)
 	}
-	if _, err := Open(Config{Listen: netip.MustParseAddrPort("[::1]:7602")}); err == nil || !strings.Contains(err.Error(), "only IPv4") {
+	if _, err := Open(Config{}); err == nil || !strings.Contains(err.Error(), "choose an IPv4 address") {
 		t.Errorf("an IPv6 address: got error %v", err)
 	}
 	addr := c.Addr()

@@ -213,8 +213,8 @@ func (m *observationMerger) merge(o api.Observations, from string) {
 	for _, b := range boots {
 		toLocal(&b.LastSeen)
 		if n, ok := state.Node(b.Node); ok && !cmp.Or(b.Swarm.Blob, b.Prefetch.Swarm.Blob).IsZero() {
-			if i, ok := n.Interface(b.MAC); ok && i.IP.IsValid() {
-				m.tracker.Merge(b, state.RackOf(n), netip.AddrPortFrom(i.IP, cluster.SwarmPort()), now)
+			if i, ok := n.Interface(b.MAC); ok && state.AddressOf(i).IsValid() {
+				m.tracker.Merge(b, state.RackOf(n), netip.AddrPortFrom(state.AddressOf(i), cluster.SwarmPort()), now)
 			}
 		}
 	}

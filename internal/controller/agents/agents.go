@@ -64,7 +64,8 @@ func (a *Service) next(_ context.Context, from *api.Request, r fleet.NextBootReq
 	}
 	n = state.WithArchOf(n, r.Image)
 	address := from.Remote().Addr()
-	next, err := a.NextBoot(interfaceAt(state, n, address).MAC, address, n.Arch)
+	iface, _ := interfaceAt(state, n, address)
+	next, err := a.NextBoot(iface.MAC, address, n.Arch)
 	next.Kexec, next.SameKernel = r.Method.UsesKexec(n), rollout.SameKernel(state, n, r.Image)
 	next.LegacySoftReboot = r.LegacySystemd && n.AllowsLegacySoftReboot()
 	if _, v, unknown := state.BootVersion(n); unknown == nil && r.Method == fleet.MethodSoftReboot {
@@ -85,33 +86,40 @@ func (a *Service) Report(_ context.Context, from *api.Request, r fleet.Report) (
 	r.BootID, r.CA = from.Boot.ID, identity.IssuerID(from.TLS.PeerCertificates[0])
 	r.EnrolledAs, r.Attestation = cmp.Or(from.FormerName, from.Name), from.Boot.Attestation
 	r.Settings = from.Boot.Settings
+	iface, address := interfaceAt(state, n, from.Remote().Addr())
 	return a.Reports.Answer(&agentreport.Exchange{
 		State:        state,
 		Now:          now,
 		Node:         n,
-		Interface:    interfaceAt(state, n, from.Remote().Addr()),
+		Interface:    iface,
+		Address:      address,
 		Certificates: from.TLS.PeerCertificates,
 		Report:       r,
 	}), nil
 }
 
 // interfaceAt returns the interface that a node calls from, or else one that it boots from, or its first with an
-// address: other nodes accept only addresses in the state.
-// For a node without interfaces it returns the caller's address.
-func interfaceAt(state fleet.State, n fleet.Node, from netip.Addr) fleet.Interface {
+// address: other nodes accept only addresses in the state. The address is of the caller's family if the interface has
+// both, since a running agent stays in the family that it has booted with.
+// For a node without addresses it returns the caller's.
+func interfaceAt(state fleet.State, n fleet.Node, from netip.Addr) (fleet.Interface, netip.Addr) {
 	for _, i := range n.Interfaces {
-		if i.IP == from {
-			return i
+		if i.HasAddress(from) {
+			return i, from
 		}
 	}
 	resolved, _ := state.Resolve(n.Name)
 	for _, i := range slices.Concat(netif.BootOrder(state, resolved), n.Interfaces) {
-		if i.IP.IsValid() {
-			return i
+		sameFamily := i.IP
+		if from.Is6() {
+			sameFamily = i.IP6
+		}
+		if address := state.AddressOf(i); address.IsValid() {
+			return i, cmp.Or(sameFamily, address)
 		}
 	}
 	if len(n.Interfaces) == 0 {
-		return fleet.Interface{IP: from}
+		return fleet.Interface{}, from
 	}
-	return fleet.Interface{MAC: n.Interfaces[0].MAC, IP: from}
+	return fleet.Interface{MAC: n.Interfaces[0].MAC}, from
 }

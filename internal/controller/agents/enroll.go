@@ -159,17 +159,18 @@ func (a *Service) manifest(
 	if err != nil {
 		return fleet.Manifest{}, fmt.Errorf("image %s: torrent: %w", r.Image, err)
 	}
+	address := network.AddressOf(iface)
 	bmc, _ := rules.BMCOrder(state, node) // the status names what is left out
 	return fleet.Manifest{
 		Revision: state.Revision(), Cluster: cluster.Name, ClusterID: cluster.ID,
 		Node: node.Name, BootID: r.BootID, MAC: iface.MAC, Rack: node.Rack,
-		Address: netip.PrefixFrom(iface.IP, network.Subnet.Bits()), Gateway: network.GatewayOf(iface),
+		Address: netip.PrefixFrom(address, network.Subnet.Bits()), Gateway: network.GatewayOf(iface),
 		DNS: hostnames.Servers(state, node, network, a.Reach.To), Domain: network.Domain,
 		MachineID: cluster.MachineID(node.Name), AuthorizedKeys: cluster.AuthorizedKeys,
 		Image: img.Name, Version: version.Number, Root: version.Root, Init: node.Init, Torrent: info,
 		Controllers: a.Reach.Reachable(cluster.Controllers, network), SwarmPort: cluster.SwarmPort(),
 		MaxRequest: a.MaxRequest(),
-		Allowlist:  a.Allowlist.List(a.Reach.Every()),
+		Allowlist:  a.Allowlist.List(address, a.Reach.Every()),
 		Seeding:    state.SeedingOf(node), SeedAfterBoot: node.SeedAfterBoot, Checks: node.HealthChecks(),
 		Undrain: node.Undrain, Time: a.Now().UTC(), WakeKey: cluster.WakeKey(node.Name, r.BootID),
 		Health: state.HealthPolicyOf(node), Disks: state.DiskLayoutOf(node),
@@ -200,6 +201,7 @@ func (a *Service) Renew(_ context.Context, from *api.Request, r fleet.RenewReque
 		return fleet.RenewResponse{}, err
 	}
 	cert, err := authority.IssueNode(cmp.Or(from.FormerName, n.Name), from.Boot, key, a.Now())
-	network, _ := state.NetworkOf(interfaceAt(state, n, from.Remote().Addr()).IP)
+	_, address := interfaceAt(state, n, from.Remote().Addr())
+	network, _ := state.NetworkOf(address)
 	return fleet.RenewResponse{Certificate: cert, Controllers: a.Reach.Reachable(cluster.Controllers, network)}, err
 }

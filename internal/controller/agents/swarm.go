@@ -16,12 +16,12 @@ func LimitBans(x *agentreport.Exchange) {
 // AnswerPeers passes a report to the tracker, and answers with peers, the time of the next report and how to seed.
 func (a *Service) AnswerPeers(x *agentreport.Exchange) {
 	cluster, _ := x.State.Cluster()
-	at := netip.AddrPortFrom(x.Interface.IP, cluster.SwarmPort())
+	at := netip.AddrPortFrom(x.Address, cluster.SwarmPort())
 	a.Tracker.Report(x.Node.Name, x.State.RackOf(x.Node), at, x.Report, x.Now)
 	choice, interval := a.Tracker.Respond(x.Node.Name, x.Report, x.Now)
 	x.Answer.Peers, x.Answer.Interval = choice.Peers, interval
 	// An upload limit protects the jobs of seeds, and must not hold up a boot. A prefetch has time.
-	seeds := a.Tracker.SeedsAmong(choice, x.Report.Swarm.Blob, x.Interface.IP, x.Now)
+	seeds := a.Tracker.SeedsAmong(choice, x.Report.Swarm.Blob, x.Address, x.Now)
 	x.NeedsOrigin = choice.Origin || a.Allowlist.AreThrottled(seeds...)
 	x.Answer.Seeding, x.Answer.SeedAfterBoot = x.State.SeedingOf(x.Node), x.State.SeedAfterBootOf(x.Node)
 }
@@ -29,7 +29,7 @@ func (a *Service) AnswerPeers(x *agentreport.Exchange) {
 // AnswerOrigin adds controllers to peers that do not suffice. It runs after AnswerPeers.
 func (a *Service) AnswerOrigin(x *agentreport.Exchange) {
 	if x.NeedsOrigin {
-		x.Answer.Origin = a.originsFor(x.State, x.Interface, x.Report.Swarm.Blob)
+		x.Answer.Origin = a.originsFor(x, x.Report.Swarm.Blob)
 	}
 }
 
@@ -51,23 +51,23 @@ func (a *Service) AnswerPrefetch(x *agentreport.Exchange) {
 	choice, interval := a.Tracker.RespondToPrefetch(x.Node.Name, a.Now())
 	order.Peers = choice.Peers
 	if choice.Origin {
-		order.Origin = a.originsFor(x.State, x.Interface, v.Root.Digest)
+		order.Origin = a.originsFor(x, v.Root.Digest)
 	}
 	x.Answer.Prefetch, x.Answer.Interval = order, min(x.Answer.Interval, interval)
 }
 
 // AnswerAllowlist answers with the allowlist, unless the node has the current one.
 func (a *Service) AnswerAllowlist(x *agentreport.Exchange) {
-	if list := a.Allowlist.List(a.Reach.Every()); list.ID != x.Report.Swarm.Allowlist {
+	if list := a.Allowlist.List(x.Address, a.Reach.Every()); list.ID != x.Report.Swarm.Allowlist {
 		x.Answer.Allowlist = &list
 	}
 }
 
-// originsFor returns the controllers that seed a root to an interface. Each node has its own constant order, which
-// spreads the load.
-func (a *Service) originsFor(state fleet.State, iface fleet.Interface, root fleet.Digest) (origins []netip.AddrPort) {
-	network, _ := state.NetworkOfInterface(iface)
-	for _, c := range fleet.RendezvousOrder(iface.MAC, a.Reach.Reachable(a.Origins(root), network)) {
+// originsFor returns the controllers that seed a root to the sender of a report. Each node has its own constant order,
+// which spreads the load.
+func (a *Service) originsFor(x *agentreport.Exchange, root fleet.Digest) (origins []netip.AddrPort) {
+	network, _ := x.State.NetworkOf(x.Address)
+	for _, c := range fleet.RendezvousOrder(x.Interface.MAC, a.Reach.Reachable(a.Origins(root), network)) {
 		origins = append(origins, netip.AddrPortFrom(c.Address, c.Ports.Swarm))
 	}
 	return origins

@@ -21,6 +21,7 @@ type Exchange struct {
 	Now          time.Time
 	Node         fleet.Node          // the sender, without the settings of its profiles
 	Interface    fleet.Interface     // the one at which other nodes reach it
+	Address      netip.Addr          // of Interface, in the family that the node has booted with
 	Certificates []*x509.Certificate // the chain that it has shown
 
 	Report      fleet.Report
@@ -131,9 +132,9 @@ func AddressOf(state fleet.State, node string, mac fleet.MAC) netip.AddrPort {
 	cluster, _ := state.Cluster()
 	n, _ := state.Node(node)
 	i, ok := n.Interface(mac)
-	if !ok || !i.IP.IsValid() {
+	if !ok || !state.AddressOf(i).IsValid() {
 		n, _ = state.Resolve(node)
 		i, _ = state.Primary(n.Settings)
 	}
-	return netip.AddrPortFrom(i.IP, cluster.SwarmPort())
+	return netip.AddrPortFrom(state.AddressOf(i), cluster.SwarmPort())
 }

@@ -19,7 +19,7 @@ type Allowlist struct {
 	now   func() time.Time
 
 	mu     sync.Mutex
-	latest fleet.Allowlist
+	latest familyLists
 	of     fleet.Revision
 	with   []netip.Addr // extra addresses in latest
 	made   time.Time    // when latest was built
@@ -76,18 +76,36 @@ func (r *Allowlist) IsController(a netip.Addr) bool {
 	return slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool { return c.Address == a })
 }
 
-// DomainOf returns the network of an address if that is not routed, otherwise "". Nodes of different domains cannot
-// reach each other.
+// routedIPv6 is the domain of all routed IPv6 networks. No network can have this name.
+const routedIPv6 = "routed IPv6"
+
+// DomainOf returns the network of an address if that is not routed. All other addresses of a family are in one domain,
+// which is "" for IPv4. Nodes of different domains cannot reach each other.
 func (r *Allowlist) DomainOf(a netip.Addr) string {
-	if n, ok := r.state().NetworkOf(a.Unmap()); ok && !n.Routed() {
+	a = a.Unmap()
+	if n, ok := r.state().NetworkOf(a); ok && !n.Routed() {
 		return n.Name
+	}
+	if a.Is6() {
+		return routedIPv6
 	}
 	return ""
 }
 
-// List returns the addresses of all nodes and controllers, at most allowlistInterval old. others are the addresses that
-// controllers have beside those in the state.
-func (r *Allowlist) List(others []netip.Addr) fleet.Allowlist {
+// List returns the list for the node at an address: the addresses of its family of all nodes and controllers, at most
+// allowlistInterval old. others are the addresses that controllers have beside those in the state.
+func (r *Allowlist) List(at netip.Addr, others []netip.Addr) fleet.Allowlist {
+	lists := r.lists(others)
+	if at.Is6() {
+		return lists.ipv6()
+	}
+	return lists.ipv4()
+}
+
+// familyLists return the list of each address family, which is built when a node first needs it.
+type familyLists struct{ ipv4, ipv6 func() fleet.Allowlist }
+
+func (r *Allowlist) lists(others []netip.Addr) familyLists {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	state, now := r.state(), r.now()
@@ -95,23 +113,25 @@ func (r *Allowlist) List(others []netip.Addr) fleet.Allowlist {
 	if !r.made.IsZero() && (state.Revision() == r.of && slices.Equal(others, r.with) || age >= 0 && age < allowlistInterval) {
 		return r.latest
 	}
-	r.latest, r.of, r.with, r.made = buildAllowlist(state, others), state.Revision(), others, now
+	r.latest = familyLists{
+		ipv4: sync.OnceValue(func() fleet.Allowlist { return buildAllowlist(state, others, netip.Addr.Is4) }),
+		ipv6: sync.OnceValue(func() fleet.Allowlist { return buildAllowlist(state, others, netip.Addr.Is6) }),
+	}
+	r.of, r.with, r.made = state.Revision(), others, now
 	return r.latest
 }
 
-func buildAllowlist(state fleet.State, others []netip.Addr) fleet.Allowlist {
+func buildAllowlist(state fleet.State, others []netip.Addr, inFamily func(netip.Addr) bool) fleet.Allowlist {
 	cluster, _ := state.Cluster()
-	addresses := make([]netip.Addr, 0, state.CountNodes()+len(cluster.Controllers)+len(others))
+	addresses := make([]netip.Addr, 0, 2*state.CountNodes()+len(cluster.Controllers)+len(others))
 	addresses = append(addresses, others...)
 	for _, c := range cluster.Controllers {
 		addresses = append(addresses, c.Address)
 	}
 	for n := range state.Nodes() {
 		for _, i := range n.Interfaces {
-			if i.IP.IsValid() {
-				addresses = append(addresses, i.IP)
-			}
+			addresses = append(addresses, i.IP, i.IP6)
 		}
 	}
-	return fleet.NewAllowlist(addresses)
+	return fleet.NewAllowlist(slices.DeleteFunc(addresses, func(a netip.Addr) bool { return !inFamily(a) })).Pack()
 }

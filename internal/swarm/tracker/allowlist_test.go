@@ -49,7 +49,7 @@ func TestTheRosterIsNodesAndControllers(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	r := NewAllowlist(func() fleet.State { return state }, func() time.Time { return now })
 
-	list := r.List(nil)
+	list := r.List(swarmPort(1).Addr(), nil)
 	for a, want := range map[string]bool{
 		"10.0.0.9": true, "10.0.0.10": true, "10.0.0.20": true, "127.0.0.1": true, "::ffff:10.0.0.9": true,
 		"10.0.0.11": false, "10.0.0.8": false, "0.0.0.0": false, "127.0.0.2": false, "::1": false,
@@ -78,18 +78,18 @@ func TestTheRosterIsMadeAnewAFewTimesPerSecond(t *testing.T) {
 	state := initialised(t)
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	r := NewAllowlist(func() fleet.State { return state }, func() time.Time { return now })
-	first := r.List(nil)
+	first := r.List(swarmPort(1).Addr(), nil)
 	state = changed(t, state, fleet.Put(ofRack("n2", "", "10.0.0.30")))
-	if r.List(nil).ID != first.ID {
+	if r.List(swarmPort(1).Addr(), nil).ID != first.ID {
 		t.Error("the allowlist was rebuilt at once")
 	}
-	if now = now.Add(allowlistInterval); r.List(nil).ID == first.ID {
+	if now = now.Add(allowlistInterval); r.List(swarmPort(1).Addr(), nil).ID == first.ID {
 		t.Error("the allowlist was not rebuilt after a while")
 	}
-	later := r.List(nil)
+	later := r.List(swarmPort(1).Addr(), nil)
 	now = now.Add(-time.Hour) // the clock was set
 	state = changed(t, state, fleet.Delete(fleet.ObjectNode, "n2"))
-	if got := r.List(nil); got.ID != first.ID || got.ID == later.ID {
+	if got := r.List(swarmPort(1).Addr(), nil); got.ID != first.ID || got.ID == later.ID {
 		t.Error("the roster does not follow once the clock was set back")
 	}
 }
@@ -112,9 +112,9 @@ func siteOf(t testing.TB, count int) fleet.State {
 func BenchmarkRoster(b *testing.B) {
 	state := siteOf(b, 10_000)
 	for b.Loop() {
-		buildAllowlist(state, nil)
+		buildAllowlist(state, nil, netip.Addr.Is4)
 	}
-	raw, err := json.Marshal(buildAllowlist(state, nil))
+	raw, err := json.Marshal(buildAllowlist(state, nil, netip.Addr.Is4))
 	if err != nil {
 		b.Fatal(err)
 	}
