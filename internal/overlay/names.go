@@ -10,11 +10,12 @@ import (
 )
 
 // HostNames returns lines for /etc/hosts: one for each address of the nodes that the setting hosts_file selects, and
-// one for each of the site's address records. Before them come the addresses of controllers that Controllers lacks
-// because they are of the other address family.
+// one for each of the site's address records. Before them come the alternative addresses of controllers.
 func (d *root) HostNames() (lines []string) {
 	for _, c := range d.Controllers() {
-		lines = append(lines, hostnames.OtherFamilyLines(c, d.site.Addresses[c.ID])...)
+		for _, h := range hostnames.Alternatives(c, d.site.Addresses[c.ID]) {
+			lines = append(lines, h.Line())
+		}
 	}
 	d.reads(inHostsTurn)
 	if n := d.reads(inHostsFile).resolved; n.HostsFile == fleet.HostsOwn {

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/samara-hpc/samara/internal/config/hostnames"
 )
 
 // maxDatagram is the size of the largest reply over UDP. It fits the smallest MTU of IPv6, so it is not fragmented.
@@ -48,18 +50,31 @@ func (s *Server) answer(
 	}
 	r.result = v.table.resolve(r.query.Question[0])
 	switch {
+	case r.multihomed:
+		s.counters.local.Add(1)
+		r.chooseAddress(v.networkOf(client).subnet)
+		return r.local(), false
 	case r.open == "":
 		s.counters.local.Add(1)
 		shuffled := r.shuffle()
 		return r.local(), !shuffled
 	case r.inside && r.query.RecursionDesired && len(forwarder.servers) > 0:
-		return s.forward(ctx, r, forwarder, client, later), false
+		return s.forward(ctx, r, forwarder, v.table.limitKey(client), later), false
 	case len(r.chain) > 0 || len(r.zone) > 1 || r.zone != "" && r.inside: // only the cluster has short names
 		s.counters.local.Add(1)
 		return r.local(), false
 	}
 	s.counters.refused.Add(1)
 	return r.failure(dns.RcodeRefused), false
+}
+
+// chooseAddress keeps one address of a controller: the one in the client's subnet, or else the first.
+func (r *request) chooseAddress(subnet netip.Prefix) {
+	if kind := r.query.Question[0].Qtype; kind != dns.TypeA && kind != dns.TypeAAAA {
+		return
+	}
+	at := max(0, slices.IndexFunc(r.records, func(rr dns.RR) bool { return subnet.Contains(hostnames.AddressIn(rr)) }))
+	r.records = r.records[at : at+1]
 }
 
 // shuffle puts the addresses of a name into a random order, since clients use the first. It reports whether there

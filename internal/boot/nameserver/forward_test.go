@@ -245,3 +245,24 @@ func TestCutReplyOfAnUpstreamIsFetchedOverTCP(t *testing.T) {
 		s.want(node, "www-cut.elsewhere.example A", "NOERROR 198.51.100.1", 0)
 	})
 }
+
+func TestUnknownIPv6AddressesShareOneLimit(t *testing.T) {
+	inSite(t, nil, func(s *site) {
+		s.updateView(withIPv6(t, cluster(t, siteServer)), nil)
+		s.down.Store(true)
+		var flood sync.WaitGroup
+		for i := range maxClientForwards {
+			flood.Go(func() { ask(s.t, s.Server, address(fmt.Sprintf("fd00::1:%x", i)), query("www.example A")) })
+		}
+		synctest.Wait()
+		s.down.Store(false)
+		s.want(address("fd00::2:1"), "www.more.example A", "SERVFAIL", 0)
+		s.want(address("fd00:0:0:14::1"), "www.more.example A", "SERVFAIL", 0)
+		for _, known := range []string{"fd00::11", "fd00::9", "fd00::1", "10.1.0.99"} {
+			s.want(address(known), "www.more.example A", "NOERROR 198.51.100.1", 0)
+		}
+		s.want(address("2001:db8::1"), "www.more.example A", "REFUSED", 0)
+		s.want(address("fe80::1%eth0"), "www.more.example A", "REFUSED", 0)
+		flood.Wait()
+	})
+}

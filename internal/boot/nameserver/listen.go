@@ -33,11 +33,11 @@ type port struct {
 }
 
 func openPort(config net.ListenConfig, at netip.AddrPort) (port, error) {
-	udp, err := config.ListenPacket(context.Background(), "udp4", at.String())
+	udp, err := config.ListenPacket(context.Background(), "udp", at.String())
 	if err != nil {
 		return port{}, err
 	}
-	tcp, err := config.Listen(context.Background(), "tcp4", at.String())
+	tcp, err := config.Listen(context.Background(), "tcp", at.String())
 	if err != nil {
 		return port{}, errors.Join(err, udp.Close())
 	}
@@ -66,7 +66,7 @@ func CheckPort(at netip.AddrPort) error {
 // and decodes a message for each query: most replies are copied from a cache here, and sent in batches.
 func (s *Server) serveUDP(ctx context.Context, conn *net.UDPConn) {
 	_, _ = conn.SetReadBuffer(socketBuffer), conn.SetWriteBuffer(socketBuffer) // the defaults work, too
-	batches := ipv4.NewPacketConn(conn)
+	batches := ipv4.NewPacketConn(conn)                                        // its batches work for sockets of both families
 	in, out := make([]ipv4.Message, batchSize), make([]ipv4.Message, batchSize)
 	for i := range in {
 		in[i].Buffers, out[i].Buffers = [][]byte{make([]byte, maxQuery)}, make([][]byte, 1)
@@ -202,16 +202,18 @@ func (s *Server) serveTCP(ctx context.Context, l *net.TCPListener) {
 			continue
 		}
 		client, limit := conn.RemoteAddr().(*net.TCPAddr).AddrPort().Addr().Unmap(), s.connections
-		if s.view.Load().forwarderOf(client) == nil {
+		v := s.view.Load()
+		if v.forwarderOf(client) == nil {
 			limit = s.outsiders
 		}
-		if !limit.acquire(client) {
+		key := v.table.limitKey(client)
+		if !limit.acquire(key) {
 			s.counters.limited.Add(1)
 			_ = conn.Close()
 			continue
 		}
 		s.running.Go(func() {
-			defer limit.release(client)
+			defer limit.release(key)
 			s.serveConn(ctx, conn, client)
 		})
 	}

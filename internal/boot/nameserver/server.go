@@ -83,12 +83,20 @@ type clients struct {
 
 func (v *view) isController(a netip.Addr) bool { return slices.Contains(v.controllers, a) }
 
-// forwarderOf returns the forwarder of a client, or nil if it is outside the cluster.
-func (v *view) forwarderOf(client netip.Addr) *forwarder {
+// networkOf returns the network of a client; the zero value if it is in none.
+func (v *view) networkOf(client netip.Addr) clients {
 	for _, n := range v.networks {
 		if n.subnet.Contains(client) {
-			return n.forwarder
+			return n
 		}
+	}
+	return clients{}
+}
+
+// forwarderOf returns the forwarder of a client, or nil if it is outside the cluster.
+func (v *view) forwarderOf(client netip.Addr) *forwarder {
+	if f := v.networkOf(client).forwarder; f != nil {
+		return f
 	}
 	if v.isController(client) {
 		return v.forwarder

@@ -63,6 +63,16 @@ func cluster(t testing.TB, forward ...string) fleet.State {
 	return s
 }
 
+// withIPv6 adds two IPv6 networks, and a node that has only an address in the second one.
+func withIPv6(t testing.TB, s fleet.State) fleet.State {
+	t.Helper()
+	s = apply(t, s, fleet.Put(
+		fleet.Network{Name: "six", Subnet: netip.MustParsePrefix("fd00::/64"), DHCP: "off"},
+		fleet.Network{Name: "wide", Subnet: netip.MustParsePrefix("fd00:0:0:14::/62"), DHCP: "full", Domain: "six.example"}))
+	only := fleet.Interface{Name: "default", IP6: address("fd00:0:0:17::13")}
+	return apply(t, s, fleet.Put(fleet.Node{Name: "n3", Settings: fleet.Settings{Interfaces: []fleet.Interface{only}}}))
+}
+
 func apply(t testing.TB, s fleet.State, edit fleet.Edit) fleet.State {
 	t.Helper()
 	s, err := s.Apply(fleet.Entry{Command: edit}, s.Revision()+1)
@@ -76,7 +86,10 @@ func apply(t testing.TB, s fleet.State, edit fleet.Edit) fleet.State {
 func newServer(at ...netip.AddrPort) *Server {
 	return New(Config{
 		Addresses: func(id string) fleet.Addresses {
-			return map[string]fleet.Addresses{"head1": {"ib": address("10.2.0.1")}}[id]
+			return map[string]fleet.Addresses{
+				"head1": {"ib": address("10.2.0.1")},
+				"head2": {"six": address("fd00::1"), "wide": address("fd00:0:0:15::1")},
+			}[id]
 		},
 		Listen: func(fleet.State) []netip.AddrPort { return at },
 		Logger: slog.New(slog.DiscardHandler),
@@ -188,6 +201,57 @@ func TestNamesOfTheClusterAreAnswered(t *testing.T) {
 	}
 }
 
+func TestNamesInIPv6NetworksAreAnswered(t *testing.T) {
+	s := newServer()
+	s.updateView(withIPv6(t, cluster(t)), nil)
+	for question, want := range map[string]string{
+		"n3 AAAA":             "NOERROR fd00:0:0:17::13",
+		"n3.six.example A":    "NOERROR in six.example.",
+		"fd00:0:0:17::13 PTR": "NOERROR n3.six.example.",
+		"fd00::11 PTR":        "NOERROR n1.hall.example.",
+		"fd00:0:0:16::1 PTR":  "NXDOMAIN in 6.1.0.0.0.0.0.0.0.0.0.0.0.0.d.f.ip6.arpa.",
+		"fd00:0:0:18::1 PTR":  "REFUSED",
+	} {
+		if got := summary(ask(t, s, address("fd00::11"), query(question))); got != want {
+			t.Errorf("%s: got %s, want %s", question, got, want)
+		}
+	}
+}
+
+func TestAControllersNameHasTheAddressInTheClientsNetwork(t *testing.T) {
+	s := newServer()
+	s.updateView(withIPv6(t, cluster(t)), nil)
+	var cache replyCache
+	for client, want := range map[string]string{
+		"fd00::11":        "NOERROR fd00::1",
+		"fd00:0:0:17::13": "NOERROR fd00:0:0:15::1",
+		"10.1.0.11":       "NOERROR fd00::1",
+	} {
+		var reply dns.Msg
+		from := netip.AddrPortFrom(address(client), 1024)
+		err := reply.Unpack(s.answerUDP(t.Context(), nil, &cache, from, pack(t, query("head2.six.example AAAA"))))
+		if got := summary(&reply); err != nil || got != want {
+			t.Errorf("from %s: got %s, %v; want %s", client, got, err, want)
+		}
+	}
+}
+
+func TestReverseZonesCoverASubnet(t *testing.T) {
+	for subnet, want := range map[string]string{
+		"10.1.0.0/16":      "[1.10.in-addr.arpa]",
+		"10.2.0.0/15":      "[2.10.in-addr.arpa 3.10.in-addr.arpa]",
+		"10.1.2.128/25":    "[2.1.10.in-addr.arpa]",
+		"2001:db8::/32":    "[8.b.d.0.1.0.0.2.ip6.arpa]",
+		"fd00:0:e000::/35": "[e.0.0.0.0.0.0.d.f.ip6.arpa f.0.0.0.0.0.0.d.f.ip6.arpa]",
+		"fd00:0:a200::/39": "[2.a.0.0.0.0.0.0.d.f.ip6.arpa 3.a.0.0.0.0.0.0.d.f.ip6.arpa]",
+		"fd00::14/126":     "[1." + strings.Repeat("0.", 28) + "d.f.ip6.arpa]",
+	} {
+		if got := fmt.Sprint(reverseZones(netip.MustParsePrefix(subnet))); got != want {
+			t.Errorf("%s: got %s, want %s", subnet, got, want)
+		}
+	}
+}
+
 func TestEachAddressOfANameComesFirst(t *testing.T) {
 	s := newServer()
 	settings := fleet.DNS{Records: []string{
@@ -273,16 +337,16 @@ func TestUpstreamsAreNeverControllers(t *testing.T) {
 	}
 }
 
-// freePort returns the sockets of a port on the loopback interface.
-func freePort(t *testing.T) (port, netip.AddrPort) {
+// freePortOf returns the sockets of a port at a loopback address.
+func freePortOf(t *testing.T, a netip.Addr) (port, netip.AddrPort) {
 	t.Helper()
 	for {
-		l, err := net.ListenTCP("tcp4", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+		l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: a.AsSlice()})
 		if err != nil {
 			t.Fatal(err)
 		}
 		at := l.Addr().(*net.TCPAddr).AddrPort()
-		if udp, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(at)); err == nil {
+		if udp, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(at)); err == nil {
 			return port{udp, l}, at
 		}
 		_ = l.Close()
@@ -290,7 +354,7 @@ func freePort(t *testing.T) (port, netip.AddrPort) {
 }
 
 func TestServerFollowsTheStateAndRetriesItsPort(t *testing.T) {
-	taken, at := freePort(t)
+	taken, at := freePortOf(t, address("127.0.0.1"))
 	s, state := newServer(at), cluster(t)
 	ctx, stop := context.WithCancel(t.Context())
 	defer s.running.Wait()

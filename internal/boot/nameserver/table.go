@@ -29,6 +29,9 @@ type table struct {
 	zones    map[string]bool // the domains, and the reverse zones of the networks
 	servers  []string        // the full names of the controllers, with the final dot
 	serial   uint32
+
+	multihomed map[string]bool     // the names of the controllers that have hostnames.Alternatives
+	known      map[netip.Addr]bool // the IPv6 addresses that have a name
 }
 
 // newTable returns the names of a state. further has the further addresses of the controllers.
@@ -39,6 +42,9 @@ func newTable(s fleet.State, further map[string]fleet.Addresses) *table {
 		domains:  hostnames.Domains(s),
 		zones:    map[string]bool{},
 		serial:   uint32(s.LastChange()),
+
+		multihomed: map[string]bool{},
+		known:      map[netip.Addr]bool{},
 	}
 	for _, domain := range t.domains {
 		t.zones[domain] = true
@@ -59,6 +65,10 @@ func newTable(s fleet.State, further map[string]fleet.Addresses) *table {
 	for _, c := range cluster.Controllers {
 		for _, h := range hostnames.OfController(s, c, further[c.ID]) {
 			add(h)
+		}
+		for _, h := range hostnames.Alternatives(c, further[c.ID]) {
+			add(h)
+			t.multihomed[c.ID] = true
 		}
 		t.servers = append(t.servers, full[c.ID]+".")
 	}
@@ -86,15 +96,20 @@ func newTable(s fleet.State, further map[string]fleet.Addresses) *table {
 	return t
 }
 
-// reverseZones returns the zones in in-addr.arpa that cover a subnet. They end at whole octets.
+// reverseZones returns the zones that cover a subnet. They end at whole labels: an octet in in-addr.arpa, and a nibble
+// in ip6.arpa (RFC 3596, 2.5).
 func reverseZones(subnet netip.Prefix) (zones []string) {
-	octets := min((subnet.Bits()+7)/8, 3)
-	first := subnet.Addr().As4()
-	for i := range 1 << max(0, 8*octets-subnet.Bits()) {
-		a := first
-		a[octets-1] += byte(i)
-		labels := strings.Split(reverseName(netip.AddrFrom4(a)), ".")
-		zones = append(zones, strings.Join(labels[4-octets:], "."))
+	labelBits, size := 8, subnet.Addr().BitLen()
+	if subnet.Addr().Is6() {
+		labelBits = 4
+	}
+	zoneBits := min((subnet.Bits()+labelBits-1)/labelBits*labelBits, size-labelBits)
+	for i := range 1 << max(0, zoneBits-subnet.Bits()) {
+		octets := subnet.Addr().AsSlice()
+		octets[(zoneBits-1)/8] += byte(i << (zoneBits % 8))
+		first, _ := netip.AddrFromSlice(octets)
+		labels := strings.Split(reverseName(first), ".")
+		zones = append(zones, strings.Join(labels[(size-zoneBits)/labelBits:], "."))
 	}
 	return zones
 }
@@ -122,6 +137,9 @@ func (t *table) addHost(h hostnames.Host) {
 
 // addReverse gives the address of a host its name, unless it has one.
 func (t *table) addReverse(h hostnames.Host) {
+	if h.Address.Is6() {
+		t.known[h.Address] = true
+	}
 	if name := reverseName(h.Address); len(t.absolute[name]) == 0 {
 		t.add(name, true, &dns.PTR{Hdr: header(dns.TypePTR), Ptr: h.FullName() + "."})
 	}
@@ -175,6 +193,15 @@ func (t *table) add(name string, absolute bool, rr dns.RR) {
 	}
 }
 
+// limitKey returns the address under which a client counts towards the limits. All IPv6 addresses without a name count
+// as one client, since any machine can give itself as many as it likes.
+func (t *table) limitKey(client netip.Addr) netip.Addr {
+	if client.Is6() && !t.known[client] {
+		return netip.IPv6Unspecified()
+	}
+	return client
+}
+
 // zoneOf returns the innermost zone that has a name, or "".
 func (t *table) zoneOf(name string) string {
 	for more := true; more; _, name, more = strings.Cut(name, ".") {
@@ -204,10 +231,11 @@ func (t *table) lookup(name string) (records []dns.RR, exists bool) {
 
 // A result is what a table knows about a question.
 type result struct {
-	chain   []dns.RR // CNAME records that lead from the name in the question to the last name
-	records []dns.RR // of the last name, with the type that was asked for
-	missing bool     // the last name does not exist
-	zone    string   // of the last name, with the final dot; "" if the name is none of the cluster's business
+	chain      []dns.RR // CNAME records that lead from the name in the question to the last name
+	records    []dns.RR // of the last name, with the type that was asked for
+	missing    bool     // the last name does not exist
+	multihomed bool     // the last name is one of table.multihomed
+	zone       string   // of the last name, with the final dot; "" if the name is none of the cluster's business
 
 	// open is the last name if another server may know more about it, such as one of the site that has the same domain.
 	open string
@@ -222,6 +250,8 @@ func (t *table) resolve(q dns.Question) (r result) {
 		zone := t.zoneOf(name)
 		r.zone, r.records = zone+".", withOwner(all, q.Qtype, owner)
 		if len(r.records) > 0 {
+			short, _ := hostnames.Short(name, t.domains)
+			r.multihomed = t.multihomed[short]
 			return r
 		}
 		if alias := withOwner(all, dns.TypeCNAME, owner); len(alias) > 0 {

@@ -147,15 +147,15 @@ func OfController(s fleet.State, c fleet.Controller, further fleet.Addresses) []
 	return hosts
 }
 
-// OtherFamilyLines returns the lines of /etc/hosts that give a controller's name to its further addresses of the other
-// address family. Nodes that have only that family need them.
-func OtherFamilyLines(c fleet.Controller, further fleet.Addresses) (lines []string) {
+// Alternatives returns the further addresses of a controller that also have its own name, for the nodes that cannot
+// reach Controller.Address. With IPv4 alone there are none: sites rely on that name having one address.
+func Alternatives(c fleet.Controller, further fleet.Addresses) (hosts []Host) {
 	for _, network := range slices.Sorted(maps.Keys(further)) {
-		if a := further[network]; a.Is6() != c.Address.Is6() {
-			lines = append(lines, Host{Address: a, Name: c.ID}.Line())
+		if a := further[network]; a.Is6() || c.Address.Is6() {
+			hosts = append(hosts, Host{Address: a, Name: c.ID})
 		}
 	}
-	return lines
+	return hosts
 }
 
 // Lines returns the lines of /etc/hosts for resolved nodes, and then those for the site's address records. The

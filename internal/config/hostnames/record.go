@@ -107,6 +107,17 @@ func Target(rr dns.RR) *string {
 	return nil
 }
 
+// AddressIn returns the address in the value of a record. It is unset if the type has none.
+func AddressIn(rr dns.RR) (a netip.Addr) {
+	switch rr := rr.(type) {
+	case *dns.A:
+		a, _ = netip.AddrFromSlice(rr.A.To4())
+	case *dns.AAAA:
+		a, _ = netip.AddrFromSlice(rr.AAAA)
+	}
+	return a
+}
+
 // Records returns the site's records, without any that cannot be read: internal/change/rules lets none of those in.
 func Records(s fleet.State) (records []Record) {
 	for _, text := range s.Services().DNS.Records {
@@ -119,13 +130,7 @@ func Records(s fleet.State) (records []Record) {
 
 // Host returns the host that an address record names; false for any other record.
 func (r Record) Host(s fleet.State) (Host, bool) {
-	h := Host{Name: r.Name}
-	switch rr := r.RR.(type) {
-	case *dns.A:
-		h.Address, _ = netip.AddrFromSlice(rr.A.To4())
-	case *dns.AAAA:
-		h.Address, _ = netip.AddrFromSlice(rr.AAAA)
-	}
+	h := Host{Name: r.Name, Address: AddressIn(r.RR)}
 	if !r.Absolute {
 		h.Domain = domainOf(s, h.Address, "")
 	}
