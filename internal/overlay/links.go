@@ -28,7 +28,7 @@ type Link struct {
 	Routes    []Route
 	Master    *Link    // bond or bridge that the interface is part of
 	Members   []*Link  `json:"-"` // of a bond or bridge
-	Parent    *Link    // below a VLAN
+	Parent    *Link    // below a VLAN or an InfiniBand partition
 	VLANs     []*Link  `json:"-"` // on top of the interface
 	VLAN      string   // ID
 	Options   []Option // of a bond, as the kernel names them
@@ -42,6 +42,9 @@ type Link struct {
 
 	// From overlay version 3 on: the names of which the port with this MAC address gets one if the node boots from it.
 	PortNames []string `json:",omitempty"`
+
+	PKey       string  `json:",omitempty"` // of an InfiniBand partition, such as 0x8002
+	Partitions []*Link `json:"-"`          // of an InfiniBand port
 
 	// For a link with an address in an IPv6 network.
 	Boot6    bool `json:",omitempty"` // whether the address that the agent has configured is that one
@@ -100,6 +103,9 @@ func (l *Link) UUID() string {
 
 // idle reports whether there is nothing to configure, or nothing known by which the device is found.
 func (l *Link) idle() bool {
+	if l.PKey != "" || len(l.Partitions) > 0 {
+		return false
+	}
 	return l.Device == "" && l.MAC == "" || l.Kind != "vlan" && len(l.Addresses)+len(l.Routes)+len(l.Members)+len(l.VLANs) == 0 && l.Master == nil && l.MTU == ""
 }
 
@@ -161,7 +167,7 @@ func (d *root) checkedLinks() (*netif.Config, error) {
 			d.warn(f.String())
 		}
 	}
-	return n.parsed, nil
+	return n.parsed, d.checkPartitions(n.parsed.Links)
 }
 
 // warnsOfLinks reports whether this overlay gives the warnings about interfaces. Several overlays read the same values,
@@ -183,7 +189,9 @@ func newLinks(c *netif.Config) []*Link {
 		if at := slices.Index(c.Links, l.Master); at >= 0 {
 			all[i].Master, all[at].Members = all[at], append(all[at].Members, all[i])
 		}
-		if at := slices.Index(c.Links, l.Parent); at >= 0 {
+		if at := slices.Index(c.Links, l.Parent); at >= 0 && l.PKey != 0 {
+			all[i].Parent, all[at].Partitions = all[at], append(all[at].Partitions, all[i])
+		} else if at >= 0 {
 			all[i].Parent, all[at].VLANs = all[at], append(all[at].VLANs, all[i])
 		}
 	}
@@ -217,6 +225,9 @@ func newLink(l *netif.Link) *Link {
 			route.Metric = strconv.FormatUint(uint64(*r.Metric), 10)
 		}
 		out.Routes = append(out.Routes, route)
+	}
+	if l.PKey != 0 {
+		out.PKey = fmt.Sprintf("%#04x", l.PKey)
 	}
 	if l.Kind == netif.Bond {
 		for name, value := range l.Bond.All() {

@@ -57,7 +57,23 @@ func (d *root) SlurmConf() (string, error) {
 	if all := d.Controllers(); len(all) > 0 {
 		controller = all[0].ID
 	}
+	if d.site.hasIPv6Hosts() {
+		settings = settings.WithIPv6()
+	}
 	return slurm.Build(settings, nodes, controller, d.site.slurmVersion()), nil
+}
+
+// hasIPv6Hosts reports whether a controller or a node is known by an IPv6 address. It depends on inNodes.
+func (s *Site) hasIPv6Hosts() bool {
+	if slices.ContainsFunc(s.cluster.Controllers, func(c fleet.Controller) bool { return c.Address.Is6() }) {
+		return true
+	}
+	for n := range s.State.Nodes() { // no profile has an address
+		if slices.ContainsFunc(n.Interfaces, func(i fleet.Interface) bool { return s.State.AddressOf(i).Is6() }) {
+			return true
+		}
+	}
+	return false
 }
 
 func (d *root) slurmSettings() (slurm.Settings, tagvalue.Faults) {

@@ -31,6 +31,11 @@ func (d *root) Fstab() (string, error) {
 	if faults != nil {
 		return "", faults.Err()
 	}
+	for _, m := range listed {
+		if reason := m.IPv6Fault(); reason != "" {
+			d.refuse("resources.fstab: " + reason)
+		}
+	}
 	fstab, warnings := mounts.Build(append(mounts.Local(d.reads(inDisks).resolved.Filesystems), listed...))
 	for _, text := range warnings {
 		d.warn(text)

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"net/netip"
 	"path"
 	"regexp"
 	"slices"
@@ -93,6 +94,24 @@ func (m Mount) fault() string {
 		return `has a quote in "mntops" that is not closed`
 	case blankInName.MatchString(options):
 		return `has a blank between the options of "mntops"; separate them with commas alone`
+	}
+	return ""
+}
+
+// IPv6Fault returns why mount.nfs cannot reach a server that is given by its IPv6 address, or "": see nfs(5).
+func (m Mount) IPv6Fault() string {
+	server, dir, _ := strings.Cut(m.Source, ":/")
+	address, err := netip.ParseAddr(strings.Trim(server, "[]"))
+	if m.Type != "nfs" && m.Type != "nfs4" || err != nil || !address.Is6() {
+		return ""
+	}
+	if server[0] != '[' {
+		return fmt.Sprintf("the IPv6 address in %q needs brackets; write [%s]:/%s", m.Source, server, dir)
+	}
+	for option := range strings.SplitSeq(m.Options, ",") {
+		if slices.Contains([]string{"proto=tcp", "proto=udp", "proto=rdma"}, option) {
+			return fmt.Sprintf("the option %s of %q means IPv4; write %[1]s6", option, m.Source)
+		}
 	}
 	return ""
 }

@@ -37,3 +37,17 @@ s:/my\040data /home/a\040b/c nfs ro,nofail 0 2
 		t.Errorf("warnings %q, want one about /scratch", warnings)
 	}
 }
+
+func TestNFSOverIPv6NeedsBracketsAndItsOwnProtocol(t *testing.T) {
+	for m, want := range map[Mount]string{
+		{Source: "[fd00::5]:/home", Type: "nfs", Options: "proto=tcp6"}: "",
+		{Source: "10.1.0.5:/home", Type: "nfs", Options: "proto=tcp"}:   "",
+		{Source: "fd00::5:/home", Type: "nfs4"}:                         `the IPv6 address in "fd00::5:/home" needs brackets; write [fd00::5]:/home`,
+		{Source: "[fd00::5]:/a", Type: "nfs", Options: "ro,proto=rdma"}: `the option proto=rdma of "[fd00::5]:/a" ` +
+			"means IPv4; write proto=rdma6",
+	} {
+		if got := m.IPv6Fault(); got != want {
+			t.Errorf("%v: got %q, want %q", m, got, want)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package netif
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -46,6 +47,9 @@ func (l *Link) expected() bool {
 		return l.Master.expected()
 	case l.Parent != nil && !l.Parent.Up:
 		return false
+	}
+	if l.Kind == InfiniBand && len(l.VLANs) > 0 && len(l.Addresses) == 0 { // a profile may have the partitions
+		return slices.ContainsFunc(l.VLANs, (*Link).expected)
 	}
 	return l.Kind == VLAN || len(l.Addresses)+len(l.Members)+len(l.VLANs) > 0 || l.MTU != 0 && l.MAC != nil
 }

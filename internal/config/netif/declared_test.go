@@ -17,6 +17,8 @@ func TestDeclaredInterfacesAreThoseThatMustWork(t *testing.T) {
 		"v device=eth5.7 onboot=false":       "",
 		"br0 type=bridge ip6=fd00::11":       "br0 [fd00::11]; " + boot,
 		"ib0 mtu=4000 hwaddr=" + portAddress: boot + "; ib0 00:02:c9:03:00:00:0f:f1 []",
+		"io device=ib0.8002":                 "",
+		"io device=ib0.8002 ip=10.2.0.11":    boot + "; ib0 []; ib0.8002 [10.2.0.11] ib0",
 		bootLine + " type=bond device=bond0; a device=eth0 master=bond0; v device=bond0.7": "bond0 [10.1.0.11]; " +
 			"eth0 [] bond0; bond0.7 [] bond0",
 	} {

@@ -117,7 +117,7 @@ func (p *parser) checkServices(l *Link) {
 
 // knownTags are the tags that overlays read, but for the numbers of name servers and routes.
 var knownTags = slices.Concat(bondTags, []string{
-	"master", "vlan_id", "parent_device", "hwaddr", "DNSSEARCH", "DNS", "route",
+	"master", "vlan_id", "parent_device", "pkey", "hwaddr", "DNSSEARCH", "DNS", "route",
 })
 
 // checkTagNames finds misspelt tags. Other tags are free text for a site's templates, so a tag counts as misspelt only
@@ -154,6 +154,9 @@ func (p *parser) couldBe(l *Link, tag, value string) bool {
 		return ok && (l.Kind == VLAN || l.from.Type == "" && l.MAC == nil && l.from.Device == "")
 	case "parent_device":
 		return l.Kind == VLAN
+	case "pkey":
+		_, ok := parsePKey(value)
+		return ok && l.Kind == InfiniBand
 	case "hwaddr":
 		return l.Kind == InfiniBand && strings.Count(value, ":") == infiniBandOctets-1
 	case "DNSSEARCH":

@@ -59,9 +59,10 @@ type Link struct {
 	Master  *Link // the bond or bridge that it is part of
 	Members []*Link
 	Bond    BondOptions
-	Parent  *Link // below a VLAN
-	VLANs   []*Link
+	Parent  *Link   // below a VLAN or an InfiniBand partition
+	VLANs   []*Link // for InfiniBand, the partitions
 	VLAN    int
+	PKey    uint16 // of an InfiniBand partition; 0 for all other links
 
 	from fleet.Interface // empty for a device that only a tag names
 }
@@ -76,7 +77,7 @@ func (l *Link) physical() bool { return l.Kind == Ethernet || l.Kind == InfiniBa
 
 // used reports whether there is something to configure. Profiles often have an interface that some nodes do not use.
 func (l *Link) used() bool {
-	return l.Kind == VLAN || l.from.IP.IsValid() || l.from.IP6.IsValid() || l.MTU != 0 ||
+	return l.Kind == VLAN || l.PKey != 0 || l.from.IP.IsValid() || l.from.IP6.IsValid() || l.MTU != 0 ||
 		l.Master != nil || len(l.Members)+len(l.VLANs) > 0
 }
 
@@ -247,6 +248,8 @@ func impliedKind(l *Link) Kind {
 	case l.tag("vlan_id") != "":
 		return VLAN
 	case len(l.MAC) > ethernetOctets, strings.HasPrefix(device, "ib") && infiniBandName.MatchString(device):
+		return InfiniBand
+	case l.MAC == nil && l.tag("pkey") != "" && (l.tag("parent_device") != "" || partitionName.MatchString(device)):
 		return InfiniBand
 	case l.tag("parent_device") != "", l.MAC == nil && vlanName.MatchString(l.from.Device):
 		return VLAN

@@ -48,6 +48,15 @@ func nodeOf(t testing.TB, version int, text string) (fleet.State, fleet.Settings
 			DHCP:    fleet.DHCPFull,
 		},
 		fleet.Network{Name: "data", Subnet: netip.MustParsePrefix("10.2.0.0/24"), DHCP: fleet.DHCPOff},
+		fleet.Network{
+			Name:    "gateway6",
+			Subnet:  netip.MustParsePrefix("fd01::/56"),
+			Gateway: netip.MustParseAddr("fe80::1"),
+			DNS:     []netip.Addr{netip.MustParseAddr("fd01::2")},
+			DHCP:    fleet.DHCPFull,
+		},
+		fleet.Network{Name: "advertised", Subnet: netip.MustParsePrefix("fd02::/64"), DHCP: fleet.DHCPFull},
+		fleet.Network{Name: "isolated", Subnet: netip.MustParsePrefix("fd03::/64"), DHCP: fleet.DHCPOff, NoRouter: true},
 	))
 	for _, c := range []fleet.Command{fleet.SetOverlayVersion{Version: version}, fleet.Put(n)} {
 		if err == nil {
@@ -78,6 +87,15 @@ func describe(c *Config) string {
 		}
 		for _, r := range l.Routes {
 			fmt.Fprintf(&b, " route %s %s", r.To, r.Via)
+		}
+		if l.Boot6 {
+			b.WriteString(" boot6")
+		}
+		if l.AcceptRA != nil {
+			fmt.Fprintf(&b, " ra=%t", *l.AcceptRA)
+		}
+		if l.PKey != 0 {
+			fmt.Fprintf(&b, " pkey=%x", l.PKey)
 		}
 		if l.Rerouted {
 			b.WriteString(" rerouted")
@@ -120,7 +138,6 @@ var accepted = map[string]struct {
 	"InfiniBand by name":    {"ibp65s0 ip=10.2.0.11", "ibp65s0: infiniband", ""},
 	"InfiniBand by address": {"fabric hwaddr=" + portAddress, `fabric: infiniband ""`, "fabric.type"},
 	"the last six octets":   {"ib type=infiniband device=ib0 hwaddr=9f:03:00:12:34:57", "ib: infiniband", ""},
-	"a partition key":       {"ib device=ib0.8001", "ib: infiniband", "ib.type"},
 	"a type before a name":  {"ib type=ethernet device=ib0", "ib: ethernet", ""},
 	"iSCSI is no fabric":    {"boot device=ibft0", "boot: ethernet", ""},
 	"options by number": {

@@ -9,13 +9,16 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-// connect puts VLANs on their parents, and ports into their bonds and bridges.
+// connect puts VLANs and partitions on their parents, and ports into their bonds and bridges.
 func (p *parser) connect() {
 	for _, l := range slices.Clone(p.Links) {
 		if l.Kind == VLAN {
 			p.parseVLAN(l)
 		} else if id := l.tag("vlan_id"); id != "" {
 			p.doubt(l, "tags.vlan_id", "%.80q has no effect on the type %s; set the type vlan", id, l.Kind)
+		}
+		if l.isPartition() {
+			p.parsePartition(l)
 		}
 	}
 	for _, l := range p.Links {
@@ -147,7 +150,8 @@ func (p *parser) setParent(l *Link, name string) {
 	case l.carries(parent):
 		p.fail(l, field, "%q is this VLAN or lies on top of it; want the interface below", name)
 	case parent.Kind == InfiniBand:
-		p.fail(l, field, "%q is InfiniBand, which has no VLANs; want Ethernet, a bond or a bridge", name)
+		p.fail(l, field, "%q is InfiniBand, which has no VLANs; for a partition, set the type infiniband "+
+			"and the tag pkey", name)
 	case twin >= 0 && l.VLAN != 0:
 		p.fail(l, "tags.vlan_id", "interface %s is VLAN %d of %q too; give each its own ID",
 			parent.VLANs[twin].Name, l.VLAN, name)

@@ -20,6 +20,19 @@ type Settings struct {
 	defaultMemory bool // a line NodeName=DEFAULT has RealMemory
 }
 
+// WithIPv6 returns s with the parameter without which Slurm neither listens on IPv6 nor looks up such addresses.
+func (s Settings) WithIPv6() Settings {
+	const name, enable = "CommunicationParameters", "EnableIPv6"
+	s.cluster = slices.Clone(s.cluster)
+	at := slices.IndexFunc(s.cluster, func(p parameter) bool { return p.is(name) })
+	if at < 0 {
+		s.cluster = append(s.cluster, parameter{name, enable})
+	} else if own := s.cluster[at].value; !strings.Contains(strings.ToLower(own), strings.ToLower(enable)) {
+		s.cluster[at].value = strings.Join(append(tagvalue.Words(strings.Trim(own, `"`)), enable), ",")
+	}
+	return s
+}
+
 // ParseSettings reads the resource slurm for the overlays of a version.
 func ParseSettings(resource fleet.Resource, version int) (Settings, tagvalue.Faults) {
 	p := settingsParser{Reader: tagvalue.Reader{Field: "resources.slurm", Version: version}}

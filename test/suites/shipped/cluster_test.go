@@ -14,6 +14,7 @@ type cluster struct {
 	networks []fleet.Network // besides boot
 	secrets  map[string]string
 	dns      fleet.DNS
+	further  fleet.Addresses // of the controller
 }
 
 // node returns the node n1 at 10.1.0.11, with these overlays besides those that every node has.
@@ -26,6 +27,7 @@ func node(overlays ...string) fleet.Node {
 func (c cluster) render(r *overlay.Renderer, s fleet.State, name string, image imageReader) ([]fleet.NodeFile, error) {
 	site := &overlay.Site{
 		State:       s,
+		Addresses:   map[string]fleet.Addresses{"head": c.further},
 		Secrets:     map[string][]byte{},
 		HostKeySeed: []byte("seed of host keys"),
 		ImageFile:   func(_ fleet.ImageRef, path string) ([]byte, error) { return image(path) },

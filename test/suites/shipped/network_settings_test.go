@@ -19,6 +19,19 @@ import (
 // systemd-networkd, unless it has an entry.
 type reading struct{ networkManager, networkd, ifupdown, ifcfg, wicked, netplan string }
 
+// check gives the files of a machine to all services.
+func (r reading) check(m machine) {
+	m.t.Helper()
+	for service, want := range map[string]string{
+		"NetworkManager": r.networkManager, "systemd.networkd": r.networkd, "netplan": cmp.Or(r.netplan, r.networkd),
+		"ifupdown": r.ifupdown, "ifcfg": r.ifcfg, "wicked": r.wicked,
+	} {
+		if got := networkReaders[service](m); !regexp.MustCompile(want).MatchString(got) {
+			m.t.Errorf("%s: want %#q in\n%s", service, want, got)
+		}
+	}
+}
+
 // viaResolv marks what wicked has no place for: it leaves /etc/resolv.conf to the overlay resolv.
 const viaResolv = "resolv"
 
