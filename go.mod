@@ -167,6 +167,7 @@ require (
 require (
 	github.com/google/go-attestation v0.6.4
 	github.com/google/go-tpm v0.9.8
+	github.com/mdlayher/ndp v1.1.0
 	github.com/smallstep/pkcs7 v0.3.0
 )
 

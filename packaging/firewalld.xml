@@ -7,6 +7,7 @@
   <port protocol="udp" port="67"/>   <!-- DHCP -->
   <port protocol="udp" port="69"/>   <!-- TFTP -->
   <port protocol="udp" port="123"/>  <!-- NTP, by chrony -->
+  <port protocol="udp" port="547"/>  <!-- DHCPv6 -->
   <port protocol="udp" port="4011"/> <!-- proxy DHCP -->
   <port protocol="tcp" port="7600"/> <!-- API and Raft -->
   <port protocol="tcp" port="7601"/> <!-- boot scripts, kernels and initramfs -->

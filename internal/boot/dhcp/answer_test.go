@@ -60,11 +60,11 @@ func testState(t testing.TB) fleet.State {
 
 // answer replies to a request as the server does.
 func answer(req *dhcpv4.DHCPv4, ctx Context) (Reply, Decision) {
-	client, err := ParseClient(req)
+	parsed, err := Parse4(req.ToBytes())
 	if err != nil {
 		return Reply{}, Decision{Verdict: Malformed, Reason: err.Error()}
 	}
-	return Answer(req, client, ctx)
+	return Answer(parsed, ctx)
 }
 
 func testContext(t testing.TB) Context {
@@ -476,7 +476,7 @@ func TestParseReadsOverloadedOptions(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if got, err := ParseClient(req); err != nil || got.Kind != PXE || platformOf(got.Arch) != x64 {
+			if got, err := parseClient(req); err != nil || got.Kind != PXE || platformOf(got.Arch) != x64 {
 				t.Errorf("got %+v, %v; want UEFI x86-64 firmware", got, err)
 			}
 		})

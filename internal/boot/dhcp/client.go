@@ -1,6 +1,7 @@
 package dhcp
 
 import (
+	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -29,7 +30,30 @@ type Client struct {
 	HTTP        bool      // IPXE only: this build can fetch over HTTP
 	NoBzImage   bool      // IPXE only: this build for a BIOS cannot start Linux, like that in VirtualBox
 	HostName    string    // option 12, as VendorClass
+
+	IPv6 bool // it uses DHCPv6, whose options 61, 16 and 1 stand in for 93, 60 and 97
+
+	// With one of these, MAC is made up and serves only to tell such clients apart.
+	InfiniBand string // the GUID of an InfiniBand port
+	MACUnknown bool   // see Request.Identify
+
+	firstStage bool // DHCPv6 only: it is Samara's own
 }
+
+// HasMAC reports whether MAC is the client's own.
+func (c Client) HasMAC() bool { return c.InfiniBand == "" && !c.MACUnknown }
+
+// AddressOf returns the address of an interface in the client's family, which may be unset.
+func (c Client) AddressOf(i fleet.Interface) netip.Addr {
+	if c.IPv6 {
+		return i.IP6
+	}
+	return i.IP
+}
+
+// needsOwnAddress reports whether controllers give the client its node's address even where another server assigns
+// addresses. iPXE knows no proxy for DHCPv6, and that server cannot tell that the DUID of the first stage is the node's.
+func (c Client) needsOwnAddress() bool { return c.IPv6 && (c.Kind == IPXE || c.firstStage) }
 
 // ImageArch returns the architecture of the client's machine as images name it, or "" if it is not known.
 func (c Client) ImageArch() string {
@@ -56,21 +80,38 @@ const (
 	classHTTP = "HTTPClient"
 )
 
+// classIPXE is the user class of iPXE.
+const classIPXE = "iPXE"
+
+// kindOf returns the kind of a client that is not iPXE, by its vendor class.
+func kindOf(class string) Kind {
+	switch {
+	case strings.HasPrefix(class, classHTTP):
+		return HTTPBoot
+	case strings.HasPrefix(class, classPXE):
+		return PXE
+	}
+	return Plain
+}
+
 // Boots reports whether the client boots from the network.
 func (c Client) Boots() bool { return c.Kind != Plain }
 
 // Firmware returns the client's platform for display, "" if it is Plain.
 func (c Client) Firmware() string {
-	switch name := platformOf(c.Arch).String(); c.Kind {
-	case PXE:
-		return name
-	case HTTPBoot:
-		return name + " HTTP"
-	case IPXE:
-		return "iPXE " + name
-	default:
+	name := platformOf(c.Arch).String()
+	switch c.Kind {
+	case Plain:
 		return ""
+	case HTTPBoot:
+		name += " HTTP"
+	case IPXE:
+		name = "iPXE " + name
 	}
+	if c.IPv6 {
+		name += " IPv6"
+	}
+	return name
 }
 
 // A platform is a processor and firmware that a loader is built for.
@@ -146,34 +187,57 @@ func Parse(b []byte) (*dhcpv4.DHCPv4, error) {
 	return req, nil
 }
 
-// ParseClient returns the sender of req. Its error wraps ErrMalformed.
-func ParseClient(req *dhcpv4.DHCPv4) (Client, error) {
+// parseClient returns the sender of req. Its error wraps ErrMalformed.
+func parseClient(req *dhcpv4.DHCPv4) (Client, error) {
 	if req.OpCode != dhcpv4.OpcodeBootRequest {
 		return Client{}, fmt.Errorf("%w: operation %d is not a request", ErrMalformed, req.OpCode)
 	}
-	if req.HWType != iana.HWTypeEthernet || len(req.ClientHWAddr) != len(fleet.MAC{}) {
-		return Client{}, fmt.Errorf("%w: hardware type %d with an address of %d bytes is not Ethernet", ErrMalformed, req.HWType, len(req.ClientHWAddr))
+	var c Client
+	address := []byte(req.ClientHWAddr)
+	if req.HWType == iana.HWTypeInfiniband { // the address is too long for its field (RFC 4390, 2.1)
+		address = req.Options.Get(dhcpv4.OptionClientIdentifier)
 	}
-	c := Client{MAC: fleet.MAC(req.ClientHWAddr)}
-	if c.MAC == (fleet.MAC{}) || c.MAC[0]&1 != 0 {
-		return Client{}, fmt.Errorf("%w: %x is not a unicast MAC address", ErrMalformed, req.ClientHWAddr)
+	switch c.MAC, c.InfiniBand = hardwareAddress(req.HWType, address); {
+	case c.InfiniBand != "":
+		c.MAC = madeUpMAC(c.InfiniBand)
+	case req.HWType != iana.HWTypeEthernet || len(address) != len(fleet.MAC{}):
+		return Client{}, fmt.Errorf("%w: hardware type %d with an address of %d bytes is not Ethernet",
+			ErrMalformed, req.HWType, len(address))
+	case c.MAC == fleet.MAC{}:
+		return Client{}, fmt.Errorf("%w: %x is not a unicast MAC address", ErrMalformed, address)
 	}
 	class := strings.TrimRight(string(req.Options.Get(dhcpv4.OptionClassIdentifier)), "\x00")
 	c.VendorClass = printable(class)
 	c.HostName = printable(strings.TrimRight(string(req.Options.Get(dhcpv4.OptionHostName)), "\x00"))
 	c.Arch = archOf(req.Options.Get(dhcpv4.OptionClientSystemArchitectureType), class)
 	c.UUID = uuidOf(req.Options.Get(dhcpv4.OptionClientMachineIdentifier))
-	switch {
-	case isIPXE(req.Options.Get(dhcpv4.OptionUserClassInformation)):
+	c.Kind = kindOf(class)
+	if isIPXE(req.Options.Get(dhcpv4.OptionUserClassInformation)) {
 		c.Kind = IPXE
 		c.HTTP = hasFeature(req.Options, featureHTTP)
 		c.NoBzImage = platformOf(c.Arch) == bios && !hasFeature(req.Options, featureBzImage)
-	case strings.HasPrefix(class, classHTTP):
-		c.Kind = HTTPBoot
-	case strings.HasPrefix(class, classPXE):
-		c.Kind = PXE
 	}
 	return c, nil
+}
+
+// hardwareAddress returns the MAC address of an Ethernet port, or the GUID of an InfiniBand port, which is the end of
+// its address and of its client identifier. It returns neither for anything else.
+func hardwareAddress(kind iana.HWType, address []byte) (mac fleet.MAC, guid string) {
+	const guidSize = 8
+	switch {
+	case kind == iana.HWTypeEthernet && len(address) == len(mac) && address[0]&1 == 0:
+		mac = fleet.MAC(address)
+	case kind == iana.HWTypeInfiniband && len(address) >= guidSize:
+		guid = net.HardwareAddr(address[len(address)-guidSize:]).String()
+	}
+	return mac, guid
+}
+
+// madeUpMAC returns a locally administered address for a client that has another identity.
+func madeUpMAC(identity string) fleet.MAC {
+	sum := sha256.Sum256([]byte(identity))
+	sum[0] = 2
+	return fleet.MAC(sum[:])
 }
 
 // archOf reads option 93: a list of 16-bit types (RFC 4578, 2.1), found in the field with 0 or 1 bytes as well. Then
@@ -203,8 +267,7 @@ func archOf(option []byte, class string) iana.Arch {
 
 // isIPXE reads option 77. RFC 3004, 4, has a list of length-prefixed classes; iPXE sends its name bare.
 func isIPXE(option []byte) bool {
-	const name = "iPXE"
-	if strings.TrimRight(string(option), "\x00") == name {
+	if strings.TrimRight(string(option), "\x00") == classIPXE {
 		return true
 	}
 	for len(option) > 0 {
@@ -212,7 +275,7 @@ func isIPXE(option []byte) bool {
 		if n == 0 || n > len(option)-1 {
 			return false
 		}
-		if string(option[1:1+n]) == name {
+		if string(option[1:1+n]) == classIPXE {
 			return true
 		}
 		option = option[1+n:]
@@ -259,14 +322,18 @@ func uuidOf(option []byte) string {
 	if len(option) != 17 || option[0] != 0 {
 		return ""
 	}
-	h := hex.EncodeToString(option[1:])
+	return uuidText([16]byte(option[1:]))
+}
+
+func uuidText(uuid [16]byte) string {
+	h := hex.EncodeToString(uuid[:])
 	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:]
 }
 
 // printable returns the beginning of a client's text, so that it is safe in a table, a log and a page.
 func printable(s string) string { return phrase.ASCII(phrase.Cut(s, 128), '?') }
 
-// A relay is what the relay agents on the way added to a request.
+// A relay is what the relay agents on the way added to a request. DHCPv6 has only the first two fields.
 type relay struct {
 	agent        netip.Addr // giaddr; invalid if the request came straight from the client
 	link         netip.Addr // an address of the client's link: option 82.5 (RFC 3527), else giaddr
@@ -334,14 +401,6 @@ func switchPortOf(req *dhcpv4.DHCPv4) string {
 		return ""
 	}
 	return switchport.Name(circuits[0], slices.Concat(remotes...), addrOf(req.GatewayIPAddr))
-}
-
-// RequestedAddress returns the address that a DHCPREQUEST asks for, of any server; invalid if there is none.
-func RequestedAddress(req *dhcpv4.DHCPv4) netip.Addr {
-	if a := addrOf(req.RequestedIPAddress()); a.IsValid() {
-		return a
-	}
-	return addrOf(req.ClientIPAddr)
 }
 
 // addrOf returns ip as an address, invalid if it is absent or 0.0.0.0.

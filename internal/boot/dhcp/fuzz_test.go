@@ -77,7 +77,7 @@ func FuzzOptions(f *testing.F) {
 	f.Fuzz(func(t *testing.T, class, arch, uuid, relayed, features []byte, vendor string) {
 		req := request(dhcpv4.MessageTypeDiscover, knownMAC, option(77, class...), option(93, arch...), option(97, uuid...),
 			option(82, relayed...), option(175, features...), text(60, vendor), giaddr("10.1.3.254"))
-		c, err := ParseClient(req)
+		c, err := parseClient(req)
 		if err != nil {
 			t.Fatal(err)
 		}

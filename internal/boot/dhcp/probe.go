@@ -26,8 +26,8 @@ func NewProbe(mac net.HardwareAddr) (*dhcpv4.DHCPv4, error) {
 		dhcpv4.WithOption(dhcpv4.OptRFC3004UserClass([]string{probeClass})))
 }
 
-// IsProbe reports whether a request is from NewProbe.
-func IsProbe(req *dhcpv4.DHCPv4) bool {
+// isProbe reports whether a request is from NewProbe.
+func isProbe(req *dhcpv4.DHCPv4) bool {
 	class := req.Options.Get(dhcpv4.OptionUserClassInformation)
 	return len(class) > 0 && string(class[1:]) == probeClass
 }

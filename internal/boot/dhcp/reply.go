@@ -1,6 +1,7 @@
 package dhcp
 
 import (
+	"cmp"
 	"encoding/binary"
 	"net"
 	"net/netip"
@@ -8,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
+	"github.com/insomniacslk/dhcp/dhcpv6"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
@@ -16,11 +18,23 @@ import (
 
 // A Reply is a packet and how to deliver it.
 type Reply struct {
-	Packet   *dhcpv4.DHCPv4 // nil if there is no reply
+	Packet   *dhcpv4.DHCPv4 // for DHCP
+	Packet6  dhcpv6.DHCPv6  // for DHCPv6
 	Delivery Delivery
 	To       netip.AddrPort // for Link, the address that the client is given
 	MAC      fleet.MAC      // for Link
-	From     netip.Addr     // the address of this machine to send it from
+	From     netip.Addr     // the address of this machine to send it from; invalid for any
+}
+
+// IsEmpty reports whether there is no reply.
+func (r Reply) IsEmpty() bool { return r.Packet == nil && r.Packet6 == nil }
+
+// Bytes returns the datagram of a reply that is not empty.
+func (r Reply) Bytes() []byte {
+	if r.Packet6 != nil {
+		return r.Packet6.ToBytes()
+	}
+	return r.Packet.ToBytes()
 }
 
 // A Delivery is how a reply is delivered (RFC 2131, 4.1).
@@ -33,24 +47,50 @@ const (
 	Frame                     // to the client's MAC, since it has no address yet and cannot answer ARP; Broadcast works as well
 )
 
-// lease assigns the node its address.
-func (x exchange) lease(kind dhcpv4.MessageType, boot string) Reply {
-	p := x.reply(kind)
-	p.YourIPAddr = ipOf(x.address)
-	p.ClientIPAddr = x.req.ClientIPAddr
-	p.UpdateOption(dhcpv4.OptIPAddressLeaseTime(LeaseTime))
-	x.configure(p)
-	x.addBoot(p, boot)
+// A replyKind is what a reply means, in either protocol.
+type replyKind int
+
+const (
+	offer       replyKind = iota // of the client's address
+	ack                          // assigns it
+	nak                          // refuses another address, after which the client starts over
+	information                  // configuration for a client that has its address already
+	proxyOffer                   // boot options without an address
+	proxyAck                     // the same, for a client that has taken the offer
+	receipt                      // DHCPv6 only: for an address that the client has given back
+)
+
+// reply returns the reply for a decision.
+func (x exchange) reply(kind replyKind, d Decision) Reply {
+	if x.Client.IPv6 {
+		return x.reply6(kind, d)
+	}
+	p := x.header(kind, d.SelectedServer)
+	if kind == nak {
+		return x.refuse(p, d.Reason)
+	}
+	p.ClientIPAddr = x.packet.ClientIPAddr
+	if kind == offer || kind == ack {
+		p.YourIPAddr = ipOf(x.address)
+		p.UpdateOption(dhcpv4.OptIPAddressLeaseTime(LeaseTime))
+	}
+	x.addBoot(p, d.BootFile)
+	if kind == proxyOffer || kind == proxyAck {
+		x.markProxy(p)
+	} else {
+		x.configure(p)
+	}
 	return x.deliver(p)
 }
 
-// inform answers a client that has its address already.
-func (x exchange) inform(boot string) Reply {
-	p := x.reply(dhcpv4.MessageTypeAck)
-	p.ClientIPAddr = x.req.ClientIPAddr
-	x.configure(p)
-	x.addBoot(p, boot)
-	return x.deliver(p)
+// nameServers returns those of the client that it can reach in its family.
+func (x exchange) nameServers() []netip.Addr {
+	reach := x.Reach
+	if reach == nil {
+		reach = fleet.Addresses{}.Reach
+	}
+	servers := slices.Clone(hostnames.Servers(x.State, x.node, x.network, reach))
+	return slices.DeleteFunc(servers, func(a netip.Addr) bool { return a.Is6() != x.Client.IPv6 })
 }
 
 // configure adds options 1, 3, 6, 12, 15, 26 and 28 (RFC 2132, 3 and 5). The MTU is for the agent and for operating systems,
@@ -64,15 +104,11 @@ func (x exchange) configure(p *dhcpv4.DHCPv4) {
 	if gateway := x.network.GatewayOf(x.iface); gateway.IsValid() {
 		p.Options[dhcpv4.OptionRouter.Code()] = ipOf(gateway)
 	}
-	if x.iface.MTU > 0 && !x.client.Boots() && x.req.IsOptionRequested(dhcpv4.OptionInterfaceMTU) {
+	if x.iface.MTU > 0 && !x.Client.Boots() && x.packet.IsOptionRequested(dhcpv4.OptionInterfaceMTU) {
 		p.Options[dhcpv4.OptionInterfaceMTU.Code()] = binary.BigEndian.AppendUint16(nil, uint16(x.iface.MTU))
 	}
-	reach := x.Reach
-	if reach == nil {
-		reach = fleet.Addresses{}.Reach
-	}
 	var servers []byte
-	for _, a := range hostnames.Servers(x.State, x.node, x.network, reach) {
+	for _, a := range x.nameServers() {
 		servers = append(servers, ipOf(a)...)
 	}
 	if len(servers) > 0 {
@@ -96,13 +132,13 @@ func (x exchange) addBoot(p *dhcpv4.DHCPv4, boot string) {
 	p.Options[dhcpv4.OptionTFTPServerName.Code()] = []byte(x.Server.String())
 	p.Options[dhcpv4.OptionBootfileName.Code()] = append([]byte(boot), 0)
 	switch {
-	case x.client.Kind == HTTPBoot:
+	case x.Client.Kind == HTTPBoot:
 		// Firmware drops an offer that does not repeat its class (UEFI 2.10, 24.7.3.1).
 		p.Options[dhcpv4.OptionClassIdentifier.Code()] = []byte(classHTTP)
-	case x.client.Kind == IPXE && !x.Proxy && x.network.DHCP == fleet.DHCPFull:
+	case x.Client.Kind == IPXE && !x.Proxy && x.network.DHCP == fleet.DHCPFull:
 		// "no-pxedhcp": there is no ProxyDHCP offer for iPXE to wait seconds for (iPXE, ipxe/dhcp.h).
 		p.Options[dhcpv4.OptionEtherboot.Code()] = []byte{0xb0, 1, 1}
-	case x.client.Kind == PXE && p.MessageType() == dhcpv4.MessageTypeAck &&
+	case x.Client.Kind == PXE && p.MessageType() == dhcpv4.MessageTypeAck &&
 		(strings.HasPrefix(boot, "undionly") || strings.HasPrefix(boot, "snponly")):
 		p.Options[dhcpv4.OptionEtherboot.Code()] = append([]byte{0x51, byte(len(scriptlet))}, scriptlet...)
 	}
@@ -115,18 +151,14 @@ func (x exchange) addBoot(p *dhcpv4.DHCPv4, boot string) {
 // firmware's lease since February 2021.
 const scriptlet = "autoboot || autoboot || autoboot || autoboot || autoboot || autoboot"
 
-// proxy returns boot options without an address. Option 60 marks the reply as one of a ProxyDHCP server (PXE 2.1, 2.2.3).
-func (x exchange) proxy(kind dhcpv4.MessageType, boot string) Reply {
-	p := x.reply(kind)
-	p.ClientIPAddr = x.req.ClientIPAddr
-	x.addBoot(p, boot)
-	if x.client.Kind != HTTPBoot {
+// markProxy sets option 60, which marks the reply as one of a ProxyDHCP server (PXE 2.1, 2.2.3).
+func (x exchange) markProxy(p *dhcpv4.DHCPv4) {
+	if x.Client.Kind != HTTPBoot {
 		p.Options[dhcpv4.OptionClassIdentifier.Code()] = []byte(classPXE)
 	}
-	if x.client.Kind != HTTPBoot && platformOf(x.client.Arch) == bios {
+	if x.Client.Kind != HTTPBoot && platformOf(x.Client.Arch) == bios {
 		p.Options[dhcpv4.OptionVendorSpecificInformation.Code()] = x.bootControl()
 	}
-	return x.deliver(p)
 }
 
 // bootControl is option 43 for a BIOS: PXE_DISCOVERY_CONTROL (6) with bit 3, "boot the file named in this reply,
@@ -134,7 +166,7 @@ func (x exchange) proxy(kind dhcpv4.MessageType, boot string) Reply {
 // A client that asks for a boot item (71) wants to see it again.
 func (x exchange) bootControl() []byte {
 	control := []byte{6, 1, 8}
-	asked := x.req.Options.Get(dhcpv4.OptionVendorSpecificInformation)
+	asked := x.packet.Options.Get(dhcpv4.OptionVendorSpecificInformation)
 	for i := 0; i+1 < len(asked) && asked[i] != 255; {
 		if asked[i] == 0 {
 			i++
@@ -153,9 +185,8 @@ func (x exchange) bootControl() []byte {
 	return append(control, 255)
 }
 
-// nak returns a DHCPNAK, after which the client starts over (RFC 2131, 4.3.2).
-func (x exchange) nak(reason string) Reply {
-	p := x.reply(dhcpv4.MessageTypeNak)
+// refuse completes a DHCPNAK (RFC 2131, 4.3.2).
+func (x exchange) refuse(p *dhcpv4.DHCPv4, reason string) Reply {
 	p.Options[dhcpv4.OptionMessage.Code()] = []byte(phrase.Cut(reason, 200))
 	r := x.deliver(p)
 	if x.relay.agent.IsValid() {
@@ -171,33 +202,34 @@ func broadcastAddress() netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{255, 255, 255, 255}), ClientPort)
 }
 
-// reply returns what all replies share (RFC 2131, table 3). Echoed are the relay's information (RFC 3046, 2.2),
+// header returns what all replies share (RFC 2131, table 3). Echoed are the relay's information (RFC 3046, 2.2),
 // the client identifier (RFC 6842) and the machine's UUID, without which PXE drops the reply (RFC 4578, 2.3).
-func (x exchange) reply(kind dhcpv4.MessageType) *dhcpv4.DHCPv4 {
-	server := x.Server
-	switch {
-	case x.relay.server.IsValid():
-		server = x.relay.server
-	case x.onBehalfOf.IsValid():
-		// iPXE, EDK II and nclient4 drop an acknowledgement by another server than the one whose offer they took.
-		server = x.onBehalfOf
+func (x exchange) header(kind replyKind, selected netip.Addr) *dhcpv4.DHCPv4 {
+	// iPXE, EDK II and nclient4 drop an acknowledgement by another server than the one whose offer they took.
+	server := cmp.Or(x.relay.server, selected, x.Server)
+	messageType := dhcpv4.MessageTypeAck
+	switch kind {
+	case offer, proxyOffer:
+		messageType = dhcpv4.MessageTypeOffer
+	case nak:
+		messageType = dhcpv4.MessageTypeNak
 	}
 	p := &dhcpv4.DHCPv4{
 		OpCode:        dhcpv4.OpcodeBootReply,
-		HWType:        x.req.HWType,
-		TransactionID: x.req.TransactionID,
-		Flags:         x.req.Flags,
+		HWType:        x.packet.HWType,
+		TransactionID: x.packet.TransactionID,
+		Flags:         x.packet.Flags,
 		ClientIPAddr:  ipOf(netip.Addr{}),
 		YourIPAddr:    ipOf(netip.Addr{}),
 		ServerIPAddr:  ipOf(netip.Addr{}),
-		GatewayIPAddr: x.req.GatewayIPAddr,
-		ClientHWAddr:  slices.Clone(x.req.ClientHWAddr),
+		GatewayIPAddr: x.packet.GatewayIPAddr,
+		ClientHWAddr:  slices.Clone(x.packet.ClientHWAddr),
 		Options:       dhcpv4.Options{},
 	}
-	p.UpdateOption(dhcpv4.OptMessageType(kind))
+	p.UpdateOption(dhcpv4.OptMessageType(messageType))
 	p.Options[dhcpv4.OptionServerIdentifier.Code()] = ipOf(server)
 	for _, code := range []dhcpv4.OptionCode{dhcpv4.OptionRelayAgentInformation, dhcpv4.OptionClientIdentifier, dhcpv4.OptionClientMachineIdentifier} {
-		if v, ok := x.req.Options[code.Code()]; ok {
+		if v, ok := x.packet.Options[code.Code()]; ok {
 			p.Options[code.Code()] = slices.Clone(v)
 		}
 	}
@@ -206,9 +238,9 @@ func (x exchange) reply(kind dhcpv4.MessageType) *dhcpv4.DHCPv4 {
 
 // deliver shrinks p to what the client accepts and chooses its way (RFC 2131, 4.1; for port 4011, PXE 2.1, 2.4.4).
 func (x exchange) deliver(p *dhcpv4.DHCPv4) Reply {
-	shrink(p, maxPayload(x.req))
-	r := Reply{Packet: p, MAC: x.client.MAC, From: x.Server}
-	ciaddr := addrOf(x.req.ClientIPAddr)
+	shrink(p, maxPayload(x.packet))
+	r := Reply{Packet: p, MAC: x.Client.MAC, From: x.Server}
+	ciaddr := addrOf(x.packet.ClientIPAddr)
 	switch {
 	case x.Proxy && ciaddr.IsValid():
 		r.To = netip.AddrPortFrom(ciaddr, x.Source.Port())
@@ -218,9 +250,9 @@ func (x exchange) deliver(p *dhcpv4.DHCPv4) Reply {
 		r.To = netip.AddrPortFrom(x.relay.agent, x.Source.Port())
 	case x.relay.agent.IsValid():
 		r.To = netip.AddrPortFrom(x.relay.agent, ServerPort)
-	case ciaddr.IsValid() && x.kind != dhcpv4.MessageTypeDiscover: // a client that discovers has no address
+	case ciaddr.IsValid() && x.Type != dhcpv4.MessageTypeDiscover: // a client that discovers has no address
 		r.To = netip.AddrPortFrom(ciaddr, ClientPort)
-	case x.req.IsBroadcast() || !addrOf(p.YourIPAddr).IsValid():
+	case x.packet.IsBroadcast() || !addrOf(p.YourIPAddr).IsValid():
 		r.Delivery, r.To = Broadcast, broadcastAddress()
 	default:
 		r.Delivery, r.To = Frame, netip.AddrPortFrom(x.address, ClientPort)

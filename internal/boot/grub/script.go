@@ -10,6 +10,7 @@ package grub
 
 import (
 	"fmt"
+	"net/netip"
 	"path"
 	"strconv"
 	"strings"
@@ -48,8 +49,10 @@ const (
 // Devices returns GRUB's names of controllers.
 func (p Protocol) Devices(controllers []fleet.Controller) (devices []string) {
 	for _, c := range controllers {
-		device := fmt.Sprintf("(http,%s:%d)", c.Address, c.Ports.Boot)
-		if p == TFTP {
+		device := fmt.Sprintf("(http,%s)", netip.AddrPortFrom(c.Address, c.Ports.Boot))
+		if p == TFTP && c.Address.Is6() {
+			device = fmt.Sprintf("(tftp,[%s])", c.Address)
+		} else if p == TFTP {
 			device = fmt.Sprintf("(tftp,%s)", c.Address)
 		}
 		devices = append(devices, device)

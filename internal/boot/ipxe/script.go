@@ -12,6 +12,7 @@ import (
 	"cmp"
 	"fmt"
 	"hash/fnv"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -230,7 +231,9 @@ func (s *script) retry(mac fleet.MAC, controllers []fleet.Controller, seconds in
 }
 
 // bootURL returns the URL of a controller's boot service.
-func bootURL(c fleet.Controller) string { return fmt.Sprintf("http://%s:%d", c.Address, c.Ports.Boot) }
+func bootURL(c fleet.Controller) string {
+	return "http://" + netip.AddrPortFrom(c.Address, c.Ports.Boot).String()
+}
 
 func hyphens(m fleet.MAC) string { return strings.ReplaceAll(m.String(), ":", "-") }
 

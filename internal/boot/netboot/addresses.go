@@ -10,6 +10,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
 	"github.com/samara-hpc/samara/fleet"
 )
 
@@ -240,11 +243,26 @@ func sourceOn(interfaces []string) func(netip.Addr) netip.Addr {
 }
 
 // sourceTo returns the source address of packets to a, or the zero Addr if there is no route. It sends nothing.
+// Of several IPv6 addresses it returns a permanent one, since the kernel prefers those that it has made up itself.
 func sourceTo(a netip.Addr) netip.Addr {
-	c, err := net.DialUDP("udp4", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 9)))
+	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 9)))
 	if err != nil {
 		return netip.Addr{}
 	}
 	defer c.Close()
-	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+	source := c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+	if source.Is4() {
+		return source
+	}
+	var permanent []netip.Addr
+	own, _ := netlink.AddrList(nil, netlink.FAMILY_V6) // without them, the kernel's choice counts
+	for _, o := range own {
+		if ip, ok := netip.AddrFromSlice(o.IP); ok && o.Flags&unix.IFA_F_PERMANENT != 0 && o.Contains(source.AsSlice()) {
+			permanent = append(permanent, ip)
+		}
+	}
+	if len(permanent) == 0 || slices.Contains(permanent, source) {
+		return source
+	}
+	return slices.MinFunc(permanent, netip.Addr.Compare)
 }

@@ -1,6 +1,7 @@
 package netboot
 
 import (
+	"cmp"
 	"container/heap"
 	"net/netip"
 	"slices"
@@ -63,13 +64,15 @@ func (s *Server) addressesOn(n fleet.Network, state fleet.State) []netip.Addr {
 	return addresses
 }
 
-// networkOf returns the network that a machine boots on: that of the address reserved for its MAC, or else the one that
-// from is in. It is the zero Network if there is neither.
+// networkOf returns the network that a machine boots on: that of the address reserved for its MAC, in the family of
+// from if it has both, or else the one that from is in. It is the zero Network if there is neither.
 func networkOf(state fleet.State, mac fleet.MAC, from netip.Addr) fleet.Network {
 	if node, ok := state.NodeByMAC(mac); ok {
-		if i, _ := node.Interface(mac); i.IP.IsValid() {
-			from = i.IP
+		i, _ := node.Interface(mac)
+		if n, ok := state.NetworkOf(dhcp.Client{IPv6: from.Is6()}.AddressOf(i)); ok {
+			return n
 		}
+		from = cmp.Or(state.AddressOf(i), from)
 	}
 	n, _ := state.NetworkOf(from)
 	return n
@@ -87,7 +90,11 @@ type bootServers struct {
 // differ in the second one, too, so that the machines of a dead controller spread over the others. If only this controller
 // seems alive, the others are tried last: that costs seconds, and a wrong suspicion would cost the boot.
 func (s *Server) serversFor(mac fleet.MAC, from netip.Addr, state fleet.State) bootServers {
-	network := networkOf(state, mac, from)
+	return s.serversOn(networkOf(state, mac, from), mac, state)
+}
+
+// serversOn is serversFor by the machine's network.
+func (s *Server) serversOn(network fleet.Network, mac fleet.MAC, state fleet.State) bootServers {
 	self, _ := s.cfg.Reach(s.cfg.Self, network)
 	files := fleet.RendezvousOrder(mac, s.reachable(s.live(), network))
 	for i := range files {
@@ -151,10 +158,11 @@ func (t *machineTable) cancelDelayed(mac fleet.MAC, key requestKey) (dropped int
 	}
 	for _, r := range slices.Clone(m.delayed) {
 		switch {
+		case r.key.ipv6 != key.ipv6:
 		case r.key.xid != key.xid || r.key.kind != key.kind:
 			t.removeDelayed(m, r)
 			dropped++
-		case r.key.giaddr == key.giaddr && r.key.ciaddr == key.ciaddr:
+		case r.key.relay == key.relay && r.key.own == key.own:
 			pending = true
 		}
 	}

@@ -255,7 +255,7 @@ func TestDelayedRepliesAreBounded(t *testing.T) {
 		t.Errorf("got %v and %s from an empty queue", r, next)
 	}
 	for i := range maxDelayedPerMachine + 1 {
-		r := &delayedReply{key: requestKey{giaddr: [4]byte{byte(i)}}, decision: dhcp.Decision{Client: dhcp.Client{MAC: nodeMAC}}}
+		r := &delayedReply{key: requestKey{relay: netip.AddrFrom4([4]byte{byte(i)})}, decision: dhcp.Decision{Client: dhcp.Client{MAC: nodeMAC}}}
 		if got := table.delay(r); got != (i < maxDelayedPerMachine) {
 			t.Errorf("reply %d to one machine: delayed %t", i, got)
 		}
@@ -478,7 +478,7 @@ func TestMachinesGetControllerAddressesOnTheirNetwork(t *testing.T) {
 		return there.Reach(c, n)
 	}
 	s := open(t, c)
-	s.machines.byMAC[labMAC] = &machine{requested: netip.MustParseAddr("10.2.0.13"), requestedAt: time.Now()}
+	s.machines.byMAC[labMAC] = &machine{requested4: addressRequest{address: netip.MustParseAddr("10.2.0.13"), at: time.Now()}}
 	var got dhcp.Reply
 	s.sendReply = func(_ packetInfo, r dhcp.Reply) error { got = r; return nil }
 	ask := func(p *dhcpv4.DHCPv4) {
@@ -539,9 +539,10 @@ func TestAnUnansweredMachineIsOnTheWrongLink(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := open(t, testConfig(t, newRecorder()))
 				s.sendReply = func(packetInfo, dhcp.Reply) error { return nil }
+				s.interfaces.allAddresses = map[int][]netip.Prefix{}
 				for i, address := range map[int]string{boot: "10.1.0.1/22", lab: "10.2.0.1/24"} {
 					l := netInterface{prefixes: []netip.Prefix{netip.MustParsePrefix(address)}, expires: time.Now().Add(time.Hour)}
-					s.interfaces.byIndex[i], s.interfaces.allAddresses, s.interfaces.allExpire = l, append(s.interfaces.allAddresses, l.prefixes), l.expires
+					s.interfaces.byIndex[i], s.interfaces.allAddresses[i], s.interfaces.allExpire = l, l.prefixes, l.expires
 				}
 				p := request(dhcpv4.MessageTypeDiscover, labMAC, 0)
 				for s.Counters().Answers == 0 && p.NumSeconds < 2 {

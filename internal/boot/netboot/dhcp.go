@@ -1,6 +1,7 @@
 package netboot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +13,6 @@ import (
 	"time"
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
-	"golang.org/x/net/ipv4"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -40,45 +40,46 @@ type packetInfo struct {
 // A datagram is a request as it was received.
 type datagram struct {
 	packetInfo
-	buf [maxDatagram]byte
-	n   int
+	buf     [maxDatagram]byte
+	control [64]byte // room for one message with the interface and the destination
+	n       int
 }
 
-// runDHCP answers on ports 67 and 4011 until ctx ends.
+// runDHCP answers on the ports of DHCP and DHCPv6 until ctx ends, or until one of them fails.
 func (s *Server) runDHCP(ctx context.Context) error {
 	pool := &sync.Pool{New: func() any { return new(datagram) }}
-	stop := context.AfterFunc(ctx, func() {
-		_ = s.dhcpListener.conn.Close()
-		_ = s.proxyListener.conn.Close()
-	})
-	defer stop()
-	var workers, readers errgroup.Group
+	var workers sync.WaitGroup
 	for range dhcpWorkers {
-		workers.Go(func() error {
+		workers.Go(func() {
 			for d := range s.queue {
 				s.handle(d)
 				pool.Put(d)
 			}
-			return nil
 		})
 	}
-	for _, l := range []*listener{s.dhcpListener, s.proxyListener} {
-		readers.Go(func() error {
-			err := s.receive(ctx, l, pool)
-			_ = s.dhcpListener.conn.Close() // neither port is of use without the other
-			_ = s.proxyListener.conn.Close()
-			return err
-		})
+	readers, running := errgroup.WithContext(ctx)
+	read := func(listeners ...*listener) {
+		for _, l := range listeners {
+			readers.Go(func() error {
+				defer context.AfterFunc(running, func() { _ = l.conn.Close() })()
+				return s.receive(running, l, pool)
+			})
+		}
 	}
-	delaying, cancel := context.WithCancel(ctx)
-	workers.Go(func() error {
-		s.sendDelayed(delaying)
+	read(s.dhcpListener, s.proxyListener)
+	readers.Go(func() error {
+		select {
+		case <-s.ipv6.opened:
+			read(s.ipv6.listeners...)
+			s.joinGroups(running, s.ipv6.listeners[0])
+		case <-running.Done():
+		}
 		return nil
 	})
+	workers.Go(func() { s.sendDelayed(running) })
 	err := readers.Wait()
-	cancel()
 	close(s.queue)
-	_ = workers.Wait()
+	workers.Wait()
 	if ctx.Err() != nil {
 		return nil
 	}
@@ -89,8 +90,7 @@ func (s *Server) runDHCP(ctx context.Context) error {
 func (s *Server) receive(ctx context.Context, l *listener, pool *sync.Pool) error {
 	for failed := 0; ; {
 		d := pool.Get().(*datagram)
-		n, control, from, err := l.conn.ReadFrom(d.buf[:])
-		if err != nil {
+		if err := l.read(d); err != nil {
 			failed++
 			if ctx.Err() != nil || errors.Is(err, net.ErrClosed) || failed > maxReadErrors {
 				return fmt.Errorf("receive: %w", err)
@@ -100,13 +100,6 @@ func (s *Server) receive(ctx context.Context, l *listener, pool *sync.Pool) erro
 		}
 		failed = 0
 		s.counters.requests.Add(1)
-		d.n, d.packetInfo = n, packetInfo{listener: l}
-		if control != nil {
-			d.ifIndex, d.unicast = control.IfIndex, !control.Dst.Equal(net.IPv4bcast)
-			d.dst, _ = netip.AddrFromSlice(control.Dst.To4())
-		}
-		d.source = from.(*net.UDPAddr).AddrPort()
-		d.source = netip.AddrPortFrom(d.source.Addr().Unmap(), d.source.Port())
 		select {
 		case s.queue <- d:
 		default:
@@ -116,63 +109,105 @@ func (s *Server) receive(ctx context.Context, l *listener, pool *sync.Pool) erro
 	}
 }
 
+// parse returns the request in a datagram.
+func (d *datagram) parse() (dhcp.Request, error) {
+	if d.listener.ipv6 {
+		return dhcp.Parse6(d.buf[:d.n], d.source.Addr())
+	}
+	return dhcp.Parse4(d.buf[:d.n])
+}
+
+// servesInterface reports whether this controller answers what it receives on an interface.
+func (s *Server) servesInterface(ifc netInterface) bool {
+	return len(s.cfg.Interfaces) == 0 || slices.Contains(s.cfg.Interfaces, ifc.name)
+}
+
 // handle answers one request. A panic ends this request only.
 func (s *Server) handle(d *datagram) {
 	defer s.recoverPanic()
-	req, err := dhcp.Parse(d.buf[:d.n])
-	var client dhcp.Client
-	if err == nil {
-		client, err = dhcp.ParseClient(req)
-	}
+	req, err := d.parse()
 	if err != nil {
 		s.counters.malformed.Add(1)
 		s.cfg.Logger.Debug("malformed DHCP request", "from", d.source, "err", err)
 		return
 	}
-	if dhcp.IsProbe(req) {
+	state := s.cfg.State()
+	if req.IsProbe || !s.servesInterface(s.interfaces.get(d.ifIndex)) {
 		return
 	}
-	ifc := s.interfaces.get(d.ifIndex)
-	if len(s.cfg.Interfaces) > 0 && !slices.Contains(s.cfg.Interfaces, ifc.name) {
+	req, identified := s.identify(req, state, d.ifIndex)
+	if !identified {
 		return
 	}
-	if d.source.Port() == dhcp.ProxyPort && !s.machines.requestedAddress(client.MAC, d.source.Addr()) {
-		s.counters.malformed.Add(1) // any user can send from that port, in the name of any machine
+	if d.source.Port() == dhcp.ProxyPort && !s.isFirmwareAt(req.Client.MAC, d.source.Addr()) {
+		s.counters.malformed.Add(1)
 		return
 	}
-	state, key := s.cfg.State(), keyOf(req, d.listener.proxy)
-	superseded, pending := s.machines.cancelDelayed(client.MAC, key)
+	mac, key := req.Client.MAC, keyOf(req, d.listener.proxy)
+	superseded, pending := s.machines.cancelDelayed(mac, key)
 	s.counters.superseded.Add(uint64(superseded))
-	_, isNode := state.NodeByMAC(client.MAC)
-	switch admission := s.machines.admit(client.MAC, key, isNode); { // rate limits: see machineTable.admit
+	_, isNode := state.NodeByMAC(mac)
+	switch admission := s.admit(mac, key, isNode); {
 	case admission == rateLimited:
 		s.counters.limited.Add(1)
-		return
 	case admission == duplicate, pending:
 		s.counters.duplicates.Add(1)
-		return
+	default:
+		s.answer(d.packetInfo, req, state, isNode)
 	}
-	if key.kind == dhcpv4.MessageTypeRequest && !d.listener.proxy {
-		s.machines.addressRequested(client, dhcp.RequestedAddress(req))
+}
+
+// isFirmwareAt reports whether a request from port 4011 at an address can be that of a machine. Any user can send from
+// that port in the name of any machine, and with IPv6 also from any address (IP_FREEBIND).
+func (s *Server) isFirmwareAt(mac fleet.MAC, a netip.Addr) bool {
+	return s.machines.requestedAddress(mac, a) && (a.Is4() || s.machines.bootsAt(mac, a))
+}
+
+// unknownRate is how many messages of IPv6 all machines that are no nodes may send in a second together. A machine
+// that waits to be discovered sends one every few seconds.
+const unknownRate = 2000
+
+// admit applies the rate limits: see machineTable.admit.
+func (s *Server) admit(mac fleet.MAC, key requestKey, isNode bool) admission {
+	if key.ipv6 && !isNode && !s.unknownLimit.Allow() {
+		return rateLimited
 	}
-	network := networkOf(state, client.MAC, netip.Addr{})
+	return s.machines.admit(mac, key, isNode)
+}
+
+// answer replies to an admitted request, or records why it gets no reply.
+func (s *Server) answer(info packetInfo, req dhcp.Request, state fleet.State, isNode bool) {
+	client, key, ifc := req.Client, keyOf(req, info.listener.proxy), s.interfaces.get(info.ifIndex)
+	ctx := dhcp.Context{
+		State:         state,
+		BootPort:      s.cfg.Self.Ports.Boot,
+		Loaders:       s.loaders.byPlatform,
+		Proxy:         info.listener.proxy,
+		Source:        info.source,
+		LinkAddresses: ifc.prefixes,
+		Now:           time.Now(),
+		Reach:         s.cfg.Reach,
+		Shim:          s.shimFor,
+		Interfaces:    s.interfaces.all,
+	}
+	network := networkOf(state, client.MAC, info.source.Addr())
 	if !isNode {
-		link := dhcp.Context{State: state, Proxy: d.listener.proxy, LinkAddresses: ifc.prefixes}
-		network, _ = dhcp.BMCNetwork(req, client, link)
+		network, _ = dhcp.BMCNetwork(req, ctx)
 	}
 	self, _ := s.cfg.Reach(s.cfg.Self, network)
-	reply, decision := dhcp.Answer(req, client, dhcp.Context{
-		Now:   time.Now(),
-		State: state, Server: self.Address, OtherControllers: s.addressesOn(network, state), BootPort: s.cfg.Self.Ports.Boot, Loaders: s.loaders.byPlatform,
-		Proxy: d.listener.proxy, Source: d.source, LinkAddresses: ifc.prefixes, Interfaces: s.interfaces.all,
-		Reach: s.cfg.Reach, Shim: s.shimFor,
-	})
+	ctx.Server, ctx.OtherControllers = self.Address, s.addressesOn(network, state)
+	reply, decision := dhcp.Answer(req, ctx)
+	// An iPXE that has made up its own address asks DHCPv6 only for information.
+	informs := req.Type == dhcpv4.MessageTypeInform && client.IPv6 && client.Boots()
+	if (req.Type == dhcpv4.MessageTypeRequest || informs) && !info.listener.proxy {
+		s.machines.addressRequested(client, cmp.Or(decision.Leased, req.Wanted))
+	}
 	if l := decision.Lease; l != nil && s.cfg.LeaseBMC != nil {
-		l.Avoid = s.addressesOn(network, state)
+		l.Avoid = ctx.OtherControllers
 		s.cfg.LeaseBMC(*l)
 	}
-	if reply.Packet != nil {
-		s.replyInOrder(d.packetInfo, s.reachable(s.live(), network), key, reply, decision)
+	if !reply.IsEmpty() {
+		s.replyInOrder(info, s.reachable(s.live(), network), key, reply, decision)
 		return
 	}
 	if decision.OtherNetwork != "" && !decision.Relay.IsValid() && s.machines.retriedFor(client.MAC, key) < minRetry {
@@ -182,7 +217,7 @@ func (s *Server) handle(d *datagram) {
 	if decision.MigrateFrom.IsValid() {
 		s.watchOtherServer(decision, key, state.Revision())
 	}
-	if decision.Verdict == dhcp.Unknown && client.Boots() && !s.claimPort(state, decision) {
+	if decision.Verdict == dhcp.Unknown && client.Boots() && client.HasMAC() && !s.claimPort(state, decision) {
 		s.claim(state, client.MAC, decision.Networks)
 	}
 }
@@ -274,7 +309,7 @@ func (s *Server) sendAndRecord(info packetInfo, key requestKey, r dhcp.Reply, d 
 		if d.Relay.IsValid() { // its multicasts do not come here
 			ifIndex = 0
 		}
-		if d.Client.Boots() {
+		if d.Client.Boots() && !d.Client.IPv6 {
 			s.listenForSolicitations(ifIndex)
 		}
 		s.machines.dhcpAnswered(d, ifIndex)
@@ -342,30 +377,25 @@ func (s *Server) watchOtherServer(d dhcp.Decision, key requestKey, rev fleet.Rev
 // send delivers a reply: from the address that was asked, since relay agents and firewalls expect that, or from the one that
 // the reply names if the request was broadcast.
 func (s *Server) send(info packetInfo, r dhcp.Reply) error {
-	b := r.Packet.ToBytes()
 	if s.interfaces.owns(info.dst) {
 		r.From = info.dst
 	}
-	source := r.From.As4()
-	control := &ipv4.ControlMessage{Src: source[:]}
-	to := r.To
+	b, ifIndex := r.Bytes(), info.ifIndex
 	switch r.Delivery {
 	case dhcp.Frame:
-		err := s.frames.send(info.ifIndex, r.MAC, netip.AddrPortFrom(r.From, dhcp.ServerPort), r.To, b)
+		err := s.frames.send(ifIndex, r.MAC, netip.AddrPortFrom(r.From, dhcp.ServerPort), r.To, b)
 		if err == nil {
 			return nil
 		}
 		s.cfg.Logger.Debug("DHCP reply is broadcast, since no frame can be sent", "mac", r.MAC, "err", err)
-		to = netip.AddrPortFrom(netip.AddrFrom4([4]byte{255, 255, 255, 255}), dhcp.ClientPort)
-		control.IfIndex = info.ifIndex
-	case dhcp.Broadcast:
-		control.IfIndex = info.ifIndex
+		r.To = netip.AddrPortFrom(netip.AddrFrom4([4]byte{255, 255, 255, 255}), dhcp.ClientPort)
+	case dhcp.Unicast: // the routes decide, or the zone of a link-local address
+		ifIndex = 0
 	}
-	_, err := info.listener.conn.WriteTo(b, control, net.UDPAddrFromAddrPort(to))
-	return err
+	return info.listener.write(b, r.From, ifIndex, r.To)
 }
 
-// claimPort asks for the node at the switch port of an unknown machine, and reports whether there is one.
+// claimPort asks for the node with the UUID or the switch port of an unknown machine, and reports whether there is one.
 func (s *Server) claimPort(state fleet.State, d dhcp.Decision) bool {
 	m := d.Unknown("", time.Now())
 	if s.cfg.ClaimPort == nil || switchport.Find(state, m).Node.Name == "" {

@@ -66,7 +66,8 @@ func (s *Server) grubScript(ctx context.Context, p securePath, from netip.Addr, 
 }
 
 // grubPrefix bounds what GRUB puts before the kernel's arguments: BOOT_IMAGE= and the kernel's device and path.
-const grubPrefix = 128
+// An IPv6 address with its brackets may be 26 characters longer than one of IPv4.
+const grubPrefix, grubPrefix6 = 128, 128 + 26
 
 // grubBoot returns the script that starts a kernel.
 func (s *Server) grubBoot(
@@ -78,6 +79,9 @@ func (s *Server) grubBoot(
 		return nil, err
 	}
 	boot.Reserved = grubPrefix
+	if boot.FileServers[0].Address.Is6() {
+		boot.Reserved = grubPrefix6
+	}
 	parts, line, err := boot.Load()
 	var args []string
 	if err == nil { // the kernel would look for the file that initrd= names

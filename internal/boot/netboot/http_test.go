@@ -117,7 +117,7 @@ func TestScriptRoute(t *testing.T) {
 				c.change(&config)
 			}
 			s, url := web(t, config)
-			s.machines.byMAC[nodeMAC] = &machine{requested: netip.MustParseAddr("127.0.0.1"), requestedBoots: true}
+			s.machines.byMAC[nodeMAC] = &machine{requested4: addressRequest{address: netip.MustParseAddr("127.0.0.1"), boots: true}}
 			resp, body, err := do(t, http.MethodGet, url+"/boot/"+c.path)
 			if err != nil || resp.StatusCode != http.StatusOK || resp.Header.Get("Cache-Control") != "no-store" {
 				t.Fatalf("got %s, %v, %v", resp.Status, resp.Header, err)
@@ -146,9 +146,9 @@ func TestOnlyMachinesThatBootAreRecorded(t *testing.T) {
 		asked  machine
 	}{
 		"no DHCP request":    {http.MethodGet, machine{}},
-		"at another address": {http.MethodGet, machine{requested: elsewhere, requestedBoots: true}},
-		"not by firmware":    {http.MethodGet, machine{requested: here}},
-		"the size alone":     {http.MethodHead, machine{requested: here, requestedBoots: true}},
+		"at another address": {http.MethodGet, machine{requested4: addressRequest{address: elsewhere, boots: true}}},
+		"not by firmware":    {http.MethodGet, machine{requested4: addressRequest{address: here}}},
+		"the size alone":     {http.MethodHead, machine{requested4: addressRequest{address: here, boots: true}}},
 	} {
 		w := newRecorder()
 		s, url := web(t, testConfig(t, w))

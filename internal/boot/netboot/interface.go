@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/mdlayher/ndp"
 	"github.com/mdlayher/packet"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/net/bpf"
@@ -22,9 +23,18 @@ import (
 // A netInterface is a network interface of this machine.
 type netInterface struct {
 	name     string
-	prefixes []netip.Prefix // its IPv4 addresses
+	mac      net.HardwareAddr
+	prefixes []netip.Prefix // its addresses, except link-local ones of IPv6
 	ipv6     bool           // it has a link-local address
 	expires  time.Time
+}
+
+// sourceOption returns the option of neighbour discovery with the interface's MAC address, if it has one.
+func (i netInterface) sourceOption() []ndp.Option {
+	if len(i.mac) != len(fleet.MAC{}) {
+		return nil
+	}
+	return []ndp.Option{&ndp.LinkLayerAddress{Direction: ndp.Source, Addr: i.mac}}
 }
 
 const (
@@ -39,7 +49,7 @@ type interfaces struct {
 
 	mu           sync.Mutex
 	byIndex      map[int]netInterface
-	allAddresses [][]netip.Prefix // result of all until allExpire
+	allAddresses map[int][]netip.Prefix // result of addresses until allExpire
 	allExpire    time.Time
 }
 
@@ -60,16 +70,16 @@ func (l *interfaces) get(index int) netInterface {
 	}
 	fresh := netInterface{expires: now.Add(interfaceTTL)}
 	if ifc, err := net.InterfaceByIndex(index); err == nil {
-		fresh.name = ifc.Name
+		fresh.name, fresh.mac = ifc.Name, ifc.HardwareAddr
 		addrs, _ := ifc.Addrs() // without addresses, unknown machines are recognised by what they ask for
 		for _, a := range addrs {
 			p, err := netip.ParsePrefix(a.String())
 			switch {
 			case err != nil:
-			case p.Addr().Is4():
-				fresh.prefixes = append(fresh.prefixes, p)
-			case p.Addr().IsLinkLocalUnicast():
+			case p.Addr().Is6() && p.Addr().IsLinkLocalUnicast():
 				fresh.ipv6 = true
+			default:
+				fresh.prefixes = append(fresh.prefixes, p)
 			}
 		}
 	}
@@ -77,24 +87,26 @@ func (l *interfaces) get(index int) netInterface {
 	return fresh
 }
 
-// all returns the IPv4 addresses of each interface that has some. The caller must not change them.
-func (l *interfaces) all() [][]netip.Prefix {
+// all returns the addresses of each interface that has some. The caller must not change them.
+func (l *interfaces) all() [][]netip.Prefix { return slices.Collect(maps.Values(l.addresses())) }
+
+// addresses is all by the index of the interface.
+func (l *interfaces) addresses() map[int][]netip.Prefix {
 	now := l.now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now.Before(l.allExpire) {
 		return l.allAddresses
 	}
-	l.allAddresses, l.allExpire = nil, now.Add(interfaceTTL)
-	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_V4) // without them, no node is known to be on the wrong link
+	addresses, _ := netlink.AddrList(nil, netlink.FAMILY_ALL) // without them, no node is known to be on the wrong link
 	byIndex := map[int][]netip.Prefix{}
 	for _, a := range addresses {
 		if p, err := netip.ParsePrefix(a.IPNet.String()); err == nil {
 			byIndex[a.LinkIndex] = append(byIndex[a.LinkIndex], p)
 		}
 	}
-	l.allAddresses = slices.Collect(maps.Values(byIndex))
-	return l.allAddresses
+	l.allAddresses, l.allExpire = byIndex, now.Add(interfaceTTL)
+	return byIndex
 }
 
 // owns reports whether a is an address of an interface. A broadcast address is none.

@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/net/bpf"
 	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -24,50 +25,87 @@ import (
 // receiveBuffer holds the requests of a whole cluster that is switched on at once, in bytes.
 const receiveBuffer = 4 << 20
 
-// A listener is one of the two DHCP ports. It learns the receiving interface of each datagram, since a reply to a machine without
-// an address must be sent on that interface.
+// A listener is one of the ports of DHCP or DHCPv6. It learns the receiving interface of each datagram, since a reply
+// to a machine without an address must be sent on that interface.
 type listener struct {
-	conn  *ipv4.PacketConn
+	conn  *net.UDPConn
+	ipv6  bool
 	proxy bool // port 4011
 }
 
-func listenDHCP(port uint16, proxy bool) (*listener, error) {
-	at := netip.AddrPortFrom(netip.IPv4Unspecified(), port)
+// listenDHCP returns l with a socket.
+func listenDHCP(l listener, port uint16) (*listener, error) {
+	network, at := "udp4", netip.AddrPortFrom(netip.IPv4Unspecified(), port)
+	level, packetInfo := unix.IPPROTO_IP, unix.IP_PKTINFO
+	if l.ipv6 {
+		network, at = "udp6", netip.AddrPortFrom(netip.IPv6Unspecified(), port)
+		level, packetInfo = unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO
+	}
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var err error
 		controlErr := raw.Control(func(fd uintptr) {
-			if err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_BROADCAST, 1); err != nil {
-				return
-			}
+			err = errors.Join(unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_BROADCAST, 1),
+				unix.SetsockoptInt(int(fd), level, packetInfo, 1))
 			// Beyond net.core.rmem_max only with CAP_NET_ADMIN; without it the kernel gives what it allows.
-			if unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBuffer) != nil {
+			if err == nil && unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, receiveBuffer) != nil {
 				err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUF, receiveBuffer)
 			}
-			if filter := clientFilter(port); filter != nil && err == nil {
+			if filter := clientFilter(port, l.ipv6); filter != nil && err == nil {
 				err = attachFilter(int(fd), filter)
 			}
 		})
 		return errors.Join(controlErr, err)
 	}}
-	c, err := config.ListenPacket(context.Background(), "udp4", at.String())
+	c, err := config.ListenPacket(context.Background(), network, at.String())
 	if err != nil {
 		return nil, bindError("UDP", at, err)
 	}
-	p := ipv4.NewPacketConn(c)
-	if err := p.SetControlMessage(ipv4.FlagInterface|ipv4.FlagDst, true); err != nil {
-		_ = c.Close()
-		return nil, fmt.Errorf("UDP port %d: ask for the interface of datagrams: %w", port, err)
+	l.conn = c.(*net.UDPConn)
+	return &l, nil
+}
+
+// read receives one datagram into d.
+func (l *listener) read(d *datagram) error {
+	n, size, _, from, err := l.conn.ReadMsgUDPAddrPort(d.buf[:], d.control[:])
+	if err != nil {
+		return err
 	}
-	return &listener{conn: p, proxy: proxy}, nil
+	var to net.IP
+	d.n, d.packetInfo = n, packetInfo{listener: l, source: netip.AddrPortFrom(from.Addr().Unmap(), from.Port())}
+	if l.ipv6 {
+		var control ipv6.ControlMessage
+		err = control.Parse(d.control[:size])
+		d.ifIndex, to = control.IfIndex, control.Dst
+	} else {
+		var control ipv4.ControlMessage
+		err = control.Parse(d.control[:size])
+		d.ifIndex, to = control.IfIndex, control.Dst
+	}
+	d.dst, _ = netip.AddrFromSlice(to)
+	d.unicast = !to.IsMulticast() && !to.Equal(net.IPv4bcast)
+	return err
+}
+
+// write sends a datagram. If from is invalid or ifIndex is 0, the kernel chooses them.
+func (l *listener) write(b []byte, from netip.Addr, ifIndex int, to netip.AddrPort) error {
+	control := (&ipv4.ControlMessage{Src: from.AsSlice(), IfIndex: ifIndex}).Marshal()
+	if l.ipv6 {
+		control = (&ipv6.ControlMessage{Src: from.AsSlice(), IfIndex: ifIndex}).Marshal()
+	}
+	_, _, err := l.conn.WriteMsgUDPAddrPort(b, control, to)
+	return err
 }
 
 // clientFilter returns a socket filter that only lets through what comes from the ports of DHCP clients and relay agents (RFC 2131,
 // 4.1). A process without privileges can send from any other, in the name of any machine: the kernel drops that before it takes room in
 // the receive buffer. Some firmware asks port 4011 from the same port: see handle. There is no filter for the ports of tests.
-func clientFilter(port uint16) []bpf.Instruction {
+func clientFilter(port uint16, ipv6 bool) []bpf.Instruction {
 	sources := []uint16{dhcp.ClientPort, dhcp.ServerPort}
+	if ipv6 {
+		sources = []uint16{dhcp.ClientPort6, dhcp.ServerPort6}
+	}
 	switch port {
-	case dhcp.ServerPort:
+	case dhcp.ServerPort, dhcp.ServerPort6:
 	case dhcp.ProxyPort:
 		sources = append(sources, dhcp.ProxyPort)
 	default:
@@ -101,14 +139,14 @@ func bindError(protocol string, at netip.AddrPort, err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%s: no permission; run as root, or with CAP_NET_BIND_SERVICE and CAP_NET_RAW: %w", what, err)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("%s: %s is not an address of this machine; ip -4 address shows those it has: %w", what, at.Addr(), err)
+		return fmt.Errorf("%s: %s is not an address of this machine; ip address shows those it has: %w", what, at.Addr(), err)
 	}
 	return fmt.Errorf("%s: %w", what, err)
 }
 
 // listenTFTP and listenHTTP open the ports at which nodes fetch files.
 func listenTFTP(at netip.AddrPort) (*net.UDPConn, error) {
-	c, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(at))
+	c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 	if err != nil {
 		return nil, fmt.Errorf("TFTP: %w", bindError("UDP", at, err))
 	}
@@ -116,7 +154,7 @@ func listenTFTP(at netip.AddrPort) (*net.UDPConn, error) {
 }
 
 func listenHTTP(at netip.AddrPort) (net.Listener, error) {
-	l, err := net.ListenTCP("tcp4", net.TCPAddrFromAddrPort(at))
+	l, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
 	if err != nil {
 		return nil, fmt.Errorf("boot HTTP: %w", bindError("TCP", at, err))
 	}
@@ -138,6 +176,7 @@ type connectionLimits struct {
 	slots     chan struct{} // one entry for each connection
 	perClient int
 	boots     func(client netip.AddrPort) bool // reports whether a machine boots; nil if all do
+	isNode    func(client netip.Addr) bool     // IPv6 clients for which it is false count as one; nil if all are nodes
 
 	mu      sync.Mutex
 	clients map[netip.Addr]int
@@ -181,6 +220,9 @@ func (c *connectionLimits) acquire(from netip.AddrPort) (release func(), ok bool
 	client, other := from.Addr(), 0
 	if c.boots != nil && !c.boots(from) {
 		other = 1
+	}
+	if client.Is6() && c.isNode != nil && !c.isNode(client) { // one machine can have any number of such addresses
+		client = netip.IPv6Unspecified()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()

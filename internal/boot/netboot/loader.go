@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"strings"
@@ -131,7 +132,7 @@ func (s *Server) LoaderURL(plan fleet.BootPlan) string {
 	if !ok || name == "" {
 		return ""
 	}
-	return fmt.Sprintf("http://%s:%d/%s%s", self.Address, self.Ports.Boot, dir, name)
+	return fmt.Sprintf("http://%s/%s%s", netip.AddrPortFrom(self.Address, self.Ports.Boot), dir, name)
 }
 
 // load reads the first of l's files that exists. The error wraps fs.ErrNotExist if none does.

@@ -49,6 +49,7 @@ type machineTable struct {
 	mu      sync.Mutex
 	byMAC   map[fleet.MAC]*machine
 	byIP    map[netip.Addr]fleet.MAC // where boot scripts were fetched from
+	byLease map[netip.Addr]fleet.MAC // the addresses of machine.requested6 that firmware or iPXE asked for
 	evicted time.Time                // when idle machines were last removed
 	delayed delayedQueue
 	wake    chan struct{} // holds one if the first of delayed has changed
@@ -66,16 +67,30 @@ type machine struct {
 	skippedAt  time.Time  // when it came first
 	delayed    []*delayedReply
 
-	requested      netip.Addr // the address that it last asked a DHCP server for, this one or another
-	requestedAt    time.Time
-	requestedBoots bool   // by firmware or iPXE
-	arch           string // that its firmware or iPXE has named; "" if none has
+	requested4, requested6 addressRequest // iPXE asks in both families at once
+	arch                   string         // that its firmware or iPXE has named; "" if none has
 
 	claimingSince    time.Time // when it began to ask for a node
 	lastClaimRequest time.Time // when it last asked for one
 	claimed          time.Time // when this controller last claimed a node for it
 
 	boot *boot // nil before its first answer
+}
+
+// An addressRequest is the last request of a machine for an address, to this DHCP server or another.
+type addressRequest struct {
+	address netip.Addr
+	at      time.Time
+	boots   bool   // it came from firmware or iPXE
+	uuid    string // that it had
+}
+
+// requested returns the machine's last request in one family.
+func (m *machine) requested(ipv6 bool) *addressRequest {
+	if ipv6 {
+		return &m.requested6
+	}
+	return &m.requested4
 }
 
 // A boot is a machine's way from its first DHCP answer to its initramfs.
@@ -93,7 +108,14 @@ type boot struct {
 }
 
 func newMachineTable(o Observer, now func() time.Time) *machineTable {
-	return &machineTable{observer: o, now: now, byMAC: map[fleet.MAC]*machine{}, byIP: map[netip.Addr]fleet.MAC{}, wake: make(chan struct{}, 1)}
+	return &machineTable{
+		observer: o,
+		now:      now,
+		byMAC:    map[fleet.MAC]*machine{},
+		byIP:     map[netip.Addr]fleet.MAC{},
+		byLease:  map[netip.Addr]fleet.MAC{},
+		wake:     make(chan struct{}, 1),
+	}
 }
 
 // get returns the record of a machine, under the lock, and makes one if there is none. If the table is full, a node takes the
@@ -143,25 +165,28 @@ func (m *machine) idle(now time.Time) bool {
 
 func (t *machineTable) remove(mac fleet.MAC, m *machine) {
 	t.endBoot(mac, m)
+	t.forgetLease(mac, m)
 	delete(t.byMAC, mac)
+}
+
+func (t *machineTable) forgetLease(mac fleet.MAC, m *machine) {
+	if t.byLease[m.requested6.address] == mac {
+		delete(t.byLease, m.requested6.address)
+	}
 }
 
 // A requestKey tells a copy of a DHCP request from a retry: each retry of a client counts more seconds, or comes after
 // duplicateWindow. Copies from two relay agents differ, and both are answered.
 type requestKey struct {
-	xid    dhcpv4.TransactionID
-	kind   dhcpv4.MessageType
-	secs   uint16
-	ciaddr [4]byte
-	giaddr [4]byte
-	proxy  bool
+	xid         uint32
+	kind        dhcpv4.MessageType
+	secs        uint16
+	own, relay  netip.Addr
+	proxy, ipv6 bool
 }
 
-func keyOf(req *dhcpv4.DHCPv4, proxy bool) requestKey {
-	k := requestKey{xid: req.TransactionID, kind: req.MessageType(), secs: req.NumSeconds, proxy: proxy}
-	copy(k.ciaddr[:], req.ClientIPAddr.To4())
-	copy(k.giaddr[:], req.GatewayIPAddr.To4())
-	return k
+func keyOf(r dhcp.Request, proxy bool) requestKey {
+	return requestKey{xid: r.ID, kind: r.Type, secs: r.Elapsed, own: r.Own, relay: r.Via, proxy: proxy, ipv6: r.Client.IPv6}
 }
 
 // An admission is what is done with a DHCP request.
@@ -211,10 +236,23 @@ const leaseAge = 2 * time.Minute
 func (t *machineTable) addressRequested(c dhcp.Client, a netip.Addr) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if m := t.byMAC[c.MAC]; m != nil {
-		m.requested, m.requestedAt, m.requestedBoots = a, t.now(), c.Boots()
-		m.arch = cmp.Or(c.ImageArch(), m.arch)
+	m := t.byMAC[c.MAC]
+	if m == nil {
+		return
 	}
+	last := m.requested(c.IPv6)
+	if c.IPv6 {
+		// Beside the exchange for its boot, EDK II runs one for its IP stack, with the same DUID and no boot options.
+		if !c.Boots() && last.boots && c.UUID != "" && c.UUID == last.uuid && t.now().Sub(last.at) < leaseAge {
+			return
+		}
+		t.forgetLease(c.MAC, m)
+		if c.Boots() && a.IsValid() {
+			t.byLease[a] = c.MAC
+		}
+	}
+	*last = addressRequest{address: a, at: t.now(), boots: c.Boots(), uuid: c.UUID}
+	m.arch = cmp.Or(c.ImageArch(), m.arch)
 }
 
 // archOf returns the architecture that a machine's firmware or iPXE has named in DHCP requests, or "".
@@ -228,12 +266,17 @@ func (t *machineTable) archOf(mac fleet.MAC) string {
 }
 
 // bootsAt reports whether a machine boots from the network with that address: its last DHCP request was for it, by firmware or iPXE.
-// Any user can fetch a boot script, and only root can send DHCP requests.
+// Any user can fetch a boot script, and only root can send DHCP requests. Where a router allows it, iPXE may also use
+// an IPv6 address that is made of its MAC address.
 func (t *machineTable) bootsAt(mac fleet.MAC, a netip.Addr) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	m := t.byMAC[mac]
-	return m != nil && a.IsValid() && m.requested == a && m.requestedBoots
+	if m == nil || !a.IsValid() {
+		return false
+	}
+	last := m.requested(a.Is6())
+	return last.boots && (last.address == a || dhcp.MACOf(a) == mac)
 }
 
 // requestedAddress reports whether a machine asked for an address within leaseAge, and for no other one since.
@@ -241,7 +284,11 @@ func (t *machineTable) requestedAddress(mac fleet.MAC, a netip.Addr) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	m := t.byMAC[mac]
-	return m != nil && a.IsValid() && m.requested == a && t.now().Sub(m.requestedAt) < leaseAge
+	if m == nil || !a.IsValid() {
+		return false
+	}
+	last := m.requested(a.Is6())
+	return last.address == a && t.now().Sub(last.at) < leaseAge
 }
 
 // retriedFor returns how long ago a machine first sent this request, apart from its seconds. Below minRetry it is a copy.
@@ -406,17 +453,21 @@ func (t *machineTable) allowAdvertisement(mac fleet.MAC, ifIndex int) bool {
 	return true
 }
 
-// machineAt returns the machine at an address: the node that has it, or the machine that last fetched a script from there.
+// machineAt returns the machine at an address: the node that has it, or the machine that last fetched a script from
+// there. For IPv6 it is otherwise the machine that boots with that address, as for bootsAt.
 func (t *machineTable) machineAt(s fleet.State, ip netip.Addr) (fleet.MAC, bool) {
 	if n, ok := s.NodeByIP(ip); ok {
 		for _, i := range n.Interfaces {
-			if i.IP == ip && i.MAC != (fleet.MAC{}) {
+			if i.HasAddress(ip) && i.MAC != (fleet.MAC{}) {
 				return i.MAC, true
 			}
 		}
 	}
+	if mac := dhcp.MACOf(ip); t.bootsAt(mac, ip) {
+		return mac, true
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	mac, ok := t.byIP[ip]
-	return mac, ok
+	mac := cmp.Or(t.byLease[ip], t.byIP[ip])
+	return mac, mac != fleet.MAC{}
 }

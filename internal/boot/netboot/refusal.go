@@ -49,6 +49,9 @@ func (s *Server) planBoot(
 			return bootline.Boot{}, err
 		}
 		if s.cfg.AgentPeers != nil {
+			if from.Is6() != plan.Network.IsIPv6() { // its firmware uses the other family
+				from = plan.Network.AddressOf(plan.Interface)
+			}
 			peers = s.cfg.AgentPeers(plan, from)
 		}
 	}
@@ -88,9 +91,9 @@ func CheckMachine(
 	case from.Port() >= fleet.FirstUserPort:
 		return fmt.Errorf("%w: node %s enrolls from a port below %d, not from %s",
 			fleet.ErrForbidden, n.Name, fleet.FirstUserPort, from)
-	case network.DHCP == fleet.DHCPFull && from.Addr() != i.IP:
+	case network.DHCP == fleet.DHCPFull && from.Addr() != network.AddressOf(i):
 		return fmt.Errorf("%w: node %s has the address %s, and this machine has %s",
-			fleet.ErrNoLease, n.Name, i.IP, from.Addr())
+			fleet.ErrNoLease, n.Name, network.AddressOf(i), from.Addr())
 	case !requested(i.MAC, from.Addr()):
 		return fmt.Errorf("%w: this controller received no DHCP request of %s for %s lately; "+
 			"if it is on another link, relay agents must forward DHCP to it", fleet.ErrNoLease, i.MAC, from.Addr())

@@ -101,10 +101,15 @@ func imageOf(p fleet.BootPlan) fleet.ImageRef {
 // bootOf returns what a boot script and the command line of a kexec are made of.
 func (s *Server) bootOf(state fleet.State, plan fleet.BootPlan, servers bootServers) bootline.Boot {
 	wipe, hasWipe := state.Wipe(plan.Node.Name)
+	linux := servers
+	if servers.files[0].Address.Is6() != plan.Network.IsIPv6() { // its firmware uses the other family
+		linux = s.serversOn(plan.Network, plan.Interface.MAC, state)
+	}
 	return bootline.Boot{
 		Plan:             plan,
 		FileServers:      servers.files,
-		AgentControllers: servers.agent,
+		AgentControllers: linux.agent,
+		AgentFileServers: linux.files,
 		Pin:              s.cfg.Pin(),
 		Now:              time.Now(),
 		DiskDrivers:      state.DiskLayoutOf(plan.Node).UsesDisks() || hasWipe && wipe.IsOpen(),
@@ -203,7 +208,10 @@ func (s *Server) serveReport(w http.ResponseWriter, r *http.Request) {
 	}
 	state := s.cfg.State()
 	node, known := state.NodeByMAC(mac)
-	if other, taken := state.NodeByIP(addressOf(r.RemoteAddr)); !known || taken && other.Name != node.Name {
+	from := addrPortOf(r.RemoteAddr)
+	other, taken := state.NodeByIP(from.Addr())
+	anonymous := !taken && from.Addr().Is6() && !isPrivileged(from) // any user of a node may have such an address
+	if !known || taken && other.Name != node.Name || anonymous {
 		http.Error(w, fmt.Sprintf("%s is not the MAC address of the node that asks", mac), http.StatusForbidden)
 		return
 	}

@@ -133,8 +133,8 @@ func TestDHCPOffersShimToUEFI(t *testing.T) {
 			return secureboot.Chain{}, c.chain
 		}
 		r, _ := dhcpv4.NewDiscovery(nodeMAC[:], dhcpv4.WithOption(dhcpv4.OptClassIdentifier(c.class)))
-		client, _ := dhcp.ParseClient(r)
-		_, d := dhcp.Answer(r, client, dhcp.Context{
+		parsed, _ := dhcp.Parse4(r.ToBytes())
+		_, d := dhcp.Answer(parsed, dhcp.Context{
 			State: config.State(), Server: netip.MustParseAddr("10.1.0.1"), BootPort: 7601, Shim: open(t, config).shimFor,
 		})
 		if got := d.BootFile + d.Reason; !strings.HasPrefix(got, c.want) {

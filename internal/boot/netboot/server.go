@@ -1,4 +1,4 @@
-// Package netboot answers machines that boot from the network: DHCP on ports 67 and 4011, TFTP, and plain HTTP. It holds the
+// Package netboot answers machines that boot from the network: DHCP and DHCPv6, TFTP, and plain HTTP. It holds the
 // sockets. The packages dhcp, tftp, ipxe and grub decide what is answered, from the local replica of the state
 // alone: nothing here waits for another controller. refusal.go lists the reasons why a boot is refused.
 //
@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/dhcp"
@@ -74,7 +75,7 @@ type Config struct {
 	// Claim is called for a machine that no node has, on a network where a node waits for one (samara node discover), and again
 	// while the machine asks. It must not block. nil disables discovery.
 	Claim func(mac fleet.MAC, network string)
-	// ClaimPort is called in place of Claim for a machine that boots from the switch port of a node. nil ignores ports.
+	// ClaimPort is called in place of Claim for a machine with the UUID or the switch port of a node. nil ignores both.
 	ClaimPort func(fleet.UnknownMachine)
 	// LeaseBMC is called for each request of a BMC that needs a new or a longer lease. It must not block, and may be nil.
 	LeaseBMC func(fleet.LeaseBMC)
@@ -87,10 +88,12 @@ type Config struct {
 }
 
 // Ports are the UDP ports that protocols fix; tests use others. 0 is any free one.
-type Ports struct{ DHCP, ProxyDHCP, TFTP uint16 }
+type Ports struct{ DHCP, DHCPv6, ProxyDHCP, TFTP uint16 }
 
 // DefaultPorts returns the ports that firmware asks.
-func DefaultPorts() Ports { return Ports{DHCP: dhcp.ServerPort, ProxyDHCP: dhcp.ProxyPort, TFTP: 69} }
+func DefaultPorts() Ports {
+	return Ports{DHCP: dhcp.ServerPort, DHCPv6: dhcp.ServerPort6, ProxyDHCP: dhcp.ProxyPort, TFTP: 69}
+}
 
 // A Server answers machines that boot. Open makes one.
 type Server struct {
@@ -98,13 +101,16 @@ type Server struct {
 	loaders       loaders
 	dhcpListener  *listener
 	proxyListener *listener
+	ipv6          ipv6Ports
 	tftpConn      *net.UDPConn
 	tftp          *tftp.Server
 	httpListener  *limitedListener
 	interfaces    *interfaces
 	frames        *frameSender
 	advertiser    *advertiser // nil where IPv6 is not available
+	neighbours    neighbourTable
 	machines      *machineTable
+	unknownLimit  *rate.Limiter // see admit
 	booting       *bootQueue
 	cache         *bootFileCache
 	agents        agentCache
@@ -143,11 +149,10 @@ func Open(c Config) (*Server, error) {
 	s := &Server{
 		cfg: c, loaders: programs, interfaces: newInterfaces(time.Now), frames: newFrameSender(),
 		machines: newMachineTable(c.Observer, time.Now), cache: newBootFileCache(c.Blob), queue: make(chan *datagram, queueSize),
-		booting: newBootQueue(c.MaxBooting),
+		booting: newBootQueue(c.MaxBooting), unknownLimit: rate.NewLimiter(unknownRate, unknownRate),
 	}
-	s.sendReply = s.send
-	isNode := func(a netip.Addr) bool { _, ok := s.cfg.State().NodeByIP(a); return ok }
-	s.tftp = tftp.New(s.openTFTP, isNode, s.countTFTP)
+	s.sendReply, s.ipv6.opened = s.send, make(chan struct{})
+	s.tftp = tftp.New(s.openTFTP, s.isNodeAt, s.countTFTP)
 	if err := s.bind(); err != nil {
 		s.Close()
 		return nil, err
@@ -159,11 +164,16 @@ func Open(c Config) (*Server, error) {
 }
 
 func (s *Server) bind() (err error) {
-	if s.dhcpListener, err = listenDHCP(s.cfg.Ports.DHCP, false); err != nil {
+	if s.dhcpListener, err = listenDHCP(listener{}, s.cfg.Ports.DHCP); err != nil {
 		return fmt.Errorf("DHCP: %w", err)
 	}
-	if s.proxyListener, err = listenDHCP(s.cfg.Ports.ProxyDHCP, true); err != nil {
+	if s.proxyListener, err = listenDHCP(listener{proxy: true}, s.cfg.Ports.ProxyDHCP); err != nil {
 		return fmt.Errorf("ProxyDHCP: %w", err)
+	}
+	if s.cfg.Self.Address.Is6() {
+		if err := s.ipv6.open(*s.cfg.Ports); err != nil {
+			return err
+		}
 	}
 	if s.tftpConn, err = listenTFTP(netip.AddrPortFrom(s.cfg.Self.Address, s.cfg.Ports.TFTP)); err != nil {
 		return err
@@ -174,6 +184,7 @@ func (s *Server) bind() (err error) {
 	}
 	s.cfg.Self.Ports.Boot = netip.MustParseAddrPort(tcp.Addr().String()).Port()
 	s.httpListener = limitConnections(tcp, maxConnections, maxConnectionsPerClient)
+	s.httpListener.isNode = s.isNodeAt
 	s.httpListener.boots = func(client netip.AddrPort) bool {
 		mac, known := s.machines.machineAt(s.cfg.State(), client.Addr())
 		return known && (isPrivileged(client) || s.machines.bootsAt(mac, client.Addr()))
@@ -184,9 +195,25 @@ func (s *Server) bind() (err error) {
 	return nil
 }
 
+// isNodeAt reports whether the machine of a node has an address. With IPv6 that need not be the node's own.
+func (s *Server) isNodeAt(a netip.Addr) bool {
+	state := s.cfg.State()
+	if _, ok := state.NodeByIP(a); ok || a.Is4() {
+		return ok
+	}
+	mac, _ := s.machines.machineAt(state, a)
+	_, ok := state.NodeByMAC(mac)
+	return ok
+}
+
 // Listen opens the ports for TFTP and boot HTTP at another address of this machine. run serves them until ctx ends, closes them
-// and returns nil.
+// and returns nil. For an IPv6 address it also opens the ports of DHCPv6, which Run serves.
 func (s *Server) Listen(a netip.Addr) (run func(ctx context.Context) error, err error) {
+	if a.Is6() {
+		if err := s.ipv6.open(*s.cfg.Ports); err != nil {
+			return nil, err
+		}
+	}
 	conn, err := listenTFTP(netip.AddrPortFrom(a, s.cfg.Ports.TFTP))
 	if err != nil {
 		return nil, err
@@ -217,6 +244,7 @@ func (s *Server) Close() {
 			_ = l.conn.Close()
 		}
 	}
+	s.ipv6.close()
 	if s.tftpConn != nil {
 		_ = s.tftpConn.Close()
 	}
@@ -256,7 +284,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // Counters count since Open.
 type Counters struct {
-	Requests       uint64 `json:"requests"`              // datagrams on both DHCP ports
+	Requests       uint64 `json:"requests"`              // datagrams on the ports of DHCP and DHCPv6
 	Answers        uint64 `json:"answers"`               // DHCP replies sent
 	Delayed        uint64 `json:"delayed"`               // of these, sent after a delay since no other controller answered
 	Superseded     uint64 `json:"superseded"`            // delayed replies not sent, since another controller answered
@@ -271,7 +299,7 @@ type Counters struct {
 	TFTPFailed     uint64 `json:"tftp_failed"`           // transfers that ended early, probes for a file's size included
 	HTTP           uint64 `json:"http"`                  // requests
 	HTTPFailed     uint64 `json:"http_failed"`           // answered with an error, or cut off by one
-	Advertisements uint64 `json:"router_advertisements"` // sent to iPXE, to end its wait for IPv6
+	Advertisements uint64 `json:"router_advertisements"` // answers to router solicitations
 	Waiting        uint64 `json:"waiting"`               // machines that wait for their turn to fetch boot files now
 	CachedFiles    uint64 `json:"cached_files"`          // kernels and initramfs in memory now
 	CachedBytes    uint64 `json:"cached_bytes"`          // their size

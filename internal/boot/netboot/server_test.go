@@ -497,7 +497,7 @@ func TestClientsSendFromTheirPort(t *testing.T) {
 		{67, 68, true}, {67, 67, true}, {67, 4011, false}, {67, 40000, false}, {67, 1023, false},
 		{4011, 68, true}, {4011, 67, true}, {4011, 4011, true}, {4011, 40000, false},
 	} {
-		vm, err := bpf.NewVM(clientFilter(c.to))
+		vm, err := bpf.NewVM(clientFilter(c.to, false))
 		if err != nil {
 			t.Fatal(err)
 		}

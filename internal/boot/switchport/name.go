@@ -19,7 +19,8 @@ const maxName = 256
 
 // Name returns the port that the circuit ID and the remote ID of option 82 describe (RFC 3046, 3.1 and 3.2), as
 // SWITCH:PORT in printable ASCII. A circuit ID is local to its agent, so without a remote ID the switch is the relay
-// agent's address. Without either, the name is PORT alone. It is "" if there is no circuit ID, or if it is too long.
+// agent's address, with dashes for the colons of IPv6. Options 18 and 37 of DHCPv6 stand in for the two IDs.
+// Without either, the name is PORT alone. It is "" if there is no circuit ID, or if it is too long.
 func Name(circuit, remote []byte, relay netip.Addr) string {
 	name := portName(circuit)
 	if name == "" {
@@ -28,7 +29,7 @@ func Name(circuit, remote []byte, relay netip.Addr) string {
 	if at := switchName(remote); at != "" {
 		name = at + ":" + name
 	} else if relay.IsValid() {
-		name = relay.String() + ":" + name
+		name = strings.ReplaceAll(relay.String(), ":", "-") + ":" + name
 	}
 	if len(name) > maxName {
 		return ""

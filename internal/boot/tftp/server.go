@@ -139,7 +139,7 @@ func (s *Server) serve(ctx context.Context, t *Transfer, r request, from net.IP,
 			err = fmt.Errorf("internal error: %v", p)
 		}
 	}()
-	conn, err := net.DialUDP("udp4", &net.UDPAddr{IP: from}, net.UDPAddrFromAddrPort(t.Client))
+	conn, err := net.DialUDP("udp", &net.UDPAddr{IP: from}, net.UDPAddrFromAddrPort(t.Client))
 	if err != nil {
 		return err
 	}
@@ -160,10 +160,13 @@ func (s *Server) serve(ctx context.Context, t *Transfer, r request, from net.IP,
 
 // admit returns a slot for a request of a client, or nil if there is none. drop is called with ErrBusy if another request needs it.
 func (s *Server) admit(client netip.Addr, drop context.CancelCauseFunc) *slot {
-	p := &slot{client: client, pool: &s.others, drop: drop}
+	p := &slot{pool: &s.others, drop: drop}
 	if s.isNode(client) {
 		p.pool = &s.nodes
+	} else if client.Is6() { // one machine can have any number of such addresses, so they count as one client
+		client = netip.IPv6Unspecified()
 	}
+	p.client = client
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	own := s.clients[client]

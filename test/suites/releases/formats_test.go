@@ -210,10 +210,10 @@ func lease(t *testing.T, state fleet.State, mac fleet.MAC) map[string]string {
 	request, err := dhcpv4.NewDiscovery(mac[:],
 		dhcpv4.WithRequestedOptions(dhcpv4.OptionHostName, dhcpv4.OptionInterfaceMTU))
 	must(t, err)
-	client, err := dhcp.ParseClient(request)
+	parsed, err := dhcp.Parse4(request.ToBytes())
 	must(t, err)
 	link := netip.MustParsePrefix("10.1.0.1/24")
-	reply, decision := dhcp.Answer(request, client,
+	reply, decision := dhcp.Answer(parsed,
 		dhcp.Context{State: state, Server: link.Addr(), LinkAddresses: []netip.Prefix{link}})
 	p := reply.Packet
 	if p == nil {

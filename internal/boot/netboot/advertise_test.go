@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -23,59 +24,57 @@ func solicitation(mac fleet.MAC, more ...byte) []byte {
 	return append(b, more...)
 }
 
-func TestOnlySolicitationsOfIPXEAreAccepted(t *testing.T) {
+func TestMessagesOfNeighboursAreChecked(t *testing.T) {
 	own := netip.MustParseAddr("fe80::5054:ff:fe00:1")
 	changed := func(at int, to byte) []byte { b := solicitation(nodeMAC); b[at] = to; return b }
+	soliciting := neighbour{address: own, mac: nodeMAC, solicits: true}
 	for name, c := range map[string]struct {
-		source   netip.Addr
 		hopLimit int
 		b        []byte
-		want     string // part of the error, "" if there is none
+		want     neighbour // the zero value for an error
 	}{
-		"iPXE":                      {own, 255, solicitation(nodeMAC), ""},
-		"with its zone":             {own.WithZone("br0"), 255, solicitation(nodeMAC), ""},
-		"with an unknown option":    {own, 255, solicitation(nodeMAC, 14, 1, 0, 0, 0, 0, 0, 0), ""},
-		"through a router":          {own, 254, solicitation(nodeMAC), "not from this link"},
-		"made-up address":           {netip.MustParseAddr("fe80::1234:5678:9abc:def0"), 255, solicitation(nodeMAC), "not made of"},
-		"global address":            {netip.MustParseAddr("2001:db8::5054:ff:fe00:1"), 255, solicitation(nodeMAC), "not made of"},
-		"another's address":         {netip.MustParseAddr("fe80::5054:ff:fe00:2"), 255, solicitation(nodeMAC), "not made of"},
-		"no address yet":            {netip.IPv6Unspecified(), 255, solicitation(nodeMAC), "not made of"},
-		"no source":                 {netip.Addr{}, 255, solicitation(nodeMAC), "not made of"},
-		"no option":                 {own, 255, solicitation(nodeMAC)[:8], "not made of"},
-		"option for another medium": {own, 255, append(changed(9, 2), make([]byte, 8)...), "not made of"},
-		"another message":           {own, 255, changed(0, 135), "no router solicitation"},
-		"another code":              {own, 255, changed(1, 1), "no router solicitation"},
-		"nothing":                   {own, 255, nil, "no router solicitation"},
-		"cut short":                 {own, 255, solicitation(nodeMAC)[:7], "no router solicitation"},
-		"option cut short":          {own, 255, solicitation(nodeMAC)[:15], "broken option"},
-		"option of no length":       {own, 255, changed(9, 0), "broken option"},
-		"option beyond the end":     {own, 255, changed(9, 2), "broken option"},
-		"rest of one byte":          {own, 255, solicitation(nodeMAC, 0), "broken option"},
+		"iPXE":                   {255, solicitation(nodeMAC), soliciting},
+		"with an unknown option": {255, solicitation(nodeMAC, 99, 1, 0, 0, 0, 0, 0, 0), soliciting},
+		"no option":              {255, solicitation(nodeMAC)[:8], neighbour{address: own, solicits: true}},
+		"a group address":        {255, changed(10, 1), neighbour{address: own, solicits: true}},
+		"an advertisement":       {255, neighbourAdvertisement(madeUp, nodeMAC), neighbour{address: madeUp, mac: nodeMAC}},
+		"through a router":       {254, solicitation(nodeMAC), neighbour{}},
+		"another message":        {255, append([]byte{134}, make([]byte, 15)...), neighbour{}},
+		"another code":           {255, changed(1, 1), neighbour{}},
+		"nothing":                {255, nil, neighbour{}},
+		"cut short":              {255, solicitation(nodeMAC)[:7], neighbour{}},
+		"option cut short":       {255, solicitation(nodeMAC)[:15], neighbour{}},
+		"option of no length":    {255, changed(9, 0), neighbour{}},
+		"option beyond the end":  {255, changed(9, 2), neighbour{}},
+		"rest of one byte":       {255, solicitation(nodeMAC, 0), neighbour{}},
 	} {
-		t.Run(name, func(t *testing.T) {
-			got, err := parseSolicitation(c.source, c.hopLimit, c.b)
-			if c.want == "" && (err != nil || got != nodeMAC) {
-				t.Errorf("got %s, %v; want %s", got, err, nodeMAC)
-			}
-			if c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
-				t.Errorf("got error %v, want %q in it", err, c.want)
-			}
-		})
+		got, err := parseNeighbour(own.WithZone("br0"), c.hopLimit, c.b)
+		if got != c.want || (err == nil) != (c.want != neighbour{}) {
+			t.Errorf("%s: got %+v, %v; want %+v", name, got, err, c.want)
+		}
 	}
+}
+
+// madeUp is a link-local address that shows no MAC address.
+var madeUp = netip.MustParseAddr("fe80::1234:5678:9abc:def0")
+
+func neighbourAdvertisement(target netip.Addr, mac fleet.MAC) []byte {
+	return slices.Concat([]byte{136, 0, 0, 0, 0x60, 0, 0, 0}, target.AsSlice(), []byte{2, 1}, mac[:])
 }
 
 func FuzzSolicitation(f *testing.F) {
 	for _, b := range [][]byte{
 		solicitation(nodeMAC), solicitation(nodeMAC)[:8], solicitation(nodeMAC, 14, 1, 0, 0, 0, 0, 0, 0), solicitation(fleet.MAC{}),
 		{133, 0, 0, 0, 0, 0, 0, 0, 1, 0}, {133, 0, 0, 0, 0, 0, 0, 0, 1, 255, 1}, {134}, nil,
+		neighbourAdvertisement(madeUp, nodeMAC),
 	} {
-		f.Add(linkLocal(nodeMAC).AsSlice(), b)
+		f.Add(madeUp.AsSlice(), b)
 	}
 	f.Fuzz(func(t *testing.T, from, b []byte) {
 		source, _ := netip.AddrFromSlice(from)
-		mac, err := parseSolicitation(source, discoveryHopLimit, b)
-		if err == nil && (source != linkLocal(mac) || !bytes.Contains(b, mac[:]) || mac == (fleet.MAC{})) {
-			t.Errorf("% x from %s is taken for one of %s", b, source, mac)
+		n, err := parseNeighbour(source, 255, b)
+		if err == nil && n.mac != (fleet.MAC{}) && (!bytes.Contains(b, n.mac[:]) || n.mac[0]&1 != 0) {
+			t.Errorf("% x from %s is taken for one of %s", b, source, n.mac)
 		}
 	})
 }
@@ -167,7 +166,7 @@ func TestInterfacesAreJoinedWithinBounds(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	a := &advertiser{conn: ipv6.NewPacketConn(c), joined: map[int]bool{}}
+	a := newGroup(ipv6.NewPacketConn(c), net.IPv6linklocalallrouters)
 	for i := range 2 * maxInterfaces {
 		if err := a.join(1+i, i%2 == 0); err == nil {
 			t.Fatalf("interface %d: the first failure is not reported", 1+i)
@@ -192,8 +191,8 @@ func TestServerRunsWithoutAdvertisements(t *testing.T) {
 		a    *advertiser
 		want int // lines of the log
 	}{
-		"never there": {nil, 0},                                                                   // Open said so
-		"gone":        {&advertiser{conn: ipv6.NewPacketConn(broken), joined: map[int]bool{}}, 2}, // one for the socket, one for an interface without IPv6
+		"never there": {nil, 0},                                       // Open said so
+		"gone":        {newAdvertiser(ipv6.NewPacketConn(broken)), 2}, // one for the socket, one for an interface without IPv6
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -206,7 +205,7 @@ func TestServerRunsWithoutAdvertisements(t *testing.T) {
 				for range 3 {
 					s.listenForSolicitations(1) // loopback, which has no link-local address
 				}
-				if c.a != nil && c.a.join(2, true) != nil {
+				if c.a != nil && c.a.routers.join(2, true) != nil {
 					t.Error("a closed socket is reported for each interface")
 				}
 				select {
