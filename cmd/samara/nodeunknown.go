@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -22,9 +23,10 @@ nothing to boot. To boot such a machine, set its MAC address on a node. For many
 machines, add the nodes and assign the machines in the order in which they boot
 with "samara node discover".
 
-If a switch or a relay agent names a machine's port (DHCP option 82), the list
-has it as --switch-port takes it. If a node has that port, a line below the list
-has the command that makes the machine that node.
+If a switch or a relay agent names a machine's port (DHCP option 82, DHCPv6
+option 18), the list has it as --switch-port takes it. If a node has that port,
+or the machine's UUID, a line below the list has the command that makes the
+machine that node.
 
 A BMC on a network with --bmc-pool is listed with its address, until a node has
 that address as --bmc-address.`,
@@ -47,7 +49,11 @@ func unknownTable(machines []fleet.UnknownMachine, now time.Time) table {
 		if m.Relay.IsValid() && !strings.HasSuffix(from, " "+m.Relay.String()) {
 			from += " via " + m.Relay.String()
 		}
-		t.add(orDashes(m.MAC.String(), ago(m.Last, now), fmt.Sprint(m.Requests), from, m.Firmware, m.VendorClass)...)
+		port := cmp.Or(m.InfiniBand, m.MAC.String())
+		if m.MACUnknown {
+			port = ""
+		}
+		t.add(orDashes(port, ago(m.Last, now), fmt.Sprint(m.Requests), from, m.Firmware, m.VendorClass)...)
 	}
 	column := func(head string, value func(fleet.UnknownMachine) string) {
 		cells := mapSlice(machines, value)

@@ -8,11 +8,12 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// A Match is the node at the switch port of an unknown machine.
+// A Match is the node at the switch port of an unknown machine, or the node with its UUID.
 type Match struct {
 	Node      fleet.Node      // with the settings of its profiles; the zero value if there is none, or several
 	Interface fleet.Interface // that the machine would boot from
 	Shared    []string        // the nodes at the port, if there are several
+	ByUUID    bool
 
 	// Doubt is why a person must confirm that the machine is the node; "" if nothing speaks against it.
 	Doubt string
@@ -30,9 +31,15 @@ func NextInOrder(state fleet.State, network string, at time.Time) fleet.Node {
 	return n
 }
 
-// Find returns the node at a machine's port, and what the configuration has against that. It finds none while the
-// cluster's switch_ports is off. It looks only at nodes that have the port.
+// Find returns the node with a machine's UUID or else at its port, and what the configuration has against that. It
+// ignores ports while the cluster's switch_ports is off. It looks only at nodes that have the UUID or the port.
 func Find(state fleet.State, m fleet.UnknownMachine) Match {
+	if n, ok := state.NodeByUUID(m.UUID); ok {
+		n, _ = state.Resolve(n.Name)
+		match := Match{Node: n, Interface: bootInterface(state, n, m), ByUUID: true}
+		match.Doubt = match.configurationDoubt(state, m)
+		return match
+	}
 	if !Identifies(state, m) {
 		return Match{}
 	}
@@ -71,8 +78,10 @@ func nodesAt(state fleet.State, ports []string) []string {
 
 // isNear reports whether an interface has an address in a network that a machine may be on.
 func isNear(state fleet.State, i fleet.Interface, m fleet.UnknownMachine) bool {
-	network, ok := state.NetworkOfInterface(i)
-	return ok && slices.Contains(m.Networks, network.Name)
+	return slices.ContainsFunc(m.Networks, func(name string) bool {
+		network, _ := state.Network(name)
+		return network.Has(i)
+	})
 }
 
 // bootInterface returns the interface of a resolved node on a machine's network. The primary one comes first, and is
@@ -97,7 +106,7 @@ func (f Match) configurationDoubt(state fleet.State, m fleet.UnknownMachine) str
 		return "the node has no address on the machine's network"
 	case !f.Node.Netboots(network):
 		return "another server boots the node, so it may be running"
-	case erasesData(state.DiskLayoutOf(f.Node)) && !f.isAwaited(m.Last):
+	case erasesData(state.DiskLayoutOf(f.Node)) && !f.isAwaited(m.Last) && !f.ByUUID:
 		return "the node erases what it finds on its disks"
 	case f.Interface.MAC == fleet.MAC{}: // no machine loses the node
 		return ""
@@ -145,14 +154,18 @@ func Check(state fleet.State, m fleet.UnknownMachine, seen Observed) Match {
 	case match.Node.Name == "":
 	case seen.Runs(match.Node.Name):
 		match.Doubt = "the node's present machine may still be running"
-	case others > 0:
+	case others > 0 && !match.ByUUID:
 		match.Doubt = "other machines ask to boot from that port, too"
 	}
 	return match
 }
 
-// IsAutomatic reports whether the machine becomes the node without a confirmation.
+// IsAutomatic reports whether the machine becomes the node without a confirmation. A UUID never replaces a MAC address:
+// the machine may only have asked from another port.
 func (f Match) IsAutomatic(state fleet.State, now time.Time) bool {
+	if f.ByUUID {
+		return f.Doubt == "" && f.Interface.MAC == fleet.MAC{}
+	}
 	return f.Node.Name != "" && f.Doubt == "" && (f.isAwaited(now) || state.SwitchPorts() == fleet.SwitchPortsAuto)
 }
 
@@ -176,6 +189,9 @@ func (f Match) Edit(state fleet.State, mac fleet.MAC) fleet.Edit {
 // Describe returns m with the node at its port, a note about that, and the command that confirms it. m is unchanged
 // if its port decides nothing, and if m neither boots nor has an address of a BMC pool.
 func Describe(state fleet.State, m fleet.UnknownMachine, seen Observed) fleet.UnknownMachine {
+	if m.Note = whyItCannotBoot(m); m.Note != "" {
+		return m
+	}
 	if !m.Boots() && !m.Address.IsValid() { // such as an operating system, or a virtual machine on the node
 		return m
 	}
@@ -195,10 +211,33 @@ func Describe(state fleet.State, m fleet.UnknownMachine, seen Observed) fleet.Un
 		if match.Doubt != "" {
 			match.Doubt = ", but " + match.Doubt
 		}
-		m.Note = fmt.Sprintf("%s asks to boot from %s, the switch port of node %s%s; if it is %[3]s: %[5]s",
-			m.MAC, m.SwitchPort, n.Name, match.Doubt, m.Command)
+		m.Note = fmt.Sprintf("%s asks to boot %s of node %s%s; if it is %[3]s: %[5]s",
+			m.MAC, match.evidence(m), n.Name, match.Doubt, m.Command)
 	}
 	return m
+}
+
+// evidence returns what a machine has of the node.
+func (f Match) evidence(m fleet.UnknownMachine) string {
+	if f.ByUUID {
+		return "with the UUID"
+	}
+	return "from " + m.SwitchPort + ", the switch port"
+}
+
+// whyItCannotBoot returns the note for a machine whose MAC is made up, or "".
+func whyItCannotBoot(m fleet.UnknownMachine) string {
+	switch {
+	case m.InfiniBand != "":
+		return fmt.Sprintf("the InfiniBand port %s asks to boot, but nodes boot only over Ethernet; "+
+			"set the machine's firmware to boot from an Ethernet port", m.InfiniBand)
+	case m.MACUnknown && m.UUID != "" && m.Boots():
+		return fmt.Sprintf("the machine with the UUID %s does not show its MAC address; make its relay agent send "+
+			"DHCPv6 option 79, or: samara node set NODE --mac MAC --uuid %[1]s", m.UUID)
+	case m.MACUnknown:
+		return "a machine does not show its MAC address; make its relay agent send DHCPv6 option 79"
+	}
+	return ""
 }
 
 // whyNotDiscovered returns the note for a machine at no node's port, if a discovery waits for one at another port.

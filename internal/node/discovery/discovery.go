@@ -65,7 +65,7 @@ func (c *Claimer) Claim(mac fleet.MAC, network string) {
 	c.enqueue(c.queue, mac, func(ctx context.Context) { c.claimNode(ctx, mac, network) })
 }
 
-// ClaimPort is Claim for the node at a machine's switch port.
+// ClaimPort is Claim for the node with a machine's UUID or switch port.
 func (c *Claimer) ClaimPort(m fleet.UnknownMachine) {
 	c.enqueue(c.ports, m.MAC, func(ctx context.Context) { c.claimNodeAtPort(ctx, m) })
 }
@@ -167,7 +167,7 @@ func (c *Claimer) claimNodeAtPort(ctx context.Context, m fleet.UnknownMachine) {
 	cluster, _ := state.Cluster()
 	logger := c.logger.With("mac", m.MAC, "node", match.Node.Name, "port", m.SwitchPort)
 	// The journal lacks a machine whose agent has died, or reports to a controller that is cut off from this one.
-	at := netip.AddrPortFrom(match.Interface.IP, cluster.SwarmPort())
+	at := netip.AddrPortFrom(state.AddressOf(match.Interface), cluster.SwarmPort())
 	if match.Interface.MAC != (fleet.MAC{}) && c.answers(ctx, at) {
 		logger.Warn("a new machine does not become the node of its switch port, since the node's address is in use")
 		reason := fmt.Sprintf("%s at its switch port does not become the node, since a machine still answers at %s; "+
@@ -177,9 +177,13 @@ func (c *Claimer) claimNodeAtPort(ctx context.Context, m fleet.UnknownMachine) {
 	}
 	edit := match.Edit(state, m.MAC)
 	unchanged := append(state.Unchanged(edit, 1), fleet.Condition{Kind: fleet.ObjectCluster, Revision: cluster.Revision})
-	switch err := c.commit(ctx, edit, fmt.Sprintf("%s boots from switch port %s", m.MAC, m.SwitchPort), unchanged...); {
+	message, by := fmt.Sprintf("%s boots from switch port %s", m.MAC, m.SwitchPort), "switch port"
+	if match.ByUUID {
+		message, by = fmt.Sprintf("%s boots with the UUID %s", m.MAC, m.UUID), "UUID"
+	}
+	switch err := c.commit(ctx, edit, message, unchanged...); {
 	case err == nil:
-		logger.Info("machine identified by its switch port")
+		logger.Info("machine identified by its " + by)
 	case errors.Is(err, fleet.ErrConflict): // another controller was faster, or a user
 	default:
 		logger.Warn("cannot assign a node to a machine, retrying at its next request", "err", err)
