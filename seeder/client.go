@@ -42,9 +42,12 @@ var (
 
 // A Config configures a Client.
 type Config struct {
-	// Listen is the address and TCP port for peers, which must be of the same address family. Outgoing connections use
-	// this address too, unless it is 0.0.0.0 or ::. Port 0 takes any free port, which Client.Addr returns.
+	// Listen is the address and TCP port for peers of its address family. Outgoing connections use this address too,
+	// unless it is 0.0.0.0 or ::. Port 0 takes any free port, which Client.Addr returns.
 	Listen netip.AddrPort
+	// OtherFamily returns the address from which to connect to a peer that is not of the family of Listen. Such a peer
+	// is skipped if the result is not of its family either, or if OtherFamily is nil. It must not block.
+	OtherFamily func(peer netip.Addr) netip.Addr
 	// Origins are the controllers' addresses. Progress counts their bytes apart. SetOrigins replaces them.
 	Origins []netip.Addr
 	// UploadLimit is in bytes per second, 0 for no limit. SetUploadLimit replaces it.
@@ -66,8 +69,9 @@ type Config struct {
 // A Client downloads blobs from peers and seeds them. Its methods are safe for concurrent use.
 type Client struct {
 	logger        *slog.Logger
-	listener      *listener  // nil if DialOnly
-	own           netip.Addr // of Config.Listen
+	listener      *listener                   // nil if DialOnly
+	own           netip.Addr                  // of Config.Listen
+	otherFamily   func(netip.Addr) netip.Addr // may be nil
 	allow         func(netip.Addr) bool
 	files         map[string]*io.SectionReader
 	client        *torrent.Client
@@ -104,17 +108,18 @@ func Open(c Config) (*Client, error) {
 		c.Allow = func(netip.Addr) bool { return true }
 	}
 	cl := &Client{
-		logger:    c.Logger,
-		own:       c.Listen.Addr(),
-		maxPeers:  c.MaxPeers,
-		allow:     c.Allow,
-		files:     c.Files,
-		scheduler: newUploadScheduler(c.UploadLimit),
-		buffers:   newBlockBuffers(),
-		conns:     make(map[uint64]*peerConn),
-		closed:    make(chan struct{}),
-		downloads: make(map[Hash]*Download),
-		banned:    make(map[netip.Addr]time.Time),
+		logger:      c.Logger,
+		own:         c.Listen.Addr(),
+		otherFamily: c.OtherFamily,
+		maxPeers:    c.MaxPeers,
+		allow:       c.Allow,
+		files:       c.Files,
+		scheduler:   newUploadScheduler(c.UploadLimit),
+		buffers:     newBlockBuffers(),
+		conns:       make(map[uint64]*peerConn),
+		closed:      make(chan struct{}),
+		downloads:   make(map[Hash]*Download),
+		banned:      make(map[netip.Addr]time.Time),
 	}
 	cl.SetOrigins(c.Origins)
 	var err error
@@ -127,7 +132,7 @@ func Open(c Config) (*Client, error) {
 	if cl.client, err = torrent.NewClient(cl.library); err != nil {
 		return nil, errors.Join(fmt.Errorf("starting the swarm client: %w", err), cl.stopListening())
 	}
-	cl.client.AddDialer(newDialer(c.Listen.Addr(), cl))
+	cl.client.AddDialer(dialer{cl})
 	if cl.listener != nil {
 		cl.client.AddListener(cl.listener)
 	}

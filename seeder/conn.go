@@ -99,15 +99,26 @@ func (l *listener) Close() error {
 	return err
 }
 
-// A dialer connects from the address that the client listens on, so that peers can identify it.
-type dialer struct {
-	net.Dialer
-	client *Client
+// sourceFor returns the address from which the client connects to a peer. It is not valid if there is none.
+func (c *Client) sourceFor(peer netip.Addr) netip.Addr {
+	from := c.own
+	if from.BitLen() != peer.BitLen() && c.otherFamily != nil {
+		from = c.otherFamily(peer)
+	}
+	if from.BitLen() != peer.BitLen() {
+		return netip.Addr{}
+	}
+	return from
 }
 
-func newDialer(from netip.Addr, c *Client) dialer {
-	d := dialer{net.Dialer{Control: socketOptions, KeepAlive: -1}, c}
-	if !from.IsUnspecified() {
+// A dialer connects from the client's own address, by which peers identify it. The kernel might choose another one,
+// such as a temporary IPv6 address.
+type dialer struct{ client *Client }
+
+// netDialer returns a dialer whose connections come from an address.
+func netDialer(from netip.Addr) *net.Dialer {
+	d := &net.Dialer{Control: socketOptions, KeepAlive: -1}
+	if from.IsValid() && !from.IsUnspecified() {
 		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0))
 	}
 	return d
@@ -122,7 +133,7 @@ func (d dialer) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if a := to.Addr().Unmap(); !d.client.allow(a) || d.client.ignores(a) {
 		return nil, fmt.Errorf("connecting to peer %s: address is not allowed, banned, or ignored after a stall", to)
 	}
-	conn, err := d.DialContext(ctx, d.DialerNetwork(), to.String())
+	conn, err := netDialer(d.client.sourceFor(to.Addr())).DialContext(ctx, d.DialerNetwork(), to.String())
 	if err != nil {
 		return nil, err
 	}

@@ -45,7 +45,7 @@ func TestLittleWaitsUnsent(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	d := newDialer(netip.MustParseAddr("127.0.0.2"), openClient(t, 2, nil))
+	d := netDialer(netip.MustParseAddr("127.0.0.2"))
 	dialled, err := d.DialContext(t.Context(), "tcp4", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)

@@ -141,7 +141,7 @@ func (d *Download) AddPeers(peers []netip.AddrPort) {
 	var add, last []torrent.PeerInfo
 	for _, p := range peers[:min(len(peers), MaxPeersPerCall)] {
 		p = netip.AddrPortFrom(p.Addr().Unmap(), p.Port())
-		reachable := p.Addr().BitLen() == d.client.own.BitLen() && p.Port() != 0
+		reachable := d.client.sourceFor(p.Addr()).IsValid() && p.Port() != 0
 		if !reachable || p == self || connected[p] || !d.client.allow(p.Addr()) {
 			continue
 		}

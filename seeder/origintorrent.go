@@ -14,6 +14,7 @@ import (
 type originTorrent struct {
 	server  *Server
 	hash    Hash
+	domain  string
 	info    Info
 	blob    *verifiedBlob
 	queue   blobQueue
@@ -21,8 +22,8 @@ type originTorrent struct {
 	serving sync.WaitGroup // of conns, and of pieces that are verified ahead
 
 	// Guarded by Server.mu, and used only in the torrent that Server.torrents holds.
-	byDomain  map[string]*originTorrent // torrents in other domains
-	index, of int                       // see Server.Share
+	byDomain map[string]*originTorrent // torrents in other domains
+	shareIn  func(string) (int, int)   // see Server.ShareByDomain; nil before the first call
 
 	mu      sync.Mutex // not held while anything blocks
 	origin  *origin.Origin
@@ -37,7 +38,8 @@ type originTorrent struct {
 }
 
 func newOriginTorrent(s *Server, h Hash, i Info, src *verifiedBlob) (*originTorrent, error) {
-	o := &originTorrent{server: s, hash: h, info: i, blob: src, conns: map[origin.Peer]*uploadConn{}, byDomain: map[string]*originTorrent{}, of: 1}
+	o := &originTorrent{server: s, hash: h, info: i, blob: src}
+	o.conns, o.byDomain = map[origin.Peer]*uploadConn{}, map[string]*originTorrent{}
 	var err error
 	if o.origin, err = origin.New(origin.Config{Pieces: i.Pieces(), PieceLength: i.PieceLength, Size: i.Size, Starvation: s.starving, Seed: s.added}); err != nil {
 		return nil, err

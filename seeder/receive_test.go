@@ -114,8 +114,7 @@ func TestOfTwoSendersOnlyTheWrongOneIsBanned(t *testing.T) {
 		if got, want := n.BannedPeers(), []netip.Addr{wrong.Addr().Addr()}; !slices.Equal(got, want) {
 			t.Errorf("banned %v, want %v", got, want)
 		}
-		dialer := newDialer(n.Addr().Addr(), n.Client)
-		if _, err := dialer.Dial(t.Context(), peerAddr{wrong.Addr()}.String()); err == nil {
+		if _, err := (dialer{n.Client}).Dial(t.Context(), peerAddr{wrong.Addr()}.String()); err == nil {
 			t.Error("the node connects to a banned peer")
 		}
 		from := net.Dialer{LocalAddr: &net.TCPAddr{IP: wrong.Addr().Addr().AsSlice()}}

@@ -239,9 +239,14 @@ func (s *Server) Reverify(h Hash) {
 
 // Share makes this server number index, from 0, of several that seed a blob. Each uploads its own share of the pieces.
 func (s *Server) Share(h Hash, index, of int) {
-	parts := s.parts(h, func() { s.torrents[h].index, s.torrents[h].of = index, of })
-	for _, o := range parts {
-		o.share(index, of)
+	s.ShareByDomain(h, func(string) (int, int) { return index, of })
+}
+
+// ShareByDomain is Share for servers that do not all serve the same domains. share is called for each domain in which
+// the blob has had peers, and later for each new one. It must not block.
+func (s *Server) ShareByDomain(h Hash, share func(domain string) (index, of int)) {
+	for _, o := range s.parts(h, func() { s.torrents[h].shareIn = share }) {
+		o.share(share(o.domain))
 	}
 }
 
@@ -283,7 +288,10 @@ func (s *Server) torrentFor(a netip.Addr, h Hash) *originTorrent {
 		if err != nil { // cannot fail, as the same arguments made o
 			return o
 		}
-		part.share(o.index, o.of)
+		part.domain = domain
+		if o.shareIn != nil {
+			part.share(o.shareIn(domain))
+		}
 		o.byDomain[domain] = part
 	}
 	return o.byDomain[domain]

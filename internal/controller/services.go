@@ -181,6 +181,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 	}
 	s.fetcher, err = seeder.Open(seeder.Config{
 		Listen: at, DialOnly: true, Allow: s.allowlist.Allows, MaxPeers: maxCopyPeers, Logger: s.Logger,
+		OtherFamily: s.addressFor,
 	})
 	if err != nil {
 		return err
@@ -206,6 +207,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		Running:       func(d fleet.Digest) bool { return s.tracker.IsRunning(d, time.Now()) },
 		Nodes:         func(d fleet.Digest) []netip.AddrPort { return s.tracker.Sources(d, time.Now()) },
 		Logger:        s.Logger,
+		Serves:        s.servesDomain,
 		MaxRequest:    s.maxRequest,
 		ReportTimeout: tracker.SeedTimeout,
 		CollectAfter:  s.CollectAfter,
@@ -244,6 +246,11 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 	s.run("initramfs", images.refresh)
 	s.run("blob replication", s.blobs.Run)
 	return nil
+}
+
+// servesDomain implements replication.Config.Serves.
+func (s *services) servesDomain(c fleet.Controller, domain string) bool {
+	return s.allowlist.Serves(c, s.addresses.Addresses(c.ID), domain)
 }
 
 // openBoot opens DHCP, TFTP and the HTTP server for boot files, at all addresses that nodes boot from.

@@ -68,8 +68,8 @@ type Config struct {
 	Reach func(fleet.Controller, fleet.Network) (fleet.Controller, bool)
 	// AgentFailed reports whether no agent reported after a node last fetched its initramfs. nil means that nobody knows.
 	AgentFailed func(node string) bool
-	// Seeds returns how many nodes of a rack seed an image. nil means none.
-	Seeds func(root fleet.Digest, rack string) int
+	// Seeds returns how many nodes of a machine's rack and address family seed its image. nil means none.
+	Seeds func(fleet.BootPlan) int
 	// AgentPeers returns the swarm ports of nodes that send the agent to the machine that boots at an address. nil means none.
 	AgentPeers func(fleet.BootPlan, netip.Addr) []netip.AddrPort
 	// Claim is called for a machine that no node has, on a network where a node waits for one (samara node discover), and again
@@ -131,7 +131,7 @@ func Open(c Config) (*Server, error) {
 		c.Reach = func(c fleet.Controller, _ fleet.Network) (fleet.Controller, bool) { return c, true }
 	}
 	if c.Seeds == nil {
-		c.Seeds = func(fleet.Digest, string) int { return 0 }
+		c.Seeds = func(fleet.BootPlan) int { return 0 }
 	}
 	if c.Ports == nil {
 		ports := DefaultPorts()

@@ -119,7 +119,11 @@ func PeakLoad(r fleet.Rollout, state fleet.State, downloads ...Download) (peak L
 	if r.Method == fleet.MethodRefresh {
 		return peak
 	}
-	resolve, seeded := state.Resolver(), map[fleet.Blob]bool{}
+	type swarm struct { // nodes of different address families exchange nothing
+		root fleet.Blob
+		ipv6 bool
+	}
+	resolve, seeded := state.Resolver(), map[swarm]bool{}
 	for _, wave := range r.Waves {
 		var egress int64
 		nodes, watts := map[string]int{}, map[string]int{} // by rack
@@ -129,8 +133,9 @@ func PeakLoad(r fleet.Rollout, state fleet.State, downloads ...Download) (peak L
 				n.Image = r.Image
 			}
 			_, v, _ := state.BootVersion(n) // a node that cannot boot fetches nothing
-			if !seeded[v.Root] {
-				egress, seeded[v.Root] = egress+sentOf(v.Root, downloads), true
+			primary, _ := state.Primary(n.Settings)
+			if in := (swarm{v.Root, state.AddressOf(primary).Is6()}); !seeded[in] {
+				egress, seeded[in] = egress+sentOf(v.Root, downloads), true
 			}
 			if r.Method != fleet.MethodSoftReboot {
 				egress += v.Kernel.Size + v.Initramfs.Size

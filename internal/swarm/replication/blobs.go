@@ -68,6 +68,9 @@ type Config struct {
 	Nodes   func(root fleet.Digest) []netip.AddrPort // the swarm addresses of nodes that hold a root whole
 	Logger  *slog.Logger
 
+	// Serves reports whether the nodes of one of the server's domains reach a controller. nil means that all do.
+	Serves func(c fleet.Controller, domain string) bool
+
 	MaxRequest func() int64 // returns fleet.Manifest.MaxRequest
 
 	ReportTimeout time.Duration // within which every live node reports, so that Running is complete
@@ -106,6 +109,9 @@ type PeerClient interface {
 
 // New returns a Manager, whose work in the background begins with Run.
 func New(c Config) *Manager {
+	if c.Serves == nil {
+		c.Serves = func(fleet.Controller, string) bool { return true }
+	}
 	if c.CollectAfter == 0 {
 		c.CollectAfter = 10 * time.Minute
 	}

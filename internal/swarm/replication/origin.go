@@ -47,9 +47,8 @@ func uploadedIn(s seeder.OriginStats) uploadedBytes { return uploadedBytes{s.Sen
 
 // A seededRoot is a root that nodes and controllers can fetch.
 type seededRoot struct {
-	hash      seeder.Hash
-	blob      *blob.Reader
-	index, of int // this controller's place among those that seed it
+	hash seeder.Hash
+	blob *blob.Reader
 
 	pieceLength int64           // of its torrent, in bytes
 	sums        *blob.PieceSums // by which the seeder verifies it; nil stands for the torrent's SHA-1 sums
@@ -125,7 +124,7 @@ func (o *origin) open(root fleet.Digest) error {
 		_ = r.Close()
 		return err
 	}
-	o.seeded[root] = &seededRoot{hash: seeder.InfoHash(info), blob: r, of: 1, pieceLength: torrent.PieceLength}
+	o.seeded[root] = &seededRoot{hash: seeder.InfoHash(info), blob: r, pieceLength: torrent.PieceLength}
 	o.hashes.Store(root, seeder.InfoHash(info))
 	return nil
 }
@@ -194,10 +193,17 @@ func (o *origin) run(ctx context.Context) error {
 // assignShard divides the pieces of a root among the live controllers that seed it: each advertises different ones first. Their ids
 // decide who advertises which. The caller holds o.mu.
 func (o *origin) assignShard(root fleet.Digest) {
-	index, of := shardIndex(o.Self.ID, root, o.Peers())
-	if s := o.seeded[root]; s.index != index || s.of != of {
-		s.index, s.of = index, of
-		o.Server.Share(s.hash, index, of)
+	o.Server.ShareByDomain(o.seeded[root].hash, o.shares(root))
+}
+
+// shares returns a function that returns this controller's share of a root in a domain. Controllers that the domain's
+// nodes cannot reach get no share, such as those without an address of their family. If the nodes should not reach this
+// controller either, nothing is known about the way that they take, and all controllers count.
+func (o *origin) shares(root fleet.Digest) func(domain string) (index, of int) {
+	peers := o.Peers()
+	return func(domain string) (index, of int) {
+		unreachable := func(p Peer) bool { return !o.Serves(p.Controller, domain) && o.Serves(o.Self, domain) }
+		return shardIndex(o.Self.ID, root, slices.DeleteFunc(slices.Clone(peers), unreachable))
 	}
 }
 

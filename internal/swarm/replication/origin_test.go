@@ -46,28 +46,35 @@ func (s *scene) listen() {
 }
 
 func TestControllersShareTheRootsTheySeed(t *testing.T) {
-	s := newScene(t, 3, nil)
+	s := newScene(t, 3, func(c *Config) {
+		c.Serves = func(c fleet.Controller, domain string) bool {
+			return domain == "" || domain == "without b" && c.ID != "b"
+		}
+	})
 	v := s.heads[0].version(t, 1, 3<<20)
 	for _, h := range s.heads {
 		h.version(t, 1, 3<<20)
 		must(t, h.origin.seed(v.Root.Digest, v.Torrent))
 	}
 	s.listen()
-	shares := func() (got []string) {
+	shares := func(domain string) (got []string) {
 		for _, h := range s.heads {
-			h.origin.mu.Lock()
-			h.origin.assignShard(v.Root.Digest)
-			o := h.origin.seeded[v.Root.Digest]
-			got = append(got, fmt.Sprintf("%s %d/%d", h.ID, o.index, o.of))
-			h.origin.mu.Unlock()
+			index, of := h.origin.shares(v.Root.Digest)(domain)
+			got = append(got, fmt.Sprintf("%s %d/%d", h.ID, index, of))
 		}
 		return got
 	}
-	if got, want := shares(), []string{"a 0/3", "b 1/3", "c 2/3"}; !slices.Equal(got, want) {
-		t.Errorf("got %v, want %v", got, want)
+	for domain, want := range map[string][]string{
+		"":            {"a 0/3", "b 1/3", "c 2/3"},
+		"without b":   {"a 0/2", "b 1/3", "c 1/2"},
+		"without any": {"a 0/3", "b 1/3", "c 2/3"},
+	} {
+		if got := shares(domain); !slices.Equal(got, want) {
+			t.Errorf("domain %q: got %v, want %v", domain, got, want)
+		}
 	}
 	s.heads[0].set(func() { s.heads[0].dead = true })
-	if got, want := shares()[1:], []string{"b 0/2", "c 1/2"}; !slices.Equal(got, want) {
+	if got, want := shares("")[1:], []string{"b 0/2", "c 1/2"}; !slices.Equal(got, want) {
 		t.Errorf("after one died: got %v, want %v", got, want)
 	}
 }

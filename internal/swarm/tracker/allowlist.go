@@ -83,13 +83,31 @@ const routedIPv6 = "routed IPv6"
 // which is "" for IPv4. Nodes of different domains cannot reach each other.
 func (r *Allowlist) DomainOf(a netip.Addr) string {
 	a = a.Unmap()
-	if n, ok := r.state().NetworkOf(a); ok && !n.Routed() {
-		return n.Name
+	n, known := r.state().NetworkOf(a)
+	if !known {
+		n.Subnet = netip.PrefixFrom(a, 0) // which counts as routed
 	}
-	if a.Is6() {
+	return domainOf(n)
+}
+
+func domainOf(n fleet.Network) string {
+	switch {
+	case !n.Routed():
+		return n.Name
+	case n.IsIPv6():
 		return routedIPv6
 	}
 	return ""
+}
+
+// Serves reports whether nodes of a domain reach a controller, which has further addresses.
+func (r *Allowlist) Serves(c fleet.Controller, further fleet.Addresses, domain string) bool {
+	for n := range r.state().Networks() {
+		if _, reaches := further.Reach(c, n); reaches && domainOf(n) == domain {
+			return true
+		}
+	}
+	return false
 }
 
 // List returns the list for the node at an address: the addresses of its family of all nodes and controllers, at most

@@ -296,10 +296,11 @@ func (t *Tracker) Sources(d fleet.Digest, now time.Time) []netip.AddrPort {
 	return addrs
 }
 
-// Seeds returns how many nodes of a rack seed a blob now.
-func (t *Tracker) Seeds(d fleet.Digest, rack string) (count int) {
-	for _, m := range t.Members(d, time.Now()) {
-		if m.Rack == rack && m.Alive && m.Holding == peerselect.HoldsAll {
+// Seeds returns how many nodes of a machine's rack and address family seed its image now.
+func (t *Tracker) Seeds(plan fleet.BootPlan) (count int) {
+	for _, m := range t.Members(plan.Version.Root.Digest, time.Now()) {
+		near := m.Rack == plan.Node.Rack && m.Addr.Addr().Is6() == plan.Network.IsIPv6()
+		if near && m.Alive && m.Holding == peerselect.HoldsAll {
 			count++
 		}
 	}
