@@ -194,7 +194,7 @@ bench-disk: build ## measure the network, RAM and outage that the root mode disk
 bench-storm: build ## switch 2,000 simulated nodes on at once, with admission control and without, into out/bench-storm.json
 	./test/prepare test
 	go build -o bin/bench-storm ./test/bench/storm
-	$(SUDO) bin/bench-storm -samara bin/samara -out $(OUT)
+	$(SUDO) bin/bench-storm -samara bin/samara -out $(OUT) $(if $(NETWORK),-network $(NETWORK))
 
 .PHONY: bench-truth
 bench-truth: build ## let some of 2,000 simulated nodes die, and compare three controllers, into out/bench-truth.json

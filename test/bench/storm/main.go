@@ -1,5 +1,6 @@
 // Command bench-storm switches thousands of simulated nodes on at once. They get their address, loader, script, Debian's kernel and initramfs, and
 // their certificate from three controllers behind limited links: once with admission control, and once without.
+// Over IPv6 the same nodes then boot over IPv4, for comparison.
 //
 // It needs root, and what test/prepare installs.
 //
@@ -29,6 +30,7 @@ const limit = 30 * time.Minute
 
 // A result is what is written as JSON. Times are from power-on to the certificate.
 type result struct {
+	Network    string  `json:"network"` // ipv4 or ipv6
 	Clients    int     `json:"clients"`
 	Lost       int     `json:"lost"`    // that gave up
 	Queued     int     `json:"queued"`  // that were told to wait
@@ -39,12 +41,18 @@ type result struct {
 	Answers    float64 `json:"answers_per_s"`
 	MBPerNode  float64 `json:"controller_mb_per_node"` // all that nodes received, with headers
 	FreeForAll *result `json:"free_for_all,omitempty"` // without admission control
+
+	// Only over IPv6. Machines need UEFI for that, so they have it in the comparison too.
+	IPv4        *result `json:"ipv4,omitempty"`
+	RatioToIPv4 float64 `json:"ratio_to_ipv4,omitempty"` // of Last
 }
 
 type options struct {
 	samara, out string
 	clients     int
 	mbit        int64
+	family      lab.Family
+	uefi        bool
 }
 
 func main() {
@@ -53,6 +61,13 @@ func main() {
 	flag.StringVar(&o.out, "out", "out", "`directory` for bench-storm.json")
 	flag.IntVar(&o.clients, "clients", 2000, "`number` of nodes")
 	flag.Int64Var(&o.mbit, "link", 1000, "rate of each controller's link, in `Mbit/s`; 0 is no limit")
+	flag.Func("network", "address `family`: ipv4 (the default) or ipv6", func(name string) error {
+		o.family = name == lab.IPv6.String()
+		if name != o.family.String() {
+			return errors.New("want ipv4 or ipv6")
+		}
+		return nil
+	})
 	flag.Parse()
 	harness.Main("bench-storm", func(ctx context.Context) error { return run(ctx, o) })
 }
@@ -75,6 +90,13 @@ func run(ctx context.Context, o options) error {
 	if r.FreeForAll, err = storm(ctx, o, root.Dir, "--max-booting", "0"); err != nil {
 		return err
 	}
+	if o.family == lab.IPv6 {
+		o.family, o.uefi = lab.IPv4, true
+		if r.IPv4, err = storm(ctx, o, root.Dir); err != nil {
+			return err
+		}
+		r.RatioToIPv4 = r.Last / r.IPv4.Last
+	}
 	text, err := harness.WriteJSON(filepath.Join(o.out, "bench-storm.json"), r)
 	fmt.Printf("%s", text)
 	return err
@@ -82,13 +104,13 @@ func run(ctx context.Context, o options) error {
 
 // storm boots the nodes of a new cluster, whose controllers have flags of samara serve.
 func storm(ctx context.Context, o options, rootfs string, flags ...string) (r *result, err error) {
-	log.Printf("%d nodes boot from three controllers with the flags %v", o.clients, flags)
+	log.Printf("%d nodes boot over %s from three controllers with the flags %v", o.clients, o.family, flags)
 	dir, err := os.MkdirTemp("", "storm-") // short enough for sockets
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	network, err := lab.NewNetwork(lab.TestNetworkName("storm"), false)
+	network, err := o.family.NewNetwork(lab.TestNetworkName("storm"), false)
 	if err != nil {
 		return nil, err
 	}
@@ -109,17 +131,17 @@ func storm(ctx context.Context, o options, rootfs string, flags ...string) (r *r
 	if _, err := cluster.Controllers[0].Run(ctx, "image", "import", rootfs, "debian"); err != nil {
 		return nil, err
 	}
-	nodes, err := crowd.Open(ctx, cluster, crowd.Config{Nodes: o.clients, Image: "debian", Files: true})
+	nodes, err := crowd.Open(ctx, cluster, crowd.Config{Nodes: o.clients, Image: "debian", Files: true, UEFI: o.uefi})
 	for _, c := range cluster.Controllers {
 		err = errors.Join(err, c.Host.Link.Limit(o.mbit*1e6/8))
 	}
 	if err != nil {
 		return nil, err
 	}
-	return measure(ctx, nodes)
+	return measure(ctx, nodes, o.family)
 }
 
-func measure(ctx context.Context, nodes *crowd.Crowd) (*result, error) {
+func measure(ctx context.Context, nodes *crowd.Crowd, family lab.Family) (*result, error) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, switchOff := context.WithCancel(ctx)
@@ -129,7 +151,7 @@ func measure(ctx context.Context, nodes *crowd.Crowd) (*result, error) {
 	if err := nodes.WaitUp(ctx); err != nil {
 		return nil, err
 	}
-	r := &result{Clients: len(nodes.Nodes), Last: time.Since(began).Seconds()}
+	r := &result{Network: family.String(), Clients: len(nodes.Nodes), Last: time.Since(began).Seconds()}
 	var seconds []float64
 	var reason error
 	for _, n := range nodes.Nodes {

@@ -3,6 +3,7 @@
 //
 // Each node has an address of its own, so that limits per client apply as in a cluster. All are behind one router, which is also their DHCP relay
 // agent: the neighbour table, which all network namespaces share, gets one entry for them.
+// They have the address family of the controllers.
 package crowd
 
 import (
@@ -11,14 +12,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
-	"github.com/insomniacslk/dhcp/dhcpv4"
-	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -26,11 +27,22 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// The network of a crowd, which exists in the router's namespace only.
-var (
-	subnet  = netip.MustParsePrefix("10.78.0.0/16")
-	gateway = netip.MustParseAddr("10.78.0.1")
-)
+// networkOf returns the network of a crowd, which exists in the router's namespace only.
+func networkOf(f lab.Family) fleet.Network {
+	subnet := netip.MustParsePrefix("10.78.0.0/16")
+	if f == lab.IPv6 {
+		subnet = netip.MustParsePrefix("fd78::/64")
+	}
+	return fleet.Network{Name: "crowd", Subnet: subnet, Gateway: addressOf(f, 0, 1), DHCP: fleet.DHCPFull}
+}
+
+// addressOf returns the address of a slot of a rack. IPv6 has them in decimal digits, as sites write them.
+func addressOf(f lab.Family, rack, slot byte) netip.Addr {
+	if f == lab.IPv6 {
+		return netip.MustParseAddr(fmt.Sprintf("fd78::%d:%d", rack, slot))
+	}
+	return netip.AddrFrom4([4]byte{10, 78, rack, slot})
+}
 
 const (
 	routerHost = 9 // its number among the hosts of the lab's network
@@ -42,6 +54,7 @@ type Config struct {
 	Nodes int    // at most 10,000
 	Image string // that they boot
 	Files bool   // fetch kernel and initramfs whole, not just their last bytes
+	UEFI  bool   // boot by UEFI, whose iPXE is larger than that of a BIOS; over IPv6 all nodes do
 
 	// Health returns why the node with an index fails its health check with an image, or "". nil: none does.
 	Health func(node int, image fleet.ImageRef) string
@@ -72,6 +85,8 @@ type Crowd struct {
 	Changes atomic.Int64 // of the state of a node, which a controller has seen
 
 	config      Config
+	family      lab.Family
+	gateway     netip.Addr
 	agent       fleet.Digest // that nodes report
 	router      *lab.Host
 	controllers []netip.Addr
@@ -88,11 +103,20 @@ type Crowd struct {
 // Open adds a crowd's router to the lab, and its network and nodes to a cluster. The nodes are off until Run, which closes what Open has opened.
 func Open(ctx context.Context, cluster *lab.Cluster, config Config) (*Crowd, error) {
 	c := &Crowd{config: config, byMAC: map[fleet.MAC]*Node{}, byAddress: map[netip.Addr]*Node{}}
+	c.family = cluster.Controllers[0].Host.Network.Family
+	c.gateway = networkOf(c.family).Gateway
 	c.reboots = make(chan struct{})
 	for i := range config.Nodes {
 		rack, slot := byte(1+i/rackSize), byte(1+i%rackSize)
-		n := &Node{Name: fmt.Sprintf("c%04d", i), index: i, crowd: c, mac: fleet.MAC{0x02, 0x78, 0, 0, rack, slot}, address: netip.AddrFrom4([4]byte{10, 78, rack, slot}),
-			replies: make(chan *dhcpv4.DHCPv4, 8), wakeUps: make(chan []byte, 4)}
+		n := &Node{
+			Name:    fmt.Sprintf("c%04d", i),
+			index:   i,
+			crowd:   c,
+			mac:     fleet.MAC{0x02, 0x78, 0, 0, rack, slot},
+			address: addressOf(c.family, rack, slot),
+			replies: make(chan any, 8),
+			wakeUps: make(chan []byte, 4),
+		}
 		c.Nodes, c.byMAC[n.mac], c.byAddress[n.address] = append(c.Nodes, n), n, n
 	}
 	for _, step := range []func(context.Context, *lab.Cluster) error{c.addRouter, c.addNodes} {
@@ -101,10 +125,10 @@ func Open(ctx context.Context, cluster *lab.Cluster, config Config) (*Crowd, err
 		}
 	}
 	return c, c.router.Do(func() (err error) {
-		if c.relay, err = listenUDP(netip.AddrPortFrom(gateway, dhcpv4.ServerPort)); err != nil {
+		if c.relay, err = listenUDP(netip.AddrPortFrom(c.gateway, c.dhcpPort())); err != nil {
 			return err
 		}
-		if c.wakeUps, err = listenUDP(netip.AddrPortFrom(netip.IPv4Unspecified(), fleet.DefaultPorts.Swarm)); err != nil {
+		if c.wakeUps, err = listenUDP(netip.AddrPortFrom(netip.IPv6Unspecified(), fleet.DefaultPorts.Swarm)); err != nil {
 			return errors.Join(err, c.relay.Close())
 		}
 		return nil
@@ -115,6 +139,7 @@ func (c *Crowd) addRouter(ctx context.Context, cluster *lab.Cluster) (err error)
 	if c.router, err = cluster.Controllers[0].Host.Network.AddHost(routerHost); err != nil {
 		return err
 	}
+	subnet := networkOf(c.family).Subnet
 	for _, one := range cluster.Controllers {
 		c.controllers = append(c.controllers, one.Host.Address)
 		if _, err := one.Host.Output(ctx, "ip", "route", "add", subnet.String(), "via", c.router.Address.String()); err != nil {
@@ -122,17 +147,26 @@ func (c *Crowd) addRouter(ctx context.Context, cluster *lab.Cluster) (err error)
 		}
 	}
 	_, err = c.router.Output(ctx, "ip", "route", "add", "local", subnet.String(), "dev", "lo") // sockets can have any address of it
-	return err
+	if err != nil || c.family == lab.IPv4 {
+		return err
+	}
+	return c.router.Do(func() error { // IPv6 needs this as well
+		return os.WriteFile("/proc/sys/net/ipv6/ip_nonlocal_bind", []byte("1"), 0)
+	})
 }
 
 // addNodes returns once every controller knows the nodes, and has their image.
 func (c *Crowd) addNodes(ctx context.Context, cluster *lab.Cluster) error {
-	edit := fleet.Put(fleet.Network{Name: "crowd", Subnet: subnet, Gateway: gateway, DHCP: fleet.DHCPFull})
+	edit := fleet.Put(networkOf(c.family))
 	for _, n := range c.Nodes {
+		port := fleet.Interface{Name: "default", MAC: n.mac, IP: n.address}
+		if c.family == lab.IPv6 {
+			port.IP, port.IP6 = netip.Addr{}, n.address
+		}
 		node := &fleet.Node{Name: n.Name, Settings: fleet.Settings{
 			Image:      fleet.ImageRef{Name: c.config.Image},
 			Rack:       fmt.Sprint("r", n.index/rackSize),
-			Interfaces: []fleet.Interface{{Name: "default", MAC: n.mac, IP: n.address}},
+			Interfaces: []fleet.Interface{port},
 		}}
 		if c.config.Configure != nil {
 			c.config.Configure(n.index, node)
@@ -163,7 +197,7 @@ func listenUDP(at netip.AddrPort) (*net.UDPConn, error) {
 		closed := raw.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 32<<20) })
 		return errors.Join(closed, err)
 	}}
-	conn, err := config.ListenPacket(context.Background(), "udp4", at.String())
+	conn, err := config.ListenPacket(context.Background(), "udp", at.String())
 	if err != nil {
 		return nil, err
 	}
@@ -191,35 +225,30 @@ func (c *Crowd) switchedOn() []*Node {
 	return slices.DeleteFunc(slices.Clone(c.Nodes), func(n *Node) bool { return off != nil && off(n.index) })
 }
 
-func (c *Crowd) relayReplies() {
-	for buffer := make([]byte, 1500); ; {
-		size, err := c.relay.Read(buffer)
-		if err != nil {
-			return
-		}
-		if reply, err := dhcpv4.FromBytes(buffer[:size]); err == nil {
-			offer(c.byMAC[fleet.MAC(reply.ClientHWAddr)].replies, reply)
-		}
-	}
-}
-
-// deliverDatagrams answers the probes of nodes whose agent runs, and passes other datagrams to it as wake-ups.
+// deliverDatagrams answers the probes of nodes whose agent runs, and passes other datagrams to it as wake-ups. Its
+// socket takes both families, and has IPv4 addresses in their mapped form.
 func (c *Crowd) deliverDatagrams() {
-	conn := ipv4.NewPacketConn(c.wakeUps)
-	_ = conn.SetControlMessage(ipv4.FlagDst, true) // fails only if the socket is closed
-	for {
+	_ = ipv6.NewPacketConn(c.wakeUps).SetControlMessage(ipv6.FlagDst, true) // fails only if the socket is closed
+	for oob := ipv6.NewControlMessage(ipv6.FlagDst); ; {
 		datagram := make([]byte, 64)
-		size, control, from, err := conn.ReadFrom(datagram)
+		size, oobSize, _, from, err := c.wakeUps.ReadMsgUDPAddrPort(datagram, oob)
 		if err != nil {
 			return
 		}
-		n := c.byAddress[netip.AddrFrom4([4]byte(control.Dst.To4()))]
+		var control ipv6.ControlMessage
+		_ = control.Parse(oob[:oobSize]) // the kernel has written it
+		to, _ := netip.AddrFromSlice(control.Dst)
+		n := c.byAddress[to.Unmap()]
+		if n == nil { // it has arrived before the option was set
+			continue
+		}
 		key := n.wakeKey.Load()
 		if key == nil {
 			continue
 		}
 		if answer := fleet.AnswerProbe(*key, datagram[:size]); answer != nil {
-			_, _ = conn.WriteTo(answer, &ipv4.ControlMessage{Src: control.Dst}, from) // the controller asks again
+			source := unix.PktInfo6(&unix.Inet6Pktinfo{Addr: to.As16()})
+			_, _, _ = c.wakeUps.WriteMsgUDPAddrPort(answer, source, from) // the controller asks again
 		} else {
 			offer(n.wakeUps, datagram[:size])
 		}

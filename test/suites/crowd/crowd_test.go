@@ -26,7 +26,12 @@ func check(t *testing.T, err error) {
 
 // newCluster starts controllers with flags of samara serve, and imports three versions of the image "lab", of which the first is current.
 func newCluster(t *testing.T, controllers int, flags ...string) *lab.Cluster {
-	network, dir := lab.NetworkFor(t, "samara-crowd")
+	return newClusterOf(t, lab.IPv4, controllers, flags...)
+}
+
+// newClusterOf is newCluster for an address family.
+func newClusterOf(t *testing.T, family lab.Family, controllers int, flags ...string) *lab.Cluster {
+	network, dir := family.NetworkFor(t, "samara-crowd")
 	cluster, err := network.AddCluster(controllers, lab.Binary(t), dir)
 	check(t, err)
 	for _, c := range cluster.Controllers {

@@ -9,12 +9,9 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
+	"net/url"
 	"strings"
 	"time"
-
-	"github.com/insomniacslk/dhcp/dhcpv4"
-	"github.com/insomniacslk/dhcp/iana"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -27,24 +24,24 @@ const (
 	fileTimeout   = 10 * time.Second
 )
 
-// runFirmware does what a BIOS and iPXE do until they start the kernel, and returns the script that does so.
+// runFirmware does what a PXE firmware and iPXE do until they start the kernel, and returns the script for that.
 func (n *Node) runFirmware(ctx context.Context) (script lab.BootScript, err error) {
-	pxe := []dhcpv4.Modifier{dhcpv4.WithOption(dhcpv4.OptClassIdentifier("PXEClient:Arch:00000:UNDI:002001")), dhcpv4.WithOption(dhcpv4.OptClientArch(iana.INTEL_X86PC))}
-	lease, err := n.requestLease(ctx, pxe...)
+	loader, err := n.requestLease(ctx, pxeClient)
 	if err != nil {
 		return script, err
 	}
 	n.advance(ctx, fleet.PhaseLoader)
-	if err := n.fetchLoader(&net.UDPAddr{IP: lease.ServerIPAddr, Port: 69}, lease.BootFileName); err != nil {
+	if err := n.fetchLoader(loader); err != nil {
 		return script, fmt.Errorf("TFTP: %w", err)
 	}
 	n.advance(ctx, fleet.PhaseScript)
-	if lease, err = n.requestLease(ctx, append(pxe, dhcpv4.WithUserClass("iPXE", false))...); err != nil {
+	first, err := n.requestLease(ctx, ipxeClient)
+	if err != nil {
 		return script, err
 	}
 	transport := &http.Transport{DialContext: n.dialer(false)}
 	defer transport.CloseIdleConnections()
-	for script.Chain = []string{lease.BootFileName}; script.CommandLine == ""; {
+	for script.Chain = []string{first}; script.CommandLine == ""; {
 		if err := retry.Sleep(ctx, script.Sleep); err != nil {
 			return script, err
 		}
@@ -67,55 +64,17 @@ func (n *Node) runFirmware(ctx context.Context) (script lab.BootScript, err erro
 	return script, err
 }
 
-// requestLease gets the node's address by DHCP, and returns the acknowledgement.
-func (n *Node) requestLease(ctx context.Context, options ...dhcpv4.Modifier) (*dhcpv4.DHCPv4, error) {
-	discover, err := dhcpv4.NewDiscovery(n.mac[:], options...)
-	if err != nil {
-		return nil, err
-	}
-	offer, err := n.exchange(ctx, discover, dhcpv4.MessageTypeOffer)
-	if err != nil {
-		return nil, err
-	}
-	request, err := dhcpv4.NewRequestFromOffer(offer, options...)
-	if err != nil {
-		return nil, err
-	}
-	return n.exchange(ctx, request, dhcpv4.MessageTypeAck)
-}
-
-// exchange relays a request to all controllers until one replies, with the timeouts of PXE 2.1, 2.2.4: 4, 8, 16 and 32 s.
-func (n *Node) exchange(ctx context.Context, request *dhcpv4.DHCPv4, want dhcpv4.MessageType) (*dhcpv4.DHCPv4, error) {
-	request.GatewayIPAddr, request.HopCount = gateway.AsSlice(), 1
-	timeout := time.After(0)
-	for seconds := uint16(4); ; {
-		select {
-		case reply := <-n.replies:
-			if reply.TransactionID == request.TransactionID && reply.MessageType() == want {
-				n.crowd.Answers.Add(1)
-				return reply, nil
-			}
-		case <-timeout:
-			if seconds > 32 {
-				return nil, fmt.Errorf("no DHCP %s", want)
-			}
-			request.NumSeconds = seconds - 4
-			for _, controller := range n.crowd.controllers {
-				_, _ = n.crowd.relay.WriteToUDPAddrPort(request.ToBytes(), netip.AddrPortFrom(controller, dhcpv4.ServerPort)) // as if it were lost
-			}
-			timeout, seconds = time.After(time.Duration(seconds)*time.Second), 2*seconds
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-	}
-}
-
 // fetchLoader reads a file by TFTP (RFC 1350, 2348). The client of pin/tftp cannot be given a socket in another namespace.
-func (n *Node) fetchLoader(server *net.UDPAddr, file string) error {
+func (n *Node) fetchLoader(location string) error {
+	u, err := url.Parse(location)
+	if err != nil || u.Scheme != "tftp" {
+		return fmt.Errorf("got the boot file %q, want one on a TFTP server", location)
+	}
+	server, file := &net.UDPAddr{IP: net.ParseIP(u.Hostname()), Port: 69}, strings.TrimPrefix(u.Path, "/")
 	const opData, opAck, opError, blockSize = 3, 4, 5, 1432
 	var conn *net.UDPConn
 	if err := n.crowd.router.Do(func() (err error) {
-		conn, err = net.ListenUDP("udp4", &net.UDPAddr{IP: n.address.AsSlice()})
+		conn, err = net.ListenUDP("udp", &net.UDPAddr{IP: n.address.AsSlice()})
 		return err
 	}); err != nil {
 		return err
@@ -152,26 +111,26 @@ func (n *Node) fetchLoader(server *net.UDPAddr, file string) error {
 // fetch gets a script or a boot file from the first of some URLs that does not fail or stall. It returns the text of a script.
 func (n *Node) fetch(ctx context.Context, transport http.RoundTripper, urls []string) (text string, err error) {
 	err = errors.New("the script names no URL")
-	for _, url := range urls {
-		if text, err = n.get(ctx, transport, url); err == nil {
+	for _, location := range urls {
+		if text, err = n.get(ctx, transport, location); err == nil {
 			n.crowd.Answers.Add(1)
 			break
 		}
-		err = fmt.Errorf("%s: %w", url, err)
+		err = fmt.Errorf("%s: %w", location, err)
 	}
 	return text, err
 }
 
-func (n *Node) get(ctx context.Context, transport http.RoundTripper, url string) (string, error) {
+func (n *Node) get(ctx context.Context, transport http.RoundTripper, location string) (string, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, location, nil)
 	if err != nil {
 		return "", err
 	}
 	var text bytes.Buffer
 	body := &progressWriter{to: &text, timeout: scriptTimeout}
-	if strings.Contains(url, "/blob/") {
+	if strings.Contains(location, "/blob/") {
 		body.to, body.timeout = io.Discard, fileTimeout
 		if !n.crowd.config.Files {
 			request.Header.Set("Range", "bytes=-1")

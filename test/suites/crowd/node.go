@@ -11,7 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/insomniacslk/dhcp/dhcpv4"
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -34,7 +33,7 @@ type Node struct {
 	crowd   *Crowd
 	mac     fleet.MAC
 	address netip.Addr
-	replies chan *dhcpv4.DHCPv4
+	replies chan any // of DHCP: a *dhcpv4.DHCPv4 or a *dhcpv6.Message
 	wakeUps chan []byte
 	ports   atomic.Int32           // privileged ones that it has used
 	wakeKey atomic.Pointer[[]byte] // of its boot; nil while no agent runs
@@ -171,7 +170,7 @@ func (n *Node) attempt(ctx context.Context, do func() error) bool {
 }
 
 func (n *Node) enroll(ctx context.Context, script lab.BootScript) (lab.Enrollment, error) {
-	if _, err := n.requestLease(ctx); err != nil {
+	if _, err := n.requestLease(ctx, firstStage); err != nil {
 		return lab.Enrollment{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -268,21 +267,31 @@ func (n *Node) dialer(privileged bool) lab.Dialer {
 // dial starts a connection from a host, and does not wait for it: lab.Host.Dial would take a thread for each of thousands meanwhile. If it fails, the
 // first read or write does.
 func dial(h *lab.Host, from, to netip.AddrPort) (net.Conn, error) {
-	var fd int
+	fd, family := 0, unix.AF_INET
+	if from.Addr().Is6() {
+		family = unix.AF_INET6
+	}
 	if err := h.Do(func() (err error) {
-		fd, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+		fd, err = unix.Socket(family, unix.SOCK_STREAM|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 		return err
 	}); err != nil {
 		return nil, err
 	}
 	socket := os.NewFile(uintptr(fd), from.String())
 	defer socket.Close()
-	err := unix.Bind(fd, &unix.SockaddrInet4{Addr: from.Addr().As4(), Port: int(from.Port())})
+	err := unix.Bind(fd, sockaddr(from))
 	if err == nil {
-		err = unix.Connect(fd, &unix.SockaddrInet4{Addr: to.Addr().As4(), Port: int(to.Port())})
+		err = unix.Connect(fd, sockaddr(to))
 	}
 	if err != nil && !errors.Is(err, unix.EINPROGRESS) {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: net.TCPAddrFromAddrPort(to), Err: err}
 	}
 	return net.FileConn(socket)
+}
+
+func sockaddr(a netip.AddrPort) unix.Sockaddr {
+	if a.Addr().Is6() {
+		return &unix.SockaddrInet6{Addr: a.Addr().As16(), Port: int(a.Port())}
+	}
+	return &unix.SockaddrInet4{Addr: a.Addr().As4(), Port: int(a.Port())}
 }
