@@ -92,6 +92,22 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 	}
 }
 
+func TestAStrangerGainsNothingByChangingItsIPv6Address(t *testing.T) {
+	member, now := netip.MustParseAddr("fd00::1"), time.Now()
+	d, log := testDoor(func(a netip.Addr) bool { return a == member })
+	for a, n := member.Next(), 0; n < 2*maxAddrs; a, n = a.Next(), n+1 {
+		if d.admit(a, now) != nil {
+			t.Fatalf("%s was let in", a)
+		}
+	}
+	if lines := log.with("belongs to no node"); len(d.addrs) > 0 || len(lines) > maxStrangers {
+		t.Errorf("%d addresses are counted and %d logged, want none and %d", len(d.addrs), len(lines), maxStrangers)
+	}
+	if d.admit(member, now) == nil {
+		t.Error("a member of the same subnet was not let in")
+	}
+}
+
 func TestHalfOpenCallsAreBounded(t *testing.T) {
 	d, _ := testDoor(nil)
 	now := time.Now()

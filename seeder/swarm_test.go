@@ -145,6 +145,14 @@ func TestASwarmWorksOverIPv6(t *testing.T) {
 	second := fetchWith(t, Config{Listen: at}, info, ref)
 	feed(t, second.Download, first.Addr())
 	second.mustComplete(t, blob)
+
+	own4, further := netip.AddrPortFrom(originAddr, 0), func(netip.Addr) netip.Addr { return at.Addr() }
+	controller := fetchWith(t, Config{Listen: own4, DialOnly: true, OtherFamily: further}, info, ref)
+	feed(t, controller.Download, second.Addr())
+	controller.mustComplete(t, blob)
+	if from := openClient(t, 2, nil).sourceFor(at.Addr()); from.IsValid() {
+		t.Errorf("an IPv4 node connects to an IPv6 peer from %s, want it to skip the peer", from)
+	}
 }
 
 func TestSwarmOutlivesItsOrigin(t *testing.T) {

@@ -195,6 +195,30 @@ func TestAReportFromAnotherAddressIsOfTheNodes(t *testing.T) {
 	}
 }
 
+// TestARunningAgentStaysInItsFamily gives a node an IPv6 address, with which it will boot next.
+func TestARunningAgentStaysInItsFamily(t *testing.T) {
+	t.Parallel()
+	for from, want := range map[string]string{
+		"10.0.0.10": "10.0.0.10", "192.168.7.7": "10.0.0.10", "fd00::10": "fd00::10", "fd00::abcd": "fd00::10",
+	} {
+		a, state, root := newAgents(t)
+		n, _ := state.Node("n2")
+		four, _ := state.NetworkOfInterface(n.Interfaces[0])
+		six := fleet.Network{Name: "six", Subnet: netip.MustParsePrefix("fd00::/64"), DHCP: fleet.DHCPFull}
+		n.Interfaces = slices.Clone(n.Interfaces)
+		four.DHCP, n.Interfaces[0].IP6 = fleet.DHCPOff, netip.MustParseAddr("fd00::10")
+		state = statetest.Apply(t, state, fleet.Put(four, six), fleet.Put(n))
+		a.State = func() fleet.State { return state }
+		a.Allowlist = tracker.NewAllowlist(a.State, a.Now)
+		request := requestOf("n2", netip.AddrPortFrom(netip.MustParseAddr(from), 700))
+		answer, err := a.Report(t.Context(), request, report(root, 0, false))
+		must(t, err)
+		if got := memberOf(t, a, root).Addr.Addr(); got.String() != want || !answer.Allowlist.Contains(got) {
+			t.Errorf("from %s: it is a peer at %s with the allowlist %v, want %s in both", from, got, answer.Allowlist, want)
+		}
+	}
+}
+
 func TestReportedBansAreBounded(t *testing.T) {
 	t.Parallel()
 	a, _, root := newAgents(t)

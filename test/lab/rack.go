@@ -54,8 +54,12 @@ func (f Family) NodeAddress(number int) netip.Addr { return f.Address(20 + numbe
 
 // AddNode makes a host in the rack that stands for a node: number, from 1 to MaxNodes, is unique in the network. It goes
 // with its network.
-func (r *Rack) AddNode(number int) (*Host, error) {
-	n := r.Network
+func (r *Rack) AddNode(number int) (*Host, error) { return r.AddNodeOf(r.Network.Family, number) }
+
+// AddNodeOf is AddNode for a node whose only address is of a family, which need not be that of the network.
+func (r *Rack) AddNodeOf(f Family, number int) (*Host, error) {
+	n := new(*r.Network)
+	n.Family = f
 	id := fmt.Sprintf("n%03d", number)
 	h := &Host{Namespace: Namespace{n.Name + hostMark + id, n.lasting}, Network: n, ID: id,
 		Address: n.Family.NodeAddress(number), MAC: NodeMAC(number)}

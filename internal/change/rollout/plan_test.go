@@ -3,6 +3,7 @@ package rollout
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -106,6 +107,17 @@ func TestAnImageMustFitTheMemoryOfNodes(t *testing.T) {
 		if !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("%d bytes: got %v, want %s", size, got, want)
 		}
+	}
+}
+
+func TestPeakLoadHasTheImageOnceForEachAddressFamily(t *testing.T) {
+	l := newRolloutLab(t, 3)
+	l.apply(fleet.Put(fleet.Network{Name: "six", Subnet: netip.MustParsePrefix("fd00::/64"), DHCP: fleet.DHCPFull}))
+	port := fleet.Interface{Name: "default", IP6: netip.MustParseAddr("fd00::9")}
+	l.set(func(n *fleet.Node) { n.Interfaces = []fleet.Interface{port} }, "n0002")
+	r := fleet.Rollout{Method: fleet.MethodSoftReboot, Waves: [][]string{{"n0000", "n0001", "n0002"}}}
+	if got := PeakLoad(r, l.state).Egress; got != 2 {
+		t.Errorf("controllers send %d images, want 2", got)
 	}
 }
 

@@ -134,24 +134,22 @@ func (m *Samara) Import(ctx context.Context, size int64, seed uint64) error {
 
 // AddNodes adds nodes of the site by index, and returns once every controller knows them.
 func (m *Samara) AddNodes(ctx context.Context, nodes ...int) error {
-	for i, r := range m.site.Racks {
+	first := m.Controllers[0]
+	if m.site.DualHeads > 0 {
+		_, err := first.Run(ctx, "network", "add", "six", "--subnet", lab.IPv6.Subnet().String(), "--no-router")
+		if err != nil {
+			return err
+		}
+	}
+	for _, run := range m.site.runs(nodes) {
 		var names, macs []string
-		var first netip.Addr
-		for _, n := range nodes {
-			if m.site.RackOf(n) != i {
-				continue
-			}
-			h := m.site.Nodes[n]
-			if !first.IsValid() {
-				first = h.Address
-			}
-			names, macs = append(names, h.ID), append(macs, lab.NodeMAC(n+1))
+		for _, n := range run {
+			names, macs = append(names, m.site.Nodes[n].ID), append(macs, lab.NodeMAC(n+1))
 		}
-		if names == nil {
-			continue
-		}
-		_, err := m.Controllers[0].Run(ctx, "node", "add", strings.Join(names, ","), "--mac", strings.Join(macs, ","),
-			"--ip", first.String(), "--image", ImageName, "--rack", r.ID)
+		network := fleet.Network{Subnet: m.site.familyOf(run[0]).Subnet()}
+		_, err := first.Run(ctx, "node", "add", strings.Join(names, ","), "--mac", strings.Join(macs, ","),
+			network.AddressFlag(), m.site.Nodes[run[0]].Address.String(),
+			"--image", ImageName, "--rack", m.site.Racks[m.site.RackOf(run[0])].ID)
 		if err != nil {
 			return err
 		}
@@ -162,7 +160,8 @@ func (m *Samara) AddNodes(ctx context.Context, nodes ...int) error {
 			for _, n := range s.Nodes {
 				known += n
 			}
-			return known == len(nodes)
+			dual := slices.DeleteFunc(s.Controllers, func(v api.ControllerView) bool { return len(v.Addresses) == 0 })
+			return known == len(nodes) && len(dual) == m.site.DualHeads
 		})
 		if err != nil {
 			return fmt.Errorf("not every controller knows the nodes: %w", err)
@@ -171,10 +170,20 @@ func (m *Samara) AddNodes(ctx context.Context, nodes ...int) error {
 	return nil
 }
 
+// runs splits nodes into groups of one rack whose addresses follow each other, so that one command can add each.
+func (s *Site) runs(nodes []int) (runs [][]int) {
+	for i, n := range nodes {
+		if i == 0 || s.RackOf(n) != s.RackOf(nodes[i-1]) || s.Nodes[n].Address != s.Nodes[nodes[i-1]].Address.Next() {
+			runs = append(runs, nil)
+		}
+		runs[len(runs)-1] = append(runs[len(runs)-1], n)
+	}
+	return runs
+}
+
 // Config returns the configuration of a node's peer, with the boot script of one of the controllers in turn.
 func (m *Samara) Config(ctx context.Context, node int) (peer.Config, error) {
-	at := m.Controllers[node%len(m.Controllers)]
-	script, err := bootScript(ctx, m.site.Nodes[node], at.Host.Address, lab.NodeMAC(node+1))
+	script, err := bootScript(ctx, m.site.Nodes[node], m.site.headOf(node, m.Controllers), lab.NodeMAC(node+1))
 	if err != nil {
 		return peer.Config{}, err
 	}

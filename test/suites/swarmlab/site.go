@@ -3,6 +3,7 @@ package swarmlab
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -21,6 +22,10 @@ type Layout struct {
 	Racks  int   // at least 1; nodes are distributed evenly
 	Link   int64 // of every head and node
 	Uplink int64 // of every rack
+
+	Family lab.Family
+	// DualHeads is how many heads of an IPv4 site also have an IPv6 address. If any do, every second node has only IPv6.
+	DualHeads int
 }
 
 // A Site is a network with heads and nodes.
@@ -39,7 +44,7 @@ func OpenSite(prefix string, l Layout) (*Site, error) {
 	if err := errors.Join(lab.Sweep(prefix), removeStale(prefix)); err != nil {
 		return nil, err
 	}
-	network, err := lab.NewNetwork(lab.TestNetworkName(prefix), false)
+	network, err := l.Family.NewNetwork(lab.TestNetworkName(prefix), false)
 	if err != nil {
 		return nil, err
 	}
@@ -79,6 +84,11 @@ func (s *Site) setUp() error {
 			return err
 		}
 		s.Heads = append(s.Heads, h)
+		if i < s.DualHeads {
+			if err := h.AddAddress(lab.Port, netip.PrefixFrom(lab.IPv6.Address(i+1), lab.IPv6.Subnet().Bits())); err != nil {
+				return err
+			}
+		}
 	}
 	for i := range s.Layout.Racks {
 		r, err := s.Network.AddRack(i + 1)
@@ -88,7 +98,7 @@ func (s *Site) setUp() error {
 		s.Racks = append(s.Racks, r)
 	}
 	for i := range s.Layout.Nodes {
-		h, err := s.Racks[s.RackOf(i)].AddNode(i + 1)
+		h, err := s.Racks[s.RackOf(i)].AddNodeOf(s.familyOf(i), i+1)
 		if err != nil {
 			return err
 		}
@@ -107,6 +117,22 @@ func (s *Site) hosts() []*lab.Host { return slices.Concat(s.Heads, s.Nodes) }
 
 // RackOf returns the index of a node's rack.
 func (l Layout) RackOf(node int) int { return node * l.Racks / l.Nodes }
+
+// familyOf returns the address family of a node.
+func (l Layout) familyOf(node int) lab.Family {
+	if l.DualHeads > 0 && node%2 == 1 {
+		return lab.IPv6
+	}
+	return l.Family
+}
+
+// headOf returns the address of the head from which a node fetches its boot script. They take turns.
+func (s *Site) headOf(node int, heads []*lab.Controller) netip.Addr {
+	if s.familyOf(node) != s.Family {
+		return lab.IPv6.Address(1 + node/2%s.DualHeads)
+	}
+	return heads[node%len(heads)].Host.Address
+}
 
 // every returns the indices of all nodes.
 func (l Layout) every() []int {
