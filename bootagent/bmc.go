@@ -66,6 +66,7 @@ func (a *agent) writeBMC(ctx context.Context, order fleet.BMCOrder) {
 		isKnown := func(name string) bool { return slices.Contains(changed, name) }
 		changed = append(changed, slices.DeleteFunc(done.Changed, isKnown)...)
 		r := fleet.BMCReport{State: fleet.BMCVerified, Changed: strings.Join(changed, ", "), Channel: done.Channel}
+		r.KnowsIPv6 = true
 		if err == nil {
 			a.log.Info("the BMC is configured", "channel", r.Channel, "changed", cmp.Or(r.Changed, "nothing"))
 		} else if r.State, r.Failure = fleet.BMCFailed, clip(err.Error()); r.Failure != a.bmc.report().Failure {

@@ -39,6 +39,7 @@ func TestBMCIsConfiguredBesideTheBoot(t *testing.T) {
 		"one that hangs": {hangs, fleet.BMCReport{State: fleet.BMCFailed, Failure: "no result after 5m0s", Channel: 2},
 			bmcAttempts},
 	} {
+		c.want.KnowsIPv6 = true
 		synctest.Test(t, func(t *testing.T) {
 			a, attempts, began := newAgent(slog.New(slog.DiscardHandler), t.TempDir()), 0, time.Now()
 			a.ownsMachine, a.manifest.BMC = true, &fleet.BMCOrder{VLAN: 7}

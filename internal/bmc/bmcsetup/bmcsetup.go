@@ -30,7 +30,7 @@ type Result struct {
 // sets up the user. Errors never hold the password.
 func Apply(ctx context.Context, conn Conn, order fleet.BMCOrder) (Result, error) {
 	b := &bmc{conn: conn}
-	channels, err := b.lanChannels(ctx)
+	channels, err := b.lanChannels(ctx, order.Address6.IsValid())
 	if err != nil {
 		return Result{}, err
 	}
@@ -42,7 +42,7 @@ func Apply(ctx context.Context, conn Conn, order fleet.BMCOrder) (Result, error)
 	if err = cmp.Or(network, user); err == nil && order.IPMIOverLAN {
 		err = b.openChannel(ctx)
 	}
-	if err = cmp.Or(err, checkAddressIsUnique(channels, b.channel, order.Address)); err != nil {
+	if err = cmp.Or(err, checkAddressIsUnique(channels, b.channel, order)); err != nil {
 		err = fmt.Errorf("LAN channel %d: %w", b.channel, err)
 	}
 	return Result{Channel: int(b.channel), Changed: b.changed}, err

@@ -5,6 +5,7 @@ package bmcsetup
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -12,8 +13,13 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
+	"github.com/bougou/go-ipmi/pkg/handlers"
+	"github.com/bougou/go-ipmi/pkg/types"
+
+	"github.com/samara-hpc/samara/test/fakes/ipmi"
 	"github.com/samara-hpc/samara/test/fakes/ipmisim"
 )
 
@@ -117,5 +123,72 @@ func TestIPMIToolFindsTheOrderInOpenIPMI(t *testing.T) {
 		if out, err := ipmitool("operator", password, "mc info"); (err == nil) != valid {
 			t.Errorf("login with %s: %v, %s; want success: %t", password, err, out, valid)
 		}
+	}
+}
+
+func TestOpenIPMIIsFoundToLackIPv6(t *testing.T) {
+	conn, _ := startOpenIPMI(t)
+	if got, err := Apply(t.Context(), conn, ipv6Order()); !errors.Is(err, errNoIPv6) || got.Channel != 1 {
+		t.Errorf("got %+v, %v; want channel 1 and %v", got, err, errNoIPv6)
+	}
+}
+
+// lan6 runs commands of "ipmitool lan6" on the LAN parameters of b, and returns the output of the last one.
+func lan6(t *testing.T, b *fakeBMC, commands ...string) (out []byte) {
+	t.Helper()
+	conn, err := net.ListenUDP("udp6", &net.UDPAddr{IP: net.IPv6loopback})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var mu sync.Mutex
+	server, err := ipmi.StartWith(conn, "", func(r *handlers.Registry) {
+		for theirs, c := range map[types.Command]command{
+			types.CommandGetLanConfigParam: getLAN, types.CommandSetLanConfigParam: setLAN,
+		} {
+			r.RegisterFunc(theirs, func(ctx context.Context, _ *handlers.HandlerContext, data []byte) (
+				[]byte, types.CompletionCode, error) {
+				mu.Lock()
+				defer mu.Unlock()
+				response, err := b.Send(ctx, c.netFn, c.value, slices.Clone(data))
+				return response[1:], types.CompletionCode(response[0]), err
+			})
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	for _, c := range commands {
+		args := fmt.Sprintf("-I lanplus -C %d -H ::1 -p %d -U admin -P secret lan6 %s",
+			server.Model.Suites[0], server.Address.Port(), c)
+		if out, err = exec.CommandContext(t.Context(), "ipmitool", strings.Fields(args)...).CombinedOutput(); err != nil {
+			t.Fatalf("ipmitool lan6 %s: %v\n%s", c, err, out)
+		}
+	}
+	mu.Lock()
+	defer mu.Unlock()
+	return out
+}
+
+// ipmi_sim has no IPv6 parameters, so ipmitool reads and writes those of the fake.
+func TestIPMIToolAgreesOnTheIPv6Parameters(t *testing.T) {
+	ours, theirs := newFakeBMC6(), newFakeBMC6()
+	if _, err := Apply(t.Context(), ours, ipv6Order()); err != nil {
+		t.Fatal(err)
+	}
+	for parameter, want := range map[string]string{
+		"enables":       `Enables: both\n`,
+		"static_addr 0": `Enabled: +yes\n +Address: +fd09::7/112\n +Status: +active\n`,
+		"rtr_cfg":       `static router address: +yes\n.*dynamic router address: +no\n`,
+		"static_rtr 1":  `Address: +fe80::1\n.*\n +Prefix: +::/0\n`,
+	} {
+		if got := lan6(t, ours, "print 2 "+parameter); !regexp.MustCompile(want).Match(got) {
+			t.Errorf("ipmitool lan6 print 2 %s:\n%s\nwant %s", parameter, got, want)
+		}
+	}
+	lan6(t, theirs, "set 2 enables both", "set 2 static_addr 0 enable fd09::7 112", "set 2 rtr_cfg static",
+		"set 2 static_rtr 1 fe80::1 00:00:00:00:00:00 :: 0")
+	if got, err := Apply(t.Context(), theirs, ipv6Order()); err != nil || got.Changed != nil {
+		t.Errorf("after ipmitool has set the same: changed %q, %v", got.Changed, err)
 	}
 }

@@ -70,6 +70,12 @@ func (b *fakeBMC) Send(_ context.Context, netFn, value byte, data []byte) ([]byt
 		return ok(data[0], mediumLAN)
 	case c.is(getChannelInfo), c.is(getUserName) && b.users[data[0]].name == nil:
 		return refuse(codeInvalidData)
+	case c.is(getLAN) && b.lan[data[0]][data[1]] == nil:
+		return refuse(codeNoParameter)
+	case c.is(getLAN) && (data[1] == lanStatic6 || data[1] == lanDynamic6):
+		return ok(append([]byte{0x11}, b.addressSet(data[0], data[1], data[2])...)...)
+	case c.is(setLAN) && data[1] == lanStatic6:
+		copy(b.addressSet(data[0], data[1], data[2]), data[2:])
 	case c.is(getLAN):
 		return ok(append([]byte{0x11}, b.lan[data[0]][data[1]]...)...)
 	case c.is(getChannelAccess):

@@ -37,7 +37,12 @@ const (
 
 // readLAN returns a parameter of n bytes.
 func (b *bmc) readLAN(ctx context.Context, channel, parameter byte, n int) ([]byte, error) {
-	data, err := b.send(ctx, getLAN, 1+n, channel, parameter, 0, 0)
+	return b.readLANSet(ctx, channel, parameter, 0, n)
+}
+
+// readLANSet is readLAN for a parameter that has several values.
+func (b *bmc) readLANSet(ctx context.Context, channel, parameter, set byte, n int) ([]byte, error) {
+	data, err := b.send(ctx, getLAN, 1+n, channel, parameter, set, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -103,6 +108,13 @@ func (b *bmc) setNetwork(ctx context.Context, o fleet.BMCOrder) error {
 	}
 	if o.Gateway.Is4() {
 		settings = append(settings, b.lanSetting("gateway", lanGateway, o.Gateway.AsSlice(), addressText))
+	}
+	if o.Address6.IsValid() {
+		more, err := b.ipv6Settings(ctx, o)
+		if err != nil {
+			return err
+		}
+		settings = append(settings, more...)
 	}
 	if o.VLAN != 0 {
 		id := []byte{byte(o.VLAN), vlanEnabled | byte(o.VLAN>>8)}

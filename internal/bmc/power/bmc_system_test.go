@@ -3,6 +3,7 @@
 package power
 
 import (
+	"context"
 	"net"
 	"net/netip"
 	"os/exec"
@@ -30,7 +31,8 @@ func TestWakeOnLANSendsAMagicPacket(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	m := Machine{Node: "n1", MACs: []fleet.MAC{{2, 0, 0, 0, 0, 1}}, Broadcast: netip.MustParseAddr("127.0.0.9"), BMC: fleet.BMC{Driver: fleet.BMCWakeOnLAN}}
+	m := Machine{Node: "n1", MACs: []fleet.MAC{{2, 0, 0, 0, 0, 1}}, BMC: fleet.BMC{Driver: fleet.BMCWakeOnLAN}}
+	m.Subnet = netip.MustParsePrefix("127.0.0.9/32")
 	if got := do(t, m, On); got != (Result{Node: "n1"}) {
 		t.Errorf("on: %+v", got)
 	}
@@ -45,3 +47,22 @@ func TestWakeOnLANSendsAMagicPacket(t *testing.T) {
 }
 
 func TestIPMISwitchesMachinesOfOpenIPMI(t *testing.T) { switchByIPMI(t, startIPMISim) }
+
+func TestIPMISwitchesMachinesOfOpenIPMIOverIPv6(t *testing.T) {
+	free, err := net.ListenUDP("udp6", &net.UDPAddr{IP: net.IPv6loopback})
+	if err != nil {
+		t.Fatal(err)
+	}
+	at := free.LocalAddr().(*net.UDPAddr).AddrPort()
+	if err := free.Close(); err != nil {
+		t.Fatal(err)
+	}
+	startIPMISim(t, at)
+	bmc := fleet.BMC{Address: at.Addr(), Port: int(at.Port()), User: "admin", Password: fleet.Secret("secret")}
+	if got := do(t, Machine{Node: "n1", BMC: bmc}, On); got != (Result{Node: "n1", State: StateOn}) {
+		t.Errorf("on: %+v", got)
+	}
+}
+
+// Wake sends the packets of Wake-on-LAN from the calling goroutine, which may be in a network namespace.
+func Wake(ctx context.Context, m Machine) error { return wakeOnLAN{m}.act(ctx, On, true) }

@@ -56,6 +56,8 @@ func untrustedCertificate(ctx context.Context, m Machine) (string, error) {
 	switch {
 	case !m.BMC.Address.IsValid():
 		return "", errNoAddress(m)
+	case lacksZone(m):
+		return "", errLinkLocal(m)
 	case m.BMC.Driver != fleet.BMCRedfish:
 		return "", errors.New("its BMC is not asked by Redfish, the only protocol with certificates")
 	}

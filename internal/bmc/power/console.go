@@ -29,6 +29,8 @@ func CheckConsole(m Machine) error {
 	switch {
 	case !m.BMC.Address.IsValid():
 		return errNoAddress(m)
+	case lacksZone(m):
+		return errLinkLocal(m)
 	case m.BMC.Driver == fleet.BMCWakeOnLAN, m.BMC.Driver == fleet.BMCLAN:
 		return fmt.Errorf("%s has no serial console; samara node set %s --bmc-driver lanplus", m.BMC.Driver, m.Node)
 	case m.BMC.User == "":

@@ -61,15 +61,17 @@ const (
 
 // A Machine is a node with what is needed to reach its BMC.
 type Machine struct {
-	Node      string
-	BMC       fleet.BMC
-	MACs      []fleet.MAC // of its interfaces: a BMC that knows others belongs to another machine
-	Broadcast netip.Addr  // of the network that it boots on, for Wake-on-LAN
-	BootURL   string      // of a network boot program, if DHCP names none: firmware loads it by UEFI HTTP boot
+	Node    string
+	BMC     fleet.BMC
+	MACs    []fleet.MAC  // of its interfaces: a BMC that knows others belongs to another machine
+	Subnet  netip.Prefix // of the network that it boots on
+	BootURL string       // of a network boot program, if DHCP names none: firmware loads it by UEFI HTTP boot
 
 	// BootMode is how the machine last booted. A boot override asks for the same, and for UEFI if it is unknown.
 	BootMode fleet.BootMode
 }
+
+func (m Machine) bootsOverIPv6() bool { return m.Subnet.Addr().Is6() }
 
 // A Result is the state of a machine after an action, or why it is not as wanted.
 type Result struct {
@@ -411,6 +413,8 @@ func (s *Switch) connect(ctx context.Context, m Machine, a Action) (bmc, error) 
 		return nil, errNoAddress(m)
 	case m.BMC.Template != "" && m.BMC.Template != warewulfTemplate:
 		return openProgram(s.programs, m)
+	case lacksZone(m):
+		return nil, errLinkLocal(m)
 	case m.BMC.User == "":
 		return nil, errRejected(m)
 	case m.BMC.Driver == fleet.BMCRedfish:
@@ -421,6 +425,14 @@ func (s *Switch) connect(ctx context.Context, m Machine, a Action) (bmc, error) 
 
 func errNoAddress(m Machine) error {
 	return errorf("it has no BMC address; samara node set %s --bmc-address ADDRESS", m.name())
+}
+
+// lacksZone reports whether the address of a BMC is of no use without the name of an interface.
+func lacksZone(m Machine) bool { return m.BMC.Address.Is6() && m.BMC.Address.IsLinkLocalUnicast() }
+
+func errLinkLocal(m Machine) error {
+	return errorf("%s has a link-local address, which does not tell on which link it is; give it another one, "+
+		"and then: samara node set %s --bmc-address ADDRESS", m.itsBMC(), m.name())
 }
 
 // warewulfTemplate is what Warewulf calls IPMI.
@@ -438,8 +450,8 @@ func MachineOf(state fleet.State, node string) Machine {
 	return machine
 }
 
-// MachineToBoot is MachineOf with what is needed to switch the machine on: its boot mode, the broadcast address for
-// Wake-on-LAN, and the URL of a loader if no controller answers its DHCP requests.
+// MachineToBoot is MachineOf with what is needed to switch the machine on: its boot mode, the subnet that it
+// boots on, and the URL of a loader if no controller answers its DHCP requests.
 func MachineToBoot(
 	state fleet.State, node string, mode fleet.BootMode, ran fleet.LastImages, loaderURL func(fleet.BootPlan) string,
 ) Machine {
@@ -453,9 +465,12 @@ func MachineToBoot(
 	primary, _ := state.Primary(n.Settings)
 	for _, i := range append(boot, primary) {
 		if network, ok := state.NetworkOfInterface(i); ok {
-			machine.Broadcast = network.Broadcast()
+			machine.Subnet = network.Subnet
 			break
 		}
+	}
+	if machine.bootsOverIPv6() { // which no BIOS can
+		machine.BootMode = fleet.BootUEFI
 	}
 	if len(boot) > 0 { // all of them or none are on networks where controllers do not answer DHCP
 		network, ok := state.NetworkOfInterface(boot[0])

@@ -77,6 +77,9 @@ func (r *redfishBMC) checkBoot(ctx context.Context, c *Check) {
 	if o.Mode != "" {
 		c.Boot += ", " + o.Mode
 	}
+	if o.Path+o.Next != "" {
+		c.Boot += ", PXE over IPv6"
+	}
 	if o.URL != "" {
 		c.Boot += ", from " + o.URL
 	} else if r.machine.BootURL != "" {

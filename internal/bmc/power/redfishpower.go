@@ -111,6 +111,8 @@ type bootSettings struct {
 	Targets     []string        `json:"BootSourceOverrideTarget@Redfish.AllowableValues"`
 	Mode        json.RawMessage `json:"BootSourceOverrideMode"`
 	URL         json.RawMessage `json:"HttpBootUri"`
+	Path        json.RawMessage `json:"UefiTargetBootSourceOverride"`
+	BootNext    json.RawMessage
 	BootOptions link
 }
 
@@ -131,9 +133,12 @@ type override struct {
 	Target  string `json:"BootSourceOverrideTarget"`
 	Mode    string `json:"BootSourceOverrideMode,omitempty"`
 	URL     string `json:"HttpBootUri,omitempty"`
+	Path    string `json:"UefiTargetBootSourceOverride,omitempty"`
+	Next    string `json:"BootNext,omitempty"`
 }
 
-// overrides returns the overrides to try, the best first: from the machine's BootURL, and then by PXE.
+// overrides returns the overrides to try, the best first: from the machine's BootURL, and then by PXE. The target Pxe
+// leaves the address family to the firmware, so a machine on an IPv6 network first gets its boot option for that.
 func (r *redfishBMC) overrides(ctx context.Context) []override {
 	places := []*system{r.system}
 	if at := r.system.Settings.SettingsObject; at.Path != "" && at != r.system.link {
@@ -144,7 +149,8 @@ func (r *redfishBMC) overrides(ctx context.Context) []override {
 			places = append(places, settings)
 		}
 	}
-	var web, pxe []override
+	var web, pxe6, pxe []override
+	option := r.ipv6BootOption(ctx)
 	for _, place := range places {
 		allows := func(target string) bool { return place.Boot.allows(target) && r.system.Boot.allows(target) }
 		mode := r.bootMode(place.Boot)
@@ -155,6 +161,12 @@ func (r *redfishBMC) overrides(ctx context.Context) []override {
 			}
 			web = append(web, o)
 		}
+		if path := option.UefiDevicePath; path != "" && place.Boot.Path != nil && allows("UefiTarget") {
+			pxe6 = append(pxe6, override{at: place.link, Enabled: "Once", Target: "UefiTarget", Mode: mode, Path: path})
+		}
+		if next := option.BootOptionReference; next != "" && place.Boot.BootNext != nil && allows("UefiBootNext") {
+			pxe6 = append(pxe6, override{at: place.link, Enabled: "Once", Target: "UefiBootNext", Mode: mode, Next: next})
+		}
 		if !allows("Pxe") {
 			continue
 		}
@@ -163,7 +175,7 @@ func (r *redfishBMC) overrides(ctx context.Context) []override {
 		}
 		pxe = append(pxe, override{at: place.link, Enabled: "Once", Target: "Pxe"}) // the mode may be read-only
 	}
-	return append(web, pxe...)
+	return slices.Concat(web, pxe6, pxe)
 }
 
 // modeIsSetting reports whether the mode of an override is the lasting boot mode of the BIOS, which is not ours to set.
@@ -248,5 +260,7 @@ func (r *redfishBMC) verifyOverride(ctx context.Context, o override) error {
 
 // has reports whether b makes the machine boot as o does. Some BMCs turn Once into Continuous.
 func (b bootSettings) has(o override) bool {
-	return textOf(b.Target) == o.Target && textOf(b.Enabled) != "Disabled" && (o.URL == "" || textOf(b.URL) == o.URL)
+	kept := func(raw json.RawMessage, sent string) bool { return sent == "" || textOf(raw) == sent }
+	return textOf(b.Target) == o.Target && textOf(b.Enabled) != "Disabled" &&
+		kept(b.URL, o.URL) && kept(b.Path, o.Path) && kept(b.BootNext, o.Next)
 }

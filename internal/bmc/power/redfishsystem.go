@@ -277,14 +277,44 @@ func (r *redfishBMC) adapterMACs(ctx context.Context, s *system) (macs []fleet.M
 // macInText matches a MAC address in a UEFI device path, "MAC(525400123456,0x1)", or in the name of a boot option.
 var macInText = regexp.MustCompile(`\b[[:xdigit:]]{2}([:-][[:xdigit:]]{2}){5}\b|MAC[(:] ?([[:xdigit:]]{12})`)
 
-func (r *redfishBMC) bootOptionMACs(ctx context.Context, s *system) (macs []fleet.MAC, err error) {
-	options, err := readAll[struct{ UefiDevicePath, DisplayName string }](ctx, r, s.Boot.BootOptions)
-	for _, o := range options {
-		for _, match := range macInText.FindAllStringSubmatch(o.UefiDevicePath+" "+o.DisplayName, -1) {
-			if mac, err := fleet.ParseMAC(cmp.Or(match[2], match[0])); err == nil {
-				macs = append(macs, mac)
-			}
+// A bootOption is an entry in the boot menu of a system's firmware.
+type bootOption struct{ UefiDevicePath, DisplayName, BootOptionReference string }
+
+func (o bootOption) text() string { return o.UefiDevicePath + " " + o.DisplayName }
+
+func (o bootOption) macs() (macs []fleet.MAC) {
+	for _, match := range macInText.FindAllStringSubmatch(o.text(), -1) {
+		if mac, err := fleet.ParseMAC(cmp.Or(match[2], match[0])); err == nil {
+			macs = append(macs, mac)
 		}
 	}
+	return macs
+}
+
+// isPXE6 reports whether an option boots by PXE over IPv6. The device paths of HTTP boot and iSCSI have a further node.
+func (o bootOption) isPXE6() bool {
+	has := func(word string) bool { return strings.Contains(strings.ToLower(o.text()), word) }
+	return has("ipv6") && !slices.ContainsFunc([]string{"uri(", "http", "iscsi"}, has)
+}
+
+func (r *redfishBMC) bootOptionMACs(ctx context.Context, s *system) (macs []fleet.MAC, err error) {
+	options, err := readAll[bootOption](ctx, r, s.Boot.BootOptions)
+	for _, o := range options {
+		macs = append(macs, o.macs()...)
+	}
 	return macs, err
+}
+
+// ipv6BootOption returns the option that boots the machine by PXE over IPv6, or the zero value if it needs or has none.
+func (r *redfishBMC) ipv6BootOption(ctx context.Context) bootOption {
+	if !r.machine.bootsOverIPv6() || len(r.machine.MACs) == 0 {
+		return bootOption{}
+	}
+	options, _ := readAll[bootOption](ctx, r, r.system.Boot.BootOptions) // the target Pxe needs none
+	for _, o := range options {
+		if o.isPXE6() && slices.Contains(o.macs(), r.machine.MACs[0]) {
+			return o
+		}
+	}
+	return bootOption{}
 }

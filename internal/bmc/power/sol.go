@@ -172,7 +172,9 @@ func (s *solConsole) findSession(ctx context.Context, id uint32) (at netip.AddrP
 		own, err := find(s.bmc.id) // a BMC that cannot look up sessions answers the same
 		return at, err == nil && own.OperatingPrivilegeLevel != 0
 	}
-	if ip, ok := netip.AddrFromSlice(session.RemoteConsoleIPAddr); ok && !ip.IsUnspecified() {
+	// The answer has only four bytes for an address, which say nothing about a session over IPv6.
+	ip, ok := netip.AddrFromSlice(session.RemoteConsoleIPAddr)
+	if ok && !ip.IsUnspecified() && s.bmc.machine.BMC.Address.Is4() {
 		at = netip.AddrPortFrom(ip, session.RemoteConsolePort)
 	}
 	return at, false

@@ -39,12 +39,12 @@ var (
 	longUser = BMCOmission{
 		fmt.Sprintf("user and password are not written to the BMC: IPMI takes names of at most %d bytes", fleet.MaxBMCUser),
 		"choose a shorter name: samara node set NODES --bmc-user USER"}
-	ipv6Address = BMCOmission{
-		"the address is not written to the BMC: nodes write only IPv4",
-		"give it an IPv4 address: samara node set NODES --bmc-address ADDRESS"}
-	ipv6Gateway = BMCOmission{
-		"the gateway is not written to the BMC: nodes write only IPv4",
-		"give it an IPv4 gateway: samara node set NODES --bmc-gateway ADDRESS"}
+	foreignGateway = BMCOmission{
+		"the gateway is not written to the BMC: it is not of the same family, IPv4 or IPv6, as the BMC's address",
+		"correct the gateway: samara node set NODES --bmc-gateway ADDRESS"}
+	farGateway6 = BMCOmission{
+		"the gateway is not written to the BMC: it is neither link-local nor in the BMC's subnet",
+		"correct the gateway: samara node set NODES --bmc-gateway ADDRESS"}
 	farGateway = BMCOmission{
 		"the gateway is not written to the BMC: it is outside the BMC's subnet",
 		"correct the netmask, or the gateway: samara node set NODES --bmc-gateway ADDRESS"}
@@ -63,23 +63,13 @@ func BMCOrder(s fleet.State, n fleet.Node) (*fleet.BMCOrder, []BMCOmission) {
 		return nil, nil
 	}
 	b := n.BMC
-	var omitted []BMCOmission
 	order := &fleet.BMCOrder{VLAN: b.VLAN, Channel: b.Channel}
 	order.IPMIOverLAN = b.Template == "" && b.Driver != fleet.BMCRedfish && b.Driver != fleet.BMCWakeOnLAN
+	address, gateway, omitted := bmcAddresses(s, b)
 	if b.Address.Is6() {
-		omitted = append(omitted, ipv6Address)
-	} else if b.Address.IsValid() {
-		order.Address, order.Netmask, order.Gateway = b.Address, b.Netmask, b.Gateway
-		if network, ok := s.NetworkOf(b.Address); ok {
-			order.Netmask = cmp.Or(b.Netmask, fleet.Netmask(network.Subnet.Bits()))
-			order.Gateway = cmp.Or(b.Gateway, network.Gateway)
-		}
-		switch subnet := netip.PrefixFrom(b.Address, int(order.Netmask)); {
-		case b.Gateway.Is6():
-			omitted = append(omitted, ipv6Gateway)
-		case order.Gateway.IsGlobalUnicast() && !subnet.Contains(order.Gateway):
-			order.Gateway, omitted = netip.Addr{}, append(omitted, farGateway)
-		}
+		order.Address6, order.Gateway6 = address, gateway
+	} else if b.Address.Is4() {
+		order.Address, order.Netmask, order.Gateway = b.Address, fleet.Netmask(address.Bits()), gateway
 	}
 	if len(b.User) > fleet.MaxBMCUser {
 		return order, append(omitted, longUser)
@@ -98,6 +88,26 @@ func BMCOrder(s fleet.State, n fleet.Node) (*fleet.BMCOrder, []BMCOmission) {
 		order.Password = b.Password
 	}
 	return order, omitted
+}
+
+// bmcAddresses returns the address of a BMC with the length of its prefix, which is 0 if that is unknown, and its
+// gateway if it can reach that. The setting bmc.netmask is only for IPv4.
+func bmcAddresses(s fleet.State, b fleet.BMC) (address netip.Prefix, gateway netip.Addr, omitted []BMCOmission) {
+	if !b.Address.IsValid() {
+		return address, gateway, nil
+	}
+	network, _ := s.NetworkOf(b.Address)
+	address, far := s.Prefix6Of(fleet.Interface{IP6: b.Address}), farGateway6
+	if b.Address.Is4() {
+		address, far = netip.PrefixFrom(b.Address, cmp.Or(int(b.Netmask), max(network.Subnet.Bits(), 0))), farGateway
+	}
+	switch gateway = cmp.Or(b.Gateway, network.Gateway); {
+	case gateway.IsValid() && gateway.Is4() != b.Address.Is4():
+		return address, netip.Addr{}, []BMCOmission{foreignGateway}
+	case gateway.IsGlobalUnicast() && !address.Contains(gateway):
+		return address, netip.Addr{}, []BMCOmission{far}
+	}
+	return address, gateway, nil
 }
 
 func sharesPassword(s fleet.State, n fleet.Node) bool {

@@ -83,6 +83,34 @@ func TestBMCOrderTakesBothSwitchesAndDefaultsOfTheNetwork(t *testing.T) {
 	}
 }
 
+func TestBMCOrderKeepsIPv6FromOlderAgents(t *testing.T) {
+	address, prefix := netip.MustParseAddr, netip.MustParsePrefix
+	network := fleet.Network{Name: "bmc", Subnet: prefix("fd09::/112"), Gateway: address("fe80::1"), DHCP: fleet.DHCPOff}
+	s := withBMCWrite(t, true, fleet.Put(network))
+	for name, c := range map[string]struct {
+		bmc     fleet.BMC
+		want    fleet.BMCOrder
+		omitted []BMCOmission
+	}{
+		"in a network": {fleet.BMC{Address: address("fd09::7"), Netmask: 24},
+			fleet.BMCOrder{Address6: prefix("fd09::7/112"), Gateway6: address("fe80::1")}, nil},
+		"in none": {fleet.BMC{Address: address("fd08::7"), Gateway: address("fd08::1")},
+			fleet.BMCOrder{Address6: prefix("fd08::7/64"), Gateway6: address("fd08::1")}, nil},
+		"a gateway elsewhere": {fleet.BMC{Address: address("fd09::7"), Gateway: address("fd09::1:1")},
+			fleet.BMCOrder{Address6: prefix("fd09::7/112")}, []BMCOmission{farGateway6}},
+		"an IPv4 gateway": {fleet.BMC{Address: address("fd08::7"), Gateway: address("10.9.0.1")},
+			fleet.BMCOrder{Address6: prefix("fd08::7/64")}, []BMCOmission{foreignGateway}},
+		"only the gateway is IPv6": {fleet.BMC{Address: address("10.9.0.7"), Gateway: address("fe80::1")},
+			fleet.BMCOrder{Address: address("10.9.0.7")}, []BMCOmission{foreignGateway}},
+	} {
+		c.bmc.Write, c.want.IPMIOverLAN = new(true), true
+		got, omitted := BMCOrder(s, fleet.Node{Settings: fleet.Settings{BMC: c.bmc}})
+		if !reflect.DeepEqual(*got, c.want) || !reflect.DeepEqual(omitted, c.omitted) {
+			t.Errorf("%s: got %+v without %q, want %+v without %q", name, got, omitted, c.want, c.omitted)
+		}
+	}
+}
+
 func TestViewerIsNotToldThatAPasswordIsShared(t *testing.T) {
 	s := withBMCWrite(t, true, bmcNode("n1", "a"))
 	c, err := NewChange(s, fleet.Entry{Command: bmcNode("n2", "a")})

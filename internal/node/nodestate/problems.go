@@ -125,6 +125,8 @@ func (f nodeObservation) warningsOf(now time.Time) (all []Condition) {
 		add(BMCFailed, time.Time{}, QuotedReason(f.node, "it cannot configure its BMC: "+r.Failure))
 	case r.State == "" && f.boot.Reached(fleet.PhaseReady) && f.writesBMC():
 		own(OldAgent, "its agent is of an earlier release, and does not apply bmc.write")
+	case r.State == fleet.BMCVerified && !r.KnowsIPv6 && f.node.BMC.Address.Is6() && f.writesBMC():
+		own(OldAgent, "its agent is of an earlier release, and writes no IPv6 address into the BMC")
 	}
 	return append(all, f.trustConditions(now)...)
 }

@@ -97,6 +97,11 @@ func Start(conn *net.UDPConn) (*Server, error) { return StartAs(conn, "") }
 
 // StartAs is Start for the BMC of a vendor.
 func StartAs(conn *net.UDPConn, p personality.Name) (*Server, error) {
+	return StartWith(conn, p, func(*handlers.Registry) {})
+}
+
+// StartWith is StartAs with a function that adds or replaces commands.
+func StartWith(conn *net.UDPConn, p personality.Name, register func(*handlers.Registry)) (*Server, error) {
 	s := &Server{
 		Console:  &mock.FakeConsoleConn{},
 		Address:  conn.LocalAddr().(*net.UDPAddr).AddrPort(),
@@ -134,6 +139,7 @@ func StartAs(conn *net.UDPConn, p personality.Name) (*Server, error) {
 	commands.Use(s.intercept)
 	handlers.RegisterAllHandlers(commands)
 	s.registerSensors(commands)
+	register(commands)
 	s.server = server.NewServer(s.BMC, wire{udp.Wrap(conn), s}, server.WithHandlerRegistry(commands))
 	s.BMC.SOL.Config().PayloadPort = s.Address.Port()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -310,6 +316,6 @@ func (s *Server) sessionInfo(id uint32) ([]byte, types.CompletionCode) {
 	}
 	client := session.GetAddr().(*net.UDPAddr)
 	answer := []byte{session.Handle, 4, byte(s.BMC.Sessions.Count()), 2, byte(bmc.PrivilegeLevelUser), 0x11}
-	answer = slices.Concat(answer, client.IP.To4(), make([]byte, 6))
+	answer = slices.Concat(answer, client.IP.To16()[12:], make([]byte, 6)) // there is no room for all of an IPv6 address
 	return binary.LittleEndian.AppendUint16(answer, uint16(client.Port)), types.CodeOK
 }

@@ -74,6 +74,8 @@ type Boot struct {
 	Mode    string `json:"BootSourceOverrideMode"`
 	Target  string `json:"BootSourceOverrideTarget"`
 	URL     string `json:"HttpBootUri"`
+	Path    string `json:"UefiTargetBootSourceOverride"`
+	Option  string `json:"BootNext"`
 }
 
 // MAC is the address of the machine's network card.
@@ -198,10 +200,12 @@ func (r *Server) withState(path string) Object {
 	if boot, ok := o["Boot"].(Object); ok {
 		boot = maps.Clone(boot)
 		for name, value := range map[string]string{
-			"BootSourceOverrideEnabled": r.Next.Enabled,
-			"BootSourceOverrideMode":    r.Next.Mode,
-			"BootSourceOverrideTarget":  r.Next.Target,
-			"HttpBootUri":               r.Next.URL,
+			"BootSourceOverrideEnabled":    r.Next.Enabled,
+			"BootSourceOverrideMode":       r.Next.Mode,
+			"BootSourceOverrideTarget":     r.Next.Target,
+			"HttpBootUri":                  r.Next.URL,
+			"UefiTargetBootSourceOverride": r.Next.Path,
+			"BootNext":                     r.Next.Option,
 		} {
 			if _, has := boot[name]; has && value != "" {
 				boot[name] = value
@@ -237,6 +241,7 @@ func (r *Server) serveOverride(w http.ResponseWriter, body []byte) {
 	b := patch.Boot
 	boot, _ := r.Resources[r.System]["Boot"].(Object)
 	_, hasMode := boot["BootSourceOverrideMode"]
+	targets, _ := boot["BootSourceOverrideTarget@Redfish.AllowableValues"].([]string)
 	if _, hasURL := boot["HttpBootUri"]; !hasURL || r.DropsURL {
 		b.URL = "" // and the rest is applied, which DSP0266 answers with 200
 	}
@@ -244,7 +249,7 @@ func (r *Server) serveOverride(w http.ResponseWriter, body []byte) {
 	case b.Mode != "" && (r.model.modeReadOnly || !hasMode):
 		refuse(w, http.StatusBadRequest, "The boot mode cannot be set.")
 		return
-	case !slices.Contains(r.model.targets, b.Target):
+	case !slices.Contains(slices.Concat(r.model.targets, targets), b.Target):
 		refuse(w, http.StatusBadRequest, "The boot target is not in the list.")
 		return
 	case b.Mode == "" && r.model.forgetsMode:
