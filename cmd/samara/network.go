@@ -165,7 +165,8 @@ func newNetworkExclusions(a *app) *cobra.Command {
 "samara network set --migrate-from"): ISC dhcpd or dnsmasq. With it, the server
 ignores the nodes that this cluster boots. On a network with --dhcp proxy, it
 gives them their addresses, but nothing to boot. The file lists all moved nodes:
-replace it whenever nodes are moved, in either direction, and restart the server.`,
+replace it whenever nodes are moved, in either direction, and restart the server.
+For an IPv6 network there are rules only for dnsmasq, and not with --dhcp proxy.`,
 		Example: `  samara network exclusions | ssh oldhead 'cat > /etc/dhcp/samara.conf && systemctl restart isc-dhcp-server'
   samara network exclusions --format dnsmasq`,
 		Args: cobra.NoArgs,
@@ -190,7 +191,13 @@ replace it whenever nodes are moved, in either direction, and restart the server
 					e.Nodes[n.Name] = macs
 				}
 			}
-			all, text = append(all, e), text+write(e)
+			all = append(all, e)
+			if reason := lacksExclusions(network, format); reason != "" {
+				a.warnOnce(reason)
+				text += "# " + reason + "\n"
+			} else {
+				text += write(e)
+			}
 		}
 		if err == nil && len(all) == 0 {
 			err = errors.New("no network has another boot server; name it with samara network set NETWORK --migrate-from ADDRESS")
@@ -200,6 +207,22 @@ replace it whenever nodes are moved, in either direction, and restart the server
 	cmd.Flags().StringVar(&format, "format", "dhcpd", "`format` of the file: dhcpd or dnsmasq")
 	completeFlag(cmd, "format", cobra.FixedCompletions([]string{"dhcpd", "dnsmasq"}, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
+}
+
+// lacksExclusions returns why no rules of a format work for a network, or "". A DHCPv6 request has no MAC address:
+// dnsmasq finds it in its neighbour table, and ISC dhcpd does not.
+func lacksExclusions(n fleet.Network, format string) string {
+	const byHand = "network %s has no rules here: %s; for the nodes that -o yaml lists, make the server at %s %s"
+	switch {
+	case !n.IsIPv6():
+	case n.DHCP == fleet.DHCPProxy:
+		return fmt.Sprintf(byHand, n.Name, "none takes only the boot file out of a DHCPv6 answer", n.MigrateFrom,
+			"send no option 59")
+	case format == "dhcpd":
+		return fmt.Sprintf(byHand, n.Name, "in DHCPv6, only dnsmasq (--format dnsmasq) knows machines by their MAC addresses",
+			n.MigrateFrom, "send no answer")
+	}
+	return ""
 }
 
 // An exclusion is the machines on a network that the old boot server is to ignore, or with Proxy only to give addresses.

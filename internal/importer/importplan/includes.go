@@ -91,9 +91,10 @@ func (p *Plan) traceTemplates(site *warewulf.Site, state fleet.State, overlays [
 
 // changedReads are the findings for what rendering shows to be different here.
 var changedReads = map[overlay.ReadKind]string{
-	overlay.ReadServer:  ".Ipaddr is the address of a controller; where the old server is meant, write its address",
-	overlay.ReadCIDR:    ".IpCIDR is the address of a controller; where the old server is meant, write its address",
-	overlay.ReadServer6: ".Ipaddr6 is empty; where the old server is meant, write its address",
+	overlay.ReadServer: ".Ipaddr is the address of a controller; where the old server is meant, write its address",
+	overlay.ReadCIDR:   ".IpCIDR is the address of a controller; where the old server is meant, write its address",
+	overlay.ReadServer6: ".Ipaddr6 is the address of a controller, or empty; " +
+		"where the old server is meant, write its address",
 	overlay.ReadPreamble: "text before the first call of file is dropped, as in Warewulf 4.7; " +
 		"4.6 puts it into the first file, so move it below the call",
 }

@@ -53,7 +53,7 @@ func TestImportNamesTemplatesThatRenderDifferently(t *testing.T) {
 	for template, want := range map[string]string{
 		"#!/bin/sh\n{{ file `start` }}\n":  "text before the first call of file",
 		"{{ .IpCIDR }}":                    ".IpCIDR is the address of a controller",
-		"{{ .Ipaddr6 }}":                   ".Ipaddr6 is empty",
+		"{{ .Ipaddr6 }}":                   ".Ipaddr6 is the address of a controller",
 		`{{ eq .NetDevs.a.OnBoot "yes" }}`: "x.ww:1: booleans",
 		"\n{{ .NetDevs | toJson }}":        "x.ww:2: JSON",
 		"{{ toPrettyJson $.ThisNode }}":    "x.ww:1: JSON",

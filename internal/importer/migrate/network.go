@@ -2,8 +2,8 @@ package migrate
 
 import (
 	"cmp"
-	"encoding/binary"
 	"fmt"
+	"math/big"
 	"net/netip"
 	"slices"
 	"strings"
@@ -59,7 +59,7 @@ func (e *Editor) UsablePool(pool fleet.Range, n fleet.Network) (longest fleet.Ra
 	if pool.IsZero() {
 		return longest
 	}
-	number := func(a netip.Addr) int64 { return int64(binary.BigEndian.Uint32(a.AsSlice())) }
+	number := func(a netip.Addr) *big.Int { return new(big.Int).SetBytes(a.AsSlice()) }
 	first := slices.MaxFunc([]netip.Addr{pool.First, n.Subnet.Addr().Next()}, netip.Addr.Compare)
 	end := slices.MinFunc([]netip.Addr{cmp.Or(pool.Last.Next(), pool.Last), n.Broadcast()}, netip.Addr.Compare)
 	stops := []netip.Addr{end, n.Gateway, n.MigrateFrom}
@@ -67,12 +67,12 @@ func (e *Editor) UsablePool(pool fleet.Range, n fleet.Network) (longest fleet.Ra
 	for _, c := range cluster.Controllers {
 		stops = append(stops, c.Address)
 	}
-	var size int64
+	size := new(big.Int)
 	for _, stop := range slices.SortedFunc(slices.Values(stops), netip.Addr.Compare) {
 		if stop.Less(first) || end.Less(stop) {
 			continue
 		}
-		if length := number(stop) - number(first); length > size {
+		if length := new(big.Int).Sub(number(stop), number(first)); length.Cmp(size) > 0 {
 			longest, size = fleet.Range{First: first, Last: stop.Prev()}, length
 		}
 		first = stop.Next()

@@ -316,7 +316,7 @@ func before(a, b bool) int {
 func (h *hostsFile) compare(node string, a, b host) int {
 	has := func(one host) bool {
 		return slices.ContainsFunc(h.existing[node].Interfaces, func(i fleet.Interface) bool {
-			return i.Name == "default" && (i.IP == one.address || i.IP6 == one.address)
+			return i.Name == "default" && i.HasAddress(one.address)
 		})
 	}
 	netA, inA := h.network(a.address)
@@ -345,14 +345,16 @@ func addressPath(part string, a netip.Addr) string {
 // machines elsewhere.
 func (h *hostsFile) accepts(name string, first host, part string) bool {
 	_, exists := h.existing[name]
+	_, inNetwork := h.network(first.address)
 	switch err := fleet.CheckName("node", name); {
 	case err != nil:
 		h.warnings.addEach(first.at, "%v; the line is ignored", err)
 	case part == "default" && !h.canHave(owner{name, part}, first):
 	case slices.ContainsFunc(h.Controllers, func(c fleet.Controller) bool { return c.ID == name }):
 		h.warnings.addEach(first.at, "%s is left out: a controller has that name", name)
-	case part == "default" && first.address.Is6() && !exists && !h.wanted[name]:
-		h.warnings.add("IPv6", first.at, "%s is left out: it has no IPv4 address to boot with; --only imports it", name)
+	case part == "default" && !inNetwork && !exists && !h.wanted[name]:
+		h.warnings.add("IPv6", first.at, "%s is left out: %s is in no network of the cluster, so it could not boot; "+
+			"add that network first, or import it with --only", name, first.address)
 	default:
 		return true
 	}

@@ -91,7 +91,7 @@ func TestHostsFileInAnyOrder(t *testing.T) {
 			"10.1.0.11 n1 localhost.localdomain\nfe00::0 ip6-localnet\nFE00:: ipv6-localnet\nff02::1 ip6-allnodes\n" +
 				"127.0.1.1 head\n255.255.255.255 broadcasthost\n10.1.0.12 localhost4", withAliases, "n1 ip=10.1.0.11", "",
 		},
-		"a machine with only IPv6": {"10.1.0.11 n1\n2001:db8::53 ns", cluster(), "n1 ip=10.1.0.11", "no IPv4 address"},
+		"a machine with only IPv6": {"10.1.0.11 n1\n2001:db8::53 ns", cluster(), "n1 ip=10.1.0.11", "is in no network"},
 		"a controller's name": {
 			"10.1.0.11 n1\n10.0.0.2 head1", cluster(), "n1 ip=10.1.0.11", "a controller has that name",
 		},

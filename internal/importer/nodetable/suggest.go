@@ -25,12 +25,12 @@ func (t *table) suggestFor(index int, taken map[string]int) string {
 	switch {
 	case isPassword(key):
 		paths = paths[:1]
-	case namesBMC.MatchString(key) && areDistinct(cells, isIPv4):
+	case namesBMC.MatchString(key) && areDistinct(cells, isIP):
 		paths = slices.Insert(paths, 0, "bmc.address")
 	case namesBMC.MatchString(key), namesPart.MatchString(key):
 	case areDistinct(cells, isMAC):
 		paths = slices.Insert(paths, 0, "interfaces.default.mac")
-	case areDistinct(cells, isIPv4):
+	case areDistinct(cells, isIP):
 		paths = slices.Insert(paths, 0, "interfaces.default.ip")
 	}
 	for _, path := range paths {
@@ -68,13 +68,15 @@ func areDistinct(cells []cell, isOfKind func(string) bool) bool {
 	return len(cells) > 0
 }
 
-func isIPv4(text string) bool {
+func isIP(text string) bool {
+	_, err := netip.ParseAddr(text)
+	return err == nil
+}
+
+func isIPv6(text string) bool {
 	a, _ := netip.ParseAddr(text)
-	return a.Is4()
+	return a.Is6()
 }
 
 // isMAC does not take twelve decimal digits for a MAC address, since serial numbers have that form too.
-func isMAC(text string) bool {
-	_, err := netip.ParseAddr(text)
-	return err != nil && isAddress(text) && !isDigits(text)
-}
+func isMAC(text string) bool { return !isIP(text) && isAddress(text) && !isDigits(text) }

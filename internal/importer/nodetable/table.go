@@ -279,6 +279,10 @@ func (t *table) node(r row) (n Node, faults config.ParseErrors) {
 			col.path = strings.TrimSuffix(col.path, "mac") + "tags.hwaddr"
 			col.field, _ = fleet.FieldByPath(col.path)
 		}
+		if (col.field.Path == "interfaces.*.ip" || col.field.Path == "interfaces.*.gateway") && isIPv6(c.text) {
+			col.path += "6"
+			col.field, _ = fleet.FieldByPath(col.path)
+		}
 		value, remark, err := col.read(c)
 		switch {
 		case err != nil:

@@ -25,12 +25,12 @@ network: 10.2.0.0
 fqdn: old.example.org
 ipaddr6: 2001:db8::9
 prefixlen6: 64
-ipv6net: 2001:db8::/64
+ipv6net: 2001:db8::/48
 warewulf: {port: 1, tls port: 2, secure: true, secure files: true, tls: true, update interval: 5, syslog: true,
   autobuild overlays: true, host overlay: true, datastore: /data, grubboot: true, systemd name: w, unknown: 1}
 api: {enabled: true}
-dhcp: {enabled: true, template: static, range start: 10.2.0.100, range end: 10.2.0.199, range6 start: "::1",
-  range6 end: "::2", systemd name: d, unknown: 1}
+dhcp: {enabled: true, template: static, range start: 10.2.0.100, range end: 10.2.0.199, systemd name: d,
+  range6 start: "2001:db8::100", range6 end: "2001:db8::1ff", unknown: 1}
 tftp: {tftproot: /tftp}
 nfs:
   enabled: true

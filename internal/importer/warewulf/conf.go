@@ -112,21 +112,22 @@ type fileSystem struct {
 const (
 	unread     = "Warewulf does not apply it either"
 	ofServices = "settings of Warewulf's own services, which the controllers replace"
-	ofIPv6     = "nodes boot over IPv4 only"
 	ofMounts   = "a command in an image gets only the mounts that its flag --bind names"
 )
 
 type warewulfConf struct {
-	Release  value            `yaml:"WW_INTERNAL"`
-	Ipaddr   value            `yaml:"ipaddr"`
-	Ipaddr6  value            `yaml:"ipaddr6"`
-	Netmask  value            `yaml:"netmask"`
-	Network  value            `yaml:"network"`
-	Fqdn     value            `yaml:"fqdn"`
-	Warewulf serviceConf      `yaml:"warewulf"`
-	DHCP     dhcpConf         `yaml:"dhcp"`
-	NFS      nfsConf          `yaml:"nfs"`
-	Paths    map[string]value `yaml:"paths"`
+	Release    value            `yaml:"WW_INTERNAL"`
+	Ipaddr     value            `yaml:"ipaddr"`
+	Netmask    value            `yaml:"netmask"`
+	Network    value            `yaml:"network"`
+	Ipaddr6    value            `yaml:"ipaddr6"`
+	PrefixLen6 value            `yaml:"prefixlen6"`
+	IPv6Net    value            `yaml:"ipv6net"` // until 4.6.4
+	Fqdn       value            `yaml:"fqdn"`
+	Warewulf   serviceConf      `yaml:"warewulf"`
+	DHCP       dhcpConf         `yaml:"dhcp"`
+	NFS        nfsConf          `yaml:"nfs"`
+	Paths      map[string]value `yaml:"paths"`
 }
 
 func (warewulfConf) dropped() map[string]string {
@@ -135,9 +136,6 @@ func (warewulfConf) dropped() map[string]string {
 		"paths":            ofServices,
 		"tftp":             ofServices,
 		"wwclient":         ofServices,
-		"ipaddr6":          ofIPv6,
-		"ipv6net":          ofIPv6,
-		"prefixlen6":       ofIPv6,
 		"image mounts":     ofMounts,
 		"container mounts": ofMounts,
 		"api":              "Samara has an API of its own, with other routes; samara user add USER",
@@ -167,17 +165,18 @@ func (serviceConf) dropped() map[string]string {
 }
 
 type dhcpConf struct {
-	Enabled    value `yaml:"enabled"`
-	RangeStart value `yaml:"range start"`
-	RangeEnd   value `yaml:"range end"`
+	Enabled     value `yaml:"enabled"`
+	RangeStart  value `yaml:"range start"`
+	RangeEnd    value `yaml:"range end"`
+	Range6Start value `yaml:"range6 start"`
+	Range6End   value `yaml:"range6 end"`
+	SystemdName value `yaml:"systemd name"`
 }
 
 func (dhcpConf) dropped() map[string]string {
 	return map[string]string{
 		"systemd name": ofServices,
 		"template":     ofServices,
-		"range6 start": ofIPv6,
-		"range6 end":   ofIPv6,
 	}
 }
 

@@ -132,7 +132,7 @@ func (e *editor) convert(o fleet.Object, to *fleet.Settings, n *node) {
 	if t := n.Discoverable; t.isTrue() {
 		text := "nodes wait for unknown machines for a limited time; " +
 			"for those with an IP address and no MAC address: samara node discover NODES"
-		awaitsMAC := func(i fleet.Interface) bool { return i.IP.IsValid() && i.MAC == fleet.MAC{} }
+		awaitsMAC := func(i fleet.Interface) bool { return cmp.Or(i.IP, i.IP6).IsValid() && i.MAC == fleet.MAC{} }
 		if o.Node != nil && !slices.ContainsFunc(to.Interfaces, awaitsMAC) {
 			text = "no machine can become this node, since it has no interface with an IP address and no MAC address"
 		}
@@ -144,8 +144,11 @@ func (d *netDev) settings() []setting {
 	if address, bits, ok := strings.Cut(d.IpCIDR.text, "/"); ok && d.Ipaddr.text == "" {
 		d.Ipaddr, d.Netmask = value{address, d.IpCIDR.line}, value{bits, d.IpCIDR.line}
 	}
-	if address, bits, ok := strings.Cut(d.Ipaddr6.text, "/"); ok && d.PrefixLen6.text == "" {
-		d.Ipaddr6.text, d.PrefixLen6 = address, value{bits, d.Ipaddr6.line}
+	if address, bits, ok := strings.Cut(d.Ipaddr6.text, "/"); ok {
+		d.Ipaddr6.text = address
+		if d.PrefixLen6.text == "" {
+			d.PrefixLen6 = value{bits, d.Ipaddr6.line}
+		}
 	}
 	return []setting{{"interfaces.*.type", d.Type}, {"interfaces.*.device", d.Device}, {"interfaces.*.mac", d.Hwaddr}, {"interfaces.*.ip", d.Ipaddr},
 		{"interfaces.*.netmask", d.Netmask}, {"interfaces.*.gateway", d.Gateway}, {"interfaces.*.ip6", d.Ipaddr6}, {"interfaces.*.prefix6", d.PrefixLen6},

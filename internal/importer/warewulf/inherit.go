@@ -110,6 +110,7 @@ func (e *editor) interfaces(n *fleet.Node) map[string]fleet.Interface {
 			below := all[i.Name]
 			i.Netmask, i.OnBoot = cmp.Or(i.Netmask, below.Netmask), cmp.Or(i.OnBoot, below.OnBoot)
 			i.Device, i.Type = cmp.Or(i.Device, below.Device), cmp.Or(i.Type, below.Type)
+			i.Prefix6 = cmp.Or(i.Prefix6, below.Prefix6)
 			all[i.Name] = i
 		}
 	}

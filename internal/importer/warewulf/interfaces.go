@@ -64,7 +64,7 @@ func (e *editor) keepPrimary(oldName string, n *fleet.Node) string {
 		return ours.Name
 	}
 	theirs := all[e.newNames["interface"][devices[0]]]
-	if theirs.Name == ours.Name || !theirs.IP.IsValid() {
+	if theirs.Name == ours.Name || !e.State.AddressOf(theirs).IsValid() {
 		return ours.Name
 	}
 	boots := e.State.BootInterfaces(settings)
@@ -100,7 +100,7 @@ func (e *editor) keepFullName(oldName string, n *fleet.Node, primary string) {
 	if !i.IP.IsValid() && !i.IP6.IsValid() {
 		e.Add(migrate.NotTaken, e.nodesFile, line, ref, "", fmt.Sprintf("without an address, the domain %s is lost; "+
 			"give them an address in a network with that domain, or an alias with it", domain))
-	} else if network, known := e.State.NetworkOf(i.IP); known && network.Domain == "" {
+	} else if network, known := e.State.NetworkOfInterface(i); known && network.Domain == "" {
 		e.Add(migrate.NotTaken, e.nodesFile, line, ref, "", fmt.Sprintf(
 			"their network has no domain; to make theirs the search domain: samara network set %s --domain %s",
 			network.Name, domain))
@@ -117,7 +117,7 @@ func (e *editor) addAliases(oldName string, n *fleet.Node, primary string) {
 		if i.Name == primary {
 			name = n.Name
 		}
-		network, _ := e.State.NetworkOf(i.IP)
+		network, _ := e.State.NetworkOfInterface(i)
 		given[name], given[name+"."+network.Domain] = true, true
 	}
 	for _, device := range e.devicesOf(oldName) {

@@ -11,19 +11,12 @@ import (
 	"github.com/samara-hpc/samara/internal/importer/migrate"
 )
 
-// addNetworks adds the networks that nodes have addresses in and the cluster does not have: that of the Warewulf server, and those
-// that follow from addresses and netmasks.
+// addNetworks adds the networks that nodes have addresses in and the cluster does not have: those of the Warewulf
+// server, and those that follow from addresses and netmasks.
 func (e *editor) addNetworks() {
-	if subnet, ok := e.server.subnet(); ok {
-		e.addBootNetwork(subnet)
-	} else if line := max(e.server.Ipaddr.line, e.server.Netmask.line, e.server.Network.line); line > 0 {
-		e.Add(migrate.NotTaken, e.serverFile, line, fleet.Ref{}, "ipaddr, netmask",
-			"they give no network to boot on; those of this cluster: samara network list")
-	}
-	if e.server.DHCP.Enabled.isFalse() {
-		e.noteOtherDHCP()
-	}
-	e.noteRange()
+	e.addServerNetwork(e.ipv4, e.ipv4.line > 0 || e.ipv6.line == 0)
+	e.addServerNetwork(e.ipv6, e.bootsOverIPv6())
+	e.noteAdvertisements()
 	netmask := fleet.Netmask(24)
 	if e.device != nil {
 		mask, _ := fleet.ParseNetmask(e.device.Netmask.text) // setDefaults reports a wrong one
@@ -33,60 +26,84 @@ func (e *editor) addNetworks() {
 		all := e.interfaces(e.Nodes[name])
 		for _, device := range slices.Sorted(maps.Keys(all)) {
 			i := all[device]
-			if _, known := e.State.NetworkOf(i.IP); known || !i.IP.IsValid() {
+			address, field := netip.PrefixFrom(i.IP, int(cmp.Or(i.Netmask, netmask))), ".ip"
+			if !i.IP.IsValid() && i.IP6.IsGlobalUnicast() && e.ipv6.subnet.IsValid() { // a further address needs no network
+				address, field = e.State.Prefix6Of(i), ".ip6"
+			}
+			if _, known := e.State.NetworkOf(address.Addr()); known || !address.IsValid() {
 				continue
 			}
-			if i.Netmask == 0 {
-				i.Netmask = netmask
-			}
-			n := fleet.Network{Name: i.Name, Subnet: netip.PrefixFrom(i.IP, int(i.Netmask)).Masked(), DHCP: fleet.DHCPOff}
-			e.AddNetwork(e.PositionOf(fleet.Ref{Kind: fleet.ObjectNode, Name: name}, "interfaces."+i.Name+".ip"), n)
+			n := fleet.Network{Name: i.Name, Subnet: address.Masked(), DHCP: fleet.DHCPOff}
+			e.AddNetwork(e.PositionOf(fleet.Ref{Kind: fleet.ObjectNode, Name: name}, "interfaces."+i.Name+field), n)
 		}
 	}
 }
 
-// addBootNetwork adds the network of the Warewulf server, which keeps booting nodes until they are moved.
-func (e *editor) addBootNetwork(subnet netip.Prefix) {
-	line := e.server.Ipaddr.line
+// bootsOverIPv6 reports whether machines may boot in the server's IPv6 network: Warewulf answers DHCPv6, or the server
+// or a node has no IPv4 address. Otherwise the network only has further addresses.
+func (e *editor) bootsOverIPv6() bool {
+	if !e.ipv6.subnet.IsValid() {
+		return false
+	}
+	for _, n := range e.Nodes {
+		if slices.ContainsFunc(n.Interfaces, fleet.Network{Subnet: e.ipv6.subnet}.Has) &&
+			!slices.ContainsFunc(n.Interfaces, func(i fleet.Interface) bool { return i.IP.IsValid() }) {
+			return true
+		}
+	}
+	return e.ipv6.servesDHCP() || !e.ipv4.subnet.IsValid()
+}
+
+// addServerNetwork adds a network of the Warewulf server. If nodes boot there, the server keeps booting them until they
+// are moved.
+func (e *editor) addServerNetwork(from serverNetwork, boots bool) {
+	if from.subnet.IsValid() {
+		e.addBootNetwork(from, boots)
+	} else if from.line > 0 {
+		e.Add(migrate.NotTaken, e.serverFile, from.line, fleet.Ref{}, from.addressKey+", "+from.maskKey,
+			"they give no network to boot on; those of this cluster: samara network list")
+	}
+	if boots && !from.servesDHCP() {
+		e.noteOtherDHCP(from)
+	}
+	e.noteRange(from)
+}
+
+func (e *editor) addBootNetwork(from serverNetwork, boots bool) {
+	boots = boots && from.address.BitLen() == from.subnet.Addr().BitLen()
 	for n := range e.State.Networks() {
-		if n.Subnet.Overlaps(subnet) {
-			if n.Subnet != subnet {
-				e.Add(migrate.NotTaken, e.serverFile, line, fleet.Ref{}, "netmask",
-					fmt.Sprintf("the server's network is %s; network %s stays %s", subnet, n.Name, n.Subnet))
+		if n.Subnet.Overlaps(from.subnet) {
+			if n.Subnet != from.subnet {
+				e.Add(migrate.NotTaken, e.serverFile, from.line, fleet.Ref{}, from.maskKey,
+					fmt.Sprintf("the server's network is %s; network %s stays %s", from.subnet, n.Name, n.Subnet))
 			}
-			if e.IsFirst && e.Server.Is4() && n.DHCP != fleet.DHCPOff && !n.MigrateFrom.IsValid() {
+			if e.IsFirst && boots && n.DHCP != fleet.DHCPOff && !n.MigrateFrom.IsValid() {
 				e.Add(migrate.NotTaken, "", 0, fleet.Ref{}, "", fmt.Sprintf(
 					"two servers would answer the nodes; if %s still boots them: samara network set %s --migrate-from %s",
-					e.Server, n.Name, e.Server))
+					from.address, n.Name, from.address))
 			}
 			return
 		}
 	}
-	n := fleet.Network{Name: "boot", Subnet: subnet, DHCP: fleet.DHCPOff}
-	if e.Server.Is4() {
-		n.DHCP, n.MigrateFrom = fleet.DHCPFull, e.Server
-		if e.server.DHCP.Enabled.isFalse() {
+	n := fleet.Network{Name: from.name, Subnet: from.subnet, DHCP: fleet.DHCPOff}
+	if boots {
+		n.DHCP, n.MigrateFrom = fleet.DHCPFull, from.address
+		if !from.servesDHCP() {
 			n.DHCP = fleet.DHCPProxy
 		}
 	}
-	if !e.server.DHCP.Enabled.isFalse() {
-		n.Discovery = e.discoveryPool(n)
+	if from.servesDHCP() {
+		n.Discovery = e.discoveryPool(from, n)
 	}
-	e.AddNetwork(migrate.Position{File: e.serverFile, Line: line}, n)
-}
-
-// addressRange returns the server's range of addresses, or none if its ends are no range.
-func (c dhcpConf) addressRange() fleet.Range {
-	pool, _ := fleet.ParseRange(c.RangeStart.text + "-" + c.RangeEnd.text)
-	return pool
+	e.AddNetwork(migrate.Position{File: e.serverFile, Line: from.line}, n)
 }
 
 // discoveryPool returns the part of the server's range that a network can give to unknown machines. That is none if
 // nodes have some of its addresses.
-func (e *editor) discoveryPool(n fleet.Network) fleet.Range {
-	n.MigrateFrom = e.Server
-	pool := e.UsablePool(e.server.DHCP.addressRange(), n)
-	inPool := func(i fleet.Interface) bool { return pool.Contains(i.IP) }
+func (e *editor) discoveryPool(from serverNetwork, n fleet.Network) fleet.Range {
+	n.MigrateFrom = from.address
+	pool := e.UsablePool(from.addressRange(), n)
+	inPool := func(i fleet.Interface) bool { return pool.Contains(n.AddressOf(i)) }
 	for _, node := range e.Nodes {
 		if pool.Contains(node.BMC.Address) || slices.ContainsFunc(node.Interfaces, inPool) {
 			return fleet.Range{}
@@ -95,12 +112,27 @@ func (e *editor) discoveryPool(n fleet.Network) fleet.Range {
 	return pool
 }
 
-// noteOtherDHCP notes that Warewulf's DHCP is off, so that a third server gives the nodes their addresses.
-func (e *editor) noteOtherDHCP() {
-	const field, reason = "dhcp.enabled", "another DHCP server gives the nodes their addresses. " +
+// noteAdvertisements notes that the nodes lose their router advertisements with Warewulf's dnsmasq. No file says whether
+// a router sends them too, and controllers send none unless the site asks for it.
+func (e *editor) noteAdvertisements() {
+	n, known := e.State.NetworkOf(e.ipv6.address)
+	if e.IsFirst && known && e.ipv6.servesDHCP() && !n.NoRouter && !n.Gateway.IsValid() {
+		e.Add(migrate.NotTaken, e.serverFile, e.ipv6.line, fleet.Ref{}, e.ipv6.addressKey, fmt.Sprintf(
+			"Warewulf's dnsmasq sends the router advertisements that machines need to boot over IPv6; "+
+				"before you stop it, unless a router advertises %s: samara network set %s --no-router", n.Subnet, n.Name))
+	}
+}
+
+// noteOtherDHCP notes that a third server gives the nodes their addresses, since Warewulf does not.
+func (e *editor) noteOtherDHCP(from serverNetwork) {
+	reason := "another DHCP server gives the nodes their addresses. " +
 		"So that it does not send moved nodes to Warewulf, give it the output of samara network exclusions. "
-	at := migrate.Position{File: e.serverFile, Line: e.server.DHCP.Enabled.line}
-	switch n, known := e.State.NetworkOf(e.Server); {
+	if from.address.Is6() {
+		reason = "Warewulf answers no DHCPv6 here, so another server must give the nodes their addresses. " +
+			"Make it name no boot file for moved nodes. "
+	}
+	at, field := migrate.Position{File: e.serverFile, Line: from.noDHCP.line}, from.noDHCP.path
+	switch n, known := e.State.NetworkOf(from.address); {
 	case !known:
 		e.Note(migrate.NotTaken, at, fleet.Ref{}, field, reason+"The nodes' network needs --dhcp proxy")
 	case n.DHCP == fleet.DHCPProxy:
@@ -117,28 +149,27 @@ func (e *editor) noteOtherDHCP() {
 }
 
 // noteRange notes the server's range of addresses, unless a network has it.
-func (e *editor) noteRange() {
-	const field, what = "dhcp.range start, dhcp.range end", "addresses for unknown machines: "
-	first, last := e.server.DHCP.RangeStart, e.server.DHCP.RangeEnd
-	if first.text+last.text == "" {
+func (e *editor) noteRange(from serverNetwork) {
+	const what = "addresses for unknown machines: "
+	if from.first.text+from.last.text == "" {
 		return
 	}
-	at := migrate.Position{File: e.serverFile, Line: cmp.Or(first.line, last.line)}
-	n, known := e.State.NetworkOf(e.Server)
+	at, field := migrate.Position{File: e.serverFile, Line: cmp.Or(from.first.line, from.last.line)}, from.rangeKeys
+	n, known := e.State.NetworkOf(from.address)
 	switch {
-	case e.server.DHCP.Enabled.isFalse():
+	case !from.servesDHCP():
 		e.Note(migrate.NotTaken, at, fleet.Ref{}, field, unread)
 		return
 	case !known:
 		e.Note(migrate.NotTaken, at, fleet.Ref{}, field, what+"there is no network for them")
 		return
 	}
-	switch pool := e.discoveryPool(n); {
+	switch pool := e.discoveryPool(from, n); {
 	case pool.IsZero():
 		e.Note(migrate.NotTaken, at, fleet.Ref{}, field, fmt.Sprintf(what+"nodes have some of them, or they are no "+
 			"range of the network; samara network set %s --discovery FIRST-LAST", n.Name))
 	case pool == n.Discovery:
-		e.NoteShortened(at, field, e.server.DHCP.addressRange(), pool)
+		e.NoteShortened(at, field, from.addressRange(), pool)
 	default:
 		e.Suggest(migrate.NetworkChange{
 			At:      at,

@@ -1,6 +1,7 @@
 package warewulf
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -79,7 +80,7 @@ func (s *Site) hostNames() []string {
 				line, _, _ = strings.Cut(line, "#")
 				if fields := strings.Fields(line); len(fields) == 1 && file == "/etc/hostname" {
 					names = append(names, fields[0])
-				} else if len(fields) > 1 && fields[0] == s.Server.String() {
+				} else if len(fields) > 1 && slices.Contains(s.addresses(), addressIn(value{text: fields[0]})) {
 					names = append(names, fields[1:]...)
 				}
 			}
@@ -90,10 +91,24 @@ func (s *Site) hostNames() []string {
 	})
 }
 
+// addresses returns those of the server, first s.Server.
+func (s *Site) addresses() []netip.Addr {
+	all := slices.Compact([]netip.Addr{s.ipv4.address, s.ipv6.address})
+	return slices.DeleteFunc(all, func(a netip.Addr) bool { return !a.IsValid() })
+}
+
+// recordType returns the type of the DNS record for an address.
+func recordType(a netip.Addr) string {
+	if a.Is4() {
+		return "A"
+	}
+	return "AAAA"
+}
+
 // addServerNames adds DNS records for the names by which nodes reach the server, which is often their NFS server.
 func (e *editor) addServerNames() {
 	const field = "dns.records"
-	at := migrate.Position{File: e.serverFile, Line: e.server.Ipaddr.line}
+	at := migrate.Position{File: e.serverFile, Line: cmp.Or(e.server.Ipaddr.line, e.server.Ipaddr6.line)}
 	if !e.Server.IsValid() {
 		e.Note(migrate.NotTaken, at, fleet.Ref{}, "ipaddr", "without the server's address, its name "+serverAlias+
 			" does not resolve; add the record '"+serverAlias+" A ADDRESS': samara cluster set --dns-record RECORD")
@@ -105,15 +120,11 @@ func (e *editor) addServerNames() {
 	}
 	if len(e.hostNames()) == 0 {
 		e.Note(migrate.NotTaken, at, fleet.Ref{}, field, fmt.Sprintf("the server's host name is not in these files; "+
-			"if nodes use it, add the record 'NAME A %s': samara cluster set --dns-record RECORD", e.Server))
+			"if nodes use it, add the record 'NAME %s %s': samara cluster set --dns-record RECORD",
+			recordType(e.Server), e.Server))
 	}
-	addresses := []netip.Addr{e.Server}
-	text, _, _ := strings.Cut(e.server.Ipaddr6.text, "/")
-	if a, err := netip.ParseAddr(text); err == nil && a.Is6() && e.Server.Is4() {
-		addresses = append(addresses, a)
-	}
-	for _, address := range addresses {
-		kind := map[bool]string{true: "A", false: "AAAA"}[address.Is4()]
+	for _, address := range e.addresses() {
+		kind := recordType(address)
 		var added []string
 		for _, name := range names {
 			record := fmt.Sprintf("%s %s %s", name, kind, address)
@@ -143,7 +154,7 @@ func (e *editor) ownerOf(name, kind string, address netip.Addr) (owner string, i
 		n, isNode = *imported, true
 	}
 	if isNode {
-		has := func(i fleet.Interface) bool { return i.IP == address || i.IP6 == address }
+		has := func(i fleet.Interface) bool { return i.HasAddress(address) }
 		return "node " + name, slices.ContainsFunc(n.Interfaces, has)
 	}
 	for _, record := range e.State.Services().DNS.Records {

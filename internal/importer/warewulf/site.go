@@ -23,13 +23,14 @@ import (
 
 // A Site is the configuration of a Warewulf server. Its methods do not modify it.
 type Site struct {
-	Server   netip.Addr      // of the Warewulf server; invalid if warewulf.conf does not have it
+	Server   netip.Addr      // of the Warewulf server, IPv4 if it has both; invalid if warewulf.conf has none
 	Images   []migrate.Image // that nodes or profiles use, by name
 	Overlays []Overlay       // by name
 
 	release                             int // 42 to 45; 46 stands for all since
 	conf                                nodesConf
 	server                              warewulfConf
+	ipv4, ipv6                          serverNetwork
 	device                              *netDev // what network devices have by default; nil since 4.6
 	nodesFile, serverFile, defaultsFile string
 	root                                rootDir
@@ -81,8 +82,9 @@ func Read(dir, release string) (*Site, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	s.Server, s.serverDocument = s.server.address(), server.document
+	s.serverDocument = server.document
 	s.setRelease(release, &nodes)
+	s.readServerNetworks()
 	s.findOverlays()
 	if err := s.addDefaults(); err != nil {
 		return nil, err
@@ -115,27 +117,6 @@ func (d rootDir) findConf(dir string) (string, error) {
 		return found[0], nil
 	}
 	return "", fmt.Errorf("%w directory %s: it has several sites; want one of %s", fleet.ErrInvalid, d.path(dir), strings.Join(found, ", "))
-}
-
-// address returns the server's address, without the length of a prefix.
-func (c warewulfConf) address() netip.Addr {
-	text, _, _ := strings.Cut(c.Ipaddr.text, "/")
-	a, _ := netip.ParseAddr(text)
-	return a
-}
-
-// subnet returns the network of the server; false if the file does not have all of it.
-func (c warewulfConf) subnet() (netip.Prefix, bool) {
-	address, bits, _ := strings.Cut(c.Ipaddr.text, "/")
-	if c.Netmask.text != "" {
-		bits = c.Netmask.text
-	}
-	if c.Network.text != "" {
-		address = c.Network.text
-	}
-	mask, err := fleet.ParseNetmask(bits)
-	a, _ := netip.ParseAddr(address)
-	return netip.PrefixFrom(a, int(mask)).Masked(), err == nil && mask > 0 && a.Is4()
 }
 
 // findImages looks for the images that nodes and profiles use.

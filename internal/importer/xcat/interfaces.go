@@ -75,7 +75,7 @@ func (v *view) convertInterfaces() {
 	n.convertNICs(device, own)
 	n.convertOthers()
 	n.convertMACs(bootMAC)
-	if n.field(bootInterface, "ip") == "" {
+	if n.field(bootInterface, "ip")+n.field(bootInterface, "ip6") == "" {
 		if mac := v.fields["interfaces.default.mac"]; !own.IsValid() && mac.text != "" {
 			v.note(migrate.NotTaken, mac.at, "ip", "no file has the address of the node; "+addHostsFile)
 		}
@@ -86,7 +86,8 @@ func (v *view) convertInterfaces() {
 		n.set(bootInterface, "aliases", value{full, v.at})
 	}
 	for a, name := range n.holders {
-		if name != bootInterface && a.Is4() && n.field(name, "mac") != "" { // which could be taken for the primary one
+		_, inCluster := n.State.NetworkOf(a)
+		if name != bootInterface && inCluster && n.field(name, "mac") != "" { // which could be taken for the primary one
 			v.set("primary_network", value{bootInterface, at})
 		}
 	}

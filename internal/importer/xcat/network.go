@@ -89,17 +89,13 @@ func (e *editor) addNetworks(nodes []*view) {
 		}
 	}
 	for at, from := range e.networks {
-		if from.subnet.Addr().Is6() {
-			e.Note(migrate.NotTaken, from.at, fleet.Ref{}, "network "+from.name,
-				"networks are IPv4 here; interfaces keep their IPv6 addresses")
-			continue
-		}
 		server, boots := bootServers[from.subnet]
 		master := e.masterIn(from, server)
 		e.networks[at].master = master
 		n := e.convertNetwork(from, master)
 		server = cmp.Or(e.resolve(from.attrs["dhcpserver"].text), master, server, e.master)
-		if boots = boots || len(nodes) == 0 && from.subnet.Contains(e.master); boots && server.Is4() {
+		boots = boots || len(nodes) == 0 && from.subnet.Contains(e.master)
+		if boots && hasFamily(n, server) {
 			n.DHCP, n.MigrateFrom = fleet.DHCPFull, server
 			e.take(from.object, "dhcpserver")
 			e.take(from.object, "tftpserver")
@@ -120,6 +116,9 @@ func (e *editor) addNetworks(nodes []*view) {
 		}
 	}
 }
+
+// hasFamily reports whether a is an address of the family of n.
+func hasFamily(n fleet.Network, a netip.Addr) bool { return a.BitLen() == n.Subnet.Addr().BitLen() }
 
 // serviceNode returns the address at which a node reaches the server that its attributes name, if they name one.
 func (v *view) serviceNode() netip.Addr {
@@ -195,11 +194,15 @@ func (e *editor) convertNetwork(from network, master netip.Addr) fleet.Network {
 	n.Domain = strings.ToLower(cmp.Or(e.take(from.object, "domain").text, e.take(e.site.settings, "domain").text))
 	addresses := func(attribute string, list value) (all []netip.Addr) {
 		for _, name := range e.servers(list, "network "+from.name+": "+attribute, master) {
-			if a := e.resolve(name); a.IsValid() {
+			switch a := e.resolve(name); {
+			case !a.IsValid():
+				e.Note(migrate.NotTaken, list.at, fleet.Ref{}, attribute, "no file has the address of "+name+"; "+addHostsFile)
+			case hasFamily(n, a):
 				all = append(all, a)
 				e.noteIfMaster(list.at, attribute, a, master)
-			} else {
-				e.Note(migrate.NotTaken, list.at, fleet.Ref{}, attribute, "no file has the address of "+name+"; "+addHostsFile)
+			default:
+				e.Note(migrate.NotTaken, list.at, fleet.Ref{}, attribute,
+					fmt.Sprintf("%s is of another address family than network %s", a, from.name))
 			}
 		}
 		return all
@@ -275,7 +278,7 @@ func (e *editor) noteBootNetwork(n fleet.Network, server netip.Addr) {
 		return
 	}
 	address := "ADDRESS"
-	if server.Is4() {
+	if hasFamily(n, server) {
 		address = server.String()
 	}
 	format := "two servers would answer the nodes; if xCAT still boots them: samara network set %s --migrate-from %s"
