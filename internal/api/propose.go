@@ -41,6 +41,7 @@ func (s *Server) checker(r *Request, o precheck.Options) precheck.Checker {
 		Present:      s.Journal.Present,
 		Boots:        s.Journal.Boots,
 		Running:      s.running,
+		Addresses:    s.addresses,
 		CheckFormat:  s.CheckFormat,
 		ReadsSecrets: r.may(operators),
 		Options:      o,

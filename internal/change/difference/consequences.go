@@ -113,7 +113,8 @@ func (c *Comparer) BootWarnings(changed []Difference, effects []Effect) (warning
 func (c *Comparer) mayLoseBoot(changed []Difference, effects []Effect) (names []string) {
 	decides := func(f Field) bool {
 		return f.Name == "image" && f.Is == "" || f.Name == "netboot" || f.Name == "dhcp" ||
-			strings.HasSuffix(f.Name, ".mac") || strings.HasSuffix(f.Name, ".ip")
+			strings.HasSuffix(f.Name, ".mac") || strings.HasSuffix(f.Name, ".ip") || strings.HasSuffix(f.Name, ".ip6") ||
+			f.Name == "subnet" // an IPv6 address may stay outside its former network
 	}
 	all := false
 	for _, d := range changed {
@@ -158,6 +159,6 @@ func bootObstacles(s fleet.State, n fleet.Node) (all []string) {
 // canBoot reports whether a resolved node has an image, and an interface to boot it from.
 func canBoot(s fleet.State, n fleet.Node) bool {
 	return !n.Image.IsZero() && slices.ContainsFunc(s.BootInterfaces(n.Settings), func(i fleet.Interface) bool {
-		return i.MAC != fleet.MAC{} && i.IP.IsValid()
+		return i.MAC != fleet.MAC{} && s.AddressOf(i).IsValid()
 	})
 }

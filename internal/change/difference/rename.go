@@ -1,6 +1,7 @@
 package difference
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -55,7 +56,7 @@ func renamesIn(record fleet.Record) []Rename {
 			Revision: record.Revision, At: record.At, Reused: c.After.Node != nil}
 		if r.Reused {
 			for _, i := range from.Interfaces {
-				r.Addresses = append(r.Addresses, i.IP)
+				r.Addresses = append(r.Addresses, i.IP, i.IP6)
 			}
 		}
 		all = append(all, r)
@@ -103,7 +104,13 @@ func FollowRenames(s fleet.State, e fleet.Edit, now time.Time) fleet.Edit {
 	return e
 }
 
-func sameAddresses(a, b fleet.Interface) bool { return a.MAC == b.MAC && a.IP == b.IP }
+func sameAddresses(a, b fleet.Interface) bool {
+	return a.MAC == b.MAC && mainAddress(a) == mainAddress(b)
+}
+
+// mainAddress returns the IPv4 address of an interface, or else its IPv6 address. A record has no networks to tell
+// which of the two the node boots with.
+func mainAddress(i fleet.Interface) netip.Addr { return cmp.Or(i.IP, i.IP6) }
 
 // machineOf returns the MAC addresses of a node with their IP addresses, as a key. It is "" if there are none.
 func machineOf(n *fleet.Node) string {
@@ -113,7 +120,7 @@ func machineOf(n *fleet.Node) string {
 	var ports []string
 	for _, i := range n.Interfaces {
 		if i.MAC != (fleet.MAC{}) {
-			ports = append(ports, i.MAC.String()+"="+i.IP.String())
+			ports = append(ports, i.MAC.String()+"="+mainAddress(i).String())
 		}
 	}
 	slices.Sort(ports)

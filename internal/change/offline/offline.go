@@ -200,9 +200,14 @@ func (s *scope) isPartial(o fleet.Object) bool {
 			lacks(ref.Kind, ref.String())
 		}
 	}
+	hasIPv4 := slices.ContainsFunc(settings.Interfaces, func(i fleet.Interface) bool { return i.IP.IsValid() })
 	for _, i := range settings.Interfaces {
-		has := func(n fleet.Network) bool { return n.Subnet.Contains(i.IP) }
-		if i.IP.IsValid() && !slices.ContainsFunc(s.networks, has) {
+		address := i.IP
+		if !hasIPv4 { // otherwise an IPv6 address needs no network
+			address = i.IP6
+		}
+		has := func(n fleet.Network) bool { return n.Subnet.Contains(address) }
+		if address.IsValid() && !slices.ContainsFunc(s.networks, has) {
 			lacks(fleet.ObjectNetwork, "the network of interface "+i.Name)
 		}
 	}

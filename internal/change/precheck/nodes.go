@@ -25,6 +25,10 @@ func (c Checker) checkBMCs(_ context.Context, change rules.Change) ([]string, er
 	return rules.BMCWarnings(change, c.ReadsSecrets), nil
 }
 
+func (c Checker) warnOfNetworks(_ context.Context, change rules.Change) ([]string, error) {
+	return rules.NetworkWarnings(change, c.Addresses), nil
+}
+
 func checkMachines(now time.Time) check {
 	return func(_ context.Context, change rules.Change) ([]string, error) {
 		return rules.MachineWarnings(change, now), nil
@@ -39,11 +43,12 @@ func warnOfRollouts(_ context.Context, change rules.Change) ([]string, error) {
 	return ownership.Warnings(change), nil
 }
 
-// checkRunning warns of running nodes that a change deletes. Once the change is made, nothing is known of them.
+// checkRunning warns of running nodes that a change deletes, or moves to the other address family. Once a node is
+// deleted, nothing is known of it.
 func (c Checker) checkRunning(_ context.Context, change rules.Change) ([]string, error) {
 	running, by := sync.OnceValue(c.Running), difference.Comparer{Before: change.Before, After: change.After}
 	runs := func(node string) bool { return !running()(node).IsZero() }
-	return by.RunningWarnings(change.Edit.Refs(), runs), nil
+	return append(by.RunningWarnings(change.Edit.Refs(), runs), rules.FamilyWarnings(change, runs)...), nil
 }
 
 // checkNamesInUse refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name,

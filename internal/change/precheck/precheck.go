@@ -31,6 +31,8 @@ type Checker struct {
 	Boots func(node string) []fleet.Boot
 	// Running returns a function that tells which image version a node runs. It looks at all nodes once.
 	Running func() func(node string) fleet.ImageRef
+	// Addresses returns the further addresses of controllers, by their ids. If it is nil, none are known.
+	Addresses func() map[string]fleet.Addresses
 	// CheckFormat returns why the cluster's format cannot rise to that of an entry.
 	CheckFormat func(context.Context, fleet.Entry) error
 
@@ -61,6 +63,7 @@ func (c Checker) checks(e fleet.Entry) []check {
 		checkNamesInUse,
 		c.checkRules,
 		c.checkBMCs,
+		c.warnOfNetworks,
 		ifNodesChange(checkMachines(e.At)),
 		ifNodesChange(warnOfConsoles),
 		ifNodesChange(c.checkSecureBoot),

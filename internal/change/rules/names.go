@@ -20,8 +20,12 @@ var hostNamesRule = rule{faults: func(s fleet.State, n fleet.Node) (faults tagva
 		}
 	}
 	check("name", n.Name, "give the node another name")
-	for _, name := range furtherInterfaces(s, n) {
-		check("interfaces."+name+".ip", n.Name+"-"+name, "give the node or the interface another name")
+	for _, i := range furtherInterfaces(s, n) {
+		field := "interfaces." + i.Name + ".ip"
+		if !i.IP.IsValid() {
+			field += "6"
+		}
+		check(field, n.Name+"-"+i.Name, "give the node or the interface another name")
 	}
 	return faults
 }}
@@ -47,17 +51,17 @@ var fullHostnameRule = rule{faults: func(s fleet.State, n fleet.Node) tagvalue.F
 }}
 
 // furtherInterfaces returns the interfaces of a resolved node that have host names of their own.
-func furtherInterfaces(s fleet.State, n fleet.Node) (names []string) {
+func furtherInterfaces(s fleet.State, n fleet.Node) (further []fleet.Interface) {
 	if len(n.Interfaces) < 2 {
 		return nil
 	}
 	primary, _ := s.Primary(n.Settings)
 	for _, i := range n.Interfaces {
-		if i.IP.IsValid() && i.Name != primary.Name {
-			names = append(names, i.Name)
+		if s.AddressOf(i).IsValid() && i.Name != primary.Name {
+			further = append(further, i)
 		}
 	}
-	return names
+	return further
 }
 
 // ownerOf describes what has a host name, apart from one node. It returns "" if nothing has.
@@ -86,7 +90,8 @@ func nodeWithHostName(s fleet.State, host, except string) string {
 		if _, ok := s.Node(host[:at]); !ok {
 			continue
 		}
-		if n, _ := s.Resolve(host[:at]); slices.Contains(furtherInterfaces(s, n), host[at+1:]) {
+		isNamed := func(i fleet.Interface) bool { return i.Name == host[at+1:] }
+		if n, _ := s.Resolve(host[:at]); slices.ContainsFunc(furtherInterfaces(s, n), isNamed) {
 			return fmt.Sprintf("interface %s of node %s", host[at+1:], n.Name)
 		}
 	}

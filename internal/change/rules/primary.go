@@ -68,7 +68,8 @@ func KeepPrimary(s fleet.State, edit fleet.Edit) (fleet.Edit, []string, error) {
 // the cost of being applied once more.
 func mayMovePrimary(s fleet.State, o fleet.Object) bool {
 	same := func(a, b fleet.Interface) bool {
-		return a.Name == b.Name && a.IP == b.IP && a.MAC == b.MAC && a.Type == b.Type && isUp(a) == isUp(b)
+		return a.Name == b.Name && a.IP == b.IP && a.IP6 == b.IP6 && a.MAC == b.MAC && a.Type == b.Type &&
+			isUp(a) == isUp(b)
 	}
 	differs := func(a, b fleet.Settings) bool {
 		return a.PrimaryNetwork != b.PrimaryNetwork || !slices.EqualFunc(a.Interfaces, b.Interfaces, same)
@@ -83,7 +84,8 @@ func mayMovePrimary(s fleet.State, o fleet.Object) bool {
 		return ok && (differs(was.Settings, o.Profile.Settings) || !slices.Equal(was.Profiles, o.Profile.Profiles))
 	case o.Network != nil:
 		was, ok := s.Network(o.Network.Name)
-		return ok && was.DHCP != o.Network.DHCP
+		gainsAddresses := o.Network.IsIPv6() && was.Subnet != o.Network.Subnet // that were in no network
+		return ok && was.DHCP != o.Network.DHCP || gainsAddresses
 	}
 	return false
 }
@@ -94,12 +96,15 @@ func isUp(i fleet.Interface) bool { return i.OnBoot == nil || *i.OnBoot }
 // primary without saying so; otherwise "". With andBoot it also counts if the node would boot from another one.
 func displacedPrimary(c Change, was, now fleet.Node, andBoot bool) string {
 	old, _ := c.Before.Primary(was.Settings)
-	if now.PrimaryNetwork != "" || !old.IP.IsValid() {
+	address := c.Before.AddressOf(old)
+	if now.PrimaryNetwork != "" || !address.IsValid() {
 		return ""
 	}
-	at := slices.IndexFunc(now.Interfaces, func(i fleet.Interface) bool { return i.IP == old.IP })
+	at := slices.IndexFunc(now.Interfaces, func(i fleet.Interface) bool { return i.HasAddress(address) })
 	if at < 0 { // the address changes, too
-		at = slices.IndexFunc(now.Interfaces, func(i fleet.Interface) bool { return i.Name == old.Name && i.IP.IsValid() })
+		at = slices.IndexFunc(now.Interfaces, func(i fleet.Interface) bool {
+			return i.Name == old.Name && c.After.AddressOf(i).IsValid()
+		})
 	}
 	if at < 0 {
 		return ""
