@@ -295,7 +295,7 @@ func (a *agent) enrollStep() step.Step {
 func (a *agent) configureNetwork(ctx context.Context) (_ string, err error) {
 	var iface bootnet.Interface
 	if port := bootnet.PortOf(a.cmdline); a.ownsMachine {
-		iface, err = port.Configure(ctx)
+		iface, err = port.Renew(ctx, a.iface)
 	} else {
 		iface, err = port.RequestLease(ctx, a.iface.Name)
 	}

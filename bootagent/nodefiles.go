@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path"
 	"slices"
 	"strings"
@@ -36,7 +37,7 @@ func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 	if err := disksetup.Unmount(a.disks.volumes, a.root); err != nil {
 		return "", err
 	}
-	err = a.files.boot(a.manifest, a.iface.Lease, files)
+	err = a.files.boot(a.manifest, a.iface.Lease, files, a.ifupdownHook()...)
 	if a.mountDisks(ctx); err != nil {
 		return "", fmt.Errorf("write the node's files into the image: %w", err)
 	}
@@ -58,8 +59,8 @@ func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 // boot writes resolv.conf, machine-id, root's authorized keys and the files of overlays into the root, that is into the
 // upper layer of its overlayfs. The image configures its network itself; until then the boot interface keeps its
 // address.
-func (n *nodeFiles) boot(m fleet.Manifest, l bootnet.Lease, files fleet.NodeFiles) (err error) {
-	own := []fleet.NodeFile{{Path: "/etc/resolv.conf", Content: resolvConf(m, l), Mode: 0o644}}
+func (n *nodeFiles) boot(m fleet.Manifest, l bootnet.Lease, files fleet.NodeFiles, own ...fleet.NodeFile) (err error) {
+	own = append(own, fleet.NodeFile{Path: "/etc/resolv.conf", Content: resolvConf(m, l), Mode: 0o644})
 	if m.MachineID != "" { // otherwise the image's init generates one
 		own = append(own, fleet.NodeFile{Path: "/etc/machine-id", Content: []byte(m.MachineID + "\n"), Mode: 0o444})
 	}
@@ -76,6 +77,21 @@ func (n *nodeFiles) boot(m fleet.Manifest, l bootnet.Lease, files fleet.NodeFile
 		Compared: true,
 	}
 	return nil
+}
+
+// ifupdownHook returns a script for an image with ifupdown, if the first stage has put the address on a VLAN, a bond or
+// a bridge. ifupdown expects to find such a device without one, and fails to add an address that it has already.
+func (a *agent) ifupdownHook() []fleet.NodeFile {
+	const dir = "/etc/network/if-pre-up.d"
+	address := a.iface.Lease.Prefix.Addr() // the overlay replaces one of IPv6, and does not add it
+	if _, err := os.Lstat(path.Join(a.root, dir)); err != nil || len(a.iface.Below) == 0 || address.Is6() {
+		return nil
+	}
+	script := fmt.Sprintf(`#!/bin/sh
+# Written by Samara: the node has booted with an address on this device.
+[ "$IFACE $ADDRFAM $METHOD" != "%s inet static" ] || ip -4 address flush dev "$IFACE" to %s
+`, a.iface.Name, address)
+	return []fleet.NodeFile{{Path: dir + "/samara", Content: []byte(script), Mode: 0o755}}
 }
 
 // resolvConf returns /etc/resolv.conf: what the manifest has, else what the DHCP server sent.

@@ -4,8 +4,8 @@
 // # Parts
 //
 // An initramfs is a sequence of cpio archives, which the kernel unpacks one after the other. Most of them hold the driver of one network
-// card, one the agent, and one the drivers of disks. Select leaves out those that a machine does not need. parts.go
-// describes them.
+// card, one the agent, one the drivers of disks, and one the modules for VLANs and bonds. Select leaves out those that
+// a machine does not need. parts.go describes them.
 //
 // # Files
 //
@@ -21,6 +21,7 @@
 //	/lib/samara/           four text files in place of modprobe and its databases
 //	/lib/samara/disks/     the same four for the drivers of disks, which the agent loads; in the part with these
 //	                       drivers. A fifth file, warnings, has what the agent logs about those that are left out.
+//	/lib/samara/links/     the same for VLANs, bonds and bridges, which the first stage loads when it makes one
 //
 // The text files are UTF-8, with one record per line and one space between fields. There are no comments or empty
 // lines, and only a TEXT contains spaces. NAME is the name of a module as in /proc/modules, with underscores instead of
@@ -205,7 +206,7 @@ func build(o Options, use func(archives []archive, compression string) error) (S
 			return errors.Join(fill(b), cpio.WriteTrailer(b.out), z.Close())
 		}})
 	}
-	modules, disks := selected.split(), selectDiskModules(kernel)
+	modules := selected.split()
 	add(nil, func(b *builder) error {
 		return errors.Join(b.writeBase(), b.writeLists("lib/samara", rules), b.writeModules(modules[0].modules),
 			b.writeFirmware(firmware.of("")))
@@ -214,15 +215,20 @@ func build(o Options, use func(archives []archive, compression string) error) (S
 	for _, m := range modules[1:] {
 		add(m.cards, func(b *builder) error { return b.writeModules(m.modules) })
 	}
-	diskRules := disks.ruleList()
-	add([]string{disksPart}, func(b *builder) error {
-		b.selected = disks
-		err := b.writeLists("lib/samara/disks", diskRules)
-		if warnings := strings.Join(disks.warnings, "\n"); warnings != "" {
-			err = errors.Join(err, b.writeFile("lib/samara/disks/warnings", []byte(warnings+"\n"), 0o644))
-		}
-		return errors.Join(err, b.writeModules(disks.order))
-	})
+	addOptional := func(word string, names []string) {
+		optional := selectOptional(kernel, names)
+		dir, rules := path.Join("lib/samara", word), optional.ruleList()
+		add([]string{word}, func(b *builder) error {
+			b.selected = optional
+			err := b.writeLists(dir, rules)
+			if warnings := strings.Join(optional.warnings, "\n"); warnings != "" {
+				err = errors.Join(err, b.writeFile(path.Join(dir, "warnings"), []byte(warnings+"\n"), 0o644))
+			}
+			return errors.Join(err, b.writeModules(optional.order))
+		})
+	}
+	addOptional(disksPart, kmod.DiskDrivers())
+	addOptional(linksPart, linkModules())
 	if o.Shell != nil {
 		add([]string{noCard}, (*builder).writeShell)
 	}

@@ -46,11 +46,14 @@ func newSelection(k *kmod.Kernel) *selection {
 	}
 }
 
-// selectDiskModules returns the drivers of local disks, with their dependencies. Its warnings are not shown, since most
-// nodes need none of them: a node that does logs them.
-func selectDiskModules(k *kmod.Kernel) *selection {
+// linkModules returns the modules for the devices that the first stage makes on top of the boot port.
+func linkModules() []string { return []string{"8021q", "bonding", "bridge"} }
+
+// selectOptional returns the modules of a part that most nodes do without, with their dependencies. So its warnings are
+// not shown: a node that needs the part logs what it lacks.
+func selectOptional(k *kmod.Kernel, names []string) *selection {
 	s := newSelection(k)
-	for _, name := range kmod.DiskDrivers() {
+	for _, name := range names {
 		s.add(name, map[string]bool{})
 	}
 	s.warnOfMissing()

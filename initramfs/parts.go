@@ -23,17 +23,19 @@ import (
 //	147456 14e41639 14e4163a
 //	983040 none
 //	1101824 disks
+//	393216 links
 //
 // SIZE is in bytes. A CARD is the vendor and the device of a PCI network card, as 8 hexadecimal digits, or the vendor alone, as 4. A part with
 // cards is for machines with one of them, and one without is for all. A part with the word none is only for those that get every driver, and that
 // with the word agent holds agentFile. That with the word disks holds the drivers of disks and all their dependencies,
-// also those that another part has.
+// also those that another part has. That with the word links does so for VLANs, bonds and bridges.
 const partsFile = "lib/samara/parts"
 
 const (
 	noCard    = "none"
 	agentPart = "agent"
 	disksPart = "disks"
+	linksPart = "links"
 	agentFile = "sbin/samara-agent"
 )
 
@@ -102,11 +104,10 @@ func readFile(archive []byte, name string) ([]byte, error) {
 }
 
 func (p part) isAgent() bool { return slices.Contains(p.cards, agentPart) }
-func (p part) isDisks() bool { return slices.Contains(p.cards, disksPart) }
 
 // Select returns the parts of an initramfs that a machine needs to boot by a PCI network card, in order. The card is its vendor and device, as 8
 // hexadecimal digits. If no part is for it, the machine gets every driver: the card is not on the PCI bus, or not known.
-// The drivers of disks are left to SelectDisks.
+// The drivers of disks are left to SelectDisks, and the modules for VLANs and bonds to SelectLinks.
 func Select(initramfs []byte, card string, withAgent bool) [][]byte {
 	first, parts := splitParts(initramfs)
 	isForCard := func(p part) bool {
@@ -118,7 +119,7 @@ func Select(initramfs []byte, card string, withAgent bool) [][]byte {
 		if p.isAgent() {
 			need = withAgent
 		}
-		if need && !p.isDisks() {
+		if need && !slices.Contains(p.cards, disksPart) && !slices.Contains(p.cards, linksPart) {
 			needed = append(needed, p.data)
 		}
 	}
@@ -126,10 +127,15 @@ func Select(initramfs []byte, card string, withAgent bool) [][]byte {
 }
 
 // SelectDisks returns the parts that a machine needs after those of Select if it uses its disks during the boot.
-func SelectDisks(initramfs []byte) (needed [][]byte) {
+func SelectDisks(initramfs []byte) [][]byte { return selectNamed(initramfs, disksPart) }
+
+// SelectLinks returns the parts that a machine needs after those of Select if it boots over a VLAN or a bond.
+func SelectLinks(initramfs []byte) [][]byte { return selectNamed(initramfs, linksPart) }
+
+func selectNamed(initramfs []byte, word string) (needed [][]byte) {
 	_, parts := splitParts(initramfs)
 	for _, p := range parts {
-		if p.isDisks() {
+		if slices.Contains(p.cards, word) {
 			needed = append(needed, p.data)
 		}
 	}

@@ -42,16 +42,24 @@ type Interface struct {
 
 	NameFailure string `json:",omitempty"` // why it does not have the name that its Port gives it
 	Duplicate   string `json:",omitempty"` // the MAC address of another machine that has its IPv6 address
+	LinkFailure string `json:",omitempty"` // why the Links of its Port could not be made
+
+	Below []string `json:",omitempty"` // if it is one of those Links, the devices below it, the port first
 }
 
 // String describes the interface for the console.
 func (b Interface) String() string {
 	text := fmt.Sprintf("%s (%s) %s from %s", b.Name, b.MAC, b.Lease.Prefix, b.Lease.Server)
+	if len(b.Below) > 0 {
+		text += ", over " + strings.Join(b.Below, " and ")
+	}
 	if b.MTUFailure != "" {
 		text += fmt.Sprintf("; MTU %d rejected: %s", b.Lease.MTU, b.MTUFailure)
 	}
-	if b.NameFailure != "" {
-		text += "; " + b.NameFailure
+	for _, failure := range []string{b.NameFailure, b.LinkFailure} {
+		if failure != "" {
+			text += "; " + failure
+		}
 	}
 	if b.Duplicate != "" {
 		text += "; the machine " + b.Duplicate + " has this address too: give it another"
@@ -68,13 +76,17 @@ type Port struct {
 	Gateway netip.Addr   // for IPv6; may be zero
 	MTU     int          // for IPv6; 0: unchanged
 
+	Links      []cmdline.Link    // that the switch may need on top of the interface with the MAC; see stack
+	LoadModule func(name string) // is called before one of them is made; may be nil
+
 	// Waiting is called from time to time while there is no address, with the state of all interfaces. It may be nil.
+	// With Links, several goroutines call it.
 	Waiting func(state string)
 }
 
 // PortOf returns the port that a kernel command line describes.
 func PortOf(a cmdline.Args) Port {
-	return Port{MAC: a.BootMAC, Names: a.BootNames, Subnet: a.Subnet, Gateway: a.Gateway, MTU: a.MTU}
+	return Port{MAC: a.BootMAC, Names: a.BootNames, Subnet: a.Subnet, Gateway: a.Gateway, MTU: a.MTU, Links: a.Links}
 }
 
 // IsIPv6 reports whether the node boots over IPv6.
@@ -93,21 +105,39 @@ func (p Port) Configure(ctx context.Context) (Interface, error) {
 			return Interface{}, fmt.Errorf("bring up lo: %w", err)
 		}
 	}
+	if err := removeLinks(p.Links); err != nil { // of an earlier attempt
+		return Interface{}, err
+	}
 	w := newInterfaceWatcher(p)
 	b, err := w.run(ctx)
 	if err != nil {
 		return Interface{}, err
 	}
+	b.NameFailure = w.nameFailure
 	switch changed, err := b.setMTU(); {
 	case err != nil:
 		b.MTUFailure = err.Error()
 	case changed: // many drivers reset the link for that: an answer to DHCP shows that it forwards again
-		p.MAC, p.Names = b.MAC, nil
-		if b, err = newInterfaceWatcher(p).run(ctx); err != nil {
-			return Interface{}, err
-		}
+		return p.Renew(ctx, b)
 	}
-	b.NameFailure = w.nameFailure
+	err = b.configure()
+	return b, err
+}
+
+// Renew runs DHCP again on an interface that Configure has returned, and configures it.
+func (p Port) Renew(ctx context.Context, b Interface) (Interface, error) {
+	p.MAC, p.Names = b.MAC, nil
+	var renewed Interface
+	var err error
+	if len(p.Links) == 0 {
+		renewed, err = newInterfaceWatcher(p).run(ctx)
+	} else {
+		renewed, err = p.race(ctx, b.Name)
+	}
+	if err != nil {
+		return Interface{}, err
+	}
+	b.Name, b.Lease = renewed.Name, renewed.Lease
 	err = b.configure()
 	return b, err
 }
@@ -162,9 +192,7 @@ func (w *interfaceWatcher) run(ctx context.Context) (Interface, error) {
 		case <-ctx.Done():
 			return Interface{}, w.describeInterfaces()
 		case <-waiting.C:
-			if w.port.Waiting != nil {
-				w.port.Waiting(w.describeInterfaces().Error())
-			}
+			w.port.tell(w.describeInterfaces().Error())
 		case <-timeout.C:
 			if w.wanted == (fleet.MAC{}) || w.found {
 				continue
@@ -189,6 +217,9 @@ func (w *interfaceWatcher) run(ctx context.Context) (Interface, error) {
 				w.handleLink(ctx, u.Link)
 			}
 		case r := <-w.results:
+			if r.err != nil && ctx.Err() != nil {
+				return Interface{}, w.describeInterfaces()
+			}
 			return r.iface, r.err
 		}
 	}
@@ -201,6 +232,10 @@ func (w *interfaceWatcher) handleLink(ctx context.Context, l netlink.Link) {
 		return
 	}
 	mac := fleet.MAC(a.HardwareAddr)
+	stacked := mac == w.port.MAC && len(w.port.Links) > 0
+	if stacked && len(w.dhcpRunning) > 0 { // the stack now sets the state of the port, and its devices share the MAC
+		return
+	}
 	text := a.Name + " " + mac.String()
 	if w.wanted != (fleet.MAC{}) && mac != w.wanted {
 		w.seen[a.Index] = text + " is not the boot interface"
@@ -220,12 +255,19 @@ func (w *interfaceWatcher) handleLink(ctx context.Context, l netlink.Link) {
 		text += " has no carrier: check the cable and the switch's port"
 	default:
 		text += " has a carrier, waiting for a DHCP server to answer"
+		if stacked {
+			text += " there or on " + w.port.Links[len(w.port.Links)-1].Name
+		}
 		if !w.dhcpRunning[a.Index] {
 			w.dhcpRunning[a.Index] = true
 			port := w.port
 			port.MAC = mac
+			request := port.RequestLease
+			if stacked {
+				request = port.leaseOnStack
+			}
 			go func() {
-				b, err := port.RequestLease(ctx, a.Name)
+				b, err := request(ctx, a.Name)
 				select {
 				case w.results <- dhcpResult{b, err}:
 				case <-ctx.Done():
@@ -287,11 +329,19 @@ func nicsWithoutDriver(devices string) []string {
 	return texts
 }
 
-// setMTU gives the interface the MTU of its lease, and reports whether it had another.
+// setMTU gives the interface the MTU of its lease, and reports whether it had another. The devices below it get
+// that MTU if theirs is smaller.
 func (b Interface) setMTU() (changed bool, err error) {
 	l, err := netlink.LinkByName(b.Name)
 	if err != nil || b.Lease.MTU == 0 || b.Lease.MTU == l.Attrs().MTU {
 		return false, err
+	}
+	for _, name := range b.Below {
+		if lower, err := netlink.LinkByName(name); err == nil && lower.Attrs().MTU < b.Lease.MTU {
+			if err := netlink.LinkSetMTU(lower, b.Lease.MTU); err != nil {
+				return false, fmt.Errorf("%s: %w", name, err)
+			}
+		}
 	}
 	return true, netlink.LinkSetMTU(l, b.Lease.MTU)
 }

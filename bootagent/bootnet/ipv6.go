@@ -21,6 +21,9 @@ const duplicateWait = 50 * time.Millisecond
 // minMTU6 is the smallest MTU with which an interface keeps IPv6 (RFC 8200, 5).
 const minMTU6 = 1280
 
+var errNoIPv6 = errors.New("the boot network is IPv6, which this kernel lacks or has switched off: " +
+	"remove the option disable or disable_ipv6 of the module ipv6 from the image and the kernel arguments")
+
 // useLinkLocal returns a link-local address of an interface that can be used at once, and the interface's index.
 func useLinkLocal(name string, mac fleet.MAC) (net.IP, int, error) {
 	l, err := netlink.LinkByName(name)
@@ -38,8 +41,7 @@ func useLinkLocal(name string, mac fleet.MAC) (net.IP, int, error) {
 		}
 	}
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EACCES) {
-		return nil, 0, errors.New("the boot network is IPv6, which this kernel lacks or has switched off: " +
-			"remove the option disable or disable_ipv6 of the module ipv6 from the image and the kernel arguments")
+		return nil, 0, errNoIPv6
 	} else if err != nil {
 		return nil, 0, fmt.Errorf("add the address %s: %w", ip, err)
 	}

@@ -30,6 +30,7 @@ type Args struct {
 	Subnet      netip.Prefix     // samara.subnet: of the boot network; without it, that is IPv4
 	Gateway     netip.Addr       // samara.gateway: of an IPv6 network, since DHCPv6 has none
 	MTU         int              // samara.mtu: likewise
+	Links       []Link           // samara.links: the devices from the boot port up to the one with the address
 	Init        string           // init
 	Rescue      bool             // samara.rescue
 }
@@ -83,6 +84,8 @@ func Parse(text string) (Args, error) {
 			c.Gateway, err = netip.ParseAddr(value)
 		case "samara.mtu":
 			c.MTU, err = strconv.Atoi(value)
+		case "samara.links":
+			c.Links, err = parseLinks(value)
 		case "init":
 			c.Init = value
 		case "samara.rescue":

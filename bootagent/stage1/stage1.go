@@ -34,8 +34,17 @@ const (
 const sysBus = "/sys/bus"
 
 // networkTimeout has room for a carrier, and for a switch that blocks the port twice: after it is brought up, and after
-// it gets its MTU.
-const networkTimeout = 3 * bootnet.ForwardDelay
+// it gets its MTU. With a bond there is also room for an attempt with LACP, and for the 90 s after which some switches
+// do without it.
+func networkTimeout(args cmdline.Args) time.Duration {
+	if len(args.Links) > 0 {
+		return 6 * bootnet.ForwardDelay
+	}
+	return 3 * bootnet.ForwardDelay
+}
+
+// linkModuleDir has the files of moduleDir for VLANs, bonds and bridges.
+const linkModuleDir = moduleDir + "/links"
 
 // A Handoff is what the first stage passes to the agent.
 type Handoff struct {
@@ -84,7 +93,7 @@ func Run(ctx context.Context, log *slog.Logger, previousExit string) error {
 	if err := runner.OnMachine(args.Rescue).Run(ctx,
 		step.Step{Name: "read the command line", Do: func(context.Context) (string, error) { return c.checkArgs(argsErr) }},
 		step.Step{Name: "load kernel modules", Timeout: 2 * time.Minute, Do: c.loadModules},
-		step.Step{Name: "configure the network", Timeout: networkTimeout, Do: c.configureNetwork},
+		step.Step{Name: "configure the network", Timeout: networkTimeout(args), Do: c.configureNetwork},
 		randomStep(),
 		step.Step{Name: "fetch the agent", Do: func(ctx context.Context) (string, error) { return c.fetchAgent(ctx, agentBlobFile, agentFile) }},
 	); err != nil {
@@ -140,6 +149,17 @@ func (c *child) loadModules(ctx context.Context) (_ string, err error) {
 	return fmt.Sprintf("%d modules for %d devices", c.modules.loaded(), len(c.modules.devices)), nil
 }
 
+// loadLinkModule loads the module for a kind of device, whatever blacklists say: the node may have no network without.
+func (c *child) loadLinkModule(name string) {
+	modules, err := openModules(linkModuleDir, fleet.MAC{}, c.log)
+	if err != nil {
+		c.log.Warn("cannot load kernel module "+name, "err", err)
+		return
+	}
+	modules.set.rules.addOptions("bonding", "max_bonds=0") // or it makes a bond0 of its own
+	modules.load(name)
+}
+
 func (c *child) configureNetwork(ctx context.Context) (_ string, err error) {
 	var watcher sync.WaitGroup
 	defer watcher.Wait()
@@ -148,6 +168,7 @@ func (c *child) configureNetwork(ctx context.Context) (_ string, err error) {
 	watcher.Go(func() { c.modules.watch(ctx, sysBus) })
 	port := bootnet.PortOf(c.args)
 	port.Waiting = func(state string) { c.log.Info("waiting for the network: " + state) }
+	port.LoadModule = c.loadLinkModule
 	if c.Interface, err = port.Configure(ctx); err != nil {
 		return "", err
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/config/netif"
 )
 
 // MaxControllers is how many controllers a script names, so that the kernel's command line stays within bounds.
@@ -51,6 +52,7 @@ type Boot struct {
 	DiskDrivers      bool               // the node uses its disks before it has the image
 	TPMDrivers       bool               // the node uses its TPM, whose drivers come with those of all network cards
 	PortNames        []string           // for samara.ifname=: the boot port gets one of them; nil leaves it its name
+	Links            []*netif.Link      // for samara.links=: see netif.BootLinks
 	Reserved         int                // characters that are added to the command line later
 }
 
@@ -64,7 +66,7 @@ func (b Boot) FileServersForLinux() []fleet.Controller {
 }
 
 // Parts select what an initramfs has beside the first stage and the drivers of network cards.
-type Parts struct{ Whole, Disks, Agent bool }
+type Parts struct{ Whole, Disks, Links, Agent bool }
 
 // Load returns the parts that a boot loader fetches, and the command line for them. The agent is left out if the
 // command line has room for its sources. A machine that may open a rescue shell gets everything.
@@ -81,10 +83,11 @@ func (b Boot) Load() (Parts, string, error) {
 		fallback = append(fallback, netip.AddrPortFrom(c.Address, c.Ports.Boot).String())
 	}
 	line := "samara.peers=" + strings.Join(peers, ",") + " samara.fallback=" + strings.Join(fallback, ",") + " " + args
+	parts := Parts{Disks: b.DiskDrivers, Links: len(b.Links) > 0}
 	if len(peers) == 0 || b.Reserved+len(line) > MaxLength {
-		return Parts{Disks: b.DiskDrivers, Agent: true}, args, nil
+		parts.Agent, line = true, args
 	}
-	return Parts{Disks: b.DiskDrivers}, line, nil
+	return parts, line, nil
 }
 
 // CommandLine returns the kernel's arguments: Samara's, then the node's own.
@@ -139,13 +142,19 @@ func (b Boot) arguments(named []fleet.Controller) string {
 	return strings.Join(append(words, b.Plan.Node.KernelArgs...), " ")
 }
 
-// networkArguments returns what the first stage cannot learn by DHCP. DHCPv6 has no prefix length, gateway or MTU.
-func (b Boot) networkArguments() []string {
+// networkArguments returns what the first stage cannot learn by DHCP. DHCPv6 has no prefix length, gateway or MTU. By
+// the subnet the first stage also tells the boot network from another that a port's untagged frames reach.
+func (b Boot) networkArguments() (words []string) {
 	network, port := b.Plan.Network, b.Plan.Interface
-	if !network.IsIPv6() {
-		return nil
+	if len(b.Links) > 0 {
+		words = append(words, "samara.links="+linksArgument(b.Links))
 	}
-	words := []string{"samara.subnet=" + network.Subnet.String()}
+	if len(b.Links) > 0 || network.IsIPv6() {
+		words = append(words, "samara.subnet="+network.Subnet.String())
+	}
+	if !network.IsIPv6() {
+		return words
+	}
 	if gateway := network.GatewayOf(port); gateway.IsValid() {
 		words = append(words, "samara.gateway="+gateway.String())
 	}
@@ -153,6 +162,24 @@ func (b Boot) networkArguments() []string {
 		words = append(words, fmt.Sprintf("samara.mtu=%d", port.MTU))
 	}
 	return words
+}
+
+// linksArgument returns links in the form that cmdline.Link describes.
+func linksArgument(links []*netif.Link) string {
+	var texts []string
+	for _, l := range links {
+		text := string(l.Kind) + ":" + l.Device
+		switch l.Kind {
+		case netif.VLAN:
+			text += fmt.Sprintf(":%d", l.VLAN)
+		case netif.Bond:
+			for name, value := range l.Bond.All() {
+				text += ":" + name + "=" + value
+			}
+		}
+		texts = append(texts, text)
+	}
+	return strings.Join(texts, ",")
 }
 
 // ipv6Off returns the argument that switches IPv6 off, or "". The kernel takes the last value of a parameter.

@@ -70,6 +70,9 @@ func (b Boot) query(p bootline.Parts) string {
 	if p.Disks {
 		query += "&disks=yes"
 	}
+	if p.Links {
+		query += "&links=yes"
+	}
 	if !p.Agent {
 		query += "&agent=no"
 	}

@@ -73,20 +73,23 @@ func (s *Server) missingBlob(v fleet.ImageVersion) (fleet.Digest, error) {
 type variant struct {
 	packed bool // the kernel as it is in the image: see secureboot.Chain
 
-	partial      bool   // only some parts of the initramfs
-	card         string // whose driver is wanted; "" for those of all cards
-	disks, agent bool
+	partial bool   // only some parts of the initramfs
+	card    string // whose driver is wanted; "" for those of all cards
+
+	disks, links, agent bool
 }
 
 // variantOf returns the variant for GRUB, which cannot name its network card.
 func variantOf(p bootline.Parts) variant {
-	return variant{partial: !p.Whole, disks: p.Disks, agent: p.Agent}
+	return variant{partial: !p.Whole, disks: p.Disks, links: p.Links, agent: p.Agent}
 }
 
 // path returns the path of a variant for GRUB. It has no query, since it is also for TFTP.
 func (v variant) path(b fleet.Blob) string {
 	var words []string
-	for word, on := range map[string]bool{"packed": v.packed, "net": v.partial, "disks": v.disks, "agent": v.agent} {
+	for word, on := range map[string]bool{
+		"packed": v.packed, "net": v.partial, "disks": v.disks, "links": v.links, "agent": v.agent,
+	} {
 		if on {
 			words = append(words, word)
 		}
@@ -116,7 +119,9 @@ func (s *Server) hasBootFile(name string) bool {
 // parseVariant reads what follows the digest in a path.
 func parseVariant(text string) variant {
 	has := func(word string) bool { return slices.Contains(strings.Split(text, "-"), word) }
-	return variant{packed: has("packed"), partial: has("net"), disks: has("disks"), agent: has("agent")}
+	return variant{
+		packed: has("packed"), partial: has("net"), disks: has("disks"), links: has("links"), agent: has("agent"),
+	}
 }
 
 // pciCard returns the vendor and the device of a PCI network card, as 8 hexadecimal digits, from its bus ID in
@@ -136,6 +141,9 @@ func (v variant) of(blob []byte) *memoryReader {
 	parts := initramfs.Select(blob, v.card, v.agent)
 	if v.disks {
 		parts = append(parts, initramfs.SelectDisks(blob)...)
+	}
+	if v.links {
+		parts = append(parts, initramfs.SelectLinks(blob)...)
 	}
 	return newMemoryReader(parts...)
 }

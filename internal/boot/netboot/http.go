@@ -96,7 +96,8 @@ func (s *Server) serveBlob(w http.ResponseWriter, r *http.Request) {
 	v := parseVariant(r.PathValue("variant"))
 	if q := r.URL.Query(); q.Has("card") {
 		v = variant{
-			partial: true, card: pciCard(q.Get("card")), disks: q.Get("disks") == "yes", agent: q.Get("agent") != "no",
+			partial: true, card: pciCard(q.Get("card")), agent: q.Get("agent") != "no",
+			disks: q.Get("disks") == "yes", links: q.Get("links") == "yes",
 		}
 	}
 	t, err := s.openTransfer(r.Context(), addressOf(r.RemoteAddr), digest, v)

@@ -115,6 +115,7 @@ func (s *Server) bootOf(state fleet.State, plan fleet.BootPlan, servers bootServ
 		DiskDrivers:      state.DiskLayoutOf(plan.Node).UsesDisks() || hasWipe && wipe.IsOpen(),
 		TPMDrivers:       state.AttestationOf(plan.Node) != fleet.AttestationOff,
 		PortNames:        netif.BootPortNames(state, plan),
+		Links:            netif.BootLinks(state, plan),
 	}
 }
 

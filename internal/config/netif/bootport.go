@@ -2,13 +2,17 @@ package netif
 
 import (
 	"bytes"
+	"net"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
 )
 
-// maxPortNames limits Link.PortNames, which are part of the kernel's command line.
-const maxPortNames = 8
+// Limits on Link.PortNames and BootLinks, which are part of the kernel's command line.
+const (
+	maxPortNames = 8
+	maxBootLinks = 8
+)
 
 // BootPortNames returns the Link.PortNames of the interface that a machine boots from.
 func BootPortNames(s fleet.State, plan fleet.BootPlan) []string {
@@ -20,6 +24,43 @@ func BootPortNames(s fleet.State, plan fleet.BootPlan) []string {
 	return nil
 }
 
+// BootLinks returns the VLANs, bonds and bridges between the port that a machine boots from and its address, the lowest
+// first. It is nil unless the switch may need one of them: a VLAN, or a bond with LACP.
+func BootLinks(s fleet.State, plan fleet.BootPlan) []*Link {
+	all := Parse(s, plan.Node.Settings).Links
+	at := slices.IndexFunc(all, func(l *Link) bool { return l.from.Name == plan.Interface.Name })
+	if at < 0 {
+		return nil
+	}
+	var links []*Link
+	top := all[at]
+	if top.Kind == Ethernet && top.Master != nil { // a port with an address for the boot
+		links = []*Link{top.Master}
+	}
+	for l := top; l != nil && !l.physical(); l = l.below(top.MAC) {
+		links = slices.Insert(links, 0, l)
+	}
+	isFaulty := func(l *Link) bool { return l.Device == "" || l.Kind == VLAN && l.VLAN == 0 }
+	isNeeded := func(l *Link) bool { return l.Kind == VLAN || l.Bond.Mode == "802.3ad" }
+	if len(links) > maxBootLinks || slices.ContainsFunc(links, isFaulty) || !slices.ContainsFunc(links, isNeeded) {
+		return nil
+	}
+	return links
+}
+
+// below returns the next link on the way from l to the port with a MAC address, or nil.
+func (l *Link) below(mac net.HardwareAddr) *Link {
+	for _, member := range l.Members {
+		if slices.ContainsFunc(member.ports(), func(port *Link) bool { return port.mayHave(mac) }) {
+			return member
+		}
+	}
+	return l.Parent
+}
+
+// mayHave reports whether the settings of a port leave it open that it has a MAC address.
+func (l *Link) mayHave(mac net.HardwareAddr) bool { return l.MAC == nil || bytes.Equal(l.MAC, mac) }
+
 // nameBootPorts sets PortNames. Before overlay version 3 the boot port keeps the name that the kernel gave it.
 func (p *parser) nameBootPorts() {
 	if p.state.OverlayVersion() < 3 {
@@ -30,8 +71,7 @@ func (p *parser) nameBootPorts() {
 			continue
 		}
 		for _, port := range l.ports() {
-			mayHaveMAC := port.MAC == nil || bytes.Equal(port.MAC, l.MAC)
-			if mayHaveMAC && port.Device != "" && len(l.PortNames) < maxPortNames {
+			if port.mayHave(l.MAC) && port.Device != "" && len(l.PortNames) < maxPortNames {
 				l.PortNames = append(l.PortNames, port.Device)
 			}
 		}
