@@ -174,7 +174,7 @@ func unpackParts(t *testing.T, compression string, sent [][]byte) map[string]cpi
 		here := map[string]bool{".": true}
 		for _, r := range list {
 			old, twice := records[r.Name]
-			if twice && here["lib/samara/disks"] { // the kernel overwrites a file
+			if twice && (here["lib/samara/disks"] || here["lib/samara/links"]) { // the kernel overwrites a file
 				twice = text(t, old) != text(t, r)
 			}
 			if twice && old.Mode&cpio.S_IFMT != cpio.S_IFDIR && r.Name != cpio.Trailer {
@@ -595,4 +595,31 @@ func object(t *testing.T, modinfo string) []byte {
 		}
 	}
 	return b.Bytes()
+}
+
+func TestModulesForLinksAreAPartOfTheirOwn(t *testing.T) {
+	var built bytes.Buffer
+	sum, err := Build(&built, options(t, map[string]string{
+		"modules.dep": kernel["modules.dep"] + "8021q.ko: garp.ko\ngarp.ko:\nipv6.ko:\n",
+		"8021q.ko":    "1", "garp.ko": "2", "ipv6.ko": "3",
+	}))
+	must(t, err)
+	for name, c := range map[string]struct {
+		parts [][]byte
+		want  string
+	}{
+		"a known card": {Select(built.Bytes(), "10ec8168", true), "ipv6.ko"},
+		"any card":     {Select(built.Bytes(), "", true), "ipv6.ko"},
+		"links":        {append(Select(built.Bytes(), "", true), SelectLinks(built.Bytes())...), "8021q.ko garp.ko ipv6.ko"},
+	} {
+		var got []string
+		for file := range unpackParts(t, sum.Compression, c.parts) {
+			if base := path.Base(file); slices.Contains([]string{"8021q.ko", "garp.ko", "ipv6.ko"}, base) {
+				got = append(got, base)
+			}
+		}
+		if slices.Sort(got); strings.Join(got, " ") != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
 }

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/samara-hpc/samara/fleet"
 )
 
 var (
 	testPin = strings.Repeat("ab", 32)
-	compare = cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })
+	compare = cmpopts.EquateComparable(netip.AddrPort{}, netip.Addr{}, netip.Prefix{})
 )
 
 func TestParseCmdline(t *testing.T) {
@@ -49,6 +50,22 @@ func TestParseCmdline(t *testing.T) {
 		"a short pin":                 {"samara.ca=abcd", Args{}, "64 hexadecimal"},
 		"too many controllers":        {"samara.ctl=" + strings.Repeat("10.0.0.1:1,", 20) + "10.0.0.1:1", Args{}, "at most 16"},
 
+		"an IPv6 network": {
+			good + "samara.subnet=fd00::/64 samara.gateway=fe80::1 samara.mtu=9000",
+			with(func(c *Args) {
+				c.Subnet, c.Gateway, c.MTU = netip.MustParsePrefix("fd00::/64"), netip.MustParseAddr("fe80::1"), 9000
+			}), "",
+		},
+		"links": {
+			good + "samara.links=bond:b:mode=802.3ad,vlan:b.7:7,bridge:br",
+			with(func(c *Args) {
+				c.Links = []Link{{Bond, "b", 0, []string{"mode=802.3ad"}}, {VLAN, "b.7", 7, nil}, {Bridge, "br", 0, nil}}
+			}), "",
+		},
+		"a VLAN without an ID": {good + "samara.links=vlan:v", base, "vlan:NAME:ID"},
+		"a reserved VLAN":      {good + "samara.links=vlan:v:4095", base, "1 to 4094"},
+		"a path as an option":  {good + "samara.links=bond:b:../mtu=1", base, "KIND:NAME"},
+
 		"names of the boot port": {
 			good + "samara.ifname=eno1,eno2", with(func(c *Args) { c.BootNames = []string{"eno1", "eno2"} }), "",
 		},
@@ -67,6 +84,7 @@ func TestParseCmdline(t *testing.T) {
 
 func FuzzParseCmdline(f *testing.F) {
 	f.Add("samara.ctl=10.0.0.1:7600 samara.ca=" + testPin + " samara.image=t:1 BOOTIF=01-52-54-00-12-34-56 init=\"a b\"")
+	f.Add("samara.links=bond:b:mode=4,vlan:v:7,bridge:br samara.subnet=fd00::/64 samara.gateway=fe80::1")
 	f.Add("\"\"\" = == samara.ctl=,,")
 	f.Fuzz(func(t *testing.T, text string) {
 		c, err := Parse(text)

@@ -57,6 +57,9 @@ type Machine struct {
 
 	Drives []Drive
 
+	Cables    []Cable // of its network cards to a switch, in place of its tap; it boots by the first
+	downlinks []Cable // of a switch, beside its tap
+
 	Quirks
 
 	IPv6 bool // its UEFI boots over IPv6, and not over IPv4
@@ -102,7 +105,8 @@ func (n *Network) Boot(m Machine, accel *Accelerator, dir string) (*VM, error) {
 		return fail(err)
 	}
 	command := func(kvm bool) (*exec.Cmd, error) {
-		args, err := m.args(kvm, dir, "tap,id=net,ifname="+m.Name+",script=no,downscript=no")
+		netdev, cards := m.networkArgs()
+		args, err := m.args(kvm, dir, netdev, cards...)
 		if m.ARM {
 			return n.Command(qemuARM, args...), err
 		}

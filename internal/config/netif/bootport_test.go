@@ -34,3 +34,37 @@ func TestBootPortNames(t *testing.T) {
 		}
 	}
 }
+
+func TestBootLinks(t *testing.T) {
+	const (
+		lacp = "; bond0 type=bond mode=802.3ad; a device=eno1 master=bond0"
+		port = "; a device=eno1 master=bond0"
+		vlan = bootLine + " type=vlan device="
+	)
+	for text, want := range map[string]string{
+		bootLine:          "",
+		"v device=eno1.7": "",
+		vlan + "eno1.7":   "eno1.7",
+		vlan + "eno1":     "",
+
+		bootLine + " type=bond device=bond0 mode=802.3ad" + port:       "bond0",
+		bootLine + " type=bond device=bond0 mode=active-backup" + port: "",
+		bootLine + " device=eno2 master=bond0" + lacp:                  "bond0",
+
+		vlan + "bond0.7" + lacp:                                                  "bond0 bond0.7",
+		vlan + "bond0.7; bond0 type=bond mode=1" + port:                          "bond0 bond0.7",
+		vlan + "br0.7; br0 type=bridge; eno1 master=br0":                         "br0 br0.7",
+		bootLine + " type=bridge device=br0; eno1 master=br0":                    "",
+		bootLine + " type=bridge device=br0; v device=bond0.7 master=br0" + lacp: "bond0 bond0.7 br0",
+	} {
+		s, of := nodeOf(t, 3, text)
+		plan := fleet.BootPlan{Node: fleet.Node{Settings: of}, Interface: fleet.Interface{Name: "default"}}
+		var devices []string
+		for _, l := range BootLinks(s, plan) {
+			devices = append(devices, l.Device)
+		}
+		if got := strings.Join(devices, " "); got != want {
+			t.Errorf("%s: got %q, want %q", text, got, want)
+		}
+	}
+}

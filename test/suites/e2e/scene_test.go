@@ -54,6 +54,12 @@ func newGuest(name string, number byte, f lab.Firmware, image string) guest {
 // different names.
 func newScene(t *testing.T, name string, controllers int, images ...string) *scene {
 	t.Helper()
+	return newSceneOn(t, lab.IPv4, name, controllers, images...)
+}
+
+// newSceneOn is newScene on a network of either family.
+func newSceneOn(t *testing.T, family lab.Family, name string, controllers int, images ...string) *scene {
+	t.Helper()
 	if err := lab.Need(); err != nil {
 		t.Fatalf("%v (test/prepare test does it)", err)
 	}
@@ -77,7 +83,7 @@ func newScene(t *testing.T, name string, controllers int, images ...string) *sce
 	if err := lab.Sweep(prefix); err != nil {
 		t.Fatal(err)
 	}
-	if s.network, err = lab.NewNetwork(lab.TestNetworkName(prefix), false); err != nil {
+	if s.network, err = family.NewNetwork(lab.TestNetworkName(prefix), false); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
