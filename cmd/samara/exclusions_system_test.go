@@ -34,7 +34,8 @@ func solicitAsFirmware(h *lab.Host, number byte) error {
 		if err != nil {
 			return err
 		}
-		solicit, err := dhcpv6.NewSolicit(port.HardwareAddr, dhcpv6.WithClientID(&dhcpv6.DUIDUUID{UUID: [16]byte{15: number}}))
+		duid := &dhcpv6.DUIDUUID{UUID: [16]byte{15: number}}
+		solicit, err := dhcpv6.NewSolicit(port.HardwareAddr, dhcpv6.WithClientID(duid))
 		if err != nil {
 			return err
 		}
@@ -68,7 +69,8 @@ func TestDnsmasqIgnoresMovedMachinesInDHCPv6(t *testing.T) {
 	rules := exclusion{Network: "boot", Nodes: map[string][]fleet.MAC{"n2": {mac}}}.dnsmasq()
 	conf, log := filepath.Join(dir, "dnsmasq.conf"), filepath.Join(dir, "dnsmasq.log")
 	must(os.WriteFile(conf, []byte(rules+oldDnsmasq), 0o600))
-	server, err := lab.StartProcess("dnsmasq", log, hosts[1].Command("dnsmasq", "--no-daemon", "--leasefile-ro", "-C", conf))
+	dnsmasq := hosts[1].Command("dnsmasq", "--no-daemon", "--leasefile-ro", "-C", conf)
+	server, err := lab.StartProcess("dnsmasq", log, dnsmasq)
 	must(err)
 	defer server.Kill()
 

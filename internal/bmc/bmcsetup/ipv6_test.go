@@ -48,7 +48,8 @@ func (b *fakeBMC) giveAddress(channel, parameter, set byte, address string) {
 }
 
 func TestApplyWritesAnIPv6Address(t *testing.T) {
-	const gateway, all = "gateway source, gateway, gateway prefix", "IPv6, address, gateway source, gateway, gateway prefix"
+	const gateway = "gateway source, gateway, gateway prefix"
+	const all = "IPv6, address, " + gateway
 	type order = fleet.BMCOrder
 	for name, c := range map[string]struct {
 		given    func(*fakeBMC, *order)

@@ -112,8 +112,8 @@ func (e *editor) discoveryPool(from serverNetwork, n fleet.Network) fleet.Range 
 	return pool
 }
 
-// noteAdvertisements notes that the nodes lose their router advertisements with Warewulf's dnsmasq. No file says whether
-// a router sends them too, and controllers send none unless the site asks for it.
+// noteAdvertisements notes that the nodes lose their router advertisements with Warewulf's dnsmasq. No file says
+// whether a router sends them too, and controllers send none unless the site asks for it.
 func (e *editor) noteAdvertisements() {
 	n, known := e.State.NetworkOf(e.ipv6.address)
 	if e.IsFirst && known && e.ipv6.servesDHCP() && !n.NoRouter && !n.Gateway.IsValid() {

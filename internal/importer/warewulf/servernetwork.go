@@ -82,7 +82,7 @@ func (s *Site) readServerNetworks() {
 }
 
 // hasDnsmasqForIPv6 reports whether Warewulf sends router advertisements and answers DHCPv6. Its template for dnsmasq
-// does both since 4.6.5, and that for ISC dhcpd neither. Only the file that Warewulf has written tells 4.6.4 from 4.6.5.
+// does both since 4.6.5, and that for ISC dhcpd neither. Only the written file tells 4.6.4 from 4.6.5.
 func (s *Site) hasDnsmasqForIPv6() bool {
 	if !strings.Contains(s.server.DHCP.SystemdName.text, "dnsmasq") {
 		return false
