@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Packet is an IPv4 packet of TCP or UDP that a machine sent or was sent.
+// A Packet is a packet of TCP or UDP that a machine sent or was sent.
 type Packet struct {
 	Sent     bool // by the machine, not to it
 	TCP, SYN bool
@@ -62,14 +62,21 @@ func (v *VM) Capture(ctx context.Context, seen func(Packet) bool) error {
 // parsePacket reads the beginning of an Ethernet frame.
 func parsePacket(b []byte) (Packet, bool) {
 	const ethernet = 14
-	if len(b) < ethernet+20 || binary.BigEndian.Uint16(b[12:]) != unix.ETH_P_IP {
+	if len(b) < ethernet+20 {
 		return Packet{}, false
 	}
 	ip := b[ethernet:]
-	ports := int(ip[0]&15) * 4
-	var header int
+	var ports, size, header int
+	var protocol byte
+	var addresses []byte // of the source and the destination
+	switch kind := binary.BigEndian.Uint16(b[12:]); {
+	case kind == unix.ETH_P_IP:
+		ports, size, protocol, addresses = int(ip[0]&15)*4, int(binary.BigEndian.Uint16(ip[2:])), ip[9], ip[12:20]
+	case kind == unix.ETH_P_IPV6 && len(ip) >= 40:
+		ports, size, protocol, addresses = 40, 40+int(binary.BigEndian.Uint16(ip[4:])), ip[6], ip[8:40]
+	}
 	var p Packet
-	switch protocol := ip[9]; {
+	switch {
 	case protocol == unix.IPPROTO_UDP && len(ip) >= ports+8:
 		header = 8
 	case protocol == unix.IPPROTO_TCP && len(ip) >= ports+20:
@@ -78,11 +85,12 @@ func parsePacket(b []byte) (Packet, bool) {
 	default:
 		return Packet{}, false
 	}
-	end := func(address, port int) netip.AddrPort {
-		return netip.AddrPortFrom(netip.AddrFrom4([4]byte(ip[address:])), binary.BigEndian.Uint16(ip[ports+port:]))
+	end := func(address []byte, port int) netip.AddrPort {
+		a, _ := netip.AddrFromSlice(address)
+		return netip.AddrPortFrom(a, binary.BigEndian.Uint16(ip[ports+port:]))
 	}
-	p.From, p.To = end(12, 0), end(16, 2)
-	p.Length = max(0, int(binary.BigEndian.Uint16(ip[2:]))-ports-header)
+	p.From, p.To = end(addresses[:len(addresses)/2], 0), end(addresses[len(addresses)/2:], 2)
+	p.Length = max(0, size-ports-header)
 	p.Payload = ip[min(len(ip), ports+header):]
 	p.Payload = p.Payload[:min(len(p.Payload), p.Length)]
 	return p, true

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -122,43 +123,48 @@ func (n Namespace) pids() ([]PID, error) {
 
 func (n Namespace) ip(args ...string) error { return ip(append([]string{"-n", n.Name}, args...)...) }
 
-// steer has the namespace's routing rules asked for every packet, those of its own addresses and of established
+// rule runs ip-rule(8) for the family of the host's network.
+func (h *Host) rule(args ...string) (string, error) {
+	family := "-4"
+	if h.Network.Family == IPv6 {
+		family = "-6"
+	}
+	out, err := output(exec.Command("ip", append([]string{"-n", h.Name, family, "rule"}, args...)...))
+	return string(out), err
+}
+
+// steer has the host's routing rules asked for every packet, those of its own addresses and of established
 // connections included. Rules of rulePref then decide what is lost.
-func (n Namespace) steer() error {
+func (h *Host) steer() error {
 	for _, args := range [][]string{
 		// The table of local addresses has the first place by default.
-		{"rule", "add", "pref", "100", "lookup", "local"},
-		{"rule", "del", "pref", "0"},
+		{"add", "pref", "100", "lookup", "local"},
+		{"del", "pref", "0"},
 	} {
-		if err := n.ip(args...); err != nil {
+		if _, err := h.rule(args...); err != nil {
 			return err
 		}
 	}
 	// Early demultiplexing hands packets of established connections to their sockets without asking the rules.
-	return n.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_early_demux", []byte("0"), 0) })
+	return h.Do(func() error { return os.WriteFile("/proc/sys/net/ipv4/ip_early_demux", []byte("0"), 0) })
 }
 
 // rulePref is the place of lose's rules, before the table of local addresses.
 const rulePref = "50"
 
 // lose makes the packets that fit the selector of ip-rule(8) vanish: nobody is told.
-func (n Namespace) lose(selector ...string) error {
-	args := append([]string{"rule", "add", "pref", rulePref}, selector...)
-	return n.ip(append(args, "blackhole")...)
+func (h *Host) lose(selector ...string) error {
+	_, err := h.rule(slices.Concat([]string{"add", "pref", rulePref}, selector, []string{"blackhole"})...)
+	return err
 }
 
 // loseNothing undoes every lose.
-func (n Namespace) loseNothing() error {
-	rules, err := output(exec.Command("ip", "-n", n.Name, "rule", "list", "pref", rulePref))
-	if err != nil {
-		return err
+func (h *Host) loseNothing() error {
+	rules, err := h.rule("list", "pref", rulePref)
+	for i := 0; err == nil && i < strings.Count(rules, "\n"); i++ {
+		_, err = h.rule("del", "pref", rulePref)
 	}
-	for range strings.Count(string(rules), "\n") {
-		if err := n.ip("rule", "del", "pref", rulePref); err != nil {
-			return err
-		}
-	}
-	return nil
+	return err
 }
 
 func ip(args ...string) error {

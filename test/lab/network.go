@@ -42,6 +42,14 @@ func (f Family) String() string {
 	return "ipv4"
 }
 
+// ParseFamily reads the form of String.
+func ParseFamily(name string) (Family, error) {
+	if name != IPv4.String() && name != IPv6.String() {
+		return IPv4, fmt.Errorf("address family %q: want ipv4 or ipv6", name)
+	}
+	return name == IPv6.String(), nil
+}
+
 // Subnet returns the subnet of the family's networks.
 func (f Family) Subnet() netip.Prefix {
 	if f == IPv6 {
