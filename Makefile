@@ -85,14 +85,14 @@ packages: cross build ## build deb and rpm packages for amd64 and arm64, into ou
 	./packaging/build $(OUT)/packages "$(VERSION)" amd64 arm64
 
 .PHONY: demo
-demo: ## three controllers and four machines that boot a real Debian; IMAGE=SOURCE boots one machine from your image
+demo: ## three controllers and four machines that boot a real Debian; NETWORK=ipv6 without IPv4; IMAGE=SOURCE with your image
 	@cat test/demo/$(if $(IMAGE),ownimage,plan).txt
 	@began=$$(date +%s); \
 	./test/prepare demo 2>&1 | uniq; \
 	printf '\n== Compiling samara, its agent for amd64, and the demo\n'; \
 	$(MAKE) --silent build-quick bin/demo; \
 	$(SUDO) bin/demo up --samara bin/quick/samara --out "$(OUT)" --began "$$began" \
-		--image "$(IMAGE)" --import-flags "$(IMPORT_FLAGS)"
+		--family "$(or $(NETWORK),ipv4)" --image "$(IMAGE)" --import-flags "$(IMPORT_FLAGS)"
 
 .PHONY: bin/demo
 bin/demo:

@@ -18,7 +18,8 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-const usage = `usage: demo up [--samara FILE] [--image SOURCE [--import-flags FLAGS]] [--began UNIXTIME] [OPTIONS]
+const usage = `usage: demo up [--samara FILE] [--image SOURCE [--import-flags FLAGS]] [--family ipv4|ipv6]
+               [--began UNIXTIME] [OPTIONS]
        demo down [OPTIONS]
 options: --out DIR, --network NAME`
 
@@ -53,6 +54,7 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	network := flags.String("network", "samara-demo", "")
 	source := flags.String("image", "", "")
 	importFlags := flags.String("import-flags", "", "")
+	family := flags.String("family", "ipv4", "")
 	began := flags.Int64("began", time.Now().Unix(), "")
 	if err := flags.Parse(args[1:]); err != nil || flags.NArg() > 0 {
 		return errUsage
@@ -64,6 +66,9 @@ func run(ctx context.Context, args []string, w io.Writer) error {
 	d := newDemo(w)
 	d.out, d.began = dir, time.Unix(*began, 0)
 	d.networkName, d.source, d.importFlags = *network, *source, strings.Fields(*importFlags)
+	if d.family, err = lab.ParseFamily(*family); err != nil {
+		return fmt.Errorf("NETWORK: %w", err)
+	}
 	if d.binary, err = filepath.Abs(*binary); err != nil {
 		return err
 	}

@@ -31,7 +31,7 @@ func (d *demo) bootOwnImage(ctx context.Context) error {
 	if err := d.importOwnImage(ctx); err != nil {
 		return err
 	}
-	g := guests()[0]
+	g := d.guests()[0]
 	g.Firmware, g.CPUs, g.Memory = lab.UEFIPXE, 2, spareMemory+int(d.image.Root.Size>>20)
 	if err := checkMemory(int64(g.Memory)<<20, "a machine that holds this image in RAM"); err != nil {
 		return err

@@ -95,7 +95,7 @@ func megabytes(n int64) string { return fmt.Sprintf("%.1f MB", float64(n)/1e6) }
 func (d *demo) printNextSteps() {
 	ssh := "ip netns exec " + d.networkName + " ssh …"
 	if s, err := lab.NewSSH(d.network, d.dir()); err == nil {
-		ssh = s.Line(guests()[0].ip)
+		ssh = s.Line(d.guests()[0].ip)
 	}
 	commands := []string{
 		"controller list", "node list", "node timeline n4", "rollout report", "rollout start debian:2 @all",
@@ -120,6 +120,7 @@ func (d *demo) writeFigures() {
 	b, err := json.MarshalIndent(map[string]any{
 		"accelerator":         d.accel.String(),
 		"first_login_seconds": d.firstLogin.Seconds(),
+		"network":             d.family.String(),
 		"nodes":               d.figures,
 	}, "", "  ")
 	if err == nil {

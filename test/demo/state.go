@@ -15,9 +15,10 @@ import (
 
 // A state is what a later command must know to look at a demo and to end it.
 type state struct {
-	Complete  bool      `json:"complete"` // all machines have booted
-	OwnImage  bool      `json:"own_image"`
-	Processes []process `json:"processes"`
+	Complete  bool       `json:"complete"` // all machines have booted
+	OwnImage  bool       `json:"own_image"`
+	Family    lab.Family `json:"ipv6"`
+	Processes []process  `json:"processes"`
 }
 
 // A process is one that the demo started and left running.

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -29,6 +30,7 @@ type demo struct {
 	networkName string    // of the demo's network namespace; those of the controllers have a host's name appended
 	source      string    // of the user's own image; "" for the demo with Debian
 	importFlags []string  // for the import of that image
+	family      lab.Family
 
 	state      state
 	accel      *lab.Accelerator
@@ -38,7 +40,8 @@ type demo struct {
 	controller *lab.Controller // the one that is asked
 	image      fleet.ImageVersion
 	figures    []lab.Figures
-	firstLogin time.Duration // since began; 0 until then
+	firstLogin time.Duration  // since began; 0 until then
+	recording  *lab.Recording // of an IPv6 network
 }
 
 func newDemo(w io.Writer) *demo { return &demo{w: &uniqWriter{w: w}} }
@@ -49,7 +52,8 @@ type guest struct {
 	ip netip.Addr
 }
 
-func guests() []guest {
+// guests returns the machines. Over IPv6 all have UEFI, which a BIOS cannot replace there.
+func (d *demo) guests() []guest {
 	all := []guest{
 		{Machine: lab.Machine{Name: "n1", Firmware: lab.BIOS}},
 		{Machine: lab.Machine{Name: "n2", Firmware: lab.UEFIPXE}},
@@ -59,7 +63,10 @@ func guests() []guest {
 	for i := range all {
 		last := byte(11 + i)
 		all[i].MAC = fleet.MAC{0x02, 0x77, 0, 0, 0, last}
-		all[i].ip = netip.AddrFrom4([4]byte{10, 77, 0, last})
+		all[i].ip, all[i].IPv6 = d.family.Address(int(last)), d.family == lab.IPv6
+		if all[i].IPv6 && all[i].Firmware == lab.BIOS {
+			all[i].Firmware = lab.UEFIPXE
+		}
 	}
 	return all
 }
@@ -71,7 +78,7 @@ func (d *demo) up(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if found && s.running() && d.source == "" && !s.OwnImage {
+	if found && s.running() && d.source == "" && !s.OwnImage && s.Family == d.family {
 		d.print("The demo is running already.")
 		if d.network, err = lab.OpenNetwork(d.networkName); err != nil {
 			return fmt.Errorf("%w; make demo-down ends what is left of the demo", err)
@@ -105,6 +112,7 @@ func (d *demo) perform(ctx context.Context) error {
 		return err
 	}
 	show := d.bootDebian
+	d.state.Family = d.family
 	if d.source != "" {
 		show, d.state.OwnImage = d.bootOwnImage, true
 	}
@@ -128,7 +136,7 @@ func (d *demo) bootDebian(ctx context.Context) error {
 		return err
 	}
 	defer d.writeFigures()
-	all := guests()
+	all := d.guests()
 	for _, stage := range []func(context.Context, guest) error{d.bootInPeace, d.bootThroughKill, d.bootInPeace, d.bootFromPeers} {
 		if err := stage(ctx, all[0]); err != nil {
 			return err
@@ -138,7 +146,28 @@ func (d *demo) bootDebian(ctx context.Context) error {
 	if err := d.rollOut(ctx); err != nil {
 		return err
 	}
+	if err := d.checkRecording(); err != nil {
+		return err
+	}
 	d.printTable()
+	return nil
+}
+
+// checkRecording ends the capture of an IPv6 network, and returns an error if Samara has used IPv4 there.
+func (d *demo) checkRecording() error {
+	if d.recording == nil {
+		return nil
+	}
+	d.step("The capture of the network, %s", d.recording.Path)
+	seen, err := d.recording.Stop()
+	if err != nil {
+		return err
+	}
+	d.print("%d frames of IPv6 without TCP, %d requests for an IPv4 address by iPXE, and %d other frames of IPv4 or ARP",
+		seen.IPv6, seen.LoaderIPv4, seen.OtherIPv4)
+	if seen.OtherIPv4 > 0 {
+		return fmt.Errorf("the network had IPv4; tshark -r %s -Y 'ip or arp' shows the frames", d.recording.Path)
+	}
 	return nil
 }
 
@@ -182,14 +211,19 @@ func (d *demo) prepare(ctx context.Context) (err error) {
 // form brings up the controllers.
 func (d *demo) form(ctx context.Context, count int) (err error) {
 	d.step("Controllers, each on a host of its own")
-	if d.network, err = lab.NewNetwork(d.networkName, true); err != nil {
+	if d.network, err = d.family.NewNetwork(d.networkName, true); err != nil {
 		return err
+	}
+	if d.family == lab.IPv6 && d.source == "" {
+		if d.recording, err = d.network.Record(filepath.Join(d.dir(), "network.pcap")); err != nil {
+			return err
+		}
 	}
 	if d.cluster, err = d.network.AddCluster(count, d.binary, d.dir()); err != nil {
 		return err
 	}
 	d.print("network namespace %s: bridge %s, controllers from %s on, machines in %s",
-		d.networkName, lab.Bridge, lab.ControllerAddress, lab.Subnet)
+		d.networkName, lab.Bridge, d.family.Address(1), d.family.Subnet())
 	if d.ssh, err = lab.NewSSH(d.network, d.dir()); err != nil {
 		return err
 	}
@@ -238,7 +272,8 @@ func (d *demo) bootInPeace(ctx context.Context, g guest) error { return d.boot(c
 // switchOn adds a node and switches its machine on.
 func (d *demo) switchOn(ctx context.Context, g guest, image string) (*lab.VM, error) {
 	d.step("%s, %s", g.Name, g.Firmware)
-	d.print("$ samara node add %s --mac %s --ip %s --image %s --kernel-arg console=ttyS0", g.Name, g.MAC, g.ip, image)
+	d.print("$ samara node add %s --mac %s %s %s --image %s --kernel-arg console=ttyS0",
+		g.Name, g.MAC, fleet.Network{Subnet: d.family.Subnet()}.AddressFlag(), g.ip, image)
 	if err := d.controller.AddNode(ctx, g.Machine, g.ip, image); err != nil {
 		return nil, err
 	}
@@ -388,7 +423,7 @@ func (d *demo) rollOut(ctx context.Context) error {
 			return fmt.Errorf("samara %s: %w", strings.Join(args[:2], " "), err)
 		}
 	}
-	for _, g := range guests() {
+	for _, g := range d.guests() {
 		if g.Name != "n1" && g.Name != "n4" {
 			continue
 		}
