@@ -327,3 +327,19 @@ func FuzzResolve(f *testing.F) {
 		}
 	})
 }
+
+func TestUnknownAddressesOfIPv6CountAsOneClient(t *testing.T) {
+	node := netip.MustParseAddr("fd00:1::11")
+	s := New(nil, func(a netip.Addr) bool { return a == node }, nil)
+	granted, from := 0, netip.MustParseAddr("fd00:1::1:0")
+	for range 3 * maxPerClient {
+		from = from.Next()
+		if p := s.admit(from, func(error) {}); p != nil {
+			s.acknowledged(p)
+			granted++
+		}
+	}
+	if ok := s.admit(node, func(error) {}) != nil; granted != maxPerClient || !ok {
+		t.Errorf("unknown addresses got %d slots, want %d; a node got one: %t", granted, maxPerClient, ok)
+	}
+}

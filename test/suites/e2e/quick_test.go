@@ -13,6 +13,7 @@ import (
 
 // TestNodesBootFromControllersAndPeers is the product's main job in three boots of the small image.
 func TestNodesBootFromControllersAndPeers(t *testing.T) {
+	t.Parallel()
 	s := newScene(t, "main", 3)
 	s.sources[small] = s.withSSH(t)
 	s.importImage(t, small)

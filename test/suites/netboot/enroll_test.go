@@ -27,6 +27,12 @@ type cluster struct {
 
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
+	return newClusterOn(t, netlab.IPv4)
+}
+
+// newClusterOn is newCluster on a network of either family.
+func newClusterOn(t *testing.T, family netlab.Family) *cluster {
+	t.Helper()
 	if err := netlab.Need(); err != nil {
 		t.Fatalf("%v (test/prepare test does it)", err)
 	}
@@ -36,7 +42,7 @@ func newCluster(t *testing.T) *cluster {
 		t.Fatal(err)
 	}
 	dir := t.TempDir() // first, so that it is removed after the controllers that write to it have ended
-	network, err := netlab.NewNetwork(netlab.TestNetworkName(prefix), false)
+	network, err := family.NewNetwork(netlab.TestNetworkName(prefix), false)
 	if err != nil {
 		t.Fatal(err)
 	}
