@@ -15,6 +15,7 @@ import (
 	"github.com/samara-hpc/samara/internal/api/dashboard"
 	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/controller"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 func newDashboard(a *app) *cobra.Command {
@@ -83,8 +84,8 @@ func describeLink(link api.Link, u *url.URL, tunneled bool) string {
 		return text
 	}
 	if !tunneled && u.Port() != "" {
-		text += fmt.Sprintf("From another network: ssh -L %d:%s %s, and add --at localhost:%[1]d here.\n",
-			dashboard.DefaultPort, u.Host, link.Controller)
+		text += fmt.Sprintf("From another network: ssh -L %s %s, and add --at localhost:%d here.\n",
+			phrase.ShellWord(fmt.Sprint(dashboard.DefaultPort, ":", u.Host)), link.Controller, dashboard.DefaultPort)
 	}
 	return text + "The browser will warn of the certificate. Accept it if its SHA-256 fingerprint is\n" +
 		link.Fingerprint + "\n\n"
@@ -106,7 +107,8 @@ func addDashboardFlags(cmd *cobra.Command, listen *string, c *controller.Dashboa
 func parseDashboardFlags(listen string, c *controller.DashboardConfig) (err error) {
 	if c.Off = listen == "off"; !c.Off && listen != "" {
 		if c.Listen, err = netip.ParseAddrPort(listen); err != nil || c.Listen.Port() == 0 {
-			return usagef("--dashboard %q: want an address of this machine and a port, such as 0.0.0.0:7604, or off", listen)
+			return usagef("--dashboard %q: want an address of this machine and a port, such as 0.0.0.0:7604 or "+
+				"[::]:7604, or off", listen)
 		}
 	}
 	if c.URL != "" {

@@ -26,8 +26,12 @@ firewall, SELinux, the clock, programs, boot loaders, free space and the
 neighbour table. Run it as root, before or after "samara init", or while the
 controller runs. It changes nothing, and names a fix for each finding.
 
-With --dhcp, it also looks for other DHCP servers. It sends one DISCOVER on each
-boot interface, which controllers ignore, and never requests an address.
+On an IPv6 network without no_router, it sends one router solicitation, and
+checks that a router advertises the managed flag.
+
+With --dhcp, it also looks for other DHCP servers for IPv4. It sends one
+DISCOVER on each boot interface, which controllers ignore, and never requests an
+address.
 
 Exit status: 1 if there is a problem that keeps nodes from booting, otherwise 3
 if something could not be checked, otherwise 0. Warnings do not change it.`,

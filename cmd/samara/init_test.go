@@ -281,3 +281,56 @@ func TestPromptCanBeInterrupted(t *testing.T) {
 		t.Errorf("status %d, said %q", status, said)
 	}
 }
+
+func TestInitWithIPv6(t *testing.T) {
+	six, both := []string{"fd77::1/64"}, []string{"192.0.2.1/24", "fd77::1/64"}
+	for name, c := range map[string]struct {
+		local, args      []string
+		seesRouter       bool
+		answers          string
+		noRouter, isTold bool
+	}{
+		"no router":             {local: six, answers: "\n\n\n\nno\n\n", noRouter: true},
+		"a router":              {local: six, seesRouter: true, answers: "\n\n\n\n\n\n"},
+		"a router that is mute": {local: six, answers: "\n\n\nyes\n\n\n", isTold: true},
+		"both families":         {local: both, seesRouter: true, answers: "\n\nfd77::1\n\n\n\n\n"},
+		"the subnet chooses": {
+			local: both, args: []string{"--subnet", "fd77::/64", "--no-router"}, answers: "\n\n\n", noRouter: true,
+		},
+	} {
+		var got controller.InitOptions
+		e := newMachine(true, c.local...)
+		e.checkDNS = func(netip.Addr) error { return nil }
+		e.seesRouter = func(netip.Addr) bool { return c.seesRouter }
+		e.init = func(_ context.Context, o controller.InitOptions) error { got = o; return nil }
+		o := runIn(t, e, c.answers, append([]string{"init"}, c.args...)...)
+		if o.status != 0 {
+			t.Fatalf("%s: %+v", name, o)
+		}
+		n := got.Networks[0]
+		if got.Address.String() != "fd77::1" || n.Subnet.String() != "fd77::/64" || n.NoRouter != c.noRouter ||
+			strings.Contains(o.stderr, "sees no IPv6 router") != c.isTold {
+			t.Errorf("%s: got %s and %+v after\n%s", name, got.Address, n, o.stderr)
+		}
+	}
+}
+
+func TestJoinChoosesAnAddressOfTheControllersFamily(t *testing.T) {
+	for at, want := range map[string]string{
+		"fd00::1":        "[fd00::1]:7600 fd77::2",
+		"[fd00::1]":      "[fd00::1]:7600 fd77::2",
+		"[fd00::1]:7700": "[fd00::1]:7700 fd77::2",
+		"10.9.0.1":       "10.9.0.1:7600 10.1.0.2",
+		"head1":          "head1:7600 10.1.0.2",
+	} {
+		var got string
+		e := newMachine(false, "10.1.0.2/24", "fd77::2/64")
+		e.join = func(_ context.Context, o controller.JoinOptions) (controller.Joined, error) {
+			got = fmt.Sprint(o.Address, " ", o.OwnAddress)
+			return controller.Joined{}, nil
+		}
+		if o := runIn(t, e, "", "controller", "join", at, "--token", "t"); got != want {
+			t.Errorf("%s: got %q and %+v, want %q", at, got, o, want)
+		}
+	}
+}

@@ -70,6 +70,13 @@ func (o *listFlags) columns(def columns) (columns, error) {
 	case o.net:
 		return columns{[]string{"INTERFACE", "DEVICE", "TYPE", "MAC", "IP", "NETMASK", "GATEWAY"}, func(n *listItem) [][]string {
 			return mapSlice(n.settings.Interfaces, func(i fleet.Interface) []string {
+				if !i.IP.IsValid() && i.IP6.IsValid() {
+					length := "" // that of its network
+					if i.Prefix6 > 0 {
+						length = fmt.Sprint("/", i.Prefix6)
+					}
+					return []string{i.Name, i.Device, i.Type, i.MAC.String(), i.IP6.String(), length, addressText(i.Gateway6)}
+				}
 				return []string{i.Name, i.Device, i.Type, i.MAC.String(), addressText(i.IP), i.Netmask.String(), addressText(i.Gateway)}
 			})
 		}}, nil

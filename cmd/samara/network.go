@@ -23,15 +23,20 @@ func newNetworkAdd(a *app) *cobra.Command {
 		Long: `Add a network. Every IPv4 address of a node's interface must be in a network of
 the cluster. Controllers answer DHCP on it, so that nodes can boot there. For a
 network that nodes only have addresses on, such as InfiniBand or a storage
-network, use --dhcp off.`,
+network, use --dhcp off.
+
+A network is IPv4 or IPv6, as --subnet is. On an IPv6 network, nodes have their
+address in --ip6, and need UEFI. Its router must advertise the managed flag; if
+it has none, use --no-router.`,
 		Example: `  samara network add boot --subnet 10.1.0.0/16 --gateway 10.1.0.254 --dns 192.0.2.53
   samara network add lab --subnet 192.168.7.0/24 --dhcp proxy
+  samara network add six --subnet fd00:1::/64 --no-router
   samara network add ib --subnet 10.3.0.0/16 --dhcp off`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !cmd.Flags().Changed("subnet") {
-				return usagef("network add: --subnet is missing; want a prefix such as 10.1.0.0/16")
+				return usagef("network add: --subnet is missing; want a prefix such as 10.1.0.0/16 or fd00:1::/64")
 			}
 			return a.patch(cmd, api.Patch{Kind: fleet.ObjectNetwork, Select: args[0], Create: true}, networkChanges(cmd), o)
 		},
@@ -152,7 +157,11 @@ func networkColumns() []string {
 
 func networkCells(n fleet.Network) []string {
 	dns := strings.Join(mapSlice(n.DNS, addressText), ",")
-	return orDashes(n.Name, n.Subnet.String(), addressText(n.Gateway), dns, n.Domain, string(n.DHCP),
+	gateway := addressText(n.Gateway)
+	if n.NoRouter {
+		gateway = "no-router"
+	}
+	return orDashes(n.Name, n.Subnet.String(), gateway, dns, n.Domain, string(n.DHCP),
 		n.Discovery.String(), addressText(n.MigrateFrom), n.BMCPool.String())
 }
 

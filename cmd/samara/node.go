@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -151,7 +152,7 @@ func nodeTable(n api.NodeView, now time.Time) table {
 		t.add("overlay files", text)
 	}
 	for _, i := range n.Interfaces {
-		t.add("interface", strings.Join(orDashes(i.Name, i.MAC.String(), addressText(i.IP)), "  "))
+		t.add("interface", strings.Join(orDashes(i.Name, i.MAC.String(), addressText(cmp.Or(i.IP, i.IP6))), "  "))
 	}
 	t.add("kernel args", orDash(strings.Join(n.KernelArgs, " ")))
 	t.add("rack", orDash(n.Rack))

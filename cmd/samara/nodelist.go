@@ -141,7 +141,9 @@ func longColumns(now time.Time) columns {
 		if len(interfaces) == 0 {
 			interfaces = []fleet.Interface{{}}
 		}
-		rows := mapSlice(interfaces, func(i fleet.Interface) []string { return []string{i.MAC.String(), addressText(i.IP)} })
+		rows := mapSlice(interfaces, func(i fleet.Interface) []string {
+			return []string{i.MAC.String(), addressText(cmp.Or(i.IP, i.IP6))}
+		})
 		rows[0] = append(rows[0], n.image(), ago(n.view.(*api.NodeView).Since, now), n.state)
 		return rows
 	}}

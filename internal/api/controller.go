@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 var (
@@ -172,6 +174,39 @@ const (
 	joinBurst      = 4
 	maxJoiners     = 1024 // addresses that are remembered
 )
+
+// IsUnknownIPv6 reports whether a is an IPv6 address that no node or controller has. Its sender may have any number of
+// others, so limits count all such addresses together.
+func IsUnknownIPv6(state fleet.State, a netip.Addr) bool {
+	if !a.Is6() {
+		return false
+	}
+	cluster, _ := state.Cluster()
+	_, isNode := state.NodeByIP(a)
+	return !isNode && !slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool { return c.Address == a })
+}
+
+// HandleJoins is Handle for JoinController, with a limit on the rate of requests. Unknown IPv6 addresses share one
+// limit, except for senders with a valid token: they are unknown too, and others must not keep them out.
+func HandleJoins(s *Server, join func(context.Context, *Request, JoinRequest) (JoinAnswer, error)) {
+	Handle(s, JoinController, func(ctx context.Context, r *Request, q JoinRequest) (JoinAnswer, error) {
+		sender, who := r.Remote().Addr(), r.Remote().Addr().String()
+		if IsUnknownIPv6(r.State, sender) && !isValidToken(r.State, q.Token, s.Now()) {
+			sender, who = netip.IPv6Unspecified(), "unknown IPv6 addresses"
+		}
+		if !s.joins.allow(sender, s.Now()) {
+			return JoinAnswer{}, fmt.Errorf("%w: too many joins from %s; wait a few seconds", fleet.ErrUnavailable, who)
+		}
+		return join(ctx, r, q)
+	})
+}
+
+// isValidToken reports whether the cluster has issued a join token that has not expired.
+func isValidToken(state fleet.State, text string, now time.Time) bool {
+	token, err := identity.ParseJoinToken(text)
+	stored, ok := state.JoinToken(token.ID)
+	return err == nil && ok && stored.Hash == token.SecretHash() && now.Before(stored.Expires)
+}
 
 // A joinLimiter limits the rate of join requests by address. The zero value is ready.
 type joinLimiter struct {

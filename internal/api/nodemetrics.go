@@ -153,7 +153,7 @@ func exporterAddress(state fleet.State, query url.Values) (func(fleet.Node) neti
 	case !query.Has(networkParam):
 		return func(n fleet.Node) netip.Addr {
 			i, _ := state.Primary(n.Settings)
-			return cmp.Or(i.IP, i.IP6)
+			return cmp.Or(state.AddressOf(i), i.IP6)
 		}, nil
 	}
 	network, ok := state.Network(query.Get(networkParam))
@@ -164,8 +164,8 @@ func exporterAddress(state fleet.State, query url.Values) (func(fleet.Node) neti
 	return func(n fleet.Node) netip.Addr {
 		primary, _ := state.Primary(n.Settings)
 		for _, i := range append([]fleet.Interface{primary}, n.Interfaces...) {
-			if network.Subnet.Contains(i.IP) {
-				return i.IP
+			if network.Has(i) {
+				return network.AddressOf(i)
 			}
 		}
 		return netip.Addr{}

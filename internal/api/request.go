@@ -122,9 +122,6 @@ func (s *Server) prepare(r *Request, on route) (err error) {
 	case r.DryRun && !on.dry:
 		return fmt.Errorf("%w request: %s %s takes no %s", fleet.ErrInvalid, r.Method, on.pattern, dryRunParam)
 	}
-	if on.pattern == JoinController.pattern && !s.joins.allow(r.Remote().Addr(), s.Now()) {
-		return fmt.Errorf("%w: too many joins from %s; wait a few seconds", fleet.ErrUnavailable, r.Remote().Addr())
-	}
 	if r.Method != http.MethodGet {
 		r.ID = r.Header.Get(client.RequestIDHeader)
 		if r.ID == "" {

@@ -174,7 +174,7 @@ func (m *memory) register(s *Server) {
 		}
 		return JoinToken{Token: "samara-join.x", Expires: time.Unix(1e9, 0).UTC()}, nil
 	})
-	Handle(s, JoinController, func(_ context.Context, r *Request, body JoinRequest) (JoinAnswer, error) {
+	HandleJoins(s, func(_ context.Context, r *Request, body JoinRequest) (JoinAnswer, error) {
 		switch body.Token {
 		case "good":
 			m.tell("join", body.ID+" "+r.Remote().Addr().String())

@@ -191,7 +191,9 @@ func (s *Server) serve(ctx context.Context, l net.Listener, h http.Handler) erro
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    maxHeaderBytes,
-		ConnContext:       withCallerCredentials,
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return withCallerCredentials(context.WithValue(ctx, connKey{}, c), c)
+		},
 		ConnState: func(_ net.Conn, now http.ConnState) {
 			switch now {
 			case http.StateNew:

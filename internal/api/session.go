@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"fmt"
 	"net"
 	"net/http"
@@ -178,8 +179,22 @@ func (s *Server) sessionCaller(r *http.Request, state fleet.State) (caller, erro
 		return caller{}, err
 	}
 	c := caller{level: userRoles()[one.Role], Author: one.Author, user: one.User != "", session: &one}
-	return c, one.Check(state)
+	if err := one.Check(state); err != nil {
+		return c, err
+	}
+	if conn, ok := r.Context().Value(connKey{}).(*tls.Conn); ok {
+		if limited, ok := conn.NetConn().(LimitedConn); ok {
+			limited.MarkAuthenticated()
+		}
+	}
+	return c, nil
 }
+
+// A LimitedConn is a connection, below TLS, that counts against a limit until a request on it has shown a session.
+type LimitedConn interface{ MarkAuthenticated() }
+
+// connKey is the key of a request's net.Conn in its context.
+type connKey struct{}
 
 // Link returns a link that logs a browser in to the dashboard of the controller that answers.
 func (c *Client) Link(ctx context.Context, r LinkRequest) (Link, error) {

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/api/dashboard"
 	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/monitor/events"
@@ -59,7 +60,9 @@ func (s *services) openDashboard(fleet.Cluster) error {
 		return nil
 	}
 	s.dashboardURL = url
-	l = tls.NewListener(anonymousListener{l, newAnonymousConns("dashboard", s.Logger)}, &tls.Config{
+	isUnknown := func(a netip.Addr) bool { return api.IsUnknownIPv6(s.state(), a) }
+	conns := newAnonymousConns("dashboard", maxAnonymousConns, isUnknown, s.Logger)
+	l = tls.NewListener(anonymousListener{l, conns}, &tls.Config{
 		MinVersion:     tls.VersionTLS13,
 		NextProtos:     []string{"h2", protoHTTP}, // over HTTP/1.1, browsers open no more than six streams to a host
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return certificate() },

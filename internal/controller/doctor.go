@@ -223,7 +223,7 @@ func describeCluster(
 	d.Created, _ = identity.CreatedAt(c.CA) // the status reports an authority that cannot be read
 	for _, n := range nodes {
 		for _, i := range n.Interfaces {
-			d.NodeAddresses = append(d.NodeAddresses, i.IP)
+			d.NodeAddresses = append(d.NodeAddresses, i.IP, i.IP6)
 		}
 	}
 	for _, image := range images {

@@ -79,20 +79,17 @@ func (h *health) Facts() (problem.Self, []problem.Controller) {
 	views, all := h.members.inspect()
 	state := h.store.State()
 	self := problem.Self{
-		ID:             h.self.ID,
-		Leader:         h.leader(views),
-		BlobDir:        h.blobStore.Dir(),
-		NoImports:      h.blobStore.CheckSpace(),
-		Images:         h.blobs.Faults(),
-		DNSPorts:       h.dns.Failures(),
-		NeighbourLimit: neighbourLimit(),
-		Servers:        h.servers(),
+		ID:         h.self.ID,
+		Leader:     h.leader(views),
+		BlobDir:    h.blobStore.Dir(),
+		NoImports:  h.blobStore.CheckSpace(),
+		Images:     h.blobs.Faults(),
+		DNSPorts:   h.dns.Failures(),
+		Neighbours: neighbourTables(state),
+		Servers:    h.servers(),
 	}
 	if cluster, ok := state.Cluster(); ok {
 		_, self.Authority = h.keys.authority(cluster)
-	}
-	if self.NeighbourLimit > 0 {
-		self.Neighbours = countNeighbours(state, ownNetworks())
 	}
 	self.Unreachable = h.addresses.Unreachable(h.peers.live())
 	self.Addresses, self.Ports = h.addresses.Own()
@@ -145,26 +142,27 @@ func countAlive(members []mesh.Member) int {
 	return n
 }
 
-// arpLimit is the largest number of IPv4 neighbours that the kernel keeps for all interfaces together, by default 1,024 (arp(7)). Only the
-// main network namespace has this file.
-const arpLimit = "/proc/sys/net/ipv4/neigh/default/gc_thresh3"
-
-// neighbourLimit returns the number in arpLimit, or 0 if there is none.
-func neighbourLimit() int {
-	text, _ := os.ReadFile(arpLimit)
-	limit, _ := strconv.Atoi(strings.TrimSpace(string(text)))
-	return limit
+// neighbourTables returns the kernel's tables whose limits can be read. Only the main network namespace has those.
+func neighbourTables(state fleet.State) (tables []problem.NeighbourTable) {
+	for _, t := range []problem.NeighbourTable{{IPv6: false}, {IPv6: true}} {
+		text, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(t.Sysctl(3), ".", "/"))
+		if t.Limit, _ = strconv.Atoi(strings.TrimSpace(string(text))); t.Limit > 0 {
+			t.Addresses = countNeighbours(state, ownNetworks(t.IPv6))
+			tables = append(tables, t)
+		}
+	}
+	return tables
 }
 
-// ownNetworks returns the networks that this machine's interfaces are in.
-func ownNetworks() []netip.Prefix {
+// ownNetworks returns the networks of one family that this machine's interfaces are in.
+func ownNetworks(ipv6 bool) []netip.Prefix {
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil
 	}
 	var own []netip.Prefix
 	for _, a := range addrs {
-		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Is4() && !p.Addr().IsLoopback() {
+		if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr().Is6() == ipv6 && !p.Addr().IsLoopback() {
 			own = append(own, p.Masked())
 		}
 	}
@@ -176,7 +174,8 @@ func countNeighbours(state fleet.State, own []netip.Prefix) int {
 	n := 0
 	for node := range state.Nodes() {
 		for _, i := range node.Interfaces {
-			if i.IP.IsValid() && slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Contains(i.IP) }) {
+			isIn := func(p netip.Prefix) bool { return p.Contains(i.IP) || p.Contains(state.AddressOf(i)) }
+			if slices.ContainsFunc(own, isIn) {
 				n++
 			}
 		}

@@ -7,10 +7,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/samara-hpc/samara/fleet"
 )
 
 // Limits for handshakes in progress. When thousands of nodes connect at once, the others wait.
@@ -33,6 +36,7 @@ type portMux struct {
 	isReserved      func(client netip.AddrPort) bool // reports whether places are reserved for a client; users of nodes cannot use such an address
 	slots, reserved chan struct{}                    // one entry for each handshake
 	anonymous       *anonymousConns
+	enrolling       *anonymousConns // IPv6 nodes in the reserved places, of which none may take all
 
 	mu     sync.Mutex
 	routes map[string]*muxListener
@@ -40,10 +44,14 @@ type portMux struct {
 }
 
 // newPortMux serves the protocols of config.NextProtos on l, which accepts plain TCP.
-func newPortMux(l net.Listener, config *tls.Config, isReserved func(netip.AddrPort) bool, logger *slog.Logger) *portMux {
+func newPortMux(
+	l net.Listener, config *tls.Config, isReserved func(netip.AddrPort) bool, isUnknown func(netip.Addr) bool,
+	logger *slog.Logger,
+) *portMux {
 	m := &portMux{l: l, config: config, logger: logger, routes: map[string]*muxListener{}, isReserved: isReserved,
 		slots: make(chan struct{}, maxHandshakes), reserved: make(chan struct{}, maxReservedHandshakes),
-		anonymous: newAnonymousConns("control port", logger)}
+		anonymous: newAnonymousConns("control port", maxAnonymousConns, isUnknown, logger),
+		enrolling: newAnonymousConns("control port", math.MaxInt, isUnknown, logger)}
 	for _, p := range config.NextProtos {
 		m.routes[p] = newMuxListener(l.Addr())
 	}
@@ -106,15 +114,17 @@ func (m *portMux) accept(ctx context.Context, l net.Listener) error {
 			return fmt.Errorf("accept on %s: %w", l.Addr(), err)
 		}
 		client, _ := netip.ParseAddrPort(conn.RemoteAddr().String())
-		slots, leave := m.reserved, func() {}
-		if !m.isReserved(client) {
-			var ok bool
-			if conn, leave, ok = m.anonymous.admit(conn, client.Addr()); !ok {
-				continue
-			}
+		slots, leave, ok := m.reserved, func() {}, true
+		switch {
+		case !m.isReserved(client) || m.anonymous.isUnknown(client.Addr()):
 			slots = m.slots
+			conn, leave, ok = m.anonymous.admit(conn, client.Addr())
+		case client.Addr().Is6() && client.Port() < fleet.FirstUserPort:
+			conn, leave, ok = m.enrolling.admit(conn, client.Addr())
 		}
-		handshakes.Go(func() { m.handshake(ctx, conn, slots, leave) })
+		if ok {
+			handshakes.Go(func() { m.handshake(ctx, conn, slots, leave) })
+		}
 	}
 }
 

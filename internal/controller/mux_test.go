@@ -60,7 +60,8 @@ func testPort(t *testing.T) (*portMux, string, *tls.Config) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := newPortMux(l, server, func(a netip.AddrPort) bool { return a.Addr() == reservedAddress }, slog.New(slog.DiscardHandler))
+	m := newPortMux(l, server, func(a netip.AddrPort) bool { return a.Addr() == reservedAddress },
+		netip.Addr.Is6, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- m.run(ctx) }()

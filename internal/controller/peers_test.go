@@ -117,7 +117,7 @@ func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 		heartbeat: func() api.Heartbeat { return api.Heartbeat{ID: "head1", Version: "9", Time: time.Now().Add(ahead)} },
 	}).register(server)
 	config := identity.ServerConfig(func() []byte { return cluster.CA }, certificate("head1"), []string{protoHTTP})
-	mux := newPortMux(l, config, func(netip.AddrPort) bool { return true }, slog.New(slog.DiscardHandler))
+	mux := newPortMux(l, config, func(netip.AddrPort) bool { return true }, netip.Addr.Is6, slog.New(slog.DiscardHandler))
 	serving, stop := context.WithCancel(t.Context())
 	var served sync.WaitGroup
 	served.Go(func() { _ = mux.run(serving) })

@@ -100,6 +100,10 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 		return RestorePlan{}, err
 	}
 	plan := b.plan(o)
+	if state.Format() > b.state.Format() {
+		plan.Steps = append(plan.Steps, fmt.Sprintf("raise the cluster's format from %d to %d for the address %s: "+
+			"earlier releases cannot join afterwards", b.state.Format(), state.Format(), o.Address))
+	}
 	d := dir(o.Dir)
 	if d.initialised() {
 		return plan, d.errExists()
@@ -278,10 +282,22 @@ func (b backupContents) withSingleController(o RestoreOptions, own keyPair) (fle
 			return fleet.State{}, err
 		}
 	}
-	state, err := b.state.Apply(fleet.Entry{
-		Command: &fleet.ReplaceControllers{Controllers: []fleet.Controller{{ID: o.ID, Address: o.Address, Ports: o.Ports, Key: own.digest}}},
-		At:      time.Now().UTC(), Author: "samara restore", Message: "restored from the backup of " + b.head.Made.Format(time.RFC3339),
-	}, b.state.Revision()+1)
+	replace := fleet.Entry{
+		Command: &fleet.ReplaceControllers{
+			Controllers: []fleet.Controller{{ID: o.ID, Address: o.Address, Ports: o.Ports, Key: own.digest}},
+		},
+		At: time.Now().UTC(), Author: "samara restore",
+		Message: "restored from the backup of " + b.head.Made.Format(time.RFC3339),
+	}
+	state, raise := b.state, replace
+	var err error
+	if format, _ := replace.Format(); format > state.Format() { // as for the first IPv6 address
+		raise.Command = &fleet.SetFormat{Format: format}
+		state, err = state.Apply(raise, state.Revision()+1)
+	}
+	if err == nil {
+		state, err = state.Apply(replace, state.Revision()+1)
+	}
 	if err != nil {
 		return fleet.State{}, fmt.Errorf("make controller %s the only one: %w", o.ID, err)
 	}
@@ -331,6 +347,12 @@ func (b backupContents) plan(o RestoreOptions) RestorePlan {
 	}
 	if len(p.MissingBlobs) > 0 {
 		p.Steps = append(p.Steps, "leave out what the backup does not hold: "+strings.Join(p.MissingBlobs, ", ")+" must be imported again before a node can boot from it")
+	}
+	for n := range b.state.Networks() {
+		if n.DHCP != fleet.DHCPOff && n.IsIPv6() != o.Address.Is6() {
+			p.Steps = append(p.Steps, fmt.Sprintf("serve network %s only if this machine also has an address in %s, "+
+				"which is of the other address family", n.Name, n.Subnet))
+		}
 	}
 	p.Stale = staleSettings(b.state, o.ID, o.Address)
 	taken := takenSettings(b.state, o.ID, o.Address)

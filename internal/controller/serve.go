@@ -147,6 +147,9 @@ func openCore(d dir, me self, c Config) (*core, error) {
 	server := identity.ServerConfig(k.cas, d.certificate, []string{protoHTTP, raftstore.ALPN})
 	k.mux = newPortMux(l, server, func(client netip.AddrPort) bool {
 		return client.Port() < fleet.FirstUserPort || isController(replica.Load(), client.Addr())
+	}, func(a netip.Addr) bool {
+		store := replica.Load()
+		return store != nil && api.IsUnknownIPv6(store.State(), a)
 	}, c.Logger)
 	k.verify = verifyPeer(&replica)
 	k.peer = &raftPeer{api.NewPeerClient(me.Address, k.pins, d.certificate, k.verify)}

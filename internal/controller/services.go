@@ -411,7 +411,7 @@ func (s *services) openCluster(fleet.Cluster) error {
 	s.handle(others.register)
 	s.handle(func(server *api.Server) {
 		api.Handle(server, api.AddToken, s.members.addToken)
-		api.Handle(server, api.JoinController, s.members.join)
+		api.HandleJoins(server, s.members.join)
 		api.Handle(server, api.TransferLeadership, s.members.transfer)
 		api.HandleStream(server, api.GetBackup, backups.send)
 	})

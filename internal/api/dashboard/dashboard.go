@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"io/fs"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"path"
+	"regexp"
 	"strings"
 )
 
@@ -22,6 +24,10 @@ var files embed.FS
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; " +
 	"form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
+// ipv6Host matches an IPv6 address in a URL. A policy cannot name one (host-part in Content Security Policy Level 3,
+// section 2.3.1), so it allows that port of any host.
+var ipv6Host = regexp.MustCompile(`\[.*\]`)
+
 // Handler serves the page, and passes requests below /v1 to api unless another site has sent them. others returns the
 // URLs of the other controllers' dashboards, which the page may probe when this one is gone.
 func Handler(api http.Handler, others func() []string) http.Handler {
@@ -34,7 +40,10 @@ func Handler(api http.Handler, others func() []string) http.Handler {
 	// A session is a bearer token, which no other site can make a browser send. This is the second barrier.
 	mux.Handle("/v1/", http.NewCrossOriginProtection().Handler(api))
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, r *http.Request) {
-		connect := strings.Join(append([]string{"; connect-src 'self'"}, others()...), " ")
+		connect := "; connect-src 'self'"
+		for _, other := range others() {
+			connect += " " + ipv6Host.ReplaceAllLiteralString(other, "*")
+		}
 		w.Header().Set("Content-Security-Policy", policy+connect)
 		w.Header().Set("Link", strings.Join(modules, ", "))
 		http.ServeFileFS(w, r, files, "page/index.html")
@@ -56,6 +65,9 @@ func Handler(api http.Handler, others func() []string) http.Handler {
 // ParseURL returns the address of a dashboard as https://HOST[:PORT]. The scheme may be left out.
 func ParseURL(text string) (string, error) {
 	host := strings.TrimSuffix(strings.TrimPrefix(text, "https://"), "/")
+	if a, err := netip.ParseAddr(host); err == nil && a.Is6() {
+		host = "[" + host + "]"
+	}
 	u, err := url.Parse("https://" + host)
 	if err != nil || u.Host != host || u.Hostname() == "" || strings.ContainsAny(host, ";,'*") {
 		return "", fmt.Errorf("%q: want https://HOST or https://HOST:PORT, without a path", text)

@@ -17,13 +17,14 @@ import (
 
 func TestHandler(t *testing.T) {
 	api := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusAccepted) })
-	h := Handler(api, func() []string { return []string{"https://head2:7604"} })
+	h := Handler(api, func() []string { return []string{"https://head2:7604", "https://[fd77::3]:7604"} })
 	for name, c := range map[string]struct {
 		method, path, site string
 		status             int
 		policy             string
 	}{
 		"the page":              {"GET", "/", "none", http.StatusOK, "connect-src 'self' https://head2:7604"},
+		"an IPv6 address":       {"GET", "/", "none", http.StatusOK, "https://head2:7604 https://*:7604"},
 		"a module":              {"GET", "/main.js", "same-origin", http.StatusOK, "default-src 'none'"},
 		"types are not served":  {"GET", "/api-types.d.ts", "none", http.StatusNotFound, "default-src 'none'"},
 		"a change by the page":  {"POST", "/v1/power", "same-origin", http.StatusAccepted, "frame-ancestors 'none'"},
@@ -45,6 +46,7 @@ func TestParseURL(t *testing.T) {
 		"localhost:7604":             "https://localhost:7604",
 		"https://head1.example.org/": "https://head1.example.org",
 		"[::1]:8443":                 "https://[::1]:8443",
+		"fd77::1":                    "https://[fd77::1]",
 		"http://head1":               "",
 		"https://head1/samara":       "",
 		"mia@head1":                  "",

@@ -25,6 +25,14 @@ func checkDHCP(ctx context.Context, h Head, links []link) (findings []Finding) {
 	}
 	offers := map[string][]dhcp.Offer{} // by interface; several networks may share one
 	for _, l := range links {
+		if l.isIPv6() {
+			findings = append(findings, Finding{
+				Result: Unchecked,
+				What:   fmt.Sprintf("other DHCPv6 servers for %s are not looked for", l.network.Subnet),
+				Fix:    "ask who runs that network; beside such a server, the network needs --dhcp proxy",
+			})
+			continue
+		}
 		if l.routed {
 			findings = append(findings, Finding{
 				Result: Unchecked,

@@ -93,7 +93,8 @@ func (r Report) Count(result Result) (n int) {
 	return n
 }
 
-// Check runs all checks. It takes a few seconds if a firewall drops packets, or with h.ProbeDHCP.
+// Check runs all checks. It takes a few seconds if a firewall drops packets, if an IPv6 router does not answer, or
+// with h.ProbeDHCP.
 func Check(ctx context.Context, h Head) Report {
 	var r Report
 	add := func(check string, findings ...Finding) {
@@ -107,12 +108,13 @@ func Check(ctx context.Context, h Head) Report {
 	add("address", addresses...)
 	add("ports", checkPorts(ctx, h, links)...)
 	add("firewall", checkFirewall(ctx, h, links)...)
+	add("router", checkRouters(links)...)
 	add("selinux", checkSELinux("/", h.Dir))
 	add("clock", checkClock(ctx, h)...)
 	add("programs", checkPrograms(ctx, h)...)
 	add("loaders", checkLoaders(h))
 	add("disk", checkDisk(h))
-	add("neighbours", checkNeighbours(h))
+	add("neighbours", checkNeighbours(h, links)...)
 	if h.ProbeDHCP {
 		add("dhcp", checkDHCP(ctx, h, links)...)
 	}

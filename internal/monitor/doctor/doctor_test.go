@@ -9,6 +9,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/dhcp"
+	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
 func TestClockIsJudged(t *testing.T) {
@@ -82,11 +83,12 @@ func TestSocketOfIPv6BlocksAPortUnlessItIsForIPv6Only(t *testing.T) {
 func TestNeighboursAreOnlyNodesOnOwnNetworks(t *testing.T) {
 	own := []link{{network: fleet.Network{Subnet: netip.MustParsePrefix("10.1.0.0/16")}}}
 	near, far := []netip.Addr{netip.MustParseAddr("10.1.0.11")}, []netip.Addr{netip.MustParseAddr("10.2.0.11")}
-	if got := judgeNeighbours(slices.Concat(slices.Repeat(near, 768), far), own, 1024); got.Result != OK {
+	table := problem.NeighbourTable{Limit: 1024}
+	if got := judgeNeighbours(slices.Concat(slices.Repeat(near, 768), far), own, table); got.Result != OK {
 		t.Errorf("768 nodes: %+v", got)
 	}
 	const want = "sysctl -w net.ipv4.neigh.default.gc_thresh2=1024 net.ipv4.neigh.default.gc_thresh3=2048"
-	if got := judgeNeighbours(slices.Repeat(near, 769), own, 1024); got.Result != Warning || got.Command != want {
+	if got := judgeNeighbours(slices.Repeat(near, 769), own, table); got.Result != Warning || got.Command != want {
 		t.Errorf("769 nodes: %+v, want the command %s", got, want)
 	}
 }

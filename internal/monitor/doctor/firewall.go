@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/netip"
 	"os"
 	"regexp"
 	"slices"
@@ -20,6 +21,7 @@ import (
 
 // A ruleset is a part of the firewall that can be loaded by itself. A packet must pass all of them.
 type ruleset struct {
+	ipv6  bool     // it was read for IPv6 packets
 	table string   // "FAMILY NAME" of nftables; "" for the rules of iptables
 	tools string   // the program behind iptables, iptables-save and iptables-restore; "" for a table of nftables
 	text  string   // the rules
@@ -28,11 +30,15 @@ type ruleset struct {
 
 // checkFirewall finds the ports that nodes or other controllers do not reach, and the ruleset that keeps them out.
 func checkFirewall(ctx context.Context, h Head, links []link) (findings []Finding) {
-	rules, err := readRulesets(ctx)
+	rules := map[bool][]ruleset{} // by link.isIPv6
+	for _, ipv6 := range familiesOf(h, links) {
+		var err error
+		if rules[ipv6], err = readRulesets(ctx, ipv6); err != nil {
+			return []Finding{unchecked("the firewall's rules cannot be read", err)}
+		}
+	}
 	switch {
-	case err != nil:
-		return []Finding{unchecked("the firewall's rules cannot be read", err)}
-	case len(rules) == 0:
+	case len(rules[false])+len(rules[true]) == 0:
 		return []Finding{passed("this machine has no rules of nftables or iptables")}
 	case len(links) == 0:
 		return []Finding{needsAddress(h)}
@@ -43,7 +49,7 @@ func checkFirewall(ctx context.Context, h Head, links []link) (findings []Findin
 	}
 	for _, l := range slices.Concat(links, peers) {
 		ports := neededPorts(h, l)
-		found, err := checkRules(ctx, rules, l, ports)
+		found, err := checkRules(ctx, rules[l.isIPv6()], l, ports)
 		if err != nil {
 			found = []Finding{unchecked("the firewall's rules cannot be tried for "+l.origin(), err)}
 		}
@@ -57,20 +63,22 @@ func checkFirewall(ctx context.Context, h Head, links []link) (findings []Findin
 
 // neededPorts returns the ports that the machines at the far end of a link use.
 func neededPorts(h Head, l link) []port {
-	ports, kind := portsOf(h), nodes
+	ports, kind := portsOf(h, l.isIPv6()), nodes
 	if l.peer.Address.IsValid() {
 		kind = controllers
 	}
 	if h.Cluster != nil && h.Cluster.ServesTime {
 		ports = append(ports, port{protocol: "udp", number: 123, purpose: "NTP", lacking: Warning, clients: nodes})
 	}
-	for _, p := range portsOf(Head{Self: l.peer}) {
+	for _, p := range portsOf(Head{Self: l.peer}, false) {
 		if kind == controllers && p.protocol == "tcp" {
 			p.isRemote = true
 			ports = append(ports, p)
 		}
 	}
-	return slices.DeleteFunc(ports, func(p port) bool { return p.clients&kind == 0 })
+	return slices.DeleteFunc(ports, func(p port) bool {
+		return p.clients&kind == 0 || p.address.IsUnspecified() && p.address.Is6() != l.isIPv6()
+	})
 }
 
 // describeBlocked returns some ports of a link as the object of a sentence.
@@ -98,7 +106,9 @@ func checkRules(ctx context.Context, rules []ruleset, l link, ports []port) (fin
 			What:   firewall + " blocks " + describeBlocked(l, ports),
 			Fix:    "change its rules, so that they accept these ports and the replies",
 		}
-		if !l.peer.Address.IsValid() {
+		if l.isIPv6() {
+			f.Fix += "; IPv6 also needs ICMPv6, and DHCPv6 requests come from link-local addresses and go to ff02::1:2"
+		} else if !l.peer.Address.IsValid() {
 			f.Fix += "; DHCP requests come from 0.0.0.0, and a TFTP transfer goes on from a random port of this machine"
 		}
 		return f
@@ -135,7 +145,7 @@ func (r ruleset) name() string {
 	switch {
 	case r.table == "inet firewalld", strings.Contains(r.text, "\n:INPUT_direct "):
 		return firewalld
-	case strings.Contains(r.text, "\n:ufw-user-input "):
+	case strings.Contains(r.text, "\n:ufw-user-input "), strings.Contains(r.text, "\n:ufw6-user-input "):
 		return ufw
 	case r.table != "":
 		return "the table " + r.table + " of nftables"
@@ -145,11 +155,19 @@ func (r ruleset) name() string {
 
 // iptables returns the command that changes r. A machine may have rules of both variants of iptables.
 func (r ruleset) iptables() string {
-	variant := strings.Replace(strings.TrimSuffix(r.tools, "-multi"), "xtables", "iptables", 1)
+	variant := strings.Replace(strings.TrimSuffix(r.tools, "-multi"), "xtables", iptablesOf(r.ipv6), 1)
 	if findProgram(variant) == "" {
-		return "iptables"
+		return iptablesOf(r.ipv6)
 	}
 	return variant
+}
+
+// iptablesOf returns the name of iptables for a family.
+func iptablesOf(ipv6 bool) string {
+	if ipv6 {
+		return "ip6tables"
+	}
+	return "iptables"
 }
 
 var inputChain = regexp.MustCompile(`chain (\S+) \{\s+(?:comment .*\s+)?type filter hook input `)
@@ -161,6 +179,9 @@ func (r ruleset) fix(ctx context.Context, l link, ports []port) (fix, command st
 	case name != firewalld && name != ufw:
 		if slices.ContainsFunc(ports, func(p port) bool { return p.isTFTP() || p.isRemote }) {
 			commands = r.accept(l, "-m conntrack --ctstate ESTABLISHED", "ct state established")
+		}
+		if l.isIPv6() { // unlike ARP, neighbour discovery passes the firewall
+			commands = append(commands, r.accept(l, "-p ipv6-icmp", "meta l4proto ipv6-icmp")...)
 		}
 	case slices.ContainsFunc(ports, func(p port) bool { return p.lacksReplies || p.isRemote }):
 		return "", ""
@@ -177,8 +198,8 @@ func (r ruleset) fix(ctx context.Context, l link, ports []port) (fix, command st
 		switch list := strings.Join(numbers, ","); {
 		case list == "":
 		case r.name() == ufw:
-			commands = append(commands, fmt.Sprintf("ufw prepend allow in on %s to 0.0.0.0/0 port %s proto %s",
-				phrase.ShellWord(l.device.Name), list, protocol))
+			commands = append(commands, fmt.Sprintf("ufw prepend allow in on %s to %s port %s proto %s",
+				phrase.ShellWord(l.device.Name), netip.PrefixFrom(l.address, 0).Masked(), list, protocol))
 		default:
 			commands = append(commands, r.accept(l, fmt.Sprintf("-p %s -m multiport --dports %s", protocol, list),
 				fmt.Sprintf("%s dport { %s }", protocol, list))...)
@@ -233,14 +254,16 @@ func firewalldCommand(ctx context.Context, l link, ports []port) string {
 	return strings.TrimPrefix(command, " && ")
 }
 
-// readRulesets returns all rules of this machine that IPv4 packets for itself pass. The kernel lists them, so that
-// a missing program is an error and not an open firewall.
-func readRulesets(ctx context.Context) (rules []ruleset, _ error) {
-	tables, err := nftablesTables()
+// readRulesets returns all rules of this machine that packets of a family for itself pass. The kernel lists them, so
+// that a missing program is an error and not an open firewall.
+func readRulesets(ctx context.Context, ipv6 bool) (rules []ruleset, _ error) {
+	iptables := iptablesOf(ipv6)
+	family := strings.TrimSuffix(iptables, "tables")
+	tables, err := nftablesTables(family)
 	if err != nil {
 		return nil, err
 	}
-	legacy, err := os.ReadFile("/proc/thread-self/net/ip_tables_names")
+	legacy, err := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -252,17 +275,18 @@ func readRulesets(ctx context.Context) (rules []ruleset, _ error) {
 		tools = append(tools, "xtables-nft-multi")
 	}
 	for _, program := range tools {
-		text, err := runProgram(ctx, "", program, "iptables-save")
+		text, err := runProgram(ctx, "", program, iptables+"-save")
 		if err != nil {
 			return nil, err
 		}
 		if strings.Contains(text, "\nCOMMIT\n") {
-			rules = append(rules, ruleset{tools: program, text: text, load: []string{program, "iptables-restore"}})
+			load := []string{program, iptables + "-restore"}
+			rules = append(rules, ruleset{ipv6: ipv6, tools: program, text: text, load: load})
 		}
 		if program == "xtables-nft-multi" { // nft cannot load all rules that iptables has written
 			tables = slices.DeleteFunc(tables, func(table string) bool {
-				name, isIPv4 := strings.CutPrefix(table, "ip ")
-				return isIPv4 && strings.Contains(text, "\n*"+name+"\n") && !strings.Contains(text, "# Table `"+name+"'")
+				name, ok := strings.CutPrefix(table, family+" ")
+				return ok && strings.Contains(text, "\n*"+name+"\n") && !strings.Contains(text, "# Table `"+name+"'")
 			})
 		}
 	}
@@ -271,13 +295,13 @@ func readRulesets(ctx context.Context) (rules []ruleset, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		rules = append(rules, ruleset{table: table, text: text, load: []string{"nft", "-f", "-"}})
+		rules = append(rules, ruleset{ipv6: ipv6, table: table, text: text, load: []string{"nft", "-f", "-"}})
 	}
 	return rules, nil
 }
 
-// nftablesTables returns the tables that IPv4 packets pass, each as "FAMILY NAME".
-func nftablesTables() (tables []string, _ error) {
+// nftablesTables returns the tables that packets of the family ip or ip6 pass, each as "FAMILY NAME".
+func nftablesTables(ip string) (tables []string, _ error) {
 	request := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_GETTABLE, unix.NLM_F_DUMP)
 	request.AddData(&nl.Nfgenmsg{})
 	messages, err := request.Execute(unix.NETLINK_NETFILTER, 0)
@@ -286,13 +310,15 @@ func nftablesTables() (tables []string, _ error) {
 	} else if err != nil {
 		return nil, err
 	}
-	families := map[byte]string{unix.NFPROTO_IPV4: "ip", unix.NFPROTO_INET: "inet", unix.NFPROTO_NETDEV: "netdev"}
+	families := map[byte]string{
+		unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_INET: "inet", unix.NFPROTO_NETDEV: "netdev",
+	}
 	for _, m := range messages {
 		attributes, err := nl.ParseRouteAttrAsMap(m[nl.SizeofNfgenmsg:])
 		if err != nil {
 			return nil, err
 		}
-		if family := families[m[0]]; family != "" {
+		if family := families[m[0]]; family == ip || family == "inet" || family == "netdev" {
 			tables = append(tables, family+" "+string(bytes.TrimRight(attributes[unix.NFTA_TABLE_NAME].Value, "\x00")))
 		}
 	}

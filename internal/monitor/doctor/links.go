@@ -10,6 +10,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
@@ -44,15 +45,31 @@ func (l link) origin() string {
 	return fmt.Sprintf("%s on %s", l.network.Subnet, l.device.Name)
 }
 
+// isIPv6 reports whether the link's packets are IPv6.
+func (l link) isIPv6() bool { return l.address.Is6() }
+
+// familiesOf returns the values of isIPv6 among links and the controller's own address, IPv4 first. It is never empty.
+func familiesOf(h Head, links []link) (families []bool) {
+	for _, ipv6 := range []bool{false, true} {
+		isOwn := h.Self.Address.Is6() == ipv6 && (h.Self.Address.IsValid() || len(links) == 0)
+		if isOwn || slices.ContainsFunc(links, func(l link) bool { return l.isIPv6() == ipv6 }) {
+			families = append(families, ipv6)
+		}
+	}
+	return families
+}
+
 // routeTo returns the index of the link through which this machine reaches an address, or -1.
 func routeTo(a netip.Addr, own []link) int {
 	routes, _ := netlink.RouteGet(a.AsSlice()) // its error means that there is no route
-	return slices.IndexFunc(own, func(l link) bool { return len(routes) > 0 && l.device.Index == routes[0].LinkIndex })
+	return slices.IndexFunc(own, func(l link) bool {
+		return len(routes) > 0 && l.device.Index == routes[0].LinkIndex && l.isIPv6() == a.Is6()
+	})
 }
 
 // peerLinks returns the links from the other controllers to which this machine has a route.
 func peerLinks(h Head) (links []link, _ error) {
-	own, err := ownLinks()
+	own, err := ownLinks(h.Self.Address)
 	if err != nil || h.Cluster == nil {
 		return nil, err
 	}
@@ -76,32 +93,34 @@ func needsAddress(h Head) Finding {
 	}
 }
 
-// ownLinks returns a link for each IPv4 address of this machine.
-func ownLinks() (links []link, _ error) {
-	devices, err := net.Interfaces()
+// ownLinks returns a link for each stable address of this machine, and for that of the controller.
+func ownLinks(self netip.Addr) (links []link, _ error) {
+	all, err := hostaddr.All()
 	if err != nil {
 		return nil, err
 	}
-	for _, device := range devices {
-		addresses, err := device.Addrs()
+	stable := hostaddr.Stable(all)
+	for _, a := range all {
+		if !slices.Contains(stable, a) && (a.Addr() != self || a.IsDuplicate() || !self.IsGlobalUnicast()) {
+			continue
+		}
+		device, err := net.InterfaceByIndex(a.Link)
 		if err != nil {
 			return nil, err
 		}
-		for _, a := range addresses {
-			p, err := netip.ParsePrefix(a.String())
-			if err == nil && p.Addr().Is4() && p.Addr().IsGlobalUnicast() {
-				links = append(links, link{network: fleet.Network{Subnet: p.Masked()}, device: device, address: p.Addr()})
-			}
-		}
+		links = append(links, link{network: fleet.Network{Subnet: a.Masked()}, device: *device, address: a.Addr()})
 	}
 	return links, nil
 }
 
 // findLinks returns the links on which nodes boot, and the findings about this machine's addresses.
 func findLinks(h Head) (links []link, findings []Finding) {
-	own, err := ownLinks()
+	own, err := ownLinks(h.Self.Address)
 	if err != nil {
 		return nil, []Finding{unchecked("the addresses of this machine cannot be listed", err)}
+	}
+	if !h.Self.Address.IsValid() && slices.ContainsFunc(own, func(l link) bool { return !l.isIPv6() }) {
+		own = slices.DeleteFunc(own, link.isIPv6) // machines often have IPv6 addresses that nobody has asked for
 	}
 	if h.Self.Address.IsValid() || len(own) == 0 {
 		at := slices.IndexFunc(own, func(l link) bool { return l.address == h.Self.Address })
@@ -129,12 +148,19 @@ func findLinks(h Head) (links []link, findings []Finding) {
 
 func missingAddress(a netip.Addr) Finding {
 	if !a.IsValid() {
-		return Finding{Result: Problem, What: "this machine has no IPv4 address", Fix: "give it one on the boot network"}
+		return Finding{Result: Problem, What: "this machine has no IP address", Fix: "give it one on the boot network"}
+	}
+	if own, _ := hostaddr.Find(a); own.IsDuplicate() {
+		return Finding{
+			Result: Problem,
+			What:   fmt.Sprintf("another machine on the link has the controller's address %s too", a),
+			Fix:    "remove it there, then remove it here and add it again",
+		}
 	}
 	return Finding{
 		Result: Problem,
 		What:   fmt.Sprintf("no interface that nodes can reach has the controller's address %s", a),
-		Fix:    "add that address to the network configuration of this machine; ip -4 address shows those it has",
+		Fix:    "add that address to the network configuration of this machine; ip address shows those it has",
 	}
 }
 
@@ -149,12 +175,19 @@ func linksOfNetworks(networks []fleet.Network, own []link) (links []link, findin
 			continue
 		}
 		at := routeTo(n.Broadcast().Prev(), own)
+		address := own[0].address
+		if at >= 0 && n.IsIPv6() != address.Is6() { // it is served at this machine's address in another of the networks
+			address = own[at].address
+			if !slices.ContainsFunc(networks, func(via fleet.Network) bool { return via.Subnet.Contains(address) }) {
+				at = -1
+			}
+		}
 		if at < 0 || !n.Routed() {
 			what := fmt.Sprintf("nodes on network %s (%s) do not reach this machine", n.Name, n.Subnet)
 			findings = append(findings, Finding{Result: Warning, What: what, Fix: problem.ReachFix(n)})
 			continue
 		}
-		links = append(links, link{network: n, device: own[at].device, address: own[0].address, routed: true})
+		links = append(links, link{network: n, device: own[at].device, address: address, routed: true})
 	}
 	return links, findings
 }

@@ -126,50 +126,65 @@ func checkDisk(h Head) Finding {
 	return f
 }
 
-func checkNeighbours(h Head) Finding {
-	limit, err := neighbourLimit()
+// checkNeighbours checks the neighbour table of each address family that nodes boot with.
+func checkNeighbours(h Head, links []link) (findings []Finding) {
+	own, err := ownLinks(h.Self.Address)
 	if err != nil {
-		return unchecked("the size of the neighbour table cannot be read", err)
+		return []Finding{unchecked("the addresses of this machine cannot be listed", err)}
 	}
-	own, err := ownLinks()
-	if err != nil {
-		return unchecked("the addresses of this machine cannot be listed", err)
+	var nodes []netip.Addr
+	if h.Cluster != nil {
+		nodes = h.Cluster.NodeAddresses
 	}
-	if h.Cluster == nil {
-		return judgeNeighbours(nil, own, limit)
+	for _, ipv6 := range familiesOf(h, links) {
+		if limit, err := neighbourLimit(ipv6); err != nil {
+			findings = append(findings, unchecked("the size of the neighbour table cannot be read", err))
+		} else {
+			findings = append(findings, judgeNeighbours(nodes, own, problem.NeighbourTable{IPv6: ipv6, Limit: limit}))
+		}
 	}
-	return judgeNeighbours(h.Cluster.NodeAddresses, own, limit)
+	return findings
 }
 
-// judgeNeighbours returns whether the addresses of nodes that are on this machine's own links fit into its ARP table.
-func judgeNeighbours(nodes []netip.Addr, own []link, limit int) Finding {
-	addresses := slices.DeleteFunc(slices.Clone(nodes), func(a netip.Addr) bool {
-		return !slices.ContainsFunc(own, func(l link) bool { return l.network.Subnet.Contains(a) })
-	})
-	if what, command := problem.NeighbourFault(len(addresses), limit); what != "" {
+// judgeNeighbours returns whether the addresses of nodes that are on this machine's own links fit into a table.
+func judgeNeighbours(nodes []netip.Addr, own []link, table problem.NeighbourTable) Finding {
+	for _, a := range nodes {
+		if a.Is6() == table.IPv6 && slices.ContainsFunc(own, func(l link) bool { return l.network.Subnet.Contains(a) }) {
+			table.Addresses++
+		}
+	}
+	if what, command := table.Fault(); what != "" {
 		const fix = "raise the limits now, and put the same values into a file in /etc/sysctl.d"
 		return Finding{Result: Warning, What: what, Fix: fix, Command: command}
 	}
-	return passed("the ARP table has room for %d addresses of nodes, and %d are configured",
-		problem.NeighbourRoom(limit), len(addresses))
+	name := "ARP"
+	if table.IPv6 {
+		name = "IPv6 neighbour"
+	}
+	return passed("the %s table has room for %d addresses of nodes, and %d are configured",
+		name, table.Room(), table.Addresses)
 }
 
-// neighbourLimit returns gc_thresh3 of the ARP table. Unlike the sysctl, rtnetlink(7) has it in every namespace.
-func neighbourLimit() (int, error) {
+// neighbourLimit returns gc_thresh3 of one family. Unlike the sysctl, rtnetlink(7) has it in every namespace.
+func neighbourLimit(ipv6 bool) (int, error) {
 	const headerSize, name, thresh3 = 4, 1, 4 // struct ndtmsg, NDTA_NAME and NDTA_THRESH3 of linux/neighbour.h
+	family, cache := byte(unix.AF_INET), "arp_cache"
+	if ipv6 {
+		family, cache = unix.AF_INET6, "ndisc_cache"
+	}
 	request := nl.NewNetlinkRequest(unix.RTM_GETNEIGHTBL, unix.NLM_F_DUMP)
-	request.AddRawData([]byte{unix.AF_INET, 0, 0, 0})
+	request.AddRawData([]byte{family, 0, 0, 0})
 	messages, err := request.Execute(unix.NETLINK_ROUTE, unix.RTM_NEWNEIGHTBL)
 	if err != nil {
 		return 0, err
 	}
 	for _, m := range messages {
 		table, err := nl.ParseRouteAttrAsMap(m[headerSize:])
-		if err == nil && bytes.HasPrefix(table[name].Value, []byte("arp_cache")) && len(table[thresh3].Value) == 4 {
+		if err == nil && bytes.HasPrefix(table[name].Value, []byte(cache)) && len(table[thresh3].Value) == 4 {
 			return int(binary.NativeEndian.Uint32(table[thresh3].Value)), nil
 		}
 	}
-	return 0, errors.New("the kernel lists no ARP table")
+	return 0, errors.New("the kernel lists no table " + cache)
 }
 
 func checkClock(ctx context.Context, h Head) []Finding {

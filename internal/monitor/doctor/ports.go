@@ -17,6 +17,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/samara-hpc/samara/internal/boot/dhcp"
 	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/boot/netboot"
 	"github.com/samara-hpc/samara/internal/lib/orderedset"
@@ -51,11 +52,15 @@ func (p port) String() string {
 	return text
 }
 
-func (p port) isDHCP() bool { return p.protocol == "udp" && p.number == netboot.DefaultPorts().DHCP }
+func (p port) isDHCP() bool {
+	return p.protocol == "udp" && (p.number == dhcp.ServerPort || p.number == dhcp.ServerPort6)
+}
+
 func (p port) isTFTP() bool { return p.protocol == "udp" && p.number == netboot.DefaultPorts().TFTP }
 
-// portsOf returns the ports of a controller. Before init, those are the ports of a new cluster.
-func portsOf(h Head) []port {
+// portsOf returns the ports of a controller. Before init, those are the ports of a new cluster. It always opens those
+// of DHCP, and those of DHCPv6 if it serves an IPv6 address.
+func portsOf(h Head, ipv6 bool) []port {
 	boot, own, all, none := netboot.DefaultPorts(), h.Self.Ports, netip.IPv4Unspecified(), netip.Addr{}
 	newPort := func(protocol string, number uint16, purpose string, lacking Result, at netip.Addr, c clients) port {
 		return port{protocol: protocol, number: number, purpose: purpose, lacking: lacking, address: at, clients: c}
@@ -72,6 +77,11 @@ func portsOf(h Head) []port {
 		newPort("tcp", h.Dashboard.Port(), "dashboard", Warning, cmp.Or(h.Dashboard.Addr(), h.Self.Address), 0),
 		newPort("tcp", h.Metrics.Port(), "metrics", Problem, h.Metrics.Addr(), 0),
 	}
+	if ipv6 {
+		ports = slices.Insert(ports, 1,
+			newPort("udp", boot.DHCPv6, "DHCPv6", Problem, netip.IPv6Unspecified(), nodes),
+			newPort("udp", boot.ProxyDHCP, "proxyDHCP for IPv6", Problem, netip.IPv6Unspecified(), nodes))
+	}
 	if h.Cluster == nil || h.Cluster.ServesDNS {
 		ports = append(ports,
 			newPort("udp", nameserver.Port, "DNS", Warning, none, nodes),
@@ -87,7 +97,7 @@ func checkPorts(ctx context.Context, h Head, links []link) (findings []Finding) 
 	if err != nil {
 		return []Finding{unchecked("the sockets of this machine cannot be listed", err)}
 	}
-	owners, ports := socketOwners(), portsOf(h)
+	owners, ports := socketOwners(), portsOf(h, slices.Contains(familiesOf(h, links), true))
 	var holders []int // 0 stands for those that are not known
 	held := map[int][]port{}
 	for _, p := range ports {
@@ -194,20 +204,29 @@ func (s socket) has(p port) bool { return s.protocol == p.protocol && s.at.Port(
 
 // blocks reports whether s keeps a controller with the address self from opening a port.
 func (s socket) blocks(p port, self netip.Addr, links []link) bool {
-	a := s.at.Addr()
-	switch {
-	case !s.has(p):
+	if !s.has(p) {
 		return false
-	case a == netip.IPv6Unspecified():
-		return isTakenForIPv4(p) // the table does not show IPV6_V6ONLY
-	case a.Is6():
-		return false
-	case a.IsUnspecified() || p.address.IsUnspecified():
-		return true
-	case p.address.IsValid():
-		return a == p.address
 	}
-	return a == self || slices.ContainsFunc(links, func(l link) bool { return l.address == a })
+	wanted := []netip.Addr{p.address}
+	switch {
+	case p.address.IsUnspecified() && p.protocol == "tcp": // Go opens it for both families
+		return true
+	case !p.address.IsValid():
+		wanted = nil
+		for _, l := range links {
+			wanted = append(wanted, l.address)
+		}
+		if self.IsValid() || len(links) == 0 {
+			wanted = append(wanted, self)
+		}
+	}
+	a := s.at.Addr()
+	return slices.ContainsFunc(wanted, func(w netip.Addr) bool {
+		if a.Is6() != w.Is6() {
+			return a == netip.IPv6Unspecified() && isTakenForIPv4(p) // the table does not show IPV6_V6ONLY
+		}
+		return a == w || a.IsUnspecified() || w.IsUnspecified()
+	})
 }
 
 // isTakenForIPv4 reports whether a socket for all IPv6 addresses has a port for IPv4 too. It tries the port at a

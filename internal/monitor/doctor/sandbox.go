@@ -27,6 +27,11 @@ import (
 const (
 	arrivalTimeout = time.Second // of a packet, which takes microseconds unless it is dropped
 	nodeDevice     = "samara-node"
+
+	// The link-local addresses of the two ends. The kernel's own are tentative for a second or two.
+	headLinkLocal = "fe80::1/64"
+	nodeLinkLocal = "fe80::2/64"
+	dhcpServers   = "ff02::1:2" // All_DHCP_Relay_Agents_and_Servers of RFC 8415, section 7.1
 )
 
 // blockedPorts returns the ports that the far end of a link does not reach through some rules. change is a shell
@@ -89,10 +94,10 @@ func (s *sandbox) open(ctx context.Context, rules []ruleset, change string) erro
 	if err := netlink.LinkAdd(cable); err != nil {
 		return fmt.Errorf("create a veth interface: %w", err)
 	}
-	if err := enter(s.head); err != nil {
+	if err := s.connect(); err != nil {
 		return err
 	}
-	if err := configure(s.device.Name, s.address, s.client()); err != nil {
+	if err := configure(s.device.Name, s.address, s.client(), headLinkLocal); err != nil {
 		return err
 	}
 	for i, d := range devices { // nft refuses some rules about interfaces that do not exist
@@ -118,29 +123,65 @@ func (s *sandbox) open(ctx context.Context, rules []ruleset, change string) erro
 
 func enter(namespace *os.File) error { return unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET) }
 
-// waitForCarrier waits until the end that came up first can send. The kernel notices its carrier up to a second late.
-func (s *sandbox) waitForCarrier() error {
-	if err := enter(s.head); err != nil {
-		return err
-	}
+// waitFor waits for something that the kernel does in the background.
+func waitFor(what string, isDone func() bool) error {
 	for range 500 {
-		device, err := netlink.LinkByName(s.device.Name)
-		if err != nil || device.Attrs().OperState == netlink.OperUp {
-			return errors.Join(err, enter(s.node))
+		if isDone() {
+			return nil
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	return errors.New("a veth interface gets no carrier")
+	return errors.New("a veth interface gets no " + what)
 }
 
-// configure brings an interface up, with an address and a route to its peer.
-func configure(name string, own, peer netip.Addr) error {
+// connect brings both ends up, and waits until they can send: the kernel notices a carrier up to a second late. It
+// leaves the thread in the head's namespace.
+func (s *sandbox) connect() error {
+	ends := []struct {
+		namespace *os.File
+		device    string
+	}{{s.head, s.device.Name}, {s.node, nodeDevice}}
+	for _, end := range ends {
+		if err := enter(end.namespace); err != nil {
+			return err
+		}
+		if err := netlink.LinkSetUp(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: end.device}}); err != nil {
+			return err
+		}
+	}
+	for _, end := range slices.Backward(ends) {
+		isUp := func() bool {
+			device, err := netlink.LinkByName(end.device)
+			return err == nil && device.Attrs().OperState == netlink.OperUp
+		}
+		if err := errors.Join(enter(end.namespace), waitFor("carrier", isUp)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// configure gives an interface an address and a route to its peer. With IPv6 it also adds a link-local address.
+func configure(name string, own, peer netip.Addr, linkLocal string) error {
 	device, err := netlink.LinkByName(name)
 	if err != nil {
 		return err
 	}
 	address := &netlink.Addr{IPNet: netlink.NewIPNet(own.AsSlice()), Peer: netlink.NewIPNet(peer.AsSlice())}
-	return errors.Join(netlink.AddrAdd(device, address), netlink.LinkSetUp(device))
+	if own.Is4() {
+		return netlink.AddrAdd(device, address)
+	}
+	local, _ := netlink.ParseAddr(linkLocal) // it is a constant
+	for _, a := range []*netlink.Addr{local, address} {
+		a.Flags = unix.IFA_F_NODAD
+		if err := netlink.AddrAdd(device, a); err != nil {
+			return err
+		}
+	}
+	return waitFor("address", func() bool { // the route comes last, when neighbours can find the address
+		routes, _ := netlink.RouteGet(address.IP)
+		return len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
+	})
 }
 
 // An outcome is how far an exchange with a port has come.
@@ -201,7 +242,7 @@ func (s *sandbox) try(ports []port) (blocked []port, _ error) {
 
 // listenTCP opens a port, and returns a function that waits for a connection.
 func (s *sandbox) listenTCP(p port) (wait func() outcome, _ error) {
-	l, err := net.ListenTCP("tcp4", &net.TCPAddr{Port: int(p.number)})
+	l, err := net.ListenTCP(s.protocol("tcp"), &net.TCPAddr{Port: int(p.number)})
 	if err != nil {
 		return nil, err
 	}
@@ -217,15 +258,16 @@ func (s *sandbox) listenTCP(p port) (wait func() outcome, _ error) {
 
 // listenUDP opens a port, and returns a function that waits for a datagram, replies, and waits for the node's echo of
 // that. TFTP replies from another port (RFC 1350, 4). DHCP gets no reply, since a controller sends those as raw frames.
+// The reply of DHCPv6 must only get out.
 func (s *sandbox) listenUDP(p port) (wait func() outcome, _ error) {
-	conn, err := net.ListenUDP("udp4", &net.UDPAddr{Port: int(p.number)})
+	conn, err := s.openUDP(p)
 	if err != nil {
 		return nil, err
 	}
 	s.opened = append(s.opened, conn)
 	replying := conn
 	if p.isTFTP() {
-		if replying, err = net.ListenUDP("udp4", nil); err != nil {
+		if replying, err = net.ListenUDP(s.protocol("udp"), nil); err != nil {
 			return nil, err
 		}
 		s.opened = append(s.opened, replying)
@@ -235,14 +277,34 @@ func (s *sandbox) listenUDP(p port) (wait func() outcome, _ error) {
 		switch {
 		case node == nil:
 			return requestLost
-		case p.isDHCP():
+		case p.isDHCP() && !s.isIPv6():
 			return completed
 		}
-		if _, err := replying.WriteTo([]byte{0}, node); err != nil || receive(replying) == nil {
+		if _, err := replying.WriteTo([]byte{0}, node); err != nil || !p.isDHCP() && receive(replying) == nil {
 			return replyLost
 		}
 		return completed
 	}, nil
+}
+
+// protocol returns the name that the package net has for tcp or udp in the sandbox's family.
+func (s *sandbox) protocol(name string) string {
+	if s.isIPv6() {
+		return name + "6"
+	}
+	return name + "4"
+}
+
+// openUDP opens a port. That of DHCPv6 joins the servers' multicast group.
+func (s *sandbox) openUDP(p port) (*net.UDPConn, error) {
+	if !p.isDHCP() || !s.isIPv6() {
+		return net.ListenUDP(s.protocol("udp"), &net.UDPAddr{Port: int(p.number)})
+	}
+	device, err := net.InterfaceByName(s.device.Name)
+	if err != nil {
+		return nil, err
+	}
+	return net.ListenMulticastUDP("udp6", device, &net.UDPAddr{IP: net.ParseIP(dhcpServers), Port: int(p.number)})
 }
 
 // receive returns the sender of the next datagram, or nil if none arrives.
@@ -271,38 +333,34 @@ func (s *sandbox) echo(socket *os.File) error {
 	return nil
 }
 
-// sendAll sends as a node does: the DHCP request is a broadcast from 0.0.0.0, unless a relay agent forwards it.
+// sendAll sends as a node does. The DHCP request is a broadcast from 0.0.0.0, and that of DHCPv6 a multicast from a
+// link-local address, unless a relay agent forwards them.
 func (s *sandbox) sendAll(ports []port) error {
-	device, err := netlink.LinkByName(nodeDevice)
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(netlink.LinkSetUp(device), s.waitForCarrier()); err != nil {
-		return err
-	}
-	if at := slices.IndexFunc(ports, port.isDHCP); at >= 0 && !s.routed {
-		if err := s.send(ports[at], dhcp.ClientPort, [4]byte{255, 255, 255, 255}); err != nil {
+	if at := slices.IndexFunc(ports, port.isDHCP); at >= 0 && !s.routed && !s.isIPv6() {
+		if err := s.send(ports[at], dhcp.ClientPort, netip.AddrFrom4([4]byte{255, 255, 255, 255})); err != nil {
 			return err
 		}
 	}
-	err = configure(nodeDevice, s.client(), s.address)
+	err := configure(nodeDevice, s.client(), s.address, nodeLinkLocal)
 	for _, p := range ports {
 		switch {
 		case p.isRemote:
-			err = errors.Join(err, s.send(p, 0, s.client().As4()))
+			err = errors.Join(err, s.send(p, 0, s.client()))
 		case p.protocol == "udp" && p.clients == controllers: // gossip comes from the other controller's port
-			err = errors.Join(err, s.send(p, s.peer.Ports.Gossip, s.address.As4()))
+			err = errors.Join(err, s.send(p, s.peer.Ports.Gossip, s.address))
 		case !p.isDHCP():
-			err = errors.Join(err, s.send(p, 0, s.address.As4()))
+			err = errors.Join(err, s.send(p, 0, s.address))
 		case s.routed:
-			err = errors.Join(err, s.send(p, dhcp.ServerPort, s.address.As4()))
+			err = errors.Join(err, s.send(p, p.number, s.address))
+		case s.isIPv6():
+			err = errors.Join(err, s.send(p, dhcp.ClientPort6, netip.MustParseAddr(dhcpServers)))
 		}
 	}
 	return err
 }
 
 // send sends a datagram or begins a connection, and does not wait. from is the source port, or 0 for any.
-func (s *sandbox) send(p port, from uint16, to [4]byte) error {
+func (s *sandbox) send(p port, from uint16, to netip.Addr) error {
 	_, client := s.ends(p)
 	if err := enter(client); err != nil {
 		return err
@@ -312,15 +370,19 @@ func (s *sandbox) send(p port, from uint16, to [4]byte) error {
 		device = s.device.Name
 	}
 	kind := map[string]int{"udp": unix.SOCK_DGRAM, "tcp": unix.SOCK_STREAM}[p.protocol]
-	fd, err := unix.Socket(unix.AF_INET, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
+	family := unix.AF_INET
+	if to.Is6() {
+		family = unix.AF_INET6
+	}
+	fd, err := unix.Socket(family, kind|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
 	socket := os.NewFile(uintptr(fd), "socket")
 	s.opened = append(s.opened, socket)
 	err = errors.Join(unix.BindToDevice(fd, device), unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_BROADCAST, 1),
-		unix.Bind(fd, &unix.SockaddrInet4{Port: int(from)}))
-	target := &unix.SockaddrInet4{Addr: to, Port: int(p.number)}
+		unix.Bind(fd, socketAddress(netip.PrefixFrom(to, 0).Masked().Addr(), from)))
+	target := socketAddress(to, p.number)
 	switch {
 	case err != nil:
 	case p.protocol == "udp":
@@ -332,4 +394,11 @@ func (s *sandbox) send(p port, from uint16, to [4]byte) error {
 		}
 	}
 	return err
+}
+
+func socketAddress(a netip.Addr, port uint16) unix.Sockaddr {
+	if a.Is6() {
+		return &unix.SockaddrInet6{Addr: a.As16(), Port: int(port)}
+	}
+	return &unix.SockaddrInet4{Addr: a.As4(), Port: int(port)}
 }

@@ -2,6 +2,7 @@
 package explain
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -119,7 +120,12 @@ func Node(ctx context.Context, state fleet.State, n fleet.Node, f Facts) (Explan
 		}
 	}
 	if !e.Boots && len(e.Obstacles) == 0 {
-		e.Obstacles = append(e.Obstacles, fmt.Sprintf("node %s has no interface with a MAC and an address; samara node set %s --mac MAC --ip ADDRESS", n.Name, n.Name))
+		flag := "--ip"
+		if cluster, _ := state.Cluster(); len(cluster.Controllers) > 0 && cluster.Controllers[0].Address.Is6() {
+			flag = "--ip6"
+		}
+		e.Obstacles = append(e.Obstacles, fmt.Sprintf("node %s has no interface with a MAC and an address; "+
+			"samara node set %s --mac MAC %s ADDRESS", n.Name, n.Name, flag))
 	}
 	if f.Now.Before(n.Discover) {
 		e.Discoverable = fmt.Sprintf("an unknown machine that asks from the network of one of its addresses becomes it, until %s", n.Discover.UTC().Format("2006-01-02 15:04:05 UTC"))
@@ -178,7 +184,7 @@ func (e *Explanation) addFiles(failures []*overlay.Failure, readsSecrets bool) {
 // addInterface adds the answers to a machine with the MAC of i, if it is to boot from there. addresses are those of the
 // controllers, by id.
 func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Interface, boots bool, addresses map[string]fleet.Addresses) {
-	iface := BootInterface{Name: i.Name, MAC: i.MAC, IP: i.IP}
+	iface := BootInterface{Name: i.Name, MAC: i.MAC, IP: cmp.Or(state.AddressOf(i), i.IP6)}
 	defer func() { e.Interfaces = append(e.Interfaces, iface) }()
 	addObstacle := func(format string, args ...any) { e.Obstacles = append(e.Obstacles, fmt.Sprintf(format, args...)) }
 	if network, ok := state.NetworkOfInterface(i); ok {
@@ -189,7 +195,7 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 		return
 	}
 	if i.MAC == (fleet.MAC{}) {
-		if i.IP.IsValid() { // without an address it is not meant to boot
+		if state.AddressOf(i).IsValid() { // without an address it is not meant to boot
 			addObstacle("interface %s has no MAC, so that no machine is known to be the node; %s, or samara node discover %s", i.Name, n.SetCommand(i, "--mac MAC"), n.Name)
 		}
 		return
@@ -227,8 +233,27 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 		addObstacle("%s", err)
 		return
 	}
+	e.addFamilies(state, i, network)
 	iface.Boots = len(iface.Scripts) > 0
 	e.Boots = e.Boots || iface.Boots
+}
+
+// addFamilies notes what an interface needs to boot over IPv6. own is the network that its Linux boots on.
+func (e *Explanation) addFamilies(state fleet.State, i fleet.Interface, own fleet.Network) {
+	note := func(format string, args ...any) { e.Notes = append(e.Notes, fmt.Sprintf(format, args...)) }
+	six, ok := state.NetworkOf(i.IP6)
+	if !ok || six.DHCP == fleet.DHCPOff {
+		return
+	}
+	if !own.IsIPv6() {
+		note("the firmware of interface %s may boot over IPv4, or with UEFI over IPv6 on network %s; Linux then uses %s",
+			i.Name, six.Name, i.IP)
+	} else if six.NoRouter {
+		note("over IPv6 only UEFI boots; controllers send the router advertisements of network %s", six.Name)
+	} else {
+		note("over IPv6 only UEFI boots, and the router of network %s must advertise the managed flag; "+
+			"if there is no router: samara network set %[1]s --no-router", six.Name)
+	}
 }
 
 // addChain adds the signed programs of a node with secure_boot, or why there are none. Its scripts are GRUB's.
@@ -254,6 +279,9 @@ func (e *Explanation) addChain(chain secureboot.Chain, err error) {
 
 // answerWords describes the answer to a DHCP request from i.
 func answerWords(network fleet.Network, i fleet.Interface, nameServers []netip.Addr) string {
+	if network.IsIPv6() {
+		return answerWords6(network, i, nameServers)
+	}
 	if network.DHCP == fleet.DHCPProxy {
 		return fmt.Sprintf("what to boot: the loader for its firmware, then the script; another server on network %s gives the address, which must be %s", network.Name, i.IP)
 	}
@@ -264,6 +292,21 @@ func answerWords(network fleet.Network, i fleet.Interface, nameServers []netip.A
 	if i.MTU > 0 {
 		words += fmt.Sprintf(", MTU %d", i.MTU)
 	}
+	return words + optionWords(network, nameServers)
+}
+
+// answerWords6 describes the answer to a DHCPv6 request, which has no prefix length, router or MTU.
+func answerWords6(network fleet.Network, i fleet.Interface, nameServers []netip.Addr) string {
+	words := "address " + i.IP6.String() + optionWords(network, nameServers)
+	if network.DHCP == fleet.DHCPProxy {
+		words += fmt.Sprintf("; the address is for iPXE and Linux, and another server on network %s gives firmware one",
+			network.Name)
+	}
+	return "DHCPv6: " + words
+}
+
+// optionWords describes what follows the address in an answer.
+func optionWords(network fleet.Network, nameServers []netip.Addr) (words string) {
 	for at, dns := range nameServers {
 		words += []string{", DNS ", " and "}[min(at, 1)] + dns.String()
 	}

@@ -34,8 +34,7 @@ type Self struct {
 	Addresses   []netip.Addr             // at which it serves nodes
 	Unreachable map[string][]string      // nodes that reach no live controller, by the name of their network
 
-	Neighbours     int // addresses of nodes on its own networks
-	NeighbourLimit int // of its kernel; 0 if that is not known
+	Neighbours []NeighbourTable // of its kernel
 
 	Servers serverprobe.Report // the name servers and time servers of nodes, as it finds them
 }
@@ -354,9 +353,10 @@ func addressConflict(f Facts) (all []finding) {
 	for _, a := range f.Self.Addresses {
 		n, _ := f.State.NodeByIP(a)
 		for _, i := range n.Interfaces {
-			if i.IP == a {
+			if i.HasAddress(a) {
+				flag := fleet.Network{Subnet: netip.PrefixFrom(a, 0)}.AddressFlag()
 				what := fmt.Sprintf("node %s has the address %s of controller %s", nodestate.Names, a, f.Self.ID)
-				fix := "give the node another: " + n.SetCommand(i, "--ip ADDRESS")
+				fix := "give the node another: " + n.SetCommand(i, flag+" ADDRESS")
 				all = append(all, report(f.Self.ID, what, fix).of([]string{n.Name})...)
 			}
 		}
@@ -365,28 +365,60 @@ func addressConflict(f Facts) (all []finding) {
 }
 
 func neighbourTable(f Facts) []finding {
-	what, command := NeighbourFault(f.Self.Neighbours, f.Self.NeighbourLimit)
-	if what == "" {
+	var faults, commands []string
+	for _, table := range f.Self.Neighbours {
+		if what, command := table.Fault(); what != "" {
+			faults, commands = append(faults, what), append(commands, command)
+		}
+	}
+	if faults == nil {
 		return nil
 	}
-	return report(f.Self.ID, what, command+", and the same in a file of /etc/sysctl.d").of(nil)
+	fix := strings.Join(commands, " && ") + ", and the same in a file of /etc/sysctl.d"
+	return report(f.Self.ID, strings.Join(faults, "; "), fix).of(nil)
 }
 
-// NeighbourRoom returns how many addresses of nodes fit into an ARP table. It leaves a quarter for other machines.
-func NeighbourRoom(limit int) int { return 3 * limit / 4 }
+// A NeighbourTable is the kernel's table of one address family, for all interfaces together.
+type NeighbourTable struct {
+	IPv6      bool
+	Limit     int // of its entries; 0 if that is not known
+	Addresses int // of nodes on the machine's own networks
+}
 
-// NeighbourFault returns why an ARP table is too small for some addresses of nodes, and the command that enlarges it.
-// Both are "" if they fit, or if limit is 0. Nodes that do not fit cannot be reached, and only the kernel's log shows
-// why.
-func NeighbourFault(neighbours, limit int) (what, command string) {
-	if limit == 0 || neighbours <= NeighbourRoom(limit) {
+// Sysctl returns the name of one of the table's limits: gc_thresh2 or gc_thresh3 (arp(7)).
+func (t NeighbourTable) Sysctl(threshold int) string {
+	family := "ipv4"
+	if t.IPv6 {
+		family = "ipv6"
+	}
+	return fmt.Sprintf("net.%s.neigh.default.gc_thresh%d", family, threshold)
+}
+
+// entriesPerAddress returns 2 for IPv6, where an interface also uses its link-local address.
+func (t NeighbourTable) entriesPerAddress() int {
+	if t.IPv6 {
+		return 2
+	}
+	return 1
+}
+
+// Room returns how many addresses of nodes fit. It leaves a quarter for other machines.
+func (t NeighbourTable) Room() int { return 3 * t.Limit / 4 / t.entriesPerAddress() }
+
+// Fault returns why the table is too small, and the command that enlarges it. Both are "" if the addresses fit, or if
+// the limit is not known. Nodes that do not fit cannot be reached, and only the kernel's log shows why.
+func (t NeighbourTable) Fault() (what, command string) {
+	if t.Limit == 0 || t.Addresses <= t.Room() {
 		return "", ""
 	}
-	enough := 1 << bits.Len(uint(2*neighbours))
-	what = fmt.Sprintf("the kernel keeps at most %d neighbours, and the addresses of %d nodes are on this "+
-		"controller's networks: some cannot be reached when all boot at once", limit, neighbours)
-	return what, fmt.Sprintf("sysctl -w net.ipv4.neigh.default.gc_thresh2=%d net.ipv4.neigh.default.gc_thresh3=%d",
-		enough/2, enough)
+	neighbours := "neighbours"
+	if t.IPv6 {
+		neighbours = "IPv6 neighbours, two for each node"
+	}
+	enough := 1 << bits.Len(uint(2*t.Addresses*t.entriesPerAddress()))
+	what = fmt.Sprintf("the kernel keeps at most %d %s, and the addresses of %d nodes are on this "+
+		"controller's networks: some cannot be reached when all boot at once", t.Limit, neighbours, t.Addresses)
+	return what, fmt.Sprintf("sysctl -w %s=%d %s=%d", t.Sysctl(2), enough/2, t.Sysctl(3), enough)
 }
 
 func networkUnreachable(f Facts) (all []finding) {
@@ -401,6 +433,10 @@ func networkUnreachable(f Facts) (all []finding) {
 
 // ReachFix returns what to do about a network from which no controller is reachable.
 func ReachFix(n fleet.Network) string {
+	if n.IsIPv6() { // a gateway makes no difference
+		return fmt.Sprintf("give a controller an address in %s, or, behind a router and without no_router, in another "+
+			"IPv6 network of the cluster; if a controller has an address there, start it with --interface", n.Subnet)
+	}
 	return fmt.Sprintf("give a controller an address in %s, or name the network's router: "+
 		"samara network set %s --gateway ADDRESS; "+
 		"if a controller has an address there, start it with --interface", n.Subnet, n.Name)

@@ -80,7 +80,8 @@ func Kinds() []Kind {
 		{"port-in-use", Critical, "This controller cannot open its ports on a boot network.", onSelf, portInUse},
 		{"dns-port", Warning, "This controller cannot open the port of DNS.", onSelf, dnsPort},
 		{"address-conflict", Warning, "A node has an address of this controller.", onSelf, addressConflict},
-		{"neighbour-table", Warning, "This controller's ARP table is too small for its nodes.", onSelf, neighbourTable},
+		{"neighbour-table", Warning, "This controller's ARP or IPv6 neighbour table is too small for its nodes.",
+			onSelf, neighbourTable},
 		{"network-unreachable", Critical, "Nodes on a network reach no controller.", everywhere, networkUnreachable},
 
 		{nameServerFailing, Warning, "A name server of nodes does not answer, or refuses.", byProbe,

@@ -146,9 +146,14 @@ func TestThresholds(t *testing.T) {
 		f.Controllers[1].DiskFree, f.Controllers[1].DiskSize = free, size
 		return f
 	}
+	neighbours6 := func(n int) Facts {
+		f := healthy(t, 0)
+		f.Self.Neighbours = []NeighbourTable{{IPv6: true, Limit: 1024, Addresses: n}}
+		return f
+	}
 	neighbours := func(n, limit int) Facts {
 		f := healthy(t, 0)
-		f.Self.Neighbours, f.Self.NeighbourLimit = n, limit
+		f.Self.Neighbours = []NeighbourTable{{Limit: limit, Addresses: n}}
 		return f
 	}
 	for what, c := range map[string]struct {
@@ -165,6 +170,8 @@ func TestThresholds(t *testing.T) {
 		"a disk of unknown size":                  {disk(0, 0, gib), ""},
 		"a table that is three quarters full":     {neighbours(768, 1024), ""},
 		"one neighbour more":                      {neighbours(769, 1024), "gc_thresh3=2048,"},
+		"384 nodes with IPv6":                     {neighbours6(384), ""},
+		"385 nodes with IPv6":                     {neighbours6(385), "net.ipv6.neigh.default.gc_thresh3=2048,"},
 		"10,000 neighbours":                       {neighbours(10_000, 1024), "gc_thresh3=32768,"},
 	} {
 		got := Check(c.facts).Problems(Query{})

@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"syscall"
@@ -73,9 +74,13 @@ func (p *Prober) askNameServer(ctx context.Context, server netip.AddrPort, names
 	return first
 }
 
-// query asks a name server for the IPv4 addresses of a name.
+// query asks a name server for the addresses of a name that are of the server's own family.
 func (p *Prober) query(ctx context.Context, server netip.AddrPort, name string) (*dns.Msg, error) {
-	question := new(dns.Msg).SetQuestion(dns.Fqdn(name), dns.TypeA)
+	kind := dns.TypeA
+	if server.Addr().Is6() {
+		kind = dns.TypeAAAA
+	}
+	question := new(dns.Msg).SetQuestion(dns.Fqdn(name), kind)
 	request, err := question.Pack()
 	if err != nil {
 		return nil, fmt.Errorf("cannot be asked for %q: %w", name, err)
@@ -111,9 +116,15 @@ func (p *Prober) resolve(ctx context.Context, servers []netip.Addr, names []stri
 				break
 			}
 			for _, record := range answer.Answer {
-				if a, ok := record.(*dns.A); ok {
-					address, _ := netip.AddrFromSlice(a.A.To4())
-					found = append(found, address)
+				var ip net.IP
+				switch r := record.(type) {
+				case *dns.A:
+					ip = r.A
+				case *dns.AAAA:
+					ip = r.AAAA
+				}
+				if address, ok := netip.AddrFromSlice(ip); ok {
+					found = append(found, address.Unmap())
 				}
 			}
 			if found != nil {

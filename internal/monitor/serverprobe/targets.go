@@ -150,5 +150,5 @@ func (c collector) addressOf(host, domain string) netip.Addr {
 	}
 	n, _ := c.state.Resolve(name)
 	primary, _ := c.state.Primary(n.Settings)
-	return primary.IP
+	return c.state.AddressOf(primary)
 }

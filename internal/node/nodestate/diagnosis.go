@@ -201,6 +201,9 @@ func (p placeholders) fill(reason string, node fleet.Node, mac fleet.MAC) string
 	if n, err := p.state.Resolve(node.Name); err == nil && n.BMC.Console != nil && *n.BMC.Console {
 		reason = strings.Replace(reason, "see the console of NODE", "see samara console NODE --log", 1)
 	}
+	if network.IsIPv6() {
+		reason = strings.Replace(reason, "or has no link;", "has no link, or does not use UEFI with IPv6;", 1)
+	}
 	ports := fleet.DefaultPorts
 	var addresses []string
 	for _, c := range p.controllers {

@@ -45,7 +45,7 @@ func NewHostGroups(state fleet.State, nodes []NodeView) HostGroups {
 		primary, _ := state.Primary(n.Settings)
 		inv.Hosts[i] = InventoryHost{
 			Name:     n.Name,
-			Address:  primary.IP,
+			Address:  state.AddressOf(primary),
 			Rack:     n.Rack,
 			Group:    n.Group,
 			Groups:   n.AllGroups(),

@@ -62,7 +62,7 @@ type NodeView struct {
 	RunningRoot fleet.RootMode `json:"running_root,omitempty"` // its root mode now, if its agent reports that
 	Stored      []string       `json:"stored,omitempty"`       // settings that are not applied; lists do not have them
 
-	OwnAddress netip.Addr `json:"own_address,omitzero"` // of a node with several interfaces: what its name stands for
+	OwnAddress netip.Addr `json:"own_address,omitzero"` // what its name stands for, unless that is its only ip
 
 	Degraded []fleet.Fault `json:"degraded,omitempty"` // what a running node should have and lacks; it may be ready
 
@@ -123,8 +123,8 @@ func New(state fleet.State, nodes iter.Seq[fleet.Node], from Source) Observation
 	unset := map[string]string{}
 	o.next, o.missing = NextImages(state, func(yield func(fleet.Node) bool) {
 		for n := range nodes {
-			if i, _ := state.Primary(n.Settings); len(n.Interfaces) > 1 {
-				o.own[n.Name] = i.IP
+			if i, _ := state.Primary(n.Settings); len(n.Interfaces) > 1 || state.AddressOf(i) != i.IP {
+				o.own[n.Name] = state.AddressOf(i)
 			}
 			if !state.Netboots(n) {
 				o.external[n.Name] = true

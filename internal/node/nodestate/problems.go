@@ -77,6 +77,7 @@ func QuotedReason(n fleet.Node, text string) Reason {
 	pattern := replaceWord(text, n.Name, Names)
 	for _, i := range n.Interfaces {
 		pattern = replaceWord(replaceWord(pattern, i.MAC.String(), "MAC"), i.IP.String(), "ADDRESS")
+		pattern = replaceWord(pattern, i.IP6.String(), "ADDRESS")
 	}
 	return Reason{text, pattern}
 }

@@ -2,7 +2,6 @@ package nodestate
 
 import (
 	"fmt"
-	"net/netip"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -39,7 +38,7 @@ type wrongMAC struct {
 // that lacks only one node. Of the machines that fit no node better than others it returns how many there are.
 func findWrongMACs(state fleet.State, seen func(node string) bool, machines []fleet.UnknownMachine, now time.Time) (found map[string]wrongMAC, unclear int) {
 	type guess struct {
-		subnet      netip.Prefix
+		network     fleet.Network
 		node        string
 		mistake     wrongMAC
 		ties        int
@@ -60,14 +59,14 @@ func findWrongMACs(state fleet.State, seen func(node string) bool, machines []fl
 	guesses := make([]guess, len(asking))
 	for i, m := range asking {
 		network, _ := state.Network(m.Networks[0])
-		guesses[i] = guess{subnet: network.Subnet, nearestSeen: typingError + 1}
+		guesses[i] = guess{network: network, nearestSeen: typingError + 1}
 	}
 	atPorts := findNewMachines(machines, now) // a port says more than a similar address
 	for n := range state.Nodes() {
 		seen := seen(n.Name) || atPorts[n.Name].Node != ""
 		for _, iface := range n.Interfaces {
 			for i, m := range asking {
-				if iface.MAC == (fleet.MAC{}) || !guesses[i].subnet.Contains(iface.IP) {
+				if iface.MAC == (fleet.MAC{}) || !guesses[i].network.Has(iface) {
 					continue
 				}
 				g, digits := &guesses[i], digitsApart(iface.MAC, m.MAC)

@@ -75,7 +75,7 @@ function identity(n) {
     "Reboots without an order": n.unordered_reboots && `${n.unordered_reboots} in the last hour`,
     "Held at": n.held_at && `revision ${n.held_at}`,
     Rack: n.rack && h("a", { href: selectionHref(`@${n.rack}`) }, n.rack),
-    Addresses: n.interfaces?.flatMap((i) => i.ip ?? []).join(", "),
+    Addresses: n.interfaces?.flatMap((i) => [i.ip ?? [], i.ip6 ?? []].flat()).join(", "),
     BMC: n.bmc?.address,
     Profiles: n.profiles?.join(", "),
     "Root mode": n.running_root,
