@@ -56,7 +56,8 @@ func settingsWith(s fleet.State, words []string) (stale []StaleSetting) {
 	}
 	for _, word := range words {
 		pattern := regexp.MustCompile(`(?i)(^|[^\w.-])` + regexp.QuoteMeta(word) + `($|[^\w-])`) // a domain may follow
-		if strings.Contains(word, ":") {                                                         // an IPv6 address, which may be a part of a longer one
+		if strings.Contains(word, ":") {
+			// An IPv6 address may be a part of a longer one.
 			pattern = regexp.MustCompile(`(?i)(^|[^\w:])` + word + `($|[^\w:])`)
 		}
 		for _, ref := range refs {
