@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -45,6 +46,15 @@ print("blocked" if failed else "reached")'
 findings() { samara doctor -o json 2>/dev/null | jq -r '.findings[] | select(.check == "firewall") | '"$1"; }
 rules() { nft -s list ruleset 2>/dev/null; iptables-legacy -S; }
 `
+
+// toIPv6 rewrites a script for a network with only IPv6, and what the doctor says about it.
+var toIPv6 = strings.NewReplacer(
+	"10.1.0.1/24 dev eth1", "fd01::1/64 dev eth1 nodad", "10.1.0.11/24 dev eth0", "fd01::11/64 dev eth0 nodad",
+	`"10.1.0.1", 7600)`, `"fd01::1", 7600), family=socket.AF_INET6`, "10.1.0.1/", "fd01::1/", "10.1.0.0/24", "fd01::/64",
+	"67/udp (DHCP), 69/udp (TFTP), 4011/udp (proxyDHCP)",
+	"547/udp (DHCPv6), 4011/udp (proxyDHCP for IPv6), 69/udp (TFTP)",
+	"iptables-legacy", "ip6tables-legacy",
+)
 
 // firewallRoot returns a Debian root with the programs of all firewalls.
 func firewallRoot(t *testing.T) string {
@@ -129,8 +139,8 @@ func TestFirewallsAreJudgedAndTheirFixesWork(t *testing.T) {
 			firewalld + `firewall-cmd --zone=internal --add-source=10.1.0.0/24`, "blocked", "firewalld" + all,
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			script := cabled + "{ " + c.setUp + `; } >/dev/null
+		try := func(t *testing.T, rewrite func(string) string) {
+			script := rewrite(cabled+"{ "+c.setUp) + `; } >/dev/null
 				before=$(rules); found=$(findings '.what, .command'); [ "$before" = "$(rules)" ] || echo changed
 				node; head -1 <<<"$found"; sh -ec "$(tail -n +2 <<<"$found")" >/dev/null; node; findings .result`
 			cmd := exec.CommandContext(t.Context(), "sh", "-c", enter, "enter", root, t.TempDir(), lab.Binary(t), script)
@@ -143,9 +153,13 @@ func TestFirewallsAreJudgedAndTheirFixesWork(t *testing.T) {
 			var stderr strings.Builder
 			cmd.Stderr = &stderr
 			out, err := cmd.Output()
-			if want := c.node + "\n" + c.what + "\nreached\nok\n"; err != nil || string(out) != want {
+			if want := c.node + "\n" + rewrite(c.what) + "\nreached\nok\n"; err != nil || string(out) != want {
 				t.Errorf("got %v and\n%s\nwant\n%s\nerrors:\n%s", err, out, want, &stderr)
 			}
-		})
+		}
+		t.Run(name, func(t *testing.T) { try(t, strings.Clone) })
+		if slices.Contains([]string{"nftables", "legacy iptables beside open nftables", "ufw", "firewalld"}, name) {
+			t.Run(name+" with IPv6", func(t *testing.T) { try(t, toIPv6.Replace) })
+		}
 	}
 }
