@@ -94,6 +94,15 @@ func (l *Link) ByMAC() bool {
 	return l.MAC != "" && (l.Kind == "ethernet" || l.Kind == "infiniband" && l.Device == "" && len(l.MAC) > len("00:00:00:00:00:00"))
 }
 
+// AddressedAtBoot reports whether the device may have its address when the network service starts. The first stage
+// gives that to the port, unless the switch needs a VLAN or LACP.
+func (l *Link) AddressedAtBoot() bool { return l.Boot && (l.Kind == "ethernet" || l.neededBySwitch()) }
+
+func (l *Link) neededBySwitch() bool {
+	return l.Kind == "vlan" || slices.Contains(l.Options, Option{"mode", "802.3ad"}) ||
+		slices.ContainsFunc(l.Members, (*Link).neededBySwitch)
+}
+
 // UUID returns an identifier of the interface for NetworkManager, which is the same on all nodes.
 func (l *Link) UUID() string {
 	sum := sha256.Sum256([]byte("samara interface " + l.Name))

@@ -25,7 +25,7 @@ const (
 	ReadLink                     // the target of a link, which must be in WarewulfResource
 	ReadServer                   // the address of the server, for which the template gets that of a controller
 	ReadCIDR                     // the same with the length of its prefix
-	ReadServer6                  // the IPv6 address of the server, for which the template gets ""
+	ReadServer6                  // the IPv6 address of the server, for which the template gets that of a controller
 	ReadPreamble                 // no read: text before the first call of file, which 4.6 keeps and Samara drops
 )
 
