@@ -19,9 +19,9 @@ func NetworkWarnings(c Change, addresses func() map[string]fleet.Addresses) (war
 	}
 	for n := range c.After.Networks() {
 		was, _ := c.Before.Network(n.Name)
-		if lacksAdvertisements(n) && !lacksAdvertisements(was) {
-			warnings = append(warnings, fmt.Sprintf("network %s: no_router has no effect while DHCP is off, "+
-				"because controllers then send no router advertisements", n.Name))
+		if advertisesWithoutDHCP(n) && !advertisesWithoutDHCP(was) {
+			warnings = append(warnings, fmt.Sprintf("network %s has no_router, but DHCP is off: controllers on its "+
+				"link tell machines to use DHCPv6, so machines boot there only if another server answers it", n.Name))
 		}
 	}
 	warnings = append(warnings, addressesWithoutNetwork(c)...)
@@ -38,7 +38,7 @@ func usesIPv6(s fleet.State) bool {
 		slices.ContainsFunc(slices.Collect(s.Networks()), fleet.Network.IsIPv6)
 }
 
-func lacksAdvertisements(n fleet.Network) bool { return n.NoRouter && n.DHCP == fleet.DHCPOff }
+func advertisesWithoutDHCP(n fleet.Network) bool { return n.NoRouter && n.DHCP == fleet.DHCPOff }
 
 // addressesWithoutNetwork warns of nodes that get an IPv6 address outside all networks, and have no other to boot with.
 // The state refuses that mistake only for IPv4.

@@ -3,6 +3,7 @@ package rules
 import (
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -69,5 +70,19 @@ func TestNetworkNeedsAControllerOfItsFamily(t *testing.T) {
 		if len(got) != c.warnings {
 			t.Errorf("%s: got %q, want %d warnings", name, got, c.warnings)
 		}
+	}
+}
+
+func TestNoRouterWithoutDHCPIsMentionedOnce(t *testing.T) {
+	six := networkOf("six", "fd77::/64", fleet.DHCPOff)
+	six.NoRouter = true
+	c := changeOf(t, stateWith(t, fleet.OverlayVersion, fleet.SetFormat{Format: fleet.Format}), fleet.Put(six))
+	const want = "network six has no_router, but DHCP is off: "
+	if got := NetworkWarnings(c, nil); len(got) != 1 || !strings.HasPrefix(got[0], want) {
+		t.Errorf("got %q, want %s", got, want)
+	}
+	six.Domain = "example"
+	if got := NetworkWarnings(changeOf(t, c.After, fleet.Put(six)), nil); got != nil {
+		t.Errorf("at the next change: got %q", got)
 	}
 }
