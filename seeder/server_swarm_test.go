@@ -245,6 +245,22 @@ func TestPartsOfTheNetworkAreFedEach(t *testing.T) {
 	}
 }
 
+// TestAServerHasItsOwnShareInEachDomain has a server that is the only one in a domain, and never helps who starves.
+func TestAServerHasItsOwnShareInEachDomain(t *testing.T) {
+	blob := testBlob(4 << 20)
+	info, ref := testInfo(t, blob)
+	s := openServer(t, 1, ServerConfig{Domain: func(netip.Addr) string { return "apart" }})
+	s.starving = time.Hour
+	if err := s.Seed(info, onDisk(t, blob)); err != nil {
+		t.Fatal(err)
+	}
+	servers := map[string]int{"": 3, "apart": 1}
+	s.ShareByDomain(InfoHash(info), func(domain string) (index, of int) { return 0, servers[domain] })
+	n := fetch(t, 2, info, ref)
+	feed(t, n.Download, s.Addr())
+	n.mustComplete(t, blob)
+}
+
 // TestAThrottledSeedHoldsNobodyUp has an origin that never helps who starves, and is connected to a complete node.
 func TestAThrottledSeedHoldsNobodyUp(t *testing.T) {
 	t.Parallel()

@@ -199,7 +199,7 @@ func bootScript(ctx context.Context, node *lab.Host, controller netip.Addr, mac 
 	return getText(ctx, node, fmt.Sprintf("http://%s/boot/%s", netip.AddrPortFrom(controller, fleet.DefaultPorts.Boot), mac))
 }
 
-// getText sends an HTTP GET from a host.
+// getText sends an HTTP GET from a host's own address.
 func getText(ctx context.Context, from *lab.Host, url string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -207,9 +207,15 @@ func getText(ctx context.Context, from *lab.Host, url string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
-		return from.Dial(ctx, network, address)
-	}}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: from.Address.AsSlice()}}
+	dial := func(ctx context.Context, network, address string) (c net.Conn, err error) {
+		err = from.Do(func() error {
+			c, err = dialer.DialContext(ctx, network, address)
+			return err
+		})
+		return c, err
+	}
+	transport := &http.Transport{DisableKeepAlives: true, DialContext: dial}
 	answer, err := (&http.Client{Transport: transport}).Do(r)
 	if err != nil {
 		return "", err

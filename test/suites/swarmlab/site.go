@@ -1,6 +1,7 @@
 package swarmlab
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -105,11 +106,25 @@ func (s *Site) setUp() error {
 		s.Nodes = append(s.Nodes, h)
 	}
 	for _, h := range s.hosts() {
-		if err := h.UseReno(); err != nil {
+		if err := errors.Join(h.UseReno(), addTemporaryAddress(h)); err != nil {
 			return fmt.Errorf("%s: %w", h.ID, err)
 		}
 	}
 	return lab.AddStaticARP(s.hosts())
+}
+
+// addTemporaryAddress gives an IPv6 host an address that the cluster does not know, as SLAAC does. Linux prefers it as
+// the source of connections, since it is the newest.
+func addTemporaryAddress(h *lab.Host) error {
+	if !h.Address.Is6() {
+		return nil
+	}
+	a := h.Address.As16()
+	a[8] = 0xaa
+	temporary := netip.PrefixFrom(netip.AddrFrom16(a), lab.IPv6.Subnet().Bits())
+	_, err := h.Output(context.Background(), "ip", "addr", "add", temporary.String(), "dev", lab.Port, "nodad",
+		"valid_lft", "86400", "preferred_lft", "86400")
+	return err
 }
 
 // hosts returns the heads and the nodes.
