@@ -129,7 +129,8 @@ func (s *Server) Run(ctx context.Context) error {
 	return err
 }
 
-// Listen opens a port at another address, of either family. run serves it until ctx ends and all its connections are closed.
+// Listen opens a port at another address, of either family. run serves it until ctx ends and all its connections are
+// closed.
 func (s *Server) Listen(at netip.AddrPort) (run func(ctx context.Context) error, err error) {
 	l, err := openPort(at)
 	if err != nil {
