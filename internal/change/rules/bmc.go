@@ -39,6 +39,9 @@ var (
 	longUser = BMCOmission{
 		fmt.Sprintf("user and password are not written to the BMC: IPMI takes names of at most %d bytes", fleet.MaxBMCUser),
 		"choose a shorter name: samara node set NODES --bmc-user USER"}
+	noNetwork6 = BMCOmission{
+		"the address is not written to the BMC: it is in no IPv6 network, so its prefix is not known",
+		"add the network: samara network add NAME --subnet SUBNET --dhcp off"}
 	foreignGateway = BMCOmission{
 		"the gateway is not written to the BMC: it is not of the same family, IPv4 or IPv6, as the BMC's address",
 		"correct the gateway: samara node set NODES --bmc-gateway ADDRESS"}
@@ -96,8 +99,11 @@ func bmcAddresses(s fleet.State, b fleet.BMC) (address netip.Prefix, gateway net
 	if !b.Address.IsValid() {
 		return address, gateway, nil
 	}
-	network, _ := s.NetworkOf(b.Address)
-	address, far := s.Prefix6Of(fleet.Interface{IP6: b.Address}), farGateway6
+	network, known := s.NetworkOf(b.Address)
+	if b.Address.Is6() && !known { // earlier releases wrote no such address, and an upgrade must not begin to
+		return address, gateway, []BMCOmission{noNetwork6}
+	}
+	address, far := netip.PrefixFrom(b.Address, network.Subnet.Bits()), farGateway6
 	if b.Address.Is4() {
 		address, far = netip.PrefixFrom(b.Address, cmp.Or(int(b.Netmask), max(network.Subnet.Bits(), 0))), farGateway
 	}
