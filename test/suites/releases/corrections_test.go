@@ -15,6 +15,10 @@ var corrections = map[string]struct{ path, text *regexp.Regexp }{
 		regexp.MustCompile(`^/etc/(NetworkManager|sysconfig|network)/`),
 		regexp.MustCompile(`(?m)^(dns-options=|RES_OPTIONS=|  dns-options ).*\n`),
 	},
+	"ifupdown failed to add the address that the first stage gives to a VLAN or an LACP bond": {
+		regexp.MustCompile(`^/etc/network/interfaces\.d/samara$`),
+		regexp.MustCompile(`iface bond0 .*\n(  (address|gateway|(pre-)?up ip) .*\n)+|  dns-options .*\n`),
+	},
 	"the script replaced the reason of a drained node that was to reboot": {
 		regexp.MustCompile(`^/usr/local/sbin/samara-slurm$`), regexp.MustCompile(`(?s).+`),
 	},

@@ -33,35 +33,52 @@ func withGateway(n *fleet.Network)      { n.Gateway = netip.MustParseAddr("fe80:
 func withoutRouter(n *fleet.Network)    { n.NoRouter = true }
 func withAdvertisements(*fleet.Network) {}
 
+// defineAwait defines a function that waits until a command succeeds.
+const defineAwait = `await() {
+		timeout 180 sh -c "until $1; do sleep 0.05; done" || { echo "not: $1"; cat /run/log.txt; exit 1; }
+	}
+	`
+
 // asBootedOverIPv6 configures eth0 as the agent does, and logs what happens to its addresses. The far end is a router
 // in a namespace of its own, which is silent until the function advertise starts radvd. Only the settings of the
 // machine's own network become writable.
 const asBootedOverIPv6 = `mkdir -p /run/proc /run/network; mount -t proc proc /run/proc
 	mount --bind /run/proc/sys/net /proc/sys/net; umount /run/proc
-	await() { timeout 180 sh -c "until $1; do sleep 0.05; done" || { echo "not: $1"; cat /run/log.txt; exit 1; }; }
+	` + defineAwait + `
 	unshare --net sh -c 'touch /run/router; exec sleep infinity' & router=$!; await '[ -e /run/router ]'
 	ip link add eth0 address 52:54:00:00:00:01 type veth peer name far0 netns $router
 	nsenter -n -t $router sh -ec 'echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
 		ip link set far0 addrgenmode none; ip link set far0 up; ip address add fe80::1/64 dev far0 nodad'
 	ip link set eth0 up; ip address add fd00:1::11/60 dev eth0 nodad
 	ip -6 monitor address >/run/addresses.txt &
-	echo 'interface far0 { AdvSendAdvert on; MaxRtrAdvInterval 4; prefix fd00:1::/64 { }; };' >/run/radvd.conf
-	advertise() { chmod +x /radvd; nsenter -n -t $router /radvd -C /run/radvd.conf -p /run/radvd.pid -m none; }
+	echo 'interface far0 { AdvSendAdvert on; MinRtrAdvInterval 3; MaxRtrAdvInterval 4; prefix fd00:1::/64 { }; };' >/ra
+	advertise() { chmod +x /radvd; nsenter -n -t $router /radvd -C /ra -p /run/radvd.pid -m none; }
 	`
 
 const awaitNetworkd = `await "grep -sqx ADMIN_STATE=configured /run/systemd/netif/links/$(cat /sys/class/net/eth0/ifindex)"
 	`
 
-// takeOvers start each network service, and wait until it has configured eth0.
+// takeOvers start each network service, and wait until it has configured eth0. A veth has no permanent MAC address, so
+// the files must find it in another way.
 var takeOvers = map[string]string{
-	"NetworkManager": startNetworkManager +
-		`await 'nmcli -g GENERAL.STATE device show eth0 | grep -q ^100'
+	"NetworkManager": `sed -i 's/=mac:.*/=interface-name:eth0/' /etc/NetworkManager/conf.d/samara.conf
+		` + startNetworkManager + `await 'nmcli -g NAME,STATE connection show --active | grep -q samara-default:activated'
+		: >/run/addresses.txt # it removes the address before it applies a profile, as with IPv4
 		`,
 	"systemd-networkd": startNetworkd + awaitNetworkd,
-	"netplan":          `rm /etc/systemd/network/*samara*; /usr/libexec/netplan/generate; ` + startNetworkd + awaitNetworkd,
-	"ifupdown": `: >/run/log.txt; ifup --no-scripts -a
-		`,
+	"netplan": `rm /etc/systemd/network/*samara*; /usr/libexec/netplan/generate
+		sed -i s/PermanentMAC/MAC/ /run/systemd/network/*.network
+		` + startNetworkd + awaitNetworkd,
+	"ifupdown": "ifup --no-scripts -a\n",
 }
+
+const (
+	withBootRoute = "ip route add default via fe80::254 dev eth0\n"
+
+	// printWayOut prints the gateway and the source of a packet, and anything else that eth0 has or has lost.
+	printWayOut = `ip -6 route get 2001:db8::1 | grep -o 'via [^ ]*\|src [^ ]*' | xargs
+		grep -a '^Deleted.*fd00:1::11/' /run/addresses.txt || true; ip -4 -o address show dev eth0`
+)
 
 // The router advertises a prefix for autoconfiguration. The node must still send from the address that it is known by.
 func TestNetworkServicesTakeOverAnIPv6Boot(t *testing.T) {
@@ -70,20 +87,26 @@ func TestNetworkServicesTakeOverAnIPv6Boot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const way = `ip -6 route get 2001:db8::1 | grep -o 'via [^ ]*\|src [^ ]*' | xargs
-		grep '^Deleted.*fd00:1::11/' /run/addresses.txt || true; ip -4 -o address show dev eth0`
+	const route = "default tags.route1=fd09::/64,fd00:1::252"
 	for service, takeOver := range takeOvers {
 		t.Run(service, func(t *testing.T) {
 			t.Parallel()
-			const booted = asBootedOverIPv6 + "ip route add default via fe80::254 dev eth0\n"
-			onIPv6(t, withGateway).machine(t, "n1").prints(booted+takeOver+way, "via fe80::254 src fd00:1::11")
+			onIPv6(t, withGateway, route).machine(t, "n1").
+				prints(asBootedOverIPv6+withBootRoute+takeOver+printWayOut, "via fe80::254 src fd00:1::11")
 
 			// The kernel takes no advertisement here, so the route shows what the service does.
 			const deaf = asBootedOverIPv6 + "echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_ra; advertise\n"
-			onIPv6(t, withAdvertisements).machine(t, "n1").with("/radvd", string(radvd)).
-				prints(deaf+takeOver+`await 'ip -6 route show default | grep -q .'; `+way, "via fe80::1 src fd00:1::11")
+			const awaitRoute = "await 'ip -6 route show default | grep -q .'\n"
+			onIPv6(t, withAdvertisements, route).machine(t, "n1").with("/radvd", string(radvd)).
+				prints(deaf+takeOver+awaitRoute+printWayOut, "via fe80::1 src fd00:1::11")
 		})
 	}
+}
+
+func TestNetworkManagerLeavesAPlainIPv6BootAlone(t *testing.T) {
+	t.Parallel()
+	onIPv6(t, withGateway).machine(t, "n1").
+		prints(asBootedOverIPv6+withBootRoute+startNetworkManager+printWayOut, "via fe80::254 src fd00:1::11")
 }
 
 func TestNetworkServicesReadAnIPv6OnlyNode(t *testing.T) {

@@ -19,15 +19,20 @@ import (
 // systemd-networkd, unless it has an entry.
 type reading struct{ networkManager, networkd, ifupdown, ifcfg, wicked, netplan string }
 
+// of returns what one of networkReaders must return.
+func (r reading) of(service string) string {
+	return map[string]string{
+		"NetworkManager": r.networkManager, "systemd.networkd": r.networkd, "ifupdown": r.ifupdown,
+		"ifcfg": r.ifcfg, "wicked": r.wicked, "netplan": cmp.Or(r.netplan, r.networkd),
+	}[service]
+}
+
 // check gives the files of a machine to all services.
 func (r reading) check(m machine) {
 	m.t.Helper()
-	for service, want := range map[string]string{
-		"NetworkManager": r.networkManager, "systemd.networkd": r.networkd, "netplan": cmp.Or(r.netplan, r.networkd),
-		"ifupdown": r.ifupdown, "ifcfg": r.ifcfg, "wicked": r.wicked,
-	} {
-		if got := networkReaders[service](m); !regexp.MustCompile(want).MatchString(got) {
-			m.t.Errorf("%s: want %#q in\n%s", service, want, got)
+	for service, read := range networkReaders {
+		if got := read(m); !regexp.MustCompile(r.of(service)).MatchString(got) {
+			m.t.Errorf("%s: want %#q in\n%s", service, r.of(service), got)
 		}
 	}
 }
@@ -124,11 +129,7 @@ func TestEverySettingReachesEveryNetworkService(t *testing.T) {
 	for service, read := range networkReaders {
 		got := read(m)
 		for setting, r := range readings {
-			want := map[string]string{
-				"NetworkManager": r.networkManager, "systemd.networkd": r.networkd, "ifupdown": r.ifupdown,
-				"ifcfg": r.ifcfg, "wicked": r.wicked, "netplan": cmp.Or(r.netplan, r.networkd),
-			}[service]
-			if want != viaResolv && !regexp.MustCompile(want).MatchString(got) {
+			if want := r.of(service); want != viaResolv && !regexp.MustCompile(want).MatchString(got) {
 				t.Errorf("%s does not reach %s: want %s in\n%s", setting, service, want, got)
 			}
 		}

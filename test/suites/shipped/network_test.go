@@ -207,3 +207,12 @@ func TestOnlyAGatewayThatIsSetReplacesThatOfTheBoot(t *testing.T) {
 		m.prints(asBooted+startNetworkd+`for device in eth0 eth1; do `+configured+`; done`+route, want)
 	}
 }
+
+// A veth stands for the VLAN that the first stage has made.
+func TestIfupdownTakesOverTheVLANOfTheBoot(t *testing.T) {
+	t.Parallel()
+	m := wired(t, "default type=vlan device=eth1.7 tags.route1=10.9.0.0/16,10.1.0.252").machine(t, "n1")
+	m.prints(strings.ReplaceAll(asBooted, "eth0", "eth1.7")+
+		`mkdir -p /run/network; ifup --no-scripts -a; ip route | grep via | cut -d' ' -f1,3`,
+		"default 10.1.0.254\n10.9.0.0/16 10.1.0.252")
+}

@@ -32,10 +32,9 @@ func TestNetworkServicesReadInfiniBandPartitions(t *testing.T) {
 				wicked:         `name=ib0\ncontrol/mode=boot(?s:.*)child/device=ib0\nchild/pkey=0x800a\nchild/mode=connected`,
 			}.check(m)
 
-			// systemd-networkd asks the kernel for the partition once it has configured a port of that name.
-			const asks = `ip link add ib0 type veth peer name far0; ip link set far0 up; export SYSTEMD_LOG_LEVEL=debug
-				` + startNetworkd + `timeout 180 sh -c 'until grep -q "^ib0.800a: Creating" /run/log.txt; do sleep 0.05; done' ||
-				{ cat /run/log.txt; exit 1; }`
+			// systemd-networkd sets out to create the partition on any device that has the port's name.
+			const asks = `ip link add ib0 type veth peer name far0; export SYSTEMD_LOG_LEVEL=debug
+				` + startNetworkd + defineAwait + `await "grep -q '^ib0: Requested stacked netdev .ib0.800a' /run/log.txt"`
 			m.accepts(asks)
 			m.accepts(`rm /etc/systemd/network/*samara*; /usr/libexec/netplan/generate; ` + asks)
 			m.accepts(`for f in /etc/udev/rules.d/*.rules; do udevadm verify --resolve-names=never "$f"; done`)
