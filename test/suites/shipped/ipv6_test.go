@@ -55,7 +55,8 @@ const asBootedOverIPv6 = `mkdir -p /run/proc /run/network; mount -t proc proc /r
 	advertise() { chmod +x /radvd; nsenter -n -t $router /radvd -C /ra -p /run/radvd.pid -m none; }
 	`
 
-const awaitNetworkd = `await "grep -sqx ADMIN_STATE=configured /run/systemd/netif/links/$(cat /sys/class/net/eth0/ifindex)"
+const awaitNetworkd = `index=$(cat /sys/class/net/eth0/ifindex)
+	await "grep -sqx ADMIN_STATE=configured /run/systemd/netif/links/$index"
 	`
 
 // takeOvers start each network service, and wait until it has configured eth0. A veth has no permanent MAC address, so
