@@ -66,7 +66,8 @@ func CheckPort(at netip.AddrPort) error {
 // and decodes a message for each query: most replies are copied from a cache here, and sent in batches.
 func (s *Server) serveUDP(ctx context.Context, conn *net.UDPConn) {
 	_, _ = conn.SetReadBuffer(socketBuffer), conn.SetWriteBuffer(socketBuffer) // the defaults work, too
-	batches := ipv4.NewPacketConn(conn)                                        // its batches work for sockets of both families
+	// The batches of package ipv4 work for sockets of both families.
+	batches := ipv4.NewPacketConn(conn)
 	in, out := make([]ipv4.Message, batchSize), make([]ipv4.Message, batchSize)
 	for i := range in {
 		in[i].Buffers, out[i].Buffers = [][]byte{make([]byte, maxQuery)}, make([][]byte, 1)
