@@ -19,7 +19,7 @@ type Node struct {
 	Revision Revision  `json:"revision,omitempty"`                                                                                                                                                       // of the last change to this node
 	Created  Revision  `json:"created,omitempty"`                                                                                                                                                        // when it was added; another node of the same name has another one
 
-	UUID string `json:"uuid,omitempty" since:"14" field:"node-only" applied:"TestUUIDIdentifiesAMachine" doc:"SMBIOS UUID, by which DHCP finds the machine if it cannot by its MAC address"` //nolint:lll // a tag cannot be folded
+	UUID string `json:"uuid,omitempty" since:"14" field:"node-only" applied:"uuidIdentifiesAMachine" doc:"SMBIOS UUID, by which DHCP finds the machine if it cannot by its MAC address"` //nolint:lll // a tag cannot be folded
 
 	// Managed are the fields that Samara itself wrote, by path. An Edit keeps those whose values it does not change.
 	Managed map[string]ManagedField `json:"managed,omitempty" since:"10" field:"-"`

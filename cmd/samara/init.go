@@ -257,6 +257,9 @@ func (a *app) defaultAnswer(cmd *cobra.Command, flag string, local []netip.Prefi
 		return "samara", true
 	case "address":
 		near := slices.DeleteFunc(slices.Clone(local), func(p netip.Prefix) bool { return !subnet.Contains(p.Addr()) })
+		if len(near) == 0 { // many machines have an IPv6 address that nobody has chosen
+			near = slices.DeleteFunc(slices.Clone(local), func(p netip.Prefix) bool { return p.Addr().Is6() })
+		}
 		if len(near) == 0 {
 			near = local
 		}

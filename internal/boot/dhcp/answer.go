@@ -340,10 +340,15 @@ func (x exchange) decideFull(d Decision) (Reply, Decision) {
 	kind := ack
 	switch {
 	case x.Type == dhcpv4.MessageTypeInform: // configuration without an address or a lease (RFC 2131, 4.3.5)
-		if kind = information; x.Client.IPv6 && other != "" || !x.Client.IPv6 && x.Own != x.address {
+		if !x.Client.IPv6 && x.Own != x.address {
 			d.Reason = fmt.Sprintf("asks about %s, which is not the address of %s", x.Own, x.holder())
 			return Reply{}, d
 		}
+		if x.Client.IPv6 && other != "" {
+			d.Reason = "asks another server for information"
+			return Reply{}, d
+		}
+		kind, d.SelectedServer = information, controller
 	case x.Client.IPv6 && x.message6.association == nil:
 		d.Reason = "requests no address"
 		return Reply{}, d

@@ -31,7 +31,8 @@ type Client struct {
 	NoBzImage   bool      // IPXE only: this build for a BIOS cannot start Linux, like that in VirtualBox
 	HostName    string    // option 12, as VendorClass
 
-	IPv6 bool // it uses DHCPv6, whose options 61, 16 and 1 stand in for 93, 60 and 97
+	IPv6 bool   // it uses DHCPv6, whose options 61, 16 and 1 stand in for 93, 60 and 97
+	DUID string // its identifier there, as bytes
 
 	// With one of these, MAC is made up and serves only to tell such clients apart.
 	InfiniBand string // the GUID of an InfiniBand port

@@ -169,7 +169,7 @@ func firstAddress(o options6) netip.Addr {
 
 // parseClient6 reads the options that UEFI 2.10, 24.3.18 and 24.7.3.2, take over from PXE.
 func parseClient6(o options6, duid []byte) Client {
-	c := Client{IPv6: true}
+	c := Client{IPv6: true, DUID: string(duid)}
 	var class string
 	if vendor := new(dhcpv6.OptVendorClass); vendor.FromBytes(o.get(dhcpv6.OptionVendorClass)) == nil {
 		class = string(slices.Concat(vendor.Data...))
@@ -245,7 +245,7 @@ func (r Request) Identify(state fleet.State, lookup func(source netip.Addr) flee
 		c.MAC = bootMAC(state, c.UUID, r.relay.link)
 	}
 	if c.InfiniBand != "" || c.MAC == (fleet.MAC{}) {
-		c.MACUnknown, c.MAC = c.InfiniBand == "", madeUpMAC(cmp.Or(c.InfiniBand, string(m.clientID)))
+		c.MACUnknown, c.MAC = c.InfiniBand == "", madeUpMAC(cmp.Or(c.InfiniBand, c.DUID))
 	}
 	return r
 }

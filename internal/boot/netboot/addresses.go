@@ -10,10 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sys/unix"
-
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/hostaddr"
 )
 
 // addressInterval is the time between two checks for changes of this machine's addresses and of the networks.
@@ -243,7 +241,7 @@ func sourceOn(interfaces []string) func(netip.Addr) netip.Addr {
 }
 
 // sourceTo returns the source address of packets to a, or the zero Addr if there is no route. It sends nothing.
-// Of several IPv6 addresses it returns a permanent one, since the kernel prefers those that it has made up itself.
+// Of several IPv6 addresses it returns one that stays, although the kernel prefers temporary ones.
 func sourceTo(a netip.Addr) netip.Addr {
 	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(a, 9)))
 	if err != nil {
@@ -254,15 +252,15 @@ func sourceTo(a netip.Addr) netip.Addr {
 	if source.Is4() {
 		return source
 	}
-	var permanent []netip.Addr
-	own, _ := netlink.AddrList(nil, netlink.FAMILY_V6) // without them, the kernel's choice counts
-	for _, o := range own {
-		if ip, ok := netip.AddrFromSlice(o.IP); ok && o.Flags&unix.IFA_F_PERMANENT != 0 && o.Contains(source.AsSlice()) {
-			permanent = append(permanent, ip)
+	all, _ := hostaddr.All() // without them, the kernel's choice counts
+	var stable []netip.Addr
+	for _, own := range hostaddr.Stable(all) {
+		if own.Contains(source) {
+			stable = append(stable, own.Addr())
 		}
 	}
-	if len(permanent) == 0 || slices.Contains(permanent, source) {
+	if len(stable) == 0 || slices.Contains(stable, source) {
 		return source
 	}
-	return slices.MinFunc(permanent, netip.Addr.Compare)
+	return slices.MinFunc(stable, netip.Addr.Compare)
 }

@@ -139,7 +139,7 @@ func (s *Server) handle(d *datagram) {
 	if !identified {
 		return
 	}
-	if d.source.Port() == dhcp.ProxyPort && !s.isFirmwareAt(req.Client.MAC, d.source.Addr()) {
+	if d.source.Port() == dhcp.ProxyPort && !s.isFirmwareAt(req.Client, d.source.Addr()) {
 		s.counters.malformed.Add(1)
 		return
 	}
@@ -157,10 +157,14 @@ func (s *Server) handle(d *datagram) {
 	}
 }
 
-// isFirmwareAt reports whether a request from port 4011 at an address can be that of a machine. Any user can send from
-// that port in the name of any machine, and with IPv6 also from any address (IP_FREEBIND).
-func (s *Server) isFirmwareAt(mac fleet.MAC, a netip.Addr) bool {
-	return s.machines.requestedAddress(mac, a) && (a.Is4() || s.machines.bootsAt(mac, a))
+// isFirmwareAt reports whether a request from port 4011 at an address can be that of a client. Any user can send from
+// that port in the name of any machine. With IPv6 the address proves nothing: a user can send from any (IP_FREEBIND),
+// and EDK II sends from that of its IP stack, not from the one that it boots with.
+func (s *Server) isFirmwareAt(c dhcp.Client, a netip.Addr) bool {
+	if c.IPv6 {
+		return s.machines.firmwareWith(c.DUID, a) == c.MAC
+	}
+	return s.machines.requestedAddress(c.MAC, a)
 }
 
 // unknownRate is how many messages of IPv6 all machines that are no nodes may send in a second together. A machine

@@ -104,10 +104,10 @@ func TestFirmwareAndLinuxMayUseDifferentFamilies(t *testing.T) {
 
 func TestAddressesOfABootingMachine(t *testing.T) {
 	s, addr := server6(t), netip.MustParseAddr
-	firmware := dhcp.Client{MAC: bothMAC, Kind: dhcp.PXE, UUID: "its UUID"}
+	firmware := dhcp.Client{MAC: bothMAC, Kind: dhcp.PXE, DUID: "its DUID", IPv6: true}
 	s.requests(firmware, "fd00:1::1000") // of the site's pool
 	s.requests(firmware, "10.1.0.62")
-	s.requests(dhcp.Client{MAC: bothMAC, UUID: firmware.UUID}, "fd00:1::1001") // the IP stack of EDK II
+	s.requests(dhcp.Client{MAC: bothMAC, DUID: firmware.DUID}, "fd00:1::1001") // the IP stack of EDK II
 	addresses := map[string]bool{
 		"fd00:1::1000": true, "10.1.0.62": true, "fd00:1::5054:ff:fe00:602": true, "fd00:1::5054:ff:fe00:601": false,
 		"fd00:1::1001": false,
@@ -117,13 +117,16 @@ func TestAddressesOfABootingMachine(t *testing.T) {
 			t.Errorf("%s: boots there: %t, is a node: %t; want %t", a, boots, isNode, want)
 		}
 	}
+	if !s.isFirmwareAt(firmware, addr("fd00:1::1001")) {
+		t.Error("the firmware cannot ask port 4011 from the address of its IP stack")
+	}
 	s.requests(dhcp.Client{MAC: bothMAC}, "fd00:1::12") // the first stage
 	for _, a := range []string{"fd00:1::1000", "fd00:1::5054:ff:fe00:602"} {
 		if s.isNodeAt(addr(a)) {
 			t.Errorf("%s still counts as the node's while it runs", a)
 		}
 	}
-	if s.isFirmwareAt(bothMAC, addr("fd00:1::12")) {
+	if s.isFirmwareAt(firmware, addr("fd00:1::12")) {
 		t.Error("any user can make a running node seem to boot, from port 4011")
 	}
 }

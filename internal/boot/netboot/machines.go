@@ -49,7 +49,8 @@ type machineTable struct {
 	mu      sync.Mutex
 	byMAC   map[fleet.MAC]*machine
 	byIP    map[netip.Addr]fleet.MAC // where boot scripts were fetched from
-	byLease map[netip.Addr]fleet.MAC // the addresses of machine.requested6 that firmware or iPXE asked for
+	byLease map[netip.Addr]fleet.MAC // by the address in machine.requested6, if that came from firmware or iPXE
+	byDUID  map[string]fleet.MAC     // by its DUID
 	evicted time.Time                // when idle machines were last removed
 	delayed delayedQueue
 	wake    chan struct{} // holds one if the first of delayed has changed
@@ -82,7 +83,7 @@ type addressRequest struct {
 	address netip.Addr
 	at      time.Time
 	boots   bool   // it came from firmware or iPXE
-	uuid    string // that it had
+	duid    string // of its client
 }
 
 // requested returns the machine's last request in one family.
@@ -114,6 +115,7 @@ func newMachineTable(o Observer, now func() time.Time) *machineTable {
 		byMAC:    map[fleet.MAC]*machine{},
 		byIP:     map[netip.Addr]fleet.MAC{},
 		byLease:  map[netip.Addr]fleet.MAC{},
+		byDUID:   map[string]fleet.MAC{},
 		wake:     make(chan struct{}, 1),
 	}
 }
@@ -172,6 +174,9 @@ func (t *machineTable) remove(mac fleet.MAC, m *machine) {
 func (t *machineTable) forgetLease(mac fleet.MAC, m *machine) {
 	if t.byLease[m.requested6.address] == mac {
 		delete(t.byLease, m.requested6.address)
+	}
+	if t.byDUID[m.requested6.duid] == mac {
+		delete(t.byDUID, m.requested6.duid)
 	}
 }
 
@@ -243,15 +248,15 @@ func (t *machineTable) addressRequested(c dhcp.Client, a netip.Addr) {
 	last := m.requested(c.IPv6)
 	if c.IPv6 {
 		// Beside the exchange for its boot, EDK II runs one for its IP stack, with the same DUID and no boot options.
-		if !c.Boots() && last.boots && c.UUID != "" && c.UUID == last.uuid && t.now().Sub(last.at) < leaseAge {
+		if !c.Boots() && last.boots && c.DUID == last.duid && t.now().Sub(last.at) < leaseAge {
 			return
 		}
 		t.forgetLease(c.MAC, m)
 		if c.Boots() && a.IsValid() {
-			t.byLease[a] = c.MAC
+			t.byLease[a], t.byDUID[c.DUID] = c.MAC, c.MAC
 		}
 	}
-	*last = addressRequest{address: a, at: t.now(), boots: c.Boots(), uuid: c.UUID}
+	*last = addressRequest{address: a, at: t.now(), boots: c.Boots(), duid: c.DUID}
 	m.arch = cmp.Or(c.ImageArch(), m.arch)
 }
 
@@ -277,6 +282,21 @@ func (t *machineTable) bootsAt(mac fleet.MAC, a netip.Addr) bool {
 	}
 	last := m.requested(a.Is6())
 	return last.boots && (last.address == a || dhcp.MACOf(a) == mac)
+}
+
+// firmwareWith returns the machine whose firmware has just asked a DHCPv6 server for an address with a DUID, or zero.
+// Of several it returns the one at an address, or else the last.
+func (t *machineTable) firmwareWith(duid string, at netip.Addr) fleet.MAC {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, mac := range [...]fleet.MAC{t.byLease[at], dhcp.MACOf(at), t.byDUID[duid]} {
+		if m := t.byMAC[mac]; m != nil {
+			if last := m.requested6; last.boots && last.duid == duid && t.now().Sub(last.at) < leaseAge {
+				return mac
+			}
+		}
+	}
+	return fleet.MAC{}
 }
 
 // requestedAddress reports whether a machine asked for an address within leaseAge, and for no other one since.

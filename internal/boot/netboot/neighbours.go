@@ -87,8 +87,7 @@ func (s *Server) identify(req dhcp.Request, state fleet.State, ifIndex int) (_ d
 	var unresolved netip.Addr
 	req = req.Identify(state, func(source netip.Addr) fleet.MAC {
 		if !source.IsLinkLocalUnicast() { // such as at port 4011
-			mac, _ := s.machines.machineAt(state, source)
-			return mac
+			return s.machines.firmwareWith(req.Client.DUID, source)
 		}
 		mac := s.neighbours.get(ifIndex, source)
 		if mac == (fleet.MAC{}) {

@@ -131,7 +131,7 @@ func (e queuedError) Error() string { return fmt.Sprintf("number %d in the queue
 func (s *Server) awaitTurn(ctx context.Context, plan fleet.BootPlan, servers bootServers) error {
 	mac := plan.Interface.MAC
 	rack := fmt.Sprint(plan.Node.Rack, " ", plan.Network.IsIPv6()) // each address family needs seeds in a rack
-	place, sleep := s.booting.length(), 1 // the queue of another controller is about as long
+	place, sleep := s.booting.length(), 1                          // the queue of another controller is about as long
 	if s.isSelf(servers.files[0]) {
 		place, sleep = s.booting.admit(ctx, mac, rack, func() int { return s.cfg.Seeds(plan) })
 	}

@@ -42,7 +42,7 @@ func TestNFSOverIPv6NeedsBracketsAndItsOwnProtocol(t *testing.T) {
 	for m, want := range map[Mount]string{
 		{Source: "[fd00::5]:/home", Type: "nfs", Options: "proto=tcp6"}: "",
 		{Source: "10.1.0.5:/home", Type: "nfs", Options: "proto=tcp"}:   "",
-		{Source: "fd00::5:/home", Type: "nfs4"}:                         `the IPv6 address in "fd00::5:/home" needs brackets; ` +
+		{Source: "fd00::5:/home", Type: "nfs4"}: `the IPv6 address in "fd00::5:/home" needs brackets; ` +
 			"write [fd00::5]:/home",
 		{Source: "[fd00::5]:/a", Type: "nfs", Options: "ro,proto=rdma"}: `the option proto=rdma of "[fd00::5]:/a" ` +
 			"means IPv4; write proto=rdma6",

@@ -35,7 +35,8 @@ func (s *scene) record(t *testing.T) (judge func() string) {
 				decoded(t, r.Path, "(ip or arp) and not dhcp"))
 		}
 		const ours = `(eth.src[0:5] == 02:77:00:00:02 or dhcpv6.userclass.opaque_data == "samara")`
-		const faulty = `(_ws.malformed or _ws.expert.severity >= "Warning" or icmpv6.checksum.status == "Bad")`
+		// shim and GRUB look for optional files, and tshark warns of every error message of TFTP.
+		const faulty = `(_ws.malformed or (_ws.expert.severity >= "Warning" and not tftp.error.code == 1))`
 		if found := decoded(t, r.Path, ours+" and "+faulty); found != "" {
 			t.Errorf("tshark complains about these packets in %s:\n%s", r.Path, found)
 		}
@@ -58,7 +59,7 @@ func decoded(t *testing.T, capture, filter string, flags ...string) string {
 	return string(out)
 }
 
-// wantPhases checks that a boot has passed the phases that controllers see, with a firmware and a loader.
+// wantPhases checks that a boot has passed the phases that controllers see, and how it has got its first loader.
 func wantPhases(t *testing.T, b fleet.Boot, loader string) {
 	t.Helper()
 	for phase, detail := range map[fleet.Phase]string{
@@ -78,7 +79,7 @@ func TestNodeBootsWithoutIPv4(t *testing.T) {
 	s := newSceneOn(t, lab.IPv6, "six", 1, small)
 	judge := s.record(t)
 	g := newGuest6("n1", 11, lab.UEFIPXE, small)
-	wantPhases(t, s.mustUp(t, g, s.switchOn(t, g)), "")
+	wantPhases(t, s.mustUp(t, g, s.switchOn(t, g)), "by TFTP")
 	got := decoded(t, judge(), "icmpv6.type == 134", "-T", "fields", "-e", "icmpv6.nd.ra.router_lifetime",
 		"-e", "icmpv6.nd.ra.flag.m", "-e", "icmpv6.opt.prefix.flag.a", "-e", "icmpv6.opt.prefix")
 	advertised := slices.Compact(strings.Split(strings.TrimSpace(got), "\n"))

@@ -78,7 +78,7 @@ func TestIPv6ByHTTPBesideARouter(t *testing.T) {
 	g := newGuest6("n1", 11, lab.UEFIHTTP, small)
 	s.mustRun(t, "node", "add", g.Name, "--ip6", g.ip.String(), "--image", small, "--kernel-arg", "console=ttyS0")
 	s.mustRun(t, "node", "discover", g.Name)
-	wantPhases(t, s.mustUp(t, g, s.power(t, g.Machine)), "")
+	wantPhases(t, s.mustUp(t, g, s.power(t, g.Machine)), "by HTTP")
 	wantNoAdvertisements(t, judge())
 }
 
@@ -112,7 +112,7 @@ func TestIPv6ThroughARelay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	wantPhases(t, s.mustUp(t, g, vm), "")
+	wantPhases(t, s.mustUp(t, g, vm), "by TFTP")
 	if got := decoded(t, judge(), "dhcpv6.msgtype == 13 and dhcpv6.interface_id"); got == "" {
 		t.Error("no reply has the relay agent's interface ID")
 	}
@@ -132,8 +132,8 @@ func TestIPv6BesideAnotherServer(t *testing.T) {
 	for _, g := range guests {
 		s.switchOn(t, g)
 	}
-	for _, g := range guests {
-		wantPhases(t, s.mustUp(t, g, s.vms[g.Name]), "")
+	for i, g := range guests {
+		wantPhases(t, s.mustUp(t, g, s.vms[g.Name]), []string{"by TFTP", "by HTTP"}[i])
 	}
 	capture := judge()
 	wantNoAdvertisements(t, capture)
@@ -153,10 +153,10 @@ func TestIPv6WithSecureBoot(t *testing.T) {
 		g.SecureBoot, g.TPM = true, t.TempDir()
 		s.switchOn(t, g, "--secure-boot", "--attestation", "require")
 	}
-	for _, g := range guests {
+	for i, g := range guests {
 		b := s.mustUp(t, g, s.vms[g.Name])
 		s.wantVerified(t, s.vms[g.Name], b, "")
-		wantPhases(t, b, "")
+		wantPhases(t, b, []string{"by TFTP", "by HTTP"}[i])
 	}
 	judge()
 }
