@@ -45,6 +45,7 @@ declare namespace Api {
     changed?: string;
     channel?: number;
     failure?: string;
+    knows_ipv6?: boolean;
     state: string;
   }
   interface BannedPeer {
@@ -565,6 +566,7 @@ declare namespace Api {
     undrain?: string;
     unordered_reboots?: number;
     upload_limit?: number;
+    uuid?: string;
     warnings?: string[];
     zeros?: string[];
   }
