@@ -36,9 +36,10 @@ func useLinkLocal(name string, mac fleet.MAC) (net.IP, int, error) {
 	if err = netlink.AddrAdd(l, address); errors.Is(err, unix.EEXIST) {
 		all, _ := netlink.AddrList(l, netlink.FAMILY_V6) // without the list, the address is replaced
 		isUsable := func(a netlink.Addr) bool { return a.IP.Equal(ip) && a.Flags&unix.IFA_F_TENTATIVE == 0 }
-		if err = nil; !slices.ContainsFunc(all, isUsable) {
-			err = errors.Join(netlink.AddrDel(l, address), netlink.AddrAdd(l, address))
+		if slices.ContainsFunc(all, isUsable) {
+			return ip, l.Attrs().Index, nil
 		}
+		err = errors.Join(netlink.AddrDel(l, address), netlink.AddrAdd(l, address))
 	}
 	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EACCES) {
 		return nil, 0, errNoIPv6

@@ -80,7 +80,8 @@ func (a *anonymousConns) admitUnknown(conn net.Conn, from netip.Addr) *unknownCo
 	c.subnet, _ = from.Prefix(64) // an IPv6 address has that many bits
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.unknown = append(a.unknown, c); len(a.unknown) > maxUnknownConns {
+	a.unknown = append(a.unknown, c)
+	if len(a.unknown) > maxUnknownConns {
 		at := toEvict(a.unknown)
 		a.warn(a.unknown[at].from, "unknown IPv6 addresses have %d that are not authenticated", maxUnknownConns)
 		_ = a.unknown[at].Conn.Close()

@@ -126,7 +126,7 @@ func (f nodeObservation) warningsOf(now time.Time) (all []Condition) {
 		add(BMCFailed, time.Time{}, QuotedReason(f.node, "it cannot configure its BMC: "+r.Failure))
 	case r.State == "" && f.boot.Reached(fleet.PhaseReady) && f.writesBMC():
 		own(OldAgent, "its agent is of an earlier release, and does not apply bmc.write")
-	case r.State == fleet.BMCVerified && !r.KnowsIPv6 && f.node.BMC.Address.Is6() && f.writesBMC():
+	case r.State == fleet.BMCVerified && !r.KnowsIPv6 && f.hasBMCInIPv6Network() && f.writesBMC():
 		own(OldAgent, "its agent is of an earlier release, and writes no IPv6 address into the BMC")
 	}
 	return append(all, f.trustConditions(now)...)
@@ -137,6 +137,11 @@ func (f nodeObservation) writesBMC() bool {
 	state := f.placeholders.state
 	n, _ := state.Node(f.node.Name)
 	return state.NodeWritesBMC(n)
+}
+
+func (f nodeObservation) hasBMCInIPv6Network() bool {
+	network, _ := f.placeholders.state.NetworkOf(f.node.BMC.Address)
+	return network.IsIPv6()
 }
 
 // ignoresHealthPolicy reports whether a node has settings for its health that its agent does not know.
