@@ -18,9 +18,9 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
-// The settings of a node say which VLANs, bonds and bridges it runs with, and not whether its switch needs them at boot.
-// Many switches pass untagged frames of a single port for the sake of firmware. So the bare port is tried too, and the
-// devices stay only if the answer has needed them.
+// The settings of a node say which VLANs, bonds and bridges it runs with, and not whether its switch needs them at
+// boot. Many switches pass untagged frames of a single port for the sake of firmware. So the bare port is tried too,
+// and the devices stay only if the answer has needed them.
 
 const (
 	// barePatience is how long the bare port is tried before it joins a bond, which resets its link.

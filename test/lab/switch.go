@@ -22,8 +22,8 @@ var linkFiles = []string{
 	"*/8021q.ko", "*/garp.ko", "*/mrp.ko", "*/stp.ko", "*/llc.ko", "*/bridge.ko", "*/bonding.ko", "*/tls.ko",
 }
 
-// WithLinks copies a small root filesystem to dir, and adds the modules for VLANs, bonds and bridges from the Debian one
-// in tar.
+// WithLinks copies a small root filesystem to dir, and adds the modules for VLANs, bonds and bridges from the Debian
+// one in tar.
 func (r SmallRoot) WithLinks(ctx context.Context, tar, dir string) (SmallRoot, error) {
 	for _, args := range [][]string{
 		{"cp", "-a", r.Dir, dir},
@@ -103,6 +103,9 @@ func (m Machine) networkArgs() (netdev string, more []string) {
 	netdev, further := "tap,id=net,ifname="+m.Name+",script=no,downscript=no", m.downlinks
 	if len(m.Cables) > 0 {
 		netdev, further = m.Cables[0].netdev("net"), m.Cables[1:]
+	}
+	if len(m.Cables)+len(m.downlinks) > 0 { // Linux speaks LACP only on a port that knows these
+		more = []string{"-global", "virtio-net-device.speed=1000", "-global", "virtio-net-device.duplex=full"}
 	}
 	for i, c := range further {
 		id, mac := fmt.Sprintf("cable%d", i), m.MAC

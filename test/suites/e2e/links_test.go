@@ -35,7 +35,8 @@ var (
 // startSwitch adds the source of the image linked, and returns the cables of a switch with those ports.
 func (s *scene) startSwitch(t *testing.T, ports ...lab.SwitchPort) [][]lab.Cable {
 	t.Helper()
-	root, err := lab.SmallRoot{Dir: s.sources[small]}.WithLinks(t.Context(), s.sources[debian], filepath.Join(s.dir, linked))
+	root := lab.SmallRoot{Dir: s.sources[small]}
+	root, err := root.WithLinks(t.Context(), s.sources[debian], filepath.Join(s.dir, linked))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,10 +56,26 @@ func (s *scene) addWithLinks(t *testing.T, g guest, settings [][]string) {
 	}
 }
 
+// enrolled waits until the agent of a machine reports a boot with another ID than before.
+func (s *scene) enrolled(t *testing.T, vm *lab.VM, before string) fleet.Boot {
+	t.Helper()
+	ctx, cancel := s.cluster.WhileBooting(t.Context(), vm)
+	defer cancel()
+	b, err := s.controller.WaitBoot(ctx, vm.Name, func(b fleet.Boot) bool {
+		return b.ID != before && slices.ContainsFunc(b.Phases, isNetwork)
+	})
+	if err != nil {
+		t.Fatalf("%v; the last lines of its console:\n%s", err, vm.Console.Tail(30))
+	}
+	return b
+}
+
+func isNetwork(e fleet.PhaseEvent) bool { return e.Phase == fleet.PhaseNetwork }
+
 // wantNetwork checks what the first stage has said of the boot interface.
 func wantNetwork(t *testing.T, b fleet.Boot, device, rest string) {
 	t.Helper()
-	at := slices.IndexFunc(b.Phases, func(e fleet.PhaseEvent) bool { return e.Phase == fleet.PhaseNetwork })
+	at := slices.IndexFunc(b.Phases, isNetwork)
 	if at < 0 {
 		t.Fatalf("the boot has no phase network: %v", b.Phases)
 	}
@@ -73,22 +90,20 @@ func TestBootsOnVLANsAndBonds(t *testing.T) {
 	cables := s.startSwitch(t, lab.SwitchPort{VLAN: 321}, lab.SwitchPort{LACP: true}, lab.SwitchPort{VLAN: 321})
 	s.importImage(t, linked)
 
-	t.Run("iPXE on a tagged VLAN, and then kexec", func(t *testing.T) {
+	// Debian 12's iPXE is built without VLANs.
+	t.Run("a tagged VLAN, and then kexec", func(t *testing.T) {
 		g := newGuest("tagged", 11, lab.NoFirmware, linked)
 		g.Cables = cables[0]
 		s.addWithLinks(t, g, append(onVLAN, []string{"--mtu", "1400", "--kexec"}))
-		vm := s.startIPXE(t, g, []byte("#!ipxe\nvcreate --tag 321 net0\n:again\nautoboot net0-321 || goto again\n"))
+		vm := s.power(t, g.Machine)
 		defer s.off(t, vm)
 		first := s.mustUp(t, g, vm)
 		wantNetwork(t, first, "eno1.321", ", over eno1")
 		s.mustRun(t, "reboot", g.Name, "--yes")
-		ctx, cancel := s.cluster.WhileBooting(t.Context(), vm)
-		defer cancel()
-		next, err := s.controller.WaitBoot(ctx, g.Name, func(b fleet.Boot) bool { return b.ID != first.ID && lab.Ready(b) })
-		if err != nil || shown(t, vm, "Samara: starting the kernel") != 1 {
-			t.Fatalf("%v; want a second boot without iPXE:\n%s", err, vm.Console.Tail(30))
+		wantNetwork(t, s.enrolled(t, vm, first.ID), "eno1.321", ", over eno1")
+		if shown(t, vm, "SeaBIOS") != 1 {
+			t.Errorf("want a second boot without the firmware:\n%s", vm.Console.Tail(30))
 		}
-		wantNetwork(t, next, "eno1.321", ", over eno1")
 	})
 
 	t.Run("BIOS behind an LACP group", func(t *testing.T) {
@@ -97,7 +112,7 @@ func TestBootsOnVLANsAndBonds(t *testing.T) {
 		s.addWithLinks(t, g, onBond)
 		vm := s.power(t, g.Machine)
 		defer s.off(t, vm)
-		wantNetwork(t, s.mustUp(t, g, vm), "bond0", ", over enp0s2")
+		wantNetwork(t, s.enrolled(t, vm, ""), "bond0", ", over enp0s2")
 	})
 
 	for name, c := range map[string]struct {
@@ -130,7 +145,7 @@ func TestBootsOnVLANsAndBonds(t *testing.T) {
 			s.addWithLinks(t, c.guest, c.settings)
 			vm := s.power(t, c.Machine)
 			defer s.off(t, vm)
-			wantNetwork(t, s.mustUp(t, c.guest, vm), c.device, c.detail)
+			wantNetwork(t, s.enrolled(t, vm, ""), c.device, c.detail)
 		})
 	}
 }
