@@ -27,7 +27,7 @@ var (
 		{"--interface", "bond", "--type", "bond", "--device", "bond0",
 			"--interface-tag", "mode=802.3ad", "--interface-tag", "xmit_hash_policy=layer3+4"},
 		{"--interface", "a", "--device", "enp0s2", "--interface-tag", "master=bond0"},
-		{"--interface", "b", "--device", "enp0s3", "--interface-tag", "master=bond0"},
+		{"--interface", "b", "--device", "enp0s4", "--interface-tag", "master=bond0"}, // slot 3 has the ERST
 		{"--interface", "default", "--type", "vlan", "--device", "bond0.321"},
 	}
 )
