@@ -312,6 +312,18 @@ func TestMachinesAreFoundWhateverTheirDUID(t *testing.T) {
 	}
 }
 
+func TestFirmwareAndIPXEShowOneUUID(t *testing.T) {
+	pxe := firmware6(classPXE, 7)
+	for name, b := range map[string][]byte{
+		"firmware": solicit(firmwareDUID, pxe),
+		"iPXE":     solicit(ipxeDUID, pxe, option6(15, counted("iPXE"))),
+	} {
+		if req, err := Parse6(b, opaque); err != nil || req.Client.UUID != "00112233-4455-6677-8899-aabbccddeeff" {
+			t.Errorf("%s: got %q and %v", name, req.Client.UUID, err)
+		}
+	}
+}
+
 func TestRepliesReturnThroughEachRelay(t *testing.T) {
 	inner := relayed6("::", linkLocal(sixMAC), solicit(otherDUID), option6(18, []byte("swp7")),
 		option6(37, []byte{0, 0, 0, 9}, []byte("leaf1")))

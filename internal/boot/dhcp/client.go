@@ -26,7 +26,7 @@ type Client struct {
 	Kind        Kind
 	Arch        iana.Arch // the first of option 93 that Samara has a loader for, else the first; meaningless if Plain
 	VendorClass string    // option 60, printable ASCII, at most 128 bytes
-	UUID        string    // option 97 in the order of the wire, "" if absent or malformed
+	UUID        string    // option 97 in the order of the wire, or see uuidInDUID; "" if absent or malformed
 	HTTP        bool      // IPXE only: this build can fetch over HTTP
 	NoBzImage   bool      // IPXE only: this build for a BIOS cannot start Linux, like that in VirtualBox
 	HostName    string    // option 12, as VendorClass

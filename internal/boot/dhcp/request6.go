@@ -187,10 +187,21 @@ func parseClient6(o options6, duid []byte) Client {
 	c.firstStage = hasUserClass(firstStageClass)
 	if parsed, err := dhcpv6.DUIDFromBytes(duid); err == nil {
 		if uuid, ok := parsed.(*dhcpv6.DUIDUUID); ok {
-			c.UUID = uuidText(uuid.UUID)
+			c.UUID = uuidInDUID(uuid.UUID, c)
 		}
 	}
 	return c
+}
+
+// uuidInDUID returns a client's UUID as BMCs and dmidecode show it. UEFI sends the bytes as SMBIOS stores them, with
+// the first three fields reversed.
+func uuidInDUID(uuid [16]byte, c Client) string {
+	if c.Boots() && c.Kind != IPXE {
+		slices.Reverse(uuid[:4])
+		slices.Reverse(uuid[4:6])
+		slices.Reverse(uuid[6:8])
+	}
+	return uuidText(uuid)
 }
 
 // readRelays takes the client's link, port and hardware address from the relay agents nearest to it that know them. A

@@ -189,7 +189,7 @@ func (f Match) Edit(state fleet.State, mac fleet.MAC) fleet.Edit {
 // Describe returns m with the node at its port, a note about that, and the command that confirms it. m is unchanged
 // if its port decides nothing, and if m neither boots nor has an address of a BMC pool.
 func Describe(state fleet.State, m fleet.UnknownMachine, seen Observed) fleet.UnknownMachine {
-	if m.Note = whyItCannotBoot(m); m.Note != "" {
+	if m.Note = whyItCannotBoot(state, m); m.Note != "" {
 		return m
 	}
 	if !m.Boots() && !m.Address.IsValid() { // such as an operating system, or a virtual machine on the node
@@ -226,11 +226,14 @@ func (f Match) evidence(m fleet.UnknownMachine) string {
 }
 
 // whyItCannotBoot returns the note for a machine whose MAC is made up, or "".
-func whyItCannotBoot(m fleet.UnknownMachine) string {
-	switch {
+func whyItCannotBoot(state fleet.State, m fleet.UnknownMachine) string {
+	switch n, isNode := state.NodeByUUID(m.UUID); {
 	case m.InfiniBand != "":
 		return fmt.Sprintf("the InfiniBand port %s asks to boot, but nodes boot only over Ethernet; "+
 			"set the machine's firmware to boot from an Ethernet port", m.InfiniBand)
+	case m.MACUnknown && isNode:
+		return fmt.Sprintf("the machine with the UUID of node %s does not show its MAC address; make its relay agent "+
+			"send DHCPv6 option 79, or: samara node set %[1]s --mac MAC", n.Name)
 	case m.MACUnknown && m.UUID != "" && m.Boots():
 		return fmt.Sprintf("the machine with the UUID %s does not show its MAC address; make its relay agent send "+
 			"DHCPv6 option 79, or: samara node set NODE --mac MAC --uuid %[1]s", m.UUID)

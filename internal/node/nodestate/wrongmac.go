@@ -48,6 +48,9 @@ func findWrongMACs(state fleet.State, seen func(node string) bool, machines []fl
 	var asking []fleet.UnknownMachine
 	others := map[string]int{} // unknown machines, by network
 	for _, m := range machines {
+		if m.MACUnknown { // its address is made up
+			continue
+		}
 		if now.Sub(m.Last) <= askedWithin && len(m.Networks) > 0 && m.Node == "" && !countsAsBMC(state, m) {
 			asking = append(asking, m)
 			others[m.Networks[0]]++

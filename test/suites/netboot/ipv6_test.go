@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -216,8 +217,15 @@ func (c *cluster) uuidIdentifiesAMachine(t *testing.T, add func(byte, ...string)
 	if err != nil {
 		t.Fatal(err)
 	}
+	c.samara("node", "set", "n14", "--uuid", "00000000-0000-0000-0000-000000000014")
+	if list := c.output("node", "unknown"); !strings.Contains(list, "the UUID of node n14") {
+		t.Errorf("the list does not name the node that has only the UUID:\n%s", list)
+	}
 	c.samara(args...)
 	if got := addressIn(relay.ask(m)); got != "fd77::14" {
 		t.Errorf("got %s, want the address of n14", got)
+	}
+	if list := c.output("node", "unknown"); strings.Contains(list, "does not show its MAC address") {
+		t.Errorf("the machine is still listed:\n%s", list)
 	}
 }
