@@ -17,11 +17,22 @@ const (
 )
 
 // partitionName matches ib0.8002.
-var partitionName = regexp.MustCompile(`^(.+)\.([0-9A-Fa-f]{4})$`)
+var partitionName = regexp.MustCompile(`^.+\.[0-9A-Fa-f]{4}$`)
+
+// splitPartition returns the parent and the key in the name of a device, or "" for both. After the kernel's name for a
+// port, anything counts as a key, so that a mistyped one is found.
+func splitPartition(device string) (parent, key string) {
+	dot := strings.LastIndexByte(device, '.')
+	if dot < 0 || !partitionName.MatchString(device) && !infiniBandName.MatchString(device) {
+		return "", ""
+	}
+	return device[:dot], device[dot+1:]
+}
 
 // isPartition reports whether the settings of a link ask for a partition of an InfiniBand port.
 func (l *Link) isPartition() bool {
-	return l.Kind == InfiniBand && (l.tag("pkey")+l.tag("parent_device") != "" || partitionName.MatchString(l.Device))
+	parent, _ := splitPartition(l.Device)
+	return l.Kind == InfiniBand && l.tag("pkey")+l.tag("parent_device")+parent != ""
 }
 
 // parsePKey reads a partition key such as 0x8002, 0x2 or 8002. Other lengths without 0x may be meant as decimal.
@@ -34,10 +45,7 @@ func parsePKey(text string) (uint16, bool) {
 // parsePartition sets the key and the parent of a partition: those of its tags, or else those in the name of its
 // device. After a fault the link stays a port that something else must create, as it was in earlier releases.
 func (p *parser) parsePartition(l *Link) {
-	var parentName, keyText string
-	if match := partitionName.FindStringSubmatch(l.Device); match != nil {
-		parentName, keyText = match[1], match[2]
-	}
+	parentName, keyText := splitPartition(l.Device)
 	parentName, keyText = cmp.Or(l.tag("parent_device"), parentName), cmp.Or(l.tag("pkey"), keyText)
 	key, ok := parsePKey(keyText)
 	switch {
@@ -45,7 +53,8 @@ func (p *parser) parsePartition(l *Link) {
 		p.doubt(l, "tags.pkey", "partition %q has no key; set this tag, or a device such as ib0.8002%s",
 			l.Name, misspeltAs(l, "pkey"))
 	case !ok:
-		p.doubt(l, "tags.pkey", "%.80q is no partition key; want 0x8001 to 0xffff, in hexadecimal", keyText)
+		p.doubt(l, "tags.pkey", "%.80q is no partition key; want 0x8001 to 0xffff, in hexadecimal%s",
+			keyText, inDevice(l, "pkey"))
 	case parentName == "":
 		p.doubt(l, "tags.parent_device", "partition %q has no parent; set this tag, or a device such as ib0.8002%s",
 			l.Name, misspeltAs(l, "parent_device"))

@@ -24,6 +24,8 @@ func TestPartitionsGetTheirParentAndKey(t *testing.T) {
 func TestWrongPartitionsAreRefused(t *testing.T) {
 	for node, want := range map[string]string{
 		"io device=ib0.8000":                               `io.tags.pkey: "8000" is no partition key`,
+		"io device=ib0.2":                                  "at the end of the device ib0.2",
+		"io device=ib0.80zz":                               `"80zz" is no partition key`,
 		"io device=ib0.0002":                               "io.device: the kernel calls this partition ib0.8002",
 		"io device=ib0.800A":                               "io.device: the kernel calls this partition ib0.800a",
 		"io device=ib0.8002 pkey=0x8003":                   "io.device: the kernel calls this partition ib0.8003",

@@ -102,7 +102,7 @@ func (p *parser) parseVLAN(l *Link) {
 		p.fail(l, "tags.vlan_id", "VLAN %q has no ID; set this tag, or a device such as eno1.100%s",
 			l.Name, misspeltAs(l, "vlan_id"))
 	case !ok:
-		p.fail(l, "tags.vlan_id", "%.80q is no VLAN ID; want 1 to 4094", id)
+		p.fail(l, "tags.vlan_id", "%.80q is no VLAN ID; want 1 to 4094%s", id, inDevice(l, "vlan_id"))
 	default:
 		if l.VLAN = number; l.tag("vlan_id") != strconv.Itoa(number) {
 			p.derived(l, "tags.vlan_id", strconv.Itoa(number))
@@ -119,6 +119,14 @@ func (p *parser) parseVLAN(l *Link) {
 		return
 	}
 	p.setParent(l, parent)
+}
+
+// inDevice returns a hint if a link lacks a tag, so that its value is the end of the device's name.
+func inDevice(l *Link, tag string) string {
+	if l.tag(tag) != "" {
+		return ""
+	}
+	return ", at the end of the device " + l.Device
 }
 
 // misspeltAs returns a hint if a link has a tag that resembles a missing one.
