@@ -265,7 +265,7 @@ func ParseAddress(path, s string) (netip.Addr, error) {
 	want := "one such as 10.1.0.11"
 	switch isIPv6 := strings.HasSuffix(path, "6"); {
 	case notPrefix == nil && prefix.Addr().Is6() && strings.HasSuffix(path, "ip6"):
-		want = fmt.Sprintf("%s alone, and %d as the interface's prefix6", prefix.Addr(), prefix.Bits())
+		want = fmt.Sprintf("%s alone; if no network has it, set %d as the interface's prefix6", prefix.Addr(), prefix.Bits())
 	case isIPv6 && strings.Count(s, ":") < 2:
 		want = "one such as fd00::11"
 	case notPrefix == nil:

@@ -191,6 +191,9 @@ func (n Network) check() error {
 		return err
 	}
 	for _, a := range n.DNS {
+		if n.IsIPv6() && a.Is6() && a.IsLinkLocalUnicast() {
+			return inField("dns", fmt.Errorf("%w DNS server %s: want an address that is not link-local", ErrInvalid, a))
+		}
 		if !n.canReach(a) {
 			return inField("dns", fmt.Errorf("%w DNS server %s: want an %s address", ErrInvalid, a, n.family()))
 		}
@@ -242,9 +245,9 @@ func (n Network) checkRouter() error {
 	case n.NoRouter && !n.IsIPv6():
 		return inField("no_router", fmt.Errorf("%w value for the IPv4 subnet %s: only IPv6 has router advertisements",
 			ErrInvalid, n.Subnet))
-	case n.NoRouter && n.Gateway.IsValid():
+	case n.NoRouter && n.Gateway.Is6():
 		return inField("no_router", fmt.Errorf("%w value beside the gateway %s: that router must advertise the subnet; "+
-			"remove one of the two settings", ErrInvalid, n.Gateway))
+			"remove the gateway, or add --no-router=false", ErrInvalid, n.Gateway))
 	case !n.Gateway.IsValid(), n.IsIPv6() && isHost6(n.Gateway) && n.Gateway.IsLinkLocalUnicast():
 		return nil
 	}

@@ -158,6 +158,12 @@ func (i Interface) check() error {
 		return inField("device", fmt.Errorf("%w device %.40q: want 1 to 15 characters without : and /", ErrInvalid, i.Device))
 	case i.Netmask < 0 || i.Netmask > 32:
 		return inField("netmask", fmt.Errorf("%w netmask: a prefix of %d bits, want 1 to 32", ErrInvalid, i.Netmask))
+	case i.Gateway.Is6():
+		return inField("gateway", fmt.Errorf("%w gateway %s: want IPv4; an IPv6 gateway is the setting gateway6 "+
+			"(--gateway6)", ErrInvalid, i.Gateway))
+	case i.IP6.Is4():
+		return inField("ip6", fmt.Errorf("%w address %s: want IPv6; an IPv4 address is the setting ip (--ip)",
+			ErrInvalid, i.IP6))
 	case i.Gateway.IsValid() && !isHost4(i.Gateway):
 		return inField("gateway", fmt.Errorf("%w gateway %s: want the IPv4 address of a machine", ErrInvalid, i.Gateway))
 	case i.IP6.IsValid() && !isHost6(i.IP6):

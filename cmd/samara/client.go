@@ -138,6 +138,10 @@ func withPort(what, server string) (string, error) {
 		}
 		return s, nil
 	}
+	port := fmt.Sprint(":", fleet.DefaultPorts.Control)
+	if host, ok := strings.CutSuffix(s, port); ok && net.ParseIP(host) != nil {
+		return "", usagef("%s %q: an IPv6 address with a port needs brackets; write [%s]%s", what, server, host, port)
+	}
 	if inside := strings.Trim(s, "[]"); s == "["+inside+"]" && strings.Contains(inside, ":") {
 		s = inside
 	}

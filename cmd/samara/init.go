@@ -55,6 +55,9 @@ func (h *hostFlags) missingAddress(cmd *cobra.Command, local []netip.Prefix) err
 }
 
 func parseAddress(flag, s string) (netip.Addr, error) {
+	if p, err := netip.ParsePrefix(s); err == nil {
+		return netip.Addr{}, usagef("--%s %q: want %s alone, without the length of a prefix", flag, s, p.Addr())
+	}
 	a, err := netip.ParseAddr(s)
 	if err != nil || a.Is4In6() || a.Zone() != "" {
 		return netip.Addr{}, usagef("--%s %q: want an IP address such as 10.1.0.11 or fd00:1::11", flag, s)
@@ -127,6 +130,11 @@ nodes, unless port 53 is in use.`,
 				if err := n.Set(f.field, f.value); err != nil {
 					return fmt.Errorf("--%s: %w", f.flag, err)
 				}
+			}
+			ofSubnet := func(p netip.Prefix) bool { return p.Addr().Is6() == n.Network.IsIPv6() }
+			if address.Is6() != n.Network.IsIPv6() && !slices.ContainsFunc(local, ofSubnet) {
+				return usagef("init: nodes in %s cannot reach --address %s, and this machine has no address of "+
+					"their family; correct one of the two", n.Network.Subnet, address)
 			}
 			noDNS := a.checkDNS(address)
 			if err := a.init(cmd.Context(), controller.InitOptions{Dir: host.dir, Cluster: cluster, ID: host.id, Address: address, Ports: host.ports,

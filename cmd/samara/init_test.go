@@ -315,6 +315,19 @@ func TestInitWithIPv6(t *testing.T) {
 	}
 }
 
+func TestMistakesWithIPv6AddressesAreExplained(t *testing.T) {
+	for command, want := range map[string]string{
+		"init --name x --address fd77::1 --subnet 10.1.0.0/24":  "no address of their family",
+		"init --name x --address fd77::1/64 --subnet fd77::/64": "want fd77::1 alone",
+		"controller join fd77::2:7600 --token t":                "write [fd77::2]:7600",
+	} {
+		o := runIn(t, newMachine(false, "fd77::1/64"), "", strings.Fields(command)...)
+		if o.status != exitInvalid || !strings.Contains(o.stderr, want) {
+			t.Errorf("%s: got %+v, want %q", command, o, want)
+		}
+	}
+}
+
 func TestJoinChoosesAnAddressOfTheControllersFamily(t *testing.T) {
 	for at, want := range map[string]string{
 		"fd00::1":        "[fd00::1]:7600 fd77::2",

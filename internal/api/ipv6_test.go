@@ -38,6 +38,27 @@ func TestExplainTellsWhatIPv6Needs(t *testing.T) {
 	}
 }
 
+func TestExplainNamesTheBootVLANAndTheUUID(t *testing.T) {
+	rig := newSite(t)
+	const uuid = "00112233-4455-6677-8899-aabbccddeeff"
+	node := func(name string, i fleet.Interface) fleet.Node {
+		i.Name = "default"
+		return fleet.Node{Name: name,
+			Settings: fleet.Settings{Image: fleet.ImageRef{Name: "debian"}, Interfaces: []fleet.Interface{i}}}
+	}
+	awaited := node("awaited", fleet.Interface{IP: netip.MustParseAddr("10.1.0.98")})
+	awaited.UUID = uuid
+	propose(t, rig.memory, putNodes(awaited, node("tagged", fleet.Interface{
+		MAC: fleet.MAC{2, 6, 0, 0, 0, 1}, IP: netip.MustParseAddr("10.1.0.99"), Type: "vlan", Device: "eno1.321",
+	})))
+	for name, want := range map[string]string{"awaited": "boots with the UUID " + uuid, "tagged": "wants the tag 321"} {
+		e, err := rig.local(t).Explain(t.Context(), name)
+		if got := e.Discoverable + strings.Join(e.Notes, "; "); err != nil || !strings.Contains(got, want) {
+			t.Errorf("%s: got %q and %v, want %q", name, got, err, want)
+		}
+	}
+}
+
 func TestOnlyAnIssuedTokenEscapesTheSharedLimitOfJoins(t *testing.T) {
 	rig := newSite(t)
 	token, forged, expires := identity.NewJoinToken(rig.pin), identity.NewJoinToken(rig.pin), time.Now().Add(time.Hour)

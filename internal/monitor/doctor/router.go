@@ -50,7 +50,7 @@ func checkRouters(links []link) (findings []Finding) {
 }
 
 // solicit sends one router solicitation, as every host does when its link comes up. It returns the first machine that
-// advertises the managed flag, or else one that offers itself as a router, if any does.
+// advertises the managed flag, or else another one that advertises, if any does.
 func solicit(device net.Interface) (router netip.Addr, managed bool, _ error) {
 	conn, _, err := ndp.Listen(&device, ndp.LinkLocal)
 	if err != nil {
@@ -66,7 +66,7 @@ func solicit(device net.Interface) (router netip.Addr, managed bool, _ error) {
 		message, _ := ndp.ParseMessage(packet[:n])
 		if a, ok := message.(*ndp.RouterAdvertisement); ok && a.ManagedConfiguration {
 			return from.WithZone(""), true, nil
-		} else if ok && a.RouterLifetime > 0 {
+		} else if ok {
 			router = from.WithZone("")
 		}
 	}

@@ -11,12 +11,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/grub"
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/config/hostnames"
+	"github.com/samara-hpc/samara/internal/config/netif"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -129,6 +131,8 @@ func Node(ctx context.Context, state fleet.State, n fleet.Node, f Facts) (Explan
 	}
 	if f.Now.Before(n.Discover) {
 		e.Discoverable = fmt.Sprintf("an unknown machine that asks from the network of one of its addresses becomes it, until %s", n.Discover.UTC().Format("2006-01-02 15:04:05 UTC"))
+	} else if primary, _ := state.Primary(n.Settings); n.UUID != "" && primary.MAC == (fleet.MAC{}) {
+		e.Discoverable = "the first machine that boots with the UUID " + n.UUID + " and shows its MAC address becomes it"
 	}
 	if image, v, err := state.BootVersion(state.WithArchOf(n, f.Disks.Ran(n.Name))); err != nil {
 		e.Obstacles = append(e.Obstacles, err.Error())
@@ -229,13 +233,29 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 	if len(iface.Scripts) == 0 {
 		e.unreachable = append(e.unreachable, network)
 	}
-	if _, err := state.Plan(i.MAC); err != nil {
+	plan, err := state.Plan(i.MAC)
+	if err != nil {
 		addObstacle("%s", err)
 		return
 	}
+	e.addLinks(netif.BootLinks(state, plan))
 	e.addFamilies(state, i, network)
 	iface.Boots = len(iface.Scripts) > 0
 	e.Boots = e.Boots || iface.Boots
+}
+
+// addLinks notes what the devices need that the first stage makes on the boot port.
+func (e *Explanation) addLinks(links []*netif.Link) {
+	for _, l := range links {
+		note := fmt.Sprintf("it boots through the %s %s, for which the image needs the module %s",
+			l.Kind, l.Device, cmdline.Link{Kind: string(l.Kind)}.Module())
+		if l.Kind == netif.VLAN {
+			note += fmt.Sprintf("; if the switch wants the tag %d, set it in the firmware too", l.VLAN)
+		} else if l.Bond.Mode == "802.3ad" {
+			note += "; most firmware needs the switch's LACP fallback"
+		}
+		e.Notes = append(e.Notes, note)
+	}
 }
 
 // addFamilies notes what an interface needs to boot over IPv6. own is the network that its Linux boots on.

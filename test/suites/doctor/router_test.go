@@ -20,6 +20,7 @@ func TestIPv6RouterMustAdvertiseTheManagedFlag(t *testing.T) {
 	}{
 		"with it":         {2, "on", doctor.OK, "advertises the managed flag"},
 		"without it":      {2, "off", doctor.Problem, "does not advertise the managed flag"},
+		"without a route": {2, "off; AdvDefaultLifetime 0", doctor.Problem, "does not advertise the managed flag"},
 		"on the head too": {1, "on", doctor.OK, "advertises the managed flag"},
 	} {
 		t.Run(name, func(t *testing.T) {
