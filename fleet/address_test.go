@@ -58,7 +58,7 @@ func TestAWrongAddressGetsAHintForItsField(t *testing.T) {
 		"interfaces.a.ip 10.1.0":                   "want one such as 10.1.0.11",
 		"interfaces.a.ip 10.1.0.11/24":             "want 10.1.0.11 alone, without the length of a prefix",
 		"interfaces.a.ip 10.01.0.11":               "without leading zeros",
-		"interfaces.a.ip6 fd00:20::35/56":          "want fd00:20::35 alone; if no network has it, set 56 as the interface's prefix6",
+		"interfaces.a.ip6 fd00:20::35/56":          "if no network has it, set 56 as the interface's prefix6",
 		"interfaces.a.ip6 fd00:20::3g":             "want one such as fd00::11",
 		"interfaces.a.ip6 10.1.0.11/24":            "want one such as fd00::11",
 		"interfaces.a.gateway6 router":             "want one such as fd00::11",

@@ -24,8 +24,8 @@ type Controller struct {
 // Controller.Address.
 type Addresses map[string]netip.Addr
 
-// Reach returns c with the address at which nodes on n reach it; false if they cannot, since c is not on n, and n is not
-// routed or is of the other address family. a are the addresses of c.
+// Reach returns c with the address at which nodes on n reach it; false if they cannot, since c is not on n, and n is
+// not routed or is of the other address family. a are the addresses of c.
 func (a Addresses) Reach(c Controller, n Network) (Controller, bool) {
 	if other, ok := a[n.Name]; ok {
 		c.Address = other

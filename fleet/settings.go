@@ -120,8 +120,8 @@ type Interface struct {
 	Device   string            `json:"device,omitempty" warewulf:"device" needs:"reboot" applied:"nodeHasItsSettings" doc:"name of the kernel's network device"`
 	Netmask  Netmask           `json:"netmask,omitempty" warewulf:"netmask" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv4 netmask; default: that of the network"`
 	Gateway  netip.Addr        `json:"gateway,omitzero" warewulf:"gateway" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv4 gateway"`
-	IP6      netip.Addr        `json:"ip6,omitzero" warewulf:"ipaddr6" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"IPv6 address; the node can boot with one in a network of the cluster"`
-	Prefix6  int               `json:"prefix6,omitempty" warewulf:"prefixlen6" needs:"reboot" applied:"nodeHasItsSettings" doc:"length of the IPv6 prefix; default: that of the network, or 64"`
+	IP6      netip.Addr        `json:"ip6,omitzero" warewulf:"ipaddr6" needs:"reboot" field:"node-only" applied:"nodeHasItsSettings" doc:"IPv6 address; the node can boot with one in a network of the cluster"` //nolint:lll // a tag cannot be folded
+	Prefix6  int               `json:"prefix6,omitempty" warewulf:"prefixlen6" needs:"reboot" applied:"nodeHasItsSettings" doc:"length of the IPv6 prefix; default: that of the network, or 64"`                 //nolint:lll // a tag cannot be folded
 	Gateway6 netip.Addr        `json:"gateway6,omitzero" warewulf:"gateway6" needs:"reboot" applied:"nodeHasItsSettings" doc:"IPv6 gateway"`
 	MTU      int               `json:"mtu,omitempty" warewulf:"mtu" needs:"reboot" applied:"nodeHasItsSettings" doc:"largest packet, in bytes; default: the driver's"`
 	OnBoot   *bool             `json:"onboot,omitempty" warewulf:"onboot" needs:"reboot" applied:"nodeHasItsSettings" doc:"whether to bring the interface up at boot; default: true"`

@@ -18,7 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
-// The settings of a node say which VLANs, bonds and bridges it runs with, and not whether its switch needs them at
+// The settings of a node name the VLANs, bonds and bridges that it runs with. Its switch may or may not need them at
 // boot. Many switches pass untagged frames of a single port for the sake of firmware. So the bare port is tried too,
 // and the devices stay only if the answer has needed them.
 

@@ -174,8 +174,8 @@ func dnsHint(reason error) string {
 	return fmt.Sprintf("DNS is off: %v. To switch it on later: samara cluster set --dns on\n", reason)
 }
 
-// routerHint tells what to do if a controller at own is on an IPv6 network that seems to have no router, although its
-// settings say so. It is "" otherwise.
+// routerHint returns advice if a controller at own sees no router on an IPv6 network without no_router. Otherwise it
+// returns "".
 func (a *app) routerHint(n fleet.Network, own netip.Addr) string {
 	if !n.IsIPv6() || n.NoRouter || n.DHCP == fleet.DHCPOff || !n.Subnet.Contains(own) || a.seesRouter(own) {
 		return ""

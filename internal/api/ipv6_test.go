@@ -65,7 +65,7 @@ func TestOnlyAnIssuedTokenEscapesTheSharedLimitOfJoins(t *testing.T) {
 	forged.ID = token.ID
 	propose(t, rig.memory,
 		fleet.AddJoinToken{Token: fleet.JoinToken{ID: token.ID, Hash: token.SecretHash(), Expires: expires}})
-	state := rig.memory.State()
+	state := rig.State()
 	for name, c := range map[string]struct {
 		token string
 		at    time.Time

@@ -122,6 +122,8 @@ func fill(t *rapid.T, v reflect.Value, leave func(reflect.StructField) bool) {
 	switch v.Kind() {
 	case reflect.String:
 		v.SetString(drawText(t, "text"))
+	case reflect.Bool:
+		v.SetBool(true)
 	case reflect.Int, reflect.Int64:
 		v.SetInt(rapid.Int64().Draw(t, "number"))
 	case reflect.Struct:

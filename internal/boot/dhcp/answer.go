@@ -374,7 +374,7 @@ func (x exchange) decideFull(d Decision) (Reply, Decision) {
 	return x.reply(kind, d), d
 }
 
-// describeOtherServer says what to do about a node that takes its address from the server with an identifier.
+// describeOtherServer returns what to do about a node that takes its address from the server with an identifier.
 func (x exchange) describeOtherServer(id string) string {
 	switch old := x.network.MigrateFrom; {
 	case id == old.String() || old.Is6(): // a DUID does not show the address of its server
@@ -468,12 +468,15 @@ func (x exchange) bootFile() (string, error) {
 	case arm64:
 		loader = x.Loaders.ARM64
 	case ia32:
-		return "", fmt.Errorf("node %s boots with 32-bit UEFI (option 93: %d), which cannot start a 64-bit kernel; set its firmware to legacy BIOS boot", x.node.Name, x.Client.Arch)
+		return "", fmt.Errorf("node %s boots with 32-bit UEFI (option 93: %d), which cannot start a 64-bit "+
+			"kernel; set its firmware to legacy BIOS boot", x.node.Name, x.Client.Arch)
 	default:
-		return "", fmt.Errorf("node %s boots with firmware of type %d (%s), for which there is no loader", x.node.Name, x.Client.Arch, x.Client.Arch)
+		return "", fmt.Errorf("node %s boots with firmware of type %d (%s), for which there is no loader",
+			x.node.Name, x.Client.Arch, x.Client.Arch)
 	}
 	if loader == "" {
-		return "", fmt.Errorf("node %s boots with %s, for which this controller has no loader; put one into the directory of --loader-dir, and restart the controller", x.node.Name, x.Client.Firmware())
+		return "", fmt.Errorf("node %s boots with %s, for which this controller has no loader; "+
+			"put one into the directory of --loader-dir, and restart the controller", x.node.Name, x.Client.Firmware())
 	}
 	if x.Client.Kind == HTTPBoot {
 		return x.httpURL("loader/" + loader), nil

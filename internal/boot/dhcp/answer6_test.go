@@ -172,21 +172,24 @@ func TestAnswersOfDHCPv6(t *testing.T) {
 		want   string
 		reason string
 	}{
-		"PXE":               {mac: sixMAC, b: solicit(firmwareDUID, pxe), want: "ADVERTISE " + lease + " " + loader},
-		"HTTP boot":         {mac: sixMAC, b: solicit(firmwareDUID, http), want: "ADVERTISE " + lease + " " + httpLoader},
-		"iPXE":              {mac: sixMAC, b: solicit(ipxeDUID, ipxe), want: "ADVERTISE " + lease + " " + script + "1"},
-		"a system":          {mac: sixMAC, b: solicit(otherDUID), want: "ADVERTISE " + lease},
-		"32 bits":           {mac: sixMAC, b: solicit(otherDUID, firmware6(classPXE, 6)), want: "refused", reason: "32-bit UEFI"},
+		"PXE":       {mac: sixMAC, b: solicit(firmwareDUID, pxe), want: "ADVERTISE " + lease + " " + loader},
+		"HTTP boot": {mac: sixMAC, b: solicit(firmwareDUID, http), want: "ADVERTISE " + lease + " " + httpLoader},
+		"iPXE":      {mac: sixMAC, b: solicit(ipxeDUID, ipxe), want: "ADVERTISE " + lease + " " + script + "1"},
+		"a system":  {mac: sixMAC, b: solicit(otherDUID), want: "ADVERTISE " + lease},
+		"32 bits": {mac: sixMAC, b: solicit(otherDUID, firmware6(classPXE, 6)), want: "refused",
+			reason: "32-bit UEFI"},
 		"a torn name":       {mac: sixMAC, b: solicit(otherDUID, option6(39, []byte{0, 99})), want: "ADVERTISE " + lease},
 		"no address wanted": {mac: sixMAC, b: ask(dhcpv6.MessageTypeSolicit), want: "ignore"},
 		"information":       {mac: sixMAC, b: ask(dhcpv6.MessageTypeInformationRequest, ipxe), want: "REPLY " + script + "1"},
 
-		"our offer":         {mac: sixMAC, b: ask(request, ours, own), want: "REPLY " + lease},
-		"another address":   {mac: sixMAC, b: ask(request, ours, association("fd00:1::13")), want: "REPLY " + lease},
-		"a standby's offer": {mac: sixMAC, b: ask(request, standby, own, pxe), want: "REPLY as the standby " + lease + " " + loader},
+		"our offer":       {mac: sixMAC, b: ask(request, ours, own), want: "REPLY " + lease},
+		"another address": {mac: sixMAC, b: ask(request, ours, association("fd00:1::13")), want: "REPLY " + lease},
+		"a standby's offer": {mac: sixMAC, b: ask(request, standby, own, pxe),
+			want: "REPLY as the standby " + lease + " " + loader},
 		"a foreign offer": {mac: sixMAC, b: ask(request, foreign, old), want: "refused",
 			reason: "another DHCPv6 server, 00:04:73"},
-		"an old lease":        {mac: sixMAC, b: ask(dhcpv6.MessageTypeRebind, old), want: "REPLY " + lease + " fd00:1::99 for 0h"},
+		"an old lease": {mac: sixMAC, b: ask(dhcpv6.MessageTypeRebind, old),
+			want: "REPLY " + lease + " fd00:1::99 for 0h"},
 		"confirmed":           {mac: sixMAC, b: ask(confirm, own), want: "REPLY Success"},
 		"not confirmed":       {mac: sixMAC, b: ask(confirm, old), want: "REPLY NotOnLink"},
 		"released":            {mac: sixMAC, b: ask(dhcpv6.MessageTypeRelease, ours, own), want: "REPLY Success"},
@@ -194,24 +197,28 @@ func TestAnswersOfDHCPv6(t *testing.T) {
 		"declined": {mac: sixMAC, b: ask(dhcpv6.MessageTypeDecline, ours, own), want: "REPLY Success",
 			reason: "found another machine at its address fd00:1::11; find that machine, or samara node set s1 --ip6 ADDRESS"},
 
-		"proxy for PXE":      {mac: besideMAC, b: solicit(otherDUID, pxe), want: "ADVERTISE " + loader + " PXEClient"},
-		"proxy for HTTP":     {mac: besideMAC, b: solicit(otherDUID, http), want: "ADVERTISE " + httpLoader},
-		"the site's offer":   {mac: besideMAC, b: ask(request, foreign, old, pxe), want: "ignore"},
-		"proxy at port 4011": {mac: besideMAC, b: ask(request, ours, pxe), proxy: true, want: "REPLY " + loader + " PXEClient"},
+		"proxy for PXE":    {mac: besideMAC, b: solicit(otherDUID, pxe), want: "ADVERTISE " + loader + " PXEClient"},
+		"proxy for HTTP":   {mac: besideMAC, b: solicit(otherDUID, http), want: "ADVERTISE " + httpLoader},
+		"the site's offer": {mac: besideMAC, b: ask(request, foreign, old, pxe), want: "ignore"},
+		"proxy at port 4011": {mac: besideMAC, b: ask(request, ours, pxe), proxy: true,
+			want: "REPLY " + loader + " PXEClient"},
 		"proxy for a system": {mac: besideMAC, b: solicit(otherDUID), want: "ignore"},
-		"proxy for iPXE":     {mac: besideMAC, b: solicit(otherDUID, ipxe), want: "ADVERTISE fd00:2::12 for 24h " + script + "2"},
-		"proxy for Samara":   {mac: besideMAC, b: solicit(duidOf(besideMAC), firstStage), want: "ADVERTISE fd00:2::12 for 24h"},
+		"proxy for iPXE": {mac: besideMAC, b: solicit(otherDUID, ipxe),
+			want: "ADVERTISE fd00:2::12 for 24h " + script + "2"},
+		"proxy for Samara": {mac: besideMAC, b: solicit(duidOf(besideMAC), firstStage),
+			want: "ADVERTISE fd00:2::12 for 24h"},
 		"the site serves iPXE": {mac: besideMAC, b: ask(request, foreign, old, ipxe), want: "refused",
 			reason: "ignore the user classes iPXE and samara"},
 
-		"both families":         {mac: bothMAC, b: solicit(otherDUID, pxe), want: "ADVERTISE fd00:1::13 for 24h " + loader},
-		"firmware of IPv4 node": {mac: knownMAC, b: solicit(otherDUID, pxe), want: "refused", reason: "network boot over IPv4"},
-		"iPXE of IPv4 node":     {mac: knownMAC, b: solicit(otherDUID, ipxe), want: "ignore"},
-		"system of IPv4 node":   {mac: knownMAC, b: solicit(otherDUID), want: "ignore"},
-		"nobody":                {mac: alienMAC, b: solicit(otherDUID, pxe), want: "unknown"},
-		"a node's DUID":         {mac: alienMAC, b: solicit(duidOf(sixMAC), pxe), want: "unknown"},
-		"a node's UUID":         {mac: alienMAC, b: solicit(firmwareDUID, pxe), want: "unknown"},
-		"a BMC":                 {mac: bmc6MAC, b: solicit(duidOf(bmc6MAC)), want: "ADVERTISE fd00:1::100 for 24h"},
+		"both families": {mac: bothMAC, b: solicit(otherDUID, pxe), want: "ADVERTISE fd00:1::13 for 24h " + loader},
+		"firmware of IPv4 node": {mac: knownMAC, b: solicit(otherDUID, pxe), want: "refused",
+			reason: "network boot over IPv4"},
+		"iPXE of IPv4 node":   {mac: knownMAC, b: solicit(otherDUID, ipxe), want: "ignore"},
+		"system of IPv4 node": {mac: knownMAC, b: solicit(otherDUID), want: "ignore"},
+		"nobody":              {mac: alienMAC, b: solicit(otherDUID, pxe), want: "unknown"},
+		"a node's DUID":       {mac: alienMAC, b: solicit(duidOf(sixMAC), pxe), want: "unknown"},
+		"a node's UUID":       {mac: alienMAC, b: solicit(firmwareDUID, pxe), want: "unknown"},
+		"a BMC":               {mac: bmc6MAC, b: solicit(duidOf(bmc6MAC)), want: "ADVERTISE fd00:1::100 for 24h"},
 
 		"a reply":                 {mac: sixMAC, b: ask(dhcpv6.MessageTypeReply, ours), want: "malformed"},
 		"no client":               {mac: sixMAC, b: solicit(nil), want: "malformed"},
@@ -235,7 +242,8 @@ func TestDHCPv6HasNameServersAndIsPreferred(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := fmt.Sprint(m.Options.DNS(), m.Options.DomainSearchList().Labels, m.Options.Preference(), m.Options.OneIANA().IaId)
+	got := fmt.Sprint(m.Options.DNS(), m.Options.DomainSearchList().Labels, m.Options.Preference(),
+		m.Options.OneIANA().IaId)
 	if want := "[fd00:1::53] [six.example] 255 [105 97 105 100]"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -335,11 +343,13 @@ func TestRepliesReturnThroughEachRelay(t *testing.T) {
 		got = append(got, fmt.Sprintf("%s %s %s %s", m.Type(), agent.LinkAddr, agent.PeerAddr, agent.Options.InterfaceID()))
 	}
 	want := []string{"RELAY-REPL fd00:1::254 " + opaque.String() + " ", "RELAY-REPL :: fe80::5054:ff:fe00:601 swp7"}
-	if !slices.Equal(got, want) || r.To.Addr() != relay || d.SwitchPort != "leaf1:swp7" || d.Relay.String() != "fd00:1::254" {
+	if !slices.Equal(got, want) || r.To.Addr() != relay || d.SwitchPort != "leaf1:swp7" ||
+		d.Relay.String() != "fd00:1::254" {
 		t.Errorf("got %q to %s, port %q and relay %s; want %q", got, r.To, d.SwitchPort, d.Relay, want)
 	}
 
-	if _, d = answer6(relayed6("fd00:1::254", opaque, inner, option6(18, []byte("vlan3"))), relay, context6(t)); d.SwitchPort != "" {
+	twice := relayed6("fd00:1::254", opaque, inner, option6(18, []byte("vlan3")))
+	if _, d = answer6(twice, relay, context6(t)); d.SwitchPort != "" {
 		t.Errorf("got the port %q, which the client may have made up", d.SwitchPort)
 	}
 	for range maxRelays {

@@ -53,7 +53,7 @@ func (c Client) AddressOf(i fleet.Interface) netip.Addr {
 }
 
 // needsOwnAddress reports whether controllers give the client its node's address even where another server assigns
-// addresses. iPXE knows no proxy for DHCPv6, and that server cannot tell that the DUID of the first stage is the node's.
+// addresses. iPXE knows no proxy for DHCPv6, and that server does not know the first stage's DUID as the node's.
 func (c Client) needsOwnAddress() bool { return c.IPv6 && (c.Kind == IPXE || c.firstStage) }
 
 // ImageArch returns the architecture of the client's machine as images name it, or "" if it is not known.

@@ -192,7 +192,7 @@ func TestServerRunsWithoutAdvertisements(t *testing.T) {
 		want int // lines of the log
 	}{
 		"never there": {nil, 0},                                       // Open said so
-		"gone":        {newAdvertiser(ipv6.NewPacketConn(broken)), 2}, // one for the socket, one for an interface without IPv6
+		"gone":        {newAdvertiser(ipv6.NewPacketConn(broken)), 2}, // the socket, and an interface without IPv6
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -255,7 +255,8 @@ func TestDelayedRepliesAreBounded(t *testing.T) {
 		t.Errorf("got %v and %s from an empty queue", r, next)
 	}
 	for i := range maxDelayedPerMachine + 1 {
-		r := &delayedReply{key: requestKey{relay: netip.AddrFrom4([4]byte{byte(i)})}, decision: dhcp.Decision{Client: dhcp.Client{MAC: nodeMAC}}}
+		r := &delayedReply{key: requestKey{relay: netip.AddrFrom4([4]byte{byte(i)})},
+			decision: dhcp.Decision{Client: dhcp.Client{MAC: nodeMAC}}}
 		if got := table.delay(r); got != (i < maxDelayedPerMachine) {
 			t.Errorf("reply %d to one machine: delayed %t", i, got)
 		}
@@ -478,7 +479,8 @@ func TestMachinesGetControllerAddressesOnTheirNetwork(t *testing.T) {
 		return there.Reach(c, n)
 	}
 	s := open(t, c)
-	s.machines.byMAC[labMAC] = &machine{requested4: addressRequest{address: netip.MustParseAddr("10.2.0.13"), at: time.Now()}}
+	asked := addressRequest{address: netip.MustParseAddr("10.2.0.13"), at: time.Now()}
+	s.machines.byMAC[labMAC] = &machine{requested4: asked}
 	var got dhcp.Reply
 	s.sendReply = func(_ packetInfo, r dhcp.Reply) error { got = r; return nil }
 	ask := func(p *dhcpv4.DHCPv4) {

@@ -117,7 +117,8 @@ func TestScriptRoute(t *testing.T) {
 				c.change(&config)
 			}
 			s, url := web(t, config)
-			s.machines.byMAC[nodeMAC] = &machine{requested4: addressRequest{address: netip.MustParseAddr("127.0.0.1"), boots: true}}
+			asked := addressRequest{address: netip.MustParseAddr("127.0.0.1"), boots: true}
+			s.machines.byMAC[nodeMAC] = &machine{requested4: asked}
 			resp, body, err := do(t, http.MethodGet, url+"/boot/"+c.path)
 			if err != nil || resp.StatusCode != http.StatusOK || resp.Header.Get("Cache-Control") != "no-store" {
 				t.Fatalf("got %s, %v, %v", resp.Status, resp.Header, err)

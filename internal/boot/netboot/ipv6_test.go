@@ -38,7 +38,8 @@ func server6(t *testing.T) *Server {
 		}}
 	}
 	for _, c := range []fleet.Command{
-		fleet.Put(fleet.Network{Name: "six", Subnet: netip.MustParsePrefix("fd00:1::/64"), DHCP: fleet.DHCPFull, NoRouter: true},
+		fleet.Put(fleet.Network{Name: "six", Subnet: netip.MustParsePrefix("fd00:1::/64"),
+			DHCP: fleet.DHCPFull, NoRouter: true},
 			fleet.Network{Name: "routed", Subnet: netip.MustParsePrefix("fd00:2::/64"), DHCP: fleet.DHCPFull}),
 		fleet.Put(node("s1", fleet.Interface{MAC: sixMAC, IP6: addr("fd00:1::11")}),
 			node("s2", fleet.Interface{MAC: bothMAC, IP: addr("10.1.0.62"), IP6: addr("fd00:1::12")})),
@@ -141,7 +142,8 @@ func TestUnknownAddressesShareOneLimit(t *testing.T) {
 			granted++
 		}
 	}
-	if _, ok := s.httpListener.acquire(netip.MustParseAddrPort("[fd00:1::11]:40000")); !ok || granted != maxConnectionsPerClient {
+	_, ok := s.httpListener.acquire(netip.MustParseAddrPort("[fd00:1::11]:40000"))
+	if !ok || granted != maxConnectionsPerClient {
 		t.Errorf("unknown addresses got %d connections, want %d; a node got one: %t", granted, maxConnectionsPerClient, ok)
 	}
 
@@ -163,7 +165,8 @@ func TestUserAtAnotherAddressReportsForNobody(t *testing.T) {
 		"[fd00:1::11]:40000": http.StatusOK, "[fd00:1::12]:600": http.StatusForbidden,
 		"[fd00:1::99]:40000": http.StatusForbidden, "[fd00:1::99]:600": http.StatusOK,
 	} {
-		r, w := httptest.NewRequest(http.MethodPost, "/boot/"+sixMAC.String(), strings.NewReader("no")), httptest.NewRecorder()
+		r := httptest.NewRequest(http.MethodPost, "/boot/"+sixMAC.String(), strings.NewReader("no"))
+		w := httptest.NewRecorder()
 		r.RemoteAddr = from
 		if s.handler().ServeHTTP(w, r); w.Code != want {
 			t.Errorf("from %s: got %d, want %d", from, w.Code, want)

@@ -191,7 +191,9 @@ type requestKey struct {
 }
 
 func keyOf(r dhcp.Request, proxy bool) requestKey {
-	return requestKey{xid: r.ID, kind: r.Type, secs: r.Elapsed, own: r.Own, relay: r.Via, proxy: proxy, ipv6: r.Client.IPv6}
+	return requestKey{
+		xid: r.ID, kind: r.Type, secs: r.Elapsed, own: r.Own, relay: r.Via, proxy: proxy, ipv6: r.Client.IPv6,
+	}
 }
 
 // An admission is what is done with a DHCP request.

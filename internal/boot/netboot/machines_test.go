@@ -15,6 +15,7 @@ import (
 
 func TestACopyIsNoRetry(t *testing.T) {
 	first := requestKey{xid: 1, kind: dhcpv4.MessageTypeDiscover, secs: 4}
+	other := netip.MustParseAddr("10.1.0.9")
 	change := func(f func(*requestKey)) requestKey { i := first; f(&i); return i }
 	for name, c := range map[string]struct {
 		second   requestKey
@@ -28,9 +29,9 @@ func TestACopyIsNoRetry(t *testing.T) {
 		"next try counts seconds":   {change(func(i *requestKey) { i.secs = 8 }), 10 * time.Millisecond, true, admitted},
 		"request after discover":    {change(func(i *requestKey) { i.kind = dhcpv4.MessageTypeRequest }), time.Millisecond, true, admitted},
 		"another transaction":       {change(func(i *requestKey) { i.xid++ }), time.Millisecond, true, admitted},
-		"by another relay agent":    {change(func(i *requestKey) { i.relay = netip.MustParseAddr("10.1.0.9") }), time.Millisecond, true, admitted},
+		"by another relay agent":    {change(func(i *requestKey) { i.relay = other }), time.Millisecond, true, admitted},
 		"the same on port 4011":     {change(func(i *requestKey) { i.proxy = true }), time.Millisecond, true, admitted},
-		"with an address this time": {change(func(i *requestKey) { i.own = netip.MustParseAddr("10.1.0.9") }), time.Millisecond, true, admitted},
+		"with an address this time": {change(func(i *requestKey) { i.own = other }), time.Millisecond, true, admitted},
 	} {
 		t.Run(name, func(t *testing.T) {
 			table, now := newTestTable()

@@ -225,7 +225,8 @@ func TestPortInUseNamesThePortAndTheFix(t *testing.T) {
 		"ProxyDHCP": {func(c *Config) { c.Ports.ProxyDHCP = portOf(first.proxyListener).Port() }, []string{"ProxyDHCP: UDP port ", "ss -ulpn"}},
 		"TFTP":      {func(c *Config) { c.Ports.TFTP = first.tftpConn.LocalAddr().(*net.UDPAddr).AddrPort().Port() }, []string{"TFTP: UDP port ", "ss -ulpn"}},
 		"HTTP":      {func(c *Config) { c.Self.Ports.Boot = first.cfg.Self.Ports.Boot }, []string{"boot HTTP: TCP port ", "ss -tlpn"}},
-		"address":   {func(c *Config) { c.Self.Address = netip.MustParseAddr("192.0.2.1") }, []string{"192.0.2.1 is not an address of this machine", "ip address"}},
+		"address": {func(c *Config) { c.Self.Address = netip.MustParseAddr("192.0.2.1") },
+			[]string{"192.0.2.1 is not an address of this machine", "ip address"}},
 		"interface": {func(c *Config) { c.Interfaces = []string{"nosuch0"} }, []string{`"nosuch0"`, "ip link"}},
 		"loaders":   {func(c *Config) { c.LoaderDir = t.TempDir() }, []string{"undionly.kpxe", "apt-get install ipxe"}},
 	} {

@@ -90,7 +90,8 @@ func TestIPv6ThroughARelay(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	runIn(t, s.network.Namespace, "ip link add far type veth peer name up0 netns "+far.Name, "ip link set far master br0 up")
+	runIn(t, s.network.Namespace, "ip link add far type veth peer name up0 netns "+far.Name,
+		"ip link set far master br0 up")
 	runIn(t, far.Namespace, "ip address del fd77::254/64 dev br0", "ip address add fd78::254/64 dev br0 nodad",
 		"ip address add fd77::253/64 dev up0 nodad", "ip link set up0 up",
 		"ip link add port type veth peer name plug", "ip link set port master br0 up", "ip link set plug up") // a carrier

@@ -3,6 +3,7 @@
 package ha
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"fmt"
@@ -86,7 +87,7 @@ func (s *ipv6Site) browser(t *testing.T, origin string) func(method, path, token
 	}
 	t.Cleanup(func() { _ = plain.Close() })
 	client := http.Client{Transport: &http.Transport{
-		Dial:            func(string, string) (net.Conn, error) { return plain, nil },
+		DialContext:     func(context.Context, string, string) (net.Conn, error) { return plain, nil },
 		TLSClientConfig: &tls.Config{InsecureSkipVerify: true},
 	}}
 	return func(method, path, token, body string, answer any) {

@@ -185,7 +185,8 @@ func TestDHCPv6(t *testing.T) {
 // fromRelay wraps a message as a relay agent does that knows nothing of the client's MAC address.
 func fromRelay(t *testing.T, m *dhcpv6.Message) dhcpv6.DHCPv6 {
 	t.Helper()
-	relayed, err := dhcpv6.EncapsulateRelay(m, dhcpv6.MessageTypeRelayForward, net.ParseIP("fd77::253"), net.ParseIP("fe80::9"))
+	relayed, err := dhcpv6.EncapsulateRelay(m, dhcpv6.MessageTypeRelayForward,
+		net.ParseIP("fd77::253"), net.ParseIP("fe80::9"))
 	if err != nil {
 		t.Fatal(err)
 	}
