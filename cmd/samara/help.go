@@ -57,7 +57,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 		headings = []heading{
 			{"Cluster", "name ssh-key"},
 			{"This controller", "address id dir port-*"},
-			{"Boot network", "network subnet gateway dns domain dhcp discovery bmc-pool migrate-from"},
+			{"Boot network", "network subnet gateway no-router dns domain dhcp discovery bmc-pool migrate-from"},
 		}
 	case "samara serve":
 		headings = []heading{
@@ -68,7 +68,7 @@ func flagHeadings(cmd *cobra.Command) []heading {
 		}
 	case "samara network add", "samara network set":
 		headings = []heading{
-			{"Addresses and names", "subnet gateway domain dns *-dns"},
+			{"Addresses and names", "subnet gateway no-router domain dns *-dns"},
 			{"Booting and discovery", "dhcp discovery bmc-pool migrate-from"},
 		}
 	case "samara cluster set":
@@ -102,7 +102,7 @@ func fieldHeadings() []heading {
 		{"Overlays and templates",
 			"*-overlays *-overlay tag remove-tag resource *-resource-item hosts-file full-hostname drift"},
 		{"Network interfaces", "interface mac ip netmask gateway ip6 prefix6 gateway6 device type mtu onboot " +
-			"aliases *-alias interface-tag remove-interface* primary-network switch-port"},
+			"aliases *-alias interface-tag remove-interface* primary-network switch-port uuid"},
 		{"BMC and power control", "bmc-* remove-bmc-tag"},
 		{"Scratch space, swap and image cache", "scratch* swap cache* container-storage"},
 		{"Disks and partitions", "disk disk-* remove-disk partition partition-* remove-partition"},

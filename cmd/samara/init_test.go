@@ -293,7 +293,7 @@ func TestInitWithIPv6(t *testing.T) {
 		"no router":             {local: six, answers: "\n\n\n\nno\n\n", noRouter: true},
 		"a router":              {local: six, seesRouter: true, answers: "\n\n\n\n\n\n"},
 		"a router that is mute": {local: six, answers: "\n\n\nyes\n\n\n", isTold: true},
-		"both families":         {local: both, seesRouter: true, answers: "\n\nfd77::1\n\n\n\n\n"},
+		"both families":         {local: both, seesRouter: true, answers: "\nfd77::1\n\n\n\n\n"},
 		"the subnet chooses": {
 			local: both, args: []string{"--subnet", "fd77::/64", "--no-router"}, answers: "\n\n\n", noRouter: true,
 		},

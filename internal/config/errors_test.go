@@ -9,6 +9,8 @@ import (
 )
 
 func TestParseSaysWhatIsWrong(t *testing.T) {
+	const noRange = `f:1:27: networks.b.discovery: invalid range "10.1.0.0": ` +
+		"want FIRST-LAST, two IPv4 addresses or two IPv6 addresses"
 	for phrase, c := range map[string]struct {
 		text string
 		want string // lines
@@ -71,7 +73,7 @@ func TestParseSaysWhatIsWrong(t *testing.T) {
 		"a key twice in a resource":  {"nodes: {n1: {resources: {a: {b: 1, b: 2}}}}", `f:1:29: nodes.n1.resources.a: line 1: key "b" repeats "b" in line 1; keep one`},
 		"a node's own in a profile":  {"nodeprofiles: {p: {network devices: {d: {hwaddr: x}}, asset key: y}}", "f:1:42: nodeprofiles.p.network devices.d.hwaddr: a profile cannot have it, each node has its own\nf:1:55: nodeprofiles.p.asset key: a profile cannot have it, each node has its own"},
 		"no subnet":                  {"networks: {b: {subnet: 10.1.0.0}}", `f:1:24: networks.b.subnet: "10.1.0.0" where a subnet such as 10.1.0.0/16 is wanted`},
-		"no range":                   {"networks: {b: {discovery: 10.1.0.0}}", `f:1:27: networks.b.discovery: invalid range "10.1.0.0": want FIRST-LAST, two IPv4 addresses`},
+		"no range":                   {"networks: {b: {discovery: 10.1.0.0}}", noRange},
 		"a key of networks misspelt": {"networks: {b: {subnett: x}}", `f:1:16: networks.b: unknown key "subnett"; did you mean subnet?`},
 		"a merge of text":            {"nodes: {n1: {<<: x}}", `f:1:18: nodes.n1: "x" where << wants a mapping, or a list of mappings`},
 		"characters, not bytes":      {"nodes: {n1: {comment: 'äöü', x: 1}}", `f:1:30: nodes.n1: unknown key "x"`},
