@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/samara-hpc/samara/bootagent/cmdline"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/grub"
 	"github.com/samara-hpc/samara/internal/change/difference"
@@ -247,8 +246,7 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 // addLinks notes what the devices need that the first stage makes on the boot port.
 func (e *Explanation) addLinks(links []*netif.Link) {
 	for _, l := range links {
-		note := fmt.Sprintf("it boots through the %s %s, for which the image needs the module %s",
-			l.Kind, l.Device, cmdline.Link{Kind: string(l.Kind)}.Module())
+		note := fmt.Sprintf("it boots through the %s %s, whose kernel module the image must have", l.Kind, l.Device)
 		if l.Kind == netif.VLAN {
 			note += fmt.Sprintf("; if the switch wants the tag %d, set it in the firmware too", l.VLAN)
 		} else if l.Bond.Mode == "802.3ad" {

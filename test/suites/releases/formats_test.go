@@ -136,7 +136,7 @@ func (f fixture) checkNodes(t *testing.T, dir string, state fleet.State) {
 		files = append(files, filesRecord(t, n.Name, render(t, site, n.Name)))
 		for _, i := range n.Interfaces {
 			if i.MAC != (fleet.MAC{}) {
-				boots = append(boots, generic(t, boot(t, state, i.MAC)))
+				boots = append(boots, generic(t, f.boot(t, state, i.MAC)))
 			}
 		}
 	}
@@ -187,7 +187,7 @@ func render(t *testing.T, site overlay.Site, node string) fleet.NodeFiles {
 }
 
 // boot returns the lease and the kernel's arguments of a machine, as boots.json has them.
-func boot(t *testing.T, state fleet.State, mac fleet.MAC) map[string]any {
+func (f fixture) boot(t *testing.T, state fleet.State, mac fleet.MAC) map[string]any {
 	t.Helper()
 	cluster, _ := state.Cluster()
 	plan, err := state.Plan(mac)
@@ -197,6 +197,9 @@ func boot(t *testing.T, state fleet.State, mac fleet.MAC) map[string]any {
 	all := cluster.Controllers
 	script := bootline.Boot{Plan: plan, FileServers: all, AgentControllers: all, Pin: pin}
 	script.PortNames = netif.BootPortNames(state, plan)
+	if strings.Contains(string(f.read(t, "boots.json")), "samara.links=") { // before format 14, no node booted on a bond
+		script.Links = netif.BootLinks(state, plan)
+	}
 	line, err := script.CommandLine()
 	must(t, err)
 	isTime := func(argument string) bool { return strings.HasPrefix(argument, "samara.time=") }
