@@ -220,6 +220,8 @@ func TestFaultsNameFieldAndReason(t *testing.T) {
 		"v device=eth0.7; w device=eth1.8":                         {Doubt, "w.tags.parent_device", "set its device"},
 		"v vlan_id=7 parent_device=w; w vlan_id=8 parent_device=v": {Fatal, "w.tags.parent_device", "on top of it"},
 		"v device=eth1.7 mtu=9000; " + data + "mtu=1500":           {Doubt, "v.mtu", "cannot exceed"},
+		"v device=eth1.7 mtu=9000; " + data:                        {Warning, "v.mtu", "give that interface 9000 too"},
+		"v device=eth0.5 vlan_id=6":                                {Warning, "v.device", "makes it VLAN 6"},
 		bond + "; v device=bond0.7 master=b":                       {Fatal, "v.tags.master", "lies below it"},
 		"a type=bond master=b; b type=bond master=a":               {Fatal, "b.tags.master", "lies below it"},
 
@@ -286,7 +288,7 @@ func TestAnOverlayHasOnlyTheFaultsOfWhatItReads(t *testing.T) {
 		"a device=eth[0]":                        "NetworkManager ifupdown wicked udev.netname",
 		"a mac=52:54:00:00:00:02 ip=10.2.0.11":   "ifupdown wicked",
 		bootLine + " route1=10.9.0.0/16,0.0.0.0": "ifupdown wicked",
-		"v device=eth0.5 vlan_id=6":              "ifupdown",
+		"v device=eth0.5 parent_device=eth1":     "ifupdown",
 		"":                                       "",
 	} {
 		c := Parse(nodeOf(t, 2, node))

@@ -95,6 +95,10 @@ func (p *parser) parseVLAN(l *Link) {
 		parent, id = match[1], match[2]
 	}
 	if text := l.tag("vlan_id"); text != "" {
+		if named, ok := parseVLAN(id); ok && strings.TrimLeft(text, "0") != strconv.Itoa(named) {
+			p.warn(l, "device", "%q is named after VLAN %d, but the tag vlan_id makes it VLAN %.80s; "+
+				"if that is not meant, change one of them", l.Device, named, text)
+		}
 		id = text
 	}
 	switch number, ok := parseVLAN(id); {
@@ -143,6 +147,9 @@ func misspeltAs(l *Link, missing string) string {
 	return "; did you mean " + missing + " for the tag " + slices.Min(names) + "?"
 }
 
+// ethernetMTU is the MTU of a port or bond that has no other in its settings.
+const ethernetMTU = 1500
+
 func (p *parser) setParent(l *Link, name string) {
 	const field = "tags.parent_device"
 	parent := p.find(name)
@@ -167,6 +174,8 @@ func (p *parser) setParent(l *Link, name string) {
 		l.Parent, parent.VLANs = parent, append(parent.VLANs, l)
 		if parent.MTU != 0 && l.MTU > parent.MTU {
 			p.doubt(l, "mtu", "%d is more than the MTU of %q, %d; a VLAN cannot exceed its parent", l.MTU, name, parent.MTU)
+		} else if parent.MTU == 0 && l.MTU > ethernetMTU {
+			p.warn(l, "mtu", "a VLAN cannot exceed its parent, and %q has no MTU; give that interface %d too", name, l.MTU)
 		}
 	}
 }
