@@ -72,12 +72,12 @@ type Port struct {
 	MAC   fleet.MAC // zero: any
 	Names []string  // the interface with the MAC gets one of them before it is brought up; nil: it keeps its name
 
-	Subnet  netip.Prefix // of the boot network; zero for any IPv4 network
-	Gateway netip.Addr   // for IPv6; may be zero
-	MTU     int          // for IPv6; 0: unchanged
+	Subnet  netip.Prefix // the boot network; zero accepts any IPv4 network
+	Gateway netip.Addr   // used only with IPv6; may be zero
+	MTU     int          // used only with IPv6; 0 keeps the MTU
 
-	Links      []cmdline.Link    // that the switch may need on top of the interface with the MAC; see stack
-	LoadModule func(name string) // is called before one of them is made; may be nil
+	Links      []cmdline.Link    // the VLANs and bonds that the switch may need; see stack
+	LoadModule func(name string) // loads the kernel module for one of the Links; may be nil
 
 	// Waiting is called from time to time while there is no address, with the state of all interfaces. It may be nil.
 	// With Links, several goroutines call it.
@@ -105,7 +105,7 @@ func (p Port) Configure(ctx context.Context) (Interface, error) {
 			return Interface{}, fmt.Errorf("bring up lo: %w", err)
 		}
 	}
-	if err := removeLinks(p.Links); err != nil { // of an earlier attempt
+	if err := removeLinks(p.Links); err != nil { // an earlier attempt may have left them
 		return Interface{}, err
 	}
 	w := newInterfaceWatcher(p)
@@ -192,7 +192,7 @@ func (w *interfaceWatcher) run(ctx context.Context) (Interface, error) {
 		case <-ctx.Done():
 			return Interface{}, w.describeInterfaces()
 		case <-waiting.C:
-			w.port.tell(w.describeInterfaces().Error())
+			w.port.reportWaiting(w.describeInterfaces().Error())
 		case <-timeout.C:
 			if w.wanted == (fleet.MAC{}) || w.found {
 				continue

@@ -59,7 +59,7 @@ func (p Port) leaseOnStack(ctx context.Context, name string) (Interface, error) 
 			return b, err
 		}
 	} else {
-		s.tell(fmt.Sprintf("%v; trying %s alone", failure, s.bare))
+		s.reportWaiting(fmt.Sprintf("%v; trying %s alone", failure, s.bare))
 	}
 	if err := errors.Join(removeLinks(s.Links), setUp(s.bare)); err != nil {
 		return Interface{}, err
@@ -134,7 +134,7 @@ func (p Port) insist(ctx context.Context, name string) (Interface, error) {
 		delay := stackRetry
 		if err == nil {
 			delay, err = waitingInterval, fmt.Errorf("%s is outside the boot network %s", b, p.Subnet)
-			p.tell(err.Error())
+			p.reportWaiting(err.Error())
 		}
 		if retry.Sleep(ctx, delay) != nil {
 			return Interface{}, err
@@ -142,7 +142,7 @@ func (p Port) insist(ctx context.Context, name string) (Interface, error) {
 	}
 }
 
-func (p Port) tell(state string) {
+func (p Port) reportWaiting(state string) {
 	if p.Waiting != nil {
 		p.Waiting(state)
 	}
@@ -191,7 +191,7 @@ func addLink(l cmdline.Link, below string, mac fleet.MAC) error {
 			return err
 		}
 	}
-	if isBond(l) { // it takes only ports that are down
+	if isBond(l) { // a bond takes only ports that are down
 		err = netlink.LinkSetDown(lower)
 	}
 	return errors.Join(err, netlink.LinkSetMaster(lower, master), setUp(below), setUp(l.Name))

@@ -27,9 +27,9 @@ type Args struct {
 	Time        time.Time        // samara.time: when it wrote it, by its clock
 	BootMAC     fleet.MAC        // BOOTIF: the boot interface
 	BootNames   []string         // samara.ifname: the name to give it, or the names of a bond's ports
-	Subnet      netip.Prefix     // samara.subnet: of the boot network; without it, that is IPv4
-	Gateway     netip.Addr       // samara.gateway: of an IPv6 network, since DHCPv6 has none
-	MTU         int              // samara.mtu: likewise
+	Subnet      netip.Prefix     // samara.subnet: the boot network; without it the node boots over IPv4
+	Gateway     netip.Addr       // samara.gateway: only for IPv6, since DHCPv6 has no gateway
+	MTU         int              // samara.mtu: only for IPv6, since DHCPv6 has no MTU
 	Links       []Link           // samara.links: the devices from the boot port up to the one with the address
 	Init        string           // init
 	Rescue      bool             // samara.rescue

@@ -19,7 +19,7 @@ const (
 type Link struct {
 	Kind, Name string
 	VLAN       int      // the ID
-	Options    []string // of a bond, as NAME=VALUE with the names of its files in sysfs
+	Options    []string // a bond's options as NAME=VALUE, named like its files in sysfs
 }
 
 // maxLinks limits samara.links.

@@ -271,7 +271,7 @@ func (a *app) defaultAnswer(cmd *cobra.Command, flag string, local []netip.Prefi
 		if len(near) == 0 {
 			near = local
 		}
-		if len(near) == 1 { // of several, one may be on a network where a second DHCP server does harm
+		if len(near) == 1 { // if there are several, one may be on a network where a second DHCP server does harm
 			return near[0].Addr().String(), true
 		}
 	case "subnet":

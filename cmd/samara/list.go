@@ -71,7 +71,7 @@ func (o *listFlags) columns(def columns) (columns, error) {
 		return columns{[]string{"INTERFACE", "DEVICE", "TYPE", "MAC", "IP", "NETMASK", "GATEWAY"}, func(n *listItem) [][]string {
 			return mapSlice(n.settings.Interfaces, func(i fleet.Interface) []string {
 				if !i.IP.IsValid() && i.IP6.IsValid() {
-					length := "" // that of its network
+					length := "" // like the netmask, it is empty if the network supplies it
 					if i.Prefix6 > 0 {
 						length = fmt.Sprint("/", i.Prefix6)
 					}

@@ -64,7 +64,7 @@ type Machine struct {
 	Node    string
 	BMC     fleet.BMC
 	MACs    []fleet.MAC  // of its interfaces: a BMC that knows others belongs to another machine
-	Subnet  netip.Prefix // of the network that it boots on
+	Subnet  netip.Prefix // the network that it boots on
 	BootURL string       // of a network boot program, if DHCP names none: firmware loads it by UEFI HTTP boot
 
 	// BootMode is how the machine last booted. A boot override asks for the same, and for UEFI if it is unknown.
@@ -469,7 +469,7 @@ func MachineToBoot(
 			break
 		}
 	}
-	if machine.bootsOverIPv6() { // which no BIOS can
+	if machine.bootsOverIPv6() { // a BIOS cannot do that
 		machine.BootMode = fleet.BootUEFI
 	}
 	if len(boot) > 0 { // all of them or none are on networks where controllers do not answer DHCP

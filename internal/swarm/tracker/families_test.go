@@ -30,7 +30,7 @@ func TestANodeGetsTheAllowlistOfItsFamily(t *testing.T) {
 
 	got, want := after.List(four, []netip.Addr{further}), allowlistOf(before).List(four, nil)
 	if !reflect.DeepEqual(got, want) || got.Packed != nil {
-		t.Errorf("with an IPv6 network an IPv4 node gets %+v, want %+v as before", got, want)
+		t.Errorf("with an IPv6 network an IPv4 node gets %+v, want %+v as without one", got, want)
 	}
 	list := after.List(six, []netip.Addr{further})
 	for a, want := range map[netip.Addr]bool{six: true, further: true, four: false, six.Next(): false} {
