@@ -102,7 +102,7 @@ func (s State) usualAddressFlag() string {
 			break
 		}
 	}
-	return usual.AddressFlag()
+	return AddressFlag(usual.Subnet.Addr())
 }
 
 // BootInterfaces returns the interfaces that machines with these settings may boot from: those with a MAC address, or the primary

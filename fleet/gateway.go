@@ -41,7 +41,7 @@ func (s State) checkGateway(n Node) error {
 	if !known || !primary.HasAddress(network.Gateway) {
 		return nil
 	}
-	field := "interfaces." + pathKey(primary.Name) + "." + strings.TrimPrefix(network.AddressFlag(), "--")
+	field := "interfaces." + pathKey(primary.Name) + "." + strings.TrimPrefix(AddressFlag(network.Gateway), "--")
 	return inField(field, fmt.Errorf("%w address %s: the gateway of network %s; "+
 		"a node can be a gateway only on a further interface, not on the primary one that it boots from",
 		ErrInvalid, network.Gateway, network.Name))

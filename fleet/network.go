@@ -47,9 +47,9 @@ func (n Network) AddressOf(i Interface) netip.Addr {
 	return i.IP
 }
 
-// AddressFlag returns the flag of samara node set for an interface's address in n.
-func (n Network) AddressFlag() string {
-	if n.IsIPv6() {
+// AddressFlag returns the flag of samara node set that takes an address of the same family as a.
+func AddressFlag(a netip.Addr) string {
+	if a.Is6() {
 		return "--ip6"
 	}
 	return "--ip"
@@ -139,13 +139,16 @@ func (n Network) Routed() bool {
 	return n.Gateway.IsValid() || n.DHCP != DHCPFull
 }
 
-// family names the address family of n.
-func (n Network) family() string {
-	if n.IsIPv6() {
+// FamilyName returns "IPv6" for an IPv6 address, and "IPv4" for any other.
+func FamilyName(a netip.Addr) string {
+	if a.Is6() {
 		return "IPv6"
 	}
 	return "IPv4"
 }
+
+// family names the address family of n.
+func (n Network) family() string { return FamilyName(n.Subnet.Addr()) }
 
 // canReach reports whether a is the address of one machine, and of the family of n.
 func (n Network) canReach(a netip.Addr) bool {

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"fmt"
+	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -22,7 +23,7 @@ func checkUUID(uuid string) error {
 }
 
 // NodeByUUID returns the node with a UUID. SMBIOS stores the first three fields with the lowest byte first, and only
-// some programs turn them round before they send them. So both orders find the node.
+// some programs swap them before they send them. So both orders find the node.
 func (s State) NodeByUUID(uuid string) (Node, bool) {
 	names := s.nodesWithUUID(uuid)
 	if len(names) == 0 {
@@ -35,9 +36,30 @@ func (s State) nodesWithUUID(uuid string) []string {
 	if s.uuids.len() == 0 || !uuidPattern.MatchString(uuid) {
 		return nil
 	}
-	turned := uuid[6:8] + uuid[4:6] + uuid[2:4] + uuid[:2] + "-" + uuid[11:13] + uuid[9:11] + "-" +
+	names := slices.Collect(s.uuids.under(portPrefix(uuid)))
+	return slices.AppendSeq(names, s.uuids.under(portPrefix(SwapUUID(uuid))))
+}
+
+// SwapUUID returns a UUID with the bytes of its first three fields in the other order. Other texts are unchanged.
+func SwapUUID(uuid string) string {
+	if !uuidPattern.MatchString(uuid) {
+		return uuid
+	}
+	return uuid[6:8] + uuid[4:6] + uuid[2:4] + uuid[:2] + "-" + uuid[11:13] + uuid[9:11] + "-" +
 		uuid[16:18] + uuid[14:16] + uuid[18:]
-	return slices.AppendSeq(slices.Collect(s.uuids.under(portPrefix(uuid))), s.uuids.under(portPrefix(turned)))
+}
+
+// BootMACOfUUID returns the MAC address of an interface with which the node with a UUID can boot over IPv6, or zero.
+// It prefers the interface whose network contains link, which may be unset.
+func (s State) BootMACOfUUID(uuid string, link netip.Addr) (mac MAC) {
+	n, _ := s.NodeByUUID(uuid)
+	for _, i := range n.Interfaces {
+		network, known := s.NetworkOf(i.IP6)
+		if known && i.MAC != (MAC{}) && (mac == MAC{} || network.Subnet.Contains(link)) {
+			mac = i.MAC
+		}
+	}
+	return mac
 }
 
 // checkUUIDs refuses a node among those named that has the UUID of another.

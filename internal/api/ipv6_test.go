@@ -1,6 +1,7 @@
 package api
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -48,12 +49,21 @@ func TestExplainNamesTheBootVLANAndTheUUID(t *testing.T) {
 	}
 	awaited := node("awaited", fleet.Interface{IP: netip.MustParseAddr("10.1.0.98")})
 	awaited.UUID = uuid
-	propose(t, rig.memory, putNodes(awaited, node("tagged", fleet.Interface{
+	bonded := node("bonded", fleet.Interface{
+		MAC: fleet.MAC{2, 6, 0, 0, 0, 2}, IP: netip.MustParseAddr("10.1.0.97"), Type: "bond", Device: "bond0",
+	})
+	port := fleet.Interface{Name: "port", Device: "eno1", Tags: map[string]string{"master": "bond0"}}
+	bonded.Interfaces = append(bonded.Interfaces, port)
+	propose(t, rig.memory, putNodes(awaited, bonded, node("tagged", fleet.Interface{
 		MAC: fleet.MAC{2, 6, 0, 0, 0, 1}, IP: netip.MustParseAddr("10.1.0.99"), Type: "vlan", Device: "eno1.321",
 	})))
-	for name, want := range map[string]string{"awaited": "boots with the UUID " + uuid, "tagged": "wants the tag 321"} {
+	for name, want := range map[string]string{
+		"awaited": "boots with the UUID " + uuid,
+		"tagged":  "wants the tag 321",
+		"bonded":  "it is a port of bond0",
+	} {
 		e, err := rig.local(t).Explain(t.Context(), name)
-		if got := e.Discoverable + strings.Join(e.Notes, "; "); err != nil || !strings.Contains(got, want) {
+		if got := fmt.Sprint(e.Discoverable, e.Notes, e.Interfaces); err != nil || !strings.Contains(got, want) {
 			t.Errorf("%s: got %q and %v, want %q", name, got, err, want)
 		}
 	}

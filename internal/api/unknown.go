@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"slices"
+	"net/netip"
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -24,7 +24,7 @@ func (s *Server) unknownMachines(state fleet.State) []fleet.UnknownMachine {
 	}
 	described := make([]fleet.UnknownMachine, 0, len(machines))
 	for _, m := range machines {
-		if m.MACUnknown && isFoundByUUID(state, m) {
+		if m.MACUnknown && state.BootMACOfUUID(m.UUID, netip.Addr{}) != (fleet.MAC{}) {
 			continue
 		}
 		lease, _ := state.BMCLease(m.MAC, poolNetwork(state, m))
@@ -33,14 +33,6 @@ func (s *Server) unknownMachines(state fleet.State) []fleet.UnknownMachine {
 		}
 	}
 	return described
-}
-
-// isFoundByUUID reports whether a node has the UUID of a machine, and a MAC address to serve it under.
-func isFoundByUUID(state fleet.State, m fleet.UnknownMachine) bool {
-	n, _ := state.NodeByUUID(m.UUID)
-	return slices.ContainsFunc(n.Interfaces, func(i fleet.Interface) bool {
-		return i.MAC != fleet.MAC{} && i.IP6.IsValid()
-	})
 }
 
 // poolNetwork returns the network on which a machine that does not boot asked for an address; or the zero value.

@@ -273,7 +273,7 @@ func (d *demo) bootInPeace(ctx context.Context, g guest) error { return d.boot(c
 func (d *demo) switchOn(ctx context.Context, g guest, image string) (*lab.VM, error) {
 	d.step("%s, %s", g.Name, g.Firmware)
 	d.print("$ samara node add %s --mac %s %s %s --image %s --kernel-arg console=ttyS0",
-		g.Name, g.MAC, fleet.Network{Subnet: d.family.Subnet()}.AddressFlag(), g.ip, image)
+		g.Name, g.MAC, fleet.AddressFlag(g.ip), g.ip, image)
 	if err := d.controller.AddNode(ctx, g.Machine, g.ip, image); err != nil {
 		return nil, err
 	}

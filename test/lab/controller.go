@@ -140,7 +140,7 @@ func (c *Controller) Ask(ctx context.Context, answer any, args ...string) error 
 
 // AddNode adds a node that boots image with its console on the serial line.
 func (c *Controller) AddNode(ctx context.Context, m Machine, ip netip.Addr, image string) error {
-	flag := fleet.Network{Subnet: netip.PrefixFrom(ip, 0)}.AddressFlag()
+	flag := fleet.AddressFlag(ip)
 	_, err := c.Run(ctx, "node", "add", m.Name, "--mac", m.MAC.String(), flag, ip.String(), "--image", image,
 		"--kernel-arg", "console=ttyS0")
 	return err

@@ -195,12 +195,12 @@ func Answer(req Request, ctx Context) (Reply, Decision) {
 // refuseFamily decides on a node that asks in a family in which it has no address. That is no fault of an operating
 // system, nor of an iPXE for UEFI, which ask in both families at once.
 func (x exchange) refuseFamily(d Decision) Decision {
-	own, family, firmware := x.network.AddressOf(x.iface), "IPv4", "network boot over IPv4"
+	own, firmware := x.network.AddressOf(x.iface), "network boot over IPv4"
 	if own.Is6() {
-		family, firmware = "IPv6", "UEFI network boot over IPv6"
+		firmware = "UEFI network boot over IPv6"
 	}
 	d.Reason = fmt.Sprintf("node %s asks by %s, but its address %s is of %s; set its firmware to %s",
-		x.node.Name, x.protocol(), own, family, firmware)
+		x.node.Name, x.protocol(), own, fleet.FamilyName(own), firmware)
 	asksInBoth := x.Client.Kind == Plain || x.Client.Kind == IPXE && platformOf(x.Client.Arch) != bios
 	if !asksInBoth && x.network.DHCP != fleet.DHCPOff {
 		d.Verdict, d.ConfigFault = Refused, true
@@ -280,7 +280,7 @@ func (x exchange) otherNetwork() (network string, wrong bool) {
 
 // decide answers a node.
 func (x exchange) decide(d Decision) (Reply, Decision) {
-	setAddress := x.node.SetCommand(x.iface, x.network.AddressFlag()+" ADDRESS")
+	setAddress := x.node.SetCommand(x.iface, fleet.AddressFlag(x.network.Subnet.Addr())+" ADDRESS")
 	if at, wrong := x.otherNetwork(); at != "" {
 		d.OtherNetwork = at
 		if wrong {

@@ -197,9 +197,7 @@ func parseClient6(o options6, duid []byte) Client {
 // the first three fields reversed.
 func uuidInDUID(uuid [16]byte, c Client) string {
 	if c.Boots() && c.Kind != IPXE {
-		slices.Reverse(uuid[:4])
-		slices.Reverse(uuid[4:6])
-		slices.Reverse(uuid[6:8])
+		return fleet.SwapUUID(uuidText(uuid))
 	}
 	return uuidText(uuid)
 }
@@ -253,25 +251,12 @@ func (r Request) Identify(state fleet.State, lookup func(source netip.Addr) flee
 	}
 	if c.MAC = cmp.Or(c.MAC, inDUID); c.MAC == (fleet.MAC{}) {
 		c.InfiniBand = cmp.Or(c.InfiniBand, guid)
-		c.MAC = bootMAC(state, c.UUID, r.relay.link)
+		c.MAC = state.BootMACOfUUID(c.UUID, r.relay.link)
 	}
 	if c.InfiniBand != "" || c.MAC == (fleet.MAC{}) {
 		c.MACUnknown, c.MAC = c.InfiniBand == "", madeUpMAC(cmp.Or(c.InfiniBand, c.DUID))
 	}
 	return r
-}
-
-// bootMAC returns the MAC address of the IPv6 boot interface of the node with a UUID, or zero. One in the network of
-// link comes first.
-func bootMAC(state fleet.State, uuid string, link netip.Addr) (mac fleet.MAC) {
-	n, _ := state.NodeByUUID(uuid)
-	for _, i := range n.Interfaces {
-		network, known := state.NetworkOf(i.IP6)
-		if known && i.MAC != (fleet.MAC{}) && (mac == fleet.MAC{} || network.Subnet.Contains(link)) {
-			mac = i.MAC
-		}
-	}
-	return mac
 }
 
 // hardwareAddressIn is hardwareAddress for a DUID.

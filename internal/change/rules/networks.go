@@ -84,7 +84,8 @@ func unservedNetworks(c Change, addresses func() map[string]fleet.Addresses) (wa
 				"let a router advertise it: samara network set %[1]s --no-router=false", n.Name, n.Subnet))
 		case n.IsIPv6() != cluster.Controllers[0].Address.Is6():
 			warnings = append(warnings, fmt.Sprintf("nodes cannot boot on network %s (%s): no controller reports an "+
-				"%s address that they can reach; give each controller one", n.Name, n.Subnet, familyOf(n.Subnet.Addr())))
+				"%s address that they can reach; give each controller one",
+				n.Name, n.Subnet, fleet.FamilyName(n.Subnet.Addr())))
 		}
 	}
 	return warnings
@@ -113,13 +114,6 @@ func bootAddress(s fleet.State, n fleet.Node) netip.Addr {
 	return netip.Addr{}
 }
 
-func familyOf(a netip.Addr) string {
-	if a.Is6() {
-		return "IPv6"
-	}
-	return "IPv4"
-}
-
 // FamilyWarnings names the nodes that boot over the other address family after a change of a network. runs reports
 // whether a node runs.
 func FamilyWarnings(c Change, runs func(node string) bool) (warnings []string) {
@@ -131,7 +125,8 @@ func FamilyWarnings(c Change, runs func(node string) bool) (warnings []string) {
 		was, _ := before(n.Name)
 		old, next := bootAddress(c.Before, was), bootAddress(c.After, n)
 		if old.IsValid() && next.IsValid() && old.Is6() != next.Is6() {
-			moved[familyOf(next)] = append(moved[familyOf(next)], n.Name)
+			family := fleet.FamilyName(next)
+			moved[family] = append(moved[family], n.Name)
 		}
 	}
 	for _, family := range slices.Sorted(maps.Keys(moved)) {

@@ -122,8 +122,8 @@ func Node(ctx context.Context, state fleet.State, n fleet.Node, f Facts) (Explan
 	}
 	if !e.Boots && len(e.Obstacles) == 0 {
 		flag := "--ip"
-		if cluster, _ := state.Cluster(); len(cluster.Controllers) > 0 && cluster.Controllers[0].Address.Is6() {
-			flag = "--ip6"
+		if cluster, _ := state.Cluster(); len(cluster.Controllers) > 0 {
+			flag = fleet.AddressFlag(cluster.Controllers[0].Address)
 		}
 		e.Obstacles = append(e.Obstacles, fmt.Sprintf("node %s has no interface with a MAC and an address; "+
 			"samara node set %s --mac MAC %s ADDRESS", n.Name, n.Name, flag))
@@ -195,6 +195,9 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 	}
 	if !boots {
 		iface.Answer = "none: the node does not boot from this interface"
+		if master := i.Tags["master"]; master != "" {
+			iface.Answer = "none of its own: it is a port of " + master
+		}
 		return
 	}
 	if i.MAC == (fleet.MAC{}) {

@@ -354,9 +354,8 @@ func addressConflict(f Facts) (all []finding) {
 		n, _ := f.State.NodeByIP(a)
 		for _, i := range n.Interfaces {
 			if i.HasAddress(a) {
-				flag := fleet.Network{Subnet: netip.PrefixFrom(a, 0)}.AddressFlag()
 				what := fmt.Sprintf("node %s has the address %s of controller %s", nodestate.Names, a, f.Self.ID)
-				fix := "give the node another: " + n.SetCommand(i, flag+" ADDRESS")
+				fix := "give the node another: " + n.SetCommand(i, fleet.AddressFlag(a)+" ADDRESS")
 				all = append(all, report(f.Self.ID, what, fix).of([]string{n.Name})...)
 			}
 		}

@@ -146,9 +146,9 @@ func (m *Samara) AddNodes(ctx context.Context, nodes ...int) error {
 		for _, n := range run {
 			names, macs = append(names, m.site.Nodes[n].ID), append(macs, lab.NodeMAC(n+1))
 		}
-		network := fleet.Network{Subnet: m.site.familyOf(run[0]).Subnet()}
+		address := m.site.Nodes[run[0]].Address
 		_, err := first.Run(ctx, "node", "add", strings.Join(names, ","), "--mac", strings.Join(macs, ","),
-			network.AddressFlag(), m.site.Nodes[run[0]].Address.String(),
+			fleet.AddressFlag(address), address.String(),
 			"--image", ImageName, "--rack", m.site.Racks[m.site.RackOf(run[0])].ID)
 		if err != nil {
 			return err
