@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -37,7 +36,7 @@ func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 	if err := disksetup.Unmount(a.disks.volumes, a.root); err != nil {
 		return "", err
 	}
-	err = a.files.boot(a.manifest, a.iface.Lease, files, a.ifupdownHook()...)
+	err = a.files.boot(a.manifest, a.iface.Lease, files, takeoverFiles(a.root, a.iface, files)...)
 	if a.mountDisks(ctx); err != nil {
 		return "", fmt.Errorf("write the node's files into the image: %w", err)
 	}
@@ -77,21 +76,6 @@ func (n *nodeFiles) boot(m fleet.Manifest, l bootnet.Lease, files fleet.NodeFile
 		Compared: true,
 	}
 	return nil
-}
-
-// ifupdownHook returns a script for an image with ifupdown, if the first stage has put the address on a VLAN, a bond or
-// a bridge. ifupdown expects to find such a device without one, and fails to add an address that it has already.
-func (a *agent) ifupdownHook() []fleet.NodeFile {
-	const dir = "/etc/network/if-pre-up.d"
-	address := a.iface.Lease.Prefix.Addr() // the overlay replaces one of IPv6, and does not add it
-	if _, err := os.Lstat(path.Join(a.root, dir)); err != nil || len(a.iface.Below) == 0 || address.Is6() {
-		return nil
-	}
-	script := fmt.Sprintf(`#!/bin/sh
-# Written by Samara: the node has booted with an address on this device.
-[ "$IFACE $ADDRFAM $METHOD" != "%s inet static" ] || ip -4 address flush dev "$IFACE" to %s
-`, a.iface.Name, address)
-	return []fleet.NodeFile{{Path: dir + "/samara", Content: []byte(script), Mode: 0o755}}
 }
 
 // resolvConf returns /etc/resolv.conf: what the manifest has, else what the DHCP server sent.

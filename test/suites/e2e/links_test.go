@@ -165,6 +165,13 @@ func TestNetworkServicesTakeTheBootDevicesOver(t *testing.T) {
 			lab.IPv4, lab.Release{Suite: "bookworm", Name: "manager", Args: []string{"--include=network-manager"}},
 			"nmcli -t -f NAME,DEVICE,STATE connection | grep -x samara-default:bond0.321:activated",
 		},
+		"ifupdown": {
+			lab.IPv4,
+			lab.Release{Suite: "bookworm", Name: "ifupdown", Args: []string{
+				"--include=ifupdown,ifenslave,vlan", `--customize-hook=chroot "$1" systemctl mask systemd-networkd.service`,
+			}},
+			"systemctl is-active networking && ifquery --state bond0.321",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSceneOn(t, c.family, name, 1)
