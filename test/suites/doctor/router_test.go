@@ -10,33 +10,56 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/doctor"
 )
 
-func TestIPv6RouterMustAdvertiseTheManagedFlag(t *testing.T) {
+// startRouter runs radvd with some options, on the head or on the host with another number.
+func (h *head) startRouter(number int, options string) {
+	h.t.Helper()
+	router := h.Host
+	if number != 1 {
+		var err error
+		router, err = h.Host.Network.AddHost(number)
+		must(h.t, err)
+		h.waitForAddresses(router)
+	}
+	config, pid := filepath.Join(h.dir, "radvd.conf"), filepath.Join(h.dir, "radvd.pid")
+	must(h.t, os.WriteFile(config, []byte("interface eth0 { AdvSendAdvert on; "+options+" };"), 0o600))
+	_, err := router.Output(h.t.Context(), "radvd", "--config", config, "--pidfile", pid, "--logmethod", "none")
+	must(h.t, err) // it is ready when it detaches, and ends with its network
+}
+
+const (
+	managedFlag = "AdvManagedFlag on; "
+	bootPrefix  = "prefix fd77::/64 { AdvAutonomous off; };"
+)
+
+func TestIPv6RouterMustAdvertiseTheManagedFlagAndTheSubnet(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		host   int
-		flag   string
-		result doctor.Result
-		text   string
+		host    int
+		options string
+		result  doctor.Result
+		text    string
 	}{
-		"with it":         {2, "on", doctor.OK, "advertises the managed flag"},
-		"without it":      {2, "off", doctor.Problem, "does not advertise the managed flag"},
-		"without a route": {2, "off; AdvDefaultLifetime 0", doctor.Problem, "does not advertise the managed flag"},
-		"on the head too": {1, "on", doctor.OK, "advertises the managed flag"},
+		"with both":        {2, managedFlag + bootPrefix, doctor.OK, "advertises the managed flag"},
+		"without the flag": {2, bootPrefix, doctor.Problem, "does not advertise the managed flag"},
+		"without a route":  {2, "AdvDefaultLifetime 0;", doctor.Problem, "does not advertise the managed flag"},
+		"another subnet":   {2, managedFlag + "prefix fd09::/64 { };", doctor.Warning, "does not advertise fd77::/64"},
+		"on the head too":  {1, managedFlag + bootPrefix, doctor.OK, "advertises the managed flag"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h := newIPv6Head(t, "routed")
-			router := h.Host
-			if c.host != 1 {
-				var err error
-				router, err = h.Host.Network.AddHost(c.host)
-				must(t, err)
-				h.waitForAddresses(router)
-			}
-			config, pid := filepath.Join(h.dir, "radvd.conf"), filepath.Join(h.dir, "radvd.pid")
-			must(t, os.WriteFile(config, []byte("interface eth0 { AdvSendAdvert on; AdvManagedFlag "+c.flag+"; };"), 0o600))
-			_, err := router.Output(t.Context(), "radvd", "--config", config, "--pidfile", pid, "--logmethod", "none")
-			must(t, err) // it is ready when it detaches, and ends with its network
+			h.startRouter(c.host, c.options)
 			h.finds("router", c.result, c.text)
 		})
 	}
+}
+
+func TestARouterIsNamedWhereTheNetworkExpectsNone(t *testing.T) {
+	t.Parallel()
+	h := newIPv6Head(t, "unexpected")
+	must(t, h.Init(t.Context(), "hall", ""))
+	must(t, h.Serve(t.Context()))
+	h.startRouter(2, managedFlag+bootPrefix)
+	fix := h.finds("router", doctor.Warning, "has no_router").Command
+	h.samara(h.suggested(fix, "samara network set boot --no-router=false")...)
+	h.finds("router", doctor.OK, "advertises the managed flag")
 }
