@@ -61,12 +61,9 @@ func main() {
 	flag.StringVar(&o.out, "out", "out", "`directory` for bench-storm.json")
 	flag.IntVar(&o.clients, "clients", 2000, "`number` of nodes")
 	flag.Int64Var(&o.mbit, "link", 1000, "rate of each controller's link, in `Mbit/s`; 0 is no limit")
-	flag.Func("network", "address `family`: ipv4 (the default) or ipv6", func(name string) error {
-		o.family = name == lab.IPv6.String()
-		if name != o.family.String() {
-			return errors.New("want ipv4 or ipv6")
-		}
-		return nil
+	flag.Func("network", "address `family`: ipv4 (the default) or ipv6", func(name string) (err error) {
+		o.family, err = lab.ParseFamily(name)
+		return err
 	})
 	flag.Parse()
 	harness.Main("bench-storm", func(ctx context.Context) error { return run(ctx, o) })

@@ -38,7 +38,12 @@ type scene struct {
 
 func newScene(t *testing.T, controllers int) *scene {
 	t.Helper()
-	network, dir := lab.NetworkFor(t, "samara-dashboard")
+	return newSceneOn(t, lab.IPv4, controllers)
+}
+
+func newSceneOn(t *testing.T, family lab.Family, controllers int) *scene {
+	t.Helper()
+	network, dir := family.NetworkFor(t, "samara-dashboard")
 	cluster, err := network.AddCluster(controllers, lab.Binary(t), dir)
 	check(t, err)
 	check(t, cluster.Form(t.Context(), "lab", ""))
@@ -78,15 +83,16 @@ func (s *scene) boot(t *testing.T, config crowd.Config, text string) *crowd.Crow
 	check(t, err)
 
 	var conn *net.UDPConn
+	bmcAddress := s.network.Family.Address(254)
 	check(t, s.network.Do(func() (err error) {
-		conn, err = net.ListenUDP("udp4", &net.UDPAddr{IP: lab.OwnAddress.AsSlice(), Port: 623})
+		conn, err = net.ListenUDP("udp", &net.UDPAddr{IP: bmcAddress.AsSlice(), Port: 623})
 		return err
 	}))
 	bmc, err := ipmi.Start(conn)
 	check(t, err)
 	t.Cleanup(bmc.Close)
 	s.samara(t, "profile", "add", "compute", "--ipmiuser", "admin", "--ipmipass", "secret", "--kernel-arg", "quiet")
-	s.samara(t, "node", "set", failingNode, "--profile", "compute", "--ipmiaddr", lab.OwnAddress.String(),
+	s.samara(t, "node", "set", failingNode, "--profile", "compute", "--ipmiaddr", bmcAddress.String(),
 		"--ipmiconsole", "--comment", text, "-m", text)
 	check(t, lab.Poll(t.Context(), func(context.Context) (bool, string) {
 		bmc.Print("\x1b[1;31m[FAILED]\x1b[0m " + text + "\r\n") // lost until a controller has opened the console
