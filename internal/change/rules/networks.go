@@ -57,8 +57,12 @@ func addressesWithoutNetwork(c Change) []string {
 	if len(names) == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s cannot boot, because addresses such as %s are in no network; "+
-		"correct --ip6, or: samara network add NAME --subnet SUBNET", fleet.NodeRange(names), example)}
+	reason := "in no network; correct --ip6, or: samara network add NAME --subnet SUBNET"
+	if example.IsLinkLocalUnicast() {
+		reason = "link-local; set --ip6 to an address in one of the cluster's networks"
+	}
+	return []string{fmt.Sprintf("%s cannot boot, because addresses such as %s are %s",
+		fleet.NodeRange(names), example, reason)}
 }
 
 // unservedNetworks warns of networks that get nodes or no_router, and that no controller can serve like that.

@@ -29,7 +29,7 @@ type Record struct {
 
 var recordTypes = [...]uint16{dns.TypeA, dns.TypeAAAA, dns.TypeCNAME, dns.TypeMX, dns.TypePTR, dns.TypeSRV, dns.TypeTXT}
 
-var errRecordForm = errors.New(`want NAME TYPE VALUE, such as "nfs A 10.1.0.9"`)
+var errRecordForm = errors.New(`want NAME TYPE VALUE, such as "nfs A 10.1.0.9" or "nfs AAAA fd00::9"`)
 
 // ParseRecord reads "NAME [TTL] [IN] TYPE VALUE", as in a zone file. The name of a PTR record may be an address.
 func ParseRecord(text string) (Record, error) {

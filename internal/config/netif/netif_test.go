@@ -222,6 +222,7 @@ func TestFaultsNameFieldAndReason(t *testing.T) {
 		"v device=eth1.7 mtu=9000; " + data + "mtu=1500":           {Doubt, "v.mtu", "cannot exceed"},
 		"v device=eth1.7 mtu=9000; " + data:                        {Warning, "v.mtu", "give that interface 9000 too"},
 		"v device=eth0.5 vlan_id=6":                                {Warning, "v.device", "makes it VLAN 6"},
+		bootLine + " device=eno1.321":                              {Warning, "default.type", "set the type vlan"},
 		bond + "; v device=bond0.7 master=b":                       {Fatal, "v.tags.master", "lies below it"},
 		"a type=bond master=b; b type=bond master=a":               {Fatal, "b.tags.master", "lies below it"},
 

@@ -16,6 +16,8 @@ func (p *parser) connect() {
 			p.parseVLAN(l)
 		} else if id := l.tag("vlan_id"); id != "" {
 			p.doubt(l, "tags.vlan_id", "%.80q has no effect on the type %s; set the type vlan", id, l.Kind)
+		} else if l.Kind == Ethernet && vlanName.MatchString(l.from.Device) {
+			p.warn(l, "type", "%q is named like a VLAN, but is a port without a tag; for a VLAN, set the type vlan", l.Device)
 		}
 		if l.isPartition() {
 			p.parsePartition(l)

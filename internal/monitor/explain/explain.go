@@ -197,6 +197,8 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 		iface.Answer = "none: the node does not boot from this interface"
 		if master := i.Tags["master"]; master != "" {
 			iface.Answer = "none of its own: it is a port of " + master
+		} else if i.Type == string(netif.Bond) && !iface.IP.IsValid() {
+			iface.Answer = "none of its own: the bond has no address"
 		}
 		return
 	}
