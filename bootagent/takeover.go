@@ -12,10 +12,11 @@ import (
 
 const (
 	ifupdownHooks = "/etc/network/if-pre-up.d"
-
-	// managerConfig is the file by which the overlay NetworkManager makes that service configure the boot interface.
-	managerConfig = "/etc/NetworkManager/conf.d/samara.conf"
 	managerDropIn = "/etc/systemd/system/NetworkManager.service.d/samara.conf"
+
+	// The overlays ifupdown and NetworkManager write these files if their service is to configure the boot interface.
+	ifupdownConfig = "/etc/network/interfaces.d/samara"
+	managerConfig  = "/etc/NetworkManager/conf.d/samara.conf"
 )
 
 // takeoverFiles returns the files that network services need to take over the VLANs, bonds and bridges that the first
@@ -29,7 +30,11 @@ func takeoverFiles(root string, boot bootnet.Interface, files fleet.NodeFiles) (
 	if _, err := os.Lstat(path.Join(root, ifupdownHooks)); err == nil && boot.Lease.Prefix.Addr().Is4() {
 		own = append(own, ifupdownHook(boot))
 	}
-	if slices.ContainsFunc(files.Files, func(f fleet.NodeFile) bool { return f.Path == managerConfig }) {
+	has := func(file string) bool {
+		return slices.ContainsFunc(files.Files, func(f fleet.NodeFile) bool { return f.Path == file })
+	}
+	// NetworkManager does not touch the devices that ifupdown configures.
+	if has(managerConfig) && !has(ifupdownConfig) {
 		own = append(own, managerHook(boot))
 	}
 	return own

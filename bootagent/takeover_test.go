@@ -11,25 +11,27 @@ import (
 )
 
 func TestOnlyDevicesOfTheFirstStageAreHandedOver(t *testing.T) {
-	commands := regexp.MustCompile(`ip (link delete dev [\w.]+|-4 address flush)`)
+	const four, six, flush = "10.1.0.11/24", "fd00::11/64", "ip -4 address flush"
+	commands := regexp.MustCompile(`ip link delete dev \w+|` + flush)
+	manager := []fleet.NodeFile{{Path: managerConfig}}
+	both := []fleet.NodeFile{{Path: managerConfig}, {Path: ifupdownConfig}}
 	for name, c := range map[string]struct {
-		below                      []string
-		address, image, file, want string
+		below, address, imageDir string
+		files                    []fleet.NodeFile
+		want                     string
 	}{
-		"a bare port":              {nil, "10.1.0.11/24", ifupdownHooks, managerConfig, ""},
-		"neither service":          {[]string{"eno1"}, "10.1.0.11/24", "/etc", "/etc/hosts", ""},
-		"ifupdown":                 {[]string{"eno1"}, "10.1.0.11/24", ifupdownHooks, "/etc/hosts", "ip -4 address flush"},
-		"ifupdown with IPv6":       {[]string{"eno1"}, "fd00::11/64", ifupdownHooks, "/etc/hosts", ""},
-		"NetworkManager on a VLAN": {[]string{"eno1"}, "fd00::11/64", "/etc", managerConfig, "ip link delete dev v7"},
-		"NetworkManager on a bond": {
-			[]string{"eno1", "bond0"}, "10.1.0.11/24", "/etc", managerConfig,
-			"ip link delete dev v7; ip link delete dev bond0",
-		},
+		"a bare port":        {"", four, ifupdownHooks, manager, ""},
+		"neither service":    {"eno1", four, "/etc", nil, ""},
+		"ifupdown":           {"eno1", four, ifupdownHooks, both, flush},
+		"ifupdown with IPv6": {"eno1", six, ifupdownHooks, both, ""},
+		"NetworkManager":     {"eno1", six, "/etc", manager, "ip link delete dev v7"},
+		"with a bond":        {"eno1 bond0", four, "/etc", manager, "ip link delete dev v7; ip link delete dev bond0"},
 	} {
-		boot := bootnet.Interface{Name: "v7", Below: c.below, Lease: bootnet.Lease{Prefix: netip.MustParsePrefix(c.address)}}
-		root := tree(t, map[string]string{c.image + "/": ""})
+		boot := bootnet.Interface{Name: "v7", Below: strings.Fields(c.below)}
+		boot.Lease.Prefix = netip.MustParsePrefix(c.address)
+		root := tree(t, map[string]string{c.imageDir + "/": ""})
 		var found []string
-		for _, f := range takeoverFiles(root, boot, fleet.NodeFiles{Files: []fleet.NodeFile{{Path: c.file}}}) {
+		for _, f := range takeoverFiles(root, boot, fleet.NodeFiles{Files: c.files}) {
 			found = append(found, commands.FindAllString(string(f.Content), -1)...)
 		}
 		if got := strings.Join(found, "; "); got != c.want {

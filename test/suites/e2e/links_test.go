@@ -155,22 +155,23 @@ func TestNetworkServicesTakeTheBootDevicesOver(t *testing.T) {
 	for name, c := range map[string]struct {
 		family  lab.Family
 		release lab.Release
+		overlay string
 		managed string // a command that fails unless the service has configured the VLAN
 	}{
 		"networkd": {
 			lab.IPv6, lab.Release{Suite: "bookworm"},
-			"networkctl list bond0.321 | grep -w configured",
+			"systemd.networkd", "networkctl list bond0.321 | grep -w configured",
 		},
 		"manager": {
 			lab.IPv4, lab.Release{Suite: "bookworm", Name: "manager", Args: []string{"--include=network-manager"}},
-			"nmcli -t -f NAME,DEVICE,STATE connection | grep -x samara-default:bond0.321:activated",
+			"NetworkManager", "nmcli -t -f NAME,DEVICE,STATE connection | grep -x samara-default:bond0.321:activated",
 		},
 		"ifupdown": {
 			lab.IPv4,
 			lab.Release{Suite: "bookworm", Name: "ifupdown", Args: []string{
 				"--include=ifupdown,ifenslave,vlan", `--customize-hook=chroot "$1" systemctl mask systemd-networkd.service`,
 			}},
-			"systemctl is-active networking && ifquery --state bond0.321",
+			"ifupdown", "systemctl is-active networking && ifquery --state bond0.321",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -182,7 +183,7 @@ func TestNetworkServicesTakeTheBootDevicesOver(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.importImage(t, name)
-			s.addWithLinks(t, g, onVLANOfBond)
+			s.addWithLinks(t, g, append(onVLANOfBond, []string{"--system-overlays", c.overlay}))
 			b := s.mustUp(t, g, s.power(t, g.Machine))
 			wantNetwork(t, b, "bond0.321", ", over enp0s2 and bond0")
 			for command, want := range map[string]string{
