@@ -24,6 +24,11 @@ type advertisement struct {
 	from netip.Addr
 }
 
+func (a advertisement) isManaged() bool { return a.ManagedConfiguration }
+
+// offersRoute is false for the advertisements of controllers.
+func (a advertisement) offersRoute() bool { return a.RouterLifetime > 0 }
+
 // covers reports whether the advertisement puts a subnet on the link.
 func (a advertisement) covers(subnet netip.Prefix) bool {
 	return slices.ContainsFunc(a.Options, func(o ndp.Option) bool {
@@ -40,8 +45,12 @@ func checkRouters(links []link) (findings []Finding) {
 		if !n.IsIPv6() || n.DHCP == fleet.DHCPOff || l.routed {
 			continue
 		}
-		switch a, err := solicit(l.device); {
-		case n.NoRouter && a.RouterLifetime > 0: // controllers advertise the lifetime 0
+		wanted := advertisement.isManaged
+		if n.NoRouter {
+			wanted = advertisement.offersRoute
+		}
+		switch a, err := solicit(l.device, wanted); {
+		case n.NoRouter && a.offersRoute():
 			findings = append(findings, Finding{
 				Result:  Warning,
 				What:    fmt.Sprintf("network %s has no_router, but %s on %s is a router", n.Name, a.from, l.device.Name),
@@ -63,9 +72,9 @@ func checkRouters(links []link) (findings []Finding) {
 func checkAdvertisement(l link, a advertisement) Finding {
 	n, router := l.network, fmt.Sprintf("the router %s on %s", a.from, l.device.Name)
 	switch {
-	case a.ManagedConfiguration && a.covers(n.Subnet):
+	case a.isManaged() && a.covers(n.Subnet):
 		return passed("%s on %s advertises the managed flag", a.from, l.device.Name)
-	case a.ManagedConfiguration:
+	case a.isManaged():
 		return Finding{
 			Result: Warning,
 			What: fmt.Sprintf("%s does not advertise %s as on-link, so firmware cannot reach the controllers directly",
@@ -93,8 +102,8 @@ func checkAdvertisement(l link, a advertisement) Finding {
 }
 
 // solicit sends one router solicitation, as every host does when its link comes up. It returns the first advertisement
-// with the managed flag, or else another one, if there is any.
-func solicit(device net.Interface) (heard advertisement, _ error) {
+// that is wanted, or else another one, if there is any.
+func solicit(device net.Interface, wanted func(advertisement) bool) (heard advertisement, _ error) {
 	conn, _, err := ndp.Listen(&device, ndp.LinkLocal)
 	if err != nil {
 		return heard, err
@@ -102,7 +111,7 @@ func solicit(device net.Interface) (heard advertisement, _ error) {
 	defer func() { _ = conn.Close() }()
 	err = errors.Join(conn.SetDeadline(time.Now().Add(advertisementTimeout)),
 		conn.WriteTo(&ndp.RouterSolicitation{}, nil, netip.IPv6LinkLocalAllRouters()))
-	for packet := make([]byte, device.MTU); err == nil && !heard.ManagedConfiguration; {
+	for packet := make([]byte, device.MTU); err == nil && !wanted(heard); {
 		var n int
 		var from netip.Addr
 		n, _, from, err = conn.ReadRaw(packet) // ReadFrom ignores this machine, which may be the router

@@ -29,6 +29,7 @@ func (h *head) startRouter(number int, options string) {
 const (
 	managedFlag = "AdvManagedFlag on; "
 	bootPrefix  = "prefix fd77::/64 { AdvAutonomous off; };"
+	otherPrefix = "prefix fd09::/64 { AdvAutonomous off; };"
 )
 
 func TestIPv6RouterMustAdvertiseTheManagedFlagAndTheSubnet(t *testing.T) {
@@ -42,7 +43,7 @@ func TestIPv6RouterMustAdvertiseTheManagedFlagAndTheSubnet(t *testing.T) {
 		"with both":        {2, managedFlag + bootPrefix, doctor.OK, "advertises the managed flag"},
 		"without the flag": {2, bootPrefix, doctor.Problem, "does not advertise the managed flag"},
 		"without a route":  {2, "AdvDefaultLifetime 0;", doctor.Problem, "does not advertise the managed flag"},
-		"another subnet":   {2, managedFlag + "prefix fd09::/64 { };", doctor.Warning, "does not advertise fd77::/64"},
+		"another subnet":   {2, managedFlag + otherPrefix, doctor.Warning, "does not advertise fd77::/64"},
 		"on the head too":  {1, managedFlag + bootPrefix, doctor.OK, "advertises the managed flag"},
 	} {
 		t.Run(name, func(t *testing.T) {
