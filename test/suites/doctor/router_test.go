@@ -61,6 +61,6 @@ func TestARouterIsNamedWhereTheNetworkExpectsNone(t *testing.T) {
 	must(t, h.Serve(t.Context()))
 	h.startRouter(2, managedFlag+bootPrefix)
 	fix := h.finds("router", doctor.Warning, "has no_router").Command
-	h.samara(h.suggested(fix, "samara network set boot --no-router=false")...)
+	h.samara(h.suggested(fix, "samara network set hall --no-router=false")...)
 	h.finds("router", doctor.OK, "advertises the managed flag")
 }
