@@ -108,8 +108,9 @@ func OpenNetwork(name string) (*Network, error) {
 func (n *Network) setUp() error {
 	for _, args := range [][]string{
 		{"link", "set", "lo", "up"},
-		// With an address of its own the bridge does not change its address with every tap.
-		{"link", "add", Bridge, "address", "02:77:00:00:00:01", "type", "bridge", "stp_state", "0"},
+		// With an address of its own the bridge does not change its address with every tap. With snooping it would
+		// send IGMP, also on a network that is to have no IPv4.
+		{"link", "add", Bridge, "address", "02:77:00:00:00:01", "type", "bridge", "stp_state", "0", "mcast_snooping", "0"},
 		{"link", "set", Bridge, "up"},
 	} {
 		if err := n.ip(args...); err != nil {
