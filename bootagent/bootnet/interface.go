@@ -346,7 +346,8 @@ func (b Interface) setMTU() (changed bool, err error) {
 	return true, netlink.LinkSetMTU(l, b.Lease.MTU)
 }
 
-// configure sets the interface's address and routes, and removes the address of an earlier lease.
+// configure sets the interface's address and routes, and removes those addresses that an earlier lease or
+// autoconfiguration has left.
 func (b *Interface) configure() error {
 	fail := func(what string, err error) error { return fmt.Errorf("%s: %s: %w", b.Name, what, err) }
 	l, err := netlink.LinkByName(b.Name)
@@ -357,14 +358,15 @@ func (b *Interface) configure() error {
 	if a := b.Lease.Prefix.Addr(); a.Is6() {
 		want.Flags, family = unix.IFA_F_NODAD, netlink.FAMILY_V6
 		b.Duplicate = findDuplicate(l, a)
+		stopAutoconfiguration(b.Name)
 	}
 	old, err := netlink.AddrList(l, family)
 	if err != nil {
 		return fail("list addresses", err)
 	}
 	for _, a := range old {
-		isKernels := family == netlink.FAMILY_V6 && (a.IP.IsLinkLocalUnicast() || a.Flags&unix.IFA_F_PERMANENT == 0)
-		if !isKernels && a.IPNet.String() != want.IPNet.String() {
+		isLinkLocal6 := family == netlink.FAMILY_V6 && a.IP.IsLinkLocalUnicast()
+		if !isLinkLocal6 && a.IPNet.String() != want.IPNet.String() {
 			if err := netlink.AddrDel(l, &a); err != nil {
 				return fail("remove "+a.IPNet.String(), err)
 			}

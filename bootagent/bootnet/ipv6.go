@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"path"
 	"slices"
 	"time"
 
@@ -63,6 +65,13 @@ func (p Port) complete(l Lease) Lease {
 		l.MTU = p.MTU
 	}
 	return l
+}
+
+// stopAutoconfiguration keeps the kernel from making addresses out of the prefixes that routers advertise. It would
+// prefer them as the source of packets, and file servers and firewalls know the node only by its own address.
+func stopAutoconfiguration(device string) {
+	// The node boots without this setting, because Samara's own connections name their source.
+	_ = os.WriteFile(path.Join("/proc/sys/net/ipv6/conf", device, "autoconf"), []byte("0"), 0)
 }
 
 // findDuplicate returns the MAC address of a neighbour that has an IPv6 address, or "". The interface must not have the

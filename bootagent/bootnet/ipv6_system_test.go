@@ -70,6 +70,9 @@ func TestConfigureByDHCPv6(t *testing.T) {
 		if !slices.Equal(b.Lease.DNS, []netip.Addr{netip.MustParseAddr("fd77::53")}) || b.Lease.Domain != "example.org" {
 			t.Errorf("got the name servers %v and the domain %q", b.Lease.DNS, b.Lease.Domain)
 		}
+		if got := ip(t, "-6 address show eth0 dynamic"); got != "" {
+			t.Errorf("got %s, want no address beside the node's own", got)
+		}
 		// A later address is one that the kernel prefers, like those of autoconfiguration.
 		ip(t, "address replace fd77::2/64 dev eth0 nodad valid_lft 600 preferred_lft 600")
 		listener, err := net.Listen("tcp", "[fd77::2]:0")
@@ -82,9 +85,11 @@ func TestConfigureByDHCPv6(t *testing.T) {
 		must(t, conn.Close())
 		must(t, listener.Close())
 	}
+	if got, err := os.ReadFile("/proc/sys/net/ipv6/conf/eth0/autoconf"); string(got) != "0\n" {
+		t.Errorf("autoconf is %q (%v), want 0", got, err)
+	}
 	for args, want := range map[string]string{
 		"-6 address show eth0 permanent": "fd77::21/64",
-		"-6 address show eth0 dynamic":   "fd77::2/64",
 		"-6 route show default":          "via fe80::99",
 		"link show eth0":                 "mtu 1400",
 	} {

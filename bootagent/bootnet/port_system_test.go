@@ -25,6 +25,7 @@ func inNamespace(t *testing.T) bool {
 	const variable = "BOOTNET_TEST_NAMESPACE"
 	if os.Getenv(variable) != "" {
 		must(t, unix.Mount("sysfs", "/sys", "sysfs", 0, ""))
+		must(t, unix.Mount("proc", "/proc", "proc", 0, "")) // in a container, /proc/sys is read-only
 		return true
 	}
 	c := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.timeout=5m")
