@@ -103,6 +103,21 @@ func (l *Link) neededBySwitch() bool {
 		slices.ContainsFunc(l.Members, (*Link).neededBySwitch)
 }
 
+// Token returns the last 64 bits of the link's IPv6 address, such as ::11. A service that cannot refuse the addresses of
+// autoconfiguration arrives at the link's own address with it. Token is "" in a subnet larger than a /64, where those
+// bits may be the same for two nodes.
+func (l *Link) Token() string {
+	for _, text := range l.IPv6().Addresses {
+		address, _ := netip.ParsePrefix(text)
+		bytes := address.Addr().As16()
+		clear(bytes[:8])
+		if token := netip.AddrFrom16(bytes); address.Bits() >= 64 && !token.IsUnspecified() {
+			return token.String()
+		}
+	}
+	return ""
+}
+
 // UUID returns an identifier of the interface for NetworkManager, which is the same on all nodes.
 func (l *Link) UUID() string {
 	sum := sha256.Sum256([]byte("samara interface " + l.Name))

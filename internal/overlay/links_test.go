@@ -90,3 +90,17 @@ func TestStoredFaultOfAnInterfaceFailsOnlyAtVersionTwo(t *testing.T) {
 		t.Errorf("version 2: %v, want %q", err, want)
 	}
 }
+
+func TestATokenIsGivenOnlyWhereNoOtherNodeHasIt(t *testing.T) {
+	for address, want := range map[string]string{
+		"fd00:1::11/64":       "::11",
+		"fd00:1::a:b:c:d/112": "::a:b:c:d",
+		"fd00:1:0:2::11/60":   "",
+		"fd00:1::/64":         "",
+		"10.1.0.11/24":        "",
+	} {
+		if got := (&Link{Addresses: []string{address}}).Token(); got != want {
+			t.Errorf("%s: got %q, want %q", address, got, want)
+		}
+	}
+}

@@ -29,9 +29,11 @@ func onIPv6(t *testing.T, change func(*fleet.Network), lines ...string) cluster 
 	return c
 }
 
-func withGateway(n *fleet.Network)      { n.Gateway = netip.MustParseAddr("fe80::254") }
-func withoutRouter(n *fleet.Network)    { n.NoRouter = true }
-func withAdvertisements(*fleet.Network) {}
+func withGateway(n *fleet.Network)   { n.Gateway = netip.MustParseAddr("fe80::254") }
+func withoutRouter(n *fleet.Network) { n.NoRouter = true }
+
+// withAdvertisements makes the subnet a /64, the only size that autoconfiguration works with.
+func withAdvertisements(n *fleet.Network) { n.Subnet = netip.MustParsePrefix("fd00:1::/64") }
 
 // defineAwait defines a function that waits until a command succeeds.
 const defineAwait = `await() {
@@ -49,7 +51,7 @@ const asBootedOverIPv6 = `mkdir -p /run/proc /run/network; mount -t proc proc /r
 	ip link add eth0 address 52:54:00:00:00:01 type veth peer name far0 netns $router
 	nsenter -n -t $router sh -ec 'echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
 		ip link set far0 addrgenmode none; ip link set far0 up; ip address add fe80::1/64 dev far0 nodad'
-	ip link set eth0 up; ip address add fd00:1::11/60 dev eth0 nodad
+	echo 0 >/proc/sys/net/ipv6/conf/eth0/autoconf; ip link set eth0 up; ip address add fd00:1::11/60 dev eth0 nodad
 	ip -6 monitor address >/run/addresses.txt &
 	echo 'interface far0 { AdvSendAdvert on; MinRtrAdvInterval 3; MaxRtrAdvInterval 4; prefix fd00:1::/64 { }; };' >/ra
 	advertise() { chmod +x /radvd; nsenter -n -t $router /radvd -C /ra -p /run/radvd.pid -m none; }
@@ -77,7 +79,9 @@ const (
 	withBootRoute = "ip route add default via fe80::254 dev eth0\n"
 
 	// printWayOut prints the gateway and the source of a packet, and anything else that eth0 has or has lost.
-	printWayOut = `ip -6 route get 2001:db8::1 | grep -o 'via [^ ]*\|src [^ ]*' | xargs
+	printWayOut = `await '! ip -6 address show eth0 tentative | grep -q global'
+		ip -6 route get 2001:db8::1 | grep -o 'via [^ ]*\|src [^ ]*' | xargs
+		ip -6 -o address show eth0 scope global | grep -v ' fd00:1::11/' || true
 		grep -a '^Deleted.*fd00:1::11/' /run/addresses.txt || true; ip -4 -o address show dev eth0`
 )
 
@@ -96,7 +100,8 @@ func TestNetworkServicesTakeOverAnIPv6Boot(t *testing.T) {
 				prints(asBootedOverIPv6+withBootRoute+takeOver+printWayOut, "via fe80::254 src fd00:1::11")
 
 			// The kernel takes no advertisement here, so the route shows what the service does.
-			const deaf = asBootedOverIPv6 + "echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_ra; advertise\n"
+			deaf := strings.Replace(asBootedOverIPv6, "::11/60", "::11/64", 1) +
+				"echo 0 >/proc/sys/net/ipv6/conf/eth0/accept_ra; advertise\n"
 			const awaitRoute = "await 'ip -6 route show default | grep -q .'\n"
 			onIPv6(t, withAdvertisements, route).machine(t, "n1").with("/radvd", string(radvd)).
 				prints(deaf+takeOver+awaitRoute+printWayOut, "via fe80::1 src fd00:1::11")
@@ -125,8 +130,8 @@ func TestNetworkServicesReadAnIPv6OnlyNode(t *testing.T) {
 			wicked:         `accept-ra=disable\n.*local=fd00:1::11/60\n.*gateway=fe80::254`,
 		}},
 		"advertisements": {withAdvertisements, reading{
-			`ignore-auto-dns=true(?s:.*)method=auto`, `IPv6AcceptRA=yes`, `echo 1 >\S*/accept_ra`, `IPV6_AUTOCONF=yes`,
-			`accept-ra=host`, "",
+			`ignore-auto-dns=true(?s:.*)method=auto(?s:.*)token=::11`, `IPv6AcceptRA=yes`, `echo 1 >\S*/accept_ra`,
+			`IPV6_AUTOCONF=yes\nIPV6_TOKEN=::11`, `accept-ra=host`, "",
 		}},
 		"no router": {withoutRouter, reading{
 			`method=manual`, `IPv6AcceptRA=no`, `echo 0 >\S*/accept_ra`, `IPV6_AUTOCONF=no`, `accept-ra=disable`, "",
