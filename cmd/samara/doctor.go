@@ -26,8 +26,9 @@ firewall, SELinux, the clock, programs, boot loaders, free space and the
 neighbour table. Run it as root, before or after "samara init", or while the
 controller runs. It changes nothing, and names a fix for each finding.
 
-On an IPv6 network without no_router, it sends one router solicitation, and
-checks that a router advertises the managed flag.
+On an IPv6 network, it sends one router solicitation. It checks that a router
+advertises the subnet and the managed flag, or with no_router, that there is no
+router.
 
 With --dhcp, it also looks for other DHCP servers for IPv4. It sends one
 DISCOVER on each boot interface, which controllers ignore, and never requests an

@@ -57,10 +57,9 @@ func checkRouters(links []link) (findings []Finding) {
 				Fix:     "if nodes are to use it, make it advertise the subnet with the managed flag, and remove that setting",
 				Command: shellLine("samara", "network", "set", n.Name, "--no-router=false"),
 			})
-		case n.NoRouter:
 		case err != nil:
 			findings = append(findings, unchecked("no router solicitation can be sent on "+l.device.Name, err))
-		default:
+		case !n.NoRouter:
 			findings = append(findings, checkAdvertisement(l, a))
 		}
 	}
