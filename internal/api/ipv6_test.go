@@ -52,15 +52,17 @@ func TestExplainNamesTheBootVLANAndTheUUID(t *testing.T) {
 	bonded := node("bonded", fleet.Interface{
 		MAC: fleet.MAC{2, 6, 0, 0, 0, 2}, IP: netip.MustParseAddr("10.1.0.97"), Type: "bond", Device: "bond0",
 	})
-	port := fleet.Interface{Name: "port", Device: "eno1", Tags: map[string]string{"master": "bond0"}}
-	bonded.Interfaces = append(bonded.Interfaces, port)
+	bonded.Interfaces = append(bonded.Interfaces,
+		fleet.Interface{Name: "port", Device: "eno1", Tags: map[string]string{"master": "bond0"}},
+		fleet.Interface{Name: "spare", Device: "bond1", Type: "Bond"})
 	propose(t, rig.memory, putNodes(awaited, bonded, node("tagged", fleet.Interface{
 		MAC: fleet.MAC{2, 6, 0, 0, 0, 1}, IP: netip.MustParseAddr("10.1.0.99"), Type: "vlan", Device: "eno1.321",
 	})))
-	for name, want := range map[string]string{
-		"awaited": "boots with the UUID " + uuid,
-		"tagged":  "wants the tag 321",
-		"bonded":  "it is a port of bond0",
+	for want, name := range map[string]string{
+		"boots with the UUID " + uuid: "awaited",
+		"wants the tag 321":           "tagged",
+		"it is a port of bond0":       "bonded",
+		"the bond has no address":     "bonded",
 	} {
 		e, err := rig.local(t).Explain(t.Context(), name)
 		if got := fmt.Sprint(e.Discoverable, e.Notes, e.Interfaces); err != nil || !strings.Contains(got, want) {

@@ -194,12 +194,7 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 		iface.Network = network.Name
 	}
 	if !boots {
-		iface.Answer = "none: the node does not boot from this interface"
-		if master := i.Tags["master"]; master != "" {
-			iface.Answer = "none of its own: it is a port of " + master
-		} else if i.Type == string(netif.Bond) && !iface.IP.IsValid() {
-			iface.Answer = "none of its own: the bond has no address"
-		}
+		iface.Answer = whyNoAnswer(state, n, i)
 		return
 	}
 	if i.MAC == (fleet.MAC{}) {
@@ -246,6 +241,20 @@ func (e *Explanation) addInterface(state fleet.State, n fleet.Node, i fleet.Inte
 	e.addFamilies(state, i, network)
 	iface.Boots = len(iface.Scripts) > 0
 	e.Boots = e.Boots || iface.Boots
+}
+
+// whyNoAnswer describes what DHCP answers to an interface that the node does not boot from.
+func whyNoAnswer(state fleet.State, n fleet.Node, i fleet.Interface) string {
+	for _, l := range netif.Parse(state, n.Settings).Links {
+		switch {
+		case l.Name != i.Name:
+		case l.Master != nil:
+			return "none of its own: it is a port of " + cmp.Or(l.Master.Device, l.Master.Name)
+		case l.Kind == netif.Bond && len(l.Addresses) == 0:
+			return "none of its own: the bond has no address"
+		}
+	}
+	return "none: the node does not boot from this interface"
 }
 
 // addLinks notes what the devices need that the first stage makes on the boot port.
