@@ -55,6 +55,7 @@ func TestDeadLinksAreFound(t *testing.T) {
 
 // deadLinks returns the problems with the relative links of all Markdown files, and the number of such links.
 func deadLinks(files fs.FS) (dead []string, links int, err error) {
+	known := map[string][]string{}
 	err = fs.WalkDir(files, ".", func(name string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -73,7 +74,7 @@ func deadLinks(files fs.FS) (dead []string, links int, err error) {
 				continue
 			}
 			links++
-			if missing := missingTarget(files, name, m[1]); missing != "" {
+			if missing := missingTarget(files, known, name, m[1]); missing != "" {
 				dead = append(dead, fmt.Sprintf("%s: the link to %s names no %s", name, m[1], missing))
 			}
 		}
@@ -83,7 +84,8 @@ func deadLinks(files fs.FS) (dead []string, links int, err error) {
 }
 
 // missingTarget returns "file" or "heading" if the target of a link in a page lacks that, and otherwise "".
-func missingTarget(files fs.FS, page, target string) string {
+// known has the anchors of the pages that were read before.
+func missingTarget(files fs.FS, known map[string][]string, page, target string) string {
 	file, anchor, _ := strings.Cut(target, "#")
 	if file != "" {
 		page = path.Join(path.Dir(page), file)
@@ -94,7 +96,11 @@ func missingTarget(files fs.FS, page, target string) string {
 	if anchor == "" {
 		return ""
 	}
-	if text, err := fs.ReadFile(files, page); err != nil || !slices.Contains(anchors(text), anchor) {
+	if _, ok := known[page]; !ok {
+		text, _ := fs.ReadFile(files, page) // a directory has no headings
+		known[page] = anchors(text)
+	}
+	if !slices.Contains(known[page], anchor) {
 		return "heading"
 	}
 	return ""
