@@ -111,12 +111,12 @@ test: ## run the suites in network namespaces, the main boots in QEMU and the un
 	./test/run system units
 
 .PHONY: test-changed
-test-changed: ## run the part of make test that your changes can affect; BASE=COMMIT, by default the upstream branch
+test-changed: ## run the tests that your changes can affect, but no long ones; BASE=COMMIT, by default the upstream branch
 	./test/run changed
 
 .PHONY: test-all
-test-all: ## make test, static checks, the build for arm64, fuzzing, the race detector and the long tests
-	./test/run system units lint cross fuzz race long
+test-all: ## make test, the costly tests, static checks, the build for arm64, fuzzing, the race detector and the long tests
+	./test/run system units costly lint cross fuzz race long
 
 # Lines and scripts that this commit has are exempt from the stricter linters.
 LINT_BASE := 29ba863
