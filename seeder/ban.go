@@ -84,7 +84,8 @@ func (c *Client) ban(addr netip.Addr) {
 	c.logger.Warn("banned a peer that sent corrupt data", "peer", addr)
 	for _, conn := range c.allConns() {
 		if conn.addr.Addr() == addr {
-			_ = conn.Close() // fails only if it is closed
+			// Close waits for a read in progress, and that read may be waiting for a lock that the caller holds.
+			go func() { _ = conn.Close() }() // fails only if it is closed
 		}
 	}
 }
