@@ -103,9 +103,9 @@ func (l *Link) neededBySwitch() bool {
 		slices.ContainsFunc(l.Members, (*Link).neededBySwitch)
 }
 
-// Token returns the last 64 bits of the link's IPv6 address, such as ::11. A service that cannot refuse the addresses of
-// autoconfiguration arrives at the link's own address with it. Token is "" in a subnet larger than a /64, where those
-// bits may be the same for two nodes.
+// Token returns the last 64 bits of the link's IPv6 address, such as ::11. With it, a service that cannot refuse
+// autoconfiguration arrives at the link's own address. Token is "" in a subnet larger than a /64, where those bits
+// may be the same for two nodes.
 func (l *Link) Token() string {
 	for _, text := range l.IPv6().Addresses {
 		address, _ := netip.ParsePrefix(text)
