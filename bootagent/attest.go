@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // attest enrolls with evidence from the machine's TPM. If there is none, it sends the reason: controllers decide
@@ -45,7 +46,7 @@ func (a *agent) attest(
 	}
 	err = call(ctx, c, tpm.EnrollPath, client.SessionBody(func(session *tls.ConnectionState) any {
 		evidence := prover.Evidence(session)
-		evidence.Voucher = voucherIn(readText("/proc/cmdline"))
+		evidence.Voucher = voucherIn(sysfs.Text("/proc/cmdline"))
 		return tpm.AttestedRequest{EnrollRequest: r, Evidence: evidence}
 	}), &response)
 	return response, err

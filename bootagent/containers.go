@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // containerStorage is what the agent has mounted on the directories of container engines, which cannot keep their
@@ -207,7 +208,7 @@ func (c *containerStorage) foreignMounts() (map[string]bool, error) {
 // topMounts returns the mount that is visible at each mount point.
 func topMounts() map[string]mounttable.MountEntry {
 	top := map[string]mounttable.MountEntry{}
-	for _, m := range mounttable.ParseMountTable(readText("/proc/thread-self/mountinfo")) {
+	for _, m := range mounttable.ParseMountTable(sysfs.Text("/proc/thread-self/mountinfo")) {
 		top[m.Point] = m
 	}
 	return top
@@ -239,7 +240,7 @@ type siteMounts map[string]bool
 // readSiteMounts returns the mounts of a layout, of the root's fstab and units, and of the init. They need not be made
 // at boot: systemd also mounts what a service requires.
 func readSiteMounts(root string, layout fleet.DiskLayout) siteMounts {
-	points := append(mounttable.FstabPoints(readText(root, "etc/fstab")), "/dev", "/proc", "/run", "/sys")
+	points := append(mounttable.FstabPoints(sysfs.Text(root, "etc/fstab")), "/dev", "/proc", "/run", "/sys")
 	for _, f := range layout.Filesystems {
 		points = append(points, f.Path)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/blockdev"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // newNodeWithDisks returns a node with these settings. It has its mounts while the file scratch exists.
@@ -57,7 +58,7 @@ func TestNodeWaitsForDisksThatMayStillCome(t *testing.T) {
 			n.write("sys/class/nvme/nvme1/state", c.controller)
 			began := time.Now()
 			found, err := n.findDisks(n.ctx, func() {
-				if readText(n.dir, "sys/class/nvme/nvme1/state") == "live" && time.Since(began) > c.appears {
+				if sysfs.Text(n.dir, "sys/class/nvme/nvme1/state") == "live" && time.Since(began) > c.appears {
 					n.addNVMe(1, "")
 				} else if time.Since(began) > c.appears {
 					n.write("sys/class/nvme/nvme1/state", "live") // its namespaces follow

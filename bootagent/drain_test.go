@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
 
@@ -188,7 +189,7 @@ func TestADrainFollowsTheUndrainThatRuns(t *testing.T) {
 	noError(t, pipe.Close())
 	n.goroutines.Wait()
 	n.wantWithdrawal(fleet.WithdrawalDrained)
-	if got := readText(n.dir, "ran"); got != "undrain\ndrain" {
+	if got := sysfs.Text(n.dir, "ran"); got != "undrain\ndrain" {
 		t.Errorf("the commands have ended in the order %q, want drain last", got)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // Drivers can add the memory of a device to the system's, and MemTotal then includes it. NVIDIA's does so for the
@@ -21,18 +23,18 @@ type driverMemory struct {
 // "System RAM (DRIVER)" (add_memory_driver_managed in mm/memory_hotplug.c). MemTotal has only its online blocks.
 func readDriverMemory(root string) (m driverMemory) {
 	blocks := filepath.Join(root, "sys/devices/system/memory")
-	blockSize, err := strconv.ParseUint(readText(blocks, "block_size_bytes"), 16, 64)
+	blockSize, err := strconv.ParseUint(sysfs.Text(blocks, "block_size_bytes"), 16, 64)
 	if err != nil || blockSize == 0 {
 		return m // without memory hotplug, no driver can add any
 	}
-	for line := range strings.Lines(readText(root, "proc/iomem")) {
+	for line := range strings.Lines(sysfs.Text(root, "proc/iomem")) {
 		var first, last uint64
 		var driver string
 		if n, _ := fmt.Sscanf(strings.TrimSpace(line), "%x-%x : System RAM %s", &first, &last, &driver); n < 3 {
 			continue
 		}
 		for block := first / blockSize; block < (last+1)/blockSize; block++ {
-			if readText(blocks, fmt.Sprintf("memory%d", block), "state") != "online" {
+			if sysfs.Text(blocks, fmt.Sprintf("memory%d", block), "state") != "online" {
 				continue
 			}
 			m.all += int(blockSize >> 20)

@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/swarm/download"
 	"github.com/samara-hpc/samara/seeder"
 )
@@ -77,7 +78,7 @@ func (a *agent) requestEnrollment(ctx context.Context, bootID string, key crypto
 	request := fleet.EnrollRequest{MAC: a.iface.MAC, BootID: bootID, Image: a.cmdline.Image, Asset: chassisAsset(), CSR: csr}
 	request.Attests = true
 	if a.ownsMachine {
-		release, line := readText("/proc/sys/kernel/osrelease"), readText("/proc/cmdline")
+		release, line := sysfs.Text("/proc/sys/kernel/osrelease"), sysfs.Text("/proc/cmdline")
 		request.Kernel = &fleet.RunningKernel{Release: release, Args: nodeArgs(line)}
 	}
 	if previous := a.previous; previous != nil { // the image has configured the network, and DHCP may not work on it

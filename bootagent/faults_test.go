@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/node/faults"
 	"github.com/samara-hpc/samara/test/suites/settings"
 )
@@ -34,7 +35,7 @@ func newWatchedNode(t *testing.T) *watchedNode {
 	n.manifest.Node, n.healthyFile = "n1", filepath.Join(n.dir, "healthy")
 	n.faults.machine = machine{root: n.dir, systemctl: func(_ context.Context, args ...string) (string, error) {
 		n.forks.Add(1)
-		return readText(n.dir, map[string]string{"list-units": "failed", "is-system-running": "state"}[args[0]]), nil
+		return sysfs.Text(n.dir, map[string]string{"list-units": "failed", "is-system-running": "state"}[args[0]]), nil
 	}}
 	n.ctx, n.stop = context.WithCancel(t.Context())
 	t.Cleanup(n.close)
@@ -103,7 +104,7 @@ func (n *watchedNode) want(when, want string) {
 	for _, f := range r.Faults {
 		got = append(got, f.Name)
 	}
-	if text := strings.Join(append(got, strings.Fields(readText(n.dir, "ran"))...), " "); text != want {
+	if text := strings.Join(append(got, strings.Fields(sysfs.Text(n.dir, "ran"))...), " "); text != want {
 		n.t.Errorf("%s: got %q, want %q; the node reports %+v", when, text, want, r.Health)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // This file runs the site's command that updates firmware. An interruption can destroy the machine, so the command
@@ -36,7 +37,7 @@ func (a *agent) isFlashing() bool { return a.health.report().Flash.Running }
 // loadFlash takes over the report of an earlier agent. If that one never learned the outcome, the update stays Running.
 func (a *agent) loadFlash() {
 	var r fleet.FlashReport
-	if json.Unmarshal([]byte(readText(a.flashStateFile())), &r) == nil {
+	if json.Unmarshal([]byte(sysfs.Text(a.flashStateFile())), &r) == nil {
 		a.updateHealth(func(s *fleet.HealthReport) { s.Flash = r })
 	}
 }

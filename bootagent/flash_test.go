@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // The nodes of these tests own the machine that runs the tests. They must never send a report, which would reboot it.
@@ -143,7 +144,7 @@ func TestNothingDisturbsAFirmwareUpdate(t *testing.T) {
 	restarted.wantFlash("after a restart", fleet.FlashReport{ID: "a", Running: true})
 
 	noError(t, os.WriteFile(resume, nil, 0))
-	if got := readText(result); got != "status 0" || readText(n.dir, "ran") != "" {
-		t.Errorf("after the agent's end, the command has written %q; others have written %q", got, readText(n.dir, "ran"))
+	if got := sysfs.Text(result); got != "status 0" || sysfs.Text(n.dir, "ran") != "" {
+		t.Errorf("after the agent's end, the command has written %q; others have written %q", got, sysfs.Text(n.dir, "ran"))
 	}
 }

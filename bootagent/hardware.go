@@ -15,6 +15,7 @@ import (
 	hw "github.com/samara-hpc/samara/internal/config/hardware"
 	"github.com/samara-hpc/samara/internal/disk/blockdev"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/node/parts"
 )
 
@@ -43,12 +44,12 @@ func readHardware(root string) hardware {
 		disks:    blockdev.Scanner{Sys: filepath.Join(root, "sys")}.Count(),
 		links:    readLinks(root),
 	}
-	for line := range strings.Lines(readText(root, "proc/cpuinfo")) {
+	for line := range strings.Lines(sysfs.Text(root, "proc/cpuinfo")) {
 		if strings.HasPrefix(line, "processor") {
 			h.cpus++
 		}
 	}
-	for line := range strings.Lines(readText(root, "proc/meminfo")) {
+	for line := range strings.Lines(sysfs.Text(root, "proc/meminfo")) {
 		if f := strings.Fields(line); len(f) > 1 && f[0] == "MemTotal:" {
 			kib, _ := strconv.Atoi(f[1])
 			added := readDriverMemory(root)
@@ -106,10 +107,10 @@ func devicesAreComing(root string) bool {
 
 // deviceStamp returns a text that changes when a device comes or goes, or a link does. It costs far less than a count.
 func deviceStamp(root string) string {
-	stamp := readText(root, "sys/kernel/uevent_seqnum")
+	stamp := sysfs.Text(root, "sys/kernel/uevent_seqnum")
 	ports, _ := os.ReadDir(filepath.Join(root, "sys/class/net"))
 	for _, port := range ports {
-		stamp += " " + readText(root, "sys/class/net", port.Name(), "carrier_changes")
+		stamp += " " + sysfs.Text(root, "sys/class/net", port.Name(), "carrier_changes")
 	}
 	return stamp
 }
@@ -122,20 +123,9 @@ func countCPUGroups(root, list string) int {
 	groups := map[string]bool{}
 	files, _ := filepath.Glob(filepath.Join(root, "sys/devices/system/cpu/cpu[0-9]*/topology", list))
 	for _, file := range files {
-		groups[readText(file)] = true
+		groups[sysfs.Text(file)] = true
 	}
 	return len(groups)
-}
-
-// readText returns a file's text without white space around it, or "".
-func readText(path ...string) string {
-	text, _ := os.ReadFile(filepath.Join(path...))
-	return strings.TrimSpace(string(text))
-}
-
-func readNumber(path ...string) int {
-	n, _ := strconv.ParseInt(readText(path...), 0, 64)
-	return int(n)
 }
 
 // gpuFiles returns the device files of GPUs, for hardware.gpu_files. A machine with several kinds, such as cards beside
@@ -143,7 +133,7 @@ func readNumber(path ...string) int {
 func gpuFiles(gpus []string) string {
 	byVendor, most := map[int][]string{}, 0
 	for _, gpu := range gpus {
-		vendor := readNumber(gpu, "vendor")
+		vendor := sysfs.Number(gpu, "vendor")
 		if byVendor[vendor] = append(byVendor[vendor], gpu); len(byVendor[vendor]) > len(byVendor[most]) {
 			most = vendor
 		}
@@ -179,8 +169,8 @@ func readLinks(root string) []int {
 	ports, _ := filepath.Glob(filepath.Join(root, "sys/class/net/*/device"))
 	for _, device := range ports {
 		port := filepath.Dir(device)
-		if readText(port, "carrier") == "1" && !parts.IsVirtualFunction(device) {
-			links = append(links, max(0, readNumber(port, "speed"))/1000)
+		if sysfs.Text(port, "carrier") == "1" && !parts.IsVirtualFunction(device) {
+			links = append(links, max(0, sysfs.Number(port, "speed"))/1000)
 		}
 	}
 	return links

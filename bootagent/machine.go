@@ -19,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/node/faults"
 )
 
@@ -55,7 +56,7 @@ func (m *machine) compare(ctx context.Context, interfaces []fleet.DeclaredInterf
 			found, want.Mounts = append(found, faults.Unread(fleet.FaultMount, err)), nil
 		}
 		has.Mounted = mounttable.ParseMountInfo(string(mountinfo))
-		has.Swaps = mounttable.ParseSwaps(readText(m.root, "proc/swaps"))
+		has.Swaps = mounttable.ParseSwaps(sysfs.Text(m.root, "proc/swaps"))
 		has.Resolve = func(name string) string { return resolveUnmounted(m.root, name, has.Mounted) }
 	}
 	if len(want.Interfaces) > 0 {
@@ -69,7 +70,7 @@ func (m *machine) compare(ctx context.Context, interfaces []fleet.DeclaredInterf
 
 // declaredMounts returns the mounts of the node's own files, whether they are from an overlay or from the image.
 func (m *machine) declaredMounts() []mounttable.Mount {
-	all := mounttable.ParseFstab(readText(m.root, "etc/fstab"))
+	all := mounttable.ParseFstab(sysfs.Text(m.root, "etc/fstab"))
 	if !m.hasSystemd() {
 		return all
 	}
@@ -78,7 +79,7 @@ func (m *machine) declaredMounts() []mounttable.Mount {
 	} {
 		files, _ := filepath.Glob(path.Join(m.root, "etc/systemd/system", pattern))
 		for _, file := range files {
-			if mount, ok := mounttable.ParseUnit(readText(file)); ok {
+			if mount, ok := mounttable.ParseUnit(sysfs.Text(file)); ok {
 				all = append(all, mount)
 			}
 		}
@@ -129,7 +130,7 @@ func (m *machine) listFailedUnits(ctx context.Context) error {
 
 // isStopping reports whether systemd shuts the machine down. Unlike the other methods, any goroutine may call it.
 func (m *machine) isStopping(ctx context.Context) bool {
-	if strings.HasPrefix(readText(m.root, "proc/1/comm"), "systemd-shut") {
+	if strings.HasPrefix(sysfs.Text(m.root, "proc/1/comm"), "systemd-shut") {
 		return true
 	}
 	if !m.hasSystemd() {

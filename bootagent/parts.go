@@ -2,15 +2,13 @@ package bootagent
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"net/http"
 	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/lib/jsonhash"
 	"github.com/samara-hpc/samara/internal/node/parts"
 )
 
@@ -86,9 +84,7 @@ func (a *agent) awaitParts(ctx context.Context) {
 // setParts records the result of a reading, and identifies it in the node's reports.
 func (a *agent) setParts(list []fleet.Part) {
 	found := fleet.Parts{Parts: append([]fleet.Part{}, list...)}
-	text, _ := json.Marshal(found.Parts) // it has only texts
-	sum := sha256.Sum256(text)
-	found.ID = hex.EncodeToString(sum[:8])
+	found.ID = jsonhash.Of(found.Parts, 8)
 	p := &a.parts
 	p.mu.Lock()
 	defer p.mu.Unlock()

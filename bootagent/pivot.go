@@ -17,6 +17,7 @@ import (
 	"github.com/samara-hpc/samara/internal/image/selinux"
 	"github.com/samara-hpc/samara/internal/image/softreboot"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // A systemd older than 254 has no soft reboot. But at the end of each shutdown it makes pivotDir the root, and has PID
@@ -106,7 +107,7 @@ func (a *agent) armPivot(p *pivot) error {
 	}
 	p.sysctls = map[string]string{}
 	for _, file := range []string{"/proc/sys/kernel/core_pattern", "/proc/sys/kernel/printk"} {
-		if value := readText(file); value != "" {
+		if value := sysfs.Text(file); value != "" {
 			p.sysctls[file] = value
 		}
 	}

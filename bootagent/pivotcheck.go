@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // A real reboot ends whatever a shutdown has left. This file has the checks by which a soft reboot by the pivot gives
@@ -49,13 +50,13 @@ func findLeftovers(root string) error {
 	for _, m := range mounttable.ParseMountTable(string(mounts)) {
 		err = errors.Join(err, checkMount(root, m))
 	}
-	for _, swap := range mounttable.ParseSwaps(readText(root, "proc/swaps")) {
+	for _, swap := range mounttable.ParseSwaps(sysfs.Text(root, "proc/swaps")) {
 		err = errors.Join(err, fmt.Errorf("the swap area %s is still in use", swap))
 	}
 	// udev makes no links for such a device once its database in /run is gone.
 	mapped, _ := filepath.Glob(path.Join(root, "sys/block/dm-*")) // the pattern is valid
 	for _, dir := range mapped {
-		err = errors.Join(err, fmt.Errorf("the device /dev/mapper/%s is still there", readText(dir, "dm/name")))
+		err = errors.Join(err, fmt.Errorf("the device /dev/mapper/%s is still there", sysfs.Text(dir, "dm/name")))
 	}
 	return err
 }
@@ -68,7 +69,7 @@ func findProcess(proc string, agent int) error {
 		if pid, err := strconv.Atoi(e.Name()); err != nil || pid == 1 || pid == agent {
 			continue
 		}
-		stat := readText(proc, e.Name(), "stat") // see proc_pid_stat(5)
+		stat := sysfs.Text(proc, e.Name(), "stat") // see proc_pid_stat(5)
 		afterName := strings.LastIndexByte(stat, ')') + 1
 		fields := strings.Fields(stat[afterName:])
 		if len(fields) < 18 { // it has just ended
@@ -171,7 +172,7 @@ func (g *initGuard) end() error { return replaceSysctl(panicFile, panicDelay, "0
 
 // replaceSysctl sets a kernel parameter if it has a certain value.
 func replaceSysctl(file, old, value string) error {
-	if readText(file) != old {
+	if sysfs.Text(file) != old {
 		return nil
 	}
 	return os.WriteFile(file, []byte(value), 0)
@@ -201,7 +202,7 @@ func (g *initGuard) wait(ctx context.Context, isUp func() bool, initActivity fun
 
 // initActivity returns a text that changes whenever PID 1 runs: its counters of context switches.
 func initActivity() string {
-	_, counters, _ := strings.Cut(readText("/proc/1/status"), "voluntary_ctxt_switches:")
+	_, counters, _ := strings.Cut(sysfs.Text("/proc/1/status"), "voluntary_ctxt_switches:")
 	return counters
 }
 

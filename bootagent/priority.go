@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 const priorityInterval = 5 * time.Second
@@ -30,7 +31,7 @@ func (a *agent) adjustPriority(ctx context.Context) {
 	case <-a.peerConnected: // during the boot
 	default:
 	}
-	moved, transferring, idle := bytesMoved(readText("/proc/self/io")), false, false
+	moved, transferring, idle := bytesMoved(sysfs.Text("/proc/self/io")), false, false
 	for {
 		connected := a.peerConnected
 		if transferring {
@@ -43,10 +44,10 @@ func (a *agent) adjustPriority(ctx context.Context) {
 			transferring = true
 		case <-time.After(priorityInterval):
 			before := moved
-			moved = bytesMoved(readText("/proc/self/io"))
+			moved = bytesMoved(sysfs.Text("/proc/self/io"))
 			transferring = moved-before > transferBegins || transferring && moved-before > transferEnds
 		}
-		if want := transferring && !isOverloaded(readText("/proc/loadavg"), runtime.NumCPU()); want != idle {
+		if want := transferring && !isOverloaded(sysfs.Text("/proc/loadavg"), runtime.NumCPU()); want != idle {
 			idle = want
 			if err := setPriority(idle); err != nil {
 				a.log.Warn("cannot change agent priority", "err", err)

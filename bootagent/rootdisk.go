@@ -16,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
 	"github.com/samara-hpc/samara/internal/disk/imagecache"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // A rootDisk is the partitions of the root mode disk. It lasts through soft reboots.
@@ -206,5 +207,5 @@ func (d *rootDisk) formatWritable(ctx context.Context, root string) (err error) 
 
 // hasFilesystem reports whether the kernel has the driver of a filesystem.
 func hasFilesystem(name string) bool {
-	return slices.Contains(strings.Fields(readText("/proc/filesystems")), name)
+	return slices.Contains(strings.Fields(sysfs.Text("/proc/filesystems")), name)
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
 	"github.com/samara-hpc/samara/internal/image/selinux"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
@@ -38,7 +39,7 @@ type policy struct {
 // startSELinux gives the new root its policy and labels. DESIGN.md explains why the image's init cannot do that.
 func (a *agent) startSELinux(ctx context.Context) error {
 	_, err := os.Stat(selinuxDir)
-	p, err := choosePolicy(a.files.root, a.root, err == nil, cmdline.Split(readText("/proc/cmdline")))
+	p, err := choosePolicy(a.files.root, a.root, err == nil, cmdline.Split(sysfs.Text("/proc/cmdline")))
 	softReboot := a.root == nextRoot
 	if softReboot && p != a.policy { // the running root would have to live with it
 		return errors.New("the next image has another policy or mode")
@@ -82,7 +83,7 @@ func setEnforce(on bool) error {
 	if on {
 		value = "1"
 	}
-	if readText(selinuxDir, "enforce") == value { // some kernels always enforce, and refuse to be told
+	if sysfs.Text(selinuxDir, "enforce") == value { // some kernels always enforce, and refuse to be told
 		return nil
 	}
 	return os.WriteFile(selinuxDir+"/enforce", []byte(value), 0)
@@ -148,7 +149,7 @@ func loadPolicy(ctx context.Context, root, loader string) (err error) {
 // security_compute_av_flags(3) does. A policy that does not know the words of the question gets the benefit of doubt.
 func mayConnect() bool {
 	class := path.Join(selinuxDir, "class/tcp_socket")
-	bit, err := strconv.Atoi(readText(class, "perms/name_connect"))
+	bit, err := strconv.Atoi(sysfs.Text(class, "perms/name_connect"))
 	if err != nil || bit < 1 {
 		return true
 	}
@@ -157,7 +158,7 @@ func mayConnect() bool {
 		return true
 	}
 	defer f.Close() //nolint:errcheck // it stores nothing
-	_, err = fmt.Fprintf(f, "%s system_u:object_r:unreserved_port_t:s0 %s", labelOf("self"), readText(class, "index"))
+	_, err = fmt.Fprintf(f, "%s system_u:object_r:unreserved_port_t:s0 %s", labelOf("self"), sysfs.Text(class, "index"))
 	var allowed, flags, other uint32
 	if err == nil {
 		_, err = fmt.Fscanf(f, "%x %x %x %x %d %x", &allowed, &other, &other, &other, &other, &flags)
@@ -168,7 +169,7 @@ func mayConnect() bool {
 
 // labelOf returns the SELinux label of a process, or what another security module has in its place.
 func labelOf(process string) string {
-	return strings.TrimRight(readText("/proc", process, "attr/current"), "\x00")
+	return strings.TrimRight(sysfs.Text("/proc", process, "attr/current"), "\x00")
 }
 
 // asInitScript runs its arguments in the domain of scripts that the init starts; $0 is the label of the init. Policies

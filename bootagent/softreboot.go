@@ -19,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/internal/image/softreboot"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // A soft reboot is a boot without firmware, kernel and initramfs: another agent in this process enrolls, downloads and mounts the next image while the
@@ -69,7 +70,7 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 			return nil, err
 		}
 	}
-	if err := checkSoftReboot(readText("/proc/sys/kernel/osrelease"), readText("/proc/cmdline"), next); err != nil {
+	if err := checkSoftReboot(sysfs.Text("/proc/sys/kernel/osrelease"), sysfs.Text("/proc/cmdline"), next); err != nil {
 		return nil, err
 	}
 	line, err := cmdline.Parse(next.CommandLine)
@@ -149,7 +150,7 @@ func (a *agent) checkNextRoot() error {
 	if err != nil {
 		return err
 	}
-	return softreboot.CompareModules(rootpath.FS("/"), next, readText("/proc/sys/kernel/osrelease"), loaded)
+	return softreboot.CompareModules(rootpath.FS("/"), next, sysfs.Text("/proc/sys/kernel/osrelease"), loaded)
 }
 
 // restartUserSpace has systemd restart in the new root, and follows it there.

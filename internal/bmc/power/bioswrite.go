@@ -57,7 +57,7 @@ type biosWrite struct {
 	registries *registryCache
 	from, to   map[string]string
 
-	rejections int // of the header If-Match
+	rejections int // rejections counts the answers that refused the header If-Match.
 	written    bool
 }
 
@@ -134,8 +134,8 @@ func (b bios) checkWrite(from, to map[string]string) error {
 	return nil
 }
 
-// changes returns the attributes to send, in the JSON types of their present values. With again, they include those
-// that are pending already. undoes is whether one of them replaces a pending value.
+// changes returns the attributes to send, in the JSON types of their present values. If again is set, they include
+// those that are pending already. undoes reports whether one of them replaces a pending value.
 func (b bios) changes(to map[string]string, again bool) (_ map[string]any, undoes bool, _ error) {
 	changes := map[string]any{}
 	for _, name := range slices.Sorted(maps.Keys(to)) {

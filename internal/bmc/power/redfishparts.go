@@ -63,15 +63,7 @@ func (c component) part(kind fleet.PartKind, slot string) fleet.Part {
 
 type lanes struct{ LanesInUse, MaxLanes int }
 
-func (l lanes) width() string {
-	switch {
-	case l.LanesInUse <= 0:
-		return ""
-	case l.LanesInUse < l.MaxLanes:
-		return fmt.Sprintf("x%d of x%d", l.LanesInUse, l.MaxLanes)
-	}
-	return fmt.Sprintf("x%d", l.LanesInUse)
-}
+func (l lanes) width() string { return phrase.LinkWidth(l.LanesInUse, l.MaxLanes) }
 
 // unlessAbsent returns nil for an error that means that the BMC has no such resource.
 func unlessAbsent(err error) error {
@@ -213,15 +205,12 @@ func (w *partsWalk) unreadKinds() []fleet.PartKind {
 // result returns the parts of the kinds that were read completely, by kind. It numbers slots that repeat.
 func (w *partsWalk) result() (parts []fleet.Part) {
 	for _, kind := range fleet.PartKinds() {
-		taken := map[string]bool{}
+		slots := phrase.Slots{}
 		for _, p := range w.parts {
-			if p.Kind != kind || slices.Contains(w.unread, kind) {
-				continue
+			if p.Kind == kind && !slices.Contains(w.unread, kind) {
+				p.Slot = slots.Take(p.Slot, fleet.MaxPartText)
+				parts = append(parts, p)
 			}
-			for n, slot := 2, phrase.Cut(p.Slot, fleet.MaxPartText-len(" #1024")); taken[p.Slot]; n++ {
-				p.Slot = fmt.Sprintf("%s #%d", slot, n)
-			}
-			taken[p.Slot], parts = true, append(parts, p)
 		}
 	}
 	return parts

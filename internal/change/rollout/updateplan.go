@@ -2,14 +2,12 @@ package rollout
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/jsonhash"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -21,11 +19,7 @@ import (
 func (q RolloutRequest) IsUpdate() bool { return q.BIOS || q.Firmware != "" }
 
 // digestOf identifies all that an update changes, for RolloutRequest.Shown.
-func digestOf(u *fleet.Update) string {
-	text, _ := json.Marshal(u) // it has only texts
-	sum := sha256.Sum256(text)
-	return hex.EncodeToString(sum[:8])
-}
+func digestOf(u *fleet.Update) string { return jsonhash.Of(u, 8) }
 
 // CheckShown returns an error unless the request that starts an update repeats what its dry run has shown.
 func (q RolloutRequest) CheckShown(plan fleet.Rollout) error {
@@ -44,13 +38,13 @@ func (q RolloutRequest) CheckShown(plan fleet.Rollout) error {
 type updatePlanner struct {
 	planner
 	q       RolloutRequest
-	setting string // of the baseline: inventory.SettingBIOS or inventory.SettingFirmware
+	setting string // inventory.SettingBIOS or inventory.SettingFirmware
 
 	changes  []fleet.UpdateChange
-	changeAt map[string]int      // the index of each, by its values
-	notes    map[string][]string // the nodes of each warning
-	leftOut  bool                // a node that differs, or that may differ
-	names    map[string]bool     // the entries of the baselines that the request is about
+	changeAt map[string]int      // changeAt finds the index of a change by its values.
+	notes    map[string][]string // notes has the nodes of each warning.
+	leftOut  bool                // leftOut is set if the plan lacks a node that differs, or that may differ.
+	names    map[string]bool     // names has the entries of the baselines that the request is about.
 }
 
 // PlanUpdate returns the rollout for a request that IsUpdate, and warnings about it. The rollout has the nodes that

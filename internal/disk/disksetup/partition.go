@@ -14,7 +14,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 	"unsafe"
 
@@ -24,6 +23,7 @@ import (
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/disk/gpt"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // Partition writes a partition table of a plan, and returns when its partitions are in /dev.
@@ -191,7 +191,7 @@ func updateKernel(disk *os.File, partitions []fleet.FoundPartition) error {
 	todo := slices.Clone(partitions)
 	for _, file := range known {
 		read := func(name string) int64 {
-			n, _ := strconv.ParseInt(readText(path.Dir(file), name), 10, 64) // 0 matches no partition
+			n, _ := strconv.ParseInt(sysfs.Text(path.Dir(file), name), 10, 64) // 0 matches no partition
 			return n
 		}
 		const unit = 512 // of sysfs, whatever the size of a sector is
@@ -253,10 +253,4 @@ func majorMinor(number uint64) string {
 func sysfsDir(device string) (string, error) {
 	number, err := deviceNumber(device)
 	return "/sys/dev/block/" + majorMinor(number), err
-}
-
-// readText returns a file of the kernel without the blanks around it, or "" if it cannot be read.
-func readText(elements ...string) string {
-	text, _ := os.ReadFile(path.Join(elements...))
-	return strings.TrimSpace(string(text))
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/blockdev"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 func must(t *testing.T, err error) {
@@ -75,7 +76,7 @@ func (n *node) uninstall(program string) {
 
 // mounts returns the mount points within the image.
 func (n *node) mounts() (points []string) {
-	for line := range strings.Lines(readText("/proc/self/mountinfo")) {
+	for line := range strings.Lines(sysfs.Text("/proc/self/mountinfo")) {
 		if point, ok := strings.CutPrefix(strings.Fields(line)[4], n.root+"/"); ok {
 			points = append(points, "/"+point)
 		}
@@ -87,7 +88,7 @@ func (n *node) powerOff() {
 	for _, point := range slices.Backward(n.mounts()) {
 		must(n.t, unmount(n.root+point, 0))
 	}
-	for line := range strings.Lines(readText("/proc/swaps")) {
+	for line := range strings.Lines(sysfs.Text("/proc/swaps")) {
 		if device := strings.Fields(line)[0]; strings.HasPrefix(device, n.disk+"p") {
 			run(n.t, "", "swapoff", device)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // verifyTimeout limits Verify, which waits in the kernel if a filesystem hangs.
@@ -86,7 +87,7 @@ func filesystemFault(f fleet.Filesystem) string {
 
 func isRunning(array string) bool {
 	dir, err := sysfsDir(array)
-	return err == nil && !slices.Contains([]string{"", "clear", "inactive"}, readText(dir, "md/array_state"))
+	return err == nil && !slices.Contains([]string{"", "clear", "inactive"}, sysfs.Text(dir, "md/array_state"))
 }
 
 func arrayFault(array string) string {
@@ -95,16 +96,16 @@ func arrayFault(array string) string {
 	}
 	dir, _ := sysfsDir(array) // it runs
 	// Only a mirror has the file degraded. A RAID 0 that has lost a member is broken.
-	switch missing := readText(dir, "md/degraded"); {
-	case readText(dir, "md/array_state") == "broken":
+	switch missing := sysfs.Text(dir, "md/degraded"); {
+	case sysfs.Text(dir, "md/array_state") == "broken":
 		return "has lost a member: replace the disk"
 	case missing == "" || missing == "0":
 		return ""
-	case readText(dir, "md/sync_action") == "recover":
+	case sysfs.Text(dir, "md/sync_action") == "recover":
 		return "is being rebuilt: wait until that is done"
 	default:
 		return fmt.Sprintf("lacks %s of its %s members: replace the disk and reboot",
-			missing, readText(dir, "md/raid_disks"))
+			missing, sysfs.Text(dir, "md/raid_disks"))
 	}
 }
 
@@ -120,13 +121,13 @@ func findActive(root, device string, f fleet.Filesystem) (mount mounttable.Mount
 		return err == nil && other == number
 	}
 	if f.Format == "swap" {
-		return mount, slices.ContainsFunc(mounttable.ParseSwaps(readText("/proc/swaps")), isDevice)
+		return mount, slices.ContainsFunc(mounttable.ParseSwaps(sysfs.Text("/proc/swaps")), isDevice)
 	}
 	inside, err := rootpath.Resolve(root, f.Path)
 	if err != nil || f.Path == "" {
 		return mount, false
 	}
-	for _, m := range slices.Backward(mounttable.ParseMountTable(readText("/proc/self/mountinfo"))) {
+	for _, m := range slices.Backward(mounttable.ParseMountTable(sysfs.Text("/proc/self/mountinfo"))) {
 		if m.Point == path.Join(root, inside) {
 			// btrfs has numbers of its own, and a file or a directory has none.
 			return m, m.Number == majorMinor(number) || isDevice(m.Source) || number == 0

@@ -1,6 +1,7 @@
 package phrase
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -28,4 +29,30 @@ func isPlaceholder(s string) bool {
 		"to be filled by oem", "system manufacturer", "system product name", "system version", "system serial number",
 		"base board serial number", "chassis serial number", "0123456789", "123456789", "1234567890",
 	}, word)
+}
+
+// LinkWidth returns the width of a PCI Express link, such as "x16", or "x8 of x16" if it could have more lanes. It
+// returns "" if the number of lanes in use is not known.
+func LinkWidth(lanes, most int) string {
+	switch {
+	case lanes <= 0:
+		return ""
+	case lanes < most:
+		return fmt.Sprintf("x%d of x%d", lanes, most)
+	}
+	return fmt.Sprintf("x%d", lanes)
+}
+
+// Slots are the names of slots that parts of one kind have taken.
+type Slots map[string]bool
+
+// Take returns a name for another part. If name is taken, it appends " #2", " #3" and so on, within limit bytes.
+func (taken Slots) Take(name string, limit int) string {
+	free := name
+	for n := 2; taken[free]; n++ {
+		number := fmt.Sprintf(" #%d", n)
+		free = strings.TrimSpace(Cut(name, limit-len(number)) + number)
+	}
+	taken[free] = true
+	return free
 }

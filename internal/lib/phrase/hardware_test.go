@@ -1,6 +1,9 @@
 package phrase
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestHardwareTextDropsPlaceholders(t *testing.T) {
 	for given, want := range map[string]string{
@@ -19,5 +22,16 @@ func TestHardwareTextDropsPlaceholders(t *testing.T) {
 		if got := HardwareText(given, 12); got != want {
 			t.Errorf("HardwareText(%q) = %q, want %q", given, got, want)
 		}
+	}
+}
+
+func TestARepeatedSlotGetsANumberWithinTheLimit(t *testing.T) {
+	slots := Slots{}
+	var got []string
+	for _, name := range []string{"PSU", "PSU #2", "PSU", "", "", "Backplane", "Backplane"} {
+		got = append(got, slots.Take(name, 9))
+	}
+	if got, want := strings.Join(got, "|"), "PSU|PSU #2|PSU #3||#2|Backplane|Backpl #2"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }

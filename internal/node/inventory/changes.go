@@ -58,13 +58,10 @@ func (m Machine) reportsChanges(source Source, kind fleet.PartKind) bool {
 	return m.sourceOf(kind) == FromBMC && !isGone
 }
 
-func ofKind(parts []fleet.Part, kind fleet.PartKind) []fleet.Part {
-	return slices.DeleteFunc(slices.Clone(parts), func(p fleet.Part) bool { return p.Kind != kind })
-}
-
 // changedParts compares parts of one kind. A part that has only moved to another slot is no change: a new card can
 // shift the PCI addresses of all others. Only complete lists show that a part was added or removed.
 func changedParts(before, after []fleet.Part, isComplete bool) (changes []Change) {
+	before, after = slices.Clone(before), slices.Clone(after)
 	for _, isSame := range []func(a, b fleet.Part) bool{
 		func(a, b fleet.Part) bool { return a.Slot == b.Slot && a.Serial == b.Serial && a.Model == b.Model },
 		func(a, b fleet.Part) bool { return a.Serial != "" && a.Serial == b.Serial },

@@ -54,11 +54,7 @@ func (m Machine) reading(source Source) Reading {
 func (m Machine) Parts() (parts []fleet.Part) {
 	found := map[Source][]fleet.Part{FromAgent: m.Agent.allParts(), FromBMC: m.BMC.allParts()}
 	for _, kind := range fleet.PartKinds() {
-		for _, p := range found[m.sourceOf(kind)] {
-			if p.Kind == kind {
-				parts = append(parts, p)
-			}
-		}
+		parts = append(parts, ofKind(found[m.sourceOf(kind)], kind)...)
 	}
 	return parts
 }

@@ -8,9 +8,6 @@ package inventory
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
-	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
@@ -19,6 +16,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/lib/jsonhash"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
@@ -62,16 +60,19 @@ type partList struct {
 }
 
 // of returns the parts of one kind. The result must not be changed.
-func (l partList) of(kind fleet.PartKind) []fleet.Part {
+func (l partList) of(kind fleet.PartKind) []fleet.Part { return ofKind(l.Parts, kind) }
+
+// ofKind returns the section of a list, which is sorted by kind, that has the parts of one kind.
+func ofKind(parts []fleet.Part, kind fleet.PartKind) []fleet.Part {
 	from := 0
-	for from < len(l.Parts) && l.Parts[from].Kind != kind {
+	for from < len(parts) && parts[from].Kind != kind {
 		from++
 	}
 	to := from
-	for to < len(l.Parts) && l.Parts[to].Kind == kind {
+	for to < len(parts) && parts[to].Kind == kind {
 		to++
 	}
-	return l.Parts[from:to]
+	return parts[from:to]
 }
 
 // allParts returns the parts of r with their serial numbers.
@@ -121,11 +122,7 @@ type shared[T any] struct {
 	value T
 }
 
-func newShared[T any](value T) *shared[T] {
-	text, _ := json.Marshal(value) // it has only texts and numbers
-	sum := sha256.Sum256(text)
-	return &shared[T]{hex.EncodeToString(sum[:12]), value}
-}
+func newShared[T any](value T) *shared[T] { return &shared[T]{jsonhash.Of(value, 12), value} }
 
 // get returns the zero value if s is nil.
 func (s *shared[T]) get() (value T) {

@@ -7,12 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/blockdev"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // Read returns the parts of the machine whose /sys and /proc are below root, sorted by kind and slot. It leaves out
@@ -38,14 +38,14 @@ func Read(root string) []fleet.Part {
 
 func clean(text string) string { return phrase.HardwareText(text, fleet.MaxPartText) }
 
-// numberRepeatedSlots appends " #2" to the slot of the second part of a kind that has it, and so on.
+// numberRepeatedSlots makes the slots of the parts of each kind differ.
 func numberRepeatedSlots(parts []fleet.Part) {
-	seen := map[fleet.Part]int{}
-	for i, p := range parts {
-		place := fleet.Part{Kind: p.Kind, Slot: p.Slot}
-		if seen[place]++; seen[place] > 1 {
-			number := fmt.Sprintf(" #%d", seen[place])
-			parts[i].Slot = strings.TrimSpace(phrase.Cut(p.Slot, fleet.MaxPartText-len(number)) + number)
+	for _, kind := range fleet.PartKinds() {
+		slots := phrase.Slots{}
+		for i, p := range parts {
+			if p.Kind == kind {
+				parts[i].Slot = slots.Take(p.Slot, fleet.MaxPartText)
+			}
 		}
 	}
 }
@@ -70,19 +70,19 @@ func readCPUs(root string, sockets []fleet.Part) (cpus []fleet.Part) {
 	}
 	var found []*socket
 	bySiblings := map[string]*socket{}
-	for info := range strings.SplitSeq(readText(root, "proc/cpuinfo"), "\n\n") {
+	for info := range strings.SplitSeq(sysfs.Text(root, "proc/cpuinfo"), "\n\n") {
 		number := valueOf(info, "processor")
 		if number == "" {
 			continue
 		}
 		topology := filepath.Join(root, "sys/devices/system/cpu", "cpu"+number, "topology")
-		siblings := readText(topology, "core_siblings_list")
+		siblings := sysfs.Text(topology, "core_siblings_list")
 		s := bySiblings[siblings]
 		if s == nil {
 			s = &socket{info: info, cores: map[string]bool{}}
 			found, bySiblings[siblings] = append(found, s), s
 		}
-		s.cores[readText(topology, "thread_siblings_list")] = true
+		s.cores[sysfs.Text(topology, "thread_siblings_list")] = true
 		s.threads++
 	}
 	for i, s := range found {
@@ -121,27 +121,11 @@ func valueOf(text, name string) string {
 	return ""
 }
 
-// readText returns a file's text without white space around it, or "".
-func readText(path ...string) string {
-	text, _ := os.ReadFile(filepath.Join(path...))
-	return strings.TrimSpace(string(text))
-}
-
-func readNumber(path ...string) int {
-	n, _ := strconv.ParseInt(readText(path...), 0, 64)
-	return int(n)
-}
-
-func glob(pattern ...string) []string {
-	found, _ := filepath.Glob(filepath.Join(pattern...)) // the patterns are valid
-	return found
-}
-
 // readFirst returns the first text of the files below dir that match one of the patterns, or "".
 func readFirst(dir string, patterns ...string) string {
 	for _, pattern := range patterns {
-		for _, file := range glob(dir, pattern) {
-			if text := readText(file); text != "" {
+		for _, file := range sysfs.Glob(dir, pattern) {
+			if text := sysfs.Text(file); text != "" {
 				return text
 			}
 		}

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 const pciDevices = "sys/bus/pci/devices"
@@ -53,8 +55,8 @@ func IsVirtualFunction(device string) bool {
 // neither is an NVSwitch, which has the class of a bridge.
 func isGPU(device string) bool {
 	const rageXL, es1000 = 0x4752, 0x515e // chips of AMD that older servers have for their consoles
-	vendor, model := readNumber(device, "vendor"), readNumber(device, "device")
-	switch readNumber(device, "class") >> 8 {
+	vendor, model := sysfs.Number(device, "vendor"), sysfs.Number(device, "device")
+	switch sysfs.Number(device, "class") >> 8 {
 	case class3D, classAccelerator:
 		return true
 	case classDisplay:
@@ -68,7 +70,7 @@ func isGPU(device string) bool {
 // FindGPUs returns the directories of the GPUs that answer. One that has fallen off the bus is still listed, and reads
 // as 0xff.
 func FindGPUs(root string) []string {
-	return slices.DeleteFunc(glob(root, pciDevices, "*"), func(d string) bool {
+	return slices.DeleteFunc(sysfs.Glob(root, pciDevices, "*"), func(d string) bool {
 		if !isGPU(d) || IsVirtualFunction(d) {
 			return true
 		}
@@ -80,7 +82,7 @@ func FindGPUs(root string) []string {
 // isAdapter reports whether a PCI device connects a network or storage. An NVMe controller is a part of its drive.
 func isAdapter(device string) bool {
 	const storage, network = 0x01, 0x02
-	class := readNumber(device, "class") >> 8
+	class := sysfs.Number(device, "class") >> 8
 	return class>>8 == network || class>>8 == storage && class != classNVMe ||
 		class == classFibreChannel || class == classInfiniBand
 }
@@ -88,18 +90,18 @@ func isAdapter(device string) bool {
 // readCards returns the GPUs and the adapters. The first function of a card stands for all of its functions.
 func readCards(root string) (cards []fleet.Part) {
 	gpus, seen := FindGPUs(root), map[string]bool{}
-	for _, device := range glob(root, pciDevices, "*") {
+	for _, device := range sysfs.Glob(root, pciDevices, "*") {
 		isGPU := slices.Contains(gpus, device)
 		if !isGPU && !isAdapter(device) || IsVirtualFunction(device) || seen[cardOf(device)] {
 			continue
 		}
 		seen[cardOf(device)] = true
-		vendor := readNumber(device, "vendor")
+		vendor := sysfs.Number(device, "vendor")
 		p := fleet.Part{
 			Kind:   fleet.PartAdapter,
 			Slot:   filepath.Base(device),
 			Vendor: vendorName(vendor),
-			Model:  fmt.Sprintf("%04x:%04x", vendor, readNumber(device, "device")),
+			Model:  fmt.Sprintf("%04x:%04x", vendor, sysfs.Number(device, "device")),
 			Serial: cardSerial(device),
 			Link:   linkWidth(device),
 		}
@@ -117,29 +119,29 @@ func readCards(root string) (cards []fleet.Part) {
 // SATA and its Ethernet in one device. With ARI, a device has all the addresses of its bus.
 func cardOf(device string) string {
 	card, _, _ := strings.Cut(filepath.Base(device), ".")
-	if readText(device, "ari_enabled") == "1" {
+	if sysfs.Text(device, "ari_enabled") == "1" {
 		card = card[:strings.LastIndexByte(card, ':')+1]
 	}
-	return fmt.Sprintf("%s %x", card, readNumber(device, "class")>>16)
+	return fmt.Sprintf("%s %x", card, sysfs.Number(device, "class")>>16)
 }
 
 // linkWidth returns fleet.Part.Link of a PCI Express device. The speed is left out, since power saving changes it. It
 // also narrows the links of graphics cards, so they have no width either.
 func linkWidth(device string) string {
 	const widest = 32 // a device that does not answer reads as more
-	now, most := readNumber(device, "current_link_width"), readNumber(device, "max_link_width")
-	switch {
-	case now == 0 || now > widest || readNumber(device, "class")>>8 == classVGA:
+	now, most := sysfs.Number(device, "current_link_width"), sysfs.Number(device, "max_link_width")
+	if now > widest || sysfs.Number(device, "class")>>8 == classVGA {
 		return ""
-	case now < most && most <= widest:
-		return fmt.Sprintf("x%d of x%d", now, most)
 	}
-	return fmt.Sprintf("x%d", now)
+	if most > widest {
+		most = now
+	}
+	return phrase.LinkWidth(now, most)
 }
 
 // describeGPU adds what the driver of a GPU knows.
 func describeGPU(root, device string, p fleet.Part) fleet.Part {
-	info := readText(root, "proc/driver/nvidia/gpus", p.Slot, "information")
+	info := sysfs.Text(root, "proc/driver/nvidia/gpus", p.Slot, "information")
 	nvidia := func(name string) string {
 		if value := valueOf(info, name); !strings.Contains(value, "?") { // until a program has used the GPU
 			return value
@@ -147,15 +149,15 @@ func describeGPU(root, device string, p fleet.Part) fleet.Part {
 		return ""
 	}
 	p.Kind = fleet.PartGPU
-	p.Serial = cmp.Or(p.Serial, nvidia("GPU UUID"), readText(device, "unique_id"))
-	p.Firmware = cmp.Or(nvidia("Video BIOS"), readText(device, "vbios_version"))
+	p.Serial = cmp.Or(p.Serial, nvidia("GPU UUID"), sysfs.Text(device, "unique_id"))
+	p.Firmware = cmp.Or(nvidia("Video BIOS"), sysfs.Text(device, "vbios_version"))
 	return p
 }
 
 // adapterFirmware returns the version that the driver of an adapter states. That of ethtool comes first: the RDMA
 // drivers of some cards state another one, and not every image loads them.
 func adapterFirmware(device string) string {
-	for _, port := range glob(device, "net/*") {
+	for _, port := range sysfs.Glob(device, "net/*") {
 		if version := portFirmware(filepath.Base(port), filepath.Base(device)); version != "" {
 			version, _, _ = strings.Cut(version, " (") // mlx5 adds the board's ID, which fw_ver lacks
 			return version

@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 // cardSerial returns the serial number of a PCI device, or "". It needs no driver, so it is the same in each image.
@@ -14,7 +16,7 @@ import (
 // Vital product data has the number on the card's label, but reading it hangs some devices (the quirks in
 // drivers/pci/vpd.c). So it is read only from Mellanox's cards, whose own tools do so too.
 func cardSerial(device string) string {
-	if readNumber(device, "vendor") == vendorMellanox {
+	if sysfs.Number(device, "vendor") == vendorMellanox {
 		vpd, _ := os.ReadFile(filepath.Join(device, "vpd")) // the kernel ends it at its last tag
 		return vpdSerial(vpd)
 	}

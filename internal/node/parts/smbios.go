@@ -102,21 +102,19 @@ func (t smbiosTable) dimms() (parts []fleet.Part) {
 	for _, e := range devices {
 		locators[e.text(0x10)] = true
 	}
-	slots := make([]fleet.Part, len(devices))
-	for i, e := range devices {
-		slots[i].Slot = e.text(0x10)
+	slots := phrase.Slots{}
+	for _, e := range devices {
+		slot := e.text(0x10)
 		if len(locators) < len(devices) { // each bank has its own "DIMM 0"
-			slots[i].Slot = strings.TrimSpace(e.text(0x11) + " " + e.text(0x10))
+			slot = strings.TrimSpace(e.text(0x11) + " " + slot)
 		}
-	}
-	numberRepeatedSlots(slots)
-	for i, e := range devices {
+		slot = slots.Take(slot, fleet.MaxPartText)
 		if e.number(0x0c, 2) == 0 { // the size of an empty slot
 			continue
 		}
 		parts = append(parts, fleet.Part{
 			Kind:   fleet.PartDIMM,
-			Slot:   slots[i].Slot,
+			Slot:   slot,
 			Vendor: e.text(0x17),
 			Model:  e.text(0x1a),
 			Serial: e.text(0x18),

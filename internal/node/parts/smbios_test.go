@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
 const smbiosFile = "sys/firmware/dmi/tables/DMI"
@@ -76,7 +77,7 @@ func TestABrokenTableKeepsItsEarlierEntries(t *testing.T) {
 // The library's module has the tables of real machines, each with the output of dmidecode.
 func TestTablesOfRealMachinesAgreeWithDmidecode(t *testing.T) {
 	module, err := exec.CommandContext(t.Context(), "go", "list", "-m", "-f={{.Dir}}", "github.com/u-root/u-root").Output()
-	dumps := glob(strings.TrimSpace(string(module)), "cmds/exp/dmidecode/testdata/*.bin")
+	dumps := sysfs.Glob(strings.TrimSpace(string(module)), "cmds/exp/dmidecode/testdata/*.bin")
 	if err != nil || len(dumps) == 0 {
 		t.Fatalf("found no tables in %s: %v", module, err)
 	}
@@ -91,7 +92,7 @@ func TestTablesOfRealMachinesAgreeWithDmidecode(t *testing.T) {
 		for i := range got {
 			got[i].Slot = ""
 		}
-		want := partsOfDmidecode(readText(strings.TrimSuffix(dump, "bin") + "orig.txt"))
+		want := partsOfDmidecode(sysfs.Text(strings.TrimSuffix(dump, "bin") + "orig.txt"))
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", filepath.Base(dump), diff)
 		}
