@@ -21,7 +21,7 @@ func (s *Settings) merge(over *Settings) {
 	s.SystemOverlays = mergeLists(s.SystemOverlays, over.SystemOverlays)
 	s.RuntimeOverlays = mergeLists(s.RuntimeOverlays, over.RuntimeOverlays)
 	s.BMC.merge(&over.BMC)
-	s.Tags = mergeMaps(s.Tags, over.Tags, func(_, over string) string { return over })
+	s.Tags = mergeMaps(s.Tags, over.Tags, later)
 	s.Resources = mergeMaps(s.Resources, over.Resources, Resource.merge)
 	s.Disks = mergeNamed(s.Disks, over.Disks, func(d *Disk) string { return d.Device }, (*Disk).merge)
 	s.Filesystems = mergeNamed(s.Filesystems, over.Filesystems, func(f *Filesystem) string { return f.Device }, (*Filesystem).merge)
@@ -35,7 +35,7 @@ func (s *Settings) merge(over *Settings) {
 	override(&s.Drain, over.Drain)
 	override(&s.Undrain, over.Undrain)
 	s.Hardware.merge(&over.Hardware)
-	s.Checks = mergeMaps(s.Checks, over.Checks, func(_, over string) string { return over })
+	s.Checks = mergeMaps(s.Checks, over.Checks, later)
 	override(&s.CheckTimeout, over.CheckTimeout)
 	override(&s.Drift, over.Drift)
 	override(&s.Arch, over.Arch)
@@ -59,10 +59,10 @@ func (s *Settings) merge(over *Settings) {
 	override(&s.MaxDown, over.MaxDown)
 	override(&s.RackMaxStarting, over.RackMaxStarting)
 	override(&s.Repair, over.Repair)
-	s.BurnIn = mergeMaps(s.BurnIn, over.BurnIn, func(_, over string) string { return over })
+	s.BurnIn = mergeMaps(s.BurnIn, over.BurnIn, later)
 	override(&s.BurnInTimeout, over.BurnInTimeout)
-	s.Firmware = mergeMaps(s.Firmware, over.Firmware, func(_, over string) string { return over })
-	s.BIOS = mergeMaps(s.BIOS, over.BIOS, func(_, over string) string { return over })
+	s.Firmware = mergeMaps(s.Firmware, over.Firmware, later)
+	s.BIOS = mergeMaps(s.BIOS, over.BIOS, later)
 	override(&s.OnMismatch, over.OnMismatch)
 	s.normalizeZeros()
 }
@@ -80,7 +80,7 @@ func (i *Interface) merge(over *Interface) {
 	override(&i.MTU, over.MTU)
 	override(&i.OnBoot, over.OnBoot)
 	i.Aliases = mergeLists(i.Aliases, over.Aliases)
-	i.Tags = mergeMaps(i.Tags, over.Tags, func(_, over string) string { return over })
+	i.Tags = mergeMaps(i.Tags, over.Tags, later)
 }
 
 func (b *BMC) merge(over *BMC) {
@@ -101,7 +101,7 @@ func (b *BMC) merge(over *BMC) {
 	override(&b.Write, over.Write)
 	override(&b.Template, over.Template)
 	override(&b.System, over.System)
-	b.Tags = mergeMaps(b.Tags, over.Tags, func(_, over string) string { return over })
+	b.Tags = mergeMaps(b.Tags, over.Tags, later)
 }
 
 func (d *Disk) merge(over *Disk) {
@@ -137,6 +137,9 @@ func override[T comparable](value *T, over T) {
 		*value = over
 	}
 }
+
+// later merges two texts of a map with the same key.
+func later(_, over string) string { return over }
 
 func mergeLists(below, over []string) []string {
 	switch {
