@@ -120,7 +120,7 @@ func baselineColumns() columns {
 	})
 }
 
-// printOutliers compares the machines of the nodes in a selection, or of all if that is "".
+// printOutliers compares the machines of the nodes in a selection.
 func (a *app) printOutliers(cmd *cobra.Command, selection string) error {
 	return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 		found, err := c.Outliers(ctx, selection)

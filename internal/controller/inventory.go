@@ -23,11 +23,11 @@ import (
 // This file gives each controller the inventory of all machines, and keeps it on disk.
 
 const (
-	inventoryName   = "hardware" // of the file, in a controller's directory
-	inventoryFormat = 15         // of the first release that has api.PeerHardware
+	inventoryName   = "hardware" // The file has this name in a controller's directory.
+	inventoryFormat = 15         // Controllers answer api.PeerHardware from this format on.
 
 	inventoryInterval = time.Second
-	readingsTimeout   = 30 * time.Second // of one page from another controller
+	readingsTimeout   = 30 * time.Second // Another controller has this long to send one page.
 
 	// inventoryUpkeep is the time between two saves if only the times of readings have changed, and between two removals
 	// of what no node needs any more.

@@ -213,12 +213,19 @@ func (l *limits) rebootsUnstaged(one fleet.Rollout, node string) bool {
 	return isOn(one, wave, b, l.Now) && !l.State.Updated(one, wave, b) && !l.State.LeavesOut(one, n)
 }
 
+// limitedAs returns the stage whose limits a node must respect in a stage. Nothing holds up the reboot after BIOS
+// settings were written, so its limits apply before the writing.
+func limitedAs(stage fleet.Stage) fleet.Stage {
+	if stage == fleet.StageBIOS {
+		return fleet.StageReboot
+	}
+	return stage
+}
+
 // hold counts a node as being in a stage of an operation. isNew is whether its present boot is the one that the stage
 // wants.
 func (l *limits) hold(m *member, one fleet.Rollout, stage fleet.Stage, isNew bool) {
-	if stage == fleet.StageBIOS {
-		stage, isNew = fleet.StageReboot, false
-	}
+	stage, isNew = limitedAs(stage), isNew && stage != fleet.StageBIOS
 	b, was := l.Latest[m.name], m.standing
 	m.holder = one.Name
 	m.standing |= isDown
@@ -307,9 +314,6 @@ func (l *limits) admit(one fleet.Rollout, node string, stage fleet.Stage) obstac
 
 // obstacle returns what keeps a node of an operation from entering a stage.
 func (l *limits) obstacle(one fleet.Rollout, node string, stage fleet.Stage) obstacle {
-	if stage == fleet.StageBIOS { // nothing holds up the reboot that follows
-		stage = fleet.StageReboot
-	}
 	m := l.nodes[node]
 	switch {
 	case m == nil:
@@ -322,7 +326,7 @@ func (l *limits) obstacle(one fleet.Rollout, node string, stage fleet.Stage) obs
 		return obstacle{rule: ruleOutbreak}
 	}
 	for _, find := range []func(fleet.Rollout, *member, fleet.Stage) obstacle{l.budget, l.order, l.pace} {
-		if o := find(one, m, stage); o.rule != ruleNone {
+		if o := find(one, m, limitedAs(stage)); o.rule != ruleNone {
 			return o
 		}
 	}

@@ -162,7 +162,7 @@ func (h *Hardware) poll(ctx context.Context, scope power.Scope, delay, gap time.
 		return !isBusy && h.Inventory.Machine(n.Name).IsDue(n, h.Power.journal.Present, scope, time.Now())
 	}
 	for since := map[string]time.Time{}; retry.Sleep(ctx, max(pollInterval, delay/3)) == nil; {
-		if a := h.Inventory.Assess(); scope == power.BIOSOnly && len(a.Differences)+len(a.Pending) == 0 {
+		if scope == power.BIOSOnly && h.Inventory.Assess().IsEmpty() {
 			continue // Without baselines, an idle leader need not look at every node.
 		}
 		before := since
@@ -184,24 +184,28 @@ func (h *Hardware) poll(ctx context.Context, scope power.Scope, delay, gap time.
 	}
 }
 
-// update carries out rollout.WriteBIOS, rollout.ReadBack or rollout.CheckPending for nodes of a rollout.
+// update carries out an action for nodes of a rollout. It returns false, and does nothing, if the action is one that
+// switches machines.
 func (h *Hardware) update(
 	ctx context.Context, one fleet.Rollout, a power.Action, nodes []string, finished func(power.Result),
-) {
-	if a == rollout.ReadBack {
+) bool {
+	switch a {
+	case rollout.ReadBack:
 		forEachNode(nodes, func(node string) power.Result { return h.readBack(ctx, node, one.Update) }, finished)
-		return
-	}
-	if a == rollout.CheckPending {
+	case rollout.CheckPending:
 		forEachNode(nodes, func(node string) power.Result { return h.checkPending(ctx, node) }, finished)
-		return
+	case rollout.WriteBIOS:
+		write := func(node string) power.Result { return h.writeBIOS(ctx, node, one.Update.ChangeOf(node)) }
+		e := rolloutEvent(one, events.KindHardware, "write BIOS settings")
+		e.Code = string(a)
+		// The error could only be that of the function, which has none.
+		_, _ = h.Power.record.switching(ctx, e, nodes, func() ([]power.Result, error) {
+			return forEachNode(nodes, write, finished), nil
+		})
+	default:
+		return false
 	}
-	write := func(node string) power.Result { return h.writeBIOS(ctx, node, one.Update.ChangeOf(node)) }
-	e := rolloutEvent(one, events.KindHardware, "write BIOS settings")
-	e.Code = string(a)
-	_, _ = h.Power.record.switching(ctx, e, nodes, func() ([]power.Result, error) { // which returns no other error
-		return forEachNode(nodes, write, finished), nil
-	})
+	return true
 }
 
 func (h *Hardware) writeBIOS(ctx context.Context, node string, c fleet.UpdateChange) power.Result {

@@ -288,8 +288,7 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 			w.Switched(a, result, r.now())
 		}
 	}
-	if a == rollout.WriteBIOS || a == rollout.ReadBack || a == rollout.CheckPending {
-		r.Hardware.update(ctx, of, a, nodes, finished)
+	if of.Update != nil && r.Hardware.update(ctx, of, a, nodes, finished) {
 		return
 	}
 	nodes, refusals := r.machines.unprotected(r.log.State(), nodes)

@@ -137,6 +137,9 @@ func (s *Store) AnswerReport(x *agentreport.Exchange) {
 	}
 }
 
+// IsEmpty reports whether no node has a baseline or pending BIOS settings.
+func (a *Assessment) IsEmpty() bool { return len(a.Differences)+len(a.Pending) == 0 }
+
 // StatusOf returns how a node compares with its baseline, or "" if it has none.
 func (a *Assessment) StatusOf(node string) Status {
 	if all, has := a.Differences[node]; has {

@@ -39,7 +39,7 @@ func (s *Store) Observed(field, value string) (func(node string) bool, error) {
 // checkKnown returns an error unless a machine has something with a name. With a mistyped name, "!=" would select all
 // nodes.
 func (s *Store) checkKnown(what, name string, has func(Machine) bool) error {
-	if s != nil && slices.ContainsFunc(s.changedAfter(0), func(e entry) bool { return has(e.Machine) }) {
+	if s.hasMachine(has) {
 		return nil
 	}
 	return fmt.Errorf("%s %.80q: %w in any machine; samara node hardware NODES --bios shows the names of settings, "+

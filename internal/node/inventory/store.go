@@ -59,6 +59,21 @@ func (s *Store) Machine(node string) Machine {
 	return Machine{}
 }
 
+// hasMachine reports whether any machine passes a test. A nil Store has none.
+func (s *Store) hasMachine(passes func(Machine) bool) bool {
+	if s == nil {
+		return false
+	}
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, e := range s.machines {
+		if passes(e.Machine) {
+			return true
+		}
+	}
+	return false
+}
+
 // Changes returns how many readings the store has taken, and how many of them had new facts.
 func (s *Store) Changes() (all, withFacts uint64) {
 	s.mu.RLock()
