@@ -173,7 +173,7 @@ func (s *Server) listOutliers(_ context.Context, r *Request, _ None) (inventory.
 func (s *Server) copyBaseline(ctx context.Context, r *Request, q BaselineRequest) (Change, error) {
 	var warnings []string
 	done, err := s.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-		edit, left, err := inventory.CopyBaseline(state, q.Node, s.Inventory.Machine(q.Node), q.Profile)
+		edit, left, err := inventory.CopyBaseline(state, q.Node, q.Profile, s.Inventory.Machine)
 		warnings = left
 		return edit, state.Unchanged(edit, fleet.MaxConditions/2), err
 	})

@@ -151,7 +151,7 @@ func suggest[V any](name string, known map[string]V) string {
 
 // CopyBaseline returns the edit that gives a profile the firmware versions and BIOS settings of a node's machine, in
 // place of those that it has, and warnings about what it leaves out.
-func CopyBaseline(state fleet.State, node string, m Machine, profile string) (fleet.Edit, []string, error) {
+func CopyBaseline(state fleet.State, node, profile string, machines Machines) (fleet.Edit, []string, error) {
 	if _, exists := state.Node(node); !exists {
 		return fleet.Edit{}, nil, fmt.Errorf("node %s: %w", node, fleet.ErrNotFound)
 	}
@@ -160,6 +160,7 @@ func CopyBaseline(state fleet.State, node string, m Machine, profile string) (fl
 		missing := fleet.Ref{Kind: fleet.ObjectProfile, Name: profile}
 		return fleet.Edit{}, nil, &fleet.Refusal{Object: missing, Err: fleet.ErrNotFound}
 	}
+	m := machines(node)
 	firmware, ambiguous := m.firmwareToCopy()
 	settings := m.settingsToCopy()
 	if len(firmware)+len(settings) == 0 {
@@ -173,6 +174,14 @@ func CopyBaseline(state fleet.State, node string, m Machine, profile string) (fl
 	}
 	if len(m.BMC.Pending) > 0 {
 		warnings = append(warnings, node+" has pending BIOS settings; the baseline has the values from before them")
+	}
+	otherModels := slices.DeleteFunc(state.NodesUsing(profile), func(other string) bool {
+		model := machines(other).Model()
+		return model == "" || model == m.Model()
+	})
+	if len(otherModels) > 0 {
+		warnings = append(warnings, fmt.Sprintf("the baseline also applies to machines of another model than %s: %s; "+
+			"give each model a profile of its own", node, fleet.FoldNames(otherModels)))
 	}
 	p = p.WithoutSecrets()
 	p.Firmware = firmware

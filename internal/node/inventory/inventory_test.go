@@ -417,7 +417,7 @@ func TestACopiedBaselineMatchesAndLeavesOutWhatItMust(t *testing.T) {
 	s.agentFinds("n1", func(p []fleet.Part) []fleet.Part {
 		return append(p, fleet.Part{Kind: fleet.PartDisk, Slot: "bay2", Model: "D1", Firmware: "1.1"})
 	})
-	edit, warnings, err := CopyBaseline(s.state, "n1", s.Machine("n1"), "compute")
+	edit, warnings, err := CopyBaseline(s.state, "n1", "compute", s.Machine)
 	if err != nil || len(warnings) != 1 || !strings.HasSuffix(warnings[0], ": D1") {
 		t.Fatalf("got %q, %v, want a warning about D1", warnings, err)
 	}
@@ -431,6 +431,21 @@ func TestACopiedBaselineMatchesAndLeavesOutWhatItMust(t *testing.T) {
 	got := a.Differences["n2"].String()
 	if a.StatusOf("n1") != Matches || got != "BIOS setting Odd is of n2 instead of of n1" {
 		t.Errorf("n1 %s; n2: %s", a.StatusOf("n1"), got)
+	}
+}
+
+func TestACopyWarnsOfOtherModelsInItsProfile(t *testing.T) {
+	s := newSite(t, 4) // n4 is never read.
+	s.agentFinds("n1", same)
+	s.bmcAnswers("n1", hardwareOf("n1"), nil)
+	s.agentFinds("n2", same)
+	s.agentFinds("n3", func(p []fleet.Part) []fleet.Part {
+		p[system].Model = "R2"
+		return p
+	})
+	_, warnings, err := CopyBaseline(s.state, "n1", "compute", s.Machine)
+	if err != nil || len(warnings) != 1 || !strings.Contains(warnings[0], "another model than n1: n3;") {
+		t.Errorf("got %q, %v, want a warning about n3", warnings, err)
 	}
 }
 
