@@ -25,12 +25,14 @@ const (
 
 	LabelMaintenance = "maintenance"
 	LabelBurnIn      = "burn-in"
+	LabelUpdating    = "updating"
 )
 
 // Labels returns the words that tables show in place of a state.
 func Labels() []string {
 	return []string{
 		DownOff, DownRebooting, DownPanic, DownDead, LabelUnknown, LabelFlapping, LabelMaintenance, LabelBurnIn,
+		LabelUpdating,
 	}
 }
 
@@ -49,6 +51,9 @@ type Liveness struct {
 
 	InMaintenance bool `json:"in_maintenance,omitempty"`
 	BurningIn     bool `json:"burning_in,omitempty"` // it runs its long checks, and is not ready yet
+
+	// UpdatingFirmware is set from the start of a rollout's firmware update until the node is back.
+	UpdatingFirmware bool `json:"updating_firmware,omitempty"`
 }
 
 // Label returns the word that tables show in place of the state.
@@ -59,6 +64,8 @@ func (b Brief) Label() string { return b.label(b.State) }
 
 func (l Liveness) label(state string) string {
 	switch {
+	case l.UpdatingFirmware:
+		return LabelUpdating
 	case l.InMaintenance:
 		return LabelMaintenance
 	case l.Down != "":
@@ -85,6 +92,7 @@ func (f nodeObservation) liveness(d diagnosis, now time.Time) Liveness {
 		Flapping:         b.UnorderedReboots >= flappingReboots,
 		ProbesBlocked:    b.ProbesBlocked && b.AnswersProbes && d.state != StateSilent,
 		InMaintenance:    f.placeholders.state.InMaintenance(f.node.Name),
+		UpdatingFirmware: f.placeholders.state.FlashedBy(f.node.Name) != "",
 		BurningIn:        b.Health.BurnIn.Running != "" && d.state == string(fleet.PhaseBooted),
 	}
 	switch {
@@ -149,7 +157,7 @@ func (o Observations) downAs(value string) (func(node string) bool, error) {
 // for others.
 func (v NodeView) LivenessNote() string {
 	var notes []string
-	if v.Down != "" {
+	if v.Down != "" && !v.UpdatingFirmware {
 		notes = append(notes, map[string]string{
 			DownOff:       "it was switched off on purpose",
 			DownRebooting: "it was rebooted on purpose, and its firmware has not asked for anything yet",

@@ -296,7 +296,7 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		s.States[d.state]++
 		s.Labels[l.label(d.state)]++
 		// Nothing about such a node needs attention. A firmware update that takes too long pauses its rollout.
-		if l.InMaintenance || o.state.FlashedBy(n.Name) != "" {
+		if l.InMaintenance || l.UpdatingFirmware {
 			continue
 		}
 		if l.ProbesBlocked {

@@ -350,6 +350,7 @@ declare namespace Api {
     state: string;
     unconfirmed?: boolean;
     unordered_reboots?: number;
+    updating_firmware?: boolean;
   }
   interface Hardware {
     cores?: number;
@@ -598,6 +599,7 @@ declare namespace Api {
     unconfirmed?: boolean;
     undrain?: string;
     unordered_reboots?: number;
+    updating_firmware?: boolean;
     upload_limit?: number;
     uuid?: string;
     warnings?: string[];

@@ -19,6 +19,7 @@ const hourglass = "M0 0h10L6.5 5 10 10H0l3.5-5z";
 const exclamation = "M4.1 1.3h1.8v4.6H4.1zM4.1 7h1.8v1.7H4.1z";
 const pause = "M.7 0H4v10H.7zM6 0h3.3v10H6z";
 const bolt = "M7.5 0 .5 6H4l-1.5 4 7-6H6z";
+const arrow = "M5 0l5 5.5H7V10H3V5.5H0z";
 const minus = "M1.5 4h7v2h-7z";
 
 /** In the order of the legend. @type {Record<string, Look>} */
@@ -31,6 +32,7 @@ export const looks = {
   fetching: { label: "fetching", tone: "busy", shape: "M0 .5h10L5 10z" },
   starting: { label: "starting", tone: "late", shape: disc },
   "burn-in": { label: "burn-in", tone: "service", shape: bolt, select: "&state=burn-in" },
+  updating: { label: "updating firmware", tone: "service", shape: arrow, select: "&state=updating" },
   maintenance: { label: "maintenance", tone: "service", shape: pause, select: "&state=maintenance" },
   degraded: { label: "degraded", tone: "warn", shape: "M0 0h4.5v5.5H10V10H0z", select: "&degraded=true" },
   quarantined: { label: "quarantined", tone: "apart", shape: diamond, select: "&state=quarantined", urgent: true },
