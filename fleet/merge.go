@@ -21,7 +21,7 @@ func (s *Settings) merge(over *Settings) {
 	s.SystemOverlays = mergeLists(s.SystemOverlays, over.SystemOverlays)
 	s.RuntimeOverlays = mergeLists(s.RuntimeOverlays, over.RuntimeOverlays)
 	s.BMC.merge(&over.BMC)
-	s.Tags = mergeMaps(s.Tags, over.Tags, later)
+	s.Tags = mergeMaps(s.Tags, over.Tags, laterText)
 	s.Resources = mergeMaps(s.Resources, over.Resources, Resource.merge)
 	s.Disks = mergeNamed(s.Disks, over.Disks, func(d *Disk) string { return d.Device }, (*Disk).merge)
 	s.Filesystems = mergeNamed(s.Filesystems, over.Filesystems, func(f *Filesystem) string { return f.Device }, (*Filesystem).merge)
@@ -35,7 +35,7 @@ func (s *Settings) merge(over *Settings) {
 	override(&s.Drain, over.Drain)
 	override(&s.Undrain, over.Undrain)
 	s.Hardware.merge(&over.Hardware)
-	s.Checks = mergeMaps(s.Checks, over.Checks, later)
+	s.Checks = mergeMaps(s.Checks, over.Checks, laterText)
 	override(&s.CheckTimeout, over.CheckTimeout)
 	override(&s.Drift, over.Drift)
 	override(&s.Arch, over.Arch)
@@ -59,10 +59,10 @@ func (s *Settings) merge(over *Settings) {
 	override(&s.MaxDown, over.MaxDown)
 	override(&s.RackMaxStarting, over.RackMaxStarting)
 	override(&s.Repair, over.Repair)
-	s.BurnIn = mergeMaps(s.BurnIn, over.BurnIn, later)
+	s.BurnIn = mergeMaps(s.BurnIn, over.BurnIn, laterText)
 	override(&s.BurnInTimeout, over.BurnInTimeout)
-	s.Firmware = mergeMaps(s.Firmware, over.Firmware, later)
-	s.BIOS = mergeMaps(s.BIOS, over.BIOS, later)
+	s.Firmware = mergeMaps(s.Firmware, over.Firmware, laterText)
+	s.BIOS = mergeMaps(s.BIOS, over.BIOS, laterText)
 	override(&s.OnMismatch, over.OnMismatch)
 	s.normalizeZeros()
 }
@@ -80,7 +80,7 @@ func (i *Interface) merge(over *Interface) {
 	override(&i.MTU, over.MTU)
 	override(&i.OnBoot, over.OnBoot)
 	i.Aliases = mergeLists(i.Aliases, over.Aliases)
-	i.Tags = mergeMaps(i.Tags, over.Tags, later)
+	i.Tags = mergeMaps(i.Tags, over.Tags, laterText)
 }
 
 func (b *BMC) merge(over *BMC) {
@@ -101,7 +101,7 @@ func (b *BMC) merge(over *BMC) {
 	override(&b.Write, over.Write)
 	override(&b.Template, over.Template)
 	override(&b.System, over.System)
-	b.Tags = mergeMaps(b.Tags, over.Tags, later)
+	b.Tags = mergeMaps(b.Tags, over.Tags, laterText)
 }
 
 func (d *Disk) merge(over *Disk) {
@@ -138,8 +138,8 @@ func override[T comparable](value *T, over T) {
 	}
 }
 
-// later merges two texts of a map with the same key.
-func later(_, over string) string { return over }
+// laterText merges two texts of a map with the same key.
+func laterText(_, over string) string { return over }
 
 func mergeLists(below, over []string) []string {
 	switch {
