@@ -103,7 +103,7 @@ func (f nodeObservation) liveness(d diagnosis, now time.Time) Liveness {
 		l.Down = DownPanic
 	case b.Restarting && d.state != StateFailing:
 		l.Down = DownRebooting
-	case d.state == StateSilent:
+	case d.state == StateSilent && !l.UpdatingFirmware: // An update may take the network or the power away.
 		l.Down = DownDead
 	}
 	return l
@@ -157,7 +157,7 @@ func (o Observations) downAs(value string) (func(node string) bool, error) {
 // for others.
 func (v NodeView) LivenessNote() string {
 	var notes []string
-	if v.Down != "" && !v.UpdatingFirmware {
+	if v.Down != "" {
 		notes = append(notes, map[string]string{
 			DownOff:       "it was switched off on purpose",
 			DownRebooting: "it was rebooted on purpose, and its firmware has not asked for anything yet",

@@ -156,3 +156,27 @@ func TestWhatMakesDeathsCritical(t *testing.T) {
 		}
 	}
 }
+
+func TestASilentNodeIsNotDeadWhileItsFirmwareIsUpdated(t *testing.T) {
+	nodes := []string{"n1"}
+	n1 := fleet.Node{Name: "n1", Settings: fleet.Settings{Image: fleet.ImageRef{Name: "debian"}}}
+	state := statetest.Cluster(t, fleet.Put(n1, fleet.Node{Name: "n2"}),
+		fleet.StartRollout{Rollout: fleet.Rollout{
+			Name: "u", Waves: [][]string{nodes}, Method: fleet.MethodReboot, Timeout: time.Hour,
+			Update: &fleet.Update{Flash: "flash", Changes: []fleet.UpdateChange{{Nodes: nodes}}},
+		}},
+		fleet.StepRollout{Name: "u", Begin: 1, Staged: true})
+	state = statetest.Apply(t, state, fleet.StepRollout{
+		Name: "u", After: state.LastStep(),
+		Stages: map[string]fleet.Stage{"n1": fleet.StageFlash}, Boots: map[string]string{"n1": "1"},
+	})
+	o := observe(state, func(_ int, b *fleet.Boot) { b.Lost = diagnosed })
+	if labels := o.Sum(state.Nodes()).Labels; labels[LabelUpdating] != 1 || labels[DownDead] != 1 {
+		t.Errorf("the status counts %v", labels)
+	}
+	for field, value := range map[string]string{"state": DownDead, "down": "true"} {
+		if has, err := o.Observed(field, value); err != nil || has("n1") || !has("n2") {
+			t.Errorf("%s=%s must select n2 and not n1: %v", field, value, err)
+		}
+	}
+}

@@ -256,7 +256,7 @@ func (o Observations) View(n fleet.Node) NodeView {
 		view.Warnings = append(view.Warnings, w.Text)
 	}
 	if name := o.state.FlashedBy(n.Name); name != "" {
-		view.Warnings = append(view.Warnings, "rollout "+name+" is updating its firmware; do not reset it or cut its power")
+		view.Warnings = append(view.Warnings, "do not reset it or cut its power: rollout "+name+" is updating its firmware")
 	}
 	if m, ok := o.newMachines[n.Name]; ok {
 		view.Warnings = append(view.Warnings, m.Note)

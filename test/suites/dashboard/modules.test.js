@@ -66,7 +66,7 @@ test("a node is shown by why it is down, and dead ones are louder than those tha
     [{ state: "ready", label: "unknown" }, "unknown", "muted", "unknown, last ready"],
     [{ state: "silent", label: "maintenance", down: "off" }, "maintenance", "service", "maintenance, off"],
     [{ state: "booted", label: "burn-in", burning_in: true }, "burn-in", "service", "burn-in"],
-    [{ state: "silent", label: "updating", down: "dead" }, "updating firmware", "service", "updating"],
+    [{ state: "silent", label: "updating" }, "updating firmware", "service", "updating"],
     [{ state: "ready", reboot_pending: "init" }, "reboot pending", "idle", "ready, reboot pending (init)"],
   ];
   assert.deepEqual(cells.map(([cell]) => [cell, lookOf(cell).label, lookOf(cell).tone, describe(cell)]), cells);
