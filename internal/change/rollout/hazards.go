@@ -36,9 +36,9 @@ func warnOf(nodes []string, applies func(node string) bool, text string) []strin
 func (c Cluster) Hazards(action power.Action, nodes []string) (warnings []string) {
 	if action != power.Status {
 		isProtected := func(node string) bool { return WhyProtected(c.State, node, c.Latest[node], c.Now) != "" }
-		warnings = warnOf(nodes, isProtected, "the firmware is being updated; this is refused unless it is forced")
-		warnings = append(warnings, warnOf(nodes, c.isLeftByFirmwareUpdate,
-			"the firmware update failed or was cut short; a reset could destroy the machine, so check its firmware first")...)
+		warnings = warnOf(nodes, isProtected,
+			"the firmware is being updated, and a reset could destroy the machine; this is refused unless it is forced")
+		warnings = append(warnings, c.warnOfBrokenUpdates(nodes)...)
 	}
 	if powerplan.Boots(action) {
 		warnings = append(warnings, c.warnOfPending(nodes)...)
@@ -46,11 +46,22 @@ func (c Cluster) Hazards(action power.Action, nodes []string) (warnings []string
 	return warnings
 }
 
-// isLeftByFirmwareUpdate reports whether a node is in a maintenance that an update of its firmware has begun.
-func (c Cluster) isLeftByFirmwareUpdate(node string) bool {
-	m, _ := c.State.Maintenance(node)
-	r, _ := c.State.Rollout(m.Operation)
-	return r.Update.IsFirmware()
+// warnOfBrokenUpdates returns a warning about those of some nodes that have not booted since an update of their
+// firmware failed or was aborted.
+func (c Cluster) warnOfBrokenUpdates(nodes []string) []string {
+	broken := map[string]bool{}
+	for r := range c.State.Rollouts() {
+		if !r.Update.IsFirmware() {
+			continue
+		}
+		for node, p := range r.Progress {
+			if p.Boot != "" && p.Boot == c.Latest[node].ID && c.State.FlashedBy(node) == "" {
+				broken[node] = true
+			}
+		}
+	}
+	return warnOf(nodes, func(node string) bool { return broken[node] },
+		"the firmware update failed or was cut short; a reset could destroy the machine, so check its firmware first")
 }
 
 // PendingBIOS returns a warning if the reboots of a plan apply BIOS settings that it has not written.

@@ -307,7 +307,7 @@ func (c Cluster) checkBudgets(nodes []string) error {
 	return nil
 }
 
-// operationWarnings returns what a plan cannot do for some of its nodes.
+// operationWarnings returns what a plan cannot do for some of its nodes, or may do to them.
 func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings []string) {
 	drains := slices.Contains(plan.Stages, fleet.StageDrain)
 	switches := slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool {
@@ -329,6 +329,9 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	}
 	if len(unreachable) > 0 {
 		warnings = append(warnings, fleet.FoldNames(unreachable)+": no BMC address, so they cannot be switched")
+	}
+	if slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool { return s.Stops() || s.Restarts() }) {
+		warnings = append(warnings, c.warnOfBrokenUpdates(nodes)...)
 	}
 	return warnings
 }

@@ -142,7 +142,8 @@ func (t *turn) updateGate(step *fleet.StepRollout) *fleet.StepRollout {
 	if len(t.overdue) > 0 {
 		nodes := fleet.FoldNames(t.overdue)
 		return pause("%s: not back from the firmware update within %s, and nothing resets a machine until it is; "+
-			"look at its console; to wait longer: samara rollout resume %s; to give up: samara rollout abort %[3]s --force",
+			"look at its console, and cycle its power with --force if it hangs; "+
+			"to wait longer: samara rollout resume %s; to give up: samara rollout abort %[3]s --force",
 			nodes, one.Timeout, one.Name)
 	}
 	if step == nil || step.Begin == 0 || len(one.Undoes) > 0 {

@@ -244,8 +244,24 @@ func TestAFailedFirmwareUpdateLeavesTheNodeToAPerson(t *testing.T) {
 	if !l.State.InMaintenance("c1") || l.State.FlashOrderOf(l.Latest["c2"]) != nil {
 		t.Error("want c1 in maintenance, and no order for c2")
 	}
-	if got := fmt.Sprint(l.Hazards(power.Off, []string{"c1", "c2"})); !strings.HasPrefix(got, "[c1: the firmware update") {
+	l.start("ticket", OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Reason: "ticket 42"}, "c1")
+	const warning = "c1: the firmware update failed"
+	nodes := []string{"c1", "c2"}
+	if got := fmt.Sprint(l.Hazards(power.Off, nodes)); !strings.HasPrefix(got, "["+warning) {
 		t.Errorf("a power-off has the warnings %s", got)
+	}
+	for _, q := range []OperationRequest{
+		{Purpose: fleet.PurposeMaintenanceEnd, Select: "c1"},
+		{Purpose: fleet.PurposeClusterStop},
+	} {
+		_, got, err := l.PlanOperation(q, func(string) ([]string, error) { return nodes[:1], nil })
+		if err != nil || !strings.Contains(fmt.Sprint(got), warning) {
+			t.Errorf("%s has the warnings %q: %v", q.Purpose, got, err)
+		}
+	}
+	l.boot("c1")
+	if got := l.Hazards(power.Off, nodes); got != nil {
+		t.Errorf("after a boot, a power-off has the warnings %q", got)
 	}
 }
 

@@ -177,7 +177,7 @@ func (p *updatePlanner) obstacleTo(n fleet.Node, m inventory.Machine, change fle
 	maps.DeleteFunc(foreign, func(name, value string) bool { return p.q.BIOS && change.To[name] == value })
 	switch b := p.Latest[n.Name]; {
 	case p.State.InMaintenance(n.Name):
-		return "in maintenance"
+		return "in maintenance, which must end first"
 	case !isUp(b, p.Now):
 		return "not running"
 	case len(foreign) > 0:
