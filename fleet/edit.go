@@ -159,8 +159,8 @@ func (e *editor) delete(r Ref) error {
 	}
 	switch r.Kind {
 	case ObjectNode:
-		if update, flashes := e.Rollout(e.FlashedBy(r.Name)); flashes {
-			return update.checkNotFlashing()
+		if rollout := e.FlashedBy(r.Name); rollout != "" {
+			return errFlashedBy(rollout)
 		}
 		n, _ := e.Node(r.Name)
 		e.State = e.deleteNode(n)

@@ -136,9 +136,14 @@ func (r Rollout) checkNotFlashing() error {
 	if len(nodes) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s: %w by rollout %s for an update of firmware, which a reset could destroy; "+
-		"run samara rollout pause %[3]s, and wait until the update is over; "+
-		"if a machine does not come back: samara rollout abort %[3]s --force", NodeRange(nodes), ErrInUse, r.Name)
+	return fmt.Errorf("%s: %w", NodeRange(nodes), errFlashedBy(r.Name))
+}
+
+// errFlashedBy returns the reason for refusing something that would harm a node whose firmware a rollout is updating.
+func errFlashedBy(rollout string) error {
+	return fmt.Errorf("%w by rollout %s for an update of firmware, which a reset could destroy; "+
+		"run samara rollout pause %[2]s, and wait until the update is over; "+
+		"if a machine does not come back: samara rollout abort %[2]s --force", ErrInUse, rollout)
 }
 
 // leaveToPerson puts a node into maintenance whose firmware r may have left half written. That keeps repairs, rollouts

@@ -11,14 +11,23 @@ import (
 // This file has the conditions of selections that are about machines.
 
 // Observed returns which nodes have a value in a field of selections, or nil if the field is not about machines.
+// A name that no machine has is an error, because "!=" with a mistyped name would select all nodes.
 func (s *Store) Observed(field, value string) (func(node string) bool, error) {
 	field = strings.ReplaceAll(field, `"`, "") // in the paths of settings, a name with a dot or a blank is in quotes
 	if name, ok := strings.CutPrefix(field, "found.bios."); ok {
-		err := s.checkKnown("BIOS setting", name, func(m Machine) bool { _, has := m.Settings()[name]; return has })
+		var err error
+		if !s.hasMachine(func(m Machine) bool { _, has := m.Settings()[name]; return has }) {
+			err = fmt.Errorf("BIOS setting %.80q: %w in any machine; to see the names: samara node hardware NODES --bios",
+				name, fleet.ErrNotFound)
+		}
 		return func(node string) bool { return s.Machine(node).Settings()[name] == value }, err
 	}
 	if name, ok := strings.CutPrefix(field, "found.firmware."); ok {
-		err := s.checkKnown("firmware", name, func(m Machine) bool { return m.Firmware()[name] != nil })
+		var err error
+		if !s.hasMachine(func(m Machine) bool { return m.Firmware()[name] != nil }) {
+			err = fmt.Errorf("firmware %.80q: %w in any machine; want bios, bmc, microcode, or the model of a part; "+
+				"to see the models: samara node hardware NODES --parts", name, fleet.ErrNotFound)
+		}
 		return func(node string) bool { return slices.Contains(s.Machine(node).Firmware()[name], value) }, err
 	}
 	switch field {
@@ -34,14 +43,4 @@ func (s *Store) Observed(field, value string) (func(node string) bool, error) {
 		return func(node string) bool { return a.StatusOf(node) == Status(value) }, nil
 	}
 	return nil, nil
-}
-
-// checkKnown returns an error unless a machine has something with a name. With a mistyped name, "!=" would select all
-// nodes.
-func (s *Store) checkKnown(what, name string, has func(Machine) bool) error {
-	if s.hasMachine(has) {
-		return nil
-	}
-	return fmt.Errorf("%s %.80q: %w in any machine; samara node hardware NODES --bios shows the names of settings, "+
-		"and the flag --parts those of parts", what, name, fleet.ErrNotFound)
 }
