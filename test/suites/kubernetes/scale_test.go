@@ -3,7 +3,9 @@
 package kubernetes
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -12,10 +14,10 @@ import (
 	"github.com/samara-hpc/samara/test/suites/crowd"
 )
 
-// TestKubernetesWith500Nodes rolls an image out under 500 pods, of which 50 may be missing. The leader is killed while
-// nodes reboot and ask for certificates.
+// TestKubernetesWith500Nodes rolls an image out under 500 pods, of which 5 may be missing: far fewer than a wave
+// has nodes. The leader is killed while nodes reboot and ask for certificates.
 func TestKubernetesWith500Nodes(t *testing.T) {
-	const nodes, replicas, minAvailable = 500, 500, 450
+	const nodes, replicas, minAvailable = 500, 500, 495
 	s := newSite(t, crowd.Config{Nodes: nodes})
 	began := time.Now()
 	s.awaitReadyNodes(t, nodes)
@@ -25,7 +27,9 @@ func TestKubernetesWith500Nodes(t *testing.T) {
 	s.sh(t, "kubectl cordon c0123")
 
 	s.sh(t, "samara rollout start lab:2 @all --max-failures 0 --yes")
+	waited := false
 	v := s.awaitRollout(t, func(v api.RolloutView) bool {
+		waited = waited || strings.Contains(fmt.Sprint(v.Waits), "The disruption budget web needs 495")
 		rebooting, _ := s.crowd.Rebooting()
 		return v.Wave() >= len(v.Waves)-2 && rebooting > 0
 	})
@@ -46,6 +50,9 @@ func TestKubernetesWith500Nodes(t *testing.T) {
 	if fewest < minAvailable || len(cut) > 0 || evicted < replicas {
 		t.Errorf("only %d pods served, %d were evicted, and nodes rebooted under %q; want %d, %d and none",
 			fewest, evicted, cut, minAvailable, replicas)
+	}
+	if !waited {
+		t.Error("the rollout never said that it waits for the budget")
 	}
 	for _, n := range s.crowd.Nodes {
 		if status := n.Status(); status.Boots != 2 || status.Image.Version != 2 {
