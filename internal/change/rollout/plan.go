@@ -123,7 +123,7 @@ func PeakLoad(r fleet.Rollout, state fleet.State, downloads ...Download) (peak L
 		root fleet.Blob
 		ipv6 bool
 	}
-	resolve, seeded := state.Resolver(), map[swarm]bool{}
+	resolve, withoutHold, seeded := state.Resolver(), state.WithoutHistory().Resolver(), map[swarm]bool{}
 	for _, wave := range r.Waves {
 		var egress int64
 		nodes, watts := map[string]int{}, map[string]int{} // by rack
@@ -131,6 +131,8 @@ func PeakLoad(r fleet.Rollout, state fleet.State, downloads ...Download) (peak L
 			n, _ := resolve(name)
 			if !r.Image.IsZero() {
 				n.Image = r.Image
+			} else if state.Moves(name, state) { // its hold keeps the former image until it is drained
+				n, _ = withoutHold(name)
 			}
 			_, v, _ := state.BootVersion(n) // a node that cannot boot fetches nothing
 			primary, _ := state.Primary(n.Settings)

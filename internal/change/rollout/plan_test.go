@@ -121,6 +121,19 @@ func TestPeakLoadHasTheImageOnceForEachAddressFamily(t *testing.T) {
 	}
 }
 
+func TestPeakLoadOfAMoveHasTheNewImage(t *testing.T) {
+	l := newRolloutLab(t, 1)
+	_, version, _ := l.state.ImageVersion(l.image)
+	version.Root = fleet.Blob{Digest: fleet.Digest{9}, Size: 900}
+	l.apply(fleet.AddImageVersion{Image: "worker", Version: version, Holders: []string{"head1"}})
+	l.apply(fleet.HoldNodes{Names: []string{"n0000"}, Hold: true})
+	l.set(func(n *fleet.Node) { n.Image.Name, n.Scheduler = "worker", fleet.SchedulerKubernetes }, "n0000")
+	r := fleet.Rollout{Target: fleet.Target{Config: l.state.Revision()}, Waves: [][]string{{"n0000"}}}
+	if got := PeakLoad(r, l.state).Egress; got != 902 {
+		t.Errorf("controllers send %d bytes, want 902", got)
+	}
+}
+
 func TestPeakLoadIsThatOfTheHeaviestWave(t *testing.T) {
 	l := newRolloutLab(t, 4)
 	l.set(func(n *fleet.Node) { n.Rack, n.Tags = "cpu", map[string]string{"watts": "500"} })
