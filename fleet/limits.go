@@ -30,6 +30,12 @@ func (s State) SchedulerOf(n Node) Scheduler {
 	return ""
 }
 
+// SchedulerOfName is SchedulerOf for the node with a name. It returns "" if there is none.
+func (s State) SchedulerOfName(node string) Scheduler {
+	n, _ := s.Node(node)
+	return s.SchedulerOf(n)
+}
+
 // RepairsNode reports whether a node of s has the setting repair.
 func (s State) RepairsNode(n Node) bool {
 	return isOn(lastValue(s, n, func(s Settings) *bool { return s.Repair }))

@@ -43,8 +43,7 @@ func jobSetting[V comparable](s State, n Node, field func(Settings) V) V {
 
 // Moves reports whether a node enters or leaves Kubernetes when it gets the configuration of another state.
 func (s State) Moves(node string, to State) bool {
-	n, _ := s.Node(node)
-	return (s.SchedulerOf(n) == SchedulerKubernetes) != to.inKubernetes(s.nameAt(node, to.rev))
+	return (s.SchedulerOfName(node) == SchedulerKubernetes) != to.inKubernetes(s.nameAt(node, to.rev))
 }
 
 // holdWave gives the revision of r to the nodes of a wave that begins. Those that move are only marked, and get it

@@ -53,7 +53,8 @@ func (c Checker) checkRunning(_ context.Context, change rules.Change) ([]string,
 
 func (c Checker) checkMoves(_ context.Context, change rules.Change) ([]string, error) {
 	running := sync.OnceValue(c.Running)
-	return nil, rules.CheckMoves(change, func(node string) bool { return !running()(node).IsZero() })
+	runs := func(node string) bool { return !running()(node).IsZero() }
+	return rules.SchedulerWarnings(change, runs), rules.CheckMoves(change, runs)
 }
 
 // checkNamesInUse refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name,

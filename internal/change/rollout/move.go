@@ -44,13 +44,11 @@ func (c Cluster) describeMoves(r fleet.Rollout) (lines []string) {
 		return nil
 	}
 	target = target.WithoutHistory() // and so without the holds
-	nameOf := func(s fleet.State, node string) fleet.Scheduler {
-		n, _ := s.Node(node)
-		return cmp.Or(s.SchedulerOf(n), "no scheduler")
-	}
+	const none = "no scheduler"
 	ways := map[string][]string{}
 	for _, node := range c.moving(slices.Concat(r.Waves...), target) {
-		way := fmt.Sprintf("from %s to %s", nameOf(c.State, node), nameOf(target, node))
+		from, to := c.State.SchedulerOfName(node), target.SchedulerOfName(node)
+		way := fmt.Sprintf("from %s to %s", cmp.Or(from, none), cmp.Or(to, none))
 		if own, _ := target.Node(node); !own.Image.IsZero() { // as after a rollout; it overrides that of the new profile
 			way += ", with the node's own image " + own.Image.String()
 		}

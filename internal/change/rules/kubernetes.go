@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/kubetags"
@@ -55,6 +56,9 @@ func hazardsOf(s fleet.State, n fleet.Node) (hazards []string) {
 	if n.Scheduler == "" && n.Drain == "" && !s.Moves(n.Name, s) {
 		hazards = append(hazards, "nothing evicts pods before a reboot; add the setting --scheduler kubernetes")
 	}
+	for _, tag := range kubetags.Unknown(n.Settings) {
+		hazards = append(hazards, "nothing reads the tag "+tag+"; want one of "+strings.Join(kubetags.Names, ", "))
+	}
 	w, _ := kubetags.Parse(n.Settings) // kubernetesRule reports the faults
 	for _, t := range w.Taints {
 		if isWorker && t.Effect == "NoExecute" {
@@ -68,12 +72,8 @@ func hazardsOf(s fleet.State, n fleet.Node) (hazards []string) {
 // CheckMoves refuses a change that moves running nodes between Slurm and Kubernetes at once. They would keep their
 // jobs, but lose the files for them, and the next operation would look for these jobs in the wrong scheduler.
 func CheckMoves(c Change, runs func(node string) bool) error {
-	schedulerOf := func(s fleet.State, node string) fleet.Scheduler {
-		n, _ := s.Node(node)
-		return s.SchedulerOf(n)
-	}
 	moved := slices.DeleteFunc(slices.Clone(c.Nodes), func(node string) bool {
-		was, is := schedulerOf(c.Before, node), schedulerOf(c.After, node)
+		was, is := c.Before.SchedulerOfName(node), c.After.SchedulerOfName(node)
 		return was == "" || is == "" || is == was || !runs(node)
 	})
 	if len(moved) == 0 {
@@ -89,5 +89,24 @@ func CheckMoves(c Change, runs func(node string) bool) error {
 	}
 	return fmt.Errorf("%s: %w by %s, where jobs may run; for a drain before the move to %s, %s "+
 		"samara rollout start --revision latest %s", fleet.NodeRange(moved), fleet.ErrInUse,
-		schedulerOf(c.Before, moved[0]), schedulerOf(c.After, moved[0]), cure, nodes)
+		c.Before.SchedulerOfName(moved[0]), c.After.SchedulerOfName(moved[0]), cure, nodes)
+}
+
+// SchedulerWarnings warns of running nodes that a change leaves without a scheduler, and without a command that drains.
+func SchedulerWarnings(c Change, runs func(node string) bool) (warnings []string) {
+	left := map[fleet.Scheduler][]string{}
+	for _, node := range c.Nodes {
+		was := c.Before.SchedulerOfName(node)
+		if was == "" || c.After.SchedulerOfName(node) != "" {
+			continue
+		}
+		if n, gone := c.After.Resolve(node); gone == nil && n.Drain == "" && runs(node) {
+			left[was] = append(left[was], node)
+		}
+	}
+	for _, was := range slices.Sorted(maps.Keys(left)) {
+		warnings = append(warnings, fmt.Sprintf("%s: operations no longer wait for the jobs of %s there, and Samara "+
+			"no longer ends its drains; to keep both, keep the setting scheduler", fleet.NodeRange(left[was]), was))
+	}
+	return warnings
 }

@@ -43,11 +43,36 @@ func TestRunningNodeMovesOnlyByARollout(t *testing.T) {
 	}
 }
 
+func TestRunningNodeThatLosesItsSchedulerIsWarnedOf(t *testing.T) {
+	none, byCommand := nodeIn(fleet.SchedulerNone), nodeIn(fleet.SchedulerNone)
+	byCommand.Puts[0].Node.Drain = "drain"
+	for name, c := range map[string]struct {
+		edit        fleet.Edit
+		runs, warns bool
+	}{
+		"no scheduler":       {none, true, true},
+		"a node that is off": {none, false, false},
+		"a command":          {byCommand, true, false},
+		"the same scheduler": {nodeIn(fleet.SchedulerKubernetes, fleet.KubernetesOverlay), true, false},
+	} {
+		change, err := NewChange(statetest.Cluster(t, nodeIn(fleet.SchedulerKubernetes)), fleet.Entry{Command: c.edit})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := strings.Join(SchedulerWarnings(change, func(string) bool { return c.runs }), "\n")
+		if strings.HasPrefix(got, "node n1: operations no longer wait for the jobs of kubernetes") != c.warns {
+			t.Errorf("%s: got %q, want a warning: %v", name, got, c.warns)
+		}
+	}
+}
+
 func TestHazardsForWorkersAreWarnedOfOnce(t *testing.T) {
 	server := fleet.SetKubernetes{Server: "https://api", CA: "ca", Sealed: fleet.Secret("token")}
 	worker := nodeIn(fleet.SchedulerKubernetes, fleet.KubernetesOverlay)
 	evicting := nodeIn(fleet.SchedulerKubernetes, fleet.KubernetesOverlay)
 	evicting.Puts[0].Node.Tags["kubernetes_taints"] = "a:NoExecute b:NoSchedule"
+	misspelt := nodeIn(fleet.SchedulerKubernetes, fleet.KubernetesOverlay)
+	misspelt.Puts[0].Node.Tags["kubernetes_taint"] = "a:NoSchedule"
 	renamed := fleet.Put(fleet.Node{Name: "n2"})
 	renamed.Deletes = []fleet.Ref{{Kind: fleet.ObjectNode, Name: "n1"}}
 	for name, c := range map[string]struct {
@@ -60,6 +85,7 @@ func TestHazardsForWorkersAreWarnedOfOnce(t *testing.T) {
 		"no scheduler":        {server, nodeIn("", fleet.KubernetesOverlay), "node n1: nothing evicts pods"},
 		"a taint that evicts": {server, evicting, "node n1: the taint a:NoExecute deletes"},
 		"the same taint":      {evicting, evicting, ""},
+		"a misspelt tag":      {server, misspelt, "node n1: nothing reads the tag kubernetes_taint; want"},
 		"another name":        {worker, renamed, "node n1: the Node of this name stays"},
 		"a complete worker":   {server, worker, ""},
 	} {

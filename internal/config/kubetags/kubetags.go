@@ -67,6 +67,20 @@ func Of(state fleet.State, node string) (Worker, bool) {
 	return w, faults == nil
 }
 
+// Names are the tags that Parse reads.
+var Names = []string{"kubernetes", "kubernetes_server", "kubernetes_labels", "kubernetes_taints"}
+
+// Unknown returns the tags that begin like Names and are none of them.
+func Unknown(s fleet.Settings) (tags []string) {
+	for tag := range s.Tags {
+		if strings.HasPrefix(tag, "kubernetes_") && !slices.Contains(Names, tag) {
+			tags = append(tags, tag)
+		}
+	}
+	slices.Sort(tags)
+	return tags
+}
+
 // Parse reads the tags of a resolved node.
 func Parse(s fleet.Settings) (Worker, tagvalue.Faults) {
 	w := Worker{Distribution: cmp.Or(s.Tags["kubernetes"], Kubeadm), Server: s.Tags["kubernetes_server"]}
