@@ -100,6 +100,17 @@ func (s *Server) startedOperation(purpose fleet.Purpose, at fleet.Revision) Roll
 
 func (s *Server) listMaintenance(_ context.Context, r *Request, _ None) ([]fleet.Maintenance, error) {
 	all := slices.AppendSeq([]fleet.Maintenance{}, r.State.Maintenances())
+	draining := map[string]bool{} // a pod may come to a drained node, and a budget may protect it there
+	for _, w := range s.schedulerWaits() {
+		for _, node := range w.Nodes {
+			draining[node] = w.Stage == fleet.StageDrain
+		}
+	}
+	for i, m := range all {
+		if m.Stage == "" && draining[m.Node] {
+			all[i].Stage = fleet.StageDrain
+		}
+	}
 	return slices.DeleteFunc(all, func(m fleet.Maintenance) bool { return !r.Limit.Has(r.State, m.Node) }), nil
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/patience"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
 var (
@@ -68,7 +69,7 @@ func (s *Server) rolloutCluster(state fleet.State) rollout.Cluster {
 	return c
 }
 
-func (s *Server) schedulerWaits() []rollout.Wait {
+func (s *Server) schedulerWaits() []scheduler.Wait {
 	if s.SchedulerWaits == nil {
 		return nil
 	}

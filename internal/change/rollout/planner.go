@@ -84,7 +84,7 @@ type Cluster struct {
 	repair.Assessment
 
 	// SchedulerWaits is scheduler.View.Waits of the leader. Only views need it.
-	SchedulerWaits []Wait
+	SchedulerWaits []scheduler.Wait
 
 	// Only the leader has the remaining fields.
 	Scheduled scheduler.View

@@ -13,7 +13,10 @@ import (
 // This file finds out which nodes an operation waits for, and why.
 
 // A Wait is the nodes that an operation waits for with the same reason.
-type Wait = scheduler.Wait
+type Wait struct {
+	Nodes  []string `json:"nodes"`
+	Reason string   `json:"reason"`
+}
 
 // addStages adds to a view how far its nodes are with their stages.
 func (c Cluster) addStages(view *RolloutView) {
@@ -27,10 +30,10 @@ func (c Cluster) addStages(view *RolloutView) {
 		explained[node] = true
 	}
 	reasons := explainer{Cluster: c, one: r, limits: l, resolve: c.State.Resolver(), texts: map[obstacle]string{}}
-	reasons.scheduled = map[string]string{}
+	reasons.scheduled = map[string]scheduler.Wait{}
 	for _, w := range c.SchedulerWaits {
 		for _, node := range w.Nodes {
-			reasons.scheduled[node] = w.Reason
+			reasons.scheduled[node] = w
 		}
 	}
 	waits := map[string][]string{}
@@ -65,7 +68,7 @@ type explainer struct {
 	limits  func() *limits
 	resolve func(string) (fleet.Node, bool)
 
-	scheduled map[string]string // Cluster.SchedulerWaits, by node
+	scheduled map[string]scheduler.Wait // Cluster.SchedulerWaits, by node
 
 	texts   map[obstacle]string
 	lasting string // the first of them that only a person can remove
@@ -85,7 +88,7 @@ func (e *explainer) of(node string, wave int) string {
 	case stage.Stops(), stage == fleet.StageStart && b.ShuttingDown:
 		return "shutting down"
 	case stage == fleet.StageReturn:
-		return cmp.Or(e.scheduled[node], "the scheduler has not taken them back yet")
+		return cmp.Or(e.scheduled[node].Reason, "the scheduler has not taken them back yet")
 	case stage == fleet.StageBIOS:
 		return "writing BIOS settings"
 	case stage == fleet.StageFlash:
@@ -114,7 +117,8 @@ func (e *explainer) leavesOut(node string) bool {
 }
 
 func (e *explainer) whyDraining(node string) string {
-	text := cmp.Or(e.scheduled[node], "draining until no job runs there")
+	e.lasting = cmp.Or(e.lasting, e.scheduled[node].Obstacle)
+	text := cmp.Or(e.scheduled[node].Reason, "draining until no job runs there")
 	if e.one.Purpose == fleet.PurposeRepair && !isUp(e.Latest[node], e.Now) {
 		text = "draining until the scheduler has lost the node too"
 	}

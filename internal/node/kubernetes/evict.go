@@ -10,6 +10,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/internal/node/scheduler"
@@ -140,7 +141,7 @@ func (e *evictions) empty(
 		if err != nil {
 			return b, err
 		}
-		if blocker.Pod == "" || blocker.Refused && !b.Refused {
+		if blocker.Pod == "" || blocker.Refused && (!b.Refused || b.Obstacle != "") {
 			blocker = b
 		}
 	}
@@ -178,7 +179,11 @@ func (e *evictions) evict(ctx context.Context, p pod) (scheduler.Blocker, error)
 	case r.Code == http.StatusNotFound || r.Code == http.StatusConflict: // the pod is gone, or was replaced
 		return b, nil
 	}
-	b.Cause, b.Refused = cleaned(r.Message), true // as from an admission webhook, or for a pod with two budgets
+	b.Cause, b.Refused = cleaned(r.Message), true // as from an admission webhook
+	if strings.Contains(r.Message, "more than one PodDisruptionBudget") {
+		b.Obstacle = fmt.Sprintf("Kubernetes never evicts the pod %s, which has more than one disruption budget; "+
+			"change or delete all but one", p)
+	}
 	for _, cause := range r.Details.Causes {
 		if cause.Reason == "DisruptionBudget" {
 			b.Cause = cleaned(cause.Message) // this message names the budget

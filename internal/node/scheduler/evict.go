@@ -25,12 +25,16 @@ type Blocker struct {
 	Pod     string // NAMESPACE/NAME; "" if no pod is left
 	Cause   string // why the pod is still there, or what else is
 	Refused bool   // all pods that are left on the node have been refused their eviction
+
+	Obstacle string // what is wrong and what to do, if only a person can end the refusal
 }
 
-// A Wait is the nodes that an operation waits for with the same reason.
+// A Wait is the nodes that a scheduler holds up for the same reason.
 type Wait struct {
-	Nodes  []string `json:"nodes"`
-	Reason string   `json:"reason"`
+	Nodes    []string    `json:"nodes"`
+	Reason   string      `json:"reason"`
+	Stage    fleet.Stage `json:"stage,omitempty"`    // StageDrain or StageReturn
+	Obstacle string      `json:"obstacle,omitempty"` // that of a Blocker
 }
 
 // maxWaits bounds View.Waits, which other controllers get with each heartbeat.
@@ -80,7 +84,7 @@ func evict(ctx context.Context, e Evicter, nodes []string, turns map[string]turn
 		case b.Pod != "":
 			b.Cause = "the pod " + b.Pod + ": " + b.Cause
 		}
-		view.Waits = append(view.Waits, Wait{names, "draining, held up by " + b.Cause})
+		view.Waits = append(view.Waits, Wait{names, "draining, held up by " + b.Cause, fleet.StageDrain, b.Obstacle})
 	}
 	return nil
 }
@@ -94,7 +98,8 @@ func (v *View) explainReturns(turns map[string]turn) {
 		}
 	}
 	for why, names := range alike {
-		v.Waits = append(v.Waits, Wait{slices.SortedFunc(slices.Values(names), hostlist.Compare), why})
+		slices.SortFunc(names, hostlist.Compare)
+		v.Waits = append(v.Waits, Wait{Nodes: names, Reason: why, Stage: fleet.StageReturn})
 	}
 	slices.SortFunc(v.Waits, func(a, b Wait) int {
 		return cmp.Or(len(b.Nodes)-len(a.Nodes), hostlist.Compare(a.Nodes[0], b.Nodes[0]))

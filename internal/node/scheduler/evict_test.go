@@ -47,7 +47,7 @@ func TestNodesThatWaitForOneBudgetAreNamedTogether(t *testing.T) {
 	pods := blockedNodes{
 		"n9":  {Pod: "shop/web-a", Cause: "budget web"},
 		"n10": {Pod: "shop/web-b", Cause: "budget web"},
-		"n1":  {Pod: "test/web-c", Cause: "budget web"},
+		"n1":  {Pod: "test/web-c", Cause: "budget web", Obstacle: "two budgets"},
 	}
 	view := View{Nodes: map[string]Node{"n2": {Unready: "no network"}}}
 	turns := map[string]turn{"n2": {stage: fleet.StageReturn}}
@@ -59,9 +59,9 @@ func TestNodesThatWaitForOneBudgetAreNamedTogether(t *testing.T) {
 	}
 	view.explainReturns(turns)
 	want := []Wait{
-		{[]string{"n9", "n10"}, "draining, held up by pods such as shop/web-a: budget web"},
-		{[]string{"n1"}, "draining, held up by the pod test/web-c: budget web"},
-		{[]string{"n2"}, "no network"},
+		{[]string{"n9", "n10"}, "draining, held up by pods such as shop/web-a: budget web", fleet.StageDrain, ""},
+		{[]string{"n1"}, "draining, held up by the pod test/web-c: budget web", fleet.StageDrain, "two budgets"},
+		{[]string{"n2"}, "no network", fleet.StageReturn, ""},
 	}
 	if !reflect.DeepEqual(view.Waits, want) {
 		t.Errorf("got %q, want %q", view.Waits, want)

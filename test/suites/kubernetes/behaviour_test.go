@@ -172,6 +172,7 @@ func (s *site) drainNamesPods(t *testing.T) {
 	daemons := s.sh(t, "kubectl get pods -l app=agent -o name")
 	s.sh(t, "samara maintenance start c0000 -m fans --yes --detach")
 	s.await(t, "samara operation status", `c0000: draining, held up by the pod default/web-\S+ This pod has more than one`)
+	s.await(t, "samara problem list", `operation-blocked.* never evicts the pod default/web-`)
 	s.sh(t, "kubectl delete pdb two")
 	for _, s.asked = range s.cluster.Controllers {
 		s.await(t, "samara operation status", `pod default/web-\S+ The disruption budget one needs 1 healthy pods`)
@@ -183,10 +184,16 @@ func (s *site) drainNamesPods(t *testing.T) {
 	if got := s.sh(t, "kubectl get pods -l app=agent -o name"); got != daemons {
 		t.Errorf("the pods of the DaemonSet are %s, and were %s", got, daemons)
 	}
-	// A pod that has come while somebody had lifted the cordon is evicted too.
-	s.apply(t, `{apiVersion: v1, kind: Pod, metadata: {name: late},
-  spec: {nodeName: c0000, containers: [{name: a, image: a}]}}`)
+	// A pod that has come while somebody had lifted the cordon is evicted too. It is protected before it gets its Node.
+	s.apply(t, budget("late", "late", 1), `{apiVersion: v1, kind: Pod, metadata: {name: late, labels: {app: late}},
+  spec: {schedulerName: none, containers: [{name: a, image: a}]}}`)
+	s.sh(t, `kubectl patch pod late --subresource status --patch '`+podStarted+`'
+		printf '%s\n' 'apiVersion: v1' 'kind: Binding' 'metadata: {name: late}' 'target: {name: c0000}' |
+			kubectl create -f -`)
+	s.await(t, "samara maintenance list", "c0000 draining")
+	s.sh(t, "kubectl delete pdb late")
 	s.await(t, "kubectl get pod late", "NotFound")
+	s.await(t, "samara maintenance list", "c0000 drained")
 	s.sh(t, "samara maintenance end c0000; kubectl delete deployments,daemonsets --all")
 	s.want(t, cordons, "^$")
 }

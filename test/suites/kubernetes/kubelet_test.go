@@ -243,9 +243,10 @@ func (p *pods) record(one pod, deleted bool) {
 	p.fewest = min(p.fewest, p.serving())
 }
 
+const podStarted = `{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}`
+
 // run starts and ends the pods of running kubelets until ctx ends. The next round repeats what has failed.
 func (p *pods) run(ctx context.Context) {
-	const started = `{"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}}`
 	for retry.Sleep(ctx, 500*time.Millisecond) == nil {
 		var due []pod
 		p.mu.Lock()
@@ -260,7 +261,7 @@ func (p *pods) run(ctx context.Context) {
 			case one.Metadata.DeletionTimestamp != "":
 				_ = p.api.send(ctx, http.MethodDelete, path, `{"gracePeriodSeconds": 0}`)
 			case one.Status.Phase == "Pending":
-				_ = p.api.send(ctx, http.MethodPatch, path+"/status", started)
+				_ = p.api.send(ctx, http.MethodPatch, path+"/status", podStarted)
 			}
 		}
 	}
