@@ -153,6 +153,17 @@ func TestRenamedNodeIsNotTakenForDrained(t *testing.T) {
 	l.expect("after the failure")
 }
 
+func TestNodeThatWasRenamedInItsMaintenanceReboots(t *testing.T) {
+	l := newStageLab(t, fleet.Settings{}, inKubernetes(), fleet.Limits{})
+	l.Scheduled.Nodes["c1"] = scheduler.Node{Drained: true, Own: true}
+	l.start("out", OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Reason: "rename"}, "c1")
+	b := l.Latest["c1"]
+	b.EnrolledAs = "old"
+	l.Latest["c1"] = b
+	l.start("back", OperationRequest{Purpose: fleet.PurposeMaintenanceEnd}, "c1")
+	l.expect("at the end of the maintenance", "reboot c1")
+}
+
 func TestOnlyARebootWithTheRevisionMovesANode(t *testing.T) {
 	l := newMoveLab(t, inSlurm(), inKubernetes())
 	_, err := l.planMove(RolloutRequest{Method: fleet.MethodRefresh}, "c1")

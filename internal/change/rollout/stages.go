@@ -221,10 +221,14 @@ func (t *turn) drained(n subject) outcome {
 func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
 	seen, answered := t.Scheduled.Nodes[n.Name]
 	runs := isUp(n.boot, t.Now)
+	renamed := runs && cmp.Or(n.boot.EnrolledAs, n.Name) != n.Name
+	m, inMaintenance := t.State.Maintenance(n.Name)
 	switch {
-	case runs && cmp.Or(n.boot.EnrolledAs, n.Name) != n.Name:
-		return fail("it was renamed, and %s still has its jobs under the name %s; drain that name there, and reboot it",
-			name, n.boot.EnrolledAs)
+	case renamed && inMaintenance && m.Stage == "" && !m.Unrepaired: // it was drained under its former name
+		return outcome{verdict: complete}
+	case renamed:
+		return fail("it was renamed, and %s may still have jobs there under the name %s; "+
+			"drain that name there, and reboot it", name, n.boot.EnrolledAs)
 	case !t.hasView(n):
 	case t.Scheduled.Unknown[n.Name]:
 		return fail("%s has no node of that name, so its jobs are not known; add it there, or set scheduler to none",

@@ -48,6 +48,7 @@ func TestKubernetesWithFewNodes(t *testing.T) {
 		{"nodes that are dead or have never joined are drained", s.absentNodesAreDrained},
 		{"a Node that does not get Ready fails its rollout", s.unreadyNodeFails},
 		{"an outage of the API server is named, and holds operations up", s.outageIsNamed},
+		{"a node is renamed in its maintenance", s.renamedNodeJoins},
 		{"a node of k3s gets its token, and no certificate", s.k3sGetsNoCertificate},
 	} {
 		if !t.Run(part.name, part.run) {
@@ -280,6 +281,13 @@ func (s *site) outageIsNamed(t *testing.T) {
 	arguments := " " + s.kube.Server + " --ca-file ca.crt --token-file -"
 	s.fixes(t, said, "samara kubernetes set", tokenOfSamara+" | COMMAND"+arguments)
 	s.await(t, "samara problem list -o json | grep -c kubernetes-failing", "^0$")
+}
+
+func (s *site) renamedNodeJoins(t *testing.T) {
+	s.sh(t, `samara maintenance start c0003 -m rename --yes; samara node rename c0003 w3
+		kubectl delete node c0003; samara maintenance end w3`)
+	s.want(t, "kubectl get node w3 --no-headers", `^w3 Ready `)
+	s.want(t, cordons, "^$")
 }
 
 func (s *site) k3sGetsNoCertificate(t *testing.T) {
