@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/kubetags"
 	"github.com/samara-hpc/samara/internal/config/tagvalue"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -27,8 +27,8 @@ func kubernetesWarnings(c Change) (warnings []string) {
 			}
 		}
 	}
-	const left = "the Node of this name stays in Kubernetes, and nothing drains it; " +
-		"remove it with kubectl drain and kubectl delete node"
+	const left = "if Kubernetes has a Node of this name, that stays, and Samara no longer drains it; " +
+		"remove it with kubectl drain NAME and kubectl delete node NAME"
 	for _, ref := range c.Edit.Deletes {
 		if _, stays := c.After.Node(ref.Name); stays || ref.Kind != fleet.ObjectNode {
 			continue
@@ -56,8 +56,10 @@ func hazardsOf(s fleet.State, n fleet.Node) (hazards []string) {
 	if n.Scheduler == "" && n.Drain == "" && !s.Moves(n.Name, s) {
 		hazards = append(hazards, "nothing evicts pods before a reboot; add the setting --scheduler kubernetes")
 	}
-	for _, tag := range kubetags.Unknown(n.Settings) {
-		hazards = append(hazards, "nothing reads the tag "+tag+"; want one of "+strings.Join(kubetags.Names, ", "))
+	for tag := range n.Tags {
+		if hint := phrase.Hint(tag, kubetags.Names); hint != "" && !slices.Contains(kubetags.Names, tag) {
+			hazards = append(hazards, "Samara does not read the tag "+tag+hint)
+		}
 	}
 	w, _ := kubetags.Parse(n.Settings) // kubernetesRule reports the faults
 	for _, t := range w.Taints {

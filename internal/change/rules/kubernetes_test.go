@@ -72,7 +72,7 @@ func TestHazardsForWorkersAreWarnedOfOnce(t *testing.T) {
 	evicting := nodeIn(fleet.SchedulerKubernetes, fleet.KubernetesOverlay)
 	evicting.Puts[0].Node.Tags["kubernetes_taints"] = "a:NoExecute b:NoSchedule"
 	misspelt := nodeIn(fleet.SchedulerKubernetes, fleet.KubernetesOverlay)
-	misspelt.Puts[0].Node.Tags["kubernetes_taint"] = "a:NoSchedule"
+	misspelt.Puts[0].Node.Tags["kubernetes-taints"] = "a:NoSchedule"
 	renamed := fleet.Put(fleet.Node{Name: "n2"})
 	renamed.Deletes = []fleet.Ref{{Kind: fleet.ObjectNode, Name: "n1"}}
 	for name, c := range map[string]struct {
@@ -85,8 +85,8 @@ func TestHazardsForWorkersAreWarnedOfOnce(t *testing.T) {
 		"no scheduler":        {server, nodeIn("", fleet.KubernetesOverlay), "node n1: nothing evicts pods"},
 		"a taint that evicts": {server, evicting, "node n1: the taint a:NoExecute deletes"},
 		"the same taint":      {evicting, evicting, ""},
-		"a misspelt tag":      {server, misspelt, "node n1: nothing reads the tag kubernetes_taint; want"},
-		"another name":        {worker, renamed, "node n1: the Node of this name stays"},
+		"a misspelt tag":      {server, misspelt, "node n1: Samara does not read the tag kubernetes-taints; did you"},
+		"another name":        {worker, renamed, "node n1: if Kubernetes has a Node of this name"},
 		"a complete worker":   {server, worker, ""},
 	} {
 		warnings, err := check(t, statetest.Cluster(t, c.before), c.edit)

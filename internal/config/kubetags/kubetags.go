@@ -70,17 +70,6 @@ func Of(state fleet.State, node string) (Worker, bool) {
 // Names are the tags that Parse reads.
 var Names = []string{"kubernetes", "kubernetes_server", "kubernetes_labels", "kubernetes_taints"}
 
-// Unknown returns the tags that begin like Names and are none of them.
-func Unknown(s fleet.Settings) (tags []string) {
-	for tag := range s.Tags {
-		if strings.HasPrefix(tag, "kubernetes_") && !slices.Contains(Names, tag) {
-			tags = append(tags, tag)
-		}
-	}
-	slices.Sort(tags)
-	return tags
-}
-
 // Parse reads the tags of a resolved node.
 func Parse(s fleet.Settings) (Worker, tagvalue.Faults) {
 	w := Worker{Distribution: cmp.Or(s.Tags["kubernetes"], Kubeadm), Server: s.Tags["kubernetes_server"]}
@@ -101,6 +90,8 @@ func Parse(s fleet.Settings) (Worker, tagvalue.Faults) {
 		case !ok:
 			r.Fail("%.80q is no taint; want KEY=VALUE:EFFECT or KEY:EFFECT, "+
 				"with the effect NoSchedule, PreferNoSchedule or NoExecute", word)
+		case strings.HasPrefix(t.Key, "node.kubernetes.io/"):
+			r.Fail("%.80q is a taint with which Kubernetes marks the state of a Node; remove it", word)
 		case slices.ContainsFunc(w.Taints, t.Replaces):
 			r.Fail("%.80q has the key and the effect of an earlier taint; remove one of them", word)
 		default:
@@ -117,7 +108,10 @@ func parseLabels(r *tagvalue.Reader, s fleet.Settings) map[string]string {
 	if s.Rack != "" {
 		labels[RackLabel] = s.Rack
 	}
-	reserved := []string{"kubernetes.io/hostname", "kubernetes.io/os", "kubernetes.io/arch", ControlPlaneLabel}
+	reserved := []string{
+		"kubernetes.io/hostname", "kubernetes.io/os", "kubernetes.io/arch", "beta.kubernetes.io/os",
+		"beta.kubernetes.io/arch", ControlPlaneLabel, "node-role.kubernetes.io/master",
+	}
 	for _, label := range tagvalue.Words(s.Tags["kubernetes_labels"]) {
 		tag := label[strings.LastIndex(label, "/")+1:]
 		switch value, isSet := s.Tags[tag]; {

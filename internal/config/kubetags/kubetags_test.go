@@ -50,6 +50,7 @@ func TestWrongTagsAreNamed(t *testing.T) {
 		{"kubernetes_labels", "example.org/", "no name of a label"},
 		{"gpu", "H100 SXM", `tags.gpu: "H100 SXM" cannot be the value of the label gpu`},
 		{"kubernetes_taints", "gpu=yes", "no taint"},
+		{"kubernetes_taints", "node.kubernetes.io/unschedulable:NoSchedule", "marks the state of a Node"},
 		{"kubernetes_taints", "gpu=$(id):NoSchedule", "no taint"},
 		{"kubernetes_taints", "gpu=a:NoSchedule gpu=b:NoSchedule", "of an earlier taint"},
 	} {
