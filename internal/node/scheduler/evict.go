@@ -34,7 +34,7 @@ type Wait struct {
 	Nodes    []string    `json:"nodes"`
 	Reason   string      `json:"reason"`
 	Stage    fleet.Stage `json:"stage,omitempty"`    // StageDrain or StageReturn
-	Obstacle string      `json:"obstacle,omitempty"` // that of a Blocker
+	Obstacle string      `json:"obstacle,omitempty"` // see Blocker.Obstacle
 }
 
 // maxWaits bounds View.Waits, which other controllers get with each heartbeat.
