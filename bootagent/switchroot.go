@@ -13,7 +13,9 @@ import (
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
+	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/node/faults"
 )
 
@@ -112,10 +114,10 @@ const (
 )
 
 // waitBooted waits until systemd reports that the system is up, also if units failed, and returns its state. An image with
-// another init counts as up.
+// another init counts as up once that has started.
 func (a *agent) waitBooted(ctx context.Context) (string, error) {
 	if _, err := os.Stat(systemctlProgram()); err != nil {
-		return "no systemd in the image", nil
+		return "no systemd in the image", waitUntilAsleep(ctx, 1)
 	}
 	began, warned, named := time.Now(), false, ""
 	for n := 0; ; n++ {
@@ -145,6 +147,21 @@ func (a *agent) waitBooted(ctx context.Context) (string, error) {
 			return "", err
 		}
 	}
+}
+
+// waitUntilAsleep returns when a process waits for something other than a disk, or after noSystemdAfter. An init that
+// exits at its start never does, so its node does not get ready just before the kernel panics.
+func waitUntilAsleep(ctx context.Context, pid int) error {
+	for began := time.Now(); time.Since(began) < noSystemdAfter; {
+		status := sysfs.Text(fmt.Sprintf("/proc/%d/status", pid))
+		if !strings.Contains(status, "\nState:\tR") && !strings.Contains(status, "\nState:\tD") {
+			break
+		}
+		if err := retry.Sleep(ctx, 50*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // failedUnits returns ": " and the names of the units that failed, "" if there are none.

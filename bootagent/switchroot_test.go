@@ -1,15 +1,39 @@
 package bootagent
 
 import (
+	"context"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 )
+
+func TestAnotherInitIsUpOnlyOnceItSleeps(t *testing.T) {
+	start := func(script string) int {
+		c := exec.CommandContext(t.Context(), "sh", "-c", script)
+		if err := c.Start(); err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Wait() }) // It is killed when the test ends.
+		return c.Process.Pid
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if err := waitUntilAsleep(ctx, start("while :; do :; done")); err == nil {
+		t.Error("an init that has never waited counts as up")
+	}
+	ctx, cancel = context.WithTimeout(t.Context(), noSystemdAfter/2)
+	defer cancel()
+	if err := waitUntilAsleep(ctx, start("exec sleep 600")); err != nil {
+		t.Errorf("an init that sleeps: %v", err)
+	}
+}
 
 func TestConfiguredInitHasNoFallback(t *testing.T) {
 	root := tree(t, map[string]string{
