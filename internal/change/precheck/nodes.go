@@ -46,15 +46,19 @@ func warnOfRollouts(_ context.Context, change rules.Change) ([]string, error) {
 // checkRunning warns of running nodes that a change deletes, or moves to the other address family. Once a node is
 // deleted, nothing is known of it.
 func (c Checker) checkRunning(_ context.Context, change rules.Change) ([]string, error) {
-	running, by := sync.OnceValue(c.Running), difference.Comparer{Before: change.Before, After: change.After}
-	runs := func(node string) bool { return !running()(node).IsZero() }
+	runs, by := c.runs(), difference.Comparer{Before: change.Before, After: change.After}
 	return append(by.RunningWarnings(change.Edit.Refs(), runs), rules.FamilyWarnings(change, runs)...), nil
 }
 
 func (c Checker) checkMoves(_ context.Context, change rules.Change) ([]string, error) {
-	running := sync.OnceValue(c.Running)
-	runs := func(node string) bool { return !running()(node).IsZero() }
+	runs := c.runs()
 	return rules.SchedulerWarnings(change, runs), rules.CheckMoves(change, runs)
+}
+
+// runs returns a function that reports whether a node runs. Its first call finds that out for all nodes.
+func (c Checker) runs() func(node string) bool {
+	running := sync.OnceValue(c.Running)
+	return func(node string) bool { return !running()(node).IsZero() }
 }
 
 // checkNamesInUse refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name,

@@ -96,13 +96,13 @@ func CheckMoves(c Change, runs func(node string) bool) error {
 
 // SchedulerWarnings warns of running nodes that a change leaves without a scheduler, and without a command that drains.
 func SchedulerWarnings(c Change, runs func(node string) bool) (warnings []string) {
-	left := map[fleet.Scheduler][]string{}
+	left, resolve := map[fleet.Scheduler][]string{}, c.After.Resolver()
 	for _, node := range c.Nodes {
 		was := c.Before.SchedulerOfName(node)
 		if was == "" || c.After.SchedulerOfName(node) != "" {
 			continue
 		}
-		if n, gone := c.After.Resolve(node); gone == nil && n.Drain == "" && runs(node) {
+		if n, exists := resolve(node); exists && n.Drain == "" && runs(node) {
 			left[was] = append(left[was], node)
 		}
 	}
