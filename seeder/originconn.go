@@ -133,9 +133,12 @@ func (l *uploadConn) verifyAhead(piece int) {
 		return
 	}
 	l.ahead.Add(1)
+	verify := o.blob.verifyLater(piece, l.closed)
 	o.serving.Go(func() {
 		defer l.ahead.Add(-1)
-		o.verifyPiece(piece, l.closed)
+		if err := verify(); err != nil {
+			o.withdrawPiece(piece, err)
+		}
 	})
 }
 

@@ -15,6 +15,7 @@ type verifiedBlob struct {
 	verifier      atomic.Pointer[pieceVerifier]
 	hashers       chan struct{}   // has a value for each piece that the server is hashing
 	credit        []atomic.Int64  // by piece: bytes that may be sent before its next verification
+	passed        []atomic.Uint32 // by piece: how often it was found intact
 	pieceLocks    []chan struct{} // by piece, modulo the length
 	resets        atomic.Uint32
 }
@@ -25,6 +26,7 @@ func newVerifiedBlob(i Info, blob io.ReaderAt, hashers chan struct{}) *verifiedB
 		data:       newBlobData(blob),
 		hashers:    hashers,
 		credit:     make([]atomic.Int64, i.Pieces()),
+		passed:     make([]atomic.Uint32, i.Pieces()),
 		pieceLocks: make([]chan struct{}, min(i.Pieces(), 256)),
 	}
 	s.verifier.Store(new(pieceVerifier(i.verifySHA1)))
@@ -46,7 +48,23 @@ func (s *verifiedBlob) countSent(piece int, bytes int64) { s.credit[piece].Add(-
 // verify compares a piece with its sum, unless it is verified. It returns false without an error if gone is closed
 // first.
 func (s *verifiedBlob) verify(piece int, gone <-chan struct{}) (bool, error) {
-	if s.verified(piece) {
+	return s.hashUntil(piece, func() bool { return s.verified(piece) }, gone)
+}
+
+// verifyLater returns a function that verifies a piece for its next copy. The function does nothing if the piece has
+// passed in the meantime. That copy may be sent already, and a new result would vouch for a copy at any later time.
+func (s *verifiedBlob) verifyLater(piece int, gone <-chan struct{}) func() error {
+	before := s.passed[piece].Load()
+	done := func() bool { return s.verified(piece) || s.passed[piece].Load() != before }
+	return func() error {
+		_, err := s.hashUntil(piece, done, gone)
+		return err
+	}
+}
+
+// hashUntil hashes a piece until done reports true. It returns false without an error if gone is closed first.
+func (s *verifiedBlob) hashUntil(piece int, done func() bool, gone <-chan struct{}) (bool, error) {
+	if done() {
 		return true, nil
 	}
 	// one goroutine hashes a piece, others wait for it
@@ -57,7 +75,7 @@ func (s *verifiedBlob) verify(piece int, gone <-chan struct{}) (bool, error) {
 	case <-gone:
 		return false, nil
 	}
-	for !s.verified(piece) {
+	for !done() {
 		select {
 		case s.hashers <- struct{}{}:
 			err := s.hashPiece(piece)
@@ -82,6 +100,7 @@ func (s *verifiedBlob) hashPiece(piece int) error {
 		return err
 	}
 	s.credit[piece].Store(length)
+	s.passed[piece].Add(1)
 	if s.resets.Load() != resets {
 		s.credit[piece].Store(0) // reset was called meanwhile
 	}

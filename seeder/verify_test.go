@@ -148,6 +148,30 @@ func TestDamageAfterTheFirstCopyIsNotSent(t *testing.T) {
 	}
 }
 
+// On a busy machine, the goroutine that verifies a piece ahead can get its turn after the piece was sent.
+func TestLateVerificationDoesNotVouchForTheNextCopy(t *testing.T) {
+	blob := testBlob(1 << 20)
+	info, _ := testInfo(t, blob)
+	i, err := ParseInfo(info)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := onDisk(t, blob)
+	s := newVerifiedBlob(i, file, make(chan struct{}, 1))
+	late := s.verifyLater(0, nil)
+	if err := s.verifyLater(0, nil)(); err != nil || !s.verified(0) {
+		t.Fatalf("the piece is not verified ahead of its first copy (error %v)", err)
+	}
+	s.countSent(0, i.PieceLength)
+	if err := late(); err != nil {
+		t.Fatal(err)
+	}
+	spoil(t, file)
+	if intact, err := s.verify(0, nil); intact || err == nil {
+		t.Errorf("got %v, %v for the second copy, want an error for the damage", intact, err)
+	}
+}
+
 func TestSumsOfAnotherBlobAreRefused(t *testing.T) {
 	blob, other := testBlob(1<<20), testBlob(1<<20+1)
 	info, ref := testInfo(t, blob)
