@@ -30,12 +30,16 @@ export async function open(t, url, { expected, ...options } = {}) {
   const context = await browser.newContext({ ignoreHTTPSErrors: true, viewport, ...options });
   context.setDefaultTimeout(stallTimeout);
   const page = await context.newPage(), errors = [];
-  page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
-  page.on("pageerror", (error) => errors.push(error.stack));
-  page.on("dialog", (dialog) => errors.push(`alert: ${dialog.message()}`) && dialog.dismiss());
+  let moment = "during the test";
+  const note = (text, source) => expected?.test(text) || errors.push({ text, source, moment, page: page.url() });
+  // Chromium's text for a failed request does not name the resource, but its location does.
+  page.on("console", (message) => message.type() === "error" && note(message.text(), message.location().url));
+  page.on("pageerror", (error) => note(error.stack, "an exception"));
+  page.on("dialog", (dialog) => note(`alert: ${dialog.message()}`, "a dialog") && dialog.dismiss());
   t.after(async () => {
+    moment = "as the page was closing";
     await context.close();
-    assert.deepEqual(errors.filter((error) => !expected?.test(error)), []);
+    assert.deepEqual(errors, []);
   });
   await page.goto(url);
   return page;
