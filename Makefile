@@ -27,7 +27,7 @@ TOOL     := go tool -modfile=test/tools/go.mod
 SOURCES  := go.mod go.sum $(shell find bootagent cmd docs/examples fleet initramfs internal mesh raftstore seeder \
 	-name testdata -prune -o -path cmd/samara/agent -prune -o -type f ! -name '*_test.go' ! -name '*.md' -print)
 AGENT_SOURCES := $(filter-out cmd/samara/% docs/%,$(SOURCES))
-AGENTS   := $(foreach name,init-amd64 agent-amd64 init-arm64 agent-arm64,cmd/samara/agent/samara-$(name).gz)
+AGENTS   := cmd/samara/agent/amd64.packed cmd/samara/agent/arm64.packed
 
 .PHONY: help
 help: ## say what there is to make
@@ -43,9 +43,9 @@ bin/samara: $(SOURCES) $(AGENTS)
 build-quick: bin/quick/samara ## build bin/quick/samara, which takes less time and boots amd64 nodes only
 
 # The overlay hides the agents for arm64, which may be left from older sources.
-bin/quick/samara: $(SOURCES) $(filter %-amd64.gz,$(AGENTS))
+bin/quick/samara: $(SOURCES) cmd/samara/agent/amd64.packed
 	mkdir -p $(@D)
-	printf '{"Replace": {"%s": "", "%s": ""}}\n' $(filter %-arm64.gz,$(AGENTS)) > $(@D)/overlay.json
+	echo '{"Replace": {"cmd/samara/agent/arm64.packed": ""}}' > $(@D)/overlay.json
 	$(BUILD) -overlay $(@D)/overlay.json -o $@ ./cmd/samara
 
 .PHONY: install
@@ -67,7 +67,7 @@ bin/samara-linux-%: $(SOURCES) $(AGENTS)
 # without HTTP/2, go-cmp and go-spew, which anacrolix/torrent imports and no node uses (see cmd/samara-agent/stubs), and
 # without inlining, except where the time goes.
 AGENT_GCFLAGS := -gcflags=all=-l -gcflags=runtime= -gcflags=crypto/...=
-cmd/samara/agent/samara-init-%.gz cmd/samara/agent/samara-agent-%.gz: $(AGENT_SOURCES)
+cmd/samara/agent/%.packed: $(AGENT_SOURCES)
 	mkdir -p bin
 	cat go.mod cmd/samara-agent/stubs/replace.mod > bin/agent-$*.mod
 	cp go.sum bin/agent-$*.sum
@@ -76,9 +76,9 @@ cmd/samara/agent/samara-init-%.gz cmd/samara/agent/samara-agent-%.gz: $(AGENT_SO
 			-trimpath -buildvcs=false \
 			$(AGENT_GCFLAGS) -ldflags "-s -w -buildid=$$id" -o bin/$$name-$* ./cmd/$$name; \
 		id=$$(sha256sum < bin/$$name-$* | cut -d" " -f1); \
-		gzip -9 -n -c bin/$$name-$* > bin/$$name-$*.gz; \
-		mv bin/$$name-$*.gz cmd/samara/agent; \
 	done
+	GOOS= GOARCH= $(GO) run ./cmd/samara-agent/pack bin/samara-init-$* bin/samara-agent-$* > bin/$*.packed
+	mv bin/$*.packed $@
 
 .PHONY: packages
 packages: cross build ## build deb and rpm packages for amd64 and arm64, into out/packages

@@ -4,8 +4,8 @@
 // # Parts
 //
 // An initramfs is a sequence of cpio archives, which the kernel unpacks one after the other. Most of them hold the driver of one network
-// card, one the agent, one the drivers of disks, and one the modules for VLANs and bonds. Select leaves out those that
-// a machine does not need. parts.go describes them.
+// card, one the first stage, one the agent, one the drivers of disks, and one the modules for VLANs and bonds. Select
+// leaves out those that a machine does not need. parts.go describes them.
 //
 // # Files
 //
@@ -67,7 +67,6 @@ package initramfs
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -81,15 +80,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/kmod"
 )
-
-// Programs are the static programs that boot the nodes of one architecture.
-type Programs struct {
-	Init  []byte // the first stage
-	Agent []byte
-}
-
-// Digest returns the SHA-256 of the agent. It changes with the first stage, too, whose SHA-256 is the agent's build id.
-func (p Programs) Digest() fleet.Digest { return sha256.Sum256(p.Agent) }
 
 // Options are the contents of an initramfs.
 type Options struct {
@@ -158,6 +148,16 @@ func Equal(initramfs []byte, o Options) (bool, error) {
 type archive struct {
 	cards   []string
 	writeTo func(io.WriteCloser) error // it closes the writer
+	packed  []byte                     // may be this archive, compressed earlier
+}
+
+// newArchive returns the archive that fill writes with a copy of b.
+func newArchive(cards []string, b builder, fill func(*builder) error) archive {
+	return archive{cards: cards, writeTo: func(z io.WriteCloser) error {
+		b := b
+		b.out, b.dirs = cpio.Newc.Writer(z), map[string]bool{".": true}
+		return errors.Join(fill(&b), cpio.WriteTrailer(b.out), z.Close())
+	}}
 }
 
 // build selects the files of each part, and calls use with the parts and the compression that the kernel reads.
@@ -195,23 +195,15 @@ func build(o Options, use func(archives []archive, compression string) error) (S
 	}
 	var archives []archive
 	add := func(cards []string, fill func(*builder) error) {
-		archives = append(archives, archive{cards, func(z io.WriteCloser) error {
-			b := &builder{
-				Options:  o,
-				selected: selected,
-				firmware: firmware,
-				out:      cpio.Newc.Writer(z),
-				dirs:     map[string]bool{".": true},
-			}
-			return errors.Join(fill(b), cpio.WriteTrailer(b.out), z.Close())
-		}})
+		b := builder{Options: o, selected: selected, firmware: firmware}
+		archives = append(archives, newArchive(cards, b, fill))
 	}
 	modules := selected.split()
 	add(nil, func(b *builder) error {
 		return errors.Join(b.writeBase(), b.writeLists("lib/samara", rules), b.writeModules(modules[0].modules),
 			b.writeFirmware(firmware.of("")))
 	})
-	add([]string{agentPart}, func(b *builder) error { return b.writeFile(agentFile, b.Agent, 0o755) })
+	archives = append(archives, o.archives()...)
 	for _, m := range modules[1:] {
 		add(m.cards, func(b *builder) error { return b.writeModules(m.modules) })
 	}
@@ -291,7 +283,7 @@ func (b *builder) writeFile(name string, content []byte, mode uint64) error {
 	return b.write(cpio.StaticRecord(content, cpio.Info{Name: name, Mode: cpio.S_IFREG | mode}))
 }
 
-// writeBase writes directories, devices and the first stage.
+// writeBase writes directories, devices and the agent's digest.
 func (b *builder) writeBase() error {
 	for _, d := range [...]struct {
 		name string
@@ -308,7 +300,7 @@ func (b *builder) writeBase() error {
 		return err
 	}
 	agent, err := json.Marshal(fleet.Blob{Digest: b.Digest(), Size: int64(len(b.Agent))})
-	return errors.Join(err, b.writeFile("lib/samara/agent", agent, 0o644), b.writeFile("init", b.Init, 0o755))
+	return errors.Join(err, b.writeFile("lib/samara/agent", agent, 0o644))
 }
 
 func (b *builder) writeShell() error {

@@ -63,6 +63,10 @@ func compressAll(archives []archive, compression string) ([]*part, error) {
 			var z io.WriteCloser
 			for i := first; i < len(archives); i += compressors {
 				parts[i] = &part{cards: archives[i].cards}
+				if archives[i].isPacked(compression) {
+					parts[i].data = archives[i].packed
+					continue
+				}
 				if used, ok := z.(interface{ Reset(io.Writer) }); ok {
 					used.Reset(parts[i])
 				} else if z, errs[i] = compress(parts[i], compression); errs[i] != nil {

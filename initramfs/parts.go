@@ -37,6 +37,7 @@ const (
 	disksPart = "disks"
 	linksPart = "links"
 	agentFile = "sbin/samara-agent"
+	initFile  = "init"
 )
 
 // A part is one archive of an initramfs.
@@ -149,15 +150,20 @@ func ExtractAgent(initramfs []byte) ([]byte, error) {
 	if i < 0 {
 		return nil, errors.New("the initramfs has no part with the agent")
 	}
-	plain, err := decompress(nil, bytes.NewReader(parts[i].data), compressionOf(parts[i].data))
+	return parts[i].extract(agentFile)
+}
+
+// extract returns a file of the part.
+func (p part) extract(name string) ([]byte, error) {
+	plain, err := decompress(nil, bytes.NewReader(p.data), compressionOf(p.data))
 	if err != nil {
 		return nil, err
 	}
-	archive, err := readAll(plain, agentFile)
+	archive, err := readAll(plain, name)
 	if err != nil {
 		return nil, err
 	}
-	return readFile(archive, agentFile)
+	return readFile(archive, name)
 }
 
 // A modulePart is the modules of a part.

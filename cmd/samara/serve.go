@@ -1,7 +1,6 @@
 package main
 
 import (
-	"compress/gzip"
 	"embed"
 	"errors"
 	"fmt"
@@ -136,17 +135,15 @@ var agents embed.FS
 
 // hasAgents reports whether files has the agent for any architecture.
 func hasAgents(files fs.FS) bool {
-	found, _ := fs.Glob(files, "agent/samara-agent-*.gz") // fails only for a malformed pattern
+	found, _ := fs.Glob(files, "agent/*.packed") // fails only for a malformed pattern
 	return len(found) > 0
 }
 
-// maxAgent is the maximum size of each program in bytes.
-const maxAgent = 64 << 20
-
 // readAgent returns the programs for nodes of an architecture, named as in GOARCH.
 func readAgent(files fs.FS, arch string) (p initramfs.Programs, err error) {
-	if p.Init, err = readGzip(files, "agent/samara-init-"+arch+".gz"); err == nil {
-		p.Agent, err = readGzip(files, "agent/samara-agent-"+arch+".gz")
+	packed, err := fs.ReadFile(files, "agent/"+arch+".packed")
+	if err == nil {
+		p, err = initramfs.Unpack(packed)
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -156,21 +153,4 @@ func readAgent(files fs.FS, arch string) (p initramfs.Programs, err error) {
 		return p, fmt.Errorf("agent for %s: %w; build it again with make build", arch, err)
 	}
 	return p, nil
-}
-
-func readGzip(files fs.FS, name string) ([]byte, error) {
-	f, err := files.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	z, err := gzip.NewReader(f)
-	if err != nil {
-		return nil, err
-	}
-	b, err := io.ReadAll(io.LimitReader(z, maxAgent+1))
-	if len(b) > maxAgent {
-		return nil, fmt.Errorf("more than %d bytes", maxAgent)
-	}
-	return b, err
 }

@@ -2,21 +2,22 @@ package main
 
 import (
 	"bytes"
-	"compress/gzip"
-	"errors"
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/samara-hpc/samara/initramfs"
 )
 
 func TestAgents(t *testing.T) {
 	var packed bytes.Buffer
-	z := gzip.NewWriter(&packed)
-	_, err := z.Write([]byte("\x7fELF"))
-	if err := errors.Join(err, z.Close()); err != nil {
+	if err := (initramfs.Programs{Init: []byte("\x7fELF"), Agent: []byte("\x7fELF")}).Pack(&packed); err != nil {
 		t.Fatal(err)
 	}
-	files := fstest.MapFS{"agent/samara-agent-amd64.gz": {Data: packed.Bytes()}, "agent/samara-init-amd64.gz": {Data: packed.Bytes()}, "agent/samara-init-riscv64.gz": {Data: packed.Bytes()[:20]}}
+	files := fstest.MapFS{
+		"agent/amd64.packed":   {Data: packed.Bytes()},
+		"agent/riscv64.packed": {Data: packed.Bytes()[:packed.Len()-1]},
+	}
 	if b, err := readAgent(files, "amd64"); err != nil || string(b.Init) != "\x7fELF" || string(b.Agent) != "\x7fELF" {
 		t.Errorf("agent for amd64: %q, %v", b, err)
 	}

@@ -33,7 +33,7 @@ func TestInstalledSamaraBootsANode(t *testing.T) {
 	samara := filepath.Join(prefix, "bin/samara")
 
 	t.Run("only the quick binary lacks the agent for arm64", func(t *testing.T) {
-		agent := read(t, sources, "cmd/samara/agent/samara-agent-arm64.gz")
+		agent := read(t, sources, "cmd/samara/agent/arm64.packed")
 		for path, want := range map[string]bool{samara: true, filepath.Join(sources, "bin/quick/samara"): false} {
 			if got := strings.Contains(read(t, path), agent); got != want {
 				t.Errorf("%s has the agent for arm64: %t, want %t", path, got, want)

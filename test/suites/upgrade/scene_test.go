@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -152,7 +151,7 @@ func eventually(t *testing.T, check func(context.Context) error) {
 // waitForNewAgent waits until a controller holds an initramfs of the image with the agent of this version.
 func waitForNewAgent(t *testing.T, c *lab.Controller) {
 	t.Helper()
-	agent, err := exec.Command("gzip", "-dc", lab.RepositoryPath("cmd/samara/agent/samara-agent-amd64.gz")).Output()
+	agent, err := os.ReadFile(lab.RepositoryPath("bin/samara-agent-amd64"))
 	must(t, err)
 	want := initramfs.Programs{Agent: agent}.Digest()
 	eventually(t, func(ctx context.Context) error {
