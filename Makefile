@@ -108,7 +108,11 @@ unit: ## run the tests that need neither root nor any program but Go
 
 .PHONY: test
 test: ## run the suites in network namespaces, the main boots in QEMU and the unit tests; needs root or sudo
-	./test/run system units
+	./test/run short
+
+.PHONY: bin/runner
+bin/runner:
+	@$(BUILD) -buildvcs=false -o $@ ./test/runner
 
 .PHONY: test-changed
 test-changed: ## run the tests that your changes can affect, but no long ones; BASE=COMMIT, by default the upstream branch
@@ -120,7 +124,7 @@ test-kubernetes: ## run the tests with a real Kubernetes, whose programs come fr
 
 .PHONY: test-all
 test-all: ## make test, the costly tests, static checks, the build for arm64, fuzzing, the race detector and the long tests
-	./test/run system units costly lint cross fuzz race long
+	RAPID_SEED=$${RAPID_SEED:-$$SRANDOM} FUZZTIME=$(or $(FUZZTIME),10s) ./test/run short costly lint cross fuzz race long
 
 # Lines and scripts that this commit has are exempt from the stricter linters.
 LINT_BASE := 29ba863
@@ -266,7 +270,7 @@ soak: build ## break five controllers for SOAK (default 2h) under clients, and c
 
 .PHONY: fuzz
 fuzz: ## fuzz every parser of what comes from the network, FUZZTIME each (default 30s)
-	./test/fuzz $(or $(FUZZTIME),30s)
+	GOFLAGS="$(GOFLAGS) -tags=$(TAGS),system" ./test/fuzz $(or $(FUZZTIME),30s)
 
 # The packages whose tests list the released names and generate the references: see test/lab/record.
 RECORDED := ./cmd/samara ./internal/api ./internal/config ./internal/overlay ./internal/monitor/problem ./test/suites/released
