@@ -126,7 +126,8 @@ func (o options) prepare(c *cache, b batch) ([]job, error) {
 
 // goOutput runs the go command and returns its output. The error has the compiler's messages.
 func goOutput(args ...string) (string, error) {
-	cmd := exec.Command("go", args...)
+	// Controllers that wait long for a processor lose their leader, so the tests that run already come first.
+	cmd := exec.Command("nice", append([]string{"go"}, args...)...)
 	// Fewer garbage collections save the compiler and the linker a fifth of their time.
 	cmd.Env = append(cmd.Environ(), "GOGC=400")
 	var stderr strings.Builder

@@ -37,7 +37,7 @@ var (
 )
 
 // TestMachinesBootAndFeedEachOther is one long scene, since every machine that boots costs time: each stage goes on with
-// the machines of those before it. test/README.md lists the boots.
+// the machines of those before it.
 func TestMachinesBootAndFeedEachOther(t *testing.T) {
 	t.Parallel()
 	s := newScene(t, "boot", 1, small)

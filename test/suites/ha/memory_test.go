@@ -34,14 +34,16 @@ func TestControllersRememberNodes(t *testing.T) {
 	first.samara(t, "node", "add", "up", "--mac", machine.MAC, "--ip", machine.Address.String(), "--image", "debian")
 	first.samara(t, "node", "add", "dead", "--mac", dead.String(), "--ip", "10.77.0.20", "--image", "debian")
 	died := time.Now().Add(-time.Hour)
+	var booted time.Time // just before the only report of the node that is up
 	remember := func(t *testing.T, heads ...*head) {
 		t.Helper()
 		for _, h := range heads {
 			eventually(t, h.Host.ID+" to know both nodes", func() (bool, string) {
 				up, dead := h.node(t, "up"), h.node(t, "dead")
 				boot, _, _ := h.Boot(t.Context(), "up")
-				ready := up.State == "ready" || time.Since(boot.LastSeen) > fleet.SilentAfter // on a very slow host
-				return ready && up.Found == readyReport.Health.Hardware &&
+				// On a very slow host the report gets old enough for the node to be silent.
+				isRight := up.State == "ready" || up.State == "silent" && time.Since(booted) > fleet.SilentAfter
+				return isRight && boot.LastSeen.After(booted) && up.Found == readyReport.Health.Hardware &&
 						len(boot.Phases) >= len(readyReport.Phases) &&
 						dead.State == "silent" && dead.Since.Sub(died).Abs() < time.Minute,
 					fmt.Sprintf("%+v, %+v, %+v", up, dead, boot)
@@ -53,6 +55,7 @@ func TestControllersRememberNodes(t *testing.T) {
 			first.Process().Kill()
 			first.saveReport(t, "dead", dead, died, 0)
 			first.serve(t)
+			booted = time.Now()
 			first.bootsAgent(t, machine)
 			if err := first.Restart(t.Context()); err != nil {
 				t.Fatal(err)
