@@ -223,7 +223,7 @@ type Seeding struct {
 	NodeUpload   Rate   `json:"node_upload,omitempty" doc:"upload limit of a booted node; default: none"`
 	OriginUpload Rate   `json:"origin_upload,omitempty" doc:"upload limit of a controller to swarms; default: none"`
 	PauseFile    string `json:"pause_file,omitempty" doc:"path on the node; while the file exists, the node does not seed"`
-	PauseCommand string `json:"pause_command,omitempty" doc:"command for the node's /bin/sh; while it exits with 0, the node does not seed"`
+	PauseCommand string `json:"pause_command,omitempty" redact:"command" doc:"command for the node's /bin/sh; while it exits with 0, the node does not seed"` //nolint:lll // a tag cannot be folded
 }
 
 // Bounds of a Seeding.

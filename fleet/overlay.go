@@ -18,7 +18,7 @@ import (
 type Overlay struct {
 	Name     string        `json:"name"`
 	Comment  string        `json:"comment,omitempty" doc:"free text"`
-	OnChange string        `json:"on_change,omitempty" doc:"command that a running node runs after files of the overlay have changed"`
+	OnChange string        `json:"on_change,omitempty" redact:"command" doc:"command that a running node runs after files of the overlay have changed"` //nolint:lll // a tag cannot be folded
 	Files    []OverlayFile `json:"files,omitempty"`
 	Changed  time.Time     `json:"changed,omitzero"` // when it was changed last
 	Revision Revision      `json:"revision,omitempty"`

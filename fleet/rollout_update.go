@@ -13,7 +13,7 @@ import (
 // An Update is what such a rollout changes.
 type Update struct {
 	// Flash is the site's command that updates the firmware of a node. Without it, the changes are BIOS settings.
-	Flash   string         `json:"flash,omitempty"`
+	Flash   string         `json:"flash,omitempty" redact:"command"`
 	Changes []UpdateChange `json:"changes"` // each node of the rollout is in exactly one
 
 	// Rollback restores the earlier BIOS settings if too many nodes fail.

@@ -36,10 +36,10 @@ type Settings struct {
 	UploadLimit     Rate                `json:"upload_limit,omitempty" needs:"refresh" applied:"TestAgentsAreToldWhatProfilesSay" doc:"upload limit after boot, such as 100MB or 1Gbit per second"`
 	Group           string              `json:"group,omitempty" applied:"TestLabelsSelectNodes" doc:"group of nodes, which @GROUP selects"`
 	Kexec           *bool               `json:"kexec,omitempty" applied:"rolloutOutlivesTheLeader" doc:"whether samara reboot and rollouts start the next kernel without the firmware; default: false"`
-	Drain           string              `json:"drain,omitempty" applied:"TestANodeRebootsOnceItsJobsHaveEnded" doc:"command that keeps jobs away before a rollout reboots the node, or in a quarantine, and ends when no job runs there"` //nolint:lll // a tag cannot be folded
-	Undrain         string              `json:"undrain,omitempty" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot and after a quarantine, once it has passed its health checks"`    //nolint:lll // a tag cannot be folded
+	Drain           string              `json:"drain,omitempty" redact:"command" applied:"TestANodeRebootsOnceItsJobsHaveEnded" doc:"command that keeps jobs away before a rollout reboots the node, or in a quarantine, and ends when no job runs there"` //nolint:lll // a tag cannot be folded
+	Undrain         string              `json:"undrain,omitempty" redact:"command" applied:"TestRolloutAroundSlurmJobs" doc:"command that returns the node to the scheduler at each boot and after a quarantine, once it has passed its health checks"`    //nolint:lll // a tag cannot be folded
 	Hardware        Hardware            `json:"hardware,omitzero"`
-	Checks          map[string]string   `json:"checks,omitempty" needs:"reboot" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"`
+	Checks          map[string]string   `json:"checks,omitempty" redact:"command" needs:"reboot" applied:"nodeHasItsSettings" doc:"commands that must succeed in the image before the node is ready"` //nolint:lll // a tag cannot be folded
 	CheckTimeout    string              `json:"check_timeout,omitempty" needs:"reboot" applied:"TestAFailedCheckQuarantinesTheNode" doc:"time that each of these commands has; default: 5m"`
 
 	Drift DriftMode `json:"drift,omitempty" since:"2" needs:"refresh" applied:"driftIsRepairedBySetting" doc:"report or repair changed overlay files"` //nolint:lll // a tag cannot be folded
@@ -81,7 +81,7 @@ type Settings struct {
 
 	Repair *bool `json:"repair,omitempty" since:"13" applied:"TestDeadNodeIsRepaired" doc:"whether controllers restart the node when it is dead, stuck or quarantined; default: false"` //nolint:lll // a tag cannot be folded
 
-	BurnIn map[string]string `json:"burn_in,omitempty" since:"13" applied:"TestBurnInPrecedesJobs" doc:"long checks that a new, replaced or repaired machine must pass before it takes jobs"` //nolint:lll // a tag cannot be folded
+	BurnIn map[string]string `json:"burn_in,omitempty" redact:"command" since:"13" applied:"TestBurnInPrecedesJobs" doc:"long checks that a new, replaced or repaired machine must pass before it takes jobs"` //nolint:lll // a tag cannot be folded
 
 	BurnInTimeout string `json:"burn_in_timeout,omitempty" since:"13" applied:"TestBurnInPrecedesJobs" doc:"time that each of these checks has; default: 24h"` //nolint:lll // a tag cannot be folded
 

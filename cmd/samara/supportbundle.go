@@ -320,11 +320,16 @@ func (b *bundle) withNotes() []redact.File {
 	return append(b.files, redact.File{Name: "missing.txt", Content: strings.Join(b.missing, "\n") + "\n"})
 }
 
-// writeArchive writes files below a folder, as a tar file with gzip.
+// writeArchive writes files below a folder, as a tar file with gzip. No file can control the terminal that shows it.
 func writeArchive(w io.Writer, folder string, made time.Time, files []redact.File) error {
 	compressed := gzip.NewWriter(w)
 	archive := tar.NewWriter(compressed)
 	for _, f := range files {
+		if strings.HasSuffix(f.Name, ".json") {
+			f.Content = string(escapeControls([]byte(f.Content), "json"))
+		} else {
+			f.Content = printableLines(f.Content)
+		}
 		header := &tar.Header{Name: folder + "/" + f.Name, Mode: 0o600, Size: int64(len(f.Content)), ModTime: made}
 		if err := archive.WriteHeader(header); err != nil {
 			return err

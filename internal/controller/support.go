@@ -92,37 +92,22 @@ func (s *services) controllerLogs(ctx context.Context, r *api.Request, _ api.Non
 
 // redact returns files without secrets. It fails if this controller cannot read one of the secrets.
 func (s *services) redact(ctx context.Context, r api.RedactRequest, _ func(api.Progress)) ([]redact.File, error) {
-	secrets, err := s.storedSecrets(s.state())
+	state := s.state()
+	secrets, err := s.sealedSecrets(state)
 	if err != nil {
 		return nil, fmt.Errorf("controller %s cannot read the secrets that it must remove: %w; ask another one", s.me.ID, err)
 	}
-	files, err := redact.Files(ctx, r.Files, secrets)
+	files, err := redact.Files(ctx, r.Files, secrets, redact.Objects(state)...)
 	if err != nil && ctx.Err() == nil {
 		err = fmt.Errorf("%w request: %w", fleet.ErrInvalid, err)
 	}
 	return files, err
 }
 
-// storedSecrets returns the passwords of BMCs and the contents of secret files, with the earlier ones that the state
-// still has, and the credentials of webhooks, of Kubernetes and of single sign-on. The cluster's own keys are never a
-// part of an answer or a log.
-func (s *services) storedSecrets(state fleet.State) (secrets [][]byte, err error) {
-	for n := range state.Nodes() {
-		secrets = append(secrets, n.BMC.Password)
-	}
-	for p := range state.Profiles() {
-		secrets = append(secrets, p.BMC.Password)
-	}
-	for record := range state.History() {
-		for _, change := range record.Changed {
-			if n := change.Before.Node; n != nil {
-				secrets = append(secrets, n.BMC.Password)
-			}
-			if p := change.Before.Profile; p != nil {
-				secrets = append(secrets, p.BMC.Password)
-			}
-		}
-	}
+// sealedSecrets returns the contents of secret files, with the earlier ones that the state still has, and the
+// credentials of webhooks, of Kubernetes and of single sign-on. The cluster's own keys are never a part of an answer or
+// a log.
+func (s *services) sealedSecrets(state fleet.State) (secrets [][]byte, err error) {
 	key, err := s.dir.sealKey()
 	if err != nil {
 		return nil, err

@@ -23,6 +23,11 @@ func Graphic(s, also string) string {
 	return replace(s, unicode.ReplacementChar, keep)
 }
 
+// Blank is Graphic with a blank in the place of each character that it removes.
+func Blank(s, also string) string {
+	return replace(s, ' ', func(r rune) bool { return isASCII(r) || IsText(r) || strings.ContainsRune(also, r) })
+}
+
 // IsText reports whether r is harmless in a line that people read. That includes wide spaces, the invisible joiners and
 // marks of Persian, Hebrew and emoji, and characters that are newer than Go's tables. It excludes control characters,
 // line breaks, and the overrides, embeddings and isolates that reorder a line (Unicode Standard Annex 9).

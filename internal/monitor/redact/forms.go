@@ -38,7 +38,13 @@ var forms = []*regexp.Regexp{
 var longWord = regexp.MustCompile(`[\w+/-]{40,}=*`)
 
 // knownSecrets are texts to search for, by their first minSecret bytes.
-type knownSecrets map[string][]string
+type knownSecrets map[string][]knownSecret
+
+type knownSecret struct {
+	text  string
+	shown int // bytes at its start that are not secret
+	least int // bytes at its start by which it is recognized
+}
 
 // remove returns text without the known secrets, and without what has the form of a secret. Both are found in the
 // original text: a secret that is removed first could be a part of the name by which another one is recognized.
@@ -49,8 +55,12 @@ func (known knownSecrets) remove(text string) string {
 	var spans [][]int
 	for at := 0; at+minSecret <= len(text); at++ {
 		for _, secret := range known[text[at:at+minSecret]] {
-			if strings.HasPrefix(text[at:], secret) {
-				spans = append(spans, []int{at, at + len(secret)})
+			n := 0
+			for n < len(secret.text) && at+n < len(text) && text[at+n] == secret.text[n] {
+				n++
+			}
+			if n >= secret.least {
+				spans = append(spans, []int{at + secret.shown, at + n})
 			}
 		}
 	}

@@ -1,10 +1,13 @@
 // Package redact removes secrets from the files of a support bundle.
 //
-// It has three rules, because each alone misses some secrets:
+// It has four rules, because each alone misses some secrets:
 //
-//   - A secret that the cluster stores is removed wherever it appears, for example in the log of a node.
+//   - A secret that the cluster stores is removed wherever it appears, for example in the log of a node. A field that
+//     holds one has the type fleet.Secret.
+//   - The arguments of the site's commands are removed wherever they appear, for example in the reason of a failure.
+//     A field that holds commands has the tag redact:"command".
 //   - A value in JSON is removed if its key is named like a secret, or if a site has chosen its meaning, as with most
-//     tags and the arguments of commands. Its words that look random are then removed everywhere else, too.
+//     tags. Its words that look random, and those of commands, are then removed everywhere else, too.
 //   - Text is removed if it has the form of a secret, such as a private key or "password=VALUE".
 package redact
 
@@ -18,11 +21,15 @@ import (
 	"net/netip"
 	"net/url"
 	"path"
+	"reflect"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // Mark stands in the place of what was removed.
@@ -38,9 +45,23 @@ type File struct {
 	Content string `json:"content"`
 }
 
-// Files returns files without secrets, in the same order. stored are the secrets that the cluster stores.
-func Files(ctx context.Context, files []File, stored [][]byte) ([]File, error) {
-	found := finder{secrets: map[string]bool{}, words: map[string]bool{}, names: map[string]bool{}}
+// Objects returns the parts of a state that have secrets or commands. The history is one of them, because logs and
+// events outlast a change.
+func Objects(state fleet.State) []any {
+	cluster, _ := state.Cluster()
+	return []any{
+		cluster.Settings(), slices.Collect(state.Nodes()), slices.Collect(state.Profiles()),
+		slices.Collect(state.Overlays()), slices.Collect(state.Operations()), slices.Collect(state.History()),
+	}
+}
+
+// Files returns files without secrets, in the same order. It removes the secrets and the arguments of commands that are
+// in objects, and the further secrets in stored.
+func Files(ctx context.Context, files []File, stored [][]byte, objects ...any) ([]File, error) {
+	found := finder{
+		secrets: map[string]bool{}, commands: map[string]int{}, words: map[string]bool{}, names: map[string]bool{},
+	}
+	found.addMarked(reflect.ValueOf(objects), false)
 	for _, secret := range stored {
 		found.addStored(secret)
 	}
@@ -104,9 +125,56 @@ func rewrite(v any, keys []string, change func(keys []string, text string) strin
 
 // A finder collects the texts that must not appear in any file.
 type finder struct {
-	secrets map[string]bool
-	words   map[string]bool // may be secrets, unless they are also in names
-	names   map[string]bool // the names of nodes, images and other objects
+	secrets  map[string]bool
+	commands map[string]int  // where the arguments of each begin
+	words    map[string]bool // may be secrets, unless they are also in names
+	names    map[string]bool // the names of nodes, images and other objects
+}
+
+// addMarked adds the secrets and the commands in a value. isCommand is whether its field is tagged as one.
+func (f *finder) addMarked(v reflect.Value, isCommand bool) {
+	switch kind := v.Kind(); {
+	case v.IsZero():
+	case v.Type() == reflect.TypeFor[fleet.Secret]():
+		f.addStored(v.Bytes())
+	case kind == reflect.String && isCommand:
+		f.addCommand(strings.TrimSpace(v.String()))
+	case kind == reflect.Pointer, kind == reflect.Interface:
+		f.addMarked(v.Elem(), isCommand)
+	case kind == reflect.Slice, kind == reflect.Map:
+		for _, item := range v.Seq2() {
+			f.addMarked(item, isCommand)
+		}
+	case kind == reflect.Struct:
+		for field, value := range v.Fields() {
+			if field.IsExported() {
+				f.addMarked(value, field.Tag.Get("redact") == "command")
+			}
+		}
+	}
+}
+
+// addCommand adds a shell command, of which only the program may be shown.
+func (f *finder) addCommand(command string) {
+	if _, added := f.commands[command]; added || command == "" {
+		return
+	}
+	shown := 0
+	if program := strings.Fields(command)[0]; !strings.Contains(program, "=") { // else it sets a variable
+		shown = min(len(program)+1, len(command))
+	}
+	f.addRandomWords(command[shown:])
+	for _, form := range quotations(command) {
+		f.commands[form] = shown
+	}
+}
+
+// quotations returns the forms that a text has in logs, events and reasons.
+func quotations(text string) []string {
+	quoted := strconv.Quote(text)
+	line := phrase.Blank(text, "")
+	encoded, _ := json.Marshal(line) // strings always encode
+	return []string{text, quoted[1 : len(quoted)-1], line, string(encoded[1 : len(encoded)-1]), phrase.OneLine(text)}
 }
 
 // addStored adds a secret in the forms in which programs print it. Of a secret file, it also adds each line and the
@@ -116,12 +184,10 @@ func (f *finder) addStored(secret []byte) {
 	if len(text) < minSecret {
 		return
 	}
-	quoted := strconv.Quote(text)
-	for _, form := range []string{
-		text, quoted[1 : len(quoted)-1], hex.EncodeToString(secret),
+	for _, form := range append(quotations(text), hex.EncodeToString(secret),
 		url.QueryEscape(text), url.PathEscape(text), strings.ReplaceAll(url.QueryEscape(text), "+", "%20"),
 		base64.StdEncoding.EncodeToString(secret), base64.StdEncoding.EncodeToString([]byte(text)),
-	} {
+	) {
 		f.secrets[form] = true
 	}
 	for line := range strings.Lines(text) {
@@ -177,29 +243,12 @@ func (f *finder) removeByKey(keys []string, text string) string {
 	case free >= 0 && !ownSetting.MatchString(keys[free+1]) && !isAddressOrCount(text):
 		f.addRandomWords(text)
 		return Mark
-	case isCommand(key, parents):
-		words := strings.Fields(text)
-		if len(words) == 0 || len(words) == 1 && !strings.Contains(text, "=") {
-			return text
-		}
-		if strings.Contains(words[0], "=") { // it sets a variable
-			f.addRandomWords(text)
-			return Mark
-		}
-		f.addRandomWords(strings.Join(words[1:], " "))
-		return words[0] + " " + Mark
 	case key == "digest" && slices.Contains(parents, "files"): // the content of a short file could be guessed from it
 		return Mark
 	case key == "name" && free < 0:
 		f.names[text] = true
 	}
 	return text
-}
-
-// isCommand reports whether a key is that of a shell command in the configuration.
-func isCommand(key string, parents []string) bool {
-	return slices.Contains([]string{"drain", "undrain", "pause_command", "on_change"}, key) ||
-		len(parents) > 0 && parents[len(parents)-1] == "checks"
 }
 
 func isAddressOrCount(text string) bool {
@@ -223,7 +272,13 @@ func (f *finder) known() knownSecrets {
 	known := knownSecrets{}
 	for text := range all {
 		if len(text) >= minSecret && !slices.Contains(ordinaryWords, strings.ToLower(text)) {
-			known[text[:minSecret]] = append(known[text[:minSecret]], text)
+			known[text[:minSecret]] = append(known[text[:minSecret]], knownSecret{text, 0, len(text)})
+		}
+	}
+	for text, shown := range f.commands {
+		if len(text) >= minSecret && shown < len(text) {
+			least := min(shown+minSecret, len(text)) // a message that quotes a command may be cut short
+			known[text[:minSecret]] = append(known[text[:minSecret]], knownSecret{text, shown, least})
 		}
 	}
 	return known

@@ -5,6 +5,9 @@ import (
 	"encoding/hex"
 	"strings"
 	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
@@ -14,6 +17,7 @@ func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
 	)
 	for name, c := range map[string]struct {
 		stored      []string
+		objects     []any
 		config, log string
 		gone, stays string // words
 	}{
@@ -53,8 +57,26 @@ func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
 			gone: "opensesame 12345678 letmein tiger xyzzy", stays: "//nas/home ,ro cons_tres mia",
 		},
 		"commands": {
+			objects: []any{fleet.Settings{
+				Checks: map[string]string{"a": "curl -u u:s3same1 x", "b": "/usr/sbin/nhc"}, Drain: "PW=geheim drain",
+			}},
 			config: `{"checks": {"a": "curl -u u:s3same1 x", "b": "/usr/sbin/nhc"}, "drain": "PW=geheim drain"}`,
 			log:    "curl: s3same1 is wrong", gone: "s3same1 geheim", stays: "curl /usr/sbin/nhc",
+		},
+		"a command that a failure quotes, whole and cut short": {
+			objects: []any{fleet.Settings{Undrain: "resume -n me -w abracadabra"}},
+			log:     "resume -n me -w abracadabra: exit status 1\nresume -n me -w abrac…\nresume -h",
+			gone:    "abra", stays: "resume exit -h",
+		},
+		"a command of several lines in a log, an event and a queued message": {
+			objects: []any{fleet.Update{Flash: "login <x &&\n\tflash \"shazam\""}},
+			log: `command="login <x &&\n\tflash \"shazam\"" login <x &&  flash "shazam" login <x && flash "shazam" ` +
+				`login \u003cx \u0026\u0026  flash \"shazam\"`,
+			gone: "shazam", stays: "command=",
+		},
+		"a field of the type of secrets": {
+			objects: []any{fleet.Settings{BMC: fleet.BMC{Password: fleet.Secret("calvin")}}},
+			log:     "login with calvin failed", gone: "calvin", stays: "login failed",
 		},
 		"kernel arguments": {
 			config: `{"kernel_args": ["console=ttyS0", "rd.iscsi.password=plugh", "systemd.setenv=K3S_TOKEN=frotz"]}`,
@@ -103,7 +125,7 @@ func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
 			for _, secret := range c.stored {
 				stored = append(stored, []byte(secret))
 			}
-			files, err := Files(t.Context(), []File{{"a.log", c.log}, {"b.json", "[" + c.config + "]"}}, stored)
+			files, err := Files(t.Context(), []File{{"a.log", c.log}, {"b.json", "[" + c.config + "]"}}, stored, c.objects...)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -119,6 +141,24 @@ func TestSecretsAreRemovedAndTheRestStays(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestEveryKindOfCommandLosesItsArgumentsAlsoAfterAChange(t *testing.T) {
+	settings := fleet.Settings{
+		Drain: "drain -w alpha", Undrain: "undrain -w bravo",
+		Checks: map[string]string{"a": "check -w charlie"}, BurnIn: map[string]string{"a": "burn -w delta"},
+	}
+	put := func(o fleet.Object) fleet.Edit { return fleet.Edit{Puts: []fleet.Object{o}} }
+	state := statetest.Cluster(t,
+		put(fleet.Object{Node: &fleet.Node{Name: "n1", Settings: settings}}),
+		put(fleet.Object{Node: &fleet.Node{Name: "n1"}}),
+		put(fleet.Object{Profile: &fleet.Profile{Name: "p", Settings: fleet.Settings{Drain: "drain -w echo"}}}))
+	log := "drain -w alpha, undrain -w bravo, check -w charlie, burn -w delta, drain -w echo"
+	files, err := Files(t.Context(), []File{{"a.log", log}}, nil, Objects(state)...)
+	want := "drain [removed], undrain [removed], check [removed], burn [removed], drain [removed]"
+	if err != nil || files[0].Content != want {
+		t.Errorf("got %v, %v; want %q", files, err, want)
 	}
 }
 
