@@ -356,7 +356,11 @@ func (v RolloutView) notes() []string {
 }
 
 func (v RolloutView) warnings() []string {
-	return slices.Concat(v.WarningLines(), v.ReasonLines(), v.cut(v.FailureLines()))
+	lines := slices.Concat(v.WarningLines(), v.ReasonLines(), v.cut(v.FailureLines()))
+	for i, line := range lines { // earlier releases have stored the text of nodes as it came
+		lines[i] = phrase.Blank(line, "")
+	}
+	return lines
 }
 
 // cut returns the first maxGroups lines, and one that counts the others.

@@ -61,3 +61,12 @@ func TestAnEndedRolloutSaysHowFarItCame(t *testing.T) {
 		}
 	}
 }
+
+func TestStoredReasonsAreDescribedWithoutControlCharacters(t *testing.T) {
+	var v RolloutView
+	v.State, v.Reason, v.Failed = fleet.RolloutPaused, "a\x1bb", map[string]string{"n1": "a\u202eb"}
+	got := v.warnings()
+	if len(got) != 2 || !strings.HasSuffix(got[0], "a b") || !strings.HasSuffix(got[1], "a b") {
+		t.Errorf("got %q, want both reasons with blanks in their place", got)
+	}
+}

@@ -128,14 +128,8 @@ const maxText = 1024
 
 // cleaned returns e with texts that are bounded and cannot control a terminal. They may come from nodes and BMCs.
 func (e Event) cleaned() Event {
-	blankControls := func(r rune) rune {
-		if phrase.IsText(r) {
-			return r
-		}
-		return ' '
-	}
 	for _, text := range []*string{&e.User, &e.Login, &e.Controller, &e.Text, &e.Code, &e.Subject, &e.Message} {
-		*text = phrase.Shorten(strings.Map(blankControls, *text), maxText, "...")
+		*text = phrase.Shorten(phrase.Blank(*text, ""), maxText, "...")
 	}
 	e.Time = e.Time.UTC()
 	return e

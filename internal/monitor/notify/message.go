@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -126,6 +127,10 @@ func (m Message) summary() string {
 
 // withText returns m as it is sent. dashboard is "" if there is none.
 func (m Message) withText(dashboard string) Message {
+	m.Problems = slices.Clone(m.Problems)
+	for i, n := range m.Problems { // earlier releases have queued the text of nodes as it came
+		m.Problems[i].Reason, m.Problems[i].Fix = phrase.Blank(n.Reason, ""), phrase.Blank(n.Fix, "")
+	}
 	var lines []string
 	if m.Test {
 		lines = append(lines, "["+m.Cluster+"] This is a test of Samara's notifications.")

@@ -2,6 +2,7 @@ package notify
 
 import (
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -25,6 +26,21 @@ func TestOnlyTeamsGetsAnAdaptiveCard(t *testing.T) {
 	} {
 		if got := string(Destination{URL: url}.body(m)); got != want {
 			t.Errorf("%s gets\n%s\nwant\n%s", url, got, want)
+		}
+	}
+}
+
+func TestNoFieldOfAQueuedMessageIsSentWithControlCharacters(t *testing.T) {
+	const hostile = "a\x1b[2J\u009b\u202e\u2066\u2028b"
+	m := Message{Problems: []Notice{
+		{Status: Began, Reason: hostile, Fix: hostile}, {Status: Ended, Reason: hostile, Fix: hostile},
+	}}
+	for _, url := range []string{"https://chat.example/", "https://made-up.logic.azure.com/invoke"} {
+		var body any
+		must(t, json.Unmarshal(Destination{URL: url}.body(m.withText("")), &body))
+		if got := fmt.Sprint(body); strings.ContainsAny(got, "\x1b\u009b\u202e\u2066\u2028") ||
+			!strings.Contains(got, "a [2J") {
+			t.Errorf("%s gets %q, want the text without control characters", url, got)
 		}
 	}
 }

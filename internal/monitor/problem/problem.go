@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -209,13 +210,15 @@ func (g alike) problem(secrets bool) Problem {
 	names, argument := fleet.FoldNames(nodes), rules.NodesArgument(nodes)
 	first := rules.NodesArgument(nodes[:min(len(nodes), 1)])
 	what = commandOnNodes.ReplaceAllString(what, "${1}"+argument)
+	what = strings.NewReplacer(nodestate.Names, names, nodeRange, fleet.NodeRange(nodes)).Replace(what)
+	fix := strings.NewReplacer(nodestate.Names, argument, firstNode, first).Replace(g.fix)
 	return Problem{
 		Code:    g.code,
 		Subject: g.subject,
 		Nodes:   nodes,
 		Since:   g.since.UTC(),
-		What:    strings.NewReplacer(nodestate.Names, names, nodeRange, fleet.NodeRange(nodes)).Replace(what),
-		Fix:     strings.NewReplacer(nodestate.Names, argument, firstNode, first).Replace(g.fix),
+		What:    phrase.Blank(what, ""),
+		Fix:     phrase.Blank(fix, ""),
 		Silence: g.silence,
 	}
 }

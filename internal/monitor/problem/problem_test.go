@@ -85,6 +85,14 @@ func TestNodesWithOneReasonShareAProblem(t *testing.T) {
 	}
 }
 
+func TestAReasonHasNoControlCharacters(t *testing.T) {
+	f := healthy(t, 0)
+	f.fail(nodestate.Failing, "a\x1b[2J\nb\u202ec", "n1")
+	if all := Check(f).Problems(Query{}); len(all) != 1 || all[0].What != "n1: a [2J b c" {
+		t.Errorf("got %#v, want one problem with blanks in their place", all)
+	}
+}
+
 func TestAStatusCountsWhatDoesNotFit(t *testing.T) {
 	f := healthy(t, 0)
 	for i := range 100 {

@@ -269,7 +269,6 @@ func (j *Journal) merge(n Updates) {
 	for _, w := range n.Warnings {
 		newer := func(have warning) bool { return have.Phase == w.Phase && !have.At.Before(w.At) }
 		if node, ok := j.nodeOf(w.MAC); ok && node == w.Node && !slices.ContainsFunc(j.warnings[node], newer) {
-			w.Reason = truncate(w.Reason)
 			j.setWarning(warning{Warning: w})
 		}
 	}

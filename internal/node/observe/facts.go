@@ -143,8 +143,10 @@ func (f *facts) run(id string) (heldRun, bool) {
 	return heldRun{}, false
 }
 
-// addRun adds a run, and reports whether that changed the facts.
+// addRun adds a run, and reports whether that changed the facts. Reports, other controllers and the saved journal all
+// add their runs here, so this is where the text of nodes is cleaned.
 func (f *facts) addRun(r heldRun) bool {
+	r.Boot = cleanBoot(r.Boot)
 	isSameBoot := func(have heldRun) bool { return have.Boot.ID == r.Boot.ID }
 	if have, ok := f.run(r.Boot.ID); ok {
 		joined := have.join(r.Run)
@@ -165,6 +167,7 @@ func (f *facts) addRun(r heldRun) bool {
 
 // addSighting adds a sighting, and reports whether that changed the facts.
 func (f *facts) addSighting(s heldSighting) bool {
+	s.Detail = cleanText(s.Detail)
 	at := slices.IndexFunc(f.sightings, func(have heldSighting) bool {
 		return have.Kind == s.Kind && have.Subject == s.Subject && (s.Subject != "" || compareSightings(have, s) == 0)
 	})

@@ -83,9 +83,11 @@ func indexOfFault(list []fleet.Fault, f fleet.Fault) int {
 	return slices.IndexFunc(list, func(have fleet.Fault) bool { return have.Kind == f.Kind && have.Name == f.Name })
 }
 
-// boundFaults returns a copy of faults from a node that has each one once, in valid UTF-8 and within the limits.
+// boundFaults returns a copy of faults from a node that has each one once, as clean text and within the limits.
 func boundFaults(list []fleet.Fault) (bounded []fleet.Fault) {
-	text := func(s string) string { return strings.ToValidUTF8(phrase.Cut(s, fleet.MaxFaultText), "") }
+	text := func(s string) string {
+		return phrase.Blank(strings.ToValidUTF8(phrase.Cut(s, fleet.MaxFaultText), ""), "")
+	}
 	for _, f := range list {
 		f.Kind, f.Name, f.Reason = fleet.FaultKind(text(string(f.Kind))), text(f.Name), text(f.Reason)
 		if len(bounded) < fleet.MaxFaults && indexOfFault(bounded, f) < 0 {

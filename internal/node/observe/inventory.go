@@ -136,7 +136,7 @@ func cleanDiskStatus(s fleet.DiskStatus) fleet.DiskStatus {
 	if !slices.Contains([]fleet.RootMode{fleet.RootOverlay, fleet.RootTmpfs, fleet.RootDisk}, s.Root) {
 		s.Root = ""
 	}
-	s.Inventory, s.Fallback, s.Failure = printable(s.Inventory), truncate(s.Fallback), truncate(s.Failure)
+	s.Inventory, s.Fallback, s.Failure = printable(s.Inventory), cleanText(s.Fallback), cleanText(s.Failure)
 	return s
 }
 

@@ -132,7 +132,7 @@ func (j *Journal) recordNow(mac fleet.MAC, kind Kind, detail string) {
 	defer j.mu.Unlock()
 	now := j.now()
 	delete(j.unknown, mac)
-	s := Sighting{MAC: mac, Kind: kind, Stamp: j.clock.next(now), At: now, Detail: truncate(detail)}
+	s := Sighting{MAC: mac, Kind: kind, Stamp: j.clock.next(now), At: now, Detail: detail}
 	present := &j.recordOf(node).conclusion().boot
 	if present.Previous.Phase != "" {
 		s.Previous = new(present.Previous)

@@ -21,7 +21,7 @@ func (j *Journal) mergeBoot(b fleet.Boot, from string) {
 		if slices.ContainsFunc(j.recordOf(b.Node).sightings, isKnown) {
 			return
 		}
-		s := Sighting{MAC: b.MAC, Kind: kind, Stamp: j.clock.stampOf(at, now), At: at, Detail: truncate(detail)}
+		s := Sighting{MAC: b.MAC, Kind: kind, Stamp: j.clock.stampOf(at, now), At: at, Detail: detail}
 		if b.Previous.Phase != "" {
 			s.Previous = new(b.Previous)
 		}
@@ -57,7 +57,6 @@ func (j *Journal) mergeReported(b fleet.Boot, from string) {
 		run.Uptime = have.Uptime + b.LastSeen.Sub(have.Boot.LastSeen)
 	}
 	keepDropped(&b, have.Boot)
-	boundReported(&b)
 	run.Boot = b
 	j.observeRun(run, from, b.Rebooting)
 }

@@ -17,7 +17,7 @@ func (j *Journal) RecordPower(mac fleet.MAC, at time.Time, progress string) (wai
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	s := Sighting{MAC: mac, Kind: kindPower, At: at, Detail: truncate(progress), Subject: subjectOf(at)}
+	s := Sighting{MAC: mac, Kind: kindPower, At: at, Detail: progress, Subject: subjectOf(at)}
 	switch newest := j.recordOf(node).newest(kindPower); {
 	case newest.Subject == s.Subject:
 		s.Stamp, s.Version = newest.Stamp, newest.Version+1

@@ -36,7 +36,7 @@ func (j *Journal) RecordReport(node string, mac fleet.MAC, r fleet.Report) fleet
 			return cloneBoot(b.Boot)
 		}
 	}
-	return cloneBoot(run.Boot) // the node has made many boots since
+	return cleanBoot(run.Boot) // the node has made many boots since
 }
 
 // lateAfter is how much longer than the report before it a report may have been on its way, and still be a sign of life
@@ -86,7 +86,7 @@ func reportedPhases(r fleet.Report, now time.Time) []fleet.PhaseEvent {
 	var b fleet.Boot
 	for _, p := range r.Phases {
 		if p.Phase.Order() >= fleet.PhaseAgent.Order() && p.Age >= 0 {
-			addPhase(&b, fleet.PhaseEvent{Phase: p.Phase, At: now.Add(-min(p.Age, maxAge)), Detail: truncate(p.Detail)})
+			addPhase(&b, fleet.PhaseEvent{Phase: p.Phase, At: now.Add(-min(p.Age, maxAge)), Detail: p.Detail})
 		}
 	}
 	return b.Phases
@@ -122,12 +122,20 @@ func (f *facts) runOf(r fleet.Report, phases []fleet.PhaseEvent, now time.Time) 
 		b.SecureBoot = r.SecureBoot
 	}
 	b.Attestation, b.Crash, b.Settings = r.Attestation, cmp.Or(r.Crash, b.Crash), cmp.Or(r.Settings, b.Settings)
-	boundReported(b)
 	return run
 }
 
-// boundReported bounds what a boot has taken over from a report, which may be far larger than a boot may be.
-func boundReported(b *fleet.Boot) {
+// cleanBoot returns a copy of a boot whose texts are bounded and cannot control a terminal. A report may be far larger
+// than a boot may be.
+func cleanBoot(b fleet.Boot) fleet.Boot {
+	b.Phases, b.Faults = slices.Clone(b.Phases), boundFaults(b.Faults)
+	for i := range b.Phases {
+		b.Phases[i].Detail = cleanText(b.Phases[i].Detail)
+	}
+	if b.Wipe != nil {
+		b.Wipe = new(*b.Wipe)
+		b.Wipe.Postponed = cleanText(b.Wipe.Postponed)
+	}
 	for _, text := range []*string{
 		&b.Image.Name, &b.Failure, &b.Swarm.Paused, &b.Swarm.Allowlist, &b.Prefetch.Image.Name,
 		&b.Files.System.ID, &b.Files.Runtime.ID, &b.Files.Failure, &b.Files.Drift,
@@ -136,15 +144,16 @@ func boundReported(b *fleet.Boot) {
 		(*string)(&b.BMC.State), &b.BMC.Changed, &b.BMC.Failure, (*string)(&b.Settings),
 		&b.Health.Parts, &b.Health.Flash.ID, &b.Health.Flash.Failure,
 	} {
-		*text = truncate(*text)
+		*text = cleanText(*text)
 	}
 	var banned []netip.Addr
 	for _, a := range b.Swarm.BannedPeers[:min(len(b.Swarm.BannedPeers), fleet.MaxBannedPeers)] {
 		banned = append(banned, a.WithZone("")) // a zone is text of any length
 	}
 	b.Swarm.BannedPeers = banned
-	b.Crash = phrase.Cut(b.Crash, fleet.MaxCrashText)
+	b.Crash = phrase.Cut(phrase.Blank(b.Crash, "\n\t"), fleet.MaxCrashText)
 	b.Disks, b.Prefetch = cleanDiskStatus(b.Disks), cleanPrefetch(b.Prefetch)
+	return b
 }
 
 // cleanPrefetch bounds what a node reports of its prefetch.
@@ -152,14 +161,14 @@ func cleanPrefetch(p fleet.PrefetchReport) fleet.PrefetchReport {
 	if p.Store != fleet.PrefetchToCache && p.Store != fleet.PrefetchToRAM {
 		return fleet.PrefetchReport{}
 	}
-	p.Failure, p.Swarm.Paused = truncate(p.Failure), truncate(p.Swarm.Paused)
+	p.Failure, p.Swarm.Paused = cleanText(p.Failure), cleanText(p.Swarm.Paused)
 	p.Swarm.Allowlist, p.Swarm.BannedPeers = "", nil // Report.Swarm has those of the node
 	return p
 }
 
-// truncate shortens text from a node to fleet.MaxReportText.
-func truncate(s string) string {
-	if len(s) > fleet.MaxReportText {
+// cleanText returns text from a node as one line of at most fleet.MaxReportText bytes, without control characters.
+func cleanText(s string) string {
+	if s = phrase.Blank(s, ""); len(s) > fleet.MaxReportText {
 		s = strings.Clone(phrase.Cut(s, fleet.MaxReportText)) // so that the rest is freed
 	}
 	return s

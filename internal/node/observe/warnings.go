@@ -25,12 +25,13 @@ func (j *Journal) RecordWarning(w fleet.Warning) {
 	if w.Reason == "" && !slices.ContainsFunc(j.warnings[node], func(have warning) bool { return have.Phase == w.Phase && have.Reason != "" }) {
 		return
 	}
-	w.Node, w.Reason, w.First, w.At = node, truncate(w.Reason), j.now(), j.now()
+	w.Node, w.First, w.At = node, j.now(), j.now()
 	j.setWarning(warning{w, j.nextChange()})
 }
 
 // setWarning replaces the warning about the same phase. The caller holds j.mu.
 func (j *Journal) setWarning(w warning) {
+	w.Reason = cleanText(w.Reason)
 	list := slices.DeleteFunc(j.warnings[w.Node], func(old warning) bool {
 		if old.Phase == w.Phase && old.Reason == w.Reason && old.First.Before(w.First) {
 			w.First = old.First
