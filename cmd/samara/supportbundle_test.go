@@ -78,7 +78,7 @@ func elementOf(typ reflect.Type) reflect.Type {
 }
 
 func TestEveryTextInASupportBundleIsClassified(t *testing.T) {
-	const list = "testdata/bundle-fields.txt"
+	const list = "testdata/bundle-fields.list"
 	read := func(name string) string {
 		content, err := os.ReadFile(name)
 		if err != nil {
