@@ -190,6 +190,9 @@ func (a *agent) partitionDisks(ctx context.Context, loadDrivers func()) error {
 	if plan.NoCache != "" {
 		a.dropCache(diskplan.NameNode(plan.NoCache, a.manifest.Node))
 	}
+	for _, warning := range plan.Warnings {
+		a.log.Warn("disks: " + diskplan.NameNode(warning, a.manifest.Node))
+	}
 	for _, s := range plan.Steps {
 		a.log.Info(fmt.Sprintf("disks: %s: %s", deviceName(s.Device, s.Serial), s.Text))
 	}

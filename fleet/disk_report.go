@@ -27,6 +27,10 @@ type FoundDisk struct {
 	Removable bool   `json:"removable,omitempty"` // such as a USB stick, or the virtual media of a BMC
 	Failure   string `json:"failure,omitempty"`   // why it cannot be read or written; "" if it can
 
+	// Spared is set for a disk that no selector matched up to the release of format 9, which took it for removable or
+	// booted without its driver. Selectors do not cost such a disk its data.
+	Spared bool `json:"spared,omitempty"`
+
 	// Fingerprint is a hash of its first 8 KiB, which hold the header of its partition table.
 	Fingerprint string `json:"fingerprint,omitempty"`
 

@@ -21,6 +21,7 @@ type disk struct {
 	wipeArray bool   // whether that array may erase what else the disk holds
 
 	oneOfSeveral bool // whether a selector chooses it with other disks
+	refused      bool // whether it cannot get its partition table
 
 	devices []*device // itself and its partitions, once its table is planned
 }

@@ -132,13 +132,11 @@ func New(l fleet.DiskLayout, found fleet.DiskInventory, o Options) (Plan, error)
 	if !l.UsesDisks() {
 		return Plan{}, nil
 	}
-	plan, err := newPlanner(l, found, o).run()
+	plan, err := planSparing(l, found, o, false)
 	if err == nil || l.Root != fleet.RootDisk {
 		return plan, err
 	}
-	p := newPlanner(withoutCache(l), found, o)
-	p.keepsCache = true
-	plan, restErr := p.run()
+	plan, restErr := planSparing(withoutCache(l), found, o, true)
 	if restErr != nil {
 		return Plan{}, restErr
 	}

@@ -116,7 +116,8 @@ func (p *planner) checkNoDiskLost(r fleet.RAID, members []*device) error {
 			}
 			present := len(members)
 			for _, d := range p.disks {
-				if d.isUsable() && !slices.ContainsFunc(members, func(v *device) bool { return v.disk == d }) &&
+				if d.isUsable() && !d.isPassedOver() &&
+					!slices.ContainsFunc(members, func(v *device) bool { return v.disk == d }) &&
 					slices.ContainsFunc(d.contents(), func(c fleet.DiskContent) bool { return c.UUID == had.UUID }) {
 					present++
 				}

@@ -29,6 +29,7 @@ func (p *planner) planTables() error {
 			d.keepPartitions()
 		}
 		if err != nil {
+			d.refused = true
 			return err
 		}
 	}
