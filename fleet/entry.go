@@ -137,6 +137,7 @@ var (
 // value, without a format.
 type entryHead struct {
 	Format  int         `json:"format"`
+	Draft   string      `json:"draft,omitempty" since:"18"` // of Format; see Drafts
 	Kind    string      `json:"kind"`
 	At      time.Time   `json:"at"`
 	Author  string      `json:"author,omitempty"`
@@ -159,7 +160,10 @@ func EncodeEntry(e Entry, format int) ([]byte, error) {
 		return nil, err
 	}
 	kind := e.Command.Kind()
-	b, err := json.Marshal(entryHead{Format: format, Kind: kind, At: e.At.UTC(), Author: e.Author, Message: e.Message, ID: e.ID, If: e.If})
+	b, err := json.Marshal(entryHead{
+		Format: format, Draft: draftOf(format, Drafts),
+		Kind: kind, At: e.At.UTC(), Author: e.Author, Message: e.Message, ID: e.ID, If: e.If,
+	})
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", kind, err)
 	}
@@ -226,6 +230,8 @@ func (r *EntryDecoder) Decode(b []byte, format int) (Entry, error) {
 	switch {
 	case errors.Is(err, errUnreleased):
 		return Entry{}, fmt.Errorf("%w: %w", ErrUndecodable, err)
+	case errors.Is(err, ErrDraft):
+		return Entry{}, fmt.Errorf("%w: it %w; %s", ErrUndecodable, err, draftAdvice)
 	case err != nil:
 		return Entry{}, fmt.Errorf("%w: %w; upgrade samara on this controller to the release that the leader runs and start it again", ErrUndecodable, err)
 	}
@@ -250,7 +256,9 @@ func (r *EntryDecoder) decode(b []byte, format int) (Entry, error) {
 		head = entryHead{}
 		_ = json.NewDecoder(bytes.NewReader(b)).Decode(&head)
 	}
-	switch {
+	switch otherDraft := CheckDraft(head.Format, head.Draft); {
+	case otherDraft != nil:
+		return Entry{}, otherDraft
 	case head.Format > format:
 		return Entry{}, fmt.Errorf("%s of format %d: this release reads up to %d", head.Kind, head.Format, format)
 	case head.Format < 1 && head.Kind != "":

@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -20,8 +21,42 @@ import (
 //   - Any other new value, such as a wider range, is reported by the type that holds it: see formatted.
 //   - What is new only together with the state is reported by Entry.FormatIn.
 //
-// CONTRIBUTING.md has the rules for a new format.
-const Format = 17
+// The newest format stays open for changes until a release freezes it. CONTRIBUTING.md has the rules.
+const Format = 18
+
+// Drafts names the content that each format from 18 on has in this program: the format and a digest of its records in
+// testdata/formats, with blanks between formats. A format has another draft after each change, and keeps the one with
+// which it was frozen. Entries and snapshots have the draft of their format.
+//
+// This line is written by: go test ./fleet -run Recorded -record
+const Drafts = "18-23030cf0"
+
+// ErrDraft means that another program gives another content to a format than this one.
+var ErrDraft = errors.New("a format changes between development versions until a release freezes it")
+
+// draftOf returns the draft of a format in a list such as Drafts, or "".
+func draftOf(format int, drafts string) string {
+	prefix := strconv.Itoa(format) + "-"
+	for draft := range strings.FieldsSeq(drafts) {
+		if strings.HasPrefix(draft, prefix) {
+			return draft
+		}
+	}
+	return ""
+}
+
+// CheckDraft returns an error that wraps ErrDraft if the drafts of another program, or of what that wrote, name another
+// one for a format than Drafts does. The text continues a sentence whose subject is that program or its data.
+func CheckDraft(format int, drafts string) error {
+	if theirs, ours := draftOf(format, drafts), draftOf(format, Drafts); theirs != "" && ours != "" && theirs != ours {
+		return fmt.Errorf("has format %d as draft %.20s, and this samara as draft %s: %w", format, theirs, ours, ErrDraft)
+	}
+	return nil
+}
+
+// draftAdvice is the remedy for data of another draft.
+const draftAdvice = "install the version that wrote it on this controller; to move the cluster to this version, " +
+	"run samara backup FILE --blobs with that version, and samara restore FILE with this one"
 
 // A formatted value reports the format that it needs for a reason that tags cannot express.
 type formatted interface {

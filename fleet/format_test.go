@@ -219,3 +219,88 @@ func TestAFormatThatOnlyAValueNeedsIsNamedAfterItsCommand(t *testing.T) {
 		t.Errorf("got format %d for %q, want 3 for overlay.version", format, feature)
 	}
 }
+
+// inDraft returns an encoded entry or a snapshot of the newest format as if another draft had written it.
+func inDraft(t *testing.T, data []byte, draft string) []byte {
+	t.Helper()
+	ours := []byte(draftOf(Format, Drafts))
+	if len(ours) == 0 || !bytes.Contains(data, ours) {
+		t.Fatalf("%.100q does not have the draft %q", data, ours)
+	}
+	return bytes.Replace(data, ours, []byte(draft), 1)
+}
+
+func TestDataOfAnotherDraftIsRefused(t *testing.T) {
+	other := fmt.Sprint(Format, "-other")
+	encoded := func(c Command, format int) []byte {
+		b, err := EncodeEntry(Entry{Command: c}, format)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return inDraft(t, b, other)
+	}
+	decode := func(b []byte) error {
+		_, err := DecodeEntry(b, Format)
+		return err
+	}
+	state, cluster := mustApply(t, start(t), SetFormat{Format}), testCluster()
+	cluster.Format = Format
+	var written bytes.Buffer
+	if _, err := state.WriteTo(&written); err != nil {
+		t.Fatal(err)
+	}
+	snapshot := inDraft(t, written.Bytes(), other)
+	_, readErr := ReadState(bytes.NewReader(snapshot))
+	wider := bytes.Replace(snapshot, []byte(`{"cluster":{`), []byte(`{"cluster":{"colour":"red",`), 1)
+	_, convertErr := ConvertState(bytes.NewReader(wider))
+	edit := encoded(Delete(ObjectNode, "n1"), Format)
+	newKind := bytes.Replace(edit, []byte("config.edit"), []byte("node.paint"), 1)
+
+	for what, c := range map[string]struct {
+		err, want error
+		advice    string
+	}{
+		"the first entry":           {decode(encoded(InitCluster{Cluster: cluster}, 1)), ErrUndecodable, "samara backup"},
+		"the rise of the format":    {decode(encoded(SetFormat{Format}, 1)), ErrUndecodable, "samara backup"},
+		"an entry with nothing new": {decode(edit), ErrUndecodable, "samara backup"},
+		"an unknown command":        {decode(newKind), ErrUndecodable, "samara backup"},
+		"a snapshot":                {readErr, ErrSnapshot, "samara backup"},
+		"a backup with a new field": {convertErr, ErrSnapshot, "restore it with the version that wrote it"},
+	} {
+		for _, text := range []string{other, draftOf(Format, Drafts), c.advice} {
+			if !errors.Is(c.err, c.want) || !errors.Is(c.err, ErrDraft) || !strings.Contains(c.err.Error(), text) {
+				t.Errorf("%s: got %v, want %v, ErrDraft and %q", what, c.err, c.want, text)
+			}
+		}
+	}
+	if got, err := ConvertState(bytes.NewReader(snapshot)); err != nil || got.Hash() != state.Hash() {
+		t.Errorf("convert a snapshot with known fields: got the hash %s and %v, want %s", got.Hash(), err, state.Hash())
+	}
+}
+
+// The releases refuse unknown fields, so what is written in their formats must have no draft.
+func TestOnlyTheDraftOfTheFormatInUseCounts(t *testing.T) {
+	const released = firstDrafted - 1
+	entry, err := EncodeEntry(Entry{Command: Delete(ObjectNode, "n1")}, released)
+	data := bytes.NewBuffer(entry)
+	_, writeErr := mustApply(t, start(t), SetFormat{released}).WriteTo(data)
+	if err := errors.Join(err, writeErr); err != nil || strings.Contains(data.String(), "draft") {
+		t.Errorf("format %d: got %v and %s, want no draft", released, err, data)
+	}
+	other, later := fmt.Sprint(Format, "-other"), fmt.Sprint(" ", Format+1, "-later")
+	for what, c := range map[string]struct {
+		format int
+		drafts string
+		want   error
+	}{
+		"the same version":                  {Format, Drafts, nil},
+		"a later one that kept the draft":   {Format, Drafts + later, nil},
+		"a later one that froze another":    {Format, other + later, ErrDraft},
+		"another draft, in a frozen format": {released, other, nil},
+		"a format that begins like another": {1, other, nil},
+	} {
+		if err := CheckDraft(c.format, c.drafts); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", what, err, c.want)
+		}
+	}
+}

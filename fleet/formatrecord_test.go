@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"crypto/sha256"
 	"encoding"
 	"encoding/json"
 	"errors"
@@ -21,21 +22,45 @@ import (
 	"testing"
 )
 
-var record = flag.Bool("record", false, "write the files in testdata/formats that do not exist yet")
+var record = flag.Bool("record", false, "write the records of an open format in testdata/formats, and its draft")
 
-// recorded returns the lines of a file in testdata/formats. With -record it first writes the file, unless it exists:
-// what a format has is never changed.
-func recorded(t *testing.T, name string, lines []string) []string {
+const (
+	recordCommand = "go test ./fleet -run Recorded -record"
+	firstDrafted  = 18 // the first format that has drafts
+)
+
+// isFrozen reports whether a release has frozen a format. It does so by storing a cluster in that format.
+func isFrozen(t *testing.T, format int) bool {
 	t.Helper()
-	name = filepath.Join("testdata", "formats", name)
-	if _, err := os.Stat(name); *record && errors.Is(err, fs.ErrNotExist) {
+	_, err := os.Stat(fmt.Sprintf("../test/suites/releases/testdata/format%d", format))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.Fatal(err)
+	}
+	return err == nil || format < Format
+}
+
+// howToChange returns what a developer does about a difference from the records of a format.
+func howToChange(t *testing.T, format int) string {
+	t.Helper()
+	if isFrozen(t, format) {
+		return "that format is frozen, and what is new belongs in an open one: see CONTRIBUTING.md"
+	}
+	return "that format is open, so if you mean to change it, run: " + recordCommand
+}
+
+// recorded returns the lines of a format's file in testdata/formats. With -record it first writes the file, unless the
+// format is frozen.
+func recorded(t *testing.T, format int, suffix string, lines []string) []string {
+	t.Helper()
+	name := fmt.Sprintf("testdata/formats/%d.%s", format, suffix)
+	if *record && !isFrozen(t, format) {
 		if err := os.WriteFile(name, []byte(strings.Join(lines, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	text, err := os.ReadFile(name)
 	if err != nil {
-		t.Fatalf("%v; for a new format: go test ./fleet -run Recorded -record", err)
+		t.Fatalf("%v; for a new format: %s", err, recordCommand)
 	}
 	return strings.Split(strings.TrimSuffix(string(text), "\n"), "\n")
 }
@@ -151,8 +176,9 @@ func addWords(words map[string][]string, block *ast.GenDecl) {
 	}
 }
 
-// A field, a word or a kind of command that an older controller does not know would stop it, or fork it.
-func TestPathsOfEachFormatAreRecorded(t *testing.T) {
+// checkPaths compares the fields, words and kinds of commands of each format with its record. One that an older
+// controller does not know would stop it, or fork it.
+func checkPaths(t *testing.T) {
 	l := pathLister{t: t, words: constantWords(t), lines: map[int][]string{}}
 	shipped := AllShippedOverlays()
 	l.words["Settings.SystemOverlays"], l.words["Settings.RuntimeOverlays"] = shipped, shipped
@@ -174,16 +200,53 @@ func TestPathsOfEachFormatAreRecorded(t *testing.T) {
 	}
 	for format := 1; format <= Format; format++ {
 		got := slices.Sorted(slices.Values(l.lines[format]))
-		want := recorded(t, fmt.Sprintf("%d.paths", format), got)
+		want := recorded(t, format, "paths", got)
 		for _, line := range got {
 			if !slices.Contains(want, line) {
-				t.Errorf("format %d does not have %q: it needs a new format, see CONTRIBUTING.md", format, line)
+				t.Errorf("format %d does not have %q; %s", format, line, howToChange(t, format))
 			}
 		}
 		for _, line := range want {
 			if !slices.Contains(got, line) {
-				t.Errorf("format %d has %q, and this release could not read it", format, line)
+				t.Errorf("format %d has %q, and this release could not read it; %s", format, line, howToChange(t, format))
 			}
 		}
 	}
+}
+
+// checkDrafts compares Drafts with the digests of the records, so that no format changes without getting another draft.
+func checkDrafts(t *testing.T) {
+	var drafts []string
+	for format := firstDrafted; format <= Format; format++ {
+		digest := sha256.New()
+		for _, suffix := range []string{"paths", "verdicts"} {
+			text, err := os.ReadFile(fmt.Sprintf("testdata/formats/%d.%s", format, suffix))
+			if err != nil {
+				t.Fatal(err)
+			}
+			digest.Write(text)
+		}
+		draft := fmt.Sprintf("%d-%x", format, digest.Sum(nil)[:4])
+		drafts = append(drafts, draft)
+		if got := draftOf(format, Drafts); got != draft && (!*record || isFrozen(t, format)) {
+			t.Fatalf("Drafts has %q, and the records give %q; %s", got, draft, howToChange(t, format))
+		}
+	}
+	if !*record {
+		return
+	}
+	source, err := os.ReadFile("format.go")
+	if err == nil {
+		line := fmt.Appendf(nil, "const Drafts = %q", strings.Join(drafts, " "))
+		err = os.WriteFile("format.go", regexp.MustCompile(`(?m)^const Drafts = .*`).ReplaceAll(source, line), 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestEachFormatIsRecorded(t *testing.T) {
+	t.Run("paths", checkPaths)
+	t.Run("verdicts", checkVerdicts)
+	t.Run("drafts", checkDrafts) // last, since -record rewrites what it reads
 }

@@ -12,8 +12,9 @@ import (
 
 // snapshotHead is the first line of every snapshot.
 type snapshotHead struct {
-	Samara string `json:"samara"` // snapshotMagic
-	Format int    `json:"format"` // State.Format of what follows
+	Samara string `json:"samara"`                     // snapshotMagic
+	Format int    `json:"format"`                     // State.Format of what follows
+	Draft  string `json:"draft,omitempty" since:"18"` // of Format; see Drafts
 }
 
 // Values of snapshotHead.Samara.
@@ -71,7 +72,7 @@ func (s State) WriteTo(w io.Writer) (int64, error) {
 	count := &countingWriter{w: w}
 	b := bufio.NewWriter(count)
 	enc := json.NewEncoder(b)
-	err := enc.Encode(snapshotHead{snapshotMagic, s.Format()})
+	err := enc.Encode(snapshotHead{snapshotMagic, s.Format(), draftOf(s.Format(), Drafts)})
 	records := 0
 	put := func(r snapshotRecord) {
 		if err == nil {
@@ -179,8 +180,14 @@ func (c *countingWriter) Write(p []byte) (int, error) {
 
 // ReadState reads what WriteTo wrote. It also reads a snapshot of a newer format, if that has nothing which this release does
 // not know: to go on from it, the caller compares State.Format with the format that it writes. The error wraps ErrSnapshot,
-// or is the reader's own.
-func ReadState(r io.Reader) (State, error) {
+// or is the reader's own. For a snapshot of another draft it also wraps ErrDraft.
+func ReadState(r io.Reader) (State, error) { return readState(r, false) }
+
+// ConvertState is ReadState that also reads a snapshot of another draft, if that has no field which this one lacks. It
+// is for a state from which a new log begins: the entries of another draft may give other results here.
+func ConvertState(r io.Reader) (State, error) { return readState(r, true) }
+
+func readState(r io.Reader, anyDraft bool) (State, error) {
 	in := bufio.NewReader(r)
 	line, err := in.ReadSlice('\n')
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, bufio.ErrBufferFull) {
@@ -194,7 +201,14 @@ func ReadState(r io.Reader) (State, error) {
 	case err != nil || head.Samara != snapshotMagic || head.Format < 1 || !bytes.HasSuffix(line, []byte("\n")):
 		return State{}, fmt.Errorf("%w: its first line is %.60q, which is not that of a snapshot", ErrSnapshot, line)
 	}
+	otherDraft := CheckDraft(head.Format, head.Draft)
+	if otherDraft != nil && !anyDraft {
+		return State{}, fmt.Errorf("%w: it %w; %s", ErrSnapshot, otherDraft, draftAdvice)
+	}
 	s, err := readRecords(in, head.Format)
+	if err != nil && otherDraft != nil {
+		err = fmt.Errorf("%w; it %w; restore it with the version that wrote it", err, otherDraft)
+	}
 	if err != nil && head.Format > Format {
 		err = fmt.Errorf("it has format %d, and this release of samara reads up to %d; install the release that wrote it", head.Format, Format)
 	}

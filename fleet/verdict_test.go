@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -59,6 +60,19 @@ func verdictOn(s State, format int, kind string, command []byte) (State, string,
 	return s, "+", nil
 }
 
+// hashWithoutDraft is State.Hash without the draft in the snapshot's head, which is itself a digest of the verdicts.
+func hashWithoutDraft(t *testing.T, s State) Digest {
+	draft := draftOf(s.Format(), Drafts)
+	if draft == "" {
+		return s.Hash()
+	}
+	var b bytes.Buffer
+	if _, err := s.WriteTo(&b); err != nil {
+		t.Fatal(err)
+	}
+	return sha256.Sum256(bytes.Replace(b.Bytes(), fmt.Appendf(nil, `,"draft":%q`, draft), nil, 1))
+}
+
 // verdicts applies the log of a format, and all variations of each entry at that entry's place. It returns a line for
 // each value: its path, the verdicts on its variations, and a digest of the states that they lead to.
 func verdicts(t *testing.T, format int) (lines []string, seen map[string]bool) {
@@ -92,7 +106,7 @@ func verdicts(t *testing.T, format int) (lines []string, seen map[string]bool) {
 			}
 			next, letter, err := apply()
 			if letters[path] += letter; err == nil {
-				digests[path] = sha256.Sum256([]byte(digests[path].String() + next.Hash().String()))
+				digests[path] = sha256.Sum256([]byte(digests[path].String() + hashWithoutDraft(t, next).String()))
 			}
 		})
 		for _, path := range paths {
@@ -107,9 +121,9 @@ func verdicts(t *testing.T, format int) (lines []string, seen map[string]bool) {
 	return lines, seen
 }
 
-// Replicas of several releases apply one log, and each release replays the logs of those before it. They fork if
-// Apply accepts, refuses or stores anything otherwise.
-func TestVerdictsOfEachFormatAreRecorded(t *testing.T) {
+// checkVerdicts compares the verdicts of each format with its record. Replicas of several releases apply one log, and
+// each release replays the logs of those before it. They fork if Apply accepts, refuses or stores anything otherwise.
+func checkVerdicts(t *testing.T) {
 	for format := 1; format <= Format; format++ {
 		got, seen := verdicts(t, format)
 		for name, kind := range kinds {
@@ -117,14 +131,15 @@ func TestVerdictsOfEachFormatAreRecorded(t *testing.T) {
 				t.Errorf("the log of format %d has no %s", format, name)
 			}
 		}
-		want := recorded(t, fmt.Sprintf("%d.verdicts", format), got)
+		want := recorded(t, format, "verdicts", got)
 		if len(got) != len(want) {
-			t.Fatalf("format %d: %d values in its log, and verdicts on %d", format, len(got), len(want))
+			t.Fatalf("format %d: %d values in its log, and verdicts on %d; %s",
+				format, len(got), len(want), howToChange(t, format))
 		}
 		for at := range got {
 			if got[at] != want[at] {
-				t.Fatalf("Apply has changed for format %d; a stricter rule belongs in internal/change/rules, and anything else "+
-					"needs a new format:\n got %s\nwant %s", format, got[at], want[at])
+				t.Fatalf("Apply has changed for format %d; a stricter rule belongs in internal/change/rules; "+
+					"%s\n got %s\nwant %s", format, howToChange(t, format), got[at], want[at])
 			}
 		}
 	}

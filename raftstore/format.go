@@ -18,7 +18,7 @@ import (
 const formatTimeout = 5 * time.Second
 
 // CheckFormat returns an error that wraps fleet.ErrFormat if e needs a newer format than the cluster has, and some
-// controller does not read that format or does not answer. The error names these controllers.
+// controller does not read that format, has another draft of it, or does not answer. The error names these controllers.
 func (s *Store) CheckFormat(ctx context.Context, e fleet.Entry) error {
 	return checkReaders(ctx, s.config, s.State(), e)
 }
@@ -36,11 +36,14 @@ func checkReaders(ctx context.Context, c Config, state fleet.State, e fleet.Entr
 	var polls sync.WaitGroup
 	for at, other := range cluster.Controllers {
 		polls.Go(func() {
-			switch reads, ok := formatReadBy(ctx, c, other); {
+			reads, ok := formatReadBy(ctx, c, other)
+			switch otherDraft := fleet.CheckDraft(format, reads.Drafts); {
 			case !ok:
 				obstacles[at] = other.ID + " does not answer: start it, or remove it from the cluster"
-			case reads < format:
-				obstacles[at] = fmt.Sprintf("%s reads up to format %d: upgrade samara there", other.ID, reads)
+			case otherDraft != nil:
+				obstacles[at] = fmt.Sprintf("%s %v: install the same version on all controllers", other.ID, otherDraft)
+			case reads.Format < format:
+				obstacles[at] = fmt.Sprintf("%s reads up to format %d: upgrade samara there", other.ID, reads.Format)
 			}
 		})
 	}
@@ -51,16 +54,17 @@ func checkReaders(ctx context.Context, c Config, state fleet.State, e fleet.Entr
 	return nil
 }
 
-// formatReadBy returns the newest format that a controller reads; false if it does not answer.
-func formatReadBy(ctx context.Context, c Config, other fleet.Controller) (int, bool) {
+// formatReadBy returns a Status with the newest format and the drafts that a controller reads; false if it does not
+// answer.
+func formatReadBy(ctx context.Context, c Config, other fleet.Controller) (Status, bool) {
 	if other.ID == c.ID {
-		return c.Format, true
+		return Status{Format: c.Format}, true
 	}
 	if c.Peer == nil {
-		return 0, false
+		return Status{}, false
 	}
 	status, err := c.Peer.Status(ctx, controlAddress(other))
-	return status.Format, err == nil && status.ID == other.ID
+	return status, err == nil && status.ID == other.ID
 }
 
 // raiseFormatFor raises the cluster's format if e needs a newer one. Nothing else raises it, so that the release before

@@ -1,13 +1,18 @@
 package raftstore
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -158,5 +163,84 @@ func TestDataOfDevelopmentVersionsIsRefused(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("Inspect: %v; want one line with %q", err, want)
 		}
+	}
+}
+
+// A draftedEdit is an edit with a field of format 18, the first one that has drafts.
+type draftedEdit struct {
+	fleet.Edit
+	Holders []string `json:"holders,omitempty" since:"18"`
+}
+
+// A draftedPeer has the Status of other controllers, by their addresses.
+type draftedPeer struct {
+	Peer
+	answers map[string]Status
+}
+
+func (p draftedPeer) Status(_ context.Context, address string) (Status, error) {
+	return p.answers[address], nil
+}
+
+func TestFormatDoesNotRiseBesideAnotherDraft(t *testing.T) {
+	addresses := map[string]string{"c1": "127.0.0.1:7600", "c2": "127.0.0.2:7600"}
+	state, err := fleet.State{}.Apply(fleet.Entry{Command: clusterCommand(16, addresses)}, 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ours := startSingle(t, t.TempDir(), nil).status()
+	ours.ID = "c2"
+	theirs := ours
+	theirs.Drafts = "18-other"
+	check := func(c2 Status, command fleet.Command) error {
+		peer := draftedPeer{answers: map[string]Status{addresses["c2"]: c2}}
+		return checkReaders(t.Context(), Config{ID: "c1", Format: fleet.Format, Peer: peer}, state,
+			fleet.Entry{Command: command})
+	}
+	edit := draftedEdit{Holders: []string{"c1"}}
+	err = check(theirs, edit)
+	for _, want := range []string{"c2 has format 18 as draft 18-other", "install the same version on all controllers"} {
+		if !errors.Is(err, fleet.ErrFormat) || !strings.Contains(err.Error(), want) {
+			t.Errorf("beside another draft: got %v, want ErrFormat and %q", err, want)
+		}
+	}
+	if err := check(ours, edit); err != nil || ours.Drafts != fleet.Drafts {
+		t.Errorf("beside the drafts %q: got %v, want %q and no error", ours.Drafts, err, fleet.Drafts)
+	}
+	if err := check(theirs, fleet.DeleteKubernetes{}); err != nil {
+		t.Errorf("a rise to a frozen format beside another draft: %v", err)
+	}
+}
+
+func TestEntryOfAnotherDraftStopsAControllerAndItsRestart(t *testing.T) {
+	dir := t.TempDir()
+	s := startSingle(t, dir, nil)
+	entry := s.raft.Apply([]byte(`{"format":18,"draft":"18-other","kind":"cluster.format"}{"format":18}`), 0)
+	if err := entry.Error(); err != nil {
+		t.Fatal(err)
+	}
+	stopped := awaitRun(t, s)
+	_, inspected := Inspect(dir, "c1")
+	for what, err := range map[string]error{"running": stopped, "stopped": inspected} {
+		if !errors.Is(err, fleet.ErrDraft) || !strings.Contains(err.Error(), "samara restore") {
+			t.Errorf("%s: got %v, want ErrDraft and what to do", what, err)
+		}
+	}
+}
+
+func TestSnapshotOfAnotherDraftStopsAFollower(t *testing.T) {
+	var b bytes.Buffer
+	z, err := zstd.NewWriter(&b)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = io.WriteString(z, `{"samara":"snapshot","format":18,"draft":"18-other"}`+"\n")
+	if err := errors.Join(err, z.Close()); err != nil {
+		t.Fatal(err)
+	}
+	var stopped error
+	m := &stateMachine{format: fleet.Format, fail: func(err error) { stopped = err }}
+	if err := m.Restore(io.NopCloser(&b)); err == nil || !errors.Is(stopped, fleet.ErrDraft) {
+		t.Errorf("got %v, and it stopped with %v; want it to stop with ErrDraft", err, stopped)
 	}
 }

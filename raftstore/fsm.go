@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -148,10 +149,10 @@ func (fsmSnapshot) Release() {}
 // Restore implements raft.FSM: the leader has sent a snapshot. If it fails, the state is as before.
 func (m *stateMachine) Restore(r io.ReadCloser) error {
 	state, err := readState(r)
-	if err != nil {
+	if err != nil && !errors.Is(err, fleet.ErrDraft) {
 		return err
 	}
-	if err := checkFormat(state, m.format); err != nil {
+	if err := cmp.Or(err, checkFormat(state, m.format)); err != nil { // no other snapshot would be readable
 		m.fail(fmt.Errorf("snapshot from the leader: %w", err))
 		return err
 	}

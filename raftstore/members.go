@@ -30,6 +30,7 @@ type Status struct {
 	Snapshot uint64 `json:"snapshot"`          // of the last entry in its newest snapshot
 	Removed  bool   `json:"removed,omitempty"` // its state does not list it, and no leader is known
 	Failure  string `json:"failure,omitempty"` // why it takes no part in Raft
+	Drafts   string `json:"drafts,omitempty"`  // fleet.Drafts of its program
 }
 
 // status returns a Status whose fields were not read at one instant.
@@ -38,6 +39,7 @@ func (i *instance) status() Status {
 	st := Status{
 		ID: i.config.ID, Role: strings.ToLower(i.raft.State().String()), Leader: string(leader), Format: i.config.Format,
 		Term: i.raft.CurrentTerm(), Last: i.raft.LastIndex(), Commit: i.raft.CommitIndex(), Applied: i.raft.AppliedIndex(),
+		Drafts: fleet.Drafts,
 	}
 	for _, v := range i.servers() {
 		st.Voter = st.Voter || v.ID == raft.ServerID(i.config.ID) && v.Suffrage == raft.Voter

@@ -465,6 +465,7 @@ func (s *Store) Status() Status {
 func (s *Store) suspendedStatus() Status {
 	rev := uint64(s.State().Revision())
 	st := Status{ID: s.config.ID, Role: RoleSuspended, Format: s.config.Format, Applied: rev, Commit: rev, Last: rev}
+	st.Drafts = fleet.Drafts
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.suspended != nil { // it may have resumed a moment ago

@@ -84,7 +84,8 @@ type JoinRequest struct {
 	CSR     []byte      `json:"csr"`    // DER PKCS #10; only its public key counts
 	Format  int         `json:"format"` // of the log that its program understands
 	Version string      `json:"version"`
-	Time    time.Time   `json:"time"` // by its clock
+	Time    time.Time   `json:"time"`             // by its clock
+	Drafts  string      `json:"drafts,omitempty"` // fleet.Drafts of its program
 }
 
 // A JoinAnswer is all that a machine needs to be a controller.

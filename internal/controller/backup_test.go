@@ -3,12 +3,14 @@ package controller
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -248,5 +250,35 @@ func TestOneControllerGoesOnAlone(t *testing.T) {
 	}
 	if _, err := Recover(t.Context(), RecoverOptions{Dir: string(d)}); !errors.Is(err, fleet.ErrExists) {
 		t.Errorf("once more: got %v, want %v", err, fleet.ErrExists)
+	}
+}
+
+// This is the way from one development version to another, which refuses the directory of the first.
+func TestABackupOfAnotherDraftIsRestored(t *testing.T) {
+	t.Parallel()
+	d, state, blobs := initialised(t)
+	name := backUp(t, d, state, blobs, true)
+	backup, err := os.ReadFile(name)
+	var snapshot bytes.Buffer
+	_, writeErr := state.WriteTo(&snapshot)
+	if err := errors.Join(err, writeErr); err != nil {
+		t.Fatal(err)
+	}
+	other := regexp.MustCompile(`("draft":"\d+-)\w{8}`).ReplaceAll(snapshot.Bytes(), []byte("${1}of-other"))
+	if _, err := fleet.ReadState(bytes.NewReader(other)); !errors.Is(err, fleet.ErrDraft) {
+		t.Fatalf("read the changed state: got %v, want ErrDraft", err)
+	}
+	sum := func(b []byte) []byte { return fmt.Appendf(nil, "%x", sha256.Sum256(b)) }
+	backup = bytes.Replace(bytes.Replace(backup, snapshot.Bytes(), other, 1), sum(snapshot.Bytes()), sum(other), 1)
+	if err := os.WriteFile(name, backup, 0o600); err != nil || !bytes.Contains(backup, other) {
+		t.Fatalf("put the changed state into the backup: %v", err)
+	}
+	fresh := dir(filepath.Join(t.TempDir(), "new"))
+	o := RestoreOptions{Dir: string(fresh), File: name, ID: "other", Address: loopback, Ports: fleet.DefaultPorts}
+	if _, err := Restore(t.Context(), o); err != nil {
+		t.Fatal(err)
+	}
+	if _, ok := reopened(t, fresh).Node("n1"); !ok {
+		t.Error("the restored controller lacks n1")
 	}
 }

@@ -267,7 +267,7 @@ func Join(ctx context.Context, o JoinOptions) (Joined, error) {
 	defer cancel()
 	answer, err := api.Join(ctx, controlPortOf(o.Address), token.Pin, api.JoinRequest{
 		Token: token.Encode(), ID: o.ID, Address: o.OwnAddress, Ports: o.Ports, CSR: csr,
-		Format: fleet.Format, Version: o.Version, Time: time.Now().UTC(),
+		Format: fleet.Format, Drafts: fleet.Drafts, Version: o.Version, Time: time.Now().UTC(),
 	})
 	if err != nil {
 		return Joined{}, fmt.Errorf("join the cluster of %s: %w", o.Address, err)

@@ -164,6 +164,10 @@ func (m *membership) join(ctx context.Context, from *api.Request, r api.JoinRequ
 		return api.JoinAnswer{}, fmt.Errorf("%w: samara %s on %s is older than what this cluster's log needs; "+
 			"install samara %s there", fleet.ErrFormat, r.Version, r.ID, m.Version)
 	}
+	if err := fleet.CheckDraft(state.Format(), r.Drafts); err != nil {
+		return api.JoinAnswer{}, fmt.Errorf("%w: samara %s on %s %w; install samara %s there",
+			fleet.ErrFormat, r.Version, r.ID, err, m.Version)
+	}
 	if t, _ := state.JoinToken(token.ID); t.Expires.Sub(now) > api.MaxTokenLife+maxJoinSkew {
 		return api.JoinAnswer{}, fmt.Errorf("%w: the token is from the future, so the clock of a controller is or was "+
 			"wrong; samara controller token makes another", fleet.ErrJoin)

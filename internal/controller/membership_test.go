@@ -94,6 +94,7 @@ func TestJoinsThatAreRefusedChangeNothing(t *testing.T) {
 		return made.Token
 	}
 	spent, free := token(time.Hour), token(time.Hour)
+	otherDraft := fmt.Sprint(fleet.Format, "-other")
 	node := fleet.Node{Name: "n1", Settings: fleet.Settings{Interfaces: []fleet.Interface{{Name: "default", IP: netip.MustParseAddr("10.0.0.9")}}}}
 	entry := fleet.Entry{Command: fleet.Put(node), ID: identity.NewRequestID(), At: time.Now()}
 	if _, err := m.store.Propose(t.Context(), entry); err != nil {
@@ -111,6 +112,7 @@ func TestJoinsThatAreRefusedChangeNothing(t *testing.T) {
 		"a clock that is hours ahead":  {func(r *api.JoinRequest) { r.Time = r.Time.Add(3 * time.Hour) }, fleet.ErrClockSkew, "join again with the same token"},
 		"a clock that is at zero":      {func(r *api.JoinRequest) { r.Time = time.Time{} }, fleet.ErrClockSkew, "the clock of head3"},
 		"an older format":              {func(r *api.JoinRequest) { r.Format = fleet.Format - 1 }, fleet.ErrFormat, "install samara 1.0 there"},
+		"another draft of the format":  {func(r *api.JoinRequest) { r.Drafts = otherDraft }, fleet.ErrFormat, otherDraft},
 		"a token that another used":    {func(r *api.JoinRequest) { r.Token = spent }, fleet.ErrJoin, "controller head2 has used the token"},
 		"its name with another key":    {func(r *api.JoinRequest) { r.Token, r.ID, r.Address = spent, "head2", netip.MustParseAddr("127.0.0.2") }, fleet.ErrJoin, "samara controller token makes another"},
 		"no token":                     {func(r *api.JoinRequest) { r.Token = "" }, fleet.ErrJoin, "samara controller token"},

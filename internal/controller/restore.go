@@ -211,7 +211,7 @@ func checkBackup(r io.Reader) (backupContents, error) {
 	if prerelease.Wrote(snapshot) {
 		b.state, b.notes, err = prerelease.Convert(snapshot, b.seal)
 	} else {
-		b.state, err = fleet.ReadState(bytes.NewReader(snapshot))
+		b.state, err = fleet.ConvertState(bytes.NewReader(snapshot))
 	}
 	if err != nil {
 		return b, err

@@ -68,7 +68,7 @@ func (dir tree) goCommand(t *testing.T, want string, args ...string) {
 func nextRelease(t *testing.T) string {
 	t.Helper()
 	dir := copyTree(t)
-	paths := []string{"test", "-vet=off", "./fleet", "-run", "PathsOfEachFormat"}
+	paths := []string{"test", "-vet=off", "./fleet", "-run", "Recorded/paths"}
 	const field = "ProbeBaud int `json:\"probe_baud,omitempty\" needs:\"reboot\" doc:\"speed of the serial console\""
 	const settings = "type Settings struct {\n"
 	const merge = "func (s *Settings) merge(over *Settings) {\n"

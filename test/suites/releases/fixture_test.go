@@ -34,11 +34,15 @@ const head = "head1"
 // A fixture is a folder of testdata.
 type fixture string
 
-// eachFormat runs a test for the fixture of each format, and for those of releases that came later than their format.
+// eachFormat runs a test for the fixture of each frozen format, and for those of releases that came later than their
+// format. The newest format is open for as long as it has no fixture.
 func eachFormat(t *testing.T, test func(*testing.T, fixture)) {
 	var folders []string
 	for format := 1; format <= fleet.Format; format++ {
 		folder := fmt.Sprint("testdata/format", format)
+		if _, err := os.Stat(folder); format == fleet.Format && errors.Is(err, os.ErrNotExist) {
+			break
+		}
 		releases, err := filepath.Glob(folder + "-*")
 		must(t, err)
 		folders = append(append(folders, folder), releases...)
@@ -48,7 +52,7 @@ func eachFormat(t *testing.T, test func(*testing.T, fixture)) {
 			f := fixture(folder)
 			commit, err := os.ReadFile(f.path("commit"))
 			if err != nil {
-				t.Fatalf("%v; to record this format, commit it and run as root: test/suites/releases/record HEAD", err)
+				t.Fatalf("%v; no new format begins before a release has frozen this one: see CONTRIBUTING.md", err)
 			}
 			t.Logf("written by %s", bytes.TrimSpace(commit))
 			test(t, f)
