@@ -2,7 +2,13 @@
 // and compares what scripts get from each.
 package upgrade
 
-import "testing"
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
 
 // A release is a version that clusters are upgraded from.
 type release struct {
@@ -14,6 +20,24 @@ type release struct {
 var releases = []release{
 	{commit: "29ba863", format: 1},
 	{commit: "9c2192fe", format: 9},
+	{commit: "b164a549", format: 17},
+}
+
+// The data of a release is what freezes its format.
+func TestEachReleaseHasStoredData(t *testing.T) {
+	files, err := filepath.Glob("../releases/testdata/format*/commit")
+	must(t, err)
+	var commits []string
+	for _, name := range files {
+		commit, err := os.ReadFile(name)
+		must(t, err)
+		commits = append(commits, string(commit))
+	}
+	for _, r := range releases {
+		if !slices.ContainsFunc(commits, func(commit string) bool { return strings.HasPrefix(commit, r.commit) }) {
+			t.Errorf("the release %s has no data; run as root: test/suites/releases/record %[1]s", r.commit)
+		}
+	}
 }
 
 func must(t *testing.T, err error) {

@@ -20,11 +20,14 @@ import (
 	"github.com/samara-hpc/samara/test/lab"
 )
 
-// TestMixedReleasesTakeNoNewRoles upgrades two of three controllers of the latest release.
+// beforeRoles is the last release without technicians, planners and single sign-on.
+var beforeRoles = releases[1]
+
+// TestMixedReleasesTakeNoNewRoles upgrades two of three controllers of a release without these roles.
 func TestMixedReleasesTakeNoNewRoles(t *testing.T) {
 	ctx := t.Context()
 	network, dir := newNetwork(t, "roles")
-	cluster, err := network.AddCluster(3, releases[len(releases)-1].binary(t), dir)
+	cluster, err := network.AddCluster(3, beforeRoles.binary(t), dir)
 	must(t, err)
 	must(t, cluster.Form(ctx, "roles", ""))
 	upgrade := func(c *lab.Controller) {
@@ -50,10 +53,10 @@ func TestMixedReleasesTakeNoNewRoles(t *testing.T) {
 	}
 }
 
-// TestOlderControllerRefusesNewRoles brings back a controller of the latest release with its data from before the
-// upgrade, as the restore of a virtual machine does. It still has the cluster's keys, and knows tom as an operator.
+// TestOlderControllerRefusesNewRoles brings back a controller of that release with its data from before the upgrade,
+// as the restore of a virtual machine does. It still has the cluster's keys, and knows tom as an operator.
 func TestOlderControllerRefusesNewRoles(t *testing.T) {
-	ctx, old := t.Context(), releases[len(releases)-1].binary(t)
+	ctx, old := t.Context(), beforeRoles.binary(t)
 	network, dir := newNetwork(t, "older")
 	t.Setenv("XDG_CONFIG_HOME", dir)
 	cluster, err := network.AddCluster(1, old, dir)

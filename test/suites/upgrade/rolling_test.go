@@ -118,7 +118,7 @@ func (r *rolling) addOverlay(t *testing.T) {
 	run(t, c, "secret", "set", "/etc/site.key", secret)
 	run(t, c, "overlay", "create", "site")
 	run(t, c, "overlay", "import", dir, "site")
-	// The releases lack names of localhost in /etc/hosts. The suite releases compares the rest of that file.
+	// Releases up to format 9 lack names of localhost in /etc/hosts. The suite releases compares the rest of that file.
 	run(t, c, "node", "set", "n[1-3]", "--runtime-overlays", "site,~hosts", "--tagadd", "word=first")
 }
 
