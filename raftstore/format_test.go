@@ -188,7 +188,9 @@ func TestFormatDoesNotRiseBesideAnotherDraft(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ours := startSingle(t, t.TempDir(), nil).status()
+	c2 := startSingle(t, t.TempDir(), nil)
+	ours := c2.status()
+	c2.stop(t)
 	ours.ID = "c2"
 	theirs := ours
 	theirs.Drafts = "18-other"
