@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
@@ -16,7 +17,6 @@ import (
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
-	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -27,7 +27,7 @@ func (s *Server) authorize(r *Request) (err error) {
 	case r.level == anyone && allow != anyone:
 		return fmt.Errorf("%w: %s %s requires a client certificate", fleet.ErrNotTrusted, r.Method, r.URL.Path)
 	case allow.forUsers():
-		r.Limit, err = r.decide(r.action())
+		r.Limit, err = r.decide(*r.action())
 		return err
 	case !r.may(allow):
 		return fmt.Errorf("%s %s: %w for %s: it takes the role %s",
@@ -38,9 +38,12 @@ func (s *Server) authorize(r *Request) (err error) {
 	return nil
 }
 
-// action returns what r asks for, as far as its route and its path show that.
-func (r *Request) action() access.Action {
-	a := access.Action{
+// action returns what r asks for, as far as its route and its path show that; nil if the route is not for users.
+func (r *Request) action() *access.Action {
+	if !r.route.allow.forUsers() {
+		return nil
+	}
+	a := &access.Action{
 		Role:    r.route.needs(r.DryRun).role(),
 		DryRole: r.route.needs(true).role(),
 		Scoped:  r.route.scoped,
@@ -69,7 +72,7 @@ func (c caller) accessUser() access.User {
 func (r *Request) permitNodes(names []string) error {
 	a := r.action()
 	a.Nodes = names
-	_, err := r.decide(a)
+	_, err := r.decide(*a)
 	return err
 }
 
@@ -92,51 +95,56 @@ func (r *Request) permitOperator() error {
 	return err
 }
 
-// authorizeAgain repeats the checks of a user's request in another state, and returns the caller and their limit there.
-func (s *Server) authorizeAgain(r *http.Request, a access.Action, state fleet.State) (caller, access.Limit, error) {
+// authorizeAgain repeats the checks of a request in another state, and returns the caller and their limit there. a is
+// nil for a route that is not for users.
+func (s *Server) authorizeAgain(r *http.Request, a *access.Action, state fleet.State) (caller, access.Limit, error) {
 	c, err := s.callerOf(r, state)
-	if err != nil {
+	if err != nil || a == nil {
 		return c, access.Limit{}, err
 	}
-	limit, err := access.Decide(state, c.accessUser(), a)
+	limit, err := access.Decide(state, c.accessUser(), *a)
 	return c, limit, err
 }
 
-// isDenial reports whether err takes a right from a user who had it.
+// isDenial reports whether err takes a right from a caller who had it.
 func isDenial(err error) bool {
-	return errors.Is(err, fleet.ErrRevoked) || errors.Is(err, fleet.ErrForbidden)
+	return errors.Is(err, fleet.ErrRevoked) || errors.Is(err, fleet.ErrForbidden) || errors.Is(err, fleet.ErrNotTrusted)
 }
 
-// revocationContext returns a context for a long request, which is canceled when the user loses the right to it.
-// isDenial holds for the cause.
-func (s *Server) revocationContext(ctx context.Context, r *Request) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	if !r.user {
-		return ctx, func() { cancel(nil) }
+// accessInterval is how soon an open request notices an expiry or a logout, neither of which changes the state.
+const accessInterval = time.Second
+
+// watchAccess gives r a context that is canceled when the same request of a user or a controller would be denied:
+// see lostAccess. It is for reads and for answers with progress. Other changes are left to finish, since they are
+// short, and may themselves end the access of their caller.
+func (s *Server) watchAccess(r *Request) (stop func()) {
+	if r.level < planners {
+		return func() {}
 	}
-	action := r.action()
+	ctx, cancel := context.WithCancelCause(r.Context())
+	in, action, state := r.Request, r.action(), r.State
+	r.Request = in.WithContext(ctx)
 	var watching sync.WaitGroup
-	if r.login != nil {
-		watching.Go(func() {
-			if retry.Sleep(ctx, r.login.End().Sub(s.Now())) == nil {
-				cancel(fmt.Errorf("the login has expired, so its access is %w; log in again", fleet.ErrRevoked))
-			}
-		})
-	}
 	watching.Go(func() {
-		for state := r.State; ; {
-			if _, _, err := s.authorizeAgain(r.Request, action, state); isDenial(err) {
+		for {
+			var err error
+			if state, err = s.nextState(ctx, state, accessInterval); err != nil || ctx.Err() != nil {
+				return // the request has ended, or the store, and the controller with it
+			}
+			if _, _, err := s.authorizeAgain(in, action, state); isDenial(err) {
 				cancel(err)
-				return
 			}
-			next, err := s.Store.Wait(ctx, state.Revision())
-			if err != nil {
-				return // ctx has ended, or the store, and the controller with it
-			}
-			state = next
 		}
 	})
-	return ctx, func() { cancel(nil); watching.Wait() }
+	return func() { cancel(nil); watching.Wait() }
+}
+
+// lostAccess returns the denial with which watchAccess has ended r, or nil.
+func (r *Request) lostAccess() error {
+	if cause := context.Cause(r.Context()); isDenial(cause) {
+		return cause
+	}
+	return nil
 }
 
 // Rights say which actions the dashboard offers to a user. The controller still decides on each request.

@@ -165,18 +165,16 @@ func HandleConsole(s *Server, h func(ctx context.Context, node string, q Console
 		if err != nil {
 			return err
 		}
-		ctx, cancel := s.revocationContext(r.Context(), r)
-		defer cancel()
-		ctx, end := shutdownContext(ctx)
+		ctx, end := shutdownContext(r.Context())
 		out := &consoleWriter{begin: func() (*lineWriter, error) { return beginLines(w, linesType, end) }}
 		var beating sync.WaitGroup
 		defer beating.Wait()
 		defer end()
 		beating.Go(func() { out.beat(ctx) })
 		err = h(ctx, n.Name, q, out.send)
-		if cause := context.Cause(ctx); isDenial(cause) {
-			err = cause
-		} else if cause != nil {
+		if denial := r.lostAccess(); denial != nil {
+			err = denial
+		} else if ctx.Err() != nil {
 			return nil // the client has gone, or it asks another controller since this one ends
 		}
 		if err == nil || out.fail(err) {

@@ -90,12 +90,15 @@ func (s *Server) overview(w http.ResponseWriter, r *Request) error {
 		c, limit, err := s.authorizeAgain(r.Request, r.action(), s.Store.State())
 		if err != nil {
 			lines.write(OverviewLine{Time: snapshot.Time, Error: encodeError(err)})
-			break
+			return nil
 		}
 		now := snapshot.limitedTo(limit).pictureFor(c.may(operators), r.URL.Query().Get(selectParam))
 		lines.write(now.since(sent))
 		sent = now
 		_ = retry.Sleep(ctx, time.Until(snapshot.staleAt))
+	}
+	if err := r.lostAccess(); err != nil {
+		lines.write(OverviewLine{Time: s.Now().UTC(), Error: encodeError(err)})
 	}
 	return nil
 }

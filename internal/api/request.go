@@ -107,6 +107,9 @@ func (s *Server) serveRoute(w http.ResponseWriter, r *Request, on route) error {
 		}
 		defer release()
 	}
+	if on.method == http.MethodGet {
+		defer s.watchAccess(r)()
+	}
 	return serve(w, r)
 }
 
@@ -140,11 +143,10 @@ func (s *Server) prepare(r *Request, on route) (err error) {
 	if err := s.readState(r); err != nil {
 		return err
 	}
-	if !on.allow.forUsers() {
-		_, err = s.callerOf(r.Request, r.State) // a controller may be removed in the newer state
-		return err
+	c, limit, err := s.authorizeAgain(r.Request, r.action(), r.State) // the caller may be removed in the newer state
+	if on.allow.forUsers() {
+		r.caller, r.Limit = c, limit
 	}
-	r.caller, r.Limit, err = s.authorizeAgain(r.Request, r.action(), r.State)
 	return err
 }
 

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -362,7 +363,7 @@ func within(w http.ResponseWriter, r *Request, h func(context.Context) (any, err
 	defer release() // if h panics
 	answer, err := h(ctx)
 	release()
-	if err != nil {
+	if err := cmp.Or(r.lostAccess(), err); err != nil {
 		return err
 	}
 	return writeAnswer(w, answer)

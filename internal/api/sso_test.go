@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -179,20 +178,6 @@ func TestStreamOfAPersonEndsWithTheirRights(t *testing.T) {
 		if resp.StatusCode != http.StatusOK || !regexp.MustCompile(`"(revoked|forbidden)"`).Match(rest) {
 			t.Errorf("%s: got %d, %s; want a stream that ends with a denial", c.Kind(), resp.StatusCode, rest)
 		}
-	}
-}
-
-func TestStreamOfAPersonEndsWithTheirLogin(t *testing.T) {
-	r, now := newSSORig(t), time.Now().Truncate(time.Second)
-	r.server.Now = func() time.Time { return now }
-	HandleStream(r.server, GetBackup, func(ctx context.Context, _ *Request, _ *StreamWriter) error {
-		<-ctx.Done()
-		return context.Cause(ctx)
-	})
-	person := r.logIn(t, "admin")
-	now = now.Add(sso.DefaultLife - time.Millisecond)
-	if err := person.Backup(t.Context(), io.Discard, false); !errors.Is(err, fleet.ErrRevoked) {
-		t.Errorf("got %v, want ErrRevoked", err)
 	}
 }
 

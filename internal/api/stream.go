@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -86,7 +87,8 @@ type Progress = replication.Progress
 // serveProgress answers r with a line for each progress of h, and its result. Errors before the first line are answered as
 // everywhere.
 func serveProgress[Req, Res any](s *Server, w http.ResponseWriter, r *Request, h func(context.Context, Req, func(Progress)) (Res, error)) error {
-	ctx, cancel := s.revocationContext(r.Context(), r)
+	defer s.watchAccess(r)()
+	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	c := http.NewResponseController(w)
 	if err := errors.Join(c.SetReadDeadline(time.Now().Add(uploadTimeout)), c.SetWriteDeadline(time.Now().Add(lineTimeout))); err != nil {
@@ -119,12 +121,9 @@ func serveProgress[Req, Res any](s *Server, w http.ResponseWriter, r *Request, h
 		result, err = h(ctx, body, progress)
 		return err
 	}, func(p Progress) any { return ProgressLine[Res]{Progress: &p} })
-	if cause := context.Cause(ctx); err != nil && isDenial(cause) {
-		err = cause
-	}
 	last := ProgressLine[Res]{Result: &result}
 	if err != nil {
-		last = ProgressLine[Res]{Error: encodeError(err)}
+		last = ProgressLine[Res]{Error: encodeError(cmp.Or(r.lostAccess(), err))}
 	}
 	lines.write(last)
 	if u, ok := r.Body.(*uploadReader); ok && err != nil && ctx.Err() == nil {
@@ -234,6 +233,7 @@ func (p *progressQueue) send(lines *lineWriter, line func(Progress) any, done <-
 // A StreamWriter writes an answer that is not held in memory. If it cannot be completed, the connection is closed before the
 // end of the body, so that no client takes a part for the whole.
 type StreamWriter struct {
+	ctx   context.Context // of the request
 	w     http.ResponseWriter
 	c     *http.ResponseController
 	begun bool
@@ -243,11 +243,11 @@ type StreamWriter struct {
 // SetSize announces the size of the answer, in bytes. Call it before the first Write.
 func (w *StreamWriter) SetSize(n int64) { w.w.Header().Set("Content-Length", strconv.FormatInt(n, 10)) }
 
-// Write gives the client chunkTimeout for each streamChunk.
+// Write gives the client chunkTimeout for each streamChunk. It fails once the request has ended.
 func (w *StreamWriter) Write(p []byte) (n int, err error) {
 	w.begun = true
 	for n < len(p) && err == nil {
-		if err = w.c.SetWriteDeadline(time.Now().Add(chunkTimeout)); err == nil {
+		if err = cmp.Or(w.ctx.Err(), w.c.SetWriteDeadline(time.Now().Add(chunkTimeout))); err == nil {
 			var wrote int
 			wrote, err = w.w.Write(p[n:min(n+streamChunk, len(p))])
 			n += wrote
@@ -261,17 +261,15 @@ func (w *StreamWriter) Write(p []byte) (n int, err error) {
 
 // serveStream answers r with what h writes. Errors before the first byte are answered as everywhere.
 func (s *Server) serveStream(w http.ResponseWriter, r *Request, h func(context.Context, *Request, *StreamWriter) error) error {
-	ctx, cancel := s.revocationContext(r.Context(), r)
-	defer cancel()
 	w.Header().Set("Content-Type", octetType)
-	out := &StreamWriter{w: w, c: http.NewResponseController(w)}
-	err := h(ctx, r, out)
+	out := &StreamWriter{ctx: r.Context(), w: w, c: http.NewResponseController(w)}
+	err := h(r.Context(), r, out)
 	switch {
 	case err == nil:
 		return out.c.SetWriteDeadline(time.Now().Add(chunkTimeout)) // for the end of the body
 	case !out.begun:
 		w.Header().Del("Content-Length")
-		return err
+		return cmp.Or(r.lostAccess(), err)
 	case out.err == nil:
 		s.Logger.Error("cannot complete an answer", "path", r.URL.Path, "to", r.Author, "err", err)
 	}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -63,9 +64,9 @@ func (s *Server) watch(w http.ResponseWriter, r *Request) error {
 	if err := lines.send(WatchLine{Revision: before.Revision(), Changed: []Difference{}}); err != nil {
 		return err
 	}
-	for lastSent := s.Now(); ctx.Err() == nil; {
+	for lastSent := s.Now(); ctx.Err() == nil || r.lostAccess() != nil; {
 		after, err := s.nextState(ctx, before, lastSent.Add(s.heartbeat).Sub(s.Now()))
-		if err == nil { // a watch may outlive what its client is known by
+		if err = cmp.Or(r.lostAccess(), err); err == nil { // the change that ends the access must not be sent
 			_, _, err = s.authorizeAgain(r.Request, r.action(), after)
 		}
 		if err != nil {

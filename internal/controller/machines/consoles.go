@@ -262,6 +262,9 @@ func lostOwner(owner fleet.Controller, node string, err error) error {
 	if errors.Is(err, fleet.ErrNoAnswer) {
 		return fmt.Errorf("%w: controller %s, which has the console of %s, is lost: %w", fleet.ErrUnavailable, owner.ID, node, err)
 	}
+	if errors.Is(err, fleet.ErrNotTrusted) { // the certificate of this controller has ended, and not that of the user
+		return fmt.Errorf("%w: controller %s, which has the console of %s: %v", fleet.ErrUnavailable, owner.ID, node, err)
+	}
 	return err
 }
 
