@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 )
 
@@ -191,8 +192,9 @@ func (e *editor) putNetworks(puts []Object) error {
 		e.networksChanged = true
 		changed = append(changed, *o.Network)
 	}
+	overlapping := sync.OnceValue(e.overlappingSubnets)
 	for _, n := range changed {
-		if err := e.checkNetwork(n); err != nil {
+		if err := e.checkNetwork(n, overlapping()); err != nil {
 			return inObject(Ref{ObjectNetwork, n.Name}, err)
 		}
 	}

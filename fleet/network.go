@@ -264,9 +264,12 @@ func (n Network) same(other Network) bool {
 		n.MigrateFrom == other.MigrateFrom && n.BMCPool == other.BMCPool && n.NoRouter == other.NoRouter
 }
 
-// checkNetwork validates n against the rest of the state.
-func (s State) checkNetwork(n Network) error {
+// checkNetwork validates n against the rest of the state. overlapping is the result of overlappingSubnets.
+func (s State) checkNetwork(n Network, overlapping map[netip.Prefix]bool) error {
 	for other := range s.Networks() {
+		if !overlapping[n.Subnet] {
+			break
+		}
 		if other.Name != n.Name && other.Subnet.Overlaps(n.Subnet) {
 			return inField("subnet", fmt.Errorf("%w subnet %s: overlaps network %s (%s)", ErrInvalid, n.Subnet, other.Name, other.Subnet))
 		}
@@ -282,6 +285,19 @@ func (s State) checkNetwork(n Network) error {
 		}
 	}
 	return nil
+}
+
+// overlappingSubnets returns the subnets that overlap that of another network, without comparing all pairs.
+func (s State) overlappingSubnets() map[netip.Prefix]bool {
+	found, outer := map[netip.Prefix]bool{}, netip.Prefix{}
+	for _, n := range slices.SortedFunc(s.Networks(), func(a, b Network) int { return a.Subnet.Compare(b.Subnet) }) {
+		if outer.Overlaps(n.Subnet) { // a subnet comes before those that it contains
+			found[outer], found[n.Subnet] = true, true
+		} else {
+			outer = n.Subnet
+		}
+	}
+	return found
 }
 
 func (s State) storeNetwork(n Network, rev Revision) State {

@@ -136,19 +136,28 @@ func (o Object) Renamed(name string) Object {
 
 // Set sets a field of o, as Node.Set does; "" unsets it. What the values of o share with other objects is not modified.
 // The error is a *Refusal.
-func (o Object) Set(field, value string) error {
+func (o Object) Set(field, value string) error { return new(Setter).Set(o, field, value) }
+
+// A Setter sets many fields in linear time: it copies a map, such as the tags, only for the first of its keys. So a
+// copy of an object that is made between two calls may change with the object. The zero value is ready.
+type Setter struct {
+	copies map[any]bool // the maps that it has made, by their addresses
+}
+
+// Set sets a field of o, as Object.Set does.
+func (s *Setter) Set(o Object, field, value string) error {
 	var err error
 	switch {
 	case o.Node != nil:
-		err = o.Node.Set(field, value)
+		err = nodeFields.setPath(s, o.Node, field, value)
 	case o.Profile != nil:
-		err = o.Profile.Set(field, value)
+		err = o.Profile.set(s, field, value)
 	case o.Network != nil:
-		err = networkFields.setPath(o.Network, field, value)
+		err = networkFields.setPath(s, o.Network, field, value)
 	case o.Cluster != nil:
-		err = clusterFields.setPath(o.Cluster, field, value)
+		err = clusterFields.setPath(s, o.Cluster, field, value)
 	case o.Overlay != nil:
-		err = overlayFields.setPath(o.Overlay, field, value)
+		err = overlayFields.setPath(s, o.Overlay, field, value)
 	}
 	if r := (*Refusal)(nil); errors.As(err, &r) {
 		r.Object = o.Ref()

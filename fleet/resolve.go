@@ -193,7 +193,7 @@ func (s State) Provenance(name string) ([]Provenance, error) {
 	}
 	sources := map[string][]Setting{}
 	addSource := func(source string, n Node) {
-		nodeFields.visit(reflect.ValueOf(n), "", n.Zeros, func(_ *Field, path, value string, items []string) {
+		nodeFields.visit(reflect.ValueOf(n), "", n.zeros(), func(_ *Field, path, value string, items []string) {
 			sources[path] = append(sources[path], Setting{value, source, items})
 		})
 	}
@@ -207,7 +207,7 @@ func (s State) Provenance(name string) ([]Provenance, error) {
 	merged.Settings.merge(&n.Settings)
 	addSource(SourceNode, n)
 	var all []Provenance
-	nodeFields.visit(reflect.ValueOf(merged), "", merged.Zeros, func(f *Field, path, _ string, items []string) {
+	nodeFields.visit(reflect.ValueOf(merged), "", merged.zeros(), func(f *Field, path, _ string, items []string) {
 		if items != nil && f.Path != "profiles" { // whose order matters
 			all = append(all, explainItems(f, path, sources[path])...)
 			return

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"iter"
@@ -141,18 +142,20 @@ var errNoField = errors.New("no such field")
 // the profiles' value applies; "0" overrides it. A path that ends earlier, such as "interfaces.ib0", "tags" or "bmc",
 // stands for all fields below it, which can be unset together. An unset password also removes the present one. Memory
 // that n shares is not modified. The error is a *Refusal and wraps ErrInvalid.
-func (n *Node) Set(path, value string) error { return nodeFields.setPath(n, path, value) }
+func (n *Node) Set(path, value string) error { return nodeFields.setPath(new(Setter), n, path, value) }
 
 // Set sets a field of p, as Node.Set does.
-func (p *Profile) Set(path, value string) error {
+func (p *Profile) Set(path, value string) error { return p.set(new(Setter), path, value) }
+
+func (p *Profile) set(s *Setter, path, value string) error {
 	if f, ok := FieldByPath(path); ok && f.NodeOnly {
 		return &Refusal{Field: path, Err: fmt.Errorf("%w field of a profile: it is each node's own; set it on the nodes", ErrInvalid)}
 	}
-	return profileFields.setPath(p, path, value)
+	return profileFields.setPath(s, p, path, value)
 }
 
 // setPath sets the field with a path in the struct that to points to. The error is a *Refusal.
-func (fields structFields) setPath(to any, path, value string) error {
+func (fields structFields) setPath(s *Setter, to any, path, value string) error {
 	names := splitPath(path)
 	var err error
 	for at, name := range names {
@@ -163,12 +166,12 @@ func (fields structFields) setPath(to any, path, value string) error {
 		}
 	}
 	if err == nil {
-		err = fields.set(reflect.ValueOf(to).Elem(), names, value)
+		err = fields.set(s, reflect.ValueOf(to).Elem(), names, value)
 	}
 	switch {
 	case err == nil:
-		if s, ok := to.(interface{ trackZero([]string, string) }); ok {
-			s.trackZero(names, value)
+		if settings, ok := to.(interface{ trackZero([]string, string) }); ok {
+			settings.trackZero(names, value)
 		}
 		return nil
 	case errors.Is(err, errNoField):
@@ -178,7 +181,7 @@ func (fields structFields) setPath(to any, path, value string) error {
 }
 
 // set sets the field with a path in v, a struct with these fields.
-func (fields structFields) set(v reflect.Value, path []string, text string) error {
+func (fields structFields) set(s *Setter, v reflect.Value, path []string, text string) error {
 	i := slices.IndexFunc(fields, func(f structField) bool {
 		return f.name == path[0] || f.Alias != "" && f.Alias == path[0]
 	})
@@ -199,11 +202,11 @@ func (fields structFields) set(v reflect.Value, path []string, text string) erro
 	case len(path) == 0:
 		return errNoField
 	case v.Kind() == reflect.Map:
-		return f.setKey(v, path, text)
+		return f.setKey(s, v, path, text)
 	case v.Kind() == reflect.Struct:
-		return f.group.set(v, path, text)
+		return f.group.set(s, v, path, text)
 	}
-	return f.group.setItem(v, path, text)
+	return f.setItem(s, v, path, text)
 }
 
 // unset clears v. Secrets become empty, not nil, which in an Edit would keep the present ones.
@@ -219,30 +222,49 @@ func (f *structField) unset(v reflect.Value) {
 	}
 }
 
-// setKey sets or deletes a key in a copy of the map v.
-func (f *structField) setKey(v reflect.Value, path []string, text string) error {
+// setKey sets or deletes a key in a copy of the map v, or in v itself if s has made it.
+func (f *structField) setKey(s *Setter, v reflect.Value, path []string, text string) error {
 	if len(path) > 1 {
 		return errNoField
 	}
 	var value reflect.Value // the zero Value deletes
 	if text != "" {
 		value = reflect.New(v.Type().Elem()).Elem()
-		if err := f.parseValue(value, text); err != nil {
+		if err := cmp.Or(f.parseValue(value, text), f.checkGrowth(v.Len())); err != nil {
 			return err
 		}
 	}
-	all := reflect.MakeMap(v.Type())
-	for key, value := range v.Seq2() {
-		all.SetMapIndex(key, value)
+	if !s.copies[v.UnsafePointer()] {
+		all := reflect.MakeMap(v.Type())
+		for key, value := range v.Seq2() {
+			all.SetMapIndex(key, value)
+		}
+		v.Set(all)
+		if s.copies == nil {
+			s.copies = map[any]bool{}
+		}
+		s.copies[v.UnsafePointer()] = true
 	}
-	all.SetMapIndex(reflect.ValueOf(path[0]), value)
-	v.Set(all)
+	v.SetMapIndex(reflect.ValueOf(path[0]), value)
+	return nil
+}
+
+// checkGrowth refuses more items for a map or a list of structs that has more than twice its limit, which leaves room
+// to set new items before the old ones are unset. The exact limit is checked with the whole object.
+func (f *structField) checkGrowth(items int) error {
+	limit := map[string]int{
+		"tags": MaxTags, "resources": MaxResources, "checks": MaxChecks, "interfaces": MaxInterfaces,
+		"disks": MaxDisks, "partitions": MaxPartitions, "filesystems": MaxFilesystems, "raid": maxRAIDs,
+	}[f.name]
+	if limit = cmp.Or(limit, MaxBaseline); items > 2*limit {
+		return fmt.Errorf("%w %s: too many, at most %d; set fewer", ErrInvalid, f.name, limit)
+	}
 	return nil
 }
 
 // setItem sets a field of the item named path[0] in a copy of the list v, and adds the item if there is none. Without a
 // field it removes the item.
-func (fields structFields) setItem(v reflect.Value, path []string, text string) error {
+func (f *structField) setItem(s *Setter, v reflect.Value, path []string, text string) error {
 	if len(path) == 1 && text != "" {
 		return errNoField
 	}
@@ -253,13 +275,16 @@ func (fields structFields) setItem(v reflect.Value, path []string, text string) 
 	}
 	found := at < all.Len()
 	if !found {
+		if err := f.checkGrowth(at); err != nil && text != "" {
+			return err
+		}
 		item := reflect.New(v.Type().Elem()).Elem()
 		item.Field(0).SetString(path[0])
 		all = reflect.Append(all, item)
 	}
 	if len(path) == 1 {
 		all = reflect.AppendSlice(all.Slice(0, at), all.Slice(at+1, all.Len()))
-	} else if err := fields.set(all.Index(at), path[1:], text); err != nil {
+	} else if err := f.group.set(s, all.Index(at), path[1:], text); err != nil {
 		return err
 	}
 	if found || text != "" {

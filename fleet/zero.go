@@ -10,8 +10,13 @@ import (
 	"strings"
 )
 
-// zeros returns the Zeros of a Node or Profile to code that takes any struct.
-func (s Settings) zeros() []string { return s.Zeros }
+// zeros returns the Zeros of a Node or Profile, sorted, to code that takes any struct.
+func (s Settings) zeros() []string {
+	if slices.IsSorted(s.Zeros) {
+		return s.Zeros
+	}
+	return slices.Sorted(slices.Values(s.Zeros))
+}
 
 // isZero reports whether text is 0 as a value of f.
 func (f Field) isZero(text string) bool {
@@ -38,7 +43,11 @@ func (f *structField) isSetToZero(v reflect.Value, path string, zeros []string) 
 	if f.group != nil {
 		return len(zeros) > 0 && v.Kind() == reflect.Struct
 	}
-	return len(zeros) > 0 && (f.Kind == KindNumber || f.Kind == KindRate) && slices.Contains(zeros, path+f.name)
+	if len(zeros) == 0 || f.Kind != KindNumber && f.Kind != KindRate {
+		return false
+	}
+	_, found := slices.BinarySearch(zeros, path+f.name)
+	return found
 }
 
 // markZero records whether the field at a path is set to 0, and forgets the zeros within it. Memory that s shares is
@@ -85,7 +94,8 @@ func (s *Settings) normalizeZeros() {
 		return
 	}
 	var zeros []string
-	nodeFields.visit(reflect.ValueOf(Node{Settings: *s}), "", s.Zeros, func(f *Field, path, value string, _ []string) {
+	n := reflect.ValueOf(Node{Settings: *s})
+	nodeFields.visit(n, "", s.zeros(), func(f *Field, path, value string, _ []string) {
 		if f.isZero(value) {
 			zeros = append(zeros, path)
 		}

@@ -98,7 +98,7 @@ func (s *Server) planPatch(ctx context.Context, r *Request, p Patch) (ChangePrev
 	}
 	defer release()
 	r.DryRun = true
-	commands := form.Commands(p)
+	asked := p
 	if p.Kind == fleet.ObjectNode && !p.Create {
 		s.readNewest(ctx, r)
 		if p.Select, err = s.pinSelection(r, p.Select); err != nil {
@@ -110,7 +110,7 @@ func (s *Server) planPatch(ctx context.Context, r *Request, p Patch) (ChangePrev
 		return ChangePreview{}, err
 	}
 	preview := previewOf(r.State, c)
-	preview.Commands, preview.Question, preview.Select = commands, questionOf(c.Changed), p.Select
+	preview.Commands, preview.Question, preview.Select = form.Commands(asked), questionOf(c.Changed), p.Select
 	return preview, nil
 }
 

@@ -173,7 +173,8 @@ const (
 	headerTimeout  = 10 * time.Second
 	idleTimeout    = 2 * time.Minute
 	maxHeaderBytes = 64 << 10
-	drainTimeout   = time.Second // for requests under way when a server ends
+	drainTimeout   = time.Second      // for requests under way when a server ends
+	cancelTimeout  = 10 * time.Second // for them to return once they are canceled
 )
 
 type streamsKey struct{}
@@ -240,7 +241,13 @@ func (s *Server) serve(ctx context.Context, l net.Listener, h http.Handler) erro
 	if serveErr := <-ended; !errors.Is(serveErr, http.ErrServerClosed) {
 		err = errors.Join(err, serveErr)
 	}
-	conns.Wait()
+	closed := make(chan struct{})
+	go func() { conns.Wait(); close(closed) }()
+	select {
+	case <-closed:
+	case <-time.After(cancelTimeout):
+		s.Logger.Warn("stopping without waiting for a request that still runs", "address", l.Addr())
+	}
 	if err != nil && !errors.Is(err, net.ErrClosed) {
 		return fmt.Errorf("stop serving %s: %w", l.Addr(), err)
 	}

@@ -34,7 +34,7 @@ func site(t *testing.T) fleet.State {
 		{Kind: "node", Select: "n2", Set: pairs("profiles", "gpu", "groups", "b c", "bmc.password", "other")},
 	} {
 		p.Create = true
-		result, err := p.Apply(s, nil)
+		result, err := p.Apply(t.Context(), s, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -49,7 +49,7 @@ func (e *editor) countAddresses() error {
 			Skipped:   skipped(all),
 		}
 		for i, o := range e.objects {
-			if err := o.Set(e.pathIn(o, v.Field), all[i].String()); err != nil {
+			if err := e.set(o, e.pathIn(o, v.Field), all[i].String()); err != nil {
 				return err
 			}
 		}

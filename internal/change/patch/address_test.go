@@ -11,7 +11,7 @@ import (
 func TestBMCAddressesCountUpInTheirNetwork(t *testing.T) {
 	result, err := Patch{Kind: fleet.ObjectNode, Select: "n[1-3]", Create: true, Set: []FieldValue{
 		{"bmc.address", "10.2.0.254"}, {"bmc.netmask", "23"}, {"bmc.gateway", "10.2.1.0"},
-	}}.Apply(fleet.State{}, nil)
+	}}.Apply(t.Context(), fleet.State{}, nil)
 	if err != nil || len(result.Series) != 1 || len(result.Series[0].Skipped) != 1 {
 		t.Fatalf("got %+v, %v; want one series that skips one address", result.Series, err)
 	}

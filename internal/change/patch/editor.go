@@ -1,7 +1,9 @@
 package patch
 
 import (
+	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -12,6 +14,8 @@ import (
 // An editor changes the fields of the objects that a patch selects.
 type editor struct {
 	Patch
+	ctx     context.Context
+	setter  fleet.Setter
 	state   fleet.State
 	objects []fleet.Object // copies, which it modifies; at least one
 	resolve func(string) (fleet.Node, bool)
@@ -24,6 +28,31 @@ type editor struct {
 
 func (e *editor) warnf(format string, args ...any) {
 	e.warnings = append(e.warnings, fmt.Sprintf(format, args...))
+}
+
+// set sets a field of one of the objects, unless the request has ended.
+func (e *editor) set(o fleet.Object, path, value string) error {
+	if err := e.ctx.Err(); err != nil {
+		return err
+	}
+	return e.setter.Set(o, path, value)
+}
+
+// checkSize refuses a patch whose objects times its fields are far more than an entry of the log holds. The exact size
+// is known only when the work is done.
+func (e *editor) checkSize() error {
+	const perField = len(`"a":"",`)
+	size := perField * (len(e.Set) + len(e.Add) + len(e.Remove))
+	for _, v := range slices.Concat(e.Set, e.Add) {
+		if !e.isPerNode(v) {
+			size += len(v.Value)
+		}
+	}
+	if size > 2*fleet.MaxUncompressed/len(e.objects) {
+		return fmt.Errorf("%w change: more than %d MiB for %d %ss; put what they share into a profile, "+
+			"or change fewer at a time", fleet.ErrInvalid, fleet.MaxUncompressed>>20, len(e.objects), e.Kind)
+	}
+	return nil
 }
 
 // hasSettings reports whether the objects are nodes or profiles.
@@ -40,25 +69,27 @@ func (e *editor) pathIn(o fleet.Object, path string) string {
 }
 
 func (e *editor) removeFields() error {
+	first, _ := e.state.Object(e.objects[0].Ref())
+	known := maps.Collect(first.Values()) // Has would copy the object for each of these
 	for _, v := range e.Remove {
 		if v.Value != "" {
 			continue
 		}
-		if err := e.remove(v); err != nil {
+		if err := e.remove(v, known[v.Field] != ""); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// remove unsets a field or a part in all objects.
-func (e *editor) remove(v FieldValue) error {
-	s, objects, found := e.state, e.objects, false
+// remove unsets a field or a part in all objects. found is whether one of them is already known to have it.
+func (e *editor) remove(v FieldValue, found bool) error {
+	s, objects := e.state, e.objects
 	for _, o := range objects {
 		stored, _ := s.Object(o.Ref()) // with its secrets
 		path := e.pathIn(o, v.Field)
 		found = found || stored.Has(path)
-		if err := o.Set(path, ""); err != nil {
+		if err := e.set(o, path, ""); err != nil {
 			return err
 		}
 	}
@@ -97,7 +128,7 @@ func (e *editor) setFields() error {
 			e.warnOfLeftGroups(v.Value)
 		}
 		for i, o := range e.objects {
-			if err := o.Set(e.pathIn(o, v.Field), values[i]); err != nil {
+			if err := e.set(o, e.pathIn(o, v.Field), values[i]); err != nil {
 				return err
 			}
 		}
@@ -105,12 +136,18 @@ func (e *editor) setFields() error {
 	return nil
 }
 
+// isPerNode reports whether v lists one value for each node.
+func (e *editor) isPerNode(v FieldValue) bool {
+	f, _ := fleet.FieldByPath(v.Field)
+	several := f.Kind == fleet.KindAddress || f.Kind == fleet.KindMAC ||
+		v.Field == "bmc.certificate" && strings.Contains(v.Value, ",")
+	return e.Kind == fleet.ObjectNode && f.NodeOnly && v.Value != "" && several
+}
+
 // values returns the value of a field for each object.
 func (e *editor) values(v FieldValue) ([]string, error) {
-	f, _ := fleet.FieldByPath(v.Field)
 	values, n := strings.Split(v.Value, ","), len(e.objects)
-	several := f.Kind == fleet.KindAddress || f.Kind == fleet.KindMAC || v.Field == "bmc.certificate" && len(values) > 1
-	if e.Kind != fleet.ObjectNode || !f.NodeOnly || v.Value == "" || !several {
+	if !e.isPerNode(v) {
 		return slices.Repeat([]string{v.Value}, n), nil
 	}
 	if len(values) != n {

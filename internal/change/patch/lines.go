@@ -19,6 +19,9 @@ func isLines(field string) bool { return field == authorizedKeys || field == dns
 // editLines removes lines from the cluster's lists of lines, and then adds the lines that they lack.
 func (e *editor) editLines() error {
 	c := e.objects[0].Cluster
+	if c != nil { // the state shares these lists
+		c.AuthorizedKeys, c.DNS.Records = slices.Clone(c.AuthorizedKeys), slices.Clone(c.DNS.Records)
+	}
 	for at, v := range slices.Concat(e.Remove, e.Add) {
 		removes := at < len(e.Remove)
 		if !isLines(v.Field) || removes && v.Value == "" {
@@ -32,6 +35,11 @@ func (e *editor) editLines() error {
 			lines, remove = &c.DNS.Records, withoutRecords
 		}
 		switch {
+		case e.ctx.Err() != nil:
+			return e.ctx.Err()
+		case len(*lines) > fleet.MaxDNSRecords: // the longer of the two lists
+			return fmt.Errorf("%w %s: too many lines, at most %d DNS records and %d keys; add fewer",
+				fleet.ErrInvalid, v.Field, fleet.MaxDNSRecords, fleet.MaxAuthorizedKeys)
 		case removes:
 			left, err := remove(*lines, v.Value)
 			if err != nil {
@@ -39,7 +47,7 @@ func (e *editor) editLines() error {
 			}
 			*lines = left
 		case !slices.Contains(*lines, v.Value):
-			*lines = append(slices.Clone(*lines), v.Value)
+			*lines = append(*lines, v.Value)
 		}
 	}
 	return nil

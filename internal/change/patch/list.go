@@ -16,6 +16,8 @@ const (
 	groupsField   = "groups"
 )
 
+const maxItems = fleet.MaxKernelArgs // of the longest list of words
+
 // editLists removes items from lists and then adds items. The list of profiles comes first, since it decides what the
 // other lists inherit.
 func (e *editor) editLists() error {
@@ -25,8 +27,9 @@ func (e *editor) editLists() error {
 			if isLines(v.Field) || removes && v.Value == "" || (v.Field == profilesField) != profiles {
 				continue
 			}
-			var err error
+			err := e.ctx.Err()
 			switch name, isResource := resourceName(v.Field); {
+			case err != nil:
 			case !isResource || !e.hasSettings():
 				err = e.editList(v, removes)
 			case removes:
@@ -60,11 +63,15 @@ func (e *editor) editList(v FieldValue, removes bool) error {
 				continue
 			}
 			changed = true
-			if err := o.Set(groupField, ""); err != nil {
+			if err := e.set(o, groupField, ""); err != nil {
 				return err
 			}
 		}
 		l := e.listOf(o, v.Field)
+		if len(l.own) > 2*maxItems { // the exact limit of each list is checked with the whole object
+			err := fmt.Errorf("%w list: too many items, no list has more than %d; add fewer", fleet.ErrInvalid, maxItems)
+			return &fleet.Refusal{Object: o.Ref(), Field: v.Field, Err: err}
+		}
 		edit := l.add
 		if removes {
 			edit = l.remove
@@ -77,7 +84,7 @@ func (e *editor) editList(v FieldValue, removes bool) error {
 			inherit = append(inherit, o.Ref().Name)
 		}
 		changed = changed || !slices.Equal(items, l.own)
-		if err := o.Set(v.Field, strings.Join(items, " ")); err != nil {
+		if err := e.set(o, v.Field, strings.Join(items, " ")); err != nil {
 			return err
 		}
 	}

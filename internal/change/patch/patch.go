@@ -2,6 +2,7 @@
 package patch
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -50,15 +51,16 @@ type Result struct {
 	Warnings []string
 }
 
-// Apply returns what p changes in a state.
-func (p Patch) Apply(s fleet.State, observed selection.Observer) (Result, error) {
+// Apply returns what p changes in a state. It stops when ctx ends.
+func (p Patch) Apply(ctx context.Context, s fleet.State, observed selection.Observer) (Result, error) {
 	edit, err := p.selected(s, observed)
 	if err != nil || p.Delete || p.Rename != "" {
 		return Result{Edit: edit}, err
 	}
 	e := editor{Patch: p, state: s, objects: edit.Puts, resolve: s.Resolver(), ofProfiles: map[[2]string]string{}}
-	e.resources = map[[2]string]resource{}
-	for _, step := range []func() error{e.removeFields, e.editLines, e.setFields, e.editLists, e.countAddresses} {
+	e.ctx, e.resources = ctx, map[[2]string]resource{}
+	steps := []func() error{e.checkSize, e.removeFields, e.editLines, e.setFields, e.editLists, e.countAddresses}
+	for _, step := range steps {
 		if err := step(); err != nil {
 			return Result{}, err
 		}

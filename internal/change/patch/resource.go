@@ -5,6 +5,7 @@ package patch
 import (
 	"fmt"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -44,18 +45,20 @@ func resourceOf(o fleet.Object, name string) resource {
 	return resource{name, o.Settings().Resources[name].Value()}
 }
 
-// matches reports whether text is the name of an item, or the item itself as JSON or as a plain string.
-func (r resource) matches(item any, text string) bool {
-	encoded, _ := fleet.NewResource(item)          // it was decoded from JSON
-	parsed, _ := fleet.ParseResource([]byte(text)) // text that is no JSON equals no item
-	return item == any(text) || itemName(r.name, item) == text || encoded == parsed
+// matcher returns a test of whether text is the name of an item, or the item itself as JSON or as a plain string.
+func (r resource) matcher(text string) func(item any) bool {
+	parsed, err := fleet.ParseResource([]byte(text))
+	value := parsed.Value()
+	return func(item any) bool {
+		return item == any(text) || itemName(r.name, item) == text || err == nil && reflect.DeepEqual(item, value)
+	}
 }
 
 // without returns r without the items that text names, and whether it had one. In a map, text may also be a key.
 func (r resource) without(text string) (_ resource, found bool) {
 	switch all := r.value.(type) {
 	case []any:
-		left := slices.DeleteFunc(slices.Clone(all), func(item any) bool { return r.matches(item, text) })
+		left := slices.DeleteFunc(slices.Clone(all), r.matcher(text))
 		return resource{r.name, left}, len(left) < len(all)
 	case map[string]any:
 		left := maps.Clone(all)
@@ -69,13 +72,13 @@ func (r resource) without(text string) (_ resource, found bool) {
 
 // with returns r with an item, which replaces an item of the same name. A map takes all keys of an item without a name.
 func (r resource) with(item any, text string) (resource, error) {
-	name := itemName(r.name, item)
+	name, matches := itemName(r.name, item), r.matcher(text)
 	switch all := r.value.(type) {
 	case nil:
 		return resource{r.name, []any{item}}, nil
 	case []any:
 		at := slices.IndexFunc(all, func(old any) bool {
-			return r.matches(old, text) || name != "" && itemName(r.name, old) == name
+			return matches(old) || name != "" && itemName(r.name, old) == name
 		})
 		if at < 0 {
 			return resource{r.name, append(all, item)}, nil
@@ -156,7 +159,7 @@ func (e *editor) addResourceItem(v FieldValue, name string) error {
 		if r, err = r.with(item.Value(), string(item)); err != nil {
 			return &fleet.Refusal{Object: o.Ref(), Field: v.Field, Err: err}
 		}
-		if err := o.Set(v.Field, r.text()); err != nil {
+		if err := e.set(o, v.Field, r.text()); err != nil {
 			return err
 		}
 	}
@@ -174,7 +177,7 @@ func (e *editor) removeResourceItem(v FieldValue, name string) error {
 		r, found := resourceOf(o, name).without(v.Value)
 		if found {
 			changed = true
-			if err := o.Set(v.Field, r.text()); err != nil {
+			if err := e.set(o, v.Field, r.text()); err != nil {
 				return err
 			}
 		} else if profile := e.profileWith(o, name, v.Value); profile != "" {

@@ -80,8 +80,10 @@ func inheritablePaths(s fleet.State, e fleet.Edit) map[string]bool {
 		case o.Cluster != nil && o.Cluster.Seeding.NodeUpload != 0:
 			paths["upload_limit"] = true
 		case o.Profile != nil:
+			zeros := slices.Sorted(slices.Values(o.Profile.Zeros))
 			for path := range o.Values() {
-				paths[path] = paths[path] || !slices.Contains(o.Profile.Zeros, path)
+				_, isZero := slices.BinarySearch(zeros, path)
+				paths[path] = paths[path] || !isZero
 			}
 		}
 	}

@@ -108,7 +108,7 @@ type Result struct {
 // Check returns the entry to propose, or the reason why it is refused.
 func (c Checker) Check(ctx context.Context, state fleet.State, e fleet.Entry) (Result, error) {
 	e, warnings, err := c.prepare(state, e)
-	if err != nil {
+	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return Result{}, err
 	}
 	if raises := FormatWarnings(state, e); raises != nil {
@@ -199,6 +199,9 @@ func (c Checker) ImageWarnings(ctx context.Context, before, after fleet.State) [
 // run returns the warnings of some checks, or the first refusal.
 func run(ctx context.Context, change rules.Change, checks ...check) (warnings []string, err error) {
 	for _, check := range checks {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
 		more, err := check(ctx, change)
 		if err != nil {
 			return nil, err

@@ -38,7 +38,8 @@ func (q RolloutRequest) CheckShown(plan fleet.Rollout) error {
 type updatePlanner struct {
 	planner
 	q       RolloutRequest
-	setting string // inventory.SettingBIOS or inventory.SettingFirmware
+	setting string          // inventory.SettingBIOS or inventory.SettingFirmware
+	only    map[string]bool // q.Only
 
 	changes  []fleet.UpdateChange
 	changeAt map[string]int      // changeAt finds the index of a change by its values.
@@ -102,6 +103,10 @@ func (p *updatePlanner) collect() (nodes []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	p.only = map[string]bool{}
+	for _, name := range p.q.Only {
+		p.only[name] = true
+	}
 	for n := range nodestate.Resolve(p.State, selected) {
 		changes, err := p.add(n)
 		if err != nil {
@@ -122,7 +127,7 @@ func (p *updatePlanner) wanted(n fleet.Node) map[string]string {
 	}
 	if len(p.q.Only) > 0 {
 		want = maps.Clone(want)
-		maps.DeleteFunc(want, func(name, _ string) bool { return !slices.Contains(p.q.Only, name) })
+		maps.DeleteFunc(want, func(name, _ string) bool { return !p.only[name] })
 	}
 	return want
 }
