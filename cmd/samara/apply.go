@@ -19,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/config"
+	"github.com/samara-hpc/samara/internal/lib/gcdelay"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/lib/textfile"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydir"
@@ -321,6 +322,7 @@ func (f *applyFlags) read(cmd *cobra.Command) (*applyInput, error) {
 			files = append(files, file)
 		}
 	}
+	gcdelay.End()
 	defer debug.SetGCPercent(debug.SetGCPercent(parseGCPercent))
 	documents, err := config.Parse(files...)
 	in.documents, in.warnings = documents, append(in.warnings, mapSlice(documents.Warnings, config.ParseError.String)...)

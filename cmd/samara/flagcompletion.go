@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -54,9 +53,8 @@ func (a *app) completeField(f fleet.Field) completion {
 }
 
 // completeFields completes the flags of fieldFlags.
-func (a *app) completeFields(cmd *cobra.Command, kind string) {
-	items := itemFlagsOfSettings(kind)
-	for _, f := range fieldsOf(kind) {
+func (a *app) completeFields(cmd *cobra.Command, fields []*fieldValue, items []itemFlag) {
+	for _, f := range fields {
 		flags := []string{f.name}
 		if f.splitting != "" {
 			flags = append(flags, f.splitting)
@@ -101,10 +99,9 @@ func (a *app) completeUnset(cmd *cobra.Command, fields []fieldFlag) {
 	a.completeParts(cmd)
 }
 
-// completeOtherFlags completes flags that mean the same in cmd and all commands below it, unless a command has its own
-// completion.
-func (a *app) completeOtherFlags(cmd *cobra.Command) {
-	for flag, complete := range map[string]completion{
+// completeOtherFlags completes flags that mean the same in all commands, unless a command has its own completion.
+func (a *app) completeOtherFlags(root *cobra.Command) {
+	completions := map[string]completion{
 		"add-dns":        a.completeList(nameServers),
 		"before":         a.completeList(revisions),
 		"canaries":       a.completeNodes,
@@ -116,13 +113,16 @@ func (a *app) completeOtherFlags(cmd *cobra.Command) {
 		"remove-dns":     a.completeList(nameServers),
 		"remove-ssh-key": a.completeList(keyComments),
 		"revision":       a.completeList(revisions),
-	} {
-		if _, has := cmd.GetFlagCompletionFunc(flag); !has && cmd.Flags().Lookup(flag) != nil {
-			completeFlag(cmd, flag, complete)
-		}
 	}
-	for _, sub := range cmd.Commands() {
-		a.completeOtherFlags(sub)
+	for todo := []*cobra.Command{root}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
+		for flag, complete := range completions {
+			if todo[0].Flags().Lookup(flag) == nil {
+				continue
+			}
+			if _, has := todo[0].GetFlagCompletionFunc(flag); !has {
+				completeFlag(todo[0], flag, complete)
+			}
+		}
 	}
 }
 
@@ -184,9 +184,7 @@ func usedNames(pattern, suffix string) lister {
 
 // pathPattern returns an expression for the start of a path, with a group for each "*". It is compiled when needed.
 func pathPattern(path, end string) func() *regexp.Regexp {
-	return sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(path), `\*`, `("[^"]*"|[^.]+)`) + end)
-	})
+	return lazyPattern("^" + strings.ReplaceAll(regexp.QuoteMeta(path), `\*`, `("[^"]*"|[^.]+)`) + end)
 }
 
 // groupKeys returns what keeps nodes together in a wave.

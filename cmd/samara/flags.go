@@ -42,13 +42,11 @@ func fieldsOf(kind string) []fieldFlag {
 		"interfaces.*.tags.*":  {splitting: "nettagadd"},
 		"bmc.tags.*":           {splitting: "ipmitagadd"},
 	}
-	var out []fieldFlag
-	for _, f := range form.Fields(kind) {
+	return mapSlice(form.Fields(kind), func(f fleet.Field) fieldFlag {
 		flag := special[f.Path]
 		flag.Field, flag.name = f, form.Flag(f.Path)
-		out = append(out, flag)
-	}
-	return out
+		return flag
+	})
 }
 
 // hasKeys reports whether users choose the last part of the field's path.
@@ -135,7 +133,7 @@ func (o *fieldFlags) add(a *app, cmd *cobra.Command, kind string) {
 		}
 		return o.readPasswords(cmd)
 	}
-	a.completeFields(cmd, kind)
+	a.completeFields(cmd, o.values, itemFlagsOfSettings(kind))
 }
 
 // readPasswords replaces the value "-" of secret fields by a line of standard input.

@@ -3,6 +3,7 @@ package main
 import (
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 )
@@ -11,30 +12,35 @@ import (
 // tell the two apart (Documentation/admin-guide/kernel-parameters.rst).
 var (
 	// listArgument matches arguments whose values are lists of words.
-	listArgument = regexp.MustCompile(`^~?(.*(blacklist|_cpus|_nocbs)|rd\.driver\.\w+|(rd\.)?modules[-_]load|` +
+	listArgument = lazyPattern(`^~?(.*(blacklist|_cpus|_nocbs)|rd\.driver\.\w+|(rd\.)?modules[-_]load|` +
 		`acpi|acpi_sleep|amd_iommu|cgroup_disable|cgroup_enable|cgroup_no_v1|clearcpuid|driver_async_probe|earlycon|` +
 		`earlyprintk|efi|ftrace_(graph_)?(filter|notrace)|intel_iommu|iommu|isolcpus|kgdboc|l1tf|libata\.force|lsm|` +
 		`mds|mitigations|mmio_stale_data|nmi_watchdog|pci|reboot|retbleed|rootflags|rootfstype|slab_debug|slub_debug|` +
 		`stacktrace_filter|swiotlb|trace_event|trace_options|tsx_async_abort|video)=`)
 	// wordOption matches options of modules whose last value is not a number or a truth value.
-	wordOption = regexp.MustCompile(`^[^=]+\.[^=]+=.*[^0-9,]{2}`)
+	wordOption = lazyPattern(`^[^=]+\.[^=]+=.*[^0-9,]{2}`)
 	// ownArgument matches what is an argument of its own wherever it stands.
-	ownArgument = regexp.MustCompile(`=|^~|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|ro|rw|single|nomodeset)$`)
+	ownArgument = lazyPattern(`=|^~|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|ro|rw|single|nomodeset)$`)
 	// wellKnownArgument matches what is hardly ever a part of the argument before it, unless that is a listArgument.
-	wellKnownArgument = regexp.MustCompile(`^~|^[\w-]+\.[\w.-]+=|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|nomodeset)$`)
+	wellKnownArgument = lazyPattern(`^~|^[\w-]+\.[\w.-]+=|^(rd|samara|systemd)\.|^(quiet|splash|rhgb|nomodeset)$`)
 	// loneArgument matches arguments without a value that are no items of a listArgument, but for a knownOption.
-	loneArgument = regexp.MustCompile(`^(no(smt|kaslr|l?apic|x2apic|pti|ibrs|ibpb|smap|smep|smp|resume|watchdog|` +
+	loneArgument = lazyPattern(`^(no(smt|kaslr|l?apic|x2apic|pti|ibrs|ibpb|smap|smep|smp|resume|watchdog|` +
 		`softlockup|spectre_\w+|spec_store_bypass_disable|_timer_check|_console_suspend)|` +
 		`emergency|rescue|ignore_loglevel|threadirqs|irqpoll)$`)
 	// knownOption matches arguments that end with a comma and one of their few options.
-	knownOption = regexp.MustCompile(`^~?(crashkernel=\d+[KMG],(high|low)|console=uart(8250)?,(io|mmio(16|32)?)|` +
+	knownOption = lazyPattern(`^~?(crashkernel=\d+[KMG],(high|low)|console=uart(8250)?,(io|mmio(16|32)?)|` +
 		`panic_on_taint=\w+,nousertaint|` +
 		`(mitigations|mds|l1tf|mmio_stale_data|tsx_async_abort|retbleed)=(auto|full|flush|ibpb|unret|stuff),nosmt)$`)
 	// commonItem matches the items of a listArgument that only look like a likelyArgument.
-	commonItem = regexp.MustCompile(`^no(uveau|smt|hz|aer|acpi|crs|msi|mmconf|atime|warn|ncq)$`)
+	commonItem = lazyPattern(`^no(uveau|smt|hz|aer|acpi|crs|msi|mmconf|atime|warn|ncq)$`)
 	// likelyArgument matches more words that can stand alone.
-	likelyArgument = regexp.MustCompile(`^(no[a-z_]+|debug)$`)
+	likelyArgument = lazyPattern(`^(no[a-z_]+|debug)$`)
 )
+
+// lazyPattern compiles an expression when it is first used, and not each time the program starts.
+func lazyPattern(expression string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
+}
 
 // joinKernelArgs returns the arguments of a line that was split at commas. It warns of each comma that it had to guess.
 func (v *namedValue) joinKernelArgs(parts []string) []string {
@@ -70,14 +76,14 @@ func isAmbiguousComma(arg, next string, joins bool) bool {
 	name, _, hasValue := strings.Cut(arg, "=")
 	switch {
 	case !hasValue || strings.HasSuffix(arg, `"`) || strings.HasPrefix(next, name+"="),
-		knownOption.MatchString(arg + "," + next):
+		knownOption().MatchString(arg + "," + next):
 		return false
-	case listArgument.MatchString(arg):
-		return !joins || likelyArgument.MatchString(next) && !commonItem.MatchString(next)
+	case listArgument().MatchString(arg):
+		return !joins || likelyArgument().MatchString(next) && !commonItem().MatchString(next)
 	case joins:
 		return !strings.ContainsAny(next[:1], "0123456789") && !strings.ContainsAny(next, ":@/")
 	}
-	return !wellKnownArgument.MatchString(next) && !loneArgument.MatchString(next)
+	return !wellKnownArgument().MatchString(next) && !loneArgument().MatchString(next)
 }
 
 // continuesKernelArg reports whether what follows a comma belongs to the kernel argument before it.
@@ -87,14 +93,14 @@ func continuesKernelArg(arg, next string) bool {
 		return false
 	case '0' <= next[0] && next[0] <= '9': // console=ttyS0,115200
 		return true
-	case !strings.Contains(arg, "=") || strings.HasSuffix(arg, `"`) || ownArgument.MatchString(next):
+	case !strings.Contains(arg, "=") || strings.HasSuffix(arg, `"`) || ownArgument().MatchString(next):
 		return false
-	case knownOption.MatchString(arg + "," + next):
+	case knownOption().MatchString(arg + "," + next):
 		return true
-	case loneArgument.MatchString(next):
+	case loneArgument().MatchString(next):
 		return false
-	case listArgument.MatchString(arg), strings.ContainsAny(next, ":@/"):
+	case listArgument().MatchString(arg), strings.ContainsAny(next, ":@/"):
 		return true
 	}
-	return wordOption.MatchString(arg) && !likelyArgument.MatchString(next)
+	return wordOption().MatchString(arg) && !likelyArgument().MatchString(next)
 }

@@ -7,12 +7,16 @@ import (
 	"net/netip"
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-func anyOf(patterns ...string) *regexp.Regexp { return regexp.MustCompile(strings.Join(patterns, "|")) }
+// anyOf returns an expression that is compiled when it is first used, and not each time the program starts.
+func anyOf(patterns ...string) func() *regexp.Regexp {
+	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(strings.Join(patterns, "|")) })
+}
 
 // nameNoise matches separators, and the number that Supermicro appends to each name.
 var nameNoise = regexp.MustCompile(`_[0-9A-F]{4}$|[-_. ]`)
@@ -60,15 +64,15 @@ var (
 // from the network, Secure Boot and the TPM. A baseline that is copied from a machine leaves these out.
 func IsBootSetting(name string) bool {
 	name = plainName(name)
-	return bootName.MatchString(name) && !notBootName.MatchString(name)
+	return bootName().MatchString(name) && !notBootName().MatchString(name)
 }
 
 // isShown reports whether a setting may be stored, shown and compared with those of other machines.
 func isShown(name, value string) bool {
 	_, notAddress := netip.ParseAddr(value)
 	return name != "" && isPlainText(name) && isPlainText(value) && notAddress != nil &&
-		!fleet.IsSecretBIOSSetting(name) && !privateName.MatchString(plainName(name)) &&
-		!macInName.MatchString(name) && !privateValue.MatchString(value)
+		!fleet.IsSecretBIOSSetting(name) && !privateName().MatchString(plainName(name)) &&
+		!macInName.MatchString(name) && !privateValue().MatchString(value)
 }
 
 // isPlainText reports whether a text fits into a baseline as it is. One that was cleaned could not be written back.

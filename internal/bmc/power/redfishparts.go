@@ -264,7 +264,7 @@ func (w *partsWalk) readFirmware(ctx context.Context, manager component) {
 		w.unread = append(w.unread, fleet.PartFirmware)
 	}
 	for _, c := range entries {
-		slot, name := c.id(), nameExtras.ReplaceAllString(c.Name, "")
+		slot, name := c.id(), nameExtras().ReplaceAllString(c.Name, "")
 		if _, device, ok := strings.Cut(slot, "__"); ok { // Dell has the version before it
 			slot = device
 		} else if _, err := strconv.Atoi(slot); err == nil { // HPE numbers the entries anew when one is added
@@ -275,7 +275,7 @@ func (w *partsWalk) readFirmware(ctx context.Context, manager component) {
 		}
 		is := func(pattern *regexp.Regexp) bool { return pattern.MatchString(slot) || pattern.MatchString(name) }
 		switch state := c.Status.State; {
-		case known(c.Version) == "", notInstalled.MatchString(c.id() + " " + name):
+		case known(c.Version) == "", notInstalled().MatchString(c.id() + " " + name):
 		case state == "Disabled", state == "StandbySpare":
 		case is(bmcFirmware), c.link == manager.Links.ActiveSoftwareImage:
 		case !is(biosFirmware):

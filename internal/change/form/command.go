@@ -15,9 +15,9 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-// Flag returns the name of the flag that sets the field with a path such as "interfaces.*.mtu".
-func Flag(path string) string {
-	special := map[string]string{
+// These turn the path of a field into the name of its flag.
+var (
+	specialFlags = map[string]string{
 		"profiles":            "profile",
 		"kernel_args":         "kernel-arg",
 		"tags.*":              "tag",
@@ -28,9 +28,13 @@ func Flag(path string) string {
 
 		"disks.*.partitions.*.wipe_partition_entry": "partition-wipe",
 	}
-	spell := strings.NewReplacer("interfaces.*.", "", "disks.*.partitions.*.", "partition-", "disks.*.", "disk-",
+	flagSpelling = strings.NewReplacer("interfaces.*.", "", "disks.*.partitions.*.", "partition-", "disks.*.", "disk-",
 		"filesystems.*.", "filesystem-", "raid.*.", "raid-", "_", "-", ".", "-")
-	return cmp.Or(special[path], spell.Replace(strings.TrimSuffix(path, ".*")))
+)
+
+// Flag returns the name of the flag that sets the field with a path such as "interfaces.*.mtu".
+func Flag(path string) string {
+	return cmp.Or(specialFlags[path], flagSpelling.Replace(strings.TrimSuffix(path, ".*")))
 }
 
 // ItemFlag returns the name of a list's items in the flags --add-NAME and --remove-NAME.
