@@ -209,7 +209,8 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, on route, er
 	if errors.Is(answer, fleet.ErrBusy) && w.Header().Get("Retry-After") == "" {
 		w.Header().Set("Retry-After", "1")
 	}
-	if status == http.StatusUnauthorized {
+	// A browser has no certificate, and Chromium can fail its other requests when their connection is told to end.
+	if status == http.StatusUnauthorized && r.Context().Value(browserKey{}) == nil {
 		w.Header().Set("Connection", "close") // the certificate belongs to the connection: a better one needs another
 	}
 	body, marshalErr := json.Marshal(answer)

@@ -135,6 +135,33 @@ func TestLinkGrantsNoMoreThanItsCallerHas(t *testing.T) {
 	}
 }
 
+// Over HTTP/2 a connection ends with GOAWAY. Chromium fails a request that it has assigned to the connection by then
+// and has not sent yet, with net::ERR_FAILED.
+func TestARefusalLeavesTheConnectionOfABrowserOpen(t *testing.T) {
+	b := newRig(t).browser(t)
+	for name, c := range map[string]struct{ method, path, body string }{
+		"a bad link":          {http.MethodPost, "/v1/session", `{"ticket":"bad"}`},
+		"a read":              {http.MethodGet, "/v1/session", ""},
+		"a stream":            {http.MethodGet, "/v1/overview", ""},
+		"a logout, once more": {http.MethodDelete, "/v1/session", ""},
+	} {
+		r, err := http.NewRequestWithContext(t.Context(), c.method, b.base+c.path, strings.NewReader(c.body))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Header.Set("Content-Type", jsonType)
+		transport := new(http.Transport)
+		t.Cleanup(transport.CloseIdleConnections)
+		resp, err := transport.RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _ = resp.Body.Close(); resp.StatusCode != http.StatusUnauthorized || resp.Close {
+			t.Errorf("%s: status %d, connection closed: %t; want 401 and false", name, resp.StatusCode, resp.Close)
+		}
+	}
+}
+
 func TestBrowserLogsInWithoutAQuorum(t *testing.T) {
 	rig := newRig(t)
 	rig.unread, rig.refuse = fleet.ErrNotLeader, fleet.ErrNotLeader
