@@ -3,11 +3,11 @@ package fleet_test
 import (
 	"encoding/binary"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/fakes/randomtest"
 )
 
 const orderedMachines = 10_000
@@ -56,10 +56,10 @@ func TestOrderSpreadsMachinesEvenly(t *testing.T) {
 
 func TestOrderIsTheSameAtEveryController(t *testing.T) {
 	controllers := controllersNamed("a", "b", "c", "d", "e")
-	given := slices.Clone(controllers)
+	given, random := slices.Clone(controllers), randomtest.New(t)
 	for i := range 100 {
 		want := fleet.RendezvousOrder(machine(i), controllers)
-		rand.Shuffle(len(given), func(i, j int) { given[i], given[j] = given[j], given[i] })
+		random.Shuffle(len(given), func(i, j int) { given[i], given[j] = given[j], given[i] })
 		if got := fleet.RendezvousOrder(machine(i), given); !slices.Equal(got, want) {
 			t.Fatalf("%s: %v from %v, want %v", machine(i), got, given, want)
 		}

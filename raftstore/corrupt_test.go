@@ -3,12 +3,13 @@ package raftstore
 import (
 	"errors"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/samara-hpc/samara/test/fakes/randomtest"
 )
 
 // noElection opens stores that stay as they were.
@@ -135,9 +136,7 @@ func TestAnyFlippedBitIsNoticedOrHarmless(t *testing.T) {
 // flipBits flips bits all over the files of a store, one at a time. Open must then fail for damage, or come up with
 // the very state that was there.
 func flipBits(t *testing.T, perFile int) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := randomtest.New(t)
 	origin, dir := writtenDir(t), filepath.Join(t.TempDir(), "raft")
 	a := testAuthority(t)
 	reopen := func() (string, uint64, error) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/fakes/randomtest"
 )
 
 const (
@@ -123,9 +123,7 @@ func TestStoreKeepsWhatItAcknowledgedWhenKilled(t *testing.T) { killRepeatedly(t
 
 // killRepeatedly kills a process that writes to a store, and compares the store with what was acknowledged.
 func killRepeatedly(t *testing.T, rounds int) {
-	seed := uint64(time.Now().UnixNano())
-	t.Logf("seed %d", seed)
-	random := rand.New(rand.NewPCG(seed, 0))
+	random := randomtest.New(t)
 	dir := filepath.Join(t.TempDir(), "raft")
 	acked := map[string]fleet.Revision{}
 	for round := range rounds {

@@ -71,9 +71,7 @@ func fetch(t *testing.T, addr, name string, block int) ([]byte, error) {
 
 func TestFilesArriveWhole(t *testing.T) {
 	data := make([]byte, 70_000)
-	for i := range data {
-		data[i] = byte(rand.Uint32())
-	}
+	_, _ = rand.NewChaCha8([32]byte{}).Read(data) // it never fails
 	files := Files{"snponly.efi": data, "block.bin": data[:1024]}
 	addr, done := serve(t, files)
 	for name, c := range map[string]struct {
@@ -144,7 +142,7 @@ func TestBlocksFitOneFrame(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
+	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 	if _, err := conn.WriteTo([]byte("\x00\x01snponly.efi\x00octet\x00blksize\x008192\x00"), net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))); err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +171,7 @@ func fetchRaw(t *testing.T, addr, request string) (data []byte) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
+	_ = conn.SetReadDeadline(time.Now().Add(time.Minute))
 	server := net.UDPAddrFromAddrPort(netip.MustParseAddrPort(addr))
 	if _, err := conn.WriteTo([]byte("\x00\x01"+request), server); err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
+	"github.com/samara-hpc/samara/test/fakes/randomtest"
 )
 
 // A rolloutLab has nodes that reboot within some seconds, or are broken, and leaders that change.
@@ -30,6 +31,7 @@ type rolloutLab struct {
 	before  fleet.ImageRef           // that it returns to
 	method  fleet.Method
 	wave    *Run
+	random  *rand.Rand
 	message string // of the next entries
 }
 
@@ -38,6 +40,7 @@ const silent = "silent"
 
 func newRolloutLab(t *testing.T, nodes int) *rolloutLab {
 	l := &rolloutLab{t: t, now: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), latest: map[string]fleet.Boot{}, back: map[string]time.Time{}, broken: map[string]string{}, reboots: map[string]int{}, silent: map[string]bool{}, image: fleet.ImageRef{Name: "debian", Version: 2}}
+	l.random = randomtest.New(t)
 	blob := func(b byte) fleet.Blob { return fleet.Blob{Digest: fleet.Digest{b}, Size: 1} }
 	version := fleet.ImageVersion{Root: blob(1), Torrent: blob(2), Kernel: blob(3), Initramfs: blob(4), KernelRelease: "6.1", Arch: "amd64"}
 	head := fleet.Controller{ID: "head1", Address: netip.MustParseAddr("10.1.0.1"), Ports: fleet.DefaultPorts}
@@ -123,7 +126,7 @@ func (l *rolloutLab) second(name string) int {
 	due := l.wave.Next(r, Cluster{State: l.state, Latest: l.latest, Now: l.now})
 	for _, node := range slices.Concat(due.Switch[powerplan.Reboot], due.Switch[power.Cycle]) {
 		l.reboots[node]++
-		l.back[node] = l.now.Add(time.Duration(60+rand.IntN(120)) * time.Second)
+		l.back[node] = l.now.Add(time.Duration(60+l.random.IntN(120)) * time.Second)
 		l.wave.Switched(powerplan.Reboot, power.Result{Node: node}, l.now)
 	}
 	if due.Step != nil {

@@ -3,6 +3,7 @@ package blob
 import (
 	"bufio"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -16,12 +17,16 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/fakes/randomtest"
 	"golang.org/x/sys/unix"
 )
 
 // The test binary starts itself again as one of these programs, named by this variable, in the directory that is its
 // only argument.
 const program = "SAMARA_BLOB_TEST_PROGRAM"
+
+// writerSeed names the variable that decides the sizes of the writer's blobs.
+const writerSeed = "SAMARA_BLOB_TEST_SEED"
 
 func TestMain(m *testing.M) {
 	switch os.Getenv(program) {
@@ -55,11 +60,12 @@ func startProgram(t *testing.T, name, dir string) (*exec.Cmd, io.Reader) {
 
 // writeForever commits and adopts blob after blob and prints the digest of each when it is durable.
 func writeForever(dir string) int {
+	random := rand.New(rand.NewChaCha8(sha256.Sum256([]byte(os.Getenv(writerSeed)))))
 	s, err := Open(dir)
 	for i := 0; err == nil; i += 2 {
 		err = errors.Join(
-			printed(write(s, noise(byte(i), rand.IntN(3*chunkSize)+1))),
-			printed(adopt(s, noise(byte(i+1), rand.IntN(3*chunkSize)+1))))
+			printed(write(s, noise(byte(i), random.IntN(3*chunkSize)+1))),
+			printed(adopt(s, noise(byte(i+1), random.IntN(3*chunkSize)+1))))
 	}
 	fmt.Fprintln(os.Stderr, err)
 	return 1
@@ -100,13 +106,14 @@ func adopt(s *Store, content []byte) (fleet.Blob, error) {
 }
 
 func TestKilledWriterLeavesNoTornBlob(t *testing.T) {
-	dir := t.TempDir()
+	dir, random := t.TempDir(), randomtest.New(t)
 	for range 20 {
+		t.Setenv(writerSeed, fmt.Sprint(random.Uint64()))
 		c, out := startProgram(t, "writer", dir)
 		lines := bufio.NewReader(out)
 		_, err := lines.ReadString('\n') // it is at work
 		must(t, err)
-		kill := time.AfterFunc(rand.N(40*time.Millisecond), func() { _ = c.Process.Kill() })
+		kill := time.AfterFunc(time.Duration(random.IntN(40_000))*time.Microsecond, func() { _ = c.Process.Kill() })
 		told, err := io.ReadAll(lines)
 		must(t, err)
 		kill.Stop()

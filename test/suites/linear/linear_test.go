@@ -4,11 +4,12 @@
 // claim identities, and under faults: kill -9, SIGSTOP, partitions, full disks, restarts. Then it checks that every
 // answer fits into one order of events, that nothing acknowledged was lost, and that all controllers hold the same.
 //
-// SAMARA_LINEAR is the duration (default 20s, or 2m with the tag long), SAMARA_SEED repeats the faults of an earlier
+// SAMARA_LINEAR is the duration (default 20s, or 2m with the tag long), RAPID_SEED repeats the faults of an earlier
 // run. It needs root.
 package linear
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,13 +17,13 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"strconv"
 	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/samara-hpc/samara/test/fakes/randomtest"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -86,35 +87,16 @@ func runInNetwork() (err error) {
 	return os.RemoveAll(dir)
 }
 
-// settings returns how long to go on and the seed of the faults.
-func settings(t *testing.T, duration time.Duration) (time.Duration, uint64) {
-	t.Helper()
-	seed := rand.Uint64()
-	var err error
-	if s := os.Getenv("SAMARA_LINEAR"); s != "" {
-		if duration, err = time.ParseDuration(s); err != nil {
-			t.Fatalf("SAMARA_LINEAR: %v", err)
-		}
-	}
-	if s := os.Getenv("SAMARA_SEED"); s != "" {
-		if seed, err = strconv.ParseUint(s, 10, 64); err != nil {
-			t.Fatalf("SAMARA_SEED: %v", err)
-		}
-	}
-	return duration, seed
-}
-
 // runUnderFaults is the test. Its duration applies unless SAMARA_LINEAR is set.
 func runUnderFaults(t *testing.T, duration time.Duration) {
-	duration, seed := settings(t, duration)
-	t.Logf("%v of faults; SAMARA_SEED=%d repeats them", duration, seed)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("SAMARA_SEED=%d repeats these faults", seed)
-		}
-	})
+	duration, err := time.ParseDuration(cmp.Or(os.Getenv("SAMARA_LINEAR"), duration.String()))
+	if err != nil {
+		t.Fatalf("SAMARA_LINEAR: %v", err)
+	}
+	t.Logf("%v of faults", duration)
+	seed := randomtest.Seed(t)
 	c := newCluster(t)
-	r := newRun(t, c, duration)
+	r := newRun(t, c, duration, seed)
 	storm, calm := context.WithTimeout(t.Context(), duration)
 	defer calm()
 

@@ -31,6 +31,7 @@ type run struct {
 	t        *testing.T
 	cluster  *cluster
 	duration time.Duration
+	seed     uint64
 	history  *history
 	watchers []*watcher
 	nodes    []string       // that clients read and write
@@ -42,9 +43,9 @@ type run struct {
 }
 
 // newRun creates the nodes for a run of that length.
-func newRun(t *testing.T, c *cluster, duration time.Duration) *run {
+func newRun(t *testing.T, c *cluster, duration time.Duration, seed uint64) *run {
 	t.Helper()
-	r := &run{t: t, cluster: c, duration: duration, history: newHistory()}
+	r := &run{t: t, cluster: c, duration: duration, seed: seed, history: newHistory()}
 	for i := range crowd * (int(duration/epoch) + 12) {
 		r.nodes = append(r.nodes, fmt.Sprintf("w%06d", i))
 	}
@@ -132,6 +133,7 @@ func (r *run) client(ctx context.Context, id int) error {
 	defer asks.Close()
 	asks.Consistency = fleet.Linearizable
 	w := &worker{run: r, id: id, client: asks, known: map[string]fleet.Revision{}}
+	w.random = rand.New(rand.NewPCG(uint64(id), r.seed))
 	for turn := time.NewTicker(clientPace); ; {
 		select {
 		case <-ctx.Done():
@@ -139,7 +141,7 @@ func (r *run) client(ctx context.Context, id int) error {
 			return nil
 		case <-turn.C:
 			nodes := r.current()
-			w.step(nodes[rand.IntN(len(nodes))])
+			w.step(nodes[w.random.IntN(len(nodes))])
 		}
 	}
 }

@@ -25,6 +25,7 @@ type worker struct {
 	*run
 	id     int
 	writes int
+	random *rand.Rand
 	client *api.Client
 	known  map[string]fleet.Revision // of nodes, by what it was told last
 }
@@ -38,7 +39,7 @@ func (w *worker) step(node string) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	op := operation{node: node}
-	switch rand.IntN(8) {
+	switch w.random.IntN(8) {
 	case 0:
 		op.write = true
 	case 1, 2, 3:

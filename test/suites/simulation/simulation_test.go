@@ -18,11 +18,12 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/test/fakes/randomtest"
 )
 
 var (
 	seeds     = flag.Int("seeds", 8, "run so many seeds")
-	first     = flag.Uint64("first", 1, "begin with this seed")
+	first     = flag.Uint64("first", 0, "begin with this seed, and not with RAPID_SEED or a new one")
 	harshness = flag.Int("harshness", 1, "inject so many times as many faults, to find rare bugs with fewer seeds")
 	oneSeed   = flag.Uint64("seed", 0, "run only this seed, and print its trace")
 )
@@ -163,8 +164,15 @@ func simulateAll(first uint64, count int) []outcome {
 	return all
 }
 
+func firstSeed(t *testing.T) uint64 {
+	if *first != 0 {
+		return *first
+	}
+	return randomtest.Seed(t)
+}
+
 func TestControllersEndWithTheTruth(t *testing.T) {
-	from, all := *first, []outcome(nil)
+	from, all := firstSeed(t), []outcome(nil)
 	if *oneSeed != 0 {
 		from, all = *oneSeed, []outcome{simulate(*oneSeed, os.Stdout)}
 	} else {
@@ -228,7 +236,8 @@ func tabulate(happened map[happening]int) string {
 }
 
 func TestASeedRepeatsExactly(t *testing.T) {
-	for seed := *first; seed <= *first+uint64(*seeds/4); seed++ {
+	from := firstSeed(t)
+	for seed := from; seed <= from+uint64(*seeds/4); seed++ {
 		var one, two bytes.Buffer
 		simulate(seed, &one)
 		simulate(seed, &two)
