@@ -194,10 +194,12 @@ func TestWithoutALeaderProposalsSayWhatToDo(t *testing.T) {
 	if !errors.Is(err, fleet.ErrNotLeader) && !errors.Is(err, fleet.ErrUncertain) {
 		t.Errorf("propose without a majority: %v, want %v", err, fleet.ErrNotLeader)
 	}
-	// By now there was no leader for long: the next proposal fails at once.
-	began := time.Now()
-	if _, err := alone.propose(testContext(t), addNode("b")); !errors.Is(err, fleet.ErrNotLeader) || time.Since(began) > time.Second {
-		t.Errorf("propose long after the majority was lost: %v after %s", err, time.Since(began))
+	// By now there was no leader for long, so proposals fail at once. If each waited, the context would end first.
+	limited := testContext(t)
+	for i := range 100 {
+		if _, err := alone.propose(limited, addNode("b")); !errors.Is(err, fleet.ErrNotLeader) || limited.Err() != nil {
+			t.Fatalf("proposal %d long after the majority was lost: %v, want %v at once", i, err, fleet.ErrNotLeader)
+		}
 	}
 	ctx, cancel := context.WithCancel(testContext(t))
 	cancel()

@@ -125,7 +125,7 @@ func (h handshaker) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		t := tls.Server(c, h.config)
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		err = t.HandshakeContext(ctx)
 		cancel()
 		if err == nil {

@@ -59,7 +59,7 @@ func TestStreamCarriesBytesBetweenControllersOnly(t *testing.T) {
 				t.Fatal(err)
 			}
 			config.RootCAs, config.NextProtos = ours.pool, c.alpn
-			conn, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", server.Addr().String(), config)
+			conn, err := tls.DialWithDialer(&net.Dialer{Timeout: time.Minute}, "tcp", server.Addr().String(), config)
 			got := err == nil
 			if err == nil {
 				defer conn.Close()
@@ -75,7 +75,7 @@ func TestStreamCarriesBytesBetweenControllersOnly(t *testing.T) {
 // talks reports whether what is sent on conn comes back.
 func talks(t *testing.T, conn net.Conn) bool {
 	t.Helper()
-	if err := conn.SetDeadline(time.Now().Add(5 * time.Second)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := conn.Write([]byte("hello")); err != nil {

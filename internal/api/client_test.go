@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -87,8 +88,15 @@ func TestAChangeOfUnknownOutcomeIsToldAsSuch(t *testing.T) {
 	rig := newRig(t)
 	c := NewSocketClient(cutter(t, rig.socket, 1<<30))
 	t.Cleanup(c.Close)
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
+	// The caller's time is up when the second attempt begins.
+	ctx, cancel := context.WithCancelCause(t.Context())
+	defer cancel(nil)
+	var attempts atomic.Int32
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GetConn: func(string) {
+		if attempts.Add(1) == 2 {
+			cancel(context.DeadlineExceeded)
+		}
+	}})
 	_, err := c.Edit(ctx, fleet.Delete(fleet.ObjectNode, "n1"), ChangeOptions{})
 	if !errors.Is(err, fleet.ErrUncertain) || !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, fleet.ErrNoAnswer) {
 		t.Errorf("Edit over connections that break: %v, want fleet.ErrUncertain", err)
@@ -328,10 +336,15 @@ func TestClientLeavesASilentController(t *testing.T) {
 		_, _ = io.Copy(io.Discard, r.Body)
 		<-r.Context().Done()
 	}))
-	c := several(t, rig, silent, rig.address)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-	defer cancel()
-	if ch, err := c.Edit(ctx, fleet.Delete(fleet.ObjectNode, "n1"), ChangeOptions{}); err != nil || ch.Revision != 4 {
+	c := &Client{Client: client.New(client.Config{
+		Addresses:   []string{silent, rig.address},
+		Pins:        identity.Pinned(rig.pin),
+		Certificate: certificateOf(rig.issue(t, rig.authority, identity.ClusterAdmin())),
+		Stagger:     10 * time.Millisecond,
+	})}
+	t.Cleanup(c.Close)
+	ch, err := c.Edit(t.Context(), fleet.Delete(fleet.ObjectNode, "n1"), ChangeOptions{})
+	if err != nil || ch.Revision != 4 {
 		t.Errorf("Edit, the first controller being silent: %+v, %v", ch, err)
 	}
 }

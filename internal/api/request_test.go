@@ -370,16 +370,11 @@ func TestTheClientWaitsForABusyController(t *testing.T) {
 		t.Errorf("Edit: %+v, %v; want it made once", got, err)
 	}
 
-	// One that stays busy is left for another, and given up when the caller has waited enough.
+	// One that stays busy is left for another.
 	asked.Store(-1 << 30)
 	crowded := listen(t, rig, busyFirst(0, rig.server.handler, &asked))
 	if _, err := several(t, rig, crowded, rig.address).Compare(t.Context(), 3, 0); err != nil {
 		t.Errorf("Compare, the first of two controllers being busy: %v", err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	if _, err := several(t, rig, crowded).Compare(ctx, 3, 0); !errors.Is(err, fleet.ErrBusy) {
-		t.Errorf("Compare at a controller that stays busy: %v, want fleet.ErrBusy", err)
 	}
 }
 

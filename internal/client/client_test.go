@@ -1,12 +1,9 @@
 package client
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"net/netip"
 	"strings"
@@ -29,19 +26,17 @@ func (l *lab) client(controllers ...netip.AddrPort) *Client {
 	for _, c := range controllers {
 		addresses = append(addresses, c.String())
 	}
-	c := New(Config{Addresses: addresses, Pins: identity.Pinned(l.Pin), Stagger: stagger})
+	c := New(Config{Addresses: addresses, Pins: identity.Pinned(l.Pin)})
 	l.T.Cleanup(c.Close)
 	return c
 }
 
-const stagger = time.Second
-
 // call sends a request as an agent does: it may be repeated, and one refusal is not final.
 func call(t *testing.T, c *Client, path string, request, answer any) error {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
-	return c.Call(ctx, Request{Method: http.MethodPost, Path: path, Body: request, Idempotent: true, AskAll: true, MaxAnswer: fleet.MaxAgentResponse}, answer)
+	r := Request{Method: http.MethodPost, Path: path, Body: request, Idempotent: true, AskAll: true}
+	r.MaxAnswer = fleet.MaxAgentResponse
+	return c.Call(t.Context(), r, answer)
 }
 
 func refuseWith(status int, text string) http.HandlerFunc {
@@ -63,45 +58,6 @@ func TestClientFindsTheControllerThatAnswers(t *testing.T) {
 	}
 	if s.Addresses()[0] != good.String() {
 		t.Errorf("the controller that answered is not the first: %v", s.Addresses())
-	}
-}
-
-func TestClientDoesNotWaitForAHungController(t *testing.T) {
-	l := newLab(t)
-	hung := l.Controller(l.Issue(identity.RoleController, time.Now()), func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice that the caller has gone
-		<-r.Context().Done()
-	})
-	good := l.Controller(l.Issue(identity.RoleController, time.Now()), clustertest.Answer(fleet.ReportResponse{}))
-	begin := time.Now()
-	if err := call(t, l.client(hung, good), "/", struct{}{}, &struct{}{}); err != nil {
-		t.Fatal(err)
-	}
-	if took := time.Since(begin); took > 10*time.Second {
-		t.Errorf("took %s although another controller was ready after %s", took, stagger)
-	}
-}
-
-// One controller has received the change and is silent, the others accept connections only: it may be made all the same.
-func TestChangeThatAControllerMayHaveMadeIsUncertain(t *testing.T) {
-	l := newLab(t)
-	controllers := []netip.AddrPort{l.Controller(l.Issue(identity.RoleController, time.Now()), func(_ http.ResponseWriter, r *http.Request) {
-		_, _ = io.Copy(io.Discard, r.Body)
-		<-r.Context().Done()
-	})}
-	for range 8 {
-		silent, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer silent.Close()
-		controllers = append(controllers, silent.Addr().(*net.TCPAddr).AddrPort())
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-	defer cancel()
-	err := l.client(controllers...).Call(ctx, Request{Method: http.MethodPost, Path: "/", Body: struct{}{}, ID: "change"}, &struct{}{})
-	if !errors.Is(err, fleet.ErrUncertain) {
-		t.Errorf("got %v, want ErrUncertain", err)
 	}
 }
 

@@ -1,186 +1,159 @@
 package client
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
-	"net/netip"
-	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/test/fakes/memnet"
 )
 
-// A cable forwards TCP connections to a controller, until a test cuts it.
-type cable struct {
-	listener *net.TCPListener
-	to       netip.AddrPort
-	parts    sync.WaitGroup
-
-	mu     sync.Mutex
-	conns  []*net.TCPConn
-	silent bool
-	cut    chan struct{}
-}
-
-// newCable returns a cable to a controller, and the address to connect to.
-func newCable(t *testing.T, to netip.AddrPort) (*cable, netip.AddrPort) {
-	t.Helper()
-	l, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(netip.MustParseAddrPort("127.0.0.1:0")))
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &cable{listener: l, to: to, cut: make(chan struct{})}
-	c.parts.Go(c.accept)
-	t.Cleanup(func() {
-		c.reset()
-		c.parts.Wait()
-	})
-	return c, l.Addr().(*net.TCPAddr).AddrPort()
-}
-
-func (c *cable) accept() {
-	for {
-		near, err := c.listener.AcceptTCP()
-		if err != nil {
-			return
-		}
-		far, err := net.DialTCP("tcp", nil, net.TCPAddrFromAddrPort(c.to))
-		if err != nil {
-			_ = near.Close()
-			continue
-		}
-		c.mu.Lock()
-		c.conns = append(c.conns, near, far)
-		c.mu.Unlock()
-		c.parts.Go(func() { c.carry(near, far) })
-		c.parts.Go(func() { c.carry(far, near) })
-	}
-}
-
-// carry forwards bytes until one end closes, and drops them once the cable is silent.
-func (c *cable) carry(from, to *net.TCPConn) {
-	b := make([]byte, 4096)
-	for {
-		n, err := from.Read(b)
-		c.mu.Lock()
-		silent := c.silent
-		c.mu.Unlock()
-		if silent {
-			<-c.cut
-			return
-		}
-		if err != nil {
-			_ = to.CloseWrite()
-			return
-		}
-		if _, err := to.Write(b[:n]); err != nil {
-			return
-		}
-	}
-}
-
-// silence makes the cable drop all bytes, as when a controller loses its power.
-func (c *cable) silence() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.silent = true
-}
-
-// reset closes all connections and the port, as when a controller's process is killed.
-func (c *cable) reset() {
-	_ = c.listener.Close()
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, conn := range c.conns {
-		_ = conn.SetLinger(0)
-		_ = conn.Close()
-	}
-	select {
-	case <-c.cut:
-	default:
-		close(c.cut)
-	}
-}
-
-// A head is a controller that a test can make fail.
+// A head is a controller in memory that a test can make fail. These tests run in virtual time.
 type head struct {
-	*cable
-	near      netip.AddrPort
+	*memnet.Listener
 	calls     atomic.Int32 // that reached it
 	busy      atomic.Bool
+	hung      atomic.Bool
 	onRequest func() // called between request and answer; may be nil
 }
 
 func (l *lab) head(answer func(path string, body []byte) any) *head {
-	h := &head{}
-	far := l.Controller(l.Issue(identity.RoleController, time.Now()), func(w http.ResponseWriter, r *http.Request) {
+	h := &head{Listener: memnet.Listen(l.T)}
+	l.Serve(h, l.Issue(identity.RoleController, time.Now()), func(w http.ResponseWriter, r *http.Request) {
 		h.calls.Add(1)
 		body, _ := io.ReadAll(r.Body)
 		if h.onRequest != nil {
 			h.onRequest()
 		}
-		if h.busy.Load() {
-			w.WriteHeader(http.StatusServiceUnavailable)
-			return
+		switch {
+		case h.hung.Load():
+			<-r.Context().Done()
+		case h.busy.Load():
+			refuseWith(http.StatusServiceUnavailable, "busy")(w, r)
+		default:
+			_ = json.NewEncoder(w).Encode(answer(r.URL.Path, body))
 		}
-		_ = json.NewEncoder(w).Encode(answer(r.URL.Path, body))
 	})
-	h.cable, h.near = newCable(l.T, far)
 	return h
 }
 
-func failures() map[string]func(*head) {
-	return map[string]func(*head){
-		"killed":     func(h *head) { h.reset() },
-		"powerless":  func(h *head) { h.silence() },
-		"overloaded": func(h *head) { h.busy.Store(true) },
+func (h *head) kill() { _ = h.Close() }
+
+func echo(path string, _ []byte) any { return map[string]string{"path": path} }
+
+const stagger = time.Second
+
+// clientOf returns a client of heads, whose addresses are head1:7600 and so on.
+func (l *lab) clientOf(heads ...*head) *Client {
+	config, at := Config{Pins: identity.Pinned(l.Pin), Stagger: stagger}, map[string]*head{}
+	for i, h := range heads {
+		address := fmt.Sprintf("head%d:7600", i+1)
+		config.Addresses, at[address] = append(config.Addresses, address), h
 	}
+	config.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+		return at[address].Dial(ctx, network, address)
+	}
+	c := New(config)
+	l.T.Cleanup(c.Close)
+	return c
 }
 
 func TestClientSurvivesTheFailureOfAController(t *testing.T) {
-	paths := []string{fleet.AgentEnrollPath, fleet.AgentReportPath, fleet.AgentRenewPath}
-	echo := func(path string, _ []byte) any { return map[string]string{"path": path} }
-	for name, fail := range failures() {
-		for _, path := range paths {
-			for when, before := range map[string]bool{"before a call": true, "within a call": false} {
+	for name, c := range map[string]struct {
+		fail  func(*head)
+		delay time.Duration
+	}{
+		"killed":     {(*head).kill, 0},
+		"powerless":  {(*head).Silence, stagger},
+		"hung":       {func(h *head) { h.hung.Store(true) }, stagger},
+		"overloaded": {func(h *head) { h.busy.Store(true) }, 0},
+	} {
+		for _, path := range []string{fleet.AgentEnrollPath, fleet.AgentReportPath, fleet.AgentRenewPath} {
+			for when, arrange := range map[string]func(*head){
+				"before a call": c.fail,
+				"within a call": func(h *head) { h.onRequest = func() { c.fail(h) } },
+			} {
 				t.Run(name+" "+when+" "+path, func(t *testing.T) {
-					t.Parallel()
-					l := newLab(t)
-					first, second := l.head(echo), l.head(echo)
-					s := l.client(first.near, second.near)
-					var got struct{ Path string }
-					if err := call(t, s, path, struct{}{}, &got); err != nil || first.calls.Load() != 1 || second.calls.Load() != 0 {
-						t.Fatalf("before the failure: %v, %d and %d calls", err, first.calls.Load(), second.calls.Load())
-					}
-					if before {
-						fail(first)
-					} else {
-						first.onRequest = func() { fail(first) }
-					}
-					begin := time.Now()
-					got.Path = ""
-					if err := call(t, s, path, struct{}{}, &got); err != nil || got.Path != path {
-						t.Fatalf("got %q, %v", got.Path, err)
-					}
-					if took := time.Since(begin); took > stagger+3*time.Second {
-						t.Errorf("took %s", took)
-					}
-					if s.Addresses()[0] != second.near.String() {
-						t.Errorf("the controller that failed is still the first: %v", s.Addresses())
-					}
+					synctest.Test(t, func(t *testing.T) { testFailover(t, path, arrange, c.delay) })
 				})
 			}
 		}
 	}
 }
 
+// testFailover lets the first of two controllers fail, and wants the answer of the second after a delay.
+func testFailover(t *testing.T, path string, fail func(*head), delay time.Duration) {
+	l := newLab(t)
+	first, second := l.head(echo), l.head(echo)
+	s := l.clientOf(first, second)
+	var got struct{ Path string }
+	if err := call(t, s, path, struct{}{}, &got); err != nil || first.calls.Load() != 1 || second.calls.Load() != 0 {
+		t.Fatalf("before the failure: %v, %d and %d calls", err, first.calls.Load(), second.calls.Load())
+	}
+	fail(first)
+	begin := time.Now()
+	got.Path = ""
+	if err := call(t, s, path, struct{}{}, &got); err != nil || got.Path != path {
+		t.Fatalf("got %q, %v", got.Path, err)
+	}
+	if took := time.Since(begin); took != delay {
+		t.Errorf("took %s, want %s", took, delay)
+	}
+	if s.Addresses()[0] != "head2:7600" {
+		t.Errorf("the controller that failed is still the first: %v", s.Addresses())
+	}
+}
+
+func TestChangeWithADeadline(t *testing.T) {
+	const deadline = stagger / 2
+	hung, busy := func(h *head) { h.hung.Store(true) }, func(h *head) { h.busy.Store(true) }
+	silent, healthy := (*head).Silence, func(*head) {}
+	for name, c := range map[string]struct {
+		heads []func(*head)
+		want  error
+		after time.Duration
+	}{
+		"it leaves a hung controller in time": {[]func(*head){hung, healthy}, nil, deadline / 2},
+		"the controller stays busy":           {[]func(*head){busy}, fleet.ErrBusy, deadline},
+		"one may have made it, and the others only accept connections": {
+			[]func(*head){hung, silent, silent, silent, silent, silent, silent, silent, silent},
+			fleet.ErrUncertain, deadline,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := newLab(t)
+				heads := make([]*head, len(c.heads))
+				for i, arrange := range c.heads {
+					heads[i] = l.head(echo)
+					arrange(heads[i])
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), deadline)
+				defer cancel()
+				begin, change := time.Now(), Request{Method: http.MethodPost, Path: "/", Body: struct{}{}, ID: "change"}
+				err := l.clientOf(heads...).Call(ctx, change, &struct{}{})
+				if took := time.Since(begin); !errors.Is(err, c.want) || took != c.after {
+					t.Errorf("got %v after %s, want %v after %s", err, took, c.want, c.after)
+				}
+			})
+		})
+	}
+}
+
 // A controller may die after it enrolled a node and before it answers: the next one needs the same request.
-func TestLostRequestIsRepeatedUnchanged(t *testing.T) {
+func TestLostRequestIsRepeatedUnchanged(t *testing.T) { synctest.Test(t, testLostRequest) }
+
+func testLostRequest(t *testing.T) {
 	l := newLab(t)
 	requests := make(chan fleet.EnrollRequest, 2)
 	enroll := func(_ string, body []byte) any {
@@ -190,10 +163,11 @@ func TestLostRequestIsRepeatedUnchanged(t *testing.T) {
 		return fleet.EnrollResponse{Certificate: []byte("c")}
 	}
 	first, second := l.head(enroll), l.head(enroll)
-	first.onRequest = first.reset
+	first.onRequest = first.kill
 	var got fleet.EnrollResponse
 	want := fleet.EnrollRequest{BootID: "b1", CSR: []byte("csr")}
-	if err := call(t, l.client(first.near, second.near), fleet.AgentEnrollPath, want, &got); err != nil || string(got.Certificate) != "c" {
+	err := call(t, l.clientOf(first, second), fleet.AgentEnrollPath, want, &got)
+	if err != nil || string(got.Certificate) != "c" {
 		t.Fatalf("got %+v, %v", got, err)
 	}
 	for range 2 { // both controllers have read one

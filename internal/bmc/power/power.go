@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -69,6 +70,8 @@ type Machine struct {
 
 	// BootMode is how the machine last booted. A boot override asks for the same, and for UEFI if it is unknown.
 	BootMode fleet.BootMode
+
+	dial func(ctx context.Context, network, address string) (net.Conn, error) // replaces TCP for Redfish in tests
 }
 
 func (m Machine) bootsOverIPv6() bool { return m.Subnet.Addr().Is6() }

@@ -52,8 +52,11 @@ func redfishAddress(m Machine) netip.AddrPort {
 }
 
 func redfishTransport(m Machine) tolerantTransport {
+	if m.dial == nil {
+		m.dial = (&net.Dialer{Timeout: 10 * time.Second}).DialContext
+	}
 	return tolerantTransport{limitedTransport{&http.Transport{
-		DialContext:         (&net.Dialer{Timeout: 10 * time.Second}).DialContext,
+		DialContext:         m.dial,
 		TLSHandshakeTimeout: 10 * time.Second,
 		TLSClientConfig:     tlsConfig(m),
 		DisableCompression:  true,

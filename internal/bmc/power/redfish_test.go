@@ -11,11 +11,13 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/sync/semaphore"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/fakes/memnet"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
 	"github.com/samara-hpc/samara/test/suites/settings"
@@ -31,6 +33,17 @@ func newRedfishServer(t *testing.T, p personality.Name) *redfish.Server {
 	r := redfish.StartAs(l, p, nil)
 	t.Cleanup(r.Close)
 	return r
+}
+
+// newVirtualBMC returns a server and its machine, for a test in virtual time. The machine may have any address.
+func newVirtualBMC(t *testing.T, p personality.Name) (*redfish.Server, Machine) {
+	t.Helper()
+	l := memnet.Listen(t)
+	r := redfish.StartAs(l, p, nil)
+	t.Cleanup(r.Close)
+	m := machineOf(t, r)
+	m.dial = l.Dial
+	return r, m
 }
 
 // machineOf returns the machine behind a server, as its node is configured.
@@ -216,44 +229,46 @@ func testCertificatesThatAreNotTrustedYetAreRead(t *testing.T, p personality.Nam
 }
 
 func TestBMCThatDoesNothingIsNotBelieved(t *testing.T) {
-	t.Parallel()
-	personality.Each(t, testBMCThatDoesNothingIsNotBelieved)
+	personality.Each(t, func(t *testing.T, p personality.Name) {
+		synctest.Test(t, func(t *testing.T) { testBMCThatDoesNothingIsNotBelieved(t, p) })
+	})
 }
 
 func testBMCThatDoesNothingIsNotBelieved(t *testing.T, p personality.Name) {
-	r := newRedfishServer(t, p)
+	r, m := newVirtualBMC(t, p)
 	r.On, r.Lies = true, true
-	s := NewSwitch("")
-	s.action, s.poll = 5*time.Second, 200*time.Millisecond
-	got := s.Do(t.Context(), []Machine{machineOf(t, r)}, Off, nil)[0]
+	got := NewSwitch("").Do(t.Context(), []Machine{m}, Off, nil)[0]
 	if got.State != StateOn || !strings.Contains(got.Error, "still on") {
 		t.Errorf("off: %+v, want that it is still on", got)
 	}
 }
 
-func TestSlowBMCsHoldUpNobody(t *testing.T) {
-	hanging, later := newRedfishServer(t, personality.ILO), newRedfishServer(t, personality.DGX)
-	hanging.Hangs, later.HangsLater = true, true
-	var good []*redfish.Server
-	for i, p := range personality.All() {
-		good = append(good, newRedfishServer(t, p))
-		good[i].On = true
+func TestSlowBMCsHoldUpNobody(t *testing.T) { synctest.Test(t, testSlowBMCs) }
+
+func testSlowBMCs(t *testing.T) {
+	r, hanging := newVirtualBMC(t, personality.ILO)
+	r.Hangs = true
+	r, later := newVirtualBMC(t, personality.DGX)
+	r.HangsLater = true
+	var good []Machine
+	for _, p := range personality.All() {
+		r, m := newVirtualBMC(t, p)
+		r.On, good = true, append(good, m)
 	}
 	var machines []Machine
 	for i := range 200 {
-		m := machineOf(t, good[i%len(good)])
+		m := good[i%len(good)]
 		switch i % 40 {
 		case 0:
-			m = machineOf(t, hanging)
+			m = hanging
 		case 20:
-			m = machineOf(t, later)
+			m = later
 		}
 		// A BMC gets one request at a time, by its address: these have one each.
 		m.Node, m.BMC.Address = fmt.Sprintf("n%d", i), netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + i)})
 		machines = append(machines, m)
 	}
 	s := NewSwitch("")
-	s.status = 10 * time.Second
 	start := time.Now()
 	results := s.Do(t.Context(), machines, Status, nil)
 	took := time.Since(start)
@@ -262,26 +277,27 @@ func TestSlowBMCsHoldUpNobody(t *testing.T) {
 			t.Errorf("%s: %+v", r.Node, r)
 		}
 	}
-	if took >= 4*s.status { // one after the other, the ten that hang would take ten deadlines
+	if took >= 2*s.status { // one after the other, the ten that hang would take ten deadlines
 		t.Errorf("%s for 200 machines, with a deadline of %s", took, s.status)
 	}
 }
 
 // TestMoreBMCsHangThanAreAskedAtATime has no bound but the one that docs/how-to/power.md states:
 // a deadline for each maxRequests of them.
-func TestMoreBMCsHangThanAreAskedAtATime(t *testing.T) {
-	r := newRedfishServer(t, personality.DGX)
+func TestMoreBMCsHangThanAreAskedAtATime(t *testing.T) { synctest.Test(t, testMoreBMCsHang) }
+
+func testMoreBMCsHang(t *testing.T) {
+	r, m := newVirtualBMC(t, personality.DGX)
 	r.Hangs = true
-	machines := behind(t, r, 2*maxRequests+1)
+	machines := copiesOf(m, 2*maxRequests+1)
 	s := NewSwitch("")
-	s.status = 2 * time.Second
 	start := time.Now()
 	for _, r := range s.Do(t.Context(), machines, Status, nil) {
 		if !strings.Contains(r.Error, "no answer") {
 			t.Errorf("got %+v, want no answer", r)
 		}
 	}
-	if took := time.Since(start); took >= 10*s.status { // three are needed; one after the other they would take 129
+	if took := time.Since(start); took != 3*s.status { // one after the other they would take 129
 		t.Errorf("%s for %d BMCs that hang, with a deadline of %s", took, len(machines), s.status)
 	}
 }
@@ -289,7 +305,12 @@ func TestMoreBMCsHangThanAreAskedAtATime(t *testing.T) {
 // behind returns n machines that share a server, each at an address of its own.
 func behind(t *testing.T, r *redfish.Server, n int) []Machine {
 	t.Helper()
-	machines := slices.Repeat([]Machine{machineOf(t, r)}, n)
+	return copiesOf(machineOf(t, r), n)
+}
+
+// copiesOf returns n copies of a machine, each at an address of its own.
+func copiesOf(m Machine, n int) []Machine {
+	machines := slices.Repeat([]Machine{m}, n)
 	for i := range machines {
 		machines[i].BMC.Address = netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + i)})
 	}

@@ -3,7 +3,7 @@ package power
 import (
 	"strings"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
@@ -31,8 +31,9 @@ func TestPasswordReplacesASessionThatTheBMCRefuses(t *testing.T) {
 	}
 }
 
-func TestRejectedPasswordIsSentOnce(t *testing.T) {
-	t.Parallel()
+func TestRejectedPasswordIsSentOnce(t *testing.T) { synctest.Test(t, testRejectedPassword) }
+
+func testRejectedPassword(t *testing.T) {
 	for what, c := range map[string]struct {
 		change func(*redfish.Server, *Machine)
 		want   string
@@ -47,12 +48,9 @@ func TestRejectedPasswordIsSentOnce(t *testing.T) {
 			r.Before = func(string) { r.SessionLimit = map[int]int{0: 503}[r.Rejections] }
 		}, ""},
 	} {
-		r := newRedfishServer(t, personality.ILO)
-		m := machineOf(t, r)
+		r, m := newVirtualBMC(t, personality.ILO)
 		c.change(r, &m)
-		s := NewSwitch("")
-		s.status = 3 * time.Second
-		got := s.Do(t.Context(), []Machine{m}, Status, nil)[0].Error
+		got := NewSwitch("").Do(t.Context(), []Machine{m}, Status, nil)[0].Error
 		if !strings.Contains(got, c.want) || (got == "") != (c.want == "") || r.Rejections != 1 {
 			t.Errorf("%s: got %q after %d rejections, want %q after one", what, got, r.Rejections, c.want)
 		}

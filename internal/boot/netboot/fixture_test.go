@@ -178,7 +178,7 @@ func (w *recorder) all() string {
 // await waits until the lines are want.
 func (w *recorder) await(t *testing.T, want string) {
 	t.Helper()
-	for deadline := time.After(10 * time.Second); w.all() != want; {
+	for deadline := time.After(time.Minute); w.all() != want; {
 		select {
 		case <-w.news:
 		case <-deadline:

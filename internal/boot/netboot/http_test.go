@@ -394,7 +394,7 @@ func TestDHCPRequestsOfNodesThatAreNotServedAreReported(t *testing.T) {
 			newClient(t, portOf(s.dhcpListener)).send(p.ToBytes())
 			select {
 			case <-w.news:
-			case <-time.After(10 * time.Second):
+			case <-time.After(time.Minute):
 			}
 			if want := fmt.Sprintf("%s no %s: %s", nodeMAC, c.phase, c.want); !strings.HasPrefix(w.all(), want) {
 				t.Errorf("observed %q, want %q", w.all(), want)

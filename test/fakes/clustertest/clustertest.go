@@ -63,14 +63,23 @@ func (c *Cluster) Issue(role identity.Role, now time.Time) tls.Certificate {
 // Controller starts an HTTPS server with that certificate.
 func (c *Cluster) Controller(certificate tls.Certificate, h http.HandlerFunc) netip.AddrPort {
 	c.T.Helper()
-	s := httptest.NewUnstartedServer(h)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		c.T.Fatal(err)
+	}
+	c.Serve(l, certificate, h)
+	return l.Addr().(*net.TCPAddr).AddrPort()
+}
+
+// Serve starts an HTTPS server with that certificate on a port, which it closes when the test ends.
+func (c *Cluster) Serve(l net.Listener, certificate tls.Certificate, h http.HandlerFunc) {
+	s := &httptest.Server{Listener: l, Config: &http.Server{Handler: h}}
 	config := identity.ServerConfig(func() []byte { return c.PEM }, func() (*tls.Certificate, error) { return &certificate, nil }, []string{"http/1.1"})
 	config.Certificates = []tls.Certificate{certificate} // else httptest puts its own here
 	s.TLS = config
 	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	s.StartTLS()
 	c.T.Cleanup(s.Close)
-	return s.Listener.Addr().(*net.TCPAddr).AddrPort()
 }
 
 // Answer returns a handler that answers each request with v.
