@@ -1,5 +1,5 @@
-// Package randomtest gives tests random numbers that can be repeated. It reads the seed from RAPID_SEED, as the property
-// tests do, so that one variable fixes the input of all tests.
+// Package randomtest gives tests random numbers that can be repeated. It reads the seed from RAPID_SEED, as the
+// property tests do, so that one variable fixes the input of all tests.
 package randomtest
 
 import (
