@@ -272,6 +272,10 @@ soak: build ## break five controllers for SOAK (default 2h) under clients, and c
 fuzz: ## fuzz every parser of what comes from the network, FUZZTIME each (default 30s)
 	GOFLAGS="$(GOFLAGS) -tags=$(TAGS),system" ./test/fuzz $(or $(FUZZTIME),30s)
 
+.PHONY: mutate
+mutate: ## try COUNT (default 50) mutations of PACKAGES, and list those that their tests miss; SEED=N repeats a sample
+	$(GO) run ./test/mutate $(if $(SEED),-seed $(SEED)) $(if $(COUNT),-count $(COUNT)) $(PACKAGES)
+
 # The packages whose tests list the released names and generate the references: see test/lab/record.
 RECORDED := ./cmd/samara ./internal/api ./internal/config ./internal/overlay ./internal/monitor/problem ./test/suites/released
 
