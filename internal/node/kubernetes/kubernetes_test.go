@@ -4,17 +4,23 @@ package kubernetes
 // that it does not give on demand.
 
 import (
+	"crypto/tls"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"slices"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/config/kubetags"
@@ -217,5 +223,76 @@ func TestOneNodeTakesOnePlace(t *testing.T) {
 	release()
 	if _, err := c.admit(t.Context(), "n1"); err != nil {
 		t.Errorf("after the first: got %v", err)
+	}
+}
+
+func TestRequestsCarryThePresentTokenAndTheTypeOfTheirBody(t *testing.T) {
+	headers := make(chan string, 4)
+	c := clusterOf(t, func(w http.ResponseWriter, r *http.Request) {
+		h := r.Header
+		headers <- fmt.Sprintln(h["Authorization"], h["User-Agent"], h["Accept"], h["Content-Type"])
+		_, _ = fmt.Fprint(w, "{}")
+	})
+	for _, token := range []string{"first", "second"} {
+		k, _ := c.state().Kubernetes()
+		k, err := c.Configure(Settings{k.Server, k.CA, token})
+		change(t, c, fleet.SetKubernetes(k))
+		if err := errors.Join(err, c.Drain(t.Context(), []string{"n1"}, "fan")); err != nil || len(headers) != 2 {
+			t.Fatalf("got %v after %d requests, want two", err, len(headers))
+		}
+		for _, body := range []string{"json", "merge-patch+json"} {
+			want := fmt.Sprintf("[Bearer %s] [samara] [application/json] [application/%s]\n", token, body)
+			if got := <-headers; got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		}
+	}
+}
+
+func TestErrorOfAConnectionIsTheSameAtEachAttempt(t *testing.T) {
+	expired := &tls.CertificateVerificationError{Err: errors.New("expired: current time noon")}
+	for want, err := range map[string]error{
+		"is not trusted: expired;":                      expired,
+		"does not answer: its name cannot be resolved;": &net.DNSError{Server: "port 4711"},
+		"does not answer: connection refused;":          &net.OpError{Op: "port 4711", Err: syscall.ECONNREFUSED},
+		"does not answer;":                              io.EOF,
+	} {
+		checkOutcome(t, new(client).unreachable(err), want)
+	}
+	for _, answer := range []http.HandlerFunc{
+		func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+		func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Content-Length", "10") },
+	} {
+		checkOutcome(t, clusterOf(t, answer).Probe(t.Context()), "does not answer;")
+	}
+}
+
+func TestAPIServerIsUnhealthyAfterThreeFailuresInARow(t *testing.T) {
+	answers := script{listAll: {"500 down", "500 down", listOf(), "500 down", "500 down", "500 down", listOf()}}
+	play(t, "probes", answers, func(t *testing.T, c *Cluster, _ *scriptedAPI) {
+		go func() { checkOutcome(t, c.Run(t.Context()), "<nil>") }()
+		time.Sleep(probeInterval / 2)
+		for probe, want := range []struct{ known, fails bool }{
+			{}, {}, {known: true}, {known: true}, {known: true}, {true, true}, {known: true},
+		} {
+			if got := c.Health(); got.Known != want.known || (got.Failure != "") != want.fails {
+				t.Errorf("after probe %d: got %+v, want %+v", probe, got, want)
+			}
+			time.Sleep(probeInterval)
+		}
+	})
+}
+
+func TestMissingAPIServerIsAFailureAtOnceIfANodeNeedsIt(t *testing.T) {
+	for want, n := range map[string]fleet.Node{"": {Name: "n1"}, errNotSet.Error(): kubeadmWorker("n1")} {
+		synctest.Test(t, func(t *testing.T) {
+			state := statetest.Cluster(t, fleet.Put(n))
+			c := New(func() fleet.State { return state }, nil)
+			go func() { checkOutcome(t, c.Run(t.Context()), "<nil>") }()
+			synctest.Wait()
+			if got := c.Health(); got != (Health{Known: true, Failure: want}) {
+				t.Errorf("got %+v, want the failure %q", got, want)
+			}
+		})
 	}
 }
