@@ -2,11 +2,16 @@ package scheduler
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io"
 	"reflect"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
 // blockedNodes is an Evicter whose nodes keep their Blockers. test/suites/kubernetes has the real one.
@@ -79,5 +84,78 @@ func TestNodeIsUnreadyWhileItsDaemonIsThatOfTheLastBoot(t *testing.T) {
 		if got := l.View().Nodes["n1"].Unready; got != c.want {
 			t.Errorf("with the %s daemon: got %q, want %q", c.daemon, got, c.want)
 		}
+	}
+}
+
+// An evictingLab is a reconcileLab whose scheduler must be asked to empty its node.
+type evictingLab struct {
+	*reconcileLab
+	evicted bool
+	failure error
+}
+
+func (l *evictingLab) Evict(_ context.Context, nodes map[string]Node) (map[string]Blocker, error) {
+	_, l.evicted = nodes["n1"]
+	return map[string]Blocker{"n1": {Cause: "volumes"}}, l.failure
+}
+
+func TestJobsAreEvictedOnlyInTheTurnOfTheirNode(t *testing.T) {
+	abort := fleet.SetRollout{Name: "fix", State: fleet.RolloutAborted}
+	maintenance := func(stages ...fleet.Stage) func(*reconcileLab) {
+		return func(l *reconcileLab) {
+			l.state = statetest.Apply(t, l.state, abort, fleet.StartRollout{Rollout: fleet.Rollout{
+				Name: "fix", Purpose: fleet.PurposeMaintenanceStart, Why: "fan",
+				Stages: []fleet.Stage{fleet.StageDrain},
+				Waves:  [][]string{{"n1"}}, Timeout: time.Hour,
+			}}, fleet.StepRollout{Name: "fix", Begin: 1, Staged: true})
+			for _, stage := range stages {
+				l.enter(stage)
+			}
+		}
+	}
+	for name, c := range map[string]struct {
+		given      func(*reconcileLab)
+		lost, want bool
+	}{
+		"in its drain":  {func(l *reconcileLab) { l.enter(fleet.StageDrain) }, false, true},
+		"in its reboot": {func(*reconcileLab) {}, false, false},
+		"after an abort": {
+			func(l *reconcileLab) { l.enter(fleet.StageDrain); l.state = statetest.Apply(t, l.state, abort) }, false,
+			false,
+		},
+		"before its maintenance": {maintenance(), false, false},
+		"in its maintenance":     {maintenance(fleet.StageDrain, fleet.StageDone), false, true},
+		"off in its maintenance": {maintenance(fleet.StageDrain, fleet.StageDone), true, false},
+	} {
+		l := &evictingLab{reconcileLab: newReconcileLab(t, Node{Drained: true, Lost: c.lost})}
+		l.Schedulers[fleet.SchedulerSlurm] = l
+		c.given(l.reconcileLab)
+		if err := l.Step(t.Context()); err != nil || l.evicted != c.want {
+			t.Errorf("%s: got %v, and evictions: %t, want %t", name, err, l.evicted, c.want)
+		}
+	}
+}
+
+func TestNodeStaysBusyIfItsEvictionFails(t *testing.T) {
+	for failure, waits := range map[error]string{nil: "[{[n1] draining, held up by volumes drain }]", io.EOF: "[]"} {
+		l := &evictingLab{reconcileLab: newReconcileLab(t, Node{Drained: true, Busy: true}), failure: failure}
+		l.Schedulers[fleet.SchedulerSlurm] = l
+		l.enter(fleet.StageDrain)
+		err := l.Step(t.Context())
+		if v := l.View(); !errors.Is(err, failure) || !v.Nodes["n1"].Busy || fmt.Sprint(v.Waits) != waits {
+			t.Errorf("with the failure %v: got %+v, %v, want the waits %s", failure, v, err, waits)
+		}
+	}
+}
+
+func TestViewKeepsTheLargestWaits(t *testing.T) {
+	view, turns := View{Nodes: map[string]Node{"ready": {}}}, map[string]turn{"ready": {stage: fleet.StageReturn}}
+	for i := range maxWaits + 10 {
+		name := fmt.Sprint("n", i)
+		view.Nodes[name], turns[name] = Node{Unready: fmt.Sprint(min(i, maxWaits))}, turn{stage: fleet.StageReturn}
+	}
+	view.explainReturns(turns)
+	if len(view.Waits) != maxWaits || len(view.Waits[0].Nodes) != 10 || !slices.IsSorted(view.Waits[0].Nodes) {
+		t.Errorf("got %q, want %d waits, and first the ten nodes in order", view.Waits, maxWaits)
 	}
 }

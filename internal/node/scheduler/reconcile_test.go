@@ -1,8 +1,11 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"testing"
 	"time"
 
@@ -19,9 +22,14 @@ type reconcileLab struct {
 	boot  fleet.Boot
 	node  Node
 	err   error
+
+	rounds int
+	delay  time.Duration // that the scheduler takes to answer
 }
 
 func (l *reconcileLab) Nodes(context.Context) (map[string]Node, error) {
+	l.rounds++
+	l.now = l.now.Add(l.delay)
 	return map[string]Node{"n1": l.node}, l.err
 }
 
@@ -127,4 +135,138 @@ func TestWakingNodeIsDrainedOnlyIfItsMachineIsStillOff(t *testing.T) {
 	l.expect("while it boots", time.Minute, "")
 	l.boot.PoweredOff = l.now
 	l.expect("while it is off", idleInterval, "operation fix")
+}
+
+func TestHowOftenTheSchedulerIsAsked(t *testing.T) {
+	drained := Node{Daemon: "old", Drained: true, Reason: "bad cable"}
+	abort := func(l *reconcileLab) {
+		l.state = statetest.Apply(t, l.state, fleet.SetRollout{Name: "fix", State: fleet.RolloutAborted})
+	}
+	for name, c := range map[string]struct {
+		node   Node
+		given  func(*reconcileLab)
+		rounds []int // the seconds of the first 12 at which a round begins
+	}{
+		"during an operation":  {drained, func(*reconcileLab) {}, []int{0, 5, 10}},
+		"without one":          {drained, abort, []int{0}},
+		"after a drain":        {Node{}, func(*reconcileLab) {}, []int{0, 1, 6, 11}},
+		"after a slow drain":   {Node{}, func(l *reconcileLab) { l.delay = 2 * time.Second }, []int{0, 6}},
+		"after a slower drain": {Node{}, func(l *reconcileLab) { l.delay = 4 * time.Second }, []int{0, 9}},
+		"after a return": {
+			Node{Daemon: "new", Own: true}, func(l *reconcileLab) { l.enter(fleet.StageReturn) }, []int{0, 1, 6, 11},
+		},
+	} {
+		l := newReconcileLab(t, c.node)
+		c.given(l)
+		var got []int
+		for start := l.now; l.now.Sub(start) < 12*time.Second; l.now = l.now.Add(time.Second) {
+			l.boot.LastSeen = l.now
+			before := l.rounds
+			if err := l.Step(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if l.rounds > before {
+				got = append(got, int(l.View().At.Sub(start).Seconds()))
+			}
+		}
+		if !slices.Equal(got, c.rounds) {
+			t.Errorf("%s: got rounds at %v, want %v", name, got, c.rounds)
+		}
+	}
+}
+
+func TestWhichDrainedNodeIsReturned(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*reconcileLab)
+		want   string
+	}{
+		"a ready one":            {func(*reconcileLab) {}, ""},
+		"one that is lost":       {func(l *reconcileLab) { l.node.Lost = true }, "operation fix"},
+		"one without a daemon":   {func(l *reconcileLab) { l.node.Daemon = "" }, "operation fix"},
+		"one that reboots again": {func(l *reconcileLab) { l.boot.Rebooting = true }, "operation fix"},
+		"one that has long been ready with the daemon that was seen before": {
+			func(l *reconcileLab) { l.node.Daemon, l.boot.Phases[0].At = "old", l.now.Add(-registeredAfter) }, "",
+		},
+		"one in quarantine": {func(l *reconcileLab) { l.boot.Health.Failure = "no GPU" }, "quarantined: no GPU"},
+		"one that fails before it is ready": {
+			func(l *reconcileLab) { l.boot.Health.Failure, l.boot.Phases = "no GPU", nil }, "operation fix",
+		},
+		"one that the scheduler waits for meanwhile": {
+			func(l *reconcileLab) {
+				l.boot.Health.Failure, l.boot.Phases, l.node.Unready = "no GPU", nil, "not Ready"
+			},
+			"quarantined: no GPU",
+		},
+	} {
+		l := newReconcileLab(t, Node{Daemon: "old"})
+		l.expect("in its reboot", time.Second, "operation fix")
+		l.getReady("second")
+		l.enter(fleet.StageReturn)
+		l.node.Daemon = "new"
+		c.change(l)
+		l.expect(name, 2*busyInterval, c.want)
+	}
+}
+
+func TestEachReleaseOfANodeWaitsAnew(t *testing.T) {
+	l := newReconcileLab(t, Node{Daemon: "old"})
+	l.enter(fleet.StageDone)
+	for range 2 {
+		l.boot.Health.Failure = "no GPU"
+		l.expect("in its quarantine", 2*busyInterval, "quarantined: no GPU")
+		l.boot.Health.Failure = ""
+		l.expect("soon after it", releaseDelay-busyInterval, "quarantined: no GPU")
+	}
+	l.expect("later", 3*busyInterval, "")
+}
+
+func TestSleepingNodeIsReturnedOnceTheStopOfTheClusterIsOver(t *testing.T) {
+	stopped := "operation " + fleet.PurposeClusterStop.NameAt(1)
+	run := func(purpose fleet.Purpose, stage fleet.Stage, end fleet.RolloutState) []fleet.Command {
+		r := fleet.Rollout{
+			Name: "c", Purpose: purpose, Stages: []fleet.Stage{stage}, Waves: [][]string{{"n2"}}, Timeout: time.Hour,
+		}
+		last := map[fleet.RolloutState]fleet.Command{fleet.RolloutAborted: fleet.SetRollout{Name: "c", State: end}}[end]
+		return []fleet.Command{
+			fleet.SetRollout{Name: "fix", State: fleet.RolloutAborted}, fleet.Put(fleet.Node{Name: "n2"}),
+			fleet.StartRollout{Rollout: r}, cmp.Or[fleet.Command](last, fleet.StepRollout{Name: "c", State: end}),
+		}
+	}
+	started := run(fleet.PurposeClusterStart, fleet.StageStart, fleet.RolloutDone)
+	for name, c := range map[string]struct {
+		commands     []fleet.Command
+		asleep       bool
+		reason, want string
+	}{
+		"after the start": {started, true, stopped, ""},
+		"after an aborted stop": {
+			run(fleet.PurposeClusterStop, fleet.StageOff, fleet.RolloutAborted), true, stopped, "",
+		},
+		"after the stop": {
+			run(fleet.PurposeClusterStop, fleet.StageOff, fleet.RolloutDone), true, stopped, stopped,
+		},
+		"during the start": {
+			run(fleet.PurposeClusterStart, fleet.StageStart, fleet.RolloutPaused), true, stopped, stopped,
+		},
+		"if it is awake":      {started, false, stopped, stopped},
+		"with another reason": {started, true, "operation fix", "operation fix"},
+	} {
+		l := newReconcileLab(t, Node{Drained: true, Own: true, Asleep: c.asleep, Reason: c.reason})
+		l.state = statetest.Apply(t, l.state, c.commands...)
+		l.expect(name, time.Second, c.want)
+	}
+}
+
+func TestViewNamesOnlyTheNodesThatTheirSchedulerLacks(t *testing.T) {
+	l := newReconcileLab(t, Node{})
+	l.state = statetest.Apply(t, l.state,
+		fleet.Put(fleet.Node{Name: "n2", Settings: fleet.Settings{Scheduler: fleet.SchedulerSlurm}},
+			fleet.Node{Name: "n3"}))
+	if v := l.View(); !v.At.IsZero() {
+		t.Errorf("before the first round, the view is %+v", v)
+	}
+	l.expect("at first", time.Second, "operation fix")
+	if v := l.View(); len(v.Nodes) != 1 || !maps.Equal(v.Unknown, map[string]bool{"n2": true}) {
+		t.Errorf("the view is %+v, want n1, and n2 as unknown", v)
+	}
 }

@@ -97,6 +97,9 @@ func TestUpdatesThatDrainAndReturn(t *testing.T) {
 		{"MIXED+REBOOT_REQUESTED", "DOWN", "fan", theirs("fan"), none, nil},
 		{"DOWN+DRAIN", "", "Not responding", none, none, nil},
 		{"IDLE+FAIL", "", "fan", none, none, nil},
+		{"IDLE+DRAIN", "", "samara: new", none, undrain, nil},
+		{"IDLE", "", "fan : reboot complete", ours, none, nil},
+		{"DOWN+POWERED_DOWN", "", "samara: new : ResumeTimeout reached", ours, resume, nil},
 	} {
 		n := parseOne(t, shown(c.state, c.next, c.reason))
 		drain := n.planDrain("new")
@@ -137,7 +140,7 @@ func TestNamesThatOnlySlurmAllowsAreLeftOut(t *testing.T) {
 }
 
 func FuzzReasonSurvives(f *testing.F) {
-	seeds := []string{"", "fan", `"fan"`, "a : b", "a :", ": a", "a\nb", "\xff", "reboot complete", "[a@1]"}
+	seeds := []string{"", "fan", `"fan"`, "a : b", "a :", ": a", "a\nb", "\xff", "reboot complete", "[a@1]", "'a'"}
 	for _, text := range seeds {
 		f.Add(text)
 	}
@@ -149,4 +152,22 @@ func FuzzReasonSurvives(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestFreeTextIsNotTakenForFields(t *testing.T) {
+	const record = "NodeName=n1\n          indented\n   State=IDLE+DRAIN\n   BootTime=1 SlurmdStartTime=2\n" +
+		"   Reason=\"fan\" [root@1]\n          State=DOWN\n   Comment=a\n   State=MIXED\n"
+	want := Node{Drained: true, Daemon: "2", Reason: "\"fan\"\nState=DOWN"}
+	if got := parseOne(t, record).node(false); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestSleepingNodeWakesOnlyForAJob(t *testing.T) {
+	for state, want := range map[string]Node{"IDLE#": {},
+		"MIXED+POWERED_DOWN": {Busy: true, Asleep: true, Waking: true}} {
+		if got := parseOne(t, shown(state, "", "")).node(false); got != want {
+			t.Errorf("%s: got %+v, want %+v", state, got, want)
+		}
+	}
 }
