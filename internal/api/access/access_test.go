@@ -2,6 +2,7 @@ package access
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -128,6 +129,57 @@ func TestDecide(t *testing.T) {
 		if denied := errors.Is(err, fleet.ErrForbidden); denied != (c.denial != "") ||
 			denied && !strings.Contains(err.Error(), c.denial) {
 			t.Errorf("%s: got %v, want the denial %q", name, err, c.denial)
+		}
+	}
+}
+
+func TestDenialOffersADryRunOnlyToWhoMayMakeOne(t *testing.T) {
+	edit := Action{Role: fleet.UserOperator, DryRole: fleet.UserViewer}
+	for grant, want := range map[fleet.Grant]string{
+		{Role: fleet.UserViewer}:  "a dry run does not",
+		{Role: fleet.UserPlanner}: "ask an admin",
+		technician("@r1"):         "ask an admin",
+		{Role: fleet.UserAdmin}:   "<nil>",
+	} {
+		_, err := Decide(fleet.State{}, User{Grants: []fleet.Grant{grant}}, edit)
+		if !strings.HasSuffix(fmt.Sprint(err), want) {
+			t.Errorf("%+v: got %v, want %q", grant, err, want)
+		}
+	}
+}
+
+func TestBrowserEditsUnlessTheDashboardIsLocked(t *testing.T) {
+	browser := User{Grants: []fleet.Grant{{Role: fleet.UserOperator}}, Browser: true}
+	limit, err := Decide(newSite(t, fleet.Services{}), browser, Action{Role: fleet.UserOperator, Edits: true})
+	if err != nil || !limit.IsAll() {
+		t.Errorf("got the limit %q, %v, want all nodes", limit, err)
+	}
+}
+
+func TestAllViewsOfALimitAgree(t *testing.T) {
+	s := newSite(t, fleet.Services{})
+	for name, c := range map[string]struct {
+		limit       Limit
+		nodes, kept string // of the site, and of n2, gone and n1
+	}{
+		"no limit":            {Unlimited(), "g1 g2 n1 n2 stor1", "n2 gone n1"},
+		"a rack":              {limitOf([]fleet.Grant{technician("@r1")}), "g1 n1", "n1"},
+		"all outside of rack": {limitOf([]fleet.Grant{technician("&rack!=r1")}), "g2 n2 stor1", "n2"},
+		"the zero value":      {Limit{}, "", ""},
+	} {
+		var nodes []string
+		for n := range c.limit.Nodes(s) {
+			nodes = append(nodes, n.Name)
+		}
+		for range c.limit.Nodes(s) {
+			break // an iterator that goes on panics
+		}
+		kept := c.limit.Keep(s, []string{"n2", "gone", "n1"})
+		if strings.Join(nodes, " ") != c.nodes || strings.Join(kept, " ") != c.kept {
+			t.Errorf("%s: has %q and keeps %q, want %q and %q", name, nodes, kept, c.nodes, c.kept)
+		}
+		if all := c.limit.IsAll(); c.limit.Has(s, "gone") != all || (c.limit.Set(s) == nil) != all {
+			t.Errorf("%s: only a limit with all nodes has an unknown one, and no set", name)
 		}
 	}
 }

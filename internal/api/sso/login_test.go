@@ -304,3 +304,48 @@ func FuzzClaims(f *testing.F) {
 		}
 	})
 }
+
+func TestUserInfoIsAskedOnlyForWhatTheTokenLacks(t *testing.T) {
+	type claims = oidc.Claims
+	const mia = "mia@example.org [admins] <nil>"
+	overage := func(groups any) claims {
+		return claims{"groups": groups, "_claim_names": claims{"groups": "s"}, "_claim_sources": claims{"s": claims{}}}
+	}
+	other, stranger := claims{"email": "eve@example.org", "email_verified": true, "groups": "hpc staff"},
+		claims{"sub": "u2"}
+	for name, c := range map[string]struct {
+		metadata, token, info claims
+		want                  string
+	}{
+		"nothing":            {nil, admin.Token, stranger, mia},
+		"the groups":         {nil, nil, other, "mia@example.org [hpc staff]"},
+		"the name":           {nil, claims{"groups": "admins", "email": nil}, other, "eve@example.org [admins]"},
+		"a group overage":    {nil, overage(nil), other, "more groups than"},
+		"some of the groups": {nil, overage("admins"), nil, mia},
+		"no endpoint":        {claims{"userinfo_endpoint": nil}, nil, other, "names no group"},
+		"two audiences": {
+			nil, claims{"groups": "admins", "aud": []string{"x", "samara"}, "azp": "samara"}, nil, mia,
+		},
+	} {
+		p, err := newRig(t, c.metadata, Settings{}).logIn(t, oidc.Answer{Token: c.token, UserInfo: c.info})
+		if got := fmt.Sprintf("%s %s %v", p.Name, p.Groups, err); !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+func TestLimitsOfAPerson(t *testing.T) {
+	for _, c := range []struct {
+		name, group int // bytes
+		want        string
+	}{{maxName, maxGroups, "<nil>"}, {maxName + 1, 1, "is longer than"}, {1, maxGroups + 1, "too many for a login"}} {
+		group := strings.Repeat("g", c.group)
+		s := fleet.SSO{
+			Provider: fleet.SSOProvider{NameClaim: "n", GroupsClaim: "g"}, Groups: []fleet.SSOGroup{{Group: group}},
+		}
+		all := claims{"n": strings.Repeat("n", c.name), "g": group}
+		if _, err := newPerson(s, "u1", all, all); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("a name of %d bytes, and groups of %d: got %v, want %s", c.name, c.group, err, c.want)
+		}
+	}
+}
