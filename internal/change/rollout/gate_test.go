@@ -216,3 +216,21 @@ func TestAFaultBelongsToARolloutWhateverTheClockOfItsLeader(t *testing.T) {
 		}
 	}
 }
+
+func TestFailuresOfAllWavesAddUpUntilAResume(t *testing.T) {
+	l := newRolloutLab(t, 6)
+	broken := []fleet.Fault{{Kind: fleet.FaultMount, Name: "/home"}}
+	l.faults = map[string][]fleet.Fault{"n0001": broken, "n0003": broken, "n0005": broken}
+	l.apply(fleet.StartRollout{Rollout: fleet.Rollout{
+		Name: "r", Target: fleet.Target{Image: l.image}, Timeout: time.Hour, MaxFailures: 1,
+		Waves: [][]string{{"n0000", "n0001"}, {"n0002", "n0003"}, {"n0004", "n0005"}},
+	}})
+	if r := l.pass(20 * time.Minute); r.State != fleet.RolloutPaused || r.Wave() != 2 {
+		t.Fatalf("with one failure in each wave, the rollout is %s in wave %d, want a pause in wave 2", r.State,
+			r.Wave())
+	}
+	l.resume()
+	if r := l.pass(20 * time.Minute); r.State != fleet.RolloutDone || len(r.Failed) != 3 {
+		t.Errorf("after the resume, the rollout is %s with the failures %q", r.State, r.Failed)
+	}
+}

@@ -1,6 +1,8 @@
 package rollout
 
 import (
+	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -27,6 +29,7 @@ type stageLab struct {
 	mute  bool     // the scheduler does not answer
 	hangs bool     // BMCs do not answer
 
+	viewAt  time.Time               // when the scheduler was last asked; zero for now
 	answers map[string]power.Result // by what is asked; all else succeeds
 }
 
@@ -120,7 +123,8 @@ func (l *stageLab) turn(one fleet.Rollout) {
 		l.runs[one.Name] = run
 	}
 	c := l.Cluster
-	if c.Scheduled.At = l.Now; l.mute {
+	c.Scheduled.At = cmp.Or(l.viewAt, l.Now)
+	if l.mute {
 		c.Scheduled = scheduler.View{At: l.Now, Failures: map[fleet.Scheduler]string{fleet.SchedulerSlurm: "no answer"}}
 	}
 	due := run.Next(one, c)
@@ -557,5 +561,17 @@ func TestNodeThatAStopCannotSwitchOffGetsNoJobsUntilThatEnds(t *testing.T) {
 	l.apply(fleet.SetRollout{Name: "stop", State: fleet.RolloutAborted})
 	if reason := l.State.Withholds("c2"); reason != "" {
 		t.Errorf("after the abort, c2 is withheld by %q", reason)
+	}
+}
+
+func TestLowestPaceOfTheNodesOfARackApplies(t *testing.T) {
+	for _, paces := range [][2]int{{1, 3}, {3, 1}, {1, 0}, {0, 1}} {
+		t.Run(fmt.Sprint(paces), func(t *testing.T) {
+			l := newStageLab(t, fleet.Settings{Rack: "r1", RackMaxStarting: paces[0]},
+				fleet.Settings{Rack: "r1", RackMaxStarting: paces[1]}, fleet.Limits{})
+			l.kill("c1", "c2", "c3")
+			l.start("on", powerOn(), "c1", "c2", "c3")
+			l.expect("at first", "on c1")
+		})
 	}
 }
