@@ -2,6 +2,7 @@ package controller
 
 import (
 	"bytes"
+	"crypto"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -200,6 +201,24 @@ func TestAClockThatWasWrongLeavesAValidCertificate(t *testing.T) {
 		}
 		if !renewAt(now).Equal(c) {
 			t.Errorf("the clock was off by %s: the certificate is renewed at each check", off)
+		}
+	}
+}
+
+func TestNodeRenewsItsCertificateOnlyForItsKey(t *testing.T) {
+	t.Parallel()
+	a, _, _ := newAgents(t)
+	own, _, err := identity.NewKey()
+	must(t, err)
+	other, _, err := identity.NewKey()
+	must(t, err)
+	from := requestOf("n2", netip.AddrPort{})
+	from.TLS.PeerCertificates = []*x509.Certificate{{PublicKey: own.Public()}}
+	for key, want := range map[crypto.Signer]error{own: nil, other: fleet.ErrInvalid} {
+		csr, err := identity.NewRequest(key)
+		must(t, err)
+		if _, err := a.Renew(t.Context(), from, fleet.RenewRequest{CSR: csr}); !errors.Is(err, want) {
+			t.Errorf("for its own key: %t; got %v, want %v", key == own, err, want)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
@@ -90,6 +91,42 @@ func TestAMachineIsSwitchedOnInTheModeOfItsLastBoot(t *testing.T) {
 	for node, want := range map[string]fleet.BootMode{"n1": fleet.BootLegacy, "n2": ""} {
 		if got := m.machinesOf(state, []string{node})[0].BootMode; got != want {
 			t.Errorf("%s: got %q, want %q", node, got, want)
+		}
+	}
+}
+
+func TestFirmwareUpdateIsInterruptedOnlyByForce(t *testing.T) {
+	for name, c := range map[string]struct {
+		request api.PowerRequest
+		want    string // the machines whose BMCs are asked
+	}{
+		"a cycle":    {api.PowerRequest{Action: power.Cycle}, "[n2]"},
+		"a power-on": {api.PowerRequest{Action: power.On}, "[n2]"},
+		"force":      {api.PowerRequest{Action: power.Cycle, Force: true}, "[n1 n2]"},
+		"the status": {api.PowerRequest{Action: power.Status}, "[n1 n2]"},
+	} {
+		state := statetest.Cluster(t, fleet.Put(fleet.Node{Name: "n1"}, fleet.Node{Name: "n2"}))
+		journal := observe.New(func(fleet.MAC) (string, bool) { return "n1", true }, time.Now)
+		flashing := oldBoot()
+		flashing.Health.Flash.Running = true
+		journal.RecordReport("n1", fleet.MAC{2}, flashing)
+		var asked []string
+		m := NewPower(func() fleet.State { return state }, journal, openTestEvents(t), nil)
+		m.SetEnvironment(Environment{
+			Now: time.Now,
+			Switch: func(_ context.Context, all []power.Machine, _ power.Action,
+				_ func(power.Result)) (done []power.Result) {
+				for _, one := range all {
+					asked, done = append(asked, one.Node), append(done, power.Result{Node: one.Node})
+				}
+				return done
+			},
+		})
+		c.request.Nodes = []string{"n1", "n2"}
+		results, err := m.power(t.Context(), c.request, func(api.Progress) {})
+		if fmt.Sprint(asked) != c.want || err != nil || len(results) != 2 ||
+			(results[0].Error != "") != (len(asked) == 1) {
+			t.Errorf("%s: asked %q, with the results %+v, %v; want %s", name, asked, results, err, c.want)
 		}
 	}
 }
