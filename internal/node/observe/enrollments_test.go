@@ -48,3 +48,15 @@ func TestABootFollowsOneThatEnrolledWhileAClockWasAhead(t *testing.T) {
 		t.Errorf("b1 is of %s and b2 of %s; want the other controller to accept b2 only", first.At, second.At)
 	}
 }
+
+func TestEachEnrollmentIsSentOnceWithTheTimeOfItsCertificate(t *testing.T) {
+	noon := time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
+	var e Enrollments
+	e.Enroll("n1", "b1", noon.Add(time.Microsecond))
+	e.Enroll("n2", "b2", noon)
+	e.Accept(Enrollment{"n1", "b1", noon.Add(time.Hour)})
+	got, last := e.Since(1)
+	if len(got) != 1 || got[0].Node != "n2" || last != 2 || !e.Last("n1").Equal(noon) || !e.Last("n3").IsZero() {
+		t.Errorf("got %v up to change %d, and n1 at %s; want n2, and n1 at noon", got, last, e.Last("n1"))
+	}
+}

@@ -1,7 +1,10 @@
 package observe
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
+	"fmt"
 	"reflect"
 	"testing"
 	"testing/synctest"
@@ -251,6 +254,111 @@ func TestRequestsOfFirmwareDoNotCountAsReports(t *testing.T) {
 			if b := j.Latest()["n1"]; b.Image != report.Image || !b.LastSeen.Equal(reported) {
 				t.Errorf("%s: controller %d saw %q at %s, want the report", name, i, b.Image, b.LastSeen)
 			}
+		}
+	}
+}
+
+func TestEachChangeIsSentOnceAndWithAllItsTimes(t *testing.T) {
+	j, now := newJournal()
+	for i, change := range []func(){
+		func() { j.RecordWarning(fleet.Warning{MAC: testMAC, Phase: fleet.PhaseDHCP, Reason: "no loader"}) },
+		func() { j.RecordUnknown(fleet.UnknownMachine{MAC: fleet.MAC{9}}) },
+		func() { j.RecordReport("n1", testMAC, diskReport("b1", "a", someDisks(1))) },
+		func() { j.RecordPhase(testMAC, fleet.PhaseDHCP, "") },
+		func() { j.RecordPhase(testMAC, fleet.PhaseDHCP, "") },
+		func() { j.RecordReport("n1", testMAC, compared("b2", "unit")) },
+	} {
+		*now = now.Add(time.Minute)
+		before := j.changes
+		change()
+		u := j.updates(before, direct)
+		got := fmt.Sprint(len(u.Warnings), len(u.Unknown), len(u.Inventories), len(u.Facts.Runs),
+			len(u.Facts.Sightings))
+		if want := []string{"1 0 0 0 0", "0 1 0 0 0", "0 0 1 1 1", "0 0 0 0 1", "0 0 0 0 1",
+			"0 0 0 1 1"}[i]; got != want {
+			t.Errorf("change %d: got the counts %s, want %s", i, got, want)
+		}
+	}
+	for _, hears := range [][]string{direct, nil} {
+		u := j.updates(0, hears)
+		original, _ := json.Marshal(u)
+		moved, err := json.Marshal(u.WithTimes(func(at *time.Time) { *at = at.AddDate(1, 0, 0) }))
+		after, _ := json.Marshal(u)
+		if want := bytes.ReplaceAll(original, []byte(`"2026-`), []byte(`"2027-`)); err != nil ||
+			!bytes.Equal(moved, want) || !bytes.Equal(after, original) {
+			t.Errorf("got\n%s, %v, want\n%s, and the original unchanged", moved, err, want)
+		}
+	}
+}
+
+func TestReaderWaitsUntilThereIsAnyNewsForIt(t *testing.T) {
+	for name, news := range map[string]func(*Journal){
+		"a warning":          func(j *Journal) { j.RecordWarning(fleet.Warning{MAC: mac1, Reason: "no loader"}) },
+		"an unknown machine": func(j *Journal) { j.RecordUnknown(fleet.UnknownMachine{}) },
+		"a request":          func(j *Journal) { j.RecordPhase(mac1, fleet.PhaseDHCP, "") },
+		"a report":           func(j *Journal) { j.RecordReport("n1", mac1, running("b1", time.Second)) },
+	} {
+		for _, hears := range [][]string{direct, nil} {
+			synctest.Test(t, func(t *testing.T) {
+				j, start := newPair().a, time.Now()
+				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+				defer cancel()
+				time.AfterFunc(time.Minute, func() { news(j) })
+				if j.Since(ctx, 0, hears); time.Since(start) != time.Minute {
+					t.Errorf("%s after a minute: the reader has waited %s", name, time.Since(start))
+				}
+			})
+		}
+	}
+}
+
+func TestTimesOfAMessageAreConvertedOnlyIfTheClocksDiffer(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	for sent, want := range map[time.Time]time.Duration{
+		{}: 0, now.Add(-ClockTolerance): 0, now.Add(-time.Hour): time.Hour, now.Add(time.Hour): -time.Hour,
+	} {
+		got := now
+		if ToLocalClock(sent, now, ClockTolerance)(&got); got.Sub(now) != want {
+			t.Errorf("sent at %s: a time moves by %s, want %s", sent, got.Sub(now), want)
+		}
+	}
+}
+
+func TestWarningKeepsItsFirstTimeOnlyWhileItsReasonLasts(t *testing.T) {
+	j, now := newJournal()
+	for i, step := range []struct {
+		phase  fleet.Phase
+		reason string
+		age    time.Duration
+	}{{"dhcp", "a", 0}, {"dhcp", "a", time.Minute}, {"script", "a", 0}, {"dhcp", "b", 0}} {
+		*now = now.Add(time.Minute)
+		j.RecordWarning(fleet.Warning{MAC: testMAC, Phase: step.phase, Reason: step.reason})
+		if all := j.WarningsOf("n1"); now.Sub(all[len(all)-1].First) != step.age {
+			t.Errorf("warning %d: got %+v, want the last one since %s", i, all, step.age)
+		}
+	}
+}
+
+func TestRecordsOfAnotherControllerCountOnlyIfTheyAreNewerAndOfTheSameNode(t *testing.T) {
+	for name, c := range map[string]struct {
+		node  string
+		mac   fleet.MAC
+		later time.Duration
+		want  string
+	}{
+		"later": {"n1", testMAC, 1, "theirs"}, "as old": {"n1", testMAC, 0, "ours"},
+		"of a former name": {"n0", testMAC, 1, "ours"}, "of a former machine": {"n1", fleet.MAC{9}, 1, "ours"},
+	} {
+		j, now := newJournal()
+		j.RecordWarning(fleet.Warning{MAC: testMAC, Reason: "ours"})
+		j.RecordReport("n1", testMAC, diskReport("b1", "ours", someDisks(1)))
+		j.Merge(Updates{
+			Warnings:    []fleet.Warning{{Node: c.node, MAC: c.mac, Reason: "theirs", At: now.Add(c.later)}},
+			Inventories: []Inventory{{Node: c.node, MAC: c.mac, ID: "theirs", Seen: now.Add(c.later)}},
+		})
+		if got := j.WarningsOf("n1"); got[0].Reason != c.want ||
+			j.LacksInventory("n1", fleet.DiskStatus{Inventory: c.want}) || len(j.nodes()) != 1 {
+			t.Errorf("%s: got %+v and the nodes %q, want %s", name, got, j.nodes(), c.want)
 		}
 	}
 }

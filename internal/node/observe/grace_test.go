@@ -112,3 +112,45 @@ func TestOutagesCountOnceAndOnlyAfterTheLastReport(t *testing.T) {
 		t.Errorf("got %s, want 11h", got)
 	}
 }
+
+func TestOutageIsATimeWithoutControllersInWhichANodeWouldFallSilent(t *testing.T) {
+	for down, want := range map[time.Duration]bool{fleet.SilentAfter: false, fleet.SilentAfter + time.Second: true} {
+		j, now := newJournal()
+		*now = now.Add(time.Hour)
+		j.RecordReport("n1", testMAC, running("b1", time.Hour))
+		_, first := j.Outage()
+		file := saved(t, j)
+		*now = now.Add(down)
+		j = loaded(t, j, file)
+		*now = now.Add(time.Hour)
+		got, was := j.Outage()
+		if first || was != want || got.To.Sub(got.From) != down || (j.Present("n1").Unwatched == down) != want {
+			t.Errorf("down for %s: got %v, %t, and %s unwatched", down, got, was, j.Present("n1").Unwatched)
+		}
+	}
+}
+
+func TestGraceLeavesTheTimesAloneThatNeedNone(t *testing.T) {
+	for name, c := range map[string]struct {
+		down    time.Duration
+		phase   fleet.Phase
+		reports bool
+	}{
+		"a short restart":        {fleet.ReportsWithin, fleet.PhaseManifest, false},
+		"a report after a start": {time.Hour, fleet.PhaseManifest, true},
+		"a ready node":           {2 * fleet.ReportsWithin, fleet.PhaseReady, false},
+	} {
+		j, now := newJournal()
+		r := fleet.Report{BootID: "b1", Phases: []fleet.PhaseReport{{Phase: c.phase}}}
+		*now = now.Add(time.Hour)
+		want, file := j.RecordReport("n1", testMAC, r), saved(t, j)
+		*now = now.Add(c.down)
+		if j = loaded(t, j, file); c.reports {
+			want = j.RecordReport("n1", testMAC, r)
+		}
+		if got := j.Present("n1"); !got.LastSeen.Equal(want.LastSeen) || !got.LastProgress.IsZero() {
+			t.Errorf("%s: got %s and progress at %s, want %s and none", name, got.LastSeen, got.LastProgress,
+				want.LastSeen)
+		}
+	}
+}

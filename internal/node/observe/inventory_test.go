@@ -3,6 +3,7 @@ package observe
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -170,6 +171,65 @@ func TestInventoryIsUnknownWhileTheNodeHasReportedAnother(t *testing.T) {
 		found, seen, ok := j.Inventory("n1")
 		if len(found.Disks) != step.disks || ok != (step.disks > 0) || seen.IsZero() == ok {
 			t.Errorf("step %d: got %d disks at %v, known %t; want %d", i, len(found.Disks), seen, ok, step.disks)
+		}
+	}
+}
+
+func TestDiskWithAnImpossibleGeometryHasFailed(t *testing.T) {
+	type partition = fleet.FoundPartition
+	for name, c := range map[string]struct {
+		size      int64
+		sector    int
+		partition partition
+		valid     bool
+	}{
+		"the least values":     {0, 512, partition{Number: 1}, true},
+		"the largest values":   {1<<60 - 1, 64 << 10, partition{Number: 1 << 16}, true},
+		"a negative size":      {-1, 512, partition{Number: 1}, false},
+		"a huge size":          {1 << 60, 512, partition{Number: 1}, false},
+		"small sectors":        {0, 511, partition{Number: 1}, false},
+		"huge sectors":         {0, 64<<10 + 1, partition{Number: 1}, false},
+		"no number":            {0, 512, partition{}, false},
+		"a huge number":        {0, 512, partition{Number: 1<<16 + 1}, false},
+		"a negative start":     {0, 512, partition{Number: 1, Start: -1}, false},
+		"a negative partition": {0, 512, partition{Number: 1, Size: -1}, false},
+	} {
+		j, _ := newJournal()
+		d := fleet.FoundDisk{Size: c.size, SectorSize: c.sector, Partitions: []partition{c.partition}}
+		j.RecordReport("n1", testMAC, diskReport("b1", "a", &fleet.DiskInventory{Disks: []fleet.FoundDisk{d}}))
+		if found, _, _ := j.Inventory("n1"); (found.Disks[0].Failure == "") != c.valid ||
+			(len(found.Disks[0].Partitions) == 1) != c.valid {
+			t.Errorf("%s: got %+v, want it valid: %t", name, found.Disks[0], c.valid)
+		}
+	}
+}
+
+func TestEveryTextOfAnInventoryIsCleanedInACopy(t *testing.T) {
+	with := func(text string) *fleet.DiskInventory {
+		i, content := someDisks(1), fleet.DiskContent{Label: text}
+		d := &i.Disks[0]
+		d.Serial, d.WWID, d.IDs, d.Content = text, text, []string{text}, content
+		d.Partitions = []fleet.FoundPartition{{Number: 1, Label: text, Content: content}}
+		i.Arrays = []fleet.FoundArray{{Name: text, Content: content}}
+		return i
+	}
+	j, _ := newJournal()
+	reported := with("\x1b")
+	j.RecordReport("n1", testMAC, diskReport("b1", "a", reported))
+	if got, _, _ := j.Inventory("n1"); !reflect.DeepEqual(&got, with("?")) ||
+		!reflect.DeepEqual(reported, with("\x1b")) {
+		t.Errorf("got %+v of %+v", got, reported)
+	}
+}
+
+func TestInventoryWithLongTextsIsTooLarge(t *testing.T) {
+	for ids, want := range map[int]bool{900: true, 1000: false} {
+		j, _ := newJournal()
+		i := someDisks(1)
+		i.Disks[0].IDs = slices.Repeat([]string{strings.Repeat("x", maxInventoryText)}, ids)
+		j.RecordReport("n1", testMAC, diskReport("b1", "a", i))
+		if _, _, known := j.Inventory("n1"); known != want {
+			t.Errorf("%d long names: known is %t, want %t", ids, known, want)
 		}
 	}
 }

@@ -87,3 +87,31 @@ func TestAMachineThatWasSwitchedOffStaysOffUnderANewName(t *testing.T) {
 		t.Errorf("got %+v with the warnings %v, want it off and without any", b, j.Warnings())
 	}
 }
+
+func TestNodeWithOnlyAWarningOrAnInventoryIsOnOnePage(t *testing.T) {
+	j, _ := newJournal()
+	j.nodeOf = func(m fleet.MAC) (string, bool) { return fmt.Sprint("n", m[0]), true }
+	j.Merge(Updates{
+		Warnings:    []fleet.Warning{{Node: "n1", MAC: fleet.MAC{1}}, {Node: "n2", MAC: fleet.MAC{2}}},
+		Inventories: []Inventory{{Node: "n2", MAC: fleet.MAC{2}}, {Node: "n3", MAC: fleet.MAC{3}}},
+	})
+	j.RecordUnknown(fleet.UnknownMachine{})
+	for after, want := range map[string]string{"": "2 2 1", "n2": "0 1 0"} {
+		p := j.Page(after, true)
+		if got := fmt.Sprint(len(p.Warnings), len(p.Inventories), len(p.Unknown)); got != want {
+			t.Errorf("after %q: got the counts %s, want %s", after, got, want)
+		}
+	}
+}
+
+func TestOnlyTheFactsOfAFormerMachineLeaveItsNode(t *testing.T) {
+	j, now := newJournal()
+	bootUp(j, now, testMAC, "b1")
+	*now = now.Add(time.Hour)
+	j.RecordReport("n1", fleet.MAC{9}, running("b2", time.Second))
+	j.nodeOf = func(m fleet.MAC) (string, bool) { return map[fleet.MAC]string{testMAC: "n1"}[m], m == testMAC }
+	before := j.Present("n1").ID
+	if j.Reconcile(func(string) bool { return true }); before != "b2" || j.Present("n1").ID != "b1" {
+		t.Errorf("got the boot %s, and before that %s; want b1 after b2", j.Present("n1").ID, before)
+	}
+}

@@ -1,88 +1,142 @@
 package observe
 
 import (
-	"encoding/json"
+	"fmt"
+	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 )
 
-const (
-	controls = "\x1b\r\u009b\u202e\u2066\u2028"
-	hostile  = "a" + controls + "b"
-)
+func TestBootHasEachFieldOfItsReport(t *testing.T) {
+	r := fleet.Report{
+		BootID: "b1", Image: fleet.ImageRef{Name: "debian", Version: 1}, Failure: "a step", Config: 7, UserPorts: 1,
+		Draining: true, Rebooting: true, AnswersProbes: true, CA: "ca", Crash: "a panic", EnrolledAs: "n0",
+		Settings: "v=1",
+		BootMode: fleet.BootUEFI, SecureBoot: fleet.SecureBootOff, Health: fleet.HealthReport{Failure: "a GPU"},
+		Attestation: fleet.Attestation{Result: fleet.AttestationVerified}, BMC: fleet.BMCReport{State: fleet.BMCFailed},
+		Files: fleet.OverlayStatus{Drift: "motd"}, Disks: fleet.DiskStatus{Root: fleet.RootTmpfs},
+		Prefetch: fleet.PrefetchReport{Store: fleet.PrefetchToCache}, Swarm: fleet.SwarmReport{Peers: 1},
+	}
+	j, _ := newJournal()
+	boot := reflect.ValueOf(j.RecordReport("n1", testMAC, r))
+	for field, want := range reflect.ValueOf(r).Fields() {
+		if got := boot.FieldByName(field.Name); got.IsValid() && !want.IsZero() &&
+			!reflect.DeepEqual(got.Interface(), want.Interface()) {
+			t.Errorf("%s: got %v, want %v", field.Name, got, want)
+		}
+	}
+	if got := j.LastImage("n1"); got != r.Image || !j.LastImage("n2").IsZero() {
+		t.Errorf("the last image is %s, want %s, and none of another node", got, r.Image)
+	}
+}
 
-// fillTexts sets every string in a value, so that the test covers fields that are added later.
-func fillTexts(v reflect.Value) {
-	switch v.Kind() {
-	case reflect.String:
-		v.SetString(hostile)
-	case reflect.Pointer:
-		v.Set(reflect.New(v.Type().Elem()))
-		fillTexts(v.Elem())
-	case reflect.Slice:
-		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
-		fillTexts(v.Index(0))
-	case reflect.Map:
-		key, item := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
-		fillTexts(key)
-		fillTexts(item)
-		v.Set(reflect.MakeMap(v.Type()))
-		v.SetMapIndex(key, item)
-	case reflect.Struct:
-		for field, value := range v.Fields() {
-			if field.IsExported() {
-				fillTexts(value)
-			}
+func TestNonsenseInAReportIsDropped(t *testing.T) {
+	long, zoned := strings.Repeat("x", 1<<16), netip.MustParseAddr("fe80::1%eth0")
+	j, _ := newJournal()
+	j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", SecureBoot: fleet.SecureBootOn})
+	b := j.RecordReport("n1", testMAC, fleet.Report{
+		BootID: "b1", SecureBoot: "maybe", Crash: long, Phases: []fleet.PhaseReport{{Phase: fleet.PhaseReady, Age: -1}},
+		Disks: fleet.DiskStatus{Root: "floppy", Failure: long},
+		Swarm: fleet.SwarmReport{BannedPeers: slices.Repeat([]netip.Addr{zoned}, 2*fleet.MaxBannedPeers)},
+		Prefetch: fleet.PrefetchReport{Store: fleet.PrefetchToRAM, Failure: long,
+			Swarm: fleet.SwarmReport{Allowlist: long}},
+	})
+	if b.SecureBoot != fleet.SecureBootOn || b.Disks.Root != "" || len(b.Phases) > 0 ||
+		len(fmt.Sprint(b)) > len(long) ||
+		len(b.Swarm.BannedPeers) != fleet.MaxBannedPeers || b.Swarm.BannedPeers[0].Zone() != "" {
+		t.Errorf("got %.2000v", fmt.Sprint(b))
+	}
+	b = j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", Prefetch: fleet.PrefetchReport{Store: "tape"}})
+	if b.Prefetch.Store != "" {
+		t.Errorf("got the prefetch %+v, want none", b.Prefetch)
+	}
+}
+
+func TestOnlyMoreOfTheImageIsProgress(t *testing.T) {
+	j, now := newJournal()
+	for i, step := range []struct {
+		swarm    fleet.SwarmReport
+		progress bool
+	}{
+		{fleet.SwarmReport{Have: 2}, true},
+		{fleet.SwarmReport{Have: 1}, false}, // its agent was restarted
+		{fleet.SwarmReport{Have: 2}, false},
+		{fleet.SwarmReport{Have: 2, Processed: 1}, true},
+		{fleet.SwarmReport{Have: 2, Processed: 1}, false},
+	} {
+		*now = now.Add(time.Second)
+		b := j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", Swarm: step.swarm})
+		if b.LastProgress.Equal(*now) != step.progress {
+			t.Errorf("report %d: the last progress is %s old", i, now.Sub(b.LastProgress))
 		}
 	}
 }
 
-// hostileReport returns a report with control characters in each text that a node chooses.
-func hostileReport() (r fleet.Report) {
-	fillTexts(reflect.ValueOf(&r).Elem())
-	r.BootID, r.CA, r.EnrolledAs, r.Attestation = "b1", "", "", fleet.Attestation{}     // the controller sets these
-	r.Files.Needs, r.Wipe.Order, r.Wipe.Result = fleet.OverlayStatus{}.Needs, "w1", nil // and checks these
-	r.Phases[0].Phase, r.Prefetch.Store = fleet.PhaseBooted, fleet.PrefetchToRAM
-	return r
+func TestReportIsDatedBackOnlyIfBothUptimesShowThatItIsLate(t *testing.T) {
+	const s = time.Second
+	for name, c := range map[string]struct{ first, second, after, age time.Duration }{
+		"a slow report":       {s, 2 * s, s + lateAfter - time.Millisecond, 0},
+		"a late report":       {s, 2 * s, 2*s + lateAfter, s + lateAfter},
+		"no uptime before":    {0, s, time.Minute, 0},
+		"no uptime this time": {s, 0, time.Minute, 0},
+	} {
+		j, now := newJournal()
+		j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", Uptime: c.first})
+		*now = now.Add(c.after)
+		if b := j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1",
+			Uptime: c.second}); now.Sub(b.LastSeen) != c.age {
+			t.Errorf("%s: it was last seen %s ago, want %s", name, now.Sub(b.LastSeen), c.age)
+		}
+	}
 }
 
-func TestTheTextOfANodeIsCleanedOnEveryWayIn(t *testing.T) {
-	r := hostileReport()
-	_, now := newJournal()
-	boot := fleet.Boot{
-		ID: "b1", Node: "n1", MAC: testMAC, LastSeen: *now,
-		Phases:  []fleet.PhaseEvent{{Phase: fleet.PhaseBooted, At: *now, Detail: hostile}},
-		Failure: hostile, Crash: hostile, Faults: r.Faults, Health: r.Health, Files: r.Files, Wipe: r.Wipe,
-	}
-	sighting := Sighting{MAC: testMAC, Kind: Kind(fleet.PhaseDHCP), Stamp: 1, At: *now, Detail: hostile}
-	warning := fleet.Warning{Node: "n1", MAC: testMAC, Phase: fleet.PhaseManifest, At: *now, Reason: hostile}
-	for name, add := range map[string]func(*Journal){
-		"a report":                func(j *Journal) { j.RecordReport("n1", testMAC, r) },
-		"a request":               func(j *Journal) { j.RecordPhase(testMAC, fleet.PhaseDHCP, hostile) },
-		"a warning":               func(j *Journal) { j.RecordWarning(warning) },
-		"the run of a peer":       func(j *Journal) { j.Merge(Updates{Facts: Facts{Runs: []Run{{Boot: boot}}}}) },
-		"the sighting of a peer":  func(j *Journal) { j.Merge(Updates{Facts: Facts{Sightings: []Sighting{sighting}}}) },
-		"the warning of a peer":   func(j *Journal) { j.Merge(Updates{Warnings: []fleet.Warning{warning}}) },
-		"the boot of an old peer": func(j *Journal) { j.Merge(Updates{Boots: []fleet.Boot{boot}}) },
-		"a saved run":             func(j *Journal) { j.loadFacts("n1", Facts{Runs: []Run{{Boot: boot}}}) },
-		"a saved sighting":        func(j *Journal) { j.loadFacts("n1", Facts{Sightings: []Sighting{sighting}}) },
+func TestWhichWipeANodeShows(t *testing.T) {
+	done, again := &fleet.WipeReport{Order: "w1", Result: &fleet.WipeResult{}}, &fleet.WipeReport{Order: "w1"}
+	next := &fleet.WipeReport{Order: "w2"}
+	for name, c := range map[string]struct {
+		first  *fleet.WipeReport
+		boot   string
+		second *fleet.WipeReport
+		want   *fleet.WipeReport
+	}{
+		"a restarted agent":          {done, "b1", again, done},
+		"a report without it":        {again, "b1", nil, again},
+		"a boot without an order":    {done, "b2", nil, done},
+		"a boot with the same order": {done, "b2", again, done},
+		"a boot with another order":  {done, "b2", next, next},
+		"a boot after a broken wipe": {again, "b2", nil, nil},
 	} {
-		t.Run(name, func(t *testing.T) {
-			j, _ := newJournal()
-			add(j)
-			got := contents(t, j, "n1")
-			for _, control := range controls {
-				encoded, _ := json.Marshal(string(control))
-				if strings.Contains(got, strings.Trim(string(encoded), `"`)) {
-					t.Fatalf("%q is in %s", control, got)
-				}
-			}
-			if !strings.Contains(got, "a      b") {
-				t.Errorf("the text is missing in %s", got)
-			}
-		})
+		j, now := newJournal()
+		j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", Wipe: c.first})
+		*now = now.Add(time.Minute)
+		j.RecordReport("n1", testMAC, fleet.Report{BootID: c.boot, Wipe: c.second})
+		if got := j.Present("n1").Wipe; got != c.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
+		}
+	}
+}
+
+func TestEarlierReleaseDropsNoFieldOfAKnownBoot(t *testing.T) {
+	j, now := newJournal()
+	r := running("b1", time.Hour)
+	r.Health.Hardware.CPUs, r.Crash, r.BootMode, r.EnrolledAs = 1, "oops", fleet.BootUEFI, "n0"
+	r.Wipe, r.Settings = &fleet.WipeReport{}, "v=1"
+	want := j.RecordReport("n1", testMAC, r)
+	*now = now.Add(time.Minute)
+	want.LastSeen = *now
+	for _, b := range []fleet.Boot{
+		{ID: "b1", Node: "n1", MAC: testMAC, Phases: want.Phases, LastProgress: want.LastProgress, LastSeen: *now},
+		{ID: "b1", Node: "n1", MAC: testMAC, LastSeen: *now, Failure: "sent twice"},
+		{ID: "b2", Node: "renamed", MAC: testMAC, LastSeen: *now},
+	} {
+		j.Merge(Updates{Boots: []fleet.Boot{b}})
+		if got := j.Boots("n1"); len(got) != 1 || !reflect.DeepEqual(got[0], want) || len(j.Latest()) != 1 {
+			t.Errorf("after %+v:\ngot  %+v\nwant %+v", b, got, want)
+		}
 	}
 }

@@ -2,8 +2,12 @@ package observe
 
 import (
 	"bytes"
+	"compress/gzip"
+	"encoding/gob"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"net/netip"
 	"os"
 	"testing"
@@ -250,4 +254,59 @@ func BenchmarkSaveAndLoad(b *testing.B) {
 			b.ReportMetric(float64(appendChanges(b, j, new(bytes.Buffer)))/nodes, "bytes/node")
 		}
 	})
+}
+
+func TestWhatIsNewsForTheFile(t *testing.T) {
+	stranger := func(mac byte) fleet.UnknownMachine { return fleet.UnknownMachine{MAC: fleet.MAC{mac}} }
+	report := func(j *Journal) { j.RecordReport("n1", testMAC, running("b1", time.Hour)) }
+	for name, c := range map[string]struct {
+		change func(*Journal)
+		want   bool
+	}{
+		"a new machine": {
+			func(j *Journal) { j.RecordUnknown(stranger(2)); j.RecordUnknown(stranger(1)) }, true,
+		},
+		"a known machine": {func(j *Journal) { j.RecordUnknown(stranger(1)) }, false},
+		"a new one of another": {
+			func(j *Journal) { j.Merge(Updates{Unknown: []fleet.UnknownMachine{stranger(2), stranger(1)}}) }, true,
+		},
+		"a known one of another": {
+			func(j *Journal) { j.Merge(Updates{Unknown: []fleet.UnknownMachine{stranger(1)}}) }, false,
+		},
+		"a report after its miss": {report, true},
+	} {
+		j, _ := probed()
+		j.RecordUnknown(stranger(1))
+		j.RecordProbe("n1", "b1", ProbeMissed)
+		file := saved(t, j)
+		if c.change(j); j.HasNews() != c.want || !loaded(t, j, file).HasNews() {
+			t.Errorf("%s: want news: %t, and news after a start", name, c.want)
+		}
+	}
+}
+
+func TestFailedWriteIsAnError(t *testing.T) {
+	j, _ := probed()
+	r, w := io.Pipe()
+	if err := r.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if j.SaveAll(w, testSource) == nil || j.SaveChanges(w, testSource) == nil {
+		t.Error("a save to a closed pipe has succeeded")
+	}
+}
+
+func TestWallClockThatWasSetWhileAControllerRanChangesNoAge(t *testing.T) {
+	j, now := probed()
+	b := j.batchOf([]string{"n1"}, j.unsaved)
+	b.Source, b.Wall = testSource, b.Wall.Add(time.Hour)
+	file := bytes.NewBufferString(fileHeader)
+	z := gzip.NewWriter(file)
+	if err := errors.Join(gob.NewEncoder(z).Encode(b), z.Close()); err != nil {
+		t.Fatal(err)
+	}
+	*now = now.Add(time.Hour + time.Minute)
+	if age := now.Sub(loaded(t, j, file).Boots("n1")[0].LastSeen); age != time.Minute {
+		t.Errorf("the last report is %s old, want a minute", age)
+	}
 }

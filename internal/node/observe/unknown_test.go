@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"reflect"
 	"testing"
 	"time"
 
@@ -45,6 +46,61 @@ func TestNodeRunsUntilItIsSilentOrOff(t *testing.T) {
 		now = now.Add(time.Second)
 		if step.do(); j.Runs("n1") != step.want {
 			t.Errorf("%s: got %t", step.name, !step.want)
+		}
+	}
+}
+
+func TestRecordsOfAnUnknownMachineAddUp(t *testing.T) {
+	mac := fleet.MAC{2, 9}
+	here, now := newJournal()
+	there, first := New(here.nodeOf, here.now), *now
+	here.RecordUnknown(fleet.UnknownMachine{MAC: mac, SwitchPort: "sw1:7", HostName: "bmc", Networks: []string{"a"}})
+	*now = now.Add(time.Second)
+	here.RecordUnknown(fleet.UnknownMachine{MAC: mac})
+	there.RecordUnknown(fleet.UnknownMachine{MAC: fleet.MAC{2, 10}})
+	*now = now.Add(samePlace)
+	for _, other := range []fleet.MAC{mac, {2, 8}, testMAC} {
+		there.RecordUnknown(fleet.UnknownMachine{MAC: other})
+	}
+	stale := here.updates(0, direct)
+	here.Merge(there.updates(0, direct))
+	here.Merge(stale)
+	want := fleet.UnknownMachine{
+		MAC: mac, First: first, Last: *now, Requests: 2, SwitchPort: "sw1:7", HostName: "bmc", Networks: []string{"a"},
+	}
+	if got := here.UnknownMachines(); len(got) != 3 || got[0].MAC[1] != 8 || !reflect.DeepEqual(got[1], want) {
+		t.Errorf("got %+v, want three, the second of them %+v", got, want)
+	}
+	if there.Merge(stale); !there.UnknownMachine(mac).First.Equal(first) || len(here.MachinesAt("")) != 2 {
+		t.Errorf("the other controller has %+v, want the earlier first request", there.UnknownMachine(mac))
+	}
+}
+
+func TestFullJournalForgetsTheUnknownMachineThatWasSeenLongestAgo(t *testing.T) {
+	j, now := newJournal()
+	macOf := func(i int) fleet.MAC { return fleet.MAC{2, 0, 0, 0, byte(i >> 8), byte(i)} }
+	for i := range maxUnknown {
+		*now = now.Add(time.Second)
+		j.RecordUnknown(fleet.UnknownMachine{MAC: macOf(i)})
+	}
+	j.RecordUnknown(fleet.UnknownMachine{MAC: macOf(9)})
+	j.Merge(Updates{Unknown: []fleet.UnknownMachine{{MAC: macOf(maxUnknown), Last: *now}}})
+	if len(j.UnknownMachines()) != maxUnknown || j.UnknownMachine(macOf(0)).Requests != 0 {
+		t.Errorf("got %d machines, want %d without the first", len(j.UnknownMachines()), maxUnknown)
+	}
+}
+
+func TestMachineIsForgottenAsUnknownOnceItIsSeenAsANode(t *testing.T) {
+	for name, see := range map[string]func(*Journal){
+		"a request": func(j *Journal) { j.RecordPhase(testMAC, fleet.PhaseDHCP, "") },
+		"a warning": func(j *Journal) { j.RecordWarning(fleet.Warning{MAC: testMAC}) },
+		"a fact":    func(j *Journal) { j.Merge(Updates{Facts: Facts{Sightings: []Sighting{{MAC: testMAC}}}}) },
+		"a boot":    func(j *Journal) { j.Merge(Updates{Boots: []fleet.Boot{{Node: "n1", MAC: testMAC}}}) },
+	} {
+		j, _ := newJournal()
+		j.RecordUnknown(fleet.UnknownMachine{MAC: testMAC})
+		if see(j); j.UnknownMachine(testMAC).Requests != 0 {
+			t.Errorf("it is still unknown after %s", name)
 		}
 	}
 }
