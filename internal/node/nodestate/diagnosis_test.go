@@ -3,6 +3,8 @@ package nodestate
 import (
 	"fmt"
 	"net/netip"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -144,6 +146,9 @@ func TestAWrongMACIsGuessedOnlyIfItIsLikely(t *testing.T) {
 		return fleet.UnknownMachine{MAC: fleet.MAC(mac), Last: before(ago), Networks: []string{network}, Firmware: "BIOS"}
 	}
 	typo, other := machine(time.Minute, 2, 0xaa, 0xbb, 0xcc, 0x70, 0x11), machine(time.Minute, 0xac, 0x1f, 0x6b, 1, 2, 3)
+	oneDigit, threeDigits := machine(0, 2, 0xaa, 0xbb, 0xcc, 8, 0x11), machine(0, 2, 0xaa, 0xbb, 0xc0, 0x70, 0x11)
+	late, madeUp, nowhere, elsewhere := typo, typo, typo, typo
+	late.Last, madeUp.MACUnknown, nowhere.Networks, elsewhere.Networks = before(askedWithin), true, nil, []string{"x"}
 	bmc, atPort := typo, other
 	bmc.Firmware, atPort.Node = "", "n17"
 	for what, c := range map[string]struct {
@@ -152,15 +157,36 @@ func TestAWrongMACIsGuessedOnlyIfItIsLikely(t *testing.T) {
 		want     string
 		unclear  int
 	}{
-		"two digits swapped":                {[]byte{0x11, 0x22}, []fleet.UnknownMachine{typo}, "n17", 0},
-		"the only one on a network":         {[]byte{0x11}, []fleet.UnknownMachine{other}, "n17", 0},
-		"one of two":                        {[]byte{0x11, 0x22}, []fleet.UnknownMachine{other}, "", 1},
-		"two for one":                       {[]byte{0x11}, []fleet.UnknownMachine{other, machine(0, 0xac, 0x1f, 0x6b, 1, 2, 9)}, "", 2},
-		"as near to one as to another":      {[]byte{0x11, 0x12}, []fleet.UnknownMachine{machine(0, 2, 0xaa, 0xbb, 0xcc, 7, 0x13)}, "", 1},
-		"as near to a node that was seen":   {[]byte{0x11, 0x55}, []fleet.UnknownMachine{machine(0, 2, 0xaa, 0xbb, 0xcc, 7, 0x12)}, "", 1},
-		"it asked an hour ago":              {[]byte{0x11}, []fleet.UnknownMachine{machine(time.Hour, 2, 0xaa, 0xbb, 0xcc, 0x70, 0x11)}, "", 0},
-		"a BMC that waits for an address":   {[]byte{0x11}, []fleet.UnknownMachine{bmc}, "", 0},
-		"another is at the node's port":     {[]byte{0x11}, []fleet.UnknownMachine{typo, atPort}, "", 0},
+		"two digits swapped":        {[]byte{0x11, 0x22}, []fleet.UnknownMachine{typo}, "n17", 0},
+		"the only one on a network": {[]byte{0x11}, []fleet.UnknownMachine{other}, "n17", 0},
+		"one of two":                {[]byte{0x11, 0x22}, []fleet.UnknownMachine{other}, "", 1},
+		"two for one": {
+			[]byte{0x11}, []fleet.UnknownMachine{other, machine(0, 0xac, 0x1f, 0x6b, 1, 2, 9)}, "", 2,
+		},
+		"as near to one as to another": {
+			[]byte{0x11, 0x12}, []fleet.UnknownMachine{machine(0, 2, 0xaa, 0xbb, 0xcc, 7, 0x13)}, "", 1,
+		},
+		"as near to a node that was seen": {
+			[]byte{0x11, 0x55}, []fleet.UnknownMachine{machine(0, 2, 0xaa, 0xbb, 0xcc, 7, 0x12)}, "", 1,
+		},
+		"it asked an hour ago": {
+			[]byte{0x11}, []fleet.UnknownMachine{machine(time.Hour, 2, 0xaa, 0xbb, 0xcc, 0x70, 0x11)}, "", 0,
+		},
+		"a BMC that waits for an address": {[]byte{0x11}, []fleet.UnknownMachine{bmc}, "", 0},
+		"another is at the node's port":   {[]byte{0x11}, []fleet.UnknownMachine{typo, atPort}, "", 0},
+		"it asked ten minutes ago":        {[]byte{0x11}, []fleet.UnknownMachine{late}, "n17", 0},
+		"its address is made up":          {[]byte{0x11}, []fleet.UnknownMachine{madeUp}, "", 0},
+		"its network is unknown":          {[]byte{0x11}, []fleet.UnknownMachine{nowhere}, "", 0},
+		"it is on another network":        {[]byte{0x11}, []fleet.UnknownMachine{elsewhere}, "", 0},
+		"three digits differ":             {[]byte{0x11, 0x22}, []fleet.UnknownMachine{threeDigits}, "", 1},
+		"the nearer of two nodes":         {[]byte{0x02, 0x03, 0x11}, []fleet.UnknownMachine{typo}, "n17", 0},
+		"the nearer of two machines":      {[]byte{0x11}, []fleet.UnknownMachine{typo, oneDigit}, "n17", 0},
+		"as many as are guessed": {
+			[]byte{0x11}, slices.Repeat([]fleet.UnknownMachine{typo}, maxGuessed), "n17", 63,
+		},
+		"more than are guessed": {
+			[]byte{0x11}, slices.Repeat([]fleet.UnknownMachine{typo}, maxGuessed+1), "", 0,
+		},
 		"nobody is missing":                 {nil, []fleet.UnknownMachine{typo}, "", 0},
 		"more new machines than are missed": {[]byte{0x11}, make([]fleet.UnknownMachine, 5000), "", 0},
 	} {
@@ -235,6 +261,91 @@ func TestTheFailureOfANodeThatWasReadyDoesNotDateFromItsBoot(t *testing.T) {
 	for state, b := range map[string]fleet.Boot{StateFailing: failing, StateQuarantined: quarantined} {
 		if d := (nodeObservation{boot: b}).diagnose(diagnosed); d.state != state || !d.since.IsZero() {
 			t.Errorf("got %+v, want %s without a time", d, state)
+		}
+	}
+}
+
+func TestNewMachineIsTheLastToBeginAskingAtAPort(t *testing.T) {
+	at := func(node, firmware string, first, last time.Duration) fleet.UnknownMachine {
+		return fleet.UnknownMachine{Node: node, Firmware: firmware, First: before(first), Last: before(last)}
+	}
+	want := at("n1", "BIOS", time.Hour, askedWithin)
+	got := findNewMachines([]fleet.UnknownMachine{
+		want, at("n1", "BIOS", 2*time.Hour, 0), at("n1", "", 0, 0), at("", "BIOS", 0, 0),
+		at("n2", "BIOS", 0, askedWithin+1),
+	}, diagnosed)
+	if len(got) != 1 || !reflect.DeepEqual(got["n1"], want) {
+		t.Errorf("got %+v, want only %+v", got, want)
+	}
+}
+
+func TestReasonOfAStallFitsTheNode(t *testing.T) {
+	at := func(phase fleet.Phase, ago time.Duration) func(*scene) {
+		return func(s *scene) {
+			s.boot.Phases = bootTo(phase, ago).Phases
+			s.boot.Phases[phase.Order()].Detail = "detail"
+		}
+	}
+	wipe := func(r fleet.WipeReport) func(*scene) { return func(s *scene) { s.boot.Wipe = &r } }
+	console := func(on bool) func(*scene) { return func(s *scene) { s.node.BMC.Console = &on } }
+	looped := func(s *scene) {
+		s.boot.Previous, s.boot.PreviousFailure = fleet.PhaseEvent{Phase: fleet.PhaseMounted}, "no init"
+	}
+	ipv6 := func(s *scene) {
+		s.node.Interfaces[0] = fleet.Interface{Name: "default", MAC: n1MAC, IP6: netip.MustParseAddr("fd00::1")}
+	}
+	burnIn := func(s *scene) { s.boot.Health.BurnIn.Running = "memory" }
+	manifest := at(fleet.PhaseManifest, time.Hour)
+	for name, c := range map[string]struct {
+		change func(*scene)
+		want   string // $ is the end of the reason
+	}{
+		"a wipe": {allOf(manifest, wipe(fleet.WipeReport{})), "no progress in erasing"},
+		"a finished wipe": {
+			allOf(manifest, wipe(fleet.WipeReport{Result: &fleet.WipeResult{}})), "nothing of its image",
+		},
+		"a postponed wipe":     {allOf(manifest, wipe(fleet.WipeReport{Postponed: "in use"})), "nothing of its image"},
+		"a wipe and an image":  {allOf(at(fleet.PhaseImage, time.Hour), wipe(fleet.WipeReport{})), "not verified"},
+		"a burn-in":            {allOf(at(fleet.PhaseBooted, 100*time.Hour), burnIn), "booted: $"},
+		"a recorded console":   {allOf(at(fleet.PhaseAgent, time.Hour), console(true)), "samara console n1 --log$"},
+		"no recorded console":  {allOf(at(fleet.PhaseAgent, time.Hour), console(false)), "the console of n1$"},
+		"an IPv6 network":      {allOf(at(fleet.PhasePower, time.Hour), ipv6), "does not use UEFI with IPv6"},
+		"no controller there":  {manifest, "between n1 and ?$"},
+		"an unknown interface": {allOf(manifest, func(s *scene) { s.boot.MAC[0]++ }), "between n1 and 127.0.0.1?$"},
+		"a boot loop": {
+			allOf(at(fleet.PhaseScript, time.Second), looped), "failing: boots again after: no init",
+		},
+		"a stall in that loop": {allOf(at(fleet.PhaseScript, time.Hour), looped), "stuck: kernel not fetched"},
+	} {
+		o, n := observeScene(t, c.change)
+		if v := o.View(n); !strings.Contains(v.State+": "+v.Failure+"$", c.want) {
+			t.Errorf("%s: got %s: %s, want %q", name, v.State, v.Failure, c.want)
+		}
+	}
+}
+
+func TestLatestWarningThatTheMachineHasNotOvercomeCounts(t *testing.T) {
+	warning := func(phase fleet.Phase, ago time.Duration) fleet.Warning {
+		return fleet.Warning{Phase: phase, At: before(ago), Reason: string(phase)}
+	}
+	seenLater := func(b fleet.Boot) fleet.Boot { b.LastSeen, b.Lost = diagnosed, diagnosed; return b }
+	script, kernel := warning(fleet.PhaseScript, time.Minute), warning(fleet.PhaseKernel, time.Hour)
+	refusal := warning(fleet.PhaseAgent, warningFor)
+	refusal.Attestation = noTPM
+	for name, c := range map[string]struct {
+		boot     fleet.Boot
+		warnings []fleet.Warning
+		want     string
+	}{
+		"the later of two":      {fleet.Boot{}, []fleet.Warning{script, kernel}, "script"},
+		"a refusal before both": {fleet.Boot{}, []fleet.Warning{script, refusal}, "agent"},
+		"only earlier phases":   {seenLater(bootTo(fleet.PhaseLoader, 0)), []fleet.Warning{script}, "script"},
+		"a later report":        {seenLater(bootTo(fleet.PhaseReady, time.Hour)), []fleet.Warning{script}, ""},
+		"a later loader":        {bootTo(fleet.PhaseLoader, 0), []fleet.Warning{warning(fleet.PhaseNetwork, 1)}, ""},
+	} {
+		if got, _ := (nodeObservation{boot: c.boot,
+			warnings: c.warnings}).blockingWarning(diagnosed); got.Reason != c.want {
+			t.Errorf("%s: got %q, want %q", name, got.Reason, c.want)
 		}
 	}
 }

@@ -35,6 +35,9 @@ func TestPhaseTimesOfOneBoot(t *testing.T) {
 		"a soft reboot":         {at{"agent": 0, "manifest": 1, "ready": 9}, "manifest=1s ready=8s total=9s"},
 		"a controller is lost":  {at{"dhcp": 0, "agent": 30, "network": 32, "ready": 40}, "network=2s ready=8s total=40s"},
 		"the start is unknown":  {at{"booted": 5, "ready": 6}, "ready=1s"},
+		"no script is known":    {at{"dhcp": 0, "kernel": 2}, ""},
+		"nothing after power":   {at{"power": 0, "script": 2}, ""},
+		"it begins with script": {at{"script": 0, "kernel": 2}, "kernel=2s"},
 		"a clock is 3 s behind": {at{"initramfs": 10, "agent": 8}, "agent=0s"},
 	} {
 		var got []string
@@ -79,6 +82,9 @@ func TestPhaseTimesNameOutliers(t *testing.T) {
 		"too few to tell":       {[]int{10, 60}, "[]"},
 		"within the clock skew": {[]int{0, 0, 0, 4}, "[]"},
 		"a little slower":       {[]int{100, 100, 100, 150}, "[]"},
+		"twice as slow":         {[]int{100, 100, 100, 200}, "[]"},
+		"at the outer fence":    {[]int{10, 20, 30, 90}, "[]"},
+		"beyond it":             {[]int{10, 20, 30, 91}, "[{n3 1m31s}]"},
 		"two kinds of machines": {[]int{10, 10, 10, 60, 60, 60}, "[]"},
 		"the slowest five": {
 			append([]int{20, 21, 30, 22, 30, 23, 24}, make([]int, 50)...), "[{n2 30s} {n4 30s} {n6 24s} {n5 23s} {n3 22s}]",

@@ -35,3 +35,21 @@ func TestTagsPlaceNodesInTheirRack(t *testing.T) {
 		}
 	}
 }
+
+func TestRacksAndTheirNodesAreInNaturalOrder(t *testing.T) {
+	node := func(name, rack string) fleet.Node {
+		return fleet.Node{Name: name, Settings: fleet.Settings{Rack: rack, Tags: map[string]string{"unit": "64"}}}
+	}
+	got := fmt.Sprint(Racks([]fleet.Node{node("n1", ""), node("n10", "r10"), node("n9", "r10"), node("n2", "r2")}))
+	if want := "[{r2 [n2] [{64 1 [n2] []}]} {r10 [n9 n10] [{64 1 [n9 n10] []}]} { [n1] []}]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestChassisMayBeFull(t *testing.T) {
+	tags := map[string]string{"unit": "1", "height": "2", "slot": strings.Repeat("x", maxSlot)}
+	nodes := slices.Repeat([]fleet.Node{{Settings: fleet.Settings{Rack: "r1", Tags: tags}}}, 2*maxNodesPerUnit)
+	if got := Racks(nodes)[0].Chassis; len(got) != 1 || len(got[0].Slots) != len(nodes) {
+		t.Errorf("got %v, want one chassis with all nodes in slots", got)
+	}
+}
