@@ -79,3 +79,38 @@ func TestWarningOfABootMirrorInScratchHasASelectorWithoutIt(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceForAnArrayNamesItsNodeAndTheDisksThatAreKnown(t *testing.T) {
+	v := Volume{Device: Device{Path: "/dev/md/r"}, Filesystem: fleet.Filesystem{Format: "ext4"}}
+	for want, marks := range map[string][]Mark{
+		"set wipe for the filesystem" + atEveryBoot:                             nil,
+		"to erase its whole disks once, run samara node wipe n1 --serial S0,S1": {{Disk: nvme(1)}, {Disk: nvme(0)}},
+	} {
+		v.Marks = marks
+		_, err := v.NeedsFormat(xfs)
+		if got := NameNode(fmt.Sprint(err), "n1"); !strings.HasPrefix(got, "/dev/md/r holds") ||
+			!strings.HasSuffix(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
+func TestAdviceNamesADiskByWhatTellsItApart(t *testing.T) {
+	for want, change := range map[string]func(a, b *fleet.FoundDisk){
+		"add serial!=S0 to the selector; to erase it, run samara node wipe NODE --serial S0,": func(a,
+			_ *fleet.FoundDisk) {
+			a.WWID = "naa.1"
+		},
+		"add serial!=S1 to the selector; to erase it, run samara node wipe NODE --serial naa.1": func(a,
+			b *fleet.FoundDisk) {
+			a.Serial, a.BusPath, a.WWID, b.WWID = b.Serial, "", "naa.1", "naa.2"
+		},
+		"configuration; to erase it, overwrite": func(a, _ *fleet.FoundDisk) { a.Serial = "" },
+	} {
+		a, b := holding(nvme(0), lvm), nvme(1)
+		change(&a, &b)
+		if got := stepsOf(t, with(a, b), scratch); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}

@@ -375,3 +375,121 @@ func TestAdviceOnUnequalMembersFitsHowTheyAreChosen(t *testing.T) {
 		"no model":       {sized(599*gib, "", "B"), scratch, "add size=614400MiB- to the selector$"},
 	})
 }
+
+func TestWhereTheCacheGoesAndWhenTheRootFallsBack(t *testing.T) {
+	const cache, declared = `"cache":"nvme"` + root, `{"label":"samara-cache","size_mib":30720},{"label":"samara-rw"}`
+	const small = `{"label":"samara-cache","size_mib":1},{"label":"samara-rw"}`
+	const onS1 = `{"device":"serial=S1","partitions":[{"label":"a"}]}`
+	for name, c := range map[string]stepsCase{ // the cache and the writable layer, or why there is none
+		"the disk with fewer wants": {
+			two(""), cache + "," + onS0(`{"label":"a","size_mib":1}`, ""), "nvme1n1p2 nvme1n1p1",
+		},
+		"the first of equal disks": {two(""), cache, "nvme0n1p2 nvme0n1p1"},
+		"not where data must move": {
+			two(`"disks":[{"device":"serial=S0","partitions":[{"label":"a"}]}],` +
+				filesystem("/dev/nvme0n1p1", `,"format":"xfs"`)), cache, "nvme1n1p2",
+		},
+		"a declared one":            {two(""), cache + "," + onS0(declared, ""), "nvme0n1p1 nvme0n1p2"},
+		"a declared one on no disk": {with(nvme(1)), onS0(declared, "") + root, "serial=S0 matches no disk"},
+		"too many disks":            {two(""), `"cache":"nvme,count=1"` + root, "must match 1 disks"},
+		"as many disks as wanted":   {two(""), `"cache":"nvme,count=2"` + root, "nvme0n1p2"},
+		"a remote disk":             {with(remote(nvme(0))), cache, "matches no local disk"},
+		"a remote disk and another": {with(remote(nvme(0)), nvme(1)), cache, "nvme1n1p2"},
+		"a small one beside a disk that is partitioned": {two(""),
+			`"disks":[{"device":"serial=S0","partitions":[` + small + `]},` + onS1 + "]" + root, "too small"},
+		"a small one beside a disk that is wiped": {with(nvme(0), foreign(nvme(1), xfs)),
+			`"cache":"serial=S0","cache_size":"1GiB","disks":[{"device":"serial=S1","wipe_table":true}]` + root,
+			"too small"},
+		"too few disks beside scratch": {two(""), scratch + `,"cache":"nvme,count=3"` + root, "must match 3 disks"},
+	} {
+		plan, err := New(layout(t, c.settings), c.given.machine(t).inventory(), image)
+		if got := path.Base(plan.Cache) + " " + path.Base(plan.Writable) + plan.NoCache; err != nil ||
+			!strings.Contains(got, c.want) {
+			t.Errorf("%s: got %s, %v, want %s", name, got, err, c.want)
+		}
+	}
+	for spare, want := range map[int64]bool{128 << 10: true, 128<<10 - 1: false} {
+		plan, err := New(layout(t, cache), after("").machine(t).inventory(), Options{ImageSize: 100*gib - spare})
+		if err != nil || (plan.NoCache == "") != want {
+			t.Errorf("with %d bytes beside the image: got %q, %v", spare, plan.NoCache, err)
+		}
+	}
+	checkSteps(t, map[string]stepsCase{
+		"a filesystem on the cache": {
+			after(""), cache + "," + filesystem(fleet.ByPartLabel+fleet.CacheLabel, `,"format":"xfs"`),
+			"^samara-cache: leave it to fstab",
+		},
+		"a fallback with a wrong rest": {after(""), cache + `,"scratch":"hdd"`, "scratch: hdd matches no disk"},
+		"a fallback keeps the other disks": {with(nvme(0), foreign(nvme(1), xfs)),
+			`"cache":"hdd","disks":[{"device":"serial=S1","wipe_table":true}]` + root, "^!nvme1n1: erase"},
+		"a fallback keeps no swap": {
+			after(cache + swap), `"cache":"hdd"` + root, "remove partition samara-swap (16 GiB)$",
+		},
+		"a fallback makes room": {after(cache), `"cache":"hdd",` + scratch + root, "remove partition samara-cache"},
+	})
+}
+
+func TestWhatIsNotDeclaredIsRemovedOnlyIfItHoldsNothing(t *testing.T) {
+	marked := func(guid string) given {
+		d := foreign(nvme(0), xfs, lvm)
+		d.Partitions[1].Attributes, d.Partitions[1].GUID = Unfinished, guid
+		return with(d)
+	}
+	const kept = "^nvme0n1p1: keep partition data (100 GiB)$"
+	data := onS0(`{"label":"data"}`, "")
+	blank := foreign(nvme(0), xfs)
+	blank.Partitions[0].Content = fleet.DiskContent{}
+	unaligned := foreign(nvme(0), xfs)
+	unaligned.Partitions[0].Start = 34 * 512
+	inUse := func(c fleet.DiskContent, use string) given { c.InUse = use; return with(holding(nvme(0), c)) }
+	member := func(array string) fleet.DiskContent { return fleet.DiskContent{Type: fleet.ContentRAID, Label: array} }
+	const array = `"raid":[{"name":"r","devices":["/dev/nvme0n1"],"wipe":true}]`
+	checkSteps(t, map[string]stepsCase{
+		"our unfinished partition": {
+			marked(fleet.OwnGUIDPrefix + "1"), data, "^nvme0n1p2: remove partition pv (100 GiB); ",
+		},
+		"their use of that bit": {marked("theirs"), data, kept},
+		"their swap": {
+			with(foreign(nvme(0), xfs, fleet.DiskContent{Label: fleet.SwapLabel})), data, kept,
+		},
+		"their blank partition": {
+			with(foreign(nvme(0), fleet.DiskContent{})), onS0(`{"label":"a","number":1}`, ""),
+			"partition 1 (100 GiB) of disk nvme0n1 (serial S0) holds no signature",
+		},
+		"a second of that label": {with(foreign(nvme(0), xfs, xfs)), data, kept},
+		"another number": {
+			with(foreign(nvme(0), xfs)), onS0(`{"label":"data","number":2}`, ""), "is not in the configuration",
+		},
+		"a resize of no more room": {
+			with(foreign(nvme(0), xfs)), onS0(`{"label":"data","size_mib":102400,"resize":true}`, ""), kept,
+		},
+		"a resize between two MiB": {with(unaligned), onS0(`{"label":"data","resize":true}`, ""), "^nvme0n1p1: resize"},
+		"a resize behind a gap": {
+			given{disks{foreign(nvme(0), lvm, xfs)}, "",
+				func(m *machine) { m.disks[0].Partitions = m.disks[0].Partitions[1:] }},
+			onS0(`{"label":"data","resize":true}`, ""), "resize partition data (924 GiB)"},
+		"a new size moves the rest": {
+			given{disks{nvme(0)}, onS0(`{"label":"a","size_mib":9},{"label":"data"}`, "") + "," + dataFS, nil},
+			onS0(`{"label":"a","size_mib":99},{"label":"data"}`, `,"wipe_table":true`),
+			"!nvme0n1p2: remove partition data"},
+		"swap that is in use": {
+			inUse(fleet.DiskContent{Type: "swap"}, "swap"),
+			filesystem("/dev/nvme0n1", `,"format":"swap","wipe":true`), "^!nvme0n1: format",
+		},
+		"a member of this array": {
+			inUse(member("r"), "md1"), array, "^!nvme0n1: erase a member of the RAID array r; ",
+		},
+		"a member of another": {inUse(member("s"), "md1"), array, "is in use (md1)"},
+		"a filesystem of its name": {
+			inUse(fleet.DiskContent{Type: "xfs", Label: "r"}, "/r"), array, "is in use (/r)",
+		},
+		"a member by its label": {
+			with(holding(nvme(0), member("r"))), filesystem(byLabel+"r", `,"format":"xfs","wipe":true`),
+			"^r: leave it to fstab",
+		},
+		"a blank declared partition": {
+			with(blank),
+			onS0(`{"label":"new"}`, `,"wipe_table":true`) + "," + dataFS, "data: leave it to fstab",
+		},
+	})
+}

@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -8,47 +9,61 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 )
 
-func TestHowRequestsAndReportsAreGroupedIntoBoots(t *testing.T) {
-	// A story has phases, transfers, the reports of boots such as b1 and of the soft reboot s1, and pauses. Its
-	// boots are listed from the newest, each with the phase that a boot loop had reached before it.
-	for story, want := range map[string]string{
-		"transfer":                 "",
-		"dhcp 19m59s loader":       "dhcp loader",
-		"dhcp 20m loader":          "loader, dhcp",
-		"dhcp 19m59s b1":           "dhcp agent",
-		"dhcp 21m b1":              "agent, dhcp",
-		"dhcp 1s s1":               "agent <dhcp, dhcp",
-		"power 1s power":           "power",
-		"power 3s power":           "power, power",
-		"dhcp script 1s loader":    "dhcp loader script",
-		"dhcp script 3s loader":    "loader <script, dhcp script",
-		"dhcp script 19m59s dhcp":  "dhcp <script, dhcp script",
-		"dhcp script 20m dhcp":     "dhcp, dhcp script",
-		"script kernel 1s script":  "script <kernel",
-		"script 1s script":         "script",
-		"kernel 1s script":         "script kernel",
-		"b1 1s kernel":             "kernel agent",
-		"b1 1s power":              "power, agent",
-		"b1 3s kernel":             "kernel <agent, agent",
-		"b1 1s kernel 1m b2":       "kernel agent <agent, agent",
-		"b1 1s kernel 1m b1 1m b2": "agent <agent, kernel agent",
-		"b1 1m kernel 4s b1":       "kernel <agent, agent",
-		"b1 1m kernel 6s b1":       "agent",
-		"dhcp 1s off 1s shutdown":  "dhcp",
-	} {
-		j, now := newJournal()
-		for word := range strings.FieldsSeq(story) {
-			pause, err := time.ParseDuration(word)
-			switch *now = now.Add(pause); {
-			case err == nil:
-			case len(word) == 2:
-				method := map[byte]fleet.Method{'s': fleet.MethodSoftReboot}[word[0]]
-				phases := []fleet.PhaseReport{{Phase: fleet.PhaseAgent, Detail: string(method)}}
-				j.RecordReport("n1", testMAC, fleet.Report{BootID: word, Phases: phases})
-			default:
-				j.recordNow(testMAC, Kind(word), "")
-			}
+// journalOf returns a journal with the facts of a story, whose stamps are exactly their times. Its words are pauses,
+// sightings as KIND or KIND:DETAIL, and reports of the boots b1, b2 and so on, whose detail may be rebooting or
+// soft-reboot.
+func journalOf(story string) *Journal {
+	j, now := newJournal()
+	for word := range strings.FieldsSeq(story) {
+		pause, err := time.ParseDuration(word)
+		*now = now.Add(pause)
+		kind, detail, _ := strings.Cut(word, ":")
+		switch stamp := Stamp(now.UnixNano()); {
+		case err == nil:
+		case kind[0] == 'b':
+			b := fleet.Boot{ID: kind, Node: "n1", MAC: testMAC, LastSeen: *now, Rebooting: detail == "rebooting"}
+			b.Phases = []fleet.PhaseEvent{{Phase: fleet.PhaseAgent, At: *now, Detail: detail}}
+			j.addRun(Run{Boot: b, Stamp: stamp, Start: stamp, Heard: stamp}, "")
+		default:
+			j.addSighting("n1", "", Sighting{MAC: testMAC, Kind: Kind(kind), Stamp: stamp, At: *now, Detail: detail})
 		}
+	}
+	return j
+}
+
+func TestHowRequestsAndReportsAreGroupedIntoBoots(t *testing.T) {
+	// The boots are listed from the newest, each with the phase that a boot loop had reached before it.
+	for story, want := range map[string]string{
+		"transfer":                       "",
+		"dhcp 19m59s loader":             "dhcp loader",
+		"dhcp 20m loader":                "loader, dhcp",
+		"dhcp 19m59s b1":                 "dhcp agent",
+		"dhcp 20m b1":                    "agent, dhcp",
+		"dhcp 1s b1:soft-reboot":         "agent <dhcp, dhcp",
+		"power 1s power":                 "power",
+		"power 2s power":                 "power, power",
+		"dhcp script 1s loader":          "dhcp loader script",
+		"dhcp script 2s loader":          "loader <script, dhcp script",
+		"dhcp script 19m59s dhcp":        "dhcp <script, dhcp script",
+		"dhcp script 20m dhcp":           "dhcp, dhcp script",
+		"script 1s kernel 1s script":     "script <kernel",
+		"script 1s script":               "script",
+		"kernel 1s script":               "script kernel",
+		"b1 1s kernel":                   "kernel agent",
+		"b1 1s power":                    "power, agent",
+		"b1 2s kernel":                   "kernel <agent, agent",
+		"b1 1s kernel 1m b2":             "kernel agent <agent, agent",
+		"b1 1s kernel 1m b1 1m b2":       "agent <agent, kernel agent",
+		"b1 1m kernel 5s b1":             "kernel <agent, agent",
+		"b1 1m kernel 6s b1":             "agent",
+		"dhcp 3s loader":                 "dhcp loader",
+		"b1 1s transfer":                 "agent",
+		"b1 1m b2 kernel":                "kernel agent <agent, agent",
+		"b1 1h b2 1h b3 1h b4 1h dhcp":   "dhcp, agent, agent, agent",
+		"b1 1h dhcp 1h b2 1h b3 1h dhcp": "dhcp, agent, agent, agent",
+		"dhcp 1s off 1s shutdown":        "dhcp",
+	} {
+		j := journalOf(story)
 		var boots []string
 		for _, b := range j.Boots("n1") {
 			boots = append(boots, strings.TrimSuffix(phasesOf(b)+" <"+string(b.Previous.Phase), " <"))
@@ -74,6 +89,83 @@ func TestTransferIsProgressUntilTheMachineStartsAgain(t *testing.T) {
 	for other, want := range map[*Journal]time.Time{j: *now, earlier: *now, again: {}} {
 		if b := other.Present("n1"); !b.LastProgress.Equal(want) {
 			t.Errorf("with the phases %q: the last progress is at %s, want %s", phasesOf(b), b.LastProgress, want)
+		}
+	}
+}
+
+func TestWhatExplainsTheSilenceOfANode(t *testing.T) {
+	for story, want := range map[string]string{
+		"b1 1s shutdown:mia 1m59s":             "shutting-down",
+		"b1 1s shutdown:mia 2m":                "",
+		"b1 1s shutdown:mia 1m59s b1 6m":       "silent off mia",
+		"b1 1s shutdown:mia 2m b1 6m":          "silent",
+		"b1 1s shutdown:mia 1s b1:rebooting":   "restarting",
+		"shutdown:mia b1 6m":                   "silent",
+		"dhcp 1s shutdown:mia":                 "",
+		"b1 1s off:mia 1s shutdown:eve":        "silent off mia",
+		"b1 1s off:mia 499ms b1":               "silent off mia",
+		"b1 1s off:mia 500ms b1":               "shutting-down",
+		"b1 1s off:mia 100ms power":            "",
+		"b1 1s off 100ms b1":                   "",
+		"b1 1s shutdown:mia 100ms b1":          "shutting-down",
+		"off:mia dhcp 1s loader":               "",
+		"dhcp 1s off:mia 59s loader":           "silent off mia",
+		"dhcp 1s off:mia 1m loader":            "",
+		"b1 1s power 9s b1":                    "",
+		"b1 1s power 9s b1 6m":                 "silent restarting",
+		"b1:rebooting 1s off":                  "silent off",
+		"b1:rebooting 1s panic:oops":           "silent oops",
+		"b1 panic:oops 6m":                     "silent",
+		"b1 1s panic:first 1s panic:second":    "silent first",
+		"b1 1s panic:oops 5s b1":               "",
+		"b1 1s panic:oops 59s b1 6m":           "silent oops",
+		"b1 1s panic:oops 1m b1 6m":            "silent",
+		"dhcp 1s panic:oops 1s loader 6m":      "silent",
+		"b1 1s panic:oops 1s wave:answered":    "silent oops",
+		"b1 1s wave:missed 1s wave:missed 1m":  "",
+		"b1 1s probe:missed 1s probe:other 1m": "",
+	} {
+		j := journalOf(story)
+		b := j.Present("n1")
+		word := func(holds bool, text string) string { return map[bool]string{true: text}[holds] }
+		got := strings.Fields(fmt.Sprintln(word(b.IsSilent(j.now()), "silent"), word(!b.PoweredOff.IsZero(), "off"),
+			b.PoweredOffBy, b.Panic, word(b.Restarting, "restarting"), word(b.ShuttingDown, "shutting-down")))
+		if strings.Join(got, " ") != want {
+			t.Errorf("%s: got %q, want %q", story, got, want)
+		}
+	}
+}
+
+func TestTimeWithoutControllersDoesNotCountAgainstAReboot(t *testing.T) {
+	j := journalOf("b1:rebooting 1h")
+	j.RecordOutage(Outage{j.now().Add(-50 * time.Minute), j.now()})
+	if b := j.Present("n1"); !b.Restarting {
+		t.Errorf("got %+v, want it restarting", b)
+	}
+}
+
+func TestLimitsOfWhetherAMachineAndItsAgentRun(t *testing.T) {
+	for story, want := range map[string][2]bool{ // whether it runs, and whether its agent has failed
+		"":                 {false, false},
+		"dhcp 5m":          {true, false},
+		"dhcp off":         {false, false},
+		"off 1s initramfs": {true, true},
+		"initramfs b1":     {true, true},
+		"initramfs 1s b1":  {true, false},
+	} {
+		if j := journalOf(story); [2]bool{j.Runs("n1"), j.AgentFailed("n1")} != want {
+			t.Errorf("%q: want %v", story, want)
+		}
+	}
+	for name, then := range map[string]func(*Journal, *time.Time){
+		"silent": func(_ *Journal, now *time.Time) { *now = now.Add(time.Hour) },
+		"off":    func(j *Journal, _ *time.Time) { j.RecordOff(testMAC, "mia") },
+	} {
+		j, now := newJournal()
+		j.RecordWarning(fleet.Warning{MAC: testMAC, Reason: "refused"})
+		*now = now.Add(time.Second)
+		if then(j, now); j.Runs("n1") {
+			t.Errorf("a machine that was refused runs although it is %s", name)
 		}
 	}
 }

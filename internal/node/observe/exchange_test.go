@@ -362,3 +362,34 @@ func TestRecordsOfAnotherControllerCountOnlyIfTheyAreNewerAndOfTheSameNode(t *te
 		}
 	}
 }
+
+func TestWhatFollowsAFullUpdateComesWithTheNextOne(t *testing.T) {
+	j, _ := newJournal()
+	for i := range maxUpdates + 1 {
+		j.RecordReport(fmt.Sprint("n", i), testMAC, running("b1", time.Second))
+	}
+	j.RecordWarning(fleet.Warning{MAC: testMAC, Reason: "no loader"})
+	j.RecordUnknown(fleet.UnknownMachine{})
+	j.RecordReport("last", testMAC, diskReport("b1", "a", someDisks(1)))
+	var u Updates
+	for _, want := range []string{fmt.Sprint(maxUpdates, 0, 0, 0), "2 1 1 1", "0 0 0 0"} {
+		u = j.updates(u.Next, direct)
+		if got := fmt.Sprint(len(u.Facts.Runs), len(u.Warnings), len(u.Unknown), len(u.Inventories)); got != want {
+			t.Errorf("got the counts %s, want %s", got, want)
+		}
+	}
+}
+
+func TestStampsFollowAClockThatAControllerHasReceived(t *testing.T) {
+	j, _ := newJournal()
+	ahead := j.Page("", true).Facts.Clock.Add(time.Hour)
+	j.Merge(Updates{Facts: Facts{Clock: ahead}})
+	for name, got := range map[string]Stamp{
+		"its updates": j.updates(0, direct).Facts.Clock, "its pages": j.Page("", true).Facts.Clock,
+		"its next start": loaded(t, j, saved(t, j)).Page("", true).Facts.Clock,
+	} {
+		if got != ahead {
+			t.Errorf("%s: got the clock %d, want %d", name, got, ahead)
+		}
+	}
+}

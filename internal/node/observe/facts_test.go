@@ -3,6 +3,7 @@ package observe
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -214,5 +215,116 @@ func TestAClockThatWasAheadAtAStartAgesNoNodeForGood(t *testing.T) {
 	restarted.MergePage(page)
 	if age := restarted.now().Sub(restarted.Boots("n1")[0].LastSeen); age != 0 {
 		t.Errorf("the last report is %s old, want the age that the other controller has", age)
+	}
+}
+
+func TestWhichOfTwoRecordsOfABootCounts(t *testing.T) {
+	ours := Run{Boot: fleet.Boot{LastSeen: time.Unix(1e9, 0), Failure: "ours"}, Uptime: 5, Stamp: 5, Start: 5, Heard: 5}
+	later := func(d time.Duration) func(*Run) { return func(r *Run) { r.Boot.LastSeen = r.Boot.LastSeen.Add(d) } }
+	for name, c := range map[string]struct {
+		change func(*Run)
+		want   string // whose report, its sender, Start, Heard, and how much later LastSeen is
+	}{
+		"the same":             {func(*Run) {}, "ours first 5 5 0s"},
+		"a higher uptime":      {func(r *Run) { r.Uptime++ }, "theirs second 5 5 0s"},
+		"a higher stamp":       {func(r *Run) { r.Stamp++ }, "theirs second 5 5 0s"},
+		"an earlier start":     {func(r *Run) { r.Start-- }, "theirs second 4 5 0s"},
+		"a later sign":         {func(r *Run) { r.Heard++; later(time.Second)(r) }, "theirs second 5 6 1s"},
+		"both have news":       {func(r *Run) { r.Uptime--; r.Heard++; later(time.Second)(r) }, "ours  5 6 1s"},
+		"an older sign":        {func(r *Run) { r.Uptime++; r.Heard--; later(-time.Second)(r) }, "theirs  5 5 0s"},
+		"a slow message":       {later(maxReportDelay), "ours first 5 5 0s"},
+		"a clock that was set": {later(2 * maxReportDelay), "theirs second 5 5 2m0s"},
+	} {
+		var f facts
+		theirs := ours
+		theirs.Boot.Failure = "theirs"
+		c.change(&theirs)
+		f.addRun(heldRun{ours, origin{from: "first"}})
+		f.addRun(heldRun{theirs, origin{from: "second"}})
+		r := f.runs[0]
+		got := fmt.Sprintf("%s %s %d %d %s", r.Boot.Failure, r.from, r.Start, r.Heard,
+			r.Boot.LastSeen.Sub(ours.Boot.LastSeen))
+		if got != c.want || len(f.runs) != 1 {
+			t.Errorf("%s: got %q of %d runs, want %q", name, got, len(f.runs), c.want)
+		}
+	}
+}
+
+func TestSightingIsNewsUnlessItIsKnownOrTooOld(t *testing.T) {
+	var f facts
+	for i, step := range []struct {
+		Sighting
+		news bool
+	}{
+		{Sighting{Kind: kindPanic, Stamp: 2}, true},
+		{Sighting{Kind: kindPanic, Stamp: 2}, false},
+		{Sighting{Kind: kindPanic, Stamp: 3}, true},
+		{Sighting{Kind: kindPanic, Stamp: 1}, false},
+		{Sighting{Kind: kindPanic, Stamp: 4}, true},
+		{Sighting{Kind: "of a later release", Stamp: 5}, false},
+		{Sighting{Kind: kindWave, Stamp: 7, Subject: "a"}, true},
+		{Sighting{Kind: kindOff, Stamp: 8, Subject: "a"}, true},
+		{Sighting{Kind: kindWave, Stamp: 8, Subject: "a"}, false},
+	} {
+		if got := f.addSighting(heldSighting{Sighting: step.Sighting}); got != step.news {
+			t.Errorf("sighting %d: got news %t", i, got)
+		}
+	}
+}
+
+func TestLogicalClockOnlyMovesForward(t *testing.T) {
+	now := time.Unix(0, 100)
+	c := newLogicalClock(now)
+	c.receive(0, now)
+	alone := c.synced
+	c.receive(200, now)
+	c.receive(0, now)
+	got := []Stamp{
+		c.next(now), c.read(now.Add(-50)), c.read(now), c.stampOf(now.Add(-1), now), c.stampOf(now.Add(9), now),
+	}
+	if want := []Stamp{201, 201, 251, 250, 251}; !slices.Equal(got, want) || alone || !c.synced {
+		t.Errorf("got %v, and synced %t and then %t; want %v, and synced by a reading", got, alone, c.synced, want)
+	}
+}
+
+func TestEarlierReleaseGetsOnlyTheBootsThatHaveChanged(t *testing.T) {
+	j, now := newJournal()
+	for i, step := range []struct {
+		change func()
+		want   string
+	}{
+		{func() { bootUp(j, now, testMAC, "b1") }, "b1/"},
+		{func() { j.RecordPhase(testMAC, fleet.PhaseDHCP, "") }, "/"},
+		{func() { j.RecordReport("n1", testMAC, running("b2", time.Second)) }, "b2/"},
+		{func() { j.RecordReport("n1", testMAC, running("b2", time.Hour+time.Second)) }, "b2/"},
+	} {
+		*now = now.Add(time.Hour)
+		before, got := j.changes, ""
+		step.change()
+		for _, b := range j.updates(before, nil).Boots {
+			got += b.ID + "/"
+		}
+		if got != step.want {
+			t.Errorf("change %d: got the boots %q, want %q", i, got, step.want)
+		}
+	}
+}
+
+func TestFactsOfAnEarlierReleaseAreDatedByTheirAge(t *testing.T) {
+	j, now := newJournal()
+	j.RecordReport("n1", testMAC, running("b1", time.Hour))
+	*now = now.Add(time.Minute)
+	b := j.Present("n1")
+	b.LastSeen, b.Failure = *now, "relayed"
+	j.Merge(Updates{Boots: []fleet.Boot{b}})
+	j.RecordReport("n1", testMAC, running("b1", time.Hour+time.Minute/2)) // it was sent before the relayed one
+	j.RecordPowerOff([]string{"n1"}, now.Add(-10*time.Minute), "mia")
+	if got := j.Present("n1"); got.Failure != "relayed" || got.PoweredOffBy != "" {
+		t.Errorf("got %+v, want the relayed report, and no power-off", got)
+	}
+	*now = now.Add(time.Hour)
+	j.RecordPowerOff([]string{"n1"}, now.Add(-time.Minute), "mia")
+	if got := now.Sub(j.Present("n1").PoweredOff); got != time.Minute {
+		t.Errorf("it was switched off %s ago, want a minute", got)
 	}
 }

@@ -125,3 +125,48 @@ func TestTheFailedUnitsOfAReleasedAgentAreFaults(t *testing.T) {
 		}
 	}
 }
+
+func TestFaultReturnsOnlySoonAfterTheStartOfTheNextBoot(t *testing.T) {
+	for name, c := range map[string]struct {
+		first fleet.Report
+		after time.Duration
+		old   bool
+	}{
+		"soon":                    {compared("2"), faultsReturnWithin - 1, true},
+		"later":                   {compared("2"), faultsReturnWithin, false},
+		"in the first comparison": {fleet.Report{BootID: "2"}, time.Hour, true},
+	} {
+		j, now := newJournal()
+		start := *now
+		j.RecordReport("n1", testMAC, compared("1", "a"))
+		*now = now.Add(time.Hour)
+		j.RecordReport("n1", testMAC, c.first)
+		*now = now.Add(c.after)
+		if got := j.RecordReport("n1", testMAC, compared("2", "a")).Faults[0].Since; got.Equal(start) != c.old {
+			t.Errorf("%s: the fault is there since %s", name, got)
+		}
+	}
+}
+
+func TestWhichFaultsTheLastOfSomeReportsLeaves(t *testing.T) {
+	uncompared, twoKinds, booting := compared("1", "b"), compared("1", "a"), fleet.Report{BootID: "2"}
+	uncompared.Health.Compared = false
+	twoKinds.Faults = append(twoKinds.Faults, fleet.Fault{Kind: fleet.FaultMount, Name: "a"})
+	otherPhase := fleet.Report{
+		BootID: "2", Phases: []fleet.PhaseReport{{Phase: fleet.PhaseReady, Detail: "degraded: a"}},
+	}
+	for name, c := range map[string]struct {
+		last fleet.Report
+		want int
+	}{
+		"a repair": {compared("1"), 0}, "faults before a comparison": {uncompared, 1}, "two kinds": {twoKinds, 2},
+		"a boot that is not ready": {booting, 0}, "the detail of another phase": {otherPhase, 0},
+	} {
+		j, now := newJournal()
+		j.RecordReport("n1", testMAC, compared("1", "x", "y", "z"))
+		*now = now.Add(time.Hour)
+		if j.RecordReport("n1", testMAC, c.last); len(j.Present("n1").Faults) != c.want {
+			t.Errorf("%s: got %v, want %d faults", name, j.Present("n1").Faults, c.want)
+		}
+	}
+}

@@ -233,3 +233,30 @@ func TestInventoryWithLongTextsIsTooLarge(t *testing.T) {
 		}
 	}
 }
+
+func TestDevicesAreCountedBeforeTheyAreCopied(t *testing.T) {
+	const most = maxInventory / textOverhead
+	for _, more := range []int{0, 1} {
+		i := someDisks(2)
+		i.Arrays, i.Disks[0].Partitions = make([]fleet.FoundArray, 3), make([]fleet.FoundPartition, 5)
+		i.Disks[0].IDs, i.Disks[1].IDs = make([]string, most-7*(2+3+5)), make([]string, more)
+		if got := hasTooManyDevices(*i); got != (more > 0) {
+			t.Errorf("with %d texts more than fit: got %t", more, got)
+		}
+	}
+}
+
+func TestOnlyTheInventoryThatHasChangedIsSentAndSaved(t *testing.T) {
+	j, now := newJournal()
+	j.RecordReport("n1", testMAC, diskReport("b1", "a", someDisks(1)))
+	saved(t, j)
+	before, seen := j.changes, *now
+	*now = now.Add(time.Minute)
+	j.RecordReport("n1", testMAC, diskReport("b1", "", someDisks(2)))
+	j.Merge(Updates{Inventories: []Inventory{{Node: "n1", MAC: testMAC, ID: "a", Seen: *now}}})
+	j.RecordReport("n2", testMAC, diskReport("b1", "a", someDisks(1)))
+	sent, kept := j.updates(before, direct).Inventories, j.batchOf([]string{"n1", "n2"}, j.unsaved).Inventories
+	if found, at, _ := j.Inventory("n1"); len(sent) != 1 || len(kept) != 1 || len(found.Disks) != 1 || !at.Equal(seen) {
+		t.Errorf("sent %+v and saved %+v, want n2; n1 has %+v of %s, want its first disk", sent, kept, found, at)
+	}
+}

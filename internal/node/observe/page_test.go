@@ -57,3 +57,17 @@ func TestAControllerThatWasDownGetsTheBootsThatItMissed(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+func TestOnlyTheLastPageShowsUntilWhenAnotherControllerHasWatched(t *testing.T) {
+	j, now := newJournal()
+	for i, step := range []struct {
+		last     string
+		ago, gap time.Duration
+	}{{"n1", 9 * time.Hour, 9 * time.Hour}, {"n2", time.Hour, 9 * time.Hour}, {"", 2 * time.Hour, 2 * time.Hour},
+		{"", 3 * time.Hour, 2 * time.Hour}} {
+		j.MergePage(Page{Last: step.last, Watched: now.Add(-step.ago)})
+		if got, _ := j.Outage(); got.To.Sub(got.From) != step.gap {
+			t.Errorf("page %d: got the outage %v, want one of %s", i, got, step.gap)
+		}
+	}
+}

@@ -310,3 +310,37 @@ func TestWallClockThatWasSetWhileAControllerRanChangesNoAge(t *testing.T) {
 		t.Errorf("the last report is %s old, want a minute", age)
 	}
 }
+
+func TestRoutineReportHidesNoEarlierChangeFromTheFile(t *testing.T) {
+	j, now := newJournal()
+	r := running("b1", time.Hour)
+	r.Prefetch.Store = fleet.PrefetchToRAM
+	j.RecordReport("n1", testMAC, r)
+	file := saved(t, j)
+	*now = now.Add(fleet.SilentAfter)
+	r.Uptime, r.Prefetch.Swarm.Peers = r.Uptime+fleet.SilentAfter, 1
+	if j.RecordReport("n1", testMAC, r); j.HasNews() {
+		t.Error("the peers of a prefetch are news")
+	}
+	r.Failure = "new"
+	j.RecordReport("n1", testMAC, r)
+	j.RecordReport("n1", testMAC, r)
+	j.Merge(Updates{Unknown: []fleet.UnknownMachine{{MAC: fleet.MAC{9}}}})
+	appendChanges(t, j, file)
+	if got, want := contents(t, loaded(t, j, file), "n1"), contents(t, j, "n1"); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestDamageIsNamed(t *testing.T) {
+	j, _ := probed()
+	whole := saved(t, j).Bytes()
+	for want, file := range map[string][]byte{
+		"batch 2: gzip: invalid header": append(bytes.Clone(whole), make([]byte, 99)...),
+		"batch 1: unexpected EOF":       whole[:len(whole)-1],
+	} {
+		if _, err := New(j.nodeOf, j.now).Load(bytes.NewReader(file), testSource.Cluster); fmt.Sprint(err) != want {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
