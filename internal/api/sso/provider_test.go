@@ -190,3 +190,40 @@ func TestSettingsThatAreLeftOutKeepTheirValues(t *testing.T) {
 		t.Errorf("got %+v, %v, want %+v", got, err, r.sso.Provider)
 	}
 }
+
+func TestAnswerOfTheProviderIsReadWholeOrNotAtAll(t *testing.T) {
+	for _, c := range []struct {
+		announced, sent int
+		want            string
+	}{{maxAnswer, maxAnswer, "<nil>"}, {maxAnswer + 1, maxAnswer + 1, "too large"}, {2, 1, "unexpected EOF"}} {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if _, _, sent := r.BasicAuth(); sent {
+				t.Error("a client without a user sends credentials")
+			}
+			w.Header().Set("Content-Length", fmt.Sprint(c.announced))
+			_, _ = w.Write(make([]byte, c.sent))
+		}))
+		answer, err := newHTTPClient(fleet.SSOProvider{}, nil).Get(server.URL)
+		if server.Close(); !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%d of %d bytes: got %v, want %s", c.sent, c.announced, err, c.want)
+		} else if err == nil {
+			_ = answer.Body.Close() // it is in memory
+		}
+	}
+}
+
+func TestLoginIsBoundToItsBrowserAndNeedsTheKeyOfTheCluster(t *testing.T) {
+	r := newRig(t, nil, Settings{})
+	challenge := r.beginBrowser(t)
+	u, _ := url.Parse(challenge.URL)
+	if q := u.Query(); q.Get("redirect_uri") != "https://head1/" || q.Get("state") == "" || q.Get("nonce") == "" {
+		t.Errorf("got %s, want the redirect, a state and a nonce", u)
+	}
+	r.sealKey = func() ([]byte, error) { return nil, fleet.ErrUnavailable }
+	r.sso.Provider.Sealed = nil
+	_, begin := r.BeginBrowser(t.Context(), r.sso, "https://head1/", false)
+	_, configure := r.Configure(r.sso.Provider, Settings{ClientSecret: "secret"})
+	if !errors.Is(begin, fleet.ErrUnavailable) || !errors.Is(configure, fleet.ErrUnavailable) {
+		t.Errorf("without the cluster's key: got %v and %v, want its error twice", begin, configure)
+	}
+}

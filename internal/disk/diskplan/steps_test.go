@@ -448,6 +448,9 @@ func TestWhatIsNotDeclaredIsRemovedOnlyIfItHoldsNothing(t *testing.T) {
 		"our unfinished partition": {
 			marked(fleet.OwnGUIDPrefix + "1"), data, "^nvme0n1p2: remove partition pv (100 GiB); ",
 		},
+		"our blank one, for room": {
+			after(data), onS0(`{"label":"data"},{"label":"b","size_mib":9}`, ""), "^nvme0n1p1: remove partition data",
+		},
 		"their use of that bit": {marked("theirs"), data, kept},
 		"their swap": {
 			with(foreign(nvme(0), xfs, fleet.DiskContent{Label: fleet.SwapLabel})), data, kept,
@@ -492,4 +495,23 @@ func TestWhatIsNotDeclaredIsRemovedOnlyIfItHoldsNothing(t *testing.T) {
 			onS0(`{"label":"new"}`, `,"wipe_table":true`) + "," + dataFS, "data: leave it to fstab",
 		},
 	})
+}
+
+func TestOnlyPartitionsThatBecomeOursAreMarkedWhileTheyAreFormatted(t *testing.T) {
+	const kept = `{"label":"data"},`
+	for name, c := range map[string]struct {
+		disks, number string
+		marks         int
+	}{
+		"theirs, in their table":        {onS0(kept+`{"label":"new"}`, ""), "1", 0},
+		"a new one in their table":      {onS0(kept+`{"label":"new"}`, ""), "2", 1},
+		"one with a GUID of the layout": {onS0(kept+`{"label":"new","guid":"1"}`, ""), "2", 0},
+		"theirs, in a table of ours":    {onS0(kept+`{"label":"new"}`, `,"wipe_table":true`), "1", 1},
+	} {
+		l := layout(t, c.disks+","+filesystem("/dev/nvme0n1p"+c.number, `,"format":"xfs","wipe":true`))
+		plan, err := New(l, fleet.DiskInventory{Disks: disks{foreign(nvme(0), xfs)}}, image)
+		if err != nil || len(plan.Volumes[0].Marks) != c.marks {
+			t.Errorf("%s: got %+v, %v, want %d marks", name, plan.Volumes, err, c.marks)
+		}
+	}
 }

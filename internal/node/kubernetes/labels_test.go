@@ -79,8 +79,9 @@ func TestLabelsAreKeptEachMinuteAndAfterAChangeAndEachFailureIsLoggedOnce(t *tes
 			t.Helper()
 			time.Sleep(after)
 			synctest.Wait()
-			if got := len(api.requests("GET")); got != rounds || strings.Count(log.String(), "\n") != warnings {
-				t.Fatalf("got %d rounds, want %d and %d warnings in\n%s", got, rounds, warnings, &log)
+			logged := log.String() // before the lock in requests, which orders this read and the next write
+			if got := len(api.requests("GET")); got != rounds || strings.Count(logged, "\n") != warnings {
+				t.Fatalf("got %d rounds, want %d and %d warnings in\n%s", got, rounds, warnings, logged)
 			}
 		}
 		expect(labelInterval, 1, 1)

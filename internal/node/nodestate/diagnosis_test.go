@@ -147,6 +147,7 @@ func TestAWrongMACIsGuessedOnlyIfItIsLikely(t *testing.T) {
 	}
 	typo, other := machine(time.Minute, 2, 0xaa, 0xbb, 0xcc, 0x70, 0x11), machine(time.Minute, 0xac, 0x1f, 0x6b, 1, 2, 3)
 	oneDigit, threeDigits := machine(0, 2, 0xaa, 0xbb, 0xcc, 8, 0x11), machine(0, 2, 0xaa, 0xbb, 0xc0, 0x70, 0x11)
+	between := machine(0, 2, 0xaa, 0xbb, 0xcc, 7, 0x24)
 	late, madeUp, nowhere, elsewhere := typo, typo, typo, typo
 	late.Last, madeUp.MACUnknown, nowhere.Networks, elsewhere.Networks = before(askedWithin), true, nil, []string{"x"}
 	bmc, atPort := typo, other
@@ -178,6 +179,7 @@ func TestAWrongMACIsGuessedOnlyIfItIsLikely(t *testing.T) {
 		"its address is made up":          {[]byte{0x11}, []fleet.UnknownMachine{madeUp}, "", 0},
 		"its network is unknown":          {[]byte{0x11}, []fleet.UnknownMachine{nowhere}, "", 0},
 		"it is on another network":        {[]byte{0x11}, []fleet.UnknownMachine{elsewhere}, "", 0},
+		"as near to two missing nodes":    {[]byte{0x21, 0x22}, []fleet.UnknownMachine{between}, "", 1},
 		"three digits differ":             {[]byte{0x11, 0x22}, []fleet.UnknownMachine{threeDigits}, "", 1},
 		"the nearer of two nodes":         {[]byte{0x02, 0x03, 0x11}, []fleet.UnknownMachine{typo}, "n17", 0},
 		"the nearer of two machines":      {[]byte{0x11}, []fleet.UnknownMachine{typo, oneDigit}, "n17", 0},

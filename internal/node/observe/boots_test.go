@@ -169,3 +169,46 @@ func TestLimitsOfWhetherAMachineAndItsAgentRun(t *testing.T) {
 		}
 	}
 }
+
+func TestRequestsOfADroppedBootBelongToNoOther(t *testing.T) {
+	for story, want := range map[string]string{ // the phases of the oldest run
+		"dhcp 1s started 1m b1 1h b2 1h b3":       "dhcp agent",
+		"dhcp 1s started 1m b1 1h b2 1h b3 1h b4": "agent",
+		"started 1s dhcp 1m b1 1h b2 1h b3 1h b4": "dhcp agent",
+		"dhcp 1m started b1 1h b2 1h b3 1h b4":    "dhcp agent",
+	} {
+		if boots := journalOf(story).Boots("n1"); phasesOf(boots[len(boots)-1]) != want {
+			t.Errorf("%s: got %q, want %q", story, phasesOf(boots[len(boots)-1]), want)
+		}
+	}
+}
+
+func TestRequestDatesALoopOnlyEarlierAndForTheSamePhase(t *testing.T) {
+	for _, c := range []struct {
+		phase     fleet.Phase
+		ago, want time.Duration
+	}{{"script", time.Hour, time.Hour}, {"script", 0, time.Minute}, {"kernel", time.Hour, time.Minute}} {
+		j := journalOf("script 1m")
+		previous := &fleet.PhaseEvent{Phase: c.phase, At: j.now().Add(-c.ago)}
+		j.addSighting("n1", "", Sighting{Kind: "dhcp", Stamp: j.clock.next(j.now()), At: j.now(), Previous: previous})
+		if got := j.now().Sub(j.Present("n1").Previous.At); got != c.want {
+			t.Errorf("with %+v: the loop is %s old, want %s", previous, got, c.want)
+		}
+	}
+}
+
+func TestCrashCountsForAnHour(t *testing.T) {
+	for age, want := range map[time.Duration]int{
+		flapWindow - 1: 1, flapWindow: 0, -fleet.MaxClockSkew: 1, -fleet.MaxClockSkew - 1: 0,
+	} {
+		j, now := newJournal()
+		for _, id := range []string{"b1", "b2"} {
+			*now = now.Add(time.Hour)
+			j.RecordReport("n1", testMAC, fleet.Report{BootID: id})
+		}
+		*now = now.Add(age)
+		if got := j.Crashes(); len(got) != want || (j.Present("n1").UnorderedReboots == 0) != (age >= flapWindow) {
+			t.Errorf("after %s: got %v, and %d reboots", age, got, j.Present("n1").UnorderedReboots)
+		}
+	}
+}

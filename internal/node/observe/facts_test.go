@@ -328,3 +328,21 @@ func TestFactsOfAnEarlierReleaseAreDatedByTheirAge(t *testing.T) {
 		t.Errorf("it was switched off %s ago, want a minute", got)
 	}
 }
+
+func TestBootOfAnEarlierReleaseKeepsItsLoopAndItsSize(t *testing.T) {
+	here, now := newJournal()
+	for range 3 * maxBootsPerNode {
+		*now = now.Add(time.Minute)
+		here.RecordPhase(testMAC, fleet.PhaseDHCP, "")
+		here.RecordPhase(testMAC, fleet.PhaseScript, "")
+	}
+	there := New(here.nodeOf, here.now)
+	there.MergePage(here.Page("", false))
+	before := there.changes
+	*now = now.Add(time.Second)
+	there.Merge(here.Page("", false).WithTimes(func(at *time.Time) { *at = at.Add(time.Second) }))
+	got, want := there.Present("n1").Previous, here.Present("n1").Previous
+	if got != want || there.changes != before {
+		t.Errorf("got the loop %+v, and %d changes by a repeat; want %+v and none", got, there.changes-before, want)
+	}
+}

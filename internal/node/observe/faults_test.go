@@ -170,3 +170,20 @@ func TestWhichFaultsTheLastOfSomeReportsLeaves(t *testing.T) {
 		}
 	}
 }
+
+func TestEarlierReleaseEndsFaultsOnlyIfItKnowsThem(t *testing.T) {
+	for name, c := range map[string]struct {
+		compared bool
+		faults   []fleet.Fault
+		want     int
+	}{"it has none": {true, nil, 0}, "it knows none": {false, nil, 2},
+		"it has one twice": {false, make([]fleet.Fault, 2), 1}} {
+		j, now := newJournal()
+		b := j.RecordReport("n1", testMAC, compared("1", "a", "b"))
+		*now = now.Add(time.Minute)
+		b.Health.Compared, b.Faults, b.LastSeen = c.compared, c.faults, *now
+		if j.Merge(Updates{Boots: []fleet.Boot{b}}); len(j.Present("n1").Faults) != c.want {
+			t.Errorf("%s: got %v, want %d faults", name, j.Present("n1").Faults, c.want)
+		}
+	}
+}

@@ -344,3 +344,19 @@ func TestDamageIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestChangesAreSavedWithoutWhatHasNotChanged(t *testing.T) {
+	j, _ := probed()
+	j.RecordUnknown(fleet.UnknownMachine{})
+	j.RecordReport("n1", testMAC, running("b1", time.Hour))
+	saved(t, j)
+	j.RecordReport("n1", testMAC, running("b1", time.Hour))
+	changes := j.unsaved
+	j.unsaved = nothingUnsaved()
+	routine := j.batchOf([]string{"n1"}, changes)
+	j.RecordReport("n1", testMAC, running("b2", time.Second)) // during the save
+	during := j.batchOf([]string{"n1"}, changes)
+	if len(routine.Reports) != 1 || len(routine.Nodes)+len(routine.Unknown) > 0 || len(during.Nodes) != 1 {
+		t.Errorf("got %+v, want only a report; and after another boot %+v, want the node", routine, during)
+	}
+}

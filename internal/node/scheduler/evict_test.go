@@ -84,6 +84,9 @@ func TestNodeIsUnreadyWhileItsDaemonIsThatOfTheLastBoot(t *testing.T) {
 		if got := l.View().Nodes["n1"].Unready; got != c.want {
 			t.Errorf("with the %s daemon: got %q, want %q", c.daemon, got, c.want)
 		}
+		if got := l.View().Waits; (len(got) == 1) != (c.want != "") {
+			t.Errorf("with the %s daemon: got the waits %q", c.daemon, got)
+		}
 	}
 }
 
