@@ -124,7 +124,7 @@ test-kubernetes: ## run the tests with a real Kubernetes, whose programs come fr
 
 .PHONY: test-all
 test-all: ## make test, the costly tests, static checks, the build for arm64, fuzzing, the race detector and the long tests
-	RAPID_SEED=$${RAPID_SEED:-$$SRANDOM} FUZZTIME=$(or $(FUZZTIME),10s) ./test/run short costly lint cross fuzz race long
+	RAPID_SEED=$${RAPID_SEED:-$$(date +%s)} FUZZTIME=$(or $(FUZZTIME),10s) ./test/run short costly lint cross fuzz race long
 
 # Lines and scripts that this commit has are exempt from the stricter linters.
 LINT_BASE := 29ba863
