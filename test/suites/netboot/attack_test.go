@@ -185,7 +185,7 @@ func joinGossip(ctx context.Context, to targets, started func()) error {
 		return fmt.Errorf("%d controllers let a stranger join their gossip", n)
 	}
 	started()
-	packet := make([]byte, 1400)
+	packet, random := make([]byte, 1400), rand.NewChaCha8([32]byte{})
 	conns := []net.Conn{}
 	for _, address := range to.at(fleet.DefaultPorts.Gossip) {
 		conn, err := net.Dial("udp4", address)
@@ -195,9 +195,7 @@ func joinGossip(ctx context.Context, to targets, started func()) error {
 		conns = append(conns, conn)
 	}
 	every(ctx, 2000, func(i int) {
-		for at := range packet {
-			packet[at] = byte(rand.Uint32())
-		}
+		_, _ = random.Read(packet) // never fails
 		packet[0] = byte(i) % 16 // the type of the message
 		_, _ = conns[i%len(conns)].Write(packet)
 	})
