@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
@@ -210,5 +211,35 @@ func TestCrashCountsForAnHour(t *testing.T) {
 		if got := j.Crashes(); len(got) != want || (j.Present("n1").UnorderedReboots == 0) != (age >= flapWindow) {
 			t.Errorf("after %s: got %v, and %d reboots", age, got, j.Present("n1").UnorderedReboots)
 		}
+	}
+}
+
+func TestRequestCarriesTheFirstTimeOfItsPhaseOnlyWithinOneTry(t *testing.T) {
+	for story, want := range map[string]time.Duration{ // how long ago that was; 0 if it carries none
+		"dhcp 1m":           time.Minute,
+		"dhcp 1m loader 1m": 2 * time.Minute,
+		"loader 1m":         0,
+		"dhcp script 1m":    0,
+		"dhcp 20m":          0,
+	} {
+		j := journalOf(story)
+		j.RecordPhase(testMAC, fleet.PhaseDHCP, "")
+		s := j.recordOf("n1").newest(Kind(fleet.PhaseDHCP))
+		if got := j.now().Sub(cmp.Or(s.First, s.At)); got != want || s.Previous != nil {
+			t.Errorf("%s: got %s and the loop %v, want %s and none", story, got, s.Previous, want)
+		}
+	}
+}
+
+func TestOnlyTheOldestRequestOfAPhaseStandsForDroppedOnes(t *testing.T) {
+	j, now := newJournal()
+	for range 2 {
+		*now = now.Add(time.Hour)
+		s := Sighting{Kind: "dhcp", Stamp: j.clock.next(*now), At: *now, First: now.Add(-time.Minute)}
+		j.addSighting("n1", "", s)
+	}
+	boots := j.Boots("n1")
+	if a, b := now.Sub(boots[0].Phases[0].At), now.Sub(boots[1].Phases[0].At); a != 0 || b != time.Hour+time.Minute {
+		t.Errorf("the boots began %s and %s ago, want now and 1h1m", a, b)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"reflect"
 	"testing"
 	"testing/synctest"
@@ -390,6 +391,18 @@ func TestStampsFollowAClockThatAControllerHasReceived(t *testing.T) {
 	} {
 		if got != ahead {
 			t.Errorf("%s: got the clock %d, want %d", name, got, ahead)
+		}
+	}
+}
+
+func TestUpdateEndsAtTheLastSightingThatFits(t *testing.T) {
+	for count, want := range map[int]uint64{maxSightings: math.MaxUint64, maxSightings + 1: maxSightings} {
+		r := &record{facts: facts{sightings: make([]heldSighting, count+1)}}
+		for i := range count {
+			r.sightings[i].change = uint64(count - i)
+		}
+		if got := lastThatFits([]*record{r}, func(o origin) bool { return o.change > 0 }); got != want {
+			t.Errorf("%d new sightings: got change %d, want %d", count, got, want)
 		}
 	}
 }

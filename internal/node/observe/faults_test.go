@@ -187,3 +187,13 @@ func TestEarlierReleaseEndsFaultsOnlyIfItKnowsThem(t *testing.T) {
 		}
 	}
 }
+
+func TestFaultIsNeverDatedLater(t *testing.T) {
+	since := func(second int64) []fleet.Fault { return []fleet.Fault{{Name: "a", Since: time.Unix(second, 0)}} }
+	for known, want := range map[int64]int64{1: 1, 3: 2} {
+		got := since(2)
+		if backdate(got, since(known)); got[0].Since.Unix() != want {
+			t.Errorf("known since second %d: got %v, want second %d", known, got, want)
+		}
+	}
+}

@@ -71,3 +71,10 @@ func TestOnlyTheLastPageShowsUntilWhenAnotherControllerHasWatched(t *testing.T) 
 		}
 	}
 }
+
+func TestFullPageMayBeTheLast(t *testing.T) {
+	j, _ := crowd(nodesPerPage, 1)
+	if got := j.Page("", true); got.Last != "" || len(got.Facts.Runs) != nodesPerPage {
+		t.Errorf("got %d runs up to %q, want all on the last page", len(got.Facts.Runs), got.Last)
+	}
+}

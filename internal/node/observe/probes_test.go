@@ -123,3 +123,16 @@ func TestControllerThatIsCutOffDoubtsOnlyAnUnexplainedSilence(t *testing.T) {
 		}
 	}
 }
+
+func TestPartitionBeginsAnewOnlyAfterTheControllerHasCaughtUp(t *testing.T) {
+	for connected, want := range map[time.Duration]bool{fleet.ReportsWithin - 1: true, fleet.ReportsWithin: false} {
+		j, now := probed()
+		j.SetView("head1", 3, true)
+		*now = now.Add(time.Hour)
+		j.SetView("head1", 3, false)
+		*now = now.Add(connected)
+		if j.SetView("head1", 3, true); j.Present("n1").Unconfirmed != want {
+			t.Errorf("connected for %s in between: want the node unconfirmed: %t", connected, want)
+		}
+	}
+}

@@ -140,3 +140,31 @@ func TestEarlierReleaseDropsNoFieldOfAKnownBoot(t *testing.T) {
 		}
 	}
 }
+
+func TestEnrollmentMovesEarlierOnlyByAClockThatIsInStep(t *testing.T) {
+	for synced, want := range map[bool]time.Duration{false: 0, true: -time.Minute} {
+		j, _ := newJournal()
+		j.clock.synced = synced
+		start := func(age time.Duration) Stamp {
+			phases := []fleet.PhaseReport{{Phase: fleet.PhaseManifest, Age: age}}
+			j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", Phases: phases})
+			return j.recordOf("n1").runs[0].Start
+		}
+		first := start(0)
+		if got := time.Duration(start(time.Minute) - first).Round(time.Second); got != want {
+			t.Errorf("in step: %t; the start has moved by %s, want %s", synced, got, want)
+		}
+	}
+}
+
+func TestAnswerToALateReportIsAboutItsOwnBoot(t *testing.T) {
+	j, now := newJournal()
+	j.RecordPhase(testMAC, fleet.PhaseDHCP, "")
+	for _, id := range []string{"b1", "b2", "b1"} {
+		*now = now.Add(10 * time.Second)
+		got := j.RecordReport("n1", testMAC, fleet.Report{BootID: id})
+		if got.ID != id || (phasesOf(got) == "dhcp") != (id == "b1") {
+			t.Errorf("a report of %s: got the boot %s with the phases %q", id, got.ID, phasesOf(got))
+		}
+	}
+}

@@ -297,17 +297,20 @@ func TestFailedWriteIsAnError(t *testing.T) {
 }
 
 func TestWallClockThatWasSetWhileAControllerRanChangesNoAge(t *testing.T) {
-	j, now := probed()
-	b := j.batchOf([]string{"n1"}, j.unsaved)
-	b.Source, b.Wall = testSource, b.Wall.Add(time.Hour)
-	file := bytes.NewBufferString(fileHeader)
-	z := gzip.NewWriter(file)
-	if err := errors.Join(gob.NewEncoder(z).Encode(b), z.Close()); err != nil {
-		t.Fatal(err)
-	}
-	*now = now.Add(time.Hour + time.Minute)
-	if age := now.Sub(loaded(t, j, file).Boots("n1")[0].LastSeen); age != time.Minute {
-		t.Errorf("the last report is %s old, want a minute", age)
+	// A difference below clockStep is noise, and no step of the clock.
+	for step, want := range map[time.Duration]time.Duration{time.Hour: 0, clockStep: 0, clockStep - 1: clockStep - 1} {
+		j, now := probed()
+		b := j.batchOf([]string{"n1"}, j.unsaved)
+		b.Source, b.Wall = testSource, b.Wall.Add(step)
+		file := bytes.NewBufferString(fileHeader)
+		z := gzip.NewWriter(file)
+		if err := errors.Join(gob.NewEncoder(z).Encode(b), z.Close()); err != nil {
+			t.Fatal(err)
+		}
+		*now = now.Add(step + time.Minute)
+		if age := now.Sub(loaded(t, j, file).Boots("n1")[0].LastSeen); age != time.Minute+want {
+			t.Errorf("after a step of %s: the last report is %s old, want %s", step, age, time.Minute+want)
+		}
 	}
 }
 

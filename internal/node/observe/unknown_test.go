@@ -104,3 +104,13 @@ func TestMachineIsForgottenAsUnknownOnceItIsSeenAsANode(t *testing.T) {
 		}
 	}
 }
+
+func TestRequestWithoutAPortKeepsItsOwnNetworks(t *testing.T) {
+	for port, want := range map[string]string{"sw1:7": "bmc", "": ""} {
+		before := fleet.UnknownMachine{SwitchPort: port, HostName: "bmc", Networks: []string{"a"}}
+		got := withPortOf(before, fleet.UnknownMachine{Networks: []string{"b"}})
+		if got.SwitchPort != port || got.HostName != want || got.Networks[0] != "b" {
+			t.Errorf("after a request at %q: got %+v", port, got)
+		}
+	}
+}
