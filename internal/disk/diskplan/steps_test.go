@@ -515,3 +515,23 @@ func TestOnlyPartitionsThatBecomeOursAreMarkedWhileTheyAreFormatted(t *testing.T
 		}
 	}
 }
+
+func TestWhatCountsAsAMemberOfAnArray(t *testing.T) {
+	member := func(name, level string) fleet.DiskContent {
+		return fleet.DiskContent{Type: fleet.ContentRAID, Label: name, UUID: "a", Level: level, Members: 2}
+	}
+	const array = `"raid":[{"name":"r","devices":["/dev/nvme0n1"],"wipe":true}]`
+	named := member("r", "raid0")
+	named.Type = "xfs"
+	checkSteps(t, map[string]stepsCase{
+		"half of this one": {with(holding(nvme(0), member("r", "raid0"))), array, "only 1 are there"},
+		"half of another":  {with(holding(nvme(0), member("s", "raid0"))), array, "^!nvme0n1: erase"},
+		"half of a mirror": {with(holding(nvme(0), member("r", "raid1"))), array, "^!nvme0n1: erase"},
+		"only its name":    {with(holding(nvme(0), named)), array, "^!nvme0n1: erase xfs"},
+		"a table within a partition": {
+			with(foreign(nvme(0), fleet.DiskContent{Type: "dos"})),
+			`"raid":[{"name":"r","devices":["/dev/nvme0n1p1"]}]`,
+			"(serial S0) holds dos; ",
+		},
+	})
+}

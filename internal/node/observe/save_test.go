@@ -301,12 +301,8 @@ func TestWallClockThatWasSetWhileAControllerRanChangesNoAge(t *testing.T) {
 	for step, want := range map[time.Duration]time.Duration{time.Hour: 0, clockStep: 0, clockStep - 1: clockStep - 1} {
 		j, now := probed()
 		b := j.batchOf([]string{"n1"}, j.unsaved)
-		b.Source, b.Wall = testSource, b.Wall.Add(step)
-		file := bytes.NewBufferString(fileHeader)
-		z := gzip.NewWriter(file)
-		if err := errors.Join(gob.NewEncoder(z).Encode(b), z.Close()); err != nil {
-			t.Fatal(err)
-		}
+		b.Wall = b.Wall.Add(step)
+		file := fileOf(t, b)
 		*now = now.Add(step + time.Minute)
 		if age := now.Sub(loaded(t, j, file).Boots("n1")[0].LastSeen); age != time.Minute+want {
 			t.Errorf("after a step of %s: the last report is %s old, want %s", step, age, time.Minute+want)
@@ -362,4 +358,28 @@ func TestChangesAreSavedWithoutWhatHasNotChanged(t *testing.T) {
 	if len(routine.Reports) != 1 || len(routine.Nodes)+len(routine.Unknown) > 0 || len(during.Nodes) != 1 {
 		t.Errorf("got %+v, want only a report; and after another boot %+v, want the node", routine, during)
 	}
+}
+
+func TestSavedReportOfAnEarlierReleaseRenewsItsLastBoot(t *testing.T) {
+	j, now := newJournal()
+	b := fleet.Boot{ID: "b1", Node: "n1", MAC: testMAC, LastSeen: now.Add(-time.Hour)}
+	file := fileOf(t,
+		batch{Nodes: []savedNode{{Name: "n1", Boots: []savedBoot{{b}}}}},
+		batch{Saved: *now, Wall: *now, Reports: []savedReport{{Node: "n1", At: *now}, {Node: "unknown"}}})
+	if got := loaded(t, j, file).Boots("n1")[0].LastSeen; !got.Equal(*now) {
+		t.Errorf("it was last seen at %s, want %s", got, now)
+	}
+}
+
+// fileOf returns a saved journal with some batches.
+func fileOf(t *testing.T, batches ...batch) *bytes.Buffer {
+	file := bytes.NewBufferString(fileHeader)
+	for _, b := range batches {
+		b.Source = testSource
+		z := gzip.NewWriter(file)
+		if err := errors.Join(gob.NewEncoder(z).Encode(b), z.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return file
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"maps"
 	"slices"
 	"testing"
@@ -268,5 +269,42 @@ func TestViewNamesOnlyTheNodesThatTheirSchedulerLacks(t *testing.T) {
 	l.expect("at first", time.Second, "operation fix")
 	if v := l.View(); len(v.Nodes) != 1 || !maps.Equal(v.Unknown, map[string]bool{"n2": true}) {
 		t.Errorf("the view is %+v, want n1, and n2 as unknown", v)
+	}
+}
+
+func TestDrainThatAnEarlierLeaderHasLeftEndsAfterTheDelay(t *testing.T) {
+	l := newReconcileLab(t, Node{Daemon: "old"})
+	l.enter(fleet.StageDone)
+	l.expect("in service", 2*releaseDelay, "")
+	l.node.Drained, l.node.Own, l.node.Reason = true, true, "left"
+	l.expect("during the delay", releaseDelay, "left")
+	l.expect("at its end", time.Second, "")
+}
+
+func TestOldDaemonCountsOnlyAfterTheNodeHasLongBeenReady(t *testing.T) {
+	l := newReconcileLab(t, Node{Daemon: "old", Drained: true, Own: true, Reason: "operation fix"})
+	l.expect("in its reboot", busyInterval, "operation fix")
+	l.getReady("second")
+	l.enter(fleet.StageReturn)
+	l.expect("up to the limit", registeredAfter+time.Second, "operation fix")
+	l.expect("after it", busyInterval, "")
+}
+
+// A refusingLab is a reconcileLab whose scheduler refuses every change.
+type refusingLab struct{ *reconcileLab }
+
+func (refusingLab) Drain(context.Context, []string, string) error { return io.EOF }
+func (refusingLab) Return(context.Context, []string) error        { return io.EOF }
+
+func TestRefusedChangeIsAFailureAndIsNotRepeatedAtOnce(t *testing.T) {
+	for stage, own := range map[fleet.Stage]bool{fleet.StageDrain: false, fleet.StageReturn: true} {
+		l := newReconcileLab(t, Node{Daemon: "new", Own: own})
+		l.Schedulers[fleet.SchedulerSlurm], l.boot.LastSeen = refusingLab{l}, l.now
+		l.enter(stage)
+		err := l.Step(t.Context())
+		l.now = l.now.Add(busyInterval - 1)
+		if again := l.Step(t.Context()); !errors.Is(err, io.EOF) || again != nil || len(l.View().Failures) != 1 {
+			t.Errorf("%s: got %v and then %v, with the view %+v", stage, err, again, l.View())
+		}
 	}
 }
