@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 )
 
@@ -192,9 +191,12 @@ func (e *editor) putNetworks(puts []Object) error {
 		e.networksChanged = true
 		changed = append(changed, *o.Network)
 	}
-	overlapping := sync.OnceValue(e.overlappingSubnets)
+	if len(changed) == 0 {
+		return nil
+	}
+	overlapping := e.overlappingSubnets()
 	for _, n := range changed {
-		if err := e.checkNetwork(n, overlapping()); err != nil {
+		if err := e.checkNetwork(n, overlapping); err != nil {
 			return inObject(Ref{ObjectNetwork, n.Name}, err)
 		}
 	}
