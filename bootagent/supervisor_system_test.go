@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -19,11 +20,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// buildStatic builds this test binary once more, static: in such a machine there is no C library.
+// buildStatic returns this test binary without cgo: in such a machine there is no C library. It builds one only if it
+// must, as with the race detector.
 func buildStatic(t *testing.T) string {
 	t.Helper()
+	info, _ := debug.ReadBuildInfo()
+	self, err := os.Executable()
+	if err == nil && info != nil && slices.Contains(info.Settings, debug.BuildSetting{Key: "CGO_ENABLED", Value: "0"}) {
+		return self
+	}
 	name := filepath.Join(t.TempDir(), "program")
-	c := exec.CommandContext(t.Context(), "go", "test", "-c", "-ldflags", "-s -w", "-o", name, ".")
+	c := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags", "-s -w", "-o", name, ".")
 	c.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := c.CombinedOutput(); err != nil {
 		t.Fatalf("build the test binary: %v\n%s", err, out)

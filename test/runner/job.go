@@ -56,7 +56,7 @@ func (j job) run(prefix []string, converter string) result {
 	text, written := io.Pipe()
 	cmd.Stdout, cmd.Stderr = written, written
 	cmd.WaitDelay = time.Minute // a process that a test has left behind holds the pipe open
-	convert := exec.Command(converter)
+	convert := exec.Command(converter, "-t")
 	convert.Stdin = text
 	events, err := convert.StdoutPipe()
 	if err == nil {

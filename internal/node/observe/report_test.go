@@ -115,7 +115,7 @@ func TestWhichWipeANodeShows(t *testing.T) {
 		j.RecordReport("n1", testMAC, fleet.Report{BootID: "b1", Wipe: c.first})
 		*now = now.Add(time.Minute)
 		j.RecordReport("n1", testMAC, fleet.Report{BootID: c.boot, Wipe: c.second})
-		if got := j.Present("n1").Wipe; got != c.want {
+		if got := j.Present("n1").Wipe; !reflect.DeepEqual(got, c.want) {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)
 		}
 	}
