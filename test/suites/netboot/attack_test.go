@@ -196,7 +196,7 @@ func joinGossip(ctx context.Context, to targets, started func()) error {
 	}
 	every(ctx, 2000, func(i int) {
 		_, _ = random.Read(packet) // never fails
-		packet[0] = byte(i) % 16 // the type of the message
+		packet[0] = byte(i) % 16   // the type of the message
 		_, _ = conns[i%len(conns)].Write(packet)
 	})
 	return nil
