@@ -170,7 +170,9 @@ func (s *scene) driftIsRepairedBySetting(t *testing.T, g guest) {
 	s.busybox(t, g, "rm -r /opt; chmod 0600 /etc/hostname")
 	s.mustRun(t, "node", "set", g.Name, "--drift", "repair")
 	eventually(t, "the node to repair its files", func(context.Context) (bool, string) {
-		got := s.busybox(t, g, "stat -c %a /etc/hostname; cat /opt/a/b || true")
+		// Each login costs the emulated machine seconds, so the node itself waits for a while.
+		got := s.busybox(t, g, "for i in 1 2 3 4 5; do [ -e /opt/a/b ] || sleep 2; done; "+
+			"stat -c %a /etc/hostname; cat /opt/a/b || true")
 		return got == "644\nb", got
 	})
 	var n api.NodeView

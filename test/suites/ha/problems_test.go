@@ -14,8 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/test/lab"
@@ -142,6 +144,9 @@ func (s *scene) make(t *testing.T) {
 
 // restart stops all controllers before it starts any, so that they have only their disks to remember by.
 func (s *scene) restart(t *testing.T) {
+	for _, x := range s.trials { // a problem that begins anew must be later than begins allows
+		must(t, retry.Sleep(t.Context(), time.Until(x.since.Add(fleet.MaxClockSkew))))
+	}
 	all := s.running()
 	for _, h := range slices.Backward(all) {
 		must(t, h.Process().Terminate(lab.StallTimeout))
@@ -348,10 +353,10 @@ func (x *trial) among(problems []api.Problem) (api.Problem, bool) {
 	return api.Problem{}, false
 }
 
-// begins reports whether p began when the problem did, once that is known. Controllers correct the times that they
-// exchange by the delay of the message, which may add up for a time that is passed on. Those are an hour old.
+// begins reports whether p began when the problem did, once that is known. A controller takes the delay of a slow
+// message for a difference between the clocks, and corrects the times in it by that much.
 func (x *trial) begins(p api.Problem) bool {
-	return x.since.IsZero() || p.Since.Sub(x.since).Abs() < 3*time.Second+time.Since(x.since)/60
+	return x.since.IsZero() || p.Since.Sub(x.since).Abs() < fleet.MaxClockSkew
 }
 
 // explained returns the problem as samara explain has it for its node.
