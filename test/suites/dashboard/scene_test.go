@@ -94,7 +94,7 @@ func (s *scene) boot(t *testing.T, config crowd.Config, text string) *crowd.Crow
 	s.samara(t, "profile", "add", "compute", "--ipmiuser", "admin", "--ipmipass", "secret", "--kernel-arg", "quiet")
 	s.samara(t, "node", "set", failingNode, "--profile", "compute", "--ipmiaddr", bmcAddress.String(),
 		"--ipmiconsole", "--comment", text, "-m", text)
-	check(t, lab.Poll(t.Context(), func(context.Context) (bool, string) {
+	check(t, lab.PollLasting(t.Context(), func(context.Context) (bool, string) {
 		bmc.Print("\x1b[1;31m[FAILED]\x1b[0m " + text + "\r\n") // lost until a controller has opened the console
 		log := s.samara(t, "console", failingNode, "--log")
 		return strings.Contains(log, text), log

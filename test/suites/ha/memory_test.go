@@ -102,8 +102,10 @@ func TestControllersRememberNodes(t *testing.T) {
 }
 
 // node returns what the controller shows of a node. It is zero if that fails.
-func (h *head) node(t *testing.T, name string) (view api.NodeView) {
-	_ = h.Ask(t.Context(), &view, "node", "show", name)
+func (h *head) node(t *testing.T, name string) api.NodeView {
+	c := h.Client()
+	defer c.Close()
+	view, _ := c.Node(t.Context(), name)
 	return view
 }
 

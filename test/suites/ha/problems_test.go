@@ -324,9 +324,17 @@ func codesOf(problems []api.Problem) string {
 // events returns the events of problems that a controller has.
 func (h *head) events(t *testing.T) (all []events.Event) {
 	t.Helper()
-	out := h.samara(t, "events", "--kind", "problem", "--limit", "0", "-o", "json")
-	must(t, json.Unmarshal([]byte(out), &all))
-	return all
+	c := h.Client()
+	defer c.Close()
+	for q := (api.EventQuery{Kinds: []string{"problem"}, Limit: events.MaxPage}); ; {
+		page, err := c.Events(t.Context(), q)
+		must(t, err)
+		all, q.Page = append(all, page.Events...), page.NextPage
+		if q.Page == "" {
+			slices.Reverse(all) // the API has the latest first
+			return all
+		}
+	}
 }
 
 // finders returns the controllers that must show the problem. The fourth may be too sick to know of it.
