@@ -75,7 +75,11 @@ func (r *rig) connect(t *testing.T, s *Server, c credential) func(route string) 
 	} else {
 		ended := make(chan error)
 		go func() { ended <- s.ServeBrowsers(t.Context(), wire, func(h http.Handler) http.Handler { return h }) }()
-		t.Cleanup(func() { <-ended })
+		t.Cleanup(func() {
+			if err := <-ended; err != nil {
+				t.Error(err)
+			}
+		})
 	}
 	token, err := s.Sessions.Token(c.session)
 	if err != nil {
