@@ -128,7 +128,7 @@ func (o options) prepare(c *cache, b batch) ([]job, error) {
 func goOutput(args ...string) (string, error) {
 	// Controllers that wait long for a processor lose their leader, so the tests that run already come first.
 	cmd := exec.Command("nice", append([]string{"go"}, args...)...)
-	// Fewer garbage collections save the compiler and the linker a fifth of their time.
+	// The compiler and the linker are short-lived, so they may use more memory and collect garbage less often.
 	cmd.Env = append(cmd.Environ(), "GOGC=400")
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
