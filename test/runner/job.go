@@ -134,7 +134,6 @@ func (r *result) read(events io.Reader, used func() time.Duration) error {
 // processorTime returns what a process and all its descendants have used, in user and kernel mode. It is 0 for a
 // process that has ended.
 func processorTime(pid int) (sum time.Duration) {
-	const tick = 10 * time.Millisecond // USER_HZ is 100 on every architecture that Samara supports
 	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	// The program's name in parentheses may contain spaces. proc_pid_stat(5) counts the field after it as the third.
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
@@ -143,7 +142,7 @@ func processorTime(pid int) (sum time.Duration) {
 	}
 	for _, field := range fields[14-3 : 18-3] { // utime, stime, and those of the children that it has waited for
 		ticks, _ := strconv.Atoi(field)
-		sum += time.Duration(ticks) * tick
+		sum += time.Duration(ticks) * clockTick
 	}
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // fails only for a malformed pattern
 	for _, list := range lists {

@@ -86,7 +86,7 @@ func (o options) test(dirs []string, w io.Writer) error {
 	}()
 	var results []result
 	run := func(j job) result { return j.run(o.exec, strings.TrimSpace(converter)) }
-	o.runQueue(ready, run, runnableThreads, func(r result) {
+	o.runQueue(ready, run, idleTime, func(r result) {
 		results = append(results, r)
 		r.print(w)
 	})

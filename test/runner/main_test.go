@@ -114,10 +114,10 @@ func TestParallelTestsShareProcessorTime(t *testing.T) {
 
 func TestQueueFillsIdleProcessors(t *testing.T) {
 	always := runtime.NumCPU() + 1
-	for name, c := range map[string]struct{ load, maxSuites, want int }{
-		"a busy machine":  {load: 100 * always, maxSuites: 3 * always, want: always},
-		"an idle machine": {load: 0, maxSuites: 3 * always, want: 3 * always},
-		"suites alone":    {load: 0, maxSuites: 1, want: 1},
+	for name, c := range map[string]struct{ idleProcessors, maxSuites, want int }{
+		"a busy machine":  {idleProcessors: 0, maxSuites: 3 * always, want: always},
+		"an idle machine": {idleProcessors: 1, maxSuites: 3 * always, want: 3 * always},
+		"suites alone":    {idleProcessors: 1, maxSuites: 1, want: 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			o := options{suites: regexp.MustCompile("suite"), maxSuites: c.maxSuites, first: []string{"TestLongest"}}
@@ -142,10 +142,17 @@ func TestQueueFillsIdleProcessors(t *testing.T) {
 				running--
 				return result{job: j}
 			}
-			o.runQueue(ready, run, func() int { return c.load }, func(result) { ended++ })
+			idle := func() time.Duration { return time.Duration(c.idleProcessors) * time.Since(began) }
+			o.runQueue(ready, run, idle, func(result) { ended++ })
 			if most != c.want || ended != len(jobs) {
 				t.Errorf("%s: %d at once and %d in all, want %d and %d", name, most, ended, c.want, len(jobs))
 			}
 		})
+	}
+}
+
+func TestIdleTimeIsRead(t *testing.T) {
+	if got := idleTime(); got <= 0 {
+		t.Errorf("the processors have been idle for %v since the machine booted, want more", got)
 	}
 }

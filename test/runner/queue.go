@@ -8,18 +8,24 @@ import (
 	"time"
 )
 
-// sampleInterval is the time between two looks at the machine's load. At most one job starts in it because of a low
-// load, so that the load of that job shows before the next one starts.
-const sampleInterval = 200 * time.Millisecond
+const (
+	// sampleInterval is the time between two looks at the processors. At most one job starts in it because they were
+	// idle, so that the load of that job shows before the next one starts.
+	sampleInterval = 300 * time.Millisecond
+	// idleForJob is the idle time of all processors in one interval that makes room for another job.
+	idleForJob = sampleInterval / 3
+	// clockTick is the unit of times in /proc. USER_HZ is 100 on every architecture that Samara supports.
+	clockTick = 10 * time.Millisecond
+)
 
 // runQueue runs the jobs that arrive from ready, and calls done with each result, until ready is closed and all have
-// ended. Most suites wait for timers and machines, so it runs more jobs than there are processors while load, the
-// number of threads that want a processor, is low.
-func (o options) runQueue(ready <-chan []job, run func(job) result, load func() int, done func(result)) {
+// ended. Most suites wait for timers and machines, so it runs more jobs than there are processors while idle, the time
+// that the processors have been idle so far, grows.
+func (o options) runQueue(ready <-chan []job, run func(job) result, idle func() time.Duration, done func(result)) {
 	var (
 		waiting         []job
 		running, suites int
-		average         float64 // the load of about the last second
+		idleBefore      = idle()
 		processors      = runtime.NumCPU()
 		results         = make(chan result)
 	)
@@ -54,10 +60,11 @@ func (o options) runQueue(ready <-chan []job, run func(job) result, load func() 
 			}
 			done(r)
 		case <-tick.C:
-			average += (float64(load()) - average) / 4
-			if average < 1.5*float64(processors) && startNext() {
-				average++
+			now := idle()
+			if now-idleBefore >= idleForJob {
+				startNext()
 			}
+			idleBefore = now
 		}
 		for running <= processors && startNext() {
 		}
@@ -74,11 +81,11 @@ func (o options) rank(j job) int {
 	return len(o.first)
 }
 
-// runnableThreads returns how many other threads of the machine run or wait for a processor: see proc_loadavg(5).
-func runnableThreads() int {
-	text, _ := os.ReadFile("/proc/loadavg")
-	var ignored string
-	runnable := 2 * runtime.NumCPU() // without the file, the machine counts as busy
-	_, _ = fmt.Sscanf(string(text), "%s %s %s %d/", &ignored, &ignored, &ignored, &runnable)
-	return runnable - 1
+// idleTime returns how long the machine's processors have been idle or waited for a disk: see proc_stat(5). Without
+// that file, the machine counts as busy.
+func idleTime() time.Duration {
+	text, _ := os.ReadFile("/proc/stat")
+	var user, nice, system, idle, iowait time.Duration
+	_, _ = fmt.Sscanf(string(text), "cpu %d %d %d %d %d", &user, &nice, &system, &idle, &iowait)
+	return (idle + iowait) * clockTick
 }

@@ -1,6 +1,6 @@
 //go:build system
 
-package power_test
+package netboot_test
 
 import (
 	"errors"
