@@ -140,7 +140,7 @@ func readers() []reader {
 		{"internal/api/dashboard/", source + "dashboard internal/api"},
 		{"internal/importer/prerelease/", source + "releases"},
 		{"internal/importer/", source + "head"},
-		{"internal/bmc/", source + "coldstart dashboard e2e ha head netboot"},
+		{"internal/bmc/", source + "coldstart dashboard e2e ha head"},
 		{"bootagent/", source + "crowd e2e install netboot swarmlab"},
 		{"cmd/", program},
 		{"fleet/", program},

@@ -3,7 +3,6 @@
 package power
 
 import (
-	"context"
 	"net"
 	"net/netip"
 	"os/exec"
@@ -63,6 +62,3 @@ func TestIPMISwitchesMachinesOfOpenIPMIOverIPv6(t *testing.T) {
 		t.Errorf("on: %+v", got)
 	}
 }
-
-// Wake sends the packets of Wake-on-LAN from the calling goroutine, which may be in a network namespace.
-func Wake(ctx context.Context, m Machine) error { return wakeOnLAN{m}.act(ctx, On, true) }

@@ -32,7 +32,7 @@ type tree string
 func copyTree(t *testing.T) tree {
 	t.Helper()
 	dir := t.TempDir()
-	const script = `{ git ls-files -co --exclude-standard; ls cmd/samara/agent/*.gz; } | tar -cT - | tar -xC "$0"`
+	const script = `{ git ls-files -co --exclude-standard; ls cmd/samara/agent/*.packed; } | tar -cT - | tar -xC "$0"`
 	cmd := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c", script, dir)
 	cmd.Dir = lab.RepositoryPath(".")
 	if out, err := cmd.CombinedOutput(); err != nil {
