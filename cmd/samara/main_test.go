@@ -22,12 +22,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	e := hostEnvironment()
-	e.hasAgents = true // the scripts boot no node, and must pass whether or not make has built the agents
-	if !e.hasSocket {
-		e.socket = "none.sock" // no script may reach a controller of this machine
-	}
-	testscript.Main(m, map[string]func(){"samara": func() { mainIn(e) }})
+	testscript.Main(m, map[string]func(){"samara": func() { mainIn(scriptEnvironment()) }})
 }
 
 // TestScripts runs the scripts in testdata against a fake controller.
@@ -35,7 +30,7 @@ func TestScripts(t *testing.T) { runScripts(t, "testdata") }
 
 func runScripts(t *testing.T, dir string) {
 	t.Cleanup(func() { goleak.VerifyNone(t) })
-	testscript.Run(t, testscript.Params{
+	testscript.RunT(serialT{t}, testscript.Params{
 		Dir:                 dir,
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
@@ -52,6 +47,7 @@ func runScripts(t *testing.T, dir string) {
 			"mode":    mode,
 			"more":    more,
 			"publish": publish,
+			"run":     runSamara,
 			"status":  status,
 			"swarm":   swarm,
 			"try":     try,
@@ -79,18 +75,21 @@ func TestEveryCommandIsDescribed(t *testing.T) {
 	}
 }
 
-// status runs a command and checks its exit status: status 2 samara node add 'n[4-1]'.
+// status runs samara and checks its exit status: status 2 samara node add 'n[4-1]'. With exec before samara, it starts
+// a process.
 func status(ts *testscript.TestScript, neg bool, args []string) {
-	if neg || len(args) < 2 {
-		ts.Fatalf("usage: status N command [args...]")
+	if neg || len(args) < 2 || args[1] != "samara" && (args[1] != "exec" || len(args) < 3) {
+		ts.Fatalf("usage: status N [exec] samara [args...]")
 	}
 	want, err := strconv.Atoi(args[0])
 	ts.Check(err)
 	got := 0
-	if err := ts.Exec(args[1], args[2:]...); err != nil {
+	if args[1] == "samara" {
+		got = inProcess(ts, args[2:])
+	} else if err := ts.Exec(args[2], args[3:]...); err != nil {
 		var exit *exec.ExitError
 		if !errors.As(err, &exit) {
-			ts.Fatalf("%s: %v", args[1], err)
+			ts.Fatalf("%s: %v", args[2], err)
 		}
 		got = exit.ExitCode()
 	}
@@ -211,15 +210,23 @@ func (l *lineLimit) Write(b []byte) (int, error) {
 }
 
 // try runs a command that the last output suggests, with values for its placeholders and further arguments:
-// try 'samara node set n1 --image NAME' NAME=debian -m why.
+// try 'samara node set n1 --image NAME' NAME=debian -m why. With exec before the command, it starts a process.
 func try(ts *testscript.TestScript, neg bool, args []string) {
+	asProcess := len(args) > 0 && args[0] == "exec"
+	if asProcess {
+		args = args[1:]
+	}
 	if neg || len(args) == 0 {
-		ts.Fatalf("usage: try 'samara ...' [PLACEHOLDER=value...] [args...]")
+		ts.Fatalf("usage: try [exec] 'samara ...' [PLACEHOLDER=value...] [args...]")
 	}
 	command := strings.ReplaceAll(args[0], "$WORK", ts.Getenv("WORK"))
 	words, err := suggested.Command(ts.ReadFile("stdout")+ts.ReadFile("stderr"), command, args[1:]...)
 	ts.Check(err)
-	ts.Check(ts.Exec("samara", words...))
+	if asProcess {
+		ts.Check(ts.Exec("samara", words...))
+	} else if status := inProcess(ts, words); status != exitOK {
+		ts.Fatalf("unexpected exit status %d", status)
+	}
 }
 
 // ask has the unknown machine ask to boot now.
