@@ -42,7 +42,7 @@ func (e *editor) editLists() error {
 			}
 		}
 	}
-	return nil
+	return e.storeResources()
 }
 
 // editList adds one item to a list of every object, or removes it. To remove it, one object at least must have it.

@@ -17,8 +17,10 @@ import (
 func resourceName(path string) (string, bool) {
 	name, ok := strings.CutPrefix(path, "resources.")
 	name = strings.Trim(name, `"`)
-	return name, ok && path == fleet.FieldPath(fleet.Field{Path: "resources.*"}, name)
+	return name, ok && path == resourcePath(name)
 }
+
+func resourcePath(name string) string { return fleet.FieldPath(fleet.Field{Path: "resources.*"}, name) }
 
 // itemName returns the name of a user or a group, the mount point of a mount, or the device of swap space. Items of
 // other resources have no name.
@@ -49,8 +51,10 @@ func resourceOf(o fleet.Object, name string) resource {
 func (r resource) matcher(text string) func(item any) bool {
 	parsed, err := fleet.ParseResource([]byte(text))
 	value := parsed.Value()
+	valueName := itemName(r.name, value)
 	return func(item any) bool {
-		return item == any(text) || itemName(r.name, item) == text || err == nil && reflect.DeepEqual(item, value)
+		name := itemName(r.name, item) // names cost less to compare than whole items
+		return item == any(text) || name == text || err == nil && name == valueName && reflect.DeepEqual(item, value)
 	}
 }
 
@@ -99,13 +103,41 @@ func (r resource) with(item any, text string) (resource, error) {
 	return r, fmt.Errorf("%w item: the resource is neither a list nor a map; set its whole value", fleet.ErrInvalid)
 }
 
-// text returns r as the value of a field. An empty list or map unsets the field.
-func (r resource) text() string {
-	encoded, _ := fleet.NewResource(r.value) // it was decoded from JSON
-	if r.value == nil || encoded == "[]" || encoded == "{}" {
-		return ""
+// An objectResource names one resource of one object.
+type objectResource struct {
+	object fleet.Object
+	name   string
+}
+
+// editedResource returns a resource of o, with the items that the patch has added and removed so far.
+func (e *editor) editedResource(o fleet.Object, name string) resource {
+	if r, ok := e.edited[objectResource{o, name}]; ok {
+		return r
 	}
-	return string(encoded)
+	return resourceOf(o, name)
+}
+
+// editResource keeps a resource of o for storeResources, since encoding it after each item would take minutes for a
+// long list. An empty list or map unsets the resource.
+func (e *editor) editResource(o fleet.Object, r resource) {
+	if reflect.ValueOf(r.value).Len() == 0 {
+		r.value = nil
+	}
+	e.edited[objectResource{o, r.name}] = r
+}
+
+// storeResources sets the fields of the resources whose items have changed.
+func (e *editor) storeResources() error {
+	for at, r := range e.edited {
+		var text fleet.Resource
+		if r.value != nil {
+			text, _ = fleet.NewResource(r.value) // it was decoded from JSON
+		}
+		if err := e.set(at.object, resourcePath(r.name), string(text)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // inheritedResources returns a resource as each profile of o has it, by the name of the profile.
@@ -126,7 +158,11 @@ func (e *editor) inheritedResources(o fleet.Object, name string) map[string]reso
 func (e *editor) profileWith(o fleet.Object, name, text string) string {
 	inherited := e.inheritedResources(o, name)
 	for _, profile := range slices.Sorted(maps.Keys(inherited)) {
-		if _, found := inherited[profile].without(text); found {
+		key := [3]string{profile, name, text}
+		if _, known := e.hasItem[key]; !known {
+			_, e.hasItem[key] = inherited[profile].without(text)
+		}
+		if e.hasItem[key] {
 			return profile
 		}
 	}
@@ -150,7 +186,7 @@ func (e *editor) addResourceItem(v FieldValue, name string) error {
 			inherit = append(inherit, o.Ref().Name)
 			continue
 		}
-		r := resourceOf(o, name)
+		r := e.editedResource(o, name)
 		for _, below := range e.inheritedResources(o, name) {
 			if _, isMap := below.value.(map[string]any); isMap && r.value == nil { // a list would replace the map
 				r.value = map[string]any{}
@@ -159,9 +195,7 @@ func (e *editor) addResourceItem(v FieldValue, name string) error {
 		if r, err = r.with(item.Value(), string(item)); err != nil {
 			return &fleet.Refusal{Object: o.Ref(), Field: v.Field, Err: err}
 		}
-		if err := e.set(o, v.Field, r.text()); err != nil {
-			return err
-		}
+		e.editResource(o, r)
 	}
 	if len(inherit) > 0 {
 		e.warnf("%s %s: the item is inherited, and is not added to %s a second time",
@@ -174,12 +208,10 @@ func (e *editor) addResourceItem(v FieldValue, name string) error {
 func (e *editor) removeResourceItem(v FieldValue, name string) error {
 	changed := false
 	for _, o := range e.objects {
-		r, found := resourceOf(o, name).without(v.Value)
+		r, found := e.editedResource(o, name).without(v.Value)
 		if found {
 			changed = true
-			if err := e.set(o, v.Field, r.text()); err != nil {
-				return err
-			}
+			e.editResource(o, r)
 		} else if profile := e.profileWith(o, name, v.Value); profile != "" {
 			err := fmt.Errorf("%w item %s: it comes from profile %s; remove it there", fleet.ErrInvalid, v.Value, profile)
 			return &fleet.Refusal{Object: o.Ref(), Field: v.Field, Err: err}
