@@ -275,7 +275,8 @@ type validator interface{ validate(r *Request) error }
 // bodyError returns the error for a body that cannot be read.
 func bodyError(err error) error {
 	if tooLarge := (*http.MaxBytesError)(nil); errors.As(err, &tooLarge) {
-		return fmt.Errorf("%w: at most %d bytes", fleet.ErrTooLarge, tooLarge.Limit)
+		return fmt.Errorf("%w: at most %d bytes; send it in smaller parts, or put what nodes share into a profile",
+			fleet.ErrTooLarge, tooLarge.Limit)
 	}
 	return fmt.Errorf("%w request: %w", fleet.ErrInvalid, err)
 }
