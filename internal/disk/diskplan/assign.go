@@ -21,7 +21,7 @@ type disk struct {
 	wipeArray bool   // whether that array may erase what else the disk holds
 
 	oneOfSeveral bool // whether a selector chooses it with other disks
-	refused      bool // whether it cannot get its partition table
+	refused      bool // whether it cannot get its partition table, or is among more disks than a count allows
 
 	devices []*device // itself and its partitions, once its table is planned
 }
@@ -114,6 +114,7 @@ func (p *planner) match(setting, text string) (disks []*disk, missing, err error
 	}
 	for _, d := range disks {
 		d.oneOfSeveral = d.oneOfSeveral || len(disks) > 1
+		d.refused = d.refused || selector.Count > 0 && len(disks) > selector.Count
 	}
 	wrongCount := fmt.Errorf("%s: %s must match %d disks and matches %d; check the disks, or correct the selector",
 		setting, text, selector.Count, len(disks))

@@ -102,6 +102,25 @@ func TestASparedDiskIsUsedIfThatCostsNoForeignData(t *testing.T) {
 	}
 }
 
+func TestACountHoldsWithoutTheSparedDisk(t *testing.T) {
+	for _, settings := range []string{
+		`"scratch":"all,count=1"`,
+		`"scratch":"all,count=1","scratch_wipe":true`,
+		`"disks":[{"device":"all,count=1","wipe_table":true,"partitions":[{"label":"data"}]}]`,
+		`"raid":[{"name":"scratch","disks":"all,count=1","wipe":true}]`,
+	} {
+		m := inBay(t, holding(nvme(1), xfs), "")
+		want := m.clone().disks[1]
+		plan, err := m.boot(layout(t, settings), image)
+		if said := strings.Join(plan.Warnings, "\n"); err != nil || !strings.Contains(said, leftAlone) {
+			t.Errorf("%s: got %v and the warnings %q, want %q", settings, err, said, leftAlone)
+		}
+		if !reflect.DeepEqual(m.disks[1], want) || len(m.disks[0].Partitions) == 0 {
+			t.Errorf("%s: got the disks %+v, want only the first one set up", settings, m.disks)
+		}
+	}
+}
+
 func TestASecondSelectorDoesNotMoveThePartitionsOfASparedDisk(t *testing.T) {
 	m := inBay(t, nvme(1), byPath)
 	want := m.clone().disks[1]
