@@ -154,15 +154,15 @@ func (f *finder) addMarked(v reflect.Value, isCommand bool) {
 	}
 }
 
+// program matches the start of a command up to its first argument or redirection, unless that sets a variable.
+var program = regexp.MustCompile(`^[^\s=<>|&;()]+([\s<>|&;()]|$)`)
+
 // addCommand adds a shell command, of which only the program may be shown.
 func (f *finder) addCommand(command string) {
 	if _, added := f.commands[command]; added || command == "" {
 		return
 	}
-	shown := 0
-	if program := strings.Fields(command)[0]; !strings.Contains(program, "=") { // else it sets a variable
-		shown = min(len(program)+1, len(command))
-	}
+	shown := len(program.FindString(command))
 	f.addRandomWords(command[shown:])
 	for _, form := range quotations(command) {
 		f.commands[form] = shown
@@ -204,6 +204,9 @@ func (f *finder) addStored(secret []byte) {
 // addRandomWords adds the words of a text that look like passwords or tokens.
 func (f *finder) addRandomWords(text string) {
 	for _, word := range splitWords(text) {
+		if len(word) > 2 && word[0] == '-' && word[1] != '-' {
+			word = word[2:] // the value of a short option, as in -pVALUE
+		}
 		isPlain := !strings.ContainsFunc(word[1:], func(r rune) bool { return unicode.IsDigit(r) || unicode.IsUpper(r) })
 		if !isPlain && !strings.ContainsAny(word[:1], "/-") {
 			f.words[word] = true
@@ -236,6 +239,7 @@ func (f *finder) removeByKey(keys []string, text string) string {
 	}
 	key, parents := keys[len(keys)-1], keys[:len(keys)-1]
 	free := slices.IndexFunc(parents, func(k string) bool { return k == "tags" || k == "resources" })
+	shown, isCommand := f.commands[text]
 	switch {
 	case secretKey.MatchString(key) && key != "pkey":
 		f.words[text] = true
@@ -243,6 +247,8 @@ func (f *finder) removeByKey(keys []string, text string) string {
 	case free >= 0 && !ownSetting.MatchString(keys[free+1]) && !isAddressOrCount(text):
 		f.addRandomWords(text)
 		return Mark
+	case isCommand && len(text) < minSecret && shown < len(text): // it is too short to be searched for
+		return text[:shown] + Mark
 	case key == "digest" && slices.Contains(parents, "files"): // the content of a short file could be guessed from it
 		return Mark
 	case key == "name" && free < 0:

@@ -162,6 +162,23 @@ func TestEveryKindOfCommandLosesItsArgumentsAlsoAfterAChange(t *testing.T) {
 	}
 }
 
+func TestArgumentsAreRemovedHoweverTheyAreAttached(t *testing.T) {
+	for _, c := range []struct{ command, file, content, want string }{
+		{"/opt/g -pGlued77", "a.log", "unknown option -pGlued77", "unknown option -p[removed]"},
+		{"/opt/m<<<Here77 -v", "a.json", `"/opt/m<<<Here77 -v"`, `"/opt/m<[removed]"`},
+		{"/opt/m|send Pipe77", "a.log", "/opt/m|send Pipe77 fails", "/opt/m|[removed] fails"},
+		{"x abc", "a.json", `{"drain": "x abc"}`, `"drain": "x [removed]"`},
+		{"PW=abc x", "a.json", `"PW=abc x"`, `"[removed]"`},
+		{"true", "a.json", `"true"`, `"true"`},
+		{"/opt/alone", "a.log", "/opt/alone fails", "/opt/alone fails"},
+	} {
+		files, err := Files(t.Context(), []File{{c.file, c.content}}, nil, fleet.Settings{Drain: c.command})
+		if err != nil || !strings.Contains(files[0].Content, c.want) {
+			t.Errorf("%s: got %v, %v; want %s", c.command, files, err, c.want)
+		}
+	}
+}
+
 func TestBrokenJSONIsRefused(t *testing.T) {
 	files, err := Files(t.Context(), []File{{"a.json", `{"password": "plover`}}, nil)
 	if err == nil || strings.Contains(err.Error(), "plover") {
