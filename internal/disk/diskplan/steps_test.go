@@ -535,3 +535,20 @@ func TestWhatCountsAsAMemberOfAnArray(t *testing.T) {
 		},
 	})
 }
+
+func TestPartitionsStayWhereTheyAreWhenOthersChange(t *testing.T) {
+	const first, gone = `{"label":"a","size_mib":1024}`, `{"label":"a","should_exist":false,"wipe_partition_entry":true}`
+	const second = `,{"label":"b","size_mib":1}`
+	const swapEntry = `,{"label":"` + fleet.SwapLabel + `","size_mib":1}`
+	checkSteps(t, map[string]stepsCase{
+		"a blank one behind a gap": {after(onS0(first+second, "")), onS0(gone+second, ""), "p2: keep partition b"},
+		"swap behind a gap": {
+			after(onS0(first+swapEntry, "")), onS0(gone+swapEntry, ""), "p2: keep partition " + fleet.SwapLabel,
+		},
+		"one that grows, beside a new one": {with(foreign(nvme(0), xfs)),
+			onS0(`{"label":"new","size_mib":1},{"label":"data","size_mib":204800,"resize":true}`, ""), "p1: resize"},
+		"a cache without a disk": {after(""), onS0(first, "") + `,"root":"disk","cache":"serial=S9"`, "create partition a"},
+		"a partition of a remote disk": {with(remote(foreign(nvme(0), xfs))),
+			`"raid":[{"name":"r","devices":["/dev/nvme0n1p1"]}]`, "by NVMe-oF"},
+	})
+}

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -9,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -196,5 +198,28 @@ func TestNodeThatFindsAllPlacesTakenAsksAgain(t *testing.T) {
 		release()
 		_, err := c.Join(t.Context(), "n1", request)
 		checkOutcome(t, err, "<nil>")
+	})
+}
+
+// silentAPI answers no request.
+type silentAPI struct{}
+
+func (silentAPI) RoundTrip(r *http.Request) (*http.Response, error) {
+	<-r.Context().Done()
+	return nil, r.Context().Err()
+}
+
+func TestTimeThatEndsDuringARequestNamesTheSigner(t *testing.T) {
+	play(t, "silent", nil, func(t *testing.T, c *Cluster, _ *scriptedAPI) {
+		api, err := c.connect()
+		if err != nil {
+			t.Fatal(err)
+		}
+		api.http.Transport = silentAPI{}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := awaitCertificate(ctx, api, "/request"); !strings.Contains(fmt.Sprint(err), "nobody signs it") {
+			t.Errorf("got %v, want the advice for a request that nobody signs", err)
+		}
 	})
 }

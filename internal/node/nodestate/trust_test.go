@@ -40,6 +40,11 @@ func TestAMachineAtGRUBsPromptIsToldToReset(t *testing.T) {
 	if !strings.Contains(d.reason.Text, "GRUB's prompt") {
 		t.Errorf("if only the failed controller knew of the loaders: got %q, want GRUB's prompt as a cause", d.reason.Text)
 	}
+	node.SecureBoot = nil
+	d = nodeObservation{node: node, boot: bootTo(fleet.PhaseDHCP, time.Hour), placeholders: testSite}.diagnose(diagnosed)
+	if strings.Contains(d.reason.Text, "GRUB") {
+		t.Errorf("without Secure Boot: got %q, want no word of GRUB", d.reason.Text)
+	}
 }
 
 var (

@@ -186,6 +186,15 @@ func TestAClockThatWasSetBackRevivesNoNode(t *testing.T) {
 	}
 }
 
+func TestTimesOfReportsAreConvertedWithTheOthers(t *testing.T) {
+	at := time.Unix(1e9, 0)
+	b := batch{Reports: []savedReport{{At: at}}}
+	b.eachTime(func(at *time.Time) { *at = at.Add(time.Hour) })
+	if moved := b.Reports[0].At.Sub(at); moved != time.Hour {
+		t.Errorf("the time of a report has moved by %s, want an hour", moved)
+	}
+}
+
 func TestLoadedTimesHaveMonotonicReadings(t *testing.T) {
 	j := newPair().a
 	j.RecordReport("n1", mac1, compared("b1", "a"))

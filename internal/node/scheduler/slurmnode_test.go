@@ -171,3 +171,10 @@ func TestSleepingNodeWakesOnlyForAJob(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAReasonContinuesOnTheNextLine(t *testing.T) {
+	out := strings.Replace(shown("IDLE+DRAIN", "", ""), "   AllocTRES=\n", "   AllocTRES=\n          cpu=2\n", 1)
+	if got := parseOne(t, out).reason; got != "" {
+		t.Errorf("got the reason %q, want none", got)
+	}
+}
