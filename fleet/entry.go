@@ -137,7 +137,7 @@ var (
 // value, without a format.
 type entryHead struct {
 	Format  int         `json:"format"`
-	Draft   string      `json:"draft,omitempty" since:"18"` // of Format; see Drafts
+	Draft   string      `json:"draft,omitempty" since:"18"` // the draft of Format; see Drafts
 	Kind    string      `json:"kind"`
 	At      time.Time   `json:"at"`
 	Author  string      `json:"author,omitempty"`

@@ -14,7 +14,7 @@ import (
 type snapshotHead struct {
 	Samara string `json:"samara"`                     // snapshotMagic
 	Format int    `json:"format"`                     // State.Format of what follows
-	Draft  string `json:"draft,omitempty" since:"18"` // of Format; see Drafts
+	Draft  string `json:"draft,omitempty" since:"18"` // the draft of Format; see Drafts
 }
 
 // Values of snapshotHead.Samara.

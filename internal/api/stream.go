@@ -233,7 +233,7 @@ func (p *progressQueue) send(lines *lineWriter, line func(Progress) any, done <-
 // A StreamWriter writes an answer that is not held in memory. If it cannot be completed, the connection is closed before the
 // end of the body, so that no client takes a part for the whole.
 type StreamWriter struct {
-	ctx   context.Context // of the request
+	ctx   context.Context // the request's
 	w     http.ResponseWriter
 	c     *http.ResponseController
 	begun bool

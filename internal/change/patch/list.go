@@ -16,7 +16,7 @@ const (
 	groupsField   = "groups"
 )
 
-const maxItems = fleet.MaxKernelArgs // of the longest list of words
+const maxItems = fleet.MaxKernelArgs // the limit of the longest list of words
 
 // editLists removes items from lists and then adds items. The list of profiles comes first, since it decides what the
 // other lists inherit.
