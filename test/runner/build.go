@@ -13,6 +13,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// lazyGC is for the compiler, the linker and unit tests. They are short-lived, so they may use more memory and collect
+// garbage less often.
+const lazyGC = "GOGC=400"
+
 // A cache keeps the newest test program of each package, so that go links it again only after a change. Several
 // checkouts may use it at once: a run starts hard links in a directory of its own, which later builds do not change.
 type cache struct {
@@ -100,6 +104,9 @@ func (o options) prepare(c *cache, b batch) ([]job, error) {
 	var jobs []job
 	for i, dir := range b.dirs {
 		whole := job{dir: dir, program: programs[i]}
+		if !matches(o.suites, dir) { // the controllers of suites collect garbage as they do at a site
+			whole.env = []string{lazyGC}
+		}
 		if o.run != nil {
 			whole.args = append(whole.args, "-test.run="+o.run.String())
 		}
@@ -128,8 +135,7 @@ func (o options) prepare(c *cache, b batch) ([]job, error) {
 func goOutput(args ...string) (string, error) {
 	// Controllers that wait long for a processor lose their leader, so the tests that run already come first.
 	cmd := exec.Command("nice", append([]string{"go"}, args...)...)
-	// The compiler and the linker are short-lived, so they may use more memory and collect garbage less often.
-	cmd.Env = append(cmd.Environ(), "GOGC=400")
+	cmd.Env = append(cmd.Environ(), lazyGC)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

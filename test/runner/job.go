@@ -21,6 +21,7 @@ type job struct {
 	test    string // the only test that runs; empty for a whole package
 	program string
 	args    []string
+	env     []string // in addition to the runner's own
 }
 
 // A result is how a job has ended.
@@ -46,6 +47,7 @@ func (j job) command(prefix []string, args ...string) *exec.Cmd {
 	words := slices.Concat(prefix, []string{j.program}, j.args, args)
 	cmd := exec.Command(words[0], words[1:]...)
 	cmd.Dir = j.dir
+	cmd.Env = append(cmd.Environ(), j.env...)
 	return cmd
 }
 
