@@ -157,6 +157,9 @@ func (f *finder) addMarked(v reflect.Value, isCommand bool) {
 // program matches the start of a command up to its first argument or redirection, unless that sets a variable.
 var program = regexp.MustCompile(`^[^\s=<>|&;()]+([\s<>|&;()]|$)`)
 
+// redirections separates the words that a shell would separate without a blank.
+var redirections = strings.NewReplacer("<", " ", ">", " ", "|", " ", "(", " ", ")", " ")
+
 // addCommand adds a shell command, of which only the program may be shown.
 func (f *finder) addCommand(command string) {
 	if _, added := f.commands[command]; added || command == "" {
@@ -164,6 +167,7 @@ func (f *finder) addCommand(command string) {
 	}
 	shown := len(program.FindString(command))
 	f.addRandomWords(command[shown:])
+	f.addRandomWords(redirections.Replace(command[shown:]))
 	for _, form := range quotations(command) {
 		f.commands[form] = shown
 	}
