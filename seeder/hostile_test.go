@@ -262,11 +262,10 @@ func TestRoguePeersAreDisconnectedAndDoNoHarm(t *testing.T) {
 				}
 			}
 		}}, false},
-		"requests for what nobody has": {34, play{greet: func(p *part) {
-			p.send(14)
-			p.send(1)
+		"requests for what nobody has": {34, play{request: func(p *part, _, _, _ uint32) bool {
 			p.send(6, 0, 0, 16<<10)
-		}}, false}, // it is rejected or hung up on, whatever comes first
+			return true
+		}}, false},
 		"an unknown extension": {35, play{request: func(p *part, _, _, _ uint32) bool {
 			p.sendWith([]byte("\x03d1:ade"), 20)
 			return true
