@@ -48,7 +48,7 @@ type batch struct {
 }
 
 // batches divides the packages by their parent directory, which keeps each in the same batch whatever else is tested.
-// The suites come first, because they take the longest.
+// The batches with packages in o.first come first, and then the other suites, because they take the longest.
 func (o options) batches(dirs []string) []batch {
 	var suites, others []batch
 	for _, dir := range dirs {
@@ -63,7 +63,16 @@ func (o options) batches(dirs []string) []batch {
 		}
 		(*list)[i].dirs = append((*list)[i].dirs, dir)
 	}
-	return append(suites, others...)
+	all := append(suites, others...)
+	rank := func(b batch) int {
+		first := len(o.first)
+		for _, dir := range b.dirs {
+			first = min(first, o.rank(job{dir: dir}))
+		}
+		return first
+	}
+	slices.SortStableFunc(all, func(a, b batch) int { return rank(a) - rank(b) })
+	return all
 }
 
 // build returns the test programs of a batch, in its order.
