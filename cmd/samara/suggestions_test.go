@@ -14,7 +14,8 @@ import (
 )
 
 // tried finds the commands that scripts try, and that other tests take from the product's output by suggested.Command.
-var tried = regexp.MustCompile(`(?m)^try (?:exec )?'(samara [^'"\n]+)|(?:suggested|Command|try|fixes)\(.*?"(samara [^"\n]+)`)
+var tried = regexp.MustCompile(`(?m)^try (?:exec )?'(samara [^'"\n]+)|` +
+	`(?:suggested|Command|try|fixes)\(.*?"(samara [^"\n]+)`)
 
 // TestSuggestedCommandsAreTried requires a test that runs each command which a text of the product suggests. The command is cut off
 // where prose goes on: "%s" and words in capitals stand for any word.
