@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/anacrolix/torrent"
 )
 
 // callFrom returns a dialer that calls from 127.0.0.host.
@@ -193,7 +195,11 @@ func TestCompletePeersAreKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	caller.AddPeers([]netip.AddrPort{whole.Addr()})
-	connected(t, caller, enoughPeers+1)
+	// A peer tells what it has a moment after it is connected.
+	all := uint64(whole.info.Pieces())
+	isComplete := func(p *torrent.PeerConn) bool { return p.PeerPieces().GetCardinality() == all }
+	eventually(t, func() bool { return slices.ContainsFunc(caller.Download.torrent.PeerConns(), isComplete) },
+		func() string { return "the complete peer has not told what it has" })
 	caller.Prune(addresses(called))
 	if n := caller.Progress().Peers; n != enoughPeers+1 {
 		t.Errorf("%d peers are left of %d", n, enoughPeers+1)
