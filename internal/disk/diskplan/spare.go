@@ -57,7 +57,7 @@ func (p *planner) mustSpare(d *disk) bool {
 	if !d.Spared || !holdsData {
 		return false
 	}
-	entries := slices.Clone(p.layout.Disks)
+	entries := slices.Concat(p.layout.Disks, []fleet.Disk{{Device: p.layout.Cache.Disks}, {Device: p.layout.Swap.Disks}})
 	for _, r := range p.layout.RAID {
 		entries = append(entries, fleet.Disk{Device: r.Disks, Partitions: []fleet.Partition{{Label: r.Name}}})
 	}

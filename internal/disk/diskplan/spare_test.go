@@ -102,20 +102,26 @@ func TestASparedDiskIsUsedIfThatCostsNoForeignData(t *testing.T) {
 	}
 }
 
-func TestACountHoldsWithoutTheSparedDisk(t *testing.T) {
+func TestACountHoldsWithoutTheSparedDisks(t *testing.T) {
 	for _, settings := range []string{
 		`"scratch":"all,count=1"`,
 		`"scratch":"all,count=1","scratch_wipe":true`,
 		`"disks":[{"device":"all,count=1","wipe_table":true,"partitions":[{"label":"data"}]}]`,
 		`"raid":[{"name":"scratch","disks":"all,count=1","wipe":true}]`,
+		`"cache":"all,count=1"` + root,
+		`"cache":"all,count=1"` + swap,
+		`"cache":"all,count=1"` + swap + root,
 	} {
 		m := inBay(t, holding(nvme(1), xfs), "")
-		want := m.clone().disks[1]
+		second := foreign(nvme(2), lvm)
+		second.Spared = true
+		m.disks = append(m.disks, second)
+		want := m.clone().disks[1:]
 		plan, err := m.boot(layout(t, settings), image)
 		if said := strings.Join(plan.Warnings, "\n"); err != nil || !strings.Contains(said, leftAlone) {
 			t.Errorf("%s: got %v and the warnings %q, want %q", settings, err, said, leftAlone)
 		}
-		if !reflect.DeepEqual(m.disks[1], want) || len(m.disks[0].Partitions) == 0 {
+		if !reflect.DeepEqual(m.disks[1:], want) || len(m.disks[0].Partitions) == 0 {
 			t.Errorf("%s: got the disks %+v, want only the first one set up", settings, m.disks)
 		}
 	}
