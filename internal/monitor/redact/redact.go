@@ -154,11 +154,11 @@ func (f *finder) addMarked(v reflect.Value, isCommand bool) {
 	}
 }
 
-// program matches the start of a command up to its first argument or redirection, unless that sets a variable.
-var program = regexp.MustCompile(`^[^\s=<>|&;()]+([\s<>|&;()]|$)`)
+// operators are the characters that separate the words of a shell command without a blank.
+const operators = "<>|&;()"
 
-// redirections separates the words that a shell would separate without a blank.
-var redirections = strings.NewReplacer("<", " ", ">", " ", "|", " ", "(", " ", ")", " ")
+// program matches the start of a command up to its first argument or redirection, unless that sets a variable.
+var program = regexp.MustCompile(`^[^\s=` + operators + `]+([\s` + operators + `]|$)`)
 
 // addCommand adds a shell command, of which only the program may be shown.
 func (f *finder) addCommand(command string) {
@@ -167,7 +167,10 @@ func (f *finder) addCommand(command string) {
 	}
 	shown := len(program.FindString(command))
 	f.addRandomWords(command[shown:])
-	f.addRandomWords(redirections.Replace(command[shown:]))
+	isOperator := func(r rune) bool { return strings.ContainsRune(operators, r) }
+	for part := range strings.FieldsFuncSeq(command[shown:], isOperator) {
+		f.addRandomWords(part)
+	}
 	for _, form := range quotations(command) {
 		f.commands[form] = shown
 	}

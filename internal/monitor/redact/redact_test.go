@@ -167,6 +167,7 @@ func TestArgumentsAreRemovedHoweverTheyAreAttached(t *testing.T) {
 		{"/opt/g -pGlued77", "a.log", "unknown option -pGlued77", "unknown option -p[removed]"},
 		{"/opt/m<<<Here77 -v", "a.json", `"/opt/m<<<Here77 -v"`, `"/opt/m<[removed]"`},
 		{"/opt/m<<<Here77 -v", "a.log", "m: bad Here77", "m: bad [removed]"},
+		{"/opt/m Back77&wait", "a.log", "m: bad Back77", "m: bad [removed]"},
 		{"/opt/m|send Pipe77", "a.log", "/opt/m|send Pipe77 fails", "/opt/m|[removed] fails"},
 		{"x abc", "a.json", `{"drain": "x abc"}`, `"drain": "x [removed]"`},
 		{"PW=abc x", "a.json", `"PW=abc x"`, `"[removed]"`},
