@@ -66,8 +66,8 @@ func TestALargePatchIsRefusedOrAcceptedAtLittleCost(t *testing.T) {
 		"interfaces":    {set("p", numbered(many, "interfaces.i#.mtu", "0")...), "at most 32"},
 		"partitions":    {set("p", numbered(many, "disks.d.partitions.p#.number", "0")...), "at most 128"},
 		"list items":    {add(numbered(many, "kernel_args", "a#")), "more than 128"},
-		"users":         {add(numbered(many, "resources.localusers", `{"name":"u#"}`)), "set the whole resource"},
-		"unnamed items": {add(numbered(many, "resources.r", `{"a":#}`)), "set the whole resource"},
+		"users":         {add(numbered(many, "resources.localusers", `{"name":"u#"}`)), "at most 65536"},
+		"unnamed items": {add(numbered(many, "resources.r", `{"a":#}`)), "at most 65536"},
 		"lines":         {Patch{Kind: "cluster", Add: numbered(many, "dns.records", "h# A 10.1.0.9")}, "at most 4096"},
 
 		"nodes times tags":         {create("x[1-100]", numbered(many, "tags.t#", "x")...), "at most 128"},
@@ -76,12 +76,14 @@ func TestALargePatchIsRefusedOrAcceptedAtLittleCost(t *testing.T) {
 			create("x[1-20000]", FieldValue{Field: "groups", Value: strings.Repeat("g ", 100_000)}), "more than 64 MiB",
 		},
 		"nodes times users": {
-			Patch{Kind: "node", Select: "x[1-2000]", Create: true, Add: numbered(500, "resources.r", "#")}, "too many items",
+			Patch{Kind: "node", Select: "x[1-2000]", Create: true, Add: numbered(many, "resources.r", "#")}, "64 MiB",
 		},
 		"a huge range": {create("x[1-99999][1-99999]"), "more than 100000 names"},
 
 		"a whole baseline":       {set("p", numbered(fleet.MaxBaseline, "bios.b#", "on")...), "<nil>"},
 		"2,000 users":            {add(numbered(2000, "resources.localusers", `{"name":"u#","uid":1#}`)), "<nil>"},
+		"6,000 unnamed items":    {add(numbered(6000, "resources.r", "#")), "<nil>"},
+		"one item, often":        {add(numbered(many, "resources.r", `{"a":1}`)), "<nil>"},
 		"one field, often":       {set("full", numbered(many, "bios.b1", "v#")...), "<nil>"},
 		"fields that are absent": {set("full", numbered(many, "bios.x#", "")...), "<nil>"},
 		"a baseline is removed": {

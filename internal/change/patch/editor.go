@@ -20,10 +20,7 @@ type editor struct {
 	objects []fleet.Object // copies, which it modifies; at least one
 	resolve func(string) (fleet.Node, bool)
 
-	ofProfiles map[[2]string]string   // cache of profileValue
-	resources  map[[2]string]resource // cache of inheritedResources
-	hasItem    map[[3]string]bool     // cache of profileWith
-	edited     map[objectResource]resource
+	ofProfiles map[[2]string]string // cache of profileValue
 	series     []Series
 	warnings   []string
 }
@@ -40,10 +37,6 @@ func (e *editor) set(o fleet.Object, path, value string) error {
 	return e.setter.Set(o, path, value)
 }
 
-// maxComparisons bounds the time for the items of resources, each of which is compared with all before it. That allows
-// 5,000 items for one object, or 50 for each of 10,000.
-const maxComparisons = 13_000_000
-
 // checkSize refuses a patch whose objects times its fields are far more than an entry of the log holds. The exact size
 // is known only when the work is done.
 func (e *editor) checkSize() error {
@@ -57,18 +50,6 @@ func (e *editor) checkSize() error {
 	if size > 2*fleet.MaxUncompressed/len(e.objects) {
 		return fmt.Errorf("%w change: more than %d MiB for %d %ss; put what they share into a profile, "+
 			"or change fewer at a time", fleet.ErrInvalid, fleet.MaxUncompressed>>20, len(e.objects), e.Kind)
-	}
-	items := map[string]int{} // by resource
-	comparisons := 0
-	for _, v := range slices.Concat(e.Add, e.Remove) {
-		if name, ok := resourceName(v.Field); ok {
-			items[name]++
-			comparisons += items[name]
-		}
-		if comparisons > maxComparisons/len(e.objects) {
-			return fmt.Errorf("%w change: too many items of %s at once; set the whole resource, "+
-				"or change fewer at a time", fleet.ErrInvalid, v.Field)
-		}
 	}
 	return nil
 }

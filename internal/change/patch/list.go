@@ -24,25 +24,16 @@ func (e *editor) editLists() error {
 	for _, profiles := range []bool{true, false} {
 		for at, v := range slices.Concat(e.Remove, e.Add) {
 			removes := at < len(e.Remove)
-			if isLines(v.Field) || removes && v.Value == "" || (v.Field == profilesField) != profiles {
+			isWord := !isLines(v.Field) && !e.isResource(v.Field)
+			if !isWord || removes && v.Value == "" || (v.Field == profilesField) != profiles {
 				continue
 			}
-			err := e.ctx.Err()
-			switch name, isResource := resourceName(v.Field); {
-			case err != nil:
-			case !isResource || !e.hasSettings():
-				err = e.editList(v, removes)
-			case removes:
-				err = e.removeResourceItem(v, name)
-			default:
-				err = e.addResourceItem(v, name)
-			}
-			if err != nil {
+			if err := e.editList(v, removes); err != nil {
 				return err
 			}
 		}
 	}
-	return e.storeResources()
+	return nil
 }
 
 // editList adds one item to a list of every object, or removes it. To remove it, one object at least must have it.

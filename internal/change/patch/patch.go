@@ -58,9 +58,10 @@ func (p Patch) Apply(ctx context.Context, s fleet.State, observed selection.Obse
 		return Result{Edit: edit}, err
 	}
 	e := editor{Patch: p, state: s, objects: edit.Puts, resolve: s.Resolver(), ofProfiles: map[[2]string]string{}}
-	e.ctx, e.resources = ctx, map[[2]string]resource{}
-	e.hasItem, e.edited = map[[3]string]bool{}, map[objectResource]resource{}
-	steps := []func() error{e.checkSize, e.removeFields, e.editLines, e.setFields, e.editLists, e.countAddresses}
+	e.ctx = ctx
+	steps := []func() error{
+		e.checkSize, e.removeFields, e.editLines, e.setFields, e.editLists, e.editResources, e.countAddresses,
+	}
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return Result{}, err
