@@ -83,19 +83,22 @@ func status(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	want, err := strconv.Atoi(args[0])
 	ts.Check(err)
-	got := 0
-	if args[1] == "samara" {
-		got = inProcess(ts, args[2:])
-	} else if err := ts.Exec(args[2], args[3:]...); err != nil {
-		var exit *exec.ExitError
-		if !errors.As(err, &exit) {
-			ts.Fatalf("%s: %v", args[2], err)
-		}
-		got = exit.ExitCode()
-	}
-	if got != want {
+	if got := scriptCommand(ts, args[1:]); got != want {
 		ts.Fatalf("exit status %d, want %d", got, want)
 	}
+}
+
+// scriptCommand runs a command that begins with samara in the test's process, or with exec as a process of its own.
+func scriptCommand(ts *testscript.TestScript, words []string) int {
+	if words[0] == "samara" {
+		return inProcess(ts, words[1:])
+	}
+	err := ts.Exec(words[1], words[2:]...)
+	if exit, exited := errors.AsType[*exec.ExitError](err); exited {
+		return exit.ExitCode()
+	}
+	ts.Check(err)
+	return exitOK
 }
 
 // lines checks the number of lines that the last command wrote: lines 1 stderr.
@@ -212,9 +215,9 @@ func (l *lineLimit) Write(b []byte) (int, error) {
 // try runs a command that the last output suggests, with values for its placeholders and further arguments:
 // try 'samara node set n1 --image NAME' NAME=debian -m why. With exec before the command, it starts a process.
 func try(ts *testscript.TestScript, neg bool, args []string) {
-	asProcess := len(args) > 0 && args[0] == "exec"
-	if asProcess {
-		args = args[1:]
+	program := []string{"samara"}
+	if len(args) > 0 && args[0] == "exec" {
+		program, args = []string{"exec", "samara"}, args[1:]
 	}
 	if neg || len(args) == 0 {
 		ts.Fatalf("usage: try [exec] 'samara ...' [PLACEHOLDER=value...] [args...]")
@@ -222,9 +225,7 @@ func try(ts *testscript.TestScript, neg bool, args []string) {
 	command := strings.ReplaceAll(args[0], "$WORK", ts.Getenv("WORK"))
 	words, err := suggested.Command(ts.ReadFile("stdout")+ts.ReadFile("stderr"), command, args[1:]...)
 	ts.Check(err)
-	if asProcess {
-		ts.Check(ts.Exec("samara", words...))
-	} else if status := inProcess(ts, words); status != exitOK {
+	if status := scriptCommand(ts, append(program, words...)); status != exitOK {
 		ts.Fatalf("unexpected exit status %d", status)
 	}
 }
