@@ -96,16 +96,18 @@ func (e *editor) resourceEdits() (map[string]*resourceEdit, error) {
 
 // parseItem returns the item of v, and an error if it cannot be added.
 func parseItem(v FieldValue) (item, error) {
-	text, err := fleet.ParseResource([]byte(v.Value))
-	if err != nil {
-		return item{FieldValue: v},
-			fmt.Errorf(`%w; want one item as JSON, such as {"name": "ada", "uid": 2001}, or "text" in quotes`, err)
+	value := fleet.Resource(v.Value).Value()
+	if value == nil { // the text is null, or no JSON
+		if _, err := fleet.ParseResource([]byte(v.Value)); err != nil {
+			return item{FieldValue: v},
+				fmt.Errorf(`%w; want one item as JSON, such as {"name": "ada", "uid": 2001}, or "text" in quotes`, err)
+		}
 	}
-	value := text.Value()
+	parsed := item{v, value, canonical(value)}
 	if _, isList := value.([]any); isList {
-		err = fmt.Errorf("%w item: it is a list; add its items one by one, without [ and ]", fleet.ErrInvalid)
+		return parsed, fmt.Errorf("%w item: it is a list; add its items one by one, without [ and ]", fleet.ErrInvalid)
 	}
-	return item{v, value, canonical(value)}, err
+	return parsed, nil
 }
 
 // editResource applies the items of one resource to one object.
