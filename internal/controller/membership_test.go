@@ -263,7 +263,13 @@ func TestWhoOnlyHasTheNameOfAControllerIsRefused(t *testing.T) {
 	if err := verifyRaftPeer(old, m.store); err != nil {
 		t.Errorf("a controller: %v", err)
 	}
+	// The name is free again only when the Raft configuration has followed the removal.
+	isMember := func() bool {
+		return slices.ContainsFunc(m.store.Members(), func(member raftstore.Member) bool { return member.ID == "head2" })
+	}
+	eventually(t, "head2 to become a member", isMember)
 	change(&fleet.RemoveController{ID: "head2"})
+	eventually(t, "head2 to leave", func() bool { return !isMember() })
 	if err := verifyRaftPeer(old, m.store); !errors.Is(err, fleet.ErrNotTrusted) {
 		t.Errorf("one that was removed: got %v, want %v", err, fleet.ErrNotTrusted)
 	}
