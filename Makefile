@@ -17,6 +17,9 @@ export CGO_ENABLED := 0
 TAGS := noboltdb,nosqlite
 # With -trimpath for all, tests and tools reuse the packages that were compiled for the binary.
 export GOFLAGS := -trimpath -tags=$(TAGS) $(GOFLAGS)
+# For what make test and make lint compile. Without debug information and without inlining of Samara's own code, that
+# takes about half the time. The agent has its own flags, and so is the same as in a release.
+QUICK_GOFLAGS := -gcflags=all=-dwarf=false '-gcflags=github.com/samara-hpc/samara/...=-dwarf=false -l'
 # These are expanded only when something must be built, so that `make && sudo make install` needs no Go in root's PATH.
 NO_GO    = Go is not in PATH. Install it (https://go.dev/doc/install), or run make as a user who has it, before sudo
 GO       = $(if $(shell command -v go),go,$(error $(NO_GO)))
@@ -66,7 +69,7 @@ bin/samara-linux-%: $(SOURCES) $(AGENTS)
 # Every node fetches them at each boot, so they are small:
 # without HTTP/2, go-cmp and go-spew, which anacrolix/torrent imports and no node uses (see cmd/samara-agent/stubs), and
 # without inlining, except where the time goes.
-AGENT_GCFLAGS := -gcflags=all=-l -gcflags=runtime= -gcflags=crypto/...=
+AGENT_GCFLAGS := '-gcflags=all=-dwarf=false -l' -gcflags=runtime=-dwarf=false -gcflags=crypto/...=-dwarf=false
 cmd/samara/agent/%.packed: $(AGENT_SOURCES)
 	mkdir -p bin
 	cat go.mod cmd/samara-agent/stubs/replace.mod > bin/agent-$*.mod
@@ -110,6 +113,10 @@ unit: ## run the tests that need neither root nor any program but Go
 test: ## run the suites in network namespaces, the main boots in QEMU and the unit tests; needs root or sudo
 	./test/run short
 
+.PHONY: quick-goflags
+quick-goflags:
+	@echo "$(QUICK_GOFLAGS)"
+
 .PHONY: bin/runner
 bin/runner:
 	@$(BUILD) -buildvcs=false -o $@ ./test/runner
@@ -130,6 +137,7 @@ test-all: ## make test, the costly tests, static checks, the build for arm64, fu
 LINT_BASE := 29ba863
 
 .PHONY: lint
+lint: GOFLAGS += $(QUICK_GOFLAGS)
 lint: lint-js ## check formatting, vet, staticcheck and go.mod everywhere; golangci-lint and shellcheck on what is new
 	@hash git shellcheck 2>/dev/null || ./test/prepare lint
 	@unformatted=$$(find . -name node_modules -prune -o -name '*.go' -exec gofmt -l {} +); \
