@@ -12,6 +12,8 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -21,6 +23,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/test/fakes/ipmi"
+	"github.com/samara-hpc/samara/test/fakes/oidc"
 	"github.com/samara-hpc/samara/test/fakes/personality"
 	"github.com/samara-hpc/samara/test/fakes/redfish"
 	"github.com/samara-hpc/samara/test/lab"
@@ -100,6 +103,23 @@ func plantSecrets(t *testing.T, h *head, dir string) map[string]string {
 		"--drain", "drain --as "+plant("the argument of drain"))
 	h.samara(t, "profile", "set", "bmcs", "--tag", "otp="+plant("the tag of a profile"))
 	h.samara(t, "node", "set", "spare", "--asset-key", plant("an asset key"))
+
+	var provider *oidc.Provider
+	var apiServer *httptest.Server
+	must(t, h.Host.Do(func() error {
+		provider = oidc.Start(t, nil)
+		apiServer = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, "{}")
+		}))
+		return nil
+	}))
+	t.Cleanup(apiServer.Close)
+	ca := filepath.Join(dir, "ca.crt") // all servers of httptest have the same certificate
+	must(t, os.WriteFile(ca, []byte(provider.CA), 0o600))
+	h.samara(t, "sso", "set", provider.URL, "--ca-file", ca, "--client-id", oidc.ClientID,
+		"--client-secret-file", file(plant("the client secret of single sign-on")))
+	h.samara(t, "kubernetes", "set", apiServer.URL, "--ca-file", ca,
+		"--token-file", file(plant("the token of Kubernetes")))
 	return secrets
 }
 
