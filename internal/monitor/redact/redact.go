@@ -154,28 +154,6 @@ func (f *finder) addMarked(v reflect.Value, isCommand bool) {
 	}
 }
 
-// operators are the characters that separate the words of a shell command without a blank.
-const operators = "<>|&;()"
-
-// program matches the start of a command up to its first argument or redirection, unless that sets a variable.
-var program = regexp.MustCompile(`^[^\s=` + operators + `]+([\s` + operators + `]|$)`)
-
-// addCommand adds a shell command, of which only the program may be shown.
-func (f *finder) addCommand(command string) {
-	if _, added := f.commands[command]; added || command == "" {
-		return
-	}
-	shown := len(program.FindString(command))
-	f.addRandomWords(command[shown:])
-	isOperator := func(r rune) bool { return strings.ContainsRune(operators, r) }
-	for part := range strings.FieldsFuncSeq(command[shown:], isOperator) {
-		f.addRandomWords(part)
-	}
-	for _, form := range quotations(command) {
-		f.commands[form] = shown
-	}
-}
-
 // quotations returns the forms that a text has in logs, events and reasons.
 func quotations(text string) []string {
 	quoted := strconv.Quote(text)
@@ -211,13 +189,20 @@ func (f *finder) addStored(secret []byte) {
 // addRandomWords adds the words of a text that look like passwords or tokens.
 func (f *finder) addRandomWords(text string) {
 	for _, word := range splitWords(text) {
-		if len(word) > 2 && word[0] == '-' && word[1] != '-' {
-			word = word[2:] // the value of a short option, as in -pVALUE
-		}
-		isPlain := !strings.ContainsFunc(word[1:], func(r rune) bool { return unicode.IsDigit(r) || unicode.IsUpper(r) })
-		if !isPlain && !strings.ContainsAny(word[:1], "/-") {
-			f.words[word] = true
-		}
+		f.addIfRandom(word)
+	}
+}
+
+// addIfRandom adds a word, unless it looks like a path, an option, or a word of a language.
+func (f *finder) addIfRandom(word string) {
+	if len(word) > 2 && word[0] == '-' && word[1] != '-' {
+		word = word[2:] // the value of a short option, as in -pVALUE
+	}
+	isUnusual := func(r rune) bool {
+		return unicode.IsDigit(r) || unicode.IsUpper(r) || strings.ContainsRune("!@#$%^*?", r)
+	}
+	if word != "" && !strings.ContainsAny(word[:1], "/-") && strings.ContainsFunc(word[1:], isUnusual) {
+		f.words[word] = true
 	}
 }
 

@@ -181,6 +181,31 @@ func TestArgumentsAreRemovedHoweverTheyAreAttached(t *testing.T) {
 	}
 }
 
+func TestAPasswordIsRemovedAsTheShellPassesItOn(t *testing.T) {
+	for written, password := range map[string]string{
+		`-p 'Kd8;Rt5Yu'`:                     "Kd8;Rt5Yu",
+		`-p'Wm4:Hj7Tz'`:                      "Wm4:Hj7Tz",
+		`--with="Vb2=Nc6,e"`:                 "Vb2=Nc6,e",
+		`-u 'me:Gs5,Lo9Fa'`:                  "Gs5,Lo9Fa",
+		`-p 'Blue Fox 42 Jumps'`:             "Blue Fox 42 Jumps",
+		`--url=http://head/x -p Hn5@Cv/8x`:   "Hn5@Cv/8x",
+		`-p Pa55\$Wrd9x`:                     "Pa55$Wrd9x",
+		`-p "Zr8\"Mn\b4"`:                    `Zr8"Mn\b4`,
+		`-p 'It'\''s 4 me'`:                  "It's 4 me",
+		"-a `other -p Bck7Qx2Lm`":            "Bck7Qx2Lm",
+		`-c "other -p 'Qe4:Ui8Op' || false"`: "Qe4:Ui8Op",
+		`-p 'p@ss_word!'`:                    "p@ss_word!",
+		`-p 'Unclosed7`:                      "Unclosed7",
+	} {
+		settings := fleet.Settings{Drain: "tool /dev/nvme0n1 --verbose 'not found' " + written}
+		const rest = " refused: --verbose, /dev/nvme0n1 not found"
+		files, err := Files(t.Context(), []File{{"a.log", password + rest}}, nil, settings)
+		if err != nil || files[0].Content != Mark+rest {
+			t.Errorf("%s: got %v, %v; want %s", written, files, err, Mark+rest)
+		}
+	}
+}
+
 func TestBrokenJSONIsRefused(t *testing.T) {
 	files, err := Files(t.Context(), []File{{"a.json", `{"password": "plover`}}, nil)
 	if err == nil || strings.Contains(err.Error(), "plover") {
