@@ -53,12 +53,24 @@ func (e *editor) editResources() error {
 				return e.errNoItem(removed.FieldValue)
 			}
 		}
-		for _, i := range slices.Sorted(maps.Keys(edit.inheritors)) {
-			e.warnf("%s %s: the item is inherited, and is not added to %s a second time",
-				e.Kind, fleet.FoldNames(edit.inheritors[i]), edit.adds[i].Field)
-		}
+		e.warnOfInheritedItems(edit)
 	}
 	return nil
+}
+
+// warnOfInheritedItems gives one warning for all items that the same objects inherit.
+func (e *editor) warnOfInheritedItems(edit *resourceEdit) {
+	counts := map[string]int{}
+	for _, objects := range edit.inheritors {
+		counts[fleet.FoldNames(objects)]++
+	}
+	for _, objects := range slices.Sorted(maps.Keys(counts)) {
+		what := "the item is inherited, and is"
+		if counts[objects] > 1 {
+			what = fmt.Sprintf("%d items are inherited, and are", counts[objects])
+		}
+		e.warnf("%s %s: %s not added to %s a second time", e.Kind, objects, what, resourcePath(edit.name))
+	}
 }
 
 // isResource reports whether the objects have a whole resource at a path.
@@ -99,8 +111,8 @@ func parseItem(v FieldValue) (item, error) {
 	value := fleet.Resource(v.Value).Value()
 	if value == nil { // the text is null, or no JSON
 		if _, err := fleet.ParseResource([]byte(v.Value)); err != nil {
-			return item{FieldValue: v},
-				fmt.Errorf(`%w; want one item as JSON, such as {"name": "ada", "uid": 2001}, or "text" in quotes`, err)
+			return item{FieldValue: v}, fmt.Errorf(`%w in %.60s; want one item as JSON, such as `+
+				`{"name": "ada", "uid": 2001}, or "text" in quotes`, err, v.Value)
 		}
 	}
 	parsed := item{v, value, canonical(value)}
@@ -151,7 +163,12 @@ func (e *editor) editResource(o fleet.Object, edit *resourceEdit) error {
 	if err != nil {
 		return refuse(err)
 	}
-	return e.set(o, resourcePath(r.name), r.text())
+	text := r.text()
+	if len(text) > fleet.MaxResource { // refuse it now, and not after the same work for all other objects
+		return refuse(fmt.Errorf("%w value: %d bytes as JSON, at most %d; add fewer items, or put the rest into a file "+
+			"of an overlay", fleet.ErrInvalid, len(text), fleet.MaxResource))
+	}
+	return e.set(o, resourcePath(r.name), text)
 }
 
 // inherited returns a resource as each profile of o has it, in the order of their names.

@@ -46,7 +46,17 @@ func TestItemsOfOnePatchAreAppliedInOrder(t *testing.T) {
 		"the last item unsets the resource": {resource: "r", own: `{"a":1}`, remove: []string{"a"}},
 		"an inherited item is not added":    {resource: "r", inherited: "[1]", add: []string{"1", "2"}, want: "[2]"},
 		"an inherited map makes a map":      {resource: "r", inherited: `{"a":1}`, add: []string{`{"b":2}`}, want: `{"b":2}`},
+		"a map stays one without its last key": {
+			resource: "r", own: `{"a":1}`, remove: []string{"a"}, add: []string{`{"b":2}`}, want: `{"b":2}`,
+		},
+		"a list stays one without its last item": {
+			resource: "r", own: "[1]", remove: []string{"1"}, add: []string{`{"b":2}`}, want: `[{"b":2}]`,
+		},
 
+		"one of the items is malformed": {resource: "r", add: []string{"1", `{"a":1,}`}, want: ` in {"a":1,}; want`},
+		"the items are too large": {
+			resource: "r", add: []string{`"` + strings.Repeat("x", fleet.MaxResource) + `"`}, want: "add fewer items",
+		},
 		"one of the items is absent":    {resource: "r", own: "[1]", remove: []string{"1", "2"}, want: "2: not found"},
 		"one of the items is inherited": {resource: "r", inherited: "[2]", remove: []string{"2"}, want: "from profile p"},
 		"a number takes no items":       {resource: "r", own: "1", add: []string{"2"}, want: "neither a list nor a map"},
@@ -73,5 +83,17 @@ func TestItemsOfOnePatchAreAppliedInOrder(t *testing.T) {
 		} else if got := result.Edit.Puts[0].Node.Resources[c.resource]; string(got) != c.want {
 			t.Errorf("%s: got %s, want %s", name, got, c.want)
 		}
+	}
+}
+
+func TestInheritedItemsShareAWarning(t *testing.T) {
+	profile := fleet.Profile{Name: "p", Settings: fleet.Settings{Resources: map[string]fleet.Resource{"r": "[1,2,3]"}}}
+	node := fleet.Node{Name: "n1", Profiles: []string{"p"}}
+	state := statetest.Cluster(t, fleet.Edit{Puts: []fleet.Object{{Profile: &profile}, {Node: &node}}})
+	p := Patch{Kind: fleet.ObjectNode, Select: "n1", Add: []FieldValue{{"resources.r", "1"}, {"resources.r", "2"}}}
+	result, err := p.Apply(t.Context(), state, nil)
+	want := "node n1: 2 items are inherited, and are not added to resources.r a second time"
+	if got := strings.Join(result.Warnings, "\n"); err != nil || got != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }

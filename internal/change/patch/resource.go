@@ -90,19 +90,13 @@ func (r resource) labels() labels {
 	return found
 }
 
-// without deletes the items that have one of the labels. If none is left, the resource is no longer set.
+// without deletes the items that have one of the labels.
 func (r resource) without(l labels) resource {
-	left := 0
 	switch all := r.value.(type) {
 	case []any:
-		all = slices.DeleteFunc(all, func(item any) bool { return l.hasAny(r.listLabels(item)...) })
-		r.value, left = all, len(all)
+		r.value = slices.DeleteFunc(all, func(item any) bool { return l.hasAny(r.listLabels(item)...) })
 	case map[string]any:
 		maps.DeleteFunc(all, func(key string, item any) bool { return l.hasAny(key, itemName(r.name, item)) })
-		left = len(all)
-	}
-	if left == 0 {
-		r.value = nil
 	}
 	return r
 }
