@@ -31,6 +31,9 @@ type FoundDisk struct {
 	// booted without its driver. Selectors do not cost such a disk its data.
 	Spared bool `json:"spared,omitempty"`
 
+	// InBay is set for a spared disk that only Linux before 6.10 tells from others: a SATA disk in a hot-swap bay.
+	InBay bool `json:"in_bay,omitempty"`
+
 	// Fingerprint is a hash of its first 8 KiB, which hold the header of its partition table.
 	Fingerprint string `json:"fingerprint,omitempty"`
 

@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"io"
-	"strconv"
-	"strings"
 	"sync"
 
 	"github.com/klauspost/compress/gzip"
@@ -17,23 +15,12 @@ import (
 // compressionFor returns the best compression that the kernel can read.
 func compressionFor(release string, k *kmod.Kernel, hasConfig bool) string {
 	switch {
-	case k.Enabled("CONFIG_RD_ZSTD"), !hasConfig && atLeast(release, 5, 9): // has the option, on by default
+	case k.Enabled("CONFIG_RD_ZSTD"), !hasConfig && kmod.AtLeast(release, 5, 9): // has the option, on by default
 		return "zstd"
 	case k.Enabled("CONFIG_RD_GZIP"), !hasConfig:
 		return "gzip"
 	}
 	return "none"
-}
-
-// atLeast reports whether a kernel release is major.minor or later.
-func atLeast(release string, major, minor int) bool {
-	first, rest, _ := strings.Cut(release, ".")
-	if end := strings.IndexFunc(rest, func(r rune) bool { return r < '0' || r > '9' }); end >= 0 {
-		rest = rest[:end]
-	}
-	x, errX := strconv.Atoi(first)
-	y, errY := strconv.Atoi(rest)
-	return errX == nil && errY == nil && (x > major || x == major && y >= minor)
 }
 
 // compress returns a compressing writer. Its output does not depend on the sizes of the writes: it uses one goroutine.

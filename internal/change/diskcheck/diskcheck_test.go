@@ -247,3 +247,40 @@ func TestContentsOfAnImage(t *testing.T) {
 		t.Errorf("got the filled directories %v", c.Filled)
 	}
 }
+
+func TestAKernelThatNoLongerSparesADiskIsWarnedOf(t *testing.T) {
+	const settings = "scratch=all scratch_wipe=true"
+	b := fleet.Blob{Digest: fleet.Digest{1}, Size: 1 << 30}
+	withKernel := func(image, release string) fleet.Command {
+		v := fleet.ImageVersion{Root: b, Torrent: b, Kernel: b, Initramfs: b, Arch: "amd64", KernelRelease: release}
+		return fleet.AddImageVersion{Image: image, Version: v, Holders: []string{"head"}}
+	}
+	for _, c := range []struct {
+		kernel          string
+		inBay, destroys bool
+	}{{"6.9.12-amd64", true, false}, {"6.10.0", true, true}, {"7.0.1", true, true}, {"6.10.0", false, false}} {
+		s := machines(2)
+		ordinary := s.Inventory
+		s.Inventory = func(node string) (fleet.DiskInventory, time.Time, bool) {
+			found, seen, ok := ordinary(node)
+			found.Disks[2].Spared, found.Disks[2].InBay = true, c.inBay
+			return found, seen, ok
+		}
+		before := apply(t, newCluster(t), withKernel("old", "5.14.0"), withKernel("next", c.kernel),
+			fleet.Put(node(t, "n1", settings+" image=old")))
+		after := apply(t, before, fleet.Put(node(t, "n1", settings+" image=next")))
+
+		notes := fmt.Sprint(Summarize(s.Forecasts(t.Context(), before, []string{"n1"}), true))
+		if !strings.Contains(notes, "destroys no data") || strings.Contains(notes, "add serial!=Z-n1") != c.inBay {
+			t.Errorf("%+v: the notes before the change are %s", c, notes)
+		}
+		warnings, err := s.Check(t.Context(), Change{Before: before, After: after, Nodes: []string{"n1"}})
+		for what, said := range map[string][]string{
+			"the change": warnings, "a reboot": s.Losses(t.Context(), after, []string{"n1"}),
+		} {
+			if err != nil || strings.Contains(fmt.Sprint(said), "DESTROYS DATA; /dev/sda (Z-n1)") != c.destroys {
+				t.Errorf("%+v: %s warns with %q, %v", c, what, said, err)
+			}
+		}
+	}
+}

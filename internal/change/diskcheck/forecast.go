@@ -11,6 +11,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/diskplan"
+	"github.com/samara-hpc/samara/internal/image/kmod"
 )
 
 // A Source is what a controller knows of machines and images.
@@ -141,7 +142,8 @@ func (f *forecaster) plan(node string, in input) Forecast {
 	err := f.check(in)
 	if err == nil && known && one.UsesDisks {
 		var plan diskplan.Plan
-		plan, err = diskplan.New(in.layout, atNextBoot(found, one.Wiped), diskplan.Options{ImageSize: in.of.Size()})
+		next := atNextBoot(found, one.Wiped, in.kernel)
+		plan, err = diskplan.New(in.layout, next, diskplan.Options{ImageSize: in.of.Size()})
 		one.Steps, one.Fallback, one.Warnings = plan.Steps, plan.NoCache, plan.Warnings
 	}
 	if err != nil {
@@ -150,15 +152,15 @@ func (f *forecaster) plan(node string, in input) Forecast {
 	return one
 }
 
-// atNextBoot returns an inventory in which the disks with some serial numbers are blank.
-func atNextBoot(found fleet.DiskInventory, wiped []string) fleet.DiskInventory {
-	if len(wiped) == 0 {
-		return found
-	}
+// atNextBoot returns an inventory as a kernel release will find it, once the disks with some serial numbers are blank.
+func atNextBoot(found fleet.DiskInventory, wiped []string, kernel string) fleet.DiskInventory {
 	found.Disks = slices.Clone(found.Disks)
 	for i, d := range found.Disks {
 		if d.Remote == "" && (slices.Contains(wiped, d.Serial) || slices.Contains(wiped, d.WWID)) {
 			found.Disks[i].Content, found.Disks[i].Partitions = fleet.DiskContent{}, nil
+		}
+		if d.InBay && kmod.AtLeast(kernel, 6, 10) {
+			found.Disks[i].Spared = false
 		}
 	}
 	return found

@@ -28,7 +28,7 @@ func unstableName(l fleet.DiskLayout, found fleet.DiskInventory) (warning string
 			switch {
 			case !strings.HasPrefix(d.Name, m[2]):
 			case d.Remote == "":
-				if local++; d.Name == name && d.BusPath != "" {
+				if local++; d.Name == name && d.BusPath != "" && !d.Spared { // selectors pass over such a disk
 					advice = "name the disk by the selector path=" + d.BusPath + ", or by its path in /dev/disk/by-path"
 				}
 			case cmp.Or(len(d.Name)-len(name), cmp.Compare(d.Name, name)) <= 0: // sdz, then sdaa

@@ -391,8 +391,8 @@ func TestDisksThatAnEarlierReleaseSparedAreMarked(t *testing.T) {
 	} {
 		m := newMachine(t)
 		c.add(m)
-		if got := m.scan().Disks[0]; got.Spared != c.want {
-			t.Errorf("%s: got %+v, want Spared %t", what, got, c.want)
+		if got := m.scan().Disks[0]; got.Spared != c.want || got.InBay != (what == "in a hot-swap bay") {
+			t.Errorf("%s: got %+v, want Spared %t, and InBay only in a bay", what, got, c.want)
 		}
 	}
 }

@@ -210,7 +210,8 @@ func (s Scanner) describe(dir string) (d fleet.FoundDisk, wwid string) {
 	d = geometry(dir)
 	device := resolve(dir, "device")
 	d.Kind, d.Removable = fleet.DiskSSD, isRemovable(dir) || usbBus.MatchString(device)
-	d.Spared = !d.Removable && (readText(dir, "removable") == "1" || needsLaterModule(device))
+	d.InBay = !d.Removable && readText(dir, "removable") == "1"
+	d.Spared = d.InBay || !d.Removable && needsLaterModule(device)
 	if readText(dir, "queue/rotational") == "1" {
 		d.Kind = fleet.DiskHDD
 	}

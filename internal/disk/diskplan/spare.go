@@ -5,6 +5,7 @@ package diskplan
 // on the disk alone, and so holds with controllers of any release. A wipe order is the consent: it leaves no data.
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -32,6 +33,10 @@ func planSparing(l fleet.DiskLayout, found fleet.DiskInventory, o Options, keeps
 			whole := device{disk: d, content: d.Content}
 			note := fmt.Sprintf("%s is left alone, since earlier releases spared it and it holds %s; "+
 				"to erase and use it, %s", d, whole.holds(), orderWipe(d.FoundDisk))
+			if d.InBay {
+				note += "; Linux 6.10 and later do not spare it, so to keep it, add serial!=" +
+					cmp.Or(d.Serial, "SERIAL") + " to the selector"
+			}
 			if err != nil {
 				err = fmt.Errorf("%s; without it: %w", note, err)
 			} else {
