@@ -2,6 +2,7 @@ package diskplan
 
 import (
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -98,6 +99,24 @@ func TestASparedDiskIsUsedIfThatCostsNoForeignData(t *testing.T) {
 		want, _ := ordinary.boot(l, image)
 		if got, err := m.boot(l, image); err != nil || !slices.Equal(got.Steps, want.Steps) || got.Warnings != nil {
 			t.Errorf("%s: got %+v and %v, want %+v", what, got, err, want)
+		}
+	}
+}
+
+func TestTheAdviceKeepsADiskInABayUnderALaterKernel(t *testing.T) {
+	for _, serial := range []string{"S1", "S 1,a", ""} {
+		m := inBay(t, holding(nvme(1), xfs), "")
+		m.disks[1].InBay, m.disks[1].Serial, m.disks[1].BusPath = true, serial, "pci-0000:01:00.0-ata-2"
+		plan, err := m.boot(layout(t, wiped), image)
+		term := regexp.MustCompile(`add (.*) to the selector`).FindStringSubmatch(strings.Join(plan.Warnings, "\n"))
+		if err != nil || term == nil {
+			t.Fatalf("serial %q: got %v and the warnings %q, want a term to add", serial, err, plan.Warnings)
+		}
+		m.disks[1].InBay, m.disks[1].Spared = false, false
+		want := m.clone().disks[1]
+		_, err = m.boot(layout(t, `"scratch":"all,`+term[1]+`","scratch_wipe":true`), image)
+		if err != nil || !reflect.DeepEqual(m.disks[1], want) {
+			t.Errorf("with %s: got %v and the disk %+v, want %+v", term[1], err, m.disks[1], want)
 		}
 	}
 }
