@@ -31,6 +31,9 @@ func (f *finder) addCommand(command string) {
 	}
 	shown := len(program.FindString(command))
 	f.addArguments(command[shown:])
+	for field := range strings.FieldsSeq(command[shown:]) { // in comments and here-documents, quotes mean nothing
+		f.addIfRandom(strings.Trim(field, `'"`))
+	}
 	for _, form := range quotations(command) {
 		f.commands[form] = shown
 	}

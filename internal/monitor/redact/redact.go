@@ -199,7 +199,7 @@ func (f *finder) addIfRandom(word string) {
 		word = word[2:] // the value of a short option, as in -pVALUE
 	}
 	isUnusual := func(r rune) bool {
-		return unicode.IsDigit(r) || unicode.IsUpper(r) || strings.ContainsRune("!@#$%^*?", r)
+		return unicode.IsDigit(r) || unicode.IsUpper(r) || strings.ContainsRune("!@#$%^&*+~;?", r)
 	}
 	if word != "" && !strings.ContainsAny(word[:1], "/-") && strings.ContainsFunc(word[1:], isUnusual) {
 		f.words[word] = true

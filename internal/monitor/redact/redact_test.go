@@ -195,6 +195,9 @@ func TestAPasswordIsRemovedAsTheShellPassesItOn(t *testing.T) {
 		"-a `other -p Bck7Qx2Lm`":            "Bck7Qx2Lm",
 		`-c "other -p 'Qe4:Ui8Op' || false"`: "Qe4:Ui8Op",
 		`-p 'p@ss_word!'`:                    "p@ss_word!",
+		"# don't\nother -p 'Cm4:Nt8,Ap'":     "Cm4:Nt8,Ap",
+		"<<EOF\nHd4&Oc8;Yy\nEOF":             "Hd4&Oc8;Yy",
+		`-p 'abc+def~ghi'`:                   "abc+def~ghi",
 		`-p 'Unclosed7`:                      "Unclosed7",
 	} {
 		settings := fleet.Settings{Drain: "tool /dev/nvme0n1 --verbose 'not found' " + written}
