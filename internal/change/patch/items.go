@@ -111,8 +111,8 @@ func parseItem(v FieldValue) (item, error) {
 	value := fleet.Resource(v.Value).Value()
 	if value == nil { // the text is null, or no JSON
 		if _, err := fleet.ParseResource([]byte(v.Value)); err != nil {
-			return item{FieldValue: v}, fmt.Errorf(`%w in %.60s; want one item as JSON, such as `+
-				`{"name": "ada", "uid": 2001}, or "text" in quotes`, err, v.Value)
+			return item{FieldValue: v}, fmt.Errorf(`%w in %s; want one item as JSON, such as `+
+				`{"name": "ada", "uid": 2001}, or "text" in quotes`, err, phrase.Abbreviate(v.Value, 60, "..."))
 		}
 	}
 	parsed := item{v, value, canonical(value)}
