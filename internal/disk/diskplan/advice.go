@@ -72,12 +72,19 @@ func (d *disk) advice() string {
 
 // howToKeep returns the clause that takes d out of a selector, or "" if that would leave the selector without a disk.
 func (d *disk) howToKeep() string {
+	if how := d.howToExclude(); how != "" && d.oneOfSeveral {
+		return "to keep it, " + how + "; "
+	}
+	return ""
+}
+
+// howToExclude returns how to keep a selector from matching d, or "" if no term tells it from other disks.
+func (d *disk) howToExclude() string {
 	switch {
-	case !d.oneOfSeveral:
-	case d.WWID != "" && d.BusPath != "": // its serial number may be that of the others
-		return "to keep it, add path!=" + patternOf(d.BusPath) + " to the selector; "
+	case d.BusPath != "" && (d.Serial == "" || d.WWID != ""): // with a WWID, its serial number may be that of others
+		return "add path!=" + patternOf(d.BusPath) + " to the selector"
 	case d.Serial != "":
-		return "to keep it, add serial!=" + patternOf(d.Serial) + " to the selector; "
+		return "add serial!=" + patternOf(d.Serial) + " to the selector"
 	}
 	return ""
 }

@@ -105,7 +105,10 @@ func TestAdviceNamesADiskByWhatTellsItApart(t *testing.T) {
 			b *fleet.FoundDisk) {
 			a.Serial, a.BusPath, a.WWID, b.WWID = b.Serial, "", "naa.1", "naa.2"
 		},
-		"configuration; to erase it, overwrite": func(a, _ *fleet.FoundDisk) { a.Serial = "" },
+		"add path!=pci-0 to the selector; to erase it, overwrite": func(a, _ *fleet.FoundDisk) { a.Serial = "" },
+		"configuration; to erase it, overwrite": func(a, _ *fleet.FoundDisk) {
+			a.Serial, a.BusPath = "", ""
+		},
 	} {
 		a, b := holding(nvme(0), lvm), nvme(1)
 		change(&a, &b)

@@ -5,6 +5,7 @@ package diskplan
 // on the disk alone, and so holds with controllers of any release. A wipe order is the consent: it leaves no data.
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,8 +34,8 @@ func planSparing(l fleet.DiskLayout, found fleet.DiskInventory, o Options, keeps
 			note := fmt.Sprintf("%s is left alone, since earlier releases spared it and it holds %s; "+
 				"to erase and use it, %s", d, whole.holds(), orderWipe(d.FoundDisk))
 			if d.InBay {
-				note += "; Linux 6.10 and later do not spare it, so to keep it, add " + d.exclusion() +
-					" to the selector"
+				note += "; Linux 6.10 and later do not spare it, so to keep it, " +
+					cmp.Or(d.howToExclude(), "name the other disks by their paths")
 			}
 			if err != nil {
 				err = fmt.Errorf("%s; without it: %w", note, err)
@@ -44,14 +45,6 @@ func planSparing(l fleet.DiskLayout, found fleet.DiskInventory, o Options, keeps
 		}
 		return plan, err
 	}
-}
-
-// exclusion returns a term of a selector that keeps it from matching d.
-func (d *disk) exclusion() string {
-	if d.Serial == "" {
-		return "path!=" + d.BusPath
-	}
-	return "serial!=" + strings.ReplaceAll(d.Serial, ",", "?") // a comma would end the term
 }
 
 func (d *disk) isPassedOver() bool { return d.Spared && d.Removable }

@@ -121,6 +121,16 @@ func TestTheAdviceKeepsADiskInABayUnderALaterKernel(t *testing.T) {
 	}
 }
 
+func TestTheAdviceForADiskThatNoTermExcludes(t *testing.T) {
+	m := inBay(t, holding(nvme(1), xfs), "")
+	m.disks[1].InBay, m.disks[1].Serial, m.disks[1].BusPath = true, "", ""
+	plan, err := m.boot(layout(t, wiped), image)
+	const want = "to keep it, name the other disks by their paths"
+	if err != nil || !strings.HasSuffix(strings.Join(plan.Warnings, "\n"), want) {
+		t.Errorf("got %v and the warnings %q, want %q", err, plan.Warnings, want)
+	}
+}
+
 func TestACountHoldsWithoutTheSparedDisks(t *testing.T) {
 	for _, settings := range []string{
 		`"scratch":"all,count=1"`,
