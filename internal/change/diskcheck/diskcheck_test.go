@@ -166,6 +166,21 @@ func TestWipeOfAKernelName(t *testing.T) {
 	}
 }
 
+func TestAdviceForAKernelNameHasOnlySelectorsThatMatch(t *testing.T) {
+	wipe := true
+	layout := fleet.DiskLayout{Filesystems: []fleet.Filesystem{{Device: "/dev/sda", Format: "xfs", Wipe: &wipe}}}
+	for want, d := range map[string]fleet.FoundDisk{
+		"by the selector path=ata-1,": {Name: "sda", BusPath: "ata-1"},
+		"by a selector,":              {Name: "sda"},
+		"by its path":                 {Name: "sda", BusPath: "ata-1", Spared: true},
+	} {
+		got, _ := unstableName(layout, fleet.DiskInventory{Disks: []fleet.FoundDisk{d, {Name: "sdb"}}})
+		if !strings.Contains(got, "name the disk "+want) {
+			t.Errorf("%+v: got %q, want the advice %q", d, got, want)
+		}
+	}
+}
+
 func TestWritableLayerTakesEitherFilesystem(t *testing.T) {
 	state := apply(t, newCluster(t), fleet.Put(node(t, "n1", "root=disk cache=nvme")))
 	for format, lacks := range map[string]bool{"ext4": false, "xfs": false, "btrfs": true} {

@@ -23,13 +23,16 @@ func unstableName(l fleet.DiskLayout, found fleet.DiskInventory) (warning string
 			continue
 		}
 		name, local, remote := m[1], 0, ""
-		advice := "name the disk by a selector, or by its path in /dev/disk/by-path"
+		const byPath = "by its path in /dev/disk/by-path"
+		advice := "name the disk by a selector, or " + byPath
 		for _, d := range found.Disks {
 			switch {
 			case !strings.HasPrefix(d.Name, m[2]):
 			case d.Remote == "":
-				if local++; d.Name == name && d.BusPath != "" && !d.Spared { // selectors pass over such a disk
-					advice = "name the disk by the selector path=" + d.BusPath + ", or by its path in /dev/disk/by-path"
+				if local++; d.Name == name && d.Spared { // selectors pass over such a disk
+					advice = "name the disk " + byPath
+				} else if d.Name == name && d.BusPath != "" {
+					advice = "name the disk by the selector path=" + d.BusPath + ", or " + byPath
 				}
 			case cmp.Or(len(d.Name)-len(name), cmp.Compare(d.Name, name)) <= 0: // sdz, then sdaa
 				remote = d.Remote
