@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// TestMain lets all tests run side by side, however few processors there are: mostly they wait.
+// TestMain leaves it to awaitTurn how many tests run side by side.
 func TestMain(m *testing.M) {
 	if line := os.Getenv(agentMode); line != "" {
 		if err := runAgent(line); err != nil {

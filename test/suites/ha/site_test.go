@@ -36,13 +36,14 @@ type head struct {
 	site *site
 }
 
-// newSite creates a network whose name begins with prefix.
+// newSite creates a network whose name begins with prefix. A test may have only one, since each takes a turn.
 func newSite(t *testing.T, prefix string) *site {
 	t.Helper()
 	if err := lab.Need(); err != nil {
 		t.Fatalf("%v (test/prepare test does it)", err)
 	}
 	binary := lab.Binary(t)
+	awaitTurn(t)
 	if err := lab.Sweep(prefix); err != nil {
 		t.Fatal(err)
 	}
