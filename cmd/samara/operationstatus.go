@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
@@ -214,7 +215,7 @@ func (k operationKind) follow(
 // watchLine returns the summary of a view, with what holds it up.
 func watchLine(v api.RolloutView) string {
 	parts := []string{rolloutSummary(v), v.Blocked, v.Stalled}
-	if v.Purpose != "" && v.Stalled == "" && len(v.Waits) == 1 {
+	if !rollout.KindOf(v.Rollout).IsRollout && v.Stalled == "" && len(v.Waits) == 1 {
 		parts = append(parts, v.WaitLines()[0])
 	}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
@@ -232,9 +233,8 @@ func errorOfEnd(v api.RolloutView) error {
 		return fmt.Errorf("%s is paused: %s; %s", name, printable(v.Reason), status)
 	}
 	err := fmt.Errorf("%s is %s, and %s failed; %s", name, v.State, count(len(v.Failed), "node"), status)
-	if v.Purpose == fleet.PurposeMaintenanceEnd && len(v.Failed) > 0 {
-		return fmt.Errorf("%w; nodes that fail stay in maintenance: fix them and repeat the command, "+
-			"or end it without the checks: samara maintenance end NODES --no-reboot", err)
+	if advice := rollout.KindOf(v.Rollout).Advice; advice != "" && len(v.Failed) > 0 {
+		return fmt.Errorf("%w; %s", err, advice)
 	}
 	return err
 }

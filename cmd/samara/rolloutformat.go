@@ -37,7 +37,7 @@ func formatRolloutWith(v api.RolloutView, formatWaves func(table) string) string
 		text += fmt.Sprintf("%-7s %s\n", f.Name, f.Text)
 	}
 	t := table{head: []string{"WAVE", "NODES", "READY", "FAILED", "STATE"}}
-	if v.Purpose != "" { // its nodes may be off when it is done with them
+	if !rollout.KindOf(v.Rollout).IsRollout { // its nodes may be off when it is done with them
 		t.head[2] = "DONE"
 	}
 	for _, w := range d.Waves {

@@ -231,7 +231,7 @@ func viewsAmong(views []RolloutView, nodes map[string]bool) []RolloutView {
 // permitOperation returns an error unless the caller may start, pause, resume or abort an operation. A technician
 // needs all its nodes.
 func (r *Request) permitOperation(one fleet.Rollout) error {
-	if rollout.RoleFor(one.Purpose) == fleet.UserOperator {
+	if rollout.KindOf(one).Role == fleet.UserOperator {
 		return r.permitOperator()
 	}
 	return r.permitNodes(slices.Concat(one.Waves...))

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/change/repair"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
@@ -178,7 +178,7 @@ func TestTechnicianChangesOnlyOperationsOnTheirNodes(t *testing.T) {
 	rig, tim := limitedRig(t)
 	tina := rig.user(t, "tina", fleet.Grant{Role: fleet.UserTechnician, Nodes: "@all"})
 	rig.moveToRack(t, "r1", "g1", "g4")
-	repairing := repair.Plan(rig.State(), "g1", "it stopped reporting", "", false)
+	repairing := rollout.PlanRepair(rig.State(), "g1", "it stopped reporting", "", false)
 	propose(t, rig.memory, fleet.StartRollout{Rollout: repairing},
 		fleet.StartRollout{Rollout: fleet.Rollout{Name: "update", Waves: [][]string{{"g4"}}, Timeout: time.Hour}})
 	own, shared, foreign := rig.maintain(t, "n1"), rig.maintain(t, "n3,g3"), rig.maintain(t, "g2")

@@ -6,14 +6,14 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/change/repair"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
 func TestOnlyOperatorsReadTheEvidenceOfARepair(t *testing.T) {
 	rig := newSite(t)
 	const line = "a line of the log"
-	plan := repair.Plan(rig.State(), "g4", "it stopped reporting", line, false)
+	plan := rollout.PlanRepair(rig.State(), "g4", "it stopped reporting", line, false)
 	propose(t, rig.memory, fleet.StartRollout{Rollout: plan})
 	viewer := rig.remote(t, identity.Subject{Role: identity.RoleViewer, Name: "val"})
 	for c, want := range map[*Client]bool{rig.local(t): true, viewer: false} {

@@ -26,7 +26,7 @@ func (q *PowerRequest) validate(r *Request) error { return r.permitNodes(q.Nodes
 const PowerReboot = powerplan.Reboot
 
 // StateRebooting is the state of a node that has said that it reboots.
-const StateRebooting power.State = "rebooting"
+const StateRebooting = powerplan.StateRebooting
 
 // PowerNodes is the endpoint for power.
 var PowerNodes = Endpoint[PowerRequest, ProgressLine[[]power.Result]]{

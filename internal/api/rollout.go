@@ -63,7 +63,7 @@ type (
 func (s *Server) rolloutCluster(state fleet.State) rollout.Cluster {
 	c := rollout.Cluster{State: state, Latest: s.Journal.Latest(), Ran: s.Journal.LastImage, Now: s.Now()}
 	c.Machines, c.SchedulerWaits = s.Inventory.Machine, s.schedulerWaits()
-	if repair.IsUnfinished(state) {
+	if rollout.NeedsAssessment(state) {
 		c.Assessment = repair.Assess(state, s.observations(state, state.ResolveAll()).Sum(state.Nodes()))
 	}
 	return c
@@ -164,7 +164,7 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 	if err := r.permitOperation(before); err != nil {
 		return RolloutView{}, err
 	}
-	if before.Purpose.IsClusterWide() && c.State == fleet.RolloutRunning {
+	if rollout.KindOf(before).IsClusterWide && c.State == fleet.RolloutRunning {
 		set.Epoch = s.Epoch()
 	}
 	set.Force = c.Force && before.Update.IsFirmware() // otherwise it would only raise the cluster's format

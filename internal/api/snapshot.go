@@ -97,7 +97,7 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 	}
 	reported := rollout.Cluster{State: state, Latest: source.Latest, Ran: source.Ran, Now: source.Now}
 	reported.SchedulerWaits = s.schedulerWaits()
-	if repair.IsUnfinished(state) {
+	if rollout.NeedsAssessment(state) {
 		reported.Assessment = repair.Assess(state, facts.Nodes)
 	}
 	next.rollouts, next.operations = reported.UnfinishedViews(), reported.OtherViews()

@@ -1,4 +1,5 @@
-// Package powerplan previews power actions: which nodes they hit, what follows, and what to ask before them.
+// Package powerplan has the rules of the plain power actions: which nodes they hit, what follows, and what to ask
+// before them.
 package powerplan
 
 import (
@@ -15,6 +16,22 @@ import (
 
 // Reboot asks running nodes to reboot, and the BMCs of the others to switch them off and on.
 const Reboot power.Action = "reboot"
+
+// StateRebooting is the state of a node that has said that it reboots.
+const StateRebooting power.State = "rebooting"
+
+// Unconfirmed decides about a node that cannot be asked to reboot, or has not confirmed the request. Either its BMC
+// cycles its power, or it has the result. spared means that its confirmation may only have been missed.
+func Unconfirmed(state fleet.State, node string, spared bool) (_ power.Result, cycles bool) {
+	switch n, err := state.Resolve(node); {
+	case spared:
+		return power.Result{Node: node, State: StateRebooting}, false
+	case err == nil && !state.Netboots(n): // it may run jobs all the same
+		const external = "another server boots it; to switch it off and on all the same: samara power cycle "
+		return power.Result{Node: node, Error: external + node, Cause: external + power.AnyNodes}, false
+	}
+	return power.Result{}, true
+}
 
 // A PowerPlan is the preview of a power action. Its lists are never nil.
 type PowerPlan struct {
@@ -40,11 +57,14 @@ type PowerTarget struct {
 
 // CheckAction returns an error if an action has no preview.
 func CheckAction(action power.Action) error {
-	if action == power.Status || action == power.On || Interrupts(action) {
+	if action == power.Status || Switches(action) {
 		return nil
 	}
 	return fmt.Errorf("%w action %.20q: want status, on, soft, off, cycle, reset or reboot", fleet.ErrInvalid, action)
 }
+
+// Switches reports whether an action may start or end a boot.
+func Switches(action power.Action) bool { return action == power.On || Interrupts(action) }
 
 // Interrupts reports whether an action ends what runs on a machine.
 func Interrupts(action power.Action) bool {

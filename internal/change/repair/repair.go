@@ -9,23 +9,12 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-const (
-	// manyBroken is how many broken nodes stop repairs, in a cluster of up to a hundred times as many.
-	manyBroken = 8
-
-	// timeout is how long a node has to get ready after each restart.
-	timeout = 30 * time.Minute
-)
-
-// An Assessment is which nodes need a repair, and whether they may get one.
-type Assessment struct {
-	Broken   map[string]string // why nodes with the setting repair are dead, stuck or quarantined, by name
-	Outbreak string            // why no repair may go on; "" if they may
-}
+// manyBroken is how many broken nodes stop repairs, in a cluster of up to a hundred times as many.
+const manyBroken = 8
 
 // IsOn reports whether any node has the setting repair.
 func IsOn(state fleet.State) bool {
@@ -37,20 +26,10 @@ func IsOn(state fleet.State) bool {
 	return false
 }
 
-// IsUnfinished reports whether any repair has not ended.
-func IsUnfinished(state fleet.State) bool {
-	for one := range state.Operations() {
-		if one.Purpose == fleet.PurposeRepair && !one.State.Ended() {
-			return true
-		}
-	}
-	return false
-}
-
 // Assess returns the Assessment of a cluster. When many nodes fail together, the cause is a switch, a file server, a
 // power feed or an image. Restarts would not fix that, and might end the jobs of nodes that are only cut off.
-func Assess(state fleet.State, nodes nodestate.Summary) Assessment {
-	a := Assessment{Broken: map[string]string{}}
+func Assess(state fleet.State, nodes nodestate.Summary) rollout.Assessment {
+	a := rollout.Assessment{Broken: map[string]string{}}
 	enabled := map[string]bool{}
 	for n := range state.Nodes() {
 		if state.RepairsNode(n) {
@@ -93,7 +72,9 @@ type Watcher struct {
 }
 
 // Due returns the nodes whose repair is to start now, by name. latest has the present boot of each node.
-func (w *Watcher) Due(state fleet.State, a Assessment, latest map[string]fleet.Boot, now time.Time) (nodes []string) {
+func (w *Watcher) Due(
+	state fleet.State, a rollout.Assessment, latest map[string]fleet.Boot, now time.Time,
+) (nodes []string) {
 	since := map[string]time.Time{}
 	for node := range a.Broken {
 		if since[node] = w.since[node]; since[node].IsZero() || a.Outbreak != "" {
@@ -114,16 +95,18 @@ func (w *Watcher) Due(state fleet.State, a Assessment, latest map[string]fleet.B
 
 // isTaken reports whether an operation explains a node's failure or will deal with it.
 func isTaken(state fleet.State, node string) bool {
+	for repaired, one := range rollout.Repairs(state) {
+		if repaired == node && !one.State.Ended() {
+			return true
+		}
+	}
 	for one := range state.Operations() {
 		if one.State.Ended() {
 			continue
 		}
-		if one.Purpose == fleet.PurposeRepair && one.Waves[0][0] == node {
-			return true
-		}
 		p, staged := one.Progress[node]
 		inWave := !staged && one.Wave() > 0 && slices.Contains(one.Waves[one.Wave()-1], node)
-		if one.Purpose.IsClusterWide() || one.Failed[node] != "" || p.Stage.UnderWay() || inWave {
+		if rollout.KindOf(one).IsClusterWide || one.Failed[node] != "" || p.Stage.UnderWay() || inWave {
 			return true
 		}
 	}
@@ -133,33 +116,11 @@ func isTaken(state fleet.State, node string) bool {
 // Spent returns the nodes that have had all their repairs for the day.
 func Spent(state fleet.State, now time.Time) map[string]bool {
 	repairs, spent := map[string]int{}, map[string]bool{}
-	for one := range state.Operations() {
-		if one.Purpose == fleet.PurposeRepair && now.Sub(one.Started).Abs() < 24*time.Hour {
-			node := one.Waves[0][0]
+	for node, one := range rollout.Repairs(state) {
+		if now.Sub(one.Started).Abs() < 24*time.Hour {
 			repairs[node]++
 			spent[node] = repairs[node] >= state.Limits().Repair.Daily()
 		}
 	}
 	return spent
-}
-
-// Plan returns the repair of a node. If its agent reports, that is asked for a reboot first, and else its BMC for a
-// reset. The name follows from the state, so that a second proposal with the same one is refused.
-func Plan(state fleet.State, node, cause, evidence string, reports bool) fleet.Rollout {
-	first := fleet.StageReset
-	if reports {
-		first = fleet.StageReboot
-	}
-	return fleet.Rollout{
-		Name:        fleet.PurposeRepair.NameAt(state.LastStep() + 1),
-		Purpose:     fleet.PurposeRepair,
-		Stages:      []fleet.Stage{fleet.StageDrain, first, fleet.StageCycle, fleet.StageReturn},
-		Method:      fleet.MethodReboot,
-		Waves:       [][]string{{node}},
-		MaxFailures: 1,
-		Timeout:     timeout,
-		BurnIn:      true,
-		Why:         phrase.Cut(phrase.OneLine(cause), fleet.MaxWhy),
-		Evidence:    phrase.Cut(evidence, fleet.MaxEvidence),
-	}
 }

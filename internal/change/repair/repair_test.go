@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -56,7 +57,7 @@ func TestRepairIsDueOnlyAfterItsDelayWithoutAnOutbreak(t *testing.T) {
 		outbreak string
 		due      bool
 	}{{}, {}, {due: true}, {outbreak: "many"}, {}, {due: true}} {
-		a := Assessment{Broken: map[string]string{"n1": "dead"}, Outbreak: c.outbreak}
+		a := rollout.Assessment{Broken: map[string]string{"n1": "dead"}, Outbreak: c.outbreak}
 		got := w.Due(state, a, nil, start.Add(time.Duration(minute)*time.Minute))
 		if slices.Contains(got, "n1") != c.due {
 			t.Errorf("minute %d: %q are due, want n1: %t", minute, got, c.due)
@@ -66,7 +67,7 @@ func TestRepairIsDueOnlyAfterItsDelayWithoutAnOutbreak(t *testing.T) {
 
 func TestNodeGetsOneRepairAtATimeAndTwoADay(t *testing.T) {
 	var w Watcher
-	state, a := cluster(t), Assessment{Broken: map[string]string{"n1": "dead"}}
+	state, a := cluster(t), rollout.Assessment{Broken: map[string]string{"n1": "dead"}}
 	expect := func(when string, later time.Duration, want ...string) {
 		t.Helper()
 		if got := w.Due(state, a, nil, time.Now().Add(later)); !slices.Equal(got, want) {
@@ -76,7 +77,7 @@ func TestNodeGetsOneRepairAtATimeAndTwoADay(t *testing.T) {
 	expect("at first", 0)
 	for range 2 {
 		expect("within the limit", time.Hour, "n1")
-		plan := Plan(state, "n1", "dead", "", false)
+		plan := rollout.PlanRepair(state, "n1", "dead", "", false)
 		state = statetest.Apply(t, state, fleet.StartRollout{Rollout: plan})
 		expect("during a repair", time.Hour)
 		state = statetest.Apply(t, state, fleet.SetRollout{Name: plan.Name, State: fleet.RolloutAborted})
@@ -124,11 +125,11 @@ func TestNodeThatSomebodyElseDealsWithGetsNoRepair(t *testing.T) {
 		"a wave in which it waits": {operation(t, idle, both, "n2", fleet.StageReboot), "", true},
 		"its reboot":               {operation(t, idle, both, "n1", fleet.StageReboot), "", false},
 		"its failure in a wave":    {operation(t, idle, both, "n1", fleet.StageFailed), "", false},
-		"the repair of another":    {planned(Plan(idle, "n2", "dead", "", false)), "", true},
+		"the repair of another":    {planned(rollout.PlanRepair(idle, "n2", "dead", "", false)), "", true},
 		"a stop of the cluster":    {planned(stop), "", false},
 	} {
 		var w Watcher
-		a, now := Assessment{Broken: map[string]string{"n1": "dead"}}, time.Now()
+		a, now := rollout.Assessment{Broken: map[string]string{"n1": "dead"}}, time.Now()
 		var b fleet.Boot
 		b.Health.BurnIn.Failure = c.burnIn
 		w.Due(c.state, a, nil, now)
@@ -170,7 +171,7 @@ func TestWhichNodesCountForAnOutbreak(t *testing.T) {
 		stops bool
 	}{
 		"a failed repair": {
-			operation(t, state, Plan(state, "n8", "dead", "", false), "n8", fleet.StageFailed), seven, true,
+			operation(t, state, rollout.PlanRepair(state, "n8", "dead", "", false), "n8", fleet.StageFailed), seven, true,
 		},
 		"a maintenance":      {operation(t, state, maintenance, "n8", fleet.StageDone), seven, false},
 		"the wrong firmware": {state, offBaseline, false},
@@ -186,22 +187,22 @@ func TestOnlyRepairsOfTheLastDayCount(t *testing.T) {
 	state := statetest.Apply(t, cluster(t), fleet.Put(fleet.ClusterSettings{Limits: fleet.Limits{
 		Repair: fleet.RepairLimits{PerDay: 1},
 	}}))
-	rollout := operation(t, state, fleet.Rollout{Waves: [][]string{{"n1"}}}, "n1", "")
-	repair := operation(t, state, Plan(state, "n1", "dead", "", false), "n1", fleet.StageDrain)
+	reboots := operation(t, state, fleet.Rollout{Waves: [][]string{{"n1"}}}, "n1", "")
+	repair := operation(t, state, rollout.PlanRepair(state, "n1", "dead", "", false), "n1", fleet.StageDrain)
 	aborted := statetest.Apply(t, repair, fleet.SetRollout{Name: "op", State: fleet.RolloutAborted})
 	for name, c := range map[string]struct {
 		state             fleet.State
 		age               time.Duration
 		spent, unfinished bool
 	}{
-		"a rollout":          {rollout, 0, false, false},
+		"a rollout":          {reboots, 0, false, false},
 		"a repair":           {repair, 0, true, true},
 		"one of today":       {aborted, 24*time.Hour - 1, true, false},
 		"one of yesterday":   {aborted, 24 * time.Hour, false, false},
 		"one of a bad clock": {aborted, -24 * time.Hour, false, false},
 	} {
 		one, _ := c.state.Rollout("op")
-		if Spent(c.state, one.Started.Add(c.age))["n1"] != c.spent || IsUnfinished(c.state) != c.unfinished {
+		if Spent(c.state, one.Started.Add(c.age))["n1"] != c.spent || rollout.NeedsAssessment(c.state) != c.unfinished {
 			t.Errorf("%s: want n1 spent: %t, and an unfinished repair: %t", name, c.spent, c.unfinished)
 		}
 	}
@@ -215,7 +216,7 @@ func TestRepairsAreOnOnlyWithTheSetting(t *testing.T) {
 
 func TestRepairAsksAnAgentThatReportsBeforeItsBMC(t *testing.T) {
 	for reports, first := range map[bool]fleet.Stage{true: fleet.StageReboot, false: fleet.StageReset} {
-		got := Plan(fleet.State{}, "n1", "dead", "", reports)
+		got := rollout.PlanRepair(fleet.State{}, "n1", "dead", "", reports)
 		want := []fleet.Stage{fleet.StageDrain, first, fleet.StageCycle, fleet.StageReturn}
 		if !slices.Equal(got.Stages, want) || got.Name != "repair-1" {
 			t.Errorf("reports %t: got %s with %q, want repair-1 with %q", reports, got.Name, got.Stages, want)

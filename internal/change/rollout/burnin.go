@@ -1,6 +1,8 @@
 package rollout
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -8,6 +10,41 @@ import (
 )
 
 // A burn-in is part of a boot, between the health checks and the first job. An operation only makes it due.
+
+func burnInKind() Kind {
+	return Kind{
+		Name:              "burn-in",
+		Role:              fleet.UserTechnician,
+		avoidsMaintenance: true,
+		program: func(q OperationRequest) []fleet.Stage {
+			return programOf(q, []fleet.Stage{fleet.StageDrain, fleet.StageReboot, fleet.StageReturn})
+		},
+		options: "wave_size",
+		command: func(q OperationRequest) []string { return []string{"burn-in", "start", q.Select} },
+		omit: func(_ Cluster, n fleet.Node) string {
+			return reasonIf(len(n.BurnIn) == 0, "without the setting burn_in")
+		},
+		plan: func(_ Cluster, q OperationRequest, plan *fleet.Rollout, nodes []string) error {
+			plan.Method, plan.BurnIn = fleet.MethodReboot, true
+			plan.Waves = slices.Collect(slices.Chunk(nodes, cmp.Or(q.WaveSize, (len(nodes)+3)/4)))
+			return nil
+		},
+		endsEarly: func(t *turn, n subject) (outcome, bool) {
+			return outcome{verdict: skipped}, !nodestate.IsAlive(n.boot, t.Now) && !n.boot.Restarting
+		},
+		gate: (*turn).operationGate,
+		verb: says("drain, reboot and burn in"),
+	}
+}
+
+// isBurningIn reports whether a node runs its long checks, whose time does not count against it.
+func (t *turn) isBurningIn(n subject) bool {
+	runs := n.boot.Health.BurnIn.Running != "" && nodestate.IsAlive(n.boot, t.Now)
+	if runs {
+		n.waited = t.Now
+	}
+	return runs
+}
 
 // maxResults bounds the machines in one entry.
 const maxResults = 200
@@ -50,7 +87,7 @@ func BurnIns(state fleet.State, nodes []string, latest map[string]fleet.Boot, no
 		view := BurnInView{Node: n.Name}
 		view.Machine, _ = state.MachineOf(n)
 		view.Due = state.BurnInDue(n)
-		if b := latest[n.Name]; isAlive(b, now) {
+		if b := latest[n.Name]; nodestate.IsAlive(b, now) {
 			view.Running = b.Health.BurnIn.Running
 		}
 		if len(n.BurnIn)+len(view.BurnIns) > 0 {

@@ -71,7 +71,7 @@ func countIn(set map[string]int, names []string) (n int) {
 // that kind. One failure is within the budget of most rollouts, but here it is all the evidence that there is.
 func (t *turn) lostKind() string {
 	one := t.one
-	if len(t.count.failed) == 0 || one.Wave() != 1 || one.Purpose != "" || len(one.Undoes) > 0 {
+	if len(t.count.failed) == 0 || one.Wave() != 1 || len(one.Undoes) > 0 {
 		return ""
 	}
 	later := slices.Concat(one.Waves[1:]...)

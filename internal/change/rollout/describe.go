@@ -74,15 +74,6 @@ type RolloutAction struct {
 	Role    fleet.UserRole     `json:"role"` // the least that may do it
 }
 
-// RoleFor returns the least role that may start, pause, resume or abort an operation with a purpose. A rollout, a
-// repair and the whole cluster take an operator.
-func RoleFor(p fleet.Purpose) fleet.UserRole {
-	if p == "" || p == fleet.PurposeRepair || p.IsClusterWide() {
-		return fleet.UserOperator
-	}
-	return fleet.UserTechnician
-}
-
 // maxGroups bounds the lines about groups of nodes in a Description: each node may fail for a reason of its own.
 const maxGroups = 10
 
@@ -107,17 +98,8 @@ func Describe(v RolloutView) Description {
 		Warnings: append([]string{}, v.warnings()...),
 		Actions:  v.actions(),
 	}
-	if v.State == "" && v.Purpose != "" {
+	if v.State == "" {
 		d.Question = v.question()
-	} else if v.State == "" {
-		verb := "reboot"
-		if v.Method == fleet.MethodRefresh {
-			verb = "refresh"
-		} else if v.Update != nil {
-			verb = "change the " + v.Describe() + " of"
-		}
-		nodes, waves := phrase.Count(d.Nodes-len(v.Off), "node"), phrase.Count(len(v.Waves), "wave")
-		d.Question = fmt.Sprintf("%s %s%s in %s", verb, nodes, v.intoTarget(), waves)
 	}
 	return d
 }
@@ -203,7 +185,7 @@ func (v RolloutView) Summary() string { return v.summary("ready") }
 
 // summary is Summary with another word for the nodes that are up with the target.
 func (v RolloutView) summary(finished string) string {
-	if v.Purpose != "" {
+	if !KindOf(v.Rollout).IsRollout {
 		return v.operationSummary()
 	}
 	if len(v.Waves) == 0 && v.Update != nil {
@@ -246,7 +228,7 @@ func (v RolloutView) facts() []RolloutFact {
 	if len(v.Waves) == 0 {
 		return []RolloutFact{}
 	}
-	if v.Purpose != "" {
+	if !KindOf(v.Rollout).IsRollout {
 		return append(v.operationFacts(), v.limitFacts()...)
 	}
 	then := "pause"
@@ -333,7 +315,7 @@ func (v RolloutView) waveRows() []WaveRow {
 
 func (v RolloutView) actions() []RolloutAction {
 	action := func(verb string, state fleet.RolloutState) RolloutAction {
-		return RolloutAction{verb, state, phrase.Command(v.Noun(), verb, v.Name), RoleFor(v.Purpose)}
+		return RolloutAction{verb, state, phrase.Command(v.Noun(), verb, v.Name), KindOf(v.Rollout).Role}
 	}
 	switch v.State {
 	case fleet.RolloutRunning:

@@ -10,6 +10,7 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // This file has the words for limits, in the plans of operations and of plain power actions.
@@ -48,7 +49,7 @@ func (l *limits) describeFor(one fleet.Rollout) (lines []string) {
 	nodes, program := slices.Concat(one.Waves...), one.Program()
 	boots := slices.ContainsFunc(program, fleet.Stage.Boots)
 	for _, p := range l.profilesOf(nodes) {
-		if p.limit > 0 && one.Purpose != fleet.PurposeClusterStop && program[0] != fleet.StageStart {
+		if p.limit > 0 && !KindOf(one).stopsCluster && program[0] != fleet.StageStart {
 			lines = append(lines, fmt.Sprintf("at most %s of profile %s down at once", phrase.Count(p.limit, "node"), p.name))
 		}
 	}
@@ -107,7 +108,7 @@ func (c Cluster) Oversteps(action power.Action, nodes []string) (warnings []stri
 		}
 	}
 	starting := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
-		return !powerplan.Boots(action) || action == power.On && isAlive(c.Latest[node], c.Now)
+		return !powerplan.Boots(action) || action == power.On && nodestate.IsAlive(c.Latest[node], c.Now)
 	})
 	isOver := func(g *group) bool { return g.limit > 0 && len(starting) > g.limit && len(g.among(starting)) > g.limit }
 	if isOver(l.all) || slices.ContainsFunc(slices.Collect(maps.Values(l.racks)), isOver) {

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,23 +13,13 @@ import (
 
 // This file has the words in which other operations differ from rollouts.
 
-// question returns what a person confirms before an operation that is no rollout starts.
+// question returns what a person confirms before an operation starts.
 func (v RolloutView) question() string {
-	verb := map[fleet.Purpose]string{
-		fleet.PurposeReboot:           "drain and restart",
-		fleet.PurposePowerOn:          "switch on",
-		fleet.PurposePowerOff:         "drain and switch off",
-		fleet.PurposeMaintenanceStart: "start the maintenance of",
-		fleet.PurposeMaintenanceEnd:   "reboot, check and return",
-		fleet.PurposeClusterStop:      "stop the cluster:",
-		fleet.PurposeClusterStart:     "start the cluster:",
-		fleet.PurposeBurnIn:           "drain, reboot and burn in",
-	}[v.Purpose]
-	if v.Purpose == fleet.PurposeMaintenanceStart && slices.ContainsFunc(v.Stages, fleet.Stage.Stops) {
-		verb = "drain and switch off for maintenance"
-	}
-	if skipsReboot(v.Rollout) {
-		verb = "end without a reboot the maintenance of"
+	kind := KindOf(v.Rollout)
+	verb := kind.verb(v.Rollout)
+	if kind.IsRollout {
+		nodes, waves := phrase.Count(v.CountNodes()-len(v.Off), "node"), phrase.Count(len(v.Waves), "wave")
+		return fmt.Sprintf("%s %s%s in %s", verb, nodes, v.intoTarget(), waves)
 	}
 	return fmt.Sprintf("%s %s (%s)", verb, fleet.FoldNames(v.Nodes()), phrase.Count(v.CountNodes(), "node"))
 }
@@ -86,11 +77,5 @@ func (v RolloutView) limitFacts() (facts []RolloutFact) {
 }
 
 func (v RolloutView) whySkipped() string {
-	switch v.Purpose {
-	case fleet.PurposeMaintenanceStart, fleet.PurposeMaintenanceEnd:
-		return "they were deleted, or a later command has changed their maintenance"
-	case fleet.PurposeRepair:
-		return "a person has taken over, or the node is no longer dead, stuck or quarantined"
-	}
-	return "they were off, deleted or in maintenance when their turn came"
+	return cmp.Or(KindOf(v.Rollout).whySkipped, "they were off, deleted or in maintenance when their turn came")
 }

@@ -61,7 +61,7 @@ func (c Cluster) keepsImage(r fleet.Rollout, n fleet.Node, b fleet.Boot) bool {
 		return true
 	}
 	n.Image = r.Image
-	return r.Method == fleet.MethodSoftReboot && isAlive(b, c.Now) && obstacleOf(c.State, n, b) == ""
+	return r.Method == fleet.MethodSoftReboot && nodestate.IsAlive(b, c.Now) && obstacleOf(c.State, n, b) == ""
 }
 
 // downloadFrom returns the download of a node that has another version.

@@ -11,12 +11,8 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
-const (
-	wakeInterval = 3 * time.Second // between requests for a report
-
-	// epochPatience is how long a controller that has just started may not have heard from one that stayed on.
-	epochPatience = 10 * time.Second
-)
+// wakeInterval is the time between two requests for a report.
+const wakeInterval = 3 * time.Second
 
 // A Run is what the leader has done for one operation. A new leader starts with an empty one: all that it must know is
 // in the state and in the reports of nodes. Its methods are safe for concurrent use.
@@ -32,7 +28,7 @@ type Run struct {
 
 // An attempt is what the leader has done for one node in one stage.
 type attempt struct {
-	stage  fleet.Stage // it is StageReboot in a wave without stages
+	stage  fleet.Stage // StageReboot in place of stageImplicit
 	staged bool
 	since  time.Time // when this leader took it up
 	own    bool      // this leader began it
@@ -75,8 +71,29 @@ func (r *Run) isNew(now time.Time) bool { return now.Sub(r.elected) <= fleet.Rep
 type Actions struct {
 	Wake   []string                  // nodes to ask for a report, whose response has their orders
 	Switch map[power.Action][]string // nodes to reboot or switch; Switched must follow for each
-	Again  map[string]bool           // those of them that this leader has tried before
 	Step   *fleet.StepRollout        // to propose; nil if nothing changes
+
+	// OnlyIfOn has the nodes of Switch whose BMC must first confirm that the machine is on: see RefuseIfOff.
+	OnlyIfOn map[string]bool
+
+	again map[string]bool // the nodes of Switch that this leader has tried before
+	once  bool            // a node that ignores a request to reboot is left to the next stage
+}
+
+// Spares reports whether a running node keeps its power although it has not confirmed the request to reboot.
+// mayHaveMissed is whether it may have confirmed that to a controller which is gone. A power cycle would then reboot it
+// twice. If it has not, its next reports show that, and it is asked again.
+func (a Actions) Spares(node string, mayHaveMissed bool) bool {
+	return a.once || !a.again[node] && mayHaveMissed
+}
+
+// RefuseIfOff returns why a node of Actions.OnlyIfOn must not be restarted, by its BMC's answer to power.Status, or "".
+// Somebody may have pressed its button, and have their hands in it.
+func RefuseIfOff(status power.Result) string {
+	if status.State == power.StateOff {
+		return "its power is off, and a repair never switches a machine on"
+	}
+	return status.Error
 }
 
 // Switched records the result of an action.
@@ -99,6 +116,7 @@ type turn struct {
 	*Run
 	Cluster
 	one    fleet.Rollout
+	kind   Kind
 	usage  func() *limits // computes them at its first call
 	yields bool           // to a stop of the cluster
 
@@ -124,23 +142,27 @@ func IsActive(one fleet.Rollout) bool {
 // of the cluster does that when it pauses after an outage.
 func IsInterrupted(one fleet.Rollout) bool {
 	return one.State == fleet.RolloutAborted && one.HasNodesUnderWay() ||
-		one.State == fleet.RolloutPaused && one.Purpose == fleet.PurposeClusterStop
+		one.State == fleet.RolloutPaused && KindOf(one).stopsCluster
 }
 
 // Next returns what is due for an operation that IsActive.
 func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	kind := KindOf(one)
 	t := &turn{
-		Run: r, Cluster: c, one: one,
-		yields: one.Purpose != fleet.PurposeClusterStop && runningStop(c.State) != "",
+		Run: r, Cluster: c, one: one, kind: kind,
+		yields: !kind.stopsCluster && runningStop(c.State) != "",
 		usage:  sync.OnceValue(c.limits),
 		count:  nodeCount{failed: map[string]string{}},
-		due:    Actions{Switch: map[power.Action][]string{}, Again: map[string]bool{}},
+		due: Actions{
+			Switch: map[power.Action][]string{}, OnlyIfOn: map[string]bool{},
+			again: map[string]bool{}, once: kind.escalates,
+		},
 		stages: map[string]fleet.Stage{},
 	}
 	switch {
-	case one.Purpose.IsClusterWide() && one.Epoch != c.Epoch:
+	case kind.IsClusterWide && one.Epoch != c.Epoch:
 		return Actions{Step: t.pauseAfterOutage()}
 	case one.Wave() == 0:
 		clear(r.attempts) // they may be of an earlier operation with this name
@@ -155,7 +177,7 @@ func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
 		}
 	}
 	if one.State == fleet.RolloutRunning {
-		if step := t.gate(); step != nil {
+		if step := kind.gate(t, t.count.nextStep(one)); step != nil {
 			return Actions{Step: t.finish(step)}
 		}
 	}
@@ -167,23 +189,17 @@ func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
 
 // follow returns the outcome of a node for the gate, and notes its next stage.
 func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, bool)) outcome {
-	p, staged := t.one.Progress[node]
+	stage := t.one.Progress[node].Stage
 	present := wave == t.one.Wave()-1 && t.one.State == fleet.RolloutRunning
-	if p.Stage.Ended() || !staged && !present {
+	if stage.Ended() || stage == stageImplicit && !present {
 		delete(t.attempts, node)
 		return t.recheck(node, wave)
 	}
 	resolved, exists := resolve(node)
-	n := subject{resolved, t.attemptOf(node, p.Stage), wave, t.Latest[node]}
+	n := subject{resolved, t.attemptOf(node, stage), wave, t.Latest[node]}
 	o := outcome{verdict: skipped}
-	switch {
-	case staged && exists:
-		o = t.followStage(n)
-	case exists && !t.State.LeavesOut(t.one, resolved):
-		o = t.followReboot(n)
-	}
-	if !staged {
-		return o
+	if exists {
+		o = t.followStage(n, stage)
 	}
 	switch next := t.nextStage(n, o); {
 	case next == "":
@@ -191,9 +207,9 @@ func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, b
 	case next.Ended():
 		t.stages[node] = next
 		return o
-	case next == fleet.StageReturn || next == fleet.StageWaiting || next == fleet.StageVerify:
+	case !ruleOf(next).needsRoom:
 		t.stages[node] = next
-	case n.stage == fleet.StageBIOS: // it has had the place of its reboot in the limits from the start
+	case ruleOf(stage).reserves == next:
 		t.stages[node], n.willDrain = next, t.drainsItself(n, next)
 	default:
 		t.queue = append(t.queue, queued{node, next})
@@ -202,13 +218,13 @@ func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, b
 	return outcome{}
 }
 
-// attemptOf returns the attempt for the present stage of a node, which is "" in a wave without stages.
+// attemptOf returns the attempt for the present stage of a node.
 func (t *turn) attemptOf(node string, stage fleet.Stage) *attempt {
 	last := t.attempts[node]
 	switch {
-	case last != nil && (last.stage == stage || stage == ""):
+	case last != nil && (last.stage == stage || stage == stageImplicit):
 		return last
-	case stage == "":
+	case stage == stageImplicit:
 		t.attempts[node] = &attempt{stage: fleet.StageReboot, since: t.since, own: t.own}
 	default: // only a leader moves a node on, so this one has done it if it saw the stage before
 		own := last != nil
@@ -249,9 +265,7 @@ func (t *turn) finish(step *fleet.StepRollout) *fleet.StepRollout {
 	if len(t.stages) > 0 {
 		step.Stages, step.After, step.Boots = t.stages, t.State.LastStep(), t.bootsToWrite()
 	}
-	if step.Begin > 0 && t.one.Method != fleet.MethodRefresh {
-		step.Staged = alwaysHasStages(t.one) || hasLimits(t.State, t.one)
-	}
+	step.Staged = step.Begin > 0 && logsStages(t.State, t.one)
 	return step
 }
 
@@ -266,26 +280,9 @@ func (t *turn) bootsToWrite() (boots map[string]string) {
 	return boots
 }
 
-// alwaysHasStages reports whether an operation takes each node through its stages, and restarts it for the operation's
-// sake. Other rollouts only need a boot with their target, however that comes about.
-func alwaysHasStages(one fleet.Rollout) bool { return one.Purpose != "" || one.Update != nil }
-
-// pauseAfterOutage returns the step that keeps a stop or a start of the cluster from going on by itself after all
-// controllers were off. Days may have passed, and somebody may be working on the machines.
-func (t *turn) pauseAfterOutage() *fleet.StepRollout {
-	if t.Now.Sub(t.since) < epochPatience {
-		return nil
-	}
-	for node, p := range t.one.Progress {
-		if p.Stage.UnderWay() {
-			t.stages[node] = fleet.StageWaiting
-		}
-	}
-	if t.one.State != fleet.RolloutRunning {
-		return t.finish(nil)
-	}
-	const reason = "all controllers were off meanwhile, so a person must decide whether it is to go on"
-	return t.finish(&fleet.StepRollout{Name: t.one.Name, State: fleet.RolloutPaused, Reason: reason})
+// logsStages reports whether the log is to have the stages of an operation's next wave; see stageImplicit.
+func logsStages(state fleet.State, one fleet.Rollout) bool {
+	return one.Method != fleet.MethodRefresh && (!KindOf(one).takesAnyBoot || hasLimits(state, one))
 }
 
 // ask adds an action for a node.
@@ -299,7 +296,7 @@ func (t *turn) noteRequests() {
 	for _, nodes := range t.due.Switch {
 		for _, node := range nodes {
 			a := t.attempts[node]
-			t.due.Again[node] = a.tries > 0
+			t.due.again[node] = a.tries > 0
 			a.tries, a.asked = a.tries+1, time.Time{}
 		}
 	}

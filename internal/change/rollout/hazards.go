@@ -7,6 +7,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // This file has what firmware updates and pending BIOS settings mean for other commands that switch or reboot nodes.
@@ -14,11 +15,12 @@ import (
 // WhyProtected returns why nothing may switch or reboot a node, or "". Its present boot b counts too, since a
 // controller without a quorum may not know of the rollout.
 func WhyProtected(state fleet.State, node string, b fleet.Boot, now time.Time) string {
+	const risk = ", and a reset or a loss of power could destroy the machine; wait until it is back, or add --force"
 	if name := state.FlashedBy(node); name != "" {
-		return "rollout " + name + " is updating its firmware"
+		return "rollout " + name + " is updating its firmware" + risk
 	}
-	if b.Health.Flash.Running && isAlive(b, now) {
-		return "it is running a firmware update"
+	if b.Health.Flash.Running && nodestate.IsAlive(b, now) {
+		return "it is running a firmware update" + risk
 	}
 	return ""
 }

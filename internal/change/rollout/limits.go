@@ -1,17 +1,15 @@
 package rollout
 
 import (
+	"cmp"
 	"slices"
-	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // This file decides whether budgets, order and pace let a node enter a stage. It looks at all operations together, and
 // at what nodes do by themselves.
-
-// startPatience is how long a boot that no operation has begun counts against the pace without any progress.
-const startPatience = 15 * time.Minute
 
 // A standing is a set of things that are true of a node, and that limits count.
 type standing uint16
@@ -118,7 +116,7 @@ func (c Cluster) limits() *limits {
 
 func (l *limits) addNode(n fleet.Node) {
 	m := &member{name: n.Name, standing: l.observed(n.Name), kexec: n.Kexec}
-	m.hasAgent = HasAgent(l.Latest[n.Name], l.Now)
+	m.hasAgent = nodestate.HasAgent(l.Latest[n.Name], l.Now)
 	l.nodes[n.Name] = m
 	l.all.add(m)
 	for _, name := range l.State.ProfileOrder(n.Profiles) {
@@ -150,13 +148,13 @@ func (l *limits) addNode(n fleet.Node) {
 func (l *limits) observed(node string) (s standing) {
 	b := l.Latest[node]
 	switch {
-	case isUp(b, l.Now) && (l.Now.Sub(b.LastSeen) > fleet.ReportsWithin || b.ShuttingDown):
+	case nodestate.IsUp(b, l.Now) && (l.Now.Sub(b.LastSeen) > fleet.ReportsWithin || b.ShuttingDown):
 		s = isDown | isMissing | isStopped | isOverdue
 	case b.IsReady(l.Now) && !b.Draining:
 		s = isServing
-	case isUp(b, l.Now):
+	case nodestate.IsUp(b, l.Now):
 		s = isDown | isMissing
-	case isOnItsWay(b, l.Now):
+	case nodestate.IsOnItsWay(b, l.Now):
 		s = isDown | isMissing | isStopped | isStarting
 	default:
 		s = isDown | isMissing | isStopped
@@ -169,17 +167,6 @@ func (l *limits) observed(node string) (s standing) {
 		s = s&isStarting | isDown | isStopped
 	}
 	return s
-}
-
-// isOnItsWay reports whether a node that is not up reboots or boots. Its firmware may be silent for many minutes.
-func isOnItsWay(b fleet.Boot, now time.Time) bool {
-	switch {
-	case b.Restarting:
-		return true
-	case len(b.Phases) == 1 && b.Phases[0].Phase == fleet.PhasePower:
-		return b.PoweredOff.IsZero() && now.Sub(b.Phases[0].At) < startPatience
-	}
-	return isAlive(b, now) && b.LastFailure() == "" && (b.Rebooting || now.Sub(b.Progress().At) < startPatience)
 }
 
 func (l *limits) addOperation(one fleet.Rollout) {
@@ -195,41 +182,36 @@ func (l *limits) addOperation(one fleet.Rollout) {
 				l.hold(m, one, p.Stage, l.State.Updated(one, i, b))
 			case starts && !p.Stage.Ended() && m.standing&isServing == 0:
 				m.starter = one.Name
-			case !staged && i == one.Wave()-1 && l.rebootsUnstaged(one, node):
+			case !staged && i == one.Wave()-1 && l.rebootsImplicitly(one, node):
 				l.hold(m, one, fleet.StageReboot, false)
 			}
 		}
 	}
 }
 
-// rebootsUnstaged reports whether a node of the present wave of a rollout is still to reboot. The wave began before
-// there was anything to limit it.
-func (l *limits) rebootsUnstaged(one fleet.Rollout, node string) bool {
+// rebootsImplicitly reports whether a node of the present wave that has stageImplicit is still to reboot.
+func (l *limits) rebootsImplicitly(one fleet.Rollout, node string) bool {
 	if one.State != fleet.RolloutRunning || one.Method == fleet.MethodRefresh || one.Failed[node] != "" {
 		return false
 	}
 	n, _ := l.resolve(node)
 	b, wave := l.Latest[node], one.Wave()-1
-	return isOn(one, wave, b, l.Now) && !l.State.Updated(one, wave, b) && !l.State.LeavesOut(one, n)
+	return isOnInWave(one, wave, b, l.Now) && !l.State.Updated(one, wave, b) && !l.State.LeavesOut(one, n)
 }
 
-// limitedAs returns the stage whose limits a node must respect in a stage. Nothing holds up the reboot after BIOS
-// settings were written, so its limits apply before the writing.
-func limitedAs(stage fleet.Stage) fleet.Stage {
-	if stage == fleet.StageBIOS {
-		return fleet.StageReboot
-	}
-	return stage
-}
+// limitedAs returns the stage whose limits a node must respect in a stage.
+func limitedAs(stage fleet.Stage) fleet.Stage { return cmp.Or(ruleOf(stage).reserves, stage) }
 
 // hold counts a node as being in a stage of an operation. isNew is whether its present boot is the one that the stage
 // wants.
 func (l *limits) hold(m *member, one fleet.Rollout, stage fleet.Stage, isNew bool) {
-	stage, isNew = limitedAs(stage), isNew && stage != fleet.StageBIOS
+	if later := limitedAs(stage); later != stage {
+		stage, isNew = later, false
+	}
 	b, was := l.Latest[m.name], m.standing
 	m.holder = one.Name
 	m.standing |= isDown
-	hasBooted, isReady := isNew && isUp(b, l.Now), isNew && b.IsReady(l.Now)
+	hasBooted, isReady := isNew && nodestate.IsUp(b, l.Now), isNew && b.IsReady(l.Now)
 	if stage.Stops() || stage.Boots() && !isReady {
 		m.standing = m.standing&^isServing | isStopped | isMissing
 	}
@@ -242,7 +224,7 @@ func (l *limits) hold(m *member, one fleet.Rollout, stage fleet.Stage, isNew boo
 	if m.usesFirmware(one, stage) && !hasBooted {
 		m.standing |= isStarting
 	}
-	if one.Purpose == fleet.PurposeRepair && stage.Restarts() {
+	if stage.Restarts() && KindOf(one).automatic {
 		m.standing |= isRepairing
 	}
 	l.recount(m, was)
@@ -322,7 +304,7 @@ func (l *limits) obstacle(one fleet.Rollout, node string, stage fleet.Stage) obs
 		return obstacle{rule: ruleHeld, operation: m.holder}
 	case l.stop != "" && l.stop != one.Name:
 		return obstacle{rule: ruleHeld, operation: l.stop}
-	case one.Purpose == fleet.PurposeRepair && l.Outbreak != "":
+	case l.Outbreak != "" && KindOf(one).automatic:
 		return obstacle{rule: ruleOutbreak}
 	}
 	for _, find := range []func(fleet.Rollout, *member, fleet.Stage) obstacle{l.budget, l.order, l.pace} {
@@ -333,21 +315,10 @@ func (l *limits) obstacle(one fleet.Rollout, node string, stage fleet.Stage) obs
 	return obstacle{}
 }
 
-// runningStop returns the name of the stop of the cluster that runs, or "". All other operations wait for it: a node
-// that one of them has drained could wait for a budget that the stop has used up, and the stop for that node.
-func runningStop(state fleet.State) string {
-	for one := range state.Operations() {
-		if one.Purpose == fleet.PurposeClusterStop && one.State == fleet.RolloutRunning {
-			return one.Name
-		}
-	}
-	return ""
-}
-
 // budget counts twice. A node in service may be taken out only while few enough nodes are down. A node that runs may
 // be stopped only while few enough do not run. So a rollout can also fix more quarantined nodes than the budget.
 func (l *limits) budget(one fleet.Rollout, m *member, stage fleet.Stage) obstacle {
-	if one.Purpose == fleet.PurposeClusterStop || stage == fleet.StageStart {
+	if KindOf(one).stopsCluster || stage == fleet.StageStart {
 		return obstacle{}
 	}
 	adds := isDown &^ m.standing
@@ -372,7 +343,7 @@ func (l *limits) budget(one fleet.Rollout, m *member, stage fleet.Stage) obstacl
 
 func (l *limits) order(one fleet.Rollout, m *member, stage fleet.Stage) obstacle {
 	// A node is not drained for a boot that could not begin.
-	boots := stage.Boots() || stage == fleet.StageDrain && one.Purpose != fleet.PurposeRepair &&
+	boots := stage.Boots() || stage == fleet.StageDrain && !KindOf(one).automatic &&
 		slices.ContainsFunc(one.Program(), fleet.Stage.Boots)
 	for _, p := range m.awaits {
 		switch {
@@ -405,7 +376,7 @@ func (l *limits) stillRunning(one fleet.Rollout, dependents *group) []*member {
 	if _, known := l.running[key]; !known {
 		l.running[key] = slices.DeleteFunc(slices.Clone(dependents.members), func(m *member) bool {
 			p, staged := one.Progress[m.name]
-			return !staged || p.Stage.Ended() && (p.Stage != fleet.StageFailed || !isAlive(l.Latest[m.name], l.Now))
+			return !staged || p.Stage.Ended() && (p.Stage != fleet.StageFailed || !nodestate.IsAlive(l.Latest[m.name], l.Now))
 		})
 	}
 	return l.running[key]
@@ -420,7 +391,7 @@ func (l *limits) pace(one fleet.Rollout, m *member, stage fleet.Stage) obstacle 
 		return others >= limit
 	}
 	repairs := l.State.Limits().Repair.Concurrent()
-	if one.Purpose == fleet.PurposeRepair && stage.Restarts() && isFull(l.all, isRepairing, repairs) {
+	if stage.Restarts() && KindOf(one).automatic && isFull(l.all, isRepairing, repairs) {
 		return obstacle{rule: ruleRepairs, group: l.all, standing: isRepairing}
 	}
 	for _, g := range []*group{l.all, m.rack} {
@@ -441,7 +412,7 @@ func hasLimits(state fleet.State, one fleet.Rollout) bool {
 		return s.MaxDown != "" || len(s.After) > 0 || s.RackMaxStarting > 0 || s.Scheduler != ""
 	}
 	for other := range state.Operations() {
-		if other.Purpose != "" && !other.State.Ended() {
+		if !other.State.Ended() && !KindOf(other).IsRollout {
 			return true
 		}
 	}

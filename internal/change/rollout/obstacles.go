@@ -87,7 +87,7 @@ func (l *limits) obstacleAfter(one fleet.Rollout, node string) obstacle {
 	n, _ := l.resolve(node)
 	program := one.Program()
 	next := l.firstNeeded(one, n, program[slices.Index(program, one.Progress[node].Stage)+1:], false)
-	if !next.UnderWay() || next == fleet.StageReturn || next == fleet.StageVerify {
+	if next.Ended() || !ruleOf(next).needsRoom {
 		return obstacle{}
 	}
 	return l.obstacle(one, node, next)

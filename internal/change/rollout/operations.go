@@ -3,14 +3,15 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/bmc/power"
-	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -42,54 +43,28 @@ const DefaultStopTimeout = 10 * time.Minute
 
 // stages returns the program of the operation.
 func (q OperationRequest) stages() ([]fleet.Stage, error) {
-	const drain, back = fleet.StageDrain, fleet.StageReturn
-	type variant struct {
-		purpose fleet.Purpose
-		power   power.Action
+	if program := q.kind().program; program != nil && program(q) != nil {
+		return program(q), nil
 	}
-	stages, ok := map[variant][]fleet.Stage{
-		{fleet.PurposeReboot, ""}:                  {drain, fleet.StageReboot, back},
-		{fleet.PurposeReboot, powerplan.Reboot}:    {drain, fleet.StageReboot, back},
-		{fleet.PurposeReboot, power.Cycle}:         {drain, fleet.StageCycle, back},
-		{fleet.PurposeReboot, power.Reset}:         {drain, fleet.StageReset, back},
-		{fleet.PurposePowerOn, ""}:                 {fleet.StageStart, back},
-		{fleet.PurposePowerOn, power.On}:           {fleet.StageStart, back},
-		{fleet.PurposePowerOff, ""}:                {drain, fleet.StageShutdown},
-		{fleet.PurposePowerOff, power.Soft}:        {drain, fleet.StageShutdown},
-		{fleet.PurposePowerOff, power.Off}:         {drain, fleet.StageOff},
-		{fleet.PurposeMaintenanceStart, ""}:        {drain},
-		{fleet.PurposeMaintenanceStart, power.Off}: {drain, fleet.StageShutdown},
-		{fleet.PurposeMaintenanceEnd, ""}:          {drain, fleet.StageReboot, back},
-		{fleet.PurposeClusterStop, ""}:             {drain, fleet.StageShutdown},
-		{fleet.PurposeClusterStart, ""}:            {fleet.StageStart, back},
-		{fleet.PurposeBurnIn, ""}:                  {drain, fleet.StageReboot, back},
-	}[variant{q.Purpose, q.Power}]
-	if !ok {
-		return nil, fmt.Errorf("%w operation: there is none with the purpose %.40q and the power action %.20q",
-			fleet.ErrInvalid, string(q.Purpose), string(q.Power))
-	}
-	switch {
-	case q.NoDrain:
-		return stages[1:], nil
-	case q.NoReboot:
-		return []fleet.Stage{back}, nil
-	}
-	return stages, nil
+	return nil, fmt.Errorf("%w operation: there is none with the purpose %.40q and the power action %.20q",
+		fleet.ErrInvalid, string(q.Purpose), string(q.Power))
 }
 
 // check refuses the fields that the purpose of q would ignore.
 func (q OperationRequest) check() error {
+	kind := q.kind()
+	takes := func(name string) bool { return slices.Contains(strings.Fields(kind.options), name) }
 	for _, f := range []struct {
 		name      string
 		set, fits bool
 	}{
-		{"select", q.Select != "", !q.Purpose.IsClusterWide()},
-		{"reason", q.Reason != "", q.Purpose == fleet.PurposeMaintenanceStart},
-		{"until", !q.Until.IsZero(), q.Purpose == fleet.PurposeMaintenanceStart},
-		{"burn_in", q.BurnIn, q.Purpose == fleet.PurposeMaintenanceEnd},
-		{"no_reboot", q.NoReboot, q.Purpose == fleet.PurposeMaintenanceEnd},
-		{"no_drain", q.NoDrain, q.Purpose == fleet.PurposeClusterStop},
-		{"wave_size", q.WaveSize != 0, q.Purpose == fleet.PurposeBurnIn && q.WaveSize > 0},
+		{"select", q.Select != "", !kind.IsClusterWide},
+		{"reason", q.Reason != "", takes("reason")},
+		{"until", !q.Until.IsZero(), takes("until")},
+		{"burn_in", q.BurnIn, takes("burn_in")},
+		{"no_reboot", q.NoReboot, takes("no_reboot")},
+		{"no_drain", q.NoDrain, takes("no_drain")},
+		{"wave_size", q.WaveSize != 0, takes("wave_size") && q.WaveSize > 0},
 	} {
 		if f.set && !f.fits {
 			return fmt.Errorf("%w %s of an operation with the purpose %s", fleet.ErrInvalid, f.name, q.Purpose)
@@ -104,33 +79,20 @@ func (q OperationRequest) check() error {
 
 // Confirmed returns q with the nodes of its plan. While a person reads that, a selection may come to stand for others.
 func (q OperationRequest) Confirmed(plan fleet.Rollout) OperationRequest {
-	if !q.Purpose.IsClusterWide() {
+	if !q.kind().IsClusterWide {
 		q.Select = hostlist.Fold(slices.Concat(plan.Waves...))
 	}
 	return q
 }
 
-// Command returns the command that makes this request, for a shell.
+// Command returns the command that makes a valid request, for a shell.
 func (q OperationRequest) Command() string {
-	args := map[fleet.Purpose][]string{
-		fleet.PurposeReboot:           {"power", string(q.Power), q.Select, "--drain"},
-		fleet.PurposePowerOn:          {"power", "on", q.Select, "--wait"},
-		fleet.PurposePowerOff:         {"power", string(cmp.Or(q.Power, power.Soft)), q.Select, "--drain"},
-		fleet.PurposeMaintenanceStart: {"maintenance", "start", q.Select, "-m", q.Reason},
-		fleet.PurposeMaintenanceEnd:   {"maintenance", "end", q.Select},
-		fleet.PurposeClusterStop:      {"cluster", "stop"},
-		fleet.PurposeClusterStart:     {"cluster", "start"},
-		fleet.PurposeBurnIn:           {"burn-in", "start", q.Select},
-	}[q.Purpose]
-	if q.Purpose == fleet.PurposeReboot && cmp.Or(q.Power, powerplan.Reboot) == powerplan.Reboot {
-		args = []string{"reboot", q.Select, "--drain"}
-	}
+	args := q.kind().command(q)
 	add := func(given bool, words ...string) {
 		if given {
 			args = append(args, words...)
 		}
 	}
-	add(q.Purpose == fleet.PurposeMaintenanceStart && q.Power != "", "--power", string(q.Power))
 	add(!q.Until.IsZero(), "--until", q.Until.Format(time.RFC3339))
 	add(q.BurnIn, "--burn-in")
 	add(q.NoDrain, "--no-drain")
@@ -161,19 +123,12 @@ func (c Cluster) PlanOperation(
 		return plan, nil, err
 	}
 	plan.Waves, plan.MaxFailures = [][]string{c.byUrgency(nodes)}, len(nodes)
-	switch q.Purpose {
-	case fleet.PurposeClusterStop:
-		plan.Epoch, plan.Ran = c.Epoch, c.toStartAgain(nodes)
-	case fleet.PurposeClusterStart:
+	kind := q.kind()
+	if kind.IsClusterWide {
 		plan.Epoch = c.Epoch
-	case fleet.PurposeMaintenanceEnd:
-		plan.Method, plan.BurnIn = fleet.MethodReboot, q.BurnIn
-	case fleet.PurposeBurnIn:
-		plan.Method, plan.BurnIn = fleet.MethodReboot, true
-		plan.Waves = slices.Collect(slices.Chunk(nodes, cmp.Or(q.WaveSize, (len(nodes)+3)/4)))
 	}
-	if q.Purpose == fleet.PurposeMaintenanceStart || q.Purpose == fleet.PurposePowerOff {
-		err = c.checkBudgets(nodes)
+	if kind.plan != nil {
+		err = kind.plan(c, q, &plan, nodes)
 	}
 	return plan, slices.Concat(warnings, c.operationWarnings(plan, nodes), c.PendingBIOS(plan)), err
 }
@@ -182,52 +137,28 @@ func (c Cluster) PlanOperation(
 func (c Cluster) nodesOf(
 	q OperationRequest, selectNodes func(string) ([]string, error),
 ) (nodes, warnings []string, err error) {
-	switch q.Purpose {
-	case fleet.PurposeClusterStop:
-		for n := range c.State.Nodes() {
-			nodes = append(nodes, n.Name)
-		}
-	case fleet.PurposeClusterStart:
-		stop, stopped := c.State.LastOperation(fleet.PurposeClusterStop)
-		if !stopped {
-			return nil, nil, fmt.Errorf("stop of the cluster: %w, so it is not known which nodes ran; "+
-				"to start nodes in order: samara power on @all --wait", fleet.ErrNotFound)
-		}
-		nodes = slices.Clone(stop.Ran)
-	default:
-		if nodes, err = c.existing(selectNodes(q.Select)); err != nil {
-			return nil, nil, err
-		}
+	kind := q.kind()
+	if kind.IsClusterWide {
+		nodes, err = kind.nodes(c)
+	} else {
+		nodes, err = c.existing(selectNodes(q.Select))
+	}
+	if err != nil {
+		return nil, nil, err
 	}
 	slices.SortFunc(nodes, hostlist.Compare)
-	resolve := c.State.Resolver()
-	leaveOut := func(applies bool, why string, is func(fleet.Node) bool) {
-		var left []string
-		nodes = slices.DeleteFunc(nodes, func(name string) bool {
-			n, _ := resolve(name)
-			if applies && is(n) {
-				left = append(left, name)
-			}
-			return applies && is(n)
-		})
-		if len(left) > 0 {
-			warnings = append(warnings, fleet.FoldNames(left)+": left out; "+why)
+	resolve, left := c.State.Resolver(), map[string][]string{}
+	nodes = slices.DeleteFunc(nodes, func(name string) bool {
+		n, _ := resolve(name)
+		why := c.whyOmitted(q, n)
+		if why != "" {
+			left[why] = append(left[why], name)
 		}
+		return why != ""
+	})
+	for _, why := range slices.Sorted(maps.Keys(left)) {
+		warnings = append(warnings, fleet.FoldNames(left[why])+": left out; "+why)
 	}
-	leaveOut(true, "deleted or renamed since the stop", func(n fleet.Node) bool { return n.Name == "" })
-	leaveOut(!q.NoReboot, "another server boots them", func(n fleet.Node) bool { return !c.State.Netboots(n) })
-	leaveOut(avoidsMaintenance(q.Purpose), "in maintenance", func(n fleet.Node) bool {
-		return c.State.InMaintenance(n.Name)
-	})
-	leaveOut(q.Purpose == fleet.PurposeMaintenanceEnd, "not in maintenance", func(n fleet.Node) bool {
-		return !c.State.InMaintenance(n.Name)
-	})
-	leaveOut(q.Purpose == fleet.PurposeBurnIn, "without the setting burn_in", func(n fleet.Node) bool {
-		return len(n.BurnIn) == 0
-	})
-	leaveOut(q.Purpose == fleet.PurposeClusterStop, "not running, and without a BMC", func(n fleet.Node) bool {
-		return !hasBMC(n) && !isAlive(c.Latest[n.Name], c.Now)
-	})
 	if len(nodes) == 0 {
 		return nil, nil, fmt.Errorf("%w operation: it would have no nodes: %s",
 			fleet.ErrInvalid, cmp.Or(phrase.List(warnings, len(warnings)), "none ran, or there are none"))
@@ -235,24 +166,30 @@ func (c Cluster) nodesOf(
 	return nodes, warnings, nil
 }
 
-func hasBMC(n fleet.Node) bool { return n.BMC.Address.IsValid() || n.BMC.Template != "" }
-
-// toStartAgain returns the nodes among some that run, or that the last stop has switched off and nobody has started
-// since. So a second stop, as after an aborted one, forgets none.
-func (c Cluster) toStartAgain(nodes []string) []string {
-	last, _ := c.State.LastOperation(fleet.PurposeClusterStop)
-	stopped := map[string]bool{}
-	if start, _ := c.State.LastOperation(fleet.PurposeClusterStart); last.Wave() > 0 {
-		for _, node := range last.Ran {
-			unfinished := start.Revision > last.Revision && start.State != fleet.RolloutDone
-			stopped[node] = unfinished || !c.Latest[node].After(last.WavesBegun[0])
-		}
+// whyOmitted returns why the plan of a request leaves out a resolved node, or "".
+func (c Cluster) whyOmitted(q OperationRequest, n fleet.Node) string {
+	switch kind := q.kind(); {
+	case n.Name == "":
+		return "deleted or renamed since the stop"
+	case !q.NoReboot && !c.State.Netboots(n):
+		return "another server boots them"
+	case kind.avoidsMaintenance && c.State.InMaintenance(n.Name):
+		return "in maintenance"
+	case kind.omit != nil:
+		return kind.omit(c, n)
 	}
-	return slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
-		b := c.Latest[node]
-		return !isAlive(b, c.Now) && !b.Restarting && !stopped[node]
-	})
+	return ""
 }
+
+// reasonIf returns a reason if it applies, and else "".
+func reasonIf(applies bool, reason string) string {
+	if applies {
+		return reason
+	}
+	return ""
+}
+
+func hasBMC(n fleet.Node) bool { return n.BMC.Address.IsValid() || n.BMC.Template != "" }
 
 // byUrgency returns nodes in the order in which they are to take free places. That order ends soonest if it begins with
 // the nodes that others wait for, and then with the racks that have the most rounds ahead of them.
@@ -294,7 +231,7 @@ func (c Cluster) byUrgency(nodes []string) []string {
 
 // checkBudgets refuses to take more nodes of a profile out of service than its budget, since they would stay out and
 // the operation could never end.
-func (c Cluster) checkBudgets(nodes []string) error {
+func (c Cluster) checkBudgets(_ OperationRequest, _ *fleet.Rollout, nodes []string) error {
 	l := c.limits()
 	for _, p := range l.profilesOf(nodes) {
 		inService := l.inService(p, nodes)
@@ -315,7 +252,7 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	})
 	var undrained, unreachable []string
 	for n := range nodestate.Resolve(c.State, nodes) {
-		runs := isUp(c.Latest[n.Name], c.Now)
+		runs := nodestate.IsUp(c.Latest[n.Name], c.Now)
 		if drains && runs && n.Drain == "" && n.Scheduler == "" && !c.State.InMaintenance(n.Name) {
 			undrained = append(undrained, n.Name)
 		}

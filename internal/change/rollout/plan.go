@@ -175,7 +175,7 @@ func Remaining(r fleet.Rollout, latest map[string]fleet.Boot, now time.Time) (al
 	var longest time.Duration // stands in for a wave whose nodes boot now
 	for i, wave := range r.Waves {
 		for _, node := range wave {
-			if b := latest[node]; r.Failed[node] == "" && isOn(r, i, b, now) {
+			if b := latest[node]; r.Failed[node] == "" && isOnInWave(r, i, b, now) {
 				times[i] = max(times[i], bootTime(b, r.Method))
 				reboots[i] = reboots[i] || r.Image.IsZero() || b.Image != r.Image || !b.Reached(fleet.PhaseReady)
 			}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
@@ -80,8 +79,8 @@ type Cluster struct {
 
 	// Epoch is the present one of the controllers: see fleet.Rollout.
 	Epoch string
-	// Assessment is needed only while a repair is unfinished.
-	repair.Assessment
+	// Assessment may be left out, unless NeedsAssessment.
+	Assessment
 
 	// SchedulerWaits is scheduler.View.Waits of the leader. Only views need it.
 	SchedulerWaits []scheduler.Wait
@@ -343,7 +342,7 @@ func (p *planner) waves(q RolloutRequest, nodes []string) ([][]string, error) {
 
 // isHealthy reports whether a node is ready, and neither quarantined nor degraded.
 func (c Cluster) isHealthy(node string) bool {
-	return c.runs(node) && isHealthy(c.Latest[node], c.Now)
+	return c.runs(node) && nodestate.IsHealthy(c.Latest[node], c.Now)
 }
 
 // failureBudget returns how many of some nodes "3" or "2.5%" are, rounded down.

@@ -95,7 +95,7 @@ func (groups prefetchGroups) sorted() []PrefetchGroup {
 func (c Cluster) obstacle(n fleet.Node) string {
 	b := c.Latest[n.Name]
 	switch p := b.Prefetch; {
-	case !isAlive(b, c.Now):
+	case !nodestate.IsAlive(b, c.Now):
 		return "it does not run"
 	case p.Store == "" && !b.Reached(fleet.PhaseReady):
 		return "it is not ready"
@@ -194,7 +194,7 @@ func (c Cluster) addPrefetch(view *RolloutView) {
 		for _, name := range wave {
 			n, exists := c.State.Node(name)
 			b := c.Latest[name]
-			if !exists || !isAlive(b, c.Now) || b.Image == r.Image || r.Failed[name] != "" || b.Rebooting {
+			if !exists || !nodestate.IsAlive(b, c.Now) || b.Image == r.Image || r.Failed[name] != "" || b.Rebooting {
 				continue
 			}
 			hasStore = hasStore || c.State.HasPrefetchStore(n, b)
@@ -250,7 +250,7 @@ func BootedPrefetches(state fleet.State, latest map[string]fleet.Boot) (ends []f
 // OutdatedPrefetches returns the running nodes that have not reported yet on what they are to prefetch, or to drop.
 func OutdatedPrefetches(state fleet.State, latest map[string]fleet.Boot, now time.Time) (nodes []string) {
 	for name, b := range latest {
-		if n, ok := state.Node(name); ok && isAlive(b, now) && state.PrefetchOf(n, b) != b.Prefetch.Image {
+		if n, ok := state.Node(name); ok && nodestate.IsAlive(b, now) && state.PrefetchOf(n, b) != b.Prefetch.Image {
 			nodes = append(nodes, name)
 		}
 	}

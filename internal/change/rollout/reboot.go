@@ -10,7 +10,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
-	"github.com/samara-hpc/samara/internal/node/agentreport"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // This file follows a node that is to end its boot and get ready with another one. Unlike switching a machine on or
@@ -27,7 +27,7 @@ const (
 // followReboot returns the outcome of a node that is to reboot, and adds to the actions that are due.
 func (t *turn) followReboot(n subject) outcome {
 	b, one := n.boot, t.one
-	if one.Purpose == "" && t.isOff(n) {
+	if t.kind.IsRollout && t.isOff(n) {
 		return outcome{verdict: skipped}
 	}
 	if t.awaitsImage(n) || t.State.Updated(one, n.wave, b) && t.isBurningIn(n) {
@@ -58,32 +58,27 @@ func (t *turn) followReboot(n subject) outcome {
 
 // drainsItself reports whether a node reboots by itself in a stage, once its drain command has ended.
 func (t *turn) drainsItself(n subject, stage fleet.Stage) bool {
-	stays := !alwaysHasStages(t.one) || isAlive(n.boot, t.Now)   // a rollout waits for a silent node that may have jobs
-	hasCommand := n.Drain != "" && !t.one.Progress[n.Name].Moves // see fleet.State.DrainOf
-	return stage == fleet.StageReboot && hasCommand && mayHaveJobs(n.boot) && stays
+	stays := t.kind.takesAnyBoot || nodestate.IsAlive(n.boot, t.Now) // a rollout waits for a silent node with jobs
+	hasCommand := n.Drain != "" && !t.one.Progress[n.Name].Moves     // see fleet.State.DrainOf
+	return stage == fleet.StageReboot && hasCommand && nodestate.MayHaveJobs(n.boot) && stays
 }
 
-// reboot asks for the restart of a node. A repair first makes sure again that it may.
+// reboot asks for the restart of a node.
 func (t *turn) reboot(n subject) outcome {
-	if t.one.Purpose == fleet.PurposeRepair {
-		hasAnswer := t.State.SchedulerOf(n.Node) != "" && t.hasView(n)
-		switch o := t.drained(n); {
-		case o.verdict == failed:
+	if t.kind.restart != nil {
+		if o, may := t.kind.restart(t, n); !may {
 			return o
-		case t.Outbreak != "" || t.one.State != fleet.RolloutRunning || o.verdict != complete && hasAnswer:
-			return outcome{verdict: postponed}
-		case o.verdict != complete || t.Broken[n.Name] == "":
-			return outcome{}
 		}
 	}
+	action := powerplan.Reboot
 	switch {
 	case n.stage == fleet.StageReset:
-		t.ask(n, power.Reset)
+		action = power.Reset
 	case n.stage == fleet.StageCycle || t.one.Method == fleet.MethodPower:
-		t.ask(n, power.Cycle)
-	default:
-		t.ask(n, powerplan.Reboot)
+		action = power.Cycle
 	}
+	t.ask(n, action)
+	t.due.OnlyIfOn[n.Name] = t.kind.automatic && (action != powerplan.Reboot || !nodestate.HasAgent(n.boot, t.Now))
 	return outcome{}
 }
 
@@ -99,21 +94,6 @@ func (t *turn) awaitsImage(n subject) bool {
 	return awaits
 }
 
-// isOff reports whether a node was off when its wave began. It boots the new image when somebody switches it on.
-func (t *turn) isOff(n subject) bool {
-	if n.tries > 0 {
-		return false
-	}
-	if n.boot.Node == "" {
-		return !t.isNew(t.Now)
-	}
-	began := t.one.WavesBegun[n.wave]
-	if len(t.one.Undoes) > 0 {
-		began = t.one.Undoes[n.wave]
-	}
-	return n.boot.IsSilent(n.boot.OwnTime(began))
-}
-
 // isLate reports whether the timeout of a node has passed. It starts when this leader takes up the node's stage, or
 // once the node has stopped waiting for the image or burning in. So it runs on one monotonic clock, and not while there
 // is no leader.
@@ -126,12 +106,12 @@ func (t *turn) mustReboot(n subject) bool {
 	b, now := n.boot, t.Now
 	byPower := t.one.Method == fleet.MethodPower || n.stage != fleet.StageReboot
 	switch {
-	case alwaysHasStages(t.one) && n.tries == 0 && (n.own && !n.drains || b.PoweredOffBy != ""): // it may hang, or be off
+	case !t.kind.takesAnyBoot && n.tries == 0 && (n.own && !n.drains || b.PoweredOffBy != ""): // it may hang, or be off
 		return true
-	case t.one.Purpose == fleet.PurposeRepair && n.tries > 0, n.isAsking():
+	case t.kind.escalates && n.tries > 0, n.isAsking():
 		return false
 	case b.Node == "":
-		return t.one.Purpose != "" && n.tries == 0 && !t.isNew(now)
+		return !t.kind.IsRollout && n.tries == 0 && !t.isNew(now)
 	case b.Rebooting && !byPower || !b.Reached(fleet.PhaseAgent): // it is on its way, or hangs there
 		return now.Sub(b.LastSeen) > firmwareTimeout && (n.tries == 0 || now.Sub(n.asked) > shutdownTimeout)
 	case n.tries > 0:
@@ -159,7 +139,7 @@ func (t *turn) failure(n subject, has bool) string {
 	case has && b.Reached(fleet.PhaseReady) && b.IsSilent(t.Now):
 		return "it was ready, and stopped reporting"
 	case has && b.Reached(fleet.PhaseReady):
-		return lackOfChecks(one, n)
+		return t.lackOfChecks(n)
 	case n.stuck != "" && !has: // it may have rebooted late
 		return "it does not reboot: " + n.stuck
 	case !t.isLate(n) || t.Now.Sub(n.busy) <= one.Timeout:
@@ -169,12 +149,12 @@ func (t *turn) failure(n subject, has bool) string {
 }
 
 // lackOfChecks returns why a node that is ready has not passed all that its operation is about, or "".
-func lackOfChecks(one fleet.Rollout, n subject) string {
-	switch b := n.boot; {
-	case one.BurnIn && len(n.BurnIn) > 0 && !b.Health.BurnIn.Ended():
+func (t *turn) lackOfChecks(n subject) string {
+	switch {
+	case t.one.BurnIn && len(n.BurnIn) > 0 && !n.boot.Health.BurnIn.Ended():
 		return "it has booted without its burn-in, from a controller that lags; try again"
-	case one.Purpose == fleet.PurposeMaintenanceEnd && len(b.Faults) > 0: // also one that it had before
-		return "degraded: " + b.Faults[0].String()
+	case t.kind.check != nil:
+		return t.kind.check(n)
 	}
 	return ""
 }
@@ -215,18 +195,11 @@ func (c Cluster) ByThemselves(one fleet.Rollout, step fleet.StepRollout) (nodes 
 	for _, node := range due {
 		n, _ := resolve(node)
 		b := c.Latest[node]
-		if isAlive(b, c.Now) && (one.Method == fleet.MethodRefresh || n.Drain != "" && mayHaveJobs(b)) {
+		if nodestate.IsAlive(b, c.Now) && (one.Method == fleet.MethodRefresh || n.Drain != "" && nodestate.MayHaveJobs(b)) {
 			nodes = append(nodes, node)
 		}
 	}
 	return nodes
-}
-
-// mayHaveJobs reports whether jobs may run on a node, even if it is silent. The scheduler's daemon starts after the
-// health checks.
-func mayHaveJobs(b fleet.Boot) bool {
-	healthy := b.Reached(fleet.PhaseReady) || b.Health.Checks != "" && b.Health.Failure == ""
-	return healthy && !b.Rebooting
 }
 
 // LostByKexec returns the hardware of the nodes that are to be rebooted, and that have not been heard of since they
@@ -255,28 +228,4 @@ func DisableKexec(state fleet.State, latest map[string]fleet.Boot, unfit []fleet
 		}
 	}
 	return state.Manage(fleet.Put(nodes...), fleet.Manager{By: fleet.ByKexecFallback})
-}
-
-// AnswerReport gives a node its drain command, withdrawal or firmware update, and the method of the reboot that it has
-// reported.
-func AnswerReport(x *agentreport.Exchange) {
-	x.Answer.Flash = x.State.FlashOrderOf(x.Boot)
-	x.Answer.Drain = x.State.DrainOf(x.Node, x.Boot)
-	x.Answer.Withdrawal = x.State.WithdrawalOf(x.Node, x.Boot)
-	if x.Report.Rebooting {
-		x.Answer.Method = x.State.MethodOf(x.Node, x.Boot)
-	}
-}
-
-// KeepWithdrawal returns a handler that follows AnswerReport. A controller without a leader may lack any part of the
-// log, as after a restart of all controllers, so it lets no node take jobs again that its drain command has withdrawn.
-func KeepWithdrawal(hasLeader func() bool) agentreport.Handler {
-	return func(x *agentreport.Exchange) {
-		reported := x.Report.Health.Withdrawal
-		isWithdrawn := reported == fleet.WithdrawalDraining || reported == fleet.WithdrawalDrained
-		if isWithdrawn && x.Answer.Withdrawal == nil && !hasLeader() {
-			n, _ := x.State.Resolve(x.Node.Name)
-			x.Answer.Withdrawal = &fleet.Withdrawal{Drain: n.Drain}
-		}
-	}
 }

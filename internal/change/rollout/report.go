@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A RolloutReport is a rollout, and how each of its nodes booted. A node is missing if it has not rebooted, or if its
@@ -48,7 +49,7 @@ func (c Cluster) Report(r fleet.Rollout, boots func(node string) []fleet.Boot) R
 		}
 		for _, node := range view.Waves[i] {
 			all := boots(node)
-			if r.Purpose == "" && isAlive(c.Latest[node], c.Now) && wasOff(r, i, all) {
+			if KindOf(r).IsRollout && nodestate.IsAlive(c.Latest[node], c.Now) && wasOff(r, i, all) {
 				report.WereOff = append(report.WereOff, node)
 			}
 			for _, b := range slices.Backward(all) { // the oldest first
@@ -68,7 +69,7 @@ func (c Cluster) Report(r fleet.Rollout, boots func(node string) []fleet.Boot) R
 func wasOff(r fleet.Rollout, wave int, boots []fleet.Boot) bool {
 	began, ended := r.WavesBegun[wave], r.Ended
 	if i := slices.IndexFunc(boots, func(b fleet.Boot) bool { return !b.After(began) }); i >= 0 {
-		return !isAlive(boots[i], began)
+		return !nodestate.IsAlive(boots[i], began)
 	}
 	if wave+1 < r.Wave() {
 		ended = r.WavesBegun[wave+1]

@@ -1,25 +1,17 @@
 package rollout
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-// This file follows one node through the stages of an operation. reboot.go has the stages that restart it.
+// This file has the table of stages, and takes a node from one to the next.
 
 const (
-	// maxViewAge is how long the word of a scheduler counts.
-	maxViewAge = time.Minute
-
-	// lostPatience is how long a repair waits for a scheduler to lose a node that controllers have lost. Until then the
-	// node may be well, and only cut off from the controllers. Slurm takes five minutes by default.
-	lostPatience = 10 * time.Minute
-
 	maxTries   = 3 // of a request to a BMC that fails
 	retryPause = 15 * time.Second
 )
@@ -53,103 +45,103 @@ type subject struct {
 	boot fleet.Boot
 }
 
+// stageImplicit is the stage of a node whose wave has begun without stages in the log, because nothing limited it or
+// the cluster's format has none. The node reboots or refreshes its files, and the next wave ends that stage.
+const stageImplicit fleet.Stage = ""
+
+// A stageRule is how the engine treats the nodes in one stage.
+type stageRule struct {
+	// follow returns the outcome of a node, and adds to the actions that are due.
+	follow func(t *turn, n subject) outcome
+	// explain returns what the operation waits for with a node of a wave, from 0, or "" if it does not wait.
+	explain func(e *explainer, node string, wave int) string
+
+	needsRoom bool // a node enters it only while budgets, order and pace have room
+	untouched bool // nothing has been done to the machine yet
+
+	// reserves is the stage that follows it at once. A node needs the room for that one before it enters this one.
+	reserves fleet.Stage
+}
+
+// ruleOf returns the rule of a stage that has not ended. A node in a stage without a row fails.
+func ruleOf(stage fleet.Stage) stageRule {
+	switch stage {
+	case stageImplicit:
+		return stageRule{follow: (*turn).followImplicit, explain: (*explainer).whyImplicit}
+	case fleet.StageWaiting:
+		return stageRule{follow: (*turn).followWaiting, explain: (*explainer).whyWaiting, untouched: true}
+	case fleet.StageDrain:
+		return stageRule{follow: (*turn).followDrain, explain: (*explainer).whyDraining, needsRoom: true, untouched: true}
+	case fleet.StageShutdown, fleet.StageOff:
+		return stageRule{follow: (*turn).followStop, explain: because("shutting down"), needsRoom: true}
+	case fleet.StageStart:
+		return stageRule{follow: (*turn).followStart, explain: (*explainer).whyStarting, needsRoom: true}
+	case fleet.StageReboot, fleet.StageReset, fleet.StageCycle:
+		return stageRule{follow: (*turn).followReboot, explain: (*explainer).whyRebooting, needsRoom: true}
+	case fleet.StageBIOS:
+		explain := because("writing BIOS settings")
+		return stageRule{follow: (*turn).followBIOS, explain: explain, needsRoom: true, reserves: fleet.StageReboot}
+	case fleet.StageFlash:
+		explain := because("updating firmware; nothing resets them until they are back")
+		return stageRule{follow: (*turn).followFlash, explain: explain, needsRoom: true}
+	case fleet.StageVerify:
+		return stageRule{follow: (*turn).followVerify, explain: (*explainer).whyVerifying}
+	case fleet.StageReturn:
+		return stageRule{follow: (*turn).followReturn, explain: (*explainer).whyReturning}
+	}
+	unknown := fmt.Sprintf("this release does not know the stage %.20q; upgrade samara on all controllers", stage)
+	return stageRule{follow: func(*turn, subject) outcome { return outcome{failed, unknown} }, explain: because(unknown)}
+}
+
 // followStage returns the outcome of a node's stage, and adds to the actions that are due.
-func (t *turn) followStage(n subject) outcome {
-	if !n.stage.Stops() && !n.stage.Boots() || t.one.Purpose == fleet.PurposeRepair {
+func (t *turn) followStage(n subject, stage fleet.Stage) outcome {
+	rule := ruleOf(stage)
+	if rule.untouched || t.kind.escalates && stage.Restarts() {
 		if o, ends := t.endsEarly(n); ends {
 			return o
 		}
 	}
-	switch {
-	case n.stage == fleet.StageWaiting:
-		return t.awaitFlashable(n, t.followWaiting(n))
-	case n.stage == fleet.StageDrain && t.yields:
-		return outcome{verdict: postponed}
-	case n.stage == fleet.StageDrain:
-		return t.awaitFlashable(n, t.followDrain(n))
-	case n.stage == fleet.StageBIOS:
-		return t.followBIOS(n)
-	case n.stage == fleet.StageFlash:
-		return t.followFlash(n)
-	case n.stage == fleet.StageVerify:
-		return t.followVerify(n)
-	case n.stage.Stops():
-		return t.followStop(n)
-	case n.stage == fleet.StageStart:
-		return t.followStart(n)
-	case n.stage.Restarts():
-		return t.followReboot(n)
-	}
-	return t.followReturn(n)
+	return rule.follow(t, n)
 }
 
 // endsEarly returns the outcome of a node that its operation is to leave alone, or that needs nothing more.
 func (t *turn) endsEarly(n subject) (_ outcome, ends bool) {
-	m, inMaintenance := t.State.Maintenance(n.Name)
-	b, purpose := n.boot, t.one.Purpose
-	switch {
-	case n.stage == fleet.StageReturn || n.stage == fleet.StageBIOS || n.stage == fleet.StageVerify:
-		return outcome{}, false
-	case purpose == fleet.PurposeMaintenanceEnd && !inMaintenance:
-		return outcome{verdict: arrived}, true
-	case purpose == fleet.PurposeMaintenanceStart || purpose == fleet.PurposeMaintenanceEnd:
-		if m.Operation != t.one.Name {
-			return outcome{verdict: skipped}, true
-		}
-	case avoidsMaintenance(purpose) && t.State.LeavesOut(t.one, n.Node):
-		return outcome{verdict: skipped}, true
-	case inMaintenance && m.Since.After(t.one.Started) && slices.ContainsFunc(t.one.Program(), fleet.Stage.Boots):
-		// The command that named the node did not know of the maintenance, and somebody may be working on the machine.
-		return outcome{verdict: skipped}, true
+	yields := t.kind.yields
+	if yields == nil {
+		yields = (*turn).yieldsToMaintenance
 	}
-	if b.Node == "" && t.isNew(t.Now) || b.Unconfirmed {
+	if o, ends := yields(t, n); ends {
+		return o, true
+	}
+	if n.boot.Node == "" && t.isNew(t.Now) || n.boot.Unconfirmed {
 		return outcome{}, true // nothing is known about it yet
 	}
-	switch purpose {
-	case "":
-		if t.one.Update == nil && t.State.Updated(t.one, n.wave, b) && !b.Rebooting {
-			o := t.followReboot(n)
-			if o.verdict == complete {
-				o.verdict = arrived
-			}
-			return o, true
-		}
-		isAway := t.isOff(n) || len(t.one.Undoes) == 0 && !isAlive(b, t.Now) && !b.Restarting
-		if isAway && !t.one.Progress[n.Name].Moves { // its scheduler could otherwise wake it for a job
-			return outcome{verdict: skipped}, true
-		}
-	case fleet.PurposeBurnIn:
-		if !isAlive(b, t.Now) && !b.Restarting {
-			return outcome{verdict: skipped}, true
-		}
-	case fleet.PurposeRepair:
-		return t.repairEndsEarly(n)
-	}
-	return outcome{}, false
-}
-
-// avoidsMaintenance reports whether operations of a purpose leave out the nodes in maintenance. The others are about
-// exactly the nodes that a person has named, or stop everything.
-func avoidsMaintenance(p fleet.Purpose) bool {
-	return p == "" || p == fleet.PurposeRepair || p == fleet.PurposeBurnIn || p == fleet.PurposeClusterStart
-}
-
-// repairEndsEarly ends the repair of a node that has recovered, or that a person has taken care of.
-func (t *turn) repairEndsEarly(n subject) (_ outcome, ends bool) {
-	wipe, wiped := t.State.Wipe(n.Name)
-	switch {
-	case n.boot.IsReady(t.Now):
-		return outcome{verdict: arrived}, true
-	case n.boot.PoweredOffBy != "" || wiped && wipe.IsOpen() || !t.State.RepairsNode(n.Node):
-		return outcome{verdict: skipped}, true
-	case n.stage == fleet.StageDrain && t.Outbreak != "": // a person must be able to take it
-		return outcome{verdict: postponed}, true
-	case n.stage.Restarts() || t.Broken[n.Name] != "":
+	if t.kind.endsEarly == nil {
 		return outcome{}, false
-	case t.isLate(n): // it boots by itself, or fails in a way that a restart does not fix
-		return outcome{verdict: skipped}, true
 	}
-	return outcome{}, true
+	return t.kind.endsEarly(t, n)
+}
+
+// yieldsToMaintenance skips a node in a maintenance that the command which named it did not know of.
+func (t *turn) yieldsToMaintenance(n subject) (_ outcome, ends bool) {
+	m, inMaintenance := t.State.Maintenance(n.Name)
+	return outcome{verdict: skipped}, t.kind.avoidsMaintenance && t.State.LeavesOut(t.one, n.Node) ||
+		inMaintenance && m.Since.After(t.one.Started) && slices.ContainsFunc(t.one.Program(), fleet.Stage.Boots)
+}
+
+func (t *turn) followImplicit(n subject) outcome {
+	if t.State.LeavesOut(t.one, n.Node) {
+		return outcome{verdict: skipped}
+	}
+	return t.followReboot(n)
+}
+
+// prepare returns the outcome o of a node that is waiting or draining, unless its kind must do more before it goes on.
+func (t *turn) prepare(n subject, o outcome) outcome {
+	if o.verdict != complete || t.kind.prepare == nil {
+		return o
+	}
+	return t.kind.prepare(t, n)
 }
 
 func (t *turn) followWaiting(n subject) outcome {
@@ -160,16 +152,10 @@ func (t *turn) followWaiting(n subject) outcome {
 	if skipsReboot(t.one) {
 		return outcome{verdict: arrived}
 	}
-	if slices.Contains(t.one.Program(), fleet.StageStart) && staysReady(n.boot, t.Now) {
+	if slices.Contains(t.one.Program(), fleet.StageStart) && nodestate.StaysReady(n.boot, t.Now) {
 		return t.confirm(n, arrived)
 	}
-	return outcome{verdict: complete}
-}
-
-// skipsReboot reports whether an operation ends a maintenance without a reboot. It does not wait for the return of its
-// nodes, which may be off: the scheduler.Reconciler returns each one when it is ready.
-func skipsReboot(one fleet.Rollout) bool {
-	return slices.Equal(one.Stages, []fleet.Stage{fleet.StageReturn})
+	return t.prepare(n, outcome{verdict: complete})
 }
 
 // confirm returns a verdict once the node has reported in its present stage. An earlier report may be from before its
@@ -182,193 +168,13 @@ func (t *turn) confirm(n subject, v verdict) outcome {
 	return outcome{}
 }
 
-func (t *turn) followDrain(n subject) outcome {
-	n.busy = t.Now
-	o := t.drained(n)
-	if o.verdict == unfinished && t.isLate(n) && t.one.Wave() < len(t.one.Waves) {
-		o.verdict = busy
-	}
-	return o
-}
-
-// drained returns complete if a node has no jobs and gets none, by what was seen in its present stage.
-func (t *turn) drained(n subject) outcome {
-	if name := t.State.SchedulerOf(n.Node); name != "" {
-		return t.drainedByScheduler(n, name)
-	}
-	b := n.boot
-	switch {
-	case n.Drain == "" || !mayHaveJobs(b):
-		return outcome{verdict: complete}
-	case !isAlive(b, t.Now) && t.one.Purpose != fleet.PurposeRepair: // a person has asked, who sees that it is dead
-		return outcome{verdict: complete}
-	case !isAlive(b, t.Now):
-		return fail("it does not report, so its drain command cannot show that it has no jobs; " +
-			"the setting scheduler lets controllers ask instead")
-	case b.Health.Withdrawal == "":
-		return fail("its agent is of an earlier release, and cannot drain it without a reboot; " +
-			"reboot it first, or give it the setting scheduler")
-	case b.Health.Withdrawal == fleet.WithdrawalDrained:
-		return t.confirm(n, complete)
-	case b.Health.Withdrawal != fleet.WithdrawalDraining:
-		t.wake(n)
-	case b.Failure != "" && t.isLate(n):
-		return fail("%s", b.Failure)
-	}
-	return outcome{}
-}
-
-func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
-	seen, answered := t.Scheduled.Nodes[n.Name]
-	runs := isUp(n.boot, t.Now)
-	renamed := runs && cmp.Or(n.boot.EnrolledAs, n.Name) != n.Name
-	m, inMaintenance := t.State.Maintenance(n.Name)
-	switch {
-	case renamed && inMaintenance && m.Stage == "" && !m.Unrepaired: // it was drained under its former name
-		return outcome{verdict: complete}
-	case renamed:
-		return fail("it was renamed, and %s may still have jobs there under the name %s; "+
-			"drain that name there, and reboot it", name, n.boot.EnrolledAs)
-	case !t.hasView(n):
-	case t.Scheduled.Unknown[n.Name]:
-		return fail("%s has no node of that name, so its jobs are not known; add it there, or set scheduler to none",
-			name)
-	case !answered || !seen.Drained:
-		t.obstacle = cmp.Or(t.Scheduled.Failures[name], t.obstacle)
-	case seen.Lost && !runs:
-		return outcome{verdict: complete}
-	case seen.Busy:
-		t.obstacle = cmp.Or(t.obstacle, t.Scheduled.Failures[name]) // an eviction may have failed
-	case !runs && t.one.Purpose == fleet.PurposeRepair && n.stage == fleet.StageDrain &&
-		t.Now.Sub(n.since) <= lostPatience:
-	default:
-		return outcome{verdict: complete}
-	}
-	return outcome{}
-}
-
-// hasView reports whether the schedulers were asked lately, and since a node has entered its stage.
-func (t *turn) hasView(n subject) bool {
-	fresh := t.Scheduled.At.After(n.since) && t.Now.Sub(t.Scheduled.At) < maxViewAge
-	if !fresh { // what is known of the obstacle is still the best
-		t.obstacle = cmp.Or(t.obstacle, t.one.Obstacle)
-	}
-	return fresh
-}
-
-// followStop switches a machine off. Its BMC's answer is the proof, since a node is silent long before it is off.
-func (t *turn) followStop(n subject) outcome {
-	if n.tries == 0 {
-		n.hung = n.own && !isAlive(n.boot, t.Now)
-	}
-	action := power.Soft
-	if n.stage == fleet.StageOff || t.isLate(n) || n.hung && n.tries > 0 {
-		action = power.Off
-	}
-	switch {
-	case n.isAsking():
-	case n.tries > 0 && n.stuck == "":
-		return outcome{verdict: complete}
-	case n.failures >= maxTries:
-		return fail("it cannot be switched off: %s", n.stuck)
-	case n.failures == 0 || t.Now.Sub(n.asked) > retryPause:
-		t.ask(n, action)
-	}
-	t.noteRefusal(n, "off")
-	return outcome{}
-}
-
-// noteRefusal shows why the last request to switch a machine has failed, while there are tries left.
-func (t *turn) noteRefusal(n subject, wanted string) {
-	if n.failures > 0 && n.stuck != "" {
-		t.obstacle = cmp.Or(t.obstacle, fmt.Sprintf("%s cannot be switched %s so far: %s", n.Name, wanted, n.stuck))
-	}
-}
-
-// staysReady reports whether a node is ready, and nobody has just asked it to shut down.
-func staysReady(b fleet.Boot, now time.Time) bool { return b.IsReady(now) && !b.ShuttingDown }
-
-// followStart switches a machine on. That does nothing to one that is on, so each leader asks again.
-func (t *turn) followStart(n subject) outcome {
-	b := n.boot
-	switch {
-	case staysReady(b, t.Now):
-		return t.confirm(n, complete)
-	case isUp(b, t.Now) && b.Health.Failure != "" && !b.ShuttingDown:
-		return fail("%s", b.Health.Failure)
-	case n.failures >= maxTries && !isAlive(b, t.Now):
-		return fail("it cannot be switched on: %s", n.stuck)
-	case t.isBurningIn(n):
-	case t.isLate(n):
-		return fail("%s", t.lateness(n))
-	case n.tries == 0 || t.mustStartAgain(n):
-		switch t.obstacleToRepeat(n) {
-		case rulePace:
-			return outcome{verdict: postponed}
-		case ruleOrder: // it keeps its place in the pace, since it may be in its firmware
-		default:
-			t.ask(n, power.On)
-		}
-	}
-	if !isAlive(b, t.Now) {
-		t.noteRefusal(n, "on")
-	}
-	return outcome{}
-}
-
-// obstacleToRepeat returns the rule that forbids asking for the start of a machine later than right after its
-// admission. The machine may have been up meanwhile, and have lost its power again.
-func (t *turn) obstacleToRepeat(n subject) rule {
-	if isFirst := n.own && n.tries == 0; isFirst {
-		return ruleNone
-	}
-	return t.usage().obstacle(t.one, n.Name, n.stage).rule
-}
-
-// mustStartAgain reports whether the last request to switch a machine on has had no effect, and another one is due. It
-// may have failed, or the machine was still shutting down. The pauses grow, since a shutdown may hang.
-func (t *turn) mustStartAgain(n subject) bool {
-	inVain := n.stuck != "" || n.boot.PoweredOffBy != ""
-	pause := max(retryPause, n.asked.Sub(n.since)/4)
-	return inVain && !n.isAsking() && n.failures < maxTries && t.Now.Sub(n.asked) > pause
-}
-
-// isBurningIn reports whether a node runs its long checks, whose time does not count against it.
-func (t *turn) isBurningIn(n subject) bool {
-	runs := n.boot.Health.BurnIn.Running != "" && isAlive(n.boot, t.Now)
-	if runs {
-		n.waited = t.Now
-	}
-	return runs
-}
-
-// followReturn waits until the scheduler.Reconciler has returned a node. A drain of somebody else stays. A node that
-// moves to another scheduler must be known there.
-func (t *turn) followReturn(n subject) outcome {
-	seen, answered := t.Scheduled.Nodes[n.Name]
-	name := t.State.SchedulerOf(n.Node)
-	isBack, failure := answered && !seen.Own && seen.Unready == "", t.Scheduled.Failures[name]
-	if t.Scheduled.Unknown[n.Name] {
-		isBack = !t.one.Progress[n.Name].Moves
-		failure = fmt.Sprintf("%s has no node named %s; add it there", name, n.Name)
-	}
-	switch fresh := t.hasView(n); {
-	case t.State.Withholds(n.Name) != "" || fresh && isBack:
-		return outcome{verdict: complete}
-	case t.isLate(n):
-		why := cmp.Or(failure, seen.Unready, "its daemon has not registered, or it is no longer ready")
-		return fail("its scheduler has not taken it back within %s: %s", t.one.Timeout, why)
-	case fresh:
-		t.obstacle = cmp.Or(t.obstacle, failure)
-	}
-	return outcome{}
-}
-
 // nextStage returns the stage that follows the outcome of a node's present one, or "" if the node stays.
 func (t *turn) nextStage(n subject, o outcome) fleet.Stage {
 	program := t.one.Program()
 	rest := program[slices.Index(program, n.stage)+1:]
 	switch {
+	case !n.staged:
+		return ""
 	case o.verdict == skipped:
 		return fleet.StageSkipped
 	case o.verdict == postponed:
@@ -396,7 +202,7 @@ func (c Cluster) firstNeeded(one fleet.Rollout, n fleet.Node, stages []fleet.Sta
 			needed = scheduled
 		case stage == fleet.StageVerify:
 			needed = true
-		case stage != fleet.StageDrain || scheduled || one.Purpose == fleet.PurposeMaintenanceStart:
+		case stage != fleet.StageDrain || scheduled || KindOf(one).alwaysDrains:
 		case n.Drain == "":
 			needed = false
 		case c.Latest[n.Name].Health.Withdrawal == "": // an older agent drains its node only on its way to a reboot

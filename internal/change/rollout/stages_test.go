@@ -12,7 +12,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/bmc/power"
-	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -88,7 +87,7 @@ func (l *stageLab) start(name string, q OperationRequest, nodes ...string) {
 }
 
 func (l *stageLab) repair(name, node string) {
-	l.run(name, repair.Plan(l.State, node, "dead", "", false))
+	l.run(name, PlanRepair(l.State, node, "dead", "", false))
 }
 
 func (l *stageLab) run(name string, plan fleet.Rollout) {
@@ -243,7 +242,7 @@ func TestPaceCountsAMachineInSlowFirmware(t *testing.T) {
 	l.pass(2 * fleet.SilentAfter)
 	l.start("a", powerOn(), "c2")
 	l.expect("while c1 is in its firmware")
-	l.pass(startPatience)
+	l.pass(15 * time.Minute)
 	l.expect("when c1 is given up", "on c2")
 }
 

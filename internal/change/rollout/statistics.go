@@ -82,13 +82,14 @@ func (r RolloutReport) Summarize() *Statistics {
 		}
 	}
 	slices.SortFunc(s.ReadyAt, time.Time.Compare)
+	isRollout := KindOf(r.Rollout).IsRollout
 	for i, began := range r.WavesBegun {
 		w := WaveSummary{Number: i + 1, Began: began, Ready: r.Ready[i], Parts: make([]time.Duration, len(bootParts))}
 		for _, node := range r.Waves[i] {
 			if r.Failed[node] != "" {
 				w.Failed++
 			}
-			if p := r.Progress[node]; r.Purpose != "" && p.Stage.Ended() && p.Since.After(last[i+1]) {
+			if p := r.Progress[node]; !isRollout && p.Stage.Ended() && p.Since.After(last[i+1]) {
 				last[i+1] = p.Since
 			}
 		}

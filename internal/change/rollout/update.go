@@ -4,25 +4,33 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
-	"github.com/samara-hpc/samara/internal/node/inventory"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-// This file follows a node through the stages that change its BIOS settings or its firmware. updateplan.go plans them.
+// This file has what the rollouts of BIOS settings and of firmware share. updateplan.go plans them.
 
-// The actions of these stages, beside those that switch a machine. All may be repeated.
+func updateKind(name string) Kind {
+	return Kind{
+		Name:              name,
+		Role:              fleet.UserOperator,
+		IsRollout:         true,
+		avoidsMaintenance: true,
+		endsEarly:         (*turn).skipIfAway,
+		gate:              (*turn).updateGate,
+		verb:              func(one fleet.Rollout) string { return "change the " + one.Describe() + " of" },
+	}
+}
+
+// The actions of their stages, beside those that switch a machine. All may be repeated.
 const (
 	WriteBIOS power.Action = "write-bios" // make the node's change pending in its BMC
 	ReadBack  power.Action = "read-back"  // compare the machine with the node's change
 
 	CheckPending power.Action = "check-pending" // make sure that a reboot applies no BIOS settings
 )
-
-// maxCheckAge is how long the result of CheckPending counts while a node waits for its turn.
-const maxCheckAge = 30 * time.Minute
 
 // The states in their results.
 const (
@@ -39,76 +47,11 @@ func (t *turn) mayAsk(n subject) bool {
 	return n.tries == 0 || !n.isAsking() && t.Now.Sub(n.asked) > retryPause
 }
 
-// followBIOS has the BMC of a node take its new settings. A reboot follows at once, even in a pause, so that they do
-// not stay pending.
-func (t *turn) followBIOS(n subject) outcome {
-	switch {
-	case n.isAsking():
-	case n.isAnswered() && n.result == Unchanged:
-		return outcome{verdict: arrived}
-	case n.isAnswered():
-		return outcome{verdict: complete}
-	case n.result == Refused:
-		return fail("%s", n.stuck)
-	case n.failures >= maxTries, n.failures > 0 && t.isLate(n):
-		return fail("its BIOS settings cannot be written: %s", n.stuck)
-	case !t.State.WritesBIOS():
-		return fail("its BIOS settings were not written, since bios_write was switched off")
-	case isOnItsWay(n.boot, t.Now) && !isUp(n.boot, t.Now) && !t.isLate(n): // its firmware may be applying others
-	case t.mayAsk(n):
-		t.ask(n, WriteBIOS)
-	}
-	t.noteFailure(n, "written")
-	return outcome{}
-}
-
-// awaitFlashable returns the outcome o of a node that is waiting or draining, unless the node is to update its firmware
-// next and cannot do that now. Only the boot that the log names gets the order, so that boot must be up. And
-// the reboot after the update must not apply BIOS settings that somebody has left pending since the plan.
-func (t *turn) awaitFlashable(n subject, o outcome) outcome {
-	switch {
-	case !t.one.Update.IsFirmware() || o.verdict != complete:
-		return o
-	case !isUp(n.boot, t.Now) || n.boot.Health.Parts == "":
-		if t.isLate(n) {
-			return outcome{verdict: skipped}
-		}
-	case !inventory.IsReadable(n.BMC), n.isAnswered() && t.Now.Sub(n.asked) < maxCheckAge:
-		return o
-	case n.isAsking():
-	case n.result == Refused || n.failures >= maxTries:
-		return fail("its firmware was not updated: %s", n.stuck)
-	case t.mayAsk(n):
-		t.ask(n, CheckPending)
-	}
-	t.noteFailure(n, "read")
-	return outcome{}
-}
-
-// followFlash waits until a node has run the site's command and is up again. It never asks for a reboot, and it does
-// not give up: a reset at the wrong moment can leave a machine without firmware.
-func (t *turn) followFlash(n subject) outcome {
-	b := n.boot
-	order := t.State.FlashOrderOf(b) // nil for any later boot
-	switch {
-	case order == nil && isUp(b, t.Now) && t.State.Updated(t.one, n.wave, b):
-		return outcome{verdict: complete}
-	case order != nil && b.Health.Flash.ID != order.ID:
-		t.wake(n)
-	case order != nil && b.Health.Flash.Failure != "":
-		return fail("its firmware update failed, so it is in maintenance and was not rebooted: %s", b.Health.Flash.Failure)
-	}
-	if t.isLate(n) && t.Now.Sub(t.since) > t.one.Timeout { // a resume begins another timeout
-		t.overdue = append(t.overdue, n.Name)
-	}
-	return outcome{}
-}
-
 // followVerify reads the change back once a node is ready. A BMC may need some time to notice it.
 func (t *turn) followVerify(n subject) outcome {
 	b := n.boot
 	switch harmed := gateFailure(b, t.one.WavesBegun[n.wave]); {
-	case harmed != "" && isUp(b, t.Now):
+	case harmed != "" && nodestate.IsUp(b, t.Now):
 		return outcome{failed, harmed}
 	case n.isAsking(), t.isBurningIn(n):
 	case n.isAnswered():

@@ -183,7 +183,7 @@ func (p *updatePlanner) obstacleTo(n fleet.Node, m inventory.Machine, change fle
 	switch b := p.Latest[n.Name]; {
 	case p.State.InMaintenance(n.Name):
 		return "in maintenance, which must end first"
-	case !isUp(b, p.Now):
+	case !nodestate.IsUp(b, p.Now):
 		return "not running"
 	case len(foreign) > 0:
 		return "a reboot would also apply other BIOS settings that are pending: " + inventory.DescribePending(foreign)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A RolloutView is a rollout, and what its nodes do.
@@ -52,7 +53,7 @@ type RolloutView struct {
 // View returns a rollout with what its nodes do.
 func (c Cluster) View(r fleet.Rollout) RolloutView {
 	view := RolloutView{Rollout: r, Ready: make([]int, len(r.Waves)), Busy: []string{}, Off: []string{}}
-	if !alwaysHasStages(r) {
+	if KindOf(r).takesAnyBoot {
 		c.addRollout(&view)
 	}
 	c.addStages(&view)
@@ -67,7 +68,7 @@ func (c Cluster) addRollout(view *RolloutView) {
 	for i, wave := range r.Waves {
 		for _, node := range wave {
 			b := c.Latest[node]
-			switch on := isAlive(b, c.Now); {
+			switch on := nodestate.IsAlive(b, c.Now); {
 			case r.Failed[node] != "":
 			case on && c.State.Updated(r, i, b) && b.Reached(fleet.PhaseReady):
 				if r.State.Ended() || i >= r.Wave() || gateFailure(b, r.WavesBegun[i]) == "" {
@@ -107,17 +108,17 @@ func (v *RolloutView) addOff(node string, b fleet.Boot, toOff bool) {
 
 // Views returns the views of all rollouts, the latest first.
 func (c Cluster) Views() []RolloutView {
-	return c.ViewsOf(func(r fleet.Rollout) bool { return r.Purpose == "" })
+	return c.ViewsOf(func(r fleet.Rollout) bool { return KindOf(r).IsRollout })
 }
 
 // UnfinishedViews returns the views of the rollouts that have not ended, the latest first.
 func (c Cluster) UnfinishedViews() []RolloutView {
-	return c.ViewsOf(func(r fleet.Rollout) bool { return r.Purpose == "" && !r.State.Ended() })
+	return c.ViewsOf(func(r fleet.Rollout) bool { return KindOf(r).IsRollout && !r.State.Ended() })
 }
 
 // OtherViews returns the views of the other operations that have not ended, the latest first.
 func (c Cluster) OtherViews() []RolloutView {
-	return c.ViewsOf(func(r fleet.Rollout) bool { return r.Purpose != "" && !r.State.Ended() })
+	return c.ViewsOf(func(r fleet.Rollout) bool { return !KindOf(r).IsRollout && !r.State.Ended() })
 }
 
 // ViewsOf returns the views of some of the rollouts and other operations, the latest first.

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
@@ -20,9 +21,9 @@ type Wait struct {
 
 // addStages adds to a view how far its nodes are with their stages.
 func (c Cluster) addStages(view *RolloutView) {
-	r := view.Rollout
+	r, kind := view.Rollout, KindOf(view.Rollout)
 	l := sync.OnceValue(c.limits)
-	if !r.State.Ended() && r.Method != fleet.MethodRefresh && (alwaysHasStages(r) || hasLimits(c.State, r)) {
+	if !r.State.Ended() && logsStages(c.State, r) {
 		view.Limits = l().describeFor(r)
 	}
 	explained := map[string]bool{}
@@ -40,14 +41,14 @@ func (c Cluster) addStages(view *RolloutView) {
 	for i, wave := range r.Waves[:r.Wave()] {
 		for _, node := range wave {
 			switch stage := r.Progress[node].Stage; {
-			case stage == fleet.StageDone && alwaysHasStages(r) && r.Failed[node] == "":
+			case stage == fleet.StageDone && !kind.takesAnyBoot && r.Failed[node] == "":
 				view.Ready[i]++
 			case stage == fleet.StageSkipped && !explained[node]:
 				view.Skipped = append(view.Skipped, node)
 			case stage.Ended() || r.Failed[node] != "" || !IsActive(r):
 			case stage.UnderWay(), r.State == fleet.RolloutRunning && !explained[node],
 				stage == fleet.StageWaiting && len(r.Undoes) > 0: // a rollback also waits for dead nodes
-				if reason := reasons.of(node, i); reason != "" {
+				if reason := ruleOf(stage).explain(&reasons, node, i); reason != "" {
 					waits[reason] = append(waits[reason], node)
 				}
 			}
@@ -74,52 +75,72 @@ type explainer struct {
 	lasting string // the first of them that only a person can remove
 }
 
-// of returns why the operation waits for a node of a wave, from 0, or "" if it does not.
-func (e *explainer) of(node string, wave int) string {
-	b, stage := e.Latest[node], e.one.Progress[node].Stage
-	isNew := stage == fleet.StageStart || e.State.Updated(e.one, wave, b)
+// because returns a stageRule.explain that is always the same.
+func because(text string) func(*explainer, string, int) string {
+	return func(*explainer, string, int) string { return text }
+}
+
+func (e *explainer) whyImplicit(node string, wave int) string {
+	n, _ := e.resolve(node)
+	b := e.Latest[node]
+	isBack := e.State.Updated(e.one, wave, b) && b.Reached(fleet.PhaseReady)
 	switch {
-	case stage == "" && (wave < e.one.Wave()-1 || isNew && b.Reached(fleet.PhaseReady) || e.leavesOut(node)):
+	case wave < e.one.Wave()-1 || isBack || e.State.LeavesOut(e.one, n):
 		return ""
-	case stage == fleet.StageWaiting:
-		return cmp.Or(e.obstacleAfter(node), "next in line")
-	case stage == fleet.StageDrain:
-		return e.whyDraining(node)
-	case stage.Stops(), stage == fleet.StageStart && b.ShuttingDown:
-		return "shutting down"
-	case stage == fleet.StageReturn:
-		return cmp.Or(e.scheduled[node].Reason, "the scheduler has not taken them back yet")
-	case stage == fleet.StageBIOS:
-		return "writing BIOS settings"
-	case stage == fleet.StageFlash:
-		return "updating firmware; nothing resets them until they are back"
-	case stage == fleet.StageVerify && b.IsReady(e.Now):
-		return "reading the change back"
 	case e.one.Method == fleet.MethodRefresh:
 		return "refreshing files"
+	}
+	return e.whyRebooting(node, wave)
+}
+
+func (e *explainer) whyWaiting(node string, _ int) string {
+	return cmp.Or(e.obstacleAfter(node), "next in line")
+}
+
+func (e *explainer) whyStarting(node string, _ int) string {
+	if e.Latest[node].ShuttingDown {
+		return "shutting down"
+	}
+	return e.whyBooting(node, true)
+}
+
+func (e *explainer) whyRebooting(node string, wave int) string {
+	return e.whyBooting(node, e.State.Updated(e.one, wave, e.Latest[node]))
+}
+
+func (e *explainer) whyVerifying(node string, wave int) string {
+	if e.Latest[node].IsReady(e.Now) {
+		return "reading the change back"
+	}
+	return e.whyRebooting(node, wave)
+}
+
+func (e *explainer) whyReturning(node string, _ int) string {
+	return cmp.Or(e.scheduled[node].Reason, "the scheduler has not taken them back yet")
+}
+
+// whyBooting returns how far a node is with getting ready. isNew is whether its boot is one that the operation wants.
+func (e *explainer) whyBooting(node string, isNew bool) string {
+	b, p := e.Latest[node], e.one.Progress[node]
+	switch alive := nodestate.IsAlive(b, e.Now); {
 	case isNew && b.Health.BurnIn.Running != "":
 		return "running the burn-in check " + b.Health.BurnIn.Running
-	case isNew && isAlive(b, e.Now) && b.LastFailure() != "":
+	case isNew && alive && b.LastFailure() != "":
 		return "a step of the boot fails; samara status shows which"
-	case isNew && isAlive(b, e.Now) || b.Restarting || isAlive(b, e.Now) && !b.Reached(fleet.PhaseAgent):
+	case isNew && alive || b.Restarting || alive && !b.Reached(fleet.PhaseAgent):
 		return "booting"
-	case isAlive(b, e.Now):
+	case alive:
 		return "about to reboot"
-	case stage.Boots() && b.LastSeen.Before(e.one.Progress[node].Since):
+	case p.Stage.Boots() && b.LastSeen.Before(p.Since):
 		return "the BMC has not confirmed the start yet"
 	}
 	return "nothing heard of the new boot yet"
 }
 
-func (e *explainer) leavesOut(node string) bool {
-	n, _ := e.resolve(node)
-	return e.State.LeavesOut(e.one, n)
-}
-
-func (e *explainer) whyDraining(node string) string {
+func (e *explainer) whyDraining(node string, _ int) string {
 	e.lasting = cmp.Or(e.lasting, e.scheduled[node].Obstacle)
 	text := cmp.Or(e.scheduled[node].Reason, "draining until no job runs there")
-	if e.one.Purpose == fleet.PurposeRepair && !isUp(e.Latest[node], e.Now) {
+	if KindOf(e.one).automatic && !nodestate.IsUp(e.Latest[node], e.Now) {
 		text = "draining until the scheduler has lost the node too"
 	}
 	if next := e.obstacleAfter(node); next != "" {
@@ -143,10 +164,10 @@ func (e *explainer) obstacleAfter(node string) string {
 
 // Forecast returns a warning if a planned operation could not begin now, and only a person could change that.
 func (c Cluster) Forecast(plan fleet.Rollout) []string {
-	if plan.Purpose == "" && (plan.Method == fleet.MethodRefresh || !hasLimits(c.State, plan)) {
+	if KindOf(plan).IsRollout && (plan.Method == fleet.MethodRefresh || !hasLimits(c.State, plan)) {
 		return nil
 	}
-	plan.Name = cmp.Or(plan.Name, string(plan.Purpose))
+	plan.Name = cmp.Or(plan.Name, KindOf(plan).Name)
 	begin := fleet.StepRollout{Name: plan.Name, Begin: 1, Staged: true}
 	for _, command := range []fleet.Command{fleet.StartRollout{Rollout: plan}, begin} {
 		var err error

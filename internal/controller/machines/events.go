@@ -13,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
@@ -58,7 +59,7 @@ func (r *recorder) rollout(
 	ctx context.Context, one fleet.Rollout, a power.Action, nodes []string, act func() ([]power.Result, error),
 ) ([]power.Result, error) {
 	e := rolloutEvent(one, events.KindReboot, "reboot")
-	if one.Purpose != "" && a != api.PowerReboot {
+	if !rollout.KindOf(one).IsRollout && a != api.PowerReboot {
 		e = rolloutEvent(one, events.KindPower, "power "+string(a))
 		e.Code = string(a)
 	}

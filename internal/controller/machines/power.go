@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/agentreport"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
@@ -109,13 +110,11 @@ func (m *Power) confirmed() map[string]fleet.Boot {
 // unprotected returns those of some nodes that may be switched or rebooted, and a result for each other one.
 func (m *Power) unprotected(state fleet.State, nodes []string) (allowed []string, refusals []power.Result) {
 	for _, node := range nodes {
-		why := rollout.WhyProtected(state, node, m.journal.Present(node), m.env.Now())
-		if why == "" {
+		if why := rollout.WhyProtected(state, node, m.journal.Present(node), m.env.Now()); why != "" {
+			refusals = append(refusals, power.Result{Node: node, Error: why, Cause: why})
+		} else {
 			allowed = append(allowed, node)
-			continue
 		}
-		why += ", and a reset or a loss of power could destroy the machine; wait until it is back, or add --force"
-		refusals = append(refusals, power.Result{Node: node, Error: why, Cause: why})
 	}
 	return allowed, refusals
 }
@@ -123,7 +122,7 @@ func (m *Power) unprotected(state fleet.State, nodes []string) (allowed []string
 // power performs an action on the machines of nodes, apart from those that it must not interrupt.
 func (m *Power) power(ctx context.Context, r api.PowerRequest, progress func(api.Progress)) ([]power.Result, error) {
 	all, refusals := r.Nodes, []power.Result(nil)
-	if switches := powerplan.Interrupts(r.Action) || r.Action == power.On; switches && !r.Force {
+	if powerplan.Switches(r.Action) && !r.Force {
 		r.Nodes, refusals = m.unprotected(m.state(), all)
 	}
 	results, err := m.perform(ctx, r, progress)
@@ -210,7 +209,7 @@ func (m *Power) reboot(
 	results := map[string]power.Result{}
 	waiting := map[string]bool{}
 	for _, name := range nodes {
-		if b := before[name]; b.Reached(fleet.PhaseManifest) && !b.IsSilent(m.env.Now()) {
+		if nodestate.HasAgent(before[name], m.env.Now()) {
 			waiting[name] = true
 		}
 	}
@@ -241,15 +240,11 @@ func (m *Power) reboot(
 	}
 	var silent []string
 	for _, name := range nodes {
-		n, err := state.Resolve(name)
-		switch {
-		case results[name].Node != "":
-		case waiting[name] && spare(name):
-			results[name] = power.Result{Node: name, State: api.StateRebooting}
-		case err == nil && !state.Netboots(n): // it may run jobs all the same
-			const external = "another server boots it; to switch it off and on all the same: samara power cycle "
-			results[name] = power.Result{Node: name, Error: external + name, Cause: external + power.AnyNodes}
-		default:
+		if results[name].Node != "" {
+			continue
+		}
+		result, cycles := powerplan.Unconfirmed(state, name, waiting[name] && spare(name))
+		if results[name] = result; cycles {
 			silent = append(silent, name)
 		}
 	}

@@ -43,7 +43,8 @@ func (r *Rollouts) Upkeep(leading context.Context) {
 	if !slices.Contains(due, node) {
 		return
 	}
-	plan := repair.Plan(state, node, causes[node], evidence, rollout.HasAgent(r.machines.journal.Present(node), r.now()))
+	reports := nodestate.HasAgent(r.machines.journal.Present(node), r.now())
+	plan := rollout.PlanRepair(state, node, causes[node], evidence, reports)
 	if _, ok := r.propose(leading, fleet.StartRollout{Rollout: plan}, plan.Why); ok {
 		e := rolloutEvent(plan, events.KindRepair, "repair")
 		e.Nodes, e.Text = events.Fold([]string{node}), fmt.Sprintf("%s began: %s", plan.Name, plan.Why)
@@ -57,20 +58,10 @@ func (r *Rollouts) dueRepairs(state fleet.State) (nodes []string, causes map[str
 	return r.broken.Due(state, a, r.machines.latest(), r.now()), a.Broken
 }
 
-func (r *Rollouts) assess(state fleet.State) repair.Assessment {
+func (r *Rollouts) assess(state fleet.State) rollout.Assessment {
 	j := r.machines.journal
 	source := nodestate.Source{Now: r.now(), Latest: j.Latest(), Warnings: j.Warnings(), Ran: j.LastImage}
 	return repair.Assess(state, nodestate.New(state, state.ResolveAll(), source).Sum(state.Nodes()))
-}
-
-// refuseIfOff returns an error for a machine that a repair must not start. Somebody may have pressed its button, and
-// have their hands in it.
-func (m *Power) refuseIfOff(ctx context.Context, state fleet.State, node string) string {
-	result := m.env.Switch(ctx, m.machinesOf(state, []string{node}), power.Status, nil)[0]
-	if result.State == power.StateOff {
-		return "its power is off, and a repair never switches a machine on"
-	}
-	return result.Error
 }
 
 // The parts of the evidence of a repair. With lines of evidenceWidth, they fit fleet.MaxEvidence.

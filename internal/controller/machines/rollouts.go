@@ -129,7 +129,8 @@ func (r *Rollouts) lead(leading context.Context) {
 // BeginTerm forgets what this controller did in earlier terms. Call it when the controller becomes the leader.
 func (r *Rollouts) BeginTerm() {
 	r.term = term{elected: r.now(), runs: map[string]*run{}, drains: &scheduler.Reconciler{
-		Schedulers: r.Schedulers, State: r.log.State, Present: r.machines.journal.Present, Now: r.now,
+		Schedulers: r.Schedulers, State: r.log.State, Orders: rollout.SchedulerOrders,
+		Present: r.machines.journal.Present, Now: r.now,
 	}}
 	r.waves.Journal = r.machines.journal
 }
@@ -219,7 +220,7 @@ func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
 	if r.Hardware != nil {
 		c.Machines = r.Hardware.Inventory.Machine
 	}
-	if repair.IsUnfinished(state) {
+	if rollout.NeedsAssessment(state) {
 		c.Assessment = r.assess(state)
 	}
 	return c
@@ -287,7 +288,6 @@ func (r *Rollouts) disableKexec(ctx context.Context) {
 // act reboots or switches nodes of an operation, unless that ends meanwhile. latest has the boots to end.
 func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Actions, latest map[string]fleet.Boot) {
 	ctx, nodes, began := w.ctx, due.Switch[a], r.now()
-	isRepair := of.Purpose == fleet.PurposeRepair
 	if a == power.Soft || a == power.Off {
 		ctx = api.WithAuthor(ctx, of.Author) // the machines are then off on purpose
 	}
@@ -310,12 +310,11 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 	if len(nodes) == 0 {
 		return
 	}
-	// A node may have confirmed its reboot to a controller that is gone. A power cycle would then reboot it twice. If
-	// it has not, its next reports show that, and the wave asks again. A repair has a stage of its own for the cycle.
-	spare := func(node string) bool { return isRepair || !due.Again[node] && r.MayHaveMissed(began) }
+	spare := func(node string) bool { return due.Spares(node, r.MayHaveMissed(began)) }
 	results, err := r.machines.record.rollout(ctx, of, a, nodes, func() ([]power.Result, error) {
-		if isRepair && (a != api.PowerReboot || !rollout.HasAgent(latest[nodes[0]], began)) {
-			if refusal := r.machines.refuseIfOff(ctx, r.log.State(), nodes[0]); refusal != "" {
+		if due.OnlyIfOn[nodes[0]] { // then it is the only one
+			status := r.machines.env.Switch(ctx, r.machines.machinesOf(r.log.State(), nodes), power.Status, nil)
+			if refusal := rollout.RefuseIfOff(status[0]); refusal != "" {
 				return []power.Result{{Node: nodes[0], Error: refusal}}, nil
 			}
 		}

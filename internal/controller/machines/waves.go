@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
 
@@ -46,7 +47,7 @@ func (w *WaveRecorder) Record(state fleet.State) {
 // recordStages records the new stages that count as waves of their own: see fleet.Rollout.Began.
 func (w *WaveRecorder) recordStages(state fleet.State, r fleet.Rollout) {
 	before, _ := w.state.Rollout(r.Name)
-	if r.Purpose == "" || before.Revision == r.Revision {
+	if rollout.KindOf(r).IsRollout || before.Revision == r.Revision {
 		return
 	}
 	for _, node := range r.Reached() {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/repair"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -15,7 +16,7 @@ import (
 
 func operationPaused(f Facts) (all []finding) {
 	for one := range f.State.Operations() {
-		if one.Purpose != "" && one.State == fleet.RolloutPaused {
+		if one.State == fleet.RolloutPaused && !rollout.KindOf(one).IsRollout {
 			what := fmt.Sprintf("operation %s is paused: %s", one.Name, one.Reason)
 			fix := fmt.Sprintf("samara operation resume %s, or samara operation abort %[1]s", one.Name)
 			all = append(all, report(one.Name, what, fix).of(slices.Collect(maps.Keys(one.Failed)))...)
@@ -46,11 +47,11 @@ func repairable(cause nodestate.Cause, fix string) func(Facts) []finding {
 				all[i].fix = "it has had all the repairs that repair.per_day allows; " + fix
 			}
 		}
-		for one := range f.State.Operations() {
-			if one.Purpose != fleet.PurposeRepair || one.State != fleet.RolloutRunning {
+		for node, one := range rollout.Repairs(f.State) {
+			if one.State != fleet.RolloutRunning {
 				continue
 			}
-			if i := slices.IndexFunc(all, func(c finding) bool { return c.node == one.Waves[0][0] }); i >= 0 {
+			if i := slices.IndexFunc(all, func(c finding) bool { return c.node == node }); i >= 0 {
 				all[i].fix = "wait for the repair that is under way, which is the operation " + one.Name
 			}
 		}
@@ -86,8 +87,8 @@ func repairFailed(f Facts) (all []finding) {
 
 // lastFailedRepair does not use Maintenance.Operation, which changes with an attempt to end the maintenance.
 func lastFailedRepair(state fleet.State, node string) (last fleet.Rollout, found bool) {
-	for one := range state.Operations() {
-		if one.Purpose == fleet.PurposeRepair && one.Failed[node] != "" && one.Revision > last.Revision {
+	for _, one := range rollout.Repairs(state) {
+		if one.Failed[node] != "" && one.Revision > last.Revision {
 			last, found = one, true
 		}
 	}

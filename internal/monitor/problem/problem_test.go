@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/change/repair"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -262,7 +262,7 @@ func TestADamagedImageHasAllItsBlobsNamedAndNoOverlayBlamed(t *testing.T) {
 func TestANodeUnderRepairNeedsNoPowerCycleByHand(t *testing.T) {
 	f := healthy(t, 0)
 	f.fail(nodestate.Stuck, "no progress", "n1", "n2")
-	f.apply(t, fleet.StartRollout{Rollout: repair.Plan(f.State, "n1", "stuck", "", false)})
+	f.apply(t, fleet.StartRollout{Rollout: rollout.PlanRepair(f.State, "n1", "stuck", "", false)})
 	all := repairable(nodestate.Stuck, fixStuck)(f)
 	if len(all) != 2 || !strings.Contains(all[0].fix, "repair that is under way") || all[1].fix != fixStuck {
 		t.Errorf("the findings are %+v", all)

@@ -40,24 +40,11 @@ type Wait struct {
 // maxWaits bounds View.Waits, which other controllers get with each heartbeat.
 const maxWaits = 40
 
-// A turn is the stage in which an unfinished operation has a node. That of a maintenance lasts until its end.
-type turn struct {
-	purpose fleet.Purpose
-	stage   fleet.Stage
-}
-
-// empties reports whether a node is to be empty in its turn. A repair makes sure again before each restart. A node in
-// maintenance may get jobs while somebody has lifted its drain.
-func (t turn) empties(n Node) bool {
-	return t.stage == fleet.StageDrain || t.purpose == fleet.PurposeRepair && t.stage.Restarts() ||
-		t.purpose == fleet.PurposeMaintenanceStart && !n.Lost
-}
-
 // evict empties the drained nodes among some that are to be empty, and updates them in a view.
-func evict(ctx context.Context, e Evicter, nodes []string, turns map[string]turn, view *View) error {
+func evict(ctx context.Context, e Evicter, nodes []string, turns map[string]Turn, view *View) error {
 	due := map[string]Node{}
 	for _, name := range nodes {
-		if n := view.Nodes[name]; n.Drained && turns[name].empties(n) {
+		if n := view.Nodes[name]; n.Drained && (turns[name].Empties || turns[name].KeepsEmpty && !n.Lost) {
 			due[name] = n
 		}
 	}
@@ -69,8 +56,7 @@ func evict(ctx context.Context, e Evicter, nodes []string, turns map[string]turn
 	for _, name := range slices.SortedFunc(maps.Keys(due), hostlist.Compare) {
 		n := due[name]
 		b, blocked := blockers[name]
-		// In a stop of the cluster no pod has another place to go to, so a budget would never allow its eviction.
-		n.Busy = blocked && (!b.Refused || turns[name].purpose != fleet.PurposeClusterStop)
+		n.Busy = blocked && (!b.Refused || !turns[name].EmptiesAll)
 		if view.Nodes[name] = n; n.Busy {
 			key := [2]string{path.Dir(b.Pod), b.Cause}
 			alike[key] = append(alike[key], name)
@@ -90,10 +76,10 @@ func evict(ctx context.Context, e Evicter, nodes []string, turns map[string]turn
 }
 
 // explainReturns adds the nodes to View.Waits whose return waits for their scheduler, and keeps the largest groups.
-func (v *View) explainReturns(turns map[string]turn) {
+func (v *View) explainReturns(turns map[string]Turn) {
 	alike := map[string][]string{}
 	for name, t := range turns {
-		if why := v.Nodes[name].Unready; why != "" && t.stage == fleet.StageReturn {
+		if why := v.Nodes[name].Unready; why != "" && t.Stage == fleet.StageReturn {
 			alike[why] = append(alike[why], name)
 		}
 	}

@@ -23,25 +23,24 @@ func (b blockedNodes) Evict(context.Context, map[string]Node) (map[string]Blocke
 
 func TestNodeIsEmptiedOnlyForAnOperationThatWaitsForThat(t *testing.T) {
 	refused, ending := blockedNodes{"n1": {Refused: true}}, blockedNodes{"n1": {}}
-	stop := turn{fleet.PurposeClusterStop, fleet.StageDrain}
+	stop := Turn{Empties: true, EmptiesAll: true}
 	for name, c := range map[string]struct {
 		cordoned bool
-		turn     turn
+		turn     Turn
 		pods     blockedNodes
 		busy     bool
 	}{
-		"a drain without pods":             {true, turn{"", fleet.StageDrain}, nil, false},
-		"a drain before the cordon":        {false, turn{"", fleet.StageDrain}, nil, true},
-		"a drain with a budget":            {true, turn{"", fleet.StageDrain}, refused, true},
-		"a maintenance":                    {true, turn{fleet.PurposeMaintenanceStart, fleet.StageDone}, nil, false},
-		"a quarantine":                     {true, turn{}, nil, true},
-		"the reboot of a rollout":          {true, turn{"", fleet.StageReboot}, nil, true},
-		"the reset of a repair":            {true, turn{fleet.PurposeRepair, fleet.StageReset}, nil, false},
+		"a drain without pods":             {true, Turn{Empties: true}, nil, false},
+		"a drain before the cordon":        {false, Turn{Empties: true}, nil, true},
+		"a drain with a budget":            {true, Turn{Empties: true}, refused, true},
+		"a maintenance":                    {true, Turn{KeepsEmpty: true}, nil, false},
+		"a quarantine":                     {true, Turn{}, nil, true},
+		"the reboot of a rollout":          {true, Turn{Stage: fleet.StageReboot}, nil, true},
 		"a stop with a budget":             {true, stop, refused, false},
 		"a stop with a pod that is ending": {true, stop, ending, true},
 	} {
 		view := View{Nodes: map[string]Node{"n1": {Drained: c.cordoned, Busy: true}}}
-		err := evict(t.Context(), c.pods, []string{"n1"}, map[string]turn{"n1": c.turn}, &view)
+		err := evict(t.Context(), c.pods, []string{"n1"}, map[string]Turn{"n1": c.turn}, &view)
 		if got := view.Nodes["n1"].Busy; got != c.busy || err != nil {
 			t.Errorf("%s: busy is %v (%v), want %v", name, got, err, c.busy)
 		}
@@ -55,9 +54,9 @@ func TestNodesThatWaitForOneBudgetAreNamedTogether(t *testing.T) {
 		"n1":  {Pod: "test/web-c", Cause: "budget web", Obstacle: "two budgets"},
 	}
 	view := View{Nodes: map[string]Node{"n2": {Unready: "no network"}}}
-	turns := map[string]turn{"n2": {stage: fleet.StageReturn}}
+	turns := map[string]Turn{"n2": {Stage: fleet.StageReturn}}
 	for name := range pods {
-		view.Nodes[name], turns[name] = Node{Drained: true, Unready: "not waited for"}, turn{stage: fleet.StageDrain}
+		view.Nodes[name], turns[name] = Node{Drained: true, Unready: "not waited for"}, Turn{Empties: true}
 	}
 	if err := evict(t.Context(), pods, []string{"n1", "n2", "n9", "n10"}, turns, &view); err != nil {
 		t.Fatal(err)
@@ -152,10 +151,10 @@ func TestNodeStaysBusyIfItsEvictionFails(t *testing.T) {
 }
 
 func TestViewKeepsTheLargestWaits(t *testing.T) {
-	view, turns := View{Nodes: map[string]Node{"ready": {}}}, map[string]turn{"ready": {stage: fleet.StageReturn}}
+	view, turns := View{Nodes: map[string]Node{"ready": {}}}, map[string]Turn{"ready": {Stage: fleet.StageReturn}}
 	for i := range maxWaits + 10 {
 		name := fmt.Sprint("n", i)
-		view.Nodes[name], turns[name] = Node{Unready: fmt.Sprint(min(i, maxWaits))}, turn{stage: fleet.StageReturn}
+		view.Nodes[name], turns[name] = Node{Unready: fmt.Sprint(min(i, maxWaits))}, Turn{Stage: fleet.StageReturn}
 	}
 	view.explainReturns(turns)
 	if len(view.Waits) != maxWaits || len(view.Waits[0].Nodes) != 10 || !slices.IsSorted(view.Waits[0].Nodes) {

@@ -39,12 +39,31 @@ type View struct {
 	Failures map[fleet.Scheduler]string // why a scheduler did not answer, or did not do what it was asked
 }
 
+// Orders are what operations want of schedulers, beside the drains that fleet.State.Withholds names.
+type Orders struct {
+	Turns  map[string]Turn // by node
+	Urgent bool            // an operation is unfinished
+
+	// EndedStop is how the reasons of a stop of the cluster begin, if that stop is over; otherwise "".
+	EndedStop string
+}
+
+// A Turn is the stage in which an unfinished operation has a node. That of a maintenance lasts until its end.
+type Turn struct {
+	Stage fleet.Stage
+
+	Empties    bool // the node is to be empty now
+	KeepsEmpty bool // it is emptied again if it gets jobs, as while somebody has lifted its drain
+	EmptiesAll bool // no job has another node to go to, so the scheduler's budgets would never let it leave
+}
+
 // A Reconciler runs on the leader. It drains the nodes that are quarantined or that the state withholds from jobs, and
 // returns the others once they are ready. It compares instead of remembering, so it also finishes what an earlier
 // leader or an aborted operation has left. Only View may be called while another method runs.
 type Reconciler struct {
 	Schedulers map[fleet.Scheduler]Scheduler
 	State      func() fleet.State
+	Orders     func(fleet.State) Orders
 	Present    func(node string) fleet.Boot
 	Now        func() time.Time
 
@@ -84,27 +103,14 @@ func (r *Reconciler) Step(ctx context.Context) error {
 			nodes[name] = append(nodes[name], n.Name)
 		}
 	}
-	interval, turns := idleInterval, map[string]turn{}
-	for m := range state.Maintenances() {
-		if m.Stage != fleet.StageWaiting {
-			turns[m.Node] = turn{fleet.PurposeMaintenanceStart, fleet.StageDone}
-		}
-	}
-	for one := range state.Operations() {
-		if one.State.Ended() {
-			continue
-		}
+	interval, orders := idleInterval, r.Orders(state)
+	if orders.Urgent {
 		interval = busyInterval
-		for node, p := range one.Progress {
-			if p.Stage.UnderWay() { // in one operation at most
-				turns[node] = turn{one.Purpose, p.Stage}
-			}
-		}
 	}
 	var failed error
 	view.Failures = map[fleet.Scheduler]string{}
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
-		changed, err := r.reconcile(ctx, r.Schedulers[name], state, nodes[name], turns, &view)
+		changed, err := r.reconcile(ctx, r.Schedulers[name], state, nodes[name], orders, &view)
 		if changed && err == nil {
 			interval = time.Second // to see the result
 		}
@@ -112,7 +118,7 @@ func (r *Reconciler) Step(ctx context.Context) error {
 			failed, view.Failures[name] = errors.Join(failed, err), err.Error()
 		}
 	}
-	view.explainReturns(turns)
+	view.explainReturns(orders.Turns)
 	r.view.Store(&view)
 	now := r.Now()
 	r.step, r.next, r.rest = state.LastStep(), now.Add(interval), now.Add(min(2*now.Sub(view.At), busyInterval))
@@ -121,7 +127,7 @@ func (r *Reconciler) Step(ctx context.Context) error {
 
 // reconcile adds the nodes of one scheduler to a view, and reports whether it has drained or returned any.
 func (r *Reconciler) reconcile(
-	ctx context.Context, s Scheduler, state fleet.State, nodes []string, turns map[string]turn, view *View,
+	ctx context.Context, s Scheduler, state fleet.State, nodes []string, orders Orders, view *View,
 ) (changed bool, err error) {
 	seen, err := s.Nodes(ctx)
 	if err != nil {
@@ -153,8 +159,8 @@ func (r *Reconciler) reconcile(
 		case reason != "" && (!n.Drained || n.Own && n.Reason != reason):
 			drains[reason] = append(drains[reason], name)
 		case reason != "" || !n.Own:
-		case inService && (turns[name].stage == fleet.StageReturn || view.At.Sub(r.released[name]) >= releaseDelay),
-			sleptThroughStop(state, n):
+		case inService && (orders.Turns[name].Stage == fleet.StageReturn || view.At.Sub(r.released[name]) >= releaseDelay),
+			orders.sleptThroughStop(n):
 			returns = append(returns, name)
 		}
 	}
@@ -165,7 +171,7 @@ func (r *Reconciler) reconcile(
 		err = errors.Join(err, s.Return(ctx, returns))
 	}
 	if e, evicts := s.(Evicter); evicts {
-		err = errors.Join(err, evict(ctx, e, nodes, turns, view))
+		err = errors.Join(err, evict(ctx, e, nodes, orders.Turns, view))
 	}
 	return len(drains)+len(returns) > 0, err
 }
@@ -193,10 +199,6 @@ func (r *Reconciler) isInService(name string, n Node) bool {
 
 // sleptThroughStop reports whether a stop of the cluster has drained a node that power saving had switched off, and
 // the cluster has been started since. That start leaves the node off, so it would never get ready.
-func sleptThroughStop(state fleet.State, n Node) bool {
-	if !n.Asleep || !strings.HasPrefix(n.Reason, "operation "+string(fleet.PurposeClusterStop)) {
-		return false
-	}
-	last, _ := state.LastOperation(fleet.PurposeClusterStop, fleet.PurposeClusterStart)
-	return last.State.Ended() && (last.Purpose == fleet.PurposeClusterStart || last.State == fleet.RolloutAborted)
+func (o Orders) sleptThroughStop(n Node) bool {
+	return n.Asleep && o.EndedStop != "" && strings.HasPrefix(n.Reason, o.EndedStop)
 }

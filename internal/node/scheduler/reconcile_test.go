@@ -14,6 +14,9 @@ import (
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
+// OrdersOf is the real Reconciler.Orders. Its package imports this one, so TestMain sets it from outside.
+var OrdersOf func(fleet.State) Orders
+
 // A reconcileLab is a Reconciler, and a scheduler with the one node n1. test/suites/slurm has the real one.
 type reconcileLab struct {
 	Reconciler
@@ -49,6 +52,7 @@ func newReconcileLab(t *testing.T, n Node) *reconcileLab {
 	l := &reconcileLab{t: t, now: time.Now(), node: n}
 	l.Schedulers = map[fleet.Scheduler]Scheduler{fleet.SchedulerSlurm: l}
 	l.State = func() fleet.State { return l.state }
+	l.Orders = OrdersOf
 	l.Present = func(string) fleet.Boot { return l.boot }
 	l.Now = func() time.Time { return l.now }
 	fix := fleet.Rollout{

@@ -197,7 +197,7 @@ func (w *world) runningOperations() []fleet.Rollout {
 // cluster returns what a process plans and shows operations by, as its API does.
 func (p *process) cluster() rollout.Cluster {
 	c := rollout.Cluster{State: p.state, Latest: p.journal.Latest(), Ran: p.journal.LastImage, Now: p.clock.now()}
-	if c.Epoch = p.rollouts.Epoch.Name(); repair.IsUnfinished(p.state) {
+	if c.Epoch = p.rollouts.Epoch.Name(); rollout.NeedsAssessment(p.state) {
 		c.Assessment = repair.Assess(p.state, p.monitoring.Nodes().Sum(p.state.Nodes()))
 	}
 	return c

@@ -1,0 +1,59 @@
+package rollout
+
+import (
+	"time"
+
+	"github.com/samara-hpc/samara/internal/node/inventory"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// This file has the rollouts of firmware. update.go has what they share with those of BIOS settings.
+
+// maxCheckAge is how long the result of CheckPending counts while a node waits for its turn.
+const maxCheckAge = 30 * time.Minute
+
+func firmwareKind() Kind {
+	k := updateKind("firmware")
+	k.prepare = (*turn).awaitFlashable
+	return k
+}
+
+// awaitFlashable returns complete if a node can update its firmware now. Only the boot that the log names gets the
+// order, so that boot must be up. And the reboot after the update must not apply BIOS settings that somebody has left
+// pending since the plan.
+func (t *turn) awaitFlashable(n subject) outcome {
+	switch {
+	case !nodestate.IsUp(n.boot, t.Now) || n.boot.Health.Parts == "":
+		if t.isLate(n) {
+			return outcome{verdict: skipped}
+		}
+	case !inventory.IsReadable(n.BMC), n.isAnswered() && t.Now.Sub(n.asked) < maxCheckAge:
+		return outcome{verdict: complete}
+	case n.isAsking():
+	case n.result == Refused || n.failures >= maxTries:
+		return fail("its firmware was not updated: %s", n.stuck)
+	case t.mayAsk(n):
+		t.ask(n, CheckPending)
+	}
+	t.noteFailure(n, "read")
+	return outcome{}
+}
+
+// followFlash waits until a node has run the site's command and is up again. It never asks for a reboot, and it does
+// not give up: a reset at the wrong moment can leave a machine without firmware.
+func (t *turn) followFlash(n subject) outcome {
+	b := n.boot
+	order := t.State.FlashOrderOf(b) // nil for any later boot
+	switch {
+	case order == nil && nodestate.IsUp(b, t.Now) && t.State.Updated(t.one, n.wave, b):
+		return outcome{verdict: complete}
+	case order != nil && b.Health.Flash.ID != order.ID:
+		t.wake(n)
+	case order != nil && b.Health.Flash.Failure != "":
+		return fail("its firmware update failed, so it is in maintenance and was not rebooted: %s", b.Health.Flash.Failure)
+	}
+	if t.isLate(n) && t.Now.Sub(t.since) > t.one.Timeout { // a resume begins another timeout
+		t.overdue = append(t.overdue, n.Name)
+	}
+	return outcome{}
+}

@@ -1,0 +1,100 @@
+package rollout
+
+import (
+	"slices"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+)
+
+// This file has the start and the end of a maintenance. fleet/maintenance.go has what they do to the state.
+
+const maintenanceChanged = "they were deleted, or a later command has changed their maintenance"
+
+func maintenanceStartKind() Kind {
+	return Kind{
+		Name:         "maintenance-start",
+		Role:         fleet.UserTechnician,
+		alwaysDrains: true,
+		program: func(q OperationRequest) []fleet.Stage {
+			if q.Power == power.Off {
+				return []fleet.Stage{fleet.StageDrain, fleet.StageShutdown}
+			}
+			return programOf(q, []fleet.Stage{fleet.StageDrain})
+		},
+		options: "reason until",
+		command: func(q OperationRequest) []string {
+			words := []string{"maintenance", "start", q.Select, "-m", q.Reason}
+			if q.Power != "" {
+				words = append(words, "--power", string(q.Power))
+			}
+			return words
+		},
+		plan:   Cluster.checkBudgets,
+		yields: (*turn).yieldsToLaterMaintenance,
+		gate:   (*turn).operationGate,
+		verb: func(one fleet.Rollout) string {
+			if slices.ContainsFunc(one.Stages, fleet.Stage.Stops) {
+				return "drain and switch off for maintenance"
+			}
+			return "start the maintenance of"
+		},
+		whySkipped: maintenanceChanged,
+	}
+}
+
+func maintenanceEndKind() Kind {
+	return Kind{
+		Name: "maintenance-end",
+		Role: fleet.UserTechnician,
+		Advice: "nodes that fail stay in maintenance: fix them and repeat the command, " +
+			"or end it without the checks: samara maintenance end NODES --no-reboot",
+		program: func(q OperationRequest) []fleet.Stage {
+			if q.NoReboot {
+				return programOf(q, []fleet.Stage{fleet.StageReturn})
+			}
+			return programOf(q, []fleet.Stage{fleet.StageDrain, fleet.StageReboot, fleet.StageReturn})
+		},
+		options: "burn_in no_reboot",
+		command: func(q OperationRequest) []string { return []string{"maintenance", "end", q.Select} },
+		omit: func(c Cluster, n fleet.Node) string {
+			return reasonIf(!c.State.InMaintenance(n.Name), "not in maintenance")
+		},
+		plan: func(_ Cluster, q OperationRequest, plan *fleet.Rollout, _ []string) error {
+			plan.Method, plan.BurnIn = fleet.MethodReboot, q.BurnIn
+			return nil
+		},
+		yields: func(t *turn, n subject) (outcome, bool) {
+			if !t.State.InMaintenance(n.Name) {
+				return outcome{verdict: arrived}, true
+			}
+			return t.yieldsToLaterMaintenance(n)
+		},
+		check: func(n subject) string {
+			if len(n.boot.Faults) > 0 { // also one that it had before
+				return "degraded: " + n.boot.Faults[0].String()
+			}
+			return ""
+		},
+		gate: (*turn).operationGate,
+		verb: func(one fleet.Rollout) string {
+			if skipsReboot(one) {
+				return "end without a reboot the maintenance of"
+			}
+			return "reboot, check and return"
+		},
+		whySkipped: maintenanceChanged,
+	}
+}
+
+// yieldsToLaterMaintenance skips a node whose maintenance another operation has started again or is to end.
+func (t *turn) yieldsToLaterMaintenance(n subject) (_ outcome, ends bool) {
+	m, _ := t.State.Maintenance(n.Name)
+	return outcome{verdict: skipped}, m.Operation != t.one.Name
+}
+
+// skipsReboot reports whether an operation ends a maintenance without a reboot. It does not wait for the return of its
+// nodes, which may be off: the scheduler.Reconciler returns each one when it is ready.
+func skipsReboot(one fleet.Rollout) bool {
+	return slices.Equal(one.Stages, []fleet.Stage{fleet.StageReturn})
+}

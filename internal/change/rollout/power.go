@@ -1,0 +1,139 @@
+package rollout
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/powerplan"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
+)
+
+// This file has the ordered forms of the power commands, and the stages that switch a machine on or off.
+
+func rebootKind() Kind {
+	return Kind{
+		Name: "reboot",
+		Role: fleet.UserTechnician,
+		program: func(q OperationRequest) []fleet.Stage {
+			stronger := map[power.Action]fleet.Stage{power.Cycle: fleet.StageCycle, power.Reset: fleet.StageReset}
+			stages := []fleet.Stage{fleet.StageDrain, cmp.Or(stronger[q.Power], fleet.StageReboot), fleet.StageReturn}
+			return programOf(q, stages, powerplan.Reboot, power.Cycle, power.Reset)
+		},
+		command: func(q OperationRequest) []string {
+			if cmp.Or(q.Power, powerplan.Reboot) == powerplan.Reboot {
+				return []string{"reboot", q.Select, "--drain"}
+			}
+			return []string{"power", string(q.Power), q.Select, "--drain"}
+		},
+		gate: (*turn).operationGate,
+		verb: says("drain and restart"),
+	}
+}
+
+func powerOnKind() Kind {
+	return Kind{
+		Name: "power-on",
+		Role: fleet.UserTechnician,
+		program: func(q OperationRequest) []fleet.Stage {
+			return programOf(q, []fleet.Stage{fleet.StageStart, fleet.StageReturn}, power.On)
+		},
+		command: func(q OperationRequest) []string { return []string{"power", "on", q.Select, "--wait"} },
+		gate:    (*turn).operationGate,
+		verb:    says("switch on"),
+	}
+}
+
+func powerOffKind() Kind {
+	return Kind{
+		Name: "power-off",
+		Role: fleet.UserTechnician,
+		program: func(q OperationRequest) []fleet.Stage {
+			if q.Power == power.Off {
+				return []fleet.Stage{fleet.StageDrain, fleet.StageOff}
+			}
+			return programOf(q, []fleet.Stage{fleet.StageDrain, fleet.StageShutdown}, power.Soft)
+		},
+		command: func(q OperationRequest) []string {
+			return []string{"power", string(cmp.Or(q.Power, power.Soft)), q.Select, "--drain"}
+		},
+		plan: Cluster.checkBudgets,
+		gate: (*turn).operationGate,
+		verb: says("drain and switch off"),
+	}
+}
+
+// followStop switches a machine off. Its BMC's answer is the proof, since a node is silent long before it is off.
+func (t *turn) followStop(n subject) outcome {
+	if n.tries == 0 {
+		n.hung = n.own && !nodestate.IsAlive(n.boot, t.Now)
+	}
+	action := power.Soft
+	if n.stage == fleet.StageOff || t.isLate(n) || n.hung && n.tries > 0 {
+		action = power.Off
+	}
+	switch {
+	case n.isAsking():
+	case n.tries > 0 && n.stuck == "":
+		return outcome{verdict: complete}
+	case n.failures >= maxTries:
+		return fail("it cannot be switched off: %s", n.stuck)
+	case n.failures == 0 || t.Now.Sub(n.asked) > retryPause:
+		t.ask(n, action)
+	}
+	t.noteRefusal(n, "off")
+	return outcome{}
+}
+
+// noteRefusal shows why the last request to switch a machine has failed, while there are tries left.
+func (t *turn) noteRefusal(n subject, wanted string) {
+	if n.failures > 0 && n.stuck != "" {
+		t.obstacle = cmp.Or(t.obstacle, fmt.Sprintf("%s cannot be switched %s so far: %s", n.Name, wanted, n.stuck))
+	}
+}
+
+// followStart switches a machine on. That does nothing to one that is on, so each leader asks again.
+func (t *turn) followStart(n subject) outcome {
+	b := n.boot
+	switch {
+	case nodestate.StaysReady(b, t.Now):
+		return t.confirm(n, complete)
+	case nodestate.IsUp(b, t.Now) && b.Health.Failure != "" && !b.ShuttingDown:
+		return fail("%s", b.Health.Failure)
+	case n.failures >= maxTries && !nodestate.IsAlive(b, t.Now):
+		return fail("it cannot be switched on: %s", n.stuck)
+	case t.isBurningIn(n):
+	case t.isLate(n):
+		return fail("%s", t.lateness(n))
+	case n.tries == 0 || t.mustStartAgain(n):
+		switch t.obstacleToRepeat(n) {
+		case rulePace:
+			return outcome{verdict: postponed}
+		case ruleOrder: // it keeps its place in the pace, since it may be in its firmware
+		default:
+			t.ask(n, power.On)
+		}
+	}
+	if !nodestate.IsAlive(b, t.Now) {
+		t.noteRefusal(n, "on")
+	}
+	return outcome{}
+}
+
+// obstacleToRepeat returns the rule that forbids asking for the start of a machine later than right after its
+// admission. The machine may have been up meanwhile, and have lost its power again.
+func (t *turn) obstacleToRepeat(n subject) rule {
+	if isFirst := n.own && n.tries == 0; isFirst {
+		return ruleNone
+	}
+	return t.usage().obstacle(t.one, n.Name, n.stage).rule
+}
+
+// mustStartAgain reports whether the last request to switch a machine on has had no effect, and another one is due. It
+// may have failed, or the machine was still shutting down. The pauses grow, since a shutdown may hang.
+func (t *turn) mustStartAgain(n subject) bool {
+	inVain := n.stuck != "" || n.boot.PoweredOffBy != ""
+	pause := max(retryPause, n.asked.Sub(n.since)/4)
+	return inVain && !n.isAsking() && n.failures < maxTries && t.Now.Sub(n.asked) > pause
+}
