@@ -100,6 +100,9 @@ controllers in the backup are removed: join them again afterwards, each with an
 empty directory. Nodes find the cluster again once a controller answers at an
 address that they boot from.
 
+Rollouts and other operations that were unfinished in the backup are paused until
+you resume or abort them.
+
 The whole backup is verified before anything is written. --dry-run stops there.`,
 		Example: `  samara restore samara.backup --id head1 --address 10.1.0.1 --dry-run
   samara restore samara.backup --id head1 --address 10.1.0.1 --dir /var/lib/samara`,

@@ -55,6 +55,9 @@ type RestorePlan struct {
 	Steps        []string       `json:"steps"` // for people
 
 	Stale []StaleSetting `json:"stale_settings,omitempty"`
+
+	// Paused are the rollouts and other operations that were unfinished in the backup, by name.
+	Paused []string `json:"paused_operations,omitempty"`
 }
 
 // ErrBackup means that a file is not a backup, or not a complete one.
@@ -99,7 +102,12 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 	if err != nil {
 		return RestorePlan{}, err
 	}
+	now := time.Now().UTC()
+	if state, err = pauseOperations(state, now); err != nil {
+		return RestorePlan{}, err
+	}
 	plan := b.plan(o)
+	plan.addOrders(state, now)
 	if state.Format() > b.state.Format() {
 		plan.Steps = append(plan.Steps, fmt.Sprintf("raise the cluster's format from %d to %d for the address %s: "+
 			"earlier releases cannot join afterwards", b.state.Format(), state.Format(), o.Address))
@@ -286,7 +294,7 @@ func (b backupContents) withSingleController(o RestoreOptions, own keyPair) (fle
 		Command: &fleet.ReplaceControllers{
 			Controllers: []fleet.Controller{{ID: o.ID, Address: o.Address, Ports: o.Ports, Key: own.digest}},
 		},
-		At: time.Now().UTC(), Author: "samara restore",
+		At: time.Now().UTC(), Author: restoreAuthor,
 		Message: "restored from the backup of " + b.head.Made.Format(time.RFC3339),
 	}
 	state, raise := b.state, replace
