@@ -134,6 +134,9 @@ revision, including passwords. The rollback is a new revision in the history and
 can be undone in the same way. Images are not changed: "samara image promote" goes
 back to an older version.
 
+A warning names each rollout whose waves the rollback undoes. A rollout that is
+still running is paused first.
+
 A rollback that deletes something asks first, if input and output are terminals.
 
 Secret files that have changed since are named and stay as they are, because one

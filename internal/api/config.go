@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -11,8 +12,10 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
+	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/precheck"
+	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -184,19 +187,35 @@ func (s *Server) editConfig(w http.ResponseWriter, r *Request) error {
 }
 
 // rollback restores the configuration of a revision. It warns of images that had another current version then: it does not change
-// images. It also warns of the secret files that it does not restore.
+// images. It also warns of the secret files that it does not restore, and of the rollouts that it undoes.
+//
+// It pauses those rollouts first, so that none begins a wave after the edit. A wave that changes nodes before the pause
+// fails the edit's condition, and the edit is computed again.
 func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest) (Change, error) {
 	release, err := s.recalling.acquire(recalls)
 	if err != nil {
 		return Change{}, err
 	}
 	defer release()
+	var undone []ownership.UndoneRollout
+	paused := map[string]bool{}
 	o := EditOptions{Options: precheck.Options{Restores: true}}
+	o.Prepare = func(ctx context.Context) error { return s.pauseUndone(ctx, r, body.Revision, undone, paused) }
 	done, err := s.ChangeConfig(ctx, r, o, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		edit, err := state.Rollback(body.Revision)
 		edit.Secrets, _ = rollbackSecrets(state, body)
+		change, _ := rules.NewChange(state, fleet.Entry{Command: edit}) // if it is refused, it undoes nothing
+		undone = ownership.UndoneBy(change, body.Revision)
 		return edit, []fleet.Condition{{Revision: state.Revision()}}, err
 	})
+	for _, u := range undone {
+		done.Warnings = append(done.Warnings, u.Warning())
+	}
+	for _, name := range slices.Sorted(maps.Keys(paused)) {
+		if err != nil {
+			err = fmt.Errorf("%w; rollout %s was paused for the rollback: samara rollout resume %[2]s", err, name)
+		}
+	}
 	for _, promoted := range r.State.PromotedSince(body.Revision) {
 		done.Warnings = append(done.Warnings, fmt.Sprintf("image %s stays as it is: at revision %d the current version was %d; samara image promote %s", promoted.Name, body.Revision, promoted.Version, promoted))
 	}
@@ -204,6 +223,29 @@ func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest)
 	done.Warnings = slices.Concat(done.Warnings, warnings, rollbackDisksWarning(r.State, body.Revision),
 		rollbackTPMWarnings(r.State, body.Revision))
 	return done, err
+}
+
+// pauseUndone pauses the running ones of the rollouts that a rollback undoes, and adds their names to paused.
+func (s *Server) pauseUndone(
+	ctx context.Context, r *Request, to fleet.Revision, undone []ownership.UndoneRollout, paused map[string]bool,
+) error {
+	for _, u := range undone {
+		if u.State != fleet.RolloutRunning {
+			continue
+		}
+		_, err := s.Store.Propose(ctx, fleet.Entry{
+			Command: fleet.SetRollout{Name: u.Name, State: fleet.RolloutPaused},
+			If:      []fleet.Condition{{Revision: r.State.Revision()}},
+			At:      s.Now().UTC(),
+			Author:  r.Author,
+			Message: fmt.Sprint("rollback to revision ", to),
+		})
+		if err != nil {
+			return fmt.Errorf("pause rollout %s: %w", u.Name, err)
+		}
+		paused[u.Name] = true
+	}
+	return nil
 }
 
 // discoverNodes lets unknown machines become nodes until a time.

@@ -30,6 +30,8 @@ type EditOptions struct {
 	// StoreContents, if it is set, stores Contents and returns the controllers that hold them. It is called once an
 	// edit has passed all checks, so that a refused edit and a dry run store nothing.
 	StoreContents func(context.Context) (holders []string, err error)
+	// Prepare, if it is set, is called at the same point, for changes that must be committed before the edit.
+	Prepare func(context.Context) error
 }
 
 // checker returns the checks of a change that the author of r makes.
@@ -158,7 +160,7 @@ func (s *Server) propose(
 		if unguarded {
 			entry = onlyChanges(r.State, checked, o.stale)
 		}
-		if entry, err = r.withStoredContents(ctx, entry, o); err != nil {
+		if entry, err = r.prepared(ctx, entry, o); err != nil {
 			return Change{}, err
 		}
 		rev, err := s.Store.Propose(ctx, entry)
@@ -186,11 +188,11 @@ func (s *Server) propose(
 	return done, nil
 }
 
-// withStoredContents calls o.StoreContents, unless the state refuses the entry. It returns the entry with the
+// prepared calls o.Prepare and o.StoreContents, unless the state refuses the entry. It returns the entry with the
 // controllers that hold the contents.
-func (r *Request) withStoredContents(ctx context.Context, entry fleet.Entry, o EditOptions) (fleet.Entry, error) {
+func (r *Request) prepared(ctx context.Context, entry fleet.Entry, o EditOptions) (fleet.Entry, error) {
 	edit, isEdit := entry.Command.(fleet.Edit)
-	if !isEdit || o.StoreContents == nil {
+	if !isEdit || o.StoreContents == nil && o.Prepare == nil {
 		return entry, nil
 	}
 	if _, err := fleet.EncodeEntry(entry, fleet.Format); err != nil { // it may be too large
@@ -199,7 +201,10 @@ func (r *Request) withStoredContents(ctx context.Context, entry fleet.Entry, o E
 	trial := entry
 	trial.ID = ""
 	_, err := r.State.Apply(trial, r.State.Revision()+1)
-	if err == nil {
+	if err == nil && o.Prepare != nil {
+		err = o.Prepare(ctx)
+	}
+	if err == nil && o.StoreContents != nil {
 		defer patience.Step(ctx, "store the files")()
 		edit.Holders, err = o.StoreContents(ctx)
 	}
