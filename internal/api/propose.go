@@ -43,6 +43,7 @@ func (s *Server) checker(r *Request, o precheck.Options) precheck.Checker {
 		Present:      s.Journal.Present,
 		Boots:        s.Journal.Boots,
 		Running:      s.running,
+		RanLast:      s.monitor.RanLast,
 		Addresses:    s.addresses,
 		CheckFormat:  s.CheckFormat,
 		ReadsSecrets: r.may(operators),

@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/rules"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
 
 // checkRules applies the stricter rules to new values. What a rollback restores is only checked for lost TPMs.
@@ -48,6 +50,60 @@ func warnOfRollouts(_ context.Context, change rules.Change) ([]string, error) {
 func (c Checker) checkRunning(_ context.Context, change rules.Change) ([]string, error) {
 	runs, by := c.runs(), difference.Comparer{Before: change.Before, After: change.After}
 	return append(by.RunningWarnings(change.Edit.Refs(), runs), rules.FamilyWarnings(change, runs)...), nil
+}
+
+// warnOfRevoked names the nodes that get the machine of a deleted node which ran. Its certificate stays revoked.
+func (c Checker) warnOfRevoked(_ context.Context, change rules.Change) (warnings []string, _ error) {
+	var scheduled, others []string
+	for node, former := range formerNames(change) {
+		switch {
+		case c.RanLast == nil || !c.RanLast(former):
+		case change.After.SchedulerOfName(node) != "":
+			scheduled = append(scheduled, node)
+		default: // only its agent could drain it
+			others = append(others, node)
+		}
+	}
+	warn := func(nodes []string, advice string) {
+		if slices.SortFunc(nodes, hostlist.Compare); len(nodes) > 0 {
+			warnings = append(warnings, fleet.FoldNames(nodes)+": deleted while running; the old certificate stays "+
+				"revoked, so reports are refused until a reboot; "+
+				fmt.Sprintf(advice, phrase.ShellWord(hostlist.Fold(nodes))))
+		}
+	}
+	warn(scheduled, "to reboot after the jobs have ended: samara reboot %s --drain")
+	warn(others, "make sure that no job runs there, then reboot on the node itself or with: samara power cycle %s")
+	return warnings, nil
+}
+
+// formerNames returns the nodes to which a change gives the MAC address of a deleted node, with the name of that one.
+func formerNames(change rules.Change) map[string]string {
+	gained, names := map[fleet.MAC]string{}, map[string]string{}
+	for _, name := range change.Nodes {
+		n, _ := change.After.Node(name)
+		for _, i := range n.Interfaces {
+			if _, owned := change.Before.NodeByMAC(i.MAC); !owned && i.MAC != (fleet.MAC{}) {
+				gained[i.MAC] = name
+			}
+		}
+	}
+	for record := range change.Before.History() {
+		if len(gained) == 0 {
+			break
+		}
+		for _, c := range record.Changed {
+			if c.Before.Node == nil {
+				continue
+			}
+			for _, i := range c.Before.Node.Interfaces {
+				if name, found := gained[i.MAC]; found && c.After.Node == nil {
+					names[name] = c.Name
+				}
+				delete(gained, i.MAC) // only its last owner counts
+			}
+		}
+	}
+	return names
 }
 
 func (c Checker) checkMoves(_ context.Context, change rules.Change) ([]string, error) {

@@ -31,6 +31,8 @@ type Checker struct {
 	Boots func(node string) []fleet.Boot
 	// Running returns a function that tells which image version a node runs. It looks at all nodes once.
 	Running func() func(node string) fleet.ImageRef
+	// RanLast reports whether a deleted node ran when it was last seen. If it is nil, none did.
+	RanLast func(node string) bool
 	// Addresses returns the further addresses of controllers, by their ids. If it is nil, none are known.
 	Addresses func() map[string]fleet.Addresses
 	// CheckFormat returns why the cluster's format cannot rise to that of an entry.
@@ -70,6 +72,7 @@ func (c Checker) checks(e fleet.Entry) []check {
 		ifNodesChange(c.checkDisks),
 		ifNodesChange(warnOfRollouts),
 		c.checkRunning,
+		ifNodesChange(c.warnOfRevoked),
 		ifNodesChange(c.checkMoves),
 		ifNodesChange(c.warnOfModules),
 		c.proveFiles,

@@ -24,6 +24,8 @@ type Monitor struct {
 
 	crashes map[string]time.Time // by node, the time of its last event with events.CodeCrash
 
+	ran map[string]bool // by node, whether its last event shows it ready or booting; deleted nodes stay
+
 	previous map[key]bool // the problems of the last call of Events
 	alarmed  bool         // this controller has recorded no-leader since it was last cut off
 }
@@ -40,12 +42,13 @@ func (m *Monitor) Learn(e events.Event, self string) {
 	defer m.mu.Unlock()
 	if m.begun == nil {
 		m.begun, m.nodes = map[key]beginning{}, map[string]nodestate.Presence{}
-		m.crashes = map[string]time.Time{}
+		m.crashes, m.ran = map[string]time.Time{}, map[string]bool{}
 	}
 	switch {
 	case e.Kind == events.KindNode:
 		for _, name := range e.Nodes.Names() {
 			m.nodes[name] = nodestate.Presence{State: e.Code, Since: e.Time}
+			m.ran[name] = e.Code != nodestate.StateSilent
 		}
 	case e.Kind == events.KindReboot && e.Code == events.CodeCrash:
 		for _, name := range e.Nodes.Names() {
@@ -123,6 +126,13 @@ func (m *Monitor) HasDiedWithOthers(node string) bool {
 	defer m.mu.Unlock()
 	_, found := m.found[key{code: CodeNodesDown, node: node}]
 	return found
+}
+
+// RanLast reports whether a node was ready or booting at its last event. Nothing else is known of a deleted node.
+func (m *Monitor) RanLast(node string) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.ran[node]
 }
 
 // Date gives the problems of a result the time at which they began, and now to those that m does not know.
