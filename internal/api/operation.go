@@ -61,7 +61,10 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 	s.readNewest(ctx, r)
 	defer patience.Step(ctx, "plan the operation")()
 	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun { // its plan would now be another one
-		return described(s.startedOperation(q.Purpose, outcome.Revision)), outcome.Err()
+		return described(s.startedOperation(r.State, q.Purpose, outcome.Revision)), outcome.Err()
+	}
+	if err := s.checkCanFollow(r); err != nil {
+		return RolloutView{}, err
 	}
 	cluster := s.rolloutCluster(r.State)
 	cluster.Epoch = s.Epoch()
@@ -78,7 +81,8 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 		warnings = append(warnings, s.diskSource().Losses(ctx, r.State, slices.Concat(plan.Waves...))...)
 	}
 	if !r.DryRun {
-		view := s.startedOperation(q.Purpose, started.Revision)
+		state := s.stateWith(r, fleet.StartRollout{Rollout: plan}, started.Revision)
+		view := s.startedOperation(state, q.Purpose, started.Revision)
 		view.Warnings = warnings
 		return described(view), nil
 	}
@@ -91,10 +95,9 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 }
 
 // startedOperation returns the view of the operation that was started at a revision.
-func (s *Server) startedOperation(purpose fleet.Purpose, at fleet.Revision) RolloutView {
-	state := s.Store.State()
+func (s *Server) startedOperation(state fleet.State, purpose fleet.Purpose, at fleet.Revision) RolloutView {
 	one, _ := state.Rollout(purpose.NameAt(at))
-	one.Name, one.Purpose = purpose.NameAt(at), purpose // a controller that cannot write lacks it
+	one.Name, one.Purpose = purpose.NameAt(at), purpose // the state may have forgotten it
 	return s.rolloutCluster(state).View(one)
 }
 

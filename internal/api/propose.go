@@ -62,8 +62,35 @@ const maxAttempts = 16
 
 const staleState = "this controller cannot get the newest configuration"
 
-var errStale = fmt.Errorf("%w: %s, and nothing was changed; repeat the command with --server and another controller",
-	fleet.ErrUnavailable, staleState)
+const repeatElsewhere = "nothing was changed; repeat the command with --server and another controller"
+
+// errStale returns the refusal of a change for which the state of this controller is too old.
+func (s *Server) errStale() error {
+	if err := s.Writable(); err != nil {
+		return fmt.Errorf("%w; %s, and %s", err, staleState, repeatElsewhere)
+	}
+	return fmt.Errorf("%w: %s, and %s", fleet.ErrUnavailable, staleState, repeatElsewhere)
+}
+
+// checkCanFollow refuses to start an operation at a controller that would not learn how it goes on.
+func (s *Server) checkCanFollow(r *Request) error {
+	if err := s.Writable(); err != nil && !r.DryRun {
+		return fmt.Errorf("%w; %s", err, repeatElsewhere)
+	}
+	return nil
+}
+
+// stateWith returns a state that has the command which r has committed at a revision. If this controller has not got
+// as far, that is its own state with the command applied.
+func (s *Server) stateWith(r *Request, c fleet.Command, at fleet.Revision) fleet.State {
+	state := s.Store.State()
+	if state.Revision() < at {
+		state, _ = state.Apply(fleet.Entry{Command: c, At: s.Now().UTC(), Author: r.Author}, at) // it may be too old
+		r.warnings = append(r.warnings, "the change is committed, but this controller lags and cannot show what "+
+			"follows; use --server and another controller for that")
+	}
+	return state
+}
 
 // ChangeConfig makes the edit that compute returns for the newest state. If its conditions fail because another change was
 // faster, it is computed again. A controller that cannot get the newest state, such as one with a full disk, passes the
@@ -96,7 +123,7 @@ func (s *Server) ChangeConfig(
 		}
 		if len(edit.Puts)+len(edit.Deletes)+len(edit.Secrets) == 0 {
 			if o.stale && !r.DryRun {
-				return Change{}, errStale
+				return Change{}, s.errStale()
 			}
 			none := []Difference{}
 			return Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: none, Warnings: warnings}, nil
@@ -110,7 +137,7 @@ func (s *Server) ChangeConfig(
 		done, err := s.propose(ctx, r, o, merged.Edit, conditions...)
 		done.Preserved, done.Warnings = merged.Preserved, slices.Concat(done.Warnings, merged.Warnings, warnings)
 		if errors.Is(err, fleet.ErrConflict) && o.stale && !r.DryRun {
-			return Change{}, errStale
+			return Change{}, s.errStale()
 		}
 		if !errors.Is(err, fleet.ErrConflict) || r.URL.Query().Has(ifParam) || attempt == maxAttempts {
 			return done, err

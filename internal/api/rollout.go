@@ -92,6 +92,9 @@ func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
 }
 
 func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest) (RolloutView, error) {
+	if err := s.checkCanFollow(r); err != nil {
+		return RolloutView{}, err
+	}
 	cluster := s.rolloutCluster(r.State)
 	cluster.SoftRebootObstacle, cluster.Difference = s.SoftRebootObstacle, s.difference
 	defer patience.Step(ctx, "plan the rollout")()
@@ -106,8 +109,8 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	if err == nil {
 		warnings, err = s.checker(r, precheck.Options{}).CheckRollout(ctx, r.State, plan)
 	}
+	var started Change
 	if err == nil {
-		var started Change
 		if started, err = s.Change(ctx, r, fleet.StartRollout{Rollout: plan}); plan.Promote {
 			warnings = slices.Concat(warnings, rollout.PromotionWarnings(r.State, plan), started.Warnings)
 		}
@@ -116,7 +119,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 		return RolloutView{}, err
 	}
 	if !r.DryRun {
-		plan, _ = s.Store.State().Rollout(plan.Name)
+		plan, _ = s.stateWith(r, fleet.StartRollout{Rollout: plan}, started.Revision).Rollout(plan.Name)
 	}
 	view := cluster.View(plan)
 	losses := precheck.RolloutLosses(ctx, s.diskSource(), cluster, plan)
@@ -168,11 +171,19 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 		set.Epoch = s.Epoch()
 	}
 	set.Force = c.Force && before.Update.IsFirmware() // otherwise it would only raise the cluster's format
-	_, err := s.Change(ctx, r, set)
+	done, err := s.Change(ctx, r, set)
 	if err != nil {
 		return RolloutView{}, err
 	}
-	cluster := s.rolloutCluster(s.Store.State())
+	state := s.Store.State()
+	if c.State != fleet.RolloutAborted { // what follows an abort needs the true state
+		state = s.stateWith(r, set, done.Revision)
+	}
+	if _, known := state.Rollout(set.Name); !known && !r.DryRun {
+		return RolloutView{}, fmt.Errorf("%w: %s is %s now, but this controller lags and does not know it; "+
+			"repeat the command with --server and another controller", fleet.ErrConflict, set.Name, c.State)
+	}
+	cluster := s.rolloutCluster(state)
 	if r.DryRun {
 		entry := fleet.Entry{Command: set, At: cluster.Now, Author: r.Author}
 		if cluster.State, err = r.State.Apply(entry, r.State.Revision()+1); err != nil {

@@ -81,6 +81,9 @@ type Config struct {
 	// nil checks nothing.
 	CheckFormat func(context.Context, fleet.Entry) error
 
+	// Writable returns why this controller cannot store changes, such as a full disk. nil means that it always can.
+	Writable func() error
+
 	// Notifier gets the rounds of Monitor, and knows the deliveries of webhooks. Only their routes need one.
 	Notifier *notify.Notifier
 
@@ -153,6 +156,9 @@ func New(c Config) *Server {
 	}
 	if c.Epoch == nil {
 		c.Epoch = func() string { return "" }
+	}
+	if c.Writable == nil {
+		c.Writable = func() error { return nil }
 	}
 	if c.CheckFormat == nil {
 		c.CheckFormat = func(context.Context, fleet.Entry) error { return nil }

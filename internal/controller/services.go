@@ -476,6 +476,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		RootSums:     s.blobStore.EncodedRootSums,
 		ImageMap:     s.blobs.Map,
 		CheckFormat:  s.store.CheckFormat,
+		Writable:     s.store.Ready,
 		ConsoleLines: s.consoles.LastLines,
 		DNSQueries:   s.dns.Queries,
 		Epoch:        s.peers.epoch.Name,
