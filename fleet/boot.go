@@ -265,6 +265,9 @@ type Boot struct {
 
 	UnorderedReboots int `json:"-"` // the node's reboots in the last hour that no controller has ordered
 
+	// Before is the boot that a power-on has ended, as it was at that time. It is nil once the machine asks to boot.
+	Before *Boot `json:"-"`
+
 	Waves []WaveStart `json:"-"` // the last ones of rollouts that the node was in
 }
 

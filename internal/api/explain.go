@@ -10,7 +10,6 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor/explain"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
 
@@ -46,8 +45,8 @@ func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, 
 	}
 	alone := slices.Values([]fleet.Node{n})
 	summary := observed.Sum(alone)
-	if c := summary.Conditions; s.monitor.HasDiedWithOthers(n.Name) {
-		c[nodestate.LostTogether], c[nodestate.Lost] = c[nodestate.Lost], nil
+	if s.monitor.HasDiedWithOthers(n.Name) {
+		summary.MarkDiedWithOthers()
 	}
 	facts := s.facts(r.State, summary)
 	facts.Survey = problem.Survey{Stored: problem.FindStored(r.State, alone), Files: overlay.Findings(failures)}

@@ -158,6 +158,9 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 	present := make(map[key]bool, len(r.findings))
 	var began, ended []finding
 	for _, f := range r.findings {
+		if facts.Nodes.Restarted[f.node] && isDeath(f.code) {
+			continue // Its events stay as they are, or the last nodes of a rack to come back would each get some.
+		}
 		present[f.key] = true
 		if _, has := m.begun[f.key]; !has && m.previous[f.key] && mine(f.key) {
 			f.since, f.secret = m.found[f.key], ""
@@ -197,6 +200,9 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 		return !receivesAll(facts) && e.Kind == events.KindNode && e.Code == nodestate.StateSilent
 	})
 }
+
+// isDeath reports whether a problem is one of a node that has died.
+func isDeath(c Code) bool { return c == CodeNodesDown || c == CodeNodeSilent || c == CodeNodePanicked }
 
 // isLeftBehind reports whether a node of nodes-down is still dead while so many others are back that it has only its
 // own problem now.

@@ -70,7 +70,7 @@ const (
 
 // nodes returns the check for conditions of one cause.
 func nodes(cause nodestate.Cause, fix string) func(Facts) []finding {
-	return func(f Facts) []finding { return ofConditions(f.Nodes.Conditions[cause], fix) }
+	return func(f Facts) []finding { return ofConditions(f.Nodes.Lasting(cause), fix) }
 }
 
 func nodeFailing(f Facts) []finding {

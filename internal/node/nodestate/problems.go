@@ -265,6 +265,11 @@ type Summary struct {
 	Unobserved map[string]bool
 	Overdue    int // nodes that count as running although their report is overdue: they may be found dead soon
 
+	// Restarted are the nodes that were dead or stuck when somebody switched them on or reset them, and that have sent
+	// nothing since. Conditions has nothing of that, so they do not count for repairs.
+	Restarted map[string]bool
+	lasting   map[Cause][]Condition // Conditions with those of the restarted nodes; nil if there are none
+
 	ProbesBlocked []string // see Liveness
 
 	SecureBoot map[fleet.ImageRef][]string // those with that setting, by the image version that they boot next
@@ -289,6 +294,7 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 	}
 	s.OffBaseline = map[string]bool{}
 	baselines := o.inventory.Assess()
+	var restarted []restart
 	for n := range nodes {
 		f := o.ofNode(n)
 		d := f.diagnose(o.now)
@@ -307,6 +313,9 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 		} else if l.Down == "" && f.boot.AnswersProbes && f.reportedLately(o.now) &&
 			o.now.Sub(f.boot.LastSeen) > fleet.MaxReportGap {
 			s.Overdue++
+		}
+		if r, found := f.restartOf(d); found {
+			restarted = append(restarted, r)
 		}
 		if d.state == StateSilent {
 			s.Silent = append(s.Silent, n.Name)
@@ -328,12 +337,18 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 			s.Conditions[c.Cause] = append(s.Conditions[c.Cause], c)
 		}
 	}
-	// Panics have other causes than silent deaths, and keep their own problem, which has the kernel's reason.
-	alone, died := o.findMassDeaths(s.Conditions[Lost])
-	if _, panicked := o.findMassDeaths(s.Conditions[Panicked]); len(died)+len(panicked) > 0 {
-		s.Conditions[Lost], s.Conditions[LostTogether] = alone, slices.Concat(died, panicked)
-	}
+	o.addRestarts(&s, restarted)
+	o.groupDeaths(s.Conditions)
 	return s
+}
+
+// groupDeaths adds the conditions LostTogether. Panics have other causes than silent deaths, and keep their own
+// problem, which has the kernel's reason.
+func (o Observations) groupDeaths(all map[Cause][]Condition) {
+	alone, died := o.findMassDeaths(all[Lost])
+	if _, panicked := o.findMassDeaths(all[Panicked]); len(died)+len(panicked) > 0 {
+		all[Lost], all[LostTogether] = alone, slices.Concat(died, panicked)
+	}
 }
 
 // replaceWord replaces word in text where it is no part of a longer name or address.

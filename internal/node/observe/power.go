@@ -1,6 +1,7 @@
 package observe
 
 import (
+	"slices"
 	"strconv"
 	"time"
 
@@ -33,6 +34,15 @@ func (j *Journal) RecordPower(mac fleet.MAC, at time.Time, progress string) (wai
 	}
 	b := j.recordOf(node).conclusion().boot
 	return !b.Reached(fleet.PhaseDHCP) && b.PoweredOff.IsZero()
+}
+
+// beforePowerOn returns the facts from before the last boot if that has only been switched on, and else nil.
+func (f *facts) beforePowerOn(last *boot) *record {
+	end := slices.IndexFunc(f.sightings, func(s heldSighting) bool { return s.Stamp >= last.first })
+	if last.reported || last.Reached(fleet.PhaseDHCP) || end < 0 {
+		return nil
+	}
+	return &record{node: last.Node, facts: facts{runs: f.runs, sightings: f.sightings[:end]}}
 }
 
 // subjectOf returns the Sighting.Subject of something that is identified by its time.

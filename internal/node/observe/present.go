@@ -34,6 +34,8 @@ type conclusion struct {
 	misses []Sighting // of the controllers whose probes have failed since then, the first one first
 
 	blocked []string // the controllers whose probes do not reach it
+
+	before *record // see facts.beforePowerOn
 }
 
 // conclude is a pure function of the facts.
@@ -53,6 +55,7 @@ func (f *facts) conclude(node string) (c conclusion) {
 	b.Wipe = lastWipe(b.Wipe, f.runs)
 	c.heard, c.unordered = b.LastSeen, f.unorderedReboots()
 	c.crashed = f.bootAfterCrash(c.unordered)
+	c.before = f.beforePowerOn(&present)
 	for i := range f.sightings {
 		s := &f.sightings[i].Sighting
 		if s.isOrder() && s.Stamp > max(present.first, present.last.Add(-orderWindow)) && present.reported {
@@ -158,6 +161,9 @@ func (j *Journal) present(r *record, now time.Time) fleet.Boot {
 		return fleet.Boot{}
 	}
 	b := cloneBoot(c.boot)
+	if c.before != nil {
+		b.Before = new(j.present(c.before, startOf(b)))
+	}
 	for _, at := range c.unordered {
 		if now.Sub(at) < flapWindow {
 			b.UnorderedReboots++
