@@ -105,6 +105,7 @@ var kinds = map[string]commandKind{
 	"sso.unmap":          {16, UnmapSSOGroup{}},
 	"kubernetes.set":     {17, SetKubernetes{}},
 	"kubernetes.delete":  {17, DeleteKubernetes{}},
+	"rollout.skip":       {18, SkipNodes{}},
 }
 
 // Limits on an entry.

@@ -124,14 +124,14 @@ func (s State) settleHolds(before State) (State, error) {
 // heldHistory is the factor by which the history may exceed its bounds to go back to a hold.
 const heldHistory = 4
 
-// indexHolds returns s with the heldStates that holds and unfinished rollouts need, with unfinished and prefetching.
-// The error is that of At.
+// indexHolds returns s with the heldStates that holds and unfinished rollouts need, with unfinished, stop and
+// prefetching. The error is that of At.
 func (s State) indexHolds() (State, error) {
 	needed := map[Revision]*State{}
 	for h := range s.holds.all() {
 		needed[h.Revision] = nil
 	}
-	s.unfinished = nil
+	s.unfinished, s.stop = nil, s.findStop()
 	for r := range s.rollouts.all() {
 		if !r.State.Ended() {
 			needed[r.Config], needed[r.Rollback.Config] = nil, nil

@@ -23,6 +23,9 @@ type Maintenance struct {
 	Operation string `json:"operation"`
 	// Unrepaired means that a repair has given up on the node, and that no person has taken it over yet.
 	Unrepaired bool `json:"unrepaired,omitempty"`
+
+	// Revision is that of its last start. It is 0 if that was in an earlier format.
+	Revision Revision `json:"revision,omitempty" since:"18"`
 }
 
 // Maintenance returns the maintenance of a node; false if it is in none.
@@ -73,7 +76,7 @@ func (s State) startMaintenance(r Rollout, nodes []string, a entryContext) (Stat
 	for _, node := range nodes {
 		m := Maintenance{
 			Node: node, Reason: r.Why, Author: a.author, Since: a.at.UTC(), Until: r.Until.UTC(),
-			Stage: StageWaiting, Operation: r.Name,
+			Stage: StageWaiting, Operation: r.Name, Revision: s.orderingRevision(a),
 		}
 		if was, ok := s.Maintenance(node); ok {
 			m.Since, m.Stage = was.Since, was.Stage
@@ -119,6 +122,7 @@ func (s State) followStage(r Rollout, node string, was, stage Stage, a entryCont
 	case r.Purpose == PurposeRepair && stage == StageFailed && !exists && isNode:
 		return s.putMaintenance(Maintenance{
 			Node: node, Reason: "repair failed", Author: a.author, Since: a.at.UTC(), Operation: r.Name, Unrepaired: true,
+			Revision: s.orderingRevision(a),
 		})
 	case was == StageFlash && stage == StageFailed:
 		return s.leaveToPerson(r, node, "firmware update failed", a)

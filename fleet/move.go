@@ -51,7 +51,7 @@ func (s State) Moves(node string, to State) bool {
 func (s State) holdWave(r *Rollout, nodes []string, staged bool) State {
 	return s.holdAt(slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
 		moves := staged && s.Moves(node, *s.heldStates[r.Config])
-		if moves {
+		if _, skipped := r.LeftOut[node]; moves && !skipped {
 			r.Progress[node] = NodeStage{Stage: StageWaiting, Since: r.Begun, Moves: true}
 		}
 		return moves
@@ -66,10 +66,11 @@ func (s State) followMove(r Rollout, node string) State {
 	return s
 }
 
-// endHolds ends the holds of a finished rollout, except for nodes that it has not moved. These may still have jobs.
+// endHolds ends the holds of a finished rollout, except for nodes that a person has skipped, and for those that it has
+// not moved. These may still have jobs.
 func (s State) endHolds(r Rollout) State {
 	return s.unhold(slices.DeleteFunc(slices.Concat(r.Waves...), func(node string) bool {
 		_, waits := s.beforeMove(node)
-		return waits
+		return waits || r.keeps(node)
 	})...)
 }

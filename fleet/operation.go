@@ -199,6 +199,9 @@ func (s State) Withholds(node string) string {
 			return r.Noun() + " " + r.Name
 		}
 	}
+	if s.stop.withholds(node) {
+		return ObjectOperation + " " + s.stop.stop.Name
+	}
 	return ""
 }
 
@@ -293,29 +296,6 @@ func (s State) checkOperation(r Rollout) error {
 	return r.Purpose.check()
 }
 
-// makeWayFor ends the paused stop or start of the cluster that r replaces. A stop also aborts repairs and pauses all
-// other operations, which would bring nodes back. It takes their nodes at once, since a burn-in may last for a day.
-func (s State) makeWayFor(r Rollout, a entryContext) (State, error) {
-	for _, stored := range s.unfinished {
-		switch other, stops := *stored, r.Purpose == PurposeClusterStop; {
-		case other.Purpose.IsClusterWide() && other.State == RolloutRunning:
-			return s, fmt.Errorf("operation %s %w and is running; wait until it is done, or samara operation abort %[1]s",
-				other.Name, ErrExists)
-		case other.Purpose.IsClusterWide(), stops && other.Purpose == PurposeRepair:
-			s = s.halt(&other, RolloutAborted, "replaced by operation "+r.Name, a)
-			s = s.storeRollout(other, a.rev, "")
-		case stops:
-			if err := other.checkNotFlashing(); err != nil {
-				return s, err
-			}
-			s = s.halt(&other, RolloutPaused, cmp.Or(other.Reason, "paused by operation "+r.Name), a)
-			s = s.requeue(&other, Stage.UnderWay, a)
-			s = s.storeRollout(other, a.rev, "")
-		}
-	}
-	return s, nil
-}
-
 // halt pauses or aborts r, which the caller stores. In a pause, the nodes that wait for their jobs take new ones again,
 // and those that are further on finish their stages.
 func (s State) halt(r *Rollout, state RolloutState, reason string, a entryContext) State {
@@ -341,7 +321,7 @@ func (s State) requeue(r *Rollout, in func(Stage) bool, a entryContext) State {
 // checkStages refuses the stages of a step if they do not fit r, or if the leader has chosen them without knowing of a
 // later change. So two operations cannot use the same part of a budget, even if the outcome of an entry was unknown.
 func (s State) checkStages(r Rollout, c StepRollout) error {
-	if len(c.Stages) > 0 && c.After != s.LastStep() {
+	if len(c.Stages)+len(c.LeftOut) > 0 && c.After != s.LastStep() {
 		return fmt.Errorf("%s %s: %w: an operation has changed since revision %d", r.Noun(), r.Name, ErrConflict, c.After)
 	}
 	for _, node := range slices.Sorted(maps.Keys(c.Stages)) {
@@ -354,7 +334,7 @@ func (s State) checkStages(r Rollout, c StepRollout) error {
 			return fmt.Errorf("%w stage %s of node %.80q in rollout %s: no boot", ErrInvalid, stage, node, r.Name)
 		}
 	}
-	return checkText("obstacle", c.Obstacle, MaxReportText)
+	return cmp.Or(r.checkOmissions(c.LeftOut), checkText("obstacle", c.Obstacle, MaxReportText))
 }
 
 // setStages moves nodes of r to new stages. boots is StepRollout.Boots. The caller stores r.

@@ -34,7 +34,7 @@ type Rollout struct {
 	// Only other operations have these fields. Program explains Stages.
 	Purpose  Purpose   `json:"purpose,omitempty" since:"13"`
 	Stages   []Stage   `json:"stages,omitempty" since:"13,bios=15,flash=15,verify=15"`
-	Why      string    `json:"why,omitempty" since:"13"`      // the reason of a maintenance, or the cause of a repair
+	Why      string    `json:"why,omitempty" since:"13"`      // the reason of a maintenance or a stop, or what is repaired
 	Until    time.Time `json:"until,omitzero" since:"13"`     // see Maintenance
 	BurnIn   bool      `json:"burn_in,omitempty" since:"13"`  // the boots that it begins have a burn-in
 	Ran      []string  `json:"ran,omitempty" since:"13"`      // the nodes to start after a stop of the cluster
@@ -62,6 +62,11 @@ type Rollout struct {
 	Progress map[string]NodeStage `json:"progress,omitempty" since:"13"`
 	// Obstacle is why a running operation waits, if only the leader can know that.
 	Obstacle string `json:"obstacle,omitempty" since:"13"`
+
+	// StartRevision orders it among other operations and maintenances. It is 0 if it began in an earlier format.
+	StartRevision Revision `json:"start_revision,omitempty" since:"18"`
+	// LeftOut has those of the nodes with StageSkipped that an order has taken from it, also before their wave.
+	LeftOut map[string]Omission `json:"left_out,omitempty" since:"18"`
 }
 
 // A Target is an image version or a revision of the configuration. With neither, nodes only reboot.
@@ -193,7 +198,10 @@ func (s State) rebootingRollout(n Node, b Boot) (latest Rollout, wave int, found
 			continue
 		}
 		i := r.waveOf(n.Name)
-		if i >= 0 && !s.Updated(r, i, b) && r.Revision > latest.Revision {
+		if i < 0 || r.State == RolloutDone && b.After(r.WavesBegun[i]) {
+			continue // A later boot with another image is meant to have that, as after a rollback or a restore.
+		}
+		if !s.Updated(r, i, b) && r.Revision > latest.Revision {
 			latest, wave, found = r, i, true
 		}
 	}
@@ -318,7 +326,9 @@ func (s State) rolloutsByNode() map[string]string {
 	for r := range s.Rollouts() {
 		if !r.State.Ended() {
 			for _, name := range slices.Concat(r.Waves...) {
-				taken[name] = r.Name
+				if !r.keeps(name) {
+					taken[name] = r.Name
+				}
 			}
 		}
 	}
@@ -333,7 +343,7 @@ func (s State) startRollout(r Rollout, a entryContext) State {
 	r = Rollout{Name: r.Name, Target: r.Target, Method: r.Method, Rollback: r.Rollback, Waves: r.Waves, Undoes: r.Undoes,
 		Prefetch: r.Prefetch, Promote: r.Promote, Update: r.Update,
 		Purpose: r.Purpose, Stages: r.Stages, Why: r.Why, Until: r.Until.UTC(), BurnIn: r.BurnIn, Ran: r.Ran,
-		Evidence: r.Evidence, Epoch: r.Epoch,
+		Evidence: r.Evidence, Epoch: r.Epoch, StartRevision: s.orderingRevision(a),
 		MaxFailures: r.MaxFailures, Timeout: r.Timeout, Author: a.author, Started: a.at.UTC(), State: RolloutRunning}
 	if r.Promote {
 		r.Replaces = s.currentBeside(r.Image)
@@ -353,6 +363,7 @@ func (s State) rollBack(r Rollout, a entryContext) State {
 	back.Waves, back.Undoes = slices.Clone(r.Waves[:r.Wave()]), slices.Clone(r.WavesBegun)
 	slices.Reverse(back.Waves)
 	slices.Reverse(back.Undoes)
+	back.dropNodes(r.keeps)
 	earlier := back.Describe()
 	if r.Update != nil {
 		undoUpdate(&back, r)
@@ -360,11 +371,22 @@ func (s State) rollBack(r Rollout, a entryContext) State {
 	}
 	back.MaxFailures = len(slices.Concat(back.Waves...))
 	r.State, r.Ended = RolloutAborted, a.at.UTC()
-	if len(back.Waves) == 0 { // no BIOS setting was written
+	if len(back.Waves) == 0 { // no BIOS setting was written, or all nodes were skipped
 		return s.storeRollout(r, a.rev, "abort")
 	}
 	r.Reason = fmt.Sprintf("%s; rollout %s returns its nodes to %s", r.Reason, back.Name, earlier)
 	return s.storeRollout(r, a.rev, "abort").startRollout(back, a)
+}
+
+// dropNodes removes some nodes from the waves of a rollback, and then the waves that are empty.
+func (r *Rollout) dropNodes(drop func(node string) bool) {
+	waves, undoes := r.Waves, r.Undoes
+	r.Waves, r.Undoes = nil, nil
+	for i, wave := range waves {
+		if nodes := slices.DeleteFunc(slices.Clone(wave), drop); len(nodes) > 0 {
+			r.Waves, r.Undoes = append(r.Waves, nodes), append(r.Undoes, undoes[i])
+		}
+	}
 }
 
 // checkWaves requires waves of different nodes that can boot the image and that no other rollout moves.
@@ -446,6 +468,11 @@ type StepRollout struct {
 
 	// Boots has the ID of the present boot of each node that enters a stage that Writes.
 	Boots map[string]string `json:"boots,omitempty" since:"15"`
+
+	// LeftOut skips nodes, each for a reason. It needs After, and they are not in Stages.
+	LeftOut map[string]string `json:"left_out,omitempty" since:"18"`
+	// Give names nodes in maintenance that get the target for their next boot, which no wave gives them.
+	Give []string `json:"give,omitempty" since:"18"`
 }
 
 // Kind implements Command.
@@ -476,6 +503,8 @@ func (c StepRollout) apply(s State, a entryContext) (State, error) {
 		maps.Copy(r.Failed, c.Failed)
 	}
 	s, r.Obstacle = s.setStages(&r, c.Stages, c.Boots, a), c.Obstacle
+	s = s.omit(&r, c.LeftOut, false, a)
+	s = s.giveInMaintenance(r, c.Give, a)
 	if onlyStages {
 		return s.storeRollout(r, a.rev, ""), nil
 	}
@@ -500,7 +529,7 @@ func (c StepRollout) apply(s State, a entryContext) (State, error) {
 	return s.beginWave(r, c.Staged, a)
 }
 
-// beginWave begins the next wave of r. Its nodes get the target, unless they are in maintenance.
+// beginWave begins the next wave of r. Its nodes get the target, unless they are in maintenance or were skipped.
 func (s State) beginWave(r Rollout, staged bool, a entryContext) (State, error) {
 	r.Begun = a.at.UTC()
 	r.WavesBegun = append(slices.Clip(r.WavesBegun), r.Begun)
@@ -509,11 +538,13 @@ func (s State) beginWave(r Rollout, staged bool, a entryContext) (State, error) 
 		progress := make(map[string]NodeStage, len(r.Progress)+len(nodes))
 		maps.Copy(progress, r.Progress)
 		for _, node := range nodes {
-			progress[node] = NodeStage{Stage: StageWaiting, Since: r.Begun}
+			if _, skipped := r.LeftOut[node]; !skipped {
+				progress[node] = NodeStage{Stage: StageWaiting, Since: r.Begun}
+			}
 		}
 		r.Progress = progress
 	}
-	nodes = slices.DeleteFunc(slices.Clone(nodes), s.InMaintenance)
+	nodes = slices.DeleteFunc(slices.DeleteFunc(slices.Clone(nodes), s.InMaintenance), r.keeps)
 	if r.Config != 0 {
 		s = s.holdWave(&r, nodes, staged)
 	}
@@ -523,13 +554,33 @@ func (s State) beginWave(r Rollout, staged bool, a entryContext) (State, error) 
 	if _, _, err := s.ImageVersion(r.Image); err != nil {
 		return s, err
 	}
+	return s.pin(r, nodes, a).storeRollout(r, a.rev, ""), nil
+}
+
+// pin gives the image of r to nodes.
+func (s State) pin(r Rollout, nodes []string, a entryContext) State {
 	for _, name := range nodes {
 		if n, ok := s.Node(name); ok && n.Image != r.Image { // it may be deleted meanwhile
 			n.Image = r.Image
 			s = s.storeNode(s.manageNode(n, Manager{By: ByRollout, Rollout: r.Name}), a.rev)
 		}
 	}
-	return s.storeRollout(r, a.rev, ""), nil
+	return s
+}
+
+// giveInMaintenance gives the target of r to those of some nodes that are in maintenance. A node that would move to
+// another scheduler gets none, since that needs its drain and its reboot.
+func (s State) giveInMaintenance(r Rollout, nodes []string, a entryContext) State {
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {
+		return !s.InMaintenance(node) || r.keeps(node) || r.Config != 0 && s.Moves(node, *s.heldStates[r.Config])
+	})
+	if r.Config != 0 {
+		return s.holdAt(nodes, r.Config)
+	}
+	if _, _, err := s.ImageVersion(r.Image); err != nil { // it has no image
+		return s
+	}
+	return s.pin(r, nodes, a)
 }
 
 // SetRollout pauses, resumes or aborts a rollout or another operation.

@@ -95,20 +95,14 @@ func (r Rollout) RollsBack() bool {
 
 // undoUpdate makes back restore the BIOS settings of those nodes of r whose BMCs may have been written to.
 func undoUpdate(back *Rollout, r Rollout) {
-	untouched := func(node string) bool { return r.Progress[node].Boot == "" }
+	untouched := func(node string) bool { return r.Progress[node].Boot == "" || r.keeps(node) }
 	back.Update = new(Update)
 	for _, c := range r.Update.Changes {
 		if nodes := slices.DeleteFunc(slices.Clone(c.Nodes), untouched); len(nodes) > 0 {
 			back.Update.Changes = append(back.Update.Changes, UpdateChange{Nodes: nodes, From: c.To, To: c.From})
 		}
 	}
-	waves, undoes := back.Waves, back.Undoes
-	back.Waves, back.Undoes = nil, nil
-	for i, wave := range waves {
-		if nodes := slices.DeleteFunc(slices.Clone(wave), untouched); len(nodes) > 0 {
-			back.Waves, back.Undoes = append(back.Waves, nodes), append(back.Undoes, undoes[i])
-		}
-	}
+	back.dropNodes(untouched)
 }
 
 // Flashing returns the nodes of r that are in StageFlash, sorted.
@@ -153,6 +147,7 @@ func (s State) leaveToPerson(r Rollout, node, reason string, a entryContext) Sta
 		return s
 	}
 	m := Maintenance{Node: node, Reason: reason, Author: a.author, Since: a.at.UTC(), Operation: r.Name}
+	m.Revision = s.orderingRevision(a)
 	return s.putMaintenance(m)
 }
 

@@ -56,7 +56,8 @@ type State struct {
 	tpms     tree[*EnrolledTPM] // by node
 	tpmNodes tree[string]       // key and node name to node name
 
-	unfinished  []*Rollout         // the operations that have not ended; never modified
+	unfinished  []*Rollout // the operations that have not ended; never modified
+	stop        clusterStop
 	maintenance tree[*Maintenance] // by node
 	machines    tree[*Machine]     // by MAC
 
@@ -215,7 +216,7 @@ func (s State) WithoutHistory() State {
 	s.bmcLeases, s.bmcLeasesByMAC = tree[BMCLease]{}, tree[BMCLease]{}
 	s.tpms, s.tpmNodes = tree[*EnrolledTPM]{}, tree[string]{}
 	s.unfinished, s.maintenance, s.machines = nil, tree[*Maintenance]{}, tree[*Machine]{}
-	s.sso, s.kubernetes = nil, nil
+	s.sso, s.kubernetes, s.stop = nil, nil, clusterStop{}
 	return s
 }
 
