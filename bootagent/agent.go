@@ -100,6 +100,7 @@ type agent struct {
 	rebootLock  sync.Mutex  // held while a reboot or an update of firmware begins, since each excludes the other
 
 	rebootsItself atomic.Bool   // a command on the node has begun a reboot
+	powersOff     atomic.Bool   // its init has begun to shut it down for good
 	answersProbes atomic.Bool   // listenForWakeUps has opened its port
 	peerConnected chan struct{} // has a value after the swarm has admitted a peer
 

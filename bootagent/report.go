@@ -247,6 +247,7 @@ func (a *agent) report() fleet.Report {
 	report.Prefetch = a.prefetch.report(a.seeding.pausedBySettings(), time.Now())
 	report.Health, report.Faults = a.health.snapshot() // last, so that they are not older than the phases and files
 	report.Health.Withdrawal = cmp.Or(report.Health.Withdrawal, fleet.WithdrawalPossible)
+	report.Health.PoweringOff = a.powersOff.Load()
 	report.Wipe, report.BMC = a.wiping.report(), a.bmc.report()
 	report.Crash, report.Config, report.Disks = a.crash.text, a.cmdline.Config, a.disks.status()
 	if a.ownsMachine {

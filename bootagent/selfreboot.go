@@ -15,7 +15,8 @@ import (
 )
 
 // watchForReboot reports a reboot that a command on the node has begun, such as Slurm's RebootProgram, so that
-// controllers do not take it for a death. It returns when ctx ends.
+// controllers do not take it for a death. It also reports a power-off, so that they do not take the node for one that
+// stays ready. It returns when ctx ends.
 //
 // systemd sends the agent no signal at shutdown. But systemd-user-sessions.service renames a file to /run/nologin when
 // it stops, which is before the network does.
@@ -37,14 +38,20 @@ func (a *agent) watchForReboot(ctx context.Context) {
 			}
 			return
 		}
-		if !bytes.Contains(events[:n], []byte("nologin")) || !m.isRebooting(ctx) {
+		if !bytes.Contains(events[:n], []byte("nologin")) {
 			continue
 		}
-		a.rebootsItself.Store(true)
+		reboots, powersOff := m.shutdown(ctx)
+		if !reboots && !powersOff {
+			continue
+		}
+		a.rebootsItself.Store(reboots)
+		a.powersOff.Store(powersOff)
 		a.timeline.notifyNow()
 		for retry.Sleep(ctx, time.Minute) == nil && m.isStopping(ctx) { // systemctl cancel can still stop it
 		}
 		a.rebootsItself.Store(false)
+		a.powersOff.Store(false)
 	}
 }
 
@@ -61,9 +68,9 @@ func watchRenames(dir string) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "inotify"), nil
 }
 
-// isRebooting reports whether systemd shuts the machine down to start it again. Any goroutine may call it.
-func (m *machine) isRebooting(ctx context.Context) bool {
-	jobs, _ := m.systemctl(ctx, listJobs()...) // no answer shows no reboot
-	units := strings.Fields(jobs)
-	return slices.Contains(units, "reboot.target") || slices.Contains(units, "kexec.target")
+// shutdown reports whether systemd shuts the machine down to start it again, or for good. Any goroutine may call it.
+func (m *machine) shutdown(ctx context.Context) (reboots, powersOff bool) {
+	jobs, _ := m.systemctl(ctx, listJobs()...) // no answer shows neither
+	has := func(unit string) bool { return slices.Contains(strings.Fields(jobs), unit) }
+	return has("reboot.target") || has("kexec.target"), has("poweroff.target") || has("halt.target")
 }

@@ -9,16 +9,17 @@ import (
 )
 
 func TestOnlyAJobThatStartsTheMachineAgainIsAReboot(t *testing.T) {
-	for jobs, want := range map[string]bool{
-		"412 reboot.target start waiting\n498 slurmd.service stop running": true,
-		"412 kexec.target start waiting":                                   true,
-		"412 poweroff.target start waiting":                                false,
-		"412 soft-reboot.target start waiting":                             false,
-		"":                                                                 false,
+	for jobs, want := range map[string]struct{ reboots, powersOff bool }{
+		"412 reboot.target start waiting\n498 slurmd.service stop running": {reboots: true},
+		"412 kexec.target start waiting":                                   {reboots: true},
+		"412 poweroff.target start waiting":                                {powersOff: true},
+		"412 halt.target start waiting":                                    {powersOff: true},
+		"412 soft-reboot.target start waiting":                             {},
+		"":                                                                 {},
 	} {
 		m := machine{systemctl: func(context.Context, ...string) (string, error) { return jobs, nil }}
-		if got := m.isRebooting(t.Context()); got != want {
-			t.Errorf("with the jobs %q: got %t, want %t", jobs, got, want)
+		if reboots, powersOff := m.shutdown(t.Context()); reboots != want.reboots || powersOff != want.powersOff {
+			t.Errorf("with the jobs %q: got %t and %t, want %+v", jobs, reboots, powersOff, want)
 		}
 	}
 }

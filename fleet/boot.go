@@ -257,7 +257,7 @@ type Boot struct {
 	Unconfirmed bool      `json:"-"` // this controller is cut off, and cannot know whether the boot goes on
 
 	ProbesBlocked bool `json:"-"` // the probes of too few controllers reach it to notice its death
-	ShuttingDown  bool `json:"-"` // it is not silent yet, but its BMC has lately accepted to switch it off
+	ShuttingDown  bool `json:"-"` // it is not silent yet, but is powering off, or its BMC has lately accepted that
 
 	// LastSeenStamp is LastSeen by the logical clock of the controllers, and so exactly the same on all of them. Only
 	// differences between such values mean anything.

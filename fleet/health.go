@@ -213,6 +213,8 @@ type HealthReport struct {
 	Parts    string      `json:"parts,omitempty"`
 	Mismatch bool        `json:"mismatch,omitempty"` // Failure is that of a BaselineVerdict
 	Flash    FlashReport `json:"flash,omitzero"`
+
+	PoweringOff bool `json:"powering_off,omitempty"` // its init is shutting it down, and will not start it again
 }
 
 // A Fault is something that a running node should have and lacks. A node with a fault is degraded. Kind and Name

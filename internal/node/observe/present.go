@@ -11,7 +11,7 @@ import (
 
 const (
 	// orderWindow is how long a node may go on reporting after its BMC was asked to switch it off or to reset it.
-	// After that time samara power reports the action as failed.
+	// After that time samara power reports the action as failed. A shutdown that its agent confirms may take longer.
 	orderWindow = 2 * time.Minute
 
 	// offWindow is how long after a power-off a message of the node is taken to have been under way. It is short,
@@ -25,6 +25,7 @@ const (
 // A conclusion is what follows from the facts of a node, apart from what depends on the time.
 type conclusion struct {
 	boot      fleet.Boot  // the present one; zero if the node was never seen
+	first     Stamp       // when that began
 	order     Sighting    // the last request to its BMC that may have ended that boot; zero if there is none
 	panic     Sighting    // the last one in that boot, if only reports that may have been under way came after it
 	unordered []time.Time // when it booted without an order
@@ -46,7 +47,7 @@ func (f *facts) conclude(node string) (c conclusion) {
 	}
 	present := boots[len(boots)-1]
 	b := &c.boot
-	*b = present.Boot
+	*b, c.first = present.Boot, present.first
 	b.LastSeenStamp = time.Duration(present.last)
 	if !b.Health.Compared && len(b.Faults) == 0 && b.Reached(fleet.PhaseReady) { // its agent is of an earlier release
 		b.Faults = lastFaults(f.runs)
@@ -58,7 +59,8 @@ func (f *facts) conclude(node string) (c conclusion) {
 	c.before = f.beforePowerOn(&present)
 	for i := range f.sightings {
 		s := &f.sightings[i].Sighting
-		if s.isOrder() && s.Stamp > max(present.first, present.last.Add(-orderWindow)) && present.reported {
+		isObeyed := s.Stamp > present.last.Add(-orderWindow) || s.Kind == kindShutdown && b.Health.PoweringOff
+		if s.isOrder() && isObeyed && s.Stamp > present.first && present.reported {
 			c.order = *s
 		}
 		if s.Kind == kindPanic && s.Stamp > max(present.first, present.last.Add(-maxReportDelay)) && present.reported {
@@ -194,7 +196,7 @@ func explainSilence(b *fleet.Boot, order Sighting, now time.Time) {
 	case b.PoweredOffBy != "":
 	case orderedOff && b.IsSilent(now):
 		b.PoweredOff, b.PoweredOffBy = cmp.Or(b.PoweredOff, b.Lost, b.LastSeen), order.Detail
-	case orderedOff && now.Sub(order.At) < orderWindow && !b.Rebooting:
+	case orderedOff && now.Sub(order.At) < orderWindow && !b.Rebooting, b.Health.PoweringOff && !b.IsSilent(now):
 		b.ShuttingDown = true
 	case !b.PoweredOff.IsZero() || !b.Panicked.IsZero() || now.Sub(b.LastSeen)-b.Unwatched >= restartGap:
 	case b.Rebooting || order.Kind == kindPower && b.IsSilent(now):
