@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -21,7 +22,8 @@ func newOperation(a *app) *cobra.Command {
 		newOperationList(a), newRolloutStatus(a, k), newRolloutWatch(a, k), newRolloutReport(a, k),
 		a.newRolloutChange(k, "pause", "Let no further node of an operation begin", fleet.RolloutPaused),
 		a.newRolloutChange(k, "resume", "Continue a paused operation", fleet.RolloutRunning),
-		a.newRolloutChange(k, "abort", "End an operation, and leave its nodes as they are", fleet.RolloutAborted))
+		a.newRolloutChange(k, "abort", "End an operation, and leave its nodes as they are", fleet.RolloutAborted),
+		newOperationSkip(a))
 	cmd.Long = `Whatever takes nodes out of service or brings them back is an operation: a
 rollout, the start or end of a maintenance, "power" and "reboot" with --drain or
 --wait, the stop or start of the cluster, a repair, or a burn-in. The controllers
@@ -29,7 +31,11 @@ carry it out, also if the command that started it has ended or the leader fails.
 
 All operations together respect the settings after, max_down, rack_max_starting
 and max_starting. In a pause, nodes that wait for their jobs take new ones again,
-and those that are already rebooting or shutting down finish that.`
+and those that are already rebooting or shutting down finish that.
+
+Your later order about a node wins. "power off", "power soft", "maintenance start"
+and "node delete" take the node out of each earlier operation that would start or
+reboot it, and "operation skip" takes it out of any.`
 	return cmd
 }
 
@@ -50,6 +56,41 @@ func newOperationList(a *app) *cobra.Command {
 		}
 		return result{data: all, table: t, names: namesOfRollouts(all)}, err
 	})
+}
+
+func newOperationSkip(a *app) *cobra.Command {
+	var q rollout.SkipRequest
+	var o api.ChangeOptions
+	cmd := a.showCommand(&cobra.Command{
+		Use:   "skip NODES",
+		Short: "Take nodes out of operations, which go on without them",
+		Long: `Take nodes out of the rollouts and other operations that still have something to
+do to them. Each goes on with its other nodes, as far as its budgets and its
+order allow. A node keeps the image and the configuration that it has, and takes
+jobs again. A boot or a shutdown that has already begun goes on.
+
+A node whose firmware is being updated is refused. The start of a maintenance is
+included only if you name it with --operation.`,
+		Example:           "  samara operation skip stor3\n  samara operation skip @rack3 --operation debian-5 --dry-run",
+		Args:              cobra.MinimumNArgs(1),
+		ValidArgsFunction: a.completeNodes,
+	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
+		q.Select = joinArgs(args)
+		skips, err := c.SkipNodes(ctx, q, o)
+		var lines []string
+		for _, skip := range skips {
+			lines = append(lines, fmt.Sprintf("%s: skipped in %s", fleet.FoldNames(skip.Nodes), skip.Operation))
+			lines = append(lines, mapSlice(skip.Notes, func(note string) string { return "  " + printable(note) })...)
+		}
+		if o.DryRun {
+			lines = append(lines, "", "dry run: nothing was changed")
+		}
+		return result{data: skips, text: strings.Join(lines, "\n") + "\n"}, err
+	})
+	cmd.Flags().StringVar(&q.Operation, "operation", "", "skip them only in the operation with this `name`")
+	ignoredYesFlag(cmd)
+	changeFlags(cmd, &o)
+	return cmd
 }
 
 // operationFlags are those of every command that starts an operation.
@@ -152,9 +193,10 @@ func newClusterStop(a *app) *cobra.Command {
 stops after the nodes that name it in their setting after. A machine that is still
 on after --stage-timeout loses its power. Budgets do not apply.
 
-Other operations are paused. The controllers stay on, and remember for "samara
-cluster start" which nodes ran. If all controllers are off before the stop is
-done, it pauses until you resume it.`,
+Repairs and ordered power-ons are aborted, and other operations are paused. The
+controllers stay on, and remember for "samara cluster start" which nodes ran. No
+node takes jobs until then. If all controllers are off before the stop is done,
+it pauses until you resume it.`,
 		Example: "  samara cluster stop --dry-run\n  samara cluster stop -m 'work on the cooling'",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return a.runOperation(cmd, q, o, true) },
@@ -165,6 +207,7 @@ done, it pauses until you resume it.`,
 }
 
 func newClusterStart(a *app) *cobra.Command {
+	q := api.OperationRequest{Purpose: fleet.PurposeClusterStart}
 	var o operationFlags
 	cmd := &cobra.Command{
 		Use:   "start",
@@ -176,10 +219,9 @@ rack_max_starting leave room. If all controllers are off before the start is
 done, it pauses until you resume it.`,
 		Example: "  samara cluster start --dry-run\n  samara cluster start",
 		Args:    cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return a.runOperation(cmd, api.OperationRequest{Purpose: fleet.PurposeClusterStart}, o, false)
-		},
+		RunE:    func(cmd *cobra.Command, _ []string) error { return a.runOperation(cmd, q, o, false) },
 	}
+	cmd.Flags().BoolVar(&q.NoPower, "no-power", false, "only end the stop, so that the nodes which run take jobs again")
 	o.add(cmd)
 	return cmd
 }

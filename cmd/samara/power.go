@@ -62,12 +62,14 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 			return usagef("--detach and --stage-timeout need --%s", orderedFlag(action))
 		}
 		act := func(ctx context.Context, c *api.Client, nodes []api.NodeView, bar *progressBar) error {
-			var losses []string
-			if powerplan.Boots(action) {
-				losses = a.bootLosses(ctx, c, nodes)
-			}
+			var checked powerplan.PowerPlan
 			if action != power.Status {
-				losses = append(losses, a.oversteps(ctx, c, action, nodes)...)
+				checked = a.checkPower(ctx, c, action, joinArgs(args))
+			}
+			nodes = withoutNodes(nodes, checked.LeftOut)
+			losses := checked.Oversteps
+			if powerplan.Boots(action) {
+				losses = append(a.bootLosses(ctx, c, nodes), losses...)
 			}
 			plan := powerplan.New(action, joinArgs(args), nodes, losses)
 			if o.DryRun {
@@ -90,7 +92,7 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 				return err
 			}
 			bar.close()
-			return a.printPower(cmd, results)
+			return a.printPower(cmd, results, checked.LeftOut...)
 		}
 		return a.readViews(cmd, args, none, act)
 	}
@@ -226,8 +228,8 @@ func foldCertificates(results []power.Result) string {
 	return t.String()
 }
 
-// printPower prints the states of machines, and their warnings.
-func (a *app) printPower(cmd *cobra.Command, results []power.Result) error {
+// printPower prints the states of machines, and their warnings. The nodes that were left out have had theirs.
+func (a *app) printPower(cmd *cobra.Command, results []power.Result, leftOut ...power.Result) error {
 	t, failed := groupResults(results, func(r power.Result) string { return cmp.Or(string(r.State), "no BMC says whether it is on") })
 	var warnings textGroups
 	for _, r := range results {
@@ -236,6 +238,10 @@ func (a *app) printPower(cmd *cobra.Command, results []power.Result) error {
 		}
 	}
 	lines := mapSlice(warnings.sorted(), func(g *textGroup) string { return fleet.FoldNames(g.nodes) + ": " + g.text })
+	if len(leftOut) > 0 {
+		results = append(results, leftOut...)
+		slices.SortStableFunc(results, func(a, b power.Result) int { return hostlist.Compare(a.Node, b.Node) })
+	}
 	return cmp.Or(a.print(cmd, result{data: results, table: t}), printWarnings(cmd, lines...), failed)
 }
 

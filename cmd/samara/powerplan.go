@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -42,15 +43,24 @@ func namesOfNodes(nodes []api.NodeView) []string {
 	return mapSlice(nodes, func(n api.NodeView) string { return n.Name })
 }
 
-// oversteps returns warnings about the budgets and the pace that an action exceeds. A failure stops no power action.
-func (a *app) oversteps(ctx context.Context, c *api.Client, action power.Action, nodes []api.NodeView) []string {
+// checkPower returns the controller's plan of an action, for its Oversteps and LeftOut. A failure stops no action.
+func (a *app) checkPower(ctx context.Context, c *api.Client, action power.Action, nodes string) powerplan.PowerPlan {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	plan, err := c.PlanPower(ctx, api.PowerPlanRequest{Select: hostlist.Fold(namesOfNodes(nodes)), Action: action})
+	plan, err := c.PlanPower(ctx, api.PowerPlanRequest{Select: nodes, Action: action})
 	if err != nil && !errors.Is(err, fleet.ErrNotFound) { // a controller of an earlier release has no budgets
-		return []string{"cannot check the budgets of profiles: " + err.Error()}
+		plan.Oversteps = []string{"cannot check budgets, maintenances and operations: " + err.Error()}
 	}
-	return plan.Oversteps
+	return plan
+}
+
+// withoutNodes returns nodes without those that have one of some results.
+func withoutNodes(nodes []api.NodeView, results []power.Result) []api.NodeView {
+	names := map[string]bool{}
+	for _, r := range results {
+		names[r.Node] = true
+	}
+	return slices.DeleteFunc(nodes, func(n api.NodeView) bool { return names[n.Name] })
 }
 
 // bootLosses returns warnings about the data that the next boots of nodes destroy. A failure stops no power action.

@@ -79,6 +79,11 @@ func statusTable(s api.Status) table {
 	if versions := mixedVersions(s.Controllers); versions != "" {
 		t.add("versions", versions)
 	}
+	if stop := s.Stop; stop != nil {
+		label := map[bool]string{false: "stopping", true: "stopped"}[stop.Done]
+		t.add(label, printable(fmt.Sprintf("%s by %s, in operation %s (reason: %s)",
+			ago(stop.Since, time.Now()), stop.Author, stop.Operation, stop.Reason)))
+	}
 	t.add("nodes", countStates(s.NodesByLabel()))
 	if len(s.Degraded) > 0 {
 		t.add("degraded", fleet.FoldNames(s.Degraded)+": a mount, an interface or a unit has failed")

@@ -25,7 +25,7 @@ var limitedMay = []string{
 	"GET /v1/table", "GET /v1/table/columns", "GET /v1/search",
 	"GET /v1/hardware", "GET /v1/hardware/outliers", "GET /v1/disks",
 	"POST /v1/power", "POST /v1/power/plan", "POST /v1/power/check", "POST /v1/power/sensors",
-	"GET /v1/operations", "POST /v1/operations", "GET /v1/maintenance", "GET /v1/burn-ins",
+	"GET /v1/operations", "POST /v1/operations", "POST /v1/operations/skip", "GET /v1/maintenance", "GET /v1/burn-ins",
 	"GET /v1/rollouts", "POST /v1/rollouts/{rollout}", "GET /v1/rollouts/{rollout}/report",
 	"GET /v1/cluster", "GET /v1/controllers", "GET /v1/networks", "GET /v1/openapi.json",
 	"POST /v1/session/links", "GET /v1/session", "DELETE /v1/session",

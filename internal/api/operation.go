@@ -2,6 +2,8 @@ package api
 
 import (
 	"context"
+	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -26,6 +28,11 @@ var (
 	startOperation = Endpoint[OperationRequest, RolloutView]{
 		method: http.MethodPost, pattern: "/v1/operations", allow: technicians, changes: true, limit: maxNodeList,
 		doc:    "Start a maintenance or its end, ordered power, or a burn-in. A dry run returns the plan.",
+		scoped: true,
+	}
+	skipNodes = Endpoint[rollout.SkipRequest, []rollout.Skip]{
+		method: http.MethodPost, pattern: "/v1/operations/skip", allow: technicians, changes: true, limit: maxNodeList,
+		doc:    "Take nodes out of unfinished rollouts and other operations, which go on with their other nodes.",
 		scoped: true,
 	}
 	listMaintenance = Endpoint[None, []fleet.Maintenance]{
@@ -67,7 +74,7 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 		return RolloutView{}, err
 	}
 	cluster := s.rolloutCluster(r.State)
-	cluster.Epoch = s.Epoch()
+	cluster.Epoch, q.Message = s.Epoch(), r.URL.Query().Get(whyParam)
 	plan, warnings, err := cluster.PlanOperation(q, func(text string) ([]string, error) { return s.selectNodes(r, text) })
 	if err != nil {
 		return RolloutView{}, err
@@ -75,6 +82,12 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 	started, err := s.Change(ctx, r, fleet.StartRollout{Rollout: plan})
 	if err != nil {
 		return RolloutView{}, err
+	}
+	if end, ends := cluster.EndOfStop(plan); ends && !r.DryRun {
+		entry := fleet.Entry{Command: fleet.StartRollout{Rollout: end}, At: s.Now().UTC(), Author: r.Author}
+		if _, err := s.Store.Propose(ctx, entry); err != nil {
+			warnings = append(warnings, "the cluster still counts as stopped; samara cluster start: "+err.Error())
+		}
 	}
 	warnings = append(warnings, cluster.Forecast(plan)...)
 	if slices.ContainsFunc(plan.Stages, fleet.Stage.Boots) {
@@ -99,6 +112,57 @@ func (s *Server) startedOperation(state fleet.State, purpose fleet.Purpose, at f
 	one, _ := state.Rollout(purpose.NameAt(at))
 	one.Name, one.Purpose = purpose.NameAt(at), purpose // the state may have forgotten it
 	return s.rolloutCluster(state).View(one)
+}
+
+func (s *Server) skipNodes(ctx context.Context, r *Request, q rollout.SkipRequest) ([]rollout.Skip, error) {
+	s.readNewest(ctx, r)
+	nodes, err := s.selectNodes(r, q.Select)
+	if err != nil {
+		return nil, err
+	}
+	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun { // its nodes are skipped by now
+		if before, known := s.Store.StateAt(outcome.Revision - 1); known {
+			r.State = before
+		}
+	}
+	cluster := s.rolloutCluster(r.State)
+	skip, err := cluster.PlanSkip(nodes, q.Operation, r.Author)
+	if err != nil {
+		return nil, err
+	}
+	names := slices.Sorted(maps.Keys(skip.Nodes))
+	for _, name := range names {
+		one, _ := r.State.Rollout(name)
+		one.Waves = [][]string{skip.Nodes[name]}
+		if err := r.permitOperation(one); err != nil {
+			return nil, err
+		}
+	}
+	after, err := r.State.Apply(fleet.Entry{Command: skip, At: cluster.Now}, r.State.Revision()+1)
+	if err != nil {
+		return nil, err
+	}
+	done, err := s.Change(ctx, r, skip)
+	if err != nil {
+		return nil, err
+	}
+	if committed, known := s.Store.StateAt(done.Revision); known && !r.DryRun {
+		after = committed
+	}
+	cluster.State = after
+	skips := make([]rollout.Skip, len(names))
+	for i, name := range names {
+		one, _ := after.Rollout(name)
+		var commands []fleet.Command
+		if skips[i], commands = cluster.AfterSkip(one, skip.Nodes[name]); r.DryRun {
+			continue
+		}
+		if err := s.returnNodes(ctx, r, "skip in rollout "+name, after.Revision(), commands); err != nil {
+			return nil, fmt.Errorf("the nodes are skipped, but some still get %s at their next boot: %w; "+
+				"samara rollout status %s", one.Describe(), err, name)
+		}
+	}
+	return skips, nil
 }
 
 func (s *Server) listMaintenance(_ context.Context, r *Request, _ None) ([]fleet.Maintenance, error) {
@@ -139,6 +203,11 @@ func (c *Client) Operations(ctx context.Context, name string) ([]RolloutView, er
 // StartOperation begins an operation that is no rollout. With o.DryRun it returns the plan alone.
 func (c *Client) StartOperation(ctx context.Context, r OperationRequest, o ChangeOptions) (RolloutView, error) {
 	return change(ctx, c, startOperation, r, o)
+}
+
+// SkipNodes takes nodes out of unfinished operations.
+func (c *Client) SkipNodes(ctx context.Context, r rollout.SkipRequest, o ChangeOptions) ([]rollout.Skip, error) {
+	return change(ctx, c, skipNodes, r, o)
 }
 
 // Maintenance returns the nodes in maintenance.

@@ -104,6 +104,7 @@ var whoMay = map[string]string{
 	"POST /v1/rollouts/{rollout}":         "technicians",
 	"GET /v1/rollouts/{rollout}/report":   "viewers",
 	"GET /v1/operations":                  "viewers",
+	"POST /v1/operations/skip":            "technicians",
 	"POST /v1/operations":                 "technicians",
 	"GET /v1/maintenance":                 "viewers",
 	"GET /v1/burn-ins":                    "viewers",

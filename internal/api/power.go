@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/client"
@@ -76,6 +79,11 @@ func (s *Server) planPower(ctx context.Context, r *Request, q PowerPlanRequest) 
 	if err != nil {
 		return powerplan.PowerPlan{}, err
 	}
+	var spared powerplan.Spared
+	if powerplan.Boots(q.Action) {
+		spared = powerplan.SpareMaintenance(r.State, q.Select, names)
+		names = slices.DeleteFunc(names, func(node string) bool { return spared.LeftOut[node] != "" })
+	}
 	nodes, err := s.viewNamed(r, names, true)
 	if err != nil {
 		return powerplan.PowerPlan{}, err
@@ -85,9 +93,12 @@ func (s *Server) planPower(ctx context.Context, r *Request, q PowerPlanRequest) 
 		losses = s.diskSource().Losses(ctx, r.State, names)
 	}
 	cluster := s.rolloutCluster(r.State)
-	oversteps := append(cluster.Oversteps(q.Action, names), cluster.Hazards(q.Action, names)...)
+	oversteps := slices.Concat(spared.Warnings, cluster.Oversteps(q.Action, names), cluster.Hazards(q.Action, names))
 	plan := powerplan.New(q.Action, q.Select, nodes, append(losses, oversteps...))
 	plan.Oversteps = oversteps
+	for _, node := range slices.SortedFunc(maps.Keys(spared.LeftOut), hostlist.Compare) {
+		plan.LeftOut = append(plan.LeftOut, power.Result{Node: node, Warning: spared.LeftOut[node]})
+	}
 	return plan, nil
 }
 

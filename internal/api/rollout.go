@@ -79,7 +79,7 @@ func (s *Server) schedulerWaits() []scheduler.Wait {
 // described returns a view for an answer. Only a report has the stage of each node, and the evidence of a repair.
 func described(v RolloutView) RolloutView {
 	v.Description = rollout.Describe(v)
-	v.Progress, v.Evidence = nil, ""
+	v.Progress, v.LeftOut, v.Evidence = nil, nil, ""
 	return v
 }
 
@@ -202,7 +202,7 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 	abort, commands := cluster.Abort(one)
 	view.Abort = &abort
 	if !r.DryRun {
-		if err := s.returnNodes(ctx, r, set.Name, cluster.State.Revision(), commands); err != nil {
+		if err := s.returnNodes(ctx, r, "abort of rollout "+set.Name, cluster.State.Revision(), commands); err != nil {
 			return view, fmt.Errorf("rollout %s is aborted, but nodes that never ran %s still get it: %w; "+
 				"repeat samara rollout abort %[1]s", set.Name, abort.Target.Describe(), err)
 		}
@@ -210,12 +210,13 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 	return described(view), nil
 }
 
-// returnNodes commits the commands that follow an abort, unless the configuration has changed since a revision.
+// returnNodes commits the commands that follow an abort or a skip, unless the configuration has changed since a
+// revision.
 func (s *Server) returnNodes(
-	ctx context.Context, r *Request, name string, since fleet.Revision, commands []fleet.Command,
+	ctx context.Context, r *Request, message string, since fleet.Revision, commands []fleet.Command,
 ) error {
 	for _, c := range commands {
-		entry := fleet.Entry{Command: c, At: s.Now().UTC(), Author: r.Author, Message: "abort of rollout " + name}
+		entry := fleet.Entry{Command: c, At: s.Now().UTC(), Author: r.Author, Message: message}
 		_, isStep := c.(fleet.StepRollout)
 		if !isStep {
 			entry.If = []fleet.Condition{{Revision: since}}

@@ -203,6 +203,7 @@ func (s *Server) routes() []route {
 		on(reportRollout, s.reportRollout),
 		on(listOperations, s.listOperations),
 		on(startOperation, s.startOperation),
+		on(skipNodes, s.skipNodes),
 		on(listMaintenance, s.listMaintenance),
 		on(listBurnIns, s.listBurnIns),
 		registered(s, ReadConsole),

@@ -69,6 +69,18 @@ type Status struct {
 
 	// ProbesBlocked are the running nodes whose death would be noticed only after five minutes.
 	ProbesBlocked []string `json:"probes_blocked,omitempty"`
+
+	// Stop is set from the beginning of samara cluster stop until its abort or samara cluster start.
+	Stop *ClusterStop `json:"stop,omitempty"`
+}
+
+// A ClusterStop is the stop of a cluster.
+type ClusterStop struct {
+	Operation string    `json:"operation"`
+	Done      bool      `json:"done"` // otherwise the cluster is still stopping
+	Author    string    `json:"author"`
+	Since     time.Time `json:"since"`
+	Reason    string    `json:"reason"`
 }
 
 // NodesByLabel returns Labels, or Nodes if a controller of an earlier release has answered.
@@ -126,6 +138,9 @@ func (s *Server) statusOf(ctx context.Context, state fleet.State, limit access.L
 	st.RebootPending, st.Labels, st.ProbesBlocked = nodes.RebootPending, nodes.Labels, nodes.ProbesBlocked
 	for _, c := range nodes.Conditions[nodestate.Flapping] {
 		st.Flapping = append(st.Flapping, c.Node)
+	}
+	if stop, stopped := state.Stopped(); stopped {
+		st.Stop = &ClusterStop{stop.Name, stop.State == fleet.RolloutDone, stop.Author, stop.Started, stop.Why}
 	}
 	stored := s.stored.get(state)
 	st.DisksOff, st.BMCWriteOff = limit.Keep(state, stored.DisksOff), limit.Keep(state, stored.BMCWriteOff)

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/image/blob"
 	"github.com/samara-hpc/samara/internal/importer/prerelease"
@@ -59,6 +60,8 @@ type RestorePlan struct {
 	// Paused are the rollouts and other operations that were unfinished in the backup, by name.
 	Paused []string `json:"paused_operations,omitempty"`
 }
+
+const restoreAuthor = "samara restore"
 
 // ErrBackup means that a file is not a backup, or not a complete one.
 var ErrBackup = errors.New("not a whole backup")
@@ -103,11 +106,11 @@ func Restore(ctx context.Context, o RestoreOptions) (RestorePlan, error) {
 		return RestorePlan{}, err
 	}
 	now := time.Now().UTC()
-	if state, err = pauseOperations(state, now); err != nil {
+	if state, err = rollout.PauseForRestore(state, now, restoreAuthor); err != nil {
 		return RestorePlan{}, err
 	}
 	plan := b.plan(o)
-	plan.addOrders(state, now)
+	plan.addOrders(state)
 	if state.Format() > b.state.Format() {
 		plan.Steps = append(plan.Steps, fmt.Sprintf("raise the cluster's format from %d to %d for the address %s: "+
 			"earlier releases cannot join afterwards", b.state.Format(), state.Format(), o.Address))
@@ -407,4 +410,31 @@ func (c *countingReader) Read(p []byte) (int, error) {
 	c.n += int64(n)
 	c.tell(c.n)
 	return n, err
+}
+
+// addOrders adds the orders that are open in a restored state to its plan.
+func (p *RestorePlan) addOrders(state fleet.State) {
+	step := func(format string, args ...any) { p.Steps = append(p.Steps, fmt.Sprintf(format, args...)) }
+	for one := range state.Operations() {
+		if one.State.Ended() {
+			continue
+		}
+		p.Paused = append(p.Paused, one.Name)
+		step("pause %s %s, which was unfinished; to go on: samara %[1]s resume %[2]s; "+
+			"to end it: samara %[1]s abort %[2]s", one.Noun(), one.Name)
+		if nodes := one.Flashing(); len(nodes) > 0 {
+			step("keep protecting %s from resets, without ordering the firmware update again; "+
+				"if no update runs there: samara rollout abort %s --force", fleet.NodeRange(nodes), one.Name)
+		}
+	}
+	var wiped []string
+	for w := range state.Wipes() {
+		if w.IsOpen() && w.Result == nil {
+			wiped = append(wiped, w.Node)
+		}
+	}
+	if len(wiped) > 0 {
+		step("postpone the pending wipe of %s; to confirm it again: samara node wipe NODES; "+
+			"to keep the data: samara node wipe NODES --cancel", fleet.NodeRange(wiped))
+	}
 }

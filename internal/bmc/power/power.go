@@ -71,6 +71,10 @@ type Machine struct {
 	// BootMode is how the machine last booted. A boot override asks for the same, and for UEFI if it is unknown.
 	BootMode fleet.BootMode
 
+	// Veto, unless it is nil, is called right before each request that switches the machine. Time passes while a
+	// request waits for its turn and its BMC. If Veto returns an error, the request is not sent.
+	Veto func() error
+
 	dial func(ctx context.Context, network, address string) (net.Conn, error) // replaces TCP for Redfish in tests
 }
 
@@ -375,6 +379,11 @@ func (s *Switch) request(ctx context.Context, m Machine, c bmc, a Action) error 
 	starts := a != Off && a != Soft
 	var asked time.Time
 	_, err := retryWhileBusy(ctx, func() (State, error) {
+		if m.Veto != nil {
+			if err := m.Veto(); err != nil {
+				return "", err
+			}
+		}
 		asked = time.Now()
 		return "", c.act(ctx, a, starts)
 	})

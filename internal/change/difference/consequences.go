@@ -45,15 +45,15 @@ func (c *Comparer) operationWarnings(record fleet.Record) (warnings []string) {
 		isGone[n.Name] = n.After.Node == nil
 	}
 	for one := range c.Before.Operations() {
-		if one.Purpose == "" || one.State.Ended() {
+		if one.State.Ended() {
 			continue
 		}
 		lost := slices.DeleteFunc(slices.Concat(one.Waves...), func(node string) bool {
-			return !isGone[node] || one.Progress[node].Stage.Ended()
+			return !isGone[node] || !one.Concerns(node)
 		})
 		if len(lost) > 0 {
-			warnings = append(warnings, fmt.Sprintf("%s: in operation %s, which skips a node that is renamed or deleted; "+
-				"after a rename, repeat its command with the new name", fleet.FoldNames(lost), one.Name))
+			warnings = append(warnings, fmt.Sprintf("%s: in %s %s, which skips a node that is renamed or deleted; "+
+				"after a rename, repeat its command with the new name", fleet.FoldNames(lost), one.Noun(), one.Name))
 		}
 	}
 	return warnings

@@ -42,7 +42,10 @@ type PowerPlan struct {
 	Confirm  bool          `json:"confirm"`  // a person must answer the question before the action
 	Command  string        `json:"command"`  // that performs the action, for a shell
 
-	Oversteps []string `json:"oversteps,omitempty"` // the warnings about budgets, pace, firmware and BIOS settings
+	// LeftOut has a result for each selected node that is not in Nodes, since it is in maintenance.
+	LeftOut []power.Result `json:"left_out,omitempty"`
+
+	Oversteps []string `json:"oversteps,omitempty"` // the warnings about limits, firmware, maintenance and operations
 }
 
 // A PowerTarget is a node of a PowerPlan.
@@ -65,6 +68,9 @@ func CheckAction(action power.Action) error {
 
 // Switches reports whether an action may start or end a boot.
 func Switches(action power.Action) bool { return action == power.On || Interrupts(action) }
+
+// SwitchesOff reports whether an action is an order that a machine is to be off.
+func SwitchesOff(action power.Action) bool { return action == power.Off || action == power.Soft }
 
 // Interrupts reports whether an action ends what runs on a machine.
 func Interrupts(action power.Action) bool {

@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/ownership"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 )
@@ -117,8 +118,7 @@ func (c Checker) runs() func(node string) bool {
 	return func(node string) bool { return !running()(node).IsZero() }
 }
 
-// checkNamesInUse refuses to rename a node of an unfinished rollout, whose gate and abort know their nodes by name,
-// and what checkOpenWipes refuses.
+// checkNamesInUse refuses to rename or delete a node that a wipe or an operation must find again.
 func checkNamesInUse(_ context.Context, c rules.Change) ([]string, error) {
 	renamed := sync.OnceValue(func() map[string]bool {
 		return (&difference.Comparer{Before: c.Before, After: c.After}).Renamed(c.Edit.Refs())
@@ -126,18 +126,7 @@ func checkNamesInUse(_ context.Context, c rules.Change) ([]string, error) {
 	if err := checkOpenWipes(c, renamed); err != nil {
 		return nil, err
 	}
-	for r := range c.Before.Rollouts() {
-		if r.State.Ended() {
-			continue
-		}
-		for _, node := range slices.Concat(r.Waves...) {
-			if renamed()[node] {
-				return nil, fmt.Errorf("node %s: %w by rollout %s; rename it when that is done, "+
-					"or after samara rollout abort %[3]s", node, fleet.ErrInUse, r.Name)
-			}
-		}
-	}
-	return nil, nil
+	return nil, rollout.CheckNames(c.Before, c.After, renamed)
 }
 
 // checkOpenWipes refuses to part a machine from a wipe that is pending or has failed. A wipe stays with the name of its

@@ -36,6 +36,11 @@ type Return struct {
 // their wave and never ran it return to what they had. The commands never raise the cluster's format.
 // Once they are applied, Abort returns no more of them.
 func (c Cluster) Abort(r fleet.Rollout) (Abort, []fleet.Command) {
+	return c.takeBack(r, func(string) bool { return true })
+}
+
+// takeBack is Abort for some of the nodes of a rollout.
+func (c Cluster) takeBack(r fleet.Rollout, among func(node string) bool) (Abort, []fleet.Command) {
 	aborted := r.Name
 	if len(r.Undoes) > 0 { // the nodes of a rollback must not return to what it takes from them
 		undone, _ := c.State.Rollout(strings.TrimSuffix(r.Name, "-rollback"))
@@ -47,7 +52,7 @@ func (c Cluster) Abort(r fleet.Rollout) (Abort, []fleet.Command) {
 	if r.Target == (fleet.Target{}) {
 		return Abort{}, nil
 	}
-	kept, given, waiting := c.byProgress(r, aborted)
+	kept, given, waiting := c.byProgress(r, aborted, among)
 	done := Abort{Target: r.Target, Kept: kept}
 	var commands []fleet.Command
 	var next map[string]fleet.Target
@@ -73,24 +78,19 @@ func (c Cluster) Abort(r fleet.Rollout) (Abort, []fleet.Command) {
 	return done, commands
 }
 
-// byProgress sorts the nodes of a rollout into those that have run its target and still get it, those that got it with
+// byProgress sorts some nodes of a rollout into those that have run its target and still get it, those that got it with
 // their wave and never ran it, and those whose wave has not begun. It leaves out the nodes that a later rollout has
 // taken, other than the aborted one.
-func (c Cluster) byProgress(r fleet.Rollout, aborted string) (kept, given, waiting []string) {
-	taken := map[string]bool{}
-	for other := range c.State.Rollouts() {
-		if other.Name != aborted && other.Revision > r.Revision {
-			for _, node := range slices.Concat(other.Waves...) {
-				taken[node] = true
-			}
-		}
-	}
+func (c Cluster) byProgress(
+	r fleet.Rollout, aborted string, among func(node string) bool,
+) (kept, given, waiting []string) {
+	taken := c.takenLater(r, aborted)
 	r.State = fleet.RolloutRunning // Updated is exact only then
 	for i, wave := range r.Waves {
 		for _, node := range wave {
 			b := c.Latest[node]
 			switch ran := c.State.Updated(r, i, b) && b.Reached(fleet.PhaseBooted); {
-			case taken[node] || c.next(node, r.Target) != r.Target:
+			case !among(node) || taken[node] || c.next(node, r.Target) != r.Target:
 			case ran:
 				kept = append(kept, node)
 			case i < r.Wave():
@@ -101,6 +101,19 @@ func (c Cluster) byProgress(r fleet.Rollout, aborted string) (kept, given, waiti
 		}
 	}
 	return kept, given, waiting
+}
+
+// takenLater returns the nodes of the rollouts that have changed after r did, but for one of them.
+func (c Cluster) takenLater(r fleet.Rollout, but string) map[string]bool {
+	taken := map[string]bool{}
+	for other := range c.State.Rollouts() {
+		if other.Name != but && other.Revision > r.Revision {
+			for _, node := range slices.Concat(other.Waves...) {
+				taken[node] = true
+			}
+		}
+	}
+	return taken
 }
 
 // next returns what a node gets in place of a target: the image version that it boots next, or its revision.

@@ -4,7 +4,11 @@ import "github.com/samara-hpc/samara/internal/node/nodestate"
 
 // This file has the rollouts of BIOS settings. update.go has what they share with those of firmware.
 
-func biosKind() Kind { return updateKind("bios") }
+func biosKind() Kind {
+	k := updateKind("bios")
+	k.appliesSettings = true
+	return k
+}
 
 // followBIOS has the BMC of a node take its new settings. A reboot follows at once, even in a pause, so that they do
 // not stay pending.

@@ -1,11 +1,13 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -28,7 +30,7 @@ func clusterStopKind() Kind {
 		},
 		options: "no_drain",
 		command: func(OperationRequest) []string { return []string{"cluster", "stop"} },
-		nodes: func(c Cluster) (nodes []string, _ error) {
+		nodes: func(c Cluster, _ OperationRequest) (nodes []string, _ error) {
 			for n := range c.State.Nodes() {
 				nodes = append(nodes, n.Name)
 			}
@@ -37,12 +39,14 @@ func clusterStopKind() Kind {
 		omit: func(c Cluster, n fleet.Node) string {
 			return reasonIf(!hasBMC(n) && !nodestate.IsAlive(c.Latest[n.Name], c.Now), "not running, and without a BMC")
 		},
-		plan: func(c Cluster, _ OperationRequest, plan *fleet.Rollout, nodes []string) error {
+		plan: func(c Cluster, q OperationRequest, plan *fleet.Rollout, nodes []string) error {
 			plan.Ran = c.toStartAgain(nodes)
+			plan.Why = cmp.Or(phrase.Cut(phrase.OneLine(q.Message), fleet.MaxWhy), "none was given") // see State.Stopped
 			return nil
 		},
-		gate: (*turn).operationGate,
-		verb: says("stop the cluster:"),
+		gate:      (*turn).operationGate,
+		verb:      says("stop the cluster:"),
+		afterSkip: "they stay on and take jobs, although the nodes that they need are switched off",
 	}
 }
 
@@ -53,27 +57,66 @@ func clusterStartKind() Kind {
 		IsClusterWide:     true,
 		avoidsMaintenance: true,
 		program: func(q OperationRequest) []fleet.Stage {
+			if q.NoPower {
+				return programOf(q, []fleet.Stage{fleet.StageReturn})
+			}
 			return programOf(q, []fleet.Stage{fleet.StageStart, fleet.StageReturn})
 		},
+		options: "no_power",
 		command: func(OperationRequest) []string { return []string{"cluster", "start"} },
 		nodes:   Cluster.ranBeforeStop,
 		gate:    (*turn).operationGate,
-		verb:    says("start the cluster:"),
+		verb: func(one fleet.Rollout) string {
+			if skipsReboot(one) {
+				return "end the stop of the cluster, and switch nothing on:"
+			}
+			return "start the cluster:"
+		},
 	}
 }
 
 // ranBeforeStop returns the nodes that the start of the cluster is to switch on.
-func (c Cluster) ranBeforeStop() ([]string, error) {
+func (c Cluster) ranBeforeStop(q OperationRequest) ([]string, error) {
 	stop, stopped := c.State.LastOperation(fleet.PurposeClusterStop)
-	if !stopped {
+	switch {
+	case !stopped:
 		return nil, fmt.Errorf("stop of the cluster: %w, so it is not known which nodes ran; "+
 			"to start nodes in order: samara power on @all --wait", fleet.ErrNotFound)
+	case q.NoPower:
+		return slices.Concat(stop.Waves...), nil
 	}
 	return slices.Clone(stop.Ran), nil
 }
 
-// toStartAgain returns the nodes among some that run, or that the last stop has switched off and nobody has started
-// since. So a second stop, as after an aborted one, forgets none.
+// warnOfStop returns a warning for whoever starts nodes while the cluster is stopped.
+func (c Cluster) warnOfStop() []string {
+	stop, stopped := c.State.Stopped()
+	if !stopped {
+		return nil
+	}
+	return []string{"operation " + stop.Name + " stops the cluster, so nodes take no jobs until you run " +
+		"samara cluster start, with --no-power if the others are to stay off"}
+}
+
+// EndOfStop returns the operation that ends the stop of the cluster, if a plan does by itself all that the start of the
+// cluster would do. Scripts for earlier releases start a cluster with samara power on @all --wait.
+func (c Cluster) EndOfStop(plan fleet.Rollout) (end fleet.Rollout, ends bool) {
+	stop, _ := c.State.Stopped()
+	started := setOf(slices.Concat(plan.Waves...))
+	isLeft := func(node string) bool {
+		_, exists := c.State.Node(node)
+		return exists && !started[node] && !c.State.InMaintenance(node)
+	}
+	if stop.State != fleet.RolloutDone || len(stop.Ran) == 0 || KindOf(plan).IsClusterWide ||
+		!slices.Contains(plan.Stages, fleet.StageStart) || slices.ContainsFunc(stop.Ran, isLeft) {
+		return end, false
+	}
+	end, _, err := c.PlanOperation(OperationRequest{Purpose: fleet.PurposeClusterStart, NoPower: true}, nil)
+	return end, err == nil
+}
+
+// toStartAgain returns the nodes among some that run, that an operation is about to switch on, or that the last stop
+// has switched off and nobody has started since. So a second stop, as after an aborted one, forgets none.
 func (c Cluster) toStartAgain(nodes []string) []string {
 	last, _ := c.State.LastOperation(fleet.PurposeClusterStop)
 	stopped := map[string]bool{}
@@ -81,6 +124,13 @@ func (c Cluster) toStartAgain(nodes []string) []string {
 		for _, node := range last.Ran {
 			unfinished := start.Revision > last.Revision && start.State != fleet.RolloutDone
 			stopped[node] = unfinished || !c.Latest[node].After(last.WavesBegun[0])
+		}
+	}
+	for one := range c.State.Operations() {
+		if !one.State.Ended() && slices.Contains(one.Stages, fleet.StageStart) {
+			for _, node := range slices.Concat(one.Waves...) {
+				stopped[node] = stopped[node] || one.Concerns(node)
+			}
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(nodes), func(node string) bool {

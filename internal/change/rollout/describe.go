@@ -153,13 +153,16 @@ func (v RolloutView) CountNodes() (n int) {
 	return n
 }
 
-// CountReached returns the number of nodes whose wave has begun. Unlike CountReady, it does not change once the rollout
-// has ended.
+// CountReached returns the number of nodes whose wave has begun, and that it has not left without its target. Unlike
+// CountReady, it does not change when nodes are switched off.
 func (v RolloutView) CountReached() (n int) {
 	for _, wave := range v.Waves[:v.Wave()] {
 		n += len(wave)
 	}
-	return n
+	if v.Target == (fleet.Target{}) { // it has nothing for the next boot
+		return n - len(v.Skipped) - len(v.Off)
+	}
+	return n - len(v.Lacking)
 }
 
 // CountReady returns the number of nodes that are up with the target.
@@ -209,6 +212,8 @@ func (v RolloutView) summary(finished string) string {
 	add(len(v.Awaited), "waiting for the image")
 	add(len(v.Unseen), "unseen")
 	add(len(v.Silent), "silent")
+	add(len(v.InMaintenance), "in maintenance")
+	add(len(v.Lacking), "without "+v.Describe())
 	if reached := v.CountReached(); v.State.Ended() && reached > v.CountReady()+len(v.Failed)+len(v.Off)+len(v.Busy) {
 		text += "; it had reached " + phrase.Count(reached, "node") + " when it ended"
 	}
@@ -383,29 +388,44 @@ func (v RolloutView) WaitLines() (lines []string) {
 	for _, w := range v.Waits {
 		lines = append(lines, "waiting for "+fleet.FoldNames(w.Nodes)+": "+w.Reason)
 	}
-	if len(v.Skipped) > 0 {
-		lines = append(lines, fleet.FoldNames(v.Skipped)+": skipped; "+v.whySkipped())
+	explained := setOf(v.InMaintenance)
+	for _, o := range v.Omitted {
+		lines = append(lines, fleet.FoldNames(o.Nodes)+": left out; "+o.Reason)
+		maps.Copy(explained, setOf(o.Nodes))
 	}
+	isOther := func(node string) bool { return !explained[node] }
+	lines = append(lines, warnOf(v.Skipped, isOther, "skipped; "+v.whySkipped())...)
 	return lines
 }
 
-// OffLines returns a line for each state of the nodes that are off. fold formats their names.
+// OffLines returns a line for each state of the nodes that are off, and for those that are in maintenance or lack the
+// target. fold formats their names.
 func (v RolloutView) OffLines(fold func([]string) string) (lines []string) {
-	var then string
+	var then, next string // for the nodes that are off, and for those in maintenance
 	switch {
 	case v.State == fleet.RolloutAborted:
 	case v.Target == fleet.Target{}:
 		then = "; they are not rebooted"
+		next = then
 	case v.State == fleet.RolloutDone:
 		then = "; they boot" + v.intoTarget() + " when they are switched on"
+		next = "; their next boot has " + v.Describe()
 	default:
 		then = "; they stay off, and get " + v.Describe() + " with their wave"
+		next = "; they are not rebooted, and their wave sets their next boot once the canaries have passed"
 	}
 	if len(v.Unseen) > 0 {
 		lines = append(lines, "unseen  "+fold(v.Unseen)+": off or never booted"+then)
 	}
 	if len(v.Silent) > 0 {
 		lines = append(lines, "silent  "+fold(v.Silent)+": off or crashed"+then)
+	}
+	if len(v.InMaintenance) > 0 {
+		lines = append(lines, fold(v.InMaintenance)+": in maintenance"+next)
+	}
+	if len(v.Lacking) > 0 {
+		lines = append(lines, fmt.Sprintf("%s: did not get %s; to give it to them, start another rollout",
+			fold(v.Lacking), v.Describe()))
 	}
 	if len(lines) == 0 && len(v.Off) > 0 { // an earlier release does not distinguish them
 		lines = append(lines, "unseen or silent  "+fold(v.Off)+then)

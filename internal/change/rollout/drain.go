@@ -3,9 +3,11 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
@@ -15,6 +17,9 @@ import (
 const (
 	// maxViewAge is how long the word of a scheduler counts.
 	maxViewAge = time.Minute
+
+	// lookInterval is the time between two questions to the BMC of a silent node that may have jobs.
+	lookInterval = 30 * time.Second
 
 	// lostPatience is how long a repair waits for a scheduler to lose a node that controllers have lost. Until then the
 	// node may be well, and only cut off from the controllers. Slurm takes five minutes by default.
@@ -40,24 +45,81 @@ func (t *turn) drained(n subject) outcome {
 	}
 	b := n.boot
 	switch {
-	case n.Drain == "" || !nodestate.MayHaveJobs(b):
-		return outcome{verdict: complete}
-	case !nodestate.IsAlive(b, t.Now) && !t.kind.automatic: // a person has asked, who sees that it is dead
+	case n.Drain == "", b.Health.Withdrawal == fleet.WithdrawalDrained && b.LastSeen.After(n.since):
 		return outcome{verdict: complete}
 	case !nodestate.IsAlive(b, t.Now):
-		return fail("it does not report, so its drain command cannot show that it has no jobs; " +
-			"the setting scheduler lets controllers ask instead")
+		return t.silentDrained(n)
+	case isBetweenBoots(b):
+		return outcome{verdict: complete}
+	case !nodestate.MayHaveJobs(b): // the answer to a later report keeps them away
+		return t.confirm(n, complete)
 	case b.Health.Withdrawal == "":
 		return fail("its agent is of an earlier release, and cannot drain it without a reboot; " +
 			"reboot it first, or give it the setting scheduler")
-	case b.Health.Withdrawal == fleet.WithdrawalDrained:
-		return t.confirm(n, complete)
 	case b.Health.Withdrawal != fleet.WithdrawalDraining:
 		t.wake(n)
 	case b.Failure != "" && t.isLate(n):
 		return fail("%s", b.Failure)
 	}
 	return outcome{}
+}
+
+// isBetweenBoots reports whether a node has ended a boot, and could not get far with the next without a controller.
+func isBetweenBoots(b fleet.Boot) bool {
+	return b.Node != "" && (b.Rebooting || !b.Reached(fleet.PhaseManifest))
+}
+
+// silentDrained is drained for a node without a scheduler that does not report, or that no controller remembers.
+func (t *turn) silentDrained(n subject) outcome {
+	b := n.boot
+	switch {
+	case isBetweenBoots(b), isUnasked(t.one) && b.Node != "" && !nodestate.MayHaveJobs(b): // that boot is what has failed
+		return outcome{verdict: complete}
+	case t.kind.automatic:
+		return fail("it does not report, so its drain command cannot show that it has no jobs; " +
+			"the setting scheduler lets controllers ask instead")
+	case t.wasDead(n) || t.hasStopped(n):
+		return outcome{verdict: complete}
+	}
+	if t.looks[n.Name].answered.IsZero() {
+		t.isUnsure = true
+	} else {
+		t.troubles.add(n.Name, "no report from {nodes} shows that the jobs there have ended; to end them: "+
+			"samara power off NODES; to go on without those nodes: samara operation skip NODES", "")
+	}
+	return outcome{}
+}
+
+// wasDead reports whether a person has asked for the operation when controllers already showed the node as dead.
+func (t *turn) wasDead(n subject) bool {
+	return !isUnasked(t.one) && n.boot.Node != "" && n.boot.IsSilent(t.precedenceOf(n.Name, t.one.Started).At)
+}
+
+// hasStopped reports whether the BMC of a silent node says that it is off, or a person has decided that it is to be.
+// Until then it has the BMC asked from time to time.
+func (t *turn) hasStopped(n subject) bool {
+	if !n.boot.PoweredOff.IsZero() || t.precedenceOf(n.Name, t.one.Started).OffBy != "" {
+		return true
+	}
+	l := t.looks[n.Name]
+	if !l.isPending && t.Now.Sub(l.answered) > lookInterval {
+		t.due.Look = append(t.due.Look, n.Name)
+	}
+	return l.isOff && l.answered.After(n.boot.LastSeen) && t.Now.Sub(l.answered) < 2*lookInterval
+}
+
+// A look is the last question to a BMC whether its machine is on.
+type look struct {
+	isPending bool
+	answered  time.Time // also if the BMC has failed
+	isOff     bool
+}
+
+// Looked records the answer for a node of Actions.Look.
+func (r *Run) Looked(result power.Result, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.looks[result.Node] = look{answered: now, isOff: result.State == power.StateOff}
 }
 
 func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
@@ -77,11 +139,11 @@ func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
 			name)
 	case !answered || !seen.Drained:
 		t.obstacle = cmp.Or(t.Scheduled.Failures[name], t.obstacle)
-	case seen.Lost && !runs:
+	case seen.Busy && !runs && t.hasLostJobs(n, seen):
 		return outcome{verdict: complete}
 	case seen.Busy:
 		t.obstacle = cmp.Or(t.obstacle, t.Scheduled.Failures[name]) // an eviction may have failed
-	case !runs && t.kind.automatic && n.stage == fleet.StageDrain &&
+	case !runs && !seen.Lost && t.kind.automatic && n.stage == fleet.StageDrain &&
 		t.Now.Sub(n.since) <= lostPatience:
 	default:
 		return outcome{verdict: complete}
@@ -89,12 +151,19 @@ func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
 	return outcome{}
 }
 
+// hasLostJobs reports whether the jobs that a scheduler still has on a node are known to have ended with its boot. That
+// the scheduler cannot reach the node either does not show that, since a switch may be rebooting.
+func (t *turn) hasLostJobs(n subject, seen scheduler.Node) bool {
+	if seen.Lost && (isBetweenBoots(n.boot) || nodestate.IsAlive(n.boot, t.Now) || t.wasDead(n)) {
+		return true
+	}
+	return !nodestate.IsAlive(n.boot, t.Now) && t.hasStopped(n)
+}
+
 // hasView reports whether the schedulers were asked lately, and since a node has entered its stage.
 func (t *turn) hasView(n subject) bool {
 	fresh := t.Scheduled.At.After(n.since) && t.Now.Sub(t.Scheduled.At) < maxViewAge
-	if !fresh { // what is known of the obstacle is still the best
-		t.obstacle = cmp.Or(t.obstacle, t.one.Obstacle)
-	}
+	t.isUnsure = t.isUnsure || !fresh
 	return fresh
 }
 
@@ -109,8 +178,10 @@ func (t *turn) followReturn(n subject) outcome {
 		failure = fmt.Sprintf("%s has no node named %s; add it there", name, n.Name)
 	}
 	switch fresh := t.hasView(n); {
-	case t.State.Withholds(n.Name) != "" || fresh && isBack:
+	case t.State.Withholds(n.Name) != "" || n.boot.PoweredOffBy != "" || fresh && isBack:
 		return outcome{verdict: complete}
+	case len(t.State.Awaits(n.Node)) > 0 && t.usage().lacking(n.Name).rule != ruleNone:
+		n.waited = t.Now
 	case t.isLate(n):
 		why := cmp.Or(failure, seen.Unready, "its daemon has not registered, or it is no longer ready")
 		return fail("its scheduler has not taken it back within %s: %s", t.one.Timeout, why)
@@ -120,9 +191,11 @@ func (t *turn) followReturn(n subject) outcome {
 	return outcome{}
 }
 
-// SchedulerOrders returns what the operations of a state want of schedulers.
-func SchedulerOrders(state fleet.State) scheduler.Orders {
+// SchedulerOrders returns what operations want of schedulers.
+func (c Cluster) SchedulerOrders() scheduler.Orders {
+	state, limits := c.State, sync.OnceValue(c.limits)
 	orders := scheduler.Orders{Turns: map[string]scheduler.Turn{}, EndedStop: endedStop(state)}
+	orders.MayReturn = func(node string) bool { return limits().lacking(node).rule == ruleNone }
 	for m := range state.Maintenances() {
 		if m.Stage != fleet.StageWaiting {
 			orders.Turns[m.Node] = scheduler.Turn{Stage: fleet.StageDone, KeepsEmpty: true}

@@ -24,12 +24,14 @@ type Run struct {
 	own      bool      // this leader began that wave: no other one has rebooted its nodes
 	woken    time.Time // when nodes were last asked for reports
 	attempts map[string]*attempt
+	looks    map[string]look // by node
 }
 
 // An attempt is what the leader has done for one node in one stage.
 type attempt struct {
 	stage  fleet.Stage // StageReboot in place of stageImplicit
 	staged bool
+	wave   int       // from 0
 	since  time.Time // when this leader took it up
 	own    bool      // this leader began it
 
@@ -42,6 +44,9 @@ type attempt struct {
 	// before the leader looks at it again.
 	willDrain bool
 
+	isEarly   bool // a profile that it needs for its boot is not ready; see Veto
+	withdrawn bool // Veto has stopped its last request
+
 	tries    int       // requests to its agent or BMC
 	failures int       // how many of them have failed
 	asked    time.Time // when the last one ended; zero while it has not
@@ -53,7 +58,9 @@ type attempt struct {
 func (a *attempt) isAsking() bool { return a.tries > 0 && a.asked.IsZero() }
 
 // NewRun returns the Run of a leader that was elected at a time. Call TakeWave next.
-func NewRun(elected time.Time) *Run { return &Run{elected: elected, attempts: map[string]*attempt{}} }
+func NewRun(elected time.Time) *Run {
+	return &Run{elected: elected, attempts: map[string]*attempt{}, looks: map[string]look{}}
+}
 
 // TakeWave starts the timeout of the present wave, which this leader has just begun, if own, or else takes over. Nodes
 // with stages keep their own timeouts.
@@ -71,6 +78,7 @@ func (r *Run) isNew(now time.Time) bool { return now.Sub(r.elected) <= fleet.Rep
 type Actions struct {
 	Wake   []string                  // nodes to ask for a report, whose response has their orders
 	Switch map[power.Action][]string // nodes to reboot or switch; Switched must follow for each
+	Look   []string                  // nodes whose BMCs to ask whether they are on; Looked must follow for each
 	Step   *fleet.StepRollout        // to propose; nil if nothing changes
 
 	// OnlyIfOn has the nodes of Switch whose BMC must first confirm that the machine is on: see RefuseIfOff.
@@ -104,6 +112,10 @@ func (r *Run) Switched(a power.Action, result power.Result, now time.Time) {
 	if try == nil || !try.isAsking() {
 		return
 	}
+	if try.withdrawn {
+		try.withdrawn, try.tries, try.asked = false, try.tries-1, now
+		return
+	}
 	try.asked, try.stuck, try.warning = now, result.Error, result.Warning
 	try.result = result.State
 	if stillShutsDown := a == power.Soft && result.State == power.StateOn; result.Error != "" && !stillShutsDown {
@@ -117,15 +129,19 @@ type turn struct {
 	Cluster
 	one    fleet.Rollout
 	kind   Kind
-	usage  func() *limits // computes them at its first call
-	yields bool           // to a stop of the cluster
+	usage  func() *limits  // computes them at its first call
+	later  []fleet.Rollout // see laterPowerOffs
+	yields bool            // to a stop of the cluster
 
 	count    nodeCount
 	due      Actions
 	stages   map[string]fleet.Stage // the stages that nodes enter
+	leftOut  map[string]string      // why nodes are skipped that an order has taken
 	queue    []queued               // nodes whose next stage needs room in the limits
 	overdue  []string               // nodes whose firmware update has outlasted the timeout
-	obstacle string                 // see fleet.Rollout.Obstacle
+	obstacle string                 // of a scheduler; see fleet.Rollout.Obstacle
+	isUnsure bool                   // an answer is missing, so the logged obstacle may still hold
+	troubles troubles               // the obstacles of single nodes
 }
 
 type queued struct {
@@ -138,11 +154,17 @@ func IsActive(one fleet.Rollout) bool {
 	return one.State == fleet.RolloutRunning || one.State == fleet.RolloutPaused && one.HasNodesUnderWay()
 }
 
-// IsInterrupted reports whether an operation has released nodes that may still obey it: see Cluster.Settling. A stop
-// of the cluster does that when it pauses after an outage.
-func IsInterrupted(one fleet.Rollout) bool {
-	return one.State == fleet.RolloutAborted && one.HasNodesUnderWay() ||
-		one.State == fleet.RolloutPaused && KindOf(one).stopsCluster
+// LastInterruption returns the revision at which an operation has last released nodes that may still obey it, or 0: see
+// Cluster.Settling. A stop of the cluster does that when it pauses after an outage.
+func LastInterruption(one fleet.Rollout) (last fleet.Revision) {
+	if one.State == fleet.RolloutAborted && one.HasNodesUnderWay() ||
+		one.State == fleet.RolloutPaused && KindOf(one).stopsCluster {
+		return one.Revision
+	}
+	for _, o := range one.LeftOut {
+		last = max(last, o.Interrupted)
+	}
+	return last
 }
 
 // Next returns what is due for an operation that IsActive.
@@ -151,7 +173,7 @@ func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
 	defer r.mu.Unlock()
 	kind := KindOf(one)
 	t := &turn{
-		Run: r, Cluster: c, one: one, kind: kind,
+		Run: r, Cluster: c, one: one, kind: kind, later: laterPowerOffs(c.State, one),
 		yields: !kind.stopsCluster && runningStop(c.State) != "",
 		usage:  sync.OnceValue(c.limits),
 		count:  nodeCount{failed: map[string]string{}},
@@ -159,7 +181,8 @@ func (r *Run) Next(one fleet.Rollout, c Cluster) Actions {
 			Switch: map[power.Action][]string{}, OnlyIfOn: map[string]bool{},
 			again: map[string]bool{}, once: kind.escalates,
 		},
-		stages: map[string]fleet.Stage{},
+		stages:  map[string]fleet.Stage{},
+		leftOut: map[string]string{},
 	}
 	switch {
 	case kind.IsClusterWide && one.Epoch != c.Epoch:
@@ -195,12 +218,15 @@ func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, b
 		delete(t.attempts, node)
 		return t.recheck(node, wave)
 	}
-	resolved, exists := resolve(node)
-	n := subject{resolved, t.attemptOf(node, stage), wave, t.Latest[node]}
-	o := outcome{verdict: skipped}
-	if exists {
-		o = t.followStage(n, stage)
+	resolved, _ := resolve(node)
+	if why := t.takenFrom(t.one, resolved, wave, t.later); why != "" {
+		t.leaveOut(node, wave, why)
+		return outcome{verdict: skipped}
 	}
+	n := subject{resolved, t.attemptOf(node, stage), t.Latest[node]}
+	n.wave = wave
+	n.isEarly = n.isAsking() && stage.Boots() && t.isEarly(n)
+	o := t.followStage(n, stage)
 	switch next := t.nextStage(n, o); {
 	case next == "":
 		return o
@@ -216,6 +242,16 @@ func (t *turn) follow(node string, wave int, resolve func(string) (fleet.Node, b
 		n.willDrain = t.drainsItself(n, next)
 	}
 	return outcome{}
+}
+
+// leaveOut skips a node that an order has taken. The log has the reason if its format has a place for that.
+func (t *turn) leaveOut(node string, wave int, why string) {
+	switch isLogged := t.one.Progress[node].Stage != stageImplicit; {
+	case t.State.CanSkip() && (isLogged || t.mayBeTaken(t.one, node, wave)):
+		t.leftOut[node] = phrase.Cut(why, fleet.MaxWhy)
+	case isLogged:
+		t.stages[node] = fleet.StageSkipped
+	}
 }
 
 // attemptOf returns the attempt for the present stage of a node.
@@ -241,7 +277,7 @@ func (t *turn) admit() {
 		if !paused {
 			rule = t.usage().admit(t.one, q.node, q.stage).rule
 		}
-		switch mayLast := paused || rule == ruleOrder || rule == ruleOutbreak || rule == ruleHeld; {
+		switch mayLast := paused || rule == ruleBudget || rule == ruleOrder || rule == ruleOutbreak || rule == ruleHeld; {
 		case mayLast && t.one.Progress[q.node].Stage.Restarts():
 			t.stages[q.node] = fleet.StageWaiting // what a repair waits for may need its place in the limits
 		case !paused && rule == ruleNone:
@@ -252,8 +288,11 @@ func (t *turn) admit() {
 
 // finish adds the new stages and failures to the step of the gate, which may be nil. It returns nil if nothing changes.
 func (t *turn) finish(step *fleet.StepRollout) *fleet.StepRollout {
-	obstacle := phrase.Cut(phrase.OneLine(t.obstacle), fleet.MaxReportText)
-	if step == nil && len(t.stages) == 0 && obstacle == t.one.Obstacle {
+	obstacle := phrase.Cut(phrase.OneLine(t.troubles.describe(t.obstacle)), fleet.MaxReportText)
+	if t.isUnsure {
+		obstacle = cmp.Or(obstacle, t.one.Obstacle)
+	}
+	if step == nil && len(t.stages)+len(t.leftOut) == 0 && obstacle == t.one.Obstacle {
 		return nil
 	}
 	if step == nil {
@@ -265,6 +304,9 @@ func (t *turn) finish(step *fleet.StepRollout) *fleet.StepRollout {
 	if len(t.stages) > 0 {
 		step.Stages, step.After, step.Boots = t.stages, t.State.LastStep(), t.bootsToWrite()
 	}
+	if len(t.leftOut) > 0 {
+		step.LeftOut, step.After = t.leftOut, t.State.LastStep()
+	}
 	step.Staged = step.Begin > 0 && logsStages(t.State, t.one)
 	return step
 }
@@ -274,7 +316,7 @@ func (t *turn) bootsToWrite() (boots map[string]string) {
 	boots = map[string]string{}
 	for node, stage := range t.stages {
 		if stage.Writes() {
-			boots[node] = cmp.Or(t.Latest[node].ID, "none")
+			boots[node] = cmp.Or(t.Latest[node].ID, noBoot)
 		}
 	}
 	return boots
@@ -299,6 +341,11 @@ func (t *turn) noteRequests() {
 			t.due.again[node] = a.tries > 0
 			a.tries, a.asked = a.tries+1, time.Time{}
 		}
+	}
+	for _, node := range t.due.Look {
+		l := t.looks[node]
+		l.isPending = true
+		t.looks[node] = l
 	}
 	if t.Now.Sub(t.woken) < wakeInterval {
 		t.due.Wake = nil

@@ -34,7 +34,8 @@ func warnOf(nodes []string, applies func(node string) bool, text string) []strin
 	return []string{fleet.FoldNames(nodes) + ": " + text}
 }
 
-// Hazards returns warnings about what a plain power action does to the firmware and the BIOS settings of nodes.
+// Hazards returns warnings about what a plain power action does to the firmware and the BIOS settings of nodes, and
+// how it meets operations.
 func (c Cluster) Hazards(action power.Action, nodes []string) (warnings []string) {
 	if action != power.Status {
 		isProtected := func(node string) bool { return WhyProtected(c.State, node, c.Latest[node], c.Now) != "" }
@@ -42,7 +43,11 @@ func (c Cluster) Hazards(action power.Action, nodes []string) (warnings []string
 			"the firmware is being updated, and a reset could destroy the machine; this is refused unless it is forced")
 		warnings = append(warnings, c.warnOfBrokenUpdates(nodes)...)
 	}
+	if powerplan.SwitchesOff(action) {
+		warnings = append(warnings, c.warnOfOverruled(nodes)...)
+	}
 	if powerplan.Boots(action) {
+		warnings = slices.Concat(warnings, c.warnOfStop(), c.warnOfPowerOffs(nodes))
 		warnings = append(warnings, c.warnOfPending(nodes)...)
 	}
 	return warnings
@@ -93,4 +98,11 @@ func leftUnfinished(r fleet.Rollout) []string {
 			"the new BIOS settings may have been written, and then hold from the next boot by the firmware"),
 		warnOf(r.Reached(), in(fleet.StageFlash),
 			"the firmware update had not ended, so the abort began a maintenance; a reset could destroy the machine")...)
+}
+
+// warnOfWritten returns a warning about those of some skipped nodes whose BMCs a rollout may have written to.
+func warnOfWritten(r fleet.Rollout, skipped []string) []string {
+	isWritten := func(node string) bool { return r.Progress[node].Boot != "" }
+	return warnOf(skipped, isWritten,
+		"the change may have been written, and was not read back; samara node hardware shows it")
 }

@@ -25,6 +25,7 @@ type Kind struct {
 
 	takesAnyBoot      bool // it needs only a boot with its target, however that comes about, so a wave may lack stages
 	avoidsMaintenance bool // it leaves out nodes in maintenance, even if they are given by name
+	ownsMaintenance   bool // it starts or ends the maintenance of its nodes
 	stopsCluster      bool // it ignores budgets, and all other operations wait for it
 	alwaysDrains      bool // it takes a node out of service even if nothing can wait for its jobs
 
@@ -33,17 +34,18 @@ type Kind struct {
 	automatic bool
 	// escalates means that each of its stages tries one restart, and that the next one is stronger.
 	escalates bool
+	// appliesSettings means that the firmware has work to do in the reboot, which takes an unknown time.
+	appliesSettings bool
 
 	// How a request is planned. Only the kinds that have a command have these.
-	program func(q OperationRequest) []fleet.Stage // nil for a power action that the kind lacks
-	options string                                 // the fields of a request that it takes, with blanks between them
-	command func(q OperationRequest) []string      // the words of its command, without the flags of options
-	nodes   func(c Cluster) ([]string, error)      // of a cluster-wide kind
-	omit    func(c Cluster, n fleet.Node) string   // why a resolved node is left out of the plan, or ""
+	program func(q OperationRequest) []fleet.Stage                // nil for a power action that the kind lacks
+	options string                                                // the fields of a request that it takes, as words
+	command func(q OperationRequest) []string                     // the words of its command, without the flags of options
+	nodes   func(c Cluster, q OperationRequest) ([]string, error) // of a cluster-wide kind
+	omit    func(c Cluster, n fleet.Node) string                  // why a resolved node is left out of the plan, or ""
 	plan    func(c Cluster, q OperationRequest, plan *fleet.Rollout, nodes []string) error
 
 	// How it is carried out.
-	yields    func(t *turn, n subject) (_ outcome, ends bool) // in place of turn.yieldsToMaintenance
 	endsEarly func(t *turn, n subject) (_ outcome, ends bool) // for a node that needs nothing, or cannot have it
 	prepare   func(t *turn, n subject) outcome                // before a node leaves StageWaiting or StageDrain
 	restart   func(t *turn, n subject) (_ outcome, may bool)  // before each request for a restart
@@ -55,6 +57,7 @@ type Kind struct {
 
 	// Its words.
 	verb       func(one fleet.Rollout) string // of the question before its start; each kind has one
+	afterSkip  string                         // what becomes of a node that a person skips, if that is not obvious
 	whySkipped string                         // "" for the usual reasons
 }
 

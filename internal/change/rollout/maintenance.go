@@ -13,9 +13,10 @@ const maintenanceChanged = "they were deleted, or a later command has changed th
 
 func maintenanceStartKind() Kind {
 	return Kind{
-		Name:         "maintenance-start",
-		Role:         fleet.UserTechnician,
-		alwaysDrains: true,
+		Name:            "maintenance-start",
+		Role:            fleet.UserTechnician,
+		alwaysDrains:    true,
+		ownsMaintenance: true,
 		program: func(q OperationRequest) []fleet.Stage {
 			if q.Power == power.Off {
 				return []fleet.Stage{fleet.StageDrain, fleet.StageShutdown}
@@ -30,15 +31,15 @@ func maintenanceStartKind() Kind {
 			}
 			return words
 		},
-		plan:   Cluster.checkBudgets,
-		yields: (*turn).yieldsToLaterMaintenance,
-		gate:   (*turn).operationGate,
+		plan: Cluster.checkBudgets,
+		gate: (*turn).operationGate,
 		verb: func(one fleet.Rollout) string {
 			if slices.ContainsFunc(one.Stages, fleet.Stage.Stops) {
 				return "drain and switch off for maintenance"
 			}
 			return "start the maintenance of"
 		},
+		afterSkip:  "their maintenance has ended, unless they were drained already",
 		whySkipped: maintenanceChanged,
 	}
 }
@@ -49,6 +50,7 @@ func maintenanceEndKind() Kind {
 		Role: fleet.UserTechnician,
 		Advice: "nodes that fail stay in maintenance: fix them and repeat the command, " +
 			"or end it without the checks: samara maintenance end NODES --no-reboot",
+		ownsMaintenance: true,
 		program: func(q OperationRequest) []fleet.Stage {
 			if q.NoReboot {
 				return programOf(q, []fleet.Stage{fleet.StageReturn})
@@ -64,11 +66,8 @@ func maintenanceEndKind() Kind {
 			plan.Method, plan.BurnIn = fleet.MethodReboot, q.BurnIn
 			return nil
 		},
-		yields: func(t *turn, n subject) (outcome, bool) {
-			if !t.State.InMaintenance(n.Name) {
-				return outcome{verdict: arrived}, true
-			}
-			return t.yieldsToLaterMaintenance(n)
+		endsEarly: func(t *turn, n subject) (outcome, bool) {
+			return outcome{verdict: arrived}, !t.State.InMaintenance(n.Name)
 		},
 		check: func(n subject) string {
 			if len(n.boot.Faults) > 0 { // also one that it had before
@@ -83,18 +82,13 @@ func maintenanceEndKind() Kind {
 			}
 			return "reboot, check and return"
 		},
+		afterSkip:  "they stay in maintenance",
 		whySkipped: maintenanceChanged,
 	}
 }
 
-// yieldsToLaterMaintenance skips a node whose maintenance another operation has started again or is to end.
-func (t *turn) yieldsToLaterMaintenance(n subject) (_ outcome, ends bool) {
-	m, _ := t.State.Maintenance(n.Name)
-	return outcome{verdict: skipped}, m.Operation != t.one.Name
-}
-
-// skipsReboot reports whether an operation ends a maintenance without a reboot. It does not wait for the return of its
-// nodes, which may be off: the scheduler.Reconciler returns each one when it is ready.
+// skipsReboot reports whether an operation ends a maintenance or a stop without any boot. It does not wait for the
+// return of its nodes, which may be off: the scheduler.Reconciler returns each one when it is ready.
 func skipsReboot(one fleet.Rollout) bool {
 	return slices.Equal(one.Stages, []fleet.Stage{fleet.StageReturn})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // This file explains the obstacles that limits.go finds.
@@ -77,6 +78,10 @@ func (l *limits) mayClear(o obstacle, seen map[obstacle]bool) bool {
 			return m.standing&(isStarting|isOverdue) != 0
 		case stage == fleet.StageWaiting || stage == fleet.StageDrain:
 			return l.mayClear(l.obstacleAfter(one, m.name), seen)
+		case stage == fleet.StageFlash && one.State == fleet.RolloutPaused: // it may be overdue, and nothing resets it
+			return nodestate.IsAlive(l.Latest[m.name], l.Now)
+		case stage == fleet.StageReturn:
+			return l.mayClear(l.lacking(m.name), seen)
 		}
 		return true
 	})

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -33,6 +34,9 @@ type OperationRequest struct {
 	NoDrain bool      `json:"no_drain,omitempty"` // the stop of the cluster does not wait for jobs
 
 	NoReboot bool `json:"no_reboot,omitempty"` // a maintenance ends at once, and its nodes are not checked
+	NoPower  bool `json:"no_power,omitempty"`  // the start of the cluster only ends its stop
+
+	Message string `json:"-"` // of the change, which a stop of the cluster keeps as its reason
 
 	WaveSize int           `json:"wave_size,omitempty"`  // of a burn-in; default: a quarter of its nodes
 	Timeout  time.Duration `json:"timeout_ns,omitempty"` // of each stage of a node, apart from its jobs and its burn-in
@@ -63,6 +67,7 @@ func (q OperationRequest) check() error {
 		{"until", !q.Until.IsZero(), takes("until")},
 		{"burn_in", q.BurnIn, takes("burn_in")},
 		{"no_reboot", q.NoReboot, takes("no_reboot")},
+		{"no_power", q.NoPower, takes("no_power")},
 		{"no_drain", q.NoDrain, takes("no_drain")},
 		{"wave_size", q.WaveSize != 0, takes("wave_size") && q.WaveSize > 0},
 	} {
@@ -96,6 +101,7 @@ func (q OperationRequest) Command() string {
 	add(!q.Until.IsZero(), "--until", q.Until.Format(time.RFC3339))
 	add(q.BurnIn, "--burn-in")
 	add(q.NoDrain, "--no-drain")
+	add(q.NoPower, "--no-power")
 	add(q.NoReboot, "--no-reboot")
 	add(q.WaveSize != 0, "--wave", strconv.Itoa(q.WaveSize))
 	add(q.Timeout != 0, "--stage-timeout", q.Timeout.String())
@@ -139,7 +145,7 @@ func (c Cluster) nodesOf(
 ) (nodes, warnings []string, err error) {
 	kind := q.kind()
 	if kind.IsClusterWide {
-		nodes, err = kind.nodes(c)
+		nodes, err = kind.nodes(c, q)
 	} else {
 		nodes, err = c.existing(selectNodes(q.Select))
 	}
@@ -147,6 +153,12 @@ func (c Cluster) nodesOf(
 		return nil, nil, err
 	}
 	slices.SortFunc(nodes, hostlist.Compare)
+	if stages, _ := q.stages(); slices.ContainsFunc(stages, fleet.Stage.Boots) &&
+		!kind.avoidsMaintenance && !kind.ownsMaintenance {
+		spared := powerplan.SpareMaintenance(c.State, q.Select, nodes)
+		nodes = slices.DeleteFunc(nodes, func(node string) bool { return spared.LeftOut[node] != "" })
+		warnings = spared.Warnings
+	}
 	resolve, left := c.State.Resolver(), map[string][]string{}
 	nodes = slices.DeleteFunc(nodes, func(name string) bool {
 		n, _ := resolve(name)
@@ -160,8 +172,10 @@ func (c Cluster) nodesOf(
 		warnings = append(warnings, fleet.FoldNames(left[why])+": left out; "+why)
 	}
 	if len(nodes) == 0 {
-		return nil, nil, fmt.Errorf("%w operation: it would have no nodes: %s",
-			fleet.ErrInvalid, cmp.Or(phrase.List(warnings, len(warnings)), "none ran, or there are none"))
+		_, stopped := c.State.Stopped()
+		return nil, nil, fmt.Errorf("%w operation: it would have no nodes: %s%s",
+			fleet.ErrInvalid, cmp.Or(phrase.List(warnings, len(warnings)), "none ran, or there are none"),
+			reasonIf(stopped && kind.IsClusterWide, "; to end the stop of the cluster: samara cluster start --no-power"))
 	}
 	return nodes, warnings, nil
 }
@@ -171,6 +185,8 @@ func (c Cluster) whyOmitted(q OperationRequest, n fleet.Node) string {
 	switch kind := q.kind(); {
 	case n.Name == "":
 		return "deleted or renamed since the stop"
+	case q.NoPower:
+		return ""
 	case !q.NoReboot && !c.State.Netboots(n):
 		return "another server boots them"
 	case kind.avoidsMaintenance && c.State.InMaintenance(n.Name):
@@ -269,6 +285,16 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	}
 	if slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool { return s.Stops() || s.Restarts() }) {
 		warnings = append(warnings, c.warnOfBrokenUpdates(nodes)...)
+	}
+	_, endsStop := c.EndOfStop(plan)
+	switch kind := KindOf(plan); {
+	case kind.IsClusterWide:
+	case kind.alwaysDrains || slices.ContainsFunc(plan.Stages, fleet.Stage.Stops):
+		warnings = append(warnings, c.warnOfOverruled(nodes)...)
+	case endsStop:
+		warnings = append(warnings, "this starts all nodes that ran before the stop of the cluster, and so ends it")
+	default:
+		warnings = slices.Concat(warnings, c.warnOfStop(), c.warnOfPowerOffs(nodes))
 	}
 	return warnings
 }

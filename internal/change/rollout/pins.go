@@ -53,7 +53,7 @@ func (v RolloutView) PinLines() []string {
 func PromotionWarnings(state fleet.State, r fleet.Rollout) (warnings []string) {
 	own := map[string]bool{}
 	for _, name := range slices.Concat(r.Waves...) {
-		own[name] = true
+		own[name] = !r.LeftOut[name].Keeps
 	}
 	img, _ := state.Image(r.Image.Name)
 	var others, fixed, named []string

@@ -12,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
@@ -76,6 +77,9 @@ type Cluster struct {
 
 	// Machines has the inventory. It may be nil.
 	Machines inventory.Machines
+
+	// Precedence is observe.Journal.PrecedenceOf. It may be nil.
+	Precedence func(node string, logged time.Time) observe.Precedence
 
 	// Epoch is the present one of the controllers: see fleet.Rollout.
 	Epoch string

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"fmt"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
@@ -89,7 +88,7 @@ func (t *turn) followStop(n subject) outcome {
 // noteRefusal shows why the last request to switch a machine has failed, while there are tries left.
 func (t *turn) noteRefusal(n subject, wanted string) {
 	if n.failures > 0 && n.stuck != "" {
-		t.obstacle = cmp.Or(t.obstacle, fmt.Sprintf("%s cannot be switched %s so far: %s", n.Name, wanted, n.stuck))
+		t.troubles.add(n.Name, "{nodes} cannot be switched "+wanted+" so far", n.stuck)
 	}
 }
 
@@ -107,11 +106,11 @@ func (t *turn) followStart(n subject) outcome {
 	case t.isLate(n):
 		return fail("%s", t.lateness(n))
 	case n.tries == 0 || t.mustStartAgain(n):
-		switch t.obstacleToRepeat(n) {
-		case rulePace:
+		isFirst := n.own && n.tries == 0
+		switch rule := t.usage().obstacle(t.one, n.Name, n.stage).rule; {
+		case isFirst && rule == ruleOrder, !isFirst && rule == rulePace: // it may have lost its power again meanwhile
 			return outcome{verdict: postponed}
-		case ruleOrder: // it keeps its place in the pace, since it may be in its firmware
-		default:
+		case rule != ruleOrder: // otherwise it keeps its place in the pace, since it may be in its firmware
 			t.ask(n, power.On)
 		}
 	}
@@ -119,15 +118,6 @@ func (t *turn) followStart(n subject) outcome {
 		t.noteRefusal(n, "on")
 	}
 	return outcome{}
-}
-
-// obstacleToRepeat returns the rule that forbids asking for the start of a machine later than right after its
-// admission. The machine may have been up meanwhile, and have lost its power again.
-func (t *turn) obstacleToRepeat(n subject) rule {
-	if isFirst := n.own && n.tries == 0; isFirst {
-		return ruleNone
-	}
-	return t.usage().obstacle(t.one, n.Name, n.stage).rule
 }
 
 // mustStartAgain reports whether the last request to switch a machine on has had no effect, and another one is due. It

@@ -70,6 +70,17 @@ func (t *turn) reboot(n subject) outcome {
 			return o
 		}
 	}
+	// A node that was left to drain itself has fallen silent, or nothing is known of it.
+	if n.Drain != "" && t.State.SchedulerOf(n.Node) == "" && n.boot.Health.Withdrawal != fleet.WithdrawalDrained &&
+		!nodestate.IsAlive(n.boot, t.Now) && n.tries == 0 {
+		if o := t.silentDrained(n); o.verdict != complete {
+			n.busy = t.Now
+			return o
+		}
+	}
+	if n.staged && n.own && n.tries == 0 && !n.drains && t.isEarly(n) {
+		return outcome{verdict: postponed}
+	}
 	action := powerplan.Reboot
 	switch {
 	case n.stage == fleet.StageReset:
@@ -105,6 +116,10 @@ func (t *turn) isLate(n subject) bool {
 func (t *turn) mustReboot(n subject) bool {
 	b, now := n.boot, t.Now
 	byPower := t.one.Method == fleet.MethodPower || n.stage != fleet.StageReboot
+	// A machine that applies BIOS settings may be silent for much longer than any other, and must keep its power.
+	isHung := func(since time.Time) bool {
+		return now.Sub(since) > firmwareTimeout && !t.kind.appliesSettings && len(t.Machines.Of(n.Name).BMC.Pending) == 0
+	}
 	switch {
 	case !t.kind.takesAnyBoot && n.tries == 0 && (n.own && !n.drains || b.PoweredOffBy != ""): // it may hang, or be off
 		return true
@@ -113,12 +128,12 @@ func (t *turn) mustReboot(n subject) bool {
 	case b.Node == "":
 		return !t.kind.IsRollout && n.tries == 0 && !t.isNew(now)
 	case b.Rebooting && !byPower || !b.Reached(fleet.PhaseAgent): // it is on its way, or hangs there
-		return now.Sub(b.LastSeen) > firmwareTimeout && (n.tries == 0 || now.Sub(n.asked) > shutdownTimeout)
+		return isHung(b.LastSeen) && (n.tries == 0 || now.Sub(n.asked) > shutdownTimeout)
 	case n.tries > 0:
-		return b.LastSeen.Sub(n.asked) > shutdownTimeout || now.Sub(n.asked) > firmwareTimeout
+		return b.LastSeen.Sub(n.asked) > shutdownTimeout || isHung(n.asked)
 	}
 	// Another leader may have rebooted it: then only a report says that it still runs what it did.
-	return n.own || b.LastSeen.Sub(n.since) > fleet.MaxClockSkew || now.Sub(n.since) > firmwareTimeout
+	return n.own || b.LastSeen.Sub(n.since) > fleet.MaxClockSkew || isHung(n.since)
 }
 
 // failure returns why a node failed, or "". has is whether this boot is what the operation wants.
@@ -181,7 +196,9 @@ func (t *turn) lateness(n subject) string {
 func (c Cluster) ByThemselves(one fleet.Rollout, step fleet.StepRollout) (nodes []string) {
 	var due []string
 	if step.Begin > 0 && !step.Staged {
-		due = slices.DeleteFunc(slices.Clone(one.Waves[step.Begin-1]), c.State.InMaintenance)
+		due = slices.DeleteFunc(slices.Clone(one.Waves[step.Begin-1]), func(node string) bool {
+			return c.State.InMaintenance(node) || !one.Concerns(node)
+		})
 	}
 	for _, node := range slices.Sorted(maps.Keys(step.Stages)) {
 		switch step.Stages[node] {

@@ -30,6 +30,7 @@ func repairKind() Kind {
 		restart:           (*turn).mayRepair,
 		gate:              (*turn).operationGate,
 		verb:              says("repair"),
+		afterSkip:         "another repair may begin; samara maintenance start keeps repairs away",
 		whySkipped:        "a person has taken over, or the node is no longer dead, stuck or quarantined",
 	}
 }
@@ -82,7 +83,7 @@ func (t *turn) repairEndsEarly(n subject) (_ outcome, ends bool) {
 	switch {
 	case n.boot.IsReady(t.Now):
 		return outcome{verdict: arrived}, true
-	case n.boot.PoweredOffBy != "" || wiped && wipe.IsOpen() || !t.State.RepairsNode(n.Node):
+	case wiped && wipe.IsOpen() || !t.State.RepairsNode(n.Node):
 		return outcome{verdict: skipped}, true
 	case n.stage == fleet.StageDrain && t.Outbreak != "": // a person must be able to take it
 		return outcome{verdict: postponed}, true

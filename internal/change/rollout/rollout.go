@@ -73,7 +73,15 @@ func (t *turn) rolloutGate(step *fleet.StepRollout) *fleet.StepRollout {
 	if kind := t.lostKind(); kind != "" && (step == nil || step.State != fleet.RolloutPaused) {
 		return &fleet.StepRollout{Name: one.Name, State: fleet.RolloutPaused, Reason: kind}
 	}
-	if step == nil || step.State == fleet.RolloutPaused || len(one.Undoes) > 0 || t.hasProof() {
+	if step == nil || step.State == fleet.RolloutPaused {
+		return step
+	}
+	if len(one.Undoes) > 0 || t.hasProof() {
+		step.Give = t.missedInMaintenance(max(step.Begin, one.Wave()))
+		if kept := skippedByPerson(one); step.State == fleet.RolloutDone && one.Promote && len(kept) > 0 {
+			step.Reason = fmt.Sprintf("%s was not promoted, since that could give it to %s, which a person has skipped; "+
+				"to promote it: samara rollout promote %s", one.Image, fleet.FoldNames(kept), one.Name)
+		}
 		return step
 	}
 	if t.count.busy > 0 || t.awaitsProof() {
@@ -82,6 +90,22 @@ func (t *turn) rolloutGate(step *fleet.StepRollout) *fleet.StepRollout {
 	step.Begin, step.State = 0, fleet.RolloutPaused
 	step.Reason = cmp.Or(lackOfProof(one, t.State, t.Latest, t.Now), unproved(one))
 	return step
+}
+
+// missedInMaintenance returns the nodes in maintenance that are to get the target when the gate opens, as nodes that
+// are off do. Those are the nodes of the next wave, and at first also the canaries. waves is how many have begun then.
+func (t *turn) missedInMaintenance(waves int) []string {
+	one := t.one
+	if one.Target == (fleet.Target{}) || !t.State.CanSkip() {
+		return nil
+	}
+	from := one.Wave()
+	if from == 1 {
+		from = 0
+	}
+	return slices.DeleteFunc(slices.Concat(one.Waves[from:waves]...), func(node string) bool {
+		return !t.State.InMaintenance(node) || one.LeftOut[node].Keeps
+	})
 }
 
 // hasProof reports whether a rollout may go on. A new leader cannot know yet that all of its nodes are off.
@@ -195,7 +219,7 @@ func canaryWarnings(r fleet.Rollout, latest map[string]fleet.Boot, now time.Time
 // lackOfProof returns why no node can prove the target of a rollout, and what to do about it. It is "" if one of the
 // nodes that have the target may still do so. Before the first wave, these are the canaries.
 func lackOfProof(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boot, now time.Time) string {
-	var unseen, silent, failed, broken, deleted []string
+	var unseen, silent, failed, broken, deleted, left []string
 	for i, wave := range r.Waves[:max(r.Wave(), 1)] {
 		for _, node := range wave {
 			_, exists := state.Node(node)
@@ -204,6 +228,8 @@ func lackOfProof(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boo
 				deleted = append(deleted, node)
 			case r.Failed[node] != "":
 				failed = append(failed, node)
+			case r.LeftOut[node].Reason != "" && !state.Updated(r, i, b) && isOnInWave(r, i, b, now):
+				left = append(left, node)
 			case b.Node == "":
 				unseen = append(unseen, node)
 			case !isOnInWave(r, i, b, now):
@@ -216,8 +242,8 @@ func lackOfProof(r fleet.Rollout, state fleet.State, latest map[string]fleet.Boo
 		}
 	}
 	var causes []string
-	words := []string{"unseen", "silent", "failed", "degraded since an earlier rollout", "deleted"}
-	for i, nodes := range [][]string{unseen, silent, failed, broken, deleted} {
+	words := []string{"unseen", "silent", "failed", "degraded since an earlier rollout", "deleted", "left out"}
+	for i, nodes := range [][]string{unseen, silent, failed, broken, deleted, left} {
 		if len(nodes) > 0 {
 			causes = append(causes, fleet.FoldNames(nodes)+" "+words[i])
 		}

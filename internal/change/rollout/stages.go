@@ -41,7 +41,6 @@ func fail(format string, args ...any) outcome { return outcome{failed, fmt.Sprin
 type subject struct {
 	fleet.Node // resolved
 	*attempt
-	wave int // from 0
 	boot fleet.Boot
 }
 
@@ -67,7 +66,7 @@ type stageRule struct {
 func ruleOf(stage fleet.Stage) stageRule {
 	switch stage {
 	case stageImplicit:
-		return stageRule{follow: (*turn).followImplicit, explain: (*explainer).whyImplicit}
+		return stageRule{follow: (*turn).followReboot, explain: (*explainer).whyImplicit}
 	case fleet.StageWaiting:
 		return stageRule{follow: (*turn).followWaiting, explain: (*explainer).whyWaiting, untouched: true}
 	case fleet.StageDrain:
@@ -104,36 +103,15 @@ func (t *turn) followStage(n subject, stage fleet.Stage) outcome {
 	return rule.follow(t, n)
 }
 
-// endsEarly returns the outcome of a node that its operation is to leave alone, or that needs nothing more.
+// endsEarly returns the outcome of a node that needs nothing more, or for which its operation can do nothing now.
 func (t *turn) endsEarly(n subject) (_ outcome, ends bool) {
-	yields := t.kind.yields
-	if yields == nil {
-		yields = (*turn).yieldsToMaintenance
-	}
-	if o, ends := yields(t, n); ends {
-		return o, true
-	}
 	if n.boot.Node == "" && t.isNew(t.Now) || n.boot.Unconfirmed {
-		return outcome{}, true // nothing is known about it yet
+		return outcome{}, !skipsReboot(t.one) // nothing is known about it yet
 	}
 	if t.kind.endsEarly == nil {
 		return outcome{}, false
 	}
 	return t.kind.endsEarly(t, n)
-}
-
-// yieldsToMaintenance skips a node in a maintenance that the command which named it did not know of.
-func (t *turn) yieldsToMaintenance(n subject) (_ outcome, ends bool) {
-	m, inMaintenance := t.State.Maintenance(n.Name)
-	return outcome{verdict: skipped}, t.kind.avoidsMaintenance && t.State.LeavesOut(t.one, n.Node) ||
-		inMaintenance && m.Since.After(t.one.Started) && slices.ContainsFunc(t.one.Program(), fleet.Stage.Boots)
-}
-
-func (t *turn) followImplicit(n subject) outcome {
-	if t.State.LeavesOut(t.one, n.Node) {
-		return outcome{verdict: skipped}
-	}
-	return t.followReboot(n)
 }
 
 // prepare returns the outcome o of a node that is waiting or draining, unless its kind must do more before it goes on.
@@ -153,6 +131,9 @@ func (t *turn) followWaiting(n subject) outcome {
 		return outcome{verdict: arrived}
 	}
 	if slices.Contains(t.one.Program(), fleet.StageStart) && nodestate.StaysReady(n.boot, t.Now) {
+		if t.State.Withholds(n.Name) != "" && t.usage().lacking(n.Name).rule != ruleNone {
+			return outcome{} // it has stayed on in a stop, or has switched itself on since
+		}
 		return t.confirm(n, arrived)
 	}
 	return t.prepare(n, outcome{verdict: complete})
@@ -205,7 +186,8 @@ func (c Cluster) firstNeeded(one fleet.Rollout, n fleet.Node, stages []fleet.Sta
 		case stage != fleet.StageDrain || scheduled || KindOf(one).alwaysDrains:
 		case n.Drain == "":
 			needed = false
-		case c.Latest[n.Name].Health.Withdrawal == "": // an older agent drains its node only on its way to a reboot
+		case c.Latest[n.Name].Node != "" && c.Latest[n.Name].Health.Withdrawal == "":
+			// An older agent drains its node only on its way to a reboot.
 			needed = needed && (!slices.Contains(stages, fleet.StageReboot) || one.Progress[n.Name].Moves)
 		}
 		if needed {
@@ -213,4 +195,10 @@ func (c Cluster) firstNeeded(one fleet.Rollout, n fleet.Node, stages []fleet.Sta
 		}
 	}
 	return fleet.StageDone
+}
+
+// isEarly reports whether a profile that a node needs for its boot is not ready, although it was when the node was
+// admitted.
+func (t *turn) isEarly(n subject) bool {
+	return len(t.State.Awaits(n.Node)) > 0 && t.usage().obstacle(t.one, n.Name, n.stage).rule == ruleOrder
 }

@@ -283,7 +283,7 @@ func TestOperationsThatHoldEachOthersNodesDoNotDeadlock(t *testing.T) {
 	l.start("on", powerOn(), "s1")
 	l.Scheduled.Nodes["c1"] = scheduler.Node{Drained: true, Own: true}
 	l.pass(time.Minute)
-	l.expect("when c1 is drained", "cycle c1")
+	l.expect("when c1 is drained", "soft c1")
 }
 
 func TestOperationIsStalledByNodesThatAStalledOneHolds(t *testing.T) {
@@ -306,10 +306,11 @@ func TestRepairCutsThePowerOnlyIfTheSchedulerAgrees(t *testing.T) {
 		mute bool
 		want []string
 	}{
-		"it has lost the node": {seen: scheduler.Node{Drained: true, Busy: true, Lost: true}, want: []string{"reset c1"}},
-		"it has no job":        {seen: scheduler.Node{Drained: true}, want: []string{"reset c1"}},
-		"it reaches a job":     {seen: scheduler.Node{Drained: true, Busy: true}},
-		"it does not answer":   {seen: scheduler.Node{Drained: true, Lost: true}, mute: true},
+		"it has given the node up": {seen: scheduler.Node{Drained: true, Lost: true}, want: []string{"reset c1"}},
+		"it has only lost it":      {seen: scheduler.Node{Drained: true, Busy: true, Lost: true}},
+		"it has no job":            {seen: scheduler.Node{Drained: true}, want: []string{"reset c1"}},
+		"it reaches a job":         {seen: scheduler.Node{Drained: true, Busy: true}},
+		"it does not answer":       {seen: scheduler.Node{Drained: true, Lost: true}, mute: true},
 	} {
 		l := newStageLab(t, fleet.Settings{}, fleet.Settings{Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
 		l.kill("c1")

@@ -1,7 +1,6 @@
 package rollout
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -72,7 +71,7 @@ func (t *turn) followVerify(n subject) outcome {
 // noteFailure shows why the last request to a node's BMC has failed, while there are tries left.
 func (t *turn) noteFailure(n subject, verb string) {
 	if n.stuck != "" {
-		t.obstacle = cmp.Or(t.obstacle, fmt.Sprintf("the BMC of %s cannot be %s so far: %s", n.Name, verb, n.stuck))
+		t.troubles.add(n.Name, "the BMC of {nodes} cannot be "+verb+" so far", n.stuck)
 	}
 }
 
@@ -111,7 +110,7 @@ func (t *turn) ofUnprovedModel() string {
 		}
 	}
 	for _, node := range slices.Concat(t.one.Waves[t.one.Wave():]...) {
-		if _, exists := t.State.Node(node); exists && !proved[t.Machines.Of(node).Model()] {
+		if _, exists := t.State.Node(node); exists && t.one.Concerns(node) && !proved[t.Machines.Of(node).Model()] {
 			return node
 		}
 	}

@@ -2,10 +2,12 @@ package rollout
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
@@ -37,6 +39,16 @@ type RolloutView struct {
 
 	Warnings []string `json:"warnings,omitempty"` // about the canaries, before the first wave
 
+	// Omitted are the nodes that an order has taken from it, with the reason. Those of the waves so far are in Skipped
+	// too, unless they are in Off.
+	Omitted []Wait `json:"omitted,omitempty"`
+	// Lacking are the nodes that will not boot the target of a rollout although their wave has begun. No later rollout
+	// has them, and they are in no other list but Skipped and Omitted.
+	Lacking []string `json:"lacking,omitempty"`
+	// InMaintenance are the nodes of a rollout that are in maintenance, and have its target for their next boot or are
+	// still to get it. They are in Off if they do not run, and never in Unseen or Silent.
+	InMaintenance []string `json:"in_maintenance,omitempty"`
+
 	// Pinned are the nodes of a rollout that is done whose own setting image still is its version.
 	Pinned []string `json:"pinned,omitempty"`
 	// Superseded is set if the rollout is done, and a later version of its image is the current one.
@@ -57,7 +69,12 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 		c.addRollout(&view)
 	}
 	c.addStages(&view)
-	view.Warnings = append(view.Warnings, leftUnfinished(r)...)
+	omitted := map[string][]string{}
+	for _, node := range slices.SortedFunc(maps.Keys(r.LeftOut), hostlist.Compare) {
+		omitted[r.LeftOut[node].Reason] = append(omitted[r.LeftOut[node].Reason], node)
+	}
+	view.Omitted = byReason(omitted)
+	view.Warnings = slices.Concat(view.Warnings, leftUnfinished(r), warnOfWritten(r, view.Skipped))
 	return view
 }
 
@@ -65,14 +82,24 @@ func (c Cluster) View(r fleet.Rollout) RolloutView {
 func (c Cluster) addRollout(view *RolloutView) {
 	r := view.Rollout
 	view.Remaining = Remaining(r, c.Latest, c.Now)
+	view.Pinned, view.Superseded = pinnedNodes(c.State, r), isSuperseded(c.State, r)
+	if !view.Superseded {
+		view.Lacking = c.lackingTarget(r)
+	}
+	lacking := setOf(view.Lacking)
 	for i, wave := range r.Waves {
 		for _, node := range wave {
 			b := c.Latest[node]
 			switch on := nodestate.IsAlive(b, c.Now); {
-			case r.Failed[node] != "":
+			case r.Failed[node] != "", lacking[node], r.LeftOut[node].Keeps && !c.State.Updated(r, i, b):
 			case on && c.State.Updated(r, i, b) && b.Reached(fleet.PhaseReady):
 				if r.State.Ended() || i >= r.Wave() || gateFailure(b, r.WavesBegun[i]) == "" {
 					view.Ready[i]++
+				}
+			case c.State.InMaintenance(node) && r.State != fleet.RolloutAborted:
+				view.InMaintenance = append(view.InMaintenance, node)
+				if !on && (i < r.Wave() || r.Wave() == 0) {
+					view.Off = append(view.Off, node)
 				}
 			case on && b.Draining:
 				view.Busy = append(view.Busy, node)
@@ -82,7 +109,6 @@ func (c Cluster) addRollout(view *RolloutView) {
 		}
 	}
 	c.addPrefetch(view)
-	view.Pinned, view.Superseded = pinnedNodes(c.State, r), isSuperseded(c.State, r)
 	goesOn := len(r.Waves) > 0 && !r.State.Ended() && r.State != fleet.RolloutPaused
 	if !goesOn || len(r.Undoes) > 0 {
 		return
@@ -93,6 +119,23 @@ func (c Cluster) addRollout(view *RolloutView) {
 	if r.Wave() == 0 {
 		view.Warnings, view.Moves = canaryWarnings(r, c.Latest, c.Now), c.describeMoves(r)
 	}
+}
+
+// lackingTarget returns RolloutView.Lacking. While the canaries run, a node in maintenance may still get the target.
+func (c Cluster) lackingTarget(r fleet.Rollout) []string {
+	if r.Target == (fleet.Target{}) || r.State == fleet.RolloutAborted {
+		return nil
+	}
+	taken := c.takenLater(r, r.Name)
+	return slices.DeleteFunc(r.Reached(), func(node string) bool {
+		n, exists := c.State.Node(node)
+		isDue := !r.State.Ended() && (r.Wave() == 1 && c.State.InMaintenance(node) || r.Progress[node].Moves)
+		if !exists || taken[node] || isDue || r.Failed[node] != "" || !r.Image.IsZero() && n.Image == r.Image {
+			return true
+		}
+		next := c.next(node, r.Target)
+		return next == r.Target || next.Config > r.Config && r.State.Ended()
+	})
 }
 
 func (v *RolloutView) addOff(node string, b fleet.Boot, toOff bool) {

@@ -13,7 +13,7 @@ import (
 
 // This file finds out which nodes an operation waits for, and why.
 
-// A Wait is the nodes that an operation waits for with the same reason.
+// A Wait is the nodes that an operation waits for, or has left out, for the same reason.
 type Wait struct {
 	Nodes  []string `json:"nodes"`
 	Reason string   `json:"reason"`
@@ -54,12 +54,17 @@ func (c Cluster) addStages(view *RolloutView) {
 			}
 		}
 	}
-	for _, reason := range slices.Sorted(maps.Keys(waits)) {
-		view.Waits = append(view.Waits, Wait{Nodes: waits[reason], Reason: reason})
-	}
+	view.Waits = byReason(waits)
 	if r.State == fleet.RolloutRunning {
 		view.Stalled = cmp.Or(r.Obstacle, reasons.lasting)
 	}
+}
+
+func byReason(nodes map[string][]string) (groups []Wait) {
+	for _, reason := range slices.Sorted(maps.Keys(nodes)) {
+		groups = append(groups, Wait{Nodes: nodes[reason], Reason: reason})
+	}
+	return groups
 }
 
 // An explainer finds the reasons of the Waits of one operation.
@@ -116,7 +121,8 @@ func (e *explainer) whyVerifying(node string, wave int) string {
 }
 
 func (e *explainer) whyReturning(node string, _ int) string {
-	return cmp.Or(e.scheduled[node].Reason, "the scheduler has not taken them back yet")
+	lacking := e.explain(e.limits().lacking(node))
+	return cmp.Or(lacking, e.scheduled[node].Reason, "the scheduler has not taken them back yet")
 }
 
 // whyBooting returns how far a node is with getting ready. isNew is whether its boot is one that the operation wants.
@@ -140,8 +146,13 @@ func (e *explainer) whyBooting(node string, isNew bool) string {
 func (e *explainer) whyDraining(node string, _ int) string {
 	e.lasting = cmp.Or(e.lasting, e.scheduled[node].Obstacle)
 	text := cmp.Or(e.scheduled[node].Reason, "draining until no job runs there")
-	if KindOf(e.one).automatic && !nodestate.IsUp(e.Latest[node], e.Now) {
-		text = "draining until the scheduler has lost the node too"
+	switch b, hasScheduler := e.Latest[node], e.State.SchedulerOfName(node) != ""; {
+	case KindOf(e.one).automatic && !nodestate.IsUp(b, e.Now):
+		text = "draining until the scheduler has lost the node too, and has no job there"
+	case !nodestate.IsAlive(b, e.Now) && hasScheduler && e.scheduled[node].Reason == "":
+		text = "silent, and draining until the scheduler has no job there or the BMC reports that the power is off"
+	case !nodestate.IsAlive(b, e.Now) && !hasScheduler:
+		text = "silent, and draining until the node reports or its BMC reports that the power is off"
 	}
 	if next := e.obstacleAfter(node); next != "" {
 		return text + "; after that, " + next
@@ -151,7 +162,11 @@ func (e *explainer) whyDraining(node string, _ int) string {
 
 // obstacleAfter returns what keeps a node from the stage after its present one, or "".
 func (e *explainer) obstacleAfter(node string) string {
-	o := e.limits().obstacleAfter(e.one, node)
+	return e.explain(e.limits().obstacleAfter(e.one, node))
+}
+
+// explain returns the text of an obstacle, and notes it if only a person can remove it.
+func (e *explainer) explain(o obstacle) string {
 	if _, known := e.texts[o]; !known && o.rule != ruleNone {
 		text, lasts := e.limits().describe(o)
 		e.texts[o] = text

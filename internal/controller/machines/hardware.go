@@ -184,10 +184,14 @@ func (h *Hardware) poll(ctx context.Context, scope power.Scope, delay, gap time.
 	}
 }
 
-// update carries out an action for nodes of a rollout. It returns false, and does nothing, if the action is one that
+// Machine returns what the inventory has of a node.
+func (h *Hardware) Machine(node string) inventory.Machine { return h.Inventory.Machine(node) }
+
+// Update carries out an action for nodes of a rollout. It returns false, and does nothing, if the action is one that
 // switches machines.
-func (h *Hardware) update(
-	ctx context.Context, one fleet.Rollout, a power.Action, nodes []string, finished func(power.Result),
+func (h *Hardware) Update(
+	ctx context.Context, one fleet.Rollout, a power.Action, nodes []string,
+	veto func(node string) error, finished func(power.Result),
 ) bool {
 	switch a {
 	case rollout.ReadBack:
@@ -195,7 +199,12 @@ func (h *Hardware) update(
 	case rollout.CheckPending:
 		forEachNode(nodes, func(node string) power.Result { return h.checkPending(ctx, node) }, finished)
 	case rollout.WriteBIOS:
-		write := func(node string) power.Result { return h.writeBIOS(ctx, node, one.Update.ChangeOf(node)) }
+		write := func(node string) power.Result {
+			if err := veto(node); err != nil {
+				return resultOf(node, "", err)
+			}
+			return h.writeBIOS(ctx, node, one.Update.ChangeOf(node))
+		}
 		e := rolloutEvent(one, events.KindHardware, "write BIOS settings")
 		e.Code = string(a)
 		// The error could only be that of the function, which has none.

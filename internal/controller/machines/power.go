@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -59,6 +60,8 @@ type Power struct {
 	started    time.Time // when this controller did
 	loaderURL  func(fleet.BootPlan) string
 	switchedOn chan switchedOn // for Run
+
+	overrule func(ctx context.Context, nodes []string, user string) map[string]string // of Rollouts; nil without any
 }
 
 // NewPower returns a Power that records its actions in log. loaderURL is netboot.Server.LoaderURL.
@@ -121,23 +124,48 @@ func (m *Power) unprotected(state fleet.State, nodes []string) (allowed []string
 
 // power performs an action on the machines of nodes, apart from those that it must not interrupt.
 func (m *Power) power(ctx context.Context, r api.PowerRequest, progress func(api.Progress)) ([]power.Result, error) {
-	all, refusals := r.Nodes, []power.Result(nil)
-	if powerplan.Switches(r.Action) && !r.Force {
-		r.Nodes, refusals = m.unprotected(m.state(), all)
+	all, byNode := r.Nodes, map[string]power.Result{}
+	protect := func() {
+		if powerplan.Switches(r.Action) && !r.Force {
+			var refusals []power.Result
+			r.Nodes, refusals = m.unprotected(m.state(), r.Nodes)
+			for _, result := range refusals {
+				byNode[result.Node] = result
+			}
+		}
 	}
+	protect()
+	warnings := m.announce(ctx, r)
+	protect() // the state may have moved on meanwhile
 	results, err := m.perform(ctx, r, progress)
-	if err != nil || len(refusals) == 0 {
+	if err != nil {
 		return results, err
 	}
-	byNode := map[string]power.Result{}
-	for _, result := range slices.Concat(results, refusals) {
+	for _, result := range results {
+		if warning := warnings[result.Node]; warning != "" {
+			result.Warning = strings.TrimSuffix(warning+"; "+result.Warning, "; ")
+		}
 		byNode[result.Node] = result
 	}
-	results = nil
-	for _, node := range all {
-		results = append(results, byNode[node])
+	results = make([]power.Result, len(all))
+	for i, node := range all {
+		results[i] = byNode[node]
 	}
 	return results, nil
+}
+
+// announce tells the operations of an order to switch machines off, and returns warnings about that by node.
+func (m *Power) announce(ctx context.Context, r api.PowerRequest) map[string]string {
+	if !powerplan.SwitchesOff(r.Action) || m.overrule == nil {
+		return nil
+	}
+	state, user := m.state(), api.EventOf(ctx, events.KindPower).Who()
+	for _, node := range r.Nodes {
+		if _, exists := state.Node(node); exists {
+			m.journal.RecordOrder(node, firstMAC(state, node), user)
+		}
+	}
+	return m.overrule(ctx, r.Nodes, user)
 }
 
 // perform performs an action on the machines of nodes.
@@ -147,18 +175,19 @@ func (m *Power) perform(ctx context.Context, r api.PowerRequest, progress func(a
 		if err := m.waitForReports(ctx, r.Nodes, progress); err != nil {
 			return nil, err
 		}
-		return m.reboot(ctx, state, r.Nodes, m.latest(), func(string) bool { return false }, progress)
+		spare, veto := func(string) bool { return false }, func(string) error { return nil }
+		return m.reboot(ctx, state, r.Nodes, m.latest(), spare, veto, progress)
 	}
 	if !slices.Contains(power.Actions(), r.Action) {
 		return nil, fmt.Errorf("%w action %.20q", fleet.ErrInvalid, r.Action)
 	}
-	return m.act(ctx, state, r.Nodes, r.Action, progress), ctx.Err()
+	return m.act(ctx, m.machinesOf(state, r.Nodes), r.Action, progress), ctx.Err()
 }
 
 func (m *Power) act(
-	ctx context.Context, state fleet.State, nodes []string, a power.Action, progress func(api.Progress),
+	ctx context.Context, machines []power.Machine, a power.Action, progress func(api.Progress),
 ) []power.Result {
-	return m.env.Switch(ctx, m.machinesOf(state, nodes), a, countMachines[power.Result](string(a), len(nodes), progress))
+	return m.env.Switch(ctx, machines, a, countMachines[power.Result](string(a), len(machines), progress))
 }
 
 func (m *Power) machinesOf(state fleet.State, nodes []string) []power.Machine {
@@ -202,9 +231,10 @@ func (m *Power) waitForReports(ctx context.Context, nodes []string, progress fun
 
 // reboot ends the boots that nodes have in before. It asks those that run, and the BMCs of the others. A running node
 // that does not confirm is left to its BMC too, unless spare reports that its confirmation may have been missed.
+// veto is asked before each request.
 func (m *Power) reboot(
 	ctx context.Context, state fleet.State, nodes []string, before map[string]fleet.Boot,
-	spare func(node string) bool, progress func(api.Progress),
+	spare func(node string) bool, veto func(node string) error, progress func(api.Progress),
 ) ([]power.Result, error) {
 	results := map[string]power.Result{}
 	waiting := map[string]bool{}
@@ -220,11 +250,12 @@ func (m *Power) reboot(
 			if !waiting[name] {
 				continue
 			}
-			if now := m.journal.Present(name); now.Rebooting || now.ID != before[name].ID {
+			now := m.journal.Present(name)
+			if now.Rebooting || now.ID != before[name].ID {
 				results[name] = power.Result{Node: name, State: api.StateRebooting}
 				delete(waiting, name)
 				progressed = m.env.Now()
-			} else if round%8 == 0 && m.since(progressed) < rebootTimeout-confirmTimeout {
+			} else if round%8 == 0 && m.since(progressed) < rebootTimeout-confirmTimeout && veto(name) == nil {
 				running = append(running, now)
 			}
 		}
@@ -248,7 +279,7 @@ func (m *Power) reboot(
 			silent = append(silent, name)
 		}
 	}
-	for _, r := range m.act(ctx, state, silent, power.Cycle, progress) {
+	for _, r := range m.act(ctx, withVeto(m.machinesOf(state, silent), veto), power.Cycle, progress) {
 		results[r.Node] = r
 	}
 	all := make([]power.Result, 0, len(nodes))

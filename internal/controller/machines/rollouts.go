@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
@@ -62,7 +63,7 @@ type Rollouts struct {
 	// Evidence returns lines of text that show how a node is before its repair.
 	Evidence   func(ctx context.Context, node string) string
 	Epoch      *Epoch
-	Hardware   *Hardware // nil if no rollout has a fleet.Update
+	Hardware   Updater // nil if no rollout has a fleet.Update
 	Schedulers map[fleet.Scheduler]scheduler.Scheduler
 
 	log      Store
@@ -75,13 +76,23 @@ type Rollouts struct {
 	term
 }
 
+// An Updater has the inventory, and carries out the actions of rollouts that switch no machine. It is a *Hardware,
+// except in the simulation.
+type Updater interface {
+	Machine(node string) inventory.Machine
+	Update(
+		ctx context.Context, one fleet.Rollout, a power.Action, nodes []string,
+		veto func(node string) error, finished func(power.Result),
+	) bool
+}
+
 // A term is what the leader remembers until it leads no more.
 type term struct {
 	elected time.Time
 	runs    map[string]*run  // of the active operations, by name
 	unfit   []fleet.Hardware // hardware that did not come back from a kexec, until the state has it
 
-	interrupted   fleet.Revision // of the last operation that was interrupted
+	interrupted   fleet.Revision // see rollout.LastInterruption
 	interruptSeen time.Time
 
 	prefetchRevision fleet.Revision // of the state when followPrefetches last looked
@@ -100,9 +111,12 @@ type run struct {
 	cancel   context.CancelFunc
 }
 
-// NewRollouts returns the Rollouts of the controller self.
+// NewRollouts returns the Rollouts of the controller self. It also has the orders that machines gets overrule
+// operations.
 func NewRollouts(store Store, machines *Power, self string, logger *slog.Logger) *Rollouts {
-	return &Rollouts{log: store, machines: machines, self: self, logger: logger, now: machines.env.Now}
+	r := &Rollouts{log: store, machines: machines, self: self, logger: logger, now: machines.env.Now}
+	machines.overrule = r.overrule
+	return r
 }
 
 // Run carries out operations whenever this controller leads, until ctx ends.
@@ -129,10 +143,14 @@ func (r *Rollouts) lead(leading context.Context) {
 // BeginTerm forgets what this controller did in earlier terms. Call it when the controller becomes the leader.
 func (r *Rollouts) BeginTerm() {
 	r.term = term{elected: r.now(), runs: map[string]*run{}, drains: &scheduler.Reconciler{
-		Schedulers: r.Schedulers, State: r.log.State, Orders: rollout.SchedulerOrders,
+		Schedulers: r.Schedulers, State: r.log.State, Orders: r.schedulerOrders,
 		Present: r.machines.journal.Present, Now: r.now,
 	}}
 	r.waves.Journal = r.machines.journal
+}
+
+func (r *Rollouts) schedulerOrders(state fleet.State) scheduler.Orders {
+	return rollout.Cluster{State: state, Latest: r.machines.confirmed(), Now: r.now()}.SchedulerOrders()
 }
 
 // Reconcile has schedulers drain and return nodes. It may wait for them, so it runs beside Step.
@@ -199,26 +217,30 @@ func (r *Rollouts) turn(leading context.Context, name string, start func(func())
 	for _, action := range slices.Sorted(maps.Keys(due.Switch)) {
 		start(func() { r.act(w, one, action, due, c.Latest) })
 	}
+	if len(due.Look) > 0 {
+		start(func() { r.look(w, due.Look) })
+	}
 	return due.Step != nil && r.commit(leading, w, one, *due.Step, c)
 }
 
 // cluster returns a state with all that the leader knows now.
 func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
 	for one := range state.Operations() {
-		if one.Revision > r.interrupted && rollout.IsInterrupted(one) {
-			r.interrupted, r.interruptSeen = one.Revision, r.now()
+		if at := rollout.LastInterruption(one); at > r.interrupted {
+			r.interrupted, r.interruptSeen = at, r.now()
 		}
 	}
 	c := rollout.Cluster{
-		State:     state,
-		Latest:    r.machines.confirmed(),
-		Now:       r.now(),
-		Epoch:     r.Epoch.Name(),
-		Scheduled: r.drains.View(),
-		Settling:  r.interrupted != 0 && r.now().Sub(r.interruptSeen) < settleTime,
+		State:      state,
+		Latest:     r.machines.confirmed(),
+		Now:        r.now(),
+		Precedence: r.machines.journal.PrecedenceOf,
+		Epoch:      r.Epoch.Name(),
+		Scheduled:  r.drains.View(),
+		Settling:   r.interrupted != 0 && r.now().Sub(r.interruptSeen) < settleTime,
 	}
 	if r.Hardware != nil {
-		c.Machines = r.Hardware.Inventory.Machine
+		c.Machines = r.Hardware.Machine
 	}
 	if rollout.NeedsAssessment(state) {
 		c.Assessment = r.assess(state)
@@ -283,55 +305,6 @@ func (r *Rollouts) disableKexec(ctx context.Context) {
 		}
 	}
 	r.unfit = nil
-}
-
-// act reboots or switches nodes of an operation, unless that ends meanwhile. latest has the boots to end.
-func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Actions, latest map[string]fleet.Boot) {
-	ctx, nodes, began := w.ctx, due.Switch[a], r.now()
-	if a == power.Soft || a == power.Off {
-		ctx = api.WithAuthor(ctx, of.Author) // the machines are then off on purpose
-	}
-	// Each result counts as soon as it is known, so that a slow BMC holds up no other machine.
-	known := map[string]bool{}
-	finished := func(result power.Result) {
-		if !known[result.Node] {
-			known[result.Node] = true
-			result.Error = withoutPassword(r.log.State(), result) // viewers read why a node failed
-			w.Switched(a, result, r.now())
-		}
-	}
-	if of.Update != nil && r.Hardware.update(ctx, of, a, nodes, finished) {
-		return
-	}
-	nodes, refusals := r.machines.unprotected(r.log.State(), nodes)
-	for _, result := range refusals {
-		finished(result)
-	}
-	if len(nodes) == 0 {
-		return
-	}
-	spare := func(node string) bool { return due.Spares(node, r.MayHaveMissed(began)) }
-	results, err := r.machines.record.rollout(ctx, of, a, nodes, func() ([]power.Result, error) {
-		if due.OnlyIfOn[nodes[0]] { // then it is the only one
-			status := r.machines.env.Switch(ctx, r.machines.machinesOf(r.log.State(), nodes), power.Status, nil)
-			if refusal := rollout.RefuseIfOff(status[0]); refusal != "" {
-				return []power.Result{{Node: nodes[0], Error: refusal}}, nil
-			}
-		}
-		if a != api.PowerReboot {
-			return r.machines.env.Switch(ctx, r.machines.machinesOf(r.log.State(), nodes), a, finished), nil
-		}
-		return r.machines.reboot(ctx, r.log.State(), nodes, latest, spare, func(api.Progress) {})
-	})
-	if err != nil {
-		results = nil
-		for _, node := range nodes {
-			results = append(results, power.Result{Node: node, Error: err.Error()})
-		}
-	}
-	for _, result := range results {
-		finished(result)
-	}
 }
 
 // prefetchInterval is the time between looks for nodes that have booted what they prefetched.

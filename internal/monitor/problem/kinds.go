@@ -99,6 +99,7 @@ func Kinds() []Kind {
 		{"operation-paused", Warning, "Another operation waits for a decision.", everywhere, operationPaused},
 		{"operation-blocked", Warning, "An operation waits for a budget, a profile or a scheduler, and only a person " +
 			"can help.", everywhere, operationBlocked},
+		{"cluster-stopped", Warning, "The cluster is stopped, and its nodes take no jobs.", everywhere, clusterStopped},
 		{"repair-stopped", Warning, "Repairs have stopped, since many nodes failed together.", everywhere, repairStopped},
 		{"repair-failed", Warning, "A repair has given up on a node.", everywhere, repairFailed},
 		{"maintenance-overdue", Warning, "A maintenance has outlasted its planned end.", everywhere, maintenanceOverdue},

@@ -30,11 +30,22 @@ func operationBlocked(f Facts) (all []finding) {
 	for _, one := range f.Rollouts {
 		if one.Stalled != "" {
 			what := fmt.Sprintf("%s %s waits: %s", one.Noun(), one.Name, one.Stalled)
-			fix := "it goes on by itself once that is fixed; or: samara operation abort " + one.Name
+			fix := "it goes on by itself once that is fixed; to go on without some nodes: samara operation skip NODES; " +
+				"or: samara operation abort " + one.Name
 			all = append(all, report(one.Name, what, fix))
 		}
 	}
 	return all
+}
+
+func clusterStopped(f Facts) []finding {
+	stop, _ := f.State.Stopped()
+	if stop.State != fleet.RolloutDone {
+		return nil
+	}
+	what := fmt.Sprintf("%s has stopped the cluster, and its nodes take no jobs (reason: %s)", stop.Author, stop.Why)
+	return []finding{report(stop.Name, what,
+		"samara cluster start; to end the stop and switch nothing on: samara cluster start --no-power")}
 }
 
 // repairable is like nodes, for a cause that starts repairs. While one runs, a person need not restart its node.

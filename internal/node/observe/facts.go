@@ -40,19 +40,22 @@ const (
 	kindPanic    = Kind("panic")    // its console shows a kernel panic with the reason Detail
 	kindProbe    = Kind("probe")    // the probes of the controller Subject have the ProbeResult Detail
 	kindWave     = Kind("wave")     // its wave of a rollout has begun, which the log has at the time Subject
+
+	kindOperation = Kind("operation") // one has begun, which the log has at the time Subject
+	kindOrder     = Kind("order")     // the user Detail has asked to switch it off, whether its BMC obeys or not
 )
 
 // limit returns how many sightings of a kind a node keeps. Each kind has its own limit, so that requests, which anybody
 // on the boot network can send, push out nothing else. It is 0 for a kind of a later release.
 func (k Kind) limit() int {
 	switch k {
-	case kindStarted, kindReboot, kindPower, kindProbe:
+	case kindStarted, kindReboot, kindPower, kindProbe, kindOperation:
 		return 10
 	case Kind(fleet.PhaseDHCP), Kind(fleet.PhaseLoader): // several controllers may answer in one boot
 		return 2 * maxBootsPerNode
 	case Kind(fleet.PhaseScript), Kind(fleet.PhaseKernel), Kind(fleet.PhaseInitramfs), kindOff, kindWave:
 		return maxBootsPerNode + 1
-	case kindTransfer, kindShutdown, kindPanic:
+	case kindTransfer, kindShutdown, kindPanic, kindOrder:
 		return 2
 	}
 	return 0

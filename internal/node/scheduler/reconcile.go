@@ -44,6 +44,9 @@ type Orders struct {
 	Turns  map[string]Turn // by node
 	Urgent bool            // an operation is unfinished
 
+	// MayReturn reports whether the nodes that a node needs, such as its storage, are ready.
+	MayReturn func(node string) bool
+
 	// EndedStop is how the reasons of a stop of the cluster begin, if that stop is over; otherwise "".
 	EndedStop string
 }
@@ -161,7 +164,9 @@ func (r *Reconciler) reconcile(
 		case reason != "" || !n.Own:
 		case inService && (orders.Turns[name].Stage == fleet.StageReturn || view.At.Sub(r.released[name]) >= releaseDelay),
 			orders.sleptThroughStop(n):
-			returns = append(returns, name)
+			if orders.MayReturn(name) {
+				returns = append(returns, name)
+			}
 		}
 	}
 	for _, reason := range slices.Sorted(maps.Keys(drains)) {

@@ -445,6 +445,7 @@ declare namespace Api {
     legacy_systemd?: boolean;
     mismatch?: boolean;
     parts?: string;
+    powering_off?: boolean;
     soft_reboot?: boolean;
     withdrawal?: string;
   }
@@ -567,6 +568,7 @@ declare namespace Api {
     node: string;
     operation: string;
     reason: string;
+    revision?: number;
     since: string;
     stage?: string;
     unrepaired?: boolean;
@@ -744,6 +746,11 @@ declare namespace Api {
     nodes: string[] | null;
     reason: string;
   }
+  interface Omission {
+    interrupted?: number;
+    keeps?: boolean;
+    reason: string;
+  }
   interface Operation {
     action: string;
     expires?: string;
@@ -760,6 +767,7 @@ declare namespace Api {
   interface OperationRequest {
     burn_in?: boolean;
     no_drain?: boolean;
+    no_power?: boolean;
     no_reboot?: boolean;
     power?: string;
     purpose: string;
@@ -908,6 +916,7 @@ declare namespace Api {
     action: string;
     command: string;
     confirm: boolean;
+    left_out?: PowerResult[];
     nodes: PowerTarget[] | null;
     oversteps?: string[];
     question: string;
@@ -1105,6 +1114,9 @@ declare namespace Api {
     failed?: Record<string, string>;
     forgiven?: number;
     image?: string;
+    in_maintenance?: string[];
+    lacking?: string[];
+    left_out?: Record<string, Omission>;
     limits?: string[];
     max_failures: number;
     method?: string;
@@ -1112,6 +1124,7 @@ declare namespace Api {
     name: string;
     obstacle?: string;
     off: string[] | null;
+    omitted?: Wait[];
     pauses?: Pause[];
     peak?: Load;
     pinned?: string[];
@@ -1132,6 +1145,7 @@ declare namespace Api {
     soft_reboot_obstacles?: Obstacle[];
     stages?: string[];
     stalled?: string;
+    start_revision?: number;
     started?: string;
     state?: string;
     statistics?: Statistics;
@@ -1184,6 +1198,9 @@ declare namespace Api {
     failed?: Record<string, string>;
     forgiven?: number;
     image?: string;
+    in_maintenance?: string[];
+    lacking?: string[];
+    left_out?: Record<string, Omission>;
     limits?: string[];
     max_failures: number;
     method?: string;
@@ -1191,6 +1208,7 @@ declare namespace Api {
     name: string;
     obstacle?: string;
     off: string[] | null;
+    omitted?: Wait[];
     peak?: Load;
     pinned?: string[];
     prefetch?: boolean;
@@ -1210,6 +1228,7 @@ declare namespace Api {
     soft_reboot_obstacles?: Obstacle[];
     stages?: string[];
     stalled?: string;
+    start_revision?: number;
     started?: string;
     state?: string;
     superseded?: boolean;

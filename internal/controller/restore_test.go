@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -67,7 +68,7 @@ func TestNoOperationActsAfterARestore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			before := withOperation(t, statetest.Cluster(t, fleet.Put(drainedNode())), c.one, c.stage)
 			before = statetest.Apply(t, before, c.then...)
-			state, err := pauseOperations(before, time.Now().Add(time.Hour))
+			state, err := rollout.PauseForRestore(before, time.Now().Add(time.Hour), restoreAuthor)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -88,6 +89,20 @@ func TestNoOperationActsAfterARestore(t *testing.T) {
 	}
 }
 
+func TestAFinishedRolloutRebootsNoNodeThatHasBootedSince(t *testing.T) {
+	image := fleet.Rollout{Target: fleet.Target{Image: fleet.ImageRef{Name: "debian", Version: 1}}}
+	state := withOperation(t, statetest.Cluster(t, fleet.Put(drainedNode())), image, "")
+	state = statetest.Apply(t, state, fleet.StepRollout{Name: "op", State: fleet.RolloutDone})
+	one, _ := state.Rollout("op")
+	n, _ := state.Node("n1")
+	for booted, want := range map[time.Duration]string{-time.Hour: n.Drain, time.Hour: ""} {
+		b := fleet.Boot{Node: "n1", Phases: []fleet.PhaseEvent{{Phase: fleet.PhaseReady, At: one.Begun.Add(booted)}}}
+		if got := state.DrainOf(n, b); got != want {
+			t.Errorf("a boot with another image %s after the wave: got the order %q, want %q", booted, got, want)
+		}
+	}
+}
+
 func TestThePlanOfARestoreNamesOpenOrders(t *testing.T) {
 	t.Parallel()
 	d, state, blobs := initialised(t)
@@ -100,9 +115,6 @@ func TestThePlanOfARestoreNamesOpenOrders(t *testing.T) {
 		paused []string
 	}{
 		"samara rollout resume op; to end it: samara rollout abort op": {running, []string{"op"}},
-		"finished rollouts gave node n1": {
-			statetest.Apply(t, running, fleet.StepRollout{Name: "op", State: fleet.RolloutDone}), nil,
-		},
 		"pending wipe of node n1": {
 			statetest.Apply(t, state, fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{wipe}}), nil,
 		},

@@ -1,0 +1,124 @@
+package machines
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/rollout"
+	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/lib/phrase"
+)
+
+// This file sends the requests of operations to agents and BMCs, and tells operations of the orders of people.
+
+// overruleTimeout is how long an order to switch machines off waits for the log, before it goes on without it.
+const overruleTimeout = 3 * time.Second
+
+// act reboots or switches nodes of an operation, unless that ends meanwhile. latest has the boots to end.
+func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Actions, latest map[string]fleet.Boot) {
+	ctx, nodes, began := w.ctx, due.Switch[a], r.now()
+	if a == power.Soft || a == power.Off {
+		ctx = api.WithAuthor(ctx, of.Author) // the machines are then off on purpose
+	}
+	// Each result counts as soon as it is known, so that a slow BMC holds up no other machine.
+	known := map[string]bool{}
+	finished := func(result power.Result) {
+		if !known[result.Node] {
+			known[result.Node] = true
+			result.Error = withoutPassword(r.log.State(), result) // viewers read why a node failed
+			w.Switched(a, result, r.now())
+		}
+	}
+	veto := func(node string) error { return w.Veto(of, node, r.machines.clusterOf(node)) }
+	if of.Update != nil && r.Hardware.Update(ctx, of, a, nodes, veto, finished) {
+		return
+	}
+	nodes, refusals := r.machines.unprotected(r.log.State(), nodes)
+	for _, result := range refusals {
+		finished(result)
+	}
+	if len(nodes) == 0 {
+		return
+	}
+	spare := func(node string) bool { return due.Spares(node, r.MayHaveMissed(began)) }
+	results, err := r.machines.record.rollout(ctx, of, a, nodes, func() ([]power.Result, error) {
+		if due.OnlyIfOn[nodes[0]] { // then it is the only one
+			status := r.machines.env.Switch(ctx, r.machines.machinesOf(r.log.State(), nodes), power.Status, nil)
+			if refusal := rollout.RefuseIfOff(status[0]); refusal != "" {
+				return []power.Result{{Node: nodes[0], Error: refusal}}, nil
+			}
+		}
+		if a != api.PowerReboot {
+			all := withVeto(r.machines.machinesOf(r.log.State(), nodes), veto)
+			return r.machines.env.Switch(ctx, all, a, finished), nil
+		}
+		return r.machines.reboot(ctx, r.log.State(), nodes, latest, spare, veto, func(api.Progress) {})
+	})
+	if err != nil {
+		results = nil
+		for _, node := range nodes {
+			results = append(results, power.Result{Node: node, Error: err.Error()})
+		}
+	}
+	for _, result := range results {
+		finished(result)
+	}
+}
+
+// withVeto returns machines whose requests veto may stop at the last moment.
+func withVeto(machines []power.Machine, veto func(node string) error) []power.Machine {
+	for i, m := range machines {
+		machines[i].Veto = func() error { return veto(m.Node) }
+	}
+	return machines
+}
+
+// look asks the BMCs of nodes for an operation whether their machines are on.
+func (r *Rollouts) look(w *run, nodes []string) {
+	looked := func(result power.Result) { w.Looked(result, r.now()) }
+	r.machines.env.Switch(w.ctx, r.machines.machinesOf(r.log.State(), nodes), power.Status, looked)
+}
+
+// clusterOf returns the present state, with all that is known of some nodes.
+func (m *Power) clusterOf(nodes ...string) rollout.Cluster {
+	latest := map[string]fleet.Boot{}
+	for _, node := range nodes {
+		latest[node] = m.journal.Present(node)
+	}
+	return rollout.Cluster{State: m.state(), Latest: latest, Now: m.env.Now(), Precedence: m.journal.PrecedenceOf}
+}
+
+// overrule takes nodes that a user is about to switch off out of the operations that would start them. It returns a
+// warning for each of those nodes. The journal has the order already, and the leader obeys that as soon as it arrives
+// there. The entry in the log also covers the time until then, and a controller that fails meanwhile.
+func (r *Rollouts) overrule(ctx context.Context, nodes []string, user string) (warnings map[string]string) {
+	c := r.machines.clusterOf(nodes...)
+	skip := fleet.SkipNodes{Nodes: c.Overruled(nodes), Reason: phrase.Cut("switched off by "+user, fleet.MaxWhy)}
+	caveat := ""
+	if len(skip.Nodes) > 0 && c.State.CanSkip() {
+		ctx, cancel := context.WithTimeout(ctx, overruleTimeout)
+		defer cancel()
+		entry := fleet.Entry{Command: skip, ID: identity.NewRequestID(), At: r.now().UTC(), Author: user}
+		if _, err := r.log.Propose(ctx, entry); err != nil {
+			caveat = "; no majority of the controllers has confirmed that, and any that are cut off from this one " +
+				"learn of it only when they reach it again"
+		}
+	}
+	names := map[string][]string{}
+	for _, name := range slices.Sorted(maps.Keys(skip.Nodes)) {
+		for _, node := range skip.Nodes[name] {
+			names[node] = append(names[node], name)
+		}
+	}
+	warnings = map[string]string{}
+	for node, operations := range names {
+		warnings[node] = "no longer part of " + strings.Join(operations, " and ") + caveat
+	}
+	return warnings
+}
