@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"time"
 
@@ -24,6 +25,10 @@ type agent struct {
 	withdrawn  bool // it must not run its undrain command
 	withdrawal fleet.WithdrawalState
 	burnIn     fleet.BurnInReport
+
+	flash     fleet.FlashReport
+	flashes   time.Duration // since when its firmware is being written; 0 if it is not
+	powersOff bool          // its init is shutting it down for good
 
 	changed bool // since the last report
 	changes signal
@@ -105,6 +110,7 @@ func (m *machine) runReporter(b *boot) {
 		default:
 			m.drain(b, answer)
 			m.withdraw(b, answer)
+			m.flash(b, answer)
 		}
 		if failures = 0; !b.changed {
 			w.wait(&b.changes, m.reportInterval())
@@ -138,6 +144,7 @@ func (m *machine) report(b *boot) fleet.Report {
 	}
 	if !m.oldAgent {
 		r.Health.Withdrawal, r.Health.BurnIn = cmp.Or(b.withdrawal, fleet.WithdrawalPossible), b.burnIn
+		r.Health.Parts, r.Health.Flash, r.Health.PoweringOff = "parts", b.flash, b.powersOff
 	}
 	return r
 }
@@ -156,7 +163,7 @@ func (m *machine) post(b *boot, r fleet.Report) (answer, bool) {
 	for range w.controllers {
 		c := m.server(b)
 		a, ok := call(w, &m.host, &c.host, requestTimeout, func() answer {
-			b.reported = true
+			b.reported, b.hasReportedChecks = true, b.hasReportedChecks || r.Health.Checks != ""
 			return answer{c.process.answerReport(m, r), c.process.state}
 		})
 		if ok && (!a.Stale || stale >= len(w.controllers)/2) {
@@ -234,7 +241,7 @@ func (m *machine) undrain(b *boot) {
 
 // takeReboot makes the agent report that it reboots. It does so when it has the answer.
 func (m *machine) takeReboot(b *boot, o *order) {
-	if !m.wasOutOfTouch(m.maintained - knownWithin) {
+	if o != nil && !m.wasOutOfTouch(m.maintained-knownWithin) {
 		m.world.checkMaintenanceKept(m, o, knownWithin)
 	}
 	b.rebooting, b.orderedBy = true, o
@@ -251,24 +258,26 @@ func (m *machine) shutDown(b *boot, method fleet.Method) {
 	if b.stopping {
 		return
 	}
-	w.checkReboot(m, b.orderedBy, "a request to its agent")
+	if b.orderedBy != nil {
+		w.checkReboot(m, b.orderedBy, "a request to its agent")
+	}
 	m.stopFor(b.orderedBy)
 	w.sleep(w.between(0, 10*time.Second))
 	w.after(0, func() {
 		if !b.dead {
-			m.startFor(b.orderedBy, "rebooted by "+b.orderedBy.Name, kexec)
+			m.startFor(b.orderedBy, fmt.Sprint("rebooted by ", b.orderedBy), kexec)
 		}
 	})
 }
 
 // wake implements machines.Environment.Wake.
 func (p *process) wake(state fleet.State, boots []fleet.Boot, kind fleet.WakeUp) error {
-	w := p.world
+	w, isPlain := p.world, p.world.plainTasks[p.world.running]
 	for _, one := range boots {
 		to, datagram := agentreport.WakeUp(state, one, kind, p.clock.now())
 		if i := slices.IndexFunc(w.machines, func(m *machine) bool { return m.address == to.Addr() }); i >= 0 {
 			m := w.machines[i]
-			w.send(&p.host, &m.host, func() { m.takeWakeUp(datagram, state) })
+			w.send(&p.host, &m.host, func() { m.takeWakeUp(datagram, state, isPlain) })
 		}
 	}
 	return nil
@@ -283,7 +292,7 @@ func (m *machine) answerProbe(datagram []byte) []byte {
 }
 
 // takeWakeUp is what the agent does with a datagram from a controller that has a state.
-func (m *machine) takeWakeUp(datagram []byte, state fleet.State) {
+func (m *machine) takeWakeUp(datagram []byte, state fleet.State, isPlain bool) {
 	b := m.present()
 	if b.wakeKey == nil {
 		return
@@ -297,10 +306,13 @@ func (m *machine) takeWakeUp(datagram []byte, state fleet.State) {
 		return
 	}
 	b.wakeUps = append(b.wakeUps, sent)
-	switch wants {
-	case fleet.WakeUpReboot:
-		m.takeReboot(b, m.orderIn(state))
-	case fleet.WakeUpReport:
+	switch {
+	case wants == fleet.WakeUpReport:
 		b.notify()
+	case b.flash.Running: // the agent refuses to reboot then
+	case isPlain:
+		m.takeReboot(b, nil)
+	default:
+		m.takeReboot(b, m.orderIn(state))
 	}
 }

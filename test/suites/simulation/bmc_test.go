@@ -9,6 +9,8 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/change/powerplan"
+	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -35,6 +37,9 @@ func (p *process) switchMachines(
 			result.Error = ctx.Err().Error()
 		case m.bmcDown:
 			result.Error = bmcSilent
+		case one.Veto != nil && one.Veto() != nil:
+			w.inject(requestWithdrawn)
+			result.Error = rollout.ErrWithdrawn.Error()
 		case api.EventOf(ctx, events.KindPower).User == plainOperator || a == power.Status:
 			result.State = p.switchMachine(ctx, one, a, nil)
 		default:
@@ -42,7 +47,7 @@ func (p *process) switchMachines(
 		}
 		p.wakePeers()
 		results = append(results, result)
-		if result.Error != "" || result.State == power.StateOff {
+		if result.Error != "" || result.State == power.StateOff || a == power.Status {
 			finished(result)
 		}
 	}
@@ -58,6 +63,12 @@ func (p *process) switchMachines(
 func (p *process) switchMachine(ctx context.Context, one power.Machine, a power.Action, o *order) power.State {
 	w := p.world
 	m, cause := w.machine(one.Node), fmt.Sprintf("power %s through %s", a, p.name)
+	if powerplan.SwitchesOff(a) {
+		m.offOrder.obeyed, m.offOrder.by, m.offOrder.boot = w.now, o, m.lastBoot()
+		if o != nil {
+			m.offOrder.asked = max(m.offOrder.asked, 1)
+		}
+	}
 	switch {
 	case a == power.Status && !m.powered:
 		p.power.Finished(ctx, one, a, power.StateOff)
@@ -65,6 +76,7 @@ func (p *process) switchMachine(ctx context.Context, one power.Machine, a power.
 	case a == power.Off, a == power.Soft && !m.powered:
 		w.logf("%s: %s", m.name, cause)
 		if o == nil {
+			w.checkNotFlashing(m, nil)
 			w.expectDown(m, offWithin, nodestate.DownOff)
 			m.noteLoss(true, loss{sudden: true})
 			m.trouble("is switched off")
@@ -83,6 +95,7 @@ func (p *process) switchMachine(ctx context.Context, one power.Machine, a power.
 		p.power.Stopping(ctx, one)
 	default:
 		if o == nil {
+			m.stopFor(nil)
 			m.reset(cause, fleet.ImageRef{}).ordered = true
 		} else {
 			p.restartFor(m, o, a, cause)
@@ -103,6 +116,7 @@ func (p *process) restartFor(m *machine, o *order, a power.Action, cause string)
 		w.note(o.Rollout, "power cut")
 		w.checkRepair(p, m, o)
 	}
+	w.checkStaysOff(m, o)
 	if a != power.On {
 		w.checkReboot(m, o, "a power cycle by "+p.name)
 	}
@@ -124,7 +138,13 @@ func (m *machine) pressButton(o *order) {
 	}
 	m.stopFor(o)
 	hangs := !w.calm && w.injects(shutdownHangs, 0.005)
-	w.after(w.between(0, 20*time.Second), func() {
+	b.powersOff = true
+	b.notify()
+	takes := w.between(0, 20*time.Second)
+	if !w.calm && !m.oldAgent && w.injects(shutdownSlow, 0.01) {
+		takes = w.between(2*time.Minute, 3*time.Minute)
+	}
+	w.after(takes, func() {
 		if b.dead {
 			return
 		}

@@ -44,6 +44,10 @@ const (
 	repairTrespasses    check = "a repair touches a node that is off or in maintenance"
 	repairLimitExceeded check = "repairs exceed their limits"
 	outbreakIgnored     check = "a repair goes on although many nodes have failed"
+	switchedOnAgain     check = "a machine that a person has switched off is started"
+	flashInterrupted    check = "a firmware update is interrupted"
+	claimUntrue         check = "what an operation claims of a node is not true"
+	returnedTooEarly    check = "a node is returned before what it needs is ready"
 	panicked            check = "panic"
 )
 
@@ -70,13 +74,18 @@ type history struct {
 	violations violations
 	recorded   []events.Event             // those of problems, in their true order
 	waves      map[string][]time.Duration // when the waves of each operation truly began
+	started    map[string]time.Duration   // when each truly started
+	shownDead  map[string][]string        // the nodes that a controller showed as dead then
 	approvals  map[string]proposal        // that has last started or resumed each stop or start of the cluster
 	lastStep   time.Duration              // when an operation last changed
 	happened   map[happening]int
 }
 
 func newHistory() history {
-	return history{waves: map[string][]time.Duration{}, approvals: map[string]proposal{}, happened: map[happening]int{}}
+	return history{
+		waves: map[string][]time.Duration{}, started: map[string]time.Duration{}, shownDead: map[string][]string{},
+		approvals: map[string]proposal{}, happened: map[happening]int{},
+	}
 }
 
 func (w *world) fail(c check, format string, args ...any) {
@@ -293,6 +302,9 @@ func (w *world) isTrue(name string) bool {
 		return w.hasWrongClock()
 	case "operation-blocked":
 		return w.isTrulyBlocked(words[1])
+	case "cluster-stopped":
+		r, _ := w.log.committed.State().LastOperation(fleet.PurposeClusterStop, fleet.PurposeClusterStart)
+		return r.Purpose == fleet.PurposeClusterStop && r.State == fleet.RolloutDone
 	case "repair-stopped":
 		return w.hasOutbreak()
 	case "repair-failed":
@@ -301,8 +313,8 @@ func (w *world) isTrue(name string) bool {
 		r, _ := w.log.committed.State().Rollout(words[1])
 		return r.State == fleet.RolloutPaused
 	case "rollout-rolled-back": // it lasts a day
-		_, exists := w.log.committed.State().Rollout("upgrade-rollback")
-		return exists
+		r, _ := w.log.committed.State().Rollout(words[1])
+		return r.State == fleet.RolloutAborted && r.RollsBack() && r.Reason != ""
 	}
 	return false
 }

@@ -74,7 +74,7 @@ func (c *controller) start() {
 	p.power = machines.NewPower(store.State, p.journal, p.events, nil)
 	p.power.SetEnvironment(machines.Environment{Now: c.clock.now, Sleep: p.sleep, Wake: p.wake, Switch: p.switchMachines})
 	p.rollouts = machines.NewRollouts(store, p.power, c.name, logger)
-	p.rollouts.MayHaveMissed = p.mayHaveMissed
+	p.rollouts.MayHaveMissed, p.rollouts.Hardware = p.mayHaveMissed, updater{p}
 	p.rollouts.Epoch = machines.NewEpoch(fmt.Sprintf("%08x", w.rand.Uint32()), c.clock.now)
 	p.rollouts.Schedulers = map[fleet.Scheduler]workload.Scheduler{fleet.SchedulerSlurm: slurmClient{p}}
 	p.rollouts.Evidence = func(context.Context, string) string {

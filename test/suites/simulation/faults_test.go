@@ -58,6 +58,14 @@ const (
 	slurmFails    fault = "scheduler does not answer"
 	stageAborted  fault = "operation aborted as a stage begins"
 	drainedByHand fault = "node drained by an administrator"
+	shutdownSlow  fault = "node takes minutes to shut down"
+	flashFails    fault = "firmware update fails"
+
+	carelessPerson   fault = "a person gives an order"
+	stageCutOff      fault = "partition: a node is cut off in its stage"
+	stageCrashes     fault = "node crashes in its stage"
+	stageLosesBMC    fault = "BMC fails in the stage of its node"
+	requestWithdrawn fault = "request to a BMC withdrawn"
 )
 
 // faults is what has gone wrong in a world.
@@ -116,6 +124,7 @@ func injectors() []injector {
 		{rackLosesPower, (*world).cutPower},
 		{bmcFails, func(w *world) { pick(w, w.machines).loseBMC() }},
 		{nodeSwitchedOff, (*world).switchOffOnPurpose},
+		{carelessPerson, func(w *world) { w.indulge(w.someMachines()...) }},
 	}
 }
 
@@ -138,7 +147,7 @@ func repairInjectors() []injector {
 		{nodeCrashes, func(w *world) { pick(w, w.machines).crash() }},
 		{nodeCrashes, func(w *world) { pick(w, w.machines).crashAgain() }},
 		{nodeAils, func(w *world) { pick(w, w.machines).ail() }},
-		{nodeIsolated, (*world).isolateNode},
+		{nodeIsolated, func(w *world) { pick(w, w.machines).isolate() }},
 	}
 }
 
@@ -173,7 +182,7 @@ func (w *world) beginFaults() {
 
 // provoke sometimes causes a fault right after a machine has entered a stage. Chance alone rarely hits that moment.
 func (w *world) provoke(m *machine, o *order) {
-	if w.calm || !w.chance(map[string]float64{storage: 0.08, compute: 0.01}[m.profile]) {
+	if w.calm || !w.chance(w.scenario.spite*map[string]float64{storage: 4, compute: 1}[m.profile]) {
 		return
 	}
 	peer := w.machine(pick(w, w.machinesWith(func(other *machine) bool { return other.profile == m.profile })))
@@ -184,6 +193,14 @@ func (w *world) provoke(m *machine, o *order) {
 		{nodeCrashes, func(*world) { peer.crash() }},
 		{nodeCrashes, func(*world) { peer.crash() }},
 		{stageAborted, func(w *world) { w.start(&w.operator, abort) }},
+		{stageCutOff, func(*world) { m.isolate() }},
+		{stageCutOff, func(*world) { m.isolate() }},
+		{stageCrashes, func(*world) { m.crash() }},
+		{stageLosesBMC, func(*world) { m.loseBMC() }},
+		{carelessPerson, func(w *world) { w.indulge(m) }},
+		{carelessPerson, func(w *world) { w.indulge(m) }},
+		{carelessPerson, func(w *world) { w.indulge(m) }},
+		{carelessPerson, func(w *world) { w.indulge(m, peer) }},
 	})
 	w.after(w.between(0, 5*time.Second), func() {
 		if w.now < w.scenario.faultsFor-2*time.Second {
@@ -334,9 +351,10 @@ func (w *world) crashMany() {
 	}
 }
 
-// isolateNode cuts a machine off from the controllers, and perhaps from the scheduler too.
-func (w *world) isolateNode() {
-	w.cut([]*host{&pick(w, w.machines).host}, pick(w, [][]*host{w.controllerHosts(), w.hosts()}))
+// isolate cuts the machine off from the controllers, and perhaps from the scheduler too.
+func (m *machine) isolate() {
+	w := m.world
+	w.cut([]*host{&m.host}, pick(w, [][]*host{w.controllerHosts(), w.hosts()}))
 }
 
 // resetItself resets the machine, unless it is off or has begun another boot since b.

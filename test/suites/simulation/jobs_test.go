@@ -171,11 +171,23 @@ func (c slurmClient) Return(ctx context.Context, nodes []string) error {
 			case m.down: // it counts as lost until slurm next asks it
 				m.reason, m.down, m.lost = "", false, true
 			default:
+				w.checkReturn(c.process, m)
 				m.reason = ""
 				w.slurm.poll(m)
 			}
 		}
 	})
+}
+
+// checkReturn is called when a process returns a machine to the scheduler.
+func (w *world) checkReturn(p *process, m *machine) {
+	d := w.decide(p.askedSlurm - maxLateness)
+	serving := w.machinesWith(func(s *machine) bool {
+		return s.profile == storage && (s.isReady() || s.unready.at > d.decided || !d.knows(s, s.unready))
+	})
+	if w.site.ordered && m.profile == compute && len(serving) == 0 {
+		w.fail(returnedTooEarly, "%s returns %s while no storage is ready", p.name, m.name)
+	}
 }
 
 // checkJob is called when a job starts on a machine.
@@ -198,14 +210,8 @@ func (w *world) checkJob(m *machine) {
 // wasOutOfTouch reports whether, since a time, a partition or a fault may have kept orders from the machine's agent,
 // or its reports from a controller.
 func (m *machine) wasOutOfTouch(since time.Duration) bool {
-	for _, p := range m.world.controllers {
-		for _, c := range m.world.controllers {
-			if m.wasCut(&c.host, since) || p.wasCut(&c.host, since) {
-				return true
-			}
-		}
-	}
-	return m.troubled > 0 && m.troubled >= since
+	isCut := func(c *controller) bool { return m.wasCut(&c.host, since) }
+	return slices.ContainsFunc(m.world.controllers, isCut) || m.troubled > 0 && m.troubled >= since
 }
 
 // viewAge is how old the answer of the scheduler may be that a controller acts on.
@@ -216,14 +222,11 @@ func (w *world) checkJobEnd(m *machine, o *order) {
 	if !m.hasJob() || o.Program()[0] != fleet.StageDrain {
 		return
 	}
-	since := o.decided
-	if o.Purpose == fleet.PurposeRepair { // it asks again before it acts
-		since = w.now
-	}
+	isUnasked := o.Purpose == fleet.PurposeRepair || len(o.Undoes) > 0
 	switch {
-	case m.scheduled && (m.lost || m.found > since-viewAge) && m.wasOutOfTouch(since-knownWithin):
-	case !m.scheduled && o.Purpose != fleet.PurposeRepair && m.wasOutOfTouch(since-knownWithin):
-	case !m.scheduled && m.present().ready > since-knownWithin: // no report has shown yet that it can have jobs
+	case !isUnasked && slices.Contains(w.shownDead[o.Name], m.name):
+	case m.offOrder.asked > w.started[o.Name]: // a person has decided
+	case isUnasked && !m.scheduled && !m.present().hasReportedChecks:
 	default:
 		w.fail(jobEnded, "%s ends the job that %s began at %s", o, m.present().id, m.job.began)
 	}
@@ -234,8 +237,19 @@ func (w *world) compareDrains(found *violations) {
 	state := w.log.committed.State()
 	for _, m := range w.machines {
 		isOut := m.reason != "" && m.foreign == 0 || m.closed
-		if isOut && m.isReady() && state.Withholds(m.name) == "" {
+		if isOut && m.isReady() && state.Withholds(m.name) == "" && (m.closed || !w.lacksStorage(m)) {
 			found.add(neverReturned, "%s is ready, and drained: %q", m.present().id, m.reason)
 		}
 	}
+}
+
+// lacksStorage reports whether a machine needs storage, and more of that is missing than its budget allows.
+func (w *world) lacksStorage(m *machine) bool {
+	state := w.log.committed.State()
+	missing := w.machinesWith(func(s *machine) bool { return s.profile == storage && !s.isReady() && s.maintained == 0 })
+	serving := w.machinesWith(func(s *machine) bool {
+		one, inMaintenance := state.Maintenance(s.name)
+		return s.profile == storage && s.isReady() && (!inMaintenance || one.Stage != "")
+	})
+	return w.site.ordered && m.profile == compute && (len(missing) > w.site.budgets[storage] || len(serving) == 0)
 }

@@ -148,8 +148,7 @@ func (m *machine) lastEndedBy() *order {
 func (w *world) checkStop(m *machine, o *order) {
 	state := w.log.committed.State()
 	b := m.present()
-	staysDown := o.Purpose == fleet.PurposeRepair && b.startedBy != nil && b.startedBy.Name == o.Name && !m.isReady()
-	if m.runs() && !o.inMaintenance && !staysDown && !o.looksDown(m) && b.began < o.decided {
+	if m.runs() && !o.inMaintenance && !o.looksDown(m) && b.began < o.decided {
 		w.checkBudgets(m, o, func(other *machine) bool {
 			by := other.lastEndedBy()
 			// A later decision that needed no budget is no fault of this one.

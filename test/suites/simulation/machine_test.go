@@ -35,6 +35,11 @@ type machine struct {
 	troubled         time.Duration // when it last had a fault of its own; see trouble
 	unready, stopped loss
 
+	switchedOn time.Duration // when it last got its power
+	offOrder   offOrder
+	reimaged   time.Duration // when a person last changed its image
+
+	board
 	slurmNode
 	record
 }
@@ -42,23 +47,24 @@ type machine struct {
 // A boot is the truth about one start of a machine.
 type boot struct {
 	agent
-	id         string
-	began      time.Duration
-	image      fleet.ImageRef // zero until it has its script
-	afterFault bool           // the boot before it has not ended in order
-	ordered    bool           // a controller has caused it
-	byFirmware bool
-	heard      time.Duration // when a controller first knew of it
-	booted     bool          // its init has ended
-	passed     bool          // its health checks, so the scheduler's daemon runs
-	ailing     bool          // a health check has begun to fail since
-	askedOff   bool          // its BMC has asked it to shut down
-	stopping   bool          // its init is shutting it down
-	ready      time.Duration // since when it is up, healthy or not; 0 before
-	dead       bool          // it has ended, or hangs for good
-	reported   bool          // a controller has had a report of it
-	askedLate  bool          // a request of its firmware has arrived after its power-off, and looks like another boot
-	sawLeap    bool          // a controller whose clock is ahead has started before it had its script
+	id                string
+	began             time.Duration
+	image             fleet.ImageRef // zero until it has its script
+	afterFault        bool           // the boot before it has not ended in order
+	ordered           bool           // a controller has caused it
+	byFirmware        bool
+	heard             time.Duration // when a controller first knew of it
+	booted            bool          // its init has ended
+	passed            bool          // its health checks, so the scheduler's daemon runs
+	ailing            bool          // a health check has begun to fail since
+	askedOff          bool          // its BMC has asked it to shut down
+	stopping          bool          // its init is shutting it down
+	ready             time.Duration // since when it is up, healthy or not; 0 before
+	dead              bool          // it has ended, or hangs for good
+	reported          bool          // a controller has had a report of it
+	hasReportedChecks bool          // and also one that shows it can have jobs
+	askedLate         bool          // a request of its firmware has arrived after its power-off, like a new boot
+	sawLeap           bool          // a controller whose clock is ahead has started before it had its script
 
 	startedBy, endedBy *order // nil unless an operation did that
 
@@ -82,6 +88,14 @@ func (m *machine) present() *boot {
 		return &boot{dead: true}
 	}
 	return m.boots[len(m.boots)-1]
+}
+
+// lastBoot is present, but nil if there is none.
+func (m *machine) lastBoot() *boot {
+	if len(m.boots) == 0 {
+		return nil
+	}
+	return m.present()
 }
 
 // isUp reports whether the machine has finished its boot, and runs.
@@ -129,9 +143,15 @@ func (m *machine) halt() {
 	m.up, m.present().dead = false, true
 }
 
-// stopFor is called when the machine begins to stop for an operation.
+// stopFor is called when the machine begins to stop for an operation, or with nil for a plain command.
 func (m *machine) stopFor(o *order) {
-	if b := m.present(); !b.dead && !b.stopping {
+	if b := m.present(); o == nil && !b.dead && !b.stopping {
+		m.world.checkNotFlashing(m, nil)
+		m.noteLoss(true, loss{})
+		m.trouble("is stopped by a plain command")
+		b.stopping = true
+	} else if !b.dead && !b.stopping {
+		m.world.checkNotFlashing(m, o)
 		m.world.checkStop(m, o)
 		m.world.checkJobEnd(m, o)
 		m.noteLoss(true, loss{ordered: true})
@@ -139,9 +159,11 @@ func (m *machine) stopFor(o *order) {
 	}
 }
 
-// startFor begins a boot for an operation.
+// startFor begins a boot for an operation, or with nil for a plain command.
 func (m *machine) startFor(o *order, cause string, kexec fleet.ImageRef) {
-	m.world.checkStart(m, o, kexec.IsZero())
+	if o != nil {
+		m.world.checkStart(m, o, kexec.IsZero())
+	}
 	b := m.reset(cause, kexec)
 	b.ordered, b.startedBy = true, o
 }
@@ -163,6 +185,9 @@ func (m *machine) reset(cause string, kexec fleet.ImageRef) *boot {
 	b := &boot{id: fmt.Sprintf("%s-boot%d", m.name, len(m.boots)+1), began: w.now, image: kexec}
 	b.byFirmware = kexec.IsZero()
 	b.afterFault = m.troubled > 0 && m.troubled == w.now
+	if !m.powered {
+		m.switchedOn = w.now
+	}
 	m.boots, m.powered, m.up = append(m.boots, b), true, true
 	w.logf("%s begins: %s", b.id, cause)
 	w.start(&m.tasks, func() {
@@ -182,6 +207,7 @@ func (m *machine) reset(cause string, kexec fleet.ImageRef) *boot {
 // runFirmware fetches a kernel. Each request goes to any controller that answers.
 func (m *machine) runFirmware(b *boot) {
 	w := m.world
+	m.applySettings()
 	w.sleep(m.firmware)
 	m.broadcast(fleet.PhaseDHCP)
 	b.heard = cmp.Or(b.heard, w.now)

@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -109,6 +108,7 @@ func (w *world) noteState(p proposal, was, r fleet.Rollout) {
 	switch {
 	case was.State == "":
 		w.note(r, "started")
+		w.noteStart(r)
 		if r.Purpose == fleet.PurposeRepair {
 			w.checkRepairBegins(w.machine(r.Waves[0][0]), r.Name)
 		}
@@ -116,6 +116,9 @@ func (w *world) noteState(p proposal, was, r fleet.Rollout) {
 		w.note(r, "resumed")
 	case was.State != r.State:
 		w.note(r, string(r.State))
+	}
+	if r.State == fleet.RolloutDone && !r.Image.IsZero() {
+		w.checkEnd(r, w.log.committed.State())
 	}
 	if !r.Purpose.IsClusterWide() {
 		return
@@ -137,6 +140,18 @@ func (w *world) noteState(p proposal, was, r fleet.Rollout) {
 		w.fail(outageMisjudged, "%s pauses, although some controller has run since %s", r.Name, p.lineage)
 	default:
 		w.note(r, "paused by an outage")
+	}
+}
+
+// noteStart records what a person could see who has started an operation.
+func (w *world) noteStart(r fleet.Rollout) {
+	w.started[r.Name] = w.now
+	for _, p := range w.processes() {
+		for _, node := range slices.Concat(r.Waves...) {
+			if b := p.journal.Present(node); b.Node != "" && b.IsSilent(p.clock.now().Add(time.Second)) {
+				w.shownDead[r.Name] = append(w.shownDead[r.Name], node)
+			}
+		}
 	}
 }
 
@@ -171,6 +186,12 @@ func (w *world) noteStages(p proposal, was, r fleet.Rollout, before, after fleet
 					withdrawn = append(withdrawn, func() { w.checkWithdrawal(m, o, after) })
 				}
 			}
+			if omitted, found := r.LeftOut[name]; found {
+				w.checkOmission(m, r, omitted.Reason)
+			}
+			if stage == fleet.StageDone {
+				w.checkDone(m, o, old)
+			}
 			if stage.Ended() {
 				w.note(r, "nodes "+string(stage))
 			}
@@ -185,7 +206,7 @@ func (w *world) noteStages(p proposal, was, r fleet.Rollout, before, after fleet
 type happening struct{ kind, what string }
 
 func (w *world) note(r fleet.Rollout, what string) {
-	w.happened[happening{cmp.Or(string(r.Purpose), "rollout"), what}]++
+	w.happened[happening{rollout.KindOf(r).Name, what}]++
 }
 
 // runningOperations returns those that have neither ended nor paused.
@@ -260,6 +281,10 @@ func (w *world) isTrulyBlocked(name string) bool {
 		cannotStop := func(m *machine) bool { return m.powered && r.Failed[m.name] != "" }
 		lacksBudget := r.Purpose != fleet.PurposeClusterStop && (isSpent(compute) || isSpent(everything))
 		return lacksBudget || slices.ContainsFunc(w.machines, cannotStop)
+	case strings.HasPrefix(reason, "no report from"):
+		return slices.ContainsFunc(w.machines, func(m *machine) bool {
+			return m.drains && !m.scheduled && m.powered && !m.up && !r.Progress[m.name].Stage.Ended()
+		})
 	case strings.HasPrefix(reason, "repairs have stopped"):
 		return w.hasOutbreak()
 	}

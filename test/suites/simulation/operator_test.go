@@ -25,7 +25,7 @@ const (
 func (w *world) command(do func(*process) error) {
 	for succeeded := false; !succeeded; w.sleep(time.Second) {
 		if p := pick(w, w.controllers).process; p != nil {
-			w.await(time.Minute, func(done func()) {
+			w.await(softTimeout+30*time.Second, func(done func()) {
 				w.start(&p.tasks, func() {
 					succeeded = do(p) == nil
 					done()
@@ -39,6 +39,8 @@ func (w *world) command(do func(*process) error) {
 func (w *world) switchNodes(a power.Action, machines []*machine) {
 	ctx := api.WithAuthor(context.Background(), plainOperator)
 	w.command(func(p *process) error {
+		w.plainTasks[w.running] = true
+		w.announce(a, machines)
 		_, err := p.power.Do(ctx, api.PowerRequest{Nodes: namesOf(machines), Action: a}, func(api.Progress) {})
 		return err
 	})
@@ -88,6 +90,7 @@ func (w *world) operate() {
 		return
 	}
 	chores := []func(){w.rollOut, w.maintain, w.maintain, w.powerDown, w.reboot, w.burnIn, w.stopCluster}
+	chores = append(chores, pick(w, []func(){w.updateBIOS, w.updateFirmware}))
 	for _, chore := range someOf(w, chores) {
 		w.start(&w.operator, func() {
 			w.sleep(w.between(0, w.scenario.faultsFor/2))
@@ -134,7 +137,7 @@ func (w *world) interfere(name string) {
 
 func (w *world) setRollout(name string, state fleet.RolloutState) {
 	w.change(func(p *process) (fleet.Command, error) {
-		set := fleet.SetRollout{Name: name, State: state}
+		set := fleet.SetRollout{Name: name, State: state, Force: w.calm && state == fleet.RolloutAborted}
 		if r, _ := p.state.Rollout(name); r.Purpose.IsClusterWide() && state == fleet.RolloutRunning {
 			set.Epoch = p.rollouts.Epoch.Name()
 		}
@@ -251,6 +254,9 @@ func (w *world) repair() {
 	}
 	if len(broken) > 0 {
 		w.switchNodes(power.Cycle, broken)
+	}
+	if _, stopped := w.log.committed.State().Stopped(); stopped {
+		w.startOperation(rollout.OperationRequest{Purpose: fleet.PurposeClusterStart, NoPower: true}, nil)
 	}
 	if len(w.machinesWith(func(m *machine) bool { return m.maintained > 0 })) > 0 {
 		w.startOperation(rollout.OperationRequest{Purpose: fleet.PurposeMaintenanceEnd}, w.machines)

@@ -55,10 +55,10 @@ func (w *world) checkStep(p *process, step fleet.StepRollout) {
 			w.fail(reasonUntrue, "%s fails %s in rollout %s: %s", p.name, m.present().id, r.Name, step.Failed[node])
 		}
 	}
-	endsWave := r.Purpose == "" && (step.Begin > 0 || step.State == fleet.RolloutDone)
+	endsWave := r.Purpose == "" && r.Update == nil && (step.Begin > 0 || step.State == fleet.RolloutDone)
 	for _, node := range r.Waves[r.Wave()-1] {
 		m := w.machine(node)
-		if endsWave && step.Failed[node]+r.Failed[node] == "" && m.isAwaited(p, r) {
+		if endsWave && step.Failed[node]+r.Failed[node]+step.LeftOut[node]+r.LeftOut[node].Reason == "" && m.isAwaited(p, r) {
 			w.fail(nodeSkipped, "%s ends wave %d of rollout %s without %s", p.name, r.Wave(), r.Name, m.present().id)
 		}
 	}
@@ -94,6 +94,10 @@ func (m *machine) deserves(p *process, r fleet.Rollout, reason string) bool {
 	switch {
 	case reason == sickness:
 		return slices.ContainsFunc(m.boots, m.isSick)
+	case strings.HasSuffix(reason, flashFailure):
+		return slices.ContainsFunc(m.boots, func(b *boot) bool { return b.flash.Failure != "" })
+	case reason == notApplied:
+		return m.version(r.Update) != r.Update.ChangeOf(m.name).To["version"]
 	case strings.HasPrefix(reason, "its agent is of an earlier release"):
 		return m.oldAgent
 	case strings.HasSuffix(reason, "a repair never switches a machine on"):
@@ -111,7 +115,7 @@ func (m *machine) deserves(p *process, r fleet.Rollout, reason string) bool {
 	case strings.HasPrefix(reason, "not ready within"):
 		hadItsChance := w.now-began >= r.Timeout-maxLateness // a leader's time is that of its proposal
 		hindered := m.wasDown(began-knownWithin) || !w.wasUndisturbed(began-knownWithin)
-		return hadItsChance && hindered && (r.Purpose != "" || !m.isKnownToBeDone(p, r))
+		return hadItsChance && hindered && (r.Purpose != "" || r.Update != nil || !m.isKnownToBeDone(p, r))
 	}
 	return false
 }
@@ -126,6 +130,6 @@ func (m *machine) isAwaited(p *process, r fleet.Rollout) bool {
 	wasDone := slices.ContainsFunc(m.boots, func(b *boot) bool { return b.ready > 0 && m.hasTarget(r, b) })
 	wasUp := slices.ContainsFunc(m.boots, func(b *boot) bool { return b.ready > 0 && b.ready < began-knownWithin })
 	isBusy := m.present().draining || r.Progress[m.name].Stage.UnderWay() && r.Wave() < len(r.Waves)
-	wasInService := m.maintained == 0 && m.returned <= began
+	wasInService := m.maintained == 0 && m.returned <= began && m.offOrder.asked < m.world.started[r.Name]
 	return !wasDone && wasUp && !isBusy && wasInService && !m.present().seemsOff() && !m.wasHidden(p, began-knownWithin)
 }

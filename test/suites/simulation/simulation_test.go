@@ -56,20 +56,27 @@ func (w *world) run() {
 
 // isSettled reports whether the operator is idle, no machine boots or stops, and no operation can go on by itself.
 func (w *world) isSettled() bool {
-	isBusy := func(m *machine) bool {
-		b := m.present()
-		return m.up && (!m.isUp() || b.draining || b.rebooting || b.stopping)
-	}
 	running := w.runningOperations()
-	if !w.isIdle() || slices.ContainsFunc(w.machines, isBusy) || len(running) > 0 && w.now-w.lastStep < knownWithin {
+	if !w.isIdle() || slices.ContainsFunc(w.machines, (*machine).isBusy) ||
+		len(running) > 0 && w.now-w.lastStep < knownWithin {
 		return false
 	}
 	for r := range w.log.committed.State().Operations() {
-		if r.State == fleet.RolloutPaused && r.HasNodesUnderWay() {
+		goesOn := func(m *machine) bool {
+			stage := r.Progress[m.name].Stage
+			return stage.UnderWay() && (stage != fleet.StageFlash || m.up) && (stage != fleet.StageReturn || !w.lacksStorage(m))
+		}
+		if r.State == fleet.RolloutPaused && r.Obstacle == "" && slices.ContainsFunc(w.machines, goesOn) {
 			return false
 		}
 	}
 	return w.waitForPerson(running)
+}
+
+// isBusy reports whether the machine boots or stops.
+func (m *machine) isBusy() bool {
+	b := m.present()
+	return m.up && (!m.isUp() || b.draining || b.rebooting || b.stopping)
 }
 
 // settle lets time pass until the cluster is settled. It reports false if an operation hangs: no step has been made for
@@ -88,7 +95,8 @@ func (w *world) settle() bool {
 			patience += w.scenario.longestJob + slowestBoot
 		}
 		if quiet := w.now - max(calm, w.lastStep); quiet > patience {
-			w.fail(operationHangs, "%s after %s without faults and steps: %s", names, quiet, w.describeWaits())
+			w.fail(operationHangs, "%s after %s without faults and steps: the machines %s are busy; %s",
+				names, quiet, w.machinesWith((*machine).isBusy), w.describeWaits())
 			return false
 		}
 	}

@@ -27,7 +27,8 @@ type world struct {
 	slurm       *slurm
 	receiver    receiver
 	operator    group
-	operations  int // that the operator has started
+	plainTasks  map[*task]bool // those that carry out plain power commands
+	operations  int            // that the operator has started
 	weather     weather
 	newTopology signal
 	expired     context.Context // for calls that must not wait
@@ -38,7 +39,8 @@ type world struct {
 
 // A scenario is what a seed chooses before the cluster starts.
 type scenario struct {
-	operated         bool // the site has limits, and the operator runs all kinds of operations
+	operated         bool    // the site has limits, and the operator runs all kinds of operations
+	spite            float64 // the chance that a fault or an order follows a stage of a compute node
 	longestJob       time.Duration
 	firmware         time.Duration // of the slowest machine
 	faultsFor        time.Duration
@@ -57,7 +59,7 @@ func newImage() fleet.ImageRef { return fleet.ImageRef{Name: "debian", Version: 
 
 // newWorld returns a configured cluster in which everything is off.
 func newWorld(seed uint64, trace io.Writer) *world {
-	w := &world{rand: rand.New(rand.NewPCG(seed, 0)), trace: trace, history: newHistory()}
+	w := &world{rand: rand.New(rand.NewPCG(seed, 0)), trace: trace, history: newHistory(), plainTasks: map[*task]bool{}}
 	var expire func()
 	w.expired, expire = context.WithCancel(context.Background())
 	expire()
@@ -69,6 +71,7 @@ func newWorld(seed uint64, trace io.Writer) *world {
 		probeInterval:    pick(w, []time.Duration{liveness.StepInterval, 2 * time.Second, 5 * time.Second, 5 * time.Second}),
 		observationPause: w.between(20*time.Millisecond, 500*time.Millisecond),
 	}
+	w.scenario.spite = pick(w, []float64{0.02, 0.05, 0.2})
 	w.scenario.operated, w.scenario.longestJob = w.chance(0.7), time.Minute
 	if w.scenario.operated {
 		w.site = w.chooseSite()
@@ -156,6 +159,7 @@ func (w *world) configure() {
 		return fleet.AddImageVersion{Image: oldImage().Name, Version: v, Holders: holders}
 	}
 	var settings fleet.ClusterSettings
+	settings.BIOSWrite = new(true)
 	settings.Limits = fleet.Limits{MaxStarting: w.site.clusterPace, Repair: w.site.repair}
 	network := fleet.Network{Name: "boot", Subnet: netip.MustParsePrefix("10.0.0.0/24"), DHCP: fleet.DHCPFull}
 	for _, c := range []fleet.Command{
