@@ -17,20 +17,24 @@
 //   - Raft: one log, elections among those with a quorum, replicas that lag, and outcomes that stay unknown.
 //   - The requests by which controllers fetch each other's observations and events, and their heartbeats.
 //   - Disks: a killed controller loses up to a second of its observations and events.
-//   - At least 20 machines, with firmware, BMC and agent. They are the truth. Some agents are of the last release,
-//     and know no probes, withdrawals or burn-ins.
+//   - At least 20 machines, with firmware, BIOS settings, BMC and agent. They are the truth. Some agents are of an
+//     earlier release, and know no probes, withdrawals, burn-ins or firmware updates.
 //   - Slurm: it starts jobs on nodes that are not drained, loses nodes that do not answer, and has outages and the
 //     drains of an administrator. Its power saving is left out.
-//   - An operator, and the receiver of a webhook.
+//   - An operator, a careless person, and the receiver of a webhook.
 //
-// Controllers of earlier releases, images, overlays, certificates and the swarm are left out.
+// Controllers of earlier releases, images, overlays, certificates and the swarm are left out. So are Kubernetes,
+// restores, the deletion and renaming of nodes, and what a wipe does on a node.
 //
 // # The story of a seed
 //
 // The operator switches the machines on, while faults happen. In three of ten seeds nothing limits operations, and one
 // rollout follows. The other seeds choose budgets, an order, a pace, a scheduler, burn-ins and repair. There the
 // operator runs several operations at once, and pauses, resumes and aborts some: a rollout, maintenances, reboots, a
-// burn-in, power off and on, and a stop and start of the cluster.
+// burn-in, power off and on, an update of BIOS settings or firmware, and a stop and start of the cluster.
+//
+// In any seed the careless person may give an order, at any moment or right after a node has entered a stage: a plain
+// power command, another operation, a skip, a hold, another image or a wipe. Faults also aim at nodes in their stages.
 //
 // Then the faults end, but dead machines stay dead and wrong clocks stay wrong. Every operation must end, pause, or
 // report correctly that it waits for a person or for an operation that does. All controllers must come to agree with
@@ -46,12 +50,11 @@
 // The checks below look at the machines, when a step is committed or a machine obeys it. A step is in the log before it
 // is carried out, so it answers only for what its leader had to know when it proposed it. That is all that operations
 // have done, and a fault after 30 s. For a hang, an old agent, or while anything else is wrong, it is a fault after
-// five and a half minutes. A node is out of touch if it has had a fault, or a partition has cut it or a controller off
-// from a controller, in the last 90 s.
+// five and a half minutes. A node is out of touch if it has had a fault, or a partition has cut it off from a
+// controller, in the last 90 s.
 //
 //   - Budgets: no operation takes a ready node out of service, or stops a running one, beyond a budget. A stop of the
-//     cluster needs none. Neither does a node that looks down already, since it is out of touch or has just booted,
-//     nor the repair of a node that its first restart has not made ready.
+//     cluster needs none. Neither does a node that looks down already, since it is out of touch or has just booted.
 //   - Order: a compute node starts only if some storage is ready, storage lacks no more nodes than its budget apart
 //     from those in maintenance, and the same operation has no storage left to start. Storage stops only when the
 //     compute nodes of its operation are off, unless one has failed and looks down, or somebody has started it again.
@@ -60,9 +63,17 @@
 //     stops counting after 15 minutes, once it is out of touch, or if its firmware has ignored a request to shut down.
 //     One that no operation has ordered counts from the moment that a controller hears of it, while nothing else is
 //     wrong. A running node that is to use kexec is free.
-//   - Jobs: no operation that drains ends a job, unless the node is out of touch and Slurm had lost it in the minute
-//     before. Without a scheduler, it is enough that the node is out of touch, which does not excuse a repair, or that
-//     it got ready too lately to have reported that.
+//   - Orders: no operation starts a machine that a person has switched off since it began, and no repair or rollback
+//     starts any that a person has switched off. A request may be under way for 3 s. A plain command that did not reach
+//     the log counts only while nothing else is wrong.
+//   - Jobs: no operation that drains ends a job, unless Slurm has given it up, a controller showed the node as dead
+//     when the person asked, or a person has ordered its power-off since. A repair or a rollback is also excused on a
+//     node without a scheduler that no controller has heard pass its checks.
+//   - Firmware: no operation ends a boot while its firmware is being written. Nor does a plain command, while nothing
+//     else is wrong.
+//   - Claims: each reason for leaving a node out is true, and so is each node that is done. A finished rollout names
+//     exactly the nodes that will not boot its image.
+//   - No node returns to Slurm while the leader must know that no storage is ready.
 //   - Maintenance: once it is drained, a node gets no job and raises no problem. Without a scheduler, that needs a new
 //     agent that is in touch. A stop without a drain does not wait for that, and ends whatever runs.
 //   - The drain of an administrator stays, if Slurm has shown it. None is lifted while Samara relies on it.

@@ -22,7 +22,7 @@ import (
 )
 
 var (
-	seeds     = flag.Int("seeds", 8, "run so many seeds")
+	seeds     = flag.Int("seeds", 50, "run so many seeds")
 	first     = flag.Uint64("first", 0, "begin with this seed, and not with RAPID_SEED or a new one")
 	harshness = flag.Int("harshness", 1, "inject so many times as many faults, to find rare bugs with fewer seeds")
 	oneSeed   = flag.Uint64("seed", 0, "run only this seed, and print its trace")
@@ -186,6 +186,11 @@ func TestControllersEndWithTheTruth(t *testing.T) {
 	} else {
 		all = simulateAll(from, *seeds)
 	}
+	review(t, from, all)
+}
+
+// review fails for the violations of some seeds, logs their counts, and returns those.
+func review(t *testing.T, from uint64, all []outcome) (map[fault]int, map[happening]int) {
 	const shown = 3 // violations of each check
 	failed, injected, seedsWith := map[check][]uint64{}, map[fault]int{}, map[fault]int{}
 	var lasted time.Duration
@@ -219,6 +224,7 @@ func TestControllersEndWithTheTruth(t *testing.T) {
 		fmt.Fprintf(&report, "FAILED in %d seeds: %s: %v\n", len(failed[c]), c, failed[c][:min(len(failed[c]), 20)])
 	}
 	t.Log(report.String())
+	return injected, happened
 }
 
 // tabulate returns a table with a row for each kind of operation.
@@ -245,7 +251,7 @@ func tabulate(happened map[happening]int) string {
 
 func TestASeedRepeatsExactly(t *testing.T) {
 	from := firstSeed(t)
-	for seed := from; seed <= from+uint64(*seeds/4); seed++ {
+	for seed := from; seed < from+3; seed++ {
 		var one, two bytes.Buffer
 		simulate(seed, &one)
 		simulate(seed, &two)
