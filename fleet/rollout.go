@@ -516,6 +516,9 @@ func (c StepRollout) apply(s State, a entryContext) (State, error) {
 			if r.Config >= s.LastEdit() {
 				s = s.endHolds(r) // there is nothing left to hold back
 			}
+			if len(r.Undoes) > 0 && !r.Image.IsZero() && s.CanSkip() {
+				s = s.unpinReturned(r, a)
+			}
 			if r.Promote && c.Reason == "" { // a reason says why it is not promoted
 				return s.finishPromoting(r, a), nil
 			}

@@ -3,6 +3,7 @@ package fleet
 import (
 	"fmt"
 	"maps"
+	"slices"
 )
 
 // PromoteRollout makes the image of a rollout that is done the current version, and removes the pins of its nodes.
@@ -106,4 +107,25 @@ func (s State) unpinned(n Node, r Rollout) *Node {
 	}
 	bare.Managed = Object{Node: &bare}.stillManaged(nil)
 	return &bare
+}
+
+// unpinReturned gives the nodes of a finished rollback the setting image back that people gave them, if they boot its
+// version with that.
+func (s State) unpinReturned(r Rollout, a entryContext) State {
+	for _, name := range slices.Concat(r.Waves...) {
+		n, _ := s.Node(name)
+		pin := n.Managed["image"]
+		if n.Image != r.Image || pin.By != ByRollout {
+			continue
+		}
+		n.Image, _ = ParseImageRef(pin.Original()) // none if it was unset
+		n.Managed = maps.Clone(n.Managed)
+		delete(n.Managed, "image")
+		n.Managed = Object{Node: &n}.stillManaged(nil)
+		if image, v, err := s.BootVersion(s.WithArchOf(s.resolve(n), r.Image)); err == nil &&
+			r.Image == (ImageRef{Name: image, Version: v.Number}) {
+			s = s.storeNode(&n, a.rev)
+		}
+	}
+	return s
 }

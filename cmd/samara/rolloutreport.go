@@ -64,6 +64,7 @@ func summarizeReport(r api.RolloutReport) reportSummary {
 	v := r.RolloutView
 	s := reportSummary{RolloutReport: r, Title: rolloutSummary(v), Failures: v.Failures()}
 	s.Absent = v.OffLines(hostlist.Fold)
+	s.Absent = append(s.Absent, mapSlice(v.SkipLines(), printable)...)
 	for i, f := range s.Failures {
 		s.Failures[i].Reason = printable(f.Reason)
 	}
@@ -115,6 +116,9 @@ func (s reportSummary) String() string {
 	if s.Why != "" {
 		text += "\nreason: " + printable(s.Why) + "\n"
 	}
+	text += paragraph(mapSlice(s.Steps, func(step rollout.ReportStep) string {
+		return clockTime(step.At) + "  " + printable(step.Text)
+	}))
 	if s.Evidence != "" {
 		text += "\nBefore the repair:\n" + s.Evidence
 	}

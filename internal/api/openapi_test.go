@@ -306,6 +306,7 @@ func visits(t *testing.T) map[string]struct{ path, body string } {
 		"GET /v1/rollouts/{rollout}/report":   {"", ""},
 		"GET /v1/operations":                  {"/v1/operations", ""},
 		"POST /v1/operations":                 {"/v1/operations?dry_run=1", `{"purpose":"power-on","select":"n1"}`},
+		"POST /v1/operations/skip":            {"", ""},
 		"GET /v1/maintenance":                 {"/v1/maintenance", ""},
 		"GET /v1/burn-ins":                    {"/v1/burn-ins", ""},
 		"GET /v1/nodes/{node}/console":        {"/v1/nodes/n1/console?lines=1", ""},

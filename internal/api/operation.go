@@ -86,7 +86,8 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 	if end, ends := cluster.EndOfStop(plan); ends && !r.DryRun {
 		entry := fleet.Entry{Command: fleet.StartRollout{Rollout: end}, At: s.Now().UTC(), Author: r.Author}
 		if _, err := s.Store.Propose(ctx, entry); err != nil {
-			warnings = append(warnings, "the cluster still counts as stopped; samara cluster start: "+err.Error())
+			warnings = append(warnings, fmt.Sprintf("the cluster still counts as stopped: %v; "+
+				"to end that: samara cluster start --no-power", err))
 		}
 	}
 	warnings = append(warnings, cluster.Forecast(plan)...)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/test/lab/suggested"
 )
 
 func TestANodeThatWasDeletedWhileItRanIsNamedWhenItReturns(t *testing.T) {
@@ -54,6 +55,20 @@ func TestANodeThatWasDeletedWhileItRanIsNamedWhenItReturns(t *testing.T) {
 			if err != nil || !slices.EqualFunc(own, c.want, strings.HasSuffix) {
 				t.Errorf("%s, dry run %t: got %q, %v; want %q", name, dryRun, own, err, c.want)
 			}
+			if name == "with a scheduler" && !dryRun {
+				tryDrainedReboot(t, r, own[0])
+			}
 		}
+	}
+}
+
+func tryDrainedReboot(t *testing.T, r *rig, warning string) {
+	args, err := suggested.Command(warning, "samara reboot n2 --drain")
+	if err != nil {
+		t.Fatal(err)
+	}
+	q := OperationRequest{Purpose: fleet.PurposeReboot, Select: args[len(args)-2]}
+	if v, err := r.local(t).StartOperation(t.Context(), q, ChangeOptions{}); err != nil || v.CountNodes() != 1 {
+		t.Errorf("%q: got the nodes %q, %v; want n2", args, v.Waves, err)
 	}
 }

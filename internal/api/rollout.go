@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/patience"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
@@ -239,7 +241,7 @@ func (s *Server) promoteRollout(ctx context.Context, r *Request, _ None) (Change
 	return done, err
 }
 
-func (s *Server) reportRollout(_ context.Context, r *Request, _ None) (RolloutReport, error) {
+func (s *Server) reportRollout(ctx context.Context, r *Request, _ None) (RolloutReport, error) {
 	one, err := rolloutNamed(r.State, r.PathValue("rollout"))
 	if err != nil {
 		return RolloutReport{}, err
@@ -249,11 +251,35 @@ func (s *Server) reportRollout(_ context.Context, r *Request, _ None) (RolloutRe
 		return RolloutReport{}, r.errNoneOwn(one.Name)
 	}
 	report.RolloutView = described(report.RolloutView)
-	report.Progress = one.Progress
+	report.Progress, report.LeftOut, report.Steps = one.Progress, one.LeftOut, s.stepsOf(ctx, one)
 	if r.may(operators) { // the evidence has lines of the node's log
 		report.Evidence = one.Evidence
 	}
 	return report, nil
+}
+
+// stepsOf returns RolloutReport.Steps.
+func (s *Server) stepsOf(ctx context.Context, one fleet.Rollout) (steps []rollout.ReportStep) {
+	const most = 200
+	nodes := slices.Concat(one.Waves...)
+	if len(nodes) != 1 || s.Events == nil {
+		return nil
+	}
+	filter := events.Filter{
+		Nodes: map[string]bool{nodes[0]: true},
+		Kinds: []events.Kind{events.KindRepair, events.KindReboot, events.KindPower, events.KindHardware},
+		Since: one.Started.Add(-fleet.MaxClockSkew),
+	}
+	if one.State.Ended() {
+		filter.Until = one.Ended.Add(time.Minute)
+	}
+	page, _ := s.Events.List(ctx, filter, events.Position{}, most) // the report is of use without them
+	for _, e := range slices.Backward(page.Events) {
+		if e.Subject == one.Noun()+"/"+one.Name {
+			steps = append(steps, rollout.ReportStep{At: e.Time, Text: e.Text})
+		}
+	}
+	return steps
 }
 
 func (s *Server) listRollouts(_ context.Context, r *Request, _ None) ([]RolloutView, error) {

@@ -94,8 +94,8 @@ func (c Cluster) warnOfStop() []string {
 	if !stopped {
 		return nil
 	}
-	return []string{"operation " + stop.Name + " stops the cluster, so nodes take no jobs until you run " +
-		"samara cluster start, with --no-power if the others are to stay off"}
+	return []string{"operation " + stop.Name + " stops the cluster, so nodes take no jobs until its start; " +
+		"to end the stop and switch nothing else on: samara cluster start --no-power"}
 }
 
 // EndOfStop returns the operation that ends the stop of the cluster, if a plan does by itself all that the start of the

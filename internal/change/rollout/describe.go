@@ -388,14 +388,18 @@ func (v RolloutView) WaitLines() (lines []string) {
 	for _, w := range v.Waits {
 		lines = append(lines, "waiting for "+fleet.FoldNames(w.Nodes)+": "+w.Reason)
 	}
+	return append(lines, v.SkipLines()...)
+}
+
+// SkipLines returns which nodes the operation has left out, and why.
+func (v RolloutView) SkipLines() (lines []string) {
 	explained := setOf(v.InMaintenance)
 	for _, o := range v.Omitted {
 		lines = append(lines, fleet.FoldNames(o.Nodes)+": left out; "+o.Reason)
 		maps.Copy(explained, setOf(o.Nodes))
 	}
 	isOther := func(node string) bool { return !explained[node] }
-	lines = append(lines, warnOf(v.Skipped, isOther, "skipped; "+v.whySkipped())...)
-	return lines
+	return append(lines, warnOf(v.Skipped, isOther, "skipped; "+v.whySkipped())...)
 }
 
 // OffLines returns a line for each state of the nodes that are off, and for those that are in maintenance or lack the

@@ -104,5 +104,5 @@ func leftUnfinished(r fleet.Rollout) []string {
 func warnOfWritten(r fleet.Rollout, skipped []string) []string {
 	isWritten := func(node string) bool { return r.Progress[node].Boot != "" }
 	return warnOf(skipped, isWritten,
-		"the change may have been written, and was not read back; samara node hardware shows it")
+		"the change may have been written, and was not read back; the inventory shows what the machines have")
 }

@@ -155,6 +155,12 @@ func (l *limits) stillRunning(one fleet.Rollout, dependents *group) []*member {
 	return l.running[key]
 }
 
+// isPaced reports whether the cluster or the rack of a node has a pace.
+func (l *limits) isPaced(node string) bool {
+	m := l.nodes[node]
+	return l.all.limit > 0 || m != nil && m.rack != nil && m.rack.limit > 0
+}
+
 func (l *limits) pace(one fleet.Rollout, m *member, stage fleet.Stage) obstacle {
 	repairs := l.State.Limits().Repair.Concurrent()
 	if stage.Restarts() && KindOf(one).automatic && l.all.countBeside(m, isRepairing) >= repairs {

@@ -21,7 +21,7 @@ func pinnedNodes(state fleet.State, r fleet.Rollout) []string {
 	}
 	return slices.DeleteFunc(slices.Concat(r.Waves...), func(name string) bool {
 		n, _ := state.Node(name)
-		return n.Image != r.Image
+		return n.Image != r.Image || len(r.Undoes) > 0 && state.CanSkip() && n.Managed["image"].By != fleet.ByRollout
 	})
 }
 

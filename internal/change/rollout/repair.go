@@ -30,7 +30,7 @@ func repairKind() Kind {
 		restart:           (*turn).mayRepair,
 		gate:              (*turn).operationGate,
 		verb:              says("repair"),
-		afterSkip:         "another repair may begin; samara maintenance start keeps repairs away",
+		afterSkip:         "another repair may begin, unless you put the node into maintenance",
 		whySkipped:        "a person has taken over, or the node is no longer dead, stuck or quarantined",
 	}
 }

@@ -19,6 +19,14 @@ type RolloutReport struct {
 	WereOff    []string    `json:"were_off,omitempty"` // nodes that were off when their wave began, and report now
 	Pauses     []Pause     `json:"pauses,omitempty"`   // as far as the history goes back
 	Statistics *Statistics `json:"statistics,omitempty"`
+
+	Steps []ReportStep `json:"steps,omitempty"` // of an operation with one node, as far as the event log goes back
+}
+
+// A ReportStep is a request of an operation to an agent or a BMC, or its result.
+type ReportStep struct {
+	At   time.Time `json:"at"`
+	Text string    `json:"text"`
 }
 
 // A Pause is a time in which a rollout began no wave.

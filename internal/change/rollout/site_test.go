@@ -23,14 +23,16 @@ type site struct {
 	before   fleet.State               // without the operation "op"
 	requests map[string][]power.Action // by operation and node, as in "op c1"
 
-	orderedOff time.Time // when a person last switched c1 off
-	hangs      int       // in how many of its next boots c1 hangs
+	orderedOff time.Time      // when a person last switched c1 off
+	config     fleet.Revision // that new boots report
+	hangs      int            // in how many of its next boots c1 hangs
 }
 
 // siteFor returns a site at which an operation of a kind can start, and will come to a stage.
 func siteFor(t *testing.T, kind string, stage fleet.Stage) *site {
 	s := &site{t: t, runs: map[string]*Run{}, requests: map[string][]power.Action{}}
 	s.Now, s.Latest = time.Now().UTC().Add(time.Hour), map[string]fleet.Boot{}
+	s.Precedence = s.orders
 	var nodes []fleet.Node
 	for _, name := range []string{"c1", "c2"} {
 		n := fleet.Node{Name: name}
@@ -98,7 +100,14 @@ func (s *site) clone(t *testing.T) *site {
 			c.runs[name].attempts[node] = new(*a)
 		}
 	}
+	c.Precedence = c.orders
 	return &c
+}
+
+// orders is Cluster.Precedence.
+func (s *site) orders(node string, at time.Time) observe.Precedence {
+	user := reasonIf(node == "c1" && s.orderedOff.After(at), "mia")
+	return observe.Precedence{At: at, OffBy: user, BootedSince: s.Latest[node].Phases[0].At.After(s.orderedOff)}
 }
 
 func (s *site) try(c fleet.Command) error {
@@ -162,7 +171,7 @@ func (s *site) boot(node string) {
 	s.Now = s.Now.Add(time.Millisecond)
 	b := fleet.Boot{Node: node, ID: s.Now.String(), LastSeen: s.Now, Image: s.next(node, fleet.Target{}).Image}
 	b.Phases = []fleet.PhaseEvent{{Phase: fleet.PhaseAgent, At: s.Now}, {Phase: fleet.PhaseReady, At: s.Now}}
-	b.MAC, b.Health.Parts, b.Health.BurnIn.Passed = fleet.MAC{2, node[1]}, "parts", "cpu"
+	b.Config, b.MAC, b.Health.Parts, b.Health.BurnIn.Passed = s.config, fleet.MAC{2, node[1]}, "parts", "cpu"
 	if node == "c1" && s.hangs > 0 {
 		s.hangs, b.Phases[1].Phase = s.hangs-1, fleet.PhaseSwitched
 	}
@@ -201,9 +210,6 @@ func (s *site) tick() {
 	}
 	if results := BurnInResults(s.State, func(node string) fleet.Boot { return s.Latest[node] }); results != nil {
 		s.apply(fleet.RecordBurnIns{Results: results})
-	}
-	s.Precedence = func(node string, at time.Time) observe.Precedence {
-		return observe.Precedence{At: at, OffBy: reasonIf(node == "c1" && s.orderedOff.After(at), "mia")}
 	}
 	for one := range s.State.Operations() {
 		if one, _ = s.State.Rollout(one.Name); IsActive(one) {

@@ -106,7 +106,9 @@ func (t *turn) followStage(n subject, stage fleet.Stage) outcome {
 // endsEarly returns the outcome of a node that needs nothing more, or for which its operation can do nothing now.
 func (t *turn) endsEarly(n subject) (_ outcome, ends bool) {
 	if n.boot.Node == "" && t.isNew(t.Now) || n.boot.Unconfirmed {
-		return outcome{}, !skipsReboot(t.one) // nothing is known about it yet
+		// Nothing is known about it yet. A start does no harm to a machine that is on, but might exceed a pace.
+		isHarmless := t.one.Program()[0] == fleet.StageStart && !n.boot.Unconfirmed && !t.usage().isPaced(n.Name)
+		return outcome{}, !isHarmless && !skipsReboot(t.one)
 	}
 	if t.kind.endsEarly == nil {
 		return outcome{}, false

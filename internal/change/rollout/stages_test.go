@@ -137,6 +137,9 @@ func (l *stageLab) turn(one fleet.Rollout) {
 			}
 		}
 	}
+	for _, node := range due.Look {
+		run.Looked(power.Result{Node: node, State: l.answers["status "+node].State}, l.Now)
+	}
 	if due.Step != nil {
 		l.apply(*due.Step)
 	}

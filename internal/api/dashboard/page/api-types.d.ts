@@ -1064,6 +1064,10 @@ declare namespace Api {
     node: string;
     reason: string;
   }
+  interface ReportStep {
+    at: string;
+    text: string;
+  }
   interface Return {
     nodes: string[] | null;
     to?: Target;
@@ -1149,6 +1153,7 @@ declare namespace Api {
     started?: string;
     state?: string;
     statistics?: Statistics;
+    steps?: ReportStep[];
     superseded?: boolean;
     timeout_ns: number;
     undoes?: string[];

@@ -1,0 +1,91 @@
+package machines
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/node/observe"
+	"github.com/samara-hpc/samara/test/fakes/redfish"
+	"github.com/samara-hpc/samara/test/fakes/statetest"
+)
+
+// A fixedStore is a state that records what is proposed, or has no quorum.
+type fixedStore struct {
+	Store
+	state    fleet.State
+	proposed []fleet.Command
+	err      error
+}
+
+func (s *fixedStore) State() fleet.State { return s.state }
+
+func (s *fixedStore) Propose(_ context.Context, e fleet.Entry) (fleet.Revision, error) {
+	s.proposed = append(s.proposed, e.Command)
+	return 0, s.err
+}
+
+func TestAPowerOffTakesItsNodesFromOperations(t *testing.T) {
+	start := fleet.Rollout{
+		Name: "start", Purpose: fleet.PurposePowerOn, Stages: []fleet.Stage{fleet.StageStart},
+		Waves: [][]string{{"n1"}}, Timeout: time.Hour,
+	}
+	for name, c := range map[string]struct {
+		action  power.Action
+		quorum  error
+		warning string
+	}{
+		"off":              {power.Off, nil, "no longer part of start"},
+		"soft":             {power.Soft, nil, "no longer part of start"},
+		"without a quorum": {power.Off, fleet.ErrNotLeader, "no longer part of start; no majority"},
+		"cycle":            {power.Cycle, nil, ""},
+	} {
+		nodes := fleet.Put(fleet.Node{Name: "n1"}, fleet.Node{Name: "n2"})
+		store := &fixedStore{state: statetest.Cluster(t, nodes, fleet.StartRollout{Rollout: start}), err: c.quorum}
+		journal := observe.New(func(fleet.MAC) (string, bool) { return "", false }, time.Now)
+		(&WaveRecorder{Journal: journal}).Record(store.state)
+		m := NewPower(store.State, journal, openTestEvents(t), nil)
+		m.SetEnvironment(Environment{
+			Now: time.Now,
+			Switch: func(context.Context, []power.Machine, power.Action, func(power.Result)) []power.Result {
+				return []power.Result{{Node: "n1"}, {Node: "n2"}}
+			},
+		})
+		NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
+		request := api.PowerRequest{Nodes: []string{"n1", "n2"}, Action: c.action}
+		results, err := m.Do(api.WithAuthor(t.Context(), "mia"), request, func(api.Progress) {})
+		must(t, err)
+		one, _ := store.state.Rollout("start")
+		overrules, user := c.warning != "", journal.PrecedenceOf("n1", one.Started).OffBy
+		if !strings.HasPrefix(results[0].Warning, c.warning) || results[1].Warning != "" ||
+			(len(store.proposed) == 1) != overrules || (user == "mia") != overrules {
+			t.Errorf("%s: got %+v, the entries %+v and an order by %q", name, results, store.proposed, user)
+		}
+	}
+}
+
+func TestAVetoKeepsARequestFromTheBMC(t *testing.T) {
+	l, err := net.Listen("tcp4", "127.0.0.1:0")
+	must(t, err)
+	bmc := redfish.Start(l)
+	defer bmc.Close()
+	at := l.Addr().(*net.TCPAddr).AddrPort()
+	machines := []power.Machine{{Node: "n1", BMC: fleet.BMC{
+		Address: at.Addr(), Port: int(at.Port()), Driver: fleet.BMCRedfish,
+		User: "admin", Password: fleet.Secret("secret"), Certificate: bmc.Fingerprint(),
+	}}}
+	switches := power.NewSwitch("")
+	withVeto(machines, func(node string) error { return errors.New(node + " is to stay off") })
+	got := switches.Do(t.Context(), machines, power.On, nil)[0]
+	if status := switches.Do(t.Context(), machines, power.Status, nil)[0]; got.Error != "n1 is to stay off" ||
+		status.State != power.StateOff {
+		t.Errorf("got %+v, and then %+v; want a refusal and a machine that is off", got, status)
+	}
+}
