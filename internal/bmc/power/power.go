@@ -344,6 +344,9 @@ type stepwise interface {
 	needsOffAndOn(ctx context.Context, a Action) bool
 }
 
+// ErrStayOff is the one result of Machine.Veto that also stops a power cycle halfway.
+var ErrStayOff = errors.New("the machine is to stay off")
+
 var errLeftOff = errors.New("it was switched off, but not on again")
 
 // offAndOn switches a machine off, waits until it is, and switches it on. Only the deadline of ctx ends it: a caller
@@ -362,13 +365,24 @@ func (s *Switch) offAndOn(ctx context.Context, m Machine, c bmc, yield func()) (
 	if state, err := s.await(steps, c, StateOn, StateOff); err != nil {
 		return state, err
 	}
+	if veto := m.Veto; veto != nil {
+		m.Veto = func() error {
+			if err := veto(); errors.Is(err, ErrStayOff) {
+				return err
+			}
+			return nil
+		}
+	}
 	var err error
 	for range maxStarts {
 		if err = retry.Sleep(steps, s.poll); err != nil { // also for the voltages to fall
 			break
 		}
-		if err = s.request(steps, m, c, On); err == nil {
+		switch err = s.request(steps, m, c, On); {
+		case err == nil:
 			return s.await(ctx, c, StateOff, StateOn)
+		case errors.Is(err, ErrStayOff):
+			return StateOff, err
 		}
 	}
 	return StateOff, errorf("%w (%w); samara power on %s", errLeftOff, err, m.name())

@@ -2,6 +2,7 @@ package power
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"path"
 	"reflect"
@@ -231,6 +232,25 @@ func TestCycleDoesNotLeaveAMachineOff(t *testing.T) {
 			t.Errorf("a BMC that refuses On: %+v, want to be told that the machine is off", got)
 		}
 	})
+}
+
+func TestOnlyAnOrderToStayOffStopsACycleHalfway(t *testing.T) {
+	for veto, want := range map[error]string{ErrStayOff: "ForceOff", errors.New("aborted"): "ForceOff On"} {
+		r := newRedfishServer(t, personality.DGX)
+		r.On = true
+		r.Allow("On", "ForceOff")
+		m, asked := machineOf(t, r), 0
+		m.Veto = func() error {
+			if asked++; asked == 1 {
+				return nil
+			}
+			return veto
+		}
+		do(t, m, Cycle)
+		if got := strings.Join(r.Resets, " "); got != want {
+			t.Errorf("with the veto %q: the BMC got %q, want %q", veto, got, want)
+		}
+	}
 }
 
 func TestBootModeFollowsTheMachine(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/node/observe"
 )
@@ -130,11 +131,14 @@ func (r *Run) Veto(asked fleet.Rollout, node string, c Cluster) error {
 	default:
 		why = c.takenFrom(one, n, a.wave, laterPowerOffs(c.State, one))
 	}
-	if why == "" {
-		return nil
-	}
 	if a != nil {
-		a.withdrawn = true
+		a.withdrawn = why != ""
+	}
+	switch {
+	case why == "":
+		return nil
+	case c.precedenceOf(node, asked.Started).OffBy != "":
+		return fmt.Errorf("%w, since %w: %s", ErrWithdrawn, power.ErrStayOff, why)
 	}
 	return fmt.Errorf("%w: %s", ErrWithdrawn, why)
 }

@@ -112,7 +112,7 @@ func (r *Run) Switched(a power.Action, result power.Result, now time.Time) {
 	if try == nil || !try.isAsking() {
 		return
 	}
-	if try.withdrawn {
+	if try.withdrawn && result.Error != "" {
 		try.withdrawn, try.tries, try.asked = false, try.tries-1, now
 		return
 	}

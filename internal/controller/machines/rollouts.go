@@ -106,9 +106,9 @@ type term struct {
 // A run is an active operation, with the context of its actions.
 type run struct {
 	*rollout.Run
-	revision fleet.Revision // of the operation, as this leader has left or found it
-	ctx      context.Context
-	cancel   context.CancelFunc
+	begun  time.Time // fleet.Rollout.Begun, as this leader has left or found it
+	ctx    context.Context
+	cancel context.CancelFunc
 }
 
 // NewRollouts returns the Rollouts of the controller self. It also has the orders that machines gets overrule
@@ -197,15 +197,15 @@ func (r *Rollouts) turn(leading context.Context, name string, start func(func())
 		r.endRun(name)
 		return false
 	}
-	w := r.runs[name]
-	if w == nil {
+	w, known := r.runs[name]
+	if !known {
 		w = &run{Run: rollout.NewRun(r.elected)}
 		w.ctx, w.cancel = context.WithCancel(leading)
 		r.runs[name] = w
 	}
-	if w.revision != one.Revision {
+	if !known || !w.begun.Equal(one.Begun) {
 		w.TakeWave(false, r.now())
-		w.revision = one.Revision
+		w.begun = one.Begun
 	}
 	r.waves.Record(state)
 	c := r.cluster(state)
@@ -253,15 +253,15 @@ func (r *Rollouts) commit(
 	leading context.Context, w *run, of fleet.Rollout, step fleet.StepRollout, c rollout.Cluster,
 ) bool {
 	// The history keeps the reason of a pause, which a resume removes from the rollout.
-	revision, ok := r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name)))
-	if !ok {
+	if _, ok := r.propose(leading, step, fmt.Sprintf("%.1000s", cmp.Or(step.Reason, "rollout "+step.Name))); !ok {
 		return false
 	}
-	w.revision = revision
 	for node, reason := range step.Failed {
 		r.logger.Warn("a node of an operation failed", of.Noun(), step.Name, "node", node, "err", reason)
 	}
 	if step.Begin > 0 {
+		one, _ := r.log.State().Rollout(step.Name)
+		w.begun = one.Begun
 		w.TakeWave(true, r.now())
 	}
 	r.machines.record.wave(of, c.ByThemselves(of, step))
