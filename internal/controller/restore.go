@@ -427,7 +427,18 @@ func (p *RestorePlan) addOrders(state fleet.State) {
 				"if no update runs there: samara rollout abort %s --force", fleet.NodeRange(nodes), one.Name)
 		}
 	}
-	var wiped []string
+	if stop, _ := state.Stopped(); stop.State.Ended() {
+		step("keep jobs from all nodes, since %s had stopped the cluster; to end that: samara cluster start --no-power",
+			stop.Name)
+	}
+	var maintained, wiped []string
+	for m := range state.Maintenances() {
+		maintained = append(maintained, m.Node)
+	}
+	if len(maintained) > 0 {
+		step("put %s into maintenance again; jobs that have begun there since the backup may still run",
+			fleet.NodeRange(maintained))
+	}
 	for w := range state.Wipes() {
 		if w.IsOpen() && w.Result == nil {
 			wiped = append(wiped, w.Node)

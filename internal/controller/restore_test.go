@@ -109,12 +109,19 @@ func TestThePlanOfARestoreNamesOpenOrders(t *testing.T) {
 	state = statetest.Apply(t, state, fleet.Put(drainedNode()))
 	image := fleet.Rollout{Target: fleet.Target{Image: fleet.ImageRef{Name: "debian", Version: 1}}}
 	running := withOperation(t, state, image, "")
+	finished := func(p fleet.Purpose) fleet.State {
+		one := fleet.Rollout{Purpose: p, Why: "fans", Stages: []fleet.Stage{fleet.StageDrain}}
+		done := fleet.StepRollout{Name: "op", State: fleet.RolloutDone}
+		return statetest.Apply(t, withOperation(t, state, one, fleet.StageDone), done)
+	}
 	wipe := fleet.NodeWipe{Node: "n1", Disks: []fleet.WipeDisk{{Serial: "s1"}}}
 	for want, c := range map[string]struct {
 		state  fleet.State
 		paused []string
 	}{
 		"samara rollout resume op; to end it: samara rollout abort op": {running, []string{"op"}},
+		"put node n1 into maintenance again":                           {finished(fleet.PurposeMaintenanceStart), nil},
+		"since op had stopped the cluster":                             {finished(fleet.PurposeClusterStop), nil},
 		"pending wipe of node n1": {
 			statetest.Apply(t, state, fleet.OrderWipe{ID: "w1", Nodes: []fleet.NodeWipe{wipe}}), nil,
 		},
