@@ -249,6 +249,14 @@ var causes = map[problem.Code]cause{
 			x.suggests(t, "profile missing must be ready first, and lacks missing")
 			x.fixes(t, fmt.Sprintf("samara operation abort %s", x.subject))
 		}},
+	// The BMC has no user, so nothing is sent to it.
+	"cluster-stopped": {in: oldScene, first: true,
+		make: func(t *testing.T, x *trial) {
+			x.samara(t, "node", "add", "halted", "--bmc-address", "192.0.2.9")
+			x.samara(t, "cluster", "stop", "--no-drain", "--yes", "--detach")
+			x.samara(t, "operation", "skip", "halted")
+		},
+		fix: func(t *testing.T, x *trial) { x.fixes(t, "samara cluster start --no-power") }},
 	"repair-stopped": {in: sickScene,
 		make: func(t *testing.T, x *trial) {
 			for _, node := range []string{"sick1", "sick2"} {

@@ -34,7 +34,11 @@ func TestEveryProblemComesStaysAndGoes(t *testing.T) {
 		if !ok {
 			t.Fatalf("causes has no row for %s", k.Code)
 		}
-		scenes[c.in] = append(scenes[c.in], &trial{Kind: k, cause: c})
+		at := len(scenes[c.in])
+		if c.first {
+			at = 0
+		}
+		scenes[c.in] = slices.Insert(scenes[c.in], at, &trial{Kind: k, cause: c})
 	}
 	for name, trials := range scenes {
 		t.Run(name, func(t *testing.T) {
@@ -57,6 +61,7 @@ type cause struct {
 	subject, node string // of the problem; "" is any
 	own           bool   // only the controller that has it finds it, which is the fourth
 	silenced      bool   // the fix is a silence, so no event ends it
+	first         bool   // it is made before the others, whose nodes it would affect
 
 	make, fix func(*testing.T, *trial) // make is nil if the scene has the problem from its start
 }
