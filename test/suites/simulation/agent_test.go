@@ -163,9 +163,13 @@ func (m *machine) post(b *boot, r fleet.Report) (answer, bool) {
 	for range w.controllers {
 		c := m.server(b)
 		a, ok := call(w, &m.host, &c.host, requestTimeout, func() answer {
+			if !m.isKnownTo(c.process.state) {
+				return answer{}
+			}
 			b.reported, b.hasReportedChecks = true, b.hasReportedChecks || r.Health.Checks != ""
 			return answer{c.process.answerReport(m, r), c.process.state}
 		})
+		ok = ok && m.isKnownTo(a.state)
 		if ok && (!a.Stale || stale >= len(w.controllers)/2) {
 			if a.CutOff && !m.oldAgent {
 				b.server++

@@ -35,7 +35,7 @@ func (p *process) switchMachines(
 		switch w.sleep(w.between(0, 100*time.Millisecond)); {
 		case ctx.Err() != nil:
 			result.Error = ctx.Err().Error()
-		case m.bmcDown:
+		case m.bmcDown, !m.isKnownTo(state):
 			result.Error = bmcSilent
 		case one.Veto != nil && one.Veto() != nil:
 			w.inject(requestWithdrawn)
@@ -63,6 +63,9 @@ func (p *process) switchMachines(
 func (p *process) switchMachine(ctx context.Context, one power.Machine, a power.Action, o *order) power.State {
 	w := p.world
 	m, cause := w.machine(one.Node), fmt.Sprintf("power %s through %s", a, p.name)
+	if o != nil {
+		w.checkResumed(m, o)
+	}
 	if powerplan.SwitchesOff(a) {
 		m.offOrder.obeyed, m.offOrder.by, m.offOrder.boot = w.now, o, m.lastBoot()
 		if o != nil {

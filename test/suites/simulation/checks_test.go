@@ -47,6 +47,7 @@ const (
 	switchedOnAgain     check = "a machine that a person has switched off is started"
 	flashInterrupted    check = "a firmware update is interrupted"
 	claimUntrue         check = "what an operation claims of a node is not true"
+	restoreActs         check = "an operation acts after a restore"
 	returnedTooEarly    check = "a node is returned before what it needs is ready"
 	panicked            check = "panic"
 )
@@ -78,6 +79,7 @@ type history struct {
 	shownDead  map[string][]string        // the nodes that a controller showed as dead then
 	approvals  map[string]proposal        // that has last started or resumed each stop or start of the cluster
 	lastStep   time.Duration              // when an operation last changed
+	restored   fleet.Revision             // of the last restore
 	happened   map[happening]int
 }
 

@@ -24,7 +24,7 @@
 //   - An operator, a careless person, and the receiver of a webhook.
 //
 // Controllers of earlier releases, images, overlays, certificates and the swarm are left out. So are Kubernetes,
-// restores, the deletion and renaming of nodes, and what a wipe does on a node.
+// the renaming of nodes, and what a wipe does on a node.
 //
 // # The story of a seed
 //
@@ -34,7 +34,8 @@
 // burn-in, power off and on, an update of BIOS settings or firmware, and a stop and start of the cluster.
 //
 // In any seed the careless person may give an order, at any moment or right after a node has entered a stage: a plain
-// power command, another operation, a skip, a hold, another image or a wipe. Faults also aim at nodes in their stages.
+// power command, another operation, a skip, a hold, another image, a wipe, or a deletion that is rolled back. Faults
+// also aim at nodes in their stages. A restore replaces the log with an earlier state, and loses all observations.
 //
 // Then the faults end, but dead machines stay dead and wrong clocks stay wrong. Every operation must end, pause, or
 // report correctly that it waits for a person or for an operation that does. All controllers must come to agree with
@@ -73,9 +74,11 @@
 //     else is wrong.
 //   - Claims: each reason for leaving a node out is true, and so is each node that is done. A finished rollout names
 //     exactly the nodes that will not boot its image.
+//   - After a restore, no operation switches a machine until a person resumes it.
 //   - No node returns to Slurm while the leader must know that no storage is ready.
 //   - Maintenance: once it is drained, a node gets no job and raises no problem. Without a scheduler, that needs a new
-//     agent that is in touch. A stop without a drain does not wait for that, and ends whatever runs.
+//     agent that is in touch. A stop without a drain does not wait for that, and ends whatever runs. A maintenance
+//     that a restore brings back counts from its next drain.
 //   - The drain of an administrator stays, if Slurm has shown it. None is lifted while Samara relies on it.
 //   - Repair cuts the power of no node that has been ready and within the leader's reach for 90 s, and of none unless
 //     Slurm has answered its last request, within a minute. It switches no machine on, restarts none in maintenance,

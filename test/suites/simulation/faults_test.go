@@ -48,18 +48,20 @@ const (
 	bmcFails        fault = "BMC does not answer"
 	nodeSwitchedOff fault = "node switched off on purpose"
 
-	nodeAils      fault = "node fails a check until it reboots"
-	nodeBreaks    fault = "node crashes, and never boots again"
-	burnInFails   fault = "node fails its burn-in"
-	manyCrash     fault = "many nodes crash"
-	shutdownHangs fault = "node hangs in its shutdown"
-	nodeIsolated  fault = "partition: a node is cut off"
-	slurmIsolated fault = "partition: the scheduler is cut off"
-	slurmFails    fault = "scheduler does not answer"
-	stageAborted  fault = "operation aborted as a stage begins"
-	drainedByHand fault = "node drained by an administrator"
-	shutdownSlow  fault = "node takes minutes to shut down"
-	flashFails    fault = "firmware update fails"
+	nodeAils       fault = "node fails a check until it reboots"
+	nodeBreaks     fault = "node crashes, and never boots again"
+	burnInFails    fault = "node fails its burn-in"
+	manyCrash      fault = "many nodes crash"
+	shutdownHangs  fault = "node hangs in its shutdown"
+	nodeIsolated   fault = "partition: a node is cut off"
+	slurmIsolated  fault = "partition: the scheduler is cut off"
+	slurmFails     fault = "scheduler does not answer"
+	stageAborted   fault = "operation aborted as a stage begins"
+	drainedByHand  fault = "node drained by an administrator"
+	shutdownSlow   fault = "node takes minutes to shut down"
+	flashFails     fault = "firmware update fails"
+	backupMade     fault = "backup made"
+	backupRestored fault = "backup restored, without any observations"
 
 	carelessPerson   fault = "a person gives an order"
 	stageCutOff      fault = "partition: a node is cut off in its stage"
@@ -134,6 +136,7 @@ func operationInjectors() []injector {
 		{nodeBreaks, func(w *world) { pick(w, w.machines).breakDown() }},
 		{burnInFails, func(w *world) { pick(w, w.machines).defective = true }},
 		{manyCrash, (*world).crashMany},
+		{backupMade, (*world).backUpAndRestore},
 		{slurmIsolated, func(w *world) { w.cut([]*host{&w.slurm.host}, someOf(w, w.hosts())) }},
 		{slurmFails, func(w *world) { w.slurm.fail() }},
 		{drainedByHand, func(w *world) { pick(w, w.machines).drainByHand() }},
@@ -307,7 +310,7 @@ func (m *machine) crash() {
 		return
 	}
 	p := pick(w, w.controllers).process
-	isKnown := p != nil && p.journal.Present(m.name).Node != "" // a panic ends a boot, so it needs one
+	isKnown := p != nil && p.journal.Present(m.name).Node != "" && m.isKnownTo(p.state) // a panic ends a boot
 	if isKnown && m.up && b.reported && w.injects(panicLogged, 0.3) {
 		w.expectDown(m, offWithin, nodestate.DownPanic)
 		b.panicSeenBy = p

@@ -22,9 +22,10 @@ type slurm struct {
 type slurmNode struct {
 	job *job // nil while it is idle
 
-	reason  string        // of a drain by Samara or by an administrator; "" if it has none
-	foreign time.Duration // since when that drain is an administrator's; 0 if it is not
-	closed  bool          // by its drain command
+	reason      string        // of a drain by Samara or by an administrator; "" if it has none
+	foreign     time.Duration // since when that drain is an administrator's; 0 if it is not
+	isUndrained bool          // a restore has brought its maintenance back, and no controller has drained it since
+	closed      bool          // by its drain command
 
 	daemon   string // the boot whose daemon has registered; "" while none has
 	answered time.Duration
@@ -152,7 +153,9 @@ func (c slurmClient) Drain(ctx context.Context, nodes []string, reason string) e
 	return c.do(ctx, func() {
 		c.world.logf("%s drains %s: %s", c.name, nodes, reason)
 		for _, name := range nodes {
-			if m := c.world.machine(name); m.foreign == 0 {
+			m := c.world.machine(name)
+			m.isUndrained = false
+			if m.foreign == 0 {
 				m.reason = reason
 			}
 		}
@@ -194,7 +197,7 @@ func (w *world) checkReturn(p *process, m *machine) {
 func (w *world) checkJob(m *machine) {
 	state := w.log.committed.State()
 	one, ok := state.Maintenance(m.name)
-	if !ok || one.Stage != "" {
+	if !ok || one.Stage != "" || m.isUndrained {
 		return
 	}
 	if holder, _ := state.Rollout(holderOf(state, m)); holder.Progress[m.name].Stage.Stops() &&

@@ -37,7 +37,7 @@ type machine struct {
 
 	switchedOn time.Duration // when it last got its power
 	offOrder   offOrder
-	reimaged   time.Duration // when a person last changed its image
+	deleted    time.Duration // when the log last lacked its node
 
 	board
 	slurmNode
@@ -254,7 +254,7 @@ func (m *machine) request(b *boot, serve func(*process)) fleet.State {
 	for w := m.world; ; b.server++ {
 		c := m.server(b)
 		state, ok := call(w, &m.host, &c.host, requestTimeout, func() *fleet.State {
-			if c.process.isBehind() {
+			if c.process.isBehind() || !m.isKnownTo(c.process.state) {
 				return nil
 			}
 			serve(c.process)

@@ -88,6 +88,10 @@ func (w *world) noteCommit(p proposal, before, after fleet.State) {
 		}
 	}
 	for _, m := range w.machines {
+		if !m.isKnownTo(before) || !m.isKnownTo(after) {
+			m.deleted = w.now
+			m.trouble("has no node")
+		}
 		switch is := after.InMaintenance(m.name); {
 		case is && m.maintained == 0:
 			m.maintained = w.now

@@ -39,6 +39,7 @@ func whims() []whim {
 		{"order: hold", (*world).hold},
 		{"order: another image", (*world).changeImage},
 		{"order: wipe", (*world).wipe},
+		{"order: delete", (*world).deleteAndAdd},
 	}
 }
 
@@ -76,9 +77,10 @@ func (w *world) changeImage(some []*machine) {
 	w.change(func(p *process) (fleet.Command, error) {
 		var nodes []fleet.Node
 		for _, m := range some {
-			n, _ := p.state.Node(m.name)
-			n.Image, m.reimaged = oldImage(), w.now
-			nodes = append(nodes, n)
+			if n, exists := p.state.Node(m.name); exists {
+				n.Image = oldImage()
+				nodes = append(nodes, n)
+			}
 		}
 		return fleet.Put(nodes...), nil
 	})
@@ -134,12 +136,15 @@ func (w *world) checkOmission(m *machine, r fleet.Rollout, reason string) {
 	case strings.HasPrefix(reason, "switched off by"):
 		isUnasked := r.Purpose == fleet.PurposeRepair || len(r.Undoes) > 0
 		isTrue = m.offOrder.asked > began-maxLateness || isUnasked && m.wasEverSwitchedOff()
+	case reason == "deleted or renamed":
+		isTrue = m.deleted > began
 	case reason == "being shut down":
 		isTrue = m.wasEverSwitchedOff()
 	case reason == "in maintenance":
 		isTrue = m.maintainedUntil(w.now) > began
 	case strings.HasPrefix(reason, "the next boot is not"):
-		isTrue = m.nextImage(w.log.committed.State()) != r.Image
+		n, _ := w.log.committed.State().Node(m.name)
+		isTrue = n.Image != r.Image
 	case strings.HasPrefix(reason, "a later command has changed the maintenance"):
 		one, _ := w.log.committed.State().Maintenance(m.name)
 		isTrue = one.Operation != r.Name
@@ -175,8 +180,9 @@ func (m *machine) wasOffSince(since time.Duration) bool { return m.switchedOn >=
 func (w *world) checkEnd(r fleet.Rollout, state fleet.State) {
 	view := rollout.Cluster{State: state}.View(r)
 	for _, name := range r.Reached() {
-		has := w.machine(name).nextImage(state) == r.Image
-		if has == slices.Contains(view.Lacking, name) && r.Failed[name] == "" {
+		n, exists := state.Node(name)
+		has := n.Image == r.Image
+		if has == slices.Contains(view.Lacking, name) && r.Failed[name] == "" && exists {
 			w.fail(claimUntrue, "%s ends without %s in %s, and %s has it: %t", r.Name, r.Image, view.Lacking, name, has)
 		}
 	}
