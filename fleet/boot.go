@@ -192,14 +192,16 @@ const (
 	PhaseReady     Phase = "ready"      // the node has passed its health checks
 )
 
-// Phases returns all phases in order.
-func Phases() []Phase {
-	return []Phase{PhasePower, PhaseDHCP, PhaseLoader, PhaseScript, PhaseKernel, PhaseInitramfs, PhaseAgent, PhaseNetwork,
-		PhaseManifest, PhaseFirstByte, PhaseImage, PhaseVerified, PhaseMounted, PhaseSwitched, PhaseBooted, PhaseReady}
+var phases = [...]Phase{
+	PhasePower, PhaseDHCP, PhaseLoader, PhaseScript, PhaseKernel, PhaseInitramfs, PhaseAgent, PhaseNetwork,
+	PhaseManifest, PhaseFirstByte, PhaseImage, PhaseVerified, PhaseMounted, PhaseSwitched, PhaseBooted, PhaseReady,
 }
 
+// Phases returns all phases in order.
+func Phases() []Phase { return slices.Clone(phases[:]) }
+
 // Order returns the index of p in Phases, or -1.
-func (p Phase) Order() int { return slices.Index(Phases(), p) }
+func (p Phase) Order() int { return slices.Index(phases[:], p) }
 
 // A Boot is what controllers observed of one boot of one node. It is not in the replicated state: each controller saves
 // the last ones of each node.

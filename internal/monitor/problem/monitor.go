@@ -54,7 +54,7 @@ func (m *Monitor) Learn(e events.Event, self string) {
 		for _, name := range e.Nodes.Names() {
 			m.crashes[name] = e.Time
 		}
-	case e.Kind == events.KindProblem && (e.Controller == self || scopes()[Code(e.Code)] != onSelf):
+	case e.Kind == events.KindProblem && (e.Controller == self || Code(e.Code).scope() != onSelf):
 		isEnded := endedBy(e)
 		for _, f := range (finding{key: key{code: Code(e.Code), subject: e.Subject}}).of(e.Nodes.Names()) {
 			b := m.begun[f.key]
@@ -77,14 +77,16 @@ func endedBy(e events.Event) func(events.ID) bool {
 	return func(id events.ID) bool { return len(known) == 0 || id.Seq <= known[id.Origin] }
 }
 
-// scopes returns the scope of each kind.
-func scopes() map[Code]scope {
-	all := map[Code]scope{}
+// kindsByCode returns all kinds. Callers must not change the map.
+var kindsByCode = sync.OnceValue(func() map[Code]Kind {
+	all := map[Code]Kind{}
 	for _, k := range Kinds() {
-		all[k.Code] = k.scope
+		all[k.Code] = k
 	}
 	return all
-}
+})
+
+func (c Code) scope() scope { return kindsByCode()[c].scope }
 
 // hides reports whether facts cannot show that a problem of this scope has begun or ended.
 func (s scope) hides(k key, facts Facts) bool {
@@ -104,10 +106,10 @@ func (s scope) hides(k key, facts Facts) bool {
 // Check runs all checks on the facts of all nodes, and gives each problem the time at which it began.
 func (m *Monitor) Check(facts Facts) Result {
 	r := Check(facts)
-	found, scope := make(map[key]time.Time, len(r.findings)), scopes()
+	found := make(map[key]time.Time, len(r.findings))
 	m.mu.Lock()
 	for k, at := range m.found {
-		if scope[k.code].hides(k, facts) {
+		if k.code.scope().hides(k, facts) {
 			found[k] = at
 		}
 	}
@@ -174,9 +176,9 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 		began = slices.DeleteFunc(began, func(f finding) bool { return f.key == noLeader })
 	}
 	m.alarmed = cutOff && (m.alarmed || present[noLeader] && m.previous[noLeader] && mine(noLeader))
-	scope, known := scopes(), events.Cursor{}
+	known := events.Cursor{}
 	for k, b := range m.begun {
-		unobserved := scope[k.code] == byNode && facts.Nodes.Unobserved[k.node] && !isLeftBehind(k, present)
+		unobserved := k.code.scope() == byNode && facts.Nodes.Unobserved[k.node] && !isLeftBehind(k, present)
 		if !present[k] && m.previous != nil && !m.previous[k] && mine(k) && !unobserved {
 			ended = append(ended, finding{key: k, since: facts.Now})
 			for _, id := range b.events {
@@ -226,9 +228,10 @@ func (m *Monitor) withoutRecentDeaths(began []finding, facts Facts) []finding {
 
 // records returns a function that reports whether this controller decides that a problem has begun or ended.
 func records(f Facts) func(key) bool {
-	scope, forAll, cutOff := scopes(), recordsForAll(f), IsCutOff(f.Self.Leader, f.Controllers)
+	forAll, cutOff := recordsForAll(f), IsCutOff(f.Self.Leader, f.Controllers)
 	return func(k key) bool {
-		s, known := scope[k.code] // a later release may have more kinds
+		kind, known := kindsByCode()[k.code] // a later release may have more kinds
+		s := kind.scope
 		switch {
 		case !known || s == onSelf:
 			return known

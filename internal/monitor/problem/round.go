@@ -39,10 +39,7 @@ type Round struct {
 
 // Round checks the facts, and compares the problems with the events that m has learned.
 func (m *Monitor) Round(facts Facts) Round {
-	result, kinds := m.Check(facts), map[Code]Kind{}
-	for _, k := range Kinds() {
-		kinds[k.Code] = k
-	}
+	result, kinds := m.Check(facts), kindsByCode()
 	r := Round{
 		State:   facts.State,
 		ForAll:  recordsForAll(facts),

@@ -99,6 +99,9 @@ func (j *Journal) markChanged(node string) {
 
 // markReported makes the next Save write what a report has changed of a node's run. The caller holds j.mu.
 func (j *Journal) markReported(r *record, before Run) {
+	if j.unsaved.nodes[r.node] {
+		return // all of its facts are to be written already
+	}
 	routine := func(b fleet.Boot) fleet.Boot {
 		b = cloneBoot(b)
 		visitBootTimes(func(t *time.Time) { *t = time.Time{} }, &b) // each conversion moves them a little
@@ -113,7 +116,7 @@ func (j *Journal) markReported(r *record, before Run) {
 	}
 	if wasSilent || !reflect.DeepEqual(routine(before.Boot), routine(newest)) {
 		j.markChanged(r.node)
-	} else if !j.unsaved.nodes[r.node] {
+	} else {
 		j.unsaved.nodes[r.node] = false
 	}
 }
