@@ -62,9 +62,9 @@ func (a *app) newPowerAction(action power.Action, short string) *cobra.Command {
 			return usagef("--detach and --stage-timeout need --%s", orderedFlag(action))
 		}
 		act := func(ctx context.Context, c *api.Client, nodes []api.NodeView, bar *progressBar) error {
-			var checked powerplan.PowerPlan
-			if action != power.Status {
-				checked = a.checkPower(ctx, c, action, joinArgs(args))
+			checked, err := a.checkPower(ctx, c, api.PowerPlanRequest{Select: joinArgs(args), Action: action}, nodes)
+			if err != nil {
+				return err
 			}
 			nodes = withoutNodes(nodes, checked.LeftOut)
 			losses := checked.Oversteps

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -43,15 +44,27 @@ func namesOfNodes(nodes []api.NodeView) []string {
 	return mapSlice(nodes, func(n api.NodeView) string { return n.Name })
 }
 
-// checkPower returns the controller's plan of an action, for its Oversteps and LeftOut. A failure stops no action.
-func (a *app) checkPower(ctx context.Context, c *api.Client, action power.Action, nodes string) powerplan.PowerPlan {
+// checkPower returns the controller's plan of an action, for its Oversteps and LeftOut. A failure stops the action only
+// if the plan might have left some of the selected nodes out.
+func (a *app) checkPower(
+	ctx context.Context, c *api.Client, q api.PowerPlanRequest, nodes []api.NodeView,
+) (powerplan.PowerPlan, error) {
+	if q.Action == power.Status {
+		return powerplan.PowerPlan{}, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	plan, err := c.PlanPower(ctx, api.PowerPlanRequest{Select: nodes, Action: action})
-	if err != nil && !errors.Is(err, fleet.ErrNotFound) { // a controller of an earlier release has no budgets
-		plan.Oversteps = []string{"cannot check budgets, maintenances and operations: " + err.Error()}
+	plan, err := c.PlanPower(ctx, q)
+	if err == nil || errors.Is(err, fleet.ErrNotFound) { // a controller of an earlier release has no budgets
+		return plan, nil
 	}
-	return plan
+	maintained := slices.DeleteFunc(slices.Clone(nodes), func(n api.NodeView) bool { return n.Maintenance == nil })
+	if powerplan.Boots(q.Action) && len(maintained) > 0 && len(maintained) < len(nodes) {
+		return plan, fmt.Errorf("nothing was switched, since the maintenance of %s cannot be checked: %w; "+
+			"try again, or select those nodes and the others separately", fleet.FoldNames(namesOfNodes(maintained)), err)
+	}
+	plan.Oversteps = []string{"cannot check budgets, maintenances and operations: " + err.Error()}
+	return plan, nil
 }
 
 // withoutNodes returns nodes without those that have one of some results.
