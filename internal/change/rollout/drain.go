@@ -64,6 +64,13 @@ func (t *turn) drained(n subject) outcome {
 	return outcome{}
 }
 
+// lacksOwnDrain reports whether only its drain command keeps jobs from a node, and has not ended in its present boot. A
+// node that boots needs no drain, but it may be up by the time that it is to be stopped.
+func (t *turn) lacksOwnDrain(n subject) bool {
+	return n.Drain != "" && t.State.SchedulerOf(n.Node) == "" && n.boot.Health.Withdrawal != fleet.WithdrawalDrained &&
+		t.one.Program()[0] == fleet.StageDrain && !t.one.Progress[n.Name].Moves
+}
+
 // isBetweenBoots reports whether a node has ended a boot, and could not get far with the next without a controller.
 func isBetweenBoots(b fleet.Boot) bool {
 	return b.Node != "" && (b.Rebooting || !b.Reached(fleet.PhaseManifest))
@@ -98,7 +105,9 @@ func (t *turn) wasDead(n subject) bool {
 // hasStopped reports whether the BMC of a silent node says that it is off, or a person has decided that it is to be.
 // Until then it has the BMC asked from time to time.
 func (t *turn) hasStopped(n subject) bool {
-	if !n.boot.PoweredOff.IsZero() || t.precedenceOf(n.Name, t.one.Started).OffBy != "" {
+	// A node that is shown as off after an order may only have fallen silent once its BMC had accepted that.
+	wasFoundOff := !n.boot.PoweredOff.IsZero() && n.boot.PoweredOffBy == ""
+	if wasFoundOff || t.precedenceOf(n.Name, t.one.Started).OffBy != "" {
 		return true
 	}
 	l := t.looks[n.Name]
@@ -125,7 +134,8 @@ func (r *Run) Looked(result power.Result, now time.Time) {
 func (t *turn) drainedByScheduler(n subject, name fleet.Scheduler) outcome {
 	seen, answered := t.Scheduled.Nodes[n.Name]
 	runs := nodestate.IsUp(n.boot, t.Now)
-	renamed := runs && cmp.Or(n.boot.EnrolledAs, n.Name) != n.Name
+	renamed := cmp.Or(n.boot.EnrolledAs, n.Name) != n.Name &&
+		(runs || nodestate.MayHaveJobs(n.boot) && !t.wasDead(n) && n.boot.PoweredOff.IsZero())
 	m, inMaintenance := t.State.Maintenance(n.Name)
 	switch {
 	case renamed && inMaintenance && m.Stage == "" && !m.Unrepaired: // it was drained under its former name

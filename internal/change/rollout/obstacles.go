@@ -79,7 +79,8 @@ func (l *limits) mayClear(o obstacle, seen map[obstacle]bool) bool {
 		case stage == fleet.StageWaiting || stage == fleet.StageDrain:
 			return l.mayClear(l.obstacleAfter(one, m.name), seen)
 		case stage == fleet.StageFlash && one.State == fleet.RolloutPaused: // it may be overdue, and nothing resets it
-			return nodestate.IsAlive(l.Latest[m.name], l.Now)
+			b, isRestored := l.Latest[m.name], one.Progress[m.name].Boot == noBoot
+			return nodestate.IsAlive(b, l.Now) && (!isRestored || b.Health.Flash.Running)
 		case stage == fleet.StageReturn:
 			return l.mayClear(l.lacking(m.name), seen)
 		}

@@ -79,6 +79,12 @@ func (t *turn) followStop(n subject) outcome {
 	case n.failures >= maxTries:
 		return fail("it cannot be switched off: %s", n.stuck)
 	case n.failures == 0 || t.Now.Sub(n.asked) > retryPause:
+		if t.lacksOwnDrain(n) && nodestate.MayHaveJobs(n.boot) && !n.boot.Health.PoweringOff {
+			if o := t.drained(n); o.verdict != complete {
+				n.waited, n.hung = t.Now, false
+				return o
+			}
+		}
 		t.ask(n, action)
 	}
 	t.noteRefusal(n, "off")

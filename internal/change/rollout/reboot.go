@@ -70,10 +70,8 @@ func (t *turn) reboot(n subject) outcome {
 			return o
 		}
 	}
-	// A node that was left to drain itself has fallen silent, or nothing is known of it.
-	if n.Drain != "" && t.State.SchedulerOf(n.Node) == "" && n.boot.Health.Withdrawal != fleet.WithdrawalDrained &&
-		!nodestate.IsAlive(n.boot, t.Now) && n.tries == 0 {
-		if o := t.silentDrained(n); o.verdict != complete {
+	if n.tries == 0 && t.lacksOwnDrain(n) { // it may have got jobs since its last report
+		if o := t.drained(n); o.verdict != complete {
 			n.busy = t.Now
 			return o
 		}

@@ -45,7 +45,8 @@ func (t *turn) rolloutEndsEarly(n subject) (_ outcome, ends bool) {
 
 // skipIfAway skips a node of a rollout that does not run. A rollback takes those that have died of what it undoes.
 func (t *turn) skipIfAway(n subject) (_ outcome, ends bool) {
-	isAway := t.isOff(n) || len(t.one.Undoes) == 0 && !nodestate.IsAlive(n.boot, t.Now) && !n.boot.Restarting
+	hasStopped := !nodestate.IsAlive(n.boot, t.Now) && !nodestate.IsOnItsWay(n.boot, t.Now)
+	isAway := t.isOff(n) || len(t.one.Undoes) == 0 && hasStopped
 	if isAway && !t.one.Progress[n.Name].Moves { // its scheduler could otherwise wake it for a job
 		return outcome{verdict: skipped}, true
 	}

@@ -83,9 +83,7 @@ func (c Cluster) addRollout(view *RolloutView) {
 	r := view.Rollout
 	view.Remaining = Remaining(r, c.Latest, c.Now)
 	view.Pinned, view.Superseded = pinnedNodes(c.State, r), isSuperseded(c.State, r)
-	if !view.Superseded {
-		view.Lacking = c.lackingTarget(r)
-	}
+	view.Lacking = c.lackingTarget(r, view.Superseded)
 	lacking := setOf(view.Lacking)
 	for i, wave := range r.Waves {
 		for _, node := range wave {
@@ -122,19 +120,24 @@ func (c Cluster) addRollout(view *RolloutView) {
 }
 
 // lackingTarget returns RolloutView.Lacking. While the canaries run, a node in maintenance may still get the target.
-func (c Cluster) lackingTarget(r fleet.Rollout) []string {
+func (c Cluster) lackingTarget(r fleet.Rollout, superseded bool) []string {
 	if r.Target == (fleet.Target{}) || r.State == fleet.RolloutAborted {
 		return nil
 	}
-	taken := c.takenLater(r, r.Name)
+	taken, resolve := c.takenLater(r, r.Name), c.State.Resolver()
 	return slices.DeleteFunc(r.Reached(), func(node string) bool {
-		n, exists := c.State.Node(node)
+		n, exists := resolve(node) // a hold may keep another image than its own setting
 		isDue := !r.State.Ended() && (r.Wave() == 1 && c.State.InMaintenance(node) || r.Progress[node].Moves)
 		if !exists || taken[node] || isDue || r.Failed[node] != "" || !r.Image.IsZero() && n.Image == r.Image {
 			return true
 		}
+		// After its end, nodes may get something newer. One that was left out may instead have what a rollback was to undo.
+		_, leftOut := r.LeftOut[node]
+		if superseded && !leftOut {
+			return true
+		}
 		next := c.next(node, r.Target)
-		return next == r.Target || next.Config > r.Config && r.State.Ended()
+		return next == r.Target || next.Config > r.Config && r.State.Ended() && (!leftOut || c.State.HeldAt(node) == 0)
 	})
 }
 

@@ -47,7 +47,7 @@ func (c Cluster) addStages(view *RolloutView) {
 				view.Skipped = append(view.Skipped, node)
 			case stage.Ended() || r.Failed[node] != "" || !IsActive(r):
 			case stage.UnderWay(), r.State == fleet.RolloutRunning && !explained[node],
-				stage == fleet.StageWaiting && len(r.Undoes) > 0: // a rollback also waits for dead nodes
+				stage == fleet.StageWaiting && (len(r.Undoes) > 0 || r.Progress[node].Moves): // see skipIfAway
 				if reason := ruleOf(stage).explain(&reasons, node, i); reason != "" {
 					waits[reason] = append(waits[reason], node)
 				}
