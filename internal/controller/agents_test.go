@@ -97,7 +97,7 @@ func newAgents(t *testing.T) (*agents.Service, fleet.State, fleet.Digest) {
 		Reach:            netboot.NewAddressTable(fleet.Controller{}, get, noAddresses, nil, nil, nil),
 		Authority:        s.keys.authority,
 		RequestedAddress: func(fleet.MAC, netip.Addr) bool { return true },
-		WipeOrder:        machines.NewWipes(nil, s.journal, nil, "", nil).Order,
+		WipeOrder:        machines.NewWipes(nil, s.journal, nil, "", nil, time.Now).Order,
 		MaxRequest:       s.peers.maxRequest,
 		Now:              now,
 		Origins: func(d fleet.Digest) []fleet.Controller {

@@ -381,7 +381,7 @@ func (s *services) openMachines(fleet.Cluster) error {
 	}
 	s.rollouts = rollouts
 	s.run("rollouts", rollouts.Run)
-	s.wipes = machines.NewWipes(s.store, s.journal, s.events, s.me.ID, s.Logger)
+	s.wipes = machines.NewWipes(s.store, s.journal, s.events, s.me.ID, s.Logger, time.Now)
 	s.run("orders of wipes", s.wipes.KeepConfirmed)
 	s.run("results of wipes", s.wipes.Run)
 	return nil

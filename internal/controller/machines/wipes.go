@@ -38,8 +38,10 @@ type Wipes struct {
 }
 
 // NewWipes returns the Wipes of the controller self.
-func NewWipes(store Store, journal *observe.Journal, log *events.Log, self string, logger *slog.Logger) *Wipes {
-	return &Wipes{store: store, present: journal.Present, record: log.Record, self: self, logger: logger, now: time.Now}
+func NewWipes(
+	store Store, journal *observe.Journal, log *events.Log, self string, logger *slog.Logger, now func() time.Time,
+) *Wipes {
+	return &Wipes{store: store, present: journal.Present, record: log.Record, self: self, logger: logger, now: now}
 }
 
 // Order returns fleet.Manifest.Wipe of a node.
@@ -58,11 +60,11 @@ func AcceptWipe(x *agentreport.Exchange) {
 	x.Report.Wipe = wipestatus.Accept(ordered, x.Report.Wipe)
 }
 
-// KeepConfirmed calls confirm at intervals and after each change, until ctx ends.
+// KeepConfirmed calls Confirm at intervals and after each change, until ctx ends.
 func (x *Wipes) KeepConfirmed(ctx context.Context) error {
 	for ctx.Err() == nil {
 		state := x.store.State()
-		x.confirm(ctx, state)
+		x.Confirm(ctx, state)
 		pause, cancel := context.WithTimeout(ctx, wipeInterval)
 		if _, err := x.store.Wait(pause, state.Revision()); err != nil {
 			<-pause.Done()
@@ -72,8 +74,8 @@ func (x *Wipes) KeepConfirmed(ctx context.Context) error {
 	return nil
 }
 
-// confirm asks the leader for its revision, if a state has a pending wipe.
-func (x *Wipes) confirm(ctx context.Context, state fleet.State) {
+// Confirm asks the leader for its revision, if a state has a pending wipe.
+func (x *Wipes) Confirm(ctx context.Context, state fleet.State) {
 	ctx, cancel := context.WithTimeout(ctx, wipestatus.CurrentFor)
 	defer cancel()
 	var c *wipestatus.Confirmation
@@ -93,15 +95,15 @@ func (x *Wipes) confirm(ctx context.Context, state fleet.State) {
 func (x *Wipes) Run(ctx context.Context) error {
 	return WhileLeading(ctx, x.store, func(term context.Context) {
 		for retry.Sleep(term, finishInterval) == nil {
-			if err := x.finish(term); err != nil {
+			if err := x.Finish(term); err != nil {
 				x.logger.Warn("cannot record the results of wipes, retrying", "err", err)
 			}
 		}
 	})
 }
 
-// finish commits the results that were observed. Failures get entries of their own, so that the history names them.
-func (x *Wipes) finish(ctx context.Context) error {
+// Finish commits the results that were observed. Failures get entries of their own, so that the history names them.
+func (x *Wipes) Finish(ctx context.Context) error {
 	byFailure := map[bool][]fleet.Wipe{}
 	for w := range x.store.State().Wipes() {
 		if w.Result != nil {

@@ -81,20 +81,20 @@ func TestOrderIsCurrentOnlyAfterTheLeaderConfirmedTheState(t *testing.T) {
 	const sure, unsure = `1 disks, current true, ""`, `1 disks, current false, ""`
 	r := newWipeRig(t)
 	r.wantManifest("after a start", unsure)
-	r.wipes.confirm(t.Context(), r.State())
+	r.wipes.Confirm(t.Context(), r.State())
 	r.wantManifest("with a leader", sure)
 	r.wipes.now = func() time.Time { return wipeTime.Add(wipestatus.CurrentFor) }
 	r.wantManifest("while a read hangs", unsure)
 	r.ahead = 1
-	r.wipes.confirm(t.Context(), r.State())
+	r.wipes.Confirm(t.Context(), r.State())
 	r.wantManifest("on a stale controller", unsure)
 	r.ahead, r.noQuorum = 0, true
-	r.wipes.confirm(t.Context(), r.State())
+	r.wipes.Confirm(t.Context(), r.State())
 	r.wantManifest("without a quorum", unsure)
 	cluster, _ := r.State().Cluster()
 	r.Reset(statetest.Apply(t, r.State(), fleet.ReplaceControllers{Controllers: cluster.Controllers}))
 	r.noQuorum = false
-	r.wipes.confirm(t.Context(), r.State())
+	r.wipes.Confirm(t.Context(), r.State())
 	r.wantManifest("after a restore", unsure)
 }
 
@@ -103,7 +103,7 @@ func TestResultCountsWithoutAQuorumAndIsCommittedOnce(t *testing.T) {
 	r := newWipeRig(t)
 	r.noQuorum = true
 	r.reports("b1", fleet.ErasedDisk{Serial: "A", Method: "discard"})
-	if err := r.wipes.finish(t.Context()); err == nil || len(r.events) > 0 {
+	if err := r.wipes.Finish(t.Context()); err == nil || len(r.events) > 0 {
 		t.Errorf("without a quorum: got %v and the events %v", err, r.events)
 	}
 	r.reports("b2")
@@ -111,7 +111,7 @@ func TestResultCountsWithoutAQuorumAndIsCommittedOnce(t *testing.T) {
 	r.reports("b3", fleet.ErasedDisk{Serial: "A", Method: "earlier-boot"}) // from a controller that missed the result
 	r.noQuorum = false
 	for range 2 {
-		must(t, r.wipes.finish(t.Context()))
+		must(t, r.wipes.Finish(t.Context()))
 	}
 	w, _ := r.State().Wipe("n2")
 	if w.IsOpen() || len(r.Entries()) != 1 || len(r.events) != 1 || r.events[0].Text != "wipe: A discard" {
@@ -125,7 +125,7 @@ func TestFailedWipeIsInEachManifestUntilItIsCanceled(t *testing.T) {
 	r := newWipeRig(t)
 	r.reports("b1", fleet.ErasedDisk{Serial: "A", Failure: "broken"})
 	r.wantManifest("once it is observed", failed)
-	must(t, r.wipes.finish(t.Context()))
+	must(t, r.wipes.Finish(t.Context()))
 	r.wipes.present = func(string) fleet.Boot { return fleet.Boot{} }
 	r.wantManifest("once it is committed", failed)
 	r.Reset(statetest.Apply(t, r.State(), fleet.CancelWipe{Nodes: []string{"n2"}}))

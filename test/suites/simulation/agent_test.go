@@ -12,10 +12,11 @@ import (
 
 // An agent is a model of package bootagent in one boot: when it reports what, and what it does with the answers.
 type agent struct {
-	server  int // how often it has turned to another controller
-	phases  []reachedPhase
-	wakeKey []byte   // nil until it has enrolled
-	wakeUps []uint64 // the times in those that it has taken
+	server     int // how often it has turned to another controller
+	phases     []reachedPhase
+	enrolledAs string
+	wakeKey    []byte   // nil until it has enrolled
+	wakeUps    []uint64 // the times in those that it has taken
 
 	draining  bool
 	rebooting bool
@@ -26,6 +27,7 @@ type agent struct {
 	withdrawal fleet.WithdrawalState
 	burnIn     fleet.BurnInReport
 
+	wipe      *fleet.WipeReport
 	flash     fleet.FlashReport
 	flashes   time.Duration // since when its firmware is being written; 0 if it is not
 	powersOff bool          // its init is shutting it down for good
@@ -51,14 +53,19 @@ func (m *machine) runAgent(b *boot) {
 	}
 	reach(8*time.Second, fleet.PhaseAgent)
 	reach(2*time.Second, fleet.PhaseNetwork)
-	state := m.request(b, func(*process) {})
+	var wipe *fleet.WipeOrder
+	state := m.request(b, func(p *process) { wipe = p.wipes.Order(p.state, m.name) })
 	cluster, _ := state.Cluster()
-	n, err := state.Resolve(m.name)
+	own, _ := state.NodeByMAC(m.mac)
+	n, err := state.Resolve(own.Name)
 	must(err)
-	b.wakeKey = cluster.WakeKey(m.name, b.id)
+	b.enrolledAs, b.wakeKey = n.Name, cluster.WakeKey(n.Name, b.id)
+	m.join(seat{n.Scheduler, n.Name})
 	b.withdrawn = !m.oldAgent && state.WithdrawalOf(n, fleet.Boot{}) != nil
-	reach(0, fleet.PhaseManifest, fleet.PhaseFirstByte)
+	reach(0, fleet.PhaseManifest)
 	w.start(&m.tasks, func() { m.runReporter(b) })
+	m.erase(b, wipe)
+	reach(0, fleet.PhaseFirstByte)
 	reach(10*time.Second, fleet.PhaseImage, fleet.PhaseVerified, fleet.PhaseMounted, fleet.PhaseSwitched)
 	reach(15*time.Second, fleet.PhaseBooted)
 	b.booted = true
@@ -128,6 +135,7 @@ func (m *machine) reportInterval() time.Duration {
 
 func (m *machine) report(b *boot) fleet.Report {
 	r := fleet.Report{BootID: b.id, Image: b.image, Draining: b.draining, Rebooting: b.rebooting}
+	r.EnrolledAs, r.Config, r.Wipe = b.enrolledAs, b.config, b.wipe
 	if !m.oldAgent {
 		r.Uptime, r.AnswersProbes = m.world.now-b.phases[0].at, true
 		r.RebootsItself = b.leaves

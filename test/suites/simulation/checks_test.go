@@ -49,6 +49,7 @@ const (
 	claimUntrue         check = "what an operation claims of a node is not true"
 	restoreActs         check = "an operation acts after a restore"
 	returnedTooEarly    check = "a node is returned before what it needs is ready"
+	diskErased          check = "a disk is erased without an order, or by a repair"
 	panicked            check = "panic"
 )
 
@@ -150,7 +151,9 @@ func (w *world) compare() (found violations) {
 			m.compareBoots(&found, p, boots)
 			m.compareReboots(&found, p, view.UnorderedReboots)
 			shown["the state of "+m.name] = fmt.Sprint(view.State, " ", view.Running, " ", view.Liveness)
-			shown["the boots of "+m.name] = describeBoots(boots)
+			if !m.wasDeleted() { // a replica that lacks a node ignores what the others see of it
+				shown["the boots of "+m.name] = describeBoots(boots)
+			}
 		}
 		problems := p.problems()
 		w.compareProblems(&found, p, problems)
@@ -287,6 +290,9 @@ func (w *world) compareProblems(found *violations, p *process, problems []string
 func (w *world) isTrue(name string) bool {
 	words := strings.Fields(name)
 	code, last := words[0], words[len(words)-1]
+	if code == "node-held" {
+		return w.log.committed.State().HeldAt(last) != 0
+	}
 	if strings.HasPrefix(code, "node") && w.machine(last).maintained > 0 {
 		return false
 	}
@@ -300,10 +306,16 @@ func (w *world) isTrue(name string) bool {
 	case "node-quarantined":
 		m := w.machine(last)
 		return m.isSick(m.present())
+	case "wipe-failed":
+		return w.machine(last).wipeBegan > 0
 	case "clock-skew":
 		return w.hasWrongClock()
 	case "operation-blocked":
 		return w.isTrulyBlocked(words[1])
+	case "rollout-blocked":
+		r, _ := w.log.committed.State().Rollout(words[1])
+		m := w.machine(last)
+		return r.State == fleet.RolloutRunning && (!m.isReady() || !m.hasTarget(r, m.present()))
 	case "cluster-stopped":
 		r, _ := w.log.committed.State().LastOperation(fleet.PurposeClusterStop, fleet.PurposeClusterStart)
 		return r.Purpose == fleet.PurposeClusterStop && r.State == fleet.RolloutDone

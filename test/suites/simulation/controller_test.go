@@ -44,14 +44,15 @@ type process struct {
 	// lineage is when the oldest process started from which a chain of heartbeats leads to this one.
 	lineage time.Duration
 
-	askedSlurm    time.Duration // when the scheduler last listed its nodes for this process
-	slurmAnswered time.Duration // the same, if that answer has arrived
+	askedSlurm    map[fleet.Scheduler]time.Duration // when each scheduler last listed its nodes for this process
+	slurmAnswered map[fleet.Scheduler]time.Duration // the same, if that answer has arrived
 
 	lostSight map[*controller]time.Duration // when each other one stopped answering; 0 while it answers
 
 	eventLog
 	power      *machines.Power
 	rollouts   *machines.Rollouts
+	wipes      *machines.Wipes
 	notifier   *notify.Notifier
 	monitoring *api.Monitoring
 }
@@ -61,6 +62,7 @@ func (c *controller) start() {
 	w, logger := c.world, slog.New(slog.DiscardHandler)
 	p := &process{controller: c, started: w.now, state: c.savedState, lostSight: map[*controller]time.Duration{}}
 	c.process, c.up, p.lineage = p, true, w.now
+	p.askedSlurm, p.slurmAnswered = map[fleet.Scheduler]time.Duration{}, map[fleet.Scheduler]time.Duration{}
 	c.runs++
 	store := replica{process: p}
 	p.openJournal()
@@ -76,7 +78,11 @@ func (c *controller) start() {
 	p.rollouts = machines.NewRollouts(store, p.power, c.name, logger)
 	p.rollouts.MayHaveMissed, p.rollouts.Hardware = p.mayHaveMissed, updater{p}
 	p.rollouts.Epoch = machines.NewEpoch(fmt.Sprintf("%08x", w.rand.Uint32()), c.clock.now)
-	p.rollouts.Schedulers = map[fleet.Scheduler]workload.Scheduler{fleet.SchedulerSlurm: slurmClient{p}}
+	p.rollouts.Schedulers = map[fleet.Scheduler]workload.Scheduler{
+		fleet.SchedulerSlurm:      slurmClient{p, fleet.SchedulerSlurm},
+		fleet.SchedulerKubernetes: slurmClient{p, fleet.SchedulerKubernetes},
+	}
+	p.wipes = machines.NewWipes(store, p.journal, p.events, c.name, logger, c.clock.now)
 	p.rollouts.Evidence = func(context.Context, string) string {
 		w.sleep(w.between(0, 30*time.Second))
 		return "console:\n  Fatal exception\n"
@@ -94,6 +100,7 @@ func (c *controller) start() {
 	p.monitoring = server.NewMonitoring(p.events)
 	p.loadEvents()
 	w.start(&p.tasks, p.monitor)
+	w.start(&p.tasks, p.confirmWipes)
 	w.start(&p.tasks, p.sendNotifications)
 	p.startObserving()
 	for _, peer := range w.controllers {
@@ -131,7 +138,11 @@ func (p *process) kill(then func()) {
 // apply brings the replica up to a state.
 func (p *process) apply(state fleet.State) {
 	if p.process == p && state.Revision() > p.state.Revision() {
+		edited := state.LastEdit() != p.state.LastEdit()
 		p.state, p.savedState = state, state
+		if edited {
+			p.followNames()
+		}
 		p.observeWaves()
 		p.events.AddChanges(state)
 		p.followEvents()
@@ -172,6 +183,7 @@ func (p *process) beginTerm() {
 		every(time.Second, 5*time.Second, func(ctx context.Context) {
 			p.rollouts.Step(ctx, func(f func()) { w.start(&p.tasks, f) })
 		})
+		every(5*time.Second, 10*time.Second, func(ctx context.Context) { _ = p.wipes.Finish(ctx) }) // it tries again
 		if w.scenario.operated {
 			every(time.Second, 3*time.Second, p.rollouts.Reconcile)
 			every(5*time.Second, 20*time.Second, p.rollouts.Upkeep)
@@ -249,7 +261,7 @@ func (p *process) isBehind() bool {
 
 // facts implements api.Config.Facts.
 func (p *process) facts() (self problem.Self, all []problem.Controller) {
-	self.ID = p.name
+	self.ID, all = p.name, make([]problem.Controller, 0, len(p.world.controllers))
 	if leader := p.world.log.leaderOf(p); leader != nil {
 		self.Leader = leader.name
 	}

@@ -68,6 +68,10 @@ const (
 	stageCrashes     fault = "node crashes in its stage"
 	stageLosesBMC    fault = "BMC fails in the stage of its node"
 	requestWithdrawn fault = "request to a BMC withdrawn"
+	nodeRenamed      fault = "node renamed"
+	nodeMoved        fault = "node boots into another scheduler"
+	wipeBegun        fault = "node erases its disk"
+	wipePostponed    fault = "node postpones its wipe"
 )
 
 // faults is what has gone wrong in a world.

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -18,14 +19,54 @@ type slurm struct {
 	outage   time.Duration // when it last came back from one
 }
 
-// A slurmNode is what slurm has of one machine.
+// A seat is a node of one scheduler. Kubernetes is a second scheduler on the same host, which behaves like Slurm.
+type seat struct {
+	scheduler fleet.Scheduler
+	node      string
+}
+
+// A membership is what the schedulers have of one machine.
+type membership struct {
+	*slurmNode // of the seat in which its last boot takes jobs
+	seat       seat
+	seats      map[seat]*slurmNode
+
+	isUndrained bool // a restore has brought its maintenance back, and no controller has drained it since
+	closed      bool // by its drain command
+}
+
+// in returns what a scheduler has of the machine under a name. Its administrator adds each node that Samara asks for.
+func (m *machine) in(s seat) *slurmNode {
+	if m.seats[s] == nil {
+		m.seats[s] = &slurmNode{lost: m.slurmNode != nil}
+	}
+	return m.seats[s]
+}
+
+// join is called when a boot gets its name and the files of its scheduler.
+func (m *machine) join(s seat) {
+	s.scheduler = cmp.Or(s.scheduler, fleet.SchedulerSlurm)
+	if m.slurmNode != nil && s != m.seat {
+		m.world.logf("%s leaves %s for %s", m.name, m.seat, s)
+		m.job, m.daemon, m.lost = nil, "", true
+		if s.scheduler != m.seat.scheduler {
+			m.world.inject(nodeMoved)
+		}
+	}
+	m.slurmNode, m.seat = m.in(s), s
+}
+
+// isSeatedAsIn reports whether the machine takes jobs under the name and in the scheduler that a state has for it.
+func (m *machine) isSeatedAsIn(state fleet.State) bool {
+	return m.seat == seat{state.SchedulerOfName(m.name), m.name}
+}
+
+// A slurmNode is what a scheduler has of one seat.
 type slurmNode struct {
 	job *job // nil while it is idle
 
-	reason      string        // of a drain by Samara or by an administrator; "" if it has none
-	foreign     time.Duration // since when that drain is an administrator's; 0 if it is not
-	isUndrained bool          // a restore has brought its maintenance back, and no controller has drained it since
-	closed      bool          // by its drain command
+	reason  string        // of a drain by Samara or by an administrator; "" if it has none
+	foreign time.Duration // since when that drain is an administrator's; 0 if it is not
 
 	daemon   string // the boot whose daemon has registered; "" while none has
 	answered time.Duration
@@ -104,7 +145,10 @@ func (s *slurm) fail() {
 }
 
 // A slurmClient implements scheduler.Scheduler for one process.
-type slurmClient struct{ *process }
+type slurmClient struct {
+	*process
+	kind fleet.Scheduler
+}
 
 var errSlurmSilent = errors.New("slurmctld does not answer")
 
@@ -129,34 +173,37 @@ func (c slurmClient) do(ctx context.Context, serve func()) error {
 func (c slurmClient) Nodes(ctx context.Context) (map[string]workload.Node, error) {
 	nodes := map[string]workload.Node{}
 	err := c.do(ctx, func() {
-		c.askedSlurm = c.world.now
+		c.askedSlurm[c.kind] = c.world.now
 		for _, m := range c.world.machines {
-			nodes[m.name] = workload.Node{
-				Drained: m.reason != "",
-				Own:     m.reason != "" && m.foreign == 0,
-				Reason:  m.reason,
-				Busy:    m.job != nil,
-				Lost:    m.lost,
-				Daemon:  m.daemon,
+			for _, name := range slices.Compact([]string{m.firstName, m.name}) {
+				n := m.in(seat{c.kind, name})
+				nodes[name] = workload.Node{
+					Drained: n.reason != "",
+					Own:     n.reason != "" && n.foreign == 0,
+					Reason:  n.reason,
+					Busy:    n.job != nil,
+					Lost:    n.lost,
+					Daemon:  n.daemon,
+				}
 			}
 		}
 	})
 	if err != nil {
-		c.slurmAnswered = min(c.slurmAnswered, c.world.now-viewAge) // that ends the last answer
+		c.slurmAnswered[c.kind] = min(c.slurmAnswered[c.kind], c.world.now-viewAge) // that ends the last answer
 		return nil, err
 	}
-	c.slurmAnswered = c.askedSlurm
+	c.slurmAnswered[c.kind] = c.askedSlurm[c.kind]
 	return nodes, nil
 }
 
 func (c slurmClient) Drain(ctx context.Context, nodes []string, reason string) error {
 	return c.do(ctx, func() {
-		c.world.logf("%s drains %s: %s", c.name, nodes, reason)
+		c.world.logf("%s drains %s in %s: %s", c.name, nodes, c.kind, reason)
 		for _, name := range nodes {
 			m := c.world.machine(name)
 			m.isUndrained = false
-			if m.foreign == 0 {
-				m.reason = reason
+			if n := m.in(seat{c.kind, name}); n.foreign == 0 {
+				n.reason = reason
 			}
 		}
 	})
@@ -165,17 +212,18 @@ func (c slurmClient) Drain(ctx context.Context, nodes []string, reason string) e
 func (c slurmClient) Return(ctx context.Context, nodes []string) error {
 	w := c.world
 	return c.do(ctx, func() {
-		w.logf("%s returns %s", c.name, nodes)
+		w.logf("%s returns %s to %s", c.name, nodes, c.kind)
 		for _, name := range nodes {
-			switch m := w.machine(name); {
-			case m.foreign > 0 && m.foreign < c.askedSlurm:
-				w.fail(foreignDrainEnded, "%s returns %s, which an administrator drained at %s", c.name, name, m.foreign)
-			case m.foreign > 0:
-			case m.down: // it counts as lost until slurm next asks it
-				m.reason, m.down, m.lost = "", false, true
+			m := w.machine(name)
+			switch n := m.in(seat{c.kind, name}); {
+			case n.foreign > 0 && n.foreign < c.askedSlurm[c.kind]:
+				w.fail(foreignDrainEnded, "%s returns %s, which an administrator drained at %s", c.name, name, n.foreign)
+			case n.foreign > 0:
+			case n.down: // it counts as lost until slurm next asks it
+				n.reason, n.down, n.lost = "", false, true
 			default:
-				w.checkReturn(c.process, m)
-				m.reason = ""
+				w.checkReturn(c, m)
+				n.reason = ""
 				w.slurm.poll(m)
 			}
 		}
@@ -183,8 +231,8 @@ func (c slurmClient) Return(ctx context.Context, nodes []string) error {
 }
 
 // checkReturn is called when a process returns a machine to the scheduler.
-func (w *world) checkReturn(p *process, m *machine) {
-	d := w.decide(p.askedSlurm - maxLateness)
+func (w *world) checkReturn(p slurmClient, m *machine) {
+	d := w.decide(p.askedSlurm[p.kind] - maxLateness)
 	serving := w.machinesWith(func(s *machine) bool {
 		return s.profile == storage && (s.isReady() || s.unready.at > d.decided || !d.knows(s, s.unready))
 	})
@@ -239,7 +287,8 @@ func (w *world) checkJobEnd(m *machine, o *order) {
 func (w *world) compareDrains(found *violations) {
 	state := w.log.committed.State()
 	for _, m := range w.machines {
-		isOut := m.reason != "" && m.foreign == 0 || m.closed
+		// A node keeps the drain of its former name or scheduler until it reboots.
+		isOut := m.reason != "" && m.foreign == 0 && m.isSeatedAsIn(state) || m.closed
 		if isOut && m.isReady() && state.Withholds(m.name) == "" && (m.closed || !w.lacksStorage(m)) {
 			found.add(neverReturned, "%s is ready, and drained: %q", m.present().id, m.reason)
 		}

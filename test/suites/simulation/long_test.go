@@ -14,7 +14,7 @@ import (
 // the checks say nothing about it.
 func TestAThousandSeedsHaveEveryKindOfEvent(t *testing.T) {
 	from := firstSeed(t)
-	injected, happened := review(t, from, simulateAll(from, 1000))
+	injected, happened := review(t, from, simulateAll(t, from, 1000, nil))
 	faults := constantsOf(t, "faults_test.go", "fault")
 	for _, one := range whims() {
 		faults = append(faults, string(one.name))

@@ -14,6 +14,7 @@ import (
 type machine struct {
 	host      // up while its firmware or its kernel runs
 	world     *world
+	firstName string // it stays when the node is renamed
 	mac       fleet.MAC
 	address   netip.Addr
 	rack      string
@@ -37,10 +38,11 @@ type machine struct {
 
 	switchedOn time.Duration // when it last got its power
 	offOrder   offOrder
-	deleted    time.Duration // when the log last lacked its node
+	deleted    time.Duration // when the log last lacked its node, or renamed it
 
 	board
-	slurmNode
+	disk
+	membership
 	record
 }
 
@@ -50,6 +52,7 @@ type boot struct {
 	id                string
 	began             time.Duration
 	image             fleet.ImageRef // zero until it has its script
+	config            fleet.Revision // at which it was held then
 	afterFault        bool           // the boot before it has not ended in order
 	ordered           bool           // a controller has caused it
 	byFirmware        bool
@@ -215,7 +218,7 @@ func (m *machine) runFirmware(b *boot) {
 	w.sleep(w.between(0, 3*time.Second))
 	m.broadcast(fleet.PhaseLoader) // iPXE asks for an address again
 	state := m.request(b, func(p *process) { p.observeRequest(m, fleet.PhaseScript) })
-	b.image = m.nextImage(state)
+	b.image, b.config = m.nextImage(state), state.HeldAt(m.name)
 	for _, phase := range []fleet.Phase{fleet.PhaseKernel, fleet.PhaseInitramfs} {
 		w.sleep(w.between(0, 2*time.Second))
 		m.request(b, func(p *process) { p.observeRequest(m, phase) })

@@ -35,7 +35,16 @@ func (p *process) openJournal() {
 	if p.savedJournal != nil {
 		_, err := p.journal.Load(bytes.NewReader(p.savedJournal), clusterID)
 		must(err)
+		p.followNames()
 	}
+}
+
+// followNames has the journal follow renamed nodes, and forget deleted ones.
+func (p *process) followNames() {
+	p.journal.Reconcile(func(node string) bool {
+		_, exists := p.state.Node(node)
+		return exists
+	})
 }
 
 func (p *process) saveJournal() {
@@ -91,6 +100,7 @@ func (p *process) answerReport(m *machine, r fleet.Report) fleet.ReportResponse 
 	hasLeader := func() bool { return p.world.log.leaderOf(p) != nil }
 	pipeline := agentreport.Pipeline{
 		Journal: p.journal,
+		Before:  []agentreport.Handler{machines.AcceptWipe},
 		After:   []agentreport.Handler{rollout.AnswerReport, rollout.KeepWithdrawal(hasLeader)},
 	}
 	x := &agentreport.Exchange{State: p.state, Now: p.clock.now(), Node: n, Interface: n.Interfaces[0], Report: r}

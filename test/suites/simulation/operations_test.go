@@ -88,10 +88,8 @@ func (w *world) noteCommit(p proposal, before, after fleet.State) {
 		}
 	}
 	for _, m := range w.machines {
-		if !m.isKnownTo(before) || !m.isKnownTo(after) {
-			m.deleted = w.now
-			m.trouble("has no node")
-		}
+		m.noteName(before, after)
+		m.noteWipe(before, after)
 		switch is := after.InMaintenance(m.name); {
 		case is && m.maintained == 0:
 			m.maintained = w.now
@@ -121,7 +119,7 @@ func (w *world) noteState(p proposal, was, r fleet.Rollout) {
 	case was.State != r.State:
 		w.note(r, string(r.State))
 	}
-	if r.State == fleet.RolloutDone && !r.Image.IsZero() {
+	if r.State == fleet.RolloutDone && r.Target != (fleet.Target{}) {
 		w.checkEnd(r, w.log.committed.State())
 	}
 	if !r.Purpose.IsClusterWide() {

@@ -53,13 +53,21 @@ func namesOf(machines []*machine) (names []string) {
 	return names
 }
 
-// change proposes a command until its outcome is known. Like the real client, it repeats one request with one id.
+// change is submit for a command without conditions.
 func (w *world) change(build func(*process) (fleet.Command, error)) {
+	w.submit(func(p *process) (fleet.Entry, error) {
+		c, err := build(p)
+		return fleet.Entry{Command: c}, err
+	})
+}
+
+// submit proposes an entry until its outcome is known. Like the real client, it repeats one request with one id.
+func (w *world) submit(build func(*process) (fleet.Entry, error)) {
 	id := fmt.Sprintf("%016x%016x", w.rand.Uint64(), w.rand.Uint64())
 	w.command(func(p *process) error {
-		c, err := build(p)
+		e, err := build(p)
 		if err == nil {
-			e := fleet.Entry{Command: c, ID: id, At: p.clock.now().UTC(), Author: operatorName}
+			e.ID, e.At, e.Author = id, p.clock.now().UTC(), operatorName
 			_, err = replica{process: p}.Propose(context.Background(), e)
 		}
 		if errors.Is(err, fleet.ErrNotLeader) || errors.Is(err, fleet.ErrUncertain) {
@@ -91,6 +99,7 @@ func (w *world) operate() {
 	}
 	chores := []func(){w.rollOut, w.maintain, w.maintain, w.powerDown, w.reboot, w.burnIn, w.stopCluster}
 	chores = append(chores, pick(w, []func(){w.updateBIOS, w.updateFirmware}))
+	chores = append(chores, pick(w, []func(){w.move, w.move, func() { w.wipe(w.someMachines()) }}))
 	for _, chore := range someOf(w, chores) {
 		w.start(&w.operator, func() {
 			w.sleep(w.between(0, w.scenario.faultsFor/2))
@@ -101,20 +110,24 @@ func (w *world) operate() {
 
 func (w *world) rollOut() {
 	q := rollout.RolloutRequest{
-		Name:        "upgrade",
-		Image:       newImage(),
-		Method:      pick(w, []fleet.Method{fleet.MethodReboot, fleet.MethodReboot, fleet.MethodKexec, fleet.MethodPower}),
-		WaveSize:    pick(w, []int{8, 20}),
-		MaxFailures: pick(w, []string{"0", "2", "50%"}),
-		Timeout:     w.scenario.firmware + w.between(3*time.Minute, 5*time.Minute),
-		Rollback:    w.chance(0.25),
-		NoPrefetch:  true,
+		Name:       "upgrade",
+		Image:      newImage(),
+		Method:     pick(w, []fleet.Method{fleet.MethodReboot, fleet.MethodReboot, fleet.MethodKexec, fleet.MethodPower}),
+		Rollback:   w.chance(0.25),
+		NoPrefetch: true,
 	}
 	if w.chance(0.25) {
 		q.Name, q.Image, q.Rollback = "reboot", fleet.ImageRef{}, false
 	}
+	w.startRollout(q, w.machines)
+}
+
+// startRollout starts a rollout on some machines, and may interfere with it.
+func (w *world) startRollout(q rollout.RolloutRequest, machines []*machine) {
+	q.WaveSize, q.MaxFailures = pick(w, []int{8, 20}), pick(w, []string{"0", "2", "50%"})
+	q.Timeout = w.scenario.firmware + w.between(3*time.Minute, 5*time.Minute)
 	w.change(func(p *process) (fleet.Command, error) {
-		plan, err := p.cluster().Plan(q, func(string) ([]string, error) { return namesOf(w.machines), nil })
+		plan, err := p.cluster().Plan(q, func(string) ([]string, error) { return namesOf(machines), nil })
 		return fleet.StartRollout{Rollout: plan}, err
 	})
 	w.interfere(q.Name)
@@ -248,6 +261,7 @@ func (w *world) repair() {
 			w.setRollout(r.Name, fleet.RolloutAborted)
 		}
 	}
+	w.cancelWipes(w.machines) // a restore may have brought some back
 	broken := slices.DeleteFunc(slices.Clone(w.machines), (*machine).isReady)
 	for _, m := range w.machines {
 		m.unfit, m.defective, m.broken, m.firmware = false, false, false, min(m.firmware, 30*time.Second)

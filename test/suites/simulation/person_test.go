@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -35,11 +34,16 @@ func whims() []whim {
 		operation(rollout.OperationRequest{Purpose: fleet.PurposePowerOff}),
 		operation(rollout.OperationRequest{Purpose: fleet.PurposePowerOn}),
 		operation(rollout.OperationRequest{Purpose: fleet.PurposeReboot}),
+		operation(rollout.OperationRequest{Purpose: fleet.PurposeBurnIn}),
 		{"order: skip", (*world).skip},
 		{"order: hold", (*world).hold},
 		{"order: another image", (*world).changeImage},
 		{"order: wipe", (*world).wipe},
 		{"order: delete", (*world).deleteAndAdd},
+		{"order: rename", (*world).rename},
+		{"order: another scheduler", (*world).changeScheduler},
+		{"order: apply", (*world).applyDocuments},
+		{"order: rollback", (*world).rollBack},
 	}
 }
 
@@ -63,38 +67,6 @@ func (w *world) skip(some []*machine) {
 	w.change(func(p *process) (fleet.Command, error) {
 		return p.cluster().PlanSkip(namesOf(some), "", operatorName)
 	})
-}
-
-func (w *world) hold(some []*machine) {
-	for _, hold := range []bool{true, false} {
-		w.change(func(*process) (fleet.Command, error) { return fleet.HoldNodes{Names: namesOf(some), Hold: hold}, nil })
-		w.sleep(w.between(0, time.Minute))
-	}
-}
-
-// changeImage does what node set, apply and rollback can do to the nodes of a rollout.
-func (w *world) changeImage(some []*machine) {
-	w.change(func(p *process) (fleet.Command, error) {
-		var nodes []fleet.Node
-		for _, m := range some {
-			if n, exists := p.state.Node(m.name); exists {
-				n.Image = oldImage()
-				nodes = append(nodes, n)
-			}
-		}
-		return fleet.Put(nodes...), nil
-	})
-}
-
-// wipe orders a wipe, and cancels it after a while. The agents of the model leave their disks alone.
-func (w *world) wipe(some []*machine) {
-	order := fleet.OrderWipe{ID: fmt.Sprint("w", w.count)}
-	for _, m := range some {
-		order.Nodes = append(order.Nodes, fleet.NodeWipe{Node: m.name, Disks: []fleet.WipeDisk{{Serial: m.name}}})
-	}
-	w.change(func(*process) (fleet.Command, error) { return order, nil })
-	w.sleep(w.between(0, 3*time.Minute))
-	w.change(func(*process) (fleet.Command, error) { return fleet.CancelWipe{Nodes: namesOf(some)}, nil })
 }
 
 // An offOrder is the last time that a person has had a machine switched off. The zero value is none.
@@ -143,8 +115,7 @@ func (w *world) checkOmission(m *machine, r fleet.Rollout, reason string) {
 	case reason == "in maintenance":
 		isTrue = m.maintainedUntil(w.now) > began
 	case strings.HasPrefix(reason, "the next boot is not"):
-		n, _ := w.log.committed.State().Node(m.name)
-		isTrue = n.Image != r.Image
+		isTrue = !m.getsTarget(r, w.log.committed.State())
 	case strings.HasPrefix(reason, "a later command has changed the maintenance"):
 		one, _ := w.log.committed.State().Maintenance(m.name)
 		isTrue = one.Operation != r.Name
@@ -176,14 +147,23 @@ func (w *world) checkDone(m *machine, o *order, was fleet.Stage) {
 // wasOffSince reports whether the machine has been switched on since a time.
 func (m *machine) wasOffSince(since time.Duration) bool { return m.switchedOn >= since }
 
-// checkEnd is called when a rollout of an image is done. Each node has it for its next boot, or is named.
+// getsTarget reports whether the next boot of the machine has the image of a rollout, or at least its revision.
+func (m *machine) getsTarget(r fleet.Rollout, state fleet.State) bool {
+	if r.Config != 0 {
+		held := state.HeldAt(m.name)
+		return held == 0 || held == r.Config
+	}
+	return m.isKnownTo(state) && m.nextImage(state) == r.Image
+}
+
+// checkEnd is called when a rollout with a target is done. Each node has that for its next boot, or is named.
 func (w *world) checkEnd(r fleet.Rollout, state fleet.State) {
 	view := rollout.Cluster{State: state}.View(r)
 	for _, name := range r.Reached() {
-		n, exists := state.Node(name)
-		has := n.Image == r.Image
-		if has == slices.Contains(view.Lacking, name) && r.Failed[name] == "" && exists {
-			w.fail(claimUntrue, "%s ends without %s in %s, and %s has it: %t", r.Name, r.Image, view.Lacking, name, has)
+		m := w.machine(name)
+		if has := m.getsTarget(r, state); has == slices.Contains(view.Lacking, name) && r.Failed[name] == "" &&
+			m.isKnownTo(state) {
+			w.fail(claimUntrue, "%s ends without its target in %s, and %s has it: %t", r.Name, view.Lacking, name, has)
 		}
 	}
 }

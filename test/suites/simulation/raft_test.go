@@ -141,6 +141,16 @@ type replica struct {
 
 func (r replica) State() fleet.State { return r.process.state }
 
+// Read returns the newest state, if the process reaches a leader with a quorum.
+func (r replica) Read(context.Context, fleet.Consistency) (fleet.State, error) {
+	p, l := r.process, r.process.world.log
+	if !l.hasQuorum(l.leader) || !p.reaches(&l.leader.host) {
+		return fleet.State{}, fleet.ErrNotLeader
+	}
+	p.apply(l.committed.State())
+	return p.state, nil
+}
+
 // Propose blocks the running task as raftstore.Store.Propose does.
 func (r replica) Propose(_ context.Context, entry fleet.Entry) (revision fleet.Revision, err error) {
 	p, l := r.process, r.process.world.log

@@ -24,8 +24,9 @@ func (w *world) checkRepair(p *process, m *machine, o *order) {
 	if m.isReady() && b.ready < w.now-knownWithin && !p.mayNotHear(m) {
 		w.fail(healthyNodeCut, "%s cuts the power of %s", o, b.id)
 	}
-	if m.scheduled && p.slurmAnswered < w.now-viewAge-underWay {
-		w.fail(schedulerIgnored, "%s cuts the power of %s; the last answer was at %s", o, b.id, p.slurmAnswered)
+	answered := p.slurmAnswered[p.state.SchedulerOfName(m.name)]
+	if m.scheduled && answered < w.now-viewAge-underWay {
+		w.fail(schedulerIgnored, "%s cuts the power of %s; the last answer was at %s", o, b.id, answered)
 	}
 	if !m.powered && m.switchedOff < w.now-time.Second {
 		w.fail(repairTrespasses, "%s switches %s on", o, m.name)
@@ -50,6 +51,9 @@ func (w *world) checkRepair(p *process, m *machine, o *order) {
 func (w *world) checkMaintenanceKept(m *machine, o *order, delay time.Duration) {
 	if o.Purpose == fleet.PurposeRepair && m.maintained > 0 && m.maintained < w.now-delay {
 		w.fail(repairTrespasses, "%s restarts %s, which is in maintenance since %s", o, m.name, m.maintained)
+	}
+	if o.Purpose == fleet.PurposeRepair && m.wipeBegan > 0 && m.wipeBegan < w.now-delay {
+		w.fail(diskErased, "%s restarts %s, whose wipe is pending since %s", o, m.name, m.wipeBegan)
 	}
 }
 

@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -9,7 +8,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
-// This file has the ways of going back: the restore of a backup, and the rollback of a node's deletion.
+// This file has the restore of a backup.
 
 // backUpAndRestore makes a backup, and replaces all controllers with it some time later. Their events stay, so that the
 // checks of problems hold, and so the revisions must go on too.
@@ -35,10 +34,15 @@ func (w *world) backUpAndRestore() {
 func (w *world) restore(backup fleet.State) {
 	w.logf("the backup of revision %d is restored", backup.Revision())
 	now := epoch().Add(w.now)
-	state, err := backup.Apply(fleet.Entry{Command: fleet.SkipNodes{}, At: now}, w.log.committed.State().Revision()+1)
+	cluster, _ := backup.Cluster()
+	replace := fleet.ReplaceControllers{Controllers: cluster.Controllers}
+	state, err := backup.Apply(fleet.Entry{Command: replace, At: now}, w.log.committed.State().Revision()+1)
 	must(err)
 	state, err = rollout.PauseForRestore(state, now, "samara restore")
 	must(err)
+	for _, m := range w.machines {
+		m.noteWipe(w.log.committed.State(), backup)
+	}
 	w.log.committed.Reset(state)
 	w.log.tail, w.restored, w.lastStep, w.datesDiffered = nil, state.Revision(), w.now, true // repairs are forgotten
 	for _, c := range w.controllers {
@@ -49,14 +53,22 @@ func (w *world) restore(backup fleet.State) {
 		w.waves[name] = waves[:r.Wave()]
 	}
 	for _, m := range w.machines {
-		m.trouble("is forgotten")
-		m.offOrder, m.isUndrained = offOrder{}, state.InMaintenance(m.name)
-		for _, b := range m.boots {
-			b.reported, b.hasReportedChecks, b.sawLeap = false, false, true
-		}
+		m.forget()
+		m.isUndrained = state.InMaintenance(m.name)
 	}
 	w.noteCommit(proposal{}, state, state)
 	w.topologyChanged()
+}
+
+// forget is called when controllers lose all that they have observed of the machine.
+func (m *machine) forget() {
+	m.trouble("is forgotten")
+	m.offOrder = offOrder{}
+	for _, b := range m.boots {
+		b.reported, b.hasReportedChecks, b.sawLeap = false, false, true
+		b.askedOff = b.askedOff || b.switchedOffBy != nil
+		b.switchedOffBy, b.panicSeenBy = nil, nil
+	}
 }
 
 // checkResumed is called when a process switches a machine for an operation.
@@ -65,28 +77,4 @@ func (w *world) checkResumed(m *machine, o *order) {
 		r.Revision <= w.restored {
 		w.fail(restoreActs, "%s switches %s, although nobody has resumed it", o, m.name)
 	}
-}
-
-// deleteAndAdd deletes a compute node, and adds it again after a while. The model has no certificates to revoke.
-func (w *world) deleteAndAdd(some []*machine) {
-	m := some[len(some)-1]
-	n, exists := w.log.committed.State().Node(m.name)
-	if !exists || m.profile == storage {
-		return
-	}
-	w.change(func(p *process) (fleet.Command, error) {
-		edit := fleet.Edit{Deletes: []fleet.Ref{{Kind: fleet.ObjectNode, Name: m.name}}}
-		after, err := p.state.Apply(fleet.Entry{Command: edit}, p.state.Revision()+1)
-		return edit, cmp.Or(err, rollout.CheckNames(p.state, after, func() map[string]bool { return nil }))
-	})
-	w.sleep(w.between(0, time.Minute))
-	w.change(func(*process) (fleet.Command, error) { return fleet.Put(n), nil })
-}
-
-func (m *machine) wasDeleted() bool { return m.deleted > 0 }
-
-// isKnownTo reports whether a state has the node of the machine.
-func (m *machine) isKnownTo(state fleet.State) bool {
-	_, exists := state.Node(m.name)
-	return exists
 }

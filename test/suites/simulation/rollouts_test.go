@@ -28,6 +28,7 @@ func (m *machine) hasTarget(r fleet.Rollout, b *boot) bool {
 		return b.image == r.Image
 	}
 	began, ok := m.world.waveBegan(r, m.name)
+	ok = ok && (r.Config == 0 || b.config == r.Config || b.config == 0 && m.wasDeleted())
 	return ok && len(b.phases) > 0 && b.phases[0].at >= began // its kernel has started since
 }
 

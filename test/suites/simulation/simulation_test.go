@@ -63,8 +63,14 @@ func (w *world) isSettled() bool {
 	}
 	for r := range w.log.committed.State().Operations() {
 		goesOn := func(m *machine) bool {
-			stage := r.Progress[m.name].Stage
-			return stage.UnderWay() && (stage != fleet.StageFlash || m.up) && (stage != fleet.StageReturn || !w.lacksStorage(m))
+			switch stage := r.Progress[m.name].Stage; stage {
+			case fleet.StageFlash: // after a restore, the machine gets no order again
+				return m.up && m.orderIn(w.log.committed.State()).revision > w.restored
+			case fleet.StageReturn:
+				return !w.lacksStorage(m)
+			default:
+				return stage.UnderWay()
+			}
 		}
 		if r.State == fleet.RolloutPaused && r.Obstacle == "" && slices.ContainsFunc(w.machines, goesOn) {
 			return false
@@ -155,16 +161,19 @@ func simulate(seed uint64, trace io.Writer) (o outcome) {
 	return o
 }
 
-// simulateAll runs seeds on all processors, each seed on one.
-func simulateAll(first uint64, count int) []outcome {
-	defer debug.SetGCPercent(debug.SetGCPercent(400)) // a seed leaves much garbage, and holds next to nothing
+// simulateAll runs seeds on all processors, each seed on one, and fails for their violations. trace may be nil.
+func simulateAll(t *testing.T, first uint64, count int, trace io.Writer) []outcome {
+	defer debug.SetGCPercent(debug.SetGCPercent(1000)) // a seed leaves much garbage, and holds next to nothing
 	all := make([]outcome, count)
 	var taken atomic.Int64
 	var workers sync.WaitGroup
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for i := taken.Add(1) - 1; i < int64(count); i = taken.Add(1) - 1 {
-				all[i] = simulate(first+uint64(i), nil)
+				all[i] = simulate(first+uint64(i), trace)
+				for _, v := range all[i].violations { // at once, since a run may take hours
+					t.Errorf("make simulate SEED=%d: %s: %s", first+uint64(i), v.check, v.detail)
+				}
 			}
 		})
 	}
@@ -180,27 +189,22 @@ func firstSeed(t *testing.T) uint64 {
 }
 
 func TestControllersEndWithTheTruth(t *testing.T) {
-	from, all := firstSeed(t), []outcome(nil)
+	from, count, trace := firstSeed(t), *seeds, io.Writer(nil)
 	if *oneSeed != 0 {
-		from, all = *oneSeed, []outcome{simulate(*oneSeed, os.Stdout)}
-	} else {
-		all = simulateAll(from, *seeds)
+		from, count, trace = *oneSeed, 1, os.Stdout
 	}
-	review(t, from, all)
+	review(t, from, simulateAll(t, from, count, trace))
 }
 
-// review fails for the violations of some seeds, logs their counts, and returns those.
+// review logs the counts of some seeds, and returns those.
 func review(t *testing.T, from uint64, all []outcome) (map[fault]int, map[happening]int) {
-	const shown = 3 // violations of each check
 	failed, injected, seedsWith := map[check][]uint64{}, map[fault]int{}, map[fault]int{}
 	var lasted time.Duration
 	bySize, happened := map[int]int{}, map[happening]int{}
 	for i, o := range all {
 		seed := from + uint64(i)
 		for _, v := range o.violations {
-			if failed[v.check] = append(failed[v.check], seed); len(failed[v.check]) <= shown {
-				t.Errorf("make simulate SEED=%d: %s: %s", seed, v.check, v.detail)
-			}
+			failed[v.check] = append(failed[v.check], seed)
 		}
 		for f, n := range o.injected {
 			injected[f] += n

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -21,6 +22,7 @@ type world struct {
 	site     site
 	trace    io.Writer // nil if nobody reads it
 
+	configured  fleet.State // before anything has happened
 	log         *replicatedLog
 	controllers []*controller
 	machines    []*machine
@@ -105,6 +107,8 @@ func newWorld(seed uint64, trace io.Writer) *world {
 		m.firmware = pick(w, []time.Duration{w.scenario.firmware, w.between(0, w.scenario.firmware)})
 		m.oldAgent, m.unfit = w.injects(agentOld, oldAgents), w.injects(healthFails, unfit)
 		m.drains, m.scheduled = w.chance(drains), w.chance(scheduled)
+		m.firstName, m.seats = m.name, map[seat]*slurmNode{}
+		m.join(seat{fleet.SchedulerSlurm, m.name})
 		if i < storageMachines {
 			m.profile = storage
 		}
@@ -174,8 +178,9 @@ func (w *world) configure() {
 		_, err := w.log.committed.Propose(context.Background(), fleet.Entry{Command: c, At: epoch().Add(-time.Hour)})
 		must(err)
 	}
+	w.configured = w.log.committed.State()
 	for _, c := range w.controllers {
-		c.savedState = w.log.committed.State()
+		c.savedState = w.configured
 	}
 }
 
@@ -216,8 +221,9 @@ func (w *world) processes() (all []*process) {
 	return all
 }
 
+// machine returns the machine of a node, by its present or an earlier name.
 func (w *world) machine(name string) *machine {
-	return w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return m.name == name })]
+	return w.machines[slices.IndexFunc(w.machines, func(m *machine) bool { return strings.HasPrefix(name, m.firstName) })]
 }
 
 // logf adds a line to the trace.
