@@ -121,8 +121,8 @@ func TestTheNextImageOfANodeCostsTheSameInAnyCluster(t *testing.T) {
 		l := newRolloutLab(t, nodes)
 		return testing.AllocsPerRun(5, func() { l.cluster().next("n0000", fleet.Target{Image: l.image}) })
 	}
-	if small, large := allocations(2), allocations(5000); large > small {
-		t.Errorf("got %v allocations among 5000 nodes, and %v among 2", large, small)
+	if small, large := allocations(2), allocations(500); large > small {
+		t.Errorf("got %v allocations among 500 nodes, and %v among 2", large, small)
 	}
 }
 

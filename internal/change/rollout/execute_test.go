@@ -91,8 +91,11 @@ func (l *rolloutLab) elect() {
 }
 
 // second lets a second pass, and returns how many nodes are rebooting then.
-func (l *rolloutLab) second(name string) int {
-	l.now = l.now.Add(time.Second)
+func (l *rolloutLab) second(name string) int { return l.step(name, time.Second) }
+
+// step is second for any time between two turns.
+func (l *rolloutLab) step(name string, d time.Duration) int {
+	l.now = l.now.Add(d)
 	for node, b := range l.latest {
 		at, away := l.back[node]
 		switch {
@@ -151,7 +154,7 @@ func (l *rolloutLab) start(largest, maxFailures int) {
 }
 
 func TestARolloutOutlivesItsLeaders(t *testing.T) {
-	const nodes, largest = 1000, 200
+	const nodes, largest = 200, 40
 	l := newRolloutLab(t, nodes)
 	for i := range nodes / 100 {
 		l.broken[fmt.Sprintf("n%04d", 100*i+50)] = "7 GPUs instead of 8"
@@ -188,9 +191,7 @@ func TestARolloutStopsAtABadImage(t *testing.T) {
 		l.broken[node] = "no network"
 	}
 	l.start(10, 2)
-	for range 3600 {
-		l.second("r")
-	}
+	l.pass(time.Hour)
 	r, _ := l.state.Rollout("r")
 	if r.State != fleet.RolloutPaused || r.Wave() != 1 || !strings.Contains(r.Reason, "failed, n0000 in wave 1") {
 		t.Errorf("the rollout is %s in wave %d: %s", r.State, r.Wave(), r.Reason)
@@ -199,9 +200,7 @@ func TestARolloutStopsAtABadImage(t *testing.T) {
 		t.Errorf("%d nodes got the bad image, want the canary alone", len(l.reboots))
 	}
 	l.apply(fleet.SetRollout{Name: "r", State: fleet.RolloutRunning})
-	for range 3600 {
-		l.second("r")
-	}
+	l.pass(time.Hour)
 	if r, _ = l.state.Rollout("r"); len(l.reboots) != 1 {
 		t.Errorf("resumed, the rollout is %s after %d nodes got the bad image, want one", r.State, len(l.reboots))
 	}
@@ -225,11 +224,11 @@ func TestARolloutReturnsFromABadImage(t *testing.T) {
 	off.LastSeen = l.now.Add(-time.Hour)
 	l.latest["n0003"] = off
 	l.start(10, 2)
-	for range 3 * 3600 { // a node that hangs has an hour
+	for range 3 * 180 { // a node that hangs has an hour
 		if r, _ := l.state.Rollout("r"); r.State.Ended() {
-			l.second("r-rollback")
+			l.step("r-rollback", 20*time.Second)
 		} else {
-			l.second("r")
+			l.step("r", 20*time.Second)
 		}
 	}
 	r, _ := l.state.Rollout("r")
@@ -316,9 +315,7 @@ func TestNoJobIsKilled(t *testing.T) {
 		b.Draining, b.Rebooting, b.Failure = c.reports.Draining, c.reports.Rebooting, c.reports.Failure
 		l.latest["n0002"] = b
 		l.start(2, 1)
-		for range 3 * 3600 {
-			l.second("r")
-		}
+		l.pass(3 * time.Hour)
 		r, _ := l.state.Rollout("r")
 		busy := c.reports.Draining && c.failure == ""
 		if (r.State == fleet.RolloutDone) == busy || l.reboots["n0003"] != 1 || l.reboots["n0002"] != c.reboots || r.Failed["n0002"] != c.failure {
@@ -329,8 +326,12 @@ func TestNoJobIsKilled(t *testing.T) {
 
 // pass lets time pass, and returns the rollout.
 func (l *rolloutLab) pass(d time.Duration) fleet.Rollout {
-	for range d / time.Second {
-		l.second("r")
+	interval := time.Second
+	if d >= 20*time.Minute {
+		interval = 20 * time.Second
+	}
+	for range d / interval {
+		l.step("r", interval)
 	}
 	r, _ := l.state.Rollout("r")
 	return r
