@@ -121,3 +121,108 @@ func TestRepairLeavesThePowerOfANodeAloneThatSomebodyElseHasTaken(t *testing.T) 
 		})
 	}
 }
+
+func TestADrainCommandCountsOnlyWithEvidence(t *testing.T) {
+	play(t, nextTurn, `
+		maintenance-start, in drain => c1 to done | done
+		set drain=wait, power-off, in drain:
+			=> c1 fails: its agent is of an earlier release* | done
+			health withdrawal=drained => wake c1
+			health withdrawal=drained, after 5s => c1 to shutdown
+			health withdrawal=draining, after 11m => -
+			health withdrawal=draining, reports failure=exit => -
+			health withdrawal=draining, reports failure=exit, after 11m => c1 fails: exit | done
+			reports rebooting => c1 to shutdown
+			at kernel => c1 to shutdown
+			at booted => wake c1
+			at booted, after 5s => c1 to shutdown
+			off => c1 to shutdown
+		set drain=wait, power-off, in drain, dies:
+			=> status c1
+			at booted => status c1
+			at kernel => c1 to shutdown
+			after 30s => obstacle: no report from c1 * samara operation skip NODES
+			after 31s => status c1 | obstacle: *
+			after 1s 1s, elect => status c1 | obstacle: *
+			hang, after 1m => -
+			answer state=off, +1s, after 59s => status c1 | c1 to shutdown
+			answer state=off, +1s, after 1m => status c1 | obstacle: *
+			answer state=off, +1s, after 5s, boots, dies => obstacle: *
+		set drain=wait, dies, repair, in drain:
+			=> c1 fails: it does not report* | done
+			at booted => c1 to reset
+			unseen => c1 fails: it does not report* | done
+	`)
+}
+
+func TestASchedulerDecidesWhenItsNodeIsDrained(t *testing.T) {
+	play(t, nextTurn, `
+		slurm, power-off, in drain:
+			unknown => -
+			scheduler-fails, after 5s => obstacle: no slurmctld
+			scheduler-fails, seen drained busy, after 5s => obstacle: no slurmctld
+			scheduler-fails, after 5s 5s, elect => obstacle: no slurmctld
+			scheduler-fails, after 5s 5s, seen drained => c1 to shutdown
+			seen drained, dies, reports enrolled_as=old, after 5s => c1 to shutdown
+			seen drained busy, at booted, reports rebooting, after 5s => -
+			seen drained busy lost, at switched, after 5s => c1 to shutdown
+			seen drained busy lost, at kernel, dies, after 5s => c1 to shutdown
+			seen drained busy lost, dies, after 5s => status c1
+		slurm, maintenance-start, in drain, reports enrolled_as=old => c1 fails: it was renamed* | done
+		slurm, repair, in failed, finish, power-off, in drain, reports enrolled_as=old
+			=> c1 fails: it was renamed* | done
+		slurm, repair, in drain:
+			dies, seen drained, after 10m => -
+			dies, seen drained, after 10m1s => c1 to reset
+			dies, seen drained lost, after 5s => c1 to reset
+			quarantined, seen drained, after 5s => c1 to reset
+		slurm, reboot c1 c2, in drain:
+			after 10m => -
+			after 11m => wave 2
+			after 11m, seen drained => c1 to reboot
+	`)
+}
+
+func TestANodeIsDoneWhenItsSchedulerHasTakenItBack(t *testing.T) {
+	play(t, nextTurn, `
+		slurm, reboot, in return:
+			seen => -
+			seen, after 5s => c1 to done | done
+			after 5s => -
+			seen own, after 5s => -
+			unknown, after 5s => c1 to done | done
+			off => c1 to done | done
+			maintenance => c1 to done | done
+			scheduler-fails => -
+			scheduler-fails, after 5s => obstacle: no slurmctld
+			seen unready=cni, after 11m => c1 fails: its scheduler has not taken it back within 10m0s: cni | done
+			compute after=storage, after 11m => c1 fails: *its daemon has not registered* | done
+			compute after=storage, s1 dies, after 11m 1m, s1 boots => -
+		hold, set scheduler=kubernetes, revision, in reboot, in return, unknown, after 5s
+			=> obstacle: kubernetes has no node named c1; add it there
+	`)
+}
+
+func TestSchedulersAreToldWhichNodesToEmpty(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		orders := s.SchedulerOrders()
+		c1 := orders.Turns["c1"]
+		return []string{
+			reasonIf(orders.Urgent, "urgent"), string(c1.Stage), reasonIf(c1.Empties, "empty"),
+			reasonIf(c1.KeepsEmpty, "keep empty"), reasonIf(c1.EmptiesAll, "all"), reasonIf(!orders.MayReturn("c1"), "wait"),
+		}
+	}, `
+		reboot => urgent
+		reboot, in drain => urgent | drain | empty
+		reboot, in drain, aborted => -
+		reboot, in reboot => urgent | reboot
+		repair, in reset => urgent | reset | empty
+		repair, in return => urgent | return
+		maintenance-start => urgent
+		maintenance-start, in drain => urgent | drain | empty | keep empty
+		maintenance => done | keep empty
+		cluster-stop, in drain => urgent | drain | empty | all
+		compute after=storage, s1 dies => wait
+		compute after=storage, s1 dies, set netboot=false => -
+	`)
+}

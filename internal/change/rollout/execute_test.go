@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -431,6 +432,90 @@ func TestTheClockOfAnEarlierLeaderDecidesNothing(t *testing.T) {
 		if r := l.pass(time.Hour); r.State != fleet.RolloutDone || len(r.Failed) > 0 || l.reboots["n0000"] != 1 {
 			t.Errorf("a wave began by a clock that is off by %s: the rollout is %s after the reboots %v: %s",
 				skew, r.State, l.reboots, r.Reason)
+		}
+	}
+}
+
+func TestNodesAreWokenAtMostEveryThreeSeconds(t *testing.T) {
+	play(t, nextTurn, `
+		refresh, after 2s => -
+		refresh, after 2s 1s => wake c1
+		refresh, reports draining, after 1s, reports draining=false => wake c1
+	`)
+}
+
+func TestANodeKeepsItsPowerUnlessItSurelyIgnoredAReboot(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		due := s.runs[s.current.Name].Next(s.one(), s.Cluster)
+		return printed(due.Spares("c1", false), due.Spares("c1", true))
+	}, `
+		rollout => false | true
+		rollout, after 4m => false | false
+		dies, repair => true | true
+	`)
+}
+
+func TestTheLeaderFollowsWhatAHaltedOperationHasBegun(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		one := s.one()
+		return []string{reasonIf(IsActive(one), "active"), reasonIf(LastInterruption(one) == one.Revision, "interrupted")}
+	}, `
+		reboot, paused => -
+		reboot, aborted => -
+		reboot, skipped => active
+		reboot, in reboot, paused => active
+		reboot, in reboot, aborted => interrupted
+		reboot, in reboot, skipped => active | interrupted
+		cluster-stop => active
+		cluster-stop, paused => interrupted
+	`)
+}
+
+func TestAnOperationLeavesOutOnlyNodesThatItStillNeeds(t *testing.T) {
+	play(t, nextTurn, `
+		rollout c[1-2], c2 reports draining:
+			ordered-off => c1 left out: switched off by mia
+			stopping => c1 left out: being shut down
+			boots, ordered-off => -
+			paused => -
+		reboot, stopping => c1 to reboot
+		cluster-stop, finish, cluster-start, stopping => c1 to start
+		reboot c2 c1, c2 in done, ordered-off, +1m:
+			wave => c1 left out: switched off by mia | done
+			boots, +1m, wave => c1 to reboot
+			boots, off, wave => c1 left out: * | done
+			wave, +1s, ordered-off, boots => c1 left out: * | done
+		reboot, power-off:
+			in done, finish, see reboot => c1 to reboot
+			in done, finish, dies, see reboot => c1 left out: switched off by operation power-off | done
+			in shutdown, aborted, see reboot => c1 to reboot
+			in shutdown, paused, see reboot => c1 left out: * | done
+			aborted, dies, see reboot => c1 to reboot
+			skipped, see reboot => c1 to reboot
+		old-format:
+			reboot, ordered-off => c1 to skipped | done
+			reboot, maintenance => c1 to skipped | done
+			maintenance, reboot => c1 to reboot
+			rollout c[1-2], ordered-off => reboot c2
+	`)
+}
+
+func TestAWithdrawnRequestCountsAsNoTry(t *testing.T) {
+	for failure, want := range map[string]string{"withdrawn": "soft c1", "": "c1 to done"} {
+		s := newScenario(t)
+		s.do("power-off, in shutdown, hang, turn")
+		run := s.runs["power-off"]
+		if err := run.Veto(s.current, "c1", s.Cluster); !errors.Is(err, ErrWithdrawn) || errors.Is(err, power.ErrStayOff) {
+			t.Fatalf("a request from another stage: got %v", err)
+		}
+		for _, r := range []power.Result{{Node: "c1", Error: failure}, {Node: "c1", Error: "unasked"}, {Node: "c2"}} {
+			run.Switched(power.Soft, r, s.Now)
+		}
+		if got := nextTurn(s); !slices.Contains(got, want) {
+			t.Errorf("after the result %q: got %q, want %q", failure, got, want)
+		}
+		if s.do("c2 ordered-off"); !errors.Is(run.Veto(s.one(), "c2", s.Cluster), power.ErrStayOff) {
+			t.Error("a machine that a person has switched off need not stay off")
 		}
 	}
 }

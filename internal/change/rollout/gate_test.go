@@ -234,3 +234,41 @@ func TestFailuresOfAllWavesAddUpUntilAResume(t *testing.T) {
 		t.Errorf("after the resume, the rollout is %s with the failures %q", r.State, r.Failed)
 	}
 }
+
+func TestTheGateCountsTheNodesOfAllWavesThatHaveBegun(t *testing.T) {
+	play(t, nextTurn, `
+		rollout c1 c2 c3, boots, wave, c2 boots:
+			=> wave 3
+			quarantined => c1 fails: no GPU | paused: 1 of its nodes failed, c1 in wave 2
+			quarantined, dies => wave 3
+			quarantined, maintenance => wave 3
+			quarantined, reports image=debian:1 => wave 3
+			degraded, at booted => wave 3
+			degraded, degraded, degraded => c1 fails: degraded: *; *; mount /home: gone | paused: *
+			degraded, degraded, degraded, degraded => c1 fails: degraded: *; *; *; 1 more | paused: *
+		rollout c1 c[2-3] max_failures=3, boots, wave, c2 boots, c2 quarantined:
+			=> reboot c3
+			c3 boots => c2 fails: no GPU | done
+			c3 boots, c3 quarantined => c2 fails: * | c3 fails: * | paused: 2 of its nodes failed, c[2-3] in wave 2
+		staged, rollout, boots, in done, reports draining => done
+		rollback max_failures=1, boots, quarantined => c1 fails: no GPU | done
+		reboot, boots, in done, quarantined => done
+		reboot c1 c2, in reboot, boots, quarantined => c1 fails: no GPU | paused: *
+		reboot c1 c2 c3, in reboot, wave, c2 in done => wave 3
+		reboot c1 c2 c3, in reboot, wave, c2 in skipped, boots, quarantined => c1 fails: no GPU | wave 3
+		reboot c1 c2 c3, in done, wave, c2 in reboot, c2 boots, c2 quarantined => c2 fails: no GPU | paused: *
+		reboot c[1-2] c3, in reboot, boots, quarantined:
+			c2 in done => c1 fails: no GPU | wave 2
+			c2 in skipped => c1 fails: no GPU | paused: *
+		reboot c[1-3] s1, in reboot, boots, quarantined, c2 in done => c1 fails: no GPU | c3 to reboot
+	`)
+}
+
+func TestOnlyTheEndOfAReturnNamesForeignDrains(t *testing.T) {
+	play(t, nextTurn, `
+		reboot, in done, seen reason=cable => done: the scheduler keeps c1 out of service*"cable"
+		reboot, in done, seen own reason=cable => done
+		reboot c1 c2, in done, seen reason=cable => wave 2
+		power-off, in done, seen reason=cable => done
+	`)
+}

@@ -349,3 +349,17 @@ func TestANodeInAnUnknownStageFails(t *testing.T) {
 		t.Errorf("got %+v, want a failure that names the stage", o)
 	}
 }
+
+func TestANodeMayBeRenamedOnceNoStopOrRolloutNeedsIt(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		return printed(CheckNames(s.State, s.State, func() map[string]bool { return map[string]bool{"c1": true} }))
+	}, `
+		rollout => node c1: in use by rollout *
+		rollout, aborted => <nil>
+		cluster-stop:
+			=> node c1: in use by operation cluster-stop*
+			in done => <nil>
+			in failed, finish => <nil>
+			deleted => <nil>
+	`)
+}

@@ -2,7 +2,6 @@ package rollout
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -238,31 +237,6 @@ func TestClusterStartPausesInAnotherEpoch(t *testing.T) {
 	}
 }
 
-func TestPaceCountsAMachineInSlowFirmware(t *testing.T) {
-	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
-	l.kill("c2")
-	l.reach(fleet.PhasePower, "c1")
-	l.pass(2 * fleet.SilentAfter)
-	l.start("a", powerOn(), "c2")
-	l.expect("while c1 is in its firmware")
-	l.pass(15 * time.Minute)
-	l.expect("when c1 is given up", "on c2")
-}
-
-func TestPaceCountsDeadNodesThatWereToUseKexec(t *testing.T) {
-	l := newStageLab(t, fleet.Settings{}, fleet.Settings{Kexec: new(true)}, fleet.Limits{MaxStarting: 1})
-	l.kill("c1", "c2")
-	l.start("a", OperationRequest{Purpose: fleet.PurposeReboot}, "c1", "c2")
-	l.expect("with both dead", "reboot c1")
-}
-
-func TestPaceWaitsUntilAnAbortHasSettled(t *testing.T) {
-	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
-	l.Settling = true
-	l.start("a", cycle(), "c1")
-	l.expect("right after an abort")
-}
-
 func TestNewLeaderKeepsThePaceForANodeThatLostItsPowerAgain(t *testing.T) {
 	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
 	l.kill("c1", "c2")
@@ -301,57 +275,6 @@ func TestOperationIsStalledByNodesThatAStalledOneHolds(t *testing.T) {
 	if got := l.view("b").Stalled; !strings.Contains(got, "has c1 down") {
 		t.Errorf("while c1 waits for dead storage, b is stalled by %q, want the budget", got)
 	}
-}
-
-func TestRepairCutsThePowerOnlyIfTheSchedulerAgrees(t *testing.T) {
-	for name, c := range map[string]struct {
-		seen scheduler.Node
-		mute bool
-		want []string
-	}{
-		"it has given the node up": {seen: scheduler.Node{Drained: true, Lost: true}, want: []string{"reset c1"}},
-		"it has only lost it":      {seen: scheduler.Node{Drained: true, Busy: true, Lost: true}},
-		"it has no job":            {seen: scheduler.Node{Drained: true}, want: []string{"reset c1"}},
-		"it reaches a job":         {seen: scheduler.Node{Drained: true, Busy: true}},
-		"it does not answer":       {seen: scheduler.Node{Drained: true, Lost: true}, mute: true},
-	} {
-		l := newStageLab(t, fleet.Settings{}, fleet.Settings{Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
-		l.kill("c1")
-		l.Scheduled.Nodes["c1"], l.mute = c.seen, c.mute
-		l.repair("a", "c1")
-		l.pass(2 * lostPatience)
-		l.expect(name, c.want...)
-	}
-}
-
-func TestRepairLeavesANodeToAPersonAfterAPowerCycle(t *testing.T) {
-	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{})
-	l.kill("c1")
-	l.repair("a", "c1")
-	l.pass(3 * time.Hour)
-	l.expect("in the repair", "reset c1", "cycle c1")
-	if m, _ := l.State.Maintenance("c1"); !m.Unrepaired {
-		t.Errorf("c1 has the maintenance %+v, want that of a failed repair", m)
-	}
-}
-
-func TestRepairThatWaitsForStorageLetsThatBeRepaired(t *testing.T) {
-	l := newStageLab(t, fleet.Settings{}, afterStorage(), fleet.Limits{Repair: fleet.RepairLimits{AtOnce: 1}})
-	l.kill("c1")
-	l.repair("a", "c1")
-	l.kill("s1")
-	l.repair("b", "s1")
-	l.pass(40 * time.Minute)
-	l.expect("after the reset of c1 has failed", "reset c1", "reset s1")
-}
-
-func TestRepairGivesUpItsNodeInAnOutbreak(t *testing.T) {
-	l := newStageLab(t, fleet.Settings{}, fleet.Settings{Scheduler: fleet.SchedulerSlurm}, fleet.Limits{})
-	l.kill("c1")
-	l.repair("a", "c1")
-	l.Outbreak = "repairs have stopped"
-	l.start("b", powerOn(), "c1")
-	l.expect("when a person switches the node on", "on c1")
 }
 
 func TestRollbackSaysThatItsDeadNodesWaitForStorage(t *testing.T) {
@@ -517,15 +440,6 @@ func TestMachineIsNotSwitchedOnIfItsMaintenanceHasBegunSinceTheCommand(t *testin
 	l.expect("after a later command", "on c2")
 }
 
-func TestPaceCountsAMachineThatWasNotKnownToBeOff(t *testing.T) {
-	l := newStageLab(t, fleet.Settings{}, fleet.Settings{}, fleet.Limits{MaxStarting: 1})
-	l.reach(fleet.PhaseBooted, "c1")
-	l.late = "c1"
-	l.kill("c2")
-	l.start("on", powerOn(), "c1", "c2")
-	l.expect("while c1 has not reported", "on c1")
-}
-
 func TestNodeThatWasJustSwitchedOffUsesTheBudgetDespiteALateReport(t *testing.T) {
 	l := newStageLab(t, fleet.Settings{MaxDown: "1"}, fleet.Settings{}, fleet.Limits{})
 	b := l.Latest["s1"]
@@ -567,14 +481,37 @@ func TestNodeThatAStopCannotSwitchOffGetsNoJobsUntilThatEnds(t *testing.T) {
 	}
 }
 
-func TestLowestPaceOfTheNodesOfARackApplies(t *testing.T) {
-	for _, paces := range [][2]int{{1, 3}, {3, 1}, {1, 0}, {0, 1}} {
-		t.Run(fmt.Sprint(paces), func(t *testing.T) {
-			l := newStageLab(t, fleet.Settings{Rack: "r1", RackMaxStarting: paces[0]},
-				fleet.Settings{Rack: "r1", RackMaxStarting: paces[1]}, fleet.Limits{})
-			l.kill("c1", "c2", "c3")
-			l.start("on", powerOn(), "c1", "c2", "c3")
-			l.expect("at first", "on c1")
-		})
-	}
+func TestAWaitingNodeEntersTheFirstStageThatItNeeds(t *testing.T) {
+	play(t, nextTurn, `
+		reboot:
+			=> c1 to reboot
+			paused => -
+			slurm => c1 to drain
+			set drain=wait => c1 to reboot
+			set drain=wait, health withdrawal=drained => c1 to drain
+			set drain=wait, unseen => c1 to drain
+			health withdrawal=drained => c1 to reboot
+			elect => c1 to reboot
+			elect, unseen => -
+			unconfirmed => -
+			paused, slurm, in reboot, boots => c1 to return
+			slurm, in drain, unknown, quarantined, after 5s => c1 fails: * | done
+		power-on:
+			=> wake c1
+			slurm, after 5s => c1 to done | done
+			compute after=storage, s1 dies, after 5s => c1 to done | done
+			unconfirmed => -
+		power-on, elect, unseen:
+			=> c1 to start
+			set rack=r1 => c1 to start
+			set rack=r1 rack_max_starting=5 => -
+			cluster max_starting=5 => -
+		maintenance, maintenance-end stages=return, elect, unseen => c1 to done | done
+		set drain=wait, hold, set scheduler=kubernetes, revision => c1 to drain
+		staged, prefetch store=cache, rollout prefetch=true => wake c1
+		power-on, elect, unseen, set netboot=false => c1 to start
+		compute after=storage, cluster-stop, in done, finish, cluster-start:
+			after 5s => c1 to done | done
+			s1 dies, after 5s => -
+	`)
 }

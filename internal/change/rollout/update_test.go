@@ -358,3 +358,35 @@ func TestOnlyWhatWasShownIsWritten(t *testing.T) {
 			confirmed.CheckShown(plan), q.CheckShown(plan), confirmed.CheckShown(later))
 	}
 }
+
+func TestAChangeIsReadBackOnceTheNodeIsReady(t *testing.T) {
+	play(t, nextTurn, `
+		bios, in verify:
+			=> read-back c1
+			turn => c1 to done | done
+			hang, after 11m => -
+			quarantined => c1 fails: no GPU | paused: *
+			quarantined, dies => -
+			at booted => -
+			at booted, after 11m => c1 fails: not ready within 10m0s | paused: *
+			at booted, after 11m, boots => read-back c1
+			answer error=500, after 16s 16s 1s => obstacle: the BMC of c1 cannot be read so far: 500
+			answer error=500, after 11m => c1 fails: 500 | paused: *
+			answer state=differs error=SMT, after 16s 1s => -
+			answer state=differs error=SMT, after 16s 16s 1s => c1 fails: SMT | paused: *
+	`)
+}
+
+func TestAnUpdateGoesOnOnlyToModelsThatHavePassed(t *testing.T) {
+	play(t, nextTurn, `
+		bios c1 c2 max_failures=1:
+			in done => wave 2
+			in skipped => paused: no machine of the same model as c2 has passed*
+			in done, failed => paused: no machine *
+			in skipped, c2 deleted => wave 2
+			in skipped, c2 skipped => wave 2
+			slurm, in drain, after 11m => -
+		bios c1 c2, in verify, quarantined => c1 fails: no GPU | paused: 1 of its nodes failed*
+		bios c1 c2 undoes=2026-01-01T00:00:00Z+2026-01-01T00:00:00Z, in skipped => wave 2
+	`)
+}
