@@ -145,3 +145,72 @@ func TestARolloutOfAClockThatWasAheadIsNotTheLatestForEver(t *testing.T) {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }
+
+// abortLines aborts the current rollout, and returns what that does to its nodes.
+func abortLines(s *scenario) []string {
+	s.do("aborted")
+	n, _ := s.State.Node("c1")
+	pins := fmt.Sprint(n.Managed)
+	done, commands := s.Abort(s.one())
+	if fmt.Sprint(n.Managed) != pins {
+		s.t.Error("the state has changed without a command")
+	}
+	for _, c := range commands {
+		s.apply(c)
+	}
+	for _, v := range s.Views() {
+		if v.OnlyReturns() != (s.runs[v.Name] == nil) {
+			s.t.Errorf("%s only returns holds: %t", v.Name, v.OnlyReturns())
+		}
+	}
+	return RolloutView{Abort: &done}.AbortLines(fleet.FoldNames)
+}
+
+func TestAnAbortSaysWhichImageEachNodeBoots(t *testing.T) {
+	play(t, abortLines, `
+		restart => -
+		rollback name=return-1 => -
+		rollout, aborted, +1m, rollback name=rollout-rollback => -
+		rollout c1 c2:
+			=> c1: never ran debian:2; returned to debian:1
+			boots => c1: stay on debian:2, which they have run
+			boots, at switched => c1: never ran debian:2; returned to debian:1
+			boots, set image=debian:1 => -
+			set comment=new, compute comment=new, s1 deleted => c1: * returned to debian:1
+			deleted => -
+			compute image= => c1: * returned to no image
+			set image=debian:1, set image=debian:2 => warning: c1 never ran debian:2 and still get it: *
+			promote 2
+				=> warning: c[1-2] never ran debian:2 and still get it: it is their version without the rollout too*
+			aborted, restart, see rollout => -
+		set image=debian:2, rollout => warning: c1 never ran *
+		rollout, aborted, +1m, rollout => warning: c1 never ran *
+		rollout c[1-2], c2 unseen, forget => c1: * returned to debian:1 | warning: c2 never ran *
+		rollout, set image=debian:2 comment=new, reboot, finish, see rollout => c1: * returned to debian:1
+	`)
+}
+
+// The scenario begins at revision 6, and each command adds one.
+
+func TestAnAbortFindsEachHoldInTheHistory(t *testing.T) {
+	play(t, abortLines, `
+		refresh name=return-1
+			=> warning: c1 never ran revision 5 and still get it: they were not held at another revision*
+		edit, revision rollback.config=5 => warning: *
+		edit, hold, edit:
+			revision => c1: never ran revision 9; returned to revision 7
+			revision, boots => c1: stay on revision 9, which they have run
+			revision, boots, reports config=7 => c1: * returned to revision 7
+			revision c2 c1 => warning: c2 never ran *
+			revision, aborted, unhold => warning: c1 never ran *
+			unhold, hold, edit, revision => c1: * returned to revision 9
+			restart, finish, revision => c1: * returned to revision 7
+			revision name=a, aborted, edit, revision => c1: * returned to revision 9
+			revision c2 c1 name=a, aborted, edit, revision => c1: * returned to revision 7
+			revision name=a, edit, finish, revision => c1: * returned to revision 9
+			revision name=a, finish, edit, revision => warning: c1 never ran *
+			revision, finish, edit, +1m, revision => warning: c1 never ran *
+			revision c2, aborted, +1m, revision => c1: * returned to revision 7
+		edit, revision c2 c1 name=a, aborted, edit, revision => c1: * returned to revision 7
+	`)
+}

@@ -113,3 +113,16 @@ func TestALegacySoftRebootIsPlannedOnlyWithItsSetting(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyARunningNodeWithAKnownLayoutNeedsADiskSetup(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		return s.NeedDiskSetup([]string{"c1"})
+	}, `
+		disks, set scratch=all:
+			=> c1
+			dies => -
+			boots => -
+			reports files.system.revision=0 => -
+			reports files.system.revision=999 => -
+	`)
+}

@@ -62,3 +62,30 @@ func TestThePlanSaysWhatEachNodeFetches(t *testing.T) {
 		t.Errorf("controllers send %d bytes to nodes that need only the difference, want that once", got)
 	}
 }
+
+func TestANodeFetchesAllOfAnImageUnlessItKeepsAnother(t *testing.T) {
+	play(t, func(s *scenario) (lines []string) {
+		if s.request == nil {
+			s.Difference = func(_, _ fleet.Blob) int64 { return 1 }
+		}
+		for _, d := range s.Downloads(s.one()) {
+			lines = append(lines, d.String())
+		}
+		return lines
+	}, `
+		plan restart => -
+		plan rollout image=debian:9 => -
+		plan rollout c2 c1 => * for each of c[1-2]: the whole image
+		prefetch store=cache keeps_image, plan rollout => nothing for c1: *
+		prefetch store=cache keeps_image, import root.size=9, plan rollout image=debian:3 method=soft-reboot:
+			=> *: the difference from debian:1
+			ask without differences => *: the whole image
+			wipe => *: the whole image
+			reports image=debian:9 => *: the whole image
+			prefetch store=ram, health soft_reboot, dies => *: the whole image
+		prefetch store=ram keeps_image, health soft_reboot, import root.size=9 kernel.size=2:
+			plan rollout image=debian:3 method=soft-reboot => *: the whole image
+		c[1-2] prefetch store=cache keeps_image, reports image=debian:2, import root.size=9:
+			plan rollout c1 c2 image=debian:3 => * c1: the difference from debian:2 | * c2: the difference from debian:1
+	`)
+}

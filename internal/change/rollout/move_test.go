@@ -177,3 +177,16 @@ func TestOnlyARebootWithTheRevisionMovesANode(t *testing.T) {
 		t.Errorf("an image: got %v, want a refusal", err)
 	}
 }
+
+func TestOnlyThePlanOfARevisionListsMoves(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		return s.view().Moves
+	}, `
+		hold, set scheduler=kubernetes:
+			plan revision c[1-2] => c1 from no scheduler to kubernetes
+			plan restart => -
+		set scheduler=kubernetes, hold, set scheduler=:
+			plan restart => -
+			plan revision config=999 => -
+	`)
+}

@@ -234,3 +234,103 @@ func TestAnOperationWithoutItsStagesCanBeDescribed(t *testing.T) {
 		t.Errorf("the description has the name %q", got)
 	}
 }
+
+func askedOperation(s *scenario) (q OperationRequest) {
+	s.decode(&q, s.request)
+	return q
+}
+
+func TestARequestForAnOperationHasItsCommand(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		q := askedOperation(s).Confirmed(fleet.Rollout{Waves: [][]string{{"c1"}}})
+		must(s.t, q.check())
+		return printed(q.Command())
+	}, `
+		ask purpose=reboot => samara reboot c1 --drain
+		ask purpose=reboot power=reset timeout_ns=5m => samara power reset c1 --drain --stage-timeout 5m0s
+		ask purpose=power-on => samara power on c1 --wait
+		ask purpose=power-off => samara power soft c1 --drain
+		ask purpose=burn-in wave_size=2 => samara burn-in start c1 --wave 2
+		ask purpose=cluster-stop no_drain => samara cluster stop --no-drain
+		ask purpose=cluster-start no_power => samara cluster start --no-power
+		ask purpose=maintenance-end burn_in => samara maintenance end c1 --burn-in
+		ask purpose=maintenance-end no_reboot => samara maintenance end c1 --no-reboot
+		ask purpose=maintenance-start reason=fan:
+			ask power=off => samara maintenance start c1 -m fan --power off
+			ask until=2030-01-02T03:00:00Z => samara maintenance start c1 -m fan --until 2030-01-02T03:00:00Z
+	`)
+}
+
+func TestThePlanOfAnOperationFollowsItsRequest(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		plan, _, err := s.PlanOperation(askedOperation(s), hostlist.Expand)
+		if err != nil {
+			return printed(err)
+		}
+		return printed(plan.Waves, plan.Stages, plan.Timeout, plan.Method, reasonIf(plan.BurnIn, "burn-in"))
+	}, `
+		ask purpose=reboot select=c2,c1:
+			=> [[c1 c2]] | [drain reboot return] | 30m0s
+			ask power=off => invalid operation: there is none *
+			ask wave_size=1 => invalid wave_size *
+			ask reason=fan => invalid reason *
+			deleted => node c1: not found
+			set netboot=false => [[c2]] | * | *
+			c2 set rack=r1 => [[c1 c2]] | * | *
+			set rack=r1 rack_max_starting=2, c2 set rack=r2 rack_max_starting=1 => [[c2 c1]] | * | *
+			cluster-stop, c[1-2] set netboot=false => * no nodes: c[1-2]: left out; another server boots them
+		c3 set profiles=[] image=debian after=compute, compute after=storage, ask purpose=reboot select=c1,c3,s1
+			=> [[s1 c1 c3]] | * | *
+		compute max_down=1, c3 dies, ask purpose=power-off:
+			ask select=c[2-3] => [[c2 c3]] | [drain shutdown] | 10m0s
+			ask select=c[1-2] => invalid selection: * --max-down 3
+		c[1-3],s[1-2] set burn_in.cpu=stress, ask purpose=burn-in select=c[1-3],s[1-2]:
+			=> [[c1 c2] [c3 s1] [s2]] | [drain reboot return] | 30m0s | reboot | burn-in
+			ask wave_size=-1 => invalid wave_size *
+		maintenance, ask purpose=maintenance-end select=c1:
+			ask burn_in => [[c1]] | [drain reboot return] | 30m0s | reboot | burn-in
+			ask no_reboot => [[c1]] | [return] | * | *
+		ask purpose=cluster-stop:
+			ask select=c1 => invalid select *
+			c[1-2] set bmc.template=, c[2-3] dies, ask no_drain => [[c1 c3 s1 s2]] | [shutdown] | 10m0s
+			c[1-3],s[1-2] deleted => * no nodes: none ran, or there are none
+		s[1-2] dies, cluster-stop c1,s1, finish, ask purpose=cluster-start:
+			deleted => [[c2 c3]] | [start return] | 30m0s
+			maintenance, ask no_power => [[c1 s1]] | [return] | *
+			c[1-3] deleted => * deleted or renamed since the stop; to end the stop of the cluster: *
+	`)
+}
+
+func TestThePlanOfAnOperationWarnsOfWhatItCannotDo(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		s.do("c[2-3],s[1-2] slurm")
+		// The two nodes are not given by name.
+		plan, warnings, err := s.PlanOperation(askedOperation(s), func(string) ([]string, error) {
+			return []string{"c1", "c2"}, nil
+		})
+		must(s.t, err)
+		return append(warnings, reasonIf(!slices.Contains(plan.Waves[0], "c1"), "without c1"))
+	}, `
+		ask purpose=reboot:
+			=> c1: without the setting scheduler or drain*
+			dies => -
+			set drain=wait bmc.template= => -
+			set drain=wait bmc.template= bmc.driver=wol, ask power=cycle => c1: no BMC address*
+			maintenance => c1: left out; in maintenance* | without c1
+		ask purpose=power-on:
+			redfish => -
+			set bmc.template= => c1: no BMC address, so they cannot be switched
+			set bmc.template= bmc.driver=wol => -
+			reboot => -
+			cluster-stop => operation cluster-stop stops the cluster* | c1: operation cluster-stop is still *
+			firmware, in flash, in skipped => -
+		ask purpose=power-off:
+			maintenance => -
+			slurm, set bmc.template= => c1: no BMC address*
+			slurm, reboot => c1: this ends their part *
+		ask purpose=maintenance-start reason=fan, slurm, reboot => c1: this ends their part *
+		ask purpose=maintenance-end, c[1-2] maintenance => -
+		ask purpose=cluster-stop, slurm, reboot => -
+		ask purpose=burn-in, compute burn_in.cpu=stress, maintenance => c1: left out; in maintenance | without c1
+	`)
+}

@@ -102,7 +102,7 @@ func TestAnImageMustFitTheMemoryOfNodes(t *testing.T) {
 	for node, gib := range map[string]int{"n1": 4, "n2": 64, "n3": 4} {
 		latest[node] = fleet.Boot{Health: fleet.HealthReport{Hardware: fleet.Hardware{MemoryGiB: gib}}}
 	}
-	for size, want := range map[int64]string{3 << 30: "<nil>", 4 << 30: "n[1,3];"} {
+	for size, want := range map[int64]string{3 << 30: "<nil>", 3840 << 20: "<nil>", 4 << 30: "n[1,3];"} {
 		got := CheckMemory([]string{"n1", "n2", "n3", "unseen"}, latest, fleet.ImageRef{Name: "cuda", Version: 1}, size)
 		if !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("%d bytes: got %v, want %s", size, got, want)
@@ -147,4 +147,43 @@ func TestPeakLoadIsThatOfTheHeaviestWave(t *testing.T) {
 			t.Errorf("%s: got %+v, want %+v", method, got, want)
 		}
 	}
+}
+
+func TestOnlyNodesThatStillRebootTakeTime(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		for node, b := range s.Latest { // each has spent two minutes in its firmware, and one with its agent
+			b.Phases[0].At = b.Phases[0].At.Add(-time.Minute)
+			dhcp := fleet.PhaseEvent{Phase: fleet.PhaseDHCP, At: b.Phases[0].At.Add(-2 * time.Minute)}
+			b.Phases = slices.Insert(b.Phases, 0, dhcp)
+			s.Latest[node] = b
+		}
+		return printed(s.view().Remaining)
+	}, `
+		plan rollout c1 c2 => 6m0s
+		plan rollout method=kexec => 1m0s
+		plan rollout method=soft-reboot => 1m0s
+		plan rollout, at booted => 0s
+		plan rollout c[1-2], c2 reports image=debian:2 => 3m0s
+		plan restart, reports image= => 3m0s
+		plan refresh => 0s
+		rollout c1 c2:
+			boots => 3m0s
+			boots, at booted => 5m59s
+			failed => 3m0s
+			wave => 3m0s
+			aborted => 0s
+	`)
+}
+
+func TestThePeakLoadIsInTheFirstOfTheHeaviestRacks(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		peak := PeakLoad(s.one(), s.State)
+		return printed(peak.Egress, peak.Rack, peak.RackNodes)
+	}, `
+		import root.size=100, plan rollout image=debian:3 => 102 | 0
+		compute rack=r1, storage rack=r2:
+			plan rollout c1,s1 => 5 | r1 | 1
+			plan rollout c1,s[1-2] => 7 | r2 | 2
+			plan rollout c1,s[1-2], set tags.watts=500 => 7 | r1 | 1
+	`)
 }

@@ -191,3 +191,99 @@ func TestANodeWithAnOpenWipeDoesNotPrefetch(t *testing.T) {
 		t.Errorf("got %+v, and asks %v", groups, start.Versions)
 	}
 }
+
+func groupLines(groups []PrefetchGroup) (lines []string) {
+	for _, g := range groups {
+		lines = append(lines, strings.TrimSpace(fmt.Sprint(g.Nodes, " ", g.State, " ", g.Detail())))
+	}
+	return lines
+}
+
+func TestARolloutShowsHowFarItsNodesAreWithTheImage(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		v := s.view()
+		return append(groupLines(v.Prefetching), labelled("awaited", v.Awaited))
+	}, `
+		rollout prefetch=true => -
+		prefetch store=ram, set prefetch_ram, rollout prefetch=true
+			=> [c1] unable *only a soft reboot keeps an image in RAM
+		prefetch store=cache image=debian:2:
+			rollout => -
+			plan rollout prefetch=true => [c1] planned in the cache
+			rollout c[1-2] prefetch=true
+				=> [c1] fetching * | [c2] unable its agent is of an earlier release* | awaited c1
+			c2 prefetch store=cache, prefetch swarm.have=1, rollout c2 c1 prefetch=true
+				=> [c1 c2] fetching in the cache, 50% | awaited c2
+		prefetch store=cache image=debian:2, rollout prefetch=true:
+			at booted => [c1] fetching in the cache, 0% | awaited c1
+			prefetch swarm.paused=jobs => [c1] fetching in the cache, 0%, paused: jobs | awaited c1
+			prefetch swarm.paused=jobs swarm.complete => [c1] complete in the cache
+			prefetch stalled failure=slow => [c1] stalled in the cache, 0%, slow
+			prefetch failure=full => [c1] failed full
+			aborted => -
+			deleted => -
+			dies => -
+			failed => -
+			reports rebooting => -
+			reports image=debian:2 => -
+	`)
+}
+
+func TestAPrefetchIsPlannedUnlessARolloutHasAnotherImage(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		groups, start := s.PlanPrefetch(fleet.ImageRef{Name: "debian", Version: 3}, []string{"c1"})
+		return append(groupLines(groups), fmt.Sprint(start.Versions))
+	}, `
+		import arch=arm64 => [c1] unable its architecture is amd64 | map[]
+		import, prefetch store=cache:
+			fetches 3 => [c1] fetching in the cache, 0% | map[c1:3]
+			rollout image=debian:3 => [c1] planned * | map[c1:3]
+			rollout image=debian:1 => [c1] planned * | map[c1:3]
+			rollout, aborted, restart => [c1] planned * | map[c1:3]
+	`)
+}
+
+func TestACancellationEndsThePrefetchesOfOneVersion(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		groups, end := s.CancelPrefetch(fleet.ImageRef{Name: "debian", Version: 2}, s.request)
+		return append(groupLines(groups), labelled(end.Image.String(), end.Nodes))
+	}, `
+		import, prefetch store=cache, c[1-2] fetches 2, c3 fetches 3:
+			=> [c1 c2] canceled | debian:2 c1 c2
+			ask c1, rollout => [c1] canceled | debian:2 c1
+			ask c1, rollout prefetch=true image=debian:3 => [c1] canceled | *
+			ask c1, rollout prefetch=true => [c1] canceled rollout rollout goes on prefetching it | *
+	`)
+}
+
+func TestPrefetchesFollowTheReportsOfNodes(t *testing.T) {
+	play(t, func(s *scenario) (lines []string) {
+		for _, end := range BootedPrefetches(s.State, s.Latest) {
+			lines = append(lines, labelled("end", end.Nodes))
+		}
+		return append(lines, labelled("wake", OutdatedPrefetches(s.State, s.Latest, s.Now)))
+	}, `
+		c[1-3] fetches 2, c[1-3] reports image=debian:2, at image => end c2 c3
+		prefetch image=debian:2:
+			=> wake c1
+			dies => -
+			deleted => -
+	`)
+}
+
+func TestOnlyANodeThatMayPrefetchGetsTimeForThat(t *testing.T) {
+	play(t, nextTurn, `
+		prefetch store=cache, rollout prefetch=true:
+			=> wake c1
+			prefetch image=debian:2 => -
+			mute, +2m => reboot c1
+		rollout prefetch=true, turn, prefetch store=cache => -
+		set root=disk, rollout, elect, +11m => c1 fails: * | paused: *
+		set root=disk, rollout prefetch=true, +11m => c1 fails: * | paused: *
+		rollout prefetch=true, elect, +11m:
+			set root=disk => reboot c1
+			set prefetch_ram => reboot c1
+			set prefetch_ram, after 11m => c1 fails: * | paused: *
+			set prefetch_ram=false => c1 fails: * | paused: *
+	`)
+}
