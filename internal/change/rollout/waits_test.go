@@ -1,0 +1,74 @@
+package rollout
+
+import (
+	"testing"
+
+	"github.com/samara-hpc/samara/fleet"
+)
+
+func waitsOf(s *scenario) (lines []string) {
+	v := s.view()
+	for _, w := range v.Waits {
+		lines = append(lines, fleet.FoldNames(w.Nodes)+": "+w.Reason)
+	}
+	return append(lines, reasonIf(v.Stalled != "", "stalled"))
+}
+
+func TestAViewSaysHowFarEachNodeIs(t *testing.T) {
+	play(t, waitsOf, `
+		reboot => c1: next in line
+		reboot, in done => -
+		reboot c[1-2], in reboot, paused => c1: about to reboot
+		reboot, in reboot:
+			aborted => -
+			reports failure=mount, health burn_in.running=cpu => c1: about to reboot
+			at kernel => c1: booting
+			dies => c1: nothing heard of the new boot yet
+			dies, at kernel => c1: nothing heard *
+			dies, restarting => c1: booting
+			boots => c1: booting
+			boots, health burn_in.running=cpu => c1: running the burn-in check cpu
+			boots, reports failure=mount => c1: a step of the boot fails*
+			boots, reports failure=mount, dies => c1: nothing heard *
+		power-on, in start => c1: booting
+		power-on, in start, stopping => c1: shutting down
+		bios, in verify => c1: reading the change back
+		dies, bios, in verify => c1: nothing heard *
+		refresh => c1: refreshing files
+		rollout c1 c2:
+			=> c1: about to reboot
+			boots => -
+			boots, at booted => c1: booting
+			failed => -
+			dies => -
+			reports draining => -
+			maintenance => -
+			wave => c2: about to reboot
+		staged, rollout, dies => -
+		rollback, dies => -
+		reboot, in return => c1: the scheduler has not taken them back yet
+		reboot, in return, blocked reason=cni => c1: cni
+		reboot, in drain:
+			=> c1: draining until no job runs there
+			slurm => c1: draining until no job runs there
+			dies => c1: silent, and draining until the node reports *
+			dies, slurm => c1: silent, and draining until the scheduler has no job *
+			dies, slurm, blocked reason=pods => c1: pods
+			blocked reason=pods obstacle=budget => c1: pods | stalled
+			compute max_down=1, c2 dies => c1: draining *; after that, profile compute may have 1 node down* | stalled
+		repair, in drain => c1: draining until no job runs there
+		repair, in drain, dies => c1: draining until the scheduler has lost the node too*
+		reboot, in return, paused, compute after=storage, s1 dies => c1: profile storage must be ready first*
+	`)
+}
+
+func TestAPlanWarnsIfItWouldWaitForAPerson(t *testing.T) {
+	play(t, func(s *scenario) []string { return s.Forecast(s.one()) }, `
+		plan reboot => -
+		outbreak, plan repair => it will wait, since too many are broken
+		compute max_down=1, c2 dies:
+			plan rollout => it will wait, since profile compute *
+			plan refresh => -
+			plan rollout timeout_ns=1s => -
+	`)
+}
