@@ -37,6 +37,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
+	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
 
@@ -327,6 +328,10 @@ func (m *fakeController) Latest() map[string]fleet.Boot {
 }
 
 func (m *fakeController) Crashes() map[string]time.Time { return nil }
+
+func (m *fakeController) PrecedenceOf(_ string, at time.Time) observe.Precedence {
+	return observe.Precedence{At: at}
+}
 
 func (m *fakeController) LastImage(node string) fleet.ImageRef { return m.Latest()[node].Image }
 

@@ -134,6 +134,7 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 		})
 	}
 	confirms := asks && !o.yes && !o.DryRun
+	var warnings []string
 	if confirms {
 		plan, err := start(api.ChangeOptions{DryRun: true})
 		if err != nil {
@@ -145,7 +146,7 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 		if err := a.confirm(cmd, false, rollout.Describe(plan).Question); err != nil {
 			return err
 		}
-		q = q.Confirmed(plan.Rollout)
+		q, warnings = q.Confirmed(plan.Rollout), plan.Warnings
 	}
 	v, err := start(o.ChangeOptions)
 	switch {
@@ -156,15 +157,17 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 	case o.detach:
 		return a.print(cmd, result{data: v, text: formatRollout(v)})
 	case !confirms:
-		if err := printWarnings(cmd, v.Warnings...); err != nil {
+		warnings = v.Warnings
+		if err := printWarnings(cmd, warnings...); err != nil {
 			return err
 		}
 	}
-	return a.followOperation(cmd, v.Name)
+	return a.followOperation(cmd, v.Name, warnings)
 }
 
 // followOperation shows the progress of an operation on stderr, and prints its status when it has ended or paused.
-func (a *app) followOperation(cmd *cobra.Command, name string) error {
+// For programs, that also has the warnings of its plan, such as the nodes that were left out.
+func (a *app) followOperation(cmd *cobra.Command, name string, warnings []string) error {
 	cmd.PrintErrf("started %s, which goes on if you leave; to end it: samara operation abort %[1]s\n", name)
 	return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
 		v, err := operations().follow(ctx, cmd, c, []string{name}, func(v api.RolloutView, line string) error {
@@ -176,7 +179,9 @@ func (a *app) followOperation(cmd *cobra.Command, name string) error {
 		if err != nil {
 			return err
 		}
-		if err := a.print(cmd, result{data: v, text: formatRollout(v)}); err != nil {
+		text := formatRollout(v)
+		v.Warnings = append(warnings, v.Warnings...)
+		if err := a.print(cmd, result{data: v, text: text}); err != nil {
 			return err
 		}
 		return errorOfEnd(v)

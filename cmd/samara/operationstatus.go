@@ -185,11 +185,18 @@ func joinRollouts(all []api.RolloutView) string {
 
 const rolloutPoll = 2 * time.Second
 
+// pollPause returns the time between two requests for the status of an operation, given how long the last one took.
+// The status of a large cluster costs a controller more, and so is asked for less often.
+func pollPause(took time.Duration) time.Duration {
+	return min(max(30*took, rolloutPoll/4), rolloutPoll)
+}
+
 // follow calls show with a line for each change, and returns the view once no further step follows by itself.
 func (k operationKind) follow(
 	ctx context.Context, cmd *cobra.Command, c *api.Client, args []string, show func(api.RolloutView, string) error,
 ) (api.RolloutView, error) {
 	for last := ""; ; {
+		asked := time.Now()
 		v, err := k.find(ctx, cmd, c, args)
 		if err != nil && (last == "" || !isTemporary(err)) {
 			return v, err
@@ -206,7 +213,7 @@ func (k operationKind) follow(
 				return v, nil
 			}
 		}
-		if err := retry.Sleep(ctx, rolloutPoll); err != nil {
+		if err := retry.Sleep(ctx, pollPause(time.Since(asked))); err != nil {
 			return v, err
 		}
 	}
@@ -217,6 +224,9 @@ func watchLine(v api.RolloutView) string {
 	parts := []string{rolloutSummary(v), v.Blocked, v.Stalled}
 	if !rollout.KindOf(v.Rollout).IsRollout && v.Stalled == "" && len(v.Waits) == 1 {
 		parts = append(parts, v.WaitLines()[0])
+	}
+	if v.State == fleet.RolloutDone {
+		parts = slices.Concat(parts, v.SkipLines(), v.OffLines(fleet.FoldNames))
 	}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 }

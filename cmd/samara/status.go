@@ -51,7 +51,7 @@ func formatStatus(s api.Status, now time.Time) string {
 		text += "\n" + controllerTable(s.Controllers, now).String()
 	}
 	problems := formatProblems(s)
-	if problems == "" {
+	if problems == "" && s.Stop == nil {
 		problems = "\nthe cluster is healthy\n"
 	}
 	return text + problems

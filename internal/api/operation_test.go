@@ -8,6 +8,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 func TestOnlyOperatorsReadTheEvidenceOfARepair(t *testing.T) {
@@ -27,6 +28,24 @@ func TestOnlyOperatorsReadTheEvidenceOfARepair(t *testing.T) {
 	text, _ := json.Marshal([]any{list, activity})
 	if err != nil || len(list) != 1 || strings.Contains(string(text), line) {
 		t.Errorf("a viewer reads %s (%v), want one operation without its evidence", text, err)
+	}
+}
+
+func TestTheReportOfARepairListsItsOwnSteps(t *testing.T) {
+	rig := newSite(t)
+	plan := rollout.PlanRepair(rig.State(), "g4", "it stopped reporting", "", false)
+	propose(t, rig.memory, fleet.StartRollout{Rollout: plan})
+	for _, e := range []events.Event{
+		{Kind: events.KindRepair, Subject: "operation/" + plan.Name, Text: "began"},
+		{Kind: events.KindPower, Text: "lamp on"},
+		{Kind: events.KindPower, Subject: "operation/" + plan.Name, Text: "power reset"},
+	} {
+		e.Nodes = "g4"
+		rig.server.Events.Record(e)
+	}
+	report, err := rig.local(t).RolloutReport(t.Context(), plan.Name)
+	if steps := report.Steps; err != nil || len(steps) != 2 || steps[0].Text != "began" || steps[1].Text != "power reset" {
+		t.Errorf("got the steps %+v (%v), want its beginning and its reset", steps, err)
 	}
 }
 

@@ -111,6 +111,10 @@ func (m *memory) Latest() map[string]fleet.Boot { return m.latest }
 
 func (m *memory) Crashes() map[string]time.Time { return nil }
 
+func (m *memory) PrecedenceOf(_ string, at time.Time) observe.Precedence {
+	return observe.Precedence{At: at}
+}
+
 func (m *memory) LastImage(node string) fleet.ImageRef { return m.latest[node].Image }
 
 func (m *memory) Inventory(node string) (fleet.DiskInventory, time.Time, bool) {

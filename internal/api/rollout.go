@@ -64,7 +64,7 @@ type (
 // rolloutCluster returns a state with the present observations.
 func (s *Server) rolloutCluster(state fleet.State) rollout.Cluster {
 	c := rollout.Cluster{State: state, Latest: s.Journal.Latest(), Ran: s.Journal.LastImage, Now: s.Now()}
-	c.Machines, c.SchedulerWaits = s.Inventory.Machine, s.schedulerWaits()
+	c.Machines, c.SchedulerWaits, c.Precedence = s.Inventory.Machine, s.schedulerWaits(), s.Journal.PrecedenceOf
 	if rollout.NeedsAssessment(state) {
 		c.Assessment = repair.Assess(state, s.observations(state, state.ResolveAll()).Sum(state.Nodes()))
 	}

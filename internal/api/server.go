@@ -290,6 +290,8 @@ type Journal interface {
 	// Present and WarningsOf return what Latest and Warnings have of one node.
 	Present(node string) fleet.Boot
 	WarningsOf(node string) []fleet.Warning
+	// PrecedenceOf tells whether a user has switched a node off since the start of an operation.
+	PrecedenceOf(node string, started time.Time) observe.Precedence
 	// Crashes returns when nodes have lately booted after a crash.
 	Crashes() map[string]time.Time
 	// LastImage returns the image version that a node has last reported, also in an earlier boot.

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 	"unicode"
 
@@ -74,6 +75,8 @@ type Machine struct {
 	// Veto, unless it is nil, is called right before each request that switches the machine. Time passes while a
 	// request waits for its turn and its BMC. If Veto returns an error, the request is not sent.
 	Veto func() error
+	// OnlyIfOn makes Cycle and Reset fail with ErrFoundOff, instead of switching on a machine that is off.
+	OnlyIfOn bool
 
 	dial func(ctx context.Context, network, address string) (net.Conn, error) // replaces TCP for Redfish in tests
 }
@@ -101,6 +104,7 @@ const (
 	pollInterval  = 2 * time.Second
 	maxRequests   = 64   // BMCs at a time that have not accepted their request yet
 	maxSwitching  = 1024 // machines at a time that have not reached their state yet; each keeps a session open
+	fewStopping   = 16   // machines that are polled four times as often while no more are going off; see await
 	maxStarts     = 3    // tries to switch on a machine that has just gone off, and whose BMC may not be ready
 )
 
@@ -138,6 +142,7 @@ type Switch struct {
 	slots     *semaphore.Weighted // for requests that somebody waits for
 	switching *semaphore.Weighted // for machines that are being switched
 	polls     *semaphore.Weighted // for those of FollowFirmware
+	stopping  atomic.Int32        // how many machines are awaited to go off
 	mu        sync.Mutex
 	locks     map[netip.Addr]*semaphore.Weighted // by the address of the BMC
 	sessions  map[netip.Addr]*semaphore.Weighted // the same for long sessions; see inLongSession
@@ -320,6 +325,9 @@ func (s *Switch) perform(ctx context.Context, m Machine, c bmc, a Action, yield 
 	if state == wanted && (a == On || a == Off || a == Soft) {
 		return state, nil
 	}
+	if state == StateOff && m.OnlyIfOn {
+		return state, ErrFoundOff
+	}
 	if state == StateOff {
 		a = On
 	}
@@ -346,6 +354,9 @@ type stepwise interface {
 
 // ErrStayOff is the one result of Machine.Veto that also stops a power cycle halfway.
 var ErrStayOff = errors.New("the machine is to stay off")
+
+// ErrFoundOff is the result for a machine with Machine.OnlyIfOn that is off.
+var ErrFoundOff = errors.New("its power is off, and somebody may be working on it; if not: samara power on " + AnyNodes)
 
 var errLeftOff = errors.New("it was switched off, but not on again")
 
@@ -412,10 +423,15 @@ func (s *Switch) request(ctx context.Context, m Machine, c bmc, a Action) error 
 	return nil
 }
 
-// await waits until a machine has the wanted state, and returns the last one that was read.
+// await waits until a machine has the wanted state, and returns the last one that was read. It asks the last few
+// machines of a stop more often, since all that they need stays on until then.
 func (s *Switch) await(ctx context.Context, c bmc, state, wanted State) (State, error) {
-	for {
-		if err := retry.Sleep(ctx, s.poll); err != nil {
+	if wanted == StateOff {
+		s.stopping.Add(1)
+		defer s.stopping.Add(-1)
+	}
+	for pause := s.poll; ; pause = s.pollPause(wanted) {
+		if err := retry.Sleep(ctx, pause); err != nil {
 			return state, err
 		}
 		now, err := retryWhileBusy(ctx, func() (State, error) { return c.state(ctx) })
@@ -426,6 +442,13 @@ func (s *Switch) await(ctx context.Context, c bmc, state, wanted State) (State, 
 			return state, nil
 		}
 	}
+}
+
+func (s *Switch) pollPause(wanted State) time.Duration {
+	if wanted == StateOff && s.stopping.Load() <= fewStopping {
+		return s.poll / 4
+	}
+	return s.poll
 }
 
 // retryWhileBusy repeats a request until the BMC has time for it.

@@ -72,6 +72,7 @@ func (c Checker) checks(e fleet.Entry) []check {
 		ifNodesChange(c.checkDisks),
 		ifNodesChange(warnOfRollouts),
 		c.checkRunning,
+		warnOfMaintenances,
 		ifNodesChange(c.warnOfRevoked),
 		ifNodesChange(c.checkMoves),
 		ifNodesChange(c.warnOfModules),

@@ -32,6 +32,7 @@ func burnInKind() Kind {
 		endsEarly: func(t *turn, n subject) (outcome, bool) {
 			return outcome{verdict: skipped}, !nodestate.IsAlive(n.boot, t.Now) && !n.boot.Restarting
 		},
+		warn: Cluster.warnOfSwitchedOff,
 		gate: (*turn).operationGate,
 		verb: says("drain, reboot and burn in"),
 	}

@@ -26,8 +26,8 @@ func (c Cluster) takenFrom(one fleet.Rollout, n fleet.Node, wave int, later []fl
 	switch {
 	case n.Name == "":
 		return "deleted or renamed"
-	case stage == fleet.StageFlash, stage == fleet.StageReturn:
-		return "" // nothing may interrupt the one, and the other does nothing to the machine
+	case ruleOf(stage).outlastsOrders:
+		return ""
 	case kind.ownsMaintenance && !stage.Stops() && m.Operation != one.Name && (inMaintenance || kind.alwaysDrains):
 		return "a later command has changed the maintenance"
 	case !boots(one):
@@ -51,7 +51,7 @@ func (c Cluster) switchedOff(one fleet.Rollout, node string, wave int, later []f
 		}
 	}
 	for _, other := range later {
-		if switchesOff(other, node, nodestate.IsAlive(b, c.Now)) {
+		if switchesOff(other, node, nodestate.IsAlive(b, c.Now) && !b.ShuttingDown) {
 			return "switched off by operation " + other.Name
 		}
 	}
@@ -66,6 +66,9 @@ func (c Cluster) switchedOff(one fleet.Rollout, node string, wave int, later []f
 
 // boots reports whether an operation starts or restarts its nodes, or at least needs them to run.
 func boots(one fleet.Rollout) bool { return slices.ContainsFunc(one.Program(), fleet.Stage.Boots) }
+
+// stops reports whether an operation switches its nodes off.
+func stops(one fleet.Rollout) bool { return slices.ContainsFunc(one.Stages, fleet.Stage.Stops) }
 
 // isUnasked reports whether an operation has begun without a person, as a repair or a rollback does.
 func isUnasked(one fleet.Rollout) bool { return KindOf(one).automatic || len(one.Undoes) > 0 }
@@ -90,7 +93,7 @@ func (c Cluster) precedenceOf(node string, logged time.Time) observe.Precedence 
 func laterPowerOffs(state fleet.State, one fleet.Rollout) (later []fleet.Rollout) {
 	for other := range state.Operations() {
 		// A maintenance counts for as long as it lasts.
-		if slices.ContainsFunc(other.Stages, fleet.Stage.Stops) && !KindOf(other).ownsMaintenance &&
+		if stops(other) && !KindOf(other).ownsMaintenance &&
 			isBefore(one, other.StartRevision, other.Started) {
 			later = append(later, other)
 		}
@@ -99,10 +102,10 @@ func laterPowerOffs(state fleet.State, one fleet.Rollout) (later []fleet.Rollout
 }
 
 // switchesOff reports whether such an operation is to switch a node off, or has done that and the node is still off.
-func switchesOff(one fleet.Rollout, node string, isAlive bool) bool {
+func switchesOff(one fleet.Rollout, node string, staysOn bool) bool {
 	switch stage := one.Progress[node].Stage; {
 	case stage == fleet.StageDone, stage.Stops() && one.State.Ended():
-		return !isAlive
+		return !staysOn
 	case one.State != fleet.RolloutRunning:
 		return stage.Stops()
 	case one.Wave() == 0:
@@ -165,7 +168,7 @@ func (c Cluster) Overruled(nodes []string) map[string][]string {
 // mayBeTaken reports whether an operation has anything left to do to a node of a wave, from 0, that an order can end.
 func (c Cluster) mayBeTaken(one fleet.Rollout, node string, wave int) bool {
 	switch stage, b := one.Progress[node].Stage, c.Latest[node]; {
-	case !one.Concerns(node), stage == fleet.StageFlash, stage == fleet.StageReturn:
+	case !one.Concerns(node), ruleOf(stage).outlastsOrders:
 		return false
 	case stage == stageImplicit && one.Wave() > 0:
 		return !c.State.Updated(one, wave, b) && (wave == one.Wave()-1 || b.Draining)
@@ -215,13 +218,21 @@ func (c Cluster) warnOfOverruled(nodes []string) (warnings []string) {
 // Power saving gives such commands too, so they overrule nothing.
 func (c Cluster) warnOfPowerOffs(nodes []string) (warnings []string) {
 	for one := range c.State.Operations() {
-		if !one.State.Ended() && slices.ContainsFunc(one.Stages, fleet.Stage.Stops) {
+		if !one.State.Ended() && stops(one) {
 			own := setOf(slices.Concat(one.Waves...))
 			warnings = append(warnings, warnOf(nodes, func(node string) bool { return own[node] && one.Concerns(node) },
 				"operation "+one.Name+" is still to switch them off, unless you run samara operation skip NODES")...)
 		}
 	}
 	return warnings
+}
+
+const startsSwitchedOff = "somebody has switched them off, and this switches them on; " +
+	"to keep them off: samara maintenance start NODES -m REASON"
+
+// warnOfSwitchedOff returns a warning about those of some nodes that are off on purpose.
+func (c Cluster) warnOfSwitchedOff(nodes []string) []string {
+	return warnOf(nodes, func(node string) bool { return c.Latest[node].PoweredOffBy != "" }, startsSwitchedOff)
 }
 
 func setOf(nodes []string) map[string]bool {

@@ -46,7 +46,7 @@ func clusterStopKind() Kind {
 		},
 		gate:      (*turn).operationGate,
 		verb:      says("stop the cluster:"),
-		afterSkip: "they stay on and take jobs, although the nodes that they need are switched off",
+		afterSkip: "they stay on, and take jobs only while the nodes that they need are ready",
 	}
 }
 
@@ -65,7 +65,14 @@ func clusterStartKind() Kind {
 		options: "no_power",
 		command: func(OperationRequest) []string { return []string{"cluster", "start"} },
 		nodes:   Cluster.ranBeforeStop,
-		gate:    (*turn).operationGate,
+		warn: func(c Cluster, nodes []string) []string {
+			stop, _ := c.State.LastOperation(fleet.PurposeClusterStop)
+			return warnOf(nodes, func(node string) bool {
+				order := c.precedenceOf(node, stop.Started)
+				return order.OffBy != "" && !order.BootedSince
+			}, startsSwitchedOff)
+		},
+		gate: (*turn).operationGate,
 		verb: func(one fleet.Rollout) string {
 			if skipsReboot(one) {
 				return "end the stop of the cluster, and switch nothing on:"
@@ -94,7 +101,11 @@ func (c Cluster) warnOfStop() []string {
 	if !stopped {
 		return nil
 	}
-	return []string{"operation " + stop.Name + " stops the cluster, so nodes take no jobs until its start; " +
+	if stop.State == fleet.RolloutRunning {
+		return []string{"operation " + stop.Name + " is stopping the cluster, so nodes take no jobs, and lose the " +
+			"nodes that they need; to end the stop: samara operation abort " + stop.Name}
+	}
+	return []string{"operation " + stop.Name + " stops the cluster, so nodes take no jobs until samara cluster start; " +
 		"to end the stop and switch nothing else on: samara cluster start --no-power"}
 }
 
@@ -102,13 +113,16 @@ func (c Cluster) warnOfStop() []string {
 // cluster would do. Scripts for earlier releases start a cluster with samara power on @all --wait.
 func (c Cluster) EndOfStop(plan fleet.Rollout) (end fleet.Rollout, ends bool) {
 	stop, _ := c.State.Stopped()
+	if stop.State != fleet.RolloutDone || len(stop.Ran) == 0 || KindOf(plan).IsClusterWide ||
+		!slices.Contains(plan.Stages, fleet.StageStart) {
+		return end, false
+	}
 	started := setOf(slices.Concat(plan.Waves...))
 	isLeft := func(node string) bool {
 		_, exists := c.State.Node(node)
 		return exists && !started[node] && !c.State.InMaintenance(node)
 	}
-	if stop.State != fleet.RolloutDone || len(stop.Ran) == 0 || KindOf(plan).IsClusterWide ||
-		!slices.Contains(plan.Stages, fleet.StageStart) || slices.ContainsFunc(stop.Ran, isLeft) {
+	if slices.ContainsFunc(stop.Ran, isLeft) {
 		return end, false
 	}
 	end, _, err := c.PlanOperation(OperationRequest{Purpose: fleet.PurposeClusterStart, NoPower: true}, nil)

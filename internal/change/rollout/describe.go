@@ -291,10 +291,7 @@ func (v RolloutView) forecast() (facts []RolloutFact) {
 }
 
 func (v RolloutView) waveRows() []WaveRow {
-	off := map[string]bool{}
-	for _, node := range v.Off {
-		off[node] = true
-	}
+	off := setOf(v.Off)
 	rows := make([]WaveRow, len(v.Waves))
 	for i, wave := range v.Waves {
 		row := WaveRow{Number: i + 1, Nodes: fleet.FoldNames(wave), Count: len(wave), Ready: v.Ready[i], State: "waits"}

@@ -47,7 +47,6 @@ func (l *limits) inService(g *group, nodes []string) []string {
 // describeFor returns the limits that apply to an operation, in words.
 func (l *limits) describeFor(one fleet.Rollout) (lines []string) {
 	nodes, program := slices.Concat(one.Waves...), one.Program()
-	boots := slices.ContainsFunc(program, fleet.Stage.Boots)
 	for _, p := range l.profilesOf(nodes) {
 		if p.limit > 0 && !KindOf(one).stopsCluster && program[0] != fleet.StageStart {
 			lines = append(lines, fmt.Sprintf("at most %s of profile %s down at once", phrase.Count(p.limit, "node"), p.name))
@@ -59,13 +58,13 @@ func (l *limits) describeFor(one fleet.Rollout) (lines []string) {
 			continue
 		}
 		switch later := p.dependents.among(nodes); {
-		case len(later) > 0 && boots:
+		case len(later) > 0 && boots(one):
 			lines = append(lines, fmt.Sprintf("profile %s must be ready before %s", name, fleet.FoldNames(later)))
-		case len(later) > 0 && slices.ContainsFunc(program, fleet.Stage.Stops) && len(p.among(nodes)) > 0:
+		case len(later) > 0 && stops(one) && len(p.among(nodes)) > 0:
 			lines = append(lines, fmt.Sprintf("profile %s stops when %s are off", name, fleet.FoldNames(later)))
 		}
 	}
-	if boots {
+	if boots(one) {
 		lines = append(lines, l.describePace(one, nodes)...)
 	}
 	return lines

@@ -136,7 +136,9 @@ func TestADrainCommandCountsOnlyWithEvidence(t *testing.T) {
 			at kernel => c1 to shutdown
 			at booted => wake c1
 			at booted, after 5s => c1 to shutdown
-			off => c1 to shutdown
+			off => status c1
+			off, +1s, answer state=off, after 1s => c1 to shutdown
+			found-off => c1 to shutdown
 		set drain=wait, power-off, in drain, dies:
 			=> status c1
 			at booted => status c1
@@ -163,7 +165,9 @@ func TestASchedulerDecidesWhenItsNodeIsDrained(t *testing.T) {
 			scheduler-fails, seen drained busy, after 5s => obstacle: no slurmctld
 			scheduler-fails, after 5s 5s, elect => obstacle: no slurmctld
 			scheduler-fails, after 5s 5s, seen drained => c1 to shutdown
-			seen drained, dies, reports enrolled_as=old, after 5s => c1 to shutdown
+			seen drained, dies, reports enrolled_as=old => c1 fails: it was renamed* | done
+			seen drained, off, reports enrolled_as=old, after 5s => c1 to shutdown
+			seen drained, dies, at kernel, reports enrolled_as=old, after 5s => c1 to shutdown
 			seen drained busy, at booted, reports rebooting, after 5s => -
 			seen drained busy lost, at switched, after 5s => c1 to shutdown
 			seen drained busy lost, at kernel, dies, after 5s => c1 to shutdown
@@ -224,5 +228,24 @@ func TestSchedulersAreToldWhichNodesToEmpty(t *testing.T) {
 		cluster-stop, in drain => urgent | drain | empty | all
 		compute after=storage, s1 dies => wait
 		compute after=storage, s1 dies, set netboot=false => -
+	`)
+}
+
+func TestANodeThatHasBootedSinceItsDrainIsDrainedAgain(t *testing.T) {
+	play(t, nextTurn, `
+		set drain=wait, health withdrawal=possible, power-off, in shutdown:
+			=> wake c1
+			at booted => soft c1
+			health powering_off => soft c1
+			health withdrawal=drained => soft c1
+			health withdrawal=draining, after 1h, turn, health withdrawal=drained => soft c1
+			health withdrawal= => c1 fails: its agent is of an earlier release* | done
+			dies => status c1
+			slurm => soft c1
+		set drain=wait, health withdrawal=possible, cluster-stop stages=shutdown, in shutdown => soft c1
+		set drain=wait, health withdrawal=possible, reboot stages=drain+cycle, in cycle => wake c1
+		set drain=wait, at booted, mute, rollout:
+			after 1m => wake c1
+			after 6m => status c1
 	`)
 }

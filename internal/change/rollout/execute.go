@@ -81,7 +81,8 @@ type Actions struct {
 	Look   []string                  // nodes whose BMCs to ask whether they are on; Looked must follow for each
 	Step   *fleet.StepRollout        // to propose; nil if nothing changes
 
-	// OnlyIfOn has the nodes of Switch whose BMC must first confirm that the machine is on: see RefuseIfOff.
+	// OnlyIfOn has the nodes of Switch whose restart must not switch them on. Somebody may have pressed the button of
+	// such a machine, and have their hands in it.
 	OnlyIfOn map[string]bool
 
 	again map[string]bool // the nodes of Switch that this leader has tried before
@@ -93,15 +94,6 @@ type Actions struct {
 // twice. If it has not, its next reports show that, and it is asked again.
 func (a Actions) Spares(node string, mayHaveMissed bool) bool {
 	return a.once || !a.again[node] && mayHaveMissed
-}
-
-// RefuseIfOff returns why a node of Actions.OnlyIfOn must not be restarted, by its BMC's answer to power.Status, or "".
-// Somebody may have pressed its button, and have their hands in it.
-func RefuseIfOff(status power.Result) string {
-	if status.State == power.StateOff {
-		return "its power is off, and a repair never switches a machine on"
-	}
-	return status.Error
 }
 
 // Switched records the result of an action.
@@ -153,6 +145,9 @@ type queued struct {
 func IsActive(one fleet.Rollout) bool {
 	return one.State == fleet.RolloutRunning || one.State == fleet.RolloutPaused && one.HasNodesUnderWay()
 }
+
+// SettleTime is how long it may take until a reboot or a shutdown that a node was asked for shows.
+const SettleTime = time.Minute
 
 // LastInterruption returns the revision at which an operation has last released nodes that may still obey it, or 0: see
 // Cluster.Settling. A stop of the cluster does that when it pauses after an outage.

@@ -3,6 +3,7 @@ package rollout
 import (
 	"time"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
@@ -56,4 +57,15 @@ func (t *turn) followFlash(n subject) outcome {
 		t.overdue = append(t.overdue, n.Name)
 	}
 	return outcome{}
+}
+
+// isStuckInFlash reports whether a paused rollout protects a node that only a person can bring back: it has died in its
+// update, or a restore has taken its order.
+func (c Cluster) isStuckInFlash(one fleet.Rollout, node string) bool {
+	p := one.Progress[node]
+	if p.Stage != fleet.StageFlash || one.State != fleet.RolloutPaused {
+		return false
+	}
+	b := c.Latest[node]
+	return !nodestate.IsOnItsWay(b, c.Now) && (!nodestate.IsAlive(b, c.Now) || p.Boot == noBoot && !b.Health.Flash.Running)
 }

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -56,9 +57,20 @@ func (t *turn) recheck(node string, wave int) outcome {
 // operationGate is the gate of an operation that has nothing to prove.
 func (t *turn) operationGate(step *fleet.StepRollout) *fleet.StepRollout {
 	if step != nil && step.State == fleet.RolloutDone {
-		step.Reason = t.foreignDrains()
+		step.Reason = cmp.Or(t.foreignDrains(), t.switchedOnAgain())
 	}
 	return step
+}
+
+// switchedOnAgain names the nodes that an operation has switched off, and that have started since.
+func (t *turn) switchedOnAgain() string {
+	nodes := slices.DeleteFunc(t.one.Reached(), func(node string) bool {
+		b := t.Latest[node]
+		return t.one.Progress[node].Stage != fleet.StageDone || !nodestate.IsAlive(b, t.Now) || b.ShuttingDown ||
+			!b.After(t.one.WavesBegun[0])
+	})
+	return reasonIf(len(nodes) > 0 && stops(t.one),
+		fleet.FoldNames(nodes)+": switched on again meanwhile; to cut their power: samara power off NODES")
 }
 
 // foreignDrains names the nodes that an operation would have returned, and that are out of service in their

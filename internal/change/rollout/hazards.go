@@ -74,7 +74,7 @@ func (c Cluster) warnOfBrokenUpdates(nodes []string) []string {
 // PendingBIOS returns a warning if the reboots of a plan apply BIOS settings that it has not written.
 func (c Cluster) PendingBIOS(plan fleet.Rollout) []string {
 	if plan.Update != nil || plan.Method == fleet.MethodRefresh || plan.Method == fleet.MethodSoftReboot ||
-		!slices.ContainsFunc(plan.Program(), fleet.Stage.Boots) {
+		!boots(plan) {
 		return nil
 	}
 	return c.warnOfPending(slices.Concat(plan.Waves...))

@@ -44,6 +44,7 @@ type Kind struct {
 	nodes   func(c Cluster, q OperationRequest) ([]string, error) // of a cluster-wide kind
 	omit    func(c Cluster, n fleet.Node) string                  // why a resolved node is left out of the plan, or ""
 	plan    func(c Cluster, q OperationRequest, plan *fleet.Rollout, nodes []string) error
+	warn    func(c Cluster, nodes []string) []string // what may surprise about the boots of a plan
 
 	// How it is carried out.
 	endsEarly func(t *turn, n subject) (_ outcome, ends bool) // for a node that needs nothing, or cannot have it

@@ -34,7 +34,7 @@ func maintenanceStartKind() Kind {
 		plan: Cluster.checkBudgets,
 		gate: (*turn).operationGate,
 		verb: func(one fleet.Rollout) string {
-			if slices.ContainsFunc(one.Stages, fleet.Stage.Stops) {
+			if stops(one) {
 				return "drain and switch off for maintenance"
 			}
 			return "start the maintenance of"
@@ -65,6 +65,12 @@ func maintenanceEndKind() Kind {
 		plan: func(_ Cluster, q OperationRequest, plan *fleet.Rollout, _ []string) error {
 			plan.Method, plan.BurnIn = fleet.MethodReboot, q.BurnIn
 			return nil
+		},
+		warn: func(c Cluster, nodes []string) []string {
+			return warnOf(nodes, func(node string) bool {
+				m, _ := c.State.Maintenance(node)
+				return m.Stage != ""
+			}, "not drained yet, so their maintenance ends without a reboot and without checks")
 		},
 		endsEarly: func(t *turn, n subject) (outcome, bool) {
 			return outcome{verdict: arrived}, !t.State.InMaintenance(n.Name)

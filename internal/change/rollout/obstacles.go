@@ -8,10 +8,11 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // This file explains the obstacles that limits.go finds.
+
+const whySettling = "an operation was just interrupted, and what it has begun may not show yet"
 
 // describe returns why nodes wait at an obstacle, and whether only a person can remove it.
 func (l *limits) describe(o obstacle) (text string, lasts bool) {
@@ -25,7 +26,7 @@ func (l *limits) describe(o obstacle) (text string, lasts bool) {
 	case ruleHeld:
 		text = "operation " + o.operation + " comes first"
 	case ruleSettling:
-		text = "an operation was just interrupted, and what it has begun may not show yet"
+		text = whySettling
 	case ruleOverdue:
 		text = "their reports are late or they are shutting down, so it is not known whether they are down"
 	case ruleBudget:
@@ -78,9 +79,8 @@ func (l *limits) mayClear(o obstacle, seen map[obstacle]bool) bool {
 			return m.standing&(isStarting|isOverdue) != 0
 		case stage == fleet.StageWaiting || stage == fleet.StageDrain:
 			return l.mayClear(l.obstacleAfter(one, m.name), seen)
-		case stage == fleet.StageFlash && one.State == fleet.RolloutPaused: // it may be overdue, and nothing resets it
-			b, isRestored := l.Latest[m.name], one.Progress[m.name].Boot == noBoot
-			return nodestate.IsAlive(b, l.Now) && (!isRestored || b.Health.Flash.Running)
+		case l.isStuckInFlash(one, m.name):
+			return false
 		case stage == fleet.StageReturn:
 			return l.mayClear(l.lacking(m.name), seen)
 		}

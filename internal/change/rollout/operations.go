@@ -120,8 +120,7 @@ func (c Cluster) PlanOperation(
 	if err := q.check(); err != nil {
 		return plan, nil, err
 	}
-	stops := slices.ContainsFunc(plan.Stages, fleet.Stage.Stops)
-	if stops {
+	if stops(plan) {
 		plan.Timeout = cmp.Or(q.Timeout, DefaultStopTimeout)
 	}
 	nodes, warnings, err := c.nodesOf(q, selectNodes)
@@ -231,7 +230,7 @@ func (c Cluster) byUrgency(nodes []string) []string {
 	}
 	urgencies, behind := map[string]urgency{}, map[*group]int{}
 	for _, node := range slices.Backward(nodes) {
-		m := l.nodes[node]
+		m := cmp.Or(l.nodes[node], &member{}) // another server may boot it
 		u := urgency{chain: chainOf(m)}
 		if m.rack != nil && m.rack.limit > 0 {
 			behind[m.rack]++
@@ -266,11 +265,14 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	switches := slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool {
 		return s.Stops() || s.Boots() && s != fleet.StageReboot
 	})
-	var undrained, unreachable []string
+	var undrained, dead, unreachable []string
 	for n := range nodestate.Resolve(c.State, nodes) {
-		runs := nodestate.IsUp(c.Latest[n.Name], c.Now)
-		if drains && runs && n.Drain == "" && n.Scheduler == "" && !c.State.InMaintenance(n.Name) {
+		switch b, waits := c.Latest[n.Name], n.Drain != "" || n.Scheduler != ""; {
+		case !drains || c.State.InMaintenance(n.Name):
+		case !waits && nodestate.IsUp(b, c.Now):
 			undrained = append(undrained, n.Name)
+		case waits && nodestate.MayHaveJobs(b) && b.IsSilent(c.Now) && b.PoweredOff.IsZero():
+			dead = append(dead, n.Name)
 		}
 		if switches && !hasBMC(n) && (n.BMC.Driver != fleet.BMCWakeOnLAN || plan.Stages[0] != fleet.StageStart) {
 			unreachable = append(unreachable, n.Name)
@@ -280,16 +282,23 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 		warnings = append(warnings, fleet.FoldNames(undrained)+": without the setting scheduler or drain, "+
 			"nothing waits for jobs there")
 	}
+	if len(dead) > 0 {
+		warnings = append(warnings, fleet.FoldNames(dead)+": shown as dead, so they need no drain; "+
+			"if they are only cut off from the network, their jobs may be lost")
+	}
 	if len(unreachable) > 0 {
 		warnings = append(warnings, fleet.FoldNames(unreachable)+": no BMC address, so they cannot be switched")
 	}
 	if slices.ContainsFunc(plan.Stages, func(s fleet.Stage) bool { return s.Stops() || s.Restarts() }) {
 		warnings = append(warnings, c.warnOfBrokenUpdates(nodes)...)
 	}
-	_, endsStop := c.EndOfStop(plan)
-	switch kind := KindOf(plan); {
+	kind := KindOf(plan)
+	if kind.warn != nil && boots(plan) {
+		warnings = append(warnings, kind.warn(c, nodes)...)
+	}
+	switch _, endsStop := c.EndOfStop(plan); {
 	case kind.IsClusterWide:
-	case kind.alwaysDrains || slices.ContainsFunc(plan.Stages, fleet.Stage.Stops):
+	case kind.alwaysDrains || stops(plan):
 		warnings = append(warnings, c.warnOfOverruled(nodes)...)
 	case endsStop:
 		warnings = append(warnings, "this starts all nodes that ran before the stop of the cluster, and so ends it")

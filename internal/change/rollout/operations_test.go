@@ -289,14 +289,14 @@ func TestThePlanOfAnOperationFollowsItsRequest(t *testing.T) {
 			ask wave_size=-1 => invalid wave_size *
 		maintenance, ask purpose=maintenance-end select=c1:
 			ask burn_in => [[c1]] | [drain reboot return] | 30m0s | reboot | burn-in
-			ask no_reboot => [[c1]] | [return] | * | *
+			set netboot=false, ask no_reboot => [[c1]] | [return] | * | *
 		ask purpose=cluster-stop:
 			ask select=c1 => invalid select *
 			c[1-2] set bmc.template=, c[2-3] dies, ask no_drain => [[c1 c3 s1 s2]] | [shutdown] | 10m0s
 			c[1-3],s[1-2] deleted => * no nodes: none ran, or there are none
 		s[1-2] dies, cluster-stop c1,s1, finish, ask purpose=cluster-start:
 			deleted => [[c2 c3]] | [start return] | 30m0s
-			maintenance, ask no_power => [[c1 s1]] | [return] | *
+			maintenance, s1 set netboot=false, ask no_power => [[c1 s1]] | [return] | *
 			c[1-3] deleted => * deleted or renamed since the stop; to end the stop of the cluster: *
 	`)
 }
@@ -314,6 +314,9 @@ func TestThePlanOfAnOperationWarnsOfWhatItCannotDo(t *testing.T) {
 		ask purpose=reboot:
 			=> c1: without the setting scheduler or drain*
 			dies => -
+			slurm, dies => c1: shown as dead, so they need no drain*
+			slurm, dies, at kernel => -
+			slurm, off => c1: somebody has switched them off*
 			set drain=wait bmc.template= => -
 			set drain=wait bmc.template= bmc.driver=wol, ask power=cycle => c1: no BMC address*
 			maintenance => c1: left out; in maintenance* | without c1
@@ -322,7 +325,8 @@ func TestThePlanOfAnOperationWarnsOfWhatItCannotDo(t *testing.T) {
 			set bmc.template= => c1: no BMC address, so they cannot be switched
 			set bmc.template= bmc.driver=wol => -
 			reboot => -
-			cluster-stop => operation cluster-stop stops the cluster* | c1: operation cluster-stop is still *
+			cluster-stop => * is stopping the cluster*abort cluster-stop | c1: operation cluster-stop is still *
+			cluster-stop, paused => * stops the cluster*--no-power | c1: operation cluster-stop is still *
 			firmware, in flash, in skipped => -
 		ask purpose=power-off:
 			maintenance => -
@@ -330,6 +334,13 @@ func TestThePlanOfAnOperationWarnsOfWhatItCannotDo(t *testing.T) {
 			slurm, reboot => c1: this ends their part *
 		ask purpose=maintenance-start reason=fan, slurm, reboot => c1: this ends their part *
 		ask purpose=maintenance-end, c[1-2] maintenance => -
+		ask purpose=maintenance-end, c2 maintenance, maintenance-start:
+			=> c1: not drained yet*
+			ask no_reboot => -
+		ask purpose=cluster-start, cluster-stop, finish, c[1-2] off, +1m:
+			=> -
+			ordered-off => c1: somebody has switched them off*
+			ordered-off, boots => -
 		ask purpose=cluster-stop, slurm, reboot => -
 		ask purpose=burn-in, compute burn_in.cpu=stress, maintenance => c1: left out; in maintenance | without c1
 	`)

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
@@ -10,6 +11,10 @@ import (
 )
 
 // This file has the ordered forms of the power commands, and the stages that switch a machine on or off.
+
+// headStart is how long a new leader leaves the machines that are already shutting down. Their BMCs would otherwise
+// take the places in the queue from those that the last leader has not reached.
+const headStart = 3 * time.Second
 
 func rebootKind() Kind {
 	return Kind{
@@ -26,6 +31,7 @@ func rebootKind() Kind {
 			}
 			return []string{"power", string(q.Power), q.Select, "--drain"}
 		},
+		warn: Cluster.warnOfSwitchedOff,
 		gate: (*turn).operationGate,
 		verb: says("drain and restart"),
 	}
@@ -74,6 +80,7 @@ func (t *turn) followStop(n subject) outcome {
 	}
 	switch {
 	case n.isAsking():
+	case !n.own && n.tries == 0 && n.boot.ShuttingDown && t.Now.Sub(t.elected) < headStart:
 	case n.tries > 0 && n.stuck == "":
 		return outcome{verdict: complete}
 	case n.failures >= maxTries:

@@ -56,3 +56,24 @@ func TestAMachineIsSwitchedOnUntilItIsReady(t *testing.T) {
 			after 11m => c1 fails: not ready within 10m0s: 500 | done
 	`)
 }
+
+func TestANewLeaderFirstStopsTheMachinesThatNobodyHasAsked(t *testing.T) {
+	play(t, nextTurn, `
+		power-off c[1-2], c[1-2] in shutdown, stopping, hang:
+			=> soft c1 | soft c2
+			elect => soft c2
+			elect, after 3s => soft c1
+	`)
+}
+
+func TestAPowerOffNamesTheNodesThatRunAgain(t *testing.T) {
+	play(t, nextTurn, `
+		power-off, in done:
+			=> done
+			boots => done: c1: switched on again meanwhile*
+			boots, stopping => done
+			boots, off => done
+		power-off, in skipped, boots => done
+		reboot, in done, boots => done
+	`)
+}

@@ -87,7 +87,9 @@ func (t *turn) reboot(n subject) outcome {
 		action = power.Cycle
 	}
 	t.ask(n, action)
-	t.due.OnlyIfOn[n.Name] = t.kind.automatic && (action != powerplan.Reboot || !nodestate.HasAgent(n.boot, t.Now))
+	// Whoever asks to restart a node that is down, or that an earlier order switches off, means to have it started.
+	isKnownDown := n.boot.Node == "" || t.wasDead(n) || n.boot.PoweredOffBy != "" || n.boot.ShuttingDown
+	t.due.OnlyIfOn[n.Name] = isUnasked(t.one) || !isKnownDown
 	return outcome{}
 }
 

@@ -29,11 +29,11 @@ func TestANodeIsRebootedAgainOnlyIfTheFirstRequestHadNoEffect(t *testing.T) {
 			after 5s => wake c1
 			after 6s => reboot c1
 			mute, after 21m => reboot c1
-			off => reboot c1
+			off => reboot c1 even if off
 			at kernel => -
 			at kernel, mute, after 21m => reboot c1
 			unseen, after 45s => -
-			unseen, after 46s => reboot c1
+			unseen, after 46s => reboot c1 even if off
 		reboot stages=cycle, in cycle, reports rebooting, after 4m => cycle c1
 		rollout => reboot c1
 		rollout, at kernel => -
@@ -54,7 +54,8 @@ func TestANodeWithADrainCommandRebootsByItself(t *testing.T) {
 	play(t, nextTurn, `
 		set drain=wait, reboot, in reboot:
 			=> wake c1
-			at booted => reboot c1
+			at booted => wake c1
+			at booted, after 1s => reboot c1
 			turn, reports rebooting => -
 			dies => status c1
 			dies, after 9m 9m => status c1 | obstacle: no report from c1 *
@@ -124,5 +125,25 @@ func TestOnlyANodeThatUsedKexecMakesItsHardwareUnfit(t *testing.T) {
 			=> 1
 			set kexec=false => 0
 			deleted => 0
+	`)
+}
+
+func TestARestartSwitchesOnOnlyWhatWasKnownToBeDown(t *testing.T) {
+	play(t, nextTurn, `
+		reboot, in reboot, found-off => reboot c1
+		reboot stages=drain+cycle, in cycle, dies => cycle c1
+		maintenance, maintenance-end, in reboot, dies => reboot c1
+		dies, +1s, reboot, in reboot => reboot c1 even if off
+		stopping, reboot, in reboot => reboot c1 even if off
+		dies, +1s, rollback => reboot c1
+		reboot, power-off, in shutdown, aborted, stopping, see reboot => c1 left out: switched off by operation * | done
+	`)
+}
+
+func TestARolloutWaitsForANodeInSlowFirmware(t *testing.T) {
+	play(t, nextTurn, `
+		staged, rollout, boots, reports image=debian:1, at power, mute:
+			+6m => c1 to reboot
+			+16m => c1 to skipped | paused*
 	`)
 }

@@ -79,11 +79,10 @@ func PlanRepair(state fleet.State, node, cause, evidence string, reports bool) f
 
 // repairEndsEarly ends the repair of a node that has recovered, or that a person has taken care of.
 func (t *turn) repairEndsEarly(n subject) (_ outcome, ends bool) {
-	wipe, wiped := t.State.Wipe(n.Name)
 	switch {
 	case n.boot.IsReady(t.Now):
 		return outcome{verdict: arrived}, true
-	case wiped && wipe.IsOpen() || !t.State.RepairsNode(n.Node):
+	case t.hasOpenWipe(n.Name) || !t.State.RepairsNode(n.Node):
 		return outcome{verdict: skipped}, true
 	case n.stage == fleet.StageDrain && t.Outbreak != "": // a person must be able to take it
 		return outcome{verdict: postponed}, true

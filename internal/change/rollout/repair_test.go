@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
@@ -26,7 +25,7 @@ func TestARepairRestartsOnlyANodeThatIsStillBroken(t *testing.T) {
 			=> c1 to done | done
 			at booted => -
 			at booted, after 11m => c1 fails: not ready* | done
-			quarantined => reset c1 if on
+			quarantined => reset c1
 			quarantined, after 4m => -
 			dies, outbreak => c1 to waiting
 			dies, paused => c1 to waiting
@@ -34,7 +33,7 @@ func TestARepairRestartsOnlyANodeThatIsStillBroken(t *testing.T) {
 			quarantined, set drain=wait, health withdrawal=draining, after 5s => -
 			dies, slurm => -
 			dies, slurm, after 5s => c1 to waiting
-			dies, slurm, seen drained, after 5s => reset c1 if on
+			dies, slurm, seen drained, after 5s => reset c1
 		repair, in reset, dies, after 11m:
 			=> c1 to cycle
 			paused => c1 to waiting
@@ -45,7 +44,7 @@ func TestARepairRestartsOnlyANodeThatIsStillBroken(t *testing.T) {
 			compute max_down=1, c2 dies, boots, quarantined => c1 to waiting
 		repair stages=reboot, in reboot:
 			quarantined => reboot c1
-			dies => reboot c1 if on
+			dies => reboot c1
 		repair, in return, slurm => -
 	`)
 }
@@ -65,18 +64,6 @@ func TestARepairIsNamedAfterTheNextStep(t *testing.T) {
 	s.do("reboot")
 	if got, want := PlanRepair(s.State, "c1", "", "", false).Name, fmt.Sprint("repair-", s.one().Revision+1); got != want {
 		t.Errorf("got %s, want %s", got, want)
-	}
-}
-
-func TestARepairRestartsOnlyAMachineThatIsKnownToBeOn(t *testing.T) {
-	for want, status := range map[string]power.Result{
-		"":          {State: power.StateOn},
-		"no answer": {Error: "no answer"},
-		"its power is off, and a repair never switches a machine on": {State: power.StateOff},
-	} {
-		if got := RefuseIfOff(status); got != want {
-			t.Errorf("%+v: got %q, want %q", status, got, want)
-		}
 	}
 }
 

@@ -154,6 +154,8 @@ func (s *scenario) changeBoot(node, verb string, args []string) (known bool) {
 		b.Lost, s.Broken[node], s.mute[node] = s.Now, "dead", true
 	case "off":
 		b.PoweredOff, b.PoweredOffBy, s.mute[node] = s.Now, "mia", true
+	case "found-off": // by its BMC, and without an order
+		b.PoweredOff, s.mute[node] = s.Now, true
 	case "restarting":
 		b.Restarting = true
 	case "stopping":
@@ -267,6 +269,8 @@ func (s *scenario) changeCluster(verb string, args []string) (known bool) {
 		s.Outbreak = "too many are broken"
 	case "settling":
 		s.Settling = true
+	case "restore":
+		must(s.t, s.restore())
 	case "outage":
 		s.Epoch += "next"
 	case "ask":
@@ -411,7 +415,8 @@ func nextTurn(s *scenario) (lines []string) {
 	due.Switch[power.Status] = due.Look
 	for _, a := range slices.Sorted(maps.Keys(due.Switch)) {
 		for _, node := range due.Switch[a] {
-			lines = append(lines, fmt.Sprint(a, " ", node, reasonIf(due.OnlyIfOn[node], " if on")))
+			onlyIfOn, restarts := due.OnlyIfOn[node]
+			lines = append(lines, fmt.Sprint(a, " ", node, reasonIf(restarts && !onlyIfOn, " even if off")))
 			if s.answer == nil {
 				continue
 			}

@@ -1,10 +1,10 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
@@ -43,9 +43,9 @@ func (c Cluster) PlanSkip(nodes []string, name, user string) (fleet.SkipNodes, e
 		}
 	}
 	if len(skip.Nodes) == 0 {
-		wanted := strings.TrimSpace(fmt.Sprintf("operation %.80s", phrase.OneLine(name)))
-		return skip, fmt.Errorf("unfinished %s that still needs %s: %w; %s",
-			wanted, fleet.FoldNames(nodes), fleet.ErrNotFound, hint)
+		where := cmp.Or(fmt.Sprintf("%.80s", phrase.OneLine(name)), "any unfinished operation")
+		return skip, fmt.Errorf("%s: %w among the remaining nodes of %s; %s",
+			fleet.FoldNames(nodes), fleet.ErrNotFound, where, hint)
 	}
 	return skip, nil
 }

@@ -22,8 +22,8 @@ func TestASkipTakesNodesFromTheOperationsThatStillNeedThem(t *testing.T) {
 	}, `
 		reboot c[1-2], power-off => power-off c1 | reboot c1
 		reboot, power-off, ask reboot => reboot c1
-		reboot, in done => unfinished operation that still needs c1: not found; samara operation list shows all
-		reboot, aborted, ask reboot => unfinished operation reboot that still needs c1: not found*
+		reboot, in done => c1: not found among the remaining nodes of any *; samara operation list shows all
+		reboot, aborted, ask reboot => c1: not found among the remaining nodes of reboot*
 		reboot, in reboot => reboot c1 | c1: a boot or a shutdown that has begun goes on
 		rollout c[1-2] => rollout c1 | c1: never ran debian:2; returned to debian:1
 		maintenance-start => *; to give up their maintenance, add --operation maintenance-start

@@ -58,6 +58,9 @@ type stageRule struct {
 	needsRoom bool // a node enters it only while budgets, order and pace have room
 	untouched bool // nothing has been done to the machine yet
 
+	// outlastsOrders means that no order takes the node: nothing may interrupt it, or nothing is done to its machine.
+	outlastsOrders bool
+
 	// reserves is the stage that follows it at once. A node needs the room for that one before it enters this one.
 	reserves fleet.Stage
 }
@@ -82,11 +85,11 @@ func ruleOf(stage fleet.Stage) stageRule {
 		return stageRule{follow: (*turn).followBIOS, explain: explain, needsRoom: true, reserves: fleet.StageReboot}
 	case fleet.StageFlash:
 		explain := because("updating firmware; nothing resets them until they are back")
-		return stageRule{follow: (*turn).followFlash, explain: explain, needsRoom: true}
+		return stageRule{follow: (*turn).followFlash, explain: explain, needsRoom: true, outlastsOrders: true}
 	case fleet.StageVerify:
 		return stageRule{follow: (*turn).followVerify, explain: (*explainer).whyVerifying}
 	case fleet.StageReturn:
-		return stageRule{follow: (*turn).followReturn, explain: (*explainer).whyReturning}
+		return stageRule{follow: (*turn).followReturn, explain: (*explainer).whyReturning, outlastsOrders: true}
 	}
 	unknown := fmt.Sprintf("this release does not know the stage %.20q; upgrade samara on all controllers", stage)
 	return stageRule{follow: func(*turn, subject) outcome { return outcome{failed, unknown} }, explain: because(unknown)}

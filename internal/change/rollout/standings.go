@@ -231,6 +231,9 @@ func (l *limits) hold(m *member, one fleet.Rollout, stage fleet.Stage, isNew boo
 	if m.usesFirmware(one, stage) && !hasBooted {
 		m.standing |= isStarting
 	}
+	if l.isStuckInFlash(one, m.name) { // it uses the budget, but nobody waits for its boot
+		m.standing &^= isExpected | isBooting | isStarting
+	}
 	if stage.Restarts() && KindOf(one).automatic {
 		m.standing |= isRepairing
 	}

@@ -103,10 +103,7 @@ func (p *updatePlanner) collect() (nodes []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	p.only = map[string]bool{}
-	for _, name := range p.q.Only {
-		p.only[name] = true
-	}
+	p.only = setOf(p.q.Only)
 	for n := range nodestate.Resolve(p.State, selected) {
 		changes, err := p.add(n)
 		if err != nil {

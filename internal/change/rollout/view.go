@@ -128,11 +128,11 @@ func (c Cluster) lackingTarget(r fleet.Rollout, superseded bool) []string {
 	return slices.DeleteFunc(r.Reached(), func(node string) bool {
 		n, exists := resolve(node) // a hold may keep another image than its own setting
 		isDue := !r.State.Ended() && (r.Wave() == 1 && c.State.InMaintenance(node) || r.Progress[node].Moves)
-		if !exists || taken[node] || isDue || r.Failed[node] != "" || !r.Image.IsZero() && n.Image == r.Image {
+		_, leftOut := r.LeftOut[node]
+		if !exists && !leftOut || taken[node] || isDue || r.Failed[node] != "" || !r.Image.IsZero() && n.Image == r.Image {
 			return true
 		}
 		// After its end, nodes may get something newer. One that was left out may instead have what a rollback was to undo.
-		_, leftOut := r.LeftOut[node]
 		if superseded && !leftOut {
 			return true
 		}

@@ -35,6 +35,11 @@ func TestAViewSortsTheNodesOfARollout(t *testing.T) {
 			maintenance, dies => pending | off c1 | maintenance c1
 			maintenance, aborted => pending
 			deleted => pending
+			deleted, taken => pending | lacking c1 | skipped c1
+		slurm, hold, set scheduler=kubernetes, rollout => pending | lacking c1
+		plan revision, edit, hold, start, skipped, wave, finish:
+			=> pending | lacking c1 | skipped c1
+			unhold => pending | skipped c1
 		rollout, set image=debian:
 			dies => pending | lacking c1
 			promote 2 => pending
@@ -43,6 +48,7 @@ func TestAViewSortsTheNodesOfARollout(t *testing.T) {
 			maintenance, finish => pending | lacking c1
 			finish, restart, see rollout => pending
 			finish, import, promote 3 => pending
+			skipped, finish, import, promote 3 => pending | lacking c1 | skipped c1
 		rollout c2 c1, c2 failed:
 			reports image=debian:2 => failed | ready
 			dies => failed | silent

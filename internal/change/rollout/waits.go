@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -26,12 +27,9 @@ func (c Cluster) addStages(view *RolloutView) {
 	if !r.State.Ended() && logsStages(c.State, r) {
 		view.Limits = l().describeFor(r)
 	}
-	explained := map[string]bool{}
-	for _, node := range slices.Concat(view.Busy, view.Awaited, view.Off) {
-		explained[node] = true
-	}
+	explained := setOf(slices.Concat(view.Busy, view.Awaited, view.Off))
 	reasons := explainer{Cluster: c, one: r, limits: l, resolve: c.State.Resolver(), texts: map[obstacle]string{}}
-	reasons.scheduled = map[string]scheduler.Wait{}
+	reasons.scheduled, reasons.maySettle = map[string]scheduler.Wait{}, sync.OnceValue(c.wasInterrupted)
 	for _, w := range c.SchedulerWaits {
 		for _, node := range w.Nodes {
 			reasons.scheduled[node] = w
@@ -70,9 +68,10 @@ func byReason(nodes map[string][]string) (groups []Wait) {
 // An explainer finds the reasons of the Waits of one operation.
 type explainer struct {
 	Cluster
-	one     fleet.Rollout
-	limits  func() *limits
-	resolve func(string) (fleet.Node, bool)
+	one       fleet.Rollout
+	limits    func() *limits
+	maySettle func() bool // see wasInterrupted
+	resolve   func(string) (fleet.Node, bool)
 
 	scheduled map[string]scheduler.Wait // Cluster.SchedulerWaits, by node
 
@@ -99,7 +98,23 @@ func (e *explainer) whyImplicit(node string, wave int) string {
 }
 
 func (e *explainer) whyWaiting(node string, _ int) string {
-	return cmp.Or(e.obstacleAfter(node), "next in line")
+	return cmp.Or(e.obstacleAfter(node), reasonIf(e.maySettle(), whySettling), "next in line")
+}
+
+// wasInterrupted estimates Cluster.Settling, which only the leader has, from the times in the log.
+func (c Cluster) wasInterrupted() bool {
+	isRecent := func(at time.Time) bool { return c.Now.Sub(at).Abs() < SettleTime }
+	for one := range c.State.Operations() {
+		if isRecent(one.Ended) && LastInterruption(one) == one.Revision {
+			return true
+		}
+		for node, o := range one.LeftOut {
+			if o.Interrupted != 0 && isRecent(one.Progress[node].Since) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 func (e *explainer) whyStarting(node string, _ int) string {

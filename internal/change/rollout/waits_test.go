@@ -72,3 +72,22 @@ func TestAPlanWarnsIfItWouldWaitForAPerson(t *testing.T) {
 			plan rollout timeout_ns=1s => -
 	`)
 }
+
+func TestAViewExplainsWaitsThatOtherOperationsCause(t *testing.T) {
+	play(t, waitsOf, `
+		power-on c2, c2 in start:
+			c2 taken, reboot => c1: an operation was just interrupted*
+			aborted, reboot => c1: an operation was just interrupted*
+			c2 taken, +1m, reboot => c1: next in line
+			c2 in done, finish, reboot => c1: next in line
+		power-on c2, c2 taken, reboot => c1: next in line
+		compute after=storage, firmware s1, s1 in flash:
+			restore, reboot => c1: profile storage must be ready first* | stalled
+			restore, s1 health flash.running, reboot => c1: profile storage must be ready first*
+			storage max_down=1, s1 dies, reboot => c1: profile storage must be ready first*
+			storage max_down=1, s1 dies, paused, reboot => c1: next in line
+			storage max_down=1, s1 dies, s1 restarting, paused, reboot => c1: profile storage must be ready first*
+		compute after=storage, slurm, hold, set scheduler=kubernetes, s1 dies, dies, revision
+			=> c1: profile storage must be ready first* | stalled
+	`)
+}

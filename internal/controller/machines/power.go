@@ -175,8 +175,8 @@ func (m *Power) perform(ctx context.Context, r api.PowerRequest, progress func(a
 		if err := m.waitForReports(ctx, r.Nodes, progress); err != nil {
 			return nil, err
 		}
-		spare, veto := func(string) bool { return false }, func(string) error { return nil }
-		return m.reboot(ctx, state, r.Nodes, m.latest(), spare, veto, progress)
+		none := guards{veto: func(string) error { return nil }, spare: func(string) bool { return false }}
+		return m.reboot(ctx, state, r.Nodes, m.latest(), none, progress)
 	}
 	if !slices.Contains(power.Actions(), r.Action) {
 		return nil, fmt.Errorf("%w action %.20q", fleet.ErrInvalid, r.Action)
@@ -230,11 +230,10 @@ func (m *Power) waitForReports(ctx context.Context, nodes []string, progress fun
 }
 
 // reboot ends the boots that nodes have in before. It asks those that run, and the BMCs of the others. A running node
-// that does not confirm is left to its BMC too, unless spare reports that its confirmation may have been missed.
-// veto is asked before each request.
+// that does not confirm is left to its BMC too, unless g spares it.
 func (m *Power) reboot(
 	ctx context.Context, state fleet.State, nodes []string, before map[string]fleet.Boot,
-	spare func(node string) bool, veto func(node string) error, progress func(api.Progress),
+	g guards, progress func(api.Progress),
 ) ([]power.Result, error) {
 	results := map[string]power.Result{}
 	waiting := map[string]bool{}
@@ -255,7 +254,7 @@ func (m *Power) reboot(
 				results[name] = power.Result{Node: name, State: api.StateRebooting}
 				delete(waiting, name)
 				progressed = m.env.Now()
-			} else if round%8 == 0 && m.since(progressed) < rebootTimeout-confirmTimeout && veto(name) == nil {
+			} else if round%8 == 0 && m.since(progressed) < rebootTimeout-confirmTimeout && g.veto(name) == nil {
 				running = append(running, now)
 			}
 		}
@@ -274,12 +273,12 @@ func (m *Power) reboot(
 		if results[name].Node != "" {
 			continue
 		}
-		result, cycles := powerplan.Unconfirmed(state, name, waiting[name] && spare(name))
+		result, cycles := powerplan.Unconfirmed(state, name, waiting[name] && g.spare(name))
 		if results[name] = result; cycles {
 			silent = append(silent, name)
 		}
 	}
-	for _, r := range m.act(ctx, withVeto(m.machinesOf(state, silent), veto), power.Cycle, progress) {
+	for _, r := range m.act(ctx, g.apply(m.machinesOf(state, silent)), power.Cycle, progress) {
 		results[r.Node] = r
 	}
 	all := make([]power.Result, 0, len(nodes))

@@ -46,19 +46,13 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 	if len(nodes) == 0 {
 		return
 	}
-	spare := func(node string) bool { return due.Spares(node, r.MayHaveMissed(began)) }
+	g := guards{veto: veto, onlyIfOn: due.OnlyIfOn}
+	g.spare = func(node string) bool { return due.Spares(node, r.MayHaveMissed(began)) }
 	results, err := r.machines.record.rollout(ctx, of, a, nodes, func() ([]power.Result, error) {
-		if due.OnlyIfOn[nodes[0]] { // then it is the only one
-			status := r.machines.env.Switch(ctx, r.machines.machinesOf(r.log.State(), nodes), power.Status, nil)
-			if refusal := rollout.RefuseIfOff(status[0]); refusal != "" {
-				return []power.Result{{Node: nodes[0], Error: refusal}}, nil
-			}
-		}
 		if a != api.PowerReboot {
-			all := withVeto(r.machines.machinesOf(r.log.State(), nodes), veto)
-			return r.machines.env.Switch(ctx, all, a, finished), nil
+			return r.machines.env.Switch(ctx, g.apply(r.machines.machinesOf(r.log.State(), nodes)), a, finished), nil
 		}
-		return r.machines.reboot(ctx, r.log.State(), nodes, latest, spare, veto, func(api.Progress) {})
+		return r.machines.reboot(ctx, r.log.State(), nodes, latest, g, func(api.Progress) {})
 	})
 	if err != nil {
 		results = nil
@@ -71,10 +65,18 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 	}
 }
 
-// withVeto returns machines whose requests veto may stop at the last moment.
-func withVeto(machines []power.Machine, veto func(node string) error) []power.Machine {
+// guards are what can stop the request for a node at the last moment.
+type guards struct {
+	veto     func(node string) error // is asked before each request
+	spare    func(node string) bool  // see rollout.Actions.Spares
+	onlyIfOn map[string]bool         // see power.Machine.OnlyIfOn
+}
+
+// apply gives the guards to machines, and returns those.
+func (g guards) apply(machines []power.Machine) []power.Machine {
 	for i, m := range machines {
-		machines[i].Veto = func() error { return veto(m.Node) }
+		machines[i].Veto = func() error { return g.veto(m.Node) }
+		machines[i].OnlyIfOn = g.onlyIfOn[m.Node]
 	}
 	return machines
 }

@@ -71,7 +71,7 @@ func TestAPowerOffTakesItsNodesFromOperations(t *testing.T) {
 	}
 }
 
-func TestAVetoKeepsARequestFromTheBMC(t *testing.T) {
+func TestAGuardKeepsARequestFromTheBMC(t *testing.T) {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	must(t, err)
 	bmc := redfish.Start(l)
@@ -82,10 +82,21 @@ func TestAVetoKeepsARequestFromTheBMC(t *testing.T) {
 		User: "admin", Password: fleet.Secret("secret"), Certificate: bmc.Fingerprint(),
 	}}}
 	switches := power.NewSwitch("")
-	withVeto(machines, func(node string) error { return errors.New(node + " is to stay off") })
-	got := switches.Do(t.Context(), machines, power.On, nil)[0]
-	if status := switches.Do(t.Context(), machines, power.Status, nil)[0]; got.Error != "n1 is to stay off" ||
-		status.State != power.StateOff {
-		t.Errorf("got %+v, and then %+v; want a refusal and a machine that is off", got, status)
+	errStayOff := errors.New("n1 is to stay off")
+	vetoes := guards{veto: func(string) error { return errStayOff }}
+	onlyIfOn := guards{veto: func(string) error { return nil }, onlyIfOn: map[string]bool{"n1": true}}
+	for action, c := range map[power.Action]struct {
+		guards guards
+		want   error
+	}{
+		power.On:    {vetoes, errStayOff},
+		power.Cycle: {onlyIfOn, power.ErrFoundOff},
+		power.Reset: {onlyIfOn, power.ErrFoundOff},
+	} {
+		got := switches.Do(t.Context(), c.guards.apply(machines), action, nil)[0]
+		status := switches.Do(t.Context(), machines, power.Status, nil)[0]
+		if got.Error != c.want.Error() || status.State != power.StateOff {
+			t.Errorf("%s: got %+v, and then %+v; want %q and a machine that is off", action, got, status, c.want)
+		}
 	}
 }

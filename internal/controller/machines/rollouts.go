@@ -23,15 +23,13 @@ import (
 )
 
 const (
-	rolloutInterval = time.Second // between looks at the nodes of a wave
+	rolloutInterval = time.Second           // between looks at the nodes of a wave
+	minRest         = 50 * time.Millisecond // before an earlier look, when an operation starts or BMCs have answered
 	proposeTimeout  = 10 * time.Second
 
 	// maxTurns is how many steps of one operation may follow each other at once: a node is done, the next one takes its
 	// place, and is switched on.
 	maxTurns = 4
-
-	// settleTime is how long it may take until a reboot or a shutdown that a node was asked for shows.
-	settleTime = time.Minute
 )
 
 // A Store is the replicated state: a *raftstore.Store.
@@ -135,9 +133,44 @@ func (r *Rollouts) lead(leading context.Context) {
 			}
 		})
 	}
-	every(rolloutInterval, func(ctx context.Context) { r.Step(ctx, working.Go) })
 	every(rolloutInterval, r.Reconcile)
 	every(upkeepInterval, r.Upkeep)
+	due := make(chan struct{}, 1)
+	stepSoon := func() {
+		select {
+		case due <- struct{}{}:
+		default:
+		}
+	}
+	working.Go(func() { r.watchStarts(leading, stepSoon) })
+	start := func(requests func()) {
+		working.Go(func() {
+			requests()
+			stepSoon() // other nodes may wait only for these answers
+		})
+	}
+	for rest := minRest; retry.Sleep(leading, rest) == nil; {
+		began := time.Now()
+		r.Step(leading, start)
+		rest = min(max(4*time.Since(began), minRest), rolloutInterval)
+		select {
+		case <-due:
+		case <-time.After(rolloutInterval - rest):
+		case <-leading.Done():
+		}
+	}
+}
+
+// watchStarts calls started for each state in which an operation has not begun its first wave, until ctx ends.
+func (r *Rollouts) watchStarts(ctx context.Context, started func()) {
+	state, err := r.log.Wait(ctx, 0)
+	for ; err == nil; state, err = r.log.Wait(ctx, state.Revision()) {
+		for one := range state.Operations() {
+			if one.State == fleet.RolloutRunning && one.Wave() == 0 {
+				started()
+			}
+		}
+	}
 }
 
 // BeginTerm forgets what this controller did in earlier terms. Call it when the controller becomes the leader.
@@ -193,7 +226,7 @@ func (r *Rollouts) Step(leading context.Context, start func(func())) {
 func (r *Rollouts) turn(leading context.Context, name string, start func(func())) bool {
 	state := r.log.State()
 	one, _ := state.Rollout(name)
-	if !rollout.IsActive(one) {
+	if !rollout.IsActive(one) || leading.Err() != nil { // requests that ended with the term are no failures
 		r.endRun(name)
 		return false
 	}
@@ -237,7 +270,7 @@ func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
 		Precedence: r.machines.journal.PrecedenceOf,
 		Epoch:      r.Epoch.Name(),
 		Scheduled:  r.drains.View(),
-		Settling:   r.interrupted != 0 && r.now().Sub(r.interruptSeen) < settleTime,
+		Settling:   r.interrupted != 0 && r.now().Sub(r.interruptSeen) < rollout.SettleTime,
 	}
 	if r.Hardware != nil {
 		c.Machines = r.Hardware.Machine

@@ -27,6 +27,10 @@ func (s *leadingStore) Propose(ctx context.Context, e fleet.Entry) (fleet.Revisi
 	return s.log.Propose(ctx, e)
 }
 
+func (s *leadingStore) Wait(ctx context.Context, after fleet.Revision) (fleet.State, error) {
+	return s.log.Wait(ctx, after)
+}
+
 func (s *leadingStore) Leading(ctx context.Context) (context.Context, error) { return ctx, nil }
 
 // rebootOfOneNode returns a state in which a rollout is to reboot n1, and an empty journal.
@@ -142,6 +146,64 @@ func TestARolloutNamesTheBootOverrideOfANodeThatDoesNotComeBack(t *testing.T) {
 		}
 		if got := journal.Present("n1").Phases; len(got) != 1 || got[0].Detail != warning {
 			t.Errorf("the timeline has %+v, want the phase power with %q", got, warning)
+		}
+	})
+}
+
+// leaderWith returns a leader whose node n1 is ready, and whose BMC takes some time for each request. The function
+// starts the operation "op" with one stage.
+func leaderWith(t *testing.T, takes time.Duration) (*Rollouts, func(fleet.Stage)) {
+	mac, store := fleet.MAC{2, 1}, &leadingStore{}
+	state, journal := rebootOfOneNode(t, mac)
+	store.log.Reset(statetest.Apply(t, state, fleet.SetRollout{Name: "r", State: fleet.RolloutAborted}))
+	m := NewPower(store.State, journal, openTestEvents(t), nil)
+	m.SetEnvironment(Environment{
+		Now:  time.Now,
+		Wake: func(fleet.State, []fleet.Boot, fleet.WakeUp) error { return nil },
+		Switch: func(ctx context.Context, _ []power.Machine, _ power.Action, _ func(power.Result)) []power.Result {
+			if err := retry.Sleep(ctx, takes); err != nil {
+				return []power.Result{{Node: "n1", Error: err.Error()}}
+			}
+			return []power.Result{{Node: "n1"}}
+		},
+	})
+	journal.RecordReport("n1", mac, oldBoot())
+	r := NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
+	r.Epoch = NewEpoch("e", time.Now)
+	return r, func(stage fleet.Stage) {
+		_, err := store.Propose(t.Context(), fleet.Entry{At: time.Now(), Command: fleet.StartRollout{Rollout: fleet.Rollout{
+			Name: "op", Purpose: fleet.PurposeReboot, Stages: []fleet.Stage{stage},
+			Waves: [][]string{{"n1"}}, Timeout: time.Hour,
+		}}})
+		must(t, err)
+	}
+}
+
+func TestTheLeaderLosesNoIntervalAfterAStartOrAnAnswer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, start := leaderWith(t, rolloutInterval/4)
+		go func() { _ = r.Run(t.Context()) }()
+		time.Sleep(rolloutInterval / 4)
+		start(fleet.StageOff)
+		time.Sleep(rolloutInterval / 2)
+		if one, _ := r.log.State().Rollout("op"); one.State != fleet.RolloutDone {
+			t.Errorf("the operation is %s, with %v; want that it is done", one.State, one.Progress)
+		}
+	})
+}
+
+func TestARequestThatEndsWithItsTermFailsNoNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, start := leaderWith(t, time.Minute)
+		start(fleet.StageCycle)
+		term, end := context.WithTimeout(t.Context(), time.Second)
+		defer end()
+		r.BeginTerm()
+		for range 2 {
+			r.Step(term, func(requests func()) { requests() })
+		}
+		if one, _ := r.log.State().Rollout("op"); one.Progress["n1"].Stage != fleet.StageCycle {
+			t.Errorf("n1 has %v and the failures %q, want that it is left to the next leader", one.Progress, one.Failed)
 		}
 	})
 }

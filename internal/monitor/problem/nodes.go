@@ -16,7 +16,7 @@ import (
 const (
 	fixImage       = "choose an image and a kernel that samara image list shows, or import the image"
 	fixFailing     = "fix the reported error; the node retries by itself"
-	fixRefused     = "boot it again, on the node itself or with: samara power cycle {nodes}"
+	fixRefused     = "boot it again once its jobs have ended, on the node itself or with: samara power cycle {nodes}"
 	fixStuck       = "fix the reported error, then reset the machine: samara power cycle {nodes}"
 	fixQuarantined = "repair the node, or correct what it must pass"
 	fixSilent      = "samara node logs {node} shows its last lines; check its power and its link to the controllers; " +

@@ -45,7 +45,7 @@ func clusterStopped(f Facts) []finding {
 	}
 	what := fmt.Sprintf("%s has stopped the cluster, and its nodes take no jobs (reason: %s)", stop.Author, stop.Why)
 	return []finding{report(stop.Name, what,
-		"start the cluster, or end the stop and switch nothing on: samara cluster start --no-power")}
+		"samara cluster start; or, to end the stop and switch nothing on: samara cluster start --no-power")}
 }
 
 // repairable is like nodes, for a cause that starts repairs. While one runs, a person need not restart its node.

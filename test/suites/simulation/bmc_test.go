@@ -40,6 +40,9 @@ func (p *process) switchMachines(
 		case one.Veto != nil && one.Veto() != nil:
 			w.inject(requestWithdrawn)
 			result.Error = rollout.ErrWithdrawn.Error()
+		case one.OnlyIfOn && !m.powered:
+			w.inject(restartRefused)
+			result.Error = power.ErrFoundOff.Error()
 		case api.EventOf(ctx, events.KindPower).User == plainOperator || a == power.Status:
 			result.State = p.switchMachine(ctx, one, a, nil)
 		default:

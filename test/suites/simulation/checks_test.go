@@ -172,10 +172,11 @@ func (w *world) compare() (found violations) {
 }
 
 // dependsOnClocks reports whether controllers may differ in a problem because their clocks do. Each finds the other
-// clocks wrong, and a rollback is a problem for a day after the date that the log has for it.
+// clocks wrong, a rollback is a problem for a day after the date that the log has for it, and a wipe counts as
+// postponed by a boot after its date.
 func (w *world) dependsOnClocks(problem string) bool {
-	isAboutDates := strings.HasPrefix(problem, "clock-skew") || strings.HasPrefix(problem, "rollout-rolled-back")
-	return isAboutDates && w.hasWrongClock()
+	code, _, _ := strings.Cut(problem, " ")
+	return slices.Contains([]string{"clock-skew", "rollout-rolled-back", "wipe-failed"}, code) && w.hasWrongClock()
 }
 
 func (w *world) hasWrongClock() bool {
@@ -280,7 +281,8 @@ func (w *world) compareProblems(found *violations, p *process, problems []string
 		isOwn := func(name string) bool { return strings.HasSuffix(name, " "+m.name) }
 		b := m.present()
 		needsHelp := m.hasDied() && !b.askedOff || m.isUp() && m.isSick(b)
-		if needsHelp && m.maintained == 0 && !slices.ContainsFunc(problems, isOwn) {
+		isFlashed := p.state.FlashedBy(m.name) != "" // its rollout pauses, and nothing must advise a reset
+		if needsHelp && !isFlashed && m.maintained == 0 && !slices.ContainsFunc(problems, isOwn) {
 			found.add(problemsWrong, "%s shows no problem of %s", p.name, b.id)
 		}
 	}

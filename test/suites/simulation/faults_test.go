@@ -68,6 +68,7 @@ const (
 	stageCrashes     fault = "node crashes in its stage"
 	stageLosesBMC    fault = "BMC fails in the stage of its node"
 	requestWithdrawn fault = "request to a BMC withdrawn"
+	restartRefused   fault = "restart of a machine that was found off"
 	nodeRenamed      fault = "node renamed"
 	nodeMoved        fault = "node boots into another scheduler"
 	wipeBegun        fault = "node erases its disk"

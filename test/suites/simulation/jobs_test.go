@@ -84,7 +84,7 @@ type job struct {
 // hasJob reports whether a job truly runs on the machine.
 func (m *machine) hasJob() bool {
 	j := m.job
-	return j != nil && m.up && j.boot == m.present() && !j.boot.stopping && m.world.now < j.ends
+	return j != nil && m.up && j.boot == m.present() && !j.boot.stopping && !j.boot.leaves && m.world.now < j.ends
 }
 
 // run looks at all nodes every few seconds.

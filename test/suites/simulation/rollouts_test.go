@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
 )
 
 // firmwareTimeout is how long a machine may be silent after a reboot, before a rollout rightly reboots it again.
@@ -38,7 +39,7 @@ func (m *machine) hasTarget(r fleet.Rollout, b *boot) bool {
 func (w *world) checkReboot(m *machine, o *order, how string) {
 	first, b := o.rebooted, m.present()
 	o.rebooted = w.now
-	stale := !b.image.IsZero() && !o.Image.IsZero() && b.image != o.Image
+	stale := !b.image.IsZero() && (!o.Image.IsZero() && b.image != o.Image || o.Config != 0 && b.config != o.Config)
 	lost := !b.reported && w.now-first > firmwareTimeout
 	if first > 0 && b.began >= first && !m.wasTroubled(first) && !stale && !lost {
 		w.fail(rebootedTwice, "%s ends %s by %s, %s after its first reboot", o, b.id, how, w.now-first)
@@ -101,8 +102,10 @@ func (m *machine) deserves(p *process, r fleet.Rollout, reason string) bool {
 		return m.version(r.Update) != r.Update.ChangeOf(m.name).To["version"]
 	case strings.HasPrefix(reason, "its agent is of an earlier release"):
 		return m.oldAgent
-	case strings.HasSuffix(reason, "a repair never switches a machine on"):
+	case strings.HasSuffix(reason, power.ErrFoundOff.Error()):
 		return m.switchedOff > 0
+	case strings.HasPrefix(reason, "it was renamed"):
+		return m.wasDeleted()
 	case strings.HasPrefix(reason, "it does not report"):
 		return m.wasHidden(p, began-knownWithin)
 	case strings.HasPrefix(reason, "it has booted without its burn-in"):
