@@ -4,9 +4,10 @@
 // # What is real
 //
 // Each of three or five controllers runs the product's code for observations, probes, node states, problems, events,
-// notifications, power actions, rollouts and all other operations, repairs, and the drains of a scheduler. The
-// simulation calls the same steps as the loops of samara serve do. To save time it mostly calls them less often, at
-// intervals that the seed chooses. Entries of the log are encoded, decoded and applied by package fleet.
+// notifications, power actions, rollouts and all other operations, repairs, wipes, the drains of a scheduler, and the
+// checks of changes. The simulation calls the same steps as the loops of samara serve do. To save time it mostly calls
+// them less often, at intervals that the seed chooses. Entries of the log are encoded, decoded and applied by package
+// fleet.
 //
 // # What is a model
 //
@@ -20,27 +21,32 @@
 //   - At least 20 machines, with firmware, BIOS settings, BMC and agent. They are the truth. Some agents are of an
 //     earlier release, and know no probes, withdrawals, burn-ins or firmware updates.
 //   - Slurm: it starts jobs on nodes that are not drained, loses nodes that do not answer, and has outages and the
-//     drains of an administrator. Its power saving is left out.
+//     drains of an administrator. Its power saving is left out. A second scheduler of the same kind stands for
+//     Kubernetes, so that nodes can move.
 //   - An operator, a careless person, and the receiver of a webhook.
 //
-// Controllers of earlier releases, images, overlays, certificates and the swarm are left out. So are Kubernetes,
-// the renaming of nodes, and what a wipe does on a node.
+// Controllers of earlier releases, images, overlays, certificates and the swarm are left out. So are the evictions
+// and budgets of Kubernetes.
 //
 // # The story of a seed
 //
 // The operator switches the machines on, while faults happen. In three of ten seeds nothing limits operations, and one
 // rollout follows. The other seeds choose budgets, an order, a pace, a scheduler, burn-ins and repair. There the
 // operator runs several operations at once, and pauses, resumes and aborts some: a rollout, maintenances, reboots, a
-// burn-in, power off and on, an update of BIOS settings or firmware, and a stop and start of the cluster.
+// burn-in, power off and on, an update of BIOS settings or firmware, a move to the other scheduler or a wipe, and a
+// stop and start of the cluster.
 //
 // In any seed the careless person may give an order, at any moment or right after a node has entered a stage: a plain
-// power command, another operation, a skip, a hold, another image, a wipe, or a deletion that is rolled back. Faults
-// also aim at nodes in their stages. A restore replaces the log with an earlier state, and loses all observations.
+// power command, another operation, a skip, a hold, another image or scheduler, a wipe, a rename, a deletion, an apply
+// or a rollback. Faults also aim at nodes in their stages. A restore replaces the log with an earlier state, and loses
+// all observations.
 //
 // Then the faults end, but dead machines stay dead and wrong clocks stay wrong. Every operation must end, pause, or
 // report correctly that it waits for a person or for an operation that does. All controllers must come to agree with
 // each other and with the truth. Then the operator repairs everything, and every problem must end, in the events and at
-// the webhook. At both times, each ready node that nothing withholds must be back in the scheduler.
+// the webhook. At both times, each ready node that nothing withholds must be back in the scheduler, unless it has not
+// booted since it got another name or scheduler. Controllers may differ in the timeline of a node that was deleted or
+// renamed, and, with wrong clocks, in the problems that depend on a date.
 //
 // # What holds at all times
 //
@@ -73,7 +79,9 @@
 //   - Firmware: no operation ends a boot while its firmware is being written. Nor does a plain command, while nothing
 //     else is wrong.
 //   - Claims: each reason for leaving a node out is true, and so is each node that is done. A finished rollout names
-//     exactly the nodes that will not boot its image.
+//     exactly the nodes that will not boot its target.
+//   - Wipes: no disk is erased more than 8 s after its order was canceled or restored, no wipe counts as done that was
+//     not, and no repair restarts a node whose wipe is pending.
 //   - After a restore, no operation switches a machine until a person resumes it.
 //   - No node returns to Slurm while the leader must know that no storage is ready.
 //   - Maintenance: once it is drained, a node gets no job and raises no problem. Without a scheduler, that needs a new
