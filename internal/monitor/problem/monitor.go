@@ -160,7 +160,7 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 	present := make(map[key]bool, len(r.findings))
 	var began, ended []finding
 	for _, f := range r.findings {
-		if facts.Nodes.Restarted[f.node] && isDeath(f.code) {
+		if facts.Nodes.Restarted[f.node] && slices.Contains(deaths(), f.code) && m.hasRecordedDeath(f.node) {
 			continue // Its events stay as they are, or the last nodes of a rack to come back would each get some.
 		}
 		present[f.key] = true
@@ -203,8 +203,16 @@ func (m *Monitor) Events(facts Facts, nodes iter.Seq2[string, nodestate.Presence
 	})
 }
 
-// isDeath reports whether a problem is one of a node that has died.
-func isDeath(c Code) bool { return c == CodeNodesDown || c == CodeNodeSilent || c == CodeNodePanicked }
+// deaths returns the problems of a node that has died.
+func deaths() []Code { return []Code{CodeNodesDown, CodeNodeSilent, CodeNodePanicked} }
+
+// hasRecordedDeath reports whether one of those has begun for a node. The caller holds m.mu.
+func (m *Monitor) hasRecordedDeath(node string) bool {
+	return slices.ContainsFunc(deaths(), func(c Code) bool {
+		_, has := m.begun[key{code: c, node: node}]
+		return has
+	})
+}
 
 // isLeftBehind reports whether a node of nodes-down is still dead while so many others are back that it has only its
 // own problem now.

@@ -84,3 +84,10 @@ func TestTheLastNodeOfARackToComeBackGetsNoEventOfItsOwn(t *testing.T) {
 	w.facts.Nodes.Unobserved, w.facts.Nodes.Restarted = map[string]bool{"n2": true}, map[string]bool{"n2": true}
 	w.expect(3, "nodes-down ended n1")
 }
+
+func TestADeathIsRecordedAlsoIfTheNodeWasRestartedBeforeThat(t *testing.T) {
+	w := newWatch(t)
+	w.facts.fail(nodestate.Lost, "stopped reporting", "n2")
+	w.facts.Nodes.Unobserved, w.facts.Nodes.Restarted = map[string]bool{"n2": true}, map[string]bool{"n2": true}
+	w.expect(9, "node-silent began n2")
+}
