@@ -167,9 +167,11 @@ func (l *limits) observed(node string) (s standing) {
 		s = isDown | isMissing | isStopped
 	}
 	switch m, ok := l.State.Maintenance(node); {
-	case !ok || m.Stage == fleet.StageWaiting:
+	case !ok:
+	case m.Stage == fleet.StageWaiting:
+		s &^= isMissing
 	case m.Stage == fleet.StageDrain:
-		s |= isDown
+		s = s&^isMissing | isDown
 	default:
 		s = s&isStarting | isDown | isStopped
 	}

@@ -81,6 +81,9 @@ func TestAViewExplainsWaitsThatOtherOperationsCause(t *testing.T) {
 			c2 taken, +1m, reboot => c1: next in line
 			c2 in done, finish, reboot => c1: next in line
 		power-on c2, c2 taken, reboot => c1: next in line
+		compute after=storage, s1 dies, maintenance-start s1:
+			paused, reboot => c1: next in line
+			s1 in drain, reboot => c1: next in line
 		compute after=storage, firmware s1, s1 in flash:
 			restore, reboot => c1: profile storage must be ready first* | stalled
 			restore, s1 health flash.running, reboot => c1: profile storage must be ready first*
