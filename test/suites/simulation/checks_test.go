@@ -273,7 +273,7 @@ func (w *world) compareProblems(found *violations, p *process, problems []string
 		if !w.isTrue(name) {
 			found.add(problemsWrong, "%s shows %s", p.name, name)
 		}
-		if p == w.log.leader && !slices.Contains(notified, name) {
+		if p == w.log.leader && !slices.Contains(notified, name) && !slices.Contains(notified, w.formerDeath(name)) {
 			found.add(problemNotNotified, "%s", name)
 		}
 	}
@@ -286,6 +286,17 @@ func (w *world) compareProblems(found *violations, p *process, problems []string
 			found.add(problemsWrong, "%s shows no problem of %s", p.name, b.id)
 		}
 	}
+}
+
+// formerDeath returns the other name that the death of a machine may have in the events, which stay as they are from
+// its power cycle until it asks to boot. For all other problems it returns "".
+func (w *world) formerDeath(name string) string {
+	code, node, _ := strings.Cut(name, " ")
+	other := map[string]string{"nodes-down": "node-silent", "node-silent": "nodes-down"}[code]
+	if other == "" || !w.machine(node).present().ordered || !w.machine(node).present().image.IsZero() {
+		return ""
+	}
+	return other + " " + node
 }
 
 // isTrue reports whether a problem exists, once the faults have ended.

@@ -46,7 +46,8 @@
 // each other and with the truth. Then the operator repairs everything, and every problem must end, in the events and at
 // the webhook. At both times, each ready node that nothing withholds must be back in the scheduler, unless it has not
 // booted since it got another name or scheduler. Controllers may differ in the timeline of a node that was deleted or
-// renamed, and, with wrong clocks, in the problems that depend on a date.
+// renamed, and, with wrong clocks, in the problems that depend on a date. The webhook keeps the kind of death that a
+// node had when it was power cycled.
 //
 // # What holds at all times
 //
@@ -90,8 +91,9 @@
 //   - The drain of an administrator stays, if Slurm has shown it. None is lifted while Samara relies on it.
 //   - Repair cuts the power of no node that has been ready and within the leader's reach for 90 s, and of none unless
 //     Slurm has answered its last request, within a minute. It switches no machine on, restarts none in maintenance,
-//     and keeps its limits; a clock that is off by hours voids that of a day. It restarts nothing while eight nodes or
-//     a whole rack are dead. A request to a BMC may be under way for 3 s, and one to an agent for 90 s.
+//     and keeps its limits; a clock that is off by hours voids that of a day, and so does a rename. It restarts nothing
+//     while eight nodes or a whole rack are dead. A request to a BMC may be under way for 3 s, and one to an agent for
+//     90 s.
 //   - A stop or start of the cluster takes no step after all controllers were off, until it is resumed. It does not
 //     pause while a chain of heartbeats links its leader to the controller that took the command, unless controllers
 //     came or went in the 4 s before that command, or one that was cut off, and is older or about as old, has joined

@@ -165,7 +165,7 @@ func (m *machine) noteName(before, after fleet.State) {
 	case is.Name != m.name:
 		m.world.inject(nodeRenamed)
 		m.trouble("is renamed to " + is.Name)
-		m.name, m.deleted = is.Name, m.world.now
+		m.name, m.deleted, m.repairsBefore = is.Name, m.world.now, m.repairs
 	}
 }
 

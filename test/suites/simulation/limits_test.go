@@ -105,8 +105,9 @@ func (d decision) knows(m *machine, l loss) bool {
 // looksDown reports whether the leader may rightly have taken a running machine for one that is down already.
 func (d decision) looksDown(m *machine) bool {
 	since := d.decided - knownWithin
+	hasBootedSince := func(p reachedPhase) bool { return p.phase == fleet.PhaseBooted && p.at > d.decided }
 	return m.present().ready > since && d.calmSince > since || m.present().ready > d.decided-2*time.Second ||
-		m.wasOutOfTouch(since)
+		slices.ContainsFunc(m.present().phases, hasBootedSince) || m.wasOutOfTouch(since)
 }
 
 // isOutOfService reports whether an operation or a maintenance has a machine.

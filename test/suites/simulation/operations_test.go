@@ -47,7 +47,8 @@ type record struct {
 	released   time.Duration  // when an operation last had it
 	maintained time.Duration  // since when it is in maintenance; 0 if it is not
 	returned   time.Duration  // when its last maintenance ended
-	repairs    int
+
+	repairs, repairsBefore int // in all, and before it was last renamed
 }
 
 // maintainedUntil returns the last time at which the machine was in maintenance, or 0.
@@ -232,6 +233,9 @@ func (w *world) waitForPerson(running []fleet.Rollout) bool {
 		return len(running) == 0
 	}
 	c, blocked := w.log.leader.cluster(), map[string]bool{}
+	for r := range c.State.Operations() {
+		blocked[r.Name] = r.State == fleet.RolloutPaused
+	}
 	views := c.ViewsOf(func(r fleet.Rollout) bool { return r.State == fleet.RolloutRunning })
 	for range views {
 		for _, v := range views {

@@ -13,7 +13,7 @@ const underWay = 3 * time.Second
 // checkRepairBegins is called when the repair of a machine is committed.
 func (w *world) checkRepairBegins(m *machine, name string) {
 	m.repairs++
-	if m.repairs > w.site.repair.PerDay && !w.datesDiffered { // a seed lasts less than a day
+	if m.repairs-m.repairsBefore > w.site.repair.PerDay && !w.datesDiffered { // a seed lasts less than a day
 		w.fail(repairLimitExceeded, "%s is repair %d of %s", name, m.repairs, m.name)
 	}
 }

@@ -128,6 +128,7 @@ func (w *world) eventually(compare func() violations) bool {
 			w.logf("all controllers agree with the truth")
 			return true
 		}
+		w.logf("not settled yet: %v", found)
 		if w.now > max(since, w.lastStep)+fleet.SilentAfter+5*time.Minute {
 			for _, v := range found {
 				w.fail(v.check, "%s", v.detail)
