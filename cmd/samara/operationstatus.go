@@ -226,7 +226,7 @@ func watchLine(v api.RolloutView) string {
 		parts = append(parts, v.WaitLines()[0])
 	}
 	if v.State == fleet.RolloutDone {
-		parts = slices.Concat(parts, v.SkipLines(), v.OffLines(fleet.FoldNames))
+		parts = slices.Concat(parts, []string{v.Reason}, v.SkipLines(), v.OffLines(fleet.FoldNames))
 	}
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), "; ")
 }

@@ -175,7 +175,9 @@ func (s *Server) listMaintenance(_ context.Context, r *Request, _ None) ([]fleet
 		}
 	}
 	for i, m := range all {
-		if m.Stage == "" && draining[m.Node] {
+		b := s.Journal.Present(m.Node) // it may have booted since, and got a job before its drain command ran
+		drainsItself := b.Health.Withdrawal == fleet.WithdrawalDraining && !b.IsSilent(s.Now())
+		if m.Stage == "" && (draining[m.Node] || drainsItself) {
 			all[i].Stage = fleet.StageDrain
 		}
 	}

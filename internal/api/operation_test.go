@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
@@ -63,5 +64,27 @@ func TestARepeatedRequestStartsOneOperation(t *testing.T) {
 	all, err := rig.local(t).Operations(t.Context(), "")
 	if err != nil || len(all) != 1 || names[0] != all[0].Name || names[1] != all[0].Name {
 		t.Errorf("the answers name %v, and the list has %d operations (%v)", names, len(all), err)
+	}
+}
+
+func TestANodeThatDrainsItselfAfterABootIsListedAsDraining(t *testing.T) {
+	rig := newSite(t)
+	q := OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Select: "g[1-3]", Reason: "fan"}
+	v, err := rig.local(t).StartOperation(t.Context(), q, ChangeOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	propose(t, rig.memory, fleet.StepRollout{Name: v.Name, Begin: 1, Staged: true})
+	done := map[string]fleet.Stage{"g1": fleet.StageDone, "g2": fleet.StageDone, "g3": fleet.StageDone}
+	propose(t, rig.memory, fleet.StepRollout{Name: v.Name, Stages: done, After: rig.State().LastStep()})
+	draining := fleet.HealthReport{Withdrawal: fleet.WithdrawalDraining}
+	rig.latest = map[string]fleet.Boot{
+		"g1": {LastSeen: time.Now(), Health: draining},
+		"g2": {LastSeen: time.Now(), Health: draining, PoweredOff: time.Now()},
+		"g3": {LastSeen: time.Now()},
+	}
+	all, err := rig.local(t).Maintenance(t.Context())
+	if err != nil || len(all) != 3 || all[0].Stage != fleet.StageDrain || all[1].Stage+all[2].Stage != "" {
+		t.Errorf("got %+v (%v), want that only g1 is draining", all, err)
 	}
 }

@@ -42,3 +42,18 @@ func TestBurnInsAreListedForNodesWithTheSettingOrAResult(t *testing.T) {
 			health burn_in.passed=cpu, record, set burn_in=null => c1 | 0 to record
 	`)
 }
+
+func TestABurnInCountsAlsoIfTheNodeRebootsRightAfterIt(t *testing.T) {
+	play(t, func(s *scenario) []string {
+		if len(s.request) > 0 {
+			n, _ := s.State.Resolve("c1")
+			s.do(fmt.Sprint("health burn_in.passed=cpu burn_in.ordered=", s.State.BurnInOf(n).Ordered))
+			s.do("record, +1m, boots")
+		}
+		return nextTurn(s)
+	}, `
+		set burn_in.cpu=stress, burn-in, in reboot, +1m, boots:
+			=> c1 fails: it has booted without its burn-in* | done
+			ask passes => c1 to done | done
+	`)
+}

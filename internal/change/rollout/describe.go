@@ -425,8 +425,8 @@ func (v RolloutView) OffLines(fold func([]string) string) (lines []string) {
 		lines = append(lines, fold(v.InMaintenance)+": in maintenance"+next)
 	}
 	if len(v.Lacking) > 0 {
-		lines = append(lines, fmt.Sprintf("%s: did not get %s; to give it to them, start another rollout",
-			fold(v.Lacking), v.Describe()))
+		lines = append(lines, fold(v.Lacking)+": did not get "+v.Describe()+
+			"; another rollout can give it to those that still exist")
 	}
 	if len(lines) == 0 && len(v.Off) > 0 { // an earlier release does not distinguish them
 		lines = append(lines, "unseen or silent  "+fold(v.Off)+then)

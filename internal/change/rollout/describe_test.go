@@ -172,7 +172,7 @@ func TestNotesSayWhatBecomesOfNodes(t *testing.T) {
 			dies, aborted => silent  c1: off or crashed
 			dies, finish => silent  c1: off or crashed; they boot into debian:2 when they are switched on | c1: pinned *
 			maintenance => c1: in maintenance; they are not rebooted, and their wave sets their next boot *
-			set image=debian:1 => c1: did not get debian:2; to give it to them, start another rollout
+			set image=debian:1 => c1: did not get debian:2; another rollout can give it to those that still exist
 			reports draining => c1: jobs run there; they reboot when the jobs have ended
 		restart, maintenance => c1: in maintenance; they are not rebooted
 		staged, restart, maintenance, in skipped => c1: in maintenance; *

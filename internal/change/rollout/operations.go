@@ -284,7 +284,8 @@ func (c Cluster) operationWarnings(plan fleet.Rollout, nodes []string) (warnings
 	}
 	if len(dead) > 0 {
 		warnings = append(warnings, fleet.FoldNames(dead)+": shown as dead, so they need no drain; "+
-			"if they are only cut off from the network, their jobs may be lost")
+			"if they are only cut off from the network, their jobs may be lost"+
+			reasonIf(boots(plan), "; if they are off, this switches them on"))
 	}
 	if len(unreachable) > 0 {
 		warnings = append(warnings, fleet.FoldNames(unreachable)+": no BMC address, so they cannot be switched")

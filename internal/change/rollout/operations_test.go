@@ -314,7 +314,7 @@ func TestThePlanOfAnOperationWarnsOfWhatItCannotDo(t *testing.T) {
 		ask purpose=reboot:
 			=> c1: without the setting scheduler or drain*
 			dies => -
-			slurm, dies => c1: shown as dead, so they need no drain*
+			slurm, dies => c1: shown as dead, so they need no drain*this switches them on
 			slurm, dies, at kernel => -
 			slurm, off => c1: somebody has switched them off*
 			set drain=wait bmc.template= => -

@@ -166,7 +166,7 @@ func (t *turn) failure(n subject, has bool) string {
 // lackOfChecks returns why a node that is ready has not passed all that its operation is about, or "".
 func (t *turn) lackOfChecks(n subject) string {
 	switch {
-	case t.one.BurnIn && len(n.BurnIn) > 0 && !n.boot.Health.BurnIn.Ended():
+	case t.one.BurnIn && t.State.BurnInDue(n.Node) != "" && !n.boot.Health.BurnIn.Ended():
 		return "it has booted without its burn-in, from a controller that lags; try again"
 	case t.kind.check != nil:
 		return t.kind.check(n)

@@ -88,8 +88,9 @@ func (c Cluster) addRollout(view *RolloutView) {
 	for i, wave := range r.Waves {
 		for _, node := range wave {
 			b := c.Latest[node]
+			_, exists := c.State.Node(node)
 			switch on := nodestate.IsAlive(b, c.Now); {
-			case r.Failed[node] != "", lacking[node], r.LeftOut[node].Keeps && !c.State.Updated(r, i, b):
+			case !exists, r.Failed[node] != "", lacking[node], r.LeftOut[node].Keeps && !c.State.Updated(r, i, b):
 			case on && c.State.Updated(r, i, b) && b.Reached(fleet.PhaseReady):
 				if r.State.Ended() || i >= r.Wave() || gateFailure(b, r.WavesBegun[i]) == "" {
 					view.Ready[i]++

@@ -35,6 +35,7 @@ func TestAViewSortsTheNodesOfARollout(t *testing.T) {
 			maintenance, dies => pending | off c1 | maintenance c1
 			maintenance, aborted => pending
 			deleted => pending
+			deleted, unseen => pending
 			deleted, taken => pending | lacking c1 | skipped c1
 		slurm, hold, set scheduler=kubernetes, rollout => pending | lacking c1
 		plan revision, edit, hold, start, skipped, wave, finish:

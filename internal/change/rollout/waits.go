@@ -98,7 +98,7 @@ func (e *explainer) whyImplicit(node string, wave int) string {
 }
 
 func (e *explainer) whyWaiting(node string, _ int) string {
-	return cmp.Or(e.obstacleAfter(node), reasonIf(e.maySettle(), whySettling), "next in line")
+	return cmp.Or(e.obstacleAfter(node), "next in line")
 }
 
 // wasInterrupted estimates Cluster.Settling, which only the leader has, from the times in the log.
@@ -177,7 +177,7 @@ func (e *explainer) whyDraining(node string, _ int) string {
 
 // obstacleAfter returns what keeps a node from the stage after its present one, or "".
 func (e *explainer) obstacleAfter(node string) string {
-	return e.explain(e.limits().obstacleAfter(e.one, node))
+	return cmp.Or(e.explain(e.limits().obstacleAfter(e.one, node)), reasonIf(e.maySettle(), whySettling))
 }
 
 // explain returns the text of an obstacle, and notes it if only a person can remove it.

@@ -78,6 +78,7 @@ func TestAViewExplainsWaitsThatOtherOperationsCause(t *testing.T) {
 		power-on c2, c2 in start:
 			c2 taken, reboot => c1: an operation was just interrupted*
 			aborted, reboot => c1: an operation was just interrupted*
+			c2 taken, reboot, in drain => c1: draining *; after that, an operation was just interrupted*
 			c2 taken, +1m, reboot => c1: next in line
 			c2 in done, finish, reboot => c1: next in line
 		power-on c2, c2 taken, reboot => c1: next in line

@@ -86,8 +86,8 @@
 //   - After a restore, no operation switches a machine until a person resumes it.
 //   - No node returns to Slurm while the leader must know that no storage is ready.
 //   - Maintenance: once it is drained, a node gets no job and raises no problem. Without a scheduler, that needs a new
-//     agent that is in touch. A stop without a drain does not wait for that, and ends whatever runs. A maintenance
-//     that a restore brings back counts from its next drain.
+//     agent that is in touch, and has had 90 s since its boot to run its drain command. A stop without a drain does
+//     not wait for that, and ends whatever runs. A maintenance that a restore brings back counts from its next drain.
 //   - The drain of an administrator stays, if Slurm has shown it. None is lifted while Samara relies on it.
 //   - Repair cuts the power of no node that has been ready and within the leader's reach for 90 s, and of none unless
 //     Slurm has answered its last request, within a minute. It switches no machine on, restarts none in maintenance,

@@ -252,6 +252,9 @@ func (w *world) checkJob(m *machine) {
 		!slices.Contains(holder.Program(), fleet.StageDrain) {
 		return // a person has chosen to switch it off whatever it runs
 	}
+	if b := m.present(); !m.scheduled && b.ready > m.maintained && b.withdrawal == "" && w.now-b.ready < knownWithin {
+		return // it has just booted, and could not run its drain command before
+	}
 	since := m.maintained - knownWithin
 	if m.scheduled || !m.oldAgent && !m.wasOutOfTouch(since) && !m.wasDown(since) { // only a live node drains itself
 		w.fail(maintenanceIgnored, "%s gets a job in its maintenance of %s", m.present().id, one.Operation)

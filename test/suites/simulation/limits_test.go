@@ -130,7 +130,10 @@ func (w *world) checkWithdrawal(m *machine, o *order, state fleet.State) {
 // checkBudgets fails if more machines of a profile are down than may be. m counts as one.
 func (w *world) checkBudgets(m *machine, o *order, isDown func(*machine) bool) {
 	for _, profile := range []string{m.profile, everything} {
-		down := w.machinesWith(func(other *machine) bool { return other.has(profile) && (other == m || isDown(other)) })
+		down := w.machinesWith(func(other *machine) bool {
+			isNode := other.isKnownTo(w.log.committed.State()) && other.deleted < o.decided
+			return other.has(profile) && (other == m || isNode && isDown(other))
+		})
 		if budget := w.site.budgets[profile]; budget > 0 && len(down) > budget && o.Purpose != fleet.PurposeClusterStop {
 			w.fail(budgetExceeded, "%s takes %s: %s may have %d down, and has %s", o, m.name, profile, budget, down)
 		}
@@ -196,7 +199,8 @@ func (w *world) checkStart(m *machine, o *order, byFirmware bool) {
 	missing := w.machinesWith(func(s *machine) bool { return isLacking(s) && s.maintainedUntil(w.now) < o.decided })
 	first := w.machinesWith(func(s *machine) bool {
 		stage := now.Progress[s.name].Stage
-		return isLacking(s) && o.stage == fleet.StageStart && stage != "" && !stage.Ended() && s.taken < o.revision &&
+		isDue := stage == fleet.StageWaiting || stage == fleet.StageStart
+		return isLacking(s) && o.stage == fleet.StageStart && isDue && s.taken < o.revision &&
 			(holderOf(state, s) == o.Name || s.released < o.decided && holderOf(state, s) == "")
 	})
 	if len(lacking) == storageMachines || len(missing) > w.site.budgets[storage] || len(first) > 0 {
