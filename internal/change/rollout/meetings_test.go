@@ -29,59 +29,59 @@ import (
 //	P  the operation is paused
 //	A  it is aborted
 const meetings = `
-kind              stage     abcdef ghijklmno pqrstuvwxyz
-rollout           implicit  xxx... xxR.x.RPP RRR..xxRPR.
-rollout           waiting   xxx... xxR.xRRPP RRR..xxRPR.
-rollout           drain     xxx... xxR.xRRPP RRR..xxRPR.
-rollout           reboot    xxx... xxR.xRRPP RRR..xxRPR.
-rollout           return    ...... xxR..RRPP RRR....RPR.
-bios              waiting   xxx... xxR..R..P RRR..xxRPR.
-bios              drain     xxx... xxR..R..P RRR..xxRPR.
-bios              bios      xxx... xxR..R..P RRR..xxRPR.
-bios              reboot    xxx... xxR..R..P RRR..xxRPR.
-bios              verify    xxx... xxR..R..P RRR..xxRPR.
-bios              return    ...... xxR..R..P RRR....RPR.
-firmware          waiting   xxx... xxR..R..P RRR..xxRPR.
-firmware          drain     xxx... xxR..R..P RRR..xxRPR.
-firmware          flash     RRRRRR RRR..R..P RRR..xxRRR.
-firmware          verify    xxx... xxR..R..P RRR..xxRPR.
-firmware          return    ...... xxR..R..P RRR....RPR.
-reboot            waiting   xxx... xxx..R..P .....xxRPR.
-reboot            drain     xxx... xxx..R..P .....xxRPR.
-reboot            reboot    xxx... xxx..R..P .....xxRPR.
-reboot            reset     xxx... xxx..R..P .....xxRPR.
-reboot            cycle     xxx... xxx..R..P .....xxRPR.
-reboot            return    ...... xxx..R..P .......RPR.
-power-on          waiting   xxx... xxx.....P .....xxRAR.
-power-on          start     xxx... xxx.....P .....xxRAR.
-power-on          return    ...... xxx..R..P .......RAR.
-power-off         waiting   ...... xxx..R..P .......RPR.
-power-off         drain     ...... xxx..R..P .......RPR.
-power-off         shutdown  ...... xxx..R..P .......RPR.
-power-off         off       ...... xxx..R..P .......RPR.
-maintenance-start waiting   ...... xxx..R..P ......xxPRR
-maintenance-start drain     ...... xxx..R..P ......xxPRR
-maintenance-start shutdown  ...... xxx..R..P ........PRR
-maintenance-end   waiting   xxx... xxx..R..P .....xxxPRR
-maintenance-end   drain     xxx... xxx..R..P .....xxxPRR
-maintenance-end   reboot    xxx... xxx..R..P .....xxxPRR
-maintenance-end   return    ...... xxx..R..P .......RPR.
-cluster-stop      waiting   ...... xRR..R..P .......RRR.
-cluster-stop      drain     ...... xRR..R..P .......RRR.
-cluster-stop      shutdown  ...... xRR..R..P .......RRR.
-cluster-start     waiting   xxx... xxx.....P .....xxRRR.
-cluster-start     start     xxx... xxx.....P .....xxRRR.
-cluster-start     return    ...... xxx..R..P .......RRR.
-repair            waiting   xxx... xxx..R..P .....xxRAR.
-repair            drain     xxx... xxx..R..P .....xxRAR.
-repair            reboot    xxx... xxx..R..P .....xxRAR.
-repair            reset     xxx... xxx..R..P .....xxRAR.
-repair            cycle     xxx... xxx..R..P .....xxRAR.
-repair            return    ...... xxx..R..P .......RAR.
-burn-in           waiting   xxx... xxx..R..P .....xxRPR.
-burn-in           drain     xxx... xxx..R..P .....xxRPR.
-burn-in           reboot    xxx... xxx..R..P .....xxRPR.
-burn-in           return    ...... xxx..R..P .......RPR.
+kind              stage     Aabcdef ghijklmno pqrstuvwxyz
+rollout           implicit  .xxx... xxR.x.RPP RRR..xxRPR.
+rollout           waiting   .xxx... xxR.xRRPP RRR..xxRPR.
+rollout           drain     .xxx... xxR.xRRPP RRR..xxRPR.
+rollout           reboot    .xxx... xxR.xRRPP RRR..xxRPR.
+rollout           return    ....... xxR..RRPP RRR....RPR.
+bios              waiting   .xxx... xxR..R..P RRR..xxRPR.
+bios              drain     .xxx... xxR..R..P RRR..xxRPR.
+bios              bios      .xxx... xxR..R..P RRR..xxRPR.
+bios              reboot    .xxx... xxR..R..P RRR..xxRPR.
+bios              verify    .xxx... xxR..R..P RRR..xxRPR.
+bios              return    ....... xxR..R..P RRR....RPR.
+firmware          waiting   .xxx... xxR..R..P RRR..xxRPR.
+firmware          drain     .xxx... xxR..R..P RRR..xxRPR.
+firmware          flash     RRRRRRR RRR..R..P RRR..xxRRR.
+firmware          verify    .xxx... xxR..R..P RRR..xxRPR.
+firmware          return    ....... xxR..R..P RRR....RPR.
+reboot            waiting   .xxx... xxx..R..P .....xxRPR.
+reboot            drain     .xxx... xxx..R..P .....xxRPR.
+reboot            reboot    .xxx... xxx..R..P .....xxRPR.
+reboot            reset     .xxx... xxx..R..P .....xxRPR.
+reboot            cycle     .xxx... xxx..R..P .....xxRPR.
+reboot            return    ....... xxx..R..P .......RPR.
+power-on          waiting   .xxx... xxx.....P .....xxRAR.
+power-on          start     .xxx... xxx.....P .....xxRAR.
+power-on          return    ....... xxx..R..P .......RAR.
+power-off         waiting   ....... xxx..R..P .......RPR.
+power-off         drain     ....... xxx..R..P .......RPR.
+power-off         shutdown  ....... xxx..R..P .......RPR.
+power-off         off       ....... xxx..R..P .......RPR.
+maintenance-start waiting   ....... xxx..R..P ......xxPRR
+maintenance-start drain     ....... xxx..R..P ......xxPRR
+maintenance-start shutdown  ....... xxx..R..P ........PRR
+maintenance-end   waiting   .xxx... xxx..R..P .....xxxPRR
+maintenance-end   drain     .xxx... xxx..R..P .....xxxPRR
+maintenance-end   reboot    .xxx... xxx..R..P .....xxxPRR
+maintenance-end   return    ....... xxx..R..P .......RPR.
+cluster-stop      waiting   ....... xRR..R..P .......RRR.
+cluster-stop      drain     ....... xRR..R..P .......RRR.
+cluster-stop      shutdown  ....... xRR..R..P .......RRR.
+cluster-start     waiting   .xxx... xxx.....P .....xxRRR.
+cluster-start     start     .xxx... xxx.....P .....xxRRR.
+cluster-start     return    ....... xxx..R..P .......RRR.
+repair            waiting   .xxx... xxx..R..P .....xxRAR.
+repair            drain     .xxx... xxx..R..P .....xxRAR.
+repair            reboot    .xxx... xxx..R..P .....xxRAR.
+repair            reset     .xxx... xxx..R..P .....xxRAR.
+repair            cycle     .xxx... xxx..R..P .....xxRAR.
+repair            return    ....... xxx..R..P .......RAR.
+burn-in           waiting   .xxx... xxx..R..P .....xxRPR.
+burn-in           drain     .xxx... xxx..R..P .....xxRPR.
+burn-in           reboot    .xxx... xxx..R..P .....xxRPR.
+burn-in           return    ....... xxx..R..P .......RPR.
 `
 
 // A deed is something that a person can do. It returns the refusal of the command.
@@ -104,6 +104,7 @@ func deeds() map[rune]deed {
 		}
 	}
 	return map[rune]deed{
+		'A': {"power reset", plain(power.Reset, true)},
 		'a': {"power off", plain(power.Off, true)},
 		'b': {"power off without a quorum", plain(power.Off, false)},
 		'c': {"power soft", plain(power.Soft, true)},
@@ -289,7 +290,7 @@ func TestEveryMeetingOfAnOperationAndAPerson(t *testing.T) {
 				got, want = got+string(meet(t, row, m)), want+string(cells[m])
 			}
 			if got != want {
-				t.Errorf("the cells of the columns a to z:\ngot  %s\nwant %s", got, want)
+				t.Errorf("the cells of the columns A to z:\ngot  %s\nwant %s", got, want)
 			}
 		})
 	}
@@ -317,6 +318,11 @@ func TestEveryKindStageAndDeedHasItsCells(t *testing.T) {
 	cells, used, started := readMeetings(t), map[fleet.Stage]bool{}, map[string]bool{"repair": true} // no person does
 	for _, d := range deeds() {
 		started[d.name] = true
+	}
+	for _, a := range power.Actions() {
+		if powerplan.Switches(a) && !started["power "+string(a)] {
+			t.Errorf("no column has power %s", a)
+		}
 	}
 	for _, kind := range append(wordsOfType(t, "Purpose"), "rollout", "bios", "firmware") {
 		if !started[kind] {
