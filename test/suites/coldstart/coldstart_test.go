@@ -38,8 +38,13 @@ func small() coldstart.Layout {
 
 // newSite returns three controllers with the machines of a layout, which are all ready.
 func newSite(t *testing.T, layout coldstart.Layout) *coldstart.Site {
+	return newSiteOf(t, lab.Binary(t), layout)
+}
+
+// newSiteOf is newSite with another samara.
+func newSiteOf(t *testing.T, binary string, layout coldstart.Layout) *coldstart.Site {
 	network, dir := lab.NetworkFor(t, "samara-cold")
-	cluster, err := network.AddCluster(3, lab.Binary(t), dir)
+	cluster, err := network.AddCluster(3, binary, dir)
 	check(t, err)
 	check(t, cluster.Form(t.Context(), "lab", ""))
 	s, err := coldstart.Open(t.Context(), cluster, dir, layout)

@@ -89,18 +89,35 @@ func TestOperationsPauseAfterAllControllersWereOff(t *testing.T) {
 	}
 }
 
+// restartDuring restarts one controller after the other with the present samara, in the middle of an operation.
+func restartDuring(t *testing.T, s *coldstart.Site, verb coldstart.Verb) {
+	held := first(s, "service")
+	o := begin(t, s, verb, held)
+	for _, c := range s.Controllers {
+		c.Binary = lab.Binary(t)
+		check(t, c.Restart(t.Context()))
+		check(t, s.WaitWhole(t.Context()))
+	}
+	held.Held.Store(false)
+	finish(t, s, o)
+}
+
 func TestOperationsGoOnAfterARollingRestart(t *testing.T) {
 	s := newSite(t, small())
-	held := first(s, "service")
-	for _, verb := range []coldstart.Verb{coldstart.Stop, coldstart.Start} {
-		o := begin(t, s, verb, held)
-		for _, c := range s.Controllers {
-			check(t, c.Restart(t.Context()))
-			check(t, s.WaitWhole(t.Context()))
-		}
-		held.Held.Store(false)
-		finish(t, s, o)
-	}
+	restartDuring(t, s, coldstart.Stop)
+	restartDuring(t, s, coldstart.Start)
+}
+
+func TestOperationsOfAReleaseGoOnAfterTheUpgrade(t *testing.T) {
+	released, err := lab.BuildRelease(t.Context(), "b164a549", t.Logf)
+	check(t, err)
+	t.Run("stop", func(t *testing.T) { restartDuring(t, newSiteOf(t, released, small()), coldstart.Stop) })
+	t.Run("start", func(t *testing.T) {
+		s := newSiteOf(t, released, small())
+		_, err := s.Operate(t.Context(), coldstart.Stop, func(context.Context, *coldstart.Operation) error { return nil })
+		check(t, err)
+		restartDuring(t, s, coldstart.Start)
+	})
 }
 
 // runWithWarnings runs samara, and returns all that it prints.
