@@ -51,7 +51,7 @@ func (c Cluster) switchedOff(one fleet.Rollout, node string, wave int, later []f
 		}
 	}
 	for _, other := range later {
-		if switchesOff(other, node, nodestate.IsAlive(b, c.Now) && !b.ShuttingDown) {
+		if c.switchesOff(other, node) {
 			return "switched off by operation " + other.Name
 		}
 	}
@@ -102,10 +102,13 @@ func laterPowerOffs(state fleet.State, one fleet.Rollout) (later []fleet.Rollout
 }
 
 // switchesOff reports whether such an operation is to switch a node off, or has done that and the node is still off.
-func switchesOff(one fleet.Rollout, node string, staysOn bool) bool {
+func (c Cluster) switchesOff(one fleet.Rollout, node string) bool {
+	b := c.Latest[node]
 	switch stage := one.Progress[node].Stage; {
 	case stage == fleet.StageDone, stage.Stops() && one.State.Ended():
-		return !staysOn
+		return !nodestate.IsAlive(b, c.Now) || b.ShuttingDown
+	case one.State != fleet.RolloutRunning && stage == fleet.StageWaiting: // a pause may have come after its request
+		return (b.PoweredOffBy != "" || b.ShuttingDown) && nodestate.IsAlive(b, c.precedenceOf(node, one.Started).At)
 	case one.State != fleet.RolloutRunning:
 		return stage.Stops()
 	case one.Wave() == 0:

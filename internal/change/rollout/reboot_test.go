@@ -137,6 +137,11 @@ func TestARestartSwitchesOnOnlyWhatWasKnownToBeDown(t *testing.T) {
 		stopping, reboot, in reboot => reboot c1 even if off
 		dies, +1s, rollback => reboot c1
 		reboot, power-off, in shutdown, aborted, stopping, see reboot => c1 left out: switched off by operation * | done
+		reboot, power-off, in shutdown, in waiting, paused, see reboot:
+			=> c1 to reboot
+			off => c1 left out: switched off by operation * | done
+			stopping => c1 left out: switched off by operation * | done
+		off, +1s, reboot, power-off, paused, see reboot => c1 to reboot
 	`)
 }
 
