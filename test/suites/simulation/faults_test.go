@@ -66,6 +66,7 @@ const (
 	carelessPerson   fault = "a person gives an order"
 	stageCutOff      fault = "partition: a node is cut off in its stage"
 	stageCrashes     fault = "node crashes in its stage"
+	stageSkipped     fault = "node skipped in its stage"
 	stageLosesBMC    fault = "BMC fails in the stage of its node"
 	requestWithdrawn fault = "request to a BMC withdrawn"
 	restartRefused   fault = "restart of a machine that was found off"
@@ -209,6 +210,7 @@ func (w *world) provoke(m *machine, o *order) {
 		{carelessPerson, func(w *world) { w.indulge(m) }},
 		{carelessPerson, func(w *world) { w.indulge(m) }},
 		{carelessPerson, func(w *world) { w.indulge(m, peer) }},
+		{stageSkipped, func(w *world) { w.start(&w.operator, func() { w.skip([]*machine{m, peer}) }) }},
 	})
 	w.after(w.between(0, 5*time.Second), func() {
 		if w.now < w.scenario.faultsFor-2*time.Second {
