@@ -74,3 +74,21 @@ func TestPowerOnThatIsRecordedLateKeepsItsPlace(t *testing.T) {
 		t.Errorf("got the phases %q, want the power-on before the request", phasesOf(j.Present("n1")))
 	}
 }
+
+func TestWhatAControllerWithAFasterClockHasSeenCountsAtOnce(t *testing.T) {
+	now, mac := time.Now(), fleet.MAC{2, 1}
+	nodeOf := func(fleet.MAC) (string, bool) { return "n1", true }
+	for name, record := range map[string]func(*Journal){
+		"a power-off": func(j *Journal) { j.RecordOff(mac, "mia") },
+		"a panic":     func(j *Journal) { j.RecordPanic("n1", "oops") },
+	} {
+		ahead := New(nodeOf, func() time.Time { return now.Add(ClockTolerance) })
+		ahead.RecordReport("n1", mac, fleet.Report{BootID: "b", Phases: []fleet.PhaseReport{{Phase: fleet.PhaseReady}}})
+		record(ahead)
+		j := New(nodeOf, func() time.Time { return now })
+		j.Merge(ahead.Since(t.Context(), 0, []string{"head2"}))
+		if b := j.Present("n1"); b.Node == "" || !b.IsSilent(now) {
+			t.Errorf("after %s: got %+v, want a silent boot", name, b)
+		}
+	}
+}

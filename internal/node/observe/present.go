@@ -176,6 +176,11 @@ func (j *Journal) present(r *record, now time.Time) fleet.Boot {
 	if !b.Panicked.IsZero() {
 		b.Lost = b.Panicked
 	}
+	for _, at := range []*time.Time{&b.Lost, &b.PoweredOff} {
+		if at.After(now) { // it has happened, by the clock of another controller; see ClockTolerance
+			*at = now
+		}
+	}
 	silentFrom := b.LastSeen.Add(j.unwatchedSince(b.LastSeen) + fleet.SilentAfter)
 	if b.PoweredOff.IsZero() && b.Lost.IsZero() {
 		b.Unconfirmed = now.Sub(b.LastSeen) > fleet.ReportsWithin && j.view.mayHaveMissed(silentFrom, now)
