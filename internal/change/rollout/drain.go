@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -187,8 +188,11 @@ func (t *turn) followReturn(n subject) outcome {
 		isBack = !t.one.Progress[n.Name].Moves
 		failure = fmt.Sprintf("%s has no node named %s; add it there", name, n.Name)
 	}
+	// An order that takes the node out of service must not wait for its return.
+	isWanted := t.yields || t.State.InMaintenance(n.Name) ||
+		slices.ContainsFunc(t.later, func(other fleet.Rollout) bool { return t.switchesOff(other, n.Name) })
 	switch fresh := t.hasView(n); {
-	case t.State.Withholds(n.Name) != "" || n.boot.PoweredOffBy != "" || fresh && isBack:
+	case isWanted || t.State.Withholds(n.Name) != "" || n.boot.PoweredOffBy != "" || fresh && isBack:
 		return outcome{verdict: complete}
 	case len(t.State.Awaits(n.Node)) > 0 && t.usage().lacking(n.Name).rule != ruleNone:
 		n.waited = t.Now

@@ -172,6 +172,7 @@ func TestASchedulerDecidesWhenItsNodeIsDrained(t *testing.T) {
 			seen drained busy lost, at switched, after 5s => c1 to shutdown
 			seen drained busy lost, at kernel, dies, after 5s => c1 to shutdown
 			seen drained busy lost, dies, after 5s => status c1
+		slurm, dies, +1s, power-off, in drain, seen drained, reports enrolled_as=old, after 5s => c1 to shutdown
 		slurm, maintenance-start, in drain, reports enrolled_as=old => c1 fails: it was renamed* | done
 		slurm, repair, in failed, finish, power-off, in drain, reports enrolled_as=old
 			=> c1 fails: it was renamed* | done
@@ -247,5 +248,16 @@ func TestANodeThatHasBootedSinceItsDrainIsDrainedAgain(t *testing.T) {
 		set drain=wait, at booted, mute, rollout:
 			after 1m => wake c1
 			after 6m => status c1
+	`)
+}
+
+func TestAReturnThatWaitsGivesWayToAnOrder(t *testing.T) {
+	play(t, nextTurn, `
+		compute after=storage, slurm, seen drained own, cluster-stop, paused, reboot, in return, s1 dies:
+			=> -
+			see cluster-stop, running, see reboot => c1 to done | done
+			maintenance-start, see reboot => c1 to done | done
+			power-off, see reboot => c1 to done | done
+			power-off c2, see reboot => -
 	`)
 }

@@ -73,6 +73,8 @@ func (t *turn) reboot(n subject) outcome {
 	if n.tries == 0 && t.lacksOwnDrain(n) { // it may have got jobs since its last report
 		if o := t.drained(n); o.verdict != complete {
 			n.busy = t.Now
+			// The answer to its next report may have it reboot by itself.
+			n.drains = n.drains || n.stage == fleet.StageReboot && nodestate.IsAlive(n.boot, t.Now)
 			return o
 		}
 	}
@@ -87,8 +89,8 @@ func (t *turn) reboot(n subject) outcome {
 		action = power.Cycle
 	}
 	t.ask(n, action)
-	// Whoever asks to restart a node that is down, or that an earlier order switches off, means to have it started.
-	isKnownDown := n.boot.Node == "" || t.wasDead(n) || n.boot.PoweredOffBy != "" || n.boot.ShuttingDown
+	// A person who restarts a node that is down, or that an earlier order has switched off, means to have it started.
+	isKnownDown := n.boot.Node == "" || t.wasDead(n) || n.boot.PoweredOffBy != ""
 	t.due.OnlyIfOn[n.Name] = isUnasked(t.one) || !isKnownDown
 	return outcome{}
 }

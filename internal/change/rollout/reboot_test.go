@@ -56,6 +56,7 @@ func TestANodeWithADrainCommandRebootsByItself(t *testing.T) {
 			=> wake c1
 			at booted => wake c1
 			at booted, after 1s => reboot c1
+			at booted, after 1s, reports rebooting => -
 			turn, reports rebooting => -
 			dies => status c1
 			dies, after 9m 9m => status c1 | obstacle: no report from c1 *
@@ -134,7 +135,7 @@ func TestARestartSwitchesOnOnlyWhatWasKnownToBeDown(t *testing.T) {
 		reboot stages=drain+cycle, in cycle, dies => cycle c1
 		maintenance, maintenance-end, in reboot, dies => reboot c1
 		dies, +1s, reboot, in reboot => reboot c1 even if off
-		stopping, reboot, in reboot => reboot c1 even if off
+		reboot, in reboot, stopping => reboot c1
 		dies, +1s, rollback => reboot c1
 		reboot, power-off, in shutdown, aborted, stopping, see reboot => c1 left out: switched off by operation * | done
 		reboot, power-off, in shutdown, in waiting, paused, see reboot:

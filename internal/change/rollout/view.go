@@ -127,14 +127,14 @@ func (c Cluster) lackingTarget(r fleet.Rollout, superseded bool) []string {
 	}
 	taken, resolve := c.takenLater(r, r.Name), c.State.Resolver()
 	return slices.DeleteFunc(r.Reached(), func(node string) bool {
-		n, exists := resolve(node) // a hold may keep another image than its own setting
-		isDue := !r.State.Ended() && (r.Wave() == 1 && c.State.InMaintenance(node) || r.Progress[node].Moves)
+		// After its end, nodes may get something newer. One that was left out may instead have what a rollback was to undo.
 		_, leftOut := r.LeftOut[node]
-		if !exists && !leftOut || taken[node] || isDue || r.Failed[node] != "" || !r.Image.IsZero() && n.Image == r.Image {
+		if superseded && !leftOut {
 			return true
 		}
-		// After its end, nodes may get something newer. One that was left out may instead have what a rollback was to undo.
-		if superseded && !leftOut {
+		n, exists := resolve(node) // a hold may keep another image than its own setting
+		isDue := !r.State.Ended() && (r.Wave() == 1 && c.State.InMaintenance(node) || r.Progress[node].Moves)
+		if !exists && !leftOut || taken[node] || isDue || r.Failed[node] != "" || !r.Image.IsZero() && n.Image == r.Image {
 			return true
 		}
 		next := c.next(node, r.Target)
