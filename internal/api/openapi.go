@@ -20,6 +20,8 @@ type document struct {
 	Info       documentInfo                    `json:"info"`
 	Paths      map[string]map[string]operation `json:"paths"` // by path and method
 	Components components                      `json:"components"`
+
+	err error // why the document is wrong and must not be served
 }
 
 type documentInfo struct {
@@ -84,7 +86,8 @@ const documentWords = `The API of a Samara controller, over TLS with a client ce
 	`Routes tagged controllers and nodes are for those alone, and may change with any release.`
 
 func (s *Server) openAPI(context.Context, *Request, None) (document, error) {
-	return s.described(), nil
+	d := s.described()
+	return d, d.err
 }
 
 // describe returns the document of routes.
@@ -126,6 +129,7 @@ func describe(routes []route) document {
 		}
 		path[strings.ToLower(r.method)] = op
 	}
+	d.err = types.err
 	return d
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -205,9 +204,6 @@ func (p *routesPage) bodyText(content map[string]mediaType) string {
 	return "`" + strings.Join(slices.Sorted(maps.Keys(content)), "`, `") + "`"
 }
 
-// typeArgument matches the argument in the name of a generic type, such as "[[]example.org/power.Result]".
-var typeArgument = regexp.MustCompile(`\[.*\.(\w+)\]$`)
-
 // typeText describes a value, with links to the structs in it.
 func (p *routesPage) typeText(s *schema) string {
 	kind := s.Type
@@ -218,9 +214,8 @@ func (p *routesPage) typeText(s *schema) string {
 	case name != "" && len(p.schemas[name].Properties) == 0:
 		return "`{}`"
 	case name != "":
-		heading := typeArgument.ReplaceAllString(name, " of $1")
-		p.linked[heading] = p.schemas[name]
-		return "[" + heading + "](#" + strings.ToLower(strings.ReplaceAll(heading, " ", "-")) + ")"
+		p.linked[name] = p.schemas[name]
+		return "[" + name + "](#" + strings.ToLower(name) + ")"
 	case kind == "array":
 		return "list of " + p.typeText(s.Items)
 	case s.AdditionalProperties != nil:

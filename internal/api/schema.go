@@ -3,12 +3,19 @@ package api
 import (
 	"encoding"
 	"encoding/json"
+	"fmt"
 	"net/netip"
 	"reflect"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/bmc/power"
+	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/node/inventory"
+	"github.com/samara-hpc/samara/internal/node/scheduler"
+	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
 
 // A schema describes a JSON value, in JSON Schema 2020-12. The zero value is any.
@@ -32,8 +39,9 @@ const schemaPath = "#/components/schemas/"
 // A typeWriter describes Go types as encoding/json encodes them.
 type typeWriter struct {
 	named map[string]*schema
-	names map[reflect.Type]string
+	types map[string]reflect.Type // by the names of their schemas
 	docs  map[fieldOf]fleet.Field
+	err   error // set if a struct has no name of its own
 }
 
 // A fieldOf is a field of a struct, by its name in JSON.
@@ -43,7 +51,7 @@ type fieldOf struct {
 }
 
 func newTypeWriter() *typeWriter {
-	return &typeWriter{named: map[string]*schema{}, names: map[reflect.Type]string{}, docs: fieldRows()}
+	return &typeWriter{named: map[string]*schema{}, types: map[string]reflect.Type{}, docs: fieldRows()}
 }
 
 // fieldRows returns the rows of the table of fields by the fields of the structs that hold them.
@@ -159,18 +167,55 @@ func (w *typeWriter) byKind(t reflect.Type) *schema {
 	return &schema{}
 }
 
+// schemaNames has the schemas that are not named after their Go types. Generated clients use the names of schemas, so
+// a type needs a row here if it is renamed, or if another schema already has its name.
+var schemaNames = map[reflect.Type]string{
+	reflect.TypeFor[Download]():             "ApiDownload",
+	reflect.TypeFor[drift.Difference]():     "DriftDifference",
+	reflect.TypeFor[events.Event]():         "EventsEvent",
+	reflect.TypeFor[fleet.NextBoot]():       "FleetNextBoot",
+	reflect.TypeFor[fleet.Seeding]():        "FleetSeeding",
+	reflect.TypeFor[inventory.Difference](): "InventoryDifference",
+	reflect.TypeFor[inventory.Outlier]():    "InventoryOutlier",
+	reflect.TypeFor[power.Result]():         "PowerResult",
+	reflect.TypeFor[scheduler.Wait]():       "SchedulerWait",
+	reflect.TypeFor[tpm.Challenge]():        "TpmChallenge",
+}
+
+// schemaName returns the name of t in the document, or "" if t has no plain name.
+func schemaName(t reflect.Type) string {
+	switch name := t.Name(); {
+	case schemaNames[t] != "":
+		return schemaNames[t]
+	case strings.HasPrefix(name, "ProgressLine["):
+		result, _ := t.FieldByName("Result")
+		return "ProgressLineOf" + schemaName(result.Type)
+	case t.Kind() == reflect.Pointer:
+		return schemaName(t.Elem())
+	case t.Kind() == reflect.Slice:
+		return schemaName(t.Elem()) + "List"
+	case name == "" || strings.Contains(name, "["):
+		return ""
+	default:
+		return strings.ToUpper(name[:1]) + name[1:]
+	}
+}
+
 // component writes the schema of a struct, if it is not there yet, and returns its name.
 func (w *typeWriter) component(t reflect.Type) string {
-	if name, known := w.names[t]; known {
+	name := schemaName(t)
+	switch other := w.types[name]; {
+	case name == "":
+		w.err = fmt.Errorf("the schema of %v has no name; add one to schemaNames", t)
+		return name
+	case other == t:
+		return name
+	case other != nil:
+		w.err = fmt.Errorf("%v and %v share the schema name %s; give the new type another in schemaNames", other, t, name)
 		return name
 	}
-	name := strings.ToUpper(t.Name()[:1]) + t.Name()[1:]
-	if _, taken := w.named[name]; taken { // by a type of another package
-		pkg := t.PkgPath()[strings.LastIndexByte(t.PkgPath(), '/')+1:]
-		name = strings.ToUpper(pkg[:1]) + pkg[1:] + name
-	}
 	s := &schema{Type: "object", Properties: map[string]*schema{}}
-	w.names[t], w.named[name] = name, s // before its fields, which may lead back to it
+	w.types[name], w.named[name] = t, s // before its fields, which may lead back to it
 	for _, f := range reflect.VisibleFields(t) {
 		tag, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		if !f.IsExported() || tag == "-" || f.Anonymous && tag == "" {
