@@ -143,7 +143,7 @@ lint: lint-js ## check formatting, vet, staticcheck and go.mod everywhere; golan
 	@unformatted=$$(find . -name node_modules -prune -o -name '*.go' -exec gofmt -l {} +); \
 	[ -z "$$unformatted" ] || { echo "not gofmt'ed: $$unformatted" >&2; exit 1; }
 	$(GO) run -trimpath ./test/lint -base $(LINT_BASE) -tags $(TAGS)
-	for module in . test/tools test/tools/golangci-lint; do go -C $$module mod tidy -diff; done
+	for module in . test/tools test/tools/*/; do go -C $$module mod tidy -diff; done
 	go mod verify
 
 .PHONY: lint-js

@@ -136,6 +136,7 @@ func readers() []reader {
 		{"test/demo/", ""},
 		{"test/lint/", ""},
 		{"test/changed/", ""},
+		{"test/tools/oapi-codegen/", "docs"},
 		{"test/README.md", "docs"},
 		{"internal/api/dashboard/", source + "dashboard internal/api"},
 		{"internal/importer/prerelease/", source + "releases"},
