@@ -33,6 +33,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
@@ -395,16 +396,9 @@ func (m *fakeController) List() []api.ControllerView {
 // server returns an API server that m answers.
 func (m *fakeController) server() *api.Server {
 	s := api.New(api.Config{Store: m, Journal: m, Status: m.Status, Controllers: m.List,
-		Facts: m.Facts,
 		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		SharedBytes: func([]fleet.Blob) int64 { return 0 },
 		Authority:   authorityOf, NewKeys: newKeys, OpenRoot: m.OpenRoot,
-		ImageContents: func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
-			return diskcheck.Contents{
-				Programs: map[string]bool{"mkfs.ext4": true, "mkfs.xfs": true, "mkswap": true, "mount": true},
-				Modules:  map[string]bool{"ext4": true, "raid0": true, "xfs": true},
-			}, nil
-		},
 		Events: events.Open(events.Config{Dir: os.DevNull, Logger: slog.New(slog.DiscardHandler)}),
 		Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())})
 	sealKey := func() ([]byte, error) { return make([]byte, 32), nil }
@@ -412,6 +406,21 @@ func (m *fakeController) server() *api.Server {
 	s.Kubernetes = kubernetes.New(m.State, sealKey)
 	answerForMachines(s)
 	m.answerForHardware(s)
+	s.View = monitor.NewView(monitor.Sources{
+		State:       m.State,
+		Now:         time.Now,
+		Journal:     m,
+		Inventory:   s.Inventory,
+		Notifier:    s.Notifier,
+		Controllers: m.Facts,
+		BannedPeers: m.BannedPeers,
+		ImageContents: func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
+			return diskcheck.Contents{
+				Programs: map[string]bool{"mkfs.ext4": true, "mkfs.xfs": true, "mkswap": true, "mount": true},
+				Modules:  map[string]bool{"ext4": true, "raid0": true, "xfs": true},
+			}, nil
+		},
+	})
 	api.HandleProgress(s, api.ImportImage, m.Import)
 	api.Handle(s, api.AddToken, func(_ context.Context, _ *api.Request, r api.TokenRequest) (api.JoinToken, error) {
 		return api.JoinToken{Token: "samara-join.a.b.c", Expires: time.Now().Add(time.Duration(r.Life) * time.Second)}, nil
@@ -536,3 +545,5 @@ func (m *fakeController) Facts() (problem.Self, []problem.Controller) {
 }
 
 func (*fakeController) RecordWarning(fleet.Warning) {}
+
+func (m *fakeController) Runs(string) bool { return false }

@@ -21,7 +21,7 @@ type Activity struct {
 
 func (s *Server) activity(ctx context.Context, r *Request, _ None) (Activity, error) {
 	a := Activity{Status: s.statusOf(ctx, r.State, r.Limit, r.may(operators)), Rollouts: []RolloutView{}}
-	cluster, own := s.rolloutCluster(r.State), r.Limit.Set(r.State)
+	cluster, own := s.View.Operations(r.State), r.Limit.Set(r.State)
 	for _, v := range viewsAmong(cluster.UnfinishedViews(), own) {
 		a.Rollouts = append(a.Rollouts, described(v))
 	}
@@ -31,7 +31,7 @@ func (s *Server) activity(ctx context.Context, r *Request, _ None) (Activity, er
 	if !r.Limit.IsAll() { // a swarm names its slowest nodes
 		return a, nil
 	}
-	for _, v := range s.activeSwarms(s.source()) {
+	for _, v := range s.activeSwarms(cluster) {
 		a.Swarms = append(a.Swarms, filledSwarm(v))
 	}
 	return a, nil

@@ -15,7 +15,7 @@ import (
 )
 
 // pinnedSite returns a site with a rollout for g4 whose wave has not begun, and g4 as a document has it.
-func pinnedSite(t *testing.T, edit ...func(*Config)) (*rig, fleet.Node) {
+func pinnedSite(t *testing.T, edit ...func(*parts)) (*rig, fleet.Node) {
 	r := newRig(t, edit...)
 	plan := fleet.Rollout{Name: "r1", Waves: [][]string{{"g4"}}, Timeout: time.Hour}
 	plan.Image = fleet.ImageRef{Name: "debian", Version: 1}
@@ -35,7 +35,7 @@ func TestAnEditWithoutOptionsKeepsManagedFields(t *testing.T) {
 }
 
 func TestAWaveThatBeginsDuringAnApplyIsKept(t *testing.T) {
-	r, document := pinnedSite(t, func(c *Config) {
+	r, document := pinnedSite(t, func(c *parts) {
 		begin := sync.OnceValue(func() error {
 			_, err := c.Store.Propose(t.Context(), fleet.Entry{Command: fleet.StepRollout{Name: "r1", Begin: 1}})
 			return err
@@ -69,7 +69,7 @@ func TestAnApplyKeepsOnlyTheFingerprintsOfPowerTrust(t *testing.T) {
 
 func TestAnApplyIgnoresChangesToTheNodesThatItLeavesAlone(t *testing.T) {
 	proven := 0
-	r := newRig(t, func(c *Config) {
+	r := newRig(t, func(c *parts) {
 		c.Files = proofs{prove: func(ctx context.Context, _ func(int, int)) ([]*overlay.Failure, error) {
 			proven++
 			busy := fleet.Node{Name: "m7"}
@@ -145,7 +145,7 @@ func TestAControllerThatLacksChangesLosesNoEdit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			store := &stuckStore{heals: c.heals}
-			r := newRig(t, func(c *Config) { store.Store, c.Store = c.Store, store })
+			r := newRig(t, func(c *parts) { store.Store, c.Store = c.Store, store })
 			propose(t, r.memory, fleet.Put(inRack("m1", "a"), inRack("m2", "a")))
 			store.stuck.Store(new(r.State()))
 			propose(t, r.memory, fleet.Put(inRack("m2", "b")))
@@ -167,7 +167,7 @@ func TestAControllerThatLacksChangesLosesNoEdit(t *testing.T) {
 func TestAControllerThatLacksChangesShowsWhatItHasPassedOn(t *testing.T) {
 	for _, dryRun := range []bool{false, true} {
 		store := &stuckStore{}
-		r := newRig(t, func(c *Config) { store.Store, c.Store = c.Store, store })
+		r := newRig(t, func(c *parts) { store.Store, c.Store = c.Store, store })
 		store.stuck.Store(new(r.State()))
 		propose(t, r.memory, fleet.Put(fleet.Node{Name: "m1"}))
 		got, err := r.local(t).Edit(t.Context(), fleet.Put(fleet.Node{Name: "m2"}), ChangeOptions{DryRun: dryRun})

@@ -103,7 +103,7 @@ func (s *Server) trustOf(state fleet.State, names []string) ([]Trust, error) {
 		if !ok {
 			return nil, &fleet.Refusal{Object: fleet.Ref{Kind: fleet.ObjectNode, Name: name}, Err: fleet.ErrNotFound}
 		}
-		all[i] = nodestate.TrustOf(state, n, s.Journal.Present(name), s.Journal.WarningsOf(name), s.Now())
+		all[i] = nodestate.TrustOf(state, n, s.View.Present(name), s.View.WarningsOf(name), s.Now())
 		all[i].NeedsFirmware = all[i].Running && attestation.NeedsFirmware(state, n, all[i].Boot)
 	}
 	return all, nil

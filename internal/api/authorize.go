@@ -190,7 +190,7 @@ func (s *Server) chooseNodes(r *Request, text string, choose chooser) ([]string,
 	if err := r.permitNamed(text); err != nil {
 		return nil, err
 	}
-	names, err := choose(r.State, s.observer(r.State), text)
+	names, err := choose(r.State, s.View.Observer(r.State), text)
 	own := r.Limit.Keep(r.State, names)
 	if others := len(names) - len(own); others > 0 && len(own) > 0 {
 		r.warnings = append(r.warnings, fmt.Sprintf("%+.200q also has %s outside your limit; they are left out",

@@ -9,7 +9,6 @@ import (
 	"github.com/samara-hpc/samara/internal/change/difference"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
 	"github.com/samara-hpc/samara/internal/overlay"
 	"github.com/samara-hpc/samara/internal/overlay/overlaydiff"
 )
@@ -104,7 +103,7 @@ func (s *Server) describeChange(r *Request, o EditOptions, command fleet.Command
 	waiting := nodesWithNeeds(changed, effects)
 	done.NotRunning = s.notRunning(waiting)
 	if !by.MaskSecrets { // it would confirm a guess at the password that a node has booted with
-		done.AsBooted = s.asBooted(before, after, waiting)
+		done.AsBooted = s.View.AsBooted(before, after, waiting)
 	}
 	if done.Held = by.HeldNodes(changed, effects); len(done.Held) > 0 {
 		done.Warnings = append(done.Warnings, problem.HeldWarning(after, done.Held))
@@ -149,19 +148,8 @@ func (s *Server) notRunning(names []string) []string {
 	if len(names) == 0 {
 		return nil
 	}
-	running := s.running()
+	running := s.View.Running()
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !running(name).IsZero() })
-}
-
-// asBooted returns those of some nodes whose pending reboot a change ends.
-func (s *Server) asBooted(before, after fleet.State, names []string) (ended []string) {
-	for _, name := range names {
-		b := s.Journal.Present(name)
-		if !nodestate.Running(b, s.Now()).IsZero() && s.pending.Restores(before, after, name, b) {
-			ended = append(ended, name)
-		}
-	}
-	return ended
 }
 
 // compareContents sets the Files of the overlays among the differences between two states.

@@ -146,7 +146,7 @@ func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, 
 	r.checkSelection(p.Select)
 	var result patch.Result
 	done, err := s.ChangeConfig(ctx, r, o, func(state fleet.State) (_ fleet.Edit, _ []fleet.Condition, err error) {
-		result, err = p.Apply(ctx, state, s.observer(state))
+		result, err = p.Apply(ctx, state, s.View.Observer(state))
 		return r.maskPasswords(result.Edit), state.Unchanged(result.Edit, fleet.MaxConditions/2), err
 	})
 	done.Series, done.Warnings = result.Series, append(done.Warnings, result.Warnings...)

@@ -72,7 +72,7 @@ func TestControllerLearnsOfANodeBeforeItDeniesIt(t *testing.T) {
 }
 
 func TestStuckNodeShowsItsConsole(t *testing.T) {
-	rig := newRig(t, func(c *Config) {
+	rig := newRig(t, func(c *parts) {
 		c.ConsoleLines = func(_ context.Context, node string, _ int) []string { return []string{"Kernel panic on " + node} }
 	})
 	n, _ := rig.State().Node("n1")

@@ -133,7 +133,7 @@ func TestJoinsAreLimited(t *testing.T) {
 }
 
 func TestJoinsAreLimitedOnTheWire(t *testing.T) {
-	rig := newRig(t, func(c *Config) { at := time.Now(); c.Now = func() time.Time { return at } })
+	rig := newRig(t, func(c *parts) { at := time.Now(); c.Now = func() time.Time { return at } })
 	c := rig.remote(t, identity.Subject{})
 	for range joinBurst {
 		if _, err := change(t.Context(), c, JoinController, JoinRequest{Token: "bad"}, ChangeOptions{}); !errors.Is(err, fleet.ErrJoin) {

@@ -66,14 +66,10 @@ func (c *Client) SwitchDisks(ctx context.Context, r DiskSwitchRequest, o ChangeO
 	return change(ctx, c, switchDisks, r, o)
 }
 
-func (s *Server) diskSource() diskcheck.Source {
-	return diskcheck.Source{Inventory: s.Journal.Inventory, Ran: s.Journal.LastImage, Contents: s.ImageContents}
-}
-
 // forecasts takes as long as it needs: an image is verified before it is read for the first time.
 func (s *Server) forecasts(ctx context.Context, r *Request, nodes []string) ([]diskcheck.Forecast, error) {
 	defer patience.Step(ctx, "check disks")()
-	all := s.diskSource().Forecasts(ctx, r.State, nodes)
+	all := s.View.Disks().Forecasts(ctx, r.State, nodes)
 	return all, ctx.Err()
 }
 
@@ -91,12 +87,12 @@ func (s *Server) listDisks(ctx context.Context, r *Request, _ None) (d NodeDisks
 	}
 	d.Enabled = r.State.DisksEnabled()
 	if only, err := r.Flag(lossesParam); only || err != nil {
-		d.Nodes, d.Losses = []diskcheck.Forecast{}, s.diskSource().Losses(ctx, r.State, names)
+		d.Nodes, d.Losses = []diskcheck.Forecast{}, s.View.Disks().Losses(ctx, r.State, names)
 		return d, err
 	}
 	d.Nodes, err = s.forecasts(ctx, r, names)
 	for i, f := range d.Nodes {
-		if b := s.Journal.Present(f.Name); !b.IsSilent(s.Now()) {
+		if b := s.View.Present(f.Name); !b.IsSilent(s.Now()) {
 			d.Nodes[i].Running = b.Disks
 		}
 	}

@@ -32,7 +32,7 @@ func TestDisksAreSwitchedOnlyAsTheyWereShown(t *testing.T) {
 }
 
 func TestImageThatLacksProgramsIsNamedWhenPromotedCopiedOrRolledOut(t *testing.T) {
-	rig := newRig(t, func(c *Config) {
+	rig := newRig(t, func(c *parts) {
 		c.ImageContents = func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
 			return diskcheck.Contents{}, nil
 		}

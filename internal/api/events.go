@@ -134,7 +134,7 @@ func (s *Server) eventNodes(r *Request, state fleet.State) (map[string]bool, err
 	if !query.Has(selectParam) {
 		return r.Limit.Set(state), nil
 	}
-	names, err := patch.MatchNodes(state, s.observer(state), query.Get(selectParam))
+	names, err := patch.MatchNodes(state, s.View.Observer(state), query.Get(selectParam))
 	nodes := make(map[string]bool, len(names))
 	for _, name := range r.Limit.Keep(state, names) {
 		nodes[name] = true

@@ -117,7 +117,7 @@ func bootTo(phase fleet.Phase, ago time.Duration) fleet.Boot {
 
 // TestStatusNamesWhyNodesDoNotRun has a node for each reason, and one that is well.
 func TestStatusNamesWhyNodesDoNotRun(t *testing.T) {
-	rig := newRig(t, func(c *Config) { c.Now = func() time.Time { return diagnosed } })
+	rig := newRig(t, func(c *parts) { c.Now = func() time.Time { return diagnosed } })
 	want := map[string]string{}
 	node := func(name string, b fleet.Boot, problem string) {
 		propose(t, rig.memory, putNodes(fleet.Node{Name: name}))

@@ -88,7 +88,7 @@ func TestAProofTakesAsLongAsItNeeds(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(time.Until(now)) // for the certificates
 			var running, most atomic.Int32
-			config := rig.server.Config
+			config := rig.parts
 			config.Files = proofs{prove: func(ctx context.Context, progress func(int, int)) ([]*overlay.Failure, error) {
 				most.Store(max(most.Load(), running.Add(1)))
 				defer running.Add(-1)
@@ -99,7 +99,7 @@ func TestAProofTakesAsLongAsItNeeds(t *testing.T) {
 				return c.failures, errors.Join(c.err, ctx.Err())
 			}}
 			wire := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
-			serve(t, New(config), rig.tls(wire))
+			serve(t, config.newServer(), rig.tls(wire))
 			api := &Client{Client: client.New(client.Config{
 				Addresses: []string{"10.1.0.1:7600", "10.1.0.2:7600"}, Pins: identity.Pinned(rig.pin), Dial: wire.dial,
 				Certificate: func() (*tls.Certificate, error) { return pair, nil },
@@ -132,7 +132,7 @@ func TestStatusAndExplanationHaveWhatIsWrongWithFiles(t *testing.T) {
 	for i := range 16 {
 		now = append(now, &overlay.Failure{Node: "n1", Overlay: "b", Reason: fmt.Sprint("tag ", i), Level: overlay.Wrong})
 	}
-	rig := newRig(t, func(c *Config) { c.Files = proofs{now: now} })
+	rig := newRig(t, func(c *parts) { c.Files = proofs{now: now} })
 	viewer := rig.remote(t, identity.Subject{Role: identity.RoleViewer, Name: "eve"})
 	status, err := viewer.Status(t.Context())
 	if err != nil {

@@ -46,7 +46,7 @@ func TestAControllerWithAFullDiskRefusesOrShowsWhatWasCommitted(t *testing.T) {
 		"a pause of what it has missed": {full, pause("later"), "later is paused now, but this controller lags"},
 		"an edit":                       {full, unchanged, "the disk is full; this controller cannot get the newest"},
 	} {
-		r := newRig(t, func(config *Config) {
+		r := newRig(t, func(config *parts) {
 			config.Store, config.Writable = forwardingStore{config.Store.(*memory)}, func() error { return c.known }
 		})
 		n1, n2 := nodeOfMachine("n1", 1, "10.1.0.11"), nodeOfMachine("n2", 2, "10.1.0.12")

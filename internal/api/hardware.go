@@ -36,11 +36,11 @@ func (s *Server) fillHardware(ctx context.Context, r *Request, body HardwareRequ
 	r.checkSelection(body.Select)
 	var warnings []string
 	fill := func(state fleet.State) (edit fleet.Edit, _ []fleet.Condition, err error) {
-		names, err := patch.SelectNodes(state, s.observer(state), body.Select)
+		names, err := patch.SelectNodes(state, s.View.Observer(state), body.Select)
 		if err != nil {
 			return edit, nil, err
 		}
-		latest := s.Journal.Latest()
+		latest := s.View.Latest()
 		reports := make([]hardware.Report, len(names))
 		for i, name := range names {
 			reports[i] = hardware.Report{Node: name, Found: latest[name].Health.Hardware}

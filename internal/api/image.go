@@ -119,7 +119,7 @@ func (s *Server) deleteImage(ctx context.Context, r *Request, _ None) (Change, e
 		return Change{}, err
 	}
 	var nodes []string
-	running := s.running()
+	running := s.View.Running()
 	for n := range r.State.Nodes() {
 		if nodestate.Matches(ref, running(n.Name)) {
 			nodes = append(nodes, n.Name)
@@ -171,9 +171,9 @@ func groupBoots(names []string, running, next func(node string) fleet.ImageRef) 
 func (s *Server) changedBoots(before, after fleet.State, names []string, edit bool) ([]NextBoot, []string) {
 	slices.Sort(names)
 	names = slices.Compact(names)
-	previous, _ := nodestate.NextImages(before, nodestate.Resolve(before, names), s.Journal.LastImage)
-	next, missing := nodestate.NextImages(after, nodestate.Resolve(after, names), s.Journal.LastImage)
-	running := s.running()
+	previous, _ := nodestate.NextImages(before, nodestate.Resolve(before, names), s.View.LastImage)
+	next, missing := nodestate.NextImages(after, nodestate.Resolve(after, names), s.View.LastImage)
+	running := s.View.Running()
 	names = slices.DeleteFunc(names, func(name string) bool {
 		_, existed := before.Node(name)
 		return !existed || next[name].IsZero() || next[name] == previous[name] || edit && running(name).IsZero()
@@ -218,8 +218,8 @@ func BootWarnings(state fleet.State, ref fleet.ImageRef, ran fleet.LastImages) [
 
 // viewImages returns views of images.
 func (s *Server) viewImages(state fleet.State, images ...fleet.Image) []ImageView {
-	running := s.running()
-	next, _ := nodestate.NextImages(state, state.ResolveAll(), s.Journal.LastImage)
+	running := s.View.Running()
+	next, _ := nodestate.NextImages(state, state.ResolveAll(), s.View.LastImage)
 	views := make([]ImageView, len(images))
 	for i, image := range images {
 		has := func(ref fleet.ImageRef) bool {

@@ -45,7 +45,7 @@ func (s *Server) pruneImages(ctx context.Context, r *Request, body PruneRequest)
 			r.State = before
 		}
 	}
-	plan, err := prune.New(r.State, body.Policy, s.Journal.Boots, s.Now())
+	plan, err := prune.New(r.State, body.Policy, s.View.Boots, s.Now())
 	if err != nil {
 		return Pruned{}, err
 	}
@@ -64,7 +64,7 @@ func (s *Server) pruneImages(ctx context.Context, r *Request, body PruneRequest)
 	done, err := s.Change(ctx, r, command)
 	var unseen []string
 	for n := range r.State.Nodes() {
-		if s.Journal.LastImage(n.Name).IsZero() {
+		if s.View.LastImage(n.Name).IsZero() {
 			unseen = append(unseen, n.Name)
 		}
 	}

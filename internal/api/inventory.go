@@ -16,7 +16,7 @@ var getInventory = Endpoint[None, nodestate.HostGroups]{
 }
 
 func (s *Server) inventory(_ context.Context, r *Request, _ None) (nodestate.HostGroups, error) {
-	return nodestate.NewHostGroups(r.State, s.viewAllNodes(r.State)), nil
+	return nodestate.NewHostGroups(r.State, s.View.NodeViews(r.State)), nil
 }
 
 // Inventory returns all nodes and their groups.

@@ -83,7 +83,7 @@ func (s *Server) keys(state fleet.State) (Keys, error) {
 			k.Controllers = append(k.Controllers, c.ID)
 		}
 	}
-	boots := s.Journal.Latest()
+	boots := s.View.Latest()
 	for n := range state.Nodes() {
 		if b := boots[n.Name]; b.CA != "" && b.CA != ca {
 			k.Nodes = append(k.Nodes, n.Name)

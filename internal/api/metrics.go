@@ -286,7 +286,7 @@ func (s collector) collectDNS(out metricWriter) {
 
 // collectPhases collects how long the latest boots of all nodes took.
 func (s collector) collectPhases(out metricWriter, state fleet.State) {
-	for _, p := range phaseTimes(state, s.Journal.Latest()) {
+	for _, p := range phaseTimes(state, s.View.Latest()) {
 		phase := string(p.Phase)
 		out.gauge("samara_boot_phase_nodes", "Nodes whose latest boot was measured in a phase.",
 			float64(p.Count), "phase", phase)

@@ -25,7 +25,7 @@ import (
 )
 
 // busy is a rig about which there is something to measure in every family.
-func busy(t *testing.T, edit ...func(*Config)) *rig {
+func busy(t *testing.T, edit ...func(*parts)) *rig {
 	rig := newRig(t, edit...)
 	rig.swarm = SwarmView{Size: 1000, Pieces: 4, Nodes: SwarmNodes{Total: 3, Complete: 1, Fetching: 2}, Sent: 1030, Ratio: 1.03, Rate: 7,
 		Controllers: []SwarmController{{ID: "head", Alive: true, Seeds: true, Sent: 1030, Copied: 2000, Ratio: 1.03, Peers: 2}},
@@ -234,7 +234,7 @@ func TestMetricsInClear(t *testing.T) {
 
 func TestMetricsOfAMomentAreMeasuredOnce(t *testing.T) {
 	now := time.Now()
-	rig := busy(t, func(c *Config) { c.Now = func() time.Time { return now } })
+	rig := busy(t, func(c *parts) { c.Now = func() time.Time { return now } })
 	first, err := rig.server.metrics(t.Context(), nil, None{})
 	if err != nil {
 		t.Fatal(err)

@@ -60,26 +60,10 @@ const maxPage = 10_000
 // viewNodes returns views of nodes, about count of them. The result is never nil.
 func (s *Server) viewNodes(nodes iter.Seq[fleet.Node], count int) []NodeView {
 	state := s.Store.State()
-	observed := s.observations(state, state.ResolveAll())
+	observed := s.View.Nodes(state)
 	views := make([]NodeView, 0, count)
 	for n := range nodes {
 		views = append(views, observed.View(n))
-	}
-	return views
-}
-
-// viewAllNodes returns views of all nodes with the fields of their profiles. It resolves each node once.
-func (s *Server) viewAllNodes(state fleet.State) []NodeView {
-	views := make([]NodeView, 0, state.CountNodes())
-	observed := s.observations(state, func(yield func(fleet.Node) bool) {
-		for n := range state.ResolveAll() {
-			if views = append(views, NodeView{Node: n}); !yield(n) {
-				return
-			}
-		}
-	})
-	for i := range views {
-		views[i] = observed.View(views[i].Node)
 	}
 	return views
 }
@@ -119,7 +103,7 @@ func (s *Server) queriedNodes(r *Request) ([]NodeView, error) {
 		return s.selectedNodes(r, query.Get(selectParam), resolved)
 	}
 	if resolved && limit == 0 && !query.Has(AfterParam) && r.Limit.IsAll() {
-		return s.viewAllNodes(r.State), nil
+		return s.View.NodeViews(r.State), nil
 	}
 	page := r.pageOf(query, limit)
 	if resolved {
@@ -225,9 +209,9 @@ func (s *Server) node(ctx context.Context, r *Request, _ None) (NodeView, error)
 	if resolved {
 		n = whole
 	}
-	observed := s.observationsOf(r.State, whole)
+	observed := s.View.Node(r.State, whole)
 	view := observed.View(n)
-	view.Crash = ConsoleLines([]byte(s.Journal.Present(n.Name).Crash))
+	view.Crash = ConsoleLines([]byte(s.View.Present(n.Name).Crash))
 	view.Stored = difference.StoredParts(r.State, whole.Settings, n.Values())
 	s.addConsole(ctx, &view)
 	return view, nil
@@ -290,7 +274,7 @@ func (s *Server) boots(_ context.Context, r *Request, _ None) ([]fleet.Boot, err
 	if err != nil {
 		return nil, err
 	}
-	return append([]fleet.Boot{}, s.Journal.Boots(n.Name)...), nil
+	return append([]fleet.Boot{}, s.View.Boots(n.Name)...), nil
 }
 
 func (s *Server) listProfiles(_ context.Context, r *Request, _ None) ([]ProfileView, error) {

@@ -177,16 +177,16 @@ func exporterAddress(state fleet.State, query url.Values) (func(fleet.Node) neti
 func (s *Server) monitoredNodes(state fleet.State, query url.Values) ([]NodeView, error) {
 	switch {
 	case !query.Has(selectParam):
-		return s.viewAllNodes(state), nil
+		return s.View.NodeViews(state), nil
 	case query.Get(selectParam) == "":
 		return nil, nil
 	}
-	names, err := patch.MatchNodes(state, s.observer(state), query.Get(selectParam))
+	names, err := patch.MatchNodes(state, s.View.Observer(state), query.Get(selectParam))
 	if err != nil {
 		return nil, err
 	}
 	slices.Sort(names)
-	return slices.DeleteFunc(s.viewAllNodes(state), func(v NodeView) bool {
+	return slices.DeleteFunc(s.View.NodeViews(state), func(v NodeView) bool {
 		_, selected := slices.BinarySearch(names, v.Name)
 		return !selected
 	}), nil

@@ -53,7 +53,7 @@ type OperationRequest = rollout.OperationRequest
 
 func (s *Server) listOperations(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
 	name := r.URL.Query().Get(nameParam)
-	views := s.rolloutCluster(r.State).ViewsOf(func(one fleet.Rollout) bool { return name == "" || one.Name == name })
+	views := s.View.Operations(r.State).ViewsOf(func(one fleet.Rollout) bool { return name == "" || one.Name == name })
 	views = r.ownViews(views)
 	for i, v := range views {
 		views[i] = described(v)
@@ -73,8 +73,8 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 	if err := s.checkCanFollow(r); err != nil {
 		return RolloutView{}, err
 	}
-	cluster := s.rolloutCluster(r.State)
-	cluster.Epoch, q.Message = s.Epoch(), r.URL.Query().Get(whyParam)
+	cluster := s.View.Operations(r.State)
+	q.Message = r.Message()
 	plan, warnings, err := cluster.PlanOperation(q, func(text string) ([]string, error) { return s.selectNodes(r, text) })
 	if err != nil {
 		return RolloutView{}, err
@@ -92,7 +92,7 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 	}
 	warnings = append(warnings, cluster.Forecast(plan)...)
 	if slices.ContainsFunc(plan.Stages, fleet.Stage.Boots) {
-		warnings = append(warnings, s.diskSource().Losses(ctx, r.State, slices.Concat(plan.Waves...))...)
+		warnings = append(warnings, s.View.Disks().Losses(ctx, r.State, slices.Concat(plan.Waves...))...)
 	}
 	if !r.DryRun {
 		state := s.stateWith(r, fleet.StartRollout{Rollout: plan}, started.Revision)
@@ -112,7 +112,7 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 func (s *Server) startedOperation(state fleet.State, purpose fleet.Purpose, at fleet.Revision) RolloutView {
 	one, _ := state.Rollout(purpose.NameAt(at))
 	one.Name, one.Purpose = purpose.NameAt(at), purpose // the state may have forgotten it
-	return s.rolloutCluster(state).View(one)
+	return s.View.Operations(state).View(one)
 }
 
 func (s *Server) skipNodes(ctx context.Context, r *Request, q rollout.SkipRequest) ([]rollout.Skip, error) {
@@ -126,7 +126,7 @@ func (s *Server) skipNodes(ctx context.Context, r *Request, q rollout.SkipReques
 			r.State = before
 		}
 	}
-	cluster := s.rolloutCluster(r.State)
+	cluster := s.View.Operations(r.State)
 	skip, err := cluster.PlanSkip(nodes, q.Operation, r.Author)
 	if err != nil {
 		return nil, err
@@ -167,20 +167,7 @@ func (s *Server) skipNodes(ctx context.Context, r *Request, q rollout.SkipReques
 }
 
 func (s *Server) listMaintenance(_ context.Context, r *Request, _ None) ([]fleet.Maintenance, error) {
-	all := slices.AppendSeq([]fleet.Maintenance{}, r.State.Maintenances())
-	draining := map[string]bool{} // a pod may come to a drained node, and a budget may protect it there
-	for _, w := range s.schedulerWaits() {
-		for _, node := range w.Nodes {
-			draining[node] = w.Stage == fleet.StageDrain
-		}
-	}
-	for i, m := range all {
-		b := s.Journal.Present(m.Node) // it may have booted since, and got a job before its drain command ran
-		drainsItself := b.Health.Withdrawal == fleet.WithdrawalDraining && !b.IsSilent(s.Now())
-		if m.Stage == "" && (draining[m.Node] || drainsItself) {
-			all[i].Stage = fleet.StageDrain
-		}
-	}
+	all := s.View.Maintenances(r.State)
 	return slices.DeleteFunc(all, func(m fleet.Maintenance) bool { return !r.Limit.Has(r.State, m.Node) }), nil
 }
 
@@ -191,7 +178,7 @@ func (s *Server) listBurnIns(_ context.Context, r *Request, _ None) (_ []rollout
 	} else {
 		nodes = r.ownNodes()
 	}
-	return rollout.BurnIns(r.State, nodes, s.Journal.Latest(), s.Now()), err
+	return rollout.BurnIns(r.State, nodes, s.View.Latest(), s.Now()), err
 }
 
 // Operations returns all rollouts and other operations, the latest first. With a name, it returns at most that one.

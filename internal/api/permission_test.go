@@ -293,7 +293,7 @@ func visit(t *testing.T, c *Client, route string) int {
 }
 
 func TestSocketObeysOneUser(t *testing.T) {
-	rig := newRig(t, func(c *Config) { c.User++ })
+	rig := newRig(t, func(c *parts) { c.User++ })
 	_, err := rig.local(t).Status(t.Context())
 	if !errors.Is(err, fleet.ErrForbidden) || !strings.Contains(err.Error(), "run it as root") {
 		t.Errorf("Status over a socket that obeys another user: %v, want fleet.ErrForbidden and a fix", err)
@@ -317,7 +317,7 @@ func TestForeignCertificatesAreRefused(t *testing.T) {
 
 func TestACertificateExpiresOnAnOpenConnection(t *testing.T) {
 	var late time.Duration
-	rig := newRig(t, func(c *Config) { c.Now = func() time.Time { return time.Now().Add(late) } })
+	rig := newRig(t, func(c *parts) { c.Now = func() time.Time { return time.Now().Add(late) } })
 	c := rig.remote(t, identity.ClusterAdmin())
 	if _, err := c.Status(t.Context()); err != nil {
 		t.Fatal(err)
@@ -369,7 +369,7 @@ func TestAClockThatWasAheadMakesNoLastingAdmin(t *testing.T) {
 // TestCertificatesBelongToTheLatestBoot has a node whose controllers were away for three days, and which then boots again.
 func TestCertificatesBelongToTheLatestBoot(t *testing.T) {
 	now := time.Now()
-	rig := newRig(t, func(c *Config) { c.Now = func() time.Time { return now } })
+	rig := newRig(t, func(c *parts) { c.Now = func() time.Time { return now } })
 	who := identity.Subject{Role: identity.RoleNode, Name: "n1"}
 	first := rig.remoteWith(t, rig.issueAt(t, rig.authority, who, now.Add(-72*time.Hour)))
 	report := func(c *Client) error {
@@ -503,7 +503,7 @@ func TestAControllerThatWasRemovedIsNobody(t *testing.T) {
 
 func TestStrangersAreNotToldOfFaults(t *testing.T) {
 	var log bytes.Buffer
-	rig := newRig(t, func(c *Config) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+	rig := newRig(t, func(c *parts) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 	_, err := change(t.Context(), rig.remote(t, identity.Subject{}), AgentEnroll, fleet.EnrollRequest{BootID: "fault"}, ChangeOptions{})
 	if !errors.Is(err, fleet.ErrInternal) || strings.Contains(err.Error(), "fire") {
 		t.Errorf("enroll at a faulty controller: %v, want fleet.ErrInternal without the reason", err)

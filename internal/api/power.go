@@ -90,9 +90,9 @@ func (s *Server) planPower(ctx context.Context, r *Request, q PowerPlanRequest) 
 	}
 	var losses []string
 	if powerplan.Boots(q.Action) {
-		losses = s.diskSource().Losses(ctx, r.State, names)
+		losses = s.View.Disks().Losses(ctx, r.State, names)
 	}
-	cluster := s.rolloutCluster(r.State)
+	cluster := s.View.Operations(r.State)
 	oversteps := slices.Concat(spared.Warnings, cluster.Oversteps(q.Action, names), cluster.Hazards(q.Action, names))
 	plan := powerplan.New(q.Action, q.Select, nodes, append(losses, oversteps...))
 	plan.Oversteps = oversteps

@@ -31,7 +31,10 @@ func (s *Server) prefetchImage(ctx context.Context, r *Request, q PrefetchReques
 	if err != nil {
 		return nil, err
 	}
-	cluster := s.prefetchCluster(r.State, nodes)
+	cluster := s.View.OperationsWith(r.State, s.View.LatestOf(nodes...)) // clients poll this
+	if nodes == nil {
+		cluster = s.View.Operations(r.State)
+	}
 	if q.Cancel {
 		groups, end := cluster.CancelPrefetch(q.Image, nodes)
 		if len(end.Nodes) > 0 {
@@ -49,18 +52,6 @@ func (s *Server) prefetchImage(ctx context.Context, r *Request, q PrefetchReques
 	cluster.State = s.Store.State()
 	groups, _ = cluster.PlanPrefetch(q.Image, nodes)
 	return groups, nil
-}
-
-// prefetchCluster returns a cluster with the boots of some nodes only, since clients poll it. Nil stands for all nodes.
-func (s *Server) prefetchCluster(state fleet.State, nodes []string) rollout.Cluster {
-	if nodes == nil {
-		return s.rolloutCluster(state)
-	}
-	latest := make(map[string]fleet.Boot, len(nodes))
-	for _, name := range nodes {
-		latest[name] = s.Journal.Present(name)
-	}
-	return rollout.Cluster{State: state, Latest: latest, Ran: s.Journal.LastImage, Now: s.Now()}
 }
 
 // prefetchNodes returns the nodes of a request; nil for a cancellation that names none.

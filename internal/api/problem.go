@@ -3,21 +3,15 @@ package api
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/change/rollout"
-	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
-	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
-	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 // A Problem needs the attention of an administrator.
@@ -73,64 +67,6 @@ func silenceCommand(verb, code, subject, selection string, flags ...string) stri
 	return phrase.Command(append(args, flags...)...)
 }
 
-// facts returns what the checks look at, without a survey.
-func (s *Server) facts(state fleet.State, nodes nodestate.Summary) problem.Facts {
-	f := problem.Facts{Now: s.Now(), State: state, Nodes: nodes, BannedPeers: s.BannedPeers()}
-	f.Self, f.Controllers = s.Facts()
-	f.Unknown = s.Journal.UnknownMachines()
-	f.Self.Loaders = s.missingLoaders(state, nodes.SecureBoot)
-	f.Self.Revoked, f.Self.Modules = s.secureBootObstacles(state, nodes.SecureBoot)
-	if s.Notifier != nil {
-		f.Webhooks = s.Notifier.Failing(state)
-	}
-	cluster := sync.OnceValue(func() rollout.Cluster { return s.rolloutCluster(state) })
-	for r := range state.Operations() {
-		if r.State == fleet.RolloutRunning {
-			f.Rollouts = append(f.Rollouts, cluster().View(r))
-		}
-	}
-	return f
-}
-
-// check returns the problems and the summary of all nodes, and whether the survey was of this state.
-func (s *Server) check(ctx context.Context, state fleet.State) (problem.Result, nodestate.Summary, bool) {
-	survey := s.survey(ctx, state) // first, since it may wait
-	f := s.facts(state, s.observations(state, state.ResolveAll()).Sum(state.Nodes()))
-	f.Survey = survey
-	return s.monitor.Check(f), f.Nodes, survey.Current
-}
-
-// survey returns what is wrong with the values and the files of all nodes. It waits a few seconds at most for files.
-func (s *Server) survey(ctx context.Context, state fleet.State) problem.Survey {
-	survey := problem.Survey{Stored: s.stored.get(state), Current: true}
-	if s.Files != nil {
-		survey.Files, survey.Current = s.Files.Findings(ctx)
-	}
-	return survey
-}
-
-// A storedCache holds the problem.Stored of the last state, since that takes a look at every node.
-type storedCache struct {
-	mu     sync.Mutex
-	of     fleet.Revision // State.LastChange
-	stored problem.Stored
-}
-
-func (c *storedCache) get(state fleet.State) problem.Stored {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.of != state.LastChange() {
-		c.of, c.stored = state.LastChange(), problem.FindStored(state, state.ResolveAll())
-	}
-	return c.stored
-}
-
-func (c *storedCache) has(state fleet.State) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.of == state.LastChange()
-}
-
 func (s *Server) listProblems(ctx context.Context, r *Request, _ None) ([]Problem, error) {
 	silenced, err := r.Flag(silencedParam)
 	q := problem.Query{Silenced: silenced, Secrets: r.may(operators), Among: r.Limit.Set(r.State)}
@@ -140,8 +76,7 @@ func (s *Server) listProblems(ctx context.Context, r *Request, _ None) ([]Proble
 	if err != nil {
 		return nil, err
 	}
-	result, _, _ := s.check(ctx, r.State)
-	return result.Problems(q), nil
+	return s.View.Problems(ctx, r.State).Problems(q), nil
 }
 
 func (s *Server) listSilences(_ context.Context, r *Request, _ None) ([]fleet.Silence, error) {
@@ -162,7 +97,7 @@ func (s *Server) addSilence(ctx context.Context, r *Request, q SilenceRequest) (
 	if err != nil {
 		return SilenceChange{}, err
 	}
-	if found, _, _ := s.check(ctx, r.State); !found.Hides(one) {
+	if !s.View.Problems(ctx, r.State).Hides(one) {
 		done.Warnings = append(done.Warnings, "it hides nothing now: no problem has that code, subject and node")
 	}
 	duration := strings.Replace(q.For.String(), "h0m0s", "h", 1)
@@ -188,85 +123,6 @@ func (s *Server) silenceOf(r *Request, code, subject, selection string, selects 
 		one.Nodes, err = s.selectNodes(r, selection)
 	}
 	return one, err
-}
-
-// How often Monitor checks the cluster. Each check looks at all nodes, so the interval grows with their number.
-const (
-	minMonitorInterval     = 2 * time.Second
-	monitorIntervalPerNode = time.Millisecond
-	surveyAfter            = time.Minute // without a change; until then, only a request starts a survey
-)
-
-// Monitor records in a log when nodes and problems come and go, until ctx ends.
-func (s *Server) Monitor(ctx context.Context, log *events.Log) error {
-	m := s.NewMonitoring(log)
-	for cursor := (events.Cursor{}); ctx.Err() == nil; m.Step(ctx) {
-		interval := max(minMonitorInterval, time.Duration(s.Store.State().CountNodes())*monitorIntervalPerNode)
-		pause, cancel := context.WithTimeout(ctx, interval)
-		for pause.Err() == nil {
-			var news []events.Event
-			news, cursor = log.After(pause, cursor)
-			m.Learn(news)
-		}
-		cancel()
-	}
-	return nil
-}
-
-// A Monitoring has the steps of Server.Monitor. Only one goroutine at a time may use it.
-type Monitoring struct {
-	server  *Server
-	log     *events.Log
-	last    fleet.Revision // State.LastChange
-	changed time.Time      // when Step first saw that
-}
-
-// NewMonitoring returns the Monitoring that records in a log.
-func (s *Server) NewMonitoring(log *events.Log) *Monitoring {
-	return &Monitoring{server: s, log: log, changed: s.Now()}
-}
-
-// Learn takes note of new events of the log. It must have had all of them before each Step.
-func (m *Monitoring) Learn(news []events.Event) {
-	for _, e := range news {
-		m.server.monitor.Learn(e, m.log.Controller)
-	}
-}
-
-// Step checks the cluster once, records the events that are due, and passes the problems to the notifier.
-func (m *Monitoring) Step(ctx context.Context) {
-	s, state := m.server, m.server.Store.State()
-	if state.LastChange() != m.last {
-		m.last, m.changed = state.LastChange(), s.Now()
-	}
-	var survey problem.Survey
-	if s.stored.has(state) || s.Now().Sub(m.changed) > surveyAfter {
-		survey = s.survey(ctx, state)
-	}
-	if ctx.Err() != nil {
-		return
-	}
-	observed := s.observations(state, state.ResolveAll())
-	f := s.facts(state, observed.Sum(state.Nodes()))
-	f.Survey, f.Crashes = survey, s.Journal.Crashes()
-	for _, e := range s.monitor.Events(f, observed.Presences(state.Nodes())) {
-		m.log.Record(e)
-	}
-	if s.Notifier != nil {
-		s.Notifier.Observe(&s.monitor, f)
-	}
-}
-
-// Problems returns the problems that the status shows now.
-func (m *Monitoring) Problems(ctx context.Context) problem.Result {
-	result, _, _ := m.server.check(ctx, m.server.Store.State())
-	return result
-}
-
-// Nodes returns what the list of nodes is made from now.
-func (m *Monitoring) Nodes() nodestate.Observations {
-	state := m.server.Store.State()
-	return m.server.observations(state, state.ResolveAll())
 }
 
 // Problems returns the problems of one code, or with "" those of the status; with silenced, also the hidden ones.
@@ -298,45 +154,4 @@ func (c *Client) Silence(ctx context.Context, r SilenceRequest, o ChangeOptions)
 func (c *Client) Unsilence(ctx context.Context, r SilenceRequest, o ChangeOptions) (SilenceChange, error) {
 	o.nodes, o.subject = r.Select, r.Subject
 	return change(ctx, c, endSilence, None{}, o, r.Code)
-}
-
-// loadersWait bounds how long a check of the cluster waits for the disk to find loaders.
-const loadersWait = 2 * time.Second
-
-// missingLoaders returns why this controller has no loaders for some of the images that nodes boot with secure_boot.
-func (s *Server) missingLoaders(state fleet.State, images map[fleet.ImageRef][]string) map[fleet.ImageRef]error {
-	if s.Chains == nil || len(images) == 0 {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), loadersWait)
-	defer cancel()
-	missing := map[fleet.ImageRef]error{}
-	for image := range images {
-		_, v, err := state.ImageVersion(image)
-		if err != nil {
-			continue // that is a problem of its own
-		}
-		if err := s.Chains.Lacks(ctx, image.Name, v); err != nil {
-			missing[image] = err
-		}
-	}
-	return missing
-}
-
-// secureBootObstacles returns the nodes whose next loaders are revoked, and those with untrusted modules.
-func (s *Server) secureBootObstacles(
-	state fleet.State, images map[fleet.ImageRef][]string,
-) (revoked, modules []secureboot.Obstacle) {
-	if s.Chains == nil || len(images) == 0 {
-		return nil, nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), loadersWait)
-	defer cancel()
-	nodes := slices.Concat(slices.Collect(maps.Values(images))...)
-	slices.Sort(nodes)
-	moves := secureboot.Change{Before: state, After: state, Nodes: nodes, Boots: s.Journal.Boots, All: true}.Moves()
-	revoked = s.Chains.Revoked(ctx, moves)
-	// A later check has the modules that are still being read, and an unreadable image is a problem of its own.
-	modules, _ = s.Chains.UntrustedModules(ctx, moves)
-	return revoked, modules
 }

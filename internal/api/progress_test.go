@@ -62,8 +62,8 @@ func TestAForwardedChangeTakesAsLongAsTheLeaderMakesProgress(t *testing.T) {
 		admin := rig.issue(t, rig.authority, identity.ClusterAdmin())
 		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(time.Until(now)) // for the certificates
-			config := rig.server.Config
-			leader := New(config)
+			config := rig.parts
+			leader := config.newServer()
 			Handle(leader, PeerPropose, func(ctx context.Context, _ *Request, data Bytes) (done Committed, err error) {
 				defer patience.Step(ctx, c.note)()
 				select {
@@ -79,7 +79,7 @@ func TestAForwardedChangeTakesAsLongAsTheLeaderMakesProgress(t *testing.T) {
 			})
 			peer := &PeerClient{calls: rig.serveInMemory(t, leader, rig.shown.Load())}
 			config.Store = peerStore{config.Store, peer}
-			api := rig.serveInMemory(t, New(config), admin)
+			api := rig.serveInMemory(t, config.newServer(), admin)
 
 			var notes []string
 			ctx, release := patience.WithTimeout(t.Context(), c.timeout, func(n string) { notes = append(notes, n) })

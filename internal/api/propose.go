@@ -36,25 +36,9 @@ type EditOptions struct {
 
 // checker returns the checks of a change that the author of r makes.
 func (s *Server) checker(r *Request, o precheck.Options) precheck.Checker {
-	return precheck.Checker{
-		Disks:        s.diskSource(),
-		Files:        s.Files,
-		Chains:       s.Chains,
-		Present:      s.Journal.Present,
-		Boots:        s.Journal.Boots,
-		Running:      s.running,
-		RanLast:      s.monitor.RanLast,
-		Addresses:    s.addresses,
-		CheckFormat:  s.CheckFormat,
-		ReadsSecrets: r.may(operators),
-		Options:      o,
-	}
-}
-
-// ImageWarnings returns what is wrong for nodes that boot another image version after a change.
-func (s *Server) ImageWarnings(ctx context.Context, before, after fleet.State) []string {
-	c := precheck.Checker{Disks: s.diskSource(), Chains: s.Chains, Present: s.Journal.Present, Boots: s.Journal.Boots}
-	return c.ImageWarnings(ctx, before, after)
+	checks := s.View.Checker()
+	checks.CheckFormat, checks.ReadsSecrets, checks.Options = s.CheckFormat, r.may(operators), o
+	return checks
 }
 
 // maxAttempts bounds how often a change is computed, because others change the same objects.

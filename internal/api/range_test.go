@@ -66,7 +66,7 @@ func newRanger(t *testing.T) *ranger {
 	random := rand.NewChaCha8([32]byte{})
 	_, _ = random.Read(content)
 	roots := &rootStore{digest: fleet.Digest{1}, bytes: content}
-	return &ranger{newRig(t, func(c *Config) { c.OpenRoot = roots.OpenRoot }), t, roots}
+	return &ranger{newRig(t, func(c *parts) { c.OpenRoot = roots.OpenRoot }), t, roots}
 }
 
 func (r *ranger) node(name string) *Client {

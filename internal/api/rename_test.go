@@ -25,7 +25,7 @@ type renameRig struct {
 func newRenameRig(t *testing.T) *renameRig {
 	enrolled := new(observe.Enrollments)
 	r := &renameRig{t: t, now: time.Now().Add(-time.Minute).Truncate(time.Second)}
-	r.rig = newRig(t, func(c *Config) { c.IsCurrent, c.LastEnrolled = enrolled.Accept, enrolled.Last })
+	r.rig = newRig(t, func(c *parts) { c.IsCurrent, c.LastEnrolled = enrolled.Accept, enrolled.Last })
 	r.edit(fleet.Put(nodeOfMachine("n2", 2, "10.1.0.12")))
 	return r
 }
@@ -266,7 +266,7 @@ func TestARefusedReportIsAProblemOfItsOwnNodeUntilItBoots(t *testing.T) {
 	for address, want := range map[string]int{"10.1.0.13": 1, "10.1.0.11": 0} { // of the sender
 		n := nodeOfMachine("n3", 3, "10.1.0.13")
 		journal := observe.New(func(m fleet.MAC) (string, bool) { return n.Name, m == n.Interfaces[0].MAC }, time.Now)
-		r := newRig(t, func(c *Config) { c.Journal = journal })
+		r := newRig(t, func(c *parts) { c.Journal = journal })
 		propose(t, r.memory, fleet.Put(n))
 		first, _ := r.State().Node(n.Name)
 		report := &Request{Request: &http.Request{RemoteAddr: address + ":900"}}

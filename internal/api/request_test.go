@@ -26,7 +26,7 @@ import (
 )
 
 func TestErrorsKeepTheirMeaning(t *testing.T) {
-	rig := newRig(t, func(c *Config) { c.Controllers = func() []ControllerView { return nil } })
+	rig := newRig(t, func(c *parts) { c.Controllers = func() []ControllerView { return nil } })
 	c := rig.local(t)
 	for code, reason := range fleet.Codes() {
 		rig.mu.Lock()

@@ -25,7 +25,9 @@ import (
 	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
@@ -265,9 +267,32 @@ func (m *memory) register(s *Server) {
 	})
 }
 
+// parts are what a server is made from. A test replaces those that it is about.
+type parts struct {
+	Config
+	ImageContents func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error)
+	Facts         func() (problem.Self, []problem.Controller)
+}
+
+func (p parts) newServer() *Server {
+	p.View = monitor.NewView(monitor.Sources{
+		State:         p.Store.State,
+		Now:           p.Now,
+		Journal:       p.Journal.(monitor.Journal),
+		Inventory:     p.Inventory,
+		Files:         p.Files,
+		Notifier:      p.Notifier,
+		ImageContents: p.ImageContents,
+		Controllers:   p.Facts,
+		BannedPeers:   p.BannedPeers,
+	})
+	return New(p.Config)
+}
+
 // rig is a server over a Unix socket and over TLS, with the authority that it believes.
 type rig struct {
 	*memory
+	parts     parts
 	server    *Server
 	authority *identity.Authority
 	pin       string
@@ -282,7 +307,7 @@ const canary = "canary-that-must-not-be-seen-012" // 32 bytes, as keys have
 func blob(b byte) fleet.Blob { return fleet.Blob{Digest: fleet.Digest{b}, Size: int64(b) * 1000} }
 
 // newRig serves a cluster with network boot, image debian:1 and node n1 at 10.1.0.11, whose BMC has a password.
-func newRig(t testing.TB, edit ...func(*Config)) *rig {
+func newRig(t testing.TB, edit ...func(*parts)) *rig {
 	t.Helper()
 	ca, caKey, err := identity.NewAuthority("test", time.Now().Add(-7*24*time.Hour))
 	if err != nil {
@@ -310,8 +335,9 @@ func newRig(t testing.TB, edit ...func(*Config)) *rig {
 			BMC:        fleet.BMC{User: "admin", Password: secret},
 		}}),
 	)
-	c := Config{Store: m, Journal: m, IsCurrent: new(observe.Enrollments).Accept, Status: m.Status, Controllers: m.List,
-		Facts: m.Facts,
+	c := parts{Facts: m.Facts}
+	c.Config = Config{Store: m, Journal: m, IsCurrent: new(observe.Enrollments).Accept, Status: m.Status, Controllers: m.List,
+		Now:   time.Now,
 		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
 		Authority: func(fleet.Cluster) (*identity.Authority, error) { return authority, nil }, OpenRoot: (&rootStore{digest: blob(1).Digest, bytes: []byte("{}")}).OpenRoot, Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())}
 	c.PieceSums, c.RootSums, c.ImageMap = sumsOfAll, func(d fleet.Digest) []byte { return d[:] }, mapOfAll
@@ -337,7 +363,7 @@ func newRig(t testing.TB, edit ...func(*Config)) *rig {
 	r.address = tcp.Addr().String()
 	c.Notifier = notify.New(notify.Config{SealKey: func() ([]byte, error) { return make([]byte, 32), nil }})
 	c.Kubernetes = kubernetes.New(m.State, func() ([]byte, error) { return make([]byte, 32), nil })
-	r.server = New(c)
+	r.parts, r.server = c, c.newServer()
 	m.register(r.server)
 	registerOverlays(r.server)
 	serve(t, r.server, unix, r.tls(tcp))
@@ -541,3 +567,5 @@ func (r *rig) user(t testing.TB, name string, g fleet.Grant) *Client {
 	})
 	return r.remoteWith(t, pair)
 }
+
+func (m *memory) Runs(string) bool { return false }

@@ -90,7 +90,7 @@ func TestARollbackNamesAndPausesTheRolloutsThatItUndoes(t *testing.T) {
 }
 
 // newRollbackRig has the nodes n1 to n3, which boot debian:1, and two later versions of that image.
-func newRollbackRig(t *testing.T, edit ...func(*Config)) *rig {
+func newRollbackRig(t *testing.T, edit ...func(*parts)) *rig {
 	r := newRig(t, edit...)
 	for i, ip := range []string{"10.1.0.11", "10.1.0.12", "10.1.0.13"} {
 		n := nodeOfMachine("n"+ip[len(ip)-1:], byte(i+1), ip)

@@ -10,11 +10,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/precheck"
-	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/monitor/events"
-	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
 
 var (
@@ -61,23 +59,6 @@ type (
 	RolloutBoot    = rollout.RolloutBoot
 )
 
-// rolloutCluster returns a state with the present observations.
-func (s *Server) rolloutCluster(state fleet.State) rollout.Cluster {
-	c := rollout.Cluster{State: state, Latest: s.Journal.Latest(), Ran: s.Journal.LastImage, Now: s.Now()}
-	c.Machines, c.SchedulerWaits, c.Precedence = s.Inventory.Machine, s.schedulerWaits(), s.Journal.PrecedenceOf
-	if rollout.NeedsAssessment(state) {
-		c.Assessment = repair.Assess(state, s.observations(state, state.ResolveAll()).Sum(state.Nodes()))
-	}
-	return c
-}
-
-func (s *Server) schedulerWaits() []scheduler.Wait {
-	if s.SchedulerWaits == nil {
-		return nil
-	}
-	return s.SchedulerWaits()
-}
-
 // described returns a view for an answer. Only a report has the stage of each node, and the evidence of a repair.
 func described(v RolloutView) RolloutView {
 	v.Description = rollout.Describe(v)
@@ -97,7 +78,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	if err := s.checkCanFollow(r); err != nil {
 		return RolloutView{}, err
 	}
-	cluster := s.rolloutCluster(r.State)
+	cluster := s.View.Operations(r.State)
 	cluster.SoftRebootObstacle, cluster.Difference = s.SoftRebootObstacle, s.difference
 	defer patience.Step(ctx, "plan the rollout")()
 	plan, leftOut, err := s.planRollout(r, cluster, q)
@@ -124,7 +105,7 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 		plan, _ = s.stateWith(r, fleet.StartRollout{Rollout: plan}, started.Revision).Rollout(plan.Name)
 	}
 	view := cluster.View(plan)
-	losses := precheck.RolloutLosses(ctx, s.diskSource(), cluster, plan)
+	losses := precheck.RolloutLosses(ctx, s.View.Disks(), cluster, plan)
 	view.Warnings = slices.Concat(view.Warnings, losses, warnings, leftOut, cluster.PendingBIOS(plan),
 		cluster.Forecast(plan))
 	view.Downloads = cluster.Downloads(plan)
@@ -170,7 +151,7 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 		return RolloutView{}, err
 	}
 	if rollout.KindOf(before).IsClusterWide && c.State == fleet.RolloutRunning {
-		set.Epoch = s.Epoch()
+		set.Epoch = s.View.Epoch()
 	}
 	set.Force = c.Force && before.Update.IsFirmware() // otherwise it would only raise the cluster's format
 	done, err := s.Change(ctx, r, set)
@@ -185,7 +166,7 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 		return RolloutView{}, fmt.Errorf("%w: %s is %s now, but this controller lags and does not know it; "+
 			"repeat the command with --server and another controller", fleet.ErrConflict, set.Name, c.State)
 	}
-	cluster := s.rolloutCluster(state)
+	cluster := s.View.Operations(state)
 	if r.DryRun {
 		entry := fleet.Entry{Command: set, At: cluster.Now, Author: r.Author}
 		if cluster.State, err = r.State.Apply(entry, r.State.Revision()+1); err != nil {
@@ -246,7 +227,7 @@ func (s *Server) reportRollout(ctx context.Context, r *Request, _ None) (Rollout
 	if err != nil {
 		return RolloutReport{}, err
 	}
-	report := s.rolloutCluster(r.State).Report(one, s.Journal.Boots)
+	report := s.View.Operations(r.State).Report(one, s.View.Boots)
 	if len(r.ownViews([]RolloutView{report.RolloutView})) == 0 {
 		return RolloutReport{}, r.errNoneOwn(one.Name)
 	}
@@ -283,7 +264,7 @@ func (s *Server) stepsOf(ctx context.Context, one fleet.Rollout) (steps []rollou
 }
 
 func (s *Server) listRollouts(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
-	views := r.ownViews(s.rolloutCluster(r.State).Views())
+	views := r.ownViews(s.View.Operations(r.State).Views())
 	for i, v := range views {
 		views[i] = described(v)
 	}

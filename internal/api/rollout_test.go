@@ -127,7 +127,7 @@ func (s forwardingStore) Propose(context.Context, fleet.Entry) (fleet.Revision, 
 }
 
 func TestAnAbortThatCannotReturnNodesIsAnError(t *testing.T) {
-	rig := newRig(t, func(c *Config) { c.Store = forwardingStore{c.Store.(*memory)} })
+	rig := newRig(t, func(c *parts) { c.Store = forwardingStore{c.Store.(*memory)} })
 	one := fleet.Rollout{Name: "r", Waves: [][]string{{"n1"}}, Timeout: time.Hour}
 	one.Image = fleet.ImageRef{Name: "debian", Version: 1}
 	propose(t, rig.memory, fleet.StartRollout{Rollout: one})

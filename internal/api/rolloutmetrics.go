@@ -12,7 +12,7 @@ const maxRolloutSeries = 32 // rollouts: those that have not ended, then the lat
 // collectRollouts collects how many rollouts are in each state, and how far each one is.
 func (s collector) collectRollouts(out metricWriter, state fleet.State) {
 	states := []fleet.RolloutState{fleet.RolloutRunning, fleet.RolloutPaused, fleet.RolloutDone, fleet.RolloutAborted}
-	views := s.rolloutCluster(state).Views()
+	views := s.View.Operations(state).Views()
 	counts := map[fleet.RolloutState]int{}
 	for _, v := range views {
 		counts[v.State]++

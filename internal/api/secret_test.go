@@ -85,7 +85,7 @@ func ofFormat1(t *testing.T, rig *rig) {
 }
 
 func TestOlderControllersDoNotBlockChangesOfSecrets(t *testing.T) {
-	rig := newRig(t, func(c *Config) {
+	rig := newRig(t, func(c *parts) {
 		c.CheckFormat = func(context.Context, fleet.Entry) error {
 			return fmt.Errorf("%w: head2 reads up to format 1", fleet.ErrFormat)
 		}

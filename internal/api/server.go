@@ -18,25 +18,22 @@ import (
 	"github.com/samara-hpc/samara/internal/api/sso"
 	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/change/difference"
-	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/image/piecesum"
-	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
-	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/observe"
-	"github.com/samara-hpc/samara/internal/node/pending"
-	"github.com/samara-hpc/samara/internal/node/scheduler"
 	"github.com/samara-hpc/samara/internal/swarm/delta"
 )
 
 // Config is what a Server answers from.
 type Config struct {
 	Store   Store
+	View    *monitor.View
 	Journal Journal
 	// Inventory has the hardware of machines. It may be nil.
 	Inventory *inventory.Store
@@ -47,8 +44,6 @@ type Config struct {
 	Status func() Status
 	// Controllers returns every controller, by id, as this one sees it. It does not wait for others.
 	Controllers func() []ControllerView
-	// Facts returns what the checks of problems need to know about this controller, and about all of them.
-	Facts func() (problem.Self, []problem.Controller)
 	// Swarm returns how an image version spreads. The error is fleet.ErrNotFound if there is no such version.
 	Swarm func(fleet.ImageRef) (SwarmView, error)
 	// BannedPeers returns the peers that nodes banned, of all images, by node and address.
@@ -57,10 +52,6 @@ type Config struct {
 	IsCurrent func(observe.Enrollment) bool
 	// LastEnrolled returns when the newest known boot under a node's name has enrolled; the zero time if there is none.
 	LastEnrolled func(node string) time.Time
-	// Runs reports whether the machine of a node may be running or booting. nil means that none does.
-	Runs func(node string) bool
-	// Epoch returns the present epoch of the controllers: see fleet.Rollout.
-	Epoch func() string
 	// Authority signs certificates for users.
 	Authority func(fleet.Cluster) (*identity.Authority, error)
 	// NewKeys creates the successors of a cluster's keys.
@@ -84,7 +75,7 @@ type Config struct {
 	// Writable returns why this controller cannot store changes, such as a full disk. nil means that it always can.
 	Writable func() error
 
-	// Notifier gets the rounds of Monitor, and knows the deliveries of webhooks. Only their routes need one.
+	// Notifier knows the deliveries of webhooks. Only their routes need one.
 	Notifier *notify.Notifier
 
 	// DNSQueries returns the counters of the name server; nil has counted nothing.
@@ -96,14 +87,8 @@ type Config struct {
 	// OverlayContent returns the content of a site's file of an overlay; nil has none.
 	OverlayContent func(fleet.Digest) ([]byte, error)
 
-	// ImageContents returns the programs and modules of an image version; nil checks no image for them.
-	ImageContents func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error)
-
 	// SoftRebootObstacle returns why a soft reboot cannot start an image, or ""; nil checks no image for that.
 	SoftRebootObstacle func(root fleet.Digest, legacy bool) string
-
-	// Chains has the signed programs of images; nil checks no image for them.
-	Chains *secureboot.Cache
 
 	// ConsoleLines returns the last lines of a node's serial console, as far as controllers have logged it; nil has none.
 	ConsoleLines func(ctx context.Context, node string, lines int) []string
@@ -117,8 +102,6 @@ type Config struct {
 
 	// Kubernetes is the site's cluster. Only its routes need one.
 	Kubernetes *kubernetes.Cluster
-	// SchedulerWaits returns scheduler.View.Waits of the leader; nil has none.
-	SchedulerWaits func() []scheduler.Wait
 
 	Logger *slog.Logger
 	User   uint32           // the user id that the Unix socket obeys; the zero value is root
@@ -138,9 +121,6 @@ type Server struct {
 	feed      watchCache
 	gauge     metricsCache
 	overviews overviewCache
-	stored    storedCache
-	pending   pending.Cache
-	monitor   problem.Monitor
 	joins     joinLimiter
 	logins    joinLimiter // limits the logins by single sign-on
 	denials   events.Denials
@@ -153,9 +133,6 @@ type Server struct {
 func New(c Config) *Server {
 	if c.Now == nil {
 		c.Now = time.Now
-	}
-	if c.Epoch == nil {
-		c.Epoch = func() string { return "" }
 	}
 	if c.Writable == nil {
 		c.Writable = func() error { return nil }
@@ -276,32 +253,12 @@ type Store interface {
 	StateAt(rev fleet.Revision) (fleet.State, bool)
 }
 
-// A Journal has what controllers observed of machines that boot. Its methods are called from any goroutine; what they return is
-// the caller's.
+// A Journal is the part of an observe.Journal with which the Server authenticates nodes.
 type Journal interface {
-	// UnknownMachines returns the machines that asked to boot and that are no node, newest first.
-	UnknownMachines() []fleet.UnknownMachine
-	// Boots returns the boots of a node that are remembered, newest first.
-	Boots(node string) []fleet.Boot
 	// MACOfBoot returns the MAC of the machine that made the boot with an id, which is most likely one of node.
 	MACOfBoot(node, id string) (fleet.MAC, bool)
-	// Latest returns the present boot of every node that was seen, by the node's name.
-	Latest() map[string]fleet.Boot
-	// Present and WarningsOf return what Latest and Warnings have of one node.
-	Present(node string) fleet.Boot
-	WarningsOf(node string) []fleet.Warning
-	// PrecedenceOf tells whether a user has switched a node off since the start of an operation.
-	PrecedenceOf(node string, started time.Time) observe.Precedence
-	// Crashes returns when nodes have lately booted after a crash.
-	Crashes() map[string]time.Time
-	// LastImage returns the image version that a node has last reported, also in an earlier boot.
-	LastImage(node string) fleet.ImageRef
-	// Warnings returns what is wrong with nodes' boots, by the node's name.
-	Warnings() map[string][]fleet.Warning
 	// RecordWarning records a warning about the node that has its MAC.
 	RecordWarning(fleet.Warning)
-	// Inventory returns the last known disks of a node, and when it last found them so.
-	Inventory(node string) (found fleet.DiskInventory, seen time.Time, ok bool)
 }
 
 // ListenSocket creates a Unix socket that only its owner can open, with its directory. It replaces a socket on which no server

@@ -154,7 +154,7 @@ func TestARequestThatIgnoresItsContextDoesNotHoldUpTheStop(t *testing.T) {
 	rig := newRig(t)
 	synctest.Test(t, func(t *testing.T) {
 		now := time.Now()
-		s, finish := New(rig.server.Config), make(chan struct{})
+		s, finish := rig.parts.newServer(), make(chan struct{})
 		defer close(finish)
 		wire := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
 		ctx, stop := context.WithCancel(t.Context())

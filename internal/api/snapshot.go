@@ -12,7 +12,6 @@ import (
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/api/access"
-	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
@@ -70,17 +69,11 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 	}
 	ctx, cancel := context.WithTimeout(ctx, snapshotWait)
 	defer cancel()
-	survey := s.survey(ctx, state)
-
-	source, nodes := s.source(), slices.Values(next.cluster.Nodes)
-	observed := nodestate.New(state, nodes, source)
-	next.Time, next.cluster.Observed = source.Now.UTC(), observed.Observed
-	next.grid = nodestate.NewGrid(state, next.cluster.Nodes, observed, source.Latest)
-
-	facts := s.facts(state, observed.Sum(nodes))
-	facts.Survey = survey
-	found := s.monitor.Check(facts)
-	next.state, next.found = state, found
+	found := s.View.Problems(ctx, state)
+	reported := found.Operations
+	next.Time, next.cluster.Observed = found.Facts.Now.UTC(), found.Nodes.Observed
+	next.grid = nodestate.NewGrid(state, next.cluster.Nodes, found.Nodes, reported.Latest)
+	next.state, next.found = state, found.Result
 	next.Problems = briefProblems(found.Problems(problem.Query{}))
 	next.secretProblems = briefProblems(found.Problems(problem.Query{Secrets: true}))
 
@@ -89,22 +82,17 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 	_, ha := availability(next.Controllers)
 	next.Summary = &OverviewSummary{
 		Cluster:  cluster.Name,
-		ID:       facts.Self.ID,
-		Leader:   facts.Self.Leader,
+		ID:       found.Facts.Self.ID,
+		Leader:   found.Facts.Self.Leader,
 		HA:       ha,
 		Revision: state.Revision(),
 		Silenced: len(found.Problems(problem.Query{Silenced: true})),
 	}
-	reported := rollout.Cluster{State: state, Latest: source.Latest, Ran: source.Ran, Now: source.Now}
-	reported.SchedulerWaits = s.schedulerWaits()
-	if rollout.NeedsAssessment(state) {
-		reported.Assessment = repair.Assess(state, facts.Nodes)
-	}
 	next.rollouts, next.operations = reported.UnfinishedViews(), reported.OtherViews()
 	next.Rollouts, next.Operations = descriptions(next.rollouts), descriptions(next.operations)
-	next.Downloads = s.downloads(source)
+	next.Downloads = s.downloads(reported)
 	if time.Since(next.phasesAt) >= phasesInterval {
-		next.Phases, next.phasesAt = phaseTimes(state, source.Latest), time.Now()
+		next.Phases, next.phasesAt = phaseTimes(state, reported.Latest), time.Now()
 	}
 	next.staleAt = time.Now().Add(snapshotInterval)
 	return next
@@ -131,11 +119,11 @@ func descriptions(views []RolloutView) []rollout.Description {
 }
 
 // activeSwarms returns the swarms of the image versions that most nodes download, for their boots or in advance.
-func (s *Server) activeSwarms(source nodestate.Source) (all []SwarmView) {
+func (s *Server) activeSwarms(cluster rollout.Cluster) (all []SwarmView) {
 	fetching := map[fleet.ImageRef]int{}
-	for _, b := range source.Latest {
+	for _, b := range cluster.Latest {
 		switch {
-		case b.IsSilent(source.Now):
+		case b.IsSilent(cluster.Now):
 		case !b.Swarm.Blob.IsZero() && !b.Swarm.Complete:
 			fetching[b.Image]++
 		case !b.Prefetch.Swarm.Blob.IsZero() && !b.Prefetch.Swarm.Complete:
@@ -154,9 +142,9 @@ func (s *Server) activeSwarms(source nodestate.Source) (all []SwarmView) {
 }
 
 // downloads returns the active swarms in brief.
-func (s *Server) downloads(source nodestate.Source) []Download {
+func (s *Server) downloads(cluster rollout.Cluster) []Download {
 	all := []Download{}
-	for _, v := range s.activeSwarms(source) {
+	for _, v := range s.activeSwarms(cluster) {
 		d := Download{Image: v.Image, Nodes: v.Nodes, Rate: v.Rate, ETA: v.ETA}
 		for _, c := range v.Controllers {
 			d.ControllerRate += c.Rate

@@ -29,7 +29,7 @@ type ssoRig struct {
 func newSSORig(t *testing.T) *ssoRig {
 	t.Helper()
 	r := &ssoRig{provider: oidc.Start(t, nil)}
-	r.rig = newRig(t, func(c *Config) {
+	r.rig = newRig(t, func(c *parts) {
 		c.Now = func() time.Time { return time.Now().Add(time.Duration(r.ahead.Load())) }
 		c.SSO = sso.NewClient(func() ([]byte, error) { return make([]byte, 32), nil }, time.Now)
 	})

@@ -125,9 +125,10 @@ func (s *Server) status(ctx context.Context, r *Request, _ None) (Status, error)
 
 // statusOf returns the status of the nodes of a limit. With secrets, the reasons of problems may reveal some.
 func (s *Server) statusOf(ctx context.Context, state fleet.State, limit access.Limit, secrets bool) Status {
-	found, nodes, checked := s.check(ctx, state)
+	found := s.View.Problems(ctx, state)
+	nodes, survey := found.Facts.Nodes, found.Facts.Survey
 	if !limit.IsAll() {
-		nodes = s.observations(state, state.ResolveAll()).Sum(limit.Nodes(state))
+		nodes = found.Nodes.Sum(limit.Nodes(state))
 	}
 	st := s.Status()
 	if c, ok := state.Cluster(); ok {
@@ -142,14 +143,14 @@ func (s *Server) statusOf(ctx context.Context, state fleet.State, limit access.L
 	if stop, stopped := state.Stopped(); stopped {
 		st.Stop = &ClusterStop{stop.Name, stop.State == fleet.RolloutDone, stop.Author, stop.Started, stop.Why}
 	}
-	stored := s.stored.get(state)
+	stored := survey.Stored
 	st.DisksOff, st.BMCWriteOff = limit.Keep(state, stored.DisksOff), limit.Keep(state, stored.BMCWriteOff)
 	st.Images = 0
 	for i := range state.Images() {
 		st.Images += len(i.Versions)
 	}
 	q := problem.Query{Secrets: secrets, Among: limit.Set(state)}
-	st.Problems, st.CheckingFiles = found.Problems(q), !checked
+	st.Problems, st.CheckingFiles = found.Problems(q), !survey.Current
 	q.Silenced = true
 	st.Silenced = found.Problems(q)
 	st.Controllers = s.Controllers()

@@ -107,9 +107,9 @@ func (r *rig) connect(t *testing.T, s *Server, c credential) func(route string) 
 
 // endlessServer returns a server whose streams do not end by themselves.
 func (r *rig) endlessServer(t *testing.T) *Server {
-	config := r.server.Config
+	config := r.parts
 	config.Events = events.Open(events.Config{Dir: t.TempDir(), Controller: "head", Logger: config.Logger})
-	s := New(config)
+	s := config.newServer()
 	HandleConsole(s, func(ctx context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
 		send(ConsoleOutput{Text: []byte("login: ")})
 		<-ctx.Done()

@@ -55,7 +55,7 @@ func TestOnlyControllersGetPieceSumsOfWhatNoVersionHas(t *testing.T) {
 }
 
 func TestPieceSumsThatAreNotReadyAreNotFound(t *testing.T) {
-	rig := newRig(t, func(c *Config) {
+	rig := newRig(t, func(c *parts) {
 		c.PieceSums = func(fleet.Digest, piecesum.Algorithm) []byte { return nil }
 		c.RootSums = func(fleet.Digest) []byte { return nil }
 	})

@@ -2,75 +2,14 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"net/http"
-	"net/netip"
-	"sync"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/boot/switchport"
 )
 
 var listUnknown = Endpoint[None, []fleet.UnknownMachine]{method: http.MethodGet, pattern: "/v1/unknown", allow: viewers,
 	doc: "Machines that tried to boot and are no node, newest first."}
 
-// unknownMachines returns the machines that asked and that no node has, with what a state knows of them: their address
-// of a BMC pool, and the node at their switch port.
-func (s *Server) unknownMachines(state fleet.State) []fleet.UnknownMachine {
-	machines := s.Journal.UnknownMachines()
-	seen := switchport.Observed{Runs: s.Runs, Machines: switchport.CountMachines(machines, s.Now())}
-	if seen.Runs == nil {
-		seen.Runs = func(string) bool { return false }
-	}
-	described := make([]fleet.UnknownMachine, 0, len(machines))
-	for _, m := range machines {
-		if m.MACUnknown && state.BootMACOfUUID(m.UUID, netip.Addr{}) != (fleet.MAC{}) {
-			continue
-		}
-		lease, _ := state.BMCLease(m.MAC, poolNetwork(state, m))
-		if m.Address = lease.Address; !m.Address.IsValid() || state.NodeOfLease(lease) == "" {
-			described = append(described, switchport.Describe(state, m, seen))
-		}
-	}
-	return described
-}
-
-// poolNetwork returns the network on which a machine that does not boot asked for an address; or the zero value.
-func poolNetwork(state fleet.State, m fleet.UnknownMachine) fleet.Network {
-	if m.Boots() || len(m.Networks) == 0 {
-		return fleet.Network{}
-	}
-	network, _ := state.Network(m.Networks[0])
-	return network
-}
-
-// unknown lists the unknown machines, and after them the BMCs with a lease that the journal has forgotten.
 func (s *Server) unknown(_ context.Context, r *Request, _ None) ([]fleet.UnknownMachine, error) {
-	machines, now := s.unknownMachines(r.State), s.Now()
-	isFull := map[string]func() bool{} // by the name of each network with a pool
-	for n := range r.State.Networks() {
-		if !n.BMCPool.IsZero() {
-			isFull[n.Name] = sync.OnceValue(func() bool { _, free := r.State.FreeBMCAddress(n, now, nil); return !free })
-		}
-	}
-	listed := map[fleet.MAC]bool{}
-	for i, m := range machines {
-		listed[m.MAC] = true
-		n := poolNetwork(r.State, m)
-		if full, ok := isFull[n.Name]; ok && !m.Address.IsValid() && full() {
-			machines[i].Note = fmt.Sprintf("the BMC pool of network %s is full; to enlarge it: "+
-				"samara network set %[1]s --bmc-pool FIRST-LAST", n.Name)
-		}
-	}
-	for l := range r.State.BMCLeases() {
-		n, _ := r.State.NetworkOf(l.Address)
-		inUse := l.MAC != fleet.MAC{} && n.BMCPool.Contains(l.Address) && now.Before(l.Until)
-		if inUse && !listed[l.MAC] && r.State.NodeOfLease(l) == "" {
-			leased := l.Until.Add(-fleet.BMCLeaseTime)
-			machines = append(machines, fleet.UnknownMachine{
-				MAC: l.MAC, First: leased, Last: leased, Networks: []string{n.Name}, Address: l.Address,
-			})
-		}
-	}
-	return machines, nil
+	return s.View.Unknown(r.State), nil
 }

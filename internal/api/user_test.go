@@ -182,7 +182,7 @@ func TestRequestsEndWithTheirUser(t *testing.T) {
 // TestALostAnswerLeavesNoCertificate asks twice with one id, as a client does whose controller died.
 func TestALostAnswerLeavesNoCertificate(t *testing.T) {
 	late := time.Duration(0)
-	rig := newRig(t, func(c *Config) { c.Now = func() time.Time { return time.Now().Add(late) } })
+	rig := newRig(t, func(c *parts) { c.Now = func() time.Time { return time.Now().Add(late) } })
 	p := newPerson(t)
 	ask := func() UserCertificate {
 		t.Helper()

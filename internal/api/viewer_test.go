@@ -13,7 +13,7 @@ import (
 
 // A viewer gets the same answer to a right and a wrong guess of a password, on every route that takes one.
 func TestViewerCannotGuessAPassword(t *testing.T) {
-	rig := newRig(t, func(c *Config) {
+	rig := newRig(t, func(c *parts) {
 		c.Files = proofs{prove: func(context.Context, func(done, total int)) ([]*overlay.Failure, error) {
 			t.Error("overlays were rendered for a viewer")
 			return nil, nil

@@ -54,7 +54,7 @@ func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipesta
 	var without []string
 	for _, name := range names {
 		if w, ok := r.State.Wipe(name); ok {
-			all = append(all, wipestatus.StatusOf(w, s.Journal.Present(name)))
+			all = append(all, wipestatus.StatusOf(w, s.View.Present(name)))
 		} else {
 			without = append(without, name)
 		}
@@ -94,7 +94,7 @@ func (s *Server) cancelWipe(ctx context.Context, r *Request, q WipeRequest) (Wip
 }
 
 func (s *Server) wipes(r *Request) diskcheck.Wipes {
-	return diskcheck.Wipes{State: r.State, Inventory: s.Journal.Inventory, Present: s.Journal.Present}
+	return diskcheck.Wipes{State: r.State, Inventory: s.View.Inventory, Present: s.View.Present}
 }
 
 func (s *Server) changeWipes(ctx context.Context, r *Request, plan diskcheck.WipePlan) (WipeChange, error) {

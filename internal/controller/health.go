@@ -97,6 +97,15 @@ func (h *health) Facts() (problem.Self, []problem.Controller) {
 	return self, all
 }
 
+// controllerAddresses returns where nodes reach each controller, by its id.
+func (h *health) controllerAddresses() map[string]fleet.Addresses {
+	addresses := map[string]fleet.Addresses{}
+	for _, c := range h.members.List() {
+		addresses[c.ID] = c.Addresses
+	}
+	return addresses
+}
+
 // disk returns the usage of the file system with the controller's directory.
 func (h *health) disk() api.DiskUsage {
 	var fs unix.Statfs_t

@@ -34,7 +34,7 @@ type images struct {
 	agent func(arch string) (initramfs.Programs, error) // returns the agent and its first stage for nodes of an architecture
 	ran   fleet.LastImages
 
-	// nodeWarnings is api.Server.ImageWarnings, or nil.
+	// nodeWarnings is precheck.Checker.ImageWarnings, or nil.
 	nodeWarnings func(ctx context.Context, before, after fleet.State) []string
 }
 

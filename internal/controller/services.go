@@ -24,6 +24,7 @@ import (
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/node/discovery"
@@ -72,11 +73,12 @@ type services struct {
 	logs      *machines.Logs
 	consoles  *machines.Consoles
 	kube      *kubernetes.Cluster
+	health    *health
+	notifier  *notify.Notifier
+	view      *monitor.View
 	rollouts  *machines.Rollouts
 	wipes     *machines.Wipes
 	members   *membership
-	health    *health
-	notifier  *notify.Notifier
 	api       *api.Server
 
 	dashboardURL string // "" if it is not served
@@ -107,10 +109,10 @@ func (k *core) open(cluster fleet.Cluster) ([]component, error) {
 		s.openLogs,
 		s.openInventory,
 		s.openKubernetes,
+		s.openMonitor,
 		s.openMachines,
 		s.openAgents,
 		s.openCluster,
-		s.openMonitor,
 		s.openSupport,
 		s.openAPI,
 		s.openSocket,
@@ -233,7 +235,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		agent:   s.Agent,
 		ran:     s.journal.LastImage,
 		nodeWarnings: func(ctx context.Context, before, after fleet.State) []string {
-			return s.api.ImageWarnings(ctx, before, after)
+			return s.view.Checker().ImageWarnings(ctx, before, after)
 		},
 	}
 	s.handle(func(server *api.Server) { api.HandleProgress(server, api.ImportImage, images.Import) })
@@ -246,10 +248,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 		Ran:       s.journal.LastImage,
 		Bans:      s.journal.Bans,
 		Now:       time.Now,
-		Observed: func() nodestate.Source {
-			j := s.journal
-			return nodestate.Source{Now: time.Now(), Latest: j.Latest(), Warnings: j.Warnings(), Ran: j.LastImage}
-		},
+		Observed:  func(state fleet.State) nodestate.Observations { return s.view.Nodes(state) },
 	}
 	s.run("seeder", s.seeder.Run)
 	s.run("fetcher", s.fetcher.Run)
@@ -338,6 +337,36 @@ func (s *services) openLogs(fleet.Cluster) error {
 	return nil
 }
 
+// openMonitor creates what reports the status of this controller, finds problems and sends notifications.
+func (s *services) openMonitor(fleet.Cluster) error {
+	s.health = &health{services: s, started: time.Now(), servers: s.runProbes()}
+	s.notifier = notify.New(notify.Config{
+		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboardURL, Logger: s.Logger,
+	})
+	s.run("notifications", s.notifier.Run)
+	prober := liveness.New(s.journal, time.Now, rand.Uint64())
+	s.run("probes of nodes", func(ctx context.Context) error {
+		return prober.Run(ctx, s.state, s.me.ID, s.addressFor, s.health.isCutOff)
+	})
+	s.view = monitor.NewView(monitor.Sources{
+		State:          s.state,
+		Now:            time.Now,
+		Journal:        s.journal,
+		Inventory:      s.inventory,
+		Files:          s.overlays.Checker(),
+		Chains:         s.chains,
+		Notifier:       s.notifier,
+		ImageContents:  s.overlays.ImageContents,
+		Controllers:    s.health.Facts,
+		Addresses:      s.health.controllerAddresses,
+		BannedPeers:    s.swarms.BannedPeers,
+		SchedulerWaits: s.schedulerWaits,
+		Epoch:          s.peers.epoch.Name,
+	})
+	s.run("problems", func(ctx context.Context) error { return s.view.Run(ctx, s.events) })
+	return nil
+}
+
 // openMachines creates what acts on the machines of nodes.
 func (s *services) openMachines(fleet.Cluster) error {
 	power := machines.NewPower(s.state, s.journal, s.events, s.boot.LoaderURL)
@@ -371,8 +400,8 @@ func (s *services) openMachines(fleet.Cluster) error {
 	hardware := &machines.Hardware{Inventory: s.inventory, Power: power, Store: s.store, AskLeader: s.askLeaderToRefresh}
 	s.handle(hardware.Register)
 	s.run("readings of BMCs", hardware.Run)
-	rollouts := machines.NewRollouts(s.store, power, s.me.ID, s.Logger)
-	rollouts.MayHaveMissed, rollouts.Epoch = s.peers.mayHaveMissed, s.peers.epoch
+	rollouts := machines.NewRollouts(s.store, s.view, power, s.me.ID, s.Logger)
+	rollouts.MayHaveMissed = s.peers.mayHaveMissed
 	rollouts.Hardware = hardware
 	rollouts.Evidence = machines.Evidence(power, s.consoles, s.logs)
 	rollouts.Schedulers = map[fleet.Scheduler]scheduler.Scheduler{
@@ -418,7 +447,7 @@ func (s *services) openAgents(fleet.Cluster) error {
 
 // openCluster creates what answers other controllers, changes the list of controllers, and makes backups.
 func (s *services) openCluster(fleet.Cluster) error {
-	heartbeat := func() api.Heartbeat { return s.health.heartbeat() } // health needs the members in turn
+	heartbeat := s.health.heartbeat
 	s.members = &membership{core: s.core, peers: s.peers, heartbeat: heartbeat, authority: s.keys.authority, now: time.Now}
 	others := &peerServer{
 		store: s.store, blobs: s.blobs, journal: s.journal, enrolled: s.enrolled,
@@ -437,37 +466,21 @@ func (s *services) openCluster(fleet.Cluster) error {
 	return nil
 }
 
-// openMonitor creates what reports the status of this controller, finds problems and sends notifications.
-func (s *services) openMonitor(fleet.Cluster) error {
-	s.health = &health{services: s, started: time.Now(), servers: s.runProbes()}
-	s.notifier = notify.New(notify.Config{
-		State: s.state, Log: s.events, SealKey: s.dir.sealKey, Dashboard: s.dashboardURL, Logger: s.Logger,
-	})
-	s.run("notifications", s.notifier.Run)
-	prober := liveness.New(s.journal, time.Now, rand.Uint64())
-	s.run("probes of nodes", func(ctx context.Context) error {
-		return prober.Run(ctx, s.state, s.me.ID, s.addressFor, s.health.isCutOff)
-	})
-	s.run("problems", func(ctx context.Context) error { return s.api.Monitor(ctx, s.events) })
-	return nil
-}
-
 // openAPI creates the API server, with the endpoints of the other services.
 func (s *services) openAPI(fleet.Cluster) error {
 	s.api = api.New(api.Config{
 		Store:        s.store,
+		View:         s.view,
 		Journal:      s.journal,
 		Inventory:    s.inventory,
 		Events:       s.events,
 		Notifier:     s.notifier,
 		Status:       s.health.Status,
 		Controllers:  s.members.List,
-		Facts:        s.health.Facts,
 		Swarm:        s.swarms.Swarm,
 		BannedPeers:  s.swarms.BannedPeers,
 		IsCurrent:    s.enrolled.Accept,
 		LastEnrolled: s.enrolled.Last,
-		Runs:         s.journal.Runs,
 		Authority:    s.keys.authority,
 		NewKeys:      s.keys.next,
 		OpenRoot:     s.blobs.OpenRoot,
@@ -479,13 +492,10 @@ func (s *services) openAPI(fleet.Cluster) error {
 		Writable:     s.store.Ready,
 		ConsoleLines: s.consoles.LastLines,
 		DNSQueries:   s.dns.Queries,
-		Epoch:        s.peers.epoch.Name,
 		Logger:       s.Logger,
 
 		Files:          s.overlays.Checker(),
 		OverlayContent: s.overlays.Content,
-		ImageContents:  s.overlays.ImageContents,
-		Chains:         s.chains,
 
 		SoftRebootObstacle: func(root fleet.Digest, legacy bool) string {
 			return image.SoftRebootObstacle(s.blobStore, root, legacy)
@@ -495,8 +505,7 @@ func (s *services) openAPI(fleet.Cluster) error {
 		SSO:                  sso.NewClient(s.dir.sealKey, time.Now),
 		DashboardFingerprint: s.dashboardFingerprint,
 
-		Kubernetes:     s.kube,
-		SchedulerWaits: s.schedulerWaits,
+		Kubernetes: s.kube,
 	})
 	for _, register := range s.endpoints {
 		register(s.api)

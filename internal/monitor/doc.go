@@ -1,4 +1,5 @@
-// Package monitor has what tells an administrator about the cluster.
+// Package monitor has what tells an administrator about the cluster. Its View joins the state with all that a
+// controller has observed, and runs the loop that finds problems.
 //
 // problem turns facts into problems, each with a code and a fix. explain describes the next boot of one node. events
 // records what happened, offenders ranks machines by those events, and notify sends problems to webhooks. serverprobe

@@ -102,8 +102,10 @@ func (m *Power) Register(s *api.Server) {
 
 // confirmed returns the present boots that a decision may rest on. Until all nodes have reported to a controller that has just started, it
 // omits records from before: they come from controllers that the node may have left long ago.
-func (m *Power) confirmed() map[string]fleet.Boot {
-	latest := m.latest()
+func (m *Power) confirmed() map[string]fleet.Boot { return m.onlyConfirmed(m.latest()) }
+
+// onlyConfirmed deletes the boots that confirmed omits, and returns the rest.
+func (m *Power) onlyConfirmed(latest map[string]fleet.Boot) map[string]fleet.Boot {
 	if m.since(m.started) < fleet.ReportsWithin {
 		maps.DeleteFunc(latest, func(_ string, b fleet.Boot) bool { return b.LastSeen.Before(m.started) })
 	}

@@ -54,14 +54,8 @@ func (r *Rollouts) Upkeep(leading context.Context) {
 
 // dueRepairs returns the nodes whose repair is to start now, and why nodes are broken.
 func (r *Rollouts) dueRepairs(state fleet.State) (nodes []string, causes map[string]string) {
-	a := r.assess(state)
+	a := r.view.Assess(state)
 	return r.broken.Due(state, a, r.machines.latest(), r.now()), a.Broken
-}
-
-func (r *Rollouts) assess(state fleet.State) rollout.Assessment {
-	j := r.machines.journal
-	source := nodestate.Source{Now: r.now(), Latest: j.Latest(), Warnings: j.Warnings(), Ran: j.LastImage}
-	return repair.Assess(state, nodestate.New(state, state.ResolveAll(), source).Sum(state.Nodes()))
 }
 
 // The parts of the evidence of a repair. With lines of evidenceWidth, they fit fleet.MaxEvidence.

@@ -2,7 +2,6 @@ package machines
 
 import (
 	"context"
-	"log/slog"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -34,10 +33,9 @@ func TestRepairResetsOnlyAMachineThatIsKnownToBeOn(t *testing.T) {
 				return []power.Result{{Node: "n1", State: power.StateOff, Error: power.ErrFoundOff.Error()}}
 			},
 		})
-		r := NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
+		r := newTestRollouts(store, m)
 		r.MayHaveMissed = func(time.Time) bool { return false }
 		r.Evidence = func(context.Context, string) string { return "" }
-		r.Epoch = NewEpoch("e", time.Now)
 		go func() { _ = r.Run(t.Context()) }()
 		journal.RecordReport("n1", mac, oldBoot())
 		time.Sleep(15 * time.Minute)

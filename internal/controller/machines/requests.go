@@ -35,7 +35,7 @@ func (r *Rollouts) act(w *run, of fleet.Rollout, a power.Action, due rollout.Act
 			w.Switched(a, result, r.now())
 		}
 	}
-	veto := func(node string) error { return w.Veto(of, node, r.machines.clusterOf(node)) }
+	veto := func(node string) error { return w.Veto(of, node, r.clusterOf(node)) }
 	if of.Update != nil && r.Hardware.Update(ctx, of, a, nodes, veto, finished) {
 		return
 	}
@@ -88,19 +88,15 @@ func (r *Rollouts) look(w *run, nodes []string) {
 }
 
 // clusterOf returns the present state, with all that is known of some nodes.
-func (m *Power) clusterOf(nodes ...string) rollout.Cluster {
-	latest := map[string]fleet.Boot{}
-	for _, node := range nodes {
-		latest[node] = m.journal.Present(node)
-	}
-	return rollout.Cluster{State: m.state(), Latest: latest, Now: m.env.Now(), Precedence: m.journal.PrecedenceOf}
+func (r *Rollouts) clusterOf(nodes ...string) rollout.Cluster {
+	return r.view.OperationsWith(r.log.State(), r.view.LatestOf(nodes...))
 }
 
 // overrule takes nodes that a user is about to switch off out of the operations that would start them. It returns a
 // warning for each of those nodes. The journal has the order already, and the leader obeys that as soon as it arrives
 // there. The entry in the log also covers the time until then, and a controller that fails meanwhile.
 func (r *Rollouts) overrule(ctx context.Context, nodes []string, user string) (warnings map[string]string) {
-	c := r.machines.clusterOf(nodes...)
+	c := r.clusterOf(nodes...)
 	skip := fleet.SkipNodes{Nodes: c.Overruled(nodes), Reason: phrase.Cut("switched off by "+user, fleet.MaxWhy)}
 	caveat := ""
 	if len(skip.Nodes) > 0 && c.State.CanSkip() {

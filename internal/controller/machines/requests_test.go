@@ -3,7 +3,6 @@ package machines
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net"
 	"strings"
 	"testing"
@@ -58,7 +57,7 @@ func TestAPowerOffTakesItsNodesFromOperations(t *testing.T) {
 				return []power.Result{{Node: "n1"}, {Node: "n2"}}
 			},
 		})
-		NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
+		newTestRollouts(store, m)
 		request := api.PowerRequest{Nodes: []string{"n1", "n2"}, Action: c.action}
 		results, err := m.Do(api.WithAuthor(t.Context(), "mia"), request, func(api.Progress) {})
 		must(t, err)

@@ -18,6 +18,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/scheduler"
 )
@@ -60,11 +61,11 @@ type Rollouts struct {
 	MayHaveMissed func(since time.Time) bool
 	// Evidence returns lines of text that show how a node is before its repair.
 	Evidence   func(ctx context.Context, node string) string
-	Epoch      *Epoch
 	Hardware   Updater // nil if no rollout has a fleet.Update
 	Schedulers map[fleet.Scheduler]scheduler.Scheduler
 
 	log      Store
+	view     *monitor.View
 	machines *Power
 	self     string
 	logger   *slog.Logger
@@ -111,8 +112,8 @@ type run struct {
 
 // NewRollouts returns the Rollouts of the controller self. It also has the orders that machines gets overrule
 // operations.
-func NewRollouts(store Store, machines *Power, self string, logger *slog.Logger) *Rollouts {
-	r := &Rollouts{log: store, machines: machines, self: self, logger: logger, now: machines.env.Now}
+func NewRollouts(store Store, view *monitor.View, machines *Power, self string, logger *slog.Logger) *Rollouts {
+	r := &Rollouts{log: store, view: view, machines: machines, self: self, logger: logger, now: machines.env.Now}
 	machines.overrule = r.overrule
 	return r
 }
@@ -183,7 +184,7 @@ func (r *Rollouts) BeginTerm() {
 }
 
 func (r *Rollouts) schedulerOrders(state fleet.State) scheduler.Orders {
-	return rollout.Cluster{State: state, Latest: r.machines.confirmed(), Now: r.now()}.SchedulerOrders()
+	return r.view.OperationsWith(state, r.machines.confirmed()).SchedulerOrders()
 }
 
 // Reconcile has schedulers drain and return nodes. It may wait for them, so it runs beside Step.
@@ -263,20 +264,11 @@ func (r *Rollouts) cluster(state fleet.State) rollout.Cluster {
 			r.interrupted, r.interruptSeen = at, r.now()
 		}
 	}
-	c := rollout.Cluster{
-		State:      state,
-		Latest:     r.machines.confirmed(),
-		Now:        r.now(),
-		Precedence: r.machines.journal.PrecedenceOf,
-		Epoch:      r.Epoch.Name(),
-		Scheduled:  r.drains.View(),
-		Settling:   r.interrupted != 0 && r.now().Sub(r.interruptSeen) < rollout.SettleTime,
-	}
+	c := r.view.Operations(state)
+	c.Latest, c.Scheduled = r.machines.onlyConfirmed(c.Latest), r.drains.View()
+	c.Settling = r.interrupted != 0 && c.Now.Sub(r.interruptSeen) < rollout.SettleTime
 	if r.Hardware != nil {
 		c.Machines = r.Hardware.Machine
-	}
-	if rollout.NeedsAssessment(state) {
-		c.Assessment = r.assess(state)
 	}
 	return c
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -83,9 +84,8 @@ func TestANodeThatMayHaveConfirmedItsRebootElsewhereIsNotPowerCycled(t *testing.
 					return done
 				},
 			})
-			r := NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
+			r := newTestRollouts(store, m)
 			r.MayHaveMissed = func(time.Time) bool { return c.missed }
-			r.Epoch = NewEpoch("e", time.Now)
 			go func() { _ = r.Run(t.Context()) }()
 			var got [2]int
 			for passed := time.Duration(0); passed < 5*time.Minute; passed += 10 * time.Second {
@@ -134,9 +134,8 @@ func TestARolloutNamesTheBootOverrideOfANodeThatDoesNotComeBack(t *testing.T) {
 				return []power.Result{{Node: "n1", State: power.StateOn, Warning: warning}}
 			},
 		})
-		r := NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
+		r := newTestRollouts(store, m)
 		r.MayHaveMissed = func(time.Time) bool { return false }
-		r.Epoch = NewEpoch("e", time.Now)
 		go func() { _ = m.Run(t.Context()) }()
 		go func() { _ = r.Run(t.Context()) }()
 		journal.RecordReport("n1", mac, oldBoot())
@@ -168,8 +167,7 @@ func leaderWith(t *testing.T, takes time.Duration) (*Rollouts, func(fleet.Stage)
 		},
 	})
 	journal.RecordReport("n1", mac, oldBoot())
-	r := NewRollouts(store, m, "head1", slog.New(slog.DiscardHandler))
-	r.Epoch = NewEpoch("e", time.Now)
+	r := newTestRollouts(store, m)
 	return r, func(stage fleet.Stage) {
 		_, err := store.Propose(t.Context(), fleet.Entry{At: time.Now(), Command: fleet.StartRollout{Rollout: fleet.Rollout{
 			Name: "op", Purpose: fleet.PurposeReboot, Stages: []fleet.Stage{stage},
@@ -206,4 +204,11 @@ func TestARequestThatEndsWithItsTermFailsNoNode(t *testing.T) {
 			t.Errorf("n1 has %v and the failures %q, want that it is left to the next leader", one.Progress, one.Failed)
 		}
 	})
+}
+
+// newTestRollouts returns the Rollouts of head1, whose view has the journal and the clock of m.
+func newTestRollouts(store Store, m *Power) *Rollouts {
+	epoch := NewEpoch("e", time.Now)
+	view := monitor.NewView(monitor.Sources{State: store.State, Now: m.env.Now, Journal: m.journal, Epoch: epoch.Name})
+	return NewRollouts(store, view, m, "head1", slog.New(slog.DiscardHandler))
 }

@@ -147,6 +147,9 @@ func New(state fleet.State, nodes iter.Seq[fleet.Node], from Source) Observation
 	return o
 }
 
+// Latest returns the boots that the observations were made from. Callers must not change them.
+func (o Observations) Latest() map[string]fleet.Boot { return o.latest }
+
 // seen reports whether the node is known to have its right MAC address, or is not expected to boot from here.
 func (o Observations) seen(node string) bool {
 	return o.latest[node].Node != "" || len(o.warnings[node]) > 0 || o.external[node]

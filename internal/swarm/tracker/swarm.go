@@ -26,7 +26,7 @@ type Swarms struct {
 	// Origins returns every controller as an origin of a root, by id. It leaves Ratio out.
 	Origins  func(fleet.Digest) []replication.SwarmController
 	Ran      fleet.LastImages
-	Observed func() nodestate.Source
+	Observed func(fleet.State) nodestate.Observations
 	Bans     func() map[netip.Addr]int // of all images; unlike those of Tracker, they outlast a restart
 	Now      func() time.Time
 }
@@ -129,9 +129,7 @@ func assignedRacks(state fleet.State, version fleet.ImageRef, ran fleet.LastImag
 
 // addActivities sets what each node does that is not known to have the image. A node that receives nothing has no rate.
 func (s *Swarms) addActivities(state fleet.State, nodes []nodeProgress, now time.Time) {
-	observed := sync.OnceValue(func() nodestate.Observations {
-		return nodestate.New(state, state.ResolveAll(), s.Observed())
-	})
+	observed := sync.OnceValue(func() nodestate.Observations { return s.Observed(state) })
 	for i := range nodes {
 		n := &nodes[i]
 		if n.alive && n.complete {

@@ -42,8 +42,10 @@ func newShow(t *testing.T) *show {
 	s := &show{root: v.Root.Digest, now: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
 	addresses := NewAllowlist(func() fleet.State { return state }, func() time.Time { return s.now })
 	s.Swarms = &Swarms{State: addresses.state, Blobs: blobs, Tracker: New(oneDomain), Allowlist: addresses,
-		Now:      addresses.now,
-		Observed: func() nodestate.Source { return nodestate.Source{Now: s.now, Latest: s.boots} },
+		Now: addresses.now,
+		Observed: func(state fleet.State) nodestate.Observations {
+			return nodestate.New(state, state.ResolveAll(), nodestate.Source{Now: s.now, Latest: s.boots})
+		},
 		Origins: func(d fleet.Digest) []replication.SwarmController {
 			return []replication.SwarmController{{ID: "head1", Alive: true, Seeds: d == s.root, Sent: 3, Copied: 4}, {ID: "head2", Sent: 3, Copied: 1}}
 		}}

@@ -23,7 +23,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/controller"
-	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/raftstore"
 )
@@ -176,7 +176,7 @@ func newAPI(store *raftstore.Store, at time.Time) *api.Server {
 	logger := slog.New(slog.DiscardHandler)
 	return api.New(api.Config{
 		Store: store, Journal: journal, Now: now, User: uint32(os.Geteuid()), Logger: logger,
-		Facts:       func() (problem.Self, []problem.Controller) { return problem.Self{}, nil },
+		View:        monitor.NewView(monitor.Sources{State: store.State, Now: now, Journal: journal}),
 		BannedPeers: func() []api.BannedPeer { return nil },
 	})
 }

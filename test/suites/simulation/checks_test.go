@@ -143,7 +143,7 @@ func (w *world) compare() (found violations) {
 	w.compareDrains(&found)
 	var first map[string]string
 	for i, p := range w.processes() {
-		shown, nodes := map[string]string{}, p.monitoring.Nodes()
+		shown, nodes := map[string]string{}, p.seen.Nodes(p.state)
 		for _, m := range w.machines {
 			n, _ := p.state.Node(m.name)
 			view, boots := nodes.View(n), p.journal.Boots(m.name)
@@ -250,7 +250,7 @@ func describeBoots(boots []fleet.Boot) string {
 
 // problems returns the names of the problems that the status of a process shows, sorted.
 func (p *process) problems() (names []string) {
-	result, codes := p.monitoring.Problems(context.Background()), map[problem.Code]bool{}
+	result, codes := p.seen.Problems(context.Background(), p.state), map[problem.Code]bool{}
 	for _, one := range result.Problems(problem.Query{}) { // it is cut short if a kind has many
 		codes[one.Code] = true
 	}

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/controller/machines"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
@@ -50,11 +50,12 @@ type process struct {
 	lostSight map[*controller]time.Duration // when each other one stopped answering; 0 while it answers
 
 	eventLog
-	power      *machines.Power
-	rollouts   *machines.Rollouts
-	wipes      *machines.Wipes
-	notifier   *notify.Notifier
-	monitoring *api.Monitoring
+	power    *machines.Power
+	rollouts *machines.Rollouts
+	wipes    *machines.Wipes
+	notifier *notify.Notifier
+	epoch    *machines.Epoch
+	seen     *monitor.View
 }
 
 // start starts a process with what is on the controller's disk.
@@ -75,9 +76,18 @@ func (c *controller) start() {
 	})
 	p.power = machines.NewPower(store.State, p.journal, p.events, nil)
 	p.power.SetEnvironment(machines.Environment{Now: c.clock.now, Sleep: p.sleep, Wake: p.wake, Switch: p.switchMachines})
-	p.rollouts = machines.NewRollouts(store, p.power, c.name, logger)
+	p.epoch = machines.NewEpoch(fmt.Sprintf("%08x", w.rand.Uint32()), c.clock.now)
+	p.notifier = notify.New(notify.Config{State: store.State, Log: p.events, Logger: logger, Environment: p.webhook()})
+	p.seen = monitor.NewView(monitor.Sources{
+		State:       store.State,
+		Now:         c.clock.now,
+		Journal:     p.journal,
+		Notifier:    p.notifier,
+		Controllers: p.facts,
+		Epoch:       p.epoch.Name,
+	})
+	p.rollouts = machines.NewRollouts(store, p.seen, p.power, c.name, logger)
 	p.rollouts.MayHaveMissed, p.rollouts.Hardware = p.mayHaveMissed, updater{p}
-	p.rollouts.Epoch = machines.NewEpoch(fmt.Sprintf("%08x", w.rand.Uint32()), c.clock.now)
 	p.rollouts.Schedulers = map[fleet.Scheduler]workload.Scheduler{
 		fleet.SchedulerSlurm:      slurmClient{p, fleet.SchedulerSlurm},
 		fleet.SchedulerKubernetes: slurmClient{p, fleet.SchedulerKubernetes},
@@ -87,17 +97,6 @@ func (c *controller) start() {
 		w.sleep(w.between(0, 30*time.Second))
 		return "console:\n  Fatal exception\n"
 	}
-	p.notifier = notify.New(notify.Config{State: store.State, Log: p.events, Logger: logger, Environment: p.webhook()})
-	server := &api.Server{Config: api.Config{
-		Store:       store,
-		Journal:     p.journal,
-		Events:      p.events,
-		Notifier:    p.notifier,
-		Facts:       p.facts,
-		BannedPeers: func() []api.BannedPeer { return nil },
-		Now:         c.clock.now,
-	}}
-	p.monitoring = server.NewMonitoring(p.events)
 	p.loadEvents()
 	w.start(&p.tasks, p.monitor)
 	w.start(&p.tasks, p.confirmWipes)
@@ -202,8 +201,8 @@ func (w *world) exchangeEpochs() {
 	for _, p := range w.processes() {
 		for _, peer := range w.processes() {
 			if p != peer && p.reaches(&peer.host) {
-				name, age := peer.rollouts.Epoch.Read()
-				p.rollouts.Epoch.Merge(name, age-w.between(0, 5*time.Millisecond))
+				name, age := peer.epoch.Read()
+				p.epoch.Merge(name, age-w.between(0, 5*time.Millisecond))
 				if apart := (p.lineage - peer.lineage).Abs(); apart > 0 && apart <= equallyOld {
 					w.equalsMet = w.now
 				}
@@ -222,7 +221,7 @@ func (p *process) monitor() {
 			longest = 15 * time.Second
 		}
 		w.sleep(w.between(2*time.Second, longest))
-		p.monitoring.Step(context.Background())
+		p.seen.Step(context.Background(), p.events)
 		p.followEvents()
 		p.notifier.Queue(<-p.notifier.Rounds())
 	}
@@ -259,7 +258,7 @@ func (p *process) isBehind() bool {
 	return false
 }
 
-// facts implements api.Config.Facts.
+// facts implements monitor.Sources.Controllers.
 func (p *process) facts() (self problem.Self, all []problem.Controller) {
 	self.ID, all = p.name, make([]problem.Controller, 0, len(p.world.controllers))
 	if leader := p.world.log.leaderOf(p); leader != nil {

@@ -57,7 +57,7 @@ func (p *process) followEvents() {
 		}
 	}
 	p.observeEvents(news)
-	p.monitoring.Learn(news)
+	p.seen.Learn(news, p.name)
 	p.notifier.Learn(news)
 	p.newEvents.raise()
 }

@@ -31,7 +31,7 @@ const (
 // view returns what a process shows of a machine.
 func (p *process) view(m *machine) nodestate.NodeView {
 	n, _ := p.state.Node(m.name)
-	return p.monitoring.Nodes().View(n)
+	return p.seen.Nodes(p.state).View(n)
 }
 
 // expectDeath is called before a machine dies.

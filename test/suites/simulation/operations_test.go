@@ -8,7 +8,6 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
-	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
@@ -218,14 +217,8 @@ func (w *world) runningOperations() []fleet.Rollout {
 	return slices.DeleteFunc(all, func(r fleet.Rollout) bool { return r.State != fleet.RolloutRunning })
 }
 
-// cluster returns what a process plans and shows operations by, as its API does.
-func (p *process) cluster() rollout.Cluster {
-	c := rollout.Cluster{State: p.state, Latest: p.journal.Latest(), Ran: p.journal.LastImage, Now: p.clock.now()}
-	if c.Epoch = p.rollouts.Epoch.Name(); rollout.NeedsAssessment(p.state) {
-		c.Assessment = repair.Assess(p.state, p.monitoring.Nodes().Sum(p.state.Nodes()))
-	}
-	return c
-}
+// cluster returns what a process plans and shows operations by.
+func (p *process) cluster() rollout.Cluster { return p.seen.Operations(p.state) }
 
 // waitForPerson reports whether each of some operations says that only a person can help, or waits for one that does.
 func (w *world) waitForPerson(running []fleet.Rollout) bool {

@@ -152,7 +152,7 @@ func (w *world) setRollout(name string, state fleet.RolloutState) {
 	w.change(func(p *process) (fleet.Command, error) {
 		set := fleet.SetRollout{Name: name, State: state, Force: w.calm && state == fleet.RolloutAborted}
 		if r, _ := p.state.Rollout(name); r.Purpose.IsClusterWide() && state == fleet.RolloutRunning {
-			set.Epoch = p.rollouts.Epoch.Name()
+			set.Epoch = p.epoch.Name()
 		}
 		return set, nil
 	})
