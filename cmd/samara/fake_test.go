@@ -30,6 +30,9 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
+	"github.com/samara-hpc/samara/internal/api/session"
+	"github.com/samara-hpc/samara/internal/api/sso"
+	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/image/rootfs"
 	"github.com/samara-hpc/samara/internal/lib/identity"
@@ -37,6 +40,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
@@ -395,23 +399,17 @@ func (m *fakeController) List() []api.ControllerView {
 
 // server returns an API server that m answers.
 func (m *fakeController) server() *api.Server {
-	s := api.New(api.Config{Store: m, Journal: m, Status: m.Status, Controllers: m.List,
-		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
-		SharedBytes: func([]fleet.Blob) int64 { return 0 },
-		Authority:   authorityOf, NewKeys: newKeys, OpenRoot: m.OpenRoot,
-		Events: events.Open(events.Config{Dir: os.DevNull, Logger: slog.New(slog.DiscardHandler)}),
-		Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())})
+	logger := slog.New(slog.DiscardHandler)
+	log := events.Open(events.Config{Dir: os.DevNull, Logger: logger})
 	sealKey := func() ([]byte, error) { return make([]byte, 32), nil }
-	s.Notifier = notify.New(notify.Config{State: m.State, Log: s.Events, SealKey: sealKey}) // it does not run
-	s.Kubernetes = kubernetes.New(m.State, sealKey)
-	answerForMachines(s)
-	m.answerForHardware(s)
-	s.View = monitor.NewView(monitor.Sources{
+	notifier := notify.New(notify.Config{State: m.State, Log: log, SealKey: sealKey}) // it does not run
+	readings := inventory.NewStore(m.State, time.Now)
+	view := monitor.NewView(monitor.Sources{
 		State:       m.State,
 		Now:         time.Now,
 		Journal:     m,
-		Inventory:   s.Inventory,
-		Notifier:    s.Notifier,
+		Inventory:   readings,
+		Notifier:    notifier,
 		Controllers: m.Facts,
 		BannedPeers: m.BannedPeers,
 		ImageContents: func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error) {
@@ -421,19 +419,74 @@ func (m *fakeController) server() *api.Server {
 			}, nil
 		},
 	})
-	api.HandleProgress(s, api.ImportImage, m.Import)
-	api.Handle(s, api.AddToken, func(_ context.Context, _ *api.Request, r api.TokenRequest) (api.JoinToken, error) {
-		return api.JoinToken{Token: "samara-join.a.b.c", Expires: time.Now().Add(time.Duration(r.Life) * time.Second)}, nil
-	})
-	api.Handle(s, api.GetHostFiles, func(context.Context, *api.Request, api.None) (api.HostFiles, error) {
-		return api.HostFiles{}, nil
-	})
-	api.Handle(s, api.ListOverlays, func(context.Context, *api.Request, api.None) ([]api.OverlayView, error) {
-		return []api.OverlayView{{Overlay: fleet.Overlay{Name: "chrony"}, Shipped: true}}, nil
-	})
-	api.Handle(s, api.TransferLeadership, m.transfer)
-	api.HandleStream(s, api.GetBackup, fakeBackup)
-	return s
+	changer := &api.Changer{
+		Store:       m,
+		View:        view,
+		CheckFormat: func(context.Context, fleet.Entry) error { return nil },
+		Writable:    func() error { return nil },
+	}
+	status := api.StatusHandler{View: view, Swarms: m, Controllers: m.List, Own: m.Status}
+	metrics := &api.MetricsHandler{
+		Store:      m,
+		View:       view,
+		Status:     status,
+		Swarms:     m,
+		Ranges:     new(api.RangeHandler).Ranges,
+		DNSQueries: func() nameserver.Queries { return nameserver.Queries{} },
+		Logger:     logger,
+		Now:        time.Now,
+	}
+	config := api.Config{Store: m, Events: log, Observer: view.Observer, Logger: logger, User: uint32(os.Getuid())}
+	config.Sessions = session.NewIssuer("head", sealKey)
+	sessions, provider := config.Sessions, sso.NewClient(sealKey, time.Now)
+	return api.New(config,
+		m, status, metrics, machineRoutes(), m.hardwareRoutes(readings),
+		api.AttestationHandler{Changer: changer, View: view},
+		api.ClusterHandler{Store: m, View: view, Controllers: m.List, NewKeys: newKeys},
+		api.ConfigHandler{Store: m, Changer: changer},
+		api.ControllerHandler{Changer: changer, Controllers: m.List},
+		api.DiskHandler{Changer: changer, View: view},
+		api.EventHandler{Store: m, Events: log},
+		api.ExplainHandler{View: view},
+		api.HardwareHandler{Changer: changer, View: view, Inventory: readings},
+		api.ImageHandler{Changer: changer, View: view, Swarms: m, OpenRoot: m.OpenRoot},
+		api.KubernetesHandler{Changer: changer, Kubernetes: kubernetes.New(m.State, sealKey)},
+		&api.LoginHandler{SSO: provider, Sessions: sessions, Events: log, Controllers: m.List, Authority: authorityOf},
+		api.NodeHandler{View: view},
+		api.OperationHandler{Store: m, Changer: changer, View: view},
+		api.OverlayVersionHandler{Changer: changer},
+		&api.OverviewHandler{Store: m, View: view, Inventory: readings, Swarms: m, Controllers: m.List},
+		api.PowerPlanHandler{View: view},
+		api.ProblemHandler{Changer: changer, View: view},
+		api.ProfileHandler{},
+		api.PruneHandler{Changer: changer, View: view, SharedBytes: func([]fleet.Blob) int64 { return 0 }},
+		api.RolloutHandler{Store: m, Changer: changer, View: view, Events: log},
+		api.SecretHandler{Changer: changer},
+		api.SessionHandler{Sessions: sessions, Events: log, Controllers: m.List},
+		api.SSOHandler{Changer: changer, SSO: provider, Controllers: m.List},
+		api.UserHandler{Store: m, Changer: changer, Authority: authorityOf},
+		&api.WatchHandler{Store: m},
+		api.WebhookHandler{Changer: changer, Notifier: notifier},
+		api.WipeHandler{Changer: changer, View: view},
+	)
+}
+
+// Routes implements api.Handler.
+func (m *fakeController) Routes() []api.Route {
+	return []api.Route{
+		api.ImportImage.Bind(m.Import),
+		api.AddToken.Bind(func(_ context.Context, _ *api.Request, r api.TokenRequest) (api.JoinToken, error) {
+			return api.JoinToken{Token: "samara-join.a.b.c", Expires: time.Now().Add(time.Duration(r.Life) * time.Second)}, nil
+		}),
+		api.GetHostFiles.Bind(func(context.Context, *api.Request, api.None) (api.HostFiles, error) {
+			return api.HostFiles{}, nil
+		}),
+		api.ListOverlays.Bind(func(context.Context, *api.Request, api.None) ([]api.OverlayView, error) {
+			return []api.OverlayView{{Overlay: fleet.Overlay{Name: "chrony"}, Shipped: true}}, nil
+		}),
+		api.TransferLeadership.Bind(m.transfer),
+		api.GetBackup.Bind(fakeBackup),
+	}
 }
 
 // authorityOf returns the authority of a cluster whose key is not sealed.

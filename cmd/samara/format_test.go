@@ -58,22 +58,24 @@ var withoutJSON = []string{
 	"serve", "completion", "man", "console", "ssh", "image shell", "image exec", "kubernetes manifest",
 }
 
-// answerForMachines makes a server answer the requests that go to BMCs and agents.
-func answerForMachines(s *api.Server) {
-	answer(s, api.PowerNodes, []power.Result{{Node: "n1", State: power.StateOn}})
-	answer(s, api.CheckPower, []power.Check{{Node: "n1", Protocol: "redfish"}})
-	answer(s, api.ReadSensors, []power.Sensors{{Node: "n1"}})
-	answer(s, api.DiffNodes, api.NodeDiffs{Clean: []string{"n1"}})
-	answer(s, api.RefreshNodes, api.Refreshed{})
-	answer(s, api.Redact, []redact.File{})
-	api.HandleConsole(s, func(_ context.Context, _ string, _ api.ConsoleQuery, send func(api.ConsoleOutput)) error {
-		send(api.ConsoleOutput{})
-		return nil
-	})
+// machineRoutes answers the requests that go to BMCs and agents.
+func machineRoutes() api.RouteList {
+	return api.RouteList{
+		answer(api.PowerNodes, []power.Result{{Node: "n1", State: power.StateOn}}),
+		answer(api.CheckPower, []power.Check{{Node: "n1", Protocol: "redfish"}}),
+		answer(api.ReadSensors, []power.Sensors{{Node: "n1"}}),
+		answer(api.DiffNodes, api.NodeDiffs{Clean: []string{"n1"}}),
+		answer(api.RefreshNodes, api.Refreshed{}),
+		answer(api.Redact, []redact.File{}),
+		api.ReadConsole.Bind(api.ServeConsole(func(_ context.Context, _ string, _ api.ConsoleQuery, send func(api.ConsoleOutput)) error {
+			send(api.ConsoleOutput{})
+			return nil
+		})),
+	}
 }
 
-func answer[Req, Res any](s *api.Server, e api.Endpoint[Req, api.ProgressLine[Res]], with Res) {
-	api.HandleProgress(s, e, func(context.Context, Req, func(api.Progress)) (Res, error) { return with, nil })
+func answer[Req, Res any](e api.ProgressEndpoint[Req, Res], with Res) api.Route {
+	return e.Bind(func(context.Context, Req, func(api.Progress)) (Res, error) { return with, nil })
 }
 
 // formats runs every command that has JSON with -o json, and prints whether it prints, refuses or fails. The standard

@@ -51,18 +51,17 @@ func readServer(node string) (power.Hardware, error) {
 	return h, nil
 }
 
-// answerForHardware gives a server an inventory, which a refresh fills.
-func (m *fakeController) answerForHardware(s *api.Server) {
-	s.Inventory = inventory.NewStore(m.State, time.Now)
+// hardwareRoutes answers a refresh, which fills an inventory.
+func (m *fakeController) hardwareRoutes(readings *inventory.Store) api.RouteList {
 	refresh := func(_ context.Context, r api.RefreshHardwareRequest, _ func(api.Progress)) ([]power.Result, error) {
 		return mapSlice(r.Nodes, func(node string) power.Result {
 			n, _ := m.State().Resolve(node)
 			found, err := readServer(node)
-			s.Inventory.RecordBMC(inventory.NewRequest(n, inventory.Machine{}, fleet.Boot{}, power.Everything), found, err)
-			return power.Result{Node: node, Error: s.Inventory.Machine(node).BMC.Attempt.Failure}
+			readings.RecordBMC(inventory.NewRequest(n, inventory.Machine{}, fleet.Boot{}, power.Everything), found, err)
+			return power.Result{Node: node, Error: readings.Machine(node).BMC.Attempt.Failure}
 		}), nil
 	}
-	api.HandleProgress(s, api.RefreshHardware, refresh)
+	return api.RouteList{api.RefreshHardware.Bind(refresh)}
 }
 
 // flash ROLLOUT NODE makes the steps of a leader until a node of the first wave updates its firmware.

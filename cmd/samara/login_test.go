@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/internal/api"
-	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/api/sso"
 	"github.com/samara-hpc/samara/test/fakes/oidc"
 	"github.com/samara-hpc/samara/test/lab/suggested"
@@ -48,9 +47,8 @@ func newLoginRig(t *testing.T) *loginRig {
 	check(err)
 	r.address = port.Addr().String()
 
-	server, key := m.server(), func() ([]byte, error) { return make([]byte, 32), nil }
+	server := m.server()
 	server.Now = func() time.Time { return time.Now().Add(-time.Duration(r.behind.Load())) }
-	server.SSO, server.Sessions = sso.NewClient(key, time.Now), session.NewIssuer("head", key)
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	for _, l := range []net.Listener{socket, port} {

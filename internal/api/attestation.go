@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"time"
@@ -12,38 +11,55 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/boot/attestation"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
-	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // AgentAttest is AgentEnroll with evidence from a TPM.
 var AgentAttest = Endpoint[tpm.AttestedRequest, fleet.EnrollResponse]{
-	method: http.MethodPost, pattern: tpm.EnrollPath, allow: anyone, limit: tpm.MaxRequest, fromRoot: true,
+	route: "POST " + tpm.EnrollPath, allow: anyone, limit: tpm.MaxRequest, fromRoot: true,
 	doc: "Issue a node's certificate and manifest to the machine that has the node's address and TPM.",
 }
 
 var (
 	agentChallenge = Endpoint[tpm.PublicKeys, tpm.Challenge]{
-		method: http.MethodPost, pattern: tpm.ChallengePath, allow: anyone, limit: fleet.MaxAgentRequest, fromRoot: true,
+		route: "POST " + tpm.ChallengePath, allow: anyone, limit: fleet.MaxAgentRequest, fromRoot: true,
 		doc: "A challenge that only the TPM with these keys can answer.",
 	}
 	listAttestations = Endpoint[None, []Trust]{
-		method: http.MethodGet, pattern: "/v1/attestations", allow: viewers, reads: consistentRead,
+		route: "GET /v1/attestations", allow: viewers, reads: consistentRead,
 		doc: "Secure Boot, TPM and the last attestation of all nodes, or of the selected ones.", query: []string{selectParam},
 	}
 	acceptAttestations = Endpoint[AcceptRequest, Acceptance]{
-		method: http.MethodPost, pattern: "/v1/attestations/accept", allow: operators, changes: true, limit: maxNodeList,
+		route: "POST /v1/attestations/accept", allow: operators, changes: true, limit: maxNodeList,
 		doc: "Accept the other TPM or the other firmware that the machines of nodes have shown.",
 	}
 	listTPMCAs = Endpoint[None, []TPMCA]{
-		method: http.MethodGet, pattern: "/v1/cluster/tpm-cas", allow: viewers, reads: consistentRead,
+		route: "GET /v1/cluster/tpm-cas", allow: viewers, reads: consistentRead,
 		doc: "The CAs of the vendors whose TPMs nodes may enroll. Without any, they may enroll every TPM.",
 	}
 	setTPMCAs = Endpoint[fleet.SetTPMCAs, TPMCAChange]{
-		method: http.MethodPost, pattern: "/v1/cluster/tpm-cas", allow: admins, changes: true, reads: consistentRead,
+		route: "POST /v1/cluster/tpm-cas", allow: admins, changes: true, reads: consistentRead,
 		doc: "Replace those CAs. Each item is a file with certificates in PEM or DER, or a PKCS #7 bundle.",
 	}
 )
+
+// An AttestationHandler serves the trust in the TPMs and the firmware of nodes.
+type AttestationHandler struct {
+	Changer *Changer
+	View    *monitor.View
+}
+
+// Routes implements Handler.
+func (h AttestationHandler) Routes() []Route {
+	return []Route{
+		agentChallenge.Bind(h.challenge),
+		listAttestations.Bind(h.listAttestations),
+		acceptAttestations.Bind(h.acceptAttestations),
+		listTPMCAs.Bind(h.listTPMCAs),
+		setTPMCAs.Bind(h.setTPMCAs),
+	}
+}
 
 // A Trust is what is known of the Secure Boot and the TPM of a node.
 type Trust = nodestate.Trust
@@ -77,41 +93,35 @@ type TPMCAChange struct {
 	CAs      []TPMCA        `json:"cas"`
 }
 
-func (s *Server) challenge(_ context.Context, r *Request, k tpm.PublicKeys) (tpm.Challenge, error) {
+func (h AttestationHandler) challenge(_ context.Context, r *Request, k tpm.PublicKeys) (tpm.Challenge, error) {
 	return attestation.NewChallenge(r.State, k)
 }
 
-func (s *Server) listAttestations(_ context.Context, r *Request, _ None) ([]Trust, error) {
-	if query := r.URL.Query(); query.Has(selectParam) {
-		return s.trustIn(r, query.Get(selectParam))
-	}
-	return s.trustOf(r.State, overlay.NodeNames(r.State))
-}
-
-func (s *Server) trustIn(r *Request, selection string) ([]Trust, error) {
-	names, err := s.selectNodes(r, selection)
+func (h AttestationHandler) listAttestations(_ context.Context, r *Request, _ None) ([]Trust, error) {
+	names, err := r.selectedOrOwn()
 	if err != nil {
 		return nil, err
 	}
-	return s.trustOf(r.State, names)
+	return h.trustOf(r, names)
 }
 
-func (s *Server) trustOf(state fleet.State, names []string) ([]Trust, error) {
-	all := make([]Trust, len(names))
-	for i, name := range names {
-		n, ok := state.Node(name)
-		if !ok {
-			return nil, &fleet.Refusal{Object: fleet.Ref{Kind: fleet.ObjectNode, Name: name}, Err: fleet.ErrNotFound}
-		}
-		all[i] = nodestate.TrustOf(state, n, s.View.Present(name), s.View.WarningsOf(name), s.Now())
-		all[i].NeedsFirmware = all[i].Running && attestation.NeedsFirmware(state, n, all[i].Boot)
+func (h AttestationHandler) trustOf(r *Request, names []string) ([]Trust, error) {
+	nodes, err := r.nodesNamed(names)
+	all := make([]Trust, len(nodes))
+	for i, n := range nodes {
+		all[i] = nodestate.TrustOf(r.State, n, h.View.Present(n.Name), h.View.WarningsOf(n.Name), r.now())
+		all[i].NeedsFirmware = all[i].Running && attestation.NeedsFirmware(r.State, n, all[i].Boot)
 	}
-	return all, nil
+	return all, err
 }
 
-func (s *Server) acceptAttestations(ctx context.Context, r *Request, q AcceptRequest) (Acceptance, error) {
-	s.readNewest(ctx, r)
-	all, err := s.trustIn(r, q.Select)
+func (h AttestationHandler) acceptAttestations(ctx context.Context, r *Request, q AcceptRequest) (Acceptance, error) {
+	r.readNewest(ctx)
+	names, err := r.selectNodes(q.Select)
+	if err != nil {
+		return Acceptance{}, err
+	}
+	all, err := h.trustOf(r, names)
 	if err != nil {
 		return Acceptance{}, err
 	}
@@ -134,7 +144,7 @@ func (s *Server) acceptAttestations(ctx context.Context, r *Request, q AcceptReq
 	if len(accepted) == 0 {
 		return Acceptance{r.State.Revision(), r.DryRun, accepted}, nil
 	}
-	done, err := s.Change(ctx, r, fleet.AcceptTPMs{TPMs: accepted})
+	done, err := h.Changer.Change(ctx, r, fleet.AcceptTPMs{TPMs: accepted})
 	if !q.Firmware {
 		r.warnings = append(r.warnings, movedTPMWarnings(r.State, accepted)...)
 	}
@@ -154,7 +164,7 @@ func movedTPMWarnings(state fleet.State, accepted []fleet.EnrolledTPM) (warnings
 	return warnings
 }
 
-func (s *Server) listTPMCAs(_ context.Context, r *Request, _ None) ([]TPMCA, error) {
+func (h AttestationHandler) listTPMCAs(_ context.Context, r *Request, _ None) ([]TPMCA, error) {
 	c, _ := r.State.Cluster()
 	return describeCAs(c.TPMCAs), nil
 }
@@ -169,7 +179,7 @@ func describeCAs(cas [][]byte) []TPMCA {
 	return all
 }
 
-func (s *Server) setTPMCAs(ctx context.Context, r *Request, q fleet.SetTPMCAs) (TPMCAChange, error) {
+func (h AttestationHandler) setTPMCAs(ctx context.Context, r *Request, q fleet.SetTPMCAs) (TPMCAChange, error) {
 	var cas [][]byte
 	for i, file := range q.CAs {
 		certificates, err := attestation.ParseCAs(file)
@@ -178,7 +188,7 @@ func (s *Server) setTPMCAs(ctx context.Context, r *Request, q fleet.SetTPMCAs) (
 		}
 		for _, c := range certificates {
 			cas = append(cas, c.Raw)
-			if s.Now().After(c.NotAfter) {
+			if r.now().After(c.NotAfter) {
 				r.warnings = append(r.warnings, fmt.Sprintf("CA %.100q has expired, and certifies no TPM; "+
 					"ask its vendor for a newer certificate", c.Subject.String()))
 			}
@@ -189,7 +199,7 @@ func (s *Server) setTPMCAs(ctx context.Context, r *Request, q fleet.SetTPMCAs) (
 	if c, _ := r.State.Cluster(); slices.EqualFunc(c.TPMCAs, cas, bytes.Equal) { // which must not raise the format
 		return TPMCAChange{r.State.Revision(), r.DryRun, describeCAs(cas)}, nil
 	}
-	done, err := s.Change(ctx, r, fleet.SetTPMCAs{CAs: cas})
+	done, err := h.Changer.Change(ctx, r, fleet.SetTPMCAs{CAs: cas})
 	r.warnings = append(r.warnings, done.Warnings...)
 	return TPMCAChange{done.Revision, done.DryRun, describeCAs(cas)}, err
 }

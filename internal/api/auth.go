@@ -249,7 +249,7 @@ func checkMember(state fleet.State, id string, certificate *x509.Certificate) er
 // checkNode returns an error unless r's certificate belongs to the latest boot of a node of the state. Only the route
 // that renews certificates accepts an expired one: nodes renew theirs after the controllers were away.
 // If the node was renamed since it booted, checkNode gives the caller its present name.
-func (s *Server) checkNode(r *Request, on route) error {
+func (s *Server) checkNode(r *Request, on *Route) error {
 	c, state, created := r.caller, s.Store.State(), r.Boot.Created
 	renames := s.renamesOf(r, state)
 	if len(renames) > 0 {
@@ -271,7 +271,7 @@ func (s *Server) checkNode(r *Request, on route) error {
 	case !s.isLatestBoot(c, renames):
 		return fmt.Errorf("%w: node %s has booted again since; if that was another machine, "+
 			"both have its MAC address", fleet.ErrStaleBoot, r.Name)
-	case on.pattern == AgentRenew.pattern:
+	case on.route == AgentRenew.route:
 		return nil
 	}
 	return checkExpiry(c.Author, c.certificate, s.Now())

@@ -1,6 +1,6 @@
 package api
 
-// This file asks package access whether a request is allowed, and keeps selections of nodes to the user's limit.
+// This file asks package access whether a request is allowed.
 
 import (
 	"context"
@@ -14,10 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/api/access"
-	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/change/rollout"
-	"github.com/samara-hpc/samara/internal/lib/phrase"
-	"github.com/samara-hpc/samara/internal/overlay"
 )
 
 // authorize returns why the caller of r may not use its route. For a route of users, it sets r.Limit.
@@ -106,6 +103,11 @@ func (s *Server) authorizeAgain(r *http.Request, a *access.Action, state fleet.S
 	return c, limit, err
 }
 
+// authorizeAgain is Server.authorizeAgain for r.
+func (r *Request) authorizeAgain(state fleet.State) (caller, access.Limit, error) {
+	return r.server.authorizeAgain(r.Request, r.action(), state)
+}
+
 // isDenial reports whether err takes a right from a caller who had it.
 func isDenial(err error) bool {
 	return errors.Is(err, fleet.ErrRevoked) || errors.Is(err, fleet.ErrForbidden) || errors.Is(err, fleet.ErrNotTrusted)
@@ -117,7 +119,7 @@ const accessInterval = time.Second
 // watchAccess gives r a context that is canceled when the same request of a user or a controller would be denied:
 // see lostAccess. It is for reads and for answers with progress. Other changes are left to finish, since they are
 // short, and may themselves end the access of their caller.
-func (s *Server) watchAccess(r *Request) (stop func()) {
+func (r *Request) watchAccess() (stop func()) {
 	if r.level < planners {
 		return func() {}
 	}
@@ -128,10 +130,10 @@ func (s *Server) watchAccess(r *Request) (stop func()) {
 	watching.Go(func() {
 		for {
 			var err error
-			if state, err = s.nextState(ctx, state, accessInterval); err != nil || ctx.Err() != nil {
+			if state, err = nextState(ctx, r.server.Store, state, accessInterval); err != nil || ctx.Err() != nil {
 				return // the request has ended, or the store, and the controller with it
 			}
-			if _, _, err := s.authorizeAgain(in, action, state); isDenial(err) {
+			if _, _, err := r.server.authorizeAgain(in, action, state); isDenial(err) {
 				cancel(err)
 			}
 		}
@@ -169,48 +171,6 @@ func (r *Request) rights() Rights {
 		Administer: may(access.Action{Role: fleet.UserAdmin}),
 		Nodes:      r.Limit.String(),
 	}
-}
-
-// A chooser is patch.SelectNodes or patch.MatchNodes.
-type chooser func(fleet.State, selection.Observer, string) ([]string, error)
-
-// selectNodes returns the nodes of a selection, at least one: see chooseNodes.
-func (s *Server) selectNodes(r *Request, text string) ([]string, error) {
-	names, err := s.chooseNodes(r, text, patch.SelectNodes)
-	if err == nil && len(names) == 0 {
-		return nil, r.errNoneOwn(fmt.Sprintf("%.100q", text))
-	}
-	return names, err
-}
-
-// chooseNodes returns the nodes of a selection in the state of a request, and adds warnings about it to the answer. A
-// limited user may name only their own nodes. Of a rack, a group or a condition, they get their own.
-func (s *Server) chooseNodes(r *Request, text string, choose chooser) ([]string, error) {
-	r.checkSelection(text)
-	if err := r.permitNamed(text); err != nil {
-		return nil, err
-	}
-	names, err := choose(r.State, s.View.Observer(r.State), text)
-	own := r.Limit.Keep(r.State, names)
-	if others := len(names) - len(own); others > 0 && len(own) > 0 {
-		r.warnings = append(r.warnings, fmt.Sprintf("%+.200q also has %s outside your limit; they are left out",
-			text, phrase.Count(others, "node")))
-	}
-	return own, err
-}
-
-// errNoneOwn returns the denial of something that has none of the caller's nodes.
-func (r *Request) errNoneOwn(what string) error {
-	return &access.Denial{
-		User:   r.Author,
-		Reason: fmt.Sprintf("the limit %s includes no node of %s", r.Limit, what),
-		Advice: "samara node list shows your nodes, and an admin can add others",
-	}
-}
-
-// ownNodes returns the names of all nodes that the caller sees, sorted.
-func (r *Request) ownNodes() []string {
-	return r.Limit.Keep(r.State, overlay.NodeNames(r.State))
 }
 
 // ownViews returns those of some operations that the caller sees.

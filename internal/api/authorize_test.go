@@ -88,15 +88,15 @@ func statusCode(t *testing.T, c *Client, method, path, body string) int {
 }
 
 // ownPath returns a path of a route, with the node n1.
-func ownPath(r route) string { return strings.ReplaceAll(r.pattern, "{node}", "n1") }
+func ownPath(r Route) string { return strings.ReplaceAll(r.pattern, "{node}", "n1") }
 
 func TestLimitedTechnicianHasOnlyTheListedRoutes(t *testing.T) {
 	rig, tim := limitedRig(t)
-	for _, r := range rig.server.routes() {
+	for _, r := range rig.server.routes {
 		for _, query := range []string{"", "?dry_run=1"} {
 			got := statusCode(t, tim, r.method, ownPath(r)+query, "no JSON") != http.StatusForbidden
-			if want := slices.Contains(limitedMay, r.key()) || r.allow == anyone; got != want {
-				t.Errorf("%s%s: admitted %t, want %t", r.key(), query, got, want)
+			if want := slices.Contains(limitedMay, r.route) || r.allow == anyone; got != want {
+				t.Errorf("%s%s: admitted %t, want %t", r.route, query, got, want)
 			}
 		}
 	}
@@ -105,11 +105,11 @@ func TestLimitedTechnicianHasOnlyTheListedRoutes(t *testing.T) {
 func TestPlannerHasOnlyTheRoutesOfAPlan(t *testing.T) {
 	rig := newRig(t)
 	ci := rig.user(t, "ci", fleet.Grant{Role: fleet.UserPlanner})
-	for _, r := range rig.server.routes() {
+	for _, r := range rig.server.routes {
 		got := statusCode(t, ci, r.method, ownPath(r)+"?dry_run=1", "no JSON") != http.StatusForbidden
-		plans := slices.Contains([]string{"POST /v1/config", "POST /v1/overlays"}, r.key())
-		if want := plans || whoMay[r.key()] == "planners" || r.allow == anyone; got != want {
-			t.Errorf("dry run of %s: admitted %t, want %t", r.key(), got, want)
+		plans := slices.Contains([]string{"POST /v1/config", "POST /v1/overlays"}, r.route)
+		if want := plans || whoMay[r.route] == "planners" || r.allow == anyone; got != want {
+			t.Errorf("dry run of %s: admitted %t, want %t", r.route, got, want)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func TestLimitedTechnicianGetsNothingOfAnotherNode(t *testing.T) {
 		if _, text := visitPath(t, root, method, all, allBody); strings.Contains(text, otherNode) {
 			hidden++
 		}
-		if !strings.Contains(path+body, "n1") || strings.HasPrefix(path, getOverview.pattern) {
+		if !strings.Contains(path+body, "n1") || strings.HasPrefix(path, pathOf(getOverview)) {
 			continue // an overview reports errors of its selection in its lines
 		}
 		path, body = strings.ReplaceAll(path, "n1", otherNode), strings.ReplaceAll(body, "n1", otherNode)
@@ -217,11 +217,11 @@ func TestConsoleEndsWhenItsNodeLeavesTheLimit(t *testing.T) {
 		"the limit changes": func(r *rig) { propose(t, r.memory, fleet.SetUserNodes{Name: "tim", Nodes: "n3"}) },
 	} {
 		rig, tim := limitedRig(t)
-		HandleConsole(rig.server, func(ctx context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
+		rig.server.rebind(ReadConsole.Bind(ServeConsole(func(ctx context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
 			send(ConsoleOutput{Text: []byte("login: ")})
 			<-ctx.Done()
 			return ctx.Err()
-		})
+		})))
 		err := tim.ReadConsole(t.Context(), "n1", ConsoleQuery{Follow: true}, func(o ConsoleOutput) error {
 			if len(o.Text) > 0 {
 				leave(rig)
@@ -288,17 +288,17 @@ func TestLockedDashboardOnlyPlansChangesOfTheConfiguration(t *testing.T) {
 	root, b := rig.local(t), rig.browser(t)
 	lock := fleet.ClusterSettings{Services: fleet.Services{DashboardLock: new(true)}}
 	propose(t, rig.memory, fleet.Edit{Puts: []fleet.Object{{Cluster: &lock}}})
-	for _, r := range rig.server.routes() {
-		if !r.allow.forUsers() || r.key() == addLink.method+" "+addLink.pattern {
+	for _, r := range rig.server.routes {
+		if !r.allow.forUsers() || r.route == addLink.route {
 			continue
 		}
 		b.logIn(root, LinkRequest{}) // each time, since one route logs out
 		refused := b.send(r.method, ownPath(r), "no JSON", nil) == http.StatusForbidden
-		if want := slices.Contains(lockedRoutes, r.key()); refused != want {
-			t.Errorf("%s: refused %t, want %t", r.key(), refused, want)
+		if want := slices.Contains(lockedRoutes, r.route); refused != want {
+			t.Errorf("%s: refused %t, want %t", r.route, refused, want)
 		}
 		if refused && b.send(r.method, ownPath(r)+"?dry_run=1", "no JSON", nil) == http.StatusForbidden {
-			t.Errorf("%s: its dry run is refused", r.key())
+			t.Errorf("%s: its dry run is refused", r.route)
 		}
 	}
 }

@@ -48,12 +48,17 @@ type (
 	Field          = difference.Field
 )
 
+// unchanged returns the answer to a request for which nothing has to change.
+func (r *Request) unchanged(warnings ...string) Change {
+	return Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}, Warnings: warnings}
+}
+
 // DescribeStored returns a line for each reason why the settings in Change.Stored are not applied.
 func DescribeStored(parts []string) []string { return difference.DescribeStored(parts) }
 
 // describeChange returns what a command changed between two states, as the author of r may see it. The zero Edit stands
 // for a command that is not known.
-func (s *Server) describeChange(r *Request, o EditOptions, command fleet.Command, before, after fleet.State) Change {
+func (ch *Changer) describeChange(r *Request, o EditOptions, command fleet.Command, before, after fleet.State) Change {
 	by := difference.Comparer{Before: before, After: after, MaskSecrets: !r.may(operators)}
 	var refs []fleet.Ref
 	switch command := command.(type) {
@@ -82,7 +87,7 @@ func (s *Server) describeChange(r *Request, o EditOptions, command fleet.Command
 	done := Change{Changed: changed, Effects: effects, Stored: by.Stored()}
 	if names := affectedNodes(before, after, command, changed, effects); len(names) > 0 {
 		_, isEdit := command.(fleet.Edit)
-		done.Boots, done.Warnings = s.changedBoots(before, after, names, isEdit)
+		done.Boots, done.Warnings = ch.changedBoots(before, after, names, isEdit)
 	}
 	done.Warnings = append(done.Warnings, by.BootWarnings(changed, effects)...)
 	done.Warnings = append(done.Warnings, by.ExclusionWarnings(changed, effects)...)
@@ -101,14 +106,14 @@ func (s *Server) describeChange(r *Request, o EditOptions, command fleet.Command
 	}
 	done.OverlayNodes = overlay.NodesUsing(after, overlays)
 	waiting := nodesWithNeeds(changed, effects)
-	done.NotRunning = s.notRunning(waiting)
+	done.NotRunning = ch.notRunning(waiting)
 	if !by.MaskSecrets { // it would confirm a guess at the password that a node has booted with
-		done.AsBooted = s.View.AsBooted(before, after, waiting)
+		done.AsBooted = ch.View.AsBooted(before, after, waiting)
 	}
 	if done.Held = by.HeldNodes(changed, effects); len(done.Held) > 0 {
 		done.Warnings = append(done.Warnings, problem.HeldWarning(after, done.Held))
 	}
-	s.compareContents(r, o, changed, before, after)
+	ch.compareContents(r, o, changed, before, after)
 	done.Kept = keptSecrets(changed, after)
 	return done
 }
@@ -144,25 +149,25 @@ func nodesWithNeeds(changed []Difference, effects []Effect) []string {
 }
 
 // notRunning returns those of some nodes that do not run.
-func (s *Server) notRunning(names []string) []string {
+func (ch *Changer) notRunning(names []string) []string {
 	if len(names) == 0 {
 		return nil
 	}
-	running := s.View.Running()
+	running := ch.View.Running()
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return !running(name).IsZero() })
 }
 
 // compareContents sets the Files of the overlays among the differences between two states.
-func (s *Server) compareContents(r *Request, o EditOptions, changed []Difference, before, after fleet.State) {
+func (ch *Changer) compareContents(r *Request, o EditOptions, changed []Difference, before, after fleet.State) {
 	c := overlaydiff.Comparer{Before: before, After: after, Present: r.State, Viewer: !r.may(operators)}
 	c.Content = func(d fleet.Digest) ([]byte, error) {
 		if content, ok := o.Contents[d]; ok {
 			return content, nil
 		}
-		if s.OverlayContent == nil {
+		if ch.OverlayContent == nil {
 			return nil, fmt.Errorf("content %s: %w", d.Short(), fleet.ErrNotFound)
 		}
-		return s.OverlayContent(d)
+		return ch.OverlayContent(d)
 	}
 	for i, d := range changed {
 		if d.Kind == fleet.ObjectOverlay {

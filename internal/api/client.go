@@ -34,19 +34,21 @@ func NewClient(addresses []string, pin string, certificate func() (*tls.Certific
 }
 
 // newRequest returns a request to an endpoint. values replace the wildcards of its pattern, in order.
-func newRequest[Req, Res any](e Endpoint[Req, Res], body Req, query url.Values, values ...string) client.Request {
-	parts := strings.Split(e.pattern, "/")
+func newRequest[E ~endpoint](to E, body any, query url.Values, values ...string) client.Request {
+	e := endpoint(to)
+	method, pattern, _ := strings.Cut(e.route, " ")
+	parts := strings.Split(pattern, "/")
 	for i, p := range parts {
 		if strings.HasPrefix(p, "{") && len(values) > 0 {
 			parts[i] = url.PathEscape(values[0])
 			values = values[1:]
 		}
 	}
-	r := client.Request{Method: e.method, Path: strings.Join(parts, "/"), ReadOnly: e.readOnly}
+	r := client.Request{Method: method, Path: strings.Join(parts, "/"), ReadOnly: e.readOnly}
 	if len(query) > 0 {
 		r.Path += "?" + query.Encode()
 	}
-	if _, empty := any(body).(None); !empty {
+	if _, empty := body.(None); !empty {
 		r.Body = body
 	}
 	return r

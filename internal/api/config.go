@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -21,24 +20,45 @@ import (
 )
 
 var (
-	getConfig = Endpoint[None, Configuration]{method: http.MethodGet, pattern: "/v1/config", allow: viewers, reads: consistentRead,
+	getConfig = Endpoint[None, Configuration]{route: "GET /v1/config", allow: viewers, reads: consistentRead,
 		doc: "The configuration without secrets: the present one, or that of an earlier revision.", query: []string{revisionParam}}
-	patchConfig = Endpoint[Patch, Change]{method: http.MethodPatch, pattern: "/v1/config", allow: operators, changes: true,
+	patchConfig = Endpoint[Patch, Change]{route: "PATCH /v1/config", allow: operators, changes: true,
 		doc:   "Create, change, rename or delete the objects of one kind that a selection names, all or none.",
 		query: []string{managerParam},
 		edits: true}
-	editConfig = Endpoint[fleet.Edit, Change]{method: http.MethodPost, pattern: "/v1/config", allow: operators, changes: true, limit: MaxEdit,
+	editConfig = Endpoint[fleet.Edit, Change]{route: "POST /v1/config", allow: operators, changes: true, limit: MaxEdit,
 		doc: "Put and delete whole objects, all or none. A password that is not set in the request is kept; " +
 			"an empty one is removed. Nodes also keep the fields that Samara wrote.",
 		query: []string{pruneParam, overwriteParam},
-		edits: true, plans: true}
-	rollbackConfig = Endpoint[RollbackRequest, Change]{method: http.MethodPost, pattern: "/v1/config/rollback", allow: operators, changes: true,
+		edits: true, plans: true, large: true}
+	rollbackConfig = Endpoint[RollbackRequest, Change]{route: "POST /v1/config/rollback", allow: operators, changes: true,
 		doc:   "Restore the configuration of a revision.",
 		edits: true}
-	discoverNodes = Endpoint[fleet.SetDiscoverable, Change]{method: http.MethodPost, pattern: "/v1/nodes/discover", allow: operators, changes: true,
+	discoverNodes = Endpoint[fleet.SetDiscoverable, Change]{route: "POST /v1/nodes/discover", allow: operators, changes: true,
 		doc:   "Let unknown machines claim nodes until a time.",
 		edits: true}
 )
+
+// A ConfigHandler serves the configuration, its changes and its history.
+type ConfigHandler struct {
+	Store   Store
+	Changer *Changer
+}
+
+// Routes implements Handler.
+func (h ConfigHandler) Routes() []Route {
+	return []Route{
+		getConfig.Bind(h.configuration),
+		patchConfig.Bind(h.patchConfig),
+		editConfig.Bind(h.editConfig),
+		rollbackConfig.Bind(h.rollback),
+		discoverNodes.Bind(h.discoverNodes),
+		planPatch.Bind(h.planPatch),
+		planRollback.Bind(h.planRollback),
+		listHistory.Bind(h.history),
+		compareRevisions.Bind(h.compare),
+	}
+}
 
 // The query parameters of every request that changes something.
 const (
@@ -88,7 +108,7 @@ const (
 	pruneParam    = "prune"    // "1": see ChangeOptions.Prune
 )
 
-func (s *Server) configuration(ctx context.Context, r *Request, _ None) (Configuration, error) {
+func (h ConfigHandler) configuration(ctx context.Context, r *Request, _ None) (Configuration, error) {
 	defer patience.Step(ctx, "read the configuration")()
 	state := r.State
 	if r.URL.Query().Has(revisionParam) {
@@ -96,7 +116,7 @@ func (s *Server) configuration(ctx context.Context, r *Request, _ None) (Configu
 		if err != nil {
 			return Configuration{}, err
 		}
-		release, err := s.recalling.acquire(recalls)
+		release, err := r.slots.recalling.acquire()
 		if err != nil {
 			return Configuration{}, err
 		}
@@ -137,7 +157,7 @@ func revisionOf(query url.Values, name string) (fleet.Revision, error) {
 }
 
 // patchConfig changes the objects of one kind that a selection names.
-func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, error) {
+func (h ConfigHandler) patchConfig(ctx context.Context, r *Request, p Patch) (Change, error) {
 	manager, err := r.manager()
 	if err != nil {
 		return Change{}, err
@@ -145,44 +165,31 @@ func (s *Server) patchConfig(ctx context.Context, r *Request, p Patch) (Change, 
 	o := EditOptions{Options: precheck.Options{ChoosesPrimary: p.Touches("primary_network")}, Manager: manager}
 	r.checkSelection(p.Select)
 	var result patch.Result
-	done, err := s.ChangeConfig(ctx, r, o, func(state fleet.State) (_ fleet.Edit, _ []fleet.Condition, err error) {
-		result, err = p.Apply(ctx, state, s.View.Observer(state))
+	done, err := h.Changer.ChangeConfig(ctx, r, o, func(state fleet.State) (_ fleet.Edit, _ []fleet.Condition, err error) {
+		result, err = p.Apply(ctx, state, r.observer(state))
 		return r.maskPasswords(result.Edit), state.Unchanged(result.Edit, fleet.MaxConditions/2), err
 	})
 	done.Series, done.Warnings = result.Series, append(done.Warnings, result.Warnings...)
 	return done, err
 }
 
-// editConfig puts and deletes whole objects. Few large bodies are read at a time.
-func (s *Server) editConfig(w http.ResponseWriter, r *Request) error {
-	if !r.DryRun { // dry runs have a limit of their own
-		release, err := s.edits.acquire("edits")
-		if err != nil {
-			return err
-		}
-		defer release()
+// editConfig puts and deletes whole objects.
+func (h ConfigHandler) editConfig(ctx context.Context, r *Request, edit fleet.Edit) (Change, error) {
+	edit = r.maskPasswords(edit)
+	prune, err := r.Flag(pruneParam)
+	if err != nil {
+		return Change{}, err
 	}
-	return within(w, r, func(ctx context.Context) (any, error) {
-		var edit fleet.Edit
-		if err := decode(r, &edit); err != nil {
-			return nil, err
+	if !prune && len(edit.Puts) == 0 {
+		r.readNewest(ctx) // an edit that a lagging replica refuses would reach the leader unchecked
+		return h.Changer.Change(ctx, r, edit)
+	}
+	o := EditOptions{Applies: true, plainID: !prune}
+	return h.Changer.ChangeConfig(ctx, r, o, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+		if !prune {
+			return edit, nil, nil
 		}
-		edit = r.maskPasswords(edit)
-		prune, err := r.Flag(pruneParam)
-		if err != nil {
-			return nil, err
-		}
-		if !prune && len(edit.Puts) == 0 {
-			s.readNewest(ctx, r) // an edit that a lagging replica refuses would reach the leader unchecked
-			return s.Change(ctx, r, edit)
-		}
-		o := EditOptions{Applies: true, plainID: !prune}
-		return s.ChangeConfig(ctx, r, o, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-			if !prune {
-				return edit, nil, nil
-			}
-			return patch.Prune(edit, state), []fleet.Condition{{Revision: state.Revision()}}, nil
-		})
+		return patch.Prune(edit, state), []fleet.Condition{{Revision: state.Revision()}}, nil
 	})
 }
 
@@ -191,8 +198,8 @@ func (s *Server) editConfig(w http.ResponseWriter, r *Request) error {
 //
 // It pauses those rollouts first, so that none begins a wave after the edit. A wave that changes nodes before the pause
 // fails the edit's condition, and the edit is computed again.
-func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest) (Change, error) {
-	release, err := s.recalling.acquire(recalls)
+func (h ConfigHandler) rollback(ctx context.Context, r *Request, body RollbackRequest) (Change, error) {
+	release, err := r.slots.recalling.acquire()
 	if err != nil {
 		return Change{}, err
 	}
@@ -200,8 +207,8 @@ func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest)
 	var undone []ownership.UndoneRollout
 	paused := map[string]bool{}
 	o := EditOptions{Options: precheck.Options{Restores: true}}
-	o.Prepare = func(ctx context.Context) error { return s.pauseUndone(ctx, r, body.Revision, undone, paused) }
-	done, err := s.ChangeConfig(ctx, r, o, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+	o.Prepare = func(ctx context.Context) error { return h.pauseUndone(ctx, r, body.Revision, undone, paused) }
+	done, err := h.Changer.ChangeConfig(ctx, r, o, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		edit, err := state.Rollback(body.Revision)
 		edit.Secrets, _ = rollbackSecrets(state, body)
 		change, _ := rules.NewChange(state, fleet.Entry{Command: edit}) // if it is refused, it undoes nothing
@@ -226,17 +233,17 @@ func (s *Server) rollback(ctx context.Context, r *Request, body RollbackRequest)
 }
 
 // pauseUndone pauses the running ones of the rollouts that a rollback undoes, and adds their names to paused.
-func (s *Server) pauseUndone(
+func (h ConfigHandler) pauseUndone(
 	ctx context.Context, r *Request, to fleet.Revision, undone []ownership.UndoneRollout, paused map[string]bool,
 ) error {
 	for _, u := range undone {
 		if u.State != fleet.RolloutRunning {
 			continue
 		}
-		_, err := s.Store.Propose(ctx, fleet.Entry{
+		_, err := h.Store.Propose(ctx, fleet.Entry{
 			Command: fleet.SetRollout{Name: u.Name, State: fleet.RolloutPaused},
 			If:      []fleet.Condition{{Revision: r.State.Revision()}},
-			At:      s.Now().UTC(),
+			At:      r.now().UTC(),
 			Author:  r.Author,
 			Message: fmt.Sprint("rollback to revision ", to),
 		})
@@ -249,8 +256,8 @@ func (s *Server) pauseUndone(
 }
 
 // discoverNodes lets unknown machines become nodes until a time.
-func (s *Server) discoverNodes(ctx context.Context, r *Request, c fleet.SetDiscoverable) (Change, error) {
-	return s.Change(ctx, r, c)
+func (h ConfigHandler) discoverNodes(ctx context.Context, r *Request, c fleet.SetDiscoverable) (Change, error) {
+	return h.Changer.Change(ctx, r, c)
 }
 
 // maskPasswords replaces the passwords of an edit with a random one, if r is a dry run of someone who may not change them.

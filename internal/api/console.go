@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -22,14 +21,14 @@ import (
 
 // The endpoints of serial consoles.
 var (
-	ReadConsole = Endpoint[None, ConsoleOutput]{
-		method: http.MethodGet, pattern: "/v1/nodes/{node}/console", allow: viewers, scoped: true,
+	ReadConsole = RawEndpoint[ConsoleOutput]{
+		route: "GET /v1/nodes/{node}/console", allow: viewers, scoped: true,
 		query: []string{linesParam, AfterParam, followParam, sessionParam, ownParam},
 		doc: "The last lines of a node's serial console, and with follow what it prints from then on, " +
 			"as lines of JSON.",
 	}
 	WriteConsole = Endpoint[ConsoleInput, None]{
-		method: http.MethodPost, pattern: "/v1/nodes/{node}/console", allow: technicians, scoped: true,
+		route: "POST /v1/nodes/{node}/console", allow: technicians, scoped: true,
 		limit: fleet.MaxAgentRequest,
 		doc: "Send input to a node's serial console. One session at a time may do so, " +
 			"for as long as it reads the console.",
@@ -146,11 +145,13 @@ const (
 	consoleSilence    = 5 * consoleHeartbeat
 )
 
-// HandleConsole makes h send the output of consoles. h calls send from one goroutine, and soon for the first time, until it returns. Call it
-// before Serve.
-func HandleConsole(s *Server, h func(ctx context.Context, node string, q ConsoleQuery, send func(ConsoleOutput)) error) {
+// A ConsoleReader sends the output of a console. It calls send from one goroutine, and soon for the first time.
+type ConsoleReader = func(ctx context.Context, node string, q ConsoleQuery, send func(ConsoleOutput)) error
+
+// ServeConsole returns a handler for ReadConsole.
+func ServeConsole(h ConsoleReader) func(http.ResponseWriter, *Request) error {
 	slots := make(chan struct{}, maxConsoleReaders)
-	s.handlers[ReadConsole.method+" "+ReadConsole.pattern] = func(w http.ResponseWriter, r *Request) error {
+	return func(w http.ResponseWriter, r *Request) error {
 		select {
 		case slots <- struct{}{}:
 			defer func() { <-slots }()
@@ -297,14 +298,4 @@ func ConsoleLines(text []byte) []string {
 		lines = append(lines, phrase.Printable(strings.ReplaceAll(string(line), "\t", " "), -1))
 	}
 	return lines
-}
-
-// shownConsoleLines is how many lines of its console the view of a node has whose boot fails.
-const shownConsoleLines = 25
-
-// addConsole adds the last lines of the console to the view of a node that does not boot or run.
-func (s *Server) addConsole(ctx context.Context, v *NodeView) {
-	if s.ConsoleLines != nil && slices.Contains([]string{StateFailing, StateStuck, StateSilent}, v.State) {
-		v.Console = s.ConsoleLines(ctx, v.Name, shownConsoleLines)
-	}
 }

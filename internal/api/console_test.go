@@ -29,11 +29,11 @@ func TestConsoleLinesCannotControlATerminal(t *testing.T) {
 // The owner of a console is lost after each line. The reader goes on after the last one that it has.
 func TestConsoleReaderGoesOnWhereItWas(t *testing.T) {
 	rig := newRig(t)
-	HandleConsole(rig.server, func(_ context.Context, _ string, q ConsoleQuery, send func(ConsoleOutput)) error {
+	rig.server.rebind(ReadConsole.Bind(ServeConsole(func(_ context.Context, _ string, q ConsoleQuery, send func(ConsoleOutput)) error {
 		at := q.After.Position + 1
 		send(ConsoleOutput{Text: fmt.Append(nil, at), Next: ConsoleCursor{"head", at}})
 		return fmt.Errorf("%w: the owner is lost", fleet.ErrUnavailable)
-	})
+	})))
 	var got []string
 	done := errors.New("done")
 	err := rig.local(t).ReadConsole(t.Context(), "n1", ConsoleQuery{Follow: true}, func(o ConsoleOutput) error {
@@ -50,10 +50,10 @@ func TestConsoleReaderGoesOnWhereItWas(t *testing.T) {
 // A controller that was just started does not know the last changes, nor that others have more.
 func TestControllerLearnsOfANodeBeforeItDeniesIt(t *testing.T) {
 	rig := newRig(t)
-	HandleConsole(rig.server, func(_ context.Context, node string, _ ConsoleQuery, send func(ConsoleOutput)) error {
+	rig.server.rebind(ReadConsole.Bind(ServeConsole(func(_ context.Context, node string, _ ConsoleQuery, send func(ConsoleOutput)) error {
 		send(ConsoleOutput{Text: []byte(node)})
 		return nil
-	})
+	})))
 	later, err := rig.State().Apply(fleet.Entry{Command: fleet.Put(fleet.Node{Name: "n9"}), At: time.Now()}, rig.State().Revision()+1)
 	if err != nil {
 		t.Fatal(err)

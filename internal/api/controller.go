@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/netip"
 	"slices"
 	"sync"
@@ -16,21 +15,33 @@ import (
 )
 
 var (
-	listControllers = Endpoint[None, []ControllerView]{method: http.MethodGet, pattern: "/v1/controllers", allow: viewers,
+	listControllers = Endpoint[None, []ControllerView]{route: "GET /v1/controllers", allow: viewers,
 		doc:    "All controllers, as seen by the one that answers.",
 		scoped: true}
-	AddToken = Endpoint[TokenRequest, JoinToken]{method: http.MethodPost, pattern: "/v1/controllers/tokens", allow: admins,
+	AddToken = Endpoint[TokenRequest, JoinToken]{route: "POST /v1/controllers/tokens", allow: admins,
 		doc: "Create a token with which one machine can join as a controller.", query: []string{whyParam}}
-	JoinController = Endpoint[JoinRequest, JoinAnswer]{method: http.MethodPost, pattern: "/v1/controllers/join", allow: anyone, limit: fleet.MaxAgentRequest,
+	JoinController = Endpoint[JoinRequest, JoinAnswer]{route: "POST /v1/controllers/join", allow: anyone, limit: fleet.MaxAgentRequest,
 		doc: "Join the cluster as a controller, with a token."}
-	TransferLeadership = Endpoint[TransferRequest, None]{method: http.MethodPost, pattern: "/v1/controllers/transfer", allow: admins,
+	TransferLeadership = Endpoint[TransferRequest, None]{route: "POST /v1/controllers/transfer", allow: admins,
 		doc: "Transfer the leadership to another controller."}
-	removeController = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/controllers/{controller}", allow: admins,
+	removeController = Endpoint[None, Change]{route: "DELETE /v1/controllers/{controller}", allow: admins,
 		changes: true,
 		doc:     "Remove a controller from the cluster.", query: []string{forceParam}}
-	GetBackup = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/backup", allow: admins,
+	GetBackup = StreamEndpoint{route: "GET /v1/backup", allow: admins,
 		doc: "A backup of the state, with checksums.", query: []string{BlobsParam}}
 )
+
+// A ControllerHandler lists and removes controllers.
+type ControllerHandler struct {
+	Changer *Changer
+	// Controllers returns every controller, by id, as this one sees it. It does not wait for others.
+	Controllers func() []ControllerView
+}
+
+// Routes implements Handler.
+func (h ControllerHandler) Routes() []Route {
+	return []Route{listControllers.Bind(h.listControllers), removeController.Bind(h.removeController)}
+}
 
 // Roles of a controller in a ControllerView.
 const (
@@ -127,22 +138,22 @@ type TransferRequest struct {
 	To string `json:"to,omitempty"` // the controller that is to lead; "" is any that is fit
 }
 
-func (s *Server) listControllers(context.Context, *Request, None) ([]ControllerView, error) {
-	return s.Controllers(), nil
+func (h ControllerHandler) listControllers(context.Context, *Request, None) ([]ControllerView, error) {
+	return h.Controllers(), nil
 }
 
-func (s *Server) removeController(ctx context.Context, r *Request, _ None) (Change, error) {
+func (h ControllerHandler) removeController(ctx context.Context, r *Request, _ None) (Change, error) {
 	id := r.PathValue("controller")
 	force, err := r.Flag(forceParam)
 	if err != nil {
 		return Change{}, err
 	}
 	if !force {
-		if err := checkRemoval(s.Controllers(), id); err != nil {
+		if err := checkRemoval(h.Controllers(), id); err != nil {
 			return Change{}, err
 		}
 	}
-	return s.Change(ctx, r, fleet.RemoveController{ID: id})
+	return h.Changer.Change(ctx, r, fleet.RemoveController{ID: id})
 }
 
 // checkRemoval returns why the cluster needs a controller.
@@ -188,19 +199,23 @@ func IsUnknownIPv6(state fleet.State, a netip.Addr) bool {
 	return !isNode && !slices.ContainsFunc(cluster.Controllers, func(c fleet.Controller) bool { return c.Address == a })
 }
 
-// HandleJoins is Handle for JoinController, with a limit on the rate of requests. Unknown IPv6 addresses share one
-// limit, except for senders with a valid token: they are unknown too, and others must not keep them out.
-func HandleJoins(s *Server, join func(context.Context, *Request, JoinRequest) (JoinAnswer, error)) {
-	Handle(s, JoinController, func(ctx context.Context, r *Request, q JoinRequest) (JoinAnswer, error) {
+// A joinFunc answers JoinController.
+type joinFunc = func(context.Context, *Request, JoinRequest) (JoinAnswer, error)
+
+// LimitJoins returns join with a limit on the rate of requests. Unknown IPv6 addresses share one limit, except for
+// senders with a valid token: they are unknown too, and others must not keep them out.
+func LimitJoins(join joinFunc) joinFunc {
+	var joins joinLimiter
+	return func(ctx context.Context, r *Request, q JoinRequest) (JoinAnswer, error) {
 		sender, who := r.Remote().Addr(), r.Remote().Addr().String()
-		if IsUnknownIPv6(r.State, sender) && !isValidToken(r.State, q.Token, s.Now()) {
+		if IsUnknownIPv6(r.State, sender) && !isValidToken(r.State, q.Token, r.now()) {
 			sender, who = netip.IPv6Unspecified(), "unknown IPv6 addresses"
 		}
-		if !s.joins.allow(sender, s.Now()) {
+		if !joins.allow(sender, r.now()) {
 			return JoinAnswer{}, fmt.Errorf("%w: too many joins from %s; wait a few seconds", fleet.ErrUnavailable, who)
 		}
 		return join(ctx, r, q)
-	})
+	}
 }
 
 // isValidToken reports whether the cluster has issued a join token that has not expired.

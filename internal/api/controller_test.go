@@ -172,19 +172,3 @@ func TestAvailability(t *testing.T) {
 		}
 	}
 }
-
-func TestCheckRoutesNamesWhatIsMissing(t *testing.T) {
-	s := New(Config{})
-	new(memory).register(s)
-	registerOverlays(s)
-	if err := s.CheckRoutes(); err != nil {
-		t.Errorf("with all handlers: %v", err)
-	}
-	delete(s.handlers, "GET /v1/backup")
-	HandleStream(s, Endpoint[None, Stream]{method: "GET", pattern: "/v1/unlisted"}, nil)
-	want := "route GET /v1/backup has no handler; set one with api.Handle\n" +
-		"the handler of GET /v1/unlisted has no route; add it to Server.routes"
-	if err := s.CheckRoutes(); err == nil || err.Error() != want {
-		t.Errorf("got %v, want %s", err, want)
-	}
-}

@@ -23,7 +23,7 @@ const (
 
 // recordDenial records an event if err denies a request whose sender has shown a certificate, a token or a local
 // account. Requests of agents to their own routes are left out: their problems show why they are refused.
-func (s *Server) recordDenial(r *Request, on route, err error) {
+func (s *Server) recordDenial(r *Request, on *Route, err error) {
 	reason := denialReason(err)
 	sender, isUser := senderOf(r, on)
 	if reason == "" || sender == "" || s.Events == nil || strings.HasPrefix(on.pattern, "/v1/agent/") {
@@ -65,7 +65,7 @@ func denialReason(err error) string {
 
 // senderOf returns who has sent a request, even if that could not be authenticated, and whether it is a user with a
 // certificate of the cluster. The name is "" if the sender has shown nothing.
-func senderOf(r *Request, on route) (name string, isUser bool) {
+func senderOf(r *Request, on *Route) (name string, isUser bool) {
 	if r.level.forUsers() || r.user {
 		return r.Author, true
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"net/http"
 	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -13,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/patience"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/overlay"
 )
@@ -44,17 +44,28 @@ type DiskSwitch struct {
 
 var (
 	listDisks = Endpoint[None, NodeDisks]{
-		method: http.MethodGet, pattern: "/v1/disks", allow: viewers, reads: consistentRead,
+		route: "GET /v1/disks", allow: viewers, reads: consistentRead,
 		doc:    "The disks that all nodes or the selected ones last reported, and what their next boots do with them.",
 		query:  []string{selectParam, lossesParam},
 		scoped: true,
 	}
 	switchDisks = Endpoint[DiskSwitchRequest, DiskSwitch]{
-		method: http.MethodPost, pattern: "/v1/cluster/disks", allow: admins, changes: true, reads: consistentRead,
+		route: "POST /v1/cluster/disks", allow: admins, changes: true, reads: consistentRead,
 		doc:   "Switch the disk settings and root modes of all nodes on or off. The answer has what their next boots do.",
 		edits: true,
 	}
 )
+
+// A DiskHandler serves the local disks of nodes.
+type DiskHandler struct {
+	Changer *Changer
+	View    *monitor.View
+}
+
+// Routes implements Handler.
+func (h DiskHandler) Routes() []Route {
+	return []Route{listDisks.Bind(h.listDisks), switchDisks.Bind(h.switchDisks)}
+}
 
 // NodeDisks returns the disks of the selected nodes, and what their next boots do with them.
 func (c *Client) NodeDisks(ctx context.Context, selection string) (NodeDisks, error) {
@@ -67,56 +78,52 @@ func (c *Client) SwitchDisks(ctx context.Context, r DiskSwitchRequest, o ChangeO
 }
 
 // forecasts takes as long as it needs: an image is verified before it is read for the first time.
-func (s *Server) forecasts(ctx context.Context, r *Request, nodes []string) ([]diskcheck.Forecast, error) {
+func (h DiskHandler) forecasts(ctx context.Context, r *Request, nodes []string) ([]diskcheck.Forecast, error) {
 	defer patience.Step(ctx, "check disks")()
-	all := s.View.Disks().Forecasts(ctx, r.State, nodes)
+	all := h.View.Disks().Forecasts(ctx, r.State, nodes)
 	return all, ctx.Err()
 }
 
-func (s *Server) listDisks(ctx context.Context, r *Request, _ None) (d NodeDisks, err error) {
-	var names []string
-	if query := r.URL.Query(); !query.Has(selectParam) {
-		names = r.ownNodes()
-	} else if names, err = s.selectNodes(r, query.Get(selectParam)); err != nil {
-		return d, err
+func (h DiskHandler) listDisks(ctx context.Context, r *Request, _ None) (d NodeDisks, err error) {
+	names, err := r.selectedOrOwn()
+	if err == nil {
+		_, err = r.nodesNamed(names)
 	}
-	for _, name := range names {
-		if _, ok := r.State.Node(name); !ok {
-			return d, &fleet.Refusal{Object: fleet.Ref{Kind: fleet.ObjectNode, Name: name}, Err: fleet.ErrNotFound}
-		}
+	if err != nil {
+		return d, err
 	}
 	d.Enabled = r.State.DisksEnabled()
 	if only, err := r.Flag(lossesParam); only || err != nil {
-		d.Nodes, d.Losses = []diskcheck.Forecast{}, s.View.Disks().Losses(ctx, r.State, names)
+		d.Nodes, d.Losses = []diskcheck.Forecast{}, h.View.Disks().Losses(ctx, r.State, names)
 		return d, err
 	}
-	d.Nodes, err = s.forecasts(ctx, r, names)
+	d.Nodes, err = h.forecasts(ctx, r, names)
 	for i, f := range d.Nodes {
-		if b := s.View.Present(f.Name); !b.IsSilent(s.Now()) {
+		if b := h.View.Present(f.Name); !b.IsSilent(r.now()) {
 			d.Nodes[i].Running = b.Disks
 		}
 	}
 	return d, err
 }
 
-func (s *Server) switchDisks(ctx context.Context, r *Request, q DiskSwitchRequest) (DiskSwitch, error) {
+func (h DiskHandler) switchDisks(ctx context.Context, r *Request, q DiskSwitchRequest) (DiskSwitch, error) {
 	done := DiskSwitch{Enabled: q.Enabled, Was: r.State.DisksEnabled(), Notes: []diskcheck.Note{}}
 	if done.Was == q.Enabled { // which must not raise the format
-		done.Change = Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}
+		done.Change = r.unchanged()
 		return done, nil
 	}
 	if last := r.State.LastChange(); q.Shown != 0 && last > q.Shown {
 		const text = "cluster %w: revision %d changed it after revision %d; look at it again"
 		return done, fmt.Errorf(text, fleet.ErrConflict, last, q.Shown)
 	}
-	all, err := s.forecasts(ctx, r, overlay.NodeNames(r.State))
+	all, err := h.forecasts(ctx, r, overlay.NodeNames(r.State))
 	if err != nil {
 		return done, err
 	}
 	done.Notes = append(done.Notes, diskcheck.Summarize(all, q.Enabled)...)
 	o := EditOptions{Options: precheck.Options{Restores: true}} // nodes have lived with their settings
 	unchanged := fleet.Condition{Revision: r.State.Revision()}
-	done.Change, err = s.propose(ctx, r, o, fleet.EnableDisks{Enabled: q.Enabled}, unchanged)
+	done.Change, err = h.Changer.propose(ctx, r, o, fleet.EnableDisks{Enabled: q.Enabled}, unchanged)
 	field := Field{Name: "disks_enabled", Was: fmt.Sprint(done.Was), Is: fmt.Sprint(q.Enabled)}
 	done.Changed = []Difference{{Kind: fleet.ObjectCluster, Action: "set", Fields: []Field{field}}}
 	return done, err

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/samara-hpc/samara/internal/overlay/drift"
 	"github.com/samara-hpc/samara/internal/overlay/driftpoll"
@@ -24,16 +23,16 @@ type NodeDiffs struct {
 
 // The endpoints of drift.
 var (
-	DiffNodes = Endpoint[DiffRequest, ProgressLine[NodeDiffs]]{
-		method: http.MethodPost, pattern: "/v1/drift", allow: operators, limit: maxNodeList, readOnly: true,
+	DiffNodes = ProgressEndpoint[DiffRequest, NodeDiffs]{
+		route: "POST /v1/drift", allow: operators, limit: maxNodeList, readOnly: true,
 		doc: "Compare the disks of running nodes with the files of their overlays now. The answer is lines of JSON.",
 	}
 	PeerInspect = Endpoint[driftpoll.Poll, map[string]drift.Result]{
-		method: http.MethodPost, pattern: "/v1/peer/inspect", allow: controllers,
+		route: "POST /v1/peer/inspect", allow: controllers,
 		doc: "Pass an inspection on to the nodes that report to this controller, and return their results so far.",
 	}
 	AgentInspection = Endpoint[drift.Result, None]{
-		method: http.MethodPost, pattern: drift.AgentPath, allow: nodes, limit: drift.MaxResult,
+		route: "POST " + drift.AgentPath, allow: nodes, limit: drift.MaxResult,
 		doc: "Deliver what the node has found on its disk.",
 	}
 )

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"os"
 	"os/user"
@@ -15,19 +14,44 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/monitor/offenders"
 )
 
 // The endpoints of events. Both work without a quorum.
 var (
-	listEvents = Endpoint[None, EventPage]{method: http.MethodGet, pattern: "/v1/events", allow: viewers,
+	listEvents = Endpoint[None, EventPage]{route: "GET /v1/events", allow: viewers,
 		doc: "Events, the latest first; one page. With after, those that came since that cursor, the earliest first; " +
 			"it waits three seconds for one.",
 		query:  []string{selectParam, userParam, kindParam, sinceParam, untilParam, limitParam, pageParam, AfterParam},
 		scoped: true}
-	peerEvents = Endpoint[None, EventPage]{method: http.MethodGet, pattern: "/v1/peer/events", allow: controllers,
+	peerEvents = Endpoint[None, EventPage]{route: "GET /v1/peer/events", allow: controllers,
 		doc:   "The events of all controllers after a cursor, which acknowledges the earlier ones; waits for new ones.",
 		query: []string{AfterParam}}
+	listOffenders = Endpoint[None, offenders.Ranking]{
+		route: "GET /v1/offenders",
+		allow: viewers,
+		query: []string{selectParam},
+		doc:   "Machines by their crashes, quarantines and repairs of the last 30 days, the worst first.",
+	}
+	announceSSH = Endpoint[SSHRequest, None]{route: "POST /v1/ssh", allow: viewers,
+		limit: maxNodeList, doc: "Record in the event log that the sender is about to connect to nodes by SSH."}
 )
+
+// An EventHandler serves the event log.
+type EventHandler struct {
+	Store  Store
+	Events *events.Log
+}
+
+// Routes implements Handler.
+func (h EventHandler) Routes() []Route {
+	return []Route{
+		listEvents.Bind(h.listEvents),
+		peerEvents.Bind(h.sendEvents),
+		listOffenders.Bind(h.listOffenders),
+		announceSSH.Bind(h.announceSSH),
+	}
+}
 
 // The query parameters of events.
 const (
@@ -51,7 +75,7 @@ type EventPage struct {
 	Cursor   string         `json:"cursor"`              // for the parameter after, at any controller
 }
 
-func (s *Server) listEvents(ctx context.Context, r *Request, _ None) (EventPage, error) {
+func (h EventHandler) listEvents(ctx context.Context, r *Request, _ None) (EventPage, error) {
 	query := r.URL.Query()
 	filter, err := parseEventFilter(query)
 	if err != nil {
@@ -60,9 +84,9 @@ func (s *Server) listEvents(ctx context.Context, r *Request, _ None) (EventPage,
 	if err := r.permitNamed(query.Get(selectParam)); err != nil {
 		return EventPage{}, err
 	}
-	s.Events.AddChanges(r.State) // a change that was just acknowledged must be in the answer
+	h.Events.AddChanges(r.State) // a change that was just acknowledged must be in the answer
 	if query.Has(AfterParam) {
-		return s.followEvents(ctx, r, filter)
+		return h.followEvents(ctx, r, filter)
 	}
 	limit, err := limitOf(query, defaultEvents)
 	if err != nil {
@@ -74,10 +98,10 @@ func (s *Server) listEvents(ctx context.Context, r *Request, _ None) (EventPage,
 			return EventPage{}, err
 		}
 	}
-	if filter.Nodes, err = s.eventNodes(r, r.State); err != nil {
+	if filter.Nodes, err = r.eventNodes(r.State); err != nil {
 		return EventPage{}, err
 	}
-	page, err := s.Events.List(ctx, filter, before, limit)
+	page, err := h.Events.List(ctx, filter, before, limit)
 	answer := EventPage{Events: events.WithSentences(page.Events), Cursor: page.Cursor.String()}
 	if page.More {
 		answer.NextPage = page.Last.String()
@@ -88,53 +112,53 @@ func (s *Server) listEvents(ctx context.Context, r *Request, _ None) (EventPage,
 }
 
 // followEvents answers with the events after a cursor.
-func (s *Server) followEvents(ctx context.Context, r *Request, filter events.Filter) (EventPage, error) {
+func (h EventHandler) followEvents(ctx context.Context, r *Request, filter events.Filter) (EventPage, error) {
 	query := r.URL.Query()
 	after, err := events.ParseCursor(query.Get(AfterParam))
 	if err != nil {
 		return EventPage{}, err
 	}
-	page := s.eventsAfter(ctx, after, eventsTimeout)
+	page := h.eventsAfter(ctx, after, eventsTimeout)
 	if len(page.Events) == 0 {
 		return page, nil
 	}
-	state := s.Store.State() // the user's rights may have changed during the wait
-	if _, r.Limit, err = s.authorizeAgain(r.Request, r.action(), state); err != nil {
+	state := h.Store.State() // the user's rights may have changed during the wait
+	if _, r.Limit, err = r.authorizeAgain(state); err != nil {
 		return EventPage{}, err
 	}
 	// A selection such as @rack3 may have lost its last node since the reader began.
-	if filter.Nodes, err = s.eventNodes(r, state); err != nil && !errors.Is(err, fleet.ErrNotFound) {
+	if filter.Nodes, err = r.eventNodes(state); err != nil && !errors.Is(err, fleet.ErrNotFound) {
 		return EventPage{}, err
 	}
 	page.Events = events.WithSentences(filter.Select(page.Events))
 	return page, nil
 }
 
-func (s *Server) sendEvents(ctx context.Context, r *Request, _ None) (EventPage, error) {
+func (h EventHandler) sendEvents(ctx context.Context, r *Request, _ None) (EventPage, error) {
 	after, err := events.ParseCursor(r.URL.Query().Get(AfterParam))
 	if err != nil {
 		return EventPage{}, err
 	}
-	s.Events.Copied(after)
-	return s.eventsAfter(ctx, after, peerEventTimeout), nil
+	h.Events.Copied(after)
+	return h.eventsAfter(ctx, after, peerEventTimeout), nil
 }
 
-func (s *Server) eventsAfter(ctx context.Context, after events.Cursor, wait time.Duration) EventPage {
+func (h EventHandler) eventsAfter(ctx context.Context, after events.Cursor, wait time.Duration) EventPage {
 	ctx, end := shutdownContext(ctx)
 	defer end()
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	list, next := s.Events.After(ctx, after)
+	list, next := h.Events.After(ctx, after)
 	return EventPage{Events: list, Cursor: next.String()}
 }
 
 // eventNodes returns events.Filter.Nodes for a request. Nodes that are named need not exist any more.
-func (s *Server) eventNodes(r *Request, state fleet.State) (map[string]bool, error) {
+func (r *Request) eventNodes(state fleet.State) (map[string]bool, error) {
 	query := r.URL.Query()
 	if !query.Has(selectParam) {
 		return r.Limit.Set(state), nil
 	}
-	names, err := patch.MatchNodes(state, s.View.Observer(state), query.Get(selectParam))
+	names, err := patch.MatchNodes(state, r.observer(state), query.Get(selectParam))
 	nodes := make(map[string]bool, len(names))
 	for _, name := range r.Limit.Keep(state, names) {
 		nodes[name] = true
@@ -250,4 +274,60 @@ func (c *PeerClient) Events(ctx context.Context, address, cursor string) (EventP
 	ctx, cancel := context.WithTimeout(ctx, 2*peerEventTimeout)
 	defer cancel()
 	return callPeer[EventPage](ctx, c.streams, address, newRequest(peerEvents, None{}, url.Values{AfterParam: {cursor}}))
+}
+
+// An SSHRequest describes SSH connections, which do not pass through a controller. It leaves out the command, because
+// that may hold a secret and viewers read events.
+type SSHRequest struct {
+	Nodes   []string `json:"nodes"`
+	Account string   `json:"account"`         // on the nodes
+	Login   bool     `json:"login,omitempty"` // a shell, in place of a command
+}
+
+func (h EventHandler) announceSSH(ctx context.Context, r *Request, q SSHRequest) (None, error) {
+	e := EventOf(ctx, events.KindSSH)
+	e.Nodes, e.Subject, e.Code = events.ExistingNodes(r.State, q.Nodes), q.Account, "command"
+	if q.Login {
+		e.Code = "login"
+	}
+	e.Text = "ssh " + e.Code + " as " + q.Account
+	if e.Nodes != "" {
+		h.Events.Commit(e)
+	}
+	return None{}, nil
+}
+
+// AnnounceSSH records SSH connections in the event log. Controllers of earlier releases answer fleet.ErrNoRoute.
+func (c *Client) AnnounceSSH(ctx context.Context, q SSHRequest) error {
+	return c.Call(ctx, newRequest(announceSSH, q, nil), &None{})
+}
+
+// listOffenders ranks all machines before it selects some, since only all of them show which failed together.
+func (h EventHandler) listOffenders(_ context.Context, r *Request, _ None) (offenders.Ranking, error) {
+	var selected map[string]bool
+	if r.URL.Query().Has(selectParam) {
+		nodes, err := r.selectedNodes()
+		if err != nil {
+			return offenders.Ranking{}, err
+		}
+		selected = make(map[string]bool, len(nodes))
+		for _, n := range nodes {
+			selected[n.Name] = true
+		}
+	}
+	log, reach := h.Events.OfKinds(offenders.Kinds())
+	ranking := offenders.Rank(r.State, log, reach, r.now())
+	ranking.Offenders = slices.DeleteFunc(ranking.Offenders, func(o offenders.Offender) bool {
+		return selected != nil && !selected[o.Node]
+	})
+	return ranking, nil
+}
+
+// Offenders ranks the machines of a selection of nodes, or with "" those of all nodes.
+func (c *Client) Offenders(ctx context.Context, selection string) (offenders.Ranking, error) {
+	query := url.Values{}
+	if selection != "" {
+		query.Set(selectParam, selection)
+	}
+	return read(ctx, c, listOffenders, query)
 }

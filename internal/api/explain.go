@@ -2,28 +2,92 @@ package api
 
 import (
 	"context"
-	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/explain"
 )
 
-var explainNode = Endpoint[None, Explanation]{method: http.MethodGet, pattern: "/v1/nodes/{node}/explain",
-	allow: viewers, reads: consistentRead,
-	doc:    "How a node would boot now, and what prevents it.",
-	scoped: true}
+var (
+	explainNode = Endpoint[None, Explanation]{route: "GET /v1/nodes/{node}/explain",
+		allow: viewers, reads: consistentRead,
+		doc:    "How a node would boot now, and what prevents it.",
+		scoped: true}
+	nodeProvenance = Endpoint[None, []fleet.Provenance]{route: "GET /v1/nodes/{node}/why", allow: viewers, reads: consistentRead,
+		doc:    "The fields of a node, each with the profile or object that sets it.",
+		scoped: true}
+	listProvenance = Endpoint[None, []NodeProvenance]{route: "GET /v1/why", allow: viewers, reads: consistentRead,
+		doc: "The fields of all nodes, each with the profile or object that sets it; one page.", query: []string{limitParam, AfterParam}}
+)
+
+// An ExplainHandler serves how nodes would boot, and where their settings come from.
+type ExplainHandler struct {
+	View *monitor.View
+}
+
+// Routes implements Handler.
+func (h ExplainHandler) Routes() []Route {
+	return []Route{
+		explainNode.Bind(h.explain),
+		nodeProvenance.Bind(h.provenance),
+		listProvenance.Bind(h.listProvenance),
+	}
+}
 
 // An Explanation describes how a node would boot now.
 type Explanation = explain.Explanation
 
-func (s *Server) explain(ctx context.Context, r *Request, _ None) (Explanation, error) {
+func (h ExplainHandler) explain(ctx context.Context, r *Request, _ None) (Explanation, error) {
 	n, err := r.Node()
 	if err != nil {
 		return Explanation{}, err
 	}
-	return s.View.Explain(ctx, r.State, n.Name, r.may(operators))
+	return h.View.Explain(ctx, r.State, n.Name, r.may(operators))
+}
+
+func (h ExplainHandler) provenance(_ context.Context, r *Request, _ None) ([]fleet.Provenance, error) {
+	n, err := r.Node()
+	if err != nil {
+		return nil, err
+	}
+	all, err := r.State.Provenance(n.Name)
+	r.warnOfDisksOff(r.resolve(slices.Values([]fleet.Node{n})))
+	return append([]fleet.Provenance{}, all...), err
+}
+
+// A NodeProvenance has the fields of one node, each with the profile or object that sets it.
+type NodeProvenance struct {
+	Name   string             `json:"name"` // of the node
+	Values []fleet.Provenance `json:"values"`
+}
+
+// ProvenancePage is the size of a page of NodeProvenance, unless the request sets a limit.
+const ProvenancePage = 1000
+
+func (h ExplainHandler) listProvenance(ctx context.Context, r *Request, _ None) ([]NodeProvenance, error) {
+	query := r.URL.Query()
+	limit, err := limitOf(query, ProvenancePage)
+	if err != nil {
+		return nil, err
+	}
+	if query.Get(AfterParam) == "" {
+		r.warnOfDisksOff(r.State.ResolveAll())
+	}
+	page := make([]NodeProvenance, 0, min(limit, r.State.CountNodes()))
+	for n := range r.pageOf(query, limit) {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		all, err := r.State.Provenance(n.Name)
+		if err != nil {
+			return nil, err
+		}
+		page = append(page, NodeProvenance{n.Name, append([]fleet.Provenance{}, all...)})
+	}
+	return page, nil
 }
 
 // Explain returns how a node would boot, and what prevents it.

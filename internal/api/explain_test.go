@@ -161,7 +161,7 @@ func BenchmarkStatus(b *testing.B) {
 		rig.latest[n.Name] = boot
 	}
 	for b.Loop() {
-		if s, err := rig.server.status(b.Context(), &Request{State: rig.State()}, None{}); err != nil || len(s.Problems) != 1 {
+		if s, err := rig.server.status.status(b.Context(), &Request{State: rig.State()}, None{}); err != nil || len(s.Problems) != 1 {
 			b.Fatal(s.Problems, err)
 		}
 	}

@@ -20,9 +20,9 @@ func (recorder) SetWriteDeadline(time.Time) error { return nil }
 // the socket: the answer is JSON, and never the controller's fault.
 func FuzzRequests(f *testing.F) {
 	rig := newRig(f)
-	var posts []route
-	for _, r := range rig.server.routes() {
-		if r.method != http.MethodGet && r.pattern != ImportImage.pattern && r.pattern != CheckOverlays.pattern && r.allow != controllers && r.allow != nodes {
+	var posts []Route
+	for _, r := range rig.server.routes {
+		if r.method != http.MethodGet && r.pattern != pathOf(ImportImage) && r.pattern != pathOf(CheckOverlays) && r.allow != controllers && r.allow != nodes {
 			posts = append(posts, r)
 		}
 	}
@@ -55,8 +55,8 @@ func FuzzRequests(f *testing.F) {
 // controller's fault.
 func FuzzQueries(f *testing.F) {
 	rig := newSite(f)
-	var gets []route
-	for _, r := range rig.server.routes() {
+	var gets []Route
+	for _, r := range rig.server.routes {
 		if r.reads == consistentRead {
 			gets = append(gets, r)
 		}

@@ -3,13 +3,13 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/config/hardware"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/node/inventory"
 )
 
@@ -18,29 +18,20 @@ type HardwareRequest struct {
 	Select string `json:"select"` // nodes as in package selection
 }
 
-var fillHardware = Endpoint[HardwareRequest, Change]{
-	method:  http.MethodPost,
-	pattern: "/v1/config/hardware",
-	allow:   operators,
-	changes: true,
-	doc:     "Set the hardware of nodes to what each found at its last boot. A warning names those without a report.",
-	edits:   true,
-}
-
 // FillHardware sets the hardware of nodes to what each found at its last boot, in one change.
 func (c *Client) FillHardware(ctx context.Context, selection string, o ChangeOptions) (Change, error) {
 	return change(ctx, c, fillHardware, HardwareRequest{selection}, o)
 }
 
-func (s *Server) fillHardware(ctx context.Context, r *Request, body HardwareRequest) (Change, error) {
+func (h HardwareHandler) fillHardware(ctx context.Context, r *Request, body HardwareRequest) (Change, error) {
 	r.checkSelection(body.Select)
 	var warnings []string
 	fill := func(state fleet.State) (edit fleet.Edit, _ []fleet.Condition, err error) {
-		names, err := patch.SelectNodes(state, s.View.Observer(state), body.Select)
+		names, err := patch.SelectNodes(state, r.observer(state), body.Select)
 		if err != nil {
 			return edit, nil, err
 		}
-		latest := s.View.Latest()
+		latest := h.View.Latest()
 		reports := make([]hardware.Report, len(names))
 		for i, name := range names {
 			reports[i] = hardware.Report{Node: name, Found: latest[name].Health.Hardware}
@@ -48,7 +39,7 @@ func (s *Server) fillHardware(ctx context.Context, r *Request, body HardwareRequ
 		edit, warnings, err = hardware.Fill(state, reports, state.Format())
 		return edit, state.Unchanged(edit, fleet.MaxConditions/2), err
 	}
-	done, err := s.ChangeConfig(ctx, r, EditOptions{Manager: fleet.ByHardwareFill}, fill)
+	done, err := h.Changer.ChangeConfig(ctx, r, EditOptions{Manager: fleet.ByHardwareFill}, fill)
 	done.Warnings = append(warnings, done.Warnings...)
 	return done, err
 }
@@ -69,39 +60,63 @@ const MaxDetailedNodes = 256
 // The endpoints of the inventory. Viewers may not refresh it, for the reasons of CheckPower.
 var (
 	listHardware = Endpoint[None, []inventory.View]{
-		method: http.MethodGet, pattern: "/v1/hardware", allow: viewers, reads: consistentRead,
+		route: "GET /v1/hardware", allow: viewers, reads: consistentRead,
 		query:  []string{selectParam, detailParam},
 		doc:    "The machines of all nodes, or of the selected ones. For up to 256: parts, settings or differences.",
 		scoped: true,
 	}
 	listOutliers = Endpoint[None, inventory.Outliers]{
-		method: http.MethodGet, pattern: "/v1/hardware/outliers", allow: viewers, reads: consistentRead,
+		route: "GET /v1/hardware/outliers", allow: viewers, reads: consistentRead,
 		query:  []string{selectParam},
 		doc:    "The machines that differ from the others of their model, among all nodes or the selected ones.",
 		scoped: true,
 	}
-	RefreshHardware = Endpoint[RefreshHardwareRequest, ProgressLine[[]power.Result]]{
-		method: http.MethodPost, pattern: "/v1/hardware/refresh", allow: operators, limit: maxNodeList, readOnly: true,
+	RefreshHardware = ProgressEndpoint[RefreshHardwareRequest, []power.Result]{
+		route: "POST /v1/hardware/refresh", allow: operators, limit: maxNodeList, readOnly: true,
 		doc: "Read the inventory and the BIOS settings from the BMCs of nodes now. The answer is lines of JSON.",
 	}
 	copyBaseline = Endpoint[BaselineRequest, Change]{
-		method: http.MethodPost, pattern: "/v1/config/baseline", allow: operators, changes: true,
+		route: "POST /v1/config/baseline", allow: operators, changes: true,
 		doc:   "Give a profile the firmware versions and BIOS settings of a node's machine.",
 		edits: true,
 	}
 	AgentParts = Endpoint[fleet.Parts, None]{
-		method: http.MethodPost, pattern: fleet.AgentPartsPath, allow: nodes, limit: maxReport,
+		route: "POST " + fleet.AgentPartsPath, allow: nodes, limit: maxReport,
 		doc: "Deliver the parts of the node's machine.",
 	}
 	PeerHardware = Endpoint[None, Readings]{
-		method: http.MethodGet, pattern: "/v1/peer/hardware", allow: controllers, query: []string{AfterParam},
+		route: "GET /v1/peer/hardware", allow: controllers, query: []string{AfterParam},
 		doc: "The readings of machines that a controller has taken after a cursor; one page.",
 	}
-	PeerRefreshHardware = Endpoint[RefreshHardwareRequest, ProgressLine[[]power.Result]]{
-		method: http.MethodPost, pattern: "/v1/peer/hardware/refresh", allow: controllers, limit: maxNodeList,
+	PeerRefreshHardware = ProgressEndpoint[RefreshHardwareRequest, []power.Result]{
+		route: "POST /v1/peer/hardware/refresh", allow: controllers, limit: maxNodeList,
 		doc: "Read the BMCs of nodes now, for a controller that does not lead. The answer is lines of JSON.",
 	}
+	fillHardware = Endpoint[HardwareRequest, Change]{
+		route:   "POST /v1/config/hardware",
+		allow:   operators,
+		changes: true,
+		doc:     "Set the hardware of nodes to what each found at its last boot. A warning names those without a report.",
+		edits:   true,
+	}
 )
+
+// A HardwareHandler serves the inventory, and the settings that are copied from it.
+type HardwareHandler struct {
+	Changer   *Changer
+	View      *monitor.View
+	Inventory *inventory.Store
+}
+
+// Routes implements Handler.
+func (h HardwareHandler) Routes() []Route {
+	return []Route{
+		listHardware.Bind(h.listHardware),
+		listOutliers.Bind(h.listOutliers),
+		copyBaseline.Bind(h.copyBaseline),
+		fillHardware.Bind(h.fillHardware),
+	}
+}
 
 // A RefreshHardwareRequest names the nodes whose BMCs are to be read.
 type RefreshHardwareRequest struct {
@@ -121,9 +136,9 @@ type Readings struct {
 }
 
 // machinesAsked returns the nodes in the selection of a request, or else all. There may be none.
-func (s *Server) machinesAsked(r *Request) (names []string, err error) {
+func (r *Request) machinesAsked() (names []string, err error) {
 	if query := r.URL.Query(); query.Has(selectParam) {
-		names, err = s.chooseNodes(r, query.Get(selectParam), patch.MatchNodes)
+		names, err = r.chooseNodes(query.Get(selectParam), patch.MatchNodes)
 		for _, name := range names {
 			if _, exists := r.State.Node(name); !exists {
 				return nil, fmt.Errorf("node %s: %w", name, fleet.ErrNotFound)
@@ -134,8 +149,8 @@ func (s *Server) machinesAsked(r *Request) (names []string, err error) {
 	return r.ownNodes(), nil
 }
 
-func (s *Server) listHardware(_ context.Context, r *Request, _ None) ([]inventory.View, error) {
-	names, err := s.machinesAsked(r)
+func (h HardwareHandler) listHardware(_ context.Context, r *Request, _ None) ([]inventory.View, error) {
+	names, err := r.machinesAsked()
 	details := r.URL.Query()[detailParam]
 	if err != nil {
 		return nil, err
@@ -144,9 +159,9 @@ func (s *Server) listHardware(_ context.Context, r *Request, _ None) ([]inventor
 		return nil, fmt.Errorf("%w request for the details of %d nodes: ask for at most %d at a time",
 			fleet.ErrInvalid, len(names), MaxDetailedNodes)
 	}
-	views, baselines := make([]inventory.View, len(names)), s.Inventory.Assess()
+	views, baselines := make([]inventory.View, len(names)), h.Inventory.Assess()
 	for i, name := range names {
-		m, v := s.Inventory.Machine(name), &views[i]
+		m, v := h.Inventory.Machine(name), &views[i]
 		*v = m.View(name)
 		v.Baseline = baselines.StatusOf(name)
 		for _, detail := range details {
@@ -165,15 +180,15 @@ func (s *Server) listHardware(_ context.Context, r *Request, _ None) ([]inventor
 	return views, nil
 }
 
-func (s *Server) listOutliers(_ context.Context, r *Request, _ None) (inventory.Outliers, error) {
-	names, err := s.machinesAsked(r)
-	return inventory.FindOutliers(names, s.Inventory.Machine), err
+func (h HardwareHandler) listOutliers(_ context.Context, r *Request, _ None) (inventory.Outliers, error) {
+	names, err := r.machinesAsked()
+	return inventory.FindOutliers(names, h.Inventory.Machine), err
 }
 
-func (s *Server) copyBaseline(ctx context.Context, r *Request, q BaselineRequest) (Change, error) {
+func (h HardwareHandler) copyBaseline(ctx context.Context, r *Request, q BaselineRequest) (Change, error) {
 	var warnings []string
-	done, err := s.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
-		edit, left, err := inventory.CopyBaseline(state, q.Node, q.Profile, s.Inventory.Machine)
+	done, err := h.Changer.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+		edit, left, err := inventory.CopyBaseline(state, q.Node, q.Profile, h.Inventory.Machine)
 		warnings = left
 		return edit, state.Unchanged(edit, fleet.MaxConditions/2), err
 	})

@@ -19,7 +19,7 @@ func (r *rig) readBMC(t *testing.T, node, smt string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.server.Inventory.RecordBMC(inventory.NewRequest(n, inventory.Machine{}, fleet.Boot{}, power.Everything),
+	r.parts.Inventory.RecordBMC(inventory.NewRequest(n, inventory.Machine{}, fleet.Boot{}, power.Everything),
 		power.Hardware{
 			Parts:    []fleet.Part{{Kind: fleet.PartSystem, Model: "R750", Serial: "S1"}},
 			Settings: map[string]string{"SMT": smt},

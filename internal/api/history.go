@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -15,14 +14,11 @@ import (
 )
 
 var (
-	listHistory = Endpoint[None, []HistoryEntry]{method: http.MethodGet, pattern: "/v1/config/history", allow: viewers, reads: consistentRead,
+	listHistory = Endpoint[None, []HistoryEntry]{route: "GET /v1/config/history", allow: viewers, reads: consistentRead,
 		doc: "Changes, the latest first.", query: []string{limitParam, beforeParam, objectParam}}
-	compareRevisions = Endpoint[None, Comparison]{method: http.MethodGet, pattern: "/v1/config/diff", allow: viewers, reads: consistentRead,
+	compareRevisions = Endpoint[None, Comparison]{route: "GET /v1/config/diff", allow: viewers, reads: consistentRead,
 		doc: "Differences between the configurations of two revisions.", query: []string{fromParam, toParam}}
 )
-
-// recalls names requests that compute earlier states.
-const recalls = "requests for earlier revisions"
 
 // A HistoryEntry is one change, who made it, and why.
 type HistoryEntry struct {
@@ -65,7 +61,7 @@ func parseObject(text string) (fleet.Ref, error) {
 	return fleet.Ref{Kind: kind, Name: name}, nil
 }
 
-func (s *Server) history(_ context.Context, r *Request, _ None) ([]HistoryEntry, error) {
+func (h ConfigHandler) history(_ context.Context, r *Request, _ None) ([]HistoryEntry, error) {
 	query := r.URL.Query()
 	limit, err := limitOf(query, defaultHistory)
 	if err != nil {
@@ -121,7 +117,7 @@ const (
 	toParam   = "to"
 )
 
-func (s *Server) compare(_ context.Context, r *Request, _ None) (Comparison, error) {
+func (h ConfigHandler) compare(_ context.Context, r *Request, _ None) (Comparison, error) {
 	query := r.URL.Query()
 	from, err := revisionOf(query, fromParam)
 	if err != nil {
@@ -133,7 +129,7 @@ func (s *Server) compare(_ context.Context, r *Request, _ None) (Comparison, err
 			return Comparison{}, err
 		}
 	}
-	giveBack, err := s.recalling.acquire(recalls)
+	giveBack, err := r.slots.recalling.acquire()
 	if err != nil {
 		return Comparison{}, err
 	}
@@ -148,7 +144,7 @@ func (s *Server) compare(_ context.Context, r *Request, _ None) (Comparison, err
 	}
 	c := difference.Comparer{Before: before, After: after}
 	changed := append(c.Differences(c.Changed()), secretDifferences(r.State, from, to)...)
-	s.compareContents(r, EditOptions{}, changed, before, after)
+	h.Changer.compareContents(r, EditOptions{}, changed, before, after)
 	return Comparison{From: from, To: to, Changed: changed, Effects: c.Effects(changed)}, nil
 }
 

@@ -1,95 +1,68 @@
 package api
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"slices"
-	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/image/squashfs"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
+	"github.com/samara-hpc/samara/internal/swarm/replication"
+	"github.com/samara-hpc/samara/internal/swarm/tracker"
 )
 
 var (
-	listImages = Endpoint[None, []ImageView]{method: http.MethodGet, pattern: "/v1/images", allow: viewers, reads: consistentRead,
+	listImages = Endpoint[None, []ImageView]{route: "GET /v1/images", allow: viewers, reads: consistentRead,
 		doc: "All images, by name, with the nodes that run them or boot them next."}
-	getImage = Endpoint[None, ImageView]{method: http.MethodGet, pattern: "/v1/images/{image}", allow: viewers, reads: consistentRead,
+	getImage = Endpoint[None, ImageView]{route: "GET /v1/images/{image}", allow: viewers, reads: consistentRead,
 		doc: "One image with all its versions, or with the one that NAME:VERSION names."}
-	getRoot = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/images/{image}/root", allow: operators, reads: consistentRead,
+	getRoot = StreamEndpoint{route: "GET /v1/images/{image}/root", allow: operators, reads: consistentRead,
 		doc: "The root filesystem of an image version, a squashfs."}
-	ImportImage = Endpoint[ImportRequest, ProgressLine[fleet.ImageVersion]]{method: http.MethodPost, pattern: "/v1/images/{image}/import", allow: operators, limit: unlimited,
-		doc: "Make a new version of an image from a tar stream. " +
-			"The answer is lines of JSON; the last has the version or an error.",
-		query: []string{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, whyParam}}
-	promoteImage = Endpoint[None, Change]{method: http.MethodPost, pattern: "/v1/images/{image}/promote", allow: operators, changes: true,
+	promoteImage = Endpoint[None, Change]{route: "POST /v1/images/{image}/promote", allow: operators, changes: true,
 		doc: "Make the version that NAME:VERSION names the current one: nodes without a fixed version boot it next."}
-	copyImage = Endpoint[CopyRequest, Change]{method: http.MethodPost, pattern: "/v1/images/{image}/copy",
+	copyImage = Endpoint[CopyRequest, Change]{route: "POST /v1/images/{image}/copy",
 		allow: operators, changes: true,
 		doc: "Add the version that NAME:VERSION names, or the current one of each architecture, to another image."}
-	deleteImage = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/images/{image}", allow: operators, changes: true,
+	deleteImage = Endpoint[None, Change]{route: "DELETE /v1/images/{image}", allow: operators, changes: true,
 		doc: "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next.", query: []string{forceParam}}
+	getSwarm = Endpoint[None, SwarmView]{route: "GET /v1/images/{image}/swarm",
+		allow: viewers, reads: consistentRead,
+		doc: "The swarm of an image version."}
 )
 
-// An ImportRequest asks for a new version of an image. Its body is a tar.
-type ImportRequest struct {
-	Name     string    // of the image
-	Tar      io.Reader // ends with io.EOF, or with another error if the client goes away
-	Source   string    // what the user calls the source
-	Size     int64     // of all files in the tar, in bytes; 0 if unknown
-	Firmware bool      // put the image's firmware of network cards into the initramfs
-	Stage    bool      // keep the present version of the image current
-	Author   string    // for the audit record
-	Message  string    // for the audit record
-
-	Compression string // of the squashfs; "" for the best one that the image's kernels read
+// An ImageHandler serves images and their swarms.
+type ImageHandler struct {
+	Changer *Changer
+	View    *monitor.View
+	Swarms  Swarms
+	// OpenRoot opens the root of an image. The error wraps fleet.ErrNotFound if this controller does not hold it.
+	OpenRoot func(fleet.Digest) (BlobReader, error)
 }
 
-// The query parameters of an import.
-const (
-	sourceParam   = "source"
-	sizeParam     = "size"
-	firmwareParam = "firmware" // "1"
-	stageParam    = "stage"    // "1"
-
-	compressionParam = "compression"
-)
-
-// decode sets all fields from a request.
-func (i *ImportRequest) decode(r *Request) (err error) {
-	if !isUpload(r) {
-		return fmt.Errorf("%w request: its Content-Type is %q, want %s", fleet.ErrInvalid, r.Header.Get("Content-Type"), tarType)
+// Routes implements Handler.
+func (h ImageHandler) Routes() []Route {
+	return []Route{
+		listImages.Bind(h.listImages),
+		getImage.Bind(h.image),
+		getRoot.Bind(h.sendRoot),
+		promoteImage.Bind(h.promoteImage),
+		copyImage.Bind(h.copyImage),
+		deleteImage.Bind(h.deleteImage),
+		getSwarm.Bind(h.swarm),
 	}
-	query := r.URL.Query()
-	*i = ImportRequest{Name: r.PathValue("image"), Tar: r.Body, Source: query.Get(sourceParam), Author: r.Author, Message: query.Get(whyParam)}
-	if i.Firmware, err = r.Flag(firmwareParam); err != nil {
-		return err
-	}
-	if i.Stage, err = r.Flag(stageParam); err != nil {
-		return err
-	}
-	if i.Compression = query.Get(compressionParam); i.Compression != "" {
-		if err := squashfs.CheckCompression(i.Compression); err != nil {
-			return fmt.Errorf("%w %w", fleet.ErrInvalid, err)
-		}
-	}
-	i.Size, _ = strconv.ParseInt(query.Get(sizeParam), 10, 64) // for progress only
-	return fleet.CheckName("image", i.Name)
 }
 
 // promoteImage makes the version in r's path the current one of its image.
-func (s *Server) promoteImage(ctx context.Context, r *Request, _ None) (Change, error) {
+func (h ImageHandler) promoteImage(ctx context.Context, r *Request, _ None) (Change, error) {
 	ref, err := fleet.ParseImageRef(r.PathValue("image"))
 	if err != nil {
 		return Change{}, err
 	}
-	return s.Change(ctx, r, fleet.PromoteImage{Image: ref.Name, Version: ref.Version})
+	return h.Changer.Change(ctx, r, fleet.PromoteImage{Image: ref.Name, Version: ref.Version})
 }
 
 // A CopyRequest names the image that gets a copy; see fleet.CopyImage.
@@ -99,17 +72,17 @@ type CopyRequest struct {
 }
 
 // copyImage copies the image or the version in r's path.
-func (s *Server) copyImage(ctx context.Context, r *Request, body CopyRequest) (Change, error) {
+func (h ImageHandler) copyImage(ctx context.Context, r *Request, body CopyRequest) (Change, error) {
 	ref, err := fleet.ParseImageRef(r.PathValue("image"))
 	if err != nil {
 		return Change{}, err
 	}
-	return s.Change(ctx, r, fleet.CopyImage{From: ref, To: body.To, Stage: body.Stage})
+	return h.Changer.Change(ctx, r, fleet.CopyImage{From: ref, To: body.To, Stage: body.Stage})
 }
 
 // deleteImage removes an image or one version of it. The state knows which nodes would boot it next; which run it now is
 // observed, and is asked here: a version that nodes run is what a rollback goes back to.
-func (s *Server) deleteImage(ctx context.Context, r *Request, _ None) (Change, error) {
+func (h ImageHandler) deleteImage(ctx context.Context, r *Request, _ None) (Change, error) {
 	ref, err := fleet.ParseImageRef(r.PathValue("image"))
 	if err != nil {
 		return Change{}, err
@@ -119,7 +92,7 @@ func (s *Server) deleteImage(ctx context.Context, r *Request, _ None) (Change, e
 		return Change{}, err
 	}
 	var nodes []string
-	running := s.View.Running()
+	running := h.View.Running()
 	for n := range r.State.Nodes() {
 		if nodestate.Matches(ref, running(n.Name)) {
 			nodes = append(nodes, n.Name)
@@ -129,12 +102,34 @@ func (s *Server) deleteImage(ctx context.Context, r *Request, _ None) (Change, e
 		return Change{}, fmt.Errorf("image %s: %w by %s, which run it now; boot them into another image first, "+
 			"or add --force", ref, fleet.ErrInUse, fleet.NodeRange(nodes))
 	}
-	done, err := s.Change(ctx, r, fleet.DeleteImage{Image: ref.Name, Version: ref.Version, Force: force})
+	done, err := h.Changer.Change(ctx, r, fleet.DeleteImage{Image: ref.Name, Version: ref.Version, Force: force})
 	if err == nil && len(nodes) > 0 {
 		done.Warnings = append(done.Warnings, fmt.Sprintf("%s: running image %s now; such a node keeps running, "+
 			"and cannot boot that image again", fleet.FoldNames(nodes), ref))
 	}
 	return done, err
+}
+
+// The messages about swarms.
+type (
+	SwarmView       = tracker.SwarmView
+	SwarmNodes      = tracker.SwarmNodes
+	SwarmRack       = tracker.SwarmRack
+	Straggler       = tracker.Straggler
+	BannedPeer      = problem.BannedPeer
+	SwarmController = replication.SwarmController
+	Seeding         = replication.Seeding
+	SeededRoot      = replication.SeededRoot
+	PullRequest     = replication.PullRequest
+	ImageBlob       = replication.ImageBlob
+)
+
+// Swarms tell how images spread. It is a *tracker.Swarms.
+type Swarms interface {
+	// Swarm returns how an image version spreads. The error is fleet.ErrNotFound if there is no such version.
+	Swarm(fleet.ImageRef) (SwarmView, error)
+	// BannedPeers returns the peers that nodes banned, of all images, by node and address.
+	BannedPeers() []BannedPeer
 }
 
 // An ImageView is an image, and the nodes that run it or boot it next.
@@ -168,12 +163,12 @@ func groupBoots(names []string, running, next func(node string) fleet.ImageRef) 
 
 // changedBoots returns what becomes of the next boots of some nodes by a change: those that get another image version,
 // and why others cannot boot. Of an edit, those that do not run are left out: its differences say it all.
-func (s *Server) changedBoots(before, after fleet.State, names []string, edit bool) ([]NextBoot, []string) {
+func (ch *Changer) changedBoots(before, after fleet.State, names []string, edit bool) ([]NextBoot, []string) {
 	slices.Sort(names)
 	names = slices.Compact(names)
-	previous, _ := nodestate.NextImages(before, nodestate.Resolve(before, names), s.View.LastImage)
-	next, missing := nodestate.NextImages(after, nodestate.Resolve(after, names), s.View.LastImage)
-	running := s.View.Running()
+	previous, _ := nodestate.NextImages(before, nodestate.Resolve(before, names), ch.View.LastImage)
+	next, missing := nodestate.NextImages(after, nodestate.Resolve(after, names), ch.View.LastImage)
+	running := ch.View.Running()
 	names = slices.DeleteFunc(names, func(name string) bool {
 		_, existed := before.Node(name)
 		return !existed || next[name].IsZero() || next[name] == previous[name] || edit && running(name).IsZero()
@@ -217,9 +212,9 @@ func BootWarnings(state fleet.State, ref fleet.ImageRef, ran fleet.LastImages) [
 }
 
 // viewImages returns views of images.
-func (s *Server) viewImages(state fleet.State, images ...fleet.Image) []ImageView {
-	running := s.View.Running()
-	next, _ := nodestate.NextImages(state, state.ResolveAll(), s.View.LastImage)
+func (h ImageHandler) viewImages(state fleet.State, images ...fleet.Image) []ImageView {
+	running := h.View.Running()
+	next, _ := nodestate.NextImages(state, state.ResolveAll(), h.View.LastImage)
 	views := make([]ImageView, len(images))
 	for i, image := range images {
 		has := func(ref fleet.ImageRef) bool {
@@ -238,7 +233,7 @@ func (s *Server) viewImages(state fleet.State, images ...fleet.Image) []ImageVie
 }
 
 // sendRoot sends the root of an image version.
-func (s *Server) sendRoot(_ context.Context, r *Request, w *StreamWriter) error {
+func (h ImageHandler) sendRoot(_ context.Context, r *Request, w *StreamWriter) error {
 	ref, err := fleet.ParseImageRef(r.PathValue("image"))
 	if err != nil {
 		return err
@@ -247,7 +242,7 @@ func (s *Server) sendRoot(_ context.Context, r *Request, w *StreamWriter) error 
 	if err != nil {
 		return err
 	}
-	root, err := s.OpenRoot(v.Root.Digest)
+	root, err := h.OpenRoot(v.Root.Digest)
 	if err != nil {
 		return err
 	}
@@ -257,11 +252,11 @@ func (s *Server) sendRoot(_ context.Context, r *Request, w *StreamWriter) error 
 	return err
 }
 
-func (s *Server) listImages(_ context.Context, r *Request, _ None) ([]ImageView, error) {
-	return s.viewImages(r.State, slices.Collect(r.State.Images())...), nil
+func (h ImageHandler) listImages(_ context.Context, r *Request, _ None) ([]ImageView, error) {
+	return h.viewImages(r.State, slices.Collect(r.State.Images())...), nil
 }
 
-func (s *Server) image(_ context.Context, r *Request, _ None) (ImageView, error) {
+func (h ImageHandler) image(_ context.Context, r *Request, _ None) (ImageView, error) {
 	ref, err := fleet.ParseImageRef(r.PathValue("image"))
 	if err != nil {
 		return ImageView{}, err
@@ -273,7 +268,32 @@ func (s *Server) image(_ context.Context, r *Request, _ None) (ImageView, error)
 	if ref.Version != 0 {
 		img.Versions = []fleet.ImageVersion{v}
 	}
-	return s.viewImages(r.State, img)[0], nil
+	return h.viewImages(r.State, img)[0], nil
+}
+
+func (h ImageHandler) swarm(_ context.Context, r *Request, _ None) (SwarmView, error) {
+	ref, err := fleet.ParseImageRef(r.PathValue("image"))
+	if err != nil {
+		return SwarmView{}, err
+	}
+	_, v, err := r.State.ImageVersion(ref)
+	if err != nil {
+		return SwarmView{}, err
+	}
+	view, err := h.Swarms.Swarm(fleet.ImageRef{Name: ref.Name, Version: v.Number})
+	if err != nil {
+		return SwarmView{}, err
+	}
+	return filledSwarm(view), nil
+}
+
+// filledSwarm replaces nil by empty lists, for JSON.
+func filledSwarm(v SwarmView) SwarmView {
+	v.Controllers = append([]SwarmController{}, v.Controllers...)
+	v.Racks = append([]SwarmRack{}, v.Racks...)
+	v.Stragglers = append([]Straggler{}, v.Stragglers...)
+	v.BannedPeers = append([]BannedPeer{}, v.BannedPeers...)
+	return v
 }
 
 // Images returns all images, by name.
@@ -314,75 +334,7 @@ func (c *Client) DeleteImage(ctx context.Context, ref fleet.ImageRef, force bool
 	return change(ctx, c, deleteImage, None{}, o, ref.String())
 }
 
-// An ImageSource is what an image is imported from.
-type ImageSource struct {
-	Name     string                // for users
-	Size     int64                 // of all files, in bytes; for progress
-	WriteTar func(io.Writer) error // writes a root filesystem; it may still run when ImportImage has failed
-	Firmware bool                  // put the image's firmware of network cards into the initramfs
-	Stage    bool                  // keep the present version of the image current
-
-	Compression string // as in ImportRequest
-}
-
-// uploadChunk is how many bytes of a tar are sent at once. Without a buffer, each header of the tar would cost a system
-// call and a context switch on both sides.
-const uploadChunk = 512 << 10
-
-// An uploadBody makes net/http send chunks of uploadChunk, where its own buffer has 32 KiB.
-type uploadBody struct{ *io.PipeReader }
-
-func (b uploadBody) WriteTo(w io.Writer) (int64, error) {
-	return io.CopyBuffer(w, b.PipeReader, make([]byte, uploadChunk))
-}
-
-// ImportImage makes a new version of an image and returns it. It calls progress for each line of the answer. When ctx ends,
-// the controller cancels the import.
-func (c *Client) ImportImage(ctx context.Context, image string, from ImageSource, message string, progress func(Progress)) (made fleet.ImageVersion, err error) {
-	if len(c.Addresses()) > 1 {
-		// A stream cannot be sent twice: it goes to a controller that has just answered.
-		if _, err := c.Status(ctx); err != nil {
-			return made, err
-		}
-	}
-	query := ChangeOptions{Message: message}.query()
-	query.Set(sourceParam, from.Name)
-	query.Set(sizeParam, strconv.FormatInt(from.Size, 10))
-	if from.Firmware {
-		query.Set(firmwareParam, "1")
-	}
-	if from.Compression != "" {
-		query.Set(compressionParam, from.Compression)
-	}
-	if from.Stage {
-		query.Set(stageParam, "1")
-	}
-	r := newRequest(ImportImage, ImportRequest{}, query, image)
-	r.Header = http.Header{"Content-Type": {tarType}}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	// The transport waits for a read of the body to return, and one of a source may never. The goroutine that is left in it
-	// ends with that read.
-	body, w := io.Pipe()
-	defer context.AfterFunc(ctx, func() { _ = body.CloseWithError(context.Cause(ctx)) })()
-	go func() {
-		buffered := bufio.NewWriterSize(w, uploadChunk)
-		err := from.WriteTar(buffered)
-		if err == nil {
-			err = buffered.Flush()
-		}
-		if err != nil && !errors.Is(err, io.ErrClosedPipe) { // else the controller reads no more, and says why
-			cancel(err)
-		}
-		_ = w.CloseWithError(err)
-	}()
-	r.Body = uploadBody{body}
-	resp, err := c.Do(ctx, r)
-	if err == nil {
-		made, err = readProgress[fleet.ImageVersion](resp, progress)
-	}
-	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
-	}
-	return made, err
+// Swarm returns which nodes hold and fetch an image version.
+func (c *Client) Swarm(ctx context.Context, ref fleet.ImageRef) (SwarmView, error) {
+	return read(ctx, c, getSwarm, nil, ref.String())
 }

@@ -3,18 +3,30 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/prune"
+	"github.com/samara-hpc/samara/internal/monitor"
 )
 
 var pruneImages = Endpoint[PruneRequest, Pruned]{
-	method: http.MethodPost, pattern: "/v1/images/prune", allow: operators, changes: true,
+	route: "POST /v1/images/prune", allow: operators, changes: true,
 	doc: "Delete the versions of images that a policy selects, except those that nodes run or may return to.",
 }
+
+// A PruneHandler deletes old versions of images.
+type PruneHandler struct {
+	Changer *Changer
+	View    *monitor.View
+	Started time.Time // when this controller started
+	// SharedBytes returns by how much the sizes of some blobs exceed their space on this controller's disk.
+	SharedBytes func([]fleet.Blob) int64
+}
+
+// Routes implements Handler.
+func (h PruneHandler) Routes() []Route { return []Route{pruneImages.Bind(h.pruneImages)} }
 
 // A PruneRequest asks to delete versions of images.
 type PruneRequest struct {
@@ -34,22 +46,18 @@ type Pruned struct {
 	Warnings []string       `json:"warnings,omitempty"`
 }
 
-func (s *Server) pruneImages(ctx context.Context, r *Request, body PruneRequest) (Pruned, error) {
-	if wait := fleet.ReportsWithin - s.Status().Uptime; wait > 0 {
+func (h PruneHandler) pruneImages(ctx context.Context, r *Request, body PruneRequest) (Pruned, error) {
+	if wait := fleet.ReportsWithin - time.Since(h.Started); wait > 0 {
 		return Pruned{}, fmt.Errorf("%w: this controller has just started, and cannot know yet what nodes run; "+
 			"try again in %s", fleet.ErrUnavailable, wait.Truncate(time.Second)+time.Second)
 	}
-	s.readNewest(ctx, r)
-	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun { // it gets the answer of the first request
-		if before, ok := s.Store.StateAt(outcome.Revision - 1); ok {
-			r.State = before
-		}
-	}
-	plan, err := prune.New(r.State, body.Policy, s.View.Boots, s.Now())
+	r.readNewest(ctx)
+	r.rewindIfRepeated()
+	plan, err := prune.New(r.State, body.Policy, h.View.Boots, r.now())
 	if err != nil {
 		return Pruned{}, err
 	}
-	plan.CountShared(s.SharedBytes)
+	plan.CountShared(h.SharedBytes)
 	command := fleet.PruneImages{Versions: plan.Deleted(), Planned: r.State.Revision()}
 	if body.Planned != 0 {
 		if !slices.Equal(command.Versions, body.Confirmed) {
@@ -61,10 +69,10 @@ func (s *Server) pruneImages(ctx context.Context, r *Request, body PruneRequest)
 	if len(command.Versions) == 0 {
 		return Pruned{Plan: plan, Revision: r.State.Revision(), DryRun: r.DryRun}, nil
 	}
-	done, err := s.Change(ctx, r, command)
+	done, err := h.Changer.Change(ctx, r, command)
 	var unseen []string
 	for n := range r.State.Nodes() {
-		if s.View.LastImage(n.Name).IsZero() {
+		if h.View.LastImage(n.Name).IsZero() {
 			unseen = append(unseen, n.Name)
 		}
 	}

@@ -50,7 +50,7 @@ func TestRepeatedPruneGetsTheSameAnswer(t *testing.T) {
 }
 
 func TestControllerThatHasJustStartedDoesNotPrune(t *testing.T) {
-	s := New(Config{Status: func() Status { return Status{Uptime: 10 * time.Second} }})
+	s := PruneHandler{Started: time.Now().Add(-10 * time.Second)}
 	if _, err := s.pruneImages(t.Context(), &Request{}, PruneRequest{}); !errors.Is(err, fleet.ErrUnavailable) {
 		t.Errorf("got %v, want %v", err, fleet.ErrUnavailable)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/node/kubernetes"
@@ -12,19 +11,35 @@ import (
 
 // The endpoints of the API server of Kubernetes.
 var (
-	getKubernetes = Endpoint[None, KubernetesView]{method: http.MethodGet, pattern: "/v1/kubernetes", allow: viewers,
+	getKubernetes = Endpoint[None, KubernetesView]{route: "GET /v1/kubernetes", allow: viewers,
 		doc: "The API server of Kubernetes without the token, and whether it answers.", reads: consistentRead}
-	setKubernetes = Endpoint[KubernetesSettings, Change]{method: http.MethodPost, pattern: "/v1/kubernetes", allow: admins,
+	setKubernetes = Endpoint[KubernetesSettings, Change]{route: "POST /v1/kubernetes", allow: admins,
 		doc: "Set the API server of Kubernetes and the token, after a check of the account's rights.", changes: true}
-	deleteKubernetes = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/kubernetes", allow: admins,
+	deleteKubernetes = Endpoint[None, Change]{route: "DELETE /v1/kubernetes", allow: admins,
 		doc: "Delete the API server of Kubernetes and the token.", changes: true}
 
-	agentKubelet = Endpoint[fleet.KubeletRequest, fleet.KubeletCredentials]{method: http.MethodPost,
-		pattern: fleet.AgentKubeletPath, allow: nodes, limit: fleet.MaxAgentRequest,
+	agentKubelet = Endpoint[fleet.KubeletRequest, fleet.KubeletCredentials]{route: "POST " + fleet.AgentKubeletPath, allow: nodes, limit: fleet.MaxAgentRequest,
 		doc: "Obtain the certificate of the node's kubelet, and the configuration of its kubeadm cluster."}
-	agentWorker = Endpoint[None, fleet.WorkerStatus]{method: http.MethodGet, pattern: fleet.AgentWorkerPath, allow: nodes,
+	agentWorker = Endpoint[None, fleet.WorkerStatus]{route: "GET " + fleet.AgentWorkerPath, allow: nodes,
 		doc: "Whether the node is Ready in Kubernetes."}
 )
+
+// A KubernetesHandler serves the connection to the site's Kubernetes.
+type KubernetesHandler struct {
+	Changer    *Changer
+	Kubernetes *kubernetes.Cluster
+}
+
+// Routes implements Handler.
+func (h KubernetesHandler) Routes() []Route {
+	return []Route{
+		getKubernetes.Bind(h.kubernetes),
+		setKubernetes.Bind(h.setKubernetes),
+		deleteKubernetes.Bind(h.deleteKubernetes),
+		agentKubelet.Bind(h.joinKubelet),
+		agentWorker.Bind(h.workerStatus),
+	}
+}
 
 // KubernetesSettings set the API server of Kubernetes.
 type KubernetesSettings kubernetes.Settings
@@ -55,21 +70,21 @@ func viewKubernetes(k fleet.Kubernetes) KubernetesView {
 	return KubernetesView{Server: k.Server, CA: k.CA}
 }
 
-func (s *Server) kubernetes(ctx context.Context, r *Request, _ None) (KubernetesView, error) {
+func (h KubernetesHandler) kubernetes(ctx context.Context, r *Request, _ None) (KubernetesView, error) {
 	k, _ := r.State.Kubernetes()
 	view := viewKubernetes(k)
-	if err := s.Kubernetes.Probe(ctx); err != nil {
+	if err := h.Kubernetes.Probe(ctx); err != nil {
 		view.Failure = err.Error()
 	}
 	return view, nil
 }
 
-func (s *Server) setKubernetes(ctx context.Context, r *Request, q KubernetesSettings) (Change, error) {
-	s.readNewest(ctx, r)
-	k, err := s.Kubernetes.Configure(kubernetes.Settings(q))
+func (h KubernetesHandler) setKubernetes(ctx context.Context, r *Request, q KubernetesSettings) (Change, error) {
+	r.readNewest(ctx)
+	k, err := h.Kubernetes.Configure(kubernetes.Settings(q))
 	var warnings []string
 	if err == nil && r.may(admins) { // the dry run of a viewer must not make the controller send requests
-		warnings, err = s.Kubernetes.Check(ctx, k)
+		warnings, err = h.Kubernetes.Check(ctx, k)
 	}
 	if err != nil {
 		return Change{}, err
@@ -81,24 +96,24 @@ func (s *Server) setKubernetes(ctx context.Context, r *Request, q KubernetesSett
 	}
 	fields := append(changedFields(viewKubernetes(before).Fields(), viewKubernetes(k).Fields()), token)
 	d := Difference{Kind: fleet.ObjectKubernetes, Name: k.Server, Action: actionOf(missing == nil, true), Fields: fields}
-	return s.changeOne(ctx, r, fleet.SetKubernetes(k), d, warnings...)
+	return h.Changer.changeOne(ctx, r, fleet.SetKubernetes(k), d, warnings...)
 }
 
-func (s *Server) deleteKubernetes(ctx context.Context, r *Request, _ None) (Change, error) {
+func (h KubernetesHandler) deleteKubernetes(ctx context.Context, r *Request, _ None) (Change, error) {
 	before, _ := r.State.Kubernetes()
 	d := Difference{Kind: fleet.ObjectKubernetes, Name: before.Server, Action: "delete"}
-	return s.changeOne(ctx, r, fleet.DeleteKubernetes{}, d,
+	return h.Changer.changeOne(ctx, r, fleet.DeleteKubernetes{}, d,
 		"the token stays valid until you delete its Secret in Kubernetes")
 }
 
-func (s *Server) joinKubelet(
+func (h KubernetesHandler) joinKubelet(
 	ctx context.Context, r *Request, q fleet.KubeletRequest,
 ) (fleet.KubeletCredentials, error) {
-	return s.Kubernetes.Join(ctx, r.Name, q)
+	return h.Kubernetes.Join(ctx, r.Name, q)
 }
 
-func (s *Server) workerStatus(ctx context.Context, r *Request, _ None) (fleet.WorkerStatus, error) {
-	return s.Kubernetes.Status(ctx, r.Name)
+func (h KubernetesHandler) workerStatus(ctx context.Context, r *Request, _ None) (fleet.WorkerStatus, error) {
+	return h.Kubernetes.Status(ctx, r.Name)
 }
 
 // Kubernetes returns the API server of Kubernetes.

@@ -54,8 +54,8 @@ func TestNoAnswerHasTheTokenOfKubernetes(t *testing.T) {
 			stored.Server, string(stored.Sealed))
 	}
 	how := visits(t)
-	for _, r := range rig.server.routes() {
-		if path := how[r.key()].path; path != "" && r.method == http.MethodGet && r.allow.forUsers() {
+	for _, r := range rig.server.routes {
+		if path := how[r.route].path; path != "" && r.method == http.MethodGet && r.allow.forUsers() {
 			ask(r.method, path, "")
 		}
 	}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,12 +23,38 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api/access"
 	"github.com/samara-hpc/samara/internal/boot/nameserver"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-var getMetrics = Endpoint[None, metricsText]{method: http.MethodGet, pattern: MetricsPath, allow: viewers,
+var getMetrics = Endpoint[None, metricsText]{route: "GET " + MetricsPath, allow: viewers,
 	doc: "Metrics for Prometheus."}
+
+// A MetricsHandler answers Prometheus.
+type MetricsHandler struct {
+	Store      Store
+	View       *monitor.View
+	Status     StatusHandler
+	Swarms     Swarms
+	Ranges     func() RangeCounts
+	DNSQueries func() nameserver.Queries
+	Logger     *slog.Logger
+	Now        func() time.Time
+
+	lastCluster answerCache[metricsText]
+	lastNodes   answerCache[metricsText]
+	lastTargets answerCache[[]TargetGroup]
+}
+
+// Routes implements Handler.
+func (h *MetricsHandler) Routes() []Route {
+	return []Route{
+		getMetrics.Bind(h.metrics),
+		getNodeMetrics.Bind(viewerRoute(h.nodeMetrics)),
+		listTargets.Bind(viewerRoute(h.targets)),
+	}
+}
 
 // MetricsPath serves the metrics in Prometheus' text format (version 0.0.4): on the control port and the local socket to viewers,
 // and without authentication where ServeMetrics listens.
@@ -42,13 +69,6 @@ const (
 
 // A metricsText has metrics in Prometheus' text format.
 type metricsText []byte
-
-// A metricsCache has the latest answers to Prometheus. Its zero value is ready.
-type metricsCache struct {
-	cluster answerCache[metricsText]
-	nodes   answerCache[metricsText]
-	targets answerCache[[]TargetGroup]
-}
 
 // An answerCache computes one answer at a time, and keeps the last one for metricsFresh. Its zero value is ready.
 type answerCache[T any] struct {
@@ -72,18 +92,18 @@ func (c *answerCache[T]) get(key string, now func() time.Time, compute func() (T
 	return answer, err
 }
 
-func (s *Server) metrics(ctx context.Context, _ *Request, _ None) (metricsText, error) {
-	return s.gauge.cluster.get("", s.Now, func() (metricsText, error) {
+func (h *MetricsHandler) metrics(ctx context.Context, _ *Request, _ None) (metricsText, error) {
+	return h.lastCluster.get("", h.Now, func() (metricsText, error) {
 		ctx, cancel := context.WithTimeout(ctx, metricsTime)
 		defer cancel()
-		return s.expose(ctx)
+		return h.expose(ctx)
 	})
 }
 
 // expose collects the metrics of MetricsPath once.
-func (s *Server) expose(ctx context.Context) (metricsText, error) {
+func (h *MetricsHandler) expose(ctx context.Context) (metricsText, error) {
 	process := collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})
-	return gather(collectors.NewGoCollector(), process, collector{s, ctx})
+	return gather(collectors.NewGoCollector(), process, collector{h, ctx})
 }
 
 // gather returns what collectors collect.
@@ -109,24 +129,24 @@ func gather(all ...prometheus.Collector) (metricsText, error) {
 
 // ServeMetrics serves the metrics and the service discovery on l without TLS and authentication, until ctx ends, and
 // closes l. They hold no secret. The error is nil if ctx ended.
-func (s *Server) ServeMetrics(ctx context.Context, l net.Listener) error {
+func (h *MetricsHandler) ServeMetrics(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET "+MetricsPath, func(w http.ResponseWriter, r *http.Request) {
-		text, err := s.metrics(r.Context(), nil, None{})
+	mux.HandleFunc(getMetrics.route, func(w http.ResponseWriter, r *http.Request) {
+		text, err := h.metrics(r.Context(), nil, None{})
 		if err != nil {
-			s.Logger.Warn("cannot serve metrics", "from", r.RemoteAddr, "err", err)
+			h.Logger.Warn("cannot serve metrics", "from", r.RemoteAddr, "err", err)
 			http.Error(w, "the controller cannot measure itself; its log says why", http.StatusInternalServerError)
 			return
 		}
 		_ = writeAnswer(w, text) // the scraper may have disconnected
 	})
 	limiter := rate.NewLimiter(publicNodeRate, maxScrapers)
-	mux.Handle("GET "+getNodeMetrics.pattern, publicRoute(s, limiter, s.nodeMetrics))
-	mux.Handle("GET "+listTargets.pattern, publicRoute(s, limiter, s.targets))
+	mux.Handle(getNodeMetrics.route, publicRoute(h, limiter, h.nodeMetrics))
+	mux.Handle(listTargets.route, publicRoute(h, limiter, h.targets))
 	srv := &http.Server{
 		Handler: mux, ReadHeaderTimeout: headerTimeout, ReadTimeout: headerTimeout, WriteTimeout: metricsTime + headerTimeout,
 		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes, BaseContext: func(net.Listener) context.Context { return ctx },
-		ErrorLog: slog.NewLogLogger(s.Logger.Handler(), slog.LevelDebug),
+		ErrorLog: slog.NewLogLogger(h.Logger.Handler(), slog.LevelDebug),
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve(netutil.LimitListener(l, maxScrapers)) }()
@@ -153,7 +173,7 @@ const (
 
 // A collector collects the metrics of a controller once; docs/reference/metrics.md describes them.
 type collector struct {
-	*Server
+	*MetricsHandler
 	ctx context.Context
 }
 
@@ -164,7 +184,7 @@ func (collector) Describe(chan<- *prometheus.Desc) {}
 func (s collector) Collect(ch chan<- prometheus.Metric) {
 	out := metricWriter{ch}
 	state := s.Store.State()
-	st := s.statusOf(s.ctx, state, access.Unlimited(), false)
+	st := s.Status.statusOf(s.ctx, state, access.Unlimited(), false)
 	s.collectController(out, state, st)
 	collectProblems(out, st)
 	collectBoot(out, st)
@@ -272,10 +292,7 @@ func collectBoot(out metricWriter, st Status) {
 }
 
 func (s collector) collectDNS(out metricWriter) {
-	var q nameserver.Queries
-	if s.DNSQueries != nil {
-		q = s.DNSQueries()
-	}
+	q := s.DNSQueries()
 	for outcome, n := range map[string]uint64{
 		"local": q.Local, "forwarded": q.Forwarded, "failed": q.Failed,
 		"refused": q.Refused, "limited": q.Limited, "malformed": q.Malformed,
@@ -304,7 +321,7 @@ func (s collector) collectPhases(out metricWriter, state fleet.State) {
 // collectSwarms collects the image versions that nodes boot, or that controllers have sent to any.
 func (s collector) collectSwarms(out metricWriter, state fleet.State) {
 	for _, ref := range newestVersions(state) {
-		v, err := s.Swarm(ref)
+		v, err := s.Swarms.Swarm(ref)
 		if err != nil {
 			if !errors.Is(err, fleet.ErrNotFound) { // it was deleted meanwhile
 				s.Logger.Debug("a swarm cannot be measured", "image", ref, "err", err)
@@ -315,7 +332,7 @@ func (s collector) collectSwarms(out metricWriter, state fleet.State) {
 			collectSwarm(out, ref.String(), v)
 		}
 	}
-	banned := s.BannedPeers()
+	banned := s.Swarms.BannedPeers()
 	for _, p := range banned[:min(len(banned), maxBannedSeries)] {
 		out.gauge("samara_swarm_peer_bans", "Nodes that banned a peer because it sent corrupt data.", float64(p.BannedBy), "node", p.Node, "address", p.Address.String())
 	}
@@ -394,4 +411,36 @@ func boolValue(b bool) float64 {
 		return 1
 	}
 	return 0
+}
+
+const maxRolloutSeries = 32 // rollouts: those that have not ended, then the latest
+
+// collectRollouts collects how many rollouts are in each state, and how far each one is.
+func (s collector) collectRollouts(out metricWriter, state fleet.State) {
+	states := []fleet.RolloutState{fleet.RolloutRunning, fleet.RolloutPaused, fleet.RolloutDone, fleet.RolloutAborted}
+	views := s.View.Operations(state).Views()
+	counts := map[fleet.RolloutState]int{}
+	for _, v := range views {
+		counts[v.State]++
+	}
+	for _, one := range states {
+		out.gauge("samara_rollouts", "Rollouts by state.", float64(counts[one]), "state", string(one))
+	}
+	slices.SortStableFunc(views, func(a, b RolloutView) int {
+		return cmp.Compare(boolValue(a.State.Ended()), boolValue(b.State.Ended()))
+	})
+	for _, v := range views[:min(len(views), maxRolloutSeries)] {
+		for _, one := range states {
+			out.gauge("samara_rollout_state", "Whether a rollout is in a state.", boolValue(v.State == one),
+				"rollout", v.Name, "state", string(one))
+		}
+		out.gauge("samara_rollout_wave", "Waves of a rollout that have begun.", float64(v.Wave()), "rollout", v.Name)
+		out.gauge("samara_rollout_waves", "Waves of a rollout.", float64(len(v.Waves)), "rollout", v.Name)
+		out.gauge("samara_rollout_blocked", "Whether a running rollout waits because none of its canaries runs.",
+			boolValue(v.Blocked != "" && v.Wave() > 0), "rollout", v.Name)
+		for outcome, n := range v.Outcomes() {
+			out.gauge("samara_rollout_nodes", "Nodes of a rollout by outcome.", float64(n),
+				"rollout", v.Name, "outcome", outcome)
+		}
+	}
 }

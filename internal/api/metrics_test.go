@@ -71,7 +71,7 @@ func allMetrics(t *testing.T) string {
 	propose(t, rig.memory, fleet.StartRollout{Rollout: r1})
 	c := rig.remote(t, identity.Subject{Role: identity.RoleViewer, Name: "prometheus"})
 	return scrape(t, plain(t, c, http.MethodGet, MetricsPath, "")) +
-		scrape(t, plain(t, c, http.MethodGet, getNodeMetrics.pattern, ""))
+		scrape(t, plain(t, c, http.MethodGet, pathOf(getNodeMetrics), ""))
 }
 
 func TestMetricsAreAsDocumented(t *testing.T) {
@@ -154,7 +154,7 @@ func TestRolloutIsBlockedOnceItsCanaryIsMissed(t *testing.T) {
 	r1.Image = fleet.ImageRef{Name: "debian", Version: 1}
 	for want, c := range []fleet.Command{fleet.StartRollout{Rollout: r1}, fleet.StepRollout{Name: "r1", Begin: 1}} {
 		propose(t, rig.memory, c)
-		text, err := rig.server.expose(t.Context())
+		text, err := rig.server.metrics.expose(t.Context())
 		if line := fmt.Sprintln(`samara_rollout_blocked{rollout="r1"}`, want); !bytes.Contains(text, []byte(line)) {
 			t.Errorf("after %s: %v; want the line %s", c.Kind(), err, line)
 		}
@@ -173,7 +173,7 @@ func TestSeriesAreBounded(t *testing.T) {
 		p.Address = netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)})
 		rig.banned = append(rig.banned, p)
 	}
-	text, err := rig.server.expose(t.Context())
+	text, err := rig.server.metrics.expose(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,7 +197,7 @@ func TestMetricsInClear(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- rig.server.ServeMetrics(ctx, l) }()
+	go func() { ended <- rig.server.metrics.ServeMetrics(ctx, l) }()
 	client := &http.Client{Transport: new(http.Transport)}
 	defer client.CloseIdleConnections()
 	base := "http://" + l.Addr().String()
@@ -235,16 +235,16 @@ func TestMetricsInClear(t *testing.T) {
 func TestMetricsOfAMomentAreMeasuredOnce(t *testing.T) {
 	now := time.Now()
 	rig := busy(t, func(c *parts) { c.Now = func() time.Time { return now } })
-	first, err := rig.server.metrics(t.Context(), nil, None{})
+	first, err := rig.server.metrics.metrics(t.Context(), nil, None{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := rig.server.metrics(t.Context(), nil, None{})
+	second, err := rig.server.metrics.metrics(t.Context(), nil, None{})
 	if err != nil || &first[0] != &second[0] {
 		t.Errorf("measured twice in a moment; %v", err)
 	}
 	now = now.Add(metricsFresh)
-	if later, err := rig.server.metrics(t.Context(), nil, None{}); err != nil || &first[0] == &later[0] {
+	if later, err := rig.server.metrics.metrics(t.Context(), nil, None{}); err != nil || &first[0] == &later[0] {
 		t.Errorf("not measured anew after %s; %v", metricsFresh, err)
 	}
 }

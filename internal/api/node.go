@@ -3,9 +3,9 @@ package api
 import (
 	"cmp"
 	"context"
-	"fmt"
+	"errors"
 	"iter"
-	"net/http"
+	"maps"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -13,36 +13,55 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/difference"
-	"github.com/samara-hpc/samara/internal/change/patch"
 	"github.com/samara-hpc/samara/internal/lib/patience"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 var (
-	listNodes = Endpoint[None, []NodeView]{method: http.MethodGet, pattern: "/v1/nodes", allow: viewers, reads: consistentRead,
+	listNodes = Endpoint[None, []NodeView]{route: "GET /v1/nodes", allow: viewers, reads: consistentRead,
 		doc:    "All nodes, or the selected ones, by name. Resolved ones are without the settings firmware and bios.",
 		query:  []string{selectParam, emptyParam, resolvedParam, briefParam, limitParam, AfterParam},
 		scoped: true}
-	getNode = Endpoint[None, NodeView]{method: http.MethodGet, pattern: "/v1/nodes/{node}", allow: viewers, reads: consistentRead,
+	getNode = Endpoint[None, NodeView]{route: "GET /v1/nodes/{node}", allow: viewers, reads: consistentRead,
 		doc: "One node.", query: []string{resolvedParam},
 		scoped: true}
-	listBoots = Endpoint[None, []fleet.Boot]{method: http.MethodGet, pattern: "/v1/nodes/{node}/boots", allow: viewers,
+	listBoots = Endpoint[None, []fleet.Boot]{route: "GET /v1/nodes/{node}/boots", allow: viewers,
 		doc:    "The latest boots of a node, newest first.",
 		scoped: true}
-	nodeProvenance = Endpoint[None, []fleet.Provenance]{method: http.MethodGet, pattern: "/v1/nodes/{node}/why", allow: viewers, reads: consistentRead,
-		doc:    "The fields of a node, each with the profile or object that sets it.",
-		scoped: true}
-	listProvenance = Endpoint[None, []NodeProvenance]{method: http.MethodGet, pattern: "/v1/why", allow: viewers, reads: consistentRead,
-		doc: "The fields of all nodes, each with the profile or object that sets it; one page.", query: []string{limitParam, AfterParam}}
-	listProfiles = Endpoint[None, []ProfileView]{method: http.MethodGet, pattern: "/v1/profiles", allow: viewers, reads: consistentRead,
-		doc: "All profiles, by name."}
-	getProfile = Endpoint[None, ProfileView]{method: http.MethodGet, pattern: "/v1/profiles/{profile}", allow: viewers, reads: consistentRead,
-		doc: "One profile."}
-	listNetworks = Endpoint[None, []fleet.Network]{method: http.MethodGet, pattern: "/v1/networks", allow: planners,
-		reads: consistentRead, doc: "All networks, by name.", scoped: true}
-	getNetwork = Endpoint[None, fleet.Network]{method: http.MethodGet, pattern: "/v1/networks/{network}", allow: viewers, reads: consistentRead,
-		doc: "One network."}
+	listNodeNames = Endpoint[None, NodeNames]{
+		route: "GET /v1/node-names", allow: viewers, reads: consistentRead,
+		doc:    "The names of all nodes, racks and groups: a small answer for completion.",
+		scoped: true,
+	}
+	getInventory = Endpoint[None, nodestate.HostGroups]{
+		route: "GET /v1/inventory",
+		allow: viewers,
+		reads: consistentRead,
+		doc:   "All nodes and their groups by profile, rack, group, image and state, for Ansible and ClusterShell.",
+	}
+	listUnknown = Endpoint[None, []fleet.UnknownMachine]{route: "GET /v1/unknown", allow: viewers,
+		doc: "Machines that tried to boot and are no node, newest first."}
 )
+
+// A NodeHandler serves nodes and their states.
+type NodeHandler struct {
+	View *monitor.View
+	// ConsoleLines returns the last lines that controllers have logged of a node's serial console. It may be nil.
+	ConsoleLines func(ctx context.Context, node string, lines int) []string
+}
+
+// Routes implements Handler.
+func (h NodeHandler) Routes() []Route {
+	return []Route{
+		listNodes.Bind(h.listNodes),
+		getNode.Bind(h.node),
+		listBoots.Bind(h.boots),
+		listNodeNames.Bind(h.listNodeNames),
+		getInventory.Bind(h.inventory),
+		listUnknown.Bind(h.unknown),
+	}
+}
 
 // The query parameters of lists of nodes, beside AfterParam.
 const (
@@ -54,13 +73,25 @@ const (
 	emptyParam = "allow_empty" // "1": a selection without nodes is an empty list, not an error
 )
 
+// A NodeView is a node without secrets, and its state.
+type NodeView = nodestate.NodeView
+
+// States of a node, beside the last fleet.Phase that its boot reached.
+const (
+	StateUnseen      = nodestate.StateUnseen
+	StateFailing     = nodestate.StateFailing
+	StateStuck       = nodestate.StateStuck
+	StateSilent      = nodestate.StateSilent
+	StateReady       = nodestate.StateReady
+	StateQuarantined = nodestate.StateQuarantined
+	StateExternal    = nodestate.StateExternal
+)
+
 // maxPage bounds the limit of a list.
 const maxPage = 10_000
 
 // viewNodes returns views of nodes, about count of them. The result is never nil.
-func (s *Server) viewNodes(nodes iter.Seq[fleet.Node], count int) []NodeView {
-	state := s.Store.State()
-	observed := s.View.Nodes(state)
+func viewNodes(observed nodestate.Observations, nodes iter.Seq[fleet.Node], count int) []NodeView {
 	views := make([]NodeView, 0, count)
 	for n := range nodes {
 		views = append(views, observed.View(n))
@@ -68,13 +99,13 @@ func (s *Server) viewNodes(nodes iter.Seq[fleet.Node], count int) []NodeView {
 	return views
 }
 
-func (s *Server) listNodes(ctx context.Context, r *Request, _ None) ([]NodeView, error) {
+func (h NodeHandler) listNodes(ctx context.Context, r *Request, _ None) ([]NodeView, error) {
 	defer patience.Step(ctx, "list nodes")()
 	brief, err := r.Flag(briefParam)
 	if err != nil {
 		return nil, err
 	}
-	views, err := s.queriedNodes(r)
+	views, err := h.queriedNodes(r)
 	if resolved, _ := r.Flag(resolvedParam); resolved { // a profile's baseline would be most of each node
 		for i := range views {
 			views[i].Firmware, views[i].BIOS = nil, nil
@@ -89,7 +120,7 @@ func (s *Server) listNodes(ctx context.Context, r *Request, _ None) ([]NodeView,
 }
 
 // queriedNodes returns views of the nodes that the query of r asks for.
-func (s *Server) queriedNodes(r *Request) ([]NodeView, error) {
+func (h NodeHandler) queriedNodes(r *Request) ([]NodeView, error) {
 	resolved, err := r.Flag(resolvedParam)
 	if err != nil {
 		return nil, err
@@ -99,101 +130,23 @@ func (s *Server) queriedNodes(r *Request) ([]NodeView, error) {
 	if err != nil {
 		return nil, err
 	}
+	nodes, count := r.pageOf(query, limit), cmp.Or(min(limit, r.State.CountNodes()), r.State.CountNodes())
 	if query.Has(selectParam) {
-		return s.selectedNodes(r, query.Get(selectParam), resolved)
+		selected, err := r.selectedNodes()
+		if err != nil {
+			return nil, err
+		}
+		nodes, count = slices.Values(selected), len(selected)
+	} else if resolved && limit == 0 && !query.Has(AfterParam) && r.Limit.IsAll() {
+		return h.View.NodeViews(r.State), nil
 	}
-	if resolved && limit == 0 && !query.Has(AfterParam) && r.Limit.IsAll() {
-		return s.View.NodeViews(r.State), nil
-	}
-	page := r.pageOf(query, limit)
 	if resolved {
-		page = r.resolve(page)
+		nodes = r.resolve(nodes)
 	}
-	return s.viewNodes(page, cmp.Or(min(limit, r.State.CountNodes()), r.State.CountNodes())), nil
+	return viewNodes(h.View.Nodes(r.State), nodes, count), nil
 }
 
-// selectedNodes returns views of the nodes in a selection, in its order.
-func (s *Server) selectedNodes(r *Request, text string, resolved bool) ([]NodeView, error) {
-	mayBeEmpty, err := r.Flag(emptyParam)
-	if err != nil {
-		return nil, err
-	}
-	var names []string
-	if mayBeEmpty {
-		names, err = s.chooseNodes(r, text, patch.MatchNodes)
-	} else {
-		names, err = s.selectNodes(r, text)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return s.viewNamed(r, names, resolved)
-}
-
-// viewNamed returns views of the nodes with these names, in their order.
-func (s *Server) viewNamed(r *Request, names []string, resolved bool) ([]NodeView, error) {
-	nodes := make([]fleet.Node, len(names))
-	for i, name := range names {
-		n, ok := r.State.Node(name)
-		if !ok {
-			return nil, &fleet.Refusal{Object: fleet.Ref{Kind: fleet.ObjectNode, Name: name}, Err: fleet.ErrNotFound}
-		}
-		nodes[i] = n
-	}
-	all := slices.Values(nodes)
-	if resolved {
-		all = r.resolve(all)
-	}
-	return s.viewNodes(all, len(nodes)), nil
-}
-
-// resolve yields nodes of r's state with the fields of their profiles.
-func (r *Request) resolve(nodes iter.Seq[fleet.Node]) iter.Seq[fleet.Node] {
-	return func(yield func(fleet.Node) bool) {
-		for n := range nodes {
-			n, _ = r.State.Resolve(n.Name) // it was just there
-			if !yield(n) {
-				return
-			}
-		}
-	}
-}
-
-// pageOf yields the nodes of one page, and sets r.next. A limit of 0 is none.
-func (r *Request) pageOf(query url.Values, limit int) iter.Seq[fleet.Node] {
-	return func(yield func(fleet.Node) bool) {
-		last, taken, after := "", 0, query.Get(AfterParam)
-		for n := range r.State.Nodes() {
-			if n.Name <= after || !r.Limit.Has(r.State, n.Name) {
-				continue
-			}
-			if limit != 0 && taken == limit {
-				query.Set(AfterParam, last)
-				r.next = r.URL.Path + "?" + query.Encode()
-				return
-			}
-			last, taken = n.Name, taken+1
-			if !yield(n) {
-				return
-			}
-		}
-	}
-}
-
-// limitOf returns the limit that a query sets, or fallback if it sets none.
-func limitOf(query url.Values, fallback int) (int, error) {
-	text := query.Get(limitParam)
-	if text == "" {
-		return fallback, nil
-	}
-	n, err := strconv.Atoi(text)
-	if err != nil || n < 1 || n > maxPage {
-		return 0, fmt.Errorf("%w %s %.40q: want 1 to %d", fleet.ErrInvalid, limitParam, text, maxPage)
-	}
-	return n, nil
-}
-
-func (s *Server) node(ctx context.Context, r *Request, _ None) (NodeView, error) {
+func (h NodeHandler) node(ctx context.Context, r *Request, _ None) (NodeView, error) {
 	resolved, err := r.Flag(resolvedParam)
 	if err != nil {
 		return NodeView{}, err
@@ -209,139 +162,30 @@ func (s *Server) node(ctx context.Context, r *Request, _ None) (NodeView, error)
 	if resolved {
 		n = whole
 	}
-	observed := s.View.Node(r.State, whole)
+	observed := h.View.Node(r.State, whole)
 	view := observed.View(n)
-	view.Crash = ConsoleLines([]byte(s.View.Present(n.Name).Crash))
+	view.Crash = ConsoleLines([]byte(h.View.Present(n.Name).Crash))
 	view.Stored = difference.StoredParts(r.State, whole.Settings, n.Values())
-	s.addConsole(ctx, &view)
+	h.addConsole(ctx, &view)
 	return view, nil
 }
 
-// Node returns the node in r's path, without the fields of its profiles.
-func (r *Request) Node() (fleet.Node, error) {
-	name := r.PathValue("node")
-	n, ok := r.State.Node(name)
-	if !ok {
-		return fleet.Node{}, fmt.Errorf("node %q: %w", name, fleet.ErrNotFound)
+// shownConsoleLines is how many lines of its console the view of a node has whose boot fails.
+const shownConsoleLines = 25
+
+// addConsole adds the last lines of the console to the view of a node that does not boot or run.
+func (h NodeHandler) addConsole(ctx context.Context, v *NodeView) {
+	if h.ConsoleLines != nil && slices.Contains([]string{StateFailing, StateStuck, StateSilent}, v.State) {
+		v.Console = h.ConsoleLines(ctx, v.Name, shownConsoleLines)
 	}
-	return n, nil
 }
 
-func (s *Server) provenance(_ context.Context, r *Request, _ None) ([]fleet.Provenance, error) {
+func (h NodeHandler) boots(_ context.Context, r *Request, _ None) ([]fleet.Boot, error) {
 	n, err := r.Node()
 	if err != nil {
 		return nil, err
 	}
-	all, err := r.State.Provenance(n.Name)
-	r.warnOfDisksOff(r.resolve(slices.Values([]fleet.Node{n})))
-	return append([]fleet.Provenance{}, all...), err
-}
-
-// A NodeProvenance has the fields of one node, each with the profile or object that sets it.
-type NodeProvenance struct {
-	Name   string             `json:"name"` // of the node
-	Values []fleet.Provenance `json:"values"`
-}
-
-// ProvenancePage is the size of a page of NodeProvenance, unless the request sets a limit.
-const ProvenancePage = 1000
-
-func (s *Server) listProvenance(ctx context.Context, r *Request, _ None) ([]NodeProvenance, error) {
-	query := r.URL.Query()
-	limit, err := limitOf(query, ProvenancePage)
-	if err != nil {
-		return nil, err
-	}
-	if query.Get(AfterParam) == "" {
-		r.warnOfDisksOff(r.State.ResolveAll())
-	}
-	page := make([]NodeProvenance, 0, min(limit, r.State.CountNodes()))
-	for n := range r.pageOf(query, limit) {
-		if err := ctx.Err(); err != nil {
-			return nil, err
-		}
-		all, err := r.State.Provenance(n.Name)
-		if err != nil {
-			return nil, err
-		}
-		page = append(page, NodeProvenance{n.Name, append([]fleet.Provenance{}, all...)})
-	}
-	return page, nil
-}
-
-func (s *Server) boots(_ context.Context, r *Request, _ None) ([]fleet.Boot, error) {
-	n, err := r.Node()
-	if err != nil {
-		return nil, err
-	}
-	return append([]fleet.Boot{}, s.View.Boots(n.Name)...), nil
-}
-
-func (s *Server) listProfiles(_ context.Context, r *Request, _ None) ([]ProfileView, error) {
-	views := []ProfileView{}
-	for p := range r.State.Profiles() {
-		views = append(views, viewProfile(p))
-	}
-	return views, nil
-}
-
-func (s *Server) profile(_ context.Context, r *Request, _ None) (ProfileView, error) {
-	name := r.PathValue("profile")
-	p, ok := r.State.Profile(name)
-	if !ok {
-		return ProfileView{}, fmt.Errorf("profile %q: %w", name, fleet.ErrNotFound)
-	}
-	view := viewProfile(p)
-	view.Stored = difference.StoredParts(r.State, p.Settings, p.Values())
-	return view, nil
-}
-
-func (s *Server) listNetworks(_ context.Context, r *Request, _ None) ([]fleet.Network, error) {
-	return slices.AppendSeq([]fleet.Network{}, r.State.Networks()), nil
-}
-
-func (s *Server) oneNetwork(_ context.Context, r *Request, _ None) (fleet.Network, error) {
-	name := r.PathValue("network")
-	n, ok := r.State.Network(name)
-	if !ok {
-		return fleet.Network{}, fmt.Errorf("network %q: %w", name, fleet.ErrNotFound)
-	}
-	return n, nil
-}
-
-// A ClusterView is a fleet.Cluster without its secrets.
-type ClusterView struct {
-	Name           string             `json:"name"`
-	ID             string             `json:"id"`
-	CA             string             `json:"ca"` // PEM certificate, public
-	AuthorizedKeys []string           `json:"authorized_keys,omitempty"`
-	Controllers    []fleet.Controller `json:"controllers"`
-	Seeding        fleet.Seeding      `json:"seeding,omitzero"`
-	ImageHash      fleet.ImageHash    `json:"image_hash,omitempty"` // absent for auto
-	DisksEnabled   bool               `json:"disks_enabled,omitempty"`
-	Format         int                `json:"format"` // of the log: what every controller is known to understand
-	Revision       fleet.Revision     `json:"revision"`
-	Keys           Keys               `json:"keys"`
-
-	fleet.Services
-	fleet.Limits
-}
-
-func viewCluster(c fleet.Cluster, keys Keys) ClusterView {
-	return ClusterView{Keys: keys, Name: c.Name, ID: c.ID, CA: string(c.CA), AuthorizedKeys: c.AuthorizedKeys, Controllers: c.Controllers,
-		Seeding: c.Seeding, ImageHash: c.ImageHash, Format: max(1, c.Format), Revision: c.Revision,
-		DisksEnabled: c.DisksEnabled, Services: c.Services, Limits: c.Limits}
-}
-
-// A ProfileView is a profile without secrets.
-type ProfileView struct {
-	fleet.Profile
-	Secrets []string `json:"secrets,omitempty"` // the paths of the fields that have a value and are not shown
-	Stored  []string `json:"stored,omitempty"`  // the settings that are not applied; lists do not have them
-}
-
-func viewProfile(p fleet.Profile) ProfileView {
-	return ProfileView{Profile: p.WithoutSecrets(), Secrets: nodestate.SecretsOf(p.Settings)}
+	return append([]fleet.Boot{}, h.View.Boots(n.Name)...), nil
 }
 
 // A NodeQuery selects nodes. The zero value is all of them, with the fields of their profiles.
@@ -413,4 +257,54 @@ func (c *Client) Node(ctx context.Context, name string) (NodeView, error) {
 // Boots returns the boots of one node that controllers remember, newest first.
 func (c *Client) Boots(ctx context.Context, node string) ([]fleet.Boot, error) {
 	return read(ctx, c, listBoots, nil, node)
+}
+
+func (h NodeHandler) inventory(_ context.Context, r *Request, _ None) (nodestate.HostGroups, error) {
+	return nodestate.NewHostGroups(r.State, h.View.NodeViews(r.State)), nil
+}
+
+// Inventory returns all nodes and their groups.
+func (c *Client) Inventory(ctx context.Context) (nodestate.HostGroups, error) {
+	return read(ctx, c, getInventory, nil)
+}
+
+func (h NodeHandler) unknown(_ context.Context, r *Request, _ None) ([]fleet.UnknownMachine, error) {
+	return h.View.Unknown(r.State), nil
+}
+
+// NodeNames are the names that a selection can use. Each list is sorted.
+type NodeNames struct {
+	Nodes  []string `json:"nodes,omitempty"`
+	Groups []string `json:"groups,omitempty"` // racks and rollout groups, without @
+}
+
+func (h NodeHandler) listNodeNames(_ context.Context, r *Request, _ None) (NodeNames, error) {
+	return nodeNamesOf(r.Limit.Nodes(r.State)), nil
+}
+
+func nodeNamesOf(nodes iter.Seq[fleet.Node]) (names NodeNames) {
+	groups := map[string]bool{}
+	for n := range nodes {
+		names.Nodes, groups[n.Rack] = append(names.Nodes, n.Name), true
+		for _, group := range n.AllGroups() {
+			groups[group] = true
+		}
+	}
+	delete(groups, "")
+	names.Groups = slices.Sorted(maps.Keys(groups))
+	return names
+}
+
+// NodeNames returns the names of all nodes, racks and groups.
+func (c *Client) NodeNames(ctx context.Context) (NodeNames, error) {
+	names, err := read(ctx, c, listNodeNames, nil)
+	if !errors.Is(err, fleet.ErrNotFound) {
+		return names, err
+	}
+	views, err := c.Nodes(ctx) // the controller runs a release without the route
+	nodes := make([]fleet.Node, len(views))
+	for i, v := range views {
+		nodes[i] = v.Node
+	}
+	return nodeNamesOf(slices.Values(nodes)), err
 }

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"net/http"
 	"net/url"
 
 	"github.com/samara-hpc/samara/internal/node/nodelog"
@@ -14,34 +13,20 @@ const BootParam = "boot"
 // The endpoints of nodes' logs. Viewers may not read them, because programs log passwords and users' data.
 var (
 	ReadLogs = Endpoint[None, nodelog.Log]{
-		method: http.MethodGet, pattern: "/v1/nodes/{node}/logs", allow: technicians,
+		route: "GET /v1/nodes/{node}/logs", allow: technicians,
 		query:  []string{BootParam, AfterParam},
 		doc:    "The recent kernel log and journal warnings of one boot of a node, from all controllers.",
 		scoped: true,
 	}
 	PeerLogs = Endpoint[None, nodelog.Stored]{
-		method: http.MethodGet, pattern: "/v1/peer/logs/{node}", allow: controllers, query: []string{AfterParam},
+		route: "GET /v1/peer/logs/{node}", allow: controllers, query: []string{AfterParam},
 		doc: "The log lines that a node has sent to this controller.",
 	}
-	agentLogs = Endpoint[nodelog.Batch, None]{
-		method: http.MethodPost, pattern: nodelog.AgentPath, allow: nodes, limit: nodelog.MaxBody,
+	AgentLogs = Endpoint[nodelog.Batch, None]{
+		route: "POST " + nodelog.AgentPath, allow: nodes, limit: nodelog.MaxBody,
 		doc: "Deliver new lines of the node's kernel log and journal.",
 	}
 )
-
-// HandleAgentLogs makes store receive the log lines of agents. A request that admit refuses is not decoded. Call it
-// before Serve.
-func HandleAgentLogs(
-	s *Server, admit func(*Request) error, store func(context.Context, *Request, nodelog.Batch) (None, error),
-) {
-	route := on(agentLogs, store)
-	s.handlers[route.key()] = func(w http.ResponseWriter, r *Request) error {
-		if err := admit(r); err != nil {
-			return err
-		}
-		return route.serve(w, r)
-	}
-}
 
 // Logs returns the log of one boot of a node. If after is the Next of an earlier answer, it returns the later lines.
 func (c *Client) Logs(ctx context.Context, node, boot, after string) (nodelog.Log, error) {

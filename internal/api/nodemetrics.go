@@ -30,9 +30,9 @@ const nodeExporterPort = 9100
 
 // What Prometheus asks about single nodes. Both routes answer without a leader, and ServeMetrics has them too.
 var (
-	getNodeMetrics = Endpoint[None, metricsText]{method: http.MethodGet, pattern: MetricsPath + "/nodes", allow: viewers,
+	getNodeMetrics = Endpoint[None, metricsText]{route: "GET " + MetricsPath + "/nodes", allow: viewers,
 		doc: "One series for Prometheus for each node, or for the selected ones.", query: []string{selectParam}}
-	listTargets = Endpoint[None, []TargetGroup]{method: http.MethodGet, pattern: "/v1/prometheus/targets", allow: viewers,
+	listTargets = Endpoint[None, []TargetGroup]{route: "GET /v1/prometheus/targets", allow: viewers,
 		doc:   "The exporters of all nodes, or of the selected ones, for Prometheus' HTTP service discovery.",
 		query: []string{selectParam, portParam, networkParam, bmcParam}}
 )
@@ -48,9 +48,9 @@ func questionKey(state fleet.State, query url.Values) string {
 }
 
 // nodeMetrics answers getNodeMetrics.
-func (s *Server) nodeMetrics(state fleet.State, query url.Values) (metricsText, error) {
-	return s.gauge.nodes.get(questionKey(state, query), s.Now, func() (metricsText, error) {
-		views, err := s.monitoredNodes(state, query)
+func (h *MetricsHandler) nodeMetrics(state fleet.State, query url.Values) (metricsText, error) {
+	return h.lastNodes.get(questionKey(state, query), h.Now, func() (metricsText, error) {
+		views, err := h.monitoredNodes(state, query)
 		if err != nil {
 			return nil, err
 		}
@@ -85,8 +85,8 @@ func (views nodeCollector) Collect(ch chan<- prometheus.Metric) {
 }
 
 // targets answers listTargets. It leaves out the nodes that lack the address.
-func (s *Server) targets(state fleet.State, query url.Values) ([]TargetGroup, error) {
-	return s.gauge.targets.get(questionKey(state, query), s.Now, func() ([]TargetGroup, error) {
+func (h *MetricsHandler) targets(state fleet.State, query url.Values) ([]TargetGroup, error) {
+	return h.lastTargets.get(questionKey(state, query), h.Now, func() ([]TargetGroup, error) {
 		addressOf, err := exporterAddress(state, query)
 		if err != nil {
 			return nil, err
@@ -95,7 +95,7 @@ func (s *Server) targets(state fleet.State, query url.Values) ([]TargetGroup, er
 		if err != nil {
 			return nil, err
 		}
-		views, err := s.monitoredNodes(state, query)
+		views, err := h.monitoredNodes(state, query)
 		groups := make([]TargetGroup, 0, len(views))
 		for _, v := range views {
 			if address := addressOf(v.Node); address.IsValid() {
@@ -174,19 +174,19 @@ func exporterAddress(state fleet.State, query url.Values) (func(fleet.Node) neti
 
 // monitoredNodes returns resolved views of the nodes that a query selects, or of all. A selection may have no nodes,
 // or name some that were deleted: after an error Prometheus would go on with its last list.
-func (s *Server) monitoredNodes(state fleet.State, query url.Values) ([]NodeView, error) {
+func (h *MetricsHandler) monitoredNodes(state fleet.State, query url.Values) ([]NodeView, error) {
 	switch {
 	case !query.Has(selectParam):
-		return s.View.NodeViews(state), nil
+		return h.View.NodeViews(state), nil
 	case query.Get(selectParam) == "":
 		return nil, nil
 	}
-	names, err := patch.MatchNodes(state, s.View.Observer(state), query.Get(selectParam))
+	names, err := patch.MatchNodes(state, h.View.Observer(state), query.Get(selectParam))
 	if err != nil {
 		return nil, err
 	}
 	slices.Sort(names)
-	return slices.DeleteFunc(s.View.NodeViews(state), func(v NodeView) bool {
+	return slices.DeleteFunc(h.View.NodeViews(state), func(v NodeView) bool {
 		_, selected := slices.BinarySearch(names, v.Name)
 		return !selected
 	}), nil
@@ -201,7 +201,9 @@ func viewerRoute[T any](h func(fleet.State, url.Values) (T, error)) func(context
 const publicNodeRate = 2
 
 // publicRoute returns the handler of ServeMetrics for a question about nodes.
-func publicRoute[T any](s *Server, limiter *rate.Limiter, h func(fleet.State, url.Values) (T, error)) http.HandlerFunc {
+func publicRoute[T any](
+	m *MetricsHandler, limiter *rate.Limiter, h func(fleet.State, url.Values) (T, error),
+) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var answer T
 		err := checkPublic(r.URL.Query())
@@ -209,13 +211,13 @@ func publicRoute[T any](s *Server, limiter *rate.Limiter, h func(fleet.State, ur
 			err = limiter.Wait(r.Context())
 		}
 		if err == nil {
-			answer, err = h(s.Store.State(), r.URL.Query())
+			answer, err = h(m.Store.State(), r.URL.Query())
 		}
 		if err == nil {
 			err = writeAnswer(w, answer)
 		}
 		if err != nil {
-			s.writeError(w, r, route{allow: anyone}, err)
+			writeError(w, r, anyone, err, m.Logger)
 		}
 	}
 }

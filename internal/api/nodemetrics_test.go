@@ -51,7 +51,7 @@ func monitored(t *testing.T) (viewer, anybody getter) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- rig.server.ServeMetrics(ctx, l) }()
+	go func() { ended <- rig.server.metrics.ServeMetrics(ctx, l) }()
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	t.Cleanup(func() {
 		cancel()
@@ -76,7 +76,7 @@ func monitored(t *testing.T) (viewer, anybody getter) {
 
 func discover(t *testing.T, get getter, query string) (groups []TargetGroup) {
 	t.Helper()
-	status, body := get(listTargets.pattern + "?" + query)
+	status, body := get(pathOf(listTargets) + "?" + query)
 	if err := json.Unmarshal([]byte(body), &groups); err != nil || status != http.StatusOK || groups == nil {
 		t.Errorf("%s: got %d %s, want a list", query, status, body)
 	}

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"net/http"
 	"reflect"
 	"strings"
@@ -10,7 +9,7 @@ import (
 	"github.com/samara-hpc/samara/internal/client"
 )
 
-var getOpenAPI = Endpoint[None, document]{method: http.MethodGet, pattern: "/v1/openapi.json", allow: viewers,
+var getOpenAPI = Endpoint[None, document]{route: "GET /v1/openapi.json", allow: viewers,
 	doc:    "This description, in OpenAPI 3.1.",
 	scoped: true}
 
@@ -85,13 +84,8 @@ const documentWords = `The API of a Samara controller, over TLS with a client ce
 	`An answer may have fields that this document lacks, if the controller is newer; a request may not. ` +
 	`Routes tagged controllers and nodes are for those alone, and may change with any release.`
 
-func (s *Server) openAPI(context.Context, *Request, None) (document, error) {
-	d := s.described()
-	return d, d.err
-}
-
 // describe returns the document of routes.
-func describe(routes []route) document {
+func describe(routes []Route) document {
 	types := newTypeWriter()
 	d := document{
 		OpenAPI: "3.1.0",
@@ -134,7 +128,7 @@ func describe(routes []route) document {
 }
 
 // operationID names a route: "get_nodes_node_why".
-func operationID(r route) string {
+func operationID(r Route) string {
 	words := strings.FieldsFunc(strings.TrimPrefix(r.pattern, "/v1/"), func(c rune) bool { return strings.ContainsRune("/{}.", c) })
 	return strings.ToLower(r.method) + "_" + strings.Join(words, "_")
 }
@@ -148,7 +142,7 @@ func tagsOf(p permission) string {
 }
 
 // headersOf returns what an answer has beside its body.
-func headersOf(r route) map[string]mediaType {
+func headersOf(r Route) map[string]mediaType {
 	text := mediaType{&schema{Type: "string"}}
 	h := map[string]mediaType{RevisionHeader: text}
 	for _, name := range r.query {
@@ -160,7 +154,7 @@ func headersOf(r route) map[string]mediaType {
 }
 
 // parametersOf returns what can be said of a route beside its body.
-func parametersOf(r route) []parameter {
+func parametersOf(r Route) []parameter {
 	var out []parameter
 	for part := range strings.SplitSeq(r.pattern, "/") {
 		if name, ok := strings.CutPrefix(part, "{"); ok {

@@ -137,10 +137,10 @@ func TestTheDocumentHoldsTogether(t *testing.T) {
 			}
 		}
 	}
-	if want := len(rig.server.routes()); count != want {
+	if want := len(rig.server.routes); count != want {
 		t.Errorf("%d operations, want %d: every route", count, want)
 	}
-	for _, r := range rig.server.routes() {
+	for _, r := range rig.server.routes {
 		if r.doc == "" {
 			t.Errorf("%s %s says nothing of itself", r.method, r.pattern)
 		}
@@ -392,7 +392,7 @@ func TestEveryAnswerIsAsDescribed(t *testing.T) {
 		controllers: rig.remote(t, identity.Subject{Role: identity.RoleController, Name: "head"}),
 	}
 	how := visits(t)
-	for _, r := range rig.server.routes() {
+	for _, r := range rig.server.routes {
 		name := r.method + " " + r.pattern
 		visit, known := how[name]
 		delete(how, name)
@@ -490,7 +490,7 @@ func visitPath(t *testing.T, c *Client, method, path, body string) (kind, text s
 	resp := plain(t, c, method, path, body, header...)
 	var all strings.Builder
 	in := bufio.NewReader(resp.Body)
-	endless := strings.HasPrefix(path, getWatch.pattern) || strings.HasPrefix(path, getOverview.pattern)
+	endless := strings.HasPrefix(path, pathOf(getWatch)) || strings.HasPrefix(path, pathOf(getOverview))
 	for lines := 0; !endless || lines < 2; lines++ {
 		line, err := in.ReadString('\n')
 		all.WriteString(line)

@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/patience"
+	"github.com/samara-hpc/samara/internal/monitor"
 )
 
 // Operations are paused, resumed, aborted and reported by the routes of rollouts.
@@ -20,40 +20,58 @@ const nameParam = "name"
 
 var (
 	listOperations = Endpoint[None, []RolloutView]{
-		method: http.MethodGet, pattern: "/v1/operations", allow: viewers, reads: consistentRead,
+		route: "GET /v1/operations", allow: viewers, reads: consistentRead,
 		query:  []string{nameParam},
 		doc:    "All rollouts and other operations, the latest first.",
 		scoped: true,
 	}
 	startOperation = Endpoint[OperationRequest, RolloutView]{
-		method: http.MethodPost, pattern: "/v1/operations", allow: technicians, changes: true, limit: maxNodeList,
+		route: "POST /v1/operations", allow: technicians, changes: true, limit: maxNodeList,
 		doc:    "Start a maintenance or its end, ordered power, or a burn-in. A dry run returns the plan.",
 		scoped: true,
 	}
 	skipNodes = Endpoint[rollout.SkipRequest, []rollout.Skip]{
-		method: http.MethodPost, pattern: "/v1/operations/skip", allow: technicians, changes: true, limit: maxNodeList,
+		route: "POST /v1/operations/skip", allow: technicians, changes: true, limit: maxNodeList,
 		doc:    "Take nodes out of unfinished rollouts and other operations, which go on with their other nodes.",
 		scoped: true,
 	}
 	listMaintenance = Endpoint[None, []fleet.Maintenance]{
-		method: http.MethodGet, pattern: "/v1/maintenance", allow: viewers, reads: consistentRead,
+		route: "GET /v1/maintenance", allow: viewers, reads: consistentRead,
 		doc:    "The nodes in maintenance.",
 		scoped: true,
 	}
 	listBurnIns = Endpoint[None, []rollout.BurnInView]{
-		method: http.MethodGet, pattern: "/v1/burn-ins", allow: viewers, reads: consistentRead,
+		route: "GET /v1/burn-ins", allow: viewers, reads: consistentRead,
 		query:  []string{selectParam},
 		doc:    "The burn-ins of the machines of nodes.",
 		scoped: true,
 	}
 )
 
+// An OperationHandler starts and lists the operations that are no rollouts, and skips nodes.
+type OperationHandler struct {
+	Store   Store
+	Changer *Changer
+	View    *monitor.View
+}
+
+// Routes implements Handler.
+func (h OperationHandler) Routes() []Route {
+	return []Route{
+		listOperations.Bind(h.listOperations),
+		startOperation.Bind(h.startOperation),
+		skipNodes.Bind(h.skipNodes),
+		listMaintenance.Bind(h.listMaintenance),
+		listBurnIns.Bind(h.listBurnIns),
+	}
+}
+
 // An OperationRequest is a message of package rollout.
 type OperationRequest = rollout.OperationRequest
 
-func (s *Server) listOperations(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
+func (h OperationHandler) listOperations(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
 	name := r.URL.Query().Get(nameParam)
-	views := s.View.Operations(r.State).ViewsOf(func(one fleet.Rollout) bool { return name == "" || one.Name == name })
+	views := h.View.Operations(r.State).ViewsOf(func(one fleet.Rollout) bool { return name == "" || one.Name == name })
 	views = r.ownViews(views)
 	for i, v := range views {
 		views[i] = described(v)
@@ -61,42 +79,41 @@ func (s *Server) listOperations(_ context.Context, r *Request, _ None) ([]Rollou
 	return views, nil
 }
 
-func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequest) (RolloutView, error) {
+func (h OperationHandler) startOperation(ctx context.Context, r *Request, q OperationRequest) (RolloutView, error) {
 	if err := r.permitOperation(fleet.Rollout{Purpose: q.Purpose}); err != nil { // selectNodes checks its nodes
 		return RolloutView{}, err
 	}
-	s.readNewest(ctx, r)
+	r.readNewest(ctx)
 	defer patience.Step(ctx, "plan the operation")()
 	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun { // its plan would now be another one
-		return described(s.startedOperation(r.State, q.Purpose, outcome.Revision)), outcome.Err()
+		return described(h.startedOperation(r.State, q.Purpose, outcome.Revision)), outcome.Err()
 	}
-	if err := s.checkCanFollow(r); err != nil {
+	if err := h.Changer.checkCanFollow(r); err != nil {
 		return RolloutView{}, err
 	}
-	cluster := s.View.Operations(r.State)
+	cluster := h.View.Operations(r.State)
 	q.Message = r.Message()
-	plan, warnings, err := cluster.PlanOperation(q, func(text string) ([]string, error) { return s.selectNodes(r, text) })
+	plan, warnings, err := cluster.PlanOperation(q, func(text string) ([]string, error) { return r.selectNodes(text) })
 	if err != nil {
 		return RolloutView{}, err
 	}
-	started, err := s.Change(ctx, r, fleet.StartRollout{Rollout: plan})
+	started, err := h.Changer.Change(ctx, r, fleet.StartRollout{Rollout: plan})
 	if err != nil {
 		return RolloutView{}, err
 	}
 	if end, ends := cluster.EndOfStop(plan); ends && !r.DryRun {
-		entry := fleet.Entry{Command: fleet.StartRollout{Rollout: end}, At: s.Now().UTC(), Author: r.Author}
-		if _, err := s.Store.Propose(ctx, entry); err != nil {
+		if _, err := h.Store.Propose(ctx, r.entry(fleet.StartRollout{Rollout: end})); err != nil {
 			warnings = append(warnings, fmt.Sprintf("the cluster still counts as stopped: %v; "+
 				"to end that: samara cluster start --no-power", err))
 		}
 	}
 	warnings = append(warnings, cluster.Forecast(plan)...)
 	if slices.ContainsFunc(plan.Stages, fleet.Stage.Boots) {
-		warnings = append(warnings, s.View.Disks().Losses(ctx, r.State, slices.Concat(plan.Waves...))...)
+		warnings = append(warnings, h.View.Disks().Losses(ctx, r.State, slices.Concat(plan.Waves...))...)
 	}
 	if !r.DryRun {
-		state := s.stateWith(r, fleet.StartRollout{Rollout: plan}, started.Revision)
-		view := s.startedOperation(state, q.Purpose, started.Revision)
+		state := h.Changer.stateWith(r, fleet.StartRollout{Rollout: plan}, started.Revision)
+		view := h.startedOperation(state, q.Purpose, started.Revision)
 		view.Warnings = warnings
 		return described(view), nil
 	}
@@ -109,24 +126,20 @@ func (s *Server) startOperation(ctx context.Context, r *Request, q OperationRequ
 }
 
 // startedOperation returns the view of the operation that was started at a revision.
-func (s *Server) startedOperation(state fleet.State, purpose fleet.Purpose, at fleet.Revision) RolloutView {
+func (h OperationHandler) startedOperation(state fleet.State, purpose fleet.Purpose, at fleet.Revision) RolloutView {
 	one, _ := state.Rollout(purpose.NameAt(at))
 	one.Name, one.Purpose = purpose.NameAt(at), purpose // the state may have forgotten it
-	return s.View.Operations(state).View(one)
+	return h.View.Operations(state).View(one)
 }
 
-func (s *Server) skipNodes(ctx context.Context, r *Request, q rollout.SkipRequest) ([]rollout.Skip, error) {
-	s.readNewest(ctx, r)
-	nodes, err := s.selectNodes(r, q.Select)
+func (h OperationHandler) skipNodes(ctx context.Context, r *Request, q rollout.SkipRequest) ([]rollout.Skip, error) {
+	r.readNewest(ctx)
+	nodes, err := r.selectNodes(q.Select)
 	if err != nil {
 		return nil, err
 	}
-	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun { // its nodes are skipped by now
-		if before, known := s.Store.StateAt(outcome.Revision - 1); known {
-			r.State = before
-		}
-	}
-	cluster := s.View.Operations(r.State)
+	r.rewindIfRepeated()
+	cluster := h.View.Operations(r.State)
 	skip, err := cluster.PlanSkip(nodes, q.Operation, r.Author)
 	if err != nil {
 		return nil, err
@@ -143,11 +156,11 @@ func (s *Server) skipNodes(ctx context.Context, r *Request, q rollout.SkipReques
 	if err != nil {
 		return nil, err
 	}
-	done, err := s.Change(ctx, r, skip)
+	done, err := h.Changer.Change(ctx, r, skip)
 	if err != nil {
 		return nil, err
 	}
-	if committed, known := s.Store.StateAt(done.Revision); known && !r.DryRun {
+	if committed, known := h.Store.StateAt(done.Revision); known && !r.DryRun {
 		after = committed
 	}
 	cluster.State = after
@@ -158,7 +171,7 @@ func (s *Server) skipNodes(ctx context.Context, r *Request, q rollout.SkipReques
 		if skips[i], commands = cluster.AfterSkip(one, skip.Nodes[name]); r.DryRun {
 			continue
 		}
-		if err := s.returnNodes(ctx, r, "skip in rollout "+name, after.Revision(), commands); err != nil {
+		if err := h.Changer.returnNodes(ctx, r, "skip in rollout "+name, after.Revision(), commands); err != nil {
 			return nil, fmt.Errorf("the nodes are skipped, but some still get %s at their next boot: %w; "+
 				"samara rollout status %s", one.Describe(), err, name)
 		}
@@ -166,19 +179,14 @@ func (s *Server) skipNodes(ctx context.Context, r *Request, q rollout.SkipReques
 	return skips, nil
 }
 
-func (s *Server) listMaintenance(_ context.Context, r *Request, _ None) ([]fleet.Maintenance, error) {
-	all := s.View.Maintenances(r.State)
+func (h OperationHandler) listMaintenance(_ context.Context, r *Request, _ None) ([]fleet.Maintenance, error) {
+	all := h.View.Maintenances(r.State)
 	return slices.DeleteFunc(all, func(m fleet.Maintenance) bool { return !r.Limit.Has(r.State, m.Node) }), nil
 }
 
-func (s *Server) listBurnIns(_ context.Context, r *Request, _ None) (_ []rollout.BurnInView, err error) {
-	var nodes []string
-	if query := r.URL.Query(); query.Has(selectParam) {
-		nodes, err = s.selectNodes(r, query.Get(selectParam))
-	} else {
-		nodes = r.ownNodes()
-	}
-	return rollout.BurnIns(r.State, nodes, s.View.Latest(), s.Now()), err
+func (h OperationHandler) listBurnIns(_ context.Context, r *Request, _ None) ([]rollout.BurnInView, error) {
+	nodes, err := r.selectedOrOwn()
+	return rollout.BurnIns(r.State, nodes, h.View.Latest(), r.now()), err
 }
 
 // Operations returns all rollouts and other operations, the latest first. With a name, it returns at most that one.

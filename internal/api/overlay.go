@@ -3,12 +3,12 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/fleet/hostlist"
 	"github.com/samara-hpc/samara/internal/change/patch"
+	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/rules"
 	"github.com/samara-hpc/samara/internal/lib/patience"
 	"github.com/samara-hpc/samara/internal/overlay"
@@ -122,40 +122,49 @@ const (
 
 // The endpoints of overlays.
 var (
-	ListOverlays = Endpoint[None, []OverlayView]{method: http.MethodGet, pattern: "/v1/overlays", allow: planners,
+	ListOverlays = Endpoint[None, []OverlayView]{route: "GET /v1/overlays", allow: planners,
 		reads: consistentRead, doc: "All overlays, by name."}
-	GetOverlayFile = Endpoint[None, FileContent]{method: http.MethodGet, pattern: "/v1/overlays/{overlay}/file", allow: operators, reads: consistentRead,
+	GetOverlayFile = Endpoint[None, FileContent]{route: "GET /v1/overlays/{overlay}/file", allow: operators, reads: consistentRead,
 		doc: "The content of a file of an overlay.", query: []string{pathParam, digestParam}}
-	ChangeOverlay = Endpoint[OverlayChange, Change]{method: http.MethodPost, pattern: "/v1/overlays/{overlay}", allow: operators, changes: true, limit: MaxOverlayChange,
+	ChangeOverlay = Endpoint[OverlayChange, Change]{route: "POST /v1/overlays/{overlay}", allow: operators, changes: true, limit: MaxOverlayChange,
 		doc:   "Add, replace and delete files of an overlay, all or none.",
 		edits: true}
-	ChangeOverlays = Endpoint[OverlaysChange, Change]{method: http.MethodPost, pattern: "/v1/overlays", allow: operators, changes: true, limit: MaxOverlayChange,
+	ChangeOverlays = Endpoint[OverlaysChange, Change]{route: "POST /v1/overlays", allow: operators, changes: true, limit: MaxOverlayChange,
 		doc:   "Change several overlays together with nodes, profiles and networks, all or none.",
 		query: []string{overwriteParam},
 		edits: true, plans: true}
-	CheckOverlays = Endpoint[None, ProgressLine[[]*overlay.Failure]]{method: http.MethodPost, pattern: "/v1/overlays/check", allow: operators,
+	CheckOverlays = ProgressEndpoint[None, []*overlay.Failure]{route: "POST /v1/overlays/check", allow: operators,
 		readOnly: true, doc: "Render the overlays of all nodes, and return what fails. The answer is lines of JSON."}
-	GetNodeFiles = Endpoint[None, fleet.NodeFiles]{method: http.MethodGet, pattern: "/v1/nodes/{node}/files", allow: operators, reads: consistentRead,
+	GetNodeFiles = Endpoint[None, fleet.NodeFiles]{route: "GET /v1/nodes/{node}/files", allow: operators, reads: consistentRead,
 		doc: "The files that overlays put into the root of a node at its next boot."}
-	GetAppliedFiles = Endpoint[None, fleet.NodeFiles]{method: http.MethodGet, pattern: "/v1/nodes/{node}/files/applied", allow: operators, reads: consistentRead,
+	GetAppliedFiles = Endpoint[None, fleet.NodeFiles]{route: "GET /v1/nodes/{node}/files/applied", allow: operators, reads: consistentRead,
 		doc: "The files of overlays that a running node has."}
-	RefreshNodes = Endpoint[RefreshRequest, ProgressLine[Refreshed]]{
-		method: http.MethodPost, pattern: "/v1/refresh", allow: operators, limit: maxNodeList,
+	RefreshNodes = ProgressEndpoint[RefreshRequest, Refreshed]{
+		route: "POST /v1/refresh", allow: operators, limit: maxNodeList,
 		doc: "Give running nodes the newest runtime files now, and repair drift. The answer is lines of JSON."}
-	GetHostFiles = Endpoint[None, HostFiles]{method: http.MethodGet, pattern: "/v1/hosts", allow: viewers, reads: consistentRead,
+	GetHostFiles = Endpoint[None, HostFiles]{route: "GET /v1/hosts", allow: viewers, reads: consistentRead,
 		doc:   "The names and SSH host keys of all nodes.",
 		query: []string{KeysOfParam}}
-	ListSecrets = Endpoint[None, []SecretFile]{method: http.MethodGet, pattern: "/v1/secrets", allow: viewers, reads: consistentRead,
-		doc: "The paths of all secret files."}
-	SetSecret = Endpoint[SecretContent, Change]{method: http.MethodPost, pattern: "/v1/secrets", allow: operators, changes: true,
-		doc:   "Add or replace a secret file.",
-		edits: true}
-	DeleteSecret = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/secrets", allow: operators, changes: true,
-		doc: "Delete a secret file.", query: []string{pathParam},
-		edits: true}
-	AgentFiles = Endpoint[fleet.FilesRequest, fleet.NodeFiles]{method: http.MethodPost, pattern: fleet.AgentFilesPath, allow: nodes, limit: fleet.MaxAgentRequest,
+	AgentFiles = Endpoint[fleet.FilesRequest, fleet.NodeFiles]{route: "POST " + fleet.AgentFilesPath, allow: nodes, limit: fleet.MaxAgentRequest,
 		doc: "The files that overlays put into the node's root."}
+	setOverlayVersion = Endpoint[fleet.SetOverlayVersion, OverlayUpgrade]{
+		route: "POST /v1/cluster/overlay-version", allow: operators, changes: true,
+		reads: consistentRead,
+		doc:   "Change the overlay version of the cluster. A dry run returns how the files of nodes would differ.",
+		edits: true,
+	}
 )
+
+// An OverlayVersionHandler changes the overlay version. The controller answers the other routes of overlays.
+type OverlayVersionHandler struct {
+	Changer *Changer
+	Files   precheck.FileChecker // compares the files of nodes; it may be nil
+}
+
+// Routes implements Handler.
+func (h OverlayVersionHandler) Routes() []Route {
+	return []Route{setOverlayVersion.Bind(h.setOverlayVersion)}
+}
 
 // An OverlayUpgrade is the result of a change of the overlay version.
 type OverlayUpgrade struct {
@@ -164,26 +173,19 @@ type OverlayUpgrade struct {
 	Files []overlay.FileChange `json:"files,omitempty"` // that differ for nodes; only in the dry run of an operator
 }
 
-var setOverlayVersion = Endpoint[fleet.SetOverlayVersion, OverlayUpgrade]{
-	method: http.MethodPost, pattern: "/v1/cluster/overlay-version", allow: operators, changes: true,
-	reads: consistentRead,
-	doc:   "Change the overlay version of the cluster. A dry run returns how the files of nodes would differ.",
-	edits: true,
-}
-
-func (s *Server) setOverlayVersion(ctx context.Context, r *Request, c fleet.SetOverlayVersion) (OverlayUpgrade, error) {
+func (h OverlayVersionHandler) setOverlayVersion(ctx context.Context, r *Request, c fleet.SetOverlayVersion) (OverlayUpgrade, error) {
 	done := OverlayUpgrade{Was: r.State.OverlayVersion()}
 	if done.Was == c.Version { // which must not raise the format
-		done.Change = Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}
+		done.Change = r.unchanged()
 		return done, nil
 	}
 	var err error
-	if done.Change, err = s.Change(ctx, r, c); err != nil {
+	if done.Change, err = h.Changer.Change(ctx, r, c); err != nil {
 		return done, err
 	}
 	field := Field{Name: "overlay_version", Was: fmt.Sprint(done.Was), Is: fmt.Sprint(c.Version)}
 	done.Changed = []Difference{{Kind: fleet.ObjectCluster, Action: "set", Fields: []Field{field}}}
-	if !r.DryRun || !r.may(operators) || s.Files == nil {
+	if !r.DryRun || !r.may(operators) || h.Files == nil {
 		return done, nil
 	}
 	change, err := rules.NewChange(r.State, fleet.Entry{Command: c})
@@ -192,7 +194,7 @@ func (s *Server) setOverlayVersion(ctx context.Context, r *Request, c fleet.SetO
 	}
 	progress, compared := patience.Count(ctx, "compare files", "nodes")
 	defer compared()
-	done.Files, err = s.Files.Compare(ctx, change, progress)
+	done.Files, err = h.Files.Compare(ctx, change, progress)
 	return done, err
 }
 

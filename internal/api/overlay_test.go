@@ -12,86 +12,87 @@ import (
 	"github.com/samara-hpc/samara/internal/overlay/driftpoll"
 )
 
-// registerOverlays answers the endpoints of overlays as a controller would, without rendering any.
-func registerOverlays(s *Server) {
-	Handle(s, ListOverlays, func(context.Context, *Request, None) ([]OverlayView, error) {
-		return []OverlayView{{Overlay: fleet.Overlay{Name: "hosts", Files: []fleet.OverlayFile{{Path: "/etc/hosts.ww", Mode: 0o644, Size: 1, Digest: fleet.Digest{1}}}}, Shipped: true, Nodes: []string{"n1"}}}, nil
-	})
-	Handle(s, GetOverlayFile, func(context.Context, *Request, None) (FileContent, error) {
-		return FileContent{Content: []byte("x")}, nil
-	})
-	Handle(s, ChangeOverlay, func(context.Context, *Request, OverlayChange) (Change, error) {
-		return Change{Changed: []Difference{}}, nil
-	})
-	Handle(s, ChangeOverlays, func(context.Context, *Request, OverlaysChange) (Change, error) {
-		return Change{Changed: []Difference{}}, nil
-	})
-	HandleProgress(s, CheckOverlays, func(_ context.Context, _ None, progress func(Progress)) ([]*overlay.Failure, error) {
-		progress(Progress{Step: "render", Note: "1 of 1 nodes"})
-		return []*overlay.Failure{{Node: "n1", Overlay: "site", Path: "/x.ww", Reason: "x.ww:1: no such field"}}, nil
-	})
+// overlayRoutes answers the endpoints of overlays as a controller would, without rendering any.
+func overlayRoutes() RouteList {
 	files := fleet.NodeFiles{SystemID: "1", RuntimeID: "2", Revision: 7, Files: []fleet.NodeFile{{Path: "/etc/hosts", Mode: 0o644, Content: []byte("x"), Digest: fleet.Digest{1}, Overlay: "hosts"}}, OnChange: map[string]string{"hosts": "true"}}
-	Handle(s, GetNodeFiles, func(context.Context, *Request, None) (fleet.NodeFiles, error) { return files, nil })
-	Handle(s, GetAppliedFiles, func(context.Context, *Request, None) (fleet.NodeFiles, error) { return files, nil })
-	HandleProgress(s, RefreshNodes, func(_ context.Context, r RefreshRequest, progress func(Progress)) (Refreshed, error) {
-		progress(Progress{Step: "refresh", Note: "1 of 1 nodes"})
-		return Refreshed{Failures: []RefreshFailure{{Node: "n1", Reason: "it does not run"}}, Reboot: []string{"n2"}}, nil
-	})
 	missing := drift.Difference{Path: "/etc/hosts", Overlay: "hosts", Kind: drift.Drifted, What: []string{"missing"}}
-	HandleProgress(s, DiffNodes, func(context.Context, DiffRequest, func(Progress)) (NodeDiffs, error) {
-		return NodeDiffs{Differences: []drift.Shared{{Nodes: []string{"n1"}, Difference: missing}}}, nil
-	})
-	Handle(s, PeerInspect, func(context.Context, *Request, driftpoll.Poll) (map[string]drift.Result, error) {
-		return map[string]drift.Result{"n1": {ID: "i", Serial: 1, Differences: []drift.Difference{missing}}}, nil
-	})
-	Handle(s, AgentInspection, func(context.Context, *Request, drift.Result) (None, error) { return None{}, nil })
-	HandleProgress(s, PowerNodes, func(_ context.Context, r PowerRequest, progress func(Progress)) ([]power.Result, error) {
-		return []power.Result{{Node: "n1", State: power.StateOn}, {Node: "n2", Error: "no answer"}}, nil
-	})
-	HandleProgress(s, CheckPower, func(context.Context, PowerCheckRequest, func(Progress)) ([]power.Check, error) {
-		return []power.Check{{Node: "n1", Protocol: "redfish", Actions: map[power.Action]string{power.On: "On"}}}, nil
-	})
-	HandleProgress(s, ReadSensors, func(context.Context, SensorsRequest, func(Progress)) ([]power.Sensors, error) {
-		return []power.Sensors{{
-			Node:     "n1",
-			Readings: []power.Reading{{Kind: power.KindFan, Name: "Fan 1", Value: new(40.5), Unit: "%"}},
-			Events:   []power.Event{{Message: "Log cleared"}},
-		}}, nil
-	})
-	HandleProgress(s, RecordBMCs, func(context.Context, RecordRequest, func(Progress)) ([]power.Recording, error) {
-		return []power.Recording{{Answers: []power.Answer{{Request: "/redfish/v1/", JSON: []byte("{}")}}}}, nil
-	})
-	HandleProgress(s, Redact, func(context.Context, RedactRequest, func(Progress)) ([]redact.File, error) {
-		return []redact.File{{Name: "a.log", Content: redact.Mark}}, nil
-	})
 	log := ControllerLog{ID: "head", Text: "msg=serving\n"}
-	Handle(s, ControllerLogs, func(context.Context, *Request, None) ([]ControllerLog, error) {
-		return []ControllerLog{log}, nil
-	})
-	Handle(s, PeerControllerLog, func(context.Context, *Request, None) (ControllerLog, error) { return log, nil })
-	HandleConsole(s, func(_ context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
-		send(ConsoleOutput{Text: []byte("2026-12-23T06:50:01Z login: "), Gap: true, Next: ConsoleCursor{"head", 28}})
-		return nil
-	})
-	Handle(s, WriteConsole, func(context.Context, *Request, ConsoleInput) (None, error) { return None{}, nil })
 	lines := []nodelog.Line{{Source: nodelog.Kernel, Seq: 1, Text: "Linux version 6.1"}}
-	Handle(s, ReadLogs, func(context.Context, *Request, None) (nodelog.Log, error) {
-		return nodelog.Log{Lines: lines}, nil
-	})
-	Handle(s, PeerLogs, func(context.Context, *Request, None) (nodelog.Stored, error) {
-		return nodelog.Stored{Lines: lines}, nil
-	})
-	HandleAgentLogs(s, func(*Request) error { return nil },
-		func(context.Context, *Request, nodelog.Batch) (None, error) { return None{}, nil })
-	Handle(s, AgentFiles, func(context.Context, *Request, fleet.FilesRequest) (fleet.NodeFiles, error) { return files, nil })
-	Handle(s, GetHostFiles, func(context.Context, *Request, None) (HostFiles, error) {
-		return HostFiles{"10.1.0.11\tn1\n", "n1 ssh-ed25519 AAAA\n"}, nil
-	})
-	Handle(s, ListSecrets, func(context.Context, *Request, None) ([]SecretFile, error) {
-		return []SecretFile{{Path: "/etc/munge/munge.key", Size: 1024, Revision: 7}}, nil
-	})
-	Handle(s, SetSecret, func(context.Context, *Request, SecretContent) (Change, error) {
-		return Change{Changed: []Difference{}}, nil
-	})
-	Handle(s, DeleteSecret, func(context.Context, *Request, None) (Change, error) { return Change{Changed: []Difference{}}, nil })
+	return RouteList{
+		ListOverlays.Bind(func(context.Context, *Request, None) ([]OverlayView, error) {
+			return []OverlayView{{Overlay: fleet.Overlay{Name: "hosts", Files: []fleet.OverlayFile{{Path: "/etc/hosts.ww", Mode: 0o644, Size: 1, Digest: fleet.Digest{1}}}}, Shipped: true, Nodes: []string{"n1"}}}, nil
+		}),
+		GetOverlayFile.Bind(func(context.Context, *Request, None) (FileContent, error) {
+			return FileContent{Content: []byte("x")}, nil
+		}),
+		ChangeOverlay.Bind(func(context.Context, *Request, OverlayChange) (Change, error) {
+			return Change{Changed: []Difference{}}, nil
+		}),
+		ChangeOverlays.Bind(func(context.Context, *Request, OverlaysChange) (Change, error) {
+			return Change{Changed: []Difference{}}, nil
+		}),
+		CheckOverlays.Bind(func(_ context.Context, _ None, progress func(Progress)) ([]*overlay.Failure, error) {
+			progress(Progress{Step: "render", Note: "1 of 1 nodes"})
+			return []*overlay.Failure{{Node: "n1", Overlay: "site", Path: "/x.ww", Reason: "x.ww:1: no such field"}}, nil
+		}),
+		GetNodeFiles.Bind(func(context.Context, *Request, None) (fleet.NodeFiles, error) { return files, nil }),
+		GetAppliedFiles.Bind(func(context.Context, *Request, None) (fleet.NodeFiles, error) { return files, nil }),
+		RefreshNodes.Bind(func(_ context.Context, r RefreshRequest, progress func(Progress)) (Refreshed, error) {
+			progress(Progress{Step: "refresh", Note: "1 of 1 nodes"})
+			return Refreshed{Failures: []RefreshFailure{{Node: "n1", Reason: "it does not run"}}, Reboot: []string{"n2"}}, nil
+		}),
+		DiffNodes.Bind(func(context.Context, DiffRequest, func(Progress)) (NodeDiffs, error) {
+			return NodeDiffs{Differences: []drift.Shared{{Nodes: []string{"n1"}, Difference: missing}}}, nil
+		}),
+		PeerInspect.Bind(func(context.Context, *Request, driftpoll.Poll) (map[string]drift.Result, error) {
+			return map[string]drift.Result{"n1": {ID: "i", Serial: 1, Differences: []drift.Difference{missing}}}, nil
+		}),
+		AgentInspection.Bind(func(context.Context, *Request, drift.Result) (None, error) { return None{}, nil }),
+		PowerNodes.Bind(func(_ context.Context, r PowerRequest, progress func(Progress)) ([]power.Result, error) {
+			return []power.Result{{Node: "n1", State: power.StateOn}, {Node: "n2", Error: "no answer"}}, nil
+		}),
+		CheckPower.Bind(func(context.Context, PowerCheckRequest, func(Progress)) ([]power.Check, error) {
+			return []power.Check{{Node: "n1", Protocol: "redfish", Actions: map[power.Action]string{power.On: "On"}}}, nil
+		}),
+		ReadSensors.Bind(func(context.Context, SensorsRequest, func(Progress)) ([]power.Sensors, error) {
+			return []power.Sensors{{
+				Node:     "n1",
+				Readings: []power.Reading{{Kind: power.KindFan, Name: "Fan 1", Value: new(40.5), Unit: "%"}},
+				Events:   []power.Event{{Message: "Log cleared"}},
+			}}, nil
+		}),
+		RecordBMCs.Bind(func(context.Context, RecordRequest, func(Progress)) ([]power.Recording, error) {
+			return []power.Recording{{Answers: []power.Answer{{Request: "/redfish/v1/", JSON: []byte("{}")}}}}, nil
+		}),
+		Redact.Bind(func(context.Context, RedactRequest, func(Progress)) ([]redact.File, error) {
+			return []redact.File{{Name: "a.log", Content: redact.Mark}}, nil
+		}),
+		ControllerLogs.Bind(func(context.Context, *Request, None) ([]ControllerLog, error) {
+			return []ControllerLog{log}, nil
+		}),
+		PeerControllerLog.Bind(func(context.Context, *Request, None) (ControllerLog, error) { return log, nil }),
+		ReadConsole.Bind(ServeConsole(func(_ context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
+			send(ConsoleOutput{Text: []byte("2026-12-23T06:50:01Z login: "), Gap: true, Next: ConsoleCursor{"head", 28}})
+			return nil
+		})),
+		WriteConsole.Bind(func(context.Context, *Request, ConsoleInput) (None, error) { return None{}, nil }),
+		ReadLogs.Bind(func(context.Context, *Request, None) (nodelog.Log, error) {
+			return nodelog.Log{Lines: lines}, nil
+		}),
+		PeerLogs.Bind(func(context.Context, *Request, None) (nodelog.Stored, error) {
+			return nodelog.Stored{Lines: lines}, nil
+		}),
+		AgentLogs.Bind(func(context.Context, *Request, nodelog.Batch) (None, error) { return None{}, nil }),
+		AgentFiles.Bind(func(context.Context, *Request, fleet.FilesRequest) (fleet.NodeFiles, error) { return files, nil }),
+		GetHostFiles.Bind(func(context.Context, *Request, None) (HostFiles, error) {
+			return HostFiles{"10.1.0.11\tn1\n", "n1 ssh-ed25519 AAAA\n"}, nil
+		}),
+		ListSecrets.Bind(func(context.Context, *Request, None) ([]SecretFile, error) {
+			return []SecretFile{{Path: "/etc/munge/munge.key", Size: 1024, Revision: 7}}, nil
+		}),
+		SetSecret.Bind(func(context.Context, *Request, SecretContent) (Change, error) {
+			return Change{Changed: []Difference{}}, nil
+		}),
+		DeleteSecret.Bind(func(context.Context, *Request, None) (Change, error) { return Change{Changed: []Difference{}}, nil }),
+	}
 }

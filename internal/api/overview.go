@@ -3,19 +3,45 @@ package api
 import (
 	"net/http"
 	"reflect"
+	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/retry"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
+	"github.com/samara-hpc/samara/internal/node/inventory"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-var getOverview = Endpoint[None, OverviewLine]{method: http.MethodGet, pattern: "/v1/overview", allow: viewers,
+var getOverview = RawEndpoint[OverviewLine]{route: "GET /v1/overview", allow: viewers,
 	doc:    "The whole cluster in brief, and then each second what has changed: lines of JSON. It needs no quorum.",
 	query:  []string{selectParam},
 	scoped: true}
+
+// An OverviewHandler serves the dashboard's overview and its table of nodes. All clients share the latest snapshot,
+// so their cost grows with the number of nodes, and hardly with the number of clients.
+type OverviewHandler struct {
+	Store       Store
+	View        *monitor.View
+	Inventory   *inventory.Store
+	Swarms      Swarms
+	Controllers func() []ControllerView
+
+	mu     sync.Mutex
+	latest snapshot
+}
+
+// Routes implements Handler.
+func (h *OverviewHandler) Routes() []Route {
+	return []Route{
+		getOverview.Bind(h.overview),
+		getTable.Bind(h.nodeTable),
+		listColumns.Bind(h.listColumns),
+		searchNodes.Bind(h.searchNodes),
+	}
+}
 
 // An OverviewLine is one line of the overview. The first one has all parts; later ones have those that have changed.
 type OverviewLine struct {
@@ -69,11 +95,9 @@ type Download struct {
 	ControllerRate int64 `json:"controller_rate"` // bytes per second that all controllers send
 }
 
-const maxOverviews = 256 // streams at a time
-
 // overview sends lines until the client disconnects, its access ends, or the controller shuts down.
-func (s *Server) overview(w http.ResponseWriter, r *Request) error {
-	release, err := s.overviews.streams.acquire("overviews")
+func (h *OverviewHandler) overview(w http.ResponseWriter, r *Request) error {
+	release, err := r.slots.overviews.acquire()
 	if err != nil {
 		return err
 	}
@@ -86,8 +110,8 @@ func (s *Server) overview(w http.ResponseWriter, r *Request) error {
 	}
 	var sent picture
 	for ctx.Err() == nil {
-		snapshot := s.snapshot(ctx)
-		c, limit, err := s.authorizeAgain(r.Request, r.action(), s.Store.State())
+		snapshot := h.snapshot(ctx)
+		c, limit, err := r.authorizeAgain(h.Store.State())
 		if err != nil {
 			lines.write(OverviewLine{Time: snapshot.Time, Error: encodeError(err)})
 			return nil
@@ -98,7 +122,7 @@ func (s *Server) overview(w http.ResponseWriter, r *Request) error {
 		_ = retry.Sleep(ctx, time.Until(snapshot.staleAt))
 	}
 	if err := r.lostAccess(); err != nil {
-		lines.write(OverviewLine{Time: s.Now().UTC(), Error: encodeError(err)})
+		lines.write(OverviewLine{Time: r.now().UTC(), Error: encodeError(err)})
 	}
 	return nil
 }

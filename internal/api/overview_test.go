@@ -21,7 +21,7 @@ type follower struct {
 // next returns the next line in JSON, without its time and with sorted cells.
 func (f *follower) next(t testing.TB, selection string) string {
 	t.Helper()
-	f.latestSnapshot = f.server.nextSnapshot(t.Context(), f.latestSnapshot)
+	f.latestSnapshot = f.server.overview.nextSnapshot(t.Context(), f.latestSnapshot)
 	now := f.latestSnapshot.pictureFor(false, selection)
 	line := now.since(f.sent)
 	f.sent = now

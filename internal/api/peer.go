@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
 	"net/netip"
 	"net/url"
 	"time"
@@ -20,23 +19,23 @@ import (
 )
 
 var (
-	PeerHeartbeat = Endpoint[None, Heartbeat]{method: http.MethodGet, pattern: "/v1/peer/heartbeat", allow: controllers,
+	PeerHeartbeat = Endpoint[None, Heartbeat]{route: "GET /v1/peer/heartbeat", allow: controllers,
 		doc: "Heartbeat: status of a controller."}
-	PeerPropose = Endpoint[Bytes, Committed]{method: http.MethodPost, pattern: "/v1/peer/propose", allow: controllers,
+	PeerPropose = Endpoint[Bytes, Committed]{route: "POST /v1/peer/propose", allow: controllers,
 		limit: fleet.MaxCompressed,
 		doc:   "Commit an encoded entry, as the leader."}
-	PeerReadIndex = Endpoint[ReadRequest, Committed]{method: http.MethodPost, pattern: "/v1/peer/read", allow: controllers, limit: fleet.MaxAgentRequest,
+	PeerReadIndex = Endpoint[ReadRequest, Committed]{route: "POST /v1/peer/read", allow: controllers, limit: fleet.MaxAgentRequest,
 		doc: "The read index: the revision that a replica must have applied."}
-	PeerTransfer = Endpoint[TransferRequest, None]{method: http.MethodPost, pattern: "/v1/peer/transfer", allow: controllers, limit: fleet.MaxAgentRequest,
+	PeerTransfer = Endpoint[TransferRequest, None]{route: "POST /v1/peer/transfer", allow: controllers, limit: fleet.MaxAgentRequest,
 		doc: "Transfer the leadership from this controller to another."}
-	PeerObserved = Endpoint[None, Observations]{method: http.MethodGet, pattern: "/v1/peer/observed", allow: controllers,
+	PeerObserved = Endpoint[None, Observations]{route: "GET /v1/peer/observed", allow: controllers,
 		doc: "Observations of machines that boot; waits for new ones.", query: []string{AfterParam, HearsParam}}
-	PeerRemembered = Endpoint[None, Remembered]{method: http.MethodGet, pattern: "/v1/peer/remembered",
+	PeerRemembered = Endpoint[None, Remembered]{route: "GET /v1/peer/remembered",
 		allow: controllers, doc: "All that a controller knows of boots; one page.",
 		query: []string{AfterParam, HearsParam}}
-	PeerPull = Endpoint[PullRequest, ProgressLine[None]]{method: http.MethodPost, pattern: "/v1/peer/pull", allow: controllers, limit: fleet.MaxAgentRequest,
+	PeerPull = ProgressEndpoint[PullRequest, None]{route: "POST /v1/peer/pull", allow: controllers, limit: fleet.MaxAgentRequest,
 		doc: "Fetch blobs from another controller. The answer is lines of JSON."}
-	PeerBlob = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/blob/{digest}", allow: controllers,
+	PeerBlob = StreamEndpoint{route: "GET /v1/peer/blob/{digest}", allow: controllers,
 		doc: "One blob."}
 )
 
@@ -153,7 +152,7 @@ func (c *PeerClient) Heartbeat(ctx context.Context, address string) (Heartbeat, 
 // Propose has the leader commit an encoded entry. After fleet.ErrUncertain the entry may still be committed; after any other
 // error it is not.
 func (c *PeerClient) Propose(ctx context.Context, address string, entry []byte) (fleet.Revision, error) {
-	answer, err := callPeer[Committed](ctx, c.calls, address, client.Request{Method: PeerPropose.method, Path: PeerPropose.pattern, Body: entry})
+	answer, err := callPeer[Committed](ctx, c.calls, address, newRequest(PeerPropose, entry, nil))
 	return answer.Revision, err
 }
 

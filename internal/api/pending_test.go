@@ -65,7 +65,7 @@ func TestAPendingRebootIsTheSameWhereverItIsShown(t *testing.T) {
 		}
 	}
 	metrics := scrape(t, plain(t, c, http.MethodGet, MetricsPath, "")) +
-		scrape(t, plain(t, c, http.MethodGet, getNodeMetrics.pattern, ""))
+		scrape(t, plain(t, c, http.MethodGet, pathOf(getNodeMetrics), ""))
 	for _, line := range []string{
 		`samara_nodes_reboot_pending 1`, `samara_nodes_reboot_reason{reason="kernel_args"} 1`,
 		`samara_node_reboot_pending{node="g2",reason="kernel_args"} 1`,

@@ -202,7 +202,7 @@ var whoMay = map[string]string{
 
 func TestEveryRouteHasAPermission(t *testing.T) {
 	seen := map[string]bool{}
-	for _, r := range New(Config{}).routes() {
+	for _, r := range allRoutes() {
 		name := r.method + " " + r.pattern
 		if seen[name] {
 			t.Errorf("%s is bound twice", name)
@@ -273,7 +273,7 @@ func visit(t *testing.T, c *Client, route string) int {
 	path := strings.NewReplacer("{node}", "n1", "{image}", "no-such", "{network}", "no-such", "{profile}", "no-such", "{user}", "no-such", "{controller}", "no-such", "{digest}", "no-such").Replace(pattern)
 	path += "?after=x&blobs=x" // what would answer with more than one JSON value does not take these
 	resp := plain(t, c, method, path, "no JSON")
-	if resp.StatusCode == http.StatusOK && pattern == getOverview.pattern { // it has no end
+	if resp.StatusCode == http.StatusOK && pattern == pathOf(getOverview) { // it has no end
 		_ = resp.Body.Close()
 		return resp.StatusCode
 	}
@@ -284,7 +284,7 @@ func visit(t *testing.T, c *Client, route string) int {
 	if rev, err := strconv.Atoi(resp.Header.Get(RevisionHeader)); err != nil || rev < 3 {
 		t.Errorf("%s: %s %q, want a number from 3", route, RevisionHeader, resp.Header.Get(RevisionHeader))
 	}
-	text := strings.HasPrefix(route, "GET "+MetricsPath) || route == "POST "+CheckOverlays.pattern
+	text := strings.HasPrefix(route, "GET "+MetricsPath) || route == "POST "+pathOf(CheckOverlays)
 	told := text && resp.StatusCode == http.StatusOK
 	if !told && (!json.Valid(body) || resp.Header.Get("Content-Type") != jsonType) {
 		t.Errorf("%s: %d %s %q, want JSON", route, resp.StatusCode, resp.Header.Get("Content-Type"), body)
@@ -405,20 +405,20 @@ func TestNoAnswerHoldsASecret(t *testing.T) {
 	propose(t, rig.memory, fleet.AddJoinToken{Token: fleet.JoinToken{ID: "t1", Hash: fleet.Digest([]byte(canary)), Expires: time.Now().Add(time.Hour)}})
 	propose(t, rig.memory, fleet.StartRollout{Rollout: fleet.Rollout{Name: "r1", Waves: [][]string{{"g4"}}, Timeout: time.Hour}})
 	walked := 0
-	for _, r := range New(Config{}).routes() {
+	for _, r := range allRoutes() {
 		if r.method != http.MethodGet || r.allow == nodes { // nodes get images' bytes, which hold none
 			continue
 		}
 		path := strings.NewReplacer("{node}", "n1", "{image}", "debian", "{network}", "boot",
 			"{profile}", "gpu", "{rollout}", "r1", "{kind}", "node", "{digest}", fleet.Digest{1}.String()).Replace(r.pattern)
 		switch r.pattern {
-		case getWatch.pattern:
+		case pathOf(getWatch):
 			path += "?after=0" // all that there ever was
-		case getSession.pattern:
+		case pathOf(getSession):
 			continue // only for a bearer token
-		case compareRevisions.pattern:
+		case pathOf(compareRevisions):
 			path += "?from=1"
-		case peerMap.pattern:
+		case pathOf(peerMap):
 			path += "?from=" + fleet.Digest{2}.String()
 		}
 		body := firstLine(t, c, path)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -13,6 +12,7 @@ import (
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/change/powerplan"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/monitor"
 )
 
 // A PowerRequest asks for an action on the machines of nodes.
@@ -32,8 +32,8 @@ const PowerReboot = powerplan.Reboot
 const StateRebooting = powerplan.StateRebooting
 
 // PowerNodes is the endpoint for power.
-var PowerNodes = Endpoint[PowerRequest, ProgressLine[[]power.Result]]{
-	method: http.MethodPost, pattern: "/v1/power", allow: technicians, limit: maxNodeList,
+var PowerNodes = ProgressEndpoint[PowerRequest, []power.Result]{
+	route: "POST /v1/power", allow: technicians, limit: maxNodeList,
 	doc: "Switch machines or their lamps on or off by their BMCs, read whether they are on, or reboot nodes. " +
 		"The answer is lines of JSON.",
 	scoped: true}
@@ -62,20 +62,27 @@ type PowerPlanRequest struct {
 }
 
 var planPower = Endpoint[PowerPlanRequest, powerplan.PowerPlan]{
-	method:  http.MethodPost,
-	pattern: "/v1/power/plan",
-	allow:   viewers,
-	limit:   maxNodeList,
-	doc:     "Preview a power action: its nodes, warnings, question and command. Nothing is sent to a BMC.",
-	scoped:  true,
+	route:  "POST /v1/power/plan",
+	allow:  viewers,
+	limit:  maxNodeList,
+	doc:    "Preview a power action: its nodes, warnings, question and command. Nothing is sent to a BMC.",
+	scoped: true,
 }
 
+// A PowerPlanHandler previews power actions. The controller answers the routes that reach BMCs.
+type PowerPlanHandler struct {
+	View *monitor.View
+}
+
+// Routes implements Handler.
+func (h PowerPlanHandler) Routes() []Route { return []Route{planPower.Bind(h.planPower)} }
+
 // planPower reads this controller's replica, since power actions work without a quorum.
-func (s *Server) planPower(ctx context.Context, r *Request, q PowerPlanRequest) (powerplan.PowerPlan, error) {
+func (h PowerPlanHandler) planPower(ctx context.Context, r *Request, q PowerPlanRequest) (powerplan.PowerPlan, error) {
 	if err := powerplan.CheckAction(q.Action); err != nil {
 		return powerplan.PowerPlan{}, err
 	}
-	names, err := s.selectNodes(r, q.Select)
+	names, err := r.selectNodes(q.Select)
 	if err != nil {
 		return powerplan.PowerPlan{}, err
 	}
@@ -84,15 +91,16 @@ func (s *Server) planPower(ctx context.Context, r *Request, q PowerPlanRequest) 
 		spared = powerplan.SpareMaintenance(r.State, q.Select, names)
 		names = slices.DeleteFunc(names, func(node string) bool { return spared.LeftOut[node] != "" })
 	}
-	nodes, err := s.viewNamed(r, names, true)
+	named, err := r.nodesNamed(names)
 	if err != nil {
 		return powerplan.PowerPlan{}, err
 	}
+	nodes := viewNodes(h.View.Nodes(r.State), r.resolve(slices.Values(named)), len(named))
 	var losses []string
 	if powerplan.Boots(q.Action) {
-		losses = s.View.Disks().Losses(ctx, r.State, names)
+		losses = h.View.Disks().Losses(ctx, r.State, names)
 	}
-	cluster := s.View.Operations(r.State)
+	cluster := h.View.Operations(r.State)
 	oversteps := slices.Concat(spared.Warnings, cluster.Oversteps(q.Action, names), cluster.Hazards(q.Action, names))
 	plan := powerplan.New(q.Action, q.Select, nodes, append(losses, oversteps...))
 	plan.Oversteps = oversteps
@@ -119,12 +127,11 @@ func (q *PowerCheckRequest) validate(r *Request) error { return r.permitNodes(q.
 
 // CheckPower is the endpoint that checks BMCs. It changes nothing, but viewers may not use it: it logs in with the
 // BMCs' passwords, tells whether they are right, and keeps the BMCs busy.
-var CheckPower = Endpoint[PowerCheckRequest, ProgressLine[[]power.Check]]{
-	method:  http.MethodPost,
-	pattern: "/v1/power/check",
-	allow:   technicians,
-	limit:   maxNodeList,
-	doc:     "Ask BMCs what power actions and the console would use, and switch nothing. The answer is lines of JSON.",
+var CheckPower = ProgressEndpoint[PowerCheckRequest, []power.Check]{
+	route: "POST /v1/power/check",
+	allow: technicians,
+	limit: maxNodeList,
+	doc:   "Ask BMCs what power actions and the console would use, and switch nothing. The answer is lines of JSON.",
 
 	readOnly: true,
 	scoped:   true,
@@ -147,12 +154,11 @@ func (q *SensorsRequest) validate(r *Request) error { return r.permitNodes(q.Nod
 const MaxSensorNodes = 512
 
 // ReadSensors is the endpoint for sensors. Viewers may not use it, for the reasons of CheckPower.
-var ReadSensors = Endpoint[SensorsRequest, ProgressLine[[]power.Sensors]]{
-	method:  http.MethodPost,
-	pattern: "/v1/power/sensors",
-	allow:   technicians,
-	limit:   maxNodeList,
-	doc:     "Read sensors and event logs from the BMCs of up to 512 nodes. The answer is lines of JSON.",
+var ReadSensors = ProgressEndpoint[SensorsRequest, []power.Sensors]{
+	route: "POST /v1/power/sensors",
+	allow: technicians,
+	limit: maxNodeList,
+	doc:   "Read sensors and event logs from the BMCs of up to 512 nodes. The answer is lines of JSON.",
 
 	readOnly: true,
 	scoped:   true,

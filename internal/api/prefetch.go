@@ -3,14 +3,13 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
 var prefetchImage = Endpoint[PrefetchRequest, []PrefetchGroup]{
-	method: http.MethodPost, pattern: "/v1/nodes/prefetch", allow: operators, changes: true,
+	route: "POST /v1/nodes/prefetch", allow: operators, changes: true,
 	doc: "Ask running nodes to download an image beside their own, or cancel that. A dry run returns their progress.",
 }
 
@@ -25,20 +24,20 @@ type PrefetchRequest struct {
 // A PrefetchGroup is nodes that are equally far with a prefetch.
 type PrefetchGroup = rollout.PrefetchGroup
 
-func (s *Server) prefetchImage(ctx context.Context, r *Request, q PrefetchRequest) ([]PrefetchGroup, error) {
-	s.readNewest(ctx, r)
-	nodes, err := s.prefetchNodes(r, q)
+func (h RolloutHandler) prefetchImage(ctx context.Context, r *Request, q PrefetchRequest) ([]PrefetchGroup, error) {
+	r.readNewest(ctx)
+	nodes, err := r.prefetchNodes(q)
 	if err != nil {
 		return nil, err
 	}
-	cluster := s.View.OperationsWith(r.State, s.View.LatestOf(nodes...)) // clients poll this
+	cluster := h.View.OperationsWith(r.State, h.View.LatestOf(nodes...)) // clients poll this
 	if nodes == nil {
-		cluster = s.View.Operations(r.State)
+		cluster = h.View.Operations(r.State)
 	}
 	if q.Cancel {
 		groups, end := cluster.CancelPrefetch(q.Image, nodes)
 		if len(end.Nodes) > 0 {
-			_, err = s.Change(ctx, r, end)
+			_, err = h.Changer.Change(ctx, r, end)
 		}
 		return groups, err
 	}
@@ -46,21 +45,21 @@ func (s *Server) prefetchImage(ctx context.Context, r *Request, q PrefetchReques
 	if len(start.Versions) == 0 {
 		return groups, nil
 	}
-	if _, err := s.Change(ctx, r, start); err != nil || r.DryRun {
+	if _, err := h.Changer.Change(ctx, r, start); err != nil || r.DryRun {
 		return groups, err
 	}
-	cluster.State = s.Store.State()
+	cluster.State = h.Store.State()
 	groups, _ = cluster.PlanPrefetch(q.Image, nodes)
 	return groups, nil
 }
 
 // prefetchNodes returns the nodes of a request; nil for a cancellation that names none.
-func (s *Server) prefetchNodes(r *Request, q PrefetchRequest) (nodes []string, err error) {
+func (r *Request) prefetchNodes(q PrefetchRequest) (nodes []string, err error) {
 	if _, _, err := r.State.ImageVersion(q.Image); err != nil {
 		return nil, err
 	}
 	if q.Select != "" {
-		if nodes, err = s.selectNodes(r, q.Select); err != nil {
+		if nodes, err = r.selectNodes(q.Select); err != nil {
 			return nil, err
 		}
 		for _, name := range nodes {

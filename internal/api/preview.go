@@ -5,7 +5,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -18,11 +17,11 @@ import (
 
 var (
 	planPatch = Endpoint[Patch, ChangePreview]{
-		method: http.MethodPost, pattern: "/v1/config/plan", allow: viewers, readOnly: true,
+		route: "POST /v1/config/plan", allow: viewers, readOnly: true,
 		doc: "Preview a patch that adds, changes or deletes nodes, profiles or networks, as the command line shows it.",
 	}
 	planRollback = Endpoint[RollbackRequest, ChangePreview]{
-		method: http.MethodPost, pattern: "/v1/config/rollback/plan", allow: viewers, readOnly: true,
+		route: "POST /v1/config/rollback/plan", allow: viewers, readOnly: true,
 		doc:   "Preview a rollback, as the command line shows it.",
 		query: []string{whyParam},
 	}
@@ -57,15 +56,15 @@ func previewOf(state fleet.State, c Change) ChangePreview {
 	}
 }
 
-func (s *Server) planRollback(ctx context.Context, r *Request, q RollbackRequest) (ChangePreview, error) {
-	release, err := s.dryEdits.acquire("dry runs")
+func (h ConfigHandler) planRollback(ctx context.Context, r *Request, q RollbackRequest) (ChangePreview, error) {
+	release, err := r.slots.dryEdits.acquire()
 	if err != nil {
 		return ChangePreview{}, err
 	}
 	defer release()
 	r.DryRun = true
-	s.readNewest(ctx, r)
-	c, err := s.rollback(ctx, r, q)
+	r.readNewest(ctx)
+	c, err := h.rollback(ctx, r, q)
 	if err != nil {
 		return ChangePreview{}, err
 	}
@@ -84,7 +83,7 @@ func (s *Server) planRollback(ctx context.Context, r *Request, q RollbackRequest
 	return preview, nil
 }
 
-func (s *Server) planPatch(ctx context.Context, r *Request, p Patch) (ChangePreview, error) {
+func (h ConfigHandler) planPatch(ctx context.Context, r *Request, p Patch) (ChangePreview, error) {
 	if err := checkFormKind(p.Kind); err != nil {
 		return ChangePreview{}, err
 	}
@@ -92,7 +91,7 @@ func (s *Server) planPatch(ctx context.Context, r *Request, p Patch) (ChangePrev
 		return ChangePreview{}, fmt.Errorf("%w patch: for a copy or a rename, send PATCH /v1/config with %s=1",
 			fleet.ErrInvalid, dryRunParam)
 	}
-	release, err := s.dryEdits.acquire("dry runs")
+	release, err := r.slots.dryEdits.acquire()
 	if err != nil {
 		return ChangePreview{}, err
 	}
@@ -100,12 +99,12 @@ func (s *Server) planPatch(ctx context.Context, r *Request, p Patch) (ChangePrev
 	r.DryRun = true
 	asked := p
 	if p.Kind == fleet.ObjectNode && !p.Create {
-		s.readNewest(ctx, r)
-		if p.Select, err = s.pinSelection(r, p.Select); err != nil {
+		r.readNewest(ctx)
+		if p.Select, err = r.pinSelection(p.Select); err != nil {
 			return ChangePreview{}, err
 		}
 	}
-	c, err := s.patchConfig(ctx, r, p)
+	c, err := h.patchConfig(ctx, r, p)
 	if err != nil {
 		return ChangePreview{}, err
 	}
@@ -129,8 +128,8 @@ func questionOf(changed []Difference) string {
 
 // pinSelection returns a selection that names the nodes which another one stands for now. It keeps their order, in
 // which addresses count up.
-func (s *Server) pinSelection(r *Request, text string) (string, error) {
-	names, err := s.selectNodes(r, text)
+func (r *Request) pinSelection(text string) (string, error) {
+	names, err := r.selectNodes(text)
 	folded := hostlist.Fold(names)
 	if expanded, _ := hostlist.Expand(folded); slices.Equal(expanded, names) {
 		return folded, err

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/phrase"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 )
 
@@ -25,17 +25,33 @@ const (
 )
 
 var (
-	listProblems = Endpoint[None, []Problem]{method: http.MethodGet, pattern: "/v1/problems", allow: viewers,
+	listProblems = Endpoint[None, []Problem]{route: "GET /v1/problems", allow: viewers,
 		doc: "The problems of the status, critical ones first.", query: []string{codeParam, silencedParam},
 		scoped: true}
-	listSilences = Endpoint[None, []fleet.Silence]{method: http.MethodGet, pattern: "/v1/silences", allow: viewers,
+	listSilences = Endpoint[None, []fleet.Silence]{route: "GET /v1/silences", allow: viewers,
 		doc: "The silences of problems that have not expired.", reads: consistentRead}
-	addSilence = Endpoint[SilenceRequest, SilenceChange]{method: http.MethodPost, pattern: "/v1/silences",
+	addSilence = Endpoint[SilenceRequest, SilenceChange]{route: "POST /v1/silences",
 		doc: "Hide one kind of problem for a time.", allow: operators, changes: true}
-	endSilence = Endpoint[None, SilenceChange]{method: http.MethodDelete, pattern: "/v1/silences/{code}",
+	endSilence = Endpoint[None, SilenceChange]{route: "DELETE /v1/silences/{code}",
 		doc:   "End the silences of one kind of problem: for the selected nodes, or all.",
 		allow: operators, changes: true, query: []string{selectParam, subjectParam}}
 )
+
+// A ProblemHandler serves problems and their silences.
+type ProblemHandler struct {
+	Changer *Changer
+	View    *monitor.View
+}
+
+// Routes implements Handler.
+func (h ProblemHandler) Routes() []Route {
+	return []Route{
+		listProblems.Bind(h.listProblems),
+		listSilences.Bind(h.listSilences),
+		addSilence.Bind(h.addSilence),
+		endSilence.Bind(h.endSilence),
+	}
+}
 
 // A SilenceRequest hides one kind of problem.
 type SilenceRequest struct {
@@ -67,7 +83,7 @@ func silenceCommand(verb, code, subject, selection string, flags ...string) stri
 	return phrase.Command(append(args, flags...)...)
 }
 
-func (s *Server) listProblems(ctx context.Context, r *Request, _ None) ([]Problem, error) {
+func (h ProblemHandler) listProblems(ctx context.Context, r *Request, _ None) ([]Problem, error) {
 	silenced, err := r.Flag(silencedParam)
 	q := problem.Query{Silenced: silenced, Secrets: r.may(operators), Among: r.Limit.Set(r.State)}
 	if query := r.URL.Query(); err == nil && query.Has(codeParam) {
@@ -76,28 +92,28 @@ func (s *Server) listProblems(ctx context.Context, r *Request, _ None) ([]Proble
 	if err != nil {
 		return nil, err
 	}
-	return s.View.Problems(ctx, r.State).Problems(q), nil
+	return h.View.Problems(ctx, r.State).Problems(q), nil
 }
 
-func (s *Server) listSilences(_ context.Context, r *Request, _ None) ([]fleet.Silence, error) {
-	return append([]fleet.Silence{}, r.State.Silences(s.Now())...), nil
+func (h ProblemHandler) listSilences(_ context.Context, r *Request, _ None) ([]fleet.Silence, error) {
+	return append([]fleet.Silence{}, r.State.Silences(r.now())...), nil
 }
 
-func (s *Server) addSilence(ctx context.Context, r *Request, q SilenceRequest) (SilenceChange, error) {
+func (h ProblemHandler) addSilence(ctx context.Context, r *Request, q SilenceRequest) (SilenceChange, error) {
 	if q.For < time.Second || q.For > maxSilence {
 		return SilenceChange{}, fmt.Errorf("%w duration %s of a silence: want a second to a year", fleet.ErrInvalid, q.For)
 	}
-	one, err := s.silenceOf(r, q.Code, q.Subject, q.Select, q.Select != "")
+	one, err := h.silenceOf(r, q.Code, q.Subject, q.Select, q.Select != "")
 	if err != nil {
 		return SilenceChange{}, err
 	}
-	one.Until, one.Reason, one.Author = s.Now().Add(q.For).UTC(), q.Reason, r.Author
+	one.Until, one.Reason, one.Author = r.now().Add(q.For).UTC(), q.Reason, r.Author
 	c := fleet.SilenceProblem{Code: q.Code, Subject: q.Subject, Nodes: one.Nodes, Until: one.Until, Reason: q.Reason}
-	done, err := s.Change(ctx, r, c)
+	done, err := h.Changer.Change(ctx, r, c)
 	if err != nil {
 		return SilenceChange{}, err
 	}
-	if !s.View.Problems(ctx, r.State).Hides(one) {
+	if !h.View.Problems(ctx, r.State).Hides(one) {
 		done.Warnings = append(done.Warnings, "it hides nothing now: no problem has that code, subject and node")
 	}
 	duration := strings.Replace(q.For.String(), "h0m0s", "h", 1)
@@ -105,22 +121,22 @@ func (s *Server) addSilence(ctx context.Context, r *Request, q SilenceRequest) (
 	return SilenceChange{done, one, command}, nil
 }
 
-func (s *Server) endSilence(ctx context.Context, r *Request, _ None) (SilenceChange, error) {
+func (h ProblemHandler) endSilence(ctx context.Context, r *Request, _ None) (SilenceChange, error) {
 	q := r.URL.Query()
-	one, err := s.silenceOf(r, r.PathValue("code"), q.Get(subjectParam), q.Get(selectParam), q.Has(selectParam))
+	one, err := h.silenceOf(r, r.PathValue("code"), q.Get(subjectParam), q.Get(selectParam), q.Has(selectParam))
 	if err != nil {
 		return SilenceChange{}, err
 	}
-	done, err := s.Change(ctx, r, fleet.UnsilenceProblem{Code: one.Code, Subject: one.Subject, Nodes: one.Nodes})
+	done, err := h.Changer.Change(ctx, r, fleet.UnsilenceProblem{Code: one.Code, Subject: one.Subject, Nodes: one.Nodes})
 	return SilenceChange{done, one, silenceCommand("unsilence", one.Code, one.Subject, q.Get(selectParam))}, err
 }
 
 // silenceOf checks the code of a silence, and finds its nodes if the request selects some.
-func (s *Server) silenceOf(r *Request, code, subject, selection string, selects bool) (fleet.Silence, error) {
+func (h ProblemHandler) silenceOf(r *Request, code, subject, selection string, selects bool) (fleet.Silence, error) {
 	one := fleet.Silence{Code: code, Subject: subject}
 	_, err := problem.ParseCode(code)
 	if err == nil && selects {
-		one.Nodes, err = s.selectNodes(r, selection)
+		one.Nodes, err = r.selectNodes(selection)
 	}
 	return one, err
 }

@@ -33,7 +33,7 @@ func (f peerStore) Propose(ctx context.Context, e fleet.Entry) (fleet.Revision, 
 }
 
 // serveInMemory serves s, and returns a client that shows it a certificate.
-func (r *rig) serveInMemory(t *testing.T, s *Server, pair *tls.Certificate) *client.Client {
+func (r *rig) serveInMemory(t *testing.T, s *testServer, pair *tls.Certificate) *client.Client {
 	wire := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
 	serve(t, s, r.tls(wire))
 	c := client.New(client.Config{
@@ -64,7 +64,7 @@ func TestAForwardedChangeTakesAsLongAsTheLeaderMakesProgress(t *testing.T) {
 			time.Sleep(time.Until(now)) // for the certificates
 			config := rig.parts
 			leader := config.newServer()
-			Handle(leader, PeerPropose, func(ctx context.Context, _ *Request, data Bytes) (done Committed, err error) {
+			leader.rebind(PeerPropose.Bind(func(ctx context.Context, _ *Request, data Bytes) (done Committed, err error) {
 				defer patience.Step(ctx, c.note)()
 				select {
 				case <-time.After(long):
@@ -76,7 +76,7 @@ func TestAForwardedChangeTakesAsLongAsTheLeaderMakesProgress(t *testing.T) {
 					done.Revision, err = rig.Propose(ctx, entry)
 				}
 				return done, err
-			})
+			}))
 			peer := &PeerClient{calls: rig.serveInMemory(t, leader, rig.shown.Load())}
 			config.Store = peerStore{config.Store, peer}
 			api := rig.serveInMemory(t, config.newServer(), admin)

@@ -10,7 +10,20 @@ import (
 	"github.com/samara-hpc/samara/internal/change/ownership"
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/lib/patience"
+	"github.com/samara-hpc/samara/internal/monitor"
 )
+
+// A Changer checks the changes that requests ask for, commits them, and describes them. Handlers share one.
+type Changer struct {
+	Store Store
+	View  *monitor.View
+	// CheckFormat returns why the cluster's format cannot rise to that of an entry; see raftstore.Store.CheckFormat.
+	CheckFormat func(context.Context, fleet.Entry) error
+	// Writable returns why this controller cannot store changes, such as a full disk.
+	Writable func() error
+	// OverlayContent returns the content of a site's file of an overlay; nil has none.
+	OverlayContent func(fleet.Digest) ([]byte, error)
+}
 
 // EditOptions describe a change further than its command does. The zero value is an ordinary change.
 type EditOptions struct {
@@ -35,9 +48,9 @@ type EditOptions struct {
 }
 
 // checker returns the checks of a change that the author of r makes.
-func (s *Server) checker(r *Request, o precheck.Options) precheck.Checker {
-	checks := s.View.Checker()
-	checks.CheckFormat, checks.ReadsSecrets, checks.Options = s.CheckFormat, r.may(operators), o
+func (ch *Changer) checker(r *Request, o precheck.Options) precheck.Checker {
+	checks := ch.View.Checker()
+	checks.CheckFormat, checks.ReadsSecrets, checks.Options = ch.CheckFormat, r.may(operators), o
 	return checks
 }
 
@@ -49,16 +62,16 @@ const staleState = "this controller cannot get the newest configuration"
 const repeatElsewhere = "nothing was changed; repeat the command with --server and another controller"
 
 // errStale returns the refusal of a change for which the state of this controller is too old.
-func (s *Server) errStale() error {
-	if err := s.Writable(); err != nil {
+func (ch *Changer) errStale() error {
+	if err := ch.Writable(); err != nil {
 		return fmt.Errorf("%w; %s, and %s", err, staleState, repeatElsewhere)
 	}
 	return fmt.Errorf("%w: %s, and %s", fleet.ErrUnavailable, staleState, repeatElsewhere)
 }
 
 // checkCanFollow refuses to start an operation at a controller that would not learn how it goes on.
-func (s *Server) checkCanFollow(r *Request) error {
-	if err := s.Writable(); err != nil && !r.DryRun {
+func (ch *Changer) checkCanFollow(r *Request) error {
+	if err := ch.Writable(); err != nil && !r.DryRun {
 		return fmt.Errorf("%w; %s", err, repeatElsewhere)
 	}
 	return nil
@@ -66,10 +79,10 @@ func (s *Server) checkCanFollow(r *Request) error {
 
 // stateWith returns a state that has the command which r has committed at a revision. If this controller has not got
 // as far, that is its own state with the command applied.
-func (s *Server) stateWith(r *Request, c fleet.Command, at fleet.Revision) fleet.State {
-	state := s.Store.State()
+func (ch *Changer) stateWith(r *Request, c fleet.Command, at fleet.Revision) fleet.State {
+	state := ch.Store.State()
 	if state.Revision() < at {
-		state, _ = state.Apply(fleet.Entry{Command: c, At: s.Now().UTC(), Author: r.Author}, at) // it may be too old
+		state, _ = state.Apply(r.entry(c), at) // it may be too old
 		r.warnings = append(r.warnings, "the change is committed, but this controller lags and cannot show what "+
 			"follows; use --server and another controller for that")
 	}
@@ -79,14 +92,14 @@ func (s *Server) stateWith(r *Request, c fleet.Command, at fleet.Revision) fleet
 // ChangeConfig makes the edit that compute returns for the newest state. If its conditions fail because another change was
 // faster, it is computed again. A controller that cannot get the newest state, such as one with a full disk, passes the
 // edit on to the leader. If its own state turns out to be too old for that, it sends the client to another controller.
-func (s *Server) ChangeConfig(
+func (ch *Changer) ChangeConfig(
 	ctx context.Context, r *Request, o EditOptions, compute func(fleet.State) (fleet.Edit, []fleet.Condition, error),
 ) (Change, error) {
 	defer patience.Step(ctx, "compute the change")()
 	id := r.ID
 	for attempt := 1; ; attempt++ {
 		var warnings []string
-		o.stale = !s.readNewest(ctx, r)
+		o.stale = !r.readNewest(ctx)
 		if o.stale {
 			warnings = []string{staleState + ", so what it shows may be out of date; samara status shows why"}
 		}
@@ -97,7 +110,7 @@ func (s *Server) ChangeConfig(
 		switch outcome, known := r.State.Outcome(r.ID); {
 		case !known || r.DryRun:
 		case outcome.Err() == nil:
-			return s.committed(r, o, fleet.Edit{}, outcome.Revision), nil
+			return ch.committed(r, o, fleet.Edit{}, outcome.Revision), nil
 		case errors.Is(outcome.Err(), fleet.ErrConflict) && attempt < maxAttempts:
 			continue // a controller with a stale state may have made that attempt
 		}
@@ -107,10 +120,9 @@ func (s *Server) ChangeConfig(
 		}
 		if len(edit.Puts)+len(edit.Deletes)+len(edit.Secrets) == 0 {
 			if o.stale && !r.DryRun {
-				return Change{}, s.errStale()
+				return Change{}, ch.errStale()
 			}
-			none := []Difference{}
-			return Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: none, Warnings: warnings}, nil
+			return r.unchanged(warnings...), nil
 		}
 		merged := ownership.Result{Edit: edit}
 		if o.Applies {
@@ -118,10 +130,10 @@ func (s *Server) ChangeConfig(
 				return Change{}, err
 			}
 		}
-		done, err := s.propose(ctx, r, o, merged.Edit, conditions...)
+		done, err := ch.propose(ctx, r, o, merged.Edit, conditions...)
 		done.Preserved, done.Warnings = merged.Preserved, slices.Concat(done.Warnings, merged.Warnings, warnings)
 		if errors.Is(err, fleet.ErrConflict) && o.stale && !r.DryRun {
-			return Change{}, s.errStale()
+			return Change{}, ch.errStale()
 		}
 		if !errors.Is(err, fleet.ErrConflict) || r.URL.Query().Has(ifParam) || attempt == maxAttempts {
 			return done, err
@@ -129,24 +141,26 @@ func (s *Server) ChangeConfig(
 	}
 }
 
-// readNewest gives r the leader's state, and reports whether it could. Without a leader a dry run uses the local state,
-// and a change is rejected with a better error than that of a read.
-func (s *Server) readNewest(ctx context.Context, r *Request) bool {
-	newest, err := s.Store.Read(ctx, fleet.Default)
-	if err == nil && newest.Revision() >= r.State.Revision() {
-		r.State, r.Revision = newest, newest.Revision()
-	}
-	return err == nil
+// Change proposes a command on the conditions of the client, or applies it to a copy of the state if r is a dry run.
+func (ch *Changer) Change(ctx context.Context, r *Request, c fleet.Command) (Change, error) {
+	return ch.propose(ctx, r, EditOptions{}, c)
 }
 
-// Change proposes a command on the conditions of the client, or applies it to a copy of the state if r is a dry run.
-func (s *Server) Change(ctx context.Context, r *Request, c fleet.Command) (Change, error) {
-	return s.propose(ctx, r, EditOptions{}, c)
+// changeOne makes a change that has one difference, unless that sets no field.
+func (ch *Changer) changeOne(
+	ctx context.Context, r *Request, c fleet.Command, d Difference, warnings ...string,
+) (Change, error) {
+	done, err := ch.Change(ctx, r, c)
+	if d.Action != "set" || len(d.Fields) > 0 {
+		done.Changed = []Difference{d}
+	}
+	done.Warnings = append(done.Warnings, warnings...)
+	return done, err
 }
 
 // propose runs the checks of package precheck with the options o, and then does what Change describes, on further
 // conditions.
-func (s *Server) propose(
+func (ch *Changer) propose(
 	ctx context.Context, r *Request, o EditOptions, c fleet.Command, conditions ...fleet.Condition,
 ) (Change, error) {
 	defer patience.Step(ctx, "check the change")()
@@ -158,12 +172,12 @@ func (s *Server) propose(
 		}
 		conditions = append(conditions, condition)
 	}
-	entry := fleet.Entry{Command: c, ID: r.ID, If: conditions, At: s.Now().UTC(), Author: r.Author, Message: query.Get(whyParam)}
+	entry := r.ownEntry(c, conditions...)
 	if edit, ok := c.(fleet.Edit); ok && o.Manager != "" {
 		entry.Command = r.State.Manage(edit, fleet.Manager{By: o.Manager})
 		entry.Message = ownership.Message(r.State, o.Manager, entry.Message)
 	}
-	checked, err := s.checker(r, o.Options).Check(ctx, r.State, entry)
+	checked, err := ch.checker(r, o.Options).Check(ctx, r.State, entry)
 	if err != nil {
 		return Change{}, err
 	}
@@ -175,12 +189,12 @@ func (s *Server) propose(
 		if entry, err = r.prepared(ctx, entry, o); err != nil {
 			return Change{}, err
 		}
-		rev, err := s.Store.Propose(ctx, entry)
+		rev, err := ch.Store.Propose(ctx, entry)
 		if err != nil {
 			return Change{}, err
 		}
 		defer patience.Step(ctx, "describe the change")()
-		done := s.committed(r, o, c, rev)
+		done := ch.committed(r, o, c, rev)
 		done.Warnings = append(done.Warnings, checked.Warnings...)
 		return done, nil
 	}
@@ -195,7 +209,7 @@ func (s *Server) propose(
 	if err != nil {
 		return Change{}, err
 	}
-	done := s.describeChange(r, o, c, r.State, after)
+	done := ch.describeChange(r, o, c, r.State, after)
 	done.Revision, done.DryRun, done.Warnings = r.State.Revision(), true, append(done.Warnings, checked.Warnings...)
 	return done, nil
 }
@@ -226,15 +240,15 @@ func (r *Request) prepared(ctx context.Context, entry fleet.Entry, o EditOptions
 
 // committed describes what a command changed at a revision. If that is no longer remembered, it lists no differences.
 // A controller that has not got as far yet describes what the command does to its own state.
-func (s *Server) committed(r *Request, o EditOptions, c fleet.Command, rev fleet.Revision) Change {
-	r.Revision = max(rev, s.Store.State().Revision())
+func (ch *Changer) committed(r *Request, o EditOptions, c fleet.Command, rev fleet.Revision) Change {
+	r.Revision = max(rev, ch.Store.State().Revision())
 	done := Change{Changed: []Difference{}}
-	before, known := s.Store.StateAt(rev - 1)
-	if after, ok := s.Store.StateAt(rev); ok && known {
-		done = s.describeChange(r, o, c, before, after)
+	before, known := ch.Store.StateAt(rev - 1)
+	if after, ok := ch.Store.StateAt(rev); ok && known {
+		done = ch.describeChange(r, o, c, before, after)
 	} else if r.State.Revision() < rev {
-		if after, err := r.State.Apply(fleet.Entry{Command: c, At: s.Now().UTC()}, rev); err == nil {
-			done = s.describeChange(r, o, c, r.State, after)
+		if after, err := r.State.Apply(fleet.Entry{Command: c, At: r.now().UTC()}, rev); err == nil {
+			done = ch.describeChange(r, o, c, r.State, after)
 		}
 	}
 	done.Revision = rev

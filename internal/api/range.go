@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -18,8 +19,19 @@ import (
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
-var agentBlob = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentBlobPath + "{digest}", allow: nodes,
+var agentBlob = RawEndpoint[Stream]{route: "GET " + fleet.AgentBlobPath + "{digest}", allow: nodes,
 	doc: "A range of an image's root."}
+
+// A RangeHandler sends ranges of images to nodes that get nothing from the swarm.
+type RangeHandler struct {
+	OpenRoot func(fleet.Digest) (BlobReader, error) // see ImageHandler
+	Logger   *slog.Logger
+
+	ranges ranges
+}
+
+// Routes implements Handler.
+func (h *RangeHandler) Routes() []Route { return []Route{agentBlob.Bind(h.sendRange)} }
 
 // A BlobReader is an open blob.
 type BlobReader = replication.BlobReader
@@ -43,7 +55,7 @@ type RangeCounts struct {
 	Now     int   // being sent
 }
 
-// ranges is a Server's account of ranges. The zero value is ready.
+// ranges is a RangeHandler's account of ranges. The zero value is ready.
 type ranges struct {
 	bytes, served, refused atomic.Int64
 
@@ -55,10 +67,10 @@ type ranges struct {
 }
 
 // Ranges returns what became of nodes' requests for ranges.
-func (s *Server) Ranges() RangeCounts {
-	s.ranges.mu.Lock()
-	defer s.ranges.mu.Unlock()
-	return RangeCounts{Bytes: s.ranges.bytes.Load(), Served: s.ranges.served.Load(), Refused: s.ranges.refused.Load(), Now: len(s.ranges.sending)}
+func (h *RangeHandler) Ranges() RangeCounts {
+	h.ranges.mu.Lock()
+	defer h.ranges.mu.Unlock()
+	return RangeCounts{Bytes: h.ranges.bytes.Load(), Served: h.ranges.served.Load(), Refused: h.ranges.refused.Load(), Now: len(h.ranges.sending)}
 }
 
 // begin acquires a slot for a node, or returns how long the node must wait before it retries.
@@ -92,7 +104,7 @@ func (r *ranges) end(node string) {
 }
 
 // sendRange sends a node a part of an image's root.
-func (s *Server) sendRange(w http.ResponseWriter, r *Request) error {
+func (h *RangeHandler) sendRange(w http.ResponseWriter, r *Request) error {
 	digest, err := fleet.ParseDigest(r.PathValue("digest"))
 	if err != nil {
 		return err
@@ -104,14 +116,14 @@ func (s *Server) sendRange(w http.ResponseWriter, r *Request) error {
 	if !isRoot(r.State, digest) {
 		return fmt.Errorf("root %s: %w: no image version has it", digest.Short(), fleet.ErrNotFound)
 	}
-	wait, ok := s.ranges.begin(r.Name, s.Now())
+	wait, ok := h.ranges.begin(r.Name, r.now())
 	if !ok {
 		seconds := int64((wait + time.Second - 1) / time.Second)
 		w.Header().Set("Retry-After", strconv.FormatInt(seconds, 10))
 		return fmt.Errorf("%w: %d nodes are sent ranges of images already; ask again in %d s", fleet.ErrBusy, maxRanges, seconds)
 	}
-	defer s.ranges.end(r.Name)
-	root, err := s.OpenRoot(digest)
+	defer h.ranges.end(r.Name)
+	root, err := h.OpenRoot(digest)
 	if err != nil {
 		return err
 	}
@@ -121,52 +133,52 @@ func (s *Server) sendRange(w http.ResponseWriter, r *Request) error {
 		w.Header().Set("Content-Range", "bytes */"+strconv.FormatInt(size, 10))
 		return fmt.Errorf("%w: byte %d of %d", fleet.ErrRange, first, size)
 	}
-	return s.copyRange(w, r, io.NewSectionReader(root, first, min(length, size-first)), first, size)
+	return h.copyRange(w, r, io.NewSectionReader(root, first, min(length, size-first)), first, size)
 }
 
 // copyRange sends part, which begins at first in a root of that size. Once the first byte is sent, an error can only end
 // the connection: the node sees fewer bytes than Content-Length says.
-func (s *Server) copyRange(w http.ResponseWriter, r *Request, part *io.SectionReader, first, size int64) error {
+func (h *RangeHandler) copyRange(w http.ResponseWriter, r *Request, part *io.SectionReader, first, size int64) error {
 	deadline := http.NewResponseController(w)
 	buf := make([]byte, min(rangeChunk, part.Size()))
 	for sent := int64(0); sent < part.Size(); {
 		if err := r.Context().Err(); err != nil {
-			return s.torn(r, sent, err)
+			return h.torn(r, sent, err)
 		}
 		n, err := io.ReadFull(part, buf[:min(rangeChunk, part.Size()-sent)])
 		if err != nil { // damaged here: another controller may hold it whole
-			return s.torn(r, sent, fmt.Errorf("%w: %w", fleet.ErrUnavailable, err))
+			return h.torn(r, sent, fmt.Errorf("%w: %w", fleet.ErrUnavailable, err))
 		}
 		if err := deadline.SetWriteDeadline(time.Now().Add(rangeTime)); err != nil {
-			return s.torn(r, sent, fmt.Errorf("set deadline: %w", err))
+			return h.torn(r, sent, fmt.Errorf("set deadline: %w", err))
 		}
 		if sent == 0 {
-			h := w.Header()
-			h.Set("Content-Type", octetType)
-			h.Set("Content-Length", strconv.FormatInt(part.Size(), 10))
-			h.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", first, first+part.Size()-1, size))
+			header := w.Header()
+			header.Set("Content-Type", octetType)
+			header.Set("Content-Length", strconv.FormatInt(part.Size(), 10))
+			header.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", first, first+part.Size()-1, size))
 			w.WriteHeader(http.StatusPartialContent)
 		}
 		// The last byte stays in the server's buffer until the next write, or until the handler has returned. So the
 		// node's slot is free when the node has the whole range and asks for the next.
 		wrote, err := io.Copy(w, &net.Buffers{buf[:n-1], buf[n-1 : n]})
 		sent += wrote
-		s.ranges.bytes.Add(wrote)
+		h.ranges.bytes.Add(wrote)
 		if err != nil {
 			return nil // the node went away, or takes less than it must
 		}
 	}
-	s.ranges.served.Add(1)
+	h.ranges.served.Add(1)
 	return nil
 }
 
 // torn returns the reason why a range was not sent, or logs it if a part was: then the answer has begun.
-func (s *Server) torn(r *Request, sent int64, err error) error {
+func (h *RangeHandler) torn(r *Request, sent int64, err error) error {
 	if sent == 0 {
 		return err
 	}
 	if !errors.Is(err, context.Canceled) {
-		s.Logger.Error("cannot send a range of an image", "blob", r.PathValue("digest"), "node", r.Name, "err", err)
+		h.Logger.Error("cannot send a range of an image", "blob", r.PathValue("digest"), "node", r.Name, "err", err)
 	}
 	return nil
 }

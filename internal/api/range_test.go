@@ -142,7 +142,7 @@ func TestRangesThatAreRefused(t *testing.T) {
 			}
 		})
 	}
-	if got := r.server.Ranges(); got != (RangeCounts{}) {
+	if got := r.server.ranges.Ranges(); got != (RangeCounts{}) {
 		t.Errorf("counted %+v, want nothing", got)
 	}
 }
@@ -178,7 +178,7 @@ func TestFewNodesAreSentRangesAtOnce(t *testing.T) {
 	for range maxRanges {
 		<-r.roots.reads
 	}
-	if now := r.server.Ranges().Now; now != maxRanges {
+	if now := r.server.ranges.Ranges().Now; now != maxRanges {
 		t.Errorf("%d are being sent, want %d", now, maxRanges)
 	}
 	for _, name := range []string{"n1", "busy0"} {
@@ -188,7 +188,7 @@ func TestFewNodesAreSentRangesAtOnce(t *testing.T) {
 			t.Errorf("%s: %s, Retry-After %q", name, a.Status, a.Header.Get("Retry-After"))
 		}
 	}
-	if got := r.server.Ranges().Refused; got != 2 {
+	if got := r.server.ranges.Ranges().Refused; got != 2 {
 		t.Errorf("counted %d refusals, want 2", got)
 	}
 	close(r.roots.gate)
@@ -202,7 +202,7 @@ func TestFewNodesAreSentRangesAtOnce(t *testing.T) {
 			t.Fatalf("when there is room again: %s", a.Status)
 		}
 	}
-	if got := r.server.Ranges(); got.Bytes < 10*maxRanges || got.Served < maxRanges {
+	if got := r.server.ranges.Ranges(); got.Bytes < 10*maxRanges || got.Served < maxRanges {
 		t.Errorf("counted %+v", got)
 	}
 }

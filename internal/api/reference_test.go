@@ -19,14 +19,14 @@ import (
 
 // A describedRoute is a route with its part of the OpenAPI document.
 type describedRoute struct {
-	route
+	Route
 	operation
 	name string // "GET /v1/status"
 }
 
 // describedRoutes returns all routes by path, and the schemas of their bodies.
 func describedRoutes() ([]describedRoute, map[string]*schema) {
-	routes := New(Config{}).routes()
+	routes := allRoutes()
 	d := describe(routes)
 	var all []describedRoute
 	for _, r := range routes {

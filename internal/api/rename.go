@@ -38,16 +38,16 @@ func (s *Server) isOtherMachine(r *Request, state fleet.State, n fleet.Node) boo
 func (s *Server) isLatestBoot(c caller, path []difference.Rename) bool {
 	boot := observe.Enrollment{Node: c.Name, BootID: c.Boot.ID, At: c.Boot.Enrolled}
 	if len(path) == 0 {
-		return s.IsCurrent(boot)
+		return s.Enrollments.Accept(boot)
 	}
 	since := c.Boot.Enrolled
 	for _, r := range path {
-		if at := s.LastEnrolled(r.From.Name); at.After(since) && at.Before(r.At) {
+		if at := s.Enrollments.Last(r.From.Name); at.After(since) && at.Before(r.At) {
 			return false
 		}
 		since = r.At
 	}
 	// The boots from before the rename are compared under a key that no node has as its name.
 	boot.Node = fmt.Sprintf("%s@%d", c.Name, path[0].Revision)
-	return !s.LastEnrolled(path[len(path)-1].To.Name).After(since) && s.IsCurrent(boot)
+	return !s.Enrollments.Last(path[len(path)-1].To.Name).After(since) && s.Enrollments.Accept(boot)
 }

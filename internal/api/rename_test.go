@@ -25,7 +25,7 @@ type renameRig struct {
 func newRenameRig(t *testing.T) *renameRig {
 	enrolled := new(observe.Enrollments)
 	r := &renameRig{t: t, now: time.Now().Add(-time.Minute).Truncate(time.Second)}
-	r.rig = newRig(t, func(c *parts) { c.IsCurrent, c.LastEnrolled = enrolled.Accept, enrolled.Last })
+	r.rig = newRig(t, func(c *parts) { c.Enrollments = enrolled })
 	r.edit(fleet.Put(nodeOfMachine("n2", 2, "10.1.0.12")))
 	return r
 }
@@ -272,7 +272,7 @@ func TestARefusedReportIsAProblemOfItsOwnNodeUntilItBoots(t *testing.T) {
 		report := &Request{Request: &http.Request{RemoteAddr: address + ":900"}}
 		report.Name, report.Boot = n.Name, identity.Boot{Created: first.Created, Enrolled: time.Now()}
 		propose(t, r.memory, fleet.Edit{Deletes: []fleet.Ref{{Kind: fleet.ObjectNode, Name: n.Name}}}, fleet.Put(n))
-		if err := r.server.checkNode(report, route{}); !errors.Is(err, fleet.ErrStaleBoot) {
+		if err := r.server.checkNode(report, &Route{}); !errors.Is(err, fleet.ErrStaleBoot) {
 			t.Errorf("with the address %s: %v, want ErrStaleBoot", address, err)
 		}
 		got, err := r.local(t).Problems(t.Context(), "node-failing", false)

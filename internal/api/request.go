@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"mime"
 	"net/http"
 	"net/netip"
@@ -18,6 +19,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api/access"
 	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/lib/patience"
 )
 
 // RevisionHeader holds the revision of the state that an answer is from; after a change, of a state with that change.
@@ -48,8 +50,10 @@ type Request struct {
 	next     string         // set by a handler: the path of the next page, if any
 	warnings []string       // set by a handler, for client.WarningHeader
 
-	route route
-	out   http.ResponseWriter // for interim answers
+	route  *Route
+	server *Server // only the methods of Request use it
+	slots  *serverSlots
+	out    http.ResponseWriter // for interim answers
 }
 
 // Flag returns whether a query parameter is "1". The error is fleet.ErrInvalid if it is neither that nor absent.
@@ -67,8 +71,23 @@ func (r *Request) Flag(name string) (bool, error) {
 // Message returns the message for the audit record.
 func (r *Request) Message() string { return r.URL.Query().Get(whyParam) }
 
+// now returns the time by the server's clock.
+func (r *Request) now() time.Time { return r.server.Now() }
+
+// entry returns an entry of the log that has the caller as its author.
+func (r *Request) entry(c fleet.Command, conditions ...fleet.Condition) fleet.Entry {
+	return fleet.Entry{Command: c, If: conditions, At: r.now().UTC(), Author: r.Author}
+}
+
+// ownEntry is like entry for the change that r asks for. It has the id and the message of r.
+func (r *Request) ownEntry(c fleet.Command, conditions ...fleet.Condition) fleet.Entry {
+	e := r.entry(c, conditions...)
+	e.ID, e.Message = r.ID, r.Message()
+	return e
+}
+
 // guard authorizes requests to a route, bounds their bodies, and answers errors.
-func (s *Server) guard(on route) http.Handler {
+func (s *Server) guard(on *Route) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) {
 		state := s.Store.State()
 		h := w.Header()
@@ -79,7 +98,7 @@ func (s *Server) guard(on route) http.Handler {
 			in.Body = http.MaxBytesReader(w, in.Body, on.limit)
 		}
 		r := &Request{Request: in, strict: on.allow.forUsers(), State: state, Revision: state.Revision()}
-		r.route, r.out = on, w
+		r.route, r.server, r.slots, r.out = on, s, s.slots, w
 		err := s.prepare(r, on)
 		if err == nil {
 			if on.allow.forUsers() {
@@ -89,32 +108,35 @@ func (s *Server) guard(on route) http.Handler {
 		}
 		if err != nil {
 			s.recordDenial(r, on, err)
-			s.writeError(w, in, on, err)
+			writeError(w, in, on.allow, err, s.Logger)
 		}
 	})
 }
 
 // serveRoute answers an authorized request. Few dry runs are served at a time, on any route: viewers may send them.
-func (s *Server) serveRoute(w http.ResponseWriter, r *Request, on route) error {
-	serve := s.handlers[on.key()]
-	if serve == nil {
+func (s *Server) serveRoute(w http.ResponseWriter, r *Request, on *Route) error {
+	if on.serve == nil {
 		return fmt.Errorf("%w: %s %s", fleet.ErrNoRoute, r.Method, r.URL.Path)
 	}
-	if r.DryRun {
-		release, err := s.dryEdits.acquire("dry runs")
+	if r.DryRun || on.large {
+		limit := s.slots.edits
+		if r.DryRun {
+			limit = s.slots.dryEdits
+		}
+		release, err := limit.acquire()
 		if err != nil {
 			return err
 		}
 		defer release()
 	}
 	if on.method == http.MethodGet {
-		defer s.watchAccess(r)()
+		defer r.watchAccess()()
 	}
-	return serve(w, r)
+	return on.serve(w, r)
 }
 
 // prepare authorizes r, and sets its ID and the state that it is answered from.
-func (s *Server) prepare(r *Request, on route) (err error) {
+func (s *Server) prepare(r *Request, on *Route) (err error) {
 	if err := s.authenticate(r); err != nil {
 		return err
 	}
@@ -143,7 +165,7 @@ func (s *Server) prepare(r *Request, on route) (err error) {
 	if err := s.readState(r); err != nil {
 		return err
 	}
-	c, limit, err := s.authorizeAgain(r.Request, r.action(), r.State) // the caller may be removed in the newer state
+	c, limit, err := r.authorizeAgain(r.State) // the caller may be removed in the newer state
 	if on.allow.forUsers() {
 		r.caller, r.Limit = c, limit
 	}
@@ -164,6 +186,25 @@ func (s *Server) readState(r *Request) error {
 	}
 	r.State, r.Revision = state, state.Revision()
 	return nil
+}
+
+// readNewest gives r the leader's state, and reports whether it could. Without a leader a dry run uses the local state,
+// and a change is rejected with a better error than that of a read.
+func (r *Request) readNewest(ctx context.Context) bool {
+	newest, err := r.server.Store.Read(ctx, fleet.Default)
+	if err == nil && newest.Revision() >= r.State.Revision() {
+		r.State, r.Revision = newest, newest.Revision()
+	}
+	return err == nil
+}
+
+// rewindIfRepeated gives a repeated request the state that the first one had, so that it gets the same answer.
+func (r *Request) rewindIfRepeated() {
+	if outcome, repeated := r.State.Outcome(r.ID); repeated && !r.DryRun {
+		if before, known := r.server.Store.StateAt(outcome.Revision - 1); known {
+			r.State = before
+		}
+	}
 }
 
 // A responseWriter adds RevisionHeader with the header of the answer: a change has its revision then.
@@ -189,7 +230,7 @@ func formatRevision(r fleet.Revision) string { return strconv.FormatUint(uint64(
 func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // writeError answers with an error. An internal error is only logged if the route needs no certificate.
-func (s *Server) writeError(w http.ResponseWriter, r *http.Request, on route, err error) {
+func writeError(w http.ResponseWriter, r *http.Request, allow permission, err error, logger *slog.Logger) {
 	if errors.Is(err, context.Canceled) && r.Context().Err() != nil && !errors.Is(err, fleet.ErrUncertain) {
 		// Either the client went away and reads nothing, or this server ends, and an answer of no words is a success.
 		err = fmt.Errorf("%w: this controller ends", fleet.ErrUnavailable)
@@ -202,8 +243,8 @@ func (s *Server) writeError(w http.ResponseWriter, r *http.Request, on route, er
 	if !ok {
 		status = http.StatusInternalServerError
 	}
-	if errors.Is(answer, fleet.ErrInternal) && on.allow == anyone {
-		s.Logger.Error("request failed", "path", r.URL.Path, "from", r.RemoteAddr, "err", err)
+	if errors.Is(answer, fleet.ErrInternal) && allow == anyone {
+		logger.Error("request failed", "path", r.URL.Path, "from", r.RemoteAddr, "err", err)
 		answer = encodeError(fleet.ErrInternal)
 	}
 	if errors.Is(answer, fleet.ErrBusy) && w.Header().Get("Retry-After") == "" {
@@ -360,22 +401,54 @@ func encodeError(err error) *fleet.Error {
 	return e
 }
 
-// Limits of expensive requests, each of how many are served at a time.
-const (
-	maxEdits     = 4 // of the configuration: each body may be of MaxEdit bytes
-	maxDryEdits  = 2 // dry runs, which viewers may send as well
-	maxRecalling = 2 // computing what the configuration was: each may undo the whole history
-)
+// serverSlots limit the expensive requests to a server, whichever handler answers them.
+type serverSlots struct{ edits, dryEdits, recalling, overviews, watchers slots }
+
+func newServerSlots() *serverSlots {
+	limit := func(n int, what string) slots { return slots{make(chan struct{}, n), what} }
+	return &serverSlots{
+		edits:     limit(4, "edits"),                          // each body may have MaxEdit bytes
+		dryEdits:  limit(2, "dry runs"),                       // viewers may send them as well
+		recalling: limit(2, "requests for earlier revisions"), // each may undo the whole history
+		overviews: limit(256, "overviews"),
+		watchers:  limit(maxWatchers, "watches"),
+	}
+}
 
 // slots limit how many requests of one kind are served at a time.
-type slots chan struct{}
+type slots struct {
+	taken chan struct{}
+	what  string // names the requests, in the plural
+}
 
-// acquire returns a function that releases the slot. The error wraps fleet.ErrBusy if none is free; what names the requests, in the plural.
-func (p slots) acquire(what string) (release func(), err error) {
+// acquire returns a function that releases the slot. The error wraps fleet.ErrBusy if none is free.
+func (s slots) acquire() (release func(), err error) {
 	select {
-	case p <- struct{}{}:
-		return func() { <-p }, nil
+	case s.taken <- struct{}{}:
+		return func() { <-s.taken }, nil
 	default:
-		return nil, fmt.Errorf("%w: %d %s are being served; ask again in a second or two", fleet.ErrBusy, cap(p), what)
+		const text = "%w: %d %s are being served; ask again in a second or two"
+		return nil, fmt.Errorf(text, fleet.ErrBusy, cap(s.taken), s.what)
 	}
+}
+
+// withTimeout returns a context that ends after requestTimeout without progress. Until it is released, notes of
+// progress go to the client, so the answer must not begin before that.
+func (r *Request) withTimeout() (_ context.Context, release func()) {
+	return patience.WithTimeout(r.Context(), requestTimeout, r.sendNote)
+}
+
+// sendNote extends the deadlines of the connection. A client that has sent client.ProgressHeader also gets the note,
+// in an interim answer.
+func (r *Request) sendNote(note string) {
+	c := http.NewResponseController(r.out)
+	wanted := note != "" && r.Header.Get(client.ProgressHeader) != ""
+	if wanted && c.SetWriteDeadline(time.Now().Add(lineTimeout)) == nil {
+		r.out.Header().Set(client.ProgressHeader, note)
+		r.out.WriteHeader(http.StatusProcessing)
+		r.out.Header().Del(client.ProgressHeader)
+	}
+	// When the deadline for reading passes, the server takes the client for gone. Only a closed connection fails here.
+	end := time.Now().Add(2 * requestTimeout)
+	_, _ = c.SetReadDeadline(end), c.SetWriteDeadline(end)
 }

@@ -299,9 +299,9 @@ func TestUnknownRoutesAreErrorsLikeOthers(t *testing.T) {
 // taken fills places, and returns what empties them.
 func taken(t *testing.T, p slots) (empty func()) {
 	t.Helper()
-	all := make([]func(), cap(p))
+	all := make([]func(), cap(p.taken))
 	for i := range all {
-		giveBack, err := p.acquire("tests")
+		giveBack, err := p.acquire()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -317,7 +317,7 @@ func taken(t *testing.T, p slots) (empty func()) {
 func TestWhatCostsMuchIsBounded(t *testing.T) {
 	rig := newSite(t)
 	c := rig.local(t)
-	s := rig.server
+	s := rig.server.slots
 	edit := `{"puts":[{"node":{"name":"g1","profiles":["all"],"rack":"r1"}}]}`
 	for what, x := range map[string]struct {
 		of                 slots
@@ -339,8 +339,8 @@ func TestWhatCostsMuchIsBounded(t *testing.T) {
 			t.Errorf("the configuration of now, beside %s: %s %s", what, got.Status, got.body)
 		}
 		empty()
-		if got := askPlainly(t, c, x.method, x.path, x.body); got.StatusCode != http.StatusOK || len(x.of) != 0 {
-			t.Errorf("%s afterwards: %s %s, %d places taken", what, got.Status, got.body, len(x.of))
+		if got := askPlainly(t, c, x.method, x.path, x.body); got.StatusCode != http.StatusOK || len(x.of.taken) != 0 {
+			t.Errorf("%s afterwards: %s %s, %d places taken", what, got.Status, got.body, len(x.of.taken))
 		}
 	}
 }
@@ -388,7 +388,7 @@ func TestADryRunIsForViewers(t *testing.T) {
 		admins:  rig.remote(t, identity.Subject{Role: identity.RoleAdmin, Name: "ann"}),
 	}
 	dry := 0
-	for _, r := range New(Config{}).routes() {
+	for _, r := range allRoutes() {
 		if !r.allow.forUsers() || r.allow <= viewers || r.method == http.MethodGet {
 			continue
 		}

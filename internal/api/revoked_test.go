@@ -47,7 +47,7 @@ func TestANodeThatWasDeletedWhileItRanIsNamedWhenItReturns(t *testing.T) {
 		propose(t, r.memory, fleet.Put(n2))
 		to := r.State().Revision()
 		nodes := events.Fold([]string{"login", "n2"})
-		r.server.View.Learn([]events.Event{{Kind: events.KindNode, Nodes: nodes, Code: c.last}}, "head")
+		r.server.view.Learn([]events.Event{{Kind: events.KindNode, Nodes: nodes, Code: c.last}}, "head")
 		propose(t, r.memory, c.changes...)
 		for _, dryRun := range []bool{true, false} {
 			got, err := c.undo(r, to, ChangeOptions{DryRun: dryRun})

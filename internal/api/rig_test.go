@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
@@ -22,17 +21,12 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/boot/tpm"
-	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/lib/identity"
-	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
-	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/inventory"
-	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/observe"
 	"github.com/samara-hpc/samara/test/fakes/statetest"
 )
@@ -150,49 +144,8 @@ func (m *memory) List() []ControllerView {
 	return all
 }
 
-// register makes m answer what a controller serves itself.
-func (m *memory) register(s *Server) {
-	Handle(s, AgentEnroll, func(_ context.Context, r *Request, body fleet.EnrollRequest) (fleet.EnrollResponse, error) {
-		if body.BootID == "fault" {
-			return fleet.EnrollResponse{}, errors.New("/var/lib/samara/keys: disk on fire")
-		}
-		m.tell("enroll", r.Remote().Addr().String())
-		return fleet.EnrollResponse{Certificate: []byte("cert")}, nil
-	})
-	Handle(s, AgentAttest, func(context.Context, *Request, tpm.AttestedRequest) (fleet.EnrollResponse, error) {
-		return fleet.EnrollResponse{}, nil
-	})
-	Handle(s, AgentReenroll, func(context.Context, *Request, fleet.EnrollRequest) (fleet.EnrollResponse, error) {
-		return fleet.EnrollResponse{}, nil
-	})
-	Handle(s, AgentNext, func(context.Context, *Request, fleet.NextBootRequest) (fleet.NextBoot, error) {
-		return fleet.NextBoot{}, nil
-	})
-	Handle(s, AgentRenew, func(_ context.Context, r *Request, _ fleet.RenewRequest) (fleet.RenewResponse, error) {
-		m.tell("renew", r.Name)
-		return fleet.RenewResponse{}, nil
-	})
-	Handle(s, AgentReport, func(_ context.Context, r *Request, _ fleet.Report) (fleet.ReportResponse, error) {
-		m.tell("report", r.Name)
-		return fleet.ReportResponse{}, nil
-	})
-	Handle(s, AddToken, func(_ context.Context, r *Request, body TokenRequest) (JoinToken, error) {
-		m.tell(fmt.Sprintf("token %d s %s", body.Life, r.Message()), r.Author)
-		if r.ID == "" {
-			return JoinToken{}, errors.New("a request without an id")
-		}
-		return JoinToken{Token: "samara-join.x", Expires: time.Unix(1e9, 0).UTC()}, nil
-	})
-	HandleJoins(s, func(_ context.Context, r *Request, body JoinRequest) (JoinAnswer, error) {
-		switch body.Token {
-		case "good":
-			m.tell("join", body.ID+" "+r.Remote().Addr().String())
-			return JoinAnswer{Cluster: "test", SealKey: fleet.Secret(canary), Time: time.Unix(1e9, 0).UTC()}, nil
-		case "late":
-			return JoinAnswer{}, fmt.Errorf("%w by an hour", fleet.ErrClockSkew)
-		}
-		return JoinAnswer{}, fmt.Errorf("token: %w: not known", fleet.ErrJoin)
-	})
+// routes answers what a controller serves itself.
+func (m *memory) routes(readings *inventory.Store) RouteList {
 	transfer := func(_ context.Context, _ *Request, body TransferRequest) (None, error) {
 		m.tell("transfer", body.To)
 		if body.To == "nobody" {
@@ -200,100 +153,121 @@ func (m *memory) register(s *Server) {
 		}
 		return None{}, nil
 	}
-	Handle(s, TransferLeadership, transfer)
-	Handle(s, PeerTransfer, transfer)
-	HandleStream(s, GetBackup, func(_ context.Context, r *Request, w *StreamWriter) error {
-		if m.backup != nil {
-			return m.backup(w)
-		}
-		blobs, err := r.Flag(BlobsParam)
-		if err == nil {
-			_, err = fmt.Fprintf(w, "backup, blobs %t", blobs)
-		}
-		return err
-	})
-	HandleProgress(s, ImportImage, func(ctx context.Context, r ImportRequest, progress func(Progress)) (fleet.ImageVersion, error) {
-		return m.imports(ctx, r, progress)
-	})
-	Handle(s, PeerHeartbeat, func(context.Context, *Request, None) (Heartbeat, error) {
-		return Heartbeat{ID: "head", Cluster: "42", Raft: []byte(`{"term":7}`), Revision: m.State().Revision(), Leader: "head"}, nil
-	})
-	Handle(s, PeerPropose, func(ctx context.Context, _ *Request, entry Bytes) (Committed, error) {
-		e, err := fleet.DecodeEntry(entry, fleet.Format)
-		if err != nil {
-			return Committed{}, err
-		}
-		rev, err := m.Propose(ctx, e)
-		return Committed{rev}, err
-	})
-	Handle(s, PeerReadIndex, func(ctx context.Context, _ *Request, body ReadRequest) (Committed, error) {
-		state, err := m.Read(ctx, body.Consistency)
-		return Committed{state.Revision()}, err
-	})
-	Handle(s, PeerObserved, func(ctx context.Context, r *Request, _ None) (Observations, error) {
-		after := r.URL.Query().Get(AfterParam)
-		if after == "end" {
-			<-ctx.Done()
-			return Observations{}, ctx.Err()
-		}
-		return Observations{Boots: []fleet.Boot{{ID: "b1", Node: "n1"}}, Next: after + "+"}, nil
-	})
-	Handle(s, AgentParts, func(context.Context, *Request, fleet.Parts) (None, error) { return None{}, nil })
 	refresh := func(context.Context, RefreshHardwareRequest, func(Progress)) ([]power.Result, error) {
 		return []power.Result{{Node: "n1"}}, nil
 	}
-	HandleProgress(s, RefreshHardware, refresh)
-	HandleProgress(s, PeerRefreshHardware, refresh)
-	Handle(s, PeerHardware, func(context.Context, *Request, None) (Readings, error) {
-		batch, _ := s.Inventory.Since(0)
-		return Readings{Batch: batch}, nil
-	})
-	Handle(s, PeerRemembered, func(context.Context, *Request, None) (Remembered, error) { return Remembered{}, nil })
-	HandleProgress(s, PeerPull, func(ctx context.Context, r PullRequest, progress func(Progress)) (None, error) {
-		return None{}, m.pulls(ctx, r, progress)
-	})
-	HandleStream(s, PeerBlob, func(_ context.Context, r *Request, w *StreamWriter) error {
-		text, size := strings.Repeat("x", 3*streamChunk), int64(3*streamChunk)
-		switch r.PathValue("digest") {
-		case fleet.Digest{1}.String():
-		case fleet.Digest{2}.String(): // it is shorter on the disk than it was
-			text, size = "torn", 1000
-		default:
-			return fmt.Errorf("blob %s: %w", r.PathValue("digest"), fleet.ErrNotFound)
-		}
-		w.SetSize(size)
-		_, err := io.WriteString(w, text)
-		return err
-	})
-}
-
-// parts are what a server is made from. A test replaces those that it is about.
-type parts struct {
-	Config
-	ImageContents func(context.Context, fleet.ImageVersion) (diskcheck.Contents, error)
-	Facts         func() (problem.Self, []problem.Controller)
-}
-
-func (p parts) newServer() *Server {
-	p.View = monitor.NewView(monitor.Sources{
-		State:         p.Store.State,
-		Now:           p.Now,
-		Journal:       p.Journal.(monitor.Journal),
-		Inventory:     p.Inventory,
-		Files:         p.Files,
-		Notifier:      p.Notifier,
-		ImageContents: p.ImageContents,
-		Controllers:   p.Facts,
-		BannedPeers:   p.BannedPeers,
-	})
-	return New(p.Config)
+	return RouteList{
+		AgentEnroll.Bind(func(_ context.Context, r *Request, body fleet.EnrollRequest) (fleet.EnrollResponse, error) {
+			if body.BootID == "fault" {
+				return fleet.EnrollResponse{}, errors.New("/var/lib/samara/keys: disk on fire")
+			}
+			m.tell("enroll", r.Remote().Addr().String())
+			return fleet.EnrollResponse{Certificate: []byte("cert")}, nil
+		}),
+		AgentAttest.Bind(func(context.Context, *Request, tpm.AttestedRequest) (fleet.EnrollResponse, error) {
+			return fleet.EnrollResponse{}, nil
+		}),
+		AgentReenroll.Bind(func(context.Context, *Request, fleet.EnrollRequest) (fleet.EnrollResponse, error) {
+			return fleet.EnrollResponse{}, nil
+		}),
+		AgentNext.Bind(func(context.Context, *Request, fleet.NextBootRequest) (fleet.NextBoot, error) {
+			return fleet.NextBoot{}, nil
+		}),
+		AgentRenew.Bind(func(_ context.Context, r *Request, _ fleet.RenewRequest) (fleet.RenewResponse, error) {
+			m.tell("renew", r.Name)
+			return fleet.RenewResponse{}, nil
+		}),
+		AgentReport.Bind(func(_ context.Context, r *Request, _ fleet.Report) (fleet.ReportResponse, error) {
+			m.tell("report", r.Name)
+			return fleet.ReportResponse{}, nil
+		}),
+		AddToken.Bind(func(_ context.Context, r *Request, body TokenRequest) (JoinToken, error) {
+			m.tell(fmt.Sprintf("token %d s %s", body.Life, r.Message()), r.Author)
+			if r.ID == "" {
+				return JoinToken{}, errors.New("a request without an id")
+			}
+			return JoinToken{Token: "samara-join.x", Expires: time.Unix(1e9, 0).UTC()}, nil
+		}),
+		JoinController.Bind(LimitJoins(func(_ context.Context, r *Request, body JoinRequest) (JoinAnswer, error) {
+			switch body.Token {
+			case "good":
+				m.tell("join", body.ID+" "+r.Remote().Addr().String())
+				return JoinAnswer{Cluster: "test", SealKey: fleet.Secret(canary), Time: time.Unix(1e9, 0).UTC()}, nil
+			case "late":
+				return JoinAnswer{}, fmt.Errorf("%w by an hour", fleet.ErrClockSkew)
+			}
+			return JoinAnswer{}, fmt.Errorf("token: %w: not known", fleet.ErrJoin)
+		})),
+		TransferLeadership.Bind(transfer),
+		PeerTransfer.Bind(transfer),
+		GetBackup.Bind(func(_ context.Context, r *Request, w *StreamWriter) error {
+			if m.backup != nil {
+				return m.backup(w)
+			}
+			blobs, err := r.Flag(BlobsParam)
+			if err == nil {
+				_, err = fmt.Fprintf(w, "backup, blobs %t", blobs)
+			}
+			return err
+		}),
+		ImportImage.Bind(func(ctx context.Context, r ImportRequest, progress func(Progress)) (fleet.ImageVersion, error) {
+			return m.imports(ctx, r, progress)
+		}),
+		PeerHeartbeat.Bind(func(context.Context, *Request, None) (Heartbeat, error) {
+			return Heartbeat{ID: "head", Cluster: "42", Raft: []byte(`{"term":7}`), Revision: m.State().Revision(), Leader: "head"}, nil
+		}),
+		PeerPropose.Bind(func(ctx context.Context, _ *Request, entry Bytes) (Committed, error) {
+			e, err := fleet.DecodeEntry(entry, fleet.Format)
+			if err != nil {
+				return Committed{}, err
+			}
+			rev, err := m.Propose(ctx, e)
+			return Committed{rev}, err
+		}),
+		PeerReadIndex.Bind(func(ctx context.Context, _ *Request, body ReadRequest) (Committed, error) {
+			state, err := m.Read(ctx, body.Consistency)
+			return Committed{state.Revision()}, err
+		}),
+		PeerObserved.Bind(func(ctx context.Context, r *Request, _ None) (Observations, error) {
+			after := r.URL.Query().Get(AfterParam)
+			if after == "end" {
+				<-ctx.Done()
+				return Observations{}, ctx.Err()
+			}
+			return Observations{Boots: []fleet.Boot{{ID: "b1", Node: "n1"}}, Next: after + "+"}, nil
+		}),
+		AgentParts.Bind(func(context.Context, *Request, fleet.Parts) (None, error) { return None{}, nil }),
+		RefreshHardware.Bind(refresh),
+		PeerRefreshHardware.Bind(refresh),
+		PeerHardware.Bind(func(context.Context, *Request, None) (Readings, error) {
+			batch, _ := readings.Since(0)
+			return Readings{Batch: batch}, nil
+		}),
+		PeerRemembered.Bind(func(context.Context, *Request, None) (Remembered, error) { return Remembered{}, nil }),
+		PeerPull.Bind(func(ctx context.Context, r PullRequest, progress func(Progress)) (None, error) {
+			return None{}, m.pulls(ctx, r, progress)
+		}),
+		PeerBlob.Bind(func(_ context.Context, r *Request, w *StreamWriter) error {
+			text, size := strings.Repeat("x", 3*streamChunk), int64(3*streamChunk)
+			switch r.PathValue("digest") {
+			case fleet.Digest{1}.String():
+			case fleet.Digest{2}.String(): // it is shorter on the disk than it was
+				text, size = "torn", 1000
+			default:
+				return fmt.Errorf("blob %s: %w", r.PathValue("digest"), fleet.ErrNotFound)
+			}
+			w.SetSize(size)
+			_, err := io.WriteString(w, text)
+			return err
+		}),
+	}
 }
 
 // rig is a server over a Unix socket and over TLS, with the authority that it believes.
 type rig struct {
 	*memory
 	parts     parts
-	server    *Server
+	server    *testServer
 	authority *identity.Authority
 	pin       string
 	socket    string
@@ -335,16 +309,8 @@ func newRig(t testing.TB, edit ...func(*parts)) *rig {
 			BMC:        fleet.BMC{User: "admin", Password: secret},
 		}}),
 	)
-	c := parts{Facts: m.Facts}
-	c.Config = Config{Store: m, Journal: m, IsCurrent: new(observe.Enrollments).Accept, Status: m.Status, Controllers: m.List,
-		Now:   time.Now,
-		Swarm: m.Swarm, BannedPeers: m.BannedPeers,
-		Authority: func(fleet.Cluster) (*identity.Authority, error) { return authority, nil }, OpenRoot: (&rootStore{digest: blob(1).Digest, bytes: []byte("{}")}).OpenRoot, Logger: slog.New(slog.DiscardHandler), User: uint32(os.Getuid())}
-	c.PieceSums, c.RootSums, c.ImageMap = sumsOfAll, func(d fleet.Digest) []byte { return d[:] }, mapOfAll
-	c.SharedBytes = func([]fleet.Blob) int64 { return 0 }
-	c.Sessions = session.NewIssuer("head", func() ([]byte, error) { return secret, nil })
-	c.Inventory = inventory.NewStore(m.State, time.Now)
-	c.DashboardFingerprint = func() string { return "" }
+	c := newParts(m)
+	c.Authority = func(fleet.Cluster) (*identity.Authority, error) { return authority, nil }
 	c.Events = events.Open(events.Config{Dir: t.TempDir(), Controller: "head", Logger: c.Logger})
 	for _, e := range edit {
 		e(&c)
@@ -361,11 +327,8 @@ func newRig(t testing.TB, edit ...func(*parts)) *rig {
 		t.Fatal(err)
 	}
 	r.address = tcp.Addr().String()
-	c.Notifier = notify.New(notify.Config{SealKey: func() ([]byte, error) { return make([]byte, 32), nil }})
-	c.Kubernetes = kubernetes.New(m.State, func() ([]byte, error) { return make([]byte, 32), nil })
+	c.NewKeys = successors(t, r)
 	r.parts, r.server = c, c.newServer()
-	m.register(r.server)
-	registerOverlays(r.server)
 	serve(t, r.server, unix, r.tls(tcp))
 	return r
 }
@@ -374,7 +337,7 @@ func newRig(t testing.TB, edit ...func(*parts)) *rig {
 func (r *rig) tls(l net.Listener) net.Listener { return tls.NewListener(l, r.config) }
 
 // serve runs s on listeners until the test ends.
-func serve(t testing.TB, s *Server, listeners ...net.Listener) {
+func serve(t testing.TB, s *testServer, listeners ...net.Listener) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, len(listeners))

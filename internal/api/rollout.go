@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -12,31 +11,55 @@ import (
 	"github.com/samara-hpc/samara/internal/change/precheck"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/lib/patience"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
+	"github.com/samara-hpc/samara/internal/swarm/delta"
 )
 
 var (
-	listRollouts = Endpoint[None, []RolloutView]{method: http.MethodGet, pattern: "/v1/rollouts", allow: viewers, reads: consistentRead,
+	listRollouts = Endpoint[None, []RolloutView]{route: "GET /v1/rollouts", allow: viewers, reads: consistentRead,
 		doc:    "All rollouts, the latest first.",
 		scoped: true}
-	startRollout = Endpoint[RolloutRequest, RolloutView]{method: http.MethodPost, pattern: "/v1/rollouts", allow: operators, changes: true,
+	startRollout = Endpoint[RolloutRequest, RolloutView]{route: "POST /v1/rollouts", allow: operators, changes: true,
 		doc: "Move nodes to an image version or a revision in waves. A dry run returns the waves."}
-	setRollout = Endpoint[RolloutChange, RolloutView]{method: http.MethodPost, pattern: "/v1/rollouts/{rollout}",
+	setRollout = Endpoint[RolloutChange, RolloutView]{route: "POST /v1/rollouts/{rollout}",
 		allow: technicians, changes: true, scoped: true,
 		doc: "Pause, resume or abort a rollout or an operation. An abort returns the nodes that never ran its target."}
 	promoteRollout = Endpoint[None, Change]{
-		method:  http.MethodPost,
-		pattern: "/v1/rollouts/{rollout}/promote",
+		route:   "POST /v1/rollouts/{rollout}/promote",
 		allow:   operators,
 		changes: true,
 		doc:     "Make the image of a rollout that is done the current version, and remove the pins of its nodes.",
 	}
-	reportRollout = Endpoint[None, RolloutReport]{method: http.MethodGet, pattern: "/v1/rollouts/{rollout}/report", allow: viewers, reads: consistentRead,
+	reportRollout = Endpoint[None, RolloutReport]{route: "GET /v1/rollouts/{rollout}/report", allow: viewers, reads: consistentRead,
 		doc:    "A rollout or an operation, and the boots of its nodes.",
 		scoped: true}
-	holdNodes = Endpoint[HoldRequest, fleet.HoldNodes]{method: http.MethodPost, pattern: "/v1/nodes/hold", allow: operators, changes: true,
+	holdNodes = Endpoint[HoldRequest, fleet.HoldNodes]{route: "POST /v1/nodes/hold", allow: operators, changes: true,
 		doc: "Hold nodes at the present configuration until a rollout moves them, or end that."}
 )
+
+// A RolloutHandler serves rollouts, holds and prefetches. It also pauses, resumes and aborts other operations.
+type RolloutHandler struct {
+	Store              Store
+	Changer            *Changer
+	View               *monitor.View
+	Events             *events.Log
+	ImageMap           func(old, next fleet.Digest) *delta.Map     // see SumsHandler
+	SoftRebootObstacle func(root fleet.Digest, legacy bool) string // see rollout.Cluster
+}
+
+// Routes implements Handler.
+func (h RolloutHandler) Routes() []Route {
+	return []Route{
+		listRollouts.Bind(h.listRollouts),
+		startRollout.Bind(h.startRollout),
+		setRollout.Bind(h.setRollout),
+		promoteRollout.Bind(h.promoteRollout),
+		reportRollout.Bind(h.reportRollout),
+		holdNodes.Bind(h.holdNodes),
+		prefetchImage.Bind(h.prefetchImage),
+	}
+}
 
 // A HoldRequest holds nodes at the present configuration, or ends that.
 type HoldRequest struct {
@@ -74,14 +97,14 @@ func rolloutNamed(state fleet.State, name string) (fleet.Rollout, error) {
 	return r, nil
 }
 
-func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest) (RolloutView, error) {
-	if err := s.checkCanFollow(r); err != nil {
+func (h RolloutHandler) startRollout(ctx context.Context, r *Request, q RolloutRequest) (RolloutView, error) {
+	if err := h.Changer.checkCanFollow(r); err != nil {
 		return RolloutView{}, err
 	}
-	cluster := s.View.Operations(r.State)
-	cluster.SoftRebootObstacle, cluster.Difference = s.SoftRebootObstacle, s.difference
+	cluster := h.View.Operations(r.State)
+	cluster.SoftRebootObstacle, cluster.Difference = h.SoftRebootObstacle, h.difference
 	defer patience.Step(ctx, "plan the rollout")()
-	plan, leftOut, err := s.planRollout(r, cluster, q)
+	plan, leftOut, err := h.planRollout(r, cluster, q)
 	if err == nil && len(plan.Waves) == 0 {
 		return described(RolloutView{Rollout: plan}), nil
 	}
@@ -90,11 +113,11 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	}
 	var warnings []string
 	if err == nil {
-		warnings, err = s.checker(r, precheck.Options{}).CheckRollout(ctx, r.State, plan)
+		warnings, err = h.Changer.checker(r, precheck.Options{}).CheckRollout(ctx, r.State, plan)
 	}
 	var started Change
 	if err == nil {
-		if started, err = s.Change(ctx, r, fleet.StartRollout{Rollout: plan}); plan.Promote {
+		if started, err = h.Changer.Change(ctx, r, fleet.StartRollout{Rollout: plan}); plan.Promote {
 			warnings = slices.Concat(warnings, rollout.PromotionWarnings(r.State, plan), started.Warnings)
 		}
 	}
@@ -102,10 +125,10 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 		return RolloutView{}, err
 	}
 	if !r.DryRun {
-		plan, _ = s.stateWith(r, fleet.StartRollout{Rollout: plan}, started.Revision).Rollout(plan.Name)
+		plan, _ = h.Changer.stateWith(r, fleet.StartRollout{Rollout: plan}, started.Revision).Rollout(plan.Name)
 	}
 	view := cluster.View(plan)
-	losses := precheck.RolloutLosses(ctx, s.View.Disks(), cluster, plan)
+	losses := precheck.RolloutLosses(ctx, h.View.Disks(), cluster, plan)
 	view.Warnings = slices.Concat(view.Warnings, losses, warnings, leftOut, cluster.PendingBIOS(plan),
 		cluster.Forecast(plan))
 	view.Downloads = cluster.Downloads(plan)
@@ -115,15 +138,23 @@ func (s *Server) startRollout(ctx context.Context, r *Request, q RolloutRequest)
 	view.Peak = rollout.PeakLoad(plan, r.State, view.Downloads...)
 	view = described(view)
 	if r.DryRun {
-		view.Description.Command = q.Command(r.URL.Query().Get(whyParam))
+		view.Description.Command = q.Command(r.Message())
 		view.Description.Request = new(q.Confirmed(plan))
 	}
 	return view, nil
 }
 
+// difference implements rollout.Cluster.Difference.
+func (h RolloutHandler) difference(old, next fleet.Blob) int64 {
+	if m := h.ImageMap(old.Digest, next.Digest); m != nil {
+		return m.Missing()
+	}
+	return next.Size
+}
+
 // planRollout returns the plan for a request, and warnings about the nodes that it leaves out.
-func (s *Server) planRollout(r *Request, c rollout.Cluster, q RolloutRequest) (fleet.Rollout, []string, error) {
-	selectNodes := func(text string) ([]string, error) { return s.selectNodes(r, text) }
+func (h RolloutHandler) planRollout(r *Request, c rollout.Cluster, q RolloutRequest) (fleet.Rollout, []string, error) {
+	selectNodes := func(text string) ([]string, error) { return r.selectNodes(text) }
 	if q.IsUpdate() {
 		return c.PlanUpdate(q, selectNodes)
 	}
@@ -135,38 +166,38 @@ func (s *Server) planRollout(r *Request, c rollout.Cluster, q RolloutRequest) (f
 	return plan, c.LeftOut(selected), err
 }
 
-func (s *Server) holdNodes(ctx context.Context, r *Request, q HoldRequest) (fleet.HoldNodes, error) {
-	names, err := s.selectNodes(r, q.Select)
+func (h RolloutHandler) holdNodes(ctx context.Context, r *Request, q HoldRequest) (fleet.HoldNodes, error) {
+	names, err := r.selectNodes(q.Select)
 	c := fleet.HoldNodes{Names: names, Hold: q.Hold}
 	if err == nil {
-		_, err = s.Change(ctx, r, c)
+		_, err = h.Changer.Change(ctx, r, c)
 	}
 	return c, err
 }
 
-func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (RolloutView, error) {
+func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutChange) (RolloutView, error) {
 	set := fleet.SetRollout{Name: r.PathValue("rollout"), State: c.State}
 	before, _ := r.State.Rollout(set.Name)
 	if err := r.permitOperation(before); err != nil {
 		return RolloutView{}, err
 	}
 	if rollout.KindOf(before).IsClusterWide && c.State == fleet.RolloutRunning {
-		set.Epoch = s.View.Epoch()
+		set.Epoch = h.View.Epoch()
 	}
 	set.Force = c.Force && before.Update.IsFirmware() // otherwise it would only raise the cluster's format
-	done, err := s.Change(ctx, r, set)
+	done, err := h.Changer.Change(ctx, r, set)
 	if err != nil {
 		return RolloutView{}, err
 	}
-	state := s.Store.State()
+	state := h.Store.State()
 	if c.State != fleet.RolloutAborted { // what follows an abort needs the true state
-		state = s.stateWith(r, set, done.Revision)
+		state = h.Changer.stateWith(r, set, done.Revision)
 	}
 	if _, known := state.Rollout(set.Name); !known && !r.DryRun {
 		return RolloutView{}, fmt.Errorf("%w: %s is %s now, but this controller lags and does not know it; "+
 			"repeat the command with --server and another controller", fleet.ErrConflict, set.Name, c.State)
 	}
-	cluster := s.View.Operations(state)
+	cluster := h.View.Operations(state)
 	if r.DryRun {
 		entry := fleet.Entry{Command: set, At: cluster.Now, Author: r.Author}
 		if cluster.State, err = r.State.Apply(entry, r.State.Revision()+1); err != nil {
@@ -185,7 +216,7 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 	abort, commands := cluster.Abort(one)
 	view.Abort = &abort
 	if !r.DryRun {
-		if err := s.returnNodes(ctx, r, "abort of rollout "+set.Name, cluster.State.Revision(), commands); err != nil {
+		if err := h.Changer.returnNodes(ctx, r, "abort of rollout "+set.Name, cluster.State.Revision(), commands); err != nil {
 			return view, fmt.Errorf("rollout %s is aborted, but nodes that never ran %s still get it: %w; "+
 				"repeat samara rollout abort %[1]s", set.Name, abort.Target.Describe(), err)
 		}
@@ -195,16 +226,16 @@ func (s *Server) setRollout(ctx context.Context, r *Request, c RolloutChange) (R
 
 // returnNodes commits the commands that follow an abort or a skip, unless the configuration has changed since a
 // revision.
-func (s *Server) returnNodes(
+func (ch *Changer) returnNodes(
 	ctx context.Context, r *Request, message string, since fleet.Revision, commands []fleet.Command,
 ) error {
 	for _, c := range commands {
-		entry := fleet.Entry{Command: c, At: s.Now().UTC(), Author: r.Author, Message: message}
+		entry := fleet.Entry{Command: c, At: r.now().UTC(), Author: r.Author, Message: message}
 		_, isStep := c.(fleet.StepRollout)
 		if !isStep {
 			entry.If = []fleet.Condition{{Revision: since}}
 		}
-		rev, err := s.Store.Propose(ctx, entry)
+		rev, err := ch.Store.Propose(ctx, entry)
 		if err != nil && (!isStep || !errors.Is(err, fleet.ErrConflict)) { // the leader may have made the step
 			return err
 		}
@@ -213,26 +244,26 @@ func (s *Server) returnNodes(
 	return nil
 }
 
-func (s *Server) promoteRollout(ctx context.Context, r *Request, _ None) (Change, error) {
-	s.readNewest(ctx, r)
+func (h RolloutHandler) promoteRollout(ctx context.Context, r *Request, _ None) (Change, error) {
+	r.readNewest(ctx)
 	one, _ := r.State.Rollout(r.PathValue("rollout")) // the change refuses one that does not exist
 	warnings := rollout.PromotionWarnings(r.State, one)
-	done, err := s.Change(ctx, r, fleet.PromoteRollout{Name: r.PathValue("rollout")})
+	done, err := h.Changer.Change(ctx, r, fleet.PromoteRollout{Name: r.PathValue("rollout")})
 	done.Warnings = append(done.Warnings, warnings...)
 	return done, err
 }
 
-func (s *Server) reportRollout(ctx context.Context, r *Request, _ None) (RolloutReport, error) {
+func (h RolloutHandler) reportRollout(ctx context.Context, r *Request, _ None) (RolloutReport, error) {
 	one, err := rolloutNamed(r.State, r.PathValue("rollout"))
 	if err != nil {
 		return RolloutReport{}, err
 	}
-	report := s.View.Operations(r.State).Report(one, s.View.Boots)
+	report := h.View.Operations(r.State).Report(one, h.View.Boots)
 	if len(r.ownViews([]RolloutView{report.RolloutView})) == 0 {
 		return RolloutReport{}, r.errNoneOwn(one.Name)
 	}
 	report.RolloutView = described(report.RolloutView)
-	report.Progress, report.LeftOut, report.Steps = one.Progress, one.LeftOut, s.stepsOf(ctx, one)
+	report.Progress, report.LeftOut, report.Steps = one.Progress, one.LeftOut, h.stepsOf(ctx, one)
 	if r.may(operators) { // the evidence has lines of the node's log
 		report.Evidence = one.Evidence
 	}
@@ -240,10 +271,10 @@ func (s *Server) reportRollout(ctx context.Context, r *Request, _ None) (Rollout
 }
 
 // stepsOf returns RolloutReport.Steps.
-func (s *Server) stepsOf(ctx context.Context, one fleet.Rollout) (steps []rollout.ReportStep) {
+func (h RolloutHandler) stepsOf(ctx context.Context, one fleet.Rollout) (steps []rollout.ReportStep) {
 	const most = 200
 	nodes := slices.Concat(one.Waves...)
-	if len(nodes) != 1 || s.Events == nil {
+	if len(nodes) != 1 {
 		return nil
 	}
 	filter := events.Filter{
@@ -254,7 +285,7 @@ func (s *Server) stepsOf(ctx context.Context, one fleet.Rollout) (steps []rollou
 	if one.State.Ended() {
 		filter.Until = one.Ended.Add(time.Minute)
 	}
-	page, _ := s.Events.List(ctx, filter, events.Position{}, most) // the report is of use without them
+	page, _ := h.Events.List(ctx, filter, events.Position{}, most) // the report is of use without them
 	for _, e := range slices.Backward(page.Events) {
 		if e.Subject == one.Noun()+"/"+one.Name {
 			steps = append(steps, rollout.ReportStep{At: e.Time, Text: e.Text})
@@ -263,8 +294,8 @@ func (s *Server) stepsOf(ctx context.Context, one fleet.Rollout) (steps []rollou
 	return steps
 }
 
-func (s *Server) listRollouts(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
-	views := r.ownViews(s.View.Operations(r.State).Views())
+func (h RolloutHandler) listRollouts(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
+	views := r.ownViews(h.View.Operations(r.State).Views())
 	for i, v := range views {
 		views[i] = described(v)
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // describeRoutes returns the document of routes. It fails the test if a schema has no name of its own.
-func describeRoutes(t *testing.T, routes []route) document {
+func describeRoutes(t *testing.T, routes []Route) document {
 	t.Helper()
 	d := describe(routes)
 	if d.err != nil {
@@ -29,7 +29,7 @@ func describeRoutes(t *testing.T, routes []route) document {
 // TestRecordHasSchemaNames records the name of the schema for each body and field that refers to one. That fixes the
 // meaning of each name, because json.txt records the fields at those places.
 func TestRecordHasSchemaNames(t *testing.T) {
-	d := describeRoutes(t, newRig(t).server.routes())
+	d := describeRoutes(t, allRoutes())
 	names := record.Names{}
 	for path, methods := range d.Paths {
 		for method, op := range methods {
@@ -94,7 +94,7 @@ func TestEveryReferenceResolvesToAPlainName(t *testing.T) {
 }
 
 func TestSchemasDoNotDependOnTheOrderOfRoutes(t *testing.T) {
-	routes := slices.Clone(newRig(t).server.routes())
+	routes := slices.Clone(allRoutes())
 	want := describeRoutes(t, routes)
 	slices.Reverse(routes)
 	got := describeRoutes(t, routes)
@@ -114,9 +114,9 @@ func TestAStructWithoutANameOfItsOwnIsAnError(t *testing.T) {
 		"an anonymous struct":     {reflect.TypeFor[struct{ A int }](), "struct { A int } has no name"},
 		"a generic struct":        {reflect.TypeFor[page[fleet.Node]](), "fleet.Node] has no name"},
 	} {
-		r := newRig(t).server.routes()[0]
+		r := allRoutes()[0]
 		r.response = test.given
-		got := fmt.Sprint(describe([]route{r}).err)
+		got := fmt.Sprint(describe([]Route{r}).err)
 		if !strings.Contains(got, test.want) || !strings.Contains(got, "schemaNames") {
 			t.Errorf("%s: got %q, want %q and the advice to edit schemaNames", name, got, test.want)
 		}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -49,20 +48,42 @@ func CheckSecretSize(path string, size int) error {
 	return nil
 }
 
-// The endpoints of the previous contents of secret files.
+// The endpoints of secret files.
 var (
 	listPreviousSecrets = Endpoint[None, []SecretFile]{
-		method: http.MethodGet, pattern: "/v1/secrets/previous", allow: viewers, reads: consistentRead,
+		route: "GET /v1/secrets/previous", allow: viewers, reads: consistentRead,
 		doc: "The secret files whose previous content is kept, also the deleted ones."}
 	restoreSecret = Endpoint[None, Change]{
-		method: http.MethodPost, pattern: "/v1/secrets/restore", allow: operators, changes: true, query: []string{pathParam},
+		route: "POST /v1/secrets/restore", allow: operators, changes: true, query: []string{pathParam},
 		doc:   "Restore the previous content of a secret file. The present content becomes the previous one.",
 		edits: true}
 	forgetSecret = Endpoint[None, Change]{
-		method: http.MethodDelete, pattern: "/v1/secrets/previous", allow: operators, changes: true,
+		route: "DELETE /v1/secrets/previous", allow: operators, changes: true,
 		query: []string{pathParam}, doc: "Remove the previous content of a secret file.",
 		edits: true}
+	ListSecrets = Endpoint[None, []SecretFile]{route: "GET /v1/secrets", allow: viewers, reads: consistentRead,
+		doc: "The paths of all secret files."}
+	SetSecret = Endpoint[SecretContent, Change]{route: "POST /v1/secrets", allow: operators, changes: true,
+		doc:   "Add or replace a secret file.",
+		edits: true}
+	DeleteSecret = Endpoint[None, Change]{route: "DELETE /v1/secrets", allow: operators, changes: true,
+		doc: "Delete a secret file.", query: []string{pathParam},
+		edits: true}
 )
+
+// A SecretHandler serves the previous contents of secret files. The controller answers the other routes of secrets.
+type SecretHandler struct {
+	Changer *Changer
+}
+
+// Routes implements Handler.
+func (h SecretHandler) Routes() []Route {
+	return []Route{
+		listPreviousSecrets.Bind(h.listPreviousSecrets),
+		restoreSecret.Bind(h.restoreSecret),
+		forgetSecret.Bind(h.forgetSecret),
+	}
+}
 
 // SecretFileOf describes the secret file with a path.
 func SecretFileOf(state fleet.State, path string) SecretFile {
@@ -74,7 +95,7 @@ func SecretFileOf(state fleet.State, path string) SecretFile {
 	return f
 }
 
-func (s *Server) listPreviousSecrets(_ context.Context, r *Request, _ None) ([]SecretFile, error) {
+func (h SecretHandler) listPreviousSecrets(_ context.Context, r *Request, _ None) ([]SecretFile, error) {
 	all := []SecretFile{}
 	for p := range r.State.PreviousSecrets() {
 		all = append(all, SecretFileOf(r.State, p.Path))
@@ -84,47 +105,47 @@ func (s *Server) listPreviousSecrets(_ context.Context, r *Request, _ None) ([]S
 
 // SetSecretFile adds or replaces a secret file. equal reports whether a stored file has the same content as f. It is
 // not called for a viewer, who would learn whether a guess is right.
-func (s *Server) SetSecretFile(
+func (ch *Changer) SetSecretFile(
 	ctx context.Context, r *Request, f fleet.SecretFile, equal func(fleet.SecretFile) bool,
 ) (Change, error) {
 	// An older state could have a content that is replaced by now. A repeated request gets the outcome of the first.
-	newest := s.readNewest(ctx, r)
+	newest := r.readNewest(ctx)
 	if _, repeated := r.State.Outcome(r.ID); newest && !repeated && r.may(operators) {
 		if present, ok := r.State.SecretFile(f.Path); ok && equal(present) {
-			return Change{Revision: r.State.Revision(), DryRun: r.DryRun, Changed: []Difference{}}, nil
+			return r.unchanged(), nil
 		}
 		if p, ok := r.State.PreviousSecret(f.Path); ok && equal(p.SecretFile) { // so that rollbacks see the same version
-			return s.Change(ctx, r, restoring(p))
+			return ch.Change(ctx, r, restoring(p))
 		}
 	}
-	return s.replaceSecret(ctx, r, f.Path, func(keep bool) fleet.Command {
+	return ch.replaceSecret(ctx, r, f.Path, func(keep bool) fleet.Command {
 		return fleet.SetSecretFile{File: f, KeepPrevious: keep}
 	})
 }
 
 // DeleteSecretFile deletes a secret file.
-func (s *Server) DeleteSecretFile(ctx context.Context, r *Request, path string) (Change, error) {
-	s.readNewest(ctx, r)
-	return s.replaceSecret(ctx, r, path, func(keep bool) fleet.Command {
+func (ch *Changer) DeleteSecretFile(ctx context.Context, r *Request, path string) (Change, error) {
+	r.readNewest(ctx)
+	return ch.replaceSecret(ctx, r, path, func(keep bool) fleet.Command {
 		return fleet.DeleteSecretFile{Path: path, KeepPrevious: keep}
 	})
 }
 
 // replaceSecret makes a change that keeps the present content of a secret file. That needs format 2: while the
 // cluster cannot have it, the change is made all the same, with a warning. A new secret file raises no format.
-func (s *Server) replaceSecret(
+func (ch *Changer) replaceSecret(
 	ctx context.Context, r *Request, path string, command func(keep bool) fleet.Command,
 ) (Change, error) {
 	keeping := fleet.Entry{Command: command(true)}
 	format, _ := keeping.Format()
 	if _, exists := r.State.SecretFile(path); !exists && format > r.State.Format() {
-		return s.Change(ctx, r, command(false))
+		return ch.Change(ctx, r, command(false))
 	}
-	done, obstacle := s.Change(ctx, r, keeping.Command)
+	done, obstacle := ch.Change(ctx, r, keeping.Command)
 	if !errors.Is(obstacle, fleet.ErrFormat) {
 		return done, obstacle
 	}
-	done, err := s.Change(ctx, r, command(false))
+	done, err := ch.Change(ctx, r, command(false))
 	done.Warnings = append(done.Warnings,
 		fmt.Sprintf("the previous content of %s is not kept, and cannot be restored: %v", path, obstacle))
 	return done, err
@@ -144,21 +165,21 @@ func previousSecret(state fleet.State, path string) (fleet.PreviousSecret, error
 	return p, nil
 }
 
-func (s *Server) restoreSecret(ctx context.Context, r *Request, _ None) (Change, error) {
-	return s.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+func (h SecretHandler) restoreSecret(ctx context.Context, r *Request, _ None) (Change, error) {
+	return h.Changer.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		p, err := previousSecret(state, r.PathParam())
 		return restoring(p), nil, err
 	})
 }
 
-func (s *Server) forgetSecret(ctx context.Context, r *Request, _ None) (Change, error) {
-	s.readNewest(ctx, r)
+func (h SecretHandler) forgetSecret(ctx context.Context, r *Request, _ None) (Change, error) {
+	r.readNewest(ctx)
 	if _, repeated := r.State.Outcome(r.ID); !repeated {
 		if _, err := previousSecret(r.State, r.PathParam()); err != nil {
 			return Change{}, err
 		}
 	}
-	done, err := s.Change(ctx, r, fleet.ForgetSecret{Path: r.PathParam()})
+	done, err := h.Changer.Change(ctx, r, fleet.ForgetSecret{Path: r.PathParam()})
 	done.Changed = []Difference{{Kind: "previous secret", Name: r.PathParam(), Action: "delete"}}
 	return done, err
 }

@@ -15,14 +15,14 @@ import (
 )
 
 // handleSecrets stores secret files as a controller does, without sealing them.
-func handleSecrets(s *Server) {
-	Handle(s, SetSecret, func(ctx context.Context, r *Request, c SecretContent) (Change, error) {
+func handleSecrets(s *testServer) {
+	s.rebind(SetSecret.Bind(func(ctx context.Context, r *Request, c SecretContent) (Change, error) {
 		equal := func(f fleet.SecretFile) bool { return bytes.Equal(f.Sealed, c.Content) }
-		return s.SetSecretFile(ctx, r, fleet.SecretFile{Path: c.Path, Sealed: c.Content, Size: len(c.Content)}, equal)
-	})
-	Handle(s, DeleteSecret, func(ctx context.Context, r *Request, _ None) (Change, error) {
-		return s.DeleteSecretFile(ctx, r, r.PathParam())
-	})
+		return s.changer.SetSecretFile(ctx, r, fleet.SecretFile{Path: c.Path, Sealed: c.Content, Size: len(c.Content)}, equal)
+	}))
+	s.rebind(DeleteSecret.Bind(func(ctx context.Context, r *Request, _ None) (Change, error) {
+		return s.changer.DeleteSecretFile(ctx, r, r.PathParam())
+	}))
 }
 
 func mustSetSecret(t *testing.T, c *Client, content string, o ChangeOptions) Change {

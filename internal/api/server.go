@@ -14,94 +14,21 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/fleet/selection"
 	"github.com/samara-hpc/samara/internal/api/session"
-	"github.com/samara-hpc/samara/internal/api/sso"
-	"github.com/samara-hpc/samara/internal/boot/nameserver"
 	"github.com/samara-hpc/samara/internal/change/difference"
-	"github.com/samara-hpc/samara/internal/change/precheck"
-	"github.com/samara-hpc/samara/internal/image/piecesum"
-	"github.com/samara-hpc/samara/internal/lib/identity"
-	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
-	"github.com/samara-hpc/samara/internal/monitor/notify"
-	"github.com/samara-hpc/samara/internal/node/inventory"
-	"github.com/samara-hpc/samara/internal/node/kubernetes"
 	"github.com/samara-hpc/samara/internal/node/observe"
-	"github.com/samara-hpc/samara/internal/swarm/delta"
 )
 
-// Config is what a Server answers from.
+// Config is what a Server needs to authenticate and authorize requests. Each Handler has its own dependencies.
 type Config struct {
-	Store   Store
-	View    *monitor.View
-	Journal Journal
-	// Inventory has the hardware of machines. It may be nil.
-	Inventory *inventory.Store
-	Events    *events.Log
-
-	// Status returns what the controller knows of itself and of the others. The server sets the fields that follow from the
-	// state and from Controllers.
-	Status func() Status
-	// Controllers returns every controller, by id, as this one sees it. It does not wait for others.
-	Controllers func() []ControllerView
-	// Swarm returns how an image version spreads. The error is fleet.ErrNotFound if there is no such version.
-	Swarm func(fleet.ImageRef) (SwarmView, error)
-	// BannedPeers returns the peers that nodes banned, of all images, by node and address.
-	BannedPeers func() []BannedPeer
-	// IsCurrent reports whether no newer boot of the node than that one is known, whose certificate was verified.
-	IsCurrent func(observe.Enrollment) bool
-	// LastEnrolled returns when the newest known boot under a node's name has enrolled; the zero time if there is none.
-	LastEnrolled func(node string) time.Time
-	// Authority signs certificates for users.
-	Authority func(fleet.Cluster) (*identity.Authority, error)
-	// NewKeys creates the successors of a cluster's keys.
-	NewKeys func(fleet.Cluster) (fleet.RotateKeys, error)
-	// OpenRoot opens the root of an image. The error wraps fleet.ErrNotFound if this controller does not hold it.
-	OpenRoot func(fleet.Digest) (BlobReader, error)
-	// SharedBytes returns by how much the sizes of some blobs exceed their space on this controller's disk.
-	SharedBytes func([]fleet.Blob) int64
-	// PieceSums returns the encoded piecesum.List of a root, of the preferred algorithm if the cluster allows it. It
-	// returns nil at once if this controller has none yet.
-	PieceSums func(root fleet.Digest, prefer piecesum.Algorithm) []byte
-	// RootSums returns the encoded blob.RootSums of a root, and ImageMap the map from one root to another. Both return
-	// nil if this controller has none.
-	RootSums func(root fleet.Digest) []byte
-	ImageMap func(old, next fleet.Digest) *delta.Map
-
-	// CheckFormat returns why the cluster's format cannot rise to that of an entry; see raftstore.Store.CheckFormat.
-	// nil checks nothing.
-	CheckFormat func(context.Context, fleet.Entry) error
-
-	// Writable returns why this controller cannot store changes, such as a full disk. nil means that it always can.
-	Writable func() error
-
-	// Notifier knows the deliveries of webhooks. Only their routes need one.
-	Notifier *notify.Notifier
-
-	// DNSQueries returns the counters of the name server; nil has counted nothing.
-	DNSQueries func() nameserver.Queries
-
-	// Files checks the files of nodes; nil checks nothing.
-	Files precheck.FileChecker
-
-	// OverlayContent returns the content of a site's file of an overlay; nil has none.
-	OverlayContent func(fleet.Digest) ([]byte, error)
-
-	// SoftRebootObstacle returns why a soft reboot cannot start an image, or ""; nil checks no image for that.
-	SoftRebootObstacle func(root fleet.Digest, legacy bool) string
-
-	// ConsoleLines returns the last lines of a node's serial console, as far as controllers have logged it; nil has none.
-	ConsoleLines func(ctx context.Context, node string, lines int) []string
-
-	// Sessions logs browsers in.
-	Sessions *session.Issuer
-	// SSO logs people in at the provider of single sign-on. Only its routes need one.
-	SSO *sso.Client
-	// DashboardFingerprint returns Link.Fingerprint.
-	DashboardFingerprint func() string
-
-	// Kubernetes is the site's cluster. Only its routes need one.
-	Kubernetes *kubernetes.Cluster
+	Store       Store
+	Journal     Journal
+	Enrollments *observe.Enrollments // the latest boot of each node whose certificate was verified
+	Sessions    *session.Issuer
+	Events      *events.Log                          // records denials; it may be nil
+	Observer    func(fleet.State) selection.Observer // answers the conditions in selections of nodes
 
 	Logger *slog.Logger
 	User   uint32           // the user id that the Unix socket obeys; the zero value is root
@@ -111,44 +38,40 @@ type Config struct {
 // A Server serves the API to users, agents and other controllers. Its methods may be called from any goroutine.
 type Server struct {
 	Config
-	handler   http.Handler
-	handlers  map[string]func(http.ResponseWriter, *Request) error // of all routes, by route.key
-	watchers  chan struct{}                                        // one per watch
-	edits     slots                                                // of edits
-	dryEdits  slots                                                // of dry runs
-	recalling slots                                                // of requests that compute earlier states
-	heartbeat time.Duration                                        // of watches
-	feed      watchCache
-	gauge     metricsCache
-	overviews overviewCache
-	joins     joinLimiter
-	logins    joinLimiter // limits the logins by single sign-on
-	denials   events.Denials
-	ranges    ranges
-	renames   difference.Renames
-	described func() document // of its routes
+	routes  []Route
+	handler http.Handler
+	slots   *serverSlots
+	denials events.Denials
+	renames difference.Renames
 }
 
-// New returns a Server.
-func New(c Config) *Server {
+// New returns a Server with the routes of some handlers, and with the route of their description.
+func New(c Config, handlers ...Handler) *Server {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
-	if c.Writable == nil {
-		c.Writable = func() error { return nil }
+	s := &Server{Config: c, slots: newServerSlots()}
+	for _, h := range handlers {
+		s.routes = append(s.routes, h.Routes()...)
 	}
-	if c.CheckFormat == nil {
-		c.CheckFormat = func(context.Context, fleet.Entry) error { return nil }
-	}
-	s := &Server{Config: c, handlers: map[string]func(http.ResponseWriter, *Request) error{}, watchers: make(chan struct{}, maxWatchers),
-		edits: make(slots, maxEdits), dryEdits: make(slots, maxDryEdits), recalling: make(slots, maxRecalling), heartbeat: watchHeartbeat}
-	s.described = sync.OnceValue(func() document { return describe(s.routes()) })
-	s.overviews.streams = make(slots, maxOverviews)
-	for _, r := range s.routes() {
-		s.handlers[r.key()] = r.serve
-	}
-	s.handler = s.mux(s.routes())
+	described := sync.OnceValue(func() document { return describe(s.routes) })
+	s.routes = append(s.routes, getOpenAPI.Bind(func(context.Context, *Request, None) (document, error) {
+		d := described()
+		return d, d.err
+	}))
+	s.handler = s.mux(s.routes)
 	return s
+}
+
+// mux returns the handler of routes. Unknown paths return the same error as routes for users, so that unauthenticated
+// clients cannot probe for routes.
+func (s *Server) mux(routes []Route) http.Handler {
+	m := http.NewServeMux()
+	for i := range routes {
+		m.Handle(routes[i].route, s.guard(&routes[i]))
+	}
+	m.Handle("/", s.guard(&Route{endpoint: endpoint{allow: planners, scoped: true, limit: maxBody}}))
+	return m
 }
 
 // Limits of connections. Requests have deadlines of their own.

@@ -19,18 +19,36 @@ import (
 
 // The endpoints of browsers' sessions. All work without a quorum.
 var (
-	addLink = Endpoint[LinkRequest, Link]{method: http.MethodPost, pattern: "/v1/session/links", allow: viewers,
+	addLink = Endpoint[LinkRequest, Link]{route: "POST /v1/session/links", allow: viewers,
 		limit: fleet.MaxAgentRequest, doc: "Create a link that logs one browser in to this controller's dashboard.",
 		scoped: true}
-	logIn = Endpoint[LoginRequest, Login]{method: http.MethodPost, pattern: "/v1/session", allow: anyone,
+	logIn = Endpoint[LoginRequest, Login]{route: "POST /v1/session", allow: anyone,
 		limit: fleet.MaxAgentRequest, doc: "Exchange the ticket of a link for a bearer token of the dashboard's port."}
-	getSession = Endpoint[None, SessionView]{method: http.MethodGet, pattern: "/v1/session", allow: viewers,
+	getSession = Endpoint[None, SessionView]{route: "GET /v1/session", allow: viewers,
 		doc:    "The session of a bearer token, with links that continue it at the other controllers.",
 		scoped: true}
-	logOut = Endpoint[None, None]{method: http.MethodDelete, pattern: "/v1/session", allow: planners,
+	logOut = Endpoint[None, None]{route: "DELETE /v1/session", allow: planners,
 		doc:    "End the session of a bearer token, or the login of a certificate, at all controllers.",
 		scoped: true}
 )
+
+// A SessionHandler logs browsers in by links, and ends sessions.
+type SessionHandler struct {
+	Sessions    *session.Issuer
+	Events      *events.Log
+	Controllers func() []ControllerView
+	Fingerprint func() string // returns Link.Fingerprint
+}
+
+// Routes implements Handler.
+func (h SessionHandler) Routes() []Route {
+	return []Route{
+		addLink.Bind(h.addLink),
+		logIn.Bind(h.logIn),
+		getSession.Bind(h.session),
+		logOut.Bind(h.logOut),
+	}
+}
 
 // A LinkRequest asks for a link that logs a browser in.
 type LinkRequest struct {
@@ -69,7 +87,7 @@ type SessionView struct {
 	Rights Rights         `json:"rights"`
 }
 
-func (s *Server) addLink(ctx context.Context, r *Request, q LinkRequest) (Link, error) {
+func (h SessionHandler) addLink(ctx context.Context, r *Request, q LinkRequest) (Link, error) {
 	own := min(r.level, admins).role()
 	q = LinkRequest{cmp.Or(q.Role, own), cmp.Or(q.Life, session.DefaultLife), cmp.Or(q.Valid, session.DefaultValid)}
 	switch level := permissionOf(q.Role); {
@@ -87,13 +105,13 @@ func (s *Server) addLink(ctx context.Context, r *Request, q LinkRequest) (Link, 
 		return Link{}, fmt.Errorf("%w lifetime %s of a session or %s of its link: want a minute to %d days",
 			fleet.ErrInvalid, q.Life, q.Valid, session.MaxLife/(24*time.Hour))
 	}
-	all := s.Controllers()
+	all := h.Controllers()
 	self := slices.IndexFunc(all, func(c ControllerView) bool { return c.Self && c.Dashboard != "" })
 	if self < 0 {
 		return Link{}, fmt.Errorf("dashboard: %w on this controller: it runs with --dashboard off, "+
 			"or its log says why it cannot open the port", fleet.ErrNotFound)
 	}
-	now := s.Now()
+	now := r.now()
 	one := session.Session{ID: session.NewID(), Role: q.Role, Author: r.Author, Ends: now.Add(q.Life).Unix()}
 	one.Account = EventOf(ctx, events.KindSession).Login
 	if r.TLS != nil {
@@ -105,22 +123,24 @@ func (s *Server) addLink(ctx context.Context, r *Request, q LinkRequest) (Link, 
 			one.User, one.Serial = r.Name, identity.Serial(certificate)
 		}
 	}
-	link, err := s.link(one, q.Role, all[self], now.Add(q.Valid))
-	link.Fingerprint = s.DashboardFingerprint()
+	link, err := h.link(r, one, q.Role, all[self], now.Add(q.Valid))
+	link.Fingerprint = h.Fingerprint()
 	return link, err
 }
 
 // link returns a link to a session at one controller. role is the one that the session has now.
-func (s *Server) link(one session.Session, role fleet.UserRole, at ControllerView, expires time.Time) (Link, error) {
+func (h SessionHandler) link(
+	r *Request, one session.Session, role fleet.UserRole, at ControllerView, expires time.Time,
+) (Link, error) {
 	expires = time.Unix(min(expires.Unix(), one.Ends), 0).UTC()
-	ticket, err := s.Sessions.Ticket(one, at.ID, s.Now(), expires)
+	ticket, err := h.Sessions.Ticket(one, at.ID, r.now(), expires)
 	// A browser sends no fragment, so the ticket is in no log of a proxy, and a preview of the link does not use it up.
 	url := at.Dashboard + "/#/login/" + ticket
 	return Link{URL: url, Controller: at.ID, Role: role, Expires: expires, SessionEnds: one.End()}, err
 }
 
-func (s *Server) logIn(_ context.Context, r *Request, q LoginRequest) (Login, error) {
-	one, err := s.Sessions.Redeem(q.Ticket, s.Now())
+func (h SessionHandler) logIn(_ context.Context, r *Request, q LoginRequest) (Login, error) {
+	one, err := h.Sessions.Redeem(q.Ticket, r.now())
 	if err != nil {
 		return Login{}, err
 	}
@@ -128,23 +148,23 @@ func (s *Server) logIn(_ context.Context, r *Request, q LoginRequest) (Login, er
 	if err != nil {
 		return Login{}, err
 	}
-	s.Events.Commit(one.Event(c.level.role(), r.Remote().Addr()))
+	h.Events.Commit(one.Event(c.level.role(), r.Remote().Addr()))
 	return Login{one.Token}, nil
 }
 
 var errNoSession = fmt.Errorf("session: %w: this request has no bearer token; samara dashboard starts a session",
 	fleet.ErrNotFound)
 
-func (s *Server) session(_ context.Context, r *Request, _ None) (SessionView, error) {
+func (h SessionHandler) session(_ context.Context, r *Request, _ None) (SessionView, error) {
 	one := r.session
 	if one == nil {
 		return SessionView{}, errNoSession
 	}
 	view := SessionView{ID: one.ID, User: one.Author, Role: r.level.role(), Ends: one.End(), Others: []Link{}}
 	view.Rights = r.rights()
-	for _, c := range s.Controllers() {
+	for _, c := range h.Controllers() {
 		if !c.Self && c.Dashboard != "" {
-			link, err := s.link(*one, view.Role, c, one.End())
+			link, err := h.link(r, *one, view.Role, c, one.End())
 			if err != nil {
 				return view, err
 			}
@@ -154,7 +174,7 @@ func (s *Server) session(_ context.Context, r *Request, _ None) (SessionView, er
 	return view, nil
 }
 
-func (s *Server) logOut(_ context.Context, r *Request, _ None) (None, error) {
+func (h SessionHandler) logOut(_ context.Context, r *Request, _ None) (None, error) {
 	one, client := r.session, "dashboard"
 	if one == nil {
 		one, client = r.login, "command line"
@@ -162,8 +182,8 @@ func (s *Server) logOut(_ context.Context, r *Request, _ None) (None, error) {
 	if one == nil {
 		return None{}, errNoSession
 	}
-	s.Sessions.End(one.ID, s.Now())
-	s.Events.Commit(one.LogoutEvent(client))
+	h.Sessions.End(one.ID, r.now())
+	h.Events.Commit(one.LogoutEvent(client))
 	return None{}, nil
 }
 
@@ -172,20 +192,16 @@ type browserKey struct{}
 // ServeBrowsers is Serve for the dashboard's port: l returns TLS connections without client certificates. It serves
 // only the login, and the routes of users to those with a bearer token. wrap adds the page to their handler.
 func (s *Server) ServeBrowsers(ctx context.Context, l net.Listener, wrap func(api http.Handler) http.Handler) error {
-	routes := s.mux(slices.DeleteFunc(s.routes(), func(r route) bool {
-		return !r.allow.forUsers() && !logsBrowsersIn(r.key())
+	routes := s.mux(slices.DeleteFunc(slices.Clone(s.routes), func(r Route) bool {
+		return !r.allow.forUsers() && !logsBrowsersIn(r.route)
 	}))
 	return s.serve(context.WithValue(ctx, browserKey{}, true), l, wrap(routes))
 }
 
-// logsBrowsersIn reports whether the route with a key is one that browsers use before they have a session.
-func logsBrowsersIn(key string) bool {
-	return slices.Contains([]string{
-		logIn.method + " " + logIn.pattern,
-		getLoginOffer.method + " " + getLoginOffer.pattern,
-		beginBrowserLogin.method + " " + beginBrowserLogin.pattern,
-		finishBrowserLogin.method + " " + finishBrowserLogin.pattern,
-	}, key)
+// logsBrowsersIn reports whether browsers use a route before they have a session.
+func logsBrowsersIn(route string) bool {
+	logins := []string{logIn.route, getLoginOffer.route, beginBrowserLogin.route, finishBrowserLogin.route}
+	return slices.Contains(logins, route)
 }
 
 // sessionCaller returns the caller of a request to the dashboard's port.

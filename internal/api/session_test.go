@@ -84,7 +84,7 @@ func TestSessionHasTheRoutesOfItsRoleAndNoOthers(t *testing.T) {
 		"": nobody, fleet.UserViewer: viewers, fleet.UserOperator: operators, fleet.UserAdmin: admins,
 		fleet.UserTechnician: technicians,
 	} {
-		for _, r := range rig.server.routes() {
+		for _, r := range rig.server.routes {
 			if b.token = ""; role != "" {
 				b.logIn(root, LinkRequest{Role: role}) // each time, since one route logs out
 			}
@@ -94,10 +94,10 @@ func TestSessionHasTheRoutesOfItsRoleAndNoOthers(t *testing.T) {
 				b.send(r.method, r.pattern, "no JSON", &refusal)
 			}
 			got := status != http.StatusUnauthorized && status != http.StatusForbidden && refusal.Code != "no_route"
-			isLogin := r.key() == "POST /v1/session" || r.pattern == "/v1/login" ||
+			isLogin := r.route == "POST /v1/session" || r.pattern == "/v1/login" ||
 				strings.HasPrefix(r.pattern, "/v1/login/browser")
 			if want := r.allow.forUsers() && level >= r.allow || isLogin; got != want {
-				t.Errorf("role %q, %s: got %d %s, want admitted %t", role, r.key(), status, refusal.Text, want)
+				t.Errorf("role %q, %s: got %d %s, want admitted %t", role, r.route, status, refusal.Text, want)
 			}
 		}
 	}

@@ -122,7 +122,7 @@ func TestAChangeStopsWhenItsRequestHasEnded(t *testing.T) {
 		}
 	}
 	entry := fleet.Entry{Command: putNodes(fleet.Node{Name: "n2"})}
-	checker := rig.server.checker(new(Request), EditOptions{}.Options)
+	checker := rig.server.changer.checker(new(Request), EditOptions{}.Options)
 	if _, err := checker.Check(ctx, rig.State(), entry); !errors.Is(err, context.Canceled) {
 		t.Errorf("checks of an edit: got %v, want context.Canceled", err)
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -27,15 +26,6 @@ const (
 	maxDownloads    = 4
 )
 
-// An overviewCache has the latest snapshot, which all streams of the overview share. So their cost grows with the
-// number of nodes, and hardly with the number of clients.
-type overviewCache struct {
-	streams slots
-
-	mu     sync.Mutex
-	latest snapshot
-}
-
 // A snapshot is the cluster at one time. Nothing in it is modified once it is made.
 type snapshot struct {
 	picture // for viewers, without a selection
@@ -50,26 +40,25 @@ type snapshot struct {
 }
 
 // snapshot returns the latest snapshot, and makes a new one if that is stale.
-func (s *Server) snapshot(ctx context.Context) snapshot {
-	c := &s.overviews
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if !time.Now().Before(c.latest.staleAt) {
-		c.latest = s.nextSnapshot(ctx, c.latest)
+func (h *OverviewHandler) snapshot(ctx context.Context) snapshot {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !time.Now().Before(h.latest.staleAt) {
+		h.latest = h.nextSnapshot(ctx, h.latest)
 	}
-	return c.latest
+	return h.latest
 }
 
 // nextSnapshot returns the successor of a snapshot, with whose parts it saves work.
-func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
-	state := s.Store.State()
+func (h *OverviewHandler) nextSnapshot(ctx context.Context, next snapshot) snapshot {
+	state := h.Store.State()
 	if next.Summary == nil || next.Summary.Revision != state.Revision() {
 		next.cluster.Nodes = slices.AppendSeq(make([]fleet.Node, 0, state.CountNodes()), state.ResolveAll())
 		next.cluster.Profiles, next.Racks = slices.Collect(state.Profiles()), nodestate.Racks(next.cluster.Nodes)
 	}
 	ctx, cancel := context.WithTimeout(ctx, snapshotWait)
 	defer cancel()
-	found := s.View.Problems(ctx, state)
+	found := h.View.Problems(ctx, state)
 	reported := found.Operations
 	next.Time, next.cluster.Observed = found.Facts.Now.UTC(), found.Nodes.Observed
 	next.grid = nodestate.NewGrid(state, next.cluster.Nodes, found.Nodes, reported.Latest)
@@ -77,7 +66,7 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 	next.Problems = briefProblems(found.Problems(problem.Query{}))
 	next.secretProblems = briefProblems(found.Problems(problem.Query{Secrets: true}))
 
-	next.Controllers = s.Controllers()
+	next.Controllers = h.Controllers()
 	cluster, _ := state.Cluster()
 	_, ha := availability(next.Controllers)
 	next.Summary = &OverviewSummary{
@@ -90,12 +79,23 @@ func (s *Server) nextSnapshot(ctx context.Context, next snapshot) snapshot {
 	}
 	next.rollouts, next.operations = reported.UnfinishedViews(), reported.OtherViews()
 	next.Rollouts, next.Operations = descriptions(next.rollouts), descriptions(next.operations)
-	next.Downloads = s.downloads(reported)
+	next.Downloads = h.downloads(reported)
 	if time.Since(next.phasesAt) >= phasesInterval {
 		next.Phases, next.phasesAt = phaseTimes(state, reported.Latest), time.Now()
 	}
 	next.staleAt = time.Now().Add(snapshotInterval)
 	return next
+}
+
+// phaseTimes returns how long the latest boots took. It leaves out deleted nodes, which the journal may still have.
+func phaseTimes(state fleet.State, latest map[string]fleet.Boot) []nodestate.PhaseTime {
+	return nodestate.PhaseTimes(func(yield func(fleet.Boot) bool) {
+		for name, b := range latest {
+			if _, exists := state.Node(name); exists && !yield(b) {
+				return
+			}
+		}
+	})
 }
 
 func briefProblems(all []Problem) []OverviewProblem {
@@ -119,7 +119,7 @@ func descriptions(views []RolloutView) []rollout.Description {
 }
 
 // activeSwarms returns the swarms of the image versions that most nodes download, for their boots or in advance.
-func (s *Server) activeSwarms(cluster rollout.Cluster) (all []SwarmView) {
+func activeSwarms(swarms Swarms, cluster rollout.Cluster) (all []SwarmView) {
 	fetching := map[fleet.ImageRef]int{}
 	for _, b := range cluster.Latest {
 		switch {
@@ -134,7 +134,7 @@ func (s *Server) activeSwarms(cluster rollout.Cluster) (all []SwarmView) {
 		return cmp.Or(fetching[b]-fetching[a], cmp.Compare(a.String(), b.String()))
 	})
 	for _, ref := range refs[:min(len(refs), maxDownloads)] {
-		if v, err := s.Swarm(ref); err == nil { // otherwise it was deleted meanwhile
+		if v, err := swarms.Swarm(ref); err == nil { // otherwise it was deleted meanwhile
 			all = append(all, v)
 		}
 	}
@@ -142,9 +142,9 @@ func (s *Server) activeSwarms(cluster rollout.Cluster) (all []SwarmView) {
 }
 
 // downloads returns the active swarms in brief.
-func (s *Server) downloads(cluster rollout.Cluster) []Download {
+func (h *OverviewHandler) downloads(cluster rollout.Cluster) []Download {
 	all := []Download{}
-	for _, v := range s.activeSwarms(cluster) {
+	for _, v := range activeSwarms(h.Swarms, cluster) {
 		d := Download{Image: v.Image, Nodes: v.Nodes, Rate: v.Rate, ETA: v.ETA}
 		for _, c := range v.Controllers {
 			d.ControllerRate += c.Rate

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strings"
@@ -17,19 +16,38 @@ import (
 
 // The endpoints of the settings of single sign-on.
 var (
-	getSSO = Endpoint[None, SSOView]{method: http.MethodGet, pattern: "/v1/sso", allow: viewers,
+	getSSO = Endpoint[None, SSOView]{route: "GET /v1/sso", allow: viewers,
 		doc: "The provider of single sign-on without its secret, and the roles of its groups.", reads: consistentRead}
-	setSSO = Endpoint[SSOSettings, Change]{method: http.MethodPost, pattern: "/v1/sso", allow: admins,
+	setSSO = Endpoint[SSOSettings, Change]{route: "POST /v1/sso", allow: admins,
 		doc: "Set the OpenID Connect provider, after a check of its discovery document.", changes: true}
-	deleteSSO = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/sso", allow: admins,
+	deleteSSO = Endpoint[None, Change]{route: "DELETE /v1/sso", allow: admins,
 		doc: "Delete the provider and the roles of its groups, which ends all logins.", changes: true}
-	revokeSSO = Endpoint[None, Change]{method: http.MethodPost, pattern: "/v1/sso/revoke", allow: admins,
+	revokeSSO = Endpoint[None, Change]{route: "POST /v1/sso/revoke", allow: admins,
 		doc: "End all logins by single sign-on.", changes: true}
-	mapGroup = Endpoint[fleet.SSOGroup, Change]{method: http.MethodPost, pattern: "/v1/sso/groups", allow: admins,
+	mapGroup = Endpoint[fleet.SSOGroup, Change]{route: "POST /v1/sso/groups", allow: admins,
 		doc: "Give a role to a group of the provider, in place of the one that it has.", changes: true}
-	unmapGroup = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/sso/groups/{group}", allow: admins,
+	unmapGroup = Endpoint[None, Change]{route: "DELETE /v1/sso/groups/{group}", allow: admins,
 		doc: "Take the role of a group away, also from those who are logged in.", changes: true}
 )
+
+// An SSOHandler serves the settings of single sign-on.
+type SSOHandler struct {
+	Changer     *Changer
+	SSO         *sso.Client
+	Controllers func() []ControllerView
+}
+
+// Routes implements Handler.
+func (h SSOHandler) Routes() []Route {
+	return []Route{
+		getSSO.Bind(h.sso),
+		setSSO.Bind(h.setSSO),
+		deleteSSO.Bind(h.deleteSSO),
+		revokeSSO.Bind(h.revokeSSO),
+		mapGroup.Bind(h.mapGroup),
+		unmapGroup.Bind(h.unmapGroup),
+	}
+}
 
 // SSOSettings change the provider of single sign-on.
 type SSOSettings sso.Settings
@@ -97,10 +115,10 @@ func changedFields(before, after []Field) []Field {
 	return slices.DeleteFunc(after, func(f Field) bool { return f.Was == f.Is })
 }
 
-func (s *Server) sso(_ context.Context, r *Request, _ None) (SSOView, error) {
+func (h SSOHandler) sso(_ context.Context, r *Request, _ None) (SSOView, error) {
 	present, _ := r.State.SSO()
 	view := viewSSO(present)
-	view.RedirectURIs = s.redirectURIs()
+	view.RedirectURIs = redirectURIs(h.Controllers())
 	cluster, _ := r.State.Cluster()
 	var servers []string
 	for _, c := range cluster.Controllers {
@@ -112,9 +130,9 @@ func (s *Server) sso(_ context.Context, r *Request, _ None) (SSOView, error) {
 }
 
 // redirectURIs returns the addresses to which the provider sends browsers back.
-func (s *Server) redirectURIs() []string {
+func redirectURIs(controllers []ControllerView) []string {
 	uris := []string{}
-	for _, c := range s.Controllers() {
+	for _, c := range controllers {
 		if uri := c.Dashboard + "/"; c.Dashboard != "" && !slices.Contains(uris, uri) {
 			uris = append(uris, uri)
 		}
@@ -124,17 +142,17 @@ func (s *Server) redirectURIs() []string {
 
 const endsLogins = "everybody who has logged in by single sign-on is logged out"
 
-func (s *Server) setSSO(ctx context.Context, r *Request, q SSOSettings) (Change, error) {
-	s.readNewest(ctx, r)
+func (h SSOHandler) setSSO(ctx context.Context, r *Request, q SSOSettings) (Change, error) {
+	r.readNewest(ctx)
 	before, missing := r.State.SSO()
-	provider, err := s.SSO.Configure(before.Provider, sso.Settings(q))
+	provider, err := h.SSO.Configure(before.Provider, sso.Settings(q))
 	if err != nil {
 		return Change{}, err
 	}
 	var warnings []string
 	// The dry run of a viewer must not make the controller send requests. Most settings need no provider.
 	if r.may(admins) && (q.Issuer != "" || q.CA != "" || len(q.Scopes) > 0) {
-		if warnings, err = s.SSO.Check(ctx, provider); err != nil {
+		if warnings, err = h.SSO.Check(ctx, provider); err != nil {
 			return Change{}, err
 		}
 	}
@@ -144,7 +162,7 @@ func (s *Server) setSSO(ctx context.Context, r *Request, q SSOSettings) (Change,
 	}
 	warnings = append(warnings, providerWarnings(before, provider)...)
 	d := Difference{Kind: fleet.ObjectSSO, Name: provider.Issuer, Action: actionOf(missing == nil, true), Fields: fields}
-	return s.changeOne(ctx, r, fleet.SetSSO{Provider: provider}, d, warnings...)
+	return h.Changer.changeOne(ctx, r, fleet.SetSSO{Provider: provider}, d, warnings...)
 }
 
 // providerWarnings returns what an admin may not expect of new settings.
@@ -164,33 +182,21 @@ func providerWarnings(before fleet.SSO, p fleet.SSOProvider) (warnings []string)
 	return warnings
 }
 
-// changeOne makes a change that has one difference, unless that sets no field.
-func (s *Server) changeOne(
-	ctx context.Context, r *Request, c fleet.Command, d Difference, warnings ...string,
-) (Change, error) {
-	done, err := s.Change(ctx, r, c)
-	if d.Action != "set" || len(d.Fields) > 0 {
-		done.Changed = []Difference{d}
-	}
-	done.Warnings = append(done.Warnings, warnings...)
-	return done, err
-}
-
-func (s *Server) deleteSSO(ctx context.Context, r *Request, _ None) (Change, error) {
+func (h SSOHandler) deleteSSO(ctx context.Context, r *Request, _ None) (Change, error) {
 	before, _ := r.State.SSO()
 	d := Difference{Kind: fleet.ObjectSSO, Name: before.Provider.Issuer, Action: "delete"}
-	return s.changeOne(ctx, r, fleet.DeleteSSO{}, d, endsLogins)
+	return h.Changer.changeOne(ctx, r, fleet.DeleteSSO{}, d, endsLogins)
 }
 
-func (s *Server) revokeSSO(ctx context.Context, r *Request, _ None) (Change, error) {
+func (h SSOHandler) revokeSSO(ctx context.Context, r *Request, _ None) (Change, error) {
 	before, _ := r.State.SSO()
 	d := Difference{Kind: fleet.ObjectSSO, Name: before.Provider.Issuer, Action: "set"}
 	d.Fields = []Field{{Name: "logins", Was: "valid", Is: "revoked"}}
-	return s.changeOne(ctx, r, fleet.RevokeSSO{}, d, endsLogins)
+	return h.Changer.changeOne(ctx, r, fleet.RevokeSSO{}, d, endsLogins)
 }
 
-func (s *Server) mapGroup(ctx context.Context, r *Request, q fleet.SSOGroup) (Change, error) {
-	s.readNewest(ctx, r)
+func (h SSOHandler) mapGroup(ctx context.Context, r *Request, q fleet.SSOGroup) (Change, error) {
+	r.readNewest(ctx)
 	if err := r.CheckGrant(fmt.Sprintf("group %.80q", q.Group), q.Grant); err != nil {
 		return Change{}, err
 	}
@@ -201,12 +207,12 @@ func (s *Server) mapGroup(ctx context.Context, r *Request, q fleet.SSOGroup) (Ch
 	}
 	d := Difference{Kind: fleet.ObjectSSOGroup, Name: q.Group, Action: actionOf(mapped, true)}
 	d.Fields = changedFields(fields(was), fields(q.Grant))
-	return s.changeOne(ctx, r, fleet.MapSSOGroup(q), d)
+	return h.Changer.changeOne(ctx, r, fleet.MapSSOGroup(q), d)
 }
 
-func (s *Server) unmapGroup(ctx context.Context, r *Request, _ None) (Change, error) {
+func (h SSOHandler) unmapGroup(ctx context.Context, r *Request, _ None) (Change, error) {
 	d := Difference{Kind: fleet.ObjectSSOGroup, Name: r.PathValue("group"), Action: "delete"}
-	return s.changeOne(ctx, r, fleet.UnmapSSOGroup{Group: d.Name}, d)
+	return h.Changer.changeOne(ctx, r, fleet.UnmapSSOGroup{Group: d.Name}, d)
 }
 
 // SSO returns the settings of single sign-on.

@@ -171,7 +171,7 @@ func TestStreamOfAPersonEndsWithTheirRights(t *testing.T) {
 		fleet.UnmapSSOGroup{Group: "viewer"}, technicianOf("viewer", "n1"), fleet.RevokeSSO{}, fleet.DeleteSSO{},
 	} {
 		r := newSSORig(t)
-		resp := plain(t, r.logIn(t, "viewer"), http.MethodGet, getWatch.pattern, "")
+		resp := plain(t, r.logIn(t, "viewer"), http.MethodGet, pathOf(getWatch), "")
 		propose(t, r.memory, c)
 		rest, _ := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()

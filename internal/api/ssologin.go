@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -14,25 +13,44 @@ import (
 	"github.com/samara-hpc/samara/internal/api/session"
 	"github.com/samara-hpc/samara/internal/api/sso"
 	"github.com/samara-hpc/samara/internal/lib/identity"
+	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
 // The endpoints of logins by single sign-on. All work without a quorum.
 var (
-	getLoginOffer = Endpoint[None, LoginOffer]{method: http.MethodGet, pattern: "/v1/login", allow: anyone,
+	getLoginOffer = Endpoint[None, LoginOffer]{route: "GET /v1/login", allow: anyone,
 		doc: "Whether people can log in by single sign-on."}
-	beginBrowserLogin = Endpoint[BrowserLoginRequest, sso.Challenge]{method: http.MethodPost,
-		pattern: "/v1/login/browser", allow: anyone, limit: fleet.MaxAgentRequest,
+	beginBrowserLogin = Endpoint[BrowserLoginRequest, sso.Challenge]{route: "POST /v1/login/browser", allow: anyone, limit: fleet.MaxAgentRequest,
 		doc: "Begin the login of a browser at the provider."}
-	finishBrowserLogin = Endpoint[BrowserReturn, Login]{method: http.MethodPost,
-		pattern: "/v1/login/browser/finish", allow: anyone, limit: fleet.MaxAgentRequest,
+	finishBrowserLogin = Endpoint[BrowserReturn, Login]{route: "POST /v1/login/browser/finish", allow: anyone, limit: fleet.MaxAgentRequest,
 		doc: "Exchange the provider's code for a bearer token of the dashboard's port."}
-	beginDeviceLogin = Endpoint[DeviceLoginRequest, sso.Challenge]{method: http.MethodPost,
-		pattern: "/v1/login/device", allow: anyone, limit: fleet.MaxAgentRequest,
+	beginDeviceLogin = Endpoint[DeviceLoginRequest, sso.Challenge]{route: "POST /v1/login/device", allow: anyone, limit: fleet.MaxAgentRequest,
 		doc: "Begin a login by the provider's device flow, for a certificate request."}
-	finishDeviceLogin = Endpoint[DevicePoll, DeviceLogin]{method: http.MethodPost,
-		pattern: "/v1/login/device/finish", allow: anyone, limit: fleet.MaxAgentRequest,
+	finishDeviceLogin = Endpoint[DevicePoll, DeviceLogin]{route: "POST /v1/login/device/finish", allow: anyone, limit: fleet.MaxAgentRequest,
 		doc: "Ask whether the person has logged in, and if so, get the certificate."}
 )
+
+// A LoginHandler logs people in by single sign-on.
+type LoginHandler struct {
+	SSO         *sso.Client
+	Sessions    *session.Issuer
+	Events      *events.Log
+	Controllers func() []ControllerView
+	Authority   func(fleet.Cluster) (*identity.Authority, error)
+
+	logins joinLimiter
+}
+
+// Routes implements Handler.
+func (h *LoginHandler) Routes() []Route {
+	return []Route{
+		getLoginOffer.Bind(h.loginOffer),
+		beginBrowserLogin.Bind(h.beginBrowserLogin),
+		finishBrowserLogin.Bind(h.finishBrowserLogin),
+		beginDeviceLogin.Bind(h.beginDeviceLogin),
+		finishDeviceLogin.Bind(h.finishDeviceLogin),
+	}
+}
 
 // A LoginOffer says how people can log in, besides with a link or a certificate.
 type LoginOffer struct {
@@ -74,7 +92,7 @@ type DeviceLogin struct {
 	Expires     time.Time     `json:"expires,omitzero"`
 }
 
-func (s *Server) loginOffer(_ context.Context, r *Request, _ None) (LoginOffer, error) {
+func (h *LoginHandler) loginOffer(_ context.Context, r *Request, _ None) (LoginOffer, error) {
 	settings, _ := r.State.SSO()
 	issuer, err := url.Parse(settings.Provider.Issuer)
 	if err != nil {
@@ -84,27 +102,28 @@ func (s *Server) loginOffer(_ context.Context, r *Request, _ None) (LoginOffer, 
 }
 
 // admitLogin returns the settings for a step of a login. One address cannot use up the limit of package sso.
-func (s *Server) admitLogin(r *Request) (fleet.SSO, error) {
+func (h *LoginHandler) admitLogin(r *Request) (fleet.SSO, error) {
 	settings, err := r.State.SSO()
-	if from := r.Remote().Addr(); err == nil && !s.logins.allow(from, s.Now()) {
+	if from := r.Remote().Addr(); err == nil && !h.logins.allow(from, r.now()) {
 		err = fmt.Errorf("%w: too many logins come from %s; try again in a moment", fleet.ErrBusy, from)
 	}
 	return settings, err
 }
 
-func (s *Server) beginBrowserLogin(ctx context.Context, r *Request, q BrowserLoginRequest) (sso.Challenge, error) {
-	settings, err := s.admitLogin(r)
+func (h *LoginHandler) beginBrowserLogin(ctx context.Context, r *Request, q BrowserLoginRequest) (sso.Challenge, error) {
+	settings, err := h.admitLogin(r)
 	if err != nil {
 		return sso.Challenge{}, err
 	}
+	uris := redirectURIs(h.Controllers())
 	// A provider that allows a pattern of addresses would otherwise send the code to the attacker who began the login.
-	if !isTunnel(q.RedirectURI) && !slices.ContainsFunc(s.redirectURIs(), func(own string) bool {
+	if !isTunnel(q.RedirectURI) && !slices.ContainsFunc(uris, func(own string) bool {
 		return strings.EqualFold(withoutDefaultPort(own), withoutDefaultPort(q.RedirectURI))
 	}) {
 		return sso.Challenge{}, fmt.Errorf("%w address %.100q for single sign-on: open the dashboard at %s, or have "+
-			"an admin set --dashboard-url", fleet.ErrInvalid, q.RedirectURI, strings.Join(s.redirectURIs(), " or "))
+			"an admin set --dashboard-url", fleet.ErrInvalid, q.RedirectURI, strings.Join(uris, " or "))
 	}
-	return s.SSO.BeginBrowser(ctx, settings, q.RedirectURI, q.Afresh)
+	return h.SSO.BeginBrowser(ctx, settings, q.RedirectURI, q.Afresh)
 }
 
 // withoutDefaultPort returns a redirect URI as browsers write it.
@@ -117,16 +136,16 @@ func isTunnel(uri string) bool {
 		slices.Contains([]string{"localhost", "127.0.0.1", "::1"}, u.Hostname())
 }
 
-func (s *Server) finishBrowserLogin(ctx context.Context, r *Request, q BrowserReturn) (Login, error) {
-	settings, err := s.admitLogin(r)
+func (h *LoginHandler) finishBrowserLogin(ctx context.Context, r *Request, q BrowserReturn) (Login, error) {
+	settings, err := h.admitLogin(r)
 	if err != nil {
 		return Login{}, err
 	}
-	person, err := s.SSO.FinishBrowser(ctx, settings, q.Pending, q.State, q.Code)
+	person, err := h.SSO.FinishBrowser(ctx, settings, q.Pending, q.State, q.Code)
 	if err != nil {
 		return Login{}, r.refuseLogin(err)
 	}
-	one := session.OfPerson(person.Name, person.Groups, settings, s.Now())
+	one := session.OfPerson(person.Name, person.Groups, settings, r.now())
 	c, err := sessionUser(one, r.State)
 	if err != nil {
 		return Login{}, err
@@ -138,9 +157,9 @@ func (s *Server) finishBrowserLogin(ctx context.Context, r *Request, q BrowserRe
 			Advice: "log in on the command line with samara login",
 		})
 	}
-	token, err := s.Sessions.Token(one)
+	token, err := h.Sessions.Token(one)
 	if err == nil {
-		s.Events.Commit(one.SSOEvent("dashboard", c.level.role(), person.Subject, r.Remote().Addr()))
+		h.Events.Commit(one.SSOEvent("dashboard", c.level.role(), person.Subject, r.Remote().Addr()))
 	}
 	return Login{token}, err
 }
@@ -153,35 +172,35 @@ func (r *Request) refuseLogin(err error) error {
 	return err
 }
 
-func (s *Server) beginDeviceLogin(ctx context.Context, r *Request, q DeviceLoginRequest) (sso.Challenge, error) {
-	settings, err := s.admitLogin(r)
+func (h *LoginHandler) beginDeviceLogin(ctx context.Context, r *Request, q DeviceLoginRequest) (sso.Challenge, error) {
+	settings, err := h.admitLogin(r)
 	if err != nil {
 		return sso.Challenge{}, err
 	}
 	if _, err := identity.RequestKey(q.CSR); err != nil {
 		return sso.Challenge{}, fmt.Errorf("%w login: %w", fleet.ErrInvalid, err)
 	}
-	return s.SSO.BeginDevice(ctx, settings, q.CSR)
+	return h.SSO.BeginDevice(ctx, settings, q.CSR)
 }
 
-func (s *Server) finishDeviceLogin(ctx context.Context, r *Request, q DevicePoll) (DeviceLogin, error) {
-	settings, err := s.admitLogin(r)
+func (h *LoginHandler) finishDeviceLogin(ctx context.Context, r *Request, q DevicePoll) (DeviceLogin, error) {
+	settings, err := h.admitLogin(r)
 	if err != nil {
 		return DeviceLogin{}, err
 	}
-	person, csr, err := s.SSO.FinishDevice(ctx, settings, q.Pending)
+	person, csr, err := h.SSO.FinishDevice(ctx, settings, q.Pending)
 	if slow := errors.Is(err, sso.ErrSlowDown); slow || errors.Is(err, sso.ErrWaiting) {
 		return DeviceLogin{SlowDown: slow}, nil
 	} else if err != nil {
 		return DeviceLogin{}, r.refuseLogin(err)
 	}
-	one := session.OfPerson(person.Name, person.Groups, settings, s.Now())
+	one := session.OfPerson(person.Name, person.Groups, settings, r.now())
 	c, err := sessionUser(one, r.State)
 	if err != nil {
 		return DeviceLogin{}, err
 	}
 	cluster, _ := r.State.Cluster()
-	authority, err := s.Authority(cluster)
+	authority, err := h.Authority(cluster)
 	if err != nil {
 		return DeviceLogin{}, err
 	}
@@ -189,7 +208,7 @@ func (s *Server) finishDeviceLogin(ctx context.Context, r *Request, q DevicePoll
 	if err != nil {
 		return DeviceLogin{}, err
 	}
-	s.Events.Commit(one.SSOEvent("command line", c.level.role(), person.Subject, r.Remote().Addr()))
+	h.Events.Commit(one.SSOEvent("command line", c.level.role(), person.Subject, r.Remote().Addr()))
 	return DeviceLogin{
 		Certificate: chain,
 		CA:          cluster.CA,

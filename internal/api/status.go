@@ -3,23 +3,39 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api/access"
+	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
 var (
-	getStatus = Endpoint[None, Status]{method: http.MethodGet, pattern: "/v1/status", allow: viewers,
+	getStatus = Endpoint[None, Status]{route: "GET /v1/status", allow: viewers,
 		doc:    "Status of the controller that answers, and of the cluster as it sees it.",
 		scoped: true}
-	getCluster = Endpoint[None, ClusterView]{method: http.MethodGet, pattern: "/v1/cluster", allow: viewers, reads: consistentRead,
-		doc: "The settings of the cluster.", scoped: true}
+	getActivity = Endpoint[None, Activity]{route: "GET /v1/activity", allow: viewers,
+		doc: "The status, the rollouts that have not ended, and the largest downloads, all of one revision. " +
+			"It needs no quorum.",
+		scoped: true}
 )
+
+// A StatusHandler serves the status and the activity of the cluster.
+type StatusHandler struct {
+	View        *monitor.View
+	Swarms      Swarms
+	Controllers func() []ControllerView
+	// Own returns what the controller knows of itself. The handler sets the other fields.
+	Own func() Status
+}
+
+// Routes implements Handler.
+func (h StatusHandler) Routes() []Route {
+	return []Route{getStatus.Bind(h.status), getActivity.Bind(h.activity)}
+}
 
 // A Status is how a controller and its cluster are.
 type Status struct {
@@ -119,18 +135,18 @@ type BootServices struct {
 	CachedBytes uint64 `json:"cached_bytes"` // of those
 }
 
-func (s *Server) status(ctx context.Context, r *Request, _ None) (Status, error) {
-	return s.statusOf(ctx, r.State, r.Limit, r.may(operators)), nil
+func (h StatusHandler) status(ctx context.Context, r *Request, _ None) (Status, error) {
+	return h.statusOf(ctx, r.State, r.Limit, r.may(operators)), nil
 }
 
 // statusOf returns the status of the nodes of a limit. With secrets, the reasons of problems may reveal some.
-func (s *Server) statusOf(ctx context.Context, state fleet.State, limit access.Limit, secrets bool) Status {
-	found := s.View.Problems(ctx, state)
+func (h StatusHandler) statusOf(ctx context.Context, state fleet.State, limit access.Limit, secrets bool) Status {
+	found := h.View.Problems(ctx, state)
 	nodes, survey := found.Facts.Nodes, found.Facts.Survey
 	if !limit.IsAll() {
 		nodes = found.Nodes.Sum(limit.Nodes(state))
 	}
-	st := s.Status()
+	st := h.Own()
 	if c, ok := state.Cluster(); ok {
 		st.Cluster = c.Name
 	}
@@ -153,19 +169,10 @@ func (s *Server) statusOf(ctx context.Context, state fleet.State, limit access.L
 	st.Problems, st.CheckingFiles = found.Problems(q), !survey.Current
 	q.Silenced = true
 	st.Silenced = found.Problems(q)
-	st.Controllers = s.Controllers()
+	st.Controllers = h.Controllers()
 	st.Votes = QuorumOf(st.Controllers)
 	st.Voters, st.HA = availability(st.Controllers)
 	return st
-}
-
-func (s *Server) cluster(_ context.Context, r *Request, _ None) (ClusterView, error) {
-	c, ok := r.State.Cluster()
-	if !ok {
-		return ClusterView{}, fmt.Errorf("cluster: %w: this controller has no state yet", fleet.ErrNotFound)
-	}
-	keys, err := s.keys(r.State)
-	return viewCluster(c, keys), err
 }
 
 // QuorumOf counts controllers.
@@ -214,4 +221,36 @@ func isAre(names []string) string {
 		verb = " are"
 	}
 	return strings.Join(names, ", ") + verb
+}
+
+// An Activity is what the cluster does now. It has the rollouts and downloads of the overview, in full.
+type Activity struct {
+	Status   Status        `json:"status"`
+	Rollouts []RolloutView `json:"rollouts"` // that have not ended, the latest first
+	Swarms   []SwarmView   `json:"swarms"`   // of the image versions that most nodes download
+
+	Operations []RolloutView `json:"operations,omitempty"` // the others that have not ended, the latest first
+}
+
+func (h StatusHandler) activity(ctx context.Context, r *Request, _ None) (Activity, error) {
+	a := Activity{Status: h.statusOf(ctx, r.State, r.Limit, r.may(operators)), Rollouts: []RolloutView{}}
+	cluster, own := h.View.Operations(r.State), r.Limit.Set(r.State)
+	for _, v := range viewsAmong(cluster.UnfinishedViews(), own) {
+		a.Rollouts = append(a.Rollouts, described(v))
+	}
+	for _, v := range viewsAmong(cluster.OtherViews(), own) {
+		a.Operations = append(a.Operations, described(v))
+	}
+	if !r.Limit.IsAll() { // a swarm names its slowest nodes
+		return a, nil
+	}
+	for _, v := range activeSwarms(h.Swarms, cluster) {
+		a.Swarms = append(a.Swarms, filledSwarm(v))
+	}
+	return a, nil
+}
+
+// Activity returns what the cluster does now. The error wraps fleet.ErrNoRoute if the controllers are too old.
+func (c *Client) Activity(ctx context.Context) (Activity, error) {
+	return read(ctx, c, getActivity, nil)
 }

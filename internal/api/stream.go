@@ -86,8 +86,10 @@ type Progress = replication.Progress
 
 // serveProgress answers r with a line for each progress of h, and its result. Errors before the first line are answered as
 // everywhere.
-func serveProgress[Req, Res any](s *Server, w http.ResponseWriter, r *Request, h func(context.Context, Req, func(Progress)) (Res, error)) error {
-	defer s.watchAccess(r)()
+func serveProgress[Req, Res any](
+	w http.ResponseWriter, r *Request, h func(context.Context, Req, func(Progress)) (Res, error),
+) error {
+	defer r.watchAccess()()
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	c := http.NewResponseController(w)
@@ -260,7 +262,7 @@ func (w *StreamWriter) Write(p []byte) (n int, err error) {
 }
 
 // serveStream answers r with what h writes. Errors before the first byte are answered as everywhere.
-func (s *Server) serveStream(w http.ResponseWriter, r *Request, h func(context.Context, *Request, *StreamWriter) error) error {
+func (r *Request) serveStream(w http.ResponseWriter, h func(context.Context, *Request, *StreamWriter) error) error {
 	w.Header().Set("Content-Type", octetType)
 	out := &StreamWriter{ctx: r.Context(), w: w, c: http.NewResponseController(w)}
 	err := h(r.Context(), r, out)
@@ -271,14 +273,14 @@ func (s *Server) serveStream(w http.ResponseWriter, r *Request, h func(context.C
 		w.Header().Del("Content-Length")
 		return cmp.Or(r.lostAccess(), err)
 	case out.err == nil:
-		s.Logger.Error("cannot complete an answer", "path", r.URL.Path, "to", r.Author, "err", err)
+		r.server.Logger.Error("cannot complete an answer", "path", r.URL.Path, "to", r.Author, "err", err)
 	}
 	return out.c.SetWriteDeadline(time.Unix(1, 0)) // the end of the body cannot be written any more
 }
 
 // callWithProgress sends a request whose answer is lines of progress, and returns the result.
 func callWithProgress[Req, Res any](
-	ctx context.Context, c *Client, e Endpoint[Req, ProgressLine[Res]], body Req, progress func(Progress),
+	ctx context.Context, c *Client, e ProgressEndpoint[Req, Res], body Req, progress func(Progress),
 ) (result Res, err error) {
 	resp, err := c.Do(ctx, newRequest(e, body, nil))
 	if err != nil {

@@ -65,7 +65,7 @@ func (r *ssoRig) credentials(t *testing.T) map[string]credential {
 
 // connect serves s in memory, and returns a function that sends it a request with a credential. That returns the
 // whole answer, or "cut short".
-func (r *rig) connect(t *testing.T, s *Server, c credential) func(route string) string {
+func (r *rig) connect(t *testing.T, s *testServer, c credential) func(route string) string {
 	wire := &pipes{conns: make(chan net.Conn), closed: make(chan struct{})}
 	transport, base := &http.Transport{DialContext: wire.dial, DisableKeepAlives: true}, "http://head"
 	if c.certificate != nil {
@@ -106,24 +106,24 @@ func (r *rig) connect(t *testing.T, s *Server, c credential) func(route string) 
 }
 
 // endlessServer returns a server whose streams do not end by themselves.
-func (r *rig) endlessServer(t *testing.T) *Server {
+func (r *rig) endlessServer(t *testing.T) *testServer {
 	config := r.parts
 	config.Events = events.Open(events.Config{Dir: t.TempDir(), Controller: "head", Logger: config.Logger})
 	s := config.newServer()
-	HandleConsole(s, func(ctx context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
+	s.rebind(ReadConsole.Bind(ServeConsole(func(ctx context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
 		send(ConsoleOutput{Text: []byte("login: ")})
 		<-ctx.Done()
 		return ctx.Err()
-	})
-	HandleProgress(s, CheckOverlays, func(ctx context.Context, _ None, _ func(Progress)) ([]*overlay.Failure, error) {
+	})))
+	s.rebind(CheckOverlays.Bind(func(ctx context.Context, _ None, _ func(Progress)) ([]*overlay.Failure, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
-	})
-	Handle(s, GetHostFiles, func(ctx context.Context, _ *Request, _ None) (HostFiles, error) {
+	}))
+	s.rebind(GetHostFiles.Bind(func(ctx context.Context, _ *Request, _ None) (HostFiles, error) {
 		<-ctx.Done()
 		return HostFiles{}, ctx.Err()
-	})
-	HandleStream(s, GetBackup, func(ctx context.Context, r *Request, w *StreamWriter) (err error) {
+	}))
+	s.rebind(GetBackup.Bind(func(ctx context.Context, r *Request, w *StreamWriter) (err error) {
 		if !r.URL.Query().Has(BlobsParam) {
 			<-ctx.Done()
 			return ctx.Err()
@@ -132,7 +132,7 @@ func (r *rig) endlessServer(t *testing.T) *Server {
 			_, err = w.Write(make([]byte, 4096))
 		}
 		return err
-	})
+	}))
 	return s
 }
 

@@ -4,33 +4,52 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/image/piecesum"
+	"github.com/samara-hpc/samara/internal/swarm/delta"
 )
 
 var (
-	peerSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/sums/{digest}", allow: controllers,
+	peerSums = StreamEndpoint{route: "GET /v1/peer/sums/{digest}", allow: controllers,
 		doc: "The sums of the pieces of a root.", query: []string{preferParam}}
-	agentSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentSumsPath + "{digest}", allow: nodes,
+	agentSums = StreamEndpoint{route: "GET " + fleet.AgentSumsPath + "{digest}", allow: nodes,
 		doc: "The sums of the pieces of an image's root; 404 until they are ready.", query: []string{preferParam}}
-	peerRootSums = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/checksums/{digest}",
+	peerRootSums = StreamEndpoint{route: "GET /v1/peer/checksums/{digest}",
 		allow: controllers, doc: "All checksums that the controller keeps beside a root."}
-	peerMap = Endpoint[None, Stream]{method: http.MethodGet, pattern: "/v1/peer/map/{digest}", allow: controllers,
+	peerMap = StreamEndpoint{route: "GET /v1/peer/map/{digest}", allow: controllers,
 		doc: "Which bytes of a root are also in another one.", query: []string{fromParam}}
-	agentMap = Endpoint[None, Stream]{method: http.MethodGet, pattern: fleet.AgentMapPath + "{digest}", allow: nodes,
+	agentMap = StreamEndpoint{route: "GET " + fleet.AgentMapPath + "{digest}", allow: nodes,
 		doc: "Which bytes of an image's root are also in another one; 404 if unknown.", query: []string{fromParam}}
 )
+
+// A SumsHandler sends the checksums of roots. Each function returns nil at once if this controller has none yet.
+type SumsHandler struct {
+	// PieceSums returns the encoded piecesum.List of a root, of the preferred algorithm if the cluster allows it.
+	PieceSums func(root fleet.Digest, prefer piecesum.Algorithm) []byte
+	RootSums  func(root fleet.Digest) []byte          // returns the encoded blob.RootSums
+	ImageMap  func(old, next fleet.Digest) *delta.Map // returns the map from one root to another
+}
+
+// Routes implements Handler.
+func (h SumsHandler) Routes() []Route {
+	return []Route{
+		peerSums.Bind(h.sendSums),
+		agentSums.Bind(h.sendSums),
+		peerRootSums.Bind(h.sendRootSums),
+		peerMap.Bind(h.sendMap),
+		agentMap.Bind(h.sendMap),
+	}
+}
 
 // preferParam is the query parameter with the piecesum.Algorithm that is fastest for the caller.
 const preferParam = "prefer"
 
 // sendSums sends the piece sums of a root to a node or a controller. Sums that are not ready are not found: after
 // 503 the caller would wait and retry, although it can go on without them.
-func (s *Server) sendSums(w http.ResponseWriter, r *Request) error {
+func (h SumsHandler) sendSums(_ context.Context, r *Request, w *StreamWriter) error {
 	digest, err := fleet.ParseDigest(r.PathValue("digest"))
 	if err != nil {
 		return err
@@ -43,29 +62,29 @@ func (s *Server) sendSums(w http.ResponseWriter, r *Request) error {
 	if !r.FromController() && !isRoot(r.State, digest) {
 		return fmt.Errorf("root %s: %w: no image version has it", digest.Short(), fleet.ErrNotFound)
 	}
-	sums := s.PieceSums(digest, prefer)
+	sums := h.PieceSums(digest, prefer)
 	if sums == nil {
 		return fmt.Errorf("piece sums of root %s: %w: this controller has none yet; verify the root by its SHA-256",
 			digest.Short(), fleet.ErrNotFound)
 	}
-	return s.sendBytes(w, r, sums)
+	return sendBytes(w, sums)
 }
 
 // sendRootSums sends all checksums of a root to a controller that is about to fetch it.
-func (s *Server) sendRootSums(w http.ResponseWriter, r *Request) error {
+func (h SumsHandler) sendRootSums(_ context.Context, r *Request, w *StreamWriter) error {
 	digest, err := fleet.ParseDigest(r.PathValue("digest"))
 	if err != nil {
 		return err
 	}
-	sums := s.RootSums(digest)
+	sums := h.RootSums(digest)
 	if sums == nil {
 		return fmt.Errorf("checksums of root %s: %w: this controller has none yet", digest.Short(), fleet.ErrNotFound)
 	}
-	return s.sendBytes(w, r, sums)
+	return sendBytes(w, sums)
 }
 
 // sendMap sends the map from one root to another to a node or a controller. Like sums, a map may be not found.
-func (s *Server) sendMap(w http.ResponseWriter, r *Request) error {
+func (h SumsHandler) sendMap(_ context.Context, r *Request, w *StreamWriter) error {
 	next, err := fleet.ParseDigest(r.PathValue("digest"))
 	if err != nil {
 		return err
@@ -77,28 +96,18 @@ func (s *Server) sendMap(w http.ResponseWriter, r *Request) error {
 	if !r.FromController() && !isRoot(r.State, next) {
 		return fmt.Errorf("root %s: %w: no image version has it", next.Short(), fleet.ErrNotFound)
 	}
-	m := s.ImageMap(old, next)
+	m := h.ImageMap(old, next)
 	if m == nil {
 		return fmt.Errorf("map from root %s to %s: %w: this controller lacks one of them, or has not indexed it yet; "+
 			"download the whole root", old.Short(), next.Short(), fleet.ErrNotFound)
 	}
-	return s.sendBytes(w, r, m.Encode())
+	return sendBytes(w, m.Encode())
 }
 
-// difference implements rollout.Cluster.Difference.
-func (s *Server) difference(old, next fleet.Blob) int64 {
-	if m := s.ImageMap(old.Digest, next.Digest); m != nil {
-		return m.Missing()
-	}
-	return next.Size
-}
-
-func (s *Server) sendBytes(w http.ResponseWriter, r *Request, b []byte) error {
-	return s.serveStream(w, r, func(_ context.Context, _ *Request, w *StreamWriter) error {
-		w.SetSize(int64(len(b)))
-		_, err := w.Write(b)
-		return err
-	})
+func sendBytes(w *StreamWriter, b []byte) error {
+	w.SetSize(int64(len(b)))
+	_, err := w.Write(b)
+	return err
 }
 
 // maxRootSums bounds the checksums of a root, in bytes. They take about a thousandth of its files.

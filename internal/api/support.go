@@ -5,7 +5,6 @@ package api
 
 import (
 	"context"
-	"net/http"
 
 	"github.com/samara-hpc/samara/internal/bmc/power"
 	"github.com/samara-hpc/samara/internal/monitor/redact"
@@ -33,32 +32,28 @@ type ControllerLog struct {
 
 // The endpoints for support bundles.
 var (
-	Redact = Endpoint[RedactRequest, ProgressLine[[]redact.File]]{
-		method:   http.MethodPost,
-		pattern:  "/v1/redact",
+	Redact = ProgressEndpoint[RedactRequest, []redact.File]{
+		route:    "POST /v1/redact",
 		allow:    admins,
 		limit:    64 << 20,
 		readOnly: true,
 		doc:      "Remove secrets from the files of a support bundle. The answer is lines of JSON.",
 	}
-	RecordBMCs = Endpoint[RecordRequest, ProgressLine[[]power.Recording]]{
-		method:   http.MethodPost,
-		pattern:  "/v1/power/record",
+	RecordBMCs = ProgressEndpoint[RecordRequest, []power.Recording]{
+		route:    "POST /v1/power/record",
 		allow:    admins,
 		readOnly: true,
 		doc:      "Check the BMCs of up to 20 nodes, and record what they answer. The answer is lines of JSON.",
 	}
 	ControllerLogs = Endpoint[None, []ControllerLog]{
-		method:  http.MethodGet,
-		pattern: "/v1/controllers/logs",
-		allow:   admins,
-		doc:     "The latest log lines of all controllers.",
+		route: "GET /v1/controllers/logs",
+		allow: admins,
+		doc:   "The latest log lines of all controllers.",
 	}
 	PeerControllerLog = Endpoint[None, ControllerLog]{
-		method:  http.MethodGet,
-		pattern: "/v1/peer/log",
-		allow:   controllers,
-		doc:     "The latest log lines of this controller.",
+		route: "GET /v1/peer/log",
+		allow: controllers,
+		doc:   "The latest log lines of this controller.",
 	}
 )
 

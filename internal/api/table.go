@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"strconv"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -15,16 +14,16 @@ import (
 // The endpoints of the dashboard's table and search box. They need no quorum.
 var (
 	getTable = Endpoint[None, nodequery.NodeTable]{
-		method: http.MethodGet, pattern: "/v1/table", allow: viewers, scoped: true,
+		route: "GET /v1/table", allow: viewers, scoped: true,
 		query: []string{selectParam, filterParam, columnsParam, sortParam, offsetParam, limitParam},
 		doc:   "A sorted and filtered table of nodes, with values as text. It may be a second old.",
 	}
 	listColumns = Endpoint[None, []nodequery.TableColumn]{
-		method: http.MethodGet, pattern: "/v1/table/columns", allow: viewers, scoped: true,
+		route: "GET /v1/table/columns", allow: viewers, scoped: true,
 		doc: "The usual columns of the table of nodes, and one for each setting that a node has.",
 	}
 	searchNodes = Endpoint[None, nodequery.Matches]{
-		method: http.MethodGet, pattern: "/v1/search", allow: viewers, scoped: true,
+		route: "GET /v1/search", allow: viewers, scoped: true,
 		query: []string{filterParam, limitParam},
 		doc:   "The nodes that best match a text by name, address, MAC address, serial number or comment.",
 	}
@@ -41,7 +40,7 @@ const (
 // defaultMatches is how many nodes a search returns, unless the request sets a limit.
 const defaultMatches = 8
 
-func (s *Server) nodeTable(ctx context.Context, r *Request, _ None) (table nodequery.NodeTable, err error) {
+func (h *OverviewHandler) nodeTable(ctx context.Context, r *Request, _ None) (table nodequery.NodeTable, err error) {
 	query := r.URL.Query()
 	q := nodequery.Query{Columns: query.Get(columnsParam), Filter: query.Get(filterParam), Sort: query.Get(sortParam)}
 	if q.Limit, err = limitOf(query, 0); err != nil {
@@ -50,7 +49,7 @@ func (s *Server) nodeTable(ctx context.Context, r *Request, _ None) (table nodeq
 	if q.Offset, err = strconv.Atoi(cmp.Or(query.Get(offsetParam), "0")); err != nil || q.Offset < 0 {
 		return table, fmt.Errorf("%w %s %.40q: want 0 or more", fleet.ErrInvalid, offsetParam, query.Get(offsetParam))
 	}
-	cluster, err := s.tableCluster(ctx, r, query.Get(selectParam))
+	cluster, err := h.tableCluster(ctx, r, query.Get(selectParam))
 	if err != nil {
 		return table, err
 	}
@@ -59,17 +58,17 @@ func (s *Server) nodeTable(ctx context.Context, r *Request, _ None) (table nodeq
 	return table, err
 }
 
-func (s *Server) listColumns(ctx context.Context, r *Request, _ None) ([]nodequery.TableColumn, error) {
-	cluster, err := s.tableCluster(ctx, r, "")
+func (h *OverviewHandler) listColumns(ctx context.Context, r *Request, _ None) ([]nodequery.TableColumn, error) {
+	cluster, err := h.tableCluster(ctx, r, "")
 	return cluster.Columns(), err
 }
 
 // tableCluster returns the nodes that the caller may see: all, or those of a selection. It takes them from the snapshot
 // of the overview, which every open page keeps up to date anyway.
-func (s *Server) tableCluster(ctx context.Context, r *Request, text string) (nodequery.Cluster, error) {
+func (h *OverviewHandler) tableCluster(ctx context.Context, r *Request, text string) (nodequery.Cluster, error) {
 	selected := map[string]bool{}
 	if text != "" {
-		names, err := s.chooseNodes(r, text, patch.MatchNodes)
+		names, err := r.chooseNodes(text, patch.MatchNodes)
 		if err != nil {
 			return nodequery.Cluster{}, err
 		}
@@ -77,8 +76,8 @@ func (s *Server) tableCluster(ctx context.Context, r *Request, text string) (nod
 			selected[name] = true
 		}
 	}
-	snapshot := s.snapshot(ctx)
-	c := nodequery.Cluster{State: r.State, Grid: snapshot.grid, Machines: s.Inventory.Machine}
+	snapshot := h.snapshot(ctx)
+	c := nodequery.Cluster{State: r.State, Grid: snapshot.grid, Machines: h.Inventory.Machine}
 	for i := range snapshot.cluster.Nodes {
 		if n := &snapshot.cluster.Nodes[i]; (text == "" || selected[n.Name]) && r.Limit.Covers(r.State, *n) {
 			c.Nodes = append(c.Nodes, n)
@@ -87,7 +86,7 @@ func (s *Server) tableCluster(ctx context.Context, r *Request, text string) (nod
 	return c, nil
 }
 
-func (s *Server) searchNodes(_ context.Context, r *Request, _ None) (nodequery.Matches, error) {
+func (h *OverviewHandler) searchNodes(_ context.Context, r *Request, _ None) (nodequery.Matches, error) {
 	query := r.URL.Query()
 	limit, err := limitOf(query, defaultMatches)
 	if err != nil {
@@ -97,5 +96,5 @@ func (s *Server) searchNodes(_ context.Context, r *Request, _ None) (nodequery.M
 	if !r.Limit.IsAll() {
 		nodes = r.Limit.Nodes(r.State)
 	}
-	return nodequery.Search(nodes, s.Inventory.Machine, query.Get(filterParam), limit)
+	return nodequery.Search(nodes, h.Inventory.Machine, query.Get(filterParam), limit)
 }

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -14,17 +13,34 @@ import (
 )
 
 var (
-	listUsers = Endpoint[None, []fleet.User]{method: http.MethodGet, pattern: "/v1/users", allow: viewers, reads: consistentRead,
+	listUsers = Endpoint[None, []fleet.User]{route: "GET /v1/users", allow: viewers, reads: consistentRead,
 		doc: "Remote users with valid certificates, by name."}
-	addUser = Endpoint[UserRequest, UserCertificate]{method: http.MethodPost, pattern: "/v1/users", allow: admins, limit: fleet.MaxAgentRequest,
+	addUser = Endpoint[UserRequest, UserCertificate]{route: "POST /v1/users", allow: admins, limit: fleet.MaxAgentRequest,
 		doc: "Issue a certificate for a user, from a certificate request.", query: []string{whyParam}}
 	setUserNodes = Endpoint[UserNodes, Change]{
-		method: http.MethodPost, pattern: "/v1/users/{user}/nodes", allow: admins, changes: true,
+		route: "POST /v1/users/{user}/nodes", allow: admins, changes: true,
 		doc: "Change the nodes of a technician.",
 	}
-	deleteUser = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/users/{user}", allow: admins, changes: true,
+	deleteUser = Endpoint[None, Change]{route: "DELETE /v1/users/{user}", allow: admins, changes: true,
 		doc: "Revoke all certificates of a user."}
 )
+
+// A UserHandler serves users and their certificates.
+type UserHandler struct {
+	Store     Store
+	Changer   *Changer
+	Authority func(fleet.Cluster) (*identity.Authority, error)
+}
+
+// Routes implements Handler.
+func (h UserHandler) Routes() []Route {
+	return []Route{
+		listUsers.Bind(h.listUsers),
+		addUser.Bind(h.addUser),
+		setUserNodes.Bind(h.setUserNodes),
+		deleteUser.Bind(h.deleteUser),
+	}
+}
 
 // A UserRequest requests a certificate for a remote user. An existing user with the same role gets another certificate.
 type UserRequest struct {
@@ -57,10 +73,10 @@ const (
 )
 
 // listUsers returns the users with their valid certificates.
-func (s *Server) listUsers(_ context.Context, r *Request, _ None) ([]fleet.User, error) {
+func (h UserHandler) listUsers(_ context.Context, r *Request, _ None) ([]fleet.User, error) {
 	users := []fleet.User{}
 	for u := range r.State.Users() {
-		if left, some := u.Unexpired(s.Now()); some {
+		if left, some := u.Unexpired(r.now()); some {
 			users = append(users, left)
 		}
 	}
@@ -69,7 +85,7 @@ func (s *Server) listUsers(_ context.Context, r *Request, _ None) ([]fleet.User,
 
 // addUser adds a certificate to the state, and returns it. A request that is repeated with its ID gets the same serial number,
 // so that a lost answer leaves no unused certificate behind.
-func (s *Server) addUser(ctx context.Context, r *Request, body UserRequest) (UserCertificate, error) {
+func (h UserHandler) addUser(ctx context.Context, r *Request, body UserRequest) (UserCertificate, error) {
 	cluster, ok := r.State.Cluster()
 	if !ok {
 		return UserCertificate{}, fmt.Errorf("cluster: %w", fleet.ErrNotFound)
@@ -82,9 +98,9 @@ func (s *Server) addUser(ctx context.Context, r *Request, body UserRequest) (Use
 	if err != nil {
 		return UserCertificate{}, fmt.Errorf("user %s: %w", body.Name, err)
 	}
-	now := s.Now().UTC()
+	now := r.now().UTC()
 	one := fleet.Certificate{Serial: serial, Issued: now, Expires: now.Add(time.Duration(body.Life) * time.Second).Truncate(time.Second)}
-	authority, err := s.Authority(cluster)
+	authority, err := h.Authority(cluster)
 	if err != nil {
 		return UserCertificate{}, fmt.Errorf("user %s: %w", body.Name, err)
 	}
@@ -92,14 +108,14 @@ func (s *Server) addUser(ctx context.Context, r *Request, body UserRequest) (Use
 	if err != nil {
 		return UserCertificate{}, fmt.Errorf("user %s: %w", body.Name, err)
 	}
-	rev, err := s.Store.Propose(ctx, fleet.Entry{ID: r.ID, At: now, Author: r.Author, Message: r.URL.Query().Get(whyParam),
+	rev, err := h.Store.Propose(ctx, fleet.Entry{ID: r.ID, At: now, Author: r.Author, Message: r.Message(),
 		Command: fleet.AddCertificate{
 			Name: body.Name, Role: body.Role, Nodes: body.Nodes, Serial: serial, Expires: one.Expires,
 		}})
 	if err != nil {
 		return UserCertificate{}, err
 	}
-	state := s.Store.State()
+	state := h.Store.State()
 	r.Revision = max(rev, state.Revision())
 	u, _ := state.User(body.Name)
 	noted, ok := u.Certificate(serial)
@@ -108,7 +124,7 @@ func (s *Server) addUser(ctx context.Context, r *Request, body UserRequest) (Use
 	}
 	before := cluster.Revision
 	if cluster, _ = state.Cluster(); !noted.Expires.Equal(one.Expires) || cluster.Revision != before { // the request was repeated, or the CA has changed
-		if authority, err = s.Authority(cluster); err == nil {
+		if authority, err = h.Authority(cluster); err == nil {
 			signed, err = authority.IssueUser(u, noted, key)
 		}
 		if err != nil {
@@ -158,17 +174,17 @@ func (r *Request) CheckGrant(holder string, g fleet.Grant) error {
 	return nil
 }
 
-func (s *Server) setUserNodes(ctx context.Context, r *Request, q UserNodes) (Change, error) {
+func (h UserHandler) setUserNodes(ctx context.Context, r *Request, q UserNodes) (Change, error) {
 	name := r.PathValue("user")
 	u, exists := r.State.User(name) // the change refuses one that does not exist
 	if err := r.CheckGrant("user "+name, fleet.Grant{Role: u.Role, Nodes: q.Nodes}); exists && err != nil {
 		return Change{}, err
 	}
-	return s.Change(ctx, r, fleet.SetUserNodes{Name: name, Nodes: q.Nodes})
+	return h.Changer.Change(ctx, r, fleet.SetUserNodes{Name: name, Nodes: q.Nodes})
 }
 
-func (s *Server) deleteUser(ctx context.Context, r *Request, _ None) (Change, error) {
-	return s.Change(ctx, r, fleet.DeleteUser{Name: r.PathValue("user")})
+func (h UserHandler) deleteUser(ctx context.Context, r *Request, _ None) (Change, error) {
+	return h.Changer.Change(ctx, r, fleet.DeleteUser{Name: r.PathValue("user")})
 }
 
 // Users returns the users who have a valid certificate, by name.

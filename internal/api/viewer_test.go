@@ -19,9 +19,9 @@ func TestViewerCannotGuessAPassword(t *testing.T) {
 			return nil, nil
 		}}
 	})
-	Handle(rig.server, ChangeOverlays, func(ctx context.Context, r *Request, c OverlaysChange) (Change, error) {
-		return rig.server.Change(ctx, r, c.Edit)
-	})
+	rig.server.rebind(ChangeOverlays.Bind(func(ctx context.Context, r *Request, c OverlaysChange) (Change, error) {
+		return rig.server.changer.Change(ctx, r, c.Edit)
+	}))
 	secret := fleet.Settings{BMC: fleet.BMC{Password: fleet.Secret("right")}}
 	propose(t, rig.memory, putProfile(fleet.Profile{Name: "bmc", Settings: secret}))
 	propose(t, rig.memory, fleet.Put(fleet.Overlay{Name: "site"}))

@@ -19,8 +19,19 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
-var getWatch = Endpoint[None, WatchLine]{method: http.MethodGet, pattern: "/v1/watch", allow: viewers,
+var getWatch = RawEndpoint[WatchLine]{route: "GET /v1/watch", allow: viewers,
 	doc: "Watch changes: lines of JSON, or server-sent events if Accept names them.", query: []string{AfterParam}}
+
+// A WatchHandler sends the changes of the configuration as they happen.
+type WatchHandler struct {
+	Store Store
+
+	heartbeat time.Duration // 0 is watchHeartbeat
+	feed      watchCache
+}
+
+// Routes implements Handler.
+func (h *WatchHandler) Routes() []Route { return []Route{getWatch.Bind(h.watch)} }
 
 // AfterParam is the query parameter with the revision or the mark after which to tell.
 const AfterParam = "after"
@@ -42,16 +53,15 @@ const (
 )
 
 // watch sends changes until the client disconnects or the controller shuts down.
-func (s *Server) watch(w http.ResponseWriter, r *Request) error {
-	select {
-	case s.watchers <- struct{}{}:
-		defer func() { <-s.watchers }()
-	default:
+func (h *WatchHandler) watch(w http.ResponseWriter, r *Request) error {
+	release, err := r.slots.watchers.acquire()
+	if err != nil {
 		return fmt.Errorf("%w: %d watches are under way at this controller; ask another, or end some", fleet.ErrUnavailable, maxWatchers)
 	}
+	defer release()
 	ctx, cancel := shutdownContext(r.Context())
 	defer cancel()
-	before, err := s.watchFrom(ctx, r)
+	before, err := h.watchFrom(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -64,22 +74,23 @@ func (s *Server) watch(w http.ResponseWriter, r *Request) error {
 	if err := lines.send(WatchLine{Revision: before.Revision(), Changed: []Difference{}}); err != nil {
 		return err
 	}
-	for lastSent := s.Now(); ctx.Err() == nil || r.lostAccess() != nil; {
-		after, err := s.nextState(ctx, before, lastSent.Add(s.heartbeat).Sub(s.Now()))
+	heartbeat := cmp.Or(h.heartbeat, watchHeartbeat)
+	for lastSent := r.now(); ctx.Err() == nil || r.lostAccess() != nil; {
+		after, err := nextState(ctx, h.Store, before, lastSent.Add(heartbeat).Sub(r.now()))
 		if err = cmp.Or(r.lostAccess(), err); err == nil { // the change that ends the access must not be sent
-			_, _, err = s.authorizeAgain(r.Request, r.action(), after)
+			_, _, err = r.authorizeAgain(after)
 		}
 		if err != nil {
 			return lines.send(WatchLine{Revision: before.Revision(), Changed: []Difference{}, Error: encodeError(err)})
 		}
-		line, changed, err := s.feed.line(before, after)
+		line, changed, err := h.feed.line(before, after)
 		if err != nil {
 			return err
 		}
 		before = after
-		if changed || s.Now().Sub(lastSent) >= s.heartbeat {
+		if changed || r.now().Sub(lastSent) >= heartbeat {
 			lines.sendLine(after.Revision(), line)
-			lastSent = s.Now()
+			lastSent = r.now()
 		}
 		_ = retry.Sleep(ctx, watchRest)
 	}
@@ -88,10 +99,10 @@ func (s *Server) watch(w http.ResponseWriter, r *Request) error {
 
 // nextState returns the state as soon as its revision is above that of before, and before after a while. The error is
 // the store's failure.
-func (s *Server) nextState(ctx context.Context, before fleet.State, while time.Duration) (fleet.State, error) {
+func nextState(ctx context.Context, store Store, before fleet.State, while time.Duration) (fleet.State, error) {
 	waiting, cancel := context.WithTimeout(ctx, while)
 	defer cancel()
-	after, err := s.Store.Wait(waiting, before.Revision())
+	after, err := store.Wait(waiting, before.Revision())
 	switch {
 	case err == nil:
 		return after, nil
@@ -103,7 +114,7 @@ func (s *Server) nextState(ctx context.Context, before fleet.State, while time.D
 
 // watchFrom returns the state that a watch begins at. What the client has seen already may be newer than what this
 // controller has: then it waits.
-func (s *Server) watchFrom(ctx context.Context, r *Request) (fleet.State, error) {
+func (h *WatchHandler) watchFrom(ctx context.Context, r *Request) (fleet.State, error) {
 	text := r.URL.Query().Get(AfterParam)
 	if last := r.Header.Get(lastEventHeader); last != "" {
 		text = last // a browser goes on by itself, with the query that it began with
@@ -116,16 +127,16 @@ func (s *Server) watchFrom(ctx context.Context, r *Request) (fleet.State, error)
 		return fleet.State{}, fmt.Errorf("%w %s %q: want a revision", fleet.ErrInvalid, AfterParam, text)
 	}
 	after := fleet.Revision(n)
-	if now := s.Store.State(); after > now.Revision() {
+	if now := h.Store.State(); after > now.Revision() {
 		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 		defer cancel()
-		if _, err := s.Store.Wait(ctx, after-1); err != nil {
+		if _, err := h.Store.Wait(ctx, after-1); err != nil {
 			return fleet.State{}, fmt.Errorf("%w: this controller is at revision %d, before %d, and does not catch up: %w", fleet.ErrUnavailable, now.Revision(), after, err)
 		}
 	}
-	state, ok := s.Store.StateAt(after)
+	state, ok := h.Store.StateAt(after)
 	if !ok {
-		now := s.Store.State().Revision()
+		now := h.Store.State().Revision()
 		return fleet.State{}, fmt.Errorf("revision %d is %w: list what you watch again, and watch from the revision that comes with it (now %d)", after, fleet.ErrCompacted, now)
 	}
 	return state, nil

@@ -98,7 +98,7 @@ func TestAWatchFollows(t *testing.T) {
 
 func TestAQuietWatchHasHeartbeats(t *testing.T) {
 	rig := newRig(t)
-	rig.server.heartbeat = 20 * time.Millisecond // no request has come yet
+	rig.server.watch.heartbeat = 20 * time.Millisecond // no request has come yet
 	beats := 0
 	err := rig.local(t).Watch(t.Context(), WatchOptions{}, func(l WatchLine) error {
 		if l.Revision != 3 || len(l.Changed) != 0 {
@@ -182,7 +182,7 @@ func TestAWatchGoesOnAtAnotherController(t *testing.T) {
 
 func TestABadWatch(t *testing.T) {
 	rig := newRig(t)
-	_, err := rig.local(t).Do(t.Context(), client.Request{Path: getWatch.pattern + "?after=soon"})
+	_, err := rig.local(t).Do(t.Context(), client.Request{Path: pathOf(getWatch) + "?after=soon"})
 	if !errors.Is(err, fleet.ErrInvalid) {
 		t.Errorf("watch after soon: %v, want ErrInvalid", err)
 	}

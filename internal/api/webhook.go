@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net/http"
 	"strings"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -12,15 +11,32 @@ import (
 )
 
 var (
-	listWebhooks = Endpoint[None, []WebhookView]{method: http.MethodGet, pattern: "/v1/webhooks", allow: viewers,
+	listWebhooks = Endpoint[None, []WebhookView]{route: "GET /v1/webhooks", allow: viewers,
 		doc: "The webhooks by name, with how far their messages are.", reads: consistentRead}
-	addWebhook = Endpoint[WebhookRequest, Change]{method: http.MethodPost, pattern: "/v1/webhooks", allow: admins,
+	addWebhook = Endpoint[WebhookRequest, Change]{route: "POST /v1/webhooks", allow: admins,
 		doc: "Add or replace a webhook, which is notified when problems begin and end.", changes: true}
-	deleteWebhook = Endpoint[None, Change]{method: http.MethodDelete, pattern: "/v1/webhooks/{webhook}", allow: admins,
+	deleteWebhook = Endpoint[None, Change]{route: "DELETE /v1/webhooks/{webhook}", allow: admins,
 		doc: "Delete a webhook, and the messages that wait for it.", changes: true}
-	testWebhook = Endpoint[None, WebhookTest]{method: http.MethodPost, pattern: "/v1/webhooks/{webhook}/test",
+	testWebhook = Endpoint[None, WebhookTest]{route: "POST /v1/webhooks/{webhook}/test",
 		doc: "Send a test message from the controller that answers, once.", allow: admins}
 )
+
+// A WebhookHandler serves webhooks.
+type WebhookHandler struct {
+	Changer  *Changer
+	Notifier *notify.Notifier
+	Self     string // the id of this controller
+}
+
+// Routes implements Handler.
+func (h WebhookHandler) Routes() []Route {
+	return []Route{
+		listWebhooks.Bind(h.listWebhooks),
+		addWebhook.Bind(h.addWebhook),
+		deleteWebhook.Bind(h.deleteWebhook),
+		testWebhook.Bind(h.testWebhook),
+	}
+}
 
 // A WebhookView is a webhook without its secrets.
 type WebhookView struct {
@@ -55,12 +71,12 @@ type WebhookTest struct {
 	Error      string `json:"error,omitempty"` // why it was not delivered
 }
 
-func (s *Server) listWebhooks(_ context.Context, r *Request, _ None) ([]WebhookView, error) {
+func (h WebhookHandler) listWebhooks(_ context.Context, r *Request, _ None) ([]WebhookView, error) {
 	all := []WebhookView{}
 	for w := range r.State.Webhooks() {
-		view := WebhookView{Name: w.Name, Severity: w.Severity, Delivery: s.Notifier.Delivery(w)}
+		view := WebhookView{Name: w.Name, Severity: w.Severity, Delivery: h.Notifier.Delivery(w)}
 		if r.may(admins) {
-			to, _ := s.Notifier.Unseal(w) // a controller without its key has the problem no-certificates
+			to, _ := h.Notifier.Unseal(w) // a controller without its key has the problem no-certificates
 			view.Origin = to.Origin()
 		}
 		all = append(all, view)
@@ -68,14 +84,14 @@ func (s *Server) listWebhooks(_ context.Context, r *Request, _ None) ([]WebhookV
 	return all, nil
 }
 
-func (s *Server) addWebhook(ctx context.Context, r *Request, q WebhookRequest) (Change, error) {
-	sealed, err := s.Notifier.Seal(q.Name, q.Destination)
+func (h WebhookHandler) addWebhook(ctx context.Context, r *Request, q WebhookRequest) (Change, error) {
+	sealed, err := h.Notifier.Seal(q.Name, q.Destination)
 	if err != nil {
 		return Change{}, fmt.Errorf("webhook %s: %w", q.Name, err)
 	}
 	_, missing := r.State.Webhook(q.Name)
 	severity := cmp.Or(q.Severity, fleet.SeverityWarning)
-	done, err := s.Change(ctx, r, fleet.SetWebhook{Name: q.Name, Severity: severity, Sealed: sealed, Replace: q.Replace})
+	done, err := h.Changer.Change(ctx, r, fleet.SetWebhook{Name: q.Name, Severity: severity, Sealed: sealed, Replace: q.Replace})
 	action := actionOf(q.Replace && missing == nil, true)
 	done.Changed = []Difference{{Kind: fleet.ObjectWebhook, Name: q.Name, Action: action}}
 	if strings.HasPrefix(q.Destination.Origin(), "http:") {
@@ -84,21 +100,21 @@ func (s *Server) addWebhook(ctx context.Context, r *Request, q WebhookRequest) (
 	return done, err
 }
 
-func (s *Server) deleteWebhook(ctx context.Context, r *Request, _ None) (Change, error) {
+func (h WebhookHandler) deleteWebhook(ctx context.Context, r *Request, _ None) (Change, error) {
 	name := r.PathValue("webhook")
-	done, err := s.Change(ctx, r, fleet.DeleteWebhook{Name: name})
+	done, err := h.Changer.Change(ctx, r, fleet.DeleteWebhook{Name: name})
 	done.Changed = []Difference{{Kind: fleet.ObjectWebhook, Name: name, Action: "delete"}}
 	return done, err
 }
 
-func (s *Server) testWebhook(ctx context.Context, r *Request, _ None) (WebhookTest, error) {
-	s.readNewest(ctx, r) // it may just have been added through another controller
+func (h WebhookHandler) testWebhook(ctx context.Context, r *Request, _ None) (WebhookTest, error) {
+	r.readNewest(ctx) // it may just have been added through another controller
 	w, err := r.State.Webhook(r.PathValue("webhook"))
 	if err != nil {
 		return WebhookTest{}, err
 	}
-	test := WebhookTest{Controller: s.Events.Controller}
-	if err := s.Notifier.Test(ctx, w); err != nil {
+	test := WebhookTest{Controller: h.Self}
+	if err := h.Notifier.Test(ctx, w); err != nil {
 		test.Error = err.Error()
 	}
 	return test, nil

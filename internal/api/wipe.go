@@ -3,23 +3,34 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
 	"github.com/samara-hpc/samara/internal/disk/wipestatus"
+	"github.com/samara-hpc/samara/internal/monitor"
 )
 
 var (
-	listWipes = Endpoint[None, []wipestatus.WipeStatus]{method: http.MethodGet, pattern: "/v1/wipes", allow: viewers,
+	listWipes = Endpoint[None, []wipestatus.WipeStatus]{route: "GET /v1/wipes", allow: viewers,
 		doc: "The last wipe of each node that has one, by node.", reads: consistentRead, query: []string{selectParam}}
-	orderWipe = Endpoint[WipeRequest, WipeChange]{method: http.MethodPost, pattern: "/v1/wipes", allow: admins,
+	orderWipe = Endpoint[WipeRequest, WipeChange]{route: "POST /v1/wipes", allow: admins,
 		doc:     "Have nodes erase the disks with some serial numbers at their next boot. A dry run lists the disks.",
 		changes: true, limit: 2 * maxNodeList}
-	cancelWipe = Endpoint[WipeRequest, WipeChange]{method: http.MethodPost, pattern: "/v1/wipes/cancel", allow: admins,
+	cancelWipe = Endpoint[WipeRequest, WipeChange]{route: "POST /v1/wipes/cancel", allow: admins,
 		doc: "End the wipes of nodes that are pending or have failed.", changes: true, limit: maxNodeList}
 )
+
+// A WipeHandler orders and cancels the erasure of disks.
+type WipeHandler struct {
+	Changer *Changer
+	View    *monitor.View
+}
+
+// Routes implements Handler.
+func (h WipeHandler) Routes() []Route {
+	return []Route{listWipes.Bind(h.listWipes), orderWipe.Bind(h.orderWipe), cancelWipe.Bind(h.cancelWipe)}
+}
 
 // A WipeRequest orders or cancels a wipe.
 type WipeRequest struct {
@@ -41,10 +52,10 @@ type WipeChange struct {
 // A WipeNode is a node of a WipeChange.
 type WipeNode = diskcheck.WipeNode
 
-func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipestatus.WipeStatus, err error) {
+func (h WipeHandler) listWipes(_ context.Context, r *Request, _ None) (all []wipestatus.WipeStatus, err error) {
 	var names []string
 	if query := r.URL.Query(); query.Has(selectParam) {
-		names, err = s.selectNodes(r, query.Get(selectParam))
+		names, err = r.selectNodes(query.Get(selectParam))
 	} else {
 		for w := range r.State.Wipes() {
 			names = append(names, w.Node)
@@ -54,7 +65,7 @@ func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipesta
 	var without []string
 	for _, name := range names {
 		if w, ok := r.State.Wipe(name); ok {
-			all = append(all, wipestatus.StatusOf(w, s.View.Present(name)))
+			all = append(all, wipestatus.StatusOf(w, h.View.Present(name)))
 		} else {
 			without = append(without, name)
 		}
@@ -65,44 +76,44 @@ func (s *Server) listWipes(_ context.Context, r *Request, _ None) (all []wipesta
 	return all, err
 }
 
-func (s *Server) orderWipe(ctx context.Context, r *Request, q WipeRequest) (WipeChange, error) {
+func (h WipeHandler) orderWipe(ctx context.Context, r *Request, q WipeRequest) (WipeChange, error) {
 	if len(q.Serials) == 0 && !r.DryRun {
 		return WipeChange{}, fmt.Errorf("%w wipe: it confirms no serial number; a dry run lists them", fleet.ErrInvalid)
 	}
-	s.readNewest(ctx, r)
-	names, err := s.selectNodes(r, q.Select)
+	r.readNewest(ctx)
+	names, err := r.selectNodes(q.Select)
 	if err != nil {
 		return WipeChange{}, err
 	}
-	plan, err := s.wipes(r).Order(names, q.Serials)
+	plan, err := h.wipes(r).Order(names, q.Serials)
 	if err != nil {
 		return WipeChange{}, err
 	}
-	return s.changeWipes(ctx, r, plan)
+	return h.changeWipes(ctx, r, plan)
 }
 
-func (s *Server) cancelWipe(ctx context.Context, r *Request, q WipeRequest) (WipeChange, error) {
+func (h WipeHandler) cancelWipe(ctx context.Context, r *Request, q WipeRequest) (WipeChange, error) {
 	if len(q.Serials) > 0 {
 		return WipeChange{}, fmt.Errorf("%w request: a wipe is canceled for all disks of a node", fleet.ErrInvalid)
 	}
-	s.readNewest(ctx, r)
-	names, err := s.selectNodes(r, q.Select)
+	r.readNewest(ctx)
+	names, err := r.selectNodes(q.Select)
 	if err != nil {
 		return WipeChange{}, err
 	}
-	return s.changeWipes(ctx, r, s.wipes(r).Cancel(names))
+	return h.changeWipes(ctx, r, h.wipes(r).Cancel(names))
 }
 
-func (s *Server) wipes(r *Request) diskcheck.Wipes {
-	return diskcheck.Wipes{State: r.State, Inventory: s.View.Inventory, Present: s.View.Present}
+func (h WipeHandler) wipes(r *Request) diskcheck.Wipes {
+	return diskcheck.Wipes{State: r.State, Inventory: h.View.Inventory, Present: h.View.Present}
 }
 
-func (s *Server) changeWipes(ctx context.Context, r *Request, plan diskcheck.WipePlan) (WipeChange, error) {
+func (h WipeHandler) changeWipes(ctx context.Context, r *Request, plan diskcheck.WipePlan) (WipeChange, error) {
 	if plan.Command == nil {
 		return WipeChange{Revision: r.State.Revision(), DryRun: r.DryRun, Nodes: plan.Nodes}, nil
 	}
 	r.warnings = append(r.warnings, plan.Dropped...)
-	done, err := s.Change(ctx, r, plan.Command)
+	done, err := h.Changer.Change(ctx, r, plan.Command)
 	return WipeChange{done.Revision, done.DryRun, plan.Nodes, append(done.Warnings, plan.Warnings...)}, err
 }
 

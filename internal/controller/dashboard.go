@@ -10,11 +10,13 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"time"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/api/dashboard"
 	"github.com/samara-hpc/samara/internal/api/session"
+	"github.com/samara-hpc/samara/internal/api/sso"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
 
@@ -33,6 +35,7 @@ type DashboardConfig struct {
 func (s *services) openDashboard(fleet.Cluster) error {
 	c := s.Dashboard
 	s.sessions = session.NewIssuer(s.me.ID, s.sessionKey)
+	s.sso = sso.NewClient(s.dir.sealKey, time.Now)
 	s.followSessions()
 	if c.Off {
 		return nil
@@ -117,7 +120,7 @@ func (s *services) otherDashboards() (urls []string) {
 	return urls
 }
 
-// dashboardFingerprint implements api.Config.DashboardFingerprint.
+// dashboardFingerprint implements api.SessionHandler.Fingerprint.
 func (s *services) dashboardFingerprint() string {
 	own, err := s.dir.certificate()
 	if err != nil || s.Dashboard.Certificate != "" {

@@ -15,7 +15,8 @@ import (
 
 func TestMetricsPort(t *testing.T) {
 	open := func(at netip.AddrPort) ([]component, error) {
-		s := &services{core: &core{Config: Config{Metrics: at}}, api: api.New(api.Config{Logger: slog.New(slog.DiscardHandler)})}
+		s := &services{core: &core{Config: Config{Metrics: at}}}
+		s.metrics = &api.MetricsHandler{Logger: slog.New(slog.DiscardHandler)}
 		err := s.openMetrics(fleet.Cluster{})
 		return s.components, err
 	}

@@ -46,13 +46,13 @@ func (s *services) openInventory(cluster fleet.Cluster) error {
 		s.Logger.Warn("cannot read all of the saved inventory, fetching it again", "file", path, "err", err)
 	}
 	epoch := identity.NewID() // the cursors of another process are void
-	s.handle(func(server *api.Server) {
-		api.Handle(server, api.PeerHardware, func(_ context.Context, r *api.Request, _ api.None) (api.Readings, error) {
+	s.handle(api.RouteList{
+		api.PeerHardware.Bind(func(_ context.Context, r *api.Request, _ api.None) (api.Readings, error) {
 			number, _ := strings.CutPrefix(r.URL.Query().Get(api.AfterParam), epoch+".")
 			after, _ := strconv.ParseUint(number, 10, 64) // 0 for any other cursor
 			batch, next := s.inventory.Since(after)
 			return api.Readings{Batch: batch, Next: fmt.Sprintf("%s.%d", epoch, next)}, nil
-		})
+		}),
 	})
 	s.run("inventories of other controllers", s.mergeInventories)
 	s.run("saving of the inventory", func(ctx context.Context) error { return s.saveInventory(ctx, path, cluster.ID) })

@@ -325,26 +325,28 @@ type peerServer struct {
 	heartbeat func() api.Heartbeat
 }
 
-// register makes s answer the endpoints for other controllers.
-func (s *peerServer) register(server *api.Server) {
-	api.Handle(server, api.PeerHeartbeat, func(context.Context, *api.Request, api.None) (api.Heartbeat, error) { return s.heartbeat(), nil })
-	api.Handle(server, api.PeerPropose, func(ctx context.Context, _ *api.Request, entry api.Bytes) (api.Committed, error) {
-		rev, err := s.store.ProposeEncoded(ctx, entry)
-		return api.Committed{Revision: rev}, err
-	})
-	api.Handle(server, api.PeerReadIndex, func(ctx context.Context, _ *api.Request, r api.ReadRequest) (api.Committed, error) {
-		rev, err := s.store.ReadIndex(ctx, r.Consistency)
-		return api.Committed{Revision: rev}, err
-	})
-	api.Handle(server, api.PeerTransfer, func(ctx context.Context, _ *api.Request, r api.TransferRequest) (api.None, error) {
-		return api.None{}, s.store.Transfer(ctx, r.To)
-	})
-	api.Handle(server, api.PeerObserved, s.observed)
-	api.Handle(server, api.PeerRemembered, s.remembered)
-	api.HandleProgress(server, api.PeerPull, func(ctx context.Context, r api.PullRequest, progress func(api.Progress)) (api.None, error) {
-		return api.None{}, s.blobs.Pull(ctx, r, progress)
-	})
-	api.HandleStream(server, api.PeerBlob, s.sendBlob)
+// Routes implements api.Handler.
+func (s *peerServer) Routes() []api.Route {
+	return []api.Route{
+		api.PeerHeartbeat.Bind(func(context.Context, *api.Request, api.None) (api.Heartbeat, error) { return s.heartbeat(), nil }),
+		api.PeerPropose.Bind(func(ctx context.Context, _ *api.Request, entry api.Bytes) (api.Committed, error) {
+			rev, err := s.store.ProposeEncoded(ctx, entry)
+			return api.Committed{Revision: rev}, err
+		}),
+		api.PeerReadIndex.Bind(func(ctx context.Context, _ *api.Request, r api.ReadRequest) (api.Committed, error) {
+			rev, err := s.store.ReadIndex(ctx, r.Consistency)
+			return api.Committed{Revision: rev}, err
+		}),
+		api.PeerTransfer.Bind(func(ctx context.Context, _ *api.Request, r api.TransferRequest) (api.None, error) {
+			return api.None{}, s.store.Transfer(ctx, r.To)
+		}),
+		api.PeerObserved.Bind(s.observed),
+		api.PeerRemembered.Bind(s.remembered),
+		api.PeerPull.Bind(func(ctx context.Context, r api.PullRequest, progress func(api.Progress)) (api.None, error) {
+			return api.None{}, s.blobs.Pull(ctx, r, progress)
+		}),
+		api.PeerBlob.Bind(s.sendBlob),
+	}
 }
 
 // sendBlob sends a blob to another controller.

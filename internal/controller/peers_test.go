@@ -111,11 +111,10 @@ func TestNeighboursSeeEachOtherComeAndGo(t *testing.T) {
 	enrolled := new(observe.Enrollments)
 	enrolled.Enroll("n1", "b1", time.Now())
 	ahead := time.Hour
-	server := api.New(api.Config{Store: fixedStore{state}, Logger: slog.New(slog.DiscardHandler)})
-	(&peerServer{
+	server := api.New(api.Config{Store: fixedStore{state}, Logger: slog.New(slog.DiscardHandler)}, &peerServer{
 		store: new(raftstore.Store), journal: journal, enrolled: enrolled, epoch: "e",
 		heartbeat: func() api.Heartbeat { return api.Heartbeat{ID: "head1", Version: "9", Time: time.Now().Add(ahead)} },
-	}).register(server)
+	})
 	config := identity.ServerConfig(func() []byte { return cluster.CA }, certificate("head1"), []string{protoHTTP})
 	mux := newPortMux(l, config, func(netip.AddrPort) bool { return true }, netip.Addr.Is6, slog.New(slog.DiscardHandler))
 	serving, stop := context.WithCancel(t.Context())

@@ -3,12 +3,9 @@ package controller
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
@@ -20,10 +17,8 @@ import (
 	"github.com/samara-hpc/samara/internal/controller/agents"
 	"github.com/samara-hpc/samara/internal/controller/machines"
 	"github.com/samara-hpc/samara/internal/controller/overlays"
-	"github.com/samara-hpc/samara/internal/image"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
 	"github.com/samara-hpc/samara/internal/lib/identity"
-	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/monitor"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
@@ -69,6 +64,7 @@ type services struct {
 	boot      *netboot.Server
 	dns       *nameserver.Server
 	sessions  *session.Issuer
+	sso       *sso.Client
 	overlays  *overlays.Service
 	logs      *machines.Logs
 	consoles  *machines.Consoles
@@ -79,12 +75,13 @@ type services struct {
 	rollouts  *machines.Rollouts
 	wipes     *machines.Wipes
 	members   *membership
+	metrics   *api.MetricsHandler
 	api       *api.Server
 
 	dashboardURL string // "" if it is not served
 
 	components []component
-	endpoints  []func(*api.Server) // register with the API server once it exists
+	handlers   []api.Handler
 }
 
 // open opens all services and returns what they run. What it opened before an error is closed with the process.
@@ -134,8 +131,8 @@ func (s *services) run(name string, run func(context.Context) error) {
 	s.components = append(s.components, component{name, run})
 }
 
-// handle adds the endpoints that register answers.
-func (s *services) handle(register func(*api.Server)) { s.endpoints = append(s.endpoints, register) }
+// handle adds a handler to those that the API server will have.
+func (s *services) handle(h api.Handler) { s.handlers = append(s.handlers, h) }
 
 // openJournal loads the observations that this controller has saved.
 func (s *services) openJournal(cluster fleet.Cluster) error {
@@ -238,7 +235,7 @@ func (s *services) openSwarm(fleet.Cluster) (err error) {
 			return s.view.Checker().ImageWarnings(ctx, before, after)
 		},
 	}
-	s.handle(func(server *api.Server) { api.HandleProgress(server, api.ImportImage, images.Import) })
+	s.handle(api.RouteList{api.ImportImage.Bind(images.Import)})
 	s.swarms = &tracker.Swarms{
 		State:     s.state,
 		Blobs:     s.blobStore,
@@ -317,7 +314,6 @@ func (s *services) openOverlays(fleet.Cluster) error {
 		Program:   s.Program,
 		Logger:    s.Logger,
 	})
-	s.handle(s.overlays.Register)
 	s.run("overlays", s.overlays.Run)
 	return nil
 }
@@ -332,7 +328,7 @@ func (s *services) openLogs(fleet.Cluster) error {
 		Client: s.peer.PeerClient,
 		Logger: s.Logger,
 	}
-	s.handle(s.logs.Register)
+	s.handle(s.logs)
 	s.run("logs of nodes", s.logs.Run)
 	return nil
 }
@@ -371,7 +367,7 @@ func (s *services) openMonitor(fleet.Cluster) error {
 func (s *services) openMachines(fleet.Cluster) error {
 	power := machines.NewPower(s.state, s.journal, s.events, s.boot.LoaderURL)
 	power.Source = s.addressFor
-	s.handle(power.Register)
+	s.handle(power)
 	s.run("firmware", power.Run)
 	waves := &machines.WaveRecorder{Journal: s.journal}
 	s.run("observations of waves", func(ctx context.Context) error {
@@ -395,10 +391,10 @@ func (s *services) openMachines(fleet.Cluster) error {
 			s.logs.RecordPanic(node, reason)
 		},
 	})
-	s.handle(s.consoles.Register)
+	s.handle(s.consoles)
 	s.run("consoles", s.consoles.Run)
 	hardware := &machines.Hardware{Inventory: s.inventory, Power: power, Store: s.store, AskLeader: s.askLeaderToRefresh}
-	s.handle(hardware.Register)
+	s.handle(hardware)
 	s.run("readings of BMCs", hardware.Run)
 	rollouts := machines.NewRollouts(s.store, s.view, power, s.me.ID, s.Logger)
 	rollouts.MayHaveMissed = s.peers.mayHaveMissed
@@ -441,7 +437,7 @@ func (s *services) openAgents(fleet.Cluster) error {
 		Now:              time.Now,
 	}
 	service.Reports = s.reportPipeline(service)
-	s.handle(service.Register)
+	s.handle(service)
 	return nil
 }
 
@@ -456,101 +452,13 @@ func (s *services) openCluster(fleet.Cluster) error {
 	backups := &backups{
 		dir: s.dir, state: s.state, blobs: s.blobStore, events: s.events, version: s.Version, now: time.Now,
 	}
-	s.handle(others.register)
-	s.handle(func(server *api.Server) {
-		api.Handle(server, api.AddToken, s.members.addToken)
-		api.HandleJoins(server, s.members.join)
-		api.Handle(server, api.TransferLeadership, s.members.transfer)
-		api.HandleStream(server, api.GetBackup, backups.send)
+	s.handle(others)
+	s.handle(api.RouteList{
+		api.AddToken.Bind(s.members.addToken),
+		api.JoinController.Bind(api.LimitJoins(s.members.join)),
+		api.TransferLeadership.Bind(s.members.transfer),
+		api.GetBackup.Bind(backups.send),
 	})
-	return nil
-}
-
-// openAPI creates the API server, with the endpoints of the other services.
-func (s *services) openAPI(fleet.Cluster) error {
-	s.api = api.New(api.Config{
-		Store:        s.store,
-		View:         s.view,
-		Journal:      s.journal,
-		Inventory:    s.inventory,
-		Events:       s.events,
-		Notifier:     s.notifier,
-		Status:       s.health.Status,
-		Controllers:  s.members.List,
-		Swarm:        s.swarms.Swarm,
-		BannedPeers:  s.swarms.BannedPeers,
-		IsCurrent:    s.enrolled.Accept,
-		LastEnrolled: s.enrolled.Last,
-		Authority:    s.keys.authority,
-		NewKeys:      s.keys.next,
-		OpenRoot:     s.blobs.OpenRoot,
-		SharedBytes:  s.blobStore.SharedBytes,
-		PieceSums:    s.blobs.PieceSums,
-		RootSums:     s.blobStore.EncodedRootSums,
-		ImageMap:     s.blobs.Map,
-		CheckFormat:  s.store.CheckFormat,
-		Writable:     s.store.Ready,
-		ConsoleLines: s.consoles.LastLines,
-		DNSQueries:   s.dns.Queries,
-		Logger:       s.Logger,
-
-		Files:          s.overlays.Checker(),
-		OverlayContent: s.overlays.Content,
-
-		SoftRebootObstacle: func(root fleet.Digest, legacy bool) string {
-			return image.SoftRebootObstacle(s.blobStore, root, legacy)
-		},
-
-		Sessions:             s.sessions,
-		SSO:                  sso.NewClient(s.dir.sealKey, time.Now),
-		DashboardFingerprint: s.dashboardFingerprint,
-
-		Kubernetes: s.kube,
-	})
-	for _, register := range s.endpoints {
-		register(s.api)
-	}
-	s.run("control API", func(ctx context.Context) error { return s.api.Serve(ctx, s.mux.listener(protoHTTP)) })
-	return s.api.CheckRoutes()
-}
-
-// openSocket opens the Unix socket for commands on this machine. On a full or read-only disk it is created later.
-func (s *services) openSocket(fleet.Cluster) error {
-	socket, err := api.ListenSocket(s.Socket)
-	full := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-	if err != nil && !full && !errors.Is(err, syscall.EROFS) {
-		return err
-	}
-	if err != nil {
-		s.Logger.Error("commands on this machine need --server until the socket can be created", "err", err)
-	}
-	s.run("local socket", func(ctx context.Context) error {
-		for socket == nil {
-			if retry.Sleep(ctx, time.Second) != nil {
-				return nil
-			}
-			socket, _ = api.ListenSocket(s.Socket)
-		}
-		return s.api.Serve(ctx, socket)
-	})
-	return nil
-}
-
-// openMetrics opens the port for metrics over plain HTTP, if one is configured.
-func (s *services) openMetrics(fleet.Cluster) error {
-	if !s.Metrics.IsValid() {
-		return nil
-	}
-	l, err := net.Listen("tcp", s.Metrics.String())
-	switch {
-	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("metrics: port %d of %s is in use; name another with --metrics (ss -ltnp names the program that holds it): %w", s.Metrics.Port(), s.Metrics.Addr(), err)
-	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("metrics: %s is not an address of this machine (ip address shows those it has): %w", s.Metrics.Addr(), err)
-	case err != nil:
-		return fmt.Errorf("metrics: %w", err)
-	}
-	s.run("metrics", func(ctx context.Context) error { return s.api.ServeMetrics(ctx, l) })
 	return nil
 }
 

@@ -53,11 +53,11 @@ func (l *recentLog) String() string {
 
 // openSupport adds the endpoints for support bundles.
 func (s *services) openSupport(fleet.Cluster) error {
-	s.handle(func(server *api.Server) {
-		api.HandleProgress(server, api.Redact, s.redact)
-		api.Handle(server, api.ControllerLogs, s.controllerLogs)
-		api.Handle(server, api.PeerControllerLog,
-			func(context.Context, *api.Request, api.None) (api.ControllerLog, error) { return s.ownLog(), nil })
+	s.handle(api.RouteList{
+		api.Redact.Bind(s.redact),
+		api.ControllerLogs.Bind(s.controllerLogs),
+		api.PeerControllerLog.Bind(
+			func(context.Context, *api.Request, api.None) (api.ControllerLog, error) { return s.ownLog(), nil }),
 	})
 	return nil
 }
@@ -142,6 +142,6 @@ func (s *services) sealedSecrets(state fleet.State) (secrets [][]byte, err error
 		secrets = append(secrets, token)
 	}
 	settings, _ := state.SSO() // without single sign-on, the secret is empty
-	secret, err := s.api.SSO.Secret(settings.Provider)
+	secret, err := s.sso.Secret(settings.Provider)
 	return append(secrets, []byte(secret)), err
 }

@@ -45,14 +45,16 @@ type Service struct {
 	Now              func() time.Time
 }
 
-// Register answers the endpoints of agents.
-func (a *Service) Register(s *api.Server) {
-	api.Handle(s, api.AgentEnroll, a.Enroll)
-	api.Handle(s, api.AgentAttest, a.attest)
-	api.Handle(s, api.AgentReenroll, a.Reenroll)
-	api.Handle(s, api.AgentRenew, a.Renew)
-	api.Handle(s, api.AgentNext, a.next)
-	api.Handle(s, api.AgentReport, a.Report)
+// Routes implements api.Handler.
+func (a *Service) Routes() []api.Route {
+	return []api.Route{
+		api.AgentEnroll.Bind(a.Enroll),
+		api.AgentAttest.Bind(a.attest),
+		api.AgentReenroll.Bind(a.Reenroll),
+		api.AgentRenew.Bind(a.Renew),
+		api.AgentNext.Bind(a.next),
+		api.AgentReport.Bind(a.Report),
+	}
 }
 
 // next returns what a node boots next.

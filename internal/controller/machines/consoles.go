@@ -76,11 +76,13 @@ func NewConsoles(c ConsolesConfig) *Consoles {
 		held: map[string]*heldConsole{}, logs: map[string]*console.Log{}}
 }
 
-// Register answers the endpoints of consoles.
-func (c *Consoles) Register(s *api.Server) {
+// Routes implements api.Handler.
+func (c *Consoles) Routes() []api.Route {
 	record := &recorder{log: c.Events, state: c.State}
-	api.HandleConsole(s, record.consoleOutput(c.read))
-	api.Handle(s, api.WriteConsole, record.consoleInput(c.write))
+	return []api.Route{
+		api.ReadConsole.Bind(api.ServeConsole(record.consoleOutput(c.read))),
+		api.WriteConsole.Bind(record.consoleInput(c.write)),
+	}
 }
 
 // Run holds the consoles that this controller owns until ctx ends.
@@ -385,7 +387,7 @@ func (c *Consoles) tail(
 	return bytes.Join(all[max(0, len(all)-lines):], nil), next
 }
 
-// LastLines returns the last lines of a console that are not blank, for api.Config.
+// LastLines returns the last lines of a console that are not blank.
 func (c *Consoles) LastLines(ctx context.Context, node string, lines int) []string {
 	state := c.State()
 	text, _ := c.tail(ctx, node, console.Owner(state, c.Live(), node), 4*lines)

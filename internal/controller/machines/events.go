@@ -26,7 +26,7 @@ type recorder struct {
 	attached map[attachment]time.Time // when each was last used
 }
 
-// An answering is a handler for api.HandleProgress.
+// An answering is a handler for an api.ProgressEndpoint.
 type answering[Req, Res any] = func(context.Context, Req, func(api.Progress)) (Res, error)
 
 // power records the actions of a handler of api.PowerNodes that switch or reboot machines.
@@ -155,7 +155,7 @@ const (
 	maxAttachments    = 4096
 )
 
-// consoleOutput records who gets output from a handler for api.HandleConsole. The controller that the user has called
+// consoleOutput records who gets output from an api.ConsoleReader. The controller that the user has called
 // records it, whichever one holds the console.
 func (r *recorder) consoleOutput(
 	do func(context.Context, string, api.ConsoleQuery, func(api.ConsoleOutput)) error,

@@ -47,14 +47,16 @@ type Hardware struct {
 	AskLeader func(context.Context, api.RefreshHardwareRequest, func(api.Progress)) ([]power.Result, error)
 }
 
-// Register answers the endpoints that add to the inventory.
-func (h *Hardware) Register(s *api.Server) {
-	api.Handle(s, api.AgentParts, func(_ context.Context, r *api.Request, sent fleet.Parts) (api.None, error) {
-		h.record(r.Name, h.Inventory.RecordAgent(r.Name, sent))
-		return api.None{}, nil
-	})
-	api.HandleProgress(s, api.RefreshHardware, h.refreshOnLeader)
-	api.HandleProgress(s, api.PeerRefreshHardware, h.refresh)
+// Routes implements api.Handler.
+func (h *Hardware) Routes() []api.Route {
+	return []api.Route{
+		api.AgentParts.Bind(func(_ context.Context, r *api.Request, sent fleet.Parts) (api.None, error) {
+			h.record(r.Name, h.Inventory.RecordAgent(r.Name, sent))
+			return api.None{}, nil
+		}),
+		api.RefreshHardware.Bind(h.refreshOnLeader),
+		api.PeerRefreshHardware.Bind(h.refresh),
+	}
 }
 
 // record adds events for the changes of a machine.

@@ -30,11 +30,13 @@ type Logs struct {
 	Logger *slog.Logger
 }
 
-// Register answers the endpoints of logs.
-func (l *Logs) Register(s *api.Server) {
-	api.HandleAgentLogs(s, l.admit, l.store)
-	api.Handle(s, api.ReadLogs, l.read)
-	api.Handle(s, api.PeerLogs, l.readOwn)
+// Routes implements api.Handler.
+func (l *Logs) Routes() []api.Route {
+	return []api.Route{
+		api.AgentLogs.Bind(l.store).After(l.admit),
+		api.ReadLogs.Bind(l.read),
+		api.PeerLogs.Bind(l.readOwn),
+	}
 }
 
 // Run removes the logs of deleted nodes until ctx ends.

@@ -92,12 +92,14 @@ func (m *Power) Do(ctx context.Context, r api.PowerRequest, progress func(api.Pr
 	return m.record.power(m.power)(ctx, r, progress)
 }
 
-// Register answers the endpoints of power and BMCs.
-func (m *Power) Register(s *api.Server) {
-	api.HandleProgress(s, api.PowerNodes, m.Do)
-	api.HandleProgress(s, api.CheckPower, m.check)
-	api.HandleProgress(s, api.RecordBMCs, m.recordAnswers)
-	api.HandleProgress(s, api.ReadSensors, m.sensors)
+// Routes implements api.Handler.
+func (m *Power) Routes() []api.Route {
+	return []api.Route{
+		api.PowerNodes.Bind(m.Do),
+		api.CheckPower.Bind(m.check),
+		api.RecordBMCs.Bind(m.recordAnswers),
+		api.ReadSensors.Bind(m.sensors),
+	}
 }
 
 // confirmed returns the present boots that a decision may rest on. Until all nodes have reported to a controller that has just started, it

@@ -108,7 +108,7 @@ func (o editor) changeAll(ctx context.Context, r *api.Request, all api.OverlaysC
 	edit := func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		return overlaysEdit(state, all, files, contents)
 	}
-	done, err := o.server.ChangeConfig(ctx, r, options, edit)
+	done, err := o.changer.ChangeConfig(ctx, r, options, edit)
 	upload.End(err)
 	return done, err
 }
@@ -239,9 +239,9 @@ func (o editor) setSecret(ctx context.Context, r *api.Request, c api.SecretConte
 		content, err := sealing.Unseal(key, stored.Sealed, sealing.AboutSecretFile+c.Path)
 		return err == nil && subtle.ConstantTimeCompare(content, c.Content) == 1
 	}
-	return o.server.SetSecretFile(ctx, r, fleet.SecretFile{Path: c.Path, Sealed: sealed, Size: len(c.Content)}, equal)
+	return o.changer.SetSecretFile(ctx, r, fleet.SecretFile{Path: c.Path, Sealed: sealed, Size: len(c.Content)}, equal)
 }
 
 func (o editor) deleteSecret(ctx context.Context, r *api.Request, _ api.None) (api.Change, error) {
-	return o.server.DeleteSecretFile(ctx, r, r.PathParam())
+	return o.changer.DeleteSecretFile(ctx, r, r.PathParam())
 }

@@ -69,28 +69,29 @@ func New(c Config) *Service {
 	}
 }
 
-// An editor makes changes through the server that it is registered with.
+// An editor makes the changes of overlays and secrets.
 type editor struct {
 	*Service
-	server *api.Server
+	changer *api.Changer
 }
 
-// Register answers the endpoints of overlays.
-func (o *Service) Register(s *api.Server) {
-	edit := editor{o, s}
-	api.Handle(s, api.ListOverlays, o.list)
-	api.Handle(s, api.GetOverlayFile, o.file)
-	api.Handle(s, api.ChangeOverlay, edit.change)
-	api.Handle(s, api.ChangeOverlays, edit.changeAll)
-	api.Handle(s, api.GetNodeFiles, o.filesOfNextBoot)
-	api.Handle(s, api.GetAppliedFiles, o.appliedFiles)
-	api.Handle(s, api.GetHostFiles, o.hostFiles)
-	api.Handle(s, api.ListSecrets, o.secrets)
-	api.Handle(s, api.SetSecret, edit.setSecret)
-	api.Handle(s, api.DeleteSecret, edit.deleteSecret)
-	api.Handle(s, api.AgentFiles, o.agentFiles)
-	api.HandleProgress(s, api.CheckOverlays, o.checker.checkAll)
-	o.inspector.register(s)
+// Handler returns the handler of overlays, which makes its changes with changer.
+func (o *Service) Handler(changer *api.Changer) api.RouteList {
+	edit := editor{o, changer}
+	return append(o.inspector.Routes(),
+		api.ListOverlays.Bind(o.list),
+		api.GetOverlayFile.Bind(o.file),
+		api.ChangeOverlay.Bind(edit.change),
+		api.ChangeOverlays.Bind(edit.changeAll),
+		api.GetNodeFiles.Bind(o.filesOfNextBoot),
+		api.GetAppliedFiles.Bind(o.appliedFiles),
+		api.GetHostFiles.Bind(o.hostFiles),
+		api.ListSecrets.Bind(o.secrets),
+		api.SetSecret.Bind(edit.setSecret),
+		api.DeleteSecret.Bind(edit.deleteSecret),
+		api.AgentFiles.Bind(o.agentFiles),
+		api.CheckOverlays.Bind(o.checker.checkAll),
+	)
 }
 
 // Run renders and checks files in the background until ctx ends.
@@ -101,7 +102,7 @@ func (o *Service) Run(ctx context.Context) error {
 	return o.files.Run(ctx)
 }
 
-// Checker returns api.Config.Files.
+// Checker returns what checks the files of nodes.
 func (o *Service) Checker() precheck.FileChecker { return o.checker }
 
 // Content returns the content of a file of an overlay.

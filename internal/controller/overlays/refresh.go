@@ -34,18 +34,20 @@ type inspector struct {
 	broker driftpoll.Broker
 }
 
-// register answers the endpoints of inspections.
-func (i *inspector) register(s *api.Server) {
-	api.HandleProgress(s, api.RefreshNodes, i.recordRefresh)
-	api.HandleProgress(s, api.DiffNodes, i.diff)
-	api.Handle(s, api.PeerInspect, func(
-		_ context.Context, _ *api.Request, p driftpoll.Poll,
-	) (map[string]drift.Result, error) {
-		return i.broker.Poll(p), nil
-	})
-	api.Handle(s, api.AgentInspection, func(_ context.Context, from *api.Request, r drift.Result) (api.None, error) {
-		return api.None{}, i.broker.Deliver(from.Name, r)
-	})
+// Routes implements api.Handler.
+func (i *inspector) Routes() []api.Route {
+	return []api.Route{
+		api.RefreshNodes.Bind(i.recordRefresh),
+		api.DiffNodes.Bind(i.diff),
+		api.PeerInspect.Bind(func(
+			_ context.Context, _ *api.Request, p driftpoll.Poll,
+		) (map[string]drift.Result, error) {
+			return i.broker.Poll(p), nil
+		}),
+		api.AgentInspection.Bind(func(_ context.Context, from *api.Request, r drift.Result) (api.None, error) {
+			return api.None{}, i.broker.Deliver(from.Name, r)
+		}),
+	}
 }
 
 // An inspectedNode is a node that an inspection waits for.

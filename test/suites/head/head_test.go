@@ -162,6 +162,7 @@ func TestAHeadNode(t *testing.T) {
 	}
 	runStages(t, []stage{
 		{"what was acknowledged survives kills", h.survivesKills},
+		{"every recorded route is served", h.servesAllRoutes},
 		{"an image is imported from a stream", h.imports},
 		{"only the node's machine enrolls", h.enrolls},
 		{"a damaged key is reported", h.damagedKey},

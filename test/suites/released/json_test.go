@@ -24,20 +24,9 @@ func TestRecordHasJSONFields(t *testing.T) {
 			w.addTagged(p.Package)
 		}
 	}
-	api := product(t)["internal/api"]
-	for _, file := range api.files {
-		for n := range ast.Preorder(file) {
-			literal, ok := n.(*ast.CompositeLit)
-			if !ok {
-				continue
-			}
-			if e, ok := api.info.TypeOf(literal).(*types.Named); ok && e.Obj().Name() == "Endpoint" {
-				fields := api.elements(literal)
-				route := api.text(fields["method"]) + " " + api.text(fields["pattern"])
-				w.addBody(route+" request ", e.TypeArgs().At(0))
-				w.addBody(route+" answer ", e.TypeArgs().At(1))
-			}
-		}
+	for route, e := range endpoints(t) {
+		w.addBody(route+" request ", e.request)
+		w.addBody(route+" answer ", e.answer)
 	}
 	record.Check(t, "json.txt", w.names)
 }

@@ -174,11 +174,19 @@ func newAPI(store *raftstore.Store, at time.Time) *api.Server {
 	now := func() time.Time { return at }
 	journal := observe.New(func(fleet.MAC) (string, bool) { return "", false }, now)
 	logger := slog.New(slog.DiscardHandler)
-	return api.New(api.Config{
-		Store: store, Journal: journal, Now: now, User: uint32(os.Geteuid()), Logger: logger,
-		View:        monitor.NewView(monitor.Sources{State: store.State, Now: now, Journal: journal}),
-		BannedPeers: func() []api.BannedPeer { return nil },
-	})
+	view := monitor.NewView(monitor.Sources{State: store.State, Now: now, Journal: journal})
+	changer := &api.Changer{Store: store, View: view, CheckFormat: store.CheckFormat, Writable: store.Ready}
+	return api.New(api.Config{Store: store, Observer: view.Observer, Now: now, User: uint32(os.Geteuid()), Logger: logger},
+		api.AttestationHandler{Changer: changer, View: view},
+		api.ClusterHandler{Store: store, View: view},
+		api.ConfigHandler{Store: store, Changer: changer},
+		api.ExplainHandler{View: view},
+		api.ImageHandler{Changer: changer, View: view},
+		api.NodeHandler{View: view},
+		api.ProfileHandler{},
+		api.RolloutHandler{Store: store, Changer: changer, View: view},
+		api.UserHandler{Store: store, Changer: changer},
+	)
 }
 
 // socketPath returns a path that is short enough for a Unix socket, which those in t.TempDir are not.

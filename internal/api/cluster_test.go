@@ -11,7 +11,7 @@ import (
 )
 
 // successors returns new keys for the cluster of a rig.
-func successors(t *testing.T, rig *rig) func(fleet.Cluster) (fleet.RotateKeys, error) {
+func successors(t testing.TB, rig *rig) func(fleet.Cluster) (fleet.RotateKeys, error) {
 	t.Helper()
 	return func(c fleet.Cluster) (fleet.RotateKeys, error) {
 		ca, key, err := identity.NewAuthority(c.Name, time.Now())
@@ -26,7 +26,6 @@ func successors(t *testing.T, rig *rig) func(fleet.Cluster) (fleet.RotateKeys, e
 // TestAConnectionDoesNotOutliveItsCA keeps the connections of two clients open while the keys are rotated.
 func TestAConnectionDoesNotOutliveItsCA(t *testing.T) {
 	rig := newRig(t)
-	rig.server.NewKeys = successors(t, rig)
 	admin, mia := rig.remote(t, identity.ClusterAdmin()), letIn(t, rig, "mia", fleet.UserViewer)
 	rotate := func(r KeyRequest) Keys {
 		t.Helper()

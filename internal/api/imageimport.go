@@ -1,0 +1,139 @@
+package api
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+
+	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/image/squashfs"
+)
+
+// ImportImage is the endpoint that makes an image version from a tar stream.
+var ImportImage = ProgressEndpoint[ImportRequest, fleet.ImageVersion]{route: "POST /v1/images/{image}/import", allow: operators, limit: unlimited,
+	doc: "Make a new version of an image from a tar stream. " +
+		"The answer is lines of JSON; the last has the version or an error.",
+	query: []string{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, whyParam}}
+
+// An ImportRequest asks for a new version of an image. Its body is a tar.
+type ImportRequest struct {
+	Name     string    // of the image
+	Tar      io.Reader // ends with io.EOF, or with another error if the client goes away
+	Source   string    // what the user calls the source
+	Size     int64     // of all files in the tar, in bytes; 0 if unknown
+	Firmware bool      // put the image's firmware of network cards into the initramfs
+	Stage    bool      // keep the present version of the image current
+	Author   string    // for the audit record
+	Message  string    // for the audit record
+
+	Compression string // of the squashfs; "" for the best one that the image's kernels read
+}
+
+// The query parameters of an import.
+const (
+	sourceParam   = "source"
+	sizeParam     = "size"
+	firmwareParam = "firmware" // "1"
+	stageParam    = "stage"    // "1"
+
+	compressionParam = "compression"
+)
+
+// decode sets all fields from a request.
+func (i *ImportRequest) decode(r *Request) (err error) {
+	if !isUpload(r) {
+		return fmt.Errorf("%w request: its Content-Type is %q, want %s", fleet.ErrInvalid, r.Header.Get("Content-Type"), tarType)
+	}
+	query := r.URL.Query()
+	*i = ImportRequest{Name: r.PathValue("image"), Tar: r.Body, Source: query.Get(sourceParam), Author: r.Author, Message: query.Get(whyParam)}
+	if i.Firmware, err = r.Flag(firmwareParam); err != nil {
+		return err
+	}
+	if i.Stage, err = r.Flag(stageParam); err != nil {
+		return err
+	}
+	if i.Compression = query.Get(compressionParam); i.Compression != "" {
+		if err := squashfs.CheckCompression(i.Compression); err != nil {
+			return fmt.Errorf("%w %w", fleet.ErrInvalid, err)
+		}
+	}
+	i.Size, _ = strconv.ParseInt(query.Get(sizeParam), 10, 64) // for progress only
+	return fleet.CheckName("image", i.Name)
+}
+
+// An ImageSource is what an image is imported from.
+type ImageSource struct {
+	Name     string                // for users
+	Size     int64                 // of all files, in bytes; for progress
+	WriteTar func(io.Writer) error // writes a root filesystem; it may still run when ImportImage has failed
+	Firmware bool                  // put the image's firmware of network cards into the initramfs
+	Stage    bool                  // keep the present version of the image current
+
+	Compression string // as in ImportRequest
+}
+
+// uploadChunk is how many bytes of a tar are sent at once. Without a buffer, each header of the tar would cost a system
+// call and a context switch on both sides.
+const uploadChunk = 512 << 10
+
+// An uploadBody makes net/http send chunks of uploadChunk, where its own buffer has 32 KiB.
+type uploadBody struct{ *io.PipeReader }
+
+func (b uploadBody) WriteTo(w io.Writer) (int64, error) {
+	return io.CopyBuffer(w, b.PipeReader, make([]byte, uploadChunk))
+}
+
+// ImportImage makes a new version of an image and returns it. It calls progress for each line of the answer. When ctx ends,
+// the controller cancels the import.
+func (c *Client) ImportImage(ctx context.Context, image string, from ImageSource, message string, progress func(Progress)) (made fleet.ImageVersion, err error) {
+	if len(c.Addresses()) > 1 {
+		// A stream cannot be sent twice: it goes to a controller that has just answered.
+		if _, err := c.Status(ctx); err != nil {
+			return made, err
+		}
+	}
+	query := ChangeOptions{Message: message}.query()
+	query.Set(sourceParam, from.Name)
+	query.Set(sizeParam, strconv.FormatInt(from.Size, 10))
+	if from.Firmware {
+		query.Set(firmwareParam, "1")
+	}
+	if from.Compression != "" {
+		query.Set(compressionParam, from.Compression)
+	}
+	if from.Stage {
+		query.Set(stageParam, "1")
+	}
+	r := newRequest(ImportImage, ImportRequest{}, query, image)
+	r.Header = http.Header{"Content-Type": {tarType}}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	// The transport waits for a read of the body to return, and one of a source may never. The goroutine that is left in it
+	// ends with that read.
+	body, w := io.Pipe()
+	defer context.AfterFunc(ctx, func() { _ = body.CloseWithError(context.Cause(ctx)) })()
+	go func() {
+		buffered := bufio.NewWriterSize(w, uploadChunk)
+		err := from.WriteTar(buffered)
+		if err == nil {
+			err = buffered.Flush()
+		}
+		if err != nil && !errors.Is(err, io.ErrClosedPipe) { // else the controller reads no more, and says why
+			cancel(err)
+		}
+		_ = w.CloseWithError(err)
+	}()
+	r.Body = uploadBody{body}
+	resp, err := c.Do(ctx, r)
+	if err == nil {
+		made, err = readProgress[fleet.ImageVersion](resp, progress)
+	}
+	if err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+	}
+	return made, err
+}
