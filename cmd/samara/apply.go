@@ -156,7 +156,7 @@ func (in *applyInput) loadOverlays(ctx context.Context, a *app) error {
 		return nil
 	}
 	views, err := fetch(ctx, a, func(ctx context.Context, c *api.Client) ([]api.OverlayView, error) {
-		return c.Overlays(ctx)
+		return api.ListOverlays.Get(ctx, c)
 	})
 	if err != nil {
 		return err

@@ -24,7 +24,7 @@ boot, show the reasons and how to fix them. Nothing is started or changed.`,
 		Args:              oneName(fleet.ObjectNode),
 		ValidArgsFunction: a.completeArgs(1, nodeNames),
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		e, err := c.Explain(ctx, args[0])
+		e, err := api.ExplainNode.Get(ctx, c, args[0])
 		return result{data: e, text: formatExplanation(e)}, err
 	})
 }
@@ -91,7 +91,7 @@ boots.`,
 		Args:              oneName(fleet.ObjectNode),
 		ValidArgsFunction: a.completeArgs(1, nodeNames),
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		boots, err := c.Boots(ctx, args[0])
+		boots, err := api.ListBoots.Get(ctx, c, args[0])
 		if err != nil {
 			return result{}, err
 		}

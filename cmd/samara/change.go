@@ -100,12 +100,19 @@ func (a *app) confirmedChange(cmd *cobra.Command, yes bool, what string, o api.C
 	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return do(ctx, c, o) })
 }
 
+// A removeFunc removes the object with a name.
+type removeFunc = func(*api.Client, context.Context, string, api.ChangeOptions) (api.Change, error)
+
+// removeBy returns the removeFunc of an endpoint that has the name in its path.
+func removeBy(e api.Endpoint[api.None, api.Change]) removeFunc {
+	return func(c *api.Client, ctx context.Context, name string, o api.ChangeOptions) (api.Change, error) {
+		return e.Send(ctx, c, api.None{}, o, name)
+	}
+}
+
 // removalCommand completes a command that removes what its one argument names. The question is what, followed by the
 // argument.
-func (a *app) removalCommand(
-	cmd *cobra.Command, what string,
-	remove func(*api.Client, context.Context, string, api.ChangeOptions) (api.Change, error),
-) *cobra.Command {
+func (a *app) removalCommand(cmd *cobra.Command, what string, remove removeFunc) *cobra.Command {
 	var o api.ChangeOptions
 	var yes bool
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -147,7 +154,7 @@ func (a *app) changeThatMayDelete(cmd *cobra.Command, yes bool, what string, o a
 func (a *app) patch(cmd *cobra.Command, p api.Patch, fields []fieldChange, o api.ChangeOptions) error {
 	p.Set = fieldValues(fields)
 	return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-		ch, err := c.Patch(ctx, p, o)
+		ch, err := api.PatchConfig.Send(ctx, c, p, o)
 		var r *fleet.Refusal
 		if errors.As(err, &r) {
 			if at := slices.IndexFunc(fields, func(f fieldChange) bool { return f.field == r.Field }); at >= 0 {

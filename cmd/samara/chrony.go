@@ -42,11 +42,11 @@ Nodes use the controllers after "samara cluster set --controller-time on".`,
   samara controller chrony --write`,
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		cluster, err := c.Cluster(ctx)
+		cluster, err := api.GetCluster.Get(ctx, c)
 		if err != nil {
 			return result{}, err
 		}
-		networks, err := c.Networks(ctx)
+		networks, err := api.ListNetworks.Get(ctx, c)
 		out := chronyConfig{Config: nodetime.ChronyConfig(cluster.Controllers, networks)}
 		if err != nil || !write {
 			return result{data: out, text: out.Config}, err

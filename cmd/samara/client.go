@@ -384,7 +384,7 @@ func orStale[T any](
 func probeLeader(ctx context.Context, c *api.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, electionTimeout)
 	defer cancel()
-	_, err := c.Networks(ctx)
+	_, err := api.ListNetworks.Get(ctx, c)
 	return err
 }
 

@@ -22,7 +22,7 @@ func newClusterShow(a *app) *cobra.Command {
 		Example: `  samara cluster show`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		cluster, err := c.Cluster(ctx)
+		cluster, err := api.GetCluster.Get(ctx, c)
 		if err != nil {
 			return result{}, err
 		}
@@ -79,7 +79,7 @@ its command with --dry-run. You do not have to turn on what you do not need.`,
 		Example: `  samara cluster switches`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		cluster, err := c.Cluster(ctx)
+		cluster, err := api.GetCluster.Get(ctx, c)
 		if err != nil {
 			return result{}, err
 		}
@@ -204,7 +204,7 @@ keys, and nodes that run do not accept a cluster restored from it.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if r.Finish && !yes || dryRun {
 				read := func(ctx context.Context, c *api.Client) (api.ClusterView, error) {
-					return c.Cluster(ctx)
+					return api.GetCluster.Get(ctx, c)
 				}
 				cluster, err := fetch(cmd.Context(), a, read)
 				if err != nil {
@@ -218,7 +218,7 @@ keys, and nodes that run do not accept a cluster restored from it.`,
 				}
 			}
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-				keys, err := c.RotateKeys(ctx, r, o)
+				keys, err := api.RotateKeys.Send(ctx, c, r, o)
 				return result{data: keys, text: formatKeys(keys)}, err
 			})
 		},

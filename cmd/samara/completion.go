@@ -146,17 +146,17 @@ func nodeFilters(ctx context.Context, c *api.Client) ([]string, error) {
 }
 
 func profileNames(ctx context.Context, c *api.Client) ([]string, error) {
-	profiles, err := c.Profiles(ctx)
+	profiles, err := api.ListProfiles.Get(ctx, c)
 	return mapSlice(profiles, func(p api.ProfileView) string { return p.Name }), err
 }
 
 func imageNames(ctx context.Context, c *api.Client) ([]string, error) {
-	images, err := c.Images(ctx)
+	images, err := api.ListImages.Get(ctx, c)
 	return mapSlice(images, func(i api.ImageView) string { return i.Name }), err
 }
 
 func imageVersions(ctx context.Context, c *api.Client) ([]string, error) {
-	images, err := c.Images(ctx)
+	images, err := api.ListImages.Get(ctx, c)
 	var found []string
 	for _, i := range images {
 		for _, v := range slices.Backward(i.Versions) { // the latest first
@@ -195,17 +195,17 @@ func changedObjects(ctx context.Context, c *api.Client) ([]string, error) {
 }
 
 func networkNames(ctx context.Context, c *api.Client) ([]string, error) {
-	networks, err := c.Networks(ctx)
+	networks, err := api.ListNetworks.Get(ctx, c)
 	return mapSlice(networks, func(n fleet.Network) string { return n.Name }), err
 }
 
 func userNames(ctx context.Context, c *api.Client) ([]string, error) {
-	users, err := c.Users(ctx)
+	users, err := api.ListUsers.Get(ctx, c)
 	return mapSlice(users, func(u fleet.User) string { return u.Name }), err
 }
 
 func controllerIDs(ctx context.Context, c *api.Client) ([]string, error) {
-	controllers, err := c.Controllers(ctx)
+	controllers, err := api.ListControllers.Get(ctx, c)
 	return mapSlice(controllers, func(v api.ControllerView) string { return v.ID }), err
 }
 

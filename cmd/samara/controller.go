@@ -96,7 +96,7 @@ to standard error.`,
 				if t, err = c.AddToken(ctx, validity, o); err != nil {
 					return result{}, err
 				}
-				if all, err := c.Controllers(ctx); err == nil { // without them, the token is just as good
+				if all, err := api.ListControllers.Get(ctx, c); err == nil { // without them, the token is just as good
 					if at := slices.IndexFunc(all, func(v api.ControllerView) bool { return v.Self }); at >= 0 {
 						address = shortAddress(all[at].Address)
 					}
@@ -132,7 +132,7 @@ the machine again, join it with a new token and an empty directory.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var remaining string
 			if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				all, err := c.Controllers(ctx)
+				all, err := api.ListControllers.Get(ctx, c)
 				if err == nil {
 					remaining, err = remainingControllers(all, args[0])
 				}

@@ -47,7 +47,7 @@ port with ssh -L, and name the near end of the tunnel with --at.`,
 				}
 			}
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-				link, err := c.Link(ctx, q)
+				link, err := api.AddLink.Send(ctx, c, q, api.ChangeOptions{})
 				if errors.Is(err, fleet.ErrNoRoute) {
 					err = fmt.Errorf("this controller's release has no dashboard; upgrade it: %w", err)
 				}

@@ -212,7 +212,7 @@ func (a *app) disksSwitch(enable bool, cmd *cobra.Command) *cobra.Command {
 			}
 		}
 		return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-			done, err := c.SwitchDisks(ctx, q, o)
+			done, err := api.SwitchDisks.Send(ctx, c, q, o)
 			text := formatDiskSwitch(done)
 			if q.Shown == 0 {
 				text = formatDiskNotes(done) + text
@@ -231,7 +231,7 @@ func (a *app) confirmDiskSwitch(
 ) (fleet.Revision, error) {
 	o.DryRun = true
 	plan, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.DiskSwitch, error) {
-		return c.SwitchDisks(ctx, q, o)
+		return api.SwitchDisks.Send(ctx, c, q, o)
 	})
 	if err != nil || plan.Was == plan.Enabled {
 		return plan.Revision, err

@@ -128,7 +128,7 @@ func (a *app) completeOtherFlags(root *cobra.Command) {
 
 // used returns the sorted words that pick finds in the fields of all nodes and profiles.
 func used(ctx context.Context, c *api.Client, pick func(path, value string) []string) ([]string, error) {
-	profiles, err := c.Profiles(ctx)
+	profiles, err := api.ListProfiles.Get(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func groupKeys(ctx context.Context, c *api.Client) ([]string, error) {
 }
 
 func kernelReleases(ctx context.Context, c *api.Client) ([]string, error) {
-	images, err := c.Images(ctx)
+	images, err := api.ListImages.Get(ctx, c)
 	var found []string
 	for _, image := range images {
 		for _, v := range image.Versions {
@@ -207,7 +207,7 @@ func kernelReleases(ctx context.Context, c *api.Client) ([]string, error) {
 }
 
 func nameServers(ctx context.Context, c *api.Client) ([]string, error) {
-	networks, err := c.Networks(ctx)
+	networks, err := api.ListNetworks.Get(ctx, c)
 	var found []string
 	for _, n := range networks {
 		found = append(found, mapSlice(n.DNS, addressText)...)
@@ -218,7 +218,7 @@ func nameServers(ctx context.Context, c *api.Client) ([]string, error) {
 
 // keyComments returns the comments of the cluster's SSH keys.
 func keyComments(ctx context.Context, c *api.Client) ([]string, error) {
-	cluster, err := c.Cluster(ctx)
+	cluster, err := api.GetCluster.Get(ctx, c)
 	var found []string
 	for _, key := range cluster.AuthorizedKeys {
 		if words := strings.Fields(key); len(words) > 2 {

@@ -67,7 +67,8 @@ func machineRoutes() api.RouteList {
 		answer(api.DiffNodes, api.NodeDiffs{Clean: []string{"n1"}}),
 		answer(api.RefreshNodes, api.Refreshed{}),
 		answer(api.Redact, []redact.File{}),
-		api.ReadConsole.Bind(api.ServeConsole(func(_ context.Context, _ string, _ api.ConsoleQuery, send func(api.ConsoleOutput)) error {
+		api.ReadConsole.Bind(api.ServeConsole(func(_ context.Context, _ string, _ api.ConsoleQuery,
+			send func(api.ConsoleOutput)) error {
 			send(api.ConsoleOutput{})
 			return nil
 		})),

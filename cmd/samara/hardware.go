@@ -114,7 +114,7 @@ func (a *app) runHardware(cmd *cobra.Command, selection string, o hardwareFlags)
 		return a.printOutliers(cmd, selection)
 	case o.fill:
 		return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-			return c.FillHardware(ctx, selection, o.ChangeOptions)
+			return api.FillHardware.Send(ctx, c, api.HardwareRequest{Select: selection}, o.ChangeOptions)
 		})
 	}
 	saves := o.profile != "" || o.baselineProfile != ""
@@ -131,7 +131,7 @@ func (a *app) runHardware(cmd *cobra.Command, selection string, o hardwareFlags)
 	case saves:
 		return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
 			request := api.BaselineRequest{Node: nodes[0].Name, Profile: o.baselineProfile}
-			done, err := c.CopyBaseline(ctx, request, o.ChangeOptions)
+			done, err := api.CopyBaseline.Send(ctx, c, request, o.ChangeOptions)
 			return done, withInventory(err)
 		})
 	}

@@ -30,7 +30,7 @@ func withInventory(err error) error {
 // refreshHardware reads the BMCs of the selected nodes. failed has the number of those that were not read completely.
 func (a *app) refreshHardware(cmd *cobra.Command, args []string) (failed, err error) {
 	err = a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
-		results, err := c.RefreshHardware(ctx, names, bar.update)
+		results, err := api.RefreshHardware.Call(ctx, c, api.RefreshHardwareRequest{Nodes: names}, bar.update)
 		if err != nil {
 			return withInventory(err)
 		}

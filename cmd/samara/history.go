@@ -154,10 +154,7 @@ each file whose content of that revision is gone.`,
 				return err
 			}
 			rollback := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-				if secrets {
-					return c.RollbackWithSecrets(ctx, to, o)
-				}
-				return c.Rollback(ctx, to, o)
+				return api.RollbackConfig.Send(ctx, c, api.RollbackRequest{Revision: to, Secrets: secrets}, o)
 			}
 			asks := !yes && a.isTerminal(cmd.InOrStdin()) && a.isTerminal(cmd.OutOrStdout())
 			what := fmt.Sprintf("roll back to revision %d and delete ", to)

@@ -38,7 +38,7 @@ machine, in place of those of the last time. Other lines stay.`,
   samara hosts --write`,
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		get := c.HostFiles
+		get := getter(c, api.GetHostFiles)
 		if !known && !write && a.output == "table" {
 			get = func(ctx context.Context) (api.HostFiles, error) { return c.HostFilesOf(ctx, nil) }
 		}

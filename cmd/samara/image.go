@@ -26,7 +26,7 @@ btrfs, versions share their unchanged blocks, and take less of the disk.`,
   samara image list -o name`,
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		images, err := c.Images(ctx)
+		images, err := api.ListImages.Get(ctx, c)
 		t := table{head: []string{"NAME", "VERSION", "CURRENT", "RUNNING", "NEXT", "SIZE", "KERNEL", "ARCH", "IMPORTED", "SOURCE"}}
 		for _, i := range images {
 			for _, v := range slices.Backward(i.Versions) { // the latest first
@@ -78,7 +78,7 @@ NVIDIA driver, or was not checked.`,
 		if err != nil {
 			return result{}, err
 		}
-		i, err := c.Image(ctx, ref)
+		i, err := api.GetImage.Get(ctx, c, ref.String())
 		if err != nil {
 			return result{}, err
 		}
@@ -160,7 +160,9 @@ them as a fixed version.`,
 			if ref.Version == 0 {
 				return usagef("%s: want a version, such as %s:4; samara image list shows them", ref, ref)
 			}
-			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) { return c.PromoteImage(ctx, ref, o) })
+			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
+				return api.PromoteImage.Send(ctx, c, api.None{}, o, ref.String())
+			})
 		},
 	}
 	changeFlags(cmd, &o)
@@ -195,7 +197,7 @@ as after an import. With --stage the present version stays current.`,
 				return err
 			}
 			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return c.CopyImage(ctx, from, api.CopyRequest{To: args[1], Stage: stage}, o)
+				return api.CopyImage.Send(ctx, c, api.CopyRequest{To: args[1], Stage: stage}, o, from.String())
 			})
 		},
 	}

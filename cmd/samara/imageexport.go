@@ -128,7 +128,7 @@ func (a *app) findVersion(cmd *cobra.Command, arg string) (v imageVersion, err e
 		return v, err
 	}
 	err = a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		i, err := c.Image(ctx, ref)
+		i, err := api.GetImage.Get(ctx, c, ref.String())
 		v.ref = fleet.ImageRef{Name: ref.Name, Version: cmp.Or(ref.Version, i.Current)}
 		v.ImageVersion, _ = i.Version(v.ref.Version)
 		return err

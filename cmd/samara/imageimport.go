@@ -103,7 +103,7 @@ func isPlatformOf(platform, arch string) bool {
 func (a *app) printImported(cmd *cobra.Command, image string, v fleet.ImageVersion) error {
 	text := importedText(image, v)
 	if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		i, err := c.Image(ctx, fleet.ImageRef{Name: image})
+		i, err := api.GetImage.Get(ctx, c, image)
 		text += nextBootsText(i, v.Number)
 		return err
 	}); err != nil {

@@ -64,7 +64,7 @@ func (a *app) pruneImages(cmd *cobra.Command, r api.PruneRequest, o api.ChangeOp
 	send := func(dryRun bool) error {
 		o.DryRun = dryRun
 		return a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			done, err = c.PruneImages(ctx, r, o)
+			done, err = api.PruneImages.Send(ctx, c, r, o)
 			return err
 		})
 	}

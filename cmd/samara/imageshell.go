@@ -233,7 +233,7 @@ func (a *app) openImage(cmd *cobra.Command, ref fleet.ImageRef) (session *chroot
 		}
 	}()
 	if err := a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		view, err := c.Image(ctx, fleet.ImageRef{Name: ref.Name})
+		view, err := api.GetImage.Get(ctx, c, fleet.ImageRef{Name: ref.Name}.String())
 		image, ref.Version = view.Image, cmp.Or(ref.Version, view.Current)
 		return err
 	}); err != nil {

@@ -193,7 +193,8 @@ func (i *importer) storeSecrets(ctx context.Context, c *api.Client) error {
 		content, err := os.ReadFile(s.File)
 		var done api.Change
 		if err == nil {
-			done, err = c.SetSecret(ctx, s.Path, content, api.ChangeOptions{Message: i.options.Message})
+			secret := api.SecretContent{Path: s.Path, Content: content}
+			done, err = api.SetSecret.Send(ctx, c, secret, api.ChangeOptions{Message: i.options.Message})
 		}
 		if err != nil {
 			return fmt.Errorf("secret %s: %w; nodes and profiles were not changed", s.Path, err)

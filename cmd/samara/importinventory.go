@@ -46,7 +46,7 @@ use the profile "default", if it exists.`,
 			}
 			var now api.Configuration
 			err = a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				cluster, err := c.Cluster(ctx)
+				cluster, err := api.GetCluster.Get(ctx, c)
 				if err != nil {
 					return err
 				}

@@ -42,11 +42,11 @@ files that connect both tools: see ansible.md in its documents.`,
 	completeFlag(cmd, "host", a.completeNodes)
 	completeFlag(cmd, "groups-of", a.completeNodes)
 	completeFlag(cmd, "nodes-of", a.completeArgs(1, func(ctx context.Context, c *api.Client) ([]string, error) {
-		inv, err := c.Inventory(ctx)
+		inv, err := api.GetInventory.Get(ctx, c)
 		return inv.GroupNames(), err
 	}))
 	return a.readCommand(cmd, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		inv, err := c.Inventory(ctx)
+		inv, err := api.GetInventory.Get(ctx, c)
 		if errors.Is(err, fleet.ErrNoRoute) {
 			err = fmt.Errorf("%w; the controller runs an earlier release; upgrade it", err)
 		}

@@ -64,7 +64,7 @@ To replace the token or the CA, run the whole command again.`,
 					"the Secret of samara kubernetes manifest has both")
 			}
 			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return c.SetKubernetes(ctx, q, o)
+				return api.SetKubernetes.Send(ctx, c, q, o)
 			})
 		},
 	}
@@ -83,7 +83,7 @@ func newKubernetesShow(a *app) *cobra.Command {
 		Example: `  samara kubernetes show`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		v, err := c.Kubernetes(ctx)
+		v, err := api.GetKubernetes.Get(ctx, c)
 		if v.Server == "" {
 			return result{data: v, text: "no API server is set; an admin sets it with samara kubernetes set\n"}, err
 		}
@@ -105,5 +105,5 @@ func newKubernetesDelete(a *app) *cobra.Command {
 pods, but controllers can no longer drain them, and kubeadm nodes do not join
 after their next boot. No rollback restores the token.`,
 		Example: `  samara kubernetes delete`,
-	}, "delete the API server of Kubernetes and its token", (*api.Client).DeleteKubernetes)
+	}, "delete the API server of Kubernetes and its token", api.DeleteKubernetes)
 }

@@ -277,7 +277,7 @@ func provenanceColumns(ctx context.Context, c *api.Client, items []listItem) (co
 	sources := make(map[string][]fleet.Provenance, len(items))
 	if len(items) <= maxSingleReads {
 		for _, n := range items {
-			all, err := c.Provenance(ctx, n.name)
+			all, err := api.GetProvenance.Get(ctx, c, n.name)
 			if err != nil {
 				return columns{}, fmt.Errorf("sources of node %s: %w", n.name, err)
 			}
@@ -313,7 +313,7 @@ func (a *app) warnOfDisksOff(ctx context.Context, c *api.Client, kind string, it
 	if len(names) > 1 {
 		kind += "s"
 	}
-	cluster, err := c.Cluster(ctx)
+	cluster, err := api.GetCluster.Get(ctx, c)
 	if err == nil && !cluster.DisksEnabled {
 		a.warnOnce(fmt.Sprintf("the disk settings of %s %s are %s; %s",
 			kind, fleet.FoldNames(names), difference.DisksOff, difference.HowToEnableDisks))

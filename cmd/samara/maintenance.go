@@ -111,7 +111,7 @@ or draining. The others are drained, or off if they were switched off.`,
 		Args:    cobra.NoArgs,
 	}
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		all, err := c.Maintenance(ctx)
+		all, err := api.ListMaintenance.Get(ctx, c)
 		var views []api.NodeView
 		if err == nil && len(all) > 0 {
 			views, err = c.ListNodes(ctx, api.NodeQuery{Select: "&state=maintenance", AllowEmpty: true, Brief: true})

@@ -125,7 +125,7 @@ func newNetworkList(a *app) *cobra.Command {
 		Example: `  samara network list`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		networks, err := c.Networks(ctx)
+		networks, err := api.ListNetworks.Get(ctx, c)
 		t := table{head: networkColumns()}
 		for _, n := range networks {
 			t.add(networkCells(n)...)
@@ -142,7 +142,7 @@ func newNetworkShow(a *app) *cobra.Command {
 		Args:              oneName(fleet.ObjectNetwork),
 		ValidArgsFunction: a.completeArgs(1, networkNames),
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		n, err := c.Network(ctx, args[0])
+		n, err := api.GetNetwork.Get(ctx, c, args[0])
 		var t table
 		for i, cell := range networkCells(n) {
 			t.add(strings.ToLower(networkColumns()[i]), cell)
@@ -184,7 +184,7 @@ For an IPv6 network there are rules only for dnsmasq, and not with --dhcp proxy.
 		if !ok {
 			return result{}, usagef("--format %q: want dhcpd or dnsmasq", format)
 		}
-		networks, err := c.Networks(ctx)
+		networks, err := api.ListNetworks.Get(ctx, c)
 		if err != nil {
 			return result{}, err
 		}

@@ -117,7 +117,7 @@ which values it overrides.`,
 		ValidArgsFunction: a.completeArgs(1, nodeNames),
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
 		if sources {
-			all, err := c.Provenance(ctx, args[0])
+			all, err := api.GetProvenance.Get(ctx, c, args[0])
 			return result{data: all, table: provenanceTable(all)}, err
 		}
 		n, err := c.Node(ctx, args[0])
@@ -241,7 +241,7 @@ machine at that port, whenever it boots.`,
 					return result{}, err
 				}
 				names := mapSlice(nodes, func(n api.NodeView) string { return n.Name })
-				ch, err := c.Discover(ctx, fleet.SetDiscoverable{Names: names, Until: until}, o)
+				ch, err := api.DiscoverNodes.Send(ctx, c, fleet.SetDiscoverable{Names: names, Until: until}, o)
 				text := hostlist.Fold(names) + ": discovery off"
 				if !off {
 					text = hostlist.Fold(names) + ": discovery on until " + clock(until)

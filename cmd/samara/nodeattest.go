@@ -167,7 +167,7 @@ func (a *app) accept(cmd *cobra.Command, q api.AcceptRequest, yes bool, o api.Ch
 	var done api.Acceptance
 	send := func(o api.ChangeOptions) error {
 		return a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			if done, err = c.Accept(ctx, q, o); err == nil && !q.Firmware && len(done.Accepted) == 0 {
+			if done, err = api.AcceptAttestations.Send(ctx, c, q, o); err == nil && !q.Firmware && len(done.Accepted) == 0 {
 				err = fmt.Errorf("no other TPM has asked for %s; boot the new machine first, with attestation on", q.Select)
 			}
 			return err

@@ -31,7 +31,7 @@ files is not shown. The exit status is 1 if a node could not be checked.`,
 	cmd.Flags().BoolVar(&all, "all", false, "also list everything else that was written over the image")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		read := func(ctx context.Context, c *api.Client, nodes []string, bar *progressBar) error {
-			found, err := c.DiffNodes(ctx, api.DiffRequest{Nodes: nodes, All: all}, bar.update)
+			found, err := api.DiffNodes.Call(ctx, c, api.DiffRequest{Nodes: nodes, All: all}, bar.update)
 			if err != nil {
 				return err
 			}
@@ -71,7 +71,7 @@ The controller waits for nodes until none has made progress for 45 seconds.
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.onNodes(cmd, args, func(ctx context.Context, c *api.Client, nodes []string, bar *progressBar) error {
-			done, err := c.RefreshNodes(ctx, nodes, bar.update)
+			done, err := api.RefreshNodes.Call(ctx, c, api.RefreshRequest{Nodes: nodes}, bar.update)
 			if err != nil {
 				return err
 			}

@@ -34,7 +34,7 @@ that address as --bmc-address.`,
   samara node add n1 --mac 52:54:00:12:34:56 --ip 10.1.0.11`,
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		machines, err := c.Unknown(ctx)
+		machines, err := api.ListUnknown.Get(ctx, c)
 		t := unknownTable(machines, time.Now())
 		names := mapSlice(machines, func(m fleet.UnknownMachine) string { return m.MAC.String() })
 		return result{data: machines, table: t, text: t.String() + unknownNotes(machines), names: names}, err

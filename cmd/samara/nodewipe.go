@@ -52,7 +52,7 @@ the node has found more local disks than were listed with the order.`,
 			return a.showWipes(cmd, joinArgs(args))
 		case cancel:
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-				done, err := c.CancelWipe(ctx, joinArgs(args), o)
+				done, err := api.CancelWipe.Send(ctx, c, api.WipeRequest{Select: joinArgs(args)}, o)
 				return result{data: done, text: formatCanceledWipe(done, joinArgs(args))}, err
 			})
 		}
@@ -71,7 +71,7 @@ func (a *app) orderWipe(cmd *cobra.Command, q api.WipeRequest, yes bool, o api.C
 	var done api.WipeChange
 	send := func(o api.ChangeOptions) error {
 		return a.call(cmd.Context(), func(ctx context.Context, c *api.Client) (err error) {
-			done, err = c.OrderWipe(ctx, q, o)
+			done, err = api.OrderWipe.Send(ctx, c, q, o)
 			return err
 		})
 	}

@@ -76,7 +76,7 @@ included only if you name it with --operation.`,
 		ValidArgsFunction: a.completeNodes,
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
 		q.Select = joinArgs(args)
-		skips, err := c.SkipNodes(ctx, q, o)
+		skips, err := api.SkipNodes.Send(ctx, c, q, o)
 		var lines []string
 		for _, skip := range skips {
 			lines = append(lines, fmt.Sprintf("%s: skipped in %s", fleet.FoldNames(skip.Nodes), skip.Operation))
@@ -122,7 +122,7 @@ func (a *app) runOperation(cmd *cobra.Command, q api.OperationRequest, o operati
 	q.Timeout = o.timeout
 	start := func(options api.ChangeOptions) (api.RolloutView, error) {
 		return fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.RolloutView, error) {
-			v, err := c.StartOperation(ctx, q, options)
+			v, err := api.StartOperation.Send(ctx, c, q, options)
 			if errors.Is(err, fleet.ErrNoRoute) {
 				err = fmt.Errorf("%w: that controller's release has no operations; upgrade all controllers", err)
 			}

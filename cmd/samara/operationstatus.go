@@ -29,7 +29,9 @@ type operationKind struct {
 }
 
 func rollouts() operationKind {
-	list := func(c *api.Client, ctx context.Context, _ string) ([]api.RolloutView, error) { return c.Rollouts(ctx) }
+	list := func(c *api.Client, ctx context.Context, _ string) ([]api.RolloutView, error) {
+		return api.ListRollouts.Get(ctx, c)
+	}
 	return operationKind{fleet.ObjectRollout, "a rollout", "debian-5", list}
 }
 
@@ -110,7 +112,7 @@ func (a *app) newRolloutChange(k operationKind, verb, short string, state fleet.
 		if err != nil {
 			return result{}, err
 		}
-		v, err := c.ChangeRollout(ctx, name, change, o)
+		v, err := api.SetRollout.Send(ctx, c, change, o, name)
 		text := formatRollout(v) + paragraph(v.AbortLines(hostlist.Fold))
 		if o.DryRun {
 			text += "\ndry run: nothing was changed\n"

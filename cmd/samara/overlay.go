@@ -26,7 +26,7 @@ an overlay that comes with Samara.`,
 		Example: `  samara overlay list`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		overlays, err := c.Overlays(ctx)
+		overlays, err := api.ListOverlays.Get(ctx, c)
 		t := table{head: []string{"NAME", "SOURCE", "FILES", "NODES", "COMMENT"}}
 		for _, o := range overlays {
 			t.add(o.Name, overlaySource(o), strconv.Itoa(len(o.Files)), strconv.Itoa(len(o.Nodes)), orDash(o.Comment))
@@ -88,7 +88,7 @@ with .ww are templates; "samara overlay render" prints what they become.`,
 
 // findOverlay returns the overlay with that name.
 func findOverlay(ctx context.Context, c *api.Client, name string) (api.OverlayView, error) {
-	all, err := c.Overlays(ctx)
+	all, err := api.ListOverlays.Get(ctx, c)
 	i := slices.IndexFunc(all, func(o api.OverlayView) bool { return o.Name == name })
 	switch {
 	case err != nil:
@@ -104,7 +104,7 @@ func errNoOverlay(name string) error {
 }
 
 func overlayNames(ctx context.Context, c *api.Client) ([]string, error) {
-	all, err := c.Overlays(ctx)
+	all, err := api.ListOverlays.Get(ctx, c)
 	return mapSlice(all, func(o api.OverlayView) string { return o.Name }), err
 }
 
@@ -157,7 +157,7 @@ func (a *app) overlaySettings(cmd *cobra.Command, existing bool) *cobra.Command 
 			} else if err != nil && (existing || !errors.Is(err, fleet.ErrNotFound)) {
 				return api.Change{}, err
 			}
-			return c.ChangeOverlay(ctx, args[0], edit, o)
+			return api.ChangeOverlay.Send(ctx, c, edit, o, args[0])
 		})
 	}
 	cmd.Flags().StringVar(&comment, "comment", "", "free `text`")
@@ -184,7 +184,7 @@ comes with Samara then has its own files again.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
 				return a.confirmedChange(cmd, yes, "delete "+strings.Join(args[1:], ", ")+" of overlay "+args[0], o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-					return c.ChangeOverlay(ctx, args[0], api.OverlayChange{Delete: args[1:]}, o)
+					return api.ChangeOverlay.Send(ctx, c, api.OverlayChange{Delete: args[1:]}, o, args[0])
 				})
 			}
 			return a.confirmedChange(cmd, yes, "delete overlay "+args[0], o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {

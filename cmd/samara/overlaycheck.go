@@ -27,7 +27,7 @@ go to standard error, and do not change the exit status.`,
 			progress := a.newProgressBar(cmd)
 			defer progress.close()
 			return a.callWithoutTimeout(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-				failures, err := c.CheckOverlays(ctx, progress.update)
+				failures, err := api.CheckOverlays.Call(ctx, c, api.None{}, progress.update)
 				if err != nil {
 					return err
 				}
@@ -83,7 +83,7 @@ first node that it concerns, and then asks. --to goes back to an earlier version
 			try := o
 			try.DryRun = true
 			plan, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.OverlayUpgrade, error) {
-				return c.SetOverlayVersion(ctx, version, try)
+				return api.SetOverlayVersion.Send(ctx, c, fleet.SetOverlayVersion{Version: version}, try)
 			})
 			if errors.As(err, new(*fleet.Refusal)) {
 				return fmt.Errorf("%w; for all that must be corrected first: samara overlay check", err)
@@ -109,7 +109,7 @@ first node that it concerns, and then asks. --to goes back to an earlier version
 			}
 			o.If = append(o.If, fleet.Condition{Revision: plan.Revision}) // what was shown is what is done
 			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				done, err := c.SetOverlayVersion(ctx, version, o)
+				done, err := api.SetOverlayVersion.Send(ctx, c, fleet.SetOverlayVersion{Version: version}, o)
 				return done.Change, err
 			})
 		},

@@ -183,7 +183,7 @@ func (a *app) changeOverlay(cmd *cobra.Command, name string, o api.ChangeOptions
 			unchanged := o
 			unchanged.If = append(slices.Clone(o.If),
 				fleet.Condition{Kind: fleet.ObjectOverlay, Name: name, Revision: present.Revision})
-			done, err := c.ChangeOverlay(ctx, name, change, unchanged)
+			done, err := api.ChangeOverlay.Send(ctx, c, change, unchanged, name)
 			if !errors.Is(err, fleet.ErrConflict) || len(o.If) > 0 || attempt == maxOverlayAttempts {
 				done.Warnings = slices.Concat(done.Warnings, warnings, lateModuleOptions(change.Files))
 				return done, err

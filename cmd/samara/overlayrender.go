@@ -29,7 +29,7 @@ one of them. Of a held node these are the files of the latest configuration.`,
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: a.completeArgs(1, nodeNames),
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		all, err := c.NodeFiles(ctx, args[0])
+		all, err := api.GetNodeFiles.Get(ctx, c, args[0])
 		if err != nil || len(args) == 1 {
 			t := table{head: []string{"PATH", "MODE", "OWNER", "SIZE", "OVERLAY"}}
 			for _, f := range all.Files {
@@ -61,15 +61,15 @@ samara node diff shows them.`,
 		Args:              oneName(fleet.ObjectNode),
 		ValidArgsFunction: a.completeArgs(1, nodeNames),
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		applied, err := c.AppliedFiles(ctx, args[0])
+		applied, err := api.GetAppliedFiles.Get(ctx, c, args[0])
 		if err != nil {
 			return result{}, err
 		}
-		newest, err := c.NodeFiles(ctx, args[0])
+		newest, err := api.GetNodeFiles.Get(ctx, c, args[0])
 		if err != nil {
 			return result{}, err
 		}
-		found, err := c.DiffNodes(ctx, api.DiffRequest{Nodes: args}, func(api.Progress) {})
+		found, err := api.DiffNodes.Call(ctx, c, api.DiffRequest{Nodes: args}, func(api.Progress) {})
 		if errors.Is(err, fleet.ErrNoRoute) {
 			found.Unchecked, err = []api.RefreshFailure{{Node: args[0], Reason: "the controller is too old for that"}}, nil
 		}

@@ -207,7 +207,7 @@ and not stored.`,
 		o.Manager = fleet.ByPowerTrust
 		fingerprints := mapSlice(fresh, func(r power.Result) string { return r.Certificate })
 		err = a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-			return c.Patch(ctx, api.Patch{Kind: fleet.ObjectNode, Select: strings.Join(names, ","),
+			return api.PatchConfig.Send(ctx, c, api.Patch{Kind: fleet.ObjectNode, Select: strings.Join(names, ","),
 				Set: []api.FieldValue{{Field: "bmc.certificate", Value: strings.Join(fingerprints, ",")}}}, o)
 		})
 		return cmp.Or(err, failed)

@@ -27,7 +27,7 @@ shown together. The exit status is 1 if a node has a problem.`,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		read := func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
-			checks, err := c.CheckPower(ctx, api.PowerCheckRequest{Nodes: names}, bar.update)
+			checks, err := api.CheckPower.Call(ctx, c, api.PowerCheckRequest{Nodes: names}, bar.update)
 			if err != nil {
 				return err
 			}

@@ -43,7 +43,7 @@ that were asked have the version. A rollout prefetches by itself.`,
 			}
 			q.Select = joinArgs(args[1:])
 			request := func(ctx context.Context, c *api.Client) ([]api.PrefetchGroup, error) {
-				return c.PrefetchImage(ctx, q, o)
+				return api.PrefetchImage.Send(ctx, c, q, o)
 			}
 			groups, err := fetch(cmd.Context(), a, request)
 			if err != nil {
@@ -107,7 +107,7 @@ func (a *app) waitForPrefetch(
 			if err := retry.Sleep(ctx, rolloutPoll); err != nil {
 				return err
 			}
-			if now, err := c.PrefetchImage(ctx, q, api.ChangeOptions{DryRun: true}); err == nil {
+			if now, err := api.PrefetchImage.Send(ctx, c, q, api.ChangeOptions{DryRun: true}); err == nil {
 				asked = now
 			} else if !isTemporary(err) {
 				return err

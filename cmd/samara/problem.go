@@ -121,7 +121,7 @@ silences.`,
 			return result{}, usagef("--for %q: want a duration such as 90m, 8h or 3d", duration)
 		}
 		o.Message = cmp.Or(o.Message, reason)
-		done, err := c.Silence(ctx, r, o)
+		done, err := api.AddSilence.Send(ctx, c, r, o)
 		return silenceResult(done, "silenced until "+done.Silence.Until.Local().Format(time.DateTime)), err
 	})
 	cmd.Flags().StringVar(&duration, "for", "", "`duration` of the silence, such as 90m, 8h or 3d")
@@ -170,7 +170,7 @@ func newProblemSilences(a *app) *cobra.Command {
 		Example: `  samara problem silences`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		silences, err := c.Silences(ctx)
+		silences, err := api.ListSilences.Get(ctx, c)
 		t := table{head: []string{"PROBLEM", "UNTIL", "WHO", "REASON"}}
 		if a.output == "csv" {
 			t.head = append(t.head, "NODE_NAMES")

@@ -115,7 +115,7 @@ profiles.`,
 
 // selectedProfiles returns the profiles in the comma-separated list of the first argument, or all without an argument.
 func selectedProfiles(ctx context.Context, c *api.Client, args []string) ([]api.ProfileView, error) {
-	all, err := c.Profiles(ctx)
+	all, err := api.ListProfiles.Get(ctx, c)
 	if err != nil || len(args) == 0 {
 		return all, err
 	}
@@ -141,7 +141,7 @@ func newProfileShow(a *app) *cobra.Command {
 		}),
 		ValidArgsFunction: a.completeArgs(1, profileNames),
 	}, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		p, err := c.Profile(ctx, args[0])
+		p, err := api.GetProfile.Get(ctx, c, args[0])
 		var t table
 		t.add("name", p.Name)
 		for path, value := range p.Profile.Values() {

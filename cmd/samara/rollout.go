@@ -83,7 +83,7 @@ model, read the result back, and by default pause at the first failure.`,
 			}
 			if (!yes || q.IsUpdate()) && !o.DryRun { // the differences are shown even with --yes
 				plan, err := fetch(cmd.Context(), a, func(ctx context.Context, c *api.Client) (api.RolloutView, error) {
-					return c.StartRollout(ctx, q, api.ChangeOptions{DryRun: true})
+					return api.StartRollout.Send(ctx, c, q, api.ChangeOptions{DryRun: true})
 				})
 				if err != nil {
 					return err
@@ -102,7 +102,7 @@ model, read the result back, and by default pause at the first failure.`,
 				q = q.Confirmed(plan.Rollout)
 			}
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-				v, err := c.StartRollout(ctx, q, o)
+				v, err := api.StartRollout.Send(ctx, c, q, o)
 				if o.DryRun {
 					return result{data: v, text: a.rolloutPlan(cmd, v)}, err
 				}
@@ -162,7 +162,7 @@ The command asks first if a later version is the current one.`,
 				return err
 			}
 			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return c.PromoteRollout(ctx, v.Name, o)
+				return api.PromoteRollout.Send(ctx, c, api.None{}, o, v.Name)
 			})
 		},
 	}
@@ -192,7 +192,7 @@ or IP address changes.`,
 	cmd.Args, cmd.ValidArgsFunction = cobra.MinimumNArgs(1), a.completeNodes
 	changeFlags(cmd, &o)
 	return a.showCommand(cmd, func(ctx context.Context, c *api.Client, args []string) (result, error) {
-		held, err := c.HoldNodes(ctx, api.HoldRequest{Select: joinArgs(args), Hold: hold}, o)
+		held, err := api.HoldNodes.Send(ctx, c, api.HoldRequest{Select: joinArgs(args), Hold: hold}, o)
 		text := fleet.FoldNames(held.Names) + ": " + done
 		if o.DryRun {
 			text += " (dry run)"
@@ -214,7 +214,7 @@ after the rollout has ended.`,
 	}
 	return a.showCommand(cmd,
 		func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-			all, err := c.Rollouts(ctx)
+			all, err := api.ListRollouts.Get(ctx, c)
 			t := table{head: []string{"NAME", "TARGET", "STATE", "WAVE", "READY", "FAILED", "STARTED", "REACHED"}}
 			for _, v := range all {
 				t.add(v.Name, v.Describe(), string(v.State), fmt.Sprintf("%d/%d", v.Wave(), len(v.Waves)),

@@ -35,7 +35,7 @@ soon.`,
 				if err != nil {
 					return result{}, err
 				}
-				r, err := c.RolloutReport(ctx, v.Name)
+				r, err := api.ReportRollout.Get(ctx, c, v.Name)
 				if err != nil || page == "" {
 					return result{data: r, text: summarizeReport(r).String()}, err
 				}

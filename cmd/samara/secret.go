@@ -44,7 +44,7 @@ secret restore". Setting the same content again changes nothing.`,
 				return err
 			}
 			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				done, err := c.SetSecret(ctx, args[0], content, o)
+				done, err := api.SetSecret.Send(ctx, c, api.SecretContent{Path: args[0], Content: content}, o)
 				if flaw, ok := textfile.FindFlaw(content); ok {
 					done.Warnings = append(done.Warnings, flaw.Warning("secret "+args[0]))
 				}
@@ -81,13 +81,13 @@ but not in the output for programs.`,
 		Example: `  samara secret list`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		secrets, err := c.Secrets(ctx)
+		secrets, err := api.ListSecrets.Get(ctx, c)
 		if err != nil {
 			return result{}, err
 		}
 		rows := slices.Clone(secrets)
 		if a.output == "table" {
-			previous, err := c.PreviousSecrets(ctx)
+			previous, err := api.ListPreviousSecrets.Get(ctx, c)
 			if err != nil && !errors.Is(err, fleet.ErrNoRoute) { // a controller of an older release keeps none
 				return result{}, err
 			}
@@ -119,7 +119,7 @@ func secretPaths(secrets []api.SecretFile) []string {
 
 // previousSecrets lists the secret files whose previous content is kept, for completion.
 func previousSecrets(ctx context.Context, c *api.Client) ([]string, error) {
-	secrets, err := c.PreviousSecrets(ctx)
+	secrets, err := api.ListPreviousSecrets.Get(ctx, c)
 	return secretPaths(secrets), err
 }
 

@@ -38,7 +38,7 @@ each has one line, followed by the sensors that are not ok.`,
 		read := func(ctx context.Context, c *api.Client, names []string, bar *progressBar) error {
 			var found []power.Sensors
 			for some := range slices.Chunk(names, api.MaxSensorNodes) {
-				more, err := c.ReadSensors(ctx, api.SensorsRequest{Nodes: some, Events: events}, bar.update)
+				more, err := api.ReadSensors.Call(ctx, c, api.SensorsRequest{Nodes: some, Events: events}, bar.update)
 				if err != nil {
 					return err
 				}

@@ -141,7 +141,7 @@ func (a *app) newDelete(kind string, cmd *cobra.Command) *cobra.Command {
 			return a.patch(cmd, p, nil, o)
 		}
 		do := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-			return c.Patch(ctx, p, o)
+			return api.PatchConfig.Send(ctx, c, p, o)
 		}
 		plan, err := a.preview(cmd, o, do)
 		if err != nil {

@@ -52,11 +52,11 @@ value of --client-id.`,
 				return err
 			}
 			return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
-				done, err := c.SetSSO(ctx, q, o)
+				done, err := api.SetSSO.Send(ctx, c, q, o)
 				if err != nil {
 					return result{}, err
 				}
-				view, err := c.SSO(ctx)
+				view, err := api.GetSSO.Get(ctx, c)
 				return result{data: done, text: a.changeText(cmd, done) + formatRedirectURIs(view)}, err
 			})
 		},
@@ -94,7 +94,7 @@ func newSSOShow(a *app) *cobra.Command {
 		Example: `  samara sso show`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		v, err := c.SSO(ctx)
+		v, err := api.GetSSO.Get(ctx, c)
 		if v.Issuer == "" {
 			text := "single sign-on is off; an admin sets it up with samara sso set\n" + formatRedirectURIs(v)
 			return result{data: v, text: text}, err
@@ -132,7 +132,7 @@ before their group was first mapped get its role at their next login.`,
 				return usagef("sso map: add --role with planner, viewer, technician, operator or admin")
 			}
 			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return c.MapGroup(ctx, q, o)
+				return api.MapGroup.Send(ctx, c, q, o)
 			})
 		},
 	}
@@ -146,7 +146,7 @@ before their group was first mapped get its role at their next login.`,
 }
 
 func mappedGroups(ctx context.Context, c *api.Client) ([]string, error) {
-	v, err := c.SSO(ctx)
+	v, err := api.GetSSO.Get(ctx, c)
 	return mapSlice(v.Groups, func(g fleet.SSOGroup) string { return g.Group }), err
 }
 
@@ -158,7 +158,7 @@ func newSSOUnmap(a *app) *cobra.Command {
 		Example:           `  samara sso unmap physics`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, mappedGroups),
-	}, "take the role from group ", (*api.Client).UnmapGroup)
+	}, "take the role from group ", removeBy(api.UnmapGroup))
 }
 
 func newSSORevoke(a *app) *cobra.Command {
@@ -169,7 +169,7 @@ func newSSORevoke(a *app) *cobra.Command {
 they have then. Use it after you have removed a person at the provider, which
 controllers otherwise notice only when the person's login expires.`,
 		Example: `  samara sso revoke -m 'laptop stolen'`,
-	}, "log out everybody who has logged in by single sign-on", (*api.Client).RevokeSSO)
+	}, "log out everybody who has logged in by single sign-on", api.RevokeSSO)
 }
 
 func newSSODelete(a *app) *cobra.Command {
@@ -180,19 +180,19 @@ func newSSODelete(a *app) *cobra.Command {
 		Long: `Delete the provider and the roles of its groups, and end all logins by single
 sign-on. No rollback restores them.`,
 		Example: `  samara sso delete`,
-	}, "delete the provider and the roles of its groups", (*api.Client).DeleteSSO)
+	}, "delete the provider and the roles of its groups", api.DeleteSSO)
 }
 
 // questionCommand completes a command without arguments, which asks a question and makes a change.
 func (a *app) questionCommand(
-	cmd *cobra.Command, question string, end func(*api.Client, context.Context, api.ChangeOptions) (api.Change, error),
+	cmd *cobra.Command, question string, e api.Endpoint[api.None, api.Change],
 ) *cobra.Command {
 	var o api.ChangeOptions
 	var yes bool
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		do := func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-			return end(c, ctx, o)
+			return e.Send(ctx, c, api.None{}, o)
 		}
 		return a.confirmedChange(cmd, yes, question, o, do)
 	}

@@ -132,7 +132,8 @@ func (b *bundle) collect(ctx context.Context) (files []redact.File, err error) {
 	}
 	b.addJSON("status.json", status)
 	err = b.app.callWithoutTimeout(ctx, func(ctx context.Context, c *api.Client) error {
-		if _, err := c.Redact(ctx, nil); err != nil { // fail before the work, if the user or the controller cannot
+		// If the user or the controller cannot redact, fail before the work.
+		if _, err := api.Redact.Call(ctx, c, api.RedactRequest{}, func(api.Progress) {}); err != nil {
 			return err
 		}
 		if !status.Quorum {
@@ -142,7 +143,7 @@ func (b *bundle) collect(ctx context.Context) (files []redact.File, err error) {
 			return err
 		}
 		b.progress.update(api.Progress{Step: "remove secrets"})
-		files, err = c.Redact(ctx, b.withNotes())
+		files, err = api.Redact.Call(ctx, c, api.RedactRequest{Files: b.withNotes()}, func(api.Progress) {})
 		return err
 	})
 	return files, err
@@ -179,22 +180,22 @@ func (b *bundle) addCluster(ctx context.Context, c *api.Client) error {
 	if err != nil {
 		return err
 	}
-	gather(ctx, b, "cluster.json", c.Cluster)
+	gather(ctx, b, "cluster.json", getter(c, api.GetCluster))
 	gather(ctx, b, "configuration.json", func(ctx context.Context) (any, error) { return c.Configuration(ctx, 0) })
 	gather(ctx, b, "history.json", func(ctx context.Context) (any, error) { return c.History(ctx, api.HistoryQuery{}) })
-	gather(ctx, b, "images.json", c.Images)
-	gather(ctx, b, "rollouts.json", c.Rollouts)
+	gather(ctx, b, "images.json", getter(c, api.ListImages))
+	gather(ctx, b, "rollouts.json", getter(c, api.ListRollouts))
 	gather(ctx, b, "operations.json", func(ctx context.Context) (any, error) { return c.Operations(ctx, "") })
-	gather(ctx, b, "maintenance.json", c.Maintenance)
-	gather(ctx, b, "unknown-machines.json", c.Unknown)
-	gather(ctx, b, "webhooks.json", c.Webhooks)
-	gather(ctx, b, "sso.json", c.SSO)
-	gather(ctx, b, "kubernetes.json", c.Kubernetes)
+	gather(ctx, b, "maintenance.json", getter(c, api.ListMaintenance))
+	gather(ctx, b, "unknown-machines.json", getter(c, api.ListUnknown))
+	gather(ctx, b, "webhooks.json", getter(c, api.ListWebhooks))
+	gather(ctx, b, "sso.json", getter(c, api.GetSSO))
+	gather(ctx, b, "kubernetes.json", getter(c, api.GetKubernetes))
 	gather(ctx, b, "events.json", func(ctx context.Context) (any, error) {
 		page, err := c.Events(ctx, api.EventQuery{Limit: bundleLines})
 		return page.Events, err
 	})
-	logs, _ := readPart(ctx, b, "the logs of the controllers", c.ControllerLogs)
+	logs, _ := readPart(ctx, b, "the logs of the controllers", getter(c, api.ControllerLogs))
 	for _, log := range logs {
 		if log.Error != "" {
 			b.note("the log of controller "+log.ID, errors.New(log.Error))
@@ -206,7 +207,7 @@ func (b *bundle) addCluster(ctx context.Context, c *api.Client) error {
 		b.addNode(ctx, c, node)
 	}
 	if b.withBMCs {
-		recordings, err := c.RecordBMCs(ctx, nodes, b.progress.update)
+		recordings, err := api.RecordBMCs.Call(ctx, c, api.RecordRequest{Nodes: nodes}, b.progress.update)
 		b.note("the answers of the BMCs", err)
 		for _, r := range recordings {
 			b.addJSON("nodes/"+r.Check.Node+"/bmc.json", r)
@@ -248,13 +249,13 @@ func bundleRank(n api.NodeView) int {
 func (b *bundle) addNode(ctx context.Context, c *api.Client, node string) {
 	dir := "nodes/" + node + "/"
 	gather(ctx, b, dir+"explain.json", func(ctx context.Context) (any, error) {
-		explanation, err := c.Explain(ctx, node)
+		explanation, err := api.ExplainNode.Get(ctx, c, node)
 		explanation.Settings = nil // they repeat the configuration as text, in which a secret is harder to find
 		return explanation, err
 	})
 	gather(ctx, b, dir+"disks.json", func(ctx context.Context) (any, error) { return c.NodeDisks(ctx, node) })
 	boots := gather(ctx, b, dir+"timeline.json", func(ctx context.Context) ([]fleet.Boot, error) {
-		return c.Boots(ctx, node)
+		return api.ListBoots.Get(ctx, c, node)
 	})
 	for _, boot := range boots[:min(len(boots), 2)] { // the boot before the latest one may have crashed
 		if boot.ID != "" {
@@ -282,6 +283,11 @@ func gather[T any](ctx context.Context, b *bundle, name string, get func(context
 		b.addJSON(name, v)
 	}
 	return v
+}
+
+// getter returns a function that gets the answer of an endpoint.
+func getter[T any](c *api.Client, e api.Endpoint[api.None, T]) func(context.Context) (T, error) {
+	return func(ctx context.Context) (T, error) { return e.Get(ctx, c) }
 }
 
 // readPart returns what get reads within --timeout. If that fails, it notes that the part is missing.

@@ -44,12 +44,12 @@ seconds.`,
 			}
 			if watch {
 				return a.watch(cmd, func(ctx context.Context, c *api.Client) (frame, error) {
-					v, err := c.Swarm(ctx, ref)
+					v, err := api.GetSwarm.Get(ctx, c, ref.String())
 					return swarmFrame(v), err
 				})
 			}
 			return a.read(cmd, &read, func(ctx context.Context, c *api.Client) (result, error) {
-				v, err := c.Swarm(ctx, ref)
+				v, err := api.GetSwarm.Get(ctx, c, ref.String())
 				return result{data: v, text: formatSwarm(v)}, err
 			})
 		},

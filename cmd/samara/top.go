@@ -36,14 +36,14 @@ what is not shown. With -o json, each update is a line of JSON.`,
 
 // readActivity returns what the cluster does. Of controllers of earlier releases it leaves out the downloads.
 func readActivity(ctx context.Context, c *api.Client) (api.Activity, error) {
-	o, err := c.Activity(ctx)
+	o, err := api.GetActivity.Get(ctx, c)
 	if !errors.Is(err, fleet.ErrNoRoute) {
 		return o, err
 	}
 	if o.Status, err = c.Status(ctx); err != nil {
 		return o, err
 	}
-	rollouts, err := c.Rollouts(ctx)
+	rollouts, err := api.ListRollouts.Get(ctx, c)
 	o.Rollouts = slices.DeleteFunc(rollouts, func(v api.RolloutView) bool { return v.State.Ended() })
 	return o, err
 }

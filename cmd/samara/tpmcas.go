@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/internal/boot/attestation"
 	"github.com/samara-hpc/samara/internal/lib/textfile"
@@ -48,10 +49,10 @@ list.`,
 		}
 		return a.show(cmd, func(ctx context.Context, c *api.Client) (result, error) {
 			if !none && len(args) == 0 {
-				all, err := c.TPMCAs(ctx)
+				all, err := api.ListTPMCAs.Get(ctx, c)
 				return result{data: all, text: formatTPMCAs(all)}, err
 			}
-			done, err := c.SetTPMCAs(ctx, cas, o)
+			done, err := api.SetTPMCAs.Send(ctx, c, fleet.SetTPMCAs{CAs: cas}, o)
 			text := formatTPMCAs(done.CAs)
 			if o.DryRun {
 				text += "nothing was changed (dry run)\n"

@@ -106,11 +106,11 @@ func (a *app) addUser(cmd *cobra.Command, r api.UserRequest, dir, message string
 		return err
 	}
 	return a.call(cmd.Context(), func(ctx context.Context, c *api.Client) error {
-		cluster, err := c.Cluster(ctx)
+		cluster, err := api.GetCluster.Get(ctx, c)
 		if err != nil {
 			return err
 		}
-		issued, err := c.AddUser(ctx, r, api.ChangeOptions{Message: message})
+		issued, err := api.AddUser.Send(ctx, c, r, api.ChangeOptions{Message: message})
 		if err != nil {
 			return err
 		}
@@ -159,7 +159,7 @@ created, are not in this list and cannot be revoked.`,
   samara user list -o csv`,
 		Args: cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		users, err := c.Users(ctx)
+		users, err := api.ListUsers.Get(ctx, c)
 		return result{data: users, table: userTable(users, a.output == "csv"), names: mapSlice(users, func(u fleet.User) string { return u.Name })}, err
 	})
 }
@@ -208,7 +208,7 @@ other nodes. To change a role, delete the user and add them again.`,
 				return usagef("user set %s: give the nodes with --nodes, such as @rack3 or @all", args[0])
 			}
 			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return c.SetUserNodes(ctx, args[0], nodes, o)
+				return api.SetUserNodes.Send(ctx, c, api.UserNodes{Nodes: nodes}, o, args[0])
 			})
 		},
 	}
@@ -238,7 +238,7 @@ certificate.`,
 				return err
 			}
 			return a.confirmedChange(cmd, yes, "delete user "+args[0]+" and revoke all certificates", o, func(ctx context.Context, c *api.Client, o api.ChangeOptions) (api.Change, error) {
-				return c.DeleteUser(ctx, args[0], o)
+				return api.DeleteUser.Send(ctx, c, api.None{}, o, args[0])
 			})
 		},
 	}

@@ -58,7 +58,7 @@ One of the files may be -, which is standard input.`,
 				return err
 			}
 			return a.change(cmd, func(ctx context.Context, c *api.Client) (api.Change, error) {
-				return c.AddWebhook(ctx, q, o)
+				return api.AddWebhook.Send(ctx, c, q, o)
 			})
 		},
 	}
@@ -123,7 +123,7 @@ the next message is not delivered. Only admins see the host of a URL.`,
 		Example: `  samara webhook list`,
 		Args:    cobra.NoArgs,
 	}, func(ctx context.Context, c *api.Client, _ []string) (result, error) {
-		all, err := c.Webhooks(ctx)
+		all, err := api.ListWebhooks.Get(ctx, c)
 		t := table{head: []string{"NAME", "SEVERITY", "HOST", "QUEUED", "DELIVERED", "ERROR"}}
 		for _, w := range all {
 			d, delivered := w.Delivery, "-"
@@ -144,7 +144,7 @@ func webhookName(w api.WebhookView) string { return w.Name }
 
 // webhookNames lists the webhooks, for completion.
 func webhookNames(ctx context.Context, c *api.Client) ([]string, error) {
-	all, err := c.Webhooks(ctx)
+	all, err := api.ListWebhooks.Get(ctx, c)
 	return mapSlice(all, webhookName), err
 }
 
@@ -177,5 +177,5 @@ when the present problems end. No rollback restores it.`,
 		Example:           `  samara webhook delete chat`,
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: a.completeArgs(1, webhookNames),
-	}, "delete webhook ", (*api.Client).DeleteWebhook)
+	}, "delete webhook ", removeBy(api.DeleteWebhook))
 }

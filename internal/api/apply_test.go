@@ -56,7 +56,8 @@ func TestAnApplyKeepsOnlyTheFingerprintsOfPowerTrust(t *testing.T) {
 		r, document := pinnedSite(t)
 		c := r.local(t)
 		set := []FieldValue{{Field: "bmc.certificate", Value: strings.Repeat("ab", 32)}}
-		_, err := c.Patch(t.Context(), Patch{Kind: "node", Select: "g4", Set: set}, ChangeOptions{Manager: manager})
+		_, err := PatchConfig.Send(t.Context(), c, Patch{Kind: "node", Select: "g4", Set: set},
+			ChangeOptions{Manager: manager})
 		if err != nil {
 			t.Fatal(err)
 		}

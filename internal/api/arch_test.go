@@ -42,7 +42,7 @@ func TestNodesGetTheVersionOfTheirArchitecture(t *testing.T) {
 			t.Errorf("%s boots %s next, %v; want version %d", name, view.Next, err, want)
 		}
 	}
-	e, err := c.Explain(t.Context(), "g1")
+	e, err := ExplainNode.Get(t.Context(), c, "g1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,17 +53,17 @@ func TestNodesGetTheVersionOfTheirArchitecture(t *testing.T) {
 func TestRolloutIsForOneArchitecture(t *testing.T) {
 	rig := mixedSite(t)
 	c, q := rig.local(t), RolloutRequest{Image: fleet.ImageRef{Name: "debian", Version: 1}, Select: "@all"}
-	_, err := c.StartRollout(t.Context(), q, ChangeOptions{DryRun: true})
+	_, err := StartRollout.Send(t.Context(), c, q, ChangeOptions{DryRun: true})
 	if err == nil || !strings.Contains(err.Error(), "g[1-2]; select '@all,&arch=amd64'") {
 		t.Errorf("a rollout to all nodes: got %v, want a refusal that names g1 and g2", err)
 	}
 	q.Select = "g[1-2]"
-	if _, err = c.StartRollout(t.Context(), q, ChangeOptions{DryRun: true}); err == nil ||
+	if _, err = StartRollout.Send(t.Context(), c, q, ChangeOptions{DryRun: true}); err == nil ||
 		!strings.Contains(err.Error(), "name a version for their architecture") {
 		t.Errorf("a rollout to arm64 nodes alone: got %v", err)
 	}
 	q.Select = "@all,&arch=amd64"
-	got, err := c.StartRollout(t.Context(), q, ChangeOptions{DryRun: true})
+	got, err := StartRollout.Send(t.Context(), c, q, ChangeOptions{DryRun: true})
 	if err != nil || len(got.Waves) != 1 || strings.Join(got.Waves[0], ",") != "g4" {
 		t.Errorf("got the waves %v, %v; want g4 alone, since g3 has the version", got.Waves, err)
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net/url"
 	"slices"
 	"time"
 
@@ -17,29 +16,29 @@ import (
 
 // AgentAttest is AgentEnroll with evidence from a TPM.
 var AgentAttest = Endpoint[tpm.AttestedRequest, fleet.EnrollResponse]{
-	route: "POST " + tpm.EnrollPath, allow: anyone, limit: tpm.MaxRequest, fromRoot: true,
+	route: "POST " + tpm.EnrollPath, allow: anyone, fromRoot: true, limit: tpm.MaxRequest,
 	doc: "Issue a node's certificate and manifest to the machine that has the node's address and TPM.",
 }
 
 var (
 	agentChallenge = Endpoint[tpm.PublicKeys, tpm.Challenge]{
-		route: "POST " + tpm.ChallengePath, allow: anyone, limit: fleet.MaxAgentRequest, fromRoot: true,
+		route: "POST " + tpm.ChallengePath, allow: anyone, fromRoot: true, limit: fleet.MaxAgentRequest,
 		doc: "A challenge that only the TPM with these keys can answer.",
 	}
 	listAttestations = Endpoint[None, []Trust]{
-		route: "GET /v1/attestations", allow: viewers, reads: consistentRead,
-		doc: "Secure Boot, TPM and the last attestation of all nodes, or of the selected ones.", query: []string{selectParam},
+		route: "GET /v1/attestations", allow: viewers, reads: consistentRead, query: []string{selectParam},
+		doc: "Secure Boot, TPM and the last attestation of all nodes, or of the selected ones.",
 	}
-	acceptAttestations = Endpoint[AcceptRequest, Acceptance]{
+	AcceptAttestations = Endpoint[AcceptRequest, Acceptance]{
 		route: "POST /v1/attestations/accept", allow: operators, changes: true, limit: maxNodeList,
 		doc: "Accept the other TPM or the other firmware that the machines of nodes have shown.",
 	}
-	listTPMCAs = Endpoint[None, []TPMCA]{
+	ListTPMCAs = Endpoint[None, []TPMCA]{
 		route: "GET /v1/cluster/tpm-cas", allow: viewers, reads: consistentRead,
 		doc: "The CAs of the vendors whose TPMs nodes may enroll. Without any, they may enroll every TPM.",
 	}
-	setTPMCAs = Endpoint[fleet.SetTPMCAs, TPMCAChange]{
-		route: "POST /v1/cluster/tpm-cas", allow: admins, changes: true, reads: consistentRead,
+	SetTPMCAs = Endpoint[fleet.SetTPMCAs, TPMCAChange]{
+		route: "POST /v1/cluster/tpm-cas", allow: admins, reads: consistentRead, changes: true,
 		doc: "Replace those CAs. Each item is a file with certificates in PEM or DER, or a PKCS #7 bundle.",
 	}
 )
@@ -55,9 +54,9 @@ func (h AttestationHandler) Routes() []Route {
 	return []Route{
 		agentChallenge.Bind(h.challenge),
 		listAttestations.Bind(h.listAttestations),
-		acceptAttestations.Bind(h.acceptAttestations),
-		listTPMCAs.Bind(h.listTPMCAs),
-		setTPMCAs.Bind(h.setTPMCAs),
+		AcceptAttestations.Bind(h.acceptAttestations),
+		ListTPMCAs.Bind(h.listTPMCAs),
+		SetTPMCAs.Bind(h.setTPMCAs),
 	}
 }
 
@@ -220,21 +219,5 @@ func rollbackTPMWarnings(state fleet.State, rev fleet.Revision) (warnings []stri
 
 // Attestations returns the trust in the selected nodes, or in all for "".
 func (c *Client) Attestations(ctx context.Context, selection string) ([]Trust, error) {
-	if selection == "" {
-		return read(ctx, c, listAttestations, nil)
-	}
-	return read(ctx, c, listAttestations, url.Values{selectParam: {selection}})
-}
-
-// Accept accepts the other TPM or the other firmware that the machines of nodes have shown.
-func (c *Client) Accept(ctx context.Context, r AcceptRequest, o ChangeOptions) (Acceptance, error) {
-	return change(ctx, c, acceptAttestations, r, o)
-}
-
-// TPMCAs returns the CAs of the vendors whose TPMs nodes may enroll.
-func (c *Client) TPMCAs(ctx context.Context) ([]TPMCA, error) { return read(ctx, c, listTPMCAs, nil) }
-
-// SetTPMCAs replaces these CAs by the certificates in some files.
-func (c *Client) SetTPMCAs(ctx context.Context, files [][]byte, o ChangeOptions) (TPMCAChange, error) {
-	return change(ctx, c, setTPMCAs, fleet.SetTPMCAs{CAs: files}, o)
+	return listAttestations.Query(ctx, c, selecting(selection))
 }

@@ -72,7 +72,7 @@ func (r *rig) moveToRack(t *testing.T, rack string, names ...string) {
 func (r *rig) maintain(t *testing.T, selection string) string {
 	t.Helper()
 	q := OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Select: selection, Reason: "fan"}
-	v, err := r.local(t).StartOperation(t.Context(), q, ChangeOptions{})
+	v, err := StartOperation.Send(t.Context(), r.local(t), q, ChangeOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -193,19 +193,20 @@ func TestTechnicianChangesOnlyOperationsOnTheirNodes(t *testing.T) {
 		{tim, "update", true, fleet.ErrForbidden}, {tina, "update", false, fleet.ErrForbidden},
 		{tina, repairing.Name, false, fleet.ErrForbidden},
 	} {
-		_, err := c.by.SetRollout(t.Context(), c.operation, fleet.RolloutPaused, ChangeOptions{DryRun: c.dry})
+		_, err := SetRollout.Send(t.Context(), c.by, RolloutChange{State: fleet.RolloutPaused}, ChangeOptions{DryRun: c.dry},
+			c.operation)
 		if !errors.Is(err, c.want) {
 			t.Errorf("pause %s, limited %t, dry run %t: got %v, want %v", c.operation, c.by == tim, c.dry, err, c.want)
 		}
 	}
 	for operation, want := range map[string]error{own: nil, shared: nil, foreign: fleet.ErrForbidden} {
-		if _, err := tim.RolloutReport(t.Context(), operation); !errors.Is(err, want) {
+		if _, err := ReportRollout.Get(t.Context(), tim, operation); !errors.Is(err, want) {
 			t.Errorf("report of %s: got %v, want %v", operation, err, want)
 		}
 	}
 	stop := OperationRequest{Purpose: fleet.PurposeClusterStop}
 	for by, o := range map[*Client]ChangeOptions{tim: {DryRun: true}, tina: {}} {
-		if _, err := by.StartOperation(t.Context(), stop, o); !errors.Is(err, fleet.ErrForbidden) {
+		if _, err := StartOperation.Send(t.Context(), by, stop, o); !errors.Is(err, fleet.ErrForbidden) {
 			t.Errorf("stop of the cluster, dry run %t: got %v, want a denial", o.DryRun, err)
 		}
 	}
@@ -217,7 +218,8 @@ func TestConsoleEndsWhenItsNodeLeavesTheLimit(t *testing.T) {
 		"the limit changes": func(r *rig) { propose(t, r.memory, fleet.SetUserNodes{Name: "tim", Nodes: "n3"}) },
 	} {
 		rig, tim := limitedRig(t)
-		rig.server.rebind(ReadConsole.Bind(ServeConsole(func(ctx context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
+		rig.server.rebind(ReadConsole.Bind(ServeConsole(func(ctx context.Context, _ string, _ ConsoleQuery,
+			send func(ConsoleOutput)) error {
 			send(ConsoleOutput{Text: []byte("login: ")})
 			<-ctx.Done()
 			return ctx.Err()
@@ -265,7 +267,8 @@ func TestEventsFollowALimitThatChangesDuringTheWait(t *testing.T) {
 
 func TestSessionOfATechnicianKeepsTheLimit(t *testing.T) {
 	rig, tim := limitedRig(t)
-	if _, err := tim.Link(t.Context(), LinkRequest{Role: fleet.UserViewer}); !errors.Is(err, fleet.ErrForbidden) {
+	if _, err := AddLink.Send(t.Context(), tim, LinkRequest{Role: fleet.UserViewer}, ChangeOptions{}); !errors.Is(err,
+		fleet.ErrForbidden) {
 		t.Errorf("a link for a viewer: got %v, want a denial", err)
 	}
 	b := rig.browser(t)
@@ -289,7 +292,7 @@ func TestLockedDashboardOnlyPlansChangesOfTheConfiguration(t *testing.T) {
 	lock := fleet.ClusterSettings{Services: fleet.Services{DashboardLock: new(true)}}
 	propose(t, rig.memory, fleet.Edit{Puts: []fleet.Object{{Cluster: &lock}}})
 	for _, r := range rig.server.routes {
-		if !r.allow.forUsers() || r.route == addLink.route {
+		if !r.allow.forUsers() || r.route == AddLink.route {
 			continue
 		}
 		b.logIn(root, LinkRequest{}) // each time, since one route logs out

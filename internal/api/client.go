@@ -6,7 +6,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"io"
 	"net/url"
 	"strings"
 
@@ -17,6 +16,9 @@ import (
 
 // A Client calls the routes of operators: it sends each request to the controllers that it knows until one answers, and the
 // errors are those of client.Client.Call. Its methods may be called from any goroutine.
+//
+// Most requests are sent by the methods of their endpoints, as in ListUsers.Get(ctx, c). A Client has a method only for
+// a request that needs more, such as a query or a stream.
 type Client struct {
 	*client.Client
 	Consistency fleet.Consistency // of reads; "" is Default. Set it before the first request
@@ -54,15 +56,21 @@ func newRequest[E ~endpoint](to E, body any, query url.Values, values ...string)
 	return r
 }
 
-// read sends a request that changes nothing.
-func read[Res any](ctx context.Context, c *Client, e Endpoint[None, Res], query url.Values, values ...string) (answer Res, err error) {
+// Get sends a request that has no body and changes nothing. path has the values of the wildcards in the route.
+func (e Endpoint[Req, Res]) Get(ctx context.Context, c *Client, path ...string) (Res, error) {
+	return e.Query(ctx, c, nil, path...)
+}
+
+// Query is like Get, with query parameters.
+func (e Endpoint[Req, Res]) Query(ctx context.Context, c *Client, query url.Values, path ...string) (Res, error) {
 	if c.Consistency != "" && e.reads == consistentRead {
 		if query == nil {
 			query = url.Values{}
 		}
 		query.Set(consistencyParam, string(c.Consistency))
 	}
-	err = c.Call(ctx, newRequest(e, None{}, query, values...), &answer)
+	var answer Res
+	err := c.Call(ctx, newRequest(e, None{}, query, path...), &answer)
 	return answer, err
 }
 
@@ -123,9 +131,11 @@ func (o ChangeOptions) query() url.Values {
 // ErrDryRun is a part of the error of a dry run that got no answer.
 var ErrDryRun = errors.New("nothing was changed, since this was a dry run")
 
-// change sends a request that changes something, with one id, until its outcome is known.
-func change[Req, Res any](ctx context.Context, c *Client, e Endpoint[Req, Res], body Req, o ChangeOptions, values ...string) (answer Res, err error) {
-	r := newRequest(e, body, o.query(), values...)
+// Send sends a request that changes something, with one id, until its outcome is known.
+func (e Endpoint[Req, Res]) Send(
+	ctx context.Context, c *Client, body Req, o ChangeOptions, path ...string,
+) (answer Res, err error) {
+	r := newRequest(e, body, o.query(), path...)
 	if r.ID = o.RequestID; r.ID == "" {
 		r.ID = rand.Text()
 	}
@@ -135,87 +145,4 @@ func change[Req, Res any](ctx context.Context, c *Client, e Endpoint[Req, Res], 
 		err = fmt.Errorf("%w; %w", err, ErrDryRun)
 	}
 	return answer, err
-}
-
-// Status returns how the controller that answers and its cluster are.
-func (c *Client) Status(ctx context.Context) (Status, error) { return read(ctx, c, getStatus, nil) }
-
-// Cluster returns the cluster's settings.
-func (c *Client) Cluster(ctx context.Context) (ClusterView, error) {
-	return read(ctx, c, getCluster, nil)
-}
-
-// RotateKeys replaces the cluster's CA and gossip key, or finishes that, unless it was done. It returns how far the rotation is.
-func (c *Client) RotateKeys(ctx context.Context, r KeyRequest, o ChangeOptions) (Keys, error) {
-	return change(ctx, c, rotateKeys, r, o)
-}
-
-// Unknown returns the machines that asked to boot and that are no node, newest first.
-func (c *Client) Unknown(ctx context.Context) ([]fleet.UnknownMachine, error) {
-	return read(ctx, c, listUnknown, nil)
-}
-
-// Discover lets unknown machines become the nodes that d names, until a time; a zero time ends that.
-func (c *Client) Discover(ctx context.Context, d fleet.SetDiscoverable, o ChangeOptions) (Change, error) {
-	return change(ctx, c, discoverNodes, d, o)
-}
-
-// Profiles returns all profiles, by name.
-func (c *Client) Profiles(ctx context.Context) ([]ProfileView, error) {
-	return read(ctx, c, listProfiles, nil)
-}
-
-// Profile returns one profile.
-func (c *Client) Profile(ctx context.Context, name string) (ProfileView, error) {
-	return read(ctx, c, getProfile, nil, name)
-}
-
-// Networks returns all networks, by name.
-func (c *Client) Networks(ctx context.Context) ([]fleet.Network, error) {
-	return read(ctx, c, listNetworks, nil)
-}
-
-// Network returns one network.
-func (c *Client) Network(ctx context.Context, name string) (fleet.Network, error) {
-	return read(ctx, c, getNetwork, nil, name)
-}
-
-// Configuration returns the whole configuration as of a revision that the history still has; 0 is now.
-func (c *Client) Configuration(ctx context.Context, rev fleet.Revision) (Configuration, error) {
-	query := url.Values{}
-	if rev != 0 {
-		query.Set(revisionParam, formatRevision(rev))
-	}
-	return read(ctx, c, getConfig, query)
-}
-
-// Patch creates, changes, renames or deletes the objects that a selection names, all or none. Its error is a *fleet.Refusal
-// if it is about one object or field.
-func (c *Client) Patch(ctx context.Context, p Patch, o ChangeOptions) (Change, error) {
-	return change(ctx, c, patchConfig, p, o)
-}
-
-// Edit puts and deletes whole objects of the configuration, all or none.
-func (c *Client) Edit(ctx context.Context, e fleet.Edit, o ChangeOptions) (Change, error) {
-	return sendEdit(e, func(e fleet.Edit) (Change, error) { return change(ctx, c, editConfig, e, o) })
-}
-
-// Backup writes a backup to w: the state, and with blobs the images too. A backup that is torn lacks its end mark.
-func (c *Client) Backup(ctx context.Context, w io.Writer, blobs bool) error {
-	query := url.Values{}
-	if blobs {
-		query.Set(BlobsParam, "1")
-	}
-	resp, err := c.Do(ctx, newRequest(GetBackup, None{}, query))
-	if err != nil {
-		return err
-	}
-	defer func() { _ = resp.Body.Close() }()
-	switch _, err = io.Copy(w, resp.Body); {
-	case errors.Is(err, io.ErrUnexpectedEOF):
-		return fmt.Errorf("the controller stopped before the backup was complete; its log says why: %w", err)
-	case err != nil && !errors.Is(err, fleet.ErrNoAnswer):
-		return fmt.Errorf("write the backup: %w", err)
-	}
-	return err
 }

@@ -12,11 +12,14 @@ import (
 )
 
 var (
-	getCluster = Endpoint[None, ClusterView]{route: "GET /v1/cluster", allow: viewers, reads: consistentRead,
-		doc: "The settings of the cluster.", scoped: true}
-	rotateKeys = Endpoint[KeyRequest, Keys]{route: "POST /v1/cluster/keys",
-		allow: admins, reads: consistentRead,
-		doc: "Replace the CA and the gossip key while the old ones stay valid, or end that.", query: []string{whyParam}}
+	GetCluster = Endpoint[None, ClusterView]{
+		route: "GET /v1/cluster", allow: viewers, scoped: true, reads: consistentRead,
+		doc: "The settings of the cluster.",
+	}
+	RotateKeys = Endpoint[KeyRequest, Keys]{
+		route: "POST /v1/cluster/keys", allow: admins, reads: consistentRead, query: []string{whyParam},
+		doc: "Replace the CA and the gossip key while the old ones stay valid, or end that.",
+	}
 )
 
 // A ClusterHandler serves the settings of the cluster, and rotates its keys.
@@ -29,7 +32,7 @@ type ClusterHandler struct {
 
 // Routes implements Handler.
 func (h ClusterHandler) Routes() []Route {
-	return []Route{getCluster.Bind(h.cluster), rotateKeys.Bind(h.rotateKeys)}
+	return []Route{GetCluster.Bind(h.cluster), RotateKeys.Bind(h.rotateKeys)}
 }
 
 // A ClusterView is a fleet.Cluster without its secrets.

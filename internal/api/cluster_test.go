@@ -29,7 +29,7 @@ func TestAConnectionDoesNotOutliveItsCA(t *testing.T) {
 	admin, mia := rig.remote(t, identity.ClusterAdmin()), letIn(t, rig, "mia", fleet.UserViewer)
 	rotate := func(r KeyRequest) Keys {
 		t.Helper()
-		keys, err := rig.local(t).RotateKeys(t.Context(), r, ChangeOptions{})
+		keys, err := RotateKeys.Send(t.Context(), rig.local(t), r, ChangeOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,7 +49,8 @@ func TestAConnectionDoesNotOutliveItsCA(t *testing.T) {
 			t.Errorf("%s, while the old keys are accepted: %v", who, err)
 		}
 	}
-	if _, err := rig.local(t).RotateKeys(t.Context(), KeyRequest{Finish: true}, ChangeOptions{}); !errors.Is(err, fleet.ErrInUse) {
+	if _, err := RotateKeys.Send(t.Context(), rig.local(t), KeyRequest{Finish: true}, ChangeOptions{}); !errors.Is(err,
+		fleet.ErrInUse) {
 		t.Errorf("finished while a controller uses the old keys: %v, want fleet.ErrInUse", err)
 	}
 	propose(t, rig.memory, fleet.RemoveOldKeys{})

@@ -20,23 +20,28 @@ import (
 )
 
 var (
-	getConfig = Endpoint[None, Configuration]{route: "GET /v1/config", allow: viewers, reads: consistentRead,
-		doc: "The configuration without secrets: the present one, or that of an earlier revision.", query: []string{revisionParam}}
-	patchConfig = Endpoint[Patch, Change]{route: "PATCH /v1/config", allow: operators, changes: true,
-		doc:   "Create, change, rename or delete the objects of one kind that a selection names, all or none.",
-		query: []string{managerParam},
-		edits: true}
-	editConfig = Endpoint[fleet.Edit, Change]{route: "POST /v1/config", allow: operators, changes: true, limit: MaxEdit,
-		doc: "Put and delete whole objects, all or none. A password that is not set in the request is kept; " +
-			"an empty one is removed. Nodes also keep the fields that Samara wrote.",
+	getConfig = Endpoint[None, Configuration]{
+		route: "GET /v1/config", allow: viewers, reads: consistentRead, query: []string{revisionParam},
+		doc: "The configuration without secrets: the present one, or that of an earlier revision.",
+	}
+	PatchConfig = Endpoint[Patch, Change]{
+		route: "PATCH /v1/config", allow: operators, changes: true, edits: true, query: []string{managerParam},
+		doc: "Create, change, rename or delete the objects of one kind that a selection names, all or none.",
+	}
+	editConfig = Endpoint[fleet.Edit, Change]{
+		route: "POST /v1/config", allow: operators, plans: true, changes: true, edits: true, large: true, limit: MaxEdit,
 		query: []string{pruneParam, overwriteParam},
-		edits: true, plans: true, large: true}
-	rollbackConfig = Endpoint[RollbackRequest, Change]{route: "POST /v1/config/rollback", allow: operators, changes: true,
-		doc:   "Restore the configuration of a revision.",
-		edits: true}
-	discoverNodes = Endpoint[fleet.SetDiscoverable, Change]{route: "POST /v1/nodes/discover", allow: operators, changes: true,
-		doc:   "Let unknown machines claim nodes until a time.",
-		edits: true}
+		doc: "Put and delete whole objects, all or none. A password that is not set in the request is kept; an empty one " +
+			"is removed. Nodes also keep the fields that Samara wrote.",
+	}
+	RollbackConfig = Endpoint[RollbackRequest, Change]{
+		route: "POST /v1/config/rollback", allow: operators, changes: true, edits: true,
+		doc: "Restore the configuration of a revision.",
+	}
+	DiscoverNodes = Endpoint[fleet.SetDiscoverable, Change]{
+		route: "POST /v1/nodes/discover", allow: operators, changes: true, edits: true,
+		doc: "Let unknown machines claim nodes until a time.",
+	}
 )
 
 // A ConfigHandler serves the configuration, its changes and its history.
@@ -49,10 +54,10 @@ type ConfigHandler struct {
 func (h ConfigHandler) Routes() []Route {
 	return []Route{
 		getConfig.Bind(h.configuration),
-		patchConfig.Bind(h.patchConfig),
+		PatchConfig.Bind(h.patchConfig),
 		editConfig.Bind(h.editConfig),
-		rollbackConfig.Bind(h.rollback),
-		discoverNodes.Bind(h.discoverNodes),
+		RollbackConfig.Bind(h.rollback),
+		DiscoverNodes.Bind(h.discoverNodes),
 		planPatch.Bind(h.planPatch),
 		planRollback.Bind(h.planRollback),
 		listHistory.Bind(h.history),
@@ -273,4 +278,18 @@ func (r *Request) maskPasswords(e fleet.Edit) fleet.Edit {
 		}
 	}
 	return e
+}
+
+// Configuration returns the whole configuration as of a revision that the history still has; 0 is now.
+func (c *Client) Configuration(ctx context.Context, rev fleet.Revision) (Configuration, error) {
+	query := url.Values{}
+	if rev != 0 {
+		query.Set(revisionParam, formatRevision(rev))
+	}
+	return getConfig.Query(ctx, c, query)
+}
+
+// Edit puts and deletes whole objects of the configuration, all or none.
+func (c *Client) Edit(ctx context.Context, e fleet.Edit, o ChangeOptions) (Change, error) {
+	return sendEdit(e, func(e fleet.Edit) (Change, error) { return editConfig.Send(ctx, c, e, o) })
 }

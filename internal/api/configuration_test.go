@@ -44,7 +44,7 @@ func newSite(t testing.TB) *rig {
 func TestAChangeOfAProfileTellsItsEffects(t *testing.T) {
 	rig := newSite(t)
 	c := rig.remote(t, identity.ClusterAdmin())
-	gpu, err := c.Profile(t.Context(), "gpu")
+	gpu, err := GetProfile.Get(t.Context(), c, "gpu")
 	if err != nil || !slices.Equal(gpu.Secrets, []string{"bmc.password"}) || gpu.BMC.Password != nil {
 		t.Fatalf("Profile: %+v, %v; want it without the password, and that there is one", gpu, err)
 	}
@@ -69,7 +69,7 @@ func TestAChangeOfAProfileTellsItsEffects(t *testing.T) {
 	if n, err := c.Node(t.Context(), "g1"); err != nil || n.Rack != "r7" || !slices.Equal(n.Secrets, []string{"bmc.password"}) {
 		t.Errorf("Node g1: %+v, %v; want what its profiles say", n, err)
 	}
-	if n, err := read(t.Context(), c, getNode, nil, "g1"); err != nil || n.Rack != "" || n.Secrets != nil {
+	if n, err := getNode.Query(t.Context(), c, nil, "g1"); err != nil || n.Rack != "" || n.Secrets != nil {
 		t.Errorf("g1 without its profiles: %+v, %v; want what it says itself", n, err)
 	}
 	// Other profiles have effects as a change of a profile has.
@@ -227,21 +227,25 @@ func TestHistoryComparisonAndRollback(t *testing.T) {
 	if then, err := c.Configuration(ctx, 4); err != nil || !cmp.Equal(then, start, compareOpaque()...) {
 		t.Errorf("Configuration at 4: %v\n%s", err, cmp.Diff(start, then, compareOpaque()...))
 	}
-	dry, err := c.Rollback(ctx, 4, ChangeOptions{DryRun: true})
+	dry, err := RollbackConfig.Send(ctx, c, RollbackRequest{Revision: 4}, ChangeOptions{DryRun: true})
 	if err != nil || len(dry.Changed) != 5 || rig.State().Revision() != 5 {
 		t.Errorf("Rollback, dry: %+v, %v", dry, err)
 	}
-	done, err := c.Rollback(ctx, 4, ChangeOptions{RequestID: "once", Message: "it was wrong"})
+	done, err := RollbackConfig.Send(ctx, c, RollbackRequest{Revision: 4},
+		ChangeOptions{RequestID: "once", Message: "it was wrong"})
 	if err != nil || done.Revision != 6 || !cmp.Equal(done.Changed, dry.Changed) {
 		t.Errorf("Rollback: %+v, %v; want what the dry run said", done, err)
 	}
-	if again, err := c.Rollback(ctx, 4, ChangeOptions{RequestID: "once"}); err != nil || !cmp.Equal(again, done) {
+	if again, err := RollbackConfig.Send(ctx, c, RollbackRequest{Revision: 4},
+		ChangeOptions{RequestID: "once"}); err != nil || !cmp.Equal(again, done) {
 		t.Errorf("Rollback, asked for again: %+v, %v; want what was told first", again, err)
 	}
-	if idle, err := c.Rollback(ctx, 4, ChangeOptions{}); err != nil || len(idle.Changed) != 0 || idle.Revision != 6 {
+	if idle, err := RollbackConfig.Send(ctx, c, RollbackRequest{Revision: 4}, ChangeOptions{}); err != nil ||
+		len(idle.Changed) != 0 || idle.Revision != 6 {
 		t.Errorf("Rollback to what is: %+v, %v; want no change", idle, err)
 	}
-	if _, err := c.Rollback(ctx, 99, ChangeOptions{}); !errors.Is(err, fleet.ErrNotFound) {
+	if _, err := RollbackConfig.Send(ctx, c, RollbackRequest{Revision: 99}, ChangeOptions{}); !errors.Is(err,
+		fleet.ErrNotFound) {
 		t.Errorf("Rollback to what is yet to come: %v, want ErrNotFound", err)
 	}
 	for _, bad := range []string{"/v1/config/diff", "/v1/config/diff?from=x", "/v1/config/diff?from=1&to=x", "/v1/config/history?before=x", "/v1/config/history?limit=0", "/v1/config?revision=x"} {

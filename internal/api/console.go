@@ -24,14 +24,12 @@ var (
 	ReadConsole = RawEndpoint[ConsoleOutput]{
 		route: "GET /v1/nodes/{node}/console", allow: viewers, scoped: true,
 		query: []string{linesParam, AfterParam, followParam, sessionParam, ownParam},
-		doc: "The last lines of a node's serial console, and with follow what it prints from then on, " +
-			"as lines of JSON.",
+		doc:   "The last lines of a node's serial console, and with follow what it prints from then on, as lines of JSON.",
 	}
 	WriteConsole = Endpoint[ConsoleInput, None]{
-		route: "POST /v1/nodes/{node}/console", allow: technicians, scoped: true,
-		limit: fleet.MaxAgentRequest,
-		doc: "Send input to a node's serial console. One session at a time may do so, " +
-			"for as long as it reads the console.",
+		route: "POST /v1/nodes/{node}/console", allow: technicians, scoped: true, limit: fleet.MaxAgentRequest,
+		doc: "Send input to a node's serial console. " +
+			"One session at a time may do so, for as long as it reads the console.",
 	}
 )
 

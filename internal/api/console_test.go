@@ -29,7 +29,8 @@ func TestConsoleLinesCannotControlATerminal(t *testing.T) {
 // The owner of a console is lost after each line. The reader goes on after the last one that it has.
 func TestConsoleReaderGoesOnWhereItWas(t *testing.T) {
 	rig := newRig(t)
-	rig.server.rebind(ReadConsole.Bind(ServeConsole(func(_ context.Context, _ string, q ConsoleQuery, send func(ConsoleOutput)) error {
+	rig.server.rebind(ReadConsole.Bind(ServeConsole(func(_ context.Context, _ string, q ConsoleQuery,
+		send func(ConsoleOutput)) error {
 		at := q.After.Position + 1
 		send(ConsoleOutput{Text: fmt.Append(nil, at), Next: ConsoleCursor{"head", at}})
 		return fmt.Errorf("%w: the owner is lost", fleet.ErrUnavailable)
@@ -50,7 +51,8 @@ func TestConsoleReaderGoesOnWhereItWas(t *testing.T) {
 // A controller that was just started does not know the last changes, nor that others have more.
 func TestControllerLearnsOfANodeBeforeItDeniesIt(t *testing.T) {
 	rig := newRig(t)
-	rig.server.rebind(ReadConsole.Bind(ServeConsole(func(_ context.Context, node string, _ ConsoleQuery, send func(ConsoleOutput)) error {
+	rig.server.rebind(ReadConsole.Bind(ServeConsole(func(_ context.Context, node string, _ ConsoleQuery,
+		send func(ConsoleOutput)) error {
 		send(ConsoleOutput{Text: []byte(node)})
 		return nil
 	})))

@@ -2,8 +2,11 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
 	"net/netip"
+	"net/url"
 	"slices"
 	"sync"
 	"time"
@@ -15,20 +18,30 @@ import (
 )
 
 var (
-	listControllers = Endpoint[None, []ControllerView]{route: "GET /v1/controllers", allow: viewers,
-		doc:    "All controllers, as seen by the one that answers.",
-		scoped: true}
-	AddToken = Endpoint[TokenRequest, JoinToken]{route: "POST /v1/controllers/tokens", allow: admins,
-		doc: "Create a token with which one machine can join as a controller.", query: []string{whyParam}}
-	JoinController = Endpoint[JoinRequest, JoinAnswer]{route: "POST /v1/controllers/join", allow: anyone, limit: fleet.MaxAgentRequest,
-		doc: "Join the cluster as a controller, with a token."}
-	TransferLeadership = Endpoint[TransferRequest, None]{route: "POST /v1/controllers/transfer", allow: admins,
-		doc: "Transfer the leadership to another controller."}
-	removeController = Endpoint[None, Change]{route: "DELETE /v1/controllers/{controller}", allow: admins,
-		changes: true,
-		doc:     "Remove a controller from the cluster.", query: []string{forceParam}}
-	GetBackup = StreamEndpoint{route: "GET /v1/backup", allow: admins,
-		doc: "A backup of the state, with checksums.", query: []string{BlobsParam}}
+	ListControllers = Endpoint[None, []ControllerView]{
+		route: "GET /v1/controllers", allow: viewers, scoped: true,
+		doc: "All controllers, as seen by the one that answers.",
+	}
+	AddToken = Endpoint[TokenRequest, JoinToken]{
+		route: "POST /v1/controllers/tokens", allow: admins, query: []string{whyParam},
+		doc: "Create a token with which one machine can join as a controller.",
+	}
+	JoinController = Endpoint[JoinRequest, JoinAnswer]{
+		route: "POST /v1/controllers/join", allow: anyone, limit: fleet.MaxAgentRequest,
+		doc: "Join the cluster as a controller, with a token.",
+	}
+	TransferLeadership = Endpoint[TransferRequest, None]{
+		route: "POST /v1/controllers/transfer", allow: admins,
+		doc: "Transfer the leadership to another controller.",
+	}
+	removeController = Endpoint[None, Change]{
+		route: "DELETE /v1/controllers/{controller}", allow: admins, changes: true, query: []string{forceParam},
+		doc: "Remove a controller from the cluster.",
+	}
+	GetBackup = StreamEndpoint{
+		route: "GET /v1/backup", allow: admins, query: []string{BlobsParam},
+		doc: "A backup of the state, with checksums.",
+	}
 )
 
 // A ControllerHandler lists and removes controllers.
@@ -40,7 +53,7 @@ type ControllerHandler struct {
 
 // Routes implements Handler.
 func (h ControllerHandler) Routes() []Route {
-	return []Route{listControllers.Bind(h.listControllers), removeController.Bind(h.removeController)}
+	return []Route{ListControllers.Bind(h.listControllers), removeController.Bind(h.removeController)}
 }
 
 // Roles of a controller in a ControllerView.
@@ -256,25 +269,20 @@ func (l *joinLimiter) allow(a netip.Addr, now time.Time) bool {
 	return limiter.AllowN(now, 1)
 }
 
-// Controllers returns every controller, by id, as seen by the one that answers.
-func (c *Client) Controllers(ctx context.Context) ([]ControllerView, error) {
-	return read(ctx, c, listControllers, nil)
-}
-
 // AddToken returns a token with which one machine can join as a controller. A life of 0 is DefaultTokenLife.
 func (c *Client) AddToken(ctx context.Context, life time.Duration, o ChangeOptions) (JoinToken, error) {
-	return change(ctx, c, AddToken, TokenRequest{Life: int64(life / time.Second)}, o)
+	return AddToken.Send(ctx, c, TokenRequest{Life: int64(life / time.Second)}, o)
 }
 
 // RemoveController removes a controller from the cluster; with force, even if that costs the quorum or blobs.
 func (c *Client) RemoveController(ctx context.Context, id string, force bool, o ChangeOptions) (Change, error) {
 	o.force = force
-	return change(ctx, c, removeController, None{}, o, id)
+	return removeController.Send(ctx, c, None{}, o, id)
 }
 
 // TransferLeadership makes a controller the leader; an empty id stands for the voter that is most up to date.
 func (c *Client) TransferLeadership(ctx context.Context, to string) error {
-	_, err := change(ctx, c, TransferLeadership, TransferRequest{To: to}, ChangeOptions{})
+	_, err := TransferLeadership.Send(ctx, c, TransferRequest{To: to}, ChangeOptions{})
 	return err
 }
 
@@ -283,5 +291,25 @@ func (c *Client) TransferLeadership(ctx context.Context, to string) error {
 func Join(ctx context.Context, address, pin string, r JoinRequest) (JoinAnswer, error) {
 	c := NewClient([]string{address}, pin, nil)
 	defer c.Close()
-	return change(ctx, c, JoinController, r, ChangeOptions{}) // the cluster recognises the machine by its key
+	return JoinController.Send(ctx, c, r, ChangeOptions{}) // the cluster recognises the machine by its key
+}
+
+// Backup writes a backup to w: the state, and with blobs the images too. A backup that is torn lacks its end mark.
+func (c *Client) Backup(ctx context.Context, w io.Writer, blobs bool) error {
+	query := url.Values{}
+	if blobs {
+		query.Set(BlobsParam, "1")
+	}
+	resp, err := c.Do(ctx, newRequest(GetBackup, None{}, query))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	switch _, err = io.Copy(w, resp.Body); {
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("the controller stopped before the backup was complete; its log says why: %w", err)
+	case err != nil && !errors.Is(err, fleet.ErrNoAnswer):
+		return fmt.Errorf("write the backup: %w", err)
+	}
+	return err
 }

@@ -17,7 +17,7 @@ func TestControllersThroughTheClient(t *testing.T) {
 	rig := newRig(t)
 	c := rig.local(t)
 	ctx := t.Context()
-	all, err := c.Controllers(ctx)
+	all, err := ListControllers.Get(ctx, c)
 	if err != nil || len(all) != 1 || all[0].ID != "head" || all[0].Address != netip.MustParseAddrPort("10.1.0.1:7600") {
 		t.Errorf("Controllers: %+v, %v", all, err)
 	}
@@ -58,7 +58,8 @@ func TestDiscoveryIsDiscoverable(t *testing.T) {
 	rig := newRig(t)
 	propose(t, rig.memory, fleet.Put(fleet.Node{Name: "n2", Settings: fleet.Settings{Interfaces: []fleet.Interface{{Name: "default", IP: netip.MustParseAddr("10.1.0.12")}}}}))
 	until := time.Now().Add(time.Hour).UTC()
-	ch, err := rig.local(t).Discover(t.Context(), fleet.SetDiscoverable{Names: []string{"n2"}, Until: until}, ChangeOptions{})
+	ch, err := DiscoverNodes.Send(t.Context(), rig.local(t), fleet.SetDiscoverable{Names: []string{"n2"}, Until: until},
+		ChangeOptions{})
 	if err != nil || len(ch.Changed) != 1 || ch.Changed[0].Name != "n2" || ch.Changed[0].Fields[0].Name != "discover" {
 		t.Errorf("Discover: %+v, %v; want n2 discoverable", ch, err)
 	}
@@ -136,11 +137,13 @@ func TestJoinsAreLimitedOnTheWire(t *testing.T) {
 	rig := newRig(t, func(c *parts) { at := time.Now(); c.Now = func() time.Time { return at } })
 	c := rig.remote(t, identity.Subject{})
 	for range joinBurst {
-		if _, err := change(t.Context(), c, JoinController, JoinRequest{Token: "bad"}, ChangeOptions{}); !errors.Is(err, fleet.ErrJoin) {
+		if _, err := JoinController.Send(t.Context(), c, JoinRequest{Token: "bad"}, ChangeOptions{}); !errors.Is(err,
+			fleet.ErrJoin) {
 			t.Fatalf("join with a bad token: %v, want ErrJoin", err)
 		}
 	}
-	if _, err := change(t.Context(), c, JoinController, JoinRequest{Token: "good"}, ChangeOptions{}); !errors.Is(err, fleet.ErrUnavailable) {
+	if _, err := JoinController.Send(t.Context(), c, JoinRequest{Token: "good"}, ChangeOptions{}); !errors.Is(err,
+		fleet.ErrUnavailable) {
 		t.Errorf("one join too many: %v, want fleet.ErrUnavailable", err)
 	}
 }

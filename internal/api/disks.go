@@ -44,15 +44,13 @@ type DiskSwitch struct {
 
 var (
 	listDisks = Endpoint[None, NodeDisks]{
-		route: "GET /v1/disks", allow: viewers, reads: consistentRead,
-		doc:    "The disks that all nodes or the selected ones last reported, and what their next boots do with them.",
-		query:  []string{selectParam, lossesParam},
-		scoped: true,
+		route: "GET /v1/disks", allow: viewers, scoped: true, reads: consistentRead,
+		query: []string{selectParam, lossesParam},
+		doc:   "The disks that all nodes or the selected ones last reported, and what their next boots do with them.",
 	}
-	switchDisks = Endpoint[DiskSwitchRequest, DiskSwitch]{
-		route: "POST /v1/cluster/disks", allow: admins, changes: true, reads: consistentRead,
-		doc:   "Switch the disk settings and root modes of all nodes on or off. The answer has what their next boots do.",
-		edits: true,
+	SwitchDisks = Endpoint[DiskSwitchRequest, DiskSwitch]{
+		route: "POST /v1/cluster/disks", allow: admins, reads: consistentRead, changes: true, edits: true,
+		doc: "Switch the disk settings and root modes of all nodes on or off. The answer has what their next boots do.",
 	}
 )
 
@@ -64,17 +62,12 @@ type DiskHandler struct {
 
 // Routes implements Handler.
 func (h DiskHandler) Routes() []Route {
-	return []Route{listDisks.Bind(h.listDisks), switchDisks.Bind(h.switchDisks)}
+	return []Route{listDisks.Bind(h.listDisks), SwitchDisks.Bind(h.switchDisks)}
 }
 
 // NodeDisks returns the disks of the selected nodes, and what their next boots do with them.
 func (c *Client) NodeDisks(ctx context.Context, selection string) (NodeDisks, error) {
-	return read(ctx, c, listDisks, url.Values{selectParam: {selection}})
-}
-
-// SwitchDisks switches the disk settings and root modes of all nodes on or off.
-func (c *Client) SwitchDisks(ctx context.Context, r DiskSwitchRequest, o ChangeOptions) (DiskSwitch, error) {
-	return change(ctx, c, switchDisks, r, o)
+	return listDisks.Query(ctx, c, url.Values{selectParam: {selection}})
 }
 
 // forecasts takes as long as it needs: an image is verified before it is read for the first time.
@@ -153,6 +146,6 @@ const lossesParam = "losses"
 
 // BootLosses returns warnings about the data that the next real boots of the selected nodes destroy.
 func (c *Client) BootLosses(ctx context.Context, selection string) ([]string, error) {
-	d, err := read(ctx, c, listDisks, url.Values{selectParam: {selection}, lossesParam: {"1"}})
+	d, err := listDisks.Query(ctx, c, url.Values{selectParam: {selection}, lossesParam: {"1"}})
 	return d.Losses, err
 }

@@ -19,12 +19,12 @@ func TestDisksAreSwitchedOnlyAsTheyWereShown(t *testing.T) {
 		putNodes(fleet.Node{Name: "n2", Settings: fleet.Settings{Scratch: "all"}}),
 		fleet.HoldNodes{Names: []string{"n2"}, Hold: true},
 	} {
-		plan, err := c.SwitchDisks(ctx, DiskSwitchRequest{Enabled: true}, ChangeOptions{DryRun: true})
+		plan, err := SwitchDisks.Send(ctx, c, DiskSwitchRequest{Enabled: true}, ChangeOptions{DryRun: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		propose(t, rig.memory, between)
-		_, err = c.SwitchDisks(ctx, DiskSwitchRequest{Enabled: true, Shown: plan.Revision}, ChangeOptions{})
+		_, err = SwitchDisks.Send(ctx, c, DiskSwitchRequest{Enabled: true, Shown: plan.Revision}, ChangeOptions{})
 		if !errors.Is(err, fleet.ErrConflict) || rig.State().DisksEnabled() {
 			t.Errorf("after %s: got %v, want ErrConflict and disks off", between.Kind(), err)
 		}
@@ -44,15 +44,15 @@ func TestImageThatLacksProgramsIsNamedWhenPromotedCopiedOrRolledOut(t *testing.T
 	propose(t, rig.memory, fleet.EnableDisks{Enabled: true}, putNodes(n),
 		fleet.AddImageVersion{Image: "debian", Version: v, Stage: true, Holders: []string{"head"}})
 	next, dry := fleet.ImageRef{Name: "debian", Version: 2}, ChangeOptions{DryRun: true}
-	promoted, promoteErr := c.PromoteImage(ctx, next, dry)
-	rollout, rolloutErr := c.StartRollout(ctx, RolloutRequest{Image: next, Select: "n1"}, dry)
+	promoted, promoteErr := PromoteImage.Send(ctx, c, None{}, dry, next.String())
+	rollout, rolloutErr := StartRollout.Send(ctx, c, RolloutRequest{Image: next, Select: "n1"}, dry)
 	for _, got := range []string{fmt.Sprint(promoted.Warnings, promoteErr), fmt.Sprint(rollout.Warnings, rolloutErr)} {
 		if !strings.Contains(got, "node n1: image debian:2 lacks mdadm (package mdadm)") {
 			t.Errorf("got %s, want a warning about mdadm", got)
 		}
 	}
 	propose(t, rig.memory, fleet.AddImageVersion{Image: "other", Version: v, Holders: []string{"head"}})
-	copied, err := c.CopyImage(ctx, fleet.ImageRef{Name: "other"}, CopyRequest{To: "debian"}, dry)
+	copied, err := CopyImage.Send(ctx, c, CopyRequest{To: "debian"}, dry, "other")
 	if got := fmt.Sprint(copied.Warnings, err); !strings.Contains(got, "node n1: image debian:3 lacks mdadm") {
 		t.Errorf("a copy: got %s, want a warning about mdadm", got)
 	}

@@ -24,7 +24,7 @@ type NodeDiffs struct {
 // The endpoints of drift.
 var (
 	DiffNodes = ProgressEndpoint[DiffRequest, NodeDiffs]{
-		route: "POST /v1/drift", allow: operators, limit: maxNodeList, readOnly: true,
+		route: "POST /v1/drift", allow: operators, readOnly: true, limit: maxNodeList,
 		doc: "Compare the disks of running nodes with the files of their overlays now. The answer is lines of JSON.",
 	}
 	PeerInspect = Endpoint[driftpoll.Poll, map[string]drift.Result]{
@@ -36,11 +36,6 @@ var (
 		doc: "Deliver what the node has found on its disk.",
 	}
 )
-
-// DiffNodes has running nodes compare their disks with their overlays. It calls progress meanwhile.
-func (c *Client) DiffNodes(ctx context.Context, r DiffRequest, progress func(Progress)) (NodeDiffs, error) {
-	return callWithProgress(ctx, c, DiffNodes, r, progress)
-}
 
 // Inspect polls the driftpoll.Broker of another controller.
 func (c *PeerClient) Inspect(ctx context.Context, address string, p driftpoll.Poll) (map[string]drift.Result, error) {

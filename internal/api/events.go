@@ -19,22 +19,24 @@ import (
 
 // The endpoints of events. Both work without a quorum.
 var (
-	listEvents = Endpoint[None, EventPage]{route: "GET /v1/events", allow: viewers,
-		doc: "Events, the latest first; one page. With after, those that came since that cursor, the earliest first; " +
-			"it waits three seconds for one.",
-		query:  []string{selectParam, userParam, kindParam, sinceParam, untilParam, limitParam, pageParam, AfterParam},
-		scoped: true}
-	peerEvents = Endpoint[None, EventPage]{route: "GET /v1/peer/events", allow: controllers,
-		doc:   "The events of all controllers after a cursor, which acknowledges the earlier ones; waits for new ones.",
-		query: []string{AfterParam}}
-	listOffenders = Endpoint[None, offenders.Ranking]{
-		route: "GET /v1/offenders",
-		allow: viewers,
-		query: []string{selectParam},
-		doc:   "Machines by their crashes, quarantines and repairs of the last 30 days, the worst first.",
+	listEvents = Endpoint[None, EventPage]{
+		route: "GET /v1/events", allow: viewers, scoped: true,
+		query: []string{selectParam, userParam, kindParam, sinceParam, untilParam, limitParam, pageParam, AfterParam},
+		doc: "Events, the latest first; one page. " +
+			"With after, those that came since that cursor, the earliest first; it waits three seconds for one.",
 	}
-	announceSSH = Endpoint[SSHRequest, None]{route: "POST /v1/ssh", allow: viewers,
-		limit: maxNodeList, doc: "Record in the event log that the sender is about to connect to nodes by SSH."}
+	peerEvents = Endpoint[None, EventPage]{
+		route: "GET /v1/peer/events", allow: controllers, query: []string{AfterParam},
+		doc: "The events of all controllers after a cursor, which acknowledges the earlier ones; waits for new ones.",
+	}
+	listOffenders = Endpoint[None, offenders.Ranking]{
+		route: "GET /v1/offenders", allow: viewers, query: []string{selectParam},
+		doc: "Machines by their crashes, quarantines and repairs of the last 30 days, the worst first.",
+	}
+	announceSSH = Endpoint[SSHRequest, None]{
+		route: "POST /v1/ssh", allow: viewers, limit: maxNodeList,
+		doc: "Record in the event log that the sender is about to connect to nodes by SSH.",
+	}
 )
 
 // An EventHandler serves the event log.
@@ -255,7 +257,7 @@ func (q EventQuery) values() url.Values {
 
 // Events returns a page of events, the latest first.
 func (c *Client) Events(ctx context.Context, q EventQuery) (EventPage, error) {
-	return read(ctx, c, listEvents, q.values())
+	return listEvents.Query(ctx, c, q.values())
 }
 
 // EventsAfter returns events that came after the cursor of an earlier page, the earliest first. It waits a few seconds
@@ -265,7 +267,7 @@ func (c *Client) EventsAfter(ctx context.Context, q EventQuery, cursor string) (
 	defer cancel()
 	query := q.values()
 	query.Set(AfterParam, cursor)
-	return read(ctx, c, listEvents, query)
+	return listEvents.Query(ctx, c, query)
 }
 
 // Events returns the events that another controller has after the cursor of its last answer, and waits for some. The
@@ -325,9 +327,5 @@ func (h EventHandler) listOffenders(_ context.Context, r *Request, _ None) (offe
 
 // Offenders ranks the machines of a selection of nodes, or with "" those of all nodes.
 func (c *Client) Offenders(ctx context.Context, selection string) (offenders.Ranking, error) {
-	query := url.Values{}
-	if selection != "" {
-		query.Set(selectParam, selection)
-	}
-	return read(ctx, c, listOffenders, query)
+	return listOffenders.Query(ctx, c, selecting(selection))
 }

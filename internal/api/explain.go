@@ -12,15 +12,18 @@ import (
 )
 
 var (
-	explainNode = Endpoint[None, Explanation]{route: "GET /v1/nodes/{node}/explain",
-		allow: viewers, reads: consistentRead,
-		doc:    "How a node would boot now, and what prevents it.",
-		scoped: true}
-	nodeProvenance = Endpoint[None, []fleet.Provenance]{route: "GET /v1/nodes/{node}/why", allow: viewers, reads: consistentRead,
-		doc:    "The fields of a node, each with the profile or object that sets it.",
-		scoped: true}
-	listProvenance = Endpoint[None, []NodeProvenance]{route: "GET /v1/why", allow: viewers, reads: consistentRead,
-		doc: "The fields of all nodes, each with the profile or object that sets it; one page.", query: []string{limitParam, AfterParam}}
+	ExplainNode = Endpoint[None, Explanation]{
+		route: "GET /v1/nodes/{node}/explain", allow: viewers, scoped: true, reads: consistentRead,
+		doc: "How a node would boot now, and what prevents it.",
+	}
+	GetProvenance = Endpoint[None, []fleet.Provenance]{
+		route: "GET /v1/nodes/{node}/why", allow: viewers, scoped: true, reads: consistentRead,
+		doc: "The fields of a node, each with the profile or object that sets it.",
+	}
+	listProvenance = Endpoint[None, []NodeProvenance]{
+		route: "GET /v1/why", allow: viewers, reads: consistentRead, query: []string{limitParam, AfterParam},
+		doc: "The fields of all nodes, each with the profile or object that sets it; one page.",
+	}
 )
 
 // An ExplainHandler serves how nodes would boot, and where their settings come from.
@@ -31,8 +34,8 @@ type ExplainHandler struct {
 // Routes implements Handler.
 func (h ExplainHandler) Routes() []Route {
 	return []Route{
-		explainNode.Bind(h.explain),
-		nodeProvenance.Bind(h.provenance),
+		ExplainNode.Bind(h.explain),
+		GetProvenance.Bind(h.provenance),
 		listProvenance.Bind(h.listProvenance),
 	}
 }
@@ -90,21 +93,11 @@ func (h ExplainHandler) listProvenance(ctx context.Context, r *Request, _ None) 
 	return page, nil
 }
 
-// Explain returns how a node would boot, and what prevents it.
-func (c *Client) Explain(ctx context.Context, node string) (Explanation, error) {
-	return read(ctx, c, explainNode, nil, node)
-}
-
-// Provenance returns the fields of a node with the profile or object that sets each.
-func (c *Client) Provenance(ctx context.Context, node string) ([]fleet.Provenance, error) {
-	return read(ctx, c, nodeProvenance, nil, node)
-}
-
 // ProvenanceAfter returns the same of the next ProvenancePage nodes after one, by name: fewer are the last ones.
 func (c *Client) ProvenanceAfter(ctx context.Context, name string) ([]NodeProvenance, error) {
 	query := url.Values{limitParam: {strconv.Itoa(ProvenancePage)}}
 	if name != "" {
 		query.Set(AfterParam, name)
 	}
-	return read(ctx, c, listProvenance, query)
+	return listProvenance.Query(ctx, c, query)
 }

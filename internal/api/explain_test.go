@@ -54,7 +54,7 @@ func TestExplainSaysHowANodeBootsOrWhyNot(t *testing.T) {
 		"empty":   {false, "samara node set empty --mac MAC --ip ADDRESS", "", false},
 		"noimage": {false, "samara node set noimage --image NAME", "address 10.1.0.26/24", false},
 	} {
-		e, err := rig.local(t).Explain(t.Context(), name)
+		e, err := ExplainNode.Get(t.Context(), rig.local(t), name)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -65,7 +65,7 @@ func TestExplainSaysHowANodeBootsOrWhyNot(t *testing.T) {
 			t.Errorf("%s: interfaces %+v, want the answer %q", name, e.Interfaces, want.answer)
 		}
 	}
-	e, err := rig.local(t).Explain(t.Context(), "good")
+	e, err := ExplainNode.Get(t.Context(), rig.local(t), "good")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func TestExplainSaysHowANodeBootsOrWhyNot(t *testing.T) {
 	if at := slices.IndexFunc(e.Settings, func(p fleet.Provenance) bool { return p.Field == "image" }); at < 0 || e.Settings[at].Source != "os" {
 		t.Errorf("the image of good comes from %+v, want profile os", e.Settings)
 	}
-	if _, err := rig.local(t).Explain(t.Context(), "n9"); !errors.Is(err, fleet.ErrNotFound) {
+	if _, err := ExplainNode.Get(t.Context(), rig.local(t), "n9"); !errors.Is(err, fleet.ErrNotFound) {
 		t.Errorf("Explain of a node that is not there: %v, want ErrNotFound", err)
 	}
 }
@@ -87,7 +87,7 @@ func TestExplainNotesWhatABootDoesNotHeed(t *testing.T) {
 	rig := newSite(t)
 	propose(t, rig.memory, putNodes(fleet.Node{Name: "odd", AssetKey: "A-7", Settings: fleet.Settings{Image: fleet.ImageRef{Name: "debian"},
 		Init: "/bin/init", KernelArgs: []string{"init=/bin/sh", "init=/bin/bash"}, Root: fleet.RootTmpfs, SystemOverlays: []string{"unknown"}}}))
-	e, err := rig.local(t).Explain(t.Context(), "odd")
+	e, err := ExplainNode.Get(t.Context(), rig.local(t), "odd")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,8 @@ func BenchmarkStatus(b *testing.B) {
 		rig.latest[n.Name] = boot
 	}
 	for b.Loop() {
-		if s, err := rig.server.status.status(b.Context(), &Request{State: rig.State()}, None{}); err != nil || len(s.Problems) != 1 {
+		if s, err := rig.server.status.status(b.Context(), &Request{State: rig.State()}, None{}); err != nil ||
+			len(s.Problems) != 1 {
 			b.Fatal(s.Problems, err)
 		}
 	}

@@ -146,7 +146,7 @@ func TestStatusAndExplanationHaveWhatIsWrongWithFiles(t *testing.T) {
 		}
 	}
 	for c, want := range map[*Client]bool{viewer: false, rig.local(t): true} {
-		e, err := c.Explain(t.Context(), "n1")
+		e, err := ExplainNode.Get(t.Context(), c, "n1")
 		if got := strings.Contains(fmt.Sprint(e), "hunter2"); got != want {
 			t.Errorf("obstacles %q have the secret: %t, want %t", e.Obstacles, got, want)
 		}

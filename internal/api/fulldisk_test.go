@@ -14,20 +14,20 @@ func TestAControllerWithAFullDiskRefusesOrShowsWhatWasCommitted(t *testing.T) {
 	maintain := func(o ChangeOptions) func(*Client) string {
 		return func(c *Client) string {
 			q := OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Select: "n1", Reason: "fan"}
-			return view(c.StartOperation(t.Context(), q, o))
+			return view(StartOperation.Send(t.Context(), c, q, o))
 		}
 	}
 	rollOut := func(c *Client) string {
-		return view(c.StartRollout(t.Context(), RolloutRequest{Select: "n1", Revision: "latest"}, ChangeOptions{}))
+		return view(StartRollout.Send(t.Context(), c, RolloutRequest{Select: "n1", Revision: "latest"}, ChangeOptions{}))
 	}
 	pause := func(name string) func(*Client) string {
 		return func(c *Client) string {
-			return view(c.SetRollout(t.Context(), name, fleet.RolloutPaused, ChangeOptions{}))
+			return view(SetRollout.Send(t.Context(), c, RolloutChange{State: fleet.RolloutPaused}, ChangeOptions{}, name))
 		}
 	}
 	unchanged := func(c *Client) string {
 		status, _ := c.Status(t.Context())
-		_, err := c.Rollback(t.Context(), status.Revision, ChangeOptions{})
+		_, err := RollbackConfig.Send(t.Context(), c, RollbackRequest{Revision: status.Revision}, ChangeOptions{})
 		return fmt.Sprint(err)
 	}
 	full := fmt.Errorf("%w: the disk is full", fleet.ErrUnavailable)

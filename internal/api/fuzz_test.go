@@ -22,7 +22,8 @@ func FuzzRequests(f *testing.F) {
 	rig := newRig(f)
 	var posts []Route
 	for _, r := range rig.server.routes {
-		if r.method != http.MethodGet && r.pattern != pathOf(ImportImage) && r.pattern != pathOf(CheckOverlays) && r.allow != controllers && r.allow != nodes {
+		if r.method != http.MethodGet && r.pattern != pathOf(ImportImage) && r.pattern != pathOf(CheckOverlays) &&
+			r.allow != controllers && r.allow != nodes {
 			posts = append(posts, r)
 		}
 	}

@@ -18,11 +18,6 @@ type HardwareRequest struct {
 	Select string `json:"select"` // nodes as in package selection
 }
 
-// FillHardware sets the hardware of nodes to what each found at its last boot, in one change.
-func (c *Client) FillHardware(ctx context.Context, selection string, o ChangeOptions) (Change, error) {
-	return change(ctx, c, fillHardware, HardwareRequest{selection}, o)
-}
-
 func (h HardwareHandler) fillHardware(ctx context.Context, r *Request, body HardwareRequest) (Change, error) {
 	r.checkSelection(body.Select)
 	var warnings []string
@@ -60,25 +55,22 @@ const MaxDetailedNodes = 256
 // The endpoints of the inventory. Viewers may not refresh it, for the reasons of CheckPower.
 var (
 	listHardware = Endpoint[None, []inventory.View]{
-		route: "GET /v1/hardware", allow: viewers, reads: consistentRead,
-		query:  []string{selectParam, detailParam},
-		doc:    "The machines of all nodes, or of the selected ones. For up to 256: parts, settings or differences.",
-		scoped: true,
+		route: "GET /v1/hardware", allow: viewers, scoped: true, reads: consistentRead,
+		query: []string{selectParam, detailParam},
+		doc:   "The machines of all nodes, or of the selected ones. For up to 256: parts, settings or differences.",
 	}
 	listOutliers = Endpoint[None, inventory.Outliers]{
-		route: "GET /v1/hardware/outliers", allow: viewers, reads: consistentRead,
-		query:  []string{selectParam},
-		doc:    "The machines that differ from the others of their model, among all nodes or the selected ones.",
-		scoped: true,
+		route: "GET /v1/hardware/outliers", allow: viewers, scoped: true, reads: consistentRead,
+		query: []string{selectParam},
+		doc:   "The machines that differ from the others of their model, among all nodes or the selected ones.",
 	}
 	RefreshHardware = ProgressEndpoint[RefreshHardwareRequest, []power.Result]{
-		route: "POST /v1/hardware/refresh", allow: operators, limit: maxNodeList, readOnly: true,
+		route: "POST /v1/hardware/refresh", allow: operators, readOnly: true, limit: maxNodeList,
 		doc: "Read the inventory and the BIOS settings from the BMCs of nodes now. The answer is lines of JSON.",
 	}
-	copyBaseline = Endpoint[BaselineRequest, Change]{
-		route: "POST /v1/config/baseline", allow: operators, changes: true,
-		doc:   "Give a profile the firmware versions and BIOS settings of a node's machine.",
-		edits: true,
+	CopyBaseline = Endpoint[BaselineRequest, Change]{
+		route: "POST /v1/config/baseline", allow: operators, changes: true, edits: true,
+		doc: "Give a profile the firmware versions and BIOS settings of a node's machine.",
 	}
 	AgentParts = Endpoint[fleet.Parts, None]{
 		route: "POST " + fleet.AgentPartsPath, allow: nodes, limit: maxReport,
@@ -92,12 +84,9 @@ var (
 		route: "POST /v1/peer/hardware/refresh", allow: controllers, limit: maxNodeList,
 		doc: "Read the BMCs of nodes now, for a controller that does not lead. The answer is lines of JSON.",
 	}
-	fillHardware = Endpoint[HardwareRequest, Change]{
-		route:   "POST /v1/config/hardware",
-		allow:   operators,
-		changes: true,
-		doc:     "Set the hardware of nodes to what each found at its last boot. A warning names those without a report.",
-		edits:   true,
+	FillHardware = Endpoint[HardwareRequest, Change]{
+		route: "POST /v1/config/hardware", allow: operators, changes: true, edits: true,
+		doc: "Set the hardware of nodes to what each found at its last boot. A warning names those without a report.",
 	}
 )
 
@@ -113,8 +102,8 @@ func (h HardwareHandler) Routes() []Route {
 	return []Route{
 		listHardware.Bind(h.listHardware),
 		listOutliers.Bind(h.listOutliers),
-		copyBaseline.Bind(h.copyBaseline),
-		fillHardware.Bind(h.fillHardware),
+		CopyBaseline.Bind(h.copyBaseline),
+		FillHardware.Bind(h.fillHardware),
 	}
 }
 
@@ -187,42 +176,26 @@ func (h HardwareHandler) listOutliers(_ context.Context, r *Request, _ None) (in
 
 func (h HardwareHandler) copyBaseline(ctx context.Context, r *Request, q BaselineRequest) (Change, error) {
 	var warnings []string
-	done, err := h.Changer.ChangeConfig(ctx, r, EditOptions{}, func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
+	compute := func(state fleet.State) (fleet.Edit, []fleet.Condition, error) {
 		edit, left, err := inventory.CopyBaseline(state, q.Node, q.Profile, h.Inventory.Machine)
 		warnings = left
 		return edit, state.Unchanged(edit, fleet.MaxConditions/2), err
-	})
+	}
+	done, err := h.Changer.ChangeConfig(ctx, r, EditOptions{}, compute)
 	done.Warnings = append(warnings, done.Warnings...)
 	return done, err
-}
-
-func selecting(selection string) url.Values {
-	if selection == "" {
-		return url.Values{}
-	}
-	return url.Values{selectParam: {selection}}
 }
 
 // Hardware returns the machines of the nodes in a selection, or of all if that is "".
 func (c *Client) Hardware(ctx context.Context, selection string, details ...string) ([]inventory.View, error) {
 	query := selecting(selection)
 	query[detailParam] = details
-	return read(ctx, c, listHardware, query)
+	return listHardware.Query(ctx, c, query)
 }
 
 // Outliers compares the machines of the nodes in a selection, or of all if that is "".
 func (c *Client) Outliers(ctx context.Context, selection string) (inventory.Outliers, error) {
-	return read(ctx, c, listOutliers, selecting(selection))
-}
-
-// RefreshHardware reads the BMCs of nodes, and returns the results in their order. It calls progress meanwhile.
-func (c *Client) RefreshHardware(ctx context.Context, nodes []string, progress func(Progress)) ([]power.Result, error) {
-	return callWithProgress(ctx, c, RefreshHardware, RefreshHardwareRequest{nodes}, progress)
-}
-
-// CopyBaseline gives a profile the firmware versions and BIOS settings of a node's machine.
-func (c *Client) CopyBaseline(ctx context.Context, r BaselineRequest, o ChangeOptions) (Change, error) {
-	return change(ctx, c, copyBaseline, r, o)
+	return listOutliers.Query(ctx, c, selecting(selection))
 }
 
 // Readings returns the readings that another controller has taken after the Next of an earlier answer.

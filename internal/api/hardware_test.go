@@ -38,12 +38,12 @@ func TestAnUpdateStartsOnlyAsItWasShown(t *testing.T) {
 	}
 	c, q := rig.local(t), RolloutRequest{BIOS: true, Select: "n1"}
 	allow := Patch{Kind: fleet.ObjectCluster, Set: []patch.FieldValue{{Field: "bios_write", Value: "true"}}}
-	if _, err := c.Patch(t.Context(), allow, ChangeOptions{}); err != nil {
+	if _, err := PatchConfig.Send(t.Context(), c, allow, ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	shown := func(smt string) RolloutRequest {
 		rig.readBMC(t, "n1", smt)
-		plan, err := c.StartRollout(t.Context(), q, ChangeOptions{DryRun: true})
+		plan, err := StartRollout.Send(t.Context(), c, q, ChangeOptions{DryRun: true})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -60,7 +60,7 @@ func TestAnUpdateStartsOnlyAsItWasShown(t *testing.T) {
 		{"with that of its dry run", fresh, nil},
 	} {
 		before := rig.State().Revision()
-		_, err := c.StartRollout(t.Context(), try.request, ChangeOptions{})
+		_, err := StartRollout.Send(t.Context(), c, try.request, ChangeOptions{})
 		if started := rig.State().Revision() != before; !errors.Is(err, try.want) || started != (try.want == nil) {
 			t.Errorf("%s: got %v, started: %t; want %v", try.name, err, started, try.want)
 		}

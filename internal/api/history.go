@@ -14,10 +14,15 @@ import (
 )
 
 var (
-	listHistory = Endpoint[None, []HistoryEntry]{route: "GET /v1/config/history", allow: viewers, reads: consistentRead,
-		doc: "Changes, the latest first.", query: []string{limitParam, beforeParam, objectParam}}
-	compareRevisions = Endpoint[None, Comparison]{route: "GET /v1/config/diff", allow: viewers, reads: consistentRead,
-		doc: "Differences between the configurations of two revisions.", query: []string{fromParam, toParam}}
+	listHistory = Endpoint[None, []HistoryEntry]{
+		route: "GET /v1/config/history", allow: viewers, reads: consistentRead,
+		query: []string{limitParam, beforeParam, objectParam},
+		doc:   "Changes, the latest first.",
+	}
+	compareRevisions = Endpoint[None, Comparison]{
+		route: "GET /v1/config/diff", allow: viewers, reads: consistentRead, query: []string{fromParam, toParam},
+		doc: "Differences between the configurations of two revisions.",
+	}
 )
 
 // A HistoryEntry is one change, who made it, and why.
@@ -148,16 +153,6 @@ func (h ConfigHandler) compare(_ context.Context, r *Request, _ None) (Compariso
 	return Comparison{From: from, To: to, Changed: changed, Effects: c.Effects(changed)}, nil
 }
 
-// Rollback restores the configuration of a revision. The error is fleet.ErrNotFound if the history does not have it any more.
-func (c *Client) Rollback(ctx context.Context, to fleet.Revision, o ChangeOptions) (Change, error) {
-	return change(ctx, c, rollbackConfig, RollbackRequest{Revision: to}, o)
-}
-
-// RollbackWithSecrets is Rollback, and also restores secret files as far as their contents are kept.
-func (c *Client) RollbackWithSecrets(ctx context.Context, to fleet.Revision, o ChangeOptions) (Change, error) {
-	return change(ctx, c, rollbackConfig, RollbackRequest{Revision: to, Secrets: true}, o)
-}
-
 // A HistoryQuery selects changes. The zero value is the latest 100.
 type HistoryQuery struct {
 	Before fleet.Revision // only those before that one; 0 is all
@@ -177,7 +172,7 @@ func (c *Client) History(ctx context.Context, q HistoryQuery) ([]HistoryEntry, e
 	if q.Object != "" {
 		query.Set(objectParam, q.Object)
 	}
-	return read(ctx, c, listHistory, query)
+	return listHistory.Query(ctx, c, query)
 }
 
 // Compare returns how the configuration differs between two revisions; a to of 0 is now.
@@ -186,5 +181,5 @@ func (c *Client) Compare(ctx context.Context, from, to fleet.Revision) (Comparis
 	if to != 0 {
 		query.Set(toParam, formatRevision(to))
 	}
-	return read(ctx, c, compareRevisions, query)
+	return compareRevisions.Query(ctx, c, query)
 }

@@ -16,22 +16,34 @@ import (
 )
 
 var (
-	listImages = Endpoint[None, []ImageView]{route: "GET /v1/images", allow: viewers, reads: consistentRead,
-		doc: "All images, by name, with the nodes that run them or boot them next."}
-	getImage = Endpoint[None, ImageView]{route: "GET /v1/images/{image}", allow: viewers, reads: consistentRead,
-		doc: "One image with all its versions, or with the one that NAME:VERSION names."}
-	getRoot = StreamEndpoint{route: "GET /v1/images/{image}/root", allow: operators, reads: consistentRead,
-		doc: "The root filesystem of an image version, a squashfs."}
-	promoteImage = Endpoint[None, Change]{route: "POST /v1/images/{image}/promote", allow: operators, changes: true,
-		doc: "Make the version that NAME:VERSION names the current one: nodes without a fixed version boot it next."}
-	copyImage = Endpoint[CopyRequest, Change]{route: "POST /v1/images/{image}/copy",
-		allow: operators, changes: true,
-		doc: "Add the version that NAME:VERSION names, or the current one of each architecture, to another image."}
-	deleteImage = Endpoint[None, Change]{route: "DELETE /v1/images/{image}", allow: operators, changes: true,
-		doc: "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next.", query: []string{forceParam}}
-	getSwarm = Endpoint[None, SwarmView]{route: "GET /v1/images/{image}/swarm",
-		allow: viewers, reads: consistentRead,
-		doc: "The swarm of an image version."}
+	ListImages = Endpoint[None, []ImageView]{
+		route: "GET /v1/images", allow: viewers, reads: consistentRead,
+		doc: "All images, by name, with the nodes that run them or boot them next.",
+	}
+	GetImage = Endpoint[None, ImageView]{
+		route: "GET /v1/images/{image}", allow: viewers, reads: consistentRead,
+		doc: "One image with all its versions, or with the one that NAME:VERSION names.",
+	}
+	getRoot = StreamEndpoint{
+		route: "GET /v1/images/{image}/root", allow: operators, reads: consistentRead,
+		doc: "The root filesystem of an image version, a squashfs.",
+	}
+	PromoteImage = Endpoint[None, Change]{
+		route: "POST /v1/images/{image}/promote", allow: operators, changes: true,
+		doc: "Make the version that NAME:VERSION names the current one: nodes without a fixed version boot it next.",
+	}
+	CopyImage = Endpoint[CopyRequest, Change]{
+		route: "POST /v1/images/{image}/copy", allow: operators, changes: true,
+		doc: "Add the version that NAME:VERSION names, or the current one of each architecture, to another image.",
+	}
+	deleteImage = Endpoint[None, Change]{
+		route: "DELETE /v1/images/{image}", allow: operators, changes: true, query: []string{forceParam},
+		doc: "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next.",
+	}
+	GetSwarm = Endpoint[None, SwarmView]{
+		route: "GET /v1/images/{image}/swarm", allow: viewers, reads: consistentRead,
+		doc: "The swarm of an image version.",
+	}
 )
 
 // An ImageHandler serves images and their swarms.
@@ -46,13 +58,13 @@ type ImageHandler struct {
 // Routes implements Handler.
 func (h ImageHandler) Routes() []Route {
 	return []Route{
-		listImages.Bind(h.listImages),
-		getImage.Bind(h.image),
+		ListImages.Bind(h.listImages),
+		GetImage.Bind(h.image),
 		getRoot.Bind(h.sendRoot),
-		promoteImage.Bind(h.promoteImage),
-		copyImage.Bind(h.copyImage),
+		PromoteImage.Bind(h.promoteImage),
+		CopyImage.Bind(h.copyImage),
 		deleteImage.Bind(h.deleteImage),
-		getSwarm.Bind(h.swarm),
+		GetSwarm.Bind(h.swarm),
 	}
 }
 
@@ -296,16 +308,6 @@ func filledSwarm(v SwarmView) SwarmView {
 	return v
 }
 
-// Images returns all images, by name.
-func (c *Client) Images(ctx context.Context) ([]ImageView, error) {
-	return read(ctx, c, listImages, nil)
-}
-
-// Image returns one image: with all its versions, or with the one that ref names.
-func (c *Client) Image(ctx context.Context, ref fleet.ImageRef) (ImageView, error) {
-	return read(ctx, c, getImage, nil, ref.String())
-}
-
 // ImageRoot writes the root filesystem of an image version to w. The caller verifies its digest.
 func (c *Client) ImageRoot(ctx context.Context, ref fleet.ImageRef, w io.Writer) error {
 	resp, err := c.Do(ctx, newRequest(getRoot, None{}, nil, ref.String()))
@@ -317,24 +319,9 @@ func (c *Client) ImageRoot(ctx context.Context, ref fleet.ImageRef, w io.Writer)
 	return err
 }
 
-// PromoteImage makes a version of an image the current one. ref must have a version.
-func (c *Client) PromoteImage(ctx context.Context, ref fleet.ImageRef, o ChangeOptions) (Change, error) {
-	return change(ctx, c, promoteImage, None{}, o, ref.String())
-}
-
-// CopyImage copies a version of an image to another image, or the current one of each architecture if from has none.
-func (c *Client) CopyImage(ctx context.Context, from fleet.ImageRef, r CopyRequest, o ChangeOptions) (Change, error) {
-	return change(ctx, c, copyImage, r, o, from.String())
-}
-
 // DeleteImage removes an image, or the version of it that ref names. Unless forced, the error is fleet.ErrInUse if nodes run
 // it or boot it next.
 func (c *Client) DeleteImage(ctx context.Context, ref fleet.ImageRef, force bool, o ChangeOptions) (Change, error) {
 	o.force = force
-	return change(ctx, c, deleteImage, None{}, o, ref.String())
-}
-
-// Swarm returns which nodes hold and fetch an image version.
-func (c *Client) Swarm(ctx context.Context, ref fleet.ImageRef) (SwarmView, error) {
-	return read(ctx, c, getSwarm, nil, ref.String())
+	return deleteImage.Send(ctx, c, None{}, o, ref.String())
 }

@@ -68,20 +68,22 @@ func TestChangesNameTheVersionsThatNodesBootNext(t *testing.T) {
 	first, second := fleet.ImageRef{Name: "debian", Version: 1}, fleet.ImageRef{Name: "debian", Version: 2}
 	setImage := func(kind, names, image string) func(*Client, ChangeOptions) (Change, error) {
 		return func(c *Client, o ChangeOptions) (Change, error) {
-			return c.Patch(t.Context(), Patch{Kind: kind, Select: names, Set: fieldValues("image", image)}, o)
+			return PatchConfig.Send(t.Context(), c, Patch{Kind: kind, Select: names, Set: fieldValues("image", image)}, o)
 		}
 	}
 	for what, c := range map[string]struct {
 		do   func(*Client, ChangeOptions) (Change, error)
 		want []NextBoot
 	}{
-		"a promotion": {func(c *Client, o ChangeOptions) (Change, error) { return c.PromoteImage(t.Context(), second, o) },
+		"a promotion": {func(c *Client, o ChangeOptions) (Change, error) {
+			return PromoteImage.Send(t.Context(), c, None{}, o, second.String())
+		},
 			[]NextBoot{{second, first, []string{"g1", "g2"}}, {second, fleet.ImageRef{}, []string{"g3"}}}},
 		"nodes that get a version":      {setImage("node", "g[1-4]", "debian:2"), []NextBoot{{second, first, []string{"g1", "g2", "g4"}}}},
 		"a profile that gets one":       {setImage("profile", "all", "debian:2"), []NextBoot{{second, first, []string{"g1", "g2"}}}},
 		"nodes that get what they have": {setImage("node", "g[1-4]", "debian:1"), nil},
 		"new nodes": {func(c *Client, o ChangeOptions) (Change, error) {
-			return c.Patch(t.Context(),
+			return PatchConfig.Send(t.Context(), c,
 				Patch{Kind: "node", Select: "x1", Create: true, Set: fieldValues("image", "debian:2")}, o)
 		}, nil},
 		"a current version that is gone": {func(c *Client, o ChangeOptions) (Change, error) { return c.DeleteImage(t.Context(), first, true, o) },
@@ -106,10 +108,10 @@ func TestARollbackNamesWhatImagesWere(t *testing.T) {
 	rig := newVersions(t)
 	c := rig.local(t)
 	then := rig.State().Revision()
-	if _, err := c.PromoteImage(t.Context(), fleet.ImageRef{Name: "debian", Version: 2}, ChangeOptions{}); err != nil {
+	if _, err := PromoteImage.Send(t.Context(), c, None{}, ChangeOptions{}, "debian:2"); err != nil {
 		t.Fatal(err)
 	}
-	got, err := c.Rollback(t.Context(), then, ChangeOptions{})
+	got, err := RollbackConfig.Send(t.Context(), c, RollbackRequest{Revision: then}, ChangeOptions{})
 	if want := fmt.Sprintf("image debian stays as it is: at revision %d the current version was 1; samara image promote debian:1", then); err != nil || !slices.Equal(got.Warnings, []string{want}) {
 		t.Errorf("%q, %v; want %q", got.Warnings, err, want)
 	}
@@ -119,16 +121,16 @@ func TestImagesHaveTheirNodes(t *testing.T) {
 	rig := newVersions(t)
 	c := rig.local(t)
 	first, second := fleet.ImageRef{Name: "debian", Version: 1}, fleet.ImageRef{Name: "debian", Version: 2}
-	if _, err := c.PromoteImage(t.Context(), second, ChangeOptions{}); err != nil {
+	if _, err := PromoteImage.Send(t.Context(), c, None{}, ChangeOptions{}, second.String()); err != nil {
 		t.Fatal(err)
 	}
 	all := []NextBoot{{second, first, []string{"g1", "g2"}}, {second, fleet.ImageRef{}, []string{"g3"}}, {first, first, []string{"g4"}}}
 	for ref, want := range map[fleet.ImageRef][]NextBoot{{Name: "debian"}: all, first: {all[0], all[2]}, second: all[:2]} {
-		if got, err := c.Image(t.Context(), ref); err != nil || !cmp.Equal(got.Boots, want) {
+		if got, err := GetImage.Get(t.Context(), c, ref.String()); err != nil || !cmp.Equal(got.Boots, want) {
 			t.Errorf("%s: %+v, %v; want %+v", ref, got.Boots, err, want)
 		}
 	}
-	if got, err := c.Images(t.Context()); err != nil || len(got) != 1 || !cmp.Equal(got[0].Boots, all) {
+	if got, err := ListImages.Get(t.Context(), c); err != nil || len(got) != 1 || !cmp.Equal(got[0].Boots, all) {
 		t.Errorf("all: %+v, %v; want %+v", got, err, all)
 	}
 }
@@ -172,7 +174,7 @@ func TestNodesWhoseImageIsGoneAreNamed(t *testing.T) {
 	if err != nil || !slices.ContainsFunc(status.Problems, func(p Problem) bool { return p.What == want[0] }) {
 		t.Errorf("status: %+v, %v; want %q", status.Problems, err, want)
 	}
-	e, err := c.Explain(t.Context(), "n2")
+	e, err := ExplainNode.Get(t.Context(), c, "n2")
 	if err != nil || len(e.Obstacles) == 0 || slices.ContainsFunc(e.Notes, func(n string) bool { return slices.Contains(e.Obstacles, n) }) {
 		t.Errorf("explain: %+v, %v; want the reason once", e, err)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/samara-hpc/samara/internal/monitor"
 )
 
-var pruneImages = Endpoint[PruneRequest, Pruned]{
+var PruneImages = Endpoint[PruneRequest, Pruned]{
 	route: "POST /v1/images/prune", allow: operators, changes: true,
 	doc: "Delete the versions of images that a policy selects, except those that nodes run or may return to.",
 }
@@ -26,7 +26,7 @@ type PruneHandler struct {
 }
 
 // Routes implements Handler.
-func (h PruneHandler) Routes() []Route { return []Route{pruneImages.Bind(h.pruneImages)} }
+func (h PruneHandler) Routes() []Route { return []Route{PruneImages.Bind(h.pruneImages)} }
 
 // A PruneRequest asks to delete versions of images.
 type PruneRequest struct {
@@ -81,9 +81,4 @@ func (h PruneHandler) pruneImages(ctx context.Context, r *Request, body PruneReq
 			"kept for one; after a restore, wait until running nodes have reported")
 	}
 	return Pruned{Plan: plan, Revision: done.Revision, DryRun: done.DryRun, Warnings: done.Warnings}, err
-}
-
-// PruneImages deletes the versions of images that a policy selects.
-func (c *Client) PruneImages(ctx context.Context, r PruneRequest, o ChangeOptions) (Pruned, error) {
-	return change(ctx, c, pruneImages, r, o)
 }

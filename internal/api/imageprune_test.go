@@ -18,7 +18,7 @@ func newPrunable(t *testing.T) (*rig, PruneRequest) {
 		propose(t, rig.memory, fleet.AddImageVersion{Image: "debian", Version: v, Holders: []string{"head"}})
 	}
 	r := PruneRequest{Policy: prune.Policy{Keep: new(1)}}
-	plan, err := rig.local(t).PruneImages(t.Context(), r, ChangeOptions{DryRun: true})
+	plan, err := PruneImages.Send(t.Context(), rig.local(t), r, ChangeOptions{DryRun: true})
 	if r.Planned, r.Confirmed = plan.Revision, plan.Deleted(); err != nil || len(r.Confirmed) != 2 {
 		t.Fatalf("got %+v, %v; want a plan that deletes two versions", plan, err)
 	}
@@ -32,7 +32,7 @@ func TestPruneIsRefusedAfterAChange(t *testing.T) {
 	} {
 		rig, r := newPrunable(t)
 		meanwhile(rig)
-		_, err := rig.local(t).PruneImages(t.Context(), r, ChangeOptions{})
+		_, err := PruneImages.Send(t.Context(), rig.local(t), r, ChangeOptions{})
 		if img, _ := rig.State().Image("debian"); !errors.Is(err, fleet.ErrConflict) || len(img.Versions) != 4 {
 			t.Errorf("%s: got %v and %d versions, want a conflict and 4", name, err, len(img.Versions))
 		}
@@ -42,7 +42,7 @@ func TestPruneIsRefusedAfterAChange(t *testing.T) {
 func TestRepeatedPruneGetsTheSameAnswer(t *testing.T) {
 	rig, r := newPrunable(t)
 	for range 2 {
-		got, err := rig.local(t).PruneImages(t.Context(), r, ChangeOptions{RequestID: "once"})
+		got, err := PruneImages.Send(t.Context(), rig.local(t), r, ChangeOptions{RequestID: "once"})
 		if err != nil || len(got.Deleted()) != 2 || got.Revision != r.Planned+1 {
 			t.Errorf("got %+v, %v; want two versions deleted by one entry", got, err)
 		}

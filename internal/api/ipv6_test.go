@@ -28,7 +28,7 @@ func TestExplainTellsWhatIPv6Needs(t *testing.T) {
 		i.IP, _ = netip.ParseAddr(c.ip)
 		propose(t, rig.memory, putNodes(fleet.Node{Name: "six",
 			Settings: fleet.Settings{Image: fleet.ImageRef{Name: "debian"}, Interfaces: []fleet.Interface{i}}}))
-		e, err := rig.local(t).Explain(t.Context(), "six")
+		e, err := ExplainNode.Get(t.Context(), rig.local(t), "six")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,7 +64,7 @@ func TestExplainNamesTheBootVLANAndTheUUID(t *testing.T) {
 		"it is a port of bond0":       "bonded",
 		"the bond has no address":     "bonded",
 	} {
-		e, err := rig.local(t).Explain(t.Context(), name)
+		e, err := ExplainNode.Get(t.Context(), rig.local(t), name)
 		if got := fmt.Sprint(e.Discoverable, e.Notes, e.Interfaces); err != nil || !strings.Contains(got, want) {
 			t.Errorf("%s: got %q and %v, want %q", name, got, err, want)
 		}

@@ -11,17 +11,27 @@ import (
 
 // The endpoints of the API server of Kubernetes.
 var (
-	getKubernetes = Endpoint[None, KubernetesView]{route: "GET /v1/kubernetes", allow: viewers,
-		doc: "The API server of Kubernetes without the token, and whether it answers.", reads: consistentRead}
-	setKubernetes = Endpoint[KubernetesSettings, Change]{route: "POST /v1/kubernetes", allow: admins,
-		doc: "Set the API server of Kubernetes and the token, after a check of the account's rights.", changes: true}
-	deleteKubernetes = Endpoint[None, Change]{route: "DELETE /v1/kubernetes", allow: admins,
-		doc: "Delete the API server of Kubernetes and the token.", changes: true}
+	GetKubernetes = Endpoint[None, KubernetesView]{
+		route: "GET /v1/kubernetes", allow: viewers, reads: consistentRead,
+		doc: "The API server of Kubernetes without the token, and whether it answers.",
+	}
+	SetKubernetes = Endpoint[KubernetesSettings, Change]{
+		route: "POST /v1/kubernetes", allow: admins, changes: true,
+		doc: "Set the API server of Kubernetes and the token, after a check of the account's rights.",
+	}
+	DeleteKubernetes = Endpoint[None, Change]{
+		route: "DELETE /v1/kubernetes", allow: admins, changes: true,
+		doc: "Delete the API server of Kubernetes and the token.",
+	}
 
-	agentKubelet = Endpoint[fleet.KubeletRequest, fleet.KubeletCredentials]{route: "POST " + fleet.AgentKubeletPath, allow: nodes, limit: fleet.MaxAgentRequest,
-		doc: "Obtain the certificate of the node's kubelet, and the configuration of its kubeadm cluster."}
-	agentWorker = Endpoint[None, fleet.WorkerStatus]{route: "GET " + fleet.AgentWorkerPath, allow: nodes,
-		doc: "Whether the node is Ready in Kubernetes."}
+	agentKubelet = Endpoint[fleet.KubeletRequest, fleet.KubeletCredentials]{
+		route: "POST " + fleet.AgentKubeletPath, allow: nodes, limit: fleet.MaxAgentRequest,
+		doc: "Obtain the certificate of the node's kubelet, and the configuration of its kubeadm cluster.",
+	}
+	agentWorker = Endpoint[None, fleet.WorkerStatus]{
+		route: "GET " + fleet.AgentWorkerPath, allow: nodes,
+		doc: "Whether the node is Ready in Kubernetes.",
+	}
 )
 
 // A KubernetesHandler serves the connection to the site's Kubernetes.
@@ -33,9 +43,9 @@ type KubernetesHandler struct {
 // Routes implements Handler.
 func (h KubernetesHandler) Routes() []Route {
 	return []Route{
-		getKubernetes.Bind(h.kubernetes),
-		setKubernetes.Bind(h.setKubernetes),
-		deleteKubernetes.Bind(h.deleteKubernetes),
+		GetKubernetes.Bind(h.kubernetes),
+		SetKubernetes.Bind(h.setKubernetes),
+		DeleteKubernetes.Bind(h.deleteKubernetes),
 		agentKubelet.Bind(h.joinKubelet),
 		agentWorker.Bind(h.workerStatus),
 	}
@@ -114,19 +124,4 @@ func (h KubernetesHandler) joinKubelet(
 
 func (h KubernetesHandler) workerStatus(ctx context.Context, r *Request, _ None) (fleet.WorkerStatus, error) {
 	return h.Kubernetes.Status(ctx, r.Name)
-}
-
-// Kubernetes returns the API server of Kubernetes.
-func (c *Client) Kubernetes(ctx context.Context) (KubernetesView, error) {
-	return read(ctx, c, getKubernetes, nil)
-}
-
-// SetKubernetes sets the API server of Kubernetes and the token.
-func (c *Client) SetKubernetes(ctx context.Context, q KubernetesSettings, o ChangeOptions) (Change, error) {
-	return change(ctx, c, setKubernetes, q, o)
-}
-
-// DeleteKubernetes deletes the API server of Kubernetes and the token.
-func (c *Client) DeleteKubernetes(ctx context.Context, o ChangeOptions) (Change, error) {
-	return change(ctx, c, deleteKubernetes, None{}, o)
 }

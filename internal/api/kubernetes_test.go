@@ -67,7 +67,7 @@ func TestOnlyAnAdminMakesTheControllerAskKubernetes(t *testing.T) {
 	settings, requests := startAPIServer(t)
 	for _, role := range []fleet.UserRole{fleet.UserViewer, fleet.UserOperator, fleet.UserAdmin} {
 		user := rig.user(t, "the-"+string(role), fleet.Grant{Role: role})
-		if _, err := user.SetKubernetes(t.Context(), settings, ChangeOptions{DryRun: true}); err != nil {
+		if _, err := SetKubernetes.Send(t.Context(), user, settings, ChangeOptions{DryRun: true}); err != nil {
 			t.Fatalf("the dry run of the role %s: %v", role, err)
 		}
 		if asked := requests.Load() > 0; asked != (role == fleet.UserAdmin) {

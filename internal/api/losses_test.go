@@ -32,13 +32,13 @@ func TestRebootsAndRolloutsWarnOfLostData(t *testing.T) {
 		}
 	}
 	dry := ChangeOptions{DryRun: true}
-	v, err := c.StartRollout(ctx, RolloutRequest{Select: "n1"}, dry)
+	v, err := StartRollout.Send(ctx, c, RolloutRequest{Select: "n1"}, dry)
 	check("a reboot of the held node", v.Warnings, err, false)
-	v, err = c.StartRollout(ctx, RolloutRequest{Select: "n1", Revision: "latest", Method: fleet.MethodReboot}, dry)
+	v, err = StartRollout.Send(ctx, c, RolloutRequest{Select: "n1", Revision: "latest", Method: fleet.MethodReboot}, dry)
 	check("a rollout of the layout", v.Warnings, err, true)
 	propose(t, rig.memory, fleet.HoldNodes{Names: []string{"n1"}})
 	losses, err := c.BootLosses(ctx, "n1")
 	check("a reboot without the hold", losses, err, true)
-	plan, err := change(ctx, c, planPower, PowerPlanRequest{"n1", PowerReboot}, ChangeOptions{})
+	plan, err := planPower.Send(ctx, c, PowerPlanRequest{"n1", PowerReboot}, ChangeOptions{})
 	check("its preview", plan.Warnings, err, true)
 }

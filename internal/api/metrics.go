@@ -28,8 +28,10 @@ import (
 	"github.com/samara-hpc/samara/internal/node/nodestate"
 )
 
-var getMetrics = Endpoint[None, metricsText]{route: "GET " + MetricsPath, allow: viewers,
-	doc: "Metrics for Prometheus."}
+var getMetrics = Endpoint[None, metricsText]{
+	route: "GET " + MetricsPath, allow: viewers,
+	doc: "Metrics for Prometheus.",
+}
 
 // A MetricsHandler answers Prometheus.
 type MetricsHandler struct {

@@ -19,29 +19,32 @@ import (
 )
 
 var (
-	listNodes = Endpoint[None, []NodeView]{route: "GET /v1/nodes", allow: viewers, reads: consistentRead,
-		doc:    "All nodes, or the selected ones, by name. Resolved ones are without the settings firmware and bios.",
-		query:  []string{selectParam, emptyParam, resolvedParam, briefParam, limitParam, AfterParam},
-		scoped: true}
-	getNode = Endpoint[None, NodeView]{route: "GET /v1/nodes/{node}", allow: viewers, reads: consistentRead,
-		doc: "One node.", query: []string{resolvedParam},
-		scoped: true}
-	listBoots = Endpoint[None, []fleet.Boot]{route: "GET /v1/nodes/{node}/boots", allow: viewers,
-		doc:    "The latest boots of a node, newest first.",
-		scoped: true}
+	listNodes = Endpoint[None, []NodeView]{
+		route: "GET /v1/nodes", allow: viewers, scoped: true, reads: consistentRead,
+		query: []string{selectParam, emptyParam, resolvedParam, briefParam, limitParam, AfterParam},
+		doc:   "All nodes, or the selected ones, by name. Resolved ones are without the settings firmware and bios.",
+	}
+	getNode = Endpoint[None, NodeView]{
+		route: "GET /v1/nodes/{node}", allow: viewers, scoped: true, reads: consistentRead,
+		query: []string{resolvedParam},
+		doc:   "One node.",
+	}
+	ListBoots = Endpoint[None, []fleet.Boot]{
+		route: "GET /v1/nodes/{node}/boots", allow: viewers, scoped: true,
+		doc: "The latest boots of a node, newest first.",
+	}
 	listNodeNames = Endpoint[None, NodeNames]{
-		route: "GET /v1/node-names", allow: viewers, reads: consistentRead,
-		doc:    "The names of all nodes, racks and groups: a small answer for completion.",
-		scoped: true,
+		route: "GET /v1/node-names", allow: viewers, scoped: true, reads: consistentRead,
+		doc: "The names of all nodes, racks and groups: a small answer for completion.",
 	}
-	getInventory = Endpoint[None, nodestate.HostGroups]{
-		route: "GET /v1/inventory",
-		allow: viewers,
-		reads: consistentRead,
-		doc:   "All nodes and their groups by profile, rack, group, image and state, for Ansible and ClusterShell.",
+	GetInventory = Endpoint[None, nodestate.HostGroups]{
+		route: "GET /v1/inventory", allow: viewers, reads: consistentRead,
+		doc: "All nodes and their groups by profile, rack, group, image and state, for Ansible and ClusterShell.",
 	}
-	listUnknown = Endpoint[None, []fleet.UnknownMachine]{route: "GET /v1/unknown", allow: viewers,
-		doc: "Machines that tried to boot and are no node, newest first."}
+	ListUnknown = Endpoint[None, []fleet.UnknownMachine]{
+		route: "GET /v1/unknown", allow: viewers,
+		doc: "Machines that tried to boot and are no node, newest first.",
+	}
 )
 
 // A NodeHandler serves nodes and their states.
@@ -56,10 +59,10 @@ func (h NodeHandler) Routes() []Route {
 	return []Route{
 		listNodes.Bind(h.listNodes),
 		getNode.Bind(h.node),
-		listBoots.Bind(h.boots),
+		ListBoots.Bind(h.boots),
 		listNodeNames.Bind(h.listNodeNames),
-		getInventory.Bind(h.inventory),
-		listUnknown.Bind(h.unknown),
+		GetInventory.Bind(h.inventory),
+		ListUnknown.Bind(h.unknown),
 	}
 }
 
@@ -232,7 +235,7 @@ func (c *Client) Nodes(ctx context.Context) ([]NodeView, error) {
 // ListNodePointers is ListNodes without a copy of each view. A slice of thousands of views would even be copied five
 // times over while it is decoded.
 func (c *Client) ListNodePointers(ctx context.Context, q NodeQuery) ([]*NodeView, error) {
-	pointers, err := read(ctx, c, Endpoint[None, []*NodeView](listNodes), q.values())
+	pointers, err := Endpoint[None, []*NodeView](listNodes).Query(ctx, c, q.values())
 	return slices.DeleteFunc(pointers, func(v *NodeView) bool { return v == nil }), err
 }
 
@@ -251,21 +254,11 @@ func (c *Client) ListNodes(ctx context.Context, q NodeQuery) ([]NodeView, error)
 
 // Node returns one node, with the fields of its profiles.
 func (c *Client) Node(ctx context.Context, name string) (NodeView, error) {
-	return read(ctx, c, getNode, NodeQuery{}.values(), name)
-}
-
-// Boots returns the boots of one node that controllers remember, newest first.
-func (c *Client) Boots(ctx context.Context, node string) ([]fleet.Boot, error) {
-	return read(ctx, c, listBoots, nil, node)
+	return getNode.Query(ctx, c, NodeQuery{}.values(), name)
 }
 
 func (h NodeHandler) inventory(_ context.Context, r *Request, _ None) (nodestate.HostGroups, error) {
 	return nodestate.NewHostGroups(r.State, h.View.NodeViews(r.State)), nil
-}
-
-// Inventory returns all nodes and their groups.
-func (c *Client) Inventory(ctx context.Context) (nodestate.HostGroups, error) {
-	return read(ctx, c, getInventory, nil)
 }
 
 func (h NodeHandler) unknown(_ context.Context, r *Request, _ None) ([]fleet.UnknownMachine, error) {
@@ -297,7 +290,7 @@ func nodeNamesOf(nodes iter.Seq[fleet.Node]) (names NodeNames) {
 
 // NodeNames returns the names of all nodes, racks and groups.
 func (c *Client) NodeNames(ctx context.Context) (NodeNames, error) {
-	names, err := read(ctx, c, listNodeNames, nil)
+	names, err := listNodeNames.Get(ctx, c)
 	if !errors.Is(err, fleet.ErrNotFound) {
 		return names, err
 	}

@@ -83,7 +83,7 @@ func TestAPasswordIsToldOfAndNotShown(t *testing.T) {
 
 func TestWhyNamesTheSource(t *testing.T) {
 	rig := newRig(t)
-	all, err := rig.local(t).Provenance(t.Context(), "n1")
+	all, err := GetProvenance.Get(t.Context(), rig.local(t), "n1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func TestWhyNamesTheSource(t *testing.T) {
 	if at < 0 || all[at].Value != "10.1.0.11" || all[at].Source != fleet.SourceNode {
 		t.Errorf("Why: %+v, want the address from the node", all)
 	}
-	if _, err := rig.local(t).Provenance(t.Context(), "n9"); !errors.Is(err, fleet.ErrNotFound) {
+	if _, err := GetProvenance.Get(t.Context(), rig.local(t), "n9"); !errors.Is(err, fleet.ErrNotFound) {
 		t.Errorf("Why of a node that is not there: %v, want ErrNotFound", err)
 	}
 }
@@ -110,7 +110,7 @@ func TestWhyComesInPages(t *testing.T) {
 	if err != nil || len(first) != ProvenancePage || first[0].Name != "n1" {
 		t.Fatalf("ProvenanceAfter nothing: %d nodes, %v; want %d from n1 on", len(first), err, ProvenancePage)
 	}
-	one, err := c.Provenance(t.Context(), "n1")
+	one, err := GetProvenance.Get(t.Context(), c, "n1")
 	if diff := cmp.Diff(one, first[0].Values); err != nil || diff != "" {
 		t.Errorf("n1 in a page: %v (-alone +in the page):\n%s", err, diff)
 	}
@@ -161,9 +161,8 @@ func TestSelectionsByWhatWasObserved(t *testing.T) {
 		if got := strings.Join(names, " "); got != want && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %q, %v; want %s", text, got, err, want)
 		}
-		got, err := c.Patch(t.Context(),
-			Patch{Kind: fleet.ObjectNode, Select: text, Set: fieldValues("comment", "here")},
-			ChangeOptions{DryRun: true})
+		got, err := PatchConfig.Send(t.Context(), c,
+			Patch{Kind: fleet.ObjectNode, Select: text, Set: fieldValues("comment", "here")}, ChangeOptions{DryRun: true})
 		if err == nil && len(got.Changed) != len(names) {
 			t.Errorf("%s: a change is of %d nodes, the list has %v", text, len(got.Changed), names)
 		}

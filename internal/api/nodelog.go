@@ -13,10 +13,8 @@ const BootParam = "boot"
 // The endpoints of nodes' logs. Viewers may not read them, because programs log passwords and users' data.
 var (
 	ReadLogs = Endpoint[None, nodelog.Log]{
-		route: "GET /v1/nodes/{node}/logs", allow: technicians,
-		query:  []string{BootParam, AfterParam},
-		doc:    "The recent kernel log and journal warnings of one boot of a node, from all controllers.",
-		scoped: true,
+		route: "GET /v1/nodes/{node}/logs", allow: technicians, scoped: true, query: []string{BootParam, AfterParam},
+		doc: "The recent kernel log and journal warnings of one boot of a node, from all controllers.",
 	}
 	PeerLogs = Endpoint[None, nodelog.Stored]{
 		route: "GET /v1/peer/logs/{node}", allow: controllers, query: []string{AfterParam},
@@ -34,7 +32,7 @@ func (c *Client) Logs(ctx context.Context, node, boot, after string) (nodelog.Lo
 	if after != "" {
 		query = url.Values{AfterParam: {after}}
 	}
-	return read(ctx, c, ReadLogs, query, node)
+	return ReadLogs.Query(ctx, c, query, node)
 }
 
 // Logs returns what another controller has of a node's log, from a cursor on.

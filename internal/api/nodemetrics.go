@@ -30,11 +30,15 @@ const nodeExporterPort = 9100
 
 // What Prometheus asks about single nodes. Both routes answer without a leader, and ServeMetrics has them too.
 var (
-	getNodeMetrics = Endpoint[None, metricsText]{route: "GET " + MetricsPath + "/nodes", allow: viewers,
-		doc: "One series for Prometheus for each node, or for the selected ones.", query: []string{selectParam}}
-	listTargets = Endpoint[None, []TargetGroup]{route: "GET /v1/prometheus/targets", allow: viewers,
+	getNodeMetrics = Endpoint[None, metricsText]{
+		route: "GET " + MetricsPath + "/nodes", allow: viewers, query: []string{selectParam},
+		doc: "One series for Prometheus for each node, or for the selected ones.",
+	}
+	listTargets = Endpoint[None, []TargetGroup]{
+		route: "GET /v1/prometheus/targets", allow: viewers,
+		query: []string{selectParam, portParam, networkParam, bmcParam},
 		doc:   "The exporters of all nodes, or of the selected ones, for Prometheus' HTTP service discovery.",
-		query: []string{selectParam, portParam, networkParam, bmcParam}}
+	}
 )
 
 // A TargetGroup is one node in the format of https://prometheus.io/docs/prometheus/latest/http_sd/.

@@ -20,31 +20,24 @@ const nameParam = "name"
 
 var (
 	listOperations = Endpoint[None, []RolloutView]{
-		route: "GET /v1/operations", allow: viewers, reads: consistentRead,
-		query:  []string{nameParam},
-		doc:    "All rollouts and other operations, the latest first.",
-		scoped: true,
+		route: "GET /v1/operations", allow: viewers, scoped: true, reads: consistentRead, query: []string{nameParam},
+		doc: "All rollouts and other operations, the latest first.",
 	}
-	startOperation = Endpoint[OperationRequest, RolloutView]{
-		route: "POST /v1/operations", allow: technicians, changes: true, limit: maxNodeList,
-		doc:    "Start a maintenance or its end, ordered power, or a burn-in. A dry run returns the plan.",
-		scoped: true,
+	StartOperation = Endpoint[OperationRequest, RolloutView]{
+		route: "POST /v1/operations", allow: technicians, scoped: true, changes: true, limit: maxNodeList,
+		doc: "Start a maintenance or its end, ordered power, or a burn-in. A dry run returns the plan.",
 	}
-	skipNodes = Endpoint[rollout.SkipRequest, []rollout.Skip]{
-		route: "POST /v1/operations/skip", allow: technicians, changes: true, limit: maxNodeList,
-		doc:    "Take nodes out of unfinished rollouts and other operations, which go on with their other nodes.",
-		scoped: true,
+	SkipNodes = Endpoint[rollout.SkipRequest, []rollout.Skip]{
+		route: "POST /v1/operations/skip", allow: technicians, scoped: true, changes: true, limit: maxNodeList,
+		doc: "Take nodes out of unfinished rollouts and other operations, which go on with their other nodes.",
 	}
-	listMaintenance = Endpoint[None, []fleet.Maintenance]{
-		route: "GET /v1/maintenance", allow: viewers, reads: consistentRead,
-		doc:    "The nodes in maintenance.",
-		scoped: true,
+	ListMaintenance = Endpoint[None, []fleet.Maintenance]{
+		route: "GET /v1/maintenance", allow: viewers, scoped: true, reads: consistentRead,
+		doc: "The nodes in maintenance.",
 	}
 	listBurnIns = Endpoint[None, []rollout.BurnInView]{
-		route: "GET /v1/burn-ins", allow: viewers, reads: consistentRead,
-		query:  []string{selectParam},
-		doc:    "The burn-ins of the machines of nodes.",
-		scoped: true,
+		route: "GET /v1/burn-ins", allow: viewers, scoped: true, reads: consistentRead, query: []string{selectParam},
+		doc: "The burn-ins of the machines of nodes.",
 	}
 )
 
@@ -59,9 +52,9 @@ type OperationHandler struct {
 func (h OperationHandler) Routes() []Route {
 	return []Route{
 		listOperations.Bind(h.listOperations),
-		startOperation.Bind(h.startOperation),
-		skipNodes.Bind(h.skipNodes),
-		listMaintenance.Bind(h.listMaintenance),
+		StartOperation.Bind(h.startOperation),
+		SkipNodes.Bind(h.skipNodes),
+		ListMaintenance.Bind(h.listMaintenance),
 		listBurnIns.Bind(h.listBurnIns),
 	}
 }
@@ -195,29 +188,10 @@ func (c *Client) Operations(ctx context.Context, name string) ([]RolloutView, er
 	if name != "" {
 		query.Set(nameParam, name)
 	}
-	return read(ctx, c, listOperations, query)
-}
-
-// StartOperation begins an operation that is no rollout. With o.DryRun it returns the plan alone.
-func (c *Client) StartOperation(ctx context.Context, r OperationRequest, o ChangeOptions) (RolloutView, error) {
-	return change(ctx, c, startOperation, r, o)
-}
-
-// SkipNodes takes nodes out of unfinished operations.
-func (c *Client) SkipNodes(ctx context.Context, r rollout.SkipRequest, o ChangeOptions) ([]rollout.Skip, error) {
-	return change(ctx, c, skipNodes, r, o)
-}
-
-// Maintenance returns the nodes in maintenance.
-func (c *Client) Maintenance(ctx context.Context) ([]fleet.Maintenance, error) {
-	return read(ctx, c, listMaintenance, nil)
+	return listOperations.Query(ctx, c, query)
 }
 
 // BurnIns returns the burn-ins of the selected nodes, or with "" of all.
 func (c *Client) BurnIns(ctx context.Context, selection string) ([]rollout.BurnInView, error) {
-	query := url.Values{}
-	if selection != "" {
-		query.Set(selectParam, selection)
-	}
-	return read(ctx, c, listBurnIns, query)
+	return listBurnIns.Query(ctx, c, selecting(selection))
 }

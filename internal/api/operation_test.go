@@ -19,13 +19,13 @@ func TestOnlyOperatorsReadTheEvidenceOfARepair(t *testing.T) {
 	propose(t, rig.memory, fleet.StartRollout{Rollout: plan})
 	viewer := rig.remote(t, identity.Subject{Role: identity.RoleViewer, Name: "val"})
 	for c, want := range map[*Client]bool{rig.local(t): true, viewer: false} {
-		report, err := c.RolloutReport(t.Context(), plan.Name)
+		report, err := ReportRollout.Get(t.Context(), c, plan.Name)
 		if err != nil || (report.Evidence == line) != want {
 			t.Errorf("the report has the evidence %q (%v), want it: %t", report.Evidence, err, want)
 		}
 	}
 	list, err := viewer.Operations(t.Context(), "")
-	activity, _ := viewer.Activity(t.Context())
+	activity, _ := GetActivity.Get(t.Context(), viewer)
 	text, _ := json.Marshal([]any{list, activity})
 	if err != nil || len(list) != 1 || strings.Contains(string(text), line) {
 		t.Errorf("a viewer reads %s (%v), want one operation without its evidence", text, err)
@@ -44,7 +44,7 @@ func TestTheReportOfARepairListsItsOwnSteps(t *testing.T) {
 		e.Nodes = "g4"
 		rig.server.Events.Record(e)
 	}
-	report, err := rig.local(t).RolloutReport(t.Context(), plan.Name)
+	report, err := ReportRollout.Get(t.Context(), rig.local(t), plan.Name)
 	if steps := report.Steps; err != nil || len(steps) != 2 || steps[0].Text != "began" || steps[1].Text != "power reset" {
 		t.Errorf("got the steps %+v (%v), want its beginning and its reset", steps, err)
 	}
@@ -55,7 +55,7 @@ func TestARepeatedRequestStartsOneOperation(t *testing.T) {
 	q := OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Select: "g4", Reason: "fan"}
 	var names []string
 	for range 2 {
-		v, err := rig.local(t).StartOperation(t.Context(), q, ChangeOptions{RequestID: "once"})
+		v, err := StartOperation.Send(t.Context(), rig.local(t), q, ChangeOptions{RequestID: "once"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -70,7 +70,7 @@ func TestARepeatedRequestStartsOneOperation(t *testing.T) {
 func TestANodeThatDrainsItselfAfterABootIsListedAsDraining(t *testing.T) {
 	rig := newSite(t)
 	q := OperationRequest{Purpose: fleet.PurposeMaintenanceStart, Select: "g[1-3]", Reason: "fan"}
-	v, err := rig.local(t).StartOperation(t.Context(), q, ChangeOptions{})
+	v, err := StartOperation.Send(t.Context(), rig.local(t), q, ChangeOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +83,7 @@ func TestANodeThatDrainsItselfAfterABootIsListedAsDraining(t *testing.T) {
 		"g2": {LastSeen: time.Now(), Health: draining, PoweredOff: time.Now()},
 		"g3": {LastSeen: time.Now()},
 	}
-	all, err := rig.local(t).Maintenance(t.Context())
+	all, err := ListMaintenance.Get(t.Context(), rig.local(t))
 	if err != nil || len(all) != 3 || all[0].Stage != fleet.StageDrain || all[1].Stage+all[2].Stage != "" {
 		t.Errorf("got %+v (%v), want that only g1 is draining", all, err)
 	}

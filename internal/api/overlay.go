@@ -122,36 +122,51 @@ const (
 
 // The endpoints of overlays.
 var (
-	ListOverlays = Endpoint[None, []OverlayView]{route: "GET /v1/overlays", allow: planners,
-		reads: consistentRead, doc: "All overlays, by name."}
-	GetOverlayFile = Endpoint[None, FileContent]{route: "GET /v1/overlays/{overlay}/file", allow: operators, reads: consistentRead,
-		doc: "The content of a file of an overlay.", query: []string{pathParam, digestParam}}
-	ChangeOverlay = Endpoint[OverlayChange, Change]{route: "POST /v1/overlays/{overlay}", allow: operators, changes: true, limit: MaxOverlayChange,
-		doc:   "Add, replace and delete files of an overlay, all or none.",
-		edits: true}
-	ChangeOverlays = Endpoint[OverlaysChange, Change]{route: "POST /v1/overlays", allow: operators, changes: true, limit: MaxOverlayChange,
-		doc:   "Change several overlays together with nodes, profiles and networks, all or none.",
+	ListOverlays = Endpoint[None, []OverlayView]{
+		route: "GET /v1/overlays", allow: planners, reads: consistentRead,
+		doc: "All overlays, by name.",
+	}
+	GetOverlayFile = Endpoint[None, FileContent]{
+		route: "GET /v1/overlays/{overlay}/file", allow: operators, reads: consistentRead,
+		query: []string{pathParam, digestParam},
+		doc:   "The content of a file of an overlay.",
+	}
+	ChangeOverlay = Endpoint[OverlayChange, Change]{
+		route: "POST /v1/overlays/{overlay}", allow: operators, changes: true, edits: true, limit: MaxOverlayChange,
+		doc: "Add, replace and delete files of an overlay, all or none.",
+	}
+	ChangeOverlays = Endpoint[OverlaysChange, Change]{
+		route: "POST /v1/overlays", allow: operators, plans: true, changes: true, edits: true, limit: MaxOverlayChange,
 		query: []string{overwriteParam},
-		edits: true, plans: true}
-	CheckOverlays = ProgressEndpoint[None, []*overlay.Failure]{route: "POST /v1/overlays/check", allow: operators,
-		readOnly: true, doc: "Render the overlays of all nodes, and return what fails. The answer is lines of JSON."}
-	GetNodeFiles = Endpoint[None, fleet.NodeFiles]{route: "GET /v1/nodes/{node}/files", allow: operators, reads: consistentRead,
-		doc: "The files that overlays put into the root of a node at its next boot."}
-	GetAppliedFiles = Endpoint[None, fleet.NodeFiles]{route: "GET /v1/nodes/{node}/files/applied", allow: operators, reads: consistentRead,
-		doc: "The files of overlays that a running node has."}
+		doc:   "Change several overlays together with nodes, profiles and networks, all or none.",
+	}
+	CheckOverlays = ProgressEndpoint[None, []*overlay.Failure]{
+		route: "POST /v1/overlays/check", allow: operators, readOnly: true,
+		doc: "Render the overlays of all nodes, and return what fails. The answer is lines of JSON.",
+	}
+	GetNodeFiles = Endpoint[None, fleet.NodeFiles]{
+		route: "GET /v1/nodes/{node}/files", allow: operators, reads: consistentRead,
+		doc: "The files that overlays put into the root of a node at its next boot.",
+	}
+	GetAppliedFiles = Endpoint[None, fleet.NodeFiles]{
+		route: "GET /v1/nodes/{node}/files/applied", allow: operators, reads: consistentRead,
+		doc: "The files of overlays that a running node has.",
+	}
 	RefreshNodes = ProgressEndpoint[RefreshRequest, Refreshed]{
 		route: "POST /v1/refresh", allow: operators, limit: maxNodeList,
-		doc: "Give running nodes the newest runtime files now, and repair drift. The answer is lines of JSON."}
-	GetHostFiles = Endpoint[None, HostFiles]{route: "GET /v1/hosts", allow: viewers, reads: consistentRead,
-		doc:   "The names and SSH host keys of all nodes.",
-		query: []string{KeysOfParam}}
-	AgentFiles = Endpoint[fleet.FilesRequest, fleet.NodeFiles]{route: "POST " + fleet.AgentFilesPath, allow: nodes, limit: fleet.MaxAgentRequest,
-		doc: "The files that overlays put into the node's root."}
-	setOverlayVersion = Endpoint[fleet.SetOverlayVersion, OverlayUpgrade]{
-		route: "POST /v1/cluster/overlay-version", allow: operators, changes: true,
-		reads: consistentRead,
-		doc:   "Change the overlay version of the cluster. A dry run returns how the files of nodes would differ.",
-		edits: true,
+		doc: "Give running nodes the newest runtime files now, and repair drift. The answer is lines of JSON.",
+	}
+	GetHostFiles = Endpoint[None, HostFiles]{
+		route: "GET /v1/hosts", allow: viewers, reads: consistentRead, query: []string{KeysOfParam},
+		doc: "The names and SSH host keys of all nodes.",
+	}
+	AgentFiles = Endpoint[fleet.FilesRequest, fleet.NodeFiles]{
+		route: "POST " + fleet.AgentFilesPath, allow: nodes, limit: fleet.MaxAgentRequest,
+		doc: "The files that overlays put into the node's root.",
+	}
+	SetOverlayVersion = Endpoint[fleet.SetOverlayVersion, OverlayUpgrade]{
+		route: "POST /v1/cluster/overlay-version", allow: operators, reads: consistentRead, changes: true, edits: true,
+		doc: "Change the overlay version of the cluster. A dry run returns how the files of nodes would differ.",
 	}
 )
 
@@ -163,7 +178,7 @@ type OverlayVersionHandler struct {
 
 // Routes implements Handler.
 func (h OverlayVersionHandler) Routes() []Route {
-	return []Route{setOverlayVersion.Bind(h.setOverlayVersion)}
+	return []Route{SetOverlayVersion.Bind(h.setOverlayVersion)}
 }
 
 // An OverlayUpgrade is the result of a change of the overlay version.
@@ -173,7 +188,9 @@ type OverlayUpgrade struct {
 	Files []overlay.FileChange `json:"files,omitempty"` // that differ for nodes; only in the dry run of an operator
 }
 
-func (h OverlayVersionHandler) setOverlayVersion(ctx context.Context, r *Request, c fleet.SetOverlayVersion) (OverlayUpgrade, error) {
+func (h OverlayVersionHandler) setOverlayVersion(
+	ctx context.Context, r *Request, c fleet.SetOverlayVersion,
+) (OverlayUpgrade, error) {
 	done := OverlayUpgrade{Was: r.State.OverlayVersion()}
 	if done.Was == c.Version { // which must not raise the format
 		done.Change = r.unchanged()
@@ -198,11 +215,6 @@ func (h OverlayVersionHandler) setOverlayVersion(ctx context.Context, r *Request
 	return done, err
 }
 
-// SetOverlayVersion changes the overlay version of the cluster.
-func (c *Client) SetOverlayVersion(ctx context.Context, version int, o ChangeOptions) (OverlayUpgrade, error) {
-	return change(ctx, c, setOverlayVersion, fleet.SetOverlayVersion{Version: version}, o)
-}
-
 // PathParam returns the path in the query of r.
 func (r *Request) PathParam() string { return r.URL.Query().Get(pathParam) }
 
@@ -216,55 +228,25 @@ func (r *Request) DigestParam() (fleet.Digest, error) {
 
 func pathQuery(path string) url.Values { return url.Values{pathParam: {path}} }
 
-// Overlays returns all overlays.
-func (c *Client) Overlays(ctx context.Context) ([]OverlayView, error) {
-	return read(ctx, c, ListOverlays, nil)
-}
-
 // OverlayFile returns the content of a file of an overlay.
 func (c *Client) OverlayFile(ctx context.Context, overlay, path string) ([]byte, error) {
-	f, err := read(ctx, c, GetOverlayFile, pathQuery(path), overlay)
+	f, err := GetOverlayFile.Query(ctx, c, pathQuery(path), overlay)
 	return f.Content, err
 }
 
 // OverlayContent returns the content of a file that the site has in an overlay, or had at a revision of the history.
 func (c *Client) OverlayContent(ctx context.Context, overlay string, file fleet.OverlayFile) ([]byte, error) {
 	query := url.Values{pathParam: {file.Path}, digestParam: {file.Digest.String()}}
-	f, err := read(ctx, c, GetOverlayFile, query, overlay)
+	f, err := GetOverlayFile.Query(ctx, c, query, overlay)
 	return f.Content, err
-}
-
-// ChangeOverlay adds, replaces and deletes files of an overlay.
-func (c *Client) ChangeOverlay(ctx context.Context, overlay string, edit OverlayChange, o ChangeOptions) (Change, error) {
-	return change(ctx, c, ChangeOverlay, edit, o, overlay)
 }
 
 // ChangeOverlays changes several overlays together with other objects.
 func (c *Client) ChangeOverlays(ctx context.Context, edit OverlaysChange, o ChangeOptions) (Change, error) {
 	return sendEdit(edit.Edit, func(e fleet.Edit) (Change, error) {
 		edit.Edit = e
-		return change(ctx, c, ChangeOverlays, edit, o)
+		return ChangeOverlays.Send(ctx, c, edit, o)
 	})
-}
-
-// NodeFiles returns the files that overlays put into the root of a node at its next boot.
-func (c *Client) NodeFiles(ctx context.Context, node string) (fleet.NodeFiles, error) {
-	return read(ctx, c, GetNodeFiles, nil, node)
-}
-
-// AppliedFiles returns the files of overlays that a running node has.
-func (c *Client) AppliedFiles(ctx context.Context, node string) (fleet.NodeFiles, error) {
-	return read(ctx, c, GetAppliedFiles, nil, node)
-}
-
-// RefreshNodes gives running nodes the newest files of their runtime overlays, and waits until they have them. It calls progress meanwhile.
-func (c *Client) RefreshNodes(ctx context.Context, nodes []string, progress func(Progress)) (Refreshed, error) {
-	return callWithProgress(ctx, c, RefreshNodes, RefreshRequest{nodes}, progress)
-}
-
-// HostFiles returns the names and SSH host keys of all nodes.
-func (c *Client) HostFiles(ctx context.Context) (HostFiles, error) {
-	return read(ctx, c, GetHostFiles, nil)
 }
 
 // HostFilesOf is HostFiles for a caller that needs the keys of some nodes only, since deriving all of them takes long.
@@ -272,28 +254,7 @@ func (c *Client) HostFiles(ctx context.Context) (HostFiles, error) {
 func (c *Client) HostFilesOf(ctx context.Context, nodes []string) (HostFiles, error) {
 	list := hostlist.Fold(nodes)
 	if len(list) > maxHeaderBytes/4 { // escaping can triple it
-		return c.HostFiles(ctx)
+		return GetHostFiles.Get(ctx, c)
 	}
-	return read(ctx, c, GetHostFiles, url.Values{KeysOfParam: {list}})
-}
-
-// Secrets returns all secret files, without their contents.
-func (c *Client) Secrets(ctx context.Context) ([]SecretFile, error) {
-	return read(ctx, c, ListSecrets, nil)
-}
-
-// SetSecret adds or replaces a secret file.
-func (c *Client) SetSecret(ctx context.Context, path string, content []byte, o ChangeOptions) (Change, error) {
-	return change(ctx, c, SetSecret, SecretContent{path, content}, o)
-}
-
-// DeleteSecret deletes a secret file.
-func (c *Client) DeleteSecret(ctx context.Context, path string, o ChangeOptions) (Change, error) {
-	o.path = path
-	return change(ctx, c, DeleteSecret, None{}, o)
-}
-
-// CheckOverlays renders the overlays of all nodes and returns what fails. It calls progress meanwhile.
-func (c *Client) CheckOverlays(ctx context.Context, progress func(Progress)) ([]*overlay.Failure, error) {
-	return callWithProgress(ctx, c, CheckOverlays, None{}, progress)
+	return GetHostFiles.Query(ctx, c, url.Values{KeysOfParam: {list}})
 }

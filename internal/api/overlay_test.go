@@ -93,6 +93,8 @@ func overlayRoutes() RouteList {
 		SetSecret.Bind(func(context.Context, *Request, SecretContent) (Change, error) {
 			return Change{Changed: []Difference{}}, nil
 		}),
-		DeleteSecret.Bind(func(context.Context, *Request, None) (Change, error) { return Change{Changed: []Difference{}}, nil }),
+		DeleteSecret.Bind(func(context.Context, *Request, None) (Change, error) {
+			return Change{Changed: []Difference{}}, nil
+		}),
 	}
 }

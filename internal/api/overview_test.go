@@ -139,7 +139,7 @@ func TestActivityHasTheRolloutsAndDownloadsOfTheOverview(t *testing.T) {
 	prefetch := fleet.PrefetchReport{Image: image, Swarm: fleet.SwarmReport{Blob: blob(1).Digest}}
 	r.latest["n1"] = fleet.Boot{Node: "n1", LastSeen: time.Now(), Prefetch: prefetch}
 	r.unread = fleet.ErrUnavailable // there is no quorum
-	got, err := r.local(t).Activity(t.Context())
+	got, err := GetActivity.Get(t.Context(), r.local(t))
 	if err != nil || got.Status.Revision != r.State().Revision() {
 		t.Fatalf("got the status %+v, %v; want that of revision %d", got.Status, err, r.State().Revision())
 	}

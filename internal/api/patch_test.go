@@ -71,8 +71,8 @@ func TestPatch(t *testing.T) {
 		t.Run(phrase, func(t *testing.T) {
 			rig := newSite(t)
 			c := rig.local(t)
-			dry, dryErr := c.Patch(t.Context(), x.patch, ChangeOptions{DryRun: true})
-			done, err := c.Patch(t.Context(), x.patch, ChangeOptions{})
+			dry, dryErr := PatchConfig.Send(t.Context(), c, x.patch, ChangeOptions{DryRun: true})
+			done, err := PatchConfig.Send(t.Context(), c, x.patch, ChangeOptions{})
 			if err != nil {
 				if !strings.Contains(err.Error(), x.want) || fmt.Sprint(dryErr) != err.Error() {
 					t.Errorf("got %v, dry run %v, want %s", err, dryErr, x.want)
@@ -100,11 +100,11 @@ func TestPatchRetriesWhenAnotherWasFaster(t *testing.T) {
 	}
 	o := ChangeOptions{RequestID: "once"}
 	patch := Patch{Kind: "node", Select: "g1", Set: fieldValues("rack", "r1")}
-	got, err := c.Patch(t.Context(), patch, o)
+	got, err := PatchConfig.Send(t.Context(), c, patch, o)
 	if n, _ := rig.State().Node("g1"); err != nil || n.Comment != "mine" || n.Rack != "r1" {
 		t.Errorf("%+v, %v; want the comment of the other and the new rack", n, err)
 	}
-	again, err := c.Patch(t.Context(), patch, o)
+	again, err := PatchConfig.Send(t.Context(), c, patch, o)
 	if err != nil || again.Revision != got.Revision || outline(again) != outline(got) {
 		t.Errorf("repeated with one id: %+v, %v; want %+v", again, err, got)
 	}
@@ -112,7 +112,8 @@ func TestPatchRetriesWhenAnotherWasFaster(t *testing.T) {
 
 func TestARefusalNamesItsObjectAndField(t *testing.T) {
 	c := newSite(t).local(t)
-	_, err := c.Patch(t.Context(), Patch{Kind: "node", Select: "g1", Set: fieldValues("bmc.port", "x")}, ChangeOptions{})
+	_, err := PatchConfig.Send(t.Context(), c, Patch{Kind: "node", Select: "g1", Set: fieldValues("bmc.port", "x")},
+		ChangeOptions{})
 	var refused *fleet.Refusal
 	if !errors.As(err, &refused) || refused.Object != (fleet.Ref{Kind: "node", Name: "g1"}) || refused.Field != "bmc.port" ||
 		!errors.Is(err, fleet.ErrInvalid) || !strings.HasPrefix(refused.Err.Error(), "invalid number") {

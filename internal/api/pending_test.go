@@ -21,7 +21,8 @@ func TestAPendingRebootIsTheSameWhereverItIsShown(t *testing.T) {
 	setArgs := func(args string, asBooted ...string) func() {
 		return func() {
 			patch := Patch{Kind: fleet.ObjectNode, Select: "g[1-3]", Set: fieldValues("kernel_args", args)}
-			if got, err := c.Patch(t.Context(), patch, ChangeOptions{}); err != nil || !slices.Equal(got.AsBooted, asBooted) {
+			if got, err := PatchConfig.Send(t.Context(), c, patch, ChangeOptions{}); err != nil ||
+				!slices.Equal(got.AsBooted, asBooted) {
 				t.Fatalf("%s ends the pending reboots of %v, %v; want %v", args, got.AsBooted, err, asBooted)
 			}
 		}
@@ -53,7 +54,7 @@ func TestAPendingRebootIsTheSameWhereverItIsShown(t *testing.T) {
 		s, _ := c.Status(t.Context())
 		found["the status"], found["its reasons"] = s.RebootPending.Nodes, s.RebootPending.Reasons["kernel_args"]
 		q := RolloutRequest{Revision: "latest", Select: "g[1-3]"}
-		plan, failed := c.StartRollout(t.Context(), q, ChangeOptions{DryRun: true})
+		plan, failed := StartRollout.Send(t.Context(), c, q, ChangeOptions{DryRun: true})
 		if err != nil || failed != nil {
 			t.Fatal(err, failed)
 		}

@@ -331,14 +331,14 @@ func TestACertificateExpiresOnAnOpenConnection(t *testing.T) {
 func TestANodeSpeaksForItselfAlone(t *testing.T) {
 	rig := newRig(t)
 	node := rig.remote(t, identity.Subject{Role: identity.RoleNode, Name: "n1"})
-	if _, err := change(t.Context(), node, AgentReport, fleet.Report{BootID: "b"}, ChangeOptions{}); err != nil {
+	if _, err := AgentReport.Send(t.Context(), node, fleet.Report{BootID: "b"}, ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := change(t.Context(), node, AgentRenew, fleet.RenewRequest{}, ChangeOptions{}); err != nil {
+	if _, err := AgentRenew.Send(t.Context(), node, fleet.RenewRequest{}, ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	stranger := rig.remote(t, identity.Subject{})
-	if _, err := change(t.Context(), stranger, AgentEnroll, fleet.EnrollRequest{BootID: "b"}, ChangeOptions{}); err != nil {
+	if _, err := AgentEnroll.Send(t.Context(), stranger, fleet.EnrollRequest{BootID: "b"}, ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := strings.Join(rig.told, ", "), "report n1, renew n1, enroll 127.0.0.1"; got != want {
@@ -346,11 +346,13 @@ func TestANodeSpeaksForItselfAlone(t *testing.T) {
 	}
 	n, _ := rig.State().Node("n1")
 	propose(t, rig.memory, fleet.Delete(fleet.ObjectNode, "n1"))
-	if _, err := change(t.Context(), node, AgentReport, fleet.Report{BootID: "b"}, ChangeOptions{}); !errors.Is(err, fleet.ErrNotFound) {
+	if _, err := AgentReport.Send(t.Context(), node, fleet.Report{BootID: "b"}, ChangeOptions{}); !errors.Is(err,
+		fleet.ErrNotFound) {
 		t.Errorf("report of a deleted node: %v, want ErrNotFound", err)
 	}
 	propose(t, rig.memory, fleet.Put(n))
-	if _, err := change(t.Context(), node, AgentReport, fleet.Report{BootID: "b"}, ChangeOptions{}); !errors.Is(err, fleet.ErrStaleBoot) {
+	if _, err := AgentReport.Send(t.Context(), node, fleet.Report{BootID: "b"}, ChangeOptions{}); !errors.Is(err,
+		fleet.ErrStaleBoot) {
 		t.Errorf("report of a deleted node after another of that name was added: %v, want ErrStaleBoot", err)
 	}
 }
@@ -373,14 +375,14 @@ func TestCertificatesBelongToTheLatestBoot(t *testing.T) {
 	who := identity.Subject{Role: identity.RoleNode, Name: "n1"}
 	first := rig.remoteWith(t, rig.issueAt(t, rig.authority, who, now.Add(-72*time.Hour)))
 	report := func(c *Client) error {
-		_, err := change(t.Context(), c, AgentReport, fleet.Report{}, ChangeOptions{})
+		_, err := AgentReport.Send(t.Context(), c, fleet.Report{}, ChangeOptions{})
 		return err
 	}
 	if err := report(first); !errors.Is(err, fleet.ErrNotTrusted) {
 		t.Errorf("report with an expired certificate: %v, want ErrNotTrusted", err)
 	}
 	renew := func(c *Client) error {
-		_, err := change(t.Context(), c, AgentRenew, fleet.RenewRequest{}, ChangeOptions{})
+		_, err := AgentRenew.Send(t.Context(), c, fleet.RenewRequest{}, ChangeOptions{})
 		return err
 	}
 	if err := renew(first); err != nil {
@@ -504,7 +506,8 @@ func TestAControllerThatWasRemovedIsNobody(t *testing.T) {
 func TestStrangersAreNotToldOfFaults(t *testing.T) {
 	var log bytes.Buffer
 	rig := newRig(t, func(c *parts) { c.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-	_, err := change(t.Context(), rig.remote(t, identity.Subject{}), AgentEnroll, fleet.EnrollRequest{BootID: "fault"}, ChangeOptions{})
+	_, err := AgentEnroll.Send(t.Context(), rig.remote(t, identity.Subject{}), fleet.EnrollRequest{BootID: "fault"},
+		ChangeOptions{})
 	if !errors.Is(err, fleet.ErrInternal) || strings.Contains(err.Error(), "fire") {
 		t.Errorf("enroll at a faulty controller: %v, want fleet.ErrInternal without the reason", err)
 	}

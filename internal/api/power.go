@@ -33,10 +33,10 @@ const StateRebooting = powerplan.StateRebooting
 
 // PowerNodes is the endpoint for power.
 var PowerNodes = ProgressEndpoint[PowerRequest, []power.Result]{
-	route: "POST /v1/power", allow: technicians, limit: maxNodeList,
+	route: "POST /v1/power", allow: technicians, scoped: true, limit: maxNodeList,
 	doc: "Switch machines or their lamps on or off by their BMCs, read whether they are on, or reboot nodes. " +
 		"The answer is lines of JSON.",
-	scoped: true}
+}
 
 // Power performs an action on the machines of nodes, and returns the results in their order. It calls progress meanwhile.
 // If the answer to an action that switches breaks off, the error wraps fleet.ErrUncertain.
@@ -62,11 +62,8 @@ type PowerPlanRequest struct {
 }
 
 var planPower = Endpoint[PowerPlanRequest, powerplan.PowerPlan]{
-	route:  "POST /v1/power/plan",
-	allow:  viewers,
-	limit:  maxNodeList,
-	doc:    "Preview a power action: its nodes, warnings, question and command. Nothing is sent to a BMC.",
-	scoped: true,
+	route: "POST /v1/power/plan", allow: viewers, scoped: true, limit: maxNodeList,
+	doc: "Preview a power action: its nodes, warnings, question and command. Nothing is sent to a BMC.",
 }
 
 // A PowerPlanHandler previews power actions. The controller answers the routes that reach BMCs.
@@ -128,18 +125,8 @@ func (q *PowerCheckRequest) validate(r *Request) error { return r.permitNodes(q.
 // CheckPower is the endpoint that checks BMCs. It changes nothing, but viewers may not use it: it logs in with the
 // BMCs' passwords, tells whether they are right, and keeps the BMCs busy.
 var CheckPower = ProgressEndpoint[PowerCheckRequest, []power.Check]{
-	route: "POST /v1/power/check",
-	allow: technicians,
-	limit: maxNodeList,
-	doc:   "Ask BMCs what power actions and the console would use, and switch nothing. The answer is lines of JSON.",
-
-	readOnly: true,
-	scoped:   true,
-}
-
-// CheckPower checks the BMCs of nodes, and returns the results in their order. It calls progress meanwhile.
-func (c *Client) CheckPower(ctx context.Context, r PowerCheckRequest, progress func(Progress)) ([]power.Check, error) {
-	return callWithProgress(ctx, c, CheckPower, r, progress)
+	route: "POST /v1/power/check", allow: technicians, scoped: true, readOnly: true, limit: maxNodeList,
+	doc: "Ask BMCs what power actions and the console would use, and switch nothing. The answer is lines of JSON.",
 }
 
 // A SensorsRequest asks for the sensors of nodes, and the last entries of their event logs.
@@ -155,16 +142,6 @@ const MaxSensorNodes = 512
 
 // ReadSensors is the endpoint for sensors. Viewers may not use it, for the reasons of CheckPower.
 var ReadSensors = ProgressEndpoint[SensorsRequest, []power.Sensors]{
-	route: "POST /v1/power/sensors",
-	allow: technicians,
-	limit: maxNodeList,
-	doc:   "Read sensors and event logs from the BMCs of up to 512 nodes. The answer is lines of JSON.",
-
-	readOnly: true,
-	scoped:   true,
-}
-
-// ReadSensors reads the sensors of nodes, and returns the results in their order. It calls progress meanwhile.
-func (c *Client) ReadSensors(ctx context.Context, r SensorsRequest, progress func(Progress)) ([]power.Sensors, error) {
-	return callWithProgress(ctx, c, ReadSensors, r, progress)
+	route: "POST /v1/power/sensors", allow: technicians, scoped: true, readOnly: true, limit: maxNodeList,
+	doc: "Read sensors and event logs from the BMCs of up to 512 nodes. The answer is lines of JSON.",
 }

@@ -41,7 +41,7 @@ func TestStricterRulesRefuseRequestsAndListWhatIsStored(t *testing.T) {
 	if _, err := c.Edit(ctx, withMount("old", good), ChangeOptions{}); err != nil || listed() {
 		t.Errorf("the corrected value: %v, still listed: %t", err, listed())
 	}
-	if _, err := c.Rollback(ctx, stored, ChangeOptions{}); err != nil || !listed() {
+	if _, err := RollbackConfig.Send(ctx, c, RollbackRequest{Revision: stored}, ChangeOptions{}); err != nil || !listed() {
 		t.Errorf("a rollback to the stored value: %v, listed: %t", err, listed())
 	}
 }
@@ -58,7 +58,8 @@ func TestAStoredNameThatIsRefusedTodayIsFixedByARename(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Patch(ctx, Patch{Kind: args[0], Select: args[2], Rename: args[3]}, ChangeOptions{}); err != nil {
+	if _, err := PatchConfig.Send(ctx, c, Patch{Kind: args[0], Select: args[2], Rename: args[3]},
+		ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if problems, err = c.Problems(ctx, "", false); err != nil || len(problems) > 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 )
 
-var prefetchImage = Endpoint[PrefetchRequest, []PrefetchGroup]{
+var PrefetchImage = Endpoint[PrefetchRequest, []PrefetchGroup]{
 	route: "POST /v1/nodes/prefetch", allow: operators, changes: true,
 	doc: "Ask running nodes to download an image beside their own, or cancel that. A dry run returns their progress.",
 }
@@ -76,9 +76,4 @@ func (r *Request) prefetchNodes(q PrefetchRequest) (nodes []string, err error) {
 		return nil, fmt.Errorf("%w prefetch: no node has the image %s; name the nodes", fleet.ErrInvalid, q.Image.Name)
 	}
 	return nodes, nil
-}
-
-// PrefetchImage asks nodes to prefetch an image, or cancels that, and returns how far they are.
-func (c *Client) PrefetchImage(ctx context.Context, r PrefetchRequest, o ChangeOptions) ([]PrefetchGroup, error) {
-	return change(ctx, c, prefetchImage, r, o)
 }

@@ -31,7 +31,7 @@ func TestAPrefetchIsStoredOnlyForNodesThatCan(t *testing.T) {
 		{"a dry cancellation", PrefetchRequest{Image: next, Cancel: true}, true, "canceled", 1},
 		{"a cancellation", PrefetchRequest{Image: fleet.ImageRef{Name: "debian"}, Cancel: true}, false, "canceled", 0},
 	} {
-		got, err := c.PrefetchImage(t.Context(), step.q, ChangeOptions{DryRun: step.dry})
+		got, err := PrefetchImage.Send(t.Context(), c, step.q, ChangeOptions{DryRun: step.dry})
 		stored := slices.Collect(rig.State().Prefetches())
 		if err != nil || len(got) == 0 || string(got[0].State) != step.state || len(stored) != step.stored {
 			t.Errorf("%s: got %+v, %v, stored for %v; want %s", step.name, got, err, stored, step.state)
@@ -40,7 +40,7 @@ func TestAPrefetchIsStoredOnlyForNodesThatCan(t *testing.T) {
 	for _, q := range []PrefetchRequest{
 		{}, {Image: fleet.ImageRef{Name: "debian", Version: 9}}, {Image: next, Select: "g4,nobody"},
 	} {
-		if _, err := c.PrefetchImage(t.Context(), q, ChangeOptions{}); !errors.Is(err, fleet.ErrNotFound) {
+		if _, err := PrefetchImage.Send(t.Context(), c, q, ChangeOptions{}); !errors.Is(err, fleet.ErrNotFound) {
 			t.Errorf("%+v: got %v, want not found", q, err)
 		}
 	}

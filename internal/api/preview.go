@@ -21,9 +21,8 @@ var (
 		doc: "Preview a patch that adds, changes or deletes nodes, profiles or networks, as the command line shows it.",
 	}
 	planRollback = Endpoint[RollbackRequest, ChangePreview]{
-		route: "POST /v1/config/rollback/plan", allow: viewers, readOnly: true,
-		doc:   "Preview a rollback, as the command line shows it.",
-		query: []string{whyParam},
+		route: "POST /v1/config/rollback/plan", allow: viewers, readOnly: true, query: []string{whyParam},
+		doc: "Preview a rollback, as the command line shows it.",
 	}
 )
 

@@ -25,16 +25,22 @@ const (
 )
 
 var (
-	listProblems = Endpoint[None, []Problem]{route: "GET /v1/problems", allow: viewers,
-		doc: "The problems of the status, critical ones first.", query: []string{codeParam, silencedParam},
-		scoped: true}
-	listSilences = Endpoint[None, []fleet.Silence]{route: "GET /v1/silences", allow: viewers,
-		doc: "The silences of problems that have not expired.", reads: consistentRead}
-	addSilence = Endpoint[SilenceRequest, SilenceChange]{route: "POST /v1/silences",
-		doc: "Hide one kind of problem for a time.", allow: operators, changes: true}
-	endSilence = Endpoint[None, SilenceChange]{route: "DELETE /v1/silences/{code}",
-		doc:   "End the silences of one kind of problem: for the selected nodes, or all.",
-		allow: operators, changes: true, query: []string{selectParam, subjectParam}}
+	listProblems = Endpoint[None, []Problem]{
+		route: "GET /v1/problems", allow: viewers, scoped: true, query: []string{codeParam, silencedParam},
+		doc: "The problems of the status, critical ones first.",
+	}
+	ListSilences = Endpoint[None, []fleet.Silence]{
+		route: "GET /v1/silences", allow: viewers, reads: consistentRead,
+		doc: "The silences of problems that have not expired.",
+	}
+	AddSilence = Endpoint[SilenceRequest, SilenceChange]{
+		route: "POST /v1/silences", allow: operators, changes: true,
+		doc: "Hide one kind of problem for a time.",
+	}
+	endSilence = Endpoint[None, SilenceChange]{
+		route: "DELETE /v1/silences/{code}", allow: operators, changes: true, query: []string{selectParam, subjectParam},
+		doc: "End the silences of one kind of problem: for the selected nodes, or all.",
+	}
 )
 
 // A ProblemHandler serves problems and their silences.
@@ -47,8 +53,8 @@ type ProblemHandler struct {
 func (h ProblemHandler) Routes() []Route {
 	return []Route{
 		listProblems.Bind(h.listProblems),
-		listSilences.Bind(h.listSilences),
-		addSilence.Bind(h.addSilence),
+		ListSilences.Bind(h.listSilences),
+		AddSilence.Bind(h.addSilence),
 		endSilence.Bind(h.endSilence),
 	}
 }
@@ -147,27 +153,17 @@ func (c *Client) Problems(ctx context.Context, code string, silenced bool) ([]Pr
 	if code != "" {
 		query.Set(codeParam, code)
 	}
-	open, err := read(ctx, c, listProblems, query)
+	open, err := listProblems.Query(ctx, c, query)
 	if err != nil || !silenced {
 		return open, err
 	}
 	query.Set(silencedParam, "1")
-	hidden, err := read(ctx, c, listProblems, query)
+	hidden, err := listProblems.Query(ctx, c, query)
 	return append(slices.Clip(open), hidden...), err
-}
-
-// Silences returns the silences that have not expired.
-func (c *Client) Silences(ctx context.Context) ([]fleet.Silence, error) {
-	return read(ctx, c, listSilences, nil)
-}
-
-// Silence hides one kind of problem for a time.
-func (c *Client) Silence(ctx context.Context, r SilenceRequest, o ChangeOptions) (SilenceChange, error) {
-	return change(ctx, c, addSilence, r, o)
 }
 
 // Unsilence ends the silences of the code, subject and selection of r.
 func (c *Client) Unsilence(ctx context.Context, r SilenceRequest, o ChangeOptions) (SilenceChange, error) {
 	o.nodes, o.subject = r.Select, r.Subject
-	return change(ctx, c, endSilence, None{}, o, r.Code)
+	return endSilence.Send(ctx, c, None{}, o, r.Code)
 }

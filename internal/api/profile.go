@@ -13,19 +13,26 @@ import (
 )
 
 var (
-	listProfiles = Endpoint[None, []ProfileView]{route: "GET /v1/profiles", allow: viewers, reads: consistentRead,
-		doc: "All profiles, by name."}
-	getProfile = Endpoint[None, ProfileView]{route: "GET /v1/profiles/{profile}", allow: viewers, reads: consistentRead,
-		doc: "One profile."}
-	listNetworks = Endpoint[None, []fleet.Network]{route: "GET /v1/networks", allow: planners,
-		reads: consistentRead, doc: "All networks, by name.", scoped: true}
-	getNetwork = Endpoint[None, fleet.Network]{route: "GET /v1/networks/{network}", allow: viewers, reads: consistentRead,
-		doc: "One network."}
+	ListProfiles = Endpoint[None, []ProfileView]{
+		route: "GET /v1/profiles", allow: viewers, reads: consistentRead,
+		doc: "All profiles, by name.",
+	}
+	GetProfile = Endpoint[None, ProfileView]{
+		route: "GET /v1/profiles/{profile}", allow: viewers, reads: consistentRead,
+		doc: "One profile.",
+	}
+	ListNetworks = Endpoint[None, []fleet.Network]{
+		route: "GET /v1/networks", allow: planners, scoped: true, reads: consistentRead,
+		doc: "All networks, by name.",
+	}
+	GetNetwork = Endpoint[None, fleet.Network]{
+		route: "GET /v1/networks/{network}", allow: viewers, reads: consistentRead,
+		doc: "One network.",
+	}
 	getForm = Endpoint[None, form.Form]{
-		route: "GET /v1/config/forms/{kind}", allow: viewers, reads: consistentRead,
+		route: "GET /v1/config/forms/{kind}", allow: viewers, reads: consistentRead, query: []string{selectParam},
 		doc: "The fields of a node, profile or network, with the values of the selected nodes or of the named object. " +
 			"Without a selection, it has no values.",
-		query: []string{selectParam},
 	}
 	getUsage = Endpoint[None, form.Usage]{
 		route: "GET /v1/config/usage", allow: viewers, reads: consistentRead,
@@ -39,10 +46,10 @@ type ProfileHandler struct{}
 // Routes implements Handler.
 func (h ProfileHandler) Routes() []Route {
 	return []Route{
-		listProfiles.Bind(h.listProfiles),
-		getProfile.Bind(h.profile),
-		listNetworks.Bind(h.listNetworks),
-		getNetwork.Bind(h.oneNetwork),
+		ListProfiles.Bind(h.listProfiles),
+		GetProfile.Bind(h.profile),
+		ListNetworks.Bind(h.listNetworks),
+		GetNetwork.Bind(h.oneNetwork),
 		getForm.Bind(h.form),
 		getUsage.Bind(h.usage),
 	}

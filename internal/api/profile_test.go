@@ -22,7 +22,7 @@ func applyPlan(t *testing.T, c *Client, p Patch, plan ChangePreview) error {
 		o.If = append(o.If, condition)
 	}
 	p.Select = plan.Select
-	_, err := c.Patch(t.Context(), p, o)
+	_, err := PatchConfig.Send(t.Context(), c, p, o)
 	return err
 }
 
@@ -44,7 +44,7 @@ func TestAPlanHoldsUntilWhatItRestsOnChanges(t *testing.T) {
 		r.latest["n1"] = fleet.Boot{Node: "n1", Image: running, LastSeen: time.Now()}
 		c, entries := r.local(t), len(r.Entries())
 		p := Patch{Kind: "node", Select: "@all", Set: fieldValues("image", "debian", "bmc.password", canary+"x")}
-		plan, err := change(t.Context(), c, planPatch, p, ChangeOptions{})
+		plan, err := planPatch.Send(t.Context(), c, p, ChangeOptions{})
 		if err != nil || plan.Select != "n1" || plan.Question != "change node n1" || len(r.Entries()) != entries {
 			t.Fatalf("%s: got %+v, %v", phrase, plan, err)
 		}
@@ -63,7 +63,7 @@ func TestAPlanKeepsTheOrderOfItsNodes(t *testing.T) {
 	propose(t, r.memory, fleet.Put(fleet.Node{Name: "n2"}, fleet.Node{Name: "n3"}))
 	for text, want := range map[string]string{"@all": "n[1-3]", "n3,n[1-2]": "n3,n1,n2"} {
 		p := Patch{Kind: "node", Select: text, Set: fieldValues("interfaces.default.ip", "10.1.0.50")}
-		plan, err := change(t.Context(), r.local(t), planPatch, p, ChangeOptions{})
+		plan, err := planPatch.Send(t.Context(), r.local(t), p, ChangeOptions{})
 		if err != nil || plan.Select != want || plan.Question != "change 3 nodes" {
 			t.Errorf("%s: got %+v, %v; want the selection %s", text, plan, err, want)
 		}
@@ -72,11 +72,11 @@ func TestAPlanKeepsTheOrderOfItsNodes(t *testing.T) {
 
 func TestFormsAndPlansRefuseWhatTheyLack(t *testing.T) {
 	c := newRig(t).local(t)
-	if _, err := read(t.Context(), c, getForm, nil, "image"); !errors.Is(err, fleet.ErrInvalid) {
+	if _, err := getForm.Query(t.Context(), c, nil, "image"); !errors.Is(err, fleet.ErrInvalid) {
 		t.Errorf("the form of an image: got %v", err)
 	}
 	for _, p := range []Patch{{Kind: "cluster"}, {Kind: "node", Select: "n1", Rename: "n2"}, {Kind: "node"}} {
-		if _, err := change(t.Context(), c, planPatch, p, ChangeOptions{}); !errors.Is(err, fleet.ErrInvalid) {
+		if _, err := planPatch.Send(t.Context(), c, p, ChangeOptions{}); !errors.Is(err, fleet.ErrInvalid) {
 			t.Errorf("%+v: got %v", p, err)
 		}
 	}

@@ -19,8 +19,10 @@ import (
 	"github.com/samara-hpc/samara/internal/swarm/replication"
 )
 
-var agentBlob = RawEndpoint[Stream]{route: "GET " + fleet.AgentBlobPath + "{digest}", allow: nodes,
-	doc: "A range of an image's root."}
+var agentBlob = RawEndpoint[Stream]{
+	route: "GET " + fleet.AgentBlobPath + "{digest}", allow: nodes,
+	doc: "A range of an image's root.",
+}
 
 // A RangeHandler sends ranges of images to nodes that get nothing from the swarm.
 type RangeHandler struct {
@@ -68,9 +70,10 @@ type ranges struct {
 
 // Ranges returns what became of nodes' requests for ranges.
 func (h *RangeHandler) Ranges() RangeCounts {
-	h.ranges.mu.Lock()
-	defer h.ranges.mu.Unlock()
-	return RangeCounts{Bytes: h.ranges.bytes.Load(), Served: h.ranges.served.Load(), Refused: h.ranges.refused.Load(), Now: len(h.ranges.sending)}
+	r := &h.ranges
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return RangeCounts{Bytes: r.bytes.Load(), Served: r.served.Load(), Refused: r.refused.Load(), Now: len(r.sending)}
 }
 
 // begin acquires a slot for a node, or returns how long the node must wait before it retries.

@@ -190,7 +190,7 @@ func TestChangesNameWhatFollowsForNodes(t *testing.T) {
 		r.latest["n1"] = fleet.Boot{Node: "n1", Image: fleet.ImageRef{Name: "debian", Version: 1}, LastSeen: time.Now()}
 		c.patch.Kind = cmp.Or(c.patch.Kind, fleet.ObjectNode)
 		for _, dry := range []bool{true, false} {
-			done, err := r.local(t).Patch(t.Context(), c.patch, ChangeOptions{DryRun: dry})
+			done, err := PatchConfig.Send(t.Context(), r.local(t), c.patch, ChangeOptions{DryRun: dry})
 			got := strings.Join(done.Warnings, "\n")
 			if err != nil || !strings.HasPrefix(got, c.want) || len(done.Warnings) != min(len(c.want), 1) {
 				t.Errorf("%s, dry run %t: %q, %v; want %q", name, dry, got, err, c.want)
@@ -220,11 +220,11 @@ func TestNodeOfAnUnfinishedRolloutIsNotRenamed(t *testing.T) {
 	r := newRenameRig(t)
 	rename := func(from, to string) error {
 		p := Patch{Kind: fleet.ObjectNode, Select: from, Rename: to}
-		_, err := r.local(t).Patch(t.Context(), p, ChangeOptions{})
+		_, err := PatchConfig.Send(t.Context(), r.local(t), p, ChangeOptions{})
 		return err
 	}
 	q := RolloutRequest{Select: "n1", Image: fleet.ImageRef{Name: "debian"}}
-	if _, err := r.local(t).StartRollout(t.Context(), q, ChangeOptions{}); err != nil {
+	if _, err := StartRollout.Send(t.Context(), r.local(t), q, ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if err := rename("n1", "login1"); !errors.Is(err, fleet.ErrInUse) {
@@ -234,7 +234,8 @@ func TestNodeOfAnUnfinishedRolloutIsNotRenamed(t *testing.T) {
 		t.Errorf("another node: %v", err)
 	}
 	for one := range r.State().Rollouts() {
-		if _, err := r.local(t).SetRollout(t.Context(), one.Name, fleet.RolloutAborted, ChangeOptions{}); err != nil {
+		if _, err := SetRollout.Send(t.Context(), r.local(t), RolloutChange{State: fleet.RolloutAborted}, ChangeOptions{},
+			one.Name); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -245,7 +246,7 @@ func TestNodeOfAnUnfinishedRolloutIsNotRenamed(t *testing.T) {
 
 func TestANodeThatControllersStopBootingNeedsNoReboot(t *testing.T) {
 	p := Patch{Kind: fleet.ObjectNode, Select: "n1", Set: []FieldValue{{Field: "netboot", Value: "false"}}}
-	done, err := newRig(t).local(t).Patch(t.Context(), p, ChangeOptions{DryRun: true})
+	done, err := PatchConfig.Send(t.Context(), newRig(t).local(t), p, ChangeOptions{DryRun: true})
 	if err != nil || done.Changed[0].Fields[0].Needs != "" {
 		t.Errorf("got %+v, %v; want a field without needs", done.Changed, err)
 	}

@@ -74,7 +74,7 @@ func TestChanges(t *testing.T) {
 	if e := rig.last(t); e.Author != "admin/admin" || e.Message != "a new rack" || e.At.IsZero() {
 		t.Errorf("audit record: %q %q %s, want admin/admin, a new rack and a time", e.Author, e.Message, e.At)
 	}
-	set, err := rig.local(t).Patch(t.Context(),
+	set, err := PatchConfig.Send(t.Context(), rig.local(t),
 		Patch{Kind: fleet.ObjectNode, Select: "n[1-2]", Set: fieldValues("rack", "r1")}, ChangeOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -114,19 +114,19 @@ func TestImagesNetworksAndClusterThroughTheClient(t *testing.T) {
 	rig := newRig(t)
 	c := rig.local(t)
 	ctx := t.Context()
-	if images, err := c.Images(ctx); err != nil || len(images) != 1 || images[0].Name != "debian" {
+	if images, err := ListImages.Get(ctx, c); err != nil || len(images) != 1 || images[0].Name != "debian" {
 		t.Errorf("Images: %+v, %v", images, err)
 	}
-	if i, err := c.Image(ctx, fleet.ImageRef{Name: "debian", Version: 1}); err != nil || i.CurrentVersion().Root != blob(1) {
+	if i, err := GetImage.Get(ctx, c, "debian:1"); err != nil || i.CurrentVersion().Root != blob(1) {
 		t.Errorf("Image debian:1: %+v, %v", i, err)
 	}
-	if _, err := c.Image(ctx, fleet.ImageRef{Name: "debian", Version: 7}); !errors.Is(err, fleet.ErrNotFound) {
+	if _, err := GetImage.Get(ctx, c, "debian:7"); !errors.Is(err, fleet.ErrNotFound) {
 		t.Errorf("Image debian:7: %v, want ErrNotFound", err)
 	}
 	if _, err := c.Edit(ctx, fleet.Put(fleet.Network{Name: "lab", Subnet: netip.MustParsePrefix("10.2.0.0/24"), DHCP: fleet.DHCPOff}), ChangeOptions{}); err != nil {
 		t.Error(err)
 	}
-	if networks, err := c.Networks(ctx); err != nil || len(networks) != 2 {
+	if networks, err := ListNetworks.Get(ctx, c); err != nil || len(networks) != 2 {
 		t.Errorf("Networks: %+v, %v", networks, err)
 	}
 	if _, err := c.Edit(ctx, fleet.Delete(fleet.ObjectNetwork, "lab"), ChangeOptions{}); err != nil {
@@ -141,16 +141,17 @@ func TestImagesNetworksAndClusterThroughTheClient(t *testing.T) {
 		!cmp.Equal(ch.Changed, []Difference{{Kind: "cluster", Name: "test", Action: "set", Fields: []Field{{Name: "seeding.node_upload", Is: "1073741824"}}}}) {
 		t.Errorf("Edit: %+v, %v", ch, err)
 	}
-	if v, err := c.Cluster(ctx); err != nil || v.Name != "test" || !cmp.Equal(v.AuthorizedKeys, keys) || v.Seeding != (fleet.Seeding{NodeUpload: upload}) {
+	if v, err := GetCluster.Get(ctx, c); err != nil || v.Name != "test" || !cmp.Equal(v.AuthorizedKeys, keys) ||
+		v.Seeding != (fleet.Seeding{NodeUpload: upload}) {
 		t.Errorf("Cluster: %+v, %v", v, err)
 	}
 	if ch, err := c.DeleteImage(ctx, fleet.ImageRef{Name: "debian"}, false, ChangeOptions{}); err != nil || len(ch.Changed) != 1 {
 		t.Errorf("DeleteImage: %+v, %v", ch, err)
 	}
-	if boots, err := c.Boots(ctx, "n1"); err != nil || boots == nil {
+	if boots, err := ListBoots.Get(ctx, c, "n1"); err != nil || boots == nil {
 		t.Errorf("Boots of a node that was not seen: %#v, %v; want an empty list", boots, err)
 	}
-	if machines, err := c.Unknown(ctx); err != nil || machines == nil {
+	if machines, err := ListUnknown.Get(ctx, c); err != nil || machines == nil {
 		t.Errorf("Unknown: %#v, %v; want an empty list", machines, err)
 	}
 }
@@ -427,7 +428,9 @@ func TestADryRunOfAViewerChangesNothing(t *testing.T) {
 		"edit": func(o ChangeOptions) (Change, error) {
 			return c.Edit(t.Context(), putNodes(fleet.Node{Name: "g1"}), o)
 		},
-		"rollback": func(o ChangeOptions) (Change, error) { return c.Rollback(t.Context(), 3, o) },
+		"rollback": func(o ChangeOptions) (Change, error) {
+			return RollbackConfig.Send(t.Context(), c, RollbackRequest{Revision: 3}, o)
+		},
 		"delete image": func(o ChangeOptions) (Change, error) {
 			return c.DeleteImage(t.Context(), fleet.ImageRef{Name: "debian", Version: 1}, false, o)
 		},

@@ -13,7 +13,7 @@ import (
 func TestANodeThatWasDeletedWhileItRanIsNamedWhenItReturns(t *testing.T) {
 	type undo = func(*rig, fleet.Revision, ChangeOptions) (Change, error)
 	rollback := func(r *rig, to fleet.Revision, o ChangeOptions) (Change, error) {
-		return r.local(t).Rollback(t.Context(), to, o)
+		return RollbackConfig.Send(t.Context(), r.local(t), RollbackRequest{Revision: to}, o)
 	}
 	add := func(n fleet.Node) undo {
 		return func(r *rig, _ fleet.Revision, o ChangeOptions) (Change, error) {
@@ -68,7 +68,7 @@ func tryDrainedReboot(t *testing.T, r *rig, warning string) {
 		t.Fatal(err)
 	}
 	q := OperationRequest{Purpose: fleet.PurposeReboot, Select: args[len(args)-2]}
-	if v, err := r.local(t).StartOperation(t.Context(), q, ChangeOptions{}); err != nil || v.CountNodes() != 1 {
+	if v, err := StartOperation.Send(t.Context(), r.local(t), q, ChangeOptions{}); err != nil || v.CountNodes() != 1 {
 		t.Errorf("%q: got the nodes %q, %v; want n2", args, v.Waves, err)
 	}
 }

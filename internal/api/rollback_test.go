@@ -73,7 +73,7 @@ func TestARollbackNamesAndPausesTheRolloutsThatItUndoes(t *testing.T) {
 				if r.State().Revision() != before {
 					t.Error("the dry run has changed something")
 				}
-				got, err := r.local(t).Rollback(t.Context(), to, ChangeOptions{
+				got, err := RollbackConfig.Send(t.Context(), r.local(t), RollbackRequest{Revision: to}, ChangeOptions{
 					DryRun: dryRun, If: []fleet.Condition{{Revision: before}},
 				})
 				isOther := func(w string) bool { return !strings.HasPrefix(w, "the rollback ") }
@@ -110,7 +110,8 @@ func TestARefusedRollbackPausesNothing(t *testing.T) {
 	one := fleet.Rollout{Name: "a", Waves: [][]string{{"n1"}}, Timeout: time.Hour}
 	one.Image = fleet.ImageRef{Name: "debian", Version: 2}
 	propose(t, r.memory, fleet.StartRollout{Rollout: one}, fleet.StepRollout{Name: "a", Begin: 1})
-	_, err := r.local(t).Rollback(t.Context(), to, ChangeOptions{If: []fleet.Condition{{Revision: to}}})
+	_, err := RollbackConfig.Send(t.Context(), r.local(t), RollbackRequest{Revision: to},
+		ChangeOptions{If: []fleet.Condition{{Revision: to}}})
 	if one, _ := r.State().Rollout("a"); !errors.Is(err, fleet.ErrConflict) || one.State != fleet.RolloutRunning {
 		t.Errorf("got %v and a rollout that is %s, want a conflict and no pause", err, one.State)
 	}

@@ -17,25 +17,30 @@ import (
 )
 
 var (
-	listRollouts = Endpoint[None, []RolloutView]{route: "GET /v1/rollouts", allow: viewers, reads: consistentRead,
-		doc:    "All rollouts, the latest first.",
-		scoped: true}
-	startRollout = Endpoint[RolloutRequest, RolloutView]{route: "POST /v1/rollouts", allow: operators, changes: true,
-		doc: "Move nodes to an image version or a revision in waves. A dry run returns the waves."}
-	setRollout = Endpoint[RolloutChange, RolloutView]{route: "POST /v1/rollouts/{rollout}",
-		allow: technicians, changes: true, scoped: true,
-		doc: "Pause, resume or abort a rollout or an operation. An abort returns the nodes that never ran its target."}
-	promoteRollout = Endpoint[None, Change]{
-		route:   "POST /v1/rollouts/{rollout}/promote",
-		allow:   operators,
-		changes: true,
-		doc:     "Make the image of a rollout that is done the current version, and remove the pins of its nodes.",
+	ListRollouts = Endpoint[None, []RolloutView]{
+		route: "GET /v1/rollouts", allow: viewers, scoped: true, reads: consistentRead,
+		doc: "All rollouts, the latest first.",
 	}
-	reportRollout = Endpoint[None, RolloutReport]{route: "GET /v1/rollouts/{rollout}/report", allow: viewers, reads: consistentRead,
-		doc:    "A rollout or an operation, and the boots of its nodes.",
-		scoped: true}
-	holdNodes = Endpoint[HoldRequest, fleet.HoldNodes]{route: "POST /v1/nodes/hold", allow: operators, changes: true,
-		doc: "Hold nodes at the present configuration until a rollout moves them, or end that."}
+	StartRollout = Endpoint[RolloutRequest, RolloutView]{
+		route: "POST /v1/rollouts", allow: operators, changes: true,
+		doc: "Move nodes to an image version or a revision in waves. A dry run returns the waves.",
+	}
+	SetRollout = Endpoint[RolloutChange, RolloutView]{
+		route: "POST /v1/rollouts/{rollout}", allow: technicians, scoped: true, changes: true,
+		doc: "Pause, resume or abort a rollout or an operation. An abort returns the nodes that never ran its target.",
+	}
+	PromoteRollout = Endpoint[None, Change]{
+		route: "POST /v1/rollouts/{rollout}/promote", allow: operators, changes: true,
+		doc: "Make the image of a rollout that is done the current version, and remove the pins of its nodes.",
+	}
+	ReportRollout = Endpoint[None, RolloutReport]{
+		route: "GET /v1/rollouts/{rollout}/report", allow: viewers, scoped: true, reads: consistentRead,
+		doc: "A rollout or an operation, and the boots of its nodes.",
+	}
+	HoldNodes = Endpoint[HoldRequest, fleet.HoldNodes]{
+		route: "POST /v1/nodes/hold", allow: operators, changes: true,
+		doc: "Hold nodes at the present configuration until a rollout moves them, or end that.",
+	}
 )
 
 // A RolloutHandler serves rollouts, holds and prefetches. It also pauses, resumes and aborts other operations.
@@ -51,13 +56,13 @@ type RolloutHandler struct {
 // Routes implements Handler.
 func (h RolloutHandler) Routes() []Route {
 	return []Route{
-		listRollouts.Bind(h.listRollouts),
-		startRollout.Bind(h.startRollout),
-		setRollout.Bind(h.setRollout),
-		promoteRollout.Bind(h.promoteRollout),
-		reportRollout.Bind(h.reportRollout),
-		holdNodes.Bind(h.holdNodes),
-		prefetchImage.Bind(h.prefetchImage),
+		ListRollouts.Bind(h.listRollouts),
+		StartRollout.Bind(h.startRollout),
+		SetRollout.Bind(h.setRollout),
+		PromoteRollout.Bind(h.promoteRollout),
+		ReportRollout.Bind(h.reportRollout),
+		HoldNodes.Bind(h.holdNodes),
+		PrefetchImage.Bind(h.prefetchImage),
 	}
 }
 
@@ -216,7 +221,8 @@ func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutCha
 	abort, commands := cluster.Abort(one)
 	view.Abort = &abort
 	if !r.DryRun {
-		if err := h.Changer.returnNodes(ctx, r, "abort of rollout "+set.Name, cluster.State.Revision(), commands); err != nil {
+		err := h.Changer.returnNodes(ctx, r, "abort of rollout "+set.Name, cluster.State.Revision(), commands)
+		if err != nil {
 			return view, fmt.Errorf("rollout %s is aborted, but nodes that never ran %s still get it: %w; "+
 				"repeat samara rollout abort %[1]s", set.Name, abort.Target.Describe(), err)
 		}
@@ -300,41 +306,4 @@ func (h RolloutHandler) listRollouts(_ context.Context, r *Request, _ None) ([]R
 		views[i] = described(v)
 	}
 	return views, nil
-}
-
-// HoldNodes holds nodes at the present configuration, or ends that, and returns their names.
-func (c *Client) HoldNodes(ctx context.Context, r HoldRequest, o ChangeOptions) (fleet.HoldNodes, error) {
-	return change(ctx, c, holdNodes, r, o)
-}
-
-// Rollouts returns all rollouts, the latest first.
-func (c *Client) Rollouts(ctx context.Context) ([]RolloutView, error) {
-	return read(ctx, c, listRollouts, nil)
-}
-
-// RolloutReport returns how the nodes of a rollout booted.
-func (c *Client) RolloutReport(ctx context.Context, name string) (RolloutReport, error) {
-	return read(ctx, c, reportRollout, nil, name)
-}
-
-// StartRollout begins a rollout. With o.DryRun it returns the waves alone.
-func (c *Client) StartRollout(ctx context.Context, r RolloutRequest, o ChangeOptions) (RolloutView, error) {
-	return change(ctx, c, startRollout, r, o)
-}
-
-// PromoteRollout makes the image of a rollout that is done the current version, and removes the pins of its nodes.
-func (c *Client) PromoteRollout(ctx context.Context, name string, o ChangeOptions) (Change, error) {
-	return change(ctx, c, promoteRollout, None{}, o, name)
-}
-
-// SetRollout pauses, resumes or aborts a rollout.
-func (c *Client) SetRollout(ctx context.Context, name string, state fleet.RolloutState, o ChangeOptions) (RolloutView, error) {
-	return c.ChangeRollout(ctx, name, RolloutChange{State: state}, o)
-}
-
-// ChangeRollout is SetRollout with all fields of the request.
-func (c *Client) ChangeRollout(
-	ctx context.Context, name string, r RolloutChange, o ChangeOptions,
-) (RolloutView, error) {
-	return change(ctx, c, setRollout, r, o, name)
 }

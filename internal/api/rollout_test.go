@@ -83,7 +83,7 @@ func TestBadRolloutsAreRefused(t *testing.T) {
 		"files of a revision":  {Select: "g4", Method: fleet.MethodRefresh},
 		"node g4 has no BMC; ": {Select: "g4", Method: fleet.MethodPower},
 	} {
-		_, err := c.StartRollout(t.Context(), q, ChangeOptions{DryRun: true})
+		_, err := StartRollout.Send(t.Context(), c, q, ChangeOptions{DryRun: true})
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%+v: got %v, want %q", q, err, want)
 		}
@@ -98,7 +98,7 @@ func TestAnAbortReturnsHoldsAndItsDryRunDoesNot(t *testing.T) {
 	n, _ := rig.State().Node("g4")
 	n.KernelArgs = []string{"nosmt"}
 	propose(t, rig.memory, fleet.Put(n))
-	plan, err := c.StartRollout(t.Context(), RolloutRequest{Revision: "latest", Select: "g4"}, ChangeOptions{})
+	plan, err := StartRollout.Send(t.Context(), c, RolloutRequest{Revision: "latest", Select: "g4"}, ChangeOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,8 @@ func TestAnAbortReturnsHoldsAndItsDryRunDoesNot(t *testing.T) {
 		returned int
 		held     fleet.Revision
 	}{{true, 1, plan.Config}, {false, 1, before}, {false, 0, before}} {
-		got, err := c.SetRollout(t.Context(), plan.Name, fleet.RolloutAborted, ChangeOptions{DryRun: step.dryRun})
+		got, err := SetRollout.Send(t.Context(), c, RolloutChange{State: fleet.RolloutAborted},
+			ChangeOptions{DryRun: step.dryRun}, plan.Name)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -131,7 +132,7 @@ func TestAnAbortThatCannotReturnNodesIsAnError(t *testing.T) {
 	one := fleet.Rollout{Name: "r", Waves: [][]string{{"n1"}}, Timeout: time.Hour}
 	one.Image = fleet.ImageRef{Name: "debian", Version: 1}
 	propose(t, rig.memory, fleet.StartRollout{Rollout: one})
-	_, err := rig.local(t).SetRollout(t.Context(), "r", fleet.RolloutAborted, ChangeOptions{})
+	_, err := SetRollout.Send(t.Context(), rig.local(t), RolloutChange{State: fleet.RolloutAborted}, ChangeOptions{}, "r")
 	if err == nil || !strings.Contains(err.Error(), "repeat samara rollout abort r with --server") {
 		t.Errorf("got %v, want it to be repeated elsewhere", err)
 	}
@@ -144,17 +145,17 @@ func TestAHeldNodeIsExplainedAsItBootsAndKeepsItsHoldInARename(t *testing.T) {
 	n, _ := rig.State().Node("n1")
 	n.KernelArgs = []string{"untried"}
 	propose(t, rig.memory, putNodes(n))
-	if e, err := c.Explain(ctx, "n1"); err != nil || len(e.Arguments) > 0 {
+	if e, err := ExplainNode.Get(ctx, c, "n1"); err != nil || len(e.Arguments) > 0 {
 		t.Errorf("the held node boots with %q, %v; want no argument", e.Arguments, err)
 	}
-	done, err := c.Patch(ctx, Patch{Kind: "node", Select: "n1", Rename: "n2"}, ChangeOptions{})
+	done, err := PatchConfig.Send(ctx, c, Patch{Kind: "node", Select: "n1", Rename: "n2"}, ChangeOptions{})
 	if err != nil || strings.Contains(strings.Join(done.Warnings, "\n"), "ends the hold") {
 		t.Errorf("a rename warns of %q, %v; want the hold to go on", done.Warnings, err)
 	}
-	if e, err := c.Explain(ctx, "n2"); err != nil || len(e.Arguments) > 0 {
+	if e, err := ExplainNode.Get(ctx, c, "n2"); err != nil || len(e.Arguments) > 0 {
 		t.Errorf("the renamed node boots with %q, %v; want no argument", e.Arguments, err)
 	}
-	done, err = c.Patch(ctx, Patch{Kind: "node", Select: "n2", Delete: true}, ChangeOptions{DryRun: true})
+	done, err = PatchConfig.Send(ctx, c, Patch{Kind: "node", Select: "n2", Delete: true}, ChangeOptions{DryRun: true})
 	if err != nil || !strings.Contains(strings.Join(done.Warnings, "\n"), "ends the hold of n2") {
 		t.Errorf("a deletion warns of %q, %v; want the end of the hold", done.Warnings, err)
 	}
@@ -166,7 +167,7 @@ func TestARenamedNodeKeepsTheFieldsThatSamaraWrote(t *testing.T) {
 	n, _ := rig.State().Node("n1")
 	n.Hardware.GPUs = 8
 	propose(t, rig.memory, rig.State().Manage(fleet.Put(n), fleet.Manager{By: fleet.ByHardwareFill}))
-	_, err := rig.local(t).Patch(t.Context(), Patch{Kind: "node", Select: "n1", Rename: "n2"}, ChangeOptions{})
+	_, err := PatchConfig.Send(t.Context(), rig.local(t), Patch{Kind: "node", Select: "n1", Rename: "n2"}, ChangeOptions{})
 	if n, _ := rig.State().Node("n2"); err != nil || n.Managed["hardware.gpus"].By != fleet.ByHardwareFill {
 		t.Errorf("the renamed node has the managed fields %v, %v; want hardware.gpus", n.Managed, err)
 	}
@@ -181,16 +182,16 @@ func TestEveryAnswerDescribesItsRollout(t *testing.T) {
 			t.Errorf("got %q, %v, want %q", got, err, want)
 		}
 	}
-	v, err := c.StartRollout(ctx, q, ChangeOptions{DryRun: true})
+	v, err := StartRollout.Send(ctx, c, q, ChangeOptions{DryRun: true})
 	check(v, err, "r1 planned samara rollout start --reboot g4 --name r1")
-	v, err = c.StartRollout(ctx, q, ChangeOptions{})
+	v, err = StartRollout.Send(ctx, c, q, ChangeOptions{})
 	check(v, err, "r1 running")
-	v, err = c.SetRollout(ctx, "r1", fleet.RolloutPaused, ChangeOptions{})
+	v, err = SetRollout.Send(ctx, c, RolloutChange{State: fleet.RolloutPaused}, ChangeOptions{}, "r1")
 	check(v, err, "r1 paused")
-	report, err := c.RolloutReport(ctx, "r1")
+	report, err := ReportRollout.Get(ctx, c, "r1")
 	check(report.RolloutView, err, "r1 paused")
-	v, err = c.SetRollout(ctx, "r1", fleet.RolloutAborted, ChangeOptions{})
+	v, err = SetRollout.Send(ctx, c, RolloutChange{State: fleet.RolloutAborted}, ChangeOptions{}, "r1")
 	check(v, err, "r1 aborted")
-	all, err := c.Rollouts(ctx)
+	all, err := ListRollouts.Get(ctx, c)
 	check(all[0], err, "r1 aborted")
 }

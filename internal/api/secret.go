@@ -50,25 +50,30 @@ func CheckSecretSize(path string, size int) error {
 
 // The endpoints of secret files.
 var (
-	listPreviousSecrets = Endpoint[None, []SecretFile]{
+	ListPreviousSecrets = Endpoint[None, []SecretFile]{
 		route: "GET /v1/secrets/previous", allow: viewers, reads: consistentRead,
-		doc: "The secret files whose previous content is kept, also the deleted ones."}
+		doc: "The secret files whose previous content is kept, also the deleted ones.",
+	}
 	restoreSecret = Endpoint[None, Change]{
-		route: "POST /v1/secrets/restore", allow: operators, changes: true, query: []string{pathParam},
-		doc:   "Restore the previous content of a secret file. The present content becomes the previous one.",
-		edits: true}
+		route: "POST /v1/secrets/restore", allow: operators, changes: true, edits: true, query: []string{pathParam},
+		doc: "Restore the previous content of a secret file. The present content becomes the previous one.",
+	}
 	forgetSecret = Endpoint[None, Change]{
-		route: "DELETE /v1/secrets/previous", allow: operators, changes: true,
-		query: []string{pathParam}, doc: "Remove the previous content of a secret file.",
-		edits: true}
-	ListSecrets = Endpoint[None, []SecretFile]{route: "GET /v1/secrets", allow: viewers, reads: consistentRead,
-		doc: "The paths of all secret files."}
-	SetSecret = Endpoint[SecretContent, Change]{route: "POST /v1/secrets", allow: operators, changes: true,
-		doc:   "Add or replace a secret file.",
-		edits: true}
-	DeleteSecret = Endpoint[None, Change]{route: "DELETE /v1/secrets", allow: operators, changes: true,
-		doc: "Delete a secret file.", query: []string{pathParam},
-		edits: true}
+		route: "DELETE /v1/secrets/previous", allow: operators, changes: true, edits: true, query: []string{pathParam},
+		doc: "Remove the previous content of a secret file.",
+	}
+	ListSecrets = Endpoint[None, []SecretFile]{
+		route: "GET /v1/secrets", allow: viewers, reads: consistentRead,
+		doc: "The paths of all secret files.",
+	}
+	SetSecret = Endpoint[SecretContent, Change]{
+		route: "POST /v1/secrets", allow: operators, changes: true, edits: true,
+		doc: "Add or replace a secret file.",
+	}
+	DeleteSecret = Endpoint[None, Change]{
+		route: "DELETE /v1/secrets", allow: operators, changes: true, edits: true, query: []string{pathParam},
+		doc: "Delete a secret file.",
+	}
 )
 
 // A SecretHandler serves the previous contents of secret files. The controller answers the other routes of secrets.
@@ -79,7 +84,7 @@ type SecretHandler struct {
 // Routes implements Handler.
 func (h SecretHandler) Routes() []Route {
 	return []Route{
-		listPreviousSecrets.Bind(h.listPreviousSecrets),
+		ListPreviousSecrets.Bind(h.listPreviousSecrets),
 		restoreSecret.Bind(h.restoreSecret),
 		forgetSecret.Bind(h.forgetSecret),
 	}
@@ -249,19 +254,20 @@ func actionOf(existed, exists bool) string {
 	return "set"
 }
 
-// PreviousSecrets returns the secret files whose previous content is kept, also the deleted ones.
-func (c *Client) PreviousSecrets(ctx context.Context) ([]SecretFile, error) {
-	return read(ctx, c, listPreviousSecrets, nil)
-}
-
 // RestoreSecret restores the previous content of a secret file. The present content becomes the previous one.
 func (c *Client) RestoreSecret(ctx context.Context, path string, o ChangeOptions) (Change, error) {
 	o.path = path
-	return change(ctx, c, restoreSecret, None{}, o)
+	return restoreSecret.Send(ctx, c, None{}, o)
 }
 
 // ForgetSecret removes the previous content of a secret file.
 func (c *Client) ForgetSecret(ctx context.Context, path string, o ChangeOptions) (Change, error) {
 	o.path = path
-	return change(ctx, c, forgetSecret, None{}, o)
+	return forgetSecret.Send(ctx, c, None{}, o)
+}
+
+// DeleteSecret deletes a secret file.
+func (c *Client) DeleteSecret(ctx context.Context, path string, o ChangeOptions) (Change, error) {
+	o.path = path
+	return DeleteSecret.Send(ctx, c, None{}, o)
 }

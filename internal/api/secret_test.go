@@ -27,7 +27,7 @@ func handleSecrets(s *testServer) {
 
 func mustSetSecret(t *testing.T, c *Client, content string, o ChangeOptions) Change {
 	t.Helper()
-	done, err := c.SetSecret(t.Context(), "/k", []byte(content), o)
+	done, err := SetSecret.Send(t.Context(), c, SecretContent{Path: "/k", Content: []byte(content)}, o)
 	if err != nil {
 		t.Fatalf("set the secret to %q: %v", content, err)
 	}
@@ -57,8 +57,12 @@ func TestARepeatedRequestForASecretGetsTheFirstAnswer(t *testing.T) {
 		id string
 		do func(ChangeOptions) (Change, error)
 	}{
-		{"set", func(o ChangeOptions) (Change, error) { return c.SetSecret(t.Context(), "/k", []byte("b"), o) }},
-		{"back", func(o ChangeOptions) (Change, error) { return c.SetSecret(t.Context(), "/k", []byte("a"), o) }},
+		{"set", func(o ChangeOptions) (Change, error) {
+			return SetSecret.Send(t.Context(), c, SecretContent{Path: "/k", Content: []byte("b")}, o)
+		}},
+		{"back", func(o ChangeOptions) (Change, error) {
+			return SetSecret.Send(t.Context(), c, SecretContent{Path: "/k", Content: []byte("a")}, o)
+		}},
 		{"restore", func(o ChangeOptions) (Change, error) { return c.RestoreSecret(t.Context(), "/k", o) }},
 		{"delete", func(o ChangeOptions) (Change, error) { return c.DeleteSecret(t.Context(), "/k", o) }},
 		{"forget", func(o ChangeOptions) (Change, error) { return c.ForgetSecret(t.Context(), "/k", o) }},
@@ -109,7 +113,8 @@ func TestOlderControllersDoNotBlockChangesOfSecrets(t *testing.T) {
 			t.Errorf("got %+v, want a change, and a warning that names head2", done)
 		}
 	}
-	back, err := c.RollbackWithSecrets(t.Context(), added.Revision, ChangeOptions{})
+	back, err := RollbackConfig.Send(t.Context(), c, RollbackRequest{Revision: added.Revision, Secrets: true},
+		ChangeOptions{})
 	if err != nil || len(back.Changed) != 0 || !strings.Contains(strings.Join(back.Warnings, "\n"), "is not kept") {
 		t.Errorf("rollback: %+v, %v; want a warning that the content is not kept", back, err)
 	}
@@ -134,7 +139,8 @@ func TestOnlyKeepingASecretRaisesTheFormat(t *testing.T) {
 func TestALargeSecretIsRefusedBeforeItsHandlerRuns(t *testing.T) {
 	c := newRig(t).local(t) // whose handler accepts everything
 	mustSetSecret(t, c, strings.Repeat("x", fleet.MaxSecretFile), ChangeOptions{})
-	_, err := c.SetSecret(t.Context(), "/k", make([]byte, fleet.MaxSecretFile+1), ChangeOptions{})
+	_, err := SetSecret.Send(t.Context(), c, SecretContent{Path: "/k", Content: make([]byte, fleet.MaxSecretFile+1)},
+		ChangeOptions{})
 	if !errors.Is(err, fleet.ErrInvalid) || !strings.Contains(err.Error(), "256 KiB") {
 		t.Errorf("got %v, want ErrInvalid and the limit", err)
 	}

@@ -162,3 +162,11 @@ func limitOf(query url.Values, fallback int) (int, error) {
 	}
 	return n, nil
 }
+
+// selecting returns the query for a selection of nodes; "" is all nodes.
+func selecting(selection string) url.Values {
+	if selection == "" {
+		return url.Values{}
+	}
+	return url.Values{selectParam: {selection}}
+}

@@ -19,17 +19,22 @@ import (
 
 // The endpoints of browsers' sessions. All work without a quorum.
 var (
-	addLink = Endpoint[LinkRequest, Link]{route: "POST /v1/session/links", allow: viewers,
-		limit: fleet.MaxAgentRequest, doc: "Create a link that logs one browser in to this controller's dashboard.",
-		scoped: true}
-	logIn = Endpoint[LoginRequest, Login]{route: "POST /v1/session", allow: anyone,
-		limit: fleet.MaxAgentRequest, doc: "Exchange the ticket of a link for a bearer token of the dashboard's port."}
-	getSession = Endpoint[None, SessionView]{route: "GET /v1/session", allow: viewers,
-		doc:    "The session of a bearer token, with links that continue it at the other controllers.",
-		scoped: true}
-	logOut = Endpoint[None, None]{route: "DELETE /v1/session", allow: planners,
-		doc:    "End the session of a bearer token, or the login of a certificate, at all controllers.",
-		scoped: true}
+	AddLink = Endpoint[LinkRequest, Link]{
+		route: "POST /v1/session/links", allow: viewers, scoped: true, limit: fleet.MaxAgentRequest,
+		doc: "Create a link that logs one browser in to this controller's dashboard.",
+	}
+	logIn = Endpoint[LoginRequest, Login]{
+		route: "POST /v1/session", allow: anyone, limit: fleet.MaxAgentRequest,
+		doc: "Exchange the ticket of a link for a bearer token of the dashboard's port.",
+	}
+	getSession = Endpoint[None, SessionView]{
+		route: "GET /v1/session", allow: viewers, scoped: true,
+		doc: "The session of a bearer token, with links that continue it at the other controllers.",
+	}
+	logOut = Endpoint[None, None]{
+		route: "DELETE /v1/session", allow: planners, scoped: true,
+		doc: "End the session of a bearer token, or the login of a certificate, at all controllers.",
+	}
 )
 
 // A SessionHandler logs browsers in by links, and ends sessions.
@@ -43,7 +48,7 @@ type SessionHandler struct {
 // Routes implements Handler.
 func (h SessionHandler) Routes() []Route {
 	return []Route{
-		addLink.Bind(h.addLink),
+		AddLink.Bind(h.addLink),
 		logIn.Bind(h.logIn),
 		getSession.Bind(h.session),
 		logOut.Bind(h.logOut),
@@ -242,11 +247,6 @@ type LimitedConn interface{ MarkAuthenticated() }
 
 // connKey is the key of a request's net.Conn in its context.
 type connKey struct{}
-
-// Link returns a link that logs a browser in to the dashboard of the controller that answers.
-func (c *Client) Link(ctx context.Context, r LinkRequest) (Link, error) {
-	return change(ctx, c, addLink, r, ChangeOptions{})
-}
 
 // LogOut ends the login by single sign-on that the client's certificate belongs to.
 func (c *Client) LogOut(ctx context.Context) error {

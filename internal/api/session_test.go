@@ -64,7 +64,7 @@ func (b *browser) send(method, path, body string, answer any) int {
 // logIn opens a link that c asks for.
 func (b *browser) logIn(c *Client, q LinkRequest) Link {
 	b.t.Helper()
-	link, err := c.Link(b.t.Context(), q)
+	link, err := AddLink.Send(b.t.Context(), c, q, ChangeOptions{})
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestLinkGrantsNoMoreThanItsCallerHas(t *testing.T) {
 		{Life: -time.Hour}:       fleet.ErrInvalid,
 		{Valid: 1e4 * time.Hour}: fleet.ErrInvalid,
 	} {
-		if _, err := operator.Link(t.Context(), q); !errors.Is(err, want) {
+		if _, err := AddLink.Send(t.Context(), operator, q, ChangeOptions{}); !errors.Is(err, want) {
 			t.Errorf("%+v: got %v, want %v", q, err, want)
 		}
 	}

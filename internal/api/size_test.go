@@ -95,7 +95,9 @@ func TestALargePatchIsRefusedOrAcceptedAtLittleCost(t *testing.T) {
 		},
 	} {
 		var err error
-		cost := allocatedMiB(func() { _, err = rig.local(t).Patch(t.Context(), c.patch, ChangeOptions{DryRun: true}) })
+		cost := allocatedMiB(func() {
+			_, err = PatchConfig.Send(t.Context(), rig.local(t), c.patch, ChangeOptions{DryRun: true})
+		})
 		if !strings.Contains(fmt.Sprint(err), c.want) || cost > budgetMiB {
 			t.Errorf("%s: got %.200v after %d MiB, want %s after at most %d", name, err, cost, c.want, budgetMiB)
 		}

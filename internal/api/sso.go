@@ -16,18 +16,30 @@ import (
 
 // The endpoints of the settings of single sign-on.
 var (
-	getSSO = Endpoint[None, SSOView]{route: "GET /v1/sso", allow: viewers,
-		doc: "The provider of single sign-on without its secret, and the roles of its groups.", reads: consistentRead}
-	setSSO = Endpoint[SSOSettings, Change]{route: "POST /v1/sso", allow: admins,
-		doc: "Set the OpenID Connect provider, after a check of its discovery document.", changes: true}
-	deleteSSO = Endpoint[None, Change]{route: "DELETE /v1/sso", allow: admins,
-		doc: "Delete the provider and the roles of its groups, which ends all logins.", changes: true}
-	revokeSSO = Endpoint[None, Change]{route: "POST /v1/sso/revoke", allow: admins,
-		doc: "End all logins by single sign-on.", changes: true}
-	mapGroup = Endpoint[fleet.SSOGroup, Change]{route: "POST /v1/sso/groups", allow: admins,
-		doc: "Give a role to a group of the provider, in place of the one that it has.", changes: true}
-	unmapGroup = Endpoint[None, Change]{route: "DELETE /v1/sso/groups/{group}", allow: admins,
-		doc: "Take the role of a group away, also from those who are logged in.", changes: true}
+	GetSSO = Endpoint[None, SSOView]{
+		route: "GET /v1/sso", allow: viewers, reads: consistentRead,
+		doc: "The provider of single sign-on without its secret, and the roles of its groups.",
+	}
+	SetSSO = Endpoint[SSOSettings, Change]{
+		route: "POST /v1/sso", allow: admins, changes: true,
+		doc: "Set the OpenID Connect provider, after a check of its discovery document.",
+	}
+	DeleteSSO = Endpoint[None, Change]{
+		route: "DELETE /v1/sso", allow: admins, changes: true,
+		doc: "Delete the provider and the roles of its groups, which ends all logins.",
+	}
+	RevokeSSO = Endpoint[None, Change]{
+		route: "POST /v1/sso/revoke", allow: admins, changes: true,
+		doc: "End all logins by single sign-on.",
+	}
+	MapGroup = Endpoint[fleet.SSOGroup, Change]{
+		route: "POST /v1/sso/groups", allow: admins, changes: true,
+		doc: "Give a role to a group of the provider, in place of the one that it has.",
+	}
+	UnmapGroup = Endpoint[None, Change]{
+		route: "DELETE /v1/sso/groups/{group}", allow: admins, changes: true,
+		doc: "Take the role of a group away, also from those who are logged in.",
+	}
 )
 
 // An SSOHandler serves the settings of single sign-on.
@@ -40,12 +52,12 @@ type SSOHandler struct {
 // Routes implements Handler.
 func (h SSOHandler) Routes() []Route {
 	return []Route{
-		getSSO.Bind(h.sso),
-		setSSO.Bind(h.setSSO),
-		deleteSSO.Bind(h.deleteSSO),
-		revokeSSO.Bind(h.revokeSSO),
-		mapGroup.Bind(h.mapGroup),
-		unmapGroup.Bind(h.unmapGroup),
+		GetSSO.Bind(h.sso),
+		SetSSO.Bind(h.setSSO),
+		DeleteSSO.Bind(h.deleteSSO),
+		RevokeSSO.Bind(h.revokeSSO),
+		MapGroup.Bind(h.mapGroup),
+		UnmapGroup.Bind(h.unmapGroup),
 	}
 }
 
@@ -213,32 +225,4 @@ func (h SSOHandler) mapGroup(ctx context.Context, r *Request, q fleet.SSOGroup) 
 func (h SSOHandler) unmapGroup(ctx context.Context, r *Request, _ None) (Change, error) {
 	d := Difference{Kind: fleet.ObjectSSOGroup, Name: r.PathValue("group"), Action: "delete"}
 	return h.Changer.changeOne(ctx, r, fleet.UnmapSSOGroup{Group: d.Name}, d)
-}
-
-// SSO returns the settings of single sign-on.
-func (c *Client) SSO(ctx context.Context) (SSOView, error) { return read(ctx, c, getSSO, nil) }
-
-// SetSSO sets the provider of single sign-on.
-func (c *Client) SetSSO(ctx context.Context, q SSOSettings, o ChangeOptions) (Change, error) {
-	return change(ctx, c, setSSO, q, o)
-}
-
-// DeleteSSO deletes the provider and the roles of its groups.
-func (c *Client) DeleteSSO(ctx context.Context, o ChangeOptions) (Change, error) {
-	return change(ctx, c, deleteSSO, None{}, o)
-}
-
-// RevokeSSO ends all logins by single sign-on.
-func (c *Client) RevokeSSO(ctx context.Context, o ChangeOptions) (Change, error) {
-	return change(ctx, c, revokeSSO, None{}, o)
-}
-
-// MapGroup gives a role to a group of the provider.
-func (c *Client) MapGroup(ctx context.Context, q fleet.SSOGroup, o ChangeOptions) (Change, error) {
-	return change(ctx, c, mapGroup, q, o)
-}
-
-// UnmapGroup takes the role of a group away.
-func (c *Client) UnmapGroup(ctx context.Context, group string, o ChangeOptions) (Change, error) {
-	return change(ctx, c, unmapGroup, None{}, o, group)
 }

@@ -35,7 +35,7 @@ func newSSORig(t *testing.T) *ssoRig {
 	})
 	p := r.provider
 	settings := SSOSettings{Issuer: p.URL, ClientID: oidc.ClientID, ClientSecret: oidc.ClientSecret, CA: p.CA}
-	if _, err := r.local(t).SetSSO(t.Context(), settings, ChangeOptions{}); err != nil {
+	if _, err := SetSSO.Send(t.Context(), r.local(t), settings, ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	for _, role := range []fleet.UserRole{fleet.UserPlanner, fleet.UserViewer, fleet.UserOperator, fleet.UserAdmin} {
@@ -156,7 +156,8 @@ func TestLinkOfALimitedPersonIsLimited(t *testing.T) {
 	r := newSSORig(t)
 	b, person := r.browser(t), r.logIn(t, "technician", "planner")
 	for _, role := range []fleet.UserRole{fleet.UserViewer, fleet.UserOperator} {
-		if _, err := person.Link(t.Context(), LinkRequest{Role: role}); !errors.Is(err, fleet.ErrForbidden) {
+		if _, err := AddLink.Send(t.Context(), person, LinkRequest{Role: role}, ChangeOptions{}); !errors.Is(err,
+			fleet.ErrForbidden) {
 			t.Errorf("a link for the role %s: got %v, want ErrForbidden", role, err)
 		}
 	}
@@ -185,10 +186,11 @@ func TestViewerNeitherSeesTheSecretNorReachesAProvider(t *testing.T) {
 	r := newSSORig(t)
 	viewer, other := r.logIn(t, "viewer"), oidc.Start(t, nil)
 	settings := SSOSettings{Issuer: other.URL, ClientID: "x", CA: other.CA}
-	if _, err := viewer.SetSSO(t.Context(), settings, ChangeOptions{DryRun: true}); err != nil || other.Requests() > 0 {
+	if _, err := SetSSO.Send(t.Context(), viewer, settings, ChangeOptions{DryRun: true}); err != nil ||
+		other.Requests() > 0 {
 		t.Errorf("dry run: got %v and %d requests, want neither", err, other.Requests())
 	}
-	view, err := viewer.SSO(t.Context())
+	view, err := GetSSO.Get(t.Context(), viewer)
 	var snapshot strings.Builder
 	if _, err := r.State().WriteTo(&snapshot); err != nil {
 		t.Fatal(err)

@@ -14,13 +14,15 @@ import (
 )
 
 var (
-	getStatus = Endpoint[None, Status]{route: "GET /v1/status", allow: viewers,
-		doc:    "Status of the controller that answers, and of the cluster as it sees it.",
-		scoped: true}
-	getActivity = Endpoint[None, Activity]{route: "GET /v1/activity", allow: viewers,
+	getStatus = Endpoint[None, Status]{
+		route: "GET /v1/status", allow: viewers, scoped: true,
+		doc: "Status of the controller that answers, and of the cluster as it sees it.",
+	}
+	GetActivity = Endpoint[None, Activity]{
+		route: "GET /v1/activity", allow: viewers, scoped: true,
 		doc: "The status, the rollouts that have not ended, and the largest downloads, all of one revision. " +
 			"It needs no quorum.",
-		scoped: true}
+	}
 )
 
 // A StatusHandler serves the status and the activity of the cluster.
@@ -34,7 +36,7 @@ type StatusHandler struct {
 
 // Routes implements Handler.
 func (h StatusHandler) Routes() []Route {
-	return []Route{getStatus.Bind(h.status), getActivity.Bind(h.activity)}
+	return []Route{getStatus.Bind(h.status), GetActivity.Bind(h.activity)}
 }
 
 // A Status is how a controller and its cluster are.
@@ -250,7 +252,5 @@ func (h StatusHandler) activity(ctx context.Context, r *Request, _ None) (Activi
 	return a, nil
 }
 
-// Activity returns what the cluster does now. The error wraps fleet.ErrNoRoute if the controllers are too old.
-func (c *Client) Activity(ctx context.Context) (Activity, error) {
-	return read(ctx, c, getActivity, nil)
-}
+// Status returns how the controller that answers and its cluster are.
+func (c *Client) Status(ctx context.Context) (Status, error) { return getStatus.Get(ctx, c) }

@@ -278,9 +278,9 @@ func (r *Request) serveStream(w http.ResponseWriter, h func(context.Context, *Re
 	return out.c.SetWriteDeadline(time.Unix(1, 0)) // the end of the body cannot be written any more
 }
 
-// callWithProgress sends a request whose answer is lines of progress, and returns the result.
-func callWithProgress[Req, Res any](
-	ctx context.Context, c *Client, e ProgressEndpoint[Req, Res], body Req, progress func(Progress),
+// Call sends a request, calls progress for each line of the answer, and returns the result.
+func (e ProgressEndpoint[Req, Res]) Call(
+	ctx context.Context, c *Client, body Req, progress func(Progress),
 ) (result Res, err error) {
 	resp, err := c.Do(ctx, newRequest(e, body, nil))
 	if err != nil {

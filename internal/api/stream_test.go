@@ -110,7 +110,8 @@ func (r *rig) endlessServer(t *testing.T) *testServer {
 	config := r.parts
 	config.Events = events.Open(events.Config{Dir: t.TempDir(), Controller: "head", Logger: config.Logger})
 	s := config.newServer()
-	s.rebind(ReadConsole.Bind(ServeConsole(func(ctx context.Context, _ string, _ ConsoleQuery, send func(ConsoleOutput)) error {
+	s.rebind(ReadConsole.Bind(ServeConsole(func(ctx context.Context, _ string, _ ConsoleQuery,
+		send func(ConsoleOutput)) error {
 		send(ConsoleOutput{Text: []byte("login: ")})
 		<-ctx.Done()
 		return ctx.Err()

@@ -33,44 +33,22 @@ type ControllerLog struct {
 // The endpoints for support bundles.
 var (
 	Redact = ProgressEndpoint[RedactRequest, []redact.File]{
-		route:    "POST /v1/redact",
-		allow:    admins,
-		limit:    64 << 20,
-		readOnly: true,
-		doc:      "Remove secrets from the files of a support bundle. The answer is lines of JSON.",
+		route: "POST /v1/redact", allow: admins, readOnly: true, limit: 64 << 20,
+		doc: "Remove secrets from the files of a support bundle. The answer is lines of JSON.",
 	}
 	RecordBMCs = ProgressEndpoint[RecordRequest, []power.Recording]{
-		route:    "POST /v1/power/record",
-		allow:    admins,
-		readOnly: true,
-		doc:      "Check the BMCs of up to 20 nodes, and record what they answer. The answer is lines of JSON.",
+		route: "POST /v1/power/record", allow: admins, readOnly: true,
+		doc: "Check the BMCs of up to 20 nodes, and record what they answer. The answer is lines of JSON.",
 	}
 	ControllerLogs = Endpoint[None, []ControllerLog]{
-		route: "GET /v1/controllers/logs",
-		allow: admins,
-		doc:   "The latest log lines of all controllers.",
+		route: "GET /v1/controllers/logs", allow: admins,
+		doc: "The latest log lines of all controllers.",
 	}
 	PeerControllerLog = Endpoint[None, ControllerLog]{
-		route: "GET /v1/peer/log",
-		allow: controllers,
-		doc:   "The latest log lines of this controller.",
+		route: "GET /v1/peer/log", allow: controllers,
+		doc: "The latest log lines of this controller.",
 	}
 )
-
-// Redact returns files without the cluster's secrets.
-func (c *Client) Redact(ctx context.Context, files []redact.File) ([]redact.File, error) {
-	return callWithProgress(ctx, c, Redact, RedactRequest{Files: files}, func(Progress) {})
-}
-
-// RecordBMCs returns what the BMCs of nodes answer, in the order of the nodes. It calls progress meanwhile.
-func (c *Client) RecordBMCs(ctx context.Context, nodes []string, progress func(Progress)) ([]power.Recording, error) {
-	return callWithProgress(ctx, c, RecordBMCs, RecordRequest{Nodes: nodes}, progress)
-}
-
-// ControllerLogs returns the latest log lines of all controllers.
-func (c *Client) ControllerLogs(ctx context.Context) ([]ControllerLog, error) {
-	return read(ctx, c, ControllerLogs, nil)
-}
 
 // ControllerLog returns the latest log lines of another controller.
 func (c *PeerClient) ControllerLog(ctx context.Context, address string) (ControllerLog, error) {

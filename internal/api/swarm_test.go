@@ -26,7 +26,7 @@ func TestSwarmOfAVersion(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := c.Swarm(t.Context(), ref)
+		got, err := GetSwarm.Get(t.Context(), c, ref.String())
 		if err != nil {
 			t.Fatalf("Swarm %s: %v", name, err)
 		}
@@ -39,7 +39,7 @@ func TestSwarmOfAVersion(t *testing.T) {
 			t.Errorf("Swarm %s: JSON has null for no stragglers, want an empty list", name)
 		}
 	}
-	if _, err := c.Swarm(t.Context(), fleet.ImageRef{Name: "debian", Version: 9}); !errors.Is(err, fleet.ErrNotFound) {
+	if _, err := GetSwarm.Get(t.Context(), c, "debian:9"); !errors.Is(err, fleet.ErrNotFound) {
 		t.Errorf("Swarm of a version that is none: %v, want ErrNotFound", err)
 	}
 }

@@ -23,9 +23,8 @@ var (
 		doc: "The usual columns of the table of nodes, and one for each setting that a node has.",
 	}
 	searchNodes = Endpoint[None, nodequery.Matches]{
-		route: "GET /v1/search", allow: viewers, scoped: true,
-		query: []string{filterParam, limitParam},
-		doc:   "The nodes that best match a text by name, address, MAC address, serial number or comment.",
+		route: "GET /v1/search", allow: viewers, scoped: true, query: []string{filterParam, limitParam},
+		doc: "The nodes that best match a text by name, address, MAC address, serial number or comment.",
 	}
 )
 

@@ -13,16 +13,22 @@ import (
 )
 
 var (
-	listUsers = Endpoint[None, []fleet.User]{route: "GET /v1/users", allow: viewers, reads: consistentRead,
-		doc: "Remote users with valid certificates, by name."}
-	addUser = Endpoint[UserRequest, UserCertificate]{route: "POST /v1/users", allow: admins, limit: fleet.MaxAgentRequest,
-		doc: "Issue a certificate for a user, from a certificate request.", query: []string{whyParam}}
-	setUserNodes = Endpoint[UserNodes, Change]{
+	ListUsers = Endpoint[None, []fleet.User]{
+		route: "GET /v1/users", allow: viewers, reads: consistentRead,
+		doc: "Remote users with valid certificates, by name.",
+	}
+	AddUser = Endpoint[UserRequest, UserCertificate]{
+		route: "POST /v1/users", allow: admins, limit: fleet.MaxAgentRequest, query: []string{whyParam},
+		doc: "Issue a certificate for a user, from a certificate request.",
+	}
+	SetUserNodes = Endpoint[UserNodes, Change]{
 		route: "POST /v1/users/{user}/nodes", allow: admins, changes: true,
 		doc: "Change the nodes of a technician.",
 	}
-	deleteUser = Endpoint[None, Change]{route: "DELETE /v1/users/{user}", allow: admins, changes: true,
-		doc: "Revoke all certificates of a user."}
+	DeleteUser = Endpoint[None, Change]{
+		route: "DELETE /v1/users/{user}", allow: admins, changes: true,
+		doc: "Revoke all certificates of a user.",
+	}
 )
 
 // A UserHandler serves users and their certificates.
@@ -35,10 +41,10 @@ type UserHandler struct {
 // Routes implements Handler.
 func (h UserHandler) Routes() []Route {
 	return []Route{
-		listUsers.Bind(h.listUsers),
-		addUser.Bind(h.addUser),
-		setUserNodes.Bind(h.setUserNodes),
-		deleteUser.Bind(h.deleteUser),
+		ListUsers.Bind(h.listUsers),
+		AddUser.Bind(h.addUser),
+		SetUserNodes.Bind(h.setUserNodes),
+		DeleteUser.Bind(h.deleteUser),
 	}
 }
 
@@ -185,24 +191,4 @@ func (h UserHandler) setUserNodes(ctx context.Context, r *Request, q UserNodes) 
 
 func (h UserHandler) deleteUser(ctx context.Context, r *Request, _ None) (Change, error) {
 	return h.Changer.Change(ctx, r, fleet.DeleteUser{Name: r.PathValue("user")})
-}
-
-// Users returns the users who have a valid certificate, by name.
-func (c *Client) Users(ctx context.Context) ([]fleet.User, error) {
-	return read(ctx, c, listUsers, nil)
-}
-
-// AddUser returns a certificate for a user. The error is fleet.ErrExists if the user has another role.
-func (c *Client) AddUser(ctx context.Context, r UserRequest, o ChangeOptions) (UserCertificate, error) {
-	return change(ctx, c, addUser, r, o)
-}
-
-// SetUserNodes changes the nodes of a technician.
-func (c *Client) SetUserNodes(ctx context.Context, name, nodes string, o ChangeOptions) (Change, error) {
-	return change(ctx, c, setUserNodes, UserNodes{nodes}, o, name)
-}
-
-// DeleteUser revokes all certificates of a user.
-func (c *Client) DeleteUser(ctx context.Context, name string, o ChangeOptions) (Change, error) {
-	return change(ctx, c, deleteUser, None{}, o, name)
 }

@@ -57,7 +57,7 @@ func (p person) client(t *testing.T, rig *rig, made UserCertificate) *Client {
 func letIn(t *testing.T, rig *rig, name string, role fleet.UserRole) *Client {
 	t.Helper()
 	p := newPerson(t)
-	made, err := rig.local(t).AddUser(t.Context(), UserRequest{Name: name, Role: role, CSR: p.csr}, ChangeOptions{})
+	made, err := AddUser.Send(t.Context(), rig.local(t), UserRequest{Name: name, Role: role, CSR: p.csr}, ChangeOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,8 @@ func letIn(t *testing.T, rig *rig, name string, role fleet.UserRole) *Client {
 func TestAPersonIsLetInWithARole(t *testing.T) {
 	rig := newRig(t)
 	p := newPerson(t)
-	made, err := rig.local(t).AddUser(t.Context(), UserRequest{Name: "eve", Role: fleet.UserViewer, CSR: p.csr}, ChangeOptions{Message: "she watches"})
+	made, err := AddUser.Send(t.Context(), rig.local(t), UserRequest{Name: "eve", Role: fleet.UserViewer, CSR: p.csr},
+		ChangeOptions{Message: "she watches"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,17 +86,18 @@ func TestAPersonIsLetInWithARole(t *testing.T) {
 	if !errors.Is(err, fleet.ErrForbidden) || !strings.Contains(err.Error(), "viewer/eve") || !strings.Contains(err.Error(), "the role operator") {
 		t.Errorf("a viewer deletes a node: %v, want fleet.ErrForbidden that says who it is and which role it takes", err)
 	}
-	if _, err := eve.AddUser(t.Context(), UserRequest{Name: "eve", Role: fleet.UserAdmin, CSR: p.csr}, ChangeOptions{}); !errors.Is(err, fleet.ErrForbidden) {
+	if _, err := AddUser.Send(t.Context(), eve, UserRequest{Name: "eve", Role: fleet.UserAdmin, CSR: p.csr},
+		ChangeOptions{}); !errors.Is(err, fleet.ErrForbidden) {
 		t.Errorf("a viewer makes an admin: %v, want fleet.ErrForbidden", err)
 	}
-	if _, err := eve.DeleteUser(t.Context(), "eve", ChangeOptions{}); !errors.Is(err, fleet.ErrForbidden) {
+	if _, err := DeleteUser.Send(t.Context(), eve, None{}, ChangeOptions{}, "eve"); !errors.Is(err, fleet.ErrForbidden) {
 		t.Errorf("a viewer deletes a user: %v, want fleet.ErrForbidden", err)
 	}
 	history, err := eve.History(t.Context(), HistoryQuery{Limit: 1})
 	if err != nil || len(history) != 1 || history[0].Why != "she watches" || history[0].Operation == nil || history[0].Operation.Name != "eve" || history[0].Operation.Serial != made.Serial {
 		t.Errorf("History: %+v, %v; want that eve was added, and why", history, err)
 	}
-	users, err := eve.Users(t.Context())
+	users, err := ListUsers.Get(t.Context(), eve)
 	if err != nil || len(users) != 1 || users[0].Name != "eve" || len(users[0].Certificates) != 1 || users[0].Certificates[0].IssuedBy != localAuthor {
 		t.Errorf("Users: %+v, %v; want eve, with one certificate that root has issued", users, err)
 	}
@@ -122,13 +124,14 @@ func TestADeletedUserIsRefused(t *testing.T) {
 		})
 	}()
 	<-watching
-	if got, err := ann.DeleteUser(t.Context(), "mia", ChangeOptions{DryRun: true}); err != nil || len(got.Changed) != 1 {
+	if got, err := DeleteUser.Send(t.Context(), ann, None{}, ChangeOptions{DryRun: true}, "mia"); err != nil ||
+		len(got.Changed) != 1 {
 		t.Fatalf("DeleteUser, dry: %+v, %v", got, err)
 	}
 	if _, err := mia.Status(t.Context()); err != nil {
 		t.Fatalf("Status after a dry run: %v", err)
 	}
-	got, err := ann.DeleteUser(t.Context(), "mia", ChangeOptions{Message: "she has left"})
+	got, err := DeleteUser.Send(t.Context(), ann, None{}, ChangeOptions{Message: "she has left"}, "mia")
 	if err != nil || len(got.Changed) != 1 || got.Changed[0].Kind != "user" || got.Changed[0].Action != "delete" {
 		t.Fatalf("DeleteUser: %+v, %v", got, err)
 	}
@@ -141,7 +144,7 @@ func TestADeletedUserIsRefused(t *testing.T) {
 	if err := <-ended; !errors.Is(err, fleet.ErrRevoked) {
 		t.Errorf("the watch ended with %v, want ErrRevoked", err)
 	}
-	if _, err := ann.DeleteUser(t.Context(), "mia", ChangeOptions{}); !errors.Is(err, fleet.ErrNotFound) {
+	if _, err := DeleteUser.Send(t.Context(), ann, None{}, ChangeOptions{}, "mia"); !errors.Is(err, fleet.ErrNotFound) {
 		t.Errorf("DeleteUser once more: %v, want ErrNotFound", err)
 	}
 	letIn(t, rig, "mia", fleet.UserViewer)
@@ -171,7 +174,7 @@ func TestRequestsEndWithTheirUser(t *testing.T) {
 		ended <- err
 	}()
 	<-begun
-	if _, err := rig.local(t).DeleteUser(t.Context(), "mia", ChangeOptions{}); err != nil {
+	if _, err := DeleteUser.Send(t.Context(), rig.local(t), None{}, ChangeOptions{}, "mia"); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-ended; !errors.Is(err, fleet.ErrRevoked) {
@@ -186,7 +189,8 @@ func TestALostAnswerLeavesNoCertificate(t *testing.T) {
 	p := newPerson(t)
 	ask := func() UserCertificate {
 		t.Helper()
-		made, err := rig.local(t).AddUser(t.Context(), UserRequest{Name: "eve", Role: fleet.UserViewer, CSR: p.csr, Life: 3600}, ChangeOptions{RequestID: "once"})
+		made, err := AddUser.Send(t.Context(), rig.local(t),
+			UserRequest{Name: "eve", Role: fleet.UserViewer, CSR: p.csr, Life: 3600}, ChangeOptions{RequestID: "once"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -206,10 +210,11 @@ func TestALostAnswerLeavesNoCertificate(t *testing.T) {
 	if u, _ := rig.State().User("eve"); len(u.Certificates) != 1 {
 		t.Errorf("the state has %d certificates, want 1", len(u.Certificates))
 	}
-	if _, err := rig.local(t).DeleteUser(t.Context(), "eve", ChangeOptions{}); err != nil {
+	if _, err := DeleteUser.Send(t.Context(), rig.local(t), None{}, ChangeOptions{}, "eve"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := rig.local(t).AddUser(t.Context(), UserRequest{Name: "eve", Role: fleet.UserViewer, CSR: p.csr}, ChangeOptions{RequestID: "once"}); !errors.Is(err, fleet.ErrConflict) {
+	if _, err := AddUser.Send(t.Context(), rig.local(t), UserRequest{Name: "eve", Role: fleet.UserViewer, CSR: p.csr},
+		ChangeOptions{RequestID: "once"}); !errors.Is(err, fleet.ErrConflict) {
 		t.Errorf("asked again after she was deleted: %v, want ErrConflict", err)
 	}
 }
@@ -267,13 +272,13 @@ func TestUsersAreNoConfiguration(t *testing.T) {
 	if err != nil || len(told.Changed) != 0 {
 		t.Errorf("Compare: %+v, %v; want no difference", told, err)
 	}
-	if _, err := c.DeleteUser(t.Context(), "mia", ChangeOptions{}); err != nil {
+	if _, err := DeleteUser.Send(t.Context(), c, None{}, ChangeOptions{}, "mia"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Rollback(t.Context(), before+1, ChangeOptions{}); err != nil {
+	if _, err := RollbackConfig.Send(t.Context(), c, RollbackRequest{Revision: before + 1}, ChangeOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if users, err := c.Users(t.Context()); err != nil || len(users) != 0 {
+	if users, err := ListUsers.Get(t.Context(), c); err != nil || len(users) != 0 {
 		t.Errorf("Users after a rollback: %+v, %v; want that nobody came back", users, err)
 	}
 }
@@ -298,7 +303,7 @@ func TestNobodyBecomesWhatIsNoPerson(t *testing.T) {
 	} {
 		bad := good
 		c.edit(&bad)
-		_, err := rig.local(t).AddUser(t.Context(), bad, ChangeOptions{})
+		_, err := AddUser.Send(t.Context(), rig.local(t), bad, ChangeOptions{})
 		if !errors.Is(err, fleet.ErrInvalid) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want ErrInvalid and %q", what, err, c.says)
 		}

@@ -11,14 +11,22 @@ import (
 )
 
 var (
-	listWebhooks = Endpoint[None, []WebhookView]{route: "GET /v1/webhooks", allow: viewers,
-		doc: "The webhooks by name, with how far their messages are.", reads: consistentRead}
-	addWebhook = Endpoint[WebhookRequest, Change]{route: "POST /v1/webhooks", allow: admins,
-		doc: "Add or replace a webhook, which is notified when problems begin and end.", changes: true}
-	deleteWebhook = Endpoint[None, Change]{route: "DELETE /v1/webhooks/{webhook}", allow: admins,
-		doc: "Delete a webhook, and the messages that wait for it.", changes: true}
-	testWebhook = Endpoint[None, WebhookTest]{route: "POST /v1/webhooks/{webhook}/test",
-		doc: "Send a test message from the controller that answers, once.", allow: admins}
+	ListWebhooks = Endpoint[None, []WebhookView]{
+		route: "GET /v1/webhooks", allow: viewers, reads: consistentRead,
+		doc: "The webhooks by name, with how far their messages are.",
+	}
+	AddWebhook = Endpoint[WebhookRequest, Change]{
+		route: "POST /v1/webhooks", allow: admins, changes: true,
+		doc: "Add or replace a webhook, which is notified when problems begin and end.",
+	}
+	DeleteWebhook = Endpoint[None, Change]{
+		route: "DELETE /v1/webhooks/{webhook}", allow: admins, changes: true,
+		doc: "Delete a webhook, and the messages that wait for it.",
+	}
+	testWebhook = Endpoint[None, WebhookTest]{
+		route: "POST /v1/webhooks/{webhook}/test", allow: admins,
+		doc: "Send a test message from the controller that answers, once.",
+	}
 )
 
 // A WebhookHandler serves webhooks.
@@ -31,9 +39,9 @@ type WebhookHandler struct {
 // Routes implements Handler.
 func (h WebhookHandler) Routes() []Route {
 	return []Route{
-		listWebhooks.Bind(h.listWebhooks),
-		addWebhook.Bind(h.addWebhook),
-		deleteWebhook.Bind(h.deleteWebhook),
+		ListWebhooks.Bind(h.listWebhooks),
+		AddWebhook.Bind(h.addWebhook),
+		DeleteWebhook.Bind(h.deleteWebhook),
 		testWebhook.Bind(h.testWebhook),
 	}
 }
@@ -91,7 +99,8 @@ func (h WebhookHandler) addWebhook(ctx context.Context, r *Request, q WebhookReq
 	}
 	_, missing := r.State.Webhook(q.Name)
 	severity := cmp.Or(q.Severity, fleet.SeverityWarning)
-	done, err := h.Changer.Change(ctx, r, fleet.SetWebhook{Name: q.Name, Severity: severity, Sealed: sealed, Replace: q.Replace})
+	set := fleet.SetWebhook{Name: q.Name, Severity: severity, Sealed: sealed, Replace: q.Replace}
+	done, err := h.Changer.Change(ctx, r, set)
 	action := actionOf(q.Replace && missing == nil, true)
 	done.Changed = []Difference{{Kind: fleet.ObjectWebhook, Name: q.Name, Action: action}}
 	if strings.HasPrefix(q.Destination.Origin(), "http:") {
@@ -118,21 +127,6 @@ func (h WebhookHandler) testWebhook(ctx context.Context, r *Request, _ None) (We
 		test.Error = err.Error()
 	}
 	return test, nil
-}
-
-// Webhooks returns the webhooks, by name.
-func (c *Client) Webhooks(ctx context.Context) ([]WebhookView, error) {
-	return read(ctx, c, listWebhooks, nil)
-}
-
-// AddWebhook adds or replaces a webhook.
-func (c *Client) AddWebhook(ctx context.Context, q WebhookRequest, o ChangeOptions) (Change, error) {
-	return change(ctx, c, addWebhook, q, o)
-}
-
-// DeleteWebhook deletes a webhook.
-func (c *Client) DeleteWebhook(ctx context.Context, name string, o ChangeOptions) (Change, error) {
-	return change(ctx, c, deleteWebhook, None{}, o, name)
 }
 
 // TestWebhook has one controller send a test message. That the message is not delivered is no error.

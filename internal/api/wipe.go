@@ -12,13 +12,18 @@ import (
 )
 
 var (
-	listWipes = Endpoint[None, []wipestatus.WipeStatus]{route: "GET /v1/wipes", allow: viewers,
-		doc: "The last wipe of each node that has one, by node.", reads: consistentRead, query: []string{selectParam}}
-	orderWipe = Endpoint[WipeRequest, WipeChange]{route: "POST /v1/wipes", allow: admins,
-		doc:     "Have nodes erase the disks with some serial numbers at their next boot. A dry run lists the disks.",
-		changes: true, limit: 2 * maxNodeList}
-	cancelWipe = Endpoint[WipeRequest, WipeChange]{route: "POST /v1/wipes/cancel", allow: admins,
-		doc: "End the wipes of nodes that are pending or have failed.", changes: true, limit: maxNodeList}
+	listWipes = Endpoint[None, []wipestatus.WipeStatus]{
+		route: "GET /v1/wipes", allow: viewers, reads: consistentRead, query: []string{selectParam},
+		doc: "The last wipe of each node that has one, by node.",
+	}
+	OrderWipe = Endpoint[WipeRequest, WipeChange]{
+		route: "POST /v1/wipes", allow: admins, changes: true, limit: 2 * maxNodeList,
+		doc: "Have nodes erase the disks with some serial numbers at their next boot. A dry run lists the disks.",
+	}
+	CancelWipe = Endpoint[WipeRequest, WipeChange]{
+		route: "POST /v1/wipes/cancel", allow: admins, changes: true, limit: maxNodeList,
+		doc: "End the wipes of nodes that are pending or have failed.",
+	}
 )
 
 // A WipeHandler orders and cancels the erasure of disks.
@@ -29,7 +34,7 @@ type WipeHandler struct {
 
 // Routes implements Handler.
 func (h WipeHandler) Routes() []Route {
-	return []Route{listWipes.Bind(h.listWipes), orderWipe.Bind(h.orderWipe), cancelWipe.Bind(h.cancelWipe)}
+	return []Route{listWipes.Bind(h.listWipes), OrderWipe.Bind(h.orderWipe), CancelWipe.Bind(h.cancelWipe)}
 }
 
 // A WipeRequest orders or cancels a wipe.
@@ -119,15 +124,5 @@ func (h WipeHandler) changeWipes(ctx context.Context, r *Request, plan diskcheck
 
 // Wipes returns the last wipe of each selected node that has one.
 func (c *Client) Wipes(ctx context.Context, selection string) ([]wipestatus.WipeStatus, error) {
-	return read(ctx, c, listWipes, url.Values{selectParam: {selection}})
-}
-
-// OrderWipe has nodes erase disks at their next boot.
-func (c *Client) OrderWipe(ctx context.Context, r WipeRequest, o ChangeOptions) (WipeChange, error) {
-	return change(ctx, c, orderWipe, r, o)
-}
-
-// CancelWipe ends the wipes of the selected nodes that are pending or have failed.
-func (c *Client) CancelWipe(ctx context.Context, selection string, o ChangeOptions) (WipeChange, error) {
-	return change(ctx, c, cancelWipe, WipeRequest{Select: selection}, o)
+	return listWipes.Query(ctx, c, url.Values{selectParam: {selection}})
 }

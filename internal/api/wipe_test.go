@@ -40,7 +40,7 @@ func TestWipesThatAreRefusedChangeNothing(t *testing.T) {
 		"a node is not confirmed": {"n1,n2", "A", fleet.ErrInvalid, "node n2: none of its disks"},
 		"no disk can be named":    {"n1,n4", "A", fleet.ErrInvalid, "sda: no serial number"},
 	} {
-		_, err := rig.local(t).OrderWipe(t.Context(), WipeRequest{c.nodes, strings.Fields(c.serials)}, ChangeOptions{})
+		_, err := OrderWipe.Send(t.Context(), rig.local(t), WipeRequest{c.nodes, strings.Fields(c.serials)}, ChangeOptions{})
 		if !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.text) || rig.State().Revision() != before {
 			t.Errorf("%s: got %v, want %v with %q", what, err, c.want, c.text)
 		}
@@ -51,7 +51,7 @@ func TestWipeOfSeveralNodesIsOneEntry(t *testing.T) {
 	rig := newWipeRig(t)
 	c, before := rig.local(t), rig.State().Revision()
 	for range 2 { // a client repeats a request whose answer was lost
-		done, err := c.OrderWipe(t.Context(), WipeRequest{"n[1-3]", []string{"A", "C"}}, ChangeOptions{RequestID: "r1"})
+		done, err := OrderWipe.Send(t.Context(), c, WipeRequest{"n[1-3]", []string{"A", "C"}}, ChangeOptions{RequestID: "r1"})
 		const want = "[nodes n[1-2]: local disks are left out and keep their data " +
 			"node n3: there is no local disk to erase]"
 		if got := fmt.Sprint(done.Warnings); err != nil || got != want || done.Revision != before+1 {

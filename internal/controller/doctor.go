@@ -181,10 +181,10 @@ func askController(ctx context.Context, socket string, h *doctor.Head) error {
 	defer c.Close()
 	c.Consistency = fleet.Stale // a machine must be checked without a quorum too
 	status, statusErr := c.Status(ctx)
-	view, clusterErr := c.Cluster(ctx)
-	networks, networksErr := c.Networks(ctx)
+	view, clusterErr := api.GetCluster.Get(ctx, c)
+	networks, networksErr := api.ListNetworks.Get(ctx, c)
 	nodeViews, nodesErr := c.Nodes(ctx)
-	imageViews, imagesErr := c.Images(ctx)
+	imageViews, imagesErr := api.ListImages.Get(ctx, c)
 	if err := cmp.Or(statusErr, clusterErr, networksErr, nodesErr, imagesErr); err != nil {
 		return err
 	}

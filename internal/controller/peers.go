@@ -328,7 +328,9 @@ type peerServer struct {
 // Routes implements api.Handler.
 func (s *peerServer) Routes() []api.Route {
 	return []api.Route{
-		api.PeerHeartbeat.Bind(func(context.Context, *api.Request, api.None) (api.Heartbeat, error) { return s.heartbeat(), nil }),
+		api.PeerHeartbeat.Bind(func(context.Context, *api.Request, api.None) (api.Heartbeat, error) {
+			return s.heartbeat(), nil
+		}),
 		api.PeerPropose.Bind(func(ctx context.Context, _ *api.Request, entry api.Bytes) (api.Committed, error) {
 			rev, err := s.store.ProposeEncoded(ctx, entry)
 			return api.Committed{Revision: rev}, err

@@ -84,7 +84,7 @@ func (c *Controller) seesWhole(ctx context.Context, voters int) error {
 	if err != nil {
 		return fail(err)
 	}
-	all, err := client.Controllers(ctx)
+	all, err := api.ListControllers.Get(ctx, client)
 	if err != nil {
 		return fail(err)
 	}

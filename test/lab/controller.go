@@ -150,7 +150,7 @@ func (c *Controller) AddNode(ctx context.Context, m Machine, ip netip.Addr, imag
 func (c *Controller) Boot(ctx context.Context, node string) (fleet.Boot, bool, error) {
 	client := c.Client()
 	defer client.Close()
-	boots, err := client.Boots(ctx, node)
+	boots, err := api.ListBoots.Get(ctx, client, node)
 	if err != nil || len(boots) == 0 {
 		return fleet.Boot{}, false, err
 	}

@@ -168,7 +168,7 @@ func (p *Plan) readIncluded(ctx context.Context, c *api.Client, site *warewulf.S
 	if len(all) == 0 {
 		return nil
 	}
-	secrets, err := c.Secrets(ctx)
+	secrets, err := api.ListSecrets.Get(ctx, c)
 	if err != nil {
 		return err
 	}

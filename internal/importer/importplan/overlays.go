@@ -34,7 +34,7 @@ func (p *Plan) readOverlays(ctx context.Context, c *api.Client, site *warewulf.S
 ) (all []Overlay, err error) {
 	var present []api.OverlayView
 	if len(site.Overlays) > 0 {
-		if present, err = c.Overlays(ctx); err != nil {
+		if present, err = api.ListOverlays.Get(ctx, c); err != nil {
 			return nil, err
 		}
 		if os.Geteuid() != 0 {

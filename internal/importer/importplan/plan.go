@@ -64,7 +64,7 @@ type Target struct {
 // ReadCluster sets p.Target to the cluster as it is now, and makes the import depend on that revision. With overwrite,
 // nothing counts as edited.
 func (p *Plan) ReadCluster(ctx context.Context, c *api.Client, overwrite bool) error {
-	cluster, err := c.Cluster(ctx)
+	cluster, err := api.GetCluster.Get(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (p *Plan) ReadCluster(ctx context.Context, c *api.Client, overwrite bool) e
 	if err != nil {
 		return err
 	}
-	present, err := c.Images(ctx)
+	present, err := api.ListImages.Get(ctx, c)
 	if err != nil {
 		return err
 	}

@@ -174,7 +174,7 @@ func (p *Plan) overlaysAfter(ctx context.Context, c *api.Client) ([]fleet.Overla
 // secretsAfter returns the secret files that the cluster has after the import. No controller hands one out, but a dry
 // run tells whether it is the file on the Warewulf server. Any other gets a content that makes its readers differ.
 func (p *Plan) secretsAfter(ctx context.Context, c *api.Client, site *warewulf.Site) (map[string][]byte, error) {
-	present, err := c.Secrets(ctx)
+	present, err := api.ListSecrets.Get(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -185,7 +185,8 @@ func (p *Plan) secretsAfter(ctx context.Context, c *api.Client, site *warewulf.S
 		if err != nil {
 			continue
 		}
-		plan, err := c.SetSecret(ctx, s.Path, content, api.ChangeOptions{DryRun: true})
+		secret := api.SecretContent{Path: s.Path, Content: content}
+		plan, err := api.SetSecret.Send(ctx, c, secret, api.ChangeOptions{DryRun: true})
 		if err != nil && !errors.Is(err, fleet.ErrInvalid) { // a content that the cluster refuses is not the present one
 			return nil, fmt.Errorf("secret %s: %w", s.Path, err)
 		}

@@ -101,7 +101,7 @@ func waitRollout(ctx context.Context, c *lab.Controller, wanted func(api.Rollout
 	defer client.Close()
 	var v api.RolloutView
 	err := lab.PollProgress(ctx, 2*time.Second, func(ctx context.Context) (bool, int, string) {
-		all, err := client.Rollouts(ctx)
+		all, err := api.ListRollouts.Get(ctx, client)
 		if len(all) == 0 {
 			return false, 0, fmt.Sprint("no rollout: ", err)
 		}

@@ -259,7 +259,7 @@ func (d *drift) waitRollout(name string, wanted func(fleet.Rollout) bool) (r fle
 	client := d.follower().Client()
 	defer client.Close()
 	check(d.t, lab.PollProgress(d.t.Context(), time.Second/4, func(ctx context.Context) (bool, int, string) {
-		all, err := client.Rollouts(ctx)
+		all, err := api.ListRollouts.Get(ctx, client)
 		at := slices.IndexFunc(all, func(v api.RolloutView) bool { return v.Name == name })
 		if at < 0 {
 			return false, 0, fmt.Sprint("no rollout ", name, ": ", err)

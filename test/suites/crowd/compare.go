@@ -59,7 +59,7 @@ func (c *Crowd) recordsOf(ctx context.Context, controller *lab.Controller) (map[
 	}
 	records := map[string]record{}
 	for _, v := range views {
-		boots, err := client.Boots(ctx, v.Name)
+		boots, err := api.ListBoots.Get(ctx, client, v.Name)
 		if err != nil {
 			return nil, err
 		}

@@ -22,7 +22,7 @@ func waitForRollout(t *testing.T, c *lab.Controller, wanted func(api.RolloutView
 	client := c.Client()
 	defer client.Close()
 	check(t, lab.PollProgress(t.Context(), time.Second/2, func(ctx context.Context) (bool, int, string) {
-		all, err := client.Rollouts(ctx)
+		all, err := api.ListRollouts.Get(ctx, client)
 		if err != nil {
 			return false, 0, err.Error()
 		}

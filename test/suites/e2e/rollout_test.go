@@ -173,7 +173,7 @@ func (s *scene) killLeaderAtEachStep(t *testing.T) {
 		err := lab.PollProgress(t.Context(), 100*time.Millisecond, func(ctx context.Context) (bool, int, string) {
 			client := s.controller.Client()
 			defer client.Close()
-			all, err := client.Rollouts(ctx)
+			all, err := api.ListRollouts.Get(ctx, client)
 			if err == nil {
 				latest = all[0]
 			}

@@ -267,7 +267,7 @@ func (g *growth) relay(ctx context.Context, l net.Listener) error {
 		if err != nil {
 			return fmt.Errorf("the join was not accepted: %w", err)
 		}
-		all, err := client.Controllers(ctx)
+		all, err := api.ListControllers.Get(ctx, client)
 		if err != nil {
 			return err
 		}

@@ -213,7 +213,7 @@ func (h *head) refusesUnknownContents(t *testing.T) {
 	defer c.Close()
 	file := api.OverlayContent{OverlayFile: fleet.OverlayFile{Path: "/x", Digest: fleet.Digest{1}, Size: 1}}
 	change := api.OverlayChange{Files: []api.OverlayContent{file}}
-	_, err := c.ChangeOverlay(t.Context(), "bad", change, api.ChangeOptions{})
+	_, err := api.ChangeOverlay.Send(t.Context(), c, change, api.ChangeOptions{}, "bad")
 	if !errors.Is(err, fleet.ErrInvalid) {
 		t.Errorf("got %v, want %v", err, fleet.ErrInvalid)
 	}

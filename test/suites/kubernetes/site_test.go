@@ -175,7 +175,7 @@ func (s *site) awaitRollout(t *testing.T, wanted func(api.RolloutView) bool) (v 
 	c := s.asked.Client()
 	defer c.Close()
 	check(t, lab.PollProgress(t.Context(), 200*time.Millisecond, func(ctx context.Context) (bool, int, string) {
-		all, err := c.Rollouts(ctx)
+		all, err := api.ListRollouts.Get(ctx, c)
 		if err != nil {
 			return false, 0, err.Error()
 		}

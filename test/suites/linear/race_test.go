@@ -59,7 +59,7 @@ func (r *run) race(ctx context.Context, number int) error {
 	}
 	window := fleet.SetDiscoverable{Names: names, Until: time.Now().Add(time.Hour)}
 	if err := retryUntilDone(ctx, func(id string) error {
-		_, err := client.Discover(ctx, window, api.ChangeOptions{RequestID: id})
+		_, err := api.DiscoverNodes.Send(ctx, client, window, api.ChangeOptions{RequestID: id})
 		return err
 	}); err != nil {
 		return err

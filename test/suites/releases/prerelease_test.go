@@ -140,7 +140,7 @@ func TestPrereleaseKeepsItsHistory(t *testing.T) {
 			t.Errorf("diff of revisions %d and %d: got %s, want %s in it", before, after, encode(diff), want)
 		}
 	}
-	_, err = client.Rollback(t.Context(), before, api.ChangeOptions{})
+	_, err = api.RollbackConfig.Send(t.Context(), client, api.RollbackRequest{Revision: before}, api.ChangeOptions{})
 	must(t, err)
 	n, _ := store.State().Node("n1")
 	p, _ := store.State().Profile("gpu")

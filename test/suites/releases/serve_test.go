@@ -5,6 +5,7 @@ package releases
 import (
 	"testing"
 
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -33,7 +34,7 @@ func TestControllerServesTheDirectoryOfARelease(t *testing.T) {
 		var got []any
 		for _, record := range want {
 			node := record.(map[string]any)["node"].(string)
-			files, err := client.NodeFiles(t.Context(), node)
+			files, err := api.GetNodeFiles.Get(t.Context(), client, node)
 			must(t, err)
 			got = append(got, filesRecord(t, node, files))
 		}

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/swarmlab/peer"
 )
@@ -106,7 +107,7 @@ func (s *swarmOfAll) checkBans() {
 		client := c.Client()
 		defer client.Close()
 		s.must(lab.Poll(s.ctx, func(ctx context.Context) (bool, string) {
-			v, err := client.Swarm(ctx, fleet.ImageRef{Name: ImageName})
+			v, err := api.GetSwarm.Get(ctx, client, ImageName)
 			if err != nil {
 				return false, err.Error()
 			}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/api"
 	"github.com/samara-hpc/samara/test/lab"
 	"github.com/samara-hpc/samara/test/suites/settings"
 	"github.com/samara-hpc/samara/test/suites/swarmlab/peer"
@@ -172,7 +173,7 @@ func TestDamageUnderOneControllersBlob(t *testing.T) {
 	client := damaged.Client()
 	defer client.Close()
 	for _, n := range h.Nodes {
-		boots, err := client.Boots(h.ctx, n.ID)
+		boots, err := api.ListBoots.Get(h.ctx, client, n.ID)
 		h.must(err)
 		if len(boots) == 0 {
 			t.Fatalf("the controller knows of no boot of %s", n.ID)

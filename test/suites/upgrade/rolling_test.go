@@ -203,7 +203,7 @@ func renderedBy(t *testing.T, c *lab.Controller) map[string]fleet.NodeFiles {
 	all := map[string]fleet.NodeFiles{}
 	for _, node := range []string{"n1", "n2", "n3"} {
 		eventually(t, func(ctx context.Context) error { // a consistent read fails during an election
-			files, err := client.NodeFiles(ctx, node)
+			files, err := api.GetNodeFiles.Get(ctx, client, node)
 			files.Revision = 0
 			for i := range files.Files {
 				files.Files[i].Secret = false // which the release does not tell, and which is not written to the node

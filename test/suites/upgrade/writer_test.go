@@ -58,7 +58,8 @@ func (w *writer) write(ctx context.Context, c *lab.Controller, name string) {
 	defer cancel()
 	client := c.Client()
 	defer client.Close()
-	_, err := client.Patch(ctx, api.Patch{Kind: fleet.ObjectNode, Select: name, Create: true}, api.ChangeOptions{})
+	_, err := api.PatchConfig.Send(ctx, client, api.Patch{Kind: fleet.ObjectNode, Select: name, Create: true},
+		api.ChangeOptions{})
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
