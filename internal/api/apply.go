@@ -13,9 +13,11 @@ import (
 	"github.com/samara-hpc/samara/internal/change/precheck"
 )
 
-const (
-	overwriteParam = "overwrite" // an item of ChangeOptions.Overwrite; may be repeated
-	managerParam   = "manager"   // see ChangeOptions.Manager
+var (
+	overwriteParam = textParameter("overwrite",
+		"a field that Samara wrote and that the edit may change or remove, such as image, or all, or none; may be repeated")
+	managerParam = textParameter("manager",
+		"who found the values, so that an edit keeps them: power trust, or node hardware --save")
 )
 
 // A ManagedGroup is one field of several nodes or profiles that the same part of Samara wrote.
@@ -27,7 +29,7 @@ func (r *Request) mergeManaged(edit fleet.Edit) (ownership.Result, error) {
 	if edit.Import {
 		return ownership.Result{Edit: edit}, nil
 	}
-	return ownership.Merge(r.State, edit, r.URL.Query()[overwriteParam])
+	return ownership.Merge(r.State, edit, r.URL.Query()[overwriteParam.Name])
 }
 
 // onlyChanges returns the entry of an edit without the nodes and profiles that it leaves as they are, so that others
@@ -66,10 +68,10 @@ func sendEdit(e fleet.Edit, send func(fleet.Edit) (Change, error)) (Change, erro
 
 // manager returns the part of Samara for which a client makes a patch, or "".
 func (r *Request) manager() (string, error) {
-	by := r.URL.Query().Get(managerParam)
+	by := r.Param(managerParam)
 	if by != "" && by != fleet.ByPowerTrust && by != fleet.ByHardwareSave {
 		return "", fmt.Errorf("%w %s=%.40q: want %q or %q",
-			fleet.ErrInvalid, managerParam, by, fleet.ByPowerTrust, fleet.ByHardwareSave)
+			fleet.ErrInvalid, managerParam.Name, by, fleet.ByPowerTrust, fleet.ByHardwareSave)
 	}
 	return by, nil
 }

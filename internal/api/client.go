@@ -67,7 +67,7 @@ func (e Endpoint[Req, Res]) Query(ctx context.Context, c *Client, query url.Valu
 		if query == nil {
 			query = url.Values{}
 		}
-		query.Set(consistencyParam, string(c.Consistency))
+		query.Set(consistencyParam.Name, string(c.Consistency))
 	}
 	var answer Res
 	err := c.Call(ctx, newRequest(e, None{}, query, path...), &answer)
@@ -96,34 +96,34 @@ type ChangeOptions struct {
 func (o ChangeOptions) query() url.Values {
 	q := url.Values{}
 	if o.DryRun {
-		q.Set(dryRunParam, "1")
+		q.Set(dryRunParam.Name, "1")
 	}
 	if o.force {
-		q.Set(forceParam, "1")
+		q.Set(forceParam.Name, "1")
 	}
 	if o.path != "" {
-		q.Set(pathParam, o.path)
+		q.Set(pathParam.Name, o.path)
 	}
 	if o.nodes != "" {
-		q.Set(selectParam, o.nodes)
+		q.Set(selectParam.Name, o.nodes)
 	}
 	if o.subject != "" {
-		q.Set(subjectParam, o.subject)
+		q.Set(subjectParam.Name, o.subject)
 	}
 	if o.Prune {
-		q.Set(pruneParam, "1")
+		q.Set(pruneParam.Name, "1")
 	}
 	for _, field := range o.Overwrite {
-		q.Add(overwriteParam, field)
+		q.Add(overwriteParam.Name, field)
 	}
 	if o.Manager != "" {
-		q.Set(managerParam, o.Manager)
+		q.Set(managerParam.Name, o.Manager)
 	}
 	if o.Message != "" {
-		q.Set(whyParam, o.Message)
+		q.Set(whyParam.Name, o.Message)
 	}
 	for _, c := range o.If {
-		q.Add(ifParam, c.String())
+		q.Add(ifParam.Name, c.String())
 	}
 	return q
 }

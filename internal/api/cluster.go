@@ -17,7 +17,7 @@ var (
 		doc: "The settings of the cluster.",
 	}
 	RotateKeys = Endpoint[KeyRequest, Keys]{
-		route: "POST /v1/cluster/keys", allow: admins, reads: consistentRead, query: []string{whyParam},
+		route: "POST /v1/cluster/keys", allow: admins, reads: consistentRead, query: []Parameter{whyParam},
 		doc: "Replace the CA and the gossip key while the old ones stay valid, or end that.",
 	}
 )

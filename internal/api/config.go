@@ -21,16 +21,16 @@ import (
 
 var (
 	getConfig = Endpoint[None, Configuration]{
-		route: "GET /v1/config", allow: viewers, reads: consistentRead, query: []string{revisionParam},
+		route: "GET /v1/config", allow: viewers, reads: consistentRead, query: []Parameter{revisionParam},
 		doc: "The configuration without secrets: the present one, or that of an earlier revision.",
 	}
 	PatchConfig = Endpoint[Patch, Change]{
-		route: "PATCH /v1/config", allow: operators, changes: true, edits: true, query: []string{managerParam},
+		route: "PATCH /v1/config", allow: operators, changes: true, edits: true, query: []Parameter{managerParam},
 		doc: "Create, change, rename or delete the objects of one kind that a selection names, all or none.",
 	}
 	editConfig = Endpoint[fleet.Edit, Change]{
 		route: "POST /v1/config", allow: operators, plans: true, changes: true, edits: true, large: true, limit: MaxEdit,
-		query: []string{pruneParam, overwriteParam},
+		query: []Parameter{pruneParam, overwriteParam},
 		doc: "Put and delete whole objects, all or none. A password that is not set in the request is kept; an empty one " +
 			"is removed. Nodes also keep the fields that Samara wrote.",
 	}
@@ -66,10 +66,12 @@ func (h ConfigHandler) Routes() []Route {
 }
 
 // The query parameters of every request that changes something.
-const (
-	dryRunParam = "dry_run" // "1": return what would change
-	whyParam    = "why"     // the user's message, for the audit record
-	ifParam     = "if"      // a fleet.Condition; may be repeated
+var (
+	dryRunParam = flagParameter("dry_run", "return what would change, and change nothing; viewers may do this as well")
+	whyParam    = textParameter("why", "a message for the audit record")
+	ifParam     = textParameter("if",
+		"the change is made only if nobody has changed the configuration since this REVISION, or one object: "+
+			"KIND/NAME@REVISION; may be repeated")
 )
 
 // A Configuration is everything that people configure, at one revision, without secrets.
@@ -108,16 +110,16 @@ type RollbackRequest struct {
 // MaxEdit bounds an edit in a request, in bytes: as much as an entry of the log holds uncompressed.
 const MaxEdit = 64 << 20
 
-const (
-	revisionParam = "revision" // of a configuration
-	pruneParam    = "prune"    // "1": see ChangeOptions.Prune
+var (
+	revisionParam = numberParameter("revision", "the revision to read; default: the present one")
+	pruneParam    = flagParameter("prune", "delete the objects that the edit does not have, of the kinds that it has")
 )
 
 func (h ConfigHandler) configuration(ctx context.Context, r *Request, _ None) (Configuration, error) {
 	defer patience.Step(ctx, "read the configuration")()
 	state := r.State
-	if r.URL.Query().Has(revisionParam) {
-		rev, err := revisionOf(r.URL.Query(), revisionParam)
+	if r.Has(revisionParam) {
+		rev, err := revisionOf(r, revisionParam)
 		if err != nil {
 			return Configuration{}, err
 		}
@@ -153,10 +155,10 @@ func (h ConfigHandler) configuration(ctx context.Context, r *Request, _ None) (C
 }
 
 // revisionOf parses a query parameter that is a revision.
-func revisionOf(query url.Values, name string) (fleet.Revision, error) {
-	n, err := strconv.ParseUint(query.Get(name), 10, 64)
+func revisionOf(r *Request, p Parameter) (fleet.Revision, error) {
+	n, err := strconv.ParseUint(r.Param(p), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%w %s %.40q: want a revision, a number", fleet.ErrInvalid, name, query.Get(name))
+		return 0, fmt.Errorf("%w %s %.40q: want a revision, a number", fleet.ErrInvalid, p.Name, r.Param(p))
 	}
 	return fleet.Revision(n), nil
 }
@@ -284,7 +286,7 @@ func (r *Request) maskPasswords(e fleet.Edit) fleet.Edit {
 func (c *Client) Configuration(ctx context.Context, rev fleet.Revision) (Configuration, error) {
 	query := url.Values{}
 	if rev != 0 {
-		query.Set(revisionParam, formatRevision(rev))
+		query.Set(revisionParam.Name, formatRevision(rev))
 	}
 	return getConfig.Query(ctx, c, query)
 }

@@ -23,7 +23,7 @@ import (
 var (
 	ReadConsole = RawEndpoint[ConsoleOutput]{
 		route: "GET /v1/nodes/{node}/console", allow: viewers, scoped: true,
-		query: []string{linesParam, AfterParam, followParam, sessionParam, ownParam},
+		query: []Parameter{linesParam, AfterParam, followParam, sessionParam, ownParam},
 		doc:   "The last lines of a node's serial console, and with follow what it prints from then on, as lines of JSON.",
 	}
 	WriteConsole = Endpoint[ConsoleInput, None]{
@@ -34,11 +34,11 @@ var (
 )
 
 // Query parameters of ReadConsole.
-const (
-	linesParam   = "lines"
-	followParam  = "follow"
-	sessionParam = "session"
-	ownParam     = "own"
+var (
+	linesParam   = numberParameter("lines", "how many of the last lines to return")
+	followParam  = flagParameter("follow", "go on with what is printed later")
+	sessionParam = textParameter("session", "an id of the reader, who may also write")
+	ownParam     = flagParameter("own", "only what this controller itself has; for controllers")
 )
 
 // A ConsoleQuery selects output of a console.
@@ -51,17 +51,17 @@ type ConsoleQuery struct {
 }
 
 func (q ConsoleQuery) values() url.Values {
-	v := url.Values{linesParam: {strconv.Itoa(q.Lines)}}
-	for name, set := range map[string]bool{followParam: q.Follow, ownParam: q.Own} {
+	v := linesParam.Is(strconv.Itoa(q.Lines))
+	for name, set := range map[string]bool{followParam.Name: q.Follow, ownParam.Name: q.Own} {
 		if set {
 			v.Set(name, "1")
 		}
 	}
 	if q.After != (ConsoleCursor{}) {
-		v.Set(AfterParam, q.After.String())
+		v.Set(AfterParam.Name, q.After.String())
 	}
 	if q.Session != "" {
-		v.Set(sessionParam, q.Session)
+		v.Set(sessionParam.Name, q.Session)
 	}
 	return v
 }
@@ -70,16 +70,15 @@ func (q ConsoleQuery) values() url.Values {
 const maxConsoleLines = 100_000
 
 func parseConsoleQuery(r *Request) (q ConsoleQuery, err error) {
-	v := r.URL.Query()
-	if text := v.Get(linesParam); text != "" {
+	if text := r.Param(linesParam); text != "" {
 		if q.Lines, err = strconv.Atoi(text); err != nil || q.Lines < 0 || q.Lines > maxConsoleLines {
-			return q, fmt.Errorf("%w %s %.40q: want 0 to %d", fleet.ErrInvalid, linesParam, text, maxConsoleLines)
+			return q, fmt.Errorf("%w %s %.40q: want 0 to %d", fleet.ErrInvalid, linesParam.Name, text, maxConsoleLines)
 		}
 	}
-	if q.After, err = parseConsoleCursor(v.Get(AfterParam)); err != nil {
+	if q.After, err = parseConsoleCursor(r.Param(AfterParam)); err != nil {
 		return q, err
 	}
-	q.Session = v.Get(sessionParam)
+	q.Session = r.Param(sessionParam)
 	var followErr, ownErr error
 	q.Follow, followErr = r.Flag(followParam)
 	q.Own, ownErr = r.Flag(ownParam)
@@ -107,7 +106,8 @@ func parseConsoleCursor(text string) (ConsoleCursor, error) {
 	id, position, _ := strings.Cut(text, ":")
 	n, err := strconv.ParseInt(position, 10, 64)
 	if err != nil || n < 0 {
-		return ConsoleCursor{}, fmt.Errorf("%w %s %.40q: want the next of an earlier answer", fleet.ErrInvalid, AfterParam, text)
+		return ConsoleCursor{}, fmt.Errorf("%w %s %.40q: want the next of an earlier answer", fleet.ErrInvalid,
+			AfterParam.Name, text)
 	}
 	return ConsoleCursor{id, n}, nil
 }

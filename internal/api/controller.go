@@ -23,7 +23,7 @@ var (
 		doc: "All controllers, as seen by the one that answers.",
 	}
 	AddToken = Endpoint[TokenRequest, JoinToken]{
-		route: "POST /v1/controllers/tokens", allow: admins, query: []string{whyParam},
+		route: "POST /v1/controllers/tokens", allow: admins, query: []Parameter{whyParam},
 		doc: "Create a token with which one machine can join as a controller.",
 	}
 	JoinController = Endpoint[JoinRequest, JoinAnswer]{
@@ -35,11 +35,11 @@ var (
 		doc: "Transfer the leadership to another controller.",
 	}
 	removeController = Endpoint[None, Change]{
-		route: "DELETE /v1/controllers/{controller}", allow: admins, changes: true, query: []string{forceParam},
+		route: "DELETE /v1/controllers/{controller}", allow: admins, changes: true, query: []Parameter{forceParam},
 		doc: "Remove a controller from the cluster.",
 	}
 	GetBackup = StreamEndpoint{
-		route: "GET /v1/backup", allow: admins, query: []string{BlobsParam},
+		route: "GET /v1/backup", allow: admins, query: []Parameter{BlobsParam},
 		doc: "A backup of the state, with checksums.",
 	}
 )
@@ -298,7 +298,7 @@ func Join(ctx context.Context, address, pin string, r JoinRequest) (JoinAnswer, 
 func (c *Client) Backup(ctx context.Context, w io.Writer, blobs bool) error {
 	query := url.Values{}
 	if blobs {
-		query.Set(BlobsParam, "1")
+		query.Set(BlobsParam.Name, "1")
 	}
 	resp, err := c.Do(ctx, newRequest(GetBackup, None{}, query))
 	if err != nil {

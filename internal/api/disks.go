@@ -45,7 +45,7 @@ type DiskSwitch struct {
 var (
 	listDisks = Endpoint[None, NodeDisks]{
 		route: "GET /v1/disks", allow: viewers, scoped: true, reads: consistentRead,
-		query: []string{selectParam, lossesParam},
+		query: []Parameter{selectParam, lossesParam},
 		doc:   "The disks that all nodes or the selected ones last reported, and what their next boots do with them.",
 	}
 	SwitchDisks = Endpoint[DiskSwitchRequest, DiskSwitch]{
@@ -67,7 +67,7 @@ func (h DiskHandler) Routes() []Route {
 
 // NodeDisks returns the disks of the selected nodes, and what their next boots do with them.
 func (c *Client) NodeDisks(ctx context.Context, selection string) (NodeDisks, error) {
-	return listDisks.Query(ctx, c, url.Values{selectParam: {selection}})
+	return listDisks.Query(ctx, c, selectParam.Is(selection))
 }
 
 // forecasts takes as long as it needs: an image is verified before it is read for the first time.
@@ -142,10 +142,10 @@ func rollbackDisksWarning(state fleet.State, rev fleet.Revision) []string {
 }
 
 // lossesParam asks for NodeDisks.Losses alone.
-const lossesParam = "losses"
+var lossesParam = flagParameter("losses", "answer only with the data that the next boots destroy")
 
 // BootLosses returns warnings about the data that the next real boots of the selected nodes destroy.
 func (c *Client) BootLosses(ctx context.Context, selection string) ([]string, error) {
-	d, err := listDisks.Query(ctx, c, url.Values{selectParam: {selection}, lossesParam: {"1"}})
+	d, err := listDisks.Query(ctx, c, url.Values{selectParam.Name: {selection}, lossesParam.Name: {"1"}})
 	return d.Losses, err
 }

@@ -21,16 +21,16 @@ import (
 var (
 	listEvents = Endpoint[None, EventPage]{
 		route: "GET /v1/events", allow: viewers, scoped: true,
-		query: []string{selectParam, userParam, kindParam, sinceParam, untilParam, limitParam, pageParam, AfterParam},
+		query: []Parameter{selectParam, userParam, kindParam, sinceParam, untilParam, limitParam, pageParam, AfterParam},
 		doc: "Events, the latest first; one page. " +
 			"With after, those that came since that cursor, the earliest first; it waits three seconds for one.",
 	}
 	peerEvents = Endpoint[None, EventPage]{
-		route: "GET /v1/peer/events", allow: controllers, query: []string{AfterParam},
+		route: "GET /v1/peer/events", allow: controllers, query: []Parameter{AfterParam},
 		doc: "The events of all controllers after a cursor, which acknowledges the earlier ones; waits for new ones.",
 	}
 	listOffenders = Endpoint[None, offenders.Ranking]{
-		route: "GET /v1/offenders", allow: viewers, query: []string{selectParam},
+		route: "GET /v1/offenders", allow: viewers, query: []Parameter{selectParam},
 		doc: "Machines by their crashes, quarantines and repairs of the last 30 days, the worst first.",
 	}
 	announceSSH = Endpoint[SSHRequest, None]{
@@ -56,12 +56,12 @@ func (h EventHandler) Routes() []Route {
 }
 
 // The query parameters of events.
-const (
-	userParam  = "user"
-	kindParam  = "kind"
-	sinceParam = "since"
-	untilParam = "until"
-	pageParam  = "page"
+var (
+	userParam  = textParameter("user", "only events of this user, such as mia or operator/mia; may be repeated")
+	kindParam  = textParameter("kind", "only events of this kind; may be repeated")
+	sinceParam = textParameter("since", "only events at or after this time, in RFC 3339")
+	untilParam = textParameter("until", "only events at or before this time, in RFC 3339")
+	pageParam  = textParameter("page", "the next_page of an earlier answer")
 )
 
 const (
@@ -83,20 +83,20 @@ func (h EventHandler) listEvents(ctx context.Context, r *Request, _ None) (Event
 	if err != nil {
 		return EventPage{}, err
 	}
-	if err := r.permitNamed(query.Get(selectParam)); err != nil {
+	if err := r.permitNamed(r.Param(selectParam)); err != nil {
 		return EventPage{}, err
 	}
 	h.Events.AddChanges(r.State) // a change that was just acknowledged must be in the answer
-	if query.Has(AfterParam) {
+	if r.Has(AfterParam) {
 		return h.followEvents(ctx, r, filter)
 	}
-	limit, err := limitOf(query, defaultEvents)
+	limit, err := limitOf(r, defaultEvents)
 	if err != nil {
 		return EventPage{}, err
 	}
 	var before events.Position
-	if query.Has(pageParam) {
-		if before, err = events.ParsePosition(query.Get(pageParam)); err != nil {
+	if r.Has(pageParam) {
+		if before, err = events.ParsePosition(r.Param(pageParam)); err != nil {
 			return EventPage{}, err
 		}
 	}
@@ -107,16 +107,14 @@ func (h EventHandler) listEvents(ctx context.Context, r *Request, _ None) (Event
 	answer := EventPage{Events: events.WithSentences(page.Events), Cursor: page.Cursor.String()}
 	if page.More {
 		answer.NextPage = page.Last.String()
-		query.Set(pageParam, answer.NextPage)
-		r.next = r.URL.Path + "?" + query.Encode()
+		r.setNext(pageParam, answer.NextPage)
 	}
 	return answer, err
 }
 
 // followEvents answers with the events after a cursor.
 func (h EventHandler) followEvents(ctx context.Context, r *Request, filter events.Filter) (EventPage, error) {
-	query := r.URL.Query()
-	after, err := events.ParseCursor(query.Get(AfterParam))
+	after, err := events.ParseCursor(r.Param(AfterParam))
 	if err != nil {
 		return EventPage{}, err
 	}
@@ -137,7 +135,7 @@ func (h EventHandler) followEvents(ctx context.Context, r *Request, filter event
 }
 
 func (h EventHandler) sendEvents(ctx context.Context, r *Request, _ None) (EventPage, error) {
-	after, err := events.ParseCursor(r.URL.Query().Get(AfterParam))
+	after, err := events.ParseCursor(r.Param(AfterParam))
 	if err != nil {
 		return EventPage{}, err
 	}
@@ -156,11 +154,10 @@ func (h EventHandler) eventsAfter(ctx context.Context, after events.Cursor, wait
 
 // eventNodes returns events.Filter.Nodes for a request. Nodes that are named need not exist any more.
 func (r *Request) eventNodes(state fleet.State) (map[string]bool, error) {
-	query := r.URL.Query()
-	if !query.Has(selectParam) {
+	if !r.Has(selectParam) {
 		return r.Limit.Set(state), nil
 	}
-	names, err := patch.MatchNodes(state, r.observer(state), query.Get(selectParam))
+	names, err := patch.MatchNodes(state, r.observer(state), r.Param(selectParam))
 	nodes := make(map[string]bool, len(names))
 	for _, name := range r.Limit.Keep(state, names) {
 		nodes[name] = true
@@ -170,14 +167,14 @@ func (r *Request) eventNodes(state fleet.State) (map[string]bool, error) {
 
 // parseEventFilter returns the filter of a query, without its nodes.
 func parseEventFilter(query url.Values) (f events.Filter, err error) {
-	f.Users = query[userParam]
-	for _, kind := range query[kindParam] {
+	f.Users = query[userParam.Name]
+	for _, kind := range query[kindParam.Name] {
 		if !slices.Contains(events.Kinds(), events.Kind(kind)) {
-			return f, fmt.Errorf("%w %s %.40q: want one of %s", fleet.ErrInvalid, kindParam, kind, events.Kinds())
+			return f, fmt.Errorf("%w %s %.40q: want one of %s", fleet.ErrInvalid, kindParam.Name, kind, events.Kinds())
 		}
 		f.Kinds = append(f.Kinds, events.Kind(kind))
 	}
-	for name, t := range map[string]*time.Time{sinceParam: &f.Since, untilParam: &f.Until} {
+	for name, t := range map[string]*time.Time{sinceParam.Name: &f.Since, untilParam.Name: &f.Until} {
 		if !query.Has(name) {
 			continue
 		}
@@ -238,19 +235,19 @@ type EventQuery struct {
 }
 
 func (q EventQuery) values() url.Values {
-	v := url.Values{userParam: q.Users, kindParam: q.Kinds}
-	for name, text := range map[string]string{selectParam: q.Nodes, pageParam: q.Page} {
+	v := url.Values{userParam.Name: q.Users, kindParam.Name: q.Kinds}
+	for name, text := range map[string]string{selectParam.Name: q.Nodes, pageParam.Name: q.Page} {
 		if text != "" {
 			v.Set(name, text)
 		}
 	}
-	for name, t := range map[string]time.Time{sinceParam: q.Since, untilParam: q.Until} {
+	for name, t := range map[string]time.Time{sinceParam.Name: q.Since, untilParam.Name: q.Until} {
 		if !t.IsZero() {
 			v.Set(name, t.UTC().Format(time.RFC3339Nano))
 		}
 	}
 	if q.Limit != 0 {
-		v.Set(limitParam, strconv.Itoa(q.Limit))
+		v.Set(limitParam.Name, strconv.Itoa(q.Limit))
 	}
 	return v
 }
@@ -266,7 +263,7 @@ func (c *Client) EventsAfter(ctx context.Context, q EventQuery, cursor string) (
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	query := q.values()
-	query.Set(AfterParam, cursor)
+	query.Set(AfterParam.Name, cursor)
 	return listEvents.Query(ctx, c, query)
 }
 
@@ -275,7 +272,7 @@ func (c *Client) EventsAfter(ctx context.Context, q EventQuery, cursor string) (
 func (c *PeerClient) Events(ctx context.Context, address, cursor string) (EventPage, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*peerEventTimeout)
 	defer cancel()
-	return callPeer[EventPage](ctx, c.streams, address, newRequest(peerEvents, None{}, url.Values{AfterParam: {cursor}}))
+	return callPeer[EventPage](ctx, c.streams, address, newRequest(peerEvents, None{}, AfterParam.Is(cursor)))
 }
 
 // An SSHRequest describes SSH connections, which do not pass through a controller. It leaves out the command, because
@@ -307,7 +304,7 @@ func (c *Client) AnnounceSSH(ctx context.Context, q SSHRequest) error {
 // listOffenders ranks all machines before it selects some, since only all of them show which failed together.
 func (h EventHandler) listOffenders(_ context.Context, r *Request, _ None) (offenders.Ranking, error) {
 	var selected map[string]bool
-	if r.URL.Query().Has(selectParam) {
+	if r.Has(selectParam) {
 		nodes, err := r.selectedNodes()
 		if err != nil {
 			return offenders.Ranking{}, err

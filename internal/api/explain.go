@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"net/url"
 	"slices"
 	"strconv"
 
@@ -21,7 +20,7 @@ var (
 		doc: "The fields of a node, each with the profile or object that sets it.",
 	}
 	listProvenance = Endpoint[None, []NodeProvenance]{
-		route: "GET /v1/why", allow: viewers, reads: consistentRead, query: []string{limitParam, AfterParam},
+		route: "GET /v1/why", allow: viewers, reads: consistentRead, query: []Parameter{limitParam, AfterParam},
 		doc: "The fields of all nodes, each with the profile or object that sets it; one page.",
 	}
 )
@@ -71,16 +70,15 @@ type NodeProvenance struct {
 const ProvenancePage = 1000
 
 func (h ExplainHandler) listProvenance(ctx context.Context, r *Request, _ None) ([]NodeProvenance, error) {
-	query := r.URL.Query()
-	limit, err := limitOf(query, ProvenancePage)
+	limit, err := limitOf(r, ProvenancePage)
 	if err != nil {
 		return nil, err
 	}
-	if query.Get(AfterParam) == "" {
+	if r.Param(AfterParam) == "" {
 		r.warnOfDisksOff(r.State.ResolveAll())
 	}
 	page := make([]NodeProvenance, 0, min(limit, r.State.CountNodes()))
-	for n := range r.pageOf(query, limit) {
+	for n := range r.pageOf(limit) {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
@@ -95,9 +93,9 @@ func (h ExplainHandler) listProvenance(ctx context.Context, r *Request, _ None) 
 
 // ProvenanceAfter returns the same of the next ProvenancePage nodes after one, by name: fewer are the last ones.
 func (c *Client) ProvenanceAfter(ctx context.Context, name string) ([]NodeProvenance, error) {
-	query := url.Values{limitParam: {strconv.Itoa(ProvenancePage)}}
+	query := limitParam.Is(strconv.Itoa(ProvenancePage))
 	if name != "" {
-		query.Set(AfterParam, name)
+		query.Set(AfterParam.Name, name)
 	}
 	return listProvenance.Query(ctx, c, query)
 }

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/power"
@@ -40,7 +39,8 @@ func (h HardwareHandler) fillHardware(ctx context.Context, r *Request, body Hard
 }
 
 // detailParam names a field of an inventory.View that is set on request. It may be repeated.
-const detailParam = "detail"
+var detailParam = textParameter("detail", "what to add for each machine; may be repeated",
+	DetailParts, DetailSettings, DetailDifferences)
 
 // The values of detailParam.
 const (
@@ -56,12 +56,12 @@ const MaxDetailedNodes = 256
 var (
 	listHardware = Endpoint[None, []inventory.View]{
 		route: "GET /v1/hardware", allow: viewers, scoped: true, reads: consistentRead,
-		query: []string{selectParam, detailParam},
+		query: []Parameter{selectParam, detailParam},
 		doc:   "The machines of all nodes, or of the selected ones. For up to 256: parts, settings or differences.",
 	}
 	listOutliers = Endpoint[None, inventory.Outliers]{
 		route: "GET /v1/hardware/outliers", allow: viewers, scoped: true, reads: consistentRead,
-		query: []string{selectParam},
+		query: []Parameter{selectParam},
 		doc:   "The machines that differ from the others of their model, among all nodes or the selected ones.",
 	}
 	RefreshHardware = ProgressEndpoint[RefreshHardwareRequest, []power.Result]{
@@ -77,7 +77,7 @@ var (
 		doc: "Deliver the parts of the node's machine.",
 	}
 	PeerHardware = Endpoint[None, Readings]{
-		route: "GET /v1/peer/hardware", allow: controllers, query: []string{AfterParam},
+		route: "GET /v1/peer/hardware", allow: controllers, query: []Parameter{AfterParam},
 		doc: "The readings of machines that a controller has taken after a cursor; one page.",
 	}
 	PeerRefreshHardware = ProgressEndpoint[RefreshHardwareRequest, []power.Result]{
@@ -126,8 +126,8 @@ type Readings struct {
 
 // machinesAsked returns the nodes in the selection of a request, or else all. There may be none.
 func (r *Request) machinesAsked() (names []string, err error) {
-	if query := r.URL.Query(); query.Has(selectParam) {
-		names, err = r.chooseNodes(query.Get(selectParam), patch.MatchNodes)
+	if r.Has(selectParam) {
+		names, err = r.chooseNodes(r.Param(selectParam), patch.MatchNodes)
 		for _, name := range names {
 			if _, exists := r.State.Node(name); !exists {
 				return nil, fmt.Errorf("node %s: %w", name, fleet.ErrNotFound)
@@ -140,7 +140,7 @@ func (r *Request) machinesAsked() (names []string, err error) {
 
 func (h HardwareHandler) listHardware(_ context.Context, r *Request, _ None) ([]inventory.View, error) {
 	names, err := r.machinesAsked()
-	details := r.URL.Query()[detailParam]
+	details := r.URL.Query()[detailParam.Name]
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +189,7 @@ func (h HardwareHandler) copyBaseline(ctx context.Context, r *Request, q Baselin
 // Hardware returns the machines of the nodes in a selection, or of all if that is "".
 func (c *Client) Hardware(ctx context.Context, selection string, details ...string) ([]inventory.View, error) {
 	query := selecting(selection)
-	query[detailParam] = details
+	query[detailParam.Name] = details
 	return listHardware.Query(ctx, c, query)
 }
 
@@ -200,7 +200,7 @@ func (c *Client) Outliers(ctx context.Context, selection string) (inventory.Outl
 
 // Readings returns the readings that another controller has taken after the Next of an earlier answer.
 func (c *PeerClient) Readings(ctx context.Context, address, after string) (Readings, error) {
-	return callPeer[Readings](ctx, c.streams, address, newRequest(PeerHardware, None{}, url.Values{AfterParam: {after}}))
+	return callPeer[Readings](ctx, c.streams, address, newRequest(PeerHardware, None{}, AfterParam.Is(after)))
 }
 
 // RefreshHardware is Client.RefreshHardware on another controller.

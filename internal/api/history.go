@@ -16,11 +16,11 @@ import (
 var (
 	listHistory = Endpoint[None, []HistoryEntry]{
 		route: "GET /v1/config/history", allow: viewers, reads: consistentRead,
-		query: []string{limitParam, beforeParam, objectParam},
+		query: []Parameter{limitParam, beforeParam, objectParam},
 		doc:   "Changes, the latest first.",
 	}
 	compareRevisions = Endpoint[None, Comparison]{
-		route: "GET /v1/config/diff", allow: viewers, reads: consistentRead, query: []string{fromParam, toParam},
+		route: "GET /v1/config/diff", allow: viewers, reads: consistentRead, query: []Parameter{fromParam, toParam},
 		doc: "Differences between the configurations of two revisions.",
 	}
 )
@@ -51,9 +51,10 @@ const (
 )
 
 // The query parameters of the history.
-const (
-	beforeParam = "before" // a revision: only changes before it
-	objectParam = "object" // KIND/NAME: only changes of one object
+var (
+	beforeParam = numberParameter("before", "only changes before this revision")
+	objectParam = textParameter("object",
+		"only changes of this object: KIND/NAME, such as node/n1 or image/debian, or cluster")
 )
 
 // parseObject parses "KIND/NAME", or "cluster".
@@ -67,20 +68,19 @@ func parseObject(text string) (fleet.Ref, error) {
 }
 
 func (h ConfigHandler) history(_ context.Context, r *Request, _ None) ([]HistoryEntry, error) {
-	query := r.URL.Query()
-	limit, err := limitOf(query, defaultHistory)
+	limit, err := limitOf(r, defaultHistory)
 	if err != nil {
 		return nil, err
 	}
 	before := r.State.Revision() + 1
-	if query.Has(beforeParam) {
-		if before, err = revisionOf(query, beforeParam); err != nil {
+	if r.Has(beforeParam) {
+		if before, err = revisionOf(r, beforeParam); err != nil {
 			return nil, err
 		}
 	}
 	var object fleet.Ref
-	if query.Has(objectParam) {
-		if object, err = parseObject(query.Get(objectParam)); err != nil {
+	if r.Has(objectParam) {
+		if object, err = parseObject(r.Param(objectParam)); err != nil {
 			return nil, err
 		}
 	}
@@ -90,8 +90,7 @@ func (h ConfigHandler) history(_ context.Context, r *Request, _ None) ([]History
 			continue
 		}
 		if len(entries) == limit {
-			query.Set(beforeParam, formatRevision(entries[limit-1].Revision))
-			r.next = r.URL.Path + "?" + query.Encode()
+			r.setNext(beforeParam, formatRevision(entries[limit-1].Revision))
 			break
 		}
 		entries = append(entries, HistoryEntry{
@@ -117,20 +116,19 @@ type Comparison struct {
 }
 
 // The query parameters of a Comparison, each a revision. Without toParam it is now.
-const (
-	fromParam = "from"
-	toParam   = "to"
+var (
+	fromParam = numberParameter("from", "the earlier revision")
+	toParam   = numberParameter("to", "the later revision; default: the present one")
 )
 
 func (h ConfigHandler) compare(_ context.Context, r *Request, _ None) (Comparison, error) {
-	query := r.URL.Query()
-	from, err := revisionOf(query, fromParam)
+	from, err := revisionOf(r, fromParam)
 	if err != nil {
 		return Comparison{}, err
 	}
 	to := r.State.Revision()
-	if query.Has(toParam) {
-		if to, err = revisionOf(query, toParam); err != nil {
+	if r.Has(toParam) {
+		if to, err = revisionOf(r, toParam); err != nil {
 			return Comparison{}, err
 		}
 	}
@@ -164,22 +162,22 @@ type HistoryQuery struct {
 func (c *Client) History(ctx context.Context, q HistoryQuery) ([]HistoryEntry, error) {
 	query := url.Values{}
 	if q.Before != 0 {
-		query.Set(beforeParam, formatRevision(q.Before))
+		query.Set(beforeParam.Name, formatRevision(q.Before))
 	}
 	if q.Limit != 0 {
-		query.Set(limitParam, strconv.Itoa(q.Limit))
+		query.Set(limitParam.Name, strconv.Itoa(q.Limit))
 	}
 	if q.Object != "" {
-		query.Set(objectParam, q.Object)
+		query.Set(objectParam.Name, q.Object)
 	}
 	return listHistory.Query(ctx, c, query)
 }
 
 // Compare returns how the configuration differs between two revisions; a to of 0 is now.
 func (c *Client) Compare(ctx context.Context, from, to fleet.Revision) (Comparison, error) {
-	query := url.Values{fromParam: {formatRevision(from)}}
+	query := fromParam.Is(formatRevision(from))
 	if to != 0 {
-		query.Set(toParam, formatRevision(to))
+		query.Set(toParam.Name, formatRevision(to))
 	}
 	return compareRevisions.Query(ctx, c, query)
 }

@@ -37,7 +37,7 @@ var (
 		doc: "Add the version that NAME:VERSION names, or the current one of each architecture, to another image.",
 	}
 	deleteImage = Endpoint[None, Change]{
-		route: "DELETE /v1/images/{image}", allow: operators, changes: true, query: []string{forceParam},
+		route: "DELETE /v1/images/{image}", allow: operators, changes: true, query: []Parameter{forceParam},
 		doc: "Remove an image, or the version that NAME:VERSION names, unless nodes run it or boot it next.",
 	}
 	GetSwarm = Endpoint[None, SwarmView]{

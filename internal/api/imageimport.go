@@ -16,7 +16,7 @@ import (
 // ImportImage is the endpoint that makes an image version from a tar stream.
 var ImportImage = ProgressEndpoint[ImportRequest, fleet.ImageVersion]{
 	route: "POST /v1/images/{image}/import", allow: operators, limit: unlimited,
-	query: []string{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, whyParam},
+	query: []Parameter{sourceParam, sizeParam, firmwareParam, stageParam, compressionParam, whyParam},
 	doc: "Make a new version of an image from a tar stream. " +
 		"The answer is lines of JSON; the last has the version or an error.",
 }
@@ -36,13 +36,14 @@ type ImportRequest struct {
 }
 
 // The query parameters of an import.
-const (
-	sourceParam   = "source"
-	sizeParam     = "size"
-	firmwareParam = "firmware" // "1"
-	stageParam    = "stage"    // "1"
-
-	compressionParam = "compression"
+var (
+	sourceParam   = textParameter("source", "what the user calls the source of the stream")
+	sizeParam     = numberParameter("size", "bytes of all files in the stream, for progress")
+	firmwareParam = flagParameter("firmware", "put the image's firmware of network cards into the initramfs")
+	stageParam    = flagParameter("stage",
+		"keep the present version of the image current, so that no node boots the new one yet")
+	compressionParam = textParameter("compression",
+		"zstd, xz or gzip; by default the first of them that the image's kernels read")
 )
 
 // decode sets all fields from a request.
@@ -50,20 +51,20 @@ func (i *ImportRequest) decode(r *Request) (err error) {
 	if !isUpload(r) {
 		return fmt.Errorf("%w request: its Content-Type is %q, want %s", fleet.ErrInvalid, r.Header.Get("Content-Type"), tarType)
 	}
-	query := r.URL.Query()
-	*i = ImportRequest{Name: r.PathValue("image"), Tar: r.Body, Source: query.Get(sourceParam), Author: r.Author, Message: query.Get(whyParam)}
+	*i = ImportRequest{Name: r.PathValue("image"), Tar: r.Body, Source: r.Param(sourceParam), Author: r.Author,
+		Message: r.Message()}
 	if i.Firmware, err = r.Flag(firmwareParam); err != nil {
 		return err
 	}
 	if i.Stage, err = r.Flag(stageParam); err != nil {
 		return err
 	}
-	if i.Compression = query.Get(compressionParam); i.Compression != "" {
+	if i.Compression = r.Param(compressionParam); i.Compression != "" {
 		if err := squashfs.CheckCompression(i.Compression); err != nil {
 			return fmt.Errorf("%w %w", fleet.ErrInvalid, err)
 		}
 	}
-	i.Size, _ = strconv.ParseInt(query.Get(sizeParam), 10, 64) // for progress only
+	i.Size, _ = strconv.ParseInt(r.Param(sizeParam), 10, 64) // for progress only
 	return fleet.CheckName("image", i.Name)
 }
 
@@ -99,16 +100,16 @@ func (c *Client) ImportImage(ctx context.Context, image string, from ImageSource
 		}
 	}
 	query := ChangeOptions{Message: message}.query()
-	query.Set(sourceParam, from.Name)
-	query.Set(sizeParam, strconv.FormatInt(from.Size, 10))
+	query.Set(sourceParam.Name, from.Name)
+	query.Set(sizeParam.Name, strconv.FormatInt(from.Size, 10))
 	if from.Firmware {
-		query.Set(firmwareParam, "1")
+		query.Set(firmwareParam.Name, "1")
 	}
 	if from.Compression != "" {
-		query.Set(compressionParam, from.Compression)
+		query.Set(compressionParam.Name, from.Compression)
 	}
 	if from.Stage {
-		query.Set(stageParam, "1")
+		query.Set(stageParam.Name, "1")
 	}
 	r := newRequest(ImportImage, ImportRequest{}, query, image)
 	r.Header = http.Header{"Content-Type": {tarType}}

@@ -21,12 +21,12 @@ import (
 var (
 	listNodes = Endpoint[None, []NodeView]{
 		route: "GET /v1/nodes", allow: viewers, scoped: true, reads: consistentRead,
-		query: []string{selectParam, emptyParam, resolvedParam, briefParam, limitParam, AfterParam},
+		query: []Parameter{selectParam, emptyParam, resolvedParam, briefParam, limitParam, AfterParam},
 		doc:   "All nodes, or the selected ones, by name. Resolved ones are without the settings firmware and bios.",
 	}
 	getNode = Endpoint[None, NodeView]{
 		route: "GET /v1/nodes/{node}", allow: viewers, scoped: true, reads: consistentRead,
-		query: []string{resolvedParam},
+		query: []Parameter{resolvedParam},
 		doc:   "One node.",
 	}
 	ListBoots = Endpoint[None, []fleet.Boot]{
@@ -67,13 +67,13 @@ func (h NodeHandler) Routes() []Route {
 }
 
 // The query parameters of lists of nodes, beside AfterParam.
-const (
-	selectParam   = "select"   // see package selection
-	limitParam    = "limit"    // of the page; the answer's Link header names the next one
-	resolvedParam = "resolved" // "1": with the fields of their profiles
-	briefParam    = "brief"    // "1": see NodeQuery.Brief
-
-	emptyParam = "allow_empty" // "1": a selection without nodes is an empty list, not an error
+var (
+	selectParam   = textParameter("select", "only these nodes, such as n[1-9],@rack3,&profile=gpu,!n7")
+	limitParam    = numberParameter("limit", "the largest number of items to return")
+	resolvedParam = flagParameter("resolved", "include the settings that come from profiles")
+	briefParam    = flagParameter("brief",
+		"without the fields that take most room, such as interfaces, bmc, tags and resources")
+	emptyParam = flagParameter("allow_empty", "a selection without nodes gives an empty list, not the error not_found")
 )
 
 // A NodeView is a node without secrets, and its state.
@@ -128,19 +128,18 @@ func (h NodeHandler) queriedNodes(r *Request) ([]NodeView, error) {
 	if err != nil {
 		return nil, err
 	}
-	query := r.URL.Query()
-	limit, err := limitOf(query, 0)
+	limit, err := limitOf(r, 0)
 	if err != nil {
 		return nil, err
 	}
-	nodes, count := r.pageOf(query, limit), cmp.Or(min(limit, r.State.CountNodes()), r.State.CountNodes())
-	if query.Has(selectParam) {
+	nodes, count := r.pageOf(limit), cmp.Or(min(limit, r.State.CountNodes()), r.State.CountNodes())
+	if r.Has(selectParam) {
 		selected, err := r.selectedNodes()
 		if err != nil {
 			return nil, err
 		}
 		nodes, count = slices.Values(selected), len(selected)
-	} else if resolved && limit == 0 && !query.Has(AfterParam) && r.Limit.IsAll() {
+	} else if resolved && limit == 0 && !r.Has(AfterParam) && r.Limit.IsAll() {
 		return h.View.NodeViews(r.State), nil
 	}
 	if resolved {
@@ -207,22 +206,22 @@ type NodeQuery struct {
 func (q NodeQuery) values() url.Values {
 	v := url.Values{}
 	if !q.Unresolved {
-		v.Set(resolvedParam, "1")
+		v.Set(resolvedParam.Name, "1")
 	}
 	if q.Select != "" {
-		v.Set(selectParam, q.Select)
+		v.Set(selectParam.Name, q.Select)
 	}
 	if q.AllowEmpty {
-		v.Set(emptyParam, "1")
+		v.Set(emptyParam.Name, "1")
 	}
 	if q.Brief {
-		v.Set(briefParam, "1")
+		v.Set(briefParam.Name, "1")
 	}
 	if q.After != "" {
-		v.Set(AfterParam, q.After)
+		v.Set(AfterParam.Name, q.After)
 	}
 	if q.Limit != 0 {
-		v.Set(limitParam, strconv.Itoa(q.Limit))
+		v.Set(limitParam.Name, strconv.Itoa(q.Limit))
 	}
 	return v
 }

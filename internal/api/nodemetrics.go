@@ -20,10 +20,10 @@ import (
 )
 
 // The query parameters of listTargets, beside selectParam.
-const (
-	portParam    = "port"
-	networkParam = "network"
-	bmcParam     = "bmc" // "1"
+var (
+	portParam    = numberParameter("port", "the TCP port of the exporter; default: 9100, and none with bmc")
+	networkParam = textParameter("network", "the address of each node in this network, instead of its own")
+	bmcParam     = flagParameter("bmc", "the address of each node's BMC, instead of its own")
 )
 
 const nodeExporterPort = 9100
@@ -31,12 +31,12 @@ const nodeExporterPort = 9100
 // What Prometheus asks about single nodes. Both routes answer without a leader, and ServeMetrics has them too.
 var (
 	getNodeMetrics = Endpoint[None, metricsText]{
-		route: "GET " + MetricsPath + "/nodes", allow: viewers, query: []string{selectParam},
+		route: "GET " + MetricsPath + "/nodes", allow: viewers, query: []Parameter{selectParam},
 		doc: "One series for Prometheus for each node, or for the selected ones.",
 	}
 	listTargets = Endpoint[None, []TargetGroup]{
 		route: "GET /v1/prometheus/targets", allow: viewers,
-		query: []string{selectParam, portParam, networkParam, bmcParam},
+		query: []Parameter{selectParam, portParam, networkParam, bmcParam},
 		doc:   "The exporters of all nodes, or of the selected ones, for Prometheus' HTTP service discovery.",
 	}
 )
@@ -132,16 +132,16 @@ func targetGroup(state fleet.State, v NodeView, address netip.Addr, port uint16)
 // exporterPort returns the port that a query asks for. By default that is node_exporter's, and 0 for BMCs.
 func exporterPort(query url.Values) (uint16, error) {
 	switch {
-	case query.Has(portParam):
-	case query.Has(bmcParam):
+	case query.Has(portParam.Name):
+	case query.Has(bmcParam.Name):
 		return 0, nil
 	default:
 		return nodeExporterPort, nil
 	}
-	port, err := strconv.ParseUint(query.Get(portParam), 10, 16)
+	port, err := strconv.ParseUint(query.Get(portParam.Name), 10, 16)
 	if err != nil || port == 0 {
 		return 0, fmt.Errorf("%w %s=%.40q: want the TCP port of the exporter, such as port=9100",
-			fleet.ErrInvalid, portParam, query.Get(portParam))
+			fleet.ErrInvalid, portParam.Name, query.Get(portParam.Name))
 	}
 	return uint16(port), nil
 }
@@ -149,21 +149,21 @@ func exporterPort(query url.Values) (uint16, error) {
 // exporterAddress returns a function for the address of a resolved node that a query asks for, or the zero address.
 func exporterAddress(state fleet.State, query url.Values) (func(fleet.Node) netip.Addr, error) {
 	switch {
-	case query.Has(bmcParam) && (query.Get(bmcParam) != "1" || query.Has(networkParam)):
+	case query.Has(bmcParam.Name) && (query.Get(bmcParam.Name) != "1" || query.Has(networkParam.Name)):
 		return nil, fmt.Errorf("%w %s=%.40q: want 1, and no %s beside it",
-			fleet.ErrInvalid, bmcParam, query.Get(bmcParam), networkParam)
-	case query.Has(bmcParam):
+			fleet.ErrInvalid, bmcParam.Name, query.Get(bmcParam.Name), networkParam.Name)
+	case query.Has(bmcParam.Name):
 		return func(n fleet.Node) netip.Addr { return n.BMC.Address }, nil
-	case !query.Has(networkParam):
+	case !query.Has(networkParam.Name):
 		return func(n fleet.Node) netip.Addr {
 			i, _ := state.Primary(n.Settings)
 			return cmp.Or(state.AddressOf(i), i.IP6)
 		}, nil
 	}
-	network, ok := state.Network(query.Get(networkParam))
+	network, ok := state.Network(query.Get(networkParam.Name))
 	if !ok {
 		return nil, fmt.Errorf("network %.40q: %w; samara network list shows the networks",
-			query.Get(networkParam), fleet.ErrNotFound)
+			query.Get(networkParam.Name), fleet.ErrNotFound)
 	}
 	return func(n fleet.Node) netip.Addr {
 		primary, _ := state.Primary(n.Settings)
@@ -180,12 +180,12 @@ func exporterAddress(state fleet.State, query url.Values) (func(fleet.Node) neti
 // or name some that were deleted: after an error Prometheus would go on with its last list.
 func (h *MetricsHandler) monitoredNodes(state fleet.State, query url.Values) ([]NodeView, error) {
 	switch {
-	case !query.Has(selectParam):
+	case !query.Has(selectParam.Name):
 		return h.View.NodeViews(state), nil
-	case query.Get(selectParam) == "":
+	case query.Get(selectParam.Name) == "":
 		return nil, nil
 	}
-	names, err := patch.MatchNodes(state, h.View.Observer(state), query.Get(selectParam))
+	names, err := patch.MatchNodes(state, h.View.Observer(state), query.Get(selectParam.Name))
 	if err != nil {
 		return nil, err
 	}
@@ -233,11 +233,11 @@ var conditionField = regexp.MustCompile(`&([^&!=]*)`)
 // not show. Such a condition would confirm a guess at a tag, an asset key or a MAC address.
 func checkPublic(query url.Values) error {
 	const advice = "needs a certificate; ask the control port, with one from samara user add"
-	if query.Has(bmcParam) {
-		return fmt.Errorf("%w: %s=1 %s", fleet.ErrForbidden, bmcParam, advice)
+	if query.Has(bmcParam.Name) {
+		return fmt.Errorf("%w: %s=1 %s", fleet.ErrForbidden, bmcParam.Name, advice)
 	}
 	shown := []string{"profile", "rack", "group", "state", "running", "next", "down", "flapping", "reboot_pending"}
-	for _, m := range conditionField.FindAllStringSubmatch(query.Get(selectParam), -1) {
+	for _, m := range conditionField.FindAllStringSubmatch(query.Get(selectParam.Name), -1) {
 		if !slices.Contains(shown, m[1]) {
 			return fmt.Errorf("%w: a condition on %.40q %s; or use one on %s",
 				fleet.ErrForbidden, m[1], advice, strings.Join(shown, ", "))

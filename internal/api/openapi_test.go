@@ -144,9 +144,9 @@ func TestTheDocumentHoldsTogether(t *testing.T) {
 		if r.doc == "" {
 			t.Errorf("%s %s says nothing of itself", r.method, r.pattern)
 		}
-		for _, name := range r.query {
-			if p := queryParameter(name); p.Schema == nil || p.Description == "" {
-				t.Errorf("%s %s takes %s, which is not described", r.method, r.pattern, name)
+		for _, p := range r.query {
+			if p.Schema == nil || p.Description == "" {
+				t.Errorf("%s %s takes %s, which is not described", r.method, r.pattern, p.Name)
 			}
 		}
 	}

@@ -16,11 +16,11 @@ import (
 // Operations are paused, resumed, aborted and reported by the routes of rollouts.
 
 // nameParam selects one operation.
-const nameParam = "name"
+var nameParam = textParameter("name", "only the operation with this name")
 
 var (
 	listOperations = Endpoint[None, []RolloutView]{
-		route: "GET /v1/operations", allow: viewers, scoped: true, reads: consistentRead, query: []string{nameParam},
+		route: "GET /v1/operations", allow: viewers, scoped: true, reads: consistentRead, query: []Parameter{nameParam},
 		doc: "All rollouts and other operations, the latest first.",
 	}
 	StartOperation = Endpoint[OperationRequest, RolloutView]{
@@ -36,7 +36,7 @@ var (
 		doc: "The nodes in maintenance.",
 	}
 	listBurnIns = Endpoint[None, []rollout.BurnInView]{
-		route: "GET /v1/burn-ins", allow: viewers, scoped: true, reads: consistentRead, query: []string{selectParam},
+		route: "GET /v1/burn-ins", allow: viewers, scoped: true, reads: consistentRead, query: []Parameter{selectParam},
 		doc: "The burn-ins of the machines of nodes.",
 	}
 )
@@ -63,7 +63,7 @@ func (h OperationHandler) Routes() []Route {
 type OperationRequest = rollout.OperationRequest
 
 func (h OperationHandler) listOperations(_ context.Context, r *Request, _ None) ([]RolloutView, error) {
-	name := r.URL.Query().Get(nameParam)
+	name := r.Param(nameParam)
 	views := h.View.Operations(r.State).ViewsOf(func(one fleet.Rollout) bool { return name == "" || one.Name == name })
 	views = r.ownViews(views)
 	for i, v := range views {
@@ -186,7 +186,7 @@ func (h OperationHandler) listBurnIns(_ context.Context, r *Request, _ None) ([]
 func (c *Client) Operations(ctx context.Context, name string) ([]RolloutView, error) {
 	query := url.Values{}
 	if name != "" {
-		query.Set(nameParam, name)
+		query.Set(nameParam.Name, name)
 	}
 	return listOperations.Query(ctx, c, query)
 }

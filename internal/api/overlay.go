@@ -87,7 +87,8 @@ type FileContent struct {
 }
 
 // KeysOfParam is a query parameter of GetHostFiles: the nodes whose host keys are wanted, as package hostlist has them.
-const KeysOfParam = "keys_of"
+var KeysOfParam = textParameter("keys_of",
+	"only the host keys of these nodes, such as n[1-9]; if it is empty, none")
 
 // HostFiles are what a machine needs to reach all nodes by name.
 type HostFiles struct {
@@ -115,9 +116,9 @@ type RefreshFailure struct {
 	Reason string `json:"reason"`
 }
 
-const (
-	pathParam   = "path"
-	digestParam = "digest"
+var (
+	pathParam   = textParameter("path", "the path of a file")
+	digestParam = textParameter("digest", "the SHA-256 of the content, which may be that of an earlier revision")
 )
 
 // The endpoints of overlays.
@@ -128,7 +129,7 @@ var (
 	}
 	GetOverlayFile = Endpoint[None, FileContent]{
 		route: "GET /v1/overlays/{overlay}/file", allow: operators, reads: consistentRead,
-		query: []string{pathParam, digestParam},
+		query: []Parameter{pathParam, digestParam},
 		doc:   "The content of a file of an overlay.",
 	}
 	ChangeOverlay = Endpoint[OverlayChange, Change]{
@@ -137,7 +138,7 @@ var (
 	}
 	ChangeOverlays = Endpoint[OverlaysChange, Change]{
 		route: "POST /v1/overlays", allow: operators, plans: true, changes: true, edits: true, limit: MaxOverlayChange,
-		query: []string{overwriteParam},
+		query: []Parameter{overwriteParam},
 		doc:   "Change several overlays together with nodes, profiles and networks, all or none.",
 	}
 	CheckOverlays = ProgressEndpoint[None, []*overlay.Failure]{
@@ -157,7 +158,7 @@ var (
 		doc: "Give running nodes the newest runtime files now, and repair drift. The answer is lines of JSON.",
 	}
 	GetHostFiles = Endpoint[None, HostFiles]{
-		route: "GET /v1/hosts", allow: viewers, reads: consistentRead, query: []string{KeysOfParam},
+		route: "GET /v1/hosts", allow: viewers, reads: consistentRead, query: []Parameter{KeysOfParam},
 		doc: "The names and SSH host keys of all nodes.",
 	}
 	AgentFiles = Endpoint[fleet.FilesRequest, fleet.NodeFiles]{
@@ -216,27 +217,25 @@ func (h OverlayVersionHandler) setOverlayVersion(
 }
 
 // PathParam returns the path in the query of r.
-func (r *Request) PathParam() string { return r.URL.Query().Get(pathParam) }
+func (r *Request) PathParam() string { return r.Param(pathParam) }
 
 // DigestParam returns the digest in the query of r; zero if it has none.
 func (r *Request) DigestParam() (fleet.Digest, error) {
-	if text := r.URL.Query().Get(digestParam); text != "" {
+	if text := r.Param(digestParam); text != "" {
 		return fleet.ParseDigest(text)
 	}
 	return fleet.Digest{}, nil
 }
 
-func pathQuery(path string) url.Values { return url.Values{pathParam: {path}} }
-
 // OverlayFile returns the content of a file of an overlay.
 func (c *Client) OverlayFile(ctx context.Context, overlay, path string) ([]byte, error) {
-	f, err := GetOverlayFile.Query(ctx, c, pathQuery(path), overlay)
+	f, err := GetOverlayFile.Query(ctx, c, pathParam.Is(path), overlay)
 	return f.Content, err
 }
 
 // OverlayContent returns the content of a file that the site has in an overlay, or had at a revision of the history.
 func (c *Client) OverlayContent(ctx context.Context, overlay string, file fleet.OverlayFile) ([]byte, error) {
-	query := url.Values{pathParam: {file.Path}, digestParam: {file.Digest.String()}}
+	query := url.Values{pathParam.Name: {file.Path}, digestParam.Name: {file.Digest.String()}}
 	f, err := GetOverlayFile.Query(ctx, c, query, overlay)
 	return f.Content, err
 }
@@ -256,5 +255,5 @@ func (c *Client) HostFilesOf(ctx context.Context, nodes []string) (HostFiles, er
 	if len(list) > maxHeaderBytes/4 { // escaping can triple it
 		return GetHostFiles.Get(ctx, c)
 	}
-	return GetHostFiles.Query(ctx, c, url.Values{KeysOfParam: {list}})
+	return GetHostFiles.Query(ctx, c, KeysOfParam.Is(list))
 }

@@ -16,7 +16,7 @@ import (
 )
 
 var getOverview = RawEndpoint[OverviewLine]{
-	route: "GET /v1/overview", allow: viewers, scoped: true, query: []string{selectParam},
+	route: "GET /v1/overview", allow: viewers, scoped: true, query: []Parameter{selectParam},
 	doc: "The whole cluster in brief, and then each second what has changed: lines of JSON. It needs no quorum.",
 }
 
@@ -116,7 +116,7 @@ func (h *OverviewHandler) overview(w http.ResponseWriter, r *Request) error {
 			lines.write(OverviewLine{Time: snapshot.Time, Error: encodeError(err)})
 			return nil
 		}
-		now := snapshot.limitedTo(limit).pictureFor(c.may(operators), r.URL.Query().Get(selectParam))
+		now := snapshot.limitedTo(limit).pictureFor(c.may(operators), r.Param(selectParam))
 		lines.write(now.since(sent))
 		sent = now
 		_ = retry.Sleep(ctx, time.Until(snapshot.staleAt))

@@ -36,11 +36,11 @@ var (
 		doc: "Transfer the leadership from this controller to another.",
 	}
 	PeerObserved = Endpoint[None, Observations]{
-		route: "GET /v1/peer/observed", allow: controllers, query: []string{AfterParam, HearsParam},
+		route: "GET /v1/peer/observed", allow: controllers, query: []Parameter{AfterParam, HearsParam},
 		doc: "Observations of machines that boot; waits for new ones.",
 	}
 	PeerRemembered = Endpoint[None, Remembered]{
-		route: "GET /v1/peer/remembered", allow: controllers, query: []string{AfterParam, HearsParam},
+		route: "GET /v1/peer/remembered", allow: controllers, query: []Parameter{AfterParam, HearsParam},
 		doc: "All that a controller knows of boots; one page.",
 	}
 	PeerPull = ProgressEndpoint[PullRequest, None]{
@@ -83,7 +83,7 @@ type Heartbeat struct {
 
 // HearsParam has the ids of the asking controller and of those whose observations it receives. Controllers up to format
 // 9 do not send it, and get Observations.Boots in place of Observations.Facts.
-const HearsParam = "hears"
+var HearsParam = textParameter("hears", "a controller whose observations the asking one receives; may be repeated")
 
 // Observations are what one controller saw of machines that boot.
 type Observations struct {
@@ -189,7 +189,7 @@ func (c *PeerClient) Transfer(ctx context.Context, address, to string) error {
 func (c *PeerClient) Observed(ctx context.Context, address, after string, hears []string) (Observations, error) {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	request := newRequest(PeerObserved, None{}, url.Values{AfterParam: {after}, HearsParam: hears})
+	request := newRequest(PeerObserved, None{}, url.Values{AfterParam.Name: {after}, HearsParam.Name: hears})
 	return callPeer[Observations](ctx, c.streams, address, request)
 }
 
@@ -197,7 +197,7 @@ func (c *PeerClient) Observed(ctx context.Context, address, after string, hears 
 func (c *PeerClient) Remembered(ctx context.Context, address, after, self string) (Remembered, error) {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	request := newRequest(PeerRemembered, None{}, url.Values{AfterParam: {after}, HearsParam: {self}})
+	request := newRequest(PeerRemembered, None{}, url.Values{AfterParam.Name: {after}, HearsParam.Name: {self}})
 	return callPeer[Remembered](ctx, c.streams, address, request)
 }
 

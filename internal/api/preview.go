@@ -21,7 +21,7 @@ var (
 		doc: "Preview a patch that adds, changes or deletes nodes, profiles or networks, as the command line shows it.",
 	}
 	planRollback = Endpoint[RollbackRequest, ChangePreview]{
-		route: "POST /v1/config/rollback/plan", allow: viewers, readOnly: true, query: []string{whyParam},
+		route: "POST /v1/config/rollback/plan", allow: viewers, readOnly: true, query: []Parameter{whyParam},
 		doc: "Preview a rollback, as the command line shows it.",
 	}
 )
@@ -88,7 +88,7 @@ func (h ConfigHandler) planPatch(ctx context.Context, r *Request, p Patch) (Chan
 	}
 	if p.From != "" || p.Rename != "" {
 		return ChangePreview{}, fmt.Errorf("%w patch: for a copy or a rename, send PATCH /v1/config with %s=1",
-			fleet.ErrInvalid, dryRunParam)
+			fleet.ErrInvalid, dryRunParam.Name)
 	}
 	release, err := r.slots.dryEdits.acquire()
 	if err != nil {

@@ -18,15 +18,15 @@ import (
 type Problem = problem.Problem
 
 // The query parameters of problems and silences.
-const (
-	codeParam     = "code"
-	subjectParam  = "subject"
-	silencedParam = "silenced" // "1"
+var (
+	codeParam     = textParameter("code", "only problems with this code, and all of them")
+	subjectParam  = textParameter("subject", "only the silences of this subject, such as a controller")
+	silencedParam = flagParameter("silenced", "the problems that silences hide, instead of the others")
 )
 
 var (
 	listProblems = Endpoint[None, []Problem]{
-		route: "GET /v1/problems", allow: viewers, scoped: true, query: []string{codeParam, silencedParam},
+		route: "GET /v1/problems", allow: viewers, scoped: true, query: []Parameter{codeParam, silencedParam},
 		doc: "The problems of the status, critical ones first.",
 	}
 	ListSilences = Endpoint[None, []fleet.Silence]{
@@ -38,8 +38,9 @@ var (
 		doc: "Hide one kind of problem for a time.",
 	}
 	endSilence = Endpoint[None, SilenceChange]{
-		route: "DELETE /v1/silences/{code}", allow: operators, changes: true, query: []string{selectParam, subjectParam},
-		doc: "End the silences of one kind of problem: for the selected nodes, or all.",
+		route: "DELETE /v1/silences/{code}", allow: operators, changes: true,
+		query: []Parameter{selectParam, subjectParam},
+		doc:   "End the silences of one kind of problem: for the selected nodes, or all.",
 	}
 )
 
@@ -92,8 +93,8 @@ func silenceCommand(verb, code, subject, selection string, flags ...string) stri
 func (h ProblemHandler) listProblems(ctx context.Context, r *Request, _ None) ([]Problem, error) {
 	silenced, err := r.Flag(silencedParam)
 	q := problem.Query{Silenced: silenced, Secrets: r.may(operators), Among: r.Limit.Set(r.State)}
-	if query := r.URL.Query(); err == nil && query.Has(codeParam) {
-		q.Code, err = problem.ParseCode(query.Get(codeParam))
+	if err == nil && r.Has(codeParam) {
+		q.Code, err = problem.ParseCode(r.Param(codeParam))
 	}
 	if err != nil {
 		return nil, err
@@ -128,13 +129,12 @@ func (h ProblemHandler) addSilence(ctx context.Context, r *Request, q SilenceReq
 }
 
 func (h ProblemHandler) endSilence(ctx context.Context, r *Request, _ None) (SilenceChange, error) {
-	q := r.URL.Query()
-	one, err := h.silenceOf(r, r.PathValue("code"), q.Get(subjectParam), q.Get(selectParam), q.Has(selectParam))
+	one, err := h.silenceOf(r, r.PathValue("code"), r.Param(subjectParam), r.Param(selectParam), r.Has(selectParam))
 	if err != nil {
 		return SilenceChange{}, err
 	}
 	done, err := h.Changer.Change(ctx, r, fleet.UnsilenceProblem{Code: one.Code, Subject: one.Subject, Nodes: one.Nodes})
-	return SilenceChange{done, one, silenceCommand("unsilence", one.Code, one.Subject, q.Get(selectParam))}, err
+	return SilenceChange{done, one, silenceCommand("unsilence", one.Code, one.Subject, r.Param(selectParam))}, err
 }
 
 // silenceOf checks the code of a silence, and finds its nodes if the request selects some.
@@ -151,13 +151,13 @@ func (h ProblemHandler) silenceOf(r *Request, code, subject, selection string, s
 func (c *Client) Problems(ctx context.Context, code string, silenced bool) ([]Problem, error) {
 	query := url.Values{}
 	if code != "" {
-		query.Set(codeParam, code)
+		query.Set(codeParam.Name, code)
 	}
 	open, err := listProblems.Query(ctx, c, query)
 	if err != nil || !silenced {
 		return open, err
 	}
-	query.Set(silencedParam, "1")
+	query.Set(silencedParam.Name, "1")
 	hidden, err := listProblems.Query(ctx, c, query)
 	return append(slices.Clip(open), hidden...), err
 }

@@ -30,7 +30,7 @@ var (
 		doc: "One network.",
 	}
 	getForm = Endpoint[None, form.Form]{
-		route: "GET /v1/config/forms/{kind}", allow: viewers, reads: consistentRead, query: []string{selectParam},
+		route: "GET /v1/config/forms/{kind}", allow: viewers, reads: consistentRead, query: []Parameter{selectParam},
 		doc: "The fields of a node, profile or network, with the values of the selected nodes or of the named object. " +
 			"Without a selection, it has no values.",
 	}
@@ -108,7 +108,7 @@ func checkFormKind(kind string) error {
 
 func (h ProfileHandler) form(ctx context.Context, r *Request, _ None) (form.Form, error) {
 	defer patience.Step(ctx, "read the settings")()
-	kind, text := r.PathValue("kind"), r.URL.Query().Get(selectParam)
+	kind, text := r.PathValue("kind"), r.Param(selectParam)
 	var names []string
 	err := checkFormKind(kind)
 	if kind == fleet.ObjectNode && text != "" {

@@ -135,7 +135,7 @@ func (ch *Changer) ChangeConfig(
 		if errors.Is(err, fleet.ErrConflict) && o.stale && !r.DryRun {
 			return Change{}, ch.errStale()
 		}
-		if !errors.Is(err, fleet.ErrConflict) || r.URL.Query().Has(ifParam) || attempt == maxAttempts {
+		if !errors.Is(err, fleet.ErrConflict) || r.Has(ifParam) || attempt == maxAttempts {
 			return done, err
 		}
 	}
@@ -165,7 +165,7 @@ func (ch *Changer) propose(
 ) (Change, error) {
 	defer patience.Step(ctx, "check the change")()
 	query, unguarded := r.URL.Query(), o.Applies && len(conditions) == 0
-	for _, text := range query[ifParam] {
+	for _, text := range query[ifParam.Name] {
 		condition, err := fleet.ParseCondition(text)
 		if err != nil {
 			return Change{}, err

@@ -63,7 +63,7 @@ func (r *renameRig) boot(node string) *Client {
 // reports checks that the report of a machine counts for a node.
 func (r *renameRig) reports(machine *Client, node string) {
 	r.t.Helper()
-	if _, err := change(r.t.Context(), machine, AgentReport, fleet.Report{}, ChangeOptions{}); err != nil {
+	if _, err := AgentReport.Send(r.t.Context(), machine, fleet.Report{}, ChangeOptions{}); err != nil {
 		r.t.Fatalf("report as %s: %v", node, err)
 	}
 	r.mu.Lock()
@@ -76,7 +76,7 @@ func (r *renameRig) reports(machine *Client, node string) {
 // refused checks that the report of a machine is refused, with advice.
 func (r *renameRig) refused(machine *Client, want error) {
 	r.t.Helper()
-	_, err := change(r.t.Context(), machine, AgentReport, fleet.Report{}, ChangeOptions{})
+	_, err := AgentReport.Send(r.t.Context(), machine, fleet.Report{}, ChangeOptions{})
 	if !errors.Is(err, want) || !strings.Contains(err.Error(), "; ") {
 		r.t.Errorf("report: %v, want %v with advice", err, want)
 	}

@@ -26,12 +26,13 @@ import (
 const RevisionHeader = "Samara-Revision"
 
 // consistencyParam is the query parameter with a fleet.Consistency.
-const consistencyParam = "consistency"
+var consistencyParam = textParameter("consistency", "how recent the answer must be",
+	string(fleet.Stale), string(fleet.Default), string(fleet.Linearizable))
 
 // Query parameters that are "1" or absent.
-const (
-	BlobsParam = "blobs" // a backup has the blobs of images as well
-	forceParam = "force" // remove a controller or an image although it is in use
+var (
+	BlobsParam = flagParameter("blobs", "include the blobs of images")
+	forceParam = flagParameter("force", "remove it although it is in use or needed")
 )
 
 // requestTimeout is how long a request that is no stream may go without progress: see package patience.
@@ -56,20 +57,33 @@ type Request struct {
 	out    http.ResponseWriter // for interim answers
 }
 
+// Param returns the value of a query parameter, or "".
+func (r *Request) Param(p Parameter) string { return r.URL.Query().Get(p.Name) }
+
+// Has reports whether the request has a query parameter, even an empty one.
+func (r *Request) Has(p Parameter) bool { return r.URL.Query().Has(p.Name) }
+
 // Flag returns whether a query parameter is "1". The error is fleet.ErrInvalid if it is neither that nor absent.
-func (r *Request) Flag(name string) (bool, error) {
-	switch v := r.URL.Query().Get(name); v {
+func (r *Request) Flag(p Parameter) (bool, error) {
+	switch v := r.Param(p); v {
 	case "1":
 		return true, nil
 	case "":
 		return false, nil
 	default:
-		return false, fmt.Errorf("%w %s=%q: want 1", fleet.ErrInvalid, name, v)
+		return false, fmt.Errorf("%w %s=%q: want 1", fleet.ErrInvalid, p.Name, v)
 	}
 }
 
 // Message returns the message for the audit record.
-func (r *Request) Message() string { return r.URL.Query().Get(whyParam) }
+func (r *Request) Message() string { return r.Param(whyParam) }
+
+// setNext makes the answer name its next page, which is the same request with another value of one parameter.
+func (r *Request) setNext(p Parameter, value string) {
+	query := r.URL.Query()
+	query.Set(p.Name, value)
+	r.next = r.URL.Path + "?" + query.Encode()
+}
 
 // now returns the time by the server's clock.
 func (r *Request) now() time.Time { return r.server.Now() }
@@ -147,8 +161,8 @@ func (s *Server) prepare(r *Request, on *Route) (err error) {
 		return err
 	case flagErr != nil:
 		return flagErr
-	case r.DryRun && !on.dry:
-		return fmt.Errorf("%w request: %s %s takes no %s", fleet.ErrInvalid, r.Method, on.pattern, dryRunParam)
+	case r.DryRun && !on.changes:
+		return fmt.Errorf("%w request: %s %s takes no %s", fleet.ErrInvalid, r.Method, on.pattern, dryRunParam.Name)
 	}
 	if r.Method != http.MethodGet {
 		r.ID = r.Header.Get(client.RequestIDHeader)
@@ -174,7 +188,7 @@ func (s *Server) prepare(r *Request, on *Route) (err error) {
 
 // readState sets the state of r as its consistencyParam says.
 func (s *Server) readState(r *Request) error {
-	c, err := fleet.ParseConsistency(r.URL.Query().Get(consistencyParam))
+	c, err := fleet.ParseConsistency(r.Param(consistencyParam))
 	if err != nil || c == fleet.Stale {
 		return err
 	}

@@ -402,7 +402,7 @@ func TestADryRunIsForViewers(t *testing.T) {
 			t.Errorf("%s %s: %d to a stranger, %d to a node", r.method, path, status[anyone], status[nodes])
 		}
 		want := http.StatusForbidden
-		if r.dry {
+		if r.changes {
 			dry++
 			want = status[admins]
 		} else if status[admins] != http.StatusBadRequest {

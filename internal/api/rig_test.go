@@ -229,7 +229,7 @@ func (m *memory) routes(readings *inventory.Store) RouteList {
 			return Committed{state.Revision()}, err
 		}),
 		PeerObserved.Bind(func(ctx context.Context, r *Request, _ None) (Observations, error) {
-			after := r.URL.Query().Get(AfterParam)
+			after := r.URL.Query().Get(AfterParam.Name)
 			if after == "end" {
 				<-ctx.Done()
 				return Observations{}, ctx.Err()

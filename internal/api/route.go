@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"reflect"
 	"slices"
 	"strings"
@@ -77,9 +78,9 @@ type endpoint = struct {
 	allow   permission
 	limit   int64 // bytes of body; 0 is maxBody, unlimited is no limit
 	reads   readMode
-	changes bool     // takes dryRunParam, whyParam and ifParam
-	query   []string // its other parameters; see queryParameter
-	doc     string   // for OpenAPI
+	changes bool        // takes dryRunParam, whyParam and ifParam
+	query   []Parameter // its other parameters
+	doc     string      // for OpenAPI
 
 	fromRoot bool // a request from a user's port is refused before its body, which is large or costs time, is read
 	large    bool // few such requests are served at a time, because each body may have MaxEdit bytes
@@ -89,6 +90,31 @@ type endpoint = struct {
 	edits  bool // it changes the configuration, which a locked dashboard may not
 	plans  bool // planners may make its dry runs
 }
+
+// A Parameter is an input of a route beside its body, as OpenAPI describes it. It means the same in every route.
+type Parameter struct {
+	Name        string  `json:"name"`
+	In          string  `json:"in"` // path, query or header
+	Description string  `json:"description"`
+	Required    bool    `json:"required,omitempty"`
+	Schema      *schema `json:"schema"`
+}
+
+// textParameter declares a query parameter. If any values are given, it must have one of them.
+func textParameter(name, doc string, values ...string) Parameter {
+	return Parameter{Name: name, In: "query", Description: doc, Schema: &schema{Type: "string", Enum: values}}
+}
+
+// flagParameter declares a query parameter that is "1" or absent.
+func flagParameter(name, doc string) Parameter { return textParameter(name, doc, "1") }
+
+// numberParameter declares a query parameter that is an integer.
+func numberParameter(name, doc string) Parameter {
+	return Parameter{Name: name, In: "query", Description: doc, Schema: &schema{Type: "integer"}}
+}
+
+// Is returns a query that has only this parameter.
+func (p Parameter) Is(value string) url.Values { return url.Values{p.Name: {value}} }
 
 // A readMode selects the state that an endpoint answers from. The zero value is the one that this controller has applied.
 type readMode uint8
@@ -117,7 +143,6 @@ type Bytes []byte
 type Route struct {
 	endpoint
 	method, pattern   string
-	dry               bool // it takes dryRunParam
 	request, response reflect.Type
 	serve             func(http.ResponseWriter, *Request) error
 }
@@ -134,7 +159,7 @@ func (l RouteList) Routes() []Route { return l }
 // needs returns the required role: viewers may make all dry runs, and planners some.
 func (on Route) needs(dry bool) permission {
 	switch {
-	case !dry || !on.dry || !on.allow.forUsers():
+	case !dry || !on.changes || !on.allow.forUsers():
 		return on.allow
 	case on.plans:
 		return planners
@@ -146,7 +171,6 @@ func newRoute[Req, Res any](e endpoint, serve func(http.ResponseWriter, *Request
 	on := Route{endpoint: e, request: reflect.TypeFor[Req](), response: reflect.TypeFor[Res](), serve: serve}
 	on.method, on.pattern, _ = strings.Cut(e.route, " ")
 	on.limit = cmp.Or(e.limit, maxBody)
-	on.dry = e.changes || slices.Contains(e.query, dryRunParam)
 	return on
 }
 

@@ -55,12 +55,13 @@ var (
 		doc: "The secret files whose previous content is kept, also the deleted ones.",
 	}
 	restoreSecret = Endpoint[None, Change]{
-		route: "POST /v1/secrets/restore", allow: operators, changes: true, edits: true, query: []string{pathParam},
+		route: "POST /v1/secrets/restore", allow: operators, changes: true, edits: true, query: []Parameter{pathParam},
 		doc: "Restore the previous content of a secret file. The present content becomes the previous one.",
 	}
 	forgetSecret = Endpoint[None, Change]{
-		route: "DELETE /v1/secrets/previous", allow: operators, changes: true, edits: true, query: []string{pathParam},
-		doc: "Remove the previous content of a secret file.",
+		route: "DELETE /v1/secrets/previous", allow: operators, changes: true, edits: true,
+		query: []Parameter{pathParam},
+		doc:   "Remove the previous content of a secret file.",
 	}
 	ListSecrets = Endpoint[None, []SecretFile]{
 		route: "GET /v1/secrets", allow: viewers, reads: consistentRead,
@@ -71,7 +72,7 @@ var (
 		doc: "Add or replace a secret file.",
 	}
 	DeleteSecret = Endpoint[None, Change]{
-		route: "DELETE /v1/secrets", allow: operators, changes: true, edits: true, query: []string{pathParam},
+		route: "DELETE /v1/secrets", allow: operators, changes: true, edits: true, query: []Parameter{pathParam},
 		doc: "Delete a secret file.",
 	}
 )

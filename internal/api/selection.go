@@ -56,8 +56,8 @@ func (r *Request) chooseNodes(text string, choose chooser) ([]string, error) {
 
 // selectedOrOwn returns the nodes that the query of r selects, or all that the caller sees if it has no selection.
 func (r *Request) selectedOrOwn() ([]string, error) {
-	if query := r.URL.Query(); query.Has(selectParam) {
-		return r.selectNodes(query.Get(selectParam))
+	if r.Has(selectParam) {
+		return r.selectNodes(r.Param(selectParam))
 	}
 	return r.ownNodes(), nil
 }
@@ -69,7 +69,7 @@ func (r *Request) selectedNodes() ([]fleet.Node, error) {
 		return nil, err
 	}
 	var names []string
-	if text := r.URL.Query().Get(selectParam); mayBeEmpty {
+	if text := r.Param(selectParam); mayBeEmpty {
 		names, err = r.chooseNodes(text, patch.MatchNodes)
 	} else {
 		names, err = r.selectNodes(text)
@@ -130,16 +130,15 @@ func (r *Request) resolve(nodes iter.Seq[fleet.Node]) iter.Seq[fleet.Node] {
 }
 
 // pageOf yields the nodes of one page, and sets r.next. A limit of 0 is none.
-func (r *Request) pageOf(query url.Values, limit int) iter.Seq[fleet.Node] {
+func (r *Request) pageOf(limit int) iter.Seq[fleet.Node] {
 	return func(yield func(fleet.Node) bool) {
-		last, taken, after := "", 0, query.Get(AfterParam)
+		last, taken, after := "", 0, r.Param(AfterParam)
 		for n := range r.State.Nodes() {
 			if n.Name <= after || !r.Limit.Has(r.State, n.Name) {
 				continue
 			}
 			if limit != 0 && taken == limit {
-				query.Set(AfterParam, last)
-				r.next = r.URL.Path + "?" + query.Encode()
+				r.setNext(AfterParam, last)
 				return
 			}
 			last, taken = n.Name, taken+1
@@ -150,15 +149,15 @@ func (r *Request) pageOf(query url.Values, limit int) iter.Seq[fleet.Node] {
 	}
 }
 
-// limitOf returns the limit that a query sets, or fallback if it sets none.
-func limitOf(query url.Values, fallback int) (int, error) {
-	text := query.Get(limitParam)
+// limitOf returns the limit that a request sets, or fallback if it sets none.
+func limitOf(r *Request, fallback int) (int, error) {
+	text := r.Param(limitParam)
 	if text == "" {
 		return fallback, nil
 	}
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 1 || n > maxPage {
-		return 0, fmt.Errorf("%w %s %.40q: want 1 to %d", fleet.ErrInvalid, limitParam, text, maxPage)
+		return 0, fmt.Errorf("%w %s %.40q: want 1 to %d", fleet.ErrInvalid, limitParam.Name, text, maxPage)
 	}
 	return n, nil
 }
@@ -168,5 +167,5 @@ func selecting(selection string) url.Values {
 	if selection == "" {
 		return url.Values{}
 	}
-	return url.Values{selectParam: {selection}}
+	return selectParam.Is(selection)
 }

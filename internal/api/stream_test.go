@@ -125,7 +125,7 @@ func (r *rig) endlessServer(t *testing.T) *testServer {
 		return HostFiles{}, ctx.Err()
 	}))
 	s.rebind(GetBackup.Bind(func(ctx context.Context, r *Request, w *StreamWriter) (err error) {
-		if !r.URL.Query().Has(BlobsParam) {
+		if !r.URL.Query().Has(BlobsParam.Name) {
 			<-ctx.Done()
 			return ctx.Err()
 		}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
@@ -14,11 +13,11 @@ import (
 
 var (
 	peerSums = StreamEndpoint{
-		route: "GET /v1/peer/sums/{digest}", allow: controllers, query: []string{preferParam},
+		route: "GET /v1/peer/sums/{digest}", allow: controllers, query: []Parameter{preferParam},
 		doc: "The sums of the pieces of a root.",
 	}
 	agentSums = StreamEndpoint{
-		route: "GET " + fleet.AgentSumsPath + "{digest}", allow: nodes, query: []string{preferParam},
+		route: "GET " + fleet.AgentSumsPath + "{digest}", allow: nodes, query: []Parameter{preferParam},
 		doc: "The sums of the pieces of an image's root; 404 until they are ready.",
 	}
 	peerRootSums = StreamEndpoint{
@@ -26,11 +25,11 @@ var (
 		doc: "All checksums that the controller keeps beside a root.",
 	}
 	peerMap = StreamEndpoint{
-		route: "GET /v1/peer/map/{digest}", allow: controllers, query: []string{fromParam},
+		route: "GET /v1/peer/map/{digest}", allow: controllers, query: []Parameter{fromParam},
 		doc: "Which bytes of a root are also in another one.",
 	}
 	agentMap = StreamEndpoint{
-		route: "GET " + fleet.AgentMapPath + "{digest}", allow: nodes, query: []string{fromParam},
+		route: "GET " + fleet.AgentMapPath + "{digest}", allow: nodes, query: []Parameter{fromParam},
 		doc: "Which bytes of an image's root are also in another one; 404 if unknown.",
 	}
 )
@@ -55,7 +54,8 @@ func (h SumsHandler) Routes() []Route {
 }
 
 // preferParam is the query parameter with the piecesum.Algorithm that is fastest for the caller.
-const preferParam = "prefer"
+var preferParam = textParameter("prefer",
+	"blake3 or sha256, the default; the cluster's settings may require sha256")
 
 // sendSums sends the piece sums of a root to a node or a controller. Sums that are not ready are not found: after
 // 503 the caller would wait and retry, although it can go on without them.
@@ -64,7 +64,7 @@ func (h SumsHandler) sendSums(_ context.Context, r *Request, w *StreamWriter) er
 	if err != nil {
 		return err
 	}
-	prefer, known := piecesum.ParseAlgorithm(r.URL.Query().Get(preferParam))
+	prefer, known := piecesum.ParseAlgorithm(r.Param(preferParam))
 	if !known {
 		prefer = piecesum.SHA256
 	}
@@ -99,7 +99,7 @@ func (h SumsHandler) sendMap(_ context.Context, r *Request, w *StreamWriter) err
 	if err != nil {
 		return err
 	}
-	old, err := fleet.ParseDigest(r.URL.Query().Get(fromParam))
+	old, err := fleet.ParseDigest(r.Param(fromParam))
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func (c *PeerClient) RootSums(ctx context.Context, address string, root fleet.Di
 
 // ImageMap is RootSums for the encoded delta.Map from one root to another.
 func (c *PeerClient) ImageMap(ctx context.Context, address string, old, next fleet.Digest) ([]byte, error) {
-	r := newRequest(peerMap, None{}, url.Values{fromParam: {old.String()}}, next.String())
+	r := newRequest(peerMap, None{}, fromParam.Is(old.String()), next.String())
 	return c.readAll(ctx, address, r, fleet.MaxAgentResponse)
 }
 

@@ -15,7 +15,7 @@ import (
 var (
 	getTable = Endpoint[None, nodequery.NodeTable]{
 		route: "GET /v1/table", allow: viewers, scoped: true,
-		query: []string{selectParam, filterParam, columnsParam, sortParam, offsetParam, limitParam},
+		query: []Parameter{selectParam, filterParam, columnsParam, sortParam, offsetParam, limitParam},
 		doc:   "A sorted and filtered table of nodes, with values as text. It may be a second old.",
 	}
 	listColumns = Endpoint[None, []nodequery.TableColumn]{
@@ -23,32 +23,32 @@ var (
 		doc: "The usual columns of the table of nodes, and one for each setting that a node has.",
 	}
 	searchNodes = Endpoint[None, nodequery.Matches]{
-		route: "GET /v1/search", allow: viewers, scoped: true, query: []string{filterParam, limitParam},
+		route: "GET /v1/search", allow: viewers, scoped: true, query: []Parameter{filterParam, limitParam},
 		doc: "The nodes that best match a text by name, address, MAC address, serial number or comment.",
 	}
 )
 
 // The query parameters that are fields of a nodequery.Query, beside limitParam.
-const (
-	filterParam  = "filter"
-	columnsParam = "columns"
-	sortParam    = "sort"
-	offsetParam  = "offset"
+var (
+	filterParam = textParameter("filter",
+		"words that a node must have in its name, addresses, serial numbers, comment or columns")
+	columnsParam = textParameter("columns", "columns between commas, such as state,serial,tags.role")
+	sortParam    = textParameter("sort", "the column to sort by, after - for descending order; default: name")
+	offsetParam  = numberParameter("offset", "how many rows to skip; beyond the end, the answer is the last page")
 )
 
 // defaultMatches is how many nodes a search returns, unless the request sets a limit.
 const defaultMatches = 8
 
 func (h *OverviewHandler) nodeTable(ctx context.Context, r *Request, _ None) (table nodequery.NodeTable, err error) {
-	query := r.URL.Query()
-	q := nodequery.Query{Columns: query.Get(columnsParam), Filter: query.Get(filterParam), Sort: query.Get(sortParam)}
-	if q.Limit, err = limitOf(query, 0); err != nil {
+	q := nodequery.Query{Columns: r.Param(columnsParam), Filter: r.Param(filterParam), Sort: r.Param(sortParam)}
+	if q.Limit, err = limitOf(r, 0); err != nil {
 		return table, err
 	}
-	if q.Offset, err = strconv.Atoi(cmp.Or(query.Get(offsetParam), "0")); err != nil || q.Offset < 0 {
-		return table, fmt.Errorf("%w %s %.40q: want 0 or more", fleet.ErrInvalid, offsetParam, query.Get(offsetParam))
+	if q.Offset, err = strconv.Atoi(cmp.Or(r.Param(offsetParam), "0")); err != nil || q.Offset < 0 {
+		return table, fmt.Errorf("%w %s %.40q: want 0 or more", fleet.ErrInvalid, offsetParam.Name, r.Param(offsetParam))
 	}
-	cluster, err := h.tableCluster(ctx, r, query.Get(selectParam))
+	cluster, err := h.tableCluster(ctx, r, r.Param(selectParam))
 	if err != nil {
 		return table, err
 	}
@@ -86,8 +86,7 @@ func (h *OverviewHandler) tableCluster(ctx context.Context, r *Request, text str
 }
 
 func (h *OverviewHandler) searchNodes(_ context.Context, r *Request, _ None) (nodequery.Matches, error) {
-	query := r.URL.Query()
-	limit, err := limitOf(query, defaultMatches)
+	limit, err := limitOf(r, defaultMatches)
 	if err != nil {
 		return nodequery.Matches{}, err
 	}
@@ -95,5 +94,5 @@ func (h *OverviewHandler) searchNodes(_ context.Context, r *Request, _ None) (no
 	if !r.Limit.IsAll() {
 		nodes = r.Limit.Nodes(r.State)
 	}
-	return nodequery.Search(nodes, h.Inventory.Machine, query.Get(filterParam), limit)
+	return nodequery.Search(nodes, h.Inventory.Machine, r.Param(filterParam), limit)
 }

@@ -18,7 +18,7 @@ var (
 		doc: "Remote users with valid certificates, by name.",
 	}
 	AddUser = Endpoint[UserRequest, UserCertificate]{
-		route: "POST /v1/users", allow: admins, limit: fleet.MaxAgentRequest, query: []string{whyParam},
+		route: "POST /v1/users", allow: admins, limit: fleet.MaxAgentRequest, query: []Parameter{whyParam},
 		doc: "Issue a certificate for a user, from a certificate request.",
 	}
 	SetUserNodes = Endpoint[UserNodes, Change]{

@@ -20,7 +20,7 @@ import (
 )
 
 var getWatch = RawEndpoint[WatchLine]{
-	route: "GET /v1/watch", allow: viewers, query: []string{AfterParam},
+	route: "GET /v1/watch", allow: viewers, query: []Parameter{AfterParam},
 	doc: "Watch changes: lines of JSON, or server-sent events if Accept names them.",
 }
 
@@ -36,7 +36,8 @@ type WatchHandler struct {
 func (h *WatchHandler) Routes() []Route { return []Route{getWatch.Bind(h.watch)} }
 
 // AfterParam is the query parameter with the revision or the mark after which to tell.
-const AfterParam = "after"
+var AfterParam = textParameter("after",
+	"where to continue: after a node's name, a revision, or the cursor of an earlier answer")
 
 // A WatchLine is one line of a watch: all that changed since the line before. A line without changes says that the
 // controller lives.
@@ -117,7 +118,7 @@ func nextState(ctx context.Context, store Store, before fleet.State, while time.
 // watchFrom returns the state that a watch begins at. What the client has seen already may be newer than what this
 // controller has: then it waits.
 func (h *WatchHandler) watchFrom(ctx context.Context, r *Request) (fleet.State, error) {
-	text := r.URL.Query().Get(AfterParam)
+	text := r.Param(AfterParam)
 	if last := r.Header.Get(lastEventHeader); last != "" {
 		text = last // a browser goes on by itself, with the query that it began with
 	}
@@ -126,7 +127,7 @@ func (h *WatchHandler) watchFrom(ctx context.Context, r *Request) (fleet.State, 
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return fleet.State{}, fmt.Errorf("%w %s %q: want a revision", fleet.ErrInvalid, AfterParam, text)
+		return fleet.State{}, fmt.Errorf("%w %s %q: want a revision", fleet.ErrInvalid, AfterParam.Name, text)
 	}
 	after := fleet.Revision(n)
 	if now := h.Store.State(); after > now.Revision() {
@@ -280,7 +281,7 @@ func resume(ctx context.Context, stream func() (progress, lost bool, err error))
 func (c *Client) watchOnce(ctx context.Context, after *fleet.Revision, do func(WatchLine) error) (lost bool, err error) {
 	query := url.Values{}
 	if *after != 0 {
-		query.Set(AfterParam, formatRevision(*after))
+		query.Set(AfterParam.Name, formatRevision(*after))
 	}
 	resp, err := c.Do(ctx, newRequest(getWatch, None{}, query))
 	if err != nil {

@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"fmt"
-	"net/url"
 
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/change/diskcheck"
@@ -13,7 +12,7 @@ import (
 
 var (
 	listWipes = Endpoint[None, []wipestatus.WipeStatus]{
-		route: "GET /v1/wipes", allow: viewers, reads: consistentRead, query: []string{selectParam},
+		route: "GET /v1/wipes", allow: viewers, reads: consistentRead, query: []Parameter{selectParam},
 		doc: "The last wipe of each node that has one, by node.",
 	}
 	OrderWipe = Endpoint[WipeRequest, WipeChange]{
@@ -59,8 +58,8 @@ type WipeNode = diskcheck.WipeNode
 
 func (h WipeHandler) listWipes(_ context.Context, r *Request, _ None) (all []wipestatus.WipeStatus, err error) {
 	var names []string
-	if query := r.URL.Query(); query.Has(selectParam) {
-		names, err = r.selectNodes(query.Get(selectParam))
+	if r.Has(selectParam) {
+		names, err = r.selectNodes(r.Param(selectParam))
 	} else {
 		for w := range r.State.Wipes() {
 			names = append(names, w.Node)
@@ -124,5 +123,5 @@ func (h WipeHandler) changeWipes(ctx context.Context, r *Request, plan diskcheck
 
 // Wipes returns the last wipe of each selected node that has one.
 func (c *Client) Wipes(ctx context.Context, selection string) ([]wipestatus.WipeStatus, error) {
-	return listWipes.Query(ctx, c, url.Values{selectParam: {selection}})
+	return listWipes.Query(ctx, c, selectParam.Is(selection))
 }

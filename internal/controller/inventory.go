@@ -48,7 +48,7 @@ func (s *services) openInventory(cluster fleet.Cluster) error {
 	epoch := identity.NewID() // the cursors of another process are void
 	s.handle(api.RouteList{
 		api.PeerHardware.Bind(func(_ context.Context, r *api.Request, _ api.None) (api.Readings, error) {
-			number, _ := strings.CutPrefix(r.URL.Query().Get(api.AfterParam), epoch+".")
+			number, _ := strings.CutPrefix(r.Param(api.AfterParam), epoch+".")
 			after, _ := strconv.ParseUint(number, 10, 64) // 0 for any other cursor
 			batch, next := s.inventory.Since(after)
 			return api.Readings{Batch: batch, Next: fmt.Sprintf("%s.%d", epoch, next)}, nil

@@ -139,13 +139,13 @@ const (
 
 // observed returns what this controller observed after a cursor, and waits for something new.
 func (s *peerServer) observed(ctx context.Context, r *api.Request, _ api.None) (api.Observations, error) {
-	from := s.parseCursor(r.URL.Query().Get(api.AfterParam))
+	from := s.parseCursor(r.Param(api.AfterParam))
 	ctx, cancel := context.WithTimeout(ctx, observedTimeout)
 	defer cancel()
 	for {
 		enrolled, last := s.enrolled.Since(from.enrolled)
 		poll, done := context.WithTimeout(ctx, enrollPollInterval)
-		news := s.journal.Since(poll, from.journal, r.URL.Query()[api.HearsParam])
+		news := s.journal.Since(poll, from.journal, r.URL.Query()[api.HearsParam.Name])
 		done()
 		if len(enrolled) > 0 || news.Next != from.journal || ctx.Err() != nil {
 			next := fmt.Sprintf("%s.%d.%d", s.epoch, news.Next, last)
@@ -158,7 +158,7 @@ func (s *peerServer) observed(ctx context.Context, r *api.Request, _ api.None) (
 
 // remembered returns a page of all that this controller knows of nodes.
 func (s *peerServer) remembered(_ context.Context, r *api.Request, _ api.None) (api.Remembered, error) {
-	p := s.journal.Page(r.URL.Query().Get(api.AfterParam), r.URL.Query().Has(api.HearsParam))
+	p := s.journal.Page(r.Param(api.AfterParam), r.Has(api.HearsParam))
 	return api.Remembered{Observations: observationsOf(p.Updates, p.Last), Watched: p.Watched}, nil
 }
 

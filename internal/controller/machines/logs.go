@@ -101,7 +101,7 @@ func (l *Logs) readOwn(_ context.Context, r *api.Request, _ api.None) (nodelog.S
 	if err != nil {
 		return nodelog.Stored{}, err
 	}
-	from, err := nodelog.ParseCursor(r.URL.Query().Get(api.AfterParam))
+	from, err := nodelog.ParseCursor(r.Param(api.AfterParam))
 	if err != nil {
 		return nodelog.Stored{}, err
 	}
@@ -113,9 +113,9 @@ func (l *Logs) read(ctx context.Context, r *api.Request, _ api.None) (nodelog.Lo
 	if err != nil {
 		return nodelog.Log{}, err
 	}
-	boots, query := l.Boots(n.Name), r.URL.Query()
-	from, err := nodelog.Start(boots, query.Get(api.BootParam))
-	if after := query.Get(api.AfterParam); after != "" {
+	boots := l.Boots(n.Name)
+	from, err := nodelog.Start(boots, r.Param(api.BootParam))
+	if after := r.Param(api.AfterParam); after != "" {
 		from, err = nodelog.ParseCursor(after)
 	}
 	if err != nil {

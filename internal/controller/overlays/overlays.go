@@ -146,11 +146,11 @@ func (o *Service) hostFiles(ctx context.Context, r *api.Request, _ api.None) (fi
 		return files, err
 	}
 	var keysOf []string
-	if query := r.URL.Query(); !query.Has(api.KeysOfParam) {
+	if !r.Has(api.KeysOfParam) {
 		keysOf = overlay.NodeNames(r.State)
-	} else if list := query.Get(api.KeysOfParam); list != "" {
+	} else if list := r.Param(api.KeysOfParam); list != "" {
 		if keysOf, err = hostlist.Expand(list); err != nil {
-			return files, fmt.Errorf("%w %s: %w", fleet.ErrInvalid, api.KeysOfParam, err)
+			return files, fmt.Errorf("%w %s: %w", fleet.ErrInvalid, api.KeysOfParam.Name, err)
 		}
 	}
 	formerNames := map[string]string{}
