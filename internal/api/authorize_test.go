@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -15,29 +16,6 @@ import (
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/monitor/events"
 )
-
-// limitedMay lists the routes of a technician who is limited to some nodes. All others must be refused.
-var limitedMay = []string{
-	"GET /v1/status", "GET /v1/activity", "GET /v1/overview", "GET /v1/problems", "GET /v1/events",
-	"GET /v1/nodes", "GET /v1/node-names", "GET /v1/nodes/{node}", "GET /v1/nodes/{node}/boots",
-	"GET /v1/nodes/{node}/why", "GET /v1/nodes/{node}/explain", "GET /v1/nodes/{node}/logs",
-	"GET /v1/nodes/{node}/console", "POST /v1/nodes/{node}/console",
-	"GET /v1/table", "GET /v1/table/columns", "GET /v1/search",
-	"GET /v1/hardware", "GET /v1/hardware/outliers", "GET /v1/disks",
-	"POST /v1/power", "POST /v1/power/plan", "POST /v1/power/check", "POST /v1/power/sensors",
-	"GET /v1/operations", "POST /v1/operations", "POST /v1/operations/skip", "GET /v1/maintenance", "GET /v1/burn-ins",
-	"GET /v1/rollouts", "POST /v1/rollouts/{rollout}", "GET /v1/rollouts/{rollout}/report",
-	"GET /v1/cluster", "GET /v1/controllers", "GET /v1/networks", "GET /v1/openapi.json",
-	"POST /v1/session/links", "GET /v1/session", "DELETE /v1/session",
-}
-
-// lockedRoutes change the configuration.
-var lockedRoutes = []string{
-	"POST /v1/config", "PATCH /v1/config", "POST /v1/config/rollback", "POST /v1/config/hardware",
-	"POST /v1/config/baseline", "POST /v1/nodes/discover", "POST /v1/overlays", "POST /v1/overlays/{overlay}",
-	"POST /v1/cluster/overlay-version", "POST /v1/cluster/disks",
-	"POST /v1/secrets", "DELETE /v1/secrets", "POST /v1/secrets/restore", "DELETE /v1/secrets/previous",
-}
 
 // otherNode is outside the limit of the technician of limitedRig.
 const otherNode = "stor1"
@@ -92,10 +70,11 @@ func ownPath(r Route) string { return strings.ReplaceAll(r.pattern, "{node}", "n
 
 func TestLimitedTechnicianHasOnlyTheListedRoutes(t *testing.T) {
 	rig, tim := limitedRig(t)
+	table := rights(t)
 	for _, r := range rig.server.routes {
 		for _, query := range []string{"", "?dry_run=1"} {
 			got := statusCode(t, tim, r.method, ownPath(r)+query, "no JSON") != http.StatusForbidden
-			if want := slices.Contains(limitedMay, r.route) || r.allow == anyone; got != want {
+			if want := table[r.route].limited || r.allow == anyone; got != want {
 				t.Errorf("%s%s: admitted %t, want %t", r.route, query, got, want)
 			}
 		}
@@ -105,23 +84,23 @@ func TestLimitedTechnicianHasOnlyTheListedRoutes(t *testing.T) {
 func TestPlannerHasOnlyTheRoutesOfAPlan(t *testing.T) {
 	rig := newRig(t)
 	ci := rig.user(t, "ci", fleet.Grant{Role: fleet.UserPlanner})
+	table := rights(t)
 	for _, r := range rig.server.routes {
 		got := statusCode(t, ci, r.method, ownPath(r)+"?dry_run=1", "no JSON") != http.StatusForbidden
-		plans := slices.Contains([]string{"POST /v1/config", "POST /v1/overlays"}, r.route)
-		if want := plans || whoMay[r.route] == "planners" || r.allow == anyone; got != want {
+		if want := table[r.route].planned || table[r.route].who == "planners" || r.allow == anyone; got != want {
 			t.Errorf("dry run of %s: admitted %t, want %t", r.route, got, want)
 		}
 	}
 }
 
-// TestLimitedTechnicianGetsNothingOfAnotherNode sends each request of visits as it is, for all nodes, and for another.
+// TestLimitedTechnicianGetsNothingOfAnotherNode sends each example request as it is, for all nodes, and for another.
 func TestLimitedTechnicianGetsNothingOfAnotherNode(t *testing.T) {
 	rig, tim := limitedRig(t)
-	root, how, hidden := rig.local(t), visits(t), 0
-	for _, key := range limitedMay {
+	root, how, hidden := rig.local(t), rights(t), 0
+	for _, key := range slices.Sorted(maps.Keys(how)) {
 		method, _, _ := strings.Cut(key, " ")
 		path, body := how[key].path, how[key].body
-		if path == "" {
+		if path == "" || !how[key].limited {
 			continue // sessions and single operations have tests of their own
 		}
 		all := strings.ReplaceAll(path, "select=n1", "select=@all")
@@ -291,13 +270,14 @@ func TestLockedDashboardOnlyPlansChangesOfTheConfiguration(t *testing.T) {
 	root, b := rig.local(t), rig.browser(t)
 	lock := fleet.ClusterSettings{Services: fleet.Services{DashboardLock: new(true)}}
 	propose(t, rig.memory, fleet.Edit{Puts: []fleet.Object{{Cluster: &lock}}})
+	table := rights(t)
 	for _, r := range rig.server.routes {
 		if !r.allow.forUsers() || r.route == AddLink.route {
 			continue
 		}
 		b.logIn(root, LinkRequest{}) // each time, since one route logs out
 		refused := b.send(r.method, ownPath(r), "no JSON", nil) == http.StatusForbidden
-		if want := slices.Contains(lockedRoutes, r.route); refused != want {
+		if want := table[r.route].locked; refused != want {
 			t.Errorf("%s: refused %t, want %t", r.route, refused, want)
 		}
 		if refused && b.send(r.method, ownPath(r)+"?dry_run=1", "no JSON", nil) == http.StatusForbidden {

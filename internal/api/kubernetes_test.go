@@ -53,7 +53,7 @@ func TestNoAnswerHasTheTokenOfKubernetes(t *testing.T) {
 		t.Errorf("the state has the server %s and the token %q, want the new one sealed",
 			stored.Server, string(stored.Sealed))
 	}
-	how := visits(t)
+	how := rights(t)
 	for _, r := range rig.server.routes {
 		if path := how[r.route].path; path != "" && r.method == http.MethodGet && r.allow.forUsers() {
 			ask(r.method, path, "")

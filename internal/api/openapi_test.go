@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/boot/tpm"
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
@@ -187,201 +186,6 @@ func TestTheDocumentHoldsTogether(t *testing.T) {
 	}
 }
 
-// visits is how a test asks for each route so that it answers with a success; "" is a route that another test asks for.
-func visits(t *testing.T) map[string]struct{ path, body string } {
-	t.Helper()
-	key, _, err := identity.NewKey()
-	if err != nil {
-		t.Fatal(err)
-	}
-	csr, err := identity.NewRequest(key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text := func(v any) string {
-		b, err := json.Marshal(v)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(b)
-	}
-	const silence = `{"code":"keys-old","for_ns":1000000000,"reason":"r"}`
-	type visit = struct{ path, body string }
-	return map[string]visit{
-		"GET " + MetricsPath:                  {MetricsPath, ""},
-		"GET /metrics/nodes":                  {"/metrics/nodes", ""},
-		"GET /v1/prometheus/targets":          {"/v1/prometheus/targets", ""},
-		"GET /v1/activity":                    {"/v1/activity", ""},
-		"POST /v1/ssh":                        {"/v1/ssh", `{"nodes":["n1"],"account":"root"}`},
-		"GET /v1/status":                      {"/v1/status", ""},
-		"GET /v1/problems":                    {"/v1/problems", ""},
-		"GET /v1/silences":                    {"/v1/silences", ""},
-		"POST /v1/silences":                   {"/v1/silences?dry_run=1", silence},
-		"DELETE /v1/silences/{code}":          {"", ""},
-		"GET /v1/webhooks":                    {"/v1/webhooks", ""},
-		"POST /v1/webhooks":                   {"", ""},
-		"DELETE /v1/webhooks/{webhook}":       {"", ""},
-		"POST /v1/webhooks/{webhook}/test":    {"", ""},
-		"GET /v1/cluster":                     {"/v1/cluster", ""},
-		"POST /v1/cluster/keys":               {"/v1/cluster/keys", `{"finish":true}`},
-		"GET /v1/nodes":                       {"/v1/nodes?resolved=1", ""},
-		"GET /v1/nodes/{node}":                {"/v1/nodes/n1", ""},
-		"GET /v1/nodes/{node}/boots":          {"/v1/nodes/n1/boots", ""},
-		"GET /v1/nodes/{node}/why":            {"/v1/nodes/n1/why", ""},
-		"GET /v1/overview":                    {"/v1/overview?select=n1", ""},
-		"POST /v1/session/links":              {"/v1/session/links", "{}"},
-		"POST /v1/session":                    {"", ""},
-		"GET /v1/session":                     {"", ""},
-		"DELETE /v1/session":                  {"", ""},
-		"GET /v1/table":                       {"/v1/table?select=n1", ""},
-		"GET /v1/table/columns":               {"/v1/table/columns", ""},
-		"GET /v1/search":                      {"/v1/search?filter=10.1.0", ""},
-		"GET /v1/config/forms/{kind}":         {"/v1/config/forms/node?select=n1", ""},
-		"GET /v1/config/usage":                {"/v1/config/usage", ""},
-		"POST /v1/config/plan":                {"/v1/config/plan", `{"kind":"node","select":"n1"}`},
-		"GET /v1/sso":                         {"/v1/sso", ""},
-		"POST /v1/sso":                        {"", ""},
-		"DELETE /v1/sso":                      {"/v1/sso?dry_run=1", ""},
-		"POST /v1/sso/revoke":                 {"/v1/sso/revoke?dry_run=1", ""},
-		"POST /v1/sso/groups":                 {"/v1/sso/groups", `{"group":"staff","role":"viewer"}`},
-		"DELETE /v1/sso/groups/{group}":       {"/v1/sso/groups/staff", ""},
-		"GET /v1/login":                       {"/v1/login", ""},
-		"POST /v1/login/browser":              {"", ""},
-		"POST /v1/login/browser/finish":       {"", ""},
-		"POST /v1/login/device":               {"", ""},
-		"POST /v1/login/device/finish":        {"", ""},
-		"GET /v1/inventory":                   {"/v1/inventory", ""},
-		"GET /v1/node-names":                  {"/v1/node-names", ""},
-		"GET /v1/why":                         {"/v1/why", ""},
-		"GET /v1/profiles":                    {"/v1/profiles", ""},
-		"GET /v1/profiles/{profile}":          {"/v1/profiles/gpu", ""},
-		"GET /v1/nodes/{node}/explain":        {"/v1/nodes/n1/explain", ""},
-		"GET /v1/config":                      {"/v1/config", ""},
-		"POST /v1/config":                     {"/v1/config?dry_run=1", `{"puts":[{"profile":{"name":"gpu","rack":"r1"}}],"deletes":[{"kind":"node","name":"g1"}]}`},
-		"PATCH /v1/config":                    {"/v1/config?dry_run=1", `{"kind":"node","select":"n1","set":[{"field":"rack","value":"r1"}]}`},
-		"POST /v1/config/hardware":            {"/v1/config/hardware?dry_run=1", `{"select":"n1"}`},
-		"POST /v1/config/baseline":            {"/v1/config/baseline?dry_run=1", `{"node":"n1","profile":"gpu"}`},
-		"GET /v1/hardware":                    {"/v1/hardware?detail=parts&detail=settings&detail=differences", ""},
-		"GET /v1/hardware/outliers":           {"/v1/hardware/outliers", ""},
-		"POST /v1/hardware/refresh":           {"/v1/hardware/refresh", `{"nodes":["n1"]}`},
-		"POST /v1/agent/parts":                {"/v1/agent/parts", `{"id":"1","parts":[]}`},
-		"GET /v1/peer/hardware":               {"/v1/peer/hardware", ""},
-		"GET /v1/disks":                       {"/v1/disks?select=n1", ""},
-		"POST /v1/cluster/disks":              {"/v1/cluster/disks?dry_run=1", `{"enabled":true}`},
-		"GET /v1/config/history":              {"/v1/config/history", ""},
-		"GET /v1/config/diff":                 {"/v1/config/diff?from=3", ""},
-		"POST /v1/config/rollback":            {"/v1/config/rollback?dry_run=1", `{"revision":4}`},
-		"POST /v1/config/rollback/plan":       {"/v1/config/rollback/plan", `{"revision":4}`},
-		"POST /v1/nodes/discover":             {"/v1/nodes/discover?dry_run=1", `{"names":["n3"],"until":"` + time.Now().Add(time.Hour).Format(time.RFC3339) + `"}`},
-		"GET /v1/unknown":                     {"/v1/unknown", ""},
-		"GET /v1/images":                      {"/v1/images", ""},
-		"GET /v1/images/{image}":              {"/v1/images/debian", ""},
-		"GET /v1/images/{image}/swarm":        {"/v1/images/debian/swarm", ""},
-		"GET /v1/images/{image}/root":         {"/v1/images/debian/root", ""},
-		"POST /v1/images/{image}/import":      {"/v1/images/debian/import", "a tar"},
-		"POST /v1/images/{image}/promote":     {"/v1/images/debian:1/promote?dry_run=1", ""},
-		"POST /v1/images/{image}/copy":        {"/v1/images/debian/copy?dry_run=1", `{"to":"other"}`},
-		"POST /v1/images/prune":               {"/v1/images/prune?dry_run=1", `{"keep":1}`},
-		"DELETE /v1/images/{image}":           {"/v1/images/spare?dry_run=1", ""},
-		"GET /v1/overlays":                    {"/v1/overlays", ""},
-		"GET /v1/overlays/{overlay}/file":     {"/v1/overlays/hosts/file?path=/etc/hosts.ww", ""},
-		"POST /v1/overlays/{overlay}":         {"/v1/overlays/site?dry_run=1", `{"delete":["/etc/motd"]}`},
-		"POST /v1/overlays":                   {"/v1/overlays?dry_run=1", `{"overlays":{"site":{"delete":["/etc/motd"]}},"edit":{}}`},
-		"POST /v1/cluster/overlay-version":    {"/v1/cluster/overlay-version?dry_run=1", `{"version":2}`},
-		"POST /v1/overlays/check":             {"/v1/overlays/check", ""},
-		"GET /v1/nodes/{node}/files/applied":  {"/v1/nodes/n1/files/applied", ""},
-		"POST /v1/power/check":                {"/v1/power/check", `{"nodes":["n1"]}`},
-		"POST /v1/power/plan":                 {"/v1/power/plan", `{"select":"n1","action":"off"}`},
-		"POST /v1/power/sensors":              {"/v1/power/sensors", `{"nodes":["n1"],"events":1}`},
-		"POST /v1/power":                      {"/v1/power", `{"nodes":["n1"],"action":"status"}`},
-		"POST /v1/nodes/prefetch":             {"/v1/nodes/prefetch", `{"image":"debian","select":"n1"}`},
-		"POST /v1/nodes/hold":                 {"/v1/nodes/hold?dry_run=1", `{"select":"n1","hold":true}`},
-		"GET /v1/wipes":                       {"/v1/wipes", ""},
-		"POST /v1/wipes":                      {"", ""},
-		"POST /v1/wipes/cancel":               {"/v1/wipes/cancel", `{"select":"n1"}`},
-		"GET /v1/rollouts":                    {"/v1/rollouts", ""},
-		"POST /v1/rollouts":                   {"/v1/rollouts?dry_run=1", `{"image":"debian:1","select":"n1"}`},
-		"POST /v1/rollouts/{rollout}":         {"", ""},
-		"POST /v1/rollouts/{rollout}/promote": {"", ""},
-		"GET /v1/rollouts/{rollout}/report":   {"", ""},
-		"GET /v1/operations":                  {"/v1/operations", ""},
-		"POST /v1/operations":                 {"/v1/operations?dry_run=1", `{"purpose":"power-on","select":"n1"}`},
-		"POST /v1/operations/skip":            {"", ""},
-		"GET /v1/maintenance":                 {"/v1/maintenance", ""},
-		"GET /v1/burn-ins":                    {"/v1/burn-ins", ""},
-		"GET /v1/nodes/{node}/console":        {"/v1/nodes/n1/console?lines=1", ""},
-		"POST /v1/nodes/{node}/console":       {"/v1/nodes/n1/console", `{"session":"s","text":"eA=="}`},
-		"POST /v1/power/record":               {"/v1/power/record", `{"nodes":["n1"]}`},
-		"POST /v1/redact":                     {"/v1/redact", `{"files":[{"name":"a.log","content":"a"}]}`},
-		"GET /v1/controllers/logs":            {"/v1/controllers/logs", ""},
-		"GET /v1/peer/log":                    {"/v1/peer/log", ""},
-		"GET /v1/nodes/{node}/logs":           {"/v1/nodes/n1/logs?boot=-1", ""},
-		"GET /v1/peer/logs/{node}":            {"/v1/peer/logs/n1?after=0123456789abcdef:0:0:0", ""},
-		"POST /v1/agent/logs":                 {"/v1/agent/logs", `{"lines":[]}`},
-		"POST /v1/drift":                      {"/v1/drift", `{"nodes":["n1"],"all":true}`},
-		"POST /v1/peer/inspect":               {"/v1/peer/inspect", `{"id":"i","nodes":["n1"]}`},
-		"POST /v1/agent/inspection":           {"/v1/agent/inspection", `{"id":"i","serial":1}`},
-		"POST /v1/refresh":                    {"/v1/refresh", `{"nodes":["n1"]}`},
-		"GET /v1/nodes/{node}/files":          {"/v1/nodes/n1/files", ""},
-		"GET /v1/hosts":                       {"/v1/hosts", ""},
-		"GET /v1/secrets":                     {"/v1/secrets", ""},
-		"GET /v1/secrets/previous":            {"/v1/secrets/previous", ""},
-		"DELETE /v1/secrets/previous":         {"/v1/secrets/previous?dry_run=1&path=/etc/x", ""},
-		"POST /v1/secrets/restore":            {"/v1/secrets/restore?dry_run=1&path=/etc/x", ""},
-		"POST /v1/secrets":                    {"/v1/secrets?dry_run=1", `{"path":"/etc/x","content":"eA=="}`},
-		"DELETE /v1/secrets":                  {"/v1/secrets?dry_run=1&path=/etc/x", ""},
-		"POST " + fleet.AgentFilesPath:        {fleet.AgentFilesPath, `{"image":"debian:1"}`},
-		"GET /v1/networks":                    {"/v1/networks", ""},
-		"GET /v1/networks/{network}":          {"/v1/networks/boot", ""},
-		"GET /v1/events":                      {"/v1/events", ""},
-		"GET /v1/offenders":                   {"/v1/offenders", ""},
-		"GET /v1/peer/events":                 {"/v1/peer/events", ""},
-		"GET /v1/watch":                       {"/v1/watch?after=0", ""},
-		"GET /v1/backup":                      {"/v1/backup", ""},
-		"GET /v1/openapi.json":                {"/v1/openapi.json", ""},
-		"GET /v1/controllers":                 {"/v1/controllers", ""},
-		"POST /v1/controllers/tokens":         {"/v1/controllers/tokens", `{}`},
-		"POST /v1/controllers/join":           {"/v1/controllers/join", text(JoinRequest{Token: "good", ID: "head2"})},
-		"POST /v1/controllers/transfer":       {"/v1/controllers/transfer", `{}`},
-		"DELETE /v1/controllers/{controller}": {"/v1/controllers/head2?dry_run=1", ""},
-		"GET /v1/users":                       {"/v1/users", ""},
-		"DELETE /v1/users/{user}":             {"/v1/users/mia?dry_run=1", ""},
-		"POST /v1/users/{user}/nodes":         {"/v1/users/tom/nodes?dry_run=1", `{"nodes":"n1"}`},
-		"POST /v1/users":                      {"/v1/users", text(UserRequest{Name: "eve", Role: fleet.UserViewer, CSR: csr})},
-		"GET /v1/peer/heartbeat":              {"/v1/peer/heartbeat", ""},
-		"POST /v1/peer/propose":               {"", ""},
-		"POST /v1/peer/read":                  {"/v1/peer/read", `{"consistency":"default"}`},
-		"POST /v1/peer/transfer":              {"/v1/peer/transfer", `{}`},
-		"GET /v1/peer/remembered":             {"/v1/peer/remembered", ""},
-		"GET /v1/peer/observed":               {"/v1/peer/observed", ""},
-		"POST /v1/peer/hardware/refresh":      {"/v1/peer/hardware/refresh", `{"nodes":[]}`},
-		"POST /v1/peer/pull":                  {"/v1/peer/pull", `{"from":"head2","blobs":[]}`},
-		"GET /v1/peer/checksums/{digest}":     {"/v1/peer/checksums/" + fleet.Digest{1}.String(), ""},
-		"GET /v1/peer/map/{digest}":           {"/v1/peer/map/" + mapQuery, ""},
-		"GET /v1/peer/sums/{digest}":          {"/v1/peer/sums/" + fleet.Digest{1}.String(), ""},
-		"GET /v1/peer/blob/{digest}":          {"/v1/peer/blob/" + fleet.Digest{1}.String(), ""},
-		"POST " + fleet.AgentEnrollPath:       {fleet.AgentEnrollPath, `{"boot_id":"b"}`},
-		"POST " + fleet.AgentRenewPath:        {fleet.AgentRenewPath, `{}`},
-		"POST " + fleet.AgentNextPath:         {fleet.AgentNextPath, `{"image":"debian:1"}`},
-		"GET /v1/kubernetes":                  {"/v1/kubernetes", ""},
-		"DELETE /v1/kubernetes":               {"/v1/kubernetes?dry_run=1", ""},
-		"POST /v1/kubernetes":                 {"", ""}, // these three need an API server
-		"POST " + fleet.AgentKubeletPath:      {"", ""},
-		"GET " + fleet.AgentWorkerPath:        {"", ""},
-		"POST " + fleet.AgentReenrollPath:     {"", ""},
-		"POST " + tpm.EnrollPath:              {"", ""},
-		"POST " + tpm.ChallengePath:           {"", ""},
-		"GET /v1/attestations":                {"/v1/attestations", ""},
-		"POST /v1/attestations/accept":        {"/v1/attestations/accept", `{"select":"n1"}`},
-		"GET /v1/cluster/tpm-cas":             {"/v1/cluster/tpm-cas", ""},
-		"POST /v1/cluster/tpm-cas":            {"/v1/cluster/tpm-cas", `{}`},
-		"POST " + fleet.AgentReportPath:       {fleet.AgentReportPath, `{"boot_id":"b"}`},
-		"GET /v1/agent/map/{digest}":          {fleet.AgentMapPath + mapQuery, ""},
-		"GET /v1/agent/sums/{digest}":         {fleet.AgentSumsPath + fleet.Digest{1}.String(), ""},
-		"GET /v1/agent/blob/{digest}":         {"", ""},
-	}
-}
-
 // TestEveryAnswerIsAsDescribed asks for every route and holds its answer against the served document.
 func TestEveryAnswerIsAsDescribed(t *testing.T) {
 	rig := describedRig(t)
@@ -391,7 +195,7 @@ func TestEveryAnswerIsAsDescribed(t *testing.T) {
 		anyone: rig.remote(t, identity.Subject{}), nodes: rig.remote(t, identity.Subject{Role: identity.RoleNode, Name: "n1"}),
 		controllers: rig.remote(t, identity.Subject{Role: identity.RoleController, Name: "head"}),
 	}
-	how := visits(t)
+	how := rights(t)
 	for _, r := range rig.server.routes {
 		name := r.method + " " + r.pattern
 		visit, known := how[name]

@@ -22,186 +22,8 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/identity"
 )
 
-// whoMay is the table of permissions, written down a second time: a change of one must be a change of both.
-var whoMay = map[string]string{
-	"GET " + MetricsPath:                  "viewers",
-	"GET /metrics/nodes":                  "viewers",
-	"GET /v1/prometheus/targets":          "viewers",
-	"GET /v1/events":                      "viewers",
-	"GET /v1/offenders":                   "viewers",
-	"GET /v1/peer/events":                 "controllers",
-	"GET /v1/problems":                    "viewers",
-	"GET /v1/silences":                    "viewers",
-	"POST /v1/silences":                   "operators",
-	"DELETE /v1/silences/{code}":          "operators",
-	"GET /v1/kubernetes":                  "viewers",
-	"POST /v1/kubernetes":                 "admins",
-	"DELETE /v1/kubernetes":               "admins",
-	"POST /v1/agent/kubelet":              "nodes",
-	"GET /v1/agent/worker":                "nodes",
-	"GET /v1/sso":                         "viewers",
-	"POST /v1/sso":                        "admins",
-	"DELETE /v1/sso":                      "admins",
-	"POST /v1/sso/revoke":                 "admins",
-	"POST /v1/sso/groups":                 "admins",
-	"DELETE /v1/sso/groups/{group}":       "admins",
-	"GET /v1/login":                       "anyone",
-	"POST /v1/login/browser":              "anyone",
-	"POST /v1/login/browser/finish":       "anyone",
-	"POST /v1/login/device":               "anyone",
-	"POST /v1/login/device/finish":        "anyone",
-	"GET /v1/webhooks":                    "viewers",
-	"POST /v1/webhooks":                   "admins",
-	"DELETE /v1/webhooks/{webhook}":       "admins",
-	"POST /v1/webhooks/{webhook}/test":    "admins",
-	"GET /v1/activity":                    "viewers",
-	"POST /v1/ssh":                        "viewers",
-	"GET /v1/status":                      "viewers",
-	"GET /v1/cluster":                     "viewers",
-	"POST /v1/cluster/keys":               "admins",
-	"GET /v1/nodes":                       "viewers",
-	"GET /v1/nodes/{node}":                "viewers",
-	"GET /v1/nodes/{node}/boots":          "viewers",
-	"GET /v1/nodes/{node}/why":            "viewers",
-	"GET /v1/inventory":                   "viewers",
-	"GET /v1/node-names":                  "viewers",
-	"GET /v1/why":                         "viewers",
-	"GET /v1/profiles":                    "viewers",
-	"GET /v1/profiles/{profile}":          "viewers",
-	"GET /v1/unknown":                     "viewers",
-	"GET /v1/images":                      "viewers",
-	"GET /v1/images/{image}":              "viewers",
-	"GET /v1/images/{image}/swarm":        "viewers",
-	"GET /v1/images/{image}/root":         "operators",
-	"POST /v1/images/{image}/import":      "operators",
-	"POST /v1/images/{image}/promote":     "operators",
-	"POST /v1/images/{image}/copy":        "operators",
-	"POST /v1/images/prune":               "operators",
-	"DELETE /v1/images/{image}":           "operators",
-	"GET /v1/overlays":                    "planners",
-	"GET /v1/overlays/{overlay}/file":     "operators",
-	"POST /v1/overlays/{overlay}":         "operators",
-	"POST /v1/overlays":                   "operators",
-	"POST /v1/cluster/overlay-version":    "operators",
-	"POST /v1/overlays/check":             "operators",
-	"GET /v1/nodes/{node}/files/applied":  "operators",
-	"POST /v1/drift":                      "operators",
-	"POST /v1/peer/inspect":               "controllers",
-	"POST /v1/agent/inspection":           "nodes",
-	"POST /v1/refresh":                    "operators",
-	"POST /v1/power/plan":                 "viewers",
-	"POST /v1/power/check":                "technicians",
-	"POST /v1/power/sensors":              "technicians",
-	"POST /v1/power":                      "technicians",
-	"POST /v1/nodes/prefetch":             "operators",
-	"POST /v1/nodes/hold":                 "operators",
-	"GET /v1/wipes":                       "viewers",
-	"POST /v1/wipes":                      "admins",
-	"POST /v1/wipes/cancel":               "admins",
-	"GET /v1/rollouts":                    "viewers",
-	"POST /v1/rollouts":                   "operators",
-	"POST /v1/rollouts/{rollout}/promote": "operators",
-	"POST /v1/rollouts/{rollout}":         "technicians",
-	"GET /v1/rollouts/{rollout}/report":   "viewers",
-	"GET /v1/operations":                  "viewers",
-	"POST /v1/operations/skip":            "technicians",
-	"POST /v1/operations":                 "technicians",
-	"GET /v1/maintenance":                 "viewers",
-	"GET /v1/burn-ins":                    "viewers",
-	"GET /v1/nodes/{node}/console":        "viewers",
-	"POST /v1/nodes/{node}/console":       "technicians",
-	"GET /v1/nodes/{node}/logs":           "technicians",
-	"GET /v1/peer/logs/{node}":            "controllers",
-	"POST /v1/agent/logs":                 "nodes",
-	"GET /v1/nodes/{node}/files":          "operators",
-	"GET /v1/hosts":                       "viewers",
-	"GET /v1/secrets":                     "viewers",
-	"POST /v1/secrets":                    "operators",
-	"DELETE /v1/secrets":                  "operators",
-	"GET /v1/secrets/previous":            "viewers",
-	"DELETE /v1/secrets/previous":         "operators",
-	"POST /v1/secrets/restore":            "operators",
-	"POST " + fleet.AgentFilesPath:        "nodes",
-	"GET /v1/networks":                    "planners",
-	"GET /v1/networks/{network}":          "viewers",
-	"POST /v1/nodes/discover":             "operators",
-	"GET /v1/watch":                       "viewers",
-	"GET /v1/nodes/{node}/explain":        "viewers",
-	"GET /v1/config":                      "viewers",
-	"POST /v1/config":                     "operators",
-	"POST /v1/config/hardware":            "operators",
-	"POST /v1/config/baseline":            "operators",
-	"GET /v1/hardware":                    "viewers",
-	"GET /v1/hardware/outliers":           "viewers",
-	"POST /v1/hardware/refresh":           "operators",
-	"GET /v1/peer/hardware":               "controllers",
-	"POST " + fleet.AgentPartsPath:        "nodes",
-	"GET /v1/disks":                       "viewers",
-	"POST /v1/cluster/disks":              "admins",
-	"PATCH /v1/config":                    "operators",
-	"GET /v1/config/history":              "viewers",
-	"GET /v1/config/diff":                 "viewers",
-	"POST /v1/config/rollback":            "operators",
-	"POST /v1/config/rollback/plan":       "viewers",
-	"GET /v1/openapi.json":                "viewers",
-	"POST /v1/redact":                     "admins",
-	"POST /v1/power/record":               "admins",
-	"GET /v1/controllers/logs":            "admins",
-	"GET /v1/peer/log":                    "controllers",
-	"GET /v1/backup":                      "admins",
-	"GET /v1/controllers":                 "viewers",
-	"POST /v1/controllers/tokens":         "admins",
-	"POST /v1/controllers/join":           "anyone",
-	"POST /v1/controllers/transfer":       "admins",
-	"DELETE /v1/controllers/{controller}": "admins",
-	"POST /v1/session/links":              "viewers",
-	"POST /v1/session":                    "anyone",
-	"GET /v1/session":                     "viewers",
-	"DELETE /v1/session":                  "planners",
-	"GET /v1/table":                       "viewers",
-	"GET /v1/table/columns":               "viewers",
-	"GET /v1/search":                      "viewers",
-	"GET /v1/config/forms/{kind}":         "viewers",
-	"GET /v1/config/usage":                "viewers",
-	"POST /v1/config/plan":                "viewers",
-	"GET /v1/overview":                    "viewers",
-	"GET /v1/users":                       "viewers",
-	"POST /v1/users":                      "admins",
-	"POST /v1/users/{user}/nodes":         "admins",
-	"DELETE /v1/users/{user}":             "admins",
-	"GET /v1/peer/heartbeat":              "controllers",
-	"POST /v1/peer/propose":               "controllers",
-	"POST /v1/peer/read":                  "controllers",
-	"POST /v1/peer/transfer":              "controllers",
-	"GET /v1/peer/remembered":             "controllers",
-	"GET /v1/peer/observed":               "controllers",
-	"POST /v1/peer/hardware/refresh":      "controllers",
-	"POST /v1/peer/pull":                  "controllers",
-	"GET /v1/peer/checksums/{digest}":     "controllers",
-	"GET /v1/peer/map/{digest}":           "controllers",
-	"GET /v1/peer/sums/{digest}":          "controllers",
-	"GET /v1/peer/blob/{digest}":          "controllers",
-	"POST " + fleet.AgentEnrollPath:       "anyone",
-	"POST " + tpm.EnrollPath:              "anyone",
-	"POST " + tpm.ChallengePath:           "anyone",
-	"GET /v1/attestations":                "viewers",
-	"POST /v1/attestations/accept":        "operators",
-	"GET /v1/cluster/tpm-cas":             "viewers",
-	"POST /v1/cluster/tpm-cas":            "admins",
-	"POST " + fleet.AgentRenewPath:        "nodes",
-	"POST " + fleet.AgentReenrollPath:     "nodes",
-	"POST " + fleet.AgentNextPath:         "nodes",
-	"POST " + fleet.AgentReportPath:       "nodes",
-	"GET /v1/agent/map/{digest}":          "nodes",
-	"GET /v1/agent/sums/{digest}":         "nodes",
-	"GET /v1/agent/blob/{digest}":         "nodes",
-	"DELETE /v1/cluster":                  "planners", // not in the table: refused like a route for planners
-	"GET /v1/images/debian/no-such":       "planners",
-	"POST " + "/v1/agent/no-such-thing":   "planners",
-}
-
 func TestEveryRouteHasAPermission(t *testing.T) {
-	seen := map[string]bool{}
+	seen, table := map[string]bool{}, rights(t)
 	for _, r := range allRoutes() {
 		name := r.method + " " + r.pattern
 		if seen[name] {
@@ -211,8 +33,8 @@ func TestEveryRouteHasAPermission(t *testing.T) {
 		if r.allow == nobody {
 			t.Errorf("%s has no permission", name)
 		}
-		if whoMay[name] == "" {
-			t.Errorf("%s has no row in the test's table of permissions", name)
+		if table[name].who == "" {
+			t.Errorf("%s has no row in the table of rights; add one in rights_test.go", name)
 		}
 		if r.limit == 0 || r.limit == unlimited && r.request != reflect.TypeFor[ImportRequest]() {
 			t.Errorf("%s has no limit on its body", name)
@@ -249,12 +71,16 @@ func TestRoles(t *testing.T) {
 		"a stranger":          {as("", ""), []string{"anyone"}, http.StatusUnauthorized},
 		"an unknown role":     {as("king", "n1"), nil, http.StatusUnauthorized},
 	}
+	table := rights(t)
+	for _, unknown := range []string{"DELETE /v1/cluster", "GET /v1/images/debian/no-such", "POST /v1/agent/no-such"} {
+		table[unknown] = right{who: "planners"} // it is refused like a route for planners
+	}
 	for who, role := range roles {
-		for route, needs := range whoMay {
+		for route, needs := range table {
 			status := visit(t, role.client, route)
 			admitted := false
 			for _, m := range role.may {
-				admitted = admitted || m == needs
+				admitted = admitted || m == needs.who
 			}
 			if got := status != http.StatusForbidden && status != http.StatusUnauthorized; got != admitted {
 				t.Errorf("%s, %s: status %d, admitted %t, want %t", who, route, status, got, admitted)
