@@ -34,7 +34,7 @@ func BenchmarkNodes(b *testing.B) {
 	c := rig.local(b)
 	b.Run("served", func(b *testing.B) {
 		for b.Loop() {
-			if _, err := json.Marshal(rig.server.view.NodeViews(rig.State())); err != nil {
+			if _, err := json.Marshal(viewAllNodes(rig.server.view, rig.State())); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -102,6 +102,11 @@ func viewNodes(observed nodestate.Observations, nodes iter.Seq[fleet.Node], coun
 	return views
 }
 
+// viewAllNodes returns views of all nodes with the fields of their profiles.
+func viewAllNodes(view *monitor.View, state fleet.State) []NodeView {
+	return viewNodes(view.Nodes(state), state.ResolveAll(), state.CountNodes())
+}
+
 func (h NodeHandler) listNodes(ctx context.Context, r *Request, _ None) ([]NodeView, error) {
 	defer patience.Step(ctx, "list nodes")()
 	brief, err := r.Flag(briefParam)
@@ -140,7 +145,7 @@ func (h NodeHandler) queriedNodes(r *Request) ([]NodeView, error) {
 		}
 		nodes, count = slices.Values(selected), len(selected)
 	} else if resolved && limit == 0 && !r.Has(AfterParam) && r.Limit.IsAll() {
-		return h.View.NodeViews(r.State), nil
+		return viewAllNodes(h.View, r.State), nil
 	}
 	if resolved {
 		nodes = r.resolve(nodes)
@@ -257,7 +262,7 @@ func (c *Client) Node(ctx context.Context, name string) (NodeView, error) {
 }
 
 func (h NodeHandler) inventory(_ context.Context, r *Request, _ None) (nodestate.HostGroups, error) {
-	return nodestate.NewHostGroups(r.State, h.View.NodeViews(r.State)), nil
+	return nodestate.NewHostGroups(r.State, viewAllNodes(h.View, r.State)), nil
 }
 
 func (h NodeHandler) unknown(_ context.Context, r *Request, _ None) ([]fleet.UnknownMachine, error) {

@@ -181,7 +181,7 @@ func exporterAddress(state fleet.State, query url.Values) (func(fleet.Node) neti
 func (h *MetricsHandler) monitoredNodes(state fleet.State, query url.Values) ([]NodeView, error) {
 	switch {
 	case !query.Has(selectParam.Name):
-		return h.View.NodeViews(state), nil
+		return viewAllNodes(h.View, state), nil
 	case query.Get(selectParam.Name) == "":
 		return nil, nil
 	}
@@ -190,7 +190,7 @@ func (h *MetricsHandler) monitoredNodes(state fleet.State, query url.Values) ([]
 		return nil, err
 	}
 	slices.Sort(names)
-	return slices.DeleteFunc(h.View.NodeViews(state), func(v NodeView) bool {
+	return slices.DeleteFunc(viewAllNodes(h.View, state), func(v NodeView) bool {
 		_, selected := slices.BinarySearch(names, v.Name)
 		return !selected
 	}), nil

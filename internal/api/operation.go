@@ -122,7 +122,9 @@ func (h OperationHandler) startOperation(ctx context.Context, r *Request, q Oper
 func (h OperationHandler) startedOperation(state fleet.State, purpose fleet.Purpose, at fleet.Revision) RolloutView {
 	one, _ := state.Rollout(purpose.NameAt(at))
 	one.Name, one.Purpose = purpose.NameAt(at), purpose // the state may have forgotten it
-	return h.View.Operations(state).View(one)
+	cluster := h.View.Operations(h.Store.State())
+	cluster.State = state
+	return cluster.View(one)
 }
 
 func (h OperationHandler) skipNodes(ctx context.Context, r *Request, q rollout.SkipRequest) ([]rollout.Skip, error) {

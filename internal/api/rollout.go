@@ -194,15 +194,14 @@ func (h RolloutHandler) setRollout(ctx context.Context, r *Request, c RolloutCha
 	if err != nil {
 		return RolloutView{}, err
 	}
-	state := h.Store.State()
+	cluster := h.View.Operations(h.Store.State())
 	if c.State != fleet.RolloutAborted { // what follows an abort needs the true state
-		state = h.Changer.stateWith(r, set, done.Revision)
+		cluster.State = h.Changer.stateWith(r, set, done.Revision)
 	}
-	if _, known := state.Rollout(set.Name); !known && !r.DryRun {
+	if _, known := cluster.State.Rollout(set.Name); !known && !r.DryRun {
 		return RolloutView{}, fmt.Errorf("%w: %s is %s now, but this controller lags and does not know it; "+
 			"repeat the command with --server and another controller", fleet.ErrConflict, set.Name, c.State)
 	}
-	cluster := h.View.Operations(state)
 	if r.DryRun {
 		entry := fleet.Entry{Command: set, At: cluster.Now, Author: r.Author}
 		if cluster.State, err = r.State.Apply(entry, r.State.Revision()+1); err != nil {

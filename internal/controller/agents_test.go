@@ -59,7 +59,7 @@ func memberOf(t *testing.T, a *agents.Service, d fleet.Digest) peerselect.Member
 func swarmsOf(a *agents.Service, now func() time.Time) *tracker.Swarms {
 	return &tracker.Swarms{State: a.State, Blobs: a.Blobs, Tracker: a.Tracker, Allowlist: a.Allowlist, Now: now,
 		Observed: func(state fleet.State) nodestate.Observations {
-			return nodestate.New(state, state.ResolveAll(), nodestate.Source{Now: now()})
+			return nodestate.New(nodestate.NewRoster(state, state.ResolveAll()), nodestate.Source{Now: now()})
 		},
 		Origins: func(fleet.Digest) []api.SwarmController { return nil }}
 }

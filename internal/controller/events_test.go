@@ -67,7 +67,8 @@ func (w *watched) want(when, state, reason string) {
 	var news []events.Event
 	news, w.cursor = w.log.After(ctx, w.cursor)
 	events.Observe(w.journal, news)
-	o := nodestate.New(w.state, w.state.ResolveAll(), nodestate.Source{Now: time.Now(), Latest: w.journal.Latest()})
+	o := nodestate.New(nodestate.NewRoster(w.state, w.state.ResolveAll()),
+		nodestate.Source{Now: time.Now(), Latest: w.journal.Latest()})
 	facts, got := problem.Facts{State: w.state, Nodes: o.Sum(w.state.Nodes())}, ""
 	for _, p := range problem.Check(facts).Problems(problem.Query{Code: "node-silent"}) {
 		got += p.What

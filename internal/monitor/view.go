@@ -2,7 +2,6 @@ package monitor
 
 import (
 	"context"
-	"iter"
 	"slices"
 	"sync"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/samara-hpc/samara/internal/change/repair"
 	"github.com/samara-hpc/samara/internal/change/rollout"
 	"github.com/samara-hpc/samara/internal/image/secureboot"
+	"github.com/samara-hpc/samara/internal/lib/memo"
 	"github.com/samara-hpc/samara/internal/monitor/notify"
 	"github.com/samara-hpc/samara/internal/monitor/problem"
 	"github.com/samara-hpc/samara/internal/node/inventory"
@@ -76,10 +76,13 @@ type Sources struct {
 
 // A View joins a state with all that this controller has observed. The API, the metrics, the notifier and the leader
 // read the same View, so they agree on how a node is. Its methods are safe for concurrent use, except for Run and Step.
+//
+// It caches by revision, so its methods take only states that the replica has had. AsBooted is the exception.
 type View struct {
 	Journal
 	from Sources
 
+	roster   memo.Last[fleet.Revision, nodestate.Roster]
 	pending  pending.Cache
 	stored   storedCache
 	problems problem.Monitor
@@ -103,12 +106,15 @@ func read[T any](source func() T) (value T) {
 
 // Nodes returns how all nodes of a state are now.
 func (v *View) Nodes(state fleet.State) nodestate.Observations {
-	return v.observe(state, state.ResolveAll())
+	roster := v.roster.Get(state.Revision(), func() nodestate.Roster {
+		return nodestate.NewRoster(state, state.ResolveAll())
+	})
+	return v.observe(state, roster)
 }
 
 // Node is like Nodes for one resolved node. It looks at other nodes only if an unknown machine may be this one.
 func (v *View) Node(state fleet.State, n fleet.Node) nodestate.Observations {
-	one, latest := slices.Values([]fleet.Node{n}), v.LatestOf(n.Name)
+	one, latest := nodestate.NewRoster(state, slices.Values([]fleet.Node{n})), v.LatestOf(n.Name)
 	if latest[n.Name].Node == "" && len(v.UnknownMachines()) > 0 {
 		return v.observe(state, one)
 	}
@@ -118,30 +124,14 @@ func (v *View) Node(state fleet.State, n fleet.Node) nodestate.Observations {
 			return m.Node != n.Name
 		})
 	}
-	return nodestate.New(state, one, from)
+	return nodestate.New(one, from)
 }
 
-// NodeViews returns views of all nodes with the fields of their profiles. It resolves each node once.
-func (v *View) NodeViews(state fleet.State) []nodestate.NodeView {
-	views := make([]nodestate.NodeView, 0, state.CountNodes())
-	observed := v.observe(state, func(yield func(fleet.Node) bool) {
-		for n := range state.ResolveAll() {
-			if views = append(views, nodestate.NodeView{Node: n}); !yield(n) {
-				return
-			}
-		}
-	})
-	for i := range views {
-		views[i] = observed.View(views[i].Node)
-	}
-	return views
-}
-
-// observe joins some resolved nodes with what was observed of all machines.
-func (v *View) observe(state fleet.State, nodes iter.Seq[fleet.Node]) nodestate.Observations {
+// observe joins some nodes with what was observed of all machines.
+func (v *View) observe(state fleet.State, nodes nodestate.Roster) nodestate.Observations {
 	from := v.source(v.Latest(), v.Warnings())
 	from.Unknown = v.describeUnknown(state)
-	return nodestate.New(state, nodes, from)
+	return nodestate.New(nodes, from)
 }
 
 func (v *View) source(latest map[string]fleet.Boot, warnings map[string][]fleet.Warning) nodestate.Source {

@@ -30,17 +30,12 @@ func IsOn(state fleet.State) bool {
 // power feed or an image. Restarts would not fix that, and might end the jobs of nodes that are only cut off.
 func Assess(state fleet.State, nodes nodestate.Summary) rollout.Assessment {
 	a := rollout.Assessment{Broken: map[string]string{}}
-	enabled := map[string]bool{}
-	for n := range state.Nodes() {
-		if state.RepairsNode(n) {
-			enabled[n.Name] = true
-		}
-	}
 	for _, cause := range []nodestate.Cause{
 		nodestate.LostTogether, nodestate.Lost, nodestate.Panicked, nodestate.Stuck, nodestate.Quarantined,
 	} {
 		for _, c := range nodes.Conditions[cause] {
-			if enabled[c.Node] && !nodes.OffBaseline[c.Node] { // no restart changes firmware or BIOS settings
+			n, _ := state.Node(c.Node)
+			if state.RepairsNode(n) && !nodes.OffBaseline[c.Node] { // no restart changes firmware or BIOS settings
 				a.Broken[c.Node] = c.Text
 			}
 		}
@@ -55,11 +50,20 @@ func Assess(state fleet.State, nodes nodestate.Summary) rollout.Assessment {
 	for _, c := range nodes.Conditions[nodestate.LostTogether] {
 		together = append(together, c.Node)
 	}
+	if len(failed)+len(together) == 0 {
+		return a // the usual case needs no look at all nodes
+	}
+	enabled := 0
+	for n := range state.Nodes() {
+		if state.RepairsNode(n) {
+			enabled++
+		}
+	}
 	switch n := len(failed); {
-	case len(enabled) == 0:
+	case enabled == 0:
 	case len(together) > 0:
 		a.Outbreak = "repairs have stopped, since " + fleet.FoldNames(together) + " failed at the same time"
-	case n >= max(manyBroken, len(enabled)/100) || n > 1 && 2*n >= len(enabled):
+	case n >= max(manyBroken, enabled/100) || n > 1 && 2*n >= enabled:
 		a.Outbreak = fmt.Sprintf("repairs have stopped, since %d nodes are broken at once: %s",
 			n, fleet.FoldNames(failed))
 	}

@@ -62,7 +62,7 @@ func TestTheProblemOfADeadNodeOutlastsAPowerCycle(t *testing.T) {
 			s(j)
 		}
 		from := nodestate.Source{Now: clock, Latest: j.Latest(), Ran: j.LastImage}
-		f.Now, f.Nodes = clock, nodestate.New(f.State, f.State.ResolveAll(), from).Sum(f.State.Nodes())
+		f.Now, f.Nodes = clock, nodestate.New(nodestate.NewRoster(f.State, f.State.ResolveAll()), from).Sum(f.State.Nodes())
 		got := []any{}
 		for _, code := range []Code{CodeNodesDown, CodeNodeSilent, CodeNodePanicked, "node-stuck"} {
 			for _, p := range Check(f).Problems(Query{Code: code}) {

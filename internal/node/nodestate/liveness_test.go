@@ -32,7 +32,7 @@ func observe(state fleet.State, change func(number int, b *fleet.Boot)) Observat
 		latest[b.Node] = b
 	}
 	ran := func(string) fleet.ImageRef { return fleet.ImageRef{} }
-	return New(state, state.ResolveAll(), Source{Now: diagnosed, Latest: latest, Ran: ran})
+	return New(NewRoster(state, state.ResolveAll()), Source{Now: diagnosed, Latest: latest, Ran: ran})
 }
 
 func TestLabelsAndTheirProblems(t *testing.T) {

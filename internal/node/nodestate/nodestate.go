@@ -4,7 +4,6 @@ package nodestate
 
 import (
 	"fmt"
-	"iter"
 	"maps"
 	"net/netip"
 	"slices"
@@ -92,7 +91,7 @@ type Source struct {
 
 // Observations join nodes with a snapshot of what was observed of them.
 type Observations struct {
-	state        fleet.State
+	Roster
 	now          time.Time
 	latest       map[string]fleet.Boot
 	ran          fleet.LastImages
@@ -101,48 +100,27 @@ type Observations struct {
 	newMachines  map[string]fleet.UnknownMachine
 	next         map[string]fleet.ImageRef // the image version that each node boots next, by name
 	missing      map[string]string         // why nodes cannot boot that lack their image, by name
-	external     map[string]bool           // nodes that another server boots
-	own          map[string]netip.Addr     // of nodes with several interfaces
 	unclear      int                       // machines that may be nodes with a wrong MAC address
 	placeholders placeholders
 	pending      *pending.Cache
 	inventory    *inventory.Store
 }
 
-// New returns the observations for nodes of state, which have the fields of their profiles.
-func New(state fleet.State, nodes iter.Seq[fleet.Node], from Source) Observations {
-	cluster, _ := state.Cluster()
+// New returns the observations for the nodes of a roster.
+func New(r Roster, from Source) Observations {
+	cluster, _ := r.state.Cluster()
 	o := Observations{
-		state:        state,
+		Roster:       r,
 		now:          from.Now,
 		latest:       from.Latest,
 		ran:          from.Ran,
 		warnings:     from.Warnings,
-		external:     map[string]bool{},
-		own:          map[string]netip.Addr{},
-		placeholders: placeholders{state, cluster.Controllers, from.Addresses},
+		placeholders: placeholders{r.state, cluster.Controllers, from.Addresses},
 		pending:      from.Pending,
 		inventory:    from.Inventory,
 	}
-	unset := map[string]string{}
-	o.next, o.missing = NextImages(state, func(yield func(fleet.Node) bool) {
-		for n := range nodes {
-			if i, _ := state.Primary(n.Settings); len(n.Interfaces) > 1 || state.AddressOf(i) != i.IP {
-				o.own[n.Name] = state.AddressOf(i)
-			}
-			if !state.Netboots(n) {
-				o.external[n.Name] = true
-			} else if n.Image.IsZero() && !o.ran.Of(n.Name).IsZero() { // it has booted from here, and cannot again
-				_, _, err := state.BootVersion(n)
-				unset[n.Name] = err.Error()
-			}
-			if !yield(n) {
-				return
-			}
-		}
-	}, o.ran)
-	maps.Copy(o.missing, unset)
-	o.wrongMACs, o.unclear = findWrongMACs(state, o.seen, from.Unknown, from.Now)
+	o.next, o.missing = r.nextImages(from.Ran)
+	o.wrongMACs, o.unclear = findWrongMACs(r.state, o.seen, from.Unknown, from.Now)
 	o.newMachines = findNewMachines(from.Unknown, from.Now)
 	return o
 }

@@ -49,7 +49,7 @@ func observeScene(t *testing.T, change func(*scene)) (Observations, fleet.Node) 
 		fleet.Put(s.node))
 	state = statetest.Apply(t, state, s.commands...)
 	n, _ := state.Resolve("n1")
-	return New(state, state.ResolveAll(), Source{
+	return New(NewRoster(state, state.ResolveAll()), Source{
 		Now: diagnosed, Latest: map[string]fleet.Boot{"n1": s.boot},
 		Warnings: map[string][]fleet.Warning{"n1": s.warnings},
 		Unknown:  s.unknown, Ran: func(string) fleet.ImageRef { return s.ran }, Pending: new(pending.Cache),

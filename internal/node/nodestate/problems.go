@@ -327,7 +327,7 @@ func (o Observations) Sum(nodes iter.Seq[fleet.Node]) Summary {
 			s.Outdated = append(s.Outdated, n.Name)
 		}
 		s.RebootPending.add(n.Name, o.rebootPending(n.Name))
-		if next, boots := o.next[n.Name]; boots && o.state.UsesSecureBoot(n) {
+		if next, boots := o.next[n.Name]; boots && o.secureBoot[n.Name] {
 			s.SecureBoot[next] = append(s.SecureBoot[next], n.Name)
 		}
 		if d.state == StateQuarantined && f.boot.Health.Mismatch {

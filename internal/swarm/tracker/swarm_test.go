@@ -44,7 +44,7 @@ func newShow(t *testing.T) *show {
 	s.Swarms = &Swarms{State: addresses.state, Blobs: blobs, Tracker: New(oneDomain), Allowlist: addresses,
 		Now: addresses.now,
 		Observed: func(state fleet.State) nodestate.Observations {
-			return nodestate.New(state, state.ResolveAll(), nodestate.Source{Now: s.now, Latest: s.boots})
+			return nodestate.New(nodestate.NewRoster(state, state.ResolveAll()), nodestate.Source{Now: s.now, Latest: s.boots})
 		},
 		Origins: func(d fleet.Digest) []replication.SwarmController {
 			return []replication.SwarmController{{ID: "head1", Alive: true, Seeds: d == s.root, Sent: 3, Copied: 4}, {ID: "head2", Sent: 3, Copied: 1}}
