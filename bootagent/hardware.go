@@ -14,6 +14,7 @@ import (
 	"github.com/samara-hpc/samara/fleet"
 	hw "github.com/samara-hpc/samara/internal/config/hardware"
 	"github.com/samara-hpc/samara/internal/disk/blockdev"
+	"github.com/samara-hpc/samara/internal/lib/meminfo"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/node/parts"
@@ -49,12 +50,9 @@ func readHardware(root string) hardware {
 			h.cpus++
 		}
 	}
-	for line := range strings.Lines(sysfs.Text(root, "proc/meminfo")) {
-		if f := strings.Fields(line); len(f) > 1 && f[0] == "MemTotal:" {
-			kib, _ := strconv.Atoi(f[1])
-			added := readDriverMemory(root)
-			h.memoryMiB, h.expanderMiB = kib>>10-added.all, added.expanders
-		}
+	if ram, _ := meminfo.Parse(sysfs.Text(root, "proc/meminfo")); ram.Total > 0 { // Only the total is needed.
+		added := readDriverMemory(root)
+		h.memoryMiB, h.expanderMiB = int(ram.Total>>20)-added.all, added.expanders
 	}
 	return h
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/meminfo"
 	"github.com/samara-hpc/samara/test/lab"
 )
 
@@ -156,23 +157,13 @@ const needMemory = 5 << 30
 
 // checkMemory returns an error if this host does not have need bytes of free memory for a purpose.
 func checkMemory(need int64, purpose string) error {
-	b, err := os.ReadFile("/proc/meminfo")
+	ram, err := meminfo.Read()
 	if err != nil {
 		return err
 	}
-	for line := range strings.Lines(string(b)) {
-		f := strings.Fields(line)
-		if len(f) < 2 || f[0] != "MemAvailable:" {
-			continue
-		}
-		kib, err := strconv.ParseInt(f[1], 10, 64)
-		if err != nil {
-			return fmt.Errorf("/proc/meminfo: %w", err)
-		}
-		if kib<<10 < need {
-			return fmt.Errorf("the demo needs %.1f GB of free memory for %s, and this host has %.1f",
-				float64(need)/(1<<30), purpose, float64(kib)/(1<<20))
-		}
+	if ram.Available < need {
+		return fmt.Errorf("the demo needs %.1f GB of free memory for %s, and this host has %.1f",
+			float64(need)/(1<<30), purpose, float64(ram.Available)/(1<<30))
 	}
 	return nil
 }

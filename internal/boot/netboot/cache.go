@@ -1,18 +1,17 @@
 package netboot
 
 import (
-	"bufio"
 	"context"
 	"crypto/sha256"
 	"fmt"
 	"io"
 	"math"
 	"os"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/lib/meminfo"
 )
 
 // Bounds of the boot file cache.
@@ -205,24 +204,11 @@ func (c *bootFileCache) close() {
 // availableMemory returns how many bytes can be allocated without swapping (proc_meminfo(5), MemAvailable), or MaxInt64 if that
 // is not known.
 func availableMemory() int64 {
-	f, err := os.Open("/proc/meminfo")
+	ram, err := meminfo.Read()
 	if err != nil {
 		return math.MaxInt64
 	}
-	defer f.Close()
-	return parseAvailable(f)
-}
-
-func parseAvailable(meminfo io.Reader) int64 {
-	for lines := bufio.NewScanner(meminfo); lines.Scan(); {
-		if value, ok := strings.CutPrefix(lines.Text(), "MemAvailable:"); ok {
-			var kib int64
-			if _, err := fmt.Sscanf(value, "%d kB", &kib); err == nil && kib >= 0 && kib < math.MaxInt64>>10 {
-				return kib << 10
-			}
-		}
-	}
-	return math.MaxInt64
+	return ram.Available
 }
 
 // A memoryReader reads a cached file, or parts of it, for one response.

@@ -281,16 +281,6 @@ func TestCachedFilesAreSentWithoutACopy(t *testing.T) {
 }
 
 func TestAvailableMemory(t *testing.T) {
-	for text, want := range map[string]int64{
-		"MemTotal:       16 kB\nMemAvailable:    5 kB\n": 5 << 10,
-		"MemAvailable:   many kB\n":                      math.MaxInt64,
-		"MemAvailable:   9223372036854775807 kB\n":       math.MaxInt64,
-		"": math.MaxInt64,
-	} {
-		if got := parseAvailable(strings.NewReader(text)); got != want {
-			t.Errorf("%q: %d, want %d", text, got, want)
-		}
-	}
 	if availableMemory() <= 0 {
 		t.Error("this machine has no memory")
 	}

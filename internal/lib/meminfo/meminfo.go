@@ -4,6 +4,7 @@ package meminfo
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"strings"
 
@@ -26,23 +27,25 @@ func Read() (Info, error) {
 	if err != nil {
 		return Info{}, fmt.Errorf("read the size of the RAM: %w", err)
 	}
-	return parse(string(text))
+	return Parse(string(text))
 }
 
-func parse(text string) (Info, error) {
+// Parse reads the text of /proc/meminfo. If a value is missing, it returns the others together with the error.
+func Parse(text string) (Info, error) {
 	values := map[string]int64{}
 	for line := range strings.Lines(text) {
 		var name string
 		var kib int64
-		if n, _ := fmt.Sscan(line, &name, &kib); n == 2 {
+		if n, _ := fmt.Sscan(line, &name, &kib); n == 2 && kib >= 0 && kib < math.MaxInt64>>10 {
 			values[name] = kib << 10
 		}
 	}
 	available, known := values["MemAvailable:"] // which is 0 on a machine that is full
-	if values["MemTotal:"] == 0 || !known {
-		return Info{}, errors.New("/proc/meminfo lacks MemTotal or MemAvailable")
+	info := Info{Total: values["MemTotal:"], Available: available, HugePages: values["Hugetlb:"]}
+	if info.Total == 0 || !known {
+		return info, errors.New("/proc/meminfo lacks MemTotal or MemAvailable")
 	}
-	return Info{Total: values["MemTotal:"], Available: available, HugePages: values["Hugetlb:"]}, nil
+	return info, nil
 }
 
 // Shortage describes a machine that has too little RAM, and the remedy. It leaves out the available bytes, which

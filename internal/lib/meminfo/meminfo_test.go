@@ -19,11 +19,23 @@ func TestAShortageNamesItsCause(t *testing.T) {
 			Info{Total: 4 << 30, Available: 9 << 10, HugePages: 3 << 30}, "lower hugepages=",
 		},
 	} {
-		if got, err := parse(text); got != c.want || err != nil || !strings.Contains(got.Shortage(), c.remedy) {
+		if got, err := Parse(text); got != c.want || err != nil || !strings.Contains(got.Shortage(), c.remedy) {
 			t.Errorf("%q: got %+v (%s), %v, want %+v", text, got, got.Shortage(), err, c)
 		}
 	}
-	if _, err := parse("MemTotal: 1 kB\n"); err == nil {
+	if _, err := Parse("MemTotal: 1 kB\n"); err == nil {
 		t.Error("RAM of unknown size is taken for enough")
+	}
+}
+
+func TestAMalformedValueIsMissing(t *testing.T) {
+	for _, value := range []string{"many", "-1", "9223372036854775807"} {
+		got, err := Parse("MemTotal: 16 kB\nMemAvailable: " + value + " kB\n")
+		if got != (Info{Total: 16 << 10}) || err == nil {
+			t.Errorf("%s: got %+v, %v, want only the total and an error", value, got, err)
+		}
+	}
+	if _, err := Parse(""); err == nil {
+		t.Error("an empty text is accepted")
 	}
 }
