@@ -12,7 +12,6 @@ import (
 	"context"
 	"crypto"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"math"
@@ -21,16 +20,17 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/samara-hpc/samara/bootagent/bootnet"
 	"github.com/samara-hpc/samara/bootagent/cmdline"
+	"github.com/samara-hpc/samara/bootagent/internal/containers"
+	"github.com/samara-hpc/samara/bootagent/internal/host"
+	"github.com/samara-hpc/samara/bootagent/internal/logs"
+	"github.com/samara-hpc/samara/bootagent/internal/pivot"
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
@@ -84,13 +84,12 @@ type agent struct {
 
 	inventory inventory
 	parts     machineParts
-	logs      nodeLogs
 
 	secureBoot secureBootWatch
 
 	prefetch prefetch
 
-	containers containerStorage
+	containers containers.Storage
 
 	healthyFile string                          // exists once the node has passed its health checks
 	allowlist   atomic.Pointer[fleet.Allowlist] // who may take part in the swarm, as a controller last sent it; never nil
@@ -108,8 +107,7 @@ type agent struct {
 	successor *agent         // that takes over for a soft reboot; set before stop is called
 
 	runningLayout fleet.DiskLayout // in a soft reboot: that of the boot before
-	usesPivot     bool             // this boot is a soft reboot from a systemd older than 254
-	guard         initGuard        // watches the init of such a boot
+	pivot         *pivot.Reboot    // is set if this boot is a soft reboot from a systemd older than 254
 
 	stop       context.CancelFunc // ends this boot's agent
 	goroutines sync.WaitGroup     // that close waits for
@@ -126,7 +124,7 @@ func newAgent(log *slog.Logger, dir string) *agent {
 	a := &agent{log: log, timeline: t, dir: dir, root: stage1.NewRoot, stop: func() {}, seeding: newSeeding(log, t), enrolled: make(chan struct{}), renewNow: make(chan struct{}, 1), health: health{changed: make(chan fleet.HealthChecks, 1)},
 		healthyFile: "/run/samara/healthy"}
 	a.health.wake, a.drain.busy = make(chan struct{}, 1), make(chan struct{}, 1)
-	a.logs, a.peerConnected = newNodeLogs(), make(chan struct{}, 1)
+	a.peerConnected = make(chan struct{}, 1)
 	a.prefetch.changed, a.prefetch.memory = make(chan struct{}, 1), download.Memory
 	a.faults.machine = machine{root: "/", systemctl: systemctl}
 	a.disks.verify = disksetup.Verify
@@ -203,17 +201,24 @@ func (a *agent) applyCmdline() error {
 func (a *agent) run(ctx context.Context, boot func(context.Context) error) error {
 	ctx = a.start(ctx)
 	defer a.close()
-	began := monotonic()
-	a.goroutines.Go(func() { a.followKernelLog(ctx) })
-	a.goroutines.Go(func() { a.sendLogs(ctx) })
+	forwarder := logs.New(a.log, a.client, a.root == host.NextRoot)
+	forwarder.Begin()
+	a.goroutines.Go(func() { forwarder.FollowKernel(ctx) })
+	a.goroutines.Go(func() {
+		select {
+		case <-a.enrolled:
+			forwarder.Send(ctx)
+		case <-ctx.Done():
+		}
+	})
 	if err := boot(ctx); err != nil {
 		return err
 	}
-	a.goroutines.Go(func() { a.followJournal(ctx, began) })
+	a.goroutines.Go(func() { forwarder.FollowJournal(ctx) })
 	a.goroutines.Go(func() { a.watchForReboot(ctx) })
 	a.goroutines.Go(func() { a.keepFiles(ctx) })
 	a.goroutines.Go(func() { a.tidyRoot(ctx) })
-	a.goroutines.Go(func() { a.removeOldStores(ctx) })
+	a.goroutines.Go(func() { a.containers.RemoveOldStores(ctx) })
 	a.startBMC(ctx)
 	if err := a.runner().OnMachine(a.cmdline.Rescue).Run(ctx, a.readySteps()...); err != nil {
 		return err
@@ -347,7 +352,7 @@ func (a *agent) runResident(ctx context.Context, lowPriority bool) {
 		err = limitResources(true)
 		a.goroutines.Go(func() { a.adjustPriority(ctx) })
 	case lowPriority: // a peer shares its machine, whose load says nothing about it
-		err = errors.Join(limitResources(true), setPriority(true))
+		err = errors.Join(limitResources(true), host.SetPriority(true))
 	}
 	if err != nil {
 		a.log.Warn("cannot lower agent priority", "err", err)
@@ -379,49 +384,4 @@ func limitResources(limited bool) error {
 	}
 	debug.FreeOSMemory()
 	return os.WriteFile("/proc/self/oom_score_adj", []byte(oomScore), 0)
-}
-
-// setPriority gives this process idle priority for CPU and I/O, or normal priority.
-func setPriority(idle bool) (err error) {
-	// Priorities belong to threads. New threads inherit them, so repeat until no thread is new.
-	done := map[int]bool{}
-	for added := true; added; {
-		added = false
-		tasks, listErr := os.ReadDir("/proc/self/task")
-		if listErr != nil {
-			return errors.Join(err, listErr)
-		}
-		for _, t := range tasks {
-			tid, notNumber := strconv.Atoi(t.Name())
-			if notNumber != nil || done[tid] {
-				continue
-			}
-			done[tid], added = true, true
-			if threadErr := setThreadPriority(tid, idle); !errors.Is(threadErr, unix.ESRCH) { // the thread may have ended
-				err = errors.Join(err, threadErr)
-			}
-		}
-	}
-	return err
-}
-
-func setThreadPriority(tid int, idle bool) error {
-	const (
-		ioprioWhoProcess = 1
-		ioprioIdle       = 3 << 13 // IOPRIO_CLASS_IDLE, ioprio_set(2)
-	)
-	attr, ioprio := unix.SchedAttr{Size: unix.SizeofSchedAttr}, uintptr(0)
-	if idle {
-		attr.Policy, attr.Nice, ioprio = unix.SCHED_IDLE, 19, ioprioIdle
-	}
-	if err := unix.Setpriority(unix.PRIO_PROCESS, tid, int(attr.Nice)); err != nil {
-		return fmt.Errorf("nice: %w", err)
-	}
-	if err := unix.SchedSetAttr(tid, &attr, 0); err != nil {
-		return fmt.Errorf("scheduling policy: %w", err)
-	}
-	if _, _, errno := unix.Syscall(unix.SYS_IOPRIO_SET, ioprioWhoProcess, uintptr(tid), ioprio); errno != 0 {
-		return fmt.Errorf("I/O priority: %w", errno)
-	}
-	return nil
 }

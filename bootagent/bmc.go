@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/bmc/bmcsetup"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -99,7 +100,7 @@ func openBMC(ctx context.Context) (*bmcsetup.Device, error) {
 	}
 	var failed error
 	for _, module := range []string{"ipmi_devintf", "ipmi_si", "ipmi_ssif"} {
-		failed = cmp.Or(failed, runCommand(ctx, "modprobe "+module, modprobeTimeout))
+		failed = cmp.Or(failed, host.RunCommand(ctx, "modprobe "+module, modprobeTimeout))
 	}
 	for waited := 0; ; waited++ {
 		if device, err = bmcsetup.Open(); !errors.Is(err, fs.ErrNotExist) {

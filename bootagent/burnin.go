@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
@@ -57,7 +58,7 @@ func (a *agent) runBurnIn(ctx context.Context, order fleet.BurnInOrder) fleet.Bu
 // canceled.
 func (a *agent) runBurnInCheck(ctx context.Context, command string, timeout time.Duration) (err error) {
 	for {
-		atNormalPriority(func() { err = runCommand(ctx, command, timeout) })
+		host.AtNormalPriority(func() { err = host.RunCommand(ctx, command, timeout) })
 		if !a.isStopping(ctx) {
 			return err
 		}

@@ -9,10 +9,10 @@ import (
 	"os"
 	"path"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
@@ -73,10 +73,8 @@ func (d *disks) setRoot(mode fleet.RootMode, fallback string) {
 func (d *disks) fail(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.failure = cmp.Or(d.failure, oneLine(err))
+	d.failure = cmp.Or(d.failure, host.OneLine(err))
 }
-
-func oneLine(err error) string { return clip(strings.ReplaceAll(err.Error(), "\n", "; ")) }
 
 // status returns the part of a report that does not depend on the inventory.
 func (d *disks) status() fleet.DiskStatus {
@@ -101,7 +99,7 @@ func (a *agent) needsDisks() bool { return a.manifest.Disks.UsesDisks() || a.man
 
 // partitionStep returns the step that needs no program of the image, so that the image can be downloaded to a disk.
 func (a *agent) partitionStep() step.Step {
-	needed := func() bool { return a.ownsMachine && a.root != nextRoot && a.needsDisks() }
+	needed := func() bool { return a.ownsMachine && a.root != host.NextRoot && a.needsDisks() }
 	return step.Step{Name: "prepare the disks", Needed: needed, Do: a.prepareDisks}
 }
 
@@ -130,7 +128,7 @@ func (a *agent) prepareDisks(ctx context.Context) (string, error) {
 	}
 	if err != nil {
 		if o := a.manifest.Wipe; o != nil && a.wiping.report() == nil {
-			a.wiping.begin(o.ID, oneLine(err)) // it did not get as far as the wipe
+			a.wiping.begin(o.ID, host.OneLine(err)) // it did not get as far as the wipe
 		}
 		a.failDisks(err)
 		a.dropCache("the disks could not be set up")
@@ -141,11 +139,11 @@ func (a *agent) prepareDisks(ctx context.Context) (string, error) {
 // detachRoot unmounts what an agent that died has mounted, so that the disks are free, and removes its masks. Its
 // arrays and its swap stay: a plan keeps what runs.
 func (a *agent) detachRoot() error {
-	return errors.Join(unmountAll(a.root), unmountAll(rwDir), unmountAll(lowerDir), os.RemoveAll(a.maskDir()))
+	return errors.Join(host.UnmountAll(a.root), host.UnmountAll(rwDir), host.UnmountAll(lowerDir), os.RemoveAll(a.maskDir()))
 }
 
 func (a *agent) failDisks(err error) {
-	a.log.Error("disks: the node boots on, but will not be ready", "err", oneLine(err))
+	a.log.Error("disks: the node boots on, but will not be ready", "err", host.OneLine(err))
 	a.disks.fail(err)
 	a.disks.summary = "failed"
 }
@@ -344,13 +342,13 @@ func (a *agent) mountDisks(ctx context.Context) {
 		a.failDisks(err)
 	}
 	if err := disksetup.AwaitDevices(d.volumes, a.root, a.maskDir()); err != nil {
-		a.log.Warn("disks: cannot make systemd wait for a slow udev", "err", oneLine(err))
+		a.log.Warn("disks: cannot make systemd wait for a slow udev", "err", host.OneLine(err))
 	}
 	if d.status().Failure == "" {
 		return
 	}
 	if err := disksetup.Mask(diskplan.LocalFilesystems(a.manifest.Disks, d.found), a.root, a.maskDir()); err != nil {
-		a.log.Error("disks: cannot keep systemd from mounting them", "err", oneLine(err))
+		a.log.Error("disks: cannot keep systemd from mounting them", "err", host.OneLine(err))
 	}
 }
 
@@ -389,7 +387,7 @@ func (a *agent) verifyDisks(ctx context.Context, patience time.Duration) {
 	}
 	d.mu.Lock()
 	if d.verified, d.lacking = true, ""; err != nil {
-		d.lacking = oneLine(err)
+		d.lacking = host.OneLine(err)
 	}
 	d.mu.Unlock()
 	if d.status().Failure != before {

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/imagecache"
 	"github.com/samara-hpc/samara/internal/swarm/download"
@@ -221,7 +222,7 @@ func (a *agent) reserveMemory(size int64) error {
 		return err
 	}
 	for _, dir := range []string{a.root, rwDir, lowerDir} {
-		if err := unmountAll(dir); err != nil {
+		if err := host.UnmountAll(dir); err != nil {
 			return err
 		}
 	}

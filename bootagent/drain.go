@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -121,7 +122,7 @@ func (a *agent) drainNode(ctx context.Context, command string) {
 func (a *agent) runDrain(ctx context.Context, command string) bool {
 	for command != "" {
 		recovered := time.AfterFunc(drainRetry, func() { a.timeline.setFailure("") }) // it waits for jobs again
-		err := a.drain.exclusively(ctx, func() error { return runCommand(ctx, command, drainTimeout) })
+		err := a.drain.exclusively(ctx, func() error { return host.RunCommand(ctx, command, drainTimeout) })
 		recovered.Stop()
 		if ctx.Err() != nil {
 			return false
@@ -160,7 +161,7 @@ func (a *agent) undrainStep() step.Step {
 			if command = a.undrainCommand(ctx); command == "" { // A drain may have begun while this waited.
 				return nil
 			}
-			return runCommand(ctx, command, undrainTimeout)
+			return host.RunCommand(ctx, command, undrainTimeout)
 		}
 		if a.undrainCommand(ctx) == "" { // It must not wait for a drain, which can take days.
 			return "", nil

@@ -5,11 +5,9 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
-	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/overlay/drift"
 )
@@ -179,19 +177,4 @@ func (a *agent) finishBoot(ctx context.Context) (string, error) {
 func (n *nodeFiles) acceptManaged() error {
 	return n.root.Accept("/etc/resolv.conf", "/etc/hostname", "/etc/machine-id",
 		"/etc/passwd", "/etc/group", "/etc/shadow", "/etc/gshadow", n.keys.file)
-}
-
-// mountPoints returns the mount points that this process sees.
-func mountPoints() (map[string]bool, error) {
-	text, err := os.ReadFile("/proc/self/mountinfo")
-	return parseMountPoints(string(text)), err
-}
-
-// parseMountPoints returns the mount points in proc_pid_mountinfo(5).
-func parseMountPoints(mountinfo string) map[string]bool {
-	all := map[string]bool{}
-	for point := range mounttable.ParseMountInfo(mountinfo) {
-		all[point] = true
-	}
-	return all
 }

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
@@ -86,9 +87,9 @@ func (a *agent) startFlashCommand(order fleet.FlashOrder, output string) (*exec.
 	if err := a.saveFlash(fleet.FlashReport{ID: order.ID, Running: true}); err != nil {
 		return nil, err
 	}
-	c := siteCommand(context.Background(), order.Command)
+	c := host.SiteCommand(context.Background(), order.Command)
 	c.Stdout, c.Stderr, c.SysProcAttr = out, out, &syscall.SysProcAttr{Setsid: true}
-	atNormalPriority(func() { err = c.Start() })
+	host.AtNormalPriority(func() { err = c.Start() })
 	return c, err
 }
 
@@ -112,7 +113,7 @@ func (a *agent) finishFlash(ctx context.Context, order fleet.FlashOrder, c *exec
 		return
 	}
 	if len(lines) > 0 {
-		var end lastBytes
+		var end host.LastBytes
 		_, _ = end.Write([]byte(strings.Join(lines, " ")))
 		err = fmt.Errorf("%w: %s", err, end)
 	}

@@ -9,14 +9,12 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
@@ -199,19 +197,7 @@ func (a *agent) awaitHealthChange(ctx context.Context) {
 		h.checks, h.missingSince = checks, time.Time{}
 		a.updateHealth(func(s *fleet.HealthReport) { s.Checks = checks.ID() }) // or controllers send them again
 	}
-	atNormalPriority(func() { a.check(ctx) })
-}
-
-// atNormalPriority calls f on a thread of its own, whose priority the commands of f inherit. With the idle priority of
-// the agent, a check would time out on a node whose processors are busy with jobs.
-func atNormalPriority(f func()) {
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		runtime.LockOSThread()                      // the thread ends with the goroutine
-		_ = setThreadPriority(unix.Gettid(), false) // f can run without it
-		f()
-	})
-	wg.Wait()
+	host.AtNormalPriority(func() { a.check(ctx) })
 }
 
 // check runs the health checks once: the site's commands if no hardware is missing and the disks are as declared.
@@ -281,7 +267,7 @@ func (a *agent) writeHealthyFile() error {
 func (a *agent) runChecks(ctx context.Context, checks fleet.HealthChecks) string {
 	for _, name := range slices.Sorted(maps.Keys(checks.Commands)) {
 		a.log.Info("running health check " + name)
-		run := func() error { return runCommand(ctx, checks.Commands[name], checks.Timeout) }
+		run := func() error { return host.RunCommand(ctx, checks.Commands[name], checks.Timeout) }
 		if err := a.resets.retry(ctx, run); err != nil {
 			repair := "repair the node and reboot it"
 			if a.health.currentPolicy().Interval > 0 {

@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/containers"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
@@ -23,9 +24,6 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
-
-// kubeletDir has the volumes of pods, such as those of the type emptyDir.
-const kubeletDir = "/var/lib/kubelet"
 
 // The key is below /run, so that it reaches no disk. The kubelet renews the certificate, and then changes the link.
 const (
@@ -125,7 +123,7 @@ func (a *agent) requestKubeletCredentials(ctx context.Context) (_ []byte, c flee
 // writeKubeletFiles writes the kubeconfig last, since that starts the kubelet.
 func writeKubeletFiles(root string, key []byte, c fleet.KubeletCredentials) error {
 	const staticPods = "/etc/kubernetes/manifests" // the kubelet logs errors without this directory
-	for _, dir := range []string{filepath.Dir(kubeletKey), filepath.Dir(kubeletCA), kubeletDir, staticPods} {
+	for _, dir := range []string{filepath.Dir(kubeletKey), filepath.Dir(kubeletCA), containers.KubeletDir, staticPods} {
 		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
 			return err
 		}
@@ -143,7 +141,7 @@ func writeKubeletFiles(root string, key []byte, c fleet.KubeletCredentials) erro
 	}{
 		{kubeletKey, c.Certificate + string(key), 0o600},
 		{kubeletCA, c.CA, 0o644},
-		{kubeletDir + "/config.yaml", c.Config, 0o644},
+		{containers.KubeletDir + "/config.yaml", c.Config, 0o644},
 		{"/etc/kubernetes/kubelet.conf", fmt.Sprintf(kubeconfig, c.Server, kubeletCA, kubeletKeyLink), 0o600},
 	} {
 		if err := atomicfile.WriteFile(filepath.Join(root, f.path), []byte(f.content), f.mode); err != nil {

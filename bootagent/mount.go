@@ -4,12 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/internal/containers"
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/loop"
 	"github.com/samara-hpc/samara/internal/overlay/reconcile"
@@ -58,14 +59,15 @@ func (a *agent) mountRoot(ctx context.Context) (string, error) {
 
 // openFiles opens the layers of the root for the node's files.
 func (a *agent) openFiles(upper, originals string) (err error) {
-	a.containers = containerStorage{writable: path.Dir(upper)}
+	a.containers = containers.Storage{Log: a.log, Manifest: &a.manifest, Root: a.root, Writable: path.Dir(upper)}
 	a.files.root, err = reconcile.Open(reconcile.Config{
 		Root:      a.root,
 		Image:     lowerDir,
 		Upper:     upper,
 		Originals: originals,
-		Mounts:    a.containers.foreignMounts,
+		Mounts:    a.containers.ForeignMounts,
 	})
+	a.containers.Files = a.files.root
 	return err
 }
 
@@ -91,7 +93,7 @@ func mountRoot(image, root string) error {
 // first what an earlier attempt left there, and at root.
 func mountLayers(root string, attach func() (*os.File, error)) error {
 	for _, dir := range []string{root, rwDir, lowerDir} {
-		if err := errors.Join(unmountAll(dir), os.MkdirAll(dir, 0o755)); err != nil {
+		if err := errors.Join(host.UnmountAll(dir), os.MkdirAll(dir, 0o755)); err != nil {
 			return err
 		}
 	}
@@ -142,17 +144,4 @@ func copyMode(from, to string) error {
 		return fmt.Errorf("%s: %w", from, err)
 	}
 	return errors.Join(os.Chown(to, int(s.Uid), int(s.Gid)), unix.Chmod(to, s.Mode&0o7777))
-}
-
-// unmountAll detaches everything that is mounted on dir itself.
-func unmountAll(dir string) error {
-	for {
-		err := unix.Unmount(dir, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
-		switch {
-		case errors.Is(err, unix.EINVAL) || errors.Is(err, fs.ErrNotExist):
-			return nil // no mount point, or no longer one
-		case err != nil:
-			return fmt.Errorf("unmount %s: %w", dir, err)
-		}
-	}
 }

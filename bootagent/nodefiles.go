@@ -29,7 +29,7 @@ func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("fetch the node's files: %w", err)
 	}
-	if err := a.unmountContainerStorage(); err != nil {
+	if err := a.containers.Unmount(); err != nil {
 		return "", fmt.Errorf("unmount the storage of containers: %w", err)
 	}
 	// No file may land on a disk, where it would outlast its overlay.
@@ -50,7 +50,7 @@ func (a *agent) writeNodeFiles(ctx context.Context) (string, error) {
 			return "", fmt.Errorf("set the host name: %w", err)
 		}
 		// This comes after the policy is loaded, which would drop the labels of the files that are copied into RAM.
-		return a.manifest.Node + a.mountContainerStorage(ctx), nil
+		return a.manifest.Node + a.containers.Mount(ctx, a.disks.status().Root), nil
 	}
 	return a.manifest.Node, nil
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/client"
 	"github.com/samara-hpc/samara/internal/overlay/reconcile"
@@ -114,7 +115,7 @@ func (a *agent) replaceFiles(ctx context.Context, files fleet.NodeFiles) error {
 	}
 	a.log.Info("refreshed the files of overlays", "revision", files.Revision)
 	n.failedCommands, n.commandErr = nil, nil
-	a.yieldToSiteMounts()
+	a.containers.YieldToSiteMounts("/")
 	a.runOnChange(ctx)
 	a.compareAgain(ctx, settleTime) // the report that names the new files has their faults, for the gate of a rollout
 	if n.status.Drift != "" {
@@ -136,7 +137,7 @@ func (a *agent) runOnChange(ctx context.Context) {
 		if command == "" {
 			continue
 		}
-		if err := runCommand(ctx, command, onChangeTimeout); err != nil {
+		if err := host.RunCommand(ctx, command, onChangeTimeout); err != nil {
 			n.commandErr = fmt.Errorf("overlay %s: after its files have changed: %w", name, err)
 			n.failedCommands = append(n.failedCommands, name)
 			a.log.Warn("the on_change command of an overlay failed", "err", n.commandErr)

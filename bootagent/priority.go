@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
@@ -49,7 +50,7 @@ func (a *agent) adjustPriority(ctx context.Context) {
 		}
 		if want := transferring && !isOverloaded(sysfs.Text("/proc/loadavg"), runtime.NumCPU()); want != idle {
 			idle = want
-			if err := setPriority(idle); err != nil {
+			if err := host.SetPriority(idle); err != nil {
 				a.log.Warn("cannot change agent priority", "err", err)
 			}
 		}

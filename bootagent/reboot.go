@@ -11,15 +11,13 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
 
 // bootFileTimeout bounds the download of a kernel or an initramfs from one controller.
 const bootFileTimeout = 2 * time.Minute
-
-// shutdownTimeout is how long the image's init has to end everything.
-const shutdownTimeout = 2 * time.Minute
 
 // rebootCommand boots by the firmware, even if the site has loaded a kernel for kexec.
 const rebootCommand = "SYSTEMCTL_SKIP_AUTO_KEXEC=1 systemctl reboot"
@@ -38,14 +36,14 @@ func (a *agent) requestReboot() {
 // rebootByFirmware ends the boot of a running image, in order if systemd runs. It returns only on failure.
 func (a *agent) rebootByFirmware(ctx context.Context) {
 	a.shutDown(ctx, rebootCommand)
-	a.log.Error("cannot reboot", "err", endKernel(unix.LINUX_REBOOT_CMD_RESTART))
+	a.log.Error("cannot reboot", "err", host.EndKernel(unix.LINUX_REBOOT_CMD_RESTART))
 }
 
 // rebootNode ends this boot, in order if systemd runs. If a faster method fails, it falls back to the firmware.
 func (a *agent) rebootNode(ctx context.Context, method fleet.Method) {
 	a.log.Info("rebooting, as a controller has asked")
 	command, kind := rebootCommand, unix.LINUX_REBOOT_CMD_RESTART
-	if a.timeline.hasReached(fleet.PhaseSwitched) || a.root == nextRoot {
+	if a.timeline.hasReached(fleet.PhaseSwitched) || a.root == host.NextRoot {
 		var next fleet.NextBoot
 		request := fleet.NextBootRequest{Image: a.cmdline.Image, Method: method, LegacySystemd: a.hasLegacySystemd()}
 		err := call(ctx, a.client, fleet.AgentNextPath, request, &next)
@@ -72,36 +70,19 @@ func (a *agent) rebootNode(ctx context.Context, method fleet.Method) {
 		}
 		a.shutDown(ctx, command)
 	}
-	a.log.Error("cannot reboot", "err", endKernel(kind))
-}
-
-// syncTimeout limits the last sync, which a file server that is gone would block for ever.
-const syncTimeout = time.Minute
-
-// endKernel writes dirty pages out, and carries out a command of reboot(2). It returns only on failure.
-func endKernel(command int) error {
-	synced := make(chan struct{})
-	go func() {
-		unix.Sync()
-		close(synced)
-	}()
-	select {
-	case <-synced:
-	case <-time.After(syncTimeout):
-	}
-	return os.NewSyscallError("reboot", unix.Reboot(command))
+	a.log.Error("cannot reboot", "err", host.EndKernel(kind))
 }
 
 // shutDown has the image's init end the boot by a command. It returns only if that has not happened in time.
 func (a *agent) shutDown(ctx context.Context, command string) {
-	if err := unmountAll(nextRoot); err != nil {
+	if err := host.UnmountAll(host.NextRoot); err != nil {
 		a.log.Warn("cannot unmount the next root, so systemd may make a soft reboot", "err", err)
 	}
 	// The command also fails late in a shutdown that somebody else has begun, which may be a poweroff.
-	if err := runCommand(ctx, command, shutdownTimeout); err != nil && !a.faults.machine.isStopping(ctx) {
+	if err := host.RunCommand(ctx, command, host.ShutdownTimeout); err != nil && !a.faults.machine.isStopping(ctx) {
 		a.log.Warn(command+" failed, rebooting without a shutdown", "err", err)
-	} else if retry.Sleep(ctx, shutdownTimeout) == nil {
-		a.log.Warn(fmt.Sprintf("the shutdown has not ended after %s, rebooting at once", shutdownTimeout))
+	} else if retry.Sleep(ctx, host.ShutdownTimeout) == nil {
+		a.log.Warn(fmt.Sprintf("the shutdown has not ended after %s, rebooting at once", host.ShutdownTimeout))
 	}
 }
 

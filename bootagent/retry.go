@@ -14,9 +14,6 @@ var reportBackoff = retry.Backoff{Base: time.Second, Max: 30 * time.Second}
 // renewBackoff is the delay before a failed renewal of the certificate is retried.
 var renewBackoff = retry.Backoff{Base: 5 * time.Second, Max: 2 * time.Minute}
 
-// journalBackoff is the delay before a journalctl that has ended is started again.
-var journalBackoff = retry.Backoff{Base: 5 * time.Second, Max: 10 * time.Minute}
-
 // systemctlBackoff is the delay between questions to systemd.
 var systemctlBackoff = retry.Backoff{Base: time.Second, Max: 10 * time.Second}
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path"
 	"slices"
@@ -13,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
 	"github.com/samara-hpc/samara/internal/disk/imagecache"
@@ -107,7 +107,7 @@ func (a *agent) mountFromDisk(ctx context.Context) error {
 			return fmt.Errorf("format %s for the writable layer: %w", d.writable, err)
 		}
 	}
-	if err := unmountAll(rwDir); err != nil {
+	if err := host.UnmountAll(rwDir); err != nil {
 		return err
 	}
 	if err := unix.Mount(d.writable, rwDir, d.format.name, unix.MS_NOSUID|unix.MS_NODEV, d.format.options); err != nil {
@@ -136,21 +136,10 @@ const layerPrefix = "boot-"
 
 // removeOtherLayers removes the writable layers of the boots before a soft reboot, and closes dir.
 func removeOtherLayers(dir *os.Root, own string) error {
-	if err := removeOthers(dir, layerPrefix, own); err != nil {
+	if err := host.RemoveOthers(dir, layerPrefix, own); err != nil {
 		return fmt.Errorf("remove the writable layer of the boot before: %w", err)
 	}
 	return nil
-}
-
-// removeOthers removes all in dir whose name has a prefix, except for own, and closes dir.
-func removeOthers(dir *os.Root, prefix, own string) error {
-	names, err := fs.Glob(dir.FS(), prefix+"*")
-	for _, name := range names {
-		if name != own {
-			err = errors.Join(err, dir.RemoveAll(name))
-		}
-	}
-	return errors.Join(err, dir.Close())
 }
 
 // A writableFormat is a filesystem for the writable layer. Its arguments skip all that takes time on a large partition,
@@ -178,7 +167,7 @@ func (d *rootDisk) formatWritable(ctx context.Context, root string) (err error) 
 	if err := mountOverlay(root, rwDir); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, unmountAll(root)) }()
+	defer func() { err = errors.Join(err, host.UnmountAll(root)) }()
 	var failures []string
 	for _, f := range writableFormats {
 		err := disksetup.Run(ctx, root, "mkfs."+f.name, append(slices.Clone(f.mkfs), d.writable)...)
@@ -193,7 +182,7 @@ func (d *rootDisk) formatWritable(ctx context.Context, root string) (err error) 
 			failures = append(failures, err.Error())
 		case !hasFilesystem(f.name):
 			missing := errors.New("the image's modprobe does not load the kernel module " + f.name)
-			failures = append(failures, oneLine(errors.Join(missing, notLoaded)))
+			failures = append(failures, host.OneLine(errors.Join(missing, notLoaded)))
 		default:
 			d.format = f
 			return nil

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 	"github.com/samara-hpc/samara/internal/swarm/download"
@@ -54,7 +55,7 @@ func (a *agent) unpackRoot(ctx context.Context) error {
 	}
 	a.image.tidy = a.dropImage
 	err = a.openFiles(upperDir, originals)
-	return errors.Join(err, unmountAll(upperDir), unmountAll(rwDir), unmountAll(lowerDir)) // a.files holds them open
+	return errors.Join(err, host.UnmountAll(upperDir), host.UnmountAll(rwDir), host.UnmountAll(lowerDir)) // a.files holds them open
 }
 
 // dropImage ends the seeding of an unpacked image once no peer needs it, and frees the squashfs.

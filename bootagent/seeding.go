@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 )
@@ -261,7 +262,6 @@ func (s *seeding) apply(client swarmClient, to pauseState, err error) {
 const (
 	pauseFileTimeout    = 10 * time.Second // a network file system may hang
 	pauseCommandTimeout = 10 * time.Second
-	pauseCommandDrain   = time.Second // for child processes to close their output
 )
 
 // nodeChecks checks a node's files and commands. It is for one goroutine.
@@ -304,12 +304,8 @@ func (c *nodeChecks) fileExists(ctx context.Context, file string) (bool, error) 
 func (c *nodeChecks) commandSucceeds(ctx context.Context, command string) (bool, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, pauseCommandTimeout, fmt.Errorf("still running after %s", pauseCommandTimeout))
 	defer cancel()
-	cmd := imageCommand(ctx, "/bin/sh", "-c", command)
-	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
+	cmd := host.GroupCommand(ctx, command)
 	cmd.Dir = "/"
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) } // with its child processes
-	cmd.WaitDelay = pauseCommandDrain
 	err := cmd.Run()
 	var exit *exec.ExitError
 	switch {

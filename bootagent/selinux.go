@@ -11,12 +11,12 @@ import (
 	"path"
 	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
 	"github.com/samara-hpc/samara/internal/image/selinux"
@@ -24,9 +24,6 @@ import (
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
-
-// selinuxDir is where selinuxfs is mounted. The kernel has the directory only if it has started SELinux.
-const selinuxDir = "/sys/fs/selinux"
 
 // A policy is the SELinux policy that the agent starts a root with. The zero value leaves SELinux to the image's init.
 type policy struct {
@@ -38,9 +35,9 @@ type policy struct {
 
 // startSELinux gives the new root its policy and labels. DESIGN.md explains why the image's init cannot do that.
 func (a *agent) startSELinux(ctx context.Context) error {
-	_, err := os.Stat(selinuxDir)
+	_, err := os.Stat(host.SELinuxDir)
 	p, err := choosePolicy(a.files.root, a.root, err == nil, cmdline.Split(sysfs.Text("/proc/cmdline")))
-	softReboot := a.root == nextRoot
+	softReboot := a.root == host.NextRoot
 	if softReboot && p != a.policy { // the running root would have to live with it
 		return errors.New("the next image has another policy or mode")
 	}
@@ -83,10 +80,10 @@ func setEnforce(on bool) error {
 	if on {
 		value = "1"
 	}
-	if sysfs.Text(selinuxDir, "enforce") == value { // some kernels always enforce, and refuse to be told
+	if sysfs.Text(host.SELinuxDir, "enforce") == value { // some kernels always enforce, and refuse to be told
 		return nil
 	}
-	return os.WriteFile(selinuxDir+"/enforce", []byte(value), 0)
+	return os.WriteFile(host.SELinuxDir+"/enforce", []byte(value), 0)
 }
 
 // choosePolicy returns the policy for the root at dir, on a kernel that has started SELinux or not. An error says why a
@@ -125,8 +122,8 @@ func choosePolicy(root *reconcile.Root, dir string, started bool, args []string)
 // Debian 13 does not.
 func loadPolicy(ctx context.Context, root, loader string) (err error) {
 	const flags = unix.MS_NOSUID | unix.MS_NOEXEC
-	if err := unix.Mount("selinuxfs", selinuxDir, "selinuxfs", flags, ""); err != nil && !errors.Is(err, unix.EBUSY) {
-		return fmt.Errorf("mount %s: %w", selinuxDir, err)
+	if err := unix.Mount("selinuxfs", host.SELinuxDir, "selinuxfs", flags, ""); err != nil && !errors.Is(err, unix.EBUSY) {
+		return fmt.Errorf("mount %s: %w", host.SELinuxDir, err)
 	}
 	sys, err := rootpath.Resolve(root, "/sys")
 	if err != nil {
@@ -136,7 +133,7 @@ func loadPolicy(ctx context.Context, root, loader string) (err error) {
 	if err := errors.Join(os.MkdirAll(sys, 0o755), unix.Mount("/sys", sys, "", unix.MS_BIND|unix.MS_REC, "")); err != nil {
 		return fmt.Errorf("mount /sys in the image: %w", err)
 	}
-	defer func() { err = errors.Join(err, unmountAll(sys)) }()
+	defer func() { err = errors.Join(err, host.UnmountAll(sys)) }()
 	c := exec.CommandContext(ctx, loader)
 	c.Dir, c.Env, c.SysProcAttr = "/", []string{"LC_ALL=C"}, &syscall.SysProcAttr{Chroot: root}
 	if out, err := c.CombinedOutput(); err != nil {
@@ -148,48 +145,21 @@ func loadPolicy(ctx context.Context, root, loader string) (err error) {
 // mayConnect reports whether the policy lets this process connect to controllers and peers. It asks the kernel as
 // security_compute_av_flags(3) does. A policy that does not know the words of the question gets the benefit of doubt.
 func mayConnect() bool {
-	class := path.Join(selinuxDir, "class/tcp_socket")
+	class := path.Join(host.SELinuxDir, "class/tcp_socket")
 	bit, err := strconv.Atoi(sysfs.Text(class, "perms/name_connect"))
 	if err != nil || bit < 1 {
 		return true
 	}
-	f, err := os.OpenFile(selinuxDir+"/access", os.O_RDWR, 0)
+	f, err := os.OpenFile(host.SELinuxDir+"/access", os.O_RDWR, 0)
 	if err != nil {
 		return true
 	}
 	defer f.Close() //nolint:errcheck // it stores nothing
-	_, err = fmt.Fprintf(f, "%s system_u:object_r:unreserved_port_t:s0 %s", labelOf("self"), sysfs.Text(class, "index"))
+	_, err = fmt.Fprintf(f, "%s system_u:object_r:unreserved_port_t:s0 %s", host.LabelOf("self"), sysfs.Text(class, "index"))
 	var allowed, flags, other uint32
 	if err == nil {
 		_, err = fmt.Fscanf(f, "%x %x %x %x %d %x", &allowed, &other, &other, &other, &other, &flags)
 	}
 	const permissiveDomain = 1
 	return err != nil || allowed&(1<<(bit-1)) != 0 || flags&permissiveDomain != 0
-}
-
-// labelOf returns the SELinux label of a process, or what another security module has in its place.
-func labelOf(process string) string {
-	return strings.TrimRight(sysfs.Text("/proc", process, "attr/current"), "\x00")
-}
-
-// asInitScript runs its arguments in the domain of scripts that the init starts; $0 is the label of the init. Policies
-// have no direct way there from kernel_t. But a process with one thread may enter the init's domain, and a shell that
-// is executed from that is such a script.
-const asInitScript = `printf %s "$0" 2>/dev/null >/proc/self/attr/current
-exec /bin/sh -c '` + inOwnDomain + `' sh "$@"`
-
-// inOwnDomain runs its arguments without a change of the domain. A program that has a domain of its own, such as
-// journalctl, may not use the agent's pipes there.
-const inOwnDomain = `read -r own </proc/self/attr/current; printf %s "$own" 2>/dev/null >/proc/self/attr/exec
-exec "$@"`
-
-// imageCommand is exec.CommandContext for a program of the running image. Under SELinux it does not stay in kernel_t,
-// to which Debian's policy denies even systemctl is-system-running.
-func imageCommand(ctx context.Context, program string, args ...string) *exec.Cmd {
-	if self := labelOf("self"); strings.Contains(self, ":kernel_t:") {
-		if init := labelOf("1"); init != "" && init != self {
-			program, args = "/bin/sh", append([]string{"-c", asInitScript, init, program}, args...)
-		}
-	}
-	return exec.CommandContext(ctx, program, args...)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path"
 	"reflect"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/bootagent/cmdline"
+	"github.com/samara-hpc/samara/bootagent/internal/host"
+	"github.com/samara-hpc/samara/bootagent/internal/pivot"
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
@@ -24,10 +27,15 @@ import (
 
 // A soft reboot is a boot without firmware, kernel and initramfs: another agent in this process enrolls, downloads and mounts the next image while the
 // present one runs, and systemd restarts user space in it (systemd-soft-reboot.service(8)). systemd spares this process, for its stage1.ChildName.
-// For a systemd older than 254, pivot.go has that last step.
+// For a systemd older than 254, package pivot has that last step.
 
-// nextRoot is where systemd looks for the root to restart in.
-const nextRoot = "/run/nextroot"
+// ShutdownName is the program in /run/initramfs that systemd executes, and its argv[0]. See FinishShutdown.
+const ShutdownName = pivot.ShutdownName
+
+// FinishShutdown is PID 1 after systemd has handed a shutdown to /run/initramfs/shutdown, with these arguments. It
+// starts the next image's init if the agent orders that. Otherwise it reboots, powers off or halts the machine, as
+// systemd would have. It returns only if that fails.
+func FinishShutdown(log *slog.Logger, args []string) error { return pivot.FinishShutdown(log, args) }
 
 // hasSoftReboot reports whether the root at dir has systemd 254 or later.
 func hasSoftReboot(dir string) bool {
@@ -66,7 +74,7 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 	case legacy && !next.LegacySoftReboot:
 		return nil, errors.New("the running init is not systemd 254 or later, and legacy_soft_reboot is not set")
 	case legacy:
-		if err := checkPivotDir(pivotDir); err != nil {
+		if err := pivot.CheckDir(pivot.Dir); err != nil {
 			return nil, err
 		}
 	}
@@ -81,9 +89,12 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 		return nil, errors.New("the next boot is over the other version of IP")
 	}
 	s := newAgent(a.log, a.dir)
-	s.ownsMachine, s.root, s.cmdline, s.program = true, nextRoot, line, a.program
+	s.ownsMachine, s.root, s.cmdline, s.program = true, host.NextRoot, line, a.program
 	s.setInterface(a.iface)
-	s.policy, s.usesPivot = a.policy, legacy
+	s.policy = a.policy
+	if legacy {
+		s.pivot = &pivot.Reboot{Log: a.log, Program: a.program.file}
+	}
 	s.runningLayout, s.image.disk = a.manifest.Disks, a.rootDiskForSuccessor()
 	if err := s.disks.inherit(&a.disks); err != nil {
 		return nil, err
@@ -95,7 +106,7 @@ func (a *agent) newSuccessor(next fleet.NextBoot) (*agent, error) {
 
 // softReboot takes the node to the start of the next image's init. No step is retried: after a failure, the node reboots.
 func (a *agent) softReboot(ctx context.Context) error {
-	if err := errors.Join(limitResources(false), setPriority(false)); err != nil {
+	if err := errors.Join(limitResources(false), host.SetPriority(false)); err != nil {
 		a.log.Warn("cannot raise agent priority", "err", err)
 	}
 	a.timeline.reach(fleet.PhaseAgent, string(fleet.MethodSoftReboot))
@@ -111,8 +122,9 @@ func (a *agent) softReboot(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", s.Name, err)
 		}
 	}
-	if a.usesPivot {
-		a.goroutines.Go(func() { a.guardInit(ctx) })
+	if a.pivot != nil {
+		isUp := func() bool { return a.timeline.hasReached(fleet.PhaseBooted) }
+		a.goroutines.Go(func() { a.pivot.GuardInit(ctx, isUp, a.rebootByFirmware) })
 	}
 	return nil
 }
@@ -136,14 +148,14 @@ func (a *agent) detachDir() error {
 			return err
 		}
 	}
-	return unmountAll(a.dir)
+	return host.UnmountAll(a.dir)
 }
 
 // checkNextRoot returns why a soft reboot cannot start the root that the agent has mounted.
 func (a *agent) checkNextRoot() error {
 	next := rootpath.FS(a.root)
 	// An overlay may have replaced what the controller has checked.
-	if err := softreboot.CheckInit(next, a.usesPivot); err != nil {
+	if err := softreboot.CheckInit(next, a.pivot != nil); err != nil {
 		return err
 	}
 	loaded, err := loadedModules()
@@ -167,10 +179,10 @@ func (a *agent) restartUserSpace(ctx context.Context) (string, error) {
 	if err = errors.Join(err, a.detachDir()); err != nil {
 		return "", err
 	}
-	if a.usesPivot {
-		return string(fleet.MethodSoftReboot), a.restartByPivot(ctx, root)
+	if a.pivot != nil {
+		return string(fleet.MethodSoftReboot), a.pivot.Restart(ctx, root, a.iface.Lease.Prefix.Addr(), a.manifest.Disks.RAID)
 	}
-	err = runCommand(ctx, "systemctl --no-block soft-reboot", shutdownTimeout)
+	err = host.RunCommand(ctx, "systemctl --no-block soft-reboot", host.ShutdownTimeout)
 	for ; err == nil; err = retry.Sleep(ctx, time.Second/4) {
 		if now, err := os.Stat("/proc/1/root"); err == nil && os.SameFile(now, next) {
 			return string(fleet.MethodSoftReboot), stage1.FollowRoot(root)

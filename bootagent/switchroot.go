@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/bootagent/stage1"
 	"github.com/samara-hpc/samara/bootagent/step"
 	"github.com/samara-hpc/samara/fleet"
@@ -116,7 +117,7 @@ const (
 // waitBooted waits until systemd reports that the system is up, also if units failed, and returns its state. An image with
 // another init counts as up once that has started.
 func (a *agent) waitBooted(ctx context.Context) (string, error) {
-	if _, err := os.Stat(systemctlProgram()); err != nil {
+	if _, err := os.Stat(host.SystemctlProgram()); err != nil {
 		return "no systemd in the image", waitUntilAsleep(ctx, 1)
 	}
 	began, warned, named := time.Now(), false, ""
@@ -129,7 +130,7 @@ func (a *agent) waitBooted(ctx context.Context) (string, error) {
 			return state + failedUnits(ctx), nil
 		}
 		// A pivot starts no other init, so a systemd that is stuck must not pass for one.
-		if _, err := os.Stat(systemdSocketDir); err != nil && time.Since(began) > noSystemdAfter && !a.usesPivot {
+		if _, err := os.Stat(systemdSocketDir); err != nil && time.Since(began) > noSystemdAfter && a.pivot == nil {
 			return "the image's init is not systemd", nil
 		}
 		if state == "" && !warned && time.Since(began) > noSystemdAfter {
@@ -200,19 +201,11 @@ func listFailed() []string {
 	return []string{"list-units", "--failed", "--plain", "--full", "--no-legend", "--no-pager"}
 }
 
-// systemctlProgram returns where the image has systemctl, if it has it.
-func systemctlProgram() string {
-	if _, err := os.Stat("/usr/bin/systemctl"); err == nil {
-		return "/usr/bin/systemctl"
-	}
-	return "/bin/systemctl"
-}
-
 // systemctl runs the image's systemctl and returns what it prints, also if it fails.
 func systemctl(ctx context.Context, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, systemctlTimeout)
 	defer cancel()
-	c := imageCommand(ctx, systemctlProgram(), args...)
+	c := host.ImageCommand(ctx, host.SystemctlProgram(), args...)
 	c.Env = []string{"LC_ALL=C", "SYSTEMD_COLORS=0"}
 	c.WaitDelay = time.Second
 	out, err := c.Output()

@@ -1,4 +1,4 @@
-package bootagent
+package pivot
 
 import (
 	"context"
@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/internal/disk/disksetup"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/retry"
@@ -87,10 +87,10 @@ func findProcess(proc string, agent int) error {
 // checkMount returns an error for a mount that the shutdown should have removed, or should have left writable.
 func checkMount(root string, m mounttable.MountEntry) error {
 	isVirtual := func(point string) bool {
-		within := func(dir string) bool { return isWithin(point, dir) }
+		within := func(dir string) bool { return host.IsWithin(point, dir) }
 		return strings.HasPrefix(m.Number, "0:") && slices.ContainsFunc([]string{"/dev", "/proc", "/sys"}, within)
 	}
-	kept := []string{"", "/run", "/run/lock", pivotDir} // systemd does not try to unmount these
+	kept := []string{"", "/run", "/run/lock", Dir} // systemd does not try to unmount these
 	point, isOld := strings.CutPrefix(m.Point, oldRoot)
 	switch next, isNext := strings.CutPrefix(point, parkedRoot); {
 	case isNext && !isVirtual(next) && m.Options[0] == "rw":
@@ -113,7 +113,8 @@ func findOldImage(root string) error {
 	return err
 }
 
-// removeCgroups removes the empty control groups below dir, with their limits. systemd does so in only one hierarchy.
+// removeCgroups removes the empty control groups below dir, so that their limits do not apply to the next boot. systemd
+// cleans up only one of the cgroup hierarchies.
 func removeCgroups(dir string) {
 	entries, _ := os.ReadDir(dir) // a group that stays is empty, or has PID 1 and the agent
 	for _, e := range entries {
@@ -180,7 +181,7 @@ func replaceSysctl(file, old, value string) error {
 
 // wait returns nil when the system is up and has its address, or when ctx ends. It returns an error after initPatience
 // in which PID 1 has not run, or the system was up without the address. A systemd that works does run, however slow the
-// machine is, since waitBooted keeps asking it for its state.
+// machine is, since the agent keeps asking it for its state.
 func (g *initGuard) wait(ctx context.Context, isUp func() bool, initActivity func() string) error {
 	last, moved := "", time.Now()
 	for time.Since(moved) < initPatience {
@@ -206,15 +207,14 @@ func initActivity() string {
 	return counters
 }
 
-// guardInit runs from the start of the next init until the system is up.
-func (a *agent) guardInit(ctx context.Context) {
-	isUp := func() bool { return a.timeline.hasReached(fleet.PhaseBooted) }
-	if err := a.guard.wait(ctx, isUp, initActivity); err != nil {
-		a.log.Warn("soft reboot failed in the next image, rebooting by the firmware", "err", err)
-		a.rebootByFirmware(ctx)
+// GuardInit runs from the start of the next init until the system is up.
+func (p *Reboot) GuardInit(ctx context.Context, isUp func() bool, rebootByFirmware func(context.Context)) {
+	if err := p.guard.wait(ctx, isUp, initActivity); err != nil {
+		p.Log.Warn("soft reboot failed in the next image, rebooting by the firmware", "err", err)
+		rebootByFirmware(ctx)
 	}
-	if err := a.guard.end(); err != nil {
-		a.log.Warn("cannot reset kernel.panic, so the node reboots after a panic", "err", err)
+	if err := p.guard.end(); err != nil {
+		p.Log.Warn("cannot reset kernel.panic, so the node reboots after a panic", "err", err)
 	}
 }
 

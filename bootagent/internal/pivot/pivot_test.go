@@ -1,4 +1,4 @@
-package bootagent
+package pivot
 
 import (
 	"encoding/json"
@@ -85,7 +85,7 @@ func TestOnlyTheStateOfDisksIsCopiedToTheNextRun(t *testing.T) {
 
 func TestAnImageKeepsItsOwnShutdownProgram(t *testing.T) {
 	for file, want := range map[string]string{"log": "", "shutdown": "/shutdown", ".need_shutdown": "/.need_shutdown"} {
-		if err := checkPivotDir(writeTree(t, map[string]string{file: ""})); !mentions(err, want) {
+		if err := CheckDir(writeTree(t, map[string]string{file: ""})); !mentions(err, want) {
 			t.Errorf("with the file %s: got %v, want %q", file, err, want)
 		}
 	}
@@ -162,4 +162,20 @@ func TestTheNextInitIsGuardedUntilTheSystemIsUp(t *testing.T) {
 			}
 		})
 	}
+}
+
+// writeTree writes files below a new directory, and returns it.
+func writeTree(t *testing.T, files map[string]string) string {
+	t.Helper()
+	dir := t.TempDir()
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path, []byte(text+"\n"), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
 }

@@ -1,4 +1,4 @@
-package bootagent
+package logs
 
 import (
 	"bufio"
@@ -16,7 +16,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/bootagent/kmsg"
+	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/node/nodelog"
 )
 
@@ -30,20 +32,20 @@ func monotonic() time.Duration {
 // maxKernelRecord is the longest record of /dev/kmsg, in bytes (CONSOLE_EXT_LOG_MAX). A shorter read fails.
 const maxKernelRecord = 8192
 
-// followKernelLog queues the lines of the kernel log until ctx ends. After a soft reboot it leaves out those of the
+// FollowKernel queues the lines of the kernel log until ctx ends. After a soft reboot it leaves out those of the
 // boot before.
-func (a *agent) followKernelLog(ctx context.Context) {
+func (n *Forwarder) FollowKernel(ctx context.Context) {
 	f, err := os.Open("/dev/kmsg")
 	if err == nil {
 		defer func() { _ = f.Close() }()
 		defer context.AfterFunc(ctx, func() { _ = f.Close() })()
-		if a.root == nextRoot {
+		if n.softReboot {
 			_, _ = f.Seek(0, io.SeekEnd) // else it repeats them
 		}
-		err = readKernelLog(f, a.root != nextRoot, a.logs.kernel.add)
+		err = readKernelLog(f, !n.softReboot, n.kernel.add)
 	}
 	if ctx.Err() == nil {
-		a.log.Warn("cannot read the kernel log, so controllers will not have it", "err", err)
+		n.log.Warn("cannot read the kernel log, so controllers will not have it", "err", err)
 	}
 }
 
@@ -101,26 +103,32 @@ func parseMicroseconds(text string) time.Duration {
 	return time.Duration(n) * time.Microsecond
 }
 
-// followJournal queues the warnings and errors that the journal has after the uptime since, until ctx ends. It does
+// journalBackoff is the delay before a journalctl that has ended is started again.
+var journalBackoff = retry.Backoff{Base: 5 * time.Second, Max: 10 * time.Minute}
+
+// startBackoff is the delay between checks for a journal that does not exist yet.
+var startBackoff = retry.Backoff{Base: time.Second, Max: 10 * time.Second}
+
+// FollowJournal queues the warnings and errors that the journal has received since Begin, until ctx ends. It does
 // nothing in an image without journalctl.
-func (a *agent) followJournal(ctx context.Context, since time.Duration) {
-	program := filepath.Join(filepath.Dir(systemctlProgram()), "journalctl")
+func (n *Forwarder) FollowJournal(ctx context.Context) {
+	program := filepath.Join(filepath.Dir(host.SystemctlProgram()), "journalctl")
 	if _, err := os.Stat(program); err != nil {
 		return
 	}
-	for n := 0; !hasJournal(); n++ { // journalctl does not notice a directory that is created after it has started
-		if systemctlBackoff.Sleep(ctx, n) != nil {
+	for i := 0; !hasJournal(); i++ { // journalctl does not notice a directory that is created after it has started
+		if startBackoff.Sleep(ctx, i) != nil {
 			return
 		}
 	}
-	j := journalReader{since: since, add: a.logs.journal.add}
+	j := journalReader{since: n.began, add: n.journal.add}
 	for failures := 0; ; failures++ {
 		err := j.follow(ctx, program)
 		if journalBackoff.Sleep(ctx, failures) != nil {
 			return
 		}
 		if failures == 1 { // it also ends once when the node shuts down
-			a.log.Warn("journalctl keeps ending, so controllers may lack the journal's warnings", "err", err)
+			n.log.Warn("journalctl keeps ending, so controllers may lack the journal's warnings", "err", err)
 		}
 	}
 }
@@ -142,7 +150,7 @@ type journalReader struct {
 func (j *journalReader) follow(ctx context.Context, program string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	c := imageCommand(ctx, program, "--boot", "--follow", "--no-tail", "--priority=warning", "--output=export",
+	c := host.ImageCommand(ctx, program, "--boot", "--follow", "--no-tail", "--priority=warning", "--output=export",
 		"--output-fields=MESSAGE,PRIORITY,SYSLOG_IDENTIFIER,_COMM,_PID",
 		"_TRANSPORT=journal", "_TRANSPORT=syslog", "_TRANSPORT=stdout", "_TRANSPORT=driver")
 	c.Env = []string{"LC_ALL=C"}
@@ -150,7 +158,7 @@ func (j *journalReader) follow(ctx context.Context, program string) error {
 	if err != nil {
 		return err
 	}
-	atNormalPriority(func() { err = c.Start() })
+	host.AtNormalPriority(func() { err = c.Start() })
 	if err != nil {
 		return err
 	}

@@ -1,4 +1,7 @@
-package bootagent
+// Package pivot carries out a soft reboot from a systemd older than 254, which has none of its own. At the end of each
+// shutdown, such a systemd makes Dir the root, and has PID 1 execute the program /shutdown in it (systemd.io,
+// INITRD_INTERFACE). This file has the agent's part, and init.go that of PID 1. bootagent/DESIGN.md explains the whole.
+package pivot
 
 import (
 	"context"
@@ -7,6 +10,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
+	"net/netip"
 	"os"
 	"path"
 	"strings"
@@ -14,23 +19,21 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
+	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/selinux"
 	"github.com/samara-hpc/samara/internal/image/softreboot"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
 )
 
-// A systemd older than 254 has no soft reboot. But at the end of each shutdown it makes pivotDir the root, and has PID
-// 1 execute the program /shutdown in it (systemd.io, INITRD_INTERFACE). This file has the agent's part in a soft
-// reboot by that pivot, and pivotinit.go has the part of PID 1. DESIGN.md explains the whole.
-
 // ShutdownName is the program in /run/initramfs that systemd executes, and its argv[0]. See FinishShutdown.
 const ShutdownName = "/shutdown"
 
 const (
-	pivotDir  = "/run/initramfs"
-	pivotPipe = "/order"   // in pivotDir: a FIFO, which carries one initOrder
-	oldRoot   = "/oldroot" // in pivotDir: where systemd puts the root that it leaves
+	Dir       = "/run/initramfs"
+	pivotPipe = "/order"   // in Dir: a FIFO, which carries one initOrder
+	oldRoot   = "/oldroot" // in Dir: where systemd puts the root that it leaves
 
 	// parkedRoot is where the next root waits during the shutdown. systemd unmounts nothing below /dev, and does not
 	// make it read-only.
@@ -47,17 +50,21 @@ const (
 	pivotDropIn     = "[Unit]\nAfter=reboot.target poweroff.target halt.target\n"
 )
 
-// A pivot is one soft reboot by the pivot of systemd's shutdown.
-type pivot struct {
+// A Reboot is one soft reboot by the pivot of systemd's shutdown.
+type Reboot struct {
+	Log     *slog.Logger
+	Program *io.SectionReader // is the agent's own file, which PID 1 executes
+
+	guard   initGuard
 	root    *os.File          // the next one
 	order   *os.File          // the agent's end of pivotPipe; PID 1 reboots if it is closed without an order
 	arrays  []*os.File        // systemd stops an array unless it is open
 	sysctls map[string]string // by file, the values that the shutdown overwrites
-	mounted bool              // the mount on pivotDir is the agent's
+	mounted bool              // the mount on Dir is the agent's
 }
 
-// checkPivotDir returns an error if the image needs dir, which is pivotDir, for its own shutdown.
-func checkPivotDir(dir string) error {
+// CheckDir returns an error if the image needs dir, which is Dir, for its own shutdown.
+func CheckDir(dir string) error {
 	for _, name := range []string{ShutdownName, ".need_shutdown"} { // the second makes dracut unpack the first
 		if _, err := os.Lstat(path.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("the image has a use of its own for %s", path.Join(dir, name))
@@ -66,39 +73,39 @@ func checkPivotDir(dir string) error {
 	return nil
 }
 
-// restartByPivot shuts the running root down, and has PID 1 start the init of the next one. After an error, no later
-// shutdown is a soft reboot.
-func (a *agent) restartByPivot(ctx context.Context, root *os.File) error {
-	p := &pivot{root: root}
+// Restart shuts the running root down, and has PID 1 start the init of the next one. After an error, no later
+// shutdown is a soft reboot. address is the boot address, and arrays are kept running.
+func (p *Reboot) Restart(ctx context.Context, root *os.File, address netip.Addr, arrays []fleet.RAID) error {
+	p.root = root
 	defer p.close()
-	err := a.guard.begin(a.iface.Lease.Prefix.Addr())
+	err := p.guard.begin(address)
 	if err == nil {
-		err = a.armPivot(p)
+		err = p.arm(arrays)
 	}
 	if err == nil {
-		err = runCommand(ctx, pivotCommand, shutdownTimeout)
+		err = host.RunCommand(ctx, pivotCommand, host.ShutdownTimeout)
 	}
 	if err == nil {
 		err = p.awaitShutdown(ctx)
 	}
 	if err != nil {
-		return errors.Join(err, p.disarm(), a.guard.end())
+		return errors.Join(err, p.disarm(), p.guard.end())
 	}
 	if err := p.enterNextRoot(ctx); err != nil {
 		// No init is left that could shut down, and a kexec would keep whatever is wrong with the devices.
-		a.log.Warn("soft reboot failed after the shutdown, rebooting by the firmware", "err", oneLine(err))
+		p.Log.Warn("soft reboot failed after the shutdown, rebooting by the firmware", "err", host.OneLine(err))
 		_ = retry.Sleep(ctx, 2*time.Second) // for that line to reach a controller
-		return errors.Join(err, endKernel(unix.LINUX_REBOOT_CMD_RESTART))
+		return errors.Join(err, host.EndKernel(unix.LINUX_REBOOT_CMD_RESTART))
 	}
 	return nil
 }
 
-// armPivot prepares all that can be prepared while the running root is up.
-func (a *agent) armPivot(p *pivot) error {
-	if err := checkPivotDir(pivotDir); err != nil {
+// arm prepares all that can be prepared while the running root is up.
+func (p *Reboot) arm(arrays []fleet.RAID) error {
+	if err := CheckDir(Dir); err != nil {
 		return err
 	}
-	for _, r := range a.manifest.Disks.RAID {
+	for _, r := range arrays {
 		array, err := os.Open(r.Device())
 		if err != nil {
 			return fmt.Errorf("keep the array %s running: %w", r.Name, err)
@@ -117,8 +124,8 @@ func (a *agent) armPivot(p *pivot) error {
 	if err := mountKernelDirs(parkedRoot); err != nil {
 		return fmt.Errorf("prepare the next root: %w", err)
 	}
-	if err := p.install(a.program.file); err != nil {
-		return fmt.Errorf("prepare %s: %w", pivotDir, err)
+	if err := p.install(p.Program); err != nil {
+		return fmt.Errorf("prepare %s: %w", Dir, err)
 	}
 	if err := os.MkdirAll(path.Dir(pivotDropInFile), 0o755); err != nil {
 		return err
@@ -126,7 +133,7 @@ func (a *agent) armPivot(p *pivot) error {
 	return os.WriteFile(pivotDropInFile, []byte(pivotDropIn), 0o644)
 }
 
-// parkNextRoot moves the mounts at nextRoot to parkedRoot.
+// parkNextRoot moves the mounts at host.NextRoot to parkedRoot.
 func parkNextRoot() error {
 	if err := os.MkdirAll(parkedRoot, 0o700); err != nil {
 		return err
@@ -134,7 +141,7 @@ func parkNextRoot() error {
 	if err := unix.Mount("", "/run", "", unix.MS_PRIVATE, ""); err != nil { // no mount can leave a shared one
 		return err
 	}
-	if err := unix.Mount(nextRoot, parkedRoot, "", unix.MS_MOVE, ""); err != nil {
+	if err := unix.Mount(host.NextRoot, parkedRoot, "", unix.MS_MOVE, ""); err != nil {
 		return err
 	}
 	return unix.Mount("", parkedRoot, "", unix.MS_PRIVATE|unix.MS_REC, "")
@@ -157,8 +164,8 @@ func mountKernelDirs(root string) error {
 		return unix.Mount("", target, "", unix.MS_PRIVATE, "")
 	}
 	dirs := []string{"/dev", "/proc", "/sys"}
-	if topMounts()[selinuxDir].Point != "" {
-		dirs = append(dirs, selinuxDir)
+	if host.TopMounts()[host.SELinuxDir].Point != "" {
+		dirs = append(dirs, host.SELinuxDir)
 	}
 	for _, dir := range dirs {
 		if err := mount(dir, dir, "", unix.MS_BIND, ""); err != nil {
@@ -171,28 +178,28 @@ func mountKernelDirs(root string) error {
 	return copyDiskState("/", root)
 }
 
-// install mounts a tmpfs on pivotDir, since /run may forbid programs, and puts the pipe and the program into it.
-func (p *pivot) install(program *io.SectionReader) error {
-	if err := os.MkdirAll(pivotDir, 0o755); err != nil {
+// install mounts a tmpfs on Dir, since /run may forbid programs, and puts the pipe and the program into it.
+func (p *Reboot) install(program *io.SectionReader) error {
+	if err := os.MkdirAll(Dir, 0o755); err != nil {
 		return err
 	}
-	if err := unix.Mount("tmpfs", pivotDir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=755"); err != nil {
+	if err := unix.Mount("tmpfs", Dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=755"); err != nil {
 		return err
 	}
 	p.mounted = true
 	// With systemd's own labels, a policy needs no new rule, and PID 1 stays in its domain.
-	if err := copyLabel("/run/systemd", pivotDir); err != nil {
+	if err := copyLabel("/run/systemd", Dir); err != nil {
 		return err
 	}
-	if err := unix.Mkfifo(pivotDir+pivotPipe, 0o600); err != nil {
+	if err := unix.Mkfifo(Dir+pivotPipe, 0o600); err != nil {
 		return err
 	}
-	order, err := os.OpenFile(pivotDir+pivotPipe, os.O_RDWR, 0)
+	order, err := os.OpenFile(Dir+pivotPipe, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
 	p.order = order
-	file, err := os.OpenFile(pivotDir+ShutdownName, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	file, err := os.OpenFile(Dir+ShutdownName, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
@@ -205,7 +212,7 @@ func (p *pivot) install(program *io.SectionReader) error {
 
 // copyLabel gives a file the SELinux label of another one, if a policy is loaded.
 func copyLabel(from, to string) error {
-	if !strings.Contains(labelOf("self"), ":kernel_t:") {
+	if !strings.Contains(host.LabelOf("self"), ":kernel_t:") {
 		return nil
 	}
 	label := make([]byte, 1024)
@@ -220,7 +227,7 @@ func copyLabel(from, to string) error {
 }
 
 // awaitShutdown returns when PID 1 waits for its order. It shows that by deleting the pipe.
-func (p *pivot) awaitShutdown(ctx context.Context) error {
+func (p *Reboot) awaitShutdown(ctx context.Context) error {
 	for {
 		var pipe, root unix.Stat_t
 		if err := errors.Join(unix.Fstat(int(p.order.Fd()), &pipe), unix.Stat("/", &root)); err != nil {
@@ -237,7 +244,7 @@ func (p *pivot) awaitShutdown(ctx context.Context) error {
 
 // enterNextRoot makes the next root that of this process and of PID 1, frees the old one, and orders the start of the
 // init. It fails if anything of the old root is left.
-func (p *pivot) enterNextRoot(ctx context.Context) error {
+func (p *Reboot) enterNextRoot(ctx context.Context) error {
 	if err := settle(ctx, func() error { return findLeftovers("/") }); err != nil {
 		return err
 	}
@@ -268,16 +275,16 @@ func (p *pivot) enterNextRoot(ctx context.Context) error {
 	return json.NewEncoder(p.order).Encode(order)
 }
 
-// disarm undoes armPivot, as far as a shutdown would notice it.
-func (p *pivot) disarm() (err error) {
+// disarm undoes arm, as far as a shutdown would notice it.
+func (p *Reboot) disarm() (err error) {
 	if p.mounted {
-		err = unmountAll(pivotDir)
+		err = host.UnmountAll(Dir)
 	}
-	return errors.Join(err, unmountAll(parkedRoot), os.RemoveAll(pivotDropInFile))
+	return errors.Join(err, host.UnmountAll(parkedRoot), os.RemoveAll(pivotDropInFile))
 }
 
 // close closes the pipe and the arrays. Nothing is buffered in them that an error could lose.
-func (p *pivot) close() {
+func (p *Reboot) close() {
 	if p.order != nil {
 		_ = p.order.Close()
 	}

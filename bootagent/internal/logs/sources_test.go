@@ -1,4 +1,4 @@
-package bootagent
+package logs
 
 import (
 	"encoding/binary"

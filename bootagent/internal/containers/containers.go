@@ -1,9 +1,11 @@
-package bootagent
+// Package containers mounts storage for container engines, which cannot keep their layers on the root's overlayfs.
+package containers
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path"
 	"path/filepath"
@@ -13,90 +15,100 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
+	"github.com/samara-hpc/samara/bootagent/kmsg"
 	"github.com/samara-hpc/samara/fleet"
 	"github.com/samara-hpc/samara/internal/image/engines"
 	"github.com/samara-hpc/samara/internal/lib/mounttable"
 	"github.com/samara-hpc/samara/internal/lib/retry"
 	"github.com/samara-hpc/samara/internal/lib/rootpath"
 	"github.com/samara-hpc/samara/internal/lib/sysfs"
+	"github.com/samara-hpc/samara/internal/overlay/reconcile"
 )
 
-// containerStorage is what the agent has mounted on the directories of container engines, which cannot keep their
-// layers on the root's overlayfs. The steps of the boot use it until the root is switched, and keepFiles afterwards.
-type containerStorage struct {
-	writable string   // the directory that has the root's upper layer
-	scratch  string   // the mount point of scratch in the root; "" if it is not mounted
-	store    string   // in writable or on scratch, with a directory for each mount; "" if there is none
-	points   []string // the mount points, as paths in the root
-	device   string   // the device number of store, as mountinfo has it
+// Storage is what the agent has mounted on the directories of container engines. The steps of the boot use it until the
+// root is switched, and the goroutine that keeps the node's files afterwards.
+type Storage struct {
+	Log      *slog.Logger
+	Manifest *fleet.Manifest
+	Root     string          // is where the root is mounted before the switch
+	Files    *reconcile.Root // has the layers of that root
+	Writable string          // is the directory that has the root's upper layer
+
+	scratch string   // the mount point of scratch in the root; "" if it is not mounted
+	store   string   // in Writable or on scratch, with a directory for each mount; "" if there is none
+	points  []string // the mount points, as paths in the root
+	device  string   // the device number of store, as mountinfo has it
 }
+
+// KubeletDir has the volumes of pods, such as those of the type emptyDir.
+const KubeletDir = "/var/lib/kubelet"
 
 // storePrefix starts the names of the stores. Each boot has its own: a soft reboot fills one while another is in use.
 const storePrefix = ".samara-containers-"
 
-// mountContainerStorage gives the directories of the root's engines a filesystem that can hold layers, and returns a
+// Mount gives the directories of the root's engines a filesystem that can hold layers, and returns a
 // text for the timeline. A directory for which that fails stays as it is, and the boot goes on.
-func (a *agent) mountContainerStorage(ctx context.Context) (detail string) {
-	c, parent, place := &a.containers, a.containers.writable, "in RAM"
+func (c *Storage) Mount(ctx context.Context, root fleet.RootMode) (detail string) {
+	parent, place := c.Writable, "in RAM"
 	note := func(text string, err error) {
-		a.log.Warn("containers: "+text, "err", oneLine(err))
-		detail += "; containers: " + text + ": " + oneLine(err)
+		c.Log.Warn("containers: "+text, "err", host.OneLine(err))
+		detail += "; containers: " + text + ": " + host.OneLine(err)
 	}
-	root := a.disks.status().Root
 	if root == fleet.RootDisk {
 		place = "on the writable partition"
 	}
-	dirs := a.engineDirs()
-	switch scratch, wanted := a.findScratch(), a.manifest.ContainerStorage == fleet.ContainersScratch; {
+	dirs := c.engineDirs()
+	switch scratch, wanted := c.findScratch(), c.Manifest.ContainerStorage == fleet.ContainersScratch; {
 	case len(dirs) == 0:
 		return ""
 	case wanted && scratch != "":
 		parent, place = scratch, "on scratch"
 	case wanted:
-		note("the layers stay "+place, fmt.Errorf("scratch is not mounted; see samara node disks %s", a.manifest.Node))
+		note("the layers stay "+place, fmt.Errorf("scratch is not mounted; see samara node disks %s", c.Manifest.Node))
 	}
-	if root == fleet.RootTmpfs && parent == c.writable {
+	if root == fleet.RootTmpfs && parent == c.Writable {
 		return detail // the root itself can hold layers
 	}
 	for _, dir := range dirs {
-		if slices.ContainsFunc(c.points, func(point string) bool { return isWithin(dir, point) }) {
+		if slices.ContainsFunc(c.points, func(point string) bool { return host.IsWithin(dir, point) }) {
 			continue
 		}
-		if err := a.mountEngineDir(ctx, dir, parent); err != nil {
+		if err := c.mountEngineDir(ctx, dir, parent); err != nil {
 			note(dir+" stays on the root, mount a filesystem there to keep layers in it", err)
 		}
 	}
 	if len(c.points) > 0 {
 		detail += "; containers " + place + ": " + strings.Join(c.points, " ")
 	}
-	return clip(detail)
+	return kmsg.Clip(detail, fleet.MaxReportText)
 }
 
 // engineDirs returns the resolved directories of the root's engines, sorted, without those that the site mounts.
-func (a *agent) engineDirs() (dirs []string) {
-	if a.manifest.ContainerStorage == fleet.ContainersNone {
+func (c *Storage) engineDirs() (dirs []string) {
+	if c.Manifest.ContainerStorage == fleet.ContainersNone {
 		return nil
 	}
 	inRoot := func(name string) string {
-		resolved, err := rootpath.Resolve(a.root, name)
+		resolved, err := rootpath.Resolve(c.Root, name)
 		if err != nil {
 			return "" // no file has this name
 		}
-		return path.Join(a.root, resolved)
+		return path.Join(c.Root, resolved)
 	}
 	found := engines.Find(inRoot)
-	if a.manifest.Kubernetes { // pods fill their volumes as they do their layers
-		found = append(found, engines.Engine{Name: "kubelet", Dirs: []string{kubeletDir}})
+	if c.Manifest.Kubernetes { // pods fill their volumes as they do their layers
+		found = append(found, engines.Engine{Name: "kubelet", Dirs: []string{KubeletDir}})
 	}
 	if len(found) == 0 {
 		return nil
 	}
-	site := readSiteMounts(a.root, a.manifest.Disks)
+	site := readSiteMounts(c.Root, c.Manifest.Disks)
 	for _, e := range found {
 		for _, name := range e.Dirs {
-			dir, err := a.files.root.Resolve(name)
+			dir, err := c.Files.Resolve(name)
 			if err != nil {
-				a.log.Warn("containers: cannot find the directory "+name+" of "+e.Name, "err", err)
+				c.Log.Warn("containers: cannot find the directory "+name+" of "+e.Name, "err", err)
 			} else if dir != "/" && !site.covers(name) && !site.covers(dir) {
 				dirs = append(dirs, dir)
 			}
@@ -108,29 +120,28 @@ func (a *agent) engineDirs() (dirs []string) {
 
 // findScratch returns the path of the mounted scratch for this process, or "". In a soft reboot that is in the running
 // root: systemd mounts it in the next one later.
-func (a *agent) findScratch() string {
-	root := a.root
-	if root == nextRoot {
+func (c *Storage) findScratch() string {
+	root := c.Root
+	if root == host.NextRoot {
 		root = "/"
 	}
-	f, ok := a.manifest.Disks.ScratchFilesystem()
+	f, ok := c.Manifest.Disks.ScratchFilesystem()
 	if !ok {
 		return ""
 	}
 	point, err := rootpath.Resolve(root, f.Path)
-	if _, mounted := topMounts()[path.Join(root, point)]; err != nil || !mounted {
+	if _, mounted := host.TopMounts()[path.Join(root, point)]; err != nil || !mounted {
 		return ""
 	}
-	a.containers.scratch = point
+	c.scratch = point
 	return path.Join(root, point)
 }
 
 // mountEngineDir mounts a new directory of the store on dir. It makes the store in parent, if there is none yet.
-func (a *agent) mountEngineDir(ctx context.Context, dir, parent string) (err error) {
-	c := &a.containers
-	for _, f := range a.manifest.Disks.Filesystems {
-		if isWithin(f.Path, dir) { // it is mounted already, and would be hidden
-			a.log.Info("containers: " + dir + " stays on the root, since it has the filesystem " + f.Path + " in it")
+func (c *Storage) mountEngineDir(ctx context.Context, dir, parent string) (err error) {
+	for _, f := range c.Manifest.Disks.Filesystems {
+		if host.IsWithin(f.Path, dir) { // it is mounted already, and would be hidden
+			c.Log.Info("containers: " + dir + " stays on the root, since it has the filesystem " + f.Path + " in it")
 			return nil
 		}
 	}
@@ -148,18 +159,17 @@ func (a *agent) mountEngineDir(ctx context.Context, dir, parent string) (err err
 	if err != nil {
 		return err
 	}
-	if err := a.files.root.MountCopy(ctx, dir, own, engines.IsImmutable); err != nil {
+	if err := c.Files.MountCopy(ctx, dir, own, engines.IsImmutable); err != nil {
 		return errors.Join(err, os.RemoveAll(own))
 	}
 	c.points = append(c.points, dir)
 	return nil
 }
 
-// unmountContainerStorage undoes mountContainerStorage, for another attempt of its step.
-func (a *agent) unmountContainerStorage() error {
-	c := &a.containers
+// Unmount undoes Mount, for another attempt of its step.
+func (c *Storage) Unmount() error {
 	for ; len(c.points) > 0; c.points = c.points[1:] {
-		if err := a.files.root.UnmountCopy(c.points[0]); err != nil {
+		if err := c.Files.UnmountCopy(c.points[0]); err != nil {
 			return err
 		}
 	}
@@ -168,22 +178,20 @@ func (a *agent) unmountContainerStorage() error {
 	return os.RemoveAll(store) // this does nothing for ""
 }
 
-// yieldToSiteMounts unmounts what the running node's files now declare another mount for. systemd would take the
+// YieldToSiteMounts unmounts what the running node's files now declare another mount for. systemd would take the
 // agent's mount for the site's, and do nothing.
-func (a *agent) yieldToSiteMounts() {
-	c := &a.containers
+func (c *Storage) YieldToSiteMounts(root string) {
 	if len(c.points) == 0 {
 		return
 	}
-	root := a.faults.machine.root
 	site := readSiteMounts(root, fleet.DiskLayout{})
 	c.points = slices.DeleteFunc(c.points, func(point string) bool {
 		if !site.has(point) {
 			return false
 		}
-		if c.isOwn(topMounts()[path.Join(root, point)]) {
-			if err := a.files.root.UnmountCopy(point); err != nil {
-				a.log.Warn("containers: cannot free "+point+" for the site's mount, reboot the node", "err", err)
+		if c.isOwn(host.TopMounts()[path.Join(root, point)]) {
+			if err := c.Files.UnmountCopy(point); err != nil {
+				c.Log.Warn("containers: cannot free "+point+" for the site's mount, reboot the node", "err", err)
 			}
 		}
 		return true
@@ -191,14 +199,15 @@ func (a *agent) yieldToSiteMounts() {
 }
 
 // isOwn reports whether a mount is of the filesystem that has the store.
-func (c *containerStorage) isOwn(m mounttable.MountEntry) bool { return m.Number == c.device }
+func (c *Storage) isOwn(m mounttable.MountEntry) bool { return m.Number == c.device }
 
-// foreignMounts returns the mount points of the running node without the agent's own, below which the files of overlays
+// ForeignMounts returns the mount points of the running node without the agent's own, below which the files of overlays
 // are still compared.
-func (c *containerStorage) foreignMounts() (map[string]bool, error) {
-	all, err := mountPoints()
+func (c *Storage) ForeignMounts() (map[string]bool, error) {
+	text, err := os.ReadFile("/proc/self/mountinfo")
+	all := parseMountPoints(string(text))
 	if len(c.points) > 0 {
-		top := topMounts()
+		top := host.TopMounts()
 		for _, point := range c.points {
 			if c.isOwn(top[point]) {
 				delete(all, point)
@@ -208,32 +217,31 @@ func (c *containerStorage) foreignMounts() (map[string]bool, error) {
 	return all, err
 }
 
-// topMounts returns the mount that is visible at each mount point.
-func topMounts() map[string]mounttable.MountEntry {
-	top := map[string]mounttable.MountEntry{}
-	for _, m := range mounttable.ParseMountTable(sysfs.Text("/proc/thread-self/mountinfo")) {
-		top[m.Point] = m
+// parseMountPoints returns the mount points in proc_pid_mountinfo(5).
+func parseMountPoints(mountinfo string) map[string]bool {
+	all := map[string]bool{}
+	for point := range mounttable.ParseMountInfo(mountinfo) {
+		all[point] = true
 	}
-	return top
+	return all
 }
 
-// removeOldStores deletes the stores that earlier boots have left on scratch.
-func (a *agent) removeOldStores(ctx context.Context) {
-	c := &a.containers
+// RemoveOldStores deletes the stores that earlier boots have left on scratch.
+func (c *Storage) RemoveOldStores(ctx context.Context) {
 	if c.scratch == "" {
 		return
 	}
-	for topMounts()[c.scratch].Point == "" { // after a soft reboot, systemd has yet to mount it
+	for host.TopMounts()[c.scratch].Point == "" { // after a soft reboot, systemd has yet to mount it
 		if retry.Sleep(ctx, 5*time.Second) != nil {
 			return
 		}
 	}
 	dir, err := os.OpenRoot(c.scratch)
 	if err == nil {
-		err = removeOthers(dir, storePrefix, path.Base(c.store))
+		err = host.RemoveOthers(dir, storePrefix, path.Base(c.store))
 	}
 	if err != nil {
-		a.log.Warn("containers: cannot delete the layers of earlier boots from scratch", "err", oneLine(err))
+		c.Log.Warn("containers: cannot delete the layers of earlier boots from scratch", "err", host.OneLine(err))
 	}
 }
 
@@ -275,6 +283,3 @@ func (s siteMounts) has(point string) bool {
 func (s siteMounts) covers(dir string) bool {
 	return dir != "/" && (s.has(dir) || s.covers(path.Dir(dir)))
 }
-
-// isWithin reports whether name is dir, or below it.
-func isWithin(name, dir string) bool { return strings.HasPrefix(name+"/", dir+"/") }

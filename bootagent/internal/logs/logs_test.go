@@ -1,11 +1,10 @@
-package bootagent
+package logs
 
 import (
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -14,13 +13,15 @@ import (
 	"time"
 
 	"github.com/samara-hpc/samara/fleet"
+	"github.com/samara-hpc/samara/internal/client"
+	"github.com/samara-hpc/samara/internal/lib/identity"
 	"github.com/samara-hpc/samara/internal/node/nodelog"
 	"github.com/samara-hpc/samara/test/fakes/clustertest"
 )
 
-// A logReceiver takes the batches of a nodeLogs that runs in virtual time.
+// A logReceiver takes the batches of a Forwarder that runs in virtual time.
 type logReceiver struct {
-	nodeLogs
+	*Forwarder
 	seq uint64
 
 	mu       sync.Mutex
@@ -31,7 +32,7 @@ type logReceiver struct {
 
 func runLogs(t *testing.T, test func(*testing.T, *logReceiver)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &logReceiver{nodeLogs: newNodeLogs()}
+		r := &logReceiver{Forwarder: New(nil, nil, false)}
 		go r.run(t.Context(), func(_ context.Context, b nodelog.Batch) error {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -121,25 +122,30 @@ func TestLinesWaitForAController(t *testing.T) {
 }
 
 func TestLogsGoToAControllerThatStoresThem(t *testing.T) {
-	l := newLab(t)
-	refusing := func(status int, code string) netip.AddrPort {
-		return l.serve(func(w http.ResponseWriter, _ *http.Request) {
+	l := clustertest.New(t, time.Now())
+	serve := func(h http.HandlerFunc) string {
+		return l.Controller(l.Issue(identity.RoleController, time.Now()), h).String()
+	}
+	refusing := func(status int, code string) string {
+		return serve(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(status)
 			_, _ = fmt.Fprintf(w, `{"code":%q,"error":"no"}`, code)
 		})
 	}
 	old, busy := refusing(http.StatusForbidden, "forbidden"), refusing(http.StatusServiceUnavailable, "busy")
-	full, sound := refusing(http.StatusServiceUnavailable, "unavailable"), l.serve(clustertest.Answer(struct{}{}))
+	full, sound := refusing(http.StatusServiceUnavailable, "unavailable"), serve(clustertest.Answer(struct{}{}))
 	for name, c := range map[string]struct {
-		controllers []netip.AddrPort
+		controllers []string
 		want        error
 	}{
-		"an earlier release and a full disk are passed over": {[]netip.AddrPort{old, full, sound}, nil},
-		"a busy controller ends the attempt":                 {[]netip.AddrPort{busy, sound}, fleet.ErrBusy},
-		"all are of an earlier release":                      {[]netip.AddrPort{old}, fleet.ErrForbidden},
-		"one may store lines again soon":                     {[]netip.AddrPort{full, old}, fleet.ErrUnavailable},
+		"an earlier release and a full disk are passed over": {[]string{old, full, sound}, nil},
+		"a busy controller ends the attempt":                 {[]string{busy, sound}, fleet.ErrBusy},
+		"all are of an earlier release":                      {[]string{old}, fleet.ErrForbidden},
+		"one may store lines again soon":                     {[]string{full, old}, fleet.ErrUnavailable},
 	} {
-		if err := l.agent(c.controllers...).postLogs(t.Context(), nodelog.Batch{}); !errors.Is(err, c.want) {
+		controllers := client.New(client.Config{Addresses: c.controllers, Pins: func() []string { return []string{l.Pin} }})
+		t.Cleanup(controllers.Close)
+		if err := New(nil, controllers, false).postLogs(t.Context(), nodelog.Batch{}); !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", name, err, c.want)
 		}
 	}

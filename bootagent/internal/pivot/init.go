@@ -1,4 +1,4 @@
-package bootagent
+package pivot
 
 import (
 	"encoding/json"
@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/samara-hpc/samara/bootagent/internal/host"
 	"github.com/samara-hpc/samara/internal/image/softreboot"
 )
 
@@ -42,9 +43,7 @@ func newInitOrder() (initOrder, error) {
 	return order, nil
 }
 
-// FinishShutdown is PID 1 after systemd has handed a shutdown to /run/initramfs/shutdown, with these arguments. It
-// starts the next image's init if the agent orders that. Otherwise it reboots, powers off or halts the machine, as
-// systemd would have. It returns only if that fails.
+// FinishShutdown implements bootagent.FinishShutdown.
 //
 // Under SELinux it runs in the confined domain of the init, so the agent does all that another process can do.
 func FinishShutdown(log *slog.Logger, args []string) error {
@@ -58,7 +57,7 @@ func FinishShutdown(log *slog.Logger, args []string) error {
 	case pivotVerb:
 		log.Warn("soft reboot failed in PID 1, rebooting by the firmware", "err", startNextInit(log))
 	}
-	return endKernel(command)
+	return host.EndKernel(command)
 }
 
 // startNextInit waits for the agent's order and carries it out. It returns only on failure.

@@ -1,8 +1,10 @@
-package bootagent
+// Package logs forwards a node's kernel log, and the warnings in its journal, to the controllers.
+package logs
 
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net/http"
 	"slices"
 	"sync"
@@ -25,6 +27,9 @@ const (
 	logTimeout  = 5 * time.Second        // for each controller
 	logRefused  = 5 * time.Minute        // before controllers of an earlier release are asked again
 )
+
+// sendBackoff is the delay before a batch that no controller received is sent again.
+var sendBackoff = retry.Backoff{Base: time.Second, Max: 30 * time.Second}
 
 // A logQueue has the lines of one source that no controller has yet. It drops the oldest lines if it is full or if
 // the source exceeds its rate, because the last lines before a crash matter most. Its methods are safe for concurrent
@@ -82,21 +87,31 @@ func (q *logQueue) remove(sent []nodelog.SentLine) {
 	}
 }
 
-// nodeLogs are the lines that wait to be sent. Each source has its own queue, so that a user who floods the journal
+// A Forwarder has the lines that wait to be sent. Each source has its own queue, so that a user who floods the journal
 // displaces no line of the kernel.
-type nodeLogs struct {
+type Forwarder struct {
+	log        *slog.Logger
+	client     *client.Client
+	softReboot bool
+	began      time.Duration // is the uptime at which this boot began
+
 	added           chan struct{} // has a value after a line was added
 	kernel, journal *logQueue
 }
 
-func newNodeLogs() nodeLogs {
-	added := make(chan struct{}, 1)
-	return nodeLogs{added: added, kernel: newLogQueue(added), journal: newLogQueue(added)}
+// New returns the forwarder for one boot.
+func New(log *slog.Logger, controllers *client.Client, softReboot bool) *Forwarder {
+	n := &Forwarder{log: log, client: controllers, softReboot: softReboot, added: make(chan struct{}, 1)}
+	n.kernel, n.journal = newLogQueue(n.added), newLogQueue(n.added)
+	return n
 }
+
+// Begin marks the start of the boot. FollowJournal leaves out earlier entries.
+func (n *Forwarder) Begin() { n.began = monotonic() }
 
 // run calls send with new lines until ctx ends. It does not wake up while nothing is logged. It logs no failures,
 // since they would be further lines to send; the reporter logs that controllers do not answer.
-func (n nodeLogs) run(ctx context.Context, send func(context.Context, nodelog.Batch) error) {
+func (n *Forwarder) run(ctx context.Context, send func(context.Context, nodelog.Batch) error) {
 	for failures := 0; ; {
 		select {
 		case <-ctx.Done():
@@ -110,7 +125,7 @@ func (n nodeLogs) run(ctx context.Context, send func(context.Context, nodelog.Ba
 		}
 		wait := logInterval
 		if err := send(ctx, nodelog.Batch{Lines: slices.Concat(kernel, journal)}); err != nil {
-			wait = reportBackoff.Delay(failures)
+			wait = sendBackoff.Delay(failures)
 			if errors.Is(err, fleet.ErrForbidden) { // earlier releases answer this to an unknown route
 				wait = retry.Jitter(logRefused)
 			}
@@ -125,21 +140,15 @@ func (n nodeLogs) run(ctx context.Context, send func(context.Context, nodelog.Ba
 	}
 }
 
-// sendLogs sends the node's log lines to controllers, from the enrollment until ctx ends.
-func (a *agent) sendLogs(ctx context.Context) {
-	select {
-	case <-a.enrolled:
-		a.logs.run(ctx, a.postLogs)
-	case <-ctx.Done():
-	}
-}
+// Send sends the queued lines to controllers until ctx ends. The node must have enrolled.
+func (n *Forwarder) Send(ctx context.Context) { n.run(ctx, n.postLogs) }
 
 // postLogs sends a batch to the first controller that stores it. After a busy controller it tries no other one, which
 // would multiply the load when many nodes log at once. The error is fleet.ErrForbidden only if all of them refuse.
-func (a *agent) postLogs(ctx context.Context, b nodelog.Batch) (failure error) {
-	for _, address := range a.client.Addresses() {
+func (n *Forwarder) postLogs(ctx context.Context, b nodelog.Batch) (failure error) {
+	for _, address := range n.client.Addresses() {
 		limited, cancel := context.WithTimeout(ctx, logTimeout)
-		err := a.client.Call(limited, client.Request{
+		err := n.client.Call(limited, client.Request{
 			Method:     http.MethodPost,
 			Path:       nodelog.AgentPath,
 			Body:       b,
